@@ -139,6 +139,7 @@ func Open(o Options) (*Agent, error) {
 		len(o.Key) != ed25519.PrivateKeySize {
 		return nil, errors.New("the agent's identity is incomplete: enroll it first")
 	}
+
 	a := &Agent{
 		log:         o.Log,
 		identity:    o.Identity,
@@ -153,6 +154,7 @@ func Open(o Options) (*Agent, error) {
 		journalErr:  make(chan error, 1),
 		wake:        make(chan struct{}, 1),
 	}
+
 	a.stateDir = o.State
 	a.proxy = o.Proxy
 	a.netDial = o.NetDial
@@ -166,49 +168,62 @@ func Open(o Options) (*Agent, error) {
 	if a.log == nil {
 		a.log = slog.New(slog.DiscardHandler)
 	}
+
 	if a.interval <= 0 {
 		a.interval = DefaultCheckInterval
 	}
+
 	if a.stepTimeout <= 0 {
 		a.stepTimeout = DefaultStepTimeout
 	}
+
 	if a.heartbeat <= 0 {
 		a.heartbeat = DefaultHeartbeat
 	}
+
 	state, err := filepath.Abs(o.State)
 	if err != nil {
 		return nil, err
 	}
+
 	if a.keys, err = openKeyring(a.log, o.State, o.Identity, o.Key); err != nil {
 		return nil, err
 	}
+
 	a.risky = &risky.Machine{Log: a.log, State: state, Collections: a.collections, Guard: o.Guard}
 	if a.store, err = openStore(filepath.Join(o.State, expectedFile), a.log); err != nil {
 		return nil, err
 	}
+
 	if a.ledger, err = ownership.Open(filepath.Join(o.State, originalsDir), a.log); err != nil {
 		return nil, err
 	}
+
 	if a.journal, err = journal.Open(o.State, journal.Options{Log: a.log, Disk: o.Disk}); err != nil {
 		return nil, err
 	}
+
 	boot := sys.BootID()
 	if a.contents, err = openContents(filepath.Join(o.State, contentsDir), boot != a.journal.Seen().Boot); err != nil {
 		return nil, errors.Join(err, a.journal.Close())
 	}
+
 	if o.boot == nil {
 		o.boot = func() (string, time.Duration) { return boot, sys.SinceBoot() }
 	}
+
 	a.clock = newClock(a.journal.Seen(), o.boot)
 	a.enforcer = openEnforcer(a)
 	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
 	if o.Inventory != nil {
 		a.inventory = inventory.New(o.Inventory, a.log)
 	}
+
 	a.setPatcher(o.Patcher)
 	for _, c := range o.Collections {
 		a.collections[c.Name()] = c
 	}
+
 	a.watches, a.executions = newWatches(a), newExecutions(a)
 	return a, nil
 }
@@ -218,6 +233,7 @@ func Open(o Options) (*Agent, error) {
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var wg sync.WaitGroup
 	holding := make(chan struct{})
 	wg.Go(func() {
@@ -225,11 +241,13 @@ func (a *Agent) Run(ctx context.Context) error {
 			cancel(err)
 		}
 	})
+
 	wg.Go(func() { a.queries.run(ctx) })
 	wg.Go(func() { a.executions.Run(ctx) })
 	if a.inventory != nil {
 		wg.Go(func() { a.inventory.Run(ctx) })
 	}
+
 	wg.Go(func() {
 		select {
 		case <-ctx.Done():
@@ -237,6 +255,7 @@ func (a *Agent) Run(ctx context.Context) error {
 			cancel(err)
 		}
 	})
+
 	<-holding // an order that was cut off is not drift
 	a.watches.run(ctx)
 	wg.Wait()
@@ -244,6 +263,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err := context.Cause(ctx); errors.Is(err, journal.ErrBroken) || errors.Is(err, ErrUpgrade) {
 		return err
 	}
+
 	return nil
 }
 
@@ -268,15 +288,18 @@ func (a *Agent) Probe() {
 func (a *Agent) NextLogin() (uint64, error) {
 	a.loginMu.Lock()
 	defer a.loginMu.Unlock()
+
 	floor := max(a.lastLogin+1, lastProbe(a.stateDir)+1, uint64(max(0, time.Now().UnixNano())))
 	n, err := a.journal.NextLogin(floor)
 	if errors.Is(err, journal.ErrBroken) || errors.Is(err, journal.ErrClosed) {
 		return 0, a.stopIfBroken(err)
 	}
+
 	if err != nil {
 		a.log.Warn("the login counter could not be kept; going by the clock", "error", err)
 		n = floor
 	}
+
 	a.lastLogin = n
 	return n, nil
 }
@@ -296,6 +319,7 @@ func (a *Agent) stopIfBroken(err error) error {
 		default:
 		}
 	}
+
 	return err
 }
 
@@ -305,6 +329,7 @@ func (a *Agent) deliver(envelope []byte) error {
 		a.log.Warn("dropped a message that cannot be read", "error", err)
 		return nil
 	}
+
 	switch kind {
 	case wire.KindOrder:
 		return handle(a, envelope, kind, a.handleOrder)
@@ -339,10 +364,12 @@ func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) e
 	if err == nil {
 		err = a.access.check(body)
 	}
+
 	if err != nil {
 		a.log.Warn("dropped a message", "kind", kind, "error", err)
 		return nil
 	}
+
 	return f(body)
 }
 
@@ -361,17 +388,21 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 		log.Warn("dropped a sync request for another agent", "for", r.Agent)
 		return nil
 	}
+
 	a.acceptMu.Lock()
 	defer a.acceptMu.Unlock()
+
 	if fence := a.journal.Fence(); r.Epoch < fence.Epoch {
 		log.Warn("dropped a sync request of an earlier epoch", "fence", fence.Epoch)
 		return nil
 	}
+
 	a.clock.advance(r.Epoch, r.Issued)
 	if err := a.problems.record(writeOrder, a.journal.Resync(r.Epoch, a.clock.lastSeen())); err != nil {
 		log.Error("could not journal the new epoch; the sync request will be delivered again", "error", err)
 		return fmt.Errorf("begin epoch %d: %w", r.Epoch, err)
 	}
+
 	log.Info("sending the sync state")
 	a.outbox.requestSyncState(r)
 	for name, w := range a.watches.all() { // report existing drift again
@@ -379,6 +410,7 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 			w.scheduleCheck(id, rand.N(min(a.interval, realertWithin)+1))
 		}
 	}
+
 	return nil
 }
 
@@ -386,11 +418,13 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 func (a *Agent) handleOrder(o wire.Order) error {
 	a.acceptMu.Lock()
 	defer a.acceptMu.Unlock()
+
 	log := a.log.With("order", o.ID, "change", o.ChangeNum)
 	if o.Agent != a.identity.Agent {
 		log.Warn("dropped an order for another agent", "for", o.Agent)
 		return nil
 	}
+
 	a.clock.advance(o.Epoch, o.Issued)
 	if a.journal.Known(o.ID) {
 		if o.Cancel && !a.journal.Canceled(o.ID) {
@@ -399,34 +433,42 @@ func (a *Agent) handleOrder(o wire.Order) error {
 				log.Error("could not journal a cancellation; it will be delivered again", "error", err)
 				return fmt.Errorf("cancel order %s: %w", o.ID, err)
 			}
+
 			a.contents.wake()
 		}
+
 		log.Debug("the order was delivered again; resending its result")
 		a.outbox.resendOrder(o.ID)
 		return nil
 	}
+
 	if fence := a.journal.Fence(); !fence.Below(journal.Fence{Epoch: o.Epoch, Term: o.Term, Sequence: o.Sequence}) {
 		log.Warn("dropped an order that is not above the fence", "epoch", o.Epoch, "term", o.Term, "sequence", o.Sequence)
 		return nil
 	}
+
 	if err := validateOrder(o); err != nil {
 		log.Error("dropped an invalid order", "error", err)
 		return nil
 	}
+
 	if now := a.clock.now(); !now.Before(o.Expires) {
 		log.Warn("dropped an order that has expired", "expired", o.Expires, "now", now)
 		return nil
 	}
+
 	for _, c := range o.Contents {
 		if err := a.contents.put(c); err != nil {
 			log.Warn("a content could not be stored; it will be requested again", "error", err)
 		}
 	}
+
 	o.Contents = nil
 	if err := a.problems.record(writeOrder, a.journal.Accept(o, a.clock.lastSeen())); err != nil {
 		log.Error("could not journal an order; it is not run and will be delivered again", "error", err)
 		return fmt.Errorf("accept order %s: %w", o.ID, err)
 	}
+
 	log.Info("accepted an order", "steps", o.Steps())
 	wakeUp(a.wake)
 	return nil
@@ -438,9 +480,11 @@ func (a *Agent) storeContents(c wire.Contents) {
 		a.log.Warn("dropped contents for another agent", "for", c.Agent)
 		return
 	}
+
 	if c.Closed != "" && !a.link.answer(c.Order) {
 		a.contents.close(c.Order, c.Closed)
 	}
+
 	for _, part := range c.Contents {
 		if err := a.problems.record(writeContents, a.contents.put(part)); err != nil {
 			a.log.Error("a content could not be stored; it will be requested again", "order", c.Order, "error", err)
@@ -457,19 +501,24 @@ func validateOrder(o wire.Order) error {
 	if o.ID == "" || o.Expires.IsZero() {
 		return errors.New("it lacks its id or its expiry")
 	}
+
 	total := 0
 	for _, c := range o.Catalogs {
 		if err := wire.CheckDigest(c.Digest); err != nil {
 			return err
 		}
+
 		if c.Steps < 0 || c.Steps > maxSteps-total {
 			return fmt.Errorf("it has more than %d steps", maxSteps)
 		}
+
 		total += c.Steps
 	}
+
 	if total == 0 {
 		return errors.New("it has no steps")
 	}
+
 	return nil
 }
 
@@ -478,10 +527,12 @@ func (a *Agent) collection(name string) (resource.Collection, error) {
 	if c := a.collections.Get(name); c != nil {
 		return c, nil
 	}
+
 	names := make([]string, 0, len(a.collections))
 	for n := range a.collections {
 		names = append(names, n)
 	}
+
 	slices.Sort(names)
 	return nil, fmt.Errorf("%w %q; it has: %s", errUnknownCollection, name, strings.Join(names, ", "))
 }

@@ -34,6 +34,7 @@ func (c Access) check(message any) error {
 		if m.As == "" {
 			m.As = ownAccount()
 		}
+
 		return c.checkAs(allow.Commands, m.As)
 	case wire.Policy: // it also has the pause; its rules are checked
 		return nil
@@ -44,13 +45,16 @@ func (c Access) check(message any) error {
 		if !known {
 			return fmt.Errorf("this agent does not know the verb %q; update it", m.Verb)
 		}
+
 		// These act beside the verb.
 		if m.Risky != nil || m.Monitor != nil || m.Content != "" || m.Notifies != nil || m.Restart != nil {
 			p = allow.Changes
 		}
+
 		if isPatchStep(m) && (m.Collection != patch.Collection || m.Want != nil || m.Handles != "" || m.Successor != "") {
 			return fmt.Errorf("a step with the verb %s cannot concern a resource", m.Verb)
 		}
+
 		return c.Allow.Check(p)
 	case wire.Question:
 		switch m.Subject {
@@ -62,15 +66,18 @@ func (c Access) check(message any) error {
 			if m.Stream != nil && m.Stream.Purpose == wire.PurposeLibvirt {
 				return nil // its handler refuses unless the configuration names a hypervisor
 			}
+
 			if m.Stream != nil && m.Stream.Purpose == wire.PurposeSSH {
 				var p wire.SessionParams
 				if err := json.Unmarshal(m.Stream.Params, &p); err != nil {
 					return fmt.Errorf("the request for a session is invalid: %w", err)
 				}
+
 				return c.checkAs(allow.Sessions, p.Account)
 			}
 		}
 	}
+
 	return fmt.Errorf("this agent does not know this kind of request (%T): it is older than the orchestrator", message)
 }
 
@@ -80,6 +87,7 @@ func (c Access) checkExecution(e wire.Execution) error {
 	if e.Kind != wire.ExecuteCommand || json.Unmarshal(e.Payload, &cmd) != nil {
 		return c.check(e.Payload)
 	}
+
 	return c.check(cmd)
 }
 
@@ -88,6 +96,7 @@ func ownAccount() string {
 	if u, err := user.Current(); err == nil {
 		return u.Username
 	}
+
 	return strconv.Itoa(os.Geteuid())
 }
 
@@ -96,6 +105,7 @@ func (c Access) checkAs(p allow.Permission, account string) error {
 	if err := c.Allow.Check(p); err != nil || c.Users == nil || slices.Contains(c.Users, account) {
 		return err
 	}
+
 	return fmt.Errorf("the machine allows %s only as %s, not as %.40q: see session-users in /etc/muster-agent/agent.yaml",
 		p, strings.Join(c.Users, ", "), account)
 }

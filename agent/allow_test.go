@@ -20,6 +20,7 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 		t.Errorf("the agent called %s for %s", call, id)
 		return nil
 	}
+
 	s.start()
 	upgrade := wire.Step{Verb: wire.VerbUpgrade, Args: json.RawMessage(`{"digest":"` + strings.Repeat("a", 64) + `"}`)}
 	withContent := wire.Step{Collection: "files", Resource: "/b", Verb: wire.VerbApply, Content: strings.Repeat("b", 64)}
@@ -36,6 +37,7 @@ func TestSignedOrdersAndQueriesAreRefusedWithoutPermission(t *testing.T) {
 			t.Errorf("%s: %+v", step.Verb, r)
 		}
 	}
+
 	for i, question := range []wire.Question{
 		{Subject: wire.SubjectFile, Name: "/etc/shadow", Limit: 10},
 		{Subject: wire.SubjectSensor, Collection: "files", Name: "/etc/shadow"}, {Subject: wire.SubjectPreview},
@@ -68,6 +70,7 @@ func TestUnknownMessagesAndOtherAccountsAreRefused(t *testing.T) {
 			t.Errorf("%+v is allowed", m)
 		}
 	}
+
 	c := Access{Users: []string{"deploy"}}
 	if err := c.checkAs(allow.Commands, "root"); err == nil || c.checkAs(allow.Commands, "deploy") != nil {
 		t.Errorf("root: %v", err)

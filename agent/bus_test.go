@@ -31,10 +31,12 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	a, err := Open(Options{Log: log, State: dir, Identity: *s.Identity, Key: s.Key, Collections: []resource.Collection{c}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -42,16 +44,19 @@ func startAgent(t *testing.T, o *agenttest.Orchestrator, c resource.Collection) 
 			t.Errorf("run: %v", err)
 		}
 	})
+
 	wg.Go(func() {
 		if err := a.Connect(ctx, dir, []string{o.URL}); err != nil {
 			t.Errorf("connect: %v", err)
 		}
 	})
+
 	t.Cleanup(func() {
 		cancel()
 		wg.Wait()
 		_ = a.Close()
 	})
+
 	return a
 }
 
@@ -64,6 +69,7 @@ func sendUntil(t *testing.T, o *agenttest.Orchestrator, order wire.Order, what s
 			o.Send(order)
 			last = time.Now()
 		}
+
 		return cond()
 	})
 }
@@ -85,6 +91,7 @@ func TestRepliesArriveWhenConnectionsBreak(t *testing.T) {
 			t.Error("there was no connection to cut")
 		}
 	}
+
 	o.MuteReceipts(false)
 	poll.Until(t, "all replies and their receipts", func() bool {
 		for _, order := range orders {
@@ -92,8 +99,10 @@ func TestRepliesArriveWhenConnectionsBreak(t *testing.T) {
 				return false
 			}
 		}
+
 		return a.Counts().Results == 0
 	})
+
 	if n := files.actCount("run /x"); n != len(orders) {
 		t.Errorf("%d actions for %d orders", n, len(orders))
 	}
@@ -107,9 +116,11 @@ func TestRepliesAreResentWhenHubRestarts(t *testing.T) {
 			if exchange == bus.ExchangeAgents && strings.HasSuffix(key, ".reply") {
 				return []time.Duration{500 * time.Millisecond} // confirmed, but delivered late
 			}
+
 			return []time.Duration{0}
 		}
 	})
+
 	files := newFake("files")
 	a := startAgent(t, o, files)
 	for n := 1; n <= 4; n++ {
@@ -119,11 +130,13 @@ func TestRepliesAreResentWhenHubRestarts(t *testing.T) {
 		if len(o.Results(order.ID)) != 0 {
 			t.Log("a reply was fast; the next round may do better")
 		}
+
 		o.RestartHub() // loses the undelivered replies
 		poll.Until(t, "every reply", func() bool { return o.Completed(order) })
 		poll.Until(t, "the receipts", func() bool { return a.Counts().Results == 0 })
 		o.Send(order) // a leader repeats an order if it lost the reply
 	}
+
 	for _, what := range []string{"run /x", "run /y"} {
 		if n := files.actCount(what); n != 4 {
 			t.Errorf("%s: %d times for 4 orders", what, n)
@@ -143,15 +156,19 @@ func TestStepsRunOnceWhenBusLosesAndRepeatsMessages(t *testing.T) {
 			if exchange != bus.ExchangeOrders && exchange != bus.ExchangeAgents {
 				return []time.Duration{0}
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
+
 			copies := make([]time.Duration, random.IntN(3))
 			for i := range copies {
 				copies[i] = time.Duration(random.IntN(150)) * time.Millisecond
 			}
+
 			return copies
 		}
 	})
+
 	files := newFake("files")
 	a := startAgent(t, o, files)
 	const orders = 10
@@ -159,6 +176,7 @@ func TestStepsRunOnceWhenBusLosesAndRepeatsMessages(t *testing.T) {
 		order := o.Order(a.identity.Agent, n, apply("files", "/a", "1"), act("files", "/x", "run"), act("files", "/y", "run"))
 		sendUntil(t, o, order, "the end of "+order.ID, func() bool { return o.Completed(order) })
 	}
+
 	for _, what := range []string{"run /x", "run /y"} {
 		if n := files.actCount(what); n != orders {
 			t.Errorf("%s: %d times for %d orders", what, n, orders)

@@ -23,6 +23,7 @@ func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r 
 		d, err = call.check(ctx, s.Resource, s.Want)
 		took = d.Empty()
 	}
+
 	switch {
 	case err == nil && took:
 		r.Changed = true

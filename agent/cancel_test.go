@@ -23,8 +23,10 @@ func blockActions(c *FakeCollection) (entered chan string, gate chan struct{}) {
 			entered <- id
 			<-gate
 		}
+
 		return nil
 	}
+
 	return entered, gate
 }
 
@@ -35,19 +37,23 @@ func (s *testAgent) checkCanceled(id string, acts int) {
 		out = s.outcome(id)
 		return len(out) == 3
 	})
+
 	for n, r := range out {
 		want := wire.StatusOK
 		if n >= acts {
 			want = wire.StatusSkipped
 		}
+
 		if r.Status != want {
 			s.t.Errorf("step %d: %s %q, want %s", n, r.Status, r.Error, want)
 		}
 	}
+
 	total := 0
 	for _, what := range []string{"run /0", "run /1", "run /2"} {
 		total += s.files.actCount(what)
 	}
+
 	if total != acts {
 		s.t.Errorf("%d actions, want %d", total, acts)
 	}
@@ -70,6 +76,7 @@ func TestCancelFinishesRunningStepAndSkipsTheRest(t *testing.T) {
 	s.send(cancelOf(o))
 	s.send(o)
 	s.checkCanceled(o.ID, 1)
+
 	// The next change is not affected.
 	next := s.order(2, act("files", "/3", "run"))
 	s.send(next)
@@ -103,6 +110,7 @@ func TestCancelSurvivesRestart(t *testing.T) {
 		defer close(stopped)
 		s.stop()
 	}()
+
 	close(gate)
 	<-stopped
 	s.start()

@@ -25,12 +25,14 @@ func lastActive(stateDir string) time.Time {
 	if err != nil {
 		return time.Now()
 	}
+
 	return info.ModTime()
 }
 
 func (w *watch) updateTimes(id string, update func(*changeTimes)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	t := w.times[id]
 	update(&t)
 	w.times[id] = t
@@ -44,6 +46,7 @@ func (w *watch) onEvent(id string) {
 			t.first = t.last
 		}
 	})
+
 	w.scheduleCheck(id, debounce)
 }
 

@@ -23,6 +23,7 @@ func newClock(last journal.Seen, boot func() (string, time.Duration)) *clock {
 		c.seen.Boot = id
 		c.seen.Since = since
 	}
+
 	return c
 }
 

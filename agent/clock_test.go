@@ -17,6 +17,7 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 	if !c.now().Equal(time.Time{}) {
 		t.Errorf("a new agent knows no time: %v", c.now())
 	}
+
 	at := time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 	c.advance(1, at)
 	since += time.Minute
@@ -24,17 +25,20 @@ func TestClockAdvancesAcrossRestart(t *testing.T) {
 	if got := c.now().Sub(at); got != time.Minute {
 		t.Errorf("after a minute: %v", got)
 	}
+
 	since += time.Hour // the agent is stopped
 	c = newClock(c.lastSeen(), fake)
 	if got := c.now().Sub(at); got != time.Hour+time.Minute {
 		t.Errorf("after a restart: %v", got)
 	}
+
 	boot = "two"
 	since = time.Second
 	c = newClock(c.lastSeen(), fake)
 	if got := c.now().Sub(at); got != 0 {
 		t.Errorf("after a boot nothing is known to have passed: %v", got)
 	}
+
 	since += time.Minute
 	if got := c.now().Sub(at); got != time.Minute {
 		t.Errorf("a minute after the boot: %v", got)

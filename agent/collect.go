@@ -12,6 +12,7 @@ func (a *Agent) handleCollect(c wire.Collect) {
 	if a.inventory == nil {
 		return
 	}
+
 	a.clock.advance(c.Epoch, c.Issued)
 	if a.clock.now().Before(c.Expires) {
 		a.inventory.Request(c)

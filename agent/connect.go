@@ -28,6 +28,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	if err != nil {
 		return err
 	}
+
 	user := bus.AgentUser(a.identity.Agent)
 	conn, err := bus.New(bus.Config{
 		URLs:      urls,
@@ -44,6 +45,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 			if err != nil {
 				return "", "", err
 			}
+
 			statement, err := a.keys.current().SignLogin(user, n, time.Now())
 			return user, statement, err
 		},
@@ -51,40 +53,49 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	if err != nil {
 		return fmt.Errorf("connect: %w", err)
 	}
+
 	err = a.link.run(ctx, func(ctx context.Context) error {
 		return conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
 			a.streams.setHubs(conn.Addresses())
 			return a.serveConnection(ctx, s)
 		})
 	})
+
 	if ctx.Err() != nil {
 		return nil
 	}
+
 	return err
 }
 
 // serveConnection consumes orders and reports over one connection.
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 	a.link.setFailure(nil)
+
 	// The consumer gets this context, since the parent ends a moment earlier: a stop could look like a lost consumer.
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	deliveries, err := s.Consume(ctx, bus.AgentQueue(a.identity.Agent), prefetch)
 	if err != nil {
 		return fmt.Errorf("listen for orders: %w", err)
 	}
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		for d := range deliveries {
 			a.handleDelivery(ctx, d)
 		}
+
 		cancel(errConsumerClosed) // no effect if ctx ended first
 	}()
+
 	err = a.Report(ctx, &busPublisher{session: s, agent: a.identity.Agent})
 	if errors.Is(context.Cause(ctx), errRedial) {
 		_ = s.CloseWithin(redialClose)
 	}
+
 	_ = s.Close() // ends the deliveries
 	<-done
 	return err
@@ -98,8 +109,10 @@ func (a *Agent) handleDelivery(ctx context.Context, d bus.Delivery) {
 		if err := d.Nack(true); err != nil {
 			a.log.Debug("could not return a message to the queue", "error", err)
 		}
+
 		return
 	}
+
 	if err := d.Ack(); err != nil {
 		a.log.Debug("could not acknowledge a message", "error", err)
 	}
@@ -122,5 +135,6 @@ func (l *busPublisher) Publish(ctx context.Context, kind wire.Kind, envelope []b
 	case wire.KindPresence:
 		talk = bus.TopicPresence
 	}
+
 	return l.session.Publish(ctx, bus.ExchangeAgents, bus.RoutingKey(l.agent, talk), false, envelope)
 }

@@ -33,19 +33,23 @@ func openContents(dir string, verify bool) (*contents, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the directory of contents: %w", err)
 	}
+
 	c := &contents{dir: dir, arrived: make(chan struct{}), closed: map[string]string{}}
 	if !verify {
 		return c, nil
 	}
+
 	entries, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, fmt.Errorf("read the directory of contents: %w", err)
 	}
+
 	for _, e := range entries {
 		if _, err := c.get(e.Name()); err != nil {
 			_ = os.Remove(filepath.Join(dir, e.Name())) // it is requested again
 		}
 	}
+
 	return c, nil
 }
 
@@ -59,13 +63,16 @@ func (c *contents) get(digest string) ([]byte, error) {
 	if err := wire.CheckDigest(digest); err != nil {
 		return nil, err
 	}
+
 	data, err := os.ReadFile(c.path(digest))
 	if err != nil {
 		return nil, fmt.Errorf("read the content %.12s: %w", digest, err)
 	}
+
 	if wire.Digest(data) != digest {
 		return nil, fmt.Errorf("the content %.12s is damaged", digest)
 	}
+
 	return data, nil
 }
 
@@ -75,42 +82,54 @@ func (c *contents) put(p wire.Content) error {
 	if err := wire.CheckDigest(p.Digest); err != nil {
 		return err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	part := c.path(p.Digest) + partSuffix
 	if p.Offset == 0 && int64(len(p.Data)) == p.Size {
 		if wire.Digest(p.Data) != p.Digest {
 			return fmt.Errorf("the content %.12s does not have its digest", p.Digest)
 		}
+
 		if err := os.WriteFile(part, p.Data, 0o600); err != nil {
 			return fmt.Errorf("store a content: %w", err)
 		}
+
 		return c.complete(part, p.Digest)
 	}
+
 	if p.Offset == 0 {
 		_ = os.Remove(part) // an older part
 	}
+
 	if have := size(part); have != p.Offset || len(p.Data) == 0 || p.Offset+int64(len(p.Data)) > p.Size {
 		return nil
 	}
+
 	f, err := os.OpenFile(part, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err == nil {
 		_, err = f.Write(p.Data)
 		err = errors.Join(err, f.Close())
 	}
+
 	if err != nil {
 		return fmt.Errorf("store a part of a content: %w", err)
 	}
+
 	if p.Offset+int64(len(p.Data)) < p.Size {
 		c.signal()
 		return nil
 	}
+
 	if err := os.Rename(part, c.path(p.Digest)); err != nil {
 		return fmt.Errorf("store a content: %w", err)
 	}
+
 	if _, err := c.get(p.Digest); err != nil {
 		return errors.Join(err, os.Remove(c.path(p.Digest)))
 	}
+
 	c.signal()
 	return nil
 }
@@ -120,6 +139,7 @@ func (c *contents) complete(part, digest string) error {
 	if err := os.Rename(part, c.path(digest)); err != nil {
 		return fmt.Errorf("store a content: %w", err)
 	}
+
 	c.signal()
 	return nil
 }
@@ -165,6 +185,7 @@ func size(name string) int64 {
 	if err != nil {
 		return 0
 	}
+
 	return i.Size()
 }
 
@@ -176,11 +197,13 @@ func (c *contents) missing(digests []string) []wire.Missing {
 		if seen[d] || len(out) == wire.MaxMissing {
 			continue
 		}
+
 		seen[d] = true
 		if _, err := os.Stat(c.path(d)); errors.Is(err, fs.ErrNotExist) {
 			out = append(out, wire.Missing{Digest: d, Offset: size(c.path(d) + partSuffix)})
 		}
 	}
+
 	return out
 }
 
@@ -188,11 +211,13 @@ func (c *contents) missing(digests []string) []wire.Missing {
 func (c *contents) collect(keep map[string]bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	clear(c.closed)
 	entries, err := os.ReadDir(c.dir)
 	if err != nil {
 		return fmt.Errorf("read the directory of contents: %w", err)
 	}
+
 	for _, e := range entries {
 		if name := e.Name(); !keep[strings.TrimSuffix(name, partSuffix)] {
 			if err := os.Remove(filepath.Join(c.dir, name)); err != nil {
@@ -200,5 +225,6 @@ func (c *contents) collect(keep map[string]bool) error {
 			}
 		}
 	}
+
 	return nil
 }

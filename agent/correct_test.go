@@ -56,6 +56,7 @@ func (s *enforcing) policy(edit func(*wire.Rules)) wire.Policy {
 		{Rule: rule, Collection: "files", Resources: []string{"/b"}, Restarts: true},
 		{Rule: rule, Collection: "services", Resources: []string{"s"}},
 	}}}
+
 	edit(rules)
 	s.index++
 	return wire.Policy{
@@ -92,6 +93,7 @@ func (s *enforcing) heartbeat() (last wire.Presence) {
 			last = *m.presence
 		}
 	}
+
 	return last
 }
 
@@ -108,6 +110,7 @@ func (s *enforcing) onApply(do func(id string) error) {
 		if call != "apply" {
 			return nil
 		}
+
 		return do(id)
 	}
 }
@@ -120,6 +123,7 @@ func (s *enforcing) takeWork() (work []string) {
 		c.acts = nil
 		c.mu.Unlock()
 	}
+
 	return work
 }
 
@@ -147,10 +151,12 @@ func (s *enforcing) expectAlerts(want ...string) {
 		case a.Correction.GaveUp:
 			what = "gave up"
 		}
+
 		got = append(got, strings.TrimSpace(what+" "+a.Correction.Error))
 		s.receipt(a.Sequence)
 		synctest.Wait()
 	}
+
 	if !slices.Equal(got, want) {
 		s.t.Fatalf("alerts %q, want %q", got, want)
 	}
@@ -164,6 +170,7 @@ func TestCorrectionsBackOffAndEndWhenDriftKeepsComingBack(t *testing.T) {
 			s.expectWork(wait)
 			s.expectWork(2*time.Second, "/a=1")
 		}
+
 		s.must(s.agent.journal.Compact())
 		s.restart()
 		s.files.set("/a", "2")
@@ -171,6 +178,7 @@ func TestCorrectionsBackOffAndEndWhenDriftKeepsComingBack(t *testing.T) {
 		if n := len(s.publisher.alerts()); n != 1 {
 			s.t.Errorf("%d alerts of one resource were sent without a receipt", n)
 		}
+
 		s.expectAlerts("drifted", "corrected", "drifted", "corrected", "drifted", "corrected", "gave up")
 
 		s.files.set("/a", "1")
@@ -222,6 +230,7 @@ func TestRestartAfterCorrectionSurvivesStopOfAgent(t *testing.T) {
 			cancel()
 			return nil
 		})
+
 		s.files.set("/b", "2")
 		s.expectWork(2*time.Second, "/b=1")
 		s.restart()
@@ -237,8 +246,10 @@ func TestNothingIsCorrectedDuringAnOrder(t *testing.T) {
 			if id == "/slow" {
 				<-time.After(time.Minute)
 			}
+
 			return nil
 		})
+
 		s.send(s.order(2, apply("files", "/slow", "1")))
 		s.files.set("/a", "2")
 		s.expectWork(2*time.Minute, "/slow=1", "/a=1")
@@ -258,6 +269,7 @@ func TestPauseExpiresWithoutConnectionAcrossRestartAndReboot(t *testing.T) {
 		}) {
 			s.t.Errorf("the pause is not confirmed: %+v", got)
 		}
+
 		s.expectAlerts("drifted")
 		s.restart()
 		s.expectWork(2 * time.Minute)
@@ -286,6 +298,7 @@ func TestReplayedForeignAndForgedPoliciesDoNotEndAPause(t *testing.T) {
 		s.deliver(foreign)
 		s.must(s.agent.Deliver(s.sign(wire.KindPolicy, fakeKey(9), resume)))
 		s.expectWork(time.Minute)
+
 		// After a restore.
 		resume.Epoch = 2
 		resume.Index = 1
@@ -319,6 +332,7 @@ func TestSuspendedAndSharedResourcesAreLeftAlone(t *testing.T) {
 				{Collection: "services", Resource: "s"},
 			}
 		}))
+
 		s.files.set("/a", "2")
 		s.files.set("/b", "2")
 		s.services.set("s", "2")
@@ -362,6 +376,7 @@ func TestLocalPauseIsReportedAndIgnoresTheWallClock(t *testing.T) {
 		if got := s.heartbeat().Policy.LocalPause; !strings.HasSuffix(got, ": new disks") {
 			s.t.Errorf("the heartbeat says %q", got)
 		}
+
 		s.expectWork(4*time.Second, "/a=1")
 	})
 }
@@ -391,8 +406,10 @@ func TestFailedRestartIsDriftUntilTheServiceRestarts(t *testing.T) {
 			if call == "acted" && !repaired.Load() {
 				return errFake
 			}
+
 			return nil
 		}
+
 		s.services.mu.Unlock()
 		s.files.set("/b", "2")
 		advanceTime(time.Minute)
@@ -413,6 +430,7 @@ func TestBreakingConnectionsDoNotStopCorrections(t *testing.T) {
 			s.agent.enforcer.awaitPolicy(time.Now())
 			advanceTime(5 * time.Second)
 		}
+
 		s.expectWork(0, "/a=1")
 	})
 }
@@ -441,6 +459,7 @@ func TestRiskyCorrectionThatStopsTheAgentIsNotRepeated(t *testing.T) {
 			cancel()
 			return nil
 		})
+
 		s.files.set("/b", "2")
 		s.expectWork(time.Minute, "/b=1")
 		s.files.set("/b", "2") // the fake collection cannot undo
@@ -458,6 +477,7 @@ func TestSharedResourceHasMarkAndRestartsOfEachApplication(t *testing.T) {
 			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
 			r.Applications = slices.Insert(r.Applications, 0, []wire.RuleGroup{plain})
 		}))
+
 		s.files.set("/b", "2")
 		s.expectWork(time.Minute, "/b=1", "restart s")
 		if trial, err := risky.ReadRecord(s.dir); err != nil || len(trial.Marks) == 0 {
@@ -485,6 +505,7 @@ func FuzzPolicy(f *testing.F) {
 		if json.Unmarshal(data, &rules) != nil {
 			return
 		}
+
 		withEnforcement(t, func(s *enforcing) {
 			s.deliver(s.policy(func(r *wire.Rules) { *r = rules }))
 			s.expectWork(5 * time.Second) // nothing has drifted

@@ -29,13 +29,16 @@ var errDead = errors.New("fake: killed")
 func (d *FakeDisk) countCall() (last bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.full {
 		return false, fmt.Errorf("fake: %w", syscall.ENOSPC)
 	}
+
 	d.callsLeft--
 	if d.callsLeft < 0 {
 		return d.callsLeft == -1, errDead
 	}
+
 	return false, nil
 }
 
@@ -60,10 +63,12 @@ func (f *fakeFile) Write(p []byte) (int, error) {
 	if err == nil {
 		return f.File.Write(p)
 	}
+
 	if last && f.d.torn {
 		n, _ := f.File.Write(p[:len(p)/2])
 		return n, err
 	}
+
 	return 0, err
 }
 
@@ -74,9 +79,11 @@ func (f *fakeFile) Sync() error {
 	if full {
 		return nil
 	}
+
 	if _, err := f.d.countCall(); err != nil {
 		return err
 	}
+
 	return f.File.Sync()
 }
 
@@ -87,6 +94,7 @@ func (f *fakeFile) Truncate(size int64) error {
 	if dead {
 		return errDead
 	}
+
 	return f.File.Truncate(size)
 }
 
@@ -97,6 +105,7 @@ func twentySteps() []wire.Step {
 		steps = append(steps, watched(apply("files", fmt.Sprintf("/etc/%d", i), "1")),
 			act("files", fmt.Sprintf("/line/%d", i), "run"))
 	}
+
 	steps[18] = wire.Step{
 		Collection: "services",
 		Resource:   "nginx",
@@ -104,6 +113,7 @@ func twentySteps() []wire.Step {
 		Want:       []byte(`{"running":true}`),
 		Restart:    []int{0, 2, 16},
 	}
+
 	return steps
 }
 
@@ -124,10 +134,12 @@ func TestKilledAtEveryWrite(t *testing.T) {
 	if calls < 80 {
 		t.Fatalf("only %d calls to the disk: 20 steps begin and end", calls)
 	}
+
 	step := 1
 	if testing.Short() {
 		step = 5 // odd, so that half of the writes are torn
 	}
+
 	for at := 2; at < calls; at += step {
 		killAt(t, at, at%2 == 0)
 	}
@@ -146,6 +158,7 @@ func killAt(t *testing.T, at int, torn bool) {
 			return journalBroken(s.agent)
 		})
 	}
+
 	s.stop()
 	actionsBefore := len(s.files.acts)
 	s.disk = nil
@@ -156,6 +169,7 @@ func killAt(t *testing.T, at int, torn bool) {
 	if len(out) != 20 {
 		t.Fatalf("killed at %d: %d of 20 steps were reported", at, len(out))
 	}
+
 	cut := -1
 	for i := range 20 {
 		switch r := out[i]; {
@@ -166,19 +180,23 @@ func killAt(t *testing.T, at int, torn bool) {
 			t.Fatalf("killed at %d: step %d: %+v", at, i, r)
 		}
 	}
+
 	for i, st := range steps {
 		if st.Verb != wire.VerbAct {
 			continue
 		}
+
 		n := s.files.actCount("run " + st.Resource)
 		if n > 1 || (n == 0 && out[i].Status == wire.StatusOK) || (n == 1 && out[i].Status == wire.StatusSkipped) {
 			t.Errorf("killed at %d after %d actions: %s ran %d times and was reported as %s",
 				at, actionsBefore, st.Resource, n, out[i].Status)
 		}
 	}
+
 	if n := s.services.actCount("restart nginx"); cut < 0 && (n < 1 || n > 2) {
 		t.Errorf("killed at %d: %d restarts of the service, want one, or a second after a crash in the middle", at, n)
 	}
+
 	if s.files.overlapped {
 		t.Error("two calls at once for one resource")
 	}
@@ -218,8 +236,10 @@ func TestKilledDuringAnAction(t *testing.T) {
 					s.disk.(*FakeDisk).callsLeft = 0
 					s.disk.(*FakeDisk).mu.Unlock()
 				}
+
 				return nil
 			}
+
 			o := s.order(1, act("files", "/x", "run"), apply("files", "/after", "1"))
 			s.send(o)
 			poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
@@ -232,9 +252,11 @@ func TestKilledDuringAnAction(t *testing.T) {
 			if c.want == wire.StatusInterrupted {
 				next = wire.StatusSkipped
 			}
+
 			if out[0].Status != c.want || out[1].Status != next {
 				t.Errorf("%+v, then %+v", out[0], out[1])
 			}
+
 			if n := s.files.actCount("run /x"); n != c.runs {
 				t.Errorf("%d runs, want %d", n, c.runs)
 			}
@@ -258,8 +280,10 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 			disk.callsLeft = 0
 			disk.mu.Unlock()
 		}
+
 		return nil
 	}
+
 	service := wire.Step{
 		Collection: "services",
 		Resource:   "nginx",
@@ -267,6 +291,7 @@ func TestKilledBetweenFileAndRestart(t *testing.T) {
 		Want:       []byte(`{"running":true}`),
 		Restart:    []int{0},
 	}
+
 	s.send(s.order(1, apply("files", "/a", "1"), service))
 	poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 	s.stop()
@@ -290,6 +315,7 @@ func TestOrderWaitsWhenDiskIsFull(t *testing.T) {
 	if err := s.agent.Deliver(s.sign(wire.KindOrder, s.org, o)); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("the order must not be acknowledged, and the error must wrap ENOSPC: %v", err)
 	}
+
 	disk.setFull(false)
 	acted := make(chan struct{})
 	s.files.hook = func(call, id string) error {
@@ -297,13 +323,16 @@ func TestOrderWaitsWhenDiskIsFull(t *testing.T) {
 			disk.setFull(true) // its outcome cannot be stored
 			close(acted)
 		}
+
 		return nil
 	}
+
 	s.send(o)
 	<-acted
 	if n := s.files.actCount("run /y"); n != 0 || len(s.publisher.results()) != 0 {
 		t.Errorf("the next step ran before the outcome was on disk: %d runs", n)
 	}
+
 	disk.setFull(false)
 	out := s.outcome("order-1")
 	if out[0].Status != wire.StatusOK || out[1].Status != wire.StatusOK ||
@@ -323,8 +352,10 @@ func TestStopFinishesRunningStep(t *testing.T) {
 			close(begun)
 			<-release
 		}
+
 		return nil
 	}
+
 	o := s.order(1, act("files", "/x", "run"), act("files", "/y", "run"))
 	s.send(o)
 	<-begun
@@ -334,16 +365,19 @@ func TestStopFinishesRunningStep(t *testing.T) {
 		s.stop()
 		close(stopped)
 	}()
+
 	select {
 	case <-stopped:
 		t.Fatal("it stopped in the middle of a step")
 	default:
 	}
+
 	close(release)
 	<-stopped
 	if s.files.actCount("run /x") != 1 || s.files.actCount("run /y") != 0 {
 		t.Errorf("%v", s.files.acts)
 	}
+
 	s.files.hook = nil
 	s.start()
 	out := s.outcome("order-1")
@@ -375,6 +409,7 @@ func TestRunEndsWhenJournalBreaks(t *testing.T) {
 			if err := provoke(s); !errors.Is(err, journal.ErrBroken) {
 				t.Errorf("%v", err)
 			}
+
 			if err := <-s.ended; !errors.Is(err, journal.ErrBroken) {
 				t.Errorf("Run ended with %v", err)
 			}

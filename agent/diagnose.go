@@ -52,6 +52,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
 		}
+
 		cfg.Login = tokenLogin(o.Token, o.Now)
 		d.Permission = o.mayEnroll
 		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enroll-token create"
@@ -63,23 +64,28 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if bound != "" && bound != actual { // a login could lock the other machine out
 			check := bus.Failed(errOtherMachine, id.otherMachineAdvice())
 			check.Name = "identity"
 			return []bus.Check{check}, nil
 		}
+
 		if cfg.TLS, err = memberTLS(o.State, *id, o.Now); err != nil {
 			return nil, err
 		}
+
 		cfg.Login = o.login
 		d.Permission = o.mayWork
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enroll-token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}
+
 	conn, err := bus.New(cfg)
 	if err != nil {
 		return nil, err
 	}
+
 	return conn.Diagnose(ctx, d), nil
 }
 
@@ -89,15 +95,18 @@ func (o DiagnoseOptions) login(context.Context) (user, statement string, err err
 	if err != nil {
 		return "", "", err
 	}
+
 	last, err := journal.LastLogin(o.State)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", "", err
 	}
+
 	n := max(last+1, lastProbe(o.State)+1, uint64(max(0, o.Now().UnixNano())))
 	if dir, err := os.OpenRoot(o.State); err == nil { // root may be testing the agent of another user
 		_ = dir.WriteFile(probeFile, strconv.AppendUint(nil, n, 10), 0o644) // on a full disk both go by the clock
 		_ = dir.Close()
 	}
+
 	user = bus.AgentUser(o.Identity.Agent)
 	statement, err = wire.Agent{Key: k.signing(), Chain: k.Chain}.SignLogin(user, n, o.Now())
 	return user, statement, err
@@ -110,6 +119,7 @@ func lastProbe(dir string) uint64 {
 	if err != nil {
 		return 0
 	}
+
 	return n
 }
 
@@ -117,6 +127,7 @@ func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check 
 	if err := bus.ProbeAgent(ctx, s, o.Identity.Agent); err != nil {
 		return denied(err)
 	}
+
 	return bus.Passed("the agent has its queue and may report")
 }
 
@@ -138,6 +149,7 @@ func (o DiagnoseOptions) mayEnroll(ctx context.Context, session *bus.Session) bu
 	case o.Token.IsDiscovery():
 		return bus.Passed("this machine may ask to be accepted")
 	}
+
 	return bus.Passed("the token can enroll this machine")
 }
 
@@ -145,6 +157,7 @@ func denied(err error) bus.Check {
 	if bus.IsRefused(err) {
 		return bus.Failed(err, rightsAdvice)
 	}
+
 	return bus.Failed(err, leaderAdvice)
 }
 

@@ -27,23 +27,29 @@ func startProxy(t *testing.T, busURL string) string {
 			w.WriteHeader(http.StatusProxyAuthRequired)
 			return
 		}
+
 		if r.Host != "bus.invalid:5671" {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
+
 		to, err := net.Dial("tcp", strings.TrimPrefix(busURL, "amqps://"))
 		if err != nil {
 			return
 		}
+
 		from, _, _ := w.(http.Hijacker).Hijack()
 		defer from.Close()
+
 		fmt.Fprint(from, "HTTP/1.1 200 OK\r\n\r\n")
 		go func() {
 			_, _ = io.Copy(to, from)
 			to.Close()
 		}()
+
 		_, _ = io.Copy(from, to)
 	}))
+
 	t.Cleanup(s.Close)
 	return s.Listener.Addr().String()
 }
@@ -59,9 +65,11 @@ func (p *faultyPolicy) Authenticate(ctx context.Context, user, password string) 
 	if p.unknown.Load() {
 		err = bus.ErrLogin
 	}
+
 	if p.noRights.Load() {
 		id.Role = ""
 	}
+
 	return id, err
 }
 
@@ -74,13 +82,16 @@ func enrollForDiagnosis(t *testing.T, o *agenttest.Orchestrator, url, proxy stri
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { s.Close() })
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	e := EnrollOptions{Log: slog.New(slog.DiscardHandler), URLs: []string{url}, Proxy: proxy, Token: o.Token, Name: "web1"}
 	if err := Enroll(ctx, s, e); err != nil {
 		t.Fatal(err)
 	}
+
 	return s, DiagnoseOptions{EnrollOptions: e, State: s.Dir, Identity: s.Identity, Timeout: time.Minute, Now: time.Now}
 }
 
@@ -91,12 +102,15 @@ func firstFailure(t *testing.T, o DiagnoseOptions) bus.Check {
 	if strings.Contains(fmt.Sprint(checks, err), "s3cret") {
 		t.Errorf("the proxy's password is shown: %v, %v", checks, err)
 	}
+
 	if err != nil {
 		return bus.Check{Name: "error", Detail: err.Error()}
 	}
+
 	if checks[len(checks)-1].Result == bus.CheckOK {
 		return bus.Check{}
 	}
+
 	return checks[slices.IndexFunc(checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed })]
 }
 
@@ -112,6 +126,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 		policy faultyPolicy
 		proxy  string
 	}
+
 	for name, c := range map[string]struct {
 		cause       func(s *setup)
 		stage, text string
@@ -163,6 +178,7 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 				!strings.Contains(got.Detail+got.Advice, c.text) {
 				t.Errorf("got %+v, want stage %q with %q", got, c.stage, c.text)
 			}
+
 			if n := len(s.o.Presence()); n > 0 {
 				t.Errorf("%d heartbeats were sent, which count as a copy of the agent", n)
 			}
@@ -179,16 +195,19 @@ func TestAgentBehindProxyConnectsAfterDiagnosisWithFastClock(t *testing.T) {
 	if got := firstFailure(t, d); got.Name != "" {
 		t.Fatal(got)
 	}
+
 	a, err := Open(Options{State: s.Dir, Identity: *s.Identity, Key: s.Key, Proxy: d.Proxy})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan error)
 	go func() { done <- a.Connect(t.Context(), s.Dir, d.URLs) }()
 	t.Cleanup(func() {
 		<-done
 		a.Close()
 	})
+
 	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	d.Now = time.Now
 	for range 2 {

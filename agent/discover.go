@@ -48,6 +48,7 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
 		return token, false, fmt.Errorf("discover: give ORGANIZATION/ENVIRONMENT, not %q", d.Name)
 	}
+
 	trust := d.Trust
 	source := "trust"
 	switch trust {
@@ -60,14 +61,17 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return token, false, err
 		}
+
 		var ok bool
 		if trust, ok = strings.CutPrefix(strings.TrimSpace(string(data)), d.Name+"\n"); !ok {
 			return token, false, nil
 		}
 	}
+
 	if token, err = token.WithTrust(trust); err != nil {
 		return token, false, fmt.Errorf("%s: %w", source, err)
 	}
+
 	return token, true, nil
 }
 
@@ -77,6 +81,7 @@ func ReadCode(dir string) string {
 	if err != nil {
 		return ""
 	}
+
 	return (&State{Key: ed25519.NewKeyFromSeed(k.Ed25519)}).code()
 }
 
@@ -102,25 +107,31 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 	if d.Interval > 0 {
 		first = d.Interval
 	}
+
 	if _, err := bus.New(s.enrollConfig(o, &bus.Pin{})); err != nil {
 		return err
 	}
+
 	last := ""
 	for pause := first; ; pause = min(pause+pause/40, askGrowth*first) {
 		token, trusted, err := d.Token(s.Dir)
 		if err != nil {
 			return err
 		}
+
 		o.Token = token
 		if !trusted {
 			o.Token, err = s.meet(ctx, o, d.Name)
 		}
+
 		if err == nil {
 			err = s.ask(ctx, o, &bus.Pin{Digest: o.Token.CA})
 		}
+
 		if err == nil || isRefusal(err) {
 			return err
 		}
+
 		if status := s.waitingStatus(d.Name, err); status != last && ctx.Err() == nil {
 			last = status
 			if errors.Is(err, notYetError("")) {
@@ -129,9 +140,11 @@ func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error
 				o.Log.Warn(status)
 			}
 		}
+
 		if d.Waiting != nil {
 			d.Waiting(last)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -149,6 +162,7 @@ func (s *State) waitingStatus(name string, err error) string {
 		err = errors.New("the bus refuses the login: discovery is off there, the name is misspelled, " +
 			"or this machine's clock is wrong by hours")
 	}
+
 	return fmt.Sprintf("Not accepted in %s with the code %s: %v", name, s.code(), err)
 }
 
@@ -162,12 +176,14 @@ func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.En
 			errs = append(errs, err)
 			continue
 		}
+
 		o.Token.CA = p.Learned()
 		o.Token.Key = other.keys.Signing
 		o.Token.Generation = other.keys.Generation
 		o.Log.Warn("trusting the first cluster that has responded", "trust", o.Token.Trust())
 		return o.Token, atomicfile.Write(filepath.Join(s.Dir, trustFile), []byte(name+"\n"+o.Token.Trust()+"\n"))
 	}
+
 	return o.Token, fmt.Errorf("no cluster has responded: %w", errors.Join(errs...))
 }
 
@@ -175,19 +191,23 @@ func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.En
 func (s *State) ask(ctx context.Context, o EnrollOptions, pinned *bus.Pin) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
+
 	conn, err := bus.New(s.enrollConfig(o, pinned))
 	if err != nil {
 		return err
 	}
+
 	session, err := conn.Dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer session.Close()
+
 	id, err := requestMembership(ctx, s, o, session)
 	if err != nil {
 		return err
 	}
+
 	id.Bus = o.URLs
 	return s.saveIdentity(*id, pinned.PEM())
 }

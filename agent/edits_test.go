@@ -59,6 +59,7 @@ func tarOf(t *testing.T, version string) string {
 	if err := errors.Join(w.AddFS(fstest.MapFS{"run": {Data: []byte(version), Mode: 0o644}}), w.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	return data.String()
 }
 
@@ -79,9 +80,11 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 		} {
 			w.Must(errors.Join(os.MkdirAll(filepath.Dir(r.root+name), 0o755), os.WriteFile(r.root+name, []byte(content), 0o644)))
 		}
+
 		m, err := sys.New(sys.Options{Root: r.root, Unprivileged: os.Geteuid() != 0})
 		w.Must(err)
 		defer m.Close()
+
 		editor, err := textfile.NewEditor(m, r.state)
 		w.Must(err)
 		r.collections = append(entries.New(editor), files.New(m, files.Options{
@@ -91,6 +94,7 @@ func withEditRig(t *testing.T, test func(r *editRig)) {
 			directories.New(m, directories.Options{}), links.New(m), archives.New(m, r.state), git.New(m), commands.New(m))
 		r.start()
 		defer func() { _ = r.agent.Close() }()
+
 		w.AppID = w.App(`{"name": "app", "files": [{"name": "conf", "path": "/etc/app/a.conf"}], "trees": [{"name": "t", "path": "/www"}],
 			"parameters": [{"name": "v", "key": "v", "value": "0"}]}`)
 		w.Content(w.AppID, "conf", "conf\n")
@@ -151,6 +155,7 @@ func (r *editRig) request(o operation) bool {
 			})
 		}
 	}
+
 	return len(w.Open(w.HostID)) > before
 }
 
@@ -161,6 +166,7 @@ func (r *editRig) edit(edits map[string]choice) {
 		w.Do(w.PutTree(w.AppID, all["tree"][c.variant].tree...))
 		return
 	}
+
 	if c, ok := edits["file"]; ok {
 		owner := map[bool]string{true: "nobody-here"}[c.broken]
 		patch := fmt.Appendf(nil, `{"path": %q, "owner": %q}`, all["file"][c.variant].file, owner)
@@ -169,6 +175,7 @@ func (r *editRig) edit(edits map[string]choice) {
 		})
 		return
 	}
+
 	var list []string
 	for _, slot := range slices.Sorted(maps.Keys(r.choices)) {
 		c := r.choices[slot]
@@ -176,11 +183,13 @@ func (r *editRig) edit(edits map[string]choice) {
 		if c.broken {
 			v.entries = strings.Replace(v.entries, "BREAK", v.broken, 1)
 		}
+
 		v.entries = strings.Replace(v.entries, "REPOSITORY", r.makeRepository(), 1)
 		if v.entries != "" {
 			list = append(list, strings.ReplaceAll(v.entries, "BREAK", ""))
 		}
 	}
+
 	r.describe(strings.Join(list, ","))
 }
 
@@ -200,6 +209,7 @@ func (r *editRig) makeRepository() string {
 		cmd.Dir = r.repository
 		r.w.Must(cmd.Run())
 	}
+
 	return r.repository
 }
 
@@ -216,6 +226,7 @@ func (r *editRig) work() {
 			r.agent.link.answer(nonce)
 		}
 	}()
+
 	for _, c := range w.Open(w.HostID) {
 		o := w.Order(w.HostID, model.NewID())
 		order := wire.Order{ID: o.ID, Sequence: o.Sequence, Expires: time.Now().Add(time.Hour)}
@@ -224,14 +235,17 @@ func (r *editRig) work() {
 			order.Catalogs = append(order.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
 			digests = append(digests, catalog.Digest)
 		}
+
 		for _, t := range c.Tasks {
 			digests = append(digests, t.Content)
 		}
+
 		for _, digest := range digests {
 			if data, ok := state.Content(w.DB.Local(), w.Org, digest); ok {
 				w.Must(r.agent.contents.put(wire.WholeContent(data)))
 			}
 		}
+
 		w.Must(r.agent.journal.Accept(order, r.agent.clock.lastSeen()))
 		p, _ := r.agent.journal.Next()
 		w.Must(r.agent.execute(ctx, p, func() {}))
@@ -246,9 +260,11 @@ func (r *editRig) work() {
 				Error:   s.Error,
 				Changed: s.Changed,
 			})
+
 			fmt.Fprintf(&r.log, "  %s %s %s: %s %.300q\n",
 				c.Tasks[i].Verb, c.Tasks[i].Collection, c.Tasks[i].Resource, s.Status, s.Error)
 		}
+
 		w.Reply("a1", o.ID, outcomes...)
 	}
 }
@@ -275,12 +291,16 @@ func (r *editRig) facts() map[string]bool {
 				if facts[fact] {
 					fact += " (again)"
 				}
+
 				facts[fact] = true
 			}
+
 			return err
 		}
+
 		return err
 	}))
+
 	return facts
 }
 

@@ -96,22 +96,27 @@ func openEnforcer(a *Agent) *enforcer {
 		obstacles:    map[string]obstacle{},
 		awaiting:     time.Now(),
 	}
+
 	err := errors.Join(readJSON(a.stateDir, policyFile, &e.policy), readJSON(a.stateDir, correctionsFile, &e.stored))
 	if err != nil {
 		a.log.Error("no drift is corrected until the orchestrator sends the policy again", "error", err)
 	}
+
 	if err != nil || e.policy.Rules == nil {
 		e.policy = wire.Policy{Rules: &wire.Rules{}}
 	}
+
 	if err != nil || e.stored.Attempts == nil || e.stored.Restarts == nil {
 		e.stored = corrections{Attempts: map[string]attempts{}, Restarts: map[string]restart{}}
 	}
+
 	e.rules = e.allowedRules()
 	a.clock.advance(e.stored.Seen.Epoch, newClock(e.stored.Seen, a.clock.boot).now())
 	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
 	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
 		e.estimate.advance(e.stored.Estimate.Epoch, e.stored.Estimate.Time.Add(time.Since(e.stored.Saved)))
 	}
+
 	return e
 }
 
@@ -121,9 +126,11 @@ func readJSON(dir, name string, into any) error {
 	if err == nil {
 		err = json.Unmarshal(data, into)
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -133,6 +140,7 @@ func writeJSON(dir, name string, value any) error {
 	if err != nil {
 		return fmt.Errorf("encode %s: %w", name, err)
 	}
+
 	return atomicfile.Write(filepath.Join(dir, name), data)
 }
 
@@ -158,18 +166,22 @@ func (e *enforcer) close() {
 func (e *enforcer) found(key string, f finding) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.findings[key] == f {
 		return
 	}
+
 	e.findings[key] = f
 	if f == foundNothing {
 		delete(e.findings, key)
 		e.forgetObstacle(key)
 	}
+
 	// A stream of findings must not delay corrections for ever.
 	if now := time.Now(); now.After(e.notBefore.Add(gatherDelay)) {
 		e.notBefore = now.Add(gatherDelay)
 	}
+
 	wakeUp(e.a.wake)
 }
 
@@ -177,6 +189,7 @@ func (e *enforcer) found(key string, f finding) {
 func (e *enforcer) annotate(alert *wire.Alert) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	key := journal.Key(alert.Collection, alert.Resource)
 	now := e.a.clock.now()
 	limit := e.rules[key].Attempts
@@ -185,20 +198,24 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 		alert.Correction.Error = o.reason
 		return
 	}
+
 	old, ok := e.stored.Attempts[key]
 	if !ok {
 		return
 	}
+
 	if !old.CalmSince.IsZero() && now.Sub(old.CalmSince) >= calmPeriod && now.After(old.Next) {
 		delete(e.stored.Attempts, key) // the stored record has expired, too
 		return
 	}
+
 	is := old
 	is.Applied = false
 	if alert.Compliant {
 		if old.Applied {
 			alert.Correction.Attempts = old.Count
 		}
+
 		if is.CalmSince.IsZero() {
 			is.CalmSince = now
 			is.Error = ""
@@ -209,6 +226,7 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 			alert.Correction = wire.Correction{Attempts: is.Count, Error: is.Error, GaveUp: gaveUp}
 		}
 	}
+
 	if is != old {
 		e.stored.Attempts[key] = is
 		_ = e.save() // the count is on disk already
@@ -230,34 +248,42 @@ func (e *enforcer) rearm(key string) {
 func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	pending := false
 	for _, r := range e.stored.Restarts {
 		pending = pending || r.Due
 	}
+
 	for key := range e.findings {
 		pending = pending || !e.stored.Attempts[key].exhausted(e.rules[key].Attempts)
 	}
+
 	if !pending || len(e.rules) == 0 {
 		return nil, 0
 	}
+
 	if wait := time.Until(e.notBefore); wait > 0 {
 		return nil, wait
 	}
+
 	if e.paused() {
 		return nil, enforcerPoll
 	}
+
 	for _, groups := range e.policy.Rules.Applications {
 		if len(e.due(groups)) > 0 {
 			e.notBefore = time.Now().Add(gatherDelay)
 			return groups, 0
 		}
 	}
+
 	wait = enforcerPoll
 	for _, at := range e.stored.Attempts {
 		if left := at.Next.Sub(e.a.clock.now()); left > 0 {
 			wait = min(wait, left)
 		}
 	}
+
 	return nil, wait
 }
 
@@ -278,6 +304,7 @@ func (r repair) key() string { return journal.Key(r.collection, r.id) }
 func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	repairs := e.due(groups)
 	byKey := map[string]*repair{}
 	for i := range repairs {
@@ -285,6 +312,7 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 			byKey[repairs[i].key()] = &repairs[i]
 		}
 	}
+
 	for _, application := range e.policy.Rules.Applications {
 		services := servicesOf(application)
 		for _, g := range application {
@@ -293,16 +321,19 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 				if r == nil || g.Action != "" {
 					continue
 				}
+
 				r.risky = cmp.Or(r.risky, g.Risky)
 				if r.apply && g.Restarts {
 					r.restarts = append(r.restarts, services...)
 				}
+
 				if r.apply {
 					r.restarts = append(r.restarts, g.Notifies...)
 				}
 			}
 		}
 	}
+
 	return repairs
 }
 
@@ -312,6 +343,7 @@ func servicesOf(application []wire.RuleGroup) (services []string) {
 			services = append(services, g.Resources...)
 		}
 	}
+
 	return services
 }
 
@@ -328,26 +360,32 @@ func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
 			if found == foundTransition && !isService {
 				return out
 			}
+
 			if time.Now().Before(e.obstacles[r.key()].until) {
 				continue
 			}
+
 			if g.Action != "" {
 				if (notified[g.Handles] || e.stored.Restarts[g.Handles].Due) && found != foundTransition &&
 					!e.suspended(actionOf(g).subject()) {
 					out = append(out, actionOf(g))
 				}
+
 				continue
 			}
+
 			r.apply = found == foundDrift && e.mayAttempt(r)
 			for _, key := range g.Notifies {
 				notified[key] = notified[key] || r.apply
 			}
+
 			restarts = restarts || (r.apply && g.Restarts)
 			if r.apply || (isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r)) {
 				out = append(out, r)
 			}
 		}
 	}
+
 	return out
 }
 
@@ -369,14 +407,17 @@ func (e *enforcer) enforces(r repair) bool {
 func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if e.paused() || !e.mayAttempt(r) {
 		return nil
 	}
+
 	key := r.key()
 	trial := ""
 	if r.trial != nil {
 		trial = r.trial.ID
 	}
+
 	previous := e.stored.Attempts[key]
 	wait := min(e.rules[key].Wait<<min(previous.Count, 16), maxAttemptWait)
 	e.stored.Attempts[key] = attempts{
@@ -385,10 +426,12 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 		Applied: true,
 		Trial:   trial,
 	}
+
 	before := maps.Clone(e.stored.Restarts)
 	for _, service := range r.restarts {
 		e.stored.Restarts[service] = restart{Due: true, Trial: trial}
 	}
+
 	cancelRestarts := func() {
 		for _, service := range r.restarts {
 			if old, ok := before[service]; ok {
@@ -398,22 +441,27 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 			}
 		}
 	}
+
 	if e.save() != nil {
 		cancelRestarts()
 		e.stored.Attempts[key] = previous
 		e.notBefore = time.Now().Add(writeRetryMax)
 		return nil
 	}
+
 	return func(changed bool, err error) {
 		e.mu.Lock()
 		defer e.mu.Unlock()
+
 		at := attempts{Count: previous.Count + 1, Next: e.a.clock.now().Add(wait), Applied: err == nil, Trial: trial}
 		if err != nil {
 			at.Error = fmt.Sprintf("%.4000s", err)
 		}
+
 		if err != nil || !changed {
 			cancelRestarts()
 		}
+
 		e.stored.Attempts[key] = at // the check that follows saves it, or the next attempt
 		if err != nil {
 			_ = e.save() // the count is on disk already
@@ -455,5 +503,6 @@ func (e *enforcer) restarted(service string, failed bool) {
 	} else {
 		delete(e.stored.Restarts, service)
 	}
+
 	_ = e.save() // a second restart does no harm
 }

@@ -57,6 +57,7 @@ func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 	if err != nil {
 		return fmt.Errorf("enroll: %w", err)
 	}
+
 	var id *Identity
 	err = conn.Run(ctx, func(ctx context.Context, session *bus.Session) error {
 		id, err = requestMembership(ctx, s, o, session)
@@ -65,9 +66,11 @@ func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 	if err != nil {
 		return fmt.Errorf("enroll: %w", err)
 	}
+
 	if o.again {
 		return errors.New("this agent was not deleted")
 	}
+
 	id.Bus = o.URLs
 	return s.saveIdentity(*id, pinned.PEM())
 }
@@ -81,9 +84,11 @@ func (s *State) enrollConfig(o EnrollOptions, pinned *bus.Pin) bus.Config {
 		Log:     o.Log,
 		Name:    "muster-agent " + s.AgentID() + " (enrolling)",
 	}
+
 	if pinned.Digest != "" || pinned.Learn {
 		cfg.TLS = pinned.Config()
 	}
+
 	cfg.Login = tokenLogin(o.Token, time.Now)
 	return cfg
 }
@@ -108,12 +113,14 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token {
 		return nil
 	}
+
 	err := errors.New("it is of another organization: to move the machine, stop the agent and empty its state directory")
 	if o.Token.OrgID == s.Identity.OrgID {
 		if err = leaveIfUnknown(ctx, s, o); errors.Is(err, ErrDeleted) {
 			return err
 		}
 	}
+
 	o.Log.Warn("the bus refuses this agent, and the new enrollment token was not used", "error", err)
 	return nil
 }
@@ -123,11 +130,13 @@ func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 func leaveIfUnknown(ctx context.Context, s *State, o EnrollOptions) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*enrollRetry)
 	defer cancel()
+
 	o.again = true
 	err := Enroll(ctx, s, o)
 	if r := (*RefusedError)(nil); !errors.As(err, &r) || !r.deleted {
 		return err
 	}
+
 	return cmp.Or(os.Remove(filepath.Join(s.Dir, identityFile)), ErrDeleted) // see clearFormerIdentity
 }
 
@@ -137,10 +146,12 @@ func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *
 	if err != nil {
 		return nil, fmt.Errorf("declare the queue for the response: %w", err)
 	}
+
 	answers, err := session.Consume(ctx, queue, 8)
 	if err != nil {
 		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
+
 	for {
 		e := wire.Enroll{
 			Name:       o.Name,
@@ -150,17 +161,21 @@ func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *
 			At:         time.Now().UTC(),
 			Again:      o.again,
 		}
+
 		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrollFacts {
 			e.Inventory = facts
 		}
+
 		envelope, err := wire.SignEnroll(o.Token, s.Key, e)
 		if err != nil {
 			return nil, bus.Stop(fmt.Errorf("sign the enrollment: %w", err))
 		}
+
 		if err := session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope); err != nil &&
 			!errors.Is(err, bus.ErrReturned) {
 			return nil, fmt.Errorf("request membership: %w", err)
 		}
+
 		timer := time.NewTimer(jitter(enrollRetry))
 		for waiting := true; waiting; {
 			select {
@@ -175,12 +190,14 @@ func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *
 					timer.Stop()
 					return nil, errors.New("the bus closed the queue for the response")
 				}
+
 				id, err := s.openEnrollAnswer(d.Body, o.Token)
 				if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
 					timer.Stop()
 					_ = d.Ack() // the queue is deleted with this connection
 					return id, err
 				}
+
 				o.Log.Warn("dropped a response to the enrollment", "error", err)
 				_ = d.Ack()
 			}
@@ -201,35 +218,44 @@ func (s *State) openEnrollAnswer(data []byte, token wire.EnrollToken) (*Identity
 	if err != nil {
 		return nil, err
 	}
+
 	if kind == wire.KindIntroduction && token.IsDiscovery() {
 		keys, err := wire.OpenIntroduction(data)
 		if err != nil {
 			return nil, err
 		}
+
 		return nil, &otherKeyError{keys}
 	}
+
 	agent := wire.Agent{Key: s.Key, SealingKeys: s.sealing.private(), Organization: token.Trusted()}
 	if kind == wire.KindRefusal {
 		var r wire.Refusal
 		if _, err := agent.Open(data, kind, &r); err != nil {
 			return nil, err
 		}
+
 		if r.NotYet && !token.IsDiscovery() {
 			return nil, fmt.Errorf("the enrollment has to wait: %s", r.Reason)
 		}
+
 		if r.NotYet {
 			return nil, notYetError(r.Reason)
 		}
+
 		return nil, bus.Stop(&RefusedError{Reason: r.Reason, deleted: r.Deleted})
 	}
+
 	var w wire.Welcome
 	keys, err := agent.Open(data, wire.KindWelcome, &w)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := wire.CheckSealingKey(keys.Sealing); err != nil {
 		return nil, err
 	}
+
 	return &Identity{
 		Agent:        s.AgentID(),
 		Organization: w.Organization,

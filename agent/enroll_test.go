@@ -42,6 +42,7 @@ func openState(t *testing.T, dir string) *State {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
@@ -58,9 +59,11 @@ func TestEnroll(t *testing.T) {
 		Name:  "web1",
 		Facts: Facts(""),
 	}
+
 	if err := Enroll(t.Context(), s, opts); err != nil {
 		t.Fatal(err)
 	}
+
 	want := Identity{
 		Agent:        s.AgentID(),
 		Organization: "Acme",
@@ -73,17 +76,21 @@ func TestEnroll(t *testing.T) {
 		Keys:         wire.OrganizationKeys{Signing: o.Token.Key, Sealing: s.Identity.Keys.Sealing},
 		Bus:          []string{o.URL},
 	}
+
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s = openState(t, dir)
 	got, err := json.Marshal(s.Identity)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if exp, _ := json.Marshal(want); string(got) != string(exp) {
 		t.Errorf("identity %s, want %s", got, exp)
 	}
+
 	// After a crash before the identity was stored, the same agent enrolls again.
 	if err := Enroll(t.Context(), s, opts); err != nil || s.Identity.Agent != want.Agent {
 		t.Errorf("the second enrollment: %v", err)
@@ -99,6 +106,7 @@ func TestEnrollRejectsBusWithoutPinnedCA(t *testing.T) {
 	log := &logBuffer{}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() {
 		done <- Enroll(ctx, s, EnrollOptions{
@@ -107,6 +115,7 @@ func TestEnrollRejectsBusWithoutPinnedCA(t *testing.T) {
 			Token: token,
 		})
 	}()
+
 	poll.Until(t, "the refusal of the bus", func() bool { return log.has("does not present the CA that the token pins") })
 	cancel()
 	if err := <-done; err == nil || s.Identity != nil {
@@ -131,8 +140,10 @@ func TestEnrollmentAnswersAreVerified(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return data
 	}
+
 	for name, c := range map[string]struct {
 		data             []byte
 		welcome, refused bool
@@ -161,14 +172,17 @@ func TestOpenState(t *testing.T) {
 	if _, err := OpenState(dir); !errors.Is(err, ErrInUse) {
 		t.Errorf("two agents on one directory: %v", err)
 	}
+
 	id := s.AgentID()
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	s = openState(t, dir)
 	if s.AgentID() != id {
 		t.Error("the keys changed between two starts")
 	}
+
 	_ = s.Close()
 	for name, data := range map[string]string{
 		keysFile:     `{"ed25519":"AAAA"}`,
@@ -179,25 +193,31 @@ func TestOpenState(t *testing.T) {
 		if err := os.WriteFile(path, []byte(data), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := OpenState(dir); err == nil || !strings.Contains(err.Error(), "enroll this machine again") {
 			t.Errorf("a damaged %s: %v", name, err)
 		}
+
 		if readErr == nil {
 			if err := os.WriteFile(path, old, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	mixed, err := json.Marshal(Identity{Agent: strings.Repeat("0", 32), Keys: agenttest.OrganizationKeys(fakeKey(1))})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, identityFile), mixed, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := OpenState(dir); err == nil || !strings.Contains(err.Error(), "mixes two agents") {
 		t.Errorf("the identity of another agent: %v", err)
 	}
+
 	if _, err := OpenState("/proc/nothing"); err == nil || !strings.Contains(err.Error(), "state directory") {
 		t.Errorf("a directory that cannot be made: %v", err)
 	}
@@ -209,10 +229,12 @@ func TestFacts(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(root, "etc"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	text := "# a comment\nID=debian\nVERSION_ID=\"12\"\nNAME='Debian'\nbroken\n"
 	if err := os.WriteFile(filepath.Join(root, "etc", "os-release"), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	f := Facts(root)
 	if f["os"] != "debian" || f["osVersion"] != "12" || f["hostname"] == "" ||
 		f["kernel"] == "" || f["architecture"] == "" {
@@ -231,34 +253,43 @@ func TestLostIdentityMakesNewAgent(t *testing.T) {
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		s = openState(t, dir)
 		return s.AgentID()
 	}
+
 	if reopen() != first {
 		t.Error("an interrupted enrollment continued with other keys")
 	}
+
 	if err := s.saveIdentity(Identity{Agent: first, Keys: agenttest.OrganizationKeys(fakeKey(1))},
 		[]byte("ca")); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range map[string]string{"journal": "what was done\n", "contents/files": "x"} {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if reopen() != first {
 		t.Error("a member has other keys")
 	}
+
 	if err := os.Remove(filepath.Join(dir, identityFile)); err != nil {
 		t.Fatal(err)
 	}
+
 	if reopen() == first || s.Identity != nil {
 		t.Error("a machine that has to enroll again keeps its keys")
 	}
+
 	for _, name := range []string{"journal", "expected.json", caFile} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !os.IsNotExist(err) {
 			t.Errorf("%s of the earlier membership is kept: %v", name, err)

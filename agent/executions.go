@@ -15,6 +15,7 @@ func newExecutions(a *Agent) *once.Runner {
 	if programs, ok := a.collections.Get("executables").(once.Programs); ok {
 		executors[wire.ExecuteCommand] = once.Commands{Programs: programs}
 	}
+
 	return once.New(once.Options{
 		Log:       a.log,
 		Dir:       filepath.Join(a.stateDir, "executions"),

@@ -24,11 +24,13 @@ func TestSignedCommandsAreRefusedWithoutPermission(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { _ = a.Close() })
 		offer := wire.Execution{ID: "A1", Kind: c.kind, Payload: json.RawMessage(`{"argv": ["id"]}`)}
 		if err := a.Deliver(s.sign(wire.KindExecution, s.org, offer)); err != nil {
 			t.Fatal(err)
 		}
+
 		if got, _ := (<-a.executions.Messages()).Body.(wire.ExecutionResult); !strings.Contains(got.Failure, want) {
 			t.Errorf("got %+v, want a refusal with %q", got, want)
 		}

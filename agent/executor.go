@@ -32,6 +32,7 @@ func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 	if err := a.recoverTrial(ctx); err != nil {
 		return err
 	}
+
 	for {
 		if p, ok := a.journal.Next(); ok && ctx.Err() == nil {
 			err := a.execute(ctx, p, holding)
@@ -40,8 +41,10 @@ func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 			} else if err != nil {
 				return err
 			}
+
 			continue
 		}
+
 		holding()
 		if !a.enforce(ctx) {
 			return nil
@@ -82,13 +85,16 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	if err := ex.load(ctx, holding); err != nil {
 		return err
 	}
+
 	ex.expired = len(p.Ended) == 0 && p.Begun == nil && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
 	release := a.holdChecks(ex.steps)
 	defer release(-1, true)
+
 	holding()
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
 	defer a.causes.Working()()
 	defer ex.reportProgress(ctx)()
+
 	ex.recordOriginals(ctx, p)
 	log := a.log.With("order", p.Order.ID, "change", p.Order.ChangeNum)
 	for i := range p.Order.Steps() {
@@ -97,32 +103,39 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 			if ctx.Err() != nil {
 				return errStopping
 			}
+
 			var err error
 			if r, err = ex.runStep(ctx, i); err != nil {
 				return err
 			}
 		}
+
 		ex.record(r)
 		if ex.steps == nil {
 			continue
 		}
+
 		if ex.trial == nil && !ex.steps[i].awaitsSuccessor() {
 			if err := a.updateWatch(ctx, ex.steps[i], r.Status); err != nil {
 				return err
 			}
+
 			release(i, r.Changed || r.Status == wire.StatusError)
 		}
+
 		s := ex.steps[i]
 		if r.Changed || r.Status == wire.StatusError {
 			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource,
 				"status", r.Status, "changed", r.Changed)
 		}
 	}
+
 	if ex.trial != nil {
 		if err := ex.endTrial(ctx); err != nil {
 			return err
 		}
 	}
+
 	return ex.finish(ctx)
 }
 
@@ -138,15 +151,18 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 			ex.closed = err.Error()
 			return nil
 		}
+
 		if len(missing) == 0 {
 			ex.steps = steps
 			ex.addCommands()
 			return nil
 		}
+
 		ex.closed = a.contents.closedFor(ex.order.ID)
 		if ex.closed != "" || a.journal.Canceled(ex.order.ID) {
 			return nil
 		}
+
 		holding() // nothing of the order has begun
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: ex.order.ID, Missing: missing})
 		timer := time.NewTimer(jitter(wait))
@@ -169,24 +185,29 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	for _, c := range catalogs {
 		names = append(names, c.Digest)
 	}
+
 	missing = a.contents.missing(names)
 	if len(missing) > 0 {
 		return nil, missing, nil
 	}
+
 	if steps, err = a.readCatalogs(catalogs); err != nil {
 		return nil, nil, err
 	}
+
 	names = names[:0]
 	for _, s := range steps {
 		if err := a.access.check(s.Step); err != nil { // nothing of the order runs
 			return nil, nil, err
 		}
+
 		if s.Content != "" {
 			names = append(names, s.Content)
 		} else if binary := a.neededBinary(s); binary != "" {
 			names = append(names, binary)
 		}
 	}
+
 	return steps, a.contents.missing(names), nil
 }
 
@@ -198,21 +219,26 @@ func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		steps := make([]wire.Step, 0, c.Steps)
 		if err := jsonv2.Unmarshal(data, &steps); err != nil {
 			return nil, fmt.Errorf("the steps cannot be read: %w", err)
 		}
+
 		if len(steps) != c.Steps {
 			return nil, fmt.Errorf("a catalog has %d steps instead of %d", len(steps), c.Steps)
 		}
+
 		first := len(out)
 		for _, s := range steps {
 			if s.Content != "" {
 				s.Want = withDigest(s.Want, s.Content)
 			}
+
 			out = append(out, step{Step: s, num: len(out), first: first})
 		}
 	}
+
 	return out, nil
 }
 
@@ -222,6 +248,7 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 	if rest := strings.TrimSpace(string(want)); len(rest) > 2 {
 		return json.RawMessage(field + "," + rest[1:])
 	}
+
 	return json.RawMessage(field + "}")
 }
 
@@ -236,17 +263,20 @@ func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 			held[i] = w
 		}
 	}
+
 	one := func(i int, check bool) {
 		if w := held[i]; w != nil {
 			w.release(steps[i].Resource, check)
 			held[i] = nil
 		}
 	}
+
 	return func(i int, check bool) {
 		if i >= 0 {
 			one(i, check)
 			return
 		}
+
 		for i := range steps {
 			one(i, check)
 		}
@@ -287,6 +317,7 @@ const maxDetails = 512 << 10
 func (ex *execution) result() wire.Result {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
+
 	r := wire.Result{Agent: ex.a.identity.Agent, Order: ex.order.ID, At: time.Now().UTC()}
 	outcomes := make([]byte, len(ex.results))
 	size := 0
@@ -295,12 +326,15 @@ func (ex *execution) result() wire.Result {
 		if (s.Error == "" && len(s.Output) == 0) || s.Status == wire.StatusSkipped {
 			continue
 		}
+
 		size += len(s.Output)
 		if size > maxDetails {
 			s.Output = nil
 		}
+
 		r.Details = append(r.Details, s)
 	}
+
 	r.Outcomes = string(outcomes)
 	r.Times = ex.times
 	return r
@@ -319,10 +353,12 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 					r.Times = nil
 					r.Details = slices.DeleteFunc(r.Details, func(d wire.StepResult) bool { return d.Step >= final })
 				}
+
 				ex.a.outbox.setProgress(&r)
 			}
 		}
 	})
+
 	return func() {
 		cancel()
 		wg.Wait()
@@ -335,13 +371,16 @@ func (ex *execution) finish(ctx context.Context) error {
 	if a.inventory != nil {
 		a.inventory.Refresh() // the order may have changed packages or plugins
 	}
+
 	if err := ex.saveOriginals(ctx); err != nil {
 		return err
 	}
+
 	a.store.keepCatalogs(ex.order.Catalogs)
 	if err := a.retryWrite(ctx, a.store.save); err != nil {
 		return err
 	}
+
 	err := a.retryWrite(ctx, func() error {
 		_, err := a.journal.Finish(ex.result())
 		return err
@@ -349,12 +388,14 @@ func (ex *execution) finish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	a.outbox.setProgress(nil)
 	if _, more := a.journal.Next(); !more {
 		if err := a.contents.collect(a.store.references()); err != nil {
 			a.log.Warn("could not delete old contents", "error", err)
 		}
 	}
+
 	return nil
 }
 
@@ -365,11 +406,13 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	if ex.begun != nil && ex.begun.Step == num {
 		begun = ex.begun
 	}
+
 	r := wire.StepResult{Step: num, Status: wire.StatusOK}
 	if ex.steps == nil {
 		ex.skip(begun, &r)
 		return r, nil
 	}
+
 	s := ex.steps[num]
 	if !ex.skip(begun, &r) {
 		unlock, err := ex.a.locks.lock(ctx, journal.Key(s.Collection, s.Resource))
@@ -377,20 +420,25 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 			return r, errStopping
 		}
 		defer unlock()
+
 		started := ex.a.clock.now()
 		if err := ex.guardedOutcome(ctx, s, begun, &r); err != nil {
 			return r, err
 		}
+
 		ex.recordTime(r, started)
 	}
+
 	debt := ex.restartDebt(s, r.Status)
 	if debt == nil && begun == nil && !r.Changed && !isPatchStep(s.Step) &&
 		(r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
 		return r, nil
 	}
+
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return r, err
 	}
+
 	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt, notifiedBy(s, r)...) })
 }
 
@@ -416,6 +464,7 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	default:
 		return false
 	}
+
 	return true
 }
 
@@ -424,17 +473,21 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	if s.Verb == wire.VerbForget || (s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles)) {
 		return nil
 	}
+
 	if s.Verb == wire.VerbUpgrade {
 		return ex.upgrade(ctx, s, begun != nil, r)
 	}
+
 	if isPatchStep(s.Step) {
 		return ex.patchOutcome(ctx, s, begun, r)
 	}
+
 	c, err := ex.a.collection(s.Collection)
 	if err != nil {
 		fail(r, err)
 		return nil
 	}
+
 	call := ex.caller(c, s)
 	switch {
 	case ex.a.journal.Canceled(ex.order.ID):
@@ -447,6 +500,7 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	case s.Verb == wire.VerbAct:
 		return ex.act(ctx, call, s, begun, r)
 	}
+
 	fail(r, fmt.Errorf("this agent does not know the verb %q; update it", s.Verb))
 	return nil
 }
@@ -457,15 +511,18 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 	if s.Handles != "" {
 		return ex.a.settleNotification(s, status)
 	}
+
 	if len(s.Restart) == 0 && (s.Collection != servicesCollection || s.Action != "" || s.Verb == wire.VerbForget) {
 		return nil
 	}
+
 	key := journal.Key(s.Collection, s.Resource)
 	ok := status == wire.StatusOK
 	due := ex.a.journal.RestartDue(key)
 	if (ok && due) || (!ok && !due && ex.dependencyChanged(s)) {
 		return &journal.RestartDebt{Key: key, Due: !due}
 	}
+
 	return nil
 }
 
@@ -481,20 +538,24 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
 		return nil
 	}
+
 	if status == wire.StatusOK && s.Monitor != nil {
 		a.enforcer.rearm(journal.Key(s.Collection, s.Resource))
 	}
+
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
 	case forget || (s.Monitor != nil && !*s.Monitor):
 		if a.store.remove(s.Collection, s.Resource) {
 			w.idsChanged()
 		}
+
 		return a.retryWrite(ctx, func() error { return a.journal.Forget(s.Collection, s.Resource) })
 	case status == wire.StatusOK && s.Monitor != nil && s.Verb == wire.VerbApply && len(s.Want) > 0:
 		want := s.Want
 		if len(s.Watch) > 0 {
 			want = s.Watch
 		}
+
 		if a.store.put(expectation{
 			Collection: s.Collection,
 			Resource:   s.Resource,
@@ -505,6 +566,7 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 			w.idsChanged()
 		}
 	}
+
 	return nil
 }
 
@@ -525,5 +587,6 @@ func asJSON(v any, r *wire.StepResult) json.RawMessage {
 		fail(r, fmt.Errorf("the output cannot be written as JSON: %w", err))
 		return nil
 	}
+
 	return data
 }

@@ -22,12 +22,15 @@ func TestStepsRunInOrder(t *testing.T) {
 			t.Errorf("step %d: %+v", i, out[i])
 		}
 	}
+
 	if !out[0].Changed || out[1].Changed || !out[2].Changed {
 		t.Error("changed is wrong: only the first apply and the action changed something")
 	}
+
 	if !strings.Contains(string(out[2].Output), "did /run") {
 		t.Errorf("output %s", out[2].Output)
 	}
+
 	if r := s.publisher.results()[0]; r.Outcomes != "coc" || r.Agent != s.id.Agent ||
 		r.At.IsZero() || len(r.Details) != 1 {
 		t.Errorf("%+v", r)
@@ -41,8 +44,10 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 		if call == "apply" && id == "/panics" {
 			panic("boom")
 		}
+
 		return nil
 	}
+
 	s.start()
 	broken := apply("files", "/b", "1")
 	broken.Fail = "line 3, column 4: the value x is missing"
@@ -54,6 +59,7 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 		{apply("files", "/panics", "1"), "bug in the agent's collection files: boom"},
 		{apply("nothing", "/b", "1"), `no collection "nothing"; it has: files, services`},
 	}
+
 	for i, c := range cases {
 		o := s.order(i+1, apply("files", "/a", "1"), c.step, apply("files", "/after", "1"), act("files", "/run", "run"))
 		s.send(o)
@@ -61,10 +67,12 @@ func TestStepsAreSkippedAfterFailure(t *testing.T) {
 		if out[0].Status != wire.StatusOK || out[1].Status != wire.StatusError || !strings.Contains(out[1].Error, c.text) {
 			t.Errorf("%s: %+v", c.text, out[1])
 		}
+
 		if out[2].Status != wire.StatusSkipped || out[3].Status != wire.StatusSkipped {
 			t.Errorf("%s: the rest was not skipped: %+v %+v", c.text, out[2], out[3])
 		}
 	}
+
 	if s.files.values["/after"] != "" || len(s.files.acts) != 0 {
 		t.Error("a skipped step was done")
 	}
@@ -84,8 +92,10 @@ func testStepTimesOut(t *testing.T) {
 			<-time.After(20 * time.Millisecond)
 			return errFake
 		}
+
 		return nil
 	}
+
 	s.send(s.order(1, apply("files", "/slow", "1")))
 	if out := s.outcome("order-1"); !strings.Contains(out[0].Error, "not finished within 1ms") {
 		t.Errorf("%+v", out[0])
@@ -101,14 +111,17 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 			Verb:       wire.VerbApply,
 			Want:       json.RawMessage(`{"running":true}`),
 		}
+
 		st.Restart = []int{0, 1}
 		return st
 	}
+
 	type world struct {
 		running, changes bool
 		want             string
 		restarts         int
 	}
+
 	for name, w := range map[string]world{
 		"runs and a file changed": {true, true, `{"running":true}`, 1},
 		"runs, nothing changed":   {true, false, `{"running":true}`, 0},
@@ -124,6 +137,7 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 			if w.changes {
 				s.files.values["/b"] = "0"
 			}
+
 			s.start()
 			st := service()
 			st.Want = json.RawMessage(w.want)
@@ -132,6 +146,7 @@ func TestServiceRestartsWhenFileChanged(t *testing.T) {
 			if n := s.services.actCount("restart nginx"); n != w.restarts {
 				t.Errorf("%d restarts, want %d", n, w.restarts)
 			}
+
 			if out[2].Changed != (w.restarts > 0) {
 				t.Errorf("changed: %+v", out[2])
 			}
@@ -153,18 +168,21 @@ func TestRestartStaysDueAfterFailedChange(t *testing.T) {
 		Want:       json.RawMessage(`{"running":true}`),
 		Restart:    []int{0},
 	}
+
 	failing := apply("files", "/b", "1")
 	failing.Fail = "no"
 	s.send(s.order(1, apply("files", "/a", "1"), failing, service))
 	if out := s.outcome("order-1"); out[2].Status != wire.StatusSkipped {
 		t.Fatalf("%+v", out)
 	}
+
 	s.stop()
 	s.start()
 	for n := 2; n <= 3; n++ {
 		s.send(s.order(n, apply("files", "/a", "1"), apply("files", "/b", "1"), service))
 		s.outcome(s.order(n).ID)
 	}
+
 	if n := s.services.actCount("restart nginx"); n != 1 {
 		t.Errorf("%d restarts, want 1", n)
 	}
@@ -212,12 +230,14 @@ func TestInvalidMessagesAreDropped(t *testing.T) {
 			t.Errorf("%s: it should be dropped and acknowledged, not %v", name, err)
 		}
 	}
+
 	o := s.order(11, apply("files", "/end", "1"))
 	s.send(o)
 	s.outcome(o.ID)
 	if got := len(s.files.applies) - before; got != 1 || len(s.files.acts) != 0 {
 		t.Errorf("something was done: %v %v", s.files.applies, s.files.acts)
 	}
+
 	for _, r := range s.publisher.results() {
 		if r.Order != "order-5" && r.Order != "order-11" {
 			t.Errorf("something was answered: %+v", r)
@@ -273,6 +293,7 @@ func TestRepeatedOrderResendsResult(t *testing.T) {
 		string(again[1].Output) != string(out[1].Output) {
 		t.Errorf("the result changed: %+v, was %+v", again[1], out[1])
 	}
+
 	if n != 1 || s.files.actCount("run /x") != 1 {
 		t.Errorf("%d results, %d runs", n, s.files.actCount("run /x"))
 	}
@@ -299,6 +320,7 @@ func TestMissingContentsAreRequested(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	requested := func(want wire.Missing) {
 		t.Helper()
 		poll.Until(t, "a request", func() bool {
@@ -306,6 +328,7 @@ func TestMissingContentsAreRequested(t *testing.T) {
 			return f != nil && f.Order == o.ID && len(f.Missing) == 1 && f.Missing[0] == want
 		})
 	}
+
 	requested(wire.Missing{Digest: catalog.Digest})
 	forged := catalog
 	forged.Data = []byte(strings.Replace(string(catalog.Data), "/a", "/b", 1))
@@ -322,10 +345,12 @@ func TestMissingContentsAreRequested(t *testing.T) {
 	if n := len(s.files.applies); n != 0 {
 		t.Errorf("%d steps ran before everything was there", n)
 	}
+
 	answer(wire.Contents{Contents: []wire.Content{second}})
 	if out := s.outcome(o.ID); out[0].Status != wire.StatusOK || !out[0].Changed {
 		t.Errorf("%+v", out)
 	}
+
 	if got, err := s.agent.contents.get(catalog.Digest); err != nil || len(got) == 0 {
 		t.Errorf("the catalog was not kept: %v", err)
 	}
@@ -343,9 +368,11 @@ func TestClosedOrderEnds(t *testing.T) {
 	if err := s.agent.Deliver(s.sign(wire.KindContents, s.org, c)); err != nil {
 		t.Fatal(err)
 	}
+
 	if out := s.outcome(o.ID); out[0].Error != c.Closed || out[1].Status != wire.StatusSkipped {
 		t.Errorf("%+v", out)
 	}
+
 	s.send(s.order(2, apply("files", "/a", "1")))
 	if out := s.outcome("order-2"); out[0].Status != wire.StatusOK {
 		t.Errorf("the next order: %+v", out)

@@ -18,20 +18,25 @@ func Facts(root string) map[string]string {
 	if name, err := os.Hostname(); err == nil {
 		f["hostname"] = name
 	}
+
 	if data, err := os.ReadFile("/proc/sys/kernel/osrelease"); err == nil {
 		f["kernel"] = strings.TrimSpace(string(data))
 	}
+
 	if release := osrelease.Read(root); release["ID"] != "" {
 		f["os"] = release["ID"]
 		f["osVersion"] = release["VERSION_ID"]
 	}
+
 	if id, err := readMachineID(root + "/etc/machine-id"); err == nil && id != "" {
 		// machine-id(5) asks not to expose the id itself
 		f["machineId"] = fmt.Sprintf("%.16x", sha256.Sum256([]byte("muster "+id)))
 	}
+
 	for name, addr := range addresses(net.Interfaces) {
 		f["ip."+name] = addr
 	}
+
 	return f
 }
 
@@ -43,14 +48,17 @@ func addresses(interfaces func() ([]net.Interface, error)) map[string]string {
 	if err != nil {
 		return out // optional
 	}
+
 	for _, i := range list {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 {
 			continue
 		}
+
 		addrs, err := i.Addrs()
 		if err != nil {
 			continue
 		}
+
 		for _, a := range addrs {
 			if n, ok := a.(*net.IPNet); ok && n.IP.To4() != nil {
 				out[i.Name] = n.IP.String()
@@ -58,5 +66,6 @@ func addresses(interfaces func() ([]net.Interface, error)) map[string]string {
 			}
 		}
 	}
+
 	return out
 }

@@ -65,12 +65,14 @@ func (c *FakeCollection) enter(call, id string) (leave func(), err error) {
 		defer c.mu.Unlock()
 		c.active[id]--
 	}
+
 	if hook != nil {
 		if err := hook(call, id); err != nil {
 			leave()
 			return nil, err
 		}
 	}
+
 	return leave, nil
 }
 
@@ -80,6 +82,7 @@ func (c *FakeCollection) Read(_ context.Context, id string) (resource.State, err
 		return nil, err
 	}
 	defer leave()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return resource.State{"value": c.values[id], "running": c.running[id]}, nil
@@ -92,17 +95,21 @@ func (c *FakeCollection) diff(id string, want json.RawMessage) (d resource.Diff,
 	if err := json.Unmarshal(want, &w); err != nil {
 		return d, "", err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if w.Value == nil {
 		return d, c.values[id], nil
 	}
+
 	if c.values[id] != *w.Value {
 		d.Add("value", *w.Value, c.values[id])
 		if strings.HasPrefix(c.values[id], "transitional") {
 			d.Settle = time.Minute
 		}
 	}
+
 	return d, *w.Value, nil
 }
 
@@ -112,6 +119,7 @@ func (c *FakeCollection) Check(_ context.Context, id string, want json.RawMessag
 		return resource.Diff{}, err
 	}
 	defer leave()
+
 	c.mu.Lock()
 	c.checks++
 	c.mu.Unlock()
@@ -125,10 +133,12 @@ func (c *FakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 		return resource.Diff{}, err
 	}
 	defer leave()
+
 	d, value, err := c.diff(id, want)
 	if err != nil {
 		return d, err
 	}
+
 	c.set(id, value)
 	c.mu.Lock()
 	c.applies = append(c.applies, id+"="+value)
@@ -142,12 +152,14 @@ func (c *FakeCollection) Act(_ context.Context, id string, a resource.Action) (r
 		return resource.Output{ExitCode: 1}, err
 	}
 	defer leave()
+
 	c.mu.Lock()
 	c.acts = append(c.acts, a.Verb+" "+id)
 	c.mu.Unlock()
 	if err := c.after("acted", id); err != nil {
 		return resource.Output{ExitCode: 3, Stderr: "no"}, err
 	}
+
 	return resource.Output{Stdout: "did " + id}, nil
 }
 
@@ -158,6 +170,7 @@ func (c *FakeCollection) after(call, id string) error {
 	if hook == nil {
 		return nil
 	}
+
 	return hook(call, id)
 }
 
@@ -165,6 +178,7 @@ func (c *FakeCollection) Done(_ context.Context, id string, a resource.Action, s
 	if c.done == nil {
 		return false, resource.ErrOutcomeUnknown
 	}
+
 	return c.done(id, a, started)
 }
 
@@ -174,6 +188,7 @@ func (c *FakeCollection) Watch(ctx context.Context, ids []string, changed func(i
 		c.mu.Unlock()
 		return err
 	}
+
 	c.changed = changed
 	c.watching = ids
 	c.mu.Unlock()
@@ -196,12 +211,14 @@ func (c *FakeCollection) set(id, value string) {
 func (c *FakeCollection) actCount(what string) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	n := 0
 	for _, a := range c.acts {
 		if a == what {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -228,9 +245,11 @@ type message struct {
 func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.fail != nil {
 		return l.fail
 	}
+
 	m := message{at: time.Now()}
 	var err error
 	switch kind {
@@ -251,9 +270,11 @@ func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []
 	default:
 		err = fmt.Errorf("kind %s", kind)
 	}
+
 	if err != nil {
 		l.t.Errorf("the agent published an invalid message: %v", err)
 	}
+
 	l.all = append(l.all, m)
 	return nil
 }
@@ -262,12 +283,14 @@ func (l *FakePublisher) Publish(ctx context.Context, kind wire.Kind, envelope []
 func (l *FakePublisher) results() []wire.Result {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []wire.Result
 	for _, m := range l.all {
 		if m.result != nil && m.result.Sequence > 0 {
 			out = append(out, *m.result)
 		}
 	}
+
 	return out
 }
 
@@ -280,6 +303,7 @@ func (l *FakePublisher) lastFetch() (f *wire.Fetch) {
 			f = m.fetch
 		}
 	}
+
 	return f
 }
 
@@ -287,12 +311,14 @@ func (l *FakePublisher) lastFetch() (f *wire.Fetch) {
 func (l *FakePublisher) syncStates() []wire.SyncState {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []wire.SyncState
 	for _, m := range l.all {
 		if m.syncState != nil {
 			out = append(out, *m.syncState)
 		}
 	}
+
 	return out
 }
 
@@ -300,12 +326,14 @@ func (l *FakePublisher) syncStates() []wire.SyncState {
 func (l *FakePublisher) answers(ask string) []wire.SealedAnswer {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []wire.SealedAnswer
 	for _, m := range l.all {
 		if m.sealed != nil && m.sealed.Query == ask {
 			out = append(out, *m.sealed)
 		}
 	}
+
 	return out
 }
 
@@ -313,6 +341,7 @@ func (l *FakePublisher) answers(ask string) []wire.SealedAnswer {
 func (l *FakePublisher) alerts() []message {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	var out []message
 	seen := map[uint64]bool{}
 	for _, m := range l.all {
@@ -321,6 +350,7 @@ func (l *FakePublisher) alerts() []message {
 			out = append(out, m)
 		}
 	}
+
 	return out
 }
 
@@ -358,9 +388,11 @@ func newTestAgent(t *testing.T) *testAgent {
 		Host:         "h",
 		Keys:         agenttest.OrganizationKeys(s.org),
 	}
+
 	if err := (sealingKeys{Current: s.key.Seed(), Created: time.Now()}).write(s.dir); err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -395,6 +427,7 @@ func (s *testAgent) tryStart() error {
 	if err != nil {
 		return err
 	}
+
 	s.agent = a
 	s.publisher = &FakePublisher{t: s.t, keys: s.keysOf(s.org)}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -412,6 +445,7 @@ func (s *testAgent) tryStart() error {
 			_ = a.Close()
 		})
 	}
+
 	s.t.Cleanup(s.stop)
 	return nil
 }
@@ -423,6 +457,7 @@ func (s *testAgent) order(n int, steps ...wire.Step) wire.Order {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	now := time.Now()
 	c := wire.WholeContent(data)
 	return wire.Order{
@@ -451,6 +486,7 @@ func (s *testAgent) sign(kind wire.Kind, key ed25519.PrivateKey, body any) []byt
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return data
 }
 
@@ -478,12 +514,15 @@ func (s *testAgent) outcome(id string) map[int]wire.StepResult {
 			if r.Order != id {
 				continue
 			}
+
 			for _, step := range r.StepResults() {
 				out[step.Step] = step
 			}
 		}
+
 		return len(out) > 0
 	})
+
 	return out
 }
 
@@ -495,6 +534,7 @@ func (s *testAgent) sequence(id string) uint64 {
 			return r.Sequence
 		}
 	}
+
 	return 0
 }
 
@@ -503,6 +543,7 @@ func apply(collection, id, value string) wire.Step {
 	if err != nil {
 		panic(err)
 	}
+
 	return wire.Step{Collection: collection, Resource: id, Verb: wire.VerbApply, Want: want}
 }
 

@@ -23,10 +23,12 @@ func FollowToken(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token || o.Token.CA == pinnedDigest(s.Dir, *s.Identity) {
 		return nil
 	}
+
 	err := followToken(ctx, s, o)
 	if errors.Is(err, ErrNewCA) || errors.Is(err, ErrDeleted) {
 		return err
 	}
+
 	o.Log.Warn("the agent does not trust the bus, and the new enrollment token was not used", "error", err)
 	return nil
 }
@@ -37,6 +39,7 @@ func followToken(ctx context.Context, s *State, o EnrollOptions) error {
 			"stop the agent, delete %s, and paste the line from: %s",
 			filepath.Join(s.Dir, identityFile), s.Identity.reenrollCommand())
 	}
+
 	pinned := &bus.Pin{Digest: o.Token.CA}
 	cfg := bus.Config{
 		URLs:    o.URLs,
@@ -45,28 +48,35 @@ func followToken(ctx context.Context, s *State, o EnrollOptions) error {
 		Login:   tokenLogin(o.Token, time.Now),
 		Name:    "muster-agent " + s.AgentID() + " (new token)",
 	}
+
 	if o.Token.CA != "" {
 		cfg.TLS = pinned.Config()
 	}
+
 	conn, err := bus.New(cfg)
 	if err != nil {
 		return err
 	}
+
 	session, err := conn.Dial(ctx)
 	if err != nil {
 		return err
 	}
+
 	_ = session.Close() // the login was the test
 	if o.Token.OrgID != s.Identity.OrgID {
 		return leaveIfUnknown(ctx, s, o)
 	}
+
 	id, err := ReadIdentity(s.Dir) // the running agent may have changed it
 	if id == nil {
 		return cmp.Or(err, ErrDeleted)
 	}
+
 	id.PinnedCA = false // unless there is a CA to save
 	if err := s.saveIdentity(*id, pinned.PEM()); err != nil {
 		return err
 	}
+
 	return ErrNewCA
 }

@@ -26,6 +26,7 @@ func (r *editRig) uninstallTemplate(purge bool) {
 		return orchestrate.UninstallApplication(tx, r.w.Org, r.w.HostID, "two",
 			orchestrate.Trigger{Handlers: true, Purge: purge})
 	})
+
 	r.work()
 }
 
@@ -60,6 +61,7 @@ func TestAbsentFilesAndDirectoriesGoAndComeBack(t *testing.T) {
 		if !strings.Contains(r.log.String(), "it is not empty") {
 			t.Errorf("a directory with content is not refused:\n%s", &r.log)
 		}
+
 		r.uninstallTemplate(false)
 		for _, name := range []string{"/old", "/old/in"} {
 			if info, err := os.Stat(r.root + name); err != nil || info.Mode().Perm() != 0o750 || !maps.Equal(before, r.facts()) {
@@ -140,14 +142,17 @@ func TestDryRunRunsOnlyChecksThatTheMachineHas(t *testing.T) {
 				Verb:       wire.VerbApply,
 				Want:       []byte(want),
 			}})
+
 			r.w.Must(err)
 			return out[0]
 		}
+
 		for old, new := range map[string]string{"test -e": "test -f", `"DB"`: `"ENV"`} {
 			if p := predict(old, new); !strings.HasPrefix(p.Detail, "not checked") {
 				t.Errorf("with %s: %s", new, model.ToJSON(p))
 			}
 		}
+
 		r.expectFacts("!/checked")
 		if p := predict("", ""); p.Effect != "unchanged" {
 			t.Errorf("got %s", model.ToJSON(p))
@@ -168,6 +173,7 @@ func TestHandlersFollowTreesAndEntriesOnlyWhenTheyChange(t *testing.T) {
 			r.w.Do(r.w.PutTree(id, pairs...))
 			r.work()
 		}
+
 		upload("a", "1", "in/b", "1")
 		r.w.Do(r.w.Install(r.w.HostID, "two"))
 		r.work()

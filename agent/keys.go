@@ -39,6 +39,7 @@ func readSealingKeys(dir string) sealingKeys {
 	if err == nil && json.Unmarshal(data, &k) == nil && len(k.Current) == x25519KeySize {
 		return k
 	}
+
 	return sealingKeys{}.next(0)
 }
 
@@ -59,6 +60,7 @@ func (k sealingKeys) private() (keys []*ecdh.PrivateKey) {
 			keys = append(keys, key)
 		}
 	}
+
 	return keys
 }
 
@@ -69,9 +71,11 @@ func (k sealingKeys) write(dir string) error {
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(dir, sealingFile), data)
 	}
+
 	if err != nil {
 		return fmt.Errorf("store the agent's sealing key: %w", err)
 	}
+
 	return nil
 }
 
@@ -101,6 +105,7 @@ func openKeyring(log *slog.Logger, dir string, id Identity, first ed25519.Privat
 	} else if err != nil {
 		return nil, err
 	}
+
 	sealing := readSealingKeys(dir)
 	return &keyring{
 		log:      log,
@@ -135,16 +140,20 @@ func (k *keyring) open(envelope []byte, kind wire.Kind, into any) error {
 	if err != nil {
 		return err
 	}
+
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if keys.Equal(k.identity.Keys) || keys.Generation < k.identity.Keys.Generation {
 		return nil
 	}
+
 	k.identity.Keys = keys
 	k.log.Info("the organization has new keys", "generation", keys.Generation)
 	if err := writeIdentity(k.dir, k.identity); err != nil {
 		k.log.Warn("the new keys of the organization are not stored", "error", err)
 	}
+
 	wakeUp(k.changed)
 	return nil
 }
@@ -153,10 +162,12 @@ func (k *keyring) open(envelope []byte, kind wire.Kind, into any) error {
 func (k *keyring) status() wire.KeyStatus {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	// The clock may have been ahead.
 	if k.sealing.Previous == nil && time.Since(k.sealing.Created).Abs() >= sealingKeyLifetime {
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
+
 	return wire.KeyStatus{
 		Organization: k.identity.Keys,
 		Unconfirmed:  k.sealing.Previous != nil,
@@ -170,17 +181,20 @@ func (k *keyring) status() wire.KeyStatus {
 func (k *keyring) follow(answer wire.KeyAnswer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	k.confirm(answer.SealingKey)
 	if answer.Replace.Equal(k.key.Public()) {
 		if err := k.replaceKeys(); err != nil {
 			k.log.Warn("the agent keeps its signing key", "error", err)
 		}
 	}
+
 	if answer.OldCA != "" && answer.OldCA == k.ca {
 		if err := replaceCA(k.dir, answer.NewCA); err != nil {
 			k.log.Warn("the agent keeps the old CA of the bus", "error", err)
 			return
 		}
+
 		k.ca = pinnedDigest(k.dir, k.identity)
 		k.log.Info("the bus has a new CA", "ca", k.ca)
 		wakeUp(k.changed)
@@ -194,15 +208,18 @@ func (k *keyring) replaceKeys() error {
 	if err != nil {
 		return fmt.Errorf("generate a signing key: %w", err)
 	}
+
 	next := keys{Ed25519: k.signing.Ed25519, Current: key.Seed(), Chain: k.signing.Chain.Extend(k.key, public)}
 	if err := next.write(k.dir); err != nil {
 		return err
 	}
+
 	k.signing = next
 	k.key = key
 	if k.sealing.Previous == nil { // otherwise the current one is new
 		k.use(k.sealing.next(k.sealing.Serial + 1))
 	}
+
 	k.log.Info("the agent has new keys")
 	wakeUp(k.changed)
 	return nil

@@ -20,6 +20,7 @@ func (s *testAgent) reopenKeyring() *keyring {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return k
 }
 
@@ -40,6 +41,7 @@ func TestSealingKeyIsReplacedAfter30DaysAndKeptUntilConfirmed(t *testing.T) {
 		if now := k.status(); now.Unconfirmed || !bytes.Equal(now.Sealing.Public, first.Public) {
 			t.Fatalf("the key was replaced early: %+v", now)
 		}
+
 		time.Sleep(time.Second)
 		second := k.status().Sealing
 		time.Sleep(2 * sealingKeyLifetime)
@@ -49,6 +51,7 @@ func TestSealingKeyIsReplacedAfter30DaysAndKeptUntilConfirmed(t *testing.T) {
 			!s.opens(k, first) || !s.opens(k, second) {
 			t.Fatalf("before the confirmation both keys must work: %+v", now)
 		}
+
 		k.confirm(second)
 		k = s.reopenKeyring()
 		if s.opens(k, first) || !s.opens(k, second) {
@@ -63,6 +66,7 @@ func TestLostSealingKeyIsReplacedAboveTheRecordedSerial(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(s.dir, sealingFile), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s.reopenKeyring().confirm(wire.SealingKey{Public: []byte("lost"), Serial: 7})
 	if now := s.reopenKeyring().status(); now.Sealing.Serial != 8 || !now.Unconfirmed {
 		t.Errorf("%+v", now)
@@ -79,13 +83,16 @@ func TestSigningKeyIsReplacedOnceAndOnlyIfItIsStored(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(obstacle, "full"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	k.follow(request)
 	if !k.current().Key.Equal(s.key) {
 		t.Fatal("the agent uses a key that it would lose in a crash")
 	}
+
 	if err := os.RemoveAll(obstacle); err != nil {
 		t.Fatal(err)
 	}
+
 	k.follow(request)
 	second := k.current().Key
 	k = s.reopenKeyring()
@@ -93,13 +100,16 @@ func TestSigningKeyIsReplacedOnceAndOnlyIfItIsStored(t *testing.T) {
 	if second.Equal(s.key) || !k.current().Key.Equal(second) {
 		t.Error("after a restart and a replayed request, the agent must have the second key")
 	}
+
 	if now := k.status(); !now.Unconfirmed || now.Sealing.Serial != request.Serial+1 {
 		t.Errorf("the sealing key was not replaced: %+v", now)
 	}
+
 	reply, err := k.seal(wire.KindResult, wire.Result{})
 	if err == nil {
 		err = agenttest.KeysFor(s.org, first, nil).Open(reply, wire.KindResult, &wire.Result{})
 	}
+
 	if err != nil {
 		t.Errorf("a reply before the new key is recorded: %v", err)
 	}

@@ -56,6 +56,7 @@ func OpenLocal(o LocalOptions) (*Local, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a.local = true
 	a.risky.Standalone = true
 	return &Local{
@@ -73,11 +74,13 @@ func listWatched(state string) (map[string]string, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	body, err := decodeStored(data)
 	out := map[string]string{}
 	for _, x := range body.Expectations {
 		out[journal.Key(x.Collection, x.Resource)] = x.Origin.Application
 	}
+
 	return out, err
 }
 
@@ -96,15 +99,18 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 	if !ok {
 		return nil
 	}
+
 	if err := l.a.journal.Cancel(p.Order.ID); err != nil {
 		return err
 	}
+
 	steps, err := l.a.readCatalogs(p.Order.Catalogs)
 	if err != nil {
 		return errors.Join(
 			fmt.Errorf("the last run was interrupted, and its steps are lost; check the machine and apply again: %w", err),
 			l.finish(p.Order.ID))
 	}
+
 	ex := &execution{a: l.a, order: p.Order, begun: p.Begun, steps: steps}
 	for i, s := range steps {
 		r, ended := p.Ended[i]
@@ -113,12 +119,14 @@ func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepRes
 				return err
 			}
 		}
+
 		ex.record(r)
 		ex.failed = false // a step that changed nothing counts as canceled, but the one that had begun must still be checked
 		if err := report(s.Step, r); err != nil {
 			return err
 		}
 	}
+
 	return l.finish(p.Order.ID)
 }
 
@@ -127,6 +135,7 @@ func WantOf(s wire.Step) json.RawMessage {
 	if s.Content == "" {
 		return s.Want
 	}
+
 	return withDigest(s.Want, s.Content)
 }
 
@@ -138,6 +147,7 @@ func (l *Local) Begin(steps []wire.Step) {
 		s.Content = ""
 		l.ex.steps[i] = step{Step: s, num: i}
 	}
+
 	l.ex.addCommands()
 	l.ex.owned = l.ex.newChange() // without Begin it records nothing: there is no uninstall
 }
@@ -152,11 +162,13 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 	if err != nil {
 		return wire.StepResult{}, fmt.Errorf("read which resources the enrolled agent manages: %w", err)
 	}
+
 	if !l.pending {
 		if err := l.accept(); err != nil {
 			return wire.StepResult{}, err
 		}
 	}
+
 	s := &l.ex.steps[len(l.ex.results)]
 	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
 		// It may be restarted.
@@ -165,6 +177,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 				"the orchestrator manages it with application %q: change it there, or uninstall that application", app)
 		}
 	}
+
 	r, err := l.ex.runStep(ctx, s.num)
 	l.ex.record(r)
 	return r, err
@@ -177,11 +190,14 @@ func (l *Local) accept() error {
 	if err != nil {
 		return fmt.Errorf("encode the catalog: %w", err)
 	}
+
 	catalog := wire.Catalog{Digest: wire.Digest(data), Steps: len(l.ex.steps)}
+
 	// synced, since it cannot be requested again
 	if err := atomicfile.Write(l.a.contents.path(catalog.Digest), data); err != nil {
 		return err
 	}
+
 	l.ex.order = wire.Order{ID: rand.Text(), Sequence: l.a.journal.Fence().Sequence + 1, Catalogs: []wire.Catalog{catalog}}
 	l.pending = true
 	l.ex.openTrial("the change")
@@ -194,6 +210,7 @@ func (l *Local) RecoverRisky(ctx context.Context) (report string, err error) {
 	if err := l.a.risky.Recover(ctx, ""); err != nil {
 		return "", err
 	}
+
 	next, _ := l.a.journal.Next()
 	return l.a.risky.Open(next.Order.ID, "", nil).Report, nil
 }
@@ -204,9 +221,11 @@ func (l *Local) Confirm(ctx context.Context) (report string, err error) {
 	if l.ex.trial == nil {
 		return "", nil
 	}
+
 	if err := l.ex.trial.End(ctx, l.ex.failure(), nil); err != nil {
 		return "", fmt.Errorf("the risky change was not confirmed, and is undone when its time is over: %w", err)
 	}
+
 	return l.ex.trial.Report, nil
 }
 
@@ -215,6 +234,7 @@ func (l *Local) Finish() error {
 	if !l.pending {
 		return nil
 	}
+
 	l.pending = false
 	return l.finish(l.ex.order.ID)
 }
@@ -225,5 +245,6 @@ func (l *Local) finish(order string) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(l.a.journal.Receipt([]uint64{r.Sequence}), l.a.journal.Compact(), l.a.contents.collect(nil))
 }

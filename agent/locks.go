@@ -27,6 +27,7 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 		k = &keyLock{token: make(chan struct{}, 1)}
 		l.held[key] = k
 	}
+
 	k.users++
 	l.mu.Unlock()
 	leave := func() {
@@ -37,6 +38,7 @@ func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error)
 			delete(l.held, key)
 		}
 	}
+
 	select {
 	case k.token <- struct{}{}:
 		return func() {

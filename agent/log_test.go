@@ -18,6 +18,7 @@ func TestLogHasNoOutputOfPrograms(t *testing.T) {
 		f, err := os.Create(filepath.Join(s.t.TempDir(), "log"))
 		s.must(err)
 		defer f.Close()
+
 		s.log = slog.New(slog.NewTextHandler(f, nil))
 		s.restart()
 		failing := func(calls ...string) {
@@ -27,9 +28,11 @@ func TestLogHasNoOutputOfPrograms(t *testing.T) {
 				if !strings.Contains(strings.Join(calls, " "), call) {
 					return nil
 				}
+
 				return fmt.Errorf("hunter2: %w", &resource.ExitError{Code: 3, Stderr: "+ login hunter2"})
 			}
 		}
+
 		failing("apply", "act")
 		s.send(s.order(2, act("files", "/run", "run")))
 		s.files.set("/a", "2")

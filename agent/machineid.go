@@ -24,9 +24,11 @@ func readMachineID(path string) (string, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read the machine-id: %w", err)
 	}
+
 	if id := string(bytes.TrimSpace(data)); id != "uninitialized" { // see machine-id(5)
 		return id, nil
 	}
+
 	return "", nil
 }
 
@@ -35,6 +37,7 @@ func machineIDs(dir, root string) (bound, actual string, err error) {
 	if bound, err = readMachineID(filepath.Join(dir, machineFile)); err == nil {
 		actual, err = readMachineID(root + "/etc/machine-id")
 	}
+
 	return bound, actual, err
 }
 
@@ -46,21 +49,26 @@ func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 	if err != nil || bound == actual {
 		return err
 	}
+
 	if bound != "" {
 		if id := s.Identity; id != nil && (token.ID == id.Token || token.OrgID != id.OrgID) {
 			return fmt.Errorf("%w. %s", errOtherMachine, id.otherMachineAdvice())
 		}
+
 		if err := os.RemoveAll(filepath.Join(s.Dir, identityFile)); err != nil {
 			return fmt.Errorf("delete the identity of another machine: %w", err)
 		}
+
 		s.Identity = nil
 		if err := clearFormerIdentity(s.Dir); err != nil {
 			return err
 		}
+
 		if err := s.makeKeys(); err != nil {
 			return err
 		}
 	}
+
 	return atomicfile.Write(filepath.Join(s.Dir, machineFile), []byte(actual+"\n"))
 }
 

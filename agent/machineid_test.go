@@ -46,6 +46,7 @@ func TestKeysAreUsedOnTheirMachineOnly(t *testing.T) {
 			os.WriteFile(filepath.Join(etc, "machine-id"), []byte(c.machine), 0o644)); err != nil {
 			t.Fatal(err)
 		}
+
 		before := s.AgentID()
 		err := s.BindToMachine(root, c.token)
 		if (err != nil) != c.refused || (s.AgentID() != before) != c.newKeys || (s.Identity == nil) != c.newKeys {

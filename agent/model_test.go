@@ -63,11 +63,13 @@ func archiveVariant(dir, version string) variant {
 		adds:    []string{dir + "/run: " + version},
 		broken:  `, "strip": 0` + failing,
 	}
+
 	if dir != "/opt/shop" {
 		link := linkVariant("/opt/shop", path.Base(dir))
 		v.entries = v.entries + "," + link.entries
 		v.adds = append(v.adds, link.adds...)
 	}
+
 	return v
 }
 
@@ -101,6 +103,7 @@ func slots() map[string][]variant {
 				`", "attributes": {"path": "/var/x", "target": "y"}}`,
 		}
 	}
+
 	checkout := entryOf("git", "shop", `"path": "/opt/shop", "url": "REPOSITORY"`)
 	return map[string][]variant{
 		"failure": {{}, {}, {}, blocked("before-packages"), blocked("after-services")},
@@ -195,9 +198,11 @@ func (o operation) String() string {
 		v := slots()[slot][c.variant]
 		text += fmt.Sprintf(" %s=%d (broken: %v) %s%s%v;", slot, c.variant, c.broken, v.entries, v.file, v.tree)
 	}
+
 	if o.queued {
 		text += " [queued]"
 	}
+
 	return text
 }
 
@@ -214,8 +219,10 @@ func randomOperations(seed uint64) (ops []operation) {
 			o.kind = []string{"setting", "risky", "retry", "dismiss", "reapply", "install", "rename", "restart"}[n]
 			o.edits = nil
 		}
+
 		for o.kind == "edit" && (len(o.edits) == 0 || r.IntN(3) == 0) {
 			slot := names[r.IntN(len(names))]
+
 			// They have requests of their own.
 			alone := slot == "tree" || slot == "file"
 			c := choice{variant: r.IntN(len(all[slot]))}
@@ -223,12 +230,15 @@ func randomOperations(seed uint64) (ops []operation) {
 			if !alone || len(o.edits) == 0 {
 				o.edits[slot] = c
 			}
+
 			if alone {
 				break
 			}
 		}
+
 		ops = append(ops, o)
 	}
+
 	return ops
 }
 
@@ -247,6 +257,7 @@ func (m *editModel) expand(facts []string) []string {
 	for i := range facts {
 		facts[i] = strings.ReplaceAll(facts[i], "${v}", strconv.Itoa(m.setting))
 	}
+
 	return facts
 }
 
@@ -258,27 +269,32 @@ func (m *editModel) described() (facts map[string]bool, possible bool) {
 		if !m.installed {
 			break
 		}
+
 		c := m.choices[slot]
 		v := variants[c.variant]
 		possible = possible && !c.broken && (slot != "failure" || v.entries == "")
 		for _, fact := range v.removes {
 			delete(facts, fact)
 		}
+
 		for _, fact := range m.expand(v.adds) {
 			name, _, isLine := strings.Cut(fact, ": ")
 			facts[fact] = true
 			if isLine {
 				facts[name] = true
 			}
+
 			name, _, _ = strings.Cut(name, " -> ")
 			for dir := path.Dir(name); dir != "/"; dir = path.Dir(dir) {
 				facts[dir+"/"] = true
 			}
 		}
 	}
+
 	if m.revoked {
 		delete(facts, foundKey)
 	}
+
 	return facts, possible
 }
 
@@ -288,10 +304,12 @@ func (m *editModel) works(slot string, facts map[string]bool) bool {
 		_, err := os.Stat(m.root + "/opt/shop/run")
 		return err == nil
 	}
+
 	return slices.ContainsFunc(slots()[slot], func(v variant) bool {
 		if len(v.adds) == 0 {
 			return false
 		}
+
 		prefix, _, templated := strings.Cut(v.adds[len(v.adds)-1], "${v}")
 		return facts[prefix] || (templated && slices.ContainsFunc(slices.Collect(maps.Keys(facts)), func(f string) bool {
 			return strings.HasPrefix(f, prefix)
@@ -309,15 +327,18 @@ func (m *editModel) step(o operation) error {
 			delete(m.served, slot)
 		}
 	}
+
 	if o.queued {
 		return nil
 	}
+
 	m.work()
 	facts := m.facts()
 	status := m.status()
 	if m.revoked && facts[foundKey] && !m.returns {
 		return fmt.Errorf("a revoked key is authorized again")
 	}
+
 	m.revoked = !facts[foundKey]
 	m.returns = false
 	for slot, variants := range slots() {
@@ -325,8 +346,10 @@ func (m *editModel) step(o operation) error {
 		if m.served[slot] && !works {
 			return fmt.Errorf("the %s was removed before its successor works; the host is %s", slot, status)
 		}
+
 		m.served[slot] = works && m.installed && len(variants[m.choices[slot].variant].adds) > 0
 	}
+
 	want, possible := m.described()
 	complete := sent && (!m.installed || (possible && (o.kind == "reapply" || (!m.excused && o.kind != "retry"))))
 	if status == rulestest.InSync {
@@ -334,13 +357,16 @@ func (m *editModel) step(o operation) error {
 	} else if !complete {
 		return nil
 	}
+
 	if !maps.Equal(facts, want) {
 		return fmt.Errorf("the machine lacks %q, and has %q too; the host is %s",
 			without(want, facts), without(facts, want), status)
 	}
+
 	if status != rulestest.InSync {
 		return fmt.Errorf("the machine has its description, but the host is %s", status)
 	}
+
 	return nil
 }
 
@@ -358,11 +384,14 @@ func play(t *testing.T, ops []operation) (log string, err error) {
 				err = m.step(o)
 			}
 		}
+
 		if err == nil && m.installed {
 			err = m.step(operation{kind: "install"})
 		}
+
 		log = r.log.String()
 	})
+
 	return log, err
 }
 
@@ -373,6 +402,7 @@ func shrink(t *testing.T, ops []operation) []operation {
 		if i > 0 { // an uninstall and an install, for instance
 			simpler = append(simpler, slices.Concat(ops[:i-1], ops[i+1:]))
 		}
+
 		for _, slot := range slices.Sorted(maps.Keys(o.edits)) {
 			fewer := operation{o.kind, maps.Clone(o.edits), o.queued}
 			delete(fewer.edits, slot)
@@ -380,12 +410,14 @@ func shrink(t *testing.T, ops []operation) []operation {
 				simpler = append(simpler, slices.Concat(ops[:i], []operation{fewer}, ops[i+1:]))
 			}
 		}
+
 		for _, candidate := range simpler {
 			if _, err := play(t, candidate); err != nil {
 				return shrinkAgain(t, candidate, min(i, len(candidate)))
 			}
 		}
 	}
+
 	return ops
 }
 
@@ -396,6 +428,7 @@ func shrinkAgain(t *testing.T, ops []operation, at int) []operation {
 			return shrink(t, ops[:length])
 		}
 	}
+
 	return shrink(t, ops)
 }
 
@@ -409,17 +442,20 @@ func TestRandomEditsKeepWhatTheyReplaceAndLeaveNothingBehind(t *testing.T) {
 			t.Fatalf("MUSTER_EDIT_SEEDS must be FIRST-LAST: %v", err)
 		}
 	}
+
 	for seed := first; seed <= last; seed++ {
 		ops := randomOperations(seed)
 		if _, err := play(t, ops); err == nil {
 			continue
 		}
+
 		ops = shrink(t, ops)
 		log, err := play(t, ops)
 		var text strings.Builder
 		for _, o := range ops {
 			fmt.Fprintln(&text, o)
 		}
+
 		t.Fatalf("seed %d: %v\nbetween an install and an uninstall:\n%sthe changes:\n%s", seed, err, &text, log)
 	}
 }

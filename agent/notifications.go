@@ -20,6 +20,7 @@ func notifiedBy(s step, r wire.StepResult) []string {
 	if r.Changed || r.Status == wire.StatusInterrupted {
 		return s.Notifies
 	}
+
 	return nil
 }
 
@@ -36,9 +37,11 @@ func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartD
 	if ok && a.enforcer.owes(s.Handles) {
 		a.enforcer.restarted(s.Handles, false)
 	}
+
 	if (ok && due) || (!ok && !due && !s.IfNotified) {
 		return &journal.RestartDebt{Key: s.Handles, Due: !due}
 	}
+
 	return nil
 }
 
@@ -70,6 +73,7 @@ func (r repair) subject() repair {
 	if r.collection == executablesCollection {
 		r.collection = "files"
 	}
+
 	return r
 }
 
@@ -78,6 +82,7 @@ func (a *Agent) react(ctx context.Context, r repair) {
 	if !a.enforcer.actionDue(r) {
 		return
 	}
+
 	if x, watched := a.store.get(r.subject().collection, r.id); watched {
 		err := a.checkMounts(ctx, x, nil)
 		a.enforcer.postpone(r.key(), err)
@@ -85,6 +90,7 @@ func (a *Agent) react(ctx context.Context, r repair) {
 			return
 		}
 	}
+
 	if err := a.runAction(ctx, r); err != nil {
 		a.log.Warn("a handler failed after a correction", "collection", r.collection,
 			"resource", r.id, "error", loggable(err))
@@ -101,12 +107,14 @@ func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 	} else if r.collection == executablesCollection {
 		action.Digest = x.Content
 	}
+
 	if watched && (r.collection != servicesCollection || wantsRunning(x.Want)) {
 		err = a.runRepair(ctx, r, action.Args, func(call caller) error {
 			_, err := call.act(ctx, r.id, action)
 			return err
 		})
 	}
+
 	a.enforcer.restarted(r.handles, err != nil && ctx.Err() == nil) // the agent stops during its own restart
 	return err
 }
@@ -120,6 +128,7 @@ func (a *Agent) repeatFailedActions(ctx context.Context, of repair) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -142,14 +151,17 @@ func (e *enforcer) actionDue(r repair) bool {
 func (e *enforcer) failedActions(collection, id string) (failed []repair) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for key, outcome := range e.stored.Restarts {
 		if outcome.Failed.IsZero() {
 			continue
 		}
+
 		if r := e.findRepair(key); r.action != "" && r.subject().collection == collection && r.id == id {
 			failed = append(failed, r)
 		}
 	}
+
 	slices.SortFunc(failed, func(a, b repair) int { return e.actionIndex(a.handles) - e.actionIndex(b.handles) })
 	return failed
 }
@@ -174,6 +186,7 @@ func (e *enforcer) findRepair(key string) repair {
 	if at := e.actionIndex(key); at >= 0 {
 		return actionOf(slices.Concat(e.policy.Rules.Applications...)[at])
 	}
+
 	return repair{collection: servicesCollection, id: key}
 }
 

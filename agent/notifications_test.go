@@ -36,8 +36,10 @@ func TestAgentKilledBetweenFileAndHandlerReloadsOnce(t *testing.T) {
 				disk.callsLeft = writes
 				disk.mu.Unlock()
 			}
+
 			return nil
 		}
+
 		s.send(s.order(1, notifying(apply("files", "/a", "1")), reloadIfNotified()))
 		poll.Until(t, "the kill", func() bool { return journalBroken(s.agent) })
 		s.stop()
@@ -81,6 +83,7 @@ func TestCorrectionsRunTheirHandlerOnce(t *testing.T) {
 			s.cancel() // the agent stops between the file and its handler
 			return nil
 		})
+
 		s.files.set("/a", "2")
 		s.expectWork(time.Minute, "/a=1")
 		s.onApply(func(string) error { return nil })
@@ -96,17 +99,20 @@ func TestHandlerThatFailsAfterCorrectionIsDriftUntilItSucceeds(t *testing.T) {
 			withReload(r)
 			r.Applications[0][2].Rule = wire.Rule{}
 		}))
+
 		hook := func(err error) {
 			s.services.mu.Lock()
 			defer s.services.mu.Unlock()
 			s.services.hook = func(call, _ string) error { return map[string]error{"act": err}[call] }
 		}
+
 		hook(errors.New("no"))
 		s.files.set("/a", "2")
 		advanceTime(time.Minute)
 		if s.agent.journal.LastAlert("services", "s") == "" {
 			t.Fatal("the failed reload is not reported")
 		}
+
 		hook(nil)
 		s.takeWork()
 		s.send(s.order(2, reloadIfNotified()))
@@ -124,6 +130,7 @@ func TestHandlerOfRiskyCorrectionRunsInsideItsTrial(t *testing.T) {
 			withReload(r)
 			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
 		}))
+
 		s.files.set("/b", "2")
 		s.expectWork(time.Minute, "/b=1", "try-reload s")
 		s.expectWork(time.Hour)
@@ -144,6 +151,7 @@ func TestRiskyCorrectionIsUndoneWhenItsHandlerFails(t *testing.T) {
 			withReload(r)
 			r.Applications[0][1].Risky = &wire.Risky{Timeout: 3600}
 		}))
+
 		s.services.mu.Lock()
 		s.services.hook = func(call, _ string) error { return map[string]error{"act": errFake}[call] }
 		s.services.mu.Unlock()
@@ -152,6 +160,7 @@ func TestRiskyCorrectionIsUndoneWhenItsHandlerFails(t *testing.T) {
 		if trial, err := risky.ReadRecord(s.dir); err != nil || !strings.HasPrefix(trial.Report, "undone") {
 			t.Fatalf("the trial ended with %+v, %v", trial, err)
 		}
+
 		s.takeWork()
 		s.files.set("/b", "2") // the fake collection cannot undo
 		s.expectWork(5 * time.Minute)

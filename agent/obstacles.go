@@ -31,11 +31,13 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 	if err := a.checkMounts(ctx, x, nil); err != nil {
 		return err
 	}
+
 	c := a.collections.Get(x.Collection)
 	corrector, ok := c.(resource.Corrector)
 	if !ok {
 		return nil
 	}
+
 	return caller{log: a.log, c: c, limit: checkTimeout}.guard(ctx, "check", func(ctx context.Context) error {
 		return corrector.CheckCorrection(ctx, x.Resource, a.ledger.Original(x.Collection, x.Resource), a.ledger)
 	})
@@ -46,14 +48,17 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 func (e *enforcer) postpone(key string, reason error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	if reason == nil {
 		delete(e.obstacles, key)
 		return
 	}
+
 	o, known := e.obstacles[key]
 	if !known {
 		o.since = time.Now()
 	}
+
 	o.reason = reason.Error()
 	o.until = time.Now().Add(min(max(time.Since(o.since)/4, time.Second), obstaclePollMax))
 	e.obstacles[key] = o
@@ -75,6 +80,7 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 	if s.Collection == servicesCollection && s.Verb == wire.VerbRelease {
 		return nil
 	}
+
 	err := ex.a.checkMounts(ctx,
 		expectation{Collection: s.Collection, Resource: s.Resource, Want: s.Want, Origin: s.Origin}, func(point string) bool {
 			return slices.ContainsFunc(ex.steps, func(other step) bool {
@@ -84,6 +90,7 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 	if err != nil {
 		return fmt.Errorf("%w: reapply the mount, and retry", err)
 	}
+
 	return nil
 }
 
@@ -95,10 +102,12 @@ func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(poin
 			!a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
 			continue
 		}
+
 		if a.needsMount(ctx, x, mount) {
 			return fmt.Errorf("it needs the mount %s, which is missing", point)
 		}
 	}
+
 	return nil
 }
 
@@ -109,10 +118,12 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 	if c == nil || json.Unmarshal(mount.Want, &want) != nil || want.Ensure == resource.Absent {
 		return false
 	}
+
 	if (want.Mounted != nil && !*want.Mounted) ||
 		(want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount"))) {
 		return false
 	}
+
 	unlock, err := a.locks.lock(context.WithoutCancel(ctx), journal.Key(mountsCollection, mount.Resource))
 	if err != nil {
 		return false
@@ -129,14 +140,17 @@ func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 	if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {
 		point = path.Dir(aliaser.Canonical(ctx, path.Join(point, "entry")))
 	}
+
 	below := func(x expectation) bool {
 		return slices.ContainsFunc(a.pathsOf(ctx, x), func(name string) bool {
 			return strings.HasPrefix(name+"/", mount.Resource+"/") || strings.HasPrefix(name+"/", point+"/")
 		})
 	}
+
 	if x.Collection != servicesCollection {
 		return below(x)
 	}
+
 	return wantsRunning(x.Want) && slices.ContainsFunc(a.store.all(), func(other expectation) bool {
 		return other.Origin.Application == x.Origin.Application && below(other)
 	})
@@ -150,16 +164,20 @@ func (a *Agent) pathsOf(ctx context.Context, x expectation) (names []string) {
 		if !path.IsAbs(name) {
 			continue
 		}
+
 		if collection.Has(x.Collection) {
 			name, _, _ = strings.Cut(name, "#")
 		}
+
 		names = append(names, name)
 		if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {
 			names = append(names, aliaser.Canonical(ctx, name))
 		}
 	}
+
 	if locator, ok := a.collections.Get(x.Collection).(resource.Locator); ok {
 		names = append(names, locator.Paths(ctx, x.Resource)...)
 	}
+
 	return names
 }

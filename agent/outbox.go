@@ -54,14 +54,18 @@ func (o *outbox) confirm(sequences []uint64) error {
 	if err := o.agent.journal.Receipt(sequences); err != nil {
 		return fmt.Errorf("journal a receipt: %w", err)
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	for _, s := range sequences {
 		delete(o.attempts, s)
 	}
+
 	if o.withheld {
 		wakeUp(o.wake)
 	}
+
 	return nil
 }
 
@@ -71,6 +75,7 @@ func (o *outbox) resendOrder(order string) {
 	if r == nil {
 		return
 	}
+
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, open := o.attempts[r.Sequence]; open {
@@ -78,6 +83,7 @@ func (o *outbox) resendOrder(order string) {
 	} else {
 		o.resend = append(o.resend, *r)
 	}
+
 	wakeUp(o.wake)
 }
 
@@ -101,6 +107,7 @@ func (o *outbox) fetch(f wire.Fetch) {
 func (o *outbox) takeNotices() (*wire.Result, *wire.Fetch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	r := o.progress
 	f := o.request
 	o.progress = nil
@@ -121,6 +128,7 @@ func (o *outbox) requestSyncState(r wire.SyncRequest) {
 func (o *outbox) takeResync() *wire.SyncRequest {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	r := o.resync
 	o.resync = nil
 	return r
@@ -130,6 +138,7 @@ func (o *outbox) takeResync() *wire.SyncRequest {
 func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	open := o.agent.journal.Outstanding()
 	kept := make(map[uint64]attempt, len(open))
 	alerted := map[string]bool{}
@@ -141,25 +150,30 @@ func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) 
 				o.withheld = true
 				continue
 			}
+
 			alerted[key] = true
 		}
+
 		at := o.attempts[m.Sequence()]
 		if !at.next.After(now) {
 			due = append(due, m)
 			wait := min(resendMin<<min(at.count, 6), resendMax)
 			at = attempt{count: at.count + 1, next: now.Add(jitter(wait))}
 		}
+
 		kept[m.Sequence()] = at
 		if next.IsZero() || at.next.Before(next) {
 			next = at.next
 		}
 	}
+
 	o.attempts = kept
 	for _, r := range o.resend {
 		if _, waiting := kept[r.Sequence]; !waiting {
 			due = append(due, journal.Message{Result: &r})
 		}
 	}
+
 	o.resend = nil
 	return due, next
 }
@@ -176,6 +190,7 @@ func (o *outbox) resetAttempts() {
 func (a *Agent) Report(ctx context.Context, l publisher) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var wg sync.WaitGroup
 	wg.Go(func() { cancel(a.sendHeartbeats(ctx, l)) })
 	wg.Go(func() { cancel(a.sendPending(ctx, l)) })
@@ -183,10 +198,12 @@ func (a *Agent) Report(ctx context.Context, l publisher) error {
 	if a.inventory != nil {
 		wg.Go(func() { cancel(a.sendDocuments(ctx, l)) })
 	}
+
 	wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	return nil
 }
 
@@ -199,20 +216,24 @@ func (a *Agent) sendPending(ctx context.Context, l publisher) error {
 				return err
 			}
 		}
+
 		if err := a.queries.sendAnswers(ctx, l); err != nil {
 			return err
 		}
+
 		progress, request := a.outbox.takeNotices()
 		if request != nil {
 			if err := a.send(ctx, l, wire.KindFetch, request); err != nil {
 				return err
 			}
 		}
+
 		if progress != nil {
 			if err := a.send(ctx, l, wire.KindResult, progress); err != nil {
 				return err
 			}
 		}
+
 		due, next := a.outbox.takeDue(time.Now())
 		for _, m := range due {
 			if err := a.sendMessage(ctx, l, m); err != nil {
@@ -220,12 +241,15 @@ func (a *Agent) sendPending(ctx context.Context, l publisher) error {
 				return err
 			}
 		}
+
 		if len(due) > 0 {
 			continue // there may be new ones
 		}
+
 		if next.IsZero() {
 			next = time.Now().Add(resendMax)
 		}
+
 		timer := time.NewTimer(time.Until(next))
 		select {
 		case <-ctx.Done():
@@ -251,6 +275,7 @@ func (a *Agent) sendMessage(ctx context.Context, l publisher, m journal.Message)
 	if m.Alert != nil {
 		return a.send(ctx, l, wire.KindAlert, m.Alert)
 	}
+
 	return a.send(ctx, l, wire.KindResult, m.Result)
 }
 
@@ -261,11 +286,13 @@ func (a *Agent) send(ctx context.Context, l publisher, kind wire.Kind, body any)
 		a.log.Error("a message cannot be sealed", "kind", kind, "error", err)
 		return nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout)
 	defer cancel()
 	if err := l.Publish(ctx, kind, envelope); err != nil {
 		return fmt.Errorf("publish a %s: %w", kind, err)
 	}
+
 	return nil
 }
 
@@ -273,20 +300,24 @@ func (a *Agent) send(ctx context.Context, l publisher, kind wire.Kind, body any)
 func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	timer := time.NewTimer(rand.N(a.heartbeat))
 	defer timer.Stop()
+
 	connected := time.Now()
 	defer func() { // also if the stop interrupts a heartbeat
 		if errors.Is(context.Cause(ctx), context.Canceled) {
 			_ = a.sendPresence(context.WithoutCancel(ctx), l, connected, true)
 		}
 	}()
+
 	a.enforcer.awaitPolicy(connected)
 	if err := a.sendPresence(ctx, l, connected, false); err != nil {
 		return err
 	}
+
 	if a.connected != nil {
 		a.connected(true)
 		defer a.connected(false)
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -317,24 +348,29 @@ func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Ti
 		Policy:    a.enforcer.status(),
 		Keys:      a.keys.status(),
 	}
+
 	if a.inventory != nil {
 		p.Inventory = a.inventory.Digests()
 	}
+
 	envelope, err := a.keys.current().Sign(wire.KindPresence, p)
 	if err != nil {
 		return fmt.Errorf("sign a heartbeat: %w", err)
 	}
+
 	// A broker that confirms late is busy, and a new connection would only add to its work. One that is dead sends no AMQP
 	// heartbeats.
 	timeout := publishTimeout
 	if bye {
 		timeout = byeTimeout
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := l.Publish(ctx, wire.KindPresence, envelope); err != nil {
 		return fmt.Errorf("publish a heartbeat: %w", err)
 	}
+
 	return nil
 }
 
@@ -343,5 +379,6 @@ func jitter(d time.Duration) time.Duration {
 	if d <= 1 {
 		return d
 	}
+
 	return d/2 + rand.N(d/2)
 }

@@ -46,6 +46,7 @@ func (a *Agent) setPatcher(p Patcher) {
 	if p == nil {
 		return
 	}
+
 	p.SetDeclared(a.declaredPackages)
 	if a.inventory != nil {
 		a.inventory.SetUpdates(p)
@@ -57,6 +58,7 @@ func (a *Agent) declaredPackages() map[string]json.RawMessage {
 	for _, id := range a.store.list("packages") {
 		declared[id] = a.store.want("packages", id)
 	}
+
 	return declared
 }
 
@@ -67,6 +69,7 @@ func (ex *execution) missedReboot() bool {
 		if s.Verb != patch.VerbReboot {
 			return false
 		}
+
 		reboot, err := patch.ParseReboot(s.Args)
 		return err == nil && ex.a.clock.now().Sub(ex.order.Issued) > max(reboot.Timeout(), time.Minute)
 	})
@@ -84,18 +87,22 @@ func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Be
 	case s.Verb == patch.VerbUpgrade:
 		return ex.installUpdates(ctx, s, begun, r)
 	}
+
 	var restarted []string
 	err := caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "restart", func(ctx context.Context) (err error) {
 		restarted, err = ex.a.patcher.RestartStale(ctx)
 		return err
 	})
+
 	r.Changed = len(restarted) > 0
 	if r.Changed {
 		r.Output = asJSON(resource.Output{Stdout: "restarted " + strings.Join(restarted, ", ")}, r)
 	}
+
 	if err != nil {
 		fail(r, err)
 	}
+
 	return nil
 }
 
@@ -106,25 +113,32 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 		fail(r, err)
 		return nil
 	}
+
 	var first, done []patch.Upgrade
 	if begun != nil {
 		_ = json.Unmarshal(begun.Note, &first) // without it, only the report is incomplete
 	}
+
 	var unjournaled error
 	err = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "patch", func(limited context.Context) (err error) {
 		done, err = ex.a.patcher.Upgrade(limited, wanted, func(expected []patch.Upgrade) error {
 			if begun == nil {
 				unjournaled = ex.begin(ctx, s, expected)
 			}
+
 			return unjournaled
 		})
+
 		return err
 	})
+
 	if unjournaled != nil {
 		return unjournaled
 	}
+
 	done = withFirstAttempt(done, first, err == nil)
 	r.Changed = slices.ContainsFunc(done, func(u patch.Upgrade) bool { return u.Before != u.After })
+
 	// The orchestrator keeps only the beginning and the end of a long output, and takes the other lines from the plan.
 	planned := func(u patch.Upgrade) bool { return slices.Contains(wanted, u) }
 	text := patch.Format(slices.DeleteFunc(slices.Clone(done), planned)) +
@@ -136,10 +150,12 @@ func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.
 			err = fmt.Errorf("%w; the machine was not rebooted, and %s", err, pending)
 		}
 	}
+
 	r.Output = asJSON(resource.Output{Stdout: text}, r)
 	if err != nil {
 		fail(r, err)
 	}
+
 	return nil
 }
 
@@ -152,6 +168,7 @@ func withFirstAttempt(done, first []patch.Upgrade, succeeded bool) []patch.Upgra
 			done = append(done, u)
 		}
 	}
+
 	return done
 }
 
@@ -177,10 +194,12 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 			r.Output = asJSON(resource.Output{Stdout: "no reboot is needed"}, r)
 			return nil
 		}
+
 		if err = ex.requestReboot(ctx, s, &note); errors.Is(err, errStopping) || errors.Is(err, journal.ErrBroken) {
 			return err
 		}
 	}
+
 	switch boot, uptime := a.clock.boot(); {
 	case err != nil:
 		fail(r, fmt.Errorf("the machine was not rebooted: %w", err))
@@ -189,6 +208,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 		if ctx.Err() != nil {
 			return errStopping
 		}
+
 		r.Output = asJSON(resource.Output{Stdout: strings.TrimSuffix("rebooted: "+note.Why, ": ")}, r)
 		r.Changed = true
 	case !sleep(ctx, note.Uptime+args.Timeout()-uptime):
@@ -198,6 +218,7 @@ func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r
 			"the machine did not go down within %s, and the reboot is not repeated: look for what blocks its shutdown",
 			args.Timeout()))
 	}
+
 	return nil
 }
 
@@ -207,17 +228,21 @@ func (ex *execution) requestReboot(ctx context.Context, s step, note *rebootNote
 	if s.num > 0 && !sleep(ctx, 2*progressInterval) { // the earlier steps are reported, in case the machine stays down
 		return errStopping
 	}
+
 	note.Boot, note.Uptime = a.clock.boot()
 	if note.Boot == "" {
 		return errors.New("its kernel has no boot id, so the agent could not detect its return")
 	}
+
 	if err := ex.begin(ctx, s, note); err != nil {
 		return err
 	}
+
 	a.log.Info("rebooting the machine", "order", ex.order.ID, "change", ex.order.ChangeNum)
 	err := a.patcher.Reboot(ctx)
 	if err != nil && !sleep(ctx, shutdownGrace) {
 		return errStopping
 	}
+
 	return err
 }

@@ -71,6 +71,7 @@ func TestFakeRebootEndsOnlyInAnotherBootAndIsNotRepeated(t *testing.T) {
 		if s.agent.Counts().Orders != 1 {
 			s.t.Fatal("a restart of the agent has ended the reboot")
 		}
+
 		s.stop()
 		p.boots.Add(1)
 		s.start()
@@ -114,6 +115,7 @@ func TestFakePatcherGetsNothingButValidUpgrades(t *testing.T) {
 		} {
 			steps = append(steps, patchStep(patch.VerbUpgrade, `[{"name":"`+pair[0]+`","before":"1","after":"`+pair[1]+`"}]`))
 		}
+
 		for i, step := range steps {
 			o := s.order(i+1, step)
 			s.send(o)

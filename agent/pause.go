@@ -40,18 +40,22 @@ func describeLocalPause(dir string, boot func() (string, time.Duration)) string 
 	if err := readJSON(dir, pauseFile, &p); err != nil {
 		return "paused on the machine, since " + pauseFile + " cannot be read: run muster-agent resume there"
 	}
+
 	id, since := boot()
 	passed := since - p.Begun.Since
 	if id != p.Begun.Boot { // only the wall clock knows how long the machine was off
 		passed = max(since, time.Since(p.Begun.Time))
 	}
+
 	if passed >= p.Length {
 		return ""
 	}
+
 	text := "paused on the machine by " + p.By + " until " + p.Begun.Time.Add(p.Length).UTC().Format(time.RFC3339)
 	if p.Reason != "" {
 		text += ": " + p.Reason
 	}
+
 	return heartbeatText(text)
 }
 

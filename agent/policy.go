@@ -27,6 +27,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 		a.log.Warn("dropped a policy for another agent or of an earlier epoch", "for", p.Agent, "epoch", p.Epoch)
 		return
 	}
+
 	a.clock.advance(p.Epoch, p.Issued)
 	for _, key := range a.enforcer.accept(p) { // their alerts must no longer say that the agent gave up
 		collection, id, _ := strings.Cut(key, "/")
@@ -34,6 +35,7 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 			w.scheduleCheck(id, 0)
 		}
 	}
+
 	wakeUp(a.wake)
 }
 
@@ -42,14 +44,17 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	old := e.policy
 	if cmp.Or(cmp.Compare(p.Epoch, old.Epoch), cmp.Compare(p.Index, old.Index)) < 0 ||
 		(p.Rules == nil && p.Digest != old.Digest) {
 		return nil
 	}
+
 	if !p.Connected.IsZero() && p.Connected.Equal(e.connected) {
 		e.awaiting = time.Time{}
 	}
+
 	p.Rules = cmp.Or(p.Rules, old.Rules)
 	e.policy = p
 	e.estimate = newClock(e.a.clock.lastSeen(), e.a.clock.boot)
@@ -57,14 +62,17 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		e.a.log.Info("accepted a policy", "enforcing", len(p.Rules.Applications) > 0, "paused", !p.Rules.PausedUntil.IsZero())
 		rearmed = e.setRules(e.allowedRules())
 	}
+
 	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
 		// The previous policy may lack a pause.
 		err = errors.Join(err, os.RemoveAll(filepath.Join(e.a.stateDir, policyFile)))
 		e.a.log.Error("could not store the policy; after a restart nothing is corrected until it is sent again", "error", err)
 	}
+
 	if !p.Rules.PausedUntil.Equal(old.Rules.PausedUntil) {
 		wakeUp(e.pauseChanged)
 	}
+
 	return rearmed
 }
 
@@ -76,12 +84,14 @@ func (e *enforcer) setRules(rules map[string]wire.Rule) (rearmed []string) {
 			rearmed = append(rearmed, key)
 		}
 	}
+
 	for service := range e.stored.Restarts {
 		_, handled := rules[service]
 		if _, ok := rules[journal.Key(servicesCollection, service)]; !ok && !handled {
 			delete(e.stored.Restarts, service)
 		}
 	}
+
 	e.rules = rules
 	e.notBefore = time.Now().Add(orderDelay)
 	return rearmed
@@ -93,6 +103,7 @@ func (e *enforcer) allowedRules() map[string]wire.Rule {
 	if e.a.access.check(*e.policy.Rules) != nil {
 		return nil
 	}
+
 	return indexRules(e.policy.Rules)
 }
 
@@ -108,6 +119,7 @@ func indexRules(rules *wire.Rules) map[string]wire.Rule {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -116,10 +128,12 @@ func indexRules(rules *wire.Rules) map[string]wire.Rule {
 func (e *enforcer) awaitPolicy(connected time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	// connections that keep breaking must not delay them for ever
 	if e.connected.IsZero() || time.Since(e.awaiting) > 2*policyTimeout {
 		e.awaiting = time.Now()
 	}
+
 	e.connected = connected
 }
 
@@ -142,13 +156,16 @@ func (e *enforcer) suspended(r repair) bool {
 func (e *enforcer) status() wire.PolicyStatus {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	s := wire.PolicyStatus{
 		Digest:     e.policy.Digest,
 		Awaited:    !e.awaiting.IsZero(),
 		LocalPause: describeLocalPause(e.a.stateDir, e.a.clock.boot),
 	}
+
 	if until := e.policy.Rules.PausedUntil; !until.IsZero() {
 		s.PausedUntil = until.UnixNano()
 	}
+
 	return s
 }

@@ -25,10 +25,12 @@ func (a *Agent) predictApply(
 		return resource.Plan{}
 	}
 	defer unlock()
+
 	_, applied := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
 	if len(applied.Attributes) > 0 { // the response would tell whether a guess is right
 		return resource.Plan{}
 	}
+
 	d, err := resource.Check(ctx, c, s.Resource, s.Want)
 	switch input := collection.InputFile(s.Collection, s.Want); {
 	case err != nil:
@@ -46,12 +48,14 @@ func (a *Agent) predictApply(
 	case d.Expected["present"] == false:
 		return resource.Plan{Effect: resource.Removed}
 	}
+
 	var changes []string
 	for _, name := range slices.Sorted(maps.Keys(d.Expected)) {
 		from, _ := json.Marshal(d.Observed[name]) // states are JSON
 		to, _ := json.Marshal(d.Expected[name])
 		changes = append(changes, fmt.Sprintf("%s from %s to %s", name, briefValue(from), briefValue(to)))
 	}
+
 	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
 }
 
@@ -61,10 +65,12 @@ func (a *Agent) hasNewCheck(s wire.Step) bool {
 	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
 		return false
 	}
+
 	var old, is collection.Command
 	if json.Unmarshal(s.Want, &is) != nil { // it has secrets
 		return true
 	}
+
 	applied := a.store.want(s.Collection, s.Resource)
 	_ = json.Unmarshal(applied, &old) // nil if it is new
 	_, secrets := collection.CutSecrets(applied)
@@ -78,6 +84,7 @@ func briefValue(value []byte) string {
 	if len(value) > 200 {
 		return fmt.Sprintf("(%d bytes)", len(value))
 	}
+
 	return string(value)
 }
 
@@ -88,6 +95,7 @@ func withoutValidator(s wire.Step) json.RawMessage {
 	if err != nil || strings.HasPrefix(s.Collection, collection.PluginPrefix) {
 		return s.Want
 	}
+
 	delete(want, "validate")
 	data, _ := json.Marshal(want) // it was decoded from JSON
 	return data

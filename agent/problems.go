@@ -28,14 +28,17 @@ type problems struct {
 func (p *problems) record(purpose string, err error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if err == nil {
 		delete(p.failed, purpose)
 		return nil
 	}
+
 	if len(p.failed) == 0 {
 		p.failed = map[string]time.Time{}
 		p.text = heartbeatText("make room in its state directory, or repair that file system (" + err.Error() + ")")
 	}
+
 	p.failed[purpose] = time.Now()
 	return err
 }
@@ -44,9 +47,11 @@ func (p *problems) record(purpose string, err error) error {
 func (p *problems) current() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	maps.DeleteFunc(p.failed, func(_ string, at time.Time) bool { return time.Since(at) > problemLifetime })
 	if len(p.failed) == 0 {
 		return ""
 	}
+
 	return p.text
 }

@@ -20,11 +20,13 @@ func TestProblemLastsUntilItsWriteSucceedsOrIsGivenUp(t *testing.T) {
 		if got := p.current(); !strings.Contains(got, "no space") || len(got) > wire.MaxProblem {
 			t.Errorf("after another write succeeded: %q", got)
 		}
+
 		_ = p.record(writeContents, nil)
 		_ = p.record(writeOrder, nil)
 		if got := p.current(); got != "" {
 			t.Errorf("after the write succeeded: %q", got)
 		}
+
 		_ = p.record(writeOrder, full)
 		<-time.After(problemLifetime + time.Second)
 		if got := p.current(); got != "" {

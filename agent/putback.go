@@ -21,9 +21,11 @@ func (ex *execution) finalSteps() int {
 	if ex.trial != nil {
 		return 0
 	}
+
 	if first := slices.IndexFunc(ex.steps, step.awaitsSuccessor); first >= 0 {
 		return first
 	}
+
 	return ex.order.Steps()
 }
 
@@ -32,6 +34,7 @@ func (ex *execution) finalSteps() int {
 func (ex *execution) markPutBack() (changed []step) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
+
 	unfinished := map[string]bool{}
 	cause := "the change was canceled"
 	for i, s := range slices.Backward(ex.steps) {
@@ -42,15 +45,19 @@ func (ex *execution) markPutBack() (changed []step) {
 				cause = s.Description + ": " + r.Error
 			}
 		}
+
 		if !s.awaitsSuccessor() || r.Status != wire.StatusOK || !unfinished[s.Successor] ||
 			ex.a.store.want(s.Collection, s.Resource) == nil {
 			continue
 		}
+
 		if r.Changed {
 			changed = append(changed, s)
 		}
+
 		*r = wire.StepResult{Step: i, Status: wire.StatusUndone, Error: "put back, since what replaces it failed: " + cause}
 	}
+
 	return changed
 }
 
@@ -60,6 +67,7 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 	if len(releases) == 0 {
 		return
 	}
+
 	failures := map[int]error{}
 	for _, s := range releases {
 		want := ex.a.store.want(s.Collection, s.Resource)
@@ -68,24 +76,29 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 			if err == nil && s.Action == wire.ActionStop && wantsRunning(want) { // the description may not say that it ran
 				_, err = call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
 			}
+
 			return err
 		})
 		if err != nil {
 			failures[s.num] = fmt.Errorf("it was removed, what replaces it failed, and it could not be put back: %w", err)
 		}
 	}
+
 	for _, s := range ex.steps[releases[len(releases)-1].num:] {
 		if s.Verb != wire.VerbApply || ex.results[s.num].Status != wire.StatusOK {
 			continue
 		}
+
 		_ = ex.callLocked(ctx, s, func(call caller) error { // the watch reports a check that fails
 			if d, err := call.check(ctx, s.Resource, s.Want); err == nil && !d.Empty() && d.Settle == 0 {
 				failures[s.num] = fmt.Errorf("it was applied, but what it replaces was put back: %s",
 					ex.results[releases[0].num].Error)
 			}
+
 			return nil
 		})
 	}
+
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 	for num, err := range failures {
@@ -99,22 +112,27 @@ func (ex *execution) repairSuccessors(ctx context.Context, call caller, release 
 	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
 		return nil
 	}
+
 	for _, s := range ex.steps[:release.num] {
 		if s.Collection != release.Collection || s.Verb != wire.VerbApply {
 			continue
 		}
+
 		if d, err := call.check(ctx, s.Resource, s.Want); err != nil || d.Empty() { // the watch reports a check that fails
 			continue
 		}
+
 		ex.guard(ctx, func(ctx context.Context) { ex.owned.RecordAgain(ctx, s.num) })
 		err := ex.a.ledger.Sync()
 		if err == nil {
 			_, err = call.apply(ctx, s.Resource, s.Want)
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s went with it, and could not be applied again: %w", s.Resource, err)
 		}
 	}
+
 	return nil
 }
 
@@ -124,6 +142,7 @@ func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller)
 	if err != nil {
 		return err
 	}
+
 	unlock, err := ex.a.locks.lock(context.WithoutCancel(ctx), journal.Key(s.Collection, s.Resource))
 	if err != nil {
 		return err
@@ -141,5 +160,6 @@ func (ex *execution) endReleases(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }

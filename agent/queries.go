@@ -52,15 +52,18 @@ func (a *Agent) handleQuery(q wire.Query) {
 		log.Warn("dropped a query for another agent", "for", q.Agent)
 		return
 	}
+
 	a.clock.advance(q.Epoch, q.Issued)
 	if !a.clock.now().Before(q.Expires) {
 		log.Debug("dropped an expired query", "expired", q.Expires)
 		return
 	}
+
 	if !a.queries.begin(q.ID) {
 		log.Debug("the query was delivered again; it is being answered")
 		return
 	}
+
 	select {
 	case a.queries.backlog <- q:
 	default:
@@ -72,9 +75,11 @@ func (a *Agent) handleQuery(q wire.Query) {
 func (s *queries) begin(id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.active[id] {
 		return false
 	}
+
 	s.active[id] = true
 	return true
 }
@@ -94,6 +99,7 @@ func (s *queries) run(ctx context.Context) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -104,6 +110,7 @@ func (s *queries) handle(ctx context.Context, q wire.Query) {
 		s.remove(q.ID)
 		return
 	}
+
 	timer := time.NewTimer(left)
 	defer timer.Stop()
 	sent := s.reply(q, s.agent.answer(ctx, q.Question, left))
@@ -127,14 +134,17 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	if err == nil {
 		out.envelope, err = s.agent.keys.seal(wire.KindAnswer, sealed)
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if err != nil || len(s.answers) >= maxAnswers {
 		s.agent.log.Warn("could not answer a query", "query", q.ID, "error", err)
 		delete(s.active, q.ID)
 		close(out.done)
 		return out.done
 	}
+
 	s.answers = append(s.answers, out)
 	wakeUp(s.agent.outbox.wake)
 	return out.done
@@ -148,6 +158,7 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 			s.mu.Unlock()
 			return nil
 		}
+
 		next := s.answers[0]
 		s.mu.Unlock()
 		if s.agent.clock.now().Before(next.query.Expires) {
@@ -158,6 +169,7 @@ func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 				return fmt.Errorf("publish a response: %w", err)
 			}
 		}
+
 		s.mu.Lock()
 		s.answers = s.answers[1:]
 		delete(s.active, next.query.ID)
@@ -171,6 +183,7 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	if err := a.access.check(q); err != nil {
 		return wire.Answer{Code: wire.RefusedForbidden, Text: err.Error()}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	switch q.Subject {
@@ -183,6 +196,7 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	case wire.SubjectSensor:
 		return a.answerSensor(ctx, q, limit)
 	}
+
 	return wire.Answer{
 		Code: wire.RefusedUnsupported,
 		Text: "this agent does not know this kind of query: it is older than the orchestrator",
@@ -194,16 +208,19 @@ func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Dura
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	reader, ok := c.(resource.ContentReader)
 	if !ok {
 		return wire.Answer{Code: wire.RefusedUnsupported, Text: "this agent does not read the contents of files"}
 	}
+
 	if q.Offset < 0 || q.Limit <= 0 || q.Limit > wire.MaxPart {
 		return wire.Answer{
 			Code: wire.RefusedInvalid,
 			Text: fmt.Sprintf("a part begins at 0 or later and has 1 to %d bytes", wire.MaxPart),
 		}
 	}
+
 	var part resource.Part
 	call := caller{log: a.log, c: c, limit: limit}
 	err = call.guard(ctx, "read", func(ctx context.Context) error {
@@ -214,6 +231,7 @@ func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Dura
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	return wire.Answer{Part: part.Data, Size: part.Size, End: part.End, Tag: part.Tag}
 }
 
@@ -222,16 +240,19 @@ func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Du
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	text, err := json.Marshal(value)
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	if len(text) > wire.MaxValue {
 		return wire.Answer{
 			Code: wire.RefusedTooLarge,
 			Text: fmt.Sprintf("the value has %d bytes; the limit is %d", len(text), wire.MaxValue),
 		}
 	}
+
 	return wire.Answer{Value: text}
 }
 
@@ -242,21 +263,25 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	if kind == hostCollection && (want == nil || sensors()[name] != nil) { // else it is an entry of /etc/hosts
 		return a.hostSensor(ctx, name)
 	}
+
 	c, err := a.collection(kind)
 	if err != nil {
 		return nil, err
 	}
+
 	unlock, err := a.locks.lock(ctx, journal.Key(kind, name))
 	if err != nil {
 		return nil, errResourceBusy
 	}
 	defer unlock()
+
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
 	stated, secrets := collection.CutSecrets(want)
 	if err == nil && want != nil && collection.Has(kind) && len(found) == 1 && found["present"] == true {
 		found, err = call.readByCheck(ctx, name, stated)
 	}
+
 	return secrets.MaskState(found), secrets.MaskError(err)
 }
 
@@ -268,6 +293,7 @@ func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage
 	if _, differs := d.Observed["present"]; differs {
 		clear(found)
 	}
+
 	delete(found, "ensure")
 	found["present"] = true
 	maps.Copy(found, d.Observed)
@@ -290,9 +316,11 @@ func errorAnswer(err error) wire.Answer {
 	case errors.Is(err, errResourceBusy):
 		code = wire.RefusedBusy
 	}
+
 	text := err.Error()
 	if len(text) > 1024 {
 		text = text[:1024]
 	}
+
 	return wire.Answer{Code: code, Text: text}
 }

@@ -24,12 +24,15 @@ func (c *FakeCollection) ReadContent(_ context.Context, id string, offset int64,
 		return resource.Part{}, err
 	}
 	defer leave()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	text, ok := c.values[id]
 	if !ok {
 		return resource.Part{}, fs.ErrNotExist
 	}
+
 	text = text[min(int(offset), len(text)):]
 	part := text[:min(limit, len(text))]
 	return resource.Part{Data: []byte(part), Size: int64(len(text)), End: len(part) == len(text), Tag: "t"}, nil
@@ -42,6 +45,7 @@ func (s *testAgent) newQuery(id string, q wire.Question) (wire.Query, *ecdh.Priv
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	now := time.Now()
 	return wire.Query{
 		ID:        id,
@@ -69,6 +73,7 @@ func (s *testAgent) waitForAnswer(q wire.Query, key *ecdh.PrivateKey) wire.Answe
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return a
 }
 
@@ -109,6 +114,7 @@ func TestQueriesAreAnswered(t *testing.T) {
 			t.Errorf("%+v: %q %q; want %q %q", c.q, a.Code, got, c.code, c.want)
 		}
 	}
+
 	if c := s.agent.Counts(); c.Results != 0 {
 		t.Errorf("answers are in the journal: %+v", c)
 	}
@@ -123,6 +129,7 @@ func TestHostSensors(t *testing.T) {
 			t.Errorf("%s: %v, %v", name, v, err)
 		}
 	}
+
 	v, err := s.agent.readSensor(t.Context(), hostCollection, "cpu", time.Minute)
 	if load, ok := v.(float64); err != nil || !ok || load < 0 || load > 100 {
 		t.Errorf("cpu: %v, %v", v, err)
@@ -142,8 +149,10 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 		if call == "content" {
 			reads++
 		}
+
 		return nil
 	}
+
 	s.start()
 	good, key := s.newQuery("good", wire.Question{Subject: wire.SubjectFile, Name: "/a", Limit: 1})
 	late := good
@@ -161,6 +170,7 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 	if err := s.agent.Deliver(s.sign(wire.KindQuery, s.key, forged)); err != nil {
 		t.Fatal(err)
 	}
+
 	// Only the expiry counts: a leader's clock may have been set back.
 	good.Issued = good.Issued.Add(-24 * time.Hour)
 	s.sendQuery(good)
@@ -170,6 +180,7 @@ func TestInvalidQueriesAreDropped(t *testing.T) {
 	if reads != 1 {
 		t.Errorf("%d reads for one valid query", reads)
 	}
+
 	for _, id := range []string{"late", "foreign", "forged"} {
 		if len(s.publisher.answers(id)) > 0 {
 			t.Errorf("the %s query was answered", id)
@@ -185,14 +196,17 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 	gate := make(chan struct{})
 	open := sync.OnceFunc(func() { close(gate) })
 	defer open()
+
 	entered := make(chan struct{}, 100)
 	s.files.hook = func(call, _ string) error {
 		if call == "content" {
 			entered <- struct{}{}
 			<-gate
 		}
+
 		return nil
 	}
+
 	s.start()
 	var first wire.Query
 	keys := map[string]*ecdh.PrivateKey{}
@@ -204,18 +218,21 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 		if i == 0 {
 			first = q
 		}
+
 		s.sendQuery(q)
 		s.sendQuery(first)
 		if i < queryWorkers {
 			<-entered
 		}
 	}
+
 	for i := queryWorkers + queryBacklog; i < queryWorkers+queryBacklog+3; i++ {
 		id := fmt.Sprintf("q%d", i)
 		if a := s.waitForAnswer(queries[id], keys[id]); a.Code != wire.RefusedBusy {
 			t.Errorf("%s: %+v", id, a)
 		}
 	}
+
 	open()
 	for i := range queryWorkers + queryBacklog {
 		id := fmt.Sprintf("q%d", i)
@@ -223,9 +240,11 @@ func TestQueriesAreRefusedWhenBacklogIsFull(t *testing.T) {
 			t.Errorf("%s: %+v", id, a)
 		}
 	}
+
 	if n := len(s.publisher.answers(first.ID)); n != 1 {
 		t.Errorf("%d responses to one query", n)
 	}
+
 	// A repeated query is answered again: the first response may have been lost.
 	s.sendQuery(first)
 	poll.Until(t, "a second response", func() bool { return len(s.publisher.answers(first.ID)) == 2 })
@@ -246,6 +265,7 @@ func TestAnswerIsSentAfterReconnect(t *testing.T) {
 		defer s.agent.queries.mu.Unlock()
 		return len(s.agent.queries.answers) == 1
 	})
+
 	s.publisher.mu.Lock()
 	s.publisher.fail = nil
 	s.publisher.mu.Unlock()

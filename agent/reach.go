@@ -77,9 +77,11 @@ func (l *link) failed() bool {
 func (l *link) answer(nonce string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.answered == nil || nonce != l.nonce {
 		return false
 	}
+
 	l.answered()
 	return true
 }
@@ -97,6 +99,7 @@ func (a *Agent) busAnswers(ctx context.Context) bool {
 	if a.askBus(ctx, busProbe) == nil {
 		return true
 	}
+
 	a.link.redial()
 	return a.askBus(ctx, busProbe) == nil
 }
@@ -107,6 +110,7 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+
 	nonce := rand.Text()
 	answered := false
 	l.mu.Lock()
@@ -115,10 +119,12 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 		answered = true
 		cancel()
 	}
+
 	l.mu.Unlock()
 	for ok := true; ok; ok = sleep(ctx, reachRepeat) && !l.failed() {
 		a.outbox.fetch(wire.Fetch{Agent: a.identity.Agent, Order: nonce})
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -127,5 +133,6 @@ func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
 	case l.failure != nil:
 		return l.failure
 	}
+
 	return errors.New("a new connection got no response")
 }

@@ -33,6 +33,7 @@ func (ex *execution) newChange() *ownership.Change {
 	for i := range ex.steps {
 		steps[i] = &ex.steps[i].Step
 	}
+
 	return ex.a.ledger.Change(ex.a.collections, ex.a.store.want, ex.order.ID, steps)
 }
 
@@ -42,9 +43,11 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 	if p.Begun != nil {
 		journaled = p.Begun.Step
 	}
+
 	for i := range p.Ended {
 		journaled = max(journaled, i)
 	}
+
 	ex.owned = ex.newChange()
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.Begin(ctx, journaled) })
 }
@@ -52,18 +55,22 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 // saveOriginals brings the records up to date when all steps have ended, and puts back what has no successor.
 func (ex *execution) saveOriginals(ctx context.Context) error {
 	releases := ex.markPutBack()
+
 	// first, while a failed successor is as it was recorded
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) })
 	ex.putBack(ctx, releases)
 	if err := ex.endReleases(ctx); err != nil {
 		return err
 	}
+
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return err
 	}
+
 	if err := ex.a.ledger.Collect(); err != nil {
 		ex.a.log.Warn("could not delete copies of original files", "error", err)
 	}
+
 	return nil
 }
 
@@ -73,11 +80,13 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 	if r.Status != wire.StatusError || ex.steps == nil || ex.expired {
 		return r.Status != wire.StatusOK
 	}
+
 	ex.failures++
 	s := ex.steps[r.Step]
 	if s.IfNotified && ex.steps[len(ex.steps)-1].Verb == wire.VerbRelease { // a handler must not prevent an uninstallation
 		return false
 	}
+
 	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
 }
 
@@ -88,34 +97,42 @@ func (ex *execution) release(ctx context.Context, call caller, s step, begun *jo
 		fail(r, err)
 		return nil
 	}
+
 	var p resource.Plan
 	err := call.guard(ctx, "restore", func(ctx context.Context) (err error) {
 		p, err = ex.owned.Release(ctx, s.num)
 		return err
 	})
+
 	r.Changed = begun != nil
 	if err == nil && p.Do != nil {
 		if err := ex.begin(ctx, s, nil); err != nil {
 			return err
 		}
+
 		err = call.guard(ctx, "restore", p.Do)
 		r.Changed = r.Changed || err == nil
 	}
+
 	if err == nil && r.Changed {
 		err = ex.repairSuccessors(ctx, call, s)
 	}
+
 	_, secrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
 	if err != nil {
 		fail(r, secrets.MaskError(err))
 		return nil
 	}
+
 	if p.InUse && ex.remarks < maxReleaseTexts {
 		ex.remarks++
 		r.Output = asJSON(resource.Output{Stdout: "stays: " + secrets.MaskText(p.Detail)}, r)
 	}
+
 	if !p.Running || (!ex.dependencyChanged(s) && !ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))) {
 		return nil
 	}
+
 	return ex.restart(ctx, call, s, begun, stepNote{Restarting: begun != nil}, r)
 }
 
@@ -126,17 +143,20 @@ func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.D
 		return errorAnswer(err)
 	}
 	defer a.watches.checkAfterPreview(steps)
+
 	var part []byte
 	err = caller{log: a.log, limit: limit}.guard(ctx, "preview", func(ctx context.Context) error {
 		out, err := a.predict(ctx, steps)
 		if err == nil {
 			part, err = wire.Compress(out)
 		}
+
 		return err
 	})
 	if err != nil {
 		return errorAnswer(err)
 	}
+
 	return wire.Answer{Part: part}
 }
 
@@ -145,9 +165,11 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 	for i := range steps {
 		list[i] = &steps[i]
 	}
+
 	change := a.ledger.Change(a.collections, a.store.want, "", list)
 	out := make([]wire.Prediction, len(steps))
 	changes := map[int]bool{}
+
 	// paths, by earlier steps
 	written := map[string]bool{}
 	vacated := map[string]bool{}
@@ -160,30 +182,38 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 				Effect: "unknown",
 				Detail: "not checked: a dry run runs no check that is new or reads secrets",
 			}
+
 			continue
 		}
+
 		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered
 			continue
 		}
+
 		if isEntry && vacated[s.Resource] && change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent {
 			out[i].Effect = "created"
 			continue
 		}
+
 		if isEntry {
 			s.Want = withoutValidator(s)
 		}
+
 		if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
 			err = resource.Preview(change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want)
 		} else if err == nil && s.Verb == wire.VerbRelease {
 			p, err = change.Release(ctx, i)
 		}
+
 		if isEntry && err == nil {
 			p = a.predictApply(ctx, c, s, written)
 		}
+
 		if path.IsAbs(s.Resource) {
 			written[s.Resource] = s.Verb == wire.VerbApply
 			vacated[s.Resource] = p.Effect.Gone()
 		}
+
 		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
 		p.Detail = secrets.MaskText(p.Detail)
 		err = secrets.MaskError(err)
@@ -196,8 +226,10 @@ func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Predicti
 		case p.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return changes[n] }):
 			p.Detail = strings.TrimPrefix(p.Detail+"; restarted, since its files change", "; ")
 		}
+
 		out[i] = wire.Prediction{Effect: string(p.Effect), Detail: p.Detail}
 		changes[i] = p.Do != nil
 	}
+
 	return out, nil
 }

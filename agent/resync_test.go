@@ -17,6 +17,7 @@ func (s *testAgent) resync(epoch, above uint64) wire.SyncState {
 	if err := s.agent.Deliver(s.sign(wire.KindSyncRequest, s.org, q)); err != nil {
 		s.t.Fatalf("deliver: %v", err)
 	}
+
 	poll.Until(s.t, "the sync state", func() bool { return len(s.publisher.syncStates()) > n })
 	return s.publisher.syncStates()[n]
 }
@@ -27,6 +28,7 @@ func outcomes(st wire.SyncState) map[string]string {
 	for _, h := range st.Orders {
 		out[h.ID] = h.Steps
 	}
+
 	return out
 }
 
@@ -47,8 +49,10 @@ func TestSyncState(t *testing.T) {
 			close(begun)
 			<-hold
 		}
+
 		return nil
 	}
+
 	s.send(s.order(2, apply("files", "/a", "1"), act("files", "/slow", "run")))
 	s.send(s.order(3, act("files", "/c", "run")))
 	<-begun
@@ -56,13 +60,16 @@ func TestSyncState(t *testing.T) {
 	if got := outcomes(st); len(got) != 3 || got["order-1"] != "cc" || got["order-2"] != ".." || got["order-3"] != "." {
 		t.Errorf("outcomes %v", got)
 	}
+
 	if st.Highest != 3 || st.Epoch != 9 || st.Journal == "" || st.Floor != 0 || !st.Complete() ||
 		st.Orders[0].ChangeID != "c1" || !st.Orders[0].Done || st.Orders[1].Done {
 		t.Errorf("%+v", st)
 	}
+
 	if got := outcomes(s.resync(9, 1)); len(got) != 2 || got["order-1"] != "" {
 		t.Errorf("outcomes above the first order: %v", got)
 	}
+
 	close(hold)
 	s.outcome("order-3")
 	s.stop()
@@ -75,6 +82,7 @@ func TestSyncState(t *testing.T) {
 		!again.Complete() || again.Journal != st.Journal {
 		t.Errorf("after a restart: %+v", again)
 	}
+
 	if again.Digest == st.Digest || s.resync(9, 3).Digest != again.Digest {
 		t.Error("the digest does not cover the finished orders")
 	}
@@ -111,11 +119,13 @@ func TestInvalidResyncGetsNoAnswer(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s.resync(8, 0)
 	epochs := []uint64{}
 	for _, st := range s.publisher.syncStates() {
 		epochs = append(epochs, st.Epoch)
 	}
+
 	if !slices.Equal(epochs, []uint64{5, 8}) {
 		t.Errorf("it answered in the epochs %v", epochs)
 	}
@@ -132,16 +142,19 @@ func TestDriftIsReportedAgainAfterRestore(t *testing.T) {
 		if len(first) != 1 {
 			t.Fatalf("%d alerts", len(first))
 		}
+
 		s.receipt(first[0].alert.Sequence)
 		if st := s.resync(9, 0); st.AlertsReset != first[0].alert.Sequence {
 			t.Errorf("alerts are reset up to %d, want %d", st.AlertsReset, first[0].alert.Sequence)
 		}
+
 		advanceTime(realertWithin + time.Second)
 		again := s.publisher.alerts()
 		if len(again) != 2 || again[1].alert.Resource != "/a" || again[1].alert.Compliant ||
 			again[1].alert.Sequence <= first[0].alert.Sequence {
 			t.Fatalf("alerts after the restore: %+v", again[1:])
 		}
+
 		s.receipt(again[1].alert.Sequence)
 		s.resync(9, 0)
 		advanceTime(2 * s.interval)

@@ -20,14 +20,17 @@ func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
 	if a.local {
 		return write()
 	}
+
 	for wait := writeRetryMin; ; wait = min(2*wait, writeRetryMax) {
 		err := a.problems.record(writeProgress, write())
 		if err == nil || errors.Is(err, journal.ErrBroken) {
 			return err
 		}
+
 		if errors.Is(err, journal.ErrClosed) {
 			return errStopping
 		}
+
 		a.log.Error("cannot write to the state directory; retrying", "error", err, "retryIn", wait)
 		if !sleep(ctx, wait) {
 			return errStopping

@@ -25,10 +25,12 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	if correction {
 		id = last.ID
 	}
+
 	err := a.retryWrite(ctx, func() error { return a.risky.Recover(ctx, id) })
 	if err == nil && correction {
 		err = a.endCorrection(ctx, a.risky.Open(id, last.Title, nil), "")
 	}
+
 	last, _ = risky.ReadRecord(a.stateDir) // the guard may have ended it, too
 	a.enforcer.trialEnded(last, true)
 	return err
@@ -39,6 +41,7 @@ func (ex *execution) openTrial(title string) {
 	if ex.steps != nil && !slices.ContainsFunc(ex.steps, func(s step) bool { return s.Risky != nil }) {
 		return
 	}
+
 	var services []string
 	for _, s := range ex.steps {
 		if s.Collection == "services" && (len(s.Restart) > 0 || s.Verb == wire.VerbAct) &&
@@ -46,6 +49,7 @@ func (ex *execution) openTrial(title string) {
 			services = append(services, s.Resource)
 		}
 	}
+
 	ex.trial = ex.a.risky.Open(ex.order.ID, title, services)
 	ex.trial.Canceled = func() bool { return ex.a.journal.Canceled(ex.order.ID) }
 	ex.failed = ex.trial.Reason != ""
@@ -57,10 +61,12 @@ func (ex *execution) guardedOutcome(ctx context.Context, s step, begun *journal.
 	if ctx.Err() != nil && ex.stopsAgent(s) {
 		return errStopping // the next agent ends the step
 	}
+
 	if errors.Is(err, risky.ErrNotBegun) {
 		fail(r, err)
 		return nil
 	}
+
 	return err
 }
 
@@ -75,6 +81,7 @@ func (ex *execution) caller(c resource.Collection, s step) caller {
 	if ex.trial != nil {
 		call.limit = min(call.limit, cmp.Or(ex.trial.Limit(s.Step), call.limit))
 	}
+
 	return call
 }
 
@@ -83,6 +90,7 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 	if ex.trial == nil {
 		return nil
 	}
+
 	err := risky.ErrNotBegun // remains after a panic
 	ex.guard(ctx, func(ctx context.Context) {
 		err = ex.trial.Before(ctx, s.num, s.Step, ex.a.store.want(s.Collection, s.Resource))
@@ -99,6 +107,7 @@ func (ex *execution) failure() string {
 			return fmt.Sprintf("task %d failed\n%s", r.Step, r.Error)
 		}
 	}
+
 	return ""
 }
 
@@ -108,18 +117,22 @@ func (ex *execution) endTrial(ctx context.Context) error {
 	if err := a.endTrial(ctx, ex.trial, ex.failure(), a.reachBus); err != nil {
 		return err
 	}
+
 	if ex.trial.Report != "" {
 		ex.markUndone()
 		return nil
 	}
+
 	for i, s := range ex.steps {
 		if s.awaitsSuccessor() {
 			continue
 		}
+
 		if err := a.updateWatch(ctx, s, ex.results[i].Status); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -130,14 +143,17 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, re
 		if ctx.Err() == nil {
 			return err
 		}
+
 		return nil
 	})
 	if err == nil && t.Pending() {
 		return errStopping
 	}
+
 	if t.Report != "" {
 		a.link.redial() // without waiting for the back-off
 	}
+
 	return err
 }
 
@@ -145,6 +161,7 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, re
 func (ex *execution) markUndone() {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
+
 	for i := range ex.results {
 		r := &ex.results[i]
 		r.Status = wire.StatusUndone
@@ -155,6 +172,7 @@ func (ex *execution) markUndone() {
 			r.Error = "not undone: " + why
 		}
 	}
+
 	ex.results[0].Error = ex.trial.Report
 	summary, _, _ := strings.Cut(ex.trial.Report, "\n")
 	ex.a.log.Warn("a risky change failed", "change", ex.order.ChangeNum, "outcome", summary)

@@ -34,6 +34,7 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	if a.busAnswers(ctx) {
 		id = connectedTrial
 	}
+
 	c := &riskyCorrection{Trial: a.risky.Open(id+rand.Text(), "correction", nil)}
 	for _, r := range repairs {
 		r.trial = c
@@ -41,10 +42,12 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 			break
 		}
 	}
+
 	a.completeRestarts(ctx, c)
 	if a.endCorrection(ctx, c.Trial, c.failure) != nil {
 		return
 	}
+
 	a.enforcer.trialEnded(c.Record, !c.mayRepeat)
 	for _, r := range repairs {
 		a.checkNow(ctx, r.subject().collection, r.id)
@@ -58,17 +61,20 @@ func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 		if !c.Pending() || c.failure != "" || ctx.Err() != nil {
 			return
 		}
+
 		r := a.enforcer.repairOf(service)
 		r.trial = c
 		unlock, err := a.locks.lock(ctx, r.key())
 		if err != nil {
 			return
 		}
+
 		if r.action != "" {
 			_ = a.runAction(ctx, r) // the trial has the error
 		} else {
 			a.restartCorrected(ctx, r)
 		}
+
 		unlock()
 	}
 }
@@ -77,6 +83,7 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 	if strings.HasPrefix(t.ID, connectedTrial) {
 		return a.endTrial(ctx, t, failure, a.reachBus)
 	}
+
 	return a.endTrial(ctx, t, failure, nil)
 }
 
@@ -89,10 +96,12 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 		limit:         a.stepTimeout,
 		interruptible: risky.IsAgent(r.collection, r.id),
 	}
+
 	c := r.trial
 	if c == nil {
 		return change(call)
 	}
+
 	s := wire.Step{Collection: r.collection, Resource: r.id, Verb: wire.VerbApply, Want: want, Risky: r.risky}
 	if r.action != "" {
 		s.Verb = wire.VerbAct
@@ -100,16 +109,19 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 		s.Args = want
 		s.Want = nil
 	}
+
 	call.limit = min(call.limit, cmp.Or(c.Limit(s), call.limit))
 	c.steps++
 	err := call.guard(ctx, "record", func(ctx context.Context) error { return c.Before(ctx, c.steps, s, nil) })
 	if err == nil {
 		err = change(call)
 	}
+
 	if err != nil && c.Pending() {
 		c.failure = fmt.Sprintf("the correction of %s failed\n%v", r.id, err)
 		c.mayRepeat = r.collection != servicesCollection && r.action == ""
 	}
+
 	return err
 }
 
@@ -119,8 +131,10 @@ func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 	if trial.Report == "" || !strings.HasPrefix(trial.ID, correctionTrial) {
 		return
 	}
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	summary, _, _ := strings.Cut(trial.Report, "\n") // the rest may quote secrets
 	for key, at := range e.stored.Attempts {
 		if at.Trial == trial.ID {
@@ -131,6 +145,7 @@ func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 			e.stored.Attempts[key] = at
 		}
 	}
+
 	maps.DeleteFunc(e.stored.Restarts, func(_ string, r restart) bool { return r.Trial == trial.ID })
 	_ = e.save() // the next start reads the trial again
 }
@@ -139,6 +154,7 @@ func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 func (e *enforcer) restartsOfTrial(id string) (services []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+
 	for service, r := range e.stored.Restarts {
 		switch {
 		case !r.Due || r.Trial != id:
@@ -148,6 +164,7 @@ func (e *enforcer) restartsOfTrial(id string) (services []string) {
 			services = append(services, service)
 		}
 	}
+
 	slices.Sort(services)
 	slices.SortStableFunc(services, func(a, b string) int { return e.actionIndex(a) - e.actionIndex(b) })
 	return services

@@ -45,10 +45,12 @@ func (a *Agent) hostSensor(ctx context.Context, name string) (any, error) {
 	if v, ok := a.fixedSensors[name]; ok {
 		return v, nil
 	}
+
 	all := sensors()
 	if read, ok := all[name]; ok {
 		return read(ctx)
 	}
+
 	names := slices.AppendSeq(slices.Collect(maps.Keys(all)), maps.Keys(a.fixedSensors))
 	slices.Sort(names)
 	return nil, fmt.Errorf("%w %q; the sensors of %s are: %s",
@@ -61,6 +63,7 @@ func firstNumber(path string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	first, _, _ := strings.Cut(string(data), " ")
 	return strconv.ParseFloat(first, 64)
 }
@@ -71,14 +74,17 @@ func memory(name string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	for line := range strings.Lines(string(data)) {
 		key, value, _ := strings.Cut(line, ":")
 		if key != name {
 			continue
 		}
+
 		kib, err := strconv.ParseUint(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(value), "kB")), 10, 64)
 		return kib * 1024, err
 	}
+
 	return 0, fmt.Errorf("/proc/meminfo has no %s", name)
 }
 
@@ -88,12 +94,14 @@ func hardware(interfaces func() ([]net.Interface, error)) (map[string]string, er
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[string]string{}
 	for _, i := range list {
 		if len(i.HardwareAddr) > 0 {
 			out[i.Name] = i.HardwareAddr.String()
 		}
 	}
+
 	return out, nil
 }
 
@@ -106,17 +114,21 @@ func cpuLoad(ctx context.Context) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	timer := time.NewTimer(cpuSampleTime)
 	defer timer.Stop()
+
 	select {
 	case <-timer.C:
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+
 	busyLater, allLater, err := cpuTicks()
 	if err != nil || allLater <= all {
 		return 0.0, err
 	}
+
 	return 100 * float64(busyLater-busy) / float64(allLater-all), nil
 }
 
@@ -126,19 +138,23 @@ func cpuTicks() (busy, all int64, err error) {
 	if err != nil {
 		return 0, 0, err
 	}
+
 	line, _, _ := bytes.Cut(data, []byte("\n"))
 	for i, field := range strings.Fields(string(line)) {
 		if i == 0 || i > 8 { // guests are counted as users already
 			continue
 		}
+
 		n, err := strconv.ParseInt(field, 10, 64)
 		if err != nil {
 			return 0, 0, fmt.Errorf("read /proc/stat: %w", err)
 		}
+
 		all += n
 		if i != 4 && i != 5 { // idle, and waiting for disks
 			busy += n
 		}
 	}
+
 	return busy, all, nil
 }

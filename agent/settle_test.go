@@ -15,6 +15,7 @@ func TestTransitionalStateThatSettlesIsNotReported(t *testing.T) {
 			s.files.set("/a", "1")
 			advanceTime(time.Second)
 		}
+
 		if alerts := s.publisher.alerts(); len(alerts) != 0 {
 			t.Errorf("alerts: %+v", alerts)
 		}
@@ -28,6 +29,7 @@ func TestTransitionalStatesThatNeverSettleAreReported(t *testing.T) {
 			s.files.set("/a", fmt.Sprint("transitional ", i%2))
 			advanceTime(10 * time.Second)
 		}
+
 		if alerts := s.publisher.alerts(); len(alerts) == 0 || alerts[0].alert.Compliant {
 			t.Errorf("alerts: %+v", alerts)
 		}

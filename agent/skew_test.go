@@ -53,24 +53,29 @@ func TestAgentWorksWhenClockIsHoursOff(t *testing.T) {
 				w.Expires = now.Add(expires)
 				return w
 			}
+
 			first := order(1, 0, time.Hour)
 			sendUntil(t, o, first, "the first order's end", func() bool { return o.Completed(first) })
+
 			// Expired by an hour, but not by the clock of a machine that is behind.
 			expired := order(2, -2*time.Hour, -time.Hour)
 			o.Send(expired)
 			if o.Disconnect(a.identity.Agent) == 0 {
 				t.Error("there was no connection to cut")
 			}
+
 			last := order(3, 0, time.Hour) // already expired by the clock of a machine that is ahead
 			sendUntil(t, o, last, "the last order's end, over another login", func() bool { return o.Completed(last) })
 			for range 3 {
 				o.Send(expired) // now also below the fence
 			}
+
 			end := order(4, 0, time.Hour)
 			sendUntil(t, o, end, "the end", func() bool { return o.Completed(end) })
 			if n := len(o.Results(expired.ID)); n != 0 {
 				t.Errorf("an order that had expired got %d replies", n)
 			}
+
 			if n := files.actCount("run /x"); n != 3 {
 				t.Errorf("%d runs of 3 orders", n)
 			}
@@ -101,6 +106,7 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 	o := startSkewed(t, 24*time.Hour)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	log := &logText{}
 	s := openState(t, t.TempDir())
 	done := make(chan error, 1)
@@ -112,6 +118,7 @@ func TestLoginIsRefusedWhenClockIsADayOff(t *testing.T) {
 			Name:  "web1",
 		})
 	}()
+
 	poll.Until(t, "a log line about the clock", func() bool { return strings.Contains(log.String(), "clock") })
 	cancel()
 	if err := <-done; err == nil {

@@ -62,6 +62,7 @@ func (k keys) signing() ed25519.PrivateKey {
 	if k.Current != nil {
 		return ed25519.NewKeyFromSeed(k.Current)
 	}
+
 	return ed25519.NewKeyFromSeed(k.Ed25519)
 }
 
@@ -71,10 +72,12 @@ func readKeys(dir string) (k keys, err error) {
 	if err != nil {
 		return k, fmt.Errorf("read the agent's keys: %w", err)
 	}
+
 	if err := json.Unmarshal(data, &k); err != nil || len(k.Ed25519) != ed25519.SeedSize ||
 		(k.Current != nil && len(k.Current) != ed25519.SeedSize) {
 		return k, fmt.Errorf("%s is damaged: remove the state directory and enroll this machine again", path)
 	}
+
 	return k, nil
 }
 
@@ -83,9 +86,11 @@ func (k keys) write(dir string) error {
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(dir, keysFile), data)
 	}
+
 	if err != nil {
 		return fmt.Errorf("store the agent's keys: %w", err)
 	}
+
 	return nil
 }
 
@@ -109,6 +114,7 @@ func takeLock(f *os.File, timeout time.Duration) error {
 		if !errors.Is(err, syscall.EWOULDBLOCK) || time.Now().After(deadline) {
 			return err
 		}
+
 		time.Sleep(20 * time.Millisecond)
 	}
 }
@@ -119,33 +125,41 @@ func OpenState(dir string) (*State, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("the state directory cannot be created; name another with --state: %w", err)
 	}
+
 	lock, err := os.OpenFile(filepath.Join(dir, lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("the state directory must be writable for this user: %w", err)
 	}
+
 	s := &State{Dir: dir, lock: lock}
 	if err := takeLock(lock, lockTimeout); err != nil {
 		_ = lock.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
 			return nil, fmt.Errorf("%s: %w; stop it, or name another directory with --state", dir, ErrInUse)
 		}
+
 		return nil, fmt.Errorf("lock the state directory: %w", err)
 	}
+
 	err = clearFormerIdentity(dir)
 	if err == nil {
 		err = s.loadKeys()
 	}
+
 	if err == nil {
 		s.Identity, err = ReadIdentity(dir)
 	}
+
 	if err == nil && s.Identity != nil && s.Identity.Agent != s.AgentID() {
 		err = fmt.Errorf("%s belongs to agent %s but keys.json to %s: the directory mixes two agents",
 			identityFile, s.Identity.Agent, s.AgentID())
 	}
+
 	if err != nil {
 		_ = lock.Close()
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -158,9 +172,11 @@ func clearFormerIdentity(dir string) error {
 	if _, err := os.Lstat(filepath.Join(dir, identityFile)); !errors.Is(err, fs.ErrNotExist) {
 		return nil // it exists, or ReadIdentity returns the error
 	}
+
 	if _, err := os.Lstat(journalFile); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, name := range []string{
 		keysFile, sealingFile, caFile, expectedFile, policyFile, correctionsFile, contentsDir, journal.FileName,
 	} {
@@ -168,6 +184,7 @@ func clearFormerIdentity(dir string) error {
 			return fmt.Errorf("delete the files of an earlier enrollment: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -185,6 +202,7 @@ func (s *State) SigningKey() (ed25519.PrivateKey, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return k.signing(), nil
 }
 
@@ -193,10 +211,12 @@ func (s *State) loadKeys() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return s.makeKeys()
 	}
+
 	if err == nil {
 		s.Key = ed25519.NewKeyFromSeed(k.Ed25519)
 		s.sealing = readSealingKeys(s.Dir)
 	}
+
 	return err
 }
 
@@ -205,13 +225,16 @@ func (s *State) makeKeys() error {
 	if err != nil {
 		return fmt.Errorf("generate the agent's keys: %w", err)
 	}
+
 	s.sealing = sealingKeys{}.next(0)
 	if err := s.sealing.write(s.Dir); err != nil {
 		return err
 	}
+
 	if err := (keys{Ed25519: key.Seed()}).write(s.Dir); err != nil {
 		return err
 	}
+
 	s.Key = key
 	return nil
 }
@@ -223,13 +246,16 @@ func ReadIdentity(dir string) (*Identity, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the agent's identity: %w", err)
 	}
+
 	var id Identity
 	if err := json.Unmarshal(data, &id); err != nil || id.Agent == "" || len(id.Keys.Signing) != ed25519.PublicKeySize {
 		return nil, fmt.Errorf("%s is damaged: remove it and enroll this machine again", path)
 	}
+
 	return &id, nil
 }
 
@@ -239,11 +265,14 @@ func (s *State) saveIdentity(id Identity, ca []byte) error {
 		if err := atomicfile.Write(filepath.Join(s.Dir, caFile), ca); err != nil {
 			return fmt.Errorf("store the CA of the bus: %w", err)
 		}
+
 		id.PinnedCA = true
 	}
+
 	if err := writeIdentity(s.Dir, id); err != nil {
 		return err
 	}
+
 	s.Identity = &id
 	return nil
 }
@@ -253,8 +282,10 @@ func writeIdentity(dir string, id Identity) error {
 	if err != nil {
 		return fmt.Errorf("encode the agent's identity: %w", err)
 	}
+
 	if err := atomicfile.Write(filepath.Join(dir, identityFile), append(data, '\n')); err != nil {
 		return fmt.Errorf("store the agent's identity: %w", err)
 	}
+
 	return nil
 }

@@ -13,6 +13,7 @@ func TestOpenStateWaitsForLock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed := make(chan error, 1)
 	time.AfterFunc(100*time.Millisecond, func() { closed <- first.Close() })
 	second, err := OpenState(dir)

@@ -42,27 +42,33 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 				return nil
 			}
 		}
+
 		d, err := call.check(ctx, s.Resource, s.Want)
 		if err == nil && d.Empty() && !restart {
 			if err := call.claim(ctx, s.Resource, s.Want); err != nil {
 				fail(r, err)
 			}
+
 			return nil
 		}
+
 		if err := ex.checkMounts(ctx, s); err != nil {
 			fail(r, err)
 			return nil
 		}
+
 		note.Changes = err != nil || !d.Empty()
 		if restart || len(s.Restart) > 0 {
 			st, err := call.read(ctx, s.Resource)
 			note.Running = err == nil && st["running"] == true
 		}
+
 		ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })
 		if err := ex.begin(ctx, s, note); err != nil {
 			return err
 		}
 	}
+
 	d, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
 	r.Changed = !d.Empty() || (begun != nil && note.Changes)
@@ -71,9 +77,11 @@ func (ex *execution) apply(ctx context.Context, call caller, s step, begun *jour
 		fail(r, replaced.MaskError(err))
 		return nil
 	}
+
 	if !restart || !note.Running || !wantsRunning(s.Want) {
 		return nil
 	}
+
 	return ex.restart(ctx, call, s, begun, note, r)
 }
 
@@ -97,16 +105,19 @@ func (ex *execution) restart(
 			return nil
 		}
 	}
+
 	note.Restarting = true
 	if err := ex.begin(ctx, s, note); err != nil {
 		return err
 	}
+
 	out, err := call.act(ctx, s.Resource, action)
 	if err != nil {
 		r.Output = asJSON(out, r)
 		fail(r, fmt.Errorf("restart: %w", err))
 		return nil
 	}
+
 	ex.a.enforcer.forgetFailedRestart(s.Resource)
 	r.Changed = true
 	return nil
@@ -129,26 +140,32 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 			if !errors.Is(err, resource.ErrOutcomeUnknown) {
 				r.Error += " (" + err.Error() + ")"
 			}
+
 			return nil
 		}
 	}
+
 	if _, ok := call.c.(resource.Actor); !ok {
 		fail(r, fmt.Errorf("%s have no actions", s.Collection))
 		return nil
 	}
+
 	if err := ex.checkMounts(ctx, s); err != nil {
 		fail(r, err)
 		return nil
 	}
+
 	if err := ex.begin(ctx, s, nil); err != nil {
 		return err
 	}
+
 	out, err := call.act(ctx, s.Resource, action)
 	r.Output = asJSON(out, r)
 	if err != nil {
 		fail(r, err)
 		return nil
 	}
+
 	r.Changed = true
 	return nil
 }
@@ -161,6 +178,7 @@ func (ex *execution) describedDigest(s step) string {
 			want = earlier.Want
 		}
 	}
+
 	var file struct {
 		Digest string `json:"digest"`
 	}
@@ -173,17 +191,21 @@ func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	if err := ex.recordForUndo(ctx, s); err != nil {
 		return err
 	}
+
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return err
 	}
+
 	var raw json.RawMessage
 	if note != nil {
 		data, err := json.Marshal(note)
 		if err != nil {
 			return fmt.Errorf("encode the note of a step: %w", err)
 		}
+
 		raw = data
 	}
+
 	return ex.a.retryWrite(ctx, func() error { return ex.a.journal.Begin(ex.order.ID, s.num, time.Now(), raw) })
 }
 
@@ -193,12 +215,15 @@ func loggable(err error) string {
 	if err == nil {
 		return ""
 	}
+
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
 		return fmt.Sprintf("ended with status %d", exit.Code)
 	}
+
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno.Error()
 	}
+
 	return "the host's drift or changes have the reason"
 }
 
@@ -216,6 +241,7 @@ func (k caller) guard(ctx context.Context, what string, f func(ctx context.Conte
 	if !k.interruptible {
 		ctx = context.WithoutCancel(ctx)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, k.limit)
 	defer cancel()
 	defer func() {
@@ -224,14 +250,17 @@ func (k caller) guard(ctx context.Context, what string, f func(ctx context.Conte
 			if k.c != nil {
 				name = k.c.Name()
 			}
+
 			k.log.Error("a collection panicked", "collection", name, "call", what, "panic", p, "stack", string(debug.Stack()))
 			err = fmt.Errorf("a bug in the agent's collection %s: %v", name, p)
 		}
 	}()
+
 	err = f(ctx)
 	if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = fmt.Errorf("not finished within %s: %w", k.limit, err)
 	}
+
 	return err
 }
 
@@ -240,6 +269,7 @@ func (k caller) read(ctx context.Context, id string) (st resource.State, err err
 		st, err = k.c.Read(ctx, id)
 		return err
 	})
+
 	return st, err
 }
 
@@ -248,6 +278,7 @@ func (k caller) claim(ctx context.Context, id string, want json.RawMessage) erro
 	if !ok {
 		return nil
 	}
+
 	return k.guard(ctx, "claim", func(ctx context.Context) error { return resource.Claim(ctx, c, id, want) })
 }
 
@@ -256,6 +287,7 @@ func (k caller) check(ctx context.Context, id string, want json.RawMessage) (d r
 		d, err = resource.Check(ctx, k.c, id, want)
 		return err
 	})
+
 	return d, err
 }
 
@@ -264,6 +296,7 @@ func (k caller) apply(ctx context.Context, id string, want json.RawMessage) (d r
 		d, err = resource.Apply(ctx, k.c, id, want)
 		return err
 	})
+
 	return d, err
 }
 
@@ -272,10 +305,12 @@ func (k caller) act(ctx context.Context, id string, action resource.Action) (out
 	if !ok {
 		return out, fmt.Errorf("%s have no actions", k.c.Name())
 	}
+
 	err = k.guard(ctx, action.Verb, func(ctx context.Context) error {
 		out, err = actor.Act(ctx, id, action)
 		return err
 	})
+
 	return out, err
 }
 
@@ -284,9 +319,11 @@ func (k caller) done(ctx context.Context, id string, action resource.Action, sta
 	if !ok {
 		return false, resource.ErrOutcomeUnknown
 	}
+
 	err = k.guard(ctx, "done", func(ctx context.Context) error {
 		done, err = actor.Done(ctx, id, action, started)
 		return err
 	})
+
 	return done, err
 }

@@ -57,9 +57,11 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the expected resources: %w", err)
 	}
+
 	body, err := decodeStored(data)
 	if err != nil {
 		log.Error("the file of the watched resources is damaged; it was renamed, and nothing is watched until the host is "+
@@ -67,11 +69,14 @@ func openStore(path string, log *slog.Logger) (*store, error) {
 		if err := os.Rename(path, path+".damaged"); err != nil {
 			return nil, fmt.Errorf("rename a damaged file: %w", err)
 		}
+
 		return s, nil
 	}
+
 	for _, x := range body.Expectations {
 		s.put(x)
 	}
+
 	s.catalogs = body.Catalogs
 	s.unsaved = false
 	return s, nil
@@ -83,12 +88,15 @@ func decodeStored(data []byte) (storedBody, error) {
 	if err := json.Unmarshal(data, &f); err != nil {
 		return body, fmt.Errorf("it is not JSON: %w", err)
 	}
+
 	if wire.Digest(f.Body) != f.Sum {
 		return body, errors.New("its checksum is wrong")
 	}
+
 	if err := json.Unmarshal(f.Body, &body); err != nil {
 		return body, fmt.Errorf("its contents cannot be read: %w", err)
 	}
+
 	return body, nil
 }
 
@@ -106,6 +114,7 @@ func (s *store) all() (out []expectation) {
 	for _, ids := range s.expected {
 		out = slices.AppendSeq(out, maps.Values(ids))
 	}
+
 	return out
 }
 
@@ -127,13 +136,16 @@ func (s *store) want(collection, id string) json.RawMessage {
 func (s *store) put(x expectation) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.expected[x.Collection] == nil {
 		s.expected[x.Collection] = map[string]expectation{}
 	}
+
 	old, ok := s.expected[x.Collection][x.Resource]
 	if ok && string(old.Want) == string(x.Want) && old.Content == x.Content && old.Origin == x.Origin {
 		return false
 	}
+
 	s.expected[x.Collection][x.Resource] = x
 	s.unsaved = true
 	return !ok
@@ -143,6 +155,7 @@ func (s *store) put(x expectation) (isNew bool) {
 func (s *store) remove(collection, id string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	_, ok := s.expected[collection][id]
 	delete(s.expected[collection], id)
 	s.unsaved = s.unsaved || ok
@@ -159,8 +172,10 @@ func (s *store) keepCatalogs(catalogs []wire.Catalog) {
 		} else {
 			s.unsaved = true
 		}
+
 		s.catalogs = append(s.catalogs, c.Digest)
 	}
+
 	s.catalogs = slices.Clone(s.catalogs[max(0, len(s.catalogs)-max(keptCatalogs, len(catalogs))):])
 }
 
@@ -168,15 +183,18 @@ func (s *store) keepCatalogs(catalogs []wire.Catalog) {
 func (s *store) references() map[string]bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := map[string]bool{}
 	for _, d := range s.catalogs {
 		out[d] = true
 	}
+
 	for _, ids := range s.expected {
 		for _, x := range ids {
 			out[x.Content] = true
 		}
 	}
+
 	return out
 }
 
@@ -184,13 +202,16 @@ func (s *store) references() map[string]bool {
 func (s *store) save() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if !s.unsaved {
 		return nil
 	}
+
 	body := storedBody{Catalogs: s.catalogs}
 	for _, ids := range s.expected {
 		body.Expectations = slices.AppendSeq(body.Expectations, maps.Values(ids))
 	}
+
 	slices.SortFunc(body.Expectations, func(a, b expectation) int {
 		return cmp.Or(cmp.Compare(a.Collection, b.Collection), cmp.Compare(a.Resource, b.Resource))
 	})
@@ -198,12 +219,15 @@ func (s *store) save() error {
 	if err == nil {
 		data, err = json.Marshal(stored{Sum: wire.Digest(data), Body: data})
 	}
+
 	if err != nil {
 		return fmt.Errorf("write the expected resources as JSON: %w", err)
 	}
+
 	if err := atomicfile.Write(s.path, data); err != nil {
 		return err
 	}
+
 	s.unsaved = false
 	return nil
 }

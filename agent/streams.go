@@ -36,6 +36,7 @@ func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.
 			Text: "the stream is for another agent: the host has got another machine",
 		}
 	}
+
 	s := &a.streams
 	handler := s.handlers[req.Purpose]
 	if handler == nil {
@@ -44,11 +45,13 @@ func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.
 			Text: fmt.Sprintf("this agent has no streams for %.40q", req.Purpose),
 		}
 	}
+
 	call := stream.Call{Request: *req, Proxy: a.proxy}
 	s.mu.Lock()
 	if len(req.Addresses) == 0 {
 		call.Request.Addresses = s.hubs
 	}
+
 	once := s.answered[req.ID]
 	if once == nil {
 		once = sync.OnceValue(func() wire.Answer { return a.streamAnswer(req, handler(ctx, call)) })
@@ -59,6 +62,7 @@ func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.
 			delete(s.answered, req.ID)
 		})
 	}
+
 	s.mu.Unlock()
 	return once()
 }
@@ -69,10 +73,12 @@ func (a *Agent) streamAnswer(req *wire.StreamRequest, err error) wire.Answer {
 		a.log.Debug("opened a stream", "stream", req.ID, "purpose", req.Purpose)
 		return wire.Answer{}
 	}
+
 	a.log.Warn("did not open a stream", "stream", req.ID, "purpose", req.Purpose, "error", err)
 	answer := errorAnswer(errors.New(strings.ToValidUTF8(err.Error(), "?")))
 	if refusal, ok := errors.AsType[*stream.Refusal](err); ok {
 		answer.Code = refusal.Code
 	}
+
 	return answer
 }

@@ -20,6 +20,7 @@ func TestRequestForAStreamReachesItsHandlerOnce(t *testing.T) {
 			return &stream.Refusal{Code: wire.RefusedForbidden, Text: "no"}
 		},
 	}
+
 	a.streams.setHubs([]string{"hub:5671"})
 	for _, c := range []struct {
 		agent   string
@@ -33,6 +34,7 @@ func TestRequestForAStreamReachesItsHandlerOnce(t *testing.T) {
 			t.Errorf("%+v: %+v", c, got)
 		}
 	}
+
 	if len(calls) != 1 || calls[0].Proxy != a.proxy || !slices.Equal(calls[0].Request.Addresses, []string{"hub:5671"}) {
 		t.Errorf("the handler got %+v", calls)
 	}

@@ -22,9 +22,11 @@ func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, erro
 	if !id.PinnedCA {
 		return nil, nil
 	}
+
 	if _, err := readCAs(dir); err != nil {
 		return nil, err
 	}
+
 	return &tls.Config{
 		MinVersion:         tls.VersionTLS13,
 		ServerName:         bus.ServerName,
@@ -35,6 +37,7 @@ func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, erro
 			if err != nil {
 				return err
 			}
+
 			return bus.VerifyHub(cs, cas[0], now())
 		},
 	}, nil
@@ -47,16 +50,20 @@ func readCAs(dir string) (cas []*x509.Certificate, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the CA of the bus: %w", err)
 	}
+
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		ca, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
 			break
 		}
+
 		cas = append(cas, ca)
 	}
+
 	if len(cas) == 0 {
 		return nil, fmt.Errorf("%s holds no certificate: remove the state directory and enroll this machine again", path)
 	}
+
 	return cas, nil
 }
 
@@ -65,11 +72,13 @@ func replaceCA(dir string, der []byte) error {
 	if _, err := x509.ParseCertificate(der); err != nil {
 		return fmt.Errorf("the new CA: %w", err)
 	}
+
 	path := filepath.Join(dir, caFile)
 	old, err := os.ReadFile(path)
 	if err != nil {
 		return fmt.Errorf("read the CA of the bus: %w", err)
 	}
+
 	return atomicfile.Write(path, append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), old...))
 }
 
@@ -85,6 +94,7 @@ func pinnedDigest(dir string, id Identity) string {
 	if !id.PinnedCA || err != nil {
 		return ""
 	}
+
 	return digestOf(cas[0])
 }
 

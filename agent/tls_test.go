@@ -24,10 +24,12 @@ func presentedBy(t *testing.T, cas pki.Authorities, seen ...*x509.Certificate) t
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	certs, err := x509.ParseCertificates(bytes.Join(chain.Certificate, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return tls.ConnectionState{PeerCertificates: append(certs, seen...)}
 }
 
@@ -39,17 +41,21 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		cas = append(cas, ca)
 	}
+
 	s := newTestAgent(t)
 	s.id.PinnedCA = true
 	if err := os.WriteFile(filepath.Join(s.dir, caFile), cas[0].CertPEM(), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	config, err := memberTLS(s.dir, s.id, time.Now)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hub := presentedBy(t, pki.Authorities{cas[2], cas[1], cas[0]})
 	k := s.reopenKeyring()
 	announce := func(from, to int) {
@@ -59,10 +65,12 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 		if i > 0 {
 			announce(i-1, i)
 		}
+
 		if err := config.VerifyConnection(hub); err != nil || k.status().CA != cas[i].Fingerprint() {
 			t.Fatalf("after %d rotations: %v", i, err)
 		}
 	}
+
 	announce(0, 1)
 	if k.status().CA != cas[2].Fingerprint() || s.reopenKeyring().status().CA != cas[2].Fingerprint() {
 		t.Error("a replayed announcement has changed the pin")
@@ -72,13 +80,16 @@ func TestAgentFollowsTheCAAndNeverReturnsToAnOldOne(t *testing.T) {
 	if err := config.VerifyConnection(thief); !errors.As(err, new(*tls.CertificateVerificationError)) {
 		t.Errorf("a thief of the old CAs who shows the certificates of the real hub: %v", err)
 	}
+
 	if (&bus.Pin{Digest: cas[2].Fingerprint()}).Config().VerifyConnection(thief) == nil {
 		t.Error("a new token accepts that thief")
 	}
+
 	first := &bus.Pin{Learn: true}
 	if err := first.Config().VerifyConnection(hub); err != nil || first.Learned() != cas[2].Fingerprint() {
 		t.Errorf("trust on first use does not pin the current CA: %v", err)
 	}
+
 	old := EnrollOptions{Log: slog.New(slog.DiscardHandler), Token: wire.EnrollToken{ID: "old", CA: cas[0].Fingerprint()}}
 	if err := followToken(t.Context(), &State{Dir: s.dir, Identity: &s.id}, old); err == nil ||
 		!strings.Contains(err.Error(), "has replaced") {

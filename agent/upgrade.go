@@ -18,10 +18,12 @@ func (a *Agent) neededBinary(s step) string {
 	if s.Verb != wire.VerbUpgrade || a.binary == nil {
 		return ""
 	}
+
 	u, err := wire.ParseUpgrade(s.Args)
 	if err != nil || a.binary.Has(u.Digest) {
 		return ""
 	}
+
 	return u.Digest
 }
 
@@ -46,10 +48,12 @@ func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.St
 		if err := ex.begin(ctx, s, nil); err != nil {
 			return err
 		}
+
 		if err = a.stageBinary(u); err == nil {
 			return ErrUpgrade
 		}
 	}
+
 	fail(r, fmt.Errorf("the agent stays at version %s instead of %s: %w", a.version, u.Version, err))
 	return nil
 }
@@ -59,5 +63,6 @@ func (a *Agent) stageBinary(u wire.Upgrade) error {
 	if err != nil {
 		return err
 	}
+
 	return a.binary.Stage(data, u.Trial)
 }

@@ -78,10 +78,12 @@ func newWatch(a *Agent, c resource.Collection) *watch {
 func (w *watch) scheduleCheck(id string, after time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	at := time.Now().Add(after)
 	if old, ok := w.due[id]; ok && !at.Before(old) {
 		return
 	}
+
 	w.due[id] = at
 	wakeUp(w.wake)
 }
@@ -105,10 +107,12 @@ func (w *watch) release(id string, check bool) {
 	check = check || w.a.journal.LastAlert(w.c.Name(), id) != ""
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.held[id]--
 	if w.held[id] > 0 {
 		return
 	}
+
 	delete(w.held, id)
 	w.times[id] = changeTimes{known: time.Now()}
 	if due, ok := w.due[id]; check || (ok && !due.After(time.Now())) { // events during the hold count, too
@@ -119,6 +123,7 @@ func (w *watch) release(id string, check bool) {
 	} else {
 		return // the schedule stays as it is
 	}
+
 	wakeUp(w.wake)
 }
 
@@ -128,6 +133,7 @@ func (w *watch) nextCheck(id string) time.Duration {
 	if !ok {
 		return jitterInterval(w.a.interval)
 	}
+
 	interval, _ := s.Schedule(w.a.store.want(w.c.Name(), id))
 	return interval - rand.N(interval/4+1)
 }
@@ -140,6 +146,7 @@ func (w *watch) checker(want json.RawMessage) caller {
 		call.limit = checkTimeout + timeout
 		call.interruptible = true
 	}
+
 	return call
 }
 
@@ -150,10 +157,12 @@ func (w *watch) idsChanged() { wakeUp(w.ids) }
 func (w *watch) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { w.runWatcher(ctx) })
 	for _, id := range w.a.store.list(w.c.Name()) {
 		w.scheduleCheck(id, 0)
 	}
+
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -163,12 +172,14 @@ func (w *watch) run(ctx context.Context) {
 				w.check(ctx, id)
 			}
 		}
+
 		timer.Reset(wait)
 		select {
 		case <-ctx.Done():
 		case <-w.wake:
 		case <-timer.C:
 		}
+
 		if !sleep(ctx, searchPause) {
 			return
 		}
@@ -179,6 +190,7 @@ func (w *watch) run(ctx context.Context) {
 func (w *watch) listDue() (ids []string, wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	now := time.Now()
 	wait = time.Hour
 	for id, at := range w.due {
@@ -188,9 +200,11 @@ func (w *watch) listDue() (ids []string, wait time.Duration) {
 			ids = append(ids, id)
 		}
 	}
+
 	if len(ids) > 0 {
 		wait = 0 // their checks take time
 	}
+
 	slices.SortFunc(ids, func(a, b string) int { return w.due[a].Compare(w.due[b]) })
 	return ids, wait
 }
@@ -199,9 +213,11 @@ func (w *watch) listDue() (ids []string, wait time.Duration) {
 func (w *watch) take(id string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.held[id] > 0 {
 		return false
 	}
+
 	delete(w.due, id)
 	return true
 }
@@ -213,19 +229,23 @@ func (w *watch) check(ctx context.Context, id string) {
 		return
 	}
 	defer unlock()
+
 	found := foundNothing
 	defer func() { w.a.enforcer.found(journal.Key(w.c.Name(), id), found) }()
+
 	x, ok := w.a.store.get(w.c.Name(), id)
 	if !ok {
 		w.forget(id)
 		return
 	}
+
 	w.updateTimes(id, (*changeTimes).beginCheck)
 	call := w.checker(x.Want)
 	d, err := call.check(ctx, id, x.Want)
 	if call.interruptible && ctx.Err() != nil {
 		return
 	}
+
 	w.a.addFailedRestart(ctx, call, id, &d)
 	w.a.enforcer.addFailedActions(w.c.Name(), id, &d)
 	next := w.nextCheck(id)
@@ -234,6 +254,7 @@ func (w *watch) check(ctx context.Context, id string) {
 		if !call.interruptible { // a slow check keeps its own interval
 			next = min(jitter(2*checkRetry), w.a.interval)
 		}
+
 		switch {
 		case errors.Is(err, resource.ErrUnavailable):
 			w.scheduleCheck(id, next)
@@ -242,24 +263,30 @@ func (w *watch) check(ctx context.Context, id string) {
 			w.scheduleCheck(id, min(wait, next))
 			return
 		}
+
 		d = resource.Diff{}
 		d.Add("error", "", err.Error())
 	}
+
 	if w.waitsToSettle(id, d) {
 		found = foundTransition
 		return
 	}
+
 	if err == nil && !d.Empty() {
 		found = foundDrift
 	}
+
 	if e, ok := w.c.(resource.Explainer); ok && !d.Empty() {
 		resource.Explain(ctx, e, id, x.Want, d.Observed)
 	}
+
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(ctx, x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next = min(jitter(2*checkRetry), w.a.interval)
 		found = foundNothing
 	}
+
 	w.scheduleCheck(id, next)
 }
 
@@ -273,9 +300,11 @@ func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 		w.mu.Unlock()
 		return false
 	}
+
 	if _, ok := w.settling[id]; !ok {
 		w.settling[id] = time.Now()
 	}
+
 	lasted := time.Since(w.settling[id])
 	w.mu.Unlock()
 	w.scheduleCheck(id, min(max(settleCheck, lasted/10), settleCheckMax))
@@ -287,26 +316,31 @@ func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 func (w *watch) recordFailure(id string, err error) (wait time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if err == nil {
 		delete(w.failures, id)
 		return 0
 	}
+
 	last, again := w.failures[id]
 	now := failure{text: err.Error(), since: time.Now()}
 	if again {
 		now.since = last.since
 	}
+
 	w.failures[id] = now
 	if now.text != last.text && !errors.Is(err, resource.ErrUnavailable) {
 		w.a.log.Warn("a watched resource could not be checked", "collection", w.c.Name(),
 			"resource", id, "error", loggable(err))
 	}
+
 	return failureDelay - time.Since(now.since)
 }
 
 func (w *watch) forget(id string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	delete(w.due, id)
 	delete(w.alerts, id)
 	delete(w.times, id)
@@ -325,6 +359,7 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 		Compliant:  d.Empty(),
 		At:         time.Now().UTC(),
 	}
+
 	w.a.enforcer.annotate(&alert)
 	digest := ""
 	if d.Empty() {
@@ -337,12 +372,14 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 		if alert.Expected, err = json.Marshal(d.Expected); err != nil {
 			return fmt.Errorf("encode the expected state: %w", err)
 		}
+
 		observed := resource.State{}
 		maps.Copy(observed, d.Context)
 		maps.Copy(observed, d.Observed)
 		if alert.Observed, err = json.Marshal(observed); err != nil {
 			return fmt.Errorf("encode the observed state: %w", err)
 		}
+
 		sum := sha256.Sum256(slices.Concat(alert.Expected, []byte{0}, alert.Observed, fmt.Append(nil, alert.Correction)))
 		digest = hex.EncodeToString(sum[:16])
 		if digest == reported {
@@ -350,16 +387,20 @@ func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) erro
 			return nil
 		}
 	}
+
 	if wait := w.alertDelay(x.Resource); wait > 0 {
 		w.scheduleCheck(x.Resource, wait)
 		return nil
 	}
+
 	if !alert.Compliant {
 		alert.Cause = w.likelyCause(ctx, x.Resource) // not part of the digest
 	}
+
 	if _, err := w.a.journal.Alert(alert, digest); err != nil {
 		return fmt.Errorf("journal an alert: %w", err)
 	}
+
 	w.mu.Lock()
 	w.alerts[x.Resource] = alertRate{level: w.alerts[x.Resource].now() + 1, at: time.Now()}
 	w.mu.Unlock()
@@ -393,6 +434,7 @@ func (w *watch) runWatcher(ctx context.Context) {
 	if !ok {
 		return
 	}
+
 	var now []string
 	stop := func() {}
 	defer func() { stop() }()
@@ -407,15 +449,18 @@ func (w *watch) runWatcher(ctx context.Context) {
 				before()
 				return
 			}
+
 			before()
 			w.scheduleChecks(fresh, 0)                                         // changes before the new Watch started
 			time.AfterFunc(secondCheck, func() { w.scheduleChecks(fresh, 0) }) // harmless after run has ended
 		}
+
 		select {
 		case <-ctx.Done():
 			return
 		case <-w.ids:
 		}
+
 		if !sleep(ctx, rewatchDelay) {
 			return
 		}
@@ -427,6 +472,7 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 	if len(ids) == 0 {
 		return func() {}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -436,17 +482,21 @@ func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids 
 			if ctx.Err() != nil || errors.Is(err, resource.ErrUnavailable) {
 				return
 			}
+
 			if time.Since(start) > watchRetryMax {
 				wait = watchRetryMin
 			}
+
 			w.a.log.Warn("the event source of a collection failed; resources are still checked by timer",
 				"collection", w.c.Name(), "error", loggable(err), "retryIn", wait)
 			if !sleep(ctx, jitter(wait)) {
 				return
 			}
+
 			w.scheduleChecks(ids, watchOverlap)
 		}
 	})
+
 	return func() {
 		cancel()
 		wg.Wait()
@@ -489,5 +539,6 @@ func difference(a, b []string) []string {
 			out = append(out, x)
 		}
 	}
+
 	return out
 }

@@ -27,6 +27,7 @@ func withVirtualTime(t *testing.T, f func(t *testing.T, s *testAgent)) {
 		if len(s.publisher.alerts()) != 0 {
 			t.Fatalf("alerts before anything drifted: %+v", s.publisher.alerts())
 		}
+
 		f(t, s)
 		s.stop()
 	})
@@ -47,15 +48,18 @@ func TestDriftIsReportedWithinOneSecond(t *testing.T) {
 		if len(alerts) != 1 {
 			t.Fatalf("%d alerts", len(alerts))
 		}
+
 		a := alerts[0].alert
 		if a.Compliant || string(a.Expected) != `{"value":"1"}` || string(a.Observed) != `{"value":"2"}` ||
 			a.Origin != (wire.Origin{Application: "app", Type: "files", Name: "/a"}) ||
 			a.Agent != s.id.Agent || a.Sequence == 0 {
 			t.Errorf("%+v", a)
 		}
+
 		if d := alerts[0].at.Sub(at); d > time.Second {
 			t.Errorf("reported after %v", d)
 		}
+
 		s.receipt(a.Sequence)
 		s.files.set("/a", "1")
 		advanceTime(time.Second)
@@ -76,15 +80,18 @@ func TestSameDriftIsReportedOnce(t *testing.T) {
 			s.files.set("/a", "2")
 			advanceTime(10 * time.Second)
 		}
+
 		if n := len(s.publisher.alerts()); n != 1 {
 			t.Fatalf("reported %d times", n)
 		}
+
 		s.stop()
 		s.start() // the journal remembers reported drift
 		advanceTime(time.Minute)
 		if n := len(s.publisher.alerts()); n != 0 {
 			t.Errorf("reported again after a restart")
 		}
+
 		s.files.set("/a", "3")
 		advanceTime(time.Second)
 		if a := s.publisher.alerts(); len(a) != 1 || string(a[0].alert.Observed) != `{"value":"3"}` {
@@ -100,14 +107,17 @@ func TestAlertsAreRateLimitedWhenValueKeepsChanging(t *testing.T) {
 			s.files.set("/a", strings.Repeat("x", i%7+2))
 			advanceTime(100 * time.Millisecond)
 		}
+
 		if n := len(s.publisher.alerts()); n < 5 || n > 11 {
 			t.Errorf("30 seconds of changes gave %d alerts", n)
 		}
+
 		s.files.set("/a", "1")
 		advanceTime(10 * time.Second)
 		if a := s.publisher.alerts(); !a[len(a)-1].alert.Compliant {
 			t.Error("the last alert does not match the file")
 		}
+
 		if n := len(s.agent.journal.Outstanding()); n > 2 {
 			t.Errorf("%d messages are waiting; one alert per resource is enough", n)
 		}
@@ -121,9 +131,11 @@ func TestAlertsAreRateLimitedWhenDriftComesAndGoes(t *testing.T) {
 			s.files.set("/a", []string{"1", "2"}[i%2])
 			advanceTime(500 * time.Millisecond)
 		}
+
 		if n := len(s.publisher.alerts()); n < 5 || n > 11 {
 			t.Errorf("30 seconds of coming and going gave %d alerts", n)
 		}
+
 		advanceTime(10 * time.Second)
 		if a := s.publisher.alerts(); a[len(a)-1].alert.Compliant {
 			t.Error("the last alert does not match the file")
@@ -143,6 +155,7 @@ func TestRepairsByOrdersAreNotRateLimited(t *testing.T) {
 			if len(a) != 2*(i+1) || a[len(a)-2].alert.Compliant || !a[len(a)-1].alert.Compliant {
 				t.Fatalf("%d alerts after %d drifts and repairs within %d s", len(a), i+1, 2*(i+1))
 			}
+
 			for _, m := range a[len(a)-2:] {
 				s.receipt(m.alert.Sequence)
 			}
@@ -157,6 +170,7 @@ func TestManyEventsMakeOneCheck(t *testing.T) {
 		for range 100 {
 			s.files.set("/a", "1")
 		}
+
 		advanceTime(5 * time.Second)
 		if n := s.files.checks - before; n != 1 {
 			t.Errorf("100 events made %d checks", n)
@@ -174,6 +188,7 @@ func TestTimerFindsDriftWithoutEvent(t *testing.T) {
 		if n := len(s.publisher.alerts()); n != 0 {
 			t.Fatalf("reported before the timer fired")
 		}
+
 		advanceTime(6 * time.Minute)
 		if n := len(s.publisher.alerts()); n == 0 {
 			t.Error("not reported after the longest interval")
@@ -215,6 +230,7 @@ func TestFailedWatchIsRestarted(t *testing.T) {
 		if n := len(s.publisher.alerts()); n != 1 {
 			t.Errorf("%d alerts", n)
 		}
+
 		s.stop()
 	})
 }
@@ -228,13 +244,16 @@ func TestNoAlertWhileOrderRuns(t *testing.T) {
 				s.files.set("/a", "package default")
 				time.Sleep(time.Minute)
 			}
+
 			return nil
 		}
+
 		s.send(s.order(2, act("files", "/install", "run"), watched(apply("files", "/a", "3"))))
 		advanceTime(5 * time.Minute)
 		if a := s.publisher.alerts(); len(a) != 0 {
 			t.Errorf("%+v", a[0].alert)
 		}
+
 		s.files.hook = nil
 		s.files.set("/a", "1")
 		advanceTime(time.Second)
@@ -288,8 +307,10 @@ func (s *testAgent) failChecks(text string) {
 		if call == "check" && text != "" {
 			return errors.New(text)
 		}
+
 		return nil
 	}
+
 	changed := s.files.changed
 	s.files.mu.Unlock()
 	changed("/a")
@@ -305,6 +326,7 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 		if a := s.publisher.alerts(); len(a) != 0 {
 			t.Fatalf("a moment's failure was reported: %+v", a)
 		}
+
 		for i, text := range []string{"it is a directory", "its owner does not exist", ""} {
 			s.failChecks(text)
 			advanceTime(20 * time.Second)
@@ -312,11 +334,13 @@ func TestFailingCheckIsReportedUntilItWorks(t *testing.T) {
 			if len(alerts) != i+1 {
 				t.Fatalf("%d alerts after failure %q, want %d", len(alerts), text, i+1)
 			}
+
 			a := alerts[i].alert
 			if want := `{"error":"` + text + `"}`; (text != "" && (a.Compliant || string(a.Observed) != want)) ||
 				(text == "" && !a.Compliant) {
 				t.Errorf("alert after failure %q: %+v", text, a)
 			}
+
 			s.receipt(a.Sequence)
 			advanceTime(time.Hour)
 			if n := len(s.publisher.alerts()); n != i+1 {
@@ -333,6 +357,7 @@ func TestFailingCheckIsReportedOnTimeDespiteEvents(t *testing.T) {
 			s.failChecks("it is a directory")
 			advanceTime(failureDelay/2 + time.Second)
 		}
+
 		if len(s.publisher.alerts()) == 0 {
 			t.Error("the second event delayed the alert")
 		}
@@ -351,6 +376,7 @@ func TestFailedStepIsNotDrift(t *testing.T) {
 		if a := s.publisher.alerts(); len(a) != 0 {
 			t.Fatalf("the machine has not changed: %+v", a[0].alert)
 		}
+
 		s.files.set("/a", "3")
 		advanceTime(time.Second)
 		if a := s.publisher.alerts(); len(a) != 1 || string(a[0].alert.Expected) != `{"value":"1"}` {
@@ -367,8 +393,10 @@ func TestFailedCheckIsRetried(t *testing.T) {
 			if call == "check" {
 				panic("boom")
 			}
+
 			return nil
 		}
+
 		s.files.mu.Unlock()
 		s.files.set("/a", "2")
 		advanceTime(time.Minute)
@@ -390,12 +418,14 @@ func TestRepliesAreRepeatedUntilReceipt(t *testing.T) {
 		if n < 20 || n > 90 {
 			t.Errorf("an hour without a receipt: sent %d times; it should back off to a minute or two", n)
 		}
+
 		first := s.publisher.results()[0]
 		for _, r := range s.publisher.results() {
 			if r.Sequence != first.Sequence || !r.At.Equal(first.At) {
 				t.Errorf("a repeat differs: %+v", r)
 			}
 		}
+
 		s.receipt(first.Sequence)
 		advanceTime(time.Hour)
 		if got := len(s.publisher.results()); got != n {
@@ -414,18 +444,22 @@ func TestHeartbeat(t *testing.T) {
 			if m.presence == nil {
 				continue
 			}
+
 			if m.presence.Stopping {
 				byes++
 			} else {
 				beats++
 			}
+
 			if m.presence.Agent != s.id.Agent || m.presence.Version != "test" || m.presence.Started.IsZero() {
 				t.Errorf("%+v", m.presence)
 			}
 		}
+
 		if beats < 7 || beats > 9 || byes != 1 {
 			t.Errorf("%d heartbeats in 70 seconds, %d goodbyes", beats, byes)
 		}
+
 		if last := s.publisher.all[len(s.publisher.all)-1]; last.presence == nil || !last.presence.Stopping {
 			t.Error("the goodbye is not the last message")
 		}
@@ -440,41 +474,52 @@ func TestStoreReload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := json.RawMessage(`{"content":"<&> \u00e9","mode":"0644"}`)
 	for _, id := range []string{"/a", "/b"} {
 		st.put(expectation{Collection: "files", Resource: id, Want: want})
 	}
+
 	if err := st.save(); err != nil {
 		t.Fatal(err)
 	}
+
 	if st, err = openStore(path, silent); err != nil {
 		t.Fatal(err)
 	}
+
 	x, ok := st.get("files", "/a")
 	var a, b any
 	if json.Unmarshal(x.Want, &a) != nil || json.Unmarshal(want, &b) != nil ||
 		a.(map[string]any)["content"] != b.(map[string]any)["content"] || !ok {
 		t.Errorf("%v %s", ok, x.Want)
 	}
+
 	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("wants may hold secrets: %v %v", info.Mode(), err)
 	}
+
 	if !st.remove("files", "/a") || st.remove("files", "/a") {
 		t.Error("removing twice")
 	}
+
 	data, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(path, []byte(strings.Replace(string(data), "0644", "0666", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if st, err = openStore(path, silent); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, ok := st.get("files", "/b"); ok {
 		t.Error("a damaged expectation was used")
 	}
+
 	if _, err := os.Stat(path + ".damaged"); err != nil {
 		t.Error("the damaged file was not renamed")
 	}

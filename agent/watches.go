@@ -25,9 +25,11 @@ func newWatches(a *Agent) *watches {
 	for name := range a.collections {
 		ws.get(name)
 	}
+
 	for name := range a.store.expected { // nothing else runs yet
 		ws.get(name)
 	}
+
 	return ws
 }
 
@@ -39,6 +41,7 @@ func (ws *watches) get(name string) *watch {
 		ws.byName[name] = newWatch(ws.a, c)
 		wakeUp(ws.added)
 	}
+
 	return ws.byName[name]
 }
 
@@ -65,6 +68,7 @@ func (ws *watches) checkAfterPreview(steps []wire.Step) {
 func (ws *watches) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { ws.watchAccounts(ctx) })
 	running := map[string]bool{}
 	for {
@@ -74,6 +78,7 @@ func (ws *watches) run(ctx context.Context) {
 				wg.Go(func() { w.run(ctx) })
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -88,6 +93,7 @@ func (ws *watches) watchAccounts(ctx context.Context) {
 	if !ok {
 		return
 	}
+
 	for wait := watchRetryMin; ; wait = min(2*wait, watchRetryMax) {
 		err := watcher.WatchAccounts(ctx, func() {
 			for _, x := range ws.a.store.all() {
@@ -96,9 +102,11 @@ func (ws *watches) watchAccounts(ctx context.Context) {
 				}
 			}
 		})
+
 		if !sleep(ctx, jitter(wait)) {
 			return
 		}
+
 		ws.a.log.Warn("accounts could not be watched; resources that name them are still checked by timer", "error", err)
 	}
 }

@@ -58,6 +58,7 @@ func TestRoles(t *testing.T) {
 		"value":  "hunter2",
 		"schema": map[string]any{"type": "string", "secret": true},
 	}
+
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: env, Body: secret}, nil)
 	s.call(s.admin,
 		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
@@ -65,6 +66,7 @@ func TestRoles(t *testing.T) {
 	for _, group := range []string{"users", "auditors", "readonly"} {
 		people[group] = s.user("in-"+group, group, "acme")
 	}
+
 	people["admin"] = s.admin
 	people["nobody"] = s.user("stranger", "", "")
 	inApp := map[string]string{"org": "acme", "env": "Dev", "host": "web1", "app": "web", "file": "site.conf"}
@@ -131,6 +133,7 @@ func TestRoles(t *testing.T) {
 			}
 		}
 	}
+
 	for who, sees := range map[string]bool{"admin": true, "users": true, "auditors": false, "readonly": false} {
 		for _, op := range []client.Op{
 			{Name: "settings.list", Level: "environment", Params: env}, {Name: "environments.show", Params: env},
@@ -147,6 +150,7 @@ func TestRoles(t *testing.T) {
 				t.Errorf("%s as %s: %s; the secret should be seen: %v", op.Name, who, doc, sees)
 			}
 		}
+
 		var o model.Organization
 		s.call(people[who], client.Op{Name: "organizations.show", Params: org}, &o)
 		if (o.Access != nil) != (who == "admin") {
@@ -166,6 +170,7 @@ func TestImpactHidesHosts(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"key": "port", "value": "81"},
 	}, nil)
+
 	s.call(s.admin,
 		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	ben := s.user("ben", "users", "acme")
@@ -175,6 +180,7 @@ func TestImpactHidesHosts(t *testing.T) {
 		Params: map[string]string{"org": "acme", "env": "Dev"},
 		Body:   map[string]any{"key": "open", "link": "organizations/acme/settings/port"},
 	}, nil)
+
 	var others []string
 	impact := func(c *client.Client) model.SettingHandlerContext {
 		var i model.SettingImpact
@@ -182,19 +188,24 @@ func TestImpactHidesHosts(t *testing.T) {
 		if len(i.SettingHandlerContexts) != 1 {
 			t.Fatalf("impact %+v", i)
 		}
+
 		others = i.OtherResources
 		return i.SettingHandlerContexts[0]
 	}
+
 	if i := impact(ben); len(i.Hosts) != 1 || i.NoAccessToAllResources || i.Application != "web" {
 		t.Errorf("impact %+v", i)
 	}
+
 	if !slices.Contains(others, "organizations/acme/environments/Dev/settings/open") {
 		t.Errorf("others %q", others)
 	}
+
 	s.join("ben", "no access", "acme/Dev")
 	if i := impact(ben); len(i.Hosts) != 0 || !i.NoAccessToAllResources || len(others) != 0 {
 		t.Errorf("impact with the environment hidden: %+v %q", i, others)
 	}
+
 	reads := func() int {
 		var events struct{ Items []any }
 		s.call(s.admin, client.Op{
@@ -202,8 +213,10 @@ func TestImpactHidesHosts(t *testing.T) {
 			Params: map[string]string{"org": "acme"},
 			Query:  map[string][]string{"read": {"true"}},
 		}, &events)
+
 		return len(events.Items)
 	}
+
 	hush := map[string]any{"key": "hush", "value": "x", "schema": map[string]any{"secret": true}}
 	s.call(s.admin,
 		client.Op{Name: "settings.create", Level: "organization", Params: map[string]string{"org": "acme"}, Body: hush}, nil)
@@ -213,6 +226,7 @@ func TestImpactHidesHosts(t *testing.T) {
 		Level:  "organization",
 		Params: map[string]string{"org": "acme", "key": "hush"},
 	}, nil)
+
 	if after := reads(); after != before {
 		t.Errorf("an impact shows no value, and is recorded as the reading of a secret: %d reads, then %d", before, after)
 	}
@@ -227,6 +241,7 @@ func TestEnvironmentVisibility(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "Prod"},
 	}, nil)
+
 	ben := s.user("ben", "users", "acme")
 	s.join("ben", "no access", "acme/Prod")
 	guest := s.user("guest", "users", "acme/Dev")
@@ -240,30 +255,37 @@ func TestEnvironmentVisibility(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range envs {
 			list += e.Name + " "
 		}
+
 		return strings.Join(o.Environments, " "), list
 	}
+
 	var tree model.SettingTree
 	s.call(ben, client.Op{Name: "tree.settings.list", Params: map[string]string{"org": "acme"}}, &tree)
 	if len(tree.Environments) != 1 || tree.Environments[0].Environment != "Dev" || len(tree.Environments[0].Hosts) != 1 {
 		t.Errorf("the tree of settings shows %+v", tree)
 	}
+
 	for who, c := range map[string]*client.Client{"ben": ben, "guest": guest} {
 		if org, list := names(c); org != "Dev" || list != "Dev " {
 			t.Errorf("%s sees %q in the organization and %q in the list", who, org, list)
 		}
+
 		err := c.Call(t.Context(),
 			client.Op{Name: "environments.show", Params: map[string]string{"org": "acme", "env": "Prod"}}, nil)
 		if model.CodeOf(err) != model.NotFound {
 			t.Errorf("%s asks for the hidden one: %v", who, err)
 		}
 	}
+
 	if err := guest.Call(t.Context(),
 		client.Op{Name: "hosts.update", Params: host(), Body: map[string]any{"description": "d"}}, nil); err != nil {
 		t.Errorf("a user of one environment works in it: %v", err)
 	}
+
 	err := guest.Call(t.Context(), client.Op{
 		Name:   "environments.create",
 		Params: map[string]string{"org": "acme"},
@@ -272,6 +294,7 @@ func TestEnvironmentVisibility(t *testing.T) {
 	if model.CodeOf(err) != model.Forbidden {
 		t.Errorf("a user of one environment makes another: %v", err)
 	}
+
 	// Moving a host needs the right to create one in the target.
 	err = guest.Call(t.Context(),
 		client.Op{Name: "hosts.update", Params: host(), Body: map[string]any{"environment": "Prod"}}, nil)
@@ -290,30 +313,37 @@ func TestCredentials(t *testing.T) {
 	if a := s.raw("GET", "/organizations/acme", "", "Authorization", latin); a.status != 200 {
 		t.Errorf("Latin-1: %d %s", a.status, a.body)
 	}
+
 	wrong := s.raw("GET", "/organizations/acme", "", "Authorization", basicAuth("admin", "x"))
 	unknown := s.raw("GET", "/organizations/acme", "", "Authorization", basicAuth("nobody", "x"))
 	if wrong.status != 401 || unknown.status != 401 || wrong.errors(t) != unknown.errors(t) ||
 		wrong.header.Get("WWW-Authenticate") == "" {
 		t.Errorf("a wrong password: %d %s; an unknown user: %d %s", wrong.status, wrong.body, unknown.status, unknown.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", "Authorization", ""); a.status != 401 {
 		t.Errorf("no credentials: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/account/_verify", "", "X-ComodIT-TotpToken", "123456"); a.status != 401 {
 		t.Errorf("a one-time code: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/account/_verify", "", "Authorization", "", "X-ComodIT-JwtToken", "x"); a.status != 401 {
 		t.Errorf("a JWT: %d %s", a.status, a.body)
 	}
+
 	// A new password is valid at once, although the old one is cached.
 	s.call(s.admin, client.Op{
 		Name:   "users.password",
 		Params: map[string]string{"name": "rené"},
 		Body:   map[string]string{"password": "another one"},
 	}, nil)
+
 	if a := s.raw("GET", "/organizations/acme", "", "Authorization", latin); a.status != 401 {
 		t.Errorf("the old password: %d %s", a.status, a.body)
 	}
+
 	own := s.as("rené", "another one")
 	if err := own.Call(t.Context(), client.Op{
 		Name:   "users.password",
@@ -322,6 +352,7 @@ func TestCredentials(t *testing.T) {
 	}, nil); err != nil {
 		t.Errorf("a user sets its own password: %v", err)
 	}
+
 	own = s.as("rené", "my own choice")
 	err := own.Call(t.Context(), client.Op{
 		Name:   "users.password",
@@ -331,10 +362,12 @@ func TestCredentials(t *testing.T) {
 	if model.CodeOf(err) != model.Forbidden {
 		t.Errorf("a user sets the administrator's password: %v", err)
 	}
+
 	if err := s.admin.Call(t.Context(), client.Op{Name: "users.delete", Params: map[string]string{"name": "admin"}},
 		nil); model.CodeOf(err) != model.Conflict {
 		t.Errorf("the administrator deletes itself: %v", err)
 	}
+
 	if strings.Contains(s.log.String(), "my own choice") || strings.Contains(s.log.String(), adminPassword) {
 		t.Error("the log holds a password")
 	}
@@ -350,41 +383,50 @@ func TestApplicationKeys(t *testing.T) {
 		Params: org,
 		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"},
 	}, &token)
+
 	s.call(s.admin, client.Op{
 		Name:   "applicationkeys.create",
 		Params: org,
 		Body:   map[string]any{"name": "sync", "method": "BASIC_AUTH", "group": "users"},
 	}, &basic)
+
 	if token.Token == "" || basic.AccessKey == "" || basic.SecretKey == "" {
 		t.Fatalf("keys: %+v %+v", token, basic)
 	}
+
 	with := func(key string) answer {
 		return s.raw("GET", "/organizations/acme", "", "Authorization", "", "X-Comodit-Appkey", key)
 	}
 	if a := with(token.Token); a.status != 200 {
 		t.Errorf("with the token: %d %s", a.status, a.body)
 	}
+
 	if a := with(token.Token + "x"); a.status != 401 {
 		t.Errorf("with a wrong token: %d %s", a.status, a.body)
 	}
+
 	a := s.raw("PUT", "/organizations/acme/environments/Dev", `{}`, "Authorization", "", "X-ComodIT-AppKey", token.Token)
 	if a.status != 403 {
 		t.Errorf("a key of readonly writes: %d %s", a.status, a.body)
 	}
+
 	a = s.raw("PUT", "/organizations/acme/environments/Dev", `{"description": "by key"}`, "Authorization",
 		basicAuth(basic.AccessKey, basic.SecretKey))
 	if a.status != 200 {
 		t.Errorf("access and secret key: %d %s", a.status, a.body)
 	}
+
 	var again model.ApplicationKey
 	s.call(s.admin,
 		client.Op{Name: "applicationkeys.reset", Params: map[string]string{"org": "acme", "key": "ci"}}, &again)
 	if a := with(token.Token); a.status != 401 {
 		t.Errorf("the old token after a reset: %d", a.status)
 	}
+
 	if a := with(again.Token); a.status != 200 {
 		t.Errorf("the new token: %d", a.status)
 	}
+
 	s.call(s.admin, client.Op{Name: "applicationkeys.delete", Params: map[string]string{"org": "acme", "key": "ci"}}, nil)
 	if a := with(again.Token); a.status != 401 {
 		t.Errorf("the token of a deleted key: %d", a.status)
@@ -399,6 +441,7 @@ func TestLongPathsTakeLittleOfTheLog(t *testing.T) {
 	if a := s.raw("GET", "/organizations/"+strings.Repeat("x", 15_000), "", "Authorization", ""); a.status != 401 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	if grown := len(s.log.String()) - before; grown == 0 || grown > 2000 {
 		t.Errorf("the log grew by %d bytes", grown)
 	}

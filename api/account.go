@@ -26,10 +26,12 @@ func accountEndpoints() map[string]endpoint {
 					Rights:    c.caller.rights(r),
 					Suspended: c.caller.suspensions(r),
 				}
+
 				if session := c.caller.session; session != nil {
 					doc.Session = true
 					doc.SessionExpires = model.FormatTime(session.Expires)
 				}
+
 				return doc, nil
 			}),
 		},
@@ -48,6 +50,7 @@ func accountEndpoints() map[string]endpoint {
 				for i := range docs {
 					docs[i].Current = c.caller.session != nil && docs[i].UUID == c.caller.session.ID
 				}
+
 				return list(docs), nil
 			}),
 		},
@@ -79,6 +82,7 @@ func accountEndpoints() map[string]endpoint {
 						"send the current one-time code in %s to turn them off; "+
 							"an administrator of the site can do that without a code", spec.HeaderTOTP)
 				}
+
 				return nil, account.EndTOTP(tx, user.ID)
 			}),
 		},
@@ -110,6 +114,7 @@ func (c *call) requireUser() (*model.UserRow, error) {
 	if c.caller.user == nil {
 		return nil, model.Errorf(model.Forbidden, "an application key has no account: log in as a user")
 	}
+
 	return c.caller.user, nil
 }
 
@@ -119,6 +124,7 @@ func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Header.Get(spec.HeaderTOTP) == "" || c.caller.session != nil {
 		return spec.Verification{Username: c.caller.name}, nil
 	}
+
 	_, token, err := c.openSession(model.SessionClient, c.req.UserAgent(), sessionLife)
 	return spec.Verification{JWT: token}, err
 }
@@ -129,20 +135,24 @@ func (c *call) openSession(kind, description string, life time.Duration) (*model
 	if err != nil {
 		return nil, "", err
 	}
+
 	if c.caller.session != nil {
 		return nil, "", model.Errorf(model.Forbidden, "a new session needs the password, not the JWT of another session")
 	}
+
 	code := c.req.Header.Get(spec.HeaderTOTP)
 	if code != "" && !c.caller.hasCodes {
 		return nil, "", model.Errorf(model.Unauthenticated,
 			"this account has no one-time codes: leave %s out, or set codes up first", spec.HeaderTOTP)
 	}
+
 	var attempt *auth.Attempt
 	if code != "" {
 		if attempt, err = c.srv.guard.BeginCodeAttempt(c.req.Context(), user.ID); err != nil {
 			return nil, "", rateLimitError(err)
 		}
 	}
+
 	row, token, err := c.newSession(user, kind, description, code, life)
 	reportAttempt(attempt, err)
 	return row, token, err
@@ -158,19 +168,23 @@ func (c *call) newSession(
 		if err := c.caller.checkStillValid(tx); err != nil {
 			return err
 		}
+
 		if _, codes := account.TOTP(tx, user.ID); codes {
 			if err := account.UseCode(tx, user.ID, code, codeStep(tx)); err != nil {
 				return err
 			}
 		}
+
 		if row, key, err = account.CreateSession(tx, user.ID, kind, description, addressText(c), life); err != nil {
 			return err
 		}
+
 		return c.audit(tx, scope{}, reply{})
 	})
 	if err == nil {
 		token, err = auth.SessionToken(key, row)
 	}
+
 	return row, token, err
 }
 
@@ -180,23 +194,28 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 	if err != nil {
 		return nil, err
 	}
+
 	kind := model.SessionClient
 	if doc.Cookie {
 		kind = model.SessionBrowser
 	}
+
 	if doc.Description == "" {
 		doc.Description = c.req.UserAgent()
 	}
+
 	row, token, err := c.openSession(kind, doc.Description, life)
 	if err != nil {
 		return nil, err
 	}
+
 	response := account.SessionDoc(view, row)
 	if doc.Cookie {
 		c.setCookie(sessionCookie, token, life)
 	} else {
 		response.Token = token
 	}
+
 	return response, nil
 }
 
@@ -208,10 +227,13 @@ func deleteSession(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 		if own == nil {
 			return nil, model.Errorf(model.NotFound, "this request has no session: it was sent with a password")
 		}
+
 		id = own.ID
 	}
+
 	if own != nil && id == own.ID {
 		c.setCookie(sessionCookie, "", 0)
 	}
+
 	return nil, account.DeleteSession(tx, user.ID, id)
 }

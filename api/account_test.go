@@ -58,11 +58,14 @@ func (s *site) code(user string, steps int) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	row, ok := state.Get[model.TOTPRow](s.db.Local(), u.ID)
 	if !ok {
 		s.t.Fatalf("%s has no one-time codes", user)
 	}
+
 	at := s.db.Local().Now().Add(time.Duration(steps) * 30 * time.Second)
+
 	// RFC 4226 section 5.3 over the steps of RFC 6238, implemented again here, so that an error in the server's code is
 	// found.
 	mac := hmac.New(sha1.New, row.Secret)
@@ -80,6 +83,7 @@ func (s *site) totp(user string) {
 		!strings.Contains(a.body, "otpauth://totp/Muster:"+user) {
 		s.t.Fatalf("begin: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("PUT", "/account/totp/_confirm", `{"code": "`+s.code(user, 0)+`"}`, with...); a.status != 200 {
 		s.t.Fatalf("confirm: %d %s", a.status, a.body)
 	}
@@ -98,12 +102,14 @@ func TestPublishedTOTP(t *testing.T) {
 		!strings.Contains(a.errors(t), "one-time code is needed") {
 		t.Fatalf("the password alone: %d %s", a.status, a.body)
 	}
+
 	verify := func(code string) answer {
 		return s.raw("GET", "/account/_verify", "", "Authorization", basic, "X-Comodit-Totptoken", code)
 	}
 	if a := verify("000000"); a.status != 401 {
 		t.Errorf("a wrong code: %d %s", a.status, a.body)
 	}
+
 	now.add(30 * time.Second)
 	s.tick()
 	code := s.code("anna", 0)
@@ -114,22 +120,27 @@ func TestPublishedTOTP(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &got); a.status != 200 || err != nil || got.JWT == "" {
 		t.Fatalf("a right code: %d %s", a.status, a.body)
 	}
+
 	if a := verify(code); a.status != 401 {
 		t.Errorf("the same code again: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", "Authorization", basic,
 		"X-Comodit-Totptoken", s.code("anna", 1)); a.status != 401 {
 		t.Errorf("a code where none is taken: %d %s", a.status, a.body)
 	}
+
 	jwt := []string{"Authorization", "", "X-Comodit-Jwttoken", got.JWT}
 	for _, path := range []string{"/account/_verify", "/organizations/acme"} {
 		if a := s.raw("GET", path, "", jwt...); a.status != 200 {
 			t.Errorf("%s with the JWT: %d %s", path, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("PUT", "/organizations/acme/environments/Dev", `{"description": "by JWT"}`, jwt...); a.status != 200 {
 		t.Errorf("a write with the JWT: %d %s", a.status, a.body)
 	}
+
 	now.add(13 * time.Hour)
 	s.tick()
 	for _, path := range []string{"/account/_verify", "/organizations/acme"} {
@@ -137,14 +148,17 @@ func TestPublishedTOTP(t *testing.T) {
 			t.Errorf("%s with a JWT that is over: %d %s", path, a.status, a.body)
 		}
 	}
+
 	if a := verify(s.code("anna", 0)); a.status != 200 {
 		t.Errorf("a new JWT: %d %s", a.status, a.body)
 	}
+
 	for _, bad := range []string{"x", got.JWT + "x", strings.Repeat("x", 5000), "eyJhbGciOiJub25lIn0.eyJqdGkiOiJ4In0."} {
 		if a := s.raw("GET", "/account/_verify", "", "Authorization", "", "X-Comodit-Jwttoken", bad); a.status != 401 {
 			t.Errorf("the JWT %.20q: %d %s", bad, a.status, a.body)
 		}
 	}
+
 	if log := s.log.String(); strings.Contains(log, got.JWT) || strings.Contains(log, code) {
 		t.Error("the log holds a JWT or a code")
 	}
@@ -163,6 +177,7 @@ func TestCodesEnd(t *testing.T) {
 		"X-Muster-Password", "anna-password"); a.status != 403 {
 		t.Errorf("without a code: %d %s", a.status, a.body)
 	}
+
 	now.add(30 * time.Second)
 	s.tick()
 	if a := s.raw("DELETE", "/account/totp", "", "Authorization", "", "X-ComodIT-JwtToken",
@@ -170,14 +185,17 @@ func TestCodesEnd(t *testing.T) {
 		"X-ComodIT-TotpToken", s.code("anna", 0)); a.status != 204 {
 		t.Errorf("with a code: %d %s", a.status, a.body)
 	}
+
 	s.totp("anna")
 	if a := s.raw("DELETE", "/users/anna/totp", ""); a.status != 204 {
 		t.Errorf("by an administrator: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 ||
 		!strings.Contains(a.body, `"totp":false`) {
 		t.Errorf("the password alone: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/account/_verify", "", "Authorization", basicAuth("anna", "anna-password"),
 		"X-ComodIT-TotpToken", "123456"); a.status != 401 {
 		t.Errorf("a code without codes: %d %s", a.status, a.body)
@@ -193,6 +211,7 @@ func (s *site) login(user string, headers ...string) string {
 	if err := json.Unmarshal([]byte(a.body), &got); a.status != 201 || err != nil || got.Token == "" {
 		s.t.Fatalf("log in: %d %s", a.status, a.body)
 	}
+
 	return got.Token
 }
 
@@ -210,52 +229,67 @@ func TestSessionsAreListedAndRevoked(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &l); err != nil || len(l.Items) != 2 || strings.Contains(a.body, `"token"`) {
 		t.Fatalf("sessions: %d %s", a.status, a.body)
 	}
+
 	current := l.Items[0]
 	if l.Items[1].Current {
 		current = l.Items[1]
 	}
+
 	if !current.Current || current.Address != "127.0.0.1" || current.Description != "a test" {
 		t.Errorf("the current one: %+v", current)
 	}
+
 	if a := s.raw("DELETE", "/account/sessions/"+current.UUID, "", with(other)...); a.status != 404 {
 		t.Errorf("another user's session: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("POST", "/account/sessions/", `{}`, with(one)...); a.status != 403 {
 		t.Errorf("a session out of a session: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("DELETE", "/account/sessions/"+current.UUID, "", with(two)...); a.status != 204 {
 		t.Errorf("revoke: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", with(one)...); a.status != 401 {
 		t.Errorf("a revoked session: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("DELETE", "/account/sessions/current", "", with(two)...); a.status != 204 {
 		t.Errorf("log out: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", with(two)...); a.status != 401 {
 		t.Errorf("after logging out: %d %s", a.status, a.body)
 	}
+
 	three := s.login("anna")
 	if a := s.raw("PUT", "/users/anna/password", `{"password": "another one"}`, with(three)...); a.status != 403 {
 		t.Errorf("another password in a session, without the old one: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("PUT", "/users/anna/password", `{"password": "another one", "current": "anna-password"}`,
 		with(three)...); a.status != 200 {
 		t.Errorf("another password: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", with(three)...); a.status != 401 {
 		t.Errorf("a session from before the password: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("DELETE", "/users/ben/sessions/", ""); a.status != 204 {
 		t.Errorf("an administrator ends sessions: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", with(other)...); a.status != 401 {
 		t.Errorf("after that: %d %s", a.status, a.body)
 	}
+
 	four := s.login("ben")
 	if a := s.raw("POST", "/loginkeys", ""); a.status != 200 {
 		t.Errorf("rotate: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", "", with(four)...); a.status != 401 {
 		t.Errorf("after the keys were rotated: %d %s", a.status, a.body)
 	}
@@ -273,15 +307,18 @@ func TestBrowserSession(t *testing.T) {
 		if a.status != 201 || strings.Contains(a.body, `"token"`) || len(cookies) != 1 {
 			t.Fatalf("log in: %d %s %v", a.status, a.body, cookies)
 		}
+
 		c := cookies[0]
 		if !c.HttpOnly || c.SameSite != http.SameSiteLaxMode || c.Path != "/" || c.Domain != "" || c.MaxAge != 3600 ||
 			c.Secure != (public != "") || strings.HasPrefix(c.Name, "__Host-") != c.Secure {
 			t.Errorf("cookie %+v", c)
 		}
+
 		send := func(method, path, body string, headers ...string) int {
 			return s.raw(method, path, body,
 				append([]string{"Authorization", "", "Cookie", c.Name + "=" + c.Value}, headers...)...).status
 		}
+
 		env := "/organizations/acme/environments/Dev"
 		for _, x := range []struct {
 			name, method string
@@ -299,9 +336,11 @@ func TestBrowserSession(t *testing.T) {
 				t.Errorf("%s: %d, want %d", x.name, got, x.want)
 			}
 		}
+
 		if got := send("DELETE", "/account/sessions/current", "", "Sec-Fetch-Site", "same-origin"); got != 204 {
 			t.Errorf("log out: %d", got)
 		}
+
 		if got := send("GET", env, ""); got != 401 {
 			t.Errorf("after logging out: %d", got)
 		}
@@ -320,16 +359,19 @@ func TestNewPasswordHoldsOnEveryNode(t *testing.T) {
 		s.url = url
 		return s.raw("GET", "/organizations/acme", "", "Authorization", basicAuth("anna", password)).status
 	}
+
 	for _, url := range []string{s.url, second, s.url, second} {
 		if got := get(url, "anna-password"); got != 200 {
 			t.Fatalf("%d", got)
 		}
 	}
+
 	s.call(s.admin, client.Op{
 		Name:   "users.password",
 		Params: map[string]string{"name": "anna"},
 		Body:   map[string]string{"password": "another one"},
 	}, nil)
+
 	for _, url := range []string{s.url, second} {
 		old := get(url, "anna-password")
 		now := get(url, "another one")
@@ -352,38 +394,47 @@ func TestInvitationsByRole(t *testing.T) {
 		`{"users": [{"username": "newt"}]}`); a.status != 200 || !strings.Contains(a.body, `"invited":true`) {
 		t.Fatalf("invite: %d %s", a.status, a.body)
 	}
+
 	var l struct{ Items []model.Invitation }
 	a := as("boss", "GET", "/organizations/acme/invitations/", "")
 	if err := json.Unmarshal([]byte(a.body), &l); err != nil || len(l.Items) != 1 ||
 		l.Items[0].Username != "newt" || l.Items[0].By != "edna" {
 		t.Fatalf("list: %d %s", a.status, a.body)
 	}
+
 	confirm := "/organizations/acme/invitations/" + l.Items[0].UUID + "/_confirm"
 	if a := as("boss", "PUT", confirm, ""); a.status != 409 {
 		t.Errorf("before there is such a user: %d %s", a.status, a.body)
 	}
+
 	s.user("newt", "", "")
 	if a := as("newt", "GET", "/organizations/acme/environments/Dev", ""); a.status != 404 {
 		t.Errorf("an invitation that is not confirmed grants %d %s", a.status, a.body)
 	}
+
 	for user, want := range map[string]int{"newt": 404, "uwe": 403, "edna": 403} {
 		if a := as(user, "PUT", confirm, ""); a.status != want {
 			t.Errorf("%s confirms: %d %s", user, a.status, a.body)
 		}
 	}
+
 	if a := as("boss", "PUT", confirm, ""); a.status != 409 {
 		t.Errorf("before it is accepted: %d %s", a.status, a.body)
 	}
+
 	if a := as("newt", "PUT", "/account/invitations/acme/_accept", ""); a.status != 200 ||
 		!strings.Contains(a.body, `"accepted":true`) {
 		t.Errorf("accept: %d %s", a.status, a.body)
 	}
+
 	if a := as("newt", "GET", "/organizations/acme/environments/Dev", ""); a.status != 404 {
 		t.Errorf("an account that is newer than the invitation needs no confirmation: %d %s", a.status, a.body)
 	}
+
 	if a := as("boss", "PUT", confirm, ""); a.status != 200 {
 		t.Errorf("the administrator confirms: %d %s", a.status, a.body)
 	}
+
 	if a := as("newt", "GET", "/organizations/acme/environments/Dev", ""); a.status != 200 {
 		t.Errorf("after that: %d %s", a.status, a.body)
 	}
@@ -448,11 +499,13 @@ func TestKeyLastUse(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"},
 	}, &key)
+
 	s.used("acme", "ci", key.Token)
 	before := s.db.Local().Index()
 	for range 20 {
 		s.raw("GET", "/organizations/acme", "", "Authorization", "", "X-ComodIT-AppKey", key.Token)
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("20 uses moved the state from %d to %d", before, now)
 	}

@@ -33,6 +33,7 @@ func actionEndpoints() map[string]endpoint {
 			return unpagedList(rollout.Definitions()), nil
 		}),
 	}
+
 	maps.Copy(all, commandEndpoints())
 	for _, action := range rollout.Actions() {
 		for _, route := range action.Routes {
@@ -41,6 +42,7 @@ func actionEndpoints() map[string]endpoint {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -52,6 +54,7 @@ func needOf(right model.Right) auth.Action {
 	case model.RightExecute:
 		return auth.ReadSecret
 	}
+
 	return auth.Manage
 }
 
@@ -64,17 +67,21 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 		if err != nil {
 			return nil, err
 		}
+
 		return c.actionResponse(tx, at, a.Action, result)
 	}
+
 	if route.Body {
 		return changing(needOf(action.Right), noSecrets, withBody(do))
 	}
+
 	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 		return do(c, tx, at, c.urlArguments(action.Name))
 	})
 	if action.Name == "provision" || action.Name == "destroy" {
 		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
 	}
+
 	return e
 }
 
@@ -87,6 +94,7 @@ func (c *call) urlArguments(action string) model.HostAction {
 		Release:     c.query.Get("release"),
 		For:         c.query.Get("trial"),
 	}
+
 	if file, ok := c.params["file"]; ok {
 		a.Resource = model.Origin{
 			Application: a.Application,
@@ -96,6 +104,7 @@ func (c *call) urlArguments(action string) model.HostAction {
 	} else if action == "reapply-drift" {
 		a.Resource = c.query.Get("resource")
 	}
+
 	return a
 }
 
@@ -109,6 +118,7 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 		if change == nil {
 			return text("nothing-to-do"), nil
 		}
+
 		return text(change.ID), nil
 	case "waive":
 		w := result.(*model.WaiverRow)
@@ -131,9 +141,11 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 	case "resume":
 		return done{true}, nil
 	}
+
 	if queues {
 		return c.queuedAnswer(tx, at, change, nil)
 	}
+
 	return nil, nil
 }
 
@@ -154,14 +166,17 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 				"%s: give batch, max_failures, canary, check and soak as parameters of the URL, not in the body", name)
 		}
 	}
+
 	view := tx.Before()
 	hosts, selected, err := c.actionHosts(view, at, req)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := at.mayActOnAll(view, hosts, &req.HostAction); err != nil {
 		return nil, err
 	}
+
 	bare := selected.BareWords && req.Hosts == nil
 	if bare && !req.Yes && !tx.IsDryRun() {
 		return nil, &orchestrate.InUseError{
@@ -171,6 +186,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 				inParentheses(selected.Warnings), len(hosts)),
 		}
 	}
+
 	doc, err := c.startAction(tx, at, req, hosts)
 	c.selection.Warnings = selected.Warnings
 	c.selection.Confirm = bare
@@ -184,19 +200,24 @@ func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, host
 	if err == nil {
 		err = c.mayCheck(view, at, waves, hosts)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	waves.Author = c.caller.jobActor()
 	state.Admit(tx, at.org.ID)
+
 	// actions are tried on the state before this write
 	if req.Action == "install" && isOnlyInLibrary(view, at, req.Application) {
 		return nil, model.Errorf(model.Invalid,
 			"only the library has the application %q: add it first, with muster application library add %[1]s", req.Application)
 	}
+
 	if c.rollout, c.selection, err = c.world().Start(tx, at.org.ID, req, hosts, waves); err != nil {
 		return nil, err
 	}
+
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title + auditedCommand(view, c.rollout, hosts)
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
@@ -209,26 +230,32 @@ func (c *call) actionHosts(
 		return nil, nil, model.Errorf(model.Invalid,
 			`which hosts? give a selector in q, or their names in hosts; "*" selects all`)
 	}
+
 	named := map[string]bool{}
 	for _, name := range req.Hosts {
 		h, err := at.findHost(view, "hosts", name)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		named[h.ID] = true
 	}
+
 	selected, err = c.selectHosts(view, at, req.Q)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, h := range selected.Hosts {
 		if req.Hosts == nil || named[h.Row.ID] {
 			hosts = append(hosts, h.Row)
 		}
 	}
+
 	if len(hosts) == 0 {
 		return nil, nil, model.Errorf(model.Invalid, "no host matches %.200q: nothing was done", req.Q)
 	}
+
 	return hosts, selected, nil
 }
 
@@ -237,6 +264,7 @@ func (at scope) mayAt(r state.Reader, h *model.HostRow, right model.Right) bool 
 	if right == model.RightExecute {
 		return at.mayExecute(r, h.EnvID(), h.ID)
 	}
+
 	return at.grants.role(h.EnvID(), h.ID).May(needOf(right))
 }
 
@@ -246,23 +274,27 @@ func (at scope) mayActOnAll(r state.Reader, hosts []*model.HostRow, a *model.Hos
 	if err != nil {
 		return err
 	}
+
 	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool { return at.mayAt(r, h, def.Right) })
 	if len(refused) > 0 {
 		what := "changing"
 		if def.Right == model.RightExecute {
 			what = "seeing the secrets of, and so running commands on,"
 		}
+
 		return &orchestrate.InUseError{
 			Hosts: refused,
 			Refused: model.Errorf(model.Forbidden,
 				"your groups do not allow %s %d of the %d hosts: leave them out of the selection", what, len(refused), len(hosts)),
 		}
 	}
+
 	for _, h := range hosts {
 		if err := at.mayAct(r, h, a); err != nil {
 			return err
 		}
 	}
+
 	return at.mayJoinRoles(r, hosts, a)
 }
 
@@ -271,6 +303,7 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 	if a.Action != "move" || a.Environment == "" {
 		return nil
 	}
+
 	return at.mayMoveTo(r, h, a.Environment)
 }
 
@@ -284,6 +317,7 @@ func (c *call) completePlan(plan *model.Plan) {
 		plan.ByEnvironment = len(c.rollout.Environments) > 0
 		plan.Waves.Canary = cmp.Or(c.query.Get("canary"), c.selection.Waves.Canary)
 	}
+
 	if s := c.selection; s.Selected != nil {
 		plan.Description = s.Description
 		plan.Selected = s.Selected
@@ -295,6 +329,7 @@ func (c *call) completePlan(plan *model.Plan) {
 		plan.Warnings = s.Warnings
 		plan.Operations = s.Operations
 	}
+
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)
 	plan.Warnings = append(plan.Warnings, c.triggerWarnings(true)...)
 }

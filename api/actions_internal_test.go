@@ -21,10 +21,12 @@ func TestRoutesOfActionsExistAndNeedTheirRight(t *testing.T) {
 		if len(action.Routes) == 0 {
 			t.Errorf("action %s has no route for one host", action.Name)
 		}
+
 		for _, route := range action.Routes {
 			if !slices.ContainsFunc(routes, func(r spec.Route) bool { return r.Name == route.Name }) {
 				t.Errorf("route %s of action %s is not in the route table", route.Name, action.Name)
 			}
+
 			if e := all[route.Name]; e.write == nil || e.need != needOf(action.Right) {
 				t.Errorf("route %s does not need the right %q of action %s", route.Name, action.Right, action.Name)
 			}
@@ -40,11 +42,13 @@ func TestArgumentsOfActionsAreTheFieldsOfHostAction(t *testing.T) {
 			fields = append(fields, strings.TrimSuffix(f.Tag.Get("json"), ",omitempty"))
 		}
 	}
+
 	for _, action := range rollout.Definitions() {
 		for _, a := range action.Arguments {
 			arguments = append(arguments, a.Name)
 		}
 	}
+
 	slices.Sort(fields)
 	slices.Sort(arguments)
 	arguments = slices.Compact(arguments)
@@ -63,11 +67,13 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 			if action.Name == "power" {
 				power = append(power, route.Verb)
 			}
+
 			if route.Job != "" {
 				comodit = append(comodit, string(route.Job))
 			}
 		}
 	}
+
 	const dialogs = "ui/static/screens/host-action.js"
 	for _, c := range []struct {
 		file, from, to, item string
@@ -83,6 +89,7 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, list, _ := strings.Cut(string(source), c.from)
 		list, _, _ = strings.Cut(list, c.to)
 		list = regexp.MustCompile(`(?m)^(  \|[^|]*)\|.*$`).ReplaceAllString(list, "$1") // only the first column of a table
@@ -90,6 +97,7 @@ func TestWebInterfaceAndContractListTheDefinedActions(t *testing.T) {
 		for _, m := range regexp.MustCompile(c.item).FindAllStringSubmatch(list, -1) {
 			got = append(got, m[1])
 		}
+
 		if got, want := slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(c.want)); !slices.Equal(got, want) {
 			t.Errorf("%s has %v after %q, want %v", c.file, got, c.from, want)
 		}

@@ -25,6 +25,7 @@ func TestActionsAreStartedAndRevertedThroughTheirRoutes(t *testing.T) {
 		w.expect(at, "succeeded", hostCounts{Succeeded: 2})
 		return at
 	}
+
 	upgrade := start("?batch=1", `"action": "upgrade"`)
 	w.ExpectWaves(1, 1)
 	w.write("POST", inAcme+"/environments/", `{"name": "Prod"}`)
@@ -50,6 +51,7 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 			`"warnings":["name:h0l matches no host"]`},
 		{"POST", runOnHosts + "?canary=web1", set, 400, "would be skipped"},
 	})
+
 	for body, want := range map[string]string{
 		`{"action": "reapply"}`:                                                 "which hosts?",
 		`{"q": "h0", "action": "reapply"}`:                                      "Dev/h02",
@@ -61,6 +63,7 @@ func TestActionsArePlannedAndCheckedFirst(t *testing.T) {
 	} {
 		w.play([]exchange{{"POST", runOnHosts, body, 400, want}})
 	}
+
 	if w.db.Local().Index() != before {
 		t.Error("something was written")
 	}
@@ -80,6 +83,7 @@ func TestActionsAndRolloutsRespectTheRightsAtEachHost(t *testing.T) {
 			t.Errorf("%s %s: %d %s", method, path, a.status, a.body)
 		}
 	}
+
 	ask("GET", hidden, "", 404, "")
 	ask("PUT", hidden+"/_cancel", "", 404, "")
 	ask("GET", inAcme+"/rollouts/", "", 200, `"count":1`)
@@ -121,8 +125,10 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 			}) {
 			t.Errorf("%s: %s, want %q", query, a.body, want)
 		}
+
 		return page.Cursor
 	}
+
 	expect("cursor="+expect("limit=2", edit, rebuild), setting)
 	expect("actor=ann", rebuild)
 	expect("until=24h", setting)
@@ -133,6 +139,7 @@ func TestListOfChangesFiltersPagesAndForgets(t *testing.T) {
 	if _, _, err := new(rollout.Cleaner).DeleteOld(t.Context(), w.db); err != nil {
 		t.Fatal(err)
 	}
+
 	expect("", edit)
 	w.play([]exchange{{"PUT", open + "/_revert", "", 409, "no earlier description"}})
 	if n := w.rowsLeft()["rollouthost"]; n != 2 {
@@ -152,6 +159,7 @@ func TestActionsRepairDriftOfOneHostAfterItsPause(t *testing.T) {
 		{"PUT", h + "/drift/applications/web/files/site.conf/_reapply", "", 200, "paused by admin until"},
 		{"PUT", h + "/drift/_reapply", "", 200, "Reapply applications/web/files/site.conf"},
 	})
+
 	w.Settle()
 	w.ExpectFiles("h00")
 	w.write("PUT", h+"/_resume", "")
@@ -166,6 +174,7 @@ func TestRevertRevealsNoSecret(t *testing.T) {
 	for _, owner := range []string{waveEnv, waveEnv + "/hosts/h00"} {
 		w.write("POST", owner+"/settings/", `{"key": "tls_key", "value": "s3cret"}`)
 	}
+
 	w.user("eve", "auditors", "acme")
 	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
 	edit := w.write("DELETE", waveEnv+"/settings/tls_key", "", eve...)

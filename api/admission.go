@@ -31,12 +31,15 @@ func admitted(cfg Config) Config {
 	if cfg.Platforms != nil {
 		cfg.Platforms = admittedPlatforms{cfg.Platforms}
 	}
+
 	if cfg.Consoles != nil {
 		cfg.Consoles = admittedConsoles{cfg.Consoles}
 	}
+
 	if cfg.Agents != nil {
 		cfg.Agents = admittedAgents{cfg.Agents}
 	}
+
 	return cfg
 }
 
@@ -55,9 +58,11 @@ func (s admittedStore) View(ctx context.Context) (*state.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if c := callOf(ctx); c != nil {
 		return view.WithAdmission(c.admit), nil
 	}
+
 	return view.WithAdmission(refuseAdmission), nil
 }
 
@@ -81,6 +86,7 @@ func inTurn(ctx context.Context, fn func(tx *state.Tx) error) func(tx *state.Tx)
 			tx.SetAdmission(func(orgID string) error { return c.admitWithin(ctx, orgID) })
 			defer c.endComputation()
 		}
+
 		return fn(tx)
 	}
 }
@@ -98,6 +104,7 @@ func onPlatform(ctx context.Context, ask func() error) error {
 	if c == nil || c.charged == "" {
 		return errNotAdmitted
 	}
+
 	release, err := c.turn(ctx, c.srv.shares.platforms, c.charged, "requests of this organization that ask platforms")
 	if err != nil {
 		return err
@@ -112,6 +119,7 @@ func fromPlatform[T any](ctx context.Context, ask func() (T, error)) (result T, 
 		result, err = ask()
 		return err
 	})
+
 	return result, err
 }
 
@@ -178,6 +186,7 @@ func (a admittedMachines) Console(
 		host, port, err = a.Machines.Console(ctx, r, i)
 		return err
 	})
+
 	return host, port, err
 }
 
@@ -214,14 +223,17 @@ func (a admittedAgents) ReadFile(ctx context.Context, hostID, path string, offse
 	if c == nil {
 		return FilePart{}, errNotAdmitted
 	}
+
 	if err := c.holdContent(); err != nil {
 		return FilePart{}, err
 	}
+
 	c.endComputation()
 	part, err := a.agents.ReadFile(ctx, hostID, path, offset)
 	if err != nil {
 		return part, err
 	}
+
 	return part, c.holdBytes(len(part.Data))
 }
 

@@ -68,6 +68,7 @@ func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedN
 		AgentBinary: agentBinary,
 		Limits:      limits.Default(),
 	}
+
 	withMachines(&cfg)
 	withConsoles(&cfg)
 	withAgents(&fakeAgents{})(&cfg)
@@ -77,10 +78,12 @@ func newTrappedNode(t *testing.T, s *site, change func(*limits.Limits)) trappedN
 	if cfg.Limits.Renderings == 0 {
 		cfg.Views = views.Runner{Command: []string{"/no/program"}} // starting it is an internal error
 	}
+
 	a, err := api.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n.handler = a.Handler()
 	return n
 }
@@ -108,10 +111,12 @@ func (n trappedNode) send(method, path, body string, length int, headers ...stri
 	for pair := range slices.Chunk(headers, 2) {
 		r.Header.Set(pair[0], pair[1])
 	}
+
 	n.handler.ServeHTTP(w, r)
 	if n.trap.unadmitted.Swap(0) > 0 || w.Code == http.StatusInternalServerError {
 		n.t.Errorf("%s %s works without an admission: %d %.200s", method, path, w.Code, w.Body)
 	}
+
 	return answer{w.Code, w.Header(), w.Body.String()}, watched.read
 }
 
@@ -123,6 +128,7 @@ func (s *site) fileLink() string {
 		""); json.Unmarshal([]byte(a.body), &link) != nil || a.status != 200 {
 		s.t.Fatalf("no link: %d %s", a.status, a.body)
 	}
+
 	return strings.TrimPrefix(link.URL, s.url)
 }
 
@@ -138,6 +144,7 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 	if a := w.raw("POST", "/account/_signin_code", "", usedKey...); a.status >= 300 {
 		t.Fatalf("the write with the key: %d %s", a.status, a.body)
 	}
+
 	open := newTrappedNode(t, w.site, func(*limits.Limits) {})
 	busy := newTrappedNode(t, w.site, func(l *limits.Limits) { l.Renderings = 0 })
 	full := newTrappedNode(t, w.site, func(l *limits.Limits) { l.Transfers = 0 })
@@ -150,19 +157,24 @@ func TestNoRouteWorksBeforeItIsAuthorizedAndAdmitted(t *testing.T) {
 		case r.Name == "inventory.designs.load":
 			body = `{"designs": [{"name": "d", "views": {"v": {"map": "function(doc) {}"}}}]}`
 		}
+
 		busy.send(r.Method, path, body, len(body), admin...)
 		if _, read := full.send(r.Method, path, body, -1, admin...); read {
 			t.Errorf("%s reads a body of unknown length without a turn", r.Name)
 		}
+
 		if r.Public {
 			continue
 		}
+
 		if _, read := open.send(r.Method, path, body, len(body)); read {
 			t.Errorf("%s reads the body of a request without credentials", r.Name)
 		}
+
 		if _, read := open.send(r.Method, path, body, len(body), outsider...); read && strings.Contains(r.Pattern, "{org}") {
 			t.Errorf("%s reads the body of an account of no organization", r.Name)
 		}
+
 		if a, read := open.send(r.Method, path+"?other", body, len(body), usedKey...); read {
 			t.Errorf("%s reads the body of a request with the key of another: %d %s", r.Name, a.status, a.body)
 		}
@@ -207,6 +219,7 @@ func TestReplayPreparesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := trappedNode{t, &trap{}, a.Handler()}
 	again, _ := n.send("POST", path, body, len(body), append(key, "Authorization", basicAuth("admin", adminPassword))...)
 	if first.status != 201 || again.body != first.body || asked.Load() > 0 {
@@ -228,6 +241,7 @@ func (c countedTests) Test(context.Context, state.Reader, string, model.Platform
 func TestUnpackedBodiesAndResponsesCountAgainstTheBytesOfTheirOrganization(t *testing.T) {
 	t.Parallel()
 	s := newSite(t).seed()
+
 	// An organization gets half, and a decoder counts 8 MiB.
 	small := s.limited(func(l *limits.Limits) { l.RequestBytes = 17 << 20 })
 	padded := func(n, size int) string { return fmt.Sprintf(`{"name": "a%d"%s}`, n, strings.Repeat(" ", size)) }
@@ -239,6 +253,7 @@ func TestUnpackedBodiesAndResponsesCountAgainstTheBytesOfTheirOrganization(t *te
 			t.Errorf("the bytes of earlier requests were not returned: %d %s", a.status, a.body)
 		}
 	}
+
 	const content = inAcme + "/applications/web/files/site.conf/content"
 	upload, kind := form("file", strings.Repeat("x", 100<<10))
 	s.raw("POST", content, upload, "Content-Type", kind)
@@ -253,16 +268,19 @@ func TestOneTimeAddressIsUsedUpByAnErrorOfItsTemplate(t *testing.T) {
 		Level:  "application",
 		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
 	}
+
 	s.call(s.admin,
 		client.Op{Name: "host.applications.create", Params: host(), Body: map[string]any{"application": "web"}}, nil)
 	if err := s.admin.Upload(t.Context(), upload, "site.conf", []byte("${missing}")); err != nil {
 		t.Fatal(err)
 	}
+
 	link := s.fileLink()
 	busy(t, "without a turn", s.limited(func(l *limits.Limits) {
 		l.Renderings = 0
 		l.RequestsWaiting = 0
 	}).raw("GET", link, "", "Authorization", ""))
+
 	for _, want := range []int{400, 404} {
 		if a := s.raw("GET", link, "", "Authorization", ""); a.status != want {
 			t.Errorf("want %d: %d %s", want, a.status, a.body)

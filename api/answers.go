@@ -32,10 +32,12 @@ func (c *call) selectedIDs(r state.Reader, at scope) (map[string]bool, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ids := make(map[string]bool, len(selection.Hosts))
 	for _, h := range selection.Hosts {
 		ids[h.Row.ID] = true
 	}
+
 	return ids, nil
 }
 
@@ -48,6 +50,7 @@ func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 			docs = append(docs, drift.DescribeWaiver(r, w))
 		}
 	}
+
 	return sortedList(docs), err
 }
 
@@ -62,6 +65,7 @@ func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 			docs = append(docs, drift.DescribeQuestion(r, q))
 		}
 	}
+
 	return sortedList(docs), err
 }
 
@@ -78,6 +82,7 @@ func fetchAdopted(c *call) error {
 	if err == nil {
 		c.fetched, c.refusal = c.driftedFile(view)
 	}
+
 	return err
 }
 
@@ -87,32 +92,40 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	req, err := model.Decode[model.AdoptRequest](c.body)
 	if err != nil {
 		return nil, err
 	}
+
 	found, err := drift.Find(view, at.host, req.Resource)
 	if err != nil || !drift.NeedsContent(found) {
 		return nil, err
 	}
+
 	if err := c.checkMayAdoptContent(view, at); err != nil {
 		return nil, err
 	}
+
 	if c.fetched != nil { // a dry run is repeated
 		return c.fetched, nil
 	}
+
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
+
 	path := agents.ResourceOf(view, found).ID
 	content, err := c.fetch(at, path)
 	if model.CodeOf(err) == model.NotFound {
 		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment",
 			path)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return content, c.auditFileRead(at, path)
 }
 
@@ -121,9 +134,11 @@ func (c *call) checkMayAdoptContent(r state.Reader, at scope) error {
 		return model.Errorf(model.Forbidden,
 			"adopting a content reads the file of the machine, which only the groups users and admin may")
 	}
+
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return err
 	}
+
 	return c.hasMachine(r, at)
 }
 
@@ -133,9 +148,11 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	if err == nil && drift.NeedsContent(found) {
 		err = c.checkMayAdoptContent(tx, at)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	state.Admit(tx, at.org.ID)
 	p, err := drift.Propose(tx, drift.AdoptRequest{Host: at.host, Drift: found, Content: c.fetched, See: c.sees(tx, at)})
 	switch {
@@ -154,9 +171,11 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 		return nil, model.Errorf(model.Conflict,
 			"the machine or the description has changed since proposal %.40q: review a new one", req.Proposal)
 	}
+
 	if err := p.Apply(); err != nil {
 		return nil, err
 	}
+
 	c.adoption = &p.Adoption
 	c.summary = "adopted the drift of " + p.Resource + " from " + at.host.Name
 	return p.Adoption, nil

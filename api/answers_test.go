@@ -65,6 +65,7 @@ func TestWaiversAreMadeListedAndRevoked(t *testing.T) {
 		{"GET", compliance, "", 200, `"sync":"WAIVED"`},
 		{"GET", inAcme + "/drift/", "", 200, `"errors":0`},
 	})
+
 	s.report("files/site.conf", `{"mode": "0666"}`)
 	s.play([]exchange{
 		{"GET", inAcme + "/waivers/?limit=1", "", 200, `"exceeded":true`},
@@ -114,6 +115,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 			t.Errorf("%s: %s: %d %s, want %s", who, path, a.status, a.body, want)
 		}
 	}
+
 	const propose = hostDrift + "_adopt?dry_run=true"
 	s.report("services/nginx", `{"running": false}`)
 	s.editSiteConf("listen 81;\n")
@@ -129,6 +131,7 @@ func TestAnswersFollowRightsAndEndWithTheirApplication(t *testing.T) {
 		expect("local", "GET", inAcme+list, "", `"count":1`)
 		expect("neighbor", "GET", inAcme+list, "", `"count":0`)
 	}
+
 	s.report("packages/nginx", `{"installed": false}`)
 	expect("local", "PUT", hostDrift+"_ask", `{"resource": "nginx"}`, "names several resources")
 	s.write("DELETE", driftedHost+"/applications/web", "")
@@ -170,9 +173,11 @@ func TestAnswersOnASelectionReachOnlyHostsOfTheCaller(t *testing.T) {
 			if a.status != c.status || strings.Contains(a.body, "h01") {
 				t.Errorf("%+v, %s: %d %s", c, action, a.status, a.body)
 			}
+
 			s.Settle()
 		}
 	}
+
 	if after := other(); after != before {
 		t.Errorf("h01 has changed from %s to %s", before, after)
 	}
@@ -190,6 +195,7 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 		GaveUp:   true,
 		Error:    "bad key S3CRET-1",
 	})
+
 	s.report("services/nginx", `{"error": "status printed S3CRET-2"}`)
 	s.write("PUT", hostDrift+"_ask", siteConf)
 	for _, path := range []string{
@@ -200,10 +206,12 @@ func TestDriftHidesOutputOfProgramsFromUsersWhoSeeNoSecrets(t *testing.T) {
 			t.Errorf("%s: %d %.300s", path, a.status, a.body[max(strings.Index(a.body, "S3CRET")-100, 0):])
 		}
 	}
+
 	if notices := string(model.ToJSON(state.List[model.Delivery](s.db.Local(), model.AllDeliveries))); strings.Contains(
 		notices, "S3CRET") {
 		t.Errorf("notices: %.300s", notices)
 	}
+
 	s.play([]exchange{
 		{"GET", compliance, "", 200, `"error":"bad key S3CRET-1"`},
 		{"GET", compliance, "", 200, `"error":"status printed S3CRET-2"`},
@@ -233,6 +241,7 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 		{"PUT", hostDrift + "_adopt", accept, 409, "review a new one"},
 		{"PUT", hostDrift + "_adopt", siteConf, 400, "dry_run"},
 	})
+
 	_, accept = s.propose("site.conf")
 	s.write("POST", inAcme+"/applications/web/lock", "")
 	s.play([]exchange{{"PUT", hostDrift + "_adopt?dry_run=true", siteConf, 409, "locked"}})
@@ -245,12 +254,14 @@ func TestAdoptionAppliesOnlyWhatWasReviewed(t *testing.T) {
 		"adopted the drift of applications/web/files/site.conf from h00") {
 		t.Errorf("audit record: %s", got)
 	}
+
 	s.expect(adoption, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 2})
 	s.ExpectWaves(1, 1)
 	s.play([]exchange{
 		{"GET", inAcme + "/rollouts/", "", 200, "Adopt applications/web/files/site.conf"},
 		{"GET", webTemplate, "", 200, "listen ${port};"},
 	})
+
 	s.write("PUT", adoption+"/_revert", "")
 	s.Settle()
 	s.ExpectFiles("h00", "listen 81;\n${tls_key}", "listen 80;")

@@ -25,9 +25,11 @@ func applicationEndpoints() map[string]endpoint {
 			if c.route.Name == "applications.show" && c.flag("contents", false) && at.role.May(auth.Read) {
 				document.AddContents(r, row, &doc)
 			}
+
 			if _, outdated, err := library.Origin(&doc); err == nil {
 				doc.SetPurchased(outdated)
 			}
+
 			return doc
 		},
 		create: created(orchestrate.CreateApplication),
@@ -35,6 +37,7 @@ func applicationEndpoints() map[string]endpoint {
 			if c.route.HasQuery("parts") && c.flag("parts", false) {
 				return orchestrate.WriteApplication(tx, at.org.ID, id, c.body, c.trigger())
 			}
+
 			return orchestrate.UpdateApplication(tx, at.org.ID, id, c.body, c.trigger())
 		},
 		remove:  orchestrate.DeleteApplication,
@@ -42,12 +45,14 @@ func applicationEndpoints() map[string]endpoint {
 		clone:   orchestrate.CloneApplication,
 		lock:    orchestrate.LockApplication,
 	}.endpoints()
+
 	for name, e := range all {
 		if e.body == objectBody {
 			e.body = largeBody
 			all[name] = e
 		}
 	}
+
 	return all
 }
 
@@ -62,6 +67,7 @@ func fileEndpoints() map[string]endpoint {
 			}),
 		}
 	}
+
 	return map[string]endpoint{
 		"files.list": reading(auth.Read, noSecrets, withTemplated(func(_ *call, r state.Reader, of part) (any, error) {
 			files, err := document.Files(r, of.orgID, of.ofID)
@@ -93,6 +99,7 @@ func fileEndpoints() map[string]endpoint {
 			if model.CodeOf(err) == model.NotFound && c.flag("or_empty", false) { // browsers log each 404 as an error
 				err = nil
 			}
+
 			return raw(b), err
 		})),
 		"thumb.set": upload(pictureBody, func(c *call, tx *state.Tx, of part) error {
@@ -114,6 +121,7 @@ func parameterEndpoints() map[string]endpoint {
 				if err != nil || !of.show.Obfuscate {
 					return doc, err
 				}
+
 				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
 			}))),
 		"parameters.show": reading(auth.Read, marksSecrets,
@@ -126,6 +134,7 @@ func parameterEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return document.Parameter(tx, of.orgID, of.ofID, doc.Name, of.show)
 			})),
 		"parameters.delete": acting(auth.Design, noSecrets, withTemplated(func(c *call, tx *state.Tx, of part) (any, error) {

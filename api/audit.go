@@ -26,6 +26,7 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 		Action:  c.route.Name,
 		Object:  object,
 	}
+
 	switch {
 	case c.caller.user != nil:
 		rec.Kind = model.ActorUser
@@ -33,16 +34,20 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 	case c.caller.key != nil:
 		rec.Kind = model.ActorKey
 	}
+
 	if at.env != nil {
 		rec.EnvID = at.env.ID
 	}
+
 	if at.host != nil {
 		rec.HostID = at.host.ID
 	}
+
 	about := trimOrganization(object)
 	if i := strings.LastIndex(about, "/_"); i >= 0 && strings.HasSuffix(object, c.segs[len(c.segs)-1]) {
 		about = about[:i] // the name's last part is the action, which is recorded separately
 	}
+
 	rec.Message = cmp.Or(c.summary, c.action()+" "+about) + c.gates.audited
 	return rec
 }
@@ -52,6 +57,7 @@ func (c *call) action() string {
 	if action, ok := strings.CutPrefix(c.segs[len(c.segs)-1], "_"); ok {
 		return action
 	}
+
 	switch {
 	case c.endpoint.creates:
 		return "created"
@@ -62,6 +68,7 @@ func (c *call) action() string {
 	case c.isRead():
 		return "read"
 	}
+
 	return c.route.Name[strings.LastIndexByte(c.route.Name, '.')+1:]
 }
 
@@ -72,6 +79,7 @@ func trimOrganization(object string) string {
 			return inside
 		}
 	}
+
 	return object
 }
 
@@ -81,11 +89,13 @@ func (c *call) object(response reply) string {
 	if !c.endpoint.creates {
 		return path
 	}
+
 	for _, doc := range [][]byte{c.body, response.body} {
 		if name := documentName(doc); name != "" {
 			return path + "/" + name
 		}
 	}
+
 	return path
 }
 
@@ -95,11 +105,13 @@ func documentName(doc []byte) string {
 	if len(doc) == 0 || len(doc) > 64<<10 || json.Unmarshal(doc, &h) != nil {
 		return ""
 	}
+
 	for _, name := range []string{h.Key, h.Name, h.Application, h.Username, h.ID, h.UUID} {
 		if name != "" {
 			return name
 		}
 	}
+
 	return ""
 }
 
@@ -109,11 +121,13 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	if at.org != nil && !c.endpoint.siteLog {
 		orgID = at.org.ID
 	}
+
 	if at.org == nil {
 		if err := c.chargeAccount(); err != nil {
 			return err
 		}
 	}
+
 	rec := c.record(at, c.object(response))
 	rec.Read = c.showsSecret
 	if c.invitedTo != "" {
@@ -122,6 +136,7 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 		rec.Fullname = ""
 		rec.Address = ""
 	}
+
 	return notify.Audit(tx, orgID, rec)
 }
 
@@ -150,15 +165,18 @@ func (c *call) readAndAudit(view *state.View) (reply, error) {
 	if err != nil || !c.showsSecret || response.status == http.StatusNotModified {
 		return response, err
 	}
+
 	notRecorded := c.auditSecretRead(strings.Join(c.segs, "/"))
 	if notRecorded == nil {
 		return response, nil
 	}
+
 	c.maskSecrets = true
 	response, err = c.readOnce(view)
 	if err == nil && c.showsSecret { // some responses cannot be masked, such as a rendered file
 		return reply{}, notRecorded
 	}
+
 	return response, err
 }
 
@@ -180,12 +198,15 @@ func (c *call) auditSecretRead(object string) error {
 	if c.srv.secrets.has(key) {
 		return nil
 	}
+
 	within := recordWithin
 	if c.stale() {
 		within = recordStale
 	}
+
 	ctx, cancel := context.WithTimeout(c.req.Context(), within)
 	defer cancel()
+
 	logs := c.secretsOf // recorded in the log of each organization
 	if len(logs) == 0 {
 		logs = []string{""}
@@ -193,6 +214,7 @@ func (c *call) auditSecretRead(object string) error {
 			logs[0] = c.at.org.ID
 		}
 	}
+
 	rec := c.record(c.at, object)
 	rec.Message = "read secrets of " + trimOrganization(object)
 	var commits errgroup.Group
@@ -206,10 +228,12 @@ func (c *call) auditSecretRead(object string) error {
 						return err
 					}
 				}
+
 				return nil
 			})
 		})
 	}
+
 	err := commits.Wait()
 	if err != nil {
 		return &model.Error{
@@ -219,6 +243,7 @@ func (c *call) auditSecretRead(object string) error {
 				"this holds secrets, and that you read them cannot be recorded now: try again once the cluster has a leader"},
 		}
 	}
+
 	c.srv.secrets.add(key)
 	return nil
 }

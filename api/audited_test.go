@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 		worker.Main(os.Stdin, os.Stdout)
 		syscall.Exit(0) // os.Exit takes a second under the race detector
 	}
+
 	testenv.Parallel(4)
 	code := m.Run()
 	if run := flag.Lookup("test.run"); code == 0 && !testing.Short() && run.Value.String() == "" &&
@@ -48,6 +49,7 @@ func TestMain(m *testing.M) {
 			code = 1
 		}
 	}
+
 	os.Exit(code)
 }
 
@@ -58,6 +60,7 @@ func longSequence(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: thousands of requests")
 	}
+
 	t.Parallel()
 }
 
@@ -70,6 +73,7 @@ func writes(r spec.Route) bool {
 		"host.distribution.files.link.show", "links.show", "cluster.debug.bundle":
 		return true
 	}
+
 	return r.Method != spec.GET
 }
 
@@ -78,6 +82,7 @@ func writes(r spec.Route) bool {
 func (a *auditWatch) missing() []string {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+
 	var out []string
 	for _, r := range spec.Routes() {
 		if r.Built() && writes(r) && !a.written[r.Name+"@"+r.Level] && !strings.HasPrefix(r.Name, "cluster.") &&
@@ -85,6 +90,7 @@ func (a *auditWatch) missing() []string {
 			out = append(out, fmt.Sprintf("%s %s (%s)", r.Method, r.Pattern, r.Name))
 		}
 	}
+
 	return out
 }
 
@@ -100,19 +106,23 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 		if !ok || err != nil || id == "" {
 			return
 		}
+
 		route, _, _, ok := a.matcher.Match(r.Method, segs)
 		if !ok {
 			return
 		}
+
 		if found := api.UndeclaredSecret(route.Name, seen.body.Bytes()); found != "" &&
 			seen.status < 300 && route.Section != "Documentation" {
 			t.Errorf("%s declares that its responses hold no secrets, and answered one: %s", route.Name, found)
 		}
+
 		user, _, _ := r.BasicAuth()
 		var recs []model.AuditRecord
 		if v := db.Local(); v.Index() != before { // searching the logs is slow
 			recs = recordsOf(t, v, id)
 		}
+
 		a.check(t, recs, route, user, seen, r)
 	})
 }
@@ -139,6 +149,7 @@ func (a *auditWatch) check(
 		}
 	case !done || r.Method == http.MethodHead:
 		recs = slices.DeleteFunc(recs, readsMachineFile)
+
 		// These record the request before they do it, so a record may
 		// belong to a request that failed.
 		if before := []string{
@@ -151,12 +162,14 @@ func (a *auditWatch) check(
 			r.Method, r.URL.Path, route.Name, w.status, len(recs))
 	default:
 		rec := recs[0]
+
 		// Who answers an invitation may decline it: the organization learns no address.
 		noAddress := strings.HasPrefix(route.Name, "account.invitations.")
 		if rec.Action != route.Name || (rec.Address == "") != noAddress || rec.Message == "" || rec.Object == "" ||
 			(user != "" && rec.Actor != user && rec.Kind == model.ActorUser) {
 			t.Errorf("audit: %s %s by %s: %+v", r.Method, r.URL.Path, user, rec)
 		}
+
 		a.mu.Lock()
 		a.written[route.Name+"@"+route.Level] = true
 		a.mu.Unlock()
@@ -175,6 +188,7 @@ func recordsOf(t testing.TB, v *state.View, id string) (out []model.AuditRecord)
 		if kind, _, _ := model.LogOwner(log); kind != "audit" {
 			continue
 		}
+
 		looked := 0
 		state.ReadLogBack(v, log, state.LogRange{}, func(l state.LogRecord) bool {
 			looked++
@@ -183,11 +197,14 @@ func recordsOf(t testing.TB, v *state.View, id string) (out []model.AuditRecord)
 				if err != nil {
 					t.Error(err)
 				}
+
 				out = append(out, rec)
 			}
+
 			return looked < 300
 		})
 	}
+
 	return out
 }
 
@@ -225,16 +242,20 @@ func (s *site) logOf(org string) (out []model.AuditRecord) {
 		if !ok {
 			s.t.Fatalf("there is no organization %s", org)
 		}
+
 		log = model.AuditLogOf(o.ID)
 	}
+
 	state.ReadLog(s.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil {
 			s.t.Fatal(err)
 		}
+
 		out = append(out, rec)
 		return true
 	})
+
 	return out
 }
 
@@ -246,6 +267,7 @@ func (s *site) lastOf(org string) model.AuditRecord {
 			return rec
 		}
 	}
+
 	s.t.Fatalf("nothing was done to %q", org)
 	return model.AuditRecord{}
 }
@@ -262,6 +284,7 @@ func TestMaskedReadsAreNotAudited(t *testing.T) {
 			t.Errorf("%d %s", a.status, a.body)
 		}
 	}
+
 	if s.db.Local().Index() != before {
 		t.Error("a masked read was recorded")
 	}

@@ -31,12 +31,14 @@ func auditEndpoints() map[string]endpoint {
 			return c.listLines(r, at, logs...)
 		})
 	}
+
 	site := func(c *call, r state.Reader, at scope) (any, error) { return c.listAudit(r, at) }
 	all := map[string]endpoint{
 		"site.audit.list":   {site: true, secrets: marksSecrets, read: site},
 		"site.audit.export": {site: true, secrets: marksSecrets, run: exportAudit},
 		"audit.export":      {need: auth.Read, secrets: marksSecrets, run: exportAudit},
 	}
+
 	all["webhooks.deliveries.list"] = reading(auth.Read, noSecrets, listDeliveries)
 	for _, level := range []string{"", "environment.", "host."} {
 		all[level+"audit.list"] = reading(auth.Read, marksSecrets, site)
@@ -44,6 +46,7 @@ func auditEndpoints() map[string]endpoint {
 		all[level+"agent.list"] = lines(model.AgentLogOf)
 		all[level+"other.list"] = lines(model.OtherLogOf)
 	}
+
 	// The published client reads a host's agent log here (contract section 2.1).
 	all["host.other.list"] = lines(model.OtherLogOf, model.AgentLogOf)
 	delete(all, "host.agent.list")
@@ -73,27 +76,34 @@ func (c *call) logQuery(r state.Reader) (logQuery, error) {
 		action: c.query.Get("action"),
 		object: strings.Trim(c.query.Get("object"), "/"),
 	}
+
 	if text := c.query.Get("text"); text != "" {
 		b, err := json.Marshal(text)
 		if err != nil {
 			return q, model.Errorf(model.Invalid, "text: give one in UTF-8")
 		}
+
 		q.text = bytes.ToLower(b[1 : len(b)-1])
 	}
+
 	var err error
 	if q.rng.Since, err = c.timeParameter(r, "since"); err != nil {
 		return q, err
 	}
+
 	if q.rng.Until, err = c.timeParameter(r, "until"); err != nil {
 		return q, err
 	}
+
 	if text := c.query.Get("read"); text != "" {
 		read := c.flag("read", true)
 		if read != c.flag("read", false) {
 			return q, model.Errorf(model.Invalid, "read: give true or false, not %q", text)
 		}
+
 		q.read = &read
 	}
+
 	switch order := c.query.Get("order"); order {
 	case "", "oldest":
 	case "newest":
@@ -101,12 +111,15 @@ func (c *call) logQuery(r state.Reader) (logQuery, error) {
 	default:
 		return q, model.Errorf(model.Invalid, "order: give oldest, which is the default, or newest, not %q", order)
 	}
+
 	if text := c.query.Get("limit"); text != "" {
 		if q.most, err = strconv.Atoi(text); err != nil || q.most < 1 || q.most > maxLogItems {
 			return q, model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", maxLogItems, text)
 		}
+
 		q.limited = true
 	}
+
 	return q, c.logCursor(&q, r)
 }
 
@@ -116,23 +129,28 @@ func (c *call) logCursor(q *logQuery, r state.Reader) error {
 	if text == "" {
 		return nil
 	}
+
 	n := numbers(text)
 	if len(n) != 2 || n[0] == 0 || n[1] > math.MaxInt64 {
 		return model.Errorf(model.Invalid, "cursor: give that of a record or of a response, like 1700000000000-42, not %q",
 			text)
 	}
+
 	if n[0] != r.Epoch() {
 		return model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or recovered and is "+
 			"in epoch %d: read again without a cursor", n[0], r.Epoch())
 	}
+
 	if !q.newest {
 		q.rng.From = n[1] + 1
 		return nil
 	}
+
 	q.rng.Before = n[1]
 	if n[1] == 0 {
 		q.rng.Until = time.Unix(0, 1) // nothing is before the first
 	}
+
 	return nil
 }
 
@@ -142,14 +160,17 @@ func (c *call) timeParameter(r state.Reader, name string) (time.Time, error) {
 	if text == "" {
 		return time.Time{}, nil
 	}
+
 	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
 		return r.Now().Add(-ago), nil
 	}
+
 	for _, form := range []string{time.RFC3339Nano, spec.TimeFormat, time.DateTime, time.DateOnly} {
 		if t, err := time.Parse(form, text); err == nil {
 			return t, nil
 		}
 	}
+
 	return time.Time{}, model.Errorf(model.Invalid,
 		"%s: give a time like 2026-01-31T12:00:00Z, a day like 2026-01-31, or how long ago like 24h, not %q", name, text)
 }
@@ -165,19 +186,23 @@ func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.
 	if q.newest {
 		read = state.ReadLogBack
 	}
+
 	read(r, log, q.rng, func(l state.LogRecord) bool {
 		if looked == most {
 			ended = false
 			return false
 		}
+
 		looked++
 		next = q.cursor(l.Seq)
 		ended = (len(q.text) > 0 && !bytes.Contains(bytes.ToLower(l.Data), q.text)) || take(l)
 		return ended
 	})
+
 	if ended {
 		return ""
 	}
+
 	return next
 }
 
@@ -187,6 +212,7 @@ func (c *call) listAudit(r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	// Without a limit, the response has the newest records, oldest first.
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
@@ -199,15 +225,19 @@ func (c *call) listAudit(r state.Reader, at scope) (any, error) {
 			bad = err
 			return false
 		}
+
 		if q.matches(&rec) && see.record(&rec) {
 			out.Items = append(out.Items, see.doc(&q, l, rec))
 		}
+
 		return len(out.Items) < q.most
 	})
+
 	if reversed {
 		slices.Reverse(out.Items)
 		out.Cursor = ""
 	}
+
 	out.Count = len(out.Items)
 	return out, bad
 }
@@ -216,6 +246,7 @@ func auditLog(at scope) string {
 	if at.org == nil {
 		return model.AuditSite
 	}
+
 	return model.AuditLogOf(at.org.ID)
 }
 
@@ -224,12 +255,15 @@ func (q *logQuery) matches(rec *model.AuditRecord) bool {
 		(q.action != "" && rec.Action != q.action && !strings.HasPrefix(rec.Action, q.action+".")) {
 		return false
 	}
+
 	if q.kind != "" && !slices.ContainsFunc(rec.Changes, func(ch model.AuditChange) bool { return ch.Kind == q.kind }) {
 		return false
 	}
+
 	if q.object == "" || below(rec.Object, q.object) || below(trimOrganization(rec.Object), q.object) {
 		return true
 	}
+
 	return slices.ContainsFunc(rec.Changes, func(ch model.AuditChange) bool { return below(ch.Object, q.object) })
 }
 
@@ -260,6 +294,7 @@ func (c *call) auditFilter(r state.Reader, at scope) logFilter {
 			f.caused[ch.Cause.Request] = ch.Cause.Request != ""
 		}
 	}
+
 	return f
 }
 
@@ -294,17 +329,21 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 		More:         rec.More,
 		Queued:       rec.Queued,
 	}
+
 	if s.address {
 		d.Address = rec.Address
 	}
+
 	for _, ch := range rec.Changes {
 		if !s.may(ch.EnvID, ch.HostID) {
 			continue
 		}
+
 		fields := make([]spec.AuditField, len(ch.Fields))
 		for i, f := range ch.Fields {
 			fields[i] = spec.AuditField(f)
 		}
+
 		d.Changes = append(d.Changes, spec.AuditChange{
 			Kind:   ch.Kind,
 			Object: ch.Object,
@@ -313,6 +352,7 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 			Cut:    ch.Cut,
 		})
 	}
+
 	return d
 }
 
@@ -322,12 +362,14 @@ func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) st
 	if err != nil {
 		return nil, err
 	}
+
 	see := c.logFilter(at)
 	out := spec.LogList{Items: []spec.Log{}}
 	type line struct {
 		at  time.Time
 		doc spec.Log
 	}
+
 	var found []line
 	for _, log := range logs {
 		n := 0
@@ -336,26 +378,33 @@ func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) st
 			if json.Unmarshal(l.Data, &rec) != nil || !see.matches(rec.EnvID, rec.HostID) {
 				return true
 			}
+
 			found = append(found, line{
 				l.Time,
 				spec.Log{Timestamp: model.FormatTime(l.Time), Message: rec.Message, Cursor: q.cursor(l.Seq)},
 			})
+
 			n++
 			return n < q.most
 		})
+
 		if len(logs) == 1 {
 			out.Cursor = next
 		}
 	}
+
 	slices.SortStableFunc(found, func(a, b line) int {
 		if q.newest {
 			return b.at.Compare(a.at)
 		}
+
 		return a.at.Compare(b.at)
 	})
+
 	for _, l := range found[:min(q.most, len(found))] {
 		out.Items = append(out.Items, l.doc)
 	}
+
 	out.Count = len(out.Items)
 	return out, nil
 }
@@ -367,9 +416,11 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if q.newest || q.limited {
 		return nil, model.Errorf(model.Invalid, "order, limit: an export is of all, the oldest first: leave them out")
 	}
+
 	see := c.auditFilter(view, at)
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.header.Set("Content-Type", "application/x-ndjson")
@@ -378,30 +429,37 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{sent: true}, nil
 	}
+
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	send := func(least int) bool {
 		if b.Len() < least {
 			return true
 		}
+
 		c.extendConnection(snapshotIdle)
 		_, err := c.writer.Write(b.Bytes())
 		b.Reset()
 		return err == nil && c.conn.Err() == nil
 	}
+
 	q.scan(view, auditLog(at), -1, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
 		if err != nil {
 			panic(http.ErrAbortHandler) // so that the client notices
 		}
+
 		if !q.matches(&rec) || !see.record(&rec) {
 			return true
 		}
+
 		if err := enc.Encode(see.doc(&q, l, rec)); err != nil {
 			panic(http.ErrAbortHandler)
 		}
+
 		return send(64 << 10)
 	})
+
 	send(1)
 	return reply{sent: true}, nil
 }
@@ -412,6 +470,7 @@ func listDeliveries(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return c.deliveries(r, at, health)
 }
 
@@ -420,21 +479,25 @@ func (c *call) deliveries(r state.Reader, at scope, health notify.Health) (any, 
 	if err := at.checkMayReadEvents(); err != nil {
 		return nil, err
 	}
+
 	q, err := c.logQuery(r)
 	if err != nil {
 		return nil, err
 	}
+
 	out := spec.DeliveryList{Items: []spec.Delivery{}, Waiting: health.Waiting}
 	if f := health.Failing; f != nil {
 		out.Failing = model.FormatTime(f.Since)
 		out.Disabled = f.Disabled
 		out.Error = f.Error
 	}
+
 	out.Cursor = q.scan(r, model.DeliveryLogOf(at.org.ID, health.HookID), maxLogScanned, func(l state.LogRecord) bool {
 		var rec model.DeliveryRecord
 		if json.Unmarshal(l.Data, &rec) != nil {
 			return true
 		}
+
 		out.Items = append(out.Items, spec.Delivery{
 			Timestamp: model.FormatTime(l.Time),
 			ID:        rec.ID,
@@ -448,8 +511,10 @@ func (c *call) deliveries(r state.Reader, at scope, health notify.Health) (any, 
 			Next:      rec.Next,
 			Cursor:    q.cursor(l.Seq),
 		})
+
 		return len(out.Items) < q.most
 	})
+
 	out.Count = len(out.Items)
 	return out, nil
 }

@@ -31,9 +31,11 @@ func (s *site) auditOf(path, query string, headers ...string) (list spec.AuditLi
 	if a.status != http.StatusOK {
 		s.t.Fatalf("GET %s%s: %d %s", path, query, a.status, a.body)
 	}
+
 	if err := json.Unmarshal([]byte(a.body), &list); err != nil {
 		s.t.Fatalf("GET %s%s: %v", path, query, err)
 	}
+
 	return list
 }
 
@@ -42,6 +44,7 @@ func messages(l spec.AuditList) []string {
 	for _, i := range l.Items {
 		out = append(out, i.Message)
 	}
+
 	return out
 }
 
@@ -57,25 +60,30 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 		rec.Message != "updated settings/shape" || rec.Object != "organizations/acme/settings/shape" {
 		t.Errorf("%s, %v\n%+v", got, err, rec)
 	}
+
 	s.do("PUT", "/organizations/acme/applications/web",
 		`{"description": "new", "packages": [{"name": "nginx"}, {"name": "vim"}]}`)
 	rec = s.lastOf("acme")
 	if len(rec.Changes) != 1 || rec.Changes[0].Object != "applications/web" {
 		t.Fatalf("%+v", rec)
 	}
+
 	var fields []string
 	for _, f := range rec.Changes[0].Fields {
 		fields = append(fields, fmt.Sprintf("%s: %s > %s", f.Field, f.Before, f.After))
 	}
+
 	if got := strings.Join(fields,
 		"\n"); got != "document.description: \"a web server\" > \"new\"\ndocument.packages[vim].name:  > \"vim\"" {
 		t.Errorf("fields\n%s", got)
 	}
+
 	s.do("PUT", "/organizations/acme/applications/web", `{"description": "`+strings.Repeat("long ", 2000)+`"}`)
 	if f := s.lastOf("acme").Changes[0].Fields[0]; len(f.After) > 400 ||
 		!strings.Contains(string(f.After), "10002 bytes") {
 		t.Errorf("a long value: %s", f.After)
 	}
+
 	s.do("DELETE", "/organizations/acme/environments/Dev/hosts/web1/instance/", "")
 	s.do("DELETE", "/organizations/acme/environments/Dev", "")
 	rec = s.lastOf("acme")
@@ -83,10 +91,12 @@ func TestAuditBeforeAndAfter(t *testing.T) {
 	for _, c := range rec.Changes {
 		objects = append(objects, c.Action+" "+c.Object)
 	}
+
 	if !slices.Contains(objects, "deleted environments/Dev") ||
 		!slices.Contains(objects, "deleted environments/Dev/hosts/web1") {
 		t.Errorf("objects %q", objects)
 	}
+
 	s.do("DELETE", "/organizations/acme", "")
 	if rec := s.lastOf(""); rec.Message != "deleted organizations/acme" || rec.Actor != "admin" || len(rec.Changes) == 0 {
 		t.Errorf("the site's log ends with %+v", rec)
@@ -100,6 +110,7 @@ func TestAuditQuery(t *testing.T) {
 	for i := range 30 {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": "v<%d>"}`, i, i))
 	}
+
 	s.do("POST", "/organizations/acme/environments/Dev/settings/", `{"key": "deep", "value": 1}`)
 	s.do("GET", "/organizations/acme", "")
 	const log = "/organizations/acme/audit/"
@@ -116,10 +127,12 @@ func TestAuditQuery(t *testing.T) {
 			t.Errorf("%s: %d records, want %d of %d", query, got.Count, want, len(all.Items))
 		}
 	}
+
 	if got := s.auditOf("/organizations/acme/environments/Dev/audit/",
 		""); !slices.Equal(messages(got), []string{"created environments/Dev", "created environments/Dev/settings/deep"}) {
 		t.Errorf("the environment's log: %q", messages(got))
 	}
+
 	for _, order := range []string{"oldest", "newest"} {
 		var parts []spec.AuditLog
 		cursor := ""
@@ -131,22 +144,27 @@ func TestAuditQuery(t *testing.T) {
 			if cursor == "" {
 				break
 			}
+
 			pages++
 			if pages > 10 {
 				t.Fatal("it does not end")
 			}
+
 			// concurrent writes
 			s.do("POST", "/organizations/acme/environments/", fmt.Sprintf(`{"name": "E%s%d"}`, order, pages))
 		}
+
 		if order == "newest" {
 			slices.Reverse(parts)
 		}
+
 		want := s.auditOf(log, "?kind=setting").Items
 		a, _ := json.Marshal(parts)
 		if b, _ := json.Marshal(want); string(a) != string(b) {
 			t.Errorf("%s: %d records in parts, want %d", order, len(parts), len(want))
 		}
 	}
+
 	for query, says := range map[string]string{
 		"?cursor=x":   "cursor",
 		"?cursor=1-x": "cursor",
@@ -163,6 +181,7 @@ func TestAuditQuery(t *testing.T) {
 			t.Errorf("%s: %d %s", query, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("GET", log+"?cursor=77-1", ""); a.status != http.StatusGone {
 		t.Errorf("a cursor of another epoch: %d %s", a.status, a.body)
 	}
@@ -175,38 +194,46 @@ func TestAuditExport(t *testing.T) {
 	for i := range 120 {
 		s.do("POST", orgSettings, fmt.Sprintf(`{"key": "k%d", "value": %q}`, i, strings.Repeat("v", 300)))
 	}
+
 	const log = "/organizations/acme/audit/"
 	if _, err := new(state.LogCompactor).Compact(t.Context(), s.db, s.db.Local(), func(string) state.LogRetention {
 		return state.LogRetention{}
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	whole := s.raw("GET", log+"_export", "")
 	lines := strings.Split(strings.TrimSuffix(whole.body, "\n"), "\n")
 	if whole.status != 200 || whole.header.Get("Content-Type") != "application/x-ndjson" || len(lines) < 121 {
 		t.Fatalf("%d %v: %d lines", whole.status, whole.header, len(lines))
 	}
+
 	var at spec.AuditLog
 	sc := bufio.NewScanner(strings.NewReader(whole.body))
 	sc.Buffer(nil, 1<<20)
 	for range 50 {
 		sc.Scan()
 	}
+
 	if err := json.Unmarshal(sc.Bytes(), &at); err != nil {
 		t.Fatal(err)
 	}
+
 	rest := s.raw("GET", log+"_export?cursor="+url.QueryEscape(at.Cursor), "")
 	if got := strings.Split(strings.TrimSuffix(rest.body, "\n"), "\n"); !slices.Equal(got, lines[50:]) {
 		t.Errorf("after line 50 come %d lines, want %d", len(got), len(lines)-50)
 	}
+
 	if a := s.raw("GET", log+"_export?kind=setting&text=k119", ""); strings.Count(a.body, "\n") != 1 {
 		t.Errorf("a search: %q", a.body)
 	}
+
 	for _, bad := range []string{"?limit=3", "?order=newest", "?cursor=x"} {
 		if a := s.raw("GET", log+"_export"+bad, ""); a.status != 400 {
 			t.Errorf("%s: %d", bad, a.status)
 		}
 	}
+
 	if a := s.raw("GET", "/audit/_export", ""); a.status != 200 ||
 		!strings.Contains(a.body, "created organizations/acme") {
 		t.Errorf("the site's: %d %s", a.status, a.body)
@@ -233,6 +260,7 @@ func TestAuditAccess(t *testing.T) {
 		if password == "" {
 			password = who + "-password"
 		}
+
 		as := []string{"Authorization", basicAuth(who, password)}
 		for _, path := range []string{"/organizations/acme/audit/", "/organizations/acme/audit/_export"} {
 			a := s.raw("GET", path, "", as...)
@@ -242,10 +270,12 @@ func TestAuditAccess(t *testing.T) {
 					path, who, a.status, strings.Contains(a.body, "hidden-key"), strings.Contains(a.body, "127.0.0.1"))
 			}
 		}
+
 		wantSite := http.StatusForbidden
 		if who == "admin" {
 			wantSite = http.StatusOK
 		}
+
 		for _, path := range []string{"/audit/", "/audit/_export"} {
 			if a := s.raw("GET", path, "", as...); a.status != wantSite {
 				t.Errorf("%s as %s: %d", path, who, a.status)
@@ -299,6 +329,7 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 			t.Fatalf("%s %s: %d %s", w[0], w[1], a.status, a.body)
 		}
 	}
+
 	var tokens []string
 	for _, w := range [][2]string{
 		{"POST /organizations/acme/applicationkeys/", `{"name": "k", "method": "TOKEN", "group": "users"}`},
@@ -314,8 +345,10 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 		if err := json.Unmarshal([]byte(a.body), &doc); err != nil || doc.Token+doc.SecretKey == "" {
 			t.Fatalf("%s: %d %s", w[0], a.status, a.body)
 		}
+
 		tokens = append(tokens, doc.Token+doc.SecretKey)
 	}
+
 	looked := 0
 	look := func(where, text string) {
 		looked++
@@ -325,21 +358,25 @@ func TestAuditHoldsNoSecret(t *testing.T) {
 			}
 		}
 	}
+
 	for _, log := range state.Logs(s.db.Local()) {
 		state.ReadLog(s.db.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
 			look(log, string(l.Data))
 			return true
 		})
 	}
+
 	for _, path := range []string{
 		"/audit/", "/audit/_export", "/organizations/acme/audit/", "/organizations/acme/audit/_export",
 		"/organizations/acme/events", "/organizations/acme/other/",
 	} {
 		look(path, s.raw("GET", path, "").body)
 	}
+
 	if looked < 30 {
 		t.Errorf("only %d strings were looked at", looked)
 	}
+
 	look("the log", s.log.String())
 }
 
@@ -357,8 +394,10 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 				n++
 			}
 		}
+
 		return n
 	}
+
 	s.user("ann", "auditors", "acme")
 	for _, step := range []struct {
 		path, auth string
@@ -381,13 +420,16 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 		if step.auth != "" {
 			headers = append(headers, "Authorization", step.auth)
 		}
+
 		if a := s.raw("GET", step.path, "", headers...); a.status != 200 {
 			t.Errorf("%s: %d", step.path, a.status)
 		}
+
 		if got := reads(); got != step.want {
 			t.Errorf("after GET %s there are %d records of reading, want %d", step.path, got, step.want)
 		}
 	}
+
 	// The response to a write shows what the caller did not send.
 	for body, want := range map[string]bool{
 		`{"value": "hunter3"}`:                           false,
@@ -398,18 +440,22 @@ func TestReadingSecretsIsRecorded(t *testing.T) {
 			t.Errorf("PUT %s: the record says that secrets were read: %v", body, !want)
 		}
 	}
+
 	fail = true
 	if a := s.raw("GET", orgSettings+"?key=s", ""); a.status != 200 || !strings.Contains(a.body, "hunter3") {
 		t.Errorf("what is in the record already: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme/applications/web/parameters/", ""); a.status != 200 ||
 		strings.Contains(a.body, "s3cret") {
 		t.Errorf("not recorded, and shown: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/acme", ""); a.status != 200 || strings.Contains(a.body, "secretKey") ||
 		strings.Contains(a.body, "hunter2") {
 		t.Errorf("not recorded, and shown: %d %s", a.status, a.body)
 	}
+
 	fail = false
 	if a := s.raw("GET", "/organizations/acme", ""); a.status != 200 || !strings.Contains(a.body, "secretKey") {
 		t.Errorf("recorded again: %d %s", a.status, a.body)
@@ -426,6 +472,7 @@ func TestAuditOfKeys(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "users"},
 	}, &key)
+
 	s.raw("POST", orgSettings, `{"key": "a", "value": 1}`, "Authorization", "",
 		"X-ComodIT-AppKey", key.Token, "User-Agent", "x")
 	if rec := s.lastOf("acme"); rec.Actor != "key ci" || rec.Kind != model.ActorKey ||
@@ -444,6 +491,7 @@ func (f failingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 	if *f.fail {
 		return model.Errorf(model.Unavailable, "there is no leader")
 	}
+
 	return f.Store.Update(ctx, fn)
 }
 
@@ -457,9 +505,11 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		if a.status > 299 {
 			t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 		}
+
 		_ = json.Unmarshal([]byte(a.body), &doc) // most have none
 		return doc
 	}
+
 	do("POST", inAcme+"/distributions/os/thumb", anyUpload, "Content-Type", "multipart/form-data; boundary=B")
 	s.user("eve", "", "")
 	do("PUT", "/users/eve", `{"fullname": "Eve"}`)
@@ -467,6 +517,7 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		len(rec.Changes[0].Fields) != 1 {
 		t.Errorf("%+v", rec)
 	}
+
 	do("DELETE", "/users/eve/identities/"+
 		do("POST", "/users/eve/identities/", `{"issuer": "https://op.example.org", "subject": "1"}`).UUID, "")
 	id := do("POST", "/users/admin/identities/", `{"issuer": "https://op.example.org", "subject": "2"}`).UUID
@@ -479,6 +530,7 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		len(list.Items) != 1 {
 		t.Fatalf("%+v, %v", list, err)
 	}
+
 	do("DELETE", inAcme+"/invitations/"+list.Items[0].UUID, "")
 	do("POST", web1+"/applications/", `{"application": "web"}`)
 	s.update(func(tx *state.Tx) error {
@@ -486,19 +538,23 @@ func TestOtherWritesAreAudited(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		for _, c := range state.List[model.Change](tx, model.ChangesOf(host.ID)) {
 			ended, _ := agents.EditChange(tx, c.ID)
 			for i := range ended.Tasks {
 				ended.Tasks[i].Status = model.TaskError
 				ended.Tasks[i].Error = "it failed"
 			}
+
 			ended.Done = true
 			if err := agents.PutChange(tx, ended); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	do("PUT", web1+"/changes/0/_retry", "")
 	if rec := s.lastOf("acme"); rec.Queued != 1 || rec.Message != "retry environments/Dev/hosts/web1/changes/0" {
 		t.Errorf("%+v", rec)
@@ -510,10 +566,12 @@ func hostRow(r state.Reader, org, env, host string) (*model.HostRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	e, err := lookup.ByName[model.EnvironmentRow](r, o.ID, env)
 	if err != nil {
 		return nil, err
 	}
+
 	return lookup.HostByName(r, o.ID, e.ID, host)
 }
 
@@ -531,24 +589,29 @@ func TestDeliveriesAreListed(t *testing.T) {
 			t.Errorf("%s: %d %s", body, a.status, a.body)
 		}
 	}
+
 	a := s.raw("POST", hooks, `{"name": "h", "serverName": "hooks.example.org", "events": ["host.*"]}`)
 	var doc struct{ SigningSecret, UUID string }
 	if err := json.Unmarshal([]byte(a.body), &doc); err != nil ||
 		!strings.HasPrefix(doc.SigningSecret, model.SigningPrefix) {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", hooks+"h?obfuscate=true", ""); strings.Contains(a.body, doc.SigningSecret) {
 		t.Errorf("shown: %s", a.body)
 	}
+
 	if a := s.raw("PUT", hooks+"h", `{"signingSecret": "********", "description": "d"}`); !strings.Contains(a.body,
 		doc.SigningSecret) {
 		t.Errorf("the mask that was sent back changed it: %s", a.body)
 	}
+
 	s.update(func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {
 			return err
 		}
+
 		if err := state.Put(tx, &model.Delivery{
 			ID:     "msg_1",
 			OrgID:  o.ID,
@@ -558,17 +621,21 @@ func TestDeliveriesAreListed(t *testing.T) {
 		}); err != nil {
 			return err
 		}
+
 		return notify.RecordAttempt(tx, &notify.Message{ID: "msg_1", Deliveries: []model.Delivery{{ID: "msg_1"}}},
 			model.DeliveryRecord{URL: "https://hooks.example.org", Status: 503, Error: "it answered 503"}, 0)
 	})
+
 	var list spec.DeliveryList
 	if err := json.Unmarshal([]byte(s.raw("GET", hooks+"h/deliveries/", "").body), &list); err != nil {
 		t.Fatal(err)
 	}
+
 	if list.Count != 1 || list.Items[0].ID != "msg_1" || list.Items[0].Status != 503 || list.Items[0].Next == "" ||
 		list.Waiting != 1 || list.Failing == "" || list.Error != "it answered 503" {
 		t.Errorf("%+v", list)
 	}
+
 	if rec := s.logOf("acme"); strings.Contains(fmt.Sprint(rec), doc.SigningSecret) {
 		t.Error("the signing secret is in the audit log")
 	}

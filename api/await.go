@@ -23,6 +23,7 @@ func (c *call) awaitRollout(id string, index uint64) {
 	if err != nil {
 		return
 	}
+
 	ctx, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 	epoch := view.Epoch()
@@ -33,10 +34,12 @@ func (c *call) awaitRollout(id string, index uint64) {
 		if watched.Epoch() != epoch || c.caller.checkStillValid(watched) != nil {
 			return
 		}
+
 		at, err := c.scope(watched)
 		if err != nil {
 			return
 		}
+
 		s := model.RolloutProgress{}
 		if at.org != nil {
 			v := c.rollouts(watched, at)
@@ -44,13 +47,16 @@ func (c *call) awaitRollout(id string, index uint64) {
 				s = v.Progress(ro)
 			}
 		}
+
 		c.header.Set(spec.HeaderChanges, fmt.Sprintf("processed=%d, failed=%d, pending=%d", s.Processed, s.Failed, s.Pending))
 		if s.Pending == 0 || s.State == model.RolloutStopped || ctx.Err() != nil {
 			return
 		}
+
 		if ws.Wait(ctx) != nil {
 			continue // read the final progress
 		}
+
 		select {
 		case <-time.After(min(max(rolloutPause(s.Pending), 4*time.Since(start)), time.Second)):
 		case <-ctx.Done():

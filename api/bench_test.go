@@ -23,34 +23,41 @@ func BenchmarkRead(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	hash := auth.HashPassword(adminPassword)
 	err = db.Update(b.Context(), func(tx *state.Tx) error {
 		u, err := account.CreateUser(tx, model.User{Username: "admin", Admin: true}, hash)
 		if err != nil {
 			return err
 		}
+
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, u.ID, false)
 		if err != nil {
 			return err
 		}
+
 		e, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "Dev"})
 		if err != nil {
 			return err
 		}
+
 		for n := range 100 {
 			h := model.Host{
 				Name:     fmt.Sprintf("host%03d", n),
 				Settings: []model.Setting{{Key: "port", Value: []byte("80")}, {Key: "role", Value: []byte(`"web"`)}},
 			}
+
 			if _, err := orchestrate.CreateHost(tx, o.ID, e.ID, h); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	for name, path := range map[string]string{"object": "host042", "list": ""} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -74,15 +81,18 @@ func BenchmarkBulk(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	token := ""
 	err = db.Update(b.Context(), func(tx *state.Tx) error {
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false)
 		if err != nil {
 			return err
 		}
+
 		if _, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "Dev"}); err != nil {
 			return err
 		}
+
 		k, err := account.CreateApplicationKey(tx, o.ID,
 			model.ApplicationKey{Name: "k", Method: model.KeyToken, Group: "users"}, "")
 		token = k.Token
@@ -91,14 +101,17 @@ func BenchmarkBulk(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	var bodies [2]string
 	for n := range bodies {
 		var body strings.Builder
 		for i := range 32 {
 			fmt.Fprintf(&body, `,{"key":"key%d","value":"%d %s"}`, i, n, strings.Repeat("x", 1000))
 		}
+
 		bodies[n] = `{"newOrUpdatedSettings":[` + body.String()[1:] + `]}`
 	}
+
 	b.ReportAllocs()
 	for n := 0; b.Loop(); n++ {
 		r := httptest.NewRequest("PUT", "/api/organizations/acme/environments/Dev/settings/", strings.NewReader(bodies[n%2]))

@@ -22,6 +22,7 @@ func BenchmarkWrite(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	var key model.ApplicationKey
 	value := func(fill string) string { return `"` + strings.Repeat(fill, 512) + `"` }
 	err = db.Update(b.Context(), func(tx *state.Tx) error {
@@ -29,15 +30,18 @@ func BenchmarkWrite(b *testing.B) {
 		if err != nil {
 			return err
 		}
+
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, u.ID, false)
 		if err != nil {
 			return err
 		}
+
 		key, err = account.CreateApplicationKey(tx, o.ID,
 			model.ApplicationKey{Name: "bench", Method: model.KeyToken, Group: "users"}, "admin")
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.CreateSetting(tx, lookup.OwnerOf(o),
 			model.Setting{Key: "motd", Value: []byte(value("ab"))}, orchestrate.Trigger{})
 		return err
@@ -45,6 +49,7 @@ func BenchmarkWrite(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
+
 	commit := 0
 	notes := 0
 	db.BeforeCommit(func(c *state.Commit) {
@@ -54,6 +59,7 @@ func BenchmarkWrite(b *testing.B) {
 			notes += len(n.Data)
 		}
 	})
+
 	bodies := [2]string{`{"key":"motd","value":` + value("cd") + `}`, `{"key":"motd","value":` + value("ef") + `}`}
 	b.ReportAllocs()
 	n := 0
@@ -68,6 +74,7 @@ func BenchmarkWrite(b *testing.B) {
 			b.Fatal(w.Code, w.Body)
 		}
 	}
+
 	b.ReportMetric(float64(commit), "B/commit")
 	b.ReportMetric(float64(notes), "B/record")
 }

@@ -44,6 +44,7 @@ func (k bodyKind) limit(cfg *Config) int64 {
 	case pictureBody:
 		return min(1<<20, cfg.MaxContent)
 	}
+
 	return cfg.MaxBody
 }
 
@@ -65,9 +66,11 @@ func (c *call) admitBody() error {
 	if size >= 0 && size <= smallContent {
 		return nil
 	}
+
 	if err := c.holdContent(); err != nil || size >= 0 {
 		return err
 	}
+
 	return c.holdBytes(decoderBytes)
 }
 
@@ -77,6 +80,7 @@ func (c *call) admitDecoding() error {
 	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admit(c.party())
 	}
+
 	return nil
 }
 
@@ -86,6 +90,7 @@ func (c *call) readBody() error {
 	if want == noBody || c.gates.stored != nil {
 		return nil
 	}
+
 	// gzip and zstd are already decoded
 	if coding := c.req.Header.Get("Content-Encoding"); coding != "" && coding != "identity" {
 		c.header.Set("Accept-Encoding", "gzip, zstd")
@@ -94,19 +99,24 @@ func (c *call) readBody() error {
 			model.Errorf(model.Invalid, "Content-Encoding: %q is not supported: send gzip, zstd, or the body as it is", coding),
 		}
 	}
+
 	if want == streamBody {
 		c.req.Body = c.unread
 		return c.admitBody()
 	}
+
 	limit := want.limit(&c.srv.cfg)
+
 	// An upload's form adds some bytes. A body whose Content-Length is too large is refused before it is sent: a client
 	// that waits for "100 Continue", as the published one does, reads the error.
 	if c.req.ContentLength > limit+64<<10 {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes: it has %d", limit, c.req.ContentLength)
 	}
+
 	if err := c.admitBody(); err != nil {
 		return err
 	}
+
 	pace := &pacedBody{
 		ReadCloser: c.unread,
 		rc:         http.NewResponseController(c.writer),
@@ -114,23 +124,27 @@ func (c *call) readBody() error {
 		length:     c.req.ContentLength,
 		hold:       c.holdBytes,
 	}
+
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
 	err := c.readWithin(want, limit)
 	c.req.Body = (unadmittedBody{})
 	if err != nil {
 		return pace.cause(err)
 	}
+
 	c.chargeBytes(int(pace.n))
 	if time.Since(pace.start) > time.Second {
 		c.setTimeout(c.srv.cfg.Timeout) // a slow body does not reduce the time for the request
 		c.extendConnection(c.srv.cfg.Timeout + bodyGrace)
 	}
+
 	switch err := c.admitDecoding(); {
 	case err != nil || want.isUpload() || want == textBody:
 		return err
 	case want == listBody:
 		return c.checkDocument('[')
 	}
+
 	return c.checkDocument('{')
 }
 
@@ -141,15 +155,18 @@ func (c *call) readWithin(want bodyKind, limit int64) error {
 		c.body = content
 		return err
 	}
+
 	// Content-Length sets the size of the buffer, up to a limit.
 	buf := bytes.NewBuffer(make([]byte, 0, min(max(c.req.ContentLength, 0), 64<<10)+bytes.MinRead))
 	if _, err := buf.ReadFrom(c.req.Body); err != nil {
 		return bodyError(err, limit)
 	}
+
 	b := buf.Bytes()
 	if int64(len(b)) > limit {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
 	}
+
 	c.body = b
 	return nil
 }
@@ -160,24 +177,30 @@ func readUpload(r *http.Request, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "an upload must be multipart/form-data with one part named file")
 	}
+
 	for {
 		part, err := form.NextRawPart()
 		if errors.Is(err, io.EOF) {
 			return nil, model.Errorf(model.Invalid, "the form has no part named file")
 		}
+
 		if err != nil {
 			return nil, bodyError(err, limit)
 		}
+
 		if part.FormName() != "file" {
 			continue
 		}
+
 		b, err := io.ReadAll(io.LimitReader(part, limit+1))
 		if err != nil {
 			return nil, bodyError(err, limit)
 		}
+
 		if int64(len(b)) > limit {
 			return nil, model.Errorf(model.TooLarge, "the file is larger than %d bytes", limit)
 		}
+
 		return b, nil
 	}
 }
@@ -186,6 +209,7 @@ func bodyError(err error, limit int64) error {
 	if errors.As(err, new(*http.MaxBytesError)) {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
 	}
+
 	return &model.Error{
 		Code:     model.Invalid,
 		Messages: []string{"the body broke off before its end, or is not what Content-Encoding says"},
@@ -221,11 +245,14 @@ func (b *pacedBody) Read(p []byte) (int, error) {
 		if b.length > 0 {
 			next = min(next, b.length)
 		}
+
 		if b.refused = b.hold(int(next - b.held)); b.refused != nil {
 			return 0, b.refused
 		}
+
 		b.held = next
 	}
+
 	// An error means that the connection has no deadlines.
 	_ = b.rc.SetReadDeadline(b.start.Add(bodyGrace + time.Duration(b.n)*time.Second/minRate))
 	n, err := b.ReadCloser.Read(p)
@@ -239,9 +266,11 @@ func (b *pacedBody) cause(err error) error {
 	if b.refused != nil {
 		return b.refused
 	}
+
 	if !b.late {
 		return err
 	}
+
 	return &statusError{http.StatusRequestTimeout, model.Errorf(model.Invalid,
 		"the body comes too slowly: %d bytes in %s, and at least %d a second are waited for",
 		b.n, time.Since(b.start).Round(time.Second), minRate)}

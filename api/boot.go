@@ -35,10 +35,12 @@ func bootEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return run(c, view, i)
 			},
 		}
 	}
+
 	return map[string]endpoint{
 		"boot.files.show": forInstaller(holdsSecrets, noBody, showBootFile),
 		"boot.token.show": forInstaller(holdsSecrets, noBody, showBootToken),
@@ -51,6 +53,7 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return i.OrgID, nil
 }
 
@@ -68,14 +71,17 @@ func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.holdContent(); err != nil { // the file stays in memory while the download is recorded
 		return nil, err
 	}
+
 	name := c.params["file"]
 	content, failure := plan.RenderForMachine(plan.RenderDistributionFile, r, i.OrgID, i.HostID, name, boot)
 	if err := c.recordDownload(name, failure); err != nil {
 		return nil, err
 	}
+
 	return raw(content), failure
 }
 
@@ -84,6 +90,7 @@ func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return raw(token + "\n"), c.recordDownload("the token", nil)
 }
 
@@ -94,6 +101,7 @@ func (c *call) recordDownload(what string, failure error) error {
 		e.Result = model.StepWarning
 		e.Text = addressText(c) + " could not download " + what + ": " + failure.Error()
 	}
+
 	e.Text = model.PlainText(e.Text)
 	return c.asInstaller(e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
 		e.Instance = i.ID
@@ -109,13 +117,16 @@ func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.Ins
 		if err != nil {
 			return err
 		}
+
 		host, ok := state.Get[model.HostRow](tx, i.HostID)
 		if !ok {
 			return model.Errorf(model.NotFound, "the host was deleted")
 		}
+
 		if err := write(tx, i); err != nil {
 			return err
 		}
+
 		rec := c.record(scope{host: host}, "hosts/"+host.Name+"/instance")
 		rec.EnvID = host.EnvID()
 		rec.Read = c.isRead()
@@ -137,6 +148,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 		if len(subject) <= maxReportSubject {
 			subject = strings.TrimSpace(plan.MaskMachineOutput(r, i.HostID, subject))
 		}
+
 		if subject == "" || len(subject) > maxReportSubject {
 			return nil, model.Errorf(model.Invalid, "the first line of the body must name the %s, in at most %d bytes",
 				status, maxReportSubject)
@@ -145,11 +157,13 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 		return nil, model.Errorf(model.Invalid, "an installer reports started, step, question, done or failed, not %q",
 			status)
 	}
+
 	cut := len(log) >= plan.MaxMasked
 	log = plan.StripEscapes(log)
 	if cut { // the first line may begin within a secret
 		_, log, _ = strings.Cut(log[max(0, len(log)-plan.MaxMasked):], "\n")
 	}
+
 	log = plan.MaskMachineOutput(r, i.HostID, log)
 	return text("recorded\n"), c.asInstaller(status, func(tx *state.Tx, i *model.InstanceRow) error {
 		switch status {
@@ -158,6 +172,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 		case "question":
 			return orchestrate.RecordInstallerQuestion(tx, i.ID, subject, log)
 		}
+
 		return orchestrate.RecordInstallerReport(tx, i.ID, status, log)
 	})
 }

@@ -36,24 +36,29 @@ func newInstallation(t *testing.T, settings, template string) *installation {
 		{"POST", inAcme + "/environments/Dev/hosts/",
 			`{"name": "vm", "platform": "vms", "distribution": "linux", "applications": ["db"]}`, 201, ""},
 	})
+
 	op := client.Op{
 		Name:   "files.content.set",
 		Level:  "distribution",
 		Params: map[string]string{"org": "acme", "dist": "linux", "file": "ks"},
 	}
+
 	if err := s.admin.Upload(t.Context(), op, "ks", []byte(template)); err != nil {
 		t.Fatal(err)
 	}
+
 	s.play([]exchange{{"POST", installed + "/instance/", "{}", 201, ""}})
 	var host model.Host
 	if err := json.Unmarshal([]byte(s.raw("GET", installed, "").body), &host); err != nil {
 		t.Fatal(err)
 	}
+
 	s.instance, _ = state.Get[model.InstanceRow](s.db.Local(), host.UUID)
 	link, err := orchestrate.BootLink(s.db.Local(), s.instance)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s.link = "/boot/" + link
 	return s
 }
@@ -91,6 +96,7 @@ func TestMachineTemplatesGetTheVariablesOfExports(t *testing.T) {
 			200, "create /i686/vmlinuz ********"},
 		{"GET", installed + "/distribution/files/ks", "", 200, "ks=http://node/api/boot/********/files/ks /i686/"},
 	})
+
 	s.installer("GET", "/files/ks", "", 200,
 		"ks=http://node/api"+s.link+"/files/ks /i686/vmlinuz "+s.instance.HostID+
 			" pg pgd unused node http://node/agent/install.sh ${x ${PWD}")
@@ -115,16 +121,19 @@ func TestInstallerAddressesWorkUntilEnrollment(t *testing.T) {
 	if strings.Contains(s.log.String()+s.raw("GET", inAcme+"/audit/_export", "").body, secret) {
 		t.Error("the address was logged")
 	}
+
 	s.update(func(tx *state.Tx) error {
 		i, _ := state.Edit[model.InstanceRow](tx, s.instance.HostID)
 		i.Provisioning = false
 		return state.Put(tx, i)
 	})
+
 	s.installer("GET", "/files/ks", "", 404, "invalid")
 	s.play([]exchange{
 		{"DELETE", installed + "/instance/", "", 204, ""},
 		{"POST", installed + "/instance/", "{}", 201, ""},
 	})
+
 	s.installer("GET", "/token", "", 404, "invalid")
 }
 
@@ -138,6 +147,7 @@ func TestFailedInstallerLeavesItsLogWithoutSecrets(t *testing.T) {
 	if !w.Failed || !strings.HasSuffix(w.Console, "noise\n********? /api/boot/********/token: no disk\n") {
 		t.Errorf("failed: %v, log: %q", w.Failed, w.Console[max(0, len(w.Console)-200):])
 	}
+
 	s.play([]exchange{{"GET", installed, "", 200, `"ERROR"`}})
 }
 
@@ -156,6 +166,7 @@ func TestInstallerReportsStepsAndQuestionsWithoutSecrets(t *testing.T) {
 		s.instance.ID); !strings.HasSuffix(w.Console, "noise\n******** is wrong\n") {
 		t.Errorf("the log ends with %q", w.Console[max(0, len(w.Console)-200):])
 	}
+
 	s.installer("POST", "/report/step", "s3cret", 200, "")
 	s.timelineHas("is at step partman", "question: Use ********?", "is at step ********")
 	if a := s.raw("GET", installed+"/instance/", ""); strings.Contains(a.body, "question") {
@@ -186,11 +197,13 @@ func TestOneTimeLinkGivesTheTokenOnlyToThoseWhoSeeAllSecrets(t *testing.T) {
 			Name:   "host.distribution.files.link.show",
 			Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"},
 		}
+
 		dora := s.user("dora", "users", "acme/Dev")
 		s.join("dora", "readonly", "acme")
 		if err := dora.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s: a user of one environment got %v", template, err)
 		}
+
 		var link struct{ URL string }
 		s.call(s.admin, op, &link)
 		if a := s.raw("GET", strings.TrimPrefix(link.URL, s.url), ""); !strings.Contains(a.body, s.link) ||
@@ -211,6 +224,7 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 			parameter = "administrator_password"
 			address = "/report/"
 		}
+
 		s.play([]exchange{
 			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
 				`{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, parameter},
@@ -218,11 +232,13 @@ func TestEveryFlavorAddsAnAnswerFileThatRenders(t *testing.T) {
 			{"GET", hosts + f.Name + "/distribution/files/mine", "", 200, address},
 			{"POST", hosts + f.Name + "/distribution/settings/", `{"key": "provision.agent", "value": "none"}`, 201, ""},
 		})
+
 		if a := s.raw("GET", hosts+f.Name+"/distribution/files/mine", ""); !strings.Contains(a.body, "done") ||
 			strings.Contains(a.body, "/agent/install.sh") {
 			t.Errorf("%s without an agent: %s", f.Name, a.body)
 		}
 	}
+
 	s.play([]exchange{
 		{"POST", hosts + "debian/distribution/settings/",
 			`{"key": "root_password_hash", "value": "in clear"}`, 400, "root_password_hash"},
@@ -238,6 +254,7 @@ func TestAnswerFilesHaveAValidHostname(t *testing.T) {
 		if f.Name == "windows" { // cloudbase-init takes the name from the platform's metadata
 			continue
 		}
+
 		s.play([]exchange{
 			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
 				`{"name": "` + f.Name + `", "settings": [{"key": "kickstartName", "value": "mine"}]}`, 201, ""},
@@ -260,6 +277,7 @@ func TestUserOfOneEnvironmentCreatesNoDistributionFromAnImage(t *testing.T) {
 		Name:   "host.instance.create_image",
 		Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"},
 	}
+
 	for creates, want := range map[bool]model.Code{true: model.Forbidden, false: model.Conflict} {
 		op.Body = map[string]bool{"createDistribution": creates}
 		if err := dora.Call(t.Context(), op, nil); model.CodeOf(err) != want {
@@ -277,21 +295,25 @@ func TestPlanOfAMachineBindsForEveryFlavor(t *testing.T) {
 		"POST", inAcme + "/platforms/",
 		`{"name": "vms", "driver": {"className": "sim"}, "files": [{"name": "domain"}]}`, 201, "",
 	}})
+
 	op := client.Op{
 		Name:   "files.content.set",
 		Level:  "platform",
 		Params: map[string]string{"org": "acme", "plat": "vms", "file": "domain"},
 	}
+
 	if err := w.admin.Upload(t.Context(), op, "domain",
 		[]byte("${_machine_id} ${_libvirt_uuid} ${_path} ${vm_memory}")); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range model.Flavors() {
 		w.play([]exchange{
 			{"POST", inAcme + "/distributions/?flavor=" + f.Name,
 				`{"name": "` + f.Name + `", "settings": [{"key": "image", "value": "base.qcow2"}]}`, 201, ""},
 			{"POST", hosts, `{"name": "` + f.Name + `", "platform": "vms", "distribution": "` + f.Name + `"}`, 201, ""},
 		})
+
 		machine := hosts + f.Name + "/instance/?"
 		reviewed := w.plan("POST", machine, "{}").ID
 		w.play([]exchange{{"POST", hosts + f.Name + "/platform/settings/", `{"key": "vm_memory", "value": "4096"}`, 201, ""}})

@@ -66,14 +66,18 @@ func (s *Server) serve(g *gin.Context) {
 		began:   time.Now(),
 		conn:    conn,
 	}
+
 	c.req.Body = unadmittedBody{}
 	defer c.end()
 	defer c.endTurns()
+
 	c.header.Set(spec.HeaderRequestID, c.id)
 	c.header.Set("Cache-Control", "no-store")
 	c.header.Set("X-Content-Type-Options", "nosniff")
+
 	// A frame would show secrets, given the cookie.
 	c.header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
+
 	// removed if the response holds no secret
 	c.header.Set(gzhttp.HeaderNoCompression, "1")
 	if s.origins.allow(c.header, c.req) {
@@ -81,24 +85,29 @@ func (s *Server) serve(g *gin.Context) {
 		g.Writer.WriteHeaderNow()
 		return
 	}
+
 	response, err := c.recovered(c.answer)
 	c.endComputation()
 	if err == nil && !response.sent {
 		if c.compressible(response) {
 			c.header.Del(gzhttp.HeaderNoCompression)
 		}
+
 		c.chargeBytes(len(response.body))
 		if err = c.holdResponse(len(response.body)); err == nil {
 			err = response.send(g.Writer)
 		}
 	}
+
 	if err != nil && !g.Writer.Written() {
 		if model.CodeOf(err) == model.Internal && c.req.Context().Err() == nil {
 			s.cfg.Log.Error("a request failed", "id", c.id, "route", c.route.Name, "error", err)
 		}
+
 		c.delayError()
 		writeError(g.Writer, c.req, err, c.id)
 	}
+
 	c.observe(g.Writer.Status(), err)
 	c.log(g.Writer.Status())
 }
@@ -111,6 +120,7 @@ func (c *call) log(status int) {
 	if !to.Enabled(ctx, slog.LevelInfo) {
 		return
 	}
+
 	now := time.Now()
 	line := slog.NewRecord(now, slog.LevelInfo, "request", 0)
 	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method),
@@ -120,9 +130,11 @@ func (c *call) log(status int) {
 	if name := c.organizationName(); name != "" {
 		line.AddAttrs(slog.String("organization", name))
 	}
+
 	if id := traceID(c.req.Header.Get("Traceparent")); id != "" {
 		line.AddAttrs(slog.String("trace", id))
 	}
+
 	_ = to.Handle(ctx, line) // slog.Logger ignores the error, too
 }
 
@@ -152,6 +164,7 @@ func (c *call) timeout(err error) error {
 		errors.As(err, &e) {
 		return err
 	}
+
 	if c.isRead() {
 		return &model.Error{
 			Code:     model.Unavailable,
@@ -159,6 +172,7 @@ func (c *call) timeout(err error) error {
 			Err:      err,
 		}
 	}
+
 	return &model.Error{
 		Code:     model.Unknown,
 		Messages: []string{"the outcome is not known yet: look before trying again"},
@@ -171,30 +185,38 @@ func (c *call) answer() (reply, error) {
 	if err := c.find(); err != nil {
 		return reply{}, err
 	}
+
 	if err := c.setDeadlines(); err != nil {
 		return reply{}, err
 	}
+
 	if err := c.srv.cross.Check(c.req); err != nil {
 		return reply{}, model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
 	}
+
 	if err := c.validateGateParameters(); err != nil {
 		return reply{}, err
 	}
+
 	dry, err := c.wantsDryRun()
 	if err = cmp.Or(err, c.validatePlanParameter()); err != nil {
 		return reply{}, err
 	}
+
 	var view *state.View
 	if !c.route.Public {
 		if view, err = c.srv.authenticate(c); err != nil {
 			return reply{}, err
 		}
+
 		c.setStateHeaders(view.Epoch(), view.Index())
 		view = view.WithAdmission(c.admit)
 	}
+
 	if err := c.begin(); err != nil {
 		return reply{}, err
 	}
+
 	switch {
 	case !c.route.Built():
 		return reply{}, notImplemented(c.route)
@@ -207,6 +229,7 @@ func (c *call) answer() (reply, error) {
 	case c.endpoint.write != nil:
 		return c.runWrite(view)
 	}
+
 	return c.runOther(view)
 }
 
@@ -216,32 +239,40 @@ func (c *call) runOther(view *state.View) (reply, error) {
 		return reply{}, model.Errorf(model.Invalid, "%s: this request takes no idempotency key: leave the header out",
 			spec.HeaderIdempotencyKey)
 	}
+
 	if !c.endpoint.ownWait && (c.query.Has("index") || c.query.Has("wait")) {
 		return reply{}, model.Errorf(model.Invalid, "index, wait: this request cannot wait for changes: leave them out")
 	}
+
 	at, err := c.scope(view)
 	if c.endpoint.owner != nil {
 		view, err = c.authorizeAddress()
 	}
+
 	if err != nil {
 		return reply{}, err // before the body is read
 	}
+
 	if err := c.readBody(); err != nil {
 		return reply{}, err
 	}
+
 	value, err := c.endpoint.run(c, view, at)
 	if err != nil {
 		return reply{}, err
 	}
+
 	c.committed = c.committed || (!c.isRead() && c.endpoint.changes(c.req.Method))
 	if c.endpoint.audit == auditedAfter {
 		c.auditAfter()
 	}
+
 	if c.isRead() {
 		if value, err = c.page(c.srv.cfg.Store.Local().Epoch(), value); err != nil {
 			return reply{}, err
 		}
 	}
+
 	return c.encode(value)
 }
 
@@ -252,16 +283,20 @@ func (c *call) authorizeAddress() (*state.View, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	orgID, err := c.endpoint.owner(c, view)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.charge(view, orgID); err != nil {
 		return nil, err
 	}
+
 	if !c.endpoint.whileSuspended && lookup.Suspended(view, orgID) {
 		return nil, errSuspended()
 	}
+
 	return view, c.take(c.srv.shares.requests, "addresses of "+orgID,
 		"requests of this organization's installers and one-time addresses")
 }

@@ -31,23 +31,29 @@ func (c caller) checkStillValid(r state.Reader) error {
 		if _, ok := account.LoginKey(r, c.signed); !ok {
 			return model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 		}
+
 		_, _, err := account.OpenSession(r, c.session.ID)
 		return err
 	}
+
 	if c.user != nil {
 		if now, ok := state.Get[model.UserRow](r, c.user.ID); !ok || now.PasswordHash != c.user.PasswordHash {
 			return unauthenticated()
 		}
+
 		if _, codes := account.TOTP(r, c.user.ID); codes && !c.hasCodes {
 			return codeNeeded()
 		}
+
 		return nil
 	}
+
 	now, ok := state.Get[model.ApplicationKeyRow](r, c.key.ID)
 	if !ok || now.TokenHash != c.key.TokenHash || now.SecretHash != c.key.SecretHash || now.Group != c.key.Group ||
 		(!now.Expires.IsZero() && !r.Now().Before(now.Expires)) || !lookup.OrganizationThere(r, now.OrgID) {
 		return unauthenticated()
 	}
+
 	return nil
 }
 
@@ -68,28 +74,34 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 	if c.stale() {
 		c.setAgeHeader() // before the state is read, so that the age is not too low
 	}
+
 	local := s.cfg.Store.Local()
 	creds, err := auth.FromRequest(c.req.Header, s.cookieName(sessionCookie))
 	if err != nil {
 		return nil, err
 	}
+
 	if creds.Cookie && !c.isRead() && c.req.Header.Get("Sec-Fetch-Site") == "" && c.req.Header.Get("Origin") == "" {
 		return nil, model.Errorf(model.Forbidden,
 			"a cookie is accepted only with the header Origin, which browsers send: send it, or a JWT in %s", spec.HeaderJWT)
 	}
+
 	attempt, err := s.admit(c, local, creds)
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
+
 	c.attempt = attempt
 	view, err := s.recognize(c, local, creds)
 	reportAttempt(attempt, err)
 	if err != nil {
 		return nil, err
 	}
+
 	if c.caller.hasCodes && (c.req.Header.Get(spec.HeaderTOTP) == "" || !c.endpoint.takesCode) {
 		return nil, codeNeeded()
 	}
+
 	s.recordUse(c, view)
 	return view, nil
 }
@@ -106,16 +118,20 @@ func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (
 	if (err != nil && model.CodeOf(err) != model.Unauthenticated) || c.stale() || (err == nil && !c.wantsNewest()) {
 		return local, err
 	}
+
 	newest, viewErr := s.cfg.Store.View(ctx)
 	if viewErr != nil {
 		return nil, viewErr
 	}
+
 	if err == nil {
 		return newest, c.caller.checkStillValid(newest)
 	}
+
 	if newest.Index() == local.Index() && newest.Epoch() == local.Epoch() {
 		return nil, err
 	}
+
 	c.caller, err = s.identify(c, newest, creds)
 	return newest, err
 }
@@ -126,15 +142,18 @@ func (s *Server) admit(c *call, r state.Reader, creds auth.Credentials) (*auth.A
 	if len(creds.Users) == 0 {
 		return nil, nil
 	}
+
 	for _, login := range creds.Users {
 		if _, err := account.KeyByAccess(r, login.User, login.Password); err == nil {
 			return nil, nil
 		}
+
 		if u, err := account.UserByName(r, login.User); err == nil &&
 			s.passwords.Remembers(login.User, u.PasswordHash, login.Password) {
 			return nil, nil
 		}
 	}
+
 	return s.guard.BeginAttempt(c.req.Context(), creds.Users[0].User, c.address)
 }
 
@@ -143,9 +162,11 @@ func reportAttempt(attempt *auth.Attempt, err error) {
 	if attempt == nil {
 		return
 	}
+
 	if err == nil || model.CodeOf(err) == model.Unauthenticated {
 		attempt.Done(err == nil)
 	}
+
 	attempt.Cancel()
 }
 
@@ -156,6 +177,7 @@ func rateLimitError(err error) error {
 	if !errors.As(err, &late) {
 		return err
 	}
+
 	e := model.Errorf(model.Unavailable, "%s", late.Error())
 	e.RetryAfter = late.After
 	return limitReached("logins", e)
@@ -167,43 +189,53 @@ func (s *Server) identify(c *call, r state.Reader, creds auth.Credentials) (call
 		key, err := account.KeyByToken(r, creds.Token)
 		return keyCaller(key, err)
 	}
+
 	if creds.JWT != "" {
 		id, signed, err := auth.VerifySessionToken(creds.JWT, loginKeys(r), r.Now())
 		if err != nil {
 			return caller{}, err
 		}
+
 		session, user, err := account.OpenSession(r, id)
 		if err != nil {
 			return caller{}, err
 		}
+
 		return caller{name: user.Username, user: user, session: session, signed: signed}, nil
 	}
+
 	for _, login := range creds.Users {
 		if key, err := account.KeyByAccess(r, login.User, login.Password); err == nil {
 			return keyCaller(key, nil)
 		}
 	}
+
 	var found *model.UserRow
 	for _, login := range creds.Users {
 		user, err := account.UserByName(r, login.User)
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return caller{}, err
 		}
+
 		hash := ""
 		if err == nil {
 			hash = user.PasswordHash
 		}
+
 		ok, err := s.passwords.Verify(c.req.Context(), c.attempt, login.User, hash, login.Password)
 		if err != nil {
 			return caller{}, rateLimitError(err)
 		}
+
 		if ok && found == nil {
 			found = user
 		}
 	}
+
 	if found == nil {
 		return caller{}, unauthenticated()
 	}
+
 	_, codes := account.TOTP(r, found.ID)
 	return caller{name: found.Username, user: found, hasCodes: codes}, nil
 }
@@ -220,5 +252,6 @@ func keyCaller(key *model.ApplicationKeyRow, err error) (caller, error) {
 	case model.Unauthenticated, model.NotFound:
 		return caller{}, unauthenticated()
 	}
+
 	return caller{}, err
 }

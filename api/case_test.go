@@ -40,9 +40,11 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 			t.Errorf("%s %s %s: %d %s, want %s", c.method, c.path, c.body, a.status, a.body, c.want)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("something was written: index %d became %d", before, now)
 	}
+
 	s.play([]exchange{
 		{"POST", at + "/settings/", `{"key": "Name", "value": {"Name": 1, "name": 2}, "Unknown": 1}`,
 			201, `"value":{"Name":1,"name":2}`},

@@ -22,6 +22,7 @@ func withNumber[R state.Reader](
 		if err != nil {
 			return nil, model.Errorf(model.NotFound, "there is no change %q: changes have numbers", c.params["num"])
 		}
+
 		return f(c, r, at, num)
 	}
 }
@@ -35,6 +36,7 @@ func changeEndpoints() map[string]endpoint {
 					pending[i].Done = 0
 				}
 			}
+
 			return list(pending), err
 		}),
 		"host.changes.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -42,18 +44,22 @@ func changeEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			changes, err := orchestrate.Changes(r, at.org.ID, at.host.ID, filter, c.sees(r, at))
 			if err != nil {
 				return nil, err
 			}
+
 			for i := range changes {
 				changes[i] = at.withCause(changes[i])
 			}
+
 			return spec.ChangeList{List: list(changes), ToCome: document.UpcomingChanges(r, at.org.ID, at.host.ID)}, nil
 		}),
 		"host.changes.show": reading(auth.Read, noSecrets,
 			withNumber(func(c *call, r state.Reader, at scope, num int) (any, error) {
 				change, err := orchestrate.GetChange(r, at.org.ID, at.host.ID, num, c.sees(r, at))
+
 				// stored files have no masks
 				if row, ok := state.Get[model.Change](r, change.UUID); ok && c.flag("diff", false) &&
 					at.role.May(auth.ReadSecret) && c.rollouts(r, at).Uniform {
@@ -62,6 +68,7 @@ func changeEndpoints() map[string]endpoint {
 						change.Tasks[task].Diff = diff
 					}
 				}
+
 				return at.withCause(change), err
 			})),
 		"host.changes.delete": acting(auth.Operate, noSecrets,
@@ -94,6 +101,7 @@ func (c *call) changeFilter() (f orchestrate.ChangeFilter, err error) {
 			}
 		}
 	}
+
 	return f, nil
 }
 
@@ -103,6 +111,7 @@ func (at scope) withCause(c model.ChangeView) model.ChangeView {
 		c.Cause = c.From.Message
 		c.Request = c.From.Request
 	}
+
 	return c
 }
 
@@ -111,9 +120,11 @@ func (c *call) queuedAnswer(r state.Reader, at scope, change *model.Change, err 
 	if err != nil {
 		return nil, err
 	}
+
 	if change == nil {
 		return done{true}, nil
 	}
+
 	return orchestrate.GetChange(r, at.org.ID, at.host.ID, change.OrderNum, c.sees(r, at))
 }
 
@@ -124,9 +135,11 @@ func complianceEndpoints() map[string]endpoint {
 			if t == "" {
 				t = c.params["type"]
 			}
+
 			return agents.GetComplianceError(r, at.org.ID, at.host.ID, c.params["app"], t, c.params[param], c.sees(r, at))
 		})
 	}
+
 	return map[string]endpoint{
 		"host.compliance.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			found, err := agents.ComplianceErrors(r, at.org.ID, at.host.ID, c.sees(r, at))

@@ -17,12 +17,14 @@ func TestCheckIsRefusedWhereItCannotRun(t *testing.T) {
 		{"POST", hosts + "web1/applications/?soak=10", `{"application": "web"}`, 400, "give a duration"},
 		{"PUT", inAcme, `{"waves": {"batch": "1", "check": "true"}}`, 400, "cannot be the default"},
 	})
+
 	s.user("eve", "users", "acme/Dev/web1")
 	a := s.raw("POST", hosts+"web1/settings/?check=id", `{"key": "port", "value": 81}`,
 		"Authorization", basicAuth("eve", "eve-password"))
 	if a.status != 403 || !strings.Contains(a.body, "the check cannot run") || strings.Contains(a.body, "web2") {
 		t.Errorf("a check reached a linked host: %d %s", a.status, a.body)
 	}
+
 	s.answer("", "web1", "facts", `{"allow": "inventory,changes"}`)
 	s.play([]exchange{
 		{"POST", hosts + "web1/applications/?check=true", `{"application": "web"}`, 403, "does not allow commands"},

@@ -20,22 +20,27 @@ func TestClientSendsKeysOnlyWithWritesThatTakeOne(t *testing.T) {
 		sent = r.Header.Get(spec.HeaderIdempotencyKey)
 	}))
 	defer srv.Close()
+
 	c, err := client.New(client.Config{URL: srv.URL + "/api", RetryFor: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, r := range spec.Routes() {
 		// streams
 		if !r.Built() || r.Method == spec.GET || r.Name == "organizations.export" || r.Name == "organizations.import" {
 			continue
 		}
+
 		params := map[string]string{}
 		for _, m := range regexp.MustCompile(`\{(\w+)`).FindAllStringSubmatch(r.Pattern, -1) {
 			params[m[1]] = "x"
 		}
+
 		if err := c.Call(t.Context(), client.Op{Name: r.Name, Level: r.Level, Params: params}, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		if (sent != "") != api.TakesKey(r.Name) {
 			t.Errorf("%s takes a key: %t, but is sent %q", r.Name, api.TakesKey(r.Name), sent)
 		}

@@ -26,10 +26,12 @@ func clusterEndpoints() map[string]endpoint {
 				if c.srv.cfg.Cluster == nil {
 					return nil, notImplemented(c.route)
 				}
+
 				return f(c, view, c.srv.cfg.Cluster)
 			},
 		}
 	}
+
 	return map[string]endpoint{
 		"cluster.show": of(noBody, noSecrets, unaudited, func(c *call, _ *state.View, cl Cluster) (any, error) {
 			return cl.Status(c.req.Context())
@@ -53,6 +55,7 @@ func clusterEndpoints() map[string]endpoint {
 			if c.flag("ca", false) {
 				return done{true}, cl.RotateCA(c.req.Context())
 			}
+
 			return done{true}, cl.RotateClusterKey(c.req.Context())
 		}),
 		"cluster.time.reset": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
@@ -63,6 +66,7 @@ func clusterEndpoints() map[string]endpoint {
 			if err := c.auditSeparately(c.req.Context()); err != nil {
 				return nil, err
 			}
+
 			return done{true}, cl.Leave(c.req.Context(), c.flag("force", false))
 		}),
 		"cluster.remove": of(noBody, noSecrets, auditedAfter, func(c *call, _ *state.View, cl Cluster) (any, error) {
@@ -83,13 +87,16 @@ func joinToken(c *call, _ *state.View, cl Cluster, doc spec.JoinTokenRequest) (a
 	if err != nil {
 		return nil, err
 	}
+
 	uses := 1
 	if doc.Uses != nil {
 		uses = *doc.Uses
 	}
+
 	if uses < 0 || uses > maxTokenUses {
 		return nil, model.Errorf(model.Invalid, "uses: give a number up to %d, 0 for any number of nodes", maxTokenUses)
 	}
+
 	return cl.Token(c.req.Context(), life, uses)
 }
 
@@ -98,8 +105,10 @@ func joinCluster(c *call, _ *state.View, cl Cluster, doc spec.JoinRequest) (any,
 	if doc.Address == "" || doc.Token == "" {
 		return nil, model.Errorf(model.Invalid, "give the address of a member and a join token")
 	}
+
 	if err := c.auditSeparately(c.req.Context()); err != nil {
 		return nil, err
 	}
+
 	return done{true}, cl.Join(c.req.Context(), doc.Address, doc.Token)
 }

@@ -32,6 +32,7 @@ func (at scope) mayExecute(r state.Reader, envID, hostID string) bool {
 	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
 	}
+
 	_, exists := state.Get[model.HostRow](r, hostID)
 	return at.grants.mayEverywhere(auth.ReadSecret) || (exists && at.sees(r, false).Secrets(plan.HostSecrets(r, hostID)))
 }
@@ -42,6 +43,7 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 	if err := at.mayActOnAll(tx.Before(), hosts, &action); err != nil {
 		return nil, err
 	}
+
 	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
 
@@ -51,16 +53,19 @@ func auditedCommand(r state.Reader, ro *model.RolloutRow, hosts []*model.HostRow
 	if ro.Action.Action != rollout.ActionCommand {
 		return ""
 	}
+
 	cmd := ro.Action.HostCommand
 	for _, h := range hosts {
 		if len(cmd.Argv) > 1 || (len(cmd.Argv) == 1 && cmd.Argv[0] != cmd.Program()) {
 			cmd.Argv = plan.MaskTexts(r, h.ID, cmd.Argv...)
 		}
 	}
+
 	text := " on " + strconv.Itoa(len(hosts)) + " host(s)"
 	if cmd.As != "" {
 		text += " as " + cmd.As
 	}
+
 	return text + ": " + model.PlainText(cmd.Line())
 }
 
@@ -70,16 +75,19 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var after uint64
 	if text := c.query.Get("after"); text != "" {
 		if after, err = strconv.ParseUint(text, 10, 64); err != nil {
 			return nil, model.Errorf(model.Invalid, "after is %.40q: give the index of the previous response", text)
 		}
 	}
+
 	hostID, err := c.hostParameter(r, at)
 	if err != nil {
 		return nil, err
 	}
+
 	out, err := v.Output(ro, hostID, after)
 	c.showsSecret = err == nil && ro.Actor != c.caller.name // the start of the rollout was recorded
 	return out, err
@@ -91,26 +99,33 @@ func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	names, err := v.OutputHosts(ro)
 	if err != nil {
 		return nil, err
 	}
+
 	if c.srv.cfg.LiveOutput == nil {
 		return model.LiveOutput{Lines: []model.LiveLines{}}, nil
 	}
+
 	ctx, cancel := context.WithTimeout(c.req.Context(), agentTimeout)
 	defer cancel()
+
 	out, err := c.srv.cfg.LiveOutput(ctx, at.org.ID, ro.ID, c.query.Get("after"))
 	if err != nil {
 		return nil, err
 	}
+
 	out.Lines = slices.DeleteFunc(out.Lines, func(l model.LiveLines) bool { return names[l.Host] == "" })
 	for i := range out.Lines {
 		out.Lines[i].Host = names[out.Lines[i].Host]
 	}
+
 	if len(out.Lines) > 0 && ro.Actor != c.caller.name {
 		c.at = at // it selects the organization's log
 		err = c.auditSecretRead(c.object(reply{}))
 	}
+
 	return out, err
 }

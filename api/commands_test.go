@@ -36,9 +36,11 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 			for name, id := range w.IDs {
 				out.Lines = append(out.Lines, model.LiveLines{Host: id, Text: "printed by " + name})
 			}
+
 			return out, nil
 		}
 	})
+
 	w.user("uma", model.GroupUsers, "acme")
 	w.user("audra", model.GroupAuditors, "acme")
 	w.user("hugo", model.GroupUsers, "acme/Dev/h00")
@@ -51,6 +53,7 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 		strings.Contains(got, "s3cret") {
 		t.Errorf("the audit record is %q", got)
 	}
+
 	w.failCommands()
 	for _, c := range []struct {
 		who, method, path, body string
@@ -88,6 +91,7 @@ func TestCommandsAndFakeLiveOutputNeedTheRightToSeeSecrets(t *testing.T) {
 			t.Errorf("%s %s as %s: %d %s", c.method, c.path, c.who, a.status, a.body)
 		}
 	}
+
 	if log := string(model.ToJSON(w.logOf("acme"))); !strings.Contains(log, "rollouts.output.show") ||
 		!strings.Contains(log, "rollouts.live.show") {
 		t.Error("the audit log lacks that others have read the output")
@@ -113,10 +117,12 @@ func TestCommandBeginsOnlyWhileItsAuthorHasTheRight(t *testing.T) {
 		_, err := rollout.Runner{Store: w.db, World: rollout.World{May: api.ActorMay}}.Step(t.Context(), state.NewWatchSet())
 		w.Must(err)
 	}
+
 	if open := state.List[model.ExecutionRow](w.db.Local(), model.OpenExecutions); len(open) != 1 ||
 		open[0].Rollout != model.RolloutKey(w.Org, kept) {
 		t.Errorf("agents are offered %s", model.ToJSON(open))
 	}
+
 	w.play([]exchange{{"GET", inAcme + "/rollouts/" + lost, "", 200, "not run: tom may no longer run commands"}})
 }
 
@@ -136,6 +142,7 @@ func TestDeletingAHostDoesNotRevealItsOutput(t *testing.T) {
 			t.Errorf("%s: %d %s", who, a.status, a.body)
 		}
 	}
+
 	expect("eve", 403)
 	w.write("DELETE", waveEnv+"/hosts/h00/instance/", "")
 	w.write("DELETE", waveEnv+"/hosts/h00", "")

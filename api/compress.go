@@ -21,12 +21,14 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	if err != nil {
 		return nil, fmt.Errorf("compress responses: %w", err)
 	}
+
 	compressed := wrap(h)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if wantsWebSocket(r) { // the wrapper would hold back the status 101
 			h.ServeHTTP(w, r)
 			return
 		}
+
 		compressed.ServeHTTP(w, r)
 	}), nil
 }

@@ -18,9 +18,11 @@ func gzipped(t *testing.T, s string) string {
 	if _, err := io.WriteString(w, s); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	return b.String()
 }
 
@@ -30,6 +32,7 @@ func zstandard(t *testing.T, s string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(w.EncodeAll([]byte(s), nil))
 }
 
@@ -41,10 +44,12 @@ func plainOf(t *testing.T, a answer) string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(b)
 	case "zstd":
 		r, err := zstd.NewReader(strings.NewReader(a.body))
@@ -52,12 +57,15 @@ func plainOf(t *testing.T, a answer) string {
 			t.Fatal(err)
 		}
 		defer r.Close()
+
 		b, err := io.ReadAll(r)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(b)
 	}
+
 	return a.body
 }
 
@@ -68,10 +76,12 @@ func TestCompressedAnswers(t *testing.T) {
 	for i := range 20 {
 		s.raw("POST", hosts, fmt.Sprintf(`{"name": "h%d"}`, i))
 	}
+
 	plain := s.raw("GET", hosts, "", "Accept-Encoding", "identity")
 	if plain.header.Get("Content-Encoding") != "" || plain.header.Get("Vary") != "Accept-Encoding" {
 		t.Errorf("headers of a plain response: %v", plain.header)
 	}
+
 	for _, coding := range []string{"gzip", "zstd"} {
 		a := s.raw("GET", hosts, "", "Accept-Encoding", coding)
 		tag := a.header.Get("ETag")
@@ -79,10 +89,12 @@ func TestCompressedAnswers(t *testing.T) {
 			tag != strings.TrimSuffix(plain.header.Get("ETag"), `"`)+"-"+coding+`"` {
 			t.Errorf("%s: %d bytes of %d, %v", coding, len(a.body), len(plain.body), a.header)
 		}
+
 		if a := s.raw("GET", hosts, "", "Accept-Encoding", coding, "If-None-Match", tag); a.status != 304 {
 			t.Errorf("%s: the tag of a compressed response: %d", coding, a.status)
 		}
 	}
+
 	big := "/organizations/acme/environments/Dev/hosts/web1"
 	s.raw("POST", big+"/settings/", `{"key": "k", "value": "`+strings.Repeat("x", 5000)+`"}`)
 	tag := s.raw("GET", big, "", "Accept-Encoding", "gzip").header.Get("ETag")
@@ -90,9 +102,11 @@ func TestCompressedAnswers(t *testing.T) {
 		tag); a.status != 200 || !strings.HasSuffix(tag, `-gzip"`) {
 		t.Errorf("a write under %s: %d %s", tag, a.status, a.body)
 	}
+
 	if a := s.raw("PUT", big, `{"description": "late"}`, "If-Match", tag); a.status != 412 {
 		t.Errorf("a write under the tag of a version before: %d %s", a.status, a.body)
 	}
+
 	// Small responses, errors, responses to writes and responses with secrets are not compressed.
 	s.raw("POST", big+"/settings/", `{"key": "s", "value": "`+strings.Repeat("y", 5000)+`", "schema": {"secret": true}}`)
 	for _, path := range []string{
@@ -104,6 +118,7 @@ func TestCompressedAnswers(t *testing.T) {
 			t.Errorf("%.50s is compressed: %v", path, a.header)
 		}
 	}
+
 	if a := s.raw("GET", hosts+"?no_secret=true", "", "Accept-Encoding",
 		"gzip"); a.header.Get("Content-Encoding") != "gzip" {
 		t.Errorf("without secrets it is not compressed: %v", a.header)
@@ -123,15 +138,18 @@ func TestCompressedBodies(t *testing.T) {
 			coding); a.status != 201 || !strings.Contains(a.body, strings.Repeat("d", 5000)) {
 			t.Errorf("%s: %d %.300s", coding, a.status, a.body)
 		}
+
 		form, contentType := form("file", "content by "+coding)
 		content := "/organizations/acme/applications/web/files/site.conf/content"
 		if a := s.raw("POST", content, f(t, form), "Content-Encoding", coding, "Content-Type", contentType); a.status != 200 {
 			t.Errorf("an upload in %s: %d %s", coding, a.status, a.body)
 		}
+
 		if a := s.raw("GET", content, ""); a.body != "content by "+coding {
 			t.Errorf("the content is %q", a.body)
 		}
 	}
+
 	before := s.db.Local().Index()
 	bomb := strings.Repeat(" ", 20<<20)
 	upload, contentType := form("file", bomb)
@@ -157,10 +175,12 @@ func TestCompressedBodies(t *testing.T) {
 		if c.kind != "" {
 			headers = append(headers, "Content-Type", c.kind)
 		}
+
 		if a := s.raw("POST", c.path, c.body, headers...); a.status != c.status || !strings.Contains(a.errors(t), c.want) {
 			t.Errorf("%s: %d %.300s", c.name, a.status, a.body)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused bodies moved the state from %d to %d", before, now)
 	}

@@ -19,19 +19,23 @@ func TestLinkCycle(t *testing.T) {
 		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
 		inAcme + "/platforms/cloud", inAcme + "/distributions/os",
 	}
+
 	n := len(levels)
+
 	// A different key at each level, since settings are inherited.
 	key := func(k, i int) string { return fmt.Sprintf("ring%dlevel%d", k, i%n) }
 	setting := func(k, i, to int) string {
 		return fmt.Sprintf(`{"key": %q, "link": %q}`,
 			key(k, i), strings.TrimPrefix(levels[to%n], "/")+"/settings/"+key(k, to))
 	}
+
 	for k := range levels { // a cycle through all levels, starting at each of them
 		for i := range n - 1 {
 			s.play([]exchange{{
 				"POST", levels[(k+i)%n] + "/settings/?trigger_application_handler=false", setting(k, k+i, k+i+1), 201, "",
 			}})
 		}
+
 		before := s.db.Local().Index()
 		at := levels[(k+n-1)%n] + "/settings/"
 		closing := setting(k, k+n-1, k)
@@ -50,6 +54,7 @@ func TestLinkCycle(t *testing.T) {
 				t.Errorf("%s at %s: %d %s", name, at, a.status, a.body)
 			}
 		}
+
 		if now := s.db.Local().Index(); now != before {
 			t.Errorf("refused links moved the state from %d to %d", before, now)
 		}
@@ -68,8 +73,10 @@ func TestLongLinkChains(t *testing.T) {
 			list = append(list, fmt.Sprintf(`{"key": "d%d", "value": "own %d", "link": "organizations/acme/settings/d%d"}`,
 				from+i, from+i, from+i+1))
 		}
+
 		s.do("PUT", inAcme+"/settings/?no_delete=true", `{"newOrUpdatedSettings": [`+strings.Join(list, ",")+`]}`)
 	}
+
 	s.do("POST", inAcme+"/settings/", fmt.Sprintf(`{"key": "d%d", "value": "end"}`, n))
 	origin := web1 + "/applications/web/origin-settings/"
 	s.play([]exchange{
@@ -101,14 +108,17 @@ func TestConcurrentRenames(t *testing.T) {
 		for i, e := range []exchange{first, second} {
 			wg.Go(func() { got[i] = s.raw(e.method, e.path, e.body) })
 		}
+
 		wg.Wait()
 		for _, a := range got {
 			if a.status >= 400 && len(a.errors(t)) < 10 {
 				t.Errorf("%d %s", a.status, a.body)
 			}
 		}
+
 		return got[0].status, got[1].status
 	}
+
 	for noun, c := range map[string]struct{ list, name, refers, field string }{
 		"environment":  {inAcme + "/environments/", "Dev", "", ""},
 		"host":         {inAcme + "/environments/%s/hosts/", "web1", inAcme + "/hostgroups/all", `"host":"%s"`},
@@ -121,8 +131,10 @@ func TestConcurrentRenames(t *testing.T) {
 		if noun == "organization" || noun == "environment" || noun == "host" {
 			continue // outer levels come last
 		}
+
 		s.renames(both, noun, c.list, c.name, c.refers, c.field)
 	}
+
 	env := s.renames(both, "environment", inAcme+"/environments/", "Dev", "", "")
 	s.renames(both, "host", inAcme+"/environments/"+env+"/hosts/", "web1", "", "")
 	s.renames(both, "organization", "/organizations/", "acme", "", "")
@@ -145,12 +157,14 @@ func (s *site) renames(both func(a, b exchange) (int, int), noun, list, name, re
 		default:
 			s.t.Fatalf("two names for one %s: %d and %d; %s %v, %s %v", noun, one, two, a, there(a), b, there(b))
 		}
+
 		if refers != "" {
 			if doc := s.raw("GET", refers, "").body; !strings.Contains(doc, fmt.Sprintf(field, name)) {
 				s.t.Errorf("%s does not name %s: %s", refers, name, doc)
 			}
 		}
 	}
+
 	return name
 }
 
@@ -182,6 +196,7 @@ func TestConcurrentCreates(t *testing.T) {
 			for i, e := range ask {
 				wg.Go(func() { got[i] = s.raw(e.method, e.path, e.body) })
 			}
+
 			wg.Wait()
 			won := 0
 			for _, a := range got {
@@ -191,6 +206,7 @@ func TestConcurrentCreates(t *testing.T) {
 					t.Errorf("%s, %s: %d %s", noun, what, a.status, a.body)
 				}
 			}
+
 			if won != 1 {
 				t.Errorf("%s, %s by two: %d had their way", noun, what, won)
 			}
@@ -223,6 +239,7 @@ func TestDeleteInUse(t *testing.T) {
 			}
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused deletions moved the state from %d to %d", before, now)
 	}
@@ -242,8 +259,10 @@ func TestClockJumps(t *testing.T) {
 		if err := json.Unmarshal([]byte(a.body), &token); err != nil || token.Token == "" {
 			t.Fatalf("a session: %d %s", a.status, a.body)
 		}
+
 		return token.Token
 	}
+
 	with := func(token string) int {
 		return s.raw("GET", "/organizations/acme", "", "Authorization", "", "X-Comodit-Jwttoken", token).status
 	}
@@ -251,6 +270,7 @@ func TestClockJumps(t *testing.T) {
 	if with(old) != 200 {
 		t.Fatal("a new session is of no use")
 	}
+
 	last := s.db.Local().Now()
 	for i, jump := range []time.Duration{time.Hour, -24 * time.Hour, 400 * 24 * time.Hour, -400 * 24 * time.Hour, 0} {
 		clock.set(start.Add(jump))
@@ -258,23 +278,28 @@ func TestClockJumps(t *testing.T) {
 		if a := s.raw("POST", inAcme+"/environments/", `{"name": "`+name+`"}`); a.status != 201 {
 			t.Errorf("a write after a jump of %s: %d %s", jump, a.status, a.body)
 		}
+
 		if now := s.db.Local().Now(); now.Before(last) {
 			t.Errorf("after a jump of %s the state's time went from %s back to %s", jump, last, now)
 		} else {
 			last = now
 		}
+
 		fresh := session("admin")
 		if got := with(fresh); got != 200 {
 			t.Errorf("a session made after a jump of %s: %d", jump, got)
 		}
+
 		var token struct{ Expires string }
 		a := s.raw("POST", inAcme+"/environments/"+name+"/enrolltokens/", `{"expires": "1h"}`)
 		if err := json.Unmarshal([]byte(a.body), &token); err != nil || a.status != 201 {
 			t.Errorf("a token after a jump of %s: %d %s", jump, a.status, a.body)
 		}
+
 		if ends, err := time.Parse("2006-01-02T15:04:05.000-0700", token.Expires); err != nil || !ends.After(last) {
 			t.Errorf("a token made after a jump of %s ends at %s, and it is %s", jump, token.Expires, last)
 		}
+
 		if i >= 2 && with(old) == 200 {
 			t.Errorf("after a jump of %s a session of more than a year ago is good again", jump)
 		}

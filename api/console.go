@@ -50,9 +50,11 @@ func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow,
 	if !ok {
 		return nil, document.NoInstance(model.NotFound, at.host)
 	}
+
 	if c.srv.cfg.Consoles == nil {
 		return nil, model.Errorf(model.Conflict, "this server has no drivers, so machines have no console")
 	}
+
 	return i, nil
 }
 
@@ -63,9 +65,11 @@ func (c *call) machineWithScreen(r state.Reader, at scope) (*model.InstanceRow, 
 		return nil, model.Errorf(model.Forbidden,
 			"the screen may show secrets, which you may not see: use muster machine console, which masks them")
 	}
+
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return nil, err
 	}
+
 	return c.machineWithConsole(r, at)
 }
 
@@ -74,10 +78,12 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 	if _, err := c.machineWithConsole(view, at); err != nil {
 		return nil, err
 	}
+
 	out := spec.ConsoleOutput{Cursor: c.query.Get("after")}
 	if len(out.Cursor) > maxCursor {
 		return nil, model.Errorf(model.Invalid, "after: give the cursor of an earlier response")
 	}
+
 	waiting, cancel := c.waitContext(view, c.wait)
 	defer cancel()
 	for {
@@ -85,9 +91,11 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 		if out.Text, out.Cursor, err = c.srv.cfg.Consoles.Output(c.req.Context(), at.host.ID, out.Cursor); err != nil {
 			return nil, err
 		}
+
 		if err := c.stillAllowed(at); err != nil || out.Text != "" {
 			return out, err
 		}
+
 		select {
 		case <-time.After(consolePoll):
 		case <-waiting.Done():
@@ -101,12 +109,15 @@ func showScreen(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
 	defer cancel()
+
 	picture, err := c.srv.cfg.Consoles.Screen(ctx, view, i)
 	if err != nil {
 		return nil, err
 	}
+
 	c.at = at
 	c.showsSecret = true
 	return reply{status: http.StatusOK, kind: "image/png", body: picture}, c.auditSecretRead(strings.Join(c.segs, "/"))
@@ -132,11 +143,13 @@ func (c *call) checkOrigin() error {
 	if origin == "" || slices.Contains(c.srv.origins, origin) || strings.HasPrefix(c.srv.cfg.PublicURL+"/", origin+"/") {
 		return nil
 	}
+
 	// Anyone who controls the network can forge a page of this host without TLS.
 	if u, err := url.Parse(origin); err == nil && strings.EqualFold(u.Host, c.req.Host) &&
 		(u.Scheme == "https" || !c.srv.secure()) {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden, "requests from pages of other sites are refused")
 }
 
@@ -146,41 +159,52 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	if err := c.checkOrigin(); err != nil {
 		return nil, err
 	}
+
 	i, err := c.machineWithScreen(view, at)
 	if err := cmp.Or(err, gate.CheckSession(view, at.host, c.caller.jobActor())); err != nil {
 		return nil, err
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(c.conn)
 	defer cancel()
+
 	if c.srv.cfg.Stop != nil {
 		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
 	}
+
 	late := time.AfterFunc(driverTimeout, cancel)
 	machine, err := c.srv.cfg.Consoles.Dial(ctx, view, i)
 	late.Stop()
 	if err != nil {
 		return nil, err
 	}
+
 	defer machine.Close()
+
 	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
 		return nil, c.upgradeRequired("noVNC")
 	}
+
 	c.at = at
 	c.showsSecret = true
 	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 		return nil, err
 	}
+
 	socket, err := c.acceptWebSocket()
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
+
 	viewer := websocket.NetConn(c.conn, socket, websocket.MessageBinary)
 	relay := func(to io.Writer, from io.Reader) {
 		defer cancel()
 		_, _ = io.Copy(to, from) // an error ends the session like a close
 	}
+
 	wg.Go(func() { relay(machine, viewer) })
 	wg.Go(func() { relay(viewer, machine) })
 	wg.Go(func() { keepOpen(ctx, socket) })
@@ -190,6 +214,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		code = websocket.StatusPolicyViolation
 		reason = "you may no longer use this console"
 	}
+
 	_ = machine.Close()            // first: nothing may pass while the viewer delays the closing handshake
 	_ = socket.Close(code, reason) // the viewer may be gone
 	return reply{sent: true}, nil
@@ -201,14 +226,17 @@ func (c *call) acceptWebSocket() (*websocket.Conn, error) {
 	if wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter }); ok {
 		w = wrapper.Unwrap() // gin refuses to hand over a connection after the status was written
 	}
+
 	socket, err := websocket.Accept(w, c.req, &websocket.AcceptOptions{
 		Subprotocols:       []string{"binary"},
 		InsecureSkipVerify: true,
 	})
+
 	logged := http.StatusSwitchingProtocols
 	if err != nil {
 		logged = http.StatusBadRequest
 	}
+
 	c.writer.WriteHeader(logged)
 	return socket, err
 }
@@ -235,12 +263,15 @@ func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanc
 			gate.CheckSession(view, at.host, c.caller.jobActor()) != nil {
 			return true
 		}
+
 		if i, err := c.machineWithScreen(view, at); err != nil || i.ID != instanceID {
 			return true
 		}
+
 		idle, cancel := context.WithTimeout(ctx, streamIdle) // credentials expire without a write
 		_ = ws.Wait(idle)
 		cancel()
 	}
+
 	return false
 }

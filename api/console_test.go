@@ -29,6 +29,7 @@ func (fakeConsoles) Output(_ context.Context, _, after string) (text, cursor str
 	if after == "" {
 		return "", "1", nil
 	}
+
 	return "login: ", "2", nil
 }
 
@@ -54,6 +55,7 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 		{"GET", installed + "/machine/console?wait=1m", "", 200, `{"text":"login: ","cursor":"2"}`},
 		{"GET", installed + "/machine/vnc/ws", "", 426, "WebSocket"},
 	})
+
 	const no = model.Forbidden
 	for _, c := range []struct {
 		name, group, where   string
@@ -68,6 +70,7 @@ func TestConsoleNeedsTheRightToOperateAndScreenAlsoTheSecrets(t *testing.T) {
 				Name:   "host.machine." + route + ".show",
 				Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm"},
 			}
+
 			if err := user.Call(t.Context(), op, nil); model.CodeOf(err) != want {
 				t.Errorf("%s as %s of %s: %v, expected %q", route, c.group, c.where, err, want)
 			}
@@ -83,30 +86,37 @@ func TestVNCRefusesOtherSitesAndEndsWithTheRight(t *testing.T) {
 	s.join("uwe", "users", "acme")
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+
 	dial := func(origin string) (*websocket.Conn, *http.Response, error) {
 		header := http.Header{
 			"Origin":          {origin},
 			"Authorization":   {basicAuth("uwe", "a long password")},
 			"Accept-Encoding": {"gzip"},
 		}
+
 		return websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws", &websocket.DialOptions{HTTPHeader: header})
 	}
+
 	for _, origin := range []string{"https://evil.example", "null", "http://127.0.0.1:1"} {
 		if _, answer, err := dial(origin); answer == nil || answer.StatusCode != http.StatusForbidden {
 			t.Errorf("origin %s: %v", origin, err)
 		}
 	}
+
 	socket, _, err := dial(s.server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer socket.CloseNow()
+
 	if err := socket.Write(ctx, websocket.MessageBinary, []byte("RFB")); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, got, err := socket.Read(ctx); string(got) != "RFB" {
 		t.Fatalf("read %q, %v", got, err)
 	}
+
 	s.join("uwe", "no access", "acme/Dev")
 	if _, _, err := socket.Read(ctx); websocket.CloseStatus(err) != websocket.StatusPolicyViolation {
 		t.Errorf("after the right was taken: %v", err)

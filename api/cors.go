@@ -20,11 +20,13 @@ func parseOrigins(all []string, cross *http.CrossOriginProtection) (origins, err
 				"origin %q: give a scheme and a host each, like https://console.example.org; allowing any origin is not possible",
 				o)
 		}
+
 		if err := cross.AddTrustedOrigin(o); err != nil {
 			return nil, model.Errorf(model.Invalid, "origin %q: give a scheme and a host, like https://console.example.org: %v",
 				o, err)
 		}
 	}
+
 	return origins(all), nil
 }
 
@@ -34,25 +36,30 @@ func (o origins) allow(w http.Header, r *http.Request) (done bool) {
 	if len(o) == 0 {
 		return false
 	}
+
 	w.Add("Vary", "Origin")
 	origin := r.Header.Get("Origin")
 	if !slices.Contains(o, origin) {
 		return false
 	}
+
 	w.Set("Access-Control-Allow-Origin", origin)
 	if r.Method != http.MethodOptions || r.Header.Get("Access-Control-Request-Method") == "" {
 		w.Set("Access-Control-Expose-Headers", strings.Join([]string{
 			"ETag", "Retry-After", spec.HeaderRequestID, spec.HeaderIndex, spec.HeaderEpoch, spec.HeaderAge, spec.HeaderReplayed,
 			spec.HeaderRollout, spec.HeaderBatch, spec.HeaderWarning, spec.HeaderChanges, spec.HeaderDeleting,
 		}, ", "))
+
 		return false
 	}
+
 	w.Set("Access-Control-Allow-Methods", "GET, HEAD, POST, PUT, DELETE")
 	w.Set("Access-Control-Allow-Headers", strings.Join([]string{
 		"Authorization", "Content-Type", "Content-Encoding", "If-Match", "If-None-Match", "Last-Event-ID", "Prefer",
 		spec.HeaderAppKey, spec.HeaderJWT, spec.HeaderTOTP, spec.HeaderPassword,
 		spec.HeaderIdempotencyKey, spec.HeaderRequestID,
 	}, ", "))
+
 	w.Set("Access-Control-Max-Age", "600")
 	return true
 }

@@ -18,6 +18,7 @@ func corsHeaders(a answer) (found []string) {
 			found = append(found, name)
 		}
 	}
+
 	return found
 }
 
@@ -33,6 +34,7 @@ func TestNoCORSByDefault(t *testing.T) {
 			t.Errorf("headers %v", found)
 		}
 	}
+
 	if a := s.raw("POST", "/organizations/", `{"name": "x"}`, "Origin", console); a.status != 403 {
 		t.Errorf("a write by a page of another host: %d %s", a.status, a.body)
 	}
@@ -50,15 +52,18 @@ func TestCORS(t *testing.T) {
 		ask.header.Get("Access-Control-Allow-Credentials") != "" {
 		t.Errorf("the browser's question: %d %v", ask.status, ask.header)
 	}
+
 	if a := s.raw("POST", "/organizations/", `{"name": "x"}`, "Origin", console, "Sec-Fetch-Site",
 		"cross-site"); a.status != 201 || a.header.Get("Access-Control-Allow-Origin") != console ||
 		!strings.Contains(a.header.Get("Access-Control-Expose-Headers"), "X-Muster-Index") {
 		t.Errorf("a write: %d %v", a.status, a.header)
 	}
+
 	if a := s.raw("GET", "/organizations/nope", "", "Origin", console); a.status != 404 ||
 		a.header.Get("Access-Control-Allow-Origin") != console {
 		t.Errorf("an error, which the page must see, too: %d %v", a.status, a.header)
 	}
+
 	for _, other := range []string{
 		"https://evil.example.org", "http://console.example.org", console + ".evil.org", "null",
 	} {
@@ -67,6 +72,7 @@ func TestCORS(t *testing.T) {
 			!strings.Contains(strings.Join(a.header.Values("Vary"), ","), "Origin") {
 			t.Errorf("%s: %d %v", other, a.status, a.header)
 		}
+
 		if a := s.raw("OPTIONS", "/organizations/", "", "Origin", other,
 			"Access-Control-Request-Method", "POST"); a.status == 204 {
 			t.Errorf("%s may ask", other)

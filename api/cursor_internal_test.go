@@ -7,11 +7,13 @@ func FuzzCursor(f *testing.F) {
 	for _, seed := range []string{"1-2", "1-2-3", "now", "", "1-2-4294967295", "-1-2", "1--2", "01-2"} {
 		f.Add(seed)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		c, err := parseEventCursor(text)
 		if err != nil {
 			return
 		}
+
 		again, err := parseEventCursor(c.String())
 		if err != nil || again != c || c.epoch == 0 {
 			t.Errorf("%q is %+v, written %q, read %+v, %v", text, c, c.String(), again, err)
@@ -28,14 +30,17 @@ func FuzzListCursor(f *testing.F) {
 		if at, last, ok := c.parseCursor(text); ok && c.cursor(at, last) != text {
 			t.Errorf("%q is read as %d, %q, which is written %q", text, at, last, c.cursor(at, last))
 		}
+
 		text = c.cursor(epoch, after)
 		if at, last, ok := c.parseCursor(text); !ok || at != epoch || last != after {
 			t.Errorf("%d, %q came back as %d, %q, %t", epoch, after, at, last, ok)
 		}
+
 		other := &call{request: request{segs: []string{"users"}}}
 		if _, _, ok := other.parseCursor(text); ok {
 			t.Errorf("%q is accepted for another list", text)
 		}
+
 		for i := range text { // change one letter
 			changed := []byte(text)
 			changed[i] ^= 1

@@ -18,21 +18,25 @@ func createPlatform(c *call, tx *state.Tx, at scope, doc model.Platform) (*model
 	if !c.flag("default", false) {
 		return orchestrate.CreatePlatform(tx, at.org.ID, doc)
 	}
+
 	settings, parameters, files := c.srv.cfg.Machines.Defaults(doc.Driver.ClassName)
 	for _, s := range settings {
 		if !slices.ContainsFunc(doc.Settings, func(o model.Setting) bool { return o.Key == s.Key }) {
 			doc.Settings = append(doc.Settings, s)
 		}
 	}
+
 	doc.Parameters = withParameters(doc.Parameters, parameters)
 	doc.Files = withFiles(doc.Files, files)
 	row, err := orchestrate.CreatePlatform(tx, at.org.ID, doc)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := orchestrate.PutFileContents(tx, at.org.ID, row.ID, maps.All(files)); err != nil {
 		return nil, err
 	}
+
 	return lookup.ByID[model.PlatformRow](tx, at.org.ID, row.ID)
 }
 
@@ -43,6 +47,7 @@ func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution)
 	if !known || !c.flag("default", true) {
 		return orchestrate.CreateDistribution(tx, at.org.ID, doc, c.query.Get("flavor"))
 	}
+
 	content, parameters := answerfiles.Of(flavor.Name)
 	files := map[string][]byte{answerFileName(flavor, doc.Settings): content}
 	doc.Parameters = withParameters(doc.Parameters, parameters)
@@ -51,9 +56,11 @@ func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := orchestrate.PutFileContents(tx, at.org.ID, row.ID, maps.All(files)); err != nil {
 		return nil, err
 	}
+
 	return lookup.ByID[model.DistributionRow](tx, at.org.ID, row.ID)
 }
 
@@ -64,11 +71,13 @@ func answerFileName(flavor model.Flavor, settings []model.Setting) (name string)
 			_ = json.Unmarshal(p.Value, &name) // it is a string
 		}
 	}
+
 	for _, s := range settings {
 		if s.Key == model.FlavorConfig {
 			_ = json.Unmarshal(s.Value, &name) // another type leaves the name
 		}
 	}
+
 	return name
 }
 
@@ -78,6 +87,7 @@ func withParameters(given, defaults []model.Parameter) []model.Parameter {
 			given = append(given, p)
 		}
 	}
+
 	return given
 }
 
@@ -87,5 +97,6 @@ func withFiles(given []model.File, defaults map[string][]byte) []model.File {
 			given = append(given, model.File{Name: name})
 		}
 	}
+
 	return given
 }

@@ -32,9 +32,11 @@ func hostgroupEndpoints() map[string]endpoint {
 		},
 		remove: orchestrate.DeleteHostgroup,
 	}.endpoints()
+
 	for name, end := range settingEndpoints() {
 		all["hostgroups."+name] = end
 	}
+
 	return all
 }
 
@@ -53,6 +55,7 @@ func orchestrationEndpoints() map[string]endpoint {
 		copying: auth.Operate,
 		clone:   orchestrate.CloneOrchestration,
 	}.endpoints()
+
 	all["host.orchestrations.list"] = reading(auth.Read, marksSecrets,
 		func(c *call, r state.Reader, at scope) (any, error) {
 			docs := []model.Orchestration{}
@@ -65,12 +68,15 @@ func orchestrationEndpoints() map[string]endpoint {
 						return h.Row.ID == at.host.ID
 					})
 				}
+
 				if concerns {
 					docs = append(docs, doc(c, r, at, row))
 				}
 			}
+
 			return list(docs), nil
 		})
+
 	return all
 }
 
@@ -109,6 +115,7 @@ func withOrchestration[R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, row)
 	}
 }
@@ -132,8 +139,10 @@ func withOwner[R state.Reader](
 			if err != nil {
 				return nil, err
 			}
+
 			of.ownerID = a.ID
 		}
+
 		return f(c, r, of)
 	}
 }
@@ -145,18 +154,22 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 	if t.Owner != string(model.LevelOrganization) {
 		need = auth.Design
 	}
+
 	respond := func(c *call, doc any, err error) (any, error) {
 		c.showsSecret = c.showsSecret || (err == nil && of.ShowsSecret(doc))
 		return doc, err
 	}
+
 	// Some objects receive events, which report on the whole organization: callers who may not see all of it may not
 	// create them.
 	written := func(c *call, at storedOwner, doc any, err error) (any, error) {
 		if to, ok := doc.(interface{ GetsEvents() bool }); ok && err == nil && to.GetsEvents() {
 			err = at.checkMayReadEvents()
 		}
+
 		return respond(c, doc, err)
 	}
+
 	return map[string]endpoint{
 		t.Route + ".list": reading(auth.Read, marksSecrets,
 			withOwner(t, func(c *call, r state.Reader, at storedOwner) (any, error) {
@@ -181,6 +194,7 @@ func storedEndpoints(t model.Type, of orchestrate.AnyStoredType) map[string]endp
 				if err == nil && !at.secret {
 					doc = of.Masked(doc)
 				}
+
 				return written(c, at, doc, err)
 			})),
 		t.Route + ".delete": acting(need, noSecrets, withOwner(t, func(c *call, tx *state.Tx, at storedOwner) (any, error) {
@@ -196,9 +210,11 @@ func definitionEndpoints() map[string]endpoint {
 		"application_properties.list":            reading(auth.Read, noSecrets, listEmpty),
 		"hostgroups.application_properties.list": reading(auth.Read, noSecrets, listEmpty),
 	}
+
 	for name, of := range orchestrate.StoredTypes() {
 		t, _ := model.TypeNamed(name)
 		maps.Copy(all, storedEndpoints(t, of))
 	}
+
 	return all
 }

@@ -18,17 +18,21 @@ func (c *call) writeOrMark(tx *state.Tx, at scope, mark bool) (any, error) {
 	if c.endpoint.markDeleted == nil {
 		return c.endpoint.write(c, tx, at)
 	}
+
 	envID := ""
 	if at.env != nil {
 		envID = at.env.ID
 	}
+
 	if !mark && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
 		return c.endpoint.write(c, tx, at)
 	}
+
 	c.waitFor = envID
 	if c.waitFor == "" {
 		c.waitFor = at.org.ID
 	}
+
 	return nil, c.endpoint.markDeleted(c, tx, at)
 }
 
@@ -46,14 +50,17 @@ func (c *call) awaitDeletion() {
 	if c.waitFor == "" {
 		return
 	}
+
 	ctx, cancel := c.waitContext(c.srv.cfg.Store.Local(), min(deletionWait, c.srv.cfg.Timeout/2))
 	defer cancel()
 	for {
 		ws := state.NewWatchSet()
+
 		// On a node that has not applied the mark yet, the object still exists.
 		if orchestrate.Deleted(c.srv.cfg.Store.Local().Watched(ws), c.waitFor) {
 			return
 		}
+
 		if ws.Wait(ctx) != nil {
 			c.header.Set(spec.HeaderDeleting, "under way")
 			return

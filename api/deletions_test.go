@@ -28,6 +28,7 @@ func (s *site) runDeletions() {
 		stop()
 		<-over
 	})
+
 	go func() {
 		defer close(over)
 		err := orchestrate.NewDeleter(s.db).Work(ctx, func(ctx context.Context) error {
@@ -35,6 +36,7 @@ func (s *site) runDeletions() {
 			if orchestrate.DeletionPending(s.db.Local().Watched(ws)) {
 				return ctx.Err()
 			}
+
 			return ws.Wait(ctx)
 		})
 		if err != nil && ctx.Err() == nil {
@@ -53,6 +55,7 @@ func (s *site) waitFor(what string, so func(r state.Reader) bool) {
 		if so(s.db.Local().Watched(ws)) {
 			return
 		}
+
 		if err := ws.Wait(ctx); err != nil {
 			s.t.Fatalf("waiting for %s: %v", what, err)
 		}
@@ -76,6 +79,7 @@ func (s *site) orgID(name string) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return o.ID
 }
 
@@ -89,10 +93,12 @@ func (s *site) addHosts(org, env string, hosts int) {
 			if err != nil {
 				return err
 			}
+
 			e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, env)
 			for i := from; i < min(from+100, hosts) && err == nil; i++ {
 				_, err = orchestrate.CreateHost(tx, o.ID, e.ID, model.Host{Name: fmt.Sprintf("h%05d", i)})
 			}
+
 			return err
 		})
 	}
@@ -113,8 +119,10 @@ func TestDeletingManyHosts(t *testing.T) {
 		if err != nil {
 			return 0
 		}
+
 		return len(state.Keys[model.HostRow](r, model.HostsOfOrganization(o.ID)))
 	}
+
 	all := hosts()
 	var hostID string
 	s.update(func(tx *state.Tx) error {
@@ -122,40 +130,50 @@ func TestDeletingManyHosts(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Big")
 		if err != nil {
 			return err
 		}
+
 		h, err := lookup.HostByName(tx, o.ID, e.ID, "h04999")
 		if err != nil {
 			return err
 		}
+
 		hostID = h.ID
 		return state.Put(tx, &model.InstanceRow{ID: "I", OrgID: o.ID, HostID: h.ID, State: model.InstanceRunning})
 	})
+
 	s.play([]exchange{
 		{"DELETE", big, "", 409, "Big/h04999"},
 		{"DELETE", big + "?dry_run=true", "", 409, "with a machine"},
 	})
+
 	if n := hosts(); n != all {
 		t.Fatalf("a refused deletion took %d hosts", all-n)
 	}
+
 	s.update(func(tx *state.Tx) error {
 		state.Delete[model.InstanceRow](tx, hostID)
 		return nil
 	})
+
 	if a := s.raw("DELETE", big, "", "If-Match", `"1-00"`); a.status != http.StatusPreconditionFailed {
 		t.Errorf("with a tag of something else: %d", a.status)
 	}
+
 	s.play([]exchange{{"DELETE", big + "?dry_run=true", "", 200, `"kind":"host.deleted","count":5000`}})
 	if n := hosts(); n != all {
 		t.Fatalf("a dry run took %d hosts", all-n)
 	}
+
 	s.play([]exchange{{"DELETE", big, "", 204, ""}, {"GET", big, "", 404, ""}, {"DELETE", big, "", 404, ""}})
 	s.waitDeleted() // on a slow machine the response comes before the last host is deleted
 	if n := hosts(); n != all-many {
 		t.Errorf("%d hosts are left of %d", n, all-many)
 	}
+
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "crowd"}`, 201, ""}})
 	s.addHosts("crowd", "Big", 600)
 	s.play([]exchange{{"DELETE", "/organizations/crowd", "", 204, ""}, {"GET", "/organizations/crowd", "", 404, ""}})
@@ -173,6 +191,7 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 		token.ID == "" {
 		t.Fatalf("a token %q: %v", token.ID, err)
 	}
+
 	s.play([]exchange{{
 		"POST",
 		inAcme + "/hostgroups/",
@@ -180,12 +199,14 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 		201,
 		"",
 	}})
+
 	got := s.later("DELETE", big, "")
 	s.waitDeleting()
 	if rec := s.lastOf("acme"); rec.Action != "environments.delete" || len(rec.Changes) != 1 ||
 		rec.Changes[0].Action != "deleted" || len(rec.Changes[0].Fields) == 0 {
 		t.Errorf("it is recorded as %+v", rec)
 	}
+
 	s.play([]exchange{
 		{"GET", big, "", 404, ""},
 		{"DELETE", big, "", 404, ""},
@@ -194,11 +215,13 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 		{"PUT", web1, `{"environment": "Big"}`, 400, ""},
 		{"GET", inAcme + "/hostgroups/some", "", 200, `"hosts":[{"position":1,`},
 	})
+
 	for _, path := range []string{inAcme, inAcme + "/environments/", inAcme + "/groups/tree"} {
 		if a := s.raw("GET", path, ""); a.status != 200 || strings.Contains(a.body, "Big") {
 			t.Errorf("%s shows the deleted object: %d %s", path, a.status, a.body)
 		}
 	}
+
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error {
 		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: token.ID, AgentID: "A", Name: "h00002"})
 		return err
@@ -206,15 +229,18 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 	if model.CodeOf(err) != model.NotFound {
 		t.Errorf("a machine enrolls in what goes: %v", err)
 	}
+
 	s.addHosts("acme", "Big", 3) // another one
 	s.runDeletions()
 	if a := s.soon(got); a.status != http.StatusNoContent {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	s.waitDeleted()
 	if left := s.rowsLeft(); left["host"] != 4 || left["environment"] != 2 || left["enrolltoken"] != 0 {
 		t.Errorf("left are %v", left)
 	}
+
 	s.play([]exchange{
 		{"GET", big, "", 200, `"hosts":["h00000","h00001","h00002"]`},
 		{"GET", inAcme + "/hostgroups/some", "", 200, `"host":"web1"`},
@@ -234,6 +260,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 		`{"name": "own", "method": "TOKEN", "group": "admin"}`).body), &key); err != nil || key.Token == "" {
 		t.Fatalf("a key: %v", err)
 	}
+
 	s.play([]exchange{
 		{"POST", inAcme + "/jobs/",
 			`{"name": "nightly", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/web1"}`, 201, ""},
@@ -241,10 +268,12 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 		{"DELETE", inAcme, "", 409, "Dev/web1"},
 		{"DELETE", web1 + "/instance", "", 204, ""},
 	})
+
 	if a := s.raw("GET", "/organizations/", "", "Authorization", "",
 		spec.HeaderAppKey, key.Token); a.status != http.StatusOK {
 		t.Fatalf("the key: %d %s", a.status, a.body)
 	}
+
 	org := s.orgID("acme")
 	had := s.rowsLeft()
 	for _, table := range []string{
@@ -257,6 +286,7 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 			t.Errorf("the organization has nothing in %s, of %v", table, had)
 		}
 	}
+
 	got := s.later("DELETE", inAcme, "")
 	s.waitDeleting()
 	for _, path := range []string{
@@ -265,41 +295,49 @@ func TestDeleteOrganizationInBackground(t *testing.T) {
 	} {
 		s.play([]exchange{{"GET", inAcme + path, "", 404, ""}})
 	}
+
 	s.play([]exchange{
 		{"DELETE", inAcme, "", 404, ""},
 		{"POST", inAcme + "/environments/", `{"name": "late"}`, 404, ""},
 		{"PUT", "/quotas/acme", `{"hosts": 4}`, 404, ""},
 		{"GET", "/organizations/", "", 200, `"count":0`},
 	})
+
 	if a := s.raw("GET", "/organizations/", "", "Authorization", "", spec.HeaderAppKey,
 		key.Token); a.status != http.StatusUnauthorized {
 		t.Errorf("a key of what goes: %d %s", a.status, a.body)
 	}
+
 	due, next := jobs.Due(s.db.Local(), s.db.Local().Now())
 	if len(due) > 0 || !next.IsZero() {
 		t.Errorf("jobs %v are due of what goes", due)
 	}
+
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "acme"}`, 201, ""}}) // another one
 	s.addHosts("acme", "Big", 3)
 	s.runDeletions()
 	if a := s.soon(got); a.status != http.StatusNoContent {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	s.waitDeleted()
 	err := state.Rows(s.db.Local(), func(r state.RawRow) error {
 		if (!strings.HasPrefix(r.Table, "_") && r.Table != "usage" &&
 			strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), org)) || (r.Table == "_datakey" && r.Key == org) {
 			t.Errorf("a row of %s is left: %s %v %s", r.Table, r.Key, r.Ranges, r.Value)
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := map[string]int{"organization": 1, "environment": 1, "host": 3, "orgkey": 1, "group": 1}
 	if left := s.rowsLeft(); !maps.Equal(left, want) {
 		t.Errorf("left are %v, want %v", left, want)
 	}
+
 	s.play([]exchange{{"GET", inAcme + "/environments/Big", "", 200, `"hosts":["h00000","h00001","h00002"]`}})
 }
 
@@ -321,19 +359,23 @@ func TestDeletionTooLargeForACommit(t *testing.T) {
 					}
 				}
 			}
+
 			return nil
 		})
 	}
+
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, org) })
 	if model.CodeOf(err) != model.TooLarge {
 		t.Fatalf("all in one commit: %v", err)
 	}
+
 	s.runDeletions()
 	s.play([]exchange{
 		{"DELETE", inAcme + "?dry_run=true", "", 200, `"kind":"setting.deleted","count":4`},
 		{"DELETE", inAcme, "", 204, ""},
 		{"GET", inAcme, "", 404, ""},
 	})
+
 	if left := s.rowsLeft(); len(left) > 0 {
 		t.Errorf("left are %v", left)
 	}
@@ -348,9 +390,11 @@ func TestDeletionOutlivesRequest(t *testing.T) {
 	if a.status != http.StatusNoContent || a.header.Get(spec.HeaderDeleting) != "under way" {
 		t.Errorf("%d %s, %v", a.status, a.body, a.header)
 	}
+
 	if !orchestrate.DeletionPending(s.db.Local()) {
 		t.Error("the object was deleted without a leader")
 	}
+
 	s.runDeletions()
 	s.waitDeleted()
 	if a := s.raw("DELETE", inAcme+"/environments/Dev/hosts/web1/applications/web",

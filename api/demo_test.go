@@ -18,10 +18,12 @@ func TestDemoApplicationsRoundTrip(t *testing.T) {
 	if !on {
 		return
 	}
+
 	found, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(found) == 0 {
 		t.Fatalf("no definition.json under %s: %v", demos, err)
 	}
+
 	s := newSite(t)
 	s.call(s.admin, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil)
 	for _, path := range found {
@@ -29,15 +31,18 @@ func TestDemoApplicationsRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var sent, got map[string]any
 		if err := json.Unmarshal(text, &sent); err != nil {
 			t.Fatalf("%s: %v", path, err)
 		}
+
 		name, _ := sent["name"].(string)
 		if a := s.raw("POST", "/organizations/acme/applications/", string(text)); a.status != 201 {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 			continue
 		}
+
 		s.call(s.admin, client.Op{Name: "applications.show", Params: map[string]string{"org": "acme", "app": name}}, &got)
 		for _, ours := range []string{
 			"organization", "price", "version", "canPull", "canPush", "uuid", "publishedAs", "purchasedAs", "locked",
@@ -45,6 +50,7 @@ func TestDemoApplicationsRoundTrip(t *testing.T) {
 			delete(sent, ours)
 			delete(got, ours)
 		}
+
 		dropVersions(sent)
 		dropVersions(got)
 		for field, want := range sent {

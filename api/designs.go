@@ -37,6 +37,7 @@ func designEndpoints() map[string]endpoint {
 			if err == nil {
 				state.Delete[model.DesignRow](tx, row.ID)
 			}
+
 			return nil, err
 		}),
 		"inventory.designs.views.show": {need: auth.SeeName, secrets: marksSecrets, run: queryView},
@@ -48,6 +49,7 @@ func listDesigns(_ *call, r state.Reader, at scope) (any, error) {
 	for _, row := range state.List[model.DesignRow](r, model.ObjectsOf(at.org.ID)) {
 		items = append(items, spec.Design{Name: row.Name, Views: row.Views})
 	}
+
 	slices.SortFunc(items, func(a, b spec.Design) int { return cmp.Compare(a.Name, b.Name) })
 	return list(items), nil
 }
@@ -58,12 +60,14 @@ func compileDesigns(c *call) error {
 	if err != nil || len(body.Designs) == 0 {
 		return err
 	}
+
 	job := views.Job{Views: map[string]model.View{}}
 	for _, d := range body.Designs {
 		for name, v := range d.Views {
 			job.Views[d.Name+"/views/"+name] = v
 		}
 	}
+
 	_, err = c.runViews(job, func(func(views.Document) bool) {})
 	return err
 }
@@ -82,11 +86,13 @@ func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error
 	if len(body.Designs) == 0 {
 		return nil, model.Errorf(model.Invalid, "designs: give at least one design document")
 	}
+
 	for _, d := range body.Designs {
 		if err := inventory.PutDesign(tx, at.org.ID, d.Name, d.Views); err != nil {
 			return nil, err
 		}
 	}
+
 	return list(body.Designs), nil
 }
 
@@ -96,10 +102,12 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	selected, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
 		return nil, err
 	}
+
 	incomplete := 0
 	result, err := c.runViews(job, func(yield func(views.Document) bool) {
 		for _, h := range selected.Hosts {
@@ -107,22 +115,26 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 			if hidden {
 				incomplete++
 			}
+
 			if doc.Fields != nil && !yield(doc) {
 				return
 			}
 		}
 	})
+
 	c.at = at
 	if c.showsSecret { // also after an error, which may quote documents
 		if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 			return nil, err
 		}
 	}
+
 	if incomplete > 0 {
 		result.Warnings = append(result.Warnings,
 			fmt.Sprintf("the output of plugins on %d host(s) is left out: it may contain secrets that you may not see",
 				incomplete))
 	}
+
 	return result, err
 }
 
@@ -132,14 +144,17 @@ func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
 	if err != nil {
 		return views.Job{}, err
 	}
+
 	view, ok := design.Views[c.params["view"]]
 	if !ok {
 		return views.Job{}, model.Errorf(model.NotFound, "design document %q has no view %.64q; it has %s",
 			design.Name, c.params["view"], strings.Join(slices.Sorted(maps.Keys(design.Views)), ", "))
 	}
+
 	if !c.flag("reduce", true) {
 		view.Reduce = ""
 	}
+
 	name := design.Name + "/views/" + c.params["view"]
 	job := views.Job{
 		Views:      map[string]model.View{name: view},
@@ -149,20 +164,25 @@ func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
 		StartKey:   cmp.Or(c.query.Get("key"), c.query.Get("startkey")),
 		EndKey:     cmp.Or(c.query.Get("key"), c.query.Get("endkey")),
 	}
+
 	if c.flag("group", false) {
 		job.GroupLevel = math.MaxInt32
 	}
+
 	for name, into := range map[string]*int{"group_level": &job.GroupLevel, "limit": &job.Limit} {
 		if !c.query.Has(name) {
 			continue
 		}
+
 		if *into, err = strconv.Atoi(c.query.Get(name)); err != nil || *into < 0 {
 			return job, model.Errorf(model.Invalid, "%s: give a number from 0", name)
 		}
 	}
+
 	if job.GroupLevel > 0 && view.Reduce == "" {
 		return job, model.Errorf(model.Invalid, "group: only the rows of a reduce function can be grouped")
 	}
+
 	return job, nil
 }
 
@@ -173,6 +193,7 @@ func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc vie
 	if len(rows) == 0 {
 		return doc, false
 	}
+
 	doc = views.Document{ID: h.Name, Fields: map[string][]byte{}}
 	meta := map[string]any{
 		"_id":         h.Name,
@@ -180,29 +201,36 @@ func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc vie
 		"doc_type":    "SystemRecord",
 		"environment": nameOfHost(r, h).Environment,
 	}
+
 	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
 	for _, d := range rows {
 		if !c.seesOutput(r, at, h, d.Command) {
 			hidden = true
 			continue
 		}
+
 		c.showsOutput(d.Command)
 		if content, ok := state.Content(r, h.OrgID, d.Latest.Digest); ok {
 			doc.Fields[d.Command] = content
 		}
+
 		meta["updated_at"] = d.Checked.At.UTC().Format(time.RFC3339)
 		if d.Error != "" {
 			meta["last_error"] = map[string]any{"timestamp": meta["updated_at"], "message": d.Error}
 		}
 	}
+
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
 		meta["created_at"] = a.Enrolled.UTC().Format(time.RFC3339)
 	}
+
 	if packages, ok := doc.Fields[model.DocumentPackages]; ok && doc.Fields["system_packages"] == nil {
 		doc.Fields["system_packages"] = packages
 	}
+
 	for name, value := range meta {
 		doc.Fields[name], _ = json.Marshal(value) // they are strings
 	}
+
 	return doc, hidden
 }

@@ -35,10 +35,12 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 	if !slices.Contains([]string{"debug", "info", "warn", "error", "reset"}, doc.Level) {
 		return nil, model.Errorf(model.Invalid, "level: give debug, info, warn, error or reset, not %.40q", doc.Level)
 	}
+
 	d, err := time.ParseDuration(cmp.Or(doc.For, "10m"))
 	if err != nil || d < time.Second || d > maxLogLevelTime {
 		return nil, model.Errorf(model.Invalid, "for: give a time like 10m, from 1s to 24h, not %.40q", doc.For)
 	}
+
 	c.summary = "set the log level to " + doc.Level + " for " + d.String()
 	if doc.Level == "reset" {
 		c.summary = "reset the log level"
@@ -46,6 +48,7 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 			return nil, model.Errorf(model.Invalid, "for: a reset does not end: leave the time out")
 		}
 	}
+
 	c.auditIfPossible()
 	return list(cl.SetLogLevel(c.req.Context(), doc.Level, d)), nil
 }
@@ -57,9 +60,11 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 	if err != nil || seconds < 0 || seconds > maxProfileSeconds {
 		return nil, model.Errorf(model.Invalid, "seconds: give a number from 0 to %d", maxProfileSeconds)
 	}
+
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
 	}
+
 	c.auditIfPossible()
 	c.endComputation()
 	c.setTimeout(bundleTimeout)
@@ -68,8 +73,10 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 		if w.begun {
 			panic(http.ErrAbortHandler)
 		}
+
 		return nil, err
 	}
+
 	return reply{sent: true}, nil
 }
 
@@ -79,6 +86,7 @@ func (c *call) auditIfPossible() {
 	if ready := c.srv.cfg.Ready; ready != nil && ready(c.req.Context()) != nil {
 		within = recordStale
 	}
+
 	ctx, cancel := context.WithTimeout(c.req.Context(), within)
 	defer cancel()
 	if err := c.auditSeparately(ctx); err != nil {

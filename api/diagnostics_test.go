@@ -43,8 +43,10 @@ func TestDiagnosticsOfFakeClusterAreCheckedAuditedAndForAdministrators(t *testin
 		if err := eve.Call(t.Context(), op, &response); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by an organization's administrator: %v", op.Name, err)
 		}
+
 		s.call(s.admin, op, &response)
 	}
+
 	for _, op := range []client.Op{
 		set("", ""), set("trace", ""), set("debug", "25h"), set("debug", "0s"), set("debug", "soon"), set("reset", "1m"),
 	} {
@@ -52,15 +54,18 @@ func TestDiagnosticsOfFakeClusterAreCheckedAuditedAndForAdministrators(t *testin
 			t.Errorf("%+v: %v", op.Body, err)
 		}
 	}
+
 	for _, seconds := range []string{"-1", "21", "x"} {
 		if a := s.raw("GET", "/cluster/bundle?seconds="+seconds, ""); a.status != http.StatusBadRequest {
 			t.Errorf("a profile of %s seconds: %d", seconds, a.status)
 		}
 	}
+
 	s.call(s.admin, set("warn", "90s"), nil)
 	if asked := strings.Join(c.asked, "; "); asked != "debug 10m0s; bundle 5s; warn 1m30s" {
 		t.Errorf("the cluster was asked %q", asked)
 	}
+
 	var audit []byte
 	s.call(s.admin, client.Op{Name: "site.audit.export"}, &audit)
 	for _, want := range []string{"set the log level to warn for 1m30s", "cluster.debug.bundle"} {

@@ -44,10 +44,12 @@ func discoveryEndpoints() map[string]endpoint {
 		"discovery.accept": accept,
 		"discovery.reject": reject,
 	}
+
 	for name, e := range all {
 		e.hostNeed = auth.ReadSecret // as for enrollment tokens
 		all[name] = e
 	}
+
 	all["discovery.machines.list"] = endpoint{need: auth.SeeName, secrets: noSecrets, run: listPendingMachines}
 	return all
 }
@@ -59,15 +61,18 @@ func (c *call) discovery(r state.Reader, at scope) spec.Discovery {
 	if !ok {
 		return doc
 	}
+
 	doc.Enabled = d.On()
 	doc.Rejected = notNil(d.Rejected)
 	for _, network := range d.AutoAccept {
 		doc.AutoAccept = append(doc.AutoAccept, network.String())
 	}
+
 	if d.On() && c.srv.cfg.Discovery != nil {
 		doc.Discover = d.Name
 		doc.Trust, doc.Line, doc.Warnings = c.srv.cfg.Discovery.Install(c.req, r, d)
 	}
+
 	return doc
 }
 
@@ -84,19 +89,24 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 	default:
 		err = orchestrate.StopDiscovery(tx, at.env.ID)
 	}
+
 	if err == nil && doc.AutoAccept != nil {
 		err = orchestrate.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept)
 	}
+
 	if err != nil || doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
 		return c.discovery(tx, at), err
 	}
+
 	if !service.SeesAddresses() {
 		return nil, model.Errorf(model.Conflict,
 			"autoAccept: RabbitMQ does not report the addresses of machines: accept them by hand, or use an enrollment token")
 	}
+
 	if guard := at.roleGuard(tx.Untracked()); guard != nil { // a rule creates only new hosts without labels
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
 	}
+
 	return c.discovery(tx, at), err
 }
 
@@ -107,6 +117,7 @@ func (g grants) mayAccept(envID string) bool {
 			return false
 		}
 	}
+
 	return g.role(envID, "").May(auth.Manage)
 }
 
@@ -115,6 +126,7 @@ func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string
 	if d, ok := state.Get[model.DiscoveryRow](r, env.ID); !ok || !d.On() || c.srv.cfg.Discovery == nil {
 		return nil, nil
 	}
+
 	c.endComputation()
 	return c.srv.cfg.Discovery.Pending(c.req.Context(), env.OrgID, env.ID, codes)
 }
@@ -124,18 +136,22 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var docs []spec.PendingMachine
 	for _, env := range lookup.All[model.EnvironmentRow](view, at.org.ID) {
 		if !at.grants.mayAccept(env.ID) {
 			continue
 		}
+
 		all, err := c.pending(view, env, nil)
 		if err == nil {
 			err = c.holdBytes(len(all) * pendingBytes)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		for _, m := range all {
 			doc := spec.PendingMachine{
 				Code:        m.Code,
@@ -147,14 +163,17 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 				Duplicate:   m.Duplicate(view),
 				Facts:       m.Facts,
 			}
+
 			if m.Address.IsValid() {
 				doc.Address = m.Address.String()
 			}
+
 			if matches(doc) && m.Pending(view) { // the leader's state may be older
 				docs = append(docs, doc)
 			}
 		}
 	}
+
 	slices.SortFunc(docs, func(a, b spec.PendingMachine) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
 	return list(docs), nil
 }
@@ -167,6 +186,7 @@ func parseCodes(given []string) (codes []string, err error) {
 	if len(given) == 0 || len(given) > spec.MaxCodes {
 		return nil, model.Errorf(model.Invalid, "codes: give 1 to %d codes of machines", spec.MaxCodes)
 	}
+
 	valid := regexp.MustCompile(`^[0-9A-Z]{4}(-[0-9A-Z]{4}){2}$`)
 	for _, text := range given {
 		code := strings.ToUpper(text)
@@ -174,10 +194,12 @@ func parseCodes(given []string) (codes []string, err error) {
 			return nil, model.Errorf(model.Invalid,
 				"codes: %.40q is not the code of a machine: give one like 7K2M-9QXD-41BF, which its agent logs", text)
 		}
+
 		if !slices.Contains(codes, code) {
 			codes = append(codes, code)
 		}
 	}
+
 	return codes, nil
 }
 
@@ -189,18 +211,22 @@ func fetchCandidates(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	codes, err := parseCodes(doc.Codes)
 	if err != nil {
 		return err
 	}
+
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
 		return err
 	}
+
 	at, err := c.scope(view)
 	if err == nil {
 		c.candidates, err = c.pending(view, at.env, codes)
 	}
+
 	return err
 }
 
@@ -216,8 +242,10 @@ func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []o
 				"no machine with the code %s is pending in environment %q: see muster host list --pending; "+
 					"after a change of leader, a machine is back within a minute", code, at.env.Name)
 		}
+
 		found = append(found, c.candidates[i])
 	}
+
 	return found, err
 }
 
@@ -226,9 +254,11 @@ func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (an
 	if err != nil {
 		return nil, err
 	}
+
 	if doc.Host != "" && len(machines) > 1 {
 		return nil, model.Errorf(model.Invalid, "host: only one machine can become a host: give one code")
 	}
+
 	var out spec.Decisions
 	var hosts []*model.HostRow
 	for _, m := range machines {
@@ -236,14 +266,17 @@ func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (an
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and %s: leave it out, and accept it alone",
 				m.Code, m.Name, why)
 		}
+
 		a, err := orchestrate.AcceptMachine(tx, m, doc.Host)
 		if err != nil {
 			return nil, err
 		}
+
 		h, _ := state.Get[model.HostRow](tx, a.HostID)
 		hosts = append(hosts, h)
 		out.Machines = append(out.Machines, spec.Decision{Code: m.Code, Host: h.Name})
 	}
+
 	return out, at.checkMayGiveMachines(tx, hosts)
 }
 
@@ -253,15 +286,18 @@ func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error
 	if guard == nil {
 		return nil
 	}
+
 	for _, h := range hosts {
 		if err := guard.CheckHost(nil, h); err != nil {
 			return err
 		}
+
 		if !at.sees(tx, false).Secrets(plan.HostSecrets(tx, h.ID)) {
 			return model.Errorf(model.Forbidden,
 				"the machine of host %q would get secrets that you may not see: ask an administrator of the organization", h.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -270,15 +306,19 @@ func rejectMachines(c *call, tx *state.Tx, at scope, doc spec.RejectRequest) (an
 	if err != nil {
 		return nil, err
 	}
+
 	var out spec.Decisions
 	for _, code := range codes {
 		out.Machines = append(out.Machines, spec.Decision{Code: code})
 	}
+
 	if doc.Undo {
 		return out, orchestrate.UndoRejections(tx, at.env.ID, codes)
 	}
+
 	if _, err := c.candidatesOf(tx, at, codes); err != nil {
 		return nil, err
 	}
+
 	return out, orchestrate.RejectMachines(tx, at.env.ID, codes)
 }

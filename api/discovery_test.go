@@ -73,6 +73,7 @@ func newDiscoverySiteWith(t *testing.T, change []func(*api.Config), names ...str
 			Shared:    slices.Index(names, name) != i || slices.Contains(names[i+1:], name),
 		})
 	}
+
 	w.mu.Unlock()
 	s.play([]exchange{{"PUT", devDiscovery, `{"enabled": true}`, 200, `"discover":"acme/Dev","trust":"fingerprint"`}})
 	return s
@@ -86,6 +87,7 @@ func codes(more string, positions ...int) string {
 	for _, i := range positions {
 		all = append(all, codeOf(i))
 	}
+
 	return `{"codes": ` + string(model.ToJSON(all)) + more + `}`
 }
 
@@ -96,13 +98,16 @@ func (s *site) pendingNames(q string, headers ...string) string {
 	if err := json.Unmarshal([]byte(a.body), &list); err != nil || a.status != http.StatusOK {
 		s.t.Fatalf("%s: %d %s", q, a.status, a.body)
 	}
+
 	var names []string
 	for _, m := range list.Items {
 		if m.Duplicate != "" {
 			m.Name += "!"
 		}
+
 		names = append(names, m.Name)
 	}
+
 	return strings.Join(names, " ")
 }
 
@@ -122,6 +127,7 @@ func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
 			t.Errorf("%q selects %q, want %q", q, got, want)
 		}
 	}
+
 	accept := devDiscovery + "/_accept"
 	reject := devDiscovery + "/_reject"
 	s.play([]exchange{
@@ -158,6 +164,7 @@ func TestRulesOfDiscoveryAreNetworks(t *testing.T) {
 		{"PUT", devDiscovery, `{"enabled": false, "autoAccept": ["10.1.0.0/16"]}`, 409, "is off"},
 		{"PUT", devDiscovery, `{"enabled": false}`, 200, `"autoAccept":[]`},
 	})
+
 	newSite(t, func(c *api.Config) { c.Discovery = &waitingList{rabbitMQ: true} }).seed().play([]exchange{
 		{"PUT", devDiscovery, `{"enabled": true, "autoAccept": ["10.1.0.0/16"]}`, 409, "RabbitMQ"},
 		{"GET", devDiscovery, "", 200, `"enabled":false`},
@@ -192,6 +199,7 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 		{"POST", dev + "/hosts/", `{"name": "db1", "applications": ["db"]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "plain"}`, 201, ""},
 	})
+
 	s.user("eve", model.GroupAdmin, "acme/Dev")
 	s.join("eve", model.GroupReadonly, "acme")
 	s.user("bob", model.GroupUsers, "acme")
@@ -204,6 +212,7 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 			t.Errorf("%s %s %s: %d %s", e.method, e.path, e.body, a.status, a.body)
 		}
 	}
+
 	accept := devDiscovery + "/_accept"
 	try(exchange{"POST", accept, codes(`, "host": "safe"`, 0), 403, `role \"vault\"`})
 	try(exchange{"POST", accept, codes(`, "host": "db1"`, 0), 403, "may not see"})
@@ -216,6 +225,7 @@ func TestAcceptedMachineGetsOnlySecretsThatThePersonMaySee(t *testing.T) {
 	if got := s.pendingNames("three", eve...); got != "three" || s.pendingNames("", bob...) != "" {
 		t.Errorf("the administrator of the environment sees %q, and a user %q", got, s.pendingNames("", bob...))
 	}
+
 	s.join("eve", model.GroupNoAccess, "acme/Dev/safe")
 	try(exchange{"POST", accept, codes(`, "host": "safe"`, 2), 403, "all hosts"})
 	if got := s.pendingNames("", eve...); got != "" {

@@ -21,10 +21,12 @@ func pendingSelector(text string) (pendingFilter, error) {
 	if len(text) > maxPendingSelector {
 		return nil, model.Errorf(model.Invalid, "q: give a selector of at most %d bytes", maxPendingSelector)
 	}
+
 	tree, err := selector.Parse(text)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
 	}
+
 	return pendingNode(tree)
 }
 
@@ -47,6 +49,7 @@ func pendingNode(node selector.Node) (pendingFilter, error) {
 			"address":     func(m spec.PendingMachine) string { return m.Address },
 			"os":          func(m spec.PendingMachine) string { return m.Facts["os"] },
 		}[strings.ToLower(node.Key)]
+
 		if field != nil && (node.Key == "" || node.Operator == selector.Equal) {
 			return func(m spec.PendingMachine) bool {
 				return slices.ContainsFunc(node.Values, func(v selector.Value) bool {
@@ -55,6 +58,7 @@ func pendingNode(node selector.Node) (pendingFilter, error) {
 			}, nil
 		}
 	}
+
 	return nil, model.Errorf(model.Invalid, "q: a pending machine is no host yet: select it by a pattern of its name, "+
 		"or by name:, code:, env:, address: and os:")
 }
@@ -68,6 +72,7 @@ func pendingParts(nodes []selector.Node, decisive bool) (pendingFilter, error) {
 			return nil, err
 		}
 	}
+
 	return func(m spec.PendingMachine) bool {
 		return slices.ContainsFunc(parts, func(part pendingFilter) bool { return part(m) == decisive }) == decisive
 	}, nil
@@ -80,11 +85,13 @@ func pendingValue(key string, v selector.Value, have string) bool {
 		address, _ := netip.ParseAddr(have) // no network contains the zero value
 		return network.Contains(address)
 	}
+
 	switch {
 	case v.Pattern:
 		return selector.Match(want, have)
 	case key == "":
 		return strings.Contains(have, want)
 	}
+
 	return want == have
 }

@@ -39,6 +39,7 @@ func documentationEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				c.header.Set("Cache-Control", "no-cache")
 				response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
 				response.tag = tagOf(0, response)

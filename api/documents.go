@@ -59,6 +59,7 @@ func (at scope) seesPlugins(r state.Reader, see plan.See, envID, hostID string) 
 	if !at.grants.role(envID, hostID).May(auth.ReadSecret) {
 		return false
 	}
+
 	return at.grants.mayEverywhere(auth.ReadSecret) || see.Secrets(plan.HostSecrets(r, hostID))
 }
 
@@ -72,6 +73,7 @@ func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
 	if env, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		name.Environment = env.Name
 	}
+
 	return name
 }
 
@@ -91,15 +93,18 @@ func (c *call) describeDocument(
 		Digest:     v.Digest,
 		Hidden:     !c.seesOutput(r, at, h, command),
 	}
+
 	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
 		out.Checked = d.Checked.At
 		out.DurationMS = d.Checked.DurationMS
 		out.ExitStatus = d.Checked.ExitStatus
 		out.Error = c.commandError(command, d.Error, out.Hidden)
 	}
+
 	if out.Hidden {
 		out.Digest = ""
 	}
+
 	return out
 }
 
@@ -108,9 +113,11 @@ func (c *call) commandError(command, text string, hidden bool) string {
 	if text == "" {
 		return ""
 	}
+
 	if hidden {
 		return hiddenError
 	}
+
 	c.showsOutput(command)
 	return text
 }
@@ -123,11 +130,13 @@ func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when
 	if err != nil {
 		return spec.Document{}, err
 	}
+
 	out := c.describeDocument(r, at, h, command, v)
 	if out.Hidden {
 		return out, model.Errorf(model.Forbidden, "the output of %s may contain secrets of host %q that you may not see: "+
 			"ask a member of the organization's group users", command, h.Name)
 	}
+
 	c.showsOutput(command)
 	return out, nil
 }
@@ -139,6 +148,7 @@ func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (js
 	if path == "" {
 		return inventory.Content(r, h.ID, d.Command, d.Version)
 	}
+
 	if d.Command == model.DocumentFacts {
 		path, _ = inventory.FactName(path)
 		if seconds, ok := inventory.Fact(r, h.ID, path); ok && path == "uptime" {
@@ -146,11 +156,13 @@ func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (js
 			return json.Marshal(n)
 		}
 	}
+
 	state.Admit(r, h.OrgID)
 	content, err := inventory.Content(r, h.ID, d.Command, d.Version)
 	if err != nil {
 		return nil, err
 	}
+
 	switch found := inventory.AtPath(inventory.Decode(content), path); len(found) {
 	case 0:
 		return nil, nil
@@ -166,6 +178,7 @@ func listHostDocuments(c *call, r state.Reader, at scope) (any, error) {
 	for _, d := range state.List[model.DocumentRow](r, model.ObjectsOf(at.host.ID)) {
 		items = append(items, c.describeDocument(r, at, at.host, d.Command, d.Latest))
 	}
+
 	return list(items), nil
 }
 
@@ -173,14 +186,17 @@ func showDocument(c *call, r state.Reader, at scope) (any, error) {
 	if c.query.Get("version") != "" && c.query.Get("at") != "" {
 		return nil, model.Errorf(model.Invalid, "version, at: give only one of them")
 	}
+
 	out, err := c.readableDocument(r, at, at.host, cmp.Or(c.query.Get("version"), c.query.Get("at")))
 	if err != nil {
 		return nil, err
 	}
+
 	if out.Value, err = valueAt(r, at.host, out, c.query.Get("path")); err == nil && out.Value == nil {
 		err = model.Errorf(model.NotFound, "document %q of host %q has nothing at %.100q",
 			out.Command, out.Host, c.query.Get("path"))
 	}
+
 	return out, err
 }
 
@@ -189,10 +205,12 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := inventory.FindVersion(r, at.host, command, ""); err != nil {
 		return nil, err
 	}
+
 	var items []spec.Document
 	for v := range inventory.Versions(r, at.host.ID, command) {
 		items = append(items, c.describeDocument(r, at, at.host, command, v))
 	}
+
 	return list(items), nil
 }
 
@@ -203,31 +221,38 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := spec.DocumentDiff{Differences: []spec.DocumentDifference{}}
 	if out.To, err = c.readableDocument(r, at, other, c.query.Get("to")); err != nil {
 		return nil, err
 	}
+
 	from := c.query.Get("from")
 	if from == "" && c.query.Get("other") == "" {
 		from = strconv.Itoa(max(out.To.Version-1, 1))
 	}
+
 	out.From, err = c.readableDocument(r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from))
 	if err != nil {
 		return nil, err
 	}
+
 	state.Admit(r, at.org.ID)
 	before, err := inventory.Content(r, at.host.ID, out.From.Command, out.From.Version)
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := inventory.Content(r, other.ID, out.To.Command, out.To.Version)
 	if err != nil {
 		return nil, err
 	}
+
 	differences, more := inventory.Diff(inventory.Decode(before), inventory.Decode(after))
 	for _, d := range differences {
 		out.Differences = append(out.Differences, spec.DocumentDifference(d))
 	}
+
 	out.More = more
 	return out, nil
 }
@@ -237,17 +262,20 @@ func otherHost(r state.Reader, at scope, name string) (*model.HostRow, error) {
 	if name == "" {
 		return at.host, nil
 	}
+
 	envName, hostName, qualified := strings.Cut(name, "/")
 	if !qualified {
 		envName = at.env.Name
 		hostName = name
 	}
+
 	if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, envName); err == nil {
 		if h, err := lookup.HostByName(r, at.org.ID, env.ID, hostName); err == nil &&
 			at.grants.role(env.ID, h.ID).May(auth.Read) {
 			return h, nil
 		}
 	}
+
 	// Not NotFound: a request could wait for that to change, and the time of the response would reveal hidden hosts.
 	return nil, model.Errorf(model.Invalid, "other: there is no host %.100q in environment %.100q", hostName, envName)
 }
@@ -258,6 +286,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	state.Admit(r, at.org.ID)
 	command := c.query.Get("command")
 	path := c.query.Get("path")
@@ -269,6 +298,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 			if command != "" && d.Command != command {
 				continue
 			}
+
 			v := d.Latest
 			if when != "" {
 				if v, err = inventory.FindVersion(r, h.Row, d.Command, when); model.CodeOf(err) == model.NotFound {
@@ -277,6 +307,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 					return nil, err
 				}
 			}
+
 			item := c.describeDocument(r, at, h.Row, d.Command, v)
 			if path != "" && !item.Hidden {
 				c.showsOutput(d.Command)
@@ -286,13 +317,16 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 					continue
 				}
 			}
+
 			items = append(items, item)
 			size = size + len(item.Value)
 		}
+
 		if err := c.checkListSize(len(items), size); err != nil {
 			return nil, err
 		}
 	}
+
 	return list(items), nil
 }
 
@@ -303,6 +337,7 @@ func (c *call) checkListSize(rows, valueBytes int) error {
 			"the response would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each",
 			maxInventoryRows, maxValueBytes>>20)
 	}
+
 	return c.req.Context().Err()
 }
 
@@ -315,9 +350,11 @@ func (c *call) packagesOf(r state.Reader, hostID, pattern string) (found []patch
 			return !matches || (security && !p.Security)
 		})
 	}
+
 	for name, installed := range inventory.PackagesOf(r, hostID).Matching(pattern).All() {
 		found = append(found, patch.Update{Name: name, Installed: installed})
 	}
+
 	return found
 }
 
@@ -328,10 +365,12 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := path.Match(pattern, ""); err != nil || len(pattern) > 200 {
 		return nil, model.Errorf(model.Invalid, "name: give the name of a package, or a pattern like libssl*")
 	}
+
 	selected, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
 		return nil, err
 	}
+
 	state.Admit(r, at.org.ID)
 	var items []spec.InstalledPackage
 	for _, h := range selected.Hosts {
@@ -339,6 +378,7 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 		if len(matching) == 0 {
 			continue
 		}
+
 		first, dates := inventory.DatesOfPackages(r, h.Row.ID)
 		family, _ := inventory.Fact(r, h.Row.ID, "osFamily")
 		for _, p := range matching {
@@ -356,9 +396,11 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 				})
 			}
 		}
+
 		if err := c.checkListSize(len(items), 0); err != nil {
 			return nil, err
 		}
 	}
+
 	return list(items), nil
 }

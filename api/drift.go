@@ -28,6 +28,7 @@ func driftEndpoints() map[string]endpoint {
 				if err == nil {
 					err = c.stillAllowed(at)
 				}
+
 				return diff, err
 			},
 		},
@@ -41,25 +42,31 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	if c.srv.cfg.Agents == nil {
 		return out, notImplemented(c.route)
 	}
+
 	if err := c.checkSeesMachine(r, at); err != nil {
 		return out, err
 	}
+
 	if err := c.holdContent(); err != nil {
 		return out, err
 	}
+
 	versions, err := plan.VersionsOf(r, at.org.ID, at.host.ID, app, file, c.sees(r, at))
 	if err != nil {
 		return out, err
 	}
+
 	out.Path = versions.Path
 	found, err := c.fetch(at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound
 	if err != nil && !missing {
 		return out, err
 	}
+
 	if err := c.auditFileRead(at, out.Path); err != nil {
 		return out, err
 	}
+
 	state.Admit(r, at.org.ID)
 	out.Diff, out.Lines, out.Note = versions.Diff(found, missing, repair)
 	return out, nil
@@ -84,11 +91,13 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 		if err != nil {
 			continue
 		}
+
 		on := at
 		on.env = env
 		if !c.mayDiff(r, &on, h.Host) {
 			continue
 		}
+
 		behind := notApplied(document.Sync(r, on.host, c.sees(r, on)))
 		for i := range h.Changes {
 			for j := range h.Changes[i].Tasks {
@@ -98,6 +107,7 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 				if t.File == "" || t.Diff != "" || !differs || reads == maxDryRunReads {
 					continue
 				}
+
 				reads++
 				diff, err := c.fileDiff(r, on, t.Application, t.File, true)
 				if err != nil {
@@ -105,6 +115,7 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 					reads = maxDryRunReads // so that machines that do not answer delay the dry run only once
 					continue
 				}
+
 				t.Diff = diff.Diff
 				t.Note = diff.Note
 			}
@@ -120,6 +131,7 @@ func notApplied(status model.SyncStatus) map[string]bool {
 			ids[res.ID] = true
 		}
 	}
+
 	return ids
 }
 

@@ -27,12 +27,14 @@ func TestRandomPlansMatchWrites(t *testing.T) {
 				{"POST", inAcme + "/applications/", `{"name": "second", "files": [{"name": "f", "path": "/f"}], "services": [{"name": "nginx"}],
 					"handlers": [{"name": "h", "on": ["port", "a"], "do": [{"action": "update", "resource": "file://f"}]}]}`, 201, ""},
 			})
+
 			p.enrolledHost("acme", "Prod", "db1")
 			done := 0
 			for range 150 {
 				p.mend()
 				done += p.step()
 			}
+
 			if done < 40 || p.changed < 5 {
 				t.Errorf("only %d writes were taken, and %d gave hosts changes", done, p.changed)
 			}
@@ -58,12 +60,15 @@ func (p *planTester) step() int {
 		w.body, kind = form("file", w.body)
 		headers = []string{"Content-Type", kind}
 	}
+
 	with := func(query string) string {
 		if strings.Contains(w.path, "?") {
 			return w.path + "&" + query
 		}
+
 		return w.path + "?" + query
 	}
+
 	dry := p.raw(w.method, with("dry_run=true"), w.body, headers...)
 	before := p.changes()
 	did := p.raw(w.method, w.path, w.body, headers...)
@@ -72,12 +77,15 @@ func (p *planTester) step() int {
 		if dry.status != did.status || dry.errors(p.t) != did.errors(p.t) {
 			p.t.Errorf("%s: refused with %d %s, tried with %d %s", what, did.status, did.body, dry.status, dry.body)
 		}
+
 		return 0
 	}
+
 	var plan model.Plan
 	if err := json.Unmarshal([]byte(dry.body), &plan); err != nil || dry.status != 200 {
 		p.t.Fatalf("%s: done with %d, tried with %d %s", what, did.status, dry.status, dry.body)
 	}
+
 	var planned, made []string
 	for _, h := range plan.Hosts {
 		for _, c := range h.Changes {
@@ -85,22 +93,27 @@ func (p *planTester) step() int {
 			for _, t := range c.Tasks {
 				line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Collection, t.Resource, t.Error)
 			}
+
 			planned = append(planned, line)
 		}
 	}
+
 	for id, line := range p.changes() {
 		if before[id] == "" {
 			made = append(made, line)
 		}
 	}
+
 	slices.Sort(planned)
 	slices.Sort(made)
 	if !slices.Equal(planned, made) {
 		p.t.Errorf("%s:\nplanned %s\n   made %s", what, strings.Join(planned, "\n        "), strings.Join(made, "\n        "))
 	}
+
 	if len(made) > 0 {
 		p.changed++
 	}
+
 	p.settle()
 	return 1
 }
@@ -117,10 +130,12 @@ func (p *planTester) changes() map[string]string {
 				for _, t := range lookup.WithTasks(view, c).Tasks {
 					line += fmt.Sprintf(" %s[%s %s %s]", t.Description, t.Collection, t.Resource, t.Fail)
 				}
+
 				out[c.ID] = line
 			}
 		}
 	}
+
 	return out
 }
 
@@ -142,25 +157,30 @@ func (p *planTester) settle() {
 	if p.rnd.IntN(2) == 0 {
 		return
 	}
+
 	p.update(func(tx *state.Tx) error {
 		for id := range p.changes() {
 			c, ok := agents.EditChange(tx, id)
 			if !ok || c.Done {
 				continue
 			}
+
 			for i := range c.Tasks {
 				c.Tasks[i].Status = model.TaskOK
 			}
+
 			last := &c.Tasks[len(c.Tasks)-1]
 			if len(id)%2 == 0 && id[0]%3 == 0 {
 				last.Status = model.TaskError
 				last.Error = "failed"
 			}
+
 			c.Done = true
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -267,6 +287,7 @@ func (p *planTester) random() exchange {
 			body:   `{"name": "all", "hosts": [{"environment": "Dev", "host": "web1"}], "settings": [{"key": "port", "value": "5"}]}`,
 		}
 	}
+
 	return exchange{
 		method: "PUT",
 		path:   inAcme + "/environments/" + env,

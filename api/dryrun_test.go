@@ -84,12 +84,14 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 			`{"name": "nightly", "action": "DELETE_INSTANCE", "input": "organizations/acme/environments/Dev/hosts/web1"}`,
 			201, ""},
 	})
+
 	for _, level := range []string{
 		inAcme, inAcme + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
 		inAcme + "/platforms/cloud", inAcme + "/distributions/os", inAcme + "/hostgroups/all", inAcme + "/roles/fronts",
 	} {
 		s.do("POST", level+"/settings/", `{"key": "port", "value": "81"}`)
 	}
+
 	seeded := s.seedInventory()
 	s.answer(s.startRun("web1"), "web1", "ps", "[]")
 	seeded["run"] = s.startRun("web1")
@@ -101,12 +103,15 @@ func siteForEveryWrite(t *testing.T, change ...func(*api.Config)) (s *site, rout
 			(r.Method == spec.GET && !strings.Contains(r.Name, ".link.") && r.Name != "links.show") {
 			continue
 		}
+
 		for param, name := range seeded {
 			r.Pattern = strings.Replace(r.Pattern, "{"+param+"}", name, 1)
 		}
+
 		r.Pattern = strings.NewReplacer("{rollout}", rollouts[r.Name], "{ctx}", runs[r.Name+":ctx"]).Replace(r.Pattern)
 		routes = append(routes, r)
 	}
+
 	return s, routes
 }
 
@@ -130,13 +135,16 @@ func TestDryRunOfEveryWriteChangesNothing(t *testing.T) {
 		default:
 			t.Errorf("%s %s (%s): %d %s", r.Method, r.Pattern, r.Name, a.status, a.body)
 		}
+
 		if now := s.db.Local().Index(); now != before {
 			t.Fatalf("%s %s wrote", r.Method, r.Pattern)
 		}
 	}
+
 	if !bytes.Equal(rows, s.allRows()) {
 		t.Error("the rows are not what they were")
 	}
+
 	if count < 120 || plans < count*4/5 {
 		t.Errorf("%d writes were tried, of which %d answered a plan", count, plans)
 	}
@@ -156,12 +164,14 @@ func (s *site) seedRollouts() map[string]string {
 		{"PUT", inAcme + "/rollouts/" + paused + "/_pause", "", 200, ""},
 		{"PUT", web1 + "/_pause", `{"for": "1h"}`, 200, ""},
 	})
+
 	s.update(func(tx *state.Tx) error {
 		org, _ := lookup.OrganizationByName(tx, "acme")
 		row := *state.List[model.RolloutHostRow](tx, model.ObjectsOf(model.RolloutKey(org.ID, failed)))[0]
 		row.State = model.RolloutFailed
 		return errors.Join(state.Put(tx, &row), putDrift(tx, row.HostID, `{"mode": "0644"}`, `{"mode": "0600"}`))
 	})
+
 	s.play([]exchange{{"PUT", web1 + "/drift/_waive", tried["host.drift.waive"], 200, ""}})
 	return map[string]string{
 		"rollouts.pause":  edit,
@@ -188,20 +198,25 @@ func (s *site) tryWith(r spec.Route, query string) answer {
 	case "distribution":
 		pattern = strings.NewReplacer("{file}", "ks", "{param}", "Language").Replace(pattern)
 	}
+
 	if strings.HasPrefix(pattern, "/users/") {
 		pattern = strings.Replace(pattern, "{name}", "t", 1)
 	}
+
 	if strings.HasPrefix(pattern, "/quotas/") || strings.HasPrefix(pattern, "/suspensions/") {
 		pattern = strings.Replace(pattern, "{name}", "acme", 1)
 	}
+
 	path := strings.Replace(inTable.Replace(pattern), "{org}", "acme", 1) + "?name=other&" + query
 	body, ok := tried[r.Name+" "+r.Level]
 	if !ok {
 		body, ok = tried[r.Name]
 	}
+
 	if !ok {
 		body = described
 	}
+
 	if r.Body.Media == spec.MediaForm {
 		var form bytes.Buffer
 		w := multipart.NewWriter(&form)
@@ -210,11 +225,14 @@ func (s *site) tryWith(r spec.Route, query string) answer {
 		} else if _, err := part.Write([]byte("listen ${port} now;\n")); err != nil {
 			s.t.Fatal(err)
 		}
+
 		if err := w.Close(); err != nil {
 			s.t.Fatal(err)
 		}
+
 		return s.raw(r.Method, path, form.String(), "Content-Type", w.FormDataContentType())
 	}
+
 	return s.raw(r.Method, path, body)
 }
 
@@ -228,11 +246,13 @@ func (s *site) allRows() []byte {
 			out.Write(r.Value)
 			out.WriteByte('\n')
 		}
+
 		return nil
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return out.Bytes()
 }
 
@@ -244,6 +264,7 @@ func (s *site) plan(method, path, body string) model.Plan {
 	if err := json.Unmarshal([]byte(a.body), &p); err != nil || a.status != 200 {
 		s.t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 	}
+
 	return p
 }
 
@@ -256,10 +277,12 @@ func TestDryRunShowsThePlan(t *testing.T) {
 		Level:  "application",
 		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
 	}
+
 	if err := s.admin.Upload(t.Context(), content, "x",
 		[]byte("head\nlisten ${port};\nkey ${tls_key};\nown ${own};\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "own", "value": "s3cret-setting", "schema": {"secret": true}}`, 201, ""},
 	})
@@ -268,10 +291,12 @@ func TestDryRunShowsThePlan(t *testing.T) {
 		len(install.Hosts[0].Changes) != 1 {
 		t.Fatalf("installing: %+v", install)
 	}
+
 	if d := diffs(install); d !=
 		"--- /dev/null\n+++ b/etc/nginx/site.conf\n@@ -0,0 +1,4 @@\n+head\n+listen 80;\n+key ********;\n+own ********;\n" {
 		t.Errorf("installing: %s", d)
 	}
+
 	s.do("POST", web1+"/applications/", `{"application": "web"}`)
 	set := s.plan("PUT", inAcme+"/environments/Dev/settings/?no_delete=true&dry_run=True",
 		`{"newOrUpdatedSettings": [{"key": "port", "value": "8080"}, {"key": "tls_key", "value": "s3cret-two"}]}`)
@@ -279,23 +304,28 @@ func TestDryRunShowsThePlan(t *testing.T) {
 		"+listen 8080;\n key ********;\n own ********;\n"; diffs(set) != want {
 		t.Errorf("a setting: %s", diffs(set))
 	}
+
 	if len(set.Objects) != 1 || set.Objects[0] != (model.PlanObjects{Kind: "setting.created", Count: 2}) {
 		t.Errorf("a setting: %+v", set.Objects)
 	}
+
 	tasks := set.Hosts[0].Changes[0].Tasks
 	if len(tasks) != 2 || tasks[0].Action != "apply" || tasks[1].Action != "restart" ||
 		tasks[1].Resource != "nginx" || set.Hosts[0].Changes[0].OrderNum != 1 {
 		t.Errorf("a setting: %+v", tasks)
 	}
+
 	gone := s.plan("DELETE", web1+"/applications/web?dry_run=true", "")
 	if d := diffs(gone); d != "" || !strings.Contains(gone.Hosts[0].Warning, "the machine cannot be asked") {
 		t.Errorf("uninstalling: %+v", gone)
 	}
+
 	for _, p := range []model.Plan{install, set, gone} {
 		if b, err := json.Marshal(p); err != nil || bytes.Contains(b, []byte("s3cret")) {
 			t.Errorf("a plan shows a secret: %s %v", b, err)
 		}
 	}
+
 	// Hosts that the caller may not read are only counted.
 	s.user("ann", "users", "acme")
 	s.join("ann", "no access", "acme/Dev")
@@ -316,6 +346,7 @@ func diffs(p model.Plan) string {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -338,14 +369,17 @@ func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
 			t.Errorf("%s %s: %d %s", c.method, c.path, a.status, a.body)
 		}
 	}
+
 	s.user("eve", "readonly", "acme")
 	if a := s.raw("PUT", inAcme+"?dry_run=true", `{"description": "d"}`, "Authorization",
 		basicAuth("eve", "eve-password")); a.status != 403 {
 		t.Errorf("who may only read tries a write: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", inAcme+"?dry_run=x", ""); a.status != 200 {
 		t.Errorf("a read does not know the parameter: %d %s", a.status, a.body)
 	}
+
 	// A dry run with a content that is too large for one transaction.
 	big := client.Op{
 		Name:   "files.content.set",
@@ -353,11 +387,13 @@ func TestDryRunRefusesWhatTheWriteWould(t *testing.T) {
 		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
 		Query:  map[string][]string{"dry_run": {"true"}},
 	}
+
 	index := s.db.Local().Index()
 	random := make([]byte, 1<<20)
 	if _, err := rand.Read(random); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.admin.Upload(t.Context(), big, "x", random); err != nil || s.db.Local().Index() != index {
 		t.Errorf("a large content: %v, at %d after %d", err, s.db.Local().Index(), index)
 	}

@@ -32,28 +32,35 @@ func TestEndlessTemplates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if a := s.raw("POST", web1+"/_preview", string(doc)); a.status != 400 || !strings.Contains(a.errors(t), "line ") {
 			t.Errorf("%s, previewed: %d %.300s", name, a.status, a.body)
 		}
+
 		if now := s.db.Local().Index(); now != before {
 			t.Errorf("%s: a preview moved the state", name)
 		}
+
 		if name != "a loop" && name != "a string" && name != "an expression" {
 			continue // the renderer is the same, and rendering up to the limits takes long
 		}
+
 		upload, kind := form("file", template)
 		a := s.raw("POST", content, upload, "Content-Type", kind)
 		if a.status == 400 { // refused when it is stored
 			if !strings.Contains(a.errors(t), "line ") || s.db.Local().Index() != before {
 				t.Errorf("%s, stored: %d %.300s", name, a.status, a.body)
 			}
+
 			continue
 		}
+
 		if a := s.raw("GET", web1+"/applications/web/files/site.conf", ""); a.status < 400 || a.status >= 500 ||
 			!strings.Contains(a.errors(t), "line ") {
 			t.Errorf("%s, rendered for a host: %d %.300s", name, a.status, a.body)
 		}
 	}
+
 	upload, kind := form("file", "fine")
 	s.raw("POST", content, upload, "Content-Type", kind)
 	if a := s.raw("GET", web1+"/applications/web/files/site.conf", ""); a.body != "fine" {

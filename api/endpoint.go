@@ -101,6 +101,7 @@ func (e endpoint) missing(r spec.Route) string {
 	case e.run != nil && e.audit == unaudited && !isRead(r.Method):
 		return "does not say how it gets into the audit log"
 	}
+
 	return ""
 }
 
@@ -113,6 +114,7 @@ func withBody[D, X any, R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, at, doc)
 	}
 }

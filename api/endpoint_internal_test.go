@@ -32,6 +32,7 @@ func TestEndpointsReadTheDeclaredKindOfBody(t *testing.T) {
 		if !r.Built() {
 			continue
 		}
+
 		kind := all[r.Name].body
 		declared := r.Body.Type
 		isJSON := kind != noBody && kind != textBody && kind != streamBody && !kind.isUpload()
@@ -58,6 +59,7 @@ func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
 			declared[p.Name] = true
 		}
 	}
+
 	files, _ := filepath.Glob("*.go")
 	reads := regexp.MustCompile(`(?:\.flag|query\.Get|query\.Has)\("([^"]+)"`)
 	for _, name := range files {
@@ -65,6 +67,7 @@ func TestQueryParametersOfHandlersAreDeclared(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, m := range reads.FindAllSubmatch(source, -1) {
 			if !declared[string(m[1])] && !strings.HasSuffix(name, "_test.go") {
 				t.Errorf("%s reads the parameter %s, which no route declares", name, m[1])
@@ -79,6 +82,7 @@ func UndeclaredSecret(route string, doc []byte) string {
 	if rest == nil || endpoints()[route].secrets != noSecrets {
 		return ""
 	}
+
 	return string(rest[:min(len(rest), 60)])
 }
 
@@ -90,12 +94,14 @@ func afterSecret(doc []byte) []byte {
 		if i < 0 {
 			return nil
 		}
+
 		doc = doc[i+1:]
 		for _, name := range []string{"secret", "password", "token", "secretKey", "jwtToken"} {
 			if len(doc) < len(name)+2 || doc[len(name)] != '"' || doc[len(name)+1] != ':' ||
 				!bytes.EqualFold(doc[:len(name)], []byte(name)) {
 				continue
 			}
+
 			value := doc[len(name)+2:]
 			if !bytes.HasPrefix(value, []byte("false")) && !bytes.HasPrefix(value, []byte("null")) &&
 				!bytes.HasPrefix(value, []byte(`""`)) {
@@ -133,16 +139,19 @@ func TestPlatformsCannotBeAskedWithoutARequest(t *testing.T) {
 		Platforms: struct{ Platforms }{},
 		Consoles:  struct{ Consoles }{},
 	})
+
 	for _, service := range []any{cfg.Machines, cfg.Platforms, cfg.Consoles} {
 		for method, call := range reflect.ValueOf(service).Methods() {
 			var args []reflect.Value
 			for kind := range call.Type().Ins() {
 				args = append(args, reflect.Zero(kind))
 			}
+
 			// The leader has the output.
 			if len(args) == 0 || args[0].Type() != reflect.TypeFor[context.Context]() || method.Name == "Output" {
 				continue
 			}
+
 			args[0] = reflect.ValueOf(t.Context())
 			results := call.Call(args)
 			if err, _ := results[len(results)-1].Interface().(error); !errors.Is(err, errNotAdmitted) {

@@ -37,11 +37,14 @@ func endpoints() map[string]endpoint {
 	} {
 		maps.Copy(all, some)
 	}
+
 	warnOfUnappliedTypes(all)
+
 	// A rename is an update with another name; their paths differ only in the final slash.
 	for _, t := range model.Types() {
 		all[t.Route+".rename"] = all[t.Route+".update"]
 	}
+
 	allowInSites(all)
 	return all
 }
@@ -55,9 +58,11 @@ func (c *call) show(role auth.Role) lookup.Show {
 		Key:        "",
 		Clear:      &c.showsSecret,
 	}
+
 	if !role.May(auth.ReadSecret) {
 		s.NoSecret = true
 	}
+
 	return s
 }
 
@@ -74,6 +79,7 @@ func notNil(texts []string) []string {
 	if texts == nil {
 		return []string{}
 	}
+
 	return texts
 }
 
@@ -91,6 +97,7 @@ func organizationEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return document.Organization(tx, row, c.show(auth.Admin)), nil
 			}),
 		},
@@ -109,15 +116,18 @@ func organizationEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			// Who may choose a name can find out which names are taken.
 			if doc.Name != nil && *doc.Name != at.org.Name && !c.caller.admin() {
 				return nil, model.Errorf(model.Forbidden,
 					"name: only an administrator of the site gives an organization another name")
 			}
+
 			row, err := orchestrate.UpdateOrganization(tx, at.org.ID, c.body)
 			if err != nil {
 				return nil, err
 			}
+
 			return c.organization(tx, row), nil
 		}),
 		"organizations.delete": {
@@ -146,6 +156,7 @@ func organizationEndpoints() map[string]endpoint {
 					return nil, err
 				}
 			}
+
 			return orchestrate.RotateSealKey(tx, at.org.ID)
 		}),
 	}
@@ -166,12 +177,14 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 			Settings:     []model.Setting{},
 		}
 	}
+
 	g := c.caller.grantsOf(r, row.ID)
 	role := g.role("", "")
 	doc := document.Organization(r, row, c.show(role))
 	if c.show(role).Obfuscate {
 		doc.Access = nil
 	}
+
 	c.showsSecret = c.showsSecret || (role.May(auth.Manage) && doc.Access != nil)
 	if !role.May(auth.Manage) {
 		doc.Access = nil
@@ -181,13 +194,16 @@ func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Or
 				visible = append(visible, e.Name)
 			}
 		}
+
 		doc.Environments = notNil(visible)
 	}
+
 	if !role.May(auth.Read) {
 		doc.Settings = []model.Setting{}
 		doc.Description = ""
 		doc.DriftRule = model.DriftRule{}
 	}
+
 	return doc
 }
 
@@ -202,6 +218,7 @@ func listOrganizations(c *call, r state.Reader, _ scope) (any, error) {
 			}
 		}
 	}
+
 	c.showsSecret = len(c.secretsOf) > 0
 	return list(docs), nil
 }
@@ -219,6 +236,7 @@ func environmentEndpoints() map[string]endpoint {
 		copying: auth.ReadSecret,
 		clone:   orchestrate.CloneEnvironment,
 	}.endpoints()
+
 	remove := all["environments.delete"]
 	clone := all["environments.clone"]
 	remove.hostNeed = auth.Operate
@@ -241,12 +259,15 @@ func environmentDoc(c *call, r state.Reader, at scope, row *model.EnvironmentRow
 				visible = append(visible, h.Name)
 			}
 		}
+
 		doc.Hosts = notNil(visible)
 	}
+
 	if !role.May(auth.Read) {
 		doc.Settings = []model.Setting{}
 		doc.Description = ""
 		doc.DriftRule = model.DriftRule{}
 	}
+
 	return doc
 }

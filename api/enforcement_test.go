@@ -13,6 +13,7 @@ func TestDriftModesAreInheritedValidatedAndKept(t *testing.T) {
 			`packages/nginx","drift":"` + mode + `","driftAttempts":3,"driftWait":5,"from":"` + from,
 		}
 	}
+
 	w.play([]exchange{
 		{"PUT", inAcme, `{"driftAttempts": 3}`, 200, ""}, effective("report", "default"),
 		{"PUT", inAcme, `{"drift": "enforce"}`, 200, `"drift":"enforce"`}, effective("enforce", "organization"),

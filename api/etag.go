@@ -27,6 +27,7 @@ func tags(h http.Header, name string) []string {
 	for i, tag := range list {
 		list[i] = strings.Replace(strings.Replace(tag, `-gzip"`, `"`, 1), `-zstd"`, `"`, 1)
 	}
+
 	return list
 }
 
@@ -35,6 +36,7 @@ func (c *call) withNotModified(response reply) reply {
 	if c.hasCurrent(response) {
 		return reply{status: http.StatusNotModified, tag: response.tag}
 	}
+
 	return response
 }
 
@@ -45,6 +47,7 @@ func (c *call) hasCurrent(response reply) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -57,20 +60,24 @@ func (c *call) checkConditions(tx *state.Tx) error {
 	if c.isRead() { // a GET that writes compares with its own response
 		unwanted = nil
 	}
+
 	if len(want)+len(unwanted) == 0 {
 		return nil
 	}
+
 	route, params, _, ok := c.srv.matcher.Match(http.MethodGet, c.segs)
 	end := c.srv.endpoints[route.Name]
 	if !ok || end.read == nil {
 		return model.Errorf(model.Invalid,
 			"this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
 	}
+
 	text := "it has changed since you read it"
 	queries := []url.Values{nil, {"obfuscate": {"true"}}}
 	if route.HasQuery("contents") {
 		queries = append(queries, url.Values{"contents": {"true"}}, url.Values{"contents": {"true"}, "obfuscate": {"true"}})
 	}
+
 	for _, query := range queries {
 		result := *c
 		result.route = route
@@ -82,35 +89,43 @@ func (c *call) checkConditions(tx *state.Tx) error {
 		if err != nil {
 			return err
 		}
+
 		value, err := end.read(&result, tx, at)
 		if len(want) == 0 && model.CodeOf(err) == model.NotFound {
 			return nil
 		}
+
 		if err != nil {
 			return err
 		}
+
 		response, err := result.encode(value)
 		if err != nil {
 			return err
 		}
+
 		now := tagOf(tx.Epoch(), response)
 		if slices.ContainsFunc(unwanted, func(tag string) bool {
 			return tag == "*" || strings.TrimPrefix(tag, "W/") == now
 		}) {
 			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
 		}
+
 		epoch, _, _ := strings.Cut(now, "-")
 		for _, tag := range want {
 			if tag == "*" || tag == now {
 				return nil
 			}
+
 			if of, _, ok := strings.Cut(strings.TrimPrefix(tag, "W/"), "-"); ok && of != epoch {
 				text = "that version is of another epoch, before the cluster was restored or recovered"
 			}
 		}
 	}
+
 	if len(want) == 0 {
 		return nil
 	}
+
 	return model.Errorf(model.Changed, "If-Match: %s: read it again, and decide again", text)
 }

@@ -40,6 +40,7 @@ func (c eventCursor) String() string {
 	if c.seen == allEvents {
 		return fmt.Sprintf("%d-%d", c.epoch, c.index)
 	}
+
 	return fmt.Sprintf("%d-%d-%d", c.epoch, c.index, c.seen)
 }
 
@@ -51,6 +52,7 @@ func parseEventCursor(text string) (eventCursor, error) {
 	case len(n) == 3 && n[0] > 0 && n[2] <= allEvents:
 		return eventCursor{n[0], n[1], n[2]}, nil
 	}
+
 	return eventCursor{}, model.Errorf(model.Invalid,
 		"after: give the cursor of an event or of a response, like 1700000000000-42-1, or now, not %q", text)
 }
@@ -90,11 +92,13 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 			return nil, model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", maxEvents, text)
 		}
 	}
+
 	stream := c.wantsStream()
 	after := c.query.Get("after")
 	if last := c.req.Header.Get("Last-Event-ID"); stream && last != "" {
 		after = last
 	}
+
 	f.at = eventCursor{view.Epoch(), state.EventsStart(view).Index, allEvents}
 	switch {
 	case after == "now" || (after == "" && stream):
@@ -104,6 +108,7 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 		if f.at, err = parseEventCursor(after); err != nil {
 			return nil, err
 		}
+
 		if f.at.epoch == view.Epoch() && f.at.index > view.Index() { // the cursor comes from a node that is ahead
 			if view, err = view.Await(c.req.Context(), f.at.index); err != nil {
 				return nil, &model.Error{
@@ -114,9 +119,11 @@ func listEvents(c *call, view *state.View, _ scope) (any, error) {
 			}
 		}
 	}
+
 	if stream {
 		return f.stream(view)
 	}
+
 	return f.list(view)
 }
 
@@ -134,19 +141,23 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	if err := f.c.caller.checkStillValid(watched); err != nil {
 		return nil, err
 	}
+
 	at, err := f.c.scope(watched)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := at.checkMayReadEvents(); err != nil {
 		return nil, err
 	}
+
 	f.c.setStateHeaders(view.Epoch(), view.Index())
 	if f.at.epoch != view.Epoch() {
 		return nil, f.cursorGone(view,
 			fmt.Sprintf("the cursor belongs to epoch %d, but the cluster was restored or recovered and is in epoch %d",
 				f.at.epoch, view.Epoch()))
 	}
+
 	var match func(*state.Event) bool
 	if at.org != nil {
 		match = func(e *state.Event) bool { return e.Org == at.org.ID }
@@ -154,20 +165,24 @@ func (f *eventReader) read(view *state.View, ws *state.WatchSet) ([]spec.Event, 
 	} else {
 		ws.AddEvents(view)
 	}
+
 	after := state.Version{Index: f.at.index, Pos: allEvents}
 	skip := 0
 	if f.at.seen != allEvents {
 		after.Index = max(f.at.index, 1) - 1
 		skip = int(f.at.seen)
 	}
+
 	most := f.most + min(skip, maxEvents*16)
 	found, _, err := state.Events(view, after, most, match)
 	if model.CodeOf(err) == model.Gone {
 		return nil, f.cursorGone(view, "events after "+f.at.String()+" are no longer kept")
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return f.number(view, found, uint64(skip), len(found) < most), nil
 }
 
@@ -181,10 +196,12 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 			here.index = e.Version.Index
 			here.seen = 0
 		}
+
 		here.seen++
 		if here.index == f.at.index && here.seen <= skip {
 			continue
 		}
+
 		docs = append(docs, spec.Event{
 			Cursor:       here.String(),
 			Time:         model.FormatTime(e.Time),
@@ -197,12 +214,14 @@ func (f *eventReader) number(view *state.View, found []state.Event, skip uint64,
 			EventNote:    model.ParseEventNote(e.Note),
 		})
 	}
+
 	switch {
 	case all:
 		f.at = eventCursor{f.at.epoch, max(view.Index(), f.at.index), allEvents}
 	case here.index > 0:
 		f.at = here
 	}
+
 	return docs
 }
 
@@ -219,6 +238,7 @@ func waitingOf(r state.Reader, e *state.Event) string {
 			return agents.HostWaits(r, e.Object)
 		}
 	}
+
 	return ""
 }
 
@@ -227,6 +247,7 @@ func orgName(r state.Reader, id string) string {
 	if o, err := lookup.OrganizationByID(r, id); err == nil {
 		return o.Name
 	}
+
 	return id
 }
 
@@ -235,15 +256,18 @@ func (s scope) checkMayReadEvents() error {
 	if s.org == nil || s.role.May(auth.Manage) {
 		return nil
 	}
+
 	if !s.role.May(auth.Read) {
 		return forbidden()
 	}
+
 	for _, groups := range s.grants.groups {
 		if slices.Contains(groups, model.GroupNoAccess) {
 			return model.Errorf(model.Forbidden, "some of this organization is hidden from you, and its events concern all "+
 				"of it: ask an administrator of the organization")
 		}
 	}
+
 	return nil
 }
 
@@ -257,13 +281,16 @@ func (f *eventReader) list(view *state.View) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if len(docs) > 0 || ctx.Err() != nil {
 			return spec.EventList{Count: len(docs), Items: docs, Cursor: f.at.String()}, nil
 		}
+
 		_ = ws.Wait(ctx) // after a timeout, the events are read once more
 		if err := f.c.req.Context().Err(); err != nil {
 			return nil, err
 		}
+
 		view = f.now()
 	}
 }
@@ -277,11 +304,14 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, stop := context.WithCancel(c.conn)
 	defer stop()
+
 	if c.srv.cfg.Stop != nil {
 		defer context.AfterFunc(c.srv.cfg.Stop, stop)()
 	}
+
 	c.req = c.req.WithContext(ctx)
 	c.header.Set("Content-Type", "text/event-stream")
 	c.header.Set("X-Accel-Buffering", "no") // tells proxies not to buffer events
@@ -293,6 +323,7 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 		if ctx.Err() != nil {
 			break
 		}
+
 		ws = state.NewWatchSet()
 		if docs, err = f.read(f.now(), ws); err != nil {
 			data, _ := json.Marshal(problem(err, c.id)) // strings and numbers
@@ -301,6 +332,7 @@ func (f *eventReader) stream(view *state.View) (any, error) {
 			break
 		}
 	}
+
 	return reply{sent: true}, nil
 }
 
@@ -313,11 +345,14 @@ func (f *eventReader) send(docs []spec.Event) error {
 		if err != nil {
 			return fmt.Errorf("write an event: %w", err)
 		}
+
 		fmt.Fprintf(&b, "id: %s\nevent: %s\ndata: %s\n\n", e.Cursor, e.Kind, data)
 	}
+
 	fmt.Fprintf(&b, "id: %s\n: so far\n\n", f.at)
 	if _, err := f.c.writer.Write([]byte(b.String())); err != nil {
 		return err
 	}
+
 	return http.NewResponseController(f.c.writer).Flush()
 }

@@ -24,6 +24,7 @@ func (a answer) events(t *testing.T) spec.EventList {
 		l.Count != len(l.Items) || l.Cursor == "" {
 		t.Fatalf("%d %s: %v", a.status, a.body, err)
 	}
+
 	return l
 }
 
@@ -34,6 +35,7 @@ func kinds(l []spec.Event) string {
 	for _, e := range l {
 		out = append(out, e.Kind)
 	}
+
 	return strings.Join(out, " ")
 }
 
@@ -45,6 +47,7 @@ func TestEventPages(t *testing.T) {
 		whole.Items[0].Organization != "acme" || whole.Items[0].Actor != "admin" {
 		t.Fatalf("%+v", whole)
 	}
+
 	for _, limit := range []int{1, 2, 3} {
 		var got []spec.Event
 		after := ""
@@ -55,14 +58,17 @@ func TestEventPages(t *testing.T) {
 			if l.Count == 0 {
 				break
 			}
+
 			if l.Count > limit {
 				t.Fatalf("%d events, though %d were asked for", l.Count, limit)
 			}
 		}
+
 		if fmt.Sprint(got) != fmt.Sprint(whole.Items) {
 			t.Errorf("in pieces of %d: %v, want %v", limit, got, whole.Items)
 		}
 	}
+
 	// Each event's cursor returns the events after it.
 	for i, e := range whole.Items {
 		rest := s.do("GET", acmeEvents+"?after="+e.Cursor, "").events(t)
@@ -70,6 +76,7 @@ func TestEventPages(t *testing.T) {
 			t.Errorf("after %s: %v", e.Cursor, rest.Items)
 		}
 	}
+
 	// So does the cursor of a response.
 	a := s.do("GET", settings, "")
 	s.do("POST", settings, `{"key": "new", "value": 1}`)
@@ -88,6 +95,7 @@ func TestEventsWait(t *testing.T) {
 	if l := s.soon(got).events(t); kinds(l.Items) != "setting.created" {
 		t.Errorf("%+v", l)
 	}
+
 	end := s.do("GET", acmeEvents+"?wait=10ms&after=now", "").events(t)
 	if end.Count != 0 || end.Items == nil {
 		t.Errorf("at the end of a wait: %+v", end)
@@ -112,14 +120,17 @@ func TestEventsAreIsolated(t *testing.T) {
 					return err
 				}
 			}
+
 			if name == "rival" {
 				rival = o.ID
 			} else {
 				acme = o.ID
 			}
 		}
+
 		return nil
 	})
+
 	l := s.do("GET", "/organizations/rival/events", "", eve...).events(t)
 	last := l.Items[len(l.Items)-3:]
 	for i, e := range last {
@@ -127,21 +138,25 @@ func TestEventsAreIsolated(t *testing.T) {
 			t.Errorf("event %d is %+v", i, e)
 		}
 	}
+
 	for _, e := range l.Items {
 		if e.Organization != "rival" || strings.Contains(fmt.Sprint(e), acme) {
 			t.Errorf("eve sees %+v", e)
 		}
 	}
+
 	for path, status := range map[string]int{"/events": 403, acmeEvents: 404, "/organizations/nope/events": 404} {
 		if a := s.raw("GET", path, "", eve...); a.status != status {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	all := s.do("GET", "/events?limit=1000", "").events(t)
 	if got := kinds(all.Items); !strings.Contains(got, "user.created") ||
 		!strings.Contains(s.do("GET", "/events?limit=1000", "").body, `"rival"`) || rival == "" {
 		t.Errorf("an administrator sees %s", got)
 	}
+
 	// A user who may not see the whole organization does not see its events.
 	s.user("ben", "readonly", "acme")
 	ben := []string{"Authorization", basicAuth("ben", "ben-password")}
@@ -150,6 +165,7 @@ func TestEventsAreIsolated(t *testing.T) {
 	if a := s.raw("GET", acmeEvents, "", ben...); a.status != 403 {
 		t.Errorf("with an environment hidden: %d %s", a.status, a.body)
 	}
+
 	s.user("guest", "users", "acme/Dev")
 	if a := s.raw("GET", acmeEvents, "", "Authorization", basicAuth("guest", "guest-password")); a.status != 403 {
 		t.Errorf("a user of one environment: %d %s", a.status, a.body)
@@ -180,6 +196,7 @@ func TestExpiredEventCursors(t *testing.T) {
 		if after == "1-0" && a.status == 200 {
 			continue // the ring goes back to the beginning
 		}
+
 		if a.status != want.status || !strings.Contains(a.errors(t), want.text) {
 			t.Errorf("after %s: %d %s", after, a.status, a.body)
 		}
@@ -195,38 +212,47 @@ func (s *site) sse(
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	req.Header.Set("Accept", "text/event-stream")
 	req.SetBasicAuth("admin", adminPassword)
 	if from != "" {
 		req.Header.Set("Last-Event-ID", from)
 	}
+
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	if resp.StatusCode != 200 || resp.Header.Get("Content-Type") != "text/event-stream" {
 		s.t.Fatalf("%s %v", resp.Status, resp.Header)
 	}
+
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		if id, ok := strings.CutPrefix(lines.Text(), "id: "); ok {
 			last = id
 		}
+
 		if data, ok := strings.CutPrefix(lines.Text(), "data: "); ok {
 			var e spec.Event
 			if err := json.Unmarshal([]byte(data), &e); err != nil {
 				s.t.Fatalf("%s: %v", data, err)
 			}
+
 			got = append(got, e)
 		}
+
 		if lines.Text() == "" && stop(got) {
 			break
 		}
 	}
+
 	return got, last
 }
 
@@ -235,6 +261,7 @@ func TestEventStream(t *testing.T) {
 	s := newSite(t).seed()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	first := true
 	got, last := s.sse(ctx, acmeEvents, "", func(got []spec.Event) bool {
 		if first { // the stream has started
@@ -243,16 +270,20 @@ func TestEventStream(t *testing.T) {
 			s.do("POST", settings, `{"key": "a", "value": 1}`)
 			s.do("PUT", settings+"a", `{"value": 2}`)
 		}
+
 		return len(got) >= 2
 	})
+
 	if kinds(got) != "setting.created setting.updated" {
 		t.Errorf("%+v", got)
 	}
+
 	s.do("DELETE", settings+"a", "")
 	got, _ = s.sse(ctx, acmeEvents, last, func(got []spec.Event) bool { return len(got) > 0 })
 	if kinds(got) != "setting.deleted" {
 		t.Errorf("resumed after %s: %+v", last, got)
 	}
+
 	if a := s.raw("GET", acmeEvents, "", "Accept", "text/event-stream", "Last-Event-ID", "9-9"); a.status != 410 {
 		t.Errorf("resumed in another epoch: %d %s", a.status, a.body)
 	}
@@ -265,28 +296,34 @@ func TestEventStreamEnds(t *testing.T) {
 	s := newSite(t, func(c *api.Config) { c.Stop = stop }).seed()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	var key model.ApplicationKey
 	s.call(s.admin, client.Op{
 		Name:   "applicationkeys.create",
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "ci", "method": "TOKEN", "group": "readonly"},
 	}, &key)
+
 	once := false
 	never := func([]spec.Event) bool {
 		if !once {
 			once = true
 			s.do("DELETE", "/organizations/acme/applicationkeys/ci", "")
 		}
+
 		return false
 	}
+
 	if got, _ := s.sse(ctx, acmeEvents, "", never, "Authorization", "", spec.HeaderAppKey, key.Token); ctx.Err() != nil ||
 		(kinds(got) != "" && strings.Contains(kinds(got), "applicationkey.deleted")) {
 		t.Errorf("after the key was revoked: %v, %v", got, ctx.Err())
 	}
+
 	s.sse(ctx, acmeEvents, "", func([]spec.Event) bool {
 		end()
 		return false
 	})
+
 	if ctx.Err() != nil {
 		t.Error("the stream did not end with the server")
 	}

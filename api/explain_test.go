@@ -26,11 +26,13 @@ func TestExplain(t *testing.T) {
 		{"POST", inAcme + "/settings/", `{"key": "port2", "value": [1], "schema": {"type": "string"}}`,
 			400, "it is a list, and a string is required"},
 	})
+
 	s.user("eve", "readonly", "acme")
 	a := s.raw("GET", ctx+"tls_key/explain", "", "Authorization", basicAuth("eve", "eve-password"))
 	if a.status != 200 || strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, "********") {
 		t.Errorf("who may see no secret: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", ctx+"tls_key/explain", ""); !strings.Contains(a.body, "s3cret-default") {
 		t.Errorf("who may: %d %s", a.status, a.body)
 	}
@@ -50,6 +52,7 @@ func TestExplanationsListOnlyWhatTheCallerMaySee(t *testing.T) {
 		{"GET", web1 + "/explanations/", "", 200, "s3cret"},
 		{"GET", web1 + "/applications/web/explanations/", "", 200, `"key":"port","value":"80"`},
 	})
+
 	for user, hidden := range map[string]string{"eve": "vault", "ben": "outer"} {
 		for _, path := range []string{"/explanations/", "/applications/web/explanations/"} {
 			a := s.raw("GET", web1+path, "", "Authorization", basicAuth(user, user+"-password"))

@@ -29,6 +29,7 @@ func (f *faultyStore) View(ctx context.Context) (*state.View, error) {
 	if fail := f.view.Load(); fail != nil {
 		return nil, (*fail)(ctx)
 	}
+
 	return f.Store.View(ctx)
 }
 
@@ -36,6 +37,7 @@ func (f *faultyStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 	if fail := f.update.Load(); fail != nil {
 		return (*fail)(ctx)
 	}
+
 	return f.Store.Update(ctx, fn)
 }
 
@@ -43,6 +45,7 @@ func (f *faultyStore) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) err
 	if fail := f.update.Load(); fail != nil {
 		return 0, (*fail)(ctx)
 	}
+
 	return f.Store.UpdateIndex(ctx, fn)
 }
 
@@ -53,6 +56,7 @@ func faultySite(t *testing.T) (*site, *faultyStore) {
 		c.Store = f
 		c.Timeout = time.Second
 	})
+
 	s.remembered()
 	return s, f
 }
@@ -64,6 +68,7 @@ func TestClusterErrors(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
+
 	panics := func(context.Context) error { panic("a secret in a panic") }
 	broken := func(context.Context) error { return errors.New("disk at /secret/path") }
 	lost := func(context.Context) error { return model.Errorf(model.Unknown, "the leader was lost") }
@@ -85,20 +90,25 @@ func TestClusterErrors(t *testing.T) {
 		if c.view != nil {
 			f.view.Store(&c.view)
 		}
+
 		if c.update != nil {
 			f.update.Store(&c.update)
 		}
+
 		a := s.raw(c.method, "/organizations/", `{"name": "x"}`)
 		if a.status != c.status || !strings.Contains(a.errors(t), c.want) || strings.Contains(a.body, "secret") {
 			t.Errorf("%s: %d %s", c.name, a.status, a.body)
 		}
+
 		if (a.header.Get("Retry-After") != "") != (c.status == 503) {
 			t.Errorf("%s: Retry-After %q", c.name, a.header.Get("Retry-After"))
 		}
+
 		if id := a.header.Get(spec.HeaderRequestID); c.status == 500 && !strings.Contains(s.log.String(), id) {
 			t.Errorf("%s: the log does not name request %s", c.name, id)
 		}
 	}
+
 	f.view.Store(&hang)
 	f.update.Store(nil)
 	if a := s.raw("GET", "/organizations/?consistency=stale", ""); a.status != 200 ||
@@ -117,6 +127,7 @@ func TestRemovedSenderDoesNotWrite(t *testing.T) {
 		Params: map[string]string{"org": "acme", "env": "Dev"},
 		Body:   map[string]any{"description": "by ben"},
 	}
+
 	s.call(ben, op, nil)
 	var once atomic.Bool
 	s.db.BeforeCommit(func(c *state.Commit) {
@@ -127,10 +138,12 @@ func TestRemovedSenderDoesNotWrite(t *testing.T) {
 			}
 		}
 	})
+
 	op.Body = map[string]any{"description": "too late"}
 	if err := ben.Call(t.Context(), op, nil); model.CodeOf(err) != model.Unauthenticated {
 		t.Errorf("the removed user wrote: %v", err)
 	}
+
 	var e model.Environment
 	s.call(s.admin, client.Op{Name: "environments.show", Params: op.Params}, &e)
 	if e.Description != "by ben" {
@@ -151,6 +164,7 @@ func TestAnswerIsOfTheCommittedAttempt(t *testing.T) {
 			}
 		}
 	})
+
 	var answered, kept model.Environment
 	s.call(s.admin, client.Op{Name: "environments.update", Params: env, Body: map[string]any{"description": "second"}},
 		&answered)
@@ -174,22 +188,27 @@ func TestBulkWritesOfOtherKeysDoNotConflict(t *testing.T) {
 			Query:  map[string][]string{"no_delete": {"true"}},
 			Body:   map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": key, "value": 1}}},
 		}
+
 		s.call(c, op, nil)
 	}
+
 	write(ben, "mine") // caches his password
 	s.db.BeforeCommit(func(c *state.Commit) {
 		if c.Actor != "ben" {
 			return
 		}
+
 		tries++
 		if tries == 1 {
 			write(s.admin, "other")
 		}
 	})
+
 	write(ben, "mine")
 	if tries != 1 {
 		t.Errorf("it was tried %d times", tries)
 	}
+
 	if a := s.raw("GET", "/organizations/acme/environments/Dev/settings/other", ""); a.status != 200 {
 		t.Errorf("the other write: %d %s", a.status, a.body)
 	}
@@ -211,34 +230,44 @@ func TestHealth(t *testing.T) {
 			if !ready.Load() {
 				return errors.New("no leader for 5s")
 			}
+
 			return nil
 		}
+
 		c.Votes = func(context.Context) error { return errors.New("no vote") }
 	})
+
 	root := strings.TrimSuffix(s.url, "/api")
 	get := func(path string) int {
 		resp, err := http.Get(root + path)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := resp.Body.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		return resp.StatusCode
 	}
+
 	if got := get("/livez"); got != 200 {
 		t.Errorf("livez: %d", got)
 	}
+
 	if got := get("/readyz"); got != 503 {
 		t.Errorf("readyz without a leader: %d", got)
 	}
+
 	ready.Store(true)
 	if got := get("/readyz"); got != 200 {
 		t.Errorf("readyz: %d", got)
 	}
+
 	if got := get("/readyz?voter"); got != 503 {
 		t.Errorf("readyz?voter without a vote: %d", got)
 	}
+
 	if got := get("/leaderz"); got != 503 {
 		t.Errorf("leaderz where nothing leads: %d", got)
 	}
@@ -332,6 +361,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 			t.Errorf("%s by an organization's administrator: %v", op.Name, err)
 		}
 	}
+
 	var status spec.ClusterStatus
 	s.call(s.admin, client.Op{Name: "cluster.show"}, &status)
 	s.call(s.admin, client.Op{Name: "cluster.token", Body: map[string]any{"expires": "5m"}}, nil)
@@ -340,6 +370,7 @@ func TestClusterIsForAdministrators(t *testing.T) {
 		nil); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a token with -1 uses: %v", err)
 	}
+
 	s.call(s.admin, client.Op{Name: "cluster.tokens.list"}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.tokens.delete", Params: map[string]string{"id": "abc"}}, nil)
 	s.call(s.admin, client.Op{Name: "cluster.transfer", Body: map[string]any{"to": "n2"}}, nil)
@@ -366,11 +397,13 @@ func TestSlowClientIsLimited(t *testing.T) {
 	if h.ReadHeaderTimeout == 0 || h.ReadTimeout == 0 || h.WriteTimeout == 0 || h.MaxHeaderBytes == 0 {
 		t.Fatalf("a limit is missing: %+v", h)
 	}
+
 	h.ReadHeaderTimeout = 50 * time.Millisecond
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	go func() { _ = h.Serve(l) }()
 	t.Cleanup(func() { _ = h.Close() })
 	conn, err := net.Dial("tcp", l.Addr().String())
@@ -378,12 +411,15 @@ func TestSlowClientIsLimited(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // a test's
+
 	if _, err := conn.Write([]byte("GET / HTTP/1.1\r\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := conn.SetReadDeadline(time.Now().Add(60 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	b := make([]byte, 4096)
 	for {
 		if _, err := conn.Read(b); err != nil {
@@ -391,6 +427,7 @@ func TestSlowClientIsLimited(t *testing.T) {
 			if errors.As(err, &late) && late.Timeout() {
 				t.Error("the connection is still open")
 			}
+
 			return
 		}
 	}

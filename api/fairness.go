@@ -88,9 +88,11 @@ func (c *call) begin() error {
 	if c.route.Public {
 		return c.take(c.srv.shares.requests, c.party(), "requests from this address")
 	}
+
 	if c.isRead() && (c.wait > 0 || c.wantsStream() || c.endpoint.webSocket) {
 		return c.take(c.srv.shares.watches, c.caller.party(), "requests with these credentials that wait for changes")
 	}
+
 	return c.take(c.srv.shares.requests, c.caller.party(), "requests with these credentials")
 }
 
@@ -101,6 +103,7 @@ func (c *call) take(of turns, party, what string) error {
 	if err == nil {
 		c.turns = append(c.turns, release)
 	}
+
 	return err
 }
 
@@ -115,6 +118,7 @@ func acquire(ctx context.Context, of turns, party, what string) (release func(),
 	if errors.Is(err, limits.ErrBusy) || errors.Is(err, context.DeadlineExceeded) {
 		return nil, tooMany(of.limit, what)
 	}
+
 	return release, err
 }
 
@@ -138,11 +142,13 @@ func (c *call) chargeAccount() error {
 	if c.rated || c.caller.user == nil || c.caller.admin() {
 		return nil
 	}
+
 	wait := c.srv.shares.accounts.Take(fmt.Sprint(c.caller.user.ID, c.route.Name, c.caller.session != nil), 1)
 	c.rated = wait == 0
 	if c.rated {
 		return nil
 	}
+
 	e := model.Errorf(model.Unavailable,
 		"this account has sent this request too often; nothing was done: try again after the time in Retry-After")
 	e.RetryAfter = wait
@@ -161,6 +167,7 @@ func (c *call) party() string {
 	if c.charged != "" {
 		return c.charged
 	}
+
 	return c.sender()
 }
 
@@ -169,6 +176,7 @@ func (c *call) sender() string {
 	if c.caller.user != nil || c.caller.key != nil {
 		return c.caller.party()
 	}
+
 	return limits.Network(c.address)
 }
 
@@ -181,6 +189,7 @@ func (c *call) delayError() {
 	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
 		return
 	}
+
 	c.body = nil
 	c.tree = nil
 	c.fetched = nil
@@ -196,6 +205,7 @@ func (c *call) holdContent() error {
 	if c.content {
 		return nil
 	}
+
 	err := c.take(c.srv.shares.transfers, c.party(), "uploads and downloads of this organization or caller")
 	c.content = err == nil
 	return err
@@ -208,10 +218,12 @@ func (c *call) holdBytes(n int) error {
 	if c.charged == "" { // addresses are plentiful, so all that is outside of organizations has the share of one
 		path = []string{"", c.party()}
 	}
+
 	bytes := c.srv.shares.bytes
 	if !bytes.Take(n, path...) {
 		return tooMany("requestBytes", "large requests and responses of this organization or caller")
 	}
+
 	c.turns = append(c.turns, func() { bytes.Add(-n, path...) })
 	return nil
 }
@@ -222,13 +234,16 @@ func (c *call) holdResponse(size int) error {
 	if size <= smallContent {
 		return nil
 	}
+
 	err := c.holdBytes(size)
 	if err == nil && size > largeAnswer {
 		err = c.holdContent()
 	}
+
 	if c.committed {
 		return nil
 	}
+
 	return err
 }
 
@@ -244,6 +259,7 @@ func (c *call) admitWithin(ctx context.Context, orgID string) (err error) {
 			"requests of this organization that render templates or read many objects")
 		c.computed = time.Now()
 	}
+
 	return err
 }
 
@@ -255,14 +271,17 @@ const shortComputation = 50 * time.Millisecond
 func (c *call) endComputation() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.computing == nil {
 		return
 	}
+
 	if elapsed := time.Since(c.computed); elapsed > shortComputation {
 		time.AfterFunc(elapsed, c.computing)
 	} else {
 		c.computing()
 	}
+
 	c.computing = nil
 }
 
@@ -272,6 +291,7 @@ func (c *call) endTurns() {
 	for _, release := range c.turns {
 		release()
 	}
+
 	c.turns = nil
 }
 
@@ -280,5 +300,6 @@ func (c caller) party() string {
 	if c.user != nil {
 		return c.user.ID
 	}
+
 	return c.key.ID
 }

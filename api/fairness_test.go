@@ -32,6 +32,7 @@ func (s *site) limited(change func(l *limits.Limits)) *site {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	server := httptest.NewServer(a.Handler())
 	s.t.Cleanup(server.Close)
 	other := *s
@@ -76,10 +77,12 @@ func TestExpensiveRequestsNeedATurn(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"key": "port", "value": "81"},
 	}, nil)
+
 	full := s.limited(func(l *limits.Limits) {
 		l.Renderings = 0
 		l.RequestsWaiting = 0
 	})
+
 	for name, c := range map[string]struct{ method, path, body string }{
 		"a preview":                   {"POST", webHost + "/_preview", `{"template": "x"}`},
 		"a rendered file":             {"GET", webHost + "/applications/web/files/site.conf", ""},
@@ -96,11 +99,13 @@ func TestExpensiveRequestsNeedATurn(t *testing.T) {
 	} {
 		busy(t, name, full.raw(c.method, c.path, c.body))
 	}
+
 	for _, path := range []string{"/organizations/", webHost, "/organizations/acme/settings/"} {
 		if a := full.raw("GET", path, ""); a.status != http.StatusOK {
 			t.Errorf("GET %s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	if a := full.raw("PUT", "/organizations/acme", `{"description": "x"}`); a.status != http.StatusOK {
 		t.Errorf("a change that renders nothing: %d %s", a.status, a.body)
 	}
@@ -117,11 +122,13 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "slow", "serverName": "example.org"},
 	}, nil)
+
 	few := s.limited(func(l *limits.Limits) {
 		l.Requests = 20
 		l.Watches = 1
 		l.WebhookRuns = 2
 	})
+
 	held := func(method, path string, headers ...string) {
 		t.Helper()
 		ctx, cancel := context.WithCancel(t.Context())
@@ -130,10 +137,12 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		req.SetBasicAuth("admin", adminPassword)
 		for i := 0; i < len(headers); i += 2 {
 			req.Header.Set(headers[i], headers[i+1])
 		}
+
 		done := make(chan struct{})
 		t.Cleanup(func() { <-done })
 		t.Cleanup(cancel)
@@ -147,6 +156,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 			}
 		}()
 	}
+
 	until := func(name string, ask func() answer) {
 		t.Helper()
 		var a answer
@@ -154,8 +164,10 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 			a = ask()
 			return a.status == http.StatusTooManyRequests
 		})
+
 		busy(t, name, a)
 	}
+
 	held("GET", "/organizations/acme/events/", "Accept", "text/event-stream")
 	until("another event stream", func() answer { return few.raw("GET", "/organizations/acme/events/?wait=1ms", "") })
 	held("PUT", "/organizations/acme/webhooks/slow/_run")
@@ -163,6 +175,7 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 	until("another run of a webhook", func() answer {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		req, _ := http.NewRequestWithContext(ctx, http.MethodPut, few.url+"/organizations/acme/webhooks/slow/_run", nil)
 		req.SetBasicAuth("admin", adminPassword)
 		resp, err := http.DefaultClient.Do(req)
@@ -173,9 +186,11 @@ func TestRequestsOfOneCallerAreBounded(t *testing.T) {
 		b, _ := io.ReadAll(resp.Body)
 		return answer{resp.StatusCode, resp.Header, string(b)}
 	})
+
 	for range 20 {
 		held("PUT", "/organizations/acme/webhooks/slow/_run")
 	}
+
 	if err := few.as("other", "other-password").Call(t.Context(),
 		client.Op{Name: "organizations.show", Params: map[string]string{"org": "acme"}}, nil); err != nil {
 		t.Errorf("another caller: %v", err)
@@ -202,6 +217,7 @@ func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 			answers <- answer{resp.StatusCode, resp.Header, string(b)}
 		}()
 	}
+
 	tried := 0
 	for range 100 {
 		switch a := <-answers; a.status {
@@ -211,9 +227,11 @@ func TestWrongPasswordsAtOnceAreRefused(t *testing.T) {
 			busy(t, "a guess", a)
 		}
 	}
+
 	if tried > 12 {
 		t.Errorf("%d of 100 guesses were tried", tried)
 	}
+
 	if a := s.raw("GET", "/organizations/", ""); a.status != http.StatusOK {
 		t.Errorf("the administrator: %d %s", a.status, a.body)
 	}
@@ -232,6 +250,7 @@ func TestWritesOfAnAccountOutsideOfOrganizationsHaveARate(t *testing.T) {
 				t.Errorf("%s as %s: %d %s", path, name, a.status, a.body)
 			}
 		}
+
 		busy(t, path, few.raw("POST", path, "{}", as("eve")...))
 	}
 }

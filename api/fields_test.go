@@ -26,16 +26,19 @@ func (w *hostileSite) tryFields(t *testing.T) {
 		if !r.Built() || takes(r) != "object" || strings.HasPrefix(r.Name, "cluster.") || slices.Contains(untried, r.Name) {
 			continue
 		}
+
 		path := w.path(r, func(_, v string) string { return v })
 		doc := w.document(r, path)
 		for j, m := range mutated(doc, "") {
 			if (i+j)%4 != 0 || (!w.exhaustive && (i+j)%32 != 0) { // all 19,000 take 10 s
 				continue
 			}
+
 			body, err := json.Marshal(m.doc)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			index := w.db.Local().Index()
 			a := w.send(r.Method, path+"?dry_run=true", string(body), headerInvalidBody, "true")
 			statuses[a.Code]++
@@ -49,11 +52,13 @@ func (w *hostileSite) tryFields(t *testing.T) {
 			case a.Code == http.StatusBadRequest && len(text) > 4096:
 				t.Errorf("%s %s with %s: an error of %d bytes: %.300s", r.Method, path, m.what, len(text), text)
 			}
+
 			if now := w.db.Local().Index(); now != index+w.auditedReads(a) {
 				t.Errorf("%s with %s moved the state from %d to %d", r.Name, m.what, index, now)
 			}
 		}
 	}
+
 	t.Logf("%d documents, answers by status: %v", mutants, statuses)
 }
 
@@ -68,17 +73,21 @@ func (w *hostileSite) document(r spec.Route, path string) map[string]any {
 			doc = list.Items[0]
 		}
 	}
+
 	body, ok := tried[r.Name+" "+r.Level]
 	if !ok {
 		body = tried[r.Name]
 	}
+
 	var own map[string]any
 	if json.Unmarshal([]byte(body), &own) == nil {
 		maps.Copy(doc, own)
 	}
+
 	if len(doc) == 0 {
 		doc = map[string]any{"name": "other", "description": "tried"}
 	}
+
 	return doc
 }
 
@@ -97,6 +106,7 @@ func mutated(doc map[string]any, above string) []mutant {
 			m[key] = v
 			return m
 		}
+
 		values := map[string]any{
 			"null": nil, "a list": []any{}, "an object": map[string]any{}, "a string": "x", "no text": "",
 			"a number": 7, "a large integer": json.Number("9007199254740993"),
@@ -106,9 +116,11 @@ func mutated(doc map[string]any, above string) []mutant {
 			"an object of null": map[string]any{"name": nil, "": nil},
 			"NUL":               "a\x00b", "a long text": strings.Repeat("y", 70_000), "a climbing text": "../../etc/passwd",
 		}
+
 		for _, what := range slices.Sorted(maps.Keys(values)) {
 			out = append(out, mutant{with(values[what]), above + key + ": " + what})
 		}
+
 		switch v := doc[key].(type) {
 		case map[string]any:
 			for _, m := range mutated(v, above+key+".") {
@@ -118,6 +130,7 @@ func mutated(doc map[string]any, above string) []mutant {
 			if len(v) == 0 {
 				continue
 			}
+
 			if item, ok := v[0].(map[string]any); ok {
 				for _, m := range mutated(item, above+key+"[0].") {
 					out = append(out, mutant{with(append([]any{m.doc}, v[1:]...)), m.what})
@@ -125,5 +138,6 @@ func mutated(doc map[string]any, above string) []mutant {
 			}
 		}
 	}
+
 	return out
 }

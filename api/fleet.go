@@ -45,11 +45,13 @@ func (c *call) pageRequest(r state.Reader, limit int) (req fleet.PageRequest, er
 	if req.Limit, req.After, err = c.pageBounds(r.Epoch(), limit, maxFleetPage); err != nil {
 		return req, err
 	}
+
 	if text := c.query.Get("offset"); text != "" && req.After == "" { // a cursor is already past the offset
 		if req.Offset, err = strconv.Atoi(text); err != nil || req.Offset < 0 {
 			return req, model.Errorf(model.Invalid, "offset: give the number of items to skip, not %.40q", text)
 		}
 	}
+
 	return req, nil
 }
 
@@ -58,6 +60,7 @@ func (c *call) nextCursor(r state.Reader, position string) string {
 	if position == "" {
 		return ""
 	}
+
 	return c.cursor(r.Epoch(), position)
 }
 
@@ -66,15 +69,18 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
 	if err != nil {
 		return nil, err
 	}
+
 	facets := selection.Facets()
 	hosts, next, err := selection.Page(req)
 	if err != nil {
 		return nil, err
 	}
+
 	response := spec.HostList{
 		Count:     len(hosts),
 		Items:     make([]model.HostSummary, len(hosts)),
@@ -85,12 +91,15 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 		Facets:    facets,
 		Warnings:  selection.Warnings,
 	}
+
 	for i, h := range hosts {
 		response.Items[i] = h.Summary
 	}
+
 	if key := c.query.Get("group"); key != "" {
 		response.Groups, err = selection.GroupBy(key)
 	}
+
 	return response, err
 }
 
@@ -99,10 +108,12 @@ func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
 	if err != nil {
 		return nil, err
 	}
+
 	response, err := selection.Drift(c.query.Get("group"), c.query.Get("resource"), req)
 	response.Cursor = c.nextCursor(r, response.Cursor)
 	return response, err
@@ -113,6 +124,7 @@ func searchObjects(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	results, total, next, err := c.fleet(r, at).Search(c.query.Get("q"), c.fleetAccess(r, at), req)
 	return spec.SearchResults{Count: len(results), Items: results, Total: total, Cursor: c.nextCursor(r, next)}, err
 }
@@ -129,5 +141,6 @@ func listHostCounts(c *call, r state.Reader, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid,
 			"since: give an age like 24h or 7d, or a time like 2026-03-01T12:00:00Z, not %.40q", text)
 	}
+
 	return unpagedList(c.fleet(r, at).History(since, c.fleetAccess(r, at))), nil
 }

@@ -28,6 +28,7 @@ func newSeededFleet(t *testing.T, hosts int) seededFleet {
 	if err := fleetseed.Seed(t.Context(), f.db, "acme", hosts); err != nil {
 		t.Fatal(err)
 	}
+
 	return f
 }
 
@@ -74,6 +75,7 @@ func lastDigits(hosts []model.HostSummary) (digits []byte) {
 	for _, h := range hosts {
 		digits = append(digits, h.Name[strings.IndexByte(h.Name, '.')-1])
 	}
+
 	return digits
 }
 
@@ -86,8 +88,10 @@ func (f seededFleet) expect(cases map[string]string) {
 			if a.status != 400 || !strings.Contains(a.errors(f.t), part) {
 				f.t.Errorf("%s: %d %.200s, want an error with %s", text, a.status, a.body, part)
 			}
+
 			continue
 		}
+
 		var list spec.HostList
 		err := json.Unmarshal([]byte(a.body), &list)
 		if got := string(slices.Sorted(slices.Values(lastDigits(list.Items)))); err != nil || a.status != 200 || got != want {
@@ -107,11 +111,13 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		last.Cursor != "" {
 		t.Errorf("the pages have the hosts %s, and end with the cursor %q", got, last.Cursor)
 	}
+
 	list := f.hosts("q=app:web+env:prod&group=state")
 	if list.Total != 4 || list.All != 10 || len(list.Facets["environment"]) != 2 || len(list.Groups) != 2 ||
 		list.BareWords || !f.hosts("q=fra").BareWords {
 		t.Errorf("the list is %+v", list)
 	}
+
 	f.play([]exchange{
 		{"GET", inProd + "/hosts/?q=app:web", "", 200, `"count":4`},
 		{"GET", inAcme + "/_search?q=WEB&limit=1", "", 200,
@@ -128,6 +134,7 @@ func TestFleetRoutesPassTheirParameters(t *testing.T) {
 		{"PUT", inProd, `{"name": "live"}`, 200, ""},
 		{"GET", inAcme + "/hosts/", "", 200, `rule \"a\"`},
 	})
+
 	for _, path := range []string{
 		"hosts/?sort=x", "hosts/?group=x", "hosts/?offset=-1", "hosts/?limit=0", "hosts/?cursor=x", "drift/?group=x",
 		"drift/?sort=x", "hosts/_history?since=x",
@@ -160,6 +167,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 			`{document.env contains "s"}`: "",
 			"setting.token:s*":            "!no setting",
 		})
+
 		for _, path := range []string{
 			"hosts/?q=env:staging&group=label", "hosts/?q=env:pro", "hosts/?q=label.mergr:x", "hosts/?group=document.env",
 			"hosts/?group=setting.linked", "drift/",
@@ -175,6 +183,7 @@ func TestFleetRevealsNothingHidden(t *testing.T) {
 			}
 		}
 	}
+
 	if a := f.raw("POST", inAcme+"/roles/", `{"name": "r", "q": "document.env:s*", "labels": {"hit": "yes"}}`,
 		blocked.headers...); a.status != 403 {
 		t.Errorf("a rule by somebody without secrets: %d %s", a.status, a.body)

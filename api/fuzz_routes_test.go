@@ -20,10 +20,12 @@ func FuzzRoutes(f *testing.F) {
 		case "host.preview", "account.sessions.create", "account.register", "organizations.export", "webhooks.run":
 			continue // these have no dry run; templates have their own fuzz targets
 		}
+
 		if r.Built() {
 			routes = append(routes, r)
 		}
 	}
+
 	for i, r := range routes {
 		switch takes(r) {
 		case "form":
@@ -34,9 +36,11 @@ func FuzzRoutes(f *testing.F) {
 			if i%4 != 0 {
 				continue
 			}
+
 			f.Add(uint16(i), "limit=1&cursor=x&index=1-1&wait=1ms", "a%2Fb", "", "", "")
 		}
 	}
+
 	f.Add(uint16(1), "secret_only=True", "x",
 		`{"name":"x","settings":[{"key":"k","value":{"a":[1e400]},"link":"organizations/acme/settings/k"}]}`, "gzip", "")
 	f.Fuzz(func(t *testing.T, n uint16, query, name, body, kind, from string) {
@@ -50,14 +54,18 @@ func FuzzRoutes(f *testing.F) {
 			if name != "" && strings.HasSuffix(r.Pattern, "{"+key+"}") {
 				return name
 			}
+
 			return v
 		})
+
 		query = strings.Map(func(c rune) rune { // the rest does not get through a reader of HTTP
 			if c <= ' ' || c > '~' || c == '#' {
 				return -1
 			}
+
 			return c
 		}, query)
+
 		switch {
 		case strings.Contains(query, "wait"):
 			query = "wait=1ms&index=0"
@@ -65,16 +73,19 @@ func FuzzRoutes(f *testing.F) {
 		default:
 			query = "dry_run=true&" + query
 		}
+
 		path += "?" + query
 		if len(path) > 8<<10 {
 			return
 		}
+
 		headers := []string{"X-Forwarded-For", from, "If-Match", from, "Accept-Encoding", kind}
 		if strings.HasPrefix(kind, "multipart") {
 			headers = append(headers, "Content-Type", "multipart/form-data; boundary=B")
 		} else if kind == "gzip" || kind == "zstd" {
 			headers = append(headers, "Content-Encoding", kind)
 		}
+
 		a := w.send(r.Method, path, body, headers...)
 		if (a.Code >= 500 && a.Code != http.StatusNotImplemented) || (a.Code >= 400 && len(problem(a)) < 10) {
 			t.Fatalf("%s %s: %d %.500s", r.Method, path, a.Code, a.Body)

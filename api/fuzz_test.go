@@ -32,13 +32,16 @@ func bodies() []string {
 		strings.Repeat(`[`, 65) + strings.Repeat(`]`, 65),
 		strings.Repeat(`[`, 31) + strings.Repeat(`]`, 31), strings.Repeat(`[`, 40) + strings.Repeat(`]`, 40),
 	}
+
 	for _, n := range []int{16, 17} {
 		var keys []string
 		for i := range n {
 			keys = append(keys, `"`+strings.Repeat("k", i)+`":1`)
 		}
+
 		list = append(list, `{`+strings.Join(keys, ",")+`}`)
 	}
+
 	return list
 }
 
@@ -47,14 +50,17 @@ func FuzzCheckJSON(f *testing.F) {
 	for _, s := range bodies() {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, body []byte) {
 		err := checkJSON(body, '{')
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid || len(err.Error()) < 10 {
 				t.Fatalf("error %v", err)
 			}
+
 			return
 		}
+
 		var doc map[string]any
 		if err := json.Unmarshal(body, &doc); err != nil || !utf8.Valid(body) {
 			t.Fatalf("accepted %q: %v", body, err)
@@ -70,6 +76,7 @@ func FuzzCheckJSONAccepts(f *testing.F) {
 		if err != nil {
 			t.Skip()
 		}
+
 		if err := checkJSON(body, '{'); err != nil {
 			t.Fatalf("%s is refused: %v", body, err)
 		}
@@ -87,24 +94,29 @@ func FuzzReadUpload(f *testing.F) {
 			model.CodeOf(err) != model.TooLarge {
 			t.Fatalf("error %v", err)
 		}
+
 		var b bytes.Buffer
 		w := multipart.NewWriter(&b)
 		part, err := w.CreateFormFile("file", "name")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := part.Write(content); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		r = httptest.NewRequest("POST", "/", &b)
 		r.Header.Set("Content-Type", w.FormDataContentType())
 		got, err := readUpload(r, 1000)
 		if len(content) <= 1000 && (err != nil || !bytes.Equal(got, content)) {
 			t.Fatalf("%q came as %q, %v", content, got, err)
 		}
+
 		if len(content) > 1000 && model.CodeOf(err) != model.TooLarge {
 			t.Fatalf("%d bytes are accepted: %v", len(content), err)
 		}
@@ -119,23 +131,28 @@ func FuzzFind(f *testing.F) {
 	} {
 		f.Add("GET", s)
 	}
+
 	s := &Server{cfg: Config{Root: "/api"}, matcher: spec.NewMatcher(spec.Routes())}
 	f.Fuzz(func(t *testing.T, method, address string) {
 		u, err := url.ParseRequestURI(address)
 		if err != nil {
 			t.Skip()
 		}
+
 		c := &call{
 			srv:     s,
 			request: request{req: &http.Request{Method: method, URL: u}},
 			outcome: outcome{header: http.Header{}},
 		}
+
 		if err := c.find(); err != nil {
 			if code := model.CodeOf(err); code != model.Invalid && code != model.NotFound {
 				t.Fatalf("error %v", err)
 			}
+
 			return
 		}
+
 		for name, v := range c.params {
 			if c.route.Name == "" || v == "" || !utf8.ValidString(v) {
 				t.Fatalf("%q: the route %q with %s=%q", address, c.route.Name, name, v)

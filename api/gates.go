@@ -66,6 +66,7 @@ func (c *call) validateGateParameters() error {
 				maxEmergency)
 		}
 	}
+
 	return nil
 }
 
@@ -80,34 +81,41 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 	if at.org == nil || c.partOfSite {
 		return nil
 	}
+
 	stored := c.gates.stored
 	if stored != nil && stored.OrgID != at.org.ID {
 		return gate.ErrOutdated()
 	}
+
 	req := gate.Request{
 		OrgID:     at.org.ID,
 		Actor:     c.caller.jobActor(),
 		Approved:  stored != nil && stored.Approver != "",
 		Emergency: c.query.Get(spec.ParamEmergency),
 	}
+
 	v, err := gate.Examine(tx, req)
 	if err := cmp.Or(err, c.checkGateRights(tx, at, v)); err != nil {
 		return err
 	}
+
 	if !at.mayInAll(v.Gated, auth.SeeName) {
 		v.Notes = nil
 		if v.Holds() {
 			v.Reasons = []string{"it must wait for the gates of an environment that its author may not see"}
 		}
 	}
+
 	var later time.Time
 	if c.query.Has(spec.ParamAt) {
 		if later, err = model.ParseAt(c.query.Get(spec.ParamAt), tx.Now(), time.UTC); err != nil {
 			return err
 		}
+
 		v.Reasons = append(v.Reasons, "it is to run at "+model.FormatTime(later))
 		v.Notes = nil
 	}
+
 	c.gates.notes = slices.Concat(v.Reasons, v.Notes)
 	c.gates.audited = ""
 	switch {
@@ -123,6 +131,7 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 			return err
 		}
 	}
+
 	c.noteClearance(req, v)
 	return gate.Clear(tx, req, v, c.describeWrite(at))
 }
@@ -132,6 +141,7 @@ func (c *call) noteClearance(req gate.Request, v gate.Verdict) {
 	if req.Approved {
 		c.gates.audited += ", approved by " + c.gates.stored.Approver
 	}
+
 	if req.Emergency != "" && len(v.Gated) == 0 {
 		c.gates.notes = []string{"no gate applies to this write, so it is no emergency"}
 	} else if req.Emergency != "" {
@@ -148,15 +158,18 @@ func (c *call) checkGateRights(tx *state.Tx, at scope, v gate.Verdict) error {
 		if e.Old != nil {
 			old = e.Old.Gates
 		}
+
 		if e.New != nil && !c.endpoint.copies && e.New.Gates.String() != old.String() &&
 			!at.grants.role(e.New.ID, "").May(auth.Manage) {
 			return model.Errorf(model.Forbidden, "only an administrator of environment %q may change its gates", e.New.Name)
 		}
 	}
+
 	if c.query.Has(spec.ParamEmergency) && !at.mayInAll(v.Gated, auth.Manage) {
 		return model.Errorf(model.Forbidden,
 			"only an administrator may pass the gates of an environment in an emergency: leave that out, and ask for approval")
 	}
+
 	return nil
 }
 
@@ -180,9 +193,11 @@ func (c *call) describeWrite(at scope) string {
 	case what == "":
 		return c.req.Method + " " + trimOrganization(strings.Join(c.segs, "/"))
 	}
+
 	if at.host != nil {
 		return what + " on " + at.env.Name + "/" + at.host.Name
 	}
+
 	return what
 }
 
@@ -192,6 +207,7 @@ func describeRest(run *model.PipelineRunRow) string {
 	for _, s := range run.Steps[min(run.At, len(run.Steps)):] {
 		steps = append(steps, s.Stage+"/"+s.Name+" ("+cmp.Or(s.Orchestration, "webhook "+s.Webhook)+")")
 	}
+
 	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
@@ -201,12 +217,14 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	for _, name := range []string{spec.ParamAt, spec.ParamPlan, "wait"} {
 		query.Del(name)
 	}
+
 	row := model.StoredRequestRow{
 		OrgID:       at.org.ID,
 		Actor:       c.caller.jobActor(),
 		Description: c.describeWrite(at),
 		At:          later,
 	}
+
 	row.Write = model.StoredWrite{
 		Method:  c.req.Method,
 		Path:    c.segs,
@@ -214,19 +232,23 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 		IfMatch: c.req.Header.Get("If-Match"),
 		Plan:    c.query.Get(spec.ParamPlan),
 	}
+
 	if at.env != nil {
 		row.EnvID = at.env.ID
 	} else if c.rollout != nil && c.rollout.Action != nil && len(v.Gated) > 0 {
 		// Its path needs no right in the organization.
 		row.EnvID = v.Gated[0]
 	}
+
 	if at.host != nil {
 		row.HostID = at.host.ID
 	}
+
 	var err error
 	if row.Write.Binding, err = gate.Binding(tx); err != nil {
 		return err
 	}
+
 	refusal := model.Errorf(model.Conflict,
 		"nothing was done: %s. Make this write with muster or the web interface, which store it until it may run, "+
 			"or send the header Prefer: %s", strings.Join(v.Reasons, "; "), spec.PreferAsync)
@@ -241,6 +263,7 @@ func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, 
 	if !wanted || c.gates.stored != nil {
 		return reply{}, held
 	}
+
 	var epoch uint64
 	index, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
 		tx.SetActor(c.caller.name)
@@ -249,12 +272,14 @@ func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, 
 		if response, done, err = c.replay(tx, key); done || err != nil {
 			return err
 		}
+
 		response, err = c.storeOnce(tx, held)
 		return cmp.Or(err, c.caller.checkStillValid(tx), key.keep(tx, response, c, held.at))
 	})
 	if err != nil {
 		return reply{}, err
 	}
+
 	c.committed = true
 	c.setStateHeaders(epoch, index)
 	return response, nil
@@ -267,12 +292,15 @@ func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
 		if err != nil {
 			return reply{}, err
 		}
+
 		row.Write.Plan = plan.ID
 	}
+
 	stored, err := gate.Store(tx, row, c.body, held.verdict)
 	if err := cmp.Or(err, orchestrate.CheckQuota(tx)); err != nil {
 		return reply{}, err
 	}
+
 	c.rollout = nil
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
@@ -287,14 +315,17 @@ func (c *call) declareNewPlan(tx *state.Tx, ro *model.RolloutRow) error {
 	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
 	}
+
 	err := c.world().CheckPlan(c.req.Context(), tx.Before(), ro)
 	differ, ok := errors.AsType[*orchestrate.InUseError](err)
 	if !ok {
 		return err
 	}
+
 	for _, h := range differ.Hosts {
 		gate.Declare(tx, []string{h.ID}, nil)
 	}
+
 	return nil
 }
 
@@ -308,6 +339,7 @@ func (c *call) reviewWrite(tx *state.Tx) (err error) {
 			command.Script = string(script)
 		}
 	}
+
 	c.gates.binding, err = gate.Binding(tx)
 	return err
 }
@@ -322,6 +354,7 @@ func (c *call) ownKeys(tx *state.Tx) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -336,6 +369,7 @@ func (c *call) noteEditor(tx *state.Tx) (err error) {
 			err = cmp.Or(err, state.Put(tx, &row))
 		}
 	}
+
 	for _, e := range state.Changed[model.PipelineRow](tx) {
 		if e.New != nil {
 			row := *e.New
@@ -343,6 +377,7 @@ func (c *call) noteEditor(tx *state.Tx) (err error) {
 			err = cmp.Or(err, state.Put(tx, &row))
 		}
 	}
+
 	for _, e := range state.Changed[model.JobRow](tx) {
 		// A run writes the row, too.
 		if e.New != nil && (e.Old == nil || !bytes.Equal(model.ToJSON(e.Old.Document), model.ToJSON(e.New.Document))) {
@@ -351,6 +386,7 @@ func (c *call) noteEditor(tx *state.Tx) (err error) {
 			err = cmp.Or(err, state.Put(tx, &row))
 		}
 	}
+
 	return err
 }
 
@@ -358,6 +394,7 @@ func requestSessions(c *call, tx *state.Tx, at scope) (any, error) {
 	if err := c.checkSeesMachine(tx, at); err != nil {
 		return nil, err
 	}
+
 	until, err := gate.OpenSessions(tx, at.host, c.caller.jobActor())
 	c.summary = "Allow sessions for an hour"
 	return spec.SessionGrant{Until: model.FormatTime(until)}, err

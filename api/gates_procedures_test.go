@@ -109,8 +109,10 @@ func TestLastEditorCannotApproveTheJobOfAnother(t *testing.T) {
 				if err != nil || len(all) == 0 {
 					t.Fatalf("%v, %v", all, err)
 				}
+
 				return requests + all[0].ID
 			}
+
 			earlier := due()
 			g.ask("ann", "PUT", inAcme+"/"+path, edit, 200, "")
 			g.ask("ann", "PUT", earlier+"/_approve", "", 409, "send it again")
@@ -189,6 +191,7 @@ func TestPausedRolloutsCannotBeReleasedTogether(t *testing.T) {
 		g.write("PUT", paused[len(paused)-1]+"/_pause", "")
 		g.Advance(time.Hour)
 	}
+
 	g.write("PUT", paused[0]+"/_resume", "")
 	request := g.store("admin", "PUT", paused[1]+"/_resume", "", "would change 2 hosts")
 	g.expect(paused[1], "paused", hostCounts{Pending: 1})
@@ -209,6 +212,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 					g.Must(err)
 					g.Settle()
 				}
+
 				path := inAcme + "/" + procedure
 				body := ""
 				switch verb {
@@ -225,6 +229,7 @@ func TestRunsGoOnOnlyThroughTheGates(t *testing.T) {
 					settle()
 					g.Failing = nil
 				}
+
 				g.write("PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`)
 				request := g.store("ann", "PUT", path, body, "must approve")
 				settle()

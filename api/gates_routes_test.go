@@ -35,6 +35,7 @@ func (p *probe) UpdateIndex(ctx context.Context, fn func(*state.Tx) error) (uint
 		if err := fn(tx); err != nil || !p.note(tx) {
 			return err
 		}
+
 		return model.Errorf(model.Conflict, probed)
 	})
 }
@@ -45,6 +46,7 @@ func (p *probe) Update(ctx context.Context, fn func(*state.Tx) error) error {
 		if err == nil {
 			p.note(tx)
 		}
+
 		return err
 	})
 }
@@ -64,6 +66,7 @@ func (p *probe) note(tx *state.Tx) bool {
 			p.reached = append(p.reached, c.Table)
 		}
 	}
+
 	return p.on
 }
 
@@ -71,6 +74,7 @@ func (p *probe) note(tx *state.Tx) bool {
 func (p *probe) take(on bool) (tables []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	tables = p.reached
 	p.reached = nil
 	p.on = on
@@ -113,6 +117,7 @@ func (s *site) seedForGates() map[string]exchange {
 		{"POST", inAcme + "/hostgroups/", `{"name": "spare"}`, 201, ""},
 		{"PUT", waveEnv + "/hosts/stuck/instance/_stop", "", 202, ""},
 	})
+
 	var stuck string
 	s.update(func(tx *state.Tx) error {
 		i, _ := state.Get[model.InstanceRow](tx, acmeHost(tx, "stuck").ID)
@@ -127,14 +132,17 @@ func (s *site) seedForGates() map[string]exchange {
 		return errors.Join(state.Put(tx, work), agents.PutChange(tx, failed),
 			inventory.Put(tx, acmeHost(tx, "web1"), model.DocumentUpdates, updates))
 	})
+
 	tree, err := filetree.Read(fstest.MapFS{"page": {Data: []byte("hello")}}, ".")
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	archive, err := tree.Pack()
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return map[string]exchange{
 		"files.delete":       {path: web + "/files/extra"},
 		"trees.content.set":  {path: web + "/trees/pages/content", body: string(archive)},
@@ -156,6 +164,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 	for i, power := range []model.InstanceState{model.InstanceRunning, model.InstanceStopped, model.InstancePaused, ""} {
 		s.machine(hosts[i+1], power)
 	}
+
 	samples := s.seedForGates()
 	send := func(r spec.Route) answer {
 		e, own := samples[r.Name]
@@ -166,8 +175,10 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			body, kind := form("file", e.body)
 			return s.raw(r.Method, e.path, body, "Content-Type", kind)
 		}
+
 		return s.raw(r.Method, e.path, e.body)
 	}
+
 	p.take(true)
 	var changing []spec.Route
 	for _, r := range routes {
@@ -175,6 +186,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			r.Method == spec.GET || slices.Contains(notProbed(), r.Name) {
 			continue
 		}
+
 		var a answer
 		covered := slices.ContainsFunc(hosts, func(host string) bool {
 			onHost := r
@@ -183,13 +195,16 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			if len(p.take(true)) > 0 {
 				changing = append(changing, onHost)
 			}
+
 			return strings.Contains(a.body, probed)
 		})
+
 		if !covered {
 			t.Errorf("%s %s (%s) is not covered: give it a sample that succeeds: %d %s",
 				r.Method, r.Pattern, r.Name, a.status, a.body)
 		}
 	}
+
 	for _, name := range []string{
 		"settings.bulk", "files.content.set", "host.applications.delete", "rollouts.start", "rollouts.revert",
 		"rollouts.retry", "hosts.run", "hosts.patch",
@@ -201,6 +216,7 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			t.Errorf("the sample of %s reaches no machine, so it shows nothing", name)
 		}
 	}
+
 	p.take(false)
 	s.play([]exchange{{"PUT", waveEnv, `{"gates": {"approvalAbove": 0}}`, 200, `"approvalAbove":0`}})
 	p.take(true)
@@ -212,8 +228,10 @@ func TestNoRouteGoesAroundAGate(t *testing.T) {
 			t.Errorf("%s %s (%s) goes around the gate, and writes %v: %d %s",
 				r.Method, r.Pattern, r.Name, tables, a.status, a.body)
 		}
+
 		names = append(names, r.Name)
 	}
+
 	t.Logf("%d routes reach machines: %s", len(names), names)
 }
 

@@ -53,10 +53,12 @@ func (g gatedSite) ask(who, method, path, body string, status int, want string) 
 	} else if who != "admin" {
 		headers = append(headers, "Authorization", basicAuth(who, who+"-password"))
 	}
+
 	a := g.raw(method, path, body, headers...)
 	if a.status != status || !strings.Contains(a.body, want) {
 		g.t.Fatalf("%.20s: %s %s: %d %s\nwant %d with %s", who, method, path, a.status, a.body, status, want)
 	}
+
 	return a
 }
 
@@ -81,6 +83,7 @@ func (g gatedSite) lead(nodes int, request string, want model.RequestState) {
 	g.t.Helper()
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(g.t.Context())
 	defer cancel()
 	for range nodes {
@@ -88,6 +91,7 @@ func (g gatedSite) lead(nodes int, request string, want model.RequestState) {
 		g.Must(err)
 		wg.Go(func() { a.RunStoredRequests(ctx) })
 	}
+
 	poll.Until(g.t, request+" to be "+string(want), func() bool {
 		row, ok := state.Get[model.StoredRequestRow](g.db.Local(),
 			model.StoredRequestKey(g.Org, strings.TrimPrefix(request, requests)))
@@ -103,6 +107,7 @@ func TestEleventhSingleWriteNeedsApprovalOfAnotherPerson(t *testing.T) {
 	for i := range 10 {
 		g.ask([]string{"admin", first, second}[i%3], "PUT", single(i), port("81"), 200, "")
 	}
+
 	g.ask("admin", "PUT", single(0), port("82"), 200, "") // it is one of the ten
 	g.ask("ann", "PUT", single(11), port("81"), 200, "")
 
@@ -111,6 +116,7 @@ func TestEleventhSingleWriteNeedsApprovalOfAnotherPerson(t *testing.T) {
 		{"PUT", single(10), port("81"), 409, "would change 11 hosts within an hour, and the limit is 10"},
 		{"GET", requests, "", 200, `"count":0`},
 	})
+
 	request := g.store(second, "PUT", single(10), port("81"), "11 hosts")
 	g.Settle()
 	g.ExpectFiles("h10")
@@ -124,6 +130,7 @@ func TestEleventhSingleWriteNeedsApprovalOfAnotherPerson(t *testing.T) {
 	if a := g.ask("bob", "PUT", request+"/_approve", "", 200, `"state":"done"`); a.header.Get(spec.HeaderRollout) == "" {
 		t.Error("the approval names no rollout")
 	}
+
 	g.ask("ann", "PUT", request+"/_approve", "", 409, "its state is done")
 	g.Settle()
 	g.ExpectFiles("h10", "listen 81;")
@@ -187,11 +194,13 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 		if bytes.Contains(r.Value, []byte("s3cret ")) || bytes.Contains(r.Value, []byte(`"_run"`)) {
 			return fmt.Errorf("table %s has a request in clear", r.Table)
 		}
+
 		return nil
 	})
 	if err != nil || a.status != 202 {
 		t.Fatalf("%v: %d %s", err, a.status, a.body)
 	}
+
 	g.play([]exchange{
 		{"PUT", portOf + "&" + at, port("81"), 409, "respond-async"},
 		{"PUT", portOf + "&at=2020-01-01T00:00:00Z", port("81"), 400, "within the next 7 days"},
@@ -199,6 +208,7 @@ func TestScheduledRequestRunsOnceWithTheRightsOfThatTime(t *testing.T) {
 		{"POST", "/users/?" + at, `{"username": "x"}`, 400, "only writes within an organization"},
 		{"POST", inAcme + "/applicationkeys/?" + at, `{"name": "k", "group": "users"}`, 400, "cannot run later"},
 	})
+
 	g.join("bob", "readonly", "acme/Dev")
 	g.Advance(time.Hour)
 	var upload model.StoredRequest
@@ -229,6 +239,7 @@ func TestStoredRequestsEndAndAreBounded(t *testing.T) {
 			t.Fatalf("%d %s", a.status, a.body)
 		}
 	}
+
 	g.ask("bob", "GET", requests+"?state=open", "", 200, `"count":1`)
 	for range 49 {
 		_, err := g.admin.RebootHost(t.Context(), "acme", "Dev", "h00", model.HostAction{})
@@ -236,6 +247,7 @@ func TestStoredRequestsEndAndAreBounded(t *testing.T) {
 			t.Fatalf("the client returns %v", err)
 		}
 	}
+
 	g.ask("admin", "PUT", portOf, port("81"), 409, "50 of them are yours")
 	g.store("ann", "PUT", portOf, port("81"), "")
 }
@@ -258,6 +270,7 @@ func TestWeakeningAGateNeedsAnAdministratorAndApproval(t *testing.T) {
 		{"POST", runOnHosts, `{"q": "h*", "action": "move", "environment": "Open"}`, 409, "weaker gates"},
 		{"PUT", waveEnv, `{"gates": ` + strings.Replace(gates, "5", "4", 1) + `}`, 200, `"approvalAbove":4`},
 	})
+
 	request := g.store("admin", "PUT", waveEnv, `{"gates": {}}`, "to (no gates)")
 	g.ask("bob", "PUT", request+"/_approve", "", 403, "only an administrator")
 	g.join("bob", "admin", "acme/Dev")
@@ -310,6 +323,7 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 	if warning := a.header.Get(spec.HeaderWarning); !strings.Contains(warning, "the next window opens at") {
 		t.Errorf("the warning is %q", warning)
 	}
+
 	g.expect(waiting, "running", hostCounts{Pending: 2})
 	g.ask("ann", "GET", waiting+"/hosts/", "", 200, "the next window opens at")
 
@@ -324,6 +338,7 @@ func TestEmergencyPassesTheWindowAndIsReported(t *testing.T) {
 		model.DeliveriesOf(hook.ID)))); !strings.Contains(notices, "outage 17") {
 		t.Errorf("the channel gets %s", notices)
 	}
+
 	g.Advance(2 * time.Hour)
 	g.expect(waiting, "succeeded", hostCounts{Succeeded: 2})
 }
@@ -369,12 +384,14 @@ func TestScheduledJobWaitsForApproval(t *testing.T) {
 		})
 		g.ask("bob", "GET", inAcme+"/jobs/j", "", 200, want)
 	}
+
 	g.Settle()
 	g.ExpectFiles("h00")
 	all, err := g.admin.ListStoredRequests(t.Context(), "acme")
 	if err != nil || len(all) != 1 {
 		t.Fatalf("%v, %v", all, err)
 	}
+
 	g.ask("admin", "PUT", requests+all[0].ID+"/_approve", "", 403, "your own request")
 	g.ask("bob", "PUT", requests+all[0].ID+"/_approve", "", 200, `"state":"done"`)
 	g.Settle()
@@ -385,11 +402,13 @@ func TestLargeWriteIsStoredAndKeepsTheCap(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: changes 70 hosts")
 	}
+
 	g := newGatedSite(t, 70, `{"approvalAbove": 69, "maxHosts": "40"}`)
 	g.ask("bob", "PUT", g.store("ann", "PUT", portOf, port("81"), `"hosts":70`)+"/_approve", "", 200, `"state":"done"`)
 	if !orchestrate.HasDeferredPlans(g.db.Local()) {
 		t.Error("the write was not deferred, so the test shows nothing new")
 	}
+
 	g.Settle()
 	g.ExpectWaves(40, 30)
 }
@@ -405,6 +424,7 @@ func TestStoredRequestIsHiddenFromOtherEnvironments(t *testing.T) {
 		g.ask("sid", "PUT", request+"/"+verb, "", 404, "no such request")
 		g.ask("admin", "PUT", strings.Replace(request, "acme", "rival", 1)+"/"+verb, "", 404, "no such request")
 	}
+
 	g.ask("sid", "GET", request, "", 404, "no such request")
 
 	g.user("olga", "users", "acme")
@@ -426,6 +446,7 @@ func (s *site) seedRequest() string {
 		&req) != nil || a.status != 202 {
 		s.t.Fatalf("store a request: %d %s", a.status, a.body)
 	}
+
 	return req.ID
 }
 

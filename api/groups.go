@@ -19,6 +19,7 @@ func groupEndpoints() map[string]endpoint {
 	update := changing(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 		return account.UpdateGroup(tx, at.owner, c.params["group"], c.body, c.caller.admin())
 	})
+
 	// The tree shows environments and hosts that a reader may not see.
 	tree := reading(auth.Manage, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
 		return account.GroupTree(r, at.owner)
@@ -30,6 +31,7 @@ func groupEndpoints() map[string]endpoint {
 		all[level+"groups.update"] = update
 		all[level+"groups.tree.show"] = tree
 	}
+
 	return all
 }
 

@@ -20,6 +20,7 @@ func TestHiddenObjectsAreNotReported(t *testing.T) {
 		{"POST", inAcme + "/notifications/",
 			`{"channel": "mail", "value": "{\"to\": \"ops@example.org\"}", "notifiableViews": [{"actionType": "compError", "active": true}]}`, 201, ""},
 	})
+
 	s.user("ann", "users", "acme")
 	as := func(user string, e exchange) answer {
 		return s.raw(e.method, e.path, e.body, "Authorization", basicAuth(user, user+"-password"))
@@ -38,6 +39,7 @@ func TestHiddenObjectsAreNotReported(t *testing.T) {
 			`{"channel": "mine", "value": "{\"to\": \"ann@example.org\"}", "notifiableViews": [{"actionType": "compError", "active": true}]}`, 201, ""},
 		{"PUT", inAcme + "/notifications/mail", `{"value": "{\"to\": \"ann@example.org\"}"}`, 200, ""},
 	}
+
 	s.join("ann", "no access", "acme/Dev")
 	before := s.db.Local().Index()
 	for _, e := range asks {
@@ -45,9 +47,11 @@ func TestHiddenObjectsAreNotReported(t *testing.T) {
 			t.Errorf("%s %s with something hidden: %d %s", e.method, e.path, a.status, a.body)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("something was written: index %d became %d", before, now)
 	}
+
 	// They may still use webhooks that report nothing about hosts.
 	for _, e := range []exchange{
 		{"PUT", inAcme + "/webhooks/called", `{"path": "/other"}`, 200, ""},
@@ -60,6 +64,7 @@ func TestHiddenObjectsAreNotReported(t *testing.T) {
 			t.Errorf("%s %s with something hidden: %d %s", e.method, e.path, a.status, a.body)
 		}
 	}
+
 	// Users who see everything may, and so may administrators, from whom nothing can be hidden.
 	s.user("ben", "users", "acme")
 	s.user("eva", "admin", "acme")
@@ -69,10 +74,12 @@ func TestHiddenObjectsAreNotReported(t *testing.T) {
 			t.Errorf("%s %s: %d %s", e.method, e.path, a.status, a.body)
 		}
 	}
+
 	s.play([]exchange{
 		{"DELETE", inAcme + "/webhooks/mine", "", 204, ""},
 		{"DELETE", inAcme + "/notifications/mine", "", 204, ""},
 	})
+
 	for _, e := range asks {
 		if a := as("eva", e); a.status != e.status {
 			t.Errorf("%s %s as an administrator: %d %s", e.method, e.path, a.status, a.body)

@@ -30,12 +30,15 @@ func hostileBodies(t *testing.T, open, other string) []hostileBody {
 	if open == "[" {
 		deep = "was expected"
 	}
+
 	in := func(s string) string {
 		if open == "[" {
 			return "[{" + s + "}]"
 		}
+
 		return "{" + s + "}"
 	}
+
 	return []hostileBody{
 		{"10 MB", in(`"name": "` + strings.Repeat("x", 10<<20) + `"`), nil, 413, "larger than "},
 		{"10 MB without Content-Length", in(`"name": "` + strings.Repeat("x", 10<<20) + `"`),
@@ -100,6 +103,7 @@ func takes(r spec.Route) string {
 	case r.Body.Type.Kind() == reflect.Slice:
 		return "list"
 	}
+
 	return "object"
 }
 
@@ -127,8 +131,10 @@ func (w *hostileSite) path(r spec.Route, change func(key, value string) string) 
 		if !ok {
 			w.t.Fatalf("%s has {%s}: give it a name in newTwoOrganizations", r.Pattern, key)
 		}
+
 		values[key] = change(key, v)
 	}
+
 	return spec.Path(r.Pattern, values)
 }
 
@@ -143,8 +149,10 @@ func (w *hostileSite) send(method, path, body string, headers ...string) *httpte
 			r.Body = io.NopCloser(strings.NewReader(body))
 			continue
 		}
+
 		r.Header.Set(headers[i], headers[i+1])
 	}
+
 	a := httptest.NewRecorder()
 	w.handler.ServeHTTP(a, r)
 	return a
@@ -156,6 +164,7 @@ func problem(a *httptest.ResponseRecorder) string {
 	if json.Unmarshal(a.Body.Bytes(), &p) != nil {
 		return ""
 	}
+
 	return strings.Join(p.Error, ", ")
 }
 
@@ -192,11 +201,13 @@ func (w *hostileSite) bodies(t *testing.T) {
 		"form":   hostileUploads(t),
 		"file":   hostileFiles(t),
 	}
+
 	sent := map[string]int{}
 	for i, r := range spec.Routes() {
 		if !r.Built() || takes(r) == "" || r.Name == "account.identities.link" { // only for browser sessions
 			continue
 		}
+
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range kinds[takes(r)] {
@@ -204,26 +215,32 @@ func (w *hostileSite) bodies(t *testing.T) {
 			if (!w.exhaustive && (i+j)%8 != 0) || (c.status == 413 && (i+j)%2 != 0) {
 				continue
 			}
+
 			if r.Name == "trees.content.set" && c.status == 413 { // an archive may be larger than a file
 				c.status = 400
 				c.want = "not a complete tar"
 			}
+
 			a := w.send(r.Method, path, c.body, c.headers...)
 			sent[takes(r)]++
 			if a.Code == http.StatusNotImplemented && strings.HasPrefix(r.Name, "cluster.") {
 				continue // needs a cluster
 			}
+
 			if text := problem(a); a.Code != c.status || len(text) < 10 || !strings.Contains(text, c.want) {
 				t.Errorf("%s %s, %s: %d %.300s, want %d with %q", r.Method, path, c.name, a.Code, a.Body, c.status, c.want)
 			}
 		}
+
 		check()
 	}
+
 	for kind := range kinds {
 		if sent[kind] == 0 && w.exhaustive {
 			t.Errorf("no route takes a %s: then there is something wrong here", kind)
 		}
 	}
+
 	t.Logf("bodies sent: %v", sent)
 }
 
@@ -235,6 +252,7 @@ func (w *hostileSite) names(t *testing.T) {
 		if !r.Built() || len(keys) == 0 {
 			continue
 		}
+
 		check := w.unchanged(r.Name)
 		for j, name := range []string{
 			"a\x00b", "\xc0\xaf", "../../etc/passwd", "..", ".", "%", "%2e%2e", strings.Repeat("/", 5000),
@@ -244,21 +262,26 @@ func (w *hostileSite) names(t *testing.T) {
 				if (i+j+k)%3 != 0 || (!w.exhaustive && (i+j+k)%9 != 0) { // each route gets a third of the names
 					continue
 				}
+
 				if _, common := commonNames()[place]; common && place != "flavor" {
 					continue // these are part of other routes
 				}
+
 				path := w.path(r, func(key, v string) string {
 					if key == place {
 						return name
 					}
+
 					return v
 				})
+
 				body := anyBody
 				headers := []string(nil)
 				if takes(r) == "form" {
 					body = anyUpload
 					headers = []string{"Content-Type", "multipart/form-data; boundary=B"}
 				}
+
 				a := w.send(r.Method, path, body, headers...)
 				statuses[a.Code]++
 				if text := problem(a); a.Code < 400 || (a.Code >= 500 && a.Code != http.StatusNotImplemented) || len(text) < 10 {
@@ -266,8 +289,10 @@ func (w *hostileSite) names(t *testing.T) {
 				}
 			}
 		}
+
 		check()
 	}
+
 	t.Logf("answers by status: %v", statuses)
 }
 
@@ -280,37 +305,45 @@ func (w *hostileSite) queries(t *testing.T) {
 		"index=1-2-3", "wait=-1s", "wait=%ff", "consistency=%00", "consistency=stale&consistency=default",
 		"a=%zz", ";", "=", "&&&&", "%00=%00", "no_secret=maybe", "dry_run=maybe",
 	}
+
 	tried := 0
 	for i, r := range spec.Routes() {
 		if !r.Built() {
 			continue
 		}
+
 		path := w.path(r, func(_, v string) string { return v })
 		if r.Method != spec.GET {
 			path = w.path(r, func(_, v string) string { return absent(v) })
 		}
+
 		if (r.Method != spec.GET && len(placeholders(r.Pattern)) == 0) || r.Name == "events.list" ||
 			r.Name == "organizations.events.list" || r.Name == "cluster.snapshot.save" {
 			continue // these are streams, or have no name in the path
 		}
+
 		check := w.unchanged(r.Name)
 		for j, q := range queries {
 			if (!w.exhaustive || j == 0) && (i+j)%8 != 0 {
 				continue
 			}
+
 			tried++
 			a := w.send(r.Method, path+"?"+q, "")
 			if (a.Code >= 500 && a.Code != http.StatusNotImplemented) || (a.Code >= 400 && len(problem(a)) < 10) {
 				t.Errorf("%s %s?%.60s: %d %.300s", r.Method, path, q, a.Code, a.Body)
 			}
+
 			if _, err := url.ParseQuery(q); err != nil && a.Code < 400 {
 				t.Errorf("%s %s?%.60s: %d, and the query is none", r.Method, path, q, a.Code)
 			}
 		}
+
 		if r.Method != spec.GET { // reading a secret writes an audit record
 			check()
 		}
 	}
+
 	if w.exhaustive && tried < 2000 {
 		t.Errorf("only %d requests were tried", tried)
 	}
@@ -322,6 +355,7 @@ func naming(value string) string {
 	if err != nil {
 		panic(err) // cannot happen for a string
 	}
+
 	fields := []string{}
 	for _, key := range []string{
 		"name", "username", "key", "application", "platform", "distribution", "environment", "channel",
@@ -329,6 +363,7 @@ func naming(value string) string {
 	} {
 		fields = append(fields, fmt.Sprintf("%q: %s", key, b))
 	}
+
 	return strings.Join(fields, ", ")
 }
 
@@ -338,12 +373,14 @@ func (w *hostileSite) texts(t *testing.T) {
 		if !r.Built() || takes(r) != "object" || strings.HasPrefix(r.Name, "cluster.") {
 			continue
 		}
+
 		switch r.Name {
 		case "account.sessions.create", "organizations.export", "host.preview", "quotas.update", "users.password",
 			"users.update", "account.register", "account.identities.link", "enrolltokens.create",
 			"purchased.update", "suspensions.set":
 			continue // they have none of these fields, or check the account first
 		}
+
 		path := w.path(r, func(_, v string) string { return v })
 		check := w.unchanged(r.Name)
 		for j, c := range []struct{ body, want string }{
@@ -355,11 +392,13 @@ func (w *hostileSite) texts(t *testing.T) {
 			if !w.exhaustive && (i+j)%8 != 0 {
 				continue
 			}
+
 			a := w.send(r.Method, path, c.body)
 			if text := problem(a); a.Code < 400 || a.Code >= 500 || len(text) < 10 || !strings.Contains(text, c.want) {
 				t.Errorf("%s %s with %.40s: %d %.300s", r.Method, path, c.body, a.Code, a.Body)
 			}
 		}
+
 		check()
 	}
 }
@@ -373,11 +412,14 @@ func tarOf(t *testing.T, name, content string) string {
 	if err == nil {
 		_, err = w.Write([]byte(content))
 	}
+
 	if err == nil {
 		err = w.Close()
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return zstandard(t, b.String())
 }

@@ -16,6 +16,7 @@ func hostEndpoints() map[string]endpoint {
 		host.RuleLabels = c.ruleLabels(r, at, row.ID)
 		return host
 	}
+
 	all := objects[model.HostRow, model.Host, *model.HostRow]{
 		read:    auth.Read,
 		change:  auth.Operate,
@@ -30,27 +31,33 @@ func hostEndpoints() map[string]endpoint {
 			if err := c.mayMove(tx, at); err != nil {
 				return nil, err
 			}
+
 			return orchestrate.UpdateHost(tx, at.org.ID, id, c.body)
 		},
 		remove: orchestrate.DeleteHost,
 	}.endpoints()
+
 	listAll := all["hosts.list"].read
 	all["hosts.list"] = reading(auth.SeeName, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 		if !c.query.Has("q") {
 			return listAll(c, r, at)
 		}
+
 		selection, err := c.selectHosts(r, at, c.query.Get("q"))
 		if err != nil {
 			return nil, err
 		}
+
 		var docs []model.Host
 		for _, h := range selection.Hosts {
 			if h.Row.EnvID() == at.env.ID {
 				docs = append(docs, doc(c, r, at, h.Row))
 			}
 		}
+
 		return list(docs), nil
 	})
+
 	all["hosts.clone"] = endpoint{
 		need:       auth.ReadSecret,
 		parentNeed: auth.Operate,
@@ -61,9 +68,11 @@ func hostEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return doc(c, tx, at, row), nil
 		},
 	}
+
 	return all
 }
 
@@ -77,6 +86,7 @@ func (c *call) mayMove(r state.Reader, at scope) error {
 	if err != nil || to == "" || to == at.env.Name {
 		return nil // a value of the wrong type is refused with the rest of the document
 	}
+
 	return at.mayMoveTo(r, at.host, to)
 }
 
@@ -87,6 +97,7 @@ func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 		role = at.grants.role(env.ID, "")
 		after = at.grants.role(env.ID, h.ID)
 	}
+
 	switch {
 	case !role.May(auth.SeeName):
 		return model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there", to)
@@ -96,6 +107,7 @@ func (at scope) mayMoveTo(r state.Reader, h *model.HostRow, to string) error {
 		return model.Errorf(model.Forbidden, "in environment %q you would see the secrets of host %q, "+
 			"which you may not see here: ask an administrator of the organization", to, h.Name)
 	}
+
 	return nil
 }
 
@@ -106,6 +118,7 @@ func contextEndpoints() map[string]endpoint {
 			for _, row := range lookup.Contexts(r, at.org.ID, at.host.ID) {
 				docs = append(docs, document.ApplicationContext(r, row, c.show(at.role)))
 			}
+
 			return list(docs), nil
 		}),
 		"host.applications.create": creating(auth.Operate, marksSecrets,
@@ -114,6 +127,7 @@ func contextEndpoints() map[string]endpoint {
 				if err := c.addIfMissing(tx, at, doc.Application); err != nil {
 					return nil, err
 				}
+
 				row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
 				return c.context(tx, at, row, err)
 			})),
@@ -132,6 +146,7 @@ func contextEndpoints() map[string]endpoint {
 				return nil, model.Errorf(model.Invalid, "purge: give true or false, not %.40q; nothing was done",
 					c.query.Get("purge"))
 			}
+
 			return nil, orchestrate.UninstallApplication(tx, at.org.ID, at.host.ID, c.params["app"], t)
 		}),
 		// A rendered file has masks for what the caller may not see.
@@ -147,6 +162,7 @@ func contextEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				see := c.sees(r, at)
 				switch from := o.Source; {
 				case from.Owner.ID != "" && !see(from.Owner, false):
@@ -164,6 +180,7 @@ func contextEndpoints() map[string]endpoint {
 				default:
 					o.Value = o.Secrecy.Mask(o.Value)
 				}
+
 				return o, nil
 			}),
 	}
@@ -173,5 +190,6 @@ func (c *call) context(r state.Reader, at scope, row *model.ContextRow, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	return document.ApplicationContext(r, row, c.show(at.role)), nil
 }

@@ -44,23 +44,27 @@ func (c *call) idempotencyKey() (*idempotencyKey, error) {
 	if len(values) == 0 {
 		return nil, nil
 	}
+
 	key := values[0]
 	invisible := func(r rune) bool { return r <= ' ' || r > '~' }
 	if len(values) > 1 || len(key) < 16 || len(key) > 128 || strings.ContainsFunc(key, invisible) {
 		return nil, model.Errorf(model.Invalid,
 			"%s: give one random text of 16 to 128 visible ASCII characters, such as a UUID", spec.HeaderIdempotencyKey)
 	}
+
 	sender := ""
 	if c.caller.user != nil {
 		sender = "user\x00" + c.caller.user.ID
 	} else {
 		sender = "key\x00" + c.caller.key.ID
 	}
+
 	row := sha256.Sum256([]byte("request\x00" + sender + "\x00" + key))
 	secret, err := hkdf.Key(sha256.New, []byte(key), row[:], "muster idempotency 1", 64)
 	if err != nil {
 		return nil, fmt.Errorf("deriving the secret of a request: %w", err)
 	}
+
 	k := &idempotencyKey{row: hex.EncodeToString(row[:]), secret: secret}
 	k.target = k.digest(append([]string{c.req.Method, c.query.Encode()}, c.segs...)...)
 	return k, nil
@@ -84,6 +88,7 @@ func (k *idempotencyKey) stored(r state.Reader) *model.RequestRow {
 	if k == nil {
 		return nil
 	}
+
 	row, _ := orchestrate.Request(r, k.row)
 	return row
 }
@@ -93,6 +98,7 @@ func (k *idempotencyKey) beginReplay(row *model.RequestRow) error {
 	if !strings.HasPrefix(row.Digest, k.target) {
 		return errOtherRequest()
 	}
+
 	k.repeated = true
 	return nil
 }
@@ -111,6 +117,7 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	if k == nil {
 		return reply{}, false, nil
 	}
+
 	k.replayed = false
 	row, ok := orchestrate.Request(r, k.row)
 	switch {
@@ -125,19 +132,23 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 		return reply{}, true, model.Errorf(model.Conflict,
 			"this request was done before, but its response was not stored: read the result")
 	}
+
 	response := reply{status: row.Status}
 	if len(row.Answer) > 0 {
 		if err := c.mayReplay(r, k, row); err != nil {
 			return reply{}, true, err
 		}
+
 		plain, err := k.open(row.Answer)
 		if err != nil {
 			return reply{}, true, err
 		}
+
 		kind, body, _ := bytes.Cut(plain, []byte{0})
 		response.kind = string(kind)
 		response.body = body
 	}
+
 	k.replayed = true
 	k.rollout = row.Rollout
 	return response, true, nil
@@ -149,9 +160,11 @@ func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRo
 	if row.Rights != "" && row.Rights == k.rights(r, c.caller, row.OrgID) {
 		return nil
 	}
+
 	if _, err := c.scope(r); err != nil || row.Rights == "" {
 		return err
 	}
+
 	return model.Errorf(model.Conflict,
 		"this request was done before; your groups have changed since, so its response is not sent again: read the result")
 }
@@ -161,6 +174,7 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 	if k == nil {
 		return nil
 	}
+
 	row := model.RequestRow{
 		ID:      k.row,
 		Digest:  k.request,
@@ -168,9 +182,11 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 		Rollout: c.rolloutID(),
 		Sender:  c.caller.party(),
 	}
+
 	if at.org != nil {
 		row.OrgID = at.org.ID
 	}
+
 	row.Rights = k.rights(tx, c.caller, row.OrgID)
 	switch {
 	case len(response.body) > maxReplay, c.endpoint.answersLater:
@@ -180,8 +196,10 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 		if err != nil {
 			return err
 		}
+
 		row.Answer = aead.Seal(nil, nil, append(append([]byte(response.kind), 0), response.body...), []byte(k.request))
 	}
+
 	return orchestrate.PutRequest(tx, row)
 }
 
@@ -194,13 +212,16 @@ func (k *idempotencyKey) rights(r state.Reader, who caller, orgID string) string
 			user, ok := state.Get[model.UserRow](r, who.user.ID)
 			admin = ok && user.Admin
 		}
+
 		return k.digest("site", fmt.Sprint(admin))
 	}
+
 	texts := []string{orgID}
 	groups := who.grantsOf(r, orgID).groups
 	for _, id := range slices.Sorted(maps.Keys(groups)) {
 		texts = append(texts, id, fmt.Sprintf("%q", slices.Sorted(slices.Values(groups[id]))))
 	}
+
 	return k.digest(texts...)
 }
 
@@ -209,6 +230,7 @@ func (k *idempotencyKey) aead() (cipher.AEAD, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the cipher of kept responses: %w", err)
 	}
+
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
@@ -217,9 +239,11 @@ func (k *idempotencyKey) open(sealed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	plain, err := aead.Open(nil, nil, sealed, []byte(k.request))
 	if err != nil {
 		return nil, fmt.Errorf("a kept response does not open: %w", err)
 	}
+
 	return plain, nil
 }

@@ -23,6 +23,7 @@ func settingTree(c *call, r state.Reader, at scope) (any, error) {
 			check(at.grants.role(e.ID, h.ID))
 		}
 	}
+
 	return lookup.Tree(r, at.org.ID, show, func(envID, hostID string) bool {
 		return at.grants.role(envID, hostID).May(auth.Read)
 	})
@@ -35,6 +36,7 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := lookup.GetSetting(r, at.owner, c.params["key"], masked(c.show(at.role))); err != nil {
 		return nil, err
 	}
+
 	impact, err := plan.Impact(r, at.owner, c.params["key"], func(o model.Owner) (lookup.Show, bool) {
 		role := at.grants.role("", "")
 		switch o.Level {
@@ -45,13 +47,16 @@ func settingImpact(c *call, r state.Reader, at scope) (any, error) {
 			if !ok {
 				return lookup.Show{}, false
 			}
+
 			role = at.grants.role(h.EnvID(), o.ID)
 		}
+
 		return masked(c.show(role)), role.May(auth.Read)
 	})
 	if err == nil && at.grants.role("", "").May(auth.Read) {
 		impact.OrchestrationHandlerExecutions = c.world().Impact(r, at.owner, c.params["key"], c.caller.jobActor())
 	}
+
 	return impact, err
 }
 

@@ -97,6 +97,7 @@ func TestBadInput(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d with %q", c.name, a.status, a.body, c.status, c.want)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused requests moved the state from %d to %d", before, now)
 	}
@@ -130,12 +131,15 @@ func TestBadUploads(t *testing.T) {
 			t.Errorf("%s: %d %s", c.name, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("GET", path, ""); a.body != "listen ${port};\n" {
 		t.Errorf("a refused upload changed the content to %q", a.body)
 	}
+
 	if a := s.raw("POST", path, whole, "Content-Type", contentType); a.status != 200 {
 		t.Errorf("a good upload: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", path, ""); a.body != "new" {
 		t.Errorf("the content is %q", a.body)
 	}

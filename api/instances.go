@@ -77,6 +77,7 @@ func (c *call) instance(r state.Reader, at scope, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return document.Instance(r, at.org.ID, at.host.ID)
 }
 
@@ -87,6 +88,7 @@ func instanceEndpoints() map[string]endpoint {
 			return replaceAgent(c, tx, at, revoke)
 		})
 	}
+
 	return map[string]endpoint{
 		"host.instance.properties.set": {
 			need:    auth.Operate,
@@ -106,6 +108,7 @@ func instanceEndpoints() map[string]endpoint {
 				if bool(image.CreateDistribution) && !at.grants.role("", "").May(auth.Design) {
 					return nil, forbidden()
 				}
+
 				return nil, orchestrate.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
 			})),
 		// Machines are not monitored yet, so the list of alerts is empty.
@@ -113,6 +116,7 @@ func instanceEndpoints() map[string]endpoint {
 			if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 				return nil, err
 			}
+
 			return list[struct{}](nil), nil
 		}),
 		"host.instance.alerts.clear": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {
@@ -131,16 +135,19 @@ func instanceEndpoints() map[string]endpoint {
 			if err := c.mayChangeWork(tx, at); err != nil {
 				return nil, err
 			}
+
 			w, err := orchestrate.RetryMachine(tx, at.org.ID, c.params["id"])
 			if err != nil {
 				return nil, err
 			}
+
 			return orchestrate.DescribeMachine(tx, w), nil
 		}),
 		"machines.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			if err := c.mayChangeWork(tx, at); err != nil {
 				return nil, err
 			}
+
 			return nil, orchestrate.AbandonMachine(tx, at.org.ID, c.params["id"])
 		}),
 	}
@@ -153,13 +160,16 @@ func (s scope) machineRole(r state.Reader, id string) auth.Role {
 	if !ok {
 		return s.grants.role("", "")
 	}
+
 	if h, ok := state.Get[model.HostRow](r, w.HostID); ok {
 		return s.grants.role(h.EnvID(), h.ID)
 	}
+
 	name, _, _ := strings.Cut(w.Name, "/")
 	if e, err := lookup.ByName[model.EnvironmentRow](r, s.org.ID, name); err == nil {
 		return s.grants.role(e.ID, "")
 	}
+
 	return s.grants.role("", "")
 }
 
@@ -171,6 +181,7 @@ func (c *call) mayChangeWork(r state.Reader, at scope) error {
 	case !role.May(auth.Operate):
 		return forbidden()
 	}
+
 	return nil
 }
 
@@ -180,6 +191,7 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 		return nil, err
 	}
+
 	var host, port string
 	if i, ok := state.Get[model.InstanceRow](r, at.host.ID); ok {
 		ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
@@ -193,6 +205,7 @@ func showConsole(c *call, r state.Reader, at scope) (any, error) {
 			port = ""
 		}
 	}
+
 	return spec.VNCAddress{Hostname: host, Port: port}, nil
 }
 
@@ -207,16 +220,20 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
 	}
+
 	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
 	}
+
 	id, text, err := c.srv.cfg.EnrollToken(tx, at.org.ID, at.env.ID, 1, tx.Now().Add(separateLife))
 	if err != nil {
 		return nil, err
 	}
+
 	if err := revoke(tx, at.org.ID, at.host.ID, id); err != nil {
 		return nil, err
 	}
+
 	row, _ := state.Get[model.EnrollToken](tx, id)
 	return c.newEnrollToken(tx, at, row, text), nil
 }
@@ -226,14 +243,17 @@ func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
 	}
+
 	t, i, err := orchestrate.MachineTokenOf(tx, at.org.ID, at.host.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := c.srv.cfg.Machines.Token(tx, i)
 	if err != nil {
 		return nil, err
 	}
+
 	return spec.EnrollToken{
 		ID:           t.ID,
 		Organization: at.org.Name,

@@ -29,10 +29,12 @@ func (c *call) selectForTool(r state.Reader, at scope) (*fleet.Selection, error)
 	if err != nil {
 		return nil, err
 	}
+
 	c.header.Del(spec.HeaderWarning) // a request that waits reads several times
 	for _, warning := range selection.Warnings {
 		c.header.Add(spec.HeaderWarning, warning)
 	}
+
 	return selection, nil
 }
 
@@ -46,10 +48,12 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 			return nil, model.Errorf(model.Invalid, "port: give a number from 1 to 65535, not %.40q", c.query.Get("port"))
 		}
 	}
+
 	selection, err := c.selectForTool(r, at)
 	if err != nil {
 		return nil, err
 	}
+
 	targets := []spec.PrometheusTarget{}
 	for _, h := range selection.Hosts {
 		if address := validAddress(&h.Summary); address != "" {
@@ -60,6 +64,7 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 			})
 		}
 	}
+
 	return targets, nil
 }
 
@@ -69,6 +74,7 @@ func validAddress(h *model.HostSummary) string {
 	if ip, err := netip.ParseAddr(h.Address); (err == nil && ip.Zone() == "") || dnsName.MatchString(h.Address) {
 		return h.Address
 	}
+
 	return ""
 }
 
@@ -96,12 +102,15 @@ func targetLabels(org string, h *model.HostSummary) map[string]string {
 		"environment":         h.Environment,
 		meta + "applications": "," + strings.Join(h.Applications, ",") + ",",
 	}
+
 	for name, value := range hostProperties(org, h) {
 		labels[meta+name] = value
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(h.Labels)) { // two keys may give one name
 		labels[meta+"label_"+notInLabelName.ReplaceAllString(key, "_")] = h.Labels[key]
 	}
+
 	return labels
 }
 
@@ -110,12 +119,14 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if selection.Unsafe {
 		return nil, model.Errorf(model.Invalid,
 			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
 				"A playbook would run on them without a question: write terms like name:web*, and exclude only hosts that exist",
 			inParentheses(selection.Warnings))
 	}
+
 	hostvars := map[string]map[string]any{}
 	inventory := spec.AnsibleInventory{"_meta": {Hostvars: hostvars}}
 	terms := map[string]string{} // of the selectors that the groups stand for
@@ -129,10 +140,12 @@ func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
 				return nil, model.Errorf(model.Conflict,
 					"%s and %s would both be Ansible's group %s: rename one, or exclude it in q", other, term, group)
 			}
+
 			terms[group] = term
 			inventory[group] = spec.AnsibleGroup{Hosts: append(inventory[group].Hosts, name)}
 		}
 	}
+
 	return inventory, nil
 }
 
@@ -144,9 +157,11 @@ func groupsOf(h *model.HostSummary) []groupTerm {
 	for _, app := range h.Applications {
 		groups = append(groups, groupTerm{"app", app})
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(h.Labels)) {
 		groups = append(groups, groupTerm{"label." + key, h.Labels[key]})
 	}
+
 	return groups
 }
 
@@ -156,17 +171,21 @@ func ansibleVariables(org string, h *model.HostSummary) map[string]any {
 	for _, app := range h.Applications {
 		applications = append(applications, ansibleLiteral(app))
 	}
+
 	for key, value := range h.Labels {
 		labels[key] = ansibleLiteral(value)
 	}
+
 	vars := map[string]any{
 		"ansible_host":        spec.JoinSSHName(org, h.Environment, h.Name) + spec.SSHSuffix,
 		"muster_applications": applications,
 		"muster_labels":       labels,
 	}
+
 	for name, value := range hostProperties(org, h) {
 		vars["muster_"+name] = ansibleLiteral(value)
 	}
+
 	return vars
 }
 
@@ -176,5 +195,6 @@ func ansibleLiteral(s string) any {
 	if plainForAnsible.MatchString(s) {
 		return s
 	}
+
 	return map[string]string{"__ansible_unsafe": s}
 }

@@ -22,6 +22,7 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 	if len(list) != 2 || list[0].Targets[0] != "10.0.0.1:81" || list[1].Targets[0] != "[fd00::1]:81" {
 		t.Fatalf("the targets are %v", list)
 	}
+
 	for name, want := range map[string]string{
 		"host":                                 "web-00000.fra",
 		"environment":                          "prod",
@@ -33,6 +34,7 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got, want)
 		}
 	}
+
 	f.play([]exchange{
 		{"GET", inAcme + "/hosts/_prometheus?q=app:cache", "", 200, `"10.0.0.4:9100"`},
 		{"GET", inAcme + "/hosts/_prometheus?q=env:staging", "", 200, `[]`},
@@ -40,6 +42,7 @@ func TestPrometheusGetsHostsWithValidAddresses(t *testing.T) {
 		{"GET", inAcme + "/hosts/_prometheus?port=0", "", 400, "1 to 65535"},
 		{"GET", inAcme + "/hosts/_prometheus?port=65536", "", 400, "1 to 65535"},
 	})
+
 	if a := f.raw("GET", inAcme+"/hosts/_prometheus?q=-name:wbe*",
 		""); !strings.Contains(a.header.Get(spec.HeaderWarning), "excludes no host") {
 		t.Errorf("a doubtful selector: %d with %v", a.status, a.header)
@@ -64,15 +67,18 @@ func TestAnsibleGetsGroupsAndNoTemplates(t *testing.T) {
 			t.Errorf("%s has %q, want %q", group, got, want)
 		}
 	}
+
 	vars := inventory["_meta"].Hostvars["prod+web-00000.fra"]
 	if vars["ansible_host"] != "acme+prod+web-00000.fra.muster" ||
 		!reflect.DeepEqual(vars["muster_os"], map[string]any{"__ansible_unsafe": "{{ 6 * 7 }}"}) {
 		t.Errorf("the variables are %v", vars)
 	}
+
 	if other := inventory["_meta"].Hostvars["prod+db-00002.lon"]; vars["muster_address"] != "" ||
 		other["muster_address"] != "10.0.0.3" {
 		t.Errorf("the addresses are %v and %v", vars["muster_address"], other["muster_address"])
 	}
+
 	f.play([]exchange{{"GET", inAcme + "/hosts/_ansible?q=name:none*", "", 200, `{"_meta":{"hostvars":{}}}`}})
 }
 
@@ -99,6 +105,7 @@ func TestBearerTokenHasTheRightsOfItsKey(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "k", "method": "TOKEN", "group": "readonly"},
 	}, &key)
+
 	expect := func(method, path, token string, status int) {
 		t.Helper()
 		if a := s.raw(method, path, "", "Authorization", "Bearer "+token); a.status != status ||
@@ -106,6 +113,7 @@ func TestBearerTokenHasTheRightsOfItsKey(t *testing.T) {
 			t.Errorf("%s %s: %d %s, want %d", method, path, a.status, a.body, status)
 		}
 	}
+
 	expect("GET", inAcme+"/hosts/_ansible", key.Token, 200)
 	expect("GET", inAcme+"/hosts/_ansible", key.Token+"x", 401)
 	expect("GET", "/organizations/rival/hosts/_ansible", key.Token, 404)

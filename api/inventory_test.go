@@ -27,9 +27,11 @@ func (s *site) startRun(hosts ...string) string {
 		for _, name := range hosts {
 			ids = append(ids, acmeHost(tx, name).ID)
 		}
+
 		run, err = inventory.CreateRun(tx, acmeHost(tx, hosts[0]).OrgID, "ps", model.Term("name", hosts...), ids)
 		return err
 	})
+
 	return run.ID
 }
 
@@ -42,9 +44,11 @@ func (s *site) answer(run, host, command, value string) {
 		if run == "" {
 			return inventory.Put(tx, h, command, []byte(value))
 		}
+
 		if err := state.Put(tx, &model.Agent{ID: h.ID, OrgID: h.OrgID, HostID: h.ID}); err != nil {
 			return err
 		}
+
 		a := inventory.Answer{AgentID: h.ID, HostID: h.ID, RunID: run, Command: command, Value: []byte(value), Error: value}
 		return inventory.Record(tx, h.OrgID, []inventory.Answer{a.Validated()}, inventory.DefaultRetention(), 1<<20)
 	})
@@ -58,6 +62,7 @@ func (s *site) seedInventory() names {
 		o, _ := lookup.OrganizationByName(tx, "acme")
 		return inventory.PutDesign(tx, o.ID, "reports", map[string]model.View{"whole": {Map: "doc => emit(doc._id, doc)"}})
 	})
+
 	return names{"run": s.startRun("web1"), "command": "ps", "design": "reports", "view": "whole"}
 }
 
@@ -120,6 +125,7 @@ func TestInventoryShowsOnlyWhatCallerMaySee(t *testing.T) {
 		basicAuth("dev", callerPassword)); !strings.Contains(a.body, "no host matches") {
 		t.Errorf("a run on a hidden host: %d %s", a.status, a.body)
 	}
+
 	for path, hidden := range map[string]string{
 		o + "/inventory/runs/" + run + "?values=true":                  "s3cret elsewhere hidden1",
 		o + "/inventory/runs/" + other:                                 "hidden1 created",

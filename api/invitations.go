@@ -48,9 +48,11 @@ func withInvitation(f func(tx *state.Tx, orgID string, user *model.UserRow) (any
 		if err != nil {
 			return nil, err
 		}
+
 		if lookup.Suspended(tx, orgID) {
 			return nil, errSuspended()
 		}
+
 		c.invitedTo = orgID
 		return f(tx, orgID, user)
 	})

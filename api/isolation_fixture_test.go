@@ -104,6 +104,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 		"token":   "-",
 		"rollout": "-",
 	}
+
 	w.acme = names{
 		"org":          "acme",
 		"organization": "acme",
@@ -140,6 +141,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 		"host.compliance.show:id":   "site.conf",
 		"host.compliance.delete:id": "site.conf",
 	}
+
 	s.seed()
 	s.seedTypes()
 	s.seedRoutes("acme", "Dev", "web1", "web")
@@ -151,6 +153,7 @@ func newTwoOrganizations(t testing.TB) *twoOrganizations {
 		201,
 		"",
 	}})
+
 	s.play([]exchange{{"POST", copies, `{"published": "node-exporter"}`, 201, ""}})
 	maps.Copy(w.acme, s.seedRuns())
 	w.acme["request"] = s.seedRequest()
@@ -177,6 +180,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 		{"POST", o + "/applicationkeys/", `{"name": "port", "method": "TOKEN", "group": "users"}`, 201, ""},
 		{"POST", o + "/orchestrations/roll/handlers/", `{"name": "reload", "triggers": ["port"]}`, 201, ""},
 	})
+
 	for _, owner := range []string{
 		o, o + "/environments/" + env, h, h + "/applications/" + app, h + "/platform", h + "/distribution",
 		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts",
@@ -189,30 +193,36 @@ func (s *site) seedRoutes(org, env, host, app string) {
 			"",
 		}})
 	}
+
 	for _, kit := range []string{o + "/platforms/cloud", o + "/distributions/os"} {
 		s.play([]exchange{
 			{"POST", kit + "/files/", `{"name": "site.conf"}`, 201, ""},
 			{"POST", kit + "/parameters/", `{"name": "Listen port", "key": "listen", "value": "1"}`, 201, ""},
 		})
 	}
+
 	origin := model.Origin{Application: app, Type: "files", Name: "site.conf"}
 	s.update(func(tx *state.Tx) error {
 		org, err := lookup.OrganizationByName(tx, org)
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, org.ID, env)
 		if err != nil {
 			return err
 		}
+
 		row, err := lookup.HostByName(tx, org.ID, e.ID, host)
 		if err != nil {
 			return err
 		}
+
 		if err := agents.PutCompliance(tx, row.ID, origin, json.RawMessage(`{"present":true}`),
 			json.RawMessage(`{"present":false}`)); err != nil {
 			return err
 		}
+
 		for _, other := range []model.Origin{
 			{Application: app, Type: "services", Name: "nginx"},
 			{Application: app, Type: "packages", Name: "nginx"},
@@ -222,6 +232,7 @@ func (s *site) seedRoutes(org, env, host, app string) {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -240,6 +251,7 @@ func (w *twoOrganizations) seedRival() {
 		{"POST", o + "/applications/", `{"name": "tool", "packages": [{"name": "ownpkg"}], "services": [{"name": "ownsvc"}],
 			"files": [{"name": "own file", "path": "/etc/x"}], "handlers": [{"name": "own do", "on": ["own key"], "do": []}]}`, 201, ""},
 	})
+
 	w.enrolledHost("rival", "Lab", "box1")
 	w.play([]exchange{
 		{"POST", h + "/platform/", `{"platform": "mill"}`, 201, ""},
@@ -287,9 +299,11 @@ func (w *twoOrganizations) people() []testCaller {
 			if group == model.GroupNoAccess {
 				org = ""
 			}
+
 			list = append(list, testCaller{role: group + " of an " + at.level + " of rival", headers: basic(name), org: org})
 		}
 	}
+
 	for _, at := range []struct{ where, blind string }{
 		{"acme/Side", "env"},
 		{"acme/Side/web9", "env"},
@@ -302,6 +316,7 @@ func (w *twoOrganizations) people() []testCaller {
 			list = append(list, testCaller{role: group + " of " + at.where, headers: basic(name), org: "acme", blind: at.blind})
 		}
 	}
+
 	for _, group := range rightsGroups() {
 		var key model.ApplicationKey
 		w.call(w.admin, client.Op{
@@ -309,22 +324,26 @@ func (w *twoOrganizations) people() []testCaller {
 			Params: map[string]string{"org": "rival"},
 			Body:   map[string]any{"name": "k-" + group, "method": "TOKEN", "group": group},
 		}, &key)
+
 		list = append(list, testCaller{
 			role:    "key of " + group + " of rival",
 			headers: []string{"Authorization", "", "X-ComodIT-AppKey", key.Token},
 			org:     "rival",
 		})
 	}
+
 	session := w.raw("POST", "/account/sessions/", "{}", basic("r-organization-admin")...)
 	var token struct{ Token string }
 	if err := json.Unmarshal([]byte(session.body), &token); err != nil || token.Token == "" {
 		w.t.Fatalf("a session: %d %s", session.status, session.body)
 	}
+
 	list = append(list, testCaller{
 		role:    "session of admin of rival",
 		headers: []string{"Authorization", "", "X-Comodit-Jwttoken", token.Token},
 		org:     "rival",
 	})
+
 	w.identities()
 	return list
 }
@@ -354,6 +373,7 @@ func (w *twoOrganizations) identities() {
 			w.t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 		}
 	}
+
 	var session struct {
 		UUID string `json:"uuid"`
 	}
@@ -366,10 +386,12 @@ func (w *twoOrganizations) identities() {
 			UUID string `json:"uuid"`
 		}
 	}
+
 	id("GET", "/organizations/acme/invitations/", "", admin, &invited)
 	if session.UUID == "" || token.ID == "" || len(invited.Items) != 1 {
 		w.t.Fatalf("identities: %+v %+v %+v", session, token, invited)
 	}
+
 	w.acme["account.sessions.delete:id"] = session.UUID
 	w.acme["enrolltokens.delete:id"] = token.ID
 	w.acme["invitations.confirm:id"] = invited.Items[0].UUID
@@ -385,6 +407,7 @@ func (w *twoOrganizations) settle(list []testCaller) {
 		if slices.Contains(p.headers, "X-ComodIT-AppKey") || slices.Contains(p.headers, "X-Comodit-Jwttoken") {
 			uses++
 		}
+
 		poll.Until(w.t, p.role+" to be known", func() bool {
 			return p.role == "anonymous" ||
 				(w.ask(p, "GET", "/organizations/", "").Code == http.StatusOK && w.rowsLeft()["lastuse"] >= uses)
@@ -395,6 +418,7 @@ func (w *twoOrganizations) settle(list []testCaller) {
 // ask calls the handler directly, without network.
 func (w *twoOrganizations) ask(p testCaller, method, path, body string) *httptest.ResponseRecorder {
 	r := httptest.NewRequest(method, "/api"+path, strings.NewReader(body))
+
 	// Each caller has an address, since failed sign-ins from one address are slowed down.
 	r.RemoteAddr = fmt.Sprintf("192.0.2.%d:1234", 2+slices.IndexFunc(w.callers, func(c testCaller) bool {
 		return c.role == p.role
@@ -405,6 +429,7 @@ func (w *twoOrganizations) ask(p testCaller, method, path, body string) *httptes
 			r.Header.Set(p.headers[i], p.headers[i+1])
 		}
 	}
+
 	a := httptest.NewRecorder()
 	w.handler.ServeHTTP(a, r)
 	return a
@@ -423,16 +448,20 @@ func (s *site) used(org, name, token string) {
 		if err != nil {
 			s.t.Fatal(err)
 		}
+
 		k, err := account.GetApplicationKey(view, o.ID, name)
 		if err != nil {
 			s.t.Fatal(err)
 		}
+
 		if k.LastUsed != "" {
 			return
 		}
+
 		if err := ws.Wait(ctx); err != nil {
 			s.t.Fatalf("the use of key %s was not written: %v", name, err)
 		}
+
 		ws = state.NewWatchSet()
 	}
 }

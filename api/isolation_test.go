@@ -30,6 +30,7 @@ func placeholders(pattern string) []string {
 	for _, m := range placeholder.FindAllStringSubmatch(pattern, -1) {
 		out = append(out, m[1])
 	}
+
 	return out
 }
 
@@ -44,6 +45,7 @@ func absent(name string) string {
 		case r >= '0' && r <= '9':
 			return '9' - (r - '0')
 		}
+
 		return r
 	}, name)
 }
@@ -66,9 +68,11 @@ func (n names) value(r spec.Route, key string) (string, bool) {
 	if v, ok := n[r.Name+":"+key]; ok {
 		return v, true
 	}
+
 	if v, ok := commonNames()[key]; ok {
 		return v, true
 	}
+
 	v, ok := n[key]
 	return v, ok
 }
@@ -84,34 +88,43 @@ func (w *twoOrganizations) pairs(r spec.Route, p testCaller) ([]pair, error) {
 			if i < k && p.org == "rival" && keys[0] == "org" {
 				from = w.ours
 			}
+
 			v, ok := from.value(r, key)
 			if !ok {
 				return "", fmt.Errorf("%s %s has {%s}: give it a name in newTwoOrganizations, and make what it names there",
 					r.Method, r.Pattern, key)
 			}
+
 			if i == k && !foreign {
 				v = absent(v)
 			}
+
 			values[key] = v
 		}
+
 		return spec.Path(r.Pattern, values), nil
 	}
+
 	var out []pair
 	for k, key := range keys {
 		if !w.varied(p, keys, k) {
 			continue
 		}
+
 		there, err := at(k, true)
 		if err != nil {
 			return nil, err
 		}
+
 		gone, err := at(k, false)
 		if err != nil {
 			return nil, err
 		}
+
 		name, _ := w.acme.value(r, key)
 		out = append(out, pair{there, gone, name})
 	}
+
 	return out, nil
 }
 
@@ -120,6 +133,7 @@ func (w *twoOrganizations) varied(p testCaller, keys []string, k int) bool {
 	if _, common := commonNames()[keys[k]]; common {
 		return false
 	}
+
 	switch {
 	case keys[0] != "org":
 		return true
@@ -127,10 +141,12 @@ func (w *twoOrganizations) varied(p testCaller, keys []string, k int) bool {
 		if i := slices.Index(keys, p.blind); i >= 0 {
 			return k == i
 		}
+
 		return k > 0 && (p.blind != "host" || keys[k] != "env")
 	case p.org == "rival":
 		return true
 	}
+
 	return k == 0
 }
 
@@ -148,6 +164,7 @@ func knows(p testCaller, r spec.Route) string {
 	case r.Name == "store.show", r.Name == "store.list":
 		return "the library is everybody's"
 	}
+
 	return ""
 }
 
@@ -163,6 +180,7 @@ func seen(a *httptest.ResponseRecorder, name string) string {
 	for _, key := range slices.Sorted(maps.Keys(h)) {
 		fmt.Fprintf(&b, "%s: %q\n", key, h[key])
 	}
+
 	body := requestID.ReplaceAllString(a.Body.String(), "")
 	asked := regexp.MustCompile(`\b(` + regexp.QuoteMeta(name) + "|" + regexp.QuoteMeta(absent(name)) + `)\b`)
 	b.WriteString(asked.ReplaceAllString(body, "NAME"))
@@ -182,6 +200,7 @@ func hidden(p testCaller, r spec.Route, status int) bool {
 	case http.StatusNotImplemented:
 		return !r.Built() || strings.HasPrefix(r.Name, "cluster.")
 	}
+
 	return false
 }
 
@@ -209,41 +228,50 @@ func (w *twoOrganizations) everyRoute(t *testing.T) {
 				known++
 				continue
 			}
+
 			if !w.exhaustive && (i+j)%8 != 0 {
 				tried++
 				continue
 			}
+
 			pairs, err := w.pairs(r, p)
 			if err != nil {
 				t.Error(err)
 				break
 			}
+
 			tried++
 			if len(pairs) == 0 && strings.HasPrefix(r.Pattern, "/account") && r.Method != spec.GET {
 				continue // the caller's own account
 			}
+
 			if len(pairs) == 0 {
 				asked++
 				w.alone(r, p)
 			}
+
 			for _, ask := range pairs {
 				asked += 2
 				w.compare(r, p, ask)
 			}
+
 			if r.Method != spec.GET && len(pairs) > 0 && (i+j)%4 == 0 {
 				asked += 2
 				w.compare(r, p, pairs[len(pairs)-1].dry())
 			}
+
 			if now := w.db.Local().Index(); now != before {
 				t.Errorf("%s %s as %s moved the state from %d to %d", r.Method, r.Pattern, p.role, before, now)
 				before = now
 			}
 		}
 	}
+
 	if all := len(spec.Routes()) * len(w.callers); tried+known != all {
 		t.Errorf("%d routes times %d callers are %d, but %d were tried and %d are allowed",
 			len(spec.Routes()), len(w.callers), all, tried, known)
 	}
+
 	t.Logf("%d routes times %d callers: %d tried with %d requests, %d where the caller may know",
 		len(spec.Routes()), len(w.callers), tried, asked, known)
 }
@@ -254,6 +282,7 @@ func (w *twoOrganizations) askRoute(p testCaller, r spec.Route, path string) *ht
 		p.headers = append(slices.Clone(p.headers), "Content-Type", "multipart/form-data; boundary=B")
 		return w.ask(p, r.Method, path, anyUpload)
 	}
+
 	return w.ask(p, r.Method, path, anyBody)
 }
 
@@ -276,6 +305,7 @@ func (w *twoOrganizations) alone(r spec.Route, p testCaller) {
 	for _, key := range placeholders(r.Pattern) {
 		values[key], _ = w.acme.value(r, key)
 	}
+
 	path := spec.Path(r.Pattern, values)
 	if p.org == "acme" && strings.Contains(r.Pattern, "{org}") {
 		if r.Name == "rollouts.start" { // its hosts are in the body
@@ -283,13 +313,17 @@ func (w *twoOrganizations) alone(r spec.Route, p testCaller) {
 			if !hidden(p, r, a.Code) && !strings.Contains(a.Body.String(), "no host matches") {
 				w.t.Errorf("an action on a hidden host as %s: %d %s", p.role, a.Code, a.Body)
 			}
+
 			return
 		}
+
 		if a := w.askRoute(p, r, path); r.Method != spec.GET && !hidden(p, r, a.Code) {
 			w.t.Errorf("%s %s as %s: %d %s", r.Method, path, p.role, a.Code, a.Body)
 		}
+
 		return
 	}
+
 	a := w.askRoute(p, r, path)
 	for _, name := range []string{"acme", "Dev", "web1", "cloud", "rene"} {
 		if strings.Contains(a.Body.String(), name) && p.org != "acme" {
@@ -305,16 +339,19 @@ func (w *twoOrganizations) exists(t *testing.T) {
 		if r.Method != spec.GET || !strings.Contains(r.Pattern, "{org}") || !r.Built() || r.Name == "thumb.show" {
 			continue
 		}
+
 		values := map[string]string{}
 		for _, key := range placeholders(r.Pattern) {
 			values[key], _ = w.acme.value(r, key)
 		}
+
 		path := spec.Path(r.Pattern, values)
 		if r.Name == "host.instance.files.show" {
 			path += "?path=/etc/motd"
 		} else if r.HasQuery("account") {
 			path += "?account=root"
 		}
+
 		if a := w.ask(admin, r.Method, path, ""); r.Name == "platforms.dhcp.show" && a.Code == http.StatusConflict {
 			continue // it has found the platform, but this server has no drivers
 		} else if a.Code != http.StatusOK && a.Code != http.StatusUpgradeRequired {
@@ -331,6 +368,7 @@ func (w *twoOrganizations) references(t *testing.T) {
 		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
 		org:     "rival",
 	}
+
 	before := w.db.Local().Index()
 	lab := "/organizations/rival/environments/Lab"
 	for _, c := range []struct{ method, path, body, name string }{
@@ -363,15 +401,18 @@ func (w *twoOrganizations) references(t *testing.T) {
 			t.Errorf("%s %s with %s: %d %s", c.method, c.path, c.body, there.Code, there.Body)
 		}
 	}
+
 	if now := w.db.Local().Index(); now != before {
 		t.Errorf("the index went from %d to %d", before, now)
 	}
+
 	// A link may have no target; one to another organization's setting has none.
 	link := w.ask(eve, "POST", "/organizations/rival/settings/",
 		`{"key": "linked", "link": "organizations/acme/settings/port", "value": null}`)
 	if link.Code != http.StatusCreated || strings.Contains(link.Body.String(), "8080") {
 		t.Errorf("a link: %d %s", link.Code, link.Body)
 	}
+
 	if a := w.ask(eve, "GET", lab+"/hosts/box1/applications/tool/origin-settings/linked",
 		""); strings.Contains(a.Body.String(), "8080") {
 		t.Errorf("where the link leads: %d %s", a.Code, a.Body)
@@ -394,6 +435,7 @@ func TestOnlySiteNamesOrganizations(t *testing.T) {
 			t.Errorf("rename to %s: %v", name, err)
 		}
 	}
+
 	if err := eve.Call(t.Context(), client.Op{
 		Name:   "organizations.update",
 		Params: map[string]string{"org": "rival"},

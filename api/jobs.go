@@ -21,6 +21,7 @@ func (c caller) jobActor() model.JobActor {
 	case c.key != nil:
 		m.KeyID = c.key.ID
 	}
+
 	return m
 }
 
@@ -29,9 +30,11 @@ func callerOfActor(r state.Reader, m model.JobActor) (caller, bool) {
 	if user, ok := state.Get[model.UserRow](r, m.UserID); ok {
 		return caller{name: user.Username, user: user, hasCodes: true}, true
 	}
+
 	if k, ok := state.Get[model.ApplicationKeyRow](r, m.KeyID); ok && (k.Expires.IsZero() || r.Now().Before(k.Expires)) {
 		return caller{name: "key " + k.Name, key: k}, true
 	}
+
 	return caller{}, false
 }
 
@@ -43,6 +46,7 @@ func scopeOfActor(r state.Reader, m model.JobActor, orgID string) (at scope, ok 
 	if !ok || !exists {
 		return scope{}, false
 	}
+
 	at = scope{org: org, grants: c.grantsOf(r, orgID)}
 	return at, at.grants.any
 }
@@ -77,6 +81,7 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 		Admin:    own.grants.role("", "") == auth.Admin,
 		Covers:   covers("", ""),
 	}
+
 	for _, g := range []grants{own.grants, other.grants} {
 		for id := range g.groups {
 			if envID, isHost := g.hosts[id]; isHost {
@@ -86,6 +91,7 @@ func compareActors(r state.Reader, orgID string, editor, actor model.JobActor) j
 			}
 		}
 	}
+
 	return c
 }
 
@@ -97,28 +103,34 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 			"%s has no rights in the organization any more: an administrator can save the job again to take it over",
 			req.Actor.Name)
 	}
+
 	view := tx.Before()
 	selected, err := index.Get(view, req.OrgID).Select(req.Q, at.fleetAccess(view, at.sees(view, false)))
 	if err != nil {
 		return out, err
 	}
+
 	if selected.Unsafe {
 		return out, model.Errorf(model.Invalid,
 			"q has bare words, which match parts of names, or an exclusion that may miss its hosts%s. "+
 				"Nobody can confirm that when a job runs: write terms like name:web*, and exclude only hosts that exist",
 			inParentheses(selected.Warnings))
 	}
+
 	selected.SortByName()
 	for _, h := range selected.Hosts {
 		out.Hosts = append(out.Hosts, h.Row)
 	}
+
 	if req.Canary != "" {
 		canary, err := at.findHost(view, "canary", req.Canary)
 		if err != nil {
 			return out, err
 		}
+
 		out.CanaryID = canary.ID
 	}
+
 	return out, at.mayActOnAll(view, out.Hosts, &req.Action)
 }
 
@@ -140,6 +152,7 @@ func jobEndpoints() map[string]endpoint {
 		},
 		remove: jobs.Delete,
 	}.endpoints()
+
 	all["jobs.run"] = endpoint{need: auth.Operate, secrets: noSecrets, ownWait: true, write: runJob, after: awaitJob}
 	all["schedule.show"] = endpoint{need: auth.Read, secrets: noSecrets, run: showSchedule}
 	return all
@@ -150,9 +163,11 @@ func (c *call) checkedJob(tx *state.Tx, j *model.JobRow, err error) (*model.JobR
 	if err != nil {
 		return nil, err
 	}
+
 	if j.Document.Query != "" {
 		state.Admit(tx, j.OrgID)
 	}
+
 	return j, jobs.Check(tx, j, c.jobWorld())
 }
 
@@ -164,17 +179,21 @@ func showSchedule(c *call, v *state.View, _ scope) (any, error) {
 	if err == nil && job.Document.Cron != "" {
 		_, err = model.ParseCron(job.Document.Cron)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	runs := []string{}
 	for job.LastRun = v.Now(); len(runs) < 5; {
 		job.LastRun = job.NextRun(job.LastRun)
 		if job.LastRun.IsZero() {
 			break
 		}
+
 		runs = append(runs, model.FormatTime(job.LastRun))
 	}
+
 	return spec.Schedule{Runs: runs}, nil
 }
 
@@ -183,17 +202,21 @@ func runJob(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.waitFor = ""
 	if h := jobs.Target(tx, row); h != nil {
 		c.waitFor = h.ID
 	}
+
 	waves, err := c.waves(tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
+
 	if row.Document.Query != "" || row.Document.RunsProcedure() {
 		state.Admit(tx, at.org.ID)
 	}
+
 	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
 	c.ranJob, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
 	c.skipped = c.rollout == nil && row.Document.Query != ""
@@ -206,18 +229,23 @@ func awaitJob(c *call) (any, error) {
 	if c.skipped {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
+
 	onSelection := c.rollout != nil && c.rollout.Action != nil
 	if !c.flag("wait", false) || (c.waitFor == "" && !onSelection && c.ranJob.PipelineRun == "") {
 		return spec.JobResult{Done: true}, nil
 	}
+
 	ctx, cancel := context.WithCancel(c.req.Context())
 	defer cancel()
+
 	if c.srv.cfg.Stop != nil {
 		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
 	}
+
 	if _, err := c.srv.cfg.Store.View(ctx); err != nil { // waits until this node has applied the write
 		return nil, err
 	}
+
 	for {
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().Watched(ws)
@@ -232,6 +260,7 @@ func awaitJob(c *call) (any, error) {
 		} else if !jobs.Busy(view, c.waitFor) {
 			return spec.JobResult{Done: true}, nil
 		}
+
 		if err := ws.Wait(ctx); err != nil {
 			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: see muster job show")
 		}

@@ -66,10 +66,12 @@ func TestJobRunWithWaitReturnsTheResultOfItsRollout(t *testing.T) {
 			t.Fatalf("the response came before the rollout ended: %d %s", a.status, a.body)
 		case <-waited(t, ws):
 		}
+
 		w.Settle()
 		if a := <-got; !strings.Contains(a.body, `"result":"`+c.result+`"`) {
 			t.Errorf("with failing hosts %v: %d %s", c.failing, a.status, a.body)
 		}
+
 		w.expectJob(`"lastResult":"` + c.result + `"`)
 	}
 }
@@ -91,6 +93,7 @@ func TestJobRunsEveryAction(t *testing.T) {
 		"for":         `"1h"`,
 		"argv":        `["true"]`,
 	}
+
 	for _, action := range rollout.Definitions() {
 		var arguments []string
 		for _, a := range action.Arguments {
@@ -100,6 +103,7 @@ func TestJobRunsEveryAction(t *testing.T) {
 				arguments = append(arguments, fmt.Sprintf("%q: %s", a.Name, values[a.Name]))
 			}
 		}
+
 		w.write("POST", acmeJobs, fmt.Sprintf(`{"name": %[1]q, "action": %[1]q, "q": "name:h*", "arguments": {%s}}`,
 			action.Name, strings.Join(arguments, ",")))
 		w.play([]exchange{{"GET", inAcme + "/actions/", "", 200, `"name":"` + action.Name + `"`}})
@@ -144,6 +148,7 @@ func TestBadJobsAreRefusedAtCreation(t *testing.T) {
 	} {
 		w.play([]exchange{{"POST", acmeJobs, `{"name": "j", ` + fields + `}`, 400, want}})
 	}
+
 	if w.db.Local().Index() != before {
 		t.Error("something was written")
 	}
@@ -168,6 +173,7 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 			t.Errorf("%s %s %s: %d %s", method, path, body, a.status, a.body)
 		}
 	}
+
 	const label = `{"name": "j", "cron": "* * * * *", "action": "label", "arguments": {"labels": {"by": "ann"}}, `
 	ask("POST", acmeJobs, label+`"q": "name:h*"}`, 403, "1 of the 2 hosts")
 	ask("POST", acmeJobs, label+`"q": "name:h00", "canary": "h02"}`, 400, "there is no host")
@@ -183,9 +189,11 @@ func TestJobOnASelectionHasOnlyTheRightsOfItsActor(t *testing.T) {
 		{"GET", "/organizations/other/hosts/", "", 200, `"not-provisioned"`},
 		{"POST", acmeJobs, `{"name": "admins", "action": "forget", "q": "name:h01"}`, 201, ""},
 	})
+
 	if body := w.raw("GET", "/organizations/other/hosts/", "").body; strings.Contains(body, "ann") {
 		t.Errorf("the job reached another organization: %s", body)
 	}
+
 	ask("PUT", acmeJobs+"admins/_run", "", 403, "")
 
 	w.join("ann", "readonly", "acme/Dev/h00")
@@ -204,6 +212,7 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 		w.user(name, "users", "acme")
 		w.join(name, "no access", "acme/Dev/h01")
 	}
+
 	as := func(user, method, path, body string, status int, want string) {
 		t.Helper()
 		if a := w.raw(method, path, body, "Authorization", basicAuth(user, user+"-password")); a.status != status ||
@@ -211,12 +220,14 @@ func TestJobKeepsItsRightsWhenOthersEditIt(t *testing.T) {
 			t.Errorf("%s: %s %s %s: %d %s", user, method, path, body, a.status, a.body)
 		}
 	}
+
 	expectLabeled := func(n string) {
 		t.Helper()
 		w.runDueJobs()
 		w.Settle()
 		w.play([]exchange{{"GET", inAcme + "/hosts/?q=label.by:ann", "", 200, `"total":` + n + `,`}})
 	}
+
 	const work = `"cron": "* * * * *", "action": "label", "arguments": {"labels": {"by": "ann"}}, "q": "label.due:yes"}`
 	w.write("POST", acmeJobs, `{"name": "admins", "enabled": false, `+work)
 	as("ann", "PUT", acmeJobs+"admins", `{"enabled": true}`, 403, "reach further")

@@ -44,6 +44,7 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 			t.Fatalf("ben's job: %d %s", a.status, a.body)
 		}
 	}
+
 	make("hidden", "web1")
 	make("absent", "web9")
 	hidden := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", ben...)
@@ -52,11 +53,13 @@ func TestJobsDoNotExtendRights(t *testing.T) {
 		strings.NewReplacer("web1", "web9", "hidden", "absent").Replace(hidden.errors(t)) != absent.errors(t) {
 		t.Errorf("a hidden host: %d %s; an absent one: %s", hidden.status, hidden.body, absent.body)
 	}
+
 	s.play([]exchange{
 		{"GET", web1 + "/instance/", "", 200, ""},
 		{"PUT", inAcme + "/jobs/hidden//_run", "", 200, ""},
 		{"GET", web1 + "/instance/", "", 404, ""},
 	})
+
 	s.user("reader", "readonly", "acme")
 	reader := []string{"Authorization", basicAuth("reader", "reader-password")}
 	if a := s.raw("PUT", inAcme+"/jobs/hidden/_run", "", reader...); a.status != http.StatusForbidden {
@@ -73,6 +76,7 @@ func TestJobRunWaits(t *testing.T) {
 		"POST", inAcme + "/jobs/",
 		`{"name": "j", "action": "STOP_HOST", "input": "organizations/acme/environments/Dev/hosts/vm"}`, 201, "",
 	}})
+
 	got := make(chan answer, 1)
 	go func() { got <- s.raw("PUT", inAcme+"/jobs/j//_run?wait=True", "") }()
 	var work *model.MachineWork
@@ -82,6 +86,7 @@ func TestJobRunWaits(t *testing.T) {
 			work = all[0]
 			break
 		}
+
 		select {
 		case a := <-got:
 			t.Fatalf("it answered before anything was begun: %d %s", a.status, a.body)
@@ -90,15 +95,18 @@ func TestJobRunWaits(t *testing.T) {
 		case <-waited(t, ws):
 		}
 	}
+
 	select {
 	case a := <-got:
 		t.Fatalf("it answered while the machine was being stopped: %d %s", a.status, a.body)
 	default:
 	}
+
 	s.update(func(tx *state.Tx) error {
 		state.Delete[model.MachineWork](tx, work.InstanceID)
 		return nil
 	})
+
 	if a := <-got; a.status != http.StatusOK {
 		t.Errorf("when it was over: %d %s", a.status, a.body)
 	}
@@ -111,6 +119,7 @@ func waited(t *testing.T, ws *state.WatchSet) <-chan struct{} {
 		_ = ws.Wait(t.Context())
 		close(ch)
 	}()
+
 	return ch
 }
 

@@ -22,6 +22,7 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 	if want == '[' {
 		expected = "a JSON list"
 	}
+
 	dec := jsontext.NewDecoder(bytes.NewBuffer(body))
 	switch kind := dec.PeekKind(); {
 	case kind == want:
@@ -31,6 +32,7 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 	default:
 		return model.Errorf(model.Invalid, "the body is %s, but %s was expected", model.JSONKind(kind), expected)
 	}
+
 	for {
 		token, err := dec.ReadToken()
 		switch {
@@ -49,6 +51,7 @@ func checkJSON(body []byte, want jsontext.Kind) error {
 				return model.Errorf(model.Invalid, "there is data after the end of the JSON value: remove what follows byte %d",
 					end)
 			}
+
 			return nil
 		}
 	}

@@ -73,6 +73,7 @@ func TestHostileInput(t *testing.T) {
 			t.Errorf("%s: %d %s, want %d with %q", c.name, a.status, a.body, c.status, c.want)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused requests moved the state from %d to %d", before, now)
 	}
@@ -90,9 +91,11 @@ func TestLargeNumbersAreKept(t *testing.T) {
 		if a := s.raw("POST", h+"/settings/", `{"key": "n", "value": `+n+`}`); a.status != 201 {
 			t.Errorf("%s: %d %s", n, a.status, a.body)
 		}
+
 		if a := s.raw("GET", h+"/settings/n", ""); !strings.Contains(a.body, `"value":`+n) {
 			t.Errorf("%s came back as %s", n, a.body)
 		}
+
 		if a := s.raw("POST", h+"/_preview", `{"template": "${n}"}`); a.body != n &&
 			!slices.Contains([]string{"0e5", "-0.0"}, n) {
 			t.Errorf("%s is rendered as %s", n, a.body)

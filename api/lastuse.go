@@ -47,14 +47,17 @@ func (s *Server) recordUse(c *call, r state.Reader) {
 	case c.caller.session != nil:
 		id = c.caller.session.ID
 	}
+
 	if id == "" || s.uses.has(id) || !account.LastUseDue(r, id) {
 		return
 	}
+
 	select {
 	case s.useSlots <- struct{}{}:
 	default:
 		return
 	}
+
 	s.uses.add(id)
 	address := addressText(c)
 	ctx, cancel := context.WithTimeout(context.Background(), s.cfg.Timeout)
@@ -75,5 +78,6 @@ func addressText(c *call) string {
 	if !c.address.IsValid() {
 		return ""
 	}
+
 	return c.address.String()
 }

@@ -31,6 +31,7 @@ func libraryEndpoints() map[string]endpoint {
 					docs = append(docs, doc)
 				}
 			}
+
 			return list(docs), nil
 		}),
 		"purchased.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -38,6 +39,7 @@ func libraryEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return purchased(r, at, row)
 		}),
 		"purchased.create": creating(auth.Design, noSecrets,
@@ -46,10 +48,12 @@ func libraryEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, model.Errorf(model.Invalid, "published: %v", err)
 				}
+
 				row, err := addFromLibrary(tx, at, app, cmp.Or(doc.Name, app.Name))
 				if err != nil {
 					return nil, err
 				}
+
 				return purchased(tx, at, row)
 			})),
 		"purchased.update": changing(auth.Design, noSecrets, withBody(pullFromLibrary)),
@@ -64,14 +68,17 @@ func listLibrary(c *call, _ state.Reader, _ scope) (any, error) {
 	case !slices.Contains([]string{"", "public", "featured"}, filter):
 		return nil, model.Errorf(model.Invalid, "filter is %.40q: use public, featured or private", filter)
 	}
+
 	for _, name := range library.Names() {
 		doc, err := published(name)
 		if err != nil {
 			return nil, err
 		}
+
 		doc.Source = ""
 		docs = append(docs, doc)
 	}
+
 	return list(docs), nil
 }
 
@@ -80,6 +87,7 @@ func published(name string) (spec.Published, error) {
 	if err != nil {
 		return spec.Published{}, err
 	}
+
 	doc, err := app.Document()
 	return spec.Published{
 		UUID:          app.ID(),
@@ -99,6 +107,7 @@ func purchased(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purcha
 	if err != nil {
 		return spec.Purchased{}, err
 	}
+
 	state.Admit(r, at.org.ID)
 	doc := row.Document
 	document.AddContents(r, row, &doc)
@@ -117,6 +126,7 @@ func (c *call) libraryCopy(r state.Reader, at scope) (*model.ApplicationRow, err
 	if row, err := lookup.ByID[model.ApplicationRow](r, at.org.ID, c.params["uuid"]); err == nil {
 		return row, nil
 	}
+
 	return lookup.ByName[model.ApplicationRow](r, at.org.ID, c.params["uuid"])
 }
 
@@ -125,6 +135,7 @@ func addFromLibrary(tx *state.Tx, at scope, app library.Application, name string
 	if err != nil {
 		return nil, err
 	}
+
 	doc.Name = name
 	return orchestrate.CreateApplication(tx, at.org.ID, doc)
 }
@@ -139,14 +150,17 @@ func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
 	if !c.flag("library", false) || !isOnlyInLibrary(tx, at, name) {
 		return nil
 	}
+
 	if !at.grants.role("", "").May(auth.Design) {
 		return model.Errorf(model.Forbidden, "only the library has the application %q, and your groups do not allow "+
 			"adding it: ask for muster application library add %[1]s", name)
 	}
+
 	app, err := library.Get(name)
 	if err == nil {
 		_, err = addFromLibrary(tx, at, app, name)
 	}
+
 	return err
 }
 
@@ -156,24 +170,29 @@ func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, erro
 	if err != nil {
 		return nil, err
 	}
+
 	old, err := purchased(tx, at, row)
 	if err != nil || (!old.Edited && !old.CanPull) {
 		return old, err
 	}
+
 	if old.Edited && !pull.ForceUpdate {
 		return nil, model.Errorf(model.Conflict, "application %q was edited, and an update would overwrite that: "+
 			"move the edits into settings, or give --force (forceUpdate)", row.Name)
 	}
+
 	app, _ := library.Get(old.Library) // purchased has found it
 	doc, err := app.Document()
 	if err != nil {
 		return nil, err
 	}
+
 	doc.Name = row.Name
 	doc.DriftRule = row.Document.DriftRule
 	row, err = orchestrate.WriteApplication(tx, at.org.ID, row.ID, model.ToJSON(doc), orchestrate.Trigger{Handlers: true})
 	if err != nil {
 		return nil, err
 	}
+
 	return purchased(tx, at, row)
 }

@@ -23,6 +23,7 @@ func TestStoreServesTheLibraryAndEveryCopyIsUnedited(t *testing.T) {
 				201, `"canPull":false,"edited":false`},
 		})
 	}
+
 	s.play([]exchange{
 		{"GET", "/store/applications/?filter=public&org_name=acme", "", 200, `"name":"node-exporter"`},
 		{"GET", "/store/applications/?filter=private", "", 200, `"items":[]`},
@@ -72,17 +73,21 @@ func TestOnlyDesignersOfTheOrganizationAddFromTheLibrary(t *testing.T) {
 		{"POST", web1 + "/applications/", `{"application": "node-exporter"}`, 400, "does not exist"},
 		{"POST", "/organizations/", `{"name": "rival"}`, 201, ""},
 	})
+
 	if _, err := operator.InstallApplication(ctx, "acme", "Dev", "web1", exporter,
 		client.WithLibrary(true)); model.CodeOf(err) != model.Forbidden {
 		t.Errorf("the administrator of a host added an application: %v", err)
 	}
+
 	if _, err := s.admin.InstallApplication(ctx, "acme", "Dev", "web1", exporter, client.WithLibrary(true)); err != nil {
 		t.Fatal(err)
 	}
+
 	ours, err := s.admin.GetLibraryCopy(ctx, "acme", "node-exporter")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := s.admin.UpdateLibraryCopy(ctx, "rival", ours.UUID,
 		spec.Pull{ForceUpdate: true}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("another organization reached the copy by its id: %v", err)

@@ -27,19 +27,23 @@ func linkEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			token := rand.Text()
 			expires, err := orchestrate.CreateFileLink(tx, at.org.ID, at.host.ID, owner, c.params["file"],
 				model.HashSecret(token), c.sees(tx, at))
 			if err != nil {
 				return nil, err
 			}
+
 			address := c.publicRoot() + linkPath + token
 			if !c.flag("short", false) {
 				address += "/" + url.PathEscape(c.params["file"])
 			}
+
 			return spec.FileLink{URL: address, Expires: model.FormatTime(expires)}, nil
 		})
 	}
+
 	return map[string]endpoint{
 		"links.show":                        {secrets: holdsSecrets, audit: auditsItself, owner: ownerOfLink, run: useLink},
 		"host.applications.files.link.show": link("context"),
@@ -53,10 +57,12 @@ func (c *call) publicRoot() string {
 	if c.srv.cfg.PublicURL != "" {
 		return strings.TrimRight(c.srv.cfg.PublicURL, "/")
 	}
+
 	scheme := "http"
 	if c.req.TLS != nil {
 		scheme = "https"
 	}
+
 	return scheme + "://" + c.req.Host + c.srv.cfg.Root
 }
 
@@ -71,6 +77,7 @@ func ownerOfLink(c *call, r state.Reader) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return link.OrgID, nil
 }
 
@@ -80,14 +87,18 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
 	}
+
 	digest := c.linkDigest()
+
 	// So only the first renders the file.
 	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil {
 		return nil, err
 	}
+
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
+
 	var content []byte
 	var failure error
 	_, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), func(tx *state.Tx) (err error) {
@@ -96,21 +107,25 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		if err != nil {
 			return err
 		}
+
 		boot, err := c.srv.cfg.Machines.Boot(tx, link.OrgID, link.HostID)
 		if err != nil {
 			return err
 		}
+
 		content, failure = orchestrate.UseFileLink(tx, digest, boot)
 		host, err := lookup.ByID[model.HostRow](tx, link.OrgID, link.HostID)
 		if err != nil {
 			return err
 		}
+
 		rec := c.record(scope{}, "hosts/"+host.Name+"/files/"+link.File+" (address made by "+link.Actor+")")
 		rec.EnvID = host.EnvID()
 		rec.HostID = host.ID
 		rec.Read = true
 		return notify.Audit(tx, link.OrgID, rec)
 	})
+
 	c.committed = err == nil
 	return raw(content), cmp.Or(err, failure)
 }
@@ -122,11 +137,13 @@ const maxLoggedPath = 1000
 // installers.
 func loggedPath(root, path string) string {
 	path = model.CutText(path, maxLoggedPath)
+
 	// A link with a wrong root is not used up, and so is still a secret.
 	rest := strings.TrimPrefix("/"+strings.TrimLeft(path, "/"), root)
 	word, after, more := strings.Cut(strings.TrimLeft(rest, "/"), "/")
 	if (word != "links" && word != "boot") || !more || after == "" {
 		return path
 	}
+
 	return strings.TrimSuffix(path, after) + "..."
 }

@@ -25,6 +25,7 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 		Params: map[string]string{"org": "quiet"},
 		Body:   map[string]any{"name": "Dev"},
 	}, nil)
+
 	s.enrolledHost("quiet", "Dev", "web1")
 	keep := func(what string) string {
 		return `{"template": "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, ` + what + `]></#list>"}`
@@ -37,6 +38,7 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	for _, what := range []string{"s + x", "{'a': x}", "(1..100000)?map(x -> x)", "s?split('')", "s?matches('.')"} {
 		for range 20 {
 			wg.Go(func() {
@@ -52,6 +54,7 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 			})
 		}
 	}
+
 	most := uint64(0)
 	for range 20 {
 		start := time.Now()
@@ -59,12 +62,15 @@ func TestManyPreviewsTakeLittleMemory(t *testing.T) {
 			`{"template": "x"}`); a.status != http.StatusOK || a.body != "x" {
 			t.Fatalf("the quiet organization's preview: %d %s", a.status, a.body)
 		}
+
 		if elapsed := time.Since(start); elapsed > 10*time.Second {
 			t.Errorf("the quiet organization's preview took %s", elapsed)
 		}
+
 		runtime.ReadMemStats(&m)
 		most = max(most, m.HeapAlloc)
 	}
+
 	if taken := (most - min(before, most)) >> 20; taken > 500 {
 		t.Errorf("the previews took %d MiB", taken)
 	}

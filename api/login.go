@@ -50,6 +50,7 @@ func (s *Server) cookieName(name string) string {
 	if s.secure() {
 		return "__Host-" + name
 	}
+
 	return name
 }
 
@@ -60,6 +61,7 @@ func (c *call) setCookie(name, value string, life time.Duration) {
 	if seconds == 0 {
 		seconds = -1
 	}
+
 	http.SetCookie(c.writer, &http.Cookie{
 		Name:     c.srv.cookieName(name),
 		Value:    value,

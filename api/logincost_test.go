@@ -40,17 +40,20 @@ func TestRefusedLoginsCostTheSame(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					req.SetBasicAuth(user, password)
 					resp, err := http.DefaultClient.Do(req)
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					_ = resp.Body.Close()
 					if resp.StatusCode != http.StatusUnauthorized {
 						t.Errorf("%s with %q: %d", user, password, resp.StatusCode)
 					}
 				}))
 			}
+
 			if runs[0] != c.want || runs[1] != c.want {
 				t.Errorf("%s, %q: as %s a password is hashed %d times, as %s %d times; want %d",
 					c.name, password, c.user, runs[0], c.other, runs[1], c.want)

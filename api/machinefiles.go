@@ -51,9 +51,11 @@ func (c *call) hasMachine(r state.Reader, at scope) error {
 	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 		return err
 	}
+
 	if c.srv.cfg.Agents == nil {
 		return notImplemented(c.route)
 	}
+
 	return nil
 }
 
@@ -63,10 +65,12 @@ func (c *call) stillAllowed(was scope) error {
 	if err := c.caller.checkStillValid(view); err != nil {
 		return err
 	}
+
 	at, err := c.scope(view)
 	if err == nil && at.host.ID != was.host.ID {
 		err = model.Errorf(model.Conflict, "another host has this name now: ask again")
 	}
+
 	return err
 }
 
@@ -86,6 +90,7 @@ func (c *call) machinePath() (string, error) {
 	case path.Clean(name) != name:
 		return "", model.Errorf(model.Invalid, "path: write it without . and .. and empty parts, and not %.200q", name)
 	}
+
 	return name, nil
 }
 
@@ -94,28 +99,35 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 	if err := c.hasMachine(view, at); err != nil {
 		return nil, err
 	}
+
 	if err := c.checkSeesMachine(view, at); err != nil {
 		return nil, err
 	}
+
 	name, err := c.machinePath()
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
+
 	content, err := c.fetch(at, name)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.stillAllowed(at); err != nil {
 		return nil, err
 	}
+
 	c.at = at
 	c.showsSecret = true
 	if err := c.auditSecretRead(strings.Join(c.segs, "/") + name); err != nil {
 		return nil, err
 	}
+
 	return raw(content), nil
 }
 
@@ -130,12 +142,15 @@ func (c *call) fetch(at scope, name string) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if most := c.srv.cfg.MaxContent; part.Size > most || int64(len(out)+len(part.Data)) > most {
 			return nil, model.Errorf(model.TooLarge, "%s is larger than %d bytes, the limit for files of machines", name, most)
 		}
+
 		if len(out) > 0 && part.Tag != tag {
 			return nil, model.Errorf(model.Conflict, "%s was replaced while it was read: try again", name)
 		}
+
 		tag = part.Tag
 		out = append(out, part.Data...)
 		if part.End || len(part.Data) == 0 {
@@ -149,26 +164,33 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	if err := c.hasMachine(view, at); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(c.req.Context(), agentTimeout)
 	defer cancel()
+
 	name := c.params["sensor"]
 	id, err := c.sensorID(view, at, c.params["coll"], name)
 	if err != nil {
 		return nil, err
 	}
+
 	value, err := c.srv.cfg.Agents.Sensor(ctx, at.host.ID, c.params["coll"], id)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := c.stillAllowed(at); err != nil {
 		return nil, err
 	}
+
 	if !at.role.May(auth.ReadSecret) || c.checkSeesMachine(c.srv.cfg.Store.Local(), at) != nil {
 		value = withoutDigest(value)
 	}
+
 	if coll := c.params["coll"]; model.HasFreeText(coll) && coll != "hosts" { // see showsContents
 		value = plan.MaskState(view, at.host.ID, value)
 	}
+
 	return spec.SensorStatus{Status: map[string]json.RawMessage{name: value}}, nil
 }
 
@@ -184,20 +206,25 @@ func (c *call) sensorID(view *state.View, at scope, collection, name string) (st
 	if !showsContents(collection) {
 		return name, nil
 	}
+
 	if !at.role.May(auth.ReadSecret) {
 		return "", model.Errorf(model.Forbidden, "the state of %.80s may contain secrets, which you may not see", collection)
 	}
+
 	if err := c.checkSeesMachine(view, at); err != nil {
 		return "", err
 	}
+
 	if id, ok := plan.EntryID(view, at.host.ID, collection, name); ok {
 		return id, nil
 	}
+
 	// Any file could be read without a record in the audit log.
 	if collection == "lines" || collection == "blocks" || collection == "ini" {
 		return "", model.Errorf(model.NotFound, "no application of the host describes %s %.200q: read the whole file instead",
 			collection, name)
 	}
+
 	return name, nil
 }
 
@@ -208,10 +235,12 @@ func withoutDigest(value json.RawMessage) json.RawMessage {
 	if json.Unmarshal(value, &doc) != nil || doc["digest"] == nil {
 		return value
 	}
+
 	delete(doc, "digest")
 	out, err := json.Marshal(doc)
 	if err != nil {
 		return json.RawMessage("null")
 	}
+
 	return out
 }

@@ -32,13 +32,16 @@ type fakeAgents struct {
 func (f *fakeAgents) ReadFile(ctx context.Context, _, path string, offset int64) (api.FilePart, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.asked++
 	if _, ok := ctx.Deadline(); !ok {
 		return api.FilePart{}, fmt.Errorf("a question without a deadline")
 	}
+
 	if f.while != nil {
 		f.while()
 	}
+
 	text, ok := f.files[path]
 	switch {
 	case f.err != nil:
@@ -46,29 +49,34 @@ func (f *fakeAgents) ReadFile(ctx context.Context, _, path string, offset int64)
 	case !ok:
 		return api.FilePart{}, model.Errorf(model.NotFound, "the agent says: there is no %s", path)
 	}
+
 	rest := text[min(int(offset), len(text)):]
 	part := api.FilePart{Data: []byte(rest[:min(10, len(rest))]), Size: int64(len(text)), End: len(rest) <= 10, Tag: "t"}
 	if f.tag != nil {
 		part.Tag = f.tag(offset)
 	}
+
 	return part, nil
 }
 
 func (f *fakeAgents) Preview(_ context.Context, _ string, tasks []model.Task) ([]api.Prediction, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.asked++
 	out := make([]api.Prediction, len(tasks))
 	for i := range out {
 		out[i].Effect = "removed"
 		out[i].Detail = f.why
 	}
+
 	return out, f.err
 }
 
 func (f *fakeAgents) Sensor(_ context.Context, _, collection, name string) (json.RawMessage, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.asked++
 	switch {
 	case f.err != nil:
@@ -80,6 +88,7 @@ func (f *fakeAgents) Sensor(_ context.Context, _, collection, name string) (json
 	case collection != "hosts":
 		return nil, model.Errorf(model.NotFound, "the agent says: this agent has no collection %q", collection)
 	}
+
 	return json.RawMessage(`12.5`), nil
 }
 
@@ -95,9 +104,11 @@ func (s *site) readings() (out []string) {
 	if err := json.Unmarshal([]byte(a.body), &list); err != nil {
 		s.t.Fatal(err)
 	}
+
 	for _, i := range list.Items {
 		out = append(out, i.Username+" "+i.Object)
 	}
+
 	return out
 }
 
@@ -109,6 +120,7 @@ func TestFilesOfMachines(t *testing.T) {
 		"/etc/a b%":  "x",
 		"/etc/empty": "",
 	}}
+
 	s := newSite(t, withAgents(agents)).seed()
 	at := web1 + "/instance/files?path="
 	s.play([]exchange{
@@ -125,11 +137,13 @@ func TestFilesOfMachines(t *testing.T) {
 		{"GET", web1 + "/instance/files", "", 400, "give the absolute path"},
 		{"GET", at + "/etc/motd&wait=1s&index=1", "", 400, "leave them out"},
 	})
+
 	a := s.raw("GET", at+"/etc/motd", "")
 	if a.header.Get("Content-Type") != "application/octet-stream" ||
 		a.header.Get("Content-Disposition") != "attachment" || a.header.Get("ETag") != "" {
 		t.Errorf("a file of a machine is shown as %v", a.header)
 	}
+
 	got := strings.Join(s.readings(), "\n")
 	for _, path := range []string{"/etc/motd", "/etc/long", "/etc/empty"} {
 		if want := "admin organizations/acme/environments/Dev/hosts/web1/instance/files" +
@@ -137,6 +151,7 @@ func TestFilesOfMachines(t *testing.T) {
 			t.Errorf("the record of %s: %s", path, got)
 		}
 	}
+
 	if strings.Contains(got, "none") {
 		t.Errorf("what was not read is recorded: %s", got)
 	}
@@ -179,6 +194,7 @@ func TestMachineFileAccess(t *testing.T) {
 		if want := map[bool]int{true: 200, false: 403}[may]; a.status != want {
 			t.Errorf("%s: %d %s, want %d", group, a.status, a.body, want)
 		}
+
 		a = s.raw("GET", web1+"/instance/status/files/%2Ff", "", "Authorization", basicAuth(user, user+"-password"))
 		if a.status != 200 || strings.Contains(a.body, "digest") != may || !strings.Contains(a.body, `{"status":{"/f":{`) {
 			t.Errorf("%s: sensor %d %s", group, a.status, a.body)
@@ -200,11 +216,13 @@ func TestSensorsOfMachines(t *testing.T) {
 		{"GET", inAcme + "/environments/Dev/hosts/bare/instance/status/hosts/cpu", "", 404, "has no instance"},
 		{"GET", inAcme + "/environments/Dev/hosts/bare/instance/files?path=/f", "", 404, "has no instance"},
 	})
+
 	agents.err = model.Errorf(model.Conflict, "the agent of the host is down")
 	s.play([]exchange{
 		{"GET", web1 + "/instance/status/hosts/cpu", "", 409, `is down`},
 		{"GET", web1 + "/instance/files?path=/f", "", 409, `is down`},
 	})
+
 	plain := newSite(t).seed()
 	plain.play([]exchange{{"GET", web1 + "/instance/status/hosts/cpu", "", 501, "not built"}})
 }
@@ -219,6 +237,7 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 	if agents.asked != 1 {
 		t.Errorf("a file that is too large was asked for %d times", agents.asked)
 	}
+
 	agents.tag = func(offset int64) string { return fmt.Sprint(offset / 20) }
 	s.play([]exchange{{"GET", web1 + "/instance/files?path=/f", "", 409, "was replaced while it was read"}})
 	agents.tag = nil
@@ -229,14 +248,17 @@ func TestMachineFileChangesDuringRead(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			_, err = account.UpdateGroup(tx, lookup.OwnerOf(org), "users", json.RawMessage(`{"users": []}`), true)
 			return err
 		})
 	}
+
 	if a := s.raw("GET", web1+"/instance/files?path=/f", "", "Authorization",
 		basicAuth("ann", "ann-password")); a.status != http.StatusNotFound {
 		t.Errorf("somebody who left meanwhile: %d %s", a.status, a.body)
 	}
+
 	if got := s.readings(); len(got) != 0 {
 		t.Errorf("refused reads were recorded: %v", got)
 	}
@@ -274,6 +296,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		{"DELETE", at + "?dry_run=true", "", 200, "earlier changes are not done yet"},
 		{"DELETE", at + "?dry_run=true&purge=true", "", 200, "Purge file /etc/nginx/site.conf"},
 	})
+
 	s.do("POST", web1+"/settings/", `{"key": "pw", "value": "s3cret", `+secretText+`}`)
 	for why, want := range map[string]string{
 		"it has s3cret":            "it has ********",
@@ -282,6 +305,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		agents.why = why
 		s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, want}})
 	}
+
 	s.do("POST", "/organizations/", `{"name": "elsewhere"}`)
 	s.user("outsider", "admin", "elsewhere")
 	asked := agents.asked
@@ -289,6 +313,7 @@ func TestDryRunOfUninstallAsksTheAgent(t *testing.T) {
 		basicAuth("outsider", "outsider-password")); a.status != 404 || agents.asked != asked {
 		t.Errorf("another organization got %d %s", a.status, a.body)
 	}
+
 	agents.err = model.Errorf(model.Conflict, "the agent of the host is down")
 	s.play([]exchange{{"DELETE", at + "?dry_run=true", "", 200, "cannot be asked: the agent of the host is down"}})
 }

@@ -25,6 +25,7 @@ func (fakeMachines) Driver(class string) (orchestrate.DriverInfo, bool) {
 	case model.FreeDriver:
 		return orchestrate.DriverInfo{Name: "FreeDriver", Text: "by hand"}, true
 	}
+
 	return orchestrate.DriverInfo{}, false
 }
 
@@ -38,6 +39,7 @@ func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, er
 		boot.Token, _ = f.Token(r, i)
 		boot.Link, err = orchestrate.BootLink(r, i)
 	}
+
 	return boot, err
 }
 
@@ -45,6 +47,7 @@ func (fakeMachines) Console(_ context.Context, _ state.Reader, i *model.Instance
 	if i.PlatformID == "" {
 		return "", "", errors.New("no console")
 	}
+
 	return "192.0.2.7", "5901", nil
 }
 
@@ -52,6 +55,7 @@ func (fakeMachines) Images(_ context.Context, _ state.Reader, p *model.PlatformR
 	if p.Document.Driver.ClassName != "sim" {
 		return nil, nil
 	}
+
 	return []model.Image{{ID: "1", Name: "gold", Settings: []model.Setting{}}}, nil
 }
 
@@ -59,6 +63,7 @@ func (fakeMachines) ImageParameters(class string) []model.Parameter {
 	if class != "sim" {
 		return nil
 	}
+
 	return []model.Parameter{{Name: "Size", Key: "size", Value: json.RawMessage(`"big"`)}}
 }
 
@@ -75,6 +80,7 @@ func (fakeMachines) Test(
 			return model.Errorf(model.Invalid, "the driver tried the settings: bad")
 		}
 	}
+
 	return nil
 }
 
@@ -94,6 +100,7 @@ func (fakeMachines) Objects(_ context.Context, r state.Reader, p *model.Platform
 			Instance: i.ID,
 		})
 	}
+
 	return all, nil
 }
 
@@ -127,25 +134,30 @@ func (s *site) machine(name string, st model.InstanceState) {
 			"POST", inAcme + "/platforms/", `{"name": "vms", "driver": {"className": "sim"}}`, 201, `"name":"Sim"`,
 		}})
 	}
+
 	at := inAcme + "/environments/Dev/hosts/"
 	s.play([]exchange{{"POST", at, `{"name": "` + name + `", "platform": "vms"}`, 201, ""}})
 	if st == "" {
 		return
 	}
+
 	s.play([]exchange{{"POST", at + name + "/instance/", "{}", 201, `"STARTING"`}})
 	s.update(func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		h, err := lookup.HostByName(tx, o.ID, e.ID, name)
 		if err != nil {
 			return err
 		}
+
 		i, _ := state.Edit[model.InstanceRow](tx, h.ID)
 		i.Provisioning = false
 		i.State = st
@@ -169,6 +181,7 @@ func (s *site) seedMachines() *site {
 	} {
 		s.machine(name, st)
 	}
+
 	return s
 }
 
@@ -269,10 +282,12 @@ func TestMachineToken(t *testing.T) {
 	if first.status != 200 || !strings.Contains(first.body, `"token":"muster-enroll-1.of-`) || first.body != second.body {
 		t.Errorf("the token: %d %s, then %s", first.status, first.body, second.body)
 	}
+
 	s.user("reader", "readonly", "acme")
 	if a := s.raw("POST", machine+"token", "", "Authorization", basicAuth("reader", "reader-password")); a.status != 403 {
 		t.Errorf("who only reads gets it: %d %s", a.status, a.body)
 	}
+
 	if strings.Contains(s.log.String(), "muster-enroll-1") {
 		t.Error("the token is in the log")
 	}
@@ -290,21 +305,25 @@ func TestMachinesToBeDestroyed(t *testing.T) {
 		{"DELETE", inAcme + "/platforms/vms", "", 409, "still to be destroyed"},
 		{"DELETE", inAcme, "", 409, "still to be destroyed"},
 	})
+
 	var list struct{ Items []model.Machine }
 	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/machines/", "").body), &list); err != nil ||
 		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)
 	}
+
 	m := list.Items[0]
 	if m.Do != model.ActionDestroy || m.Host != "Dev/vm" || m.Platform != "vms" || m.Failed {
 		t.Errorf("the machine is %+v", m)
 	}
+
 	s.play([]exchange{
 		{"PUT", inAcme + "/machines/" + m.ID + "/_retry", "", 200, `"do":"destroy"`},
 		{"DELETE", inAcme + "/machines/" + m.ID, "", 204, ""},
 		{"DELETE", inAcme + "/platforms/vms", "", 204, ""},
 		{"DELETE", inAcme, "", 204, ""},
 	})
+
 	if left := s.rowsLeft(); len(left) > 0 {
 		t.Errorf("rows are left: %v", left)
 	}
@@ -328,18 +347,21 @@ func TestHiddenMachines(t *testing.T) {
 		len(list.Items) != 1 {
 		t.Fatalf("the machines: %v %v", list, err)
 	}
+
 	machine := inAcme + "/machines/" + list.Items[0].ID
 	expect := func(who string, shown bool, status int) {
 		t.Helper()
 		if a := s.act(who, "GET", inAcme+"/machines/", ""); strings.Contains(a.body, "Dev/vm") != shown {
 			t.Errorf("%s is shown %s", who, a.body)
 		}
+
 		for _, try := range [][2]string{{"PUT", machine + "/_retry"}, {"DELETE", machine}} {
 			if a := s.act(who, try[0], try[1], ""); a.status != status || strings.Contains(a.body, "Dev/vm") {
 				t.Errorf("%s: %s %s: %d %s, expected %d", who, try[0], try[1], a.status, a.body, status)
 			}
 		}
 	}
+
 	expect("hana", false, 404)
 	expect("nora", false, 404)
 	expect("rita", true, 403)

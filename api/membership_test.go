@@ -19,6 +19,7 @@ func TestJoiningRoleWithSecretsNeedsRightToSeeThem(t *testing.T) {
 			`{"name": "plain", "q": "label.plain:yes", "settings": [{"key": "color", "value": "red"}]}`, 201, ""},
 		{"POST", dev + "/hosts/", `{"name": "safe", "labels": {"vault": "yes"}}`, 201, `"roles":["vault"]`},
 	})
+
 	s.user("eve", model.GroupAdmin, "acme/Dev")
 	s.join("eve", model.GroupReadonly, "acme")
 	eve := []string{"Authorization", basicAuth("eve", "eve-password")}
@@ -75,6 +76,7 @@ func TestSettingsOfRoleNeedRightsEverywhere(t *testing.T) {
 		"POST", inAcme + "/roles/",
 		`{"name": "all", "q": "env:Dev", "settings": [{"key": "a", "value": 1}, {"key": "b", "value": 1}]}`, 201, "",
 	}})
+
 	s.user("ann", model.GroupUsers, "acme")
 	s.join("ann", model.GroupReadonly, "acme/Dev")
 	const bulk = `{"newOrUpdatedSettings": [{"key": "a", "value": 2}]}`

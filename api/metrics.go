@@ -23,15 +23,18 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	environments := map[string]model.StatusCounts{}
 	open := 0
 	for _, h := range visible.Hosts {
 		if environments[h.Summary.Environment] == nil {
 			environments[h.Summary.Environment] = model.StatusCounts{}
 		}
+
 		environments[h.Summary.Environment][h.Summary.Status]++
 		open += len(state.Keys[model.Change](r, model.OpenChangesOf(h.Summary.UUID)))
 	}
+
 	var out gauges
 	out.begin("muster_hosts", "Hosts by environment and status.")
 	for _, name := range slices.Sorted(maps.Keys(environments)) {
@@ -41,6 +44,7 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 			}
 		}
 	}
+
 	out.begin("muster_changes_open", "Changes of hosts that are not done.")
 	out.add(int64(open))
 	out.begin("muster_rollouts", "Rollouts in waves and actions that have not ended, by state.")
@@ -48,9 +52,11 @@ func organizationMetrics(c *call, r state.Reader, at scope) (any, error) {
 	for _, s := range []model.RolloutState{model.RolloutRunning, model.RolloutPaused, model.RolloutStopped} {
 		out.add(int64(rollouts[s]), "state", string(s))
 	}
+
 	if at.role.May(auth.Read) {
 		out.addQuota(quotaSeenAt(r, at))
 	}
+
 	return text(out.text.String()), nil
 }
 
@@ -74,9 +80,11 @@ func (g *gauges) add(value int64, labels ...string) {
 		fmt.Fprintf(&g.text, `%s%s="%s"`, cmp.Or(separator, "{"), pair[0], escapeLabel(pair[1]))
 		separator = ","
 	}
+
 	if len(labels) > 0 {
 		g.text.WriteByte('}')
 	}
+
 	fmt.Fprintf(&g.text, " %d\n", value)
 }
 
@@ -94,10 +102,12 @@ func (g *gauges) addQuota(q model.QuotaUse) {
 		{"changesInFlight", int64(q.Used.ChangesInFlight), int64(q.Quota.ChangesInFlight)},
 		{"bytes", q.Used.Bytes, int64(q.Quota.Bytes)},
 	}
+
 	g.begin("muster_quota_used", "How much of a resource the organization uses.")
 	for _, r := range resources {
 		g.add(r.used, "resource", r.name)
 	}
+
 	g.begin("muster_quota_limit", "How much of a resource the organization may use.")
 	for _, r := range resources {
 		g.add(r.limit, "resource", r.name)

@@ -24,11 +24,13 @@ func (f seededFleet) gauge(org, prefix string) (sum, series int) {
 	if a.status != 200 || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain") {
 		f.t.Fatalf("the metrics of %s: %d %s", org, a.status, a.body)
 	}
+
 	for _, m := range regexp.MustCompile(`(?m)^`+regexp.QuoteMeta(prefix)+`.* (\d+)$`).FindAllStringSubmatch(a.body, -1) {
 		n, _ := strconv.Atoi(m[1])
 		sum = sum + n
 		series = series + 1
 	}
+
 	return sum, series
 }
 
@@ -57,12 +59,15 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 		`muster_quota_used{resource="hosts"}`:  10,
 		`muster_quota_limit{resource="hosts"}`: 11,
 	}
+
 	for _, status := range model.HostStatuses() {
 		want[fmt.Sprintf(`muster_hosts{environment="prod",status="%s"}`, status)] = 0
 	}
+
 	for _, h := range f.hosts("q=env:prod").Items {
 		want[fmt.Sprintf(`muster_hosts{environment="prod",status="%s"}`, h.Status)]++
 	}
+
 	f.expectGauges("acme", want)
 
 	outsider := f.member("olga", model.GroupReadonly, "acme/staging")
@@ -76,6 +81,7 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 			"muster_rollouts":                 0,
 		})
 	}
+
 	outsider.expectGauges("acme", map[string]int{"muster_quota": absent})
 
 	f.write("POST", "/organizations/", `{"name": "other"}`)
@@ -86,6 +92,7 @@ func TestOrganizationMetricsCountWhatTheCallerMaySee(t *testing.T) {
 		"muster_rollouts":                     0,
 		`muster_quota_used{resource="hosts"}`: 0,
 	})
+
 	if a := f.raw("GET", inAcme+"/metrics", "", other.headers...); a.status != 404 || strings.Contains(a.body, "muster_") {
 		t.Errorf("a member of another organization: %d %s", a.status, a.body)
 	}
@@ -100,10 +107,12 @@ func TestOrganizationMetricsEscapeNamesAndLeaveOutZerosOfManyEnvironments(t *tes
 		series != len(model.HostStatuses()) {
 		t.Errorf("%d hosts in %d series", sum, series)
 	}
+
 	for i := range 200 {
 		f.write("POST", inAcme+"/environments/", fmt.Sprintf(`{"name": "e%d"}`, i))
 		f.write("POST", fmt.Sprintf("%s/environments/e%d/hosts/", inAcme, i), `{"name": "h"}`)
 	}
+
 	if sum, series := f.gauge("acme", "muster_hosts"); sum != 201 || series != 201 {
 		t.Errorf("%d hosts in %d series", sum, series)
 	}

@@ -18,6 +18,7 @@ func TestOnePageListsExactlyTheRoutesThatAreNotBuilt(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, section, _ := strings.Cut(string(page), "\n## What is not built of ComodIT\n")
 	section, _, _ = strings.Cut(section, "\n## ")
 	var listed, want []string
@@ -26,11 +27,14 @@ func TestOnePageListsExactlyTheRoutesThatAreNotBuilt(t *testing.T) {
 		if len(cells) != 6 {
 			continue
 		}
+
 		if strings.TrimSpace(cells[3]) == "" || strings.TrimSpace(cells[4]) == "" {
 			t.Errorf("%s lacks the reason, or what to use", cells[1])
 		}
+
 		listed = append(listed, regexp.MustCompile("`[^`]+`").FindAllString(cells[2], -1)...)
 	}
+
 	s := newSite(t)
 	for _, r := range spec.Routes() {
 		if !r.Built() {
@@ -38,6 +42,7 @@ func TestOnePageListsExactlyTheRoutesThatAreNotBuilt(t *testing.T) {
 			s.play([]exchange{{r.Method, strings.NewReplacer("{", "", "}", "").Replace(r.Pattern), `{}`, 501, notBuiltPage}})
 		}
 	}
+
 	slices.Sort(listed)
 	slices.Sort(want)
 	if !slices.Equal(listed, slices.Compact(want)) {

@@ -35,12 +35,15 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 		if o.inEnv {
 			return at.env.ID
 		}
+
 		return at.org.ID
 	}
+
 	listing := o.read
 	if o.sees != nil {
 		listing = auth.SeeName
 	}
+
 	// on calls f with the object that the path names, and returns its document.
 	on := func(f func(c *call, tx *state.Tx, at scope, id string) (*T, error)) writeFunc {
 		return func(c *call, tx *state.Tx, at scope) (any, error) {
@@ -48,12 +51,15 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 			if err == nil {
 				row, err = f(c, tx, at, P(row).Key())
 			}
+
 			if err != nil || row == nil {
 				return nil, err
 			}
+
 			return o.doc(c, tx, at, row), nil
 		}
 	}
+
 	all := map[string]endpoint{
 		t.Route + ".list": reading(listing, o.secrets, func(c *call, r state.Reader, at scope) (any, error) {
 			docs := []D{}
@@ -62,6 +68,7 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 					docs = append(docs, o.doc(c, r, at, row))
 				}
 			}
+
 			return list(docs), nil
 		}),
 		t.Route + ".show": reading(o.read, o.secrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -69,6 +76,7 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return o.doc(c, r, at, row), nil
 		}),
 		t.Route + ".create": creating(o.change, o.secrets,
@@ -77,6 +85,7 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return o.doc(c, tx, at, row), nil
 			})),
 		t.Route + ".update": changing(o.change, o.secrets, on(o.update)),
@@ -84,15 +93,18 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 			return nil, o.remove(tx, at.org.ID, id)
 		})),
 	}
+
 	if o.clone != nil {
 		all[t.Route+".clone"] = copying(o.copying, on(func(c *call, tx *state.Tx, at scope, id string) (*T, error) {
 			name := c.query.Get("name")
 			if name == "" {
 				return nil, model.Errorf(model.Invalid, "the name of the clone is missing: give it in the query, as ?name=")
 			}
+
 			return o.clone(tx, at.org.ID, id, name)
 		}))
 	}
+
 	if o.lock != nil {
 		for verb, locked := range map[string]bool{".lock": true, ".unlock": false} {
 			all[t.Route+verb] = acting(o.change, noSecrets, on(func(_ *call, tx *state.Tx, at scope, id string) (*T, error) {
@@ -100,6 +112,7 @@ func (o objects[T, D, P]) endpoints() map[string]endpoint {
 			}))
 		}
 	}
+
 	return all
 }
 

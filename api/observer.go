@@ -34,6 +34,7 @@ func (c *call) observe(status int, err error) {
 	if to == nil {
 		return
 	}
+
 	r := Answered{
 		Group:       "none",
 		Status:      status,
@@ -43,12 +44,15 @@ func (c *call) observe(status int, err error) {
 		Waited:      c.wait > 0 || c.endpoint.webSocket || c.endpoint.ownWait || c.route.Response.Stream || c.wantsStream(),
 		Abandoned:   err != nil && c.conn.Err() != nil,
 	}
+
 	if c.route.Name != "" {
 		r.Group, _, _ = strings.Cut(c.route.Name, ".")
 	}
+
 	if e, ok := errors.AsType[*limitError](err); ok {
 		r.Limit = e.limit
 	}
+
 	to.Answered(r)
 }
 
@@ -57,9 +61,11 @@ func (c *call) organizationName() string {
 	if name, ok := c.params["org"]; ok || c.charged == "" {
 		return model.CutText(name, maxLoggedPath/4)
 	}
+
 	if org, ok := state.Get[model.OrganizationRow](c.srv.cfg.Store.Local(), c.charged); ok { // of a one-time address
 		return org.Name
 	}
+
 	return ""
 }
 
@@ -69,17 +75,21 @@ func traceID(header string) string {
 	if len(header) < length || (len(header) > length && (header[:2] == "00" || header[length] != '-')) {
 		return ""
 	}
+
 	fields := strings.Split(header[:length], "-")
 	if len(fields) != 4 {
 		return ""
 	}
+
 	for i, digits := range []int{2, 32, 16, 2} {
 		if len(fields[i]) != digits || strings.Trim(fields[i], "0123456789abcdef") != "" {
 			return ""
 		}
 	}
+
 	if fields[0] == "ff" || strings.Trim(fields[1], "0") == "" || strings.Trim(fields[2], "0") == "" {
 		return ""
 	}
+
 	return fields[1]
 }

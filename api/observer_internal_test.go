@@ -23,6 +23,7 @@ func FuzzTraceID(f *testing.F) {
 		if m := form.FindStringSubmatch(header); m != nil && !invalid.MatchString(header) {
 			want = m[1]
 		}
+
 		if got := traceID(header); got != want {
 			t.Errorf("%q: got %q, want %q", header, got, want)
 		}

@@ -57,6 +57,7 @@ func (c *call) provider() (Provider, string, error) {
 	if p == nil {
 		return nil, "", model.Errorf(model.NotFound, "this server has no OpenID provider: log in with your password")
 	}
+
 	return p, c.srv.cfg.Login.PublicURL + "/login/oidc/callback", nil
 }
 
@@ -66,6 +67,7 @@ func beginLogin(c *call, _ *state.View, _ scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c.header.Set("Location", address)
 	return reply{status: http.StatusFound}, nil
 }
@@ -76,16 +78,20 @@ func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 	if _, err := c.requireUser(); err != nil {
 		return nil, err
 	}
+
 	if c.caller.session == nil {
 		return nil, model.Errorf(model.Forbidden, "linking a login needs a browser session: log in first")
 	}
+
 	doc, err := model.Decode[spec.IdentityLink](c.body)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := confirmPassword(c); err != nil {
 		return nil, err
 	}
+
 	address, err := c.beginFlow(doc.Return, c.caller.session.ID)
 	return spec.IdentityLink{Return: doc.Return, Address: address}, err
 }
@@ -96,19 +102,23 @@ func (c *call) beginFlow(back, link string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if back == "" {
 		back = "/"
 	}
+
 	// Browsers take "//host" and "/\host" for other sites.
 	if len(back) > 500 || back[0] != '/' || strings.HasPrefix(back, "//") || strings.ContainsAny(back, "\\\r\n\t\x00") {
 		return "", model.Errorf(model.Invalid,
 			"return: give a path of this site that begins with one slash, at most 500 bytes")
 	}
+
 	f := auth.Flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Return: back, Link: link}
 	address, err := p.Begin(c.req.Context(), f, redirect)
 	if err != nil {
 		return "", c.providerFault(err)
 	}
+
 	local := c.srv.cfg.Store.Local()
 	key, ok := account.YoungLoginKey(local)
 	now := local.Now()
@@ -120,13 +130,16 @@ func (c *call) beginFlow(back, link string) (string, error) {
 			return err
 		})
 	}
+
 	if err != nil {
 		return "", err
 	}
+
 	token, err := auth.FlowToken(key, f, now, flowLife)
 	if err == nil {
 		c.setCookie(loginCookie, token, flowLife)
 	}
+
 	return address, err
 }
 
@@ -142,32 +155,39 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := c.flow()
 	if err != nil {
 		return nil, err
 	}
+
 	if c.query.Has("error") {
 		return nil, model.Errorf(model.Unauthenticated, "the OpenID provider did not log you in%s: start again",
 			providerCode(c.query.Get("error")))
 	}
+
 	attempt, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
 	defer attempt.Cancel()
+
 	who, err := p.Redeem(c.req.Context(), c.query.Get("code"), redirect, f)
 	if err != nil {
 		attempt.Done(false)
 		return nil, c.providerFault(err)
 	}
+
 	token, err := c.completeLogin(who, f)
 	if err != nil {
 		return nil, err
 	}
+
 	c.setCookie(loginCookie, "", 0)
 	if token != "" {
 		c.setCookie(sessionCookie, token, sessionLife)
 	}
+
 	c.header.Set("Location", f.Return)
 	return reply{status: http.StatusFound}, nil
 }
@@ -180,19 +200,23 @@ func (c *call) flow() (f auth.Flow, err error) {
 	if err != nil {
 		return f, notBegun
 	}
+
 	view := c.srv.cfg.Store.Local()
 	if f, err = auth.VerifyFlowToken(cookie.Value, loginKeys(view), view.Now()); err != nil {
 		// Another node may have created the key just now.
 		if view, err = c.srv.cfg.Store.View(c.req.Context()); err != nil {
 			return f, err
 		}
+
 		if f, err = auth.VerifyFlowToken(cookie.Value, loginKeys(view), view.Now()); err != nil {
 			return f, err
 		}
 	}
+
 	if subtle.ConstantTimeCompare([]byte(f.State), []byte(c.query.Get("state"))) != 1 {
 		return f, notBegun
 	}
+
 	return f, nil
 }
 
@@ -202,6 +226,7 @@ func providerCode(code string) string {
 	if len(code) > 40 || strings.Trim(code, "abcdefghijklmnopqrstuvwxyz_") != "" || code == "" {
 		return ""
 	}
+
 	return " (" + code + ")"
 }
 
@@ -223,9 +248,11 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 			row, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser,
 				c.req.UserAgent(), addressText(c), sessionLife)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		rec := c.record(scope{}, "users/"+user.Username)
 		rec.Actor = user.Username
 		rec.Kind = model.ActorUser
@@ -236,6 +263,7 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 	if err != nil || row == nil {
 		return "", err
 	}
+
 	return auth.SessionToken(key, row)
 }
 
@@ -245,14 +273,17 @@ func (c *call) userOf(tx *state.Tx, who auth.Subject) (*model.UserRow, error) {
 	if user, known := account.UserOfIdentity(tx, who.Issuer, who.Subject); known {
 		return user, nil
 	}
+
 	if !c.srv.cfg.Login.OIDCRegister {
 		return nil, model.Errorf(model.Forbidden, "no account is linked to this login of the provider: "+
 			"log in with your password and link it, or ask the administrator of the site")
 	}
+
 	tx.SetActor("registration")
 	doc := model.User{Username: who.Username, Fullname: who.Fullname}
 	if who.EmailVerified { // an unverified address may belong to somebody else
 		doc.Email = who.Email
 	}
+
 	return account.RegisterIdentity(tx, who.Issuer, who.Subject, doc)
 }

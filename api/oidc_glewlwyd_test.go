@@ -39,17 +39,21 @@ func newGlewlwyd(t *testing.T, people ...string) *glewlwyd {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("an OpenID provider: %v", err)
 		}
+
 		t.Skipf("an OpenID provider (Debian's glewlwyd and sqlite3): %v", err)
 	}
+
 	dir := t.TempDir()
 	load := exec.Command("sqlite3", filepath.Join(dir, "db"), ".read "+schema)
 	if out, err := load.CombinedOutput(); err != nil {
 		t.Fatalf("the provider's data base: %v: %s", err, out)
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 1)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	port := ports[0]
 	g := &glewlwyd{t: t, root: fmt.Sprintf("http://127.0.0.1:%d/api", port)}
 	g.issuer = g.root + "/oidc"
@@ -83,6 +87,7 @@ path="%s/db"
 	if err := os.WriteFile(conf, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	server := exec.Command("glewlwyd", "-c", conf)
 	var said bytes.Buffer
 	server.Stdout = &said
@@ -90,6 +95,7 @@ path="%s/db"
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		_ = server.Process.Kill()
 		_ = server.Wait()
@@ -97,6 +103,7 @@ path="%s/db"
 			t.Logf("the provider says: %s", said.String())
 		}
 	})
+
 	admin := g.login("admin", "password")
 	g.send(admin, "POST", "/mod/plugin/", g.plugin())
 	g.send(admin, "POST", "/client/", map[string]any{
@@ -111,6 +118,7 @@ path="%s/db"
 		"scope":                      []string{"openid"},
 		"sector_identifier_uri":      "",
 	})
+
 	for _, name := range people {
 		g.send(admin, "POST", "/user/", map[string]any{
 			"username": name,
@@ -121,6 +129,7 @@ path="%s/db"
 			"scope":    []string{"openid", "g_profile"},
 		})
 	}
+
 	return g
 }
 
@@ -131,10 +140,12 @@ func (g *glewlwyd) plugin() map[string]any {
 	if err != nil {
 		g.t.Fatal(err)
 	}
+
 	public, err := x509.MarshalPKIXPublicKey(&key.PublicKey)
 	if err != nil {
 		g.t.Fatal(err)
 	}
+
 	return map[string]any{
 		"module":       "oidc",
 		"name":         "oidc",
@@ -178,10 +189,12 @@ func (g *glewlwyd) try(c *http.Client, method, path string, doc any) error {
 	if err != nil {
 		return err
 	}
+
 	req, err := http.NewRequest(method, g.root+path, bytes.NewReader(b))
 	if err != nil {
 		return err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	resp, err := c.Do(req)
 	if err != nil {
@@ -192,6 +205,7 @@ func (g *glewlwyd) try(c *http.Client, method, path string, doc any) error {
 		text, _ := io.ReadAll(resp.Body)
 		return fmt.Errorf("%s: %s", resp.Status, text)
 	}
+
 	return nil
 }
 
@@ -202,10 +216,12 @@ func (g *glewlwyd) login(user, password string) *http.Client {
 	if err != nil {
 		g.t.Fatal(err)
 	}
+
 	c := &http.Client{
 		Jar:           jar,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+
 	poll.Until(g.t, "the provider answers", func() bool {
 		err = g.try(c, "POST", "/auth/", map[string]string{"username": user, "password": password})
 		return err == nil || !strings.Contains(err.Error(), "refused")
@@ -213,6 +229,7 @@ func (g *glewlwyd) login(user, password string) *http.Client {
 	if err != nil {
 		g.t.Fatalf("log in at the provider as %s: %v", user, err)
 	}
+
 	return c
 }
 
@@ -226,10 +243,12 @@ func (g *glewlwyd) approve(user, address string) url.Values {
 	if err != nil {
 		g.t.Fatal(err)
 	}
+
 	resp.Body.Close() //nolint:errcheck // empty
 	back, err := resp.Location()
 	if err != nil || !strings.HasPrefix(back.String(), redirectBase+"/login/oidc/callback?") {
 		g.t.Fatalf("the provider sends the browser to %v: %v", back, err)
 	}
+
 	return back.Query()
 }

@@ -23,13 +23,16 @@ func TestLoginAtProvider(t *testing.T) {
 	if a.status != http.StatusFound || a.header.Get("Location") != "/hosts?x=1" || b.name() != "anna" {
 		t.Fatalf("a new person: %d %s %q, logged in as %q", a.status, a.body, a.header.Get("Location"), b.name())
 	}
+
 	if again := s.browser(); again.back(g.approve("anna", again.begin(""))).status != http.StatusFound ||
 		again.name() != "anna" {
 		t.Error("the same person logs in again as somebody else")
 	}
+
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "")); a.status != 401 {
 		t.Errorf("an account without a password takes an empty one: %d", a.status)
 	}
+
 	var list struct {
 		Items []struct{ UUID, Issuer, Subject string }
 	}
@@ -37,6 +40,7 @@ func TestLoginAtProvider(t *testing.T) {
 	if len(list.Items) != 1 || list.Items[0].Issuer != g.issuer || list.Items[0].Subject == "" {
 		t.Fatalf("identities %+v", list)
 	}
+
 	if a := b.send("DELETE", "/account/identities/"+list.Items[0].UUID, ""); a.status != 409 ||
 		!strings.Contains(a.errors(t), "set a password first") {
 		t.Errorf("unlink the only way in: %d %s", a.status, a.body)
@@ -49,36 +53,44 @@ func TestLoginAtProvider(t *testing.T) {
 		!strings.Contains(a.errors(t), "link this login") {
 		t.Fatalf("a name that is taken: %d %s as %q", a.status, a.body, b.name())
 	}
+
 	if a := s.raw("POST", "/account/sessions/", `{"cookie": true}`, "Authorization",
 		basicAuth("ben", "ben-password")); a.status == 201 {
 		for _, c := range (&http.Response{Header: a.header}).Cookies() {
 			b.cookies[c.Name] = c.Value
 		}
 	}
+
 	link := b.send("POST", "/account/identities/", `{"return": "/me"}`, "X-Muster-Password", "ben-password")
 	var doc struct{ Address string }
 	if err := json.Unmarshal([]byte(link.body), &doc); err != nil || link.status != 200 {
 		t.Fatalf("begin to link: %d %s", link.status, link.body)
 	}
+
 	if a := b.back(g.approve("ben", doc.Address)); a.status != http.StatusFound || a.header.Get("Location") != "/me" {
 		t.Fatalf("link: %d %s", a.status, a.body)
 	}
+
 	b = s.browser()
 	if b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
 		t.Error("after linking the login is not Ben's")
 	}
+
 	// The provider is responsible for a second factor. One-time codes here belong to passwords.
 	s.totp("ben")
 	b = s.browser()
 	if b.back(g.approve("ben", b.begin("/"))).status != http.StatusFound || b.name() != "ben" {
 		t.Error("with one-time codes turned on Ben does not get in by the provider")
 	}
+
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("ben", "ben-password")); a.status != 401 {
 		t.Errorf("with one-time codes turned on the password alone: %d", a.status)
 	}
+
 	if strings.Contains(s.log.String(), providerSecret) {
 		t.Error("the secret at the provider is in the log")
 	}
+
 	// Linking fails if the session has ended, and a login can only be linked to one account.
 	anna := s.browser()
 	anna.back(g.approve("anna", anna.begin("/")))
@@ -87,12 +99,14 @@ func TestLoginAtProvider(t *testing.T) {
 	if a := anna.back(g.approve("ben", doc.Address)); a.status != 409 || !strings.Contains(a.errors(t), "another user's") {
 		t.Errorf("link what is Ben's: %d %s", a.status, a.body)
 	}
+
 	link = anna.send("POST", "/account/identities/", `{}`)
 	_ = json.Unmarshal([]byte(link.body), &doc)
 	anna.send("DELETE", "/account/sessions/current", "")
 	if a := anna.back(g.approve("ben", doc.Address)); a.status != 401 {
 		t.Errorf("link after logging out: %d %s", a.status, a.body)
 	}
+
 	checkRefusedLogins(t, g)
 }
 
@@ -103,14 +117,17 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 	if a := b.back(g.approve("anna", b.begin("/"))); a.status != 403 || b.name() != "" {
 		t.Errorf("no account: %d %s", a.status, a.body)
 	}
+
 	// An administrator links her login at the provider.
 	id := s.raw("POST", "/users/admin/identities/", fmt.Sprintf(`{"issuer": %q, "subject": "nobody"}`, g.issuer))
 	if id.status != 201 {
 		t.Errorf("an administrator links: %d %s", id.status, id.body)
 	}
+
 	if a := s.raw("POST", "/users/admin/identities/", `{"issuer": "", "subject": "x"}`); a.status != 400 {
 		t.Errorf("no issuer: %d %s", a.status, a.body)
 	}
+
 	victim := s.browser()
 	attacker := s.browser()
 	victim.begin("/")
@@ -132,8 +149,10 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 		if a := try(); a.status != 401 {
 			t.Errorf("%s: %d %s", what, a.status, a.body)
 		}
+
 		attacker.address = s.browser().address
 	}
+
 	for _, back := range []string{
 		"//evil.example", "https://evil.example", `/\evil.example`, "/a\r\nSet-Cookie: x=y", "/" + strings.Repeat("x", 600),
 	} {
@@ -141,9 +160,11 @@ func checkRefusedLogins(t *testing.T, g *glewlwyd) {
 			t.Errorf("return to %q: %d", back, a.status)
 		}
 	}
+
 	if a := newSite(t).raw("GET", "/login/oidc", "", "Authorization", ""); a.status != 404 {
 		t.Errorf("without a provider: %d %s", a.status, a.body)
 	}
+
 	gone := withProvider(t, "http://127.0.0.1:1/none", false)
 	if a := gone.raw("GET", "/login/oidc", "", "Authorization", ""); a.status != 503 ||
 		!strings.Contains(a.errors(t), "your password") {

@@ -36,10 +36,12 @@ func withProvider(t *testing.T, issuer string, register bool) *site {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	local, err := auth.ParseProxies([]string{"127.0.0.1"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return newSite(t, func(c *api.Config) {
 		c.Login.Proxies = local
 		c.Login.PublicURL = redirectBase
@@ -65,6 +67,7 @@ func (b *browser) send(method, path, body string, headers ...string) answer {
 	for name, value := range b.cookies {
 		all = append(all, name+"="+value)
 	}
+
 	a := b.s.raw(method, path, body, append(headers, "Authorization", "", "Cookie", strings.Join(all, "; "),
 		"Sec-Fetch-Site", "same-origin", "X-Forwarded-For", b.address)...)
 	for _, c := range (&http.Response{Header: a.header}).Cookies() {
@@ -72,10 +75,12 @@ func (b *browser) send(method, path, body string, headers ...string) answer {
 		if c.MaxAge < 0 {
 			delete(b.cookies, c.Name)
 		}
+
 		if !c.HttpOnly || c.SameSite != http.SameSiteLaxMode {
 			b.s.t.Errorf("a cookie that scripts read or other pages make send: %+v", c)
 		}
 	}
+
 	return a
 }
 
@@ -86,6 +91,7 @@ func (b *browser) begin(back string) (address string) {
 	if a.status != http.StatusFound || a.header.Get("Location") == "" {
 		b.s.t.Fatalf("begin to log in: %d %s", a.status, a.body)
 	}
+
 	return a.header.Get("Location")
 }
 
@@ -107,6 +113,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var issuer, nonce string
 	var token func(claims jwt.MapClaims) string
 	mux := http.NewServeMux()
@@ -114,6 +121,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(doc)
 	}
+
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
 		write(w, map[string]any{
 			"issuer":                                issuer,
@@ -123,6 +131,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 			"id_token_signing_alg_values_supported": []string{"RS256"},
 		})
 	})
+
 	mux.HandleFunc("/keys", func(w http.ResponseWriter, _ *http.Request) {
 		e := []byte{1, 0, 1}
 		write(w, map[string]any{"keys": []any{map[string]any{
@@ -134,6 +143,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 			"e":   b64(e),
 		}}})
 	})
+
 	mux.HandleFunc("/token", func(w http.ResponseWriter, _ *http.Request) {
 		now := time.Now()
 		text := token(jwt.MapClaims{
@@ -145,8 +155,10 @@ func TestInvalidProviderTokens(t *testing.T) {
 			"iat":                now.Unix(),
 			"preferred_username": "carl",
 		})
+
 		write(w, map[string]any{"access_token": "x", "token_type": "bearer", "id_token": text})
 	})
+
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	issuer = server.URL
@@ -158,31 +170,38 @@ func TestInvalidProviderTokens(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
+
 		return text
 	}
+
 	with := func(name string, value any) func(jwt.MapClaims) string {
 		return func(c jwt.MapClaims) string {
 			c[name] = value
 			return sign(c)
 		}
 	}
+
 	other, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	login := func(f func(jwt.MapClaims) string) (answer, *browser) {
 		b := s.browser()
 		address, err := url.Parse(b.begin("/"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		nonce = address.Query().Get("nonce")
 		token = f
 		if address.Query().Get("code_challenge_method") != "S256" || nonce == "" {
 			t.Errorf("asked without PKCE or nonce: %s", address)
 		}
+
 		return b.back(url.Values{"code": {"c"}, "state": {address.Query().Get("state")}}), b
 	}
+
 	for what, f := range map[string]func(jwt.MapClaims) string{
 		"another nonce":    with("nonce", "x"),
 		"no nonce":         with("nonce", ""),
@@ -214,6 +233,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 			t.Errorf("%s: %d %s", what, a.status, a.body)
 		}
 	}
+
 	for what, f := range map[string]func(jwt.MapClaims) string{
 		"none": func(jwt.MapClaims) string { return "" },
 		"huge": func(jwt.MapClaims) string { return strings.Repeat("x", 4<<20) },
@@ -222,6 +242,7 @@ func TestInvalidProviderTokens(t *testing.T) {
 			t.Errorf("%s: %d %s", what, a.status, a.body)
 		}
 	}
+
 	if a, b := login(sign); a.status != http.StatusFound || b.name() != "carl" {
 		t.Errorf("a good one: %d %s", a.status, a.body)
 	}

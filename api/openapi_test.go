@@ -50,17 +50,21 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var doc struct {
 		Paths      map[string]map[string]operation
 		Components struct{ Schemas map[string]component }
 	}
+
 	if err := json.Unmarshal(b, &doc); err != nil {
 		return nil, err
 	}
+
 	whole, err := jsonschema.UnmarshalJSON(bytes.NewReader(b))
 	if err != nil {
 		return nil, err
 	}
+
 	c := &contract{
 		matcher:    spec.NewMatcher(spec.Routes()),
 		paths:      doc.Paths,
@@ -68,6 +72,7 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 		compiler:   jsonschema.NewCompiler(),
 		schemas:    map[string]*jsonschema.Schema{},
 	}
+
 	c.compiler.DefaultDraft(jsonschema.Draft2020)
 	return c, c.compiler.AddResource(contractAt, whole)
 })
@@ -79,6 +84,7 @@ func (c *contract) schema(pointer string) (_ *jsonschema.Schema, err error) {
 	if c.schemas[pointer] == nil {
 		c.schemas[pointer], err = c.compiler.Compile(contractAt + "#" + pointer)
 	}
+
 	return c.schemas[pointer], err
 }
 
@@ -88,10 +94,12 @@ func (c *contract) judge(pointer string, text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	v, err := jsonschema.UnmarshalJSON(bytes.NewReader(text))
 	if err != nil {
 		return err
 	}
+
 	return schema.Validate(v)
 }
 
@@ -100,6 +108,7 @@ func pointer(parts ...string) string {
 	for _, p := range parts {
 		b.WriteString("/" + strings.ReplaceAll(strings.ReplaceAll(strings.ReplaceAll(p, "~", "~0"), "/", "~1"), "{", "%7B"))
 	}
+
 	return strings.ReplaceAll(b.String(), "}", "%7D")
 }
 
@@ -109,42 +118,52 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 	if err != nil {
 		return nil
 	}
+
 	if method == http.MethodHead || method == http.MethodOptions {
 		return nil
 	}
+
 	route, _, _, ok := c.matcher.Match(method, segs)
 	if !ok || !route.Built() {
 		if a.status < 400 {
 			return fmt.Errorf("no built route responded with %d", a.status)
 		}
+
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
+
 	at := route.OpenPath()
 	m := strings.ToLower(method)
 	op, ok := c.paths[at][m]
 	if !ok {
 		return fmt.Errorf("%s %s is not in the document", method, at)
 	}
+
 	var plan struct{ DryRun bool }
 	if a.status == http.StatusOK && (method != http.MethodGet || route.Writes) &&
 		json.Unmarshal([]byte(a.body), &plan) == nil && plan.DryRun {
 		return c.judge("/components/schemas/Plan", []byte(a.body))
 	}
+
 	if a.status == http.StatusAccepted && a.body != "" {
 		return c.judge("/components/schemas/StoredRequest", []byte(a.body))
 	}
+
 	status := strconv.Itoa(a.status)
 	response, ok := op.Responses[status]
 	if !ok {
 		return fmt.Errorf("the status %d is not documented", a.status)
 	}
+
 	kind, _, _ := mime.ParseMediaType(a.header.Get("Content-Type"))
 	if response.Ref != "" {
 		if kind != spec.ContentTypeProblem {
 			return fmt.Errorf("an error of type %q", kind)
 		}
+
 		return c.judge("/components/schemas/Problem", []byte(a.body))
 	}
+
 	if op.RequestBody != nil && a.status < 300 && len(request) > 0 &&
 		op.RequestBody.Content["application/json"].Schema != nil {
 		if err := c.judge(pointer("paths", at, m, "requestBody", "content", "application/json", "schema"),
@@ -152,22 +171,27 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 			return fmt.Errorf("the body: %w", err)
 		}
 	}
+
 	if a.body == "" {
 		if a.status < 300 && route.Response.Type != nil {
 			return fmt.Errorf("the response lacks its %s", route.Response)
 		}
+
 		return nil
 	}
+
 	content, ok := response.Content[kind]
 	if !ok {
 		return fmt.Errorf("the media type %q is not documented for %d", kind, a.status)
 	}
+
 	if content.Schema != nil && kind == "application/json" {
 		if err := c.judge(pointer("paths", at, m, "responses", status, "content", kind, "schema"),
 			[]byte(a.body)); err != nil {
 			return fmt.Errorf("the response: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -179,6 +203,7 @@ func TestContractRefusesUndeclaredResponses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := spec.Path("/organizations/{org}/environments/{env}/hosts/{host}", host())
 	good := s.raw("GET", path, "")
 	for old, bad := range map[string]string{
@@ -204,6 +229,7 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var mu sync.Mutex
 	done := false
 	t.Cleanup(func() {
@@ -211,6 +237,7 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 		done = true
 		mu.Unlock()
 	})
+
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rec := &recorder{ResponseWriter: w, status: http.StatusOK}
 		body := &tee{ReadCloser: r.Body}
@@ -222,14 +249,17 @@ func checked(t testing.TB, next http.Handler) http.Handler {
 		if !isAPI || strings.HasPrefix(rec.Header().Get("Content-Type"), "text/event-stream") {
 			return
 		}
+
 		sent := body.b.Bytes()
 		if coded || r.Header.Get(headerInvalidBody) != "" {
 			sent = nil
 		}
+
 		plain, err := rec.plain()
 		if err == nil {
 			err = c.check(r.Method, path, sent, answer{rec.status, rec.Header(), string(plain)})
 		}
+
 		mu.Lock()
 		defer mu.Unlock()
 		if err != nil && !done {
@@ -269,6 +299,7 @@ func (r *recorder) plain() ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		return io.ReadAll(z)
 	case "zstd":
 		z, err := zstd.NewReader(&r.b)
@@ -278,6 +309,7 @@ func (r *recorder) plain() ([]byte, error) {
 		defer z.Close()
 		return io.ReadAll(z)
 	}
+
 	return r.b.Bytes(), nil
 }
 

@@ -23,6 +23,7 @@ func orchestrationRunEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return list(c.rollouts(r, at).Contexts(o.ID)), nil
 		}),
 		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets,
@@ -31,9 +32,11 @@ func orchestrationRunEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return c.rollouts(r, at).Context(ro), nil
 			}),
 	}
+
 	addControls(all, "orchestrations.contexts.", auth.SeeName, controlOrchestration)
 	return all
 }
@@ -50,11 +53,13 @@ func addControls(
 		e.overQuota = verb != rollout.VerbResume
 		all[prefix+verb] = e
 	}
+
 	all[prefix+rollout.VerbRestart] = changing(need, noSecrets,
 		withBody(func(c *call, tx *state.Tx, at scope, req model.RestartRequest) (any, error) {
 			if req.SkipError {
 				return control(c, tx, at, rollout.VerbSkip)
 			}
+
 			return control(c, tx, at, rollout.VerbRestart)
 		}))
 }
@@ -65,16 +70,20 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 	if req.Orchestration, err = lookup.ByName[model.OrchestrationRow](tx, at.org.ID, c.params["orch"]); err != nil {
 		return nil, err
 	}
+
 	if req.Waves, err = c.waves(tx.Before(), at); err != nil {
 		return nil, err
 	}
+
 	if at.host != nil {
 		req.Hosts = []*model.HostRow{at.host}
 	}
+
 	state.Admit(tx, at.org.ID)
 	if c.rollout, c.selection, err = c.world().StartRun(tx, req); err != nil {
 		return nil, err
 	}
+
 	c.summary = "rollout " + c.rollout.ID + ": " + c.rollout.Title
 	return c.rollouts(tx.Untracked(), at).Context(c.rollout), nil
 }
@@ -86,6 +95,7 @@ func (c *call) orchestrationRun(r state.Reader, at scope) (*model.RolloutRow, er
 	if o, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"]); err == nil {
 		id = o.ID
 	}
+
 	return c.rollouts(r, at).GetRun(id, c.params["ctx"])
 }
 
@@ -94,19 +104,24 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 	if err != nil {
 		return nil, err
 	}
+
 	if !c.rollouts(tx.Before(), at).May(ro, verb) {
 		return nil, forbidden()
 	}
+
 	if c.rollout, err = rollout.ControlRun(tx, ro, verb); err != nil {
 		return nil, err
 	}
+
 	if err := c.declareNewPlan(tx, ro); err != nil {
 		return nil, err
 	}
+
 	// Its id accepts what the remaining hosts would get.
 	if tx.IsDryRun() && ro.Plan != "" && ro.Halt != "" && c.rollout.Halt == "" {
 		c.selection, err = c.world().PreviewRest(tx, *ro, at.mayRead)
 	}
+
 	return c.rollouts(tx.Untracked(), at).Context(c.rollout), err
 }
 
@@ -117,19 +132,23 @@ func selectFor(index *fleet.Index) func(state.Reader, string, model.JobActor, st
 		if !ok {
 			return nil, model.Errorf(model.Forbidden, "%s has no rights in the organization any more", actor.Name)
 		}
+
 		selected, err := index.Get(r, orgID).Select(query, at.fleetAccess(r, at.sees(r, false)))
 		if err != nil {
 			return nil, err
 		}
+
 		if selected.Unsafe {
 			return nil, model.Errorf(model.Invalid,
 				"query has bare words, which match parts of names, or an exclusion that may miss its hosts%s: "+
 					"write terms like name:web*, and exclude only hosts that exist", inParentheses(selected.Warnings))
 		}
+
 		selected.SortByName()
 		for _, h := range selected.Hosts {
 			hosts = append(hosts, h.Row)
 		}
+
 		return hosts, nil
 	}
 }
@@ -142,31 +161,39 @@ func (at scope) checkProcedures(tx *state.Tx) error {
 		if at.grants.mayEverywhere(needOf(o.Right())) {
 			return nil
 		}
+
 		what := "change hosts"
 		if o.Right() == model.RightExecute {
 			what = "run commands, and so to see secrets,"
 		}
+
 		return model.Errorf(model.Forbidden, "orchestration %q may run with the rights of others, "+
 			"so you need the right to %s in the whole organization: ask a member of its group users", o.Name, what)
 	}
+
 	for _, c := range state.Changed[model.OrchestrationRow](tx) {
 		if c.New == nil {
 			continue
 		}
+
 		if err := may(c.New); err != nil {
 			return err
 		}
+
 		if _, err := selector.Parse(c.New.Query); err != nil {
 			return model.Errorf(model.Invalid, "query: %s", err.Error())
 		}
+
 		if err := rollout.ValidateOperations(tx, c.New); err != nil {
 			return err
 		}
 	}
+
 	for _, c := range state.Changed[model.PipelineRow](tx) {
 		if c.New == nil {
 			continue
 		}
+
 		for _, stage := range c.New.Stages {
 			for _, step := range stage.Steps {
 				if o, ok := state.Get[model.OrchestrationRow](tx, step.OrchestrationID); ok && may(o) != nil {
@@ -175,6 +202,7 @@ func (at scope) checkProcedures(tx *state.Tx) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -189,12 +217,14 @@ func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
 		return nil
 	}
+
 	runs, err := c.world().Trigger(tx, at.org.ID, c.rollout, c.caller.jobActor())
 	if err != nil {
 		refused, ok := errors.AsType[*model.Error](c.namingHosts(tx, at, err))
 		if !ok || len(refused.Messages) == 0 {
 			return err
 		}
+
 		const why = "the setting triggers an orchestration that cannot run, " +
 			"so nothing was done (trigger_orchestration_handler=false leaves it out): "
 		return &model.Error{
@@ -202,6 +232,7 @@ func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 			Messages: append([]string{why + refused.Messages[0]}, refused.Messages[1:]...),
 		}
 	}
+
 	c.triggered = triggered{runs, rollout.TriggeredOperations(tx)}
 	return nil
 }
@@ -215,5 +246,6 @@ func (c *call) triggerWarnings(dryRun bool) (all []string) {
 			all = append(all, "this starts orchestration "+ro.Orchestration.Name+": see muster rollout show "+ro.ID)
 		}
 	}
+
 	return all
 }

@@ -32,6 +32,7 @@ func (s *site) startProcedure(path string) string {
 	if a := s.raw("PUT", path+"/_run", ""); json.Unmarshal([]byte(a.body), &run) != nil || a.status != 200 {
 		s.t.Fatalf("%s: %d %s", path, a.status, a.body)
 	}
+
 	return path + "/contexts/" + run.UUID
 }
 
@@ -48,6 +49,7 @@ func (s *site) seedRuns() names {
 			all[route+".contexts."+verb+":ctx"] = id
 		}
 	}
+
 	return all
 }
 
@@ -73,6 +75,7 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 		{"GET", waveEnv + "/hosts/h00/orchestrations", "", 200, `"count":0`},
 		{"GET", orchestrations + "reload/contexts/", "", 200, `"count":0`},
 	})
+
 	w.Failing = []string{"h01"}
 	run := w.startProcedure(orchestrations + "reload")
 	w.play([]exchange{
@@ -81,12 +84,14 @@ func TestRunOfAnOrchestrationIsPlannedFollowedAndControlled(t *testing.T) {
 		{"PUT", run + "/_resume", "", 200, `"status":"RUNNING"`},
 		{"GET", strings.Replace(run, "/reload/", "/drain/", 1), "", 404, "no such run"},
 	})
+
 	w.Settle()
 	w.play([]exchange{
 		{"GET", run, "", 200,
 			`"status":"ERROR","state":"failed","error":"operation 1 of 1: Run handler reload of web: nginx does not start"`},
 		{"PUT", run + "/_restart", `{"skipError": true}`, 200, `"status":"RUNNING"`},
 	})
+
 	w.Settle()
 	w.play([]exchange{{
 		"GET", orchestrations + "reload/contexts/", "", 200, `"status":"STOPPED","state":"succeeded","actions":[]`,
@@ -162,18 +167,23 @@ func TestOperationBeginsOnlyWhileTheAuthorOfItsRunHasTheRight(t *testing.T) {
 			Store: w.db,
 			World: rollout.World{May: api.ActorMay},
 		}.Step(t.Context(), state.NewWatchSet())
+
 		w.Must(err)
 		if idle == 0 {
 			continue
 		}
+
 		if !w.Work() {
 			break
 		}
+
 		if !deleted {
 			w.write("DELETE", "/users/tom", "")
 		}
+
 		deleted = true
 	}
+
 	w.ExpectFiles("h01", "listen 80;")
 	w.ExpectFiles("h02")
 	w.play([]exchange{{"GET", orchestrations + "reload/contexts/" + id, "", 200, "tom may no longer change the host"}})
@@ -190,6 +200,7 @@ func TestSettingsTriggerAnOrchestrationOnceForEachRequest(t *testing.T) {
 		"this starts orchestration reload") {
 		t.Errorf("%d %v", a.status, a.header)
 	}
+
 	w.play([]exchange{
 		{"GET", runs, "", 200, `"count":1,`},
 		{"GET", waveEnv + "/settings/a/impact", "", 200,
@@ -202,6 +213,7 @@ func TestSettingsTriggerAnOrchestrationOnceForEachRequest(t *testing.T) {
 		{"POST", inAcme + "/_apply", `{"site": "s", "writes": [{"method": "DELETE", "path": "` + waveEnv +
 			`/settings/a"}, {"method": "DELETE", "path": "` + waveEnv + `/settings/b"}]}`, 200, ""},
 	})
+
 	w.Settle()
 	w.play([]exchange{{"GET", runs, "", 200, `"count":3,`}})
 	w.ExpectFiles("h01", "listen 80;", "listen 80;", "listen 80;")
@@ -236,11 +248,13 @@ func TestPipelineIsEditedByItsPartsAndControlled(t *testing.T) {
 		{"PUT", p + "/_run?batch=2", "", 400, "takes no batch"},
 		{"PUT", p + "/_run?dry_run=true", "", 200, `{"step":"first/a","host":"Dev/h01"`},
 	})
+
 	run := w.startProcedure(p)
 	w.play([]exchange{
 		{"PUT", run + "/_pause", "", 200, `"status":"PAUSED"`},
 		{"PUT", run + "/_resume", "", 200, `"status":"RUNNING"`},
 	})
+
 	w.Failing = []string{"h01"}
 	_, err := rollout.PipelineRunner{Store: w.db}.Step(t.Context(), state.NewWatchSet())
 	w.Must(err)
@@ -273,6 +287,7 @@ func TestJobsRunOrchestrationsAndPipelinesButPassNoOpenRun(t *testing.T) {
 		{"PUT", all + "p/_run", "", 409, "the last run of its pipeline"},
 		{"GET", all + "p", "", 200, `"lastResult":"running"`},
 	})
+
 	w.Advance(2 * time.Minute)
 	job, err := jobs.ByName(w.db.Local(), w.Org, "o")
 	w.Must(err)

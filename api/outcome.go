@@ -24,6 +24,7 @@ func list[T any](items []T) spec.List[T] {
 	if items == nil {
 		items = []T{}
 	}
+
 	return spec.List[T]{Count: len(items), Items: items}
 }
 
@@ -71,9 +72,11 @@ func (c *call) encode(value any) (reply, error) {
 	if r, ok := value.(reply); ok {
 		return r, nil
 	}
+
 	if c.route.Status == http.StatusNoContent {
 		value = nil
 	}
+
 	return encode(c.route.Status, value)
 }
 
@@ -86,6 +89,7 @@ func encode(status int, value any) (reply, error) {
 	case raw:
 		return reply{status: status, kind: kindRaw, body: v}, nil
 	}
+
 	b, err := json.Marshal(value)
 	return reply{status: status, kind: kindJSON, body: append(b, '\n')}, err
 }
@@ -96,13 +100,16 @@ func (r reply) send(w http.ResponseWriter) error {
 	if r.tag != "" {
 		h.Set("ETag", r.tag)
 	}
+
 	if r.kind != "" {
 		h.Set("Content-Type", r.kind)
 		h.Set("Content-Length", strconv.Itoa(len(r.body)))
 	}
+
 	if r.kind == kindRaw { // uploaded by tenants: a browser must not show it as a page of this site
 		h.Set("Content-Disposition", "attachment")
 	}
+
 	w.WriteHeader(r.status)
 	_, err := w.Write(r.body)
 	return err
@@ -131,6 +138,7 @@ func problem(err error, requestID string) spec.Problem {
 	if errors.As(err, &other) {
 		status = other.status
 	}
+
 	p := spec.Problem{
 		Type:      "about:blank",
 		Title:     http.StatusText(status),
@@ -138,6 +146,7 @@ func problem(err error, requestID string) spec.Problem {
 		Code:      code,
 		RequestID: requestID,
 	}
+
 	var e *model.Error
 	if code != model.Internal && errors.As(err, &e) {
 		p.Error = make([]string, len(e.Messages))
@@ -145,12 +154,14 @@ func problem(err error, requestID string) spec.Problem {
 			p.Error[i] = shorten(text)
 		}
 	}
+
 	if len(p.Error) == 0 {
 		p.Error = []string{"the server could not do this; its log says why under request " + requestID}
 		if code != model.Internal {
 			p.Error = []string{http.StatusText(status)}
 		}
 	}
+
 	return p
 }
 
@@ -167,10 +178,13 @@ func writeError(w http.ResponseWriter, r *http.Request, err error, requestID str
 		if e := new(model.Error); errors.As(err, &e) && e.RetryAfter > 0 {
 			after = e.RetryAfter
 		}
+
 		w.Header().Set("Retry-After", strconv.Itoa(int((after+time.Second-1)/time.Second)))
 	}
+
 	// cannot fail: it has only strings and numbers
 	b, _ := json.Marshal(p)
+
 	// The client may have disconnected.
 	_ = reply{status: p.Status, kind: spec.ContentTypeProblem, body: append(b, '\n')}.send(w)
 }
@@ -181,6 +195,7 @@ func fromScript(r *http.Request) bool {
 	if mode := r.Header.Get("Sec-Fetch-Mode"); mode != "" {
 		return mode != "navigate"
 	}
+
 	return r.Referer() != "" && !strings.HasPrefix(r.Header.Get("Accept"), "text/html")
 }
 
@@ -192,6 +207,7 @@ func shorten(text string) string {
 	if len(text) <= maxError {
 		return text
 	}
+
 	head := strings.ToValidUTF8(text[:maxError/2], "")
 	tail := strings.ToValidUTF8(text[len(text)-maxError/4:], "")
 	return fmt.Sprintf("%s ... (%d bytes are left out) ... %s", head, len(text)-len(head)-len(tail), tail)

@@ -31,18 +31,22 @@ func (c *call) page(epoch uint64, value any) (any, error) {
 	if !c.query.Has("limit") && !c.query.Has("cursor") {
 		return value, nil
 	}
+
 	whole, ok := value.(pager)
 	if !ok {
 		return value, nil
 	}
+
 	limit, after, err := c.pageBounds(epoch, defaultPage, maxPage)
 	if err != nil {
 		return nil, err
 	}
+
 	part, last, more := whole.Page(after, limit)
 	if !more {
 		return part, nil
 	}
+
 	return part.(interface{ WithCursor(string) any }).WithCursor(c.cursor(epoch, last)), nil
 }
 
@@ -54,18 +58,22 @@ func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after strin
 			return 0, "", model.Errorf(model.Invalid, "limit: give a number from 1 to %d, not %q", most, text)
 		}
 	}
+
 	if text := c.query.Get("cursor"); text != "" {
 		from, last, ok := c.parseCursor(text)
 		if !ok {
 			return 0, "", model.Errorf(model.Invalid,
 				"cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
 		}
+
 		if from != epoch {
 			return 0, "", model.Errorf(model.Gone, "cursor: it belongs to epoch %d, but the cluster was restored or "+
 				"recovered and is in epoch %d: start without a cursor", from, epoch)
 		}
+
 		after = last
 	}
+
 	return limit, after, nil
 }
 
@@ -81,11 +89,13 @@ func (c *call) cursor(epoch uint64, after string) string {
 			q[k] = v
 		}
 	}
+
 	place := append(binary.BigEndian.AppendUint64(nil, epoch), after...)
 	var of []byte
 	for _, text := range append(slices.Clip(c.segs), "?"+q.Encode(), string(place)) {
 		of = append(binary.AppendUvarint(of, uint64(len(text))), text...)
 	}
+
 	digest := sha256.Sum256(of)
 	return base64.RawURLEncoding.EncodeToString(append(digest[:8], place...))
 }
@@ -96,6 +106,7 @@ func (c *call) parseCursor(text string) (epoch uint64, after string, ok bool) {
 	if err != nil || len(b) < 16 {
 		return 0, "", false
 	}
+
 	epoch = binary.BigEndian.Uint64(b[8:])
 	after = string(b[16:])
 	return epoch, after, c.cursor(epoch, after) == text

@@ -19,6 +19,7 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 		{"GET", inAcme + "/hosts/?q=updates:secure", "", 400, "security"},
 		{"PUT", web1 + "/_patch", `{}`, 409, "its updates are unknown"},
 	})
+
 	var web model.Host
 	s.call(s.admin, client.Op{Name: "hosts.show", Params: host()}, &web)
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error {
@@ -29,6 +30,7 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	reader := s.user("reader", "readonly", "acme")
 	for _, route := range []string{"hosts.patch", "hosts.reboot"} {
 		if err := reader.Call(t.Context(), client.Op{Name: route, Params: host(), Body: struct{}{}},
@@ -36,6 +38,7 @@ func TestUpdatesAreListedSelectedAndInstalled(t *testing.T) {
 			t.Errorf("%s by a reader: %v", route, err)
 		}
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/hosts/?q=updates:any+updates:security+reboot:required", "", 200,
 			`"updates":{"state":"security","pending":2,"security":1,"reboot":true}`},

@@ -27,11 +27,13 @@ func pipelineEndpoints() map[string]endpoint {
 		copying: auth.Operate,
 		clone:   orchestrate.ClonePipeline,
 	}.endpoints()
+
 	all["pipelines.run"] = acting(auth.Operate, noSecrets, withPipeline(runPipeline))
 	all["pipelines.contexts.list"] = reading(auth.Read, noSecrets,
 		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
 			return list(c.rollouts(r, at).PipelineContexts(p.ID)), nil
 		}))
+
 	all["pipelines.contexts.show"] = reading(auth.Read, noSecrets,
 		withPipeline(func(c *call, r state.Reader, at scope, p *model.PipelineRow) (any, error) {
 			v := c.rollouts(r, at)
@@ -39,8 +41,10 @@ func pipelineEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return v.PipelineContext(run), nil
 		}))
+
 	addControls(all, "pipelines.contexts.", auth.Operate, controlPipeline)
 	maps.Copy(all, stageParts().endpoints("pipelines.stages"))
 	maps.Copy(all, stepParts().endpoints("pipelines.stages.steps"))
@@ -56,6 +60,7 @@ func withPipeline[R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, at, p)
 	}
 }
@@ -64,11 +69,13 @@ func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, er
 	if waves, err := c.waves(tx.Before(), at); err != nil || waves != (model.Waves{}) {
 		return nil, rollout.ErrPipelineWaves()
 	}
+
 	state.Admit(tx, at.org.ID)
 	run, found, err := c.world().StartPipeline(tx, p, c.caller.jobActor())
 	if err != nil {
 		return nil, err
 	}
+
 	c.selection = found
 	c.summary = "run " + run.ID + " of pipeline " + p.Name
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
@@ -79,20 +86,25 @@ func controlPipeline(c *call, tx *state.Tx, at scope, verb string) (any, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	v := c.rollouts(tx.Before(), at)
 	run, err := v.GetPipelineRun(p.ID, c.params["ctx"])
 	if err != nil {
 		return nil, err
 	}
+
 	if !v.MayPipeline(run, verb) {
 		return nil, forbidden()
 	}
+
 	if run, err = rollout.ControlPipeline(tx, run, verb); err != nil {
 		return nil, err
 	}
+
 	if verb != rollout.VerbPause && verb != rollout.VerbCancel {
 		c.gates.continued = run
 	}
+
 	return c.rollouts(tx.Untracked(), at).PipelineContext(run), nil
 }
 
@@ -123,6 +135,7 @@ func stepParts() pipelineParts[model.Step] {
 			if err != nil {
 				return nil, err
 			}
+
 			return &p.Stages[i].Steps, nil
 		},
 		fields: func(s *model.Step) (string, *int, *string) { return s.Name, &s.Order, &s.Stage },
@@ -135,9 +148,11 @@ func (k pipelineParts[D]) index(parts []D, name string) (int, error) {
 		own, _, _ := k.fields(&part)
 		return own == name
 	})
+
 	if i < 0 {
 		return 0, model.Errorf(model.NotFound, "there is no %s %.80q", k.param, name)
 	}
+
 	return i, nil
 }
 
@@ -148,10 +163,12 @@ func (k pipelineParts[D]) shown(c *call, r state.Reader, p *model.PipelineRow) (
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range *parts {
 		_, _, owner := k.fields(&(*parts)[i])
 		*owner = c.params[k.owner]
 	}
+
 	return *parts, nil
 }
 
@@ -160,10 +177,12 @@ func (k pipelineParts[D]) show(c *call, r state.Reader, p *model.PipelineRow, na
 	if err != nil {
 		return nil, err
 	}
+
 	i, err := k.index(parts, name)
 	if err != nil {
 		return nil, err
 	}
+
 	return parts[i], nil
 }
 
@@ -176,11 +195,13 @@ func (k pipelineParts[D]) editing(edit func(c *call, parts *[]D) (string, error)
 			if err == nil {
 				name, err = edit(c, parts)
 			}
+
 			return err
 		})
 		if err != nil || name == "" {
 			return nil, err
 		}
+
 		return k.show(c, tx, p, name)
 	})
 }
@@ -191,14 +212,17 @@ func (k pipelineParts[D]) create(c *call, parts *[]D) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	name, order, _ := k.fields(&part)
 	if _, err := k.index(*parts, name); err == nil {
 		return "", model.NameTaken(k.param, name)
 	}
+
 	if n := len(*parts); n > 0 && !model.Sends(c.body, "order") {
 		_, last, _ := k.fields(&(*parts)[n-1])
 		*order = max(*last, *last+1) // it does not overflow
 	}
+
 	*parts = append(*parts, part)
 	return name, nil
 }
@@ -208,14 +232,17 @@ func (k pipelineParts[D]) update(c *call, parts *[]D) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	part, err := model.Merge((*parts)[i], c.body)
 	if err != nil {
 		return "", err
 	}
+
 	name, _, _ := k.fields(&part)
 	if other, err := k.index(*parts, name); err == nil && other != i {
 		return "", model.NameTaken(k.param, name)
 	}
+
 	(*parts)[i] = part
 	return name, nil
 }
@@ -225,6 +252,7 @@ func (k pipelineParts[D]) remove(c *call, parts *[]D) (string, error) {
 	if err == nil {
 		*parts = slices.Delete(*parts, i, i+1)
 	}
+
 	return "", err
 }
 

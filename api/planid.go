@@ -36,13 +36,16 @@ func parsePlanID(text string) (id planID, ok bool) {
 		n < planHashes+minChecksums || n > planHashes+maxChecksums {
 		return nil, false
 	}
+
 	for digits := range slices.Chunk([]byte(text), planDigits) {
 		n, err := strconv.ParseUint(string(digits), 32, 64)
 		if err != nil || n >= planPrime {
 			return nil, false
 		}
+
 		id = append(id, n)
 	}
+
 	return id, true
 }
 
@@ -52,6 +55,7 @@ func (id planID) String() string {
 	for _, n := range id {
 		fmt.Fprintf(&b, "%0*s", planDigits, strconv.FormatUint(n, 32))
 	}
+
 	return b.String()
 }
 
@@ -65,6 +69,7 @@ func keyedHash(key []byte, texts ...string) []byte {
 	for _, s := range texts {
 		fmt.Fprintf(mac, "%d:%s", len(s), s)
 	}
+
 	return mac.Sum(nil)
 }
 
@@ -79,11 +84,13 @@ func (k planKey) id(hosts orchestrate.Digests) planID {
 	for _, host := range slices.Sorted(maps.Keys(hosts)) {
 		all = append(all, host, hosts[host])
 	}
+
 	id := planID{k.number("request")}
 	sum := string(keyedHash(k, all...))
 	for i := 1; i < planHashes; i++ {
 		id = append(id, k.number("plan", strconv.Itoa(i), sum))
 	}
+
 	return append(id, k.checksums(hosts, min(minChecksums+2*len(hosts), maxChecksums))...)
 }
 
@@ -101,6 +108,7 @@ func (k planKey) checksums(hosts orchestrate.Digests, n int) []uint64 {
 			term = term * x % planPrime
 		}
 	}
+
 	return sums
 }
 
@@ -112,6 +120,7 @@ func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others [
 	for j := range sums {
 		sums[j] = (sums[j] + planPrime - earlier[planHashes+j]) % planPrime
 	}
+
 	all := slices.Sorted(maps.Keys(hosts))
 	if locator := locatorOf(sums); 2*(len(locator)-1) < len(sums) {
 		taken := map[uint64]bool{}
@@ -121,16 +130,20 @@ func (k planKey) differences(earlier planID, hosts orchestrate.Digests, others [
 				taken[x] = true
 			}
 		}
+
 		return found, len(locator) - 1
 	}
+
 	if !k.explain(sums, all) {
 		return nil, 0
 	}
+
 	for i, host := range all {
 		if !k.explain(sums, slices.Concat(all[:i], all[i+1:])) {
 			found = append(found, host)
 		}
 	}
+
 	return found, len(found)
 }
 
@@ -139,14 +152,17 @@ func (k planKey) explain(sums []uint64, hosts []string) bool {
 	if len(hosts) >= len(sums) {
 		return false
 	}
+
 	sums = slices.Clone(sums)
 	for _, host := range hosts {
 		x := k.position(host)
 		for j := range len(sums) - 1 {
 			sums[j] = (sums[j+1] + (planPrime-x)*sums[j]) % planPrime
 		}
+
 		sums = sums[:len(sums)-1]
 	}
+
 	return slices.Max(sums) == 0
 }
 
@@ -165,6 +181,7 @@ func locatorOf(sums []uint64) []uint64 {
 		for i := range degree + 1 {
 			miss = (miss + locator[i]*sums[n-i]) % planPrime
 		}
+
 		before := slices.Clone(locator)
 		for i := range locator {
 			locator[i] = locator[i] * previousMiss % planPrime
@@ -172,6 +189,7 @@ func locatorOf(sums []uint64) []uint64 {
 				locator[i] = (locator[i] + (planPrime-miss)*previous[i-shift]) % planPrime
 			}
 		}
+
 		shift++
 		if miss != 0 && 2*degree <= n {
 			degree = n + 1 - degree
@@ -180,6 +198,7 @@ func locatorOf(sums []uint64) []uint64 {
 			previousMiss = miss
 		}
 	}
+
 	return locator[:degree+1]
 }
 
@@ -188,5 +207,6 @@ func isRoot(polynomial []uint64, x uint64) bool {
 	for _, coefficient := range polynomial {
 		value = (value*x + coefficient) % planPrime
 	}
+
 	return value == 0
 }

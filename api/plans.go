@@ -40,14 +40,17 @@ func (c *call) validatePlanParameter() error {
 	if len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method) {
 		return nil
 	}
+
 	if c.endpoint.write == nil {
 		return model.Errorf(model.Invalid, "plan: this request has no plan: leave the parameter out; nothing was done")
 	}
+
 	if _, ok := parsePlanID(given[0]); !ok || len(given) > 1 {
 		return model.Errorf(model.Invalid,
 			"plan: %.100q is not the id of a plan: give the whole id that a dry run has returned, once; nothing was done",
 			given[0])
 	}
+
 	return nil
 }
 
@@ -59,10 +62,12 @@ func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
 	if !c.query.Has(spec.ParamPlan) {
 		return nil, nil
 	}
+
 	now, err := c.tryPlan(tx.Before())
 	if err != nil {
 		return nil, err
 	}
+
 	return now.Hosts, c.comparePlan(tx.Before(), now)
 }
 
@@ -72,9 +77,11 @@ func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
 	if hosts == nil {
 		return nil
 	}
+
 	if err := c.world().BindSteps(c.req.Context(), tx); err != nil || c.rollout == nil {
 		return err
 	}
+
 	return rollout.Bind(tx, c.rollout.Key(), hosts)
 }
 
@@ -88,6 +95,7 @@ func (c *call) tryPlan(view *state.View) (p triedPlan, err error) {
 		p, err = trial.planOf(c.req.Context(), tx, at)
 		return err
 	})
+
 	return p, err
 }
 
@@ -96,6 +104,7 @@ func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan,
 	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
 	}
+
 	p.at = at
 	p.key = keyedHash(planSecret(tx.Before(), at),
 		slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
@@ -109,11 +118,13 @@ func (c *call) overwritten(tx *state.Tx) (terms []string) {
 	if c.site == "" {
 		return nil
 	}
+
 	for _, s := range state.Changed[model.SettingRow](tx) {
 		if s.Old != nil && s.Old.Hosts == "" { // a list of hosts changes by itself
 			terms = append(terms, fmt.Sprint(s.Old.ID, ":", s.Old.Version))
 		}
 	}
+
 	return slices.Concat(terms,
 		oldVersions(state.Changed[model.ApplicationRow](tx), func(r *model.ApplicationRow) model.Object { return r.Object }),
 		oldVersions(state.Changed[model.EnvironmentRow](tx), func(r *model.EnvironmentRow) model.Object { return r.Object }),
@@ -131,6 +142,7 @@ func oldVersions[T any](changes []state.RowChange[T], object func(*T) model.Obje
 			terms = append(terms, fmt.Sprint(o.ID, ":", o.Version))
 		}
 	}
+
 	return terms
 }
 
@@ -140,17 +152,20 @@ func (c *call) planID(tx *state.Tx, at scope) (string, error) {
 	// The write needs this time again, besides its own.
 	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3)
 	defer cancel()
+
 	start := time.Now()
 	p, err := c.planOf(ctx, tx, at)
 	if time.Since(start) > time.Second && c.req.Context().Err() == nil {
 		c.setTimeout(c.srv.cfg.Timeout) // the id does not reduce the time for the rest of the plan
 	}
+
 	switch given := c.query.Has(spec.ParamPlan); {
 	case errors.Is(err, context.DeadlineExceeded) && c.req.Context().Err() == nil && !given:
 		return "", nil
 	case err == nil && given:
 		err = c.comparePlan(tx.Before(), p)
 	}
+
 	return p.ID, err
 }
 
@@ -162,9 +177,11 @@ func planSecret(r state.Reader, at scope) []byte {
 			return keyedHash(key.Seed, purpose)
 		}
 	}
+
 	if secrets := state.DeriveSecrets(r, []byte(purpose)); len(secrets) > 0 {
 		return secrets[0]
 	}
+
 	return nil // the store encrypts nothing
 }
 
@@ -174,6 +191,7 @@ func (c *call) plannedRequest() []string {
 	for _, name := range unplannedParams() {
 		query.Del(name)
 	}
+
 	return append([]string{c.req.Method, query.Encode(), state.Digest(c.plannedBody())}, c.segs...)
 }
 
@@ -185,18 +203,22 @@ func (c *call) plannedBody() []byte {
 			site.Writes[i].Title = ""
 			site.Writes[i].IfMatch = ""
 		}
+
 		site.Forget = nil
 		return model.ToJSON(site)
 	}
+
 	var fields map[string]json.RawMessage
 	if kind := c.endpoint.body; kind.isUpload() || kind == textBody || json.Unmarshal(c.body, &fields) != nil {
 		return c.body
 	}
+
 	if c.endpoint.dryRunField { // the hosts count, not how they were selected
 		for _, name := range []string{"dry_run", "q", "hosts", "yes"} {
 			delete(fields, name)
 		}
 	}
+
 	return model.ToJSON(fields)
 }
 
@@ -208,6 +230,7 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 	if given.String() == now.ID {
 		return nil
 	}
+
 	text := "the plan has changed" + again
 	named := slices.Collect(maps.Keys(now.Hosts))
 	list := ". Too many hosts differ to tell which; the write would now change these"
@@ -220,20 +243,24 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 		if count > len(found) {
 			text = fmt.Sprintf("the plan has changed, and %d of its hosts no longer exist%s", count-len(found), again)
 		}
+
 		if count > 0 {
 			named = found
 			list = ". These hosts differ"
 		}
 	}
+
 	var hosts []*model.HostRow
 	for _, id := range named {
 		if h, ok := state.Get[model.HostRow](view, id); ok && now.at.org != nil {
 			hosts = append(hosts, h)
 		}
 	}
+
 	if !slices.ContainsFunc(hosts, now.at.mayRead) {
 		return model.Errorf(model.Conflict, "%s", text)
 	}
+
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
 	return c.namingHosts(view, now.at, &orchestrate.InUseError{
 		Hosts:   hosts,

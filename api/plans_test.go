@@ -24,6 +24,7 @@ func (w *waveSite) plan(method, path, body string) (p model.Plan) {
 	if a := w.raw(method, path+"&dry_run=true", body); json.Unmarshal([]byte(a.body), &p) != nil || p.ID == "" {
 		w.t.Fatalf("%s %s has no plan: %d %s", method, path, a.status, a.body)
 	}
+
 	return p
 }
 
@@ -37,6 +38,7 @@ func (w *waveSite) refused(method, path, body, text string, hosts ...string) {
 		!strings.Contains(p.Error[0], text) || !slices.Equal(p.Error[1:], hosts) {
 		w.t.Errorf("%s %s: %d %s, want %q and %q", method, path, a.status, a.body, text, hosts)
 	}
+
 	if w.db.Local().Index() != before {
 		w.t.Errorf("%s %s has written", method, path)
 	}
@@ -80,6 +82,7 @@ func TestPlanHoldsAfterUnrelatedEditsAndForAnotherCaller(t *testing.T) {
 		basicAuth("ann", "ann-password")); a.status != 200 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	w.Settle()
 	w.ExpectFiles("h01", "listen 8443;")
 	w.refused("PUT", bound, port8443, "These hosts differ", "Dev/h00", "Dev/h01")
@@ -94,6 +97,7 @@ func TestPlanCoversHostsThatItDoesNotShow(t *testing.T) {
 	if last := shown.Hosts[len(shown.Hosts)-1].Host; shown.LeftOut != 1 || last != "h98" {
 		t.Fatalf("the plan ends with %s, and leaves out %d", last, shown.LeftOut)
 	}
+
 	w.write("PUT", waveEnv+"/hosts/h99", `{"description": "edited"}`)
 	w.refused("PUT", devSettings+"&plan="+shown.ID, port8443, "These hosts differ", "Dev/h99")
 	w.write("PUT", waveEnv+"/hosts/h99", `{"description": ""}`)
@@ -134,6 +138,7 @@ func TestInvalidPlanIsRefused(t *testing.T) {
 	} {
 		w.play([]exchange{{"PUT", devSettings + "&" + query, port8443, 400, "is not the id of a plan"}})
 	}
+
 	w.play([]exchange{{"POST", "/cluster/leave?plan=" + id, "", 400, "this request has no plan"}})
 	if w.db.Local().Index() != before {
 		t.Error("something was written")
@@ -152,6 +157,7 @@ func TestEditBetweenReviewAndTurnStopsAnAction(t *testing.T) {
 			w.Work()
 			stopped = hostCounts{Succeeded: 1, Pending: 2}
 		}
+
 		w.editMotd("edited")
 		w.expect(at, "stopped", stopped)
 		w.ExpectFiles("h01")
@@ -162,6 +168,7 @@ func TestEditBetweenReviewAndTurnStopsAnAction(t *testing.T) {
 		if text := string(model.ToJSON(reviewed)); reviewed.Count != stopped.Pending || !strings.Contains(text, "+edited") {
 			t.Errorf("the plan of the resume: %s", text)
 		}
+
 		w.editMotd("edited again")
 		w.refused("PUT", at+"/_resume?plan="+reviewed.ID, "", "These hosts differ",
 			[]string{"Dev/h00", "Dev/h01", "Dev/h02"}[stopped.Succeeded:]...)
@@ -217,16 +224,20 @@ func TestEveryWriteIsBoundByItsPlan(t *testing.T) {
 			if a := s.tryWith(r, "plan="+other); a.status/100 != 4 {
 				t.Errorf("%s has no plan, and takes one: %d %s", r.Name, a.status, a.body)
 			}
+
 			continue
 		}
+
 		bound++
 		if a := s.tryWith(r, "plan="+other); a.status != 409 || !strings.Contains(a.body, "another request") {
 			t.Errorf("%s with the plan of another request: %d %s", r.Name, a.status, a.body)
 		}
+
 		if a := s.tryWith(r, "dry_run=true&plan="+p.ID); a.status != 200 {
 			t.Errorf("%s with its own plan: %d %s", r.Name, a.status, a.body)
 		}
 	}
+
 	if bound < 120 || s.db.Local().Index() != before {
 		t.Errorf("%d writes have a plan; the index went from %d to %d", bound, before, s.db.Local().Index())
 	}
@@ -242,6 +253,7 @@ func TestPlanOfAnOrchestrationCoversItsCommandsAndStopsForAnEdit(t *testing.T) {
 	for _, host := range w.Names {
 		w.write("PUT", waveEnv+"/hosts/"+host, `{"labels": {"tier": "a"}}`)
 	}
+
 	w.write("POST", inAcme+"/orchestrations/", `{"name": "bound", "query": "app:web", `+echo[1:])
 	run := roll + "/_run?plan=" + w.plan("PUT", roll+"/_run?", "").ID
 	w.write("PUT", waveEnv+"/hosts/h01", `{"labels": {"tier": "b"}}`)
@@ -264,6 +276,7 @@ func TestPlanIDShowsThatASecretChangedButNotWhatATemplateDoesWithIt(t *testing.T
 		body := `{"files": [{"name": "f", "path": "/f", "content": "<#if tls_key[0] == '` + guess + `'>${toggle}</#if>"}]}`
 		return w.plan("PUT", inAcme+"/applications/spy?parts=true", body).ID
 	}
+
 	w.write("POST", inAcme+"/applications/", `{"name": "spy", "format": 2}`)
 	w.write("POST", waveEnv+"/hosts/h00/applications/", `{"application": "spy"}`)
 	w.write("POST", waveEnv+"/settings/", `{"key": "tls_key", "value": "alpha", "schema": {"secret": true}}`)

@@ -74,12 +74,14 @@ func askPlatform(c *call, ask func(ctx context.Context, view *state.View, at sco
 	if err != nil {
 		return err
 	}
+
 	at, err := c.scope(view)
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.req.Context(), min(driverTimeout, c.srv.cfg.Timeout/2))
 		defer cancel()
 		err = ask(ctx, view, at)
 	}
+
 	c.refusal = err
 	return nil
 }
@@ -89,10 +91,12 @@ func testPlatform(c *call) error {
 	if !c.flag("test", false) || c.srv.cfg.Platforms == nil {
 		return nil
 	}
+
 	doc, err := model.Decode[model.Platform](c.body)
 	if err != nil {
 		return err
 	}
+
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		return c.srv.cfg.Platforms.Test(ctx, view, at.org.ID, doc, c.caller.admin(), at.manages)
 	})
@@ -108,9 +112,11 @@ func (c *call) checkPlatformWrites(tx *state.Tx, at scope) (err error) {
 	if err := orchestrate.GrantHypervisors(tx, at.manages); err != nil {
 		return err
 	}
+
 	if c.srv.cfg.Platforms != nil {
 		c.machineWarnings, err = c.srv.cfg.Platforms.CheckWrite(tx, c.caller.admin())
 	}
+
 	return err
 }
 
@@ -119,17 +125,21 @@ func checkMachineAction(c *call, action string) error {
 	if c.srv.cfg.Platforms == nil {
 		return nil
 	}
+
 	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		defer c.endComputation()
+
 		err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
 			if _, err := c.world().Do(tx, at.host, model.HostAction{Action: action}); err != nil {
 				return err
 			}
+
 			return c.srv.cfg.Platforms.Check(ctx, tx, at.host.ID, c.endComputation)
 		})
 		if model.CodeOf(err) != model.Conflict {
 			return nil // a busy node leaves the check to the job
 		}
+
 		return err
 	})
 }
@@ -146,6 +156,7 @@ func findOrphan(c *call) error {
 		case err != nil || c.srv.cfg.Platforms == nil:
 			return model.Errorf(model.Conflict, "host %q has no platform: give it that of the machine first", at.host.Name)
 		}
+
 		orphan, err := c.srv.cfg.Platforms.Orphan(ctx, view, p, at.host.ID, c.query.Get("machine"))
 		c.orphan = &orphan
 		return err
@@ -158,6 +169,7 @@ func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil || c.srv.cfg.Platforms == nil {
 		return list[model.PlatformObject](nil), err
 	}
+
 	all, err := c.srv.cfg.Platforms.Objects(c.req.Context(), r, p)
 	return list(slices.DeleteFunc(all, func(o model.PlatformObject) bool {
 		for _, hostID := range state.Keys[model.InstanceRow](r, model.InstanceWithID(o.Instance)) {
@@ -166,6 +178,7 @@ func listPlatformObjects(c *call, r state.Reader, at scope) (any, error) {
 				return true
 			}
 		}
+
 		return !at.machineRole(r, o.Instance).May(auth.Read)
 	})), err
 }
@@ -175,9 +188,11 @@ func showDHCP(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if c.srv.cfg.Platforms == nil {
 		return nil, model.Errorf(model.Conflict, "this server has no drivers, so no machine boots from it")
 	}
+
 	return c.srv.cfg.Platforms.DHCP(c.req.Context(), r, p)
 }
 
@@ -187,9 +202,11 @@ func deleteOrphan(c *call) error {
 		if err != nil {
 			return err
 		}
+
 		if c.srv.cfg.Platforms == nil {
 			return model.Errorf(model.NotFound, "this server has no drivers, so the platform has no objects")
 		}
+
 		return c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"], c.onlyTries())
 	})
 }
@@ -205,6 +222,7 @@ func deletedHostTimeline(r state.Reader, envID, name string) (last *model.Machin
 			last = t
 		}
 	}
+
 	return last
 }
 
@@ -213,21 +231,26 @@ func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if at.host == nil {
 		return list(slices.Clone(deletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil
 	}
+
 	var entries []model.MachineEntry
 	if t, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
 		entries = slices.Clone(t.Entries)
 	}
+
 	for n, e := range slices.Backward(entries) {
 		if e.Result != model.StepFailed {
 			continue
 		}
+
 		if w, ok := state.Get[model.MachineWork](r, e.Instance); ok && w.HostID == at.host.ID &&
 			w.Console != "" && at.role.May(auth.Operate) {
 			lines := strings.Split(strings.TrimSpace(w.Console), "\n")
 			entries[n].Text += "\nThe machine's output ends with:\n" +
 				strings.Join(lines[max(len(lines)-consoleLines, 0):], "\n")
 		}
+
 		break
 	}
+
 	return list(entries), nil
 }

@@ -56,12 +56,14 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 			t.Errorf("%s: the administrator gets %s, the reader %s", name, all, some)
 		}
 	}
+
 	s.play([]exchange{
 		{"DELETE", at + "new/instance/", "", 204, ""},
 		{"DELETE", at + "new", "", 204, ""},
 		{"GET", at + "new/machine/timeline", "", 200, `"step":"destroy"`},
 		{"GET", at + "never/machine/timeline", "", 404, "no host"},
 	})
+
 	if err := neighbor.Call(t.Context(), client.Op{Name: "host.machine.timeline.show", Params: params},
 		nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the user of another host reads the timeline of a deleted one: %v", err)

@@ -31,6 +31,7 @@ type Prediction struct{ Effect, Detail, Error string }
 func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
 	defer cancel()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	running := make(chan struct{}, previewsAtOnce)
@@ -40,14 +41,17 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 			h.Warning = "this will fail, since " + err.Error()
 			continue
 		}
+
 		tasks, shown := tasksToPredict(h)
 		if len(tasks) == 0 {
 			continue
 		}
+
 		visible := c.sees(r, at).Secrets(plan.HostSecrets(r, h.ID))
 		running <- struct{}{}
 		wg.Go(func() {
 			defer func() { <-running }()
+
 			err := errors.New("files of the machine may contain secrets that you may not see")
 			if visible {
 				// Try recovers from a refused admission, which would end the process in this goroutine.
@@ -55,6 +59,7 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 					return c.predict(ctx, r, h.ID, tasks, shown)
 				})
 			}
+
 			if err != nil {
 				h.Warning = "what would be removed, restored or refused is unknown, since the machine cannot be asked: " +
 					err.Error()
@@ -75,6 +80,7 @@ func refusal(r state.Reader, h *model.PlanHost) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -94,22 +100,28 @@ func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanT
 				Purge:      t.Purge,
 				Dropped:    t.Dropped,
 			}
+
 			if t.Collection != model.TypeUsers && (t.Place == "" || (!t.Secret && t.Fail == "")) {
 				q.Want = t.Want
 			}
+
 			if t.Verb == plan.VerbRelease {
 				q.Restart = slices.Clone(t.Restart)
 			}
+
 			for j := range q.Restart {
 				q.Restart[j] += first
 			}
+
 			tasks = append(tasks, q)
 			shown = append(shown, &change.Tasks[i])
 		}
 	}
+
 	if !needed {
 		return nil, nil
 	}
+
 	return tasks, shown
 }
 
@@ -119,22 +131,27 @@ func (c *call) predict(
 	if c.srv.cfg.Agents == nil {
 		return errors.New("this server does not talk to agents")
 	}
+
 	all, err := c.srv.cfg.Agents.Preview(ctx, hostID, tasks)
 	if err != nil {
 		return err
 	}
+
 	if len(all) != len(tasks) {
 		return errors.New("the answer of the agent does not fit the question")
 	}
+
 	var texts []string
 	size := 0
 	for _, p := range all {
 		size += len(p.Effect) + len(p.Detail) + len(p.Error)
 		texts = append(texts, agents.Truncate(p.Detail, plan.MaxMasked), agents.Truncate(p.Error, plan.MaxMasked))
 	}
+
 	if size > maxPredictions {
 		return errors.New("the response of the agent is too long")
 	}
+
 	texts = plan.MaskTexts(r, hostID, texts...)
 	for i, t := range shown {
 		// The agent does not try a task that is known to fail.
@@ -142,5 +159,6 @@ func (c *call) predict(
 		t.Detail = texts[2*i]
 		t.Error = cmp.Or(t.Error, texts[2*i+1])
 	}
+
 	return nil
 }

@@ -27,15 +27,18 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 		if doc.Expand || doc.Document != nil {
 			return previewApplication(c, r, at, doc)
 		}
+
 		o := freemarker.Options{}
 		if doc.Delimiter != nil {
 			o = freemarker.Options{Start: doc.Delimiter.Start, End: doc.Delimiter.End}
 		}
+
 		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context,
 			doc.Template, o, c.sees(r, at), c.previewBoot(r, at))
 		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
+
 	response, err := c.readAndAudit(view)
 	response.tag = "" // the response depends on the request's body
 	return response, err
@@ -47,12 +50,14 @@ func previewApplication(c *call, r state.Reader, at scope, doc spec.Preview) (an
 		return nil, model.Errorf(model.Invalid,
 			"to expand an application, give application or document, and no template, context or delimiter")
 	}
+
 	sees := c.sees(r, at)
 	if _, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, doc.Application); err != nil &&
 		!sees(lookup.OwnerOf(at.org), false) {
 		return nil, model.Errorf(model.Forbidden,
 			"you may expand only the applications of this host: ask a member of the organization's group users")
 	}
+
 	expanded, err := plan.PreviewApplication(r, at.host, doc.Application, doc.Document, sees)
 	return raw(model.ToJSON(expanded)), err
 }

@@ -18,6 +18,7 @@ func TestPreview(t *testing.T) {
 		"value":  "hunter2",
 		"schema": map[string]any{"type": "string", "secret": true},
 	}
+
 	env := map[string]string{"org": "acme", "env": "Dev"}
 	s.call(s.admin, client.Op{Name: "settings.create", Level: "environment", Params: env, Body: secret}, nil)
 	s.call(s.admin,
@@ -60,18 +61,22 @@ func TestPreview(t *testing.T) {
 		if model.CodeOf(err) != c.code || (err == nil && string(got) != c.want) {
 			t.Errorf("%s: got %q, %v", name, got, err)
 		}
+
 		if err != nil && (strings.Contains(err.Error(), "hunter2") || !strings.Contains(err.Error(), c.says)) {
 			t.Errorf("%s: the error says %v", name, err)
 		}
 	}
+
 	if now := s.db.Local().Index(); now != before+1 { // the audit record for reading secrets
 
 		t.Errorf("previews moved the state from %d to %d", before, now)
 	}
+
 	path := "/organizations/acme/environments/Dev/hosts/web1/_preview"
 	if a := s.raw(http.MethodPost, path, `[]`); a.status != http.StatusBadRequest {
 		t.Errorf("a list as the body: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw(http.MethodGet, path, ""); a.status != http.StatusMethodNotAllowed {
 		t.Errorf("GET: %d %s", a.status, a.body)
 	}
@@ -84,23 +89,27 @@ func TestExpansionIsMaskedAndStaysInItsOrganization(t *testing.T) {
 		"value":  "hunter2",
 		"schema": map[string]any{"type": "string", "secret": true},
 	}
+
 	s.call(s.admin, client.Op{
 		Name:   "settings.create",
 		Level:  "environment",
 		Params: map[string]string{"org": "acme", "env": "Dev"},
 		Body:   secret,
 	}, nil)
+
 	doc, err := model.Decode[model.Application]([]byte(`{"format": 2, "name": "x", "parameters": [{"key": "password", "schema": {"secret": false}}],
 		"files": [{"name": "f", "path": "/f", "content": "${password} ${(password == 'hunter2')?c}"}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var got []byte
 	op := client.Op{Name: "host.preview", Params: host(), Body: spec.Preview{Document: &doc}}
 	s.call(s.admin, op, &got)
 	if !strings.Contains(string(got), `"content":"******** false"`) || strings.Contains(string(got), "hunter2") {
 		t.Errorf("the expansion is %s", got)
 	}
+
 	if err := s.user("outsider", "", "").Call(t.Context(), op, &got); model.CodeOf(err) != model.NotFound {
 		t.Errorf("a user of no organization gets %v", err)
 	}

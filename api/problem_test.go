@@ -31,10 +31,12 @@ func TestRequestID(t *testing.T) {
 		if (got == c.id) != c.kept || got == "" {
 			t.Errorf("%s: %q became %q", c.name, c.id, got)
 		}
+
 		var p spec.Problem
 		if err := json.Unmarshal([]byte(a.body), &p); err != nil || p.RequestID != got {
 			t.Errorf("%s: the problem document has %q, the response %q: %v", c.name, p.RequestID, got, err)
 		}
+
 		if !strings.Contains(s.log.String(), `"id":"`+got+`"`) {
 			t.Errorf("%s: the log does not have %q", c.name, got)
 		}

@@ -48,6 +48,7 @@ func coreOrganizationCases() []exchange {
 		{"PUT", keys + "ci/_reset", "", 200, `"token"`},
 		{"DELETE", keys + "ci", "", 204, ""},
 	}
+
 	for _, at := range []string{inAcme, inAcme + "/environments/Dev", web1} {
 		cases = append(cases,
 			exchange{"GET", at + "/groups/", "", 200, `"name":"readonly"`},
@@ -56,6 +57,7 @@ func coreOrganizationCases() []exchange {
 			exchange{"GET", at + "/groups/tree", "", 200, `"username":"admin"`},
 		)
 	}
+
 	return cases
 }
 
@@ -83,12 +85,14 @@ func coreSettingCases() []exchange {
 			exchange{"GET", at + "/settings/a%20b" + clientFlags, "", 404, `{"error":["`},
 		)
 	}
+
 	for _, at := range []string{inAcme, inAcme + "/environments/Dev", web1} {
 		cases = append(cases,
 			exchange{"GET", at + "/settings/c/impact", "", 200, `"settingHandlerContexts"`},
 			exchange{"GET", at + "/application_properties/", "", 200, `{"count":0,"items":[]}`},
 		)
 	}
+
 	return append(cases,
 		exchange{"GET", inAcme + "/tree/settings/?key=c", "", 200, `"key":"c"`},
 		exchange{"GET", web1 + "/applications/web/origin-settings/port", "", 200, `"value":"8080"`},
@@ -108,6 +112,7 @@ func coreTemplatedCases() []exchange {
 		{"GET", "/flavors/", "", 200, `{"count":7,`},
 		{"GET", "/flavors/debian" + clientFlags, "", 200, `"name":"debian"`},
 	}
+
 	for _, kit := range []string{p, d, a} {
 		cases = append(cases,
 			exchange{"GET", kit, "", 200, `"name":"P"`},
@@ -125,6 +130,7 @@ func coreTemplatedCases() []exchange {
 				exchange{"GET", kit + "Q%20%281%29/thumb", "", 404, `{"error":["`},
 			)
 		}
+
 		of := kit + "Q%20%281%29"
 		cases = append(cases,
 			exchange{"POST", of + "/files/", `{"name": "f", "path": "/etc/f"}`, 201, `"version":1`},
@@ -140,6 +146,7 @@ func coreTemplatedCases() []exchange {
 			exchange{"DELETE", of + "/parameters/p", "", 204, ""},
 		)
 	}
+
 	return cases
 }
 
@@ -241,13 +248,16 @@ func rowOf(t *testing.T, m *spec.Matcher, e exchange) spec.Route {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r, _, _, ok := m.Match(e.method, segs)
 	if !ok {
 		t.Fatalf("%s %s is no route", e.method, e.path)
 	}
+
 	if noun, is := strings.CutSuffix(r.Name, ".update"); is && e.method == "PUT" && strings.HasSuffix(path, "/") {
 		r.Name = noun + ".rename"
 	}
+
 	return r
 }
 
@@ -265,17 +275,21 @@ func TestPublishedCore(t *testing.T) {
 		"files.content.set": {"/applications/web/files/site.conf/content", ""},
 		"thumb.set":         {"/applications/web/thumb", ""},
 	}
+
 	for name, u := range uploads {
 		a := s.raw("POST", inAcme+u[0], anyUpload, "Content-Type", "multipart/form-data; boundary=B")
 		if a.status != http.StatusOK {
 			t.Errorf("%s: %d %s", name, a.status, a.body)
 		}
+
 		recorded[rowOf(t, m, exchange{method: "POST", path: inAcme + u[0]}).Name]++
 		cases = append(cases, exchange{"GET", inAcme + u[0], "", 200, "content"})
 	}
+
 	for _, e := range cases {
 		recorded[rowOf(t, m, e).Name]++
 	}
+
 	s.play(cases)
 	rows := 0
 	missing := notRecorded()
@@ -284,6 +298,7 @@ func TestPublishedCore(t *testing.T) {
 			if section.Part != spec.Core {
 				continue
 			}
+
 			rows++
 			listed := slices.Contains(missing, row.Name)
 			switch built := row.Built(); {
@@ -296,5 +311,6 @@ func TestPublishedCore(t *testing.T) {
 			}
 		}
 	}
+
 	t.Logf("%d CORE rows, %d exchanges, %d rows not built", rows, len(cases)+len(uploads), len(missing))
 }

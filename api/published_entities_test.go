@@ -50,23 +50,28 @@ func (s *site) seedTypes() *site {
 		{"POST", inAcme + "/applications/web/gits/", `{"name": "site", "endpoint": "https://example.org/site.git", "branch": "main", "username": "u",
 			"token": "s3cret-of-git", "authenticationMethod": "HTTPS"}`, 201, `"branch":"main"`},
 	})
+
 	upload := client.Op{
 		Name:   "files.content.set",
 		Level:  "platform",
 		Params: map[string]string{"org": "acme", "plat": "cloud", "file": "boot [1].ipxe"},
 	}
+
 	if err := s.admin.Upload(s.t.Context(), upload, "boot",
 		[]byte("##size## ##zone## ##_host.name## ${x}\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
+
 	upload = client.Op{
 		Name:   "files.content.set",
 		Level:  "distribution",
 		Params: map[string]string{"org": "acme", "dist": "os", "file": "ks"},
 	}
+
 	if err := s.admin.Upload(s.t.Context(), upload, "ks", []byte("lang ${lang} ${kickstartName}\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
+
 	return s
 }
 
@@ -113,6 +118,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"GET", "/flavors/ubuntu" + flags, "", 200, `"name":"ubuntu"`},
 		{"GET", "/flavors/beos", "", 404, ""},
 	})
+
 	for base, last := range map[string]string{p: "The%20size", d: "Language", inAcme + "/applications/web": "Key"} {
 		s.play([]exchange{
 			{"GET", base + "/files/", "", 200, `"count":1`},
@@ -131,6 +137,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 			{"DELETE", base + "/parameters/" + last, "", 204, ""},
 		})
 	}
+
 	// The final slash means a rename, which also changes references.
 	s.play([]exchange{
 		{"PUT", p + "/", `{"name": "sky"}`, 200, `"name":"sky"`},
@@ -165,6 +172,7 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 				`{"newOrUpdatedSettings": [{"key": "only", "value": 3}]}`, 200, `{"count":1,`},
 		})
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/tree/settings/", "", 200, `"platforms":[{"platform":"cloud","settings":[{`},
 		{"GET", inAcme + "/tree/settings/", "", 200, `"distribution":{"distribution":"os","settings":[{`},
@@ -172,6 +180,7 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 		{"GET", inAcme + "/hostgroups/all/application_properties/", "", 200, `{"count":0,"items":[]}`},
 		{"GET", inAcme + "/hostgroups/none/application_properties/", "", 404, ""},
 	})
+
 	s.play([]exchange{{
 		"PUT",
 		inAcme + "/platforms/cloud/settings/",
@@ -179,6 +188,7 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 		200,
 		"",
 	}})
+
 	s.user("rita", "readonly", "acme")
 	s.user("arch", "architects", "acme")
 	for _, path := range []string{
@@ -191,12 +201,14 @@ func TestPublishedSettingsOfContexts(t *testing.T) {
 			if who == "admin" {
 				password = adminPassword
 			}
+
 			a := s.raw("GET", inAcme+path, "", "Authorization", basicAuth(who, password))
 			if a.status != 200 || strings.Contains(a.body, "s3cret") != sees {
 				t.Errorf("%s as %s: %d %s", path, who, a.status, a.body)
 			}
 		}
 	}
+
 	for _, c := range []struct {
 		who, method, path, body string
 		status                  int
@@ -256,6 +268,7 @@ func TestPublishedDeletions(t *testing.T) {
 		{"DELETE", inAcme + "/hostgroups/all", "", 409, `is named by 1 orchestration(s): change them first","roll"]`},
 		{"DELETE", inAcme + "/applications/web", "", 409, `is named by 1 orchestration(s)`},
 	})
+
 	// Hosts that the caller may not see are only counted.
 	s.user("una", "users", "acme")
 	s.join("una", "no access", "acme/Dev")
@@ -263,6 +276,7 @@ func TestPublishedDeletions(t *testing.T) {
 	if a.status != http.StatusConflict || strings.Contains(a.body, "web1") || !strings.Contains(a.body, "1 host(s)") {
 		t.Errorf("what hides in an environment: %d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{
 		{"PUT", web1 + "/instance/_forget", "", 202, ""},
 		{"DELETE", inAcme + "/environments/Dev", "", 204, ""},
@@ -270,6 +284,7 @@ func TestPublishedDeletions(t *testing.T) {
 		{"DELETE", inAcme, "", 204, ""},
 		{"GET", inAcme, "", 404, ""},
 	})
+
 	if rows := s.rowsLeft(); len(rows) > 0 {
 		t.Errorf("the deleted organization left rows of %v", rows)
 	}
@@ -390,31 +405,38 @@ func TestPublishedLinks(t *testing.T) {
 		if err := json.Unmarshal([]byte(s.raw("GET", path, "").body), &doc); err != nil || doc.Expires == "" {
 			t.Fatalf("%s: %+v %v", path, doc, err)
 		}
+
 		at, ok := strings.CutPrefix(doc.URL, s.url)
 		if !ok {
 			t.Fatalf("the address %s is not of %s", doc.URL, s.url)
 		}
+
 		token, _, _ := strings.Cut(strings.TrimPrefix(at, "/links/"), "/")
 		tokens = append(tokens, token)
 		if a := s.raw("HEAD", at, "", "Authorization", ""); a.status != 200 {
 			t.Errorf("HEAD %s: %d", at, a.status)
 		}
+
 		if a := s.raw("GET", at, "", "Authorization", ""); a.status != 200 || a.body != want {
 			t.Errorf("GET %s: %d %q", at, a.status, a.body)
 		}
+
 		again := s.raw("GET", at, "", "Authorization", "")
 		never := s.raw("GET", "/links/NEVER", "", "Authorization", "")
 		if again.status != 404 || never.status != 404 || again.errors(t) != never.errors(t) {
 			t.Errorf("again: %d %s, one that never was: %d %s", again.status, again.body, never.status, never.body)
 		}
+
 		s.raw("POST", "//links//"+token, "{}", "Authorization", "")
 	}
+
 	s.play([]exchange{{"GET", web1 + "/applications/web/files/none/link", "", 404, ""}})
 	for _, token := range tokens {
 		if len(token) < 26 || strings.Contains(s.log.String(), token) {
 			t.Errorf("the log holds %s, or it is short", token)
 		}
 	}
+
 	if !strings.Contains(s.log.String(), "/api/links/...") {
 		t.Error("the log does not have the use of a link")
 	}
@@ -428,18 +450,21 @@ func TestLinkWorksOnce(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.raw("GET", web1+"/distribution/files/ks/link", "").body), &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	at := strings.TrimPrefix(doc.URL, s.url)
 	var wg sync.WaitGroup
 	got := make(chan int, 16)
 	for range cap(got) {
 		wg.Go(func() { got <- s.raw("GET", at, "", "Authorization", "").status })
 	}
+
 	wg.Wait()
 	close(got)
 	count := map[int]int{}
 	for status := range got {
 		count[status]++
 	}
+
 	if count[200] != 1 || count[404] != cap(got)-1 {
 		t.Errorf("statuses %v", count)
 	}

@@ -46,19 +46,23 @@ func TestPublishedCompliance(t *testing.T) {
 			`{"directories": [{"name": "site dir", "path": "/srv/site", "mode": "755"}]}`, 200, "site dir"},
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
 	})
+
 	s.update(func(tx *state.Tx) error {
 		o, err := lookup.OrganizationByName(tx, "acme")
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		host, err := lookup.HostByName(tx, o.ID, e.ID, "web1")
 		if err != nil {
 			return err
 		}
+
 		for typ, name := range map[string]string{
 			"files":       "site.conf",
 			"directories": "site dir",
@@ -69,6 +73,7 @@ func TestPublishedCompliance(t *testing.T) {
 			if diff == "" {
 				diff = `{"present":%}`
 			}
+
 			expected := strings.Replace(diff, "%", "true", 1)
 			observed := strings.Replace(diff, "%", "false", 1)
 			origin := model.Origin{Application: "web", Type: typ, Name: name}
@@ -77,20 +82,25 @@ func TestPublishedCompliance(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	var list struct {
 		Count int
 		Items []model.ComplianceError
 	}
+
 	if err := json.Unmarshal([]byte(s.raw("GET", web1+"/compliance/", "").body), &list); err != nil || list.Count != 4 {
 		t.Fatalf("list: %+v %v", list, err)
 	}
+
 	collections := map[string]string{"serviceResource": "services", "fileResource": "files", "packageResource": "packages"}
 	for _, e := range list.Items {
 		if collections[e.Type] == "" {
 			t.Errorf("the client does not know the type %s", e.Type)
 		}
+
 		id := web1 + "/compliance/applications/web/" + collections[e.Type] + "/" + strings.ReplaceAll(e.Name, " ", "%20")
 		s.play([]exchange{
 			{"GET", id + "?secret_only=False&no_secret=False&obfuscate=False", "", 200, `"name":"` + e.Name + `"`},
@@ -99,6 +109,7 @@ func TestPublishedCompliance(t *testing.T) {
 			{"DELETE", id, "", 404, "no compliance error"},
 		})
 	}
+
 	s.play([]exchange{
 		{"GET", web1 + "/compliance/", "", 200, `{"count":0,"items":[]}`},
 		{"DELETE", web1 + "/compliance/", "", 204, ""},
@@ -137,6 +148,7 @@ func TestPublishedImport(t *testing.T) {
 		{"GET", "/organizations/new/environments/Prod/hosts/h%201/applications/web/settings/port", "", 200, `"value":"82"`},
 		{"GET", "/organizations/new/environments/Prod/hosts/", "", 200, `"applications":["web"]`},
 	})
+
 	if a := s.raw("GET", "/organizations/new", ""); strings.Contains(a.body, "0123456789ABCDEF") ||
 		strings.Contains(a.body, `"accessKey":"A"`) {
 		t.Errorf("the new organization has what belongs to the other: %s", a.body)
@@ -179,9 +191,11 @@ func TestPublishedLargeUpload(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // a test's
+
 	if err := conn.SetDeadline(time.Now().Add(60 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
+
 	head := "POST /api/organizations/acme/applications/web/files/site.conf/content HTTP/1.1\r\nHost: " + address +
 		"\r\nAuthorization: Basic " + base64.StdEncoding.EncodeToString([]byte("admin:"+adminPassword)) +
 		"\r\nAccept: */*\r\nContent-Length: 20000000\r\n" +
@@ -189,16 +203,19 @@ func TestPublishedLargeUpload(t *testing.T) {
 	if _, err := conn.Write([]byte(head)); err != nil {
 		t.Fatal(err)
 	}
+
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusRequestEntityTooLarge ||
 		!strings.Contains(string(b), `larger than 8388608 bytes: it has 20000000`) {
 		t.Errorf("%d %s %v", resp.StatusCode, b, err)
 	}
+
 	s.play([]exchange{{
 		"GET", "/organizations/acme/applications/web/files/site.conf/content", "", 200, "listen ${port};\n",
 	}})

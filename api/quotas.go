@@ -30,6 +30,7 @@ func quotaEndpoints() map[string]endpoint {
 				for _, o := range lookup.Organizations(r) {
 					docs = append(docs, orchestrate.DescribeQuota(r, o))
 				}
+
 				return list(docs), nil
 			},
 		},
@@ -41,6 +42,7 @@ func quotaEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return orchestrate.DescribeQuota(r, o), nil
 			},
 		},
@@ -53,9 +55,11 @@ func quotaEndpoints() map[string]endpoint {
 				if err == nil {
 					err = orchestrate.SetQuota(tx, o.ID, c.body)
 				}
+
 				if err != nil {
 					return nil, err
 				}
+
 				return orchestrate.DescribeQuota(tx, o), nil
 			},
 		},
@@ -67,6 +71,7 @@ func quotaEndpoints() map[string]endpoint {
 				if err == nil {
 					orchestrate.ResetQuota(tx, o.ID)
 				}
+
 				return nil, err
 			},
 		},
@@ -79,6 +84,7 @@ func quotaSeenAt(r state.Reader, at scope) model.QuotaUse {
 	if !at.role.May(auth.ReadSecret) { // the length of a rendered file may depend on a secret
 		doc.Used.Bytes = (doc.Used.Bytes + usageStep - 1) / usageStep * usageStep
 	}
+
 	return doc
 }
 
@@ -87,6 +93,7 @@ func (c *call) charge(r state.Reader, orgID string) error {
 	if c.charged != "" {
 		return nil
 	}
+
 	q := orchestrate.QuotaOf(r, orgID)
 	name, limit, wait := c.srv.rates.take(orgID, q, c.began)
 	if wait > 0 {
@@ -96,6 +103,7 @@ func (c *call) charge(r state.Reader, orgID string) error {
 		e.RetryAfter = wait
 		return limitReached(name, e)
 	}
+
 	c.charged = orgID
 	return nil
 }
@@ -129,6 +137,7 @@ func newRates() *rates {
 func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, limit int, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	requests := float64(q.RequestsPerSecond)
 	bytes := float64(q.BytesPerSecond)
 	b, ok := l.of.Get(orgID)
@@ -136,11 +145,13 @@ func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, l
 		b = &bucket{now, requests, bytes}
 		l.of.Add(orgID, b)
 	}
+
 	if past := now.Sub(b.at).Seconds(); past > 0 { // a later request may have come first
 		b.at = now
 		b.requests = b.requests + past*requests
 		b.bytes = b.bytes + past*bytes
 	}
+
 	b.requests = min(b.requests, requests)
 	b.bytes = min(b.bytes, bytes)
 	switch {
@@ -149,6 +160,7 @@ func (l *rates) take(orgID string, q model.Quota, now time.Time) (name string, l
 	case b.bytes < 0:
 		return "bytesPerSecond", q.BytesPerSecond, seconds(-b.bytes / bytes)
 	}
+
 	b.requests--
 	return "", 0, 0
 }

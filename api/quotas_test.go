@@ -32,6 +32,7 @@ func TestObjectQuotas(t *testing.T) {
 		{"POST", hosts, `{"name": "second"}`, 201, ""},
 		{"POST", apps, `{"name": "second"}`, 201, ""},
 	})
+
 	before := s.db.Local().Index()
 	s.play([]exchange{
 		{"POST", hosts, `{"name": "third"}`, 403, "the organization's quota for hosts is 2, it has 2 and this would add 1"},
@@ -41,23 +42,28 @@ func TestObjectQuotas(t *testing.T) {
 		{"POST", apps, `{"name": "third"}`, 403, "the organization's quota for applications is 2"},
 		{"PUT", apps + "web/_clone?name=third", "", 403, "quota for applications"},
 	})
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("refused requests moved the state from %d to %d", before, now)
 	}
+
 	s.play([]exchange{
 		{"DELETE", hosts + "second", "", 204, ""},
 		{"POST", hosts, `{"name": "third"}`, 201, ""},
 	})
+
 	s.quota(`{"changesInFlight": 0}`)
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 403,
 			"the organization's quota for changesInFlight is 0, it has 0"},
 	})
+
 	s.quota(`{"changesInFlight": 1}`)
 	s.play([]exchange{
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
 		{"PUT", web1 + "/applications/web/services/nginx/_restart", "", 403, "is 1, it has 1 and this would add 1"},
 	})
+
 	var use model.QuotaUse
 	if err := json.Unmarshal([]byte(s.raw("GET", "/organizations/acme/quota", "").body), &use); err != nil ||
 		use.Default || use.Used.Bytes <= 0 || use.Used != (model.QuotaHas{
@@ -68,6 +74,7 @@ func TestObjectQuotas(t *testing.T) {
 	}) {
 		t.Errorf("%+v %v", use, err)
 	}
+
 	s.play([]exchange{
 		{"DELETE", "/quotas/acme", "", 204, ""},
 		{"GET", "/quotas/acme", "", 200, `"hosts":20000`},
@@ -84,8 +91,10 @@ func TestByteQuota(t *testing.T) {
 		if err := json.Unmarshal([]byte(s.raw("GET", "/organizations/acme/quota", "").body), &use); err != nil {
 			t.Fatalf("%+v %v", use, err)
 		}
+
 		return use.Used.Bytes
 	}
+
 	before := count()
 	setting := func(size int) string { return `{"key": "big", "value": "` + strings.Repeat("x", size) + `"}` }
 	s.play([]exchange{{"POST", inAcme + "/settings/", setting(10_000), 201, ""}})
@@ -93,6 +102,7 @@ func TestByteQuota(t *testing.T) {
 	if grown := with - before; grown < 10_000 || grown > 11_000 {
 		t.Errorf("a setting of 10,000 bytes counts %d", grown)
 	}
+
 	s.quota(`{"bytes": ` + strconv.FormatInt(with+5_000, 10) + `}`)
 	s.play([]exchange{
 		{"PUT", inAcme + "/settings/big", setting(20_000), 403, "the organization's quota for bytes is"},
@@ -100,6 +110,7 @@ func TestByteQuota(t *testing.T) {
 		{"PUT", inAcme + "/settings/big", setting(10_001), 200, ""},
 		{"DELETE", inAcme + "/settings/big", "", 204, ""},
 	})
+
 	quota := s.raw("GET", "/quotas/acme", "")
 	if after := count(); after != before && after > before+500 { // the quota is a row, too
 		t.Errorf("after the deletion %d bytes, before %d: %s", after, before, quota.body)
@@ -115,8 +126,10 @@ func TestByteQuotaIsExact(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return state.StoredBytes(s.db.Local(), o.ID)
 	}
+
 	create := func(key string, size int) answer {
 		return s.raw("POST", inAcme+"/settings/", `{"key": "`+key+`", "value": "`+strings.Repeat("x", size)+`"}`)
 	}
@@ -129,12 +142,15 @@ func TestByteQuotaIsExact(t *testing.T) {
 			t.Fatalf("%d bytes are stored, of %d", now, limit)
 		}
 	}
+
 	if taken < 12 || taken > 17 {
 		t.Errorf("%d settings of 1000 bytes and their rows were taken into 20,000 bytes", taken)
 	}
+
 	if now := used(); limit-now > 1500 {
 		t.Errorf("%d bytes were left", limit-now)
 	}
+
 	random := make([]byte, 600<<10) // stored in parts before its row
 	_, _ = rand.Read(random)
 	text := base64.StdEncoding.EncodeToString(random)
@@ -143,19 +159,23 @@ func TestByteQuotaIsExact(t *testing.T) {
 			"--B\r\nContent-Disposition: form-data; name=\"file\"; filename=\"x\"\r\n\r\n"+text+"\r\n--B--\r\n",
 			"Content-Type", "multipart/form-data; boundary=B")
 	}
+
 	s.quota(`{"bytes": ` + strconv.FormatInt(used()+300_000, 10) + `}`)
 	limit = used() + 300_000
 	if a := upload(); a.status != 403 || !strings.Contains(a.body, "quota for bytes") {
 		t.Errorf("a content that does not fit: %d %.300s", a.status, a.body)
 	}
+
 	if now := used(); now > limit+1000 {
 		t.Errorf("%d bytes are stored, of %d", now, limit)
 	}
+
 	s.quota(`{"bytes": 100000000}`)
 	before := used()
 	if a := upload(); a.status != 200 {
 		t.Errorf("a content that fits: %d %.300s", a.status, a.body)
 	}
+
 	if grown := used() - before; grown < int64(len(random)) || grown > int64(len(text))+5000 {
 		t.Errorf("a content of %d random bytes as Base64 counts %d", len(random), grown)
 	}
@@ -174,6 +194,7 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 		{"POST", "/users/", `{"username": "anna", "password": "long enough"}`, 201, ""},
 		{"PUT", "/organizations/acme/groups/admin", `{"users": [{"username": "admin"}, {"username": "anna"}]}`, 200, "anna"},
 	})
+
 	for _, c := range [][2]string{
 		{"GET", "/quotas/"},
 		{"GET", "/quotas/acme"},
@@ -184,10 +205,12 @@ func TestOnlySiteSetsQuotas(t *testing.T) {
 			t.Errorf("%s %s by an administrator of the organization: %d", c[0], c[1], a.status)
 		}
 	}
+
 	if a := s.raw("GET", "/organizations/acme/quota", "", "Authorization",
 		basicAuth("anna", "long enough")); a.status != 200 {
 		t.Errorf("one's own quota: %d %s", a.status, a.body)
 	}
+
 	s.quota(`{"hosts": 7}`)
 	s.play([]exchange{
 		{"PUT", web1 + "/instance/_forget", "", 202, ""},
@@ -210,18 +233,22 @@ func TestRateQuotas(t *testing.T) {
 		if a.status != 429 {
 			continue
 		}
+
 		refused++
 		if n, err := strconv.Atoi(a.header.Get("Retry-After")); err != nil || n < 1 ||
 			!strings.Contains(a.errors(t), "the organization's quota for requestsPerSecond is 1") {
 			t.Errorf("%v %s", a.header, a.body)
 		}
+
 		if b := s.raw("GET", "/organizations/other", ""); b.status != 200 {
 			t.Errorf("another organization: %d %s", b.status, b.body)
 		}
 	}
+
 	if refused == 0 {
 		t.Error("requests at once at a quota of 1 a second: none was refused")
 	}
+
 	s.quota(`{"requestsPerSecond": 100000, "bytesPerSecond": 100}`)
 	refused = 0
 	for i := 0; i < 1000 && refused < 3; i++ {
@@ -231,6 +258,7 @@ func TestRateQuotas(t *testing.T) {
 			refused++
 		}
 	}
+
 	if refused == 0 {
 		t.Error("requests of 10 kB at a quota of 100 bytes a second: none was refused")
 	}

@@ -47,6 +47,7 @@ func (a answer) index(t *testing.T) uint64 {
 	if err != nil {
 		t.Fatalf("the response %d has no index: %v", a.status, err)
 	}
+
 	return n
 }
 
@@ -59,6 +60,7 @@ func (s *site) do(method, path, body string, headers ...string) answer {
 	if a.status/100 != 2 {
 		s.t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 	}
+
 	return a
 }
 
@@ -93,12 +95,14 @@ func TestBlockingReadOfMissingObject(t *testing.T) {
 	if a.status != 404 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	got := s.later("GET", settings+"new?wait=1m&index="+a.at(), "")
 	s.do("POST", settings, `{"key": "other", "value": 1}`)
 	s.do("POST", settings, `{"key": "new", "value": 7}`)
 	if news := s.soon(got); news.status != 200 || !strings.Contains(news.body, `"value":7`) {
 		t.Errorf("once it was there: %d %s", news.status, news.body)
 	}
+
 	a = s.do("GET", settings+"new", "")
 	got = s.later("GET", settings+"new?wait=1m&index="+a.at(), "")
 	s.do("DELETE", settings+"new", "")
@@ -115,6 +119,7 @@ func TestBlockingReadReturnsNewerAtOnce(t *testing.T) {
 	if a := s.do("GET", settings+"a?wait=5m&index="+before, ""); a.index(t) < w.index(t) {
 		t.Errorf("at %d, though written at %d", a.index(t), w.index(t))
 	}
+
 	// After a timeout, the response has the same content and the current index.
 	a := s.do("GET", settings+"a", "")
 	s.do("POST", "/organizations/", `{"name": "x"}`)
@@ -122,6 +127,7 @@ func TestBlockingReadReturnsNewerAtOnce(t *testing.T) {
 	if end.body != a.body || end.index(t) <= a.index(t) || end.header.Get("ETag") != a.header.Get("ETag") {
 		t.Errorf("at %d %s, after %d %s", end.index(t), end.body, a.index(t), a.body)
 	}
+
 	none := s.raw("GET", settings+"a?wait=20ms&index="+a.at(), "", "If-None-Match", a.header.Get("ETag"))
 	if none.status != http.StatusNotModified || none.body != "" || none.index(t) < end.index(t) {
 		t.Errorf("%d %q at %d", none.status, none.body, none.index(t))
@@ -143,6 +149,7 @@ func TestBlockingReadIgnoresHiddenWrites(t *testing.T) {
 		strings.Contains(news.body, "secret") {
 		t.Errorf("at %d, want %d: %s", news.index(t), w.index(t), news.body)
 	}
+
 	// Waiting does not reveal whether a hidden organization exists, either.
 	for _, org := range []string{"acme", "nope"} {
 		s.user("in-"+org, "", "")
@@ -165,6 +172,7 @@ func (r *busyStore) Local() *state.View {
 	if r.write != nil {
 		r.write()
 	}
+
 	return v
 }
 
@@ -183,10 +191,12 @@ func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 		if row.Table == (*model.SettingRow)(nil).Table() {
 			key = row.Key
 		}
+
 		return nil
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	n := 0
 	r.write = func() {
 		n++
@@ -195,6 +205,7 @@ func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 			if !ok {
 				return errors.New("the setting is gone")
 			}
+
 			row.Value = json.RawMessage(strconv.Itoa(n))
 			return state.Put(tx, row)
 		})
@@ -202,6 +213,7 @@ func TestBlockingReadEndsAmongHiddenWrites(t *testing.T) {
 			t.Error(err)
 		}
 	}
+
 	for tries := 0; n < 3; tries++ { // on a busy machine, there may be too few reads within the wait
 		n = 0
 		end := s.raw("GET", settings+"?wait=200ms&index="+a.at(), "", append(eve, "If-None-Match", a.header.Get("ETag"))...)
@@ -225,6 +237,7 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 			Params: org,
 			Body:   map[string]any{"name": name, "method": "TOKEN", "group": "readonly"},
 		}, &key)
+
 		with := []string{"Authorization", "", spec.HeaderAppKey, key.Token}
 		a := s.do("GET", settings, "", with...)
 		got := s.later("GET", settings+"?wait=5m&index="+a.at(), "", with...)
@@ -233,6 +246,7 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 			t.Errorf("%s: %d %s", name, a.status, a.body)
 		}
 	}
+
 	ben := s.user("ben", "users", "acme")
 	_ = ben
 	with := []string{"Authorization", basicAuth("ben", "ben-password")}
@@ -246,11 +260,14 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	if a := s.soon(got); a.status != http.StatusNotFound {
 		t.Errorf("out of the group: %d %s", a.status, a.body)
 	}
+
 	// Enabling one-time codes ends waits that began with the password alone, and new login keys end waits in sessions.
 	s.user("eve", "users", "acme")
 	with = []string{"Authorization", basicAuth("eve", "eve-password")}
@@ -262,6 +279,7 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 	if a := s.soon(got); a.status != http.StatusUnauthorized || !strings.Contains(a.body, "one-time code") {
 		t.Errorf("codes turned on: %d %s", a.status, a.body)
 	}
+
 	with = []string{"Authorization", "", spec.HeaderJWT, token}
 	a = s.do("GET", settings, "", with...)
 	got = s.later("GET", settings+"?wait=5m&index="+a.at(), "", with...)
@@ -269,6 +287,7 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 	if a := s.soon(got); a.status != http.StatusUnauthorized {
 		t.Errorf("new login keys: %d %s", a.status, a.body)
 	}
+
 	// A key that expires during the wait.
 	var key model.ApplicationKey
 	expires := model.FormatTime(s.db.Local().Now().Add(4 * time.Second))
@@ -277,6 +296,7 @@ func TestRevokedCredentialsEndTheWait(t *testing.T) {
 		Params: org,
 		Body:   map[string]any{"name": "short", "method": "TOKEN", "group": "readonly", "expirationDate": expires},
 	}, &key)
+
 	with = []string{"Authorization", "", spec.HeaderAppKey, key.Token}
 	a = s.raw("GET", settings, "", with...)
 	if a.status == 200 {
@@ -318,14 +338,17 @@ func TestBadWaits(t *testing.T) {
 		if query == "?index=1-999999999&wait=1m" {
 			continue // also limited by wait
 		}
+
 		a := s.raw("GET", settings+query, "")
 		if a.status != want.status || !strings.Contains(a.errors(t), want.text) {
 			t.Errorf("%s: %d %s", query, a.status, a.body)
 		}
+
 		if want.status == 410 && a.header.Get(spec.HeaderEpoch) != "1" {
 			t.Errorf("%s has epoch %q", query, a.header.Get(spec.HeaderEpoch))
 		}
 	}
+
 	if a := s.raw("GET", "/cluster?index=1", ""); a.status != 400 && a.status != 501 {
 		t.Errorf("what has no rows is waited for: %d %s", a.status, a.body)
 	}
@@ -352,10 +375,12 @@ func TestWaitOutlivesTheLimitsForSlowClients(t *testing.T) {
 	a := s.do("GET", settings, "", "Connection", "close")
 	fresh := &http.Client{Transport: &http.Transport{}}
 	defer fresh.CloseIdleConnections()
+
 	req, err := http.NewRequestWithContext(t.Context(), "GET", s.url+settings+"?wait=3s&index="+a.at(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	req.SetBasicAuth("admin", adminPassword)
 	resp, err := fresh.Do(req)
 	if err != nil {
@@ -374,29 +399,35 @@ func TestStaleReads(t *testing.T) {
 		<-ctx.Done()
 		return ctx.Err()
 	}
+
 	f.view.Store(&hang)
 	a := s.do("GET", "/organizations/?consistency=stale", "")
 	if a.header.Get(spec.HeaderAge) != "unknown" {
 		t.Errorf("the age is %q", a.header.Get(spec.HeaderAge))
 	}
+
 	next := strconv.FormatUint(a.index(t)+1, 10)
 	if a := s.raw("GET", "/organizations/?consistency=stale&index="+next, ""); a.status != 503 ||
 		a.header.Get("Retry-After") == "" {
 		t.Errorf("an index that this node does not have: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/organizations/?consistency=stale&index=2-1", ""); a.status != 503 {
 		t.Errorf("an epoch that this node has not heard of: %d %s", a.status, a.body)
 	}
+
 	w := s.do("POST", "/organizations/", `{"name": "new"}`)
 	if a := s.do("GET", "/organizations/?consistency=stale&index="+w.at(), ""); !strings.Contains(a.body, `"new"`) {
 		t.Errorf("the write's own index shows %s", a.body)
 	}
+
 	aged := newSite(t, func(c *api.Config) {
 		c.Age = func() (time.Duration, bool) { return 1500 * time.Millisecond, true }
 	})
 	if a := aged.do("GET", "/organizations/?consistency=stale", ""); a.header.Get(spec.HeaderAge) != "1501" {
 		t.Errorf("the age is %q", a.header.Get(spec.HeaderAge))
 	}
+
 	if a := aged.do("GET", "/organizations/", ""); a.header.Get(spec.HeaderAge) != "" {
 		t.Error("a linearizable read has an age")
 	}
@@ -416,6 +447,7 @@ func TestEpochAndIndexHeaders(t *testing.T) {
 			t.Errorf("%s %s: %d at %q", r[0], r[1], a.status, a.at())
 		}
 	}
+
 	before := s.db.Local().Index()
 	if w := s.do("POST", settings, `{"key": "a", "value": 1}`); w.index(t) != before+1 ||
 		w.index(t) != s.db.Local().Index() {

@@ -18,23 +18,29 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, model.Errorf(model.Forbidden,
 			"registration is disabled on this server: ask its administrator for an account")
 	}
+
 	if err := c.limitAddress(); err != nil {
 		return nil, err
 	}
+
 	doc, err := model.Decode[spec.UserAccount](c.body)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := ValidatePassword(doc.Password); err != nil {
 		return nil, err
 	}
+
 	if a, err := mail.ParseAddress(doc.Email); err != nil || a.Address != doc.Email {
 		return nil, model.Errorf(model.Invalid, "email: give an address like anna@example.org")
 	}
+
 	hash, err := c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
+
 	user := model.User{Username: doc.Username, Fullname: doc.Fullname, Email: doc.Email}
 	var token string
 	var taken bool
@@ -47,11 +53,13 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 		if err != nil {
 			return err
 		}
+
 		return notify.Audit(tx, "", c.record(scope{}, "users/"+doc.Username))
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return done{true}, c.sendToken(user, token, taken)
 }
 
@@ -64,8 +72,10 @@ func (c *call) sendToken(user model.User, token string, taken bool) error {
 			c.srv.cfg.Log.Warn("a registration waits for its confirmation; there is no mail server to send its token by",
 				"username", user.Username, "token", token)
 		}
+
 		return nil
 	}
+
 	text := "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
 		"To confirm it within " + account.RegistrationLife.String() +
 		", run \"muster account confirm\" and type this token:\n\n  " + token + "\n\n" +
@@ -74,10 +84,12 @@ func (c *call) sendToken(user model.User, token string, taken bool) error {
 		text = "Somebody, probably you, asked for an account of Muster" + at(l.PublicURL) + ".\n\n" +
 			"The name that you chose is taken already: log in if it is yours, or register under another one.\n"
 	}
+
 	if err := l.Mail.Send(c.req.Context(), user.Email, "Your account of Muster", text); err != nil {
 		c.srv.cfg.Log.Error("the mail of a registration was not sent", "error", err)
 		return model.Errorf(model.Unavailable, "the mail with the confirmation could not be sent: try again later")
 	}
+
 	return nil
 }
 
@@ -85,6 +97,7 @@ func at(url string) string {
 	if url == "" {
 		return ""
 	}
+
 	return " at " + url
 }
 
@@ -95,6 +108,7 @@ func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any
 		return nil, rateLimitError(err)
 	}
 	defer guarded.Cancel()
+
 	var user *model.UserRow
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("registration")
@@ -103,14 +117,17 @@ func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any
 		if err != nil {
 			return err
 		}
+
 		return notify.Audit(tx, "", c.record(scope{}, "users/"+user.Username))
 	})
 	if model.CodeOf(err) == model.NotFound {
 		guarded.Done(false)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return account.MemberDoc(user), nil
 }
 
@@ -120,6 +137,7 @@ func (c *call) limitAddress() error {
 	if err != nil {
 		return rateLimitError(err)
 	}
+
 	a.Done(false)
 	return nil
 }

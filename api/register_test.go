@@ -23,9 +23,11 @@ type fakeMailer struct {
 func (p *fakeMailer) Send(_ context.Context, to, subject, text string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.broken {
 		return errors.New("no mail today")
 	}
+
 	p.letters = append(p.letters, to+"\n"+subject+"\n"+text)
 	return nil
 }
@@ -36,6 +38,7 @@ func (p *fakeMailer) last() string {
 	if len(p.letters) == 0 {
 		return ""
 	}
+
 	return p.letters[len(p.letters)-1]
 }
 
@@ -48,35 +51,43 @@ func TestRegistrationByMail(t *testing.T) {
 		c.Login.Register = true
 		c.Login.Mail = p
 	})
+
 	anonymous := func(method, path, body string) answer { return s.raw(method, path, body, "Authorization", "") }
 	first := anonymous("POST", "/account/_register", anna)
 	if first.status != 200 {
 		t.Fatalf("register: %d %s", first.status, first.body)
 	}
+
 	token := regexp.MustCompile(`this token:\s+(\S+)`).FindStringSubmatch(p.last())
 	if token == nil || !strings.HasPrefix(p.last(), "anna@example.org\n") || strings.Contains(first.body, token[1]) ||
 		strings.Contains(s.log.String(), token[1]) {
 		t.Fatalf("letter %q, answer %s", p.last(), first.body)
 	}
+
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 401 {
 		t.Errorf("an account that is not confirmed: %d %s", a.status, a.body)
 	}
+
 	if a := anonymous("POST", "/account/_confirm", `{"token": "x"}`); a.status != 404 {
 		t.Errorf("another token: %d %s", a.status, a.body)
 	}
+
 	if a := anonymous("POST", "/account/_confirm", `{"token": "`+token[1]+`"}`); a.status != 200 {
 		t.Errorf("confirm: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/account", "", "Authorization", basicAuth("anna", "anna-password")); a.status != 200 ||
 		strings.Contains(a.body, `"admin":true`) {
 		t.Errorf("the account: %d %s", a.status, a.body)
 	}
+
 	// Only the mail says that a name is taken, not the response.
 	again := anonymous("POST", "/account/_register", anna)
 	if again.status != first.status || again.body != first.body || !strings.Contains(p.last(), "taken already") ||
 		strings.Contains(p.last(), "this token") {
 		t.Errorf("a name that is taken: %d %s, letter %q", again.status, again.body, p.last())
 	}
+
 	for body, want := range map[string]string{
 		`{"username": "b", "password": "short", "email": "b@example.org"}`:                       "at least 8",
 		`{"username": "b", "password": "long enough", "email": "nowhere"}`:                       "like anna@example.org",
@@ -87,6 +98,7 @@ func TestRegistrationByMail(t *testing.T) {
 			t.Errorf("%s: %d %s", body, a.status, a.body)
 		}
 	}
+
 	p.mu.Lock()
 	p.broken = true
 	p.mu.Unlock()
@@ -102,13 +114,16 @@ func TestRegistrationByLog(t *testing.T) {
 	if a := s.raw("POST", "/account/_register", anna, "Authorization", ""); a.status != 200 {
 		t.Fatalf("register: %d %s", a.status, a.body)
 	}
+
 	token := regexp.MustCompile(`"token":"(\w+)"`).FindStringSubmatch(s.log.String())
 	if token == nil {
 		t.Fatalf("the log has no token: %s", s.log.String())
 	}
+
 	if a := s.raw("POST", "/account/_confirm", `{"token": "`+token[1]+`"}`, "Authorization", ""); a.status != 200 {
 		t.Errorf("confirm: %d %s", a.status, a.body)
 	}
+
 	if strings.Contains(s.log.String(), "anna-password") {
 		t.Error("the log holds the password")
 	}
@@ -120,6 +135,7 @@ func TestRegistrationIsClosedUnlessOpened(t *testing.T) {
 	if a := s.raw("POST", "/account/_register", anna, "Authorization", ""); a.status != 403 {
 		t.Errorf("register: %d %s", a.status, a.body)
 	}
+
 	if _, err := account.UserByName(s.db.Local(), "anna"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("user: %v", err)
 	}

@@ -47,25 +47,30 @@ func (c *call) find() error {
 	if !ok || (rest != "" && rest[0] != '/') {
 		return model.Errorf(model.NotFound, "there is nothing at this path: the API is below %s", s.cfg.Root)
 	}
+
 	if len(rest) > maxPath {
 		return &statusError{
 			http.StatusRequestURITooLong,
 			model.Errorf(model.Invalid, "the path has %d bytes, and the limit is %d", len(rest), maxPath),
 		}
 	}
+
 	segs, err := spec.SplitPath(rest)
 	if err != nil {
 		return model.Errorf(model.Invalid, "the path is not percent-encoded correctly: %s", err)
 	}
+
 	for _, seg := range segs {
 		if !utf8.ValidString(seg) {
 			return model.Errorf(model.Invalid, "the path is not UTF-8: %q has a byte that starts no character", seg)
 		}
 	}
+
 	method := c.req.Method
 	if method == http.MethodHead {
 		method = http.MethodGet
 	}
+
 	route, params, allowed, ok := s.matcher.Match(method, segs)
 	if !ok {
 		if len(allowed) > 0 {
@@ -75,8 +80,10 @@ func (c *call) find() error {
 				model.Errorf(model.Invalid, "the method %s is not allowed here: use %s", c.req.Method, strings.Join(allowed, ", ")),
 			}
 		}
+
 		return model.Errorf(model.NotFound, "the API has nothing at %s", c.req.URL.Path)
 	}
+
 	c.route = route
 	c.endpoint = s.endpoints[route.Name]
 	c.params = params
@@ -84,6 +91,7 @@ func (c *call) find() error {
 	if c.query, err = url.ParseQuery(c.req.URL.RawQuery); err != nil {
 		return model.Errorf(model.Invalid, "the query is not percent-encoded correctly: %s", err)
 	}
+
 	return nil
 }
 
@@ -104,6 +112,7 @@ func (r *request) flag(name string, missing bool) bool {
 	case "false", "0", "no":
 		return false
 	}
+
 	return missing
 }
 
@@ -118,17 +127,21 @@ func (c *call) setDeadlines() error {
 	if word := c.query.Get("consistency"); c.isRead() && word != "" && word != "stale" && word != "linearizable" {
 		return model.Errorf(model.Invalid, "consistency: give linearizable, which is the default, or stale, not %q", word)
 	}
+
 	var err error
 	if c.wait, err = c.readWait(); err != nil {
 		return err
 	}
+
 	if c.wait > 0 { // randomized, so that clients that came at once do not all return at once
 		c.wait += time.Duration(rand.Int64N(int64(c.wait/16) + 1))
 	}
+
 	c.setTimeout(c.srv.cfg.Timeout + c.wait)
 	if c.wait > 0 {
 		c.extendConnection(c.wait + c.srv.cfg.Timeout)
 	}
+
 	return nil
 }
 
@@ -137,6 +150,7 @@ func (r *request) readWait() (time.Duration, error) {
 	if !r.query.Has("wait") || (!r.isRead() && r.endpoint.ownWait) {
 		return 0, nil
 	}
+
 	text := r.query.Get("wait")
 	switch word := strings.ToLower(text); {
 	case word == "", word == "true" && !r.isRead():
@@ -144,10 +158,12 @@ func (r *request) readWait() (time.Duration, error) {
 	case word == "false" && !r.isRead():
 		return 0, nil
 	}
+
 	wait, err := time.ParseDuration(text)
 	if err != nil || wait < 0 || wait > maxWait {
 		return 0, model.Errorf(model.Invalid, "wait: give a time like 30s, up to %s, not %q", maxWait, text)
 	}
+
 	return wait, nil
 }
 
@@ -155,6 +171,7 @@ func (r *request) readWait() (time.Duration, error) {
 func (c *call) extendConnection(d time.Duration) {
 	rc := http.NewResponseController(c.writer)
 	until := time.Now().Add(d)
+
 	// An error means that the connection has no deadlines.
 	_ = rc.SetReadDeadline(until)
 	_ = rc.SetWriteDeadline(until)
@@ -186,6 +203,7 @@ func (r *request) position() (position, bool, error) {
 	if !r.query.Has("index") {
 		return position{}, false, nil
 	}
+
 	text := r.query.Get("index")
 	switch n := numbers(text); {
 	case len(n) == 1:
@@ -193,6 +211,7 @@ func (r *request) position() (position, bool, error) {
 	case len(n) == 2 && n[0] > 0:
 		return position{n[0], n[1]}, true, nil
 	}
+
 	return position{}, false, model.Errorf(model.Invalid,
 		"index: give EPOCH-INDEX or INDEX, as %s and %s of a response say, not %q", spec.HeaderEpoch, spec.HeaderIndex, text)
 }
@@ -204,7 +223,9 @@ func numbers(text string) (all []uint64) {
 		if err != nil {
 			return nil
 		}
+
 		all = append(all, n)
 	}
+
 	return all
 }

@@ -21,10 +21,12 @@ func (c caller) rights(r state.Reader) []spec.Right {
 		if !role.May(auth.SeeName) || org.Suspended != nil {
 			continue
 		}
+
 		right := spec.Right{Organization: org.Name, May: allowedActions(role)}
 		if (scope{org: org, role: role, grants: g}).checkMayReadEvents() == nil {
 			right.May = append(right.May, "events")
 		}
+
 		all = append(all, right)
 		for id := range g.groups {
 			envID := id
@@ -35,6 +37,7 @@ func (c caller) rights(r state.Reader) []spec.Right {
 				hostID = id
 				hostName = host.Name
 			}
+
 			env, err := lookup.ByID[model.EnvironmentRow](r, org.ID, envID)
 			if role := g.role(envID, hostID); err == nil && role.May(auth.SeeName) {
 				all = append(all, spec.Right{
@@ -46,10 +49,12 @@ func (c caller) rights(r state.Reader) []spec.Right {
 			}
 		}
 	}
+
 	slices.SortFunc(all, func(a, b spec.Right) int {
 		return cmp.Or(cmp.Compare(a.Organization, b.Organization),
 			cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
 	})
+
 	return all
 }
 
@@ -62,9 +67,11 @@ func allowedActions(role auth.Role) []string {
 		auth.ReadSecret: "secrets",
 		auth.Manage:     "manage",
 	}
+
 	allowed := []string{}
 	for action := auth.Read; role.May(action); action++ {
 		allowed = append(allowed, names[action])
 	}
+
 	return allowed
 }

@@ -17,6 +17,7 @@ func TestWritesStayWithinRights(t *testing.T) {
 			`{"name": "vault", "settings": [{"key": "pw", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
 		{"POST", inAcme + "/environments/Prod/hosts/", `{"name": "front"}`, 201, ""},
 	})
+
 	s.user("hana", "users", "acme") // one host is hidden from her
 	s.join("hana", "no access", "acme/Prod/vault")
 	s.user("rita", "users", "acme") // she may only read one host
@@ -52,8 +53,10 @@ func TestWritesStayWithinRights(t *testing.T) {
 				if strings.Contains(c.path, "?") {
 					path = c.path + "&" + query
 				}
+
 				want = min(want, 200+want/400*203)
 			}
+
 			a := s.act(c.who, c.method, path, c.body)
 			if a.status != want || (c.status == 403 && c.who == "hana" && strings.Contains(a.body, "vault")) {
 				t.Errorf("%s: %s %s %s: %d %s, expected %d", c.who, c.method, path, c.body, a.status, a.body, want)

@@ -24,6 +24,7 @@ func roleEndpoints() map[string]endpoint {
 			if len(doc.Labels)+len(doc.Applications)+len(doc.Settings) > 0 && !at.grants.mayEverywhere(auth.ReadSecret) {
 				return nil, errRoleRights() // before an error can name a hidden host
 			}
+
 			return orchestrate.CreateRole(tx, at.org.ID, doc)
 		},
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.RoleRow, error) {
@@ -47,14 +48,17 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 	for _, change := range state.Changed[model.RoleRow](tx) {
 		needed = needed || gives(change.Old) || gives(change.New)
 	}
+
 	if needed && !at.grants.mayEverywhere(auth.ReadSecret) {
 		return errRoleRights()
 	}
+
 	if at.owner.Level == model.LevelRole && len(state.Changed[model.SettingRow](tx)) > 0 &&
 		!at.grants.mayEverywhere(auth.Operate) {
 		return model.Errorf(model.Forbidden, "the settings of a role override those of all environments, "+
 			"so you must be allowed to change settings everywhere: ask an administrator of the organization")
 	}
+
 	return nil
 }
 
@@ -63,33 +67,41 @@ func (c *call) checkRoles(tx *state.Tx, at scope) error {
 	if at.org == nil || !lookup.OrgKept(tx.Untracked(), at.org.ID) {
 		return nil
 	}
+
 	if err := at.checkMayWriteRoles(tx); err != nil {
 		return err
 	}
+
 	if len(state.Changed[model.RoleRow](tx)) > 0 {
 		if err := c.fleet(tx, at).CheckRoles(tx, c.fleetAccess(tx, at)); err != nil {
 			return err
 		}
 	}
+
 	if err := orchestrate.CheckRoles(tx, at.org.ID); err != nil {
 		return err
 	}
+
 	hosts := state.Changed[model.HostRow](tx)
 	if len(hosts) == 0 {
 		return nil
 	}
+
 	guard := at.roleGuard(tx.Untracked())
 	for _, h := range hosts {
 		if guard == nil || h.New == nil {
 			continue
 		}
+
 		if h.Old == nil { // without labels, it gets what its environment gives every host
 			h.Old = &model.HostRow{Object: h.New.Object}
 		}
+
 		if err := guard.CheckHost(h.Old, h.New); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -98,6 +110,7 @@ func (at scope) roleGuard(r state.Reader) *orchestrate.RoleGuard {
 	if at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
 	}
+
 	return orchestrate.NewRoleGuard(r, at.org.ID, at.sees(r, false))
 }
 
@@ -106,10 +119,12 @@ func (at scope) mayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.Ho
 	if a.Action != "label" && a.Action != "move" {
 		return nil
 	}
+
 	guard := at.roleGuard(r)
 	if guard == nil {
 		return nil
 	}
+
 	for _, h := range hosts {
 		after := *h
 		after.Labels = model.Labels{}
@@ -120,12 +135,15 @@ func (at scope) mayJoinRoles(r state.Reader, hosts []*model.HostRow, a *model.Ho
 				after.Labels[key] = *value
 			}
 		}
+
 		if env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, a.Environment); err == nil {
 			after.OwnerID = env.ID
 		}
+
 		if err := guard.CheckHost(h, &after); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

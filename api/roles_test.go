@@ -37,6 +37,7 @@ func work(r spec.Route) string {
 		r.Level == "platform", r.Level == "distribution":
 		return "design"
 	}
+
 	return "operate"
 }
 
@@ -69,6 +70,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 		group string
 		depth int
 	}
+
 	var members []member
 	for depth, at := range levels {
 		for group := range mayWork() {
@@ -82,10 +84,12 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			})
 		}
 	}
+
 	list := make([]testCaller, len(members))
 	for i, m := range members {
 		list[i] = m.testCaller
 	}
+
 	w.settle(list)
 	tries := 0
 	shown := 0
@@ -94,10 +98,12 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 		if !r.Built() || !strings.HasPrefix(r.Pattern, "/organizations/{org}") {
 			continue
 		}
+
 		for j, m := range members {
 			if !w.exhaustive && (i+j)%8 != 0 {
 				continue
 			}
+
 			index := w.db.Local().Index()
 			answers := w.tryAs(m.testCaller, r)
 			a := answers[0]
@@ -110,6 +116,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				} else if hasSecret {
 					t.Errorf("%s %s as %s shows a secret: %d %s", r.Method, r.Pattern, m.role, a.Code, a.Body)
 				}
+
 				if strings.Contains(a.Body.String(), "0rgonly") {
 					shownOfOrg++
 					if m.depth > 0 || !slices.Contains(mayWork()[m.group], "copy") {
@@ -118,17 +125,21 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 					}
 				}
 			}
+
 			if r.Method == spec.GET || r.Name == "host.preview" {
 				continue
 			}
+
 			if now := w.db.Local().Index(); now != index && r.Name != "organizations.export" { // that is recorded
 				t.Errorf("%s %s as %s, only tried, moved the state from %d to %d", r.Method, r.Pattern, m.role, index, now)
 			}
+
 			depth := min(strings.Count(r.Pattern, "{org}")+strings.Count(r.Pattern, "{env}")+strings.Count(r.Pattern, "{host}"),
 				3) - 1
 			if depth > 0 && work(r) == "copy" { // the copy needs rights at the parent
 				depth--
 			}
+
 			// The rights at their hosts count.
 			if slices.ContainsFunc([]string{"rollouts.", "inventory.runs.", "orchestrations.contexts.", "requests."},
 				func(p string) bool {
@@ -136,6 +147,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 				}) {
 				depth = 2
 			}
+
 			want := "done"
 			switch {
 			case m.group == model.GroupNoAccess:
@@ -158,6 +170,7 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case depth < m.depth, !slices.Contains(mayWork()[m.group], work(r)):
 				want = "refused"
 			}
+
 			got := "done"
 			switch {
 			case a.Code == http.StatusForbidden:
@@ -172,15 +185,18 @@ func (w *hostileSite) tryGroups(t *testing.T) {
 			case a.Code >= 500:
 				got = fmt.Sprint(a.Code)
 			}
+
 			if got != want {
 				t.Errorf("%s %s (%s, %s) as %s: %s, want %s: %d %.300s",
 					r.Method, r.Pattern, r.Name, work(r), m.role, got, want, a.Code, a.Body)
 			}
 		}
 	}
+
 	if shown == 0 || (shownOfOrg < 10 && w.exhaustive) || shownOfOrg == 0 {
 		t.Error("no response had a secret, so the test checks nothing")
 	}
+
 	t.Logf("%d requests of %d members, %d responses with a secret that the caller may see", tries, len(members), shown)
 }
 
@@ -190,11 +206,13 @@ func (w *hostileSite) auditedReads(a *httptest.ResponseRecorder) (n uint64) {
 	if a.Code != http.StatusOK {
 		return 0
 	}
+
 	for _, rec := range recordsOf(w.t, w.db.Local(), a.Header().Get(spec.HeaderRequestID)) {
 		if readsMachineFile(rec) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -210,6 +228,7 @@ func (w *hostileSite) hideSecrets() {
 		{"POST", o + "/settings/?trigger_application_handler=false",
 			`{"key": "accounts", "value": [{"name": "bob", "pin": "0rgonly-2"}], "schema": {"items": {"properties": {"pin": {"secret": true}}}}}`, 201, ""},
 	})
+
 	for i, owner := range []string{
 		o, o + "/environments/Dev", web1, web1 + "/applications/web", web1 + "/platform", web1 + "/distribution",
 		o + "/platforms/cloud", o + "/distributions/os", o + "/hostgroups/all", o + "/roles/fronts",
@@ -217,6 +236,7 @@ func (w *hostileSite) hideSecrets() {
 		secret := fmt.Sprintf(`{"key": "pw", "value": "s3cret-%d", "schema": {"type": "string", "secret": true}}`, i)
 		w.play([]exchange{{"POST", owner + "/settings/?trigger_application_handler=false", secret, 201, ""}})
 	}
+
 	for _, file := range []string{
 		"applications/web/files/site.conf",
 		"platforms/cloud/files/site.conf",
@@ -227,6 +247,7 @@ func (w *hostileSite) hideSecrets() {
 			w.t.Fatalf("%s: %d %s", file, a.status, a.body)
 		}
 	}
+
 	w.carryOut("0rgonly-3", false)
 	w.answer("", "web1", "ps", `["s3cret 0rgonly-7"]`)
 	w.acme["rollout"] = w.do("PUT", web1+"/applications/web/services/nginx/_restart", "").header.Get(spec.HeaderRollout)
@@ -236,6 +257,7 @@ func (w *hostileSite) hideSecrets() {
 		for _, c := range state.List[model.Change](tx, model.FailedChangesOf(w.hostID(tx))) {
 			last = c
 		}
+
 		w.acme["num"] = strconv.Itoa(last.OrderNum)
 		return putDrift(tx, last.HostID, `{"content": "sha256:0rgonly-5"}`, `{"content": "sha256:0rgonly-6"}`)
 	})
@@ -249,19 +271,23 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 	if !ok {
 		body, ok = tried[r.Name]
 	}
+
 	if r.Name == "host.preview" {
 		body = `{"template": "${pw} ${orgpw}"}`
 	} else if !ok {
 		body = described
 	}
+
 	var out []*httptest.ResponseRecorder
 	for _, key := range []string{"port", "pw"} {
 		path := w.path(r, func(place, v string) string {
 			if place == "key" {
 				return key
 			}
+
 			return v
 		})
+
 		switch {
 		case key == "pw" && (!strings.Contains(r.Pattern, "{key}") || strings.Contains(r.Pattern, "applicationkeys")):
 			continue
@@ -275,5 +301,6 @@ func (w *hostileSite) tryAs(p testCaller, r spec.Route) []*httptest.ResponseReco
 			out = append(out, w.ask(p, r.Method, path+"?dry_run=true&name=other&no_delete=true", body))
 		}
 	}
+
 	return out
 }

@@ -26,33 +26,40 @@ func (s *site) finish(n int, status model.TaskStatus) (over chan struct{}) {
 				if ws.Wait(s.t.Context()) != nil {
 					return
 				}
+
 				continue
 			}
+
 			err := s.db.Update(s.t.Context(), func(tx *state.Tx) error {
 				for _, o := range open {
 					c, ok := agents.EditChange(tx, o.ID)
 					if !ok {
 						continue
 					}
+
 					for i := range c.Tasks {
 						c.Tasks[i].Status = status
 						if status == model.TaskError {
 							c.Tasks[i].Error = "no"
 						}
 					}
+
 					c.Done = true
 					if err := agents.PutChange(tx, c); err != nil {
 						return err
 					}
 				}
+
 				return nil
 			})
 			if err != nil {
 				s.t.Error(err)
 			}
+
 			return
 		}
 	}()
+
 	return over
 }
 
@@ -75,6 +82,7 @@ func TestRolloutOfAWrite(t *testing.T) {
 		"GET", at, "", 200,
 		`{"processed":0,"failed":0,"pending":1,"failures":[],"waiting":[{"environment":"Dev","host":"web1","orderNum":0,`,
 	}})
+
 	<-s.finish(1, model.TaskError)
 	s.play([]exchange{
 		{"GET", at, "", 200,
@@ -83,9 +91,11 @@ func TestRolloutOfAWrite(t *testing.T) {
 		{"GET", plans + "i-1", "", 404, ""},
 		{"GET", plans + strings.Repeat("c1.", 256) + "c1", "", 404, ""},
 	})
+
 	if got := s.raw("PUT", inAcme+"/environments/Dev", `{"description": "d"}`).header.Get(spec.HeaderRollout); got != "" {
 		t.Errorf("a write without changes has the plan %q", got)
 	}
+
 	// Sent again with its key after a lost connection, it answers the plan's id, and waits.
 	restart := web1 + "/applications/web/services/nginx/_restart?wait=60s"
 	key := "0123456789abcdef"
@@ -101,12 +111,14 @@ func TestRolloutOfAWrite(t *testing.T) {
 			t.Errorf("sent again: %s: %q, want %q", name, got, want)
 		}
 	}
+
 	// Users who may not read the host see nothing of its changes. For other organizations, the plan does not exist.
 	s.user("ann", "users", "acme")
 	s.join("ann", model.GroupNoAccess, "acme/Dev/web1")
 	if got := s.raw("GET", at, "", "Authorization", basicAuth("ann", "ann-password")); got.status != 404 {
 		t.Errorf("a hidden host: %d %s", got.status, got.body)
 	}
+
 	s.play([]exchange{{"POST", "/organizations/", `{"name": "rival"}`, 201, ""}})
 	foreign := s.raw("GET", strings.Replace(at, "acme", "rival", 1), "")
 	absent := s.raw("GET", "/organizations/rival/rollouts/c0", "")
@@ -126,22 +138,27 @@ func TestPlanOfManyChanges(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		for k := range n - 1 {
 			h, err := orchestrate.AdoptHost(tx, o.ID, e.ID, fmt.Sprintf("many%d", k))
 			if err != nil {
 				return err
 			}
+
 			if _, err := orchestrate.InstallApplication(tx, o.ID, h.ID,
 				model.ApplicationContext{Application: "web"}); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	<-s.finish(n, model.TaskOK)
 	over := s.finish(n, model.TaskOK)
 	set := inAcme + "/environments/Dev/settings/?wait=60s&no_delete=true"
@@ -154,12 +171,14 @@ func TestPlanOfManyChanges(t *testing.T) {
 	if got != want || plan == "" || len(plan) > 64 {
 		t.Errorf("%d %q, want %q; plan %q", a.status, got, want, plan)
 	}
+
 	again := s.raw("PUT", set, `{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`,
 		"Idempotency-Key", "0123456789abcdef")
 	if again.header.Get(spec.HeaderRollout) != plan ||
 		again.header.Get(spec.HeaderChanges) != a.header.Get(spec.HeaderChanges) {
 		t.Errorf("sent again: %v", again.header)
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/rollouts/" + plan, "", 200,
 			fmt.Sprintf(`{"processed":%d,"failed":0,"pending":0,"failures":[],`, n)},
@@ -185,10 +204,12 @@ func TestWritesThatWait(t *testing.T) {
 		s.changes("PUT", restart+"?wait="+wait, "", 200, "processed=1, failed=0, pending=0")
 		<-over
 	}
+
 	over := s.finish(1, model.TaskError)
 	s.changes("PUT", inAcme+"/environments/Dev/settings/?wait=60s&no_delete=true",
 		`{"newOrUpdatedSettings": [{"key": "port", "value": "81"}]}`, 200, "processed=1, failed=1, pending=0")
 	<-over
+
 	// Nothing to wait for.
 	s.changes("POST", inAcme+"/environments/?wait=60s", `{"name": "Quiet"}`, 201, "processed=0, failed=0, pending=0")
 	s.changes("DELETE", inAcme+"/environments/Quiet?wait=false", "", 204, "")
@@ -199,9 +220,11 @@ func TestWritesThatWait(t *testing.T) {
 			t.Errorf("wait=%s: %d %s", bad, a.status, a.body)
 		}
 	}
+
 	if after := s.db.Local().Index(); after != before {
 		t.Error("a write with a wait that cannot be read was done")
 	}
+
 	// Hosts that the caller may not read are neither waited for nor counted.
 	s.user("ann", "users", "acme")
 	s.join("ann", model.GroupNoAccess, "acme/Dev/web1")

@@ -28,9 +28,11 @@ func rolloutEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return v.Progress(ro), nil
 		}),
 	}
+
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
 		control := func(c *call, tx *state.Tx, at scope) (any, error) { return c.controlRollout(tx, at, verb) }
 		all["rollouts."+verb] = endpoint{
@@ -40,6 +42,7 @@ func rolloutEndpoints() map[string]endpoint {
 			write:     control,
 		}
 	}
+
 	return all
 }
 
@@ -61,6 +64,7 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 			if e.AppID != "" {
 				return top.May(auth.Design) && (len(e.Keys) == 0 || at.roleAt(r, e.Owner).May(auth.Operate))
 			}
+
 			return at.roleAt(r, e.Owner).May(auth.Operate)
 		},
 	}
@@ -71,11 +75,13 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
 		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
 	}
+
 	for _, name := range []string{"batch", "max_failures", "canary", "check", "soak"} {
 		if n := len(c.query[name]); n > 1 {
 			return w, model.Errorf(model.Invalid, "%s is given %d times: give it once; nothing was done", name, n)
 		}
 	}
+
 	w.Batch = c.query.Get("batch")
 	w.Check = c.query.Get("check")
 	w.Soak = c.query.Get("soak")
@@ -85,21 +91,26 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	} else if w.Check != "" {
 		w.Author = c.caller.jobActor()
 	}
+
 	if text := c.query.Get("max_failures"); text != "" {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 0 {
 			return w, model.Errorf(model.Invalid,
 				"max_failures is %.40q: give the number of failed hosts at which the rollout stops", text)
 		}
+
 		w.MaxFailures = max(n, 1) // 0 tolerates none, too
 	}
+
 	if name := c.query.Get("canary"); name != "" {
 		h, err := at.findHost(r, "canary", name)
 		if err != nil {
 			return w, err
 		}
+
 		w.Canary = h.ID
 	}
+
 	return w, w.Validate()
 }
 
@@ -108,6 +119,7 @@ func (c *call) mayCheck(r state.Reader, at scope, w model.Waves, hosts []*model.
 	if w.Check == "" {
 		return nil
 	}
+
 	for _, h := range hosts {
 		if err := c.world().MayCheck(r, w.Author, h); err != nil && at.mayRead(h) {
 			return model.Errorf(model.Forbidden, "the check cannot run on host %q, so nothing was done: %s", h.Name, err)
@@ -116,6 +128,7 @@ func (c *call) mayCheck(r state.Reader, at scope, w model.Waves, hosts []*model.
 				"the check cannot run, so nothing was done: the write also changes a host that you may not see")
 		}
 	}
+
 	return nil
 }
 
@@ -125,23 +138,28 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 	if h, err := lookup.ByID[model.HostRow](r, at.org.ID, name); err == nil && at.mayRead(h) {
 		return h, nil
 	}
+
 	var found []*model.HostRow
 	for _, env := range lookup.All[model.EnvironmentRow](r, at.org.ID) {
 		h, ok := state.Find[model.HostRow](r, model.ObjectNamed(env.ID, strings.TrimPrefix(name, env.Name+"/")))
 		if !ok || !at.mayRead(h) {
 			continue
 		}
+
 		if at.env != nil && at.env.ID == env.ID {
 			return h, nil
 		}
+
 		found = append(found, h)
 	}
+
 	switch len(found) {
 	case 0:
 		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q", field, name)
 	case 1:
 		return found[0], nil
 	}
+
 	return nil, model.Errorf(model.Invalid, "%s: several environments have a host %.200q: write it as ENVIRONMENT/HOST",
 		field, name)
 }
@@ -151,10 +169,12 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
 	}
+
 	waves, err := c.waves(tx.Before(), at)
 	if err != nil {
 		return err
 	}
+
 	if waves.Check != "" {
 		var hosts []*model.HostRow
 		for _, change := range orchestrate.OwnChanges(tx) {
@@ -162,22 +182,27 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 				hosts = append(hosts, h)
 			}
 		}
+
 		if err := c.mayCheck(tx.Untracked(), at, waves, hosts); err != nil {
 			return err
 		}
 	}
+
 	ro := orchestrate.NewRollout(tx, at.org.ID)
 	if c.adoption != nil {
 		ro.Title = "Adopt " + c.adoption.Resource
 	}
+
 	ro.Site = c.site
 	if c.site != "" {
 		ro.Title = "Apply site " + c.site
 	}
+
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if begun {
 		c.rollout = ro
 	}
+
 	return err
 }
 
@@ -188,6 +213,7 @@ func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRo
 	if err == nil && !v.May(ro, verb) {
 		err = forbidden()
 	}
+
 	return ro, err
 }
 
@@ -197,10 +223,12 @@ func (c *call) hostParameter(r state.Reader, at scope) (string, error) {
 	if name == "" {
 		return "", nil
 	}
+
 	h, err := at.findHost(r, "host", name)
 	if err != nil {
 		return "", err
 	}
+
 	return h.ID, nil
 }
 
@@ -209,24 +237,29 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	hostID, err := c.hostParameter(tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
+
 	if verb == rollout.VerbCancel && c.flag("kill", false) {
 		c.summary = "canceled rollout " + ro.ID + ", and killed its commands"
 		c.rollout, err = rollout.Kill(tx, ro)
 	} else {
 		c.rollout, err = rollout.Control(tx, ro, verb, hostID)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if verb == rollout.VerbResume || ro.Orchestration != nil { // a retry also resumes an orchestration
 		if err := c.declareNewPlan(tx, ro); err != nil {
 			return nil, err
 		}
 	}
+
 	bound := verb == rollout.VerbResume && ro.Plan != ""
 	switch {
 	case bound && tx.IsDryRun():
@@ -236,6 +269,7 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	case bound && !c.query.Has(spec.ParamPlan):
 		err = c.world().CheckPlan(c.req.Context(), tx.Before(), ro)
 	}
+
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), err
 }
 
@@ -244,21 +278,26 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	waves, err := c.waves(tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
+
 	may := func(h *model.HostRow, a *model.HostAction) error {
 		// Their parameters may no longer hide them.
 		if len(a.Settings) > 0 && !at.grants.role(h.EnvID(), h.ID).May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
 				"the earlier settings of host %q may be secret: ask a member of its group users to revert", h.Name)
 		}
+
 		return cmp.Or(at.mayAct(tx.Before(), h, a), at.mayJoinRoles(tx.Untracked(), []*model.HostRow{h}, a))
 	}
+
 	if c.rollout, c.selection, err = c.world().Revert(tx, of, waves, may); err != nil {
 		return nil, err
 	}
+
 	c.summary = "reverted rollout " + of.ID
 	return c.rollouts(tx.Untracked(), at).Describe(c.rollout), nil
 }
@@ -270,6 +309,7 @@ func (c *call) stateParameter(allowed ...model.RolloutState) (model.RolloutState
 	if want != "" && !slices.Contains(allowed, want) {
 		return "", model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, allowed)
 	}
+
 	return want, nil
 }
 
@@ -279,10 +319,12 @@ func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	want, err := c.stateParameter(model.RolloutPending, model.RolloutSkipped)
 	if err != nil {
 		return nil, err
 	}
+
 	return list(v.Hosts(ro, want)), nil
 }
 
@@ -305,15 +347,19 @@ func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if f.Since, err = c.timeParameter(r, "since"); err != nil {
 		return nil, err
 	}
+
 	if f.Until, err = c.timeParameter(r, "until"); err != nil {
 		return nil, err
 	}
+
 	if !c.query.Has("limit") { // this list is always divided into pages
 		c.query.Set("limit", strconv.Itoa(defaultPage))
 	}
+
 	return rolloutPages{c.rollouts(r, at), f}, nil
 }
 
@@ -322,6 +368,7 @@ func (c *call) rolloutID() string {
 	if c.rollout == nil {
 		return ""
 	}
+
 	return c.rollout.ID
 }
 
@@ -330,12 +377,15 @@ func (c *call) setRolloutHeader(id string) {
 	if id != "" {
 		c.header.Set(spec.HeaderRollout, id)
 	}
+
 	if id == "" && (c.query.Has("check") || c.query.Has("soak")) {
 		c.header.Add(spec.HeaderWarning, "this write began no rollout, so nothing is checked")
 	}
+
 	if c.rollout != nil && c.rollout.InWaves() {
 		c.header.Set(spec.HeaderBatch, c.rollout.Waves.Batch)
 	}
+
 	if c.rollout != nil && c.rollout.InWaves() && c.rollout.Wave == 0 && len(c.rollout.Carries) > 0 {
 		c.header.Add(spec.HeaderWarning,
 			"hosts also get the edit of rollout "+c.rollout.Carries[0]+", which has not reached them, so its limits apply")
@@ -350,6 +400,7 @@ func (c *call) restored(ctx context.Context) (spec.Restored, error) {
 		return out, model.Errorf(model.Unknown,
 			"the snapshot was restored, but its paused rollouts cannot be listed: see muster rollout list --state paused")
 	}
+
 	for _, ro := range rollout.ListOpen(view) {
 		out.Paused = append(out.Paused, spec.PausedRollout{
 			Organization: lookup.OrganizationName(view, ro.OrgID),
@@ -357,5 +408,6 @@ func (c *call) restored(ctx context.Context) (spec.Restored, error) {
 			Description:  ro.Title,
 		})
 	}
+
 	return out, nil
 }

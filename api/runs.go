@@ -38,30 +38,37 @@ func createRun(c *call, tx *state.Tx, at scope, req spec.RunRequest) (any, error
 	if strings.TrimSpace(req.Q) == "" {
 		return nil, model.Errorf(model.Invalid, "q: select the hosts, for example env:prod, or * for all")
 	}
+
 	selected, err := c.selectHosts(tx, at, req.Q)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(selected.Hosts) == 0 {
 		return nil, model.Errorf(model.Invalid, "no host matches %.200q", req.Q)
 	}
+
 	var hostIDs []string
 	for _, h := range selected.Hosts {
 		if !at.grants.role(h.Row.EnvID(), h.Row.ID).May(auth.Operate) {
 			return nil, model.Errorf(model.Forbidden, "your groups do not allow running commands on host %q: "+
 				"select other hosts, or ask an administrator of the organization", h.Row.Name)
 		}
+
 		if _, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(h.Row.ID)); ok {
 			hostIDs = append(hostIDs, h.Row.ID)
 		}
 	}
+
 	if len(hostIDs) == 0 {
 		return nil, model.Errorf(model.Conflict, "none of the selected hosts has an agent: provision or enroll them first")
 	}
+
 	run, err := inventory.CreateRun(tx, at.org.ID, req.Command, req.Q, hostIDs)
 	if err != nil {
 		return nil, err
 	}
+
 	out := describeRun(tx.Untracked(), at, run)
 	out.WithoutAgent = len(selected.Hosts) - len(hostIDs)
 	return out, nil
@@ -77,26 +84,32 @@ func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 		Expires: run.Expires,
 		State:   run.State,
 	}
+
 	seesAll := at.grants.mayEverywhere(auth.Read)
 	if at.grants.mayEverywhere(auth.ReadSecret) { // a selector may name hidden hosts and values of settings
 		out.Q = run.Selector
 	}
+
 	for i, id := range run.HostIDs() {
 		if !seesAll && !at.hostRole(r, id).May(auth.Read) {
 			continue
 		}
+
 		out.Hosts++
 		answered, failed := run.Outcome(i)
 		if answered {
 			out.Answered++
 		}
+
 		if failed {
 			out.Failed++
 		}
 	}
+
 	if out.Answered == out.Hosts {
 		out.State = model.RunDone
 	}
+
 	return out
 }
 
@@ -110,6 +123,7 @@ func (c *call) visibleRun(r state.Reader, at scope) (inventory.Run, error) {
 			return run, err
 		}
 	}
+
 	return inventory.Run{}, model.Errorf(model.NotFound, "there is no run %.64q", c.params["run"])
 }
 
@@ -123,10 +137,12 @@ func listRuns(_ *call, r state.Reader, at scope) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if item := describeRun(r, at, run); item.Hosts > 0 {
 			items = append(items, item)
 		}
 	}
+
 	return list(items), nil
 }
 
@@ -136,12 +152,15 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if slices.ContainsFunc(run.HostIDs(), func(id string) bool { return !at.hostRole(r, id).May(auth.Operate) }) {
 		return nil, forbidden()
 	}
+
 	if run.State != model.RunOpen {
 		return nil, model.Errorf(model.Conflict, "the run is %s already", run.State)
 	}
+
 	out := describeRun(r, at, run)
 	out.State = model.RunCanceled
 	return out, inventory.EndRun(tx, run.ID, out.State)
@@ -152,16 +171,19 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	after, err := strconv.Atoi(cmp.Or(c.query.Get("after"), "0"))
 	if err != nil || after < 0 {
 		return nil, model.Errorf(model.Invalid, "after: give the field next of an earlier response")
 	}
+
 	out := spec.RunProgress{
 		Run:     describeRun(r, at, run),
 		Answers: c.runAnswers(r, at, run, after),
 		Waiting: []spec.WaitingHost{},
 		Next:    run.Batches,
 	}
+
 	var online []spec.WaitingHost
 	for _, id := range run.Waiting() {
 		switch h, ok := state.Get[model.HostRow](r, id); {
@@ -172,6 +194,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 			online = append(online, spec.WaitingHost{HostName: nameOfHost(r, h)})
 		}
 	}
+
 	slices.SortFunc(out.Waiting, func(a, b spec.WaitingHost) int { return cmp.Compare(a.Host, b.Host) })
 	out.Offline = len(out.Waiting)
 	out.Waiting = append(out.Waiting, online...)[:min(out.Offline+len(online), maxWaitingHosts)]
@@ -185,11 +208,13 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 	if c.flag("values", false) {
 		room = maxValueBytes / 4
 	}
+
 	for _, a := range run.Answers(r, after) {
 		h, ok := state.Get[model.HostRow](r, a.HostID)
 		if !ok || !at.grants.role(h.EnvID(), h.ID).May(auth.Read) {
 			continue
 		}
+
 		out := spec.RunAnswer{
 			HostName:   nameOfHost(r, h),
 			Command:    cmp.Or(a.Command, run.Command),
@@ -198,6 +223,7 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 			DurationMS: a.DurationMS,
 			ExitStatus: a.ExitStatus,
 		}
+
 		out.Hidden = !c.seesOutput(r, at, h, out.Command)
 		out.Error = c.commandError(out.Command, a.Error, out.Hidden)
 		if out.Error != "" {
@@ -205,16 +231,20 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 		} else if a.Changed {
 			out.Status = "changed"
 		}
+
 		if room > 0 && !out.Hidden {
 			if v, err := inventory.FindVersion(r, h, out.Command, strconv.Itoa(a.Version)); err == nil { // it may be deleted
 				c.showsOutput(out.Command)
 				if out.Value, err = inventory.Content(r, h.ID, out.Command, v.Version); err != nil {
 					out.Error = "the stored value cannot be read"
 				}
+
 				room -= v.Size
 			}
 		}
+
 		answers = append(answers, out)
 	}
+
 	return answers
 }

@@ -22,6 +22,7 @@ func (s *site) addOrganizations(first, end int) {
 			for i := first; i < min(first+25, end) && err == nil; i++ {
 				_, err = orchestrate.CreateOrganization(tx, model.Organization{Name: fmt.Sprint("org", i)}, admin.ID, false)
 			}
+
 			return err
 		})
 	}
@@ -38,21 +39,26 @@ func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 		role:    "rival",
 		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
 	}
+
 	measure := func(f func(name string, growth int, cost statetest.Cost)) {
 		for _, r := range spec.Routes() {
 			if !r.Built() || r.Method != spec.GET {
 				continue
 			}
+
 			values := map[string]string{}
 			for _, name := range placeholders(r.Pattern) {
 				values[name], _ = w.acme.value(r, name)
 			}
+
 			ask := func(p testCaller, growth int) {
 				cost := w.db.Measure(func() { w.askRoute(p, r, spec.Path(r.Pattern, values)) })
+
 				// The test's server looks for audit records in all logs.
 				cost.Total -= cost.Reads["_log"] + cost.Reads["_log"+state.KeysSuffix]
 				f(r.Pattern+" as "+p.role, growth, cost)
 			}
+
 			if strings.Contains(r.Pattern, "{org}") {
 				ask(creator, 1)
 			} else {
@@ -61,6 +67,7 @@ func TestEveryReadCostsAtMostLinearlyInOrganizations(t *testing.T) {
 			}
 		}
 	}
+
 	w.addOrganizations(0, few)
 	before := map[string]int{}
 	measure(func(name string, _ int, cost statetest.Cost) { before[name] = max(before[name], cost.Total) })

@@ -37,11 +37,13 @@ func (c caller) organizations(r state.Reader) (all []*model.OrganizationRow) {
 			ids[m.Owner.OrgID] = true
 		}
 	}
+
 	for id := range ids {
 		if o, err := lookup.OrganizationByID(r, id); err == nil && o.Importing == nil {
 			all = append(all, o)
 		}
 	}
+
 	return lookup.SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 
@@ -53,8 +55,10 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 			g.groups[orgID] = []string{c.key.Group}
 			g.any = true
 		}
+
 		return g
 	}
+
 	for _, m := range account.MembershipsIn(r, c.user.ID, orgID) {
 		g.groups[m.Owner.ID] = append(g.groups[m.Owner.ID], m.Group)
 		if m.Owner.Level == model.LevelHost {
@@ -63,8 +67,10 @@ func (c caller) grantsOf(r state.Reader, orgID string) grants {
 				g.inEnv[host.EnvID()] = g.inEnv[host.EnvID()] || m.Group != model.GroupNoAccess
 			}
 		}
+
 		g.any = g.any || m.Group != model.GroupNoAccess
 	}
+
 	return g
 }
 
@@ -73,15 +79,18 @@ func (g grants) role(envID, hostID string) auth.Role {
 	if hostID != "" {
 		return auth.Resolve(g.groups[g.orgID], g.groups[envID], g.groups[hostID])
 	}
+
 	role := auth.Resolve(g.groups[g.orgID])
 	below := g.any
 	if envID != "" {
 		role = auth.Resolve(g.groups[g.orgID], g.groups[envID])
 		below = g.inEnv[envID]
 	}
+
 	if role == auth.NoRole && below {
 		return auth.Visitor
 	}
+
 	return role
 }
 
@@ -92,30 +101,38 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 	if !ok {
 		return at, nil
 	}
+
 	at.org, err = lookup.OrganizationByName(r, name)
 	if err == nil {
 		at.grants = c.caller.grantsOf(r, at.org.ID)
 		at.role = at.grants.role("", "")
 		at.owner = lookup.OwnerOf(at.org)
 	}
+
 	if err := checkVisible(err, at.role, "there is no organization %q", name); err != nil {
 		return scope{}, err
 	}
+
 	if err := c.charge(r, at.org.ID); err != nil {
 		return at, err
 	}
+
 	if err := c.checkNotSuspended(at.org); err != nil {
 		return at, err
 	}
+
 	if err := c.envScope(r, &at); err != nil {
 		return at, err
 	}
+
 	if !at.role.May(c.needed()) {
 		return at, forbidden()
 	}
+
 	if err := c.checkOtherRights(at); err != nil {
 		return at, err
 	}
+
 	return at, c.ownerScope(r, &at)
 }
 
@@ -125,6 +142,7 @@ func checkVisible(err error, role auth.Role, text string, names ...any) error {
 	if (err == nil && role.May(auth.SeeName)) || (err != nil && model.CodeOf(err) != model.NotFound) {
 		return err
 	}
+
 	return model.Errorf(model.NotFound, text, names...)
 }
 
@@ -134,20 +152,25 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	if !ok {
 		return nil
 	}
+
 	if c.isRead() && c.params["host"] != "" && c.query.Has("host_id") {
 		return c.hostScopeByID(r, at)
 	}
+
 	at.env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
 	if err == nil {
 		at.role = at.grants.role(at.env.ID, "")
 		at.owner = lookup.OwnerOf(at.env)
 	}
+
 	if err := checkVisible(err, at.role, "there is no environment %q in organization %q", name, at.org.Name); err != nil {
 		return err
 	}
+
 	if name, ok = c.params["host"]; !ok {
 		return nil
 	}
+
 	at.host, err = lookup.HostByName(r, at.org.ID, at.env.ID, name)
 	if err == nil {
 		at.role = at.grants.role(at.env.ID, at.host.ID)
@@ -155,6 +178,7 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	} else if c.endpoint.outlivesHost && at.role.May(auth.Read) && deletedHostTimeline(r, at.env.ID, name) != nil {
 		return nil
 	}
+
 	return checkVisible(err, at.role, "there is no host %q in environment %q", name, at.env.Name)
 }
 
@@ -164,13 +188,16 @@ func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
 	if at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id); err == nil {
 		at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
 	}
+
 	if err == nil {
 		at.role = at.grants.role(at.env.ID, at.host.ID)
 		at.owner = lookup.OwnerOf(at.host)
 	}
+
 	if err := checkVisible(err, at.role, "there is no host with the id %.40q", id); err != nil {
 		return err
 	}
+
 	c.params["env"] = at.env.Name
 	c.params["host"] = at.host.Name
 	return nil
@@ -182,6 +209,7 @@ func (c *call) needed() auth.Action {
 	if c.endpoint.need == auth.Operate && (c.route.Level == "platform" || c.route.Level == "distribution") {
 		return auth.Design
 	}
+
 	return c.endpoint.need
 }
 
@@ -192,11 +220,13 @@ func (c *call) checkOtherRights(at scope) error {
 		if at.host != nil {
 			parentID = at.env.ID
 		}
+
 		if !at.grants.role(parentID, "").May(need) {
 			return model.Errorf(model.Forbidden,
 				"your groups do not allow creating the copy there: ask an administrator of the organization")
 		}
 	}
+
 	if need := c.endpoint.hostNeed; need != 0 {
 		for host, env := range at.grants.hosts {
 			if env == at.env.ID && !at.grants.role(env, host).May(need) {
@@ -206,6 +236,7 @@ func (c *call) checkOtherRights(at scope) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -219,20 +250,24 @@ func (c *call) ownerScope(r state.Reader, at *scope) (err error) {
 		if tErr != nil {
 			return tErr
 		}
+
 		at.owner = lookup.OwnerOf(k)
 	case "role":
 		role, err := lookup.ByName[model.RoleRow](r, at.org.ID, c.params["role"])
 		if err != nil {
 			return err
 		}
+
 		at.owner = lookup.OwnerOf(role)
 	}
+
 	if name, ok := c.params["hg"]; ok && err == nil {
 		var g *model.HostgroupRow
 		if g, err = lookup.ByName[model.HostgroupRow](r, at.org.ID, name); err == nil {
 			at.owner = lookup.OwnerOf(g)
 		}
 	}
+
 	return err
 }
 
@@ -242,24 +277,29 @@ func (c *call) contextOwner(r state.Reader, at scope, level string) (model.Owner
 	if at.host != nil {
 		hostID = at.host.ID
 	}
+
 	switch level {
 	case "platformcontext":
 		row, _, err := lookup.PlatformOf(r, at.org.ID, hostID)
 		if err != nil {
 			return model.Owner{}, err
 		}
+
 		return lookup.OwnerOf(row), nil
 	case "distributioncontext":
 		row, _, err := lookup.DistributionOf(r, at.org.ID, hostID)
 		if err != nil {
 			return model.Owner{}, err
 		}
+
 		return lookup.OwnerOf(row), nil
 	}
+
 	row, _, err := lookup.ContextByName(r, at.org.ID, hostID, c.params["app"])
 	if err != nil {
 		return model.Owner{}, err
 	}
+
 	return lookup.OwnerOf(row), nil
 }
 

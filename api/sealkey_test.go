@@ -21,18 +21,22 @@ func TestSealKey(t *testing.T) {
 	if before.ID == "" || before.ClusterKey == "" || before.Rotating {
 		t.Fatalf("the key is %+v", before)
 	}
+
 	for _, op := range []client.Op{show, rotate} {
 		if err := user.Call(t.Context(), op, nil); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by a user of the organization: %v", op.Name, err)
 		}
+
 		if err := outsider.Call(t.Context(), op, nil); model.CodeOf(err) != model.NotFound {
 			t.Errorf("%s by a user without rights: %v", op.Name, err)
 		}
 	}
+
 	s.call(boss, rotate, &after)
 	if after.ID == before.ID || !after.Rotating {
 		t.Errorf("after a rotation of %+v it is %+v", before, after)
 	}
+
 	if err := boss.Call(t.Context(), rotate, nil); model.CodeOf(err) != model.Conflict {
 		t.Errorf("a rotation within the rotation: %v", err)
 	}

@@ -22,32 +22,39 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
 	}
+
 	top := at.grants.role("", "")
 	if key := orchestrate.ExposedSetting(tx, at.org.ID); key != "" {
 		if !top.May(auth.ReadSecret) {
 			return model.Errorf(model.Forbidden,
 				"%s would no longer be secret, and you may not see secrets: ask an administrator of the organization", key)
 		}
+
 		c.addWarnings([]string{key +
 			" stops being secret, like other settings with this key: delete them, or give them a schema with \"secret\": true"})
 	}
+
 	_, ofAll := at.grants.groups[at.org.ID]
 	if top == auth.Admin || c.endpoint.copies || (len(at.grants.groups) == 1 && ofAll) {
 		return nil // the caller has the same rights everywhere, or copies what it can read
 	}
+
 	for _, l := range orchestrate.AddedLinks(tx) {
 		if l.Old != nil && !c.endpoint.setsLinks {
 			continue // its target was renamed or moved
 		}
+
 		there, err := linkRole(tx.Untracked(), at, l.New.Link)
 		if err != nil {
 			return err
 		}
+
 		if !there.May(auth.Read) || (at.role.May(auth.ReadSecret) && !there.May(auth.ReadSecret)) {
 			return model.Errorf(model.Forbidden,
 				"setting %q: you may not read the target %s: link to a setting that you may read", l.New.Name, l.New.Link)
 		}
 	}
+
 	return nil
 }
 
@@ -57,6 +64,7 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
 	}
+
 	r := tx.Untracked()
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
@@ -65,17 +73,21 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks) {
 			continue
 		}
+
 		if e.New != nil && e.New.Kind() == model.SettingLink { // its target could be linked to any secret later
 			return model.Errorf(model.Forbidden,
 				"%s: only users who may see all secrets of the organization may link this: give a value", row.Name)
 		}
+
 		if row.Name != model.PowerAddress {
 			continue
 		}
+
 		for _, o := range powerOwners(r, row.Owner) {
 			if _, set := state.Get[model.SettingRow](r, model.SettingKey(o.ID, model.PowerPassword)); !set {
 				continue
 			}
+
 			if password, ok := plan.ResolveKey(r, o, model.PowerPassword); ok && !at.sees(r, false)(password.Owner, true) {
 				return model.Errorf(model.Forbidden,
 					"%s: that address gets %s, which you may not see: ask a member of the organization's group users",
@@ -83,6 +95,7 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -105,11 +118,14 @@ func powerOwners(r state.Reader, o model.Owner) (all []model.Owner) {
 		for _, env := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 			all = append(all, powerOwners(r, lookup.OwnerOf(env))...)
 		}
+
 		for _, p := range lookup.All[model.PlatformRow](r, o.OrgID) {
 			all = append(all, lookup.OwnerOf(p))
 		}
+
 		o = lookup.OwnerOfOrganizationID(o.OrgID)
 	}
+
 	return append(all, o)
 }
 
@@ -118,11 +134,13 @@ func (at scope) checkHostLists(tx *state.Tx) error {
 	if at.org == nil {
 		return nil
 	}
+
 	r := tx.Untracked()
 	for _, row := range orchestrate.AddedHostLists(tx) {
 		if at.grants.mayEverywhere(auth.Read) {
 			break
 		}
+
 		environments := fleet.ListedEnvironments(r, at.org.ID, row.Hosts)
 		if len(environments) == 0 || slices.ContainsFunc(environments, func(env *model.EnvironmentRow) bool {
 			return !at.grants.role(env.ID, "").May(auth.Read) ||
@@ -132,6 +150,7 @@ func (at scope) checkHostLists(tx *state.Tx) error {
 			return errHostListRights()
 		}
 	}
+
 	return at.hideHostList(orchestrate.CheckHostLists(tx, at.org.ID))
 }
 
@@ -143,6 +162,7 @@ func (at scope) hideHostList(err error) error {
 	case model.CodeOf(err) == model.Conflict:
 		return model.Errorf(model.Conflict, "a list of hosts would no longer work: ask an administrator of the organization")
 	}
+
 	return errHostListRights()
 }
 
@@ -158,6 +178,7 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 	if err != nil {
 		return auth.NoRole, err
 	}
+
 	envID := ""
 	hostID := ""
 	if t.Environment != "" {
@@ -166,15 +187,18 @@ func linkRole(r state.Reader, at scope, link string) (auth.Role, error) {
 			envID = env.ID
 		}
 	}
+
 	if envID != "" && t.Host != "" {
 		var host *model.HostRow
 		if host, err = lookup.HostByName(r, at.org.ID, envID, t.Host); err == nil {
 			hostID = host.ID
 		}
 	}
+
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return auth.NoRole, err
 	}
+
 	return at.grants.role(envID, hostID), nil
 }
 
@@ -199,6 +223,7 @@ func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 	if s.org == nil || o.OrgID != s.org.ID {
 		return auth.NoRole
 	}
+
 	hostID := ""
 	switch o.Level {
 	case model.LevelEnvironment:
@@ -212,9 +237,11 @@ func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 	case model.LevelPlatformContext, model.LevelDistributionContext:
 		hostID, _ = lookup.AttachedHost(r, o)
 	}
+
 	if host, ok := state.Get[model.HostRow](r, hostID); ok {
 		return s.grants.role(host.EnvID(), host.ID)
 	}
+
 	return s.grants.role("", "")
 }
 
@@ -223,6 +250,7 @@ func (c *call) checkSeesMachine(r state.Reader, at scope) error {
 	if c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden,
 		"files of this machine may contain secrets that you may not see: ask a member of the organization's group users")
 }

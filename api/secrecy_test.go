@@ -36,6 +36,7 @@ func TestSecretsStaySecret(t *testing.T) {
 		{"POST", "/organizations/acme/platforms/",
 			`{"name": "cloud", "driver": {"className": "a.B"}, "settings": [{"key": "key", "value": "s3cret", "schema": {"secret": true}}]}`, 201, ""},
 	})
+
 	for _, c := range []struct {
 		who, method, path, body string
 		status                  int
@@ -68,6 +69,7 @@ func TestSecretsStaySecret(t *testing.T) {
 			t.Errorf("%s: %s %s %s: %d %s, expected %d", c.who, c.method, c.path, c.body, a.status, a.body, c.status)
 		}
 	}
+
 	for _, path := range []string{
 		inAcme + "/settings/", inAcme + "/tree/settings/", web1 + "/applications/", ctx, vault,
 		"/organizations/acme/platforms/cloud/settings/",
@@ -76,11 +78,13 @@ func TestSecretsStaySecret(t *testing.T) {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	for _, path := range []string{inAcme + "/settings/own", ctx + "pw"} { // nothing was lost
 		if a := s.act("uwe", "GET", path, ""); !strings.Contains(a.body, "s3cret") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	s.play([]exchange{ // users who may see it can make it public
 		{"PUT", inAcme + "/settings/own", `{"value": "s3cret", "schema": {"type": "string"}}`, 200, "s3cret"},
 		{"PUT", vault + "/parameters/Password", `{"schema": {"type": "string"}}`, 200, ""},
@@ -101,6 +105,7 @@ func TestEnvironmentIsolation(t *testing.T) {
 		{"POST", web1 + "/settings/",
 			`{"key": "was", "link": "organizations/acme/environments/Prod/settings/other"}`, 201, ""},
 	})
+
 	s.user("dora", "users", "acme/Dev")
 	s.user("mix", "users", "acme")
 	s.join("mix", "no access", "acme/Prod")
@@ -127,36 +132,45 @@ func TestEnvironmentIsolation(t *testing.T) {
 		if a.status != c.status || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%s links to %s: %d %s, expected %d", c.who, c.to, a.status, a.body, c.status)
 		}
+
 		bulk := s.act(c.who, "PUT", settings+"?no_delete=true", `{"newOrUpdatedSettings": [`+link(c.to)+`]}`)
 		if (bulk.status == 200) != (c.status == 201) {
 			t.Errorf("%s links to %s among others: %d %s", c.who, c.to, bulk.status, bulk.body)
 		}
+
 		dry := s.act(c.who, "PUT", settings+"was?dry_run=true", strings.Replace(link(c.to), `"l"`, `"was"`, 1))
 		if (dry.status == 403) != (c.status == 403) {
 			t.Errorf("%s tries a link to %s: %d %s", c.who, c.to, dry.status, dry.body)
 		}
+
 		if a.status == 201 {
 			s.do("DELETE", settings+"l", "")
 		}
 	}
+
 	host := `{"name": "new", "settings": [` + link("environments/Prod/settings/plain") + `]}`
 	if a := s.act("dora", "POST", inAcme+"/environments/Dev/hosts/", host); a.status != 403 {
 		t.Errorf("a link in a new host: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("dora", "PUT", settings+"was", `{"value": "another default"}`); a.status != 200 {
 		t.Errorf("a link that was there stays: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("dora", "POST", web1+"/_preview", `{"template": "<${above}>"}`); a.status != 200 ||
 		a.body != "<********>" {
 		t.Errorf("a preview of what stands above: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("dora", "GET", web1+"/applications/web/origin-settings/above", ""); a.status != 200 ||
 		strings.Contains(a.body, "s3cret") {
 		t.Errorf("the origin of what stands above: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("mix", "POST", web1+"/_preview", `{"template": "<${above}>"}`); a.body != "<s3cret>" {
 		t.Errorf("who reads the organization: %d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{{
 		"POST", inAcme + "/applications/", `{"name": "shows", "files": [{"name": "f", "path": "/f"}]}`, 201, "",
 	}})
@@ -165,9 +179,11 @@ func TestEnvironmentIsolation(t *testing.T) {
 		Level:  "application",
 		Params: map[string]string{"org": "acme", "app": "shows", "file": "f"},
 	}
+
 	if err := s.admin.Upload(t.Context(), file, "f", []byte("above is <${above}>\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	for who, want := range map[string]string{"dora": "********", "uwe": "s3cret"} {
 		a := s.act(who, "POST", web1+"/applications/?dry_run=true", `{"application": "shows"}`)
 		var p model.Plan
@@ -192,6 +208,7 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 		{"POST", inAcme + "/applications/web/gits/",
 			`{"name": "g", "endpoint": "https://git.example.org/x.git", "branch": "main", "token": "s3cret"}`, 201, ""},
 	})
+
 	for _, c := range []struct {
 		path, body string
 		status     int
@@ -216,6 +233,7 @@ func TestSecretsAreSentOnlyToTheirServer(t *testing.T) {
 			t.Errorf("%s %s: %d %s, expected %d", c.path, c.body, a.status, a.body, c.status)
 		}
 	}
+
 	s.play([]exchange{{"PUT", hook, `{"token": "s3cret"}`, 200, ""}})
 	if a := s.act("uwe", "PUT", hook, `{"serverName": "new.example.org"}`); a.status != 200 ||
 		!strings.Contains(a.body, "s3cret") {
@@ -235,6 +253,7 @@ func TestPasswordOfABMCGoesToNoAddressOfAUserWhoMayNotSeeIt(t *testing.T) {
 		{"POST", own, `{"key": "power.address", "value": "bmc.example.org"}`, 201, ""},
 		{"POST", own, `{"key": "power.password", "link": "organizations/acme/settings/shared"}`, 201, ""},
 	})
+
 	for _, c := range []struct {
 		who, method, path, body string
 		refused                 bool
@@ -268,6 +287,7 @@ func TestWriteThatMakesSecretsPlainWarns(t *testing.T) {
 			`{"name": "vault", "parameters": [{"name": "P", "key": "pw", "schema": {"secret": true}}]}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "pw", "value": "s3cret"}`, 201, ""},
 	})
+
 	for _, c := range []struct {
 		method, path, body string
 		warns              bool

@@ -21,6 +21,7 @@ func TestLinkToASecretIsSecret(t *testing.T) {
 			t.Fatalf("%s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	const origin = "/organizations/acme/environments/Dev/hosts/web1/applications/web/origin-settings/"
 	get := func(who, key string) answer {
 		return s.raw("GET", origin+key, "", "Authorization", basicAuth(who, who+"-password"))
@@ -28,9 +29,11 @@ func TestLinkToASecretIsSecret(t *testing.T) {
 	if a := get("rita", "innocent"); a.status != 403 || strings.Contains(a.body, "s3cret") {
 		t.Errorf("a reader got %d %s", a.status, a.body)
 	}
+
 	if a := get("rita", "open"); a.status != 200 || !strings.Contains(a.body, "public") {
 		t.Errorf("what is not secret: %d %s", a.status, a.body)
 	}
+
 	if a := get("uwe", "innocent"); a.status != 200 || !strings.Contains(a.body, "s3cret") {
 		t.Errorf("who may see secrets: %d %s", a.status, a.body)
 	}
@@ -49,6 +52,7 @@ func TestSecretDefaults(t *testing.T) {
 		{"name": "Password", "key": "pw", "value": "s3cret", "schema": {"secret": true}}, {"name": "Port", "key": "port", "value": 80}]}`); a.status != 201 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	for _, path := range []string{
 		app, "/organizations/acme/applications/", app + "/parameters/", app + "/parameters/Password",
 	} {
@@ -58,11 +62,13 @@ func TestSecretDefaults(t *testing.T) {
 				t.Errorf("%s got %d %s of %s", who, a.status, a.body, path)
 			}
 		}
+
 		if a := s.raw("GET", path, "", "Authorization", basicAuth("uwe", "uwe-password")); a.status != 200 ||
 			!strings.Contains(a.body, "s3cret") {
 			t.Errorf("who may see secrets got %d %s of %s", a.status, a.body, path)
 		}
 	}
+
 	arne := func(method, path, body string) answer {
 		return s.raw(method, path, body, "Authorization", basicAuth("arne", "arne-password"))
 	}
@@ -72,18 +78,22 @@ func TestSecretDefaults(t *testing.T) {
 		strings.Contains(a.body, "s3cret") {
 		t.Errorf("what was shown is sent back: %d %s", a.status, a.body)
 	}
+
 	if a := arne("PUT", app+"/parameters/Password", `{"schema": {"secret": false}}`); a.status != 400 {
 		t.Errorf("opened by its schema: %d %s", a.status, a.body)
 	}
+
 	for _, a := range []answer{arne("PUT", app, `{"description": "x"}`), arne("PUT", app+"/_clone?name=copy", "")} {
 		if a.status/100 != 2 || strings.Contains(a.body, "s3cret") {
 			t.Errorf("%d %s", a.status, a.body)
 		}
 	}
+
 	if a := s.raw("GET", app+"/parameters/Password", "", "Authorization",
 		basicAuth("uwe", "uwe-password")); !strings.Contains(a.body, "s3cret") || !strings.Contains(a.body, "of the vault") {
 		t.Errorf("after all that: %s", a.body)
 	}
+
 	if a := arne("PUT", app+"/parameters/Password", `{"schema": {}, "value": "open"}`); a.status != 200 ||
 		!strings.Contains(a.body, "open") {
 		t.Errorf("another value: %d %s", a.status, a.body)

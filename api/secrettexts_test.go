@@ -24,6 +24,7 @@ func (s *site) upload(who, path, content string) answer {
 	if a.status != 200 {
 		s.t.Fatalf("%s uploads %s: %d %s", who, path, a.status, a.body)
 	}
+
 	return a
 }
 
@@ -59,11 +60,13 @@ func (s *site) carryOut(printed string, fail bool) {
 					t.Changed = t.Content != ""
 				}
 			}
+
 			c.Done = true
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -83,6 +86,7 @@ func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 	} {
 		s.user(who, group, "acme")
 	}
+
 	s.user("hana", "users", "acme/Dev/web1")
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "dbpass", "value": "s3cret", ` + secretText + `}`, 201, ""},
@@ -90,20 +94,24 @@ func TestOutputOfProgramsIsHiddenFromWhoSeesNoSecrets(t *testing.T) {
 		{"POST", inAcme + "/applications/", `{"name": "other", "packages": [{"name": "curl"}]}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "other"}`, 201, ""},
 	})
+
 	s.carryOut("printed before there was a secret", false)
 	for _, who := range []string{"rita", "arne", "otto", "uwe", "hana"} {
 		if a := s.act(who, "GET", web1+"/changes/0", ""); !strings.Contains(a.body, "printed before") {
 			t.Errorf("%s, without any secret: %s", who, a.body)
 		}
 	}
+
 	s.upload("uwe", inAcme+"/applications/db/files/conf", "password=${dbpass}\n")
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "db"}`, 201, ""}})
 	s.carryOut("+ cat /etc/db.conf", true)
+
 	// Its backup may be there still.
 	s.play([]exchange{
 		{"DELETE", web1 + "/applications/db", "", 204, ""},
 		{"DELETE", web1 + "/applications/other", "", 204, ""},
 	})
+
 	s.carryOut("+ cat /etc/db.conf", false)
 	for who, sees := range map[string]bool{"rita": false, "arne": false, "otto": false, "hana": false, "uwe": true} {
 		for _, path := range []string{
@@ -127,12 +135,14 @@ func transcript(t *testing.T, secret string) []string {
 	for i := range 6 {
 		files = append(files, fmt.Sprintf(`{"name": "f%d", "path": "/f%d"}`, i, i))
 	}
+
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/", `{"key": "dbpass", "value": "` + secret + `", ` + secretText + `}`, 201, ""},
 		{"POST", inAcme + "/settings/", `{"key": "alias", "link": "organizations/acme/settings/dbpass"}`, 201, ""},
 		{"POST", inAcme + "/applications/", `{"name": "spy", "files": [` + strings.Join(files, ",") + `]}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "spy"}`, 201, ""},
 	})
+
 	s.carryOut("", false)
 	var out []string
 	ids := regexp.MustCompile(
@@ -141,6 +151,7 @@ func transcript(t *testing.T, secret string) []string {
 		a := s.act(who, method, path, body)
 		out = append(out, ids.ReplaceAllString(fmt.Sprintf("%s %s %s: %d %s", who, method, path, a.status, a.body), "ID"))
 	}
+
 	try := func(app string, templates ...string) {
 		for i, text := range templates {
 			path := fmt.Sprintf("%s/applications/%s/files/f%d", inAcme, app, i)
@@ -153,40 +164,49 @@ func transcript(t *testing.T, secret string) []string {
 			s.carryOut("", false)
 			note("arne", "GET", "/organizations/acme/rollouts/"+wrote.header.Get("X-Muster-Rollout"), "")
 		}
+
 		for _, path := range []string{
 			"/changes/?show_processed=true", "", "/sync", "/compliance/", "/applications/" + app, "/instance/",
 		} {
 			note("arne", "GET", web1+path, "")
 		}
+
 		note("arne", "GET", inAcme+"/notification/", "")
 		note("arne", "GET", inAcme+"/quota", "")
 	}
+
 	// Which of the files differs, or which text it has, depends on the secret.
 	var same []string
 	var noise strings.Builder // a string that cannot be compressed
 	for sum := sha256.Sum256(nil); noise.Len() < 20000; sum = sha256.Sum256(sum[:]) {
 		noise.WriteString(base64.StdEncoding.EncodeToString(sum[:]))
 	}
+
 	for _, c := range "abcdef" {
 		same = append(same, fmt.Sprintf(`<#if dbpass[0] == "%c">yes<#else>no</#if>`, c))
 	}
+
 	try("spy", "no", "no", "no", "no", "no", "no")
 	try("spy", same...)
 	try("spy", `<#if dbpass[0] == "a">`+noise.String()+`</#if>`)
+
 	// So does which error it has.
 	try("spy", `<#switch dbpass[0]><#case "a"><#stop "it is a"><#case "b">${missing}</#switch>${other_missing}`,
 		`<#list 0..<alias?length as i></#list><#if alias?length == 8>${x}<#else>${y}</#if>`,
 		`<#attempt><#if (.data_model["db"+"pass"])?starts_with("a")>${x}</#if>${y}<#recover>${z}</#attempt>`,
 		`<#assign p = "dbpass"?eval><#if p?contains("l")><#stop "l"></#if><#stop "no l">`)
+
 	// In a change of several files, the one that fails depends on the secret.
 	s.play([]exchange{{
 		"POST", inAcme + "/applications/",
 		`{"name": "many", "files": [` + strings.ReplaceAll(strings.Join(files, ","), "/f", "/many") + `]}`, 201, "",
 	}})
+
 	for i, c := range "zaybxc" {
 		s.upload("arne", fmt.Sprintf("%s/applications/many/files/f%d", inAcme, i),
 			fmt.Sprintf(`<#if dbpass[0] == "%c"><#stop "x"></#if>`, c))
 	}
+
 	s.play([]exchange{{"POST", web1 + "/applications/", `{"application": "many"}`, 201, ""}})
 	note("arne", "GET", web1+"/changes/", "")
 	s.carryOut("", false)
@@ -198,6 +218,7 @@ func transcript(t *testing.T, secret string) []string {
 		note("arne", "POST", web1+"/_preview",
 			string(model.ToJSON(map[string]string{"template": template, "application": "spy"})))
 	}
+
 	for _, path := range []string{
 		inAcme + "/settings/dbpass", web1 + "/settings/dbpass/explain", web1 + "/settings/alias/explain",
 		web1 + "/applications/spy/origin-settings/alias",
@@ -206,6 +227,7 @@ func transcript(t *testing.T, secret string) []string {
 		note("arne", "GET", path, "")
 		note("otto", "GET", path, "")
 	}
+
 	return out
 }
 
@@ -218,15 +240,18 @@ func TestTemplatesTellTheirAuthorNothingOfASecret(t *testing.T) {
 	if len(one) != len(other) || len(one) < 50 {
 		t.Fatalf("%d and %d responses", len(one), len(other))
 	}
+
 	for i := range one {
 		if one[i] != other[i] {
 			at := 0
 			for at < min(len(one[i]), len(other[i])) && one[i][at] == other[i][at] {
 				at++
 			}
+
 			t.Errorf("%.120s...\nthe answers differ: %.300s\nand: %.300s",
 				one[i], one[i][max(at-60, 0):], other[i][max(at-60, 0):])
 		}
+
 		if strings.Contains(one[i], "alpha-secret") {
 			t.Errorf("the secret is shown: %s", one[i])
 		}
@@ -248,6 +273,7 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 		{"POST", inAcme + "/applications/", `{"name": "db", "files": [{"name": "conf", "path": "/etc/db.conf"}, {"name": "link", "path": "/l"}, {"name": "own", "path": "/o"}],
 			"parameters": [{"name": "Seed", "key": "seed", "value": "s3cret", ` + secretText + `}]}`, 201, ""},
 	})
+
 	s.upload("uwe", inAcme+"/applications/db/files/conf", "password=${dbpass} ${seed}\n")
 	s.upload("uwe", inAcme+"/applications/db/files/link", "password=${linked}\n")
 	s.upload("uwe", inAcme+"/applications/db/files/own", "password=${own}\n")
@@ -255,13 +281,16 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 	if a := s.act("hana", "GET", web1+"/instance/files?path=/etc/db.conf", ""); a.status != 200 {
 		t.Errorf("a file of a machine that got no secret: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("hana", "POST", web1+"/applications/?dry_run=true", `{"application": "db"}`); a.status != 200 ||
 		strings.Contains(a.body, "s3cret") {
 		t.Errorf("a dry run of the installation: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("hana", "POST", web1+"/applications/", `{"application": "db"}`); a.status != 201 {
 		t.Fatalf("the installation: %d %s", a.status, a.body)
 	}
+
 	for _, c := range []struct {
 		method, path, body string
 		hana, uwe          int
@@ -289,12 +318,15 @@ func TestSecretOfTheOrganizationIsHiddenFromUsersOfOneHost(t *testing.T) {
 			}
 		}
 	}
+
 	if a := s.act("hana", "POST", web1+"/machine/token", ""); a.status != 403 {
 		t.Errorf("the token of a machine that is to enroll again: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("hana", "GET", at+"/files/own", ""); a.body != "password=0wn\n" {
 		t.Errorf("a file with a secret of the host: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("uwe", "GET", at+"/files/conf", ""); a.body != "password=s3cret s3cret\n" {
 		t.Errorf("as a user of the organization: %d %s", a.status, a.body)
 	}
@@ -311,6 +343,7 @@ func TestAddressOfAFileShowsNoSecretAddedLater(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &link); err != nil || a.status != 200 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{{"POST", inAcme + "/settings/", `{"key": "port", "value": "s3cret", ` + secretText + `}`, 201, ""}})
 	path := strings.TrimPrefix(link.URL, s.url)
 	if a := s.raw("GET", path, "", "Authorization", ""); a.status != 404 || strings.Contains(a.body, "s3cret") {
@@ -328,6 +361,7 @@ func TestDigestsOfFilesWithSecretsAreMasked(t *testing.T) {
 		{"POST", inAcme + "/settings/", `{"key": "port", "value": "4711", ` + secretText + `}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "web"}`, 201, ""},
 	})
+
 	s.update(func(tx *state.Tx) error {
 		return putDrift(tx, s.hostID(tx), `{"content": "sha256:feed"}`, `{"content": "sha256:beef"}`)
 	})
@@ -355,6 +389,7 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 	} {
 		s.user(who, group, "acme")
 	}
+
 	const schema = `{"type": "array", "items": {"type": "object", "properties": {"name": {"type": "string"}, "pin": {"type": "string", "secret": true}, "more": {"type": "object", "additionalProperties": {"password": true}}}}}`
 	const accounts = `[{"name": "bob", "pin": "s3cret1"}, {"name": "eve", "pin": "s3cret2", "more": {"x": "s3cret3"}}]`
 	const vault = inAcme + "/applications/vault"
@@ -368,6 +403,7 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 			`{"key": "own", "value": {"user": "bob", "pin": "s3cret"}, "schema": {"type": "object", "properties": {"pin": {"secret": true}}}}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "vault"}`, 201, ""},
 	})
+
 	for _, who := range []string{"rita", "arne", "otto", "uwe"} {
 		for _, path := range []string{
 			inAcme + "/settings/", inAcme + "/settings/accounts", inAcme + "/settings/own",
@@ -381,16 +417,19 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 				if (a.status != 200 && a.status != 403) || strings.Contains(a.body, "s3cret") == hidden {
 					t.Errorf("%s reads %s: %d %.300s", who, path+flags, a.status, a.body[max(strings.Index(a.body, "s3cret")-150, 0):])
 				}
+
 				if a.status == 200 && !strings.HasSuffix(path, "/audit/") && !strings.Contains(a.body, "bob") {
 					t.Errorf("%s does not see the other fields in %s: %s", who, path+flags, a.body)
 				}
 			}
 		}
 	}
+
 	if a := s.act("rita", "POST", web1+"/_preview",
 		`{"template": "<#list accounts as a>${a.name}=${a.pin} </#list>"}`); a.body != "bob=******** eve=******** " {
 		t.Errorf("a preview: %d %s", a.status, a.body)
 	}
+
 	for _, c := range []struct {
 		who, method, path, body string
 		status                  int
@@ -411,6 +450,7 @@ func TestSecretFieldsInsideAValueAreMasked(t *testing.T) {
 			t.Errorf("%s: %s %s %s: %d %s, want %d", c.who, c.method, c.path, c.body, a.status, a.body, c.status)
 		}
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/settings/own", "", 200, `"value":{"pin":"s3cret","user":"ann"}`},
 		{"GET", inAcme + "/settings/accounts", "", 200,
@@ -426,14 +466,17 @@ func (s *site) hostID(r state.Reader) string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	e, err := lookup.ByName[model.EnvironmentRow](r, o.ID, "Dev")
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	h, err := lookup.HostByName(r, o.ID, e.ID, "web1")
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return h.ID
 }
 

@@ -17,6 +17,7 @@ func (c *call) selectHosts(r state.Reader, at scope, text string) (*fleet.Select
 	if err == nil {
 		selection.SortByName()
 	}
+
 	return selection, err
 }
 
@@ -25,6 +26,7 @@ func inParentheses(warnings []string) string {
 	if len(warnings) == 0 {
 		return ""
 	}
+
 	return " (" + strings.Join(warnings, "; ") + ")"
 }
 
@@ -41,6 +43,7 @@ func (c *call) fleetAccess(r state.Reader, at scope) fleet.Access {
 		c.showsSecret = c.showsSecret || (may && c.isRead())
 		return may
 	}
+
 	return access
 }
 
@@ -60,6 +63,7 @@ func (g grants) mayEverywhere(action auth.Action) bool {
 			return false
 		}
 	}
+
 	return g.role("", "").May(action)
 }
 
@@ -70,5 +74,6 @@ func (c *call) ruleLabels(r state.Reader, at scope, hostID string) model.Labels 
 			return h.RuleLabels
 		}
 	}
+
 	return nil
 }

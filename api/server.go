@@ -173,12 +173,15 @@ func New(cfg Config) (*Server, error) {
 	if cfg.Store == nil || cfg.Log == nil {
 		return nil, errors.New("api: a store and a logger are needed")
 	}
+
 	if cfg.Machines == nil {
 		cfg.Machines = noMachines{}
 	}
+
 	if cfg.Limits == (limits.Limits{}) {
 		cfg.Limits = limits.Default()
 	}
+
 	cfg.Timeout = cmp.Or(cfg.Timeout, 30*time.Second)
 	cfg.Root = cmp.Or(cfg.Root, "/api")
 	cfg.Fleet = cmp.Or(cfg.Fleet, &fleet.Index{})
@@ -197,16 +200,19 @@ func New(cfg Config) (*Server, error) {
 		useSlots:  make(chan struct{}, 2),
 		secrets:   newRecentIDs(),
 	}
+
 	for _, r := range spec.Routes() {
 		if fault := s.endpoints[r.Name].missing(r); fault != "" {
 			return nil, fmt.Errorf("api: endpoint %s %s", r.Name, fault)
 		}
 	}
+
 	s.docs = sync.OnceValues(func() ([]byte, error) { return newDocumentation(cfg.Root) })
 	var err error
 	if s.origins, err = parseOrigins(cfg.Origins, s.cross); err != nil {
 		return nil, err
 	}
+
 	s.handler, err = compressHandler(s.router())
 	return s, err
 }
@@ -231,19 +237,23 @@ func (s *Server) router() *gin.Engine {
 func (s *Server) ready(c *gin.Context) {
 	ctx, cancel := context.WithTimeout(c.Request.Context(), 3*time.Second)
 	defer cancel()
+
 	checks := []func(context.Context) error{s.cfg.Ready}
 	if c.Request.URL.Query().Has("voter") {
 		checks = append(checks, s.cfg.Votes)
 	}
+
 	for _, check := range checks {
 		if check == nil {
 			continue
 		}
+
 		if err := check(ctx); err != nil {
 			c.String(http.StatusServiceUnavailable, "not ready: %s\n", err)
 			return
 		}
 	}
+
 	c.String(http.StatusOK, "ok\n")
 }
 
@@ -252,6 +262,7 @@ func (s *Server) leads(c *gin.Context) {
 		c.String(http.StatusServiceUnavailable, "not the leader\n")
 		return
 	}
+
 	c.String(http.StatusOK, "ok\n")
 }
 
@@ -278,6 +289,7 @@ func requestID(h http.Header) string {
 	if id := h.Get(spec.HeaderRequestID); id != "" && len(id) <= 128 && strings.Trim(id, chars) == "" {
 		return id
 	}
+
 	return rand.Text()
 }
 
@@ -289,6 +301,7 @@ func notImplemented(r spec.Route) error {
 	if r.Built() {
 		return model.Errorf(model.Unimplemented, "%s is not built into this server: %s %s", r.Name, r.Method, r.ShortPath())
 	}
+
 	return model.Errorf(model.Unimplemented, "%s is not built: %s %s; %s says why, and what to use in its place",
 		r.Name, r.Method, r.ShortPath(), notBuiltPage)
 }

@@ -45,28 +45,34 @@ func settingEndpoints() map[string]endpoint {
 					return nil, model.Errorf(model.Invalid,
 						"newOrUpdatedSettings is missing: give the list of settings, [] to delete all")
 				}
+
 				// A caller who cannot see secret settings would delete them by mistake.
 				noDelete := c.flag("no_delete", false)
 				if !noDelete && !at.role.May(auth.ReadSecret) {
 					return nil, model.Errorf(model.Forbidden,
 						"you do not see secret settings, so you may not replace the whole list: use no_delete=true")
 				}
+
 				for i, s := range *doc.Settings { // as in a PUT of one setting, a missing schema stays; null removes it
 					if old, ok := state.Get[model.SettingRow](tx, model.SettingKey(at.owner.ID, s.Key)); ok && len(s.Schema) == 0 {
 						(*doc.Settings)[i].Schema = old.Schema
 					}
 				}
+
 				if err := orchestrate.BulkSettings(tx, at.owner, *doc.Settings, noDelete, c.trigger()); err != nil {
 					return nil, err
 				}
+
 				// The response also has settings that were not sent. Concurrent writes to them are no conflict.
 				return list(lookup.Settings(tx.Untracked(), at.owner, c.show(at.role))), nil
 			})),
 	}
+
 	for name, end := range all {
 		end.setsLinks = true
 		all[name] = end
 	}
+
 	return all
 }
 
@@ -75,11 +81,13 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
 	}
+
 	sees := at.role.May(auth.ReadSecret) && !c.flag("obfuscate", false)
 	sent := model.Sends(c.body, "value") && !bytes.Contains(c.body, []byte(model.MaskText))
 	if sees && sent {
 		return doc, nil
 	}
+
 	shown, err := lookup.GetSetting(r, at.owner, doc.Key, lookup.Show{
 		NoSecret:  !at.role.May(auth.ReadSecret),
 		Obfuscate: true,
@@ -87,11 +95,13 @@ func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}
+
 	if !sees {
 		doc.Value = shown.Value
 	} else if string(doc.Value) != string(shown.Value) {
 		c.showsSecret = true // the caller did not send the value
 	}
+
 	return doc, nil
 }
 
@@ -107,6 +117,7 @@ func explainSetting(c *call, r state.Reader, at scope) (any, error) {
 			e.Similar = spec.Nearest(e.Key, keys)
 		}
 	}
+
 	c.showsSecret = e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)
 	return e, err
 }
@@ -121,10 +132,12 @@ func explainSettings(c *call, r state.Reader, at scope) (any, error) {
 		if err != nil && model.CodeOf(err) != model.NotFound {
 			return nil, err
 		}
+
 		c.showsSecret = c.showsSecret ||
 			(e.Secret && at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false))
 		all = append(all, e)
 	}
+
 	return list(all), nil
 }
 
@@ -139,15 +152,18 @@ func visibleKeys(r state.Reader, at scope) []string {
 			keys = append(keys, p.Key)
 		}
 	}
+
 	for _, owner := range chain.Owners {
 		role := at.roleAt(r, owner)
 		if !role.May(auth.Read) {
 			continue
 		}
+
 		for _, s := range lookup.Settings(r, owner, lookup.Show{Obfuscate: true, NoSecret: !role.May(auth.ReadSecret)}) {
 			keys = append(keys, s.Key)
 		}
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }

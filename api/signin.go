@@ -17,8 +17,10 @@ func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		user = c.cookieUser(view)
 	}
+
 	return spec.LoginMethods{
 		Registration: c.srv.cfg.Login.Register,
 		OIDC:         c.srv.cfg.Login.OIDCName,
@@ -34,10 +36,12 @@ func createSignInCode(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
 		if own.Kind == model.SessionBrowser {
 			return nil, model.Errorf(model.Forbidden, "a browser cannot sign another one in: use muster web")
 		}
+
 		if own.Expires.Before(ends) {
 			ends = own.Expires
 		}
 	}
+
 	code, err := account.CreateSignInCode(tx, user.ID, ends)
 	return spec.SignInCode{Code: code}, err
 }
@@ -49,9 +53,11 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 	if err != nil {
 		return nil, rateLimitError(err)
 	}
+
 	if doc.Preview {
 		return previewSignInCode(c, attempt, doc.Code)
 	}
+
 	var session *model.SessionRow
 	var key model.LoginKey
 	var life time.Duration
@@ -60,26 +66,32 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 		if user, life, err = account.RedeemSignInCode(tx, doc.Code); err != nil {
 			return err
 		}
+
 		// A link must not move a signed-in browser to the account of the link's author.
 		if current := c.cookieUser(tx); current != nil && current.ID != user.ID {
 			return model.Errorf(model.Conflict, "this browser is signed in as %s: sign out first", current.Username)
 		}
+
 		tx.SetActor(user.Username)
 		c.caller = caller{name: user.Username, user: user}
 		session, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser, c.req.UserAgent(), addressText(c), life)
 		if err != nil {
 			return err
 		}
+
 		return c.audit(tx, scope{}, reply{})
 	})
+
 	reportAttempt(attempt, err)
 	if err != nil {
 		return nil, err
 	}
+
 	token, err := auth.SessionToken(key, session)
 	if err != nil {
 		return nil, err
 	}
+
 	c.setCookie(sessionCookie, token, life)
 	return spec.SignedIn{Username: c.caller.name}, nil
 }
@@ -87,15 +99,18 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 // previewSignInCode names the account of a code, and ends the attempt.
 func previewSignInCode(c *call, attempt *auth.Attempt, code string) (any, error) {
 	defer attempt.Cancel()
+
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
 		return nil, err
 	}
+
 	_, user, err := account.OpenSignInCode(view, code)
 	if err != nil {
 		attempt.Done(false)
 		return nil, err
 	}
+
 	return spec.SignedIn{Username: user.Username}, nil
 }
 
@@ -105,6 +120,7 @@ func (c *call) cookieUser(r state.Reader) *model.UserRow {
 	if err != nil {
 		return nil
 	}
+
 	current, _ := c.srv.identify(c, r, auth.Credentials{JWT: cookie.Value}) // there is no user after an error
 	return current.user
 }

@@ -25,11 +25,13 @@ func TestSignInCodeWorksOnce(t *testing.T) {
 	if a := s.raw("POST", "/login/code", code, "Authorization", "", "Sec-Fetch-Site", "cross-site"); a.status != 403 {
 		t.Errorf("from another site: %d %s", a.status, a.body)
 	}
+
 	first := s.raw("POST", "/login/code", code, "Authorization", "")
 	cookie, err := http.ParseSetCookie(first.header.Get("Set-Cookie"))
 	if err != nil || cookie.MaxAge >= 12*3600 {
 		t.Fatalf("want a cookie that ends with the session that made the code: %v, %v, %s", cookie, err, first.body)
 	}
+
 	for _, c := range []struct{ method, path, body, want string }{
 		{"GET", "/account", "", `"username":"anna"`},
 		{"GET", "/login", "", `"session":true`},
@@ -54,9 +56,11 @@ func TestPreviewOfSignInCodeNamesAccountAndSignsNobodyIn(t *testing.T) {
 		a.header.Get("Set-Cookie") != "" {
 		t.Errorf("the preview: %d %s %v", a.status, a.body, a.header)
 	}
+
 	if a := s.raw("POST", "/login/code", code, "Authorization", ""); a.header.Get("Set-Cookie") == "" {
 		t.Errorf("after the preview: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("POST", "/login/code", preview, "Authorization", ""); a.status != 401 {
 		t.Errorf("the preview of a used code: %d %s", a.status, a.body)
 	}
@@ -71,6 +75,7 @@ func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
 		"account.sessions.delete", "users.sessions.delete",
 		"account.invitations.accept", "account.invitations.decline", "users.create", "users.update", "users.delete",
 	}
+
 	s := newSite(t)
 	const password = " pässwörd of 100% €"
 	s.raw("POST", "/users/", `{"username": "root", "admin": true, "password": "`+password+`"}`)
@@ -79,28 +84,34 @@ func TestSessionAloneCannotChangeHowAccountLogsIn(t *testing.T) {
 		basicAuth("root", password)).body), &session); err != nil {
 		t.Fatal(err)
 	}
+
 	send := func(r spec.Route, user, own string) string {
 		path := strings.NewReplacer("{name}", user, "{id}", "none").Replace(r.Path)
 		body := `{"password": "` + password + `", "issuer": "https://op.example.org", "subject": "1"}`
 		return s.raw(r.Method, path, body, "Authorization", "", spec.HeaderJWT, session.Token,
 			spec.HeaderPassword, url.PathEscape(own)).body
 	}
+
 	var last spec.Route
 	for _, r := range spec.Routes() {
 		if r.Method == "GET" || r.Public || !r.Built() || slices.Contains(harmless, r.Name) ||
 			(!strings.HasPrefix(r.Path, "/account") && !strings.HasPrefix(r.Path, "/users")) {
 			continue
 		}
+
 		for _, user := range []string{"root", "admin"} {
 			if got := send(r, user, ""); !strings.Contains(got, "a session needs your password") {
 				t.Errorf("%s for %s without the password: %s", r.Name, user, got)
 			}
 		}
+
 		if got := send(r, "admin", password); strings.Contains(got, `"status":403`) {
 			t.Errorf("%s with the password: %s", r.Name, got)
 		}
+
 		last = r
 	}
+
 	if got := send(last, "root", "another password"); !strings.Contains(got, "not your present password") {
 		t.Errorf("%s with a wrong password: %s", last.Name, got)
 	}
@@ -116,15 +127,19 @@ func TestAccountWithoutPasswordChangesItsLoginOnlyInFreshSession(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		session, key, err := account.CreateSession(tx, user.ID, model.SessionBrowser, "", "", time.Hour)
 		if err == nil {
 			token, err = auth.SessionToken(key, session)
 		}
+
 		return err
 	})
+
 	if a := s.raw("POST", "/account/totp", "", "Authorization", "", spec.HeaderJWT, token); a.status != 200 {
 		t.Errorf("in a fresh session: %d %s", a.status, a.body)
 	}
+
 	now.add(11 * time.Minute)
 	a := s.raw("PUT", "/users/anna/password", `{"password": "of an intruder", "current": "any"}`,
 		"Authorization", "", spec.HeaderJWT, token)

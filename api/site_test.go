@@ -66,6 +66,7 @@ func enrollToken(tx *state.Tx, _, envID string, uses int, expires time.Time) (st
 	if err != nil {
 		return "", "", err
 	}
+
 	id := rand.Text()
 	_, err = orchestrate.CreateEnrollToken(tx, envID, id, pub, uses, expires, tx.Actor())
 	return id, "muster-enroll-1.text-of-" + id, err
@@ -83,15 +84,18 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 	for _, f := range change {
 		f(&cfg)
 	}
+
 	a, err := api.New(cfg)
 	if err != nil {
 		t.Fatalf("make the API: %v", err)
 	}
+
 	server := httptest.NewUnstartedServer(nil)
 	handler := a.Handler()
 	if _, fuzzed := t.(*testing.F); !fuzzed { // checked calls methods of t that a fuzz target may not call
 		handler = checked(t, watch.wrap(t, s.db, handler))
 	}
+
 	server.Config = api.NewHTTPServer(handler, log)
 	server.Start()
 	t.Cleanup(server.Close)
@@ -101,6 +105,7 @@ func newSite(t testing.TB, change ...func(*api.Config)) *site {
 		_, err := account.FirstStart(tx, "admin", cfg.Hasher.Hash(adminPassword))
 		return err
 	})
+
 	s.admin = s.as("admin", adminPassword)
 	return s
 }
@@ -124,6 +129,7 @@ func (s *site) secondServer() string {
 	if err != nil {
 		s.t.Fatalf("make the API: %v", err)
 	}
+
 	server := httptest.NewServer(checked(s.t, a.Handler()))
 	s.t.Cleanup(server.Close)
 	return server.URL + "/api"
@@ -144,6 +150,7 @@ func (s *site) remembered() *site {
 			s.t.Fatal("the password is not checked in the time that a request has")
 		}
 	}
+
 	return s
 }
 
@@ -153,6 +160,7 @@ func (s *site) as(user, password string) *client.Client {
 	if err != nil {
 		s.t.Fatalf("make a client: %v", err)
 	}
+
 	return c
 }
 
@@ -180,6 +188,7 @@ func (a answer) errors(t testing.TB) string {
 	if err := json.Unmarshal([]byte(a.body), &p); err != nil || len(p.Error) == 0 {
 		t.Fatalf("the response %d %q is no error body: %v", a.status, a.body, err)
 	}
+
 	return strings.Join(p.Error, ", ")
 }
 
@@ -190,6 +199,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 	if err != nil {
 		s.t.Fatalf("make a request: %v", err)
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	req.SetBasicAuth("admin", adminPassword)
 	for i := 0; i < len(headers); i += 2 {
@@ -198,6 +208,7 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 			req.Header.Set(headers[i], headers[i+1])
 		}
 	}
+
 	noRedirect := &http.Client{
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
@@ -206,10 +217,12 @@ func (s *site) raw(method, path, body string, headers ...string) answer {
 		s.t.Fatalf("%s %s: %v", method, path, err)
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		s.t.Fatalf("%s %s: %v", method, path, err)
 	}
+
 	return answer{resp.StatusCode, resp.Header, string(b)}
 }
 
@@ -233,9 +246,11 @@ func (s *site) seed() *site {
 		Level:  "application",
 		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
 	}
+
 	if err := s.admin.Upload(s.t.Context(), upload, "site.conf", []byte("listen ${port};\n")); err != nil {
 		s.t.Fatalf("upload: %v", err)
 	}
+
 	s.enrolledHost("acme", "Dev", "web1")
 	return s
 }
@@ -248,10 +263,12 @@ func (s *site) enrolledHost(org, env, host string) {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, env)
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.AdoptHost(tx, o.ID, e.ID, host)
 		return err
 	})
@@ -265,6 +282,7 @@ func (s *site) user(name, group, where string) *client.Client {
 	if group != "" {
 		s.join(name, group, where)
 	}
+
 	return s.as(name, name+"-password")
 }
 
@@ -276,6 +294,7 @@ func (s *site) join(name, group, where string) {
 		p[[]string{"org", "env", "host"}[i]] = part
 		rows = []string{"", "environment.", "host."}[i]
 	}
+
 	var g struct {
 		Users []map[string]any `json:"users"`
 	}
@@ -295,10 +314,12 @@ func (s *site) rowsLeft() map[string]int {
 		if !strings.HasPrefix(r.Table, "_") && !site[r.Table] {
 			out[r.Table]++
 		}
+
 		return nil
 	})
 	if err != nil {
 		s.t.Fatalf("read the rows: %v", err)
 	}
+
 	return out
 }

@@ -36,6 +36,7 @@ func siteEndpoints() map[string]endpoint {
 			for _, row := range state.List[model.SiteRow](r, model.ObjectsOf(at.org.ID)) {
 				sites = append(sites, row.Site)
 			}
+
 			return list(sites), nil
 		}),
 	}
@@ -51,6 +52,7 @@ func allowInSites(all map[string]endpoint) {
 			}
 		}
 	}
+
 	mark(editsInSite, "settings.bulk", "settings.delete", "files.create",
 		"files.update", "files.delete", "files.content.set",
 		"parameters.create", "parameters.update", "parameters.delete", "thumb.set", "trees.content.set")
@@ -58,6 +60,7 @@ func allowInSites(all map[string]endpoint) {
 		if t.Local {
 			continue
 		}
+
 		mark(editsInSite, t.Route+".update", t.Route+".rename", t.Route+".settings.bulk", t.Route+".settings.delete")
 		if t.Owner != "" {
 			mark(editsInSite, t.Route+".delete")
@@ -71,10 +74,12 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	if err := model.CheckName("site", doc.Site); err != nil {
 		return nil, err
 	}
+
 	if len(doc.Writes) > maxSiteWrites {
 		return nil, model.Errorf(model.TooLarge, "these are %d writes, and the limit is %d: apply the site in parts",
 			len(doc.Writes), maxSiteWrites)
 	}
+
 	calls := make([]*call, len(doc.Writes))
 	for i, w := range doc.Writes {
 		var err error
@@ -82,6 +87,7 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			return nil, titled(i, w, err)
 		}
 	}
+
 	var created []string
 	unpacked := 0
 	err := orchestrate.Together(tx, at.org.ID, doc.Site, func() error {
@@ -89,22 +95,27 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 			if err := c.req.Context().Err(); err != nil {
 				return err
 			}
+
 			where, result, err := sub.checkedWrite(tx, sub.endpoint.write)
 			if err != nil {
 				return titled(i, doc.Writes[i], err)
 			}
+
 			unpacked += treeBytes(sub.tree)
 			if unpacked > filetree.MaxArchive {
 				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts",
 					filetree.MaxArchive)
 			}
+
 			created = append(created, sub.createdIDs(tx, where, result)...)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	c.site = doc.Site
 	c.summary = "applied site " + doc.Site
 	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
@@ -116,6 +127,7 @@ func treeBytes(tree *filetree.Tree) (n int) {
 			n += len(content)
 		}
 	}
+
 	return n
 }
 
@@ -127,6 +139,7 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	if err != nil || isRead(w.Method) {
 		return nil, model.Errorf(model.Invalid, "give a method that writes, and a path below the root of the API")
 	}
+
 	target.RawQuery = query
 	sub := &call{srv: c.srv, request: c.request, caller: c.caller, held: c.held, partOfSite: true}
 	sub.outcome = outcome{writer: c.writer, header: c.header, charged: c.charged}
@@ -137,20 +150,24 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	if err := sub.find(); err != nil {
 		return nil, err
 	}
+
 	if sub.endpoint.inSite == notInSite || sub.params["org"] != c.params["org"] {
 		return nil, model.Errorf(model.Invalid,
 			"a site only creates, updates and deletes objects of its organization: send this request on its own")
 	}
+
 	for name := range sub.query {
 		if name != "parts" && name != "no_delete" {
 			return nil, model.Errorf(model.Invalid, "the query may have only parts and no_delete, not %.40q", name)
 		}
 	}
+
 	kind := sub.endpoint.body
 	sub.body = w.Body
 	if kind.isUpload() {
 		sub.body = w.Content
 	}
+
 	switch limit := kind.limit(&c.srv.cfg); {
 	case len(w.Body)+len(w.Content) > len(sub.body), kind == noBody && len(sub.body) > 0:
 		return nil, model.Errorf(model.Invalid, "give content for an upload, neither for a deletion, and else body")
@@ -159,14 +176,17 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	case kind != noBody && !kind.isUpload():
 		err = sub.checkDocument('{')
 	}
+
 	if err != nil || w.IfMatch == "" {
 		return sub, err
 	}
+
 	sub.req.Header.Set("If-Match", w.IfMatch)
 	defer sub.req.Header.Del("If-Match")
 	if _, err := sub.scope(tx); err != nil {
 		return nil, err
 	}
+
 	return sub, sub.checkConditions(tx)
 }
 
@@ -178,6 +198,7 @@ func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
 		UUID                           string
 		Settings, NewOrUpdatedSettings []keyed
 	}
+
 	ownerID := at.owner.ID
 	if c.endpoint.inSite == createsInSite {
 		_ = json.Unmarshal(model.ToJSON(result), &doc) // it is a document
@@ -185,9 +206,11 @@ func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
 		ids = []string{doc.UUID}
 		doc.Settings = nil
 	}
+
 	if !c.endpoint.body.isUpload() {
 		_ = json.Unmarshal(c.body, &doc) // a deletion has none
 	}
+
 	for _, s := range slices.Concat(doc.Settings, doc.NewOrUpdatedSettings) {
 		key := model.SettingKey(ownerID, s.Key)
 		_, older := state.Get[model.SettingRow](tx.Before(), key)
@@ -195,6 +218,7 @@ func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
 			ids = append(ids, row.ID)
 		}
 	}
+
 	return slices.DeleteFunc(ids, func(id string) bool { return id == "" })
 }
 
@@ -204,10 +228,12 @@ func titled(i int, w model.SiteWrite, err error) error {
 	if !errors.As(err, &e) || len(e.Messages) == 0 {
 		return err
 	}
+
 	title := fmt.Sprintf("%.300s", w.Title)
 	if title == "" {
 		title = fmt.Sprintf("writes[%d]", i)
 	}
+
 	out := *e
 	out.Messages = append([]string{title + ": " + e.Messages[0]}, e.Messages[1:]...)
 	return &out

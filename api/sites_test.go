@@ -34,11 +34,13 @@ func TestWritesOfASiteStayWithinOrganizationAndRights(t *testing.T) {
 	} {
 		s.play([]exchange{{"POST", inAcme + "/_apply", writes(c.write), c.status, c.says}})
 	}
+
 	if a := s.act("uwe", "POST", inAcme+"/_apply",
 		writes(`"method": "PUT", "path": "/organizations/acme", "body": {"description": "x"}`)); a.status != 403 ||
 		!strings.Contains(a.body, "writes[1]") {
 		t.Errorf("a user has changed the organization: %d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/environments/New", "", 404, ""},
 		{"POST", inAcme + "/_apply",

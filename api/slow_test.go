@@ -58,6 +58,7 @@ func servePipes(t *testing.T) *pipes {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hash := cheapHasher().Hash(adminPassword)
 	if err := db.Update(t.Context(), func(tx *state.Tx) error {
 		_, err := account.FirstStart(tx, "admin", hash)
@@ -65,6 +66,7 @@ func servePipes(t *testing.T) *pipes {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	srv := api.NewHTTPServer(a.Handler(), newLog())
 	ln := newPipes()
 	ended := make(chan error, 1)
@@ -73,6 +75,7 @@ func servePipes(t *testing.T) *pipes {
 		_ = srv.Close()
 		<-ended
 	})
+
 	return ln
 }
 
@@ -84,11 +87,13 @@ func drip(c net.Conn, text string, piece int, every time.Duration) time.Duration
 		if _, err := io.WriteString(c, text[:n]); err != nil {
 			break
 		}
+
 		text = text[n:]
 		if len(text) > 0 {
 			<-time.After(every)
 		}
 	}
+
 	return time.Since(start)
 }
 
@@ -104,6 +109,7 @@ func TestSlowHeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
+
 		// The response is ignored, but must be read, since the pipe has no buffer.
 		go func() { _, _ = io.Copy(io.Discard, c) }()
 		if elapsed := drip(c, "GET /api/organizations/ HTTP/1.1\r\nX-A: "+strings.Repeat("a", 1000),
@@ -119,26 +125,31 @@ func TestSlowBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
+
 		start := time.Now()
 		sent := make(chan time.Duration, 1)
 		go func() {
 			drip(c, headOf(1000), 1000, 0)
 			sent <- drip(c, `{"name": "`+strings.Repeat("a", 990), 1, time.Second)
 		}()
+
 		in := bufio.NewReader(c)
 		resp, err := http.ReadResponse(in, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(resp.Body)
 		if err != nil || resp.StatusCode != http.StatusRequestTimeout ||
 			!strings.Contains(string(b), "the body comes too slowly: ") ||
 			!strings.Contains(string(b), "bytes in 10s, and at least 8192 a second are") {
 			t.Errorf("%d %s %v", resp.StatusCode, b, err)
 		}
+
 		if _, err := in.ReadByte(); err == nil || time.Since(start) > 20*time.Second {
 			t.Errorf("the connection lives on after %s", time.Since(start))
 		}
+
 		if elapsed := <-sent; elapsed > 20*time.Second {
 			t.Errorf("the server listened for %s", elapsed)
 		}
@@ -151,6 +162,7 @@ func TestSlowButSteadyBody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
+
 		body := `{"name": "slow", "nobody knows this": "` + strings.Repeat("a", 900<<10) + `"}`
 		took := make(chan time.Duration, 1)
 		go func() { took <- drip(c, headOf(len(body))+body, 9<<10, time.Second) }()
@@ -158,10 +170,12 @@ func TestSlowButSteadyBody(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(resp.Body)
 		if err != nil || resp.StatusCode != http.StatusCreated {
 			t.Errorf("%d %s %v", resp.StatusCode, b, err)
 		}
+
 		if elapsed := <-took; elapsed < time.Minute {
 			t.Errorf("it took %s: the test is too fast to be useful", elapsed)
 		}
@@ -174,15 +188,18 @@ func TestIdleConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := servePipes(t).dial()
 		defer c.Close() //nolint:errcheck // a test's
+
 		go drip(c, headOf(2)+"{}", 1000, 0)
 		in := bufio.NewReader(c)
 		resp, err := http.ReadResponse(in, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusBadRequest {
 			t.Errorf("%d %v", resp.StatusCode, err)
 		}
+
 		start := time.Now()
 		if _, err := in.ReadByte(); err == nil || time.Since(start) > 3*time.Minute {
 			t.Errorf("the connection is open after %s", time.Since(start))

@@ -20,20 +20,24 @@ func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 		s.t.Fatal(err)
 	}
 	defer conn.Close() //nolint:errcheck // a test's
+
 	if err := conn.SetDeadline(time.Now().Add(60 * time.Second)); err != nil {
 		s.t.Fatal(err)
 	}
+
 	end := func() { // do not close the connection early, since the server would cancel the request
 		if c, ok := conn.(*net.TCPConn); ok {
 			_ = c.CloseWrite()
 		}
 	}
+
 	go func() {
 		_, _ = io.WriteString(conn, text) // the server may close the connection before it has read everything
 		if strings.Contains(text, `"cut"`) {
 			end()
 		}
 	}()
+
 	in := bufio.NewReader(conn)
 	for {
 		resp, err := http.ReadResponse(in, nil)
@@ -42,8 +46,10 @@ func (s *site) onTheWire(text string) (statuses []int, bodies []string) {
 			if errors.As(err, &late) && late.Timeout() {
 				s.t.Errorf("%.60q: the server neither answers nor ends the connection", text)
 			}
+
 			return statuses, bodies
 		}
+
 		b, _ := io.ReadAll(resp.Body) // a response may be incomplete
 		statuses = append(statuses, resp.StatusCode)
 		bodies = append(bodies, string(b))
@@ -157,6 +163,7 @@ func TestRequestSmuggling(t *testing.T) {
 				!strings.Contains(strings.Join(bodies, "\n"), c.want) {
 				t.Errorf("%v %.300q, want %d, at most %d responses, and %q", statuses, bodies, c.first, c.most, c.want)
 			}
+
 			for _, status := range statuses {
 				if status < 400 || status == 500 {
 					t.Errorf("answered %v %.300q", statuses, bodies)
@@ -164,9 +171,11 @@ func TestRequestSmuggling(t *testing.T) {
 			}
 		})
 	}
+
 	if now := s.db.Local().Index(); now != before {
 		t.Errorf("requests that lie moved the state from %d to %d", before, now)
 	}
+
 	// Upgrades are ignored, and Transfer-Encoding overrides Content-Length.
 	for name, text := range map[string]string{
 		"h2c": get + auth +

@@ -38,10 +38,12 @@ func snapshotEndpoints() map[string]endpoint {
 				if c.srv.cfg.Snapshots == nil {
 					return nil, notImplemented(c.route)
 				}
+
 				return f(c, c.srv.cfg.Snapshots)
 			},
 		}
 	}
+
 	return map[string]endpoint{
 		"cluster.snapshot.save":    of(auditsItself, noBody, saveSnapshot),
 		"cluster.snapshot.restore": of(auditedAfter, streamBody, restoreSnapshot),
@@ -53,17 +55,21 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 	if c.req.Method == http.MethodHead {
 		return reply{status: http.StatusOK}, nil
 	}
+
 	if err := c.auditSeparately(c.req.Context()); err != nil { // the snapshot has all secrets
 		return nil, err
 	}
+
 	w := &streamWriter{c: c, name: "muster.snapshot"}
 	if err := s.Save(context.WithoutCancel(c.req.Context()), w); err != nil {
 		if w.begun {
 			c.srv.cfg.Log.Warn("a snapshot was not sent whole", "id", c.id, "error", err)
 			panic(http.ErrAbortHandler)
 		}
+
 		return nil, err
 	}
+
 	return reply{sent: true}, nil
 }
 
@@ -84,6 +90,7 @@ func (w *streamWriter) Write(p []byte) (int, error) {
 		h.Set("Content-Disposition", `attachment; filename="`+w.name+`"`)
 		w.c.writer.WriteHeader(http.StatusOK)
 	}
+
 	w.c.endComputation()
 	w.c.extendConnection(snapshotIdle)
 	return w.c.writer.Write(p)
@@ -99,6 +106,7 @@ func (r streamReader) Read(p []byte) (int, error) {
 	if err == io.EOF {
 		r.c.extendConnection(restoreWithin + snapshotIdle)
 	}
+
 	return n, err
 }
 
@@ -108,16 +116,19 @@ func restoreSnapshot(c *call, s Snapshots) (any, error) {
 		return nil, model.Errorf(model.Invalid,
 			"cluster: name the cluster whose state is to be replaced, by the id in its status")
 	}
+
 	body := streamReader{c}
 	keys, err := readKeys(c.query.Get("keys"), body)
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), restoreWithin)
 	defer cancel()
 	if err := s.Restore(ctx, cluster, keys, body); err != nil {
 		return nil, err
 	}
+
 	return c.restored(ctx)
 }
 
@@ -129,14 +140,17 @@ func readKeys(size string, body io.Reader) ([]byte, error) {
 	if size == "" {
 		return nil, nil
 	}
+
 	n, err := strconv.Atoi(size)
 	if err != nil || n < 1 || n > maxKeyFile {
 		return nil, model.Errorf(model.Invalid,
 			"keys: give the size in bytes of the file of cluster keys that the body begins with, up to %d", maxKeyFile)
 	}
+
 	keys := make([]byte, n)
 	if _, err := io.ReadFull(body, keys); err != nil {
 		return nil, &model.Error{Code: model.Invalid, Err: err, Messages: []string{"keys: the body is shorter than that"}}
 	}
+
 	return keys, nil
 }

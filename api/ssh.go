@@ -69,6 +69,7 @@ func hostKey(r state.Reader, h *model.HostRow) (ssh.PublicKey, error) {
 	} else if !ok {
 		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
 	}
+
 	return ssh.NewPublicKey(ed25519.PublicKey(agent.PublicKey))
 }
 
@@ -77,6 +78,7 @@ func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return spec.SSHHostKey{
 		Key:         strings.TrimSpace(string(ssh.MarshalAuthorizedKey(key))),
 		Fingerprint: ssh.FingerprintSHA256(key),
@@ -90,22 +92,28 @@ func (c *call) checkSession(view *state.View, at scope, account string) error {
 	if err := c.checkOrigin(); err != nil {
 		return err
 	}
+
 	if err := c.mayUseHost(view, at.org.ID, at.host.ID); err != nil {
 		return err
 	}
+
 	if !accountName.MatchString(account) {
 		return model.Errorf(model.Invalid, "account: give the name of an account on the machine, such as root, not %.40q",
 			account)
 	}
+
 	if _, err := hostKey(view, at.host); err != nil {
 		return err
 	}
+
 	if err := inventory.Allowed(view, at.host.ID).Check(allow.Sessions); err != nil {
 		return model.Errorf(model.Forbidden, "%s", err)
 	}
+
 	if c.srv.cfg.Sessions == nil {
 		return model.Errorf(model.Conflict, "this server relays no sessions")
 	}
+
 	return nil
 }
 
@@ -115,16 +123,20 @@ func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
 	if err := c.caller.checkStillValid(r); err != nil {
 		return err
 	}
+
 	at, err := c.scopeOfHost(r, orgID, hostID)
 	if err != nil {
 		return err
 	}
+
 	if !at.role.May(auth.ReadSecret) {
 		return forbidden()
 	}
+
 	if err := c.checkNotSuspended(at.org); err != nil {
 		return err
 	}
+
 	return cmp.Or(c.checkSeesMachine(r, at), gate.CheckSession(r, at.host, c.caller.jobActor()))
 }
 
@@ -133,12 +145,15 @@ func (c *call) scopeOfHost(r state.Reader, orgID, hostID string) (at scope, err 
 	if at.org, err = lookup.OrganizationByID(r, orgID); err != nil {
 		return at, err
 	}
+
 	if at.host, err = lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return at, err
 	}
+
 	if at.env, err = lookup.EnvironmentByID(r, orgID, at.host.EnvID()); err != nil {
 		return at, err
 	}
+
 	at.grants = c.caller.grantsOf(r, orgID)
 	at.role = at.grants.role(at.env.ID, hostID)
 	at.owner = lookup.OwnerOf(at.host)
@@ -160,10 +175,12 @@ func (c *call) openHostSession(
 	if err := c.checkSession(view, at, account); err != nil {
 		return nil, err
 	}
+
 	key, err := hostKey(view, at.host)
 	if err != nil {
 		return nil, err
 	}
+
 	row := model.HostSessionRow{
 		HostSession: model.HostSession{
 			ID:          strings.ToLower(model.NewID()[:16]),
@@ -179,6 +196,7 @@ func (c *call) openHostSession(
 		HostID:   at.host.ID,
 		CallerID: c.caller.party(),
 	}
+
 	c.at = at
 	c.showsSecret = true
 	rec := c.record(at, strings.Join(c.segs, "/"))
@@ -187,6 +205,7 @@ func (c *call) openHostSession(
 		tx.SetActor(c.caller.name)
 		return cmp.Or(orchestrate.CheckQuota(tx), notify.AuditRead(tx, row.OrgID, rec))
 	}
+
 	c.endComputation()
 	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error {
 		return c.mayUseHost(r, row.OrgID, row.HostID)
@@ -194,6 +213,7 @@ func (c *call) openHostSession(
 	if err != nil {
 		return nil, err
 	}
+
 	return &hostSession{conn, row.ID, key}, nil
 }
 
@@ -203,22 +223,28 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 	if err := c.checkSession(view, at, account); err != nil {
 		return nil, err
 	}
+
 	if !wantsWebSocket(c.req) {
 		return nil, c.upgradeRequired("muster ssh")
 	}
+
 	s, err := c.openHostSession(view, at, account, model.ClientSSH)
 	if err != nil {
 		return nil, err
 	}
 	defer s.Close()
+
 	socket, err := c.acceptWebSocket()
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(c.conn)
 	defer cancel()
+
 	client := websocket.NetConn(ctx, socket, websocket.MessageBinary)
 	wg.Go(func() { keepOpen(ctx, socket) })
 	wg.Go(func() {
@@ -230,6 +256,7 @@ func relaySSH(c *call, view *state.View, at scope) (any, error) {
 		case <-ctx.Done():
 		}
 	})
+
 	_, _ = io.CopyBuffer(client, s, make([]byte, sshBuffer))
 	_ = socket.Close(websocket.StatusNormalClosure, s.Reason()) // the client may be gone
 	return reply{sent: true}, nil
@@ -244,6 +271,7 @@ func administers(r state.Reader, at scope, row *model.HostSessionRow) bool {
 	if host, ok := state.Get[model.HostRow](r, row.HostID); ok && !at.grants.role(host.EnvID(), host.ID).May(auth.Manage) {
 		return false
 	}
+
 	return at.grants.role(row.EnvID, row.HostID).May(auth.Manage)
 }
 
@@ -256,12 +284,14 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 		if (env != "" && env != row.Environment) || (host != "" && host != row.Host) || (open && !row.Ended.IsZero()) {
 			continue
 		}
+
 		doc := row.HostSession
 		doc.MayPlay = administers(r, at, row)
 		if doc.MayPlay || row.CallerID == c.caller.party() {
 			docs = append(docs, doc)
 		}
 	}
+
 	slices.SortFunc(docs, func(a, b model.HostSession) int {
 		return cmp.Or(b.Began.Compare(a.Began), cmp.Compare(a.ID, b.ID))
 	})
@@ -275,6 +305,7 @@ func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, 
 	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !administers(r, at, row)) {
 		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
 	}
+
 	return row, nil
 }
 
@@ -283,9 +314,11 @@ func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !seen.Ended.IsZero() {
 		return nil, model.Errorf(model.Conflict, "the session has already ended: %s", seen.Reason)
 	}
+
 	row := *seen
 	row.End(tx.Now(), "killed by "+c.caller.name)
 	return nil, state.Put(tx, &row)
@@ -297,10 +330,12 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !administers(view, at, row) {
 		return nil, model.Errorf(model.Forbidden,
 			"recordings need the group admin at their host: ask an administrator of the organization")
 	}
+
 	c.at = at
 	c.showsSecret = true
 	if ofHost, gone := c.scopeOfHost(view, row.OrgID, row.HostID); gone == nil {
@@ -310,21 +345,27 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may "+
 			"not see: ask an administrator of the organization")
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if c.srv.cfg.Sessions == nil {
 		return nil, model.Errorf(model.Conflict, "this server has no recordings")
 	}
+
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
+
 	if err := c.auditSecretRead(strings.Join(c.segs, "/")); err != nil {
 		return nil, err
 	}
+
 	w := &streamWriter{c: c, name: row.ID + ".cast", kind: spec.MediaCast}
 	if err = c.srv.cfg.Sessions.WriteRecording(c.conn, w, row); err != nil && w.begun {
 		panic(http.ErrAbortHandler) // so that the client notices
 	}
+
 	return reply{sent: true}, err
 }

@@ -38,6 +38,7 @@ func dialFakeMachine(context.Context, *model.Agent, wire.SessionParams) (net.Con
 		_ = machine.Send(wire.FrameOutput, []byte("on the screen"))
 		_, _ = io.Copy(machine, machine)
 	}()
+
 	return near, nil
 }
 
@@ -53,6 +54,7 @@ func withSessions(t testing.TB) func(*api.Config) {
 			DiskFull:  func() bool { return false },
 			DialAgent: dialFakeMachine,
 		})
+
 		c.Sessions = relay
 		if err != nil {
 			t.Fatal(err)
@@ -93,6 +95,7 @@ func (s *site) seedSession() names {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return names{"hostsessions.recording.show:id": l.id, "hostsessions.kill:id": l.id}
 }
 
@@ -115,17 +118,21 @@ func (s *site) ssh(c *client.Client) (*liveSession, error) {
 		_ = toTest.CloseWithError(err)
 		l.ended <- reason
 	}()
+
 	if err := l.echo(); err != nil {
 		return nil, err
 	}
+
 	open, err := client.List[model.HostSession](s.t.Context(), c, client.Op{
 		Name:   "hostsessions.list",
 		Params: host(),
 		Query:  url.Values{"limit": {"1"}},
 	})
+
 	if len(open) == 0 {
 		return nil, fmt.Errorf("it is not listed: %w", err)
 	}
+
 	l.id = open[0].ID
 	s.t.Cleanup(func() { _ = in.Close() })
 	return l, nil
@@ -143,6 +150,7 @@ func (s *site) mustSSH(c *client.Client) *liveSession {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return l
 }
 
@@ -155,6 +163,7 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 		{"GET", web1 + "/ssh?account=-oProxyCommand", "", 400, "account"},
 		{"GET", web1 + "/ssh/key", "", 200, "ssh-ed25519 "},
 	})
+
 	const no, unseen = model.Forbidden, model.NotFound
 	for _, c := range []struct {
 		name, group, where string
@@ -179,10 +188,12 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 			strings.Contains(string(cast), "on the screen") != (play == nil) {
 			t.Errorf("%s of %s: open: %v; play: %v; kill: %v; list: %s", c.group, c.where, open, play, kill, list)
 		}
+
 		if kill == nil && <-other.ended != "killed by dora" {
 			t.Error("another reason")
 		}
 	}
+
 	// The machine gets a secret of the organization, which an administrator of its environment may not see.
 	dora := s.as("dora", "dora-password")
 	own := s.mustSSH(dora)
@@ -214,14 +225,17 @@ func TestSessionOnFakeMachineEndsWithRightLoginOrHost(t *testing.T) {
 			t.Errorf("it ended with %q", reason)
 		}
 	}
+
 	if err := stays.echo(); err != nil {
 		t.Fatal(err)
 	}
+
 	s.call(s.admin, client.Op{Name: "host.instance.forget", Params: host()}, nil)
 	s.call(s.admin, client.Op{Name: "hosts.delete", Params: host()}, nil)
 	if reason := <-stays.ended; !strings.Contains(reason, "host was deleted") {
 		t.Errorf("it ended with %q", reason)
 	}
+
 	s.play([]exchange{
 		{"GET", inAcme + "/sessions/" + stays.id + "/recording", "", 200, "on the screen"},
 		{"GET", inAcme + "/audit/", "", 200, "asked for session " + demoted.id + " as root on Dev/web1"},

@@ -55,6 +55,7 @@ func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow
 	if !ok || (!c.ownsRequest(r, row) && !at.mayAtRequest(row, auth.Read)) {
 		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster rollout requests")
 	}
+
 	return row, nil
 }
 
@@ -75,6 +76,7 @@ func (c *call) describeRequest(r state.Reader, at scope, row *model.StoredReques
 	default:
 		doc.Actions = []string{"reject"}
 	}
+
 	return doc
 }
 
@@ -83,6 +85,7 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 	if states := spec.RequestStates(); want != "" && !slices.Contains(states, string(want)) {
 		return nil, model.Errorf(model.Invalid, "state is %.40q: give one of %s", want, strings.Join(states, ", "))
 	}
+
 	var docs []model.StoredRequest
 	for _, row := range gate.List(r, at.org.ID) {
 		now, _ := gate.StateOf(r, row)
@@ -91,6 +94,7 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 			docs = append(docs, c.describeRequest(r, at, row))
 		}
 	}
+
 	return unpagedList(docs), nil
 }
 
@@ -99,18 +103,22 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	doc := c.describeRequest(view, at, row)
 	if !doc.State.Open() {
 		return doc, nil
 	}
+
 	doc.Plan, doc.Command, err = c.review(view, row)
 	if code := model.CodeOf(err); code == model.Internal || code == model.Unavailable || code == model.Unknown {
 		return nil, err
 	}
+
 	if err != nil {
 		doc.PlanError = shorten(err.Error())
 		doc.Actions = slices.DeleteFunc(doc.Actions, func(verb string) bool { return verb == "approve" })
 	}
+
 	return doc, nil
 }
 
@@ -127,19 +135,24 @@ func (c *call) review(
 		if err != nil {
 			return err
 		}
+
 		if sub.gates.binding != row.Write.Binding {
 			return gate.ErrOutdated()
 		}
+
 		command = sub.gates.command
 		return json.Unmarshal(response.body, &plan)
 	})
+
 	if code := model.CodeOf(err); code == model.Forbidden || code == model.NotFound {
 		return nil, nil, model.Errorf(model.Forbidden,
 			"only a person who could make this write may see its plan and approve it: %s", err)
 	}
+
 	if err != nil {
 		return nil, nil, err
 	}
+
 	plan.Gates = nil // they would be the caller's
 	return plan, command, nil
 }
@@ -150,21 +163,26 @@ func reviewToApprove(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	at, err := c.scope(view)
 	if err != nil {
 		return err
 	}
+
 	row, err := c.requestToApprove(view, at)
 	if err != nil {
 		return err
 	}
+
 	if err := gate.CheckApprover(view, row, c.caller.jobActor()); err != nil {
 		return err
 	}
+
 	plan, _, err := c.review(view, row)
 	if err == nil {
 		c.gates.planID = plan.ID
 	}
+
 	return err
 }
 
@@ -175,6 +193,7 @@ func (c *call) requestToApprove(r state.Reader, at scope) (*model.StoredRequestR
 		return nil, model.Errorf(model.Forbidden,
 			"your groups do not allow changes in all environments whose gates hold this request")
 	}
+
 	return row, err
 }
 
@@ -183,9 +202,11 @@ func approveRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), c.gates.planID); err != nil {
 		return nil, err
 	}
+
 	c.summary = "approved request " + row.ID + " of " + row.Actor.Name + ": " + row.Description
 	return c.describeRequest(tx, at, row), nil
 }
@@ -199,19 +220,23 @@ func runApproved(c *call) (any, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		at, err := c.scope(view)
 		if err != nil {
 			return nil, err
 		}
+
 		row, err := c.visibleRequest(view, at)
 		if err != nil {
 			return nil, err
 		}
+
 		if tried || !gate.IsDue(view, row) {
 			c.setRolloutHeader(row.Rollout)
 			c.setStateHeaders(view.Epoch(), view.Index())
 			return c.describeRequest(view, at, row), nil
 		}
+
 		if err := c.srv.runStored(ctx, view, row); err != nil {
 			return nil, model.Errorf(model.Unknown,
 				"the request is approved, but it is not known yet whether it has run: see muster rollout requests %s", row.ID)
@@ -224,15 +249,18 @@ func rejectRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !at.mayAtRequest(row, auth.Operate) {
 		return nil, forbidden()
 	}
+
 	why := "by " + c.caller.name
 	if reason := c.query.Get("reason"); c.query.Has("reason") && !isOneLine(reason, maxEmergency) {
 		return nil, model.Errorf(model.Invalid, "reason: give one line of at most %d bytes", maxEmergency)
 	} else if reason != "" {
 		why += ": " + reason
 	}
+
 	return c.endRequest(tx, at, row, model.RequestRejected, "rejected "+why)
 }
 
@@ -241,9 +269,11 @@ func withdrawRequest(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if !c.ownsRequest(tx, row) {
 		return nil, model.Errorf(model.Forbidden, "this is the request of %s: you can only reject it", row.Actor.Name)
 	}
+
 	return c.endRequest(tx, at, row, model.RequestWithdrawn, "")
 }
 
@@ -254,6 +284,7 @@ func (c *call) endRequest(
 	if err != nil {
 		return nil, err
 	}
+
 	c.summary = fmt.Sprintf("request %s of %s was %s: %s",
 		row.ID, row.Actor.Name, cmp.Or(why, string(result)), row.Description)
 	return c.describeRequest(tx, at, row), nil
@@ -272,14 +303,17 @@ func (s *Server) asCall(
 	for _, seg := range row.Write.Path {
 		path += "/" + url.PathEscape(seg)
 	}
+
 	conn := context.WithValue(ctx, callKey{}, c)
 	req, err := http.NewRequestWithContext(conn, row.Write.Method, path+"?"+row.Write.Query, unadmittedBody{})
 	if err != nil {
 		return fmt.Errorf("read stored request %s: %w", row.ID, err)
 	}
+
 	if row.Write.IfMatch != "" {
 		req.Header.Set("If-Match", row.Write.IfMatch)
 	}
+
 	c.request = request{req: req, id: row.ID, began: time.Now(), conn: conn, body: []byte{}}
 	c.setTimeout(s.cfg.Timeout)
 	defer c.end()
@@ -288,14 +322,18 @@ func (s *Server) asCall(
 		if err := c.find(); err != nil {
 			return reply{}, err
 		}
+
 		if row.Write.Plan != "" {
 			c.query.Set(spec.ParamPlan, row.Write.Plan)
 		}
+
 		if err := c.loadBody(view, row); err != nil {
 			return reply{}, err
 		}
+
 		return reply{}, f(c)
 	})
+
 	return err
 }
 
@@ -304,16 +342,19 @@ func (c *call) loadBody(view *state.View, row *model.StoredRequestRow) error {
 	if row.Write.Body == "" {
 		return nil
 	}
+
 	c.charged = row.OrgID
 	err := c.holdContent()
 	c.charged = ""
 	if err != nil {
 		return err
 	}
+
 	var ok bool
 	if c.body, ok = state.Content(view, row.OrgID, row.Write.Body); !ok {
 		return fmt.Errorf("the body of stored request %s is missing", row.ID)
 	}
+
 	return nil
 }
 
@@ -328,17 +369,21 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 			return err
 		})
 	}
+
 	if failed == nil || ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	if model.CodeOf(failed) == model.Internal {
 		s.cfg.Log.Error("a stored request failed", "id", row.ID, "error", failed)
 	}
+
 	return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("")
 		if held, ok := errors.AsType[*heldError](failed); ok {
 			return gate.Postpone(tx, row.Key(), held.verdict)
 		}
+
 		return gate.Fail(tx, row.Key(), failed)
 	})
 }
@@ -356,6 +401,7 @@ func (s *Server) RunStoredRequests(ctx context.Context) {
 			ws = state.NewWatchSet()
 			idle = time.Second
 		}
+
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
@@ -371,26 +417,31 @@ func (s *Server) stepStored(
 	if err != nil {
 		return 0, err
 	}
+
 	rows, idle := gate.Pending(view.Watched(ws), time.Minute)
 	served := map[string]bool{}
 	for _, row := range rows {
 		if served[row.OrgID] {
 			continue
 		}
+
 		served[row.OrgID] = true
 		idle = 0
 		failed := slow.Do(row.OrgID, func() error {
 			if gate.IsDue(view, row) {
 				return s.runStored(ctx, view, row)
 			}
+
 			return s.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 				tx.SetActor("")
 				return gate.Expire(tx, row.Key())
 			})
 		})
+
 		if !errors.Is(failed, limits.ErrPending) {
 			err = errors.Join(err, failed)
 		}
 	}
+
 	return idle, err
 }

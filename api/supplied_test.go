@@ -13,6 +13,7 @@ func TestListOfHostsNeedsTheRightToReadThem(t *testing.T) {
 		{"POST", inAcme + "/environments/", `{"name": "Hidden"}`, 201, ""},
 		{"POST", inAcme + "/roles/", `{"name": "unseen", "q": "label.a:b"}`, 201, ""},
 	})
+
 	for _, selector := range []string{
 		"*", "env:Hidden", "env:Dev,Hidden", "env:Dev or label.a:b", "-env:Dev", "env:*", "env:Hiden", "env:Dev role:unsen",
 	} {
@@ -21,12 +22,15 @@ func TestListOfHostsNeedsTheRightToReadThem(t *testing.T) {
 			t.Errorf("%s: %d %s", selector, a.status, a.body)
 		}
 	}
+
 	if a := s.act("dev", "POST", web1+"/settings/", `{"key": "k", "hosts": "env:Dev role:unseen"}`); a.status != 201 {
 		t.Errorf("the own environment: %d %s", a.status, a.body)
 	}
+
 	if a := s.act("dev", "GET", inAcme+"/sealing-key", ""); a.status != 200 || !strings.Contains(a.body, `"age1`) {
 		t.Errorf("the public key: %d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{
 		{"DELETE", inAcme + "/roles/unseen", "", 409, "settings/k would no longer work"},
 		{"PUT", web1 + "/settings/k", `{"hosts": "env:Dev role:unseen", "value": [1], "version": 1}`, 400, "leave out hosts"},

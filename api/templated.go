@@ -21,6 +21,7 @@ func (c *call) templated(r state.Reader, at scope) (model.TemplatedRow, error) {
 	case "distribution":
 		return lookup.ByName[model.DistributionRow](r, at.org.ID, c.params["dist"])
 	}
+
 	return c.application(r, at)
 }
 
@@ -39,6 +40,7 @@ func withTemplated[R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, part{at.org.ID, k.Base().ID, c.show(at.role)})
 	}
 }
@@ -55,6 +57,7 @@ func platformEndpoints() map[string]endpoint {
 		copying: auth.ReadSecret,
 		clone:   orchestrate.ClonePlatform,
 	}.endpoints()
+
 	create := all["platforms.create"]
 	create.prepare = testPlatform
 	all["platforms.create"] = create
@@ -74,18 +77,22 @@ func imageEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			ctx, cancel := context.WithTimeout(c.req.Context(), driverTimeout)
 			defer cancel()
+
 			images, err := c.srv.cfg.Machines.Images(ctx, r, row)
 			if isTooMany(err) {
 				return nil, err
 			}
+
 			if err != nil {
 				return nil, &model.Error{
 					Code:     model.Conflict,
 					Messages: []string{"the platform's images cannot be listed: " + err.Error()},
 				}
 			}
+
 			return list(images), nil
 		}),
 		"platforms.driver.image_parameters.show": reading(auth.Read, noSecrets,
@@ -94,6 +101,7 @@ func imageEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return list(c.srv.cfg.Machines.ImageParameters(row.Document.Driver.ClassName)), nil
 			}),
 	}
@@ -106,6 +114,7 @@ func platformDoc(c *call, r state.Reader, at scope, row *model.PlatformRow) mode
 		doc.Driver.Name = info.Name
 		doc.Driver.Description = info.Text
 	}
+
 	return doc
 }
 
@@ -142,6 +151,7 @@ func flavorEndpoints() map[string]endpoint {
 					return nil, model.Errorf(model.NotFound, "there is no flavor %q: choose one of %s",
 						c.params["flavor"], model.FlavorNames())
 				}
+
 				return f, nil
 			},
 		},
@@ -154,10 +164,12 @@ func attachmentEndpoints() map[string]endpoint {
 		lookup.PlatformOf, orchestrate.SetPlatform, orchestrate.DetachPlatform,
 		document.PlatformContext, plan.RenderPlatformFile,
 	}.endpoints("host.platform")
+
 	maps.Copy(all, attachment[model.DistributionContextRow, model.DistributionRow, model.DistributionContext]{
 		lookup.DistributionOf, orchestrate.SetDistribution, orchestrate.DetachDistribution,
 		document.DistributionContext, plan.RenderDistributionFile,
 	}.endpoints("host.distribution"))
+
 	return all
 }
 
@@ -178,6 +190,7 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return a.doc(r, row, c.show(at.role)), nil
 		}),
 		route + ".set": changing(auth.Operate, marksSecrets,
@@ -186,6 +199,7 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return a.doc(tx, row, c.show(at.role)), nil
 			})),
 		route + ".delete": acting(auth.Operate, noSecrets, func(_ *call, tx *state.Tx, at scope) (any, error) {

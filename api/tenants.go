@@ -34,6 +34,7 @@ func tenantEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				c.summary = "resumed organizations/" + o.Name
 				return nil, orchestrate.Resume(tx, o)
 			},
@@ -57,6 +58,7 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	c.summary = "suspended organizations/" + o.Name + ": " + doc.Reason
 	return orchestrate.Suspend(tx, o, doc.Reason)
 }
@@ -67,6 +69,7 @@ func (c *call) checkNotSuspended(o *model.OrganizationRow) error {
 	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.admin()) {
 		return nil
 	}
+
 	return suspendedError{model.Errorf(model.Forbidden, "organization %q is suspended: %s", o.Name, o.Suspended.Reason)}
 }
 
@@ -89,6 +92,7 @@ func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) 
 			all = append(all, model.SuspendedOrganization{Organization: o.Name, Suspension: *o.Suspended})
 		}
 	}
+
 	return all
 }
 
@@ -99,13 +103,16 @@ func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([
 		if err != nil {
 			return nil, err
 		}
+
 		days, err := find(c, r, at, p)
 		if err != nil {
 			return nil, err
 		}
+
 		if strings.Contains(c.req.Header.Get("Accept"), spec.MediaCSV) {
 			return usageCSV(days)
 		}
+
 		return list(days), nil
 	}
 }
@@ -116,15 +123,19 @@ func (c *call) period(now time.Time) (p usage.Period, err error) {
 		if !c.query.Has(name) {
 			return otherwise, nil
 		}
+
 		t, err := time.Parse(time.DateOnly, c.query.Get(name))
 		if err != nil {
 			return t, model.Errorf(model.Invalid, "%s: give a day like 2026-01-31, not %.40q", name, c.query.Get(name))
 		}
+
 		return t, nil
 	}
+
 	if p.To, err = day("to", now.UTC().Truncate(usage.Day)); err != nil {
 		return p, err
 	}
+
 	p.From, err = day("from", p.To.AddDate(0, 0, 1-usualDays))
 	switch {
 	case err != nil:
@@ -133,6 +144,7 @@ func (c *call) period(now time.Time) (p usage.Period, err error) {
 	case p.To.Sub(p.From) >= usage.KeptDays*usage.Day:
 		err = model.Errorf(model.Invalid, "from, to: give a period of at most %d days", usage.KeptDays)
 	}
+
 	return p, err
 }
 
@@ -149,6 +161,7 @@ func usageCSV(days []model.Usage) (reply, error) {
 			strconv.Itoa(d.HostHours), strconv.Itoa(d.PeakHosts), strconv.Itoa(d.Changes), strconv.FormatInt(d.Bytes, 10),
 		})
 	}
+
 	var b bytes.Buffer
 	err := csv.NewWriter(&b).WriteAll(rows)
 	return reply{status: http.StatusOK, kind: spec.MediaCSV + "; charset=utf-8", body: b.Bytes()}, err

@@ -38,44 +38,53 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "all", "method": "TOKEN", "group": "admin"},
 	}, &key)
+
 	w.used("acme", "all", key.Token)
 	w.join("nogroup", "admin", "acme")
 	members := []testCaller{
 		{role: "user", headers: []string{"Authorization", basicAuth("nogroup", callerPassword)}},
 		{role: "key", headers: []string{spec.HeaderAppKey, key.Token}},
 	}
+
 	rival := testCaller{
 		role:    "rival",
 		headers: []string{"Authorization", basicAuth("r-organization-admin", callerPassword)},
 	}
+
 	w.suspendAcme()
 	before := w.db.Local().Index()
 	for i, r := range spec.Routes() {
 		if !r.Built() || !strings.Contains(r.Pattern, "{org}") {
 			continue
 		}
+
 		values := map[string]string{}
 		for _, name := range placeholders(r.Pattern) {
 			values[name], _ = w.acme.value(r, name)
 		}
+
 		path := spec.Path(r.Pattern, values)
 		for _, p := range members {
 			if a := w.askRoute(p, r, path); !refusedWithReason(a.Code, a.Body.String()) {
 				t.Errorf("%s %s as %s: %d %s", r.Method, path, p.role, a.Code, a.Body)
 			}
 		}
+
 		if r.Method != spec.GET {
 			if a := w.askRoute(members[i%2], r, path+"?dry_run=true"); !refusedWithReason(a.Code, a.Body.String()) {
 				t.Errorf("dry run of %s %s: %d %s", r.Method, path, a.Code, a.Body)
 			}
 		}
+
 		if a := w.askRoute(rival, r, path); a.Code != http.StatusNotFound || strings.Contains(a.Body.String(), "suspended") {
 			t.Errorf("%s %s as another tenant: %d %s", r.Method, path, a.Code, a.Body)
 		}
 	}
+
 	if now := w.db.Local().Index(); now != before {
 		t.Errorf("the index went from %d to %d", before, now)
 	}
+
 	for _, path := range []string{"/organizations/", "/account"} {
 		own := w.ask(members[0], "GET", path, "").Body.String()
 		other := w.ask(rival, "GET", path, "").Body.String()
@@ -84,6 +93,7 @@ func TestEveryRouteOfASuspendedOrganizationIsRefused(t *testing.T) {
 			t.Errorf("%s: a member gets %s, another tenant %s", path, own, other)
 		}
 	}
+
 	if a := w.ask(rival, "POST", "/organizations/rival/settings/",
 		`{"key": "k", "value": 1}`); a.Code != http.StatusCreated {
 		t.Errorf("another organization: %d %s", a.Code, a.Body)
@@ -99,6 +109,7 @@ func TestOnlyTheSiteSuspendsAndResumes(t *testing.T) {
 		return s.raw("POST", inAcme+"/environments/", `{"name": "New"}`,
 			spec.HeaderIdempotencyKey, "a-key-that-is-long-enough")
 	}
+
 	created := create()
 	s.play([]exchange{
 		{"PUT", "/suspensions/acme", `{"reason": " "}`, 400, "reason is missing"},
@@ -109,6 +120,7 @@ func TestOnlyTheSiteSuspendsAndResumes(t *testing.T) {
 		{"PUT", inAcme, `{"suspended": {"reason": "by an update"}}`, 200, ""},
 		{"GET", web1, "", 200, ""},
 	})
+
 	s.suspendAcme()
 	s.db.Restore(t, s.db.Save(t))
 	for _, method := range []string{"PUT", "DELETE"} {
@@ -116,9 +128,11 @@ func TestOnlyTheSiteSuspendsAndResumes(t *testing.T) {
 			t.Errorf("%s by the organization's administrator: %d %s", method, a.status, a.body)
 		}
 	}
+
 	if again := create(); created.status != http.StatusCreated || !refusedWithReason(again.status, again.body) {
 		t.Errorf("%d, and its replay: %d %s", created.status, again.status, again.body)
 	}
+
 	s.play([]exchange{
 		{"PUT", inAcme, `{"suspended": null}`, 403, "invoice 7"},
 		{"GET", web1, "", 403, "invoice 7"},
@@ -146,6 +160,7 @@ func (c silentFakeConsoles) Output(context.Context, string, string) (text, curso
 	case c.asked <- struct{}{}:
 	default:
 	}
+
 	return "", "1", nil
 }
 
@@ -156,17 +171,20 @@ func TestSuspensionEndsStreamsWaitsAndFakeConsoles(t *testing.T) {
 	s.machine("vm", model.InstanceRunning)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
+
 	vnc, _, err := websocket.Dial(ctx, s.url+installed+"/machine/vnc/ws",
 		&websocket.DialOptions{HTTPHeader: http.Header{"Authorization": {basicAuth("admin", adminPassword)}}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer vnc.CloseNow()
+
 	at := s.raw("GET", web1, "").at()
 	waits := []<-chan answer{
 		s.later("GET", web1+"?wait=5m&index="+at, ""), s.later("GET", acmeEvents+"?wait=5m&after=now", ""),
 		s.later("GET", installed+"/machine/console?wait=5m", ""),
 	}
+
 	<-consoles.asked
 	suspended := false
 	s.sse(ctx, acmeEvents, "", func([]spec.Event) bool {
@@ -174,13 +192,16 @@ func TestSuspensionEndsStreamsWaitsAndFakeConsoles(t *testing.T) {
 			suspended = true
 			s.suspendAcme()
 		}
+
 		return false
 	})
+
 	for i, wait := range waits {
 		if a := s.soon(wait); !refusedWithReason(a.status, a.body) {
 			t.Errorf("wait %d: %d %s", i, a.status, a.body)
 		}
 	}
+
 	if _, _, err := vnc.Read(ctx); websocket.CloseStatus(err) != websocket.StatusPolicyViolation {
 		t.Errorf("the console: %v", err)
 	}
@@ -203,6 +224,7 @@ func TestSuspensionDefersLinksAndInvitationsButNotAnInstallation(t *testing.T) {
 		Name:   "host.distribution.files.link.show",
 		Params: map[string]string{"org": "acme", "env": "Dev", "host": "vm", "file": "ks"},
 	}, &link)
+
 	s.user("olga", "admin", "acme")
 	s.play([]exchange{{"POST", "/users/", `{"username": "ivy", "password": "a long password"}`, 201, ""}})
 	s.raw("PUT", inAcme+"/groups/users", `{"users": [{"username": "ivy"}]}`,
@@ -218,6 +240,7 @@ func TestSuspensionDefersLinksAndInvitationsButNotAnInstallation(t *testing.T) {
 			}
 		}
 	}
+
 	s.suspendAcme()
 	use(http.StatusForbidden)
 	s.installer("GET", "/files/ks", "", 200, "answers")
@@ -233,6 +256,7 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 	if err := (&usage.Recorder{Store: s.db}).Step(t.Context(), state.NewWatchSet(), true); err != nil {
 		t.Fatal(err)
 	}
+
 	s.user("olga", "admin", "acme")
 	s.user("uwe", "users", "acme")
 	for _, c := range []struct {
@@ -244,11 +268,13 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 			t.Errorf("%s as %s: %d %s", c.path, c.user, a.status, a.body)
 		}
 	}
+
 	var days spec.List[model.Usage]
 	if err := json.Unmarshal([]byte(s.raw("GET", inAcme+"/usage/", "").body), &days); err != nil ||
 		days.Count == 0 || days.Items[0].PeakHosts != 1 {
 		t.Fatalf("%+v, %v", days, err)
 	}
+
 	d := days.Items[0]
 	a := s.raw("GET", "/usage/?to="+d.Day, "", "Accept", spec.MediaCSV)
 	for _, want := range []string{
@@ -261,6 +287,7 @@ func TestUsageIsForAdministratorsOfTheOrganizationAndTheSite(t *testing.T) {
 			t.Errorf("%q lacks %q", a.body, want)
 		}
 	}
+
 	s.play([]exchange{
 		{"GET", "/usage/?from=yesterday", "", 400, "from: give a day like"},
 		{"GET", "/usage/?from=2020-01-02&to=2020-01-01", "", 400, "not after 2020-01-01"},

@@ -44,6 +44,7 @@ func parseTerminalRequest(message []byte) (r terminalRequest, err error) {
 	if json.Unmarshal(message, &r) != nil || (!r.Shown && !r.hasSize()) {
 		return r, errors.New("the page sent an invalid message")
 	}
+
 	return r, nil
 }
 
@@ -57,24 +58,30 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	if err := c.checkSession(view, at, account); err != nil {
 		return nil, err
 	}
+
 	var size terminalRequest
 	size.Columns, _ = strconv.Atoi(cmp.Or(c.query.Get("columns"), "80")) // an error gives no valid size
 	size.Rows, _ = strconv.Atoi(cmp.Or(c.query.Get("rows"), "24"))
 	if !size.hasSize() {
 		return nil, model.Errorf(model.Invalid, "columns, rows: give numbers from 1 to %d", maxTerminalSize)
 	}
+
 	if !wantsWebSocket(c.req) {
 		return nil, c.upgradeRequired("the web interface")
 	}
+
 	// Browsers do not show a page why a WebSocket was refused, so the machine's refusal is a message.
 	socket, err := c.acceptWebSocket()
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(c.conn)
 	defer cancel()
+
 	wg.Go(func() { keepOpen(ctx, socket) })
 
 	end := terminalStatus{Failed: true}
@@ -84,8 +91,10 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}
 		end = t.run(ctx, &wg, account, size)
 	}
+
 	last, stop := context.WithTimeout(ctx, 5*time.Second)
 	defer stop()
+
 	_ = wsjson.Write(last, socket, end) // the page may be gone
 	_ = socket.Close(websocket.StatusNormalClosure, "")
 	return reply{sent: true}, nil
@@ -101,24 +110,29 @@ type terminal struct {
 // run relays a shell until it ends, and closes the session. It leaves goroutines in wg, which end with the socket.
 func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, size terminalRequest) terminalStatus {
 	defer t.session.Close()
+
 	late := time.AfterFunc(shellTimeout, func() { _ = t.session.Close() })
 	sh, err := startShell(t.session, account, size)
 	late.Stop()
 	if err != nil {
 		return terminalStatus{Text: cmp.Or(t.session.Reason(), "the machine started no shell: "+err.Error()), Failed: true}
 	}
+
 	_ = wsjson.Write(ctx, t.socket, terminalStatus{Ready: true}) // reading fails, too
 
 	open, lost := context.WithCancel(ctx)
 	defer lost()
+
 	wg.Go(func() {
 		defer lost()
 		_ = sh.client.Wait() // the session knows the reason
 	})
+
 	wg.Go(func() {
 		defer t.session.Close()
 		t.relayInput(ctx, sh)
 	})
+
 	t.relayOutput(ctx, open, sh.output)
 	var exit *ssh.ExitError
 	switch err := sh.Wait(); {
@@ -127,6 +141,7 @@ func (t *terminal) run(ctx context.Context, wg *sync.WaitGroup, account string, 
 	case errors.As(err, &exit):
 		return terminalStatus{Text: fmt.Sprintf("the shell has ended with status %d", exit.ExitStatus())}
 	}
+
 	return terminalStatus{Text: cmp.Or(t.session.Reason(), "the connection to the machine was lost"), Failed: true}
 }
 
@@ -137,10 +152,12 @@ func (t *terminal) relayInput(ctx context.Context, sh *shell) {
 		if err != nil {
 			return
 		}
+
 		if kind == websocket.MessageBinary {
 			_, _ = sh.input.Write(message) // the shell may have ended, but its output must still be confirmed
 			continue
 		}
+
 		switch request, err := parseTerminalRequest(message); {
 		case err != nil:
 			return
@@ -164,10 +181,12 @@ func (t *terminal) relayOutput(ctx, open context.Context, output io.Reader) {
 		if err != nil {
 			return
 		}
+
 		select {
 		case t.unshown <- struct{}{}:
 		case <-open.Done():
 		}
+
 		limited, cancel := context.WithTimeout(ctx, shellTimeout)
 		err = t.socket.Write(limited, websocket.MessageBinary, buffer[:n])
 		cancel()
@@ -194,15 +213,18 @@ func startShell(session *hostSession, account string, size terminalRequest) (*sh
 	if err != nil {
 		return nil, err
 	}
+
 	sh := &shell{client: ssh.NewClient(conn, channels, requests)}
 	if sh.Session, err = sh.client.NewSession(); err != nil {
 		return nil, err
 	}
+
 	sh.input, _ = sh.StdinPipe() // they fail only after the start
 	sh.output, _ = sh.StdoutPipe()
 	if err := sh.RequestPty("xterm-256color", size.Rows, size.Columns, nil); err != nil {
 		return nil, err
 	}
+
 	_ = sh.Setenv("LANG", "C.UTF-8") // the page decodes UTF-8; a machine may refuse the variable
 	return sh, sh.Shell()
 }

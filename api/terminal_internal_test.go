@@ -21,23 +21,28 @@ func TestTerminalRefusesMachineWithAnotherHostKey(t *testing.T) {
 		if err == nil {
 			keys[i], err = ssh.NewSignerFromKey(private)
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
+
 	go func() {
 		if conn, err := listener.Accept(); err == nil {
 			defer conn.Close()
+
 			config := &ssh.ServerConfig{NoClientAuth: true}
 			config.AddHostKey(keys[0])
 			_, _, _, _ = ssh.NewServerConn(conn, config) // the client's error counts
 		}
 	}()
+
 	conn, err := net.Dial("tcp", listener.Addr().String())
 	if err != nil {
 		t.Fatal(err)
@@ -56,6 +61,7 @@ func FuzzTerminalRequest(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Fuzz(func(t *testing.T, message []byte) {
 		r, err := parseTerminalRequest(message)
 		if err == nil && !r.Shown && (r.Columns < 1 || r.Rows < 1 || r.Columns > 1000 || r.Rows > 1000) {

@@ -36,16 +36,19 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	kinds := []string{
 		spec.TimelineProvisioning, spec.TimelineEdit, spec.TimelineChange, spec.TimelineDrift, spec.TimelineNotice,
 	}
 	if q.kind != "" && !slices.Contains(kinds, q.kind) {
 		return nil, model.Errorf(model.Invalid, "kind is %.40q: give one of %s", q.kind, strings.Join(kinds, ", "))
 	}
+
 	q.newest = true
 	if !q.limited {
 		q.most = timelineEntries
 	}
+
 	t := &timeline{c: c, r: r, at: at, q: q, entries: []spec.TimelineEntry{}}
 	if at.host == nil {
 		t.addMachine(deletedHostTimeline(r, at.env.ID, c.params["host"]))
@@ -55,9 +58,11 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 		if machine, ok := state.Get[model.MachineTimeline](r, at.host.ID); ok {
 			t.addMachine(machine)
 		}
+
 		t.addChanges()
 		t.addNotices()
 	}
+
 	slices.SortStableFunc(t.entries, func(a, b spec.TimelineEntry) int { return cmp.Compare(a.Time, b.Time) })
 	newest := t.entries[max(len(t.entries)-q.most, 0):]
 	return spec.Timeline{Count: len(newest), Items: newest}, nil
@@ -79,6 +84,7 @@ func (t *timeline) scan(log string, f func(l state.LogRecord)) {
 		f(l)
 		return len(t.entries)-from < t.q.most
 	})
+
 	slices.Reverse(t.entries[from:])
 }
 
@@ -95,18 +101,22 @@ func (t *timeline) addEdits() {
 			!filter.may(rec.EnvID, rec.HostID) {
 			return
 		}
+
 		if strings.HasPrefix(rec.Message, installerAudit) { // its reports are entries of the provisioning
 			return
 		}
+
 		at := l.Time
 		e := spec.TimelineEntry{Kind: spec.TimelineEdit, Actor: rec.Actor, Message: rec.Message}
 		if ro != nil {
 			at = ro.Created
 			e.Rollout = ro.ID
 		}
+
 		if ro != nil && ro.Edit != nil && !ro.Reverts {
 			e.Message = ro.Title
 		}
+
 		e.Message += changedValues(filter.doc(&t.q, l, rec))
 		t.add(at, e)
 	})
@@ -123,9 +133,11 @@ func changedValues(rec spec.AuditLog) string {
 			}
 		}
 	}
+
 	if len(values) == 0 {
 		return ""
 	}
+
 	return ": " + strings.Join(values, ", ")
 }
 
@@ -175,11 +187,13 @@ func (t *timeline) addChanges() {
 		if len(t.entries)-from == t.q.most || (t.q.kind != "" && t.q.kind != spec.TimelineChange) {
 			return
 		}
+
 		e := spec.TimelineEntry{Kind: spec.TimelineChange, Actor: c.Actor, Change: &c.OrderNum, Result: "succeeded"}
 		e.Message = fmt.Sprintf("change %d: %s", c.OrderNum, c.Description)
 		if ro, ok := state.Get[model.RolloutRow](t.r, c.Rollout); ok {
 			e.Rollout = ro.ID
 		}
+
 		switch {
 		case !c.Done:
 			e.Result = "pending"
@@ -190,9 +204,11 @@ func (t *timeline) addChanges() {
 			e.Result = "failed"
 			e.Message = e.Message + t.failure(c)
 		}
+
 		if c.Done && !c.Started.IsZero() {
 			e.Millis = c.Ended.Sub(c.Started).Milliseconds()
 		}
+
 		t.add(cmp.Or(c.Started, c.Created), e)
 	}
 }
@@ -204,6 +220,7 @@ func (t *timeline) failure(c *model.Change) string {
 			return fmt.Sprintf("; %s: %.300s", task.Description, task.Error)
 		}
 	}
+
 	return ""
 }
 
@@ -216,6 +233,7 @@ func (t *timeline) addNotices() {
 			json.Unmarshal(l.Data, &rec) != nil || rec.HostID != t.at.host.ID {
 			return
 		}
+
 		_, text, _ := strings.Cut(rec.Message, ": ") // after the name of the host
 		switch {
 		case strings.HasPrefix(text, "applications/"):

@@ -23,10 +23,12 @@ func tokenLife(s string, missing time.Duration) (time.Duration, error) {
 	if s == "" {
 		return missing, nil
 	}
+
 	d, err := time.ParseDuration(s)
 	if err != nil || d <= 0 || d > maxTokenLife {
 		return 0, model.Errorf(model.Invalid, "expires: give a time from now like 30m or 24h, up to 8760h, not %q", s)
 	}
+
 	return d, nil
 }
 
@@ -39,6 +41,7 @@ func enrollEndpoints() map[string]endpoint {
 			for _, t := range state.List[model.EnrollToken](r, model.EnrollTokensOf(at.env.ID)) {
 				docs = append(docs, enrollToken(r, at, t))
 			}
+
 			return list(docs), nil
 		}),
 		"enrolltokens.create": create,
@@ -48,6 +51,7 @@ func enrollEndpoints() map[string]endpoint {
 				return nil, model.Errorf(model.NotFound, "there is no enrollment token %q in environment %q",
 					c.params["id"], at.env.Name)
 			}
+
 			state.Delete[model.EnrollToken](tx, t.ID)
 			return nil, nil
 		}),
@@ -58,37 +62,46 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 	if c.srv.cfg.EnrollToken == nil {
 		return nil, notImplemented(c.route)
 	}
+
 	doc, err := model.Decode[spec.EnrollTokenRequest](c.body)
 	if err != nil {
 		return nil, err
 	}
+
 	uses := 1
 	if doc.Uses != nil {
 		uses = *doc.Uses
 	}
+
 	if uses < 0 || uses > maxTokenUses {
 		return nil, model.Errorf(model.Invalid, "uses: give a number from 1 to %d, or 0 for any number", maxTokenUses)
 	}
+
 	life, err := tokenLife(doc.Expires, 24*time.Hour)
 	if err != nil {
 		return nil, err
 	}
+
 	id, token, err := c.srv.cfg.EnrollToken(tx, at.org.ID, at.env.ID, uses, tx.Now().Add(life))
 	if err != nil {
 		return nil, err
 	}
+
 	if err := orchestrate.SetTokenHosts(tx, at.org.ID, id, doc.Host, doc.TakeOver); err != nil {
 		return nil, err
 	}
+
 	row, err := orchestrate.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
 	if err != nil {
 		return nil, err
 	}
+
 	if guard := at.roleGuard(tx.Untracked()); guard != nil {
 		if err := guard.CheckToken(row); err != nil {
 			return nil, err
 		}
 	}
+
 	return c.newEnrollToken(tx, at, row, token), nil
 }
 
@@ -99,6 +112,7 @@ func (c *call) newEnrollToken(r state.Reader, at scope, row *model.EnrollToken, 
 	if c.srv.cfg.InstallLine != nil {
 		response.Line, response.Warnings = c.srv.cfg.InstallLine(c.req, token)
 	}
+
 	return response
 }
 
@@ -113,14 +127,17 @@ func enrollToken(r state.Reader, at scope, t *model.EnrollToken) spec.EnrollToke
 		Labels:       t.Labels,
 		TakeOver:     t.TakeOver,
 	}
+
 	if t.HostID != "" {
 		doc.Host = "(deleted or moved)"
 		if h, ok := state.Get[model.HostRow](r, t.HostID); ok && h.EnvID() == at.env.ID {
 			doc.Host = h.Name
 		}
 	}
+
 	for _, id := range t.AppIDs {
 		doc.Applications = append(doc.Applications, cmp.Or(lookup.ApplicationName(r, id), "(deleted)"))
 	}
+
 	return doc
 }

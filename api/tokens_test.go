@@ -32,9 +32,11 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 				PublicKey: make([]byte, 32),
 				Name:      name,
 			})
+
 			return err
 		})
 	}
+
 	s.call(s.admin, inDev("enrolltokens.create",
 		`{"uses":0,"takeOver":true,"labels":{"role":"web","zone":"a"},"applications":["base","base"]}`), &token)
 	for name, want := range map[string]string{
@@ -44,6 +46,7 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 		if err := enroll(name); err != nil {
 			t.Fatal(err)
 		}
+
 		var h model.Host
 		s.call(s.admin,
 			client.Op{Name: "hosts.show", Params: map[string]string{"org": "acme", "env": "Dev", "host": name}}, &h)
@@ -51,6 +54,7 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 			t.Errorf("%s has %s, want %s", name, got, want)
 		}
 	}
+
 	s.call(s.admin, inDev("enrolltokens.create", `{"applications":["old"]}`), &token)
 	s.raw("DELETE", "/organizations/acme/applications/old", "")
 	if err := enroll("late"); err == nil ||
@@ -68,12 +72,14 @@ func TestTokenGivesNoRightsThatItsCreatorLacks(t *testing.T) {
 		Params: map[string]string{"org": "rival"},
 		Body:   map[string]string{"name": "theirs"},
 	}, nil)
+
 	eve := s.user("eve", "admin", "acme/Dev")
 	s.call(eve, inDev("enrolltokens.create", `{}`), nil)
 	if err := eve.Call(t.Context(), inDev("enrolltokens.create", `{"applications":["theirs"]}`),
 		nil); model.CodeOf(err) != model.Invalid {
 		t.Errorf("an application of another organization: %v", err)
 	}
+
 	s.call(s.admin, inDev("hosts.create", `{"name":"vault"}`), nil)
 	s.join("eve", "no access", "acme/Dev/vault")
 	if err := eve.Call(t.Context(), inDev("enrolltokens.create", `{}`), nil); model.CodeOf(err) != model.Forbidden {

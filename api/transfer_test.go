@@ -31,6 +31,7 @@ func (s *site) export(org, body string) []byte {
 	if a.status != http.StatusOK {
 		s.t.Fatalf("export: %d %s", a.status, a.body)
 	}
+
 	return []byte(a.body)
 }
 
@@ -55,9 +56,11 @@ func files(t *testing.T, file []byte) (names []string, contents map[string]strin
 		if err == io.EOF {
 			return names, contents
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if f.Name != archive.SecretsFile {
 			names = append(names, f.Name)
 			contents[f.Name] = plainDoc(t, string(f.Content))
@@ -76,6 +79,7 @@ func (s *site) seedAll(hosts int) {
 	if a.status != 200 {
 		s.t.Fatalf("upload: %d %s", a.status, a.body)
 	}
+
 	s.play([]exchange{
 		{"POST", inAcme + "/settings/",
 			`{"key": "linked", "link": "organizations/acme/environments/Dev/settings/port", "value": null}`, 201, ""},
@@ -87,6 +91,7 @@ func (s *site) seedAll(hosts int) {
 		{"PUT", inAcme + "/environments/Dev/groups/users",
 			`{"users": [{"username": "admin"}, {"username": "not here"}]}`, 200, ""},
 	})
+
 	s.play([]exchange{
 		{"POST", inAcme + "/jobs/",
 			`{"name": "weekly", "enabled": false, "cron": "0 5 * * mon", "action": "START_HOST", "input": "organizations/acme/environments/Dev/hosts/web1", "custom": [1.50]}`, 201, ""},
@@ -94,6 +99,7 @@ func (s *site) seedAll(hosts int) {
 			`{"name": "once", "date": "2050-01-02T03:04:05Z", "action": "NOTE", "operation": {"operation": "MAIL", "arguments": ["s3cret word"]}}`, 201, ""},
 		{"PUT", "/quotas/acme", `{"hosts": 12345, "requestsPerSecond": 99999}`, 200, ""},
 	})
+
 	s.play([]exchange{{
 		"POST", inAcme + "/environments/", `{"name": "Many (1)", "settings": [{"key": "port", "value": 82}]}`, 201, "",
 	}})
@@ -103,10 +109,12 @@ func (s *site) seedAll(hosts int) {
 			if err != nil {
 				return err
 			}
+
 			e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Many (1)")
 			if err != nil {
 				return err
 			}
+
 			for n := first; n < min(first+50, hosts); n++ {
 				platform := "cloud"
 				h := model.Host{
@@ -116,10 +124,12 @@ func (s *site) seedAll(hosts int) {
 					Applications: []string{"web"},
 					Settings:     []model.Setting{{Key: "number", Value: json.RawMessage(strconv.Itoa(n))}},
 				}
+
 				if _, err := orchestrate.CreateHost(tx, o.ID, e.ID, h); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
@@ -140,16 +150,19 @@ func TestExportImportExport(t *testing.T) {
 		result.Imported["host"] != 200 || result.Imported["context"] != 200 || result.Imported["environment"] != 2 {
 		t.Fatalf("import: %d %s", a.status, a.body)
 	}
+
 	names, old := files(t, file)
 	again, is := files(t, to.export("acme", `{"passphrase": "`+passphrase+`"}`))
 	if len(names) < 600 || !slices.Equal(names, again) {
 		t.Fatalf("%d files, then %d: %v", len(names), len(again), again)
 	}
+
 	for _, name := range names {
 		if old[name] != is[name] {
 			t.Errorf("%s was\n%s\nand is\n%s", name, old[name], is[name])
 		}
 	}
+
 	fromRows := from.countRows()
 	toRows := to.countRows()
 	for table, why := range inFile() {
@@ -157,6 +170,7 @@ func TestExportImportExport(t *testing.T) {
 			t.Errorf("%d rows of table %s became %d", fromRows[table], table, toRows[table])
 		}
 	}
+
 	for _, path := range []string{
 		"", "/jobs/weekly", "/jobs/once", "/quota", "/environments/Dev", "/environments/Many%20%281%29/hosts/host%20042",
 		"/applications/web", "/platforms/cloud", "/distributions/os",
@@ -171,6 +185,7 @@ func TestExportImportExport(t *testing.T) {
 			t.Errorf("%s was\n%d %.500s\nand is\n%d %.500s", path, a.status, a.body, b.status, b.body)
 		}
 	}
+
 	if left := to.raw("GET", "/organizations/", ""); strings.Count(left.body, `"name":"acme"`) != 1 ||
 		strings.Contains(left.body, "import ") {
 		t.Errorf("organizations: %s", left.body)
@@ -215,8 +230,10 @@ func TestExportCoversEveryTable(t *testing.T) {
 		if _, ok := known[d.Name()]; !ok {
 			t.Errorf("table %s is neither in the file of an organization nor among what is left out with a reason", d.Name())
 		}
+
 		delete(known, d.Name())
 	}
+
 	for name := range known {
 		t.Errorf("there is no table %s", name)
 	}
@@ -232,6 +249,7 @@ func (s *site) countRows() map[string]int {
 	}); err != nil {
 		s.t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -242,6 +260,7 @@ func plainDoc(t *testing.T, body string) string {
 	if json.Unmarshal([]byte(body), &v) != nil {
 		return body // not JSON
 	}
+
 	var strip func(v any) any
 	strip = func(v any) any {
 		switch d := v.(type) {
@@ -252,6 +271,7 @@ func plainDoc(t *testing.T, body string) string {
 			} {
 				delete(d, own)
 			}
+
 			for k := range d {
 				d[k] = strip(d[k])
 			}
@@ -260,12 +280,15 @@ func plainDoc(t *testing.T, body string) string {
 				d[i] = strip(d[i])
 			}
 		}
+
 		return v
 	}
+
 	b, err := json.Marshal(strip(v))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(b)
 }
 
@@ -278,6 +301,7 @@ func TestExportSealsSecrets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n := 0
 	for seal, key := range map[string]string{
 		`{}`:                                   "",
@@ -291,6 +315,7 @@ func TestExportSealsSecrets(t *testing.T) {
 				t.Errorf("with %s %s holds a secret: %.300s", seal, name, content)
 			}
 		}
+
 		n++
 		name := fmt.Sprintf("copy %d", n)
 		for _, wrong := range []string{"swordfish swordfish", "AGE-SECRET-KEY-1QQQ"} {
@@ -298,11 +323,13 @@ func TestExportSealsSecrets(t *testing.T) {
 				t.Errorf("%s with a wrong key: %d %s", seal, a.status, a.body)
 			}
 		}
+
 		a := s.importFile(file, "?name=copy%20"+fmt.Sprint(n), key)
 		var result spec.ImportResult
 		if err := json.Unmarshal([]byte(a.body), &result); a.status != 200 || err != nil || result.Organization != name {
 			t.Fatalf("import of %s: %d %s", seal, a.status, a.body)
 		}
+
 		whole := map[bool]string{true: "s3cret", false: ""}[key != ""]
 		for _, path := range []string{
 			"/settings/hidden", "/webhooks/hook", "/notifications/chat", "/applications/web/gits/site",
@@ -313,15 +340,18 @@ func TestExportSealsSecrets(t *testing.T) {
 				t.Errorf("%s: %s: %d %s", seal, path, a.status, a.body)
 			}
 		}
+
 		if key == "" && (result.LeftOutCount != 8 || !strings.Contains(strings.Join(result.LeftOut, "\n"),
 			`jobs/once operation`) || !strings.Contains(strings.Join(result.LeftOut, "\n"), `settings/hidden`)) {
 			t.Errorf("left out: %d %q", result.LeftOutCount, result.LeftOut)
 		}
+
 		link := s.raw("GET", "/organizations/copy%20"+fmt.Sprint(n)+"/settings/linked", "")
 		if !strings.Contains(link.body, `"link":"organizations/copy `+fmt.Sprint(n)+`/environments/Dev/settings/port"`) {
 			t.Errorf("a link: %s", link.body)
 		}
 	}
+
 	for body, want := range map[string]string{
 		`{"passphrase": "short"}`:                                       "at least 12",
 		`{"recipients": ["` + id.String() + `"]}`:                       "no age public key",
@@ -333,6 +363,7 @@ func TestExportSealsSecrets(t *testing.T) {
 			t.Errorf("export %s: %d %s", body, a.status, a.body)
 		}
 	}
+
 	if strings.Contains(s.log.String(), passphrase) || strings.Contains(s.log.String(), id.String()) {
 		t.Error("the log holds a passphrase or a key")
 	}
@@ -350,13 +381,16 @@ func TestExportImportRights(t *testing.T) {
 		if a := s.raw("POST", inAcme+"/_export", "{}", "Authorization", basic); a.status != want[0] {
 			t.Errorf("%s exports: %d %.200s", who, a.status, a.body)
 		}
+
 		if a := s.raw("POST", "/organizations/_import?name=x", string(file), "Authorization", basic); a.status != want[1] {
 			t.Errorf("%s imports: %d %.200s", who, a.status, a.body)
 		}
 	}
+
 	if a := s.importFile(file, "", ""); a.status != 409 || !strings.Contains(a.body, "taken already") {
 		t.Errorf("under a name that is taken: %d %s", a.status, a.body)
 	}
+
 	if a := s.importFile(file, "?name=a/b", ""); a.status != 400 {
 		t.Errorf("under a name that cannot be: %d %s", a.status, a.body)
 	}

@@ -46,9 +46,11 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 	if err := transfer.Seal(seal).Check(); err != nil {
 		return nil, err
 	}
+
 	if err := c.holdContent(); err != nil {
 		return nil, err
 	}
+
 	rec := c.record(at, "organizations/"+at.org.Name)
 	rec.Message = "exported the organization"
 	rec.Read = seal.Passphrase != "" || len(seal.Recipients) > 0
@@ -57,19 +59,23 @@ func exportOrganization(c *call, view *state.View, at scope, seal transfer.Seal)
 		if err := c.caller.checkStillValid(tx); err != nil {
 			return err
 		}
+
 		return notify.Audit(tx, at.org.ID, rec)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	w := &streamWriter{c: c, name: "organization.muster"}
 	if err := transfer.Export(context.WithoutCancel(c.req.Context()), view, at.org.ID, seal, w); err != nil {
 		if w.begun {
 			c.srv.cfg.Log.Warn("the export of an organization failed after it had begun", "id", c.id, "error", err)
 			panic(http.ErrAbortHandler)
 		}
+
 		return nil, err
 	}
+
 	return reply{sent: true}, nil
 }
 
@@ -79,17 +85,21 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := unsealKey(c.req.Header.Get(spec.HeaderUnseal))
 	if err != nil {
 		return nil, err
 	}
+
 	if c.req.ContentLength > maxArchive {
 		return nil, model.Errorf(model.TooLarge, "the file is larger than %d bytes: it has %d",
 			maxArchive, c.req.ContentLength)
 	}
+
 	c.req.Body = http.MaxBytesReader(c.writer, c.req.Body, maxArchive)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), importWithin)
 	defer cancel()
+
 	var in io.Reader = streamReader{c}
 	result, err := transfer.Import(ctx, c.srv.cfg.Store, in, transfer.Options{
 		Name:    c.query.Get("name"),
@@ -102,11 +112,13 @@ func importOrganization(c *call, _ *state.View, _ scope) (any, error) {
 			if err := c.caller.checkStillValid(tx); err != nil {
 				return err
 			}
+
 			rec := c.record(scope{}, "organizations/"+row.Name)
 			rec.Message = "imported organizations/" + row.Name
 			return notify.Audit(tx, "", rec)
 		},
 	})
+
 	return result, err
 }
 
@@ -117,5 +129,6 @@ func unsealKey(text string) (string, error) {
 	if err != nil {
 		return "", model.Errorf(model.Invalid, "%s: give the passphrase, or the key of age, in Base64", spec.HeaderUnseal)
 	}
+
 	return string(b), nil
 }

@@ -15,6 +15,7 @@ func treeEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				archive, err := tree.Pack()
 				return raw(archive), err
 			})),
@@ -27,14 +28,17 @@ func uploadTree(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := orchestrate.CheckHasTree(app, c.params["tree"]); err != nil {
 		return nil, err
 	}
+
 	if c.tree == nil { // the transaction may run again
 		state.Admit(tx, at.org.ID)
 		if c.tree, err = filetree.Unpack(c.body); err != nil {
 			return nil, err
 		}
 	}
+
 	return nil, orchestrate.PutTree(tx, at.org.ID, app.ID, c.params["tree"], c.tree)
 }

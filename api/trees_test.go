@@ -16,14 +16,17 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 			`{"name": "site", "trees": [{"name": "t", "path": "/srv/t", "templates": ["*"]}]}`, 201, ""},
 		{"POST", web1 + "/applications/", `{"application": "site"}`, 201, ""},
 	})
+
 	tree, err := filetree.Read(fstest.MapFS{"d/page": {Data: []byte("${word!'hello'}\n")}}, ".")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	archive, err := tree.Pack()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const trees = inAcme + "/applications/site/trees/"
 	for _, c := range []struct {
 		path, archive string
@@ -41,9 +44,11 @@ func TestTreeIsUploadedAsAnArchive(t *testing.T) {
 			t.Errorf("%s: %d %s", c.path, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("GET", trees+"t/content", ""); a.body != string(archive) {
 		t.Errorf("the download differs from the upload: %d %q", a.status, a.body)
 	}
+
 	s.play([]exchange{
 		{"GET", web1 + "/applications/site/files/t%2Fd%2Fpage", "", 200, "hello"},
 		{"POST", web1 + "/settings/?dry_run=true", `{"key": "word", "value": "goodbye"}`, 200, "+goodbye"},

@@ -28,6 +28,7 @@ func (w *hostileSite) existing(r spec.Route, key string) string {
 	case "collections":
 		return "files"
 	}
+
 	return value
 }
 
@@ -44,6 +45,7 @@ func jsonFields(t reflect.Type) map[string]reflect.StructField {
 			all[name] = f
 		}
 	}
+
 	return all
 }
 
@@ -59,6 +61,7 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 		if takes(r) != "object" || r.Section == "Cluster" || slices.Contains(turnedOff, r.Name) {
 			continue
 		}
+
 		path := w.existingPath(r)
 		valid := w.document(r, path)
 		for name, f := range jsonFields(r.Body.Type) {
@@ -66,10 +69,12 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 				f.Type == reflect.TypeFor[json.RawMessage]() {
 				continue
 			}
+
 			// Only read on creation.
 			if isReadOnly(t, r.Body.Type, name) || (r.Method == spec.PUT && (name == "settings" || name == "applications")) {
 				continue
 			}
+
 			doc := maps.Clone(valid)
 			doc[name] = map[string]any{}
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
@@ -79,6 +84,7 @@ func TestHandlersDecodeTheDeclaredBodies(t *testing.T) {
 			}
 		}
 	}
+
 	if tried < 300 {
 		t.Errorf("only %d fields were tried", tried)
 	}
@@ -92,25 +98,30 @@ func TestUpdatesIgnoreReadOnlyFields(t *testing.T) {
 		if r.Body.Type == nil || !strings.HasSuffix(r.Name, ".update") {
 			continue
 		}
+
 		path := w.existingPath(r)
 		for name, f := range jsonFields(r.Body.Type) {
 			forged := map[reflect.Kind]any{reflect.String: "forged", reflect.Int: 987654, reflect.Bool: true}[f.Type.Kind()]
 			if f.Type == reflect.TypeFor[[]string]() {
 				forged = []string{"forged"}
 			}
+
 			if forged == nil || !isReadOnly(t, r.Body.Type, name) {
 				continue
 			}
+
 			doc := map[string]any{}
 			if a := w.send("GET", path, ""); json.Unmarshal(a.Body.Bytes(), &doc) != nil || a.Code != http.StatusOK {
 				t.Fatalf("GET %s: %d %s", path, a.Code, a.Body)
 			}
+
 			if f.Type != reflect.TypeFor[string]() && f.Type.Kind() == reflect.String {
 				forged = "" // the schema allows no unknown value
 				if doc[name] == nil {
 					continue
 				}
 			}
+
 			doc[name] = forged
 			a := w.send(r.Method, path, string(model.ToJSON(doc)))
 			var got map[string]json.RawMessage
@@ -121,6 +132,7 @@ func TestUpdatesIgnoreReadOnlyFields(t *testing.T) {
 			}
 		}
 	}
+
 	if tried < 50 {
 		t.Errorf("only %d fields were tried", tried)
 	}
@@ -133,6 +145,7 @@ func isReadOnly(t *testing.T, body reflect.Type, name string) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return c.components[body.Name()+"Input"].Properties[name].ReadOnly
 }
 
@@ -149,16 +162,19 @@ func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 		Password: adminPassword,
 		HTTP:     &http.Client{Transport: lastRequest{&sent}},
 	}
+
 	for _, r := range spec.Routes() {
 		if r.Func == "" {
 			continue
 		}
+
 		cfg.DryRun = r.Method != spec.GET && r.Func != "ExportOrganization"
 		method := reflect.ValueOf(must(client.New(cfg))(t)).MethodByName(r.Func)
 		results := method.Call(w.arguments(t, r, method.Type()))
 		if want := "/api" + w.existingPath(r); sent.Method != r.Method || sent.URL.EscapedPath() != want {
 			t.Errorf("%s sent %s %s, want %s %s", r.Func, sent.Method, sent.URL.EscapedPath(), r.Method, want)
 		}
+
 		switch err, _ := results[len(results)-1].Interface().(error); {
 		case err == nil, errors.As(err, new(*client.PlanError)):
 			succeeded++
@@ -168,6 +184,7 @@ func TestEveryTypedMethodReachesItsRoute(t *testing.T) {
 			t.Errorf("%s: %v", r.Func, err)
 		}
 	}
+
 	if succeeded < 250 {
 		t.Errorf("only %d methods succeeded", succeeded)
 	}
@@ -191,8 +208,10 @@ func (w *hostileSite) arguments(t *testing.T, r spec.Route, method reflect.Type)
 		if n, err := strconv.Atoi(name); err == nil && p.Type.Kind() == reflect.Int {
 			value = reflect.ValueOf(n)
 		}
+
 		args = append(args, value)
 	}
+
 	for i := len(args); i < method.NumIn()-1; i++ { // the options are last
 		switch in := method.In(i); in {
 		case reflect.TypeFor[io.Writer]():
@@ -203,6 +222,7 @@ func (w *hostileSite) arguments(t *testing.T, r spec.Route, method reflect.Type)
 			args = append(args, reflect.Zero(in))
 		}
 	}
+
 	return args
 }
 
@@ -221,6 +241,7 @@ func must[T any](result T, err error) func(t *testing.T) T {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return result
 	}
 }
@@ -235,23 +256,29 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 		Name:  "web",
 		Files: []model.File{{Name: "conf", Path: "/etc/web.conf"}},
 	}))(t)
+
 	if err := c.UploadApplicationFile(ctx, "acme", "web", "conf", []byte("listen ${port};\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"db1", "web1", "web2"} {
 		must(c.CreateHost(ctx, "acme", "Live", model.Host{Name: name, Applications: []string{"web"}}))(t)
 	}
+
 	must(c.CreateHostSetting(ctx, "acme", "Live", "web1", model.Setting{Key: "port", Value: model.ToJSON("80")}))(t)
 	if got := must(c.RenderApplicationFile(ctx, "acme", "Live", "web1", "web", "conf"))(t); string(got) != "listen 80;\n" {
 		t.Errorf("the file is %q", got)
 	}
+
 	if hosts := must(c.ListHosts(ctx, "acme", "Live", client.WithQ("web1")))(t); len(hosts) != 1 ||
 		hosts[0].State != model.HostDefined {
 		t.Errorf("the selector found %+v", hosts)
 	}
+
 	if hosts := must(c.ListHosts(ctx, "acme", "Live", client.WithLimit(2)))(t); len(hosts) != 2 {
 		t.Errorf("%d hosts with a limit of 2", len(hosts))
 	}
+
 	if err := c.DeleteHost(ctx, "acme", "Live", "web2", client.WithQ("db1")); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a deletion with an option that it does not have: %v", err)
 	}
@@ -260,6 +287,7 @@ func TestTypedMethodsWriteAndRead(t *testing.T) {
 	if err := c.ExportOrganization(ctx, "acme", spec.ExportRequest{Passphrase: "a long passphrase"}, &file); err != nil {
 		t.Fatal(err)
 	}
+
 	imported := must(c.ImportOrganization(ctx, &file, int64(file.Len()),
 		client.WithName("copy"), client.Unseal("a long passphrase")))(t)
 	if clone := must(c.CloneEnvironment(ctx, imported.Organization, "Live", "Test"))(t); fmt.Sprint(clone.Organization,

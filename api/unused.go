@@ -28,10 +28,12 @@ func (c *call) checkDocument(want jsontext.Kind) error {
 	if err := checkJSON(c.body, want); err != nil {
 		return err
 	}
+
 	unused := model.UnusedParts(c.route.Body.Type, c.body)
 	if len(unused) > 0 && c.isStrict() {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
+
 	c.addWarnings(unused)
 	return nil
 }
@@ -52,8 +54,10 @@ func warnOfUnappliedTypes(all map[string]endpoint) {
 				c.addWarnings([]string{"hosts do not get the RPM modules and git repositories of an application: " +
 					notBuiltPage + " says what to use"})
 			}
+
 			return value, err
 		}
+
 		all[name] = e
 	}
 }
@@ -75,35 +79,44 @@ func (c *call) checkIgnoredFields(result any) error {
 	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
 		return nil
 	}
+
 	if c.route.HasQuery("parts") && c.flag("parts", false) {
 		ignored = slices.DeleteFunc(ignored, func(f spec.IgnoredField) bool { return f.Remedy != "" })
 	}
+
 	var sent, stored map[string]json.RawMessage
 	_ = jsonv2.Unmarshal(c.body, &sent) // the write has decoded it
 	for _, f := range ignored {
 		if sent[f.Name] == nil {
 			continue
 		}
+
 		if stored == nil {
 			_ = json.Unmarshal(model.ToJSON(result), &stored) // it is an object
 		}
+
 		var given, have any
+
 		// A missing field is nil.
 		_ = json.Unmarshal(sent[f.Name], &given)
 		_ = json.Unmarshal(stored[f.Name], &have)
 		if describes(given, have) {
 			continue
 		}
+
 		text := fmt.Sprintf("only the server sets %q, so the value that you sent is ignored", f.Name)
 		if f.Remedy != "" {
 			text = fmt.Sprintf("an update does not change %q: leave the field out, and use %s, or muster apply",
 				f.Name, f.Remedy)
 		}
+
 		if f.Remedy != "" && c.isStrict() {
 			return model.Errorf(model.Invalid, "%s", text)
 		}
+
 		c.addWarnings([]string{text})
 	}
+
 	return nil
 }
 
@@ -118,11 +131,13 @@ func describes(given, stored any) bool {
 				return false
 			}
 		}
+
 		return true
 	case []any:
 		have, _ := stored.([]any)
 		return slices.EqualFunc(sortedByName(given), sortedByName(have), describes)
 	}
+
 	isEmpty := func(v any) bool { return v == nil || reflect.ValueOf(v).IsZero() }
 	return given == model.MaskText || given == stored || (isEmpty(given) && isEmpty(stored))
 }
@@ -135,9 +150,11 @@ func sortedByName(list []any) []any {
 		} else if ok {
 			v = o["key"]
 		}
+
 		name, _ := v.(string)
 		return name
 	}
+
 	slices.SortStableFunc(list, func(a, b any) int { return strings.Compare(nameOf(a), nameOf(b)) })
 	return list
 }

@@ -21,6 +21,7 @@ func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 			t.Errorf("%s by the group %s: %v", op.Name, group, err)
 		}
 	}
+
 	for _, trial := range []string{"soon", "0s", "2h"} {
 		op := upgrade
 		op.Query = url.Values{"trial": {trial}}
@@ -28,6 +29,7 @@ func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 			t.Errorf("trial %s: %v", trial, err)
 		}
 	}
+
 	var change model.ChangeView
 	s.call(s.admin, upgrade, &change)
 	s.call(s.admin, reenroll, nil)
@@ -35,6 +37,7 @@ func TestUpgradeIsAChangeThatReenrollmentCancels(t *testing.T) {
 		c.Description != "Upgrade the agent to version 2.0" || !c.Done || !c.Canceled {
 		t.Errorf("the change is %+v", c)
 	}
+
 	if err := s.admin.Call(t.Context(), upgrade, nil); model.CodeOf(err) != model.Conflict {
 		t.Errorf("upgrade without an agent: %v", err)
 	}

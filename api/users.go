@@ -24,6 +24,7 @@ func ValidatePassword(p string) error {
 		return model.Errorf(model.Invalid, "password: give at least %d characters, and at most %d bytes",
 			minPassword, maxPassword)
 	}
+
 	return nil
 }
 
@@ -33,9 +34,11 @@ func hashPassword(c *call) error {
 	if err != nil {
 		return err
 	}
+
 	if err := ValidatePassword(doc.Password); err != nil {
 		return err
 	}
+
 	c.passwordHash, err = c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)
 	return rateLimitError(err)
 }
@@ -45,18 +48,22 @@ func hashNewPassword(c *call) error {
 	if err := c.maySetPassword(); err != nil {
 		return err
 	}
+
 	doc, err := model.Decode[spec.Password](c.body)
 	if err != nil {
 		return err
 	}
+
 	if doc.Current == "" || c.caller.user.PasswordHash == "" {
 		err = confirmPassword(c)
 	} else if c.caller.session != nil {
 		err = c.verifyPassword(doc.Current)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return hashPassword(c)
 }
 
@@ -70,23 +77,28 @@ func confirmPassword(c *call) error {
 	if session == nil { // the request has the password, or a key that the route refuses
 		return nil
 	}
+
 	if c.caller.user.PasswordHash == "" {
 		view, err := c.srv.cfg.Store.View(c.req.Context()) // the local state's time stands still while nothing is written
 		if err != nil {
 			return err
 		}
+
 		if view.Now().Sub(session.Created) > freshSession {
 			return model.Errorf(model.Forbidden, "this changes how an account logs in, and yours has no password to confirm "+
 				"it with: sign out, sign in again, and repeat it within %d minutes", freshSession/time.Minute)
 		}
+
 		return nil
 	}
+
 	password, err := url.PathUnescape(c.req.Header.Get(spec.HeaderPassword))
 	if password == "" || err != nil {
 		return model.Errorf(model.Forbidden,
 			"this changes how an account logs in, so a session needs your password, too: send it percent-encoded in %s",
 			spec.HeaderPassword)
 	}
+
 	return c.verifyPassword(password)
 }
 
@@ -98,14 +110,17 @@ func (c *call) verifyPassword(password string) error {
 		return rateLimitError(err)
 	}
 	defer a.Cancel()
+
 	right, err := c.srv.passwords.Verify(c.req.Context(), a, u.Username, u.PasswordHash, password)
 	if err != nil {
 		return rateLimitError(err)
 	}
+
 	a.Done(right)
 	if !right {
 		return model.Errorf(model.Forbidden, "that is not your present password")
 	}
+
 	return nil
 }
 
@@ -114,6 +129,7 @@ func (c *call) maySetPassword() error {
 	if c.caller.admin() || (c.caller.user != nil && c.caller.user.Username == c.params["name"]) {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden, "only an administrator of the site may set another user's password")
 }
 
@@ -126,6 +142,7 @@ func withUser[R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, user)
 	}
 }
@@ -139,6 +156,7 @@ func withCaller[R state.Reader](
 		if err != nil {
 			return nil, err
 		}
+
 		return f(c, r, user)
 	}
 }
@@ -153,6 +171,7 @@ func userEndpoints() map[string]endpoint {
 				for _, row := range account.Users(r) {
 					docs = append(docs, account.UserDoc(row))
 				}
+
 				return list(docs), nil
 			},
 		},
@@ -167,10 +186,12 @@ func userEndpoints() map[string]endpoint {
 					return nil, model.Errorf(model.Invalid,
 						"username: it cannot hold a colon, which separates user and password at login")
 				}
+
 				row, err := account.CreateUser(tx, doc, c.passwordHash)
 				if err != nil {
 					return nil, err
 				}
+
 				return account.UserDoc(row), nil
 			}),
 		},
@@ -190,6 +211,7 @@ func userEndpoints() map[string]endpoint {
 				if err != nil {
 					return nil, err
 				}
+
 				return account.UserDoc(row), nil
 			}),
 		},
@@ -231,6 +253,7 @@ func userEndpoints() map[string]endpoint {
 				if user.ID == c.caller.user.ID {
 					return nil, model.Errorf(model.Conflict, "you cannot delete yourself: let another administrator do it")
 				}
+
 				return nil, account.DeleteUser(tx, user.ID)
 			}),
 		},

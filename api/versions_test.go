@@ -37,23 +37,28 @@ func TestVersionsOfAllEntities(t *testing.T) {
 		if e.change == "" {
 			e.change = `{"description": "changed"}`
 		}
+
 		if e.list != "" {
 			if a := s.raw("POST", e.list, e.doc); a.status != 201 {
 				t.Errorf("POST %s: %d %s", e.list, a.status, a.body)
 				continue
 			}
 		}
+
 		tag := s.raw("GET", e.at, "").header.Get("ETag")
 		if a := s.raw("GET", e.at, "", "If-None-Match", tag); a.status != 304 || tag == "" || a.body != "" {
 			t.Errorf("%s: what the caller has: %d %q", e.at, a.status, tag)
 		}
+
 		if a := s.raw("PUT", e.at, e.change, "If-Match", tag); a.status != 200 {
 			t.Errorf("%s: a write of who saw it: %d %s", e.at, a.status, a.body)
 		}
+
 		if a := s.raw("PUT", e.at, e.change, "If-Match", tag); a.status != 412 ||
 			!strings.Contains(a.errors(t), "it has changed since you read it") {
 			t.Errorf("%s: a write of who saw another: %d %s", e.at, a.status, a.body)
 		}
+
 		if a := s.raw("GET", e.at, "", "If-None-Match", tag); a.status != 200 {
 			t.Errorf("%s: what the caller has no more: %d", e.at, a.status)
 		}
@@ -72,6 +77,7 @@ func TestTagOfApplicationWithContentsGuardsItsWrite(t *testing.T) {
 			t.Errorf("%d %s, want %d", a.status, a.body, want)
 		}
 	}
+
 	if a := s.raw("PUT", app+"/files/f", `{"when": null}`); a.status != 200 || strings.Contains(a.body, "when") {
 		t.Errorf("clearing the condition: %d %s", a.status, a.body)
 	}

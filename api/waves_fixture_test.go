@@ -35,6 +35,7 @@ func (w *waveSite) write(method, path, body string, headers ...string) string {
 	if a.status >= 300 {
 		w.t.Fatalf("%s %s: %d %s", method, path, a.status, a.body)
 	}
+
 	return inAcme + "/rollouts/" + a.header.Get(spec.HeaderRollout)
 }
 

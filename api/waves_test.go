@@ -25,6 +25,7 @@ func TestWavesAreControlledThroughTheirRoutes(t *testing.T) {
 		{"PUT", plan + "/_resume?dry_run=true", "", 200, `"count":1`},
 		{"PUT", plan + "/_revert?dry_run=true", "", 200, `"count":5`},
 	})
+
 	w.Failing = nil
 	w.expect(w.write("PUT", plan+"/_retry?host=Dev/h01", ""), "stopped", hostCounts{Succeeded: 4, Failed: 1, Pending: 1})
 	w.expect(w.write("PUT", plan+"/_retry", ""), "stopped", hostCounts{Succeeded: 5, Pending: 1})
@@ -57,6 +58,7 @@ func TestWavesThatAreInvalidChangeNothing(t *testing.T) {
 	} {
 		w.play([]exchange{{"POST", waveEnv + "/settings/?" + query, `{"key": "port", "value": "81"}`, 400, want}})
 	}
+
 	w.play([]exchange{{"PUT", inAcme, `{"waves": {"canary": "h00"}}`, 400, "cannot be the default"}})
 	if w.db.Local().Index() != before {
 		t.Error("something was written")
@@ -69,6 +71,7 @@ func TestWavesOfTheLargestDirectWriteFitACommit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: changes 64 hosts several times")
 	}
+
 	w := newWaveSite(t, 64)
 	w.expect(w.setTemplate("broken", "canary=h00"), "stopped", hostCounts{Failed: 1, Pending: 63})
 	w.setPort("81", "")

@@ -45,6 +45,7 @@ func webhookEndpoints() map[string]endpoint {
 			if err != nil {
 				return nil, err
 			}
+
 			return c.deliveries(r, at, health)
 		}),
 	}
@@ -56,11 +57,13 @@ func beginRun(c *call, tx *state.Tx, at scope) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if c.srv.cfg.Hooks != nil {
 		if err := c.srv.cfg.Hooks.Check(&row.Document); err != nil {
 			return nil, err
 		}
 	}
+
 	c.webhook = &webhookRun{row, id}
 	return model.WebhookResult{Properties: []model.PropertyResult{}}, nil
 }
@@ -70,19 +73,24 @@ func runWebhook(c *call) (any, error) {
 	if c.srv.cfg.Hooks == nil {
 		return nil, model.Errorf(model.Unavailable, "this server calls no webhooks")
 	}
+
 	res, records, err := c.srv.cfg.Hooks.Run(c.req.Context(), &c.webhook.row.Document, c.webhook.id)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
+
 	for i := range records {
 		records[i].Object = "webhooks/" + c.webhook.row.Name
 	}
+
 	bad := c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
 		return notify.RecordRun(tx, c.webhook.row, records)
 	})
+
 	if bad != nil {
 		c.srv.cfg.Log.Error("the result of running a webhook was not stored", "id", c.id, "run", c.webhook.id,
 			"status", http.StatusText(res.ReturnCode), "error", bad)
 	}
+
 	return res, err
 }

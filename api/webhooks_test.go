@@ -25,14 +25,17 @@ func TestWebhookRun(t *testing.T) {
 		_, _ = io.WriteString(w, `{"state": "started"}`)
 	}))
 	defer server.Close()
+
 	sender := webhook.NewSender([]netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")})
 	defer sender.Close()
+
 	s := newSite(t, func(c *api.Config) { c.Hooks = sender })
 	s.seed()
 	u, err := url.Parse(server.URL)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	hooks := inAcme + "/webhooks/"
 	s.play([]exchange{
 		{"POST", hooks, `{"name": "go", "protocol": "HTTP", "serverName": "127.0.0.1", "port": ` +
@@ -40,21 +43,26 @@ func TestWebhookRun(t *testing.T) {
 			"parameters": [{"name": "k", "value": "s3cret-parameter", "secret": true}], "properties": [{"name": "state", "jsonPath": "$.state"}]}`, 201, ""},
 		{"PUT", hooks + "go/_run?dry_run=true", "", 200, `"dryRun":true`},
 	})
+
 	if body != "" {
 		t.Fatal("a dry run called the webhook")
 	}
+
 	s.play([]exchange{
 		{"PUT", hooks + "go/_run", "", 200, `{"returnCode":200,"properties":[{"name":"state","value":"started"}]}`},
 		{"GET", hooks + "go/deliveries/", "", 200, `"kind":"run"`},
 		{"GET", inAcme + "/audit/?action=webhooks.run", "", 200, `"message":"run webhooks/go by`[:25]},
 		{"PUT", hooks + "none/_run", "", 404, ""},
 	})
+
 	if body != `{"a": 1}` || !strings.HasPrefix(signature, "v1,") {
 		t.Errorf("it was sent %q, signed %q", body, signature)
 	}
+
 	if a := s.raw("GET", hooks+"go/deliveries/", ""); strings.Contains(string(a.body), "s3cret-parameter") {
 		t.Errorf("deliveries show a secret: %s", a.body)
 	}
+
 	for _, want := range []int{200, 409} { // called once, due to the idempotency key
 		body = ""
 		if a := s.raw("PUT", hooks+"go/_run", "", "Idempotency-Key",
@@ -62,6 +70,7 @@ func TestWebhookRun(t *testing.T) {
 			t.Errorf("a run under a key: %d %s, and it was sent %q", a.status, a.body, body)
 		}
 	}
+
 	s.play([]exchange{
 		{"PUT", hooks + "go", `{"properties": [{"name": "state", "jsonPath": "$[?(@.x)]"}]}`, 200, ""},
 		{"PUT", hooks + "go/_run", "", 400, "filter"},
@@ -85,15 +94,18 @@ func TestCredentialsByName(t *testing.T) {
 		{"POST", inAcme + "/applications/web/gits/",
 			`{"name": "g", "endpoint": "https://u:s3cret@example.org/g"}`, 201, "s3cret"},
 	})
+
 	for _, path := range []string{hook, inAcme + "/webhooks/", inAcme + "/applications/web/gits/g"} {
 		if a := s.raw("GET", path, "", "Authorization", ann); a.status != 200 || strings.Contains(a.body, "s3cret") ||
 			!strings.Contains(a.body, "********") {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("GET", hook, "", "Authorization", ann); !strings.Contains(a.body, "plain") {
 		t.Errorf("what is no credential is masked: %s", a.body)
 	}
+
 	s.play([]exchange{
 		{"PUT", hook, `{"headers": [{"name": "authorization", "value": "********", "secret": false}]}`,
 			200, `"value":"Bearer s3cret"`},

@@ -63,6 +63,7 @@ func TestPublishedClientFormats(t *testing.T) {
 		if a.status != c.status || (!partly && a.body != c.want) || !strings.Contains(a.body, part) {
 			t.Errorf("%s %s: %d %q, want %d %q", c.method, c.path, a.status, a.body, c.status, c.want)
 		}
+
 		if a.status/100 == 3 {
 			t.Errorf("%s %s redirects", c.method, c.path)
 		}
@@ -77,28 +78,34 @@ func TestHandlerRunAnswersTheKey(t *testing.T) {
 	if a := s.raw("POST", h+"/applications/", `{"application": "web"}`); a.status != 201 {
 		t.Fatalf("install: %d %s", a.status, a.body)
 	}
+
 	a := s.raw("PUT", h+"/applications/web/handler/reload/_run", "")
 	if a.status != 200 || !strings.HasPrefix(a.header.Get("Content-Type"), "text/plain") ||
 		strings.ContainsAny(a.body, "\" \n") {
 		t.Errorf("run: %d %q %q", a.status, a.header.Get("Content-Type"), a.body)
 	}
+
 	list, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1")
 	changes := list.Items
 	if err != nil || len(changes) != 2 || changes[1].Key != a.body || changes[0].OrderNum >= changes[1].OrderNum {
 		t.Errorf("changes: %+v, %v; want the last to have key %q", changes, err, a.body)
 	}
+
 	for i, task := range changes[1].Tasks {
 		if task.OrderNum != i || task.Status != model.TaskPending {
 			t.Errorf("task %d is %+v", i, task)
 		}
 	}
+
 	num := jsonNumber(changes[1].OrderNum)
 	if a := s.raw("GET", h+"/changes/"+num, ""); a.status != 200 || !strings.Contains(a.body, `"orderNum":`+num) {
 		t.Errorf("show: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("DELETE", h+"/changes/?processed_only=False", ""); a.status != 204 {
 		t.Errorf("delete all: %d %s", a.status, a.body)
 	}
+
 	for _, wrong := range []string{"99", "x", "-1", "1e3"} {
 		if a := s.raw("GET", h+"/changes/"+wrong, ""); a.status != 404 {
 			t.Errorf("change %s: %d %s", wrong, a.status, a.body)
@@ -118,14 +125,17 @@ func TestContentsAreBytes(t *testing.T) {
 	for i := range content {
 		content[i] = byte(i * i >> 3)
 	}
+
 	op := client.Op{
 		Name:   "files.content.set",
 		Level:  "application",
 		Params: map[string]string{"org": "acme", "app": "web", "file": "site.conf"},
 	}
+
 	if err := s.admin.Upload(t.Context(), op, "x", content); err != nil {
 		t.Fatalf("upload: %v", err)
 	}
+
 	a := s.raw("GET", "/organizations/acme/applications/web/files/site.conf/content", "")
 	if a.status != 200 || a.body != string(content) || a.header.Get("X-Content-Type-Options") != "nosniff" ||
 		a.header.Get("Content-Type") != "application/octet-stream" {
@@ -140,6 +150,7 @@ func TestThumb(t *testing.T) {
 	if err := s.admin.Upload(t.Context(), op, "x.png", []byte("\x89PNG")); err != nil {
 		t.Fatalf("upload: %v", err)
 	}
+
 	if a := s.raw("GET", "/organizations/acme/applications/web/thumb", ""); a.status != 200 || a.body != "\x89PNG" {
 		t.Errorf("thumb: %d %q", a.status, a.body)
 	}
@@ -153,6 +164,7 @@ func TestNotImplemented(t *testing.T) {
 		if r.Built() {
 			continue
 		}
+
 		seen++
 		a := s.raw(r.Method, strings.NewReplacer("{", "", "}", "").Replace(r.Pattern), `{}`)
 		if a.status != http.StatusNotImplemented ||
@@ -160,6 +172,7 @@ func TestNotImplemented(t *testing.T) {
 			t.Errorf("%s %s: %d %s", r.Method, r.Pattern, a.status, a.body)
 		}
 	}
+
 	if seen < 50 {
 		t.Errorf("only %d rows are not built: this test has lost its meaning", seen)
 	}
@@ -173,18 +186,22 @@ func TestProblemDocument(t *testing.T) {
 	if err := json.Unmarshal([]byte(a.body), &p); err != nil {
 		t.Fatalf("the error is not JSON: %v", err)
 	}
+
 	if a.header.Get("Content-Type") != spec.ContentTypeProblem || p["status"] != 404.0 || p["code"] != "not_found" ||
 		p["title"] != "Not Found" || p["type"] != "about:blank" ||
 		p["requestId"] != a.header.Get(spec.HeaderRequestID) || p["requestId"] == "" {
 		t.Errorf("problem: %v, header %v", p, a.header)
 	}
+
 	a = s.raw("POST", "/organizations/x", "{}")
 	if a.status != 405 || a.header.Get("Allow") != "DELETE, GET, PUT" {
 		t.Errorf("a wrong method: %d, Allow %q", a.status, a.header.Get("Allow"))
 	}
+
 	if a := s.raw("HEAD", "/organizations/", ""); a.status != 200 || a.body != "" {
 		t.Errorf("HEAD: %d %q", a.status, a.body)
 	}
+
 	if a := s.raw("GET", "/../apix/organizations", ""); a.status != 404 {
 		t.Errorf("outside the root: %d %s", a.status, a.body)
 	}

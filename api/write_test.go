@@ -46,9 +46,11 @@ func TestReplay(t *testing.T) {
 			again.header.Get("Content-Type") != first.header.Get("Content-Type") {
 			t.Errorf("%s %s: %d %s, again %d %s", c.method, c.path, first.status, first.body, again.status, again.body)
 		}
+
 		if now := s.db.Local().Index(); now != index {
 			t.Errorf("%s %s: the repeat wrote, at %d after %d", c.method, c.path, now, index)
 		}
+
 		if first.header.Get(spec.HeaderReplayed) != "" || again.header.Get(spec.HeaderReplayed) != "true" {
 			t.Errorf("%s %s: replayed %q, then %q",
 				c.method, c.path, first.header.Get(spec.HeaderReplayed), again.header.Get(spec.HeaderReplayed))
@@ -63,6 +65,7 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 	if a := s.keyed("POST", settings, `{"key": "a", "value": 1}`, aKey); a.status != 201 {
 		t.Fatalf("%d %s", a.status, a.body)
 	}
+
 	for _, c := range [][3]string{
 		{"POST", settings, `{"key": "b", "value": 1}`}, {"PUT", settings + "a", `{"key": "a", "value": 1}`},
 		{"POST", settings + "?trigger_application_handler=false", `{"key": "a", "value": 1}`}, {"DELETE", settings + "a", ""},
@@ -72,24 +75,29 @@ func TestKeyBelongsToOneRequest(t *testing.T) {
 			t.Errorf("%s %s %s: %d %s", c[0], c[1], c[2], a.status, a.body)
 		}
 	}
+
 	if a := s.keyed("POST", settings, `{"key": "b", "value": 1}`, aKey, "Authorization",
 		basicAuth("ben", "ben-password")); a.status != 201 {
 		t.Errorf("the same key of another user: %d %s", a.status, a.body)
 	}
+
 	// A failed write can be sent again with the same key.
 	key := aKey + "2"
 	if a := s.keyed("PUT", settings+"later", `{"value": 1}`, key); a.status != 404 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	s.do("POST", settings, `{"key": "later", "value": 0}`)
 	if a := s.keyed("PUT", settings+"later", `{"value": 1}`, key); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	for _, bad := range []string{"short", strings.Repeat("x", 129), "with a space in the middle", "ümläut-ümläut-ümläut"} {
 		if a := s.keyed("DELETE", settings+"later", "", bad); a.status != 400 || !strings.Contains(a.errors(t), "16 to 128") {
 			t.Errorf("key %q: %d %s", bad, a.status, a.body)
 		}
 	}
+
 	if a := s.keyed("POST", "/cluster/leave", "", aKey); a.status != 400 && a.status != 501 {
 		t.Errorf("what is no transaction takes a key: %d %s", a.status, a.body)
 	}
@@ -139,17 +147,20 @@ func TestReplayNeedsRights(t *testing.T) {
 		if first.status/100 != 2 {
 			t.Fatalf("%s: %d %s", c.name, first.status, first.body)
 		}
+
 		c.then(who)
 		again := s.keyed(c.method, c.path, c.body, key, "Authorization", auth)
 		if again.status != c.status || (c.status < 300 && again.body != first.body) ||
 			(c.status >= 300 && len(again.errors(t)) < 10) {
 			t.Errorf("%s: %d %s, again %d %s, want %d", c.name, first.status, first.body, again.status, again.body, c.status)
 		}
+
 		if c.status >= 300 && (strings.Contains(again.body, "s3cret") || strings.Contains(again.body, "secretKey") ||
 			again.header.Get(spec.HeaderReplayed) != "") {
 			t.Errorf("%s shows the response: %s", c.name, again.body)
 		}
 	}
+
 	// Renaming or deleting the object does not change the sender's rights.
 	s.play([]exchange{{"POST", "/organizations/acme/environments/", `{"name": "Old"}`, 201, ""}})
 	first := s.keyed("PUT", "/organizations/acme/environments/Old", `{"name": "New"}`, aKey+"-r")
@@ -157,9 +168,11 @@ func TestReplayNeedsRights(t *testing.T) {
 	if first.status != 200 || again.status != 200 || again.body != first.body {
 		t.Errorf("a rename: %d %s, again %d %s", first.status, first.body, again.status, again.body)
 	}
+
 	if a := s.keyed("PUT", "/organizations/acme", `{"name": "acme2"}`, aKey+"-o"); a.status != 200 {
 		t.Errorf("%d %s", a.status, a.body)
 	}
+
 	if a := s.keyed("PUT", "/organizations/acme", `{"name": "acme2"}`, aKey+"-o"); a.status != 200 ||
 		!strings.Contains(a.body, "acme2") {
 		t.Errorf("a rename of the organization, again: %d %s", a.status, a.body)
@@ -174,6 +187,7 @@ func (s *site) group(where, group string, members ...string) {
 	for _, m := range members {
 		users = append(users, `{"username": "`+m+`"}`)
 	}
+
 	s.do("PUT", path, `{"users": [`+strings.Join(users, ", ")+`]}`)
 }
 
@@ -187,17 +201,20 @@ func TestConcurrentReplays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup
 	answers := make([]answer, 20)
 	for i := range answers {
 		wg.Go(func() { answers[i] = s.keyed("PUT", h+"/applications/web/handler/reload/_run", "", aKey) })
 	}
+
 	wg.Wait()
 	for _, a := range answers {
 		if a.status != 200 || a.body != answers[0].body {
 			t.Errorf("%d %s, and %s", a.status, a.body, answers[0].body)
 		}
 	}
+
 	after, err := s.admin.ListChanges(t.Context(), "acme", "Dev", "web1", client.WithShowProcessed(true))
 	if err != nil || after.Count != before.Count+1 {
 		t.Errorf("%d changes after %d, %v", after.Count, before.Count, err)
@@ -214,6 +231,7 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 	if err != nil || key.Token == "" {
 		t.Fatalf("%s: %v", a.body, err)
 	}
+
 	s.keyed("POST", "/users/", `{"username": "zoe", "password": "hunter2hunter2"}`, aKey+"x")
 	var dump bytes.Buffer
 	found := 0
@@ -223,19 +241,23 @@ func TestStoredAnswersHoldNoSecret(t *testing.T) {
 		dump.Write(row.Answer)
 		found++
 	}
+
 	for _, secret := range []string{key.Token, "hunter2", aKey, "zoe"} {
 		if strings.Contains(dump.String(), secret) || (strings.Contains(s.log.String(), secret) && secret != "zoe") {
 			t.Errorf("%q is kept or logged", secret)
 		}
 	}
+
 	if found == 0 {
 		t.Error("nothing is kept")
 	}
+
 	// A large response is not stored, and the second request gets an error that says so.
 	many := `{"newOrUpdatedSettings": [{"key": "big", "value": "` + strings.Repeat("x", 40<<10) + `"}]}`
 	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 200 {
 		t.Fatalf("%d", a.status)
 	}
+
 	if a := s.keyed("PUT", settings+"?no_delete=true", many, aKey+"y"); a.status != 409 ||
 		!strings.Contains(a.errors(t), "was done") {
 		t.Errorf("%d %s", a.status, a.body)
@@ -251,6 +273,7 @@ func TestUploadUnderAKey(t *testing.T) {
 				content + "\r\n--" + boundary + "--\r\n",
 			"multipart/form-data; boundary=" + boundary
 	}
+
 	path := "/organizations/acme/applications/web/files/site.conf/content"
 	for i, c := range []struct {
 		content string
@@ -270,6 +293,7 @@ func TestKeysExpire(t *testing.T) {
 	if n, _, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 0 || err != nil {
 		t.Fatalf("the first run forgot %d, %v", n, err)
 	}
+
 	s.do("POST", settings, `{"key": "n", "value": 0}`)
 	const many = 450 // more than one commit can delete
 	s.update(func(tx *state.Tx) error {
@@ -280,30 +304,37 @@ func TestKeysExpire(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	put := func() answer { return s.keyed("PUT", settings+"n", `{"value": 1}`, aKey) }
 	put()
 	now.add(23 * time.Hour)
 	if a := put(); a.header.Get(spec.HeaderReplayed) == "" {
 		t.Error("a repeat after 23 hours was done again")
 	}
+
 	if n, next, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 0 ||
 		err != nil || next <= 0 || next > time.Hour {
 		t.Errorf("after 23 hours %d were forgotten, the next run is after %s, %v", n, next, err)
 	}
+
 	now.add(90 * time.Minute)
 	if a := put(); a.header.Get(spec.HeaderReplayed) != "" || a.status != 200 {
 		t.Errorf("a day and a half hour later: %d %s", a.status, a.body)
 	}
+
 	now.add(time.Hour)
 	n, _, err := orchestrate.DeleteOldRequests(t.Context(), s.db)
 	if n != many || err != nil {
 		t.Errorf("%d were forgotten, want %d, %v", n, many, err)
 	}
+
 	if a := put(); a.header.Get(spec.HeaderReplayed) == "" {
 		t.Error("the newer one was forgotten, too")
 	}
+
 	now.add(10000 * 24 * time.Hour) // much later
 	if n, _, err := orchestrate.DeleteOldRequests(t.Context(), s.db); n != 1 || err != nil {
 		t.Errorf("%d were forgotten, %v", n, err)
@@ -323,34 +354,42 @@ func TestIfMatch(t *testing.T) {
 		if !strings.HasPrefix(tag, `"1-`) {
 			t.Fatalf("%s has the tag %s", path, tag)
 		}
+
 		if a := s.raw("PUT", path, `{"description": "x", "value": 2}`, "If-Match", tag); a.status != 200 {
 			t.Errorf("%s: %d %s", path, a.status, a.body)
 		}
+
 		for _, old := range []string{tag, `"x"`, "W/" + s.do("GET", path, "").header.Get("ETag")} {
 			if a := s.raw("PUT", path, `{"description": "y", "value": 3}`, "If-Match", old); a.status != 412 ||
 				!strings.Contains(a.errors(t), "has changed") {
 				t.Errorf("%s with an old tag %s: %d %s", path, old, a.status, a.body)
 			}
 		}
+
 		other := strings.Replace(s.do("GET", path, "").header.Get("ETag"), `"1-`, `"2-`, 1)
 		if a := s.raw("PUT", path, `{}`, "If-Match", other); a.status != 412 ||
 			!strings.Contains(a.errors(t), "another epoch") {
 			t.Errorf("%s with a tag of another epoch: %d %s", path, a.status, a.body)
 		}
+
 		both := `"x", ` + s.do("GET", path, "").header.Get("ETag")
 		if a := s.raw("PUT", path, `{"description": "z"}`, "If-Match", both); a.status != 200 {
 			t.Errorf("%s with one of two: %d %s", path, a.status, a.body)
 		}
+
 		if a := s.raw("PUT", path, `{"description": "zz"}`, "If-Match", "*"); a.status != 200 {
 			t.Errorf("%s if there is one: %d %s", path, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("PUT", settings+"none", `{}`, "If-Match", "*"); a.status != 404 {
 		t.Errorf("of what is not there: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("POST", "/organizations/acme/access", "", "If-Match", "*"); a.status != 400 {
 		t.Errorf("where nothing can be read: %d %s", a.status, a.body)
 	}
+
 	// Of two writes with the same tag, one succeeds.
 	tag := s.do("GET", settings+"a", "").header.Get("ETag")
 	var once atomic.Bool
@@ -359,6 +398,7 @@ func TestIfMatch(t *testing.T) {
 			s.do("PUT", settings+"a", `{"value": "first"}`)
 		}
 	})
+
 	if a := s.raw("PUT", settings+"a", `{"value": "second"}`, "If-Match", tag); a.status != 412 {
 		t.Errorf("the second of two: %d %s", a.status, a.body)
 	}
@@ -376,9 +416,11 @@ func TestPutIfNoneMatchReplacesNothing(t *testing.T) {
 			t.Errorf("%s: %d %s", none, a.status, a.body)
 		}
 	}
+
 	if a := s.raw("PUT", settings+"a", `{"value": 3}`, "If-None-Match", `"x"`); a.status != 200 {
 		t.Errorf("another version: %d %s", a.status, a.body)
 	}
+
 	if a := s.raw("PUT", settings+"none", `{"value": 3}`, "If-None-Match", "*"); a.status != 404 {
 		t.Errorf("of what is not there: %d %s", a.status, a.body)
 	}

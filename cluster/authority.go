@@ -46,6 +46,7 @@ func authorityOf(r state.Reader) authorityRow {
 	if row, ok := state.Get[authorityRow](r, authorityKey); ok {
 		return *row
 	}
+
 	return authorityRow{}
 }
 
@@ -70,10 +71,12 @@ func (n *Node) addAuthority(a *pki.Authority) error {
 	s := &n.authorities
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	all := s.all.With(a)
 	if err := all.Save(n.pkiDir()); err != nil {
 		return err
 	}
+
 	s.all = all
 	return nil
 }
@@ -86,20 +89,25 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 	if row.Step <= step {
 		return 0, nil
 	}
+
 	var err error
 	if row.Phase == phaseTrust && all.Get(row.Other) == nil {
 		err = n.fetchAuthority(ctx, row.Other)
 	}
+
 	if err == nil {
 		err = n.useAuthorities(row)
 	}
+
 	if err != nil {
 		text := "this node cannot follow the rotation of the CA yet: " + err.Error()
 		if n.authorities.problem.Swap(&text) == nil {
 			n.log.Warn("this node cannot follow the rotation of the CA yet", "error", err)
 		}
+
 		return 500 * time.Millisecond, nil
 	}
+
 	n.authorities.problem.Store(nil)
 	return 0, nil
 }
@@ -110,6 +118,7 @@ func (n *Node) useAuthorities(row authorityRow) error {
 	s := &n.authorities
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var all pki.Authorities
 	for _, fingerprint := range []string{row.Active, row.Other} {
 		if a := s.all.Get(fingerprint); a != nil {
@@ -118,20 +127,24 @@ func (n *Node) useAuthorities(row authorityRow) error {
 			return fmt.Errorf("it lacks the CA %.12s", fingerprint)
 		}
 	}
+
 	if id := n.id.Identity(); id.Fingerprint() != row.Active {
 		if err := n.issueCertificate(all[0], id.Expires()); err != nil {
 			return err
 		}
 	}
+
 	if err := all.Save(n.pkiDir()); err != nil {
 		return err
 	}
+
 	s.all = all
 	n.id.Trust(all)
 	n.mux.Reauthorize()
 	if err := n.updateRecord(func(r *record) { r.AuthorityStep = row.Step }); err != nil {
 		return err
 	}
+
 	s.step = row.Step
 	s.superseded.Store(false)
 	return nil
@@ -144,6 +157,7 @@ func (n *Node) fetchAuthority(ctx context.Context, fingerprint string) error {
 		if m.Name == n.cfg.Name {
 			continue
 		}
+
 		attempt, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 		text, err := n.rpc.call(attempt, m.ClusterAddr, opAuthority, []byte(fingerprint))
 		cancel()
@@ -151,8 +165,10 @@ func (n *Node) fetchAuthority(ctx context.Context, fingerprint string) error {
 		if a := sent.Get(fingerprint); a != nil {
 			return n.addAuthority(a)
 		}
+
 		errs = append(errs, err, parseErr)
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -162,6 +178,7 @@ func (n *Node) sendAuthority(fingerprint string) ([]byte, error) {
 	if a := all.Get(fingerprint); a != nil {
 		return pki.Authorities{a}.PEM()
 	}
+
 	return nil, nil
 }
 
@@ -183,27 +200,33 @@ func (n *Node) checkSuperseded(err error) {
 func (n *Node) RotateCA(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	v, err := n.View(ctx)
 	if err != nil {
 		return err
 	}
+
 	from := authorityOf(v)
 	if from.Active == "" {
 		return model.Errorf(model.Conflict, "the CA cannot be rotated yet: the cluster is still starting")
 	}
+
 	if from.Phase == "" {
 		if err := n.proposeAuthority(ctx, n.Update, from); err != nil {
 			return err
 		}
 	}
+
 	wait := ctx
 	if end, _ := ctx.Deadline(); time.Until(end) > 4*n.cfg.Timing.Attempt { // leave time to ask who is missing
 		wait, cancel = context.WithDeadline(ctx, end.Add(-2*n.cfg.Timing.Attempt))
 		defer cancel()
 	}
+
 	if n.waitFor(wait, "", func(v *state.View) bool { return rotatedSince(v, from.Step) }) == nil {
 		return nil
 	}
+
 	waiting, _ := n.membersBehind(ctx, n.Members(), authorityOf(n.Local()))
 	return model.Errorf(model.Unavailable, "the CA is not rotated yet%s; the rotation continues in the background, "+
 		"and muster cluster status shows its progress",
@@ -223,6 +246,7 @@ func waitingAdvice(members []string) string {
 	if len(members) == 0 {
 		return ""
 	}
+
 	return ": it waits for " + strings.Join(members, ", ") + " (start a member that is down, or use muster cluster remove)"
 }
 
@@ -234,15 +258,18 @@ func (n *Node) proposeAuthority(
 	if err != nil {
 		return err
 	}
+
 	if err := n.addAuthority(next); err != nil {
 		return err
 	}
+
 	n.log.Info("created a CA; distributing it to the members", "ca", next.Fingerprint())
 	return update(ctx, func(tx *state.Tx) error {
 		row := authorityOf(tx)
 		if row.Step != from.Step {
 			return nil
 		}
+
 		row.Step = row.Step + 1
 		row.Phase = phaseTrust
 		row.Other = next.Fingerprint()
@@ -258,8 +285,10 @@ func (n *Node) membersBehind(ctx context.Context, members []Member, row authorit
 		if err != nil || in.AuthorityStep < row.Step {
 			names = append(names, m.Name)
 		}
+
 		lost = lost && err == nil && !slices.Contains(in.Authorities, row.Other)
 	})
+
 	slices.Sort(names)
 	return names, lost
 }
@@ -272,9 +301,11 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 		if row.BusKey != "" && siteOf(v).From != row.BusKey {
 			return 0, lead.Update(ctx, func(tx *state.Tx) error { return n.deriveBusAuthority(tx, authorityOf(tx).BusKey) })
 		}
+
 		if row.Phase == "" {
 			return 0, nil
 		}
+
 		members := n.Members()
 		pause := min(n.cfg.Timing.Reconcile, 200*time.Millisecond)
 		switch behind, lost := n.membersBehind(ctx, members, row); {
@@ -283,6 +314,7 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 		case len(behind) > 0:
 			return pause, nil
 		}
+
 		return pause, lead.Update(ctx, func(tx *state.Tx) error {
 			same := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool {
 				return a.Instance == b.Instance
@@ -290,6 +322,7 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 			if !same || authorityOf(tx).Step != row.Step { // a node that has just joined must confirm too
 				return nil
 			}
+
 			return n.nextPhase(tx, row)
 		})
 	})
@@ -309,6 +342,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		if keys.Next != "" { // it was distributed while the old authority was trusted
 			return nil
 		}
+
 		row.Phase = phaseKeys
 		row.OldKey = keys.Active
 		keys.Asked = true
@@ -317,6 +351,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		if keys.Active == row.OldKey || siteResealing(tx) {
 			return nil
 		}
+
 		row.Phase = ""
 		row.OldKey = ""
 		row.BusKey = keys.Active
@@ -325,9 +360,11 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), askForGossipKey(tx))
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	row.Step++
 	return state.Put(tx, &row)
 }
@@ -354,6 +391,7 @@ func (s CAStatus) Warning() string {
 	if s.Phase == "" {
 		return ""
 	}
+
 	return "the CA is being rotated (" + s.Phase + ")" + waitingAdvice(s.Waiting)
 }
 
@@ -365,5 +403,6 @@ func caStatusOf(r state.Reader, members []MemberStatus, infos map[string]info) C
 			s.Waiting = append(s.Waiting, m.Name)
 		}
 	}
+
 	return s
 }

@@ -29,10 +29,12 @@ func stealDisk(t *testing.T, c *clustertest.Cluster, i int) (*pki.Identity, pki.
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cas, err := pki.LoadAuthorities(dir, id)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return id, cas
 }
 
@@ -46,6 +48,7 @@ func dialAs(t *testing.T, id *pki.Identity, n *cluster.Node) net.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = conn.Close() })
 	_, _ = conn.Write([]byte{byte(transport.Forward)}) // a refusal shows in the first read
 	return conn
@@ -74,6 +77,7 @@ func caStatus(t *testing.T, n *cluster.Node) cluster.CAStatus {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return s.CA
 }
 
@@ -86,20 +90,24 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	early := dialAs(t, thief, c.Node(1))
 	if !getsResponse(early) {
 		t.Fatal("the stolen key does not work before the rotation: this proves nothing")
 	}
+
 	token, err := c.Node(1).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	created := c.Node(1).Stats().Keys
 
 	writing, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	for _, n := range c.Nodes() {
 		wg.Go(func() {
 			writes := 0
@@ -109,11 +117,13 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 					return
 				}
 			}
+
 			if v, err := n.View(t.Context()); err != nil || count(v, n.Name()) != writes {
 				t.Errorf("%s does not have exactly its %d writes: %v", n.Name(), writes, err)
 			}
 		})
 	}
+
 	rotateCA(t, c.Node(1))
 	stop()
 	wg.Wait()
@@ -121,11 +131,13 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 	if getsResponse(early) {
 		t.Error("a connection with the old key is still open")
 	}
+
 	for _, kind := range []string{"cluster", "gossip", "node_ca", "bus_ca"} {
 		if now := c.Node(1).Stats().Keys[kind]; created[kind].IsZero() || !now.After(created[kind]) {
 			t.Errorf("the key %s was created at %s, and after the rotation at %s", kind, created[kind], now)
 		}
 	}
+
 	if _, err := open(t, cluster.Config{
 		Name:      "late",
 		DataDir:   t.TempDir(),
@@ -133,9 +145,11 @@ func TestCAIsRotatedUnderWritesAndItsOldKeyAdmitsNoNode(t *testing.T) {
 	}); !errors.Is(err, pki.ErrOtherCluster) {
 		t.Errorf("joining with a token from before: %v", err)
 	}
+
 	if tokens, err := c.Node(1).JoinTokens(t.Context()); err != nil || tokens[0].Revoked.IsZero() {
 		t.Errorf("the token from before is not revoked: %+v, %v", tokens, err)
 	}
+
 	c.Kill(2)
 	c.Restart(2) // its log has the row of the old authority
 	c.Add()
@@ -156,12 +170,15 @@ func startRotationWithout(t *testing.T, c *clustertest.Cluster, down int) {
 	poll.Until(t, "an error that names the member", func() bool {
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
+
 		err := c.Leader().RotateCA(ctx)
 		if err == nil {
 			t.Fatal("the rotation has ended without a member")
 		}
+
 		return strings.Contains(err.Error(), name)
 	})
+
 	poll.Until(t, "the status to name only that member", func() bool {
 		return slices.Equal(caStatus(t, c.Leader()).Waiting, []string{name})
 	})
@@ -203,6 +220,7 @@ func TestNodeThatWasRemovedDuringRotationOfCASaysWhatToDo(t *testing.T) {
 		_ = c.Leader().Remove(t.Context(), name, false) // the members show the outcome
 		return len(c.Leader().Members()) == 2
 	})
+
 	waitForNewCA(t, c, old)
 	c.Restart(down)
 	poll.Until(t, "the advice", func() bool {
@@ -221,6 +239,7 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 		rotateCA(t, n)
 		pins = append(pins, busPin(t, n))
 	}
+
 	after := saveSnapshot(t, n)
 	nodes := n.Fingerprint()
 	check := func(when string, n *cluster.Node, current string) {
@@ -232,11 +251,13 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 			}
 		}
 	}
+
 	check("after the rotations", n, pins[2])
 
 	if err := n.RestoreSnapshot(t.Context(), bytes.NewReader(before)); err != nil {
 		t.Fatal(err)
 	}
+
 	check("after a restore into the same cluster", n, pins[2])
 	if replaced := cluster.BusCA(n.Local()).Replaced; !slices.Contains(replaced, pins[0]) ||
 		!slices.Contains(replaced, pins[1]) || n.Fingerprint() != nodes {
@@ -251,6 +272,7 @@ func TestEveryPinOfTheBusWorksAfterRestoreOfSnapshotFromBeforeRotation(t *testin
 			n.RememberBusAuthorities(t.Context(), keys)); err != nil {
 			t.Fatal(err)
 		}
+
 		check("after a restore into another cluster", n, pin)
 		if slices.Contains(cluster.BusCA(n.Local()).Replaced, pins[2]) {
 			t.Error("agents would return from the newest authority to an earlier one")

@@ -42,6 +42,7 @@ func (n *Node) runAutopilot(ctx context.Context, _ *Lead) error {
 	case <-a.Stop():
 	case <-n.raftStopped:
 	}
+
 	return ctx.Err()
 }
 
@@ -86,17 +87,22 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 			NodeStatus: autopilot.NodeAlive,
 			IsLeader:   s.ID == h.n.serverID(),
 		}
+
 		if s.Suffrage == raft.Voter { // nonvoters do not count for the quorum
 			srv.NodeType = autopilot.NodeVoter
 		}
+
 		if _, ok := h.seen[s.ID]; !ok || srv.IsLeader {
 			h.seen[s.ID] = now
 		}
+
 		if now.Sub(h.seen[s.ID]) > h.n.cfg.Autopilot.DeadAfter {
 			srv.NodeStatus = autopilot.NodeFailed
 		}
+
 		out[s.ID] = srv
 	}
+
 	return out
 }
 
@@ -109,6 +115,7 @@ func (h *health) FetchServerStats(
 	for id := range servers {
 		out[id] = &autopilot.ServerStats{LastContact: -1}
 	}
+
 	h.n.fetchInfos(ctx, h.n.Members(), func(m *Member, in info, err error) {
 		if err == nil && out[m.serverID()] != nil {
 			h.markSeen(m.serverID())
@@ -119,12 +126,14 @@ func (h *health) FetchServerStats(
 			}
 		}
 	})
+
 	alive := h.n.AliveNodes()
 	for id := range servers {
 		if slices.Contains(alive, nameOf(id)) {
 			h.markSeen(id)
 		}
 	}
+
 	return out
 }
 
@@ -139,12 +148,14 @@ func (h *health) markSeen(id raft.ServerID) {
 func (h *health) RemoveFailedServer(s *autopilot.Server) {
 	ctx, cancel := context.WithTimeout(h.ctx, h.n.cfg.Timing.Deadline)
 	defer cancel()
+
 	h.n.log.Warn("removing a dead member", "member", s.Name, "unseen", h.n.cfg.Autopilot.DeadAfter)
 	h.n.votersMu.Lock()
 	defer h.n.votersMu.Unlock()
 	if now := h.n.server(s.Name); now == nil || now.ID != s.ID { // it was replaced meanwhile
 		return
 	}
+
 	if err := h.n.removeLocked(ctx, s.Name, false); err != nil && ctx.Err() == nil {
 		h.n.log.Warn("a dead member could not be removed yet", "member", s.Name, "error", err)
 	}
@@ -164,14 +175,17 @@ func (v raftVoters) AddVoter(
 ) raft.IndexFuture {
 	v.n.votersMu.Lock()
 	defer v.n.votersMu.Unlock()
+
 	if s := v.n.server(nameOf(id)); s == nil || s.ID != id || s.Suffrage == raft.Voter {
 		return completedFuture{}
 	}
+
 	f := v.Raft.AddVoter(id, addr, prev, timeout)
 	err := v.n.waitForRaft(f.Error)
 	if err == nil {
 		v.n.log.Info("a node got its vote", "member", nameOf(id))
 	}
+
 	return completedFuture{f, err}
 }
 

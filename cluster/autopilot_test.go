@@ -22,6 +22,7 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	if _, err := open(t, cluster.Config{
 		Name:      "late",
@@ -30,15 +31,18 @@ func TestMemberVotesAfterStabilization(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	listens := false
 	poll.Until(t, "a vote", func() bool {
 		s, err := c.Node(0).Status(t.Context())
 		if err != nil || len(s.Members) != 2 {
 			return false
 		}
+
 		listens = listens || (s.Members[0].Name == "late" && !s.Members[0].Voter && s.Members[0].Applied > 0)
 		return s.Voters == 2
 	})
+
 	if elapsed := time.Since(start); elapsed < stable || !listens {
 		t.Errorf("it votes after %s (it was seen without a vote, but with the state: %v), expected no less than %s",
 			elapsed, listens, stable)
@@ -64,6 +68,7 @@ func TestDeadMembersAreRemovedWhileQuorumIsSafe(t *testing.T) {
 			t.Errorf("%s is a member still", name)
 		}
 	}
+
 	c.WaitVoters(3)
 	second := c.FollowerIndex()
 	c.Kill(second)
@@ -73,13 +78,16 @@ func TestDeadMembersAreRemovedWhileQuorumIsSafe(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	poll.Until(t, "the status of one dead of three", func() bool {
 		s, err := c.Leader().Status(t.Context())
 		if err == nil && (s.Voters != 3 || s.Healthy) {
 			t.Fatalf("one dead of three: %+v", s)
 		}
+
 		return err == nil && s.FailureTolerance == 0 // a busy member may not answer at once
 	})
+
 	c.Restart(second)
 	c.WaitVoters(3)
 }
@@ -88,6 +96,7 @@ func TestNoMemberIsRemovedWithoutQuorum(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: waits long for something that must not happen")
 	}
+
 	t.Parallel()
 	c := clustertest.New(t, 4, removeDeadQuickly())
 	a := c.FollowerIndex()

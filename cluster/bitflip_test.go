@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 	if text := os.Getenv(runAsNode); text != "" {
 		os.Exit(runNode(strings.SplitN(text, " ", 3)))
 	}
+
 	testenv.Parallel(5)
 	os.Exit(m.Run())
 }
@@ -45,6 +46,7 @@ func TestMain(m *testing.M) {
 func runNode(args []string) int {
 	ctx, cancel := context.WithTimeout(context.Background(), clustertest.Timeout)
 	defer cancel()
+
 	n, err := cluster.Open(ctx, cluster.Config{
 		Name:        "node-2",
 		RaftStore:   args[0],
@@ -56,24 +58,29 @@ func runNode(args []string) int {
 		fmt.Println(err)
 		return exitRefused
 	}
+
 	v, err := n.View(ctx)
 	if why := n.Err(); why != nil {
 		fmt.Println(why)
 		return exitRefused
 	}
+
 	if err != nil {
 		fmt.Println(err)
 		return exitNotServing
 	}
+
 	for i := range flipRows {
 		if got := count(v, fmt.Sprint("row", i)); got != i {
 			fmt.Printf("row %d reads %d\n", i, got)
 			return exitWrongData
 		}
 	}
+
 	if err := n.Abort(); err != nil {
 		fmt.Println(err)
 	}
+
 	return exitOK
 }
 
@@ -83,6 +90,7 @@ func TestFlippedBitInEachFile(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each damaged file")
 	}
+
 	t.Parallel()
 	stores(t, testFlippedBitInEachFile)
 }
@@ -95,12 +103,14 @@ func testFlippedBitInEachFile(t *testing.T, store string) {
 		if err := c.Node(2).Update(t.Context(), put(fmt.Sprint("row", i), i)); err != nil {
 			t.Fatal(err)
 		}
+
 		if i == flipRows/2 {
 			if err := c.Node(2).Snapshot(); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	sameState(t, c)
 	c.Kill(2)
 	ends := map[int]int{}
@@ -109,15 +119,18 @@ func testFlippedBitInEachFile(t *testing.T, store string) {
 		if strings.Contains(name, "raft") {
 			times = 5
 		}
+
 		for range times {
 			dir := filepath.Join(t.TempDir(), "data")
 			if err := os.CopyFS(dir, os.DirFS(c.DataDir(2))); err != nil {
 				t.Fatal(err)
 			}
+
 			at, ok := flipIn(t, r, filepath.Join(dir, name))
 			if !ok {
 				continue
 			}
+
 			code, said := startFlipped(t, store, addr, dir)
 			ends[code]++
 			last := said[strings.LastIndexByte(strings.TrimSpace(said), '\n')+1:]
@@ -127,20 +140,24 @@ func testFlippedBitInEachFile(t *testing.T, store string) {
 			}
 		}
 	}
+
 	for _, key := range []string{`"Index":`, `"Term":`, `"ID":"`} {
 		dir := filepath.Join(t.TempDir(), "data")
 		if err := os.CopyFS(dir, os.DirFS(c.DataDir(2))); err != nil {
 			t.Fatal(err)
 		}
+
 		flipAfter(t, dir, key)
 		if code, said := startFlipped(t, store, addr, dir); code != exitRefused {
 			t.Errorf("a snapshot whose %s is wrong: ended with %d: %s", key, code, said)
 		}
 	}
+
 	t.Logf("%d had no effect, %d were reported", ends[exitOK], ends[exitRefused])
 	if ends[exitRefused] < 3 {
 		t.Error("hardly anything was damaged: this proves nothing")
 	}
+
 	rebuild(t, c)
 }
 
@@ -150,10 +167,12 @@ func rebuild(t *testing.T, c *clustertest.Cluster) {
 	if err := c.Leader().Remove(t.Context(), "node-2", false); err != nil {
 		t.Fatal(err)
 	}
+
 	token, err := c.Leader().CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n, err := open(t, cluster.Config{
 		Name:      "node-2",
 		DataDir:   filepath.Join(t.TempDir(), "data"),
@@ -162,10 +181,12 @@ func rebuild(t *testing.T, c *clustertest.Cluster) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := n.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range flipRows {
 		if got := count(v, fmt.Sprint("row", i)); got != i {
 			t.Fatalf("row %d reads %d on the rebuilt node", i, got)
@@ -179,11 +200,13 @@ func filesOf(t *testing.T, dir string) (names []string) {
 		if err == nil && d.Type().IsRegular() && path != "lock" {
 			names = append(names, path)
 		}
+
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return names
 }
 
@@ -194,24 +217,29 @@ func flipIn(t *testing.T, r *rand.Rand, path string) (at int, ok bool) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var used []int
 	for i, b := range text {
 		if b != 0 {
 			used = append(used, i)
 		}
 	}
+
 	if len(used) == 0 {
 		return 0, false
 	}
+
 	at = used[r.IntN(len(used))]
 	f, err := os.OpenFile(path, os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = f.WriteAt([]byte{text[at] ^ 1<<r.IntN(8)}, int64(at))
 	if err := errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	return at, true
 }
 
@@ -225,6 +253,7 @@ func startFlipped(t *testing.T, store, addr, dir string) (code int, said string)
 	if err != nil && !errors.As(err, &exit) {
 		t.Fatal(err)
 	}
+
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
@@ -235,11 +264,13 @@ func flipAfter(t *testing.T, dir, key string) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no snapshot: %v", err)
 	}
+
 	path := files[len(files)-1]
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text[strings.Index(string(text), key)+len(key)] ^= 2
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)

@@ -51,6 +51,7 @@ func (b *peerBook) list() (out []peerAddr) {
 	for _, p := range b.Range {
 		out = append(out, p.(peerAddr))
 	}
+
 	return out
 }
 
@@ -61,11 +62,13 @@ func (b *peerBook) announced(addr string) (node, direct string) {
 	if net.ParseIP(host) != nil {
 		return "", ""
 	}
+
 	for _, p := range b.list() {
 		if ip, _, err := net.SplitHostPort(p.Gossip); err == nil && p.Cluster == addr {
 			return p.Name, net.JoinHostPort(ip, port)
 		}
 	}
+
 	return "", ""
 }
 
@@ -101,6 +104,7 @@ func (r record) write(dir string) error {
 	if err != nil {
 		return fmt.Errorf("encoding node.json: %w", err)
 	}
+
 	return storage.WriteFile(recordPath(dir), text)
 }
 
@@ -109,9 +113,11 @@ func decodeRecord(text []byte) (record, error) {
 	if err := json.Unmarshal(text, &r); err != nil {
 		return record{}, fmt.Errorf("decoding: %w", err)
 	}
+
 	if r.Mode != modeAlone && r.Mode != modeJoin {
 		return record{}, fmt.Errorf("the node began in the unknown way %q", r.Mode)
 	}
+
 	return r, validName(r.Node)
 }
 
@@ -125,14 +131,17 @@ type savedRecord struct {
 func (n *Node) updateRecord(change func(r *record)) error {
 	n.record.mu.Lock()
 	defer n.record.mu.Unlock()
+
 	next := n.record.record
 	change(&next)
 	if reflect.DeepEqual(next, n.record.record) {
 		return nil
 	}
+
 	if err := next.write(n.cfg.DataDir); err != nil {
 		return err
 	}
+
 	n.record.record = next
 	return nil
 }
@@ -160,39 +169,50 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 				"the data directory %s has a raft log but no node.json: put that file back, or give the node an empty directory",
 				cfg.DataDir)
 		}
+
 		b, err := newIdentity(ctx, cfg, self, pkiDir)
 		if err != nil {
 			return nil, err
 		}
+
 		if err := b.write(cfg.DataDir); err != nil {
 			return nil, errors.Join(err, forget(cfg.DataDir))
 		}
+
 		return b, nil
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("reading node.json: %w", err)
 	}
+
 	if err := checkDirectorySchema(cfg, text); err != nil {
 		return nil, err
 	}
+
 	b := &identity{}
 	if b.record, err = decodeRecord(text); err != nil {
 		return nil, fmt.Errorf("%s is damaged: %s: %w", path, storage.RepairAdvice, err)
 	}
+
 	if b.Node != cfg.Name {
 		return nil, fmt.Errorf(
 			"the data directory %s belongs to the node %q: start it under that name, or give %q a directory of its own",
 			cfg.DataDir, b.Node, cfg.Name)
 	}
+
 	if b.id, err = pki.Load(pkiDir); err == nil {
 		b.cas, err = pki.LoadAuthorities(pkiDir, b.id)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificates in %s: %w", pkiDir, err)
 	}
+
 	if b.gossipKey, err = os.ReadFile(filepath.Join(pkiDir, gossipKeyFile)); err != nil {
 		return nil, fmt.Errorf("reading the gossip key: %w", err)
 	}
+
 	b.keys, err = loadKeys(cfg.DataDir)
 	return b, err
 }
@@ -213,27 +233,34 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	default:
 		b, err = found(cfg.Name)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if now := cfg.Now(); now.After(b.clock) { // the certificate must be valid by both clocks
 		b.clock = now
 	}
+
 	if b.id, err = b.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
 		return nil, err
 	}
+
 	b.ClusterID = b.id.ClusterID
 	b.Instance = instance
 	b.fresh = true
 	if err := errors.Join(b.cas.Save(pkiDir), b.id.Save(pkiDir)); err != nil {
 		return nil, err
 	}
+
 	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.given != nil {
 		err = b.keys.add(b.given.Keys()...)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return b, storage.WriteFile(filepath.Join(pkiDir, gossipKeyFile), b.gossipKey)
 }
 
@@ -252,6 +279,7 @@ func Forget(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(forget(dir), lock.Close())
 }
 
@@ -261,6 +289,7 @@ func forget(dir string) error {
 			return fmt.Errorf("emptying the data directory: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -271,19 +300,23 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 			return fmt.Errorf("the raft log in %s is gone, and with it what this node had stored: %s",
 				n.cfg.DataDir, storage.RepairAdvice)
 		}
+
 		if boot.Mode == modeAlone {
 			if err := n.bootstrap(); err != nil {
 				return err
 			}
 		}
 	}
+
 	if servers := n.servers(); len(servers) == 1 && servers[0].ID == n.serverID() {
 		n.electAtOnce()
 	}
+
 	noteLog := func() error { return n.updateRecord(func(r *record) { r.HasLog = true }) }
 	if n.raft.LastIndex() > 0 {
 		return noteLog()
 	}
+
 	n.spawn(func() {
 		if n.store.WaitIndex(ctx, 1) == nil {
 			if err := noteLog(); err != nil {
@@ -291,6 +324,7 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 			}
 		}
 	})
+
 	return nil
 }
 
@@ -300,6 +334,7 @@ func (n *Node) bootstrap() error {
 	if err := n.raft.BootstrapCluster(rc).Error(); err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
 		return fmt.Errorf("beginning the cluster: %w", err)
 	}
+
 	return nil
 }
 
@@ -307,16 +342,19 @@ func (n *Node) bootstrap() error {
 func (n *Node) exchangePeers(ctx context.Context, addr string) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
+
 	text, err := json.Marshal(n.peers.list())
 	if err != nil {
 		return
 	}
+
 	out, err := n.rpc.call(ctx, addr, opPeers, text)
 	if err != nil {
 		n.log.Debug("a node does not answer", "addr", addr, "error", err)
 		n.checkRemoved(err)
 		return
 	}
+
 	n.addPeers(out, "")
 }
 
@@ -327,6 +365,7 @@ func (n *Node) addPeers(text []byte, from string) {
 		n.log.Warn("a node's list of peers cannot be decoded", "error", err)
 		return
 	}
+
 	for _, p := range peers {
 		known := n.peers.get(p.Name)
 		if p.Name != n.cfg.Name && (p.Name == from || known.Cluster == "" || p.Since > known.Since) {
@@ -340,14 +379,17 @@ func decodePeers(text []byte) ([]peerAddr, error) {
 	if err := json.Unmarshal(text, &peers); err != nil {
 		return nil, fmt.Errorf("%w: list of peers: %w", errFrame, err)
 	}
+
 	for _, p := range peers {
 		if err := validName(p.Name); err != nil {
 			return nil, err
 		}
+
 		if _, _, err := net.SplitHostPort(p.Cluster); err != nil {
 			return nil, fmt.Errorf("%w: list of peers: %w", errFrame, err)
 		}
 	}
+
 	return peers, nil
 }
 
@@ -357,10 +399,12 @@ func advertised(bound net.Addr, configured string) string {
 	if configured != "" {
 		return configured
 	}
+
 	ta, ok := bound.(*net.TCPAddr)
 	if !ok || !ta.IP.IsUnspecified() {
 		return bound.String()
 	}
+
 	host := "127.0.0.1"
 	addrs, _ := net.InterfaceAddrs()
 	for _, a := range addrs {
@@ -369,5 +413,6 @@ func advertised(bound net.Addr, configured string) string {
 			break
 		}
 	}
+
 	return net.JoinHostPort(host, strconv.Itoa(ta.Port))
 }

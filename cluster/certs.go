@@ -18,6 +18,7 @@ func (n *Node) certificateRenewer() func(context.Context) {
 			failed = 0
 			return
 		}
+
 		failed++
 		if failed&(failed-1) == 0 { // log with increasing intervals
 			n.log.Warn("this node's certificate could not be renewed yet", "expires", n.id.Identity().Expires(), "error", err)
@@ -39,15 +40,19 @@ func (n *Node) renewCertificate(ctx context.Context) error {
 	if own := n.cfg.Now(); !tooShort(own) && !tooLong(own) && !tooShort(n.now()) {
 		return nil
 	}
+
 	now, majority := n.medianClock(ctx)
 	if !tooShort(now) && (!majority || !tooLong(now)) {
 		return nil
 	}
+
 	n.authorities.mu.Lock()
 	defer n.authorities.mu.Unlock()
+
 	if err := n.issueCertificate(n.authorities.all.Get(n.Fingerprint()), now.Add(life)); err != nil {
 		return err
 	}
+
 	n.log.Info("this node's certificate was renewed", "expires", n.id.Identity().Expires(), "was", expires)
 	return nil
 }
@@ -58,9 +63,11 @@ func (n *Node) issueCertificate(ca *pki.Authority, until time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	if err := id.Save(n.pkiDir()); err != nil {
 		return err
 	}
+
 	n.id.Replace(id)
 	return nil
 }
@@ -72,12 +79,14 @@ func (n *Node) medianClock(ctx context.Context) (now time.Time, majority bool) {
 	for _, s := range n.otherVoters() {
 		others = append(others, memberOf(s))
 	}
+
 	clocks := []time.Time{n.cfg.Now()}
 	n.fetchInfos(ctx, others, func(_ *Member, in info, err error) {
 		if err == nil {
 			clocks = append(clocks, in.Clock)
 		}
 	})
+
 	slices.SortFunc(clocks, time.Time.Compare)
 	return clocks[len(clocks)/2], n.isVoter(n.cfg.Name) && len(clocks) > (len(others)+1)/2
 }
@@ -88,6 +97,7 @@ func (n *Node) certificateWarning() string {
 	if expires.Sub(n.cfg.Now()) >= n.cfg.CertLife/5 {
 		return ""
 	}
+
 	return "the certificate of this node ends on " + expires.UTC().Format("2006-01-02 15:04 MST") +
 		", and was not renewed: check its clock, and look for the cause in its log"
 }

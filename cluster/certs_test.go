@@ -24,23 +24,28 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		cfg.CertLife = time.Hour
 		cfg.Now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	}))
+
 	expiries := func() map[string]time.Time {
 		s, err := c.Leader().Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out := map[string]time.Time{}
 		for _, m := range s.Members {
 			out[m.Name] = m.CertExpires
 		}
+
 		return out
 	}
+
 	old := expiries()
 	for name, at := range old {
 		if left := time.Until(at); left > time.Hour || left < 50*time.Minute {
 			t.Errorf("%s has a certificate for %s, expected an hour", name, left)
 		}
 	}
+
 	instance := c.Node(1).Members()[1].Instance
 	pass := func(d time.Duration) {
 		ahead.Add(int64(d))
@@ -48,6 +53,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	pass(45 * time.Minute)
 	poll.Until(t, "new certificates on all", func() bool {
 		now := expiries()
@@ -56,8 +62,10 @@ func TestCertificatesAreRenewed(t *testing.T) {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	pass(30 * time.Minute) // the first certificates have expired
 	for i := range 3 {
 		c.Kill(i)
@@ -67,6 +75,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 			t.Errorf("%s, with what it has on disk: %v", c.Node(i).Name(), err)
 		}
 	}
+
 	if now := c.Node(1).Members()[1].Instance; now != instance {
 		t.Errorf("the instance was %s, it is %s", instance, now)
 	}
@@ -87,9 +96,11 @@ func certificateLeft(t *testing.T, c *clustertest.Cluster, i int) time.Duration 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if leaf := id.Certificate().Leaf; time.Now().Before(leaf.NotBefore) {
 		t.Fatalf("the certificate of node %d is not valid before %s", i, leaf.NotBefore)
 	}
+
 	return time.Until(id.Expires())
 }
 
@@ -123,11 +134,13 @@ func TestOneWrongClockChangesNoCertificate(t *testing.T) {
 			if err := c.Node(i).RenewCertificate(t.Context()); err != nil {
 				t.Fatal(err)
 			}
+
 			if left := certificateLeft(t, c, i); left.Round(day) != pki.DefaultLife {
 				t.Errorf("with a clock that is off by %s, node %d has a certificate for %s", offset, i, left)
 			}
 		}
 	}
+
 	c.Kill(0)
 	c.Kill(1)
 	if err := c.Node(2).RenewCertificate(t.Context()); err != nil ||
@@ -144,9 +157,11 @@ func TestNodesElectLeaderAfterAllCertificatesExpired(t *testing.T) {
 		c.Kill(i)
 		ahead[i].Store(int64(400 * day))
 	}
+
 	for i := range 3 {
 		c.Restart(i)
 	}
+
 	c.WaitVoters(3)
 	for i, n := range c.Nodes() {
 		if err := n.Update(t.Context(), put("x", i)); err != nil ||
@@ -168,6 +183,7 @@ func newTestClient(t *testing.T, id *pki.Identity) testClient {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := transport.New(ln, pki.NewHolder(id, nil), transport.Options{})
 	t.Cleanup(func() { _ = m.Close() })
 	return testClient{t, m}
@@ -179,6 +195,7 @@ func (v testClient) dial(n *cluster.Node, k transport.Kind) net.Conn {
 	if err != nil {
 		v.t.Fatal(err)
 	}
+
 	v.t.Cleanup(func() { _ = c.Close() })
 	_ = c.SetDeadline(time.Now().Add(clustertest.Timeout))
 	return c
@@ -204,6 +221,7 @@ func (v testClient) call(n *cluster.Node, op byte) bool {
 	if _, err := c.Write(cluster.Request(op)); err != nil {
 		return false
 	}
+
 	return cluster.ReadOK(c)
 }
 
@@ -218,8 +236,10 @@ func TestOnlyMembersAreServed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return id
 	}
+
 	leader := c.Leader()
 	member := newTestClient(t, load(removed))
 	for _, op := range []byte{'i', 'h'} {
@@ -227,6 +247,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 			t.Fatalf("a member gets no response to %q", op)
 		}
 	}
+
 	long := member.dial(leader, transport.Hub)
 	s, err := leader.HubListener().Accept()
 	if err != nil {
@@ -237,35 +258,43 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	if err := leader.Remove(t.Context(), c.Node(removed).Name(), false); err != nil {
 		t.Fatal(err)
 	}
+
 	select { // the removed node notices it and stops
 	case <-c.Node(removed).Done():
 	case <-time.After(clustertest.Timeout):
 		t.Fatal("the removed node continues")
 	}
+
 	if err := c.Node(removed).Err(); !errors.Is(err, cluster.ErrRemoved) || c.Node(removed).Ready() == nil {
 		t.Errorf("it ended with %v, ready %v", err, c.Node(removed).Ready())
 	}
+
 	if n, err := long.Read(make([]byte, 1)); n > 0 || err == nil || isTimeout(err) {
 		t.Errorf("the old connection is still open: %v", err)
 	}
+
 	ca, err := pki.LoadAuthorities(folder(0), load(0))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	unknown, err := ca[0].Issue(pki.Subject{Name: "mallory", Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	namesake, err := ca[0].Issue(pki.Subject{Name: leader.Name(), Instance: "x"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	follower := c.Node(removed)
 	for _, n := range c.Nodes() {
 		if n != leader && n.Err() == nil {
 			follower = n
 		}
 	}
+
 	poll.Until(t, "the follower to know of it", func() bool { return len(follower.Members()) == 2 })
 	for name, id := range map[string]*pki.Identity{
 		"the former member":    load(removed),
@@ -277,11 +306,13 @@ func TestOnlyMembersAreServed(t *testing.T) {
 			if name == "a namesake" && n == follower {
 				continue // a lagging node might take it for the leader
 			}
+
 			for _, k := range []transport.Kind{transport.Raft, transport.Hub} {
 				if !v.isRefused(n, k) {
 					t.Errorf("%s may connect to %s as %q", name, n.Name(), string(rune(k)))
 				}
 			}
+
 			for _, op := range []byte("cqtihxm") {
 				if v.call(n, op) {
 					t.Errorf("%s gets a response to %q from %s", name, string(rune(op)), n.Name())
@@ -289,6 +320,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 			}
 		}
 	}
+
 	// After a restart from its directory it is refused and stops again.
 	c.Kill(removed)
 	c.Restart(removed)
@@ -297,6 +329,7 @@ func TestOnlyMembersAreServed(t *testing.T) {
 	case <-time.After(clustertest.Timeout):
 		t.Fatal("the removed node continues after a restart")
 	}
+
 	if err := c.Node(removed).Err(); !errors.Is(err, cluster.ErrRemoved) {
 		t.Errorf("it ended with %v", err)
 	}

@@ -21,9 +21,11 @@ import (
 func (n *Node) SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotInfo, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	if _, err := n.catchUp(ctx, 0); err != nil {
 		return state.SnapshotInfo{}, err
 	}
+
 	c := n.store.Checkpoint()
 	defer c.Release()
 	return c.Info(), c.Save(dir)
@@ -35,14 +37,17 @@ func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
 	if _, ok := state.CheckpointBytes(dir); ok {
 		return pipe(func(w io.Writer) error { return state.WriteCheckpoint(w, disk.Pebble{}, dir) }), nil
 	}
+
 	stream, checkpoint := storage.StateOf(dir)
 	f, err := os.Open(stream)
 	if errors.Is(err, fs.ErrNotExist) {
 		_, err = os.Stat(checkpoint)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return pipe(func(w io.Writer) (err error) {
 		if f == nil {
 			err = state.WriteCheckpoint(w, disk.Pebble{}, checkpoint)
@@ -50,9 +55,11 @@ func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
 			_, err = io.Copy(w, f)
 			err = errors.Join(err, f.Close())
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return storage.VerifySnapshot(dir)
 	}), nil
 }
@@ -106,8 +113,10 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 		if errors.Is(err, state.ErrDecode) {
 			n.stateDamaged(fmt.Errorf("%s: %w", dir, err))
 		}
+
 		return err
 	}
+
 	t := &n.transfers
 	t.running.Add(1)
 	start := time.Now()
@@ -120,9 +129,11 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 			ended()
 			return nil, 0, err
 		}
+
 		t.dir = dir
 		t.size = int64(size)
 	}
+
 	return transfer{pipe(write), ended}, t.size, nil
 }
 

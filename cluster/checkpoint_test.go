@@ -38,6 +38,7 @@ func putRows(t *testing.T, n *cluster.Node, round int) {
 			for i := first; i < first+20; i++ {
 				err = errors.Join(err, put(fmt.Sprint("row", i), round*1000+i)(tx))
 			}
+
 			return err
 		})
 	}
@@ -64,6 +65,7 @@ func readRows(t *testing.T, n *cluster.Node, round int) error {
 	if err != nil {
 		return err
 	}
+
 	return tryRead(func() {
 		for i := range diskRows {
 			if got := count(v, fmt.Sprint("row", i)); got != round*1000+i {
@@ -100,16 +102,19 @@ func TestNodeStartsFromCheckpointAndLogAfterCrash(t *testing.T) {
 	if len(inSnapshots(t, data, "checkpoint/*.sst")) == 0 {
 		t.Fatal("the snapshot has no rows on disk")
 	}
+
 	left := []string{
 		"store/1/flush-0",
 		"store/1/999999.sst",
 		"raft/snapshots/9-999-1.tmp/checkpoint/000004.sst",
 		"restore/x/1/000004.sst",
 	}
+
 	for _, name := range left {
 		must(t, os.MkdirAll(filepath.Dir(filepath.Join(data, name)), 0o700),
 			os.WriteFile(filepath.Join(data, name), []byte("half"), 0o600))
 	}
+
 	c.Restart(0)
 	must(t, readRows(t, c.Node(0), 2))
 	for _, name := range left {
@@ -148,6 +153,7 @@ func TestFollowerContinuesAfterCrashDuringTransfer(t *testing.T) {
 				}
 			}
 		}))
+
 	leaveBehind(t, c, 1)
 	c.Restart(2)
 	must(t, readRows(t, c.Node(2), 1), <-copied)
@@ -161,6 +167,7 @@ func TestFollowerContinuesAfterCrashDuringTransfer(t *testing.T) {
 		return len(inSnapshots(t, c.DataDir(2), "state.bin")) == 0 &&
 			len(inSnapshots(t, c.DataDir(2), "checkpoint/*.sst")) > 0
 	})
+
 	sameState(t, c)
 }
 
@@ -173,6 +180,7 @@ func damages() map[string]func(path string) error {
 			if err != nil {
 				return err
 			}
+
 			return os.Truncate(path, info.Size()/2)
 		},
 		"flipped": func(path string) error {
@@ -180,11 +188,13 @@ func damages() map[string]func(path string) error {
 			if err != nil || len(text) == 0 {
 				return err
 			}
+
 			text[len(text)/8] ^= 4
 			f, err := os.OpenFile(path, os.O_WRONLY, 0)
 			if err != nil {
 				return err
 			}
+
 			_, err = f.Write(text)
 			return errors.Join(err, f.Close())
 		},
@@ -213,16 +223,19 @@ func TestNodeWithDamagedCheckpointStops(t *testing.T) {
 				for _, path := range inSnapshots(t, dir, "checkpoint/"+pattern) {
 					must(t, damage(path))
 				}
+
 				n, err := open(t, cluster.Config{Name: "node-0", DataDir: dir, Timing: cluster.Timing{SegmentBytes: 16 << 10}})
 				if err == nil {
 					if readRows(t, n, 1) == nil {
 						t.Fatal("all rows can be read")
 					}
+
 					<-n.Done()
 					checkAdvice(t, n.Err())
 					n.Abort()
 					_, err = open(t, cluster.Config{Name: "node-0", DataDir: dir, Timing: cluster.Timing{SegmentBytes: 16 << 10}})
 				}
+
 				checkAdvice(t, err)
 			})
 		}
@@ -239,6 +252,7 @@ func TestLeaderWithDamagedCheckpointSendsNothing(t *testing.T) {
 			must(t, damages()["flipped"](path))
 		}
 	}
+
 	c.Restart(2)
 	poll.Until(t, "a node to stop", func() bool { return c.Node(0).Err() != nil || c.Node(1).Err() != nil })
 	checkAdvice(t, errors.Join(c.Node(0).Err(), c.Node(1).Err()))
@@ -263,6 +277,7 @@ func TestCheckpointIsRestoredAfterItsRowsWereReplaced(t *testing.T) {
 		if c.Node(i).Store().DiskBytes() == 0 {
 			t.Errorf("node %d has all rows in memory", i)
 		}
+
 		if left, _ := os.ReadDir(filepath.Join(c.DataDir(i), "restore")); len(left) > 0 {
 			t.Errorf("the restore has left %v on node %d", left, i)
 		}
@@ -293,6 +308,7 @@ func TestStoppedNodeWithRowsOnDiskIsReadAndRecovered(t *testing.T) {
 	if len(notes) > 0 || count(v, "row0") != 1000 || count(v, "later") != 7 {
 		t.Errorf("the directory has %d and %d: %v", count(v, "row0"), count(v, "later"), notes)
 	}
+
 	must(t, dir.Close())
 
 	_, err = cluster.Recover(t.Context(), cluster.Config{Name: "node-0", DataDir: data, Tables: clustertest.Tables()})
@@ -311,13 +327,16 @@ func TestClusterRefusesGrowthWhileOneDiskIsLow(t *testing.T) {
 				sum++
 			}
 		}
+
 		return sum
 	}
+
 	free[1].Store(900 << 20)
 	poll.Until(t, "all nodes to refuse", func() bool { return refusals() == 3 })
 	if got := strings.Join(c.Node(1).Warnings(), "; "); !strings.Contains(got, "has 900 MiB free and needs 1024 MiB") {
 		t.Errorf("the node warns: %s", got)
 	}
+
 	update(t, c.Node(1), increment("the rules decide what adds data"))
 	free[1].Store(2 << 30)
 	poll.Until(t, "no node to refuse", func() bool { return refusals() == 0 })
@@ -338,6 +357,7 @@ func TestRestoreThatWouldFillADiskIsRefused(t *testing.T) {
 	if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "disk of node-0") {
 		t.Errorf("the restore: %v", err)
 	}
+
 	must(t, readRows(t, c.Node(0), 2))
 }
 

@@ -42,6 +42,7 @@ func (c *clock) estimate() time.Time {
 	if h == nil {
 		return time.Time{}
 	}
+
 	return h.leader.Add(time.Since(h.at))
 }
 
@@ -51,17 +52,21 @@ func (c *clock) now(leads bool, applied time.Time) time.Time {
 	if leads {
 		t = c.slewed(t)
 	}
+
 	if applied.After(t) {
 		t = applied
 	}
+
 	if !leads {
 		return t.UTC()
 	}
+
 	for nanos := t.UnixNano(); ; {
 		last := c.last.Load()
 		if nanos <= last {
 			return time.Unix(0, last).UTC()
 		}
+
 		if c.last.CompareAndSwap(last, nanos) {
 			return t.UTC()
 		}
@@ -75,9 +80,11 @@ func (c *clock) slewed(guess time.Time) time.Time {
 	if h := c.sample.Load(); h != nil && wall.Before(guess) {
 		guess = guess.Add(-max(0, time.Since(h.at)) / slewDivisor)
 	}
+
 	if wall.After(guess) {
 		return wall
 	}
+
 	return guess
 }
 
@@ -92,6 +99,7 @@ func (n *Node) clock() *clock {
 		if c != nil && c.epoch == epoch {
 			return c
 		}
+
 		n.clocks.CompareAndSwap(c, &clock{epoch: epoch, wall: n.cfg.Now})
 	}
 }
@@ -112,9 +120,11 @@ func (s *Status) checkClocks(infos map[string]info) {
 	for _, in := range infos {
 		clocks = append(clocks, in.Clock)
 	}
+
 	if len(clocks) == 0 {
 		return
 	}
+
 	slices.SortFunc(clocks, time.Time.Compare)
 	median := clocks[(len(clocks)-1)/2]
 	for _, name := range slices.Sorted(maps.Keys(infos)) {
@@ -123,6 +133,7 @@ func (s *Status) checkClocks(infos map[string]info) {
 				name, describeOffset(d)))
 		}
 	}
+
 	if leader, ok := infos[s.Leader]; ok && leader.Time.Sub(median) > clockTolerance {
 		s.TimeAhead = leader.Time.Sub(median)
 		s.addProblem(fmt.Sprintf(
@@ -138,9 +149,11 @@ func describeOffset(d time.Duration) string {
 	if d.Abs() >= 2*day {
 		size = fmt.Sprintf("%d days", d.Abs().Round(day)/day)
 	}
+
 	if d < 0 {
 		return size + " behind"
 	}
+
 	return size + " ahead of"
 }
 
@@ -149,34 +162,42 @@ func describeOffset(d time.Duration) string {
 // ahead or a majority of the voters does not confirm this node's clock, and otherwise the errors of RestoreSealed.
 func (n *Node) ResetTime(ctx context.Context) error {
 	size := n.disk.Snapshots.NewestBytes()
+
 	// All rows are written again.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second)
 	defer cancel()
+
 	now, err := n.catchUp(ctx, 0)
 	if err != nil {
 		return err
 	}
+
 	voters := []Member{}
 	agree := 1
 	for _, s := range n.otherVoters() {
 		voters = append(voters, memberOf(s))
 	}
+
 	n.fetchInfos(ctx, voters, func(_ *Member, in info, err error) {
 		if err == nil && in.Clock.Sub(n.cfg.Now()).Abs() <= clockTolerance {
 			agree++
 		}
 	})
+
 	if agree <= (len(voters)+1)/2 {
 		return model.Errorf(model.Conflict,
 			"only %d of %d voters confirm the clock of %s: correct the clocks first, or ask another node; nothing was changed",
 			agree, len(voters)+1, n.cfg.Name)
 	}
+
 	if now.Sub(n.cfg.Now()) <= clockTolerance {
 		return model.Errorf(model.Conflict, "the cluster's time, %s, is not ahead of the nodes' clocks: "+
 			"if it is wrong, correct the clocks first; nothing was changed", now.Format(time.RFC3339))
 	}
+
 	if err := n.checkRoomForRestore(ctx, size, 0); err != nil {
 		return err
 	}
+
 	return n.replaceState(ctx, restoreRequest{backup: n.store, resetTime: true})
 }

@@ -23,19 +23,24 @@ func TestClockRunsSlowerWhenAhead(t *testing.T) {
 						if now.Before(latest) || now.Before(time.Now()) {
 							t.Fatalf("after %s comes %s, by the clock it is %s", latest, now, time.Now())
 						}
+
 						latest = now
 						if often {
 							c.set(now.UnixNano())
 						}
 					}
+
 					return latest
 				}
+
 				if at := pass(100 * time.Minute); at.Sub(stamped) != 90*time.Minute {
 					t.Errorf("in 100 minutes %s have passed", at.Sub(stamped))
 				}
+
 				if at := pass(9 * time.Hour); !at.Equal(time.Now()) {
 					t.Errorf("after ten hours it is %s, by the clock %s", at, time.Now())
 				}
+
 				if at := pass(time.Hour); !at.Equal(time.Now()) {
 					t.Errorf("later it is %s, by the clock %s", at, time.Now())
 				}

@@ -21,6 +21,7 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 		cfg.Now = func() time.Time { return time.Now().Add(skews[i]) }
 	}))
 	var latest time.Time
+
 	// see returns the time of a write and of a read on a node.
 	see := func(i int) time.Time {
 		t.Helper()
@@ -31,48 +32,59 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		v, err := c.Node(i).View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if stamped := c.Node(i).Store().Now(); stamped.Before(latest) ||
 			v.Now().Before(stamped) || at.Add(time.Minute).Before(latest) {
 			t.Errorf("node %d: the closure saw %s, the entry is stamped %s, a read says %s; before it was %s",
 				i, at, stamped, v.Now(), latest)
 		}
+
 		if d := v.Now().Sub(at).Abs(); d > time.Minute {
 			t.Errorf("node %d: the closure saw a time %s from the leader's: its own clock, or an old one", i, d)
 		}
+
 		latest = v.Now()
 		return latest
 	}
+
 	all := func() {
 		t.Helper()
 		for i := range 3 {
 			see(i)
 		}
 	}
+
 	lead := func(i int) {
 		t.Helper()
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(i).Name()); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() == i })
 		for j := range 3 { // they use the former leader's time until they contact the new one
 			if _, err := c.Node(j).View(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		all()
 	}
+
 	all()
 	if d := time.Until(latest).Abs(); d > time.Minute {
 		t.Errorf("the first leader's clock is right, but the time is %s off", d)
 	}
+
 	lead(1)
 	if d := time.Until(latest) - skews[1]; d.Abs() > time.Minute {
 		t.Errorf("the leader's clock is 5 h ahead, the time is %s from that", d)
 	}
+
 	for _, i := range []int{2, 0} {
 		lead(i)
 		before := see(i)
@@ -81,6 +93,7 @@ func TestTimeNeverGoesBackWhenClocksDiffer(t *testing.T) {
 			t.Errorf("led by node %d, whose clock is behind what was stamped, %s have passed in 300 ms", i, d)
 		}
 	}
+
 	// A restarted node does not use its own clock before it knows the leader's time.
 	c.Kill(2)
 	c.Restart(2)
@@ -98,6 +111,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 		cfg.Timing.Heartbeat = 5 * time.Second
 		cfg.Timing.LeaderLease = 5 * time.Second
 	}))
+
 	l, f, down := leaderAndOthers(c)
 	expectProblem := func(text string) {
 		t.Helper()
@@ -107,6 +121,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 			t.Errorf("the status is %+v, %v; want the problem %q", s, err, text)
 		}
 	}
+
 	expectRefusal := func(i int, text string) {
 		t.Helper()
 		if err := c.Node(i).ResetTime(t.Context()); model.CodeOf(err) != model.Conflict ||
@@ -114,6 +129,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 			t.Errorf("got %v, want %q", err, text)
 		}
 	}
+
 	expectRefusal(f, "not ahead")
 	c.MoveClock(l, month)
 	mustPut(t, c, "x", 1)
@@ -127,6 +143,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 	if err := c.Node(f).ResetTime(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Restart(down)
 	expectEverywhere(t, c, "x", 1)
 	expectProblem("")
@@ -134,6 +151,7 @@ func TestTimeThatIsAheadIsReportedAndCanBeReset(t *testing.T) {
 		if err := c.Node(i).TransferLeadership(t.Context(), c.Node(i).Name()); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() == i })
 		mustPut(t, c, "y", i)
 		if d := time.Until(c.Node(i).Store().Now()); d.Abs() > time.Hour {

@@ -29,6 +29,7 @@ func (n *Node) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (ui
 			return 0, err
 		}
 	}
+
 	return state.RunIndex(ctx, n.store, (*proposer)(n), state.TxOptions{}, fn)
 }
 
@@ -68,17 +69,21 @@ func (n *Node) proposeWithRetry(
 			if unknown && res.Outcome == state.TooOld {
 				return res, model.Errorf(model.Unknown, "the outcome of the write is no longer known; check before trying again")
 			}
+
 			return res, nil
 		}
+
 		unknown = unknown || errors.Is(err, errUnknown)
 		var me *model.Error
 		if over == nil && !unknown && errors.As(err, &me) {
 			return res, me
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return res, n.timeoutError(e, unknown)
 		}
 	}
+
 	return state.Result{}, state.ErrFenced
 }
 
@@ -87,17 +92,21 @@ func (n *Node) proposeOnce(ctx context.Context, data []byte) (state.Result, erro
 	if n.leading.Load() != nil {
 		return n.commits.submit(ctx, data)
 	}
+
 	// Longer than for other requests: the commit may wait behind others. A broken connection ends it earlier.
 	ctx, cancel := context.WithTimeout(ctx, 4*n.cfg.Timing.Attempt)
 	defer cancel()
+
 	b, err := n.callLeader(ctx, opCommit, data)
 	if err != nil {
 		return state.Result{}, err
 	}
+
 	res, err := decodeResult(b)
 	if err != nil {
 		return res, fmt.Errorf("%w: %w", errUnknown, err)
 	}
+
 	return res, nil
 }
 
@@ -112,13 +121,16 @@ func (n *Node) handleCommit(ctx context.Context, data []byte) ([]byte, error) {
 	case err != nil:
 		return nil, model.Errorf(model.Invalid, "the commit cannot be decoded: %v", err)
 	}
+
 	if n.leading.Load() == nil {
 		return nil, errNotLeading
 	}
+
 	res, err := n.commits.submit(ctx, data)
 	if err != nil {
 		return nil, err
 	}
+
 	return encodeResult(res), nil
 }
 
@@ -133,6 +145,7 @@ func (n *Node) timeoutError(cause error, unknown bool) error {
 			Messages: []string{"the outcome of the write is not known; check before trying again"},
 		}
 	}
+
 	if errors.Is(cause, errExpired) {
 		return &model.Error{
 			Code:       model.Unavailable,
@@ -141,6 +154,7 @@ func (n *Node) timeoutError(cause error, unknown bool) error {
 			Messages:   []string{"the write was queued until its deadline; nothing was done; try again"},
 		}
 	}
+
 	return &model.Error{
 		Code:       model.Unavailable,
 		Err:        cause,

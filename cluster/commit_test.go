@@ -39,13 +39,16 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 		}); err != nil {
 			t.Errorf("a large commit on node %d: %v", i, err)
 		}
+
 		if err := n.Update(t.Context(), putWide(fmt.Sprint("fits", i), state.MaxCommit-1024)); err != nil {
 			t.Errorf("the largest commit on %s: %v", n.Name(), err)
 		}
+
 		err := n.Update(t.Context(), func(tx *state.Tx) error {
 			if err := state.Put(tx, &counter{Name: "beside it", Count: 1}); err != nil {
 				return err
 			}
+
 			return putWide("beyond", state.MaxCommit)(tx)
 		})
 		if model.CodeOf(err) != model.TooLarge || !strings.Contains(err.Error(), fmt.Sprint(state.MaxCommit)) ||
@@ -53,14 +56,17 @@ func TestTooLargeCommitIsRefused(t *testing.T) {
 			t.Errorf("on %s: %v", n.Name(), err)
 		}
 	}
+
 	for _, n := range c.Nodes() {
 		v, err := n.View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if has(v, "beyond") || count(v, "beside it") != 0 {
 			t.Errorf("%s holds a part of what was refused", n.Name())
 		}
+
 		for i := range 3 {
 			if !has(v, fmt.Sprint("fits", i)) {
 				t.Errorf("%s lacks the largest commit of node %d", n.Name(), i)
@@ -79,6 +85,7 @@ func blockedCluster(
 		cfg.Timing.SlowWrite = time.Hour
 		timing(&cfg.Timing)
 	}))
+
 	leader = c.LeaderIndex()
 	follower = c.FollowerIndex()
 	return c, leader, follower, c.HoldDisk(leader)
@@ -94,6 +101,7 @@ func TestFullQueueRefusesWithRetryAfter(t *testing.T) {
 			if at == "follower" {
 				n = c.Node(f)
 			}
+
 			var wg sync.WaitGroup
 			var done sync.Map
 			var refused atomic.Int64
@@ -115,29 +123,36 @@ func TestFullQueueRefusesWithRetryAfter(t *testing.T) {
 					}
 				})
 			}
+
 			poll.Until(t, "refusals", func() bool { return refused.Load() > 50 })
 			if time.Duration(pause.Load()) <= 0 {
 				t.Error("a refusal does not say when to come back")
 			}
+
 			release()
 			wg.Wait()
 			v, err := n.View(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			taken := 0
 			done.Range(func(name, ok any) bool {
 				if has(v, name.(string)) != ok.(bool) {
 					t.Errorf("%s: acknowledged %v, in the state %v", name, ok, !ok.(bool))
 				}
+
 				if ok.(bool) {
 					taken++
 				}
+
 				return true
 			})
+
 			if taken < 10 {
 				t.Errorf("%d were taken: the queue holds nothing", taken)
 			}
+
 			if err := n.Update(t.Context(), putWide("afterwards", 8<<10)); err != nil {
 				t.Errorf("once the log moves again: %v", err)
 			}
@@ -155,12 +170,14 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 	var mu sync.Mutex
 	outcomes := map[string]model.Code{}
 	sum := map[model.Code]int{}
+
 	// More than can be in flight. The deadline must leave time for the leader's response on a busy machine.
 	for round := 0; sum[model.Unavailable] < 10 && round < 5; round++ {
 		for i := range 64 {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second<<round)
 				defer cancel()
+
 				name := fmt.Sprint("w", round, "-", i)
 				err := n.Update(ctx, putWide(name, 12<<10))
 				mu.Lock()
@@ -169,19 +186,23 @@ func TestForwardedCommitIsDroppedAfterDeadline(t *testing.T) {
 				sum[outcomes[name]]++
 			})
 		}
+
 		wg.Wait()
 	}
+
 	release()
 	poll.Until(t, "the log to move", func() bool { return n.Update(t.Context(), increment("x")) == nil })
 	v, err := n.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, code := range outcomes {
 		if code == model.Unavailable && has(v, name) {
 			t.Errorf("%s was reported as not done, but it is", name)
 		}
 	}
+
 	if sum[model.Unavailable] < 10 || sum[model.Unavailable]+sum[model.Unknown] != len(outcomes) {
 		t.Errorf("outcomes: %v", sum)
 	}
@@ -201,10 +222,12 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		v, err := n.View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := count(v, name); got != 1 || tries != 4 {
 			t.Errorf("after %d tries, each of which was applied, it reads %d", tries, got)
 		}
@@ -223,16 +246,19 @@ func TestRepeatedCommitTakesEffectOnceAfterLeaderChange(t *testing.T) {
 		if try > 0 {
 			return false
 		}
+
 		c.Kill(l)
 		return true
 	}, increment("x"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := c.Node(f).View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := count(v, "x"); got != 1 || tries < 2 {
 		t.Errorf("after %d tries at two leaders it reads %d", tries, got)
 	}
@@ -252,15 +278,18 @@ func TestTooOldCommitRunsAgain(t *testing.T) {
 					return err
 				}
 			}
+
 			return increment(name)(tx)
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		v, err := n.View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := count(v, name); got != 1 || runs < 2 {
 			t.Errorf("after %d runs it reads %d", runs, got)
 		}
@@ -278,9 +307,11 @@ func TestRepeatedTooOldCommitIsUnknown(t *testing.T) {
 			if try > 0 {
 				return false
 			}
+
 			if err := c.Leader().NewEpoch(); err != nil {
 				t.Error(err)
 			}
+
 			return true
 		}, nil, func(tx *state.Tx) error {
 			runs++
@@ -289,10 +320,12 @@ func TestRepeatedTooOldCommitIsUnknown(t *testing.T) {
 		if model.CodeOf(err) != model.Unknown || !strings.Contains(err.Error(), "check before trying again") {
 			t.Errorf("on %s: %v", n.Name(), err)
 		}
+
 		v, err := n.View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := count(v, name); got != 0 || runs != 1 {
 			t.Errorf("after %d runs it reads %d", runs, got)
 		}

@@ -20,15 +20,19 @@ func (n *Node) snapshotDue(grown int64) bool {
 	if n.disk.Snapshots.NewestIsStream() { // a start would have to write all rows again
 		return true
 	}
+
 	if n.transfers.running.Load() > 0 {
 		return uint64(grown) >= sendingLimit(n.cfg.Timing.SnapshotBytes,
 			uint64(n.disk.Snapshots.NewestBytes()), n.disk.Disk.Low())
 	}
+
 	_, written := n.disk.Snapshots.Newest()
+
 	// old snapshots keep the files of deleted rows
 	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 {
 		return true
 	}
+
 	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
 }
 
@@ -39,6 +43,7 @@ func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
 	if lowOnDisk {
 		return sendingFactor * usual
 	}
+
 	return max(sendingFactor*usual, state)
 }
 
@@ -49,24 +54,29 @@ func (n *Node) compact(ctx context.Context) {
 	if err := n.disk.CountGrowth(ctx); err != nil { // compacted meanwhile, or damaged, which raft reports
 		n.log.Debug("the size of the log is not known", "error", err)
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
+
 		bytes, entries := n.disk.Growth()
 		if !n.snapshotDue(bytes) {
 			continue
 		}
+
 		n.keepTrailing(bytes, entries)
 		start := time.Now()
 		if err := n.waitForRaft(n.raft.Snapshot().Error); err != nil {
 			if !errors.Is(err, raft.ErrNothingNewToSnapshot) && ctx.Err() == nil {
 				n.log.Warn("the log could not be compacted", "error", err)
 			}
+
 			continue
 		}
+
 		n.disk.Compacted(bytes, entries)
 		n.log.Info("took a snapshot", "log_bytes", bytes, "log_entries", entries, "took", time.Since(start))
 	}

@@ -23,12 +23,14 @@ func snapshotIndex(t *testing.T, dir string) (newest uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range files {
 		var meta raft.SnapshotMeta
 		if b, err := os.ReadFile(f); err == nil && json.NewDecoder(bytes.NewReader(b)).Decode(&meta) == nil {
 			newest = max(newest, meta.Index)
 		}
 	}
+
 	return newest
 }
 
@@ -44,12 +46,14 @@ func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	poll.Until(t, "a snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > 0 })
 	poll.Until(t, "no growth to be left", func() bool { return cluster.LogGrowth(c.Node(0)) < 256<<10 })
 	first := snapshotIndex(t, c.DataDir(0))
 	if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(large, "last"), 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	left := cluster.LogGrowth(c.Node(0))
 	c.Kill(0)
 	c.Restart(0)
@@ -59,5 +63,6 @@ func TestSnapshotsAreTakenByLogSize(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	poll.Until(t, "another snapshot", func() bool { return snapshotIndex(t, c.DataDir(0)) > first })
 }

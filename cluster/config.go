@@ -112,6 +112,7 @@ func validName(name string) error {
 	if len(name) > 63 || !regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$`).MatchString(name) {
 		return fmt.Errorf("node name %q: %w", name, errName)
 	}
+
 	return nil
 }
 
@@ -122,12 +123,15 @@ func CheckAddress(addr string) error {
 	if err != nil {
 		return fmt.Errorf("%q is no address with a port: %s", addr, form)
 	}
+
 	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
 		return fmt.Errorf("%q names no machine: %s", addr, form)
 	}
+
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return fmt.Errorf("%q has no port from 1 to 65535: %s", addr, form)
 	}
+
 	return nil
 }
 
@@ -135,20 +139,25 @@ func (c Config) withDefaults() (Config, error) {
 	if err := validName(c.Name); err != nil {
 		return c, err
 	}
+
 	if c.DataDir == "" {
 		return c, errors.New("no data directory is given")
 	}
+
 	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
 		return c, errors.New(
 			"a node either creates a cluster with others or joins one: give an expected number or a join token, not both")
 	}
+
 	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))
 	if c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {
 		return c, fmt.Errorf("%q is not a store of the raft log: choose %s or %s", c.RaftStore, storage.Bolt, storage.WAL)
 	}
+
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+
 	c.Timing = c.Timing.withDefaults()
 	c.Autopilot = c.Autopilot.withDefaults()
 	setDefault(&c.Schema, int(state.Schema))
@@ -157,12 +166,15 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Now == nil {
 		c.Now = time.Now
 	}
+
 	if c.Disk.Space == nil {
 		c.Disk.Space = storage.DiskSpace
 	}
+
 	if c.Transport.Log == nil {
 		c.Transport.Log = c.Log
 	}
+
 	return c, nil
 }
 
@@ -215,5 +227,6 @@ func (n *Node) deadline(ctx context.Context) (context.Context, context.CancelFun
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
 	}
+
 	return context.WithTimeout(ctx, n.cfg.Timing.Deadline)
 }

@@ -26,22 +26,26 @@ func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 		if err != nil {
 			return err
 		}
+
 		start := time.Now()
 		result, err := state.CollectContents(ctx, lead, view, n.cfg.Timing.ContentAge)
 		if err != nil {
 			return err
 		}
+
 		elapsed := time.Since(start)
 		n.log.Info("swept contents", "took", elapsed.Round(time.Millisecond).String(), "deleted", result.Deleted)
 		rest = min(max(collectRest*elapsed, interval), collectLatest*interval)
 		if elapsed < collectRemembers {
 			continue
 		}
+
 		if err := lead.Update(ctx, func(tx *state.Tx) error {
 			return state.PutNextCollection(tx, tx.Now().Add(rest))
 		}); err != nil {
 			return err
 		}
 	}
+
 	return ctx.Err()
 }

@@ -18,6 +18,7 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 		cfg.Timing.Collect = 100 * time.Millisecond
 		cfg.Timing.ContentAge = time.Second
 	}), withNotes())
+
 	waitKey(t, c)
 	stage := func(text string) string {
 		t.Helper()
@@ -25,12 +26,15 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return digest
 	}
+
 	there := func(n *cluster.Node, digest string) bool {
 		_, ok := state.Content(n.Local(), "acme", digest)
 		return ok
 	}
+
 	named := stage("named")
 	lost := stage("lost")
 	err := c.Node(1).Update(t.Context(), func(tx *state.Tx) error {
@@ -39,14 +43,17 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "the content that no row names to go", func() bool {
 		for _, n := range c.Nodes() {
 			if there(n, lost) {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	for _, n := range c.Nodes() {
 		if !there(n, named) {
 			t.Errorf("%s has lost a content that a row names", n.Name())

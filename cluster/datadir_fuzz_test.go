@@ -13,14 +13,17 @@ func checkRoundTrip[T any](t *testing.T, decode func([]byte) (T, error), text []
 	if err != nil {
 		return
 	}
+
 	b, err := json.Marshal(v)
 	if err != nil {
 		t.Skip("not valid UTF-8")
 	}
+
 	w, err := decode(b)
 	if err != nil {
 		t.Fatalf("%s reads as %+v, which does not read: %v", text, v, err)
 	}
+
 	if c, err := json.Marshal(w); err != nil || !bytes.Equal(b, c) {
 		t.Errorf("%s reads as %+v, and that as %+v, %v", text, v, w, err)
 	}

@@ -24,10 +24,12 @@ func (n *Node) diskChecker() func(context.Context) {
 			logged = ""
 			return
 		}
+
 		// While the disk is stuck, raft cannot transfer the leadership; see stalled.
 		if !n.IsLeader() || len(n.otherVoters()) == 0 || w.Stuck() > 0 {
 			return
 		}
+
 		if err := n.handOverToBetterDisk(ctx, problem); err != nil && logged != err.Error() {
 			logged = err.Error()
 			n.log.Warn("leadership could not be transferred, although "+problem, "error", err)
@@ -48,11 +50,13 @@ func (n *Node) checkSpace() {
 		n.log.Debug("the free space of the data directory is not known", "error", err)
 		return
 	}
+
 	if full, changed := n.disk.Disk.Check(free, total); full != "" && changed {
 		n.log.Error("make room: "+full, "data", n.cfg.DataDir)
 	} else if changed {
 		n.log.Info("the disk has enough space again", "data", n.cfg.DataDir)
 	}
+
 	low := free < storage.Needed(n.stateBytes(), total)
 	if changed := n.disk.Disk.SetLow(low); changed && low {
 		n.log.Error(n.lowDiskWarning(), "data", n.cfg.DataDir)
@@ -79,9 +83,11 @@ func (n *Node) noRoom() error {
 			})
 		}
 	}
+
 	if !low {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden, "a node's disk is nearly full, so nothing can be added now, but deleting works: "+
 		"ask an administrator of the site to make room; `muster cluster status` names the node")
 }
@@ -91,10 +97,12 @@ var errNoBetterDisk = errors.New("no other voter with a working disk answers")
 func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*n.cfg.Timing.Attempt)
 	defer cancel()
+
 	able, _ := n.askVoters(ctx, func(string) bool { return true })
 	if len(able) == 0 || able[0].Disk != "" {
 		return errNoBetterDisk
 	}
+
 	n.log.Warn("transferring leadership: "+problem, "to", able[0].Name, "data", n.cfg.DataDir)
 	return n.handOver(ctx, able[0].Name)
 }

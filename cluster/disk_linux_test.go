@@ -32,6 +32,7 @@ func testDamagedEntryPreventsStart(t *testing.T, store string) {
 			t.Fatal(err)
 		}
 	}
+
 	c.Kill(0)
 	damageLog(t, logFile(t, c.DataDir(0), store))
 	_, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0), RaftStore: store})
@@ -48,24 +49,30 @@ func damageLog(t *testing.T, path string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		text[bytes.LastIndex(text, []byte("acknowledged"))] ^= 0x10
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		return
 	}
+
 	b, err := raftboltdb.NewBoltStore(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	last, err := b.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var l raft.Log
 	if err := b.GetLog(last, &l); err != nil {
 		t.Fatal(err)
 	}
+
 	l.Data[len(l.Data)/2] ^= 0x10
 	if err := errors.Join(b.StoreLog(&l), b.Close()); err != nil {
 		t.Fatal(err)
@@ -78,16 +85,19 @@ func logFile(t *testing.T, data, store string) string {
 	if store == storage.Bolt {
 		return filepath.Join(data, "raft", "log.db")
 	}
+
 	files, err := filepath.Glob(filepath.Join(data, "raft", "wal", "*.wal"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files of the log: %v", err)
 	}
+
 	slices.Sort(files)
 	for i := len(files) - 1; i > 0; i-- {
 		if written(t, files[i]) > 64 {
 			return files[i]
 		}
 	}
+
 	return files[0]
 }
 
@@ -98,6 +108,7 @@ func written(t *testing.T, path string) int64 {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return int64(len(bytes.TrimRight(text, "\x00")))
 }
 
@@ -120,19 +131,23 @@ func testTornLogFile(t *testing.T, store string) {
 				t.Fatal(err)
 			}
 		}
+
 		c.Kill(0)
 		path := logFile(t, c.DataDir(0), store)
 		if err := os.Truncate(path, tear(written(t, path))); err != nil {
 			t.Fatal(err)
 		}
+
 		n, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0), RaftStore: store})
 		if err == nil {
 			v, verr := n.View(t.Context())
 			if verr != nil || count(v, "acknowledged199") != 199 {
 				t.Errorf("%s: a log that is torn was taken for whole: %v", name, verr)
 			}
+
 			continue
 		}
+
 		if !strings.Contains(err.Error(), storage.RepairAdvice) {
 			t.Errorf("%s: %v", name, err)
 		}
@@ -156,57 +171,70 @@ func testTornSnapshot(t *testing.T, store string) {
 			if err := c.Node(0).Update(t.Context(), put(fmt.Sprint(acked), acked)); err != nil {
 				t.Fatal(err)
 			}
+
 			acked++
 		}
 	}
+
 	check := func() {
 		t.Helper()
 		v, err := c.Node(0).View(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i := range acked {
 			if got := count(v, fmt.Sprint(i)); got != i {
 				t.Fatalf("write %d reads %d", i, got)
 			}
 		}
 	}
+
 	tear := func() (torn int) {
 		files, err := filepath.Glob(filepath.Join(c.DataDir(0), "raft", "snapshots", "*", "checkpoint", "rows"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, f := range files[len(files)-1:] {
 			st, err := os.Stat(f)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := os.Truncate(f, st.Size()-20); err != nil {
 				t.Fatal(err)
 			}
+
 			torn++
 		}
+
 		return torn
 	}
+
 	write(30)
 	if err := c.Node(0).Snapshot(); err != nil {
 		t.Fatal(err)
 	}
+
 	write(5)
 	if err := c.Node(0).Snapshot(); err != nil {
 		t.Fatal(err)
 	}
+
 	write(3)
 	c.Kill(0)
 	if tear() != 1 {
 		t.Fatal("no snapshot to tear")
 	}
+
 	c.Restart(0) // uses the older snapshot and the log after it
 	check()
 	write(40)
 	if err := c.Node(0).Snapshot(); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Kill(0)
 	tear()
 	_, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0), RaftStore: store})
@@ -229,14 +257,17 @@ func testLostLogIsRefused(t *testing.T, store string) {
 			t.Fatal(err)
 		}
 	}
+
 	poll.Until(t, "the write on all", func() bool {
 		for _, n := range c.Nodes() {
 			if count(n.Local(), "acknowledged") != 4 {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	for i, how := range []func(string) error{
 		func(raft string) error { return os.RemoveAll(raft) },
 		func(raft string) error { return os.Truncate(logFile(t, filepath.Dir(raft), store), 0) },
@@ -245,6 +276,7 @@ func testLostLogIsRefused(t *testing.T, store string) {
 		if err := how(filepath.Join(c.DataDir(i), "raft")); err != nil {
 			t.Fatal(err)
 		}
+
 		for range 2 { // the refusal must be repeatable
 			_, err := open(t, cluster.Config{Name: fmt.Sprint("node-", i), DataDir: c.DataDir(i), RaftStore: store})
 			if err == nil || !strings.Contains(err.Error(), "raft log") || !strings.Contains(err.Error(), "let it join again") {

@@ -21,6 +21,7 @@ func (s *space) option(edit func(*cluster.Timing)) clustertest.Option {
 	for i := range s {
 		s[i].Store(10 << 30)
 	}
+
 	return clustertest.WithConfig(func(i int, cfg *cluster.Config) {
 		cfg.Disk.Space = func(string) (int64, int64, error) { return s[i].Load(), 20 << 30, nil }
 		cfg.Timing.DiskCheck = 20 * time.Millisecond
@@ -40,6 +41,7 @@ func keepWriting(t *testing.T, c *clustertest.Cluster) (acked func() int64, stop
 	for i := range counts {
 		wg.Go(func() { writeUntil(t, c, i, &counts[i], end) })
 	}
+
 	acked = func() int64 { return counts[0].Load() + counts[1].Load() + counts[2].Load() }
 	poll.Until(t, "writes", func() bool { return acked() > 30 })
 	return acked, sync.OnceFunc(func() {
@@ -50,6 +52,7 @@ func keepWriting(t *testing.T, c *clustertest.Cluster) (acked func() int64, stop
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for i := range counts {
 				for k := range int(counts[i].Load()) {
 					if got := count(v, fmt.Sprintf("w%d-%d", i, k)); got != k {
@@ -74,19 +77,23 @@ func TestLeaderHandsOverWhenDiskIsNearlyFull(t *testing.T) {
 		!strings.Contains(err.Error(), "nearly full: 61440 KiB of 20480 MiB are free") {
 		t.Errorf("the node with the full disk says of itself: %v", err)
 	}
+
 	// A change of the leader ends requests to the old one.
 	poll.Until(t, "the status to show the full disk of that node only", func() bool {
 		s, err := c.Leader().Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for i, m := range s.Members {
 			if strings.Contains(m.Error, "nearly full") != (i == l) {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	before := acked()
 	poll.Until(t, "writes on all nodes afterwards", func() bool { return acked() > before+30 })
 	free[l].Store(1 << 30)
@@ -104,11 +111,13 @@ func TestLeaderStaysWhenEveryDiskIsNearlyFull(t *testing.T) {
 		free[at].Store(1 << 20)
 		poll.Until(t, "a full disk", func() bool { return c.Node(at).Ready() != nil })
 	}
+
 	for range 20 {
 		if err := c.Node((l+1)%3).Update(t.Context(), increment("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if got := c.LeaderIndex(); got != l {
 		t.Errorf("leadership went from node %d to node %d, whose disk is no better", l, got)
 	}
@@ -133,11 +142,14 @@ func TestLeaderChangesWhenDiskIsStuck(t *testing.T) {
 					other = i
 				}
 			}
+
 			return other >= 0
 		})
+
 		if err := c.Node(l).Ready(); err == nil || !strings.Contains(err.Error(), "has been running") {
 			t.Errorf("the node whose disk is stuck says of itself: %v", err)
 		}
+
 		before := acked()
 		poll.Until(t, "writes on the others", func() bool { return acked() > before+30 })
 		release()
@@ -159,8 +171,10 @@ func TestLeaderChangesWhenDiskIsSlow(t *testing.T) {
 				return true
 			}
 		}
+
 		return false
 	})
+
 	before := acked()
 	poll.Until(t, "writes afterwards", func() bool { return acked() > before+30 })
 	c.SlowDisk(l, 0)

@@ -16,6 +16,7 @@ func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	if k != transport.Raft || !n.authorizing.Load() {
 		return
 	}
+
 	if _, leader := n.raft.LeaderWithID(); leader == p.ServerID() {
 		select {
 		case n.leaderClosed <- struct{}{}:
@@ -34,16 +35,19 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 			return
 		case <-n.leaderClosed:
 		}
+
 		_, id := n.raft.LeaderWithID()
 		if id == "" || id == n.serverID() {
 			continue
 		}
+
 		// A process that ends may close its connections before its port.
 		for wait := 10 * time.Millisecond; wait < 200*time.Millisecond; wait *= 2 {
 			if n.refused(ctx, id) {
 				n.electEarly(ctx, nameOf(id))
 				break
 			}
+
 			if !pause(ctx, wait) {
 				return
 			}
@@ -55,12 +59,14 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 func (n *Node) refused(ctx context.Context, id raft.ServerID) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
+
 	addrs := n.locate(id)
 	for _, a := range addrs {
 		if !n.mux.Refused(ctx, a) {
 			return false
 		}
 	}
+
 	return len(addrs) > 0
 }
 
@@ -69,6 +75,7 @@ func (n *Node) refused(ctx context.Context, id raft.ServerID) bool {
 func (n *Node) electEarly(ctx context.Context, gone string) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Heartbeat) // raft notices it itself then
 	defer cancel()
+
 	n.goneLeader.Store(&gone)
 	defer n.goneLeader.Store(nil)
 	for term := n.raft.CurrentTerm(); ; {
@@ -76,13 +83,16 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 		if n.raft.CurrentTerm() != term { // another voter was faster; a second election would disturb it
 			return
 		}
+
 		if agreed {
 			n.log.Info("the leader's process has ended: beginning an election", "leader", gone)
 			if err := n.transport.StartElection(n.serverID(), raft.ServerAddress(n.self.Cluster)); err != nil {
 				n.log.Warn("the election could not begin early", "error", err)
 			}
+
 			return
 		}
+
 		if !pause(ctx, 10*time.Millisecond) {
 			return
 		}
@@ -95,6 +105,7 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 	if !n.isVoter(n.cfg.Name) {
 		return false
 	}
+
 	self := n.info()
 	agree := 1
 	best := true
@@ -103,12 +114,14 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 		if o.Term > self.Term { // it has begun an election
 			return false
 		}
+
 		if o.GoneLeader == gone {
 			agree++
 			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex),
 				cmp.Compare(self.Name, o.Name)) > 0
 		}
 	}
+
 	return best && agree > voters/2
 }
 
@@ -127,6 +140,7 @@ func (n *Node) electAtOnce() {
 func (n *Node) reload(edit func(rc *raft.ReloadableConfig)) {
 	n.reloadMu.Lock()
 	defer n.reloadMu.Unlock()
+
 	rc := n.raft.ReloadableConfig()
 	edit(&rc)
 	if err := n.raft.ReloadConfig(rc); err != nil {

@@ -18,12 +18,15 @@ func TestElectionBeginsEarlyWhenLeaderProcessEnds(t *testing.T) {
 			cfg.Timing.LeaderLease = time.Hour
 		}
 	}))
+
 	if l := c.LeaderIndex(); l != 0 {
 		t.Fatalf("node %d leads: this test must be adapted", l)
 	}
+
 	if err := c.Node(0).Update(t.Context(), put("x", 1)); err != nil { // the logs may end differently after it
 		t.Fatal(err)
 	}
+
 	term := c.Node(0).Store().Term()
 	c.Kill(0)
 	poll.Until(t, "another term", func() bool {
@@ -39,8 +42,10 @@ func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
 		if err := c.Node(old).TransferLeadership(t.Context(), ""); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "the next leader", func() bool { return c.LeaderIndex() != old })
 	}
+
 	c.Kill(c.LeaderIndex())
 	poll.Until(t, "5 elections in the status of each node", func() bool {
 		for _, n := range c.Nodes() {
@@ -48,6 +53,7 @@ func TestStatusCountsElectionsOfAllLeaders(t *testing.T) {
 				return false
 			}
 		}
+
 		return true
 	})
 }

@@ -27,6 +27,7 @@ func (l *electionLog) observe(term uint64, now time.Time) {
 		l.begun = append(l.recent(now), now)
 		l.total.Add(1)
 	}
+
 	l.term = max(l.term, term)
 }
 

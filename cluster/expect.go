@@ -16,9 +16,11 @@ func (n *Node) awaitFounders(ctx context.Context) {
 			return
 		}
 	}
+
 	if err := n.updateRecord(func(r *record) { r.Expect = 0 }); err != nil {
 		n.log.Error("node.json could not be updated", "error", err)
 	}
+
 	n.forming.Store(false)
 }
 
@@ -27,6 +29,7 @@ func (n *Node) checkFormed() error {
 	if !n.forming.Load() {
 		return nil
 	}
+
 	return model.Errorf(model.Unavailable, "the cluster is new, and waits until all %d expected nodes have a vote",
 		n.cfg.Bootstrap.Expect)
 }
@@ -35,6 +38,7 @@ func (n *Node) checkFormed() error {
 func (n *Node) waitFormed(ctx context.Context) bool {
 	for n.forming.Load() && pause(ctx, 10*time.Millisecond) {
 	}
+
 	return ctx.Err() == nil
 }
 
@@ -44,6 +48,7 @@ func (s *Status) checkVoters(infos map[string]info) {
 	for _, in := range infos {
 		expect = max(expect, in.Expect)
 	}
+
 	if s.Voters < expect {
 		s.addProblem(fmt.Sprintf(
 			"only %d of %d expected nodes have a vote: start the missing ones (a removed node needs an empty data directory), "+

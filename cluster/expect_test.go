@@ -44,8 +44,10 @@ lines:
 				continue lines
 			}
 		}
+
 		return line
 	}
+
 	return ""
 }
 
@@ -87,6 +89,7 @@ func TestEmptiedNodeDoesNotVoteAsTheEarlierMember(t *testing.T) {
 	if c.Node(1) != nil || c.Node(2).HasLeader() {
 		t.Fatal("the emptied node became a member without a majority")
 	}
+
 	c.Restart(0)
 	c.WaitVoters(3)
 	expectEverywhere(t, c, "x", 1)
@@ -102,11 +105,13 @@ func TestNewNodesFormNoSecondCluster(t *testing.T) {
 		_ = c.Leader().Remove(t.Context(), "node-2", false)
 		return len(c.Leader().Members()) == 2
 	})
+
 	c.WaitVoters(2)
 	if s, err := c.Leader().Status(t.Context()); err != nil || s.Healthy ||
 		!strings.Contains(strings.Join(s.Problems, ""), "only 2 of 3 expected") {
 		t.Errorf("two voters of three expected have the status %+v, %v", s, err)
 	}
+
 	silent := c.Node(0).ClusterAddr()
 	c.Kill(0)
 	c.Kill(1)
@@ -117,9 +122,11 @@ func TestNewNodesFormNoSecondCluster(t *testing.T) {
 	for _, name := range []string{"node-3", "node-4"} {
 		logs.await(t, "node="+name, silent+" does not answer")
 	}
+
 	if n := c.Nodes(); len(n) > 0 {
 		t.Fatalf("%s is a member while the cluster is down", n[0].Name())
 	}
+
 	c.Restart(0)
 	c.Restart(1)
 	c.WaitVoters(5)
@@ -133,6 +140,7 @@ func TestEveryNodeCanBeReplacedWithTheSameArguments(t *testing.T) {
 	for i := range 3 {
 		emptyDisk(c, i)()
 	}
+
 	expectEverywhere(t, c, "x", 1)
 	poll.Until(t, "a healthy cluster", func() bool {
 		s, err := c.Leader().Status(t.Context())
@@ -151,9 +159,11 @@ func TestNewClusterServesOnceAllExpectedNodesVote(t *testing.T) {
 			if err == nil {
 				voters.CompareAndSwap(0, int64(s.Voters))
 			}
+
 			return err
 		},
 	}
+
 	clustertest.New(t, 3, clustertest.Together(), clustertest.StableLeader(),
 		clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Duties = []cluster.NamedDuty{duty} }))
 	poll.Until(t, "the duty", func() bool { return voters.Load() > 0 })
@@ -170,10 +180,12 @@ func TestMissingKeyIsAnErrorOnlyIfItStaysMissing(t *testing.T) {
 		s, err := c.Node(0).Status(t.Context())
 		return err == nil && s.Key.Active != ""
 	})
+
 	c.Kill(0)
 	if err := os.Remove(cluster.ClusterKeyPath(c.DataDir(0))); err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	c.Restart(0)
 	logs.await(t, "level=ERROR", "cannot read all of its state")

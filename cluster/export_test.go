@@ -20,18 +20,22 @@ type Fault func(try int) bool
 func (n *Node) UpdateWithFaults(ctx context.Context, before, after Fault, fn func(*state.Tx) error) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	try := -1
 	once := func(ctx context.Context, data []byte) (state.Result, error) {
 		try++
 		if before != nil && before(try) {
 			return state.Result{}, fmt.Errorf("%w: a fault", errUnknown)
 		}
+
 		res, err := n.proposeOnce(ctx, data)
 		if after != nil && after(try) {
 			return state.Result{}, fmt.Errorf("%w: a fault", errUnknown)
 		}
+
 		return res, err
 	}
+
 	return state.Run(ctx, n.store, &faulty{(*proposer)(n), once}, state.TxOptions{}, fn)
 }
 
@@ -57,6 +61,7 @@ func OpenTermWithRetry(ctx context.Context, n *Node, refuse func(try int) error)
 		if err := refuse(try); err != nil {
 			return nil, err
 		}
+
 		return n.openTerm(ctx)
 	}) != nil
 }
@@ -84,10 +89,12 @@ func (n *Node) HandleReadIndex(ctx context.Context, term uint64, from string, fr
 		n.leading.Store(&Lead{Term: term, node: n})
 		defer n.leading.Store(lead)
 	}
+
 	var id raft.ServerID
 	if s := n.server(from); s != nil {
 		id = s.ID
 	}
+
 	_, err := n.handleReadIndex(ctx, id, fromTerm)
 	return err
 }
@@ -105,6 +112,7 @@ func AppendToken(n *Node, id string) error {
 	if err != nil {
 		return err
 	}
+
 	e := fsm.Entry{Kind: fsm.KindCommit, Time: n.store.Now(), Commit: c.Encode(nil)}
 	return n.raft.Apply(e.Encode(nil), 0).Error()
 }
@@ -135,11 +143,13 @@ func CatchUpWithEpochs(ctx context.Context, n *Node, epochs ...uint64) (asked in
 		freshness: freshness{base: time.Now()},
 		done:      make(chan struct{}),
 	}
+
 	like.reads = &sharedRequest{send: func(context.Context) (readIndex, error) {
 		epoch := epochs[min(asked, len(epochs)-1)]
 		asked++
 		return readIndex{index: n.store.AppliedIndex(), nanos: time.Now().UnixNano(), epoch: epoch}, nil
 	}}
+
 	_, err = like.catchUp(ctx, 0)
 	return asked, err
 }

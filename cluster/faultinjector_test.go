@@ -36,16 +36,20 @@ func (c *faultInjector) read(r state.Reader, object string) observation {
 	if c.fault == "" {
 		return s
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	old, ok := c.old[object]
 	if !ok {
 		c.old[object] = s
 		return s
 	}
+
 	if !c.next("stale read", c.kind) {
 		return s
 	}
+
 	c.injected.Add(1)
 	if c.kind == opWrite {
 		s.register = old.register
@@ -53,6 +57,7 @@ func (c *faultInjector) read(r state.Reader, object string) observation {
 		s.list = old.list
 		s.length = old.length
 	}
+
 	return s
 }
 
@@ -66,12 +71,15 @@ func (c *faultInjector) write(
 			c.injected.Add(1)
 			*out = observe(v, object)
 		}
+
 		return err
 	}
+
 	err := n.Update(ctx, perform(object, in, key, out))
 	if err == nil && c.next("doubled write", in.kind) && c.repeat(ctx, n, object, in) == nil {
 		c.injected.Add(1)
 	}
+
 	return err
 }
 
@@ -84,12 +92,14 @@ func (c *faultInjector) repeat(ctx context.Context, n *cluster.Node, object stri
 		if err != nil {
 			return err
 		}
+
 		s := observe(v, object)
 		if in.kind == opAppend || (in.kind == opWrite && s.register != in.value) ||
 			(in.kind == opEdit && !strings.HasSuffix(s.list, last)) {
 			var again observation
 			return n.Update(ctx, perform(object, in, "", &again))
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

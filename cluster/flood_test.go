@@ -27,24 +27,29 @@ func TestSmallCommitsOvertakeLargeOnes(t *testing.T) {
 					return
 				default:
 				}
+
 				if err := n.Update(t.Context(), putWide(name, size)); err != nil {
 					t.Errorf("%s: %v", name, err)
 					return
 				}
+
 				count.Add(1)
 			}
 		})
 	}
+
 	for i, n := range c.Nodes() {
 		for k := range 8 {
 			work(n, fmt.Sprint("big", i, k), 200<<10, &bigs)
 		}
 	}
+
 	poll.Until(t, "the flood", func() bool { return bigs.Load() > 24 })
 	b := bigs.Load()
 	for i, n := range c.Nodes() {
 		work(n, fmt.Sprint("small", i), 100, &smalls)
 	}
+
 	poll.Until(t, "small commits", func() bool { return smalls.Load() > 60 })
 	waves := float64(bigs.Load()-b) / 24 // in a shared queue, a small commit would wait for all 24 large ones
 	close(stop)
@@ -67,20 +72,24 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 			defer l.mu.Unlock()
 			return len(l.all) > 2*liveObjects && (l.injector.fault == "" || l.injector.injected.Load() >= 5)
 		})
+
 		stop()
 		l.finalReads()
 		wrong, report := l.checkHistories()
 		if l.injector.fault == "" && wrong > 0 {
 			t.Error(report)
 		}
+
 		return wrong
 	}
+
 	names := 0
 	for _, fault := range []string{"", "stale read", "lost write", "doubled write"} {
 		for _, kind := range []opKind{opWrite, opAppend, opEdit} {
 			if (fault == "" && kind != opWrite) || (fault == "stale read" && kind == opEdit) {
 				continue
 			}
+
 			t.Run(fmt.Sprintf("%s %s", fault, kind), func(t *testing.T) {
 				l := newLoad(t, c)
 				names++
@@ -93,6 +102,7 @@ func TestCheckerDetectsInjectedFaults(t *testing.T) {
 				if wrong == 0 && fault != "" {
 					t.Errorf("%d faults were injected, but all %d histories are correct", l.injector.injected.Load(), len(l.all))
 				}
+
 				t.Logf("%d faults injected, %d of %d histories are wrong", l.injector.injected.Load(), wrong, len(l.all))
 			})
 		}

@@ -42,10 +42,12 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 			cfg.GossipAddr = "127.0.0.1:0"
 			cfg.Log = slog.New(slog.NewTextHandler(&logs[k], nil))
 		}))
+
 		if err := c[k].Leader().Update(t.Context(), put("mine", k+1)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	target := c[0].Leader()
 	for _, n := range c[1].Nodes() { // as with a wrong address in the configuration
 		g, err := gossip.Start(gossip.Config{
@@ -57,6 +59,7 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { _ = g.Close(0) })
 		for range 20 {
 			if err := g.Join([]string{target.GossipAddr()}); err == nil {
@@ -64,6 +67,7 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 			}
 		}
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			logs[0].mu.Lock()
@@ -71,17 +75,20 @@ func TestClustersStaySeparateWhenTheyGossip(t *testing.T) {
 			t.Log(logs[0].text.String())
 		}
 	})
+
 	poll.Until(t, "a log line about it", func() bool { return logs[0].count("another cluster") > 0 })
 	sleep(t, time.Second)
 	if n := logs[0].count("another cluster"); n != 1 {
 		t.Errorf("it was logged %d times, expected once", n)
 	}
+
 	for k := range c {
 		c[k].WaitVoters(2)
 		for _, n := range c[k].Nodes() {
 			if sees := n.AliveNodes(); len(sees) != 2 {
 				t.Errorf("cluster %d: %s sees %q", k, n.Name(), sees)
 			}
+
 			v, err := n.View(t.Context())
 			if err != nil || count(v, "mine") != k+1 {
 				t.Errorf("cluster %d: %s reads %d, %v", k, n.Name(), count(v, "mine"), err)

@@ -27,13 +27,16 @@ func smallDisk(t *testing.T) string {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("mounting a small disk: %v", err)
 		}
+
 		t.Skipf("a small disk cannot be mounted here (root is needed): %v", err)
 	}
+
 	t.Cleanup(func() {
 		if err := unix.Unmount(dir, unix.MNT_DETACH); err != nil {
 			t.Errorf("unmounting: %v", err)
 		}
 	})
+
 	return dir
 }
 
@@ -46,12 +49,15 @@ func fill(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	for chunk := make([]byte, 4096); err == nil; {
 		_, err = f.Write(chunk)
 	}
+
 	if !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("filling the disk: %v", err)
 	}
+
 	return path
 }
 
@@ -76,21 +82,26 @@ func testFullDisk(t *testing.T, store string) {
 					cfg.DataDir = filepath.Join(disk, "data")
 				}
 			}))
+
 			to := c.Node(full).Name()
 			if !leads {
 				to = c.Node(0).Name()
 			}
+
 			if err := c.Leader().TransferLeadership(t.Context(), to); err != nil {
 				t.Fatal(err)
 			}
+
 			poll.Until(t, to+" to lead", func() bool { return c.Leader().Name() == to })
 			ballast := fill(t, disk)
+
 			// A client of another node runs throughout; bbolt reuses free pages for a while.
 			acked := 0
 			for broken := false; !broken; acked++ {
 				if err := incrementLarge(c.Node(2), t, fmt.Sprint(acked), acked); err != nil {
 					t.Fatalf("write %d on a node with room: %v", acked, err)
 				}
+
 				select {
 				case <-c.Node(full).Done():
 					broken = true
@@ -100,25 +111,31 @@ func testFullDisk(t *testing.T, store string) {
 					}
 				}
 			}
+
 			if err := c.Node(full).Err(); err == nil || !errors.Is(err, syscall.ENOSPC) ||
 				!strings.Contains(err.Error(), "make room") || !strings.Contains(err.Error(), disk) {
 				t.Errorf("the node ended with: %v", err)
 			}
+
 			c.Kill(full) // as the server would
 			for range 5 {
 				if err := incrementLarge(c.Node(2), t, fmt.Sprint(acked), acked); err != nil {
 					t.Fatalf("write %d after the node's end: %v", acked, err)
 				}
+
 				acked++
 			}
+
 			if err := os.Remove(ballast); err != nil {
 				t.Fatal(err)
 			}
+
 			c.Restart(full)
 			v, err := c.Node(full).View(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for i := range acked {
 				if got := count(v, fmt.Sprint(i)+strings.Repeat("-", 8<<10)); got != i {
 					t.Fatalf("write %d reads %d once there is room again", i, got)
@@ -141,26 +158,33 @@ func testFullDiskDuringElection(t *testing.T, store string) {
 			cfg.DataDir = filepath.Join(disk, "data")
 		}
 	}))
+
 	if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "node 0 to lead", func() bool { return c.LeaderIndex() == 0 })
 	fill(t, disk)
 	for i := 0; ; i++ { // terms and votes need little space
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(2*(1-i%2)).Name()); err != nil {
 			t.Logf("handing over: %v", err)
 		}
+
 		if c.Node(1).Err() != nil {
 			break
 		}
+
 		if i > 500 {
 			t.Fatal("the disk does not fill")
 		}
+
 		_ = incrementLarge(c.Leader(), t, "x", i)
 	}
+
 	if err := c.Node(1).Err(); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("the node ended with: %v", err)
 	}
+
 	c.Kill(1)
 	if err := c.Node(0).Update(t.Context(), increment("y")); err != nil {
 		t.Errorf("the others: %v", err)
@@ -175,6 +199,7 @@ func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
 		cfg.DataDir = filepath.Join(disk, "data")
 		cfg.Timing.SegmentBytes = 1 << 20
 	}))
+
 	n := c.Node(0)
 	putRows(t, n, 1)
 	must(t, n.Snapshot())
@@ -185,10 +210,12 @@ func TestFullDiskDuringFlushAndSnapshot(t *testing.T) {
 			_ = n.Snapshot() // fails, unless a compaction has just freed space
 		}
 	}
+
 	if err := n.Err(); !errors.Is(err, state.ErrStorage) || !strings.Contains(err.Error(), "make room") ||
 		strings.Contains(err.Error(), "damaged") {
 		t.Errorf("the node ended with: %v", err)
 	}
+
 	c.Kill(0)
 	must(t, os.Remove(ballast))
 	c.Restart(0)

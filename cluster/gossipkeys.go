@@ -39,6 +39,7 @@ func (r *gossipRing) known() [][]byte {
 	if r.Next != nil {
 		keys = append(keys, r.Next)
 	}
+
 	return keys
 }
 
@@ -51,6 +52,7 @@ func keyIDs(keys [][]byte) []string {
 		sum := sha256.Sum256(k)
 		ids = append(ids, hex.EncodeToString(sum[:6]))
 	}
+
 	return ids
 }
 
@@ -59,11 +61,13 @@ func (n *Node) applyGossipKeys(v *state.View) (time.Duration, error) {
 	if len(n.keys.missing(v)) > 0 { // the row cannot be decrypted yet
 		return 500 * time.Millisecond, nil
 	}
+
 	if r, ok := state.Get[gossipRing](v, gossipRingKey); ok {
 		if err := n.useGossipKeys(r.known()); err != nil {
 			n.log.Error("the gossip keys could not be changed", "error", err)
 		}
 	}
+
 	return 0, nil
 }
 
@@ -73,11 +77,13 @@ func (n *Node) useGossipKeys(keys [][]byte) error {
 			return err
 		}
 	}
+
 	if old, err := n.gossipKey(); err != nil || !bytes.Equal(old, keys[0]) {
 		if err := storage.WriteFile(filepath.Join(n.pkiDir(), gossipKeyFile), keys[0]); err != nil {
 			return err
 		}
 	}
+
 	ids := keyIDs(keys)
 	n.gossipKeys.Store(&ids)
 	return nil
@@ -93,11 +99,13 @@ func (n *Node) rotateGossipKeys(ctx context.Context, lead *Lead) error {
 			if n.allUseGossipKeys(ctx, r) {
 				return 0, lead.Update(ctx, func(tx *state.Tx) error { return stepGossipKeys(tx, r) })
 			}
+
 			return min(n.cfg.Timing.Reconcile, 200*time.Millisecond), nil
 		case r.Asked || n.now().Sub(r.Since) >= n.cfg.GossipKeyLife:
 			n.log.Info("rotating the gossip key", "since", r.Since)
 			return 0, lead.Update(ctx, func(tx *state.Tx) error { return stepGossipKeys(tx, r) })
 		}
+
 		return n.cfg.Timing.Reconcile, nil
 	})
 }
@@ -108,6 +116,7 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 	if !ok || now.Round != from.Round || len(now.Keys) != len(from.Keys) || !bytes.Equal(now.Next, from.Next) {
 		return nil
 	}
+
 	next := *now
 	switch {
 	case now.Next != nil:
@@ -122,6 +131,7 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 		next.Asked = false
 		_, _ = rand.Read(next.Next) // never fails
 	}
+
 	return state.Put(tx, &next)
 }
 
@@ -139,18 +149,21 @@ func (n *Node) allUseGossipKeys(ctx context.Context, r *gossipRing) bool {
 func (n *Node) RotateGossipKey(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	round := 0
 	err := n.Update(ctx, func(tx *state.Tx) error {
 		r, ok := state.Get[gossipRing](tx, gossipRingKey)
 		if !ok {
 			return model.Errorf(model.Conflict, "the gossip key cannot be rotated yet: the cluster is still starting")
 		}
+
 		round = r.Round
 		return askForGossipKey(tx)
 	})
 	if err != nil {
 		return err
 	}
+
 	return n.waitFor(ctx, "the gossip key is not yet rotated on all members; the rotation continues in the background",
 		func(v *state.View) bool {
 			r, ok := state.Get[gossipRing](v, gossipRingKey)
@@ -172,9 +185,11 @@ func (n *Node) AliveNodes() []string {
 	if n.gossip == nil {
 		return nil
 	}
+
 	var names []string
 	for _, m := range n.gossip.Members() {
 		names = append(names, m.Name)
 	}
+
 	return names
 }

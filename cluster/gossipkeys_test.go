@@ -22,13 +22,16 @@ func TestGossipKeysRotate(t *testing.T) {
 			poll.Until(t, n.Name()+" to hear the others", func() bool { return len(n.AliveNodes()) == want })
 		}
 	}
+
 	key := func(i int) []byte {
 		b, err := os.ReadFile(filepath.Join(c.DataDir(i), "pki", "gossip-key"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return b
 	}
+
 	seen(3)
 	first := key(0)
 	poll.Until(t, "the first rotation", func() bool { // waits until all members have the key
@@ -39,6 +42,7 @@ func TestGossipKeysRotate(t *testing.T) {
 			t.Errorf("node %d keeps another key", i)
 		}
 	}
+
 	seen(3)
 
 	away := c.FollowerIndex()
@@ -49,21 +53,25 @@ func TestGossipKeysRotate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	others := c.Nodes()
 	for _, n := range others {
 		poll.Until(t, "the others to miss it", func() bool {
 			return !slices.Contains(n.AliveNodes(), "node-"+string(rune('0'+away)))
 		})
 	}
+
 	if now := key(away); !bytes.Equal(now, old) {
 		t.Fatal("the node that was away has the new key: this proves nothing")
 	}
+
 	c.Restart(away)
 	c.WaitVoters(3)
 	seen(3)
 	if !bytes.Equal(key(away), key(c.LeaderIndex())) || bytes.Equal(key(away), old) {
 		t.Error("the node that was away keeps an old key")
 	}
+
 	third := c.Add() // gets the current key
 	seen(4)
 	if !bytes.Equal(key(third), key(0)) {
@@ -82,14 +90,17 @@ func TestGossipKeysAreRotatedByAge(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ahead.pass(29 * day)
 	if err := c.Node(0).Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	sleep(t, dutyTimeout)
 	if now, _ := os.ReadFile(path); !bytes.Equal(now, first) {
 		t.Error("rotated before its time")
 	}
+
 	ahead.pass(2 * day)
 	poll.Until(t, "a key of its own accord", func() bool {
 		now, err := os.ReadFile(path)

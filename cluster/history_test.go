@@ -59,6 +59,7 @@ func (s observation) String() string {
 	case s.lengthOnly:
 		return fmt.Sprintf("register %d list of %d", s.register, s.length)
 	}
+
 	return fmt.Sprintf("register %d list [%s]", s.register, s.list)
 }
 
@@ -70,6 +71,7 @@ func observe(r state.Reader, object string) observation {
 		fmt.Fprintf(&b, "%d,", e.Value)
 		s.length++
 	}
+
 	s.list = b.String()
 	return s
 }
@@ -84,9 +86,11 @@ func perform(object string, in operation, key string, out *observation) func(tx 
 				return nil
 			}
 		}
+
 		if err := write(tx, object, in, out); err != nil || key == "" {
 			return err
 		}
+
 		return state.Put(tx, &answer{
 			Name:       key,
 			Register:   out.register,
@@ -111,6 +115,7 @@ func write(tx *state.Tx, object string, in operation, out *observation) error {
 			length:     len(state.Keys[element](tx, "list/"+object)),
 			lengthOnly: true,
 		}
+
 		return state.Put(tx, &element{List: object, Place: out.length, Value: in.value})
 	}
 }
@@ -133,6 +138,7 @@ var objectModel = porcupine.Model{
 			(!out.lengthOnly && out.list != s.list)) {
 			return false, s
 		}
+
 		value := fmt.Sprintf("%d,", in.value)
 		switch in.kind {
 		case opWrite:
@@ -143,6 +149,7 @@ var objectModel = porcupine.Model{
 			rest := strings.TrimSuffix(s.list, ",")
 			s.list = rest[:strings.LastIndexByte(rest, ',')+1] + value
 		}
+
 		return true, s
 	},
 	Equal: func(a, b any) bool { return a == b },
@@ -169,6 +176,7 @@ func (h *history) add(client int, in operation, out observation, call int64) {
 	if out.unknown {
 		ret = math.MaxInt64
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.ops = append(h.ops, porcupine.Operation{ClientId: client, Input: in, Call: call, Output: out, Return: ret})
@@ -179,10 +187,12 @@ func (h *history) add(client int, in operation, out observation, call int64) {
 func (h *history) check() (porcupine.CheckResult, string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	res := porcupine.CheckOperationsTimeout(objectModel, h.ops, time.Minute)
 	if res == porcupine.Ok {
 		return res, ""
 	}
+
 	slices.SortFunc(h.ops, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 	var b strings.Builder
 	for _, op := range h.ops {
@@ -190,9 +200,11 @@ func (h *history) check() (porcupine.CheckResult, string) {
 		if op.Return != math.MaxInt64 {
 			end = fmt.Sprint(time.Duration(op.Return))
 		}
+
 		fmt.Fprintf(&b, "%s..%s client %d %s\n",
 			time.Duration(op.Call), end, op.ClientId, objectModel.DescribeOperation(op.Input, op.Output))
 	}
+
 	return res, b.String()
 }
 
@@ -212,6 +224,7 @@ func TestCheckerFindsErrors(t *testing.T) {
 			Return: ret,
 		}
 	}
+
 	unknown := func(call int64, kind opKind, value int) porcupine.Operation {
 		return porcupine.Operation{
 			Input:  operation{kind, value},
@@ -220,6 +233,7 @@ func TestCheckerFindsErrors(t *testing.T) {
 			Return: math.MaxInt64,
 		}
 	}
+
 	for name, c := range map[string]struct {
 		ops  []porcupine.Operation
 		good bool

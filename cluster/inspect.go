@@ -31,9 +31,11 @@ func OpenDataDir(dir string, given []state.TableDef) (*DataDir, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := storage.Unlocked(dir); err != nil {
 		return nil, err
 	}
+
 	raftDir := filepath.Join(dir, "raft")
 	f := &DataDir{dir: dir, given: given, tables: all, snapshots: storage.ReadSnapshots(raftDir)}
 	f.logs, f.remove, err = storage.OpenCopy(raftDir)
@@ -45,6 +47,7 @@ func (f *DataDir) Close() (err error) {
 	for _, s := range f.stores {
 		err = errors.Join(err, s.Close())
 	}
+
 	return errors.Join(err, f.remove())
 }
 
@@ -89,36 +92,44 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 	if err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	last, err := f.logs.LastIndex()
 	if err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	if to == 0 || to > last {
 		to = last
 	}
+
 	replaced := uint64(0) // the index of the newest snapshot
 	if metas, _ := f.snapshots.List(); len(metas) > 0 {
 		replaced = metas[0].Index
 	}
+
 	for i := max(from, first); i <= to && i > 0; i++ {
 		end := i
 		for end <= min(to, replaced) && f.absent(end) {
 			end++
 		}
+
 		line := LogLine{
 			Index:  i,
 			Kind:   "absent",
 			Detail: fmt.Sprintf("up to %d: the snapshot of entry %d replaced them", end-1, replaced),
 		}
+
 		if end == i {
 			line = f.line(i)
 		} else {
 			i = end - 1
 		}
+
 		if err := each(line); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -139,6 +150,7 @@ func (f *DataDir) line(i uint64) LogLine {
 	if err != nil {
 		return LogLine{Index: i, Kind: "damaged", Damage: err.Error()}
 	}
+
 	l := LogLine{Index: i, Term: e.Term, Bytes: len(e.Data)}
 	switch e.Type {
 	case raft.LogConfiguration:
@@ -147,20 +159,24 @@ func (f *DataDir) line(i uint64) LogLine {
 			if n > 0 {
 				l.Detail += ", "
 			}
+
 			l.Detail += fmt.Sprintf("%s %s at %s", s.Suffrage, nameOf(s.ID), s.Address)
 		}
+
 		return l
 	case raft.LogCommand:
 	default:
 		l.Kind = "empty"
 		return l
 	}
+
 	entry, err := fsm.DecodeEntry(e.Data)
 	if err != nil {
 		l.Kind = "unknown"
 		l.Damage = err.Error()
 		return l
 	}
+
 	l.Time = &entry.Time
 	switch entry.Kind {
 	case fsm.KindOpenTerm:
@@ -176,8 +192,10 @@ func (f *DataDir) line(i uint64) LogLine {
 			l.Damage = err.Error()
 			break
 		}
+
 		l.Commits = []CommitLine{commitLine(c)}
 	}
+
 	return l
 }
 
@@ -191,6 +209,7 @@ func commitLine(c *state.Commit) CommitLine {
 		Actor:  c.Actor,
 		Reads:  len(c.Reads),
 	}
+
 	for _, w := range c.Writes {
 		l.Writes = append(l.Writes, WriteLine{
 			Table:  w.Table,
@@ -200,6 +219,7 @@ func commitLine(c *state.Commit) CommitLine {
 			Bytes:  len(w.Value),
 		})
 	}
+
 	return l
 }
 
@@ -212,30 +232,37 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	f.stores = append(f.stores, store)
 	metas, err := f.snapshots.List()
 	if err != nil {
 		notes = append(notes, err.Error())
 	}
+
 	next := uint64(1)
 	for _, m := range metas {
 		_, r, err := f.snapshots.Open(m.ID)
 		if err == nil {
 			err = machine.Restore(r)
 		}
+
 		if err == nil {
 			next = m.Index + 1
 			break
 		}
+
 		notes = append(notes, fmt.Sprintf("the snapshot %s was skipped: %v", m.ID, err))
 	}
+
 	apply := func(e *raft.Log) error {
 		machine.Apply(e)
 		return stopped
 	}
+
 	if note := f.replay(apply, next); note != "" {
 		notes = append(notes, note)
 	}
+
 	return store.View(), notes, nil
 }
 
@@ -246,18 +273,22 @@ func (f *DataDir) replay(apply func(*raft.Log) error, next uint64) string {
 	if err := errors.Join(err1, err2); err != nil {
 		return fmt.Sprintf("the log cannot be read: %v", err)
 	}
+
 	if last > 0 && first > next {
 		return fmt.Sprintf("the log begins at entry %d, and entries from %d on are missing: it was not used", first, next)
 	}
+
 	for i := next; i <= last; i++ {
 		e, err := f.entry(i)
 		if err == nil {
 			err = apply(e)
 		}
+
 		if err != nil {
 			return fmt.Sprintf("the log was read up to entry %d of %d: %v", i-1, last, err)
 		}
 	}
+
 	return ""
 }
 

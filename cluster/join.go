@@ -41,6 +41,7 @@ func (t token) encode() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("encoding a join token: %w", err)
 	}
+
 	return tokenPrefix + base64.RawURLEncoding.EncodeToString(b), nil
 }
 
@@ -53,17 +54,21 @@ func decodeToken(text string) (token, error) {
 	if !ok {
 		return token{}, errToken
 	}
+
 	b, err := base64.RawURLEncoding.DecodeString(rest)
 	if err != nil {
 		return token{}, errToken
 	}
+
 	var t token
 	if err := json.Unmarshal(b, &t); err != nil {
 		return token{}, errToken
 	}
+
 	if fp, err := hex.DecodeString(t.CA); err != nil || len(fp) != sha256.Size || t.ID == "" || len(t.Secret) == 0 {
 		return token{}, errToken
 	}
+
 	return t, nil
 }
 
@@ -96,6 +101,7 @@ func (a *joinAnswer) err() error {
 	if a.Code == "" {
 		return nil
 	}
+
 	return model.Errorf(a.Code, "%s", a.Error)
 }
 
@@ -106,6 +112,7 @@ func readJoin(r io.Reader, v any) error {
 	if err := json.NewDecoder(io.LimitReader(r, maxJoin)).Decode(v); err != nil {
 		return fmt.Errorf("reading a join message: %w: %w", errFrame, err)
 	}
+
 	return nil
 }
 
@@ -128,17 +135,20 @@ func serveJoin(
 		if err != nil {
 			return
 		}
+
 		select {
 		case slots <- struct{}{}:
 		default:
 			_ = c.Close()
 			continue
 		}
+
 		wg.Go(func() {
 			defer func() {
 				_ = c.Close()
 				<-slots
 			}()
+
 			_ = c.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
 			_ = c.SetReadDeadline(time.Now().Add(joinTimeout))
 			var req joinRequest
@@ -146,6 +156,7 @@ func serveJoin(
 				cfg.Log.Debug("a join request cannot be read", "remote", c.RemoteAddr().String(), "error", err)
 				return
 			}
+
 			var own []byte
 			if len(req.Proof) > 0 {
 				asker, answerer, err := secret.proofs(c)
@@ -157,6 +168,7 @@ func serveJoin(
 					own = answerer
 				}
 			}
+
 			ans := answer(req, c.RemoteAddr().String())
 			ans.Proof = own
 			if err := json.NewEncoder(c).Encode(ans); err != nil {
@@ -171,18 +183,22 @@ func (n *Node) admitNodes(ctx context.Context) {
 	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinAnswer {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
 		defer cancel()
+
 		ans := (*joinAnswer)(nil)
 		err := errOtherSecret
 		if req.proven || len(req.Proof) == 0 {
 			ans, err = n.acceptNode(ctx, req)
 		}
+
 		if err == nil {
 			return ans
 		}
+
 		level := slog.LevelWarn
 		if model.CodeOf(err) == model.Unavailable { // it asks again
 			level = slog.LevelInfo
 		}
+
 		n.log.Log(ctx, level, "a node was refused", "member", req.Member.Name, "remote", remote, "error", err)
 		return &joinAnswer{Code: cmp.Or(model.CodeOf(err), model.Internal), Error: err.Error()}
 	})
@@ -195,58 +211,74 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 	if err := validName(m.Name); err != nil {
 		return nil, model.Errorf(model.Invalid, "%v", err)
 	}
+
 	if m.Instance == "" {
 		return nil, model.Errorf(model.Invalid, "the node did not name its data directory")
 	}
+
 	if err := CheckAddress(m.ClusterAddr); err != nil {
 		return nil, model.Errorf(model.Invalid, "the cluster address %v", err)
 	}
+
 	if !n.awaitLeader(ctx) { // the node logs the reason, and asks again
 		return nil, model.Errorf(model.Unavailable,
 			"it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
 	}
+
 	ans := &joinAnswer{}
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
 		if err := useToken(tx, req); err != nil {
 			return err
 		}
+
 		if err := checkSchema(tx, &m); err != nil {
 			return err
 		}
+
 		if ans.GossipKey, err = currentGossipKey(tx); err != nil {
 			return err
 		}
+
 		ans.Peers = nil
 		for _, p := range state.List[Member](tx, allMembers) {
 			if p.Name != m.Name && p.ClusterAddr == m.ClusterAddr {
 				return model.Errorf(model.Conflict, "the cluster address %s is that of the member %s", m.ClusterAddr, p.Name)
 			}
+
 			ans.Peers = append(ans.Peers, peerAddr{Name: p.Name, Cluster: p.ClusterAddr, Gossip: p.GossipAddr})
 		}
+
 		if old, ok := state.Get[Member](tx, m.Name); ok && old.Instance != m.Instance {
 			return &nameTakenError{old.serverID()}
 		}
+
 		m.Joined = tx.Now()
 		return state.Put(tx, &m)
 	})
+
 	if taken := (*nameTakenError)(nil); errors.As(err, &taken) {
 		if _, err := n.callLeaderWithRetry(ctx, opReplace, []byte(taken.by)); model.CodeOf(err) == model.Unknown {
 			return nil, model.Errorf(model.Unavailable, "the earlier member called %s may not be removed yet", m.Name)
 		} else if err != nil {
 			return nil, err
 		}
+
 		return n.acceptNode(ctx, req)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if ans.CAs, ans.CAStep, err = n.authoritiesForJoin(); err != nil {
 		return nil, err
 	}
+
 	ans.Clock = n.cfg.Now()
 	if len(n.keys.ring.IDs()) > 0 {
 		ans.Keys = n.keys.ring.Text()
 	}
+
 	n.wakeReconcile()
 	return ans, nil
 }
@@ -268,6 +300,7 @@ func currentGossipKey(r state.Reader) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return ring.Keys[0], nil
 }
 
@@ -289,10 +322,12 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 	if err != nil {
 		return nil, err
 	}
+
 	addrs := cfg.Bootstrap.Join
 	if len(addrs) == 0 {
 		addrs = t.Addrs
 	}
+
 	body := joinRequest{Token: t.ID, Secret: t.Secret, Member: joiningMember(cfg, self, instance)}
 	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Deadline)
 	defer cancel()
@@ -303,12 +338,15 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 			if err == nil {
 				return ans.identity(cfg.Name)
 			}
+
 			var me *model.Error
 			if (errors.As(err, &me) && me.Code != model.Unavailable) || errors.Is(err, pki.ErrOtherCluster) {
 				return nil, fmt.Errorf("joining the cluster at %s: %w", addr, err)
 			}
+
 			errs = append(errs, fmt.Errorf("%s: %w", addr, err))
 		}
+
 		select {
 		case <-time.After(500 * time.Millisecond):
 		case <-ctx.Done():
@@ -323,26 +361,32 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 		return nil, err
 	}
 	defer func() { _ = c.Close() }()
+
 	ans, err := exchangeJoin(ctx, cfg, c, req)
 	if err != nil {
 		return nil, err
 	}
+
 	return ans, ans.err()
 }
 
 // exchangeJoin sends a request and reads its response.
 func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) (*joinAnswer, error) {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
+
 	if err := c.SetDeadline(time.Now().Add(cfg.Timing.Deadline)); err != nil {
 		return nil, fmt.Errorf("setting a deadline: %w", err)
 	}
+
 	if err := json.NewEncoder(c).Encode(req); err != nil {
 		return nil, fmt.Errorf("sending a join message: %w", err)
 	}
+
 	var ans joinAnswer
 	if err := readJoin(c, &ans); err != nil {
 		return nil, err
 	}
+
 	return &ans, nil
 }
 
@@ -351,17 +395,20 @@ func (a *joinAnswer) identity(name string) (*identity, error) {
 	if len(cas) == 0 {
 		return nil, fmt.Errorf("the cluster's authority: %w", cmp.Or(err, pki.ErrNotFound))
 	}
+
 	b := &identity{
 		record:    record{Node: name, Mode: modeJoin, Peers: a.Peers, AuthorityStep: a.CAStep},
 		cas:       cas,
 		gossipKey: a.GossipKey,
 		clock:     a.Clock,
 	}
+
 	if len(a.Keys) > 0 {
 		if b.given, err = seal.ParseKeyring(a.Keys); err != nil {
 			return nil, fmt.Errorf("the cluster's keys: %w", err)
 		}
 	}
+
 	return b, nil
 }
 
@@ -372,5 +419,6 @@ func (n *Node) gossipKey() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the gossip key: %w", err)
 	}
+
 	return b, nil
 }

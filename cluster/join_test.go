@@ -28,13 +28,16 @@ func open(t *testing.T, cfg cluster.Config) (*cluster.Node, error) {
 	if cfg.ClusterAddr == "" {
 		cfg.ClusterAddr = "127.0.0.1:0"
 	}
+
 	cfg.Tables = clustertest.Tables()
 	ctx, cancel := context.WithTimeout(t.Context(), clustertest.Timeout)
 	defer cancel()
+
 	n, err := cluster.Open(ctx, cfg)
 	if err == nil {
 		t.Cleanup(func() { _ = n.Abort() })
 	}
+
 	return n, err
 }
 
@@ -47,8 +50,10 @@ func TestWrongTokensAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return s
 	}
+
 	good := token(c, time.Hour)
 	short := token(c, time.Nanosecond)
 	unknown := token(other, time.Hour) // unknown to this cluster
@@ -66,28 +71,34 @@ func TestWrongTokensAreRefused(t *testing.T) {
 		if tc.addr != "" {
 			cfg.Bootstrap.Join = []string{tc.addr}
 		}
+
 		_, err := open(t, cfg)
 		if err == nil || !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("%s: %v, want %q", name, err, tc.text)
 		}
+
 		if strings.Contains(err.Error(), tc.token) {
 			t.Errorf("%s: the error shows the token", name)
 		}
+
 		for _, f := range []string{"node.json", "pki", "raft"} {
 			if _, err := os.Stat(filepath.Join(dir, f)); !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("%s: left %s behind: %v", name, f, err)
 			}
 		}
 	}
+
 	if m := c.Node(0).Members(); len(m) != 1 {
 		t.Errorf("members %+v", m)
 	}
+
 	// The name of a running member is refused. The same directory can then be used with another name.
 	dir := t.TempDir()
 	_, err := open(t, cluster.Config{Name: "node-0", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: good}})
 	if err == nil || !strings.Contains(err.Error(), "choose another name") {
 		t.Errorf("a name that is taken: %v", err)
 	}
+
 	if _, err := open(t, cluster.Config{
 		Name:      "joiner",
 		DataDir:   dir,
@@ -95,6 +106,7 @@ func TestWrongTokensAreRefused(t *testing.T) {
 	}); err != nil {
 		t.Errorf("a good token: %v", err)
 	}
+
 	c.WaitVoters(2)
 }
 
@@ -106,14 +118,17 @@ func withOtherSecret(t *testing.T, token string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var fields map[string]any
 	if err := json.Unmarshal(b, &fields); err != nil {
 		t.Fatal(err)
 	}
+
 	fields["secret"] = bytes.Repeat([]byte{1}, 32)
 	if b, err = json.Marshal(fields); err != nil {
 		t.Fatal(err)
 	}
+
 	return prefix + base64.RawURLEncoding.EncodeToString(b)
 }
 
@@ -125,17 +140,21 @@ func TestHubConnections(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
+
 	s, err := c.Node(1).HubListener().Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := io.WriteString(conn, "AMQP"); err != nil {
 		t.Fatal(err)
 	}
+
 	buf := make([]byte, 4)
 	if _, err := io.ReadFull(s, buf); err != nil || string(buf) != "AMQP" {
 		t.Errorf("%q, %v", buf, err)
 	}
+
 	if _, err := c.Node(0).DialHub(t.Context(), "nobody"); err == nil {
 		t.Error("dialed an unknown member")
 	}
@@ -148,24 +167,30 @@ func TestDataDirectoryIsLocked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = open(t, cluster.Config{Name: "alfa", DataDir: dir})
 	if err == nil || !strings.Contains(err.Error(), "process "+strconv.Itoa(os.Getpid())) {
 		t.Errorf("a second server: %v", err)
 	}
+
 	_, err = open(t, cluster.Config{Name: "bravo", DataDir: t.TempDir(), ClusterAddr: n.ClusterAddr()})
 	if err == nil || !strings.Contains(err.Error(), n.ClusterAddr()) || !strings.Contains(err.Error(), "another server") {
 		t.Errorf("a port in use: %v", err)
 	}
+
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := n.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil ||
 		!strings.Contains(err.Error(), `"alfa"`) {
 		t.Errorf("another name on the directory: %v", err)
 	}
+
 	if _, err := open(t, cluster.Config{Name: "alfa", DataDir: dir}); err != nil {
 		t.Errorf("the same again: %v", err)
 	}
@@ -180,19 +205,23 @@ func TestFailedFirstStartLeavesEmptyDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = open(t, cluster.Config{Name: "bravo", DataDir: dir, GossipAddr: taken})
 	if err == nil || !strings.Contains(err.Error(), taken) {
 		t.Fatalf("a gossip port in use: %v", err)
 	}
+
 	_ = ln.Close()
 	token, err := c.Node(0).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	n, err := open(t, cluster.Config{Name: "bravo", DataDir: dir, Bootstrap: cluster.Bootstrap{Token: token}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n.ClusterID() != c.Node(0).ClusterID() {
 		t.Error("it began a cluster of its own")
 	}
@@ -206,25 +235,32 @@ func TestForgetThenJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := n.Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cluster.Forget(dir); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("forgot a running node: %v", err)
 	}
+
 	if err := n.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, "admin-password"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cluster.Forget(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	token, err := c.Node(0).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n, err = open(t, cluster.Config{
 		Name:      "bravo",
 		DataDir:   dir,
@@ -232,19 +268,24 @@ func TestForgetThenJoin(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	c.WaitVoters(2)
 	if v, err := n.View(t.Context()); err != nil || count(v, "x") != 0 {
 		t.Errorf("rows of the former cluster: %v", err)
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "admin-password")); err != nil {
 		t.Error(err)
 	}
+
 	if err := n.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Remove(filepath.Join(dir, "node.json")); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := open(t, cluster.Config{Name: "bravo", DataDir: dir}); err == nil ||
 		!strings.Contains(err.Error(), "node.json") {
 		t.Errorf("an unknown log store: %v", err)
@@ -256,10 +297,12 @@ func TestUnwritableDataDirectory(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err := open(t, cluster.Config{Name: "alfa", DataDir: filepath.Join(file, "data")})
 	if err == nil || !strings.Contains(err.Error(), "data directory") {
 		t.Errorf("got %v", err)
 	}
+
 	for _, name := range []string{"", "Alfa", "a b", "-a", strings.Repeat("a", 64), "a/b"} {
 		if _, err := open(t, cluster.Config{Name: name, DataDir: t.TempDir()}); err == nil {
 			t.Errorf("took the name %q", name)
@@ -276,21 +319,26 @@ func TestGarbageOnClusterPort(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			_, _ = io.WriteString(conn, text)
 			_ = conn.Close()
 		}
+
 		// After the handshake, as a joining node that sends garbage.
 		conn, err := tls.Dial("tcp", n.ClusterAddr(), pki.PinnedTLS(n.Fingerprint(), pki.NodeName))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = io.WriteString(conn, "J\xff\xff\xff\xffnonsense")
 		_ = conn.SetReadDeadline(time.Now().Add(clustertest.Timeout))
 		if b, _ := io.ReadAll(conn); len(b) > 0 {
 			t.Errorf("answered %q", b)
 		}
+
 		_ = conn.Close()
 	}
+
 	for i, n := range c.Nodes() {
 		if err := n.Update(t.Context(), put("x", i)); err != nil {
 			t.Errorf("%s: %v", n.Name(), err)
@@ -312,5 +360,6 @@ func freeAddr(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 }

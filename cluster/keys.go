@@ -52,10 +52,12 @@ func MarkExported(dataDir string, ids ...string) error {
 		if _, err := os.Stat(exportMark(dataDir, id)); err == nil {
 			continue
 		}
+
 		if err := os.WriteFile(exportMark(dataDir, id), nil, 0o600); err != nil {
 			return fmt.Errorf("record the export: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -65,6 +67,7 @@ func (n *Node) exportedKey() string {
 	if _, err := os.Stat(exportMark(n.cfg.DataDir, id)); err != nil {
 		return ""
 	}
+
 	return id
 }
 
@@ -75,6 +78,7 @@ func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
 	for _, in := range infos {
 		s.Exported = s.Exported || (s.Active != "" && in.ExportedKey == s.Active)
 	}
+
 	if s.Exported {
 		if err := MarkExported(n.cfg.DataDir, s.Active); err != nil {
 			n.log.Debug("only other members know that the cluster key was exported", "error", err)
@@ -89,14 +93,17 @@ func loadKeys(dataDir string) (*keyStore, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return k, nil
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("reading the cluster's keys: %w", err)
 	}
+
 	if k.ring, err = seal.ParseKeyring(text); err != nil {
 		return nil, fmt.Errorf(
 			"the file of the cluster's keys, %s, is damaged: put it back from another member or from your copy, or remove it, "+
 				"if other members run, and this node gets the keys from them: %w", k.path, err)
 	}
+
 	return k, nil
 }
 
@@ -104,14 +111,17 @@ func loadKeys(dataDir string) (*keyStore, error) {
 func (k *keyStore) add(keys ...*seal.Key) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	next := &seal.Keyring{}
 	next.Add(k.ring.Keys()...)
 	if !next.Add(keys...) {
 		return nil
 	}
+
 	if err := storage.WriteFile(k.path, next.Text()); err != nil {
 		return err
 	}
+
 	k.ring.Add(keys...)
 	return nil
 }
@@ -124,6 +134,7 @@ func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
+
 	k, err := loadKeys(dataDir)
 	if errors.Is(err, seal.ErrForm) {
 		path := ClusterKeyPath(dataDir)
@@ -131,14 +142,17 @@ func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) 
 			k, err = loadKeys(dataDir)
 		}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("importing keys: %w", err)
 	}
+
 	for _, id := range keys.IDs() {
 		if !k.ring.Has(id) {
 			added = append(added, id)
 		}
 	}
+
 	return added, k.add(keys.Keys()...)
 }
 
@@ -153,6 +167,7 @@ func (k *keyStore) ready() error {
 	if ids == nil || len(*ids) == 0 {
 		return nil
 	}
+
 	return model.Errorf(model.Unavailable,
 		"this node lacks the cluster key %s, which its state is encrypted with: it asks the other members for it; "+
 			"if none has it, stop this one and give it your copy (muster cluster key import), "+
@@ -167,19 +182,24 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 		if err := n.fetchKeys(ctx, missing); err != nil {
 			n.log.Debug("fetching cluster keys", "error", err)
 		}
+
 		missing = n.keys.missing(v)
 	}
+
 	old := n.keys.missingIDs.Swap(&missing)
 	if len(missing) == 0 {
 		return 0, nil
 	}
+
 	if old == nil || !slices.Equal(*old, missing) {
 		n.keys.reportAt = time.Now().Add(missingKeyGrace)
 	}
+
 	if at := n.keys.reportAt; !at.IsZero() && time.Now().After(at) {
 		n.keys.reportAt = time.Time{}
 		n.log.Error("this node cannot read all of its state, and does not lead", "error", n.keys.ready())
 	}
+
 	return 500 * time.Millisecond, nil
 }
 
@@ -189,34 +209,41 @@ func (n *Node) fetchKeys(ctx context.Context, ids []string) error {
 	if err != nil {
 		return fmt.Errorf("asking for keys: %w", err)
 	}
+
 	var errs []error
 	for _, m := range n.Members() {
 		if m.Name == n.cfg.Name {
 			continue
 		}
+
 		errs = append(errs, n.fetchKeysAt(ctx, m.ClusterAddr, body, ids))
 		if !slices.ContainsFunc(ids, func(id string) bool { return !n.keys.ring.Has(id) }) {
 			return nil
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
 func (n *Node) fetchKeysAt(ctx context.Context, addr string, body []byte, ids []string) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
+
 	text, err := n.rpc.call(ctx, addr, opKeys, body)
 	if err != nil || len(text) == 0 {
 		return err
 	}
+
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
 		return fmt.Errorf("keys of %s: %w", addr, err)
 	}
+
 	keys := slices.DeleteFunc(ring.Keys(), func(k *seal.Key) bool { return !slices.Contains(ids, k.ID()) })
 	if err := n.keys.add(keys...); err != nil {
 		return err
 	}
+
 	n.log.Info("got cluster keys from another member", "addr", addr, "keys", ring)
 	return nil
 }
@@ -227,15 +254,18 @@ func (n *Node) sendKeys(body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := &seal.Keyring{}
 	for _, id := range ids {
 		if k, err := n.keys.ring.Get(id); err == nil {
 			out.Add(k)
 		}
 	}
+
 	if len(out.IDs()) == 0 {
 		return nil, nil
 	}
+
 	return out.Text(), nil
 }
 
@@ -244,6 +274,7 @@ func decodeKeyIDs(body []byte) ([]string, error) {
 	if err := json.Unmarshal(body, &ids); err != nil {
 		return nil, fmt.Errorf("%w: a request for keys: %w", errFrame, err)
 	}
+
 	return ids, nil
 }
 
@@ -255,11 +286,13 @@ func SnapshotKeys(all []*state.DataKeys) []string {
 		if d.Domain == state.DomainCluster {
 			continue // not restored
 		}
+
 		_ = d.Each(func(w seal.Wrapped, _ string) error {
 			ids = append(ids, w.By)
 			return nil
 		})
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -271,6 +304,7 @@ func TryKeys(all []*state.DataKeys, keys *seal.Keyring) error {
 		if d.Domain == state.DomainCluster {
 			continue
 		}
+
 		if err := d.Each(func(w seal.Wrapped, domain string) error {
 			_, err := keys.Unwrap(w, domain)
 			return err
@@ -278,5 +312,6 @@ func TryKeys(all []*state.DataKeys, keys *seal.Keyring) error {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -59,6 +59,7 @@ func hasNote(n *cluster.Node, id string) bool {
 		ok = found && s.Text == plainSecret+id
 		return nil
 	})
+
 	return ok
 }
 
@@ -83,19 +84,23 @@ func filesWithSecret(t *testing.T, dir string) (shown []string) {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		b, err := os.ReadFile(path)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
+
 		files++
 		if bytes.Contains(b, []byte(plainSecret)) {
 			shown = append(shown, path)
 		}
+
 		return err
 	})
 	if err != nil || files < 5 {
 		t.Fatalf("%d files were looked at, %v", files, err)
 	}
+
 	return shown
 }
 
@@ -111,29 +116,35 @@ func TestSecretsAreEncryptedOnDisk(t *testing.T) {
 			for i := range 20 {
 				update(t, n, putNote(fmt.Sprint(i%7), fmt.Sprintf("org-%d", i%3)))
 			}
+
 			if err := n.Snapshot(); err != nil {
 				t.Fatal(err)
 			}
+
 			update(t, n, putNote("later", "org-1"))
 			var saved bytes.Buffer
 			if _, err := n.SaveSnapshot(t.Context(), &saved); err != nil {
 				t.Fatal(err)
 			}
+
 			rows := 0
 			_, err := state.Inspect(bytes.NewReader(saved.Bytes()), func(r state.RawRow) error {
 				rows++
 				if bytes.Contains(r.Value, []byte(plainSecret)) {
 					t.Errorf("the saved snapshot shows the row %s %s", r.Table, r.Key)
 				}
+
 				return nil
 			})
 			if err != nil || rows == 0 {
 				t.Fatal(rows, err)
 			}
+
 			c.Kill(0)
 			if shown := filesWithSecret(t, c.DataDir(0)); len(shown) > 0 {
 				t.Errorf("secrets are in %v", shown)
 			}
+
 			c.Restart(0)
 			poll.Until(t, "the note after the restart", func() bool { return hasNote(c.Node(0), "later") })
 			update(t, c.Leader(), func(tx *state.Tx) error {
@@ -162,6 +173,7 @@ func TestKeyRotation(t *testing.T) {
 			})
 		}
 	}
+
 	away := c.FollowerIndex()
 	c.Kill(away)
 
@@ -173,12 +185,14 @@ func TestKeyRotation(t *testing.T) {
 	if err := c.Leader().RotateClusterKey(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Restart(away)
 	c.WaitVoters(3)
 	second := waitKey(t, c)
 	if second == first {
 		t.Fatal("the key in use is the old one")
 	}
+
 	poll.Until(t, "the one that was away to have the key", func() bool {
 		return c.Node(away).Ready() == nil && hasNote(c.Node(away), "n7")
 	})
@@ -189,6 +203,7 @@ func TestKeyRotation(t *testing.T) {
 		k.Asked = true
 		return state.PutClusterKeys(tx, k)
 	})
+
 	poll.Until(t, "an old key of the organization to go", func() bool { return versions(c.Leader(), "acme") == 1 })
 	update(t, c.Leader(), func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 	killed := c.LeaderIndex()
@@ -200,14 +215,17 @@ func TestKeyRotation(t *testing.T) {
 				return k.Active != second && k.Next == "" && !k.Asked && versions(n, "acme") == 1 && named(n) == k.Active
 			}
 		}
+
 		return false
 	})
+
 	c.Restart(killed)
 	c.WaitVoters(3)
 	stop()
 	if err := <-done; err != nil || written.Load() < 5 {
 		t.Fatalf("%d writes went through meanwhile, %v", written.Load(), err)
 	}
+
 	joined := c.Add()
 	for i := range 4 {
 		poll.Until(t, fmt.Sprintf("node %d to read everything", i), func() bool {
@@ -218,12 +236,14 @@ func TestKeyRotation(t *testing.T) {
 			t.Errorf("node %d: the key file: %v, %v", i, st, err)
 		}
 	}
+
 	if err := state.FindRowsToReseal(t.Context(), c.Node(joined).Local(), func(rows []state.RowName) error {
 		t.Errorf("%d rows are not sealed with the newest key", len(rows))
 		return nil
 	}); err != nil {
 		t.Error(err)
 	}
+
 	s, err := c.Node(joined).Status(t.Context())
 	if err != nil || s.Key.Active == "" || s.Key.Rotating || s.Key.Keys == 0 {
 		t.Errorf("status: %+v, %v", s.Key, err)
@@ -235,6 +255,7 @@ func versions(n *cluster.Node, domain string) int {
 	if !ok {
 		return 0
 	}
+
 	return len(d.Versions)
 }
 
@@ -253,11 +274,13 @@ func writeNotes(ctx context.Context, c *clustertest.Cluster, written *atomic.Int
 				written.Add(1)
 				break
 			}
+
 			if code := model.CodeOf(err); ctx.Err() == nil && code != model.Unavailable && code != model.Unknown {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -274,6 +297,7 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	if _, err := from.Leader().SaveSnapshot(t.Context(), &saved); err != nil {
 		t.Fatal(err)
 	}
+
 	wrong := &seal.Keyring{}
 	wrong.Add(seal.NewKey())
 	for name, keys := range map[string]*seal.Keyring{"no key": nil, "another key": wrong} {
@@ -281,33 +305,41 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), key) {
 			t.Errorf("with %s: %v, want a refusal that names %s", name, err, key)
 		}
+
 		if !hasNote(to.Leader(), "b") {
 			t.Fatalf("with %s something was changed", name)
 		}
 	}
+
 	text, err := os.ReadFile(cluster.ClusterKeyPath(from.DataDir(0)))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	right, err := seal.ParseKeyring(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := to.Leader().RestoreSealed(t.Context(), bytes.NewReader(saved.Bytes()), right); err != nil {
 		t.Fatal(err)
 	}
+
 	if !hasNote(to.Leader(), "a") || hasNote(to.Leader(), "b") {
 		t.Error("the notes are not those of the snapshot")
 	}
+
 	if got := named(to.Leader()); got != own {
 		t.Errorf("the state names the keys %s, want its own %s", got, own)
 	}
+
 	update(t, to.Leader(), putNote("c", "acme"))
 	for i, n := range to.Nodes() {
 		poll.Until(t, fmt.Sprintf("the notes on node %d of a cluster of another size", i), func() bool {
 			return hasNote(n, "a") && hasNote(n, "c")
 		})
 	}
+
 	to.Kill(0)
 	to.Restart(0)
 	poll.Until(t, "the notes after a restart", func() bool { return hasNote(to.Node(0), "a") && hasNote(to.Node(0), "c") })
@@ -316,9 +348,11 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	if err := from.Leader().RotateClusterKey(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := from.Leader().RestoreSnapshot(t.Context(), bytes.NewReader(saved.Bytes())); err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "the note, wrapped with the key in use", func() bool {
 		return hasNote(from.Leader(), "a") && named(from.Leader()) == state.ClusterKeysOf(from.Leader().Local()).Active
 	})
@@ -338,11 +372,13 @@ func TestDamagedKeyFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	bad := bytes.Clone(text)
 	bad[len(bad)-10] ^= 1
 	if err := os.WriteFile(path, bad, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	_, err = cluster.Open(t.Context(), cluster.Config{
 		Name:        fmt.Sprintf("node-%d", i),
 		DataDir:     c.DataDir(i),
@@ -351,12 +387,15 @@ func TestDamagedKeyFile(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), path) || !errors.Is(err, seal.ErrForm) {
 		t.Fatalf("with a flipped bit in the key file: %v", err)
 	}
+
 	if strings.Contains(err.Error(), strings.Split(string(bad), ".")[2][:10]) {
 		t.Errorf("the error shows the key: %v", err)
 	}
+
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Restart(i)
 	poll.Until(t, "the key from the others", func() bool { return c.Node(i).Ready() == nil && hasNote(c.Node(i), "a") })
 	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, text) {

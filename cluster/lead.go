@@ -47,10 +47,12 @@ func (l *Lead) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 func (l *Lead) View(ctx context.Context) (*state.View, error) {
 	ctx, cancel := l.node.deadline(ctx)
 	defer cancel()
+
 	now, err := (*leadProposer)(l).Current(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
+
 	return l.node.store.View().WithTime(now), nil
 }
 
@@ -71,16 +73,20 @@ func (p *leadProposer) Current(ctx context.Context, index uint64) (time.Time, er
 		if p.over() {
 			break
 		}
+
 		if err == nil {
 			if err := p.node.store.WaitIndex(ctx, max(cur.index, index)); err != nil {
 				return time.Time{}, p.node.timeoutError(err, false)
 			}
+
 			return time.Unix(0, cur.nanos).UTC(), nil
 		}
+
 		if e := p.node.backOff(ctx, err); e != nil {
 			return time.Time{}, p.node.timeoutError(e, false)
 		}
 	}
+
 	return time.Time{}, state.ErrFenced
 }
 
@@ -124,13 +130,16 @@ func (n *Node) startLeading(ctx context.Context) (stop func()) {
 		if lead == nil {
 			return
 		}
+
 		n.log.Info("this node leads", "term", lead.Term, "epoch", lead.Epoch)
 		n.runDuties(ctx, lead)
 	})
+
 	return func() {
 		if n.leading.Swap(nil) != nil {
 			n.log.Info("this node no longer leads")
 		}
+
 		cancel()
 		wg.Wait()
 		n.leading.Store(nil) // in case it was opened meanwhile
@@ -156,10 +165,12 @@ func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context)
 			n.log.Info("leadership was lost before its term was open", "error", err)
 			return nil
 		}
+
 		n.log.Warn("the term could not be opened; retrying", "try", try, "error", err)
 		if try%openTries == 0 {
 			n.tryHandOver(ctx, "its term cannot be opened")
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -167,6 +178,7 @@ func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context)
 			return nil
 		case <-time.After(pause):
 		}
+
 		pause = min(2*pause, time.Second)
 	}
 }
@@ -178,22 +190,26 @@ func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 	if err := n.command(fsm.Entry{Kind: fsm.KindOpenTerm, Term: term, Node: n.cfg.Name}); err != nil {
 		return nil, fmt.Errorf("opening term %d: %w", term, err)
 	}
+
 	if n.store.Epoch() == 0 {
 		if err := n.command(fsm.Entry{Kind: fsm.KindEpoch, Epoch: uint64(n.cfg.Now().UnixMilli())}); err != nil {
 			return nil, fmt.Errorf("starting the first epoch: %w", err)
 		}
 	}
+
 	// Continue from the last leader's time, in case it was ahead of this node's.
 	n.clock().set(n.leaderNow().UnixNano())
 	lead := &Lead{Term: term, Epoch: n.store.Epoch(), node: n}
 	if n.raft.State() != raft.Leader || n.raft.CurrentTerm() != term || ctx.Err() != nil {
 		return nil, fmt.Errorf("term %d is over", term)
 	}
+
 	n.leading.Store(lead)
 	if ctx.Err() != nil { // the term may have ended since the last check
 		n.leading.Store(nil)
 		return nil, fmt.Errorf("term %d is over", term)
 	}
+
 	return lead, nil
 }
 
@@ -204,10 +220,12 @@ func (n *Node) command(e fsm.Entry) error {
 	if err := n.waitForRaft(f.Error); err != nil {
 		return err
 	}
+
 	res, err := resultOf(f.Response())
 	if err == nil && res.Outcome != state.Applied {
 		err = fmt.Errorf("the state machine refused: %v", res.Outcome)
 	}
+
 	return err
 }
 
@@ -232,6 +250,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 			wg.Go(func() { n.runDuty(ctx, lead, d) })
 		}
 	}
+
 	start(NamedDuty{"members", n.reconcile}, NamedDuty{"schema", n.raiseSchema}, NamedDuty{"autopilot", n.runAutopilot},
 		NamedDuty{"cluster keys", n.rotateKeys}, NamedDuty{"sealing", n.sealRows})
 	if n.waitForKeys(ctx) {
@@ -242,6 +261,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 			start(n.cfg.Duties...)
 		}
 	}
+
 	wg.Wait()
 }
 
@@ -251,11 +271,13 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 		if err == nil || ctx.Err() != nil {
 			return
 		}
+
 		if errors.Is(err, state.ErrFenced) {
 			n.log.Debug("a duty was fenced", "duty", d.Name)
 		} else {
 			n.log.Error("a duty failed; restarting it", "duty", d.Name, "error", err)
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(time.Second):
@@ -291,6 +313,7 @@ func (n *Node) tryHandOver(ctx context.Context, reason string) {
 	if len(n.otherVoters()) == 0 {
 		return
 	}
+
 	if err := n.handOver(ctx, ""); err != nil {
 		n.log.Warn("leadership could not be transferred, although "+reason, "error", err)
 	}
@@ -306,21 +329,26 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 	if to != "" && !n.isVoter(to) {
 		return model.Errorf(model.NotFound, "%s is not a voter of this cluster", to)
 	}
+
 	if to == n.cfg.Name {
 		return nil
 	}
+
 	for until := time.Now().Add(handOverElections * n.cfg.Timing.Heartbeat); ; {
 		err := n.handOverOnce(ctx, to)
 		if errors.Is(err, raft.ErrNotLeader) {
 			if to == "" {
 				return nil
 			}
+
 			return errNotLeading
 		}
+
 		var me *model.Error
 		if err == nil || errors.As(err, &me) {
 			return err
 		}
+
 		if time.Now().After(until) || ctx.Err() != nil {
 			return &model.Error{
 				Code:     model.Conflict,
@@ -328,6 +356,7 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 				Messages: []string{"leadership could not be transferred: " + err.Error()},
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-n.raftStopped:
@@ -343,18 +372,22 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 	if n.raft.State() != raft.Leader {
 		return raft.ErrNotLeader
 	}
+
 	able, problems := n.askVoters(ctx, func(voter string) bool { return to == "" || voter == to })
 	if len(able) == 0 {
 		return errors.New(cmp.Or(strings.Join(problems, ", "), "there is no other voter"))
 	}
+
 	next := able[0]
 	ctx, cancel := context.WithTimeout(ctx, 4*n.cfg.Timing.Heartbeat)
 	defer cancel()
+
 	resume, err := n.commits.pause(ctx)
 	if err != nil {
 		return fmt.Errorf("waiting for the writes in progress: %w", err)
 	}
 	defer resume()
+
 	var sent chan error // the response to the request, once it was sent
 	for n.raft.State() == raft.Leader {
 		if sent == nil && next.LastIndex >= n.raft.LastIndex() {
@@ -367,6 +400,7 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 				return err
 			}
 		}
+
 		select {
 		case err := <-sent:
 			if err != nil {
@@ -377,9 +411,11 @@ func (n *Node) handOverOnce(ctx context.Context, to string) error {
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
+
 	// The successor may need this node's vote. If this node stopped now, the others could also take that for the end of
 	// their leader, and begin a second election.
 	for sent != nil && !n.HasLeader() && pause(ctx, 5*time.Millisecond) {
 	}
+
 	return nil
 }

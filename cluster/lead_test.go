@@ -33,13 +33,16 @@ func TestLeaderHandsOverWhenTermCannotBeOpened(t *testing.T) {
 		tries = try
 		return errors.New("refused by the test")
 	})
+
 	if opened || tries < cluster.OpenTries {
 		t.Errorf("after %d tries: opened %t", tries, opened)
 	}
+
 	poll.Until(t, "another leader", func() bool {
 		i := c.LeaderIndex()
 		return i >= 0 && i != old
 	})
+
 	if err := c.Node(old).Update(t.Context(), put("x", 1)); err != nil {
 		t.Error(err)
 	}
@@ -55,8 +58,10 @@ func TestSingleNodeKeepsTryingToOpenTerm(t *testing.T) {
 		if try <= cluster.OpenTries {
 			return errors.New("refused by the test")
 		}
+
 		return nil
 	})
+
 	if !opened || tries != cluster.OpenTries+1 || c.Leader().Store().Term() != term {
 		t.Errorf("opened %t after %d tries, in term %d, was %d", opened, tries, c.Leader().Store().Term(), term)
 	}

@@ -36,21 +36,26 @@ func (n *Node) currentLeader() (string, context.Context, error) {
 	l := &n.leader
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	addr, id := n.raft.LeaderWithID()
 	if addr != "" {
 		l.seen = time.Now()
 		n.elections.observe(n.raft.CurrentTerm(), l.seen)
 	}
+
 	if addr != "" && string(addr) != l.addr {
 		if l.cancel != nil {
 			l.cancel()
 		}
+
 		l.addr = string(addr)
 		l.leads, l.cancel = context.WithCancel(context.Background())
 	}
+
 	if addr == "" || id == n.serverID() {
 		return "", nil, fmt.Errorf("%w: no leader is known", errNotDone)
 	}
+
 	return l.addr, l.leads, nil
 }
 
@@ -61,8 +66,10 @@ func (n *Node) watchLeader(ctx context.Context) {
 		_, ok := o.Data.(raft.LeaderObservation)
 		return ok
 	})
+
 	n.raft.RegisterObserver(watch)
 	defer n.raft.DeregisterObserver(watch)
+
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
 	for {
@@ -89,6 +96,7 @@ func (n *Node) awaitLeader(ctx context.Context) bool {
 	defer cancel()
 	for !n.HasLeader() && pause(ctx, 10*time.Millisecond) {
 	}
+
 	return n.HasLeader()
 }
 
@@ -100,6 +108,7 @@ func (n *Node) callLeader(ctx context.Context, op byte, body []byte) ([]byte, er
 	if err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(leads, func() { cancel(errLeaderChanged) })()
@@ -111,13 +120,16 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	if err := n.authorize(peer); err != nil {
 		return nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
 	defer cancel()
+
 	switch op {
 	case opTerm:
 		if raft.ServerID(body) != n.serverID() {
 			return nil, fmt.Errorf("%w: %w", errNotDone, errOtherNode)
 		}
+
 		return encodeTerm(n.raft.CurrentTerm()), nil
 	case opInfo:
 		return json.Marshal(n.info())
@@ -133,9 +145,11 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		n.wakeReconcile()
 		return json.Marshal(n.peers.list())
 	}
+
 	if n.leading.Load() == nil {
 		return nil, errNotLeading
 	}
+
 	switch op {
 	case opCommit:
 		return n.handleCommit(ctx, body)
@@ -144,6 +158,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		if err != nil {
 			return nil, err
 		}
+
 		cur, err := n.handleReadIndex(ctx, peer.ServerID(), term)
 		return cur.encode(), err
 	case opQuery:
@@ -157,6 +172,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	case opRemove, opForceRemove:
 		return nil, n.removeMember(ctx, string(body), op == opForceRemove)
 	}
+
 	return nil, fmt.Errorf("%w: no such request: %q", errNotDone, string(rune(op)))
 }
 
@@ -172,6 +188,7 @@ func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error)
 		if model.CodeOf(err) != model.Unknown {
 			return out, err
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return nil, n.timeoutError(e, false)
 		}
@@ -190,16 +207,20 @@ func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([
 		} else if addr, _, err = n.currentLeader(); err == nil {
 			out, err = n.rpc.call(ctx, addr, op, body)
 		}
+
 		var me *model.Error
 		if err == nil || errors.As(err, &me) {
 			if me != nil {
 				return nil, me
 			}
+
 			return out, nil
 		}
+
 		if errors.Is(err, errUnknown) {
 			return nil, n.timeoutError(err, true)
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return nil, n.timeoutError(e, false)
 		}

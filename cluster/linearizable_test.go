@@ -26,10 +26,12 @@ func seeds(t *testing.T) func() (seed uint64, more bool) {
 			return rand.Uint64()&^1 | turn&1, true
 		} // alternately even and odd
 	}
+
 	seed, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
 		t.Fatalf("MUSTER_SEED: %v", err)
 	}
+
 	first := true
 	return func() (uint64, bool) {
 		defer func() { first = false }()
@@ -55,6 +57,7 @@ func kill(c *clustertest.Cluster, nodes ...int) func() {
 	for _, i := range nodes {
 		c.Kill(i)
 	}
+
 	return func() {
 		for _, i := range nodes {
 			c.Restart(i)
@@ -84,6 +87,7 @@ func isolateRepeatedly(c *clustertest.Cluster, r *rand.Rand, node int) (end func
 				c.Isolate(node)
 				d = down
 			}
+
 			select {
 			case <-stop:
 				return
@@ -91,6 +95,7 @@ func isolateRepeatedly(c *clustertest.Cluster, r *rand.Rand, node int) (end func
 			}
 		}
 	}()
+
 	return func() {
 		close(stop)
 		<-ended
@@ -103,6 +108,7 @@ func slowDisks(c *clustertest.Cluster, d time.Duration, nodes ...int) func() {
 	for _, i := range nodes {
 		c.SlowDisk(i, d)
 	}
+
 	return func() {
 		for _, i := range nodes {
 			c.SlowDisk(i, 0)
@@ -128,6 +134,7 @@ func membershipFaults(t *testing.T) []fault {
 			return c.Leader().Update(ctx, increment("fault")) == nil
 		})
 	}
+
 	days := func(r *rand.Rand) time.Duration { return time.Duration(1+r.IntN(40)) * 24 * time.Hour }
 	return []fault{
 		{"a disk is emptied", func(c *clustertest.Cluster, r *rand.Rand) func() { return emptyDisk(c, r.IntN(3)) }},
@@ -137,6 +144,7 @@ func membershipFaults(t *testing.T) []fault {
 			for range 20 { // the clients write meanwhile, too
 				write(c)
 			}
+
 			c.Kill(l)
 			joined := emptyDisk(c, emptied)
 			c.Restart(stale)
@@ -261,10 +269,12 @@ func historiesFor(t *testing.T) time.Duration {
 	if text == "" {
 		return 0
 	}
+
 	d, err := time.ParseDuration(text)
 	if err != nil {
 		t.Fatalf("MUSTER_HISTORIES: %v", err)
 	}
+
 	return d
 }
 
@@ -284,6 +294,7 @@ func runRounds(t *testing.T, rounds int, atLeast time.Duration) {
 		if !more {
 			return
 		}
+
 		if !t.Run(fmt.Sprint("MUSTER_SEED=", seed), func(t *testing.T) {
 			testRound(t, rand.New(rand.NewPCG(seed, 0)), storeOf(seed))
 		}) {
@@ -297,6 +308,7 @@ func storeOf(seed uint64) string {
 	if seed%2 == 0 {
 		return storage.Bolt
 	}
+
 	return storage.WAL
 }
 
@@ -312,9 +324,11 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 			cfg.Timing.TrailingLogs = 64
 			cfg.Timing.BufferBytes = 32 << 10 // so that most rows are on disk
 		}))
+
 	for i := range 3 {
 		c.MoveClock(i, time.Duration(r.IntN(1200)-600)*time.Second)
 	}
+
 	l := newLoad(t, c)
 	stop := l.run(r)
 	terms := map[uint64]bool{}
@@ -332,6 +346,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 		t.Logf("%s: %d sends lost, %d writes to disk late, %d writes meanwhile",
 			f.name, c.DroppedMessages()-lost, c.SlowWrites()-late, l.writes()-before)
 	}
+
 	poll.Until(t, "a write on each node after the last fault", func() bool {
 		for i := range 3 {
 			ctx, cancel := context.WithTimeout(t.Context(), opLimit)
@@ -341,16 +356,20 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	acknowledged := func() (reads, leastWrites int64) {
 		return l.acknowledged[opRead].Load(), min(l.acknowledged[opWrite].Load(),
 			l.acknowledged[opAppend].Load(), l.acknowledged[opEdit].Load())
 	}
+
 	poll.Until(t, "enough operations", func() bool {
 		reads, least := acknowledged()
 		return reads >= 200 && least >= 100
 	})
+
 	stop()
 	terms[c.Leader().Store().Term()] = true
 	l.finalReads()
@@ -358,6 +377,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	if wrong, report := l.checkHistories(); wrong > 0 {
 		t.Errorf("%d of %d histories are wrong. %s", wrong, len(l.all), report)
 	}
+
 	reads, least := acknowledged()
 	t.Logf("%d histories, %d reads, %d writes, at least %d of a kind, %d of unknown outcome, %d known by their key, "+
 		"%d terms, %d sends lost, %d writes to disk late",
@@ -366,6 +386,7 @@ func testRound(t *testing.T, r *rand.Rand, store string) {
 	if c.Leader().Store().DiskBytes() == 0 {
 		t.Error("no rows are on disk")
 	}
+
 	if c.DroppedMessages() < 20 || c.SlowWrites() < 5 || len(terms) < 4 || len(l.all) < 10 {
 		t.Error("too few faults or operations, so nothing was tested")
 	}

@@ -55,6 +55,7 @@ func (l *load) run(r *rand.Rand) (stop func()) {
 		cr := rand.New(rand.NewPCG(r.Uint64(), 0))
 		wg.Go(func() { l.client(id, id%3, cr, ended) })
 	}
+
 	return func() {
 		close(ended)
 		wg.Wait()
@@ -65,11 +66,13 @@ func (l *load) run(r *rand.Rand) (stop func()) {
 func (l *load) pick(r *rand.Rand) *history {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	i := r.IntN(liveObjects)
 	if h := l.live[i]; h == nil || h.started >= historyLength {
 		l.live[i] = &history{object: fmt.Sprint(l.name, "object-", len(l.all)), begin: l.begin}
 		l.all = append(l.all, l.live[i])
 	}
+
 	l.live[i].started++
 	return l.live[i]
 }
@@ -84,9 +87,11 @@ func (l *load) client(id, node int, r *rand.Rand, stop <-chan struct{}) {
 			return
 		case <-pace.C:
 		}
+
 		if l.c.Node(node) == nil {
 			continue
 		}
+
 		h := l.pick(r)
 		kind := opKind(r.IntN(int(opKinds)))
 		switch {
@@ -105,6 +110,7 @@ func (l *load) read(id, node int, h *history) {
 	n := l.c.Node(node)
 	ctx, cancel := context.WithTimeout(l.t.Context(), opLimit)
 	defer cancel()
+
 	call := h.now()
 	before := l.clock.Load()
 	v, err := n.View(ctx)
@@ -112,16 +118,20 @@ func (l *load) read(id, node int, h *history) {
 		if model.CodeOf(err) != model.Unavailable {
 			l.t.Errorf("a read on %s: %v", n.Name(), err)
 		}
+
 		return
 	}
+
 	l.checkTime(before, v.Now())
 	var saw observation
 	if err := tryRead(func() { saw = l.injector.read(v, h.object) }); err != nil {
 		if l.c.Node(node) == n { // otherwise it was killed meanwhile
 			l.t.Errorf("a read on %s: %v", n.Name(), err)
 		}
+
 		return
 	}
+
 	l.acknowledged[opRead].Add(1)
 	h.add(id, operation{kind: opRead}, saw, call)
 }
@@ -132,6 +142,7 @@ func (l *load) checkTime(before int64, now time.Time) {
 	if back := before - now.UnixNano(); time.Duration(back) > clockLimit {
 		l.t.Errorf("the leader's time went back by %s: a clock that is not the leader's was asked, or not from where it stood", time.Duration(back))
 	}
+
 	for {
 		last := l.clock.Load()
 		if now.UnixNano() <= last || l.clock.CompareAndSwap(last, now.UnixNano()) {
@@ -157,6 +168,7 @@ func (l *load) write(id, node int, h *history, kind opKind, key string, stop <-c
 			if unknown {
 				l.retried.Add(1)
 			}
+
 			l.acknowledged[kind].Add(1)
 			h.add(id, in, out, call)
 			return
@@ -170,11 +182,13 @@ func (l *load) write(id, node int, h *history, kind opKind, key string, stop <-c
 			l.t.Errorf("%s on node %d: %v", kind, node, err)
 			return
 		}
+
 		select {
 		case <-stop:
 			key = ""
 		default:
 		}
+
 		if key == "" || tries > 20 {
 			l.unknown.Add(1)
 			h.add(id, in, observation{unknown: true}, call)
@@ -191,6 +205,7 @@ func (l *load) attempt(n *cluster.Node, h *history, in operation, key string, ou
 		sleep(l.t, 100*time.Millisecond)
 		return model.Errorf(model.Unavailable, "the node was killed")
 	}
+
 	return l.injector.write(ctx, n, h.object, in, key, out)
 }
 
@@ -203,6 +218,7 @@ func (l *load) finalReads() {
 			if err != nil {
 				l.t.Fatalf("the last read on node %d: %v", i, err)
 			}
+
 			h.add(100+i, operation{kind: opRead}, observe(v, h.object), call)
 		}
 	}
@@ -216,6 +232,7 @@ func (l *load) checkHistories() (wrong int, report string) {
 			report = fmt.Sprintf("the history of %s is not linearizable (%s):\n%s", h.object, res, text)
 		}
 	}
+
 	return wrong, report
 }
 
@@ -234,8 +251,10 @@ func sameState(t *testing.T, c *clustertest.Cluster) {
 				}
 			}
 		}
+
 		return len(indexes) == 1
 	})
+
 	for _, p := range prints {
 		if p != prints[0] {
 			t.Errorf("the nodes' states differ: %q", prints)

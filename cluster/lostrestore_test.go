@@ -27,6 +27,7 @@ func TestRestoreThatReachedOneFollower(t *testing.T) {
 		if further { // then all new entries have lower indexes than the restored state
 			name = "of a longer log"
 		}
+
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // mostly waiting, since elections take three seconds
 			testRestoreThatReachedOneFollower(t, further)
@@ -44,11 +45,13 @@ func backupOf(t *testing.T, n *cluster.Node, entries int) []byte {
 			t.Fatal(err)
 		}
 	}
+
 	for i := range 10 * entries {
 		if err := n.Update(t.Context(), put("x", i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return saveSnapshot(t, n)
 }
 
@@ -60,6 +63,7 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 		cfg.Timing.Heartbeat = 3 * time.Second
 		cfg.Timing.LeaderLease = 3 * time.Second
 	}))
+
 	var backup []byte
 	var keys *seal.Keyring
 	if further {
@@ -70,9 +74,11 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 	} else {
 		backup = backupOf(t, c.Leader(), 100)
 	}
+
 	if err := c.Leader().Update(t.Context(), put("x", 100)); err != nil {
 		t.Fatal(err)
 	}
+
 	waitForSameState(t, c)
 	leader := c.LeaderIndex()
 	n := c.Node(leader)
@@ -87,6 +93,7 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 			c.Cut(lone, i)
 		}
 	}
+
 	poll.Until(t, "the restored state at one follower", func() bool {
 		return c.Node(lone).Store().Epoch() > epoch || len(done) > 0 || n.Err() != nil
 	})
@@ -97,6 +104,7 @@ func restoreToOneFollower(t *testing.T, further bool) (c *clustertest.Cluster, l
 			took++
 		}
 	}
+
 	return c, lone, epoch, took == 1 && c.Node(lone).Store().Epoch() > epoch
 }
 
@@ -108,6 +116,7 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 		if try == 4 {
 			t.Fatal("no restore reached exactly one follower")
 		}
+
 		if c, lone, epoch, ok = restoreToOneFollower(t, further); !ok {
 			t.Logf("try %d: the restore went another way", try)
 			for i := range 5 {
@@ -117,6 +126,7 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 			}
 		}
 	}
+
 	theirs := -1
 	poll.Until(t, "another leader", func() bool {
 		for i := range 5 {
@@ -124,18 +134,22 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 				theirs = i
 			}
 		}
+
 		return theirs >= 0
 	})
+
 	for range 5 {
 		if err := c.Node(theirs).Update(t.Context(), increment("x")); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	served := func(n *cluster.Node) {
 		if v, err := viewWithTimeout(t, n); err == nil && (v.Epoch() != epoch || count(v, "x") != 105) {
 			t.Fatalf("it serves %d in epoch %d, while the others have 105 in %d", count(v, "x"), v.Epoch(), epoch)
 		}
 	}
+
 	c.Heal()
 	ended := func() bool {
 		served(c.Node(lone))
@@ -143,6 +157,7 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 		return err != nil && strings.Contains(err.Error(), "never committed") &&
 			strings.Contains(err.Error(), "let it join again")
 	}
+
 	poll.Until(t, "the node with the restored state to stop with a reason", ended)
 	c.Kill(lone)
 	c.Restart(lone)
@@ -153,17 +168,21 @@ func testRestoreThatReachedOneFollower(t *testing.T, further bool) {
 	if err := c.Node(theirs).Remove(t.Context(), name, false); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cluster.Forget(c.DataDir(lone)); err != nil {
 		t.Fatal(err)
 	}
+
 	token, err := c.Node(theirs).CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := open(t, cluster.Config{Name: name, DataDir: c.DataDir(lone), Bootstrap: cluster.Bootstrap{Token: token}})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if v, err := again.View(t.Context()); err != nil || v.Epoch() != epoch || count(v, "x") != 105 {
 		t.Errorf("the rebuilt node: %v", err)
 	}

@@ -36,6 +36,7 @@ func newMachine(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	o.Tables = all
 	o.Engine = disk.Pebble{}
 	o.Log = log
@@ -44,6 +45,7 @@ func newMachine(
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating the state: %w", err)
 	}
+
 	return fsm.New(fsm.Options{Store: store, Log: log, Fatal: fatal}), store, nil
 }
 
@@ -66,11 +68,14 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		if err := m.FSM.Restore(r); !errors.Is(err, state.ErrStorage) {
 			return err
 		}
+
 		return nil
 	}
+
 	if err := m.interrupted(); err != nil { // raft goes on to older snapshots
 		return errors.Join(err, r.Close())
 	}
+
 	if wrapper, ok := r.(raft.ReadCloserWrapper); ok {
 		if c, ok := wrapper.WrappedReadCloser().(interface{ CheckpointDir() string }); ok && m.verify {
 			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard},
@@ -79,8 +84,10 @@ func (m *machine) Restore(r io.ReadCloser) error {
 				return errors.Join(err, r.Close())
 			}
 		}
+
 		r = interruptible{wrapper, m.interrupted}
 	}
+
 	err := m.FSM.Restore(r)
 	m.refused = errors.Join(m.refused, err)
 	return err
@@ -96,6 +103,7 @@ func (r interruptible) Read(p []byte) (int, error) {
 	if err := r.interrupted(); err != nil {
 		return 0, err
 	}
+
 	return r.ReadCloserWrapper.Read(p)
 }
 
@@ -117,5 +125,6 @@ func (n *Node) stateDamaged(err error) {
 	if failed := os.WriteFile(filepath.Join(n.cfg.DataDir, verifyFile), nil, 0o600); failed != nil {
 		n.log.Warn("the next start will not verify the rows", "error", failed)
 	}
+
 	n.diskFailed(fmt.Errorf("%w (if its files are damaged: %s)", err, storage.RepairAdvice))
 }

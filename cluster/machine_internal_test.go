@@ -31,19 +31,24 @@ func TestSignalEndsTheLoadingOfSnapshotsAtTheStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
+
 	var saved bytes.Buffer
 	if err := store.Snapshot().Write(&saved); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, signal := context.WithCancel(t.Context())
 	defer signal()
+
 	m := &machine{FSM: inner, interrupted: ctx.Err}
 	if err := m.Restore(signaled{bytes.NewReader(saved.Bytes()), func() {}}); err != nil {
 		t.Fatalf("without a signal: %v", err)
 	}
+
 	if err := m.Restore(signaled{bytes.NewReader(saved.Bytes()), signal}); err == nil {
 		t.Error("a snapshot was loaded to its end after the signal")
 	}
+
 	if err := m.Restore(signaled{&saved, func() {
 		t.Error("an older snapshot is read after the signal")
 	}}); !errors.Is(err, context.Canceled) {

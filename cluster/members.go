@@ -27,6 +27,7 @@ func (n *Node) Members() []Member {
 	for i, m := range rows {
 		out[i] = *m
 	}
+
 	return out
 }
 
@@ -67,6 +68,7 @@ func (n *Node) server(name string) *raft.Server {
 			return &s
 		}
 	}
+
 	return nil
 }
 
@@ -81,12 +83,15 @@ func (n *Node) CheckVoter(ctx context.Context) error {
 	if s := n.server(n.cfg.Name); s == nil || s.ID != n.serverID() || s.Suffrage != raft.Voter {
 		return model.Errorf(model.Unavailable, "this node has no vote yet")
 	}
+
 	if n.freshness.at.Load() > 0 {
 		return nil
 	}
+
 	if err := n.WaitReady(ctx); err != nil {
 		return fmt.Errorf("this node has not caught up with a leader since it started: %w", err)
 	}
+
 	return nil
 }
 
@@ -103,10 +108,12 @@ func (n *Node) otherVoters() []raft.Server {
 func (n *Node) Remove(ctx context.Context, name string, force bool) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	op := byte(opRemove)
 	if force {
 		op = opForceRemove
 	}
+
 	_, err := n.callLeaderWithRetry(ctx, op, []byte(name))
 	return err
 }
@@ -119,6 +126,7 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 	if err != nil && model.CodeOf(err) != model.Unknown {
 		n.leaving.Store(false)
 	}
+
 	return err
 }
 
@@ -143,21 +151,26 @@ func (e *nameTakenError) Error() string { return "the name belongs to " + string
 func (n *Node) removeEarlier(ctx context.Context, id raft.ServerID) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
+
 	m, ok := state.Get[Member](n.Local(), nameOf(id))
 	if !ok || m.serverID() != id {
 		return nil
 	}
+
 	if in, err := n.fetchInfo(ctx, m.ClusterAddr); err == nil && in.isMember(m) {
 		return model.Errorf(model.Conflict, "a member called %s is running: choose another name, or stop that one first",
 			m.Name)
 	}
+
 	err := n.removeLocked(ctx, m.Name, false)
 	if model.CodeOf(err) == model.Conflict {
 		return model.Errorf(model.Unavailable, "the earlier member called %s cannot be replaced yet: %v", m.Name, err)
 	}
+
 	if err == nil {
 		n.log.Warn("a node with a new data directory replaces the member of its name", "member", m.Name)
 	}
+
 	return err
 }
 
@@ -167,6 +180,7 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 	if lead == nil {
 		return errNotLeading
 	}
+
 	server := n.server(name)
 	_, row := state.Get[Member](n.Local(), name)
 	switch {
@@ -175,26 +189,32 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 	case server != nil && len(n.servers()) == 1:
 		return model.Errorf(model.Conflict, "%s is the only member of this cluster and cannot leave it", name)
 	}
+
 	var noMajority error
 	if server != nil && server.Suffrage == raft.Voter {
 		if noMajority = n.checkMajorityWithout(ctx, name); noMajority != nil && !force {
 			return noMajority
 		}
 	}
+
 	if name == n.cfg.Name {
 		if err := n.handOver(ctx, ""); err != nil {
 			return err
 		}
+
 		return errHandingOver
 	}
+
 	if server != nil && noMajority == nil {
 		if err := n.waitForRaft(n.raft.RemoveServer(server.ID, 0, n.cfg.Timing.Deadline).Error); err != nil {
 			return classify(err)
 		}
 	}
+
 	if err := lead.Update(ctx, func(tx *state.Tx) error { return n.deleteMember(tx, name) }); err != nil {
 		return fmt.Errorf("%w: %w", errUnknown, err)
 	}
+
 	n.wakeReconcile() // takes its vote if that could not be done before
 	n.log.Info("a node was removed", "member", name)
 	return nil
@@ -209,9 +229,11 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 		live = live + 1
 		voters = voters + 1
 	}
+
 	if live > voters/2 {
 		return nil
 	}
+
 	return model.Errorf(model.Conflict, "without %s only %d of %d voters could vote, which is no majority, "+
 		"and the cluster would stop: %s; start or remove these first, or use --force",
 		name, live, voters, strings.Join(problems, ", "))
@@ -226,6 +248,7 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 			voters = append(voters, memberOf(s))
 		}
 	}
+
 	last := n.raft.LastIndex()
 	n.fetchInfos(ctx, voters, func(m *Member, in info, err error) {
 		switch {
@@ -237,6 +260,7 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 			able = append(able, in)
 		}
 	})
+
 	slices.Sort(problems)
 	slices.SortFunc(able, func(a, b info) int { // "" is no problem, and comes first
 		return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.Fault, b.Fault), cmp.Compare(b.LastIndex, a.LastIndex))
@@ -254,10 +278,12 @@ func (n *Node) deleteMember(tx *state.Tx, name string) error {
 			state.Delete[formerMember](tx, f.Key())
 		}
 	}
+
 	m, ok := state.Get[Member](tx, name)
 	if !ok {
 		return nil
 	}
+
 	state.Delete[Member](tx, name)
 	return state.Put(tx, newFormerMember(m, tx.Now()))
 }
@@ -274,9 +300,11 @@ func membershipOf(r state.Reader) *membership {
 	for _, m := range state.List[Member](r, allMembers) {
 		s.members[m.Name] = m.Instance
 	}
+
 	for _, f := range state.List[formerMember](r, allFormerMembers) {
 		s.former[f.Instance] = f
 	}
+
 	return s
 }
 
@@ -289,6 +317,7 @@ func (n *Node) updateMembership(v *state.View) (time.Duration, error) {
 	if f := s.former[n.instance]; f != nil {
 		n.stopRemoved(f.Removed)
 	}
+
 	return 0, nil
 }
 
@@ -297,6 +326,7 @@ func (n *Node) stopRemoved(when time.Time) {
 	if n.leaving.Load() || n.Err() != nil {
 		return
 	}
+
 	n.log.Error("this node was removed from its cluster, and stops", "removed", when, "data", n.cfg.DataDir)
 	n.fail(fmt.Errorf("%w at %s: delete its directory %s before it joins again",
 		ErrRemoved, when.Format(time.RFC3339), n.cfg.DataDir))
@@ -313,15 +343,18 @@ func (n *Node) authorize(p transport.Peer) error {
 	if f := s.former[p.Instance]; f != nil {
 		return &removedError{f}
 	}
+
 	if instance, known := s.members[p.Name]; (known && p.Instance == instance) || len(s.members) == 0 {
 		return nil
 	}
+
 	_, leader := n.raft.LeaderWithID()
 	if leader == "" || leader == p.ServerID() || slices.ContainsFunc(n.servers(), func(s raft.Server) bool {
 		return s.ID == p.ServerID()
 	}) {
 		return nil
 	}
+
 	return errNoMember
 }
 
@@ -331,6 +364,7 @@ func (n *Node) authorizeInbound(k transport.Kind, p transport.Peer) error {
 	if k == transport.Forward || !n.authorizing.Load() {
 		return nil
 	}
+
 	return n.authorize(p)
 }
 
@@ -340,6 +374,7 @@ func (n *Node) authorizeOutbound(_ transport.Kind, p transport.Peer) error {
 	if f := n.membership.Load().former[p.Instance]; f != nil {
 		return fmt.Errorf("%w: %w", errNotDone, &removedError{f})
 	}
+
 	return nil
 }
 
@@ -364,6 +399,7 @@ func (n *Node) checkRemoved(err error) {
 	if errors.As(err, &here) || !errors.As(err, &me) || me.Code != model.Forbidden || len(me.Messages) != 1 {
 		return
 	}
+
 	if when, err := time.Parse(time.RFC3339Nano, me.Messages[0]); err == nil {
 		n.stopRemoved(when)
 	}
@@ -398,5 +434,6 @@ func (n *Node) dialMember(ctx context.Context, member string, k transport.Kind) 
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "%s is not a member of this cluster", member)
 	}
+
 	return n.mux.Dial(ctx, m.ClusterAddr, k)
 }

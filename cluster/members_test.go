@@ -33,11 +33,14 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 			if c.leader {
 				gone, stays = stays, gone
 			}
+
 			for i := range 2 {
 				nodes.SlowDisk(i, 200*time.Millisecond) // the change of members takes a while
 			}
+
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
+
 			for range 4 {
 				go func() {
 					for ctx.Err() == nil {
@@ -45,20 +48,25 @@ func TestOneOfTwoMembersContinuesAfterRemoval(t *testing.T) {
 					}
 				}()
 			}
+
 			go func() {
 				<-gone.Done()
 				_ = gone.Abort()
 			}()
+
 			remove := func() error { return stays.Remove(t.Context(), gone.Name(), false) }
 			if c.leaves {
 				remove = func() error { return gone.Leave(t.Context(), false) }
 			}
+
 			if err := remove(); err != nil {
 				t.Fatal(err)
 			}
+
 			if c.leaves {
 				_ = gone.Abort()
 			}
+
 			if err := stays.Update(t.Context(), put("x", 1)); err != nil {
 				t.Error(err)
 			}
@@ -84,12 +92,15 @@ func TestRemovalThatLeavesNoMajorityNeedsForce(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+
 	if err := c.Node(live).Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.Node(l).Remove(t.Context(), c.Node(live).Name(), true); err != nil {
 		t.Fatal(err)
 	}
+
 	c.Kill(live)
 	c.Restart(dead)
 	c.WaitVoters(2)
@@ -109,14 +120,17 @@ func TestLeadershipIsNotTransferredToDeadMember(t *testing.T) {
 		if err := c.Leader().Update(t.Context(), put("x", i)); err != nil { // the dead one lacks it
 			t.Fatal(err)
 		}
+
 		if err := c.Leader().TransferLeadership(t.Context(), name); model.CodeOf(err) != model.Conflict ||
 			!strings.Contains(err.Error(), name+" does not answer") {
 			t.Errorf("to the dead member: %v", err)
 		}
+
 		old := c.Leader()
 		if err := old.TransferLeadership(t.Context(), ""); err != nil {
 			t.Errorf("to any member: %v", err)
 		}
+
 		poll.Until(t, "the other leader", func() bool { return c.Leader() != old })
 	}
 }

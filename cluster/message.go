@@ -68,19 +68,23 @@ func readFrame(r io.Reader) (frame, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return frame{}, err
 	}
+
 	n := int(binary.BigEndian.Uint32(head[:]))
 	if n > maxBody {
 		return frame{}, fmt.Errorf("%w: a body of %d bytes", errFrame, n)
 	}
+
 	b := make([]byte, frameHead+n+frameSum)
 	copy(b, head[:])
 	if _, err := io.ReadFull(r, b[frameHead:]); err != nil {
 		return frame{}, fmt.Errorf("%w: %w", errFrame, io.ErrUnexpectedEOF)
 	}
+
 	end := frameHead + n
 	if checksum(b[:end]) != binary.BigEndian.Uint32(b[end:]) {
 		return frame{}, fmt.Errorf("%w: its checksum does not match", errFrame)
 	}
+
 	return frame{
 		id:      binary.BigEndian.Uint64(b[4:]),
 		timeout: time.Duration(binary.BigEndian.Uint32(b[12:])) * time.Millisecond,
@@ -105,16 +109,19 @@ func encodeError(err error) []byte {
 		Code:    model.CodeOf(err),
 		Text:    err.Error(),
 	}
+
 	if me := (*model.Error)(nil); errors.As(err, &me) {
 		w.RetryAfter = me.RetryAfter
 		if len(me.Messages) > 0 {
 			w.Text = me.Messages[0]
 		}
 	}
+
 	b, err := json.Marshal(w)
 	if err != nil {
 		return nil // is decoded as an unknown outcome
 	}
+
 	return b
 }
 
@@ -124,6 +131,7 @@ func decodeError(b []byte) error {
 	if err := json.Unmarshal(b, &w); err != nil {
 		return fmt.Errorf("%w: an error of %d bytes", errUnknown, len(b))
 	}
+
 	switch {
 	case w.Unknown:
 		return fmt.Errorf("%w: %s", errUnknown, w.Text)
@@ -132,6 +140,7 @@ func decodeError(b []byte) error {
 	case w.Code == model.Internal || w.Code == "":
 		return fmt.Errorf("%w: %s", errNotDone, w.Text)
 	}
+
 	return fmt.Errorf("%w: %w", errNotDone, &model.Error{
 		Code:       w.Code,
 		Messages:   []string{w.Text},
@@ -150,6 +159,7 @@ func decodeResult(b []byte) (state.Result, error) {
 	if len(b) < 13 {
 		return state.Result{}, fmt.Errorf("%w: a result of %d bytes", errFrame, len(b))
 	}
+
 	return state.Result{
 		Outcome:     state.Outcome(b[0]),
 		Index:       binary.BigEndian.Uint64(b[1:]),
@@ -175,6 +185,7 @@ func decodeReadIndex(b []byte) (readIndex, error) {
 	if len(b) != 24 {
 		return readIndex{}, fmt.Errorf("%w: a read index of %d bytes", errFrame, len(b))
 	}
+
 	return readIndex{
 		index: binary.BigEndian.Uint64(b),
 		nanos: int64(binary.BigEndian.Uint64(b[8:])),
@@ -188,5 +199,6 @@ func decodeTerm(b []byte) (uint64, error) {
 	if len(b) != 8 {
 		return 0, fmt.Errorf("%w: a term of %d bytes", errFrame, len(b))
 	}
+
 	return binary.BigEndian.Uint64(b), nil
 }

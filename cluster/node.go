@@ -92,6 +92,7 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	n := &Node{
 		cfg:          cfg,
 		log:          cfg.Log,
@@ -103,12 +104,15 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 		raftStopped:  make(chan struct{}),
 		leaderClosed: make(chan struct{}, 1),
 	}
+
 	if n.lock, err = storage.Lock(cfg.DataDir); err != nil {
 		return nil, err
 	}
+
 	if err := n.open(ctx); err != nil {
 		return nil, errors.Join(err, n.release(func() {}))
 	}
+
 	return n, nil
 }
 
@@ -121,6 +125,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 				n.cfg.ClusterAddr, err)
 		}
 	}
+
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
 	n.cfg.Listener = ln
 	n.secret = &joinSecret{read: n.cfg.Bootstrap.Secret}
@@ -134,6 +139,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 			err = errors.Join(err, forget(n.cfg.DataDir))
 		}
 	}()
+
 	n.record.record = boot.record
 	n.id = pki.NewHolder(boot.id, n.cfg.Now)
 	n.instance = boot.Instance
@@ -153,10 +159,12 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if err := n.startGossip(boot); err != nil {
 		return err
 	}
+
 	n.peers.add(n.self)
 	if err := n.startRaft(ctx); err != nil {
 		return err
 	}
+
 	n.reads = &sharedRequest{send: n.requestReadIndex}
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
@@ -170,6 +178,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	} {
 		n.spawn(func() { run(bg) })
 	}
+
 	for _, follow := range []func(*state.View) (time.Duration, error){
 		n.updateMembership,
 		n.recordSchema,
@@ -177,21 +186,25 @@ func (n *Node) open(ctx context.Context) (err error) {
 	} {
 		n.spawn(func() { _ = n.watch(bg, follow) })
 	}
+
 	for _, fetch := range []func(context.Context, *state.View) (time.Duration, error){
 		n.fetchMissingKeys,
 		n.followAuthorities,
 	} {
 		n.spawn(func() { _ = n.watch(bg, func(v *state.View) (time.Duration, error) { return fetch(bg, v) }) })
 	}
+
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
 	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
 	if n.forming.Load() {
 		n.spawn(func() { n.awaitFounders(bg) })
 	}
+
 	if n.gossip != nil {
 		n.repeat(bg, n.cfg.Timing.Reconcile, n.joinGossip)
 	}
+
 	return n.startCluster(bg, boot)
 }
 
@@ -221,14 +234,17 @@ func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, er
 		if err != nil {
 			return err
 		}
+
 		wait := ctx
 		cancel := context.CancelFunc(func() {})
 		if pause > 0 {
 			wait, cancel = context.WithTimeout(ctx, pause)
 		}
+
 		_ = changes.Wait(wait)
 		cancel()
 	}
+
 	return ctx.Err()
 }
 
@@ -239,6 +255,7 @@ func (n *Node) waitFor(ctx context.Context, late string, done func(*state.View) 
 		if done(n.Local().Watched(changes)) {
 			return nil
 		}
+
 		if changes.Wait(ctx) != nil {
 			return model.Errorf(model.Unavailable, "%s", late)
 		}
@@ -249,12 +266,14 @@ func (n *Node) startGossip(boot *identity) error {
 	if n.cfg.GossipAddr == "" {
 		return nil
 	}
+
 	bind := n.cfg.GossipAddr
 	adv := n.cfg.GossipAdvertise
 	host, _, _ := net.SplitHostPort(n.self.Cluster)
 	if _, port, err := net.SplitHostPort(bind); err == nil && adv == "" && port != "0" {
 		adv = net.JoinHostPort(host, port)
 	}
+
 	g, err := gossip.Start(gossip.Config{
 		Name:      n.cfg.Name,
 		Bind:      bind,
@@ -269,12 +288,15 @@ func (n *Node) startGossip(boot *identity) error {
 			Version:     n.cfg.Version,
 		},
 	})
+
 	if dns := (*net.DNSError)(nil); errors.As(err, &dns) {
 		return fmt.Errorf("%w (the name given with --advertise must resolve on this node and on the others)", err)
 	}
+
 	if err != nil {
 		return fmt.Errorf("%w (is another server running? choose another with --gossip)", err)
 	}
+
 	n.gossip = g
 	n.self.Gossip = g.Addr()
 	return nil
@@ -287,6 +309,7 @@ func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Sto
 	if cfg.Observer != nil {
 		synced = cfg.Observer.Synced
 	}
+
 	return storage.Open(storage.Options{
 		Dir:          filepath.Join(cfg.DataDir, "raft"),
 		Store:        cfg.RaftStore,
@@ -304,6 +327,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(n.cfg.DataDir, restoreDir)); err != nil {
 		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
 	}
+
 	o := state.Options{
 		Version:     n.cfg.Version,
 		MaxSchema:   uint32(n.cfg.Schema),
@@ -311,10 +335,12 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Dir:         filepath.Join(n.cfg.DataDir, storeDir),
 		BufferBytes: n.cfg.Timing.BufferBytes,
 	}
+
 	inner, store, err := newMachine(n.cfg.Tables, o, n.log, n.stateFailed)
 	if err != nil {
 		return err
 	}
+
 	n.store = store
 	machine := &machine{FSM: inner, interrupted: ctx.Err}
 	verify := filepath.Join(n.cfg.DataDir, verifyFile)
@@ -322,6 +348,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		n.log.Warn("verifying all rows, since this node has stopped because of them")
 		machine.verify = true
 	}
+
 	hlog := raftLogger(n.log)
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		n.disk, err = openStorage(n.cfg, hlog, n.diskFailed)
@@ -330,6 +357,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	rc := n.cfg.Timing.RaftConfig(n.serverID())
 	rc.Logger = hlog
 	rc.NotifyCh = n.leaderCh
@@ -342,11 +370,13 @@ func (n *Node) startRaft(ctx context.Context) error {
 		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
 	})
+
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		if n.raft, err = raft.NewRaft(rc, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
 			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w",
 				n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.refused))
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -356,11 +386,14 @@ func (n *Node) startRaft(ctx context.Context) error {
 		} else if ctx.Err() != nil { // nothing is damaged
 			err = context.Cause(ctx)
 		}
+
 		return fmt.Errorf("starting raft: %w", err)
 	}
+
 	if machine.verify && machine.refused == nil {
 		_ = os.Remove(verify) // otherwise the next start verifies again
 	}
+
 	n.disk.Started()
 	machine.running.Store(true)
 	n.transport.SetIsLeader(func(term uint64) bool {
@@ -382,6 +415,7 @@ func (n *Node) diskFailed(err error) {
 		n.fail(err)
 		return
 	}
+
 	n.log.Error("this node's disk failed, and it stops", "data", n.cfg.DataDir, "error", err)
 	n.fail(fmt.Errorf("the disk of %s failed: %w", n.cfg.DataDir, err))
 }
@@ -395,6 +429,7 @@ func (n *Node) Err() error {
 	if p := n.err.Load(); p != nil {
 		return *p
 	}
+
 	return nil
 }
 
@@ -403,6 +438,7 @@ func (n *Node) HandOver(ctx context.Context) error {
 	if !n.IsLeader() || len(n.otherVoters()) == 0 {
 		return nil
 	}
+
 	return n.handOver(ctx, "")
 }
 
@@ -416,9 +452,11 @@ func (n *Node) ShutdownWith(ctx context.Context, stopReaders func()) error {
 	if err := n.HandOver(ctx); err != nil {
 		n.log.Warn("leadership was not handed over before stopping", "error", err)
 	}
+
 	if n.gossip != nil {
 		_ = n.gossip.Close(500 * time.Millisecond)
 	}
+
 	n.once.Do(func() { close(n.done) })
 	return n.release(stopReaders)
 }
@@ -441,30 +479,37 @@ func (n *Node) stopAll(stopReaders func()) error {
 	if n.stop != nil {
 		n.stop()
 	}
+
 	if n.mux != nil {
 		errs = append(errs, n.mux.Close())
 	}
+
 	if n.raft != nil {
 		errs = append(errs, n.raft.Shutdown().Error())
 		close(n.raftStopped)
 	}
+
 	if n.rpc != nil {
 		n.rpc.close()
 		n.commits.close()
 	}
+
 	n.wg.Wait()
 	if n.gossip != nil {
 		_ = n.gossip.Close(0)
 	}
+
 	stopReaders()
 	if n.disk != nil {
 		errs = append(errs, n.disk.Close())
 	}
+
 	if n.store != nil {
 		if err := n.store.Close(); err != nil && !storage.IsFull(err) { // its files are not needed
 			errs = append(errs, err)
 		}
 	}
+
 	return errors.Join(append(errs, n.lock.Close())...)
 }
 
@@ -497,23 +542,29 @@ func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
 	}
+
 	if t := n.disk.Disk.Blocked(); t != "" {
 		return model.Errorf(model.Unavailable, "%s", t)
 	}
+
 	if n.leaderLost() {
 		if n.authorities.superseded.Load() {
 			return model.Errorf(model.Unavailable, supersededAdvice)
 		}
+
 		return model.Errorf(model.Unavailable, "the cluster has no leader that this node knows of")
 	}
+
 	if err := cmp.Or(n.keys.ready(), n.checkFormed()); err != nil {
 		return err
 	}
+
 	c := n.raft.CommitIndex()
 	a := n.raft.AppliedIndex()
 	if c > a+1024 {
 		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries", a, c)
 	}
+
 	return nil
 }
 
@@ -528,6 +579,7 @@ func (n *Node) Snapshot() error {
 	if err := n.raft.Snapshot().Error(); err != nil {
 		return fmt.Errorf("taking a snapshot: %w", err)
 	}
+
 	return nil
 }
 
@@ -548,6 +600,7 @@ func (w lineWriter) Write(p []byte) (int, error) {
 	case "WARN":
 		level = slog.LevelInfo
 	}
+
 	w.log.Log(context.Background(), level, "raft", "text", strings.TrimSpace(text))
 	return len(p), nil
 }

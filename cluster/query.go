@@ -19,6 +19,7 @@ func (n *Node) membersWith(servers []raft.Server) []Member {
 			members = append(members, memberOf(srv))
 		}
 	}
+
 	return members
 }
 
@@ -27,17 +28,21 @@ func (n *Node) membersWith(servers []raft.Server) []Member {
 func (n *Node) QueryMember(ctx context.Context, m Member, query []byte) ([]byte, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	if m.Name == n.cfg.Name {
 		return n.answerMemberQuery(ctx, m.Name, query)
 	}
+
 	out, err := n.rpc.call(ctx, m.ClusterAddr, opMemberQuery, append([]byte(m.Name+" "), query...))
 	if err != nil {
 		text := err.Error()
 		for _, outcome := range []error{errNotDone, errUnknown} {
 			text = strings.TrimPrefix(text, outcome.Error()+": ")
 		}
+
 		return nil, errors.New(text)
 	}
+
 	return out, nil
 }
 
@@ -48,5 +53,6 @@ func (n *Node) answerMemberQuery(ctx context.Context, name string, query []byte)
 	case n.cfg.HandleMemberQuery == nil:
 		return nil, errors.New("it answers no queries")
 	}
+
 	return n.cfg.HandleMemberQuery(ctx, query)
 }

@@ -31,6 +31,7 @@ func (a *queryHandler) config(_ int, cfg *cluster.Config) {
 		case a.asked <- name:
 		default:
 		}
+
 		if gate != nil {
 			select {
 			case <-gate:
@@ -38,9 +39,11 @@ func (a *queryHandler) config(_ int, cfg *cluster.Config) {
 				return nil, ctx.Err()
 			}
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		return append([]byte(name+" "), question...), nil
 	}
 }
@@ -56,6 +59,7 @@ func TestQueryLeader(t *testing.T) {
 			t.Errorf("%s: %q, %v; want %q", n.Name(), got, err, want)
 		}
 	}
+
 	a.mu.Lock()
 	a.err[c.Leader().Name()] = model.Errorf(model.Conflict, "it is down")
 	a.mu.Unlock()
@@ -64,6 +68,7 @@ func TestQueryLeader(t *testing.T) {
 			t.Errorf("%s: %v", n.Name(), err)
 		}
 	}
+
 	// Without a response, the call ends with its deadline.
 	a.mu.Lock()
 	a.gate[c.Leader().Name()] = make(chan struct{})
@@ -88,20 +93,24 @@ func TestQueryLeaderDuringElection(t *testing.T) {
 	follower := c.Node(c.FollowerIndex())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	type result struct {
 		answer []byte
 		err    error
 	}
+
 	done := make(chan result, 1)
 	go func() {
 		b, err := follower.QueryLeader(ctx, []byte("what?"))
 		done <- result{b, err}
 	}()
+
 	for at := range a.asked {
 		if at == name {
 			break
 		}
 	}
+
 	c.Kill(old)
 	select {
 	case r := <-done:
@@ -111,6 +120,7 @@ func TestQueryLeaderDuringElection(t *testing.T) {
 	case <-ctx.Done():
 		t.Fatal("the query hangs")
 	}
+
 	// After an error without a code the query is repeated.
 	now := c.Leader().Name()
 	a.mu.Lock()
@@ -121,6 +131,7 @@ func TestQueryLeaderDuringElection(t *testing.T) {
 		defer a.mu.Unlock()
 		delete(a.err, now)
 	})
+
 	if b, err := follower.QueryLeader(ctx, []byte("x")); err != nil || len(b) == 0 {
 		t.Errorf("%q, %v", b, err)
 	}

@@ -68,15 +68,18 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 	if size > largeCommit {
 		l = &q.large
 	}
+
 	weight := min(size+entryOverhead, maxInFlight)
 	if !l.inFlight.TryAcquire(weight) {
 		if err := q.waitForRoom(ctx, l, size, weight); err != nil {
 			return state.Result{}, err
 		}
 	}
+
 	done := make(chan outcome, 1)
 	go func() {
 		defer l.inFlight.Release(weight)
+
 		e := fsm.Entry{Kind: fsm.KindCommit, Time: q.now(), Commit: data}
 		start := time.Now()
 		f := q.raft.Apply(e.Encode(make([]byte, 0, size+32)), 0)
@@ -84,12 +87,15 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 			done <- outcome{err: classify(err)}
 			return
 		}
+
 		if q.observer != nil {
 			q.observer.Committed(time.Since(start))
 		}
+
 		result, err := resultOf(f.Response())
 		done <- outcome{result, err}
 	}()
+
 	select {
 	case o := <-done:
 		return o.result, o.err
@@ -105,10 +111,12 @@ func (q *commitQueue) pause(ctx context.Context) (resume func(), err error) {
 	if err := q.small.inFlight.Acquire(ctx, maxInFlight); err != nil {
 		return nil, err
 	}
+
 	if err := q.large.inFlight.Acquire(ctx, maxInFlight); err != nil {
 		q.small.inFlight.Release(maxInFlight)
 		return nil, err
 	}
+
 	return func() {
 		q.small.inFlight.Release(maxInFlight)
 		q.large.inFlight.Release(maxInFlight)
@@ -118,15 +126,18 @@ func (q *commitQueue) pause(ctx context.Context) (resume func(), err error) {
 // waitForRoom waits until raft can take the commit. It fails at once if too many others are waiting.
 func (q *commitQueue) waitForRoom(ctx context.Context, l *limits, size, weight int64) error {
 	defer l.waiting.Add(-size)
+
 	if l.waiting.Add(size) > q.maxWaiting {
 		return fmt.Errorf("%w: %w", errNotDone, errQueueFull())
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(q.closed, cancel)()
 	if err := l.inFlight.Acquire(ctx, weight); err != nil {
 		return fmt.Errorf("%w: %w: %w", errNotDone, errExpired, err)
 	}
+
 	return nil
 }
 
@@ -146,6 +157,7 @@ func resultOf(response any) (state.Result, error) {
 	case error:
 		return state.Result{}, fmt.Errorf("%w: %w", errUnknown, r)
 	}
+
 	return state.Result{}, fmt.Errorf("%w: the state machine answered %T", errUnknown, response)
 }
 
@@ -155,5 +167,6 @@ func classify(err error) error {
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) {
 		return fmt.Errorf("%w: %w", errNotDone, err)
 	}
+
 	return fmt.Errorf("%w: %w", errUnknown, err)
 }

@@ -44,6 +44,7 @@ func (r *fakeRaft) Apply(cmd []byte, _ time.Duration) raft.ApplyFuture {
 	if err != nil {
 		panic(err)
 	}
+
 	f := &fakeEntry{commit: e.Commit, done: make(chan struct{})}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,6 +64,7 @@ func (r *fakeRaft) proposed(data []byte) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -74,6 +76,7 @@ func (r *fakeRaft) answerAll() {
 		if r.answered == len(list) {
 			return
 		}
+
 		close(list[r.answered].done)
 	}
 }
@@ -94,26 +97,32 @@ func TestSmallCommitsOvertakeWaitingLargeOnes(t *testing.T) {
 				}
 			})
 		}
+
 		for i := range 40 {
 			submit(commitOf(100<<10, i))
 		}
+
 		synctest.Wait()
 		if n := len(r.list()); n != maxInFlight/(102<<10) {
 			t.Errorf("raft has %d commits of 100 KiB", n)
 		}
+
 		small := commitOf(100, 1)
 		submit(small)
 		synctest.Wait()
 		if !r.proposed(small) {
 			t.Error("a small commit waits for large ones")
 		}
+
 		for i := range 300 { // more than one of raft's batches
 			submit(commitOf(1<<10, 100+i))
 		}
+
 		synctest.Wait()
 		if !r.proposed(commitOf(1<<10, 399)) {
 			t.Error("raft gets too few small commits to fill a batch")
 		}
+
 		r.answerAll()
 		wg.Wait()
 	})
@@ -134,30 +143,37 @@ func TestFullQueueRefusesCommits(t *testing.T) {
 					}
 				}()
 			}
+
 			synctest.Wait()
 		}
+
 		submit(1<<10, 2000)
 		before := refused.Load()
 		if taken := int64(maxInFlight/(3<<10) + 64); before != 2000-taken {
 			t.Fatalf("%d of 2000 were refused, not all but %d", before, taken)
 		}
+
 		var me *model.Error
 		if err := *last.Load(); !errors.As(err, &me) || me.Code != model.Unavailable ||
 			me.RetryAfter <= 0 || !errors.Is(err, errNotDone) {
 			t.Errorf("refused with %v", err)
 		}
+
 		submit(20<<10, 1)
 		if refused.Load() != before {
 			t.Error("small commits leave no room for a large one")
 		}
+
 		r.answerAll()
 		submit(1<<10, 1)
 		if refused.Load() != before {
 			t.Error("the queue is still full after raft has answered")
 		}
+
 		if b := q.small.waiting.Load() + q.large.waiting.Load(); b != 0 {
 			t.Errorf("%d bytes are counted in empty queues", b)
 		}
+
 		r.answerAll()
 	})
 }
@@ -169,13 +185,16 @@ func TestCommitIsNotProposedAfterDeadline(t *testing.T) {
 		for i := range 4 {
 			go func() { _, _ = q.submit(t.Context(), commitOf(256<<10, i)) }()
 		}
+
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		late := commitOf(20<<10, 9)
 		if _, err := q.submit(ctx, late); !errors.Is(err, errNotDone) || !errors.Is(err, errExpired) {
 			t.Errorf("a commit that waited until its deadline: %v", err)
 		}
+
 		r.answerAll()
 		if r.proposed(late) {
 			t.Error("it was proposed after its deadline")
@@ -192,6 +211,7 @@ func TestOutcomeIsUnknownWhenProposedCommitExpires(t *testing.T) {
 		if _, err := q.submit(ctx, commitOf(100, 1)); !errors.Is(err, errUnknown) {
 			t.Errorf("%v", err)
 		}
+
 		r.answerAll()
 	})
 }
@@ -207,6 +227,7 @@ func TestCloseEndsWaitingCommits(t *testing.T) {
 				outcomes <- err
 			}()
 		}
+
 		synctest.Wait()
 		q.close()
 		unknown := 0
@@ -217,9 +238,11 @@ func TestCloseEndsWaitingCommits(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 		}
+
 		if unknown != len(r.list()) {
 			t.Errorf("%d outcomes are unknown, and raft has %d commits", unknown, len(r.list()))
 		}
+
 		r.answerAll()
 	})
 }

@@ -19,10 +19,12 @@ import (
 func (n *Node) View(ctx context.Context) (*state.View, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	now, err := n.catchUp(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
+
 	return n.store.View().WithTime(now), nil
 }
 
@@ -40,17 +42,21 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 				cur.epoch, own, storage.ErrRestoreNotCommitted))
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)
 		}
+
 		if err == nil {
 			if err := n.store.WaitIndex(ctx, max(cur.index, index)); err != nil {
 				return time.Time{}, n.timeoutError(err, false)
 			}
+
 			if c := n.clock(); c.epoch == cur.epoch {
 				c.set(cur.nanos)
 				n.freshness.record(cur.asked)
 				return time.Unix(0, cur.nanos).UTC(), nil
 			}
+
 			err = errOtherEpoch // a restore is being applied
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return time.Time{}, n.timeoutError(e, false)
 		}
@@ -63,14 +69,17 @@ var errOtherEpoch = fmt.Errorf("%w: this node's state is of another epoch than t
 func (n *Node) requestReadIndex(ctx context.Context) (readIndex, error) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
+
 	if n.leading.Load() != nil {
 		return n.handleReadIndex(ctx, n.serverID(), 0)
 	}
+
 	term := n.raft.CurrentTerm() // read before the request: it shows that this node has not voted in a later term
 	b, err := n.callLeader(ctx, opReadIndex, encodeTerm(term))
 	if err != nil {
 		return readIndex{}, err
 	}
+
 	return decodeReadIndex(b)
 }
 
@@ -84,13 +93,16 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	if lead == nil || n.raft.CurrentTerm() != lead.Term {
 		return readIndex{}, errNotLeading
 	}
+
 	if fromTerm > lead.Term {
 		return readIndex{}, fmt.Errorf("%w: the requesting node is in a later term", errNotLeading)
 	}
+
 	index, err := n.committed()
 	if err != nil {
 		return readIndex{}, err
 	}
+
 	// In this order: the time must not be of an earlier epoch.
 	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()}
 	var others []raft.Server
@@ -100,6 +112,7 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 		if s.Suffrage != raft.Voter {
 			continue
 		}
+
 		voters++
 		switch s.ID {
 		case n.serverID(), from:
@@ -108,11 +121,13 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 			others = append(others, s)
 		}
 	}
+
 	if need := voters/2 + 1 - sure; need > 0 {
 		if err := n.confirmTerm(ctx, lead.Term, others, need); err != nil {
 			return readIndex{}, err
 		}
 	}
+
 	return cur, nil
 }
 
@@ -127,10 +142,12 @@ func (n *Node) committed() (uint64, error) {
 		} else if err != nil {
 			return 0, fmt.Errorf("%w: reading the log: %w", errNotDone, err)
 		}
+
 		if l.Type == raft.LogCommand || l.Type == raft.LogConfiguration {
 			return i, nil
 		}
 	}
+
 	return applied, nil
 }
 
@@ -138,6 +155,7 @@ func (n *Node) committed() (uint64, error) {
 func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Server, need int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	answers := make(chan error, len(voters))
 	for _, s := range voters {
 		go func() {
@@ -148,9 +166,11 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 					err = errNotLeading
 				}
 			}
+
 			answers <- err
 		}()
 	}
+
 	var errs []error
 	for range voters {
 		if err := <-answers; err != nil {
@@ -159,6 +179,7 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 			return nil
 		}
 	}
+
 	return fmt.Errorf("%w: no majority confirmed the term: %w", errNotDone, errors.Join(errs...))
 }
 
@@ -183,11 +204,13 @@ func (s *sharedRequest) do(ctx context.Context) (readIndex, error) {
 	if s.next == nil {
 		s.next = &sharedResult{done: make(chan struct{})}
 	}
+
 	r := s.next
 	if !s.busy {
 		s.busy = true
 		go s.run()
 	}
+
 	s.mu.Unlock()
 	select {
 	case <-r.done:
@@ -207,6 +230,7 @@ func (s *sharedRequest) run() {
 		if r == nil {
 			return
 		}
+
 		asked := time.Now()
 		r.cur, r.err = s.send(context.Background()) // it sets its own timeout
 		r.cur.asked = asked
@@ -245,6 +269,7 @@ func (n *Node) Age() (time.Duration, bool) {
 	if (!ok || age > refreshAge) && n.freshness.refreshing.CompareAndSwap(false, true) {
 		go func() {
 			defer n.freshness.refreshing.Store(false)
+
 			ctx, cancel := context.WithTimeout(context.Background(), n.cfg.Timing.Attempt)
 			defer cancel()
 			if _, err := n.catchUp(ctx, 0); err != nil {
@@ -252,5 +277,6 @@ func (n *Node) Age() (time.Duration, bool) {
 			}
 		}()
 	}
+
 	return age, ok
 }

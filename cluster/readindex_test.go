@@ -23,13 +23,16 @@ func TestReadsAreMonotonicAcrossNodes(t *testing.T) {
 	poll.Until(t, "the write at the follower", func() bool { return count(follower.Local(), "x") == 1 })
 	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 	defer cancel()
+
 	if v, err := leader.View(ctx); err == nil && count(v, "x") != 1 {
 		t.Error("a follower has shown the write, and a later read at the leader does not")
 	}
+
 	release()
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
+
 	if v, err := leader.View(t.Context()); err != nil || count(v, "x") != 1 {
 		t.Error("after the state machine continued:", err)
 	}

@@ -21,12 +21,15 @@ func (n *Node) reconcile(ctx context.Context, lead *Lead) error {
 		if errors.Is(err, state.ErrFenced) {
 			return err
 		}
+
 		if err != nil {
 			n.log.Warn("reconciling the members", "error", err)
 		}
+
 		if !finished || err != nil {
 			pause = min(pause, 200*time.Millisecond)
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
@@ -47,35 +50,43 @@ func (n *Node) wakeReconcile() {
 func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, err error) {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
+
 	finished = true
 	rows := n.Members()
 	known := map[raft.ServerID]bool{}
 	for _, m := range rows {
 		known[m.serverID()] = true
 	}
+
 	for _, s := range n.servers() {
 		if !known[s.ID] {
 			ok, err := n.addRow(ctx, lead, s)
 			if err != nil {
 				return false, err
 			}
+
 			finished = finished && ok
 		}
 	}
+
 	for _, m := range rows {
 		if m, err = n.updateAddress(ctx, lead, m); err != nil {
 			return false, err
 		}
+
 		s := n.server(m.Name)
 		if s != nil && (s.ID != m.serverID() || string(s.Address) == m.ClusterAddr) {
 			continue // an earlier member of the name is removed first; the autopilot gives it a vote
 		}
+
 		ok, err := n.addServer(ctx, m, s)
 		if err != nil {
 			return false, fmt.Errorf("%s: %w", m.Name, err)
 		}
+
 		finished = finished && ok
 	}
+
 	return finished, nil
 }
 
@@ -86,12 +97,15 @@ func (n *Node) addRow(ctx context.Context, lead *Lead, s raft.Server) (finished 
 		if err := n.waitForRaft(n.raft.RemoveServer(s.ID, 0, n.cfg.Timing.Deadline).Error); err != nil {
 			return false, fmt.Errorf("removing %s: %w", m.Name, err)
 		}
+
 		return true, nil
 	}
+
 	in, err := n.fetchInfo(ctx, string(s.Address))
 	if err != nil || !in.isMember(&m) {
 		return false, nil //nolint:nilerr // tried again
 	}
+
 	return true, lead.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, in.member(tx.Now())) })
 }
 
@@ -106,17 +120,21 @@ func (n *Node) updateAddress(ctx context.Context, lead *Lead, m Member) (Member,
 			}
 		}
 	}
+
 	for _, addr := range addrs {
 		if addr == "" || addr == m.ClusterAddr || m.Name == n.cfg.Name {
 			continue
 		}
+
 		in, err := n.fetchInfo(ctx, addr)
 		if err != nil || !in.isMember(&m) {
 			continue // an old address, or one that another node uses now
 		}
+
 		next := in.member(m.Joined)
 		return *next, lead.Update(ctx, func(tx *state.Tx) error { return updateMember(tx, next) })
 	}
+
 	return m, nil
 }
 
@@ -126,6 +144,7 @@ func updateMember(tx *state.Tx, m *Member) error {
 	if old, ok := state.Get[Member](tx, m.Name); !ok || old.Instance != m.Instance {
 		return nil
 	}
+
 	return state.Put(tx, m)
 }
 
@@ -135,15 +154,18 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 	if err != nil || !in.isMember(&m) {
 		return false, nil //nolint:nilerr // not reachable yet, or another node has this address
 	}
+
 	id := m.serverID()
 	addr := raft.ServerAddress(m.ClusterAddr)
 	if s != nil && s.Suffrage == raft.Voter {
 		n.log.Info("a node has moved", "member", m.Name, "addr", m.ClusterAddr)
 		return true, n.waitForRaft(n.raft.AddVoter(id, addr, 0, n.cfg.Timing.Deadline).Error)
 	}
+
 	if s == nil {
 		n.log.Info("a node joins", "member", m.Name, "addr", m.ClusterAddr)
 	}
+
 	return true, n.waitForRaft(n.raft.AddNonvoter(id, addr, 0, n.cfg.Timing.Deadline).Error)
 }
 
@@ -153,17 +175,20 @@ func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 	if err != nil {
 		return err
 	}
+
 	return lead.Update(ctx, func(tx *state.Tx) error {
 		if _, ok := state.Get[gossipRing](tx, gossipRingKey); !ok {
 			if err := state.Put(tx, &gossipRing{Keys: [][]byte{gossipKey}, Since: tx.Now()}); err != nil {
 				return err
 			}
 		}
+
 		if authorityOf(tx).Active == "" {
 			if err := state.Put(tx, &authorityRow{Active: n.Fingerprint(), Since: tx.Now()}); err != nil {
 				return err
 			}
 		}
+
 		return createSite(tx, n.id.Identity().ClusterID)
 	})
 }
@@ -185,6 +210,7 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 				}
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -206,12 +232,15 @@ func (n *Node) announceAddress(ctx context.Context) {
 	for _, addr := range n.seeds {
 		addrs[addr] = true
 	}
+
 	for _, p := range n.peers.list() {
 		addrs[p.Cluster] = true
 	}
+
 	for _, s := range n.servers() {
 		addrs[string(s.Address)] = true
 	}
+
 	delete(addrs, n.self.Cluster)
 	for addr := range addrs {
 		n.exchangePeers(ctx, addr)
@@ -224,15 +253,19 @@ func (n *Node) locate(id raft.ServerID) []string {
 	if !n.authorizing.Load() { // raft is still starting
 		return nil
 	}
+
 	for _, s := range n.servers() {
 		if s.ID != id {
 			continue
 		}
+
 		if now := n.peers.get(nameOf(id)).Cluster; now != "" && now != string(s.Address) {
 			return []string{now, string(s.Address)}
 		}
+
 		return []string{string(s.Address)}
 	}
+
 	return nil
 }
 
@@ -242,13 +275,16 @@ func (n *Node) joinGossip(context.Context) {
 	for _, m := range n.gossip.Members() {
 		seen[m.GossipAddr] = true
 	}
+
 	addrs := make([]string, 0, 8)
 	for _, m := range n.Members() {
 		addrs = append(addrs, m.GossipAddr)
 	}
+
 	for _, p := range n.peers.list() {
 		addrs = append(addrs, p.Gossip)
 	}
+
 	var missing []string
 	for _, addr := range addrs {
 		if !seen[addr] {
@@ -256,9 +292,11 @@ func (n *Node) joinGossip(context.Context) {
 			missing = append(missing, addr)
 		}
 	}
+
 	if len(missing) == 0 {
 		return
 	}
+
 	if err := n.gossip.Join(missing); err != nil {
 		n.log.Debug("gossip", "error", err)
 	}

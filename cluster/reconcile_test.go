@@ -13,6 +13,7 @@ func TestOnlyMemberUpdatesItsRow(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct {
 		name    string
 		row     *Member // nil for none
@@ -29,11 +30,13 @@ func TestOnlyMemberUpdatesItsRow(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if err := st.Update(t.Context(), func(tx *state.Tx) error {
 				return updateMember(tx, &Member{Name: "n1", Instance: "a", ClusterAddr: "new"})
 			}); err != nil {
 				t.Fatal(err)
 			}
+
 			m, ok := state.Get[Member](st.Local(), "n1")
 			if ok != (c.row != nil) || (ok && (m.ClusterAddr == "new") != c.changed) {
 				t.Errorf("the row is %+v", m)

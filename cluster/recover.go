@@ -41,18 +41,22 @@ func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "node.json")); err != nil {
 		return nil, fmt.Errorf("%s is not the directory of a member of a cluster: %w", cfg.DataDir, err)
 	}
+
 	lock, err := storage.Lock(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
+
 	var out *Recovered
 	err = storage.Guard(cfg.DataDir, func() error {
 		out, err = recoverDataDir(ctx, cfg)
 		return err
 	})
+
 	return out, errors.Join(err, lock.Close())
 }
 
@@ -61,9 +65,11 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err != nil {
 		return nil, fmt.Errorf("the directory has no raft log, so there is nothing to recover: %w", err)
 	}
+
 	quiet := hclog.NewNullLogger()
 	r := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: boot.keys}
 	broken := func(err error) { r.broken.CompareAndSwap(nil, &err) }
@@ -72,19 +78,24 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, disk.Close()) }()
+
 	o := state.Options{
 		Version:     cfg.Version,
 		Dir:         filepath.Join(cfg.DataDir, storeDir),
 		BufferBytes: cfg.Timing.BufferBytes,
 	}
+
 	if r.FSM, r.store, err = newMachine(cfg.Tables, o, slog.New(slog.DiscardHandler), broken); err != nil {
 		return nil, err
 	}
+
 	defer func() { err = errors.Join(err, r.store.Close()) }()
+
 	addr, err := r.address(disk, boot)
 	if err != nil {
 		return nil, err
 	}
+
 	id := transport.Peer{Name: cfg.Name, Instance: boot.Instance}.ServerID()
 	conf := raft.Configuration{Servers: []raft.Server{{ID: id, Address: raft.ServerAddress(addr)}}}
 	rc := cfg.Timing.RaftConfig(id)
@@ -94,9 +105,11 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	if r.refused != nil {
 		return nil, r.refused
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("recovering (%s): %w", storage.RepairAdvice, err)
 	}
+
 	slices.Sort(r.out.Dropped)
 	return &r.out, nil
 }
@@ -119,13 +132,16 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 	if r.addr != "" {
 		return r.addr, nil
 	}
+
 	if addr, err := configuredAddress(disk.Cached, r.name); addr != "" || err != nil {
 		return addr, err
 	}
+
 	metas, err := disk.Snapshots.List()
 	if err != nil {
 		return "", fmt.Errorf("reading the snapshots: %w", err)
 	}
+
 	for _, m := range metas {
 		for _, s := range m.Configuration.Servers {
 			if nameOf(s.ID) == r.name {
@@ -133,11 +149,13 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 			}
 		}
 	}
+
 	for _, p := range boot.Peers {
 		if p.Name == r.name {
 			return p.Cluster, nil
 		}
 	}
+
 	return "", errors.New("the address of this node is not known: give it with --cluster")
 }
 
@@ -148,20 +166,24 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	if err := errors.Join(err1, err2); err != nil {
 		return "", fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	for i := last; i >= first && i > 0; i-- {
 		var e raft.Log
 		if err := logs.GetLog(i, &e); err != nil {
 			return "", fmt.Errorf("reading the raft log: %w", err)
 		}
+
 		if e.Type != raft.LogConfiguration {
 			continue
 		}
+
 		for _, s := range raft.DecodeConfiguration(e.Data).Servers {
 			if nameOf(s.ID) == name {
 				return string(s.Address), nil
 			}
 		}
 	}
+
 	return "", nil
 }
 
@@ -170,24 +192,29 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.broken.Load(); err != nil {
 		return nil, *err
 	}
+
 	view := r.store.View()
 	if view.Epoch() == 0 {
 		return nil, errors.New("the cluster was not initialized when this node stopped: there is nothing to recover")
 	}
+
 	if r.refused = r.checkKeys(view); r.refused != nil {
 		return nil, r.refused
 	}
+
 	var former []state.Row
 	for _, m := range state.List[Member](view, allMembers) {
 		if m.Name == r.name {
 			continue
 		}
+
 		r.out.Dropped = append(r.out.Dropped, m.Name)
 		f := newFormerMember(m, r.now.UTC())
 		if _, ok := state.Get[formerMember](view, f.Key()); !ok {
 			former = append(former, f)
 		}
 	}
+
 	epoch := max(uint64(r.now.UnixMilli()), view.Epoch()+1)
 	sn, err := r.store.NewEpoch(state.EpochOptions{
 		Epoch: epoch,
@@ -199,6 +226,7 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	r.out.Node = r.name
 	r.out.Index = view.Index()
 	r.out.Epoch = epoch
@@ -215,9 +243,11 @@ func (r *recovery) checkKeys(view *state.View) error {
 			"put your copy there with `muster cluster key import FILE --data ...`, or the file %s of another node; "+
 			"nothing was changed", strings.Join(missing, ", "), r.keys.path)
 	}
+
 	if err := TryKeys(state.AllDataKeys(view), r.keys.ring); err != nil {
 		return fmt.Errorf("the keys in %s do not open the state (%s); nothing was changed: %w",
 			r.keys.path, storage.RepairAdvice, err)
 	}
+
 	return nil
 }

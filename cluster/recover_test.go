@@ -26,63 +26,77 @@ func TestRecover(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	waitForSameState(t, c)
 	if err := c.Node(last).Snapshot(); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := 50; i < 60; i++ {
 		if err := c.Node(last).Update(t.Context(), put(fmt.Sprint("x", i), i)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	waitForSameState(t, c)
 	epoch := c.Node(last).Store().Epoch()
 	cfg := cluster.Config{Name: "node-1", DataDir: c.DataDir(last), Tables: clustertest.Tables()}
 	if _, err := cluster.Recover(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("of a running node: %v", err)
 	}
+
 	for i := range 3 {
 		c.Kill(i)
 	}
+
 	other := cfg
 	other.Name = "node-2"
 	if _, err := cluster.Recover(t.Context(), other); err == nil ||
 		!strings.Contains(err.Error(), `belongs to the node "node-1"`) {
 		t.Errorf("under another name: %v", err)
 	}
+
 	other.DataDir = t.TempDir()
 	if _, err := cluster.Recover(t.Context(), other); err == nil ||
 		!strings.Contains(err.Error(), "not the directory of a member") {
 		t.Errorf("of an empty directory: %v", err)
 	}
+
 	got, err := cluster.Recover(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got.Epoch <= epoch || strings.Join(got.Dropped, " ") != "node-0 node-2" || got.Index == 0 {
 		t.Errorf("recovered %+v", got)
 	}
+
 	c.Restart(last)
 	n := c.Node(last)
 	v, err := n.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 60 {
 		if count(v, fmt.Sprint("x", i)) != i {
 			t.Fatalf("write %d reads %d", i, count(v, fmt.Sprint("x", i)))
 		}
 	}
+
 	if v.Epoch() != got.Epoch {
 		t.Errorf("epoch %d, not %d", v.Epoch(), got.Epoch)
 	}
+
 	if m := n.Members(); len(m) != 1 || m[0].Name != "node-1" {
 		t.Errorf("members %+v", m)
 	}
+
 	token, err := n.CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{"node-0", "node-2"} {
 		fresh, err := open(t, cluster.Config{
 			Name:      name,
@@ -92,10 +106,12 @@ func TestRecover(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := fresh.Update(t.Context(), increment("joined")); err != nil {
 			t.Errorf("writing on %s: %v", name, err)
 		}
 	}
+
 	c.WaitVoters(3)
 	if v, err := n.View(t.Context()); err != nil || count(v, "joined") != 2 {
 		t.Errorf("%d have joined, %v", count(v, "joined"), err)
@@ -110,6 +126,7 @@ func TestRecoverKeepsLogStore(t *testing.T) {
 		if err := c.Node(0).Update(t.Context(), put("x", 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Kill(0)
 		if _, err := cluster.Recover(t.Context(), cluster.Config{
 			Name:    "node-0",
@@ -118,6 +135,7 @@ func TestRecoverKeepsLogStore(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Restart(0)
 		if v, err := c.Node(0).View(t.Context()); err != nil || count(v, "x") != 1 {
 			t.Errorf("after the recovery: %v", err)
@@ -134,6 +152,7 @@ func TestRecoverRefusesDamagedDirectory(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	c.Kill(0)
 	damageLog(t, filepath.Join(c.DataDir(0), "raft", "log.db"))
 	for range 2 {
@@ -161,15 +180,18 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 	for i := range 3 {
 		c.Kill(i)
 	}
+
 	dir := c.DataDir(1)
 	path := cluster.ClusterKeyPath(dir)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
+
 	before := snapshotNames(t, dir)
 	cfg := cluster.Config{Name: "node-1", DataDir: dir, Tables: clustertest.Tables()}
 	_, err = cluster.Recover(t.Context(), cfg)
@@ -178,38 +200,48 @@ func TestRecoverNeedsClusterKey(t *testing.T) {
 		strings.Contains(err.Error(), "empty its data directory") {
 		t.Fatalf("without the key: %v", err)
 	}
+
 	other := &seal.Keyring{}
 	other.Add(seal.NewKey())
 	if _, err := cluster.ImportKeys(dir, other); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := cluster.Recover(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), key) {
 		t.Fatalf("with another key: %v", err)
 	}
+
 	if after := snapshotNames(t, dir); after != before {
 		t.Errorf("a refusal changed the directory: %s, before %s", after, before)
 	}
+
 	if err := os.WriteFile(path, text[:len(text)-5], 0o600); err != nil { // a damaged file is renamed
 		t.Fatal(err)
 	}
+
 	copied, err := seal.ParseKeyring(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if added, err := cluster.ImportKeys(dir, copied); err != nil || strings.Join(added, " ") != key {
 		t.Fatal(added, err)
 	}
+
 	if _, err := os.Stat(path + ".damaged"); err != nil {
 		t.Error(err)
 	}
+
 	if got, err := cluster.Recover(t.Context(), cfg); err != nil || len(got.Dropped) != 2 {
 		t.Fatal(got, err)
 	}
+
 	c.Restart(1)
 	poll.Until(t, "the note after the recovery", func() bool { return hasNote(c.Node(1), "a") })
 	if _, err := cluster.ImportKeys(dir, copied); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("of a running node: %v", err)
 	}
+
 	update(t, c.Node(1), putNote("b", "acme"))
 }
 
@@ -220,5 +252,6 @@ func snapshotNames(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return fmt.Sprint(names)
 }

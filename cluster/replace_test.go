@@ -24,6 +24,7 @@ func writeUntil(t *testing.T, c *clustertest.Cluster, node int, acked *atomic.In
 			return
 		case <-pace:
 		}
+
 		switch err := c.Node(node).Update(t.Context(), put(fmt.Sprintf("w%d-%d", node, i), i)); model.CodeOf(err) {
 		case "":
 			acked.Add(1)
@@ -51,18 +52,22 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 			cfg.Timing.BufferBytes = 4 << 10
 		}
 	}))
+
 	if c.LeaderIndex() == late {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != late })
 	}
+
 	var acked [2]atomic.Int64
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	for i := range 2 {
 		wg.Go(func() { writeUntil(t, c, i, &acked[i], stop) })
 	}
+
 	total := func() int64 { return acked[0].Load() + acked[1].Load() }
 	for _, cut := range []bool{false, true} {
 		before := total()
@@ -72,6 +77,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 		} else {
 			c.Kill(late)
 		}
+
 		poll.Until(t, "writes without it, and a log that no longer has what it lacks", func() bool {
 			return total() > before+500 && newestSnapshot(t, c.DataDir(c.LeaderIndex())) > has+8
 		})
@@ -80,23 +86,28 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 		} else {
 			c.Restart(late)
 		}
+
 		v, err := c.Node(late).View(t.Context()) // contains every acknowledged write
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := count(v, "w0-100"); got != 100 {
 			t.Errorf("a write from before reads %d", got)
 		}
+
 		if !cut && newestSnapshot(t, c.DataDir(late)) == 0 {
 			t.Fatal("it was not sent a snapshot: this proves nothing")
 		}
 	}
+
 	close(stop)
 	wg.Wait()
 	v, err := c.Node(late).View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for node := range acked {
 		for i := range int(acked[node].Load()) {
 			if got := count(v, fmt.Sprintf("w%d-%d", node, i)); got != i {
@@ -104,6 +115,7 @@ func testLaggingFollowerGetsSnapshotUnderLoad(t *testing.T, store string) {
 			}
 		}
 	}
+
 	poll.Until(t, "the same state on all", func() bool {
 		return c.Node(late).Store().AppliedIndex() == c.Node(0).Store().AppliedIndex()
 	})
@@ -121,12 +133,14 @@ func newestSnapshot(t *testing.T, data string) (index uint64) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, d := range dirs {
 		var term, i, ms uint64
 		if _, err := fmt.Sscanf(filepath.Base(d), "%d-%d-%d", &term, &i, &ms); err == nil && filepath.Ext(d) == "" {
 			index = max(index, i)
 		}
 	}
+
 	return index
 }
 
@@ -135,6 +149,7 @@ func newestSnapshot(t *testing.T, data string) (index uint64) {
 func TestMemberReplacedUnderSameName(t *testing.T) {
 	t.Parallel()
 	const replaced = 1
+
 	// The others do not call an election of their own because the machine is busy.
 	patient := cluster.Timing{Heartbeat: 6 * time.Second, LeaderLease: 5 * time.Second, Reconcile: 500 * time.Millisecond}
 	c := clustertest.New(t, 3, clustertest.WithConfig(func(i int, cfg *cluster.Config) {
@@ -143,22 +158,27 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 			cfg.Timing = patient
 		}
 	}))
+
 	name := c.Node(replaced).Name()
 	if c.LeaderIndex() == replaced {
 		if err := c.Leader().TransferLeadership(t.Context(), c.Node(0).Name()); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "another leader", func() bool { return c.LeaderIndex() != replaced })
 	}
+
 	c.Kill(replaced)
 	leader := c.Leader()
 	if err := leader.Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	token, err := leader.CreateJoinToken(t.Context(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := filepath.Join(t.TempDir(), "data")
 	cfg := cluster.Config{
 		Name:       name,
@@ -167,40 +187,49 @@ func TestMemberReplacedUnderSameName(t *testing.T) {
 		Bootstrap:  cluster.Bootstrap{Token: token},
 		Timing:     patient,
 	}
+
 	next, err := open(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c.WaitVoters(3)
 	v, err := next.View(t.Context())
 	if err != nil || count(v, "x") != 1 {
 		t.Fatalf("the successor reads %v", err)
 	}
+
 	term := leader.Store().Term()
 	c.Restart(replaced) // the old node
 	for i := range 60 { // long enough for several elections
 		if err := leader.Update(t.Context(), put("x", i)); err != nil {
 			t.Fatal(err)
 		}
+
 		sleep(t, 100*time.Millisecond)
 	}
+
 	// They must not apply the removal of the old node to themselves.
 	for i, n := range []*cluster.Node{c.Node(0), c.Node(2), next} {
 		if n.Err() != nil {
 			t.Errorf("one that belongs has ended (%d): %v", i, n.Err())
 		}
 	}
+
 	for _, m := range leader.Members() {
 		if m.Name == name && m.ClusterAddr != next.ClusterAddr() {
 			t.Errorf("the one that was removed has taken its successor's place: %+v", m)
 		}
 	}
+
 	if v, err = next.View(t.Context()); err != nil || count(v, "x") != 59 {
 		t.Errorf("the successor reads %d, %v", count(v, "x"), err)
 	}
+
 	if got := count(c.Node(replaced).Local(), "x"); got != 0 {
 		t.Errorf("the removed one is sent what is new: %d", got)
 	}
+
 	if now := leader.Store().Term(); now != term || !leader.IsLeader() {
 		t.Errorf("the removed one has cost the leader its place: term %d, was %d", now, term)
 	}

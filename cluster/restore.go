@@ -32,10 +32,12 @@ func (n *Node) SaveSnapshot(ctx context.Context, w io.Writer) (state.SnapshotInf
 	if err != nil {
 		return state.SnapshotInfo{}, err
 	}
+
 	sn := n.store.Snapshot()
 	if err := sn.Write(checkedStream{check: ctx.Err, w: w}); err != nil {
 		return state.SnapshotInfo{}, err
 	}
+
 	return sn.Info(), nil
 }
 
@@ -57,6 +59,7 @@ func (c checkedStream) Read(p []byte) (int, error) {
 	if err := c.check(); err != nil {
 		return 0, err
 	}
+
 	return c.r.Read(p)
 }
 
@@ -64,6 +67,7 @@ func (c checkedStream) Write(p []byte) (int, error) {
 	if err := c.check(); err != nil {
 		return 0, err
 	}
+
 	return c.w.Write(p)
 }
 
@@ -74,6 +78,7 @@ func clusterRows() func(table, key string) bool {
 	for _, d := range ownTables() {
 		names[d.Name()] = true
 	}
+
 	return func(table, key string) bool { return names[table] || state.IsClusterKeyRow(table, key) }
 }
 
@@ -109,6 +114,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	if err != nil {
 		return err
 	}
+
 	dir := filepath.Join(n.cfg.DataDir, restoreDir, rand.Text())
 	backup, err := state.NewStore(state.Options{
 		Tables:      all,
@@ -119,8 +125,10 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	if err != nil {
 		return fmt.Errorf("creating a state for the snapshot: %w", err)
 	}
+
 	closeBackup := func() { _ = backup.Close() } // the next start deletes what is left
 	defer closeBackup()
+
 	var size byteCounter
 	checked := byteCounter(0)
 	var full error
@@ -129,8 +137,10 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 			checked = size
 			full = n.checkOwnRoom()
 		}
+
 		return cmp.Or(ctx.Err(), full)
 	}
+
 	if err := backup.Restore(checkedStream{check: check, r: io.TeeReader(r, &size)}); err != nil {
 		if full != nil || errors.Is(err, state.ErrStorage) {
 			return &model.Error{
@@ -140,6 +150,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 					": each node needs free space of twice its size; nothing was changed"},
 			}
 		}
+
 		if ctx.Err() != nil || !errors.Is(err, state.ErrDecode) {
 			return &model.Error{
 				Code:     model.Unavailable,
@@ -147,21 +158,27 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 				Messages: []string{"the snapshot was not received completely; nothing was changed"},
 			}
 		}
+
 		var newer *state.SchemaError
 		if errors.As(err, &newer) {
 			return model.Errorf(model.Invalid, "the snapshot cannot be read by this version, and nothing was changed: %v", err)
 		}
+
 		return model.Errorf(model.Invalid, "the snapshot is damaged, and nothing was changed: %v", err)
 	}
+
 	if backup.Epoch() == 0 {
 		return model.Errorf(model.Invalid, "the snapshot is from a cluster that was not initialized; nothing was changed")
 	}
+
 	if err := n.checkBackupKeys(backup.View(), keys); err != nil {
 		return err
 	}
+
 	if err := n.checkRoomForRestore(ctx, int64(size), int64(size)); err != nil {
 		return err
 	}
+
 	return n.replaceState(ctx, restoreRequest{backup: backup, read: closeBackup, keys: keys})
 }
 
@@ -173,6 +190,7 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 		if err := n.becomeLeader(ctx); err != nil {
 			return err
 		}
+
 		q := request
 		q.ctx = ctx
 		q.done = make(chan error, 1)
@@ -183,6 +201,7 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 		case <-n.done:
 			return n.timeoutError(errors.New("this node is shutting down"), false)
 		}
+
 		select {
 		case err = <-q.done:
 		case <-ctx.Done():
@@ -190,6 +209,7 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 		case <-n.raftStopped:
 			return n.timeoutError(raft.ErrRaftShutdown, true)
 		}
+
 		var me *model.Error
 		switch {
 		case err == nil:
@@ -197,12 +217,14 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 			if err != nil {
 				return n.timeoutError(err, true)
 			}
+
 			return nil
 		case errors.As(err, &me):
 			return me
 		case !errors.Is(err, errNotDone):
 			return n.timeoutError(err, true)
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return n.timeoutError(e, false)
 		}
@@ -218,14 +240,17 @@ func (n *Node) becomeLeader(ctx context.Context) error {
 			return model.Errorf(model.Conflict,
 				"%s has no vote and so cannot lead the restore: ask another node; nothing was done", n.cfg.Name)
 		}
+
 		err := n.TransferLeadership(ctx, n.cfg.Name)
 		if err == nil {
 			err = errors.New("this node does not lead yet")
 		}
+
 		if e := n.backOff(ctx, err); e != nil {
 			return n.timeoutError(e, false)
 		}
 	}
+
 	return nil
 }
 
@@ -249,17 +274,21 @@ func (n *Node) runRestore(q *restoreRequest) error {
 		}
 		defer resume()
 	}
+
 	for {
 		if q.ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", errNotDone, q.ctx.Err())
 		}
+
 		if n.raft.State() != raft.Leader {
 			return errNotLeading
 		}
+
 		err := n.restoreOnce(q)
 		if errors.Is(err, errLogGrew) { // a commit was still in progress
 			continue
 		}
+
 		return err
 	}
 }
@@ -274,14 +303,17 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	if err := n.waitForRaft(f.Error); err != nil {
 		return fmt.Errorf("%w: %w", errNotDone, err)
 	}
+
 	present := n.store.View()
 	if present.Index() != f.Index() || present.Term() != term {
 		return errLogGrew
 	}
+
 	now := n.leaderNow()
 	if q.resetTime {
 		now = n.cfg.Now()
 	}
+
 	epoch := max(uint64(now.UnixMilli()), present.Epoch()+1, backup.Epoch()+1)
 	sn, err := backup.NewEpoch(state.EpochOptions{
 		Epoch:        epoch,
@@ -295,18 +327,22 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	if err != nil {
 		return err
 	}
+
 	var size byteCounter
 	if err := sn.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
 		return notWritten(err)
 	}
+
 	stream := pipe(func(w io.Writer) error {
 		err := sn.Write(w)
 		if err == nil && q.read != nil { // makes room for loading the new state
 			q.read()
 		}
+
 		return err
 	})
 	defer stream.Close() //nolint:errcheck // read only
+
 	// Raft accepts no other entries while it reads the state. So if the log still ends where the current state
 	// was read, the new state contains every acknowledged change of the cluster's own rows.
 	var moved error
@@ -317,6 +353,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 			moved = errLogGrew
 		}
 	})
+
 	guarded := checkedStream{
 		check: func() error {
 			first()
@@ -324,6 +361,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		},
 		r: stream,
 	}
+
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: int64(size)}
 	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch,
 		"backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
@@ -341,6 +379,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	case stored <= f.Index():
 		return notWritten(err)
 	}
+
 	n.log.Error("this node stops", "error", errRestoreUnknown, "cause", err)
 	n.fail(fmt.Errorf("%w (%w)", errRestoreUnknown, err))
 	return fmt.Errorf("%w: %w: %w", errUnknown, errRestoreUnknown, err)
@@ -360,6 +399,7 @@ func (n *Node) checkOwnRoom() error {
 		storage.NearlyFull(free-int64(n.cfg.Timing.BufferBytes), total) {
 		return errors.New("the disk is nearly full")
 	}
+
 	return nil
 }
 
@@ -371,12 +411,14 @@ func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err 
 		if m.Name == n.cfg.Name {
 			need -= freed
 		}
+
 		if silent == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
 			err = model.Errorf(model.Conflict,
 				"the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",
 				m.Name, in.DiskFree>>20, need>>20)
 		}
 	})
+
 	return err
 }
 
@@ -391,6 +433,7 @@ func (n *Node) epochChecker() func(context.Context) {
 		if epoch == confirmed || !n.HasLeader() {
 			return
 		}
+
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline)
 		defer cancel()
 		if _, err := n.catchUp(ctx, 0); err == nil {
@@ -410,16 +453,20 @@ func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 			hint = "the key file has " + strings.Join(given.IDs(), ", ") +
 				" only: give that of the cluster which the snapshot is of"
 		}
+
 		return model.Errorf(model.Conflict,
 			"the snapshot is encrypted with the cluster key %s, which this cluster does not have: %s; nothing was changed",
 			strings.Join(missing, ", "), hint)
 	}
+
 	if err := TryKeys(all, have); err != nil {
 		if errors.Is(err, seal.ErrAuth) || errors.Is(err, seal.ErrForm) {
 			return model.Errorf(model.Invalid, "the snapshot is damaged, and nothing was changed: %v", err)
 		}
+
 		return err
 	}
+
 	return nil
 }
 
@@ -430,6 +477,7 @@ func (n *Node) keysWith(given *seal.Keyring) *seal.Keyring {
 	if given != nil {
 		all.Add(given.Keys()...)
 	}
+
 	return all
 }
 
@@ -444,14 +492,17 @@ func (n *Node) rewrapper(
 		if n.keys.ring.Has(w.By) {
 			return w, nil
 		}
+
 		if active == "" {
 			return w, model.Errorf(model.Unavailable,
 				"this cluster has no key of its own yet: try again in a moment; nothing was changed")
 		}
+
 		k, err := all.Unwrap(w, domain)
 		if err != nil {
 			return w, err
 		}
+
 		return n.keys.ring.Wrap(k, active)
 	}
 }

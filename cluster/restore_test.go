@@ -28,6 +28,7 @@ func saveSnapshot(t *testing.T, n *cluster.Node) []byte {
 	if _, err := n.SaveSnapshot(t.Context(), &b); err != nil {
 		t.Fatal(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -43,6 +44,7 @@ func waitForSameState(t *testing.T, c *clustertest.Cluster) {
 				return false
 			}
 		}
+
 		return true
 	})
 }
@@ -59,12 +61,14 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		keys[size] = exportedKeys(t, c)
 		backups[size] = saveSnapshot(t, c.Node(size-1))
 		for i := range size {
 			c.Kill(i)
 		}
 	}
+
 	for _, s := range []struct{ from, to int }{{1, 3}, {3, 1}, {3, 5}} {
 		t.Run(fmt.Sprintf("%d to %d", s.from, s.to), func(t *testing.T) {
 			t.Parallel()
@@ -73,49 +77,61 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 			if s.to > 1 {
 				via = c.Node(c.FollowerIndex())
 			}
+
 			if err := via.Update(t.Context(), put("of the present", 1)); err != nil {
 				t.Fatal(err)
 			}
+
 			token, err := via.CreateJoinToken(t.Context(), time.Hour)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			busPin(t, via)
 			before := via.Store().Epoch()
 			if err := via.RestoreSealed(t.Context(), bytes.NewReader(backups[s.from]), keys[s.from]); err != nil {
 				t.Fatal(err)
 			}
+
 			for i := range s.to {
 				v, err := c.Node(i).View(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				last := 50*s.from - 1
 				if got := count(v, fmt.Sprint("row", last%40)); got != last {
 					t.Errorf("node %d reads %d, not %d", i, got, last)
 				}
+
 				if got := count(v, "of the present"); got != 0 {
 					t.Errorf("node %d has what was there before: %d", i, got)
 				}
+
 				if v.Epoch() <= before {
 					t.Errorf("node %d is in epoch %d, not one after %d", i, v.Epoch(), before)
 				}
+
 				if err := c.Node(i).Update(t.Context(), increment("after")); err != nil {
 					t.Errorf("writing on node %d: %v", i, err)
 				}
 			}
+
 			c.WaitVoters(s.to)
 			waitForSameState(t, c)
+
 			// The cluster keeps its identity: an earlier token lets a node join, and a restarted node finds its
 			// state.
 			next, err := open(t, cluster.Config{Name: "next", DataDir: t.TempDir(), Bootstrap: cluster.Bootstrap{Token: token}})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			c.WaitVoters(s.to + 1)
 			if v, err := next.View(t.Context()); err != nil || count(v, "after") != s.to {
 				t.Errorf("the node that joined reads %d, %v", count(v, "after"), err)
 			}
+
 			c.Kill(0)
 			c.Restart(0)
 			if v, err := c.Node(0).View(t.Context()); err != nil || count(v, "after") != s.to {
@@ -136,6 +152,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	backup := saveSnapshot(t, c.Node(0))
 	var during, unknown atomic.Int64
 	stop := make(chan struct{})
@@ -148,6 +165,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 					return
 				default:
 				}
+
 				switch err := c.Node(i%3).Update(t.Context(), increment("n")); model.CodeOf(err) {
 				case "":
 					during.Add(1)
@@ -161,6 +179,7 @@ func TestRestoreUnderLoad(t *testing.T) {
 			}
 		})
 	}
+
 	poll.Until(t, "writes before the restore", func() bool { return during.Load() > 100 })
 	ws := state.NewWatchSet()
 	watched := c.Node(1).Local()
@@ -169,10 +188,12 @@ func TestRestoreUnderLoad(t *testing.T) {
 	if err := c.Node(c.FollowerIndex()).RestoreSnapshot(t.Context(), bytes.NewReader(backup)); err != nil {
 		t.Fatal(err)
 	}
+
 	atCut = during.Load()
 	if err := ws.Wait(t.Context()); err != nil {
 		t.Errorf("who watched did not wake: %v", err)
 	}
+
 	poll.Until(t, "writes after the restore", func() bool { return during.Load() > atCut+100 })
 	close(stop)
 	wg.Wait()
@@ -180,15 +201,18 @@ func TestRestoreUnderLoad(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := int64(count(v, "n"))
 	least := 10 + during.Load() - atCut
 	most := 10 + during.Load() + unknown.Load()
 	if got < least || got > most {
 		t.Errorf("the counter is %d after a restore to 10 with %d to %d increments since", got, least-10, most-10)
 	}
+
 	if v.Epoch() <= watched.Epoch() {
 		t.Errorf("epoch %d after %d", v.Epoch(), watched.Epoch())
 	}
+
 	waitForSameState(t, c)
 }
 
@@ -200,6 +224,7 @@ func TestRestoreRefusesDamagedSnapshot(t *testing.T) {
 	if err := n.Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	good := saveSnapshot(t, n)
 	flipped := bytes.Clone(good)
 	flipped[len(flipped)/2] ^= 1
@@ -214,11 +239,13 @@ func TestRestoreRefusesDamagedSnapshot(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := n.RestoreSnapshot(ended, bytes.NewReader(good)); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("with a context that has ended: %v", err)
 	}
+
 	v, err := n.View(t.Context())
 	if err != nil || count(v, "x") != 1 || v.Epoch() != n.Store().Epoch() {
 		t.Errorf("x is %d, %v", count(v, "x"), err)
@@ -237,6 +264,7 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	backup := saveSnapshot(t, c.Node(0))
 	var lone *cluster.Node
 	var i int
@@ -245,11 +273,13 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		if err := c.Leader().Update(t.Context(), put("x", 100)); err != nil {
 			t.Fatal(err)
 		}
+
 		i = c.LeaderIndex()
 		lone = c.Node(i)
 		epoch = c.Node(i).Store().Epoch()
 		done := make(chan error, 1)
 		go func() { done <- lone.RestoreSnapshot(t.Context(), bytes.NewReader(backup)) }()
+
 		// The leader has the state; sending it to the others takes longer.
 		poll.Until(t, "the restored state at the leader", func() bool {
 			return lone.Store().Epoch() > epoch || len(done) > 0
@@ -259,12 +289,15 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		if lone.Err() != nil {
 			break
 		}
+
 		c.Heal() // too late
 		if err := <-done; err != nil || try > 10 {
 			t.Fatalf("try %d to cut the restore off: %v", try, err)
 		}
+
 		c.WaitVoters(3)
 	}
+
 	poll.Until(t, "the one that was cut off to end", func() bool { return lone.Err() != nil })
 	t.Logf("it ended with: %v", lone.Err())
 	other := (i + 1) % 3
@@ -272,10 +305,12 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 	if err := c.Node(other).Update(t.Context(), increment("x")); err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := c.Node(other).View(t.Context())
 	if err != nil || count(v, "x") != 101 || v.Epoch() != epoch {
 		t.Errorf("the others read %d in epoch %d, %v", count(v, "x"), v.Epoch(), err)
 	}
+
 	c.Kill(i)
 	c.Heal()
 	c.Restart(i)
@@ -283,6 +318,7 @@ func TestLeaderDiesDuringRestore(t *testing.T) {
 		if v, err := viewWithTimeout(t, c.Node(i)); err == nil {
 			t.Fatalf("it serves %d in epoch %d, while the others are in %d", count(v, "x"), v.Epoch(), epoch)
 		}
+
 		err := c.Node(i).Err()
 		return err != nil && strings.Contains(err.Error(), "never committed") &&
 			strings.Contains(err.Error(), "let it join again")

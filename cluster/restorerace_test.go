@@ -30,43 +30,54 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 					}
 				}
 			}
+
 			return time.Now()
 		}
 	}))
+
 	n := c.Leader()
 	if err := n.Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	backup := saveSnapshot(t, n)
 	if err := n.Update(t.Context(), put("x", 2)); err != nil {
 		t.Fatal(err)
 	}
+
 	armed.Store(n)
 	err := n.RestoreSnapshot(t.Context(), bytes.NewReader(backup))
 	armed.Store(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if added.Load() < 4 {
 		t.Fatalf("the restore read the clock %d times: this test must be adapted", added.Load())
 	}
+
 	tokens, err := n.JoinTokens(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	late := 0
 	for _, tok := range tokens {
 		if strings.HasPrefix(tok.ID, "late-") {
 			late++
 		}
 	}
+
 	if late != 4 {
 		t.Errorf("%d of 4 rows are there that were written while the restore was made", late)
 	}
+
 	if v, err := n.View(t.Context()); err != nil || count(v, "x") != 1 {
 		t.Errorf("x is %d, %v", count(v, "x"), err)
 	}
+
 	waitForSameState(t, c)
+
 	// A restore leaves a gap in the log, which is not damage.
 	l := c.LeaderIndex()
 	c.Kill(l)
@@ -75,14 +86,17 @@ func TestRestoreKeepsConcurrentClusterRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
+
 	holes := 0
 	err = f.Log(0, 0, func(line cluster.LogLine) error {
 		if line.Damage != "" {
 			t.Errorf("%+v", line)
 		}
+
 		if line.Kind == "absent" {
 			holes++
 		}
+
 		return nil
 	})
 	if err != nil || holes != 1 {
@@ -99,6 +113,7 @@ func calledFrom(name string) bool {
 		if strings.HasSuffix(f.Function, "."+name) {
 			return true
 		}
+
 		if !more {
 			return false
 		}

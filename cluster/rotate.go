@@ -19,6 +19,7 @@ func (n *Node) rotateKeys(ctx context.Context, lead *Lead) error {
 		if done {
 			return n.cfg.Timing.Reconcile, err
 		}
+
 		return min(n.cfg.Timing.Reconcile, 100*time.Millisecond), err
 	})
 }
@@ -31,15 +32,18 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 		if !n.allHaveKey(ctx, k.Next) {
 			return false, nil
 		}
+
 		n.log.Info("all members have the new cluster key; it is now active", "key", k.Next, "was", k.Active)
 		return false, lead.Update(ctx, func(tx *state.Tx) error {
 			now := state.ClusterKeysOf(tx)
 			if now.Next != k.Next {
 				return nil
 			}
+
 			if now.Active != "" {
 				now.Round++
 			}
+
 			now.Active = k.Next
 			now.Next = ""
 			now.Since = tx.Now()
@@ -51,6 +55,7 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 		// The next key may be lost with the leader that created it; nothing is wrapped with it yet.
 		return false, n.nextKey(ctx, lead, k)
 	}
+
 	return true, n.rewrap(ctx, lead, v, k.Active)
 }
 
@@ -60,12 +65,14 @@ func (n *Node) nextKey(ctx context.Context, lead *Lead, was state.ClusterKeys) e
 	if err := n.keys.add(key); err != nil {
 		return err
 	}
+
 	n.log.Info("created a cluster key; distributing it to the members", "key", key)
 	return lead.Update(ctx, func(tx *state.Tx) error {
 		now := state.ClusterKeysOf(tx)
 		if now != was {
 			return nil
 		}
+
 		now.Next = key.ID()
 		now.Asked = false
 		return state.PutClusterKeys(tx, now)
@@ -82,6 +89,7 @@ func wrappedBy(d *state.DataKeys, id string) bool {
 		all = all && w.By == id
 		return nil
 	})
+
 	return all
 }
 
@@ -93,6 +101,7 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 			domains = append(domains, d.Domain)
 		}
 	}
+
 	for batch := range slices.Chunk(domains, rewrapBatch) {
 		err := lead.Update(ctx, func(tx *state.Tx) error {
 			for _, domain := range batch {
@@ -100,15 +109,18 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("wrapping keys with the cluster key in use: %w", err)
 		}
 	}
+
 	if len(domains) > 0 {
 		n.log.Info("wrapped keys with the cluster key in use", "number", len(domains), "key", active)
 	}
+
 	return nil
 }
 
@@ -126,6 +138,7 @@ func (n *Node) allHaveKey(ctx context.Context, id string) bool {
 			lack++
 		}
 	})
+
 	return lack == 0 && have > len(members)/2 && ctx.Err() == nil
 }
 
@@ -144,10 +157,12 @@ func (n *Node) waitForKeys(ctx context.Context) bool {
 		if err == nil {
 			return true
 		}
+
 		if n.keys.ready() != nil {
 			n.tryHandOver(ctx, "it lacks a cluster key")
 		}
 	}
+
 	return false
 }
 
@@ -156,22 +171,26 @@ func (n *Node) waitForKeys(ctx context.Context) bool {
 func (n *Node) RotateClusterKey(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
+
 	round := 0
 	err := n.Update(ctx, func(tx *state.Tx) error {
 		k := state.ClusterKeysOf(tx)
 		if k.Active == "" {
 			return model.Errorf(model.Conflict, "the cluster has no key yet: it is still starting")
 		}
+
 		round = k.Round
 		if k.Asked || k.Next != "" {
 			return nil // wait for the rotation that is in progress
 		}
+
 		k.Asked = true
 		return state.PutClusterKeys(tx, k)
 	})
 	if err != nil {
 		return err
 	}
+
 	return n.waitFor(ctx, "the cluster key is not yet rotated on all members; "+
 		"the rotation continues in the background, and muster cluster status shows its progress", func(v *state.View) bool {
 		return state.ClusterKeysOf(v).Round > round && !keyStatusOf(v).Rotating
@@ -187,6 +206,7 @@ func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
 		if !slices.ContainsFunc(state.AllDataKeys(v), func(d *state.DataKeys) bool { return len(d.Versions) > 1 }) {
 			return 0, nil
 		}
+
 		return sealPause, n.sealOnce(ctx, lead)
 	})
 }
@@ -197,11 +217,13 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 	if err != nil {
 		return err
 	}
+
 	sealed := 0
 	err = state.FindRowsToReseal(ctx, v, func(rows []state.RowName) error {
 		if sealed == 0 {
 			n.log.Info("encrypting rows with a new data key")
 		}
+
 		sealed += len(rows)
 		for done := 0; len(rows) > 0; rows = rows[done:] {
 			if err := lead.Update(ctx, func(tx *state.Tx) (err error) {
@@ -211,14 +233,17 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 				return err
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("encrypting rows with a new data key: %w", err)
 	}
+
 	if sealed > 0 {
 		return nil
 	}
+
 	return n.dropOldKeys(ctx, lead, v)
 }
 
@@ -227,11 +252,14 @@ func (n *Node) dropOldKeys(ctx context.Context, lead *Lead, v *state.View) error
 		if len(d.Versions) == 1 {
 			continue
 		}
+
 		if err := lead.Update(ctx, func(tx *state.Tx) error { return state.DeleteOldDataKeys(tx, v, d.Domain) }); err != nil {
 			return fmt.Errorf("dropping the old keys of %s: %w", d.Domain, err)
 		}
+
 		n.log.Info("all rows are encrypted with the new data key; deleted the old one", "domain", d.Domain)
 	}
+
 	return nil
 }
 
@@ -256,10 +284,12 @@ func keyStatusOf(r state.Reader) KeyStatus {
 		if !wrappedBy(d, k.Active) {
 			s.Behind++
 		}
+
 		if len(d.Versions) > 1 {
 			s.Resealed++
 		}
 	}
+
 	s.Rotating = k.Asked || k.Next != "" || s.Behind > 0
 	return s
 }

@@ -14,6 +14,7 @@ func tables(given []state.TableDef) (*state.Tables, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the tables of the state: %w", err)
 	}
+
 	return t, nil
 }
 

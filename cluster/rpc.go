@@ -60,6 +60,7 @@ func (r *rpc) close() {
 	for _, l := range r.links {
 		l.fail(net.ErrClosed)
 	}
+
 	r.mu.Unlock()
 	r.wg.Wait()
 }
@@ -73,6 +74,7 @@ func (r *rpc) serve(ln net.Listener) {
 		if err != nil {
 			return
 		}
+
 		r.wg.Go(func() { r.serveConn(c) })
 	}
 }
@@ -82,6 +84,7 @@ func (r *rpc) serveConn(c net.Conn) {
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 	defer func() { _ = c.Close() }()
+
 	peer := transport.PeerOf(c)
 	slots := make(chan struct{}, maxOpen)
 	out := &sender{conn: c, failed: func(error) { _ = c.Close() }}
@@ -92,23 +95,29 @@ func (r *rpc) serveConn(c net.Conn) {
 			if errors.Is(err, errFrame) {
 				r.log.Warn("a node sent an invalid message", "peer", peer.Name, "error", err)
 			}
+
 			return
 		}
+
 		select {
 		case slots <- struct{}{}:
 		case <-ctx.Done():
 			return
 		}
+
 		r.wg.Go(func() {
 			defer func() { <-slots }()
+
 			ctx, cancel := context.WithTimeout(ctx, f.timeout)
 			defer cancel()
+
 			answer := frame{id: f.id, op: opOK}
 			var err error
 			if answer.body, err = r.handle(ctx, peer, f.op, f.body); err != nil {
 				answer.op = opErr
 				answer.body = encodeError(err)
 			}
+
 			out.send(answer)
 		})
 	}
@@ -121,11 +130,13 @@ func (r *rpc) call(ctx context.Context, addr string, op byte, body []byte) ([]by
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotDone, err)
 	}
+
 	size := int64(len(body))
 	defer l.bytes.Add(-size)
 	if l.bytes.Add(size) > r.max {
 		return nil, fmt.Errorf("%w: %w", errNotDone, errQueueFull())
 	}
+
 	return l.call(ctx, op, body)
 }
 
@@ -138,10 +149,12 @@ func (r *rpc) link(ctx context.Context, key linkKey) (*link, error) {
 			r.mu.Unlock()
 			return nil, net.ErrClosed
 		}
+
 		l = &link{ready: make(chan struct{}), dead: make(chan struct{}), pending: map[uint64]chan frame{}}
 		r.links[key] = l
 		r.wg.Go(func() { r.dial(key.addr, l) })
 	}
+
 	r.mu.Unlock()
 	select {
 	case <-l.ready:
@@ -162,10 +175,13 @@ func (r *rpc) dial(addr string, l *link) {
 		l.fail(err)
 		return
 	}
+
 	defer func() { _ = c.Close() }()
+
 	if !l.open(c) {
 		return
 	}
+
 	in := bufio.NewReaderSize(c, 64<<10)
 	for {
 		f, err := readFrame(in)
@@ -173,6 +189,7 @@ func (r *rpc) dial(addr string, l *link) {
 			l.fail(err)
 			return
 		}
+
 		l.mu.Lock()
 		l.lastAnswer = time.Now()
 		w := l.pending[f.id]
@@ -201,9 +218,11 @@ type link struct {
 func (l *link) open(c net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.err != nil {
 		return false
 	}
+
 	l.out = &sender{conn: c, failed: l.fail}
 	close(l.ready)
 	return true
@@ -218,9 +237,11 @@ func (l *link) brokenBy() error {
 func (l *link) fail(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.err != nil {
 		return
 	}
+
 	l.err = err
 	close(l.dead)
 	if l.out != nil {
@@ -236,6 +257,7 @@ func timeoutOf(ctx context.Context) time.Duration {
 	if !ok {
 		return longest
 	}
+
 	left := time.Until(d)
 	return min(max(left-min(left/8, 250*time.Millisecond), time.Millisecond), longest)
 }
@@ -267,6 +289,7 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 		if silent && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			l.fail(errors.New("the node does not answer")) // otherwise a silently cut connection is not noticed for minutes
 		}
+
 		return nil, fmt.Errorf("%w: %w", errUnknown, context.Cause(ctx))
 	}
 }
@@ -275,6 +298,7 @@ func answerOf(f frame) ([]byte, error) {
 	if f.op == opOK {
 		return f.body, nil
 	}
+
 	return nil, decodeError(f.body)
 }
 
@@ -299,14 +323,17 @@ type sender struct {
 func (s *sender) send(f frame) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.broken {
 		return
 	}
+
 	if len(s.buf) > maxUnsent {
 		s.broken = true
 		s.failed(errors.New("the node reads nothing"))
 		return
 	}
+
 	s.buf = f.encode(s.buf)
 	if !s.writing {
 		s.writing = true
@@ -332,9 +359,11 @@ func (s *sender) flush() {
 			s.failed(err)
 			return
 		}
+
 		if cap(b) <= 1<<20 { // do not keep a buffer that grew in a burst
 			s.spare = b
 		}
 	}
+
 	s.writing = false
 }

@@ -19,8 +19,10 @@ func (n *Node) raiseSchema(ctx context.Context, lead *Lead) error {
 			}); err != nil {
 				return 0, fmt.Errorf("raising the schema to %d: %w", common, err)
 			}
+
 			n.log.Info("the schema was raised, since all members support it", "schema", common)
 		}
+
 		return n.cfg.Timing.Reconcile, nil
 	})
 }
@@ -34,11 +36,13 @@ func (n *Node) commonSchema(r state.Reader) uint32 {
 		rows[m.Name] = true
 		lowest = min(lowest, uint32(m.Schema))
 	}
+
 	for _, s := range n.servers() {
 		if !rows[nameOf(s.ID)] {
 			return state.SchemaOf(r)
 		}
 	}
+
 	return lowest
 }
 
@@ -55,6 +59,7 @@ func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 		n.log.Error("the schema could not be written to node.json", "error", err)
 		return n.cfg.Timing.Reconcile, nil
 	}
+
 	return 0, nil
 }
 
@@ -66,10 +71,12 @@ func checkDirectorySchema(cfg Config, text []byte) error {
 		Schema  int    `json:"schema"`
 		Version string `json:"version"`
 	}
+
 	if json.Unmarshal(text, &stable) == nil && stable.Schema > cfg.Schema {
 		return fmt.Errorf("the data directory %s has schema %d, and this software supports schemas up to %d: start %s",
 			cfg.DataDir, stable.Schema, cfg.Schema, orLater(stable.Version))
 	}
+
 	return nil
 }
 
@@ -79,6 +86,7 @@ func checkSchema(r state.Reader, m *Member) error {
 		return model.Errorf(model.Conflict, "%s supports schemas up to %d, and the cluster has schema %d: update it to %s",
 			m.Name, m.Schema, raised, orLater(state.SchemaVersion(r)))
 	}
+
 	return nil
 }
 
@@ -86,5 +94,6 @@ func orLater(version string) string {
 	if version == "" {
 		return "the version that the other members run"
 	}
+
 	return "version " + version + " or later"
 }

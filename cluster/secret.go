@@ -39,6 +39,7 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 	if s.read == nil {
 		return nil, errors.New("it was started without --bootstrap-expect")
 	}
+
 	text, err := s.read()
 	switch {
 	case err != nil:
@@ -49,12 +50,14 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 		return nil, errors.New(
 			"--token-file holds a join token instead of the shared secret: to join with it, leave out --bootstrap-expect")
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !bytes.Equal(text, s.text) {
 		s.text = text
 		s.key = argon2.IDKey(text, []byte("muster-join-secret-1"), 3, 19<<10, 1, 32)
 	}
+
 	return s.key, nil
 }
 
@@ -64,15 +67,18 @@ func (s *joinSecret) proofs(c net.Conn) (asker, answerer []byte, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+
 	binding, err := transport.Binding(c)
 	if err != nil {
 		return nil, nil, fmt.Errorf("binding a proof to its connection: %w", err)
 	}
+
 	sum := func(role string) []byte {
 		mac := hmac.New(sha256.New, key)
 		mac.Write(append([]byte(role), binding...))
 		return mac.Sum(nil)
 	}
+
 	return sum("ask"), sum("answer"), nil
 }
 
@@ -105,10 +111,12 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 	if _, err := s.secret.currentKey(); err != nil {
 		return nil, err
 	}
+
 	if len(boot.Join) < boot.Expect {
 		return nil, fmt.Errorf("--join has too few addresses: give the cluster addresses of all %d nodes, this one included",
 			boot.Expect)
 	}
+
 	s.self = waiting{Name: cfg.Name, Instance: instance, Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect]))}
 	stop, err := s.answerOthers()
 	if err != nil {
@@ -120,10 +128,12 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 		if b != nil || err != nil {
 			return b, err
 		}
+
 		if ctx.Err() == nil && !slices.Equal(wait.keys, logged) {
 			cfg.Log.Info("this node waits to join or create a cluster", "reason", strings.Join(wait.reasons, "; "))
 			logged = wait.keys
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil, fmt.Errorf("waiting for the other nodes (%s): %w", strings.Join(wait.reasons, "; "), ctx.Err())
@@ -181,13 +191,16 @@ func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
 			}
 		}
 	}
+
 	if len(wait.reasons) > 0 {
 		return nil, wait, nil
 	}
+
 	if first != s.self.Instance {
 		wait.add(s.self.Founders[0], "is about to create the cluster")
 		return nil, wait, nil
 	}
+
 	s.cfg.Log.Info("all expected nodes wait and none is a member: creating a new cluster", "nodes", s.self.Founders)
 	b, err := found(s.cfg.Name)
 	return b, wait, err
@@ -200,13 +213,16 @@ func (s *search) ask(ctx context.Context, addr string) (ans *joinAnswer, proven 
 		return nil, false, err
 	}
 	defer func() { _ = c.Close() }()
+
 	asker, answerer, err := s.secret.proofs(c)
 	if err != nil {
 		return nil, false, err
 	}
+
 	if ans, err = exchangeJoin(ctx, s.cfg, c, joinRequest{Proof: asker, Member: s.member}); err != nil {
 		return nil, false, err
 	}
+
 	return ans, hmac.Equal(ans.Proof, answerer), nil
 }
 
@@ -216,14 +232,17 @@ func (s *search) answerOthers() (stop func(), err error) {
 	if !ok {
 		return nil, fmt.Errorf("the cluster port is a %T instead of a TCP port", s.cfg.Listener)
 	}
+
 	ca, err := pki.NewAuthority("none")
 	if err != nil {
 		return nil, err
 	}
+
 	id, err := ca.Issue(pki.Subject{Name: s.cfg.Name}, pki.Never())
 	if err != nil {
 		return nil, err
 	}
+
 	mux := transport.New(lentListener{ln}, pki.NewHolder(id, nil), s.cfg.Transport)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -231,9 +250,11 @@ func (s *search) answerOthers() (stop func(), err error) {
 			if !req.proven {
 				return &joinAnswer{Waiting: &waiting{}}
 			}
+
 			return &joinAnswer{Waiting: &s.self}
 		})
 	})
+
 	return func() {
 		_ = mux.Close()
 		wg.Wait()

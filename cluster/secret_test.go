@@ -54,6 +54,7 @@ func seek(t *testing.T, name, addr, secret string, expect int, join ...string) *
 			Secret: func() ([]byte, error) { return []byte(s.secret.Load().(string)), nil },
 		},
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		n, err := cluster.Open(t.Context(), cfg)
@@ -61,10 +62,12 @@ func seek(t *testing.T, name, addr, secret string, expect int, join ...string) *
 			_, _ = fmt.Fprintln(s, err)
 			return
 		}
+
 		s.node.Store(n)
 		<-t.Context().Done()
 		_ = n.Abort()
 	})
+
 	t.Cleanup(wg.Wait)
 	return s
 }
@@ -84,6 +87,7 @@ func (s *seeker) waitsBecause(t *testing.T, text string) {
 		defer s.mu.Unlock()
 		return strings.Contains(s.log.String(), text)
 	})
+
 	if s.node.Load() != nil {
 		t.Fatalf("the node is a member, although it logs %q", text)
 	}
@@ -101,6 +105,7 @@ func foundPair(t *testing.T) ([]*seeker, []string) {
 	if x.Fingerprint() != y.Fingerprint() {
 		t.Fatal("the nodes created two clusters")
 	}
+
 	return []*seeker{a, b}, addrs
 }
 
@@ -121,12 +126,14 @@ func TestReplacedJoinSecretAdmitsNoNode(t *testing.T) {
 	for _, m := range members {
 		m.secret.Store("the next secret of the installation")
 	}
+
 	seek(t, "mallory", freeAddr(t), joinSecret, 2, addrs...).waitsBecause(t,
 		"is a member of a cluster, but it has another join secret")
 	n := seek(t, "carol", freeAddr(t), "the next secret of the installation", 2, addrs...).member(t)
 	if err := n.WaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	if all := n.Members(); len(all) != 3 || slices.ContainsFunc(all, func(m cluster.Member) bool {
 		return m.Name == "mallory"
 	}) {
@@ -148,6 +155,7 @@ func TestNodesThatDisagreeCreateNoCluster(t *testing.T) {
 		second(addrs)
 		seek(t, "alfa", addrs[0], joinSecret, 2, addrs...).waitsBecause(t, reason)
 	}
+
 	seek(t, "alfa", freeAddr(t), "short", 2).waitsBecause(t, "at least 16")
 	seek(t, "alfa", freeAddr(t), "muster-join-1.abcdefgh", 2).waitsBecause(t, "holds a join token")
 	seek(t, "alfa", freeAddr(t), joinSecret, 2, "127.0.0.1:1").waitsBecause(t, "too few addresses")
@@ -161,15 +169,18 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := ca.Issue(pki.Subject{Name: "attacker"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ln, err := tls.Listen("tcp", "127.0.0.1:0", pki.NewHolder(id, nil).ServerTLS())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = ln.Close() }()
+
 	own := freeAddr(t)
 	victim := seek(t, "carol", own, joinSecret, 2, ln.Addr().String(), own)
 	c, err := ln.Accept()
@@ -177,11 +188,13 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
+
 	var request map[string]any
 	if _, err := io.ReadFull(c, make([]byte, 1)); err != nil ||
 		json.NewDecoder(c).Decode(&request) != nil || request["proof"] == nil {
 		t.Fatalf("the request is %v: %v", request, err)
 	}
+
 	cas, _ := pki.Authorities{ca}.PEM()
 	if err := json.NewEncoder(c).Encode(map[string]any{
 		"proof":     request["proof"],
@@ -190,6 +203,7 @@ func TestAttackerCanNeitherRelayNorObtainProofOfJoinSecret(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	victim.waitsBecause(t, "another join secret")
 	for addr, want := range map[string]string{addrs[0]: "code error", own: "waiting"} {
 		if got := fieldsOfJoinAnswer(t, addr, request); got != want {
@@ -206,9 +220,11 @@ func fieldsOfJoinAnswer(t *testing.T, addr string, request any) string {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
+
 	var answer map[string]any
 	if err := json.NewEncoder(c).Encode(request); err != nil || json.NewDecoder(c).Decode(&answer) != nil {
 		t.Fatalf("no response from %s: %v", addr, err)
 	}
+
 	return strings.Join(slices.Sorted(maps.Keys(answer)), " ")
 }

@@ -76,10 +76,12 @@ func createSite(tx *state.Tx, id string) error {
 	if _, ok := state.Get[site](tx, siteKey); ok {
 		return nil
 	}
+
 	ca, err := pki.NewAuthority(id)
 	if err != nil {
 		return err
 	}
+
 	return putBusAuthorities(tx, site{ID: id, Since: tx.Now()}, []byte(rand.Text()), pki.Authorities{ca})
 }
 
@@ -87,6 +89,7 @@ func siteOf(r state.Reader) site {
 	if s, ok := state.Get[site](r, siteKey); ok {
 		return *s
 	}
+
 	return site{}
 }
 
@@ -96,10 +99,12 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 	if err != nil {
 		return err
 	}
+
 	others, err := all[1:min(len(all), maxBusAuthorities)].PEM()
 	if err != nil {
 		return err
 	}
+
 	s.Pin = all[0].Fingerprint()
 	s.Cert = all[0].Cert().Raw
 	s.Version = s.Version + 1
@@ -117,17 +122,21 @@ func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.
 	if err != nil {
 		return nil, nil, err
 	}
+
 	all, err := row.all()
 	if err != nil {
 		return nil, nil, err
 	}
+
 	for _, key := range slices.Backward(ring.Keys()) {
 		ca, err := row.derive(siteOf(r).ID, key)
 		if err != nil {
 			return nil, nil, err
 		}
+
 		all = all.With(ca)
 	}
+
 	return row, all, nil
 }
 
@@ -139,14 +148,17 @@ func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 	if err != nil || s.From == keyID {
 		return err
 	}
+
 	row, all, err := busAuthoritiesWith(tx, n.keys.ring)
 	if err != nil {
 		return err
 	}
+
 	ca, err := row.derive(s.ID, key)
 	if err != nil {
 		return err
 	}
+
 	all = pki.Authorities{ca}.With(all...)
 	s.From = keyID
 	s.Since = tx.Now()
@@ -161,10 +173,12 @@ func (n *Node) RememberBusAuthorities(ctx context.Context, ring *seal.Keyring) e
 		if siteOf(tx).ID == "" { // the snapshot is from a cluster's first moments
 			return nil
 		}
+
 		row, all, err := busAuthoritiesWith(tx, ring)
 		if err != nil {
 			return err
 		}
+
 		return putBusAuthorities(tx, siteOf(tx), row.Seed, all)
 	})
 }
@@ -174,6 +188,7 @@ func (n *Node) ClusterID() string {
 	if s, ok := state.Get[site](n.Local(), siteKey); ok {
 		return s.ID
 	}
+
 	return n.id.Identity().ClusterID
 }
 
@@ -192,6 +207,7 @@ func (n *Node) BusTLS() *tls.Config {
 		version int
 		chain   *tls.Certificate
 	}
+
 	var current atomic.Pointer[issued]
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
@@ -201,17 +217,21 @@ func (n *Node) BusTLS() *tls.Config {
 			if last := current.Load(); last != nil && last.epoch == now.epoch && last.version == now.version {
 				return last.chain, nil
 			}
+
 			row, err := getSealed[busAuthority](v, siteKey)
 			if err != nil {
 				return nil, err
 			}
+
 			all, err := row.all()
 			if err != nil {
 				return nil, err
 			}
+
 			if now.chain, err = all.IssueForAll(pki.Subject{Name: n.cfg.Name, Instance: n.instance}); err != nil {
 				return nil, err
 			}
+
 			current.Store(&now)
 			return now.chain, nil
 		},
@@ -232,9 +252,11 @@ func getSealed[T any, P interface {
 			}
 		}
 	}()
+
 	row, ok := state.Get[T, P](r, key)
 	if !ok {
 		return nil, model.Errorf(model.Unavailable, "the cluster is still starting; try again in a moment")
 	}
+
 	return row, nil
 }

@@ -22,6 +22,7 @@ func busPin(t *testing.T, n *cluster.Node) (pin string) {
 		pin = cluster.BusFingerprint(n.Local())
 		return pin != ""
 	})
+
 	return pin
 }
 
@@ -33,10 +34,12 @@ func exportedKeys(t *testing.T, c *clustertest.Cluster) *seal.Keyring {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	keys, err := seal.ParseKeyring(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return keys
 }
 
@@ -47,12 +50,14 @@ func shake(server, client *tls.Config) error {
 		return err
 	}
 	defer func() { _ = ln.Close() }()
+
 	go func() {
 		if c, err := ln.Accept(); err == nil {
 			_ = c.(*tls.Conn).Handshake()
 			_ = c.Close()
 		}
 	}()
+
 	c, err := net.Dial("tcp", ln.Addr().String())
 	if err != nil {
 		return err
@@ -76,15 +81,18 @@ func TestRestoreBringsBackIDAndAuthorityOfBus(t *testing.T) {
 	if _, err := lost.Node(0).SaveSnapshot(t.Context(), &snapshot); err != nil {
 		t.Fatal(err)
 	}
+
 	running := c.Node(1).BusTLS()
 	nodes := c.Node(1).Fingerprint()
 	if err := shake(running, pki.PinnedTLS(busPin(t, c.Node(1)), pki.BusName)); err != nil ||
 		dialBus(c.Node(1), pin) == nil {
 		t.Fatalf("before the restore the bus must have its own authority: %v", err)
 	}
+
 	if err := c.Node(0).RestoreSealed(t.Context(), &snapshot, keys); err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "a running bus to follow", func() bool { return shake(running, pki.PinnedTLS(pin, pki.BusName)) == nil })
 	c.Add()
 	c.Kill(0)

@@ -37,9 +37,11 @@ func (n *Node) Stats() Stats {
 			"bus_ca":  siteOf(view).Since,
 		},
 	}
+
 	if ring, err := getSealed[gossipRing](view, gossipRingKey); err == nil {
 		s.Keys["gossip"] = ring.Since
 	}
+
 	maps.DeleteFunc(s.Keys, func(_ string, created time.Time) bool { return created.IsZero() })
 	return s
 }

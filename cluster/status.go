@@ -80,6 +80,7 @@ func (n *Node) info() info {
 		Time:        n.now(),
 		Expect:      n.cfg.Bootstrap.Expect,
 	}
+
 	cas, step := n.authorities.get()
 	in.heldKeys = heldKeys{
 		ClusterKeys:   n.keys.ring.IDs(),
@@ -87,35 +88,44 @@ func (n *Node) info() info {
 		Authorities:   cas.Fingerprints(),
 		AuthorityStep: step,
 	}
+
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
 	} else if t := n.raft.LastContact(); !t.IsZero() {
 		in.ContactMs = time.Since(t).Milliseconds()
 	}
+
 	if index, written := n.disk.Snapshots.Newest(); index > 0 {
 		in.SnapshotIndex = index
 		in.SnapshotAgeMs = max(0, time.Since(written).Milliseconds())
 	}
+
 	if err := n.Ready(); err != nil {
 		in.Fault = err.Error()
 	}
+
 	var err error
 	if in.DiskFree, in.DiskTotal, err = n.cfg.Disk.Space(n.cfg.DataDir); err != nil {
 		n.log.Debug("the free space of the data directory is not known", "error", err)
 	}
+
 	if gone := n.goneLeader.Load(); gone != nil {
 		in.GoneLeader = *gone
 	}
+
 	if ids := n.gossipKeys.Load(); ids != nil {
 		in.GossipKeys = *ids
 	}
+
 	if n.cfg.APICertExpires != nil {
 		in.APICertExpires = n.cfg.APICertExpires()
 	}
+
 	if n.cfg.Detail != nil {
 		in.Detail = n.cfg.Detail()
 	}
+
 	return in
 }
 
@@ -124,15 +134,19 @@ func (n *Node) Warnings() (all []string) {
 	if w := n.certificateWarning(); w != "" {
 		all = append(all, w)
 	}
+
 	if w := n.authorities.problem.Load(); w != nil {
 		all = append(all, *w)
 	}
+
 	if n.disk.Disk.Low() {
 		all = append(all, n.lowDiskWarning())
 	}
+
 	if n.cfg.Warnings != nil {
 		all = append(all, n.cfg.Warnings()...)
 	}
+
 	return all
 }
 
@@ -150,17 +164,21 @@ func (n *Node) fetchInfo(ctx context.Context, addr string) (info, error) {
 	if addr == n.self.Cluster {
 		return n.info(), nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
+
 	b, err := n.rpc.call(ctx, addr, opInfo, nil)
 	if err != nil {
 		n.checkRemoved(err) // after a recovery, the remaining member says so
 		return info{}, err
 	}
+
 	in, err := decodeInfo(b)
 	if err != nil {
 		return info{}, fmt.Errorf("%s: %w", addr, err)
 	}
+
 	return in, nil
 }
 
@@ -169,6 +187,7 @@ func decodeInfo(b []byte) (info, error) {
 	if err := json.Unmarshal(b, &in); err != nil {
 		return info{}, fmt.Errorf("decoding a node's info: %w", err)
 	}
+
 	return in, nil
 }
 
@@ -185,11 +204,13 @@ func (n *Node) fetchInfos(ctx context.Context, members []Member, got func(m *Mem
 			if err == nil && !in.isMember(&m) {
 				err = errOtherNode
 			}
+
 			mu.Lock()
 			defer mu.Unlock()
 			got(&m, in, err)
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -252,6 +273,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 		Key:       keyStatusOf(n.Local()),
 		Healthy:   leader != "",
 	}
+
 	servers := n.servers()
 	members := n.membersWith(servers)
 	byName := map[string]*MemberStatus{}
@@ -277,9 +299,11 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 				Detail:         in.Detail,
 				Warnings:       in.Warnings,
 			}
+
 			s.Elections = max(s.Elections, in.Elections)
 			return
 		}
+
 		byName[m.Name] = &MemberStatus{
 			ClusterAddr:   m.ClusterAddr,
 			APIAddr:       m.APIAddr,
@@ -289,6 +313,7 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 			Error:         "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
 		}
 	})
+
 	voters := 0 // alive voters
 	for _, srv := range servers {
 		m := byName[nameOf(srv.ID)]
@@ -300,11 +325,13 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 			}
 		}
 	}
+
 	s.FailureTolerance = voters - (s.Voters/2 + 1)
 	furthest := uint64(0)
 	for _, m := range byName {
 		furthest = max(furthest, m.Applied)
 	}
+
 	for name, m := range byName {
 		m.Name = name
 		m.Leader = name == s.Leader
@@ -313,15 +340,18 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 			m.Error = problemOf(infos[name], s.Leader, m.Lag, n.cfg.Autopilot.LastContact)
 			m.Healthy = m.Error == ""
 		}
+
 		s.Healthy = s.Healthy && (m.Healthy || !m.Voter)
 		s.Members = append(s.Members, *m)
 	}
+
 	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
 	for _, m := range s.Members {
 		if infos[m.Name].LowOnDisk {
 			s.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
 		}
 	}
+
 	s.CA = caStatusOf(n.Local(), s.Members, infos)
 	n.checkExport(&s.Key, infos)
 	s.checkVoters(infos)
@@ -350,5 +380,6 @@ func problemOf(in info, leader string, lag uint64, lastContact time.Duration) st
 	case lag > maxTrailing:
 		return fmt.Sprintf("is %d entries behind", lag)
 	}
+
 	return ""
 }

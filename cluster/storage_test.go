@@ -20,6 +20,7 @@ func stores(t *testing.T, f func(t *testing.T, store string)) {
 		if testing.Short() && store != storage.WAL {
 			continue // the default store suffices
 		}
+
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
 			f(t, store)
@@ -35,29 +36,35 @@ func TestLogStoreCannotBeChanged(t *testing.T) {
 		if err := c.Node(0).Update(t.Context(), put("x", 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Kill(0)
 		other := storage.Bolt
 		if store == other {
 			other = storage.WAL
 		}
+
 		_, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0), RaftStore: other})
 		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("set raft-store to %q", store)) {
 			t.Errorf("started with the other store: %v", err)
 		}
+
 		c.Restart(0)
 		v, err := c.Node(0).View(t.Context())
 		if err != nil || count(v, "x") != 1 {
 			t.Errorf("after that refusal: %v", err)
 		}
+
 		c.Kill(0)
 		n, err := open(t, cluster.Config{Name: "node-0", DataDir: c.DataDir(0)})
 		if err != nil {
 			t.Fatalf("started with no store named: %v", err)
 		}
+
 		if v, err := n.View(t.Context()); err != nil || count(v, "x") != 1 {
 			t.Errorf("with no store named: %v", err)
 		}
 	})
+
 	if _, err := open(t, cluster.Config{Name: "node-0", DataDir: t.TempDir(), RaftStore: "paper"}); err == nil ||
 		!strings.Contains(err.Error(), `"paper"`) {
 		t.Errorf("an unknown store: %v", err)
@@ -75,6 +82,7 @@ func TestLogWithMissingEndIsRefused(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		write("before")
 		c.Kill(0)
 		dir := filepath.Join(c.DataDir(0), "raft")
@@ -82,6 +90,7 @@ func TestLogWithMissingEndIsRefused(t *testing.T) {
 		if err := os.CopyFS(filepath.Join(old, "raft"), os.DirFS(dir)); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Restart(0)
 		write("after")
 		c.Kill(0)
@@ -89,15 +98,18 @@ func TestLogWithMissingEndIsRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join(old, "raft")))); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Restart(0) // unchanged, so it must start
 		c.Kill(0)
 		if err := errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(filepath.Join(old, "raft"))),
 			os.WriteFile(filepath.Join(dir, "last"), mark, 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := open(t, cluster.Config{
 			Name:      "node-0",
 			DataDir:   c.DataDir(0),
@@ -105,9 +117,11 @@ func TestLogWithMissingEndIsRefused(t *testing.T) {
 		}); !errors.Is(err, storage.ErrDamaged) {
 			t.Errorf("started without what it had acknowledged: %v", err)
 		}
+
 		if err := os.WriteFile(filepath.Join(dir, "last"), mark[:5], 0o600); err != nil { // as after a power failure
 			t.Fatal(err)
 		}
+
 		c.Restart(0)
 	})
 }
@@ -120,6 +134,7 @@ func TestDamagedVoteIsRefused(t *testing.T) {
 		if err := c.Node(0).Update(t.Context(), put("x", 1)); err != nil {
 			t.Fatal(err)
 		}
+
 		c.Kill(0)
 		for _, key := range []string{"CurrentTerm", "LastVoteTerm", "LastVoteCand"} {
 			for _, at := range []int{0, len(key) - 1, len(key), len(key) + 5, len(key) + 7, len(key) + 9} {
@@ -127,15 +142,18 @@ func TestDamagedVoteIsRefused(t *testing.T) {
 				if err := os.CopyFS(dir, os.DirFS(c.DataDir(0))); err != nil {
 					t.Fatal(err)
 				}
+
 				if flipAll(t, filepath.Join(dir, "raft"), key, at) == 0 {
 					t.Fatalf("%s was not found", key)
 				}
+
 				_, err := open(t, cluster.Config{Name: "node-0", DataDir: dir, RaftStore: store})
 				if !errors.Is(err, storage.ErrDamaged) {
 					t.Errorf("%s, byte %d: %v", key, at, err)
 				}
 			}
 		}
+
 		c.Restart(0)
 		v, err := c.Node(0).View(t.Context())
 		if err != nil || count(v, "x") != 1 {
@@ -154,6 +172,7 @@ func flipAll(t *testing.T, dir, key string, at int) (n int) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		out := bytes.Clone(text)
 		found := 0
 		for from := 0; ; found++ {
@@ -161,15 +180,19 @@ func flipAll(t *testing.T, dir, key string, at int) (n int) {
 			if i < 0 {
 				break
 			}
+
 			out[from+i+at] ^= 4
 			from += i + len(key)
 		}
+
 		if found > 0 {
 			if err := os.WriteFile(path, out, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		n += found
 	}
+
 	return n
 }

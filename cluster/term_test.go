@@ -18,6 +18,7 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 	if err := c.Leader().Update(t.Context(), put("x", 1)); err != nil {
 		t.Fatal(err)
 	}
+
 	l := c.Leader()
 	f := c.Node(c.FollowerIndex())
 	term := l.Store().Term()
@@ -25,9 +26,11 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 	if err := l.HandleReadIndex(t.Context(), term, f.Name(), term); err != nil {
 		t.Errorf("a follower of this term: %v", err)
 	}
+
 	if err := l.HandleReadIndex(t.Context(), term, "", 0); err != nil {
 		t.Errorf("a requesting node without a vote: %v", err)
 	}
+
 	for what, err := range map[string]error{
 		"the voters are in a later term":         l.ConfirmTerm(t.Context(), term-1, 1),
 		"the requesting node is in a later term": l.HandleReadIndex(t.Context(), term, f.Name(), term+1),
@@ -38,6 +41,7 @@ func TestFormerLeaderDoesNotAnswerReads(t *testing.T) {
 			t.Errorf("%s: it is answered", what)
 		}
 	}
+
 	if c.Leader().Store().Term() != term {
 		t.Errorf("the term is %d and was %d: an election disturbed the test", c.Leader().Store().Term(), term)
 	}
@@ -52,6 +56,7 @@ func TestInvalidForwardedCommitIsRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good := commit.Encode(nil)
 	for name, data := range map[string][]byte{
 		"nothing":         {},
@@ -63,11 +68,13 @@ func TestInvalidForwardedCommitIsRefused(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	for _, n := range c.Nodes() {
 		if err := n.Update(t.Context(), increment("y")); err != nil {
 			t.Errorf("%s afterwards: %v", n.Name(), err)
 		}
 	}
+
 	waitForSameState(t, c)
 }
 
@@ -81,6 +88,7 @@ func TestReadWaitsForLeaderEpoch(t *testing.T) {
 	if asked, err := cluster.CatchUpWithEpochs(t.Context(), n, own+1, own+1, own); asked != 3 || err != nil {
 		t.Errorf("a leader in a later epoch was asked %d times: %v", asked, err)
 	}
+
 	if _, err := cluster.CatchUpWithEpochs(t.Context(), n, own-1); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("a leader in an earlier epoch: %v", err)
 	}

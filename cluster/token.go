@@ -47,14 +47,17 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 	if o.Life <= 0 {
 		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token must live longer than %s", o.Life)
 	}
+
 	if o.Uses < 0 {
 		return "", JoinToken{}, model.Errorf(model.Invalid,
 			"a join token cannot have %d uses: give 1 or more, or 0 for any number", o.Uses)
 	}
+
 	raw := make([]byte, 8+32)
 	if _, err := rand.Read(raw); err != nil {
 		return "", JoinToken{}, fmt.Errorf("creating a join token: %w", err)
 	}
+
 	t := token{ID: hex.EncodeToString(raw[:8]), Secret: raw[8:]}
 	digest := sha256.Sum256(t.Secret)
 	var row joinToken
@@ -64,23 +67,28 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 		for _, m := range state.List[Member](tx, allMembers) {
 			t.Addrs = append(t.Addrs, m.ClusterAddr)
 		}
+
 		for _, old := range state.List[joinToken](tx, allTokens) {
 			if end := old.ends(); !tx.Now().Before(end.Add(tokenRetention)) {
 				state.Delete[joinToken](tx, old.ID)
 			}
 		}
+
 		row = joinToken{
 			Digest:    digest[:],
 			JoinToken: JoinToken{ID: t.ID, Created: tx.Now(), Expires: tx.Now().Add(o.Life), Uses: o.Uses},
 		}
+
 		return state.Put(tx, &row)
 	})
 	if err != nil {
 		return "", JoinToken{}, err
 	}
+
 	if len(t.Addrs) == 0 {
 		t.Addrs = []string{n.self.Cluster}
 	}
+
 	text, err := t.encode()
 	return text, row.JoinToken, err
 }
@@ -92,16 +100,20 @@ func (n *Node) JoinTokens(ctx context.Context) ([]JoinToken, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out []JoinToken
 	for _, t := range state.List[joinToken](v, allTokens) {
 		out = append(out, t.JoinToken)
 	}
+
 	slices.SortFunc(out, func(a, b JoinToken) int {
 		if c := b.Created.Compare(a.Created); c != 0 {
 			return c
 		}
+
 		return strings.Compare(a.ID, b.ID)
 	})
+
 	return out, nil
 }
 
@@ -112,9 +124,11 @@ func (n *Node) RevokeJoinToken(ctx context.Context, id string) error {
 		if !ok {
 			return model.Errorf(model.NotFound, "there is no join token %s: see muster cluster token list", id)
 		}
+
 		if !t.Revoked.IsZero() {
 			return nil
 		}
+
 		next := *t
 		next.Revoked = tx.Now()
 		return state.Put(tx, &next)
@@ -132,6 +146,7 @@ func revokeJoinTokens(tx *state.Tx) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -140,6 +155,7 @@ func (t *joinToken) ends() time.Time {
 	if !t.Revoked.IsZero() && t.Revoked.Before(t.Expires) {
 		return t.Revoked
 	}
+
 	return t.Expires
 }
 
@@ -149,6 +165,7 @@ func useToken(tx *state.Tx, req joinRequest) error {
 	if req.proven {
 		return nil
 	}
+
 	const another = "make a new one with `muster cluster token create` on a member"
 	t, ok := state.Get[joinToken](tx, req.Token)
 	digest := sha256.Sum256(req.Secret)
@@ -162,13 +179,16 @@ func useToken(tx *state.Tx, req joinRequest) error {
 		return model.Errorf(model.Unauthenticated, "the join token expired at %s: %s",
 			t.Expires.Format(time.RFC3339), another)
 	}
+
 	if m, ok := state.Get[Member](tx, req.Member.Name); ok && m.Instance == req.Member.Instance {
 		return nil
 	}
+
 	if t.Uses > 0 && t.Used >= t.Uses {
 		return model.Errorf(model.Unauthenticated, "the join token %s is used up: %d of %d nodes have joined with it: %s",
 			t.ID, t.Used, t.Uses, another)
 	}
+
 	next := *t
 	next.Used++
 	return state.Put(tx, &next)

@@ -37,22 +37,27 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return text, tok.ID
 	}
+
 	once, onceID := make(cluster.TokenOptions{Life: time.Hour, Uses: 1})
 	stale, _ := make(cluster.TokenOptions{Life: time.Minute})
 	revoked, revokedID := make(cluster.TokenOptions{Life: time.Hour, Uses: 2})
 	if err := n.RevokeJoinToken(t.Context(), revokedID); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := n.RevokeJoinToken(t.Context(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("revoking what is not there: %v", err)
 	}
+
 	for _, o := range []cluster.TokenOptions{{}, {Life: -1}, {Life: time.Hour, Uses: -1}} {
 		if _, _, err := n.NewJoinToken(t.Context(), o); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%+v: %v", o, err)
 		}
 	}
+
 	clock.pass(2 * time.Minute)
 	if _, err := open(t, cluster.Config{
 		Name:      "first",
@@ -62,6 +67,7 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	c.WaitVoters(2)
 	for name, tc := range map[string]struct{ token, text string }{
 		"used up": {once, "is used up: 1 of 1 nodes have joined with it: make a new one"},
@@ -78,23 +84,28 @@ func TestExpiredRevokedAndUsedTokensAreRefused(t *testing.T) {
 		if model.CodeOf(err) != model.Unauthenticated || !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("%s: %v, expected %q", name, err, tc.text)
 		}
+
 		if _, err := os.Stat(filepath.Join(dir, "node.json")); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s: it is a member: %v", name, err)
 		}
 	}
+
 	if m := n.Members(); len(m) != 2 {
 		t.Errorf("members %+v", m)
 	}
+
 	list, err := n.JoinTokens(t.Context())
 	if err != nil || len(list) != 3 {
 		t.Fatalf("%+v, %v", list, err)
 	}
+
 	for _, tok := range list {
 		if (tok.ID == onceID && (tok.Used != 1 || tok.Uses != 1)) ||
 			(tok.ID == revokedID && (tok.Used != 0 || tok.Revoked.IsZero())) || tok.Created.IsZero() {
 			t.Errorf("listed %+v", tok)
 		}
 	}
+
 	clock.pass(2 * day)
 	make(cluster.TokenOptions{Life: time.Hour}) // deletes the old ones
 	if list, err = n.JoinTokens(t.Context()); err != nil || len(list) != 1 {

@@ -15,6 +15,7 @@ import (
 
 func TestNodeWithoutVoteIsReadyButNoVoter(t *testing.T) {
 	t.Parallel()
+
 	// No contact is recent enough, so the autopilot gives no vote.
 	c := clustertest.New(t, 1, clustertest.WithConfig(func(_ int, cfg *cluster.Config) { cfg.Autopilot.LastContact = -1 }))
 	i := c.Start()
@@ -22,6 +23,7 @@ func TestNodeWithoutVoteIsReadyButNoVoter(t *testing.T) {
 	if err := c.Node(i).CheckVoter(t.Context()); err == nil || !strings.Contains(err.Error(), "no vote") {
 		t.Errorf("a node without a vote: %v", err)
 	}
+
 	if err := c.Node(0).CheckVoter(t.Context()); err != nil {
 		t.Errorf("the voter: %v", err)
 	}
@@ -37,9 +39,11 @@ func TestRestartedVoterCountsOnceItHasCaughtUp(t *testing.T) {
 	c.Restart(i)
 	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 	defer cancel()
+
 	if err := c.Node(i).CheckVoter(ctx); err == nil || !strings.Contains(err.Error(), "not caught up") {
 		t.Errorf("before it has reached a leader: %v", err)
 	}
+
 	c.Heal()
 	poll.Until(t, "the node to catch up", func() bool { return c.Node(i).CheckVoter(t.Context()) == nil })
 }
@@ -51,19 +55,24 @@ func TestLeaderReachesNodeWhoseNameDoesNotResolve(t *testing.T) {
 		if strings.HasPrefix(addr, "localhost:") {
 			return nil, errors.New("no such host")
 		}
+
 		return new(net.Dialer).DialContext(ctx, "tcp", addr)
 	}
+
 	alfa, err := open(t, cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cfg = cluster.Config{Name: "bravo", DataDir: t.TempDir(), ClusterAddr: freeAddr(t), GossipAddr: "127.0.0.1:0"}
 	cfg.ClusterAdvertise = strings.Replace(cfg.ClusterAddr, "127.0.0.1", "localhost", 1)
 	if cfg.Bootstrap.Token, err = alfa.CreateJoinToken(t.Context(), time.Hour); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := open(t, cfg); err != nil {
 		t.Fatal(err)
 	}
+
 	waitForVoters(t, alfa, 2)
 }

@@ -36,15 +36,18 @@ func TestErrorsSurviveEncoding(t *testing.T) {
 			t.Errorf("%v arrives as %v", tc.err, got)
 		}
 	}
+
 	var me *model.Error
 	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errQueueFull()))); !errors.As(got, &me) ||
 		me.RetryAfter != retryAfter || me.Code != model.Unavailable {
 		t.Errorf("a full queue arrives as %v", got)
 	}
+
 	if got := decodeError(encodeError(fmt.Errorf("%w: %w", errNotDone, errExpired))); !errors.Is(got, errExpired) ||
 		!errors.Is(got, errNotDone) {
 		t.Errorf("an expired commit arrives as %v", got)
 	}
+
 	if err := decodeError(nil); !errors.Is(err, errUnknown) {
 		t.Errorf("an error that cannot be read: %v", err)
 	}
@@ -57,9 +60,11 @@ func TestDamagedFrameIsRefused(t *testing.T) {
 	if got, err := readFrame(in); err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("reads as %+v, %v", got, err)
 	}
+
 	if got, err := readFrame(in); err != nil || got.op != opOK || got.id != 10 {
 		t.Fatalf("the next reads as %+v, %v", got, err)
 	}
+
 	for bit := range len(b) * 8 {
 		bad := bytes.Clone(b)
 		bad[bit/8] ^= 1 << (bit % 8)
@@ -67,6 +72,7 @@ func TestDamagedFrameIsRefused(t *testing.T) {
 			t.Errorf("with bit %d changed it reads as %+v, %v", bit, got, err)
 		}
 	}
+
 	if _, err := readFrame(bytes.NewReader(b[:len(b)-1])); !errors.Is(err, errFrame) {
 		t.Errorf("cut: %v", err)
 	}
@@ -79,6 +85,7 @@ func TestOnlyRefusedEntriesAreNotDone(t *testing.T) {
 			t.Errorf("%v: %v", err, got)
 		}
 	}
+
 	for _, err := range []error{
 		raft.ErrLeadershipLost, raft.ErrRaftShutdown, raft.ErrAbortedByRestore, errors.New("another"),
 	} {
@@ -101,6 +108,7 @@ func TestMemberProblems(t *testing.T) {
 			t.Errorf("%q, not %q", got, want)
 		}
 	}
+
 	if got := problemOf(info{Leader: "a"}, "a", maxTrailing+1, time.Second); got != "is 1025 entries behind" {
 		t.Errorf("%q", got)
 	}
@@ -111,16 +119,19 @@ func TestRPC(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stuck := make(chan struct{})
 	end := func(name string) *rpc {
 		id, err := ca.Issue(pki.Subject{Name: name}, pki.Never())
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		mux := transport.New(ln, pki.NewHolder(id, nil), transport.Options{})
 		r := newRPC(mux, func(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error) {
 			switch op {
@@ -131,34 +142,43 @@ func TestRPC(t *testing.T) {
 			case 'f':
 				return nil, errNotLeading
 			}
+
 			return append([]byte(peer.Name+":"), body...), nil
 		}, 1<<20, slog.New(slog.DiscardHandler))
+
 		t.Cleanup(func() {
 			_ = mux.Close()
 			r.close()
 		})
+
 		return r
 	}
+
 	a := end("alfa")
 	b := end("bravo")
 	addr := b.mux.Addr().String()
 	if out, err := a.call(t.Context(), addr, 'e', []byte("hi")); err != nil || string(out) != "alfa:hi" {
 		t.Errorf("%q, %v", out, err)
 	}
+
 	if _, err := a.call(t.Context(), addr, 'f', nil); !errors.Is(err, errNotDone) {
 		t.Errorf("refused: %v", err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		<-stuck
 		cancel()
 	}()
+
 	if _, err := a.call(ctx, addr, 's', nil); !errors.Is(err, errUnknown) {
 		t.Errorf("no response: %v", err)
 	}
+
 	if out, err := a.call(t.Context(), addr, 'e', nil); err != nil || string(out) != "alfa:" {
 		t.Errorf("after that: %q, %v", out, err)
 	}
+
 	if _, err := a.call(t.Context(), "127.0.0.1:1", 'e', nil); !errors.Is(err, errNotDone) {
 		t.Errorf("no node at the address: %v", err)
 	}
@@ -174,14 +194,17 @@ func TestReadersShareOnlyLaterRequests(t *testing.T) {
 			asked++
 			return readIndex{index: <-reply}, nil
 		}}
+
 		got := make(chan uint64, 3)
 		share := func() {
 			c, err := s.do(t.Context())
 			if err != nil {
 				t.Error(err)
 			}
+
 			got <- c.index
 		}
+
 		go share()
 		synctest.Wait() // the first request was sent
 		go share()
@@ -193,12 +216,14 @@ func TestReadersShareOnlyLaterRequests(t *testing.T) {
 			if len(got) != askers {
 				t.Fatalf("answer %d came to %d of %d", want+1, len(got), askers)
 			}
+
 			for range askers {
 				if i := <-got; i != uint64(want+1) {
 					t.Errorf("got answer %d in place of %d", i, want+1)
 				}
 			}
 		}
+
 		if asked != 2 {
 			t.Errorf("%d questions, not 2", asked)
 		}
@@ -213,6 +238,7 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if out := fr.encode(nil); !bytes.Equal(out, b[:len(out)]) {
 			t.Errorf("%x reads and writes as %x", b, out)
 		}
@@ -229,12 +255,15 @@ func FuzzAnswers(f *testing.F) {
 		if r, err := decodeResult(b); err == nil && !bytes.Equal(encodeResult(r), b) {
 			t.Errorf("result %x", b)
 		}
+
 		if c, err := decodeReadIndex(b); err == nil && !bytes.Equal(c.encode(), b) {
 			t.Errorf("current %x", b)
 		}
+
 		if n, err := decodeTerm(b); err == nil && !bytes.Equal(encodeTerm(n), b) {
 			t.Errorf("term %x", b)
 		}
+
 		if err := decodeError(b); !errors.Is(err, errUnknown) && !errors.Is(err, errNotDone) {
 			t.Errorf("error %x says nothing of the outcome", b)
 		}
@@ -246,6 +275,7 @@ func FuzzJoin(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(tok, []byte(`{"token":"a"}`), []byte(`[{"name":"a","cluster":"h:1"}]`))
 	f.Add(tokenPrefix, []byte("{}"), []byte("null"))
 	f.Fuzz(func(t *testing.T, text string, msg, hello []byte) {
@@ -254,19 +284,23 @@ func FuzzJoin(f *testing.F) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if _, err := decodeToken(again); err != nil {
 				t.Errorf("%q: %v", again, err)
 			}
 		}
+
 		var req joinRequest
 		_ = readJoin(bytes.NewReader(msg), &req)
 		if req.proven {
 			t.Error("a request claims that its proof was verified")
 		}
+
 		var ans joinAnswer
 		if readJoin(bytes.NewReader(msg), &ans) == nil {
 			_, _ = ans.identity("alfa")
 		}
+
 		if peers, err := decodePeers(hello); err == nil {
 			for _, p := range peers {
 				if validName(p.Name) != nil {
@@ -305,6 +339,7 @@ func TestSenderKeepsBufferDuringWrite(t *testing.T) {
 		if n > 0 {
 			want = text(2 * n).encode(want)
 		}
+
 		s.send(text(2*n + 1))
 		s.send(text(2*n + 2))
 		c.release <- struct{}{}
@@ -312,6 +347,7 @@ func TestSenderKeepsBufferDuringWrite(t *testing.T) {
 			t.Fatalf("write %d has %q in place of %q", n, got, want)
 		}
 	}
+
 	<-c.begun
 	c.release <- struct{}{}
 }

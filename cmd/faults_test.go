@@ -16,21 +16,25 @@ func TestFaultsNameTests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	there := map[string]bool{}
 	head := regexp.MustCompile(`(?m)^func (Test\w+)\(t \*testing\.T\)`)
 	err = filepath.WalkDir("..", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || !strings.HasSuffix(path, "_test.go") {
 			return err
 		}
+
 		b, err := os.ReadFile(path)
 		for _, m := range head.FindAllStringSubmatch(string(b), -1) {
 			there[m[1]] = true
 		}
+
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	name := regexp.MustCompile(`\bTest[A-Z]\w*(\.\.\.)?`)
 	seen := 0
 	for _, line := range strings.Split(string(doc), "\n") {
@@ -40,6 +44,7 @@ func TestFaultsNameTests(t *testing.T) {
 			!strings.HasPrefix(line, "| `MUSTER_") && len(names) == 0 {
 			t.Errorf("no test is named in %q", line)
 		}
+
 		for _, n := range names {
 			seen++
 			found := there[n]
@@ -48,11 +53,13 @@ func TestFaultsNameTests(t *testing.T) {
 					found = found || strings.HasPrefix(have, begin)
 				}
 			}
+
 			if !found {
 				t.Errorf("docs/explanation/faults.md names %s, which is nowhere", n)
 			}
 		}
 	}
+
 	if seen < 50 {
 		t.Errorf("only %d names were found", seen)
 	}

@@ -52,16 +52,19 @@ func report(t *testing.T, args string, sources ...string) (string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	files := map[string]string{"go.mod": "module p\n\ngo 1.26\n"}
 	for i, source := range sources {
 		files[fmt.Sprintf("p%d_test.go", i)] = source
 	}
+
 	for name, text := range files {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	cmd := exec.CommandContext(t.Context(), script, strings.Fields(args)...)
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CI=true", "GOTEST_LOG=")
@@ -74,6 +77,7 @@ func TestOnlySkipsWithoutShortFailCI(t *testing.T) {
 		!strings.HasSuffix(out, "2 passed, 0 failed, 0 skipped\n") {
 		t.Errorf("a test that -short leaves out: %v\n%s", err, out)
 	}
+
 	out, err := report(t, "-run TestMissing", skippingTests)
 	if err == nil || !strings.Contains(out, "TestMissing/tool: needs a tool") || !strings.HasSuffix(out, " 1 skipped\n") {
 		t.Errorf("a test that lacks a tool: %v\n%s", err, out)
@@ -91,6 +95,7 @@ func TestOnlyTestsOfTheTagRun(t *testing.T) {
 	if err != nil || !strings.Contains(out, "TestGuest") || !strings.HasSuffix(out, "\n1 passed, 0 failed, 0 skipped\n") {
 		t.Errorf("%v\n%s", err, out)
 	}
+
 	if out, err := report(t, "-only lba ./...", skippingTests, labTests); err == nil ||
 		!strings.Contains(out, "no test in ./... has the build tag lba") {
 		t.Errorf("a tag without tests: %v\n%s", err, out)
@@ -102,6 +107,7 @@ func TestReportListsTwentySlowestTests(t *testing.T) {
 	for i := range 25 {
 		source += fmt.Sprintf("println(`--- PASS: Test%[1]d (%[1]d.00s)`)\n", i*7%25)
 	}
+
 	out, err := report(t, "",
 		source+"println(`--- PASS: TestParent (0.00s)\n    --- PASS: TestParent/parallel (100.00s)`)}")
 	_, list, _ := strings.Cut(out, "== slowest tests\n")
@@ -109,6 +115,7 @@ func TestReportListsTwentySlowestTests(t *testing.T) {
 	for i := 24; i > 5; i-- {
 		want += fmt.Sprintf("%5[1]d.0 s  p Test%[1]d\n", i)
 	}
+
 	if err != nil || !strings.HasPrefix(list, want+"\n") {
 		t.Errorf("%v\n%s", err, out)
 	}

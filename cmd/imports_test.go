@@ -17,6 +17,7 @@ func dependencies(t *testing.T) map[string][]string {
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
+
 	all := map[string][]string{}
 	for line := range strings.Lines(string(out)) {
 		var ours []string
@@ -25,8 +26,10 @@ func dependencies(t *testing.T) map[string][]string {
 				ours = append(ours, p)
 			}
 		}
+
 		all[ours[0]] = ours[1:]
 	}
+
 	return all
 }
 
@@ -135,18 +138,23 @@ func TestImportTable(t *testing.T) {
 			if !under(p, r.pkg...) || under(p, r.not...) {
 				continue
 			}
+
 			// import nothing of ours
 			may := append(slices.Clone(r.may), "internal/atomicfile", "internal/osrelease", "internal/egress",
 				"internal/limits", "internal/sdnotify", "fsm/seal")
+
 			// imports only the model
 			may = append(may, "fsm/model/filetree")
+
 			// check strings and values
 			may = append(may, "internal/allow", "internal/collection", "internal/jsonschema",
 				"internal/pattern", "internal/selector", "internal/typo")
+
 			// test helpers may ask for ports and wait
 			if strings.HasSuffix(p, "test") {
 				may = append(may, "internal/freeport", "internal/poll")
 			}
+
 			for _, d := range deps {
 				if !under(d, r.pkg...) && !under(d, may...) {
 					t.Errorf("%s depends on %s: %s", p, d, r.why)
@@ -162,6 +170,7 @@ func TestImportTableKeepsRulesOutOfStateMachine(t *testing.T) {
 		if !under(p, "fsm") || under(p, "fsm/rules") {
 			continue
 		}
+
 		for _, d := range deps {
 			if under(d, "fsm/rules") {
 				t.Errorf("%s depends on %s", p, d)

@@ -27,15 +27,18 @@ func sources(t *testing.T, root fs.FS) map[string]string {
 		case !entry.Type().IsRegular() || !slices.Contains(extensions, path.Ext(name)):
 			return nil
 		}
+
 		content, err := fs.ReadFile(root, name)
 		if !slices.Contains(content, 0) {
 			files[name] = string(content)
 		}
+
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return files
 }
 
@@ -54,8 +57,10 @@ func anchors(page string) (all []string) {
 		if seen[anchor] > 1 {
 			anchor = fmt.Sprintf("%s-%d", anchor, seen[anchor]-1)
 		}
+
 		all = append(all, anchor)
 	}
+
 	return all
 }
 
@@ -66,6 +71,7 @@ func references(name, content string) (all []string) {
 	if path.Ext(name) != ".md" {
 		return all
 	}
+
 	prose := regexp.MustCompile("`[^`\n]*`").ReplaceAllString(withoutBlocks(content), "")
 	for _, m := range regexp.MustCompile(`\]\(([^):\s]+)\)`).FindAllStringSubmatch(prose, -1) {
 		if strings.HasPrefix(m[1], "#") {
@@ -74,6 +80,7 @@ func references(name, content string) (all []string) {
 			all = append(all, path.Join(path.Dir(name), m[1]))
 		}
 	}
+
 	return all
 }
 
@@ -90,6 +97,7 @@ func brokenLinks(t *testing.T, root fs.FS) (broken []string) {
 			}
 		}
 	}
+
 	slices.Sort(broken)
 	return slices.Compact(broken)
 }
@@ -108,6 +116,7 @@ func TestLinkCheckFindsMissingFilesAndHeadings(t *testing.T) {
 		"two.md":  {Data: []byte("## The `x` flag?\n```sh\n# comment\n```\n")},
 		"main.go": {Data: []byte("// See " + missing + ".\n")},
 	})
+
 	want := []string{"a/one.md -> a/two.md", "a/one.md -> two.md#comment", "main.go -> " + missing}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
@@ -116,18 +125,21 @@ func TestLinkCheckFindsMissingFilesAndHeadings(t *testing.T) {
 
 func TestIndexLeadsToEveryPage(t *testing.T) {
 	files := sources(t, os.DirFS(".."))
+
 	// Only indexes are followed: a link from another page does not make a page easy to find.
 	listed := []string{"docs/README.md"}
 	for i := 0; i < len(listed); i++ {
 		if path.Base(listed[i]) != "README.md" {
 			continue
 		}
+
 		for _, reference := range references(listed[i], files[listed[i]]) {
 			if page, _, _ := strings.Cut(reference, "#"); !slices.Contains(listed, page) {
 				listed = append(listed, page)
 			}
 		}
 	}
+
 	for name := range files {
 		if strings.HasPrefix(name, "docs/") && path.Ext(name) == ".md" && !slices.Contains(listed, name) {
 			t.Errorf("docs/README.md does not lead to %s", name)
@@ -140,6 +152,7 @@ func TestReadmeHasAtMost500Words(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if n := len(strings.Fields(string(page))); n > 500 {
 		t.Errorf("README.md has %d words", n)
 	}

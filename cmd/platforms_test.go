@@ -20,6 +20,7 @@ func TestCommandLineCompilesForOtherSystems(t *testing.T) {
 		if err != nil || len(loaded) != 1 {
 			t.Fatalf("%s: %d packages, %v", system, len(loaded), err)
 		}
+
 		for p := range packages.Postorder(loaded) {
 			for _, err := range p.Errors {
 				t.Errorf("%s: %v", system, err)

@@ -23,6 +23,7 @@ func setUp(t *testing.T, apt, reply string) (out, calls string, err error) {
 			t.Fatal(err)
 		}
 	}
+
 	cmd := exec.CommandContext(t.Context(), "../scripts/setup-lab", "tool")
 	cmd.Stdin = strings.NewReader(reply)
 	cmd.Env = append(os.Environ(), "CI=", "PATH="+dir+":"+os.Getenv("PATH"))

@@ -14,6 +14,7 @@ func TestLineChecksScriptOfNodeWithUnknownCA(t *testing.T) {
 	if _, err := exec.LookPath("curl"); err != nil {
 		t.Skip("curl is not installed")
 	}
+
 	server := httptest.NewUnstartedServer(nil)
 	i := Installer{Dir: t.TempDir(), Node: "https://" + server.Listener.Addr().String(), Bus: []string{"amqps://a"}}
 	server.Config.Handler = i

@@ -45,6 +45,7 @@ func ValidateURL(url string) error {
 	if !regexp.MustCompile(`^(http|amqp)s?://([\w.-]+|\[[0-9a-fA-F:.]+\])(:\d+)?(/[\w./%-]*)?$`).MatchString(url) {
 		return fmt.Errorf("%q is not a plain address with a scheme, a host and a port", url)
 	}
+
 	return nil
 }
 
@@ -64,10 +65,12 @@ func (i Installer) Script() (string, error) {
 			return "", err
 		}
 	}
+
 	bus := strings.Join(i.Bus, " ")
 	if i.Hubs {
 		bus = ""
 	}
+
 	return strings.NewReplacer("@NODE@", i.Node, "@BUS@", bus, "@CHECKSUMS@", i.checksums(),
 		"@SYSTEMD@\n", systemdUnit, "@OPENRC@\n", openRCScript, "@SYSV@\n", sysVScript).Replace(script), nil
 }
@@ -82,14 +85,17 @@ func (i Installer) Line(how Enrollment) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	flags := "-fsS"
 	if strings.HasPrefix(i.Node, "https:") {
 		flags += "k" // the checksum authenticates the script, also if the machine does not know the node's CA
 	}
+
 	run := "MUSTER_ENROLL_TOKEN=" + how.Token + ` sh "$f"`
 	if how.Token == "" {
 		run = `sh "$f" --discover '` + strings.ReplaceAll(how.Discover, "'", `'\''`) + "' --trust " + how.Trust
 	}
+
 	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
 		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
 		`%s --bus '%s')`,

@@ -24,6 +24,7 @@ func TestTruncatedScriptRunsNothing(t *testing.T) {
 		if n < len(whole)-20 && whole[n] != '\n' {
 			continue
 		}
+
 		out, _ := shell("set -x\n"+whole[:n], "--help")
 		if ran := strings.HasPrefix(out, "+"); ran != (n == len(whole)) {
 			t.Fatalf("%d of %d bytes printed:\n%s", n, len(whole), out)
@@ -59,6 +60,7 @@ func TestOnlyListedFilesAreServed(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for name, want := range map[string]int{
 		"a.deb":                200,
 		"install.sh":           200,
@@ -80,6 +82,7 @@ func FuzzValidateURL(f *testing.F) {
 	for _, url := range []string{"https://[::1]:8000/x", "http://a';id;'", "http://$(id)", "http://a\n", "amqp://u:p@a"} {
 		f.Add(url)
 	}
+
 	f.Fuzz(func(t *testing.T, url string) {
 		if ValidateURL(url) == nil && strings.ContainsAny(url, "'\"`$\\;&|<>(){}@! \t\n") {
 			t.Errorf("%q is accepted", url)

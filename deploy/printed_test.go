@@ -17,6 +17,7 @@ func TestDocumentationPrintsTheFiles(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		want := strings.TrimPrefix(string(text), "#!/bin/sh -e\n")
 		if !slices.ContainsFunc(blocks, func(b pages.Block) bool { return b.Text == want }) {
 			t.Errorf("no page prints deploy/%s as it is: copy it into its code block in docs/how-to", file)

@@ -44,12 +44,14 @@ func (b *Binaries) Find(architecture string) (version, digest string, err error)
 			architecture)
 	}
 	defer f.Close()
+
 	text, err := os.ReadFile(filepath.Join(b.dir, "VERSION"))
 	words := strings.Fields(string(text))
 	if err != nil || len(words) != 1 {
 		return "", "", model.Errorf(model.Conflict,
 			"the version of this node's agent is unknown: write it to the file VERSION in the directory of --agent-packages")
 	}
+
 	return words[0], h.digest, nil
 }
 
@@ -58,25 +60,31 @@ func (b *Binaries) open(architecture string) (*os.File, hashedFile, error) {
 	if strings.ContainsAny(architecture, `/\.`) { // the machine has reported it
 		return nil, hashedFile{}, fs.ErrNotExist
 	}
+
 	f, err := os.Open(filepath.Join(b.dir, "muster-agent-linux-"+architecture))
 	if err != nil {
 		return nil, hashedFile{}, err
 	}
+
 	info, err := f.Stat()
 	if err != nil {
 		return nil, hashedFile{}, errors.Join(err, f.Close())
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	h, ok := b.hashed[architecture]
 	if !ok || !os.SameFile(h.FileInfo, info) || h.Size() != info.Size() || !h.ModTime().Equal(info.ModTime()) {
 		sum := sha256.New()
 		if _, err := io.Copy(sum, f); err != nil {
 			return nil, hashedFile{}, errors.Join(err, f.Close())
 		}
+
 		h = hashedFile{info, hex.EncodeToString(sum.Sum(nil))}
 		b.hashed[architecture] = h
 	}
+
 	return f, h, nil
 }
 
@@ -87,12 +95,15 @@ func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
 		return wire.Content{}, err
 	}
 	defer f.Close()
+
 	if h.digest != u.Digest {
 		return wire.Content{}, fmt.Errorf("%s has the digest %s instead of %s", f.Name(), h.digest, u.Digest)
 	}
+
 	if offset < 0 || offset >= h.Size() { // the agent's part is damaged
 		offset = 0
 	}
+
 	data := make([]byte, min(h.Size()-offset, wire.MaxContents))
 	_, err = f.ReadAt(data, offset)
 	return wire.Content{Digest: u.Digest, Offset: offset, Size: h.Size(), Data: data}, err
@@ -106,11 +117,13 @@ func (d *Dispatcher) answerUpgrade(
 	if len(missing) != 1 || len(c.Catalogs) != 1 || c.Catalogs[0].Tasks != 1 {
 		return false
 	}
+
 	for _, t := range lookup.WithTasks(r, c).Tasks {
 		u, err := wire.ParseUpgrade(t.Args)
 		if wire.Verb(t.Verb) != wire.VerbUpgrade || err != nil || u.Digest != missing[0].Digest {
 			continue
 		}
+
 		if part, err := d.binaries.part(u, missing[0].Offset); err == nil {
 			answer.Contents = []wire.Content{part}
 		} else {
@@ -118,7 +131,9 @@ func (d *Dispatcher) answerUpgrade(
 			answer.Closed = "the leading node does not have this binary of version " + u.Version +
 				": give all nodes the same agent packages, then order the upgrade again"
 		}
+
 		return true
 	}
+
 	return false
 }

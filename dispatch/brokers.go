@@ -49,6 +49,7 @@ func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string
 func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Duration) model.BusRow {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	var now model.BusRow
 	for _, h := range hubs {
 		before := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
@@ -66,12 +67,15 @@ func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Durati
 				Detail: f.detail,
 				Since:  f.since.UTC(),
 			}
+
 			if before >= 0 {
 				p.Since = old.Problems[before].Since
 			}
+
 			now.Problems = append(now.Problems, p)
 		}
 	}
+
 	slices.SortFunc(now.Problems, func(p, q model.BrokerProblem) int { return strings.Compare(p.Name, q.Name) })
 	now.Down = len(hubs) > 0 && len(now.Problems) == len(hubs)
 	return now
@@ -97,10 +101,12 @@ func (d *Dispatcher) recordBrokers(ctx context.Context) {
 	if reflect.DeepEqual(now, old) {
 		return
 	}
+
 	if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, &now) }); err != nil {
 		d.log.Debug("the state of the brokers is not recorded yet", "error", err)
 		return
 	}
+
 	d.logBrokers(old, now)
 }
 
@@ -111,12 +117,14 @@ func (d *Dispatcher) logBrokers(old, now model.BusRow) {
 			return q.Name == p.Name && (!sameFault || q.Fault == p.Fault)
 		})
 	}
+
 	for _, p := range now.Problems {
 		if !has(old, p, true) {
 			d.log.Warn("a broker does not work", "hub", p.Name, "broker", p.Broker,
 				"fault", p.Fault, "detail", p.Detail, "since", p.Since)
 		}
 	}
+
 	for _, p := range old.Problems {
 		if !has(now, p, false) {
 			d.log.Info("the problem of a broker ended", "hub", p.Name, "broker", p.Broker)
@@ -143,6 +151,7 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 				result <- l.session.Publish(tctx, bus.ExchangeOrders, probeKey, false, nil)
 			}()
 		}
+
 		select {
 		case <-ctx.Done():
 			return ctx.Err()

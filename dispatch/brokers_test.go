@@ -29,12 +29,15 @@ func (w *warnings) WithAttrs([]slog.Attr) slog.Handler       { return w }
 func (w *warnings) Handle(_ context.Context, r slog.Record) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if r.Level >= slog.LevelWarn {
 		w.texts = append(w.texts, r.Message)
 	}
+
 	if r.Message == "connected to the broker" {
 		w.connected++
 	}
+
 	return nil
 }
 
@@ -60,9 +63,11 @@ func (r *rig) waitForFault(w *warnings, fault model.BrokerFault, logged int) mod
 		b := agents.Bus(r.db.Local())
 		return len(b.Problems) == 1 && b.Problems[0].Fault == fault && len(w.list()) >= logged
 	})
+
 	if got := w.list(); len(got) != logged {
 		r.t.Errorf("%d warnings for %d faults: %q", len(got), logged, got)
 	}
+
 	return agents.Bus(r.db.Local()).Problems[0]
 }
 
@@ -80,10 +85,12 @@ func TestUnreachableHubIsReportedOnce(t *testing.T) {
 		if !agents.Bus(r.db.Local()).Down || p.Name != "h1" || p.Detail == "" {
 			t.Errorf("without any broker: %+v", agents.Bus(r.db.Local()))
 		}
+
 		r.newTerm() // the next leader finds the same, and does not warn again
 		if again := r.waitForFault(w, model.BrokerUnreachable, 1); !again.Since.Equal(p.Since) {
 			t.Errorf("unreachable since %s, with the next leader since %s", p.Since, again.Since)
 		}
+
 		r.startHub()
 		r.waitForBrokers()
 	})
@@ -100,15 +107,18 @@ func TestHangingHubIsReportedWhileOthersWork(t *testing.T) {
 				if err != nil {
 					return nil, err
 				}
+
 				return &hangingConn{Conn: c, hang: hang}, nil
 			})}
 		}
+
 		w := r.withWarnings()
 		poll.Until(r.t, "connections to both hubs", func() bool {
 			w.mu.Lock()
 			defer w.mu.Unlock()
 			return w.connected == 2
 		})
+
 		close(hang)
 		if p := r.waitForFault(w, model.BrokerSilent, 1); p.Name != "h2" || agents.Bus(r.db.Local()).Down {
 			t.Errorf("one of two hubs hangs: %+v", agents.Bus(r.db.Local()))

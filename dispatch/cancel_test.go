@@ -51,11 +51,13 @@ func TestCancelOfSentChange(t *testing.T) {
 	if canceled.Sequence != o.Sequence || canceled.Term != o.Term || canceled.Steps() != 3 || canceled.Contents != nil {
 		t.Errorf("the cancellation is %+v", canceled)
 	}
+
 	r.newTerm()
 	a.nextCancellation(ds, o.ID)
 	if c := r.getChange(id); c.Done || !c.Canceled || r.getChange(second).Order != "" {
 		t.Errorf("before the agent has answered: %+v", c)
 	}
+
 	for n, step := range []int{1, 2} {
 		a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, uint64(n+2), wire.StepResult{
 			Step:   step,
@@ -63,12 +65,14 @@ func TestCancelOfSentChange(t *testing.T) {
 			Error:  "canceled: it had not started",
 		}))
 	}
+
 	a.waitForReceipt(ds, 3)
 	c := r.getChange(id)
 	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError ||
 		!strings.HasPrefix(c.Tasks[2].Error, "canceled") {
 		t.Errorf("after the agent has answered: %+v", c)
 	}
+
 	poll.Until(r.t, "an order for the next change", func() bool { return r.getChange(second).Order != "" })
 }
 
@@ -92,12 +96,15 @@ func TestCancelWhileAgentIsDisconnected(t *testing.T) {
 			s.Close()
 			return false
 		}
+
 		o, _ = a.nextOrder(ds)
 		return true
 	})
+
 	if !o.Cancel || o.ID != r.getChange(id).Order {
 		t.Errorf("after the cancellation the agent got %+v", o)
 	}
+
 	// A change without an order ends at once.
 	second := r.queueChange(a, 2)
 	r.cancel(second)

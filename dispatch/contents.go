@@ -19,6 +19,7 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 				return
 			}
 		}
+
 		for _, t := range lookup.WithTasks(r, c).Tasks {
 			if t.Content != "" && !yield(t.Content) {
 				return
@@ -37,17 +38,21 @@ func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 		if seen[digest] {
 			continue
 		}
+
 		seen[digest] = true
 		content, ok := state.Content(r, c.OrgID, digest)
 		if !ok {
 			return nil, fmt.Errorf("content %s is not in the state", digest)
 		}
+
 		size += len(content)
 		if size > wire.MaxIncluded {
 			return nil, nil
 		}
+
 		out = append(out, wire.WholeContent(content))
 	}
+
 	return out, nil
 }
 
@@ -58,10 +63,12 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	view := d.cfg.Store.Local()
 	if d.mayBecomeKnown(a.ID, f.Order) {
 		return nil // the agent asks again
 	}
+
 	answer := wire.Contents{Agent: a.ID, Order: f.Order}
 	o, ok := state.Get[model.Order](view, f.Order)
 	if ok = ok && o.AgentID == a.ID && !o.Done; ok {
@@ -70,16 +77,20 @@ func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
 			ok = d.answerUpgrade(view, c, f.Missing, &answer) || answerFetch(view, c, f.Missing, &answer)
 		}
 	}
+
 	if !ok {
 		answer.Closed = "the change was ended or deleted before this machine had its files; retry it"
 	}
+
 	body, err := seal(view, a, wire.KindContents, answer)
 	if err != nil {
 		return err
 	}
+
 	if err := l.publish(ctx, a.ID, body); err != nil {
 		d.log.Debug("contents not published; the agent will request them again", "agent", a.ID, "error", err)
 	}
+
 	return nil
 }
 
@@ -90,15 +101,18 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 	for digest := range digestsOf(r, c) {
 		needed[digest] = true
 	}
+
 	room := wire.MaxContents
 	for _, m := range missing {
 		if !needed[m.Digest] {
 			return false
 		}
+
 		content, ok := state.Content(r, c.OrgID, m.Digest)
 		if !ok || m.Offset < 0 || m.Offset > int64(len(content)) {
 			return false
 		}
+
 		part := content[m.Offset:]
 		if len(part) > room {
 			part = part[:room]
@@ -106,6 +120,7 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 				break
 			}
 		}
+
 		room -= len(part)
 		answer.Contents = append(answer.Contents, wire.Content{
 			Digest: m.Digest,
@@ -114,5 +129,6 @@ func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer
 			Data:   part,
 		})
 	}
+
 	return true
 }

@@ -33,13 +33,16 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 			Resource:    "/x",
 			Verb:        plan.VerbApply,
 		}}
+
 		_, err := orchestrate.QueueChange(tx, row.HostID, d)
 		return err
 	})
+
 	o, _ := a.nextOrder(ds)
 	if len(o.Contents) != 0 || o.Steps() != 1 {
 		t.Fatalf("%d contents and %d steps in the order", len(o.Contents), o.Steps())
 	}
+
 	fetch := func(m wire.Missing) wire.Contents {
 		t.Helper()
 		a.send(s, wire.KindFetch, bus.TopicReply, wire.Fetch{Agent: a.id, Order: o.ID, Missing: []wire.Missing{m}})
@@ -51,29 +54,36 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 				return c
 			}
 		}
+
 		t.Fatal("no response")
 		return wire.Contents{}
 	}
+
 	catalog := fetch(wire.Missing{Digest: o.Catalogs[0].Digest})
 	if len(catalog.Contents) != 1 || !bytes.Contains(catalog.Contents[0].Data, []byte(wire.Digest(large))) {
 		t.Fatalf("the catalog: %+v", catalog)
 	}
+
 	var got []byte
 	for len(got) < len(large) {
 		c := fetch(wire.Missing{Digest: wire.Digest(large), Offset: int64(len(got))})
 		if len(c.Contents) != 1 || c.Contents[0].Size != int64(len(large)) || len(c.Contents[0].Data) == 0 {
 			t.Fatalf("after %d bytes: %d contents, closed %q", len(got), len(c.Contents), c.Closed)
 		}
+
 		got = append(got, c.Contents[0].Data...)
 	}
+
 	if !bytes.Equal(got, large) {
 		t.Error("the parts are not the file")
 	}
+
 	var secret string
 	r.update(func(tx *state.Tx) (err error) {
 		secret, err = state.PutContent(tx, r.org, []byte("another host's file"))
 		return err
 	})
+
 	if c := fetch(wire.Missing{Digest: secret}); len(c.Contents) != 0 || c.Closed == "" {
 		t.Errorf("a content that the order does not need: %+v", c)
 	}

@@ -28,20 +28,25 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 	if hb.Connected.IsZero() {
 		return all
 	}
+
 	i := slices.IndexFunc(all, func(c connection) bool { return c.opened.Equal(hb.Connected) })
 	if i < 0 {
 		if len(all) == maxConnections {
 			all = slices.Delete(all, 0, 1)
 		}
+
 		return append(all, connection{opened: hb.Connected, first: now, last: now, age: hb.Age, steady: now})
 	}
+
 	c := &all[i]
 	if hb.Age <= c.age { // it was delivered twice
 		return all
 	}
+
 	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > heartbeat/2 {
 		c.steady = now
 	}
+
 	c.last = now
 	c.age = hb.Age
 	return all
@@ -58,12 +63,15 @@ func overlap(all []connection, since func(c connection) time.Time) time.Duration
 			if since(b).After(begin) {
 				begin = since(b)
 			}
+
 			if b.last.Before(end) {
 				end = b.last
 			}
+
 			longest = max(longest, end.Sub(begin))
 		}
 	}
+
 	return longest
 }
 

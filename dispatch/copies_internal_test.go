@@ -15,6 +15,7 @@ func every(connection, opened, until, delay int) (all []arrival) {
 	for at := opened; at <= until; at += 10 {
 		all = append(all, arrival{connection, at - opened, at + delay})
 	}
+
 	return all
 }
 
@@ -63,6 +64,7 @@ func TestCopiesAreToldFromRestarts(t *testing.T) {
 					}
 				}
 			}
+
 			copied := isCopied(all, interval)
 			maybe := mayBeCopied(all, interval)
 			if copied != c.copied || maybe != c.maybe {

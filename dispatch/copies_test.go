@@ -32,9 +32,11 @@ func copyMachine(m *machine) *machine {
 		blocked:   map[string]chan struct{}{},
 		started:   map[string]bool{},
 	}
+
 	if err := os.CopyFS(c.dir, os.DirFS(m.dir)); err != nil {
 		t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -51,6 +53,7 @@ func (m *machine) enrollAgain(token wire.EnrollToken) {
 		Token:   token,
 		Name:    "web1",
 	}
+
 	for _, enroll := range []func(context.Context, *agent.State, agent.EnrollOptions) error{
 		agent.LeaveIfDeleted,
 		agent.Enroll,
@@ -59,9 +62,11 @@ func (m *machine) enrollAgain(token wire.EnrollToken) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := enroll(ctx, st, o); err != nil && !errors.Is(err, agent.ErrDeleted) {
 			t.Fatal(err)
 		}
+
 		m.id = st.AgentID()
 		if err := st.Close(); err != nil {
 			t.Fatal(err)
@@ -75,6 +80,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 	inVirtualTime(t, func(t *testing.T, r *rig) {
 		m := r.newMachine()
 		m.stop()
+
 		// The limit is one heartbeat per second.
 		r.heartbeat = 2 * time.Second
 		m.heartbeat = 2 * time.Second
@@ -89,6 +95,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		if why := waits(); !strings.Contains(why, "two machines") {
 			t.Errorf("the change waits for %q", why)
 		}
+
 		r.newTerm()
 		c.stop()
 		m.waitDone(change)
@@ -110,9 +117,11 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		if a, ok := state.Find[model.Agent](r.db.Local(), model.AgentOfHost(m.host)); !ok || a.ID != m.id || m.id == old {
 			t.Errorf("the host has the agent %+v, want %s", a, m.id)
 		}
+
 		if _, err := orchestrate.AgentKey(r.db.Local(), old); err == nil {
 			t.Error("the copied key is still accepted")
 		}
+
 		if m.runs("separated") != 1 || c.runs("separated") != 0 {
 			t.Errorf("after the separation the change ran %d times, and %d times on the copy",
 				m.runs("separated"), c.runs("separated"))

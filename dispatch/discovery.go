@@ -29,22 +29,27 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 	if len(m.Body) > maxDiscoveryRequest {
 		return fmt.Errorf("a request of %d bytes to join %s", len(m.Body), row.Name)
 	}
+
 	e, err := openEnroll(m.Body, row.TokenID, row.PublicKey)
 	if err != nil {
 		return err
 	}
+
 	view := d.cfg.Store.Local()
 	keys, err := agents.KeysOf(view, row.OrgID)
 	if err != nil {
 		return err
 	}
+
 	if keys.SigningKeyOf(view, model.OrgPublicKeys(e.Trusted)) == nil { // it would refuse its Welcome, so it is not listed
 		answer, err := wire.SignIntroduction(keys.Signing, keys.Public.Generation)
 		if err == nil {
 			d.sendEnrollAnswer(ctx, l, e, answer)
 		}
+
 		return err
 	}
+
 	agent, err := d.admit(ctx, row, e, m.Source)
 	return d.answerEnroll(ctx, l, row.OrgID, e, agent, err)
 }
@@ -60,9 +65,11 @@ func (d *Dispatcher) admit(
 		if a.OrgID == row.OrgID && a.TokenID == row.TokenID {
 			return a, nil
 		}
+
 		return nil, model.Errorf(model.Conflict,
 			"this agent is enrolled elsewhere: restore its former settings, or empty its state directory")
 	}
+
 	c := orchestrate.Candidate{
 		Code:       wire.Code(e.Key),
 		EnvID:      row.EnvID,
@@ -77,6 +84,7 @@ func (d *Dispatcher) admit(
 		SealingKey: e.SealingKey,
 		Trusted:    model.OrgPublicKeys{Generation: e.Trusted.Generation, Signing: e.Trusted.Signing},
 	}
+
 	switch err := c.Trim(); {
 	case err != nil:
 		return nil, err
@@ -89,10 +97,12 @@ func (d *Dispatcher) admit(
 	case e.Again:
 		return nil, model.Errorf(model.Gone, "this machine may ask to join")
 	}
+
 	full := d.waiting.put(view, row.OrgID, &c)
 	if !c.MatchesRule(view) { // a rule also accepts while the list is full
 		return nil, notYetError(full)
 	}
+
 	var a *model.Agent
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		a, err = orchestrate.AcceptByRule(tx, c)
@@ -103,5 +113,6 @@ func (d *Dispatcher) admit(
 			"discovery", row.Name, "code", c.Code, "error", err)
 		return nil, notYetError(full)
 	}
+
 	return a, nil
 }

@@ -32,6 +32,7 @@ func (r *rig) startDiscovery(networks ...string) wire.EnrollToken {
 			token.PrivateKey().Public().(ed25519.PublicKey)),
 			orchestrate.SetAutoAccept(tx, r.env, networks))
 	})
+
 	return token
 }
 
@@ -49,6 +50,7 @@ func (r *rig) discover(name, trust string) *candidate {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	c := &candidate{r: r, state: st, code: agent.ReadCode(st.Dir), done: make(chan error, 1)}
 	c.status.Store("")
 	ctx, cancel := context.WithCancel(r.ctx)
@@ -63,11 +65,13 @@ func (r *rig) discover(name, trust string) *candidate {
 				Waiting:  func(status string) { c.status.Store(status) },
 			})
 	})
+
 	r.t.Cleanup(func() {
 		cancel()
 		wg.Wait()
 		st.Close()
 	})
+
 	return c
 }
 
@@ -87,6 +91,7 @@ func (c *candidate) listed() orchestrate.Candidate {
 		found = c.r.dispatcher.Pending(c.r.org, c.r.env, []string{c.code})
 		return len(found) == 1
 	})
+
 	return found[0]
 }
 
@@ -113,6 +118,7 @@ func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) 
 	if got := c.hears("muster host accept " + c.code).listed(); got.Name != "web1" || got.Address.String() != "127.0.0.1" {
 		t.Errorf("the list has %+v", got)
 	}
+
 	r.update(func(tx *state.Tx) error { return agents.RotateKeys(tx, r.org) })
 	r.newTerm()
 	listed := c.listed()
@@ -120,6 +126,7 @@ func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) 
 		_, err := orchestrate.AcceptMachine(tx, listed, "")
 		return errors.Join(err, orchestrate.StopDiscovery(tx, r.env))
 	})
+
 	c.becomes("web1")
 	r.discover("late", agent.TrustFirstUse).hears("discovery is off")
 }
@@ -136,6 +143,7 @@ func TestRejectedMachineIsNeitherListedNorAcceptedByRule(t *testing.T) {
 	if len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
 		t.Error("a rejected machine is listed")
 	}
+
 	r.update(func(tx *state.Tx) error { return orchestrate.UndoRejections(tx, r.env, []string{c.code}) })
 	c.becomes("web1")
 }
@@ -149,6 +157,7 @@ func TestMachineThatTrustsAnotherKeyIsNotListed(t *testing.T) {
 	if len(r.dispatcher.Pending(r.org, r.env, nil)) > 0 {
 		t.Error("the machine is listed")
 	}
+
 	r.discover("web1", agent.TrustFirstUse).becomes("web1")
 }
 
@@ -159,6 +168,7 @@ func TestMachineThatClaimsExistingNameIsShownAndNoRuleAcceptsIt(t *testing.T) {
 		_, err := orchestrate.CreateHost(tx, r.org, r.env, model.Host{Name: "db1"})
 		return err
 	})
+
 	trust := r.startDiscovery().Trust()
 	impostor := r.discover("db1", trust)
 	twin := r.discover("twin", trust)
@@ -172,6 +182,7 @@ func TestMachineThatClaimsExistingNameIsShownAndNoRuleAcceptsIt(t *testing.T) {
 			t.Errorf("%s is not marked", listed.Name)
 		}
 	}
+
 	r.accept(impostor.listed(), "db1")
 	impostor.becomes("db1")
 }
@@ -203,22 +214,26 @@ func floodWithPendingKeys(t *testing.T, keys int) {
 			if err == nil {
 				err = s.Publish(r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, false, body)
 			}
+
 			if err != nil {
 				t.Error(err)
 				return
 			}
 		}
 	}
+
 	flood(keys * 9 / 10)
 	poll.Until(t, "the places of one address", func() bool { return len(r.dispatcher.Pending(r.org, r.env, nil)) == 50 })
 	if n := r.db.Local().Index() - before; n != 0 {
 		t.Errorf("the flood has caused %d commits", n)
 	}
+
 	var wg sync.WaitGroup
 	wg.Go(func() { flood(keys / 10) })
 	if w, refusal := r.newAgent().enroll(token, "web1"); w.Host != "web1" {
 		t.Errorf("a machine with a token: %q", refusal)
 	}
+
 	wg.Wait()
 	if hosts := state.Keys[model.HostRow](r.db.Local(), model.ObjectsOf(r.env)); len(hosts) != 1 {
 		t.Errorf("there are %d hosts", len(hosts))

@@ -63,6 +63,7 @@ func (c Config) withDefaults() Config {
 			*d = v
 		}
 	}
+
 	set(&c.HubsInterval, time.Second)
 	set(&c.ProbeInterval, 5*time.Second)
 	set(&c.Heartbeat, 10*time.Second)
@@ -72,9 +73,11 @@ func (c Config) withDefaults() Config {
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
+
 	if c.Documents == (inventory.Retention{}) {
 		c.Documents = inventory.DefaultRetention()
 	}
+
 	return c
 }
 
@@ -144,6 +147,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer d.queries.stop()
+
 	var wg sync.WaitGroup
 	start := func(name string, fn func(ctx context.Context) error) {
 		wg.Go(func() {
@@ -153,6 +157,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 			}
 		})
 	}
+
 	start("work", d.work.run)
 	start("hubs", d.runLinks)
 	start("outbox", d.runOutbox)
@@ -170,6 +175,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	if err := context.Cause(ctx); err != nil && !errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	return nil
 }
 
@@ -177,12 +183,14 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 func (d *Dispatcher) runLinks(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	stops := map[string]context.CancelFunc{}
 	defer func() {
 		for _, stop := range stops {
 			stop()
 		}
 	}()
+
 	ticker := time.NewTicker(d.cfg.HubsInterval)
 	defer ticker.Stop()
 	for {
@@ -192,16 +200,19 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 			if stops[h.Name] != nil {
 				continue
 			}
+
 			lctx, stop := context.WithCancel(ctx)
 			stops[h.Name] = stop
 			wg.Go(func() { d.runLink(lctx, h) })
 		}
+
 		for name, stop := range stops {
 			if !wanted[name] {
 				stop()
 				delete(stops, name)
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -221,6 +232,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 		for _, id := range state.Keys[model.Agent](d.cfg.Store.Local().Watched(ws), model.AllAgents) {
 			current[id] = true
 		}
+
 		elapsed := time.Since(start)
 		for id := range known {
 			if !current[id] {
@@ -230,10 +242,12 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 				})
 			}
 		}
+
 		known = current
 		if ws.Wait(ctx) != nil {
 			return nil
 		}
+
 		sleep(ctx, min(10*pauseFactor*elapsed, maxPause)) // each enrollment ends the wait
 	}
 }
@@ -245,6 +259,7 @@ func (d *Dispatcher) wakeOutbox(agentID string) {
 	if agentID != "" {
 		d.resend[agentID] = true
 	}
+
 	d.mu.Unlock()
 	select {
 	case d.wake <- struct{}{}:
@@ -255,6 +270,7 @@ func (d *Dispatcher) wakeOutbox(agentID string) {
 func (d *Dispatcher) takeResend() map[string]bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	due := d.resend
 	d.resend = map[string]bool{}
 	return due
@@ -263,10 +279,12 @@ func (d *Dispatcher) takeResend() map[string]bool {
 func (d *Dispatcher) allLinks() []*link {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	ls := make([]*link, 0, len(d.links))
 	for _, l := range d.links {
 		ls = append(ls, l)
 	}
+
 	return ls
 }
 
@@ -296,8 +314,10 @@ func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byt
 		if links[i].publish(ctx, agentID, body) == nil {
 			return nil
 		}
+
 		links = slices.Delete(links, i, i+1)
 	}
+
 	var accepted atomic.Bool
 	var wg sync.WaitGroup
 	for _, l := range links {
@@ -307,10 +327,12 @@ func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byt
 			}
 		})
 	}
+
 	wg.Wait()
 	if !accepted.Load() {
 		return errNoHub
 	}
+
 	return nil
 }
 
@@ -321,5 +343,6 @@ func transient(err error) bool {
 	case model.Unavailable, model.Unknown, model.Internal:
 		return true
 	}
+
 	return false
 }

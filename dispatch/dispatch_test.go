@@ -20,6 +20,7 @@ func TestOrdersAndReplies(t *testing.T) {
 		w.Organization != "acme" || w.Environment != "prod" {
 		t.Fatalf("welcome %+v, refusal %q", w, no)
 	}
+
 	s, ds := a.connect()
 	first := r.queueChange(a, 2)
 	second := r.queueChange(a, 1)
@@ -28,31 +29,38 @@ func TestOrdersAndReplies(t *testing.T) {
 	if row, ok := state.Get[model.Order](r.db.Local(), o.ID); !ok || row.ChangeID != first {
 		t.Fatalf("the state has no such order for the first change: %+v", row)
 	}
+
 	if o.Agent != a.id || o.Steps() != 2 || o.Sequence != 1 || o.Term != 1 {
 		t.Fatalf("order %+v", o)
 	}
+
 	a.send(s, wire.KindResult, bus.TopicReply,
 		oneStep(o.ID, 1, wire.StepResult{Step: 0, Status: wire.StatusOK, Changed: true}))
 	a.waitForReceipt(ds, 1)
 	if c := r.getChange(first); c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
 		t.Fatalf("after the first reply: %+v", c)
 	}
+
 	if c := r.getChange(second); c.Order != "" {
 		t.Fatal("the second change has an order while the first one runs")
 	}
+
 	fail := oneStep(o.ID, 2, wire.StepResult{Step: 1, Status: wire.StatusError, Error: "no such owner"})
 	a.send(s, wire.KindResult, bus.TopicReply, fail)
 	a.waitForReceipt(ds, 2)
 	if c := r.getChange(first); !c.Done || c.Tasks[1].Status != model.TaskError || c.Tasks[1].Error != "no such owner" {
 		t.Fatalf("after the last reply: %+v", c)
 	}
+
 	o2, _ := a.nextOrder(ds)
 	for o2.ID == o.ID { // a repeat
 		o2, _ = a.nextOrder(ds)
 	}
+
 	if row, _ := state.Get[model.Order](r.db.Local(), o2.ID); row.ChangeID != second || o2.Sequence != 2 {
 		t.Fatalf("second order %+v of change %s", o2, row.ChangeID)
 	}
+
 	// A repeated reply, as after a lost receipt, is confirmed and has no further effect.
 	fail.Details[0].Error = "another text"
 	a.send(s, wire.KindResult, bus.TopicReply, fail)
@@ -76,6 +84,7 @@ func TestNewLeaderSendsSameBytes(t *testing.T) {
 		if bytes.Equal(before, after) {
 			return
 		}
+
 		t.Fatalf("the next leader sent another order: %+v", o)
 	}
 }
@@ -98,9 +107,11 @@ func TestOrderSurvivesLossOfHub(t *testing.T) {
 			s.Close()
 			return false
 		}
+
 		o, _ = a.nextOrder(ds)
 		return true
 	})
+
 	if o.ID != r.getChange(id).Order {
 		t.Fatalf("order %s, the state has %s", o.ID, r.getChange(id).Order)
 	}
@@ -118,6 +129,7 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	bs, bds := b.connect()
 	id := r.queueChange(a, 1)
 	o, _ := a.nextOrder(ads)
+
 	// b replies to a's order, with its own id and with a's.
 	b.send(bs, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	b.waitForReceipt(bds, 1)
@@ -125,6 +137,7 @@ func TestForgedReplyIsRefused(t *testing.T) {
 	if err := bs.Publish(r.ctx, bus.ExchangeAgents, bus.RoutingKey(b.id, bus.TopicReply), true, body); err != nil {
 		t.Fatal(err)
 	}
+
 	b.waitForReceipt(bds, 2)
 	if c := r.getChange(id); c.Done || c.Tasks[0].Status != model.TaskPending {
 		t.Fatalf("another agent's reply was recorded: %+v", c)
@@ -139,18 +152,23 @@ func TestEnrollmentRefused(t *testing.T) {
 	if _, no := a.enroll(once, "web1"); no != "" {
 		t.Fatal(no)
 	}
+
 	if w, no := a.enroll(once, "web1"); no != "" || w.Host != "web1" {
 		t.Fatalf("the same agent enrolled again: %+v %q", w, no)
 	}
+
 	if _, no := r.newAgent().enroll(once, "web2"); !strings.Contains(no, "used up") {
 		t.Errorf("a used-up token: %q", no)
 	}
+
 	if _, no := r.newAgent().enroll(r.newToken(0), "web1"); !strings.Contains(no, "has a machine already") {
 		t.Errorf("a taken name: %q", no)
 	}
+
 	if _, no := r.newAgent().enroll(r.newToken(0), "no such/name"); !strings.Contains(no, "is invalid") {
 		t.Errorf("a bad name: %q", no)
 	}
+
 	if n := len(state.Keys[model.Agent](r.db.Local(), model.AllAgents)); n != 1 {
 		t.Errorf("%d agents after refusals, want 1", n)
 	}

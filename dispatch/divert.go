@@ -21,24 +21,31 @@ func (d *Dispatcher) divert(
 	if _, _, ok := bus.ParseRoutingKey(m.Key); !ok || !l.session.CanDivert() {
 		return
 	}
+
 	if _, already := l.diverted.LoadOrStore(m.Key, true); already {
 		return
 	}
+
 	started := l.diversions.TryGo(func() error {
 		defer l.diverted.Delete(m.Key)
+
 		period, cancel := context.WithTimeout(ctx, divertFor)
 		defer cancel()
+
 		deliveries, err := bus.Divert(period, l.session, m.Key)
 		if err != nil {
 			d.log.Log(ctx, d.levelFor(m.Key),
 				"the messages of an agent that sends too much stay in the shared queue", "error", err)
 			return nil
 		}
+
 		for m := range deliveries {
 			take(ctx, m)
 		}
+
 		return nil
 	})
+
 	if !started {
 		l.diverted.Delete(m.Key)
 	}

@@ -58,16 +58,19 @@ func newAnswerQueues() *answerQueues {
 func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	key := answerKey{a.HostID, a.RunID}
 	if a.RunID != "" && q.queued[key] {
 		return nil
 	}
+
 	q.queued[key] = true
 	list := q.batches[orgID]
 	if n := len(list); n == 0 || len(list[n-1].answers) == answersPerCommit || list[n-1].bytes >= bytesPerCommit {
 		list = append(list, &answerBatch{done: make(chan struct{})})
 		q.batches[orgID] = list
 	}
+
 	last := list[len(list)-1]
 	last.answers = append(last.answers, a)
 	last.bytes = last.bytes + len(a.Value)
@@ -75,9 +78,11 @@ func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan str
 	case q.wake <- struct{}{}:
 	default:
 	}
+
 	if len(list) > 2 {
 		return list[len(list)-2].done
 	}
+
 	return nil
 }
 
@@ -85,17 +90,20 @@ func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan str
 func (q *answerQueues) take() map[string]*answerBatch {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	taken := map[string]*answerBatch{}
 	for orgID, list := range q.batches {
 		taken[orgID] = list[0]
 		for _, a := range list[0].answers {
 			delete(q.queued, answerKey{a.HostID, a.RunID})
 		}
+
 		q.batches[orgID] = slices.Delete(list, 0, 1)
 		if len(list) == 1 {
 			delete(q.batches, orgID)
 		}
 	}
+
 	return taken
 }
 
@@ -107,6 +115,7 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 			d.recordAnswers(ctx, orgID, batch.answers)
 			close(batch.done)
 		}
+
 		if len(taken) == 0 {
 			select {
 			case <-ctx.Done():
@@ -114,6 +123,7 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -125,9 +135,11 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 			hosts = append(hosts, a.HostID)
 		}
 	}
+
 	if len(hosts) == 0 {
 		return
 	}
+
 	if err := orchestrate.FollowFacts(ctx, d.cfg.Store, d.cfg.Store.Local(), orgID, hosts); err != nil &&
 		!affectsAllHosts(ctx, err) {
 		d.log.Warn("the roles of hosts cannot follow their facts", "organization", orgID, "error", err)
@@ -163,6 +175,7 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	if err != nil {
 		return err
 	}
+
 	switch view := d.cfg.Store.Local(); {
 	case doc.Run != "":
 		if !inventory.Awaited(view, doc.Run, a.HostID) {
@@ -176,6 +189,7 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	case d.isCopied(view, a.ID) || d.answers.nativeBytes.Take(a.ID, max(len(doc.Value), minNativeBytes)) > 0:
 		return nil // a later heartbeat announces it again
 	}
+
 	answer := inventory.Answer{
 		AgentID:    a.ID,
 		HostID:     a.HostID,
@@ -189,12 +203,14 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 		Error:      doc.Error,
 		Refused:    doc.Refused,
 	}
+
 	if backlog := d.answers.add(a.OrgID, answer.Validated()); backlog != nil {
 		select {
 		case <-backlog:
 		case <-ctx.Done():
 		}
 	}
+
 	return nil
 }
 
@@ -203,6 +219,7 @@ func lacksDocument(r state.Reader, a *model.Agent, command, digest string) bool 
 	if digest == "" {
 		return false
 	}
+
 	doc, ok := inventory.Get(r, a.HostID, command)
 	return !ok || !strings.HasPrefix(doc.Latest.Digest, digest)
 }
@@ -212,6 +229,7 @@ func (d *Dispatcher) requestNative(ctx context.Context, l *link, a *model.Agent,
 	if !lacksDocument(d.cfg.Store.Local(), a, command, digest) || d.answers.nativeRequests.Take(a.ID, 1) > 0 {
 		return
 	}
+
 	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
 		defer done()
 		if err := d.publishNativeRequest(ctx, l, a, command); err != nil {
@@ -225,5 +243,6 @@ func (d *Dispatcher) publishNativeRequest(ctx context.Context, l *link, a *model
 	if err != nil {
 		return err
 	}
+
 	return l.publish(ctx, a.ID, body)
 }

@@ -24,17 +24,21 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 	if err != nil {
 		return err
 	}
+
 	if row, ok := orchestrate.DiscoveryOfToken(d.cfg.Store.Local(), tokenID); ok {
 		return d.onDiscovery(ctx, l, row, m)
 	}
+
 	token, ok := state.Get[model.EnrollToken](d.cfg.Store.Local(), tokenID)
 	if !ok {
 		return fmt.Errorf("enrollment with unknown token %.80q", tokenID)
 	}
+
 	e, err := openEnroll(m.Body, tokenID, token.PublicKey)
 	if err != nil {
 		return err
 	}
+
 	var agent *model.Agent
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
@@ -49,18 +53,22 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 			Again:      e.Again,
 			Report:     orchestrate.ReportFacts(e.Inventory),
 		})
+
 		return err
 	})
 	if errors.Is(err, orchestrate.ErrSuspended) {
 		return d.answerEnroll(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
 	}
+
 	if err != nil && transient(err) {
 		return fmt.Errorf("enroll agent %s: %w", e.Agent, err)
 	}
+
 	if err != nil {
 		agent = nil
 		d.log.Info("enrollment refused", "agent", e.Agent, "name", e.Name, "token", e.Token)
 	}
+
 	return d.answerEnroll(ctx, l, token.OrgID, e, agent, err)
 }
 
@@ -70,9 +78,11 @@ func openEnroll(data []byte, tokenID string, key ed25519.PublicKey) (wire.Enroll
 	if err != nil {
 		return e, fmt.Errorf("enrollment with token %s: %w", tokenID, err)
 	}
+
 	if e.ReplyTo != bus.EnrollReplyQueue(e.Token, e.Agent) {
 		return e, fmt.Errorf("enrollment with token %s: invalid reply queue %.200q", tokenID, e.ReplyTo)
 	}
+
 	return e, nil
 }
 
@@ -85,6 +95,7 @@ func (d *Dispatcher) answerEnroll(
 	if err != nil {
 		return err
 	}
+
 	if refused == nil {
 		d.presence.enrolled(agent.ID, time.Now())
 		d.forEachHub(ctx, "declare queue of agent", func(ctx context.Context, s *bus.Session) error {
@@ -92,6 +103,7 @@ func (d *Dispatcher) answerEnroll(
 		})
 		d.log.Info("enrolled", "agent", agent.ID, "host", agent.HostID, "name", e.Name)
 	}
+
 	d.sendEnrollAnswer(ctx, l, e, answer)
 	return nil
 }
@@ -113,6 +125,7 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -126,9 +139,11 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 		SealingKey: e.SealingKey,
 		OrgKeys:    model.OrgPublicKeys(e.Trusted),
 	}
+
 	if why := notYetError(""); errors.As(refused, &why) {
 		return seal(view, receiver, wire.KindRefusal, wire.Refusal{Agent: e.Agent, Reason: string(why), NotYet: true})
 	}
+
 	if refused != nil {
 		return seal(view, receiver, wire.KindRefusal, wire.Refusal{
 			Agent:   e.Agent,
@@ -136,16 +151,20 @@ func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, r
 			Deleted: model.CodeOf(refused) == model.Gone,
 		})
 	}
+
 	w := wire.Welcome{Agent: a.ID, OrgID: a.OrgID, Epoch: view.Epoch()}
 	if o, ok := state.Get[model.OrganizationRow](view, a.OrgID); ok {
 		w.Organization = o.Name
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](view, a.EnvID); ok {
 		w.Environment = e.Name
 	}
+
 	if h, ok := state.Get[model.HostRow](view, a.HostID); ok {
 		w.Host = h.Name
 	}
+
 	return seal(view, receiver, wire.KindWelcome, w)
 }
 
@@ -156,6 +175,7 @@ func refusalReason(err error) string {
 	if errors.As(err, &e) && e.Code != model.Internal {
 		return strings.Join(e.Messages, "; ")
 	}
+
 	return "the orchestrator could not enroll this machine; see the log of the leading node"
 }
 
@@ -166,12 +186,14 @@ func stepOutcomes(r wire.Result) []agents.StepOutcome {
 	for _, t := range r.Times {
 		times[t.Step] = t
 	}
+
 	for _, s := range r.StepResults() {
 		o := stepOutcome(s)
 		o.Started = times[s.Step].Started
 		o.Ended = times[s.Step].Ended
 		out = append(out, o)
 	}
+
 	return out
 }
 
@@ -193,13 +215,16 @@ func outputText(raw json.RawMessage) string {
 	if len(raw) == 0 {
 		return ""
 	}
+
 	var o struct{ Stdout, Stderr string }
 	if json.Unmarshal(raw, &o) != nil {
 		return ""
 	}
+
 	if o.Stdout == "" || o.Stderr == "" {
 		return o.Stdout + o.Stderr
 	}
+
 	return o.Stdout + "\n" + o.Stderr
 }
 

@@ -39,6 +39,7 @@ func (r report) size() int {
 	if r.outcome == nil {
 		return 0
 	}
+
 	return len(r.outcome.Output)
 }
 
@@ -65,9 +66,11 @@ func newReportQueues() *reportQueues {
 func (q *reportQueues) add(orgID string, r report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	if q.queued[r.key()] || q.bytes[orgID]+r.size() > waitingOutput {
 		return
 	}
+
 	q.queued[r.key()] = true
 	q.reports[orgID] = append(q.reports[orgID], r)
 	q.bytes[orgID] = q.bytes[orgID] + r.size()
@@ -81,6 +84,7 @@ func (q *reportQueues) add(orgID string, r report) {
 func (q *reportQueues) take() map[string][]report {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+
 	taken := map[string][]report{}
 	for orgID, all := range q.reports {
 		n := 0
@@ -89,6 +93,7 @@ func (q *reportQueues) take() map[string][]report {
 			size += all[n].size()
 			delete(q.queued, all[n].key())
 		}
+
 		taken[orgID] = all[:n]
 		q.reports[orgID] = slices.Clone(all[n:])
 		q.bytes[orgID] = q.bytes[orgID] - size
@@ -97,6 +102,7 @@ func (q *reportQueues) take() map[string][]report {
 			delete(q.bytes, orgID)
 		}
 	}
+
 	return taken
 }
 
@@ -107,6 +113,7 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 		for orgID, reports := range taken {
 			d.recordReports(ctx, orgID, reports)
 		}
+
 		if len(taken) == 0 {
 			select {
 			case <-ctx.Done():
@@ -114,6 +121,7 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -130,6 +138,7 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 				outcomes = append(outcomes, *r.outcome)
 			}
 		}
+
 		err = agents.RecordOutcomes(tx, outcomes, room)
 		for i, r := range reports {
 			switch {
@@ -140,8 +149,10 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 				err = agents.EndOverdue(tx, r.agentID, r.id)
 			}
 		}
+
 		return err
 	})
+
 	switch {
 	case err == nil:
 		for i, r := range reports {
@@ -168,6 +179,7 @@ func (d *Dispatcher) answerClaim(ctx context.Context, to sender, c wire.Claim, e
 		if e != nil && e.Content != "" {
 			g.Content, found = state.Content(r, e.OrgID, e.Content)
 		}
+
 		return g, found
 	})
 }
@@ -178,15 +190,18 @@ func (d *Dispatcher) sendLater(
 ) {
 	d.work.add(ctx, to, to.id, 0, func(done func()) {
 		defer done()
+
 		view := d.cfg.Store.Local()
 		message, ok := body(view)
 		if !ok {
 			return
 		}
+
 		data, err := sealFor(view, to.id, kind, message)
 		if err == nil {
 			err = d.sendToAgent(ctx, to.id, data, spread)
 		}
+
 		if err != nil {
 			d.log.Debug("a message was not published yet", "kind", kind, "agent", to.id, "error", err)
 		}
@@ -207,6 +222,7 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 		cancel()
 		sleep(ctx, min(pauseFactor*elapsed, maxPause/10))
 	}
+
 	return nil
 }
 
@@ -229,9 +245,11 @@ func (d *Dispatcher) offerDue(
 			d.reports.add(e.OrgID, report{agentID: e.AgentID, id: e.ID})
 			continue
 		}
+
 		if p, known := state.Get[model.Presence](view, e.AgentID); (known && !p.Up) || agents.Halted(view, e) {
 			continue
 		}
+
 		at := before[e.ID]
 		kill := agents.Killed(view, e)
 		if !clock.Before(at.next) || kill != at.cancel {
@@ -239,12 +257,15 @@ func (d *Dispatcher) offerDue(
 				payload, ok := state.Content(r, e.OrgID, e.PayloadDigest)
 				return wire.Execution{ID: e.ID, Kind: e.Kind, Payload: payload, Limit: e.Limit, Kill: kill}, ok
 			})
+
 			at.wait = min(2*max(at.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
 			at.cancel = kill
 			at.next = clock.Add(at.wait)
 		}
+
 		attempts[e.ID] = at
 	}
+
 	d.live.keep(rollouts)
 	return attempts, next
 }
@@ -265,9 +286,11 @@ func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, d
 	if err != nil {
 		return err
 	}
+
 	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
+
 	// Only one is set.
 	view := d.cfg.Store.Local()
 	id := claim.ID + lines.ID + outcome.ID
@@ -296,5 +319,6 @@ func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, d
 			},
 		})
 	}
+
 	return nil
 }

@@ -52,14 +52,17 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 					return nil, errors.New("no response")
 				default:
 				}
+
 				c, err := r.dialTrusted(ctx)
 				if err != nil {
 					return nil, err
 				}
+
 				second.Store(true)
 				return &hangingConn{Conn: c, hang: hang}, nil
 			})}
 		}
+
 		r.startDispatch()
 		tok := r.newToken(0)
 		var agents []*FakeAgent
@@ -71,15 +74,18 @@ func TestHangingHubDelaysNoOrders(t *testing.T) {
 			agents = append(agents, a)
 			queues = append(queues, ds)
 		}
+
 		poll.Until(r.t, "the second link", second.Load)
 		close(hang)
 		for _, a := range agents[:5] {
 			r.queueChange(a, 1)
 		}
+
 		start := time.Now()
 		for i, a := range agents[:5] {
 			a.nextOrder(queues[i])
 		}
+
 		r.queueChange(agents[5], 1) // while the hub delays others
 		agents[5].nextOrder(queues[5])
 		if elapsed := time.Since(start); elapsed > 4*time.Second {
@@ -103,10 +109,13 @@ func (r *rig) enrollMany(n int) []*FakeAgent {
 				SealingKey: a.sealingKey(),
 				Name:       fmt.Sprint("bulk", i),
 			})
+
 			return err
 		})
+
 		agents = append(agents, a)
 	}
+
 	return agents
 }
 
@@ -119,6 +128,7 @@ func TestLargeOrdersTakeSeveralCommits(t *testing.T) {
 	for _, a := range agents {
 		ids = append(ids, r.queueLargeChange(a, 300))
 	}
+
 	r.startDispatch()
 	poll.Until(r.t, "an order for each host", func() bool {
 		for _, id := range ids {
@@ -126,6 +136,7 @@ func TestLargeOrdersTakeSeveralCommits(t *testing.T) {
 				return false
 			}
 		}
+
 		return true
 	})
 }
@@ -147,12 +158,15 @@ func (r *rig) queueLargeChange(a *FakeAgent, n int) string {
 				Verb:        "apply",
 			})
 		}
+
 		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
 		if err == nil {
 			id = c.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -165,10 +179,12 @@ func TestFailingOrderDelaysNoOtherHost(t *testing.T) {
 	for _, a := range agents {
 		ids = append(ids, r.queueChange(a, 1))
 	}
+
 	r.update(func(tx *state.Tx) error {
 		state.Delete[model.AgentSync](tx, agents[1].id)
 		return nil
 	})
+
 	r.startDispatch()
 	poll.Until(r.t, "the orders of the others", func() bool {
 		return r.getChange(ids[0]).Order != "" && r.getChange(ids[2]).Order != ""
@@ -187,6 +203,7 @@ func (f *failingStore) Update(ctx context.Context, fn func(tx *state.Tx) error) 
 		f.tries.Add(1)
 		return *err
 	}
+
 	return f.DB.Update(ctx, fn)
 }
 
@@ -223,6 +240,7 @@ func TestReplyIsRetriedWhenStoreFails(t *testing.T) {
 					t.Errorf("%d tries in %s", n, elapsed)
 				}
 			}
+
 			f.fail.Store(nil)
 			a.send(s, wire.KindResult, bus.TopicReply, reply) // as an agent does that got no receipt
 			a.waitForReceipt(ds, 1)
@@ -250,12 +268,14 @@ func TestTooLargeReplyIsRecordedCut(t *testing.T) {
 		Status: wire.StatusError,
 		Error:  strings.Repeat("e", 1<<20),
 	}))
+
 	a.waitForReceipt(ds, 2)
 	c := r.getChange(id)
 	if !c.Done || !strings.Contains(c.Tasks[0].Output, "left out") ||
 		!strings.HasSuffix(c.Tasks[0].Output, "\nE") || len(c.Tasks[1].Error) > 8<<10 {
 		t.Errorf("done %v, output %d bytes, error %d bytes", c.Done, len(c.Tasks[0].Output), len(c.Tasks[1].Error))
 	}
+
 	bad := wire.Alert{Agent: a.id, Sequence: 3, Collection: "files", Resource: "a\x00b", At: time.Now()}
 	a.send(s, wire.KindAlert, bus.TopicAlert, bad)
 	a.waitForReceipt(ds, 3)
@@ -274,11 +294,13 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := conn.Dial(r.ctx) // the agent's own connection is closed
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer s.Close()
+
 	row, _ := state.Get[model.Agent](r.db.Local(), a.id)
 	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, row.HostID) })
 	index := r.db.Local().Index()
@@ -295,6 +317,7 @@ func TestDeletedAgentLosesItsQueue(t *testing.T) {
 			t.Fatal("the queue of a deleted agent still exists")
 		}
 	}
+
 	if got := r.db.Local().Index(); got != index {
 		t.Errorf("a deleted agent caused %d commits", got-index)
 	}

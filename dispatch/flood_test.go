@@ -33,8 +33,10 @@ type diskStore struct {
 func (s *diskStore) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	disk := time.NewTimer(2 * time.Millisecond)
 	defer disk.Stop()
+
 	<-disk.C
 	s.commits.Add(1)
 	return s.Store.Update(ctx, fn)
@@ -55,6 +57,7 @@ func (a *FakeAgent) floodAs(
 		cancel()
 		wg.Wait()
 	})
+
 	for range 4 {
 		s := a.dial(user, key)
 		for range 16 {
@@ -65,6 +68,7 @@ func (a *FakeAgent) floodAs(
 			})
 		}
 	}
+
 	return sent
 }
 
@@ -104,6 +108,7 @@ func checkDivertedAgentIsHeard(r *rig) {
 				Started: started,
 			})
 		}
+
 		version := fmt.Sprint(i)
 		poll.Until(r.t, "version "+version, func() bool {
 			a.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: version, Started: started})
@@ -147,6 +152,7 @@ func testFlood(t *testing.T, r *rig) {
 			At:         time.Now(),
 		})
 	})
+
 	beat := r.newAgent()
 	beat.enroll(r.newToken(1), "beat")
 	presence := beat.sign(wire.KindPresence, wire.Presence{Agent: beat.id, Version: "1", Started: time.Now()})
@@ -163,13 +169,16 @@ func testFlood(t *testing.T, r *rig) {
 			Version: "1",
 			Started: started,
 		})
+
 		change := r.queueChange(good, 1)
 		o, _ := good.nextOrder(orders)
+
 		// A repetition of the last order.
 		for held, _ := state.Get[model.Order](r.db.Local(), o.ID); held.ChangeID != change; {
 			o, _ = good.nextOrder(orders)
 			held, _ = state.Get[model.Order](r.db.Local(), o.ID)
 		}
+
 		before := disk.commits.Load()
 		good.send(session, wire.KindResult, bus.TopicReply,
 			oneStep(o.ID, uint64(i+1), wire.StepResult{Status: wire.StatusOK}))
@@ -178,9 +187,11 @@ func testFlood(t *testing.T, r *rig) {
 			t.Errorf("the reply waited for %d commits", n)
 		}
 	}
+
 	if p, _ := state.Get[model.Presence](r.db.Local(), good.id); !p.Up {
 		t.Error("the other agent counts as down")
 	}
+
 	agent, _ := state.Get[model.Agent](r.db.Local(), beat.id)
 	poll.Until(r.t, "the host's log says so", func() bool {
 		said := false
@@ -189,6 +200,7 @@ func testFlood(t *testing.T, r *rig) {
 				(strings.Contains(string(l.Data), "more messages than it may") && strings.Contains(string(l.Data), agent.HostID))
 			return true
 		})
+
 		return said
 	})
 }
@@ -215,13 +227,16 @@ func TestFloodOfEnrollmentsDelaysNoOther(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		requests = append(requests, b)
 	}
+
 	var n atomic.Int64
 	sent := r.newAgent().floodAs(bus.EnrollUser(used.ID), used.PrivateKey(),
 		bus.ExchangeEnroll, bus.KeyEnroll, func() []byte {
 			return requests[int(n.Add(1))%len(requests)]
 		})
+
 	poll.Until(r.t, "the flood has begun", func() bool { return sent.Load() > 2000 })
 	for i := range 3 {
 		if _, refusal := r.newAgent().enroll(r.newToken(1), fmt.Sprint("other", i)); refusal != "" {

@@ -24,10 +24,12 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 		if _, refusal := a.enroll(r.newToken(1), name); refusal != "" {
 			t.Fatal(refusal)
 		}
+
 		s := a.dial(bus.AgentUser(a.id), a.key) // without a consumer, so the deletion of the queue does not end it
 		row, _ := state.Get[model.Agent](r.db.Local(), a.id)
 		return s, row.HostID
 	}
+
 	closed := func(what string, s *bus.Session) {
 		t.Helper()
 		select {
@@ -36,6 +38,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 			t.Errorf("%s is still connected after %s", what, within)
 		}
 	}
+
 	kept, _ := connected("kept")
 	first, host := connected("first")
 	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, host) })
@@ -49,6 +52,7 @@ func TestDeletedAgentsAndTokensAreDisconnected(t *testing.T) {
 		state.Delete[model.EnrollToken](tx, token.ID)
 		return orchestrate.DeleteInstance(tx, r.org, host)
 	})
+
 	closed("an agent that was deleted without a leader", second)
 	closed("the holder of a deleted token", enrolling)
 	if err := kept.Err(); err != nil {
@@ -67,21 +71,25 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer st.Close()
+
 	o := agent.EnrollOptions{
 		Log:   slog.New(slog.DiscardHandler),
 		URLs:  []string{"amqp://" + r.addr},
 		Token: r.newToken(1),
 		Name:  "web1",
 	}
+
 	if err := agent.LeaveIfDeleted(r.ctx, st, o); err != nil {
 		t.Errorf("an enrolled agent: %v", err)
 	}
+
 	r.update(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, r.org, m.host) })
 	used := o
 	used.Token.ID = st.Identity.Token
 	if err := agent.LeaveIfDeleted(r.ctx, st, used); err != nil {
 		t.Errorf("with the token that the agent has used: %v", err)
 	}
+
 	a, err := agent.Open(agent.Options{
 		State:       m.dir,
 		Identity:    *st.Identity,
@@ -92,27 +100,35 @@ func TestForgottenAgentEnrollsAgainWithNewToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, within)
 	defer cancel()
+
 	if err := a.Connect(ctx, m.dir, o.URLs); !errors.Is(err, agent.ErrDeleted) {
 		t.Fatalf("the forgotten agent ended with %v", err)
 	}
+
 	if err := errors.Join(a.Close(), st.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	if st, err = agent.OpenState(m.dir); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := agent.Enroll(ctx, st, o); err != nil {
 		t.Fatal(err)
 	}
+
 	if st.AgentID() == m.id {
 		t.Error("the machine enrolled with its old keys")
 	}
+
 	m.id = st.AgentID()
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	m.runCount = map[string]int{}
 	m.start()
 	m.checkNewChangeRuns()

@@ -20,6 +20,7 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 	if _, no := a.enroll(r.newToken(0), "web1"); no != "" {
 		t.Fatal(no)
 	}
+
 	s, ds := a.connect()
 	id := r.queueChange(a, 2)
 	o, _ := a.nextOrder(ds)
@@ -32,16 +33,19 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 		}),
 		oneStep(o.ID, 2, wire.StepResult{Step: 1, Status: wire.StatusOK, Changed: true}),
 	}
+
 	r.stopDispatch()
 	for _, reply := range replies {
 		a.send(s, wire.KindResult, bus.TopicReply, reply) // confirmed by the broker
 	}
+
 	r.hub.Load().Kill()
 	r.startHub()
 	r.newTerm()
 	if c := r.getChange(id); c.Done || c.Tasks[0].Status != model.TaskPending {
 		t.Fatalf("a reply was recorded before the hub was killed: %+v", c)
 	}
+
 	var again *bus.Session
 	poll.Until(r.t, "the agent's queue on the empty hub", func() bool {
 		again = a.dial(bus.AgentUser(a.id), a.key)
@@ -50,22 +54,27 @@ func TestRepliesLostWithHubAreSentAgain(t *testing.T) {
 			again.Close()
 			return false
 		}
+
 		ds = next
 		return true
 	})
+
 	for _, reply := range replies {
 		a.send(again, wire.KindResult, bus.TopicReply, reply)
 		a.waitForReceipt(ds, reply.Sequence)
 	}
+
 	c := r.getChange(id)
 	if !c.Done || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskOK {
 		t.Fatalf("after both replies were sent again: %+v", c)
 	}
+
 	before, _ := state.VersionOf[model.Change](r.db.Local(), id)
 	for _, reply := range replies {
 		a.send(again, wire.KindResult, bus.TopicReply, reply)
 		a.waitForReceipt(ds, reply.Sequence)
 	}
+
 	if after, _ := state.VersionOf[model.Change](r.db.Local(), id); after != before {
 		t.Errorf("a repeated reply was recorded again: version %v, was %v", after, before)
 	}

@@ -26,15 +26,18 @@ func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
+
 	o := wire.Orchestrator{Key: k.Signing, AgentID: a.ID, AgentKey: a.PublicKey, AgentSealingKey: a.SealingKey}
 	if !a.OrgKeys.Equal(k.Public) {
 		if earlier := k.SigningKeyOf(r, a.OrgKeys); earlier != nil {
 			o.Succession, err = wire.SignSuccession(earlier, wire.OrganizationKeys(k.Public))
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return o.Seal(kind, body)
 }
 
@@ -44,6 +47,7 @@ func sealFor(r state.Reader, agentID string, kind wire.Kind, body any) ([]byte, 
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "agent %s was deleted", agentID)
 	}
+
 	return seal(r, a, kind, body)
 }
 
@@ -53,10 +57,12 @@ func agentOf(r state.Reader, data []byte) (*model.Agent, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	a, ok := state.Get[model.Agent](r, id)
 	if !ok {
 		return nil, fmt.Errorf("a message from an unknown agent %.40q", id)
 	}
+
 	return a, nil
 }
 
@@ -68,13 +74,16 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	if err != nil {
 		return nil, err
 	}
+
 	keys, err := agents.SealingKeysOf(view, a.OrgID)
 	if err == nil {
 		err = wire.Orchestrator{SealingKeys: keys, AgentID: a.ID, AgentKey: a.PublicKey}.Open(data, kind, into)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s of agent %s: %w", kind, a.ID, err)
 	}
+
 	return a, nil
 }
 
@@ -91,6 +100,7 @@ func (d *Dispatcher) busCA(r state.Reader) model.BusCA {
 			return ca
 		}
 	}
+
 	return model.BusCA{}
 }
 
@@ -99,6 +109,7 @@ func knownPin(ca model.BusCA, pin string) string {
 	if pin != ca.Pin {
 		return ""
 	}
+
 	return pin
 }
 
@@ -112,6 +123,7 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 	if !ok {
 		return ""
 	}
+
 	ca := d.busCA(view)
 	if trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) &&
 		bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed &&
@@ -119,21 +131,26 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 		a.CA == knownPin(ca, has.CA) && !slices.Contains(ca.Replaced, has.CA) {
 		return ""
 	}
+
 	if wire.CheckSealingKey(has.Sealing.Public) != nil || len(trusted.Sealing) != len(row.Public.Sealing) {
 		return "its keys are damaged: run muster machine reenroll"
 	}
+
 	if k, err := agents.KeysOf(view, a.OrgID); err != nil || k.SigningKeyOf(view, trusted) == nil {
 		return foreignKeyProblem
 	}
+
 	if d.isCopied(view, a.ID) { // each machine would replace the key of the other
 		return ""
 	}
+
 	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
 		defer done()
 		if err := d.confirmKeys(ctx, l, a, has); err != nil {
 			d.log.Debug("keys not exchanged; the next heartbeat has them again", "agent", a.ID, "error", err)
 		}
 	})
+
 	return ""
 }
 
@@ -143,6 +160,7 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 		if now, ok := state.Get[model.Agent](tx, from.ID); ok && !bytes.Equal(now.PublicKey, from.PublicKey) {
 			return errors.New("the agent's signing key was replaced meanwhile")
 		}
+
 		return errors.Join(
 			agents.RecordKeys(tx, from.ID, model.OrgPublicKeys(has.Organization), has.Sealing.Public, has.Sealing.Serial),
 			agents.RecordAgentKey(tx, from.ID, from.PublicKey, has.signing),
@@ -151,25 +169,30 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 	if err != nil {
 		return err
 	}
+
 	view := d.cfg.Store.Local()
 	a, ok := state.Get[model.Agent](view, from.ID)
 	if !ok {
 		return nil
 	}
+
 	answer := wire.KeyAnswer{SealingKey: wire.SealingKey{Public: a.SealingKey, Serial: a.SealingSerial}}
 	if org, ok := state.Get[model.OrgKey](view, a.OrgID); ok && agents.KeyIsDue(org, a, time.Now()) {
 		answer.Replace = a.PublicKey
 	}
+
 	if ca := d.busCA(view); slices.Contains(ca.Replaced, has.CA) {
 		answer.OldCA = has.CA
 		answer.NewCA = ca.Cert
 	}
+
 	receiver := *a
 	receiver.SealingKey = has.Sealing.Public // an agent whose disk was rolled back lacks the recorded key
 	body, err := seal(view, &receiver, wire.KindSealingKey, answer)
 	if err != nil {
 		return err
 	}
+
 	defer d.wakeOutbox(a.ID) // it may have dropped an order
 	return l.publish(ctx, a.ID, body)
 }

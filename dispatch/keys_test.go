@@ -29,6 +29,7 @@ func (r *rig) orgKeys() agents.Keys {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return k
 }
 
@@ -57,6 +58,7 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 			changes[m] = append(changes[m], m.queue(fmt.Sprint(n)))
 		}
 	}
+
 	queue(0)
 	poll.Until(t, "the first script", func() bool { return busy.hasStarted("0") })
 	r.rotateKeys()
@@ -71,16 +73,20 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 		if err := agents.DeleteOldSealingKeys(r.ctx, r.db, r.db.Local()); err != nil {
 			t.Fatal(err)
 		}
+
 		keys, err := agents.SealingKeysOf(r.db.Local(), r.org)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return len(keys)
 	}
+
 	busy.waitForCurrentKeys()
 	if behind, kept := agents.AgentsWithOldKeys(r.db.Local(), r.org), deleteOld(); behind != 1 || kept != 3 {
 		t.Errorf("with one agent offline, %d have old keys and %d sealing keys are kept", behind, kept)
 	}
+
 	offline.start()
 	for m, ids := range changes {
 		for n, id := range ids {
@@ -88,11 +94,14 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 				t.Errorf("change %d ran %d times: %+v", n, m.runs(fmt.Sprint(n)), c)
 			}
 		}
+
 		m.waitForCurrentKeys()
 	}
+
 	if kept := deleteOld(); kept != 1 {
 		t.Errorf("%d sealing keys are kept after all agents have confirmed the new one", kept)
 	}
+
 	offline.checkNewChangeRuns()
 }
 
@@ -120,6 +129,7 @@ func TestAgentThatLostItsSealingKeyGetsOrdersAgain(t *testing.T) {
 	if err := os.Remove(filepath.Join(m.dir, "sealing.json")); err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	m.checkNewChangeRuns()
 }
@@ -137,6 +147,7 @@ func TestAgentWithForeignKeyShowsAProblemAndRotatesNothing(t *testing.T) {
 		a.send(s, wire.KindPresence, bus.TopicPresence, beat)
 		return strings.Contains(agents.Problem(r.db.Local(), r.hostOf(a)), "muster machine reenroll")
 	})
+
 	if g := r.orgKeys().Public.Generation; g != 0 {
 		t.Errorf("an agent moved the keys to generation %d", g)
 	}
@@ -166,11 +177,13 @@ func TestAgentReplacesItsKeyOnRequestAndByAgeAndReturnsAfterRestore(t *testing.T
 	if n := agents.AgentsWithOldKeys(r.db.Local(), r.org); n != 0 {
 		t.Errorf("%d agents have old keys", n)
 	}
+
 	m.replacesKeyAfter(func(tx *state.Tx) error {
 		row, _ := state.Edit[model.Agent](tx, m.id)
 		row.KeyReplaced = tx.Now().Add(-agents.AgentKeyLife)
 		return state.Put(tx, row)
 	})
+
 	m.waitDone(m.queue("before"))
 	last := m.recordedKey()
 	m.stop()

@@ -53,6 +53,7 @@ func (l *link) publish(ctx context.Context, agentID string, body []byte) error {
 				err = l.session.Publish(ctx, bus.ExchangeOrders, agentID, true, body)
 			}
 		}
+
 		return err
 	})
 }
@@ -63,8 +64,10 @@ func (l *link) withTimeout(ctx context.Context, do func(ctx context.Context) err
 	if time.Now().UnixNano() < l.slowUntil.Load() {
 		limit = slowPublishTimeout
 	}
+
 	tctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+
 	err := do(tctx)
 	switch {
 	case err == nil:
@@ -72,6 +75,7 @@ func (l *link) withTimeout(ctx context.Context, do func(ctx context.Context) err
 	case tctx.Err() != nil && ctx.Err() == nil:
 		l.slowUntil.Store(time.Now().Add(publishTimeout).UnixNano())
 	}
+
 	return err
 }
 
@@ -84,11 +88,13 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 		log.Debug("not connected to the broker", "error", err)
 		d.brokers.report(h.Name, model.BrokerUnreachable, onOneLine(err))
 	}
+
 	conn, err := bus.New(cfg)
 	if err != nil {
 		log.Error("invalid configuration of the broker", "error", err)
 		return
 	}
+
 	err = conn.Run(ctx, func(ctx context.Context, s *bus.Session) error {
 		l := &link{name: h.Name, session: s, markers: newMarkers()}
 		remove, err := d.openLink(ctx, l)
@@ -96,6 +102,7 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 			return err
 		}
 		defer remove()
+
 		log.Info("connected to the broker")
 		d.wakeOutbox("")
 		return d.consume(ctx, log, l)
@@ -111,12 +118,14 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 	if err := bus.Declare(ctx, l.session); err != nil {
 		return nil, fmt.Errorf("declare topology: %w", err)
 	}
+
 	remove = d.addLink(l)
 	if err := bus.DeclareAgentQueues(ctx, l.session,
 		state.Keys[model.Agent](d.cfg.Store.Local(), model.AllAgents)); err != nil {
 		remove()
 		return nil, fmt.Errorf("declare the agents' queues: %w", err)
 	}
+
 	return remove, nil
 }
 
@@ -125,10 +134,12 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) error {
 	l.diversions.SetLimit(maxDiverted)
 	defer func() { _ = l.diversions.Wait() }() // they return no errors
+
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return d.probe(ctx, l) })
 	d.presence.setCaughtUp(l.name, time.Time{})
 	defer d.presence.forgetHub(l.name)
+
 	go d.sendMarkers(ctx, l) // it may ignore ctx while the connection takes no bytes
 	for _, q := range []struct {
 		name string
@@ -150,17 +161,21 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 			if err != nil {
 				return fmt.Errorf("consume %s: %w", q.name, err)
 			}
+
 			for m := range deliveries {
 				if !q.take(ctx, m) {
 					d.divert(ctx, l, m, q.take)
 				}
 			}
+
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
+
 			return errConsumerEnded
 		})
 	}
+
 	return group.Wait()
 }
 
@@ -178,11 +193,14 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 		if a, ok := state.Get[model.Agent](view, id); ok {
 			return sender{a.OrgID, id}
 		}
+
 		return sender{"", id}
 	}
+
 	if id, ok := bus.ParseUser(m.User); ok {
 		return sender{orchestrate.TokenOrganization(view, id.ID), m.User}
 	}
+
 	return sender{"", m.User}
 }
 
@@ -195,17 +213,21 @@ func (d *Dispatcher) record(
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
+
 	if d.work.add(ctx, from, key, len(m.Body), func(done func()) { d.settle(ctx, log, m, work(), done) }) {
 		return true
 	}
+
 	if d.work.pending(key) > usualPending {
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
+
 	if d.excessReports.Take("organization "+from.organization, 1) == 0 {
 		log.Warn("a limit is reached: too many messages of an organization wait; its agents repeat what is dropped",
 			"organization", from.organization)
 	}
+
 	d.settle(ctx, log, m, nil, func() {})
 	return true
 }
@@ -221,6 +243,7 @@ func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Del
 			"messages_per_second", d.cfg.Limits.MessagesPerSecond)
 		d.presence.markExcess(from.id)
 	}
+
 	d.settle(ctx, log, m, nil, func() {})
 }
 
@@ -233,21 +256,25 @@ func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link
 		if sent, ok := l.markers.sentAt(m.Body); ok {
 			d.presence.setCaughtUp(l.name, sent)
 		}
+
 		d.settle(ctx, log, m, nil, settled)
 		return true
 	case m.Key == bus.KeyRepeats && l.session.IsHub():
 		d.settle(ctx, log, m, d.onRepeats(ctx, l, m.Body), settled)
 		return true
 	}
+
 	if from := d.senderOf(m); d.heartbeats.Take(from.id, 1) > 0 {
 		d.dropExcess(ctx, log, m, from)
 		return false
 	}
+
 	// A stop message is acknowledged once it is recorded. If this leader loses its term before, the next one gets it.
 	later, err := d.onPresence(ctx, l, m.Body, func() { d.settle(ctx, log, m, nil, settled) })
 	if !later {
 		d.settle(ctx, log, m, err, settled)
 	}
+
 	return true
 }
 
@@ -270,14 +297,17 @@ func (d *Dispatcher) settle(ctx context.Context, log *slog.Logger, m bus.Deliver
 				log.Debug("a message was not requeued; the broker will redeliver it", "error", err)
 			}
 		})
+
 		return
 	default:
 		log.Log(ctx, d.levelFor(m.Key+" "+m.User), "dropped an invalid message", "key", m.Key, "error", err)
 		err = m.Ack()
 	}
+
 	if err != nil {
 		log.Debug("a message was not acknowledged; the broker will redeliver it", "error", err)
 	}
+
 	done()
 }
 
@@ -286,6 +316,7 @@ func (d *Dispatcher) levelFor(party string) slog.Level {
 	if d.invalidReports.Take(party, 1) == 0 {
 		return slog.LevelWarn
 	}
+
 	return slog.LevelDebug
 }
 
@@ -299,31 +330,38 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	if err != nil {
 		return false, err
 	}
+
 	signing, err := wire.OpenFromAgent(data, wire.KindPresence, a.PublicKey, &p)
 	if err != nil {
 		return false, fmt.Errorf("heartbeat of agent %s: %w", a.ID, err)
 	}
+
 	if p.Agent != a.ID { // an agent can name any public key as its successor
 		return false, fmt.Errorf("heartbeat of agent %s: it is that of %.40q", a.ID, p.Agent)
 	}
+
 	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
 		if len(text) > maxPresenceText || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
 			return false, fmt.Errorf("heartbeat of agent %s: invalid version, journal or policy %.40q", a.ID, text)
 		}
 	}
+
 	for _, text := range []string{p.Problem, p.Policy.LocalPause} {
 		if len(text) > wire.MaxProblem || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) }) {
 			return false, fmt.Errorf("heartbeat of agent %s: invalid problem or pause %.40q", a.ID, text)
 		}
 	}
+
 	if p.Stopping {
 		return d.presence.markStopped(a.ID, p, done), nil
 	}
+
 	hb := verifiedHeartbeat{Presence: p, recorded: a.PublicKey, signing: signing}
 	if l.session.IsHub() {
 		hb.digest, _ = wire.PeekHeartbeat(data)
 		d.presence.keepHeartbeat(hb)
 	}
+
 	d.followHeartbeat(ctx, l, a, hb)
 	return false, nil
 }
@@ -335,6 +373,7 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 	if d.presence.markSeen(a.ID, l.name, p, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
+
 	d.policies.hear(a.ID, p)
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
@@ -348,10 +387,12 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	if len(data) == 0 { // see bus.ProbeAgent
 		return nil
 	}
+
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return err
 	}
+
 	var a *model.Agent
 	var seq uint64
 	var order string
@@ -383,6 +424,7 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		if err == nil && d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
 			d.wakeOutbox(a.ID)
 		}
+
 		return err
 	case wire.KindAlert:
 		var al wire.Alert
@@ -394,27 +436,34 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 	default:
 		err = fmt.Errorf("unexpected %q in the queue of replies", kind)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
 		d.wakeOutbox(a.ID) // the agent changed hubs, and its heartbeat is still to come
 	}
+
 	if !recorded {
 		if err := d.commitMessage(ctx, fmt.Sprintf("%s of agent %s", kind, a.ID), record, recordOutcome); err != nil {
 			return err
 		}
 	}
+
 	if seq == 0 || (order != "" && d.mayBecomeKnown(a.ID, order)) {
 		return nil // it is not the final result, or the agent sends it again
 	}
+
 	receipt, err := seal(d.cfg.Store.Local(), a, wire.KindReceipt, wire.Receipt{Agent: a.ID, Sequences: []uint64{seq}})
 	if err != nil {
 		return err
 	}
+
 	if err := l.publish(ctx, a.ID, receipt); err != nil {
 		d.log.Debug("receipt not published; the agent will send the message again", "agent", a.ID, "error", err)
 	}
+
 	return nil
 }
 
@@ -427,17 +476,21 @@ func (d *Dispatcher) commitMessage(
 	if err == nil {
 		return nil
 	}
+
 	if err = fmt.Errorf("record %s: %w", what, err); transient(err) {
 		return err
 	}
+
 	// Retrying cannot help. The receipt stops the agent from sending it again.
 	d.log.Log(ctx, d.levelFor(what), "a message of an agent cannot be recorded completely", "error", err)
 	if recordOutcome == nil {
 		return nil
 	}
+
 	if err := d.cfg.Store.Update(ctx, recordOutcome); err != nil {
 		return fmt.Errorf("record the outcome in a %s: %w", what, err)
 	}
+
 	return nil
 }
 

@@ -39,6 +39,7 @@ func newLiveOutput() *liveOutput {
 func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.last++
 	part := livePart{l.last, e.Rollout, e.HostID, text}
 	parts := append(l.parts[e.OrgID], part)
@@ -47,6 +48,7 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 		size = size - parts[0].size()
 		parts[0] = livePart{}
 	}
+
 	l.parts[e.OrgID] = parts
 	l.bytes[e.OrgID] = size
 }
@@ -55,14 +57,17 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 func (l *liveOutput) keep(rollouts map[string]bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for orgID, parts := range l.parts {
 		l.parts[orgID] = slices.DeleteFunc(parts, func(p livePart) bool {
 			if !rollouts[p.rollout] {
 				l.bytes[orgID] -= p.size()
 			}
+
 			return !rollouts[p.rollout]
 		})
 	}
+
 	maps.DeleteFunc(l.parts, func(_ string, parts []livePart) bool { return len(parts) == 0 })
 	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
 }
@@ -74,8 +79,10 @@ func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 	if _, err := fmt.Sscanf(cursor, "%d-%d", &term, &after); err != nil || term != d.cfg.Term {
 		after = 0
 	}
+
 	d.live.mu.Lock()
 	defer d.live.mu.Unlock()
+
 	out := model.LiveOutput{Lines: []model.LiveLines{}}
 	size := 0
 	key := model.RolloutKey(orgID, rolloutID)
@@ -83,13 +90,16 @@ func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 		if p.rollout != key || p.number <= after {
 			continue
 		}
+
 		size += p.size()
 		if size > liveOfResponse {
 			break
 		}
+
 		out.Lines = append(out.Lines, model.LiveLines{Host: p.hostID, Text: p.text})
 		after = p.number
 	}
+
 	out.Cursor = fmt.Sprintf("%d-%d", d.cfg.Term, after)
 	return out
 }

@@ -25,14 +25,17 @@ func TestLiveOutputIsBoundedForEachOrganization(t *testing.T) {
 	for range 200 {
 		d.live.add(&model.ExecutionRow{OrgID: "loud", Rollout: "loud/r"}, strings.Repeat("y\n", 16<<10))
 	}
+
 	first := d.Live("quiet", "r", "1-99") // the cursor of another leader
 	if len(first.Lines) != 1 || len(d.Live("quiet", "r", first.Cursor).Lines) != 0 ||
 		len(d.Live("loud", "../quiet/r", "").Lines) != 0 {
 		t.Errorf("got %+v", first)
 	}
+
 	if n := len(d.Live("loud", "r", "").Lines); d.live.bytes["loud"] > liveOfOrganization || n == 0 || n > 4 {
 		t.Errorf("%d bytes are kept, and %d parts returned", d.live.bytes["loud"], n)
 	}
+
 	d.live.keep(map[string]bool{"quiet/r": true})
 	if len(d.live.parts) != 1 || len(d.live.bytes) != 1 {
 		t.Errorf("the output of an ended rollout is kept: %v", d.live.bytes)

@@ -66,12 +66,15 @@ func (m *machine) Act(_ context.Context, id string, _ resource.Action) (resource
 	if blocked != nil {
 		<-blocked
 	}
+
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.runCount[id]++
 	if strings.HasPrefix(id, "bad") {
 		return resource.Output{ExitCode: 3}, &resource.ExitError{Code: 3, Stderr: "no such luck"}
 	}
+
 	return resource.Output{Stdout: "ran " + id}, nil
 }
 
@@ -91,6 +94,7 @@ func (m *machine) runs(id string) int {
 func (m *machine) block(id string) (goOn func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	ch := make(chan struct{})
 	m.blocked[id] = ch
 	goOn = sync.OnceFunc(func() { close(ch) })
@@ -122,12 +126,15 @@ func (r *rig) enrollMachine(token wire.EnrollToken, name string) *machine {
 		blocked:  map[string]chan struct{}{},
 		started:  map[string]bool{},
 	}
+
 	st, err := agent.OpenState(m.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, time.Minute)
 	defer cancel()
+
 	err = agent.Enroll(ctx, st, agent.EnrollOptions{
 		Log:     slog.New(slog.DiscardHandler),
 		URLs:    []string{"amqp://" + r.addr},
@@ -138,10 +145,12 @@ func (r *rig) enrollMachine(token wire.EnrollToken, name string) *machine {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.id = st.AgentID()
 	if err := st.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	a, _ := state.Get[model.Agent](r.db.Local(), m.id)
 	m.host = a.HostID
 	m.start()
@@ -149,6 +158,7 @@ func (r *rig) enrollMachine(token wire.EnrollToken, name string) *machine {
 		l, ok := state.Get[model.AgentSync](r.db.Local(), m.id)
 		return ok && l.Journal != ""
 	})
+
 	return m
 }
 
@@ -160,6 +170,7 @@ func (m *machine) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a, err := agent.Open(agent.Options{
 		State:       m.dir,
 		Identity:    *st.Identity,
@@ -172,6 +183,7 @@ func (m *machine) start() {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(m.r.ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = a.Run(ctx) })
@@ -182,6 +194,7 @@ func (m *machine) start() {
 		_ = a.Close()
 		_ = st.Close()
 	})
+
 	t.Cleanup(m.stop)
 }
 
@@ -202,12 +215,15 @@ func (m *machine) queue(scripts ...string) string {
 				Action:      "run",
 			})
 		}
+
 		c, err := orchestrate.QueueChange(tx, m.host, d)
 		if err == nil {
 			id = c.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -218,6 +234,7 @@ func (m *machine) waitDone(id string) *model.Change {
 		c := m.r.getChange(id)
 		return c != nil && c.Done
 	})
+
 	return m.r.getChange(id)
 }
 

@@ -72,21 +72,27 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
+
 			d.log.Warn("orders not created yet", "error", err)
 		}
+
 		next := time.Now().Add(d.cfg.MaxBackoff)
 		if err != nil {
 			next = time.Now().Add(d.cfg.MinBackoff)
 		}
+
 		if wrote {
 			continue // the view lacks the new orders
 		}
+
 		if at := o.sendDue(ctx, view); at.Before(next) {
 			next = at
 		}
+
 		if err := d.waitForWork(ctx, ws, next); err != nil {
 			return nil
 		}
+
 		sleep(ctx, min(pauseFactor*elapsed, maxPause))
 	}
 }
@@ -102,6 +108,7 @@ func sleep(ctx context.Context, d time.Duration) {
 	if d < 2*time.Millisecond {
 		return
 	}
+
 	t := time.NewTimer(d)
 	defer t.Stop()
 	select {
@@ -115,15 +122,18 @@ func sleep(ctx context.Context, d time.Duration) {
 func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next time.Time) error {
 	wctx, cancel := context.WithDeadline(ctx, next)
 	defer cancel()
+
 	changed := make(chan struct{})
 	go func() {
 		_ = ws.Wait(wctx)
 		close(changed)
 	}()
+
 	select {
 	case <-changed:
 	case <-d.wake:
 	}
+
 	cancel()
 	<-changed
 	return ctx.Err()
@@ -140,18 +150,22 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 				hosts = append(hosts, a.HostID)
 			}
 		}
+
 		return hosts
 	}
+
 	seen := map[string]bool{}
 	for _, c := range state.List[model.Change](r, model.OpenChanges) {
 		if seen[c.HostID] {
 			continue
 		}
+
 		seen[c.HostID] = true
 		if a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID)); ok && d.readyForOrder(r, a) {
 			hosts = append(hosts, c.HostID)
 		}
 	}
+
 	return hosts
 }
 
@@ -163,6 +177,7 @@ func fewerAgentsThanChanges(r *state.View) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -187,9 +202,11 @@ func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, 
 		if err == nil {
 			continue
 		}
+
 		if affectsAllHosts(ctx, err) {
 			return wrote, err
 		}
+
 		for i := range batch {
 			made, err := o.createOrderBatch(ctx, batch[i:i+1])
 			wrote = wrote || made > 0
@@ -197,12 +214,14 @@ func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, 
 			if err != nil && affectsAllHosts(ctx, err) {
 				return wrote, err
 			}
+
 			if err != nil {
 				failed = errors.Join(failed, err)
 				o.retryHostAt[batch[i]] = time.Now().Add(o.d.cfg.MaxBackoff)
 			}
 		}
 	}
+
 	return wrote, failed
 }
 
@@ -222,15 +241,18 @@ func (o *outbox) createOrderBatch(ctx context.Context, hosts []string) (made int
 			if err != nil {
 				return fmt.Errorf("order for host %s: %w", h, err)
 			}
+
 			if ok {
 				made++
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		made = 0
 	}
+
 	return made, err
 }
 
@@ -248,13 +270,16 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 		if o.awaitsSync(view, order.AgentID) {
 			continue // the agent may have finished it before the restore
 		}
+
 		if o.d.isCopied(view, order.AgentID) {
 			continue // the other machine may have begun it
 		}
+
 		if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
 			delete(o.attempts, order.ID) // so it is sent at once when the organization is resumed
 			continue
 		}
+
 		a := o.attempts[order.ID]
 		switch {
 		case a == nil:
@@ -266,8 +291,10 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 			if a.next.Before(next) {
 				next = a.next
 			}
+
 			continue
 		}
+
 		again := a.wait > o.d.cfg.MinBackoff
 		o.publishAsync(ctx, order.ID, func() { o.publish(ctx, view, order, again) })
 		a.cancel = order.Cancel
@@ -277,11 +304,13 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 			next = a.next
 		}
 	}
+
 	for id := range o.attempts {
 		if !open[id] {
 			delete(o.attempts, id)
 		}
 	}
+
 	return next
 }
 
@@ -289,9 +318,11 @@ func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 func (o *outbox) publishAsync(ctx context.Context, id string, publish func()) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	if o.inFlight[id] {
 		return
 	}
+
 	o.inFlight[id] = true
 	o.wg.Go(func() {
 		defer func() {
@@ -320,6 +351,7 @@ func (d *Dispatcher) maxBackoff(agentID string) time.Duration {
 	if d.presence.online(agentID) {
 		return d.cfg.MaxBackoff
 	}
+
 	return offlineBackoffFactor * d.cfg.MaxBackoff
 }
 
@@ -334,17 +366,21 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 		if err != nil {
 			log.Debug("expired order not closed yet", "error", err)
 		}
+
 		return
 	}
+
 	if again && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
 		return // its result probably waits here, and a repeat would add another
 	}
+
 	body, err := encodeOrder(view, order)
 	if err != nil {
 		log.Error("cannot encode an order", "error", err)
 		o.failOrder(ctx, log, order)
 		return
 	}
+
 	if err := o.d.sendToAgent(ctx, order.AgentID, body, again); err != nil {
 		log.Debug("order not published yet", "error", err)
 	}
@@ -367,6 +403,7 @@ func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("change %s does not exist", o.ChangeID)
 	}
+
 	w := wire.Order{
 		ID:        o.ID,
 		Agent:     o.AgentID,
@@ -379,14 +416,17 @@ func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 		ChangeID:  c.ID,
 		Cancel:    o.Cancel,
 	}
+
 	for _, catalog := range c.Catalogs {
 		w.Catalogs = append(w.Catalogs, wire.Catalog{Digest: catalog.Digest, Steps: catalog.Tasks})
 	}
+
 	if !o.Cancel { // contents are not needed: no step will start
 		var err error
 		if w.Contents, err = smallContents(r, c); err != nil {
 			return nil, err
 		}
 	}
+
 	return sealFor(r, o.AgentID, wire.KindOrder, w)
 }

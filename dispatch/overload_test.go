@@ -57,12 +57,15 @@ func (r *rig) newTappedMachine() (*machine, *wiretap) {
 			tap.dials.Add(1)
 			onRead = func([]byte) { advance(time.Duration(tap.late.Load())) }
 		}
+
 		conn, err := dial(ctx, network, addr)
 		if err != nil {
 			return nil, err
 		}
+
 		return tappedConn{conn, onRead}, nil
 	}
+
 	r.heartbeat = 10 * time.Second
 	r.startDispatch()
 	m := r.enrollMachine(r.newToken(0), "web1")
@@ -104,6 +107,7 @@ func TestAgentBacksOffWhileTheHubLacksItsQueue(t *testing.T) {
 		if n := tap.dials.Load(); n > 70 { // 25 on average
 			t.Errorf("%d logins in five minutes", n)
 		}
+
 		r.newTerm()
 		advance(time.Minute)
 		m.checkNewChangeRuns()
@@ -122,6 +126,7 @@ func TestLeaderGetsOnlyHeartbeatsThatItLacks(t *testing.T) {
 				t.Errorf("%s the leader got %d heartbeats; presence %+v, was %+v", when, n, m.presence(), before)
 			}
 		}
+
 		check("while nothing changed", 0, 0)
 		r.stopDispatch()
 		advance(100 * time.Second) // reports wait for the next leader
@@ -153,6 +158,7 @@ func TestAgentIsDownWhenItsRepeatsEnd(t *testing.T) {
 				t.Fatalf("after a heartbeat with the problem %q: %+v", problem, p)
 			}
 		}
+
 		advance(3 * r.heartbeat) // the connection stays open
 		if p, _ := state.Get[model.Presence](r.db.Local(), a.id); p.Up {
 			t.Error("the agent is up four intervals after its last heartbeat")
@@ -180,17 +186,20 @@ func (r *rig) startBusyHub(bounds limits.Limits) *busyHub {
 			IsOrganization: func(id string) bool { return id == "large" || id == "small" },
 		}),
 	}
+
 	public, key, _ := ed25519.GenerateKey(rand.Reader)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	ln, _ := r.listen("tcp", "busy:5671")
 	go h.Serve(r.ctx, ln, &tls.Config{GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		h.handshakes.Add(1)
 		return &tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, nil
 	}})
+
 	r.t.Cleanup(func() { h.Close() })
 	return h
 }
@@ -210,10 +219,12 @@ func (h *busyHub) login(organization string) (*bus.Session, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s, err := c.Dial(h.r.ctx)
 	if err == nil {
 		h.r.t.Cleanup(func() { s.Close() })
 	}
+
 	return s, err
 }
 
@@ -230,6 +241,7 @@ func TestStormOfLoginsIsShedBeforeTLSAndDelaysNoOtherOrganization(t *testing.T) 
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				var storm sync.WaitGroup
 				var admitted, shed atomic.Int64
 				for i := range 60 {
@@ -242,19 +254,24 @@ func TestStormOfLoginsIsShedBeforeTLSAndDelaysNoOtherOrganization(t *testing.T) 
 						}
 					})
 				}
+
 				advance(4 * time.Second)
 				start := time.Now()
 				if _, err := h.login("small"); err != nil || time.Since(start) > 1500*time.Millisecond {
 					t.Errorf("another organization waited for %s: %v", time.Since(start), err)
 				}
+
 				storm.Wait()
+
 				// two in each of 11 seconds
 				if admitted.Load() < 20 || shed.Load() < 30 || int64(h.Stats().LoginsShed) != shed.Load() {
 					t.Errorf("%d logins, %d were shed: %+v", admitted.Load(), shed.Load(), h.Stats())
 				}
+
 				if n := h.handshakes.Load(); n != admitted.Load()+2 {
 					t.Errorf("%d handshakes for %d logins", n, admitted.Load()+2)
 				}
+
 				if _, err := h.login("large"); err != nil || connected.Err() != nil {
 					t.Errorf("after the storm: a login: %v; the earlier connection: %v", err, connected.Err())
 				}
@@ -273,12 +290,15 @@ func TestOrganizationWithAllItsConnectionsIsShedBeforeTLS(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := h.login("large"); err == nil || h.handshakes.Load() != 1 {
 			t.Errorf("above the limit: %v, %d handshakes", err, h.handshakes.Load())
 		}
+
 		if _, err := h.login("small"); err == nil {
 			t.Error("the claim of another organization evades the limit")
 		}
+
 		first.Close()
 		poll.Until(t, "a login in place of the first", func() bool {
 			_, err := h.login("large")

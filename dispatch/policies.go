@@ -58,6 +58,7 @@ func (ps *policies) hear(agentID string, hb wire.Presence) {
 func (ps *policies) takeHeard() map[string]wire.Presence {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
+
 	heard := ps.heard
 	ps.heard = map[string]wire.Presence{}
 	return heard
@@ -73,6 +74,7 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			if !difference.Affects(p.dependsOn) {
 				continue
 			}
+
 			old := p.message.Digest
 			if !builder.build(p) {
 				delete(ps.known, id)
@@ -81,6 +83,7 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			}
 		}
 	}
+
 	ps.position = view.Position()
 	for id, hb := range heard {
 		p := ps.known[id]
@@ -89,8 +92,10 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			if !builder.build(p) {
 				continue
 			}
+
 			ps.known[id] = p
 		}
+
 		p.message.Connected = hb.Connected
 		answer := *p
 		_, changed := due[id]
@@ -102,6 +107,7 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 			due[id] = answer
 		}
 	}
+
 	return due
 }
 
@@ -117,12 +123,14 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 			return sending.Wait()
 		case <-ticker.C:
 		}
+
 		heard := d.policies.takeHeard() // before the view, so that an answer is not older than its question
 		view := d.cfg.Store.Local().WithTime(time.Now())
 		for id, p := range d.policies.listDue(view, heard) {
 			if ctx.Err() != nil || !d.presence.online(id) {
 				continue
 			}
+
 			sending.Go(func() error {
 				d.sendPolicy(ctx, view, p)
 				return nil
@@ -169,10 +177,12 @@ func (b policyBuilder) build(p *policy) bool {
 	if !ok {
 		return false
 	}
+
 	h, ok := state.Get[model.HostRow](r, agent.HostID)
 	if !ok {
 		return false
 	}
+
 	rules := &wire.Rules{}
 	inherited := agents.HostDrift(r, h)
 	enforces := false
@@ -183,15 +193,18 @@ func (b policyBuilder) build(p *policy) bool {
 		digests = append(digests, found.digest)
 		enforces = enforces || found.enforces
 	}
+
 	if enforces {
 		rules.Suspended = suspensions(r, h, p.message.Rules)
 	} else {
 		rules.Applications = nil
 		digests = nil
 	}
+
 	if h.Pause != nil {
 		rules.PausedUntil = h.Pause.Until
 	}
+
 	p.orgID = h.OrgID
 	p.message.Rules = rules
 	p.message.Digest = ""
@@ -199,6 +212,7 @@ func (b policyBuilder) build(p *policy) bool {
 	if enforces || h.Pause != nil {
 		p.message.Digest = wire.Digest(model.ToJSON([]any{digests, rules.Suspended, rules.PausedUntil}))
 	}
+
 	return true
 }
 
@@ -208,6 +222,7 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 	if ok {
 		return out
 	}
+
 	var last *wire.RuleGroup
 	reactions := plan.ReactionsOf(&a.Document)
 	for _, res := range a.Document.Resources() {
@@ -216,10 +231,12 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 			Restarts:   reactions.Restarts(res),
 			Notifies:   reactions.Notified(res.Ref()),
 		}
+
 		if rule := agents.ResourceDrift(host, &a.Document, res); rule.Drift == model.DriftEnforce {
 			g.Rule = wire.Rule{Attempts: rule.DriftAttempts, Wait: time.Duration(rule.DriftWait) * time.Second}
 			out.enforces = true
 		}
+
 		g.Risky = wireRisky(plan.RiskyOf(&a.Document, res))
 		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts ||
 			!reflect.DeepEqual(last.Risky, g.Risky) ||
@@ -227,8 +244,10 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 			out.groups = append(out.groups, g)
 			last = &out.groups[len(out.groups)-1]
 		}
+
 		last.Resources = append(last.Resources, res.Ref().Key)
 	}
+
 	for _, x := range reactions.All {
 		out.groups = append(out.groups, wire.RuleGroup{
 			Collection: x.Collection,
@@ -238,6 +257,7 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 			Risky:      wireRisky(x.Risky),
 		})
 	}
+
 	out.digest = wire.Digest(model.ToJSON(out.groups))
 	b.applications[key] = out
 	return out
@@ -247,6 +267,7 @@ func wireRisky(mark *model.Risky) *wire.Risky {
 	if mark == nil {
 		return nil
 	}
+
 	return &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
 }
 
@@ -257,9 +278,11 @@ func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []
 	for _, s := range agents.Suspensions(r, h.ID) {
 		out = append(out, wire.Suspension{Collection: s.Collection, Resource: s.ID, Until: s.Until})
 	}
+
 	if h.Pause == nil && (previous == nil || (previous.PausedUntil.IsZero() && len(previous.Suspended) == 0)) {
 		return out
 	}
+
 	seen := map[wire.Suspension]bool{}
 	for _, c := range state.List[model.Change](r, model.OpenChangesOf(h.ID)) {
 		for _, t := range lookup.WithTasks(r, c).Tasks {
@@ -269,5 +292,6 @@ func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []
 			}
 		}
 	}
+
 	return out
 }

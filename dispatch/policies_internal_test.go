@@ -27,57 +27,69 @@ func changePolicies(t *testing.T, hosts int) {
 			t.Fatal(err)
 		}
 	}
+
 	var org *model.OrganizationRow
 	var env *model.EnvironmentRow
 	update(func(tx *state.Tx) (err error) {
 		if org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false); err != nil {
 			return err
 		}
+
 		if env, err = orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: "Prod"}); err != nil {
 			return err
 		}
+
 		app := model.Application{Name: "web", Packages: []model.Package{{Name: "a"}, {Name: "b"}, {Name: "c"}}}
 		app.DriftAttempts = 2
 		app.Packages[2].Drift = model.DriftReport
 		_, err = orchestrate.CreateApplication(tx, org.ID, app)
 		return err
 	})
+
 	heard := map[string]wire.Presence{}
 	for i := range hosts {
 		doc := model.Host{Name: fmt.Sprint("h", i), Applications: []string{"web"}}
 		if i == 0 {
 			doc.Drift = model.DriftReportOnly
 		}
+
 		heard[doc.Name] = wire.Presence{Policy: wire.PolicyStatus{Awaited: true}}
 		update(func(tx *state.Tx) error {
 			h, err := orchestrate.CreateHost(tx, org.ID, env.ID, doc)
 			if err != nil {
 				return err
 			}
+
 			return state.Put(tx, &model.Agent{ID: doc.Name, OrgID: org.ID, EnvID: env.ID, HostID: h.ID})
 		})
 	}
+
 	ps := newPolicies(time.Hour)
 	if due := ps.listDue(db.Local(), heard); len(due) != 0 {
 		t.Fatalf("%d policies are sent although nothing is enforced", len(due))
 	}
+
 	update(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateOrganization(tx, org.ID, []byte(`{"drift": "enforce"}`))
 		return err
 	})
+
 	start := time.Now()
 	due := ps.listDue(db.Local(), nil)
 	t.Logf("%d policies in %s", len(due), time.Since(start))
 	if len(due) != hosts-1 {
 		t.Fatalf("%d policies changed", len(due))
 	}
+
 	want := [][]wire.RuleGroup{{
 		{Rule: wire.Rule{Attempts: 2, Wait: 5 * time.Second}, Collection: "packages", Resources: []string{"a", "b"}},
 		{Collection: "packages", Resources: []string{"c"}},
 	}}
+
 	if got := due["h1"].message.Rules.Applications; !reflect.DeepEqual(got, want) {
 		t.Errorf("rules: %v", got)
 	}
+
 	repeated := 0
 	for range 100 {
 		repeated += len(ps.listDue(db.Local(), map[string]wire.Presence{
@@ -85,6 +97,7 @@ func changePolicies(t *testing.T, hosts int) {
 			"h2": {Policy: wire.PolicyStatus{Digest: due["h2"].message.Digest}},
 		}))
 	}
+
 	if repeated != burst {
 		t.Errorf("%d policies were repeated, want %d for the agent with another digest", repeated, burst)
 	}
@@ -106,6 +119,7 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 	if due := ps.listDue(w.DB.Local(), map[string]wire.Presence{"a1": {}}); len(due) != 1 {
 		t.Fatal("nothing is enforced")
 	}
+
 	for _, value := range []string{"5", "6"} {
 		w.Set(w.Owner(model.LevelHost, host), rulestest.PlainSetting("sites", value))
 		w.Finish(host, 0)
@@ -113,10 +127,12 @@ func TestPolicyKeepsTheRulesOfAnApplicationWhoseExpansionFails(t *testing.T) {
 			t.Fatalf("the rules become %s", model.ToJSON(due["a1"].message.Rules))
 		}
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.UpdateApplication(tx, w.Org, id, []byte(`{"drift": "report-only"}`),
 			orchestrate.Trigger{Handlers: true}))
 	})
+
 	if p, ok := ps.listDue(w.DB.Local(), nil)["a1"]; !ok || p.message.Digest != "" {
 		t.Errorf("enforcement cannot be ended: %+v", p)
 	}

@@ -26,6 +26,7 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 					Connected: connected,
 					Policy:    wire.PolicyStatus{Digest: digest, Awaited: true},
 				}
+
 				a.send(session, wire.KindPresence, bus.TopicPresence, hb)
 				select {
 				case d := <-deliveries:
@@ -35,14 +36,17 @@ func TestNewLeaderRepairsPolicyThatHeartbeatShowsAsOld(t *testing.T) {
 					return false
 				}
 			})
+
 			return p
 		}
+
 		agent, _ := state.Get[model.Agent](r.db.Local(), welcome.Agent)
 		r.update(func(tx *state.Tx) error { return orchestrate.PauseHost(tx, r.org, agent.HostID, "1h", "") })
 		paused := answerTo("")
 		if paused.Rules == nil || paused.Rules.PausedUntil.IsZero() {
 			t.Fatalf("during a pause: %+v", paused)
 		}
+
 		r.stopDispatch()
 		r.update(func(tx *state.Tx) error { return orchestrate.ResumeHost(tx, r.org, agent.HostID) })
 		r.term++

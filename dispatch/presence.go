@@ -87,6 +87,7 @@ func (p *presence) enrolled(agentID string, now time.Time) {
 func (p *presence) forget(agentID string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	delete(p.seen, agentID)
 	delete(p.stopped, agentID)
 	delete(p.connected, agentID)
@@ -136,15 +137,18 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	started := hb.Started
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if s, ok := p.stopped[agentID]; ok &&
 		(started.IsZero() || (s.started.Equal(started) && s.opened.Equal(hb.Connected))) {
 		return false
 	}
+
 	delete(p.stopped, agentID)
 	last, known := p.seen[agentID]
 	if started.IsZero() {
 		started = last.started
 	}
+
 	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
 	connected := !known || last.hub != hub || !last.started.Equal(started) ||
 		now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
@@ -157,16 +161,20 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 			Problem: hb.Problem,
 			Started: hb.Started,
 		}
+
 		t.Pause = model.AgentPause{Until: hb.Policy.PausedUntil, Local: hb.Policy.LocalPause}
 		if !hb.Connected.IsZero() {
 			all := addHeartbeat(p.connected[agentID], hb, p.heartbeat, now)
 			p.connected[agentID] = all
 			t.Copied = isCopied(all, p.heartbeat)
+
 			// A new leader first has to hear all of them.
 			t.Single = !mayBeCopied(all, p.heartbeat) && now.Sub(p.startedAt) > maxMissedHeartbeats*p.heartbeat
 		}
+
 		p.addTransition(t)
 	}
+
 	return connected
 }
 
@@ -175,6 +183,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	copied := isCopied(p.connected[agentID], p.heartbeat)
 	p.connected[agentID] = slices.DeleteFunc(p.connected[agentID], func(c connection) bool {
 		return c.opened.Equal(hb.Connected)
@@ -182,6 +191,7 @@ func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bo
 	if s, ok := p.seen[agentID]; copied || (ok && !s.started.IsZero() && !s.started.Equal(hb.Started)) {
 		return false
 	}
+
 	delete(p.seen, agentID)
 	p.stopped[agentID] = stoppedConnection{hb.Started, hb.Connected}
 	p.onRecorded = append(p.onRecorded, done)
@@ -199,6 +209,7 @@ func (p *presence) markExcess(agentID string) {
 func (p *presence) takeExcess() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	ids := p.excess
 	p.excess = nil
 	return ids
@@ -225,17 +236,20 @@ func (p *presence) restart(now time.Time) {
 func (p *presence) markSilentDown(up []string, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	current := map[string]bool{"": true} // by hub; an agent that was not seen may be on any
 	for hub, at := range p.caughtUp {
 		current[hub] = now.Sub(at) <= p.heartbeat*3/2
 		current[""] = current[""] && current[hub]
 	}
+
 	for _, id := range up {
 		s := p.seen[id]
 		limit := maxMissedHeartbeats * p.heartbeat
 		if !current[s.hub] {
 			limit *= lateFactor
 		}
+
 		if now.Sub(p.startedAt) >= limit && now.Sub(s.at) > limit {
 			delete(p.seen, id)
 			p.addTransition(agents.Transition{AgentID: id})
@@ -248,10 +262,12 @@ func (p *presence) markSilentDown(up []string, now time.Time) {
 func (p *presence) takeTransitions() (ts []agents.Transition, done []func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	ts = make([]agents.Transition, 0, len(p.unrecorded))
 	for _, t := range p.unrecorded {
 		ts = append(ts, t)
 	}
+
 	clear(p.unrecorded)
 	done = p.onRecorded
 	p.onRecorded = nil
@@ -283,13 +299,16 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 			if agents.Bus(d.cfg.Store.Local()).Down { // no heartbeat can arrive: whether agents are connected is not known
 				d.presence.restart(now)
 			}
+
 			d.presence.markSilentDown(agentsUp(d.cfg.Store.Local()), now)
 		}
+
 		if ids := d.presence.takeExcess(); len(ids) > 0 {
 			if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ReportExcess(tx, ids) }); err != nil {
 				d.log.Debug("not reported that agents send too much", "agents", ids, "error", err)
 			}
 		}
+
 		ts, done := d.presence.takeTransitions()
 		ts = newTransitions(d.cfg.Store.Local(), ts)
 		if len(ts) > 0 {
@@ -298,6 +317,7 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 				d.presence.returnTransitions(ts, done)
 				continue
 			}
+
 			for _, t := range ts {
 				if t.Copied {
 					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, "+
@@ -305,6 +325,7 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 				}
 			}
 		}
+
 		for _, f := range done {
 			f()
 		}
@@ -318,10 +339,12 @@ func (d *Dispatcher) recordTransitions(ctx context.Context, ts []agents.Transiti
 	if err == nil || transient(err) {
 		return err
 	}
+
 	if len(ts) == 1 {
 		d.log.Warn("the presence of an agent cannot be recorded", "agent", ts[0].AgentID, "error", err)
 		return nil
 	}
+
 	half := len(ts) / 2
 	return errors.Join(d.recordTransitions(ctx, ts[:half]), d.recordTransitions(ctx, ts[half:]))
 }
@@ -336,6 +359,7 @@ func newTransitions(r state.Reader, ts []agents.Transition) []agents.Transition 
 			out = append(out, t)
 		}
 	}
+
 	return out
 }
 
@@ -346,5 +370,6 @@ func agentsUp(r state.Reader) []string {
 			up = append(up, id)
 		}
 	}
+
 	return up
 }

@@ -19,6 +19,7 @@ func takeTransition(p *presence, id string) string {
 			return "down"
 		}
 	}
+
 	return ""
 }
 
@@ -30,6 +31,7 @@ func TestNewLeaderWaitsBeforeMarkingAgentsDown(t *testing.T) {
 	if got := takeTransition(p, "a"); got != "" {
 		t.Errorf("a new leader marked an agent as %s", got)
 	}
+
 	p.markSilentDown([]string{"a"}, now.Add(maxMissedHeartbeats*heartbeat+time.Second))
 	if got := takeTransition(p, "a"); got != "down" {
 		t.Errorf("an agent that was never seen: %q, want down", got)
@@ -45,6 +47,7 @@ func TestEnrolledAgentHasTimeToLogIn(t *testing.T) {
 	if got := takeTransition(p, "a"); got != "" {
 		t.Errorf("an agent that has just enrolled is %s", got)
 	}
+
 	p.markSilentDown([]string{"a"}, now.Add(maxMissedHeartbeats*heartbeat+time.Second))
 	if got := takeTransition(p, "a"); got != "down" {
 		t.Errorf("an agent that enrolled and never connected: %q, want down", got)
@@ -61,11 +64,13 @@ func TestLateStopMessageIsIgnored(t *testing.T) {
 	if !p.markSeen("a", "h2", wire.Presence{Version: "v1", Started: second}, now) {
 		t.Error("a restart does not count as a connect")
 	}
+
 	p.takeTransitions()
 	p.markStopped("a", wire.Presence{Started: first}, func() {}) // delayed on h1
 	if got := takeTransition(p, "a"); got != "" || p.hubOf("a") != "h2" {
 		t.Errorf("after a late stop message the agent is %q on %q", got, p.hubOf("a"))
 	}
+
 	p.markStopped("a", wire.Presence{Started: second}, func() {})
 	if got := takeTransition(p, "a"); got != "down" || p.online("a") {
 		t.Errorf("after the stop message of the running process: %q, want down", got)
@@ -84,6 +89,7 @@ func TestMessagesOvertakenByStopMessageLeaveAgentDown(t *testing.T) {
 	if got := takeTransition(p, "a"); got != "down" || p.online("a") {
 		t.Errorf("after late messages the agent is %q, want down", got)
 	}
+
 	hb.Connected = now.Add(time.Second)
 	if !p.markSeen("a", "h1", hb, now) || !p.online("a") {
 		t.Error("a heartbeat over a new connection does not count as a connect")
@@ -104,6 +110,7 @@ func TestUnrecordedTransitionsAreRetried(t *testing.T) {
 	for _, n := range ts {
 		got[n.AgentID] = n.Up
 	}
+
 	if len(got) != 2 || got["a"] || !got["b"] || len(byes) != 1 {
 		t.Errorf("transitions %v, want a down and b up", got)
 	}
@@ -118,14 +125,17 @@ func TestRepliesCountAsHeartbeats(t *testing.T) {
 	if p.markSeen("a", "h1", wire.Presence{}, now.Add(2*heartbeat)) {
 		t.Error("a reply of a known process counts as a connect")
 	}
+
 	p.takeTransitions()
 	p.markSilentDown([]string{"a"}, now.Add(4*heartbeat))
 	if got := takeTransition(p, "a"); got != "" {
 		t.Errorf("an agent that replies is %s", got)
 	}
+
 	if !p.markSeen("a", "h1", wire.Presence{Version: "v", Started: started}, now.Add(9*heartbeat)) {
 		t.Error("the first heartbeat after a long silence does not count as a connect")
 	}
+
 	p.forget("a")
 	if ts, _ := p.takeTransitions(); p.online("a") || len(ts) != 0 {
 		t.Error("a deleted agent is still known")
@@ -143,6 +153,7 @@ func TestRemovingLinkKeepsItsSuccessor(t *testing.T) {
 	if ls := d.allLinks(); len(ls) != 1 || ls[0] != second {
 		t.Error("removing the old link removed its successor")
 	}
+
 	removeSecond()
 	if len(d.allLinks()) != 0 {
 		t.Error("a removed link is still there")
@@ -157,6 +168,7 @@ func TestLateLeaderGivesSilentAgentsMoreTime(t *testing.T) {
 	for _, hub := range up[:3] {
 		p.markSeen(hub, hub, wire.Presence{}, now)
 	}
+
 	p.takeTransitions()
 	p.setCaughtUp("behind", now)
 	for _, c := range []struct{ after, down int }{{maxMissedHeartbeats + 1, 1}, {lateFactor*maxMissedHeartbeats + 1, 4}} {

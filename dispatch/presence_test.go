@@ -33,16 +33,19 @@ func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 				Started: time.Now(),
 			})
 		}
+
 		session, _ = good.connect()
 		good.send(session, wire.KindPresence, bus.TopicPresence, wire.Presence{
 			Agent:   good.id,
 			Version: "7",
 			Started: time.Now(),
 		})
+
 		poll.Until(r.t, "the other agent's version is recorded", func() bool {
 			p, _ := state.Get[model.Presence](r.db.Local(), good.id)
 			return p.Version == "7"
 		})
+
 		if p, _ := state.Get[model.Presence](r.db.Local(), bad.id); p.Version != "" {
 			t.Errorf("recorded %.20q", p.Version)
 		}
@@ -70,9 +73,11 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 						return err
 					}
 				}
+
 				return nil
 			})
 		}
+
 		r.newTerm()
 		poll.Until(r.t, "all agents count as down", func() bool {
 			return !slices.ContainsFunc(state.Keys[model.Agent](r.db.Local(), model.AllAgents), func(id string) bool {
@@ -99,6 +104,7 @@ func TestPresence(t *testing.T) {
 				return ok && p.Up == up && (version == "" || p.Version == version)
 			}
 		}
+
 		beat := func() {
 			a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "v1", Started: started})
 		}
@@ -108,10 +114,12 @@ func TestPresence(t *testing.T) {
 		for range 5 {
 			beat()
 		}
+
 		poll.Until(r.t, "the silent agent is down", is(false, ""))
 		if got := r.db.Local().Index(); got != index+1 {
 			t.Errorf("%d commits for five heartbeats and one transition, want 1", got-index)
 		}
+
 		beat()
 		poll.Until(r.t, "the agent is up again", is(true, ""))
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})
@@ -128,6 +136,7 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 			inVirtualTime(t, func(t *testing.T, r *rig) {
 				r.stopDispatch()
 				f := &failingStore{DB: r.db}
+
 				// agents do not go down by silence
 				r.store = f
 				r.heartbeat = time.Hour
@@ -141,10 +150,12 @@ func TestNextLeaderRecordsStopMessage(t *testing.T) {
 					p, _ := state.Get[model.Presence](r.db.Local(), a.id)
 					return p
 				}
+
 				poll.Until(r.t, "the agent is up", func() bool {
 					p := presence()
 					return p != nil && p.Up && p.Version == "v1"
 				})
+
 				f.fail.Store(&failure)
 				f.tries.Store(0)
 				a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Started: started, Stopping: true})

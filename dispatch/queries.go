@@ -49,6 +49,7 @@ func newPendingQueries(most int) *pendingQueries {
 		places:   limits.NewShares(most),
 		stopped:  make(chan struct{}),
 	}
+
 	a.stop = sync.OnceFunc(func() { close(a.stopped) })
 	return a
 }
@@ -57,6 +58,7 @@ func newPendingQueries(most int) *pendingQueries {
 func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	agent := q.query.Agent
 	if s.perAgent[agent] >= maxQueriesPerAgent || !s.places.Take(1, q.orgID) {
 		return nil, &model.Error{
@@ -65,11 +67,13 @@ func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 			Messages:   []string{"too many pending queries to agents: try again in a moment"},
 		}
 	}
+
 	s.byID[q.query.ID] = q
 	s.perAgent[agent]++
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		delete(s.byID, q.query.ID)
 		s.places.Add(-1, q.orgID)
 		s.perAgent[agent]--
@@ -95,14 +99,17 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 	if err != nil {
 		return wire.Answer{}, err
 	}
+
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return wire.Answer{}, errors.New("query: the context has no deadline")
 	}
+
 	key, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return wire.Answer{}, fmt.Errorf("query: %w", err)
 	}
+
 	out := &pendingQuery{
 		orgID:  a.OrgID,
 		key:    key,
@@ -117,19 +124,23 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 			AnswerKey: key.PublicKey().Bytes(),
 		},
 	}
+
 	done, err := d.queries.add(out)
 	if err != nil {
 		return wire.Answer{}, err
 	}
 	defer done()
+
 	body, err := seal(view, a, wire.KindQuery, out.query)
 	if err != nil {
 		return wire.Answer{}, err
 	}
+
 	answer, err := d.awaitAnswer(ctx, hostID, out, body)
 	if err != nil {
 		return wire.Answer{}, err
 	}
+
 	return answer, refusalError(answer)
 }
 
@@ -139,6 +150,7 @@ func (d *Dispatcher) awaitAnswer(
 ) (wire.Answer, error) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for wait := d.cfg.MinBackoff; ; wait *= 2 {
@@ -148,6 +160,7 @@ func (d *Dispatcher) awaitAnswer(
 				d.log.Debug("query not published yet", "query", q.query.ID, "agent", q.query.Agent, "error", err)
 			}
 		})
+
 		timer := time.NewTimer(wait)
 		select {
 		case a := <-q.answer:
@@ -167,6 +180,7 @@ func (d *Dispatcher) awaitAnswer(
 			}
 		case <-timer.C:
 		}
+
 		if a, err := d.reachable(d.cfg.Store.Local(), hostID); err != nil {
 			return wire.Answer{}, err
 		} else if a.ID != q.query.Agent {
@@ -182,15 +196,19 @@ func (d *Dispatcher) reachable(r state.Reader, hostID string) (*model.Agent, err
 		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
 			return nil, model.Errorf(model.Conflict, "this needs the agent of the host, but %s", model.NoAgent)
 		}
+
 		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
 	}
+
 	if p, ok := state.Get[model.Presence](r, a.ID); !ok || !p.Up {
 		since := ""
 		if ok && !p.Since.IsZero() {
 			since = " since " + p.Since.UTC().Format(time.RFC3339)
 		}
+
 		return nil, model.Errorf(model.Conflict, "the agent of the host is down%s: wait until it is connected", since)
 	}
+
 	return a, nil
 }
 
@@ -215,6 +233,7 @@ func refusalError(a wire.Answer) error {
 			Messages:   []string{"the agent answered: " + a.Text},
 		}
 	}
+
 	return model.Errorf(code, "the agent answered: %s", a.Text)
 }
 
@@ -226,20 +245,25 @@ func (d *Dispatcher) onAnswer(l *link, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
 		d.wakeOutbox(a.ID)
 	}
+
 	q := d.queries.get(s.Query)
 	if q == nil || q.query.Agent != a.ID {
 		return nil // too late, a duplicate, or for the previous leader
 	}
+
 	answer, err := wire.OpenAnswer(q.query, s, q.key)
 	if err != nil {
 		return fmt.Errorf("answer of agent %s: %w", a.ID, err)
 	}
+
 	select {
 	case q.answer <- answer:
 	default:
 	}
+
 	return nil
 }

@@ -21,15 +21,19 @@ func TestUnansweredQueriesOfOneOrganizationBlockNoOther(t *testing.T) {
 			ends = append(ends, done)
 		}
 	}
+
 	if n := len(ends); n == 0 || n == 100 {
 		t.Errorf("one organization has %d of 100 places", n)
 	}
+
 	if _, err := ask("quiet", 0); err != nil {
 		t.Errorf("another organization: %v", err)
 	}
+
 	for _, done := range ends {
 		done()
 	}
+
 	if _, err := ask("busy", 0); err != nil {
 		t.Errorf("after all responses: %v", err)
 	}

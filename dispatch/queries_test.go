@@ -36,10 +36,12 @@ func (r *rig) query(hostID string, limit time.Duration) *runningQuery {
 	d := r.dispatcher
 	go func() {
 		defer close(a.done)
+
 		ctx, cancel := context.WithTimeout(r.ctx, limit)
 		defer cancel()
 		a.answer, a.err = d.Query(ctx, hostID, wire.Question{Subject: wire.SubjectFile, Name: "/etc/motd", Limit: 100})
 	}()
+
 	return a
 }
 
@@ -60,10 +62,12 @@ func (a *FakeAgent) nextQuery(ds <-chan bus.Delivery) wire.Query {
 		if kind, _ := wire.PeekKind(m.Body); kind != wire.KindQuery {
 			continue
 		}
+
 		var q wire.Query
 		if err := a.open(m.Body, wire.KindQuery, &q); err != nil {
 			a.r.t.Fatal(err)
 		}
+
 		return q
 	}
 }
@@ -74,6 +78,7 @@ func (a *FakeAgent) answer(s *bus.Session, q wire.Query, answer wire.Answer) {
 	if err != nil {
 		a.r.t.Fatal(err)
 	}
+
 	a.send(s, wire.KindAnswer, bus.TopicReply, sealed)
 }
 
@@ -82,6 +87,7 @@ func (r *rig) hostOf(a *FakeAgent) string {
 	if !ok {
 		r.t.Fatal("the agent has no row")
 	}
+
 	return row.HostID
 }
 
@@ -98,19 +104,23 @@ func TestQueryIsAnswered(t *testing.T) {
 	if q.Agent != a.id || q.Question.Name != "/etc/motd" || !q.Expires.After(q.Issued) {
 		t.Errorf("%+v", q)
 	}
+
 	if q.Issued.Before(start) { // with the time of the last commit it could expire on the way
 		t.Errorf("sent at %v, issued %v", start, q.Issued)
 	}
+
 	again := a.nextQuery(ds) // repeated, since there is no response yet
 	if again.ID != q.ID {
 		t.Errorf("the repeated query has id %s, want %s", q.ID, again.ID)
 	}
+
 	a.answer(s, q, wire.Answer{Part: []byte("first"), End: true})
 	a.answer(s, q, wire.Answer{Part: []byte("second"), End: true})
 	asked.wait(t)
 	if asked.err != nil || string(asked.answer.Part) != "first" {
 		t.Errorf("%+v, %v", asked.answer, asked.err)
 	}
+
 	for code, want := range map[string]model.Code{
 		wire.RefusedNotFound:    model.NotFound,
 		wire.RefusedInvalid:     model.Invalid,
@@ -126,6 +136,7 @@ func TestQueryIsAnswered(t *testing.T) {
 		for next.ID == q.ID { // a repeat
 			next = a.nextQuery(ds)
 		}
+
 		q = next
 		a.answer(s, q, wire.Answer{Code: code, Text: "because"})
 		asked.wait(t)
@@ -147,11 +158,13 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	if model.CodeOf(silent.err) != model.Unavailable || !strings.Contains(silent.err.Error(), "did not answer in time") {
 		t.Errorf("silent: %v", silent.err)
 	}
+
 	none := r.query("no such host", within)
 	none.wait(t)
 	if model.CodeOf(none.err) != model.Conflict || !strings.Contains(none.err.Error(), "no agent yet") {
 		t.Errorf("none: %v", none.err)
 	}
+
 	// The agent stops while the query is pending.
 	cut := r.query(host, within)
 	a.nextQuery(ds)
@@ -162,6 +175,7 @@ func TestQueryWithoutAnswerFails(t *testing.T) {
 	if model.CodeOf(cut.err) != model.Conflict || !strings.Contains(cut.err.Error(), "down since") {
 		t.Errorf("cut off: %v", cut.err)
 	}
+
 	down := r.query(host, within)
 	down.wait(t)
 	if model.CodeOf(down.err) != model.Conflict || !strings.Contains(down.err.Error(), "down since") {
@@ -210,12 +224,14 @@ func TestQueryEndsWhenLeaderChanges(t *testing.T) {
 	if !errors.Is(before.err, dispatch.ErrStopped) {
 		t.Errorf("%v", before.err)
 	}
+
 	after := r.query(host, within)
 	a.answer(s, q, wire.Answer{Part: []byte("old"), End: true})
 	next := a.nextQuery(ds)
 	for next.ID == q.ID {
 		next = a.nextQuery(ds)
 	}
+
 	a.answer(s, next, wire.Answer{Part: []byte("new"), End: true})
 	after.wait(t)
 	if after.err != nil || string(after.answer.Part) != "new" {
@@ -238,24 +254,29 @@ func TestQueriesPerAgentAreLimited(t *testing.T) {
 	for range 4 {
 		out = append(out, r.query(host, within))
 	}
+
 	for len(ids) < 4 {
 		q := a.nextQuery(ds)
 		ids[q.ID] = q
 	}
+
 	more := r.query(host, within)
 	more.wait(t)
 	if model.CodeOf(more.err) != model.Unavailable || !strings.Contains(more.err.Error(), "too many pending queries") {
 		t.Errorf("%v", more.err)
 	}
+
 	theirs := r.query(r.hostOf(b), within)
 	b.answer(sb, b.nextQuery(dsb), wire.Answer{End: true})
 	theirs.wait(t)
 	if theirs.err != nil {
 		t.Errorf("another agent: %v", theirs.err)
 	}
+
 	for _, q := range ids {
 		a.answer(s, q, wire.Answer{End: true})
 	}
+
 	for _, o := range out {
 		o.wait(t)
 		if o.err != nil {

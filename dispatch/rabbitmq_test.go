@@ -32,16 +32,19 @@ func TestBlockedAndStoppedRabbitMQIsReported(t *testing.T) {
 			},
 		}}
 	}
+
 	w := r.withWarnings()
 	b.Ctl(t, "set_vm_memory_high_watermark", "0")
 	p := r.waitForFault(w, model.BrokerBlocked, 1)
 	if !strings.Contains(p.Detail, "memory") {
 		t.Errorf("blocked with the reason %q", p.Detail)
 	}
+
 	if text := agents.BrokerProblems(r.db.Local())[0]; !strings.Contains(text,
 		"the broker has accepted no messages since 2") || !strings.Contains(text, "free memory") {
 		t.Errorf("an administrator reads %q", text)
 	}
+
 	b.Ctl(t, "set_vm_memory_high_watermark", "0.6")
 	r.waitForBrokers()
 	b.Ctl(t, "stop_app")

@@ -17,14 +17,17 @@ func (d *Dispatcher) runReboots(ctx context.Context) error {
 		if agents.Bus(view).Down {
 			continue
 		}
+
 		for _, o := range state.List[model.Order](view, model.OpenOrders) {
 			if !agents.RebootOverdue(view, o) {
 				continue
 			}
+
 			if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ExpireReboot(tx, o.ID) }); err != nil {
 				d.log.Debug("overdue reboot not closed yet", "order", o.ID, "error", err)
 			}
 		}
 	}
+
 	return nil
 }

@@ -31,28 +31,34 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 	if err := json.Unmarshal(data, &repeats); err != nil {
 		return model.Errorf(model.Invalid, "report of the hub %s: %s", l.name, err)
 	}
+
 	for _, r := range repeats {
 		a, ok := state.Get[model.Agent](d.cfg.Store.Local(), r.Agent)
 		if !ok {
 			continue
 		}
+
 		hb, ok := d.presence.lastHeartbeat(a.ID)
 		if !ok || hb.digest != r.Digest || (!bytes.Equal(a.PublicKey, hb.recorded) && !bytes.Equal(a.PublicKey, hb.signing)) {
 			unknown = append(unknown, r)
 			continue
 		}
+
 		hb.Age = r.Age
 		d.followHeartbeat(ctx, l, a, hb)
 	}
+
 	if len(unknown) == 0 {
 		return nil
 	}
+
 	err := l.withTimeout(ctx, func(ctx context.Context) error {
 		return l.session.Publish(ctx, bus.ExchangeOrders, bus.KeyRepeats, false, model.ToJSON(unknown))
 	})
 	if err != nil {
 		d.log.Debug("heartbeats not requested; their next repeats are", "hub", l.name, "error", err)
 	}
+
 	return nil
 }
 
@@ -84,6 +90,7 @@ func (d *Dispatcher) sendMarkers(ctx context.Context, l *link) {
 		if err := l.session.Publish(ctx, bus.ExchangeAgents, markerKey(), false, body); err != nil && ctx.Err() == nil {
 			d.log.Debug("marker not published", "hub", l.name, "error", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return

@@ -33,22 +33,26 @@ func TestRestoreRecordsFinishedChanges(t *testing.T) {
 	if c := r.getChange(succeeded); c.Done || c.Order != "" {
 		t.Fatalf("the change is not open after the restore: %+v", c)
 	}
+
 	for _, task := range m.waitDone(succeeded).Tasks {
 		if task.Status != model.TaskOK || !task.Changed {
 			t.Errorf("task of the successful change: %+v", task)
 		}
 	}
+
 	c := m.waitDone(failed)
 	if c.Tasks[0].Status != model.TaskOK || !strings.Contains(c.Tasks[1].Error, "no such luck") ||
 		!strings.HasPrefix(c.Tasks[2].Error, "skipped") || c.Tasks[1].Interrupted {
 		t.Errorf("tasks of the failed change: %+v", c.Tasks)
 	}
+
 	m.checkNewChangeRuns()
 	for _, s := range []string{"one", "two", "three", "bad"} {
 		if n := m.runs(s); n != 1 {
 			t.Errorf("script %s ran %d times", s, n)
 		}
 	}
+
 	if m.runs("four") != 0 {
 		t.Error("a skipped script has run")
 	}
@@ -72,9 +76,11 @@ func TestRestoreRunsChangesNeverReceived(t *testing.T) {
 	if c := m.waitDone(out); c.Failed() || c.Order == old {
 		t.Errorf("the change with an order: %+v, the old order was %s", c, old)
 	}
+
 	if c := m.waitDone(waiting); c.Failed() {
 		t.Errorf("the change without an order: %+v", c)
 	}
+
 	m.checkNewChangeRuns()
 	if m.runs("out") != 1 || m.runs("waiting") != 1 {
 		t.Errorf("the scripts ran %d and %d times", m.runs("out"), m.runs("waiting"))
@@ -98,10 +104,12 @@ func TestRestoreDuringChange(t *testing.T) {
 	if c.Done || c.Order == "" || c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskPending {
 		t.Errorf("while it runs: %+v", c)
 	}
+
 	goOn()
 	if c := m.waitDone(id); c.Failed() {
 		t.Errorf("at the end: %+v", c)
 	}
+
 	m.checkNewChangeRuns()
 	for _, s := range []string{"one", "slow", "three"} {
 		if n := m.runs(s); n != 1 {
@@ -131,21 +139,26 @@ func TestRestoreRecreatesLaterChanges(t *testing.T) {
 		!strings.Contains(c.Tasks[1].Error, "no such luck") {
 		t.Errorf("the finished change: %+v", c)
 	}
+
 	if c := r.getChange(slow); c == nil || c.Done || c.OrderNum != num {
 		t.Fatalf("the running change, number %d: %+v", num, c)
 	}
+
 	goOn()
 	if c := m.waitDone(slow); c.Failed() {
 		t.Errorf("the running change: %+v", c)
 	}
+
 	m.checkNewChangeRuns()
 	after, _ := state.Get[model.AgentSync](r.db.Local(), m.id)
 	if after.LastSequence != before.LastSequence+1 || after.Epoch != r.db.Local().Epoch() || after.Digest == "" {
 		t.Errorf("the agent's sync row was %+v and is %+v", before, after)
 	}
+
 	if c := m.waitDone(m.queue("number")); c.OrderNum != num+2 {
 		t.Errorf("a new change has number %d, but %d was used already", c.OrderNum, num+1)
 	}
+
 	for _, s := range []string{"one", "bad", "slow", "last"} {
 		if n := m.runs(s); n != 1 {
 			t.Errorf("script %s ran %d times", s, n)
@@ -168,37 +181,45 @@ func TestRestoreWhileAgentIsDown(t *testing.T) {
 		p, _ := state.Get[model.Presence](r.db.Local(), m.id)
 		return !p.Up
 	})
+
 	r.restore(snapshot)
 	more := m.queue("more")
 	for range 3 {
 		r.newTerm()
 	}
+
 	view := r.db.Local()
 	host, _ := state.Get[model.HostRow](view, m.host)
 	changes, err := orchestrate.Changes(view, host.OrgID, m.host, orchestrate.ChangeFilter{}, plan.SeeAll)
 	if err != nil || len(changes) != 2 {
 		t.Fatalf("open: %+v, %v", changes, err)
 	}
+
 	for _, c := range changes {
 		if !strings.Contains(c.Waiting, "the cluster was restored") {
 			t.Errorf("change %d shows as reason %q", c.OrderNum, c.Waiting)
 		}
 	}
+
 	if c := r.getChange(more); c.Order != "" || m.inSync() {
 		t.Errorf("there is an order: %+v", c)
 	}
+
 	m.start()
 	if c := m.waitDone(id); c.Failed() {
 		t.Errorf("the change from before the restore: %+v", c)
 	}
+
 	if c := m.waitDone(more); c.Failed() {
 		t.Errorf("the change from after the restore: %+v", c)
 	}
+
 	changes, _ = orchestrate.Changes(r.db.Local(), host.OrgID, m.host,
 		orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if changes[0].Waiting+changes[1].Waiting != "" {
 		t.Errorf("the changes still show a reason: %+v", changes)
 	}
+
 	if m.runs("once") != 1 || m.runs("more") != 1 {
 		t.Errorf("the scripts ran %d and %d times", m.runs("once"), m.runs("more"))
 	}
@@ -218,6 +239,7 @@ func TestRestoreWithLostJournal(t *testing.T) {
 	if err := os.Remove(filepath.Join(m.dir, journal.FileName)); err != nil {
 		t.Fatal(err)
 	}
+
 	r.hub.Load().Kill() // its queue may contain the order, which the journal does not know any more
 	r.startHub()
 	r.restore(snapshot)
@@ -226,6 +248,7 @@ func TestRestoreWithLostJournal(t *testing.T) {
 	if !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError || !strings.Contains(c.Tasks[0].Error, "restored") {
 		t.Errorf("the task with an unknown outcome: %+v", c.Tasks[0])
 	}
+
 	m.checkNewChangeRuns()
 	if n := m.runs("once"); n != 1 {
 		t.Errorf("it ran %d times", n)
@@ -243,6 +266,7 @@ func TestRestoreOfMachineAndCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m.start()
 	m.waitDone(m.queue("second"))
 	r.stopDispatch()
@@ -254,6 +278,7 @@ func TestRestoreOfMachineAndCluster(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(m.dir, journal.FileName), copied, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	r.hub.Load().Kill() // its queue may contain the order, which the journal does not know any more
 	r.startHub()
 	r.restore(snapshot)
@@ -261,6 +286,7 @@ func TestRestoreOfMachineAndCluster(t *testing.T) {
 	if c := m.waitDone(id); !c.Tasks[0].Interrupted {
 		t.Errorf("the task with an unknown outcome: %+v", c.Tasks[0])
 	}
+
 	m.checkNewChangeRuns()
 	if n := m.runs("once"); n != 1 {
 		t.Errorf("it ran %d times", n)
@@ -288,9 +314,11 @@ func TestRestoreTwice(t *testing.T) {
 	if c := m.waitDone(id); c.Failed() {
 		t.Errorf("the change from before the restores: %+v", c)
 	}
+
 	if c := m.waitDone(since); c.Failed() {
 		t.Errorf("the change from between the restores: %+v", c)
 	}
+
 	m.checkNewChangeRuns()
 	if m.runs("once") != 1 || m.runs("since") != 1 {
 		t.Errorf("the scripts ran %d and %d times", m.runs("once"), m.runs("since"))
@@ -306,6 +334,7 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 	if _, no := a.enroll(r.newToken(0), "web1"); no != "" {
 		t.Fatal(no)
 	}
+
 	s, ds := a.connect()
 	r.stopDispatch()
 	id := r.queueChange(a, 1)
@@ -318,6 +347,7 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 		a.send(s, wire.KindPresence, bus.TopicPresence, wire.Presence{Agent: a.id, Version: "0.1", Started: time.Unix(1, 0)})
 		return strings.Contains(agents.WaitsFor(r.db.Local(), row.HostID), "waiting for its report")
 	})
+
 	// A reply to an unknown order is not confirmed, since the order may become known later.
 	a.send(s, wire.KindResult, bus.TopicReply, oneStep(o.ID, 1, wire.StepResult{Status: wire.StatusOK}))
 	a.send(s, wire.KindAlert, bus.TopicAlert, wire.Alert{
@@ -328,6 +358,7 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 		Compliant:  true,
 		At:         time.Now(),
 	})
+
 	for asked, confirmed := false, false; !asked || !confirmed; {
 		m := a.nextMessage(ds)
 		var q wire.Receipt
@@ -343,9 +374,11 @@ func TestRestoreWaitsForSyncState(t *testing.T) {
 			if err := a.open(m.Body, kind, &q); err != nil || len(q.Sequences) != 1 || q.Sequences[0] != 2 {
 				t.Errorf("confirmed: %+v, %v", q, err)
 			}
+
 			confirmed = true
 		}
 	}
+
 	if c := r.getChange(id); c.Done || c.Order != "" {
 		t.Errorf("the change is %+v", c)
 	}

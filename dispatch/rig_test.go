@@ -82,6 +82,7 @@ func orNoKey(key ed25519.PublicKey, err error) (ed25519.PublicKey, error) {
 	if err != nil {
 		return nil, errors.Join(bus.ErrNoKey, err)
 	}
+
 	return key, nil
 }
 
@@ -106,6 +107,7 @@ func startRig(
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &rig{
 		t:         t,
@@ -116,6 +118,7 @@ func startRig(
 		limits:    ofHub,
 		log:       slog.New(slog.DiscardHandler),
 	}
+
 	r.addr = fmt.Sprint("127.0.0.1:", ports[0])
 	r.trusted = fmt.Sprint("127.0.0.1:", ports[1])
 	r.listen = listen
@@ -125,19 +128,23 @@ func startRig(
 		cancel()
 		r.hub.Load().Close()
 	})
+
 	r.update(func(tx *state.Tx) error {
 		org, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, "", false)
 		if err != nil {
 			return err
 		}
+
 		env, err := orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: "prod"})
 		if err != nil {
 			return err
 		}
+
 		r.org = org.ID
 		r.env = env.ID
 		return nil
 	})
+
 	r.keys = wire.OrganizationKeys(r.orgKeys().Public)
 	r.startHub()
 	r.startDispatch()
@@ -154,6 +161,7 @@ func (r *rig) update(fn func(tx *state.Tx) error) {
 // startHub starts an empty hub at the rig's address.
 func (r *rig) startHub() {
 	r.t.Helper()
+
 	// A process that was just started may still have a copy of the last listener.
 	listen := func(addr string) (ln net.Listener) {
 		poll.Until(r.t, "the port "+addr, func() bool {
@@ -161,8 +169,10 @@ func (r *rig) startHub() {
 			ln, err = r.listen("tcp", addr)
 			return err == nil
 		})
+
 		return ln
 	}
+
 	ln := listen(r.addr)
 	inner := listen(r.trusted)
 	h := hub.New(hub.Config{
@@ -171,6 +181,7 @@ func (r *rig) startHub() {
 		Limits:        r.limits,
 		ReportRepeats: 20 * time.Millisecond,
 	})
+
 	go h.ServeTrusted(r.ctx, inner)
 	r.hub.Store(h)
 	go h.Serve(r.ctx, ln, nil)
@@ -183,6 +194,7 @@ func (r *rig) startDispatch() {
 	if r.store != nil {
 		store = r.store
 	}
+
 	d := dispatch.New(dispatch.Config{
 		Term:          r.term,
 		Store:         store,
@@ -196,13 +208,16 @@ func (r *rig) startDispatch() {
 			if r.brokers != nil {
 				return r.brokers()
 			}
+
 			hubs := []dispatch.Hub{r.makeHub("h1", r.dialTrusted)}
 			if r.extraHubs != nil {
 				hubs = append(hubs, r.extraHubs()...)
 			}
+
 			return hubs
 		},
 	})
+
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
 	r.dispatcher = d
@@ -233,6 +248,7 @@ func (r *rig) stopDispatch() {
 	if r.stop == nil {
 		return
 	}
+
 	r.stop()
 	select {
 	case err := <-r.done:
@@ -242,6 +258,7 @@ func (r *rig) stopDispatch() {
 	case <-time.After(within):
 		r.t.Error("dispatch did not stop")
 	}
+
 	r.stop = nil
 }
 
@@ -265,11 +282,13 @@ func (r *rig) newToken(uses int) wire.EnrollToken {
 		Organization: "acme",
 		Environment:  "prod",
 	}
+
 	r.update(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnrollToken(tx, r.env, tok.ID,
 			tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
 		return err
 	})
+
 	return tok
 }
 
@@ -286,6 +305,7 @@ func (r *rig) newAgent() *FakeAgent {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return &FakeAgent{r: r, key: key, id: wire.AgentID(key.Public().(ed25519.PublicKey))}
 }
 
@@ -312,11 +332,14 @@ func (a *FakeAgent) sign(kind wire.Kind, body any) []byte {
 		if p.Keys.Sealing.Public == nil {
 			p.Keys = a.keyStatus()
 		}
+
 		b, err = wire.Sign(kind, a.key, p)
 	}
+
 	if err != nil {
 		panic(err) // the bodies are valid
 	}
+
 	return b
 }
 
@@ -335,13 +358,16 @@ func (a *FakeAgent) dial(user string, key ed25519.PrivateKey) *bus.Session {
 	if err != nil {
 		a.r.t.Fatal(err)
 	}
+
 	var s *bus.Session
 	poll.Until(a.r.t, "a session of "+user, func() bool {
 		if s, err = c.Dial(a.r.ctx); err != nil {
 			a.r.t.Logf("dial as %s: %v", user, err)
 		}
+
 		return err == nil
 	})
+
 	a.r.t.Cleanup(func() { s.Close() })
 	return s
 }
@@ -352,14 +378,17 @@ func (a *FakeAgent) enroll(tok wire.EnrollToken, name string) (w wire.Welcome, r
 	t.Helper()
 	s := a.dial(bus.EnrollUser(tok.ID), tok.PrivateKey())
 	defer s.Close() // its queue is exclusive, and the next attempt uses the same name
+
 	queue, err := bus.DeclareEnrollReplyQueue(a.r.ctx, s, tok.ID, a.id)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	answers, err := s.Consume(a.r.ctx, queue, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	body, err := wire.SignEnroll(tok, a.key, wire.Enroll{
 		Name:       name,
 		SealingKey: a.sealingKey(),
@@ -369,24 +398,30 @@ func (a *FakeAgent) enroll(tok wire.EnrollToken, name string) (w wire.Welcome, r
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.Publish(a.r.ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, body); err != nil {
 		if bus.IsNotFound(err) || errors.Is(err, bus.ErrReturned) { // the dispatcher has not declared the exchange yet
 			s.Close()
 			return a.enroll(tok, name)
 		}
+
 		t.Fatal(err)
 	}
+
 	m := a.nextMessage(answers)
 	if kind, _ := wire.PeekKind(m.Body); kind == wire.KindRefusal {
 		var ref wire.Refusal
 		if err := a.open(m.Body, wire.KindRefusal, &ref); err != nil {
 			t.Fatal(err)
 		}
+
 		return w, ref.Reason
 	}
+
 	if err := a.open(m.Body, wire.KindWelcome, &w); err != nil {
 		t.Fatal(err)
 	}
+
 	return w, ""
 }
 
@@ -397,13 +432,16 @@ func (a *FakeAgent) nextMessage(ds <-chan bus.Delivery) bus.Delivery {
 		if !ok {
 			a.r.t.Fatal("the consumer ended")
 		}
+
 		if err := m.Ack(); err != nil {
 			a.r.t.Fatal(err)
 		}
+
 		return m
 	case <-time.After(within):
 		a.r.t.Fatal("nothing came")
 	}
+
 	return bus.Delivery{}
 }
 
@@ -415,6 +453,7 @@ func (a *FakeAgent) connect() (*bus.Session, <-chan bus.Delivery) {
 	if err != nil {
 		a.r.t.Fatal(err)
 	}
+
 	return s, ds
 }
 
@@ -426,10 +465,12 @@ func (a *FakeAgent) nextOrder(ds <-chan bus.Delivery) (wire.Order, []byte) {
 		if kind, _ := wire.PeekKind(m.Body); kind != wire.KindOrder {
 			continue
 		}
+
 		var o wire.Order
 		if err := a.open(m.Body, wire.KindOrder, &o); err != nil {
 			a.r.t.Fatal(err)
 		}
+
 		text, _ := json.Marshal(o)
 		return o, text
 	}
@@ -444,6 +485,7 @@ func (a *FakeAgent) waitForReceipt(ds <-chan bus.Delivery, seq uint64) {
 		if a.open(m.Body, wire.KindReceipt, &rc) != nil {
 			continue
 		}
+
 		for _, s := range rc.Sequences {
 			if s == seq {
 				return
@@ -476,12 +518,15 @@ func (r *rig) queueChange(a *FakeAgent, n int) string {
 				Verb:        "apply",
 			})
 		}
+
 		c, err := orchestrate.QueueChange(tx, agent.HostID, d)
 		if err == nil {
 			id = c.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -491,6 +536,7 @@ func (r *rig) getChange(id string) *model.Change {
 	if !ok { // after a restore, until the agent has reported it
 		return nil
 	}
+
 	return lookup.WithTasks(view, found)
 }
 

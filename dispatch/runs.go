@@ -53,6 +53,7 @@ func (d *Dispatcher) runRuns(ctx context.Context) error {
 		if len(state.Keys[model.RunRow](view.Watched(ws), model.OpenRuns)) > 0 {
 			pause = d.cfg.MinBackoff / 2
 		}
+
 		start := time.Now()
 		due, more := s.findDue(view)
 		pause = max(pause, pauseFactor*time.Since(start))
@@ -63,6 +64,7 @@ func (d *Dispatcher) runRuns(ctx context.Context) error {
 			cancel()
 		}
 	}
+
 	return nil
 }
 
@@ -80,16 +82,19 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 		if lookup.Suspended(view, row.OrgID) {
 			continue
 		}
+
 		run, err := inventory.LoadRun(view, row)
 		if err != nil { // the organization is being deleted
 			continue
 		}
+
 		runs = append(runs, run)
 		for _, hostID := range run.Waiting() {
 			a := s.agentToAsk(view, row, hostID)
 			if a == nil || ofAgent[a.ID] == runsPerAgent {
 				continue
 			}
+
 			ofAgent[a.ID]++
 			at := s.attempts[runAgent{row.ID, a.ID}]
 			switch {
@@ -102,9 +107,11 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 				at.wait = min(2*max(at.wait, s.d.cfg.MinBackoff), s.d.cfg.MaxBackoff)
 				at.next = now.Add(at.wait)
 			}
+
 			attempts[runAgent{row.ID, a.ID}] = at
 		}
 	}
+
 	s.runs = runs
 	s.attempts = attempts
 	return due, more
@@ -119,11 +126,14 @@ func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID strin
 		if !ok || !p.Up {
 			return nil
 		}
+
 		if !p.Copied {
 			return a
 		}
+
 		reason = agents.Problem(view, hostID)
 	}
+
 	s.d.answers.add(run.OrgID, inventory.Answer{
 		HostID:  hostID,
 		RunID:   run.ID,
@@ -131,6 +141,7 @@ func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID strin
 		Refused: true,
 		Error:   reason,
 	})
+
 	return nil
 }
 
@@ -144,16 +155,20 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 				if err == nil {
 					err = s.d.sendToAgent(ctx, r.agent.ID, body, r.again)
 				}
+
 				if err != nil {
 					failed = err
 				}
 			}
+
 			return failed
 		})
 	}
+
 	for _, r := range due {
 		requests <- r
 	}
+
 	close(requests)
 	if err := group.Wait(); err != nil {
 		s.d.log.Debug("inventory requests not published yet", "error", err)
@@ -168,6 +183,7 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
 		c.Known = doc.Latest.Digest
 	}
+
 	return seal(view, a, wire.KindCollect, c)
 }
 
@@ -180,18 +196,22 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		view := d.cfg.Store.Local().WithTime(time.Now())
 		err := errors.Join(inventory.CleanRuns(ctx, d.cfg.Store, view, cleaned),
 			agents.DeleteOldSealingKeys(ctx, d.cfg.Store, view))
 		if err == nil {
 			cleaned = view.Position()
 		}
+
 		if err == nil && minute%10 == 0 {
 			err = inventory.MarkOldUpdates(ctx, d.cfg.Store, view)
 		}
+
 		if err == nil && minute%60 == 0 {
 			err = inventory.CleanVersions(ctx, d.cfg.Store, view, d.cfg.Documents)
 		}
+
 		if err != nil && ctx.Err() == nil {
 			d.log.Warn("old runs, documents or keys were not deleted; trying again later", "error", err)
 		}

@@ -43,6 +43,7 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 		Agent:     a.id,
 		Inventory: wire.NativeDigests{Facts: digest[:16]},
 	})
+
 	a.sendDocument(s, wire.Document{Command: a.nextCollect(ds, "").Command, Value: value})
 	poll.Until(r.t, "the facts", func() bool { return inventory.Has(r.db.Local(), agent.HostID, "facts") })
 
@@ -51,12 +52,14 @@ func TestInventoryIsRequestedUntilRecorded(t *testing.T) {
 		run, err = inventory.CreateRun(tx, r.org, "facts", "", []string{agent.HostID, "a deleted host"})
 		return err
 	})
+
 	a.nextCollect(ds, run.ID)
 	r.newTerm()
 	a.nextCollect(ds, run.ID)
 	if c := a.nextCollect(ds, run.ID); c.Known != digest {
 		t.Errorf("request %+v, want the digest %s", c, digest)
 	}
+
 	a.sendDocument(s, wire.Document{Run: run.ID, Command: "facts", Digest: digest})
 	poll.Until(r.t, "the end of the run", func() bool {
 		row, _ := state.Get[model.RunRow](r.db.Local(), run.ID)

@@ -20,6 +20,7 @@ func TestFakeAgentEnrollsAfterASuspension(t *testing.T) {
 	if _, refusal := a.enroll(token, "web1"); !strings.Contains(refusal, "suspended") {
 		t.Fatalf("the refusal is %q", refusal)
 	}
+
 	r.update(rulestest.Resume(r.org))
 	if w, refusal := a.enroll(token, "web1"); w.Host != "web1" {
 		t.Errorf("the refusal is %q", refusal)
@@ -39,10 +40,12 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		o.Issued = o.Issued.Add(-2 * time.Hour)
 		o.Expires = o.Expires.Add(-2 * time.Hour)
 		return state.Put(tx, o)
 	})
+
 	r.update(rulestest.Suspend(r.org))
 	r.startDispatch()
 	r.newAgent().enroll(r.newToken(0), "web2") // the dispatcher is at work
@@ -50,6 +53,7 @@ func TestOrderThatOutlastsASuspensionReachesFakeAgent(t *testing.T) {
 	if o, _ := state.Get[model.Order](r.db.Local(), "old"); o.Done {
 		t.Fatal("the order has expired")
 	}
+
 	r.update(rulestest.Resume(r.org))
 	if o, _ := a.nextOrder(ds); o.ID != "old" || time.Until(o.Expires) < 30*time.Minute {
 		t.Errorf("got %+v", o)

@@ -17,6 +17,7 @@ func (o *outbox) findOutOfSync() {
 	for _, id := range agents.OutOfSync(o.d.cfg.Store.Local()) {
 		o.outOfSync[id] = &attempt{wait: o.d.cfg.MinBackoff}
 	}
+
 	if n := len(o.outOfSync); n > 0 {
 		o.d.log.Info("agents get no orders until they have reported their sync state", "agents", n)
 	}
@@ -33,6 +34,7 @@ func (o *outbox) requestSyncStates(
 			o.requestSyncState(ctx, view, id, now)
 		}
 	}
+
 	if !now.Before(o.nextSync) {
 		o.nextSync = now.Add(offlineBackoffFactor * o.d.cfg.MaxBackoff)
 		for id, a := range o.outOfSync {
@@ -43,9 +45,11 @@ func (o *outbox) requestSyncStates(
 			}
 		}
 	}
+
 	if o.nextSync.Before(next) {
 		return o.nextSync
 	}
+
 	return next
 }
 
@@ -54,6 +58,7 @@ func (o *outbox) requestSyncState(ctx context.Context, view *state.View, id stri
 	if !o.awaitsSync(view, id) {
 		return
 	}
+
 	a := o.outOfSync[id]
 	again := a.wait > o.d.cfg.MinBackoff
 	o.publishAsync(ctx, "sync "+id, func() { o.publishSyncRequest(ctx, view, id, again) })
@@ -69,6 +74,7 @@ func (o *outbox) awaitsSync(view *state.View, id string) bool {
 	if o.outOfSync[id] != nil && agents.AgentInSync(view, id) {
 		delete(o.outOfSync, id)
 	}
+
 	return o.outOfSync[id] != nil
 }
 
@@ -77,6 +83,7 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 	if !ok {
 		return
 	}
+
 	log := o.d.log.With("agent", agentID)
 	q := wire.SyncRequest{Agent: agentID, Epoch: view.Epoch(), Issued: view.Now(), Above: agents.KnownUpTo(view, a)}
 	body, err := seal(view, a, wire.KindSyncRequest, q)
@@ -84,6 +91,7 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 		log.Error("cannot make a sync request", "error", err)
 		return
 	}
+
 	if err := o.d.sendToAgent(ctx, agentID, body, again); err != nil {
 		log.Debug("sync request not published yet", "error", err)
 	}
@@ -97,9 +105,11 @@ func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent
 	if err != nil {
 		return nil, err
 	}
+
 	if err := s.Validate(); err != nil {
 		return nil, err
 	}
+
 	reported := syncState(s)
 	for more := true; more; {
 		err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
@@ -111,6 +121,7 @@ func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent
 			return nil, fmt.Errorf("record the sync state of agent %s: %w", a.ID, err)
 		}
 	}
+
 	d.log.Info("agent reported its sync state", "agent", a.ID, "journal", s.Journal, "highest", s.Highest,
 		"orders", len(s.Orders), "complete", reported.Complete)
 	return a, nil
@@ -128,6 +139,7 @@ func syncState(s wire.SyncState) agents.SyncState {
 		Complete:    s.Complete(),
 		AlertsReset: s.AlertsReset,
 	}
+
 	for _, h := range s.Orders {
 		o := agents.HeldOrder{
 			ID:        h.ID,
@@ -141,21 +153,26 @@ func syncState(s wire.SyncState) agents.SyncState {
 			Done:      h.Done,
 			Total:     len(h.Steps),
 		}
+
 		text := h.Error
 		for i, letter := range []byte(h.Steps) {
 			r, ended := wire.Outcome(letter).Result(i)
 			if !ended {
 				continue
 			}
+
 			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted || r.Status == wire.StatusUndone {
 				// The text is that of the first failed step.
 				r.Error = text
 				text = ""
 			}
+
 			o.Steps = append(o.Steps, stepOutcome(r))
 		}
+
 		out.Orders = append(out.Orders, o)
 	}
+
 	return out
 }
 

@@ -34,10 +34,12 @@ func TestSyncStateKeepsAllFields(t *testing.T) {
 			Error:     "why",
 		}},
 	})
+
 	if got.Epoch != 1 || got.Above != 2 || got.Journal != "j" || got.Floor != 3 || got.Highest != 4 ||
 		got.Digest != "d" || got.AlertsReset != 5 {
 		t.Errorf("%+v", got)
 	}
+
 	if h := got.Orders[0]; h.ID != "o" || h.ChangeID != "c" || h.ChangeNum != 6 || h.Epoch != 7 ||
 		h.Term != 8 || h.Sequence != 9 || !h.Done ||
 		len(h.Steps) != 2 || !h.Steps[0].OK || h.Steps[1].OK || h.Steps[1].Error != "why" {
@@ -56,6 +58,7 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 			return rulestest.Err(orchestrate.Enroll(tx, rulestest.Enrollment("any", id, id)))
 		})
 	}
+
 	w.DB.Restore(t, w.DB.Save(t))
 	o := newOutbox(New(Config{
 		Store:      w.DB,
@@ -63,18 +66,22 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 		MinBackoff: time.Hour,
 		MaxBackoff: time.Hour,
 	}))
+
 	o.findOutOfSync()
 	round := func() {
 		o.d.hostsWithoutOrder(w.DB.Local())
 		o.sendDue(t.Context(), w.DB.Local())
 		o.wg.Wait()
 	}
+
 	if cost := w.DB.Measure(round); len(o.outOfSync) != offline || cost.Reads["agent"] < offline {
 		t.Fatalf("the first round for %d agents: %+v", len(o.outOfSync), cost)
 	}
+
 	if cost := w.DB.Measure(round); cost.Total > 5 {
 		t.Errorf("a round without requests: %+v", cost)
 	}
+
 	o.d.wakeOutbox("agent1")
 	if cost := w.DB.Measure(round); cost.Reads["agent"] == 0 || cost.Reads["agent"] > 5 {
 		t.Errorf("a round after one agent has connected: %+v", cost)

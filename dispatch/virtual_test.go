@@ -30,6 +30,7 @@ type memoryNetwork struct {
 func (n *memoryNetwork) listen(_, addr string) (net.Listener, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+
 	l := &memoryListener{conns: make(chan net.Conn)}
 	l.open, l.stop = context.WithCancel(context.Background())
 	n.listeners[addr] = l
@@ -64,12 +65,14 @@ func relay(to, from net.Conn) {
 			_, _ = to.Write(b) // the reader may have closed its end
 		}
 	}()
+
 	for {
 		b := make([]byte, 4096)
 		n, err := from.Read(b)
 		if err != nil {
 			return
 		}
+
 		buffer <- b[:n]
 	}
 }

@@ -47,13 +47,16 @@ func network(a netip.Addr) netip.Prefix {
 func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate) (full string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if c.Seen.Sub(w.swept) >= pendingSweep {
 		w.swept = c.Seen
 		for id := range w.byOrg {
 			w.drop(id, func(other orchestrate.Candidate) bool { return c.Seen.Sub(other.Seen) > pendingSilence })
 		}
+
 		w.drop(orgID, func(other orchestrate.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
 	}
+
 	all := w.byOrg[orgID][c.EnvID]
 	neighbors := 0
 	own := network(c.Address)
@@ -61,11 +64,13 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 		if code == c.Code {
 			continue
 		}
+
 		c.Shared = c.Shared || (other.Name == c.Name && other.Pending(r))
 		if own.Contains(other.Address) {
 			neighbors++
 		}
 	}
+
 	old, known := all[c.Code]
 	switch {
 	case known && old.AgentID != c.AgentID:
@@ -78,12 +83,15 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 	case len(all) >= maxPendingPerEnv || !w.places.Take(1, orgID):
 		return "the waiting list is full"
 	}
+
 	if w.byOrg[orgID] == nil {
 		w.byOrg[orgID] = map[string]map[string]orchestrate.Candidate{}
 	}
+
 	if all == nil {
 		w.byOrg[orgID][c.EnvID] = map[string]orchestrate.Candidate{}
 	}
+
 	w.byOrg[orgID][c.EnvID][c.Code] = *c
 	return ""
 }
@@ -96,10 +104,12 @@ func (w *waitingList) drop(orgID string, gone func(orchestrate.Candidate) bool) 
 		if len(all) < before {
 			w.places.Add(len(all)-before, orgID)
 		}
+
 		if len(all) == 0 {
 			delete(w.byOrg[orgID], envID)
 		}
 	}
+
 	if len(w.byOrg[orgID]) == 0 {
 		delete(w.byOrg, orgID)
 	}
@@ -111,6 +121,7 @@ func (w *waitingList) list(
 ) (out []orchestrate.Candidate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	w.drop(orgID, func(c orchestrate.Candidate) bool {
 		return c.EnvID == envID && (now.Sub(c.Seen) > pendingSilence || !c.Pending(r))
 	})
@@ -119,15 +130,18 @@ func (w *waitingList) list(
 	for _, c := range all {
 		names[c.Name]++
 	}
+
 	for _, c := range all {
 		c.Shared = names[c.Name] > 1
 		if codes == nil {
 			c.Inventory = nil
 		}
+
 		if codes == nil || slices.Contains(codes, c.Code) {
 			out = append(out, c)
 		}
 	}
+
 	return out
 }
 

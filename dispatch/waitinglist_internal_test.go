@@ -36,22 +36,27 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 				listed++
 			}
 		}
+
 		return listed
 	}
+
 	unknown := func(int) netip.Addr { return netip.Addr{} }
 	if n := fill(w.Org, 60, start, func(int) netip.Addr {
 		return netip.MustParseAddr("192.0.2.1")
 	}); n != maxPendingPerAddress {
 		t.Errorf("one address has %d places", n)
 	}
+
 	if n := fill(w.Org, 60, start, func(i int) netip.Addr {
 		return netip.MustParseAddr(fmt.Sprint("2001:db8::", i))
 	}); n != maxPendingPerAddress {
 		t.Errorf("one IPv6 network has %d places", n)
 	}
+
 	if n := fill(w.Org, 1000, start, unknown); n != maxPendingPerEnv-2*maxPendingPerAddress {
 		t.Errorf("%d more machines found a place", n)
 	}
+
 	if full := list.put(view, w.Org, &orchestrate.Candidate{
 		Code:    "1",
 		AgentID: "other",
@@ -60,6 +65,7 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 	}); full == "" {
 		t.Error("another key has taken the code of a machine")
 	}
+
 	if full := list.put(view, w.Org, &orchestrate.Candidate{
 		Code:    "1",
 		AgentID: "1",
@@ -68,6 +74,7 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 	}); full != "" {
 		t.Errorf("a listed machine cannot ask again: %s", full)
 	}
+
 	if all := list.list(view, start.Add(pendingSilence+time.Second), w.Org, w.Env, nil); len(all) != 1 ||
 		list.places.Left() != maxPending-1 {
 		t.Errorf("after five minutes %d machines are left, and %d places", len(all), list.places.Left())

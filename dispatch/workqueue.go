@@ -50,17 +50,21 @@ func (w *workQueues) add(ctx context.Context, from sender, key string, size int,
 	if !w.places.Take(places, from.organization, from.id) {
 		return false
 	}
+
 	run := func() { work(func() { w.places.Add(-places, from.organization, from.id) }) }
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.ended {
 		return true // the broker delivers the message to the next leader
 	}
+
 	queue, running := w.queues[key]
 	w.queues[key] = append(queue, run)
 	if !running {
 		w.wg.Go(func() { w.runQueue(context.WithoutCancel(ctx), from.organization, key) })
 	}
+
 	return true
 }
 
@@ -71,6 +75,7 @@ func (w *workQueues) pending(key string) int {
 	if queue, running := w.queues[key]; running {
 		return len(queue) + 1
 	}
+
 	return 0
 }
 
@@ -84,12 +89,14 @@ func (w *workQueues) runQueue(ctx context.Context, organization, key string) {
 			w.mu.Unlock()
 			return
 		}
+
 		w.queues[key] = queue[1:]
 		w.mu.Unlock()
 		release, err := w.turns.Acquire(ctx, organization)
 		if err != nil { // only if more wait than there are places
 			release = func() {}
 		}
+
 		queue[0]()
 		release()
 	}

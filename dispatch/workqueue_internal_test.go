@@ -19,6 +19,7 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 			_ = w.run(ctx)
 			close(ended)
 		}()
+
 		stuck := make(chan struct{})
 		accepted := 0
 		for i := range 5000 {
@@ -30,9 +31,11 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 				accepted++
 			}
 		}
+
 		if accepted < 400 || accepted > 600 {
 			t.Errorf("%d of 1000 places are used by one organization", accepted)
 		}
+
 		var mu sync.Mutex
 		var order []int
 		for i := range 10 {
@@ -45,10 +48,12 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 				t.Error("no place for another organization")
 			}
 		}
+
 		synctest.Wait()
 		if fmt.Sprint(order) != "[0 1 2 3 4 5 6 7 8 9]" {
 			t.Errorf("the work of another organization: %v", order)
 		}
+
 		close(stuck)
 		cancel()
 		<-ended

@@ -105,6 +105,7 @@ func Text(settings map[string]json.RawMessage, key string) string {
 	if json.Unmarshal(settings[key], &text) != nil {
 		text = string(settings[key])
 	}
+
 	return strings.TrimSpace(text)
 }
 
@@ -202,6 +203,7 @@ func (d *Distribution) BelowMirror(key string) string {
 		(ok && scheme != "" && !strings.Contains(scheme, "/")) {
 		return place
 	}
+
 	return strings.TrimSuffix(mirror, "/") + "/" + strings.TrimPrefix(place, "/")
 }
 
@@ -243,6 +245,7 @@ func Final(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	return finalError{err}
 }
 
@@ -273,8 +276,10 @@ func (s Set) For(class string) (Driver, bool) {
 	if name, ok := strings.CutPrefix(class, oldClassPrefix); ok {
 		class = ClassPrefix + name
 	}
+
 	if d, ok := s.ByClass[class]; ok {
 		return d, true
 	}
+
 	return s.Any, s.Any != nil
 }

@@ -26,9 +26,11 @@ func (f Finding) String() string {
 	if f.Setting != "" {
 		text = f.Setting + ": " + text
 	}
+
 	if f.Remedy != "" {
 		text += ": " + f.Remedy
 	}
+
 	return text
 }
 
@@ -60,6 +62,7 @@ func Findings(errs ...error) []Finding {
 			all = append(all, Finding{Problem: err.Error(), Temporary: !IsFinal(err)})
 		}
 	}
+
 	return all
 }
 

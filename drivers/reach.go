@@ -33,6 +33,7 @@ func (r Reach) CheckProgram(class string) error {
 	if r.Local || slices.Contains(r.Programs, class) {
 		return nil
 	}
+
 	return Final(fmt.Errorf("the driver %s runs on the server's own machine: "+
 		"the site's operator allows that with muster server --platform-allow %s", class, class))
 }
@@ -42,6 +43,7 @@ func (r Reach) CheckNetworkBoot() error {
 	if r.Local || r.NetworkBoot {
 		return nil
 	}
+
 	return Final(errors.New("PXE can erase any machine that boots from the site's network: " +
 		"the site's operator allows that with muster server --platform-allow ORGANIZATION=pxe"))
 }
@@ -59,6 +61,7 @@ func (r Reach) CheckLocal(what string) error {
 			"%s belongs to the server's own machine: an administrator of the site must set this address on the platform, "+
 				"and wherever it is overridden", what))
 	}
+
 	return nil
 }
 
@@ -67,10 +70,12 @@ func (r Reach) DialContext(ctx context.Context, network, address string) (net.Co
 	if r.Local {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
+
 	conn, err := egress.New(r.Networks, "platform-allow").DialContext(ctx, network, address)
 	var forbidden *egress.ForbiddenError
 	if errors.As(err, &forbidden) {
 		return nil, Final(err)
 	}
+
 	return conn, err
 }

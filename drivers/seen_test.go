@@ -19,11 +19,13 @@ func seenSection(t *testing.T) (text string, rows [][]string) {
 	if !found {
 		t.Fatalf("the section is missing (%v)", err)
 	}
+
 	for line := range strings.Lines(text) {
 		if cells := strings.Split(line, "|"); len(cells) == 6 && cells[1] != "---" && cells[3] != " tests " {
 			rows = append(rows, cells[1:5])
 		}
 	}
+
 	return text, rows
 }
 
@@ -33,6 +35,7 @@ func inSources(t *testing.T, dir string, visit func(path, text string)) {
 		if err != nil || !strings.HasSuffix(path, ".go") {
 			return err
 		}
+
 		text, err := os.ReadFile(path)
 		visit(path, string(text))
 		return err
@@ -51,12 +54,14 @@ func TestWhatWasSeenNamesTestsThatExist(t *testing.T) {
 			t.Errorf("the row %q names no test", row[0])
 		}
 	}
+
 	missing := name.FindAllString(text, -1)
 	for _, dir := range []string{".", "../test", "../cmd"} {
 		inSources(t, dir, func(_, source string) {
 			missing = slices.DeleteFunc(missing, func(test string) bool { return strings.Contains(source, "\nfunc "+test+"(") })
 		})
 	}
+
 	if len(missing) > 0 {
 		t.Errorf("these tests do not exist: %v", missing)
 	}
@@ -71,12 +76,15 @@ func TestWhatWasSeenHasEachDriverAndFlavor(t *testing.T) {
 			want = append(want, "`"+strings.TrimSuffix(filepath.Base(path), ".go")+"`")
 		}
 	})
+
 	if !slices.Contains(want, "`libvirt`") {
 		t.Fatalf("the drivers were not found: %v", want)
 	}
+
 	for _, f := range model.Flavors() {
 		want = append(want, "`"+f.Name+"`")
 	}
+
 	for _, name := range want {
 		if !slices.ContainsFunc(rows, func(row []string) bool { return strings.Contains(row[0], name) }) {
 			t.Errorf("%s has no row", name)

@@ -49,6 +49,7 @@ func (e *Entry) Encode(buf []byte) []byte {
 	case KindEpoch:
 		buf = binary.AppendUvarint(buf, e.Epoch)
 	}
+
 	return buf
 }
 
@@ -57,9 +58,11 @@ func DecodeEntry(data []byte) (*Entry, error) {
 	if len(data) < 10 {
 		return nil, fmt.Errorf("%w: %d bytes are too short", ErrDecode, len(data))
 	}
+
 	if data[0] != entryFormat {
 		return nil, fmt.Errorf("%w of format %d: this node knows format %d", ErrDecode, data[0], entryFormat)
 	}
+
 	e := &Entry{Kind: Kind(data[1]), Time: time.Unix(0, int64(binary.BigEndian.Uint64(data[2:]))).UTC()}
 	rest := data[10:]
 	var ok bool
@@ -70,6 +73,7 @@ func DecodeEntry(data []byte) (*Entry, error) {
 		if e.Term, rest, ok = cutUvarint(rest); !ok {
 			return nil, fmt.Errorf("%w: the term is missing", ErrDecode)
 		}
+
 		e.Node = string(rest)
 	case KindEpoch:
 		if e.Epoch, rest, ok = cutUvarint(rest); !ok || len(rest) > 0 {
@@ -78,6 +82,7 @@ func DecodeEntry(data []byte) (*Entry, error) {
 	default:
 		return nil, fmt.Errorf("%w of kind %d, which this node does not know", ErrDecode, e.Kind)
 	}
+
 	return e, nil
 }
 
@@ -86,5 +91,6 @@ func cutUvarint(b []byte) (uint64, []byte, bool) {
 	if n <= 0 {
 		return 0, nil, false
 	}
+
 	return v, b[n:], true
 }

@@ -49,6 +49,7 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 	if f.stopped != nil {
 		return f.refuse(out, logs, 0)
 	}
+
 	b := f.st.Batch()
 	for i, l := range logs {
 		switch l.Type {
@@ -60,9 +61,11 @@ func (f *FSM) ApplyBatch(logs []*raft.Log) []any {
 				f.stop(b, broken, fmt.Errorf("log entry %d of term %d: %w", l.Index, l.Term, err))
 				return f.refuse(out, logs, i)
 			}
+
 			out[i] = res
 		}
 	}
+
 	b.Publish()
 	return out
 }
@@ -74,12 +77,14 @@ func apply(b *state.Batch, l *raft.Log) (res state.Result, broken bool, err erro
 	if err != nil {
 		return res, false, err
 	}
+
 	var c *state.Commit
 	if e.Kind == KindCommit {
 		if c, err = state.DecodeCommit(e.Commit); err != nil {
 			return res, false, err
 		}
 	}
+
 	b.Entry(l.Index, e.Time.UnixNano())
 	switch e.Kind {
 	case KindOpenTerm:
@@ -87,6 +92,7 @@ func apply(b *state.Batch, l *raft.Log) (res state.Result, broken bool, err erro
 	case KindEpoch:
 		return b.SetEpoch(e.Epoch), false, nil
 	}
+
 	res, err = b.Commit(c)
 	return res, err != nil, err
 }
@@ -98,6 +104,7 @@ func (f *FSM) stop(b *state.Batch, broken bool, err error) {
 	} else {
 		b.Publish()
 	}
+
 	f.halt(err)
 }
 
@@ -113,6 +120,7 @@ func (f *FSM) refuse(out []any, logs []*raft.Log, from int) []any {
 			out[i] = f.stopped
 		}
 	}
+
 	return out
 }
 
@@ -121,6 +129,7 @@ func (f *FSM) Snapshot() (raft.FSMSnapshot, error) {
 	if f.stopped != nil {
 		return nil, f.stopped
 	}
+
 	return NewSnapshot(f.st.Snapshot()), nil
 }
 
@@ -129,6 +138,7 @@ func (f *FSM) Checkpoint() (raft.FSMSnapshot, error) {
 	if f.stopped != nil {
 		return nil, f.stopped
 	}
+
 	return checkpoint{f.st.Checkpoint()}, nil
 }
 
@@ -143,20 +153,24 @@ func (f *FSM) Restore(r io.ReadCloser) error {
 	if f.stopped != nil {
 		return errors.Join(f.stopped, r.Close())
 	}
+
 	var err error
 	inner := r
 	if w, ok := r.(raft.ReadCloserWrapper); ok {
 		inner = w.WrappedReadCloser()
 	}
+
 	if c, ok := inner.(checkpointHolder); ok {
 		err = f.st.Load(c.CheckpointDir())
 	} else {
 		err = f.st.Restore(r)
 	}
+
 	var newer *state.SchemaError
 	if errors.As(err, &newer) || errors.Is(err, state.ErrStorage) {
 		f.halt(err)
 	}
+
 	return errors.Join(err, r.Close())
 }
 
@@ -170,9 +184,11 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 	if err := s.sn.Write(sink); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
+
 	if err := sink.Close(); err != nil {
 		return fmt.Errorf("close snapshot: %w", err)
 	}
+
 	return nil
 }
 
@@ -186,8 +202,10 @@ func (c checkpoint) Persist(sink raft.SnapshotSink) error {
 	if err := c.Save(sink.(checkpointHolder).CheckpointDir()); err != nil {
 		return errors.Join(err, sink.Cancel())
 	}
+
 	if err := sink.Close(); err != nil {
 		return fmt.Errorf("close snapshot: %w", err)
 	}
+
 	return nil
 }

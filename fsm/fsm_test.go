@@ -37,6 +37,7 @@ func tables(t testing.TB) *state.Tables {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return all
 }
 
@@ -53,16 +54,19 @@ func newMachine(t testing.TB, o state.Options) *machine {
 	if o.Tables == nil {
 		o.Tables = tables(t)
 	}
+
 	st, err := state.NewStore(o)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &machine{st: st}
 	m.FSM = fsm.New(fsm.Options{
 		Store: st,
 		Log:   slog.New(slog.DiscardHandler),
 		Fatal: func(err error) { m.fatal = append(m.fatal, err) },
 	})
+
 	return m
 }
 
@@ -74,6 +78,7 @@ func (m *machine) log(e *fsm.Entry) *raft.Log {
 	if e.Time.IsZero() {
 		e.Time = start.Add(time.Duration(m.index) * time.Second)
 	}
+
 	return &raft.Log{Index: m.index, Term: 1, Type: raft.LogCommand, Data: e.Encode(nil)}
 }
 
@@ -83,6 +88,7 @@ func (m *machine) attempt(t testing.TB, o state.TxOptions, fn func(tx *state.Tx)
 	if err != nil || c == nil {
 		t.Fatalf("attempt: commit %v, error %v", c, err)
 	}
+
 	return c
 }
 
@@ -94,6 +100,7 @@ func (m *machine) putCommit(t testing.TB, things ...*thing) *state.Commit {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -105,9 +112,11 @@ func (m *machine) commit(t testing.TB, commits ...*state.Commit) (out []state.Re
 	for _, c := range commits {
 		logs = append(logs, m.log(entryOf(c)))
 	}
+
 	for _, resp := range m.ApplyBatch(logs) {
 		out = append(out, result(t, resp))
 	}
+
 	return out
 }
 
@@ -121,6 +130,7 @@ func result(t testing.TB, resp any) state.Result {
 	if !ok {
 		t.Fatalf("response %v", resp)
 	}
+
 	return res
 }
 
@@ -129,6 +139,7 @@ func outcomes(res []state.Result) []state.Outcome {
 	for i, r := range res {
 		out[i] = r.Outcome
 	}
+
 	return out
 }
 
@@ -141,17 +152,21 @@ func TestCommitsOfABatchAreVerifiedInOrder(t *testing.T) {
 	if want := []state.Outcome{state.Applied, state.Conflict, state.Applied}; !slices.Equal(outcomes(res), want) {
 		t.Fatalf("outcomes %v, want %v", outcomes(res), want)
 	}
+
 	if res[1].ConflictKey != "things 1" || res[2].Index != res[0].Index+2 {
 		t.Errorf("conflict on %q; third commit at index %d", res[1].ConflictKey, res[2].Index)
 	}
+
 	seen := map[state.Version]bool{}
 	for _, id := range []string{"1", "2", "3"} {
 		v, ok := state.VersionOf[thing](m.st.View(), id)
 		if !ok || seen[v] {
 			t.Errorf("version of %s: %v, %v", id, v, ok)
 		}
+
 		seen[v] = true
 	}
+
 	if x, _ := state.Get[thing](m.st.View(), "1"); x.N != 1 {
 		t.Errorf("row 1 is %+v", x)
 	}
@@ -165,19 +180,23 @@ func TestBatchAnswersEachLog(t *testing.T) {
 		m.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 3, Node: "n1"}),
 		m.log(entryOf(c)),
 	}
+
 	m.index++
 	logs = append(logs, &raft.Log{Index: m.index, Type: raft.LogConfiguration, Data: []byte("not ours")})
 	out := m.ApplyBatch(logs)
 	if len(out) != 4 || out[3] != nil {
 		t.Fatalf("answers %v", out)
 	}
+
 	// The commit was computed in epoch 0, so the new epoch refuses it.
 	if got := result(t, out[2]).Outcome; got != state.TooOld {
 		t.Errorf("a commit of another epoch: %s", got)
 	}
+
 	if m.st.Epoch() != 5 || m.st.Term() != 3 || m.st.AppliedIndex() != 4 {
 		t.Errorf("epoch %d, term %d, index %d", m.st.Epoch(), m.st.Term(), m.st.AppliedIndex())
 	}
+
 	result(t, m.Apply(m.log(&fsm.Entry{Kind: fsm.KindEpoch, Epoch: 2})))
 	result(t, m.Apply(m.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 2})))
 	if m.st.Epoch() != 6 || m.st.Term() != 3 {
@@ -196,13 +215,16 @@ func TestCommitOfEarlierTermIsFenced(t *testing.T) {
 	if got := m.commit(t, in)[0].Outcome; got != state.Applied {
 		t.Errorf("a duty in its term: %s", got)
 	}
+
 	m.Apply(m.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 5}))
 	if got := m.commit(t, late)[0].Outcome; got != state.Fenced {
 		t.Errorf("a duty after its term: %s", got)
 	}
+
 	if got := m.commit(t, in)[0]; got.Outcome != state.Applied || got.Index != 2 {
 		t.Errorf("a repeat of what was applied in time: %+v", got)
 	}
+
 	if _, ok := state.Get[thing](m.st.View(), "late"); ok {
 		t.Error("a fenced commit left a row")
 	}
@@ -217,6 +239,7 @@ func TestUndecodableEntriesStopTheNode(t *testing.T) {
 		e := fsm.Entry{Kind: fsm.KindCommit, Commit: data}
 		return e.Encode(nil)
 	}
+
 	for name, data := range map[string]func(m *machine) []byte{
 		"empty":        func(*machine) []byte { return nil },
 		"noise":        func(*machine) []byte { return []byte("no entry at all, only text") },
@@ -238,17 +261,21 @@ func TestUndecodableEntriesStopTheNode(t *testing.T) {
 			if got := result(t, out[0]).Outcome; got != state.Applied {
 				t.Errorf("the entry before: %s", got)
 			}
+
 			for i := 1; i < 3; i++ {
 				if err, ok := out[i].(error); !ok || !errors.Is(err, fsm.ErrStopped) {
 					t.Errorf("answer %d: %v", i, out[i])
 				}
 			}
+
 			if err, ok := m.Apply(logs[2]).(error); !ok || !errors.Is(err, fsm.ErrStopped) || len(m.fatal) != 1 {
 				t.Errorf("later: %v; Fatal was called %d times", err, len(m.fatal))
 			}
+
 			if _, ok := state.Get[thing](m.st.View(), "3"); ok || m.st.AppliedIndex() != 1 {
 				t.Errorf("something was applied after the stop; index %d", m.st.AppliedIndex())
 			}
+
 			if _, err := m.Snapshot(); err == nil {
 				t.Error("a stopped machine gave a snapshot")
 			}
@@ -263,6 +290,7 @@ func TestCommitThatContradictsTheRowsIsRefused(t *testing.T) {
 	if got := m.commit(t, c)[0].Outcome; got != state.Malformed {
 		t.Errorf("the commit was %s", got)
 	}
+
 	if got := state.Keys[thing](m.st.View(), "group/"); len(got) != 0 || len(m.fatal) != 0 {
 		t.Errorf("rows %v, stopped by %v", got, m.fatal)
 	}
@@ -288,6 +316,7 @@ func (s *sink) Write(p []byte) (int, error) {
 	if s.fail != nil {
 		return 0, s.fail
 	}
+
 	return s.Buffer.Write(p)
 }
 
@@ -298,10 +327,12 @@ func persist(t testing.TB, m *machine) []byte {
 		t.Fatal(err)
 	}
 	defer sn.Release()
+
 	var s sink
 	if err := sn.Persist(&s); err != nil || !s.closed || s.canceled {
 		t.Fatalf("persist: %v, closed %v, canceled %v", err, s.closed, s.canceled)
 	}
+
 	return s.Bytes()
 }
 
@@ -312,6 +343,7 @@ func filled(t testing.TB, o state.Options) *machine {
 	for i := range 30 {
 		m.commit(t, m.putCommit(t, &thing{ID: fmt.Sprint(i), Group: fmt.Sprint(i % 3), N: i}))
 	}
+
 	return m
 }
 
@@ -326,22 +358,27 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if err := n.Restore(io.NopCloser(bytes.NewReader(persist(t, m)))); err != nil {
 		t.Fatal(err)
 	}
+
 	n.index = m.index
 	if a, b := statetest.Digest(t, m.st), statetest.Digest(t, n.st); a != b {
 		t.Fatalf("the restored state differs: %s and %s", a, b)
 	}
+
 	if n.st.Epoch() != 7 || n.st.Term() != 2 || n.st.AppliedIndex() != m.index || !n.st.Now().Equal(m.st.Now()) {
 		t.Errorf("epoch %d, term %d, index %d, time %v", n.st.Epoch(), n.st.Term(), n.st.AppliedIndex(), n.st.Now())
 	}
+
 	// The snapshot must contain the change history.
 	for _, x := range []*machine{m, n} {
 		if got := x.commit(t, before)[0]; got != first {
 			t.Errorf("a repeat: %+v, want %+v", got, first)
 		}
+
 		if got := x.commit(t, stale)[0].Outcome; got != state.Conflict {
 			t.Errorf("a stale commit: %s", got)
 		}
 	}
+
 	// Both must also forget the same changes.
 	for i := range 60 {
 		c := m.putCommit(t, &thing{ID: fmt.Sprint(i), Group: "later"})
@@ -351,6 +388,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 			t.Fatalf("commit %d: %+v and %+v", i, a, b)
 		}
 	}
+
 	a := statetest.Digest(t, m.st)
 	b := statetest.Digest(t, n.st)
 	if a != b {
@@ -366,18 +404,22 @@ func TestSnapshotExcludesLaterWrites(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range 100 {
 		m.commit(t, m.putCommit(t, &thing{ID: fmt.Sprint(i), Group: "new"}))
 	}
+
 	var s sink
 	if err := sn.Persist(&s); err != nil {
 		t.Fatal(err)
 	}
+
 	sn.Release()
 	n := newMachine(t, state.Options{})
 	if err := n.Restore(io.NopCloser(&s)); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := statetest.Digest(t, n.st); got != want {
 		t.Errorf("the snapshot holds %s, taken was %s", got, want)
 	}
@@ -390,6 +432,7 @@ func TestPersistCancelsOnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer sn.Release()
+
 	full := errors.New("no space")
 	s := sink{fail: full}
 	if err := sn.Persist(&s); !errors.Is(err, full) || !s.canceled || s.closed {
@@ -407,23 +450,28 @@ func TestDamagedSnapshotChangesNothing(t *testing.T) {
 		if err := m.Restore(io.NopCloser(bytes.NewReader(data))); err == nil {
 			t.Errorf("%s at %d of %d was taken", what, at, len(good))
 		}
+
 		if got := statetest.Digest(t, m.st); got != want {
 			t.Fatalf("%s at %d changed the state", what, at)
 		}
 	}
+
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range good {
 		if i%3 == 0 { // every length would take too long
 			try("cut", i, good[:i])
 		}
+
 		bad := slices.Clone(good)
 		bad[i] ^= 1 << r.IntN(8)
 		try("flip", i, bad)
 	}
+
 	try("more", len(good), append(slices.Clone(good), 'x'))
 	if _, err := state.Inspect(bytes.NewReader(good[:len(good)-1]), nil); !errors.Is(err, state.ErrDecode) {
 		t.Errorf("verify of a cut snapshot: %v", err)
 	}
+
 	info, err := state.Inspect(bytes.NewReader(good), nil)
 	if err != nil || info.Rows != 30 || info.Epoch != 7 || info.Index != 32 {
 		t.Errorf("verify: %+v, %v", info, err)
@@ -440,8 +488,10 @@ func FuzzDecodeEntry(f *testing.F) {
 			if !errors.Is(err, fsm.ErrDecode) {
 				t.Errorf("error %v does not wrap ErrDecode", err)
 			}
+
 			return
 		}
+
 		again, err := fsm.DecodeEntry(e.Encode(nil))
 		if err != nil || again.Kind != e.Kind || again.Term != e.Term || again.Node != e.Node ||
 			again.Epoch != e.Epoch || !again.Time.Equal(e.Time) || !bytes.Equal(again.Commit, e.Commit) {
@@ -458,6 +508,7 @@ func BenchmarkApply(b *testing.B) {
 	for i := range rows {
 		m.commit(b, m.putCommit(b, &thing{ID: fmt.Sprint(i), Group: pad[:10]}))
 	}
+
 	b.ReportAllocs()
 	n := 0
 	for ; n < b.N; n += rows {
@@ -466,8 +517,10 @@ func BenchmarkApply(b *testing.B) {
 		for i := range rows {
 			logs = append(logs, m.log(entryOf(m.putCommit(b, &thing{ID: fmt.Sprint(i), Group: pad[:10], N: n}))))
 		}
+
 		b.StartTimer()
 		m.ApplyBatch(logs)
 	}
+
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(n), "ns/commit")
 }

@@ -34,6 +34,7 @@ func newMember(t *testing.T, n int) *member {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return &member{id: raft.ServerID(fmt.Sprint("n", n)), logs: raft.NewInmemStore(), snaps: snaps}
 }
 
@@ -44,11 +45,13 @@ func (m *member) run(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := fsm.New(fsm.Options{
 		Store: st,
 		Log:   slog.New(slog.DiscardHandler),
 		Fatal: func(err error) { t.Errorf("%s: %v", m.id, err) },
 	})
+
 	_, m.trans = raft.NewInmemTransport(raft.ServerAddress(m.id))
 	c := raft.DefaultConfig()
 	c.LocalID = m.id
@@ -82,10 +85,12 @@ func (p proposer) Propose(_ context.Context, c *state.Commit) (state.Result, err
 	if err := f.Error(); err != nil {
 		return state.Result{}, err
 	}
+
 	res, ok := f.Response().(state.Result)
 	if !ok {
 		return state.Result{}, fmt.Errorf("response %v", f.Response())
 	}
+
 	return res, nil
 }
 
@@ -106,10 +111,12 @@ func count(t *testing.T, leader *member, round, n int) {
 					if !ok {
 						x = &thing{ID: "counter"}
 					}
+
 					x.N++
 					if err := state.Put(tx, x); err != nil {
 						return err
 					}
+
 					return state.Put(tx, &thing{ID: fmt.Sprintf("%d-%d-%d", round, w, i), Group: "g", N: x.N})
 				})
 				if err != nil {
@@ -118,6 +125,7 @@ func count(t *testing.T, leader *member, round, n int) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -130,13 +138,16 @@ func checkSame(t *testing.T, members []*member, leader *member) {
 		if got != want {
 			t.Errorf("%s has %s, the leader %s", m.id, got, want)
 		}
+
 		if x, _ := state.Get[thing](m.st.View(), "counter"); x == nil || x.N != 8*20 {
 			t.Errorf("%s counted %+v", m.id, x)
 		}
+
 		seen := map[int]bool{}
 		for _, x := range state.List[thing](m.st.View(), "group/g") {
 			seen[x.N] = true
 		}
+
 		if len(seen) != 8*20 {
 			t.Errorf("%s has %d different numbers", m.id, len(seen))
 		}
@@ -152,6 +163,7 @@ func TestThreeNodesAgree(t *testing.T) {
 		m.run(t)
 		servers.Servers = append(servers.Servers, raft.Server{ID: m.id, Address: raft.ServerAddress(m.id)})
 	}
+
 	connect := func(from *member) {
 		for _, to := range members {
 			if from != to {
@@ -160,12 +172,15 @@ func TestThreeNodesAgree(t *testing.T) {
 			}
 		}
 	}
+
 	for _, m := range members {
 		connect(m)
 	}
+
 	if err := members[0].raft.BootstrapCluster(servers).Error(); err != nil {
 		t.Fatal(err)
 	}
+
 	var leader, lost *member
 	poll.Until(t, "a leader", func() bool {
 		for _, m := range members {
@@ -173,22 +188,27 @@ func TestThreeNodesAgree(t *testing.T) {
 				leader = m
 			}
 		}
+
 		return leader != nil
 	})
+
 	for _, m := range members {
 		if m != leader {
 			lost = m
 		}
 	}
+
 	count(t, leader, 1, 5)
 	lost.stop(t)
 	for _, m := range members {
 		m.trans.Disconnect(lost.trans.LocalAddr())
 	}
+
 	count(t, leader, 2, 10)
 	if err := leader.raft.Snapshot().Error(); err != nil {
 		t.Fatalf("snapshot: %v", err)
 	}
+
 	count(t, leader, 3, 5)
 	lost.run(t)
 	connect(lost)
@@ -198,8 +218,10 @@ func TestThreeNodesAgree(t *testing.T) {
 				return false
 			}
 		}
+
 		return true
 	}
+
 	poll.Until(t, "the lost node caught up", same)
 	checkSame(t, members, leader)
 	restartAll(t, members, leader, connect)
@@ -214,22 +236,27 @@ func restartAll(t *testing.T, members []*member, leader *member, connect func(*m
 	for _, m := range members {
 		m.stop(t)
 	}
+
 	leader.run(t)
 	if got := leader.st.AppliedIndex(); got == 0 || got >= at {
 		t.Errorf("the snapshot brought index %d, the log goes to %d", got, at)
 	}
+
 	for _, m := range members {
 		if m != leader {
 			m.run(t)
 		}
 	}
+
 	for _, m := range members {
 		connect(m)
 	}
+
 	poll.Until(t, "the log is replayed", func() bool { return leader.st.AppliedIndex() >= at })
 	if got := statetest.Digest(t, leader.st); got != want {
 		t.Errorf("after the restart %s, before %s", got, want)
 	}
+
 	for _, m := range members {
 		m.stop(t)
 	}

@@ -35,14 +35,17 @@ func TestUnknownSchemaStopsNode(t *testing.T) {
 			!strings.Contains(old.fatal[0].Error(), "update it to version 4.5.6") {
 			t.Errorf("%s: the node was stopped by %v", what, old.fatal)
 		}
+
 		if !errors.As(err, &e) {
 			t.Errorf("%s: answer %v", what, err)
 		}
+
 		if later, ok := old.Apply(old.log(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: 9})).(error); !ok ||
 			!errors.Is(later, fsm.ErrStopped) {
 			t.Errorf("%s: it goes on: %v", what, later)
 		}
 	}
+
 	old := newMachine(t, state.Options{})
 	old.Apply(old.log(&fsm.Entry{Kind: fsm.KindEpoch, Epoch: 1}))
 	err, _ := old.Apply(old.log(raising)).(error)
@@ -65,6 +68,7 @@ func TestBatchSizesAndRestoresGiveSameState(t *testing.T) {
 		logs = append(logs, l)
 		return result(t, m.Apply(l))
 	}
+
 	outcomes := map[state.Outcome]int{}
 	add(&fsm.Entry{Kind: fsm.KindEpoch, Epoch: 3})
 	var waiting []*state.Commit
@@ -77,36 +81,45 @@ func TestBatchSizesAndRestoresGiveSameState(t *testing.T) {
 		case n%150 == 149:
 			add(&fsm.Entry{Kind: fsm.KindOpenTerm, Term: uint64(n)})
 		}
+
 		c := m.attempt(t, state.TxOptions{Actor: fmt.Sprint("a", n%3)}, func(tx *state.Tx) error {
 			id := fmt.Sprint(r.IntN(40))
 			if r.IntN(4) == 0 {
 				state.List[thing](tx, fmt.Sprint("group/", r.IntN(5)))
 			}
+
 			if r.IntN(5) == 0 {
 				state.Delete[thing](tx, id)
 			}
+
 			return state.Put(tx, &thing{ID: fmt.Sprint(r.IntN(40)), Group: fmt.Sprint(r.IntN(5)), N: n})
 		})
+
 		waiting = append(waiting, c)
 		if len(waiting) < r.IntN(6) {
 			continue
 		}
+
 		at := start.Add(time.Duration(r.IntN(n+1)) * time.Second)
 		order := r.Perm(len(waiting))
 		if r.IntN(3) == 0 {
 			order = append(order, order[0]) // a repeat
 		}
+
 		for _, i := range order {
 			e := entryOf(waiting[i])
 			e.Time = at
 			outcomes[add(e).Outcome]++
 		}
+
 		waiting = waiting[:0]
 	}
+
 	t.Log(outcomes)
 	if outcomes[state.Applied] < 300 || outcomes[state.Conflict] < 50 || state.SchemaOf(m.st.View()) != next {
 		t.Errorf("outcomes %v, schema %d do not test much", outcomes, state.SchemaOf(m.st.View()))
 	}
+
 	want := statetest.Digest(t, m.st)
 	for _, longest := range []int{1, 7, 64, len(logs)} {
 		other := newMachine(t, o)
@@ -117,13 +130,16 @@ func TestBatchSizesAndRestoresGiveSameState(t *testing.T) {
 			if longest != 7 || r.IntN(8) > 0 {
 				continue
 			}
+
 			// The snapshot brings its own window.
 			again := newMachine(t, state.Options{Window: 9, EventBytes: o.EventBytes, MaxSchema: next})
 			if err := again.Restore(io.NopCloser(bytes.NewReader(persist(t, other)))); err != nil {
 				t.Fatal(err)
 			}
+
 			other = again
 		}
+
 		if got := statetest.Digest(t, other.st); got != want {
 			t.Errorf("in batches of up to %d: %s, one by one %s", longest, got, want)
 		}

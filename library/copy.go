@@ -23,6 +23,7 @@ var versions = sync.OnceValue(func() map[string]string {
 		doc, _ := app.Document() // a test reads them all
 		all[name] = doc.CopyOf
 	}
+
 	return all
 })
 
@@ -33,9 +34,11 @@ func Origin(doc *model.Application) (app Application, outdated bool, err error) 
 	if !ok {
 		return app, false, model.Errorf(model.NotFound, "application %q is no copy from the library", doc.Name)
 	}
+
 	if app, err = Get(name); err != nil {
 		return app, false, err
 	}
+
 	return app, doc.CopyOf != versions()[app.Name], nil
 }
 
@@ -52,10 +55,12 @@ func Diff(have, want model.Application) string {
 			have.Parameters[i].Value = other.Value
 		}
 	}
+
 	text := func(doc *model.Application) string {
 		out, _ := yaml.Marshal(essence(doc)) // it is decoded JSON
 		return string(out)
 	}
+
 	return udiff.Unified("organization", "library", text(&have), text(&want))
 }
 
@@ -73,12 +78,14 @@ func essence(doc *model.Application) map[string]any {
 		"uuid version organization locked canPull canPush purchasedAs copyOf name drift driftAttempts driftWait") {
 		delete(fields, name)
 	}
+
 	parameters, _ := fields["parameters"].([]any)
 	for _, p := range parameters {
 		p, _ := p.(map[string]any)
 		delete(p, "uuid")
 		delete(p, "version")
 	}
+
 	maps.DeleteFunc(fields, isUnstated)
 	for _, list := range fields {
 		items, _ := list.([]any)
@@ -87,6 +94,7 @@ func essence(doc *model.Application) map[string]any {
 			maps.DeleteFunc(part, isUnstated)
 		}
 	}
+
 	return fields
 }
 

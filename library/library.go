@@ -29,6 +29,7 @@ func Names() []string {
 	for i, name := range names {
 		names[i] = strings.TrimSuffix(path.Base(name), ".yaml")
 	}
+
 	return names
 }
 
@@ -39,14 +40,17 @@ func Get(name string) (Application, error) {
 			name = other
 		}
 	}
+
 	source, err := files.ReadFile("applications/" + name + ".yaml")
 	if err == nil {
 		return Application{Name: name, Source: string(source)}, nil
 	}
+
 	if near := typo.Nearest(name, Names()); near != "" {
 		return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: did you mean %q?",
 			name, near)
 	}
+
 	return Application{}, model.Errorf(model.NotFound, "the library has no application %.80q: use one of %s",
 		name, strings.Join(Names(), ", "))
 }
@@ -64,6 +68,7 @@ func (a Application) Document() (model.Application, error) {
 	if err != nil {
 		return model.Application{}, fmt.Errorf("application %s of the library: %w", a.Name, err)
 	}
+
 	doc, err := model.Decode[model.Application](model.ToJSON(v))
 	doc.CopyOf = a.Name + "@" + digest(&doc)
 	return doc, err
@@ -77,7 +82,9 @@ func (a Application) Guide() string {
 		if !ok {
 			break
 		}
+
 		b.WriteString(strings.TrimPrefix(text, " "))
 	}
+
 	return b.String()
 }

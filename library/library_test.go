@@ -22,10 +22,12 @@ func get(t *testing.T, name string) (library.Application, model.Application) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	doc, err := app.Document()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return app, doc
 }
 
@@ -36,14 +38,17 @@ func example(t *testing.T, app library.Application) map[string]json.RawMessage {
 	if block == nil {
 		t.Fatal("the comment at the top does not begin with a block of YAML")
 	}
+
 	v, err := ordered.DecodeYAML([]byte(block[1]))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var doc struct{ Settings map[string]json.RawMessage }
 	if err := json.Unmarshal(model.ToJSON(v), &doc); err != nil || len(doc.Settings) == 0 {
 		t.Fatalf("the example has no settings: %v", err)
 	}
+
 	return doc.Settings
 }
 
@@ -56,6 +61,7 @@ func debianHost(t *testing.T) (*rulestest.World, string) {
 		h, _ := state.Get[model.HostRow](tx, host)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(debian12))
 	})
+
 	return w, host
 }
 
@@ -69,11 +75,13 @@ func plans(t *testing.T, app library.Application, settings map[string]json.RawMe
 	for key, value := range settings {
 		w.Set(w.Owner(model.LevelHost, host), model.Setting{Key: key, Value: value})
 	}
+
 	w.Do(w.Install(host, app.Name))
 	open := w.Open(host)
 	if len(open) == 0 {
 		t.Fatal("the host gets no change")
 	}
+
 	for _, task := range open[len(open)-1].Tasks {
 		if task.Fail != "" {
 			t.Errorf("%s: %s", task.Description, task.Fail)
@@ -93,6 +101,7 @@ func TestEveryApplicationExpandsWithItsDefaultsAndItsExample(t *testing.T) {
 					t.Errorf("the example sets %s, which is no parameter", key)
 				}
 			}
+
 			plans(t, app, settings)
 		})
 	}
@@ -106,13 +115,16 @@ func TestEveryApplicationIsDescribedAndHasItsOwnKeys(t *testing.T) {
 		if doc.Name != name || doc.Format != model.Format2 || doc.Description == "" || len(doc.Compatibility) == 0 {
 			t.Errorf("%s needs that name, format 2, a description and the tested systems", name)
 		}
+
 		for _, p := range doc.Parameters {
 			if p.Description == "" || len(p.Schema) == 0 {
 				t.Errorf("%s: parameter %s needs a description and a schema", name, p.Key)
 			}
+
 			if other, ok := owners[p.Key]; ok {
 				t.Errorf("%s and %s both have the parameter %s: begin it with the name of the application", other, name, p.Key)
 			}
+
 			owners[p.Key] = name
 		}
 	}

@@ -34,19 +34,24 @@ func typeOf(schema *ordered.Object) string {
 		for _, v := range values {
 			words = append(words, fmt.Sprintf("`%v`", cmp.Or[any](map[any]any{"": `""`}[v], v)))
 		}
+
 		return strings.Join(words, ", ")
 	}
+
 	if choices, ok := schema.Get("anyOf").([]any); ok {
 		var words []string
 		for _, choice := range choices {
 			words = append(words, typeOf(choice.(*ordered.Object)))
 		}
+
 		return strings.Join(words, " or ")
 	}
+
 	types, ok := schema.Get("type").([]any)
 	if !ok {
 		types = []any{schema.Get("type")}
 	}
+
 	var words []string
 	for _, t := range types {
 		word := cmp.Or(map[any]string{
@@ -55,14 +60,18 @@ func typeOf(schema *ordered.Object) string {
 			"boolean": "true or false",
 			"integer": "number",
 		}[t], fmt.Sprint(t))
+
 		if items, ok := schema.Get("items").(*ordered.Object); ok && t == "array" {
 			word += " of " + typeOf(items)
 		}
+
 		words = append(words, word)
 	}
+
 	if schema.Get("secret") == true {
 		return "secret " + strings.Join(words, " or ")
 	}
+
 	return strings.Join(words, " or ")
 }
 
@@ -73,10 +82,12 @@ func fieldTables(path string, schema *ordered.Object) string {
 			return fieldTables(path, inner)
 		}
 	}
+
 	fields, ok := schema.Get("properties").(*ordered.Object)
 	if !ok {
 		return ""
 	}
+
 	required, _ := schema.Get("required").([]any)
 	table := "\n### `" + path + "`\n\n| field | type | default | meaning |\n|---|---|---|---|\n"
 	below := ""
@@ -88,10 +99,12 @@ func fieldTables(path string, schema *ordered.Object) string {
 		} else if slices.Contains(required, any(name)) {
 			value = "required"
 		}
+
 		meaning, _ := field.Get("description").(string)
 		table += fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, typeOf(field), value, cell(meaning))
 		below += fieldTables(path+"."+name, field)
 	}
+
 	return table + below
 }
 
@@ -105,6 +118,7 @@ func page(t *testing.T, name string) string {
 	for _, c := range doc.Compatibility {
 		systems = append(systems, strings.TrimSpace(c.Type+" "+c.Version))
 	}
+
 	text := fmt.Sprintf("%s# %s\n\n%s. [Add it](../../how-to/library.md) with `muster application library add %[2]s`, "+
 		"and give its hosts settings like these:\n\n%[4]s\n"+
 		"Tested on: %s. Other systems are refused until you add them to `compatibility` in your copy.\n\n"+
@@ -116,15 +130,18 @@ func page(t *testing.T, name string) string {
 		if err != nil {
 			t.Fatalf("%s: the schema of %s: %v", name, p.Key, err)
 		}
+
 		value := ""
 		if p.Generate > 0 {
 			value = "generated"
 		} else if len(p.Value) > 0 {
 			value = code(p.Value)
 		}
+
 		text += fmt.Sprintf("| `%s` | %s | %s | %s |\n", p.Key, typeOf(schema), value, cell(p.Description))
 		tables += fieldTables(p.Key, schema)
 	}
+
 	return text + tables
 }
 
@@ -138,15 +155,18 @@ func TestPagesAreInSync(t *testing.T) {
 		want[name+".md"] = page(t, name)
 		want["README.md"] += fmt.Sprintf("| [%s](%[1]s.md) | %s |\n", name, cell(doc.Description))
 	}
+
 	if slices.Contains(flag.Args(), "write") {
 		err := cmp.Or(os.RemoveAll(pages), os.MkdirAll(pages, 0o755))
 		for name, text := range want {
 			err = cmp.Or(err, os.WriteFile(filepath.Join(pages, name), []byte(text), 0o644))
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	have, _ := os.ReadDir(pages) // a missing directory is a difference
 	for name, text := range want {
 		if got, _ := os.ReadFile(filepath.Join(pages, name)); string(got) != text || len(have) != len(want) {

@@ -44,6 +44,7 @@ func TestValueThatWouldInjectOrLockOutNeverReachesAHost(t *testing.T) {
 		if err := w.Try(w.Install(host, c.app)); err != nil && strings.Contains(err.Error(), c.key) {
 			continue
 		}
+
 		if !slices.ContainsFunc(w.Open(host), func(change *model.Change) bool {
 			return len(change.Tasks) == 1 && strings.Contains(change.Tasks[0].Fail, c.key)
 		}) {
@@ -65,16 +66,19 @@ func TestBalancerWaitsForItsFirstBackendAndKeepsItsLast(t *testing.T) {
 				got += task.Fail
 			}
 		}
+
 		if (got == "") != (failure == "") || !strings.Contains(got, failure) {
 			t.Fatalf("%s, the failure is %q, want %q", when, got, failure)
 		}
 	}
+
 	set := func(s model.Setting) rulestest.Write {
 		return func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, host), []model.Setting{s},
 				true, orchestrate.Trigger{Handlers: true})
 		}
 	}
+
 	none := set(model.Setting{Key: "backends", Hosts: "label.role:web"})
 	w.Do(none)
 	expect("before the first backend", "", w.Install(host, "haproxy"))

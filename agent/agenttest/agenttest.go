@@ -58,10 +58,12 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	seed := make([]byte, ed25519.SeedSize)
 	if _, err := rand.Read(seed); err != nil {
 		t.Fatal(err)
 	}
+
 	chain, ca := certificates(t)
 	sum := sha256.Sum256(ca)
 	o := &Orchestrator{
@@ -81,16 +83,19 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 			Environment:  "Test",
 		},
 	}
+
 	cfg := hub.Config{Auth: bus.NewPolicy(o, bus.PolicyOptions{})}
 	for _, f := range adjust {
 		f(&cfg)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	ports, err := freeport.Take("127.0.0.1", 2) // RestartHub binds them again
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	outer := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 	inner := net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[1]))
 	o.startHub = func() {
@@ -105,6 +110,7 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 		wg.Go(func() { _ = h.Serve(ctx, out, &tls.Config{Certificates: []tls.Certificate{chain}}) })
 		wg.Go(func() { _ = h.ServeTrusted(ctx, in) })
 	}
+
 	o.startHub()
 	o.URL = "amqps://" + outer
 	o.trusted = inner
@@ -116,6 +122,7 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ready := make(chan struct{}, 1)
 	wg.Go(func() {
 		_ = conn.Run(ctx, func(ctx context.Context, s *bus.Session) error { return o.serveConnection(ctx, s, ready) })
@@ -125,11 +132,13 @@ func Start(t testing.TB, adjust ...func(*hub.Config)) *Orchestrator {
 		_ = o.current().Close()
 		wg.Wait()
 	})
+
 	select {
 	case <-ready:
 	case <-time.After(60 * time.Second):
 		t.Fatal("the test orchestrator did not start")
 	}
+
 	return o
 }
 
@@ -163,6 +172,7 @@ func listen(t testing.TB, addr string) (ln net.Listener) {
 		ln, err = net.Listen("tcp", addr)
 		return err == nil
 	})
+
 	return ln
 }
 
@@ -173,6 +183,7 @@ func (o *Orchestrator) AgentKey(_ context.Context, id string) (ed25519.PublicKey
 	if k, ok := o.agents[id]; ok {
 		return k.AgentKey, nil
 	}
+
 	return nil, bus.ErrNoKey
 }
 
@@ -181,6 +192,7 @@ func (o *Orchestrator) TokenKey(_ context.Context, id string) (ed25519.PublicKey
 	if id != o.Token.ID {
 		return nil, bus.ErrNoKey
 	}
+
 	return o.Token.PrivateKey().Public().(ed25519.PublicKey), nil
 }
 
@@ -210,6 +222,7 @@ func (o *Orchestrator) TokenFile() string {
 	if err := os.WriteFile(path, []byte(o.Token.String()+"\n"), 0o600); err != nil {
 		o.t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -218,6 +231,7 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 	if err := bus.Declare(ctx, s); err != nil {
 		return err
 	}
+
 	o.mu.Lock()
 	known := slices.Collect(maps.Keys(o.agents))
 	o.mu.Unlock()
@@ -226,27 +240,33 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 			return err
 		}
 	}
+
 	queues := map[string]func(context.Context, *bus.Session, bus.Delivery) error{
 		bus.QueueEnrollments: o.onEnroll,
 		bus.QueueReplies:     o.onMessage,
 		bus.QueuePresence:    o.onMessage,
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	for queue, handle := range queues {
 		from, err := s.Consume(ctx, queue, 64)
 		if err != nil {
 			return err
 		}
+
 		wg.Go(func() {
 			for d := range from {
 				if err := handle(ctx, s, d); err != nil && ctx.Err() == nil {
 					o.t.Errorf("test orchestrator: %v", err)
 				}
+
 				_ = d.Ack() // the connection may have ended
 			}
 		})
 	}
+
 	o.mu.Lock()
 	o.session = s
 	o.mu.Unlock()
@@ -254,6 +274,7 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 	case ready <- struct{}{}:
 	default: // a reconnection
 	}
+
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -263,6 +284,7 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 	if err != nil {
 		return fmt.Errorf("enrollment: %w", err)
 	}
+
 	keys := KeysFor(o.key, e.Key, e.SealingKey)
 	o.mu.Lock()
 	refuse := o.refuse
@@ -270,10 +292,12 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 	if mayEnroll {
 		refuse = "this agent was deleted"
 	}
+
 	if refuse == "" {
 		o.agents[e.Agent] = keys
 		o.names[e.Agent] = e.Name
 	}
+
 	o.mu.Unlock()
 	var answer []byte
 	if refuse != "" {
@@ -282,6 +306,7 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 		if err := bus.DeclareAgentQueue(ctx, s, e.Agent); err != nil {
 			return err
 		}
+
 		answer, err = keys.Seal(wire.KindWelcome, wire.Welcome{
 			Agent:        e.Agent,
 			Organization: o.Token.Organization,
@@ -290,9 +315,11 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 			Epoch:        1,
 		})
 	}
+
 	if err != nil {
 		return err
 	}
+
 	_ = s.Publish(ctx, "", e.ReplyTo, true, answer) // an agent that disconnected repeats its request
 	return nil
 }
@@ -306,9 +333,11 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 	if !ok || keys.Key == nil {
 		return fmt.Errorf("a message by the key %q", d.Key)
 	}
+
 	if len(d.Body) == 0 { // see bus.ProbeAgent
 		return nil
 	}
+
 	var sequence uint64
 	switch talk {
 	case bus.TopicReply:
@@ -317,12 +346,15 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 			if err := keys.Open(d.Body, wire.KindFetch, &f); err != nil {
 				return err
 			}
+
 			return o.publish(ctx, id, wire.KindContents, o.answerFetch(f))
 		}
+
 		var r wire.Result
 		if err := keys.Open(d.Body, wire.KindResult, &r); err != nil {
 			return err
 		}
+
 		o.addResult(r)
 		sequence = r.Sequence
 		if sequence == 0 {
@@ -335,6 +367,7 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		if err := keys.Open(d.Body, wire.KindAlert, &a); err != nil {
 			return err
 		}
+
 		o.mu.Lock()
 		o.alerts = append(o.alerts, a)
 		o.mu.Unlock()
@@ -344,17 +377,20 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		if err := wire.Open(d.Body, wire.KindPresence, keys.AgentKey, &p); err != nil {
 			return err
 		}
+
 		o.mu.Lock()
 		o.presence = append(o.presence, p)
 		o.mu.Unlock()
 		return nil
 	}
+
 	o.mu.Lock()
 	mute := o.mute
 	o.mu.Unlock()
 	if mute {
 		return nil
 	}
+
 	return o.publish(ctx, id, wire.KindReceipt, wire.Receipt{Agent: id, Sequences: []uint64{sequence}})
 }
 
@@ -364,10 +400,12 @@ func (o *Orchestrator) addResult(r wire.Result) {
 	if o.results[r.Order] == nil {
 		o.results[r.Order] = map[int]wire.StepResult{}
 	}
+
 	for _, s := range r.StepResults() {
 		if old, ok := o.results[r.Order][s.Step]; ok && old.Status != s.Status {
 			o.t.Errorf("step %d of %s was reported as %s and then as %s", s.Step, r.Order, old.Status, s.Status)
 		}
+
 		o.results[r.Order][s.Step] = s
 	}
 }
@@ -381,5 +419,6 @@ func (o *Orchestrator) publish(ctx context.Context, agent string, kind wire.Kind
 	if err != nil {
 		return err
 	}
+
 	return s.Publish(ctx, bus.ExchangeOrders, agent, false, data)
 }

@@ -13,6 +13,7 @@ func SealingKey(of ed25519.PrivateKey) *ecdh.PrivateKey {
 	if err != nil {
 		panic(err) // any 32 bytes are a key
 	}
+
 	return key
 }
 
@@ -28,6 +29,7 @@ func KeysFor(key ed25519.PrivateKey, agent ed25519.PublicKey, agentSealingKey []
 	if err != nil {
 		panic(err) // the key is valid
 	}
+
 	return wire.Orchestrator{
 		Key:             key,
 		SealingKeys:     []*ecdh.PrivateKey{SealingKey(key)},

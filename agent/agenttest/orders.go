@@ -31,8 +31,10 @@ func (o *Orchestrator) WaitForAgent() string {
 		for id = range o.agents {
 			return true
 		}
+
 		return false
 	})
+
 	return id
 }
 
@@ -51,6 +53,7 @@ func (o *Orchestrator) Order(agent string, n int, steps ...wire.Step) wire.Order
 	if err != nil {
 		o.t.Fatal(err)
 	}
+
 	now := time.Now()
 	order := wire.Order{
 		ID:        fmt.Sprintf("order-%d", n),
@@ -63,9 +66,11 @@ func (o *Orchestrator) Order(agent string, n int, steps ...wire.Step) wire.Order
 		ChangeNum: n,
 		Catalogs:  []wire.Catalog{{Digest: o.AddContent(data), Steps: len(steps)}},
 	}
+
 	if len(data) <= wire.MaxIncluded {
 		order.Contents = []wire.Content{wire.WholeContent(data)}
 	}
+
 	return order
 }
 
@@ -73,6 +78,7 @@ func (o *Orchestrator) Order(agent string, n int, steps ...wire.Step) wire.Order
 func (o *Orchestrator) AddContent(data []byte) string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	c := wire.WholeContent(data)
 	o.contents[c.Digest] = data
 	return c.Digest
@@ -82,6 +88,7 @@ func (o *Orchestrator) AddContent(data []byte) string {
 func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	out := wire.Contents{Agent: f.Agent, Order: f.Order}
 	room := wire.MaxContents
 	for _, m := range f.Missing {
@@ -91,6 +98,7 @@ func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 		if len(part) == 0 && len(data) > 0 {
 			break
 		}
+
 		room -= len(part)
 		out.Contents = append(out.Contents, wire.Content{
 			Digest: m.Digest,
@@ -99,6 +107,7 @@ func (o *Orchestrator) answerFetch(f wire.Fetch) wire.Contents {
 			Data:   part,
 		})
 	}
+
 	return out
 }
 
@@ -119,6 +128,7 @@ func (o *Orchestrator) SendUntil(order wire.Order, what string, cond func() bool
 			o.Send(order)
 			last = time.Now()
 		}
+
 		return cond()
 	})
 }
@@ -163,10 +173,12 @@ func certificates(t testing.TB) (chain tls.Certificate, ca []byte) {
 		NotAfter:              time.Now().Add(24 * time.Hour),
 		KeyUsage:              x509.KeyUsageCertSign,
 	}
+
 	ca, err := x509.CreateCertificate(rand.Reader, root, root, caKey.Public(), caKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(2),
 		Subject:      pkix.Name{CommonName: "test hub"},
@@ -176,10 +188,12 @@ func certificates(t testing.TB) (chain tls.Certificate, ca []byte) {
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, leaf, root, leafKey.Public(), caKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return tls.Certificate{Certificate: [][]byte{der, ca}, PrivateKey: leafKey}, ca
 }
 
@@ -189,5 +203,6 @@ func newKey(t testing.TB) *ecdsa.PrivateKey {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return k
 }

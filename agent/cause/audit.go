@@ -29,6 +29,7 @@ func parseAudit(text string) (writes []write) {
 				f[key] = value
 			}
 		}
+
 		switch {
 		case f["type"] == "SYSCALL":
 			call = f
@@ -41,6 +42,7 @@ func parseAudit(text string) (writes []write) {
 			if _, err := fmt.Sscanf(f["msg"], "audit(%d.%d:", &seconds, &milliseconds); err != nil {
 				continue
 			}
+
 			writes = append(writes, write{
 				at:      time.UnixMilli(seconds*1000 + milliseconds),
 				path:    resolve(auditText(call["cwd"]), auditText(f["name"])),
@@ -51,6 +53,7 @@ func parseAudit(text string) (writes []write) {
 			})
 		}
 	}
+
 	return writes
 }
 
@@ -62,6 +65,7 @@ func modifies(call map[string]string) bool {
 		flags, _ := strconv.ParseUint(call[argument], 16, 64) // 0 is O_RDONLY
 		return flags&syscall.O_ACCMODE != syscall.O_RDONLY
 	}
+
 	switch call["arch"] + "/" + call["syscall"] {
 	case amd64 + "2": // open
 		return writable("a1")
@@ -72,6 +76,7 @@ func modifies(call map[string]string) bool {
 		amd64 + "92", amd64 + "94", amd64 + "260", arm64 + "54": // chown
 		return true
 	}
+
 	return false
 }
 
@@ -80,6 +85,7 @@ func auditText(value string) string {
 	if data, err := hex.DecodeString(value); err == nil {
 		return string(data)
 	}
+
 	return strings.Trim(value, `"`)
 }
 
@@ -88,5 +94,6 @@ func resolve(dir, name string) string {
 	if path.IsAbs(name) {
 		return path.Clean(name)
 	}
+
 	return path.Join(dir, name)
 }

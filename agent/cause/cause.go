@@ -60,14 +60,17 @@ func (f *Finder) Working() (done func()) {
 	if f == nil {
 		return func() {}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	p := &period{from: time.Now()}
 	if len(f.own) >= maxOwn {
 		if i := slices.IndexFunc(f.own, func(p *period) bool { return !p.to.IsZero() }); i >= 0 {
 			f.own = slices.Delete(f.own, i, i+1)
 		}
 	}
+
 	f.own = append(f.own, p)
 	return func() {
 		f.mu.Lock()
@@ -87,6 +90,7 @@ func (f *Finder) Find(ctx context.Context, d Drift) string {
 	if f == nil {
 		return ""
 	}
+
 	s := f.newSearch(d)
 	s.logs = f.logsAfter(ctx, slices.MaxFunc([]time.Time{d.Since, d.Event, s.moment}, time.Time.Compare))
 	record := s.byRecord()
@@ -98,6 +102,7 @@ func (f *Finder) Find(ctx context.Context, d Drift) string {
 	} else {
 		parts = []string{record, cmp.Or(s.byCommand(), s.bySession())}
 	}
+
 	text := []rune(strings.Trim(strings.Join(parts, "; "), "; "))
 	text = slices.DeleteFunc(text, func(r rune) bool { return !unicode.IsPrint(r) })
 	return string(text[:min(len(text), maxText)])
@@ -107,14 +112,17 @@ func (f *Finder) Find(ctx context.Context, d Drift) string {
 func (f *Finder) logsAfter(ctx context.Context, moment time.Time) *logs {
 	f.cacheMu.Lock()
 	defer f.cacheMu.Unlock()
+
 	if f.cache != nil && f.cache.read.After(moment.Add(logDelay)) {
 		return f.cache
 	}
+
 	f.cache = f.readLogs(ctx)
 	time.AfterFunc(cacheTime, func() {
 		f.cacheMu.Lock()
 		defer f.cacheMu.Unlock()
 		f.cache = nil
 	})
+
 	return f.cache
 }

@@ -71,10 +71,12 @@ func (s sample) finder(t testing.TB, moment time.Time) *Finder {
 			t.Fatal(err)
 		}
 	}
+
 	m, err := sys.New(sys.Options{Root: root})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { m.Close() })
 	return New(m, time.Minute)
 }
@@ -89,6 +91,7 @@ func TestCauseIsRelevantAndInTime(t *testing.T) {
 		if got := f.Find(t.Context(), d); got != s.want {
 			t.Errorf("%s: %q, want %q", s.file, got, s.want)
 		}
+
 		d.Event = moment.Add(time.Hour)
 		if got := f.Find(t.Context(), d); got != "" {
 			t.Errorf("%s: %q for a change an hour later", s.file, got)
@@ -122,6 +125,7 @@ func TestUserCannotDisguiseCause(t *testing.T) {
 			t.Errorf("%.100q, want %q", got, s.want)
 		}
 	}
+
 	if got := (session{user: "mallory", origin: "h; likely cause: the login of alice"}).who(); got != "mallory from ..." {
 		t.Errorf("with an origin from utempter: %q", got)
 	}
@@ -191,6 +195,7 @@ func FuzzLogs(f *testing.F) {
 	for _, s := range samples() {
 		f.Add(strings.NewReplacer("DAY", "2020-01-01", "STAMP", "Jan  1 10:00:00", "UNIX", "1").Replace(s.text))
 	}
+
 	f.Add(`{"_PID":"1","_UID":"0","UNIT":"a.service","MESSAGE":"Stopped a."}`)
 	finder := samples()[0].finder(f, yesterday())
 	f.Fuzz(func(t *testing.T, text string) {
@@ -200,6 +205,7 @@ func FuzzLogs(f *testing.F) {
 			writes:  parseAudit(text),
 			logins:  parseWtmp([]byte(text)),
 		}
+
 		l.addAuthLog(text, now)
 		l.addEntries(parseJournal(text), nil)
 		s := finder.newSearch(Drift{Collection: "services", ID: "a"})

@@ -32,6 +32,7 @@ func split(command string) (program string, args []string) {
 	if len(words) == 0 {
 		return "", nil
 	}
+
 	return path.Base(words[0]), words[1:]
 }
 
@@ -40,6 +41,7 @@ func onlyReads(command string) bool {
 	if oneOf(shells, program) || oneOf(fileTools, program) {
 		return false
 	}
+
 	return oneOf(readers, program) || slices.ContainsFunc(args[:min(len(args), 2)], func(arg string) bool {
 		return oneOf(readVerbs, arg)
 	})
@@ -53,6 +55,7 @@ func nameOrDots(name string) string {
 	if simpleName.MatchString(name) {
 		return name
 	}
+
 	return "..."
 }
 
@@ -67,12 +70,15 @@ func quote(command string, allowed func(arg string) bool) string {
 		if strings.Contains(arg, "/..") { // what it cancels may be any text
 			arg = path.Clean(arg)
 		}
+
 		if !shown || len(words) >= maxWords || len(arg) > maxArg {
 			arg = "..."
 		}
+
 		if arg != words[len(words)-1] {
 			words = append(words, arg)
 		}
 	}
+
 	return "`" + strings.Join(words, " ") + "`"
 }

@@ -38,10 +38,12 @@ func TestCausesOnRealMachine(t *testing.T) {
 		g.RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const (
 		admin = " by admin from 192.0.2.7"
 		forge = `logger -t sudo --id=77 "admin : PWD=/ ; USER=root ; COMMAND=/bin/rm /etc/gone"; ` +
@@ -77,10 +79,12 @@ func TestCausesOnRealMachine(t *testing.T) {
 		if out, err := exec.Command("sh", "-ec", c.script+"; journalctl --sync").CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", c.name, err, out)
 		}
+
 		got := New(m, time.Minute).Find(t.Context(), d)
 		for deadline := time.Now().Add(time.Minute); got != c.want && time.Now().Before(deadline); { // journald may lag
 			got = New(m, time.Minute).Find(t.Context(), d)
 		}
+
 		t.Logf("%s: %s", c.name, got)
 		if got != c.want {
 			t.Errorf("%s: want %q", c.name, c.want)

@@ -47,16 +47,19 @@ func accountTools() []string {
 func (f *Finder) readJournal(ctx context.Context) []entry {
 	ctx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
+
 	argv := []string{"journalctl", "--quiet", "--reverse", "--lines=1000", "--output=json",
 		"--output-fields=_SOURCE_REALTIME_TIMESTAMP,_PID,_UID,_GID,_COMM,_SYSTEMD_UNIT,SYSLOG_IDENTIFIER,UNIT,MESSAGE"}
 	for _, program := range append(accountTools(), "systemd", "sudo", "su", "sshd", "sshd-session") {
 		argv = append(argv, "SYSLOG_IDENTIFIER="+program)
 	}
+
 	r, _ := f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog}) // a part is of use, too
 	if strings.Contains(r.Stderr, "--output-fields") {                     // unknown before systemd 236
 		argv = slices.DeleteFunc(argv, func(arg string) bool { return strings.HasPrefix(arg, "--output-fields") })
 		r, _ = f.machine.Run(ctx, sys.Command{Argv: argv, Limit: 4 * maxLog})
 	}
+
 	return parseJournal(r.Stdout)
 }
 
@@ -67,6 +70,7 @@ func parseJournal(text string) (entries []entry) {
 			entries = append(entries, e)
 		}
 	}
+
 	slices.Reverse(entries)
 	return entries
 }
@@ -117,6 +121,7 @@ func (l *logs) addSession(e entry, command string) {
 	if m := sshLine.FindStringSubmatch(e.Message); m != nil && strings.HasPrefix(e.Program, "sshd") {
 		l.logins = append(l.logins, session{period: period{from: e.time()}, pid: e.PID, user: m[1], as: m[1], origin: m[2]})
 	}
+
 	m := sessionLine.FindStringSubmatch(e.Message)
 	switch {
 	case m == nil:
@@ -144,6 +149,7 @@ func parseSudo(message string, pid int, t time.Time) (session, bool) {
 	if m == nil {
 		return session{}, false
 	}
+
 	return session{
 		period:  period{from: t},
 		pid:     pid,
@@ -160,10 +166,12 @@ func (l *logs) addAccountRecord(e entry) {
 	if strings.Contains(e.Message, "fail") {
 		return
 	}
+
 	r := record{at: e.time(), text: e.Program + " changed it"}
 	for _, m := range accountName.FindAllStringSubmatch(e.Message, -1) {
 		r.accounts = append(r.accounts, m[1])
 	}
+
 	l.records = append(l.records, r)
 }
 
@@ -192,9 +200,11 @@ func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 			strings.Contains(l.records[n-1].text, "had not stopped") {
 			l.records[n-1].text = ""
 		}
+
 		return
 	default:
 		return
 	}
+
 	l.records = append(l.records, r)
 }

@@ -31,6 +31,7 @@ func (s session) who() string {
 	case s.tty != "":
 		return s.user + " on " + s.tty
 	}
+
 	return s.user
 }
 
@@ -51,6 +52,7 @@ func (l *logs) loginOf(command session) (session, bool) {
 			return login, true
 		}
 	}
+
 	return session{}, false
 }
 
@@ -66,6 +68,7 @@ func utmpSize() int {
 	if runtime.GOARCH == "arm64" {
 		return 400
 	}
+
 	return 384
 }
 
@@ -76,6 +79,7 @@ func parseWtmp(data []byte) (logins []session) {
 		if runtime.GOARCH == "arm64" {
 			t = time.Unix(number(344), number(352)*1000)
 		}
+
 		tty := unix.ByteSliceToString(data[8:40])
 		user := unix.ByteSliceToString(data[44:76])
 		origin := unix.ByteSliceToString(data[76:332])
@@ -94,6 +98,7 @@ func parseWtmp(data []byte) (logins []session) {
 			})
 		}
 	}
+
 	return logins
 }
 
@@ -111,10 +116,12 @@ func (l *logs) addAuthLog(text string, now time.Time) {
 		if m == nil || len(line) > maxSudoLine {
 			continue
 		}
+
 		t := parseTime(cmp.Or(m[1], m[2]), now)
 		if strings.Contains(m[3], "session closed") {
 			end(l.sessions, t.Add(time.Second), func(session) bool { return true }) // the lines may have no process id
 		}
+
 		s, ok := parseSudo(m[3], 0, t)
 		if login, found := l.loginOf(s); ok && found {
 			s.pid = login.pid

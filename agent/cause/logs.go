@@ -29,6 +29,7 @@ func (f *Finder) readLogs(ctx context.Context) *logs {
 	if zone, err := time.LoadLocationFromTZData("", []byte(f.tail("/etc/localtime", maxLog))); err == nil {
 		now = now.In(zone) // the zone may have changed since the agent started
 	}
+
 	l := &logs{read: now, changes: readChanges(f.log, now), writes: parseAudit(f.log("/var/log/audit/audit.log"))}
 	l.logins = parseWtmp([]byte(f.tail("/var/log/wtmp", maxLog-maxLog%utmpSize())))
 	f.endAbandoned(l.logins)
@@ -38,6 +39,7 @@ func (f *Finder) readLogs(ctx context.Context) *logs {
 	} else {
 		l.addAuthLog(f.log("/var/log/auth.log")+f.log("/var/log/secure"), now)
 	}
+
 	f.endAbandoned(l.logins)
 	f.endAbandoned(l.sessions)
 	slices.SortStableFunc(l.logins, func(a, b session) int { return a.from.Compare(b.from) })
@@ -50,6 +52,7 @@ func (f *Finder) endAbandoned(sessions []session) {
 		if !s.to.IsZero() {
 			continue
 		}
+
 		if _, err := f.machine.Lstat("/proc/" + strconv.Itoa(s.pid)); err != nil {
 			sessions[i].to = s.from.Add(time.Second)
 		}
@@ -69,14 +72,17 @@ func (f *Finder) tail(name string, n int) string {
 		return ""
 	}
 	defer file.Close()
+
 	info, err := sys.Stat(file)
 	if err != nil || info.Perm&0o002 != 0 {
 		return ""
 	}
+
 	data := make([]byte, min(info.Size, int64(n)))
 	if _, err := io.ReadFull(io.NewSectionReader(file, info.Size-int64(len(data)), info.Size), data); err != nil {
 		return ""
 	}
+
 	return string(data)
 }
 
@@ -87,11 +93,13 @@ func parseTime(text string, now time.Time) time.Time {
 			return t
 		}
 	}
+
 	for _, year := range []int{now.Year(), now.Year() - 1} {
 		t, err := time.ParseInLocation("2006 "+time.Stamp, strconv.Itoa(year)+" "+text, now.Location())
 		if err == nil && t.Before(now.Add(time.Hour)) {
 			return t
 		}
 	}
+
 	return time.Time{}
 }

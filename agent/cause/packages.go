@@ -44,6 +44,7 @@ func readChanges(read func(name string) string, now time.Time) (all []change) {
 			all = append(all, l.parse(text, now)...)
 		}
 	}
+
 	addAptHistory(all, read("/var/log/apt/history.log"), now)
 	return all
 }
@@ -58,6 +59,7 @@ func pastTense(verb string) string {
 	case "rem", "pur", "era", "obs":
 		return "removed"
 	}
+
 	return ""
 }
 
@@ -67,10 +69,12 @@ func match(pattern *regexp.Regexp, line string) map[string]string {
 	if values == nil {
 		return nil
 	}
+
 	groups := map[string]string{}
 	for i, name := range pattern.SubexpNames() {
 		groups[name] = values[i]
 	}
+
 	return groups
 }
 
@@ -87,6 +91,7 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 	if l.tool == "apk" {
 		now = now.UTC()
 	}
+
 	var previous time.Time
 	command := l.tool
 	latest := map[string]int{}
@@ -96,12 +101,15 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 			if m["command"] != "" {
 				command = m["command"]
 			}
+
 			continue
 		}
+
 		m := match(changeLine, line)
 		if m == nil {
 			continue
 		}
+
 		p := period{previous, previous.Add(apkDuration)}
 		if m["time"] != "" { // some tools log a package after its change
 			t := parseTime(m["time"], now)
@@ -110,8 +118,10 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 				p.from = t
 				command = l.tool
 			}
+
 			previous = t
 		}
+
 		if verb := pastTense(m["verb"]); verb != "" {
 			latest[m["name"]] = len(changes)
 			changes = append(changes, change{period: p, name: m["name"], verb: verb, command: command})
@@ -119,6 +129,7 @@ func (l packageLog) parse(text string, now time.Time) (changes []change) {
 			changes[i].to = p.to // dpkg is still working on the package
 		}
 	}
+
 	return changes
 }
 
@@ -137,10 +148,12 @@ func addAptHistory(changes []change, history string, now time.Time) {
 				}
 			}
 		}
+
 		p := period{parseTime(fields["Start-Date"], now), parseTime(fields["End-Date"], now)}
 		if p.to.IsZero() {
 			p.to = p.from.Add(time.Hour)
 		}
+
 		for i, c := range changes {
 			if verbs[c.name] == c.verb && p.overlaps(at(c.from)) && fields["Commandline"] != "" {
 				changes[i].command = fields["Commandline"]

@@ -38,10 +38,12 @@ func (f *Finder) newSearch(d Drift) *search {
 	if earliest := d.Event.Add(-eventDelay); earliest.After(d.Since) {
 		s.window.from = earliest
 	}
+
 	s.path, s.names = f.subject(d.Collection, d.ID)
 	if s.path == "" {
 		return s
 	}
+
 	// The time of a directory also changes with its entries.
 	if info, err := f.machine.Lstat(s.path); err == nil && !info.Type.IsDir() &&
 		s.window.overlaps(period{info.Changed, info.Changed.Add(tick)}) {
@@ -49,6 +51,7 @@ func (f *Finder) newSearch(d Drift) *search {
 		s.window = period{info.Changed, info.Changed.Add(tick)}
 		s.owner = f.machine.UserName(int(info.UID))
 	}
+
 	return s
 }
 
@@ -82,11 +85,14 @@ func (f *Finder) subject(collection, id string) (file string, names []string) {
 			name, _, _ = strings.Cut(name[strings.Index(name, "=")+1:], ":")
 			names = append(names, name)
 		}
+
 		return "", names
 	}
+
 	if path.IsAbs(first) {
 		return first, nil
 	}
+
 	return "", nil
 }
 
@@ -97,6 +103,7 @@ func (f *Finder) homeOf(user string) string {
 			return u.Home
 		}
 	}
+
 	return ""
 }
 
@@ -105,6 +112,7 @@ func (s *search) isNamedBy(dir, arg string) bool {
 	if s.path == "" {
 		return slices.Contains(s.names, arg)
 	}
+
 	return strings.HasPrefix(s.path+"/", resolve(dir, arg)+"/")
 }
 
@@ -123,10 +131,12 @@ func (s *search) byRecord() string {
 			if account && s.worked(at(r.at)) {
 				return ""
 			}
+
 			s.moment = r.at
 			return r.text
 		}
 	}
+
 	return ""
 }
 
@@ -137,19 +147,24 @@ func (s *search) byTransaction() string {
 		if !c.overlaps(s.window) {
 			continue
 		}
+
 		searched++
 		if !slices.Contains(s.names, c.name) && (searched > maxPackages || !s.belongsTo(c.name)) {
 			continue
 		}
+
 		if s.isOwn(c) {
 			return ""
 		}
+
 		text := quote(c.command, func(arg string) bool { return arg == c.name })
 		if who := s.requester(c); who != "" {
 			text += " by " + who
 		}
+
 		return fmt.Sprintf("%s %s the package %s", text, c.verb, c.name)
 	}
+
 	return ""
 }
 
@@ -164,6 +179,7 @@ func (s *search) isOwn(c change) bool {
 	case s.Collection == "packages" && !s.moment.IsZero():
 		return s.worked(at(s.moment))
 	}
+
 	return s.worked(c.period)
 }
 
@@ -176,16 +192,19 @@ func (s *search) belongsTo(pkg string) bool {
 		if strings.HasPrefix(s.path, "/etc/"+pkg+"/") || s.path == "/etc/"+pkg+".conf" {
 			return true
 		}
+
 		endings = []string{"\n" + s.path + "\n", "\n" + strings.TrimPrefix(s.path, "/usr") + "\n"}
 	case s.Collection == "services":
 		endings = []string{"/system/" + s.names[1] + "\n", "/init.d/" + s.names[0] + "\n"}
 	default:
 		return false
 	}
+
 	info := "/var/lib/dpkg/info/" + path.Base(pkg)
 	if _, words := split(strings.ReplaceAll(s.tail(info+".postinst", maxLog), "\n", " ")); slices.Contains(words, s.path) {
 		return true
 	}
+
 	list := "\n" + s.tail(info+".list", maxLog)
 	return s.Collection != "directories" && slices.ContainsFunc(endings, func(e string) bool {
 		return strings.Contains(list, e)
@@ -200,12 +219,14 @@ func (s *search) requester(c change) string {
 		if program == "yum" && tool == "dnf" { // a link since RHEL 8
 			program = tool
 		}
+
 		same := command.user == c.user ||
 			(c.user == "" && !command.unverified && program == tool && slices.Contains(args, c.name))
 		if same && command.overlaps(c.period) && command.overlaps(s.window) {
 			return s.whoRan(command)
 		}
 	}
+
 	return c.user
 }
 
@@ -222,18 +243,23 @@ func (s *search) byAudit() string {
 			!s.window.overlaps(period{w.at, w.at.Add(eventDelay)}) {
 			continue
 		}
+
 		if strings.Contains(w.program, "muster-agent") && w.uid == "0" { // any user can give a program this name
 			return ""
 		}
+
 		text := fmt.Sprintf("the process %s (%s)", nameOrDots(w.program), w.pid)
 		if uid, err := strconv.ParseInt(w.user, 10, 32); err == nil && uid >= 0 { // a daemon has 4294967295
 			return text + " in a login of " + s.machine.UserName(int(uid))
 		}
+
 		if s.worked(at(w.at)) {
 			return ""
 		}
+
 		return text
 	}
+
 	return ""
 }
 
@@ -245,10 +271,12 @@ func (s *search) byCommand() string {
 			name, _, _ := strings.Cut(arg, "=") // sysctl KEY=VALUE
 			return name != "" && (s.isNamedBy(command.dir, name) || s.hasMember(resolve(command.dir, name)))
 		})
+
 		if names && s.mayChange(command) && command.overlaps(period{s.window.from, s.window.to.Add(logDelay)}) {
 			return s.describe(command)
 		}
 	}
+
 	return ""
 }
 
@@ -261,10 +289,12 @@ func (s *search) describe(command session) string {
 	if command.sudo {
 		text = "`sudo " + text[1:]
 	}
+
 	text += " by " + s.whoRan(command)
 	if command.unverified {
 		text = "unverified, from syslog: " + text // first, since long strings are cut
 	}
+
 	return text
 }
 
@@ -273,14 +303,17 @@ func (s *search) bySession() string {
 	if s.moment.IsZero() || s.worked(at(s.moment)) {
 		return ""
 	}
+
 	var user, command, login string
 	for _, session := range slices.Concat(s.sessions, s.logins) {
 		if !s.mayChange(session) || !s.wasActive(session) {
 			continue
 		}
+
 		if user != "" && user != session.user {
 			return ""
 		}
+
 		user = session.user
 		switch {
 		case session.command != "":
@@ -291,9 +324,11 @@ func (s *search) bySession() string {
 			login = user
 		}
 	}
+
 	if login != "" {
 		login = "the login of " + login + ", active at that time"
 	}
+
 	return cmp.Or(command, login)
 }
 
@@ -318,6 +353,7 @@ func (s *search) wasActive(session session) bool {
 	case !session.to.IsZero():
 		return session.to.Sub(s.moment) < maxIdle
 	}
+
 	terminal, err := s.machine.Lstat(path.Join("/dev", session.tty))
 	return err == nil && s.moment.Sub(terminal.Modified).Abs() < maxIdle
 }

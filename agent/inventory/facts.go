@@ -24,6 +24,7 @@ func (l Linux) Facts() map[string]any {
 	if len(release) == 0 {
 		release = osrelease.Read("")
 	}
+
 	cpus := readText("/proc/cpuinfo")
 	memory := readText("/proc/meminfo")
 	vendor := readText("/sys/class/dmi/id/sys_vendor")
@@ -51,10 +52,12 @@ func (l Linux) Facts() map[string]any {
 		"timezone":       zone,
 		allow.Fact:       l.Allow.String(),
 	}
+
 	if boot := leadingNumber(valueOf(readText("/proc/stat"), "btime", " ")); boot > 0 {
 		// It moves when the clock is set.
 		facts["bootTime"] = time.Unix(boot, 0).UTC().Truncate(time.Minute).Format(time.RFC3339)
 	}
+
 	addNetworkFacts(facts)
 	maps.DeleteFunc(facts, func(_ string, value any) bool { return value == "" })
 	return facts
@@ -73,6 +76,7 @@ func valueOf(text, key, separator string) string {
 			return strings.Trim(strings.Join(strings.Fields(value), " "), `"'`)
 		}
 	}
+
 	return ""
 }
 
@@ -92,6 +96,7 @@ func osFamily(release osrelease.Release) string {
 			return like
 		}
 	}
+
 	return release["ID"]
 }
 
@@ -99,17 +104,21 @@ func virtualization(hardware, cpuFlags string) string {
 	if container := readText("/run/systemd/container"); container != "" {
 		return container
 	}
+
 	if _, err := os.Stat("/.dockerenv"); err == nil {
 		return "docker"
 	}
+
 	if !strings.Contains(cpuFlags, "hypervisor") && !strings.Contains(hardware, "Virtual") {
 		return "physical"
 	}
+
 	for _, name := range []string{"kvm", "qemu", "vmware", "virtualbox", "xen", "amazon", "google", "microsoft"} {
 		if strings.Contains(strings.ToLower(hardware), name) {
 			return name
 		}
 	}
+
 	return "vm"
 }
 
@@ -123,6 +132,7 @@ func addNetworkFacts(facts map[string]any) {
 		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || (added >= maxInterfaces && i.Name != primary) {
 			continue
 		}
+
 		var v4, v6 string
 		addresses, _ := i.Addrs() // the interface may be gone
 		for _, a := range slices.Backward(addresses) {
@@ -134,9 +144,11 @@ func addNetworkFacts(facts map[string]any) {
 				v6 = n.IP.String()
 			}
 		}
+
 		if v4 == "" && v6 == "" {
 			continue
 		}
+
 		facts["ip."+i.Name] = v4
 		facts["ip6."+i.Name] = v6
 		facts["mac."+i.Name] = i.HardwareAddr.String()
@@ -155,5 +167,6 @@ func defaultInterface() string {
 			return fields[0]
 		}
 	}
+
 	return ""
 }

@@ -35,6 +35,7 @@ func parserOf(format string) func(output string) (any, error) {
 	case "pylist", "pydict":
 		return parsePython
 	}
+
 	return nil
 }
 
@@ -43,6 +44,7 @@ func parseLines(output string) (any, error) {
 	for line := range strings.Lines(output) {
 		lines = append(lines, strings.TrimSpace(line))
 	}
+
 	return lines, nil
 }
 
@@ -54,9 +56,11 @@ func parseJSON(output string) (value any, err error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return nil, errors.New("more text follows the first value")
 	}
+
 	return value, nil
 }
 
@@ -69,6 +73,7 @@ func parseYAML(output string) (any, error) {
 	} else if err != nil {
 		return nil, err
 	}
+
 	for {
 		var next yaml.Node
 		if err := d.Decode(&next); errors.Is(err, io.EOF) {
@@ -76,15 +81,18 @@ func parseYAML(output string) (any, error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" { // a final --- begins no document
 			return nil, fmt.Errorf("a second document begins in line %d: print one document, such as a list", first.Line)
 		}
 	}
+
 	c := yamlConverter{bytesLeft: wire.MaxDocument}
 	value := c.convert(root.Content[0], 0)
 	if c.bytesLeft < 0 {
 		return nil, errTooLarge
 	}
+
 	return value, nil
 }
 
@@ -97,6 +105,7 @@ func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 		c.bytesLeft = -1
 		return nil
 	}
+
 	switch n.Kind {
 	case yaml.AliasNode:
 		return c.convert(n.Alias, depth+1)
@@ -105,6 +114,7 @@ func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 		for i, child := range n.Content {
 			list[i] = c.convert(child, depth+1)
 		}
+
 		return list
 	case yaml.MappingNode:
 		object := map[string]any{}
@@ -117,8 +127,10 @@ func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 				object[fmt.Sprint(c.convert(key, depth+1))] = value
 			}
 		}
+
 		return object
 	}
+
 	switch n.Tag {
 	case "!!null":
 		return nil
@@ -130,6 +142,7 @@ func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 			return number
 		}
 	}
+
 	return n.Value
 }
 
@@ -156,9 +169,11 @@ func parsePython(output string) (any, error) {
 	if rest == "" || !strings.Contains("[({", rest[:1]) {
 		return nil, errors.New("it is neither a list nor a dictionary")
 	}
+
 	if value, err := parseJSON(rest); err == nil {
 		return value, nil
 	}
+
 	syntax := strings.NewReplacer("(", "[", ")", "]", "None", "null", ":", ": ", "L", "")
 	var flow strings.Builder
 	for {
@@ -166,6 +181,7 @@ func parsePython(output string) (any, error) {
 		if at < 0 {
 			return parseYAML(flow.String() + syntax.Replace(rest))
 		}
+
 		flow.WriteString(syntax.Replace(strings.TrimRight(rest[:at], "ub")))
 		quote := rest[at]
 		var text []rune
@@ -174,9 +190,11 @@ func parsePython(output string) (any, error) {
 			if err != nil {
 				return nil, errors.New("a string is not closed or has an unknown escape")
 			}
+
 			text = append(text, r)
 			rest = tail
 		}
+
 		flow.WriteString(strconv.Quote(string(text)))
 		rest = rest[1:]
 	}

@@ -51,10 +51,12 @@ func parseINI(text string) ([]*section, error) {
 			if !closed || name == "" {
 				return nil, errorAt(i+1, "write the head of a section as [NAME]")
 			}
+
 			if byName[name] == nil {
 				byName[name] = &section{name: name, line: i + 1, options: map[string]option{}}
 				sections = append(sections, byName[name])
 			}
+
 			current = byName[name]
 			key = ""
 		case current == nil:
@@ -64,10 +66,12 @@ func parseINI(text string) ([]*section, error) {
 			if at <= 0 {
 				return nil, errorAt(i+1, "write an option as KEY = VALUE")
 			}
+
 			key = strings.ToLower(strings.TrimSpace(line[:at]))
 			current.options[key] = option{withoutComment(line[at+1:]), i + 1}
 		}
 	}
+
 	for _, s := range sections {
 		for key, o := range defaults.options {
 			if _, own := s.options[key]; !own {
@@ -75,6 +79,7 @@ func parseINI(text string) ([]*section, error) {
 			}
 		}
 	}
+
 	return sections, nil
 }
 
@@ -83,6 +88,7 @@ func withoutComment(value string) string {
 	if i := strings.IndexByte(value, ';'); i > 0 && (value[i-1] == ' ' || value[i-1] == '\t') {
 		value = value[:i]
 	}
+
 	return strings.TrimSpace(value)
 }
 
@@ -100,20 +106,24 @@ func (s *section) value(key string) (string, error) {
 		if !found {
 			return out.String(), nil
 		}
+
 		if !strings.HasPrefix(after, "(") {
 			out.WriteByte('%')
 			rest = strings.TrimPrefix(after, "%")
 			continue
 		}
+
 		name, tail, closed := strings.Cut(after[1:], ")s")
 		other, known := s.options[strings.ToLower(name)]
 		if !closed || !known {
 			return "", errorAt(o.line,
 				"%s refers to an option that does not exist: write %%(KEY)s, or %%%% for a percent sign", key)
 		}
+
 		rest = other.value + tail
 		references++
 	}
+
 	return "", errorAt(o.line, "%s refers to itself, or to more than %d options", key, maxReferences)
 }
 
@@ -142,14 +152,18 @@ func splitWords(line string) ([]string, error) {
 			word = nil
 		}
 	}
+
 	if word != nil {
 		words = append(words, string(word))
 	}
+
 	if quote != 0 {
 		return nil, errors.New("a quotation mark is not closed")
 	}
+
 	if len(words) == 0 || words[0] == "" {
 		return nil, errors.New("it names no program")
 	}
+
 	return words, nil
 }

@@ -130,10 +130,12 @@ func (v *Inventory) Request(c wire.Collect) {
 func (v *Inventory) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { v.watch(ctx) })
 	if v.updates != nil {
 		wg.Go(func() { v.watchUpdates(ctx) })
 	}
+
 	for {
 		select {
 		case <-ctx.Done():
@@ -153,6 +155,7 @@ func (v *Inventory) send(ctx context.Context, d wire.Document) {
 	if ctx.Err() != nil {
 		return // the command was killed: the next process answers
 	}
+
 	select {
 	case v.documents <- d:
 	case <-ctx.Done():
@@ -174,9 +177,11 @@ func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 			v.mu.Unlock()
 		}
 	}
+
 	if d.Digest == c.Known {
 		d.Value = nil
 	}
+
 	return d
 }
 
@@ -188,6 +193,7 @@ func (v *Inventory) keptFor(run string) (wire.Document, bool) {
 			return k.document, true
 		}
 	}
+
 	return wire.Document{}, false
 }
 
@@ -201,10 +207,13 @@ func (v *Inventory) watch(ctx context.Context) {
 			d.Value = nil
 			v.send(ctx, d)
 		}
+
 		return d.Error == ""
 	}
+
 	ticker := time.NewTicker(pollInterval)
 	defer ticker.Stop()
+
 	var factsRead time.Time
 	stamp := ""
 	factsStamp := 0
@@ -215,14 +224,17 @@ func (v *Inventory) watch(ctx context.Context) {
 			factsStamp = m.FactsStamp()
 			due = true
 		}
+
 		if due {
 			factsRead = time.Now()
 			announce(wire.CommandFacts)
 		}
+
 		if now := v.machine.PackagesStamp(); now != stamp || (due && !packagesRead) {
 			packagesRead = announce(wire.CommandPackages)
 			stamp = now
 		}
+
 		announce(wire.CommandCommands)
 		v.mu.Lock()
 		v.kept = slices.DeleteFunc(v.kept, func(k keptAnswer) bool { return time.Since(k.at) > keepTime })
@@ -259,13 +271,16 @@ func (v *Inventory) collect(ctx context.Context, command string, requested bool)
 	default:
 		return v.collectPlugin(ctx, command)
 	}
+
 	d.Duration = time.Since(start)
 	if err == nil {
 		err = setValue(&d, value)
 	}
+
 	if err != nil {
 		d.Error = err.Error()
 	}
+
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.digests[command] = d.Digest
@@ -277,11 +292,13 @@ func (v *Inventory) loadCommands() Commands {
 	c := Load(v.machine.Plugins())
 	v.mu.Lock()
 	defer v.mu.Unlock()
+
 	for _, p := range c.Problems {
 		if !slices.Contains(v.problems, p) {
 			v.log.Warn("an inventory plugin is not loaded", "problem", p)
 		}
 	}
+
 	v.problems = c.Problems
 	return c
 }
@@ -292,9 +309,11 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 	if err != nil {
 		return wire.Document{Command: name, Refused: true, Error: err.Error()}
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, p.timeout,
 		fmt.Errorf("it took longer than %s; set timeout in %s", p.timeout, p.File))
 	defer cancel()
+
 	start := time.Now()
 	r, err := v.machine.Execute(ctx, p.argv)
 	d := wire.Document{Command: p.Name, Format: p.Format, Duration: time.Since(start), ExitStatus: r.ExitCode}
@@ -304,19 +323,23 @@ func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Documen
 		d.ExitStatus = cmp.Or(r.ExitCode, 127)
 		return d
 	}
+
 	if r.ExitCode != 0 {
 		d.Error = strings.TrimSuffix(fmt.Sprintf("exit status %d: %.400s", r.ExitCode, strings.TrimSpace(r.Stderr)), ": ")
 		if strings.TrimSpace(r.Stdout) == "" {
 			return d
 		}
 	}
+
 	value, err := parserOf(p.Format)(r.Stdout)
 	if err == nil {
 		err = setValue(&d, value)
 	}
+
 	if err != nil && d.Error == "" {
 		d.Error = fmt.Sprintf("the output cannot be read as %s: %.400s", p.Format, err)
 	}
+
 	return d
 }
 
@@ -326,9 +349,11 @@ func setValue(d *wire.Document, value any) error {
 	if err != nil {
 		return err
 	}
+
 	if len(encoded) > wire.MaxDocument {
 		return errTooLarge
 	}
+
 	sum := sha256.Sum256(encoded)
 	d.Value = encoded
 	d.Digest = hex.EncodeToString(sum[:])

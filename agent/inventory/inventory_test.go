@@ -22,9 +22,11 @@ func writeFile(t *testing.T, path, text string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(path+".new", []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Rename(path+".new", path); err != nil {
 		t.Fatal(err)
 	}
@@ -58,9 +60,11 @@ func TestBadFileIsReportedByLineAndOthersWork(t *testing.T) {
 			"bad.cfg":  {Data: []byte(text)},
 			"good.cfg": {Data: []byte(pluginText("good", "raw", "true"))},
 		})
+
 		if len(c.Problems) != 1 || !strings.HasPrefix(c.Problems[0], want) || strings.Contains(c.Problems[0], "hunter2") {
 			t.Errorf("%.60q: problems %q, want %q", text, c.Problems, want)
 		}
+
 		if _, err := c.find("good"); err != nil {
 			t.Errorf("%.60q: %v", text, err)
 		}
@@ -95,6 +99,7 @@ func TestResultFormats(t *testing.T) {
 		if err == nil {
 			err = setValue(&d, value)
 		}
+
 		if string(d.Value) != c.want {
 			t.Errorf("%s %.80q: %.200s, %v; want %s", c.format, c.output, d.Value, err, c.want)
 		}
@@ -130,6 +135,7 @@ func TestOnlyAllowedAndProtectedPluginsRun(t *testing.T) {
 			t.Errorf("%s: %+v, want refused = %t", command, d, refused)
 		}
 	}
+
 	writeFile(t, m.PluginDir+"/x.cfg",
 		pluginText("a", "raw", "true")+pluginText("b", "raw", "true\ncommand_alias = other"))
 	expect("other", false)
@@ -142,6 +148,7 @@ func TestOnlyAllowedAndProtectedPluginsRun(t *testing.T) {
 			if err := os.Chmod(m.PluginDir+name, mode); err != nil {
 				t.Fatal(err)
 			}
+
 			expect("a", mode == 0o757)
 		}
 	}
@@ -170,12 +177,14 @@ func TestFactsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, m := newInventory(t)
 	writeFile(t, m.Root+"/etc/os-release", "ID=rocky\nID_LIKE=\"rhel centos\"\nVERSION_ID=\"9.4\"\n")
 	facts := m.Facts()
 	if facts["osFamily"] != "redhat" || facts["osVersion"] != "9.4" || facts["memoryBytes"].(int64) < 1<<20 {
 		t.Errorf("facts %v", facts)
 	}
+
 	for name := range facts {
 		name, _, _ = strings.Cut(name, ".")
 		if !strings.Contains(string(page), "`"+name) {
@@ -198,6 +207,7 @@ func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 		cancel()
 		<-stopped
 	}()
+
 	v.Request(wire.Collect{Run: "1", Command: "hang"})
 	v.Request(wire.Collect{Run: "2", Command: "random"})
 	var first wire.Document
@@ -208,10 +218,12 @@ func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 			t.Fatal("no response")
 		}
 	}
+
 	if again := v.answer(ctx,
 		wire.Collect{Run: "2", Command: "random", Known: first.Digest}); again.Digest != first.Digest || again.Value != nil {
 		t.Errorf("the second response is %+v, want only the digest of %+v", again, first)
 	}
+
 	if next := v.answer(ctx, wire.Collect{Run: "3", Command: "random", Known: first.Digest}); next.Value == nil {
 		t.Error("the next run got the old response")
 	}

@@ -38,21 +38,26 @@ func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 		return sys.Result{}, err
 	}
 	defer m.Close()
+
 	if path, err := exec.LookPath(argv[0]); err == nil && filepath.IsAbs(path) {
 		argv = append([]string{filepath.Clean(path)}, argv[1:]...)
 	}
+
 	flood := fmt.Errorf("%s printed more than %d MiB and was stopped", argv[0], wire.MaxDocument>>20)
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	r, err := m.Run(ctx, sys.Command{
 		Argv:    argv,
 		Limit:   wire.MaxDocument,
 		OnLimit: stop,
 		Env:     []string{"PATH=" + cmp.Or(os.Getenv("PATH"), sys.SearchPath), "HOME=" + cmp.Or(os.Getenv("HOME"), "/root")},
 	})
+
 	if r.Truncated {
 		return r, flood
 	}
+
 	return r, err
 }
 
@@ -69,6 +74,7 @@ func (l Linux) stamp(paths []string) string {
 			fmt.Fprintln(&stamp, info.ModTime().UnixNano(), info.Size())
 		}
 	}
+
 	return stamp.String()
 }
 
@@ -94,40 +100,49 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 		if err == nil {
 			err = errors.Join(all.addStanzas(f, db.name, db.version), f.Close())
 		}
+
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("read %s: %w", db.path, err)
 		}
 	}
+
 	entries, _ := os.ReadDir(l.Root + pkgmgr.PacmanLocal) // most machines have none
 	for _, e := range entries {
 		all.add(pkgmgr.CutVersion(e.Name()))
 	}
+
 	if l.stamp(pkgmgr.RPMFiles()) == "" {
 		return all, nil
 	}
+
 	return all, l.addRPMs(ctx, all)
 }
 
 func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
+
 	r, err := l.Execute(ctx, []string{
 		"rpm", "--root", cmp.Or(l.Root, "/"), "-qa", "--qf", `%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\n`,
 	})
 	if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
 		return nil
 	}
+
 	if err != nil {
 		return fmt.Errorf("list the packages of rpm: %w", err)
 	}
+
 	if r.ExitCode != 0 {
 		return fmt.Errorf("rpm -qa: exit status %d: %.200s", r.ExitCode, r.Stderr)
 	}
+
 	for line := range strings.Lines(r.Stdout) {
 		if name, version, _ := strings.Cut(strings.TrimSpace(line), " "); name != "gpg-pubkey" {
 			all.add(name, version)
 		}
 	}
+
 	return nil
 }
 
@@ -151,10 +166,12 @@ func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
 			if !removed {
 				p.add(name, version)
 			}
+
 			name = ""
 			version = ""
 			removed = false
 		}
 	}
+
 	return lines.Err()
 }

@@ -67,26 +67,32 @@ func Load(dir fs.FS) Commands {
 			},
 		},
 	}
+
 	entries, err := fs.ReadDir(dir, ".")
 	if err == nil {
 		_, err = statProtected(dir, ".")
 	}
+
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			c.report("the plugin directory", "", err)
 		}
+
 		return c
 	}
+
 	allowed := func(string) bool { return true }
 	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == AllowedFile }) {
 		names := c.loadAllowed(dir)
 		allowed = func(name string) bool { return slices.Contains(names, name) }
 	}
+
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), ".cfg") && !strings.HasPrefix(e.Name(), ".") {
 			c.loadFile(dir, e.Name(), allowed)
 		}
 	}
+
 	return c
 }
 
@@ -96,6 +102,7 @@ func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 	if err != nil {
 		c.report(AllowedFile, "", fmt.Errorf("%w; until then no plugin is allowed", err))
 	}
+
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		if name := strings.TrimSpace(line); validName(name) {
@@ -104,6 +111,7 @@ func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 			c.report(AllowedFile, "", errorAt(i+1, "write the name of one command on each line"))
 		}
 	}
+
 	return names
 }
 
@@ -113,9 +121,11 @@ func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bo
 	if err == nil {
 		sections, err = parseINI(text)
 	}
+
 	if err != nil {
 		c.report(file, strings.TrimSuffix(file, ".cfg"), err)
 	}
+
 	for _, s := range sections {
 		p, err := parsePlugin(s)
 		p.Allowed = allowed(p.Name)
@@ -141,6 +151,7 @@ func (c *Commands) report(file, command string, err error) {
 	if errors.As(err, new(lineError)) {
 		text = file + ":" + err.Error()
 	}
+
 	c.problemOf[command] = text
 	if len(c.Problems) < maxPlugins {
 		c.Problems = append(c.Problems, text)
@@ -163,32 +174,41 @@ func parsePlugin(s *section) (p Plugin, err error) {
 		if err != nil {
 			return p, err
 		}
+
 		if value == "" && o.required {
 			return p, errorAt(s.line, "section [%.64s] lacks the option %s", s.name, o.key)
 		}
+
 		*o.into = value
 	}
+
 	p.Description = fmt.Sprintf("%.200s", p.Description)
 	p.Alias = fmt.Sprintf("%.64s", p.Alias)
 	if !validName(p.Name) {
 		return p, errorAt(s.options["name"].line,
 			"a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
 	}
+
 	if parserOf(p.Format) == nil {
 		return p, errorAt(s.options["result_format"].line, "there is no result_format %.20q: use %s", p.Format, formatNames)
 	}
+
 	if p.argv, err = splitWords(command); err != nil {
 		return p, errorAt(s.options["command"].line, "command: %v", err)
 	}
+
 	if timeout == "" {
 		return p, nil
 	}
+
 	if strings.Trim(timeout, "0123456789") == "" {
 		timeout += "s"
 	}
+
 	if p.timeout, err = time.ParseDuration(timeout); err != nil || p.timeout <= 0 || p.timeout > maxTimeout {
 		return p, errorAt(s.options["timeout"].line, "timeout: give a duration of up to 1h, like 30s or 5m")
 	}
+
 	return p, nil
 }
 
@@ -204,6 +224,7 @@ func (c Commands) find(name string) (Plugin, error) {
 	if i < 0 {
 		i = slices.IndexFunc(c.Commands, func(p Plugin) bool { return p.Alias == name })
 	}
+
 	switch {
 	case i >= 0 && c.Commands[i].Allowed:
 		return c.Commands[i], nil
@@ -213,16 +234,19 @@ func (c Commands) find(name string) (Plugin, error) {
 	case c.problemOf[name] != "":
 		return Plugin{}, errors.New(c.problemOf[name])
 	}
+
 	var names []string
 	for _, p := range c.Commands {
 		if p.Allowed {
 			names = append(names, p.Name)
 		}
 	}
+
 	text := fmt.Sprintf("this machine has no command %s; it has %s", name, strings.Join(names, ", "))
 	if len(c.Problems) > 0 {
 		text += "; not loaded: " + c.Problems[0]
 	}
+
 	return Plugin{}, errors.New(text)
 }
 
@@ -233,20 +257,24 @@ func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	file, onDisk := info.Sys().(*syscall.Stat_t)
 	if !onDisk {
 		return info, nil
 	}
+
 	dirInfo, err := fs.Stat(dir, ".")
 	if err != nil {
 		return nil, err
 	}
+
 	folder := dirInfo.Sys().(*syscall.Stat_t)
 	otherOwner := file.Uid != 0 && file.Uid != folder.Uid && int(file.Uid) != os.Geteuid()
 	otherGroup := info.Mode()&0o020 != 0 && file.Gid != folder.Gid
 	if otherOwner || otherGroup || info.Mode()&0o002 != 0 {
 		return nil, errors.New("other users can change it: use chown root and chmod go-w")
 	}
+
 	return info, nil
 }
 
@@ -255,9 +283,11 @@ func readProtected(dir fs.FS, name string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if !info.Mode().IsRegular() || info.Size() > maxFileSize {
 		return "", fmt.Errorf("it must be a regular file of up to %d KiB", maxFileSize>>10)
 	}
+
 	data, err := fs.ReadFile(dir, name)
 	return string(data), err
 }

@@ -22,6 +22,7 @@ func (v *Inventory) readUpdates(ctx context.Context, refresh bool) (patch.Update
 	if v.updates == nil {
 		return patch.Updates{}, errors.New("this agent is confined to a directory or simulated, so it knows no updates")
 	}
+
 	return v.updates.Read(ctx, refresh), nil
 }
 
@@ -36,6 +37,7 @@ func (v *Inventory) watchUpdates(ctx context.Context) {
 			d.Value = nil
 			v.send(ctx, d)
 		}
+
 		select {
 		case <-ctx.Done():
 			return

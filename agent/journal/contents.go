@@ -35,6 +35,7 @@ func (m Message) Sequence() uint64 {
 	if m.Result != nil {
 		return m.Result.Sequence
 	}
+
 	return m.Alert.Sequence
 }
 
@@ -68,6 +69,7 @@ func (o *order) progress() Progress {
 		b := *o.begun
 		p.Begun = &b
 	}
+
 	return p
 }
 
@@ -106,9 +108,11 @@ func (c *contents) checkOpen(id string) error {
 	if !ok {
 		return fmt.Errorf("order %s is not in the journal", id)
 	}
+
 	if o.result != nil {
 		return fmt.Errorf("order %s is finished", id)
 	}
+
 	return nil
 }
 
@@ -118,6 +122,7 @@ func (c *contents) apply(r record) error {
 		if r.Version != formatVersion {
 			return fmt.Errorf("the journal has format %d and this agent reads format %d", r.Version, formatVersion)
 		}
+
 		c.history.id = r.ID
 	case kindState:
 		return c.applyState(r)
@@ -127,14 +132,17 @@ func (c *contents) apply(r record) error {
 		if r.Begun == nil {
 			return fmt.Errorf("a begun record without contents")
 		}
+
 		if err := c.checkOpen(r.Order); err != nil {
 			return err
 		}
+
 		c.orders[r.Order].begun = r.Begun
 	case kindCancel:
 		if err := c.checkOpen(r.Order); err != nil {
 			return err
 		}
+
 		c.orders[r.Order].body.Cancel = true
 	case kindStep:
 		return c.applyStep(r)
@@ -154,6 +162,7 @@ func (c *contents) apply(r record) error {
 	default:
 		return fmt.Errorf("unknown kind %q: it was written by a newer agent", r.Kind)
 	}
+
 	return nil
 }
 
@@ -161,18 +170,22 @@ func (c *contents) applyState(r record) error {
 	if r.State == nil {
 		return fmt.Errorf("a state record without contents")
 	}
+
 	s := r.State
 	c.raiseFence(s.Fence)
 	if s.AlertsResetAt > c.alertsResetAt {
 		c.alertsResetAt = s.AlertsResetAt
 		clear(c.alerts)
 	}
+
 	for k, v := range s.Alerts {
 		c.alerts[k] = v
 	}
+
 	for k, v := range s.RestartsDue {
 		c.restartsDue[k] = v
 	}
+
 	c.sequence = max(c.sequence, s.Sequence)
 	c.logins = max(c.logins, s.Logins)
 	c.advanceSeen(s.Seen)
@@ -185,9 +198,11 @@ func (c *contents) applyAccepted(r record) error {
 	if o == nil || o.ID != r.Order || o.ID == "" {
 		return fmt.Errorf("an accepted record without its order")
 	}
+
 	if _, known := c.orders[o.ID]; known {
 		return fmt.Errorf("order %s was accepted twice", o.ID)
 	}
+
 	c.arrivals++
 	c.orders[o.ID] = &order{
 		id:      o.ID,
@@ -196,11 +211,13 @@ func (c *contents) applyAccepted(r record) error {
 		ended:   map[int]wire.StepResult{},
 		entry:   historyEntry(o),
 	}
+
 	c.history.highest = max(c.history.highest, o.Sequence)
 	c.raiseFence(Fence{o.Epoch, o.Term, o.Sequence})
 	if r.Seen != nil {
 		c.advanceSeen(*r.Seen)
 	}
+
 	return nil
 }
 
@@ -208,23 +225,29 @@ func (c *contents) applyStep(r record) error {
 	if r.Step == nil {
 		return fmt.Errorf("a step record without contents")
 	}
+
 	if err := c.checkOpen(r.Order); err != nil {
 		return err
 	}
+
 	o := c.orders[r.Order]
 	if n := r.Step.Step; n < 0 || n >= o.body.Steps() {
 		return fmt.Errorf("order %s has no step %d", r.Order, n)
 	}
+
 	if _, twice := o.ended[r.Step.Step]; twice {
 		return fmt.Errorf("step %d of order %s ended twice", r.Step.Step, r.Order)
 	}
+
 	o.ended[r.Step.Step] = *r.Step
 	if o.begun != nil && o.begun.Step == r.Step.Step {
 		o.begun = nil
 	}
+
 	for _, key := range r.Notified {
 		c.restartsDue[key] = true
 	}
+
 	if r.RestartDebt != nil {
 		if r.RestartDebt.Due {
 			c.restartsDue[r.RestartDebt.Key] = true
@@ -232,6 +255,7 @@ func (c *contents) applyStep(r record) error {
 			delete(c.restartsDue, r.RestartDebt.Key)
 		}
 	}
+
 	return nil
 }
 
@@ -239,15 +263,18 @@ func (c *contents) applyResult(r record) error {
 	if r.Result == nil || r.Result.Sequence == 0 || r.Result.Order != r.Order {
 		return fmt.Errorf("a result record without contents")
 	}
+
 	o, ok := c.orders[r.Order]
 	if !ok { // compaction keeps only the result of a finished order
 		c.arrivals++
 		o = &order{id: r.Order, arrival: c.arrivals}
 		c.orders[r.Order] = o
 	}
+
 	if o.result != nil {
 		return fmt.Errorf("order %s ended twice", r.Order)
 	}
+
 	o.result = r.Result
 	c.history.finished(o)
 	o.body = nil
@@ -257,6 +284,7 @@ func (c *contents) applyResult(r record) error {
 	if !r.Confirmed {
 		c.outstanding[r.Result.Sequence] = Message{Result: r.Result}
 	}
+
 	return nil
 }
 
@@ -264,6 +292,7 @@ func (c *contents) applyAlert(r record) error {
 	if r.Alert == nil || r.Alert.Sequence == 0 {
 		return fmt.Errorf("an alert record without contents")
 	}
+
 	k := Key(r.Alert.Collection, r.Alert.Resource)
 	c.replaceAlerts(k)
 	if r.Alert.Compliant || r.Digest == "" { // an empty digest: Resync has reset the alert
@@ -271,6 +300,7 @@ func (c *contents) applyAlert(r record) error {
 	} else {
 		c.alerts[k] = r.Digest
 	}
+
 	c.sequence = max(c.sequence, r.Alert.Sequence)
 	c.outstanding[r.Alert.Sequence] = Message{Alert: r.Alert}
 	return nil
@@ -295,6 +325,7 @@ func (c *contents) replaceAlerts(key string) {
 			delete(c.outstanding, s)
 		}
 	}
+
 	if len(kept) >= keptAlerts || (len(kept) > 1 && len(c.outstanding) >= keptMessages) {
 		delete(c.outstanding, slices.Min(kept))
 	}
@@ -314,6 +345,7 @@ func (c *contents) hasAlert(key string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -338,6 +370,7 @@ func (c *contents) forgetOld(keep int) {
 			done = append(done, o)
 		}
 	}
+
 	slices.SortFunc(done, func(a, b *order) int { return compare(b.arrival, a.arrival) })
 	for i, o := range done {
 		if i >= keep {
@@ -365,32 +398,39 @@ func (c *contents) records() []record {
 			Done:          c.history.done,
 		},
 	}}
+
 	orders := make([]*order, 0, len(c.orders))
 	for _, o := range c.orders {
 		orders = append(orders, o)
 	}
+
 	slices.SortFunc(orders, func(a, b *order) int { return compare(a.arrival, b.arrival) })
 	for _, o := range orders {
 		if o.body != nil {
 			out = append(out, record{Kind: kindAccepted, Order: o.id, Accepted: o.body})
 		}
+
 		for _, r := range o.steps() {
 			out = append(out, record{Kind: kindStep, Order: o.id, Step: &r})
 		}
+
 		if o.result != nil {
 			_, open := c.outstanding[o.result.Sequence]
 			out = append(out, record{Kind: kindResult, Order: o.id, Result: o.result, Confirmed: !open})
 		}
+
 		if o.begun != nil {
 			out = append(out, record{Kind: kindBegun, Order: o.id, Begun: o.begun})
 		}
 	}
+
 	var alerts []Message
 	for _, m := range c.outstanding {
 		if m.Alert != nil {
 			alerts = append(alerts, m)
 		}
 	}
+
 	slices.SortFunc(alerts, func(a, b Message) int { return compare(a.Sequence(), b.Sequence()) })
 	for _, m := range alerts {
 		out = append(out, record{
@@ -399,6 +439,7 @@ func (c *contents) records() []record {
 			Digest: c.alerts[Key(m.Alert.Collection, m.Alert.Resource)],
 		})
 	}
+
 	return out
 }
 
@@ -409,6 +450,7 @@ func (c *contents) counts() Counts {
 			n.Orders++
 		}
 	}
+
 	for _, m := range c.outstanding {
 		if m.Result != nil {
 			n.Results++
@@ -416,5 +458,6 @@ func (c *contents) counts() Counts {
 			n.Alerts++
 		}
 	}
+
 	return n
 }

@@ -36,6 +36,7 @@ func (d *FakeDisk) Create(name string) (File, error) {
 	if d.fails() {
 		return nil, errFull
 	}
+
 	f, err := d.OS.Create(name)
 	return &fakeFile{f, d}, err
 }
@@ -44,6 +45,7 @@ func (d *FakeDisk) Rename(from, to string) error {
 	if d.fails() {
 		return errFull
 	}
+
 	return d.OS.Rename(from, to)
 }
 
@@ -51,6 +53,7 @@ func (d *FakeDisk) SyncDir(name string) error {
 	if d.fails() {
 		return errFull
 	}
+
 	return d.OS.SyncDir(name)
 }
 
@@ -64,6 +67,7 @@ func (f *fakeFile) Write(p []byte) (int, error) {
 		n, _ := f.File.Write(p[:len(p)/2])
 		return n, errFull
 	}
+
 	return f.File.Write(p)
 }
 
@@ -71,6 +75,7 @@ func (f *fakeFile) Sync() error {
 	if f.d.fails() {
 		return errFull
 	}
+
 	return f.File.Sync()
 }
 
@@ -78,6 +83,7 @@ func (f *fakeFile) Truncate(size int64) error {
 	if f.d.fails() {
 		return errFull
 	}
+
 	return f.File.Truncate(size)
 }
 
@@ -89,11 +95,13 @@ func work(j *Journal) (accepted []string, err error) {
 			err = e
 			continue
 		}
+
 		accepted = append(accepted, o.ID)
 		if r, e := j.Finish(wire.Result{Order: o.ID, Outcomes: "o"}); e == nil && n%2 == 0 {
 			_ = j.Receipt([]uint64{r.Sequence})
 		}
 	}
+
 	return accepted, err
 }
 
@@ -105,6 +113,7 @@ func TestRecordsSurviveFailureOfAnyDiskCall(t *testing.T) {
 	if _, err := work(j); err != nil {
 		t.Fatal(err)
 	}
+
 	total := probe.calls
 	for _, forever := range []bool{false, true} {
 		for at := 3; at <= total; at++ { // the first two create the file
@@ -114,6 +123,7 @@ func TestRecordsSurviveFailureOfAnyDiskCall(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			disk.failAt = at
 			disk.forever = forever
 			accepted, failed := work(j)
@@ -122,22 +132,26 @@ func TestRecordsSurviveFailureOfAnyDiskCall(t *testing.T) {
 			if err != nil {
 				t.Fatalf("call %d failed (%v, permanently %v): %v", at, failed, forever, err)
 			}
+
 			known := map[string]bool{}
 			for _, id := range accepted {
 				known[id] = true
 			}
+
 			broken := errors.Is(failed, ErrBroken)
 			for _, id := range accepted {
 				if !j.Known(id) {
 					t.Errorf("call %d failed (permanently %v): %s was accepted but is missing", at, forever, id)
 				}
 			}
+
 			for n := 1; n <= 12; n++ {
 				id := makeOrder(n, 1).ID
 				if j.Known(id) && !known[id] && !broken {
 					t.Errorf("call %d failed: %s was refused but is there", at, id)
 				}
 			}
+
 			_ = j.Close()
 		}
 	}
@@ -151,9 +165,11 @@ func TestAcceptSucceedsWhenDiskHasSpaceAgain(t *testing.T) {
 	if err := j.Accept(makeOrder(1, 1), seenAt(makeOrder(1, 1))); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("got %v, want ENOSPC", err)
 	}
+
 	if j.Known("order-1") || j.Fence() != (Fence{}) {
 		t.Error("an order that could not be stored counts as accepted")
 	}
+
 	check(t, j.Accept(makeOrder(1, 1), seenAt(makeOrder(1, 1))))
 	check(t, j.Close())
 	j = open(t, dir, Options{})
@@ -167,8 +183,10 @@ func TestOpenFailsInUnwritableDirectory(t *testing.T) {
 		if _, err := Open(filepath.Join(t.TempDir(), "absent"), Options{}); err == nil {
 			t.Fatal("a journal opened in a directory that does not exist")
 		}
+
 		return
 	}
+
 	dir := t.TempDir()
 	check(t, os.Chmod(dir, 0o500))
 	if _, err := Open(dir, Options{}); err == nil {

@@ -46,6 +46,7 @@ func (m *history) apply(s *state) {
 	if s.ID != "" {
 		m.id = s.ID
 	}
+
 	m.floor = max(m.floor, s.Floor)
 	m.highest = max(m.highest, s.Highest)
 	if s.Before != "" || len(s.Done) > 0 {
@@ -72,6 +73,7 @@ func (m *history) add(h wire.HeldOrder) {
 		m.done = slices.Delete(m.done, 0, 1)
 		m.ends = slices.Delete(m.ends, 0, 1)
 	}
+
 	m.done = append(m.done, h)
 	m.ends = append(m.ends, wire.ChainDigest(m.digest(), h))
 }
@@ -81,6 +83,7 @@ func (m *history) digest() string {
 	if len(m.ends) == 0 {
 		return m.before
 	}
+
 	return m.ends[len(m.ends)-1]
 }
 
@@ -98,14 +101,17 @@ func (o *order) historyEntry() wire.HeldOrder {
 		for _, r := range ended {
 			steps[r.Step] = byte(wire.OutcomeOf(r))
 		}
+
 		h.Steps = string(steps)
 	}
+
 	for _, r := range ended {
 		if r.Status != wire.StatusOK {
 			h.Error = truncate(r.Error)
 			break
 		}
 	}
+
 	return h
 }
 
@@ -114,6 +120,7 @@ func truncate(s string) string {
 	if len(s) > maxErrorText {
 		s = s[:maxErrorText] + " ..."
 	}
+
 	return strings.ToValidUTF8(s, "")
 }
 
@@ -122,11 +129,13 @@ func (j *Journal) assignID() error {
 	if j.contents.history.id != "" {
 		return nil
 	}
+
 	known := max(j.contents.history.highest, j.contents.fence.Sequence)
 	r := record{Kind: kindState, State: &state{Seen: j.contents.seen, ID: rand.Text(), Floor: known, Highest: known}}
 	if err := j.write(r, true); err != nil {
 		return fmt.Errorf("store the journal's id: %w", err)
 	}
+
 	return j.contents.apply(r)
 }
 
@@ -143,10 +152,12 @@ func (j *Journal) ID() string {
 func (j *Journal) Resync(epoch uint64, seen Seen) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	f := Fence{Epoch: epoch}
 	if !j.contents.fence.Below(f) {
 		return nil
 	}
+
 	return j.append(record{Kind: kindState, State: &state{Fence: f, Seen: seen, AlertsResetAt: j.contents.sequence}}, true)
 }
 
@@ -155,6 +166,7 @@ func (j *Journal) Resync(epoch uint64, seen Seen) error {
 func (j *Journal) SyncState(above uint64) wire.SyncState {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	m := &j.contents.history
 	s := wire.SyncState{
 		Above:       above,
@@ -166,22 +178,27 @@ func (j *Journal) SyncState(above uint64) wire.SyncState {
 		Orders:      []wire.HeldOrder{},
 		AlertsReset: j.contents.alertsResetAt,
 	}
+
 	for i, h := range m.done {
 		if len(s.Orders) == 0 && h.Sequence <= above {
 			s.Before = m.ends[i]
 			continue
 		}
+
 		s.Orders = append(s.Orders, h)
 	}
+
 	var open []*order
 	for _, o := range j.contents.orders {
 		if o.result == nil {
 			open = append(open, o)
 		}
 	}
+
 	slices.SortFunc(open, func(a, b *order) int { return compare(a.arrival, b.arrival) })
 	for _, o := range open {
 		s.Orders = append(s.Orders, o.historyEntry())
 	}
+
 	return s
 }

@@ -22,6 +22,7 @@ func finish(t *testing.T, j *Journal, n int, outcomes string) {
 	if at := strings.Index(outcomes, "e"); at >= 0 {
 		r.Details = []wire.StepResult{{Step: at, Status: wire.StatusError, Error: strings.Repeat("long ", 1000)}}
 	}
+
 	must[wire.Result](t)(j.Finish(r))
 }
 
@@ -38,15 +39,18 @@ func TestSyncStateSurvivesCompaction(t *testing.T) {
 		want.Orders[2].Steps != "c." || !want.Complete() {
 		t.Fatalf("%+v", want)
 	}
+
 	if e := want.Orders[0].Error; len(e) > maxErrorText+8 || !strings.HasPrefix(e, "long long") {
 		t.Errorf("the error has %d bytes", len(e))
 	}
+
 	for range 2 {
 		check(t, j.Close())
 		j = open(t, dir, Options{})
 		if got := j.SyncState(0); !equalSyncStates(got, want) {
 			t.Errorf("opened again:\n%+v\nwas\n%+v", got, want)
 		}
+
 		j.mu.Lock()
 		check(t, j.compact())
 		j.mu.Unlock()
@@ -54,16 +58,19 @@ func TestSyncStateSurvivesCompaction(t *testing.T) {
 			t.Errorf("compacted:\n%+v\nwas\n%+v", got, want)
 		}
 	}
+
 	must[wire.Result](t)(j.Finish(wire.Result{Order: o.ID, Outcomes: "co"}))
 	for n := 4; n <= maxHistory+10; n++ {
 		finish(t, j, n, "o")
 	}
+
 	st := j.SyncState(0)
 	if st.Floor != 10 || len(st.Orders) != maxHistory || st.Orders[0].Sequence != 11 ||
 		st.Highest != maxHistory+10 || !st.Complete() {
 		t.Errorf("floor %d, %d orders from %d on, highest %d, whole %v",
 			st.Floor, len(st.Orders), st.Orders[0].Sequence, st.Highest, st.Complete())
 	}
+
 	if above := j.SyncState(maxHistory + 8); len(above.Orders) != 2 || !above.Complete() || above.Digest != st.Digest {
 		t.Errorf("above: %+v", above)
 	}
@@ -77,6 +84,7 @@ func equalSyncStates(a, b wire.SyncState) bool {
 			s.Orders[i].Expires = s.Orders[i].Expires.Round(0).UTC()
 		}
 	}
+
 	return reflect.DeepEqual(a, b)
 }
 
@@ -90,24 +98,28 @@ func TestJournalWithoutIDGetsOne(t *testing.T) {
 			Sequence: 9,
 		},
 	}}
+
 	var data []byte
 	for _, r := range lines {
 		line, err := encode(r)
 		check(t, err)
 		data = append(data, line...)
 	}
+
 	check(t, os.WriteFile(filepath.Join(dir, FileName), data, 0o600))
 	j := open(t, dir, Options{})
 	id := j.ID()
 	if st := j.SyncState(0); id == "" || st.Floor != 7 || st.Highest != 7 || len(st.Orders) != 0 {
 		t.Errorf("id %q, %+v", id, st)
 	}
+
 	finish(t, j, 8, "o")
 	check(t, j.Close())
 	j = open(t, dir, Options{})
 	if st := j.SyncState(7); j.ID() != id || st.Floor != 7 || st.Highest != 8 || len(st.Orders) != 1 {
 		t.Errorf("opened again: id %q, %+v", j.ID(), st)
 	}
+
 	if another := open(t, t.TempDir(), Options{}); another.ID() == "" || another.ID() == id {
 		t.Errorf("another journal has the id %q", another.ID())
 	}
@@ -126,6 +138,7 @@ func TestResyncRaisesFence(t *testing.T) {
 	if f := j.Fence(); f != (Fence{Epoch: 5}) || !f.Below(Fence{Epoch: 5, Term: 1, Sequence: 1}) {
 		t.Errorf("the fence is %+v", f)
 	}
+
 	if j.SyncState(0).Highest != 1 || !j.Seen().Time.Equal(seen.Time) {
 		t.Errorf("%+v, seen %+v", j.SyncState(0), j.Seen())
 	}
@@ -139,12 +152,14 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 		t.Helper()
 		return must[wire.Alert](t)(j.Alert(wire.Alert{Collection: "files", Resource: resource}, "d"))
 	}
+
 	confirmed := alert("/a")
 	waiting := alert("/b")
 	check(t, j.Receipt([]uint64{confirmed.Sequence}))
 	if got := j.SyncState(0).AlertsReset; got != 0 {
 		t.Errorf("before the resync, alerts are reset up to %d", got)
 	}
+
 	check(t, j.Resync(5, Seen{Time: issued}))
 	later := alert("/c")
 	check(t, j.Resync(5, Seen{Time: issued}))
@@ -153,20 +168,25 @@ func TestResyncResetsReportedAlerts(t *testing.T) {
 			t.Errorf("opening %d: last alerts %q, %q, %q",
 				opening, j.LastAlert("files", "/a"), j.LastAlert("files", "/b"), j.LastAlert("files", "/c"))
 		}
+
 		if got := j.SyncState(0).AlertsReset; got != waiting.Sequence || got >= later.Sequence {
 			t.Errorf("opening %d: alerts are reset up to %d, want %d and not %d", opening, got, waiting.Sequence, later.Sequence)
 		}
+
 		if n := j.Counts(); n.Drifted != 1 || n.Alerts != 2 {
 			t.Errorf("opening %d: %+v", opening, n)
 		}
+
 		check(t, j.Close())
 		if opening == 1 { // compact
 			var data []byte
 			for _, r := range j.contents.records() {
 				data = append(data, must[[]byte](t)(encode(r))...)
 			}
+
 			check(t, os.WriteFile(filepath.Join(dir, FileName), data, 0o600))
 		}
+
 		j = open(t, dir, Options{})
 	}
 }

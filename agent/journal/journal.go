@@ -66,29 +66,36 @@ func Open(dir string, o Options) (*Journal, error) {
 	if j.log == nil {
 		j.log = slog.New(slog.DiscardHandler)
 	}
+
 	if j.disk == nil {
 		j.disk = OS{}
 	}
+
 	if j.compactAt <= 0 {
 		j.compactAt = defaultCompactAt
 	}
+
 	path := filepath.Join(dir, FileName)
 	data, err := j.disk.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}
+
 	good, err := replay(data, j.contents)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	if j.file, err = j.disk.OpenAppend(path); err != nil {
 		return nil, fmt.Errorf("open the journal: %w", err)
 	}
+
 	j.size = int64(good)
 	if err := j.startFile(path, len(data)); err != nil {
 		_ = j.file.Close()
 		return nil, err
 	}
+
 	return j, nil
 }
 
@@ -99,23 +106,29 @@ func (j *Journal) startFile(path string, found int) error {
 		if err := j.file.Truncate(j.size); err != nil {
 			return fmt.Errorf("remove the torn end of the journal: %w", err)
 		}
+
 		if err := j.file.Sync(); err != nil {
 			return fmt.Errorf("remove the torn end of the journal: %w", err)
 		}
 	}
+
 	if j.size > 0 {
 		return j.assignID()
 	}
+
 	first := record{Kind: kindBegin, Version: formatVersion, ID: rand.Text()}
 	if err := j.write(first, true); err != nil {
 		return err
 	}
+
 	if err := j.contents.apply(first); err != nil {
 		return err
 	}
+
 	if err := j.disk.SyncDir(j.dir); err != nil {
 		return fmt.Errorf("sync the journal's directory: %w", err)
 	}
+
 	return nil
 }
 
@@ -124,15 +137,18 @@ func (j *Journal) append(r record, sync bool) error {
 	if err := j.write(r, sync); err != nil {
 		return err
 	}
+
 	if err := j.contents.apply(r); err != nil {
 		return fmt.Errorf("apply a record of the journal: %w", err) // a bug: callers validate before writing
 	}
+
 	if j.size >= j.compactAt {
 		if err := j.compact(); err != nil {
 			j.log.Warn("could not compact the journal; continuing with the old file", "error", err)
 			j.compactAt = j.size + defaultCompactAt/4
 		}
 	}
+
 	return nil
 }
 
@@ -141,27 +157,33 @@ func (j *Journal) write(r record, sync bool) error {
 	if j.broken != nil {
 		return j.broken
 	}
+
 	line, err := encode(r)
 	if err != nil {
 		return err
 	}
+
 	_, err = j.file.Write(line)
 	if err == nil && sync {
 		err = j.file.Sync()
 	}
+
 	if err == nil {
 		j.size += int64(len(line))
 		return nil
 	}
+
 	err = fmt.Errorf("write the journal: %w", err)
 	cut := j.file.Truncate(j.size)
 	if cut == nil {
 		cut = j.file.Sync()
 	}
+
 	if cut != nil {
 		j.broken = fmt.Errorf("%w: %w, and undoing the write failed: %w", ErrBroken, err, cut)
 		return j.broken
 	}
+
 	return err
 }
 
@@ -174,26 +196,32 @@ func (j *Journal) compact() error {
 		if err != nil {
 			return err
 		}
+
 		out = append(out, line...)
 	}
+
 	path := filepath.Join(j.dir, FileName)
 	next := filepath.Join(j.dir, FileName+".new")
 	f, err := j.disk.Create(next)
 	if err != nil {
 		return fmt.Errorf("create the new journal: %w", err)
 	}
+
 	_, err = f.Write(out)
 	if err == nil {
 		err = f.Sync()
 	}
+
 	if err == nil {
 		err = j.disk.Rename(next, path)
 	}
+
 	if err != nil {
 		_ = f.Close()
 		_ = j.disk.Remove(next)
 		return fmt.Errorf("write the new journal: %w", err)
 	}
+
 	// The rename has taken effect, even if the sync of the directory fails.
 	_ = j.file.Close()
 	j.file = f
@@ -202,6 +230,7 @@ func (j *Journal) compact() error {
 	if err := j.disk.SyncDir(j.dir); err != nil {
 		j.broken = fmt.Errorf("%w: sync the journal's directory: %w", ErrBroken, err)
 	}
+
 	return nil
 }
 
@@ -209,13 +238,16 @@ func (j *Journal) compact() error {
 func (j *Journal) Close() error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if errors.Is(j.broken, ErrClosed) {
 		return nil
 	}
+
 	j.broken = ErrClosed
 	if err := j.file.Close(); err != nil {
 		return fmt.Errorf("close the journal: %w", err)
 	}
+
 	return nil
 }
 
@@ -227,6 +259,7 @@ func (j *Journal) Accept(o wire.Order, seen Seen) error {
 	if _, known := j.contents.orders[o.ID]; known {
 		return nil
 	}
+
 	return j.append(record{Kind: kindAccepted, Order: o.ID, Accepted: &o, Seen: &seen}, true)
 }
 
@@ -238,6 +271,7 @@ func (j *Journal) Cancel(orderID string) error {
 	if j.contents.checkOpen(orderID) != nil || j.contents.orders[orderID].body.Cancel {
 		return nil
 	}
+
 	return j.append(record{Kind: kindCancel, Order: orderID}, true)
 }
 
@@ -260,9 +294,11 @@ func (f Fence) Below(g Fence) bool {
 	if f.Epoch != g.Epoch {
 		return f.Epoch < g.Epoch
 	}
+
 	if f.Term != g.Term {
 		return f.Term < g.Term
 	}
+
 	return f.Sequence < g.Sequence
 }
 
@@ -285,15 +321,18 @@ func (j *Journal) Known(order string) bool {
 func (j *Journal) Next() (Progress, bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	var first *order
 	for _, o := range j.contents.orders {
 		if o.result == nil && (first == nil || o.arrival < first.arrival) {
 			first = o
 		}
 	}
+
 	if first == nil {
 		return Progress{}, false
 	}
+
 	return first.progress(), true
 }
 
@@ -305,6 +344,7 @@ func (j *Journal) Begin(orderID string, step int, at time.Time, note json.RawMes
 	if err := j.contents.checkOpen(orderID); err != nil {
 		return err
 	}
+
 	return j.append(record{Kind: kindBegun, Order: orderID, Begun: &Begun{Step: step, At: at.UnixNano(), Note: note}},
 		true)
 }
@@ -320,12 +360,15 @@ type RestartDebt struct {
 func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt, notified ...string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if err := j.contents.checkOpen(orderID); err != nil {
 		return err
 	}
+
 	if _, twice := j.contents.orders[orderID].ended[r.Step]; twice {
 		return fmt.Errorf("step %d of order %s already has an outcome", r.Step, orderID)
 	}
+
 	return j.append(record{Kind: kindStep, Order: orderID, Step: &r, RestartDebt: debt, Notified: notified}, true)
 }
 
@@ -333,9 +376,11 @@ func (j *Journal) EndStep(orderID string, r wire.StepResult, debt *RestartDebt, 
 func (j *Journal) Finish(r wire.Result) (wire.Result, error) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	if err := j.contents.checkOpen(r.Order); err != nil {
 		return r, err
 	}
+
 	r.Sequence = j.contents.sequence + 1
 	return r, j.append(record{Kind: kindResult, Order: r.Order, Result: &r}, true)
 }
@@ -369,10 +414,12 @@ func (j *Journal) LastAlert(collection, resource string) string {
 func (j *Journal) Forget(collection, resource string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	k := Key(collection, resource)
 	if _, reported := j.contents.alerts[k]; !reported && !j.contents.hasAlert(k) {
 		return nil
 	}
+
 	return j.append(record{Kind: kindForget, Key: k}, true)
 }
 
@@ -381,15 +428,18 @@ func (j *Journal) Forget(collection, resource string) error {
 func (j *Journal) Receipt(sequences []uint64) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	var mine []uint64
 	for _, s := range sequences {
 		if _, ok := j.contents.outstanding[s]; ok && !slices.Contains(mine, s) {
 			mine = append(mine, s)
 		}
 	}
+
 	if len(mine) == 0 {
 		return nil
 	}
+
 	return j.append(record{Kind: kindReceipt, Sequences: mine}, false)
 }
 
@@ -397,10 +447,12 @@ func (j *Journal) Receipt(sequences []uint64) error {
 func (j *Journal) Outstanding() []Message {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	out := make([]Message, 0, len(j.contents.outstanding))
 	for _, m := range j.contents.outstanding {
 		out = append(out, m)
 	}
+
 	slices.SortFunc(out, func(a, b Message) int { return compare(a.Sequence(), b.Sequence()) })
 	return out
 }
@@ -412,6 +464,7 @@ func (j *Journal) Result(orderID string) *wire.Result {
 	if o := j.contents.orders[orderID]; o != nil {
 		return o.result
 	}
+
 	return nil
 }
 
@@ -419,6 +472,7 @@ func (j *Journal) Result(orderID string) *wire.Result {
 func (j *Journal) References() map[string]bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
+
 	out := map[string]bool{}
 	for _, o := range j.contents.orders {
 		if o.body != nil {
@@ -427,6 +481,7 @@ func (j *Journal) References() map[string]bool {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -468,6 +523,7 @@ func Inspect(dir string) (Counts, error) {
 	if err != nil {
 		return Counts{}, err
 	}
+
 	return st.counts(), nil
 }
 
@@ -477,6 +533,7 @@ func LastLogin(dir string) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	return st.logins, nil
 }
 
@@ -485,9 +542,11 @@ func readContents(dir string) (*contents, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}
+
 	st := newContents()
 	if _, err := replay(data, st); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, FileName), err)
 	}
+
 	return st, nil
 }

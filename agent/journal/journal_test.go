@@ -30,6 +30,7 @@ func makeOrder(n int, steps int) wire.Order {
 		ChangeNum: n,
 		Catalogs:  []wire.Catalog{{Digest: wire.Digest([]byte{byte(n)}), Steps: steps}},
 	}
+
 	return o
 }
 
@@ -42,6 +43,7 @@ func open(t *testing.T, dir string, o Options) *Journal {
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
+
 	t.Cleanup(func() { _ = j.Close() })
 	return j
 }
@@ -52,6 +54,7 @@ func must[T any](t *testing.T) func(T, error) T {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return v
 	}
 }
@@ -95,35 +98,45 @@ func checkFilled(t *testing.T, j *Journal) {
 	if !ok || p.Order.ID != "order-2" || p.Order.Steps() != 3 || len(p.Ended) != 1 {
 		t.Fatalf("next order: %v %+v", ok, p)
 	}
+
 	if p.Begun == nil || p.Begun.Step != 1 || p.Begun.At != issued.Add(time.Second).UnixNano() ||
 		string(p.Begun.Note) != `{"running":true}` {
 		t.Errorf("the step that was cut off: %+v", p.Begun)
 	}
+
 	if f := j.Fence(); f != (Fence{1, 2, 3}) {
 		t.Errorf("fence: %+v", f)
 	}
+
 	if got := j.LastAlert("files", "/etc/motd"); got != "d2" {
 		t.Errorf("last alert of motd: %q", got)
 	}
+
 	if got := j.LastAlert("services", "nginx"); got != "" {
 		t.Errorf("nginx is compliant, but its last alert is %q", got)
 	}
+
 	if !j.RestartDue("services/nginx") {
 		t.Error("the pending restart is lost")
 	}
+
 	if r := j.Result("order-1"); !j.Known("order-1") || r == nil || r.Outcomes != "co" {
 		t.Error("a late repeat of order 1 could not be answered")
 	}
+
 	var seqs []uint64
 	for _, m := range j.Outstanding() {
 		seqs = append(seqs, m.Sequence())
 	}
+
 	if !reflect.DeepEqual(seqs, []uint64{3, 5, 6}) {
 		t.Errorf("outstanding: %v", seqs)
 	}
+
 	if s := j.Seen(); !s.Time.Equal(issued.Add(2*time.Minute)) || s.Boot != "boot" || s.Since != time.Minute {
 		t.Errorf("seen: %+v", s)
 	}
+
 	want := Counts{Orders: 1, Results: 1, Alerts: 2, Drifted: 1, Logins: 100}
 	if got := j.Counts(); got != want {
 		t.Errorf("counts: %+v, want %+v", got, want)
@@ -141,10 +154,12 @@ func TestReopenRestoresContents(t *testing.T) {
 	if n := must[uint64](t)(j.NextLogin(5)); n != 101 {
 		t.Errorf("the next login has number %d", n)
 	}
+
 	r := must[wire.Result](t)(j.Finish(wire.Result{Order: "order-2"}))
 	if r.Sequence != 7 {
 		t.Errorf("the next message has sequence %d: a number was used again or left out", r.Sequence)
 	}
+
 	if c, err := Inspect(dir); err != nil || c.Orders != 0 {
 		t.Errorf("inspect: %+v %v", c, err)
 	}
@@ -163,6 +178,7 @@ func TestCompactionKeepsContents(t *testing.T) {
 	if j.size >= before {
 		t.Errorf("compaction made %d bytes of %d", j.size, before)
 	}
+
 	check(t, j.Accept(makeOrder(4, 1), seenAt(makeOrder(4, 1))))
 	check(t, j.Close())
 	j = open(t, dir, Options{})
@@ -179,14 +195,17 @@ func TestFileSizeIsBounded(t *testing.T) {
 		r := must[wire.Result](t)(j.Finish(wire.Result{Order: fmt.Sprintf("order-%d", n), Outcomes: "o"}))
 		check(t, j.Receipt([]uint64{r.Sequence}))
 	}
+
 	info, err := os.Stat(filepath.Join(dir, FileName))
 	check(t, err)
 	if info.Size() > 128<<10 { // the newest orders, and the outcomes of some hundred
 		t.Errorf("the journal of 300 finished orders has %d bytes", info.Size())
 	}
+
 	if j.Known("order-1") || !j.Known("order-300") {
 		t.Error("want the newest orders kept and the oldest removed")
 	}
+
 	if f := j.Fence(); f.Sequence != 300 {
 		t.Errorf("fence %+v, want sequence 300", f)
 	}
@@ -203,6 +222,7 @@ func TestOpenRemovesTornEnd(t *testing.T) {
 		if edge := bytes.ContainsRune(whole[max(0, cut-2):min(len(whole), cut+2)], '\n'); cut%11 != 0 && !edge {
 			continue
 		}
+
 		sub := t.TempDir()
 		check(t, os.WriteFile(filepath.Join(sub, FileName), whole[:cut], 0o600))
 		var log bytes.Buffer
@@ -210,16 +230,19 @@ func TestOpenRemovesTornEnd(t *testing.T) {
 		if err != nil {
 			t.Fatalf("cut at byte %d: %v", cut, err)
 		}
+
 		torn := cut > 0 && whole[cut-1] != '\n'
 		if logged := strings.Contains(log.String(), "cut off"); logged != torn {
 			t.Fatalf("cut at byte %d: logged %v, want %v", cut, logged, torn)
 		}
+
 		check(t, j.Accept(makeOrder(9, 1), seenAt(makeOrder(9, 1)))) // the journal is writable
 		check(t, j.Close())
 		j, err = Open(sub, Options{})
 		if err != nil || !j.Known("order-9") {
 			t.Fatalf("cut at byte %d, then written: %v", cut, err)
 		}
+
 		check(t, j.Close())
 	}
 }
@@ -240,6 +263,7 @@ func TestOpenRejectsDamagedFile(t *testing.T) {
 		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "enroll this machine again") {
 			t.Fatalf("byte %d of %d changed: %v", at, len(whole), err)
 		}
+
 		after, err := os.ReadFile(path)
 		check(t, err)
 		if !bytes.Equal(after, bad) {
@@ -267,14 +291,17 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	if err := j.Begin("nobody", 0, issued, nil); err == nil {
 		t.Error("a step of an unknown order began")
 	}
+
 	check(t, j.EndStep("order-1", wire.StepResult{}, nil))
 	if err := j.EndStep("order-1", wire.StepResult{}, nil); err == nil {
 		t.Error("a step ended twice")
 	}
+
 	must[wire.Result](t)(j.Finish(wire.Result{Order: "order-1", Outcomes: "o"}))
 	if _, err := j.Finish(wire.Result{Order: "order-1"}); err == nil {
 		t.Error("an order ended twice")
 	}
+
 	check(t, j.Close())
 	if err := j.Accept(makeOrder(2, 1), seenAt(makeOrder(2, 1))); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
@@ -311,44 +338,53 @@ func FuzzReplay(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	for _, err := range []error{j.Accept(makeOrder(1, 1), seenAt(makeOrder(1, 1))), j.Begin("order-1", 0, issued, nil),
 		j.EndStep("order-1", wire.StepResult{Changed: true}, nil)} {
 		if err != nil {
 			f.Fatal(err)
 		}
 	}
+
 	if _, err := j.Finish(wire.Result{Order: "order-1", Outcomes: "c"}); err != nil {
 		f.Fatal(err)
 	}
+
 	data, err := os.ReadFile(filepath.Join(dir, FileName))
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(data)
 	f.Add(data[:len(data)-3])
 	for _, line := range bytes.SplitAfter(data, []byte("\n")) {
 		f.Add(line)
 	}
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		// Fuzzing does not find valid checksums, so each line is also tried as a record's JSON.
 		first, err := encode(record{Kind: kindBegin, Version: formatVersion})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		sealed := first
 		for line := range bytes.SplitSeq(data, []byte("\n")) {
 			sealed = append(sealed, encodeLine(line)...)
 		}
+
 		for _, in := range [][]byte{data, sealed} {
 			st := newContents()
 			good, err := replay(in, st)
 			if good < 0 || good > len(in) {
 				t.Fatalf("%d good bytes of %d", good, len(in))
 			}
+
 			again := newContents()
 			if n, err2 := replay(in[:good], again); n != good || (err == nil && err2 != nil) {
 				t.Fatalf("the good part is not good: %d of %d, %v", n, good, err2)
 			}
+
 			for _, r := range st.records() {
 				if err := again.apply(r); err == nil {
 					_ = again.counts()

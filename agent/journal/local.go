@@ -15,6 +15,7 @@ func (j *Journal) Compact() error {
 	if j.broken != nil {
 		return j.broken
 	}
+
 	return j.compact()
 }
 
@@ -25,9 +26,11 @@ func ListRestartsDue(dir string) (map[string]bool, error) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read the journal: %w", err)
 	}
+
 	c := newContents()
 	if _, err := replay(data, c); err != nil {
 		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, FileName), err)
 	}
+
 	return c.restartsDue, nil
 }

@@ -75,6 +75,7 @@ func encode(r record) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write a journal record as JSON: %w", err)
 	}
+
 	return encodeLine(body), nil
 }
 
@@ -92,17 +93,21 @@ func decode(line []byte) (record, error) {
 	if len(line) < 10 || line[8] != ' ' {
 		return r, fmt.Errorf("not a record")
 	}
+
 	var sum [4]byte
 	if _, err := hex.Decode(sum[:], line[:8]); err != nil {
 		return r, fmt.Errorf("its checksum is not hexadecimal: %w", err)
 	}
+
 	want := uint32(sum[0])<<24 | uint32(sum[1])<<16 | uint32(sum[2])<<8 | uint32(sum[3])
 	if crc32.Checksum(line[9:], castagnoli) != want {
 		return r, fmt.Errorf("its checksum is wrong")
 	}
+
 	if err := json.Unmarshal(line[9:], &r); err != nil {
 		return r, fmt.Errorf("its JSON is wrong: %w", err)
 	}
+
 	return r, nil
 }
 
@@ -118,6 +123,7 @@ func replay(data []byte, st *contents) (int, error) {
 		if end < 0 {
 			return good, nil
 		}
+
 		r, err := decode(data[good : good+end])
 		if err == nil {
 			if line == 1 && r.Kind != kindBegin {
@@ -126,15 +132,19 @@ func replay(data []byte, st *contents) (int, error) {
 				err = st.apply(r)
 			}
 		}
+
 		if err != nil {
 			if bytes.IndexByte(data[good:good+end], 0) >= 0 && bytes.IndexByte(data[good+end+1:], '\n') < 0 {
 				return good, nil
 			}
+
 			return good, fmt.Errorf("%w: line %d: %w. What the agent has done since is unknown: keep a copy of the file "+
 				"for examination, remove the state directory, and enroll this machine again; "+
 				"the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
 		}
+
 		good += end + 1
 	}
+
 	return good, nil
 }

@@ -32,9 +32,11 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 	if json.Unmarshal(w.Payload, &cmd) != nil {
 		return wire.ExecutionResult{Failure: "not run: the agent cannot read the command; upgrade it"}
 	}
+
 	if len(w.Content) > 0 {
 		cmd.Argv = slices.Concat(interpreter(string(w.Content)), []string{sys.ScriptPath}, cmd.Argv)
 	}
+
 	out := c.run(ctx, cmd, w)
 	for cmd.Repeat && out.Failure != "" {
 		select {
@@ -42,10 +44,12 @@ func (c Commands) Execute(ctx context.Context, w Work) wire.ExecutionResult {
 			return out
 		case <-time.After(repeatDelay):
 		}
+
 		if again := c.run(ctx, cmd, w); ctx.Err() == nil || again.ExitStatus != nil { // an attempt that was cut off says less
 			out = again
 		}
 	}
+
 	return out
 }
 
@@ -61,6 +65,7 @@ func (c Commands) run(ctx context.Context, cmd wire.Command, w Work) wire.Execut
 			Output:     r.Stdout,
 		}
 	}
+
 	return wire.ExecutionResult{ExitStatus: &r.ExitCode, Output: r.Stdout}
 }
 
@@ -72,5 +77,6 @@ func interpreter(script string) []string {
 	if i := strings.IndexAny(line, " \t"); i >= 0 {
 		return []string{"env", line[:i], strings.TrimSpace(line[i:])}
 	}
+
 	return []string{"env", line}
 }

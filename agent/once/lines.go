@@ -32,20 +32,25 @@ func newLines(send func(text string) bool) *lines { return &lines{send: send} }
 func (l *lines) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	n := len(p)
 	if n == 0 {
 		return 0, nil
 	}
+
 	if l.timer == nil {
 		l.timer = time.AfterFunc(linesEvery, l.flush)
 	}
+
 	if l.omitted == 0 && l.midLine { // its beginning was counted in the last message
 		_, p, _ = bytes.Cut(p, []byte("\n"))
 		l.midLine = p == nil
 	}
+
 	if len(p) == 0 {
 		return n, nil
 	}
+
 	if room := wire.MaxLines - len(l.pending); l.omitted == 0 && len(p) <= room {
 		l.pending = append(l.pending, p...)
 		return n, nil
@@ -55,6 +60,7 @@ func (l *lines) Write(p []byte) (int, error) {
 		l.omitted = len(l.pending) - whole - room
 		l.pending = l.pending[:whole]
 	}
+
 	l.omitted = l.omitted + len(p)
 	l.midLine = p[len(p)-1] != '\n'
 	return n, nil
@@ -63,11 +69,13 @@ func (l *lines) Write(p []byte) (int, error) {
 func (l *lines) flush() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	whole := bytes.LastIndexByte(l.pending, '\n') + 1
 	text := strings.ToValidUTF8(string(l.pending[:whole]), "\uFFFD")
 	if l.omitted > 0 {
 		text += fmt.Sprintf("[%d bytes left out]\n", l.omitted)
 	}
+
 	switch {
 	case l.closed:
 	case text == "" || l.send(text):

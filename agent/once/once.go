@@ -108,28 +108,35 @@ func (r *Runner) Offer(e wire.Execution) {
 		r.o.Log.Warn("dropped an execution with an invalid id")
 		return
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if t := r.tasks[e.ID]; t != nil {
 		if e.Kill {
 			t.kill()
 		}
+
 		return
 	}
+
 	if done, ok := r.outcomes.get(e.ID); ok {
 		r.send(wire.KindExecutionResult, done)
 		return
 	}
+
 	if err := r.refusal(e); err != nil {
 		r.o.Log.Warn("refused an execution", "id", e.ID, "error", err)
 		r.send(wire.KindExecutionResult, wire.ExecutionResult{ID: e.ID, Failure: "refused: " + err.Error()})
 		return
 	}
+
 	t := &task{Execution: e, token: rand.Text(), grants: make(chan wire.Grant, 1)}
 	t.killed, t.kill = context.WithCancel(context.Background())
 	if e.Kill {
 		t.kill()
 	}
+
 	select {
 	case r.waiting <- t:
 		r.tasks[e.ID] = t
@@ -141,6 +148,7 @@ func (r *Runner) refusal(e wire.Execution) error {
 	if err := r.o.Check(e); err != nil || r.o.Executors[e.Kind] != nil {
 		return err
 	}
+
 	return fmt.Errorf("this agent cannot execute %.40q", e.Kind)
 }
 
@@ -160,6 +168,7 @@ func (r *Runner) Grant(g wire.Grant) {
 func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	slots := make(chan struct{}, atOnce)
 	clean := time.NewTicker(time.Hour)
 	defer clean.Stop()
@@ -187,10 +196,12 @@ func (r *Runner) work(ctx context.Context, t *task) {
 		t.kill()
 		delete(r.tasks, t.ID)
 	}()
+
 	g, granted := r.claim(ctx, t)
 	if !granted {
 		return
 	}
+
 	r.o.Log.Info("beginning an execution", "id", t.ID, "kind", t.Kind)
 	out := r.execute(ctx, t, g.Content)
 	out.ID = t.ID
@@ -214,6 +225,7 @@ func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool
 			}
 		}
 	}
+
 	return g, false
 }
 
@@ -221,6 +233,7 @@ func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.Ex
 	if t.killed.Err() != nil {
 		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}
 	}
+
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(agent))
 	defer cancel(nil)
 	defer context.AfterFunc(agent, func() { cancel(errors.New("interrupted: the agent was stopped")) })()
@@ -228,15 +241,18 @@ func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.Ex
 	defer time.AfterFunc(t.Limit, func() {
 		cancel(fmt.Errorf("killed: it ran longer than its limit of %s", t.Limit))
 	}).Stop()
+
 	live := newLines(func(text string) bool {
 		// leaves room for the other messages
 		return len(r.messages) < 2*atOnce && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
 	})
+
 	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})
 	live.close()
 	if cause := context.Cause(ctx); cause != nil && out.Failure != "" && out.ExitStatus == nil {
 		out.Failure = cause.Error()
 		out.Killed = errors.Is(cause, errKilled)
 	}
+
 	return out
 }

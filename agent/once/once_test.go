@@ -30,6 +30,7 @@ func startFakeRunner(t *testing.T, dir string, f *fakeExecutor) *Runner {
 		Check:     func(wire.Execution) error { return nil },
 		SinceBoot: func() time.Duration { return time.Since(boot) },
 	})
+
 	go r.Run(t.Context())
 	return r
 }
@@ -49,11 +50,13 @@ func TestFakeExecutorRunsOnlyWithItsOwnFreshGrant(t *testing.T) {
 			r.Offer(offer)
 			last = (<-r.Messages()).Body.(wire.Claim)
 		}
+
 		r.Grant(wire.Grant{Claim: first})
 		synctest.Wait()
 		if f.calls.Load() != 0 || last.Token != first.Token {
 			t.Fatalf("%d calls without a fresh grant; the claims are %v and %v", f.calls.Load(), first, last)
 		}
+
 		r.Grant(wire.Grant{Claim: (<-r.Messages()).Body.(wire.Claim)})
 		synctest.Wait()
 		restarted := startFakeRunner(t, dir, f)
@@ -74,6 +77,7 @@ func TestOnlyTheNewestOutcomesAreKept(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if files, _ := os.ReadDir(s.dir); len(files) != keptOutcomes || validID("../key") || validID("A/B") {
 		t.Errorf("%d files are kept, or a path is a valid id", len(files))
 	}
@@ -89,6 +93,7 @@ func FuzzLines(f *testing.F) {
 		for i := range 300 {
 			all = fmt.Appendf(all, "<%s>\n", strings.Repeat("x", i*i*i%40_000%(1+i%7*7_000)))
 		}
+
 		l := newLines(func(text string) bool {
 			for line := range strings.Lines(text) {
 				whole := strings.Trim(line, "x<") == ">\n" && strings.HasPrefix(line, "<") && strings.Count(line, "<") == 1
@@ -96,6 +101,7 @@ func FuzzLines(f *testing.F) {
 					t.Errorf("a message of %d bytes has the line %.80q", len(text), line)
 				}
 			}
+
 			return true
 		})
 		defer l.close()

@@ -38,9 +38,11 @@ func (s outcomes) put(o wire.ExecutionResult) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {
 		return err
 	}
+
 	defer s.deleteOld()
 	return os.WriteFile(filepath.Join(s.dir, o.ID), data, 0o600)
 }
@@ -54,6 +56,7 @@ func (s outcomes) deleteOld() {
 			files = append(files, info)
 		}
 	}
+
 	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	for i, f := range files {
 		if i >= keptOutcomes || time.Since(f.ModTime()) > keptAge {

@@ -21,6 +21,7 @@ func TestLostAccessControlListIsRestored(t *testing.T) {
 		if err := unix.Setxattr(m.root+"/a", name, []byte(acl), 0); err != nil {
 			t.Skip("the file system has no access control lists:", err)
 		}
+
 		m.end(m.begin("1", -1, wire.VerbApply, "/a"))
 		m.must(os.Remove(m.root + "/a")) // a file with another owner inherits nothing
 		m.write("/a", content)

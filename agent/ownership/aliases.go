@@ -20,6 +20,7 @@ func (k key) family() key {
 	if path.IsAbs(k.ID) {
 		return key{k.Collection, path.Base(k.ID)}
 	}
+
 	return key{Collection: k.Collection}
 }
 
@@ -31,9 +32,11 @@ func (c *Change) indexFamilies() {
 			all[key{collection, id}] = true
 		}
 	}
+
 	for i := range c.steps {
 		all[c.key(i)] = true
 	}
+
 	c.families = map[key]*candidates{}
 	for k := range all {
 		f := c.families[k.family()]
@@ -41,6 +44,7 @@ func (c *Change) indexFamilies() {
 			f = &candidates{}
 			c.families[k.family()] = f
 		}
+
 		f.keys = append(f.keys, k)
 	}
 }
@@ -52,13 +56,16 @@ func (c *Change) aliases(ctx context.Context, k key) []key {
 	if !ok {
 		return nil
 	}
+
 	if c.families == nil {
 		c.indexFamilies()
 	}
+
 	f := c.families[k.family()]
 	if f == nil || (len(f.keys) == 1 && f.keys[0] == k) {
 		return nil
 	}
+
 	if f.canonical == nil {
 		f.canonical = map[string][]key{}
 		for _, other := range f.keys {
@@ -66,6 +73,7 @@ func (c *Change) aliases(ctx context.Context, k key) []key {
 			f.canonical[name] = append(f.canonical[name], other)
 		}
 	}
+
 	return slices.DeleteFunc(slices.Clone(f.canonical[aliaser.Canonical(ctx, k.ID)]),
 		func(other key) bool { return other == k })
 }
@@ -83,6 +91,7 @@ func (c *Change) inherit(ctx context.Context, step int) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -93,17 +102,20 @@ func (c *Change) heir(ctx context.Context, k key) (alias key, want json.RawMessa
 		if _, released := c.releases[alias]; released {
 			continue
 		}
+
 		for i, s := range c.steps {
 			if c.key(i) == alias && c.manages(s) {
 				return alias, nil, true
 			}
 		}
+
 		for _, id := range []string{alias.ID, alias.ID + ".service"} {
 			if want := c.watched(k.Collection, id); want != nil && keyOf(k.Collection, id) == alias {
 				return alias, want, true
 			}
 		}
 	}
+
 	return key{}, nil, false
 }
 
@@ -113,6 +125,7 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 	if want == nil {
 		return p, nil
 	}
+
 	collection := c.collections.Get(heir.Collection)
 	d, err := resource.Check(ctx, collection, heir.ID, want)
 	if err != nil || !d.Empty() {
@@ -121,6 +134,7 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 			return err
 		}
 	}
+
 	state, err := collection.Read(ctx, heir.ID)
 	p.Running = state["running"] == true && d.Expected["running"] != false
 	return p, err

@@ -42,6 +42,7 @@ func keyOf(collection, id string) key {
 	if collection == "services" {
 		id = strings.TrimSuffix(id, ".service")
 	}
+
 	return key{collection, id}
 }
 
@@ -76,9 +77,11 @@ func Open(dir string, log *slog.Logger) (*Ledger, error) {
 		err = nil
 		l.missing = true
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the original state of resources: %w", err)
 	}
+
 	for line := range bytes.Lines(data) {
 		r, ok := decode(line)
 		if !ok {
@@ -86,8 +89,10 @@ func Open(dir string, log *slog.Logger) (*Ledger, error) {
 			l.rewrite = true
 			continue
 		}
+
 		l.records[r.key] = r
 	}
+
 	return l, nil
 }
 
@@ -110,6 +115,7 @@ func (l *Ledger) get(k key) (record, bool) {
 	if r := l.records[k]; r != nil {
 		return *r, true
 	}
+
 	return record{key: k}, false
 }
 
@@ -140,11 +146,13 @@ func (l *Ledger) delete(k key) {
 func (l *Ledger) list(collection string) (ids []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	for k := range l.records {
 		if k.Collection == collection {
 			ids = append(ids, k.ID)
 		}
 	}
+
 	slices.Sort(ids)
 	return ids
 }
@@ -154,22 +162,26 @@ func (l *Ledger) Keep(content io.Reader) (string, error) {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return "", err
 	}
+
 	f, err := os.OpenFile(l.path(tempFile), os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return "", err
 	}
 	defer os.Remove(f.Name())
+
 	sum := sha256.New()
 	size, err := io.Copy(io.MultiWriter(sparseWriter{f}, sum), content)
 	if err = errors.Join(err, f.Truncate(size), f.Close()); err != nil {
 		return "", err
 	}
+
 	digest := hex.EncodeToString(sum.Sum(nil))
 	l.unsynced = append(l.unsynced, digest)
 	l.garbage = true
 	if _, err := l.Copy(digest); err == nil { // a power failure must not damage the copy of another record
 		return digest, nil
 	}
+
 	return digest, os.Rename(f.Name(), l.path(digest))
 }
 
@@ -182,6 +194,7 @@ func (w sparseWriter) Write(p []byte) (int, error) {
 	if bytes.Count(p, []byte{0}) < len(p) {
 		return w.file.Write(p)
 	}
+
 	_, err := w.file.Seek(int64(len(p)), io.SeekCurrent)
 	return len(p), err
 }
@@ -191,13 +204,16 @@ func (l *Ledger) Copy(digest string) ([]byte, error) {
 	if err := wire.CheckDigest(digest); err != nil {
 		return nil, err
 	}
+
 	data, err := os.ReadFile(l.path(digest))
 	if err == nil && wire.Digest(data) != digest {
 		err = fmt.Errorf("%s is damaged", l.path(digest))
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the copy of the original: %w", err)
 	}
+
 	return data, nil
 }
 
@@ -206,16 +222,19 @@ func (l *Ledger) Sync() error {
 	if len(l.pending) == 0 && !l.rewrite {
 		return nil
 	}
+
 	l.rewrite = l.rewrite || l.missing
 	l.missing = false
 	err := errors.Join(os.MkdirAll(l.dir, 0o700), l.syncCopies())
 	if err == nil {
 		err = l.writeRecords()
 	}
+
 	l.rewrite = err != nil
 	if err != nil {
 		return fmt.Errorf("record the original state of resources: %w", err)
 	}
+
 	l.pending = nil
 	l.unsynced = nil
 	return nil
@@ -228,14 +247,17 @@ func (l *Ledger) syncCopies() error {
 	if len(l.unsynced) == 0 {
 		return nil
 	}
+
 	if len(l.unsynced) >= manyCopies {
 		return flush(l.dir, unix.Syncfs)
 	}
+
 	for _, digest := range l.unsynced {
 		if err := flush(l.path(digest), unix.Fsync); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
+
 	return flush(l.dir, unix.Fsync)
 }
 
@@ -244,6 +266,7 @@ func flush(name string, sync func(fd int) error) error {
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(sync(int(f.Fd())), f.Close())
 }
 
@@ -256,24 +279,30 @@ func (l *Ledger) writeRecords() error {
 			keys = append(keys, k)
 		}
 	}
+
 	var data []byte
 	for _, k := range keys {
 		body, err := json.Marshal(l.records[k])
 		if err != nil {
 			return err
 		}
+
 		data = appendLine(data, body)
 	}
+
 	if l.rewrite {
 		if err := atomicfile.Write(l.path(recordsFile), data); err != nil {
 			return err
 		}
+
 		return atomicfile.SyncDir(filepath.Dir(l.dir))
 	}
+
 	f, err := os.OpenFile(l.path(recordsFile), os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(data)
 	return errors.Join(err, f.Sync(), f.Close())
 }
@@ -283,16 +312,19 @@ func (l *Ledger) Collect() error {
 	if !l.garbage || l.missing {
 		return nil
 	}
+
 	keep := map[string]bool{recordsFile: true}
 	for _, r := range l.records {
 		keep[r.Copy] = true
 	}
+
 	entries, err := os.ReadDir(l.dir)
 	for _, e := range entries {
 		if !keep[e.Name()] {
 			err = errors.Join(err, os.Remove(l.path(e.Name())))
 		}
 	}
+
 	l.garbage = err != nil
 	l.unsynced = nil
 	return err

@@ -33,6 +33,7 @@ func newMachine(t *testing.T) *machine {
 			return nil
 		},
 	})
+
 	m.must(err)
 	t.Cleanup(func() { _ = s.Close() })
 	m.files = files.New(s, files.Options{})
@@ -64,6 +65,7 @@ func (m *machine) begin(order string, journaled int, verb wire.Verb, names ...st
 	for _, name := range names {
 		steps = append(steps, &wire.Step{Collection: "files", Resource: name, Verb: verb, Monitor: &watch})
 	}
+
 	c := l.Change(resource.Set{"files": m.files}, func(_, _ string) json.RawMessage { return nil }, order, steps)
 	c.Begin(m.Context(), journaled)
 	m.must(l.Sync())
@@ -76,6 +78,7 @@ func (m *machine) end(c *Change) {
 		m.must(c.Reach(m.Context(), i))
 		results[i].Status = wire.StatusOK
 	}
+
 	c.End(m.Context(), results)
 	m.must(c.ledger.Sync())
 	m.must(c.ledger.Collect())
@@ -88,10 +91,12 @@ func (m *machine) release(names ...string) error {
 		if err == nil && p.Do != nil {
 			err = p.Do(m.Context())
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	m.end(c)
 	return nil
 }
@@ -126,6 +131,7 @@ func TestNothingIsDestroyedWithoutRecord(t *testing.T) {
 	for _, name := range []string{"/a", "/b", "/c"} {
 		m.write(name, "text")
 	}
+
 	m.must(m.release("/a", "/b", "/c"))
 	m.expect("/a", "text")
 	m.expect("/b", "text")
@@ -141,6 +147,7 @@ func TestDamagedCopyIsNotRestored(t *testing.T) {
 	if err := m.release("/a"); err == nil || !strings.Contains(err.Error(), "is damaged") {
 		t.Errorf("got %v", err)
 	}
+
 	m.expect("/a", "ours")
 }
 
@@ -160,6 +167,7 @@ func TestApplyingAgainReadsAndWritesNothing(t *testing.T) {
 	for i := range names {
 		names[i] = fmt.Sprint("/", i)
 	}
+
 	m.end(m.begin("1", -1, wire.VerbApply, names...))
 	before, err := os.Stat(filepath.Join(m.state, recordsFile))
 	m.must(err)

@@ -61,6 +61,7 @@ func (l *Ledger) Change(collections resource.Set, watched Watched, order string,
 		unwanted:    map[string][]string{},
 		once:        map[string]func() (any, error){},
 	}
+
 	c.indexReleases()
 	return c
 }
@@ -79,6 +80,7 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	if !ok {
 		return resource.Original{}, resource.ErrUnavailable
 	}
+
 	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
@@ -90,13 +92,16 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 		if !c.manages(s) {
 			continue
 		}
+
 		r, known := c.ledger.get(c.key(i))
 		if _, again := c.first[r.key]; again {
 			continue
 		}
+
 		if !known || r.Order == c.order {
 			c.first[r.key] = i
 		}
+
 		switch {
 		case !known:
 			_ = c.record(ctx, i, "") // Reach tries again, and returns the error
@@ -118,20 +123,25 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 		(r.Exists && r.Copy == "" && !c.mayReplace(r.key)) {
 		return nil
 	}
+
 	if c.inherit(ctx, step) {
 		return nil
 	}
+
 	now, err := c.observe(ctx, r.key, c.steps[step].Want)
 	if err != nil {
 		return err
 	}
 	defer c.recordParents(ctx, now.Dir)
+
 	if known && reflect.DeepEqual(now, r.Original) {
 		return nil
 	}
+
 	if now.Exists && !r.Exists {
 		r.Package = pkg
 	}
+
 	r.Original = now
 	r.Added = r.Added || !now.Exists
 	r.Order = c.order
@@ -156,17 +166,21 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 		} else if seen {
 			continue
 		}
+
 		c.dirs[r.key] = known && r.Order == c.order
 		if known {
 			continue
 		}
+
 		var err error
 		if r.Original, err = c.observe(ctx, r.key, nil); err != nil || r.Exists {
 			if len(c.releases) > 0 { // one of them may remove what is there
 				delete(c.dirs, r.key)
 			}
+
 			return
 		}
+
 		r.Added = true
 		r.Undeclared = true
 		r.Order = c.order
@@ -184,6 +198,7 @@ func stated(names []string, want json.RawMessage) []string {
 			names = append(slices.Clip(names), name)
 		}
 	}
+
 	return names
 }
 
@@ -215,6 +230,7 @@ func (c *Change) BeforeApply(ctx context.Context, step int) {
 			c.ledger.put(r)
 		}
 	}
+
 	c.recordAppeared(ctx, step, "")
 }
 
@@ -228,11 +244,13 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	if c.steps[step].Collection != packages {
 		return
 	}
+
 	for k, first := range c.first {
 		if r, _ := c.ledger.get(k); first > step && !r.Exists && k.Collection != packages {
 			_ = c.record(ctx, first, pkg) // Reach tries again
 		}
 	}
+
 	for k, made := range c.dirs {
 		if r, _ := c.ledger.get(k); made && r.Undeclared && !r.Exists {
 			if now, err := c.observe(ctx, k, nil); err == nil && now.Exists {
@@ -251,9 +269,11 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 		if results[step].Status == wire.StatusOK {
 			continue
 		}
+
 		if results[step].Status == wire.StatusSkipped {
 			_ = c.record(ctx, step, "") // the same error follows
 		}
+
 		r, _ := c.ledger.get(k)
 		now, err := c.observe(ctx, k, c.steps[step].Want)
 		untouched := (err == nil && reflect.DeepEqual(now, r.Original)) ||
@@ -263,6 +283,7 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 			c.ledger.delete(k)
 		}
 	}
+
 	for k, step := range c.releases {
 		r, known := c.ledger.get(k)
 		c.passStated(ctx, r)
@@ -279,6 +300,7 @@ func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 			c.ledger.delete(k)
 		}
 	}
+
 	for k, examine := range c.dirs {
 		if r, _ := c.ledger.get(k); examine && r.Undeclared {
 			if now, err := c.observe(ctx, k, nil); err != nil || !now.Exists {

@@ -27,10 +27,12 @@ func (c *Change) indexReleases() {
 			}
 		}
 	}
+
 	for i, s := range slices.Backward(c.steps) {
 		if s.Verb != wire.VerbRelease {
 			continue
 		}
+
 		r, _ := c.ledger.get(c.key(i))
 		for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
 			parent, _ := c.ledger.get(key{directories, dir})
@@ -49,6 +51,7 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	if err != nil {
 		return p, err
 	}
+
 	plans := []resource.Plan{p}
 	also := p.Also
 	for _, parent := range c.parents[step] {
@@ -59,13 +62,16 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 			also = append(also, parent.ID+"/")
 		}
 	}
+
 	if len(also) > 0 {
 		p.Detail = strings.TrimPrefix(p.Detail+", with "+strings.Join(also, ", "), ", ")
 	}
+
 	plans = slices.DeleteFunc(plans, func(p resource.Plan) bool { return p.Do == nil })
 	if len(plans) == 0 {
 		return p, nil
 	}
+
 	p.Do = func(ctx context.Context) error {
 		for _, p := range plans {
 			if err := p.Do(c.WithPeers(ctx, k.Collection)); err != nil {
@@ -73,8 +79,10 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	return p, nil
 }
 
@@ -87,12 +95,15 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 	if !ok || (!known && !s.Purge) {
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
+
 	if heir, want, ok := c.heir(ctx, k); ok {
 		if s.Action == wire.ActionStop {
 			want = nil
 		}
+
 		return c.handOver(ctx, heir, want)
 	}
+
 	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
 		History: r.History,
 		Purge:   s.Purge,
@@ -109,10 +120,12 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		for _, name := range p.Files {
 			c.effects[keyOf("files", name)] = resource.Removed
 		}
+
 		for _, id := range p.Also {
 			c.effects[keyOf(k.Collection, id)] = resource.Removed
 		}
 	}
+
 	return p, err
 }
 
@@ -126,6 +139,7 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 				ids = append(ids, s.Resource)
 			}
 		}
+
 		for _, id := range ids {
 			var want struct{ Ensure string }
 			_ = json.Unmarshal(c.watched(collection, id), &want) // nil if it is not watched
@@ -133,6 +147,7 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 				removed = append(removed, id)
 			}
 		}
+
 		return resource.Peers{Removed: removed, Declared: c.Recorded(collection)}
 	})
 }
@@ -143,6 +158,7 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 	if collection != "mounts" && c.takes(id) {
 		return resource.Stays
 	}
+
 	step, ok := c.releases[k]
 	if !ok {
 		for _, alias := range c.aliases(ctx, k) {
@@ -151,12 +167,15 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 			}
 		}
 	}
+
 	if !ok && collection == packages { // it may go with another one
 		c.planUnwanted(ctx, packages)
 	}
+
 	if ok && c.effects[k] == "" {
 		_, _ = c.plan(ctx, k, step) // the resource stays, and its own step reports the error
 	}
+
 	return cmp.Or(c.effects[k], resource.Stays)
 }
 
@@ -168,15 +187,18 @@ func (c *Change) takes(name string) bool {
 			if s.Verb != wire.VerbApply || !path.IsAbs(s.Resource) || bytes.Contains(s.Want, []byte(`"ensure":"absent"`)) {
 				continue
 			}
+
 			at := s.Resource
 			if collection.Has(s.Collection) {
 				at, _, _ = strings.Cut(at, "#")
 			}
+
 			for ; len(at) > 1 && !c.taken[at]; at = path.Dir(at) {
 				c.taken[at] = true
 			}
 		}
 	}
+
 	return c.taken[name]
 }
 
@@ -194,9 +216,11 @@ func (c *Change) Removed(ctx context.Context, collection string) (ids []string) 
 			if aliaser, ok := c.collections.Get(collection).(resource.Aliaser); ok && collection == packages {
 				k.ID = aliaser.Canonical(ctx, k.ID)
 			}
+
 			ids = append(ids, k.ID)
 		}
 	}
+
 	return ids
 }
 
@@ -214,6 +238,7 @@ func (c *Change) Wanted(collection, id, attribute string) string {
 			_ = json.Unmarshal(s.Want, &want) // the collection refuses an invalid want
 		}
 	}
+
 	text, _ := want[attribute].(string)
 	return text
 }
@@ -223,5 +248,6 @@ func (c *Change) Once(name string, compute func() (any, error)) (any, error) {
 	if c.once[name] == nil {
 		c.once[name] = sync.OnceValues(compute)
 	}
+
 	return c.once[name]()
 }

@@ -20,6 +20,7 @@ func (l *Ledger) Snapshot(
 			return false, err
 		}
 	}
+
 	r.Added = !r.Exists
 	r.Undeclared = false
 	r.Stated = stated(r.Stated, want)

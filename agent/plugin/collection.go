@@ -39,10 +39,12 @@ func (c *Collection) prepare(ctx context.Context, id string, want json.RawMessag
 	if err != nil {
 		return nil, request{}, err
 	}
+
 	r, err := d.parseRequest(id, want)
 	if err != nil {
 		return nil, r, fmt.Errorf("plugin %s: %s", c.program.Name(), oneLine(err.Error()))
 	}
+
 	return d, r, nil
 }
 
@@ -62,6 +64,7 @@ func (d *Description) requestFor(id string, stated resource.State) request {
 			r.Attributes[name] = value
 		}
 	}
+
 	return r
 }
 
@@ -71,13 +74,16 @@ func (c *Collection) read(ctx context.Context, d *Description, r request) (resou
 	if err != nil {
 		return nil, err
 	}
+
 	state, err := d.parseState(answer)
 	if err != nil {
 		return nil, c.program.wrongAnswer("read", err)
 	}
+
 	if differs, ok := state[collection.Differs].(string); ok {
 		state[collection.Differs] = oneLine(d.mask(r, differs))
 	}
+
 	return state, nil
 }
 
@@ -86,23 +92,28 @@ func (d *Description) parseState(answer []byte) (resource.State, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	present, ok := state["present"].(bool)
 	if !ok {
 		return nil, errors.New(`it needs "present": true or "present": false`)
 	}
+
 	differs, isText := state[collection.Differs].(string)
 	if !isText && state[collection.Differs] != nil {
 		return nil, errors.New(`"differs" must be a string that says how the resource differs`)
 	}
+
 	delete(state, "present")
 	delete(state, collection.Differs)
 	if err := d.checkValues(state); err != nil {
 		return nil, fmt.Errorf("%w (answer null for what the schema does not allow)", err)
 	}
+
 	state["present"] = present
 	if differs != "" {
 		state[collection.Differs] = differs
 	}
+
 	return state, nil
 }
 
@@ -112,6 +123,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err = errors.Join(err, checkName(id)); err != nil {
 		return nil, err
 	}
+
 	c.mu.Lock()
 	r := d.requestFor(id, c.stated[id])
 	c.mu.Unlock()
@@ -119,6 +131,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	for name, value := range state {
 		state[name] = d.shown(name, value)
 	}
+
 	return state, err
 }
 
@@ -127,6 +140,7 @@ func (c *Collection) compare(ctx context.Context, d *Description, r request) (re
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	return d.compare(r, state), nil
 }
 
@@ -137,6 +151,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	c.remember(d, r)
 	var last resource.Diff
 	for range 3 {
@@ -145,8 +160,10 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 			diff.Expected[collection.Differs] != nil || reflect.DeepEqual(diff, last) {
 			return diff, err
 		}
+
 		last = diff
 	}
+
 	return resource.Diff{}, c.program.wrongAnswer("read", fmt.Errorf("%s changes each time", keys(last)))
 }
 
@@ -156,29 +173,35 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	c.remember(d, r)
 	diff, err := c.compare(ctx, d, r)
 	if err != nil || diff.Empty() {
 		return diff, err
 	}
+
 	if err := c.apply(ctx, d, r); err != nil {
 		return resource.Diff{}, err
 	}
+
 	return diff, nil
 }
 
 func (c *Collection) apply(ctx context.Context, d *Description, r request) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
+
 	if _, err := c.program.call(ctx, d, "apply", r); err != nil {
 		return err
 	}
+
 	left, err := c.compare(ctx, d, r)
 	if differs := left.Observed[collection.Differs]; differs != nil {
 		err = fmt.Errorf("plugin %s reported success, but read still says: %v", c.program.Name(), differs)
 	} else if err == nil && !left.Empty() {
 		err = fmt.Errorf("plugin %s reported success, but read still differs in: %s", c.program.Name(), keys(left))
 	}
+
 	return err
 }
 

@@ -50,6 +50,7 @@ func checkRange(name string, n, lowest, highest int) error {
 	if n < lowest || n > highest {
 		return fmt.Errorf("%s must be from %d to %d", name, lowest, highest)
 	}
+
 	return nil
 }
 
@@ -79,10 +80,12 @@ func parseDescription(answer []byte) (*Description, error) {
 	if _, err := parseObject(answer, maxDescription, 3*maxDepth); err != nil {
 		return nil, err
 	}
+
 	d := &Description{Limits: defaultLimits()}
 	if err := resource.Decode(answer, d); err != nil {
 		return nil, err
 	}
+
 	d.Summary = oneLine(d.Summary)
 	if err := cmp.Or(
 		d.Limits.validate(),
@@ -91,14 +94,17 @@ func parseDescription(answer []byte) (*Description, error) {
 	); err != nil {
 		return nil, err
 	}
+
 	for _, name := range d.Watch {
 		if err := sys.CheckPath(name); err != nil && !strings.HasPrefix(name, "{") {
 			return nil, fmt.Errorf("watch: %w", err)
 		}
 	}
+
 	if err := d.compile(); err != nil {
 		return nil, fmt.Errorf("schema: %w", err)
 	}
+
 	return d, nil
 }
 
@@ -107,27 +113,33 @@ func (d *Description) compile() (err error) {
 	if json.Unmarshal(d.Schema["properties"], &properties) != nil {
 		return errors.New(`it needs properties, as in {"schema": {"properties": {"size": {"type": "integer"}}}}`)
 	}
+
 	delete(d.Schema, "$schema")
 	delete(d.Schema, "$id")
 	if d.compiled, err = jsonschema.Compile(encode(d.Schema)); err != nil {
 		return err
 	}
+
 	d.properties = map[string]*property{}
 	for _, name := range slices.Sorted(maps.Keys(properties)) {
 		if !propertyName.MatchString(name) || slices.Contains([]string{"ensure", "present", "error", "differs"}, name) {
 			return fmt.Errorf("rename the property %.70q: use letters, digits and _, and not ensure, present or error", name)
 		}
+
 		p := &property{}
 		if json.Unmarshal(properties[name], p) != nil {
 			return fmt.Errorf("the property %s must be an object", name)
 		}
+
 		// Within allOf, a string does not pass for a number.
 		p.compiled, err = jsonschema.Compile(fmt.Appendf(nil, `{"secret":%t,"allOf":[%s]}`, p.Secret, properties[name]))
 		if err != nil {
 			return err
 		}
+
 		d.properties[name] = p
 	}
+
 	return nil
 }
 
@@ -142,10 +154,12 @@ func (d *Description) checkValues(values resource.State) error {
 		if p == nil {
 			return fmt.Errorf("unknown attribute %.70q; the schema has %s", name, strings.Join(d.Names(), ", "))
 		}
+
 		if err := checker.Check(p.compiled, encode(values[name])); err != nil {
 			return fmt.Errorf("%s does not match the schema: %w", name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -154,6 +168,7 @@ func (d *Description) shown(name string, value any) any {
 	if p := d.properties[name]; p != nil && p.Secret {
 		return "***"
 	}
+
 	return value
 }
 
@@ -167,16 +182,19 @@ func parseObject(data []byte, maxBytes, depth int) (object resource.State, err e
 	case len(value) > maxBytes:
 		return nil, fmt.Errorf("it is larger than %d KiB", maxBytes>>10)
 	}
+
 	var syntax *jsontext.SyntacticError
 	if errors.As(value.Canonicalize(jsontext.CanonicalizeRawInts(false)), &syntax) {
 		return nil, fmt.Errorf("it is not valid JSON at byte %d: print one object, and messages on standard error",
 			syntax.ByteOffset+1)
 	}
+
 	decoder := json.NewDecoder(bytes.NewReader(value))
 	decoder.UseNumber()
 	if decoder.Decode(&object) != nil || object == nil {
 		return nil, errors.New("it is not a JSON object")
 	}
+
 	maps.DeleteFunc(object, func(_ string, v any) bool { return v == nil })
 	return object, checkTokens(value, depth)
 }
@@ -195,6 +213,7 @@ func checkTokens(value []byte, depth int) error {
 			return errors.New("it contains a control character")
 		}
 	}
+
 	return nil
 }
 
@@ -209,6 +228,7 @@ func text(value any) string {
 	if s, ok := value.(string); ok {
 		return s
 	}
+
 	return string(encode(value))
 }
 
@@ -218,5 +238,6 @@ func oneLine(s string) string {
 	if len(s) > 2*half {
 		s = strings.ToValidUTF8(s[:half]+" ... "+s[len(s)-half:], "")
 	}
+
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || !unicode.IsPrint(r) }), " ")
 }

@@ -41,15 +41,18 @@ func (p *Program) readFacts(ctx context.Context) (resource.State, time.Duration,
 	if err != nil {
 		return nil, defaultFactInterval, err
 	}
+
 	interval := max(minFactInterval, cmp.Or(time.Duration(d.Interval)*time.Second, defaultFactInterval))
 	answer, err := p.call(ctx, d, "read", request{})
 	if err != nil {
 		return nil, interval, err
 	}
+
 	facts, err := d.parseFacts(p.factPrefix(), answer)
 	if err != nil {
 		return nil, interval, p.wrongAnswer("read", err)
 	}
+
 	return facts, interval, nil
 }
 
@@ -60,9 +63,11 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 	if err != nil {
 		return nil, err
 	}
+
 	if err := cmp.Or(d.checkValues(values), new(jsonschema.Checker).Check(d.compiled, encode(values))); err != nil {
 		return nil, err
 	}
+
 	facts := resource.State{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		value := d.shown(name, values[name])
@@ -73,15 +78,19 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 		default:
 			return nil, fmt.Errorf("%s must be a string, a number or a boolean", name)
 		}
+
 		if spelled := text(value); len(spelled) > maxFactText || strings.ContainsFunc(spelled, unicode.IsControl) {
 			return nil, fmt.Errorf("%s must be one line of at most %d bytes", name, maxFactText)
 		}
+
 		facts[prefix+name] = value
 	}
+
 	if len(facts) > maxFacts || len(encode(facts)) > maxFactBytes {
 		return nil, fmt.Errorf("it has more than %d facts or %d KiB: use an inventory command for large documents",
 			maxFacts, maxFactBytes>>10)
 	}
+
 	return facts, nil
 }
 
@@ -115,6 +124,7 @@ func NewFacts(base inventory.Machine, m *sys.Machine, file string, log *slog.Log
 	if data, err := os.ReadFile(file); err != nil || json.Unmarshal(data, &f.values) != nil || f.values == nil {
 		f.values = map[string]resource.State{}
 	}
+
 	return f
 }
 
@@ -126,6 +136,7 @@ func (f *Facts) Facts() map[string]any {
 	for _, facts := range f.values {
 		maps.Copy(all, facts)
 	}
+
 	return all
 }
 
@@ -152,10 +163,12 @@ func (f *Facts) Update(ctx context.Context) {
 		f.log.Debug("the fact plugins cannot be listed", "error", err)
 		return
 	}
+
 	programs = slices.DeleteFunc(programs, func(p *Program) bool { return !pluginName.MatchString(p.Name()) })
 	programs = programs[:min(len(programs), maxFactPlugins)]
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for name := range f.values {
@@ -165,6 +178,7 @@ func (f *Facts) Update(ctx context.Context) {
 			f.save()
 		}
 	}
+
 	for _, p := range programs {
 		s := cmp.Or(f.sources[p.Name()], &factSource{Program: p})
 		f.sources[p.Name()] = s
@@ -184,20 +198,25 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 	if ctx.Err() != nil {
 		return
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	failure := ""
 	if err != nil {
 		failure = err.Error()
 		if failure != s.failure {
 			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "details", "muster-agent plugin test "+s.Name())
 		}
+
 		if s.failure == "" { // what it asks may still be starting
 			interval = minFactInterval
 		}
+
 		facts = resource.State{s.factPrefix() + "error": "failed: see muster-agent plugin test " + s.Name()}
 		maps.Copy(facts, f.values[s.Name()])
 	}
+
 	s.running = false
 	s.due = time.Now().Add(interval)
 	s.failure = failure
@@ -213,6 +232,7 @@ func (f *Facts) save() {
 	if f.file == "" {
 		return
 	}
+
 	if err := os.WriteFile(f.file, encode(f.values), 0o600); err != nil {
 		f.log.Warn("the facts of plugins could not be saved", "error", err)
 	}

@@ -34,15 +34,19 @@ func (f *Family) Member(name string) resource.Collection {
 	if !pluginName.MatchString(name) {
 		return nil
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	c := f.members[name]
 	if c == nil {
 		c = newCollection(&Program{Machine: f.machine, Path: path.Join(CollectionDir, name)})
 	}
+
 	if len(f.members) < maxMembers {
 		f.members[name] = c
 	}
+
 	return c
 }
 

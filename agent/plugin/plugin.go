@@ -49,12 +49,14 @@ func List(m *sys.Machine, dir string) (programs []*Program, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+
 	slices.Sort(names)
 	for _, name := range names {
 		if !strings.HasPrefix(name, ".") {
 			programs = append(programs, &Program{Machine: m, Path: path.Join(dir, name)})
 		}
 	}
+
 	return programs, err
 }
 
@@ -66,6 +68,7 @@ func (p *Program) version() (sys.Info, error) {
 	if p.Draft {
 		return sys.Info{}, nil
 	}
+
 	switch i, err := p.Machine.StatProtected(p.Path); {
 	case errors.Is(err, fs.ErrNotExist):
 		return i, fmt.Errorf("plugin %s %w: put it at %s with mode 755, for example as a file of the application",
@@ -85,19 +88,24 @@ func (p *Program) Describe(ctx context.Context) (*Description, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d, described := p.lastDescription()
 	if d != nil && described == version {
 		return d, nil
 	}
+
 	answer, err := p.call(ctx, &Description{Limits: defaultLimits()}, "describe", request{})
 	if err != nil {
 		return nil, err
 	}
+
 	if d, err = parseDescription(answer); err != nil {
 		return nil, p.wrongAnswer("describe", err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.cached = d
 	p.described = version
 	return d, nil
@@ -123,6 +131,7 @@ func (p *Program) call(ctx context.Context, d *Description, verb string, r reque
 	if verb == "apply" {
 		seconds = d.Limits.ApplySeconds
 	}
+
 	o, err := job{
 		Argv:  []string{p.Machine.HostPath(p.Path), verb},
 		Dir:   root,
@@ -135,11 +144,14 @@ func (p *Program) call(ctx context.Context, d *Description, verb string, r reque
 	if err == nil && o.Failure == "" {
 		return []byte(o.Stdout), nil
 	}
+
 	if err == nil {
 		err = errors.New(oneLine(strings.TrimSuffix(o.Failure+": "+d.mask(r, o.Stderr), ": ")))
 	}
+
 	if o.TimedOut {
 		err = timeoutError{err}
 	}
+
 	return nil, fmt.Errorf("plugin %s failed in %s: %w", p.Name(), verb, err)
 }

@@ -111,6 +111,7 @@ func TestMisbehavingPluginFailsAndLeavesNoProcess(t *testing.T) {
 			if strings.Contains(text, "sesame") || strings.ContainsFunc(text, unicode.IsControl) {
 				t.Errorf("the error is %q", text)
 			}
+
 			d.Sh("for pid in $(cat pids); do test ! -e /proc/$pid; done")
 		})
 	}
@@ -157,6 +158,7 @@ func TestPluginRunsOnlyIfProtected(t *testing.T) {
 		d.Refuses(`{}`, "others than root")
 		d.Sh("chmod g-w " + name)
 	}
+
 	d.Sh("rm -r etc")
 	uninstall(resource.Stays)
 }
@@ -168,6 +170,7 @@ func TestSecretsAreMaskedAndChangingStateIsOneError(t *testing.T) {
 	if state, err := d.Collection.Read(t.Context(), "a"); err != nil || state["token"] != "***" {
 		t.Errorf("Read = %v, %v", state, err)
 	}
+
 	_, checkErr := d.Collection.Check(t.Context(), "a", []byte(`{"size":0}`))
 	trialErr := Trial{Program: d.Collection.(*Collection).program, Name: "a", Out: t.Output()}.Run(t.Context())
 	if text := fmt.Sprint(checkErr, trialErr); strings.Count(text, "size changes each time") != 2 {
@@ -189,6 +192,7 @@ func TestFactsOutlastRestartAndFailure(t *testing.T) {
 			t.Errorf("want size %s and failed %t: %v", size, failed, all)
 		}
 	}
+
 	write(d, FactDir, "", `echo ran >> runs; echo '{"size":3}'`, "")
 	expect("3", false)
 	expect("3", false)
@@ -197,6 +201,7 @@ func TestFactsOutlastRestartAndFailure(t *testing.T) {
 		write(d, FactDir, "", "printf %s '"+answer+"'", "")
 		expect("3", true)
 	}
+
 	d.Sh("rm -r etc")
 	expect("null", false)
 }
@@ -205,6 +210,7 @@ func TestEventsThatCauseEventsAreThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 6*eventRefill+time.Second)
 		defer cancel()
+
 		events := make(chan string, 1)
 		passed := 0
 		events <- "a"
@@ -212,6 +218,7 @@ func TestEventsThatCauseEventsAreThrottled(t *testing.T) {
 			passed++
 			events <- id
 		})
+
 		if passed != eventBurst+6 {
 			t.Errorf("%d events passed", passed)
 		}
@@ -241,9 +248,11 @@ func FuzzAnswers(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if facts, _ := d.parseFacts("plugin.p.", answer); len(encode(facts)) > maxFactBytes {
 			t.Error("the facts are too large")
 		}
+
 		r, err := d.parseRequest("a", want)
 		if state, stateErr := d.parseState(answer); err == nil && stateErr == nil && len(encode(d.compare(r, state))) == 0 {
 			t.Error("the difference is not JSON")
@@ -260,6 +269,7 @@ func TestReadMaySayInWordsWhatDiffers(t *testing.T) {
 	if err != nil || diff.Observed["differs"] != "not ***" {
 		t.Fatalf("got %v, %v", diff, err)
 	}
+
 	if diff, err = d.Collection.Check(t.Context(), "a", []byte(want)); err != nil || !diff.Empty() {
 		t.Errorf("after apply: %v, %v", diff, err)
 	}

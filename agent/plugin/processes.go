@@ -27,13 +27,16 @@ func (t *processTree) list() (pids []int) {
 		if err != nil || pid == self {
 			continue
 		}
+
 		if descends, known := before[pid]; known {
 			t.descends[pid] = descends
 		}
+
 		if descends, _ := t.classify(pid); descends {
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids
 }
 
@@ -43,14 +46,17 @@ func (t *processTree) classify(pid int) (descends, known bool) {
 	if known {
 		return descends, true
 	}
+
 	status := readStatus(pid)
 	if status == "" {
 		return false, false
 	}
+
 	descends, known = t.classify(statusField(status, "PPid"))
 	if known {
 		t.descends[pid] = descends
 	}
+
 	return descends, known
 }
 
@@ -73,6 +79,7 @@ func (t *processTree) usage() (processes, kib int) {
 		status := readStatus(pid)
 		kib += statusField(status, "RssAnon") + statusField(status, "RssShmem") + statusField(status, "VmSwap")
 	}
+
 	return len(pids), kib
 }
 
@@ -82,6 +89,7 @@ func (t *processTree) kill() {
 		if group, err := unix.Getpgid(pid); err == nil && group > 1 && group != unix.Getpgrp() {
 			_ = unix.Kill(-group, unix.SIGKILL) // it may have ended
 		}
+
 		_ = unix.Kill(pid, unix.SIGKILL)
 	}
 }
@@ -111,6 +119,7 @@ func killOrphans(session int, mark string) {
 				quiet = -1
 			}
 		}
+
 		time.Sleep(sampleInterval)
 	}
 }
@@ -119,6 +128,7 @@ func isOrphan(pid, session int, mark string) bool {
 	if own, err := unix.Getsid(pid); err == nil && own == session {
 		return !strings.Contains(readStatus(pid), "\nState:\tZ")
 	}
+
 	environment, _ := os.ReadFile(fmt.Sprintf("/proc/%d/environ", pid)) // a zombie has none
 	return strings.Contains(string(environment), mark)
 }

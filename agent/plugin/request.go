@@ -27,6 +27,7 @@ func checkName(name string) error {
 		strings.ContainsFunc(name, unicode.IsControl) {
 		return fmt.Errorf("rename the resource %.70q: a plugin gets no name that begins with - or a dot, or contains /", name)
 	}
+
 	return nil
 }
 
@@ -36,15 +37,19 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 	if err := checkName(name); err != nil {
 		return r, err
 	}
+
 	if r.Attributes, err = parseObject(want, maxState, maxDepth); err != nil {
 		return r, fmt.Errorf("the object of attributes: %w", err)
 	}
+
 	if ensure, ok := r.Attributes["ensure"]; ok {
 		if r.Ensure, err = resource.Ensure(text(ensure), resource.Present, resource.Absent); err != nil {
 			return r, err
 		}
+
 		delete(r.Attributes, "ensure")
 	}
+
 	for _, key := range d.Names() {
 		if value, ok := r.Attributes[key]; ok && d.properties[key].ReadOnly {
 			return r, fmt.Errorf("%s is readOnly: do not state it", key)
@@ -52,12 +57,15 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 			r.Attributes[key] = d.properties[key].convert(value)
 		}
 	}
+
 	if err := d.checkValues(r.Attributes); err != nil || r.Ensure == resource.Absent {
 		return r, err
 	}
+
 	if err := new(jsonschema.Checker).Check(d.compiled, encode(r.Attributes)); err != nil {
 		return r, fmt.Errorf("the resource does not match the schema: %w", err)
 	}
+
 	return r, nil
 }
 
@@ -68,6 +76,7 @@ func (p *property) convert(value any) any {
 			return object["v"]
 		}
 	}
+
 	return value
 }
 
@@ -77,6 +86,7 @@ func (r request) environment() []string {
 	for name, value := range r.Attributes {
 		env = append(env, "MUSTER_ATTR_"+name+"="+text(value))
 	}
+
 	return env
 }
 
@@ -88,12 +98,14 @@ func (d *Description) compare(r request, state resource.State) (diff resource.Di
 		if differs := state[collection.Differs]; differs != nil {
 			diff.Add(collection.Differs, false, differs)
 		}
+
 		for name, value := range r.Attributes {
 			if !d.properties[name].WriteOnly && !reflect.DeepEqual(value, state[name]) {
 				diff.Add(name, d.shown(name, value), d.shown(name, state[name]))
 			}
 		}
 	}
+
 	return diff
 }
 
@@ -103,11 +115,13 @@ func (d *Description) watched(r request) (names []string) {
 	for name, value := range r.Attributes {
 		pairs = append(pairs, "{"+name+"}", text(value))
 	}
+
 	for _, pattern := range d.Watch {
 		if name := strings.NewReplacer(pairs...).Replace(pattern); sys.CheckPath(name) == nil {
 			names = append(names, name, path.Join(name, sys.AnyEntry))
 		}
 	}
+
 	return names
 }
 
@@ -119,5 +133,6 @@ func (d *Description) mask(r request, message string) string {
 			secrets.Texts = append(secrets.Texts, text(value))
 		}
 	}
+
 	return secrets.MaskText(message)
 }

@@ -36,6 +36,7 @@ func (c *Collection) Record(
 	if hung.version == version && time.Now().Before(hung.until) {
 		return resource.Original{}, hung.err
 	}
+
 	var state resource.State
 	d, r, err := c.prepare(ctx, id, want)
 	if err == nil && d.Keep {
@@ -43,11 +44,13 @@ func (c *Collection) Record(
 	} else if err == nil {
 		state, err = c.read(ctx, d, r)
 	}
+
 	if errors.As(err, new(timeoutError)) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		c.hung = hang{err: err, version: version, until: time.Now().Add(hangMemory)}
 	}
+
 	return resource.Original{
 		Exists: state["present"] == true,
 		State:  encode(original{Found: state, Stated: r.Attributes}),
@@ -62,33 +65,41 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	} else if err == nil && d.Keep {
 		return resource.Plan{Effect: resource.Stays, Detail: "its plugin cannot undo it"}, nil
 	}
+
 	var old original
 	if err == nil && len(release.State) > 0 {
 		decoder := json.NewDecoder(bytes.NewReader(release.State))
 		decoder.UseNumber()
 		err = decoder.Decode(&old)
 	}
+
 	if err = errors.Join(err, checkName(id)); err != nil {
 		return resource.Plan{}, err
 	}
+
 	applied, _ := collection.CutSecrets(release.Applied)
+
 	// A password may have changed since the record.
 	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo {
 		old.Stated = last.Attributes
 	}
+
 	r := d.requestFor(id, old.Stated)
 	state, err := c.read(ctx, d, r)
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	do := func(ctx context.Context) error { return c.apply(ctx, d, r) }
 	if !release.Exists || release.Purge {
 		r.Ensure = resource.Absent
 		if state["present"] == false {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
+
 		return resource.Plan{Effect: resource.Removed, Do: do}, nil
 	}
+
 	for name, p := range d.properties {
 		switch value, found := old.Found[name]; {
 		case p.WriteOnly || p.ReadOnly:
@@ -98,6 +109,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 			r.Attributes[name] = value
 		}
 	}
+
 	delete(state, collection.Differs) // it is about the stated attributes
 	diff := d.compare(r, state)
 	for name, p := range d.properties { // the plugin may unset what it does not get
@@ -105,8 +117,10 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 			diff.Add(name, nil, nil)
 		}
 	}
+
 	if diff.Empty() {
 		return resource.Unchanged(), nil
 	}
+
 	return resource.Plan{Effect: resource.Restored, Detail: keys(diff), Do: do}, nil
 }

@@ -58,8 +58,10 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	if err != nil {
 		return o, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout+2*killTimeout)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", SupervisorCommand)
 	cmd.Args[0] = "muster-agent"
 	cmd.Env = []string{"GOMAXPROCS=2"}
@@ -69,14 +71,17 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	cmd.WaitDelay = killTimeout
 	runtime.LockOSThread() // the parent-death signal belongs to the thread
 	defer runtime.UnlockOSThread()
+
 	output, err := cmd.Output()
 	if err != nil {
 		if cmd.Process != nil {
 			killOrphans(cmd.Process.Pid, mark)
 		}
+
 		o.TimedOut = errors.Is(ctx.Err(), context.DeadlineExceeded)
 		return o, fmt.Errorf("its supervisor failed: %w", err)
 	}
+
 	return o, json.Unmarshal(output, &o)
 }
 
@@ -85,19 +90,23 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
+
 	var j job
 	if err := json.NewDecoder(stdin).Decode(&j); err != nil {
 		return err
 	}
+
 	if err := errors.Join(unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0),
 		unix.Setrlimit(unix.RLIMIT_CORE, &unix.Rlimit{})); err != nil {
 		return err
 	}
+
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // the plugin inherits it; some containers forbid it
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		return err
 	}
+
 	return json.NewEncoder(stdout).Encode(j.run(ctx, m))
 }
 
@@ -105,6 +114,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 	errTimeout := fmt.Errorf("it took longer than %s", j.Timeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, j.Timeout, errTimeout)
 	defer cancel()
+
 	ctx, stop := context.WithCancelCause(ctx)
 	var tree processTree
 	var wg sync.WaitGroup
@@ -114,6 +124,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 			tree.kill()
 		}
 	})
+
 	r, err := m.Run(ctx, sys.Command{
 		Argv:    j.Argv,
 		Env:     j.Env,
@@ -122,6 +133,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 		Limit:   maxOutput,
 		OnLimit: func() { stop(fmt.Errorf("it printed more than %d MiB", maxOutput>>20)) },
 	})
+
 	exceeded := context.Cause(ctx)
 	stop(nil)
 	wg.Wait()
@@ -135,6 +147,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 		failure := fmt.Sprintf("it ended with status %d %s", r.ExitCode, unix.SignalName(syscall.Signal(r.ExitCode-128)))
 		return outcome{Failure: strings.TrimSpace(failure), Stderr: r.Stderr + r.Advice}
 	}
+
 	return outcome{Stdout: r.Stdout}
 }
 
@@ -148,6 +161,7 @@ func (j job) monitor(ctx context.Context, tree *processTree) error {
 			return fmt.Errorf("it used more than %d MiB of memory", j.MemoryMiB)
 		}
 	}
+
 	return context.Cause(ctx)
 }
 

@@ -33,6 +33,7 @@ func (t Trial) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	t.print("ok", "describe", "%s", strings.Join(d.Names(), ", "))
 	if t.Facts {
 		return t.readTwice(d, func() (resource.State, error) {
@@ -40,31 +41,38 @@ func (t Trial) Run(ctx context.Context) error {
 			return facts, err
 		})
 	}
+
 	if len(d.Watch) == 0 && d.Interval == 0 {
 		t.print("note", "describe", "without watch or interval, only the agent's slow timer finds drift")
 	}
+
 	c := newCollection(t.Program)
 	read := func() (resource.State, error) { return c.Read(ctx, t.Name) }
 	if len(t.Attributes) == 0 && !t.Apply {
 		t.print("note", "read", "the plugin gets no attributes: state them with --set KEY=VALUE")
 		return t.readTwice(d, read)
 	}
+
 	diff, err := c.Check(ctx, t.Name, encode(t.Attributes))
 	if err != nil {
 		return err
 	}
+
 	if err := t.readTwice(d, read); err != nil {
 		return err
 	}
+
 	if diff.Empty() {
 		t.print("skipped", "apply", "nothing differs: state other attributes, or another --name")
 		return nil
 	}
+
 	t.print("ok", "compare", "would change %s to %s", encode(diff.Observed), encode(diff.Expected))
 	if !t.Apply {
 		t.print("skipped", "apply", "--apply changes this machine, and then puts back what it found")
 		return nil
 	}
+
 	return t.applyAndRestore(ctx, c)
 }
 
@@ -74,10 +82,12 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 	if err != nil {
 		return err
 	}
+
 	second, err := read()
 	if err != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(first)) {
 		switch p := d.properties[name]; {
 		case reflect.DeepEqual(first[name], second[name]) || (p != nil && p.ReadOnly):
@@ -87,6 +97,7 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 			return t.Program.wrongAnswer("read", fmt.Errorf("%s changes each time: leave it out, or mark it readOnly", name))
 		}
 	}
+
 	t.print("ok", "read", "%s", encode(first))
 	return nil
 }
@@ -96,20 +107,24 @@ func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
 	if err != nil {
 		return err
 	}
+
 	_, applyErr := c.Apply(ctx, t.Name, encode(t.Attributes))
 	if applyErr == nil {
 		t.print("ok", "apply", "read shows the stated attributes")
 	} else if state, err := c.Read(ctx, t.Name); err == nil {
 		t.print("failed", "apply", "read shows %s", encode(state))
 	}
+
 	history := resource.History{Original: found, Stated: slices.Collect(maps.Keys(t.Attributes))}
 	plan, err := c.Restore(ctx, t.Name, resource.Release{History: history})
 	if err == nil && plan.Do != nil {
 		err = plan.Do(ctx)
 	}
+
 	if err != nil {
 		return errors.Join(applyErr, fmt.Errorf("%s was not put back as it was found: %w", t.Name, err))
 	}
+
 	t.print("ok", "restore", "%s", plan.Effect)
 	return applyErr
 }

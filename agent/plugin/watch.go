@@ -18,8 +18,10 @@ const (
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	wg.Go(func() {
 		for last := time.Now(); sleep(ctx, minInterval*time.Second); {
 			if d, _ := c.program.lastDescription(); d != nil && d.Interval > 0 &&
@@ -31,6 +33,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 			}
 		}
 	})
+
 	events := make(chan string)
 	wg.Go(func() { throttle(ctx, events, changed) })
 	return c.paths.Watch(ctx, c.program.Machine, ids, func(id string) {
@@ -63,6 +66,7 @@ func throttle(ctx context.Context, events <-chan string, changed func(id string)
 				}
 			}
 		}
+
 		if tick == nil && len(pending) > 0 {
 			tick = time.After(eventTick)
 		}

@@ -34,6 +34,7 @@ func (e *ExitError) Error() string {
 	if text == "" {
 		return fmt.Sprintf("ended with status %d", e.Code)
 	}
+
 	return fmt.Sprintf("ended with status %d: %s", e.Code, text)
 }
 
@@ -45,8 +46,10 @@ func Ensure(word string, known ...string) (string, error) {
 	if word == "" {
 		return Present, nil
 	}
+
 	if !slices.Contains(known, word) {
 		return "", fmt.Errorf("ensure %q is not known; use one of %s", word, strings.Join(known, ", "))
 	}
+
 	return word, nil
 }

@@ -37,11 +37,13 @@ func TestDecode(t *testing.T) {
 			t.Errorf("Decode(%s) = %v, want %q", in, err, text)
 		}
 	}
+
 	var s sample
 	if err := resource.Decode(json.RawMessage(`{"name":null,"n":3,"list":["a"]}`), &s); err != nil || s.Name != nil ||
 		s.N != 3 || len(s.List) != 1 || s.own != 0 {
 		t.Errorf("Decode = %+v, %v", s, err)
 	}
+
 	for _, empty := range []string{"", "  ", "{}"} {
 		if err := resource.Decode(json.RawMessage(empty), &s); err != nil {
 			t.Errorf("Decode(%q) = %v", empty, err)
@@ -53,6 +55,7 @@ func TestEnsure(t *testing.T) {
 	if w, err := resource.Ensure("", "present"); w != "present" || err != nil {
 		t.Errorf("default = %q, %v", w, err)
 	}
+
 	if _, err := resource.Ensure("gone", "present", "absent"); err == nil ||
 		!strings.Contains(err.Error(), "present, absent") {
 		t.Errorf("unknown word = %v", err)
@@ -63,6 +66,7 @@ func TestExitErrorText(t *testing.T) {
 	if got := (&resource.ExitError{Code: 3, Stderr: " no\n"}).Error(); got != "ended with status 3: no" {
 		t.Error(got)
 	}
+
 	if got := (&resource.ExitError{Code: 3}).Error(); got != "ended with status 3" {
 		t.Error(got)
 	}
@@ -76,10 +80,12 @@ func FuzzDecode(f *testing.F) {
 		if resource.Decode(in, &s) != nil || len(strings.TrimSpace(string(in))) == 0 {
 			return
 		}
+
 		var any map[string]any
 		if err := json.Unmarshal(in, &any); err != nil {
 			t.Fatalf("accepted %q, which is not an object", in)
 		}
+
 		for key := range any {
 			if key != "name" && key != "n" && key != "list" {
 				t.Errorf("accepted attribute %q", key)

@@ -27,17 +27,21 @@ const MaxPaths = 5000
 func (p *Paths) Set(id string, names []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	names = names[:min(len(names), MaxPaths)]
 	if slices.Equal(p.byID[id], names) {
 		return
 	}
+
 	if p.byID == nil {
 		p.byID = map[string][]string{}
 	}
+
 	p.byID[id] = slices.Clone(names)
 	if len(names) == 0 {
 		delete(p.byID, id)
 	}
+
 	if p.updated != nil {
 		close(p.updated)
 		p.updated = nil
@@ -48,18 +52,22 @@ func (p *Paths) Set(id string, names []string) {
 func (p *Paths) index(ids []string) (map[string][]string, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	owners := map[string][]string{}
 	for _, id := range ids {
 		if path.IsAbs(id) {
 			owners[id] = append(owners[id], id)
 		}
+
 		for _, name := range p.byID[id] {
 			owners[name] = append(owners[name], id)
 		}
 	}
+
 	if p.updated == nil {
 		p.updated = make(chan struct{})
 	}
+
 	return owners, p.updated
 }
 
@@ -75,9 +83,11 @@ func (p *Paths) Watch(ctx context.Context, files Watcher, ids []string, changed 
 					changed(id)
 				}
 			})
+
 			stop()
 			done <- err
 		}()
+
 		if renewed { // events between two watches are lost
 			select {
 			case <-current.Done():
@@ -87,14 +97,17 @@ func (p *Paths) Watch(ctx context.Context, files Watcher, ids []string, changed 
 				}
 			}
 		}
+
 		select {
 		case <-current.Done():
 		case <-updated:
 		}
+
 		stop()
 		if err := <-done; err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

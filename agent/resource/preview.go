@@ -32,5 +32,6 @@ func PeersFrom(ctx context.Context) Peers {
 	if peers, ok := ctx.Value(peersKey{}).(func() Peers); ok {
 		return peers()
 	}
+
 	return Peers{}
 }

@@ -55,6 +55,7 @@ func (d *Diff) Add(key string, expected, observed any) {
 		d.Expected = State{}
 		d.Observed = State{}
 	}
+
 	d.Expected[key] = expected
 	d.Observed[key] = observed
 }

@@ -56,6 +56,7 @@ func (o Original) Decode(state any) error {
 	if len(o.State) == 0 {
 		return nil
 	}
+
 	return json.Unmarshal(o.State, state)
 }
 
@@ -162,6 +163,7 @@ func Applying(c Collection, id string, want State) func(context.Context) error {
 		if err == nil {
 			_, err = c.Apply(ctx, id, raw)
 		}
+
 		return err
 	}
 }

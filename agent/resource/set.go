@@ -18,5 +18,6 @@ func (s Set) Get(name string) Collection {
 	if family, ok := s[prefix].(Family); ok && member != "" {
 		return family.Member(member)
 	}
+
 	return s[name]
 }

@@ -47,6 +47,7 @@ func (m *Machine) deleteBootJob() error {
 	if m.Guard == nil || !m.Guard.AtBoot {
 		return nil
 	}
+
 	return m.Guard.System.DeleteBootJob(m.bootJob())
 }
 
@@ -55,23 +56,28 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	if m.Guard == nil {
 		return nil
 	}
+
 	job := m.bootJob()
 	if m.Guard.AtBoot {
 		if err := m.Guard.System.CreateBootJob(job); err != nil {
 			return fmt.Errorf("make the guard start at boot: %w", err)
 		}
 	}
+
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	go func() {
 		r, err := m.Guard.System.Run(context.WithoutCancel(ctx), sys.Command{Argv: job.Argv, OutlivesAgent: true})
 		cancel(errors.Join(err, &resource.ExitError{Code: r.ExitCode, Stderr: r.Stderr}))
 	}()
+
 	for pause(ctx, guardPoll) {
 		if guarded, _ := os.ReadFile(m.path(guardedFile)); string(guarded) == id {
 			return nil
 		}
 	}
+
 	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
 }
 
@@ -82,28 +88,35 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(m.path(guardedFile), []byte(watched.ID), 0o600); err != nil && watched.Boot == sys.BootID() {
 		return err
 	}
+
 	for pending := true; pending; {
 		if !pause(ctx, guardPoll) {
 			return ctx.Err()
 		}
+
 		err = m.locked(func(r *Record) error {
 			pending = r.Pending() && r.ID == watched.ID
 			if reason := r.overdue(); pending && reason != "" {
 				pending = false
 				return m.undo(ctx, r, reason)
 			}
+
 			if !r.Pending() {
 				return m.deleteBootJob()
 			}
+
 			return nil
 		})
 	}
+
 	if os.Remove(m.path(restartFile)) != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, restartLimit)
 	defer cancel()
 	_, restartErr := m.act(ctx, services, agentService, resource.Action{Verb: "restart"})
@@ -122,5 +135,6 @@ func (r Record) overdue() string {
 	case now > r.Latest:
 		return "the agent did not confirm the change in time"
 	}
+
 	return ""
 }

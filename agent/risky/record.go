@@ -83,6 +83,7 @@ func (r Record) timeout() (longest time.Duration) {
 	for _, mark := range r.Marks {
 		longest = max(longest, time.Duration(mark.Timeout)*time.Second)
 	}
+
 	return longest
 }
 
@@ -91,6 +92,7 @@ func ReadRecord(state string) (r Record, err error) {
 	if err = readJSON(filepath.Join(state, recordFile), &r); errors.Is(err, fs.ErrNotExist) {
 		return r, nil
 	}
+
 	return r, err
 }
 
@@ -102,18 +104,22 @@ func (m *Machine) locked(f func(r *Record) error) error {
 	if err := os.MkdirAll(m.path(trialDir), 0o700); err != nil {
 		return err
 	}
+
 	dir, err := os.Open(m.path(trialDir))
 	if err != nil {
 		return err
 	}
 	defer dir.Close()
+
 	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX); err != nil {
 		return fmt.Errorf("lock %s: %w", dir.Name(), err)
 	}
+
 	r, err := ReadRecord(m.State)
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
 		return err
 	}
+
 	return f(&r)
 }
 
@@ -125,9 +131,11 @@ func (m *Machine) end(r *Record) error {
 	if err := m.save(r); err != nil {
 		return err
 	}
+
 	if err := errors.Join(os.RemoveAll(m.path(beforeDir)), m.deleteBootJob()); err != nil {
 		m.Log.Warn("could not clean up after a risky change", "error", err)
 	}
+
 	return nil
 }
 
@@ -136,9 +144,11 @@ func readJSON(name string, into any) error {
 	if err != nil {
 		return err
 	}
+
 	if err := json.Unmarshal(data, into); err != nil {
 		return fmt.Errorf("%s is damaged: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -148,5 +158,6 @@ func writeJSON(name string, value any) error {
 	if err != nil {
 		return err
 	}
+
 	return atomicfile.Write(name, data)
 }

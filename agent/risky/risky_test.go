@@ -36,6 +36,7 @@ func newFixture(t *testing.T) *fixture {
 		State:       t.TempDir(),
 		Collections: resource.Set{"files": files.New(system, files.Options{})},
 	}
+
 	f.Trial = m.Open("order", "change 1", nil)
 	f.must(errors.Join(os.WriteFile(f.root+"/a", []byte("old"), 0o600), os.WriteFile(f.root+"/b", []byte("old"), 0o600)))
 	return f
@@ -54,9 +55,11 @@ func (f *fixture) change(num int, name string, risky bool) error {
 	if risky {
 		s.Risky = &wire.Risky{Timeout: 3600}
 	}
+
 	if err := f.Before(f.t.Context(), num, s, nil); err != nil {
 		return err
 	}
+
 	_, err := f.m.Collections.Get("files").Apply(f.t.Context(), name, s.Want)
 	return err
 }
@@ -89,6 +92,7 @@ func TestResumedTrialKeepsItsSnapshotsAndDeadline(t *testing.T) {
 	if f.Deadline != deadline {
 		t.Error("a repeated step moved the deadline")
 	}
+
 	f.must(f.End(t.Context(), "task 2 failed", nil))
 	f.expect("old old", "undone: task 2 failed\nput back: /b, /a")
 }
@@ -101,6 +105,7 @@ func TestGuardOverrulesAgentThatHangs(t *testing.T) {
 	if err := f.change(1, "/b", false); !errors.Is(err, ErrNotBegun) {
 		t.Errorf("a step after undoing: %v", err)
 	}
+
 	f.must(f.End(t.Context(), "", nil))
 	f.expect("old old", "did not confirm the change in time")
 }

@@ -72,21 +72,25 @@ func (m *Machine) Recover(ctx context.Context, id string) error {
 	if r, _ := ReadRecord(m.State); !r.Pending() {
 		return nil
 	}
+
 	return m.locked(func(r *Record) error {
 		if !r.Pending() {
 			return nil
 		}
+
 		r.PID = os.Getpid()
 		r.Resumed = true
 		if err := errors.Join(m.save(r), m.startGuard(ctx, r.ID)); err != nil {
 			m.Log.Warn("a risky change continues without a new guard", "error", err)
 		}
+
 		reason := "the agent stopped before the change was confirmed"
 		if r.Boot != sys.BootID() {
 			reason = rebootReason
 		} else if r.ID == id && r.Reason == "" {
 			return nil
 		}
+
 		return m.undo(ctx, r, reason)
 	})
 }
@@ -98,6 +102,7 @@ func (m *Machine) Open(id, title string, services []string) *Trial {
 	if err != nil || r.ID != id {
 		r = Record{ID: id, Title: title, Services: services}
 	}
+
 	return &Trial{Record: r, m: m}
 }
 
@@ -108,13 +113,16 @@ func (t *Trial) update(f func() error) error {
 			t.Record = *r
 			return f()
 		}
+
 		if err := os.RemoveAll(t.m.path(beforeDir)); err != nil {
 			return err
 		}
+
 		t.PID = os.Getpid()
 		if err := errors.Join(t.m.save(&t.Record), atomicfile.SyncDir(t.m.State)); err != nil {
 			return err
 		}
+
 		return f()
 	})
 }
@@ -125,12 +133,14 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	if s.Risky != nil {
 		limit = max(limit, time.Duration(s.Risky.Timeout)*time.Second)
 	}
+
 	switch {
 	case limit == 0:
 		return 0
 	case s.Risky == nil, slices.Contains([]string{"packages", "repos", "archives", "git"}, s.Collection):
 		return max(limit, minSlowStep)
 	}
+
 	return max(limit, minStep)
 }
 
@@ -142,21 +152,26 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 		if t.Reason != "" {
 			return errors.New("the change has been undone")
 		}
+
 		if _, err := os.Stat(name); err == nil || !t.Ended.IsZero() { // a step that is repeated gets no more time
 			return nil
 		}
+
 		e, err := t.snapshot(ctx, num, s, previous)
 		if err == nil {
 			err = t.arm(ctx, s)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return writeJSON(name, e)
 	})
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrNotBegun, err)
 	}
+
 	return nil
 }
 
@@ -166,14 +181,17 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	if s.Verb == wire.VerbAct {
 		e.Action = resource.Action{Verb: s.Action, Args: s.Args}
 	}
+
 	if t.ledger == nil {
 		if err := errors.Join(os.MkdirAll(t.m.path(entriesDir), 0o700), atomicfile.SyncDir(t.m.path(beforeDir))); err != nil {
 			return e, err
 		}
+
 		if t.ledger, err = ownership.Open(t.m.path(beforeDir), t.m.Log); err != nil {
 			return e, err
 		}
 	}
+
 	c := t.m.Collections.Get(s.Collection)
 	want := s.Want
 	if s.Collection == services {
@@ -181,13 +199,16 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	} else if previous != nil && matches(ctx, c, s.Resource, previous) {
 		e.Previous = previous
 	}
+
 	if len(want) == 0 {
 		want = previous
 	}
+
 	_, e.Recorded = c.(resource.Restorer)
 	if !e.Recorded {
 		return e, nil
 	}
+
 	exists, err := t.ledger.Snapshot(ctx, t.m.Collections, s.Collection, s.Resource, want)
 	e.Added = !exists
 	return e, errors.Join(err, t.ledger.Sync())
@@ -199,6 +220,7 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 	if first && s.Risky == nil {
 		return nil
 	}
+
 	if first {
 		reserve := make([]byte, reserveSize)
 		_, _ = rand.Read(reserve) // file systems may compress; it never fails
@@ -206,14 +228,17 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 			return errors.Join(err, os.Remove(t.m.path(reserveFile)))
 		}
 	}
+
 	if s.Risky != nil && !slices.ContainsFunc(t.Marks, func(mark wire.Risky) bool {
 		return reflect.DeepEqual(mark, *s.Risky)
 	}) {
 		t.Marks = append(t.Marks, *s.Risky)
 	}
+
 	if err := t.setDeadline(t.Limit(s)); err != nil || !first {
 		return err
 	}
+
 	t.m.Log.Info("a risky change begins", "what", t.Title, "timeout", t.timeout().String())
 	return t.m.startGuard(ctx, t.ID)
 }
@@ -231,15 +256,18 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
 		return nil
 	}
+
 	if t.Pending() && failure == "" {
 		failure = t.confirm(ctx, reach)
 		if t.canceled() {
 			failure = CanceledReason
 		}
 	}
+
 	if t.Pending() && ctx.Err() != nil {
 		return ctx.Err()
 	}
+
 	return t.update(func() error {
 		r := t.Record
 		var err error
@@ -249,9 +277,11 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 			t.m.Log.Info("a change with risky steps is kept", "what", r.Title)
 			err = t.m.end(&r)
 		}
+
 		if err == nil {
 			t.Record = r
 		}
+
 		return err
 	})
 }
@@ -264,14 +294,17 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 		if t.Confirming || !t.Pending() {
 			return nil
 		}
+
 		t.Confirming = true
 		return t.setDeadline(t.timeout())
 	})
 	if err != nil {
 		return "the agent could not write to its state directory\n" + err.Error()
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, t.Deadline+settleTime-sys.SinceBoot())
 	defer cancel()
+
 	go func() {
 		for pause(ctx, guardPoll) {
 			if t.canceled() {
@@ -279,20 +312,24 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 			}
 		}
 	}()
+
 	pause(ctx, settleTime)
 	for _, mark := range t.Marks {
 		if len(mark.Check) == 0 {
 			continue
 		}
+
 		if err := retry(ctx, func(ctx context.Context) error { return t.m.run(ctx, mark.Check) }); err != nil {
 			return fmt.Sprintf("the check %s did not pass within %.0f s\n%v", quote(mark.Check), t.timeout().Seconds(), err)
 		}
 	}
+
 	if reach != nil {
 		if err := retry(ctx, reach); err != nil {
 			return fmt.Sprintf("the agent did not reach the bus again within %.0f s\n%v", t.timeout().Seconds(), err)
 		}
 	}
+
 	return ""
 }
 
@@ -304,6 +341,7 @@ func retry(ctx context.Context, f func(context.Context) error) error {
 			last = err
 		}
 	}
+
 	return last
 }
 
@@ -313,6 +351,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 	case <-time.After(d):
 	}
+
 	return ctx.Err() == nil
 }
 
@@ -329,9 +368,11 @@ func (m *Machine) run(ctx context.Context, argv []string) error {
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
 		err = &resource.ExitError{Code: exit.Code}
 	}
+
 	if text := strings.TrimSpace(out.Stdout + out.Stderr); err != nil && text != "" {
 		return fmt.Errorf("%w: %s", err, text)
 	}
+
 	return err
 }
 
@@ -340,6 +381,7 @@ func (m *Machine) act(ctx context.Context, collection, id string, a resource.Act
 	if !ok {
 		return resource.Output{}, resource.ErrUnavailable
 	}
+
 	return actor.Act(ctx, id, a)
 }
 

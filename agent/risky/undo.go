@@ -49,25 +49,30 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	if err := u.load(); err != nil {
 		u.left = append(u.left, "what was recorded: "+err.Error())
 	}
+
 	u.undoAll(context.WithoutCancel(ctx))
 	r.Report = "undone: " + why
 	if len(u.left) > 0 {
 		r.Report = "undone in part: " + why
 	}
+
 	r.Report += list("put back", u.putBack) + list("then", u.ran) + list("not undone", u.left)
 	if details != "" {
 		r.Report += "\ncause: " + details
 	}
+
 	m.Log.Warn("a risky change was undone", "what", r.Title, "putBack", u.putBack, "notUndone", len(u.left))
 	if !m.Standalone && (r.Resumed || r.PID != os.Getpid()) { // the agent is gone, or has read the new files
 		_ = os.WriteFile(m.path(restartFile), nil, 0o600) // end reports a full disk
 	}
+
 	// The lock is kept until the outcome is stored. Otherwise the change would be undone again, or be confirmed although
 	// it is gone.
 	err := m.end(r)
 	if err == nil || m.Standalone {
 		return err
 	}
+
 	m.Log.Error("cannot record that a risky change was undone; retrying", "error", err)
 	return retry(ctx, func(context.Context) error { return m.end(r) })
 }
@@ -77,9 +82,11 @@ func list(title string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
+
 	if more := len(items) - maxListed; more > 0 {
 		items = append(items[:maxListed:maxListed], fmt.Sprintf("and %d more", more))
 	}
+
 	return "\n" + title + ": " + strings.Join(items, ", ")
 }
 
@@ -89,18 +96,22 @@ func (u *undoing) load() error {
 	if err != nil {
 		return err
 	}
+
 	files, err := os.ReadDir(u.path(entriesDir))
 	for _, f := range files {
 		if filepath.Ext(f.Name()) != "" { // its step has not begun
 			continue
 		}
+
 		var e entry
 		if readErr := readJSON(filepath.Join(u.path(entriesDir), f.Name()), &e); readErr != nil {
 			err = readErr
 			continue
 		}
+
 		u.entries = append(u.entries, e)
 	}
+
 	var steps []*wire.Step
 	add := func(e entry, action string) {
 		u.steps[phase{e.Num, action}] = len(steps)
@@ -111,16 +122,19 @@ func (u *undoing) load() error {
 			Action:     action,
 		})
 	}
+
 	for _, late := range []bool{false, true} {
 		for _, e := range slices.Backward(u.entries) {
 			if e.Collection == services && !late {
 				add(e, wire.ActionStop)
 			}
+
 			if e.Recorded && u.holdsUndoProgram(e) == late {
 				add(e, "")
 			}
 		}
 	}
+
 	u.change = ledger.Undo(u.Collections, u.applied, steps)
 	return err
 }
@@ -132,6 +146,7 @@ func (u *undoing) applied(collection, id string) json.RawMessage {
 			return e.Want
 		}
 	}
+
 	return nil
 }
 
@@ -155,13 +170,16 @@ func (u *undoing) undoAll(ctx context.Context) {
 				if u.restore(ctx, e) != nil {
 					again = append(again, e)
 				}
+
 				return nil
 			})
 		}
 	}
+
 	for _, e := range again {
 		u.try(ctx, e, u.restore)
 	}
+
 	for _, e := range u.entries {
 		if e.Collection == services {
 			u.try(ctx, e, u.restoreService)
@@ -169,24 +187,28 @@ func (u *undoing) undoAll(ctx context.Context) {
 			u.try(ctx, e, u.rerun)
 		}
 	}
+
 	for _, id := range u.r.Services { // the boot has started them with the new files
 		if u.r.Reason == rebootReason && !slices.ContainsFunc(u.entries, func(e entry) bool { return e.Resource == id }) {
 			u.try(ctx, entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}},
 				u.repeat)
 		}
 	}
+
 	for i, mark := range u.r.Marks {
 		if len(mark.Undo) == 0 || slices.ContainsFunc(u.r.Marks[:i], func(other wire.Risky) bool {
 			return slices.Equal(other.Undo, mark.Undo)
 		}) {
 			continue
 		}
+
 		u.try(ctx, entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)},
 			func(ctx context.Context, e entry) error {
 				u.ran = append(u.ran, "run "+e.Resource)
 				return u.run(ctx, mark.Undo)
 			})
 	}
+
 	for _, e := range slices.Backward(u.entries) {
 		if u.holdsUndoProgram(e) {
 			u.try(ctx, e, u.restore)
@@ -199,14 +221,17 @@ func (u *undoing) undoAll(ctx context.Context) {
 func (u *undoing) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
 	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection, Risky: &wire.Risky{}}))
 	defer cancel()
+
 	var err error
 	defer func() {
 		if p := recover(); p != nil {
 			err = fmt.Errorf("a bug in the agent: %v", p)
 		}
+
 		if err == nil {
 			return
 		}
+
 		u.left = append(u.left, fmt.Sprintf("%s (%v)", e.name(), err))
 		if e.Num >= 0 && e.Action.Verb == "" && len(u.r.Left) < maxListed {
 			u.r.Left[e.Num] = err.Error()
@@ -220,9 +245,11 @@ func (e entry) name() string {
 	if d, ok := collection.Get(e.Collection); ok {
 		return d.Noun + " " + e.Resource
 	}
+
 	if filepath.IsAbs(e.Resource) {
 		return e.Resource
 	}
+
 	return strings.TrimSuffix(e.Collection, "s") + " " + e.Resource
 }
 
@@ -231,10 +258,12 @@ func (u *undoing) release(ctx context.Context, e entry, action string) (resource
 	if !e.Recorded {
 		return resource.Plan{}, errors.New("its collection cannot put it back")
 	}
+
 	p, err := u.change.Release(ctx, u.steps[phase{e.Num, action}])
 	if err == nil && p.Do != nil {
 		err = p.Do(ctx)
 	}
+
 	return p, err
 }
 
@@ -257,9 +286,11 @@ func (u *undoing) restore(ctx context.Context, e entry) error {
 	case p.Do == nil && !e.Added && e.Collection == "packages":
 		err = errors.New("it keeps its present version")
 	}
+
 	if err == nil {
 		u.putBack = append(u.putBack, e.name())
 	}
+
 	_, previous := collection.CutSecrets(e.Previous)
 	_, wanted := collection.CutSecrets(e.Want)
 	return wanted.MaskError(previous.MaskError(err))
@@ -271,6 +302,7 @@ func (u *undoing) stopService(ctx context.Context, e entry) error {
 	if err == nil && p.Do != nil {
 		u.putBack = append(u.putBack, e.name())
 	}
+
 	return err
 }
 
@@ -288,6 +320,7 @@ func (u *undoing) restoreService(ctx context.Context, e entry) error {
 	case !slices.Contains(u.putBack, e.name()) && u.followsResource(e) && e.Action.Verb != "": // it does its work and ends
 		return errors.Join(u.repeat(ctx, e), u.stopService(ctx, e))
 	}
+
 	return nil
 }
 
@@ -301,6 +334,7 @@ func (u *undoing) repeat(ctx context.Context, e entry) error {
 	if IsAgent(e.Collection, e.Resource) && !u.Standalone {
 		return nil
 	}
+
 	u.ran = append(u.ran, strings.TrimPrefix(e.Action.Verb, "try-")+" "+e.name())
 	_, err := u.act(ctx, e.Collection, e.Resource, e.Action)
 	return err
@@ -312,6 +346,7 @@ func (u *undoing) rerun(ctx context.Context, e entry) error {
 	if slices.ContainsFunc(u.r.Marks, func(mark wire.Risky) bool { return len(mark.Undo) > 0 }) {
 		return nil
 	}
+
 	added := slices.ContainsFunc(u.entries, func(other entry) bool { return other.Added && other.Resource == e.Resource })
 	risky := slices.ContainsFunc(u.entries, func(other entry) bool {
 		return other.Risky && other.Num <= e.Num && other.Collection != "firewall" // rules need no script
@@ -319,5 +354,6 @@ func (u *undoing) rerun(ctx context.Context, e entry) error {
 	if added || !risky || !u.followsResource(e) {
 		return errors.New("only a command in risky.undo can undo what this script did")
 	}
+
 	return u.repeat(ctx, e)
 }

@@ -45,6 +45,7 @@ func (s *server) serveProgram(request ssh.NewChannel) {
 	if err != nil {
 		return
 	}
+
 	c := &channel{Channel: accepted, s: s, locale: map[string]string{}}
 	ctx, hangUp := context.WithCancel(s.ctx)
 	var wg sync.WaitGroup
@@ -56,6 +57,7 @@ func (s *server) serveProgram(request ssh.NewChannel) {
 			wg.Go(func() { c.run(ctx, p) })
 		}
 	}
+
 	hangUp()
 	wg.Wait()
 	if c.terminal != nil {
@@ -88,6 +90,7 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 		if err := ssh.Unmarshal(r.Payload, &size); err != nil {
 			return nil, err
 		}
+
 		return nil, c.resize(size.Columns, size.Rows)
 	case c.started:
 	case r.Type == "env":
@@ -104,6 +107,7 @@ func (c *channel) handle(r *ssh.Request) (*job, error) {
 	case r.Type == "subsystem" && text.Value == "sftp" && c.terminal == nil:
 		return &job{command: sftpCommand, sftp: true}, c.s.record("sftp")
 	}
+
 	return nil, errRefused
 }
 
@@ -113,6 +117,7 @@ func (c *channel) setLocale(payload []byte) error {
 		!plainValue.MatchString(v.Value) || len(c.locale) >= maxVariables {
 		return errRefused
 	}
+
 	c.locale[v.Name] = v.Value
 	return nil
 }
@@ -123,15 +128,19 @@ func (c *channel) openTerminal(payload []byte) (err error) {
 		Columns, Rows, Width, Height uint32
 		Modes                        []byte
 	}
+
 	if err := ssh.Unmarshal(payload, &r); err != nil {
 		return err
 	}
+
 	if c.terminal, err = openTerminal(c.s.cfg.UID, r.Modes); err != nil {
 		return err
 	}
+
 	if plainValue.MatchString(r.Term) {
 		c.term = r.Term
 	}
+
 	return c.resize(r.Columns, r.Rows)
 }
 
@@ -145,15 +154,18 @@ func (c *channel) resize(columns, rows uint32) error {
 // run runs a program. The client gets all output, then EOF, then the exit status.
 func (c *channel) run(ctx context.Context, j *job) {
 	defer c.Close()
+
 	run := c.runWithPipes
 	if c.terminal != nil {
 		run = c.runInTerminal
 	}
+
 	status, err := run(ctx, j)
 	if err != nil {
 		status = notStarted
 		_, _ = fmt.Fprintf(c.Stderr(), "muster-agent: %s\r\n", err)
 	}
+
 	_ = c.CloseWrite()
 	_, _ = c.SendRequest("exit-status", false, ssh.Marshal(struct{ Status uint32 }{uint32(status)}))
 }
@@ -161,6 +173,7 @@ func (c *channel) run(ctx context.Context, j *job) {
 func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
 	t := c.terminal
 	defer t.close()
+
 	cmd := c.command(j.command)
 	cmd.Stdin = t.slave
 	cmd.Stdout = t.slave
@@ -169,10 +182,13 @@ func (c *channel) runInTerminal(ctx context.Context, j *job) (int, error) {
 	if err := cmd.Start(); err != nil {
 		return 0, err
 	}
+
 	defer context.AfterFunc(ctx, t.close)()
+
 	go c.s.copy(t.master, c) // it ends with the channel
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { c.s.copy(io.MultiWriter(recorder{c.s}, c), &output{t: t}) })
 	status := wait(ctx, cmd)
 	_ = t.master.SetReadDeadline(time.Now()) // it may be closed
@@ -188,6 +204,7 @@ func (r recorder) Write(p []byte) (int, error) { return len(p), r.s.conn.Send(wi
 func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	var p pipes
 	defer p.close()
+
 	cmd := c.command(j.command)
 	var stdin io.WriteCloser
 	var stdout, stderr io.Reader
@@ -199,10 +216,13 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 		stdin, cmd.Stdin = p.to()
 		stdout, cmd.Stdout = p.from()
 	}
+
 	if err := p.start(cmd); err != nil {
 		return 0, err
 	}
+
 	defer context.AfterFunc(ctx, p.close)()
+
 	go func() { // it ends with the channel
 		defer stdin.Close()
 		if j.sftp {
@@ -211,8 +231,10 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 			c.s.copy(stdin, c)
 		}
 	}()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { c.s.copy(c, stdout) })
 	wg.Go(func() { c.s.copy(c.Stderr(), stderr) })
 	return wait(ctx, cmd), nil

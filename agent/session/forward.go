@@ -28,13 +28,16 @@ func (s *server) forward(c ssh.NewChannel) {
 		From     string
 		FromPort uint32
 	}
+
 	if ssh.Unmarshal(c.ExtraData(), &to) != nil || to.Port > 65535 || len(to.Host) > 255 {
 		_ = c.Reject(ssh.ConnectionFailed, "the target is invalid")
 		return
 	}
+
 	if s.record("forward: %s", net.JoinHostPort(to.Host, fmt.Sprint(to.Port))) != nil {
 		return
 	}
+
 	target, err := s.dial(to.Host, uint16(to.Port))
 	if errors.Is(err, errNotForwarded) {
 		_ = c.Reject(ssh.Prohibited, err.Error())
@@ -45,21 +48,26 @@ func (s *server) forward(c ssh.NewChannel) {
 	}
 	defer target.Close()
 	defer context.AfterFunc(s.ctx, func() { _ = target.Close() })()
+
 	channel, requests, err := c.Accept()
 	if err != nil {
 		return
 	}
 	defer channel.Close()
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() {
 		s.copy(channel, target)
 		_ = channel.CloseWrite()
 	})
+
 	go func() {
 		ssh.DiscardRequests(requests)
 		_ = target.SetReadDeadline(time.Now()) // the client has closed the channel
 	}()
+
 	s.copy(target, channel)
 	_ = target.CloseWrite()
 }
@@ -69,20 +77,24 @@ func (s *server) forward(c ssh.NewChannel) {
 func (s *server) dial(host string, port uint16) (conn *net.TCPConn, err error) {
 	ctx, cancel := context.WithTimeout(s.ctx, forwardTimeout)
 	defer cancel()
+
 	addresses, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
 		return nil, err
 	}
+
 	err = errNotForwarded
 	for _, a := range addresses {
 		a = a.Unmap()
 		if !a.IsLoopback() && !slices.ContainsFunc(s.cfg.Forward, func(p netip.Prefix) bool { return p.Contains(a) }) {
 			continue
 		}
+
 		if conn, err = dialAs(ctx, s.cfg.UID, netip.AddrPortFrom(a, port)); err == nil {
 			break
 		}
 	}
+
 	return conn, err
 }
 
@@ -96,6 +108,7 @@ func dialAs(ctx context.Context, uid int, to netip.AddrPort) (conn *net.TCPConn,
 			conn, err = new(net.Dialer).DialTCP(ctx, "tcp", netip.AddrPort{}, to)
 		}
 	})
+
 	wg.Wait()
 	return conn, err
 }

@@ -77,25 +77,31 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 	if err := json.Unmarshal(call.Request.Params, &p); err != nil {
 		return fmt.Errorf("read the request for a session: %w", err)
 	}
+
 	cfg, err := l.config(ctx, p)
 	if err != nil {
 		return err
 	}
+
 	if cfg.HostKey, err = l.HostKey(); err != nil {
 		return err
 	}
+
 	if l.running.Add(1) > maxProcesses {
 		l.running.Add(-1)
 		return &stream.Refusal{Code: wire.RefusedBusy, Text: "the machine has too many sessions"}
 	}
+
 	wait, err := l.spawn(ctx, launch{call, cfg})
 	if err == nil {
 		l.Log.Info("opened a session", "session", p.ID, "user", p.User, "account", p.Account)
 	}
+
 	go func() {
 		wait()
 		l.running.Add(-1)
 	}()
+
 	return err
 }
 
@@ -105,25 +111,31 @@ func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config
 	if cfg.NeedsKey && p.Browser {
 		return cfg, forbidden("the machine needs an SSH key (session-keys), which the browser does not have: use muster ssh")
 	}
+
 	if cfg.NeedsKey {
 		if cfg.Keys, err = readKeys(l.KeysFile); err != nil {
 			return cfg, forbidden("session-keys: %s", err)
 		}
 	}
+
 	if cfg.UID, err = accountID(ctx, p.Account); err != nil {
 		return cfg, err
 	}
+
 	if l.Root == "" && os.Geteuid() == 0 {
 		return cfg, nil
 	}
+
 	if cfg.UID != os.Geteuid() {
 		return cfg, forbidden(
 			"this agent runs with --root or without privileges, so it has sessions only for its own account")
 	}
+
 	cfg.Home = l.Root
 	if cfg.Home == "" {
 		cfg.Home, err = os.UserHomeDir()
 	}
+
 	return cfg, err
 }
 
@@ -136,6 +148,7 @@ func accountID(ctx context.Context, account string) (int, error) {
 	} else if err != nil {
 		return 0, fmt.Errorf("look up the account: %w", err)
 	}
+
 	return strconv.Atoi(strings.TrimSpace(string(out)))
 }
 
@@ -146,6 +159,7 @@ func program(name string) string {
 			return path
 		}
 	}
+
 	return ""
 }
 
@@ -155,24 +169,30 @@ func readKeys(path string) (keys [][]byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if info, err := os.Stat(path); err != nil || info.Mode()&0o022 != 0 ||
 		int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
 		return nil, fmt.Errorf("other accounts can change %s: give it to the agent's account, with mode 0644", path)
 	}
+
 	for i, line := range bytes.Split(text, []byte("\n")) {
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 || line[0] == '#' {
 			continue
 		}
+
 		key, _, options, _, err := ssh.ParseAuthorizedKey(line)
 		if err != nil || len(options) > 0 { // options would be ignored, and give more access than intended
 			return nil, fmt.Errorf("line %d of %s is not a public key without options", i+1, path)
 		}
+
 		keys = append(keys, key.Marshal())
 	}
+
 	if keys == nil {
 		return nil, fmt.Errorf("%s has no key", path)
 	}
+
 	return keys, nil
 }
 
@@ -183,15 +203,18 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	if err != nil {
 		return wait, fmt.Errorf("find the agent's program: %w", err)
 	}
+
 	machine, err := sys.New(sys.Options{Root: l.Root})
 	if err != nil {
 		return wait, err
 	}
 	defer machine.Close()
+
 	text, err := json.Marshal(input)
 	if err != nil {
 		return wait, err
 	}
+
 	argv := machine.InScope(ctx, []string{self, Command})
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Dir = "/"
@@ -202,9 +225,11 @@ func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err er
 	if err == nil {
 		err = cmd.Start()
 	}
+
 	if err != nil {
 		return wait, fmt.Errorf("start the process of the session: %w", err)
 	}
+
 	wait = func() { _ = cmd.Wait() }                                  // it reports to the node
 	defer context.AfterFunc(ctx, func() { _ = cmd.Process.Kill() })() // it may have ended
 	switch report, _ := io.ReadAll(io.LimitReader(out, 4096)); string(report) {
@@ -226,6 +251,7 @@ func proxyEnvironment() []string {
 			env = append(env, variable)
 		}
 	}
+
 	return env
 }
 
@@ -236,17 +262,21 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	if err := json.NewDecoder(in).Decode(&input); err != nil {
 		return errors.New("the agent starts this command by itself: to open a session, use muster ssh")
 	}
+
 	conn, err := stream.Dial(ctx, input.Call)
 	report := ready
 	if err != nil {
 		report = err.Error()
 	}
+
 	_, failed := io.WriteString(out, report)
 	if err = errors.Join(err, failed, out.Close()); err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	served := make(chan error, 1)
 	go func() { served <- serve(ctx, conn, input.Config) }()
 	<-conn.Done()
@@ -255,5 +285,6 @@ func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	case err = <-served:
 	case <-time.After(5 * hangupGrace):
 	}
+
 	return err
 }

@@ -37,22 +37,28 @@ func (c *channel) command(line string) *exec.Cmd {
 		if bytes.Contains(help, []byte("--session-command")) {
 			option = "--session-command" // -c takes the controlling terminal away, which sudo and passwd need
 		}
+
 		if len(c.locale) > 0 && bytes.Contains(help, []byte("--whitelist-environment")) {
 			argv = append(argv, "--whitelist-environment="+strings.Join(slices.Sorted(maps.Keys(c.locale)), ","))
 		}
 	}
+
 	if line != "" {
 		argv = append(argv, option, line)
 	}
+
 	if cfg.Home == "" {
 		argv = append(argv, cfg.Account)
 	}
+
 	for name, value := range c.locale {
 		env = append(env, name+"="+value)
 	}
+
 	if c.term != "" {
 		env = append(env, "TERM="+c.term)
 	}
+
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Dir = cmp.Or(cfg.Home, "/")
 	cmd.Env = env
@@ -68,25 +74,30 @@ func wait(ctx context.Context, cmd *exec.Cmd) int {
 		defer close(ended)
 		_ = cmd.Wait() // the state has the result
 	}()
+
 	select {
 	case <-ended:
 	case <-ctx.Done():
 		signalSession(cmd.Process.Pid, unix.SIGHUP, unix.SIGCONT)
 	}
+
 	select {
 	case <-ended:
 	case <-time.After(hangupGrace): // runuser then closes the session of PAM
 		signalSession(cmd.Process.Pid, unix.SIGKILL)
 	}
+
 	select {
 	case <-ended:
 	case <-time.After(hangupGrace):
 		_ = cmd.Process.Kill() // it may have ended
 	}
+
 	<-ended
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		return 128 + int(status.Signal())
 	}
+
 	return cmd.ProcessState.ExitCode()
 }
 
@@ -99,6 +110,7 @@ func signalSession(leader int, signals ...unix.Signal) {
 		if err != nil || (pid == leader && signals[0] == unix.SIGKILL) {
 			continue
 		}
+
 		if sid, err := unix.Getsid(pid); err == nil && sid == leader {
 			for _, signal := range signals {
 				_ = unix.Kill(pid, signal) // it may have ended
@@ -136,9 +148,11 @@ func (p *pipes) start(cmd *exec.Cmd) error {
 	if p.err == nil {
 		p.err = cmd.Start()
 	}
+
 	for _, f := range p.theirs {
 		_ = f.Close() // nothing was written
 	}
+
 	return p.err
 }
 

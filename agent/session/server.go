@@ -45,12 +45,14 @@ func serve(ctx context.Context, stream net.Conn, cfg config) error {
 	s.conn = wire.NewSessionConn(keptOpen{stream}, s.onFrame)
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	wg.Go(func() { s.closeAtEnd(stream) })
 	channels, err := s.login()
 	if err != nil {
 		s.end(err)
 		return err
 	}
+
 	slots := make(chan struct{}, maxChannels)
 	for {
 		var c ssh.NewChannel
@@ -58,10 +60,12 @@ func serve(ctx context.Context, stream net.Conn, cfg config) error {
 		case c = <-channels:
 		case <-s.ctx.Done():
 		}
+
 		if c == nil {
 			s.end(io.EOF)
 			return nil
 		}
+
 		select {
 		case slots <- struct{}{}:
 			wg.Go(func() {
@@ -87,15 +91,18 @@ func (s *server) closeAtEnd(stream net.Conn) {
 		if left <= 0 {
 			s.end(fmt.Errorf("it was idle for %s", s.cfg.Idle))
 		}
+
 		select {
 		case <-time.After(left):
 		case <-s.ctx.Done():
 		}
 	}
+
 	reason := ""
 	if cause := context.Cause(s.ctx); !errors.Is(cause, io.EOF) {
 		reason = cause.Error()
 	}
+
 	// Errors mean that the node is gone.
 	_ = stream.SetWriteDeadline(time.Now().Add(time.Second))
 	_ = s.conn.Send(wire.FrameEnd, []byte(reason))
@@ -108,10 +115,12 @@ func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
 		s.end(errEnded)
 		return errEnded
 	}
+
 	select {
 	case s.recorded <- struct{}{}:
 	default:
 	}
+
 	return nil
 }
 
@@ -123,6 +132,7 @@ func (s *server) record(format string, args ...any) error {
 	if err := s.conn.Send(wire.FrameEvent, fmt.Appendf(nil, format, args...)); err != nil {
 		return err
 	}
+
 	select {
 	case <-s.recorded:
 		return s.ctx.Err()
@@ -137,6 +147,7 @@ func (s *server) login() (<-chan ssh.NewChannel, error) {
 	if err != nil {
 		return nil, fmt.Errorf("host key: %w", err)
 	}
+
 	cfg := &ssh.ServerConfig{ServerVersion: "SSH-2.0-Muster"}
 	cfg.AddHostKey(hostKey)
 	if s.cfg.NeedsKey {
@@ -145,16 +156,20 @@ func (s *server) login() (<-chan ssh.NewChannel, error) {
 		cfg.NoClientAuth = true
 		cfg.NoClientAuthCallback = func(c ssh.ConnMetadata) (*ssh.Permissions, error) { return nil, s.checkAccount(c) }
 	}
+
 	late := time.AfterFunc(loginTimeout, func() { s.end(errors.New("the client did not log in")) })
 	defer late.Stop()
+
 	conn, channels, requests, err := ssh.NewServerConn(s.conn, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("the client did not log in: %w", err)
 	}
+
 	go ssh.DiscardRequests(requests) // refuses remote forwarding
 	if s.cfg.NeedsKey {
 		err = s.record("key: %s", conn.Permissions.Extensions["key"])
 	}
+
 	return channels, err
 }
 
@@ -165,6 +180,7 @@ func (s *server) checkAccount(c ssh.ConnMetadata) error {
 			Message: "This session is for the account " + s.cfg.Account + ".\r\n",
 		}
 	}
+
 	return nil
 }
 
@@ -174,6 +190,7 @@ func (s *server) checkKey(c ssh.ConnMetadata, key ssh.PublicKey) (*ssh.Permissio
 	if !slices.ContainsFunc(s.cfg.Keys, func(known []byte) bool { return bytes.Equal(known, key.Marshal()) }) {
 		return nil, errors.New("the key is not in session-keys")
 	}
+
 	return &ssh.Permissions{Extensions: map[string]string{"key": ssh.FingerprintSHA256(key)}}, s.checkAccount(c)
 }
 
@@ -201,6 +218,7 @@ func (b busy) Read(p []byte) (int, error) {
 	if b.s.ctx.Err() != nil {
 		return 0, errEnded
 	}
+
 	b.s.active.Store(int64(time.Since(b.s.began)))
 	return n, err
 }

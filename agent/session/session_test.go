@@ -32,6 +32,7 @@ func TestMain(m *testing.M) {
 		_ = ServeSFTP()
 		return
 	}
+
 	os.Exit(m.Run())
 }
 
@@ -39,6 +40,7 @@ func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
+
 	return v
 }
 
@@ -66,25 +68,32 @@ func start(t *testing.T, change ...func(*config)) *rig {
 		served: make(chan struct{}),
 		cfg:    config{Account: "ann", UID: os.Geteuid(), Home: t.TempDir(), HostKey: newKey(), Idle: time.Hour},
 	}
+
 	for _, f := range change {
 		f(&r.cfg)
 	}
+
 	ln := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer ln.Close()
+
 	stream := must(net.Dial("tcp", ln.Addr().String()))
 	r.node = wire.NewSessionConn(must(ln.Accept()), func(kind wire.FrameKind, payload []byte) error {
 		r.mu.Lock()
 		defer r.mu.Unlock()
+
 		fmt.Fprintf(&r.frames, "<%c>%s", kind, payload)
 		if kind == wire.FrameEvent && !r.silent {
 			return r.node.Send(wire.FrameRecorded, nil)
 		}
+
 		return nil
 	})
+
 	go func() {
 		defer close(r.served)
 		_ = serve(t.Context(), stream, r.cfg)
 	}()
+
 	t.Cleanup(func() { <-r.served })
 	return r
 }
@@ -99,6 +108,7 @@ func (r *rig) login(account string, auth ...ssh.AuthMethod) (*ssh.Client, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return ssh.NewClient(conn, channels, requests), nil
 }
 
@@ -129,11 +139,13 @@ func TestCommandReturnsAllOutputAndItsStatus(t *testing.T) {
 		if terminal && s.RequestPty("xterm", 24, 80, nil) != nil {
 			t.Fatal("no terminal")
 		}
+
 		out, err := s.Output("head -c 3000000 /dev/zero; exit 3")
 		if exit, _ := errors.AsType[*ssh.ExitError](err); len(out) != 3000000 || exit == nil || exit.ExitStatus() != 3 {
 			t.Errorf("terminal %t: %d bytes, %v", terminal, len(out), err)
 		}
 	}
+
 	if n := strings.Count(r.recorded(), "\x00"); n != 3000000 {
 		t.Errorf("%d bytes were recorded, want those of the terminal only", n)
 	}
@@ -147,12 +159,14 @@ func TestTerminalHasSizeModesAndLocale(t *testing.T) {
 			t.Errorf("%s=%s was accepted", name, value)
 		}
 	}
+
 	in := must(s.StdinPipe())
 	err := errors.Join(s.Setenv("LC_TIME", "C"), s.RequestPty("vt100", 30, 100, ssh.TerminalModes{ssh.ECHO: 0}),
 		s.Start("echo $TERM $LC_TIME $(stty size); read a; stty size"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitRecorded("vt100 C 30 100")
 	_ = s.WindowChange(40, 120)
 	_, _ = s.SendRequest("keepalive", true, nil) // requests are handled in order
@@ -195,6 +209,7 @@ func TestEndKillsProgramThatIgnoresHangup(t *testing.T) {
 	if err := s.Start("trap '' HUP; echo $$; while :; do sleep 1; done"); err != nil {
 		t.Fatal(err)
 	}
+
 	must(fmt.Fscanln(out, &pid))
 	_ = r.node.Close()
 	<-r.served
@@ -210,6 +225,7 @@ func TestIdleSessionEndsDespiteKeepalives(t *testing.T) {
 		if err == nil {
 			_, _, err = client.SendRequest("keepalive@openssh.com", true, nil)
 		}
+
 		return strings.Contains(r.recorded(), "<e>it was idle for 3s")
 	})
 }
@@ -249,9 +265,11 @@ func TestOnlyListedKeyThatSignsLogsIn(t *testing.T) {
 				c.NeedsKey = true
 				c.Keys = [][]byte{second.PublicKey().Marshal(), listed.PublicKey().Marshal()}
 			})
+
 			if _, err := r.login(c.account, ssh.PublicKeys(c.keys...)); (err == nil) != c.ok {
 				t.Fatalf("login: %v", err)
 			}
+
 			if c.ok {
 				r.waitRecorded("key: " + ssh.FingerprintSHA256(listed.PublicKey()))
 			}
@@ -264,6 +282,7 @@ func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
 	client := must(r.login("ann"))
 	ln := must(net.Listen("tcp", "127.0.0.1:0"))
 	defer ln.Close()
+
 	port := strconv.Itoa(ln.Addr().(*net.TCPAddr).Port)
 	near := must(client.Dial("tcp", "localhost:"+port))
 	far := must(ln.Accept())
@@ -274,6 +293,7 @@ func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
 	if got := string(must(io.ReadAll(near))); got != "question answered" {
 		t.Errorf("read %q", got)
 	}
+
 	r.waitRecorded("forward: localhost:" + port)
 	for host, want := range map[string]ssh.RejectionReason{
 		"0.0.0.0":            ssh.Prohibited,
@@ -286,6 +306,7 @@ func TestForwardingReachesOnlyAllowedAddresses(t *testing.T) {
 			t.Errorf("%s: %v", host, err)
 		}
 	}
+
 	_, socket := client.Dial("unix", "/run/dbus/system_bus_socket")
 	if _, remote := client.Listen("tcp", "127.0.0.1:0"); socket == nil || remote == nil {
 		t.Errorf("a socket: %v; remote forwarding: %v", socket, remote)
@@ -301,6 +322,7 @@ func TestSFTPRecordsPathsButNoContent(t *testing.T) {
 		must(files.Open("c")).Close(), files.Remove("b")); err != nil {
 		t.Fatal(err)
 	}
+
 	const want = "<m>sftp<m>sftp: write a<m>sftp: posix-rename a b<m>sftp: link c to b<m>sftp: read c<m>sftp: delete b"
 	if got := r.recorded(); got != want {
 		t.Errorf("recorded %q", got)

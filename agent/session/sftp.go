@@ -41,6 +41,7 @@ func ServeSFTP() error {
 	if err != nil {
 		return err
 	}
+
 	return server.Serve()
 }
 
@@ -55,19 +56,23 @@ func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...a
 		if _, err := io.ReadFull(from, packet[:4]); err != nil {
 			return err
 		}
+
 		size := int(binary.BigEndian.Uint32(packet))
 		if size < 0 || size > maxSFTPPacket {
 			return errors.New("a packet of SFTP is too large")
 		}
+
 		packet = slices.Grow(packet[:4], size)[:4+size]
 		if _, err := io.ReadFull(from, packet[4:]); err != nil {
 			return err
 		}
+
 		if event := sftpEvent(packet[4:]); event != "" {
 			if err := record("sftp: %s", event); err != nil {
 				return err
 			}
 		}
+
 		if _, err := to.Write(packet); err != nil {
 			return err
 		}
@@ -80,6 +85,7 @@ func sftpEvent(packet []byte) string {
 	if len(packet) < 5 {
 		return ""
 	}
+
 	first, rest := cutString(packet[5:])
 	second, last := cutString(rest)
 	switch packet[0] {
@@ -88,6 +94,7 @@ func sftpEvent(packet []byte) string {
 		if len(rest) >= 4 && binary.BigEndian.Uint32(rest) == readOnly {
 			return "read " + first
 		}
+
 		return "write " + first
 	case 9:
 		return "change attributes of " + first
@@ -105,6 +112,7 @@ func sftpEvent(packet []byte) string {
 		third, _ := cutString(last)
 		return strings.TrimSpace(strings.TrimSuffix(first, "@openssh.com") + " " + second + " " + third)
 	}
+
 	return ""
 }
 
@@ -113,6 +121,7 @@ func cutString(data []byte) (string, []byte) {
 	if len(data) < 4 || int64(binary.BigEndian.Uint32(data)) > int64(len(data)-4) {
 		return "", nil
 	}
+
 	end := 4 + binary.BigEndian.Uint32(data)
 	return string(data[4:end]), data[end:]
 }

@@ -20,6 +20,7 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 	if t.master, err = os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0); err != nil {
 		return nil, err
 	}
+
 	var number int
 	err = t.control(func(fd int) (err error) {
 		number, err = unix.IoctlGetInt(fd, unix.TIOCGPTN)
@@ -28,13 +29,16 @@ func openTerminal(uid int, modes []byte) (_ *terminal, err error) {
 	if err == nil {
 		t.slave, err = os.OpenFile(fmt.Sprint("/dev/pts/", uint32(number)), os.O_RDWR|syscall.O_NOCTTY, 0)
 	}
+
 	if err == nil {
 		err = t.slave.Chown(uid, -1)
 	}
+
 	if err != nil {
 		t.close()
 		return nil, err
 	}
+
 	return t, nil
 }
 
@@ -49,6 +53,7 @@ func (t *terminal) control(f func(fd int) error) (err error) {
 	if failed == nil {
 		failed = raw.Control(func(fd uintptr) { err = f(int(fd)) })
 	}
+
 	return errors.Join(failed, err)
 }
 
@@ -73,13 +78,16 @@ func (o *output) Read(p []byte) (int, error) {
 	if !errors.Is(err, os.ErrDeadlineExceeded) || o.rest > maxRest {
 		return n, err
 	}
+
 	err = o.t.control(func(fd int) (err error) {
 		n, err = unix.Read(fd, p)
 		return err
 	})
+
 	if n <= 0 {
 		return 0, errors.Join(err, os.ErrDeadlineExceeded)
 	}
+
 	o.rest += n
 	return n, nil
 }
@@ -90,6 +98,7 @@ func setModes(fd int, modes []byte) error {
 	if err != nil {
 		return err
 	}
+
 	t.Iflag |= unix.IUTF8
 	characters := map[byte]int{
 		ssh.VINTR:  unix.VINTR,
@@ -99,6 +108,7 @@ func setModes(fd int, modes []byte) error {
 		ssh.VEOF:   unix.VEOF,
 		ssh.VSUSP:  unix.VSUSP,
 	}
+
 	flags := map[byte]struct {
 		in  *uint32
 		bit uint32
@@ -112,16 +122,19 @@ func setModes(fd int, modes []byte) error {
 		ssh.OPOST:  {&t.Oflag, unix.OPOST},
 		ssh.ONLCR:  {&t.Oflag, unix.ONLCR},
 	}
+
 	for ; len(modes) >= 5 && modes[0] != 0; modes = modes[5:] {
 		value := binary.BigEndian.Uint32(modes[1:])
 		if i, ok := characters[modes[0]]; ok {
 			t.Cc[i] = byte(value % 255) // SSH disables a character with 255, Linux with 0
 		}
+
 		if f, ok := flags[modes[0]]; ok && value == 0 {
 			*f.in &^= f.bit
 		} else if ok {
 			*f.in |= f.bit
 		}
 	}
+
 	return unix.IoctlSetTermios(fd, unix.TCSETS, t)
 }

@@ -44,9 +44,11 @@ func readHistory(dir string) (h history, stored []byte, err error) {
 	} else if err != nil {
 		return h, nil, err
 	}
+
 	if err := json.Unmarshal(stored, &h); err != nil {
 		return h, nil, fmt.Errorf("%s is damaged; if you remove it, the _install handlers run again: %w", file, err)
 	}
+
 	return h, stored, nil
 }
 
@@ -60,15 +62,18 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 			secrets = append(secrets, now[s.Key])
 		}
 	}
+
 	h.Rotated = h.Rotated || !slices.Equal(secrets, h.Secrets)
 	h.Secrets = secrets
 	if !maps.Equal(now, h.Attempted) {
 		h.Attempted = now
 		h.Done = nil
 	}
+
 	if !h.Installed {
 		return []string{"_install"}
 	}
+
 	for _, handler := range doc.Handlers {
 		for _, key := range handler.On {
 			if now[key] != h.Applied[key] {
@@ -76,6 +81,7 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 			}
 		}
 	}
+
 	return keys
 }
 

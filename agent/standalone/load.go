@@ -39,18 +39,22 @@ func load(path string, stdin io.Reader) (*description, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := readInput(file, stdin)
 	if err != nil {
 		return nil, err
 	}
+
 	doc, err := parseApplication(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+
 	hostname, err := os.Hostname()
 	if err != nil {
 		return nil, fmt.Errorf("read the host name: %w", err)
 	}
+
 	org := &model.OrganizationRow{ID: model.NewID(), Name: local}
 	env := &model.EnvironmentRow{Object: model.NewObject(org.ID, org.ID, local)}
 	host := &model.HostRow{Object: model.NewObject(org.ID, env.ID, hostname)}
@@ -65,6 +69,7 @@ func load(path string, stdin io.Reader) (*description, error) {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}
 	}
+
 	return d, d.loadContents(filepath.Dir(file))
 }
 
@@ -73,17 +78,20 @@ func findDocument(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return path, nil // reading it reports the error
 	}
+
 	// The folder of an organization has a definition, too.
 	apps, _ := fs.Glob(os.DirFS(path), "applications/*/"+archive.Definition) // the pattern is valid
 	if len(apps) > 1 {
 		return "", fmt.Errorf("%s has %d applications: name one, such as %s",
 			path, len(apps), filepath.Join(path, filepath.Dir(apps[0])))
 	}
+
 	for _, name := range append(apps, archive.Definition, "application.yaml", "definition.yaml", "definition.yml") {
 		if _, err := os.Stat(filepath.Join(path, name)); !errors.Is(err, fs.ErrNotExist) {
 			return filepath.Join(path, name), nil
 		}
 	}
+
 	return "", fmt.Errorf("%s has no %s: name the export folder of an application, or its JSON or YAML file",
 		path, archive.Definition)
 }
@@ -93,6 +101,7 @@ func readInput(file string, stdin io.Reader) ([]byte, error) {
 	if file == "-" {
 		return io.ReadAll(stdin)
 	}
+
 	return os.ReadFile(file)
 }
 
@@ -101,13 +110,16 @@ func toJSON(text []byte) ([]byte, error) {
 	if json.Valid(text) && bytes.HasPrefix(bytes.TrimSpace(text), []byte("{")) {
 		return text, nil
 	}
+
 	v, err := ordered.DecodeText(text)
 	if err != nil {
 		return nil, err
 	}
+
 	if _, ok := v.(*ordered.Object); !ok {
 		return nil, errors.New("it is neither JSON nor YAML of one object: begin with a field")
 	}
+
 	return json.Marshal(v)
 }
 
@@ -115,23 +127,28 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 	if text, err = toJSON(text); err != nil {
 		return doc, err
 	}
+
 	if doc, err = model.Decode[model.Application](text); err != nil {
 		return doc, err
 	}
+
 	if unused := model.UnusedParts(reflect.TypeOf(doc), text); unused != nil {
 		return doc, errors.New(strings.Join(unused, "; "))
 	}
+
 	for _, u := range doc.Users {
 		if u.Password == archive.Mask {
 			return doc, fmt.Errorf("the export has masked the password of user %q: write its hash there, or remove the field",
 				u.Name)
 		}
 	}
+
 	for _, r := range doc.Repositories {
 		if strings.Contains(r.Location, archive.Mask) {
 			return doc, fmt.Errorf("the export has masked the password of repository %q: write it there", r.Name)
 		}
 	}
+
 	return doc, doc.Validate()
 }
 
@@ -149,8 +166,10 @@ func (d *description) loadContents(dir string) error {
 		} else {
 			contents[i], errs[i] = os.ReadFile(source(i))
 		}
+
 		return true
 	})
+
 	for i, content := range contents {
 		f := &doc.Files[i]
 		err := errs[i]
@@ -163,21 +182,26 @@ func (d *description) loadContents(dir string) error {
 		} else if err != nil {
 			return err
 		}
+
 		if !utf8.Valid(content) { // the planner finds the mistakes of other templates
 			if err := plan.CheckTemplate(d.rows, d.app.OrgID, f, content); err != nil {
 				return err
 			}
 		}
+
 		d.app.Files[f.Name] = model.FileState{Content: d.rows.AddContent(content)}
 	}
+
 	for i := range doc.Trees {
 		if err := d.loadTree(dir, &doc.Trees[i]); err != nil {
 			return err
 		}
 	}
+
 	if len(doc.Resources()) == 0 {
 		d.warnings = append(d.warnings, fmt.Sprintf("application %q declares no resources", doc.Name))
 	}
+
 	return nil
 }
 
@@ -193,9 +217,11 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 	} else if err != nil {
 		return fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 	}
+
 	for _, content := range tree.Contents {
 		d.rows.AddContent(content)
 	}
+
 	d.app.ExpandTree(t, tree.Entries)
 	for _, r := range t.Resources() {
 		if f, ok := r.(*model.File); ok && !f.Verbatim() {
@@ -204,6 +230,7 @@ func (d *description) loadTree(dir string, t *model.Tree) error {
 			}
 		}
 	}
+
 	return d.app.Check()
 }
 
@@ -212,15 +239,18 @@ func (d *description) addFacts(read func() (map[string]any, error)) error {
 	if !d.app.Document.IsTemplate() || read == nil {
 		return nil
 	}
+
 	facts, err := read()
 	if err != nil {
 		return fmt.Errorf("read the facts: %w", err)
 	}
+
 	d.rows.Add(&model.FactsRow{
 		OrgID:  d.app.OrgID,
 		HostID: d.context.HostID,
 		Digest: d.rows.AddContent(model.ToJSON(facts)),
 	})
+
 	return nil
 }
 
@@ -243,6 +273,7 @@ func (d *description) dropDeclaredOwners() {
 			}
 		}
 	}
+
 	for _, r := range doc.Resources() { // accounts come first
 		switch r := r.(type) {
 		case *model.UserResource, *model.GroupResource:

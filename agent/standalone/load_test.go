@@ -17,10 +17,12 @@ func TestFolderMustHaveOneApplication(t *testing.T) {
 		if err := os.CopyFS(dir, files); err != nil {
 			t.Fatal(err)
 		}
+
 		got, err := findDocument(dir)
 		if err != nil {
 			got = err.Error()
 		}
+
 		if !strings.Contains(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
@@ -35,6 +37,7 @@ func FuzzParseApplication(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for _, file := range doc.Files {
 			if strings.Contains(doc.Name+file.Name, "/") {
 				t.Errorf("%q or %q leads out of its folder", doc.Name, file.Name)

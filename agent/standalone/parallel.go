@@ -25,6 +25,7 @@ func firstFailure(n int, try func(i int) bool) int {
 			}
 		})
 	}
+
 	wg.Wait()
 	return first
 }

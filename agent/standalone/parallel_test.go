@@ -13,6 +13,7 @@ func TestEverythingBeforeTheFirstFailureIsTried(t *testing.T) {
 			tried[i] = true
 			return i < want
 		})
+
 		if got != want || slices.Contains(tried[:want], false) {
 			t.Fatalf("got %d, want %d; the first that was not tried is %d", got, want, slices.Index(tried, false))
 		}

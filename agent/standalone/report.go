@@ -23,15 +23,18 @@ const maxCompared = 1 << 20
 func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) finding {
 	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
 		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
+
 		// The diff leads from the machine to the description, unlike that of a compliance error.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
+
 	row := &model.ComplianceRow{Expected: model.ToJSON(d.Expected), Observed: model.ToJSON(d.Observed)}
 	f := finding{sentence: strings.Join(plan.Differences(row), ", ")}
 	if missing := d.Observed["present"] == false; r.Diff && s.Collection == model.TypeFiles &&
 		(missing || d.Observed["content"] != nil) {
 		f.diff = r.diff(ctx, s, missing)
 	}
+
 	return f
 }
 
@@ -44,21 +47,26 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 			return "no diff: " + err.Error()
 		}
 	}
+
 	if (!missing && !found.End) || len(r.contents[s.Content]) > maxCompared {
 		return "no diff: the file is too large"
 	}
+
 	versions, err := plan.VersionsOf(r.rows, r.app.OrgID, r.context.HostID, r.app.Name, s.Origin.Name, plan.SeeAll)
 	if err != nil {
 		return "no diff: " + r.mask(err.Error())
 	}
+
 	_, mayHave := slices.BinarySearch(r.history.SecretFiles, s.Resource)
 	if _, reads := slices.BinarySearch(r.secret, s.Resource); mayHave && (!reads || r.history.Rotated) {
 		versions.MaskUnknownLines()
 	}
+
 	diff, _, note := versions.Diff(found.Data, missing, true)
 	if note != "" {
 		return "no diff: " + note
 	}
+
 	return diff
 }
 
@@ -71,10 +79,12 @@ func (r *run) print(outcome string, s wire.Step, text string) {
 	if name != s.Collection && (!strings.HasPrefix(name, "/") || model.IsEntryType(s.Collection)) {
 		name = collection.Noun(s.Collection) + " " + name
 	}
+
 	// An error names its resource.
 	if kind, rest, ok := strings.Cut(text, " "+s.Resource+": "); ok && !strings.Contains(kind, " ") {
 		text = rest
 	}
+
 	r.printText(outcome + " " + name + ": " + text)
 }
 
@@ -84,9 +94,11 @@ func (r *run) printOutput(result wire.StepResult) {
 	if json.Unmarshal(result.Output, &out) != nil {
 		return
 	}
+
 	if result.Error != "" {
 		out.Stderr = ""
 	}
+
 	for _, text := range []string{out.Stdout, out.Stderr} {
 		for line := range strings.Lines(r.mask(text)) {
 			r.printText("    " + line)
@@ -99,10 +111,12 @@ func (r *run) printText(text string) {
 	if text == "" {
 		return
 	}
+
 	fmt.Fprintln(r.Stdout, strings.Map(func(c rune) rune {
 		if unicode.IsControl(c) && c != '\n' && c != '\t' {
 			return unicode.ReplacementChar
 		}
+
 		return c
 	}, strings.TrimSuffix(strings.ReplaceAll(text, "\r\n", "\n"), "\n")))
 }
@@ -113,6 +127,7 @@ func (r *run) printSummary() {
 	if r.DryRun {
 		changed = "would change"
 	}
+
 	fmt.Fprintf(r.Stdout, "%s: %d %s, %d unchanged, %d failed, %d skipped\n",
 		r.app.Name, s.Changed, changed, s.Unchanged, s.Failed, s.Skipped)
 }

@@ -38,8 +38,10 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		if err != nil {
 			return fmt.Errorf("setting %q: %w", s.Key, err)
 		}
+
 		rows[s.Key] = row
 	}
+
 	var checker jsonschema.Checker
 	for _, p := range d.app.Document.Parameters {
 		value := p.Value
@@ -51,17 +53,21 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE",
 				p.Name, p.Key)
 		}
+
 		s, err := jsonschema.Compile(p.Schema)
 		if err != nil {
 			return fmt.Errorf("parameter %q: %w", p.Name, err)
 		}
+
 		if err := checker.Check(s, value); err != nil {
 			return fmt.Errorf("setting %q: the value does not match parameter %q: %w", p.Key, p.Name, err)
 		}
 	}
+
 	for _, row := range rows {
 		d.rows.Add(row)
 	}
+
 	return nil
 }
 
@@ -71,31 +77,38 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 		for _, p := range d.app.Document.Parameters {
 			keys = append(keys, p.Key)
 		}
+
 		return nil, fmt.Errorf("the application does not use it; its parameters are: %s",
 			cmp.Or(strings.Join(keys, ", "), "none"))
 	}
+
 	row := &model.SettingRow{Owner: lookup.OwnerOf(d.context), Name: s.Key}
 	if s.Secret != "" {
 		text, err := readInput(s.Secret, stdin)
 		if err != nil { // without the name of the file, in case the secret was given in its place
 			return nil, fmt.Errorf("--secret takes the name of a file with the value: %w", cmp.Or(errors.Unwrap(err), err))
 		}
+
 		s.Value = strings.TrimSuffix(strings.TrimSuffix(string(text), "\n"), "\r")
 		row.Schema = json.RawMessage(`{"secret":true}`)
 	}
+
 	if !utf8.ValidString(s.Value) {
 		return nil, errors.New("the value is not UTF-8")
 	}
+
 	row.Value = model.ToJSON(ordered.ParseValue(s.Value))
 	if p := d.app.Document.Parameter(s.Key); p != nil {
 		if declared, err := model.ParseSchema(p.Schema); err == nil && declared.Type == "string" {
 			row.Value = model.ToJSON(s.Value)
 		}
+
 		if s.Secret == "" && model.ParseSecrecy(p.SettingSchema()) != nil {
 			d.warnings = append(d.warnings,
 				fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
 		}
 	}
+
 	return row, nil
 }
 
@@ -108,14 +121,17 @@ func (d *description) mentions(key string) bool {
 	}) {
 		return true
 	}
+
 	for _, f := range d.app.Files {
 		if content, _ := state.Content(d.rows, d.app.OrgID, f.Content); bytes.Contains(content, []byte(key)) {
 			return true
 		}
 	}
+
 	if doc.IsTemplate() {
 		return bytes.Contains(model.ToJSON(doc), []byte(key))
 	}
+
 	return slices.ContainsFunc(doc.Entries, func(e model.Entry) bool { return bytes.Contains(e.Attributes, []byte(key)) })
 }
 
@@ -128,20 +144,24 @@ func (r *run) addGenerated() error {
 	if len(missing) == 0 {
 		return nil
 	}
+
 	file := filepath.Join(r.dir, generatedFile)
 	values := map[string]json.RawMessage{}
 	text, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the generated secrets: %w", err)
 	}
+
 	if err == nil && (json.Unmarshal(text, &values) != nil || values == nil) { // the error may quote a secret
 		return fmt.Errorf("%s is damaged; if you remove it, new secrets are generated", file)
 	}
+
 	for _, p := range missing {
 		if values[p.Key] == nil {
 			values[p.Key] = model.GenerateSecret(p.Generate)
 			r.generated = model.ToJSON(values)
 		}
+
 		r.rows.Add(&model.SettingRow{
 			Owner:  lookup.OwnerOf(r.context),
 			Name:   p.Key,
@@ -149,5 +169,6 @@ func (r *run) addGenerated() error {
 			Schema: model.SecretSchema(nil),
 		})
 	}
+
 	return nil
 }

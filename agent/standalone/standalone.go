@@ -74,15 +74,19 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	if r.description, err = load(o.Path, o.Stdin); err != nil {
 		return r.summary, err
 	}
+
 	if err := r.addSettings(o.Settings, o.Stdin); err != nil {
 		return r.summary, err
 	}
+
 	if err := r.addFacts(o.Facts); err != nil {
 		return r.summary, err
 	}
+
 	for _, w := range r.warnings {
 		fmt.Fprintln(o.Stderr, "warning:", w)
 	}
+
 	r.dir = filepath.Join(o.State, "standalone", archive.FileName(r.app.Name, ".d"))
 	if !o.DryRun {
 		unlock, err := lockState(r.dir)
@@ -91,23 +95,29 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 		}
 		defer unlock()
 	}
+
 	if r.history, r.stored, err = readHistory(r.dir); err != nil {
 		return r.summary, err
 	}
+
 	if err := r.addGenerated(); err != nil {
 		return r.summary, err
 	}
+
 	if o.Confined {
 		r.dropDeclaredOwners()
 	}
+
 	all, closeAll, err := o.Collections(r.content)
 	if err != nil {
 		return r.summary, err
 	}
 	defer closeAll()
+
 	for _, c := range all {
 		r.collections[c.Name()] = c
 	}
+
 	if o.DryRun {
 		if err = r.plan(ctx); err == nil {
 			err = r.runSteps(ctx)
@@ -115,9 +125,11 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	} else {
 		err = r.execute(ctx, all)
 	}
+
 	if err == nil {
 		r.printSummary()
 	}
+
 	return r.summary, err
 }
 
@@ -129,14 +141,17 @@ func lockState(dir string) (unlock func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("the state directory cannot be created; name another with --state: %w", err)
 	}
+
 	lock, err := os.Open(filepath.Dir(dir))
 	if err != nil {
 		return nil, err
 	}
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = lock.Close()
 		return nil, fmt.Errorf("another muster-agent apply is using %s; wait until it ends: %w", lock.Name(), err)
 	}
+
 	return func() {
 		// A forked child keeps the lock of a closed file until it executes its program.
 		_ = syscall.Flock(int(lock.Fd()), syscall.LOCK_UN)
@@ -149,6 +164,7 @@ func (r *run) content(digest string) ([]byte, error) {
 	if !ok {
 		return nil, fmt.Errorf("the application has no content %.12s", digest)
 	}
+
 	return content, nil
 }
 
@@ -165,48 +181,61 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, r.executor.Close()) }()
+
 	undone, err := r.executor.RecoverRisky(ctx)
 	if err != nil {
 		return err
 	}
+
 	err = r.executor.Recover(ctx, func(s wire.Step, result wire.StepResult) error {
 		if s.Verb == wire.VerbAct && result.Status == wire.StatusInterrupted {
 			r.summary.Failed++
 			r.print("failed", s,
 				"interrupted: the last run died while this ran; check the machine, since the next apply runs it again")
 		}
+
 		return r.noteAction(s, result)
 	})
+
 	if err = errors.Join(err, r.noteUndone("The last change", undone)); err != nil || r.summary.Failed > 0 {
 		return err
 	}
+
 	if err := r.plan(ctx); err != nil {
 		return err
 	}
+
 	if r.generated != nil { // before the machine gets them
 		if err := r.executor.WriteFile(generatedFile, r.generated); err != nil {
 			return err
 		}
 	}
+
 	if err := r.saveHistory(); err != nil {
 		return err
 	}
+
 	r.executor.Begin(r.steps)
 	if err := r.runSteps(ctx); err != nil {
 		return err
 	}
+
 	undone, err = r.executor.Confirm(ctx)
 	if undone != "" {
 		r.summary.Failed = r.summary.Failed + r.summary.Changed
 		r.summary.Changed = 0
 	}
+
 	if err = errors.Join(err, r.noteUndone("The change", undone)); err != nil {
 		return err
 	}
+
 	if err := r.executor.Finish(); err != nil || r.summary.Failed > 0 {
 		return err
 	}
+
 	h := &r.history
 	h.Installed = true
 	h.Applied = h.Attempted
@@ -222,6 +251,7 @@ func (r *run) noteUndone(change, report string) error {
 	if report == "" {
 		return nil
 	}
+
 	fmt.Fprintln(r.Stdout, change, "was", r.mask(report))
 	r.history.Done = nil
 	return r.saveHistory()
@@ -232,6 +262,7 @@ func (r *run) noteAction(s wire.Step, result wire.StepResult) error {
 	if s.Verb != wire.VerbAct || s.IfNotified || result.Status != wire.StatusOK {
 		return nil
 	}
+
 	r.history.Done = append(r.history.Done, actionKey(s))
 	return r.saveHistory()
 }
@@ -242,6 +273,7 @@ func (r *run) saveHistory() error {
 	if bytes.Equal(data, r.stored) {
 		return nil
 	}
+
 	r.stored = data
 	return r.executor.WriteFile(historyFile, data)
 }
@@ -253,6 +285,7 @@ func (r *run) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	draft := plan.Converge(r.rows, r.context,
 		r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
@@ -263,13 +296,16 @@ func (r *run) plan(ctx context.Context) error {
 				"%s\nNothing was changed. If a setting is missing, give it with --set KEY=VALUE or --secret KEY=FILE",
 				r.mask(t.Fail))
 		}
+
 		if t.Secret {
 			r.secret = append(r.secret, t.Resource)
 		}
+
 		content, rendered := draft.Contents[i]
 		if !rendered {
 			content, _ = state.Content(r.rows, r.app.OrgID, t.Content)
 		}
+
 		r.contents[t.Content] = content
 		s := wire.Step{
 			Collection: t.Collection,
@@ -285,9 +321,11 @@ func (r *run) plan(ctx context.Context) error {
 			Handles:    t.Handles,
 			IfNotified: t.IfNotified,
 		}
+
 		if t.Risky != nil {
 			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
 		}
+
 		if t.Inputs != "" { // the template prints the time, which alone is no reason to write the file
 			key := r.history.digest(t.Resource, t.Inputs)
 			last := s
@@ -295,18 +333,22 @@ func (r *run) plan(ctx context.Context) error {
 			if last.Content != "" && r.countUnchangedFiles(ctx, []wire.Step{last}) == 1 {
 				s = last
 			}
+
 			timed[key] = s.Content
 		}
+
 		done := s.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(s))
 		s.IfNotified = s.IfNotified || done
 		if !done || s.Handles != "" { // actions come last, so Restart stays valid
 			r.steps = append(r.steps, s)
 		}
 	}
+
 	r.history.Timed = timed
 	if r.history.Installed && r.app.Document.Format != model.Format2 {
 		leaveRestartsToHandlers(r.steps)
 	}
+
 	slices.Sort(r.secret)
 	r.history.SecretFiles = slices.Compact(slices.Sorted(slices.Values(append(r.history.SecretFiles, r.secret...))))
 	return nil

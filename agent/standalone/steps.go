@@ -29,6 +29,7 @@ func (r *run) runSteps(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	changed := make([]bool, len(r.steps))
 	changedCollections := map[string]bool{}
 	next := 0 // first step that may have something to do
@@ -40,9 +41,11 @@ func (r *run) runSteps(ctx context.Context) error {
 		if !skipping && i > next {
 			next = i + r.countUnchangedFiles(ctx, r.steps[i:])
 		}
+
 		if !skipping && i == next && (!s.IfNotified || due[s.Handles]) {
 			f = r.check(ctx, s, restart)
 		}
+
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("stopped before step %d of %d: %w", i+1, len(r.steps), context.Cause(ctx))
@@ -64,6 +67,7 @@ func (r *run) runSteps(ctx context.Context) error {
 			if f.err != nil {
 				f.sentence = "can be checked only after the changes above: " + r.mask(f.err.Error())
 			}
+
 			r.summary.Changed++
 			changed[i] = true
 			changedCollections[s.Collection] = true
@@ -73,10 +77,12 @@ func (r *run) runSteps(ctx context.Context) error {
 			r.summary.Unchanged++
 			r.pass()
 		}
+
 		for _, key := range s.Notifies {
 			due[key] = due[key] || changed[i]
 		}
 	}
+
 	return nil
 }
 
@@ -88,6 +94,7 @@ func skipReason(err error) string {
 	if errors.Is(err, errNotChecked) {
 		return err.Error()
 	}
+
 	return resource.ErrUnavailable.Error()
 }
 
@@ -105,6 +112,7 @@ func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 		if steps[i].Collection != model.TypeFiles {
 			return false
 		}
+
 		d, err := r.collections[model.TypeFiles].Check(ctx, steps[i].Resource, agent.WantOf(steps[i]))
 		return err == nil && d.Empty()
 	})
@@ -132,17 +140,22 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 		if r.Confined && s.Collection == model.TypeServices {
 			return finding{err: resource.ErrUnavailable}
 		}
+
 		return finding{sentence: s.Action + " (handler)"}
 	}
+
 	if r.DryRun && !r.RunChecks && hasCheck(s) {
 		return finding{err: errNotChecked}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
+
 	d, err := resource.Check(ctx, c, s.Resource, agent.WantOf(s))
 	if p, ok := c.(resource.Previewer); ok && r.DryRun && err == nil && !d.Empty() {
 		err = resource.Preview(ctx, p, s.Resource, s.Want)
 	}
+
 	switch {
 	case err != nil:
 		return finding{err: err}
@@ -153,6 +166,7 @@ func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 			return finding{sentence: "restart, since files of the application changed"}
 		}
 	}
+
 	return finding{}
 }
 
@@ -174,6 +188,7 @@ func (r *run) runStep(ctx context.Context, s wire.Step, f finding) (changed bool
 	default:
 		r.summary.Unchanged++
 	}
+
 	r.printOutput(result)
 	return result.Changed, r.noteAction(s, result)
 }

@@ -36,6 +36,7 @@ func (h *Hypervisor) Set(uri string) error {
 	if err != nil || len(uri) > 200 {
 		return invalid
 	}
+
 	driver := strings.TrimSuffix(u.Scheme, "+unix")
 	query := u.Query()
 	socket := query.Get("socket")
@@ -44,15 +45,18 @@ func (h *Hypervisor) Set(uri string) error {
 	if socket != "" {
 		known = append(known, "qemu/session")
 	}
+
 	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil ||
 		len(query) > 0 || (socket != "" && !path.IsAbs(socket)) {
 		return invalid
 	}
+
 	h.uri = uri
 	h.sockets = []string{socket}
 	if socket == "" { // newer systems have one daemon for each driver
 		h.sockets = []string{"/var/run/libvirt/libvirt-sock", "/var/run/libvirt/virt" + driver + "d-sock"}
 	}
+
 	return nil
 }
 
@@ -64,20 +68,24 @@ func (h *Hypervisor) Serve(ctx context.Context, call Call) error {
 			"the machine offers no hypervisor: see hypervisor in /etc/muster-agent/agent.yaml",
 		}
 	}
+
 	var params wire.LibvirtParams
 	if err := json.Unmarshal(call.Request.Params, &params); err != nil ||
 		(params.VNCPort != 0 && params.VNCPort < firstVNCPort) {
 		return &Refusal{wire.RefusedInvalid, "the stream is neither for libvirt nor for VNC"}
 	}
+
 	local, err := h.connect(ctx, params.VNCPort)
 	if err != nil {
 		return err
 	}
+
 	node, err := Dial(ctx, call)
 	if err != nil {
 		_ = local.Close()
 		return err
 	}
+
 	go framed.Join(node, local)
 	return nil
 }
@@ -87,13 +95,16 @@ func (h *Hypervisor) connect(ctx context.Context, vncPort int) (net.Conn, error)
 	if vncPort != 0 {
 		return dialer.DialContext(ctx, "tcp", "127.0.0.1:"+strconv.Itoa(vncPort))
 	}
+
 	var first error
 	for _, socket := range h.sockets {
 		conn, err := dialer.DialContext(ctx, "unix", socket)
 		if err == nil {
 			return conn, nil
 		}
+
 		first = cmp.Or(first, err)
 	}
+
 	return nil, fmt.Errorf("%w: check that libvirtd runs", first)
 }

@@ -18,6 +18,7 @@ func TestHypervisorRefusesWhatItsURIDoesNotOffer(t *testing.T) {
 	if r, ok := errors.AsType[*stream.Refusal](serve(`{}`)); !ok || r.Code != wire.RefusedForbidden {
 		t.Errorf("without a hypervisor: %v", r)
 	}
+
 	for _, uri := range []string{
 		"", "true", "qemu+ssh://host/system", "qemu://host/system", "qemu:///session", "xen:///system",
 		"qemu:///system?socket=here", "qemu:///system?x=1",
@@ -26,9 +27,11 @@ func TestHypervisorRefusesWhatItsURIDoesNotOffer(t *testing.T) {
 			t.Errorf("%q is accepted", uri)
 		}
 	}
+
 	if err := h.Set("qemu:///system?socket=" + t.TempDir() + "/none"); err != nil {
 		t.Fatal(err)
 	}
+
 	for params, want := range map[string]string{
 		`{}`:              "check that libvirtd runs",
 		`{"vncPort": 22}`: "neither",
@@ -46,6 +49,7 @@ func FuzzHypervisorURI(f *testing.F) {
 		if new(stream.Hypervisor).Set(uri) != nil {
 			return
 		}
+
 		if u, err := url.Parse(uri); err != nil || u.Host != "" {
 			t.Errorf("%q is accepted, but is not on this machine", uri)
 		}

@@ -43,10 +43,12 @@ func (r *Refusal) Error() string { return r.Text }
 func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
+
 	type result struct {
 		conn net.Conn
 		err  error
 	}
+
 	results := make(chan result)
 	addresses := call.Request.Addresses
 	var failures []string
@@ -61,16 +63,19 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 				results <- result{conn, err}
 			}()
 		}
+
 		select {
 		case <-next:
 		case r := <-results:
 			if r.err == nil {
 				r.err = present(ctx, r.conn, call.Request.StreamHello)
 			}
+
 			if r.err != nil {
 				failures = append(failures, r.err.Error())
 				continue
 			}
+
 			go func() {
 				for range started - len(failures) - 1 {
 					if late := <-results; late.err == nil {
@@ -78,9 +83,11 @@ func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 					}
 				}
 			}()
+
 			return framed.New(r.conn), nil
 		}
 	}
+
 	return nil, fmt.Errorf(
 		"it reaches no node for a stream (%s): allow outgoing connections from the machine to these addresses",
 		strings.Join(failures, "; "))
@@ -92,16 +99,19 @@ func connect(ctx context.Context, call Call, address string) (net.Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
+
 	config := (&bus.Pin{Digest: call.Request.CA}).Config()
 	config.NextProtos = []string{wire.StreamProtocol}
 	conn := tls.Client(raw, config)
 	if err = conn.HandshakeContext(ctx); err == nil && conn.ConnectionState().NegotiatedProtocol != wire.StreamProtocol {
 		err = errors.New("the server accepts no streams")
 	}
+
 	if err != nil {
 		_ = raw.Close()
 		return nil, fmt.Errorf("%s: %w", address, err)
 	}
+
 	return conn, nil
 }
 
@@ -113,6 +123,7 @@ func present(ctx context.Context, conn net.Conn, hello wire.StreamHello) error {
 		_ = conn.Close()
 		return fmt.Errorf("%s: %w", conn.RemoteAddr(), err)
 	}
+
 	_ = conn.SetDeadline(time.Time{})
 	return nil
 }

@@ -66,22 +66,27 @@ func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) (
 	if m.confined != nil && errors.Is(err, fs.ErrNotExist) {
 		err = unix.Lstat(name, &st)
 	}
+
 	version := fileVersion{st.Ino, st.Size, st.Ctim}
 	stable := err == nil && time.Since(time.Unix(st.Ctim.Unix())) > timeResolution
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if stable && version == c.version {
 		return c.entries, m.checkHook(OpOpen, name)
 	}
+
 	text, err := m.accountFile(name)
 	if err != nil {
 		return nil, err
 	}
+
 	entries := slices.Clip(parse(text)) // callers append
 	if stable {
 		c.version = version
 		c.entries = entries
 	}
+
 	return entries, nil
 }
 
@@ -91,14 +96,18 @@ func (m *Machine) accountFile(name string) ([]byte, error) {
 		whole := &Machine{root: "/"}
 		f, err = whole.Open(name)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read accounts: %w", err)
 	}
+
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, accountLimit))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
+
 	return text, nil
 }
 
@@ -110,13 +119,16 @@ func ParsePasswd(text []byte) []User {
 		if len(f) != 7 || f[0] == "" {
 			continue
 		}
+
 		uid, err1 := strconv.ParseUint(f[2], 10, 32)
 		gid, err2 := strconv.ParseUint(f[3], 10, 32)
 		if err1 != nil || err2 != nil {
 			continue
 		}
+
 		users = append(users, User{Name: f[0], UID: int(uid), GID: int(gid), Gecos: f[4], Home: f[5], Shell: f[6]})
 	}
+
 	return users
 }
 
@@ -128,16 +140,20 @@ func ParseGroup(text []byte) []Group {
 		if len(f) != 4 || f[0] == "" {
 			continue
 		}
+
 		gid, err := strconv.ParseUint(f[2], 10, 32)
 		if err != nil {
 			continue
 		}
+
 		g := Group{Name: f[0], GID: int(gid)}
 		if f[3] != "" {
 			g.Members = strings.Split(f[3], ",")
 		}
+
 		groups = append(groups, g)
 	}
+
 	return groups
 }
 
@@ -147,23 +163,29 @@ func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, erro
 	if m.anyAccount {
 		return User{Name: name, UID: -1, GID: -1}, true, nil
 	}
+
 	users, err := m.Users()
 	if err != nil {
 		return User{}, false, err
 	}
+
 	if !slices.ContainsFunc(users, func(u User) bool { return u.Name == name || strconv.Itoa(u.UID) == name }) {
 		users = append(users, ParsePasswd(m.getent(ctx, "passwd", name))...)
 	}
+
 	if i := slices.IndexFunc(users, func(u User) bool { return u.Name == name }); i >= 0 {
 		return users[i], true, nil
 	}
+
 	id, ok := number(name)
 	if !ok {
 		return User{}, false, nil
 	}
+
 	if i := slices.IndexFunc(users, func(u User) bool { return u.UID == id }); i >= 0 {
 		return users[i], true, nil
 	}
+
 	return User{Name: name, UID: id, GID: -1}, true, nil
 }
 
@@ -172,23 +194,29 @@ func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, er
 	if m.anyAccount {
 		return Group{Name: name, GID: -1}, true, nil
 	}
+
 	groups, err := m.Groups()
 	if err != nil {
 		return Group{}, false, err
 	}
+
 	if !slices.ContainsFunc(groups, func(g Group) bool { return g.Name == name || strconv.Itoa(g.GID) == name }) {
 		groups = append(groups, ParseGroup(m.getent(ctx, "group", name))...)
 	}
+
 	if i := slices.IndexFunc(groups, func(g Group) bool { return g.Name == name }); i >= 0 {
 		return groups[i], true, nil
 	}
+
 	id, ok := number(name)
 	if !ok {
 		return Group{}, false, nil
 	}
+
 	if i := slices.IndexFunc(groups, func(g Group) bool { return g.GID == id }); i >= 0 {
 		return groups[i], true, nil
 	}
+
 	return Group{Name: name, GID: id}, true, nil
 }
 
@@ -197,6 +225,7 @@ func number(name string) (int, bool) {
 	if err != nil || id == 1<<32-1 { // the highest number means "none" to the kernel
 		return 0, false
 	}
+
 	return int(id), true
 }
 
@@ -205,10 +234,12 @@ func (m *Machine) getent(ctx context.Context, database, name string) []byte {
 	if m.confined != nil {
 		return nil
 	}
+
 	r, err := m.Run(ctx, Command{Argv: []string{"getent", "--", database, name}})
 	if err != nil || r.ExitCode != 0 {
 		return nil
 	}
+
 	return []byte(r.Stdout)
 }
 
@@ -218,6 +249,7 @@ func (m *Machine) UserName(uid int) string {
 	if i := slices.IndexFunc(users, func(u User) bool { return u.UID == uid }); i >= 0 {
 		return users[i].Name
 	}
+
 	return strconv.Itoa(uid)
 }
 
@@ -227,6 +259,7 @@ func (m *Machine) GroupName(gid int) string {
 	if i := slices.IndexFunc(groups, func(g Group) bool { return g.GID == gid }); i >= 0 {
 		return groups[i].Name
 	}
+
 	return strconv.Itoa(gid)
 }
 
@@ -241,20 +274,25 @@ func (m *Machine) shadowField(name string, index int) (string, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
+
 	if err != nil {
 		return "", err
 	}
+
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, accountLimit))
 	if err != nil {
 		return "", fmt.Errorf("read /etc/shadow: %w", err)
 	}
+
 	for line := range bytes.Lines(text) {
 		f := strings.Split(string(line), ":")
 		if len(f) > index && f[0] == name {
 			return f[index], nil
 		}
 	}
+
 	return "", nil
 }
 

@@ -29,18 +29,22 @@ func TestAccountsBelowRoot(t *testing.T) {
 			t.Errorf("LookupUser(%q) = %+v, %v, %v, want %+v", name, u, ok, err, want)
 		}
 	}
+
 	for _, name := range []string{"nobody-here", "-1", "4294967295", "", "huge"} {
 		if u, ok, err := m.LookupUser(ctx, name); ok || err != nil {
 			t.Errorf("LookupUser(%q) = %+v, %v, want none", name, u, err)
 		}
 	}
+
 	if g, ok, err := m.LookupGroup(ctx, "web"); err != nil || !ok ||
 		!reflect.DeepEqual(g, sys.Group{Name: "web", GID: 44, Members: []string{"a", "b"}}) {
 		t.Errorf("LookupGroup = %+v, %v, %v", g, ok, err)
 	}
+
 	if m.UserName(33) != "web" || m.UserName(5) != "5" || m.GroupName(44) != "web" || m.GroupName(5) != "5" {
 		t.Error("names of numbers are wrong")
 	}
+
 	if h, err := m.PasswordHash("web"); h != "$6$x$y" || err != nil {
 		t.Errorf("PasswordHash = %q, %v", h, err)
 	}
@@ -59,16 +63,19 @@ func TestLockAccountsIsExclusive(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := m.LockAccounts(ctx); !errors.Is(err, context.Canceled) {
 		t.Errorf("second LockAccounts = %v", err)
 	}
+
 	unlock()
 	unlock, err = m.LockAccounts(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	unlock()
 }
 
@@ -81,6 +88,7 @@ func FuzzAccounts(f *testing.F) {
 				t.Errorf("%+v", u)
 			}
 		}
+
 		for _, g := range sys.ParseGroup(text) {
 			if g.Name == "" || g.GID < 0 {
 				t.Errorf("%+v", g)

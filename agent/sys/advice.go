@@ -37,6 +37,7 @@ func startAdvice(program string, err error) string {
 	case errors.Is(err, fs.ErrPermission) && unix.Statfs(program, &st) == nil && st.Flags&unix.ST_NOEXEC != 0:
 		return "its file system is mounted with noexec: give it a path on another one, such as below /usr/local"
 	}
+
 	return ""
 }
 
@@ -45,6 +46,7 @@ func lineEndAdvice(program string) string {
 	if line := firstLine(program); !strings.HasPrefix(line, "#!") || !strings.HasSuffix(line, "\r") {
 		return ""
 	}
+
 	return "its lines end with CR LF, as on Windows: save it with LF only, such as with dos2unix"
 }
 
@@ -55,10 +57,12 @@ func firstLine(program string) string {
 		return ""
 	}
 	defer f.Close()
+
 	head, err := io.ReadAll(io.LimitReader(f, maxFirstLine))
 	if err != nil {
 		return ""
 	}
+
 	line, _, _ := bytes.Cut(head, []byte("\n"))
 	return string(line)
 }

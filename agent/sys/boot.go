@@ -27,6 +27,7 @@ func SinceBoot() time.Duration {
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
 		return 0
 	}
+
 	return time.Duration(ts.Nano())
 }
 
@@ -53,6 +54,7 @@ func (j BootJob) files() []bootFile {
 		forSystemd += " " + strings.NewReplacer("%", "%%", "$", "$$").Replace(strconv.Quote(word))
 		forShell += " '" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
+
 	target := "multi-user.target"
 	depend := "after net"
 	background := " </dev/null >/dev/null 2>&1 &"
@@ -63,6 +65,7 @@ func (j BootJob) files() []bootFile {
 		background = ""
 		runlevels = append(runlevels, "/etc/runlevels/boot/"+j.Name) // Debian never enters this one
 	}
+
 	units := "/etc/systemd/system/"
 	unit := j.Name + ".service"
 	return []bootFile{{
@@ -93,6 +96,7 @@ func (m *Machine) bootFile(j BootJob) (f bootFile, err error) {
 			return f, err
 		}
 	}
+
 	return f, nil
 }
 
@@ -101,6 +105,7 @@ func (j BootJob) Paths() (names []string) {
 	for _, f := range j.files() {
 		names = append(names, f.paths()...)
 	}
+
 	return names
 }
 
@@ -112,18 +117,22 @@ func (m *Machine) HasBootJob(j BootJob) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	var found []byte
 	f, err := m.Open(job.name)
 	if err == nil {
 		defer f.Close()
 		found, err = io.ReadAll(io.LimitReader(f, int64(len(job.content))+1))
 	}
+
 	for i := 0; i < len(job.links) && err == nil; i++ {
 		_, err = m.Lstat(job.links[i])
 	}
+
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
+
 	return string(found) == job.content, err
 }
 
@@ -132,19 +141,23 @@ func (m *Machine) CreateBootJob(j BootJob) error {
 	if ok, err := m.HasBootJob(j); ok && err == nil {
 		return nil
 	}
+
 	job, err := m.bootFile(j)
 	if err != nil {
 		return err
 	}
+
 	for _, name := range job.paths() {
 		if err := m.MkdirAll(path.Dir(name)); err != nil {
 			return err
 		}
 	}
+
 	err = m.WriteFile(job.name, []byte(job.content), Attr{Perm: job.perm})
 	for i := 0; i < len(job.links) && err == nil; i++ {
 		err = m.Symlink(job.name, job.links[i], Attr{})
 	}
+
 	return err
 }
 
@@ -155,5 +168,6 @@ func (m *Machine) DeleteBootJob(j BootJob) error {
 			return err
 		}
 	}
+
 	return nil
 }

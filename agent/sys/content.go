@@ -21,41 +21,51 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 	if err := m.checkHook(OpOpen, name); err != nil {
 		return nil, "", err
 	}
+
 	w, err := m.newWalk()
 	if err != nil {
 		return nil, "", err
 	}
 	defer w.close()
+
 	base, err := w.follow(name, true)
 	if err != nil {
 		return nil, "", withPath(name, err)
 	}
+
 	if base == "" {
 		return nil, "", fmt.Errorf("%s %w", name, ErrNotRegular)
 	}
+
 	fd, err := unix.Openat(w.at().fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return nil, "", &fs.PathError{Op: string(OpStat), Path: name, Err: err}
 	}
+
 	if infoOf(&st).Type != 0 {
 		return nil, "", fmt.Errorf("%s %w", name, ErrNotRegular)
 	}
+
 	at := "/proc/self/fd/" + strconv.Itoa(fd)
+
 	// The link of the file itself ends in " (deleted)" once the file is replaced.
 	dir, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(w.at().fd))
 	if err != nil {
 		return nil, "", fmt.Errorf("find the place of %s: %w", name, err)
 	}
+
 	// The file that was checked, even if name was replaced.
 	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 	}
+
 	return os.NewFile(uintptr(again), name), filepath.Join(dir, base), nil
 }
 
@@ -65,5 +75,6 @@ func withPath(name string, err error) error {
 	if errors.As(err, &p) {
 		return &fs.PathError{Op: string(OpOpen), Path: name, Err: p.Err}
 	}
+
 	return err
 }

@@ -86,37 +86,45 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" {
 		return Result{}, errors.New("no program to run: argv is empty")
 	}
+
 	if err := m.checkHook(OpExec, c.Argv[0]); err != nil {
 		return Result{}, err
 	}
+
 	program, err := m.program(c.Argv[0])
 	if err != nil {
 		return Result{}, err
 	}
+
 	if c.Verify && filepath.IsAbs(c.Argv[0]) && c.As == nil && os.Geteuid() == 0 {
 		private, err := m.copyIfExposed(c.Argv[0], c.Digest)
 		if err != nil {
 			return Result{}, fmt.Errorf("%s was not run: %w", c.Argv[0], err)
 		}
+
 		if private != nil {
 			defer private.Close()
 			program = private.Name()
 		}
 	}
+
 	if c.Dir != "" && !m.isDir(c.Dir) {
 		return Result{}, fmt.Errorf("the working directory %s does not exist on this machine: %w", c.Dir, fs.ErrNotExist)
 	}
+
 	if !c.OutlivesAgent {
 		// The kernel kills the program when the thread that forked it ends, so that thread must be kept.
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
 	}
+
 	deadline := time.Now().Add(textBusyTimeout)
 	for {
 		r, err := m.run(ctx, c, program)
 		if !errors.Is(err, syscall.ETXTBSY) || time.Now().After(deadline) {
 			return r, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return r, err
@@ -131,19 +139,23 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		return Result{}, err
 	}
 	defer stdout.close()
+
 	stderr, err := newOutput(c)
 	if err != nil {
 		return Result{}, err
 	}
 	defer stderr.close()
+
 	argv := append([]string{program}, c.Argv[1:]...)
 	if c.OutlivesAgent {
 		argv = m.InScope(ctx, argv)
 	}
+
 	var before []string
 	if c.StartsDaemons {
 		before = m.unitProcesses()
 	}
+
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	cmd.Dir = m.HostPath(c.Dir)
 	cmd.Env = append([]string{"PATH=" + SearchPath, "LC_ALL=C.UTF-8"}, c.Env...)
@@ -151,6 +163,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	if c.Stdin == nil {
 		cmd.Stdin = nil // /dev/null, without a goroutine
 	}
+
 	if c.Script != "" {
 		script, err := openScript(c.Script)
 		if err != nil {
@@ -159,40 +172,49 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		defer script.Close()
 		cmd.ExtraFiles = []*os.File{script}
 	}
+
 	cmd.Stdout = cmp.Or(c.Output, stdout.file)
 	cmd.Stderr = stderr.file
 	if c.Live != nil {
 		cmd.Stderr = cmd.Stdout
 	}
+
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	if c.OutlivesAgent {
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	}
+
 	if c.As != nil {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: c.As.UID, Gid: c.As.GID, Groups: c.As.Groups}
 	}
+
 	cmd.WaitDelay = outputTimeout + c.Grace
 	cmd.Cancel = func() error { return killGroup(cmd.Process.Pid, c.Grace) }
 	if err := cmd.Start(); err != nil {
 		if advice := startAdvice(program, err); advice != "" {
 			return Result{}, fmt.Errorf("start %s: %s (%w)", c.Argv[0], advice, err)
 		}
+
 		return Result{}, fmt.Errorf("start %s: %w", c.Argv[0], err)
 	}
+
 	err = cmd.Wait()
 	readers := m.finishOutputs(stdout, stderr)
 	if len(before) > 0 {
 		m.releaseDaemons(context.WithoutCancel(ctx), program, before, readers)
 	}
+
 	r := Result{Stdout: stdout.String(), Stderr: stderr.String(), Truncated: stdout.truncated() || stderr.truncated()}
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		r.ExitCode = 128 + int(status.Signal())
 	} else {
 		r.ExitCode = cmd.ProcessState.ExitCode()
 	}
+
 	if r.ExitCode != 0 {
 		r.Advice = lineEndAdvice(program)
 	}
+
 	var exit *exec.ExitError
 	switch {
 	case ctx.Err() != nil && r.ExitCode != 0:
@@ -202,6 +224,7 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	case ctx.Err() != nil: // it ended before it was killed
 		return r, nil
 	}
+
 	return r, fmt.Errorf("run %s: %w", c.Argv[0], err)
 }
 
@@ -210,6 +233,7 @@ func killGroup(pid int, grace time.Duration) error {
 		// After WaitDelay os/exec kills the program.
 		return syscall.Kill(-pid, syscall.SIGTERM)
 	}
+
 	return syscall.Kill(-pid, syscall.SIGKILL)
 }
 
@@ -219,11 +243,14 @@ func (m *Machine) program(name string) (string, error) {
 		if path, err := FindProgram(name); path != "" || err != nil {
 			return path, err
 		}
+
 		return "", fmt.Errorf("%s is not installed on this machine: %w", name, fs.ErrNotExist)
 	}
+
 	if err := CheckPath(name); err != nil {
 		return "", fmt.Errorf("the program to run: %w", err)
 	}
+
 	var info os.FileInfo
 	var err error
 	if m.confined != nil {
@@ -231,6 +258,7 @@ func (m *Machine) program(name string) (string, error) {
 	} else {
 		info, err = os.Stat(name)
 	}
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%s does not exist on this machine: %w", name, fs.ErrNotExist)
@@ -241,6 +269,7 @@ func (m *Machine) program(name string) (string, error) {
 	case info.Mode()&0o111 == 0:
 		return "", fmt.Errorf("%s is not executable; give its file a mode such as 755", name)
 	}
+
 	return m.HostPath(name), nil
 }
 
@@ -262,15 +291,18 @@ func (h *headTail) Write(p []byte) (int, error) {
 	if h.total > h.limit && h.onLimit != nil {
 		h.onLimit()
 	}
+
 	half := h.limit / 2
 	if room := half - len(h.head); room > 0 {
 		take := min(room, len(p))
 		h.head = append(h.head, p[:take]...)
 		p = p[take:]
 	}
+
 	if len(p) > half {
 		p = p[len(p)-half:]
 	}
+
 	for len(p) > 0 {
 		if len(h.tail) < half {
 			take := min(half-len(h.tail), len(p))
@@ -278,10 +310,12 @@ func (h *headTail) Write(p []byte) (int, error) {
 			p = p[take:]
 			continue
 		}
+
 		take := copy(h.tail[h.next:], p)
 		h.next = (h.next + take) % half
 		p = p[take:]
 	}
+
 	return n, nil
 }
 
@@ -294,6 +328,7 @@ func (h *headTail) String() string {
 	if h.truncated() {
 		fmt.Fprintf(&b, "\n[%d bytes left out]\n", h.total-len(h.head)-len(h.tail))
 	}
+
 	b.Write(h.tail[h.next:])
 	b.Write(h.tail[:h.next])
 	return strings.ToValidUTF8(b.String(), "\uFFFD")

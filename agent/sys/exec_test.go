@@ -31,9 +31,11 @@ func TestRunReturnsOutputAndExitCode(t *testing.T) {
 		Env:   []string{"X=1"},
 		Stdin: []byte("in\n"),
 	})
+
 	if want := (sys.Result{ExitCode: 7, Stdout: "here\nin\n", Stderr: "1 a b;c\n"}); err != nil || r != want {
 		t.Errorf("Run = %+v, %v, want %+v", r, err, want)
 	}
+
 	script(t, dir, "kill -TERM $$")
 	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}}); err != nil || r.ExitCode != 128+15 {
 		t.Errorf("ended by a signal: %+v, %v", r, err)
@@ -49,11 +51,13 @@ func TestRunKeepsHeadAndTail(t *testing.T) {
 		!strings.Contains(r.Stdout, "bytes left out]") || len(r.Stdout) > 200 {
 		t.Errorf("Run = %+v, %v", r, err)
 	}
+
 	script(t, dir, "echo out; echo err >&2; exit 4")
 	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, OutlivesAgent: true}); err != nil ||
 		r != (sys.Result{ExitCode: 4, Stdout: "out\n", Stderr: "err\n"}) {
 		t.Errorf("output of one that may outlive: %+v, %v", r, err)
 	}
+
 	script(t, dir, "printf 0123456789")
 	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, Limit: 10}); err != nil ||
 		r.Truncated || r.Stdout != "0123456789" {
@@ -94,14 +98,17 @@ func TestCancelKillsProcessGroup(t *testing.T) {
 		_, err := m.Run(ctx, sys.Command{Argv: []string{"/s"}})
 		ended <- err
 	}()
+
 	poll.Until(t, "the script has a child", func() bool {
 		_, err := os.Stat(dir + "/child")
 		return err == nil
 	})
+
 	cancel()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %v", err)
 	}
+
 	pid := strings.TrimSpace(read(t, dir+"/child"))
 	poll.Until(t, "the child of the script is dead", func() bool { return !alive(pid) })
 }
@@ -114,10 +121,12 @@ func TestRunReturnsWhenBackgroundProcessHoldsOutput(t *testing.T) {
 	if err != nil || r.ExitCode != 0 || time.Since(start) > 60*time.Second {
 		t.Errorf("Run = %+v, %v after %v", r, err, time.Since(start))
 	}
+
 	pid, _ := strconv.Atoi(strings.TrimSpace(r.Stdout))
 	if pid == 0 || !alive(strconv.Itoa(pid)) {
 		t.Errorf("the background process was killed")
 	}
+
 	_ = syscall.Kill(pid, syscall.SIGKILL)
 }
 
@@ -128,6 +137,7 @@ func TestRunRetriesWhenProgramFileIsBusy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	timer := time.AfterFunc(200*time.Millisecond, func() { f.Close() })
 	defer timer.Stop()
 	if r, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}}); err != nil || r.Stdout != "ran\n" {
@@ -143,10 +153,12 @@ func TestProgramDiesWithAgent(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		outlives := os.Getenv("MUSTER_TEST_OUTLIVES") == "1"
 		_, err = m.Run(t.Context(), sys.Command{Argv: []string{"/s"}, OutlivesAgent: outlives})
 		t.Fatalf("the program ended: %v", err)
 	}
+
 	for _, outlives := range []bool{false, true} {
 		t.Run(fmt.Sprint("outlives=", outlives), func(t *testing.T) {
 			_, dir := machine(t, nil)
@@ -157,13 +169,16 @@ func TestProgramDiesWithAgent(t *testing.T) {
 			if outlives {
 				agent.Env = append(agent.Env, "MUSTER_TEST_OUTLIVES=1")
 			}
+
 			if err := agent.Start(); err != nil {
 				t.Fatal(err)
 			}
+
 			poll.Until(t, "the program runs", func() bool {
 				_, err := os.Stat(dir + "/pid")
 				return err == nil
 			})
+
 			pid := strings.TrimSpace(read(t, dir+"/pid"))
 			_ = agent.Process.Kill()
 			_ = agent.Wait()
@@ -173,8 +188,10 @@ func TestProgramDiesWithAgent(t *testing.T) {
 					_, err := os.Stat(dir + "/done")
 					return err == nil
 				})
+
 				return
 			}
+
 			poll.Until(t, "the program is dead", func() bool { return !alive(pid) })
 		})
 	}
@@ -186,12 +203,15 @@ func TestBeforeCanFailOneCall(t *testing.T) {
 		if op == sys.OpExec && name == "/s" {
 			return boom
 		}
+
 		return nil
 	})
+
 	script(t, dir, "touch ran")
 	if _, err := m.Run(t.Context(), sys.Command{Argv: []string{"/s"}}); !errors.Is(err, boom) {
 		t.Errorf("Run = %v", err)
 	}
+
 	if _, err := os.Stat(dir + "/ran"); err == nil {
 		t.Error("it ran")
 	}

@@ -43,15 +43,18 @@ func (m *Machine) inParentDir(op Op, name string, do func(dir directory, base st
 	if err := m.checkHook(op, name); err != nil {
 		return err
 	}
+
 	in := m.inDir
 	if op == OpStat || op == OpOpen { // these sync nothing
 		in = m.atDir
 	}
+
 	return in(path.Dir(name), func(dir directory) error {
 		err := do(dir, path.Base(name))
 		if err == nil || errors.Is(err, ErrUnsafePath) {
 			return err
 		}
+
 		return &fs.PathError{Op: string(op), Path: name, Err: err}
 	})
 }
@@ -66,6 +69,7 @@ func (m *Machine) Lstat(name string) (Info, error) {
 	if err != nil {
 		return Info{}, err
 	}
+
 	return infoOf(&st), nil
 }
 
@@ -80,6 +84,7 @@ func infoOf(st *unix.Stat_t) Info {
 		Modified: time.Unix(st.Mtim.Unix()),
 		Changed:  time.Unix(st.Ctim.Unix()),
 	}
+
 	switch st.Mode & unix.S_IFMT {
 	case unix.S_IFREG:
 	case unix.S_IFDIR:
@@ -93,6 +98,7 @@ func infoOf(st *unix.Stat_t) Info {
 	default:
 		i.Type = fs.ModeDevice
 	}
+
 	return i
 }
 
@@ -103,19 +109,23 @@ func (m *Machine) Open(name string) (f *os.File, err error) {
 		if err != nil {
 			return err
 		}
+
 		f = os.NewFile(uintptr(fd), name)
 		info, err := f.Stat()
 		if err == nil && !info.Mode().IsRegular() {
 			err = errors.New("is not a regular file")
 		}
+
 		if err != nil {
 			f.Close()
 		}
+
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return f, nil
 }
 
@@ -138,18 +148,22 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 	if err := m.checkHook(OpStat, name); err != nil {
 		return info, "", err
 	}
+
 	var st unix.Stat_t
 	regular := func(err error) error {
 		if err == nil && st.Mode&unix.S_IFMT != unix.S_IFREG {
 			return ErrNotRegular
 		}
+
 		return err
 	}
+
 	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
 		// opening a device may have an effect
 		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
 			return err
 		}
+
 		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return err
@@ -158,8 +172,10 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 		if err = regular(unix.Fstat(fd, &st)); err == nil {
 			digest, err = digestOf(ctx, fd, st.Size, limit)
 		}
+
 		return err
 	})
+
 	return infoOf(&st), digest, err
 }
 
@@ -179,9 +195,11 @@ func digestOf(ctx context.Context, fd int, size, limit int64) (string, error) {
 		case ctx.Err() != nil:
 			return "", ctx.Err()
 		}
+
 		h.Write(buf[:n])
 		read += int64(n)
 	}
+
 	return "", ErrTooLarge
 }
 
@@ -196,6 +214,7 @@ func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 			_ = unix.Unlinkat(w.dir, w.temp, 0) // the first error is returned
 			return err
 		}
+
 		return nil
 	})
 }
@@ -208,6 +227,7 @@ func (d directory) tempName(base string) string {
 	if err := unix.Unlinkat(d.fd, name, 0); (err != nil && !errors.Is(err, fs.ErrNotExist)) || d.mode&unix.S_ISVTX != 0 {
 		return ".muster-" + rand.Text()
 	}
+
 	return name
 }
 
@@ -222,9 +242,11 @@ func (w writer) step(op Op, do func() error) error {
 	if err := w.m.checkHook(op, w.name); err != nil {
 		return err
 	}
+
 	if err := do(); err != nil {
 		return &fs.PathError{Op: string(op), Path: w.name, Err: err}
 	}
+
 	return nil
 }
 
@@ -236,12 +258,15 @@ func (w writer) write(content []byte, a Attr) error {
 		if err == nil {
 			f = os.NewFile(uintptr(fd), w.name)
 		}
+
 		return err
 	})
 	if err != nil {
 		return err
 	}
+
 	defer f.Close()
+
 	steps := []struct {
 		op Op
 		do func() error
@@ -254,18 +279,21 @@ func (w writer) write(content []byte, a Attr) error {
 			if a.UID < 0 && a.GID < 0 {
 				return nil
 			}
+
 			return unwrapPathError(f.Chown(a.UID, a.GID))
 		}},
 		{OpWrite, func() error {
 			if a.Xattrs != nil {
 				return a.Xattrs.replace(f)
 			}
+
 			// With a default ACL, the owner of the directory could read or write a file that is described as somebody else's.
 			if !trusted(w.dirOwner) && a.UID != int(w.dirOwner) {
 				if err := removeACL(f); err != nil {
 					return err
 				}
 			}
+
 			return w.keepAttributes(f)
 		}},
 		// After chown, which clears setuid and setgid.
@@ -276,15 +304,18 @@ func (w writer) write(content []byte, a Attr) error {
 			if errors.Is(err, unix.EBUSY) { // something is mounted on the file, such as /etc/resolv.conf of a container
 				err = w.overwrite(content, a)
 			}
+
 			return err
 		}},
 		{OpSyncDir, func() error { return unix.Fsync(w.dir) }},
 	}
+
 	for _, s := range steps {
 		if err := w.step(s.op, s.do); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -294,23 +325,30 @@ func (w writer) overwrite(content []byte, a Attr) error {
 	if err != nil {
 		return err
 	}
+
 	f := os.NewFile(uintptr(fd), w.name)
 	defer f.Close()
+
 	if a.UID >= 0 || a.GID >= 0 {
 		err = f.Chown(a.UID, a.GID)
 	}
+
 	if err == nil {
 		err = unix.Fchmod(fd, a.Perm)
 	}
+
 	if err == nil {
 		_, err = f.Write(content)
 	}
+
 	if err == nil {
 		err = f.Truncate(int64(len(content)))
 	}
+
 	if err == nil {
 		err = f.Sync()
 	}
+
 	return unwrapPathError(errors.Join(err, unix.Unlinkat(w.dir, w.temp, 0)))
 }
 
@@ -325,15 +363,18 @@ func (w writer) keepAttributes(f *os.File) error {
 		return err
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	var old, st unix.Stat_t
 	if err := errors.Join(unix.Fstat(fd, &old), unix.Fstat(int(f.Fd()), &st)); err != nil ||
 		old.Mode&unix.S_IFMT != unix.S_IFREG || old.Uid != st.Uid {
 		return err
 	}
+
 	x, err := readXattrs(fd)
 	if err != nil {
 		return err
 	}
+
 	return x.ForOtherContent().set(f)
 }
 
@@ -343,6 +384,7 @@ func unwrapPathError(err error) error {
 	if errors.As(err, &p) {
 		return p.Err
 	}
+
 	return err
 }
 
@@ -354,14 +396,17 @@ func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, sa
 			return err
 		}
 		defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 		var st unix.Stat_t
 		if err := unix.Fstat(fd, &st); err != nil {
 			return err
 		}
+
 		safe := dir.mayGive(name, &st)
 		if safe != nil && isMountedByRoot(fd) {
 			safe = nil
 		}
+
 		return do(fd, &st, safe)
 	})
 }
@@ -376,6 +421,7 @@ func (m *Machine) Chmod(name string, perm uint32) error {
 		case safe != nil && perm&^st.Mode != 0:
 			return safe
 		}
+
 		return chmod(fd, perm)
 	})
 }
@@ -390,6 +436,7 @@ func (m *Machine) Chown(name string, uid, gid int) error {
 		if safe != nil {
 			return safe
 		}
+
 		return unix.Fchownat(fd, "", uid, gid, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
@@ -401,36 +448,45 @@ func (m *Machine) Mkdir(name string, a Attr) error {
 		if err := unix.Mkdirat(dir.fd, base, 0o700); err != nil {
 			return err
 		}
+
 		defer func() {
 			if err != nil { // the next call would accept it with the wrong attributes
 				_ = unix.Unlinkat(dir.fd, base, unix.AT_REMOVEDIR)
 			}
 		}()
+
 		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
 			return err
 		}
+
 		f := os.NewFile(uintptr(fd), name)
 		defer f.Close()
+
 		if !trusted(dir.uid) { // its owner may have replaced the new directory by another one
 			if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
 				return fmt.Errorf("%w: %s was replaced while it was created", ErrUnsafePath, name)
 			}
 		}
+
 		if a.UID < 0 && !trusted(dir.uid) {
 			a.UID = int(dir.uid)
 		}
+
 		if a.UID >= 0 || a.GID >= 0 {
 			if err := m.checkHook(OpChown, name); err != nil {
 				return err
 			}
+
 			if err := unix.Fchown(fd, a.UID, a.GID); err != nil {
 				return err
 			}
 		}
+
 		if err := m.checkHook(OpChmod, name); err != nil {
 			return err
 		}
+
 		return unix.Fchmod(fd, a.Perm)
 	})
 }
@@ -442,13 +498,16 @@ func (m *Machine) MkdirAll(name string) error {
 	if err == nil || name == "/" || !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := m.MkdirAll(path.Dir(name)); err != nil {
 		return err
 	}
+
 	err = m.Mkdir(name, Attr{Perm: 0o755, UID: -1, GID: -1})
 	if errors.Is(err, fs.ErrExist) { // created concurrently, or a dangling link
 		err = exists()
 	}
+
 	return err
 }
 
@@ -459,9 +518,11 @@ func (m *Machine) Remove(name string) error {
 		if errors.Is(err, unix.EISDIR) {
 			err = unix.Unlinkat(dir.fd, base, unix.AT_REMOVEDIR)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return unix.Fsync(dir.fd)
 	})
 }

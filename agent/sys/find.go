@@ -22,5 +22,6 @@ func FindProgram(name string) (string, error) {
 			return path, nil
 		}
 	}
+
 	return "", nil
 }

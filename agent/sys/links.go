@@ -16,6 +16,7 @@ func Stat(f *os.File) (Info, error) {
 	if err := unix.Fstat(int(f.Fd()), &st); err != nil {
 		return Info{}, &fs.PathError{Op: string(OpStat), Path: f.Name(), Err: err}
 	}
+
 	return infoOf(&st), nil
 }
 
@@ -25,12 +26,14 @@ func (m *Machine) RealPath(name string) string {
 	if parent == name {
 		return name
 	}
+
 	if m.atDir(parent, func(dir directory) error {
 		parent = dir.name
 		return nil
 	}) != nil {
 		parent = m.RealPath(parent)
 	}
+
 	return path.Join(parent, path.Base(name))
 }
 
@@ -41,11 +44,13 @@ func (m *Machine) ReadDir(name string) (names []string, err error) {
 		if err != nil {
 			return err
 		}
+
 		f := os.NewFile(uintptr(fd), name)
 		defer f.Close()
 		names, err = f.Readdirnames(0)
 		return unwrapPathError(err)
 	})
+
 	return names, err
 }
 
@@ -58,6 +63,7 @@ func (m *Machine) Readlink(name string) (target string, i Info, err error) {
 		i = infoOf(st)
 		return err
 	})
+
 	return target, i, err
 }
 
@@ -68,13 +74,16 @@ func (m *Machine) Symlink(target, name string, a Attr) error {
 		if err := unix.Symlinkat(target, dir.fd, temp); err != nil {
 			return err
 		}
+
 		err := chownLink(dir, temp, a)
 		if err == nil {
 			err = unix.Renameat(dir.fd, temp, dir.fd, base)
 		}
+
 		if err != nil {
 			return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
 		}
+
 		return unix.Fsync(dir.fd)
 	})
 }
@@ -86,13 +95,16 @@ func chownLink(dir directory, base string, a Attr) error {
 		return err
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return err
 	}
+
 	if st.Mode&unix.S_IFMT != unix.S_IFLNK || !trusted(st.Uid) {
 		return fmt.Errorf("%w: a link in %s was replaced while it was created", ErrUnsafePath, dir.name)
 	}
+
 	return unix.Fchownat(fd, "", a.UID, a.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
 }
 
@@ -104,22 +116,27 @@ func (m *Machine) Link(target, name string) error {
 			return err
 		}
 		defer f.Close()
+
 		i, err := Stat(f)
 		if err != nil {
 			return err
 		}
+
 		if err := from.allows(target, i.UID); err != nil {
 			return err
 		}
+
 		return m.inParentDir(OpCreate, name, func(dir directory, base string) error {
 			temp := dir.tempName(base)
 			if err := unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", f.Fd()), dir.fd,
 				temp, unix.AT_SYMLINK_FOLLOW); err != nil {
 				return err
 			}
+
 			if err := unix.Renameat(dir.fd, temp, dir.fd, base); err != nil {
 				return errors.Join(err, unix.Unlinkat(dir.fd, temp, 0))
 			}
+
 			return unix.Fsync(dir.fd)
 		})
 	})
@@ -131,6 +148,7 @@ func (m *Machine) RenameBase(name, to string) error {
 		if err := unix.Renameat(dir.fd, base, dir.fd, to); err != nil {
 			return err
 		}
+
 		return unix.Fsync(dir.fd)
 	})
 }
@@ -142,6 +160,7 @@ func (m *Machine) Rename(name, to string) error {
 			if err := unix.Renameat(dir.fd, base, target.fd, path.Base(to)); err != nil {
 				return err
 			}
+
 			return errors.Join(unix.Fsync(target.fd), unix.Fsync(dir.fd))
 		})
 	})
@@ -153,5 +172,6 @@ func (m *Machine) OpenRoot(name string) (root *os.Root, err error) {
 		root, err = os.OpenRoot(fmt.Sprint("/proc/self/fd/", dir.fd))
 		return err
 	})
+
 	return root, err
 }

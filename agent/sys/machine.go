@@ -64,20 +64,25 @@ func New(o Options) (*Machine, error) {
 		before:       o.Before,
 		accounts:     make(chan struct{}, 1),
 	}
+
 	if o.Root == "" || o.Root == "/" {
 		return m, nil
 	}
+
 	abs, err := filepath.Abs(o.Root)
 	if err != nil {
 		return nil, fmt.Errorf("root directory %s: %w", o.Root, err)
 	}
+
 	// Commands see the path without links.
 	if abs, err = filepath.EvalSymlinks(abs); err != nil {
 		return nil, fmt.Errorf("root directory: %w", err)
 	}
+
 	if m.confined, err = os.OpenRoot(abs); err != nil {
 		return nil, fmt.Errorf("root directory: %w", err)
 	}
+
 	m.root = abs
 	return m, nil
 }
@@ -87,6 +92,7 @@ func (m *Machine) Close() error {
 	if m.confined == nil {
 		return nil
 	}
+
 	return m.confined.Close()
 }
 
@@ -103,9 +109,11 @@ func (m *Machine) checkHook(op Op, name string) error {
 	if m.before == nil {
 		return nil
 	}
+
 	if err := m.before(op, name); err != nil {
 		return &fs.PathError{Op: string(op), Path: name, Err: err}
 	}
+
 	return nil
 }
 
@@ -113,6 +121,7 @@ func relative(name string) string {
 	if rel := strings.TrimPrefix(name, "/"); rel != "" {
 		return rel
 	}
+
 	return "."
 }
 
@@ -132,13 +141,16 @@ func CheckPath(name string) error {
 	case len(name) > 4095:
 		return fmt.Errorf("the path is %d bytes long; the limit is 4095", len(name))
 	}
+
 	for part := range strings.SplitSeq(name[1:], "/") {
 		if len(part) > 255 {
 			return fmt.Errorf("the path has a part of %d bytes; the limit is 255", len(part))
 		}
 	}
+
 	if clean := filepath.Clean(name); clean != name {
 		return fmt.Errorf("the path %q is not clean; write %q if you mean that", name, clean)
 	}
+
 	return nil
 }

@@ -22,11 +22,13 @@ func watchMounts() (paths <-chan string, stop func()) {
 	if err != nil {
 		return nil, func() {}
 	}
+
 	stopped, stopper, err := os.Pipe()
 	if err != nil {
 		_ = unix.Close(table)
 		return nil, func() {}
 	}
+
 	out := make(chan string)
 	done := make(chan struct{})
 	before := readMounts()
@@ -37,6 +39,7 @@ func watchMounts() (paths <-chan string, stop func()) {
 			if _, err := unix.Poll(fds, -1); (err != nil && !errors.Is(err, unix.EINTR)) || fds[1].Revents != 0 {
 				return
 			}
+
 			now := readMounts()
 			for _, path := range append(onlyIn(before, now), onlyIn(now, before)...) {
 				select {
@@ -44,9 +47,11 @@ func watchMounts() (paths <-chan string, stop func()) {
 				case <-done:
 				}
 			}
+
 			before = now
 		}
 	})
+
 	return out, func() {
 		close(done)
 		_ = stopper.Close()
@@ -66,6 +71,7 @@ func readMounts() map[string]string {
 			mounts[line] = unescape.Replace(fields[4])
 		}
 	}
+
 	return mounts
 }
 
@@ -81,6 +87,7 @@ func (m *Machine) WithMountPoint(name string, use func(pinned string) error) err
 		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
 			return fmt.Errorf("%w: %s is a link that users can redirect; name the place to which it leads", ErrUnsafePath, name)
 		}
+
 		return use(fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
 	})
 }
@@ -114,5 +121,6 @@ func onlyIn(a, b map[string]string) (values []string) {
 			values = append(values, value)
 		}
 	}
+
 	return values
 }

@@ -28,26 +28,32 @@ func newOutput(c Command) (*output, error) {
 	if o.limit <= 0 {
 		o.limit = defaultLimit
 	}
+
 	if c.OutlivesAgent {
 		fd, err := unix.MemfdCreate("output", unix.MFD_CLOEXEC)
 		if err != nil {
 			return nil, fmt.Errorf("make a file for the output: %w", err)
 		}
+
 		o.file = os.NewFile(uintptr(fd), "output")
 		return o, nil
 	}
+
 	var err error
 	if o.pipe, o.file, err = os.Pipe(); err != nil {
 		return nil, fmt.Errorf("make a pipe for the output: %w", err)
 	}
+
 	var to io.Writer = &o.headTail
 	if c.Live != nil {
 		to = io.MultiWriter(to, c.Live)
 	}
+
 	go func() {
 		_, err := io.Copy(to, o.pipe)
 		o.copied <- err
 	}()
+
 	return o, nil
 }
 
@@ -67,17 +73,21 @@ func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 			_, _ = io.Copy(&o.headTail, io.NewSectionReader(o.file, 0, math.MaxInt64)) // memory cannot fail
 			continue
 		}
+
 		o.file.Close()
 		_ = o.pipe.SetReadDeadline(time.Now().Add(outputTimeout)) // pipes support deadlines
 	}
+
 	for _, o := range outputs {
 		if o.pipe == nil || <-o.copied == nil {
 			continue
 		}
+
 		cat, err := m.program("cat")
 		if err != nil {
 			continue
 		}
+
 		// A goroutine would end with the agent. cat ends with the last writer.
 		reader := &exec.Cmd{
 			Path:        cat,
@@ -86,10 +96,12 @@ func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 			Stdin:       o.pipe,
 			SysProcAttr: &syscall.SysProcAttr{Setsid: true},
 		}
+
 		if reader.Start() == nil {
 			readers = append(readers, strconv.Itoa(reader.Process.Pid))
 			go func() { _ = reader.Wait() }()
 		}
 	}
+
 	return readers
 }

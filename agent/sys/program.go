@@ -29,28 +29,34 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		return nil, err
 	}
 	defer w.close()
+
 	base, err := w.follow(name, true)
 	if err != nil {
 		return nil, err
 	}
+
 	var st unix.Stat_t
 	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW); err != nil ||
 		(!w.exposed && !w.writableByUsers(&st)) {
 		return nil, err
 	}
+
 	f, _, err := m.OpenContent(name)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
+
 	var mount unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &mount) == nil && mount.Flags&unix.ST_NOEXEC != 0 {
 		return nil, errors.New("its file system is mounted with noexec; give the file another path")
 	}
+
 	fd, err := unix.MemfdCreate("program", unix.MFD_CLOEXEC)
 	if err != nil {
 		return nil, err
 	}
+
 	private := os.NewFile(uintptr(fd), fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), fd))
 	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
@@ -58,10 +64,12 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; "+
 			"apply the file again, or keep it where only root can write", ErrUnsafePath)
 	}
+
 	if err != nil {
 		private.Close()
 		return nil, err
 	}
+
 	return private, nil
 }
 
@@ -76,18 +84,22 @@ func (m *Machine) StatProtectedFor(name string, uid int) (Info, error) {
 		return Info{}, err
 	}
 	defer w.close()
+
 	w.user = uint32(uid)
 	base, err := w.follow(name, true)
 	if err != nil {
 		return Info{}, err
 	}
+
 	var st unix.Stat_t
 	if err := unix.Fstatat(w.at().fd, base, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH); err != nil {
 		return Info{}, &os.PathError{Op: string(OpStat), Path: name, Err: err}
 	}
+
 	if w.exposed || w.writableByUsers(&st) || st.Mode&0o022 != 0 {
 		return Info{}, fmt.Errorf("%w: others than root can change %s or a directory above it; use chown root and chmod go-w",
 			ErrUnsafePath, name)
 	}
+
 	return infoOf(&st), nil
 }

@@ -13,6 +13,7 @@ func ProxyEnvironment() (env []string) {
 			env = append(env, strings.ToLower(name)+"="+value) // wget knows only these; the last one wins
 		}
 	}
+
 	return env
 }
 
@@ -26,5 +27,6 @@ func PublicProxyEnvironment() []string {
 	for i, variable := range env {
 		env[i] = proxyLogin.ReplaceAllString(variable, "$1")
 	}
+
 	return env
 }

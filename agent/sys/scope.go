@@ -35,22 +35,27 @@ func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
 		return argv
 	}
+
 	systemdRun, err := m.program("systemd-run")
 	if err != nil {
 		return argv
 	}
+
 	wrap := func(argv ...string) []string {
 		return append([]string{systemdRun, "--scope", "--quiet", "--collect", "--unit=" + scopeName(),
 			"--description=" + filepath.Base(argv[0]) + ", started by muster-agent", "--"}, argv...)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()
+
 	// The exit status does not tell a failure of systemd-run from one of the program, so a scope is tried first.
 	probe := exec.CommandContext(ctx, systemdRun, wrap("true")[1:]...)
 	probe.Env = []string{"PATH=" + SearchPath}
 	if probe.Run() != nil {
 		return argv
 	}
+
 	return wrap(argv...)
 }
 
@@ -61,17 +66,20 @@ func (m *Machine) unitProcesses() []string {
 	if err != nil || !m.hasSystemd() {
 		return nil
 	}
+
 	for line := range strings.Lines(string(groups)) {
 		_, group, _ := strings.Cut(strings.TrimSpace(line), ":/")
 		if !strings.HasSuffix(group, ".service") {
 			continue
 		}
+
 		for _, mount := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/systemd"} {
 			if pids, err := os.ReadFile(filepath.Join(mount, group, "cgroup.procs")); err == nil {
 				return strings.Fields(string(pids))
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -89,9 +97,11 @@ func (m *Machine) releaseDaemons(ctx context.Context, program string, before, re
 		if len(pids) == 0 {
 			return
 		}
+
 		if failed { // one process that has ended fails the whole request
 			pids = pids[:1]
 		}
+
 		r, err := m.Run(ctx, Command{Argv: slices.Concat([]string{
 			"busctl", "call", "org.freedesktop.systemd1", "/org/freedesktop/systemd1",
 			"org.freedesktop.systemd1.Manager", "StartTransientUnit", "ssa(sv)a(sa(sv))", scopeName(), "fail", "3",
@@ -101,6 +111,7 @@ func (m *Machine) releaseDaemons(ctx context.Context, program string, before, re
 		if err != nil {
 			return
 		}
+
 		failed = r.ExitCode != 0
 		time.Sleep(movePause)
 	}
@@ -113,8 +124,10 @@ func descendsFrom(pid string, pids []string) bool {
 		if err != nil {
 			return false
 		}
+
 		_, rest, _ := strings.Cut(string(status), "\nPPid:\t")
 		pid, _, _ = strings.Cut(rest, "\n")
 	}
+
 	return true
 }

@@ -48,6 +48,7 @@ func (m *Machine) newWalk() (*walk, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: string(OpOpen), Path: m.root, Err: err}
 	}
+
 	w := &walk{m: m, dirs: make([]directory, 0, 8)}
 	return w, w.push(fd, "/")
 }
@@ -69,10 +70,12 @@ func (w *walk) push(fd int, name string) error {
 			err = nil
 		}
 	}
+
 	if err != nil {
 		_ = unix.Close(fd)
 		return err
 	}
+
 	w.exposed = w.exposed || w.writableByUsers(&st)
 	w.dirs = append(w.dirs, directory{fd: fd, uid: st.Uid, mode: st.Mode, name: name})
 	return nil
@@ -83,6 +86,7 @@ func (d directory) allows(name string, uid uint32) error {
 	if trusted(d.uid) || uid == d.uid {
 		return nil
 	}
+
 	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; "+
 		"give both the same owner, or the directory to root", ErrUnsafePath, name, uid, d.uid)
 }
@@ -104,23 +108,30 @@ func (w *walk) follow(name string, final bool) (base string, err error) {
 			} else if w.m.confined != nil {
 				return "", fmt.Errorf("%s: %w", name, errEscapes)
 			}
+
 			continue
 		}
+
 		at := path.Join(w.at().name, part)
+
 		// Opened for reading, so that automatic mounts take place; a directory that may only be searched is opened without.
 		fd, err := unix.Openat(w.at().fd, part, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if errors.Is(err, unix.EACCES) {
 			fd, err = unix.Openat(w.at().fd, part, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		}
+
 		if err == nil {
 			if err = w.push(fd, at); err != nil {
 				return "", err
 			}
+
 			continue
 		}
+
 		if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) {
 			return "", &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
 		}
+
 		target, isLink, err := w.link(part, at)
 		switch {
 		case err != nil:
@@ -131,6 +142,7 @@ func (w *walk) follow(name string, final bool) (base string, err error) {
 			for _, d := range w.dirs[1:] {
 				_ = unix.Close(d.fd)
 			}
+
 			w.dirs = w.dirs[:1]
 			fallthrough
 		case isLink:
@@ -141,6 +153,7 @@ func (w *walk) follow(name string, final bool) (base string, err error) {
 			return "", &fs.PathError{Op: string(OpOpen), Path: at, Err: unix.ENOTDIR}
 		}
 	}
+
 	return "", nil
 }
 
@@ -151,27 +164,33 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 		return "", false, &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil || st.Mode&unix.S_IFMT != unix.S_IFLNK {
 		return "", false, err
 	}
+
 	if !trusted(st.Uid) {
 		return "", true, fmt.Errorf(
 			"%w: %s is a link of user %d, and only links of root are followed; name the place to which it leads",
 			ErrUnsafePath, at, st.Uid)
 	}
+
 	if err := w.at().allows(at, st.Uid); err != nil {
 		return "", true, err
 	}
+
 	w.links++
 	if w.links > maxLinks {
 		return "", true, &fs.PathError{Op: string(OpOpen), Path: at, Err: unix.ELOOP}
 	}
+
 	buf := make([]byte, unix.PathMax)
 	n, err := unix.Readlinkat(fd, "", buf)
 	if err != nil {
 		return "", true, &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
 	}
+
 	return string(buf[:n]), true, nil
 }
 
@@ -183,12 +202,15 @@ func (m *Machine) CheckProtected(dir string) error {
 		return err
 	}
 	defer w.close()
+
 	if _, err := w.follow(dir, false); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if w.exposed || w.at().mode&0o022 != 0 {
 		return fmt.Errorf("%w: others than root can write to %s or a directory above it", ErrUnsafePath, w.at().name)
 	}
+
 	return nil
 }
 
@@ -202,6 +224,7 @@ func (m *Machine) atDir(name string, do func(dir directory) error) error {
 	if _, err := w.follow(name, false); err != nil {
 		return err
 	}
+
 	return do(w.at())
 }
 
@@ -212,6 +235,7 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 		if dir.fd, err = unix.Openat(dir.fd, ".", unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0); err != nil {
 			return &fs.PathError{Op: string(OpOpen), Path: name, Err: err}
 		}
+
 		defer unix.Close(dir.fd) //nolint:errcheck // the callers sync what they write
 		return do(dir)
 	})
@@ -225,5 +249,6 @@ func (d directory) mayGive(name string, st *unix.Stat_t) error {
 		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy",
 			ErrUnsafePath, name, st.Nlink)
 	}
+
 	return d.allows(name, st.Uid)
 }

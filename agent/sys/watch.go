@@ -36,8 +36,10 @@ func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func
 		return fmt.Errorf("watch files: %w", err)
 	}
 	defer inotify.Close()
+
 	mounts, stop := watchMounts()
 	defer stop()
+
 	w := &watch{
 		m:       m,
 		inotify: inotify,
@@ -46,12 +48,15 @@ func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func
 		dirs:    map[string]os.FileInfo{},
 		moved:   map[string]bool{},
 	}
+
 	for _, name := range names {
 		w.names[path.Dir(name)] = append(w.names[path.Dir(name)], name)
 	}
+
 	if err := w.updateWatches(); err != nil {
 		return err
 	}
+
 	begun()
 	for {
 		select {
@@ -67,23 +72,29 @@ func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func
 			if !ok {
 				return errors.New("watch files: the kernel's event queue was closed")
 			}
+
 			w.event(e)
 		case err, ok := <-inotify.Errors:
 			if !ok {
 				return errors.New("watch files: the kernel's event queue was closed")
 			}
+
 			if errors.Is(err, syscall.EINVAL) { // a directory was moved and deleted: the kernel had removed its watch
 				continue
 			}
+
 			if !errors.Is(err, fsnotify.ErrEventOverflow) {
 				return fmt.Errorf("watch files: %w", err)
 			}
+
 			for dir := range w.names { // events were lost
 				w.moved[dir] = true
 			}
+
 			for dir := range w.dirs {
 				w.unwatch(dir)
 			}
+
 			if err := w.updateWatches(); err != nil {
 				return err
 			}
@@ -109,15 +120,19 @@ func (w *watch) event(e fsnotify.Event) {
 	for _, name := range w.entries[e.Name] {
 		w.changed(name)
 	}
+
 	for _, name := range w.entries[filepath.Join(filepath.Dir(e.Name), AnyEntry)] {
 		w.changed(name)
 	}
+
 	if len(w.ways[e.Name]) == 0 || e.Op&^(fsnotify.Write|fsnotify.Chmod) == 0 {
 		return
 	}
+
 	for _, dir := range w.ways[e.Name] {
 		w.moved[dir] = true
 	}
+
 	w.unwatch(e.Name) // a new directory may have the inode number of the old one
 	if w.rewatch == nil {
 		w.rewatch = time.After(rewatchDelay)
@@ -135,27 +150,33 @@ func (w *watch) updateWatches() error {
 				w.unwatch(dir)
 			}
 		}
+
 		added := false
 		for dir, info := range dirs {
 			if w.dirs[dir] != nil {
 				continue
 			}
+
 			err := w.inotify.Add(dir)
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
 				return fmt.Errorf("watch %s: %w", dir, err)
 			}
+
 			w.dirs[dir] = info
 			added = true
 		}
+
 		if !added {
 			break
 		}
 	}
+
 	for dir := range w.moved {
 		for _, name := range w.names[dir] {
 			w.changed(name)
 		}
 	}
+
 	clear(w.moved)
 	return nil
 }
@@ -183,6 +204,7 @@ func (w *watch) follow() map[string]os.FileInfo {
 			}
 		}
 	}
+
 	return dirs
 }
 
@@ -194,6 +216,7 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 	if err != nil {
 		return "", false
 	}
+
 	dirs[at] = info
 	parts := strings.Split(dir, "/")
 	for links := 0; len(parts) > 0; {
@@ -206,8 +229,10 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 			if at != w.m.root {
 				at = filepath.Dir(at)
 			}
+
 			continue
 		}
+
 		next := filepath.Join(at, part)
 		w.ways[next] = append(w.ways[next], dir)
 		info, err := os.Lstat(next)
@@ -219,17 +244,21 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 			dirs[next] = info
 			continue
 		}
+
 		target, err := os.Readlink(next)
 		st, known := info.Sys().(*syscall.Stat_t)
 		links++
 		if err != nil || !known || !trusted(st.Uid) || links > maxLinks || (path.IsAbs(target) && w.m.confined != nil) {
 			return "", false
 		}
+
 		if path.IsAbs(target) {
 			at = w.m.root
 		}
+
 		parts = append(strings.Split(target, "/"), parts...)
 	}
+
 	return at, true
 }
 
@@ -241,5 +270,6 @@ func (m *Machine) isDir(name string) bool {
 	} else {
 		info, err = os.Stat(name)
 	}
+
 	return err == nil && info.IsDir()
 }

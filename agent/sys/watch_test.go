@@ -43,6 +43,7 @@ func watch(t *testing.T, m *sys.Machine, names ...string) *seen {
 			t.Errorf("Watch = %v", err)
 		}
 	})
+
 	return s
 }
 
@@ -54,14 +55,17 @@ func (s *seen) waitForSilence(t *testing.T) {
 	poll.Until(t, "silence", func() bool {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		total := 0
 		for _, n := range s.n {
 			total += n
 		}
+
 		if total != last {
 			last = total
 			since = time.Now()
 		}
+
 		return time.Since(since) > 50*time.Millisecond
 	})
 }
@@ -75,6 +79,7 @@ func (s *seen) repeatUntilSeen(t *testing.T, name string, do func()) {
 		if s.count(name) > before {
 			return true
 		}
+
 		do()
 		return false
 	})
@@ -101,8 +106,10 @@ func TestWatchSeesEveryKindOfChange(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, step.what+" is seen", func() bool { return s.count("/etc/f") > before })
 	}
+
 	put(t, dir+"/etc/other", "2", 0o644)
 	if s.count("/etc/other") != 0 || s.count("/etc/quiet") != 0 {
 		t.Error("a change of something else was reported")
@@ -127,6 +134,7 @@ func TestWatchFollowsRecreatedDirectories(t *testing.T) {
 		} else if err := os.RemoveAll(dir + "/a"); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, "the end of the directory is seen", func() bool { return s.count("/a/b/f") > before })
 	}
 }
@@ -136,15 +144,19 @@ func TestWatchFollowsReplacedDirectoriesAndLinks(t *testing.T) {
 	for _, release := range []string{"1", "2"} {
 		put(t, dir+"/srv/releases/"+release+"/conf/f", release, 0o644)
 	}
+
 	link := func(target string) error {
 		if err := os.Symlink(target, dir+"/srv/new"); err != nil {
 			return err
 		}
+
 		return os.Rename(dir+"/srv/new", dir+"/srv/current")
 	}
+
 	if err := link("releases/1"); err != nil {
 		t.Fatal(err)
 	}
+
 	put(t, dir+"/next/b/f", "2", 0o644)
 	put(t, dir+"/a/b/f", "1", 0o644)
 	put(t, dir+"/other/b/f", "1", 0o644)
@@ -171,12 +183,14 @@ func TestWatchFollowsReplacedDirectoriesAndLinks(t *testing.T) {
 		if err := step.do(); err != nil {
 			t.Fatal(err)
 		}
+
 		poll.Until(t, step.what+" is seen", func() bool { return s.count(step.name) > before })
 		for _, name := range []string{"/a/b/f", "/other/b/f", "/srv/current/conf/f"} {
 			s.waitForSilence(t)
 			if _, err := os.Stat(dir + name); err != nil {
 				continue
 			}
+
 			before := s.count(name)
 			put(t, dir+name, "3", 0o644)
 			poll.Until(t, "after "+step.what+", a change of "+name+" is seen", func() bool { return s.count(name) > before })

@@ -28,19 +28,23 @@ func readXattrs(fd int) (Xattrs, error) {
 	if n, err := unix.Listxattr(at, nil); unsupported(err) || (err == nil && n == 0) {
 		return nil, nil
 	}
+
 	x := Xattrs{}
 	size := 0
 	buf := make([]byte, maxXattr)
 	n, err := unix.Listxattr(at, buf)
+
 	// With too many names, or without /proc, there are none.
 	if err != nil && !errors.Is(err, unix.E2BIG) && !errors.Is(err, unix.ENOENT) {
 		return nil, fmt.Errorf("list the extended attributes: %w", err)
 	}
+
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
 		if name == "" || (strings.HasPrefix(name, "user.") && size > maxXattr) ||
 			(strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName) {
 			continue
 		}
+
 		if n, err := unix.Getxattr(at, name, buf); err == nil {
 			x[name] = append([]byte{}, buf[:n]...)
 			size = size + n
@@ -48,6 +52,7 @@ func readXattrs(fd int) (Xattrs, error) {
 			return nil, fmt.Errorf("read the attribute %s: %w", name, err)
 		}
 	}
+
 	return x, nil
 }
 
@@ -66,6 +71,7 @@ func (x Xattrs) set(f *os.File) error {
 			return fmt.Errorf("keep the attribute %s: %w", name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -78,5 +84,6 @@ func removeACL(f *os.File) error {
 	if err := unix.Fremovexattr(int(f.Fd()), aclName); err != nil && !unsupported(err) {
 		return fmt.Errorf("remove the inherited access control list: %w", err)
 	}
+
 	return nil
 }

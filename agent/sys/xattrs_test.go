@@ -21,6 +21,7 @@ func TestDefaultACLOfUserAppliesOnlyToOwnFiles(t *testing.T) {
 		unix.Setxattr(dir, "system.posix_acl_default", []byte(acl), 0)); err != nil {
 		t.Skip("needs root and access control lists:", err)
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -30,6 +31,7 @@ func TestDefaultACLOfUserAppliesOnlyToOwnFiles(t *testing.T) {
 		if err := m.WriteFile(dir+"/secret", nil, sys.Attr{Perm: 0o640, UID: uid}); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := unix.Getxattr(dir+"/secret", "system.posix_acl_access", nil); (err == nil) != (uid == 1) {
 			t.Errorf("reading the ACL of a file of user %d: %v", uid, err)
 		}

@@ -23,10 +23,12 @@ func (m *Machine) Reboot(ctx context.Context) error {
 	if err := pkgmgr.Wait(ctx, m.sys, m.packages.Provider(ctx).Name, refreshTimeout); err != nil {
 		return err
 	}
+
 	argv := []string{"reboot"}
 	if hasSystemd() {
 		argv = []string{"systemctl", "reboot"}
 	}
+
 	_, err := pkgmgr.Query(ctx, m.sys, argv...)
 	return err
 }
@@ -40,6 +42,7 @@ func (m *Machine) WaitForBoot(ctx context.Context) {
 		if state := strings.TrimSpace(r.Stdout); err != nil || (state != "initializing" && state != "starting") {
 			return
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(bootPoll):

@@ -26,14 +26,17 @@ func staleServices(root fs.FS) (units []string) {
 	own, _ := fs.ReadLink(root, "proc/self/ns/pid")
 	for _, dir := range processes {
 		unit := unitOf(root, dir)
+
 		// Not those of containers.
 		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit == "" || namespace != own || slices.Contains(units, unit) {
 			continue
 		}
+
 		if deletedCode.MatchString(readText(root, dir+"/maps")) {
 			units = append(units, unit)
 		}
 	}
+
 	slices.Sort(units)
 	return units
 }
@@ -45,6 +48,7 @@ func unitOf(root fs.FS, dir string) string {
 	if m := serviceGroup.FindStringSubmatch(readText(root, dir+"/cgroup")); m != nil {
 		return m[1]
 	}
+
 	return ""
 }
 
@@ -68,6 +72,7 @@ func markedReasons(root fs.FS) (reasons []string) {
 			reasons = append(reasons, "/"+name+" exists")
 		}
 	}
+
 	return reasons
 }
 
@@ -86,13 +91,16 @@ func rebootReasons(root fs.FS, stale []string) []string {
 			newest = release
 		}
 	}
+
 	// A container has the kernel of its host.
 	if newest != running && !exists(root, "run/systemd/container") && !exists(root, ".dockerenv") {
 		reasons = append(reasons, fmt.Sprintf("kernel %q is installed, but %q runs", newest, running))
 	}
+
 	if slices.ContainsFunc(stale, isBus) {
 		reasons = append(reasons, "D-Bus runs deleted code, and cannot be restarted")
 	}
+
 	return reasons
 }
 
@@ -119,14 +127,17 @@ func restartServices(ctx context.Context, r apt.Runner, units []string) (restart
 		if failed == nil && strings.TrimSpace(shown.Stdout) == "Type=oneshot" {
 			continue
 		}
+
 		if failed == nil {
 			_, failed = pkgmgr.Query(ctx, r, "systemctl", "try-restart", "--", unit)
 		}
+
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("restart %s: %w", unit, failed))
 		} else {
 			restarted = append(restarted, unit)
 		}
 	}
+
 	return restarted, err
 }

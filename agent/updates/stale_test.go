@@ -30,6 +30,7 @@ func TestOnlyServicesWithDeletedCodeAreStale(t *testing.T) {
 		root["proc/"+pid+"/maps"] = &fstest.MapFile{Data: []byte("1000-2000 " + p.mapping + "\n")}
 		root["proc/"+pid+"/ns/pid"] = &fstest.MapFile{Mode: fs.ModeSymlink, Data: []byte(p.namespace)}
 	}
+
 	if got := staleServices(root); !slices.Equal(got, []string{"db@main.service", "nginx.service"}) {
 		t.Errorf("stale: %v", got)
 	}
@@ -46,6 +47,7 @@ func (f *fakeSystemd) Run(_ context.Context, c sys.Command) (sys.Result, error) 
 	if c.Argv[1] == "show" {
 		return sys.Result{Stdout: "Type=" + f.types[unit] + "\n"}, nil
 	}
+
 	f.restarted = append(f.restarted, unit)
 	return sys.Result{}, nil
 }
@@ -72,6 +74,7 @@ func TestReasonsForAReboot(t *testing.T) {
 		for name := range strings.FieldsSeq(files) {
 			root[name] = &fstest.MapFile{}
 		}
+
 		if got := strings.Join(rebootReasons(root, []string{files}), "; "); got != want {
 			t.Errorf("%s: got %q, want %q", files, got, want)
 		}

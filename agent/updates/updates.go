@@ -65,6 +65,7 @@ func New(m *sys.Machine, c *packages.Collection, file string) *Machine {
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &u.index) != nil {
 		u.index = index{}
 	}
+
 	return u
 }
 
@@ -75,11 +76,14 @@ func (m *Machine) SetDeclared(declared func() packages.Declared) { m.declared = 
 func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
+
 	if refresh || (m.index.due(time.Now()) && time.Now().After(m.earliest)) {
 		m.refresh(ctx)
 	}
+
 	declared := m.declared()
 	stamp := m.readStamp(declared)
 	if stamp != m.stamp || time.Since(m.listed) > listAge {
@@ -88,15 +92,18 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 		m.scanned = time.Time{}
 		m.list(ctx, declared)
 	}
+
 	if time.Since(m.scanned) > scanAge {
 		m.scanned = time.Now()
 		m.doc.Restart = staleServices(os.DirFS("/"))
 		m.doc.Reboot = rebootReasons(os.DirFS("/"), m.doc.Restart)
 	}
+
 	doc := m.doc
 	if doc.Error == "" && time.Since(doc.Refreshed) > patch.MaxIndexAge {
 		doc.Error = patch.OldIndex
 	}
+
 	return doc
 }
 
@@ -118,6 +125,7 @@ func (m *Machine) refresh(ctx context.Context) {
 		m.index.Error = publicText(err)
 		m.index.Next = now.Add(retryAfter + rand.N(retryJitter))
 	}
+
 	if data, err := json.Marshal(m.index); err == nil && m.file != "" {
 		_ = atomicfile.Write(m.file, data) // without it, the next agent only refreshes earlier
 	}
@@ -131,15 +139,18 @@ func (m *Machine) list(ctx context.Context, declared packages.Declared) {
 		Error:     m.index.Error,
 		Packages:  []patch.Update{},
 	}
+
 	if m.index.Refreshed.IsZero() {
 		m.doc.Error = cmp.Or(m.doc.Error, "the agent has not refreshed the package index yet")
 		return
 	}
+
 	all, err := m.packages.Updates(ctx, declared)
 	if err != nil {
 		m.doc.Error = cmp.Or(m.doc.Error, publicText(err))
 		m.listed = time.Now().Add(scanAge - listAge)
 	}
+
 	m.doc.Packages = append(m.doc.Packages, all...)
 }
 

@@ -44,6 +44,7 @@ func Open() (*Binary, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the agent's binary: %w", err)
 	}
+
 	return &Binary{path: path}, nil
 }
 
@@ -63,6 +64,7 @@ func (b *Binary) Has(digest string) bool {
 	if b.digest == "" {
 		b.digest = runningDigest()
 	}
+
 	return b.digest == digest
 }
 
@@ -73,10 +75,12 @@ func runningDigest() string {
 		return ""
 	}
 	defer f.Close()
+
 	sum := sha256.New()
 	if _, err := io.Copy(sum, f); err != nil {
 		return ""
 	}
+
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
@@ -87,16 +91,19 @@ func (b *Binary) Stage(data []byte, trial time.Duration) error {
 	b.deleteStaged()
 	syscall.ForkLock.RLock() // a file cannot be executed while a forked child has it open for writing
 	defer syscall.ForkLock.RUnlock()
+
 	f, err := os.OpenFile(b.staged(), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o700)
 	if err == nil {
 		_, err = f.Write(data)
 		err = errors.Join(err, f.Chmod(0o755), f.Sync(), f.Close())
 	}
+
 	if err != nil {
 		b.deleteStaged()
 		return fmt.Errorf("it cannot be stored; make %s writable and free space there, or upgrade the package: %w",
 			filepath.Dir(b.path), err)
 	}
+
 	return nil
 }
 
@@ -108,6 +115,7 @@ func (b *Binary) Abandon() error {
 	if b.failure == nil {
 		return errors.New("the agent or the machine was restarted during its trial; order the upgrade again")
 	}
+
 	return b.failure
 }
 
@@ -118,6 +126,7 @@ func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
 	if b.failure = b.try(ctx, log); b.failure == nil {
 		b.failure = b.install()
 	}
+
 	return b.failure
 }
 
@@ -125,6 +134,7 @@ func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
 func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, b.trial)
 	defer cancel()
+
 	var stdout, stderr excerpt
 	cmd := exec.CommandContext(ctx, b.staged(), os.Args[1:]...)
 	cmd.Env = append(os.Environ(), trialVariable+"=1", "NOTIFY_SOCKET=") // systemd supervises only this process
@@ -135,9 +145,11 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	runtime.LockOSThread() // Pdeathsig is sent when the thread ends
 	defer runtime.UnlockOSThread()
+
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("it cannot be executed: %w", err)
 	}
+
 	err := cmd.Wait()
 	_ = cmd.Cancel() // its children may hold the lock of the state directory
 	switch {
@@ -150,9 +162,11 @@ func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	case !strings.Contains(stdout.String(), passedLine):
 		err = errors.New("it exited without reaching the bus")
 	}
+
 	if text := stderr.String(); err != nil && text != "" {
 		return fmt.Errorf("%w; it printed: %s", err, text)
 	}
+
 	return err
 }
 
@@ -163,9 +177,11 @@ func (b *Binary) install() error {
 		return fmt.Errorf(
 			"%s was replaced or removed since the agent started; restart the agent, then order the upgrade again", b.path)
 	}
+
 	if err := os.Rename(b.staged(), b.path); err != nil {
 		return fmt.Errorf("it cannot replace the old binary: %w", err)
 	}
+
 	_ = atomicfile.SyncDir(filepath.Dir(b.path)) // at worst, a power failure brings the old binary back
 	return fmt.Errorf("it was installed but not started; restart the agent: %w",
 		syscall.Exec(b.path, os.Args, os.Environ()))
@@ -187,6 +203,7 @@ func (e *excerpt) Write(p []byte) (int, error) {
 		e.tail = e.tail[len(e.tail)-size:]
 		e.gap = " … "
 	}
+
 	return len(p), nil
 }
 

@@ -23,18 +23,22 @@ func Of(flavor string) (content []byte, used []model.Parameter) {
 		"cloud-init": "cloud-init.yaml",
 		"windows":    "windows.ps1",
 	}[flavor]
+
 	content, err := templates.ReadFile("templates/" + name + ".fmt")
 	if err != nil {
 		return nil, nil
 	}
+
 	for _, p := range parameters() {
 		if flavor == "cloud-init" && p.Key == "install_locale" {
 			p.Value = model.ToJSON("C.UTF-8") // many images have no other
 		}
+
 		if strings.Contains(string(content), p.Key) {
 			used = append(used, p)
 		}
 	}
+
 	return content, used
 }
 
@@ -51,8 +55,10 @@ func parameters() []model.Parameter {
 		if value != "" {
 			p.Value = model.ToJSON(value)
 		}
+
 		return p
 	}
+
 	return []model.Parameter{
 		parameter("install_disk", "Disk", "/dev/vda", word, "The disk that the installer erases and uses"),
 		parameter("install_locale", "Locale", "en_US.UTF-8", word, "Language and encoding of the system"),

@@ -66,9 +66,11 @@ func limitOf(name string) int {
 	if name == SecretsFile {
 		return maxSecrets
 	}
+
 	if isTree(name) {
 		return filetree.MaxArchive
 	}
+
 	return maxFile
 }
 
@@ -107,12 +109,14 @@ func NewWriter(w io.Writer, m Manifest, now time.Time) (*Writer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("pack the archive: %w", err)
 	}
+
 	out := &Writer{
 		zip:     zip,
 		tar:     tar.NewWriter(zip),
 		time:    now.Truncate(time.Second),
 		counter: counter{list: sha256.New()},
 	}
+
 	m.Format = Format
 	m.Version = Version
 	m.Time = model.FormatTime(now)
@@ -125,6 +129,7 @@ func (w *Writer) Tree(name string, tree *filetree.Tree) error {
 	if err != nil {
 		return err
 	}
+
 	return w.File(name, packed)
 }
 
@@ -134,6 +139,7 @@ func (w *Writer) JSON(name string, doc any) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	return w.File(name, text)
 }
 
@@ -153,6 +159,7 @@ func (w *Writer) File(name string, content []byte) error {
 		return model.Errorf(model.TooLarge, "%s has %d bytes, more than the %d that an archive takes: make it smaller",
 			name, len(content), limit)
 	}
+
 	w.add(name, content)
 	err := w.tar.WriteHeader(&tar.Header{
 		Typeflag: tar.TypeReg,
@@ -164,9 +171,11 @@ func (w *Writer) File(name string, content []byte) error {
 	if err == nil {
 		_, err = w.tar.Write(content)
 	}
+
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -180,6 +189,7 @@ func (w *Writer) Folder(name string) error {
 	}); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	return nil
 }
 
@@ -188,9 +198,11 @@ func (w *Writer) Close() error {
 	if err := w.JSON(ChecksumFile, w.sum()); err != nil {
 		return err
 	}
+
 	if err := errors.Join(w.tar.Close(), w.zip.Close()); err != nil {
 		return fmt.Errorf("write the archive: %w", err)
 	}
+
 	return nil
 }
 
@@ -219,17 +231,20 @@ func NewReader(r io.Reader) (*Reader, error) {
 		out.sent += n
 		return nil
 	}))
+
 	var err error
 	out.zip, err = zstd.NewReader(sent, zstd.WithDecoderConcurrency(1),
 		zstd.WithDecoderMaxMemory(64<<20), zstd.WithDecoderMaxWindow(32<<20))
 	if err != nil {
 		return nil, fmt.Errorf("unpack the archive: %w", err)
 	}
+
 	out.tar = tar.NewReader(io.TeeReader(out.zip, tap(out.Unpacked)))
 	if err := out.manifest(); err != nil {
 		out.Close()
 		return nil, err
 	}
+
 	return out, nil
 }
 
@@ -239,10 +254,12 @@ func (r *Reader) Unpacked(n int64) error {
 	if r.unpacked > maxBytes {
 		return model.Errorf(model.TooLarge, "the archive unpacks to more than %d bytes", int64(maxBytes))
 	}
+
 	if r.unpacked > freeBytes+maxRatio*r.sent {
 		return model.Errorf(model.TooLarge, "%d bytes of the archive unpack to %d, more than %d times as many",
 			r.sent, r.unpacked, maxRatio)
 	}
+
 	return nil
 }
 
@@ -254,15 +271,18 @@ func (r *Reader) manifest() error {
 	if err != nil {
 		return err
 	}
+
 	if err := json.Unmarshal(f.Content, &r.Manifest); f.Name != ManifestFile || err != nil || r.Manifest.Format != Format {
 		return model.Errorf(model.Invalid, "this is no archive of an organization: it does not begin with a %s of format %q",
 			ManifestFile, Format)
 	}
+
 	if r.Manifest.Version != Version {
 		return model.Errorf(model.Invalid,
 			"the archive has version %d of the format, and this program reads version %d: export it again, or update",
 			r.Manifest.Version, Version)
 	}
+
 	return nil
 }
 
@@ -274,10 +294,12 @@ func (r *Reader) Next() (*File, error) {
 		if err != nil {
 			return nil, r.ended(err)
 		}
+
 		name := head.Name
 		if head.Typeflag == tar.TypeDir {
 			name = strings.TrimSuffix(name, "/")
 		}
+
 		switch {
 		case r.done:
 			return nil, model.Errorf(model.Invalid, "there are files after %s", ChecksumFile)
@@ -292,6 +314,7 @@ func (r *Reader) Next() (*File, error) {
 			// Its holes would not count as unpacked.
 			return nil, model.Errorf(model.Invalid, "%s is a sparse file: pack it without the option --sparse", name)
 		}
+
 		return r.file(name, head.Size)
 	}
 }
@@ -302,24 +325,29 @@ func (r *Reader) file(name string, size int64) (*File, error) {
 		return nil, model.Errorf(model.TooLarge, "%s has %d bytes, more than %d, or there are more than %d files",
 			name, size, limit, maxFiles)
 	}
+
 	content, err := io.ReadAll(r.tar)
 	if err != nil {
 		return nil, r.ended(err)
 	}
+
 	r.last = name
 	if name != ChecksumFile {
 		r.add(name, content)
 		return &File{name, content}, nil
 	}
+
 	r.done = true
 	var want checksum
 	if err := json.Unmarshal(content, &want); err != nil || want.Files != r.files {
 		return nil, model.Errorf(model.Invalid,
 			"the archive should have %d files, but has %d: something is missing or was added", want.Files, r.files)
 	}
+
 	if want != r.sum() {
 		return nil, model.Errorf(model.Invalid, "the checksum is wrong: the archive was damaged or changed")
 	}
+
 	return r.Next()
 }
 
@@ -333,12 +361,14 @@ func (r *Reader) ended(err error) error {
 		if n, err := io.Copy(io.Discard, r.zip); n > 0 || err != nil {
 			return model.Errorf(model.Invalid, "there is data after the end of the archive")
 		}
+
 		return io.EOF
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return model.Errorf(model.Invalid, "the archive ends after %q, before %s: it is incomplete", r.last, ChecksumFile)
 	case errors.Is(err, zstd.ErrDecoderSizeExceeded), errors.Is(err, zstd.ErrWindowSizeExceeded):
 		return model.Errorf(model.TooLarge, "unpacking the archive needs too much memory")
 	}
+
 	return &model.Error{
 		Code:     model.Invalid,
 		Messages: []string{fmt.Sprintf("the archive cannot be unpacked after %q: %s", r.last, err)},

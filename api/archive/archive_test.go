@@ -22,12 +22,15 @@ func pack(t testing.TB, files ...string) []byte {
 	for i := 0; i < len(files) && err == nil; i += 2 {
 		err = w.File(files[i], []byte(files[i+1]))
 	}
+
 	if err == nil {
 		err = errors.Join(w.Folder("environments"), w.Close())
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -43,9 +46,11 @@ func unpack(file []byte) (files []File, err error) {
 		if errors.Is(err, io.EOF) {
 			return files, nil
 		}
+
 		if err != nil {
 			return files, err
 		}
+
 		files = append(files, *f)
 	}
 }
@@ -68,10 +73,12 @@ func decompress(t testing.TB, b []byte) []byte {
 		t.Fatal(err)
 	}
 	defer d.Close()
+
 	out, err := d.DecodeAll(b, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -85,12 +92,15 @@ func raw(t testing.TB, heads ...tar.Header) []byte {
 	if err == nil {
 		_, err = io.WriteString(w, manifest)
 	}
+
 	for i := range heads {
 		err = errors.Join(err, w.WriteHeader(&heads[i]))
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = w.Close() // fails because of missing contents
 	return compress(t, b.Bytes())
 }
@@ -101,12 +111,14 @@ func TestReaderRefusesHostileArchives(t *testing.T) {
 		files[0].Name != "definition.json" || len(files[1].Content) != 10_000 {
 		t.Fatalf("a right archive: %v %v", files, err)
 	}
+
 	plain := decompress(t, good)
 	sparse := raw(t, tar.Header{
 		Name:       "thumb",
 		Typeflag:   tar.TypeReg,
 		PAXRecords: map[string]string{"GNU_sparse.map": "0,0", "GNU_sparse.numblocks": "1", "GNU_sparse.size": "8388608"},
 	})
+
 	// The writer refuses these names.
 	sparse = compress(t, bytes.ReplaceAll(decompress(t, sparse), []byte("GNU_sparse"), []byte("GNU.sparse")))
 	change := func(old, now string) []byte { return compress(t, bytes.Replace(plain, []byte(old), []byte(now), 1)) }
@@ -183,10 +195,12 @@ func TestReaderLimitsUnpackedSize(t *testing.T) {
 	for range 12 {
 		files = append(files, "applications/a/files/f", content)
 	}
+
 	bomb := pack(t, files...)
 	if _, err := unpack(bomb); model.CodeOf(err) != model.TooLarge || !strings.Contains(err.Error(), "200 times") {
 		t.Errorf("%d bytes that unpack to %d: %v", len(bomb), len(files)/2*len(content), err)
 	}
+
 	if _, err := unpack(pack(t, files[:12]...)); err != nil { // 48 MiB are always allowed
 		t.Errorf("a small archive of repetitions: %v", err)
 	}
@@ -207,6 +221,7 @@ func TestLayoutFindsDocuments(t *testing.T) {
 			t.Errorf("%s is of type %q, want %q", file, got.Name, want)
 		}
 	}
+
 	for _, typ := range model.Types() {
 		owner := model.Type{}
 		for _, o := range model.Types() {
@@ -214,6 +229,7 @@ func TestLayoutFindsDocuments(t *testing.T) {
 				owner = o
 			}
 		}
+
 		file, _ := Paths(typ, "", "x")
 		if !typ.Local && owner.Name != "" {
 			if got, _ := l.Find(owner, file); got.Name != typ.Name {
@@ -239,6 +255,7 @@ func TestFileNames(t *testing.T) {
 			t.Errorf("%q on %s: %q, want %q", c.name, c.system, got, c.want)
 		}
 	}
+
 	a := fileNameOn("linux", long, ".json")
 	b := fileNameOn("linux", long[:len(long)-1]+"y", ".json")
 	if len(a) > maxFileName || a == b || !strings.HasSuffix(a, ".json") || !strings.Contains(a, "%") {
@@ -250,10 +267,12 @@ func FuzzFileName(f *testing.F) {
 	for _, s := range []string{"web", "a:b", "nul", "x.", strings.Repeat("é", 127)} {
 		f.Add(s, s+"x")
 	}
+
 	f.Fuzz(func(t *testing.T, a, b string) {
 		if model.CheckName("x", a) != nil || model.CheckName("x", b) != nil {
 			return
 		}
+
 		for _, system := range []string{"linux", "windows"} {
 			x := fileNameOn(system, a, ".json")
 			y := fileNameOn(system, b, ".json")

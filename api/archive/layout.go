@@ -32,6 +32,7 @@ func NewLayout() Layout {
 			l.under[t.Owner] = append(l.under[t.Owner], t)
 		}
 	}
+
 	return l
 }
 
@@ -56,6 +57,7 @@ func Paths(t model.Type, owner, name string) (file, home string) {
 		file = path.Join(owner, t.Path, FileName(name, ".json"))
 		return file, strings.TrimSuffix(file, ".json")
 	}
+
 	home = path.Join(owner, t.Path, FileName(name, ""))
 	return path.Join(home, Definition), home
 }
@@ -71,10 +73,12 @@ func (l Layout) Find(owner model.Type, file string) (model.Type, bool) {
 		case Flat(t):
 			pattern = t.Path + "/*.json"
 		}
+
 		if ok, _ := path.Match(pattern, file); ok {
 			return t, true
 		}
 	}
+
 	return model.Type{}, false
 }
 
@@ -107,9 +111,11 @@ func fileNameOn(system, name, ending string) string {
 	if system == "windows" {
 		name = windowsName(name)
 	}
+
 	if len(name)+len(ending) <= maxFileName {
 		return name + ending
 	}
+
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name)) // a hash takes everything
 	return fmt.Sprintf("%s%%%016x%s", strings.ToValidUTF8(name[:maxFileName-len(ending)-17], ""), h.Sum64(), ending)
@@ -123,8 +129,10 @@ func windowsName(name string) string {
 			fmt.Fprintf(&b, "%%%02X", c)
 			continue
 		}
+
 		b.WriteByte(c)
 	}
+
 	out := b.String()
 	base, _, _ := strings.Cut(strings.ToUpper(out), ".")
 	base = strings.TrimRight(base, " ")
@@ -133,5 +141,6 @@ func windowsName(name string) string {
 			base[3] >= '0' && base[3] <= '9') {
 		return fmt.Sprintf("%%%02X%s", out[0], out[1:])
 	}
+
 	return out
 }

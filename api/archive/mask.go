@@ -31,6 +31,7 @@ func MaskedFields(at string, v any) (names []string) {
 					}
 				}
 			}
+
 			names = append(names, MaskedFields(at+"/"+name, item)...)
 		}
 	case *ordered.Object:
@@ -38,6 +39,7 @@ func MaskedFields(at string, v any) (names []string) {
 			names = append(names, MaskedFields(strings.TrimPrefix(at+"/"+key, "/"), v.Get(key))...)
 		}
 	}
+
 	return names
 }
 
@@ -51,6 +53,7 @@ func WithoutMasks(v any) any {
 				out = append(out, WithoutMasks(item))
 			}
 		}
+
 		return out
 	case *ordered.Object:
 		out := ordered.New()
@@ -59,8 +62,10 @@ func WithoutMasks(v any) any {
 				out.SetValueForKey(key, WithoutMasks(item))
 			}
 		}
+
 		return out
 	}
+
 	return v
 }
 
@@ -73,9 +78,11 @@ func RenameOrganization(t model.Type, doc *ordered.Object, from, to string) {
 			}
 		}
 	}
+
 	if t.Name == "job" {
 		follow(doc, "input")
 	}
+
 	settings, _ := doc.Get("settings").([]any)
 	for _, s := range settings {
 		if s, ok := s.(*ordered.Object); ok {
@@ -95,6 +102,7 @@ func Pause(t model.Type, doc *ordered.Object) bool {
 		o, ok := v.(*ordered.Object)
 		return ok && o.Get("active") == true
 	}
+
 	switch {
 	case t.Name == "job":
 		field = "enabled"
@@ -103,9 +111,11 @@ func Pause(t model.Type, doc *ordered.Object) bool {
 	default:
 		return false
 	}
+
 	if fmt.Sprint(doc.Get(field)) == fmt.Sprint(paused) {
 		return false
 	}
+
 	doc.SetValueForKey(field, paused)
 	return true
 }

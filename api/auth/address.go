@@ -18,15 +18,19 @@ func ParseProxies(texts []string) (Proxies, error) {
 		if s == "" {
 			continue
 		}
+
 		prefix, err := netip.ParsePrefix(s)
 		if addr, addrErr := netip.ParseAddr(s); err != nil && addrErr == nil {
 			prefix, err = addr.Prefix(addr.BitLen())
 		}
+
 		if err != nil {
 			return nil, fmt.Errorf("%q is no address and no network like 10.0.0.0/8", s)
 		}
+
 		p = append(p, netip.PrefixFrom(prefix.Addr().Unmap(), prefix.Bits()).Masked())
 	}
+
 	return p, nil
 }
 
@@ -37,6 +41,7 @@ func (p Proxies) Trusts(a netip.Addr) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -47,18 +52,22 @@ func (p Proxies) Client(r *http.Request) netip.Addr {
 	if err != nil {
 		return netip.Addr{}
 	}
+
 	at := clean(ap.Addr())
 	if len(p) == 0 {
 		return at
 	}
+
 	addresses := strings.Split(strings.Join(r.Header.Values("X-Forwarded-For"), ","), ",")
 	for i := len(addresses) - 1; i >= 0 && p.Trusts(at); i-- {
 		next, ok := parseHop(addresses[i])
 		if !ok {
 			break
 		}
+
 		at = next
 	}
+
 	return at
 }
 
@@ -67,9 +76,11 @@ func parseHop(s string) (netip.Addr, bool) {
 	if a, err := netip.ParseAddr(strings.Trim(s, "[]")); err == nil {
 		return clean(a), true
 	}
+
 	if ap, err := netip.ParseAddrPort(s); err == nil {
 		return clean(ap.Addr()), true
 	}
+
 	return netip.Addr{}, false
 }
 

@@ -15,6 +15,7 @@ func FuzzClient(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Fuzz(func(t *testing.T, header, from string) {
 		r := &http.Request{RemoteAddr: from, Header: http.Header{"X-Forwarded-For": {header}}}
 		got := p.Client(r)

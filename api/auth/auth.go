@@ -38,42 +38,53 @@ func FromRequest(h http.Header, cookie string) (Credentials, error) {
 	if token == "" && strings.EqualFold(scheme, "Bearer") {
 		token = strings.TrimSpace(encoded)
 	}
+
 	if token != "" {
 		if len(token) > maxCredential {
 			return Credentials{}, model.Errorf(model.Unauthenticated, "the application key is unknown")
 		}
+
 		return Credentials{Token: token}, nil
 	}
+
 	if token := h.Get(spec.HeaderJWT); token != "" {
 		return Credentials{JWT: token}, nil
 	}
+
 	if value == "" {
 		if c, err := (&http.Request{Header: h}).Cookie(cookie); err == nil && c.Value != "" {
 			return Credentials{JWT: c.Value, Cookie: true}, nil
 		}
+
 		return Credentials{}, model.Errorf(model.Unauthenticated,
 			"credentials are needed: send a user and password (Basic), or the token of an application key (Bearer)")
 	}
+
 	if !strings.EqualFold(scheme, "Basic") {
 		return Credentials{}, model.Errorf(model.Unauthenticated,
 			"the Authorization header must be Basic, or Bearer with the token of an application key")
 	}
+
 	raw, err := base64.StdEncoding.DecodeString(strings.TrimSpace(encoded))
 	if err != nil || len(raw) > maxCredential {
 		return Credentials{}, model.Errorf(model.Unauthenticated,
 			"the Authorization header is not Basic and base64 of user:password")
 	}
+
 	c := Credentials{}
 	if utf8.Valid(raw) {
 		c.add(string(raw))
 	}
+
 	if latin := fromLatin1(raw); !utf8.Valid(raw) || latin != string(raw) {
 		c.add(latin)
 	}
+
 	if len(c.Users) == 0 {
 		return Credentials{}, model.Errorf(model.Unauthenticated,
 			"the Authorization header holds no colon between user and password")
 	}
+
 	return c, nil
 }
 
@@ -88,5 +99,6 @@ func fromLatin1(b []byte) string {
 	for i, c := range b {
 		r[i] = rune(c)
 	}
+
 	return string(r)
 }

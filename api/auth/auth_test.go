@@ -24,14 +24,17 @@ func TestPasswordMatchesItsHashOnly(t *testing.T) {
 	if strings.Contains(h, "correct") || !strings.HasPrefix(h, "$argon2id$") {
 		t.Errorf("hash is %q", h)
 	}
+
 	if !auth.VerifyPassword(h, "correct horse") {
 		t.Error("the right password does not match")
 	}
+
 	for _, wrong := range []string{"", "correct hors", "correct horse "} {
 		if auth.VerifyPassword(h, wrong) {
 			t.Errorf("%q matches", wrong)
 		}
 	}
+
 	if h == auth.HashPassword("correct horse") {
 		t.Error("two hashes of one password are equal: no salt")
 	}
@@ -73,21 +76,27 @@ func TestPasswordsRememberForAMinute(t *testing.T) {
 				t.Fatalf("verify: %v", err)
 			}
 		})
+
 		return ok, cost
 	}
+
 	ok, dear := verify("anna", h, "secret")
 	if !ok || dear < 1<<20 {
 		t.Fatalf("the right password: %v, for %d bytes", ok, dear)
 	}
+
 	if ok, cost := verify("anna", h, "secret"); !ok || cost > dear/4 {
 		t.Errorf("the second time cost %d bytes of %d, ok %v: it is not remembered", cost, dear, ok)
 	}
+
 	if ok, _ := verify("anna", auth.HashPassword("other"), "secret"); ok {
 		t.Error("the old password is accepted after a change, because it was remembered")
 	}
+
 	if ok, _ := verify("ben", "", "secret"); ok {
 		t.Error("an unknown user is accepted")
 	}
+
 	now = now.Add(2 * time.Minute)
 	if ok, cost := verify("anna", h, "secret"); !ok || cost < dear/4 {
 		t.Errorf("after two minutes it cost %d bytes of %d, ok %v: it is still remembered", cost, dear, ok)
@@ -106,6 +115,7 @@ func TestUnknownUserCostsAsMuch(t *testing.T) {
 			}
 		})
 	}
+
 	known := cost(h)
 	unknown := cost("")
 	if known < 1<<20 || unknown < known*9/10 || known < unknown*9/10 {
@@ -122,6 +132,7 @@ func TestVerifyEndsWithItsContext(t *testing.T) {
 			return
 		}
 	}
+
 	t.Error("verifying goes on after its context ended")
 }
 
@@ -130,6 +141,7 @@ func header(pairs ...string) http.Header {
 	for i := 0; i < len(pairs); i += 2 {
 		h.Set(pairs[i], pairs[i+1])
 	}
+
 	return h
 }
 
@@ -140,36 +152,44 @@ func TestFromRequest(t *testing.T) {
 	if err != nil || c.Token != "tok" || len(c.Users) != 0 {
 		t.Errorf("an application key does not win: %+v, %v", c, err)
 	}
+
 	c, err = auth.FromRequest(header("Authorization", "bearer  tok", "Cookie", "s=k"), "s")
 	if err != nil || c.Token != "tok" || c.JWT != "" {
 		t.Errorf("Bearer: %+v, %v", c, err)
 	}
+
 	c, err = auth.FromRequest(header("Authorization", basic("anna:p:w")), "s")
 	if err != nil || len(c.Users) != 1 || c.Users[0] != (auth.Login{User: "anna", Password: "p:w"}) {
 		t.Errorf("Basic: %+v, %v", c, err)
 	}
+
 	// Latin-1, as the published client sends it.
 	c, err = auth.FromRequest(header("Authorization", basic("ren\xe9:p")), "s")
 	if err != nil || len(c.Users) != 1 || c.Users[0].User != "rené" {
 		t.Errorf("Latin-1: %+v, %v", c, err)
 	}
+
 	// UTF-8 is also valid Latin-1, so both are tried.
 	c, err = auth.FromRequest(header("Authorization", basic("rené:p")), "s")
 	if err != nil || len(c.Users) != 2 || c.Users[0].User != "rené" {
 		t.Errorf("UTF-8: %+v, %v", c, err)
 	}
+
 	c, err = auth.FromRequest(header("X-ComodIT-JwtToken", "j", "Cookie", "s=k", "Authorization", basic("a:b")), "s")
 	if err != nil || c.JWT != "j" || c.Cookie || len(c.Users) != 0 {
 		t.Errorf("a JWT: %+v, %v", c, err)
 	}
+
 	c, err = auth.FromRequest(header("Cookie", "x=y; s=k"), "s")
 	if err != nil || c.JWT != "k" || !c.Cookie {
 		t.Errorf("a cookie: %+v, %v", c, err)
 	}
+
 	c, err = auth.FromRequest(header("Cookie", "s=k", "Authorization", basic("a:b")), "s")
 	if err != nil || c.JWT != "" || len(c.Users) != 1 {
 		t.Errorf("a cookie beside a password: %+v, %v", c, err)
 	}
+
 	for name, h := range map[string]http.Header{
 		"none":           header(),
 		"empty bearer":   header("Authorization", "Bearer  ", "Cookie", "s=k"),
@@ -202,8 +222,10 @@ func TestRoles(t *testing.T) {
 				s += letter
 			}
 		}
+
 		return s
 	}
+
 	for _, c := range []struct {
 		levels [][]string
 		want   int // how many of the six actions
@@ -231,6 +253,7 @@ func TestRoles(t *testing.T) {
 			t.Errorf("%v may %q, want %d actions", c.levels, got, c.want)
 		}
 	}
+
 	if got := may(auth.Visitor); got != "e" {
 		t.Errorf("a passer-by may %q", got)
 	}
@@ -245,6 +268,7 @@ func FuzzFromRequest(f *testing.F) {
 		if err == nil && c.Token == "" && c.JWT == "" && len(c.Users) == 0 {
 			t.Fatal("accepted without credentials")
 		}
+
 		if err != nil && model.CodeOf(err) != model.Unauthenticated {
 			t.Fatalf("error %v", err)
 		}
@@ -261,13 +285,17 @@ func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return a
 	}
+
 	var before, refused atomic.Int32
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	started := make(chan struct{}, 200)
 	for range 200 {
 		wg.Go(func() {
@@ -280,16 +308,20 @@ func TestPasswordsOfOneAddressDoNotDelayOthers(t *testing.T) {
 			}
 		})
 	}
+
 	for range 200 {
 		<-started
 	}
+
 	for refused.Load() < 140 { // the others wait
 		runtime.Gosched()
 	}
+
 	old := before.Load()
 	if _, err := p.Verify(t.Context(), attempt("anna", addr(2)), "anna", "", "x"); err != nil {
 		t.Fatal(err)
 	}
+
 	if n := before.Load() - old; n > 5 {
 		t.Errorf("%d passwords of another address were hashed before", n)
 	}

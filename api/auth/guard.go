@@ -36,6 +36,7 @@ func newCounter(free int, slowest time.Duration, kind string, of ...string) coun
 	for _, s := range append([]string{kind}, of...) {
 		fmt.Fprintf(h, "%d:%s", len(s), s)
 	}
+
 	return counter{[sha256.Size]byte(h.Sum(nil)), free, slowest}
 }
 
@@ -43,6 +44,7 @@ func (c counter) delay(failures int) time.Duration {
 	if failures < c.free {
 		return 0
 	}
+
 	return min(firstDelay<<min(failures-c.free, 10), c.slowest)
 }
 
@@ -109,6 +111,7 @@ func (g *Guard) BeginAttempt(ctx context.Context, account string, from netip.Add
 	if !a.known {
 		a.counters = []counter{newCounter(5, 5*time.Second, "account", account), ofAddress(from)}
 	}
+
 	return a, g.wait(ctx, a)
 }
 
@@ -141,26 +144,32 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 		if err != nil || (busy == nil && after == 0) {
 			return err
 		}
+
 		var due <-chan time.Time
 		if busy == nil {
 			due = time.After(after)
 		}
+
 		select {
 		case <-due:
 		case <-changed:
 		case <-ctx.Done():
 		}
+
 		if busy != nil {
 			g.mu.Lock()
 			busy.waiting--
 			g.mu.Unlock()
 		}
+
 		if ctx.Err() == nil {
 			continue
 		}
+
 		if late := new(DelayError); errors.As(context.Cause(ctx), &late) {
 			return late
 		}
+
 		return fmt.Errorf("waiting to try a login: %w", ctx.Err())
 	}
 }
@@ -170,6 +179,7 @@ func (g *Guard) wait(ctx context.Context, a *Attempt) error {
 func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, after time.Duration, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	now := time.Now()
 	for _, c := range a.counters {
 		f := g.of(c, now)
@@ -178,6 +188,7 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 			busy = f
 		}
 	}
+
 	switch {
 	case after > maxDelay:
 		return nil, nil, 0, &DelayError{after}
@@ -189,11 +200,13 @@ func (g *Guard) start(a *Attempt) (busy *failures, changed <-chan struct{}, afte
 	case after > 0:
 		return nil, nil, after, nil
 	}
+
 	for _, c := range a.counters {
 		f := g.of(c, now)
 		f.running++
 		g.failed.Add(c.key, f)
 	}
+
 	return nil, nil, 0, nil
 }
 
@@ -203,10 +216,12 @@ func (g *Guard) of(c counter, now time.Time) *failures {
 	if !ok {
 		return &failures{changed: make(chan struct{})}
 	}
+
 	if now.Sub(f.last) >= guardForget {
 		f.count = 0
 		f.next = time.Time{}
 	}
+
 	return f
 }
 
@@ -227,6 +242,7 @@ func (a *Attempt) Done(right bool) {
 			f.next = time.Time{}
 		}
 	})
+
 	if right && a.pair != nil {
 		a.g.mu.Lock()
 		defer a.g.mu.Unlock()
@@ -240,9 +256,11 @@ func (a *Attempt) end(record func(*failures, counter, time.Time)) {
 	now := time.Now()
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	if a.ended {
 		return
 	}
+
 	a.ended = true
 	for _, c := range a.counters {
 		f := g.of(c, now)

@@ -41,9 +41,11 @@ func VerifySessionToken(token string, find KeyFinder, now time.Time) (id, key st
 		key = id
 		return find(id)
 	}
+
 	if err := verify(token, noted, now, audienceSession, &claims); err != nil || claims.ID == "" {
 		return "", "", model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 	}
+
 	return claims.ID, key, nil
 }
 
@@ -75,6 +77,7 @@ func VerifyFlowToken(token string, find KeyFinder, now time.Time) (Flow, error) 
 	if err := verify(token, find, now, audienceOIDC, &claims); err != nil || claims.State == "" {
 		return Flow{}, model.Errorf(model.Unauthenticated, "this login was not started here, or took too long: start again")
 	}
+
 	return claims.Flow, nil
 }
 
@@ -91,12 +94,14 @@ func verify(token string, find KeyFinder, now time.Time, audience string, claims
 	if len(token) > maxToken {
 		return jwt.ErrTokenMalformed
 	}
+
 	_, err := jwt.ParseWithClaims(token, claims, func(t *jwt.Token) (any, error) {
 		id, _ := t.Header["kid"].(string)
 		key, ok := find(id)
 		if !ok || len(key.Secret) < 32 {
 			return nil, errNoKey
 		}
+
 		return key.Secret, nil
 	}, jwt.WithValidMethods([]string{jwt.SigningMethodHS256.Alg()}),
 		jwt.WithAudience(audience), jwt.WithExpirationRequired(),

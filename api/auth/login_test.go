@@ -29,6 +29,7 @@ func finder(keys ...model.LoginKey) auth.KeyFinder {
 				return k, true
 			}
 		}
+
 		return model.LoginKey{}, false
 	}
 }
@@ -41,21 +42,26 @@ func TestSessionToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if id, key, err := auth.VerifySessionToken(token, finder(b, a), now); err != nil || id != "S" || key != "a" {
 		t.Errorf("%q of key %q: %v", id, key, err)
 	}
+
 	forged, err := auth.SessionToken(model.LoginKey{ID: "a", Secret: b.Secret},
 		&model.SessionRow{ID: "S", Expires: now.Add(time.Hour)})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	flow, err := auth.FlowToken(a, auth.Flow{State: "x"}, now, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	parts := strings.Split(token, ".")
 	none := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none","kid":"a"}`)) + "." + parts[1] + "."
 	rs := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"HS512","kid":"a"}`)) + "." + parts[1] + "." + parts[2]
+
 	// The last letter of the signature has two unused bits, which must be zero.
 	const letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
 	last := token[:len(token)-1] + string(letters[strings.IndexByte(letters, token[len(token)-1])+1])
@@ -81,9 +87,11 @@ func TestSessionToken(t *testing.T) {
 			t.Errorf("a token %s: %q %v", name, id, err)
 		}
 	}
+
 	if f, err := auth.VerifyFlowToken(flow, finder(a), now); err != nil || f.State != "x" {
 		t.Errorf("flow %+v %v", f, err)
 	}
+
 	for _, bad := range []string{token, flow + "x"} {
 		if _, err := auth.VerifyFlowToken(bad, finder(a), now); model.CodeOf(err) != model.Unauthenticated {
 			t.Errorf("flow %q: %v", bad, err)
@@ -98,6 +106,7 @@ func FuzzVerifySessionToken(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good)
 	f.Add("eyJhbGciOiJub25lIn0.eyJqdGkiOiJ4In0.")
 	f.Add("..")
@@ -106,9 +115,11 @@ func FuzzVerifySessionToken(f *testing.F) {
 		if err == nil && id != "S" {
 			t.Fatalf("%q is taken for session %q", token, id)
 		}
+
 		if err != nil && model.CodeOf(err) != model.Unauthenticated {
 			t.Fatalf("error %v", err)
 		}
+
 		if _, err := auth.VerifyFlowToken(token, finder(key), now); err == nil {
 			t.Fatal("a session is taken for a flow")
 		}
@@ -130,15 +141,18 @@ func TestTOTP(t *testing.T) {
 				t.Errorf("code %s at %d%+d: %d %v", code, at, off, step, ok)
 			}
 		}
+
 		for _, off := range []int64{-90, 90} {
 			if _, ok := auth.TOTPStep(secret, code, time.Unix(at+off, 0)); ok {
 				t.Errorf("code %s is taken at %d%+d", code, at, off)
 			}
 		}
 	}
+
 	if s := auth.TOTPSecret(secret); s != "GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" {
 		t.Errorf("secret %s", s)
 	}
+
 	if u := auth.TOTPURI(secret,
 		"an na"); u != "otpauth://totp/Muster:an%20na?issuer=Muster&secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ" {
 		t.Errorf("URI %s", u)
@@ -150,6 +164,7 @@ func TestClientAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, c := range []struct{ remote, forwarded, want string }{
 		{"198.51.100.1:5", "", "198.51.100.1"},
 		{"198.51.100.1:5", "203.0.113.9", "198.51.100.1"}, // not a trusted proxy, so its header is ignored
@@ -168,6 +183,7 @@ func TestClientAddress(t *testing.T) {
 			t.Errorf("from %s with %q: %s, want %s", c.remote, c.forwarded, got, c.want)
 		}
 	}
+
 	if _, err := auth.ParseProxies([]string{"10.0.0.0/99"}); err == nil || !strings.Contains(err.Error(), "10.0.0.0/99") {
 		t.Errorf("%v", err)
 	}
@@ -185,11 +201,14 @@ func guess(t *testing.T, g *auth.Guard, account string, from netip.Addr) (took t
 		if delay.After <= 0 || delay.After > 30*time.Second {
 			t.Errorf("delayed by %s", delay.After)
 		}
+
 		return 0, true
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	a.Done(false)
 	return time.Since(start), false
 }
@@ -205,14 +224,17 @@ func TestGuessingIsDelayed(t *testing.T) {
 				time.Sleep(time.Second)
 				continue
 			}
+
 			n++
 			if (n <= 5 && elapsed > 0) || elapsed > 10*time.Second {
 				t.Fatalf("guess %d took %s", n, elapsed)
 			}
 		}
+
 		if n > 800 {
 			t.Errorf("%d guesses at one account in an hour", n)
 		}
+
 		start = time.Now()
 		n = 0
 		for time.Since(start) < time.Hour {
@@ -220,8 +242,10 @@ func TestGuessingIsDelayed(t *testing.T) {
 				time.Sleep(time.Second)
 				continue
 			}
+
 			n++
 		}
+
 		if n > 500 {
 			t.Errorf("%d guesses from one address in an hour", n)
 		}
@@ -234,6 +258,7 @@ func TestGuessingAtOnceDoesNotHelp(t *testing.T) {
 		for i := range 10 {
 			guess(t, g, "anna", addr(i))
 		}
+
 		tried := make(chan bool, 1000)
 		for i := range 1000 {
 			go func() {
@@ -241,12 +266,14 @@ func TestGuessingAtOnceDoesNotHelp(t *testing.T) {
 				tried <- !late
 			}()
 		}
+
 		n := 0
 		for range 1000 {
 			if <-tried {
 				n++
 			}
 		}
+
 		if n > 5 {
 			t.Errorf("%d of 1000 guesses at once were looked at", n)
 		}
@@ -276,6 +303,7 @@ func TestWrongPasswordsAtOnceAreNotAllTried(t *testing.T) {
 					if err != nil {
 						return
 					}
+
 					tried.Add(1)
 					most.Store(max(most.Load(), running.Add(1)))
 					time.Sleep(50 * time.Millisecond) // the password is hashed
@@ -283,6 +311,7 @@ func TestWrongPasswordsAtOnceAreNotAllTried(t *testing.T) {
 					a.Done(false)
 				})
 			}
+
 			wg.Wait()
 			if n := int(tried.Load()); n > try.most || n < 5 {
 				t.Errorf("%d of 100 guesses at once %s were tried, %d of them at the same time", n, name, most.Load())
@@ -304,14 +333,17 @@ func TestRightPasswordsAtOnceAreAllAccepted(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				time.Sleep(50 * time.Millisecond)
 				a.Done(true)
 			})
 		}
+
 		wg.Wait()
 		if elapsed := time.Since(start); elapsed > 2*time.Second {
 			t.Errorf("100 logins from one address took %s", elapsed)
 		}
+
 		if g.Len() > 7 {
 			t.Errorf("%d entries are left", g.Len())
 		}
@@ -327,8 +359,10 @@ func TestCanceledAttemptIsNoFailure(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			a.Cancel()
 		}
+
 		if elapsed, late := guess(t, g, "anna", addr(1)); elapsed > 0 || late {
 			t.Errorf("the next attempt waits %s, %v", elapsed, late)
 		}
@@ -346,25 +380,32 @@ func TestOwnerIsNotLockedOut(t *testing.T) {
 			if err != nil {
 				t.Fatalf("the owner is refused: %v", err)
 			}
+
 			a.Done(true)
 			return time.Since(start)
 		}
+
 		login()
 		for i := range 500 {
 			guess(t, g, "anna", addr(100+i))
 		}
+
 		if elapsed := login(); elapsed != 0 {
 			t.Errorf("the owner waits %s for what others did", elapsed)
 		}
+
 		for range 20 { // another client with the same address
 			guess(t, g, "anna", home)
 		}
+
 		if elapsed := login(); elapsed > time.Second {
 			t.Errorf("the owner waits %s for what was done at home", elapsed)
 		}
+
 		if elapsed := login(); elapsed > time.Second {
 			t.Errorf("after a right password: %s", elapsed)
 		}
+
 		time.Sleep(time.Hour)
 		if elapsed, late := guess(t, g, "anna", addr(9999)); elapsed != 0 || late {
 			t.Errorf("an hour later a mistake costs %s, %v", elapsed, late)
@@ -383,9 +424,11 @@ func TestCodeGuessesAreDelayed(t *testing.T) {
 				time.Sleep(time.Second)
 				continue
 			}
+
 			a.Done(false)
 			n++
 		}
+
 		if n > 150 {
 			t.Errorf("%d codes tried in an hour", n)
 		}
@@ -400,8 +443,10 @@ func TestGuardIsBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		a.Done(i%2 == 0)
 	}
+
 	if n := g.Len(); n > 40_000 {
 		t.Errorf("%d entries are remembered", n)
 	}
@@ -413,6 +458,7 @@ func TestWaitingEndsWithTheRequest(t *testing.T) {
 		for i := range 8 {
 			guess(t, g, "anna", addr(i))
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := g.BeginAttempt(ctx, "anna", addr(50)); !errors.Is(err, context.DeadlineExceeded) {

@@ -83,6 +83,7 @@ func NewPasswords(h Hasher, l limits.Limits, now func() time.Time) *Passwords {
 	if now == nil {
 		now = time.Now
 	}
+
 	random := make([]byte, 32)
 	_, _ = rand.Read(random)
 	seen, _ := simplelru.NewLRU[[sha256.Size]byte, time.Time](1024, nil) // the only error is that of a size below 1
@@ -121,13 +122,16 @@ func (p *Passwords) turn(ctx context.Context, a *Attempt) (release func(), err e
 	} else if a.known {
 		turns = p.known
 	}
+
 	release, err = turns.Acquire(ctx, limits.Network(a.from))
 	if errors.Is(err, limits.ErrBusy) {
 		return nil, &DelayError{time.Second}
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("waiting to hash a password: %w", err)
 	}
+
 	return release, nil
 }
 
@@ -139,20 +143,25 @@ func (p *Passwords) Verify(ctx context.Context, a *Attempt, user, stored, passwo
 	if stored != "" && p.recall(id) {
 		return true, nil
 	}
+
 	release, err := p.turn(ctx, a)
 	if err != nil {
 		return false, err
 	}
 	defer release()
+
 	if stored != "" && p.recall(id) { // an equal attempt was right meanwhile
 		return true, nil
 	}
+
 	if stored == "" {
 		return p.hasher.Verify(p.decoy, password), nil // always false
 	}
+
 	if !p.hasher.Verify(stored, password) {
 		return false, nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.seen.Add(id, p.now().Add(remembered))
@@ -165,6 +174,7 @@ func (p *Passwords) id(user, stored, password string) [sha256.Size]byte {
 	for _, s := range []string{user, stored, password} {
 		_, _ = fmt.Fprintf(mac, "%d:%s", len(s), s)
 	}
+
 	return [sha256.Size]byte(mac.Sum(nil))
 }
 

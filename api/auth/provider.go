@@ -54,16 +54,20 @@ func NewProvider(cfg ProviderConfig) (*Provider, error) {
 	if err != nil || u.Host == "" || u.RawQuery != "" || u.Fragment != "" || u.User != nil {
 		return nil, model.Errorf(model.Invalid, "issuer %q is not an address like https://login.example.org", cfg.Issuer)
 	}
+
 	if ip := net.ParseIP(u.Hostname()); u.Scheme != "https" && (u.Scheme != "http" || ip == nil || !ip.IsLoopback()) {
 		return nil, model.Errorf(model.Invalid, "issuer %q: a provider needs https, or http to a loopback address",
 			cfg.Issuer)
 	}
+
 	if cfg.ClientID == "" {
 		return nil, model.Errorf(model.Invalid, "the provider must know this server by a client id: give one")
 	}
+
 	if cfg.Scopes == nil {
 		cfg.Scopes = []string{"profile", "email"}
 	}
+
 	return &Provider{
 		cfg:    cfg,
 		asking: make(chan struct{}, 1),
@@ -86,6 +90,7 @@ func (b limitedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			io.Closer
 		}{io.LimitReader(res.Body, providerAnswer), res.Body}
 	}
+
 	return res, err
 }
 
@@ -106,14 +111,17 @@ func (p *Provider) discover(ctx context.Context) (*oidc.Provider, error) {
 	case <-ctx.Done():
 		return nil, unavailable(ctx.Err())
 	}
+
 	defer func() { <-p.asking }()
 	if p.found == nil {
 		found, err := oidc.NewProvider(oidc.ClientContext(ctx, p.client), p.cfg.Issuer)
 		if err != nil {
 			return nil, unavailable(fmt.Errorf("look up the OpenID provider: %w", err))
 		}
+
 		p.found = found
 	}
+
 	return p.found, nil
 }
 
@@ -122,6 +130,7 @@ func (p *Provider) oauth(found *oidc.Provider, redirect string) *oauth2.Config {
 	if p.cfg.ClientSecret != nil {
 		secret = p.cfg.ClientSecret()
 	}
+
 	return &oauth2.Config{
 		ClientID:     p.cfg.ClientID,
 		ClientSecret: secret,
@@ -137,6 +146,7 @@ func (p *Provider) Begin(ctx context.Context, f Flow, redirect string) (string, 
 	if err != nil {
 		return "", err
 	}
+
 	return p.oauth(found, redirect).AuthCodeURL(f.State, oidc.Nonce(f.Nonce), oauth2.S256ChallengeOption(f.Verifier)), nil
 }
 
@@ -147,6 +157,7 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 	if err != nil {
 		return Subject{}, err
 	}
+
 	ctx = oidc.ClientContext(ctx, p.client)
 	token, err := p.oauth(found, redirect).Exchange(ctx, code, oauth2.VerifierOption(f.Verifier))
 	var refused *oauth2.RetrieveError
@@ -156,17 +167,21 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 	case err != nil: // the error's text may contain a token
 		return Subject{}, unavailable(errors.New("the provider gave no token for a code"))
 	}
+
 	text, ok := token.Extra("id_token").(string)
 	if !ok {
 		return Subject{}, unavailable(errors.New("the provider gave no id_token"))
 	}
+
 	id, err := found.Verifier(&oidc.Config{ClientID: p.cfg.ClientID}).Verify(ctx, text)
 	if err != nil {
 		return Subject{}, invalidAnswer(fmt.Errorf("id_token: %w", err))
 	}
+
 	if id.Nonce != f.Nonce || f.Nonce == "" {
 		return Subject{}, invalidAnswer(errors.New("id_token: another nonce"))
 	}
+
 	var claims struct {
 		Username      string `json:"preferred_username"`
 		Name          string `json:"name"`
@@ -174,12 +189,15 @@ func (p *Provider) Redeem(ctx context.Context, code, redirect string, f Flow) (S
 		EmailVerified bool   `json:"email_verified"`
 		Party         string `json:"azp"`
 	}
+
 	if err := id.Claims(&claims); err != nil {
 		return Subject{}, invalidAnswer(fmt.Errorf("id_token: %w", err))
 	}
+
 	if claims.Party != "" && claims.Party != p.cfg.ClientID { // Core 3.1.3.7, 5
 		return Subject{}, invalidAnswer(errors.New("id_token: made for another client"))
 	}
+
 	return Subject{id.Issuer, id.Subject, claims.Username, claims.Name, claims.Email, claims.EmailVerified}, nil
 }
 

@@ -56,6 +56,7 @@ func (r Role) May(a Action) bool {
 	case Manage:
 		return r >= Admin
 	}
+
 	return false
 }
 
@@ -65,6 +66,7 @@ func GroupRole(groups []string) (role Role, decided bool) {
 	if slices.Contains(groups, GroupNoAccess) {
 		return NoRole, true
 	}
+
 	for _, g := range groups {
 		r := NoRole
 		switch g {
@@ -79,11 +81,13 @@ func GroupRole(groups []string) (role Role, decided bool) {
 		case GroupReadonly:
 			r = Reader
 		}
+
 		if r > role {
 			role = r
 			decided = true
 		}
 	}
+
 	return role, decided
 }
 
@@ -97,9 +101,11 @@ func Resolve(levels ...[]string) Role {
 		if decided {
 			role = r
 		}
+
 		if i == 0 && role == Admin {
 			return Admin
 		}
 	}
+
 	return role
 }

@@ -32,6 +32,7 @@ func TOTPStep(secret []byte, code string, now time.Time) (step int64, ok bool) {
 			ok = true
 		}
 	}
+
 	return step, ok
 }
 

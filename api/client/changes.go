@@ -25,10 +25,12 @@ func (c *Client) PinHost(ctx context.Context, params map[string]string) (map[str
 	if err != nil && model.CodeOf(err) != model.NotFound {
 		return nil, err
 	}
+
 	params = maps.Clone(params)
 	if host.UUID != "" {
 		params[pinnedHost] = host.UUID
 	}
+
 	return params, nil
 }
 
@@ -39,10 +41,12 @@ func (c *Client) LastChange(ctx context.Context, host map[string]string) (int, e
 		Params: host,
 		Query:  url.Values{"show_processed": {"true"}, "last": {"1"}},
 	})
+
 	last := -1
 	for _, ch := range all {
 		last = max(last, ch.OrderNum)
 	}
+
 	return last, err
 }
 
@@ -60,14 +64,17 @@ func (c *Client) changesAfter(
 		if limit := c.cfg.HTTP.Timeout; limit > 0 {
 			wait = min(wait, limit/2)
 		}
+
 		q.Set("index", at)
 		q.Set("wait", wait.String())
 	}
+
 	op := Op{Name: "host.changes.list", Params: host, Query: q}
 	a, err := c.send(ctx, op, nil, "application/json")
 	if err != nil {
 		return nil, false, "", err
 	}
+
 	var l spec.ChangeList
 	err = op.decode(a.body, &l)
 	epoch := a.header.Get(spec.HeaderEpoch)
@@ -75,6 +82,7 @@ func (c *Client) changesAfter(
 	if epoch != "" && index != "" {
 		next = epoch + "-" + index
 	}
+
 	return l.Items, len(l.ToCome) > 0, next, err
 }
 
@@ -90,6 +98,7 @@ func (c *Client) WaitChanges(
 ) ([]model.ChangeView, error) {
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+
 	var last []model.ChangeView
 	at := ""
 	for {
@@ -108,15 +117,19 @@ func (c *Client) WaitChanges(
 			if report != nil {
 				report(last)
 			}
+
 			if !coming && !slices.ContainsFunc(last, model.ChangeView.Pending) {
 				return last, nil
 			}
+
 			news = next != "" && next != at
 			at = next
 		}
+
 		if news {
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return last, context.Cause(ctx)

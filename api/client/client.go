@@ -75,19 +75,23 @@ func New(cfg Config) (*Client, error) {
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, model.Errorf(model.Invalid, "the address of the API must look like http://host:8000/api, not %q", cfg.URL)
 	}
+
 	if u.User != nil {
 		return nil, model.Errorf(model.Invalid,
 			"the address of the API must not hold a user or password: give them separately")
 	}
+
 	if strings.Contains(cfg.User, ":") {
 		return nil, model.Errorf(model.Invalid, "a user name cannot contain a colon")
 	}
+
 	if cfg.HTTP == nil {
 		cfg.HTTP = &http.Client{
 			Timeout:       time.Minute,
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		}
 	}
+
 	return &Client{cfg: cfg, base: strings.TrimRight(cfg.URL, "/"), planUsed: new(atomic.Bool)}, nil
 }
 
@@ -96,6 +100,7 @@ var routes = sync.OnceValue(func() map[routeKey]spec.Route {
 	for _, r := range spec.Routes() {
 		all[routeKey{r.Name, r.Level}] = r
 	}
+
 	return all
 })
 
@@ -161,10 +166,12 @@ func (c *Client) CallTagged(ctx context.Context, op Op, out any) (tag string, er
 			return "", fmt.Errorf("encoding the body of %s: %w", op.Name, err)
 		}
 	}
+
 	a, err := c.send(ctx, op, body, "application/json")
 	if err != nil || out == nil {
 		return a.header.Get("ETag"), err
 	}
+
 	return a.header.Get("ETag"), op.decode(a.body, out)
 }
 
@@ -174,12 +181,15 @@ func (op Op) decode(b []byte, out any) error {
 		*p = b
 		return nil
 	}
+
 	if len(bytes.TrimSpace(b)) == 0 {
 		return nil
 	}
+
 	if err := json.Unmarshal(b, out); err != nil {
 		return fmt.Errorf("the response to %s is not what was expected: %w", op.Name, err)
 	}
+
 	return nil
 }
 
@@ -215,6 +225,7 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 	if err != nil {
 		return err
 	}
+
 	endless := *c.cfg.HTTP
 	endless.Timeout = 0
 	resp, err := c.do(ctx, &endless, route.Method, path, body, size, "application/octet-stream", op)
@@ -222,20 +233,25 @@ func (c *Client) Stream(ctx context.Context, op Op, body io.Reader, size int64, 
 		return err
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	from := io.Reader(resp.Body)
 	if c.cfg.DryRun && resp.Header.Get("Content-Type") == "application/json" { // small: a plan, or a document
 		b, err := io.ReadAll(from)
 		if err == nil {
 			err = c.planError(b)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		from = bytes.NewReader(b)
 	}
+
 	if _, err := io.Copy(w, from); err != nil {
 		return c.connectionError(ctx, resp.Request, err)
 	}
+
 	return nil
 }
 
@@ -251,34 +267,41 @@ func (c *Client) target(op Op) (spec.Route, string, error) {
 	if !ok {
 		return route, "", model.Errorf(model.Invalid, "the API has no operation %s at level %q", op.Name, op.Level)
 	}
+
 	path := spec.Path(route.Pattern, op.Params)
 	if i := strings.IndexByte(path, '{'); i >= 0 {
 		return route, "", model.Errorf(model.Invalid, "%s needs a value for %s", op.Name, path[i:])
 	}
+
 	for name, value := range op.Params {
 		if value == "" {
 			return route, "", model.Errorf(model.Invalid, "%s: the name for {%s} is empty", op.Name, name)
 		}
 	}
+
 	query := url.Values{}
 	if route.Method != spec.GET {
 		maps.Copy(query, c.cfg.Waves)
 	} else if id := op.Params[pinnedHost]; id != "" {
 		query.Set(pinnedHost, id)
 	}
+
 	if c.sendsPlan(route) && route.NoTransaction {
 		return route, "", model.Errorf(model.Invalid,
 			"%s is no transaction, so no plan can bind it: leave the plan out; nothing was done", op.Name)
 	} else if c.sendsPlan(route) {
 		query.Set(spec.ParamPlan, c.cfg.Plan)
 	}
+
 	maps.Copy(query, op.Query)
 	if c.cfg.DryRun {
 		query.Set("dry_run", "true")
 	}
+
 	if q := query.Encode(); q != "" {
 		path += "?" + q
 	}
+
 	return route, path, nil
 }
 
@@ -288,6 +311,7 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	if err != nil {
 		return response{}, err
 	}
+
 	once := func(key string) (response, error) { return c.once(ctx, route.Method, path, body, contentType, key, op) }
 	var a response
 	if c.cfg.RetryFor == 0 || route.Method == spec.GET || route.NoTransaction {
@@ -295,15 +319,19 @@ func (c *Client) send(ctx context.Context, op Op, body []byte, contentType strin
 	} else {
 		a, err = c.retry(ctx, once)
 	}
+
 	if err == nil && c.sendsPlan(route) {
 		c.planUsed.Store(true)
 	}
+
 	if err == nil {
 		c.rollout.note(op.Params["org"], a.header.Get(spec.HeaderRollout), a.header.Get(spec.HeaderBatch) != "")
 	}
+
 	if warnings := a.header.Values(spec.HeaderWarning); len(warnings) > 0 && c.cfg.Warn != nil {
 		c.cfg.Warn(warnings)
 	}
+
 	return a, err
 }
 
@@ -314,18 +342,22 @@ func (c *Client) once(
 	if key != "" {
 		op.header = http.Header{spec.HeaderIdempotencyKey: {key}} // only streams, which are not retried, have other headers
 	}
+
 	resp, err := c.do(ctx, c.cfg.HTTP, method, path, bytes.NewReader(body), int64(len(body)), contentType, op)
 	if err != nil {
 		return response{}, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse))
 	if err != nil {
 		return response{}, c.connectionError(ctx, resp.Request, err)
 	}
+
 	if resp.StatusCode == http.StatusAccepted && len(b) > 0 { // work of drivers is accepted without a body
 		return response{}, storedError(b)
 	}
+
 	return response{b, resp.Header}, c.planError(b)
 }
 
@@ -342,41 +374,52 @@ func (c *Client) do(
 	if size == 0 {
 		body = nil
 	}
+
 	req, err := http.NewRequestWithContext(ctx, method, c.base+path, body)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "the address %s is invalid: %s", c.base+path, err)
 	}
+
 	req.ContentLength = size
 	req.Header.Set("Content-Type", contentType)
 	if op.IfMatch != "" {
 		req.Header.Set("If-Match", op.IfMatch)
 	}
+
 	req.Header.Set("Prefer", spec.PreferAsync)
 	if op.Strict {
 		req.Header.Add("Prefer", spec.PreferStrict)
 	}
+
 	c.authorize(req, op.Code)
 	if op.Password != "" {
 		req.Header.Set(spec.HeaderPassword, url.PathEscape(op.Password))
 	}
+
 	for name, values := range op.header {
 		req.Header[http.CanonicalHeaderKey(name)] = values
 	}
+
 	resp, err := with.Do(req)
 	if err != nil {
 		return nil, c.connectionError(ctx, req, err)
 	}
+
 	if resp.StatusCode/100 == 2 {
 		return resp, nil
 	}
+
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	b, err := io.ReadAll(io.LimitReader(resp.Body, 1<<20))
 	if err != nil {
 		return nil, c.connectionError(ctx, req, err)
 	}
+
 	if wantsTLS(resp, b) {
 		return nil, &UnreachableError{c.base, errWantsTLS}
 	}
+
 	return nil, decodeError(resp, b)
 }
 
@@ -385,6 +428,7 @@ func (c *Client) connectionError(ctx context.Context, req *http.Request, err err
 	if ctx.Err() != nil {
 		return fmt.Errorf("%s %s: %w", req.Method, req.URL.Path, context.Cause(ctx))
 	}
+
 	return &UnreachableError{c.base, err}
 }
 
@@ -398,9 +442,11 @@ func (c *Client) authorize(req *http.Request, code string) {
 	case c.cfg.User != "":
 		req.SetBasicAuth(c.cfg.User, c.cfg.Password)
 	}
+
 	if code == "" {
 		code = c.cfg.Code
 	}
+
 	if code != "" {
 		req.Header.Set(spec.HeaderTOTP, code)
 	}
@@ -416,13 +462,16 @@ func decodeError(resp *http.Response, b []byte) error {
 			hint = "a load balancer finds no ready node, so the nodes are down or have no leader; " +
 				"ask them directly with muster cluster status --server NODE"
 		}
+
 		e.Messages = []string{fmt.Sprintf("%s responded with %s: %s", resp.Request.URL.Redacted(), resp.Status, hint)}
 		return e
 	}
+
 	e.Messages = p.Error
 	if p.Code != "" {
 		e.Code = p.Code
 	}
+
 	return e
 }
 

@@ -27,10 +27,12 @@ func serve(t *testing.T, h http.HandlerFunc, change ...func(*client.Config)) *cl
 	for _, f := range change {
 		f(&cfg)
 	}
+
 	c, err := client.New(cfg)
 	if err != nil {
 		t.Fatalf("make a client: %v", err)
 	}
+
 	return c
 }
 
@@ -44,15 +46,18 @@ func TestRequestFormat(t *testing.T) {
 		got = r
 		_, _ = w.Write([]byte(`{"name":"a b"}`))
 	})
+
 	var o model.Organization
 	if err := c.Call(t.Context(), show("a b/ü"), &o); err != nil || o.Name != "a b" {
 		t.Fatalf("%+v, %v", o, err)
 	}
+
 	user, password, _ := got.BasicAuth()
 	if got.URL.EscapedPath() != "/api/organizations/a%20b%2F%C3%BC" || user != "anna" || password != "pw" ||
 		got.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("%s %v", got.URL.EscapedPath(), got.Header)
 	}
+
 	c = serve(t, func(_ http.ResponseWriter, r *http.Request) { got = r }, func(c *client.Config) { c.AppKey = "tok" })
 	if err := c.Call(t.Context(), show("x"), nil); err != nil || got.Header.Get("X-ComodIT-AppKey") != "tok" ||
 		got.Header.Get("Authorization") != "" {
@@ -80,11 +85,13 @@ func TestServerErrors(t *testing.T) {
 			w.WriteHeader(c.status)
 			_, _ = w.Write([]byte(c.body))
 		})
+
 		err := cl.Call(t.Context(), show("x"), nil)
 		var e *model.Error
 		if !errors.As(err, &e) || e.Code != c.code || !strings.Contains(e.Error(), c.message) {
 			t.Errorf("%d %s: %v, want code %s", c.status, c.body, err, c.code)
 		}
+
 		if strings.Contains(err.Error(), "pw") {
 			t.Errorf("the error contains the password: %v", err)
 		}
@@ -98,13 +105,16 @@ func TestUnreachable(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.Call(t.Context(), show("x"), nil); !client.IsUnreachable(err) {
 		t.Errorf("nothing listens: %v", err)
 	}
+
 	secure := httptest.NewTLSServer(http.NotFoundHandler())
 	plain := httptest.NewServer(http.NotFoundHandler())
 	defer secure.Close()
 	defer plain.Close()
+
 	late := secure.Client() // trusts the certificate, but has a wrong clock
 	late.Transport.(*http.Transport).TLSClientConfig.Time = func() time.Time { return time.Now().AddDate(200, 0, 0) }
 	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -119,10 +129,12 @@ func TestUnreachable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := c.Call(t.Context(), show("x"), nil); !client.IsUnreachable(err) || !strings.Contains(err.Error(), hint) {
 			t.Errorf("want %q: %v", hint, err)
 		}
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := c.Call(ctx, show("x"), nil); client.IsUnreachable(err) || !errors.Is(err, context.Canceled) {
@@ -141,11 +153,13 @@ func TestWrongUseIsRefusedBeforeSending(t *testing.T) {
 			t.Errorf("%+v: %v", op, err)
 		}
 	}
+
 	for _, url := range []string{"", "localhost:8000", "ftp://x/api", "http://", "http://u:p@x/api", ":"} {
 		if _, err := client.New(client.Config{URL: url}); model.CodeOf(err) != model.Invalid {
 			t.Errorf("address %q: %v", url, err)
 		}
 	}
+
 	if _, err := client.New(client.Config{URL: "http://x/api", User: "a:b"}); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a colon in the user: %v", err)
 	}
@@ -159,19 +173,23 @@ func TestWaitChanges(t *testing.T) {
 		"unavailable",
 		`{"count":1,"items":[{"orderNum":1,"tasks":[{"status":"ERROR"}]},{"orderNum":2,"tasks":[{"status":"OK"},{"orderNum":1,"status":"ERROR","error":"x"}]}]}`,
 	}
+
 	c := serve(t, func(w http.ResponseWriter, _ *http.Request) {
 		a := responses[min(int(n.Add(1)), len(responses))-1]
 		if a == "unavailable" {
 			w.WriteHeader(503)
 		}
+
 		_, _ = w.Write([]byte(a))
 	})
+
 	reports := 0
 	host := map[string]string{"org": "o", "env": "e", "host": "h"}
 	got, err := c.WaitChanges(t.Context(), host, 1, time.Millisecond, func([]model.ChangeView) { reports++ })
 	if err != nil || len(got) != 1 || got[0].OrderNum != 2 || !got[0].Failed() || got[0].Pending() || reports != 2 {
 		t.Errorf("%+v, %d reports, %v", got, reports, err)
 	}
+
 	responses = responses[:1]
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
@@ -193,26 +211,31 @@ func TestWaitChangesBlocks(t *testing.T) {
 		{"", "", "8", pending},
 		{"8-4", "30s", "8", strings.Replace(pending, "PENDING", "OK", 1)},
 	}
+
 	n := 0
 	c := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if n >= len(responses) {
 			t.Errorf("asked again: %s", r.URL)
 			return
 		}
+
 		a := responses[n]
 		q := r.URL.Query()
 		n++
 		if q.Get("index") != a.index || q.Get("wait") != a.wait {
 			t.Errorf("question %d asks for index %q and wait %q", n, q.Get("index"), q.Get("wait"))
 		}
+
 		if a.epoch == "" {
 			w.WriteHeader(http.StatusGone)
 		} else {
 			w.Header().Set(spec.HeaderEpoch, a.epoch)
 			w.Header().Set(spec.HeaderIndex, strconv.Itoa(n))
 		}
+
 		_, _ = w.Write([]byte(a.body))
 	})
+
 	got, err := c.WaitChanges(t.Context(),
 		map[string]string{"org": "o", "env": "e", "host": "h"}, 1, time.Millisecond, nil)
 	if err != nil || len(got) != 1 || n != len(responses) {
@@ -226,13 +249,16 @@ func TestListMethodsFollowCursorsUnlessLimited(t *testing.T) {
 		_, _ = w.Write([]byte(pages[r.URL.Query().Get("cursor")]))
 	}))
 	defer server.Close()
+
 	c, err := client.New(client.Config{URL: server.URL + "/api"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if all, err := c.ListRollouts(t.Context(), "acme"); err != nil || len(all) != 2 || all[1].ID != "b" {
 		t.Errorf("all pages: %+v, %v", all, err)
 	}
+
 	if first, err := c.ListRollouts(t.Context(), "acme", client.WithLimit(1)); err != nil || len(first) != 1 {
 		t.Errorf("with a limit: %+v, %v", first, err)
 	}

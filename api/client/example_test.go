@@ -32,9 +32,11 @@ func installation() (url string, stop func()) {
 			return err
 		})
 	}
+
 	if err != nil {
 		panic(err)
 	}
+
 	server := httptest.NewServer(a.Handler())
 	return server.URL + "/api", server.Close
 }
@@ -44,6 +46,7 @@ func noAgents(tx *state.Tx, _, envID string, uses int, expires time.Time) (strin
 	if err != nil {
 		return "", "", err
 	}
+
 	id := rand.Text()
 	_, err = orchestrate.CreateEnrollToken(tx, envID, id, public, uses, expires, tx.Actor())
 	return id, id, err
@@ -63,6 +66,7 @@ func begin() (*client.Client, func()) {
 	if err != nil {
 		panic(err)
 	}
+
 	return c, stop
 }
 
@@ -70,6 +74,7 @@ func begin() (*client.Client, func()) {
 func Example() {
 	c, stop := begin()
 	defer stop()
+
 	ctx := context.Background()
 
 	var tag string
@@ -78,11 +83,13 @@ func Example() {
 		fmt.Println(err)
 		return
 	}
+
 	org, err := c.GetOrganization(ctx, "acme", client.SaveTag(&tag))
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	org.Description = "makes everything"
 	org, err = c.UpdateOrganization(ctx, "acme", org, client.IfMatch(tag))
 	fmt.Println(org.Description, err)
@@ -98,6 +105,7 @@ func Example() {
 func ExampleClient_Call() {
 	c, stop := begin()
 	defer stop()
+
 	ctx := context.Background()
 
 	op := client.Op{Name: "organizations.create", Body: model.Organization{Name: "acme", Description: "makes everything"}}
@@ -105,6 +113,7 @@ func ExampleClient_Call() {
 		fmt.Println(err)
 		return
 	}
+
 	acme := map[string]string{"org": "acme"}
 	for _, name := range []string{"Test", "Live"} {
 		op = client.Op{Name: "environments.create", Params: acme, Body: map[string]string{"name": name}}
@@ -113,10 +122,12 @@ func ExampleClient_Call() {
 			return
 		}
 	}
+
 	envs, err := client.List[model.Environment](ctx, c, client.Op{Name: "environments.list", Params: acme})
 	for _, e := range envs {
 		fmt.Println(e.Name)
 	}
+
 	fmt.Println(err)
 	// Output:
 	// Live
@@ -128,6 +139,7 @@ func ExampleClient_Call() {
 func ExampleClient_Call_errors() {
 	c, stop := begin()
 	defer stop()
+
 	err := c.Call(context.Background(),
 		client.Op{Name: "organizations.show", Params: map[string]string{"org": "nobody"}}, nil)
 	fmt.Println(model.CodeOf(err) == model.NotFound)
@@ -137,6 +149,7 @@ func ExampleClient_Call_errors() {
 		fmt.Println(err)
 		return
 	}
+
 	err = nowhere.Call(context.Background(), client.Op{Name: "organizations.list"}, nil)
 	fmt.Println(client.IsUnreachable(err))
 	// Output:
@@ -148,12 +161,14 @@ func ExampleClient_Call_errors() {
 func ExampleClient_CallTagged() {
 	c, stop := begin()
 	defer stop()
+
 	ctx := context.Background()
 	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}},
 		nil); err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	acme := map[string]string{"org": "acme"}
 	var old model.Organization
 	tag, err := c.CallTagged(ctx, client.Op{Name: "organizations.show", Params: acme}, &old)
@@ -161,10 +176,12 @@ func ExampleClient_CallTagged() {
 		fmt.Println(err)
 		return
 	}
+
 	update := func(text string) error {
 		body := map[string]string{"description": text}
 		return c.Call(ctx, client.Op{Name: "organizations.update", Params: acme, Body: body, IfMatch: tag}, nil)
 	}
+
 	fmt.Println(update("mine"))
 	fmt.Println(model.CodeOf(update("written without having read mine")))
 	// Output:
@@ -176,11 +193,13 @@ func ExampleClient_CallTagged() {
 func ExampleConfig_dryRun() {
 	url, stop := installation()
 	defer stop()
+
 	c, err := client.New(client.Config{URL: url, User: "admin", Password: "the-password", DryRun: true})
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	ctx := context.Background()
 	err = c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}}, nil)
 	var plan *client.PlanError
@@ -196,22 +215,26 @@ func ExampleConfig_dryRun() {
 func ExampleClient_ListSiteEvents() {
 	c, stop := begin()
 	defer stop()
+
 	ctx := context.Background()
 	now, err := c.ListSiteEvents(ctx, client.WithAfter("now"))
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": "acme"}},
 		nil); err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	next, err := c.ListSiteEvents(ctx, client.WithAfter(now.Cursor), client.WithWait(time.Minute))
 	if err != nil {
 		fmt.Println(err)
 		return
 	}
+
 	for _, e := range next.Items { // the events include those of its groups
 		if e.Kind == "organization.created" {
 			fmt.Println(e.Kind, e.Actor)

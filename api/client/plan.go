@@ -34,5 +34,6 @@ func (c *Client) planError(body []byte) error {
 	if !c.cfg.DryRun || json.Unmarshal(body, &e.Plan) != nil || !e.Plan.DryRun {
 		return nil
 	}
+
 	return &e
 }

@@ -26,6 +26,7 @@ func worthRetrying(err error, responded bool) bool {
 	case model.Unavailable, model.Unknown:
 		return true
 	}
+
 	var op *net.OpError
 	return IsUnreachable(err) && (responded || !errors.As(err, &op) || op.Op != "dial")
 }
@@ -40,13 +41,16 @@ func (c *Client) retry(ctx context.Context, once func(key string) (response, err
 		if err == nil || !worthRetrying(err, tried) || ctx.Err() != nil {
 			return a, err
 		}
+
 		wait := pause
 		if e := new(model.Error); errors.As(err, &e) {
 			wait = max(wait, e.RetryAfter)
 		}
+
 		if time.Since(start)+wait > c.cfg.RetryFor {
 			return a, err
 		}
+
 		pause = min(2*pause, maxPause)
 		select {
 		case <-time.After(wait):
@@ -69,13 +73,16 @@ func Modify[T any](ctx context.Context, c *Client, show, update Op, change func(
 		if err != nil {
 			return err
 		}
+
 		update.IfMatch = tag
 		if update.Body, err = change(old); err != nil {
 			return err
 		}
+
 		if err = c.Call(ctx, update, nil); model.CodeOf(err) != model.Changed || time.Since(start) > maxModify {
 			return err
 		}
+
 		time.Sleep(mathrand.N(firstPause)) // so that concurrent callers do not stay in step
 	}
 }
@@ -86,5 +93,6 @@ func retryAfter(h http.Header) time.Duration {
 	if err != nil || n < 0 || n > 3600 {
 		return 0
 	}
+
 	return time.Duration(n) * time.Second
 }

@@ -43,6 +43,7 @@ func TestWriteIsRetriedWithItsKey(t *testing.T) {
 		if string(body[:n]) != `{"name":"x"}` {
 			t.Errorf("the body is %q", body[:n])
 		}
+
 		switch seen.add(r) {
 		case 1:
 			w.WriteHeader(503)
@@ -54,6 +55,7 @@ func TestWriteIsRetriedWithItsKey(t *testing.T) {
 				t.Error(err)
 				return
 			}
+
 			_ = conn.(*net.TCPConn).SetLinger(0)
 			_ = conn.Close()
 		case 4:
@@ -63,13 +65,16 @@ func TestWriteIsRetriedWithItsKey(t *testing.T) {
 			_, _ = w.Write([]byte(`{"name":"x"}`))
 		}
 	}, retrying)
+
 	var o model.Organization
 	if err := c.Call(t.Context(), create(), &o); err != nil || o.Name != "x" {
 		t.Fatalf("%+v, %v", o, err)
 	}
+
 	if len(seen.all) < 5 || len(seen.all[0]) < 16 || len(slices.Compact(slices.Clone(seen.all))) != 1 {
 		t.Errorf("the keys are %q", seen.all)
 	}
+
 	if err := c.Call(t.Context(), create(), &o); err != nil || seen.all[len(seen.all)-1] == seen.all[0] {
 		t.Errorf("the next write has the key of the one before: %v", err)
 	}
@@ -94,6 +99,7 @@ func TestRequestsWithoutRetry(t *testing.T) {
 			seen.add(r)
 			w.WriteHeader(c.status)
 		}, c.edit)
+
 		if err := cl.Call(t.Context(), c.op, nil); err == nil || len(seen.all) != 1 || (seen.all[0] != "") != c.key {
 			t.Errorf("%s: %v, keys %q", name, err, seen.all)
 		}
@@ -108,18 +114,22 @@ func TestRetriesEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := c.Call(t.Context(), create(), nil); !client.IsUnreachable(err) {
 		t.Errorf("nothing listens: %v", err)
 	}
+
 	var seen keys
 	c = serve(t, func(w http.ResponseWriter, r *http.Request) {
 		seen.add(r)
 		w.Header().Set("Retry-After", "3600")
 		w.WriteHeader(503)
 	}, retrying)
+
 	if err := c.Call(t.Context(), create(), nil); model.CodeOf(err) != model.Unavailable || len(seen.all) != 1 {
 		t.Errorf("a server that wants an hour: %v after %d tries", err, len(seen.all))
 	}
+
 	for limit := 350 * time.Millisecond; ; limit *= 4 { // room for three tries, if the machine is not busy
 		seen.all = nil
 		c = serve(t, func(w http.ResponseWriter, r *http.Request) {
@@ -131,6 +141,7 @@ func TestRetriesEnd(t *testing.T) {
 		if model.CodeOf(err) != model.Unavailable || limit > 20*time.Second {
 			t.Fatalf("%v after %d tries in %s", err, len(seen.all), limit)
 		}
+
 		if len(seen.all) >= 3 {
 			return
 		}

@@ -52,6 +52,7 @@ func (f *Rollout) InWaves() (ids []string) {
 			ids = append(ids, p.id)
 		}
 	}
+
 	return ids
 }
 
@@ -60,6 +61,7 @@ func (f *Rollout) note(org, id string, inWaves bool) {
 	if f == nil || id == "" || org == "" {
 		return
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if p := (trackedWrite{org, id, inWaves}); !slices.Contains(f.writes, p) {
@@ -82,23 +84,28 @@ func (f *Rollout) Progress(ctx context.Context) (model.RolloutProgress, error) {
 				continue // the changes were deleted, or concern hosts that the caller may not read
 			}
 		}
+
 		if err != nil {
 			return all, err
 		}
+
 		if slices.ContainsFunc(writes, func(later trackedWrite) bool {
 			return later.id == one.ReplacedBy
 		}) && one.Pending == 0 {
 			continue // the later write has its hosts
 		}
+
 		if all.State == "" || all.State == model.RolloutSucceeded || one.State == model.RolloutStopped {
 			all.Rollout = one.Rollout
 		}
+
 		all.Processed = all.Processed + one.Processed
 		all.Failed = all.Failed + one.Failed
 		all.Pending = all.Pending + one.Pending
 		all.Failures = append(all.Failures, one.Failures...)
 		all.Waiting = append(all.Waiting, one.Waiting...)
 	}
+
 	return all, nil
 }
 
@@ -106,10 +113,12 @@ func (f *Rollout) progressOf(ctx context.Context, p trackedWrite) (progress mode
 	if known, ok := f.succeeded.Load(p); ok {
 		return known.(model.RolloutProgress), nil
 	}
+
 	err = f.c.Call(ctx, Op{Name: "rollouts.show", Params: map[string]string{"org": p.org, "rollout": p.id}}, &progress)
 	if err == nil && progress.State == model.RolloutSucceeded {
 		f.succeeded.Store(p, progress)
 	}
+
 	return progress, err
 }
 
@@ -129,6 +138,7 @@ func (f *Rollout) Wait(
 			if report != nil {
 				report(now)
 			}
+
 			if now.Pending == 0 || now.State == model.RolloutStopped {
 				return now, nil
 			}
@@ -136,6 +146,7 @@ func (f *Rollout) Wait(
 			model.CodeOf(err) != model.Unknown:
 			return last, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return last, context.Cause(ctx)

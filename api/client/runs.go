@@ -23,10 +23,12 @@ func (c *Client) FollowRun(
 		Params: map[string]string{"org": org, "run": id},
 		Query:  url.Values{"values": {strconv.FormatBool(values)}},
 	}
+
 	wait := blockFor
 	if limit := c.cfg.HTTP.Timeout; limit > 0 {
 		wait = min(wait, limit/2)
 	}
+
 	for responded := false; ctx.Err() == nil; responded = true {
 		pause := firstPause / 2
 		switch a, err := c.send(ctx, op, nil, "application/json"); {
@@ -35,9 +37,11 @@ func (c *Client) FollowRun(
 			if err := op.decode(a.body, &progress); err != nil {
 				return err
 			}
+
 			if more, err := report(progress); !more || err != nil {
 				return err
 			}
+
 			op.Query.Set("after", strconv.Itoa(progress.Next))
 			op.Query.Set("index", a.header.Get(spec.HeaderEpoch)+"-"+a.header.Get(spec.HeaderIndex))
 			op.Query.Set("wait", wait.String())
@@ -46,10 +50,12 @@ func (c *Client) FollowRun(
 		default:
 			pause = maxPause / 2
 		}
+
 		select {
 		case <-time.After(pause):
 		case <-ctx.Done():
 		}
 	}
+
 	return context.Cause(ctx)
 }

@@ -24,10 +24,12 @@ func (c *Client) RelaySSH(
 	if err != nil {
 		return "", err
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.base+path, nil)
 	if err != nil {
 		return "", fmt.Errorf("opening a session: %w", err)
 	}
+
 	c.authorize(req, "")
 	socket, resp, err := websocket.Dial(ctx, c.base+path, &websocket.DialOptions{
 		HTTPClient: c.cfg.HTTP,
@@ -40,6 +42,7 @@ func (c *Client) RelaySSH(
 		return "", c.connectionError(ctx, req, err)
 	}
 	defer socket.CloseNow() //nolint:errcheck // it may be closed
+
 	socket.SetReadLimit(-1)
 	go func() { // after an error in writing, reading fails too
 		if _, err := io.CopyBuffer(websocket.NetConn(ctx, socket, websocket.MessageBinary),
@@ -47,19 +50,23 @@ func (c *Client) RelaySSH(
 			_ = socket.Close(websocket.StatusNormalClosure, closedNormally)
 		}
 	}()
+
 	for buf := make([]byte, sshBuffer); err == nil; {
 		var message io.Reader
 		if _, message, err = socket.Reader(ctx); err == nil {
 			_, err = io.CopyBuffer(struct{ io.Writer }{out}, message, buf)
 		}
 	}
+
 	closed, ok := errors.AsType[websocket.CloseError](err)
 	if !ok {
 		return "", c.connectionError(ctx, req, err)
 	}
+
 	if closed.Reason == closedNormally {
 		return "", nil
 	}
+
 	return closed.Reason, nil
 }
 

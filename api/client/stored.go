@@ -26,5 +26,6 @@ func storedError(body []byte) error {
 	if err := json.Unmarshal(body, &e.Request); err != nil {
 		return fmt.Errorf("the write was stored to run later, but the response is unreadable: %w", err)
 	}
+
 	return &e
 }

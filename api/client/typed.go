@@ -77,15 +77,18 @@ func (c *Client) request(name, level string, opts []Option, values ...any) *requ
 		r.op.Params[p.Name] = fmt.Sprint(values[0])
 		values = values[1:]
 	}
+
 	for _, p := range r.route.Query {
 		if p.Required {
 			r.op.Query.Set(p.Name, fmt.Sprint(values[0]))
 			values = values[1:]
 		}
 	}
+
 	for _, apply := range opts {
 		apply(r)
 	}
+
 	return r
 }
 
@@ -94,9 +97,11 @@ func (r *request) json(body any) *request {
 	if r.body, err = json.Marshal(body); err == nil && r.route.IsUpdate() {
 		r.body, err = withEmptyFields(r.body, r.route.Body.Type)
 	}
+
 	if err != nil {
 		r.err = fmt.Errorf("encoding the body of %s: %w", r.op.Name, err)
 	}
+
 	return r
 }
 
@@ -107,6 +112,7 @@ func withEmptyFields(body []byte, t reflect.Type) ([]byte, error) {
 	if err := json.Unmarshal(body, &fields); err != nil {
 		return nil, err
 	}
+
 	return json.Marshal(fields)
 }
 
@@ -126,10 +132,12 @@ func (r *request) copyTo(ctx context.Context, w io.Writer) error {
 	if r.err != nil {
 		return r.err
 	}
+
 	if !r.route.Body.Stream {
 		r.op.header.Set("Content-Type", r.contentType)
 		r.stream(bytes.NewReader(r.body), int64(len(r.body)))
 	}
+
 	return r.c.Stream(ctx, r.op, r.reader, r.size, w)
 }
 
@@ -140,10 +148,12 @@ func (r *request) send(ctx context.Context) ([]byte, error) {
 		err := r.copyTo(ctx, &b)
 		return b.Bytes(), err
 	}
+
 	resp, err := r.c.send(ctx, r.op, r.body, r.contentType)
 	if err == nil && r.tag != nil {
 		*r.tag = resp.header.Get("ETag")
 	}
+
 	return resp.body, err
 }
 
@@ -158,6 +168,7 @@ func result[T any](ctx context.Context, r *request) (out T, err error) {
 	if err == nil {
 		err = r.op.decode(b, &out)
 	}
+
 	return out, err
 }
 
@@ -168,10 +179,12 @@ func items[T any](ctx context.Context, r *request) (all []T, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, page.Items...)
 		if page.Cursor == "" || r.op.Query.Has("limit") {
 			return all, nil
 		}
+
 		r.op.Query.Set("cursor", page.Cursor)
 	}
 }

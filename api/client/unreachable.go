@@ -25,10 +25,12 @@ func (e *UnreachableError) Error() string {
 	if request := (*url.Error)(nil); errors.As(cause, &request) {
 		cause = request.Err // without the address again
 	}
+
 	message := fmt.Sprintf("the API at %s cannot be reached: %s", e.URL, cause)
 	if hint := hintFor(e.Err); hint != "" {
 		message += ": " + hint
 	}
+
 	return message
 }
 
@@ -62,6 +64,7 @@ func hintFor(err error) string {
 	case errors.As(err, &dns) && dns.IsNotFound:
 		return "is the name right?"
 	}
+
 	return ""
 }
 

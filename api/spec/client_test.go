@@ -36,6 +36,7 @@ func TestClientIsInSync(t *testing.T) {
 		if r.Func == "" {
 			continue
 		}
+
 		writeMethod(&b, r)
 		for _, p := range r.Params() {
 			if !p.Required && p.Name != "dry_run" { // Config.DryRun also recognizes the plan
@@ -43,19 +44,23 @@ func TestClientIsInSync(t *testing.T) {
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(types)) {
 		all := slices.Compact(slices.Sorted(slices.Values(types[name])))
 		signature := "(value " + all[0] + ")"
 		if len(all) > 1 {
 			signature = "[T " + strings.Join(all, " | ") + "](value T)"
 		}
+
 		fmt.Fprintf(&b, "\n// %s sets the query parameter %s.\nfunc %[1]s%[3]s Option { return withQuery(%[2]q, value) }\n",
 			optionName(name), name, signature)
 	}
+
 	source, err := format.Source([]byte(b.String()))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	checkGenerated(t, "../client/generated.go", string(source))
 }
 
@@ -64,6 +69,7 @@ func optionName(param string) string {
 	for word := range strings.SplitSeq(param, "_") {
 		name += strings.ToUpper(word[:1]) + word[1:]
 	}
+
 	return name
 }
 
@@ -74,6 +80,7 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 	if r.Response.OrDone {
 		b.WriteString("// If there is nothing to do, the change is done and has no tasks.\n")
 	}
+
 	fmt.Fprintf(b, "//\n//\t%s %s\n", r.Method, r.OpenPath())
 	args := []string{"ctx context.Context"}
 	values := []string{fmt.Sprintf("%q, %q, opts", r.Name, r.Level)}
@@ -84,11 +91,14 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 			values = append(values, name)
 			continue
 		}
+
 		if !strings.HasSuffix(b.String(), ".\n") {
 			b.WriteString("//\n// Options:\n")
 		}
+
 		fmt.Fprintf(b, "//   - [%s]: %s\n", optionName(p.Name), p.Doc)
 	}
+
 	request := "c.request(" + strings.Join(values, ", ") + ")"
 	switch {
 	case r.Body.Type != nil:
@@ -101,6 +111,7 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 		args = append(args, "content []byte")
 		request = request + ".form(content)"
 	}
+
 	results := "error"
 	call := request + ".run(ctx)"
 	switch c := r.Response; {
@@ -118,6 +129,7 @@ func writeMethod(b *strings.Builder, r spec.Route) {
 		results = "([]byte, error)"
 		call = "result[[]byte](ctx, " + request + ")"
 	}
+
 	fmt.Fprintf(b, "func (c *Client) %s(%s, opts ...Option) %s {\n\treturn %s\n}\n",
 		r.Func, strings.Join(args, ", "), results, call)
 }

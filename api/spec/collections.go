@@ -37,19 +37,23 @@ func GetCollection(name string) (Collection, error) {
 	if err != nil {
 		return Collection{}, err
 	}
+
 	var names []string
 	for _, c := range all {
 		if c.Name == name || c.List == model.ListOf(name) {
 			return c, nil
 		}
+
 		names = append(names, c.Name)
 	}
+
 	hint := "use one of " + strings.Join(names, ", ")
 	if strings.HasPrefix(name, collection.PluginPrefix) {
 		hint = "only the machine knows the attributes of a plugin"
 	} else if near := Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
 		hint = fmt.Sprintf("did you mean %q?", near)
 	}
+
 	return Collection{}, model.Errorf(model.NotFound, "there is no built-in collection %.80q: %s", name, hint)
 }
 
@@ -58,6 +62,7 @@ func (c Collection) Application() json.RawMessage {
 	if c.Place == "" {
 		return fmt.Appendf(nil, `{%q: [%s]}`, c.List, c.Example)
 	}
+
 	return fmt.Appendf(nil, `{%q: [{"collection": %q, "name": "example", "attributes": %s}]}`, c.List, c.Name, c.Example)
 }
 
@@ -67,6 +72,7 @@ func (c Collection) Attributes() ([][]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the schema of %s: %w", c.Name, err)
 	}
+
 	return attributeRows("", schema), nil
 }
 
@@ -75,26 +81,32 @@ func attributeRows(prefix string, schema *ordered.Object) (rows [][]string) {
 	if !ok {
 		return nil
 	}
+
 	required, _ := schema.Get("required").([]any)
 	for _, name := range properties.Keys() {
 		p, ok := properties.Get(name).(*ordered.Object)
 		if !ok {
 			continue
 		}
+
 		kind := typeInWords(p)
 		if slices.Contains(required, any(name)) {
 			kind += ", required"
 		}
+
 		if p.Has("x-id") {
 			kind += ", id"
 		}
+
 		rows = append(rows, []string{prefix + name, kind, fmt.Sprint(p.Get("description"))})
 		if items, ok := p.Get("items").(*ordered.Object); ok {
 			p = items
 			name = name + "[]"
 		}
+
 		rows = append(rows, attributeRows(prefix+name+".", p)...)
 	}
+
 	return rows
 }
 
@@ -102,10 +114,12 @@ func typeInWords(schema *ordered.Object) string {
 	if items, ok := schema.Get("items").(*ordered.Object); ok {
 		return "list of " + typeInWords(items)
 	}
+
 	for _, key := range []string{"enum", "type"} {
 		if schema.Has(key) {
 			return strings.ReplaceAll(strings.Trim(fmt.Sprint(schema.Get(key)), "[]"), " ", "|")
 		}
 	}
+
 	return "any"
 }

@@ -37,6 +37,7 @@ func readComments(t *testing.T) comments {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, decl := range file.Decls {
 				if decl, ok := decl.(*ast.GenDecl); ok && decl.Tok == token.TYPE {
 					all.add(file.Name.Name, decl)
@@ -44,6 +45,7 @@ func readComments(t *testing.T) comments {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -54,6 +56,7 @@ func (c comments) add(pkg string, decl *ast.GenDecl) {
 	if !ok {
 		return
 	}
+
 	name := pkg + "." + typ.Name.Name
 	c[name] = strings.TrimPrefix(line(decl.Doc), typ.Name.Name+" is ")
 	for _, f := range s.Fields.List {
@@ -85,6 +88,7 @@ func (c comments) fields(t *testing.T, typ reflect.Type) (all []documentedField)
 			t.Errorf("%s.%s has no comment: say what it means", typ, f.Name)
 		}
 	}
+
 	return all
 }
 
@@ -112,6 +116,7 @@ func (c comments) schema(t *testing.T, typ reflect.Type, s *ordered.Object) *ord
 	default:
 		s.SetValueForKey("type", "integer")
 	}
+
 	return s
 }
 
@@ -125,25 +130,31 @@ func (c comments) object(t *testing.T, typ reflect.Type, s *ordered.Object) {
 		if needed || (!open && f.Tag.Get("json") == f.key) {
 			required = append(required, f.key)
 		}
+
 		p := c.schema(t, f.Type, ordered.New())
 		p.SetValueForKey("description", meaning)
 		if values := f.Tag.Get("enum"); values != "" && p.Get("type") == "string" {
 			p.SetValueForKey("enum", strings.Split(values, ","))
 		}
+
 		if f.key == "ensure" {
 			p.SetValueForKey("default", "present")
 		} else if strings.Contains(meaning, "true by default") {
 			p.SetValueForKey("default", true)
 		}
+
 		if f.Tag.Get("id") != "" {
 			p.SetValueForKey("x-id", true)
 		}
+
 		properties.SetValueForKey(f.key, p)
 	}
+
 	s.SetValueForKey("type", "object")
 	if typ == reflect.TypeFor[model.Risky]() {
 		s.SetValueForKey("type", []string{"object", "boolean"})
 	}
+
 	s.SetValueForKey("properties", properties)
 	s.SetValueForKey("required", required)
 	s.SetValueForKey("additionalProperties", open)
@@ -163,10 +174,12 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 			List:        model.ListOf(name),
 			Example:     []byte(example),
 		}
+
 		if doc.List == "" {
 			doc.List = "resources"
 			doc.Place = (&model.Entry{Collection: name}).Placed()
 		}
+
 		s := ordered.New()
 		s.SetValueForKey("$schema", "https://json-schema.org/draft/2020-12/schema")
 		s.SetValueForKey("title", name)
@@ -174,6 +187,7 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 		doc.Schema = model.ToJSON(c.schema(t, typ, s))
 		all = append(all, doc)
 	}
+
 	add(model.TypeFiles, new(model.File), "A file whose content is rendered from a template.",
 		`{"name": "motd", "path": "/etc/motd", "mode": "644"}`)
 	add(model.TypeDirectories, new(model.Directory), "A directory.",
@@ -187,6 +201,7 @@ func generateCollections(t *testing.T) (all []spec.Collection) {
 	for _, d := range collection.List() {
 		add(d.Name, d.New(), "", d.Example)
 	}
+
 	slices.SortFunc(all, func(a, b spec.Collection) int { return cmp.Compare(a.Name, b.Name) })
 	return all
 }
@@ -199,6 +214,7 @@ func checkGenerated(t *testing.T, path, content string) {
 			t.Fatal(err)
 		}
 	}
+
 	if old, _ := os.ReadFile(path); string(old) != content {
 		t.Errorf("%s does not match the types: run go generate ./api/spec", path)
 	}
@@ -218,15 +234,18 @@ func TestCollectionsAreInSync(t *testing.T) {
 		if c.Place != "" {
 			fmt.Fprintf(&page, "The default place is `%s`.\n", c.Place)
 		}
+
 		fmt.Fprintf(&page, "\n```json\n%s\n```\n\n| attribute | type | meaning |\n|---|---|---|\n", c.Application())
 		rows, err := c.Attributes()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, row := range rows {
 			fmt.Fprintf(&page, "| `%s` | %s | %s |\n", row[0], escape(row[1]), escape(row[2]))
 		}
 	}
+
 	checkGenerated(t, "collections.json", "[\n"+strings.Join(lines, ",\n")+"\n]\n")
 	checkGenerated(t, "../../docs/reference/collections.md", page.String())
 }
@@ -238,12 +257,14 @@ func TestExamplesPassSchemaAndValidation(t *testing.T) {
 		if err := compiler.AddResource("schema.json", doc); err != nil {
 			t.Fatal(err)
 		}
+
 		schema := compiler.MustCompile("schema.json")
 		example, _ := collection.ParseObject(c.Example)
 		app, err := model.Merge(model.Application{Name: "shop"}, c.Application())
 		if err := cmp.Or(err, app.Validate(), schema.Validate(example)); err != nil || len(app.Resources()) != 1 {
 			t.Errorf("%s: %d resources, error %v", c.Name, len(app.Resources()), err)
 		}
+
 		example["name"] = []any{}
 		if schema.Validate(example) == nil {
 			t.Errorf("the schema of %s accepts %v", c.Name, example)

@@ -60,12 +60,15 @@ func (c Content) String() string {
 	default:
 		all = append(all, schemaName(c.Type))
 	}
+
 	if c.OrDone {
 		all = append(all, "Done")
 	}
+
 	if c.Media != "" {
 		all = append(all, c.Media)
 	}
+
 	return strings.Join(all, " or ")
 }
 
@@ -86,12 +89,15 @@ func WireTypes() []reflect.Type {
 			}
 		}
 	}
+
 	for _, t := range everyRouteTypes() {
 		add(t)
 	}
+
 	for _, r := range Routes() {
 		add(r.Body.Type)
 		add(r.Response.Type)
 	}
+
 	return all
 }

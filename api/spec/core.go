@@ -255,6 +255,7 @@ func coreContexts() []Row {
 		create: []Param{libraryParam()},
 		remove: triggerParams(param[bool]("purge", "Also remove what uninstalling keeps by default.")),
 	})
+
 	contexts[1].Func = "InstallApplication"
 	contexts[1].Doc = "installs an application on a host."
 	contexts[4].Func = "UninstallApplication"
@@ -855,6 +856,7 @@ func corePlatforms() []Row {
 		param[bool]("default", "Add the default settings, parameters and files of its driver."),
 		param[bool]("test", "Create it only if the driver can reach the platform."),
 	}
+
 	return slices.Concat(typeRows("platform", objects{renames: true, create: create}), []Row{
 		{
 			Name:     "platforms.clone",
@@ -892,6 +894,7 @@ func coreDistributions() []Row {
 		param[string]("flavor", "Flavor whose parameters it gets."),
 		param[bool]("default", "With false, leave out the files and settings of the flavor."),
 	}
+
 	return slices.Concat(typeRows("distribution", objects{renames: true, create: create}), []Row{
 		{
 			Name:     "distributions.clone",
@@ -987,6 +990,7 @@ func coreFiles() []Row {
 		title:      "file of the {level}",
 		doc:        reflect.TypeFor[model.File](),
 	}
+
 	parameters := objects{
 		collection: "{T}/parameters/",
 		route:      "parameters",
@@ -995,6 +999,7 @@ func coreFiles() []Row {
 		title:      "parameter of the {level}",
 		doc:        reflect.TypeFor[model.Parameter](),
 	}
+
 	return slices.Concat(files.rows(), []Row{
 		{
 			Name:     "files.content.show",

@@ -78,6 +78,7 @@ func (o objects) rows() []Row {
 			Doc:    "deletes one " + o.title + ".",
 		},
 	}
+
 	if o.renames {
 		rows = slices.Insert(rows, 4, Row{
 			Name:     o.route + ".rename",
@@ -89,11 +90,13 @@ func (o objects) rows() []Row {
 			Doc:      "renames one " + o.title + ". It is the same as the update.",
 		})
 	}
+
 	if o.doc == nil {
 		for i, r := range rows {
 			rows[i] = Row{Name: r.Name, Method: r.Method, Path: r.Path, Status: Planned}
 		}
 	}
+
 	return rows
 }
 
@@ -110,9 +113,11 @@ func typeRows(name string, o objects) []Row {
 	if len(t.Secrets) > 0 {
 		rows[3].Query = append(rows[3].Query, obfuscateParam())
 	}
+
 	if t.Settings {
 		rows[3].Doc += " It ignores settings, which have their own routes."
 	}
+
 	return rows
 }
 
@@ -124,6 +129,7 @@ func pathOf(t model.Type) string {
 	if !ok {
 		return "/" + t.Path + "/"
 	}
+
 	return shortPath(objectPath(owner)) + "/" + t.Path + "/"
 }
 
@@ -138,6 +144,7 @@ func shortPath(path string) string {
 			path = s[1] + path[len(s[0]):]
 		}
 	}
+
 	return path
 }
 
@@ -151,5 +158,6 @@ func objectPath(t model.Type) string {
 	if t.Single {
 		return strings.TrimSuffix(pathOf(t), "/")
 	}
+
 	return pathOf(t) + "{" + t.Param + "}"
 }

@@ -31,11 +31,13 @@ func TestDescriptionsAreInSync(t *testing.T) {
 			if inner.Kind() == reflect.Slice || inner.Kind() == reflect.Pointer {
 				inner = inner.Elem()
 			}
+
 			if key := spec.TypeKey(inner); source[key].Values != nil {
 				used[key] = true
 			}
 		}
 	}
+
 	var lines []string
 	for _, key := range slices.Sorted(maps.Keys(used)) {
 		if d, ok := source[key]; ok {
@@ -43,9 +45,11 @@ func TestDescriptionsAreInSync(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			lines = append(lines, fmt.Sprintf("%q:%s", key, b))
 		}
 	}
+
 	checkGenerated(t, "descriptions.json", "{\n"+strings.Join(lines, ",\n")+"\n}\n")
 }
 
@@ -60,6 +64,7 @@ func readDescriptions(t *testing.T) map[string]spec.TypeDescription {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, decl := range file.Decls {
 				if decl, ok := decl.(*ast.GenDecl); ok {
 					describe(all, file.Name.Name, decl)
@@ -67,6 +72,7 @@ func readDescriptions(t *testing.T) map[string]spec.TypeDescription {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -81,21 +87,25 @@ func describe(all map[string]spec.TypeDescription, pkg string, decl *ast.GenDecl
 			if fields, ok := s.Type.(*ast.StructType); ok {
 				for _, f := range fields.Fields.List {
 					comment := f.Comment
+
 					// Else it heads a group of fields.
 					if comment == nil && len(f.Names) > 0 && strings.HasPrefix(f.Doc.Text(), f.Names[0].Name+" ") {
 						comment = f.Doc
 					}
+
 					if comment != nil && len(f.Names) > 0 && f.Names[0].IsExported() {
 						d.Fields[f.Names[0].Name] = sentence(f.Names[0].Name, comment)
 					}
 				}
 			}
+
 			all[pkg+"."+s.Name.Name] = d
 		case *ast.ValueSpec:
 			typ, typed := s.Type.(*ast.Ident)
 			if decl.Tok != token.CONST || !typed || len(s.Values) != 1 {
 				continue
 			}
+
 			if literal, ok := s.Values[0].(*ast.BasicLit); ok && literal.Kind == token.STRING {
 				value, _ := strconv.Unquote(literal.Value) // the parser has checked it
 				d := all[pkg+"."+typ.Name]
@@ -112,8 +122,10 @@ func sentence(name string, comment *ast.CommentGroup) string {
 	if rest, ok := strings.CutPrefix(s, name+" "); ok && !strings.HasPrefix(rest, "and ") {
 		s = strings.TrimPrefix(strings.TrimPrefix(rest, "is "), "are ")
 	}
+
 	if s == "" {
 		return ""
 	}
+
 	return strings.ToUpper(s[:1]) + strings.TrimSuffix(s[1:], ".") + "."
 }

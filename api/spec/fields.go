@@ -22,6 +22,7 @@ func (r Row) IgnoredFields() (all []IgnoredField) {
 	if r.Body.Type == nil || r.Body.Type.Kind() != reflect.Struct {
 		return nil
 	}
+
 	for _, f := range fieldsOf(r.Body.Type) {
 		if remedy := f.tag.Get("createonly"); remedy != "" && r.IsUpdate() {
 			all = append(all, IgnoredField{f.name, remedy})
@@ -29,6 +30,7 @@ func (r Row) IgnoredFields() (all []IgnoredField) {
 			all = append(all, IgnoredField{Name: f.name})
 		}
 	}
+
 	return all
 }
 
@@ -48,13 +50,16 @@ func EmptyFields(t reflect.Type) map[string]json.RawMessage {
 			"array":   "[]",
 			"object":  "{}",
 		}[kindOf(f.typ)]
+
 		if f.typ.Kind() == reflect.Pointer {
 			empty = "null"
 		}
+
 		if empty != "" && !f.readOnly() && f.tag.Get("createonly") == "" && f.name != "name" {
 			all[f.name] = json.RawMessage(empty)
 		}
 	}
+
 	return all
 }
 
@@ -68,6 +73,7 @@ func OptionalFields() map[string]bool {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -92,13 +98,16 @@ func WritableFields(t reflect.Type) (all []Field) {
 		if f.readOnly() && (f.name != "version" || f.typ.Kind() != reflect.String) {
 			continue
 		}
+
 		out := Field{Name: f.name, Type: f.typ, Values: typeDescriptions()[TypeKey(f.typ)].Values}
 		out.Doc = cmp.Or(typeDescriptions()[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name))
 		if values := f.tag.Get("enum"); values != "" && f.typ.Kind() == reflect.String {
 			out.Values = strings.Split(values, ",")
 		}
+
 		all = append(all, out)
 	}
+
 	return all
 }
 

@@ -23,10 +23,12 @@ func TestApplicationFieldsAreInSync(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	written, _, found := strings.Cut(string(page), generatedFields)
 	if !found {
 		t.Fatalf("%s lacks the line %s", path, generatedFields)
 	}
+
 	checkGenerated(t, path, written+generatedFields+fieldTables(t))
 }
 
@@ -45,6 +47,7 @@ func fieldTables(t *testing.T) string {
 				meaning = before
 				standard = "required"
 			}
+
 			element := f.Type
 			plain := ""
 			switch {
@@ -56,21 +59,26 @@ func fieldTables(t *testing.T) string {
 			case element.Kind() == reflect.Pointer:
 				element = element.Elem()
 			}
+
 			plain += map[reflect.Kind]string{
 				reflect.String: "string",
 				reflect.Bool:   "true or false",
 				reflect.Int:    "number",
 				reflect.Map:    "object",
 			}[element.Kind()]
+
 			if element.Kind() == reflect.Struct {
 				if titles[element] == "" {
 					titles[element] = "`" + f.key + "`"
 					todo = append(todo, element)
 				}
+
 				plain += "[object](#" + strings.ToLower(strings.Trim(titles[element], "`")) + ")"
 			}
+
 			fmt.Fprintf(&b, "| `%s` | %s | %s | %s |\n", f.key, plain, standard, strings.ReplaceAll(meaning, "|", "\\|"))
 		}
 	}
+
 	return b.String()
 }

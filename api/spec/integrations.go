@@ -37,5 +37,6 @@ func JoinSSHName(names ...string) string {
 			return "%" + strings.ReplaceAll(fmt.Sprintf("% X", c), " ", "%")
 		})
 	}
+
 	return strings.Join(escaped, "+")
 }

@@ -215,6 +215,7 @@ func (d Document) sortKey() string {
 	if d.Checked.IsZero() { // the latest version keeps its place when it is replaced
 		key += fmt.Sprintf("\x00%020d", d.Version)
 	}
+
 	return key
 }
 

@@ -33,6 +33,7 @@ func NewMatcher(routes []Route) *Matcher {
 	for _, r := range routes {
 		m.add(r)
 	}
+
 	return m
 }
 
@@ -42,6 +43,7 @@ func (m *Matcher) add(r Route) {
 		if seg == "" {
 			continue
 		}
+
 		name, isParam := strings.CutPrefix(seg, "{")
 		name = strings.TrimSuffix(name, "}")
 		if long, ok := strings.CutSuffix(name, "..."); isParam && ok {
@@ -49,18 +51,23 @@ func (m *Matcher) add(r Route) {
 			if _, taken := n.rest[r.Method]; !taken {
 				n.rest[r.Method] = r
 			}
+
 			return
 		}
+
 		next := n.literal
 		if isParam {
 			next = n.param
 			seg = name
 		}
+
 		if next[seg] == nil {
 			next[seg] = newNode()
 		}
+
 		n = next[seg]
 	}
+
 	if _, taken := n.routes[r.Method]; !taken {
 		n.routes[r.Method] = r
 	}
@@ -77,9 +84,11 @@ func (m *Matcher) Match(
 	if ok {
 		return route, params, nil, true
 	}
+
 	for k := range seen {
 		allowed = append(allowed, k)
 	}
+
 	slices.Sort(allowed)
 	return Route{}, nil, allowed, false
 }
@@ -89,29 +98,35 @@ func (n *node) find(method string, segs []string, params map[string]string, seen
 		for k := range n.routes {
 			seen[k] = true
 		}
+
 		r, ok := n.routes[method]
 		return r, ok
 	}
+
 	if next := n.literal[segs[0]]; next != nil {
 		if r, ok := next.find(method, segs[1:], params, seen); ok {
 			return r, true
 		}
 	}
+
 	for name, next := range n.param {
 		if r, ok := next.find(method, segs[1:], params, seen); ok {
 			params[name] = segs[0]
 			return r, true
 		}
 	}
+
 	if n.restKey != "" {
 		for k := range n.rest {
 			seen[k] = true
 		}
+
 		if r, ok := n.rest[method]; ok {
 			params[n.restKey] = strings.Join(segs, "/")
 			return r, true
 		}
 	}
+
 	return Route{}, false
 }
 
@@ -123,12 +138,15 @@ func SplitPath(escaped string) ([]string, error) {
 		if s == "" {
 			continue
 		}
+
 		seg, err := url.PathUnescape(s)
 		if err != nil {
 			return nil, err
 		}
+
 		segs = append(segs, seg)
 	}
+
 	return segs, nil
 }
 
@@ -141,6 +159,7 @@ func Path(pattern string, params map[string]string) string {
 		if !ok {
 			continue
 		}
+
 		name = strings.TrimSuffix(name, "}")
 		name, long := strings.CutSuffix(name, "...")
 		v, ok := params[name]
@@ -151,11 +170,13 @@ func Path(pattern string, params map[string]string) string {
 			for j, p := range parts {
 				parts[j] = escape(p)
 			}
+
 			segs[i] = strings.Join(parts, "/")
 		default:
 			segs[i] = escape(v)
 		}
 	}
+
 	return strings.Join(segs, "/")
 }
 

@@ -25,26 +25,31 @@ func OpenAPI() ([]byte, error) {
 	if err := json.Unmarshal(descriptionsJSON, &s.described); err != nil {
 		return nil, fmt.Errorf("read the descriptions of types: %w", err)
 	}
+
 	paths := map[string]jsonObject{}
 	common := headerParameters()
 	for _, r := range Routes() {
 		if !r.Built() {
 			continue
 		}
+
 		path := r.OpenPath()
 		method := strings.ToLower(r.Method)
 		if paths[path] == nil {
 			paths[path] = jsonObject{}
 		}
+
 		if paths[path][method] == nil { // a rename has the same path as the update, which comes first
 			paths[path][method] = s.operation(r, common)
 		}
 	}
+
 	problem := jsonObject{
 		"description": "An error; its message says what to change.",
 		"content": jsonObject{
 			ContentTypeProblem: jsonObject{"schema": s.of(reflect.TypeFor[Problem](), false)}},
 	}
+
 	s.of(reflect.TypeFor[model.Plan](), false) // only the description of dry_run refers to it
 	doc := []struct {
 		key   string
@@ -77,6 +82,7 @@ func OpenAPI() ([]byte, error) {
 			},
 		}},
 	}
+
 	var b bytes.Buffer
 	b.WriteByte('{')
 	for _, part := range doc {
@@ -84,19 +90,24 @@ func OpenAPI() ([]byte, error) {
 		if err != nil {
 			return nil, fmt.Errorf("write the OpenAPI document: %w", err)
 		}
+
 		fmt.Fprintf(&b, "%q:%s,\n", part.key, v)
 	}
+
 	b.WriteString(`"paths":{`)
 	for i, path := range sortedKeys(paths) {
 		v, err := json.Marshal(paths[path])
 		if err != nil {
 			return nil, fmt.Errorf("write the OpenAPI document: %w", err)
 		}
+
 		if i > 0 {
 			b.WriteByte(',')
 		}
+
 		fmt.Fprintf(&b, "\n%q:%s", path, v)
 	}
+
 	b.WriteString("\n}}\n")
 	return b.Bytes(), nil
 }
@@ -106,6 +117,7 @@ func sortedKeys[V any](m map[string]V) []string {
 	for k := range m {
 		keys = append(keys, k)
 	}
+
 	slices.Sort(keys)
 	return keys
 }
@@ -119,6 +131,7 @@ func (r Route) OpenPath() string {
 			segs = append(segs, strings.Replace(seg, "...}", "}", 1))
 		}
 	}
+
 	return "/" + strings.Join(segs, "/")
 }
 
@@ -132,12 +145,15 @@ func (s *schemas) operation(r Route, common map[string]jsonObject) jsonObject {
 		"responses":   s.responses(r),
 		"parameters":  parameters(r, common),
 	}
+
 	if body := s.content(r.Body, true); len(body) > 0 {
 		op["requestBody"] = jsonObject{"content": body}
 	}
+
 	if r.Public {
 		op["security"] = []jsonObject{}
 	}
+
 	return op
 }
 
@@ -152,6 +168,7 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 	for _, p := range r.PathParams() {
 		all = append(all, p.openAPI("path"))
 	}
+
 	for _, p := range r.Params() {
 		key := p.Name
 		object := p.openAPI("query")
@@ -159,22 +176,28 @@ func parameters(r Route, common map[string]jsonObject) []jsonObject {
 			all = append(all, object)
 			continue
 		}
+
 		if p.Name == "wait" && r.Method != GET {
 			key = "waitChanges"
 		}
+
 		common[key] = object
 		all = append(all, refTo("parameters", key))
 	}
+
 	headers := []string{"requestId"}
 	if !r.Public && (r.Method == GET || r.Method == PUT) {
 		headers = append(headers, "ifNoneMatch")
 	}
+
 	if r.Method != GET && !r.NoTransaction {
 		headers = append(headers, "ifMatch", "idempotencyKey")
 	}
+
 	for _, key := range headers {
 		all = append(all, refTo("parameters", key))
 	}
+
 	return all
 }
 
@@ -184,13 +207,16 @@ func (p Param) openAPI(in string) jsonObject {
 	if p.Type == reflect.TypeFor[time.Duration]() {
 		schema = jsonObject{"type": "string", "examples": []string{"30s"}}
 	}
+
 	if p.Values != nil {
 		schema["enum"] = p.Values
 	}
+
 	out := jsonObject{"name": p.Name, "in": in, "description": p.Doc, "schema": schema}
 	if p.Required {
 		out["required"] = true
 	}
+
 	return out
 }
 
@@ -215,12 +241,15 @@ func problems(r Route) []int {
 	} else {
 		all = append(all, 408, 409, 412, 413, 415, 422, 504)
 	}
+
 	if r.Status == http.StatusSwitchingProtocols {
 		all = append(all, 426)
 	}
+
 	if r.Public {
 		all = append(all, 409, 410, 413, 502)
 	}
+
 	return all
 }
 
@@ -232,16 +261,20 @@ func (s *schemas) responses(r Route) jsonObject {
 	for _, status := range problems(r) {
 		out[strconv.Itoa(status)] = refTo("responses", "Problem")
 	}
+
 	respond := func(status int, doc string, content map[string]jsonObject) {
 		response := jsonObject{"description": doc}
 		if len(content) > 0 {
 			response["content"] = content
 		}
+
 		out[strconv.Itoa(status)] = response
 	}
+
 	if r.Method == GET && r.Status == http.StatusOK {
 		respond(http.StatusNotModified, "Not modified.", nil)
 	}
+
 	respond(r.Status, http.StatusText(r.Status)+".", s.content(r.Response, false))
 	return out
 }
@@ -261,9 +294,11 @@ func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	default:
 		out[c.Media] = jsonObject{}
 	}
+
 	if c.Type == nil {
 		return out
 	}
+
 	schema := s.of(c.Type, input)
 	switch {
 	case c.List:
@@ -273,6 +308,7 @@ func (s *schemas) content(c Content, input bool) map[string]jsonObject {
 	case c.OrDone:
 		schema = jsonObject{"anyOf": []any{schema, s.of(reflect.TypeFor[Done](), input)}}
 	}
+
 	out[MediaJSON] = jsonObject{"schema": schema}
 	return out
 }

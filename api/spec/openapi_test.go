@@ -18,6 +18,7 @@ func openAPI(t *testing.T) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b
 }
 
@@ -31,6 +32,7 @@ func TestOpenAPIIsValid(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := doc.Validate(t.Context()); err != nil {
 		t.Error(err)
 	}
@@ -67,6 +69,7 @@ func readDocument(t *testing.T) (doc document) {
 	if err := json.Unmarshal(openAPI(t), &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	return doc
 }
 
@@ -78,14 +81,17 @@ func TestOpenAPIHasExactlyTheBuiltRoutes(t *testing.T) {
 		if listed != r.Built() {
 			t.Errorf("%s %s has status %d, and is listed: %t", r.Method, r.Pattern, r.Status, listed)
 		}
+
 		if !r.Built() {
 			continue
 		}
+
 		built++
 		if op.Responses[fmt.Sprint(r.Status)] == nil || len(op.Responses) < 5 || (op.Security != nil) != r.Public {
 			t.Errorf("%s %s has the responses %v and the security %v", r.Method, r.Pattern, op.Responses, op.Security)
 		}
 	}
+
 	if built < 300 || built == len(spec.Routes()) {
 		t.Errorf("%d of %d routes are built", built, len(spec.Routes()))
 	}
@@ -99,11 +105,13 @@ func TestOperationsAndParametersHaveDescriptions(t *testing.T) {
 			if ids[op.OperationID] || !strings.HasSuffix(op.Description, ".") || strings.Contains(op.Description, "{") {
 				t.Errorf("%s %s repeats the id %s, or has the description %q", method, path, op.OperationID, op.Description)
 			}
+
 			ids[op.OperationID] = true
 			for _, p := range op.Parameters {
 				if p.Ref != "" {
 					p = doc.Components.Parameters[strings.TrimPrefix(p.Ref, "#/components/parameters/")]
 				}
+
 				if p.Name == "" || p.Description == "" {
 					t.Errorf("%s %s: the parameter %q has no description", method, path, p.Name)
 				}
@@ -132,6 +140,7 @@ func TestSchemasAndPropertiesHaveDescriptions(t *testing.T) {
 				missing = append(missing, key)
 			}
 		}
+
 		if s.Description == "" || len(missing) > 0 {
 			t.Errorf("%s has the description %q; comment the fields %v, and run go generate ./api/spec",
 				name, s.Description, missing)

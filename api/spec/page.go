@@ -17,22 +17,26 @@ func (l List[T]) Page(after string, limit int) (page any, last string, more bool
 		place string
 		item  T
 	}
+
 	rest := make([]placed, 0, len(l.Items))
 	for _, item := range l.Items {
 		if p := SortKey(item); p > after {
 			rest = append(rest, placed{p, item})
 		}
 	}
+
 	slices.SortStableFunc(rest, func(a, b placed) int { return cmp.Compare(a.place, b.place) })
 	more = len(rest) > limit
 	if more {
 		rest = rest[:limit]
 		last = rest[limit-1].place
 	}
+
 	out := List[T]{Items: make([]T, 0, len(rest))}
 	for _, p := range rest {
 		out.Items = append(out.Items, p.item)
 	}
+
 	out.Count = len(out.Items)
 	return out, last, more
 }
@@ -49,16 +53,20 @@ func SortKey(item any) string {
 	if own, ok := item.(interface{ sortKey() string }); ok {
 		return own.sortKey()
 	}
+
 	if s, ok := item.(model.HostSession); ok { // newest first
 		return fmt.Sprintf("%020d %s", math.MaxInt64-s.Began.UnixMicro(), s.ID)
 	}
+
 	v := reflect.Indirect(reflect.ValueOf(item))
 	if v.Kind() != reflect.Struct {
 		return ""
 	}
+
 	if about := v.FieldByName("Subject"); about.Kind() == reflect.Struct { // of a waiver or a question
 		return sortable(about, "Environment") + "\x00" + sortable(about, "Host") + "\x00" + sortable(about, "Resource")
 	}
+
 	place := ""
 	for _, name := range identifiers() {
 		place = sortable(v, name)
@@ -66,16 +74,20 @@ func SortKey(item any) string {
 			break
 		}
 	}
+
 	if place == "" {
 		return ""
 	}
+
 	// Items with the same identifier differ in these fields, which never change.
 	for _, name := range []string{"UUID", "ID"} {
 		place += "\x00" + sortable(v, name)
 	}
+
 	if v.FieldByName("ExpectedState").IsValid() { // the name of a compliance error is unique in its application and type
 		place += "\x00" + sortable(v, "Application") + "\x00" + sortable(v, "Type")
 	}
+
 	return place
 }
 
@@ -92,5 +104,6 @@ func sortable(v reflect.Value, name string) string {
 	case f.CanUint():
 		return fmt.Sprintf("%020d", f.Uint())
 	}
+
 	return ""
 }

@@ -30,6 +30,7 @@ func TestPlacesDiffer(t *testing.T) {
 			t.Errorf("%s: %q and %q", name, a, b)
 		}
 	}
+
 	if p := spec.SortKey("text"); p != "" {
 		t.Errorf("a string has the place %q", p)
 	}

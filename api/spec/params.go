@@ -48,6 +48,7 @@ func (r Row) MasksSecrets() bool {
 	if t == nil || t.Kind() != reflect.Struct || holds(t) || r.HasQuery("obfuscate") {
 		return holds(t) || r.HasQuery("obfuscate")
 	}
+
 	return slices.ContainsFunc(fieldsOf(t), func(f field) bool {
 		return f.typ.Kind() == reflect.Slice && holds(f.typ.Elem())
 	})
@@ -65,10 +66,12 @@ func (r Route) Params() []Param {
 			param[string]("consistency", "With stale, the node responds at once from its own state, which may be old.",
 				"linearizable", "stale"),
 		}
+
 		if strings.HasPrefix(r.Pattern, hostPath) {
 			common = append(common, param[string]("host_id",
 				"Read the host with this ID, even if it no longer has the name and environment in the path."))
 		}
+
 		if r.Response.List && !r.Response.Unpaged {
 			common = pageParams(common...)
 		}
@@ -77,17 +80,21 @@ func (r Route) Params() []Param {
 			"Wait up to this long until the changes that the write causes are processed. "+HeaderChanges+" has their progress."))
 		common = append(common, gateParams()...)
 	}
+
 	if r.MasksSecrets() {
 		common = append(common, obfuscateParam())
 	}
+
 	if r.Method != GET || r.Writes {
 		common = append(common, param[bool]("dry_run",
 			"Change nothing. The response then has status 200 and the schema Plan, in place of the usual one."))
 	}
+
 	if (r.Method != GET || r.Writes) && !r.NoTransaction {
 		common = append(common, param[string](ParamPlan, "ID of the plan that a dry run of this request has returned. "+
 			"If the write would now do something else, the status is 409."))
 	}
+
 	return slices.Concat(r.Query, slices.DeleteFunc(common, func(p Param) bool { return r.HasQuery(p.Name) }))
 }
 
@@ -110,11 +117,13 @@ func (r Route) PathParams() []Param {
 		"link":   "Secret of the machine's installer.",
 		"status": "What the installer reports: started, step, question, done or failed.",
 	}
+
 	for _, t := range model.Types() {
 		if docs[t.Param] == "" {
 			docs[t.Param] = "Name of the " + t.Title + "."
 		}
 	}
+
 	var all []Param
 	for segment := range strings.SplitSeq(r.OpenPath(), "/") {
 		if name, ok := strings.CutPrefix(strings.TrimSuffix(segment, "}"), "{"); ok {
@@ -122,9 +131,11 @@ func (r Route) PathParams() []Param {
 			if name == "num" {
 				p.Type = reflect.TypeFor[int]()
 			}
+
 			all = append(all, p)
 		}
 	}
+
 	return all
 }
 

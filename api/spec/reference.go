@@ -29,10 +29,12 @@ func Reference() string {
 			planned[r.Part]++
 		}
 	}
+
 	b.WriteString("| Part | built | not built |\n|---|---|---|\n")
 	for _, p := range []Part{Core, Extended, Own} {
 		fmt.Fprintf(&b, "| %s | %d | %d |\n", p, built[p], planned[p])
 	}
+
 	section := ""
 	for _, r := range Routes() {
 		if title := string(r.Part) + ": " + r.Section; title != section {
@@ -40,17 +42,21 @@ func Reference() string {
 			fmt.Fprintf(&b, "\n## %s\n\n| Method | Path | Status | Name | Go method | Query | Body | Response | Description "+
 				"|\n|---|---|---|---|---|---|---|---|---|\n", title)
 		}
+
 		var query []string
 		for _, p := range r.Query {
 			query = append(query, p.Name)
 		}
+
 		doc := r.Description()
 		if r.Public {
 			doc += " It needs no credentials."
 		}
+
 		fmt.Fprintf(&b, "| %s | `%s` | %d | `%s` | %s | %s | %s | %s | %s |\n", r.Method, r.ShortPath(), r.Status, r.Name,
 			orDash(r.Func), orDash(strings.Join(query, ", ")), orDash(r.Body.String()), orDash(r.Response.String()), orDash(doc))
 	}
+
 	return b.String()
 }
 

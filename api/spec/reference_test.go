@@ -17,14 +17,17 @@ func TestReferenceIsInSync(t *testing.T) {
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(path, []byte(spec.Reference()), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatalf("read the reference page: %v; make it with go generate ./api/spec", err)
 	}
+
 	if string(b) != spec.Reference() {
 		t.Errorf("%s is not what the table says: run go generate ./api/spec", path)
 	}

@@ -40,6 +40,7 @@ func schemaName(t reflect.Type) string {
 	if t == reflect.TypeFor[model.ChangeView]() {
 		return "Change"
 	}
+
 	return t.Name()
 }
 
@@ -57,6 +58,7 @@ func (s *schemas) named(t reflect.Type, input bool) jsonObject {
 	if input {
 		name += "Input"
 	}
+
 	known, ok := s.types[name]
 	switch {
 	case t.Name() == "", ok && known != t: // two packages may have types of the same name
@@ -65,6 +67,7 @@ func (s *schemas) named(t reflect.Type, input bool) jsonObject {
 		s.types[name] = t // first, since the type may contain itself
 		s.done[name] = s.object(t, input)
 	}
+
 	return refTo("schemas", name)
 }
 
@@ -87,6 +90,7 @@ func fieldsOf(t reflect.Type) []field {
 			if inner.Kind() == reflect.Pointer {
 				inner = inner.Elem()
 			}
+
 			all = append(all, fieldsOf(inner)...)
 		case f.IsExported() && name != "-":
 			all = append(all, field{
@@ -95,6 +99,7 @@ func fieldsOf(t reflect.Type) []field {
 			})
 		}
 	}
+
 	return all
 }
 
@@ -117,22 +122,27 @@ func (s *schemas) object(t reflect.Type, input bool) jsonObject {
 		if _, isPart := t.FieldByName("When"); (isPart && preserves) || t == reflect.TypeFor[model.Risky]() {
 			properties[f.name] = orTemplate(properties[f.name].(jsonObject))
 		}
+
 		if (!f.optional && !preserves) || (preserves && f.name == "name" && t != reflect.TypeFor[model.Handler]()) {
 			required = append(required, f.name)
 		}
 	}
+
 	out := jsonObject{"type": "object", "properties": properties}
 	if doc := s.described[TypeKey(t)].Doc; doc != "" {
 		out["description"] = doc
 	}
+
 	if input {
 		out["type"] = []string{"object", "null"}
 		return out
 	}
+
 	out["required"] = required
 	if !preserves {
 		out["additionalProperties"] = false
 	}
+
 	return out
 }
 
@@ -143,11 +153,13 @@ func orTemplate(schema jsonObject) jsonObject {
 		(schema["type"] == nil && schema["anyOf"] == nil && schema["$ref"] == nil) {
 		return schema
 	}
+
 	out := jsonObject{"anyOf": []any{schema, jsonObject{"type": "string", "pattern": `\$\{|<#`}}}
 	if doc, ok := schema["description"]; ok {
 		out["description"] = doc
 		delete(schema, "description")
 	}
+
 	return out
 }
 
@@ -157,22 +169,27 @@ func (s *schemas) property(f field, input, preserves bool) jsonObject {
 	if (f.optional || input) && t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	schema := s.of(t, input)
 	if values := f.tag.Get("enum"); values != "" && t.Kind() == reflect.String {
 		schema["enum"] = enum(strings.Split(values, ","))
 	}
+
 	if values, ok := schema["enum"].([]any); ok && input {
 		schema["enum"] = append(values, "", nil)
 	} else if ok && preserves {
 		schema["enum"] = append(values, "")
 	}
+
 	if f.readOnly() {
 		schema["readOnly"] = true
 	}
+
 	if doc := cmp.Or(s.described[TypeKey(f.owner)].Fields[f.goName], commonDescription(f.name),
 		s.described[TypeKey(t)].Doc); doc != "" {
 		schema["description"] = doc
 	}
+
 	return schema
 }
 
@@ -200,6 +217,7 @@ func enum(values []string) (all []any) {
 	for _, v := range values {
 		all = append(all, v)
 	}
+
 	return all
 }
 
@@ -211,6 +229,7 @@ func kindOf(t reflect.Type) string {
 	case reflect.TypeFor[time.Time](), reflect.TypeFor[[]byte]():
 		return "string"
 	}
+
 	switch t.Kind() {
 	case reflect.String:
 		return "string"
@@ -226,6 +245,7 @@ func kindOf(t reflect.Type) string {
 	case reflect.Struct, reflect.Map:
 		return "object"
 	}
+
 	return ""
 }
 
@@ -239,6 +259,7 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	if input {
 		schema["type"] = []string{kind, "null"}
 	}
+
 	switch {
 	case t.Kind() == reflect.Pointer:
 		return or(s.of(t.Elem(), input), "null")
@@ -261,5 +282,6 @@ func (s *schemas) of(t reflect.Type, input bool) jsonObject {
 	case s.described[TypeKey(t)].Values != nil:
 		schema["enum"] = enum(s.described[TypeKey(t)].Values)
 	}
+
 	return schema
 }

@@ -112,6 +112,7 @@ func Routes() []Route {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -120,11 +121,13 @@ func (r Row) at(level string) Row {
 	if r.Only != "" && level != r.Only {
 		return Row{Name: r.Name, Method: r.Method, Path: r.Path, Status: Planned}
 	}
+
 	if level != "" {
 		t, _ := model.TypeNamed(level)
 		r.Func = strings.ReplaceAll(r.Func, "{Level}", documentType(t).Name())
 		r.Doc = strings.ReplaceAll(r.Doc, "{level}", t.Title)
 	}
+
 	return r
 }
 
@@ -132,6 +135,7 @@ func capitalize(s string) string {
 	if s == "" {
 		return ""
 	}
+
 	return strings.ToUpper(s[:1]) + s[1:]
 }
 
@@ -141,18 +145,23 @@ func (r Row) levelPaths() (all [][2]string) {
 		if !strings.Contains(r.Path, placeholder) {
 			continue
 		}
+
 		for _, t := range model.Types() {
 			if !has(t) {
 				continue
 			}
+
 			path := t.Path
 			if placeholder != "{K}" {
 				path = objectPath(t)
 			}
+
 			all = append(all, [2]string{t.Name, strings.Replace(r.Path, placeholder, path, 1)})
 		}
+
 		return all
 	}
+
 	return [][2]string{{"", r.Path}}
 }
 

@@ -22,6 +22,7 @@ func contractRows(t *testing.T) []contractRow {
 	if err != nil {
 		t.Fatalf("read the contract: %v", err)
 	}
+
 	row := regexp.MustCompile("^\\| [^|]* \\| (GET|POST|PUT|DELETE) \\| `([^`]+)` \\|")
 	var rows []contractRow
 	part := ""
@@ -37,15 +38,18 @@ func contractRows(t *testing.T) []contractRow {
 		case strings.HasPrefix(line, "### "):
 			section, _, _ = strings.Cut(strings.TrimPrefix(line, "### "), ". {")
 		}
+
 		if m := row.FindStringSubmatch(line); m != nil && part != "" {
 			rows = append(rows, contractRow{part, section, m[1], m[2]})
 		}
 	}
+
 	return rows
 }
 
 func TestTableIsTheContract(t *testing.T) {
 	want := contractRows(t)
+
 	// The page says in notes where fewer types have a row, and that an identifier may hold slashes.
 	inPage := strings.NewReplacer("{L}/", "{S}/", "{P}/", "{T}/", "...}", "}")
 	var got []contractRow
@@ -53,19 +57,23 @@ func TestTableIsTheContract(t *testing.T) {
 		if s.Part == spec.Own {
 			continue
 		}
+
 		for _, r := range s.Rows {
 			got = append(got, contractRow{string(s.Part), s.Title, r.Method, inPage.Replace(r.Path)})
 		}
 	}
+
 	if len(want) != 165+98 {
 		t.Errorf("the page has %d rows, but says 165 and 98", len(want))
 	}
+
 	if !slices.Equal(got, want) {
 		for i := range min(len(got), len(want)) {
 			if got[i] != want[i] {
 				t.Fatalf("row %d: table has %v, page has %v", i, got[i], want[i])
 			}
 		}
+
 		t.Fatalf("table has %d rows, page has %d", len(got), len(want))
 	}
 }
@@ -77,6 +85,7 @@ func TestConcreteEndpointsCountAsThePageSays(t *testing.T) {
 			count[r.Part]++
 		}
 	}
+
 	if count[spec.Core] != 237 || count[spec.Extended] != 138 {
 		t.Errorf("concrete endpoints: CORE %d, EXTENDED %d; the page says 237 and 138",
 			count[spec.Core], count[spec.Extended])
@@ -90,6 +99,7 @@ func TestNamesNameOneRow(t *testing.T) {
 			if o, ok := seen[r.Name]; ok {
 				t.Errorf("%s names both %s %s and %s %s", r.Name, o.Method, o.Path, r.Method, r.Path)
 			}
+
 			seen[r.Name] = r
 		}
 	}
@@ -109,16 +119,19 @@ func TestEveryRouteIsFound(t *testing.T) {
 			if err != nil {
 				t.Fatalf("split %s: %v", path, err)
 			}
+
 			got, params, _, ok := m.Match(r.Method, segs)
 			if !ok {
 				t.Errorf("%s %s is not found", r.Method, path)
 				continue
 			}
+
 			same := got.Name == r.Name && got.Level == r.Level
 			renamed := strings.HasSuffix(r.Name, ".rename") && got.Name == strings.TrimSuffix(r.Name, "rename")+"update"
 			if !same && !renamed {
 				t.Errorf("%s %s responds as %s (%s), not %s (%s)", r.Method, path, got.Name, got.Level, r.Name, r.Level)
 			}
+
 			for _, name := range names.FindAllStringSubmatch(got.Pattern, -1) {
 				if params[name[1]] == "" {
 					t.Errorf("%s %s: no value for %s", r.Method, path, name[1])
@@ -150,16 +163,19 @@ func TestMatch(t *testing.T) {
 		if err != nil {
 			t.Fatalf("split %s: %v", c.path, err)
 		}
+
 		r, params, _, ok := m.Match(c.method, segs)
 		if !ok || r.Name != c.name || params[c.param] != c.value {
 			t.Errorf("%s %s: %s with %s=%q, want %s with %q",
 				c.method, c.path, r.Name, c.param, params[c.param], c.name, c.value)
 		}
 	}
+
 	if _, _, allowed, ok := m.Match("POST", []string{"organizations", "o"}); ok ||
 		!slices.Equal(allowed, []string{"DELETE", "GET", "PUT"}) {
 		t.Errorf("POST on an organization: allowed %v", allowed)
 	}
+
 	if _, _, allowed, ok := m.Match("GET", []string{"organizations"}); ok || len(allowed) > 0 {
 		t.Errorf("an unknown path is allowed %v", allowed)
 	}
@@ -172,6 +188,7 @@ func TestStatus(t *testing.T) {
 		"host.applications.handler.run": 200, "files.content.set": 200, "settings.bulk": 200, "settings.create": 201,
 		"host.instance.set": 201, "enrolltokens.create": 201, "cluster.token": 200, "applicationkeys.reset": 200,
 	}
+
 	for _, r := range spec.Routes() {
 		if s, ok := want[r.Name]; ok && r.Status != s {
 			t.Errorf("%s responds with %d, want %d", r.Name, r.Status, s)
@@ -191,12 +208,14 @@ func FuzzSplitPath(f *testing.F) {
 	for _, s := range []string{"", "a", "Web 1", "DB (Master)", "a/b", "..", "%2F", "[x]", "\xff", "é", "a?b#c"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, name string) {
 		_, _ = spec.SplitPath(name) // any string: no panic
 		segs, err := spec.SplitPath(spec.Path("/organizations/{org}/", map[string]string{"org": name}))
 		if err != nil {
 			t.Fatalf("what Path wrote for %q cannot be read: %v", name, err)
 		}
+
 		if name != "" && (len(segs) != 2 || segs[1] != name) {
 			t.Fatalf("%q came back as %q", name, segs)
 		}

@@ -28,6 +28,7 @@ func StatusOf(code model.Code) int {
 	if status, ok := statuses()[code]; ok {
 		return status
 	}
+
 	return http.StatusInternalServerError
 }
 
@@ -38,11 +39,13 @@ func CodeOf(status int) model.Code {
 			return code
 		}
 	}
+
 	switch {
 	case status == http.StatusBadGateway:
 		return model.Unavailable
 	case status >= 500 || status < 400:
 		return model.Internal
 	}
+
 	return model.Invalid
 }

@@ -14,6 +14,7 @@ func tenantSection() Section {
 			param[string]("from", "First day in UTC, such as 2026-01-01; by default 30 days before the last."),
 			param[string]("to", "Last day in UTC; by default today."))
 	}
+
 	const asCSV = " It returns CSV to a client that accepts " + MediaCSV + "."
 	return Section{Own, "Suspensions, usage and metrics", []Row{
 		{

@@ -25,6 +25,7 @@ func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *
 			return err
 		}
 	}
+
 	i.res.Imported["content"]++
 	if i.uploads[of] == nil {
 		i.batch = append(i.batch, step{f.Name, func(tx *state.Tx) error {
@@ -38,6 +39,7 @@ func (i *importer) fileContent(ctx context.Context, of *folder, name string, f *
 			})
 		}})
 	}
+
 	i.uploads[of] = append(i.uploads[of], upload{name, f})
 	return i.grow(ctx, len(f.Content))
 }
@@ -48,13 +50,16 @@ func (i *importer) tree(ctx context.Context, of *folder, name string, f *archive
 	if err != nil {
 		return err
 	}
+
 	size := 0
 	for _, e := range tree.Entries {
 		size += len(e.Path) + len(tree.Contents[e.Digest])
 	}
+
 	if err := i.in.Unpacked(int64(size)); err != nil {
 		return err
 	}
+
 	i.res.Imported["tree"]++
 	return i.add(ctx, f.Name, batchBytes, func(tx *state.Tx) error {
 		return orchestrate.PutTree(tx, i.orgID, of.id, name, tree)
@@ -67,14 +72,17 @@ func (e *exporter) trees(home, id string) error {
 	if !ok {
 		return nil
 	}
+
 	for _, t := range a.Document.Trees {
 		tree, err := orchestrate.TreeContent(e.r, e.org.ID, id, t.Name)
 		if err != nil {
 			return err
 		}
+
 		if err := e.out.Tree(path.Join(home, archive.TreesFolder, archive.FileName(t.Name, "")), tree); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -31,10 +31,12 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 	if err != nil {
 		return err
 	}
+
 	org, err := lookup.OrganizationByID(view, orgID)
 	if err != nil {
 		return err
 	}
+
 	e := &exporter{
 		ctx:        ctx,
 		r:          view,
@@ -42,6 +44,7 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 		layout:     archive.NewLayout(),
 		operations: operationsByType(model.JobActor{}),
 	}
+
 	manifest := archive.Manifest{Organization: org.Name, Epoch: view.Epoch(), Index: view.Index()}
 	var sealed bytes.Buffer
 	if len(to) > 0 { // written first, since an import needs them with the documents
@@ -50,12 +53,15 @@ func Export(ctx context.Context, view *state.View, orgID string, seal Seal, w io
 			e.secrets = true
 			err = errors.Join(e.write(hidden, manifest), hidden.Close())
 		}
+
 		if err != nil {
 			return fmt.Errorf("seal the secrets: %w", err)
 		}
+
 		e.secrets = false
 		manifest.Sealed = true
 	}
+
 	return e.write(w, manifest, archive.File{Name: archive.SecretsFile, Content: sealed.Bytes()})
 }
 
@@ -75,6 +81,7 @@ func (e *exporter) write(w io.Writer, m archive.Manifest, first ...archive.File)
 	if e.out, err = archive.NewWriter(w, m, e.r.Now()); err != nil {
 		return err
 	}
+
 	for _, f := range first {
 		if len(f.Content) > 0 {
 			if err := e.out.File(f.Name, f.Content); err != nil {
@@ -82,9 +89,11 @@ func (e *exporter) write(w io.Writer, m archive.Manifest, first ...archive.File)
 			}
 		}
 	}
+
 	if err := e.all(); err != nil {
 		return err
 	}
+
 	return e.out.Close()
 }
 
@@ -101,29 +110,35 @@ func (e *exporter) object(t model.Type, owner string, o object) error {
 	if err := e.ctx.Err(); err != nil {
 		return fmt.Errorf("export the organization: %w", err)
 	}
+
 	doc, home, err := e.document(t, owner, o)
 	if err == nil && !e.secrets {
 		err = errors.Join(e.contents(t, home, o.id, doc), e.trees(home, o.id), e.extras(t, home, o.id))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for _, sub := range e.layout.Children(t) {
 		if !e.secrets && !sub.Single {
 			if err := e.out.Folder(path.Join(home, sub.Path)); err != nil {
 				return err
 			}
 		}
+
 		all, err := e.operations[sub.Name].list(e.r, e.org.ID, o.id)
 		if err != nil {
 			return err
 		}
+
 		for _, below := range all {
 			if err := e.object(sub, home, below); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -133,18 +148,22 @@ func (e *exporter) document(t model.Type, owner string, o object) (doc *ordered.
 	if err == nil {
 		doc, err = ordered.DecodeObject(text)
 	}
+
 	if err != nil {
 		return nil, "", fmt.Errorf("write %s below %q: %w", t.Title, owner, err)
 	}
+
 	name, _ := doc.Get(t.NameField).(string)
 	file, home := archive.Paths(t, owner, name)
 	if !e.secrets {
 		return doc, home, e.out.JSON(file, doc)
 	}
+
 	clear, err := json.Marshal(o.doc(lookup.Show{AsGiven: true}))
 	if err != nil || bytes.Equal(clear, text) {
 		return doc, home, err
 	}
+
 	return doc, home, e.out.JSON(file, json.RawMessage(clear))
 }
 
@@ -157,23 +176,29 @@ func (e *exporter) contents(t model.Type, home, id string, doc *ordered.Object) 
 		if err != nil {
 			return fmt.Errorf("read file %s of %s: %w", name, home, err)
 		}
+
 		if b == nil { // never uploaded
 			continue
 		}
+
 		if err := e.out.File(path.Join(home, archive.FilesFolder, archive.FileName(name, "")), b); err != nil {
 			return err
 		}
 	}
+
 	if !t.Picture {
 		return nil
 	}
+
 	b, err := orchestrate.Thumb(e.r, e.org.ID, id)
 	if model.CodeOf(err) == model.NotFound {
 		return nil
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the picture of %s: %w", home, err)
 	}
+
 	return e.out.File(path.Join(home, archive.PictureFile), b)
 }
 
@@ -184,19 +209,24 @@ func (e *exporter) extras(t model.Type, home, id string) error {
 			return err
 		}
 	}
+
 	if !archive.HasGroups(t) {
 		return nil
 	}
+
 	members := map[string][]string{}
 	for _, g := range account.Groups(e.r, ownerOf(t, e.org.ID, id)) {
 		for _, u := range g.Users {
 			members[g.Name] = append(members[g.Name], u.Username)
 		}
+
 		slices.Sort(members[g.Name])
 	}
+
 	if len(members) == 0 {
 		return nil
 	}
+
 	return e.out.JSON(path.Join(home, archive.GroupsFile), members)
 }
 

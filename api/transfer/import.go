@@ -55,12 +55,15 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 		return spec.ImportResult{}, err
 	}
 	defer in.Close()
+
 	if o.Name == "" {
 		o.Name = in.Manifest.Organization
 	}
+
 	if o.Key != "" && !in.Manifest.Sealed {
 		return spec.ImportResult{}, model.Errorf(model.Invalid, "the archive has no secrets: leave out the passphrase or key")
 	}
+
 	i := &importer{
 		store:      store,
 		in:         in,
@@ -69,14 +72,17 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 		operations: operationsByType(model.JobActor{UserID: o.AdminID, Name: o.Actor}),
 		res:        spec.ImportResult{Imported: map[string]int{}},
 	}
+
 	i.uploads = map[*folder][]upload{}
 	err = i.run(ctx)
 	if i.hidden != nil {
 		i.hidden.Close()
 	}
+
 	if err == nil {
 		return i.res, nil
 	}
+
 	if i.orgID != "" {
 		// ctx may have ended because the client disconnected.
 		clean, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
@@ -85,6 +91,7 @@ func Import(ctx context.Context, store Store, r io.Reader, o Options) (spec.Impo
 			err = errors.Join(err, fmt.Errorf("delete what was imported; the leader will do it within minutes: %w", cleanErr))
 		}
 	}
+
 	return spec.ImportResult{}, err
 }
 
@@ -126,36 +133,45 @@ func (i *importer) run(ctx context.Context) error {
 		if errors.Is(err, io.EOF) {
 			break
 		}
+
 		if err != nil {
 			return err
 		}
+
 		i.at = f.Name
 		if err := i.file(ctx, f); err != nil {
 			return i.withFile(err)
 		}
 	}
+
 	if i.next != nil {
 		return model.Errorf(model.Invalid, "%s has secrets of %s, which is missing", archive.SecretsFile, i.next.Name)
 	}
+
 	if len(i.open) == 0 {
 		return model.Errorf(model.Invalid, "the archive has no organization: %s is missing", archive.Definition)
 	}
+
 	if err := i.closeFolders(ctx, ""); err != nil {
 		return i.withFile(err)
 	}
+
 	if err := i.flush(ctx); err != nil {
 		return i.withFile(err)
 	}
+
 	return i.update(ctx, func(tx *state.Tx) error {
 		row, err := orchestrate.FinishImport(tx, i.orgID, i.o.AdminID)
 		if err != nil {
 			return err
 		}
+
 		i.res.Organization = row.Name
 		i.res.UUID = row.ID
 		if i.o.Done == nil {
 			return nil
 		}
+
 		return i.o.Done(tx, row)
 	})
 }
@@ -178,6 +194,7 @@ func (i *importer) drop(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -187,20 +204,26 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 		if i.o.Key == "" {
 			return nil
 		}
+
 		if i.hidden, err = open(f.Content, i.o.Key); err != nil {
 			return err
 		}
+
 		return i.nextSecrets()
 	}
+
 	if len(i.open) == 0 {
 		if f.Name != archive.Definition {
 			return model.Errorf(model.Invalid, "%s of the organization must come before it", archive.Definition)
 		}
+
 		return i.document(ctx, i.layout.Organization(), nil, f)
 	}
+
 	if err := i.closeFolders(ctx, f.Name); err != nil {
 		return err
 	}
+
 	in := i.open[len(i.open)-1]
 	rest := strings.TrimPrefix(strings.TrimPrefix(f.Name, in.home), "/")
 	tree, isTree := strings.CutPrefix(rest, archive.TreesFolder+"/")
@@ -220,11 +243,13 @@ func (i *importer) file(ctx context.Context, f *archive.File) (err error) {
 	case f.Name == archive.QuotaFile:
 		return i.quota(ctx, f)
 	}
+
 	t, ok := i.layout.Find(in.t, rest)
 	if !ok {
 		return model.Errorf(model.Invalid,
 			"unexpected file: its owner must come before it, or the archive is from a newer version of Muster")
 	}
+
 	return i.document(ctx, t, in, f)
 }
 
@@ -233,6 +258,7 @@ func (i *importer) nextSecrets() (err error) {
 	if i.next, err = i.hidden.Next(); errors.Is(err, io.EOF) {
 		return nil
 	}
+
 	return err
 }
 
@@ -243,18 +269,22 @@ func (i *importer) closeFolders(ctx context.Context, file string) error {
 		if strings.HasPrefix(file, last.home+"/") {
 			break
 		}
+
 		i.open = i.open[:len(i.open)-1]
 		if !last.locked {
 			continue
 		}
+
 		lock := orchestrate.LockApplication
 		if last.t.Name == "distribution" {
 			lock = orchestrate.LockDistribution
 		}
+
 		if err := i.add(ctx, last.home, 0, func(tx *state.Tx) error { return lock(tx, i.orgID, last.id, true) }); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -264,6 +294,7 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 	if err != nil {
 		return err
 	}
+
 	this := &folder{t: t, home: homeOf(f.Name), locked: doc.Get("locked") == true}
 	var settings []any
 	if t.Settings {
@@ -272,15 +303,18 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 			doc.RemoveValueForKey("settings")
 		}
 	}
+
 	for _, field := range t.Computed {
 		if field != t.NameField && field != "byRole" { // or the application would count as installed by hand
 			doc.RemoveValueForKey(field)
 		}
 	}
+
 	text, err := json.Marshal(doc)
 	if err != nil {
 		return err
 	}
+
 	if owner == nil {
 		err = i.begin(ctx, this, text)
 	} else {
@@ -289,18 +323,22 @@ func (i *importer) document(ctx context.Context, t model.Type, owner *folder, f 
 			return err
 		})
 	}
+
 	if err != nil {
 		return err
 	}
+
 	i.res.Imported[t.Name]++
 	if !archive.Flat(t) {
 		i.open = append(i.open, this)
 	}
+
 	for _, item := range settings {
 		if err := i.setting(ctx, this, f.Name, item); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -309,6 +347,7 @@ func homeOf(file string) string {
 	if file == archive.Definition {
 		return ""
 	}
+
 	return strings.TrimSuffix(strings.TrimSuffix(file, "/"+archive.Definition), ".json")
 }
 
@@ -320,22 +359,27 @@ func (i *importer) decode(t model.Type, f *archive.File) (*ordered.Object, error
 			return nil, err
 		}
 	}
+
 	if i.o.Check != nil {
 		if err := i.o.Check(f.Content); err != nil {
 			return nil, err
 		}
 	}
+
 	doc, err := ordered.DecodeObject(f.Content)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "%s", err)
 	}
+
 	for _, name := range archive.MaskedFields("", doc) {
 		i.leaveOut(homeOf(f.Name) + " " + name)
 	}
+
 	archive.RenameOrganization(t, doc, i.in.Manifest.Organization, i.o.Name)
 	if i.o.Name != i.in.Manifest.Organization && archive.Pause(t, doc) {
 		i.res.Paused = append(i.res.Paused, homeOf(f.Name))
 	}
+
 	return archive.WithoutMasks(doc).(*ordered.Object), nil
 }
 
@@ -345,6 +389,7 @@ func (i *importer) begin(ctx context.Context, this *folder, text []byte) error {
 	if err != nil {
 		return err
 	}
+
 	doc.Name = i.o.Name
 	return i.update(ctx, func(tx *state.Tx) error {
 		row, err := orchestrate.BeginImport(tx, doc, i.o.Actor)
@@ -352,6 +397,7 @@ func (i *importer) begin(ctx context.Context, this *folder, text []byte) error {
 			i.at = "" // the error concerns the name, which may not be the archive's
 			return err
 		}
+
 		i.orgID = row.ID
 		this.id = row.ID
 		return nil
@@ -363,10 +409,12 @@ func (i *importer) setting(ctx context.Context, of *folder, file string, item an
 	if err != nil {
 		return err
 	}
+
 	doc, err := model.Decode[model.Setting](text)
 	if err != nil {
 		return err
 	}
+
 	i.res.Imported["setting"]++
 	return i.add(ctx, file, len(text), func(tx *state.Tx) error {
 		_, err := orchestrate.CreateSetting(tx, ownerOf(of.t, i.orgID, of.id), doc, orchestrate.Trigger{})
@@ -380,6 +428,7 @@ func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) erro
 	if err != nil {
 		return err
 	}
+
 	i.res.Imported["group"] += len(members)
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 		for group, names := range members {
@@ -390,21 +439,26 @@ func (i *importer) groups(ctx context.Context, in *folder, f *archive.File) erro
 				_, err := account.UserByName(tx, name)
 				known = known || err == nil
 			}
+
 			if in.home == "" && group == model.GroupAdmin && !known {
 				admin, err := account.UserByID(tx, i.o.AdminID)
 				if err != nil {
 					return err
 				}
+
 				users = append(users, model.User{Username: admin.Username})
 			}
+
 			patch, err := json.Marshal(map[string]any{"users": users})
 			if err != nil {
 				return err
 			}
+
 			if _, err := account.UpdateGroup(tx, ownerOf(in.t, i.orgID, in.id), group, patch, true); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -413,10 +467,12 @@ func (i *importer) quota(ctx context.Context, f *archive.File) error {
 	if _, err := model.Decode[model.Quota](f.Content); err != nil {
 		return err
 	}
+
 	if !i.o.Quotas {
 		i.leaveOut("the quota of the organization: an administrator of the site sets it")
 		return nil
 	}
+
 	i.res.Imported["quota"]++
 	return i.add(ctx, f.Name, len(f.Content), func(tx *state.Tx) error {
 		return orchestrate.SetQuota(tx, i.orgID, f.Content)
@@ -443,12 +499,14 @@ func (i *importer) grow(ctx context.Context, size int) error {
 	if i.bytes < batchBytes && len(i.batch) < batchSteps {
 		return nil
 	}
+
 	return i.flush(ctx)
 }
 
 // flush commits the batch.
 func (i *importer) flush(ctx context.Context) error {
 	defer clear(i.uploads)
+
 	batch := i.batch
 	i.batch = nil
 	i.bytes = 0
@@ -460,31 +518,37 @@ func (i *importer) commit(ctx context.Context, batch []step) error {
 	if len(batch) == 0 {
 		return nil
 	}
+
 	err := i.update(ctx, func(tx *state.Tx) error {
 		i.at = ""
 		if err := orchestrate.ContinueImport(tx, i.orgID); err != nil {
 			return err
 		}
+
 		for _, s := range batch {
 			i.at = s.file
 			if err := s.do(tx); err != nil {
 				return err
 			}
 		}
+
 		i.at = ""
 		return nil
 	})
 	if model.CodeOf(err) != model.TooLarge || i.at != "" {
 		return err
 	}
+
 	if len(batch) == 1 {
 		i.at = batch[0].file
 		return err
 	}
+
 	half := len(batch) / 2
 	if err := i.commit(ctx, batch[:half]); err != nil {
 		return err
 	}
+
 	return i.commit(ctx, batch[half:])
 }
 
@@ -497,9 +561,11 @@ func (i *importer) withFile(err error) error {
 	case !errors.As(err, &e):
 		return fmt.Errorf("%s: %w", i.at, err)
 	}
+
 	code := e.Code
 	if code == model.Conflict || code == model.NotFound {
 		code = model.Invalid
 	}
+
 	return &model.Error{Code: code, Messages: []string{i.at + ": " + strings.Join(e.Messages, ", ")}, Err: e.Err}
 }

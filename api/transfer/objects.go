@@ -64,9 +64,11 @@ func operationsByType(maker model.JobActor) map[string]operations {
 				return &model.JobRow{}, jobs.Import(tx, orgID, doc, maker)
 			}),
 	}
+
 	for name, of := range orchestrate.StoredTypes() {
 		all[name] = storedOperations(of)
 	}
+
 	return all
 }
 
@@ -80,6 +82,7 @@ func rowOperations[R interface{ Key() string }, D any](
 			for _, row := range list(r, orgID, ownerID) {
 				out = append(out, object{row.Key(), func(s lookup.Show) any { return show(r, row, s) }})
 			}
+
 			return out, nil
 		},
 		func(tx *state.Tx, orgID, ownerID string, text []byte) (string, error) {
@@ -87,10 +90,12 @@ func rowOperations[R interface{ Key() string }, D any](
 			if err != nil {
 				return "", err
 			}
+
 			row, err := create(tx, orgID, ownerID, doc)
 			if err != nil {
 				return "", err
 			}
+
 			return row.Key(), nil
 		},
 	}
@@ -112,6 +117,7 @@ func storedOperations(of orchestrate.AnyStoredType) operations {
 			if err != nil {
 				return nil, err
 			}
+
 			masked, err := of.List(r, orgID, ownerID, false)
 			out := make([]object, len(masked))
 			for i := range masked {
@@ -119,9 +125,11 @@ func storedOperations(of orchestrate.AnyStoredType) operations {
 					if s.Obfuscate {
 						return masked[i]
 					}
+
 					return clear[i]
 				}
 			}
+
 			return out, err
 		},
 		func(tx *state.Tx, orgID, ownerID string, text []byte) (string, error) {
@@ -140,6 +148,7 @@ func hostObject[C, K any](
 		if err != nil {
 			return nil
 		}
+
 		return []C{c}
 	}
 }
@@ -157,6 +166,7 @@ func orchestrationDoc(r state.Reader, o *model.OrchestrationRow, show lookup.Sho
 	for i := range doc.Hostgroups {
 		doc.Hostgroups[i].Hostgroup = model.Hostgroup{Name: doc.Hostgroups[i].Hostgroup.Name}
 	}
+
 	return doc
 }
 
@@ -166,6 +176,7 @@ func handlers(r state.Reader, _, ownerID string) (out []object, err error) {
 			out = append(out, object{doc: func(lookup.Show) any { return h }})
 		}
 	}
+
 	return out, nil
 }
 
@@ -175,5 +186,6 @@ func jobDoc(r state.Reader, j *model.JobRow, show lookup.Show) model.Job {
 	if show.Obfuscate && doc.OperationArguments() {
 		doc.Operation = []byte(`"` + archive.Mask + `"`)
 	}
+
 	return doc
 }

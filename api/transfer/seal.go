@@ -34,21 +34,26 @@ func (s Seal) recipients() ([]age.Recipient, error) {
 		if len(s.Passphrase) < minPassphrase {
 			return nil, model.Errorf(model.Invalid, "passphrase: give at least %d characters", minPassphrase)
 		}
+
 		r, err := age.NewScryptRecipient(s.Passphrase)
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "passphrase: %s", err)
 		}
+
 		r.SetWorkFactor(scryptWork)
 		return []age.Recipient{r}, nil
 	}
+
 	var list []age.Recipient
 	for i, text := range s.Recipients {
 		r, err := age.ParseX25519Recipient(strings.TrimSpace(text))
 		if err != nil { // do not quote the key, which may be a private one by mistake
 			return nil, model.Errorf(model.Invalid, "recipient %d is no age public key, which begins with age1", i+1)
 		}
+
 		list = append(list, r)
 	}
+
 	return list, nil
 }
 
@@ -67,19 +72,23 @@ func open(sealed []byte, key string) (*archive.Reader, error) {
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "the key of age is wrong")
 		}
+
 		id = own
 	} else {
 		own, err := age.NewScryptIdentity(key)
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "the passphrase cannot be used: %s", err)
 		}
+
 		own.SetMaxWorkFactor(scryptWork + 1)
 		id = own
 	}
+
 	r, err := age.Decrypt(bytes.NewReader(sealed), id)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid,
 			"the secrets of the archive cannot be opened: another passphrase or key is needed, or the archive was changed")
 	}
+
 	return archive.NewReader(r)
 }

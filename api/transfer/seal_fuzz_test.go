@@ -18,18 +18,22 @@ func FuzzOpen(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	var good bytes.Buffer
 	sealed, err := age.Encrypt(&good, id.Recipient())
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	w, err := archive.NewWriter(sealed, archive.Manifest{}, time.Unix(1, 0))
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	if err := errors.Join(w.File(archive.Definition, []byte("{}")), w.Close(), sealed.Close()); err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(good.Bytes(), id.String())
 	f.Add([]byte("age-encryption.org/v1\n-> X25519 x\n"), id.String())
 	f.Add(good.Bytes(), "AGE-SECRET-KEY-1X")

@@ -42,8 +42,10 @@ func newTestStore(t testing.TB) *testStore {
 		if err == nil {
 			c.admin = u.ID
 		}
+
 		return err
 	})
+
 	return c
 }
 
@@ -64,23 +66,28 @@ func (c *testStore) seed(envs, hosts int) string {
 		if err != nil {
 			return err
 		}
+
 		id = o.ID
 		return nil
 	})
+
 	for e := range envs {
 		c.update(func(tx *state.Tx) error {
 			env, err := orchestrate.CreateEnvironment(tx, id, model.Environment{Name: fmt.Sprintf("env %d", e)})
 			if err != nil {
 				return err
 			}
+
 			for h := range hosts {
 				if _, err := orchestrate.CreateHost(tx, id, env.ID, model.Host{Name: fmt.Sprintf("host %d", h)}); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return id
 }
 
@@ -90,6 +97,7 @@ func (c *testStore) export(id string) []byte {
 	if err := transfer.Export(c.t.Context(), c.db.Local(), id, transfer.Seal{}, &b); err != nil {
 		c.t.Fatal(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -109,11 +117,13 @@ func (c *testStore) rows() map[string]int {
 		if !strings.HasPrefix(r.Table, "_") {
 			out[r.Table]++
 		}
+
 		return nil
 	})
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -130,9 +140,11 @@ func unpacked(t testing.TB, file []byte) (files []archive.File) {
 		if errors.Is(err, io.EOF) {
 			return files
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		files = append(files, *f)
 	}
 }
@@ -145,12 +157,15 @@ func packed(t testing.TB, files ...string) []byte {
 	for i := 0; i < len(files) && err == nil; i += 2 {
 		err = w.File(files[i], []byte(files[i+1]))
 	}
+
 	if err == nil {
 		err = w.Close()
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -243,11 +258,13 @@ func TestImportOfWrongDocumentsNamesTheFile(t *testing.T) {
 			if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), f.want) {
 				t.Errorf("%v, want %q", err, f.want)
 			}
+
 			if after := c.rows(); !maps.Equal(before, after) {
 				t.Errorf("rows before %v, after %v", before, after)
 			}
 		})
 	}
+
 	if r, err := c.imports(bytes.NewReader(file)); err != nil || r.Imported["host"] != 6 {
 		t.Errorf("the right archive: %+v %v", r, err)
 	}
@@ -276,10 +293,12 @@ func TestImportOfQuotaAndJobs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		o, err := lookup.OrganizationByName(c.db.Local(), name)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		use := orchestrate.DescribeQuota(c.db.Local(), o)
 		if left := strings.Join(res.LeftOut, ""); may != (use.Quota.Hosts == 7 && use.Quota.Bytes == 12345678 &&
 			use.Quota.Applications == model.DefaultQuota().Applications) ||
@@ -287,11 +306,13 @@ func TestImportOfQuotaAndJobs(t *testing.T) {
 			(!may && (res.LeftOutCount != 1 || !strings.Contains(left, "quota of the organization"))) {
 			t.Errorf("who may set quotas: %v; quota %+v, left out %q", may, use, res.LeftOut)
 		}
+
 		for _, j := range jobs.List(c.db.Local(), o.ID) {
 			if j.Actor != (model.JobActor{UserID: c.admin, Name: "admin"}) || j.Next.IsZero() != (j.Name != "on" ||
 				name == "copy") || j.Document.Input != "organizations/"+name+strings.TrimPrefix(input, "organizations/acme") {
 				t.Errorf("job %s: %+v", j.Name, j)
 			}
+
 			if on, _ := j.Document.On(); on != (j.Name != "off" && name == "acme") {
 				t.Errorf("job %s of %s: enabled %s", j.Name, name, j.Document.Enabled)
 			}
@@ -315,10 +336,12 @@ func TestImportedCopyIsPaused(t *testing.T) {
 		if err != nil || !slices.Equal(res.Paused, want) {
 			t.Errorf("%s: %v, paused %q, want %q", name, err, res.Paused, want)
 		}
+
 		hook, ok := state.Find[model.WebhookRow](c.db.Local(), model.ObjectNamed(res.UUID, "told"))
 		if !ok || hook.Document.Wants("host.created") != (want == nil) {
 			t.Errorf("%s: the webhook %+v", name, hook)
 		}
+
 		channel, ok := state.Find[model.NotificationRow](c.db.Local(), model.ObjectNamed(res.UUID, "ops"))
 		if !ok || channel.Document.Wants(model.NoticeError) != (want == nil) {
 			t.Errorf("%s: the channel %+v", name, channel)
@@ -346,21 +369,25 @@ func TestJobsOfAnImportWait(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		id = o.ID
 		return jobs.Import(tx, o.ID, model.Job{Name: "j", Cron: "* * * * *", Action: "DANCE"},
 			model.JobActor{UserID: c.admin})
 	})
+
 	later := time.Now().Add(time.Hour)
 	c.db.SetClock(func() time.Time { return later })
 	if due, next := jobs.Due(c.db.Local(), later); len(due) != 0 || !next.IsZero() {
 		t.Errorf("due %v, next %v", due, next)
 	}
+
 	job = jobs.List(c.db.Local(), id)[0].ID
 	c.update(func(tx *state.Tx) error { return jobs.RunDue(tx, job, jobs.World{}) }) // it would fail
 	c.update(func(tx *state.Tx) error {
 		_, err := orchestrate.FinishImport(tx, id, c.admin)
 		return err
 	})
+
 	if due, _ := jobs.Due(c.db.Local(), later); len(due) != 1 || due[0] != job {
 		t.Errorf("due once it is there: %v", due)
 	}
@@ -385,6 +412,7 @@ func (g *gate) Read(p []byte) (int, error) {
 			return 0, g.err
 		}
 	}
+
 	n, err := g.Reader.Read(p[:min(len(p), 64)])
 	g.read += n
 	return n, err
@@ -402,6 +430,7 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 			model.NotificationChannel{Channel: "x", Description: base64.StdEncoding.EncodeToString(random)}, true)
 		return err
 	})
+
 	file := from.export(id)
 	for _, broken := range []error{nil, errors.New("the client went away")} {
 		c := newTestStore(t)
@@ -413,25 +442,30 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 			open:   make(chan struct{}),
 			err:    broken,
 		}
+
 		stopped := g.closed
 		done := make(chan error, 1)
 		go func() {
 			_, err := c.imports(g)
 			done <- err
 		}()
+
 		select {
 		case <-stopped:
 		case err := <-done:
 			t.Fatalf("the import ended: %v", err)
 		}
+
 		view := c.db.Local()
 		if c.rows()["host"] == 0 {
 			t.Error("nothing is imported yet")
 		}
+
 		if _, err := lookup.OrganizationByName(view, "acme"); model.CodeOf(err) != model.NotFound ||
 			len(lookup.Organizations(view)) != 0 {
 			t.Errorf("the organization is there: %v, %d", err, len(lookup.Organizations(view)))
 		}
+
 		close(g.open)
 		err := <-done
 		if broken == nil {
@@ -439,8 +473,10 @@ func TestImportIsInvisibleUntilItsEnd(t *testing.T) {
 				o.Importing != nil || c.rows()["host"] != 400 {
 				t.Errorf("import: %v %v, rows %v", err, errThere, c.rows())
 			}
+
 			continue
 		}
+
 		if err == nil || !maps.Equal(before, c.rows()) {
 			t.Errorf("a broken import: %v, rows %v", err, c.rows())
 		}
@@ -460,26 +496,32 @@ func TestLostImportsAreDeleted(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		id = o.ID
 		env, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "e"})
 		if err != nil {
 			return err
 		}
+
 		for h := range 60 {
 			if _, err := orchestrate.CreateHost(tx, o.ID, env.ID, model.Host{Name: fmt.Sprint("h", h)}); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	drop := func() int {
 		t.Helper()
 		n, next, err := orchestrate.DeleteAbandonedImports(context.Background(), c.db)
 		if err != nil || next <= 0 {
 			t.Fatal(n, next, err)
 		}
+
 		return n
 	}
+
 	for range 3 {
 		now = now.Add(8 * time.Minute)
 		c.update(func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
@@ -487,15 +529,18 @@ func TestLostImportsAreDeleted(t *testing.T) {
 			t.Errorf("%d imports that go on were deleted", n)
 		}
 	}
+
 	now = now.Add(11 * time.Minute)
 	c.update(func(tx *state.Tx) error { // time goes on with the log
 		_, err := account.CreateUser(tx, model.User{Username: "tick"}, "")
 		return err
 	})
+
 	before["user"]++
 	if n := drop(); n != 1 || !maps.Equal(before, c.rows()) {
 		t.Errorf("%d deleted; rows %v, want %v", n, c.rows(), before)
 	}
+
 	err := c.db.Update(t.Context(), func(tx *state.Tx) error { return orchestrate.ContinueImport(tx, id) })
 	if model.CodeOf(err) != model.Conflict {
 		t.Errorf("an import goes on after it was deleted: %v", err)
@@ -508,6 +553,7 @@ func FuzzImport(f *testing.F) {
 	for _, file := range unpacked(f, from.export(from.seed(1, 1))) {
 		f.Add(file.Name, file.Content)
 	}
+
 	f.Add("applications/a/files/f", []byte("${x"))
 	f.Add("groups.json", []byte(`{"admin": ["nobody"]}`))
 	f.Add("webhooks/w/definition.json",
@@ -521,6 +567,7 @@ func FuzzImport(f *testing.F) {
 		if _, err := c.imports(bytes.NewReader(file)); err == nil {
 			t.Fatal("an archive with a job without a name was imported")
 		}
+
 		if after := c.rows(); !maps.Equal(before, after) {
 			t.Fatalf("rows before %v, after %v", before, after)
 		}

@@ -36,11 +36,13 @@ func readBundle(static fs.FS) (*bundle, error) {
 		if err != nil || !entry.Type().IsRegular() {
 			return err
 		}
+
 		content, err := fs.ReadFile(static, name)
 		fmt.Fprintf(digest, "%q %x\n", name, sha256.Sum256(content))
 		if ext := path.Ext(name); (ext == ".js" || ext == ".css") && path.Dir(name) != "vendor" {
 			content = trimSource(content)
 		}
+
 		switch {
 		case name == "style.css": // first, so that the others can override it
 			styles = append(content, styles...)
@@ -49,11 +51,13 @@ func readBundle(static fs.FS) (*bundle, error) {
 		default:
 			b.files[name] = newFile(name, content)
 		}
+
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	b.files["style.css"] = newFile("style.css", styles) // as one file they compress better
 
 	// For boot.js.
@@ -62,6 +66,7 @@ func readBundle(static fs.FS) (*bundle, error) {
 	if b.page, err = b.renderPage("app.js"); err != nil {
 		return nil, err
 	}
+
 	b.gallery, err = b.renderPage("gallery.js")
 	return b, err
 }
@@ -78,11 +83,14 @@ func trimSource(source []byte) []byte {
 			_, line, ended = bytes.Cut(line, []byte("*/"))
 			inComment = !ended
 		}
+
 		if inComment || bytes.HasPrefix(line, []byte("//")) {
 			line = []byte("\n")
 		}
+
 		out = append(out, line...)
 	}
+
 	return out
 }
 
@@ -92,6 +100,7 @@ func (b *bundle) renderPage(main string) (*file, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var out bytes.Buffer
 	err = page.Execute(&out, map[string]any{"Base": b.base, "Modules": b.imports(main)})
 	return newFile("index.html", out.Bytes()), err
@@ -106,12 +115,14 @@ func (b *bundle) imports(main string) []string {
 		if !ok {
 			continue
 		}
+
 		for _, match := range statement.FindAllSubmatch(module.content, -1) {
 			if name := path.Join(path.Dir(modules[i]), string(match[1])); !slices.Contains(modules, name) {
 				modules = append(modules, name)
 			}
 		}
 	}
+
 	return modules
 }
 
@@ -143,5 +154,6 @@ func contentType(name string) string {
 	case ".woff2":
 		return "font/woff2"
 	}
+
 	return "text/plain; charset=utf-8"
 }

@@ -35,11 +35,13 @@ func Handler(dir string) http.Handler {
 	if dir != "" {
 		return &handler{development: true, load: func() (*bundle, error) { return readBundle(os.DirFS(dir)) }}
 	}
+
 	return &handler{load: sync.OnceValues(func() (*bundle, error) {
 		static, err := fs.Sub(embedded, "static")
 		if err != nil {
 			return nil, err
 		}
+
 		return readBundle(static)
 	})}
 }
@@ -65,6 +67,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the web interface cannot be read: "+err.Error(), http.StatusInternalServerError)
 		return
 	}
+
 	var found *file
 	switch {
 	case isGallery:
@@ -86,10 +89,12 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			header.Set("Cache-Control", "public, max-age=31536000, immutable")
 		}
 	}
+
 	if found == nil {
 		w.WriteHeader(http.StatusNotFound) // a node of another version may have it, so this is not cached
 		return
 	}
+
 	found.send(w, r)
 }
 
@@ -122,10 +127,12 @@ func (h *handler) bundle(reload bool) (*bundle, error) {
 	if current != nil && !reload {
 		return current, nil
 	}
+
 	loaded, err := h.load()
 	if err != nil || (current != nil && current.base == loaded.base) {
 		return current, err
 	}
+
 	h.current.Store(loaded)
 	return loaded, nil
 }
@@ -138,6 +145,7 @@ func (f *file) send(w http.ResponseWriter, r *http.Request) {
 		content = f.gzipped()
 		w.Header().Set("Content-Encoding", "gzip")
 	}
+
 	http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
 }
 
@@ -147,5 +155,6 @@ func acceptsGzip(r *http.Request) bool {
 			return strings.Trim(weight, " 0.") != "q="
 		}
 	}
+
 	return false
 }

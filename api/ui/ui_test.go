@@ -31,6 +31,7 @@ func sources(t *testing.T) *bundle {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b
 }
 
@@ -69,6 +70,7 @@ func TestOnlyPagesWithTerminalAllowInlineStyles(t *testing.T) {
 		if want {
 			rest = strings.Replace(policy, "; img-src", " 'unsafe-inline'; img-src", 1)
 		}
+
 		if relaxed != rest {
 			t.Errorf("%s has the policy %s", target, relaxed)
 		}
@@ -81,6 +83,7 @@ func TestFilesAreCompressedOnRequest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := io.ReadAll(unpacked); err != nil || string(got) != get(h, "/", "gzip;q=0").Body.String() {
 		t.Errorf("the compressed page differs from the plain one: %v", err)
 	}
@@ -94,9 +97,11 @@ func TestPagePreloadsStaticImports(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := b.imports("app.js"); !slices.Equal(got, []string{"app.js", "parts/a.js", "b.js"}) {
 		t.Errorf("imports: %v", got)
 	}
+
 	if want := `rel="modulepreload" href="` + b.base + `b.js"`; !strings.Contains(string(b.page.content), want) {
 		t.Errorf("%s is not in %s", want, b.page.content)
 	}
@@ -108,13 +113,16 @@ func TestVendoredFilesMatchTheirList(t *testing.T) {
 		SHA256   string
 		Packages []struct{ Name, Version, License string }
 	}
+
 	if err := json.Unmarshal(b.files["vendor/vendor.json"].content, &list); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, entry := range list {
 		if content, err := os.ReadFile(name); err != nil || fmt.Sprintf("%x", sha256.Sum256(content)) != entry.SHA256 {
 			t.Errorf("%s was changed (%v): run make ui-vendor", name, err)
 		}
+
 		for _, p := range entry.Packages {
 			if !strings.Contains(string(b.files["vendor/LICENSES.txt"].content),
 				fmt.Sprintf("%s %s (%s)", p.Name, p.Version, p.License)) {
@@ -122,6 +130,7 @@ func TestVendoredFilesMatchTheirList(t *testing.T) {
 			}
 		}
 	}
+
 	for name := range b.files {
 		if _, listed := list["static/"+name]; path.Dir(name) == "vendor" && path.Ext(name) == ".js" && !listed {
 			t.Errorf("%s is not in vendor.json", name)
@@ -150,11 +159,13 @@ func TestOnlyPathsOfScreensGetThePage(t *testing.T) {
 			t.Errorf("%s: %d", path, w.Code)
 		}
 	}
+
 	source, err := embedded.ReadFile("static/routes.js")
 	routes := regexp.MustCompile(`(?m)^  \["(/[^"]*)"`).FindAllSubmatch(source, -1)
 	if err != nil || len(routes) < 20 {
 		t.Fatalf("%d routes, %v", len(routes), err)
 	}
+
 	for _, route := range routes {
 		if path := strings.NewReplacer(":", "a%2F", "?", "").Replace(string(route[1])); get(h,
 			path, "").Code != http.StatusOK {
@@ -171,11 +182,14 @@ func TestScreensKeepTheirBudgets(t *testing.T) {
 		for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
 			sum += min(len(b.files[name].gzipped()), len(b.files[name].content))
 		}
+
 		return sum
 	}
+
 	if got := size(loaded); got > first {
 		t.Errorf("the list of hosts loads %d bytes", got)
 	}
+
 	for name := range b.files {
 		// The terminal and YAML.
 		own := slices.DeleteFunc(b.imports(name), func(name string) bool { return strings.HasPrefix(name, "vendor/") })

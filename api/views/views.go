@@ -63,6 +63,7 @@ func OwnProgram() Runner {
 	if runtime.GOOS != "linux" {
 		return Runner{}
 	}
+
 	return Runner{Command: []string{"/proc/self/exe", WorkerArgument}}
 }
 
@@ -72,11 +73,13 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 	if len(r.Command) == 0 {
 		return out.ViewResult, model.Errorf(model.Unimplemented, "views need a server that runs on Linux")
 	}
+
 	timeout := cmp.Or(r.Timeout, DefaultTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout,
 		model.Errorf(model.Invalid,
 			"the view took longer than %s and was stopped: look for an endless loop, or select fewer hosts", timeout))
 	defer cancel()
+
 	printed, err := r.execute(ctx, job, documents)
 	switch {
 	case err != nil && ctx.Err() != nil:
@@ -87,12 +90,15 @@ func (r Runner) Run(ctx context.Context, job Job, documents iter.Seq[Document]) 
 	case err != nil:
 		return out.ViewResult, fmt.Errorf("run the worker of a view: %w", err)
 	}
+
 	if err := json.Unmarshal(printed, &out); err != nil {
 		return out.ViewResult, fmt.Errorf("read the result of a view: %w", err)
 	}
+
 	if out.Error != "" {
 		return out.ViewResult, model.Errorf(model.Invalid, "%s", out.Error)
 	}
+
 	return out.ViewResult, nil
 }
 
@@ -107,17 +113,21 @@ func (r Runner) execute(ctx context.Context, job Job, documents iter.Seq[Documen
 	if err != nil {
 		return nil, err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+
 	defer func() { // also if a document cannot be read, which panics
 		_ = stdin.Close()
 		err = cmd.Wait()
 		printed = stdout.Bytes()
 	}()
+
 	// A write fails only if the worker has ended, and then its output or its status says why.
 	if input := gob.NewEncoder(stdin); input.Encode(job) == nil {
 		documents(func(d Document) bool { return input.Encode(d) == nil })
 	}
+
 	return nil, nil
 }

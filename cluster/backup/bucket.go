@@ -34,21 +34,26 @@ func ParseLocation(text string) (Location, error) {
 	if err == nil && u.User != nil {
 		return Location{}, errors.New("it contains credentials: give them in a file, by --backup-credentials-file")
 	}
+
 	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
 		u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
 		return Location{}, errors.New(form)
 	}
+
 	l := Location{scheme: u.Scheme, host: u.Host}
 	l.bucket, l.prefix, _ = strings.Cut(strings.Trim(u.Path, "/"), "/")
 	if err := s3utils.CheckValidBucketName(l.bucket); err != nil {
 		return Location{}, fmt.Errorf("%s: %s", strings.ToLower(err.Error()), form)
 	}
+
 	if l.prefix == "" {
 		return l, nil
 	}
+
 	if !regexp.MustCompile(`^(\w[\w.=-]*/)+$`).MatchString(l.prefix + "/") {
 		return Location{}, errors.New("a prefix has letters, digits and _ . = - between single slashes")
 	}
+
 	l.prefix += "/"
 	return l, nil
 }
@@ -68,20 +73,25 @@ func ParseCredentials(text string) (Credentials, error) {
 		"aws_secret_access_key": &c.secret,
 		"aws_session_token":     &c.session,
 	}
+
 	for line := range strings.Lines(text) {
 		name, value, _ := strings.Cut(line, "=")
 		field := fields[strings.ToLower(strings.TrimSpace(name))]
 		if field == nil {
 			continue
 		}
+
 		if *field != "" {
 			return Credentials{}, errors.New("it has several profiles: keep only the one for backups")
 		}
+
 		*field = strings.TrimSpace(value)
 	}
+
 	if c.id == "" || c.secret == "" {
 		return Credentials{}, errors.New("it must have the lines aws_access_key_id = ID and aws_secret_access_key = SECRET")
 	}
+
 	return c, nil
 }
 
@@ -112,6 +122,7 @@ func parseName(name string) (Object, bool) {
 	if len(parts) != 4 {
 		return Object{}, false
 	}
+
 	at, err := time.Parse(nameTime, parts[1])
 	o := newObject(parts[2], at, parts[3])
 	return o, err == nil && o.Name == name && strings.Trim(o.Cluster+o.Key, "0123456789abcdefABCDEF") == ""
@@ -130,6 +141,7 @@ func Open(at Location, region string, c Credentials) (*Bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", at, err)
 	}
+
 	client, err := minio.New(at.host, &minio.Options{
 		Creds:      credentials.NewStaticV4(c.id, c.secret, c.session),
 		Secure:     at.scheme == "https",
@@ -140,6 +152,7 @@ func Open(at Location, region string, c Credentials) (*Bucket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", at, err)
 	}
+
 	return &Bucket{at: at, client: client, transport: transport}, nil
 }
 
@@ -160,6 +173,7 @@ func (b *Bucket) Upload(
 		defer close(saved)
 		w.CloseWithError(encrypt(w, key, save))
 	}()
+
 	info, err := b.client.PutObject(ctx, b.at.bucket, b.at.prefix+o.Name, r, -1,
 		minio.PutObjectOptions{PartSize: partSize, SendContentMd5: true})
 	r.Close()
@@ -167,6 +181,7 @@ func (b *Bucket) Upload(
 	if err != nil {
 		return Object{}, fmt.Errorf("upload to %s: %w", b.at, explain(err))
 	}
+
 	o.Bytes = info.Size
 	return o, nil
 }
@@ -177,12 +192,15 @@ func encrypt(w io.Writer, key *seal.Key, save func(io.Writer) error) error {
 	if err == nil {
 		err = save(clear)
 	}
+
 	if err == nil {
 		err = clear.Close()
 	}
+
 	if err != nil {
 		return errors.New("write the snapshot: " + err.Error())
 	}
+
 	return nil
 }
 
@@ -194,11 +212,13 @@ func (b *Bucket) List(ctx context.Context) ([]Object, error) {
 		if info.Err != nil {
 			return nil, fmt.Errorf("list %s: %w", b.at, explain(info.Err))
 		}
+
 		if o, ok := parseName(strings.TrimPrefix(info.Key, b.at.prefix)); ok {
 			o.Bytes = info.Size
 			all = append(all, o)
 		}
 	}
+
 	slices.SortFunc(all, func(x, y Object) int { return cmp.Compare(x.Name, y.Name) })
 	return all, ctx.Err()
 }
@@ -210,9 +230,11 @@ func (b *Bucket) Download(ctx context.Context, o Object, w io.Writer) error {
 		defer r.Close() //nolint:errcheck // read only
 		_, err = io.Copy(w, r)
 	}
+
 	if err != nil {
 		return fmt.Errorf("download %s%s: %w", b.at, o.Name, explain(err))
 	}
+
 	return nil
 }
 
@@ -223,11 +245,13 @@ func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *se
 	if err != nil {
 		return err
 	}
+
 	for _, o := range expired(all, newest, keep, own) {
 		if err := b.client.RemoveObject(ctx, b.at.bucket, b.at.prefix+o.Name, minio.RemoveObjectOptions{}); err != nil {
 			return fmt.Errorf("delete %s%s: %w", b.at, o.Name, explain(err))
 		}
 	}
+
 	// A leader that stops during an upload leaves parts. Errors are ignored, since not every server or policy allows this.
 	for upload := range b.client.ListIncompleteUploads(ctx, b.at.bucket, b.at.prefix+namePrefix, true) {
 		if o, ok := parseName(strings.TrimPrefix(upload.Key, b.at.prefix)); ok &&
@@ -235,6 +259,7 @@ func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *se
 			_ = b.client.RemoveIncompleteUpload(ctx, b.at.bucket, upload.Key)
 		}
 	}
+
 	return nil
 }
 
@@ -249,6 +274,7 @@ func expired(all []Object, newest Object, keep int, own *seal.Keyring) []Object 
 	for _, o := range older {
 		last[o.Key] = o.Name
 	}
+
 	return slices.DeleteFunc(older[:max(len(older)-max(keep-1, 0), 0)], func(o Object) bool {
 		return o.Key != newest.Key && last[o.Key] == o.Name
 	})
@@ -266,8 +292,10 @@ func explain(err error) error {
 		"AuthorizationHeaderMalformed": "check --backup-region",
 		"RequestTimeTooSkewed":         "correct this machine's clock",
 	}[code]
+
 	if remedy == "" {
 		return err
 	}
+
 	return fmt.Errorf("%s: %s", code, remedy)
 }

@@ -22,6 +22,7 @@ func TestOnlyOwnOlderBackupsExpire(t *testing.T) {
 		at(3, "aa", rotated), // the last that an export from before the rotation opens
 		at(4, "aa", active), at(5, "aa", active), at(6, "aa", active),
 	}
+
 	for keep, want := range map[int][]Object{1: {all[2], all[4]}, 2: {all[2]}, 3: {all[2]}, 4: nil, 100: nil} {
 		if got := expired(all, all[5], keep, own); !slices.Equal(got, want) {
 			t.Errorf("to keep %d, these expire: %v", keep, got)
@@ -45,6 +46,7 @@ func TestLocationIsChecked(t *testing.T) {
 		if err != nil {
 			got = err.Error()
 		}
+
 		if !strings.Contains(got, want) || strings.Contains(got, "hush") {
 			t.Errorf("%s: %s", text, got)
 		}
@@ -56,6 +58,7 @@ func TestCredentialsNeedOneWholeProfile(t *testing.T) {
 	if c, err := ParseCredentials(profile); err != nil || c != (Credentials{id: "id", secret: "hush="}) {
 		t.Errorf("%+v, %v", c, err)
 	}
+
 	for _, text := range []string{"hush", "aws_secret_access_key = hush", profile + profile} {
 		if _, err := ParseCredentials(text); err == nil || strings.Contains(err.Error(), "hush") {
 			t.Errorf("%q: %v", text, err)
@@ -71,9 +74,11 @@ func FuzzInputs(f *testing.F) {
 		if o, ok := parseName(text); ok && (o.Name != text || strings.Contains(text, "/")) {
 			t.Errorf("%q is taken for %+v", text, o)
 		}
+
 		if c, err := ParseCredentials(text); err == nil && (c.id == "" || c.secret == "") {
 			t.Errorf("%q gives incomplete credentials", text)
 		}
+
 		if l, err := ParseLocation(text); err == nil && (l.bucket == "" || strings.Contains("/"+l.prefix, "/../")) {
 			t.Errorf("%q is taken for %s", text, l)
 		}

@@ -94,19 +94,24 @@ func New(t testing.TB, n int, opts ...Option) *Cluster {
 	for _, o := range opts {
 		o(c)
 	}
+
 	t.Cleanup(c.close)
 	if !c.together {
 		for range n {
 			c.Add()
 		}
+
 		return c
 	}
+
 	for range n {
 		c.founders = append(c.founders, c.freeAddr())
 	}
+
 	for range n {
 		c.Start()
 	}
+
 	c.WaitVoters(n)
 	return c
 }
@@ -128,12 +133,14 @@ func (c *Cluster) Start() int {
 		DataDir: filepath.Join(c.t.TempDir(), "data"),
 		Tables:  Tables(),
 	}}
+
 	if c.together {
 		m.cfg.Bootstrap = cluster.Bootstrap{
 			Expect: len(c.founders),
 			Join:   c.founders,
 			Secret: func() ([]byte, error) { return []byte("the secret of this test"), nil },
 		}
+
 		if i < len(c.founders) {
 			m.addr = c.founders[i]
 		}
@@ -142,8 +149,10 @@ func (c *Cluster) Start() int {
 		if err != nil {
 			c.t.Fatalf("creating a join token: %v", err)
 		}
+
 		m.cfg.Bootstrap.Token = token
 	}
+
 	c.mu.Lock()
 	c.nodes = append(c.nodes, m)
 	c.mu.Unlock()
@@ -158,6 +167,7 @@ func (c *Cluster) freeAddr() string {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 }
 
@@ -168,12 +178,14 @@ func (c *Cluster) start(i int) {
 	if addr == "" {
 		addr = c.freeAddr()
 	}
+
 	var ln net.Listener
 	poll.Until(c.t, "the port "+addr, func() (free bool) { // another test's process may use it for a moment
 		var err error
 		ln, err = net.Listen("tcp", addr)
 		return err == nil
 	})
+
 	m.addr = ln.Addr().String()
 	c.net.own(m.addr, i)
 	cfg := m.cfg
@@ -181,6 +193,7 @@ func (c *Cluster) start(i int) {
 	cfg.Transport.Dial = c.net.dialer(i)
 	cfg.BeforeWrite = m.write
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
+
 	// For busy machines.
 	cfg.Timing.Heartbeat = 400 * time.Millisecond
 	cfg.Timing.LeaderLease = 300 * time.Millisecond
@@ -190,13 +203,16 @@ func (c *Cluster) start(i int) {
 	if testing.Verbose() {
 		cfg.Log = slog.New(slog.NewTextHandler(os.Stderr, nil)).With("test", c.t.Name(), "node", cfg.Name)
 	}
+
 	for _, edit := range c.edits {
 		edit(i, &cfg)
 	}
+
 	if _, err := os.Stat(filepath.Join(cfg.DataDir, "node.json")); err != nil && c.together {
 		c.openInBackground(m, cfg)
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), Timeout)
 	defer cancel()
 	if err := c.open(ctx, m, cfg); err != nil {
@@ -220,6 +236,7 @@ func (c *Cluster) openInBackground(m *member, cfg cluster.Config) {
 		cancel()
 		wg.Wait()
 	}
+
 	wg.Go(func() {
 		defer m.joining.Store(false)
 		if err := c.open(ctx, m, cfg); err != nil && ctx.Err() == nil {
@@ -233,10 +250,12 @@ func (m *member) write() {
 	if h := m.writeGate.Load(); h != nil {
 		<-*h
 	}
+
 	d := time.Duration(m.writeDelay.Load())
 	if d == 0 {
 		return
 	}
+
 	m.slowWrites.Add(1)
 	<-time.After(d)
 }
@@ -250,6 +269,7 @@ func (c *Cluster) HoldDisk(i int) (release func()) {
 		m.writeGate.Store(nil)
 		close(h)
 	})
+
 	c.t.Cleanup(release) // runs before the nodes are stopped
 	return release
 }
@@ -262,6 +282,7 @@ func (c *Cluster) SlowWrites() (sum int64) {
 	for _, m := range c.nodes {
 		sum += m.slowWrites.Load()
 	}
+
 	return sum
 }
 
@@ -270,6 +291,7 @@ func (c *Cluster) close() {
 		if m.stopJoining != nil {
 			m.stopJoining()
 		}
+
 		if n := c.Node(i); n != nil {
 			if err := n.Abort(); err != nil && !errors.Is(err, net.ErrClosed) {
 				c.t.Logf("stopping node %d: %v", i, err)
@@ -289,12 +311,14 @@ func (c *Cluster) Node(i int) *cluster.Node {
 func (c *Cluster) Nodes() []*cluster.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var out []*cluster.Node
 	for _, m := range c.nodes {
 		if m.node != nil {
 			out = append(out, m.node)
 		}
 	}
+
 	return out
 }
 
@@ -312,8 +336,10 @@ func (c *Cluster) LeaderIndex() int {
 				term = n.Store().Term()
 			}
 		}
+
 		return leader >= 0
 	})
+
 	return leader
 }
 
@@ -332,6 +358,7 @@ func (c *Cluster) FollowerIndex() int {
 			return i
 		}
 	}
+
 	c.t.Fatal("no follower runs")
 	return -1
 }
@@ -343,6 +370,7 @@ func (c *Cluster) WaitVoters(n int) {
 		if slices.ContainsFunc(c.nodes, func(m *member) bool { return m.joining.Load() }) {
 			return false
 		}
+
 		leader := c.Leader().Name()
 		for _, node := range c.Nodes() {
 			s, err := node.Status(c.t.Context())
@@ -350,6 +378,7 @@ func (c *Cluster) WaitVoters(n int) {
 				return false
 			}
 		}
+
 		return true
 	})
 }

@@ -53,6 +53,7 @@ func (n *network) heal() {
 			broken = append(broken, c)
 		}
 	}
+
 	n.mu.Unlock()
 	for _, c := range broken {
 		_ = c.Close()
@@ -70,11 +71,13 @@ func (n *network) dialer(from int) func(context.Context, string) (net.Conn, erro
 			n.dropped.Add(1)
 			return nil, errCut
 		}
+
 		var d net.Dialer
 		plain, err := d.DialContext(ctx, "tcp", addr)
 		if err != nil || !known {
 			return plain, err
 		}
+
 		c := &conn{Conn: plain, net: n, from: from, to: to}
 		n.mu.Lock()
 		n.conns[c] = struct{}{}
@@ -96,6 +99,7 @@ func (c *conn) Write(b []byte) (int, error) {
 		c.net.dropped.Add(1)
 		return len(b), nil
 	}
+
 	return c.Conn.Write(b)
 }
 
@@ -106,6 +110,7 @@ func (c *conn) Read(b []byte) (int, error) {
 		if err != nil || !c.net.isCut(c.to, c.from) {
 			return n, err
 		}
+
 		c.net.dropped.Add(1)
 	}
 }

@@ -66,36 +66,45 @@ func Start(cfg Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding the gossip metadata: %w", err)
 	}
+
 	if len(meta) > memberlist.MetaMaxSize {
 		return nil, fmt.Errorf("addresses are too long for gossip: %d bytes of at most %d", len(meta), memberlist.MetaMaxSize)
 	}
+
 	if cfg.Log == nil {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
+
 	if cfg.Changed == nil {
 		cfg.Changed = func() {}
 	}
+
 	g := &Gossip{cfg: cfg, meta: meta, alive: map[string]Member{}, foreign: map[string]bool{}}
 	mc := memberlist.DefaultLANConfig()
 	if mc.BindAddr, mc.BindPort, err = split(cfg.Bind); err != nil {
 		return nil, fmt.Errorf("gossip address %q: %w", cfg.Bind, err)
 	}
+
 	mc.AdvertisePort = mc.BindPort
 	if cfg.Advertise != "" {
 		host, port, err := split(cfg.Advertise)
 		if err != nil {
 			return nil, fmt.Errorf("advertised gossip address %q: %w", cfg.Advertise, err)
 		}
+
 		ip, err := net.ResolveIPAddr("ip", host)
 		if err != nil {
 			return nil, fmt.Errorf("advertised gossip address %q: %w", cfg.Advertise, err)
 		}
+
 		mc.AdvertiseAddr = ip.String()
 		mc.AdvertisePort = port
 	}
+
 	if g.keys, err = memberlist.NewKeyring(nil, cfg.Key); err != nil {
 		return nil, fmt.Errorf("the gossip key: %w", err)
 	}
+
 	mc.Name = cfg.Name
 	mc.Keyring = g.keys
 	mc.Label = cfg.Meta.Cluster
@@ -107,6 +116,7 @@ func Start(cfg Config) (*Gossip, error) {
 	if g.list, err = memberlist.Create(mc); err != nil {
 		return nil, fmt.Errorf("opening the gossip port %s: %w", cfg.Bind, err)
 	}
+
 	return g, nil
 }
 
@@ -115,13 +125,16 @@ func split(addr string) (string, int, error) {
 	if err != nil {
 		return "", 0, err
 	}
+
 	n, err := strconv.ParseUint(port, 10, 16)
 	if err != nil {
 		return "", 0, fmt.Errorf("port %q is not a number below 65536", port)
 	}
+
 	if host == "" {
 		host = "0.0.0.0"
 	}
+
 	return host, int(n), nil
 }
 
@@ -133,6 +146,7 @@ func (g *Gossip) Join(addrs []string) error {
 	if n, err := g.list.Join(addrs); n == 0 && err != nil {
 		return fmt.Errorf("joining the gossip: %w", err)
 	}
+
 	return nil
 }
 
@@ -141,19 +155,23 @@ func (g *Gossip) SetKeys(keys [][]byte) error {
 	if len(keys) == 0 {
 		return errors.New("no gossip key is given")
 	}
+
 	var errs []error
 	for _, k := range keys {
 		errs = append(errs, g.keys.AddKey(k))
 	}
+
 	errs = append(errs, g.keys.UseKey(keys[0]))
 	for _, old := range g.keys.GetKeys() {
 		if !slices.ContainsFunc(keys, func(k []byte) bool { return bytes.Equal(k, old) }) {
 			errs = append(errs, g.keys.RemoveKey(old))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("changing the gossip keys: %w", err)
 	}
+
 	return nil
 }
 
@@ -173,11 +191,13 @@ func (g *Gossip) Close(leave time.Duration) error {
 		if leave > 0 {
 			err = g.list.Leave(leave)
 		}
+
 		err = errors.Join(err, g.list.Shutdown())
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.closed = true
 	})
+
 	return err
 }
 
@@ -186,9 +206,11 @@ func decodeMeta(b []byte) (Meta, error) {
 	if err := json.Unmarshal(b, &m); err != nil {
 		return Meta{}, fmt.Errorf("gossip metadata: %w", err)
 	}
+
 	if _, _, err := net.SplitHostPort(m.ClusterAddr); err != nil {
 		return Meta{}, fmt.Errorf("gossip metadata: cluster address: %w", err)
 	}
+
 	return m, nil
 }
 
@@ -202,6 +224,7 @@ func (g *Gossip) update(n *memberlist.Node, alive bool) {
 	} else {
 		delete(g.alive, n.Name)
 	}
+
 	g.mu.Unlock()
 	if known && n.Name != g.cfg.Name {
 		g.cfg.Log.Info("gossip", "member", n.Name, "alive", alive)
@@ -243,6 +266,7 @@ func (g *Gossip) Write(p []byte) (int, error) {
 	if first {
 		g.foreign[id] = true
 	}
+
 	g.mu.Unlock()
 	switch {
 	case closed:
@@ -254,5 +278,6 @@ func (g *Gossip) Write(p []byte) (int, error) {
 	default:
 		g.cfg.Log.Debug("gossip", "text", line)
 	}
+
 	return len(p), nil
 }

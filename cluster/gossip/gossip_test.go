@@ -17,10 +17,12 @@ func TestMembersFollowJoinAndLeave(t *testing.T) {
 	if err := b.Join([]string{a.Addr()}); err != nil {
 		t.Fatal(err)
 	}
+
 	waitMembers(t, a, "alfa:8001 alfa:8000", "bravo:8001 bravo:8000")
 	if err := b.Close(5 * time.Second); err != nil {
 		t.Fatal(err)
 	}
+
 	waitMembers(t, a, "alfa:8001 alfa:8000")
 }
 
@@ -31,6 +33,7 @@ func TestOtherClustersAreIgnored(t *testing.T) {
 			t.Errorf("another %s: joined", name)
 		}
 	}
+
 	// A node that gets in nevertheless, for example over a version without labels, is not listed.
 	for name, meta := range map[string]string{
 		"dave":  `{"c":"c2","a":"dave:8001"}`,
@@ -39,6 +42,7 @@ func TestOtherClustersAreIgnored(t *testing.T) {
 	} {
 		a.NotifyJoin(&memberlist.Node{Name: name, Meta: []byte(meta)})
 	}
+
 	if m := a.Members(); len(m) != 1 {
 		t.Errorf("members %+v", m)
 	}
@@ -55,6 +59,7 @@ func TestAddressInUseIsRefused(t *testing.T) {
 	if err == nil {
 		t.Error("two on one port")
 	}
+
 	if _, err := gossip.Start(gossip.Config{Name: "x", Bind: "nonsense"}); err == nil {
 		t.Error("took an address without port")
 	}
@@ -78,6 +83,7 @@ func start(t *testing.T, name, cluster string, key byte) *started {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = g.Close(0) })
 	return &started{g, changed}
 }
@@ -91,9 +97,11 @@ func waitMembers(t *testing.T, g *started, want ...string) {
 		for _, m := range g.Members() {
 			got = append(got, m.ClusterAddr+" "+m.APIAddr)
 		}
+
 		if slices.Equal(got, want) {
 			return
 		}
+
 		select {
 		case <-g.changed:
 		case <-deadline:

@@ -24,6 +24,7 @@ func (all Authorities) Get(fingerprint string) *Authority {
 			return a
 		}
 	}
+
 	return nil
 }
 
@@ -35,6 +36,7 @@ func (all Authorities) With(more ...*Authority) Authorities {
 			all = append(all, a)
 		}
 	}
+
 	return all
 }
 
@@ -43,6 +45,7 @@ func (all Authorities) Fingerprints() (out []string) {
 	for _, a := range all {
 		out = append(out, a.Fingerprint())
 	}
+
 	return out
 }
 
@@ -53,8 +56,10 @@ func (all Authorities) PEM() (text []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		text = slices.Concat(text, key, a.CertPEM())
 	}
+
 	return text, nil
 }
 
@@ -67,12 +72,15 @@ func ParseAuthorities(text []byte) (all Authorities, err error) {
 			certs = append(certs, cert)
 			continue
 		}
+
 		key, err := parseKey(pem.EncodeToMemory(block))
 		if err != nil {
 			return nil, fmt.Errorf("an authority's key: %w", err)
 		}
+
 		keys = append(keys, key)
 	}
+
 	for _, key := range keys {
 		i := slices.IndexFunc(certs, func(c *x509.Certificate) bool {
 			return key.Public().(ed25519.PublicKey).Equal(c.PublicKey)
@@ -80,8 +88,10 @@ func ParseAuthorities(text []byte) (all Authorities, err error) {
 		if i < 0 {
 			return nil, errors.New("an authority's key does not belong to its certificate")
 		}
+
 		all = all.With(&Authority{cert: certs[i], key: key})
 	}
+
 	return all, nil
 }
 
@@ -91,9 +101,11 @@ func (all Authorities) Save(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := storage.MakeDir(dir); err != nil {
 		return err
 	}
+
 	return storage.WriteFile(filepath.Join(dir, caKeyFile), text)
 }
 
@@ -104,13 +116,16 @@ func LoadAuthorities(dir string, id *Identity) (Authorities, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := ParseAuthorities(append(text, id.CAPEM()...))
 	if err == nil && all.Get(id.Fingerprint()) == nil {
 		err = errors.New("it lacks the authority of the node's certificate")
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", caKeyFile, err)
 	}
+
 	return all, nil
 }
 
@@ -122,14 +137,17 @@ func (all Authorities) IssueForAll(subject Subject) (*tls.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	chain := first.Certificate()
 	for _, a := range all[1:] {
 		id, err := a.certify(first.key, subject, Never())
 		if err != nil {
 			return nil, err
 		}
+
 		chain.Certificate = append(chain.Certificate, id.Certificate().Certificate...)
 	}
+
 	return chain, nil
 }
 

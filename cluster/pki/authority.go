@@ -79,14 +79,17 @@ func newAuthority(subject pkix.Name, seed []byte) (*Authority, error) {
 		KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 		SubjectKeyId:          sum[:20],
 	}
+
 	der, err := x509.CreateCertificate(nil, tmpl, tmpl, key.Public(), key)
 	if err != nil {
 		return nil, fmt.Errorf("creating the authority: %w", err)
 	}
+
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
 		return nil, fmt.Errorf("creating the authority: %w", err)
 	}
+
 	return &Authority{cert: cert, key: key}, nil
 }
 
@@ -133,10 +136,12 @@ func (a *Authority) certify(key ed25519.PrivateKey, subject Subject, until time.
 		DNSNames:    []string{subject.Name, NodeName, BusName, "localhost"},
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1).To4(), net.IPv6loopback},
 	}
+
 	der, err := x509.CreateCertificate(nil, tmpl, a.cert, key.Public(), a.key)
 	if err != nil {
 		return nil, fmt.Errorf("signing the certificate of %s: %w", subject.Name, err)
 	}
+
 	return newIdentity(key, der, a.cert)
 }
 
@@ -152,6 +157,7 @@ func ParseCert(text []byte) (*x509.Certificate, error) {
 	if block == nil || block.Type != "CERTIFICATE" {
 		return nil, errors.New("no PEM certificate found")
 	}
+
 	return x509.ParseCertificate(block.Bytes)
 }
 
@@ -160,14 +166,17 @@ func parseKey(text []byte) (ed25519.PrivateKey, error) {
 	if block == nil || block.Type != "PRIVATE KEY" {
 		return nil, errors.New("no PEM private key found")
 	}
+
 	k, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
 		return nil, fmt.Errorf("reading the private key: %w", err)
 	}
+
 	key, ok := k.(ed25519.PrivateKey)
 	if !ok {
 		return nil, errors.New("the private key is not Ed25519")
 	}
+
 	return key, nil
 }
 
@@ -180,6 +189,7 @@ func keyPEM(key ed25519.PrivateKey) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding a private key: %w", err)
 	}
+
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
 
@@ -187,5 +197,6 @@ func clusterOf(cert *x509.Certificate) string {
 	if len(cert.Subject.Organization) == 1 {
 		return cert.Subject.Organization[0]
 	}
+
 	return ""
 }

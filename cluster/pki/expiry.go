@@ -20,5 +20,6 @@ func ValidityProblem(cert *x509.Certificate, now time.Time) string {
 	case left < min(soon, cert.NotAfter.Sub(cert.NotBefore)/5):
 		return "expires on " + cert.NotAfter.UTC().Format(form)
 	}
+
 	return ""
 }

@@ -43,12 +43,15 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 	if err != nil {
 		return nil, fmt.Errorf("the node's certificate: %w", err)
 	}
+
 	if pub, ok := cert.PublicKey.(ed25519.PublicKey); !ok || !pub.Equal(key.Public()) {
 		return nil, errors.New("the node's key does not belong to its certificate")
 	}
+
 	if err := errors.Join(ca.CheckSignatureFrom(ca), cert.CheckSignatureFrom(ca)); err != nil {
 		return nil, fmt.Errorf("the node's certificate is not of this cluster's authority: %w", err)
 	}
+
 	id := &Identity{
 		Node:      cert.Subject.CommonName,
 		Instance:  cert.Subject.SerialNumber,
@@ -57,9 +60,11 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 		cert:      cert,
 		key:       key,
 	}
+
 	if id.Node == "" || id.ClusterID == "" || id.ClusterID != clusterOf(ca) {
 		return nil, errors.New("the node's certificate does not name its node and cluster")
 	}
+
 	return id, nil
 }
 
@@ -75,10 +80,12 @@ func (id *Identity) Save(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	text = append(append(text, certPEM(id.cert.Raw)...), id.CAPEM()...)
 	if err := storage.MakeDir(dir); err != nil {
 		return err
 	}
+
 	return storage.WriteFile(filepath.Join(dir, nodeFile), text)
 }
 
@@ -88,20 +95,24 @@ func Load(dir string) (*Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	key, err := parseKey(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", nodeFile, err)
 	}
+
 	_, text = pem.Decode(text)
 	cert, rest := pem.Decode(text)
 	ca, err := ParseCert(rest)
 	if cert == nil || err != nil {
 		return nil, fmt.Errorf("%s is damaged: a certificate is missing: %w", nodeFile, err)
 	}
+
 	id, err := newIdentity(key, cert.Bytes, ca)
 	if err != nil {
 		return nil, fmt.Errorf("%s is damaged: %w", nodeFile, err)
 	}
+
 	return id, nil
 }
 
@@ -110,9 +121,11 @@ func readFile(dir, name string) ([]byte, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, ErrNotFound
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("reading the node's certificates: %w", err)
 	}
+
 	return text, nil
 }
 
@@ -136,6 +149,7 @@ func poolOf(cas ...*x509.Certificate) *x509.CertPool {
 	for _, ca := range cas {
 		p.AddCert(ca)
 	}
+
 	return p
 }
 
@@ -177,9 +191,11 @@ func (h *Holder) roots() (roots []*x509.Certificate) {
 	if all == nil {
 		return []*x509.Certificate{h.Identity().CA}
 	}
+
 	for _, a := range *all {
 		roots = append(roots, a.cert)
 	}
+
 	return roots
 }
 
@@ -222,6 +238,7 @@ func PinnedTLS(fingerprint, serverName string) *tls.Config {
 					return err
 				}
 			}
+
 			return ErrOtherCluster
 		},
 	}

@@ -25,9 +25,11 @@ func writeLog(t *testing.T, store string) string {
 			t.Fatal(err)
 		}
 	}
+
 	if err := errors.Join(s.SetUint64([]byte(termKey), 1), s.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	return dir
 }
 
@@ -45,9 +47,11 @@ func readLog(t *testing.T, dir, store string) error {
 				if *failed == nil {
 					t.Errorf("the node is not stopped although entry %d cannot be read", i+1)
 				}
+
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -64,17 +68,20 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 				t.Fatalf("want the metadata, two full files and the last one: %v, %v", files, err)
 			}
 		}
+
 		for _, file := range files {
 			text, err := os.ReadFile(filepath.Join(whole, file))
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			damaged := map[string][]byte{"removed": nil}
 			end := len(bytes.TrimRight(text, "\x00"))
 			for _, at := range []int{0, 20, 4096, 10000, end / 2, end - 100} {
 				damaged[fmt.Sprint("cut off at ", at)] = text[:at]
 				damaged[fmt.Sprint("zeros from ", at)] = append(bytes.Clone(text[:at]), make([]byte, len(text)-at)...)
 			}
+
 			for name, content := range damaged {
 				dir := filepath.Join(t.TempDir(), "raft")
 				path := filepath.Join(dir, file)
@@ -82,9 +89,11 @@ func TestDamageToAnyFileOfTheLogIsReported(t *testing.T) {
 				if content != nil {
 					err = errors.Join(err, os.WriteFile(path, content, 0o600))
 				}
+
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				if err := readLog(t, dir, store); err != nil && !strings.Contains(err.Error(), RepairAdvice) {
 					t.Errorf("%s, %s: %v", file, name, err)
 				}
@@ -110,9 +119,11 @@ func TestLogThatIsInUseOrClosedIsNotDamaged(t *testing.T) {
 				t.Errorf("opening a log that is in use: %v", err)
 			}
 		}
+
 		if err := s.Close(); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.GetLog(1, new(raft.Log)); err == nil || errors.Is(err, ErrDamaged) || *failed != nil {
 			t.Errorf("reading a closed log: %v; the node was stopped by %v", err, *failed)
 		}

@@ -36,9 +36,11 @@ func (w *DiskMonitor) time(f func() error) error {
 	if w.synced != nil {
 		w.synced(elapsed)
 	}
+
 	if elapsed > w.slow {
 		w.lastSlow.Store(&slowWrite{time.Now(), elapsed})
 	}
+
 	return err
 }
 
@@ -48,9 +50,11 @@ func (w *DiskMonitor) Stuck() time.Duration {
 	if at == 0 {
 		return 0
 	}
+
 	if d := time.Since(w.begin) - time.Duration(at); d > w.slow {
 		return d
 	}
+
 	return 0
 }
 
@@ -59,9 +63,11 @@ func (w *DiskMonitor) Blocked() string {
 	if d := w.Stuck(); d > 0 {
 		return fmt.Sprintf("a write to the raft log has been running for %s", d.Round(time.Second))
 	}
+
 	if p := w.full.Load(); p != nil {
 		return *p
 	}
+
 	return ""
 }
 
@@ -71,9 +77,11 @@ func (w *DiskMonitor) Problem() string {
 	if b := w.Blocked(); b != "" {
 		return b
 	}
+
 	if l := w.lastSlow.Load(); l != nil && time.Since(l.ended) < slowWriteMemory {
 		return fmt.Sprintf("a write to the raft log took %s", l.took.Round(time.Millisecond))
 	}
+
 	return ""
 }
 
@@ -96,11 +104,13 @@ func (w *DiskMonitor) Check(free, total int64) (full string, changed bool) {
 	if w.reserve > 0 {
 		low = free < w.reserve
 	}
+
 	was := w.full.Load() != nil
 	if !low {
 		w.full.Store(nil)
 		return "", was
 	}
+
 	full = fmt.Sprintf("the disk is nearly full: %d KiB of %d MiB are free", free>>10, total>>20)
 	w.full.Store(&full)
 	return full, !was

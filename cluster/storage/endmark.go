@@ -29,10 +29,12 @@ func openEndMark(path string) (*endMark, error) {
 	if err != nil {
 		return nil, fmt.Errorf("opening the mark of the log's end: %w", err)
 	}
+
 	text, err := io.ReadAll(f)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("reading the mark of the log's end: %w", err), f.Close())
 	}
+
 	return &endMark{file: f, index: decodeMark(text)}, nil
 }
 
@@ -44,20 +46,24 @@ func decodeMark(text []byte) uint64 {
 	if !ok {
 		return 0
 	}
+
 	index, err := strconv.ParseUint(string(text), 10, 64)
 	if err != nil {
 		return 0
 	}
+
 	return index
 }
 
 func (m *endMark) set(index uint64) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.index = index
 	if _, err := m.file.WriteAt(encodeMark(index), 0); err != nil {
 		return fmt.Errorf("marking the log's end: %w", err)
 	}
+
 	return nil
 }
 
@@ -92,9 +98,11 @@ func (l *Log) WaitBeyond(index uint64, timeout time.Duration) bool {
 		e.mu.Unlock()
 		return true
 	}
+
 	if e.changed == nil {
 		e.changed = make(chan struct{})
 	}
+
 	moved := e.changed
 	e.mu.Unlock()
 	late := time.NewTimer(timeout)
@@ -126,15 +134,19 @@ func (l *Log) CountGrowth(ctx context.Context) error {
 	if err := errors.Join(err1, err2); err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	if p := l.newestSnapshot.Load(); p != nil {
 		first = max(first, p.index+1)
 	}
+
 	for i := first; i <= last && i > 0 && ctx.Err() == nil; i++ {
 		var e raft.Log
 		if err := l.store.GetLog(i, &e); err != nil {
 			return fmt.Errorf("reading the raft log: %w", err)
 		}
+
 		l.Compacted(-int64(len(e.Data)+entryOverhead), -1)
 	}
+
 	return nil
 }

@@ -35,6 +35,7 @@ func MakeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return fmt.Errorf("the data directory cannot be created: give a directory that this user can write: %w", err)
 	}
+
 	return nil
 }
 
@@ -44,23 +45,28 @@ func Lock(dir string) (io.Closer, error) {
 	if err := MakeDir(dir); err != nil {
 		return nil, err
 	}
+
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, fmt.Errorf("the data directory cannot be written: give a directory that this user can write: %w", err)
 	}
+
 	if err := lockFile(f); err != nil {
 		text, _ := io.ReadAll(io.LimitReader(f, 32))
 		return nil, errors.Join(
 			fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or give another directory: %w",
 				dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
+
 	err = f.Truncate(0)
 	if err == nil {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)
 	}
+
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("the data directory cannot be written: %w", err), f.Close())
 	}
+
 	return dirLock{f}, nil
 }
 
@@ -78,6 +84,7 @@ func Unlocked(dir string) error {
 	if err := lockFile(f); err != nil {
 		return fmt.Errorf("a server runs on %s: stop it first, or use a copy of the directory: %w", dir, err)
 	}
+
 	return unlockFile(f)
 }
 
@@ -86,6 +93,7 @@ func WriteFile(path string, data []byte) error {
 	if err := atomicfile.Write(path, data); err != nil {
 		return fmt.Errorf("the data directory cannot be written: %w", err)
 	}
+
 	return nil
 }
 
@@ -94,5 +102,6 @@ func Remove(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("the data directory cannot be written: %w", err)
 	}
+
 	return nil
 }

@@ -15,17 +15,21 @@ func TestUnlockedDirectoryCanBeLockedDuringProcessStart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	inherited, err := unix.Dup(int(lock.(dirLock).Fd()))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Close(inherited) }()
+
 	if err := lock.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	if lock, err = Lock(dir); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := lock.Close(); err != nil {
 		t.Error(err)
 	}

@@ -72,6 +72,7 @@ func StoreIn(dir string) string {
 			return kind
 		}
 	}
+
 	return ""
 }
 
@@ -90,9 +91,11 @@ func openBackend(o Options) (store backend, err error) {
 		store, err = wal.Open(path, wal.WithSegmentSize(o.SegmentBytes), wal.WithLogger(o.Logger),
 			wal.WithSegmentFiler(newTailFiler(path)))
 	}
+
 	if err != nil { // the errors of the stores do not distinguish damage from, for example, a full disk
 		return nil, fmt.Errorf("opening the raft log %s: %w (if its files are damaged: %s)", path, err, RepairAdvice)
 	}
+
 	return store, nil
 }
 
@@ -134,6 +137,7 @@ func (c cachedLog) StoreLogs(entries []*raft.Log) error {
 	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Data) > cachedEntryBytes }) {
 		return c.log.StoreLogs(entries)
 	}
+
 	return c.LogCache.StoreLogs(entries)
 }
 
@@ -156,36 +160,44 @@ func Open(o Options) (*Storage, error) {
 				o.Dir, other, o.Store, other)
 		}
 	}
+
 	snapshots, err := OpenSnapshots(o.Dir)
 	if err != nil {
 		return nil, err
 	}
+
 	store, err := openBackend(o)
 	if err != nil {
 		return nil, err
 	}
+
 	l := &Log{
 		store:          store,
 		opt:            o,
 		disk:           &DiskMonitor{slow: o.SlowWrite, reserve: o.Reserve, synced: o.Synced, begin: time.Now()},
 		newestSnapshot: &snapshots.newest,
 	}
+
 	s := &Storage{Log: l, Snapshots: snapshots, Disk: l.disk}
 	if l.mark, err = openEndMark(filepath.Join(o.Dir, "last")); err == nil {
 		err = l.check()
 	}
+
 	snapshots.lastIndex = store.LastIndex
 	if err == nil {
 		err = l.deleteReplaced()
 	}
+
 	if err == nil {
 		cached := cachedLog{log: l}
 		cached.LogCache, err = raft.NewLogCache(cachedEntries, l)
 		s.Cached = cached
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
+
 	return s, nil
 }
 
@@ -195,16 +207,19 @@ func (l *Log) check() error {
 	if err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	if last < l.mark.index {
 		return fmt.Errorf("the raft log in %s ends at entry %d, but entry %d was stored: %w",
 			l.opt.Dir, last, l.mark.index, ErrDamaged)
 	}
+
 	var e raft.Log
 	if last > 0 {
 		if err := l.GetLog(last, &e); err != nil {
 			return err
 		}
 	}
+
 	return l.loadVotes(e.Term)
 }
 
@@ -216,9 +231,11 @@ func (l *Log) deleteReplaced() error {
 	if err := errors.Join(err1, err2); err != nil {
 		return fmt.Errorf("reading the raft log: %w", err)
 	}
+
 	if p := l.newestSnapshot.Load(); p == nil || last == 0 || last >= p.index || !l.IsMonotonic() {
 		return nil
 	}
+
 	return l.DeleteRange(first, last)
 }
 
@@ -238,11 +255,13 @@ func (l *Log) write(f func() error) error {
 	if l.opt.BeforeWrite != nil {
 		l.opt.BeforeWrite()
 	}
+
 	if err := f(); err != nil {
 		err = fmt.Errorf("the raft log cannot be written (is the disk full?): make room and start this node again: %w", err)
 		l.opt.Failed(err)
 		return err
 	}
+
 	return nil
 }
 
@@ -271,9 +290,11 @@ func readEntry(store raft.LogStore, index uint64, e *raft.Log) error {
 	case err != nil:
 		return fmt.Errorf("log entry %d: %w: %w", index, err, ErrDamaged)
 	}
+
 	if len(e.Extensions) != 4 || e.Index != index || binary.BigEndian.Uint32(e.Extensions) != entrySum(e) {
 		return fmt.Errorf("log entry %d: %w", index, ErrDamaged)
 	}
+
 	e.Extensions = nil
 	return nil
 }
@@ -285,6 +306,7 @@ func (l *Log) GetLog(index uint64, e *raft.Log) error {
 		l.opt.Failed(err)
 		l.exitRaftGoroutine()
 	}
+
 	return err
 }
 
@@ -297,12 +319,14 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
 	}
+
 	if p := l.newestSnapshot.Load(); p.contradicts(entries) {
 		err := fmt.Errorf("entry %d of the leader has term %d, which contradicts the snapshot of entry %d with term %d: %w",
 			entries[0].Index, entries[len(entries)-1].Term, p.index, p.term, ErrRestoreNotCommitted)
 		l.opt.Failed(err)
 		return err
 	}
+
 	size := 0
 	copies := make([]raft.Log, len(entries))
 	summed := make([]*raft.Log, len(entries))
@@ -314,6 +338,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 		copies[i].Extensions = sums[4*i : 4*i+4]
 		binary.BigEndian.PutUint32(copies[i].Extensions, entrySum(e))
 	}
+
 	l.grownBytes.Add(int64(size + len(entries)*entryOverhead))
 	l.grownEntries.Add(int64(len(entries)))
 	last := entries[len(entries)-1].Index
@@ -322,12 +347,14 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 			if err := l.store.StoreLogs(summed); err != nil {
 				return err
 			}
+
 			return l.mark.set(last)
 		})
 	})
 	if err == nil {
 		l.growth.advance(last)
 	}
+
 	return err
 }
 
@@ -339,14 +366,17 @@ func (l *Log) DeleteRange(first, last uint64) error {
 			if err != nil {
 				return err
 			}
+
 			end = first - 1
 			if first <= begin {
 				end = 0 // the log becomes empty
 			}
+
 			if err := l.mark.set(end); err != nil {
 				return err
 			}
 		}
+
 		return l.store.DeleteRange(first, last)
 	})
 }
@@ -363,6 +393,7 @@ func (l *Log) Close() error {
 	if l.mark != nil {
 		err = errors.Join(err, l.mark.file.Close())
 	}
+
 	return err
 }
 
@@ -377,6 +408,7 @@ func Guard(dir string, f func() error) (err error) {
 			if !ok {
 				cause = fmt.Errorf("%v", p)
 			}
+
 			err = fmt.Errorf("the files in %s cannot be read: %w", dir, cause)
 			if !errors.Is(cause, ErrDamaged) {
 				err = fmt.Errorf("%w (%s)", err, RepairAdvice)
@@ -393,21 +425,25 @@ func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 	if kind == "" {
 		return nil, nil, fmt.Errorf("%s holds no raft log: give the data directory of a node", dir)
 	}
+
 	tmp, err := os.MkdirTemp("", "muster-log-*")
 	if err != nil {
 		return nil, nil, fmt.Errorf("copying the raft log: %w", err)
 	}
+
 	var store backend
 	err = Guard(dir, func() error {
 		if err := copyPath(paths(dir)[kind], paths(tmp)[kind]); err != nil {
 			return fmt.Errorf("copying the raft log: %w", err)
 		}
+
 		store, err = openBackend(Options{Dir: tmp, Store: kind, Logger: hclog.NewNullLogger()})
 		return err
 	})
 	if err != nil {
 		return nil, nil, errors.Join(err, os.RemoveAll(tmp))
 	}
+
 	return verifiedLog{store}, func() error { return errors.Join(store.Close(), os.RemoveAll(tmp)) }, nil
 }
 
@@ -422,17 +458,21 @@ func copyPath(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	if st.IsDir() {
 		return os.CopyFS(to, os.DirFS(from))
 	}
+
 	src, err := os.Open(from)
 	if err != nil {
 		return err
 	}
+
 	dst, err := os.Create(to)
 	if err != nil {
 		return errors.Join(err, src.Close())
 	}
+
 	_, err = io.Copy(dst, src)
 	return errors.Join(err, src.Close(), dst.Close())
 }

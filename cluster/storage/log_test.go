@@ -20,6 +20,7 @@ func open(t *testing.T, dir, store string) (s *Storage, failed *error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = s.Close() })
 	return s, failed
 }
@@ -34,6 +35,7 @@ func tryOpen(dir, store string) (*Storage, *error, error) {
 		Failed:       func(err error) { *failed = err },
 		Logger:       hclog.NewNullLogger(),
 	})
+
 	return s, failed, err
 }
 
@@ -51,15 +53,19 @@ func TestLogRoundTrip(t *testing.T) {
 		if err := s.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: data}, {Index: 2, Term: 1}}); err != nil {
 			t.Fatal(err)
 		}
+
 		if string(data) != "what was written" || cap(data) != len(data) {
 			t.Error("the caller's entry was changed")
 		}
+
 		if bytes, entries := s.Growth(); entries != 2 || bytes < 2*entryOverhead {
 			t.Errorf("the log has grown by %d bytes and %d entries", bytes, entries)
 		}
+
 		if err := errors.Join(s.SetUint64([]byte(termKey), 1), s.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		s, _ = open(t, dir, store)
 		for i, want := range []string{"what was written", ""} {
 			var e raft.Log
@@ -67,13 +73,16 @@ func TestLogRoundTrip(t *testing.T) {
 				t.Errorf("entry %d: %q, %v", i+1, e.Data, err)
 			}
 		}
+
 		var e raft.Log
 		if err := s.GetLog(9, &e); !errors.Is(err, raft.ErrLogNotFound) {
 			t.Errorf("an entry that does not exist: %v", err)
 		}
+
 		if err := s.CountGrowth(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, entries := s.Growth(); entries != 2 {
 			t.Errorf("%d entries are counted after a restart", entries)
 		}
@@ -105,17 +114,21 @@ func TestEntryAtWrongPositionIsDamaged(t *testing.T) {
 			}); err != nil {
 				t.Fatal(err)
 			}
+
 			under := &oneEntry{}
 			if err := s.store.GetLog(7, &under.entry); err != nil {
 				t.Fatal(err)
 			}
+
 			if damage != nil {
 				damage(&under.entry)
 			}
+
 			at := uint64(7)
 			if name == "of another position" {
 				at = under.entry.Index // as if a page of the file had been written to the wrong place
 			}
+
 			under.backend, s.store = s.store, under
 			var l raft.Log
 			if err := s.GetLog(at, &l); errors.Is(err, ErrDamaged) != (damage != nil) ||
@@ -147,12 +160,15 @@ func TestLogThatEndsBeforeItsMarkIsDamaged(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := s.DeleteRange(4, 5); err != nil || s.mark.get() != 3 {
 			t.Fatalf("after the end was deleted, the mark is at %d: %v", s.mark.get(), err)
 		}
+
 		if err := errors.Join(s.store.DeleteRange(3, 3), s.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, _, err := tryOpen(dir, store); !errors.Is(err, ErrDamaged) {
 			t.Errorf("opened without the last entry: %v", err)
 		}
@@ -178,10 +194,12 @@ func TestCacheKeepsNoLargeEntryInMemory(t *testing.T) {
 			if err := s.Cached.StoreLog(e); err != nil {
 				t.Fatal(err)
 			}
+
 			runtime.GC()
 			if kept := entry.Value() != nil; kept != (size <= cachedEntryBytes) {
 				t.Errorf("an entry of %d bytes is in memory: %t", size, kept)
 			}
+
 			var read raft.Log
 			if err := s.Cached.GetLog(uint64(i+1), &read); err != nil || len(read.Data) != size {
 				t.Errorf("an entry of %d bytes is read with %d: %v", size, len(read.Data), err)

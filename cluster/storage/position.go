@@ -38,13 +38,16 @@ func (p *position) contradicts(entries []*raft.Log) bool {
 	if p == nil {
 		return false
 	}
+
 	for _, e := range entries {
 		if e.Index > p.index {
 			return false
 		}
+
 		if e.Term > p.term || (e.Index == p.index && e.Term != p.term) {
 			return true
 		}
 	}
+
 	return false
 }

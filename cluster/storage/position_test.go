@@ -12,8 +12,10 @@ func TestEntriesContradictSnapshot(t *testing.T) {
 		for i, term := range terms {
 			out = append(out, &raft.Log{Index: from + uint64(i), Term: term})
 		}
+
 		return out
 	}
+
 	p := &position{index: 10, term: 3}
 	for name, c := range map[string]struct {
 		es   []*raft.Log
@@ -32,6 +34,7 @@ func TestEntriesContradictSnapshot(t *testing.T) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
+
 	if (*position)(nil).contradicts(entries(1, 1)) {
 		t.Error("without a snapshot")
 	}

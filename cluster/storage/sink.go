@@ -27,6 +27,7 @@ func (s *Snapshots) Create(
 	if version != 1 {
 		return nil, fmt.Errorf("a snapshot of raft's version %d cannot be written", version)
 	}
+
 	id := s.newID(index, term)
 	k := &sink{store: s, dir: filepath.Join(s.dir, id+tmpSuffix)}
 	k.meta.SnapshotMeta = raft.SnapshotMeta{
@@ -37,13 +38,16 @@ func (s *Snapshots) Create(
 		Configuration:      conf,
 		ConfigurationIndex: confIndex,
 	}
+
 	if err := MakeDir(k.dir); err != nil {
 		return nil, err
 	}
+
 	var err error
 	if k.file, err = os.OpenFile(filepath.Join(k.dir, stateFile), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
 		return nil, errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
 	}
+
 	k.out = bufio.NewWriterSize(k.file, 64<<10)
 	return k, nil
 }
@@ -53,12 +57,14 @@ func (s *Snapshots) Create(
 func (s *Snapshots) newID(index, term uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	next := &position{index: index, term: term, written: time.UnixMilli(time.Now().UnixMilli())}
 	for _, p := range []*position{s.newest.Load(), s.started} {
 		if p != nil && next.compare(p) <= 0 && p.index == index && p.term == term {
 			next.written = p.written.Add(time.Millisecond)
 		}
 	}
+
 	s.started = next
 	return fmt.Sprintf("%d-%d-%d", term, index, next.written.UnixMilli())
 }
@@ -87,10 +93,12 @@ func (k *sink) Write(p []byte) (int, error) {
 	if err != nil {
 		return n, fmt.Errorf("writing a snapshot: %w", err)
 	}
+
 	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushEvery {
 		beginFlush(k.file, k.flushed, now-k.flushed)
 		k.flushed = now
 	}
+
 	return n, nil
 }
 
@@ -99,16 +107,20 @@ func (k *sink) Close() error {
 	if k.closed {
 		return nil
 	}
+
 	k.closed = true
 	err := k.finish()
 	k.store.mu.Lock()
 	defer k.store.mu.Unlock()
+
 	if err == nil {
 		err = k.commit()
 	}
+
 	if err != nil {
 		return errors.Join(fmt.Errorf("writing a snapshot: %w", err), os.RemoveAll(k.dir))
 	}
+
 	k.store.newest.Store(positionOf(&k.meta)) // raft may use it from now on
 	return k.store.deleteOld()
 }
@@ -119,9 +131,11 @@ func (k *sink) commit() error {
 	if p := k.store.newest.Load(); k.meta.Checkpoint && p != nil && positionOf(&k.meta).compare(p) < 0 {
 		return fmt.Errorf("the snapshot of entry %d has arrived meanwhile", p.index)
 	}
+
 	if err := os.Rename(k.dir, strings.TrimSuffix(k.dir, tmpSuffix)); err != nil {
 		return err
 	}
+
 	return atomicfile.SyncDir(k.store.dir)
 }
 
@@ -133,6 +147,7 @@ func (s *Snapshots) deleteOld() error {
 	if keep > 1 && metas[0].Checkpoint && !metas[1].Checkpoint {
 		keep = 1
 	}
+
 	for _, old := range metas[keep:] {
 		path := filepath.Join(s.dir, old.ID)
 		if s.readers[old.ID] == 0 {
@@ -140,6 +155,7 @@ func (s *Snapshots) deleteOld() error {
 			err = errors.Join(err, os.Rename(path, path+tmpSuffix), os.RemoveAll(path+tmpSuffix))
 		}
 	}
+
 	return err
 }
 
@@ -151,8 +167,10 @@ func DirBytes(dir string) (sum int64, err error) {
 		if info, err = f.Info(); err != nil {
 			return 0, err
 		}
+
 		sum += info.Size()
 	}
+
 	return sum, err
 }
 
@@ -161,22 +179,27 @@ func (k *sink) finish() error {
 	if err == nil {
 		err = k.file.Sync()
 	}
+
 	if err = errors.Join(err, k.file.Close()); err != nil {
 		return err
 	}
+
 	k.meta.Checkpoint = k.meta.Size == 0
 	if k.meta.Checkpoint {
 		if k.meta.Size, err = DirBytes(k.CheckpointDir()); err != nil {
 			return err
 		}
+
 		if err := os.Remove(k.file.Name()); err != nil {
 			return err
 		}
 	}
+
 	text, err := k.meta.encode()
 	if err != nil {
 		return err
 	}
+
 	return WriteFile(filepath.Join(k.dir, metaFile), text) // also syncs the directory
 }
 
@@ -185,9 +208,11 @@ func (k *sink) Cancel() error {
 	if k.closed {
 		return nil
 	}
+
 	k.closed = true
 	if err := errors.Join(k.file.Close(), os.RemoveAll(k.dir)); err != nil {
 		return fmt.Errorf("removing a canceled snapshot: %w", err)
 	}
+
 	return nil
 }

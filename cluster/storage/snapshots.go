@@ -60,22 +60,27 @@ func OpenSnapshots(raftDir string) (*Snapshots, error) {
 	if err := MakeDir(s.dir); err != nil {
 		return nil, err
 	}
+
 	rest, err := filepath.Glob(filepath.Join(s.dir, "*"+tmpSuffix))
 	if err != nil {
 		return nil, fmt.Errorf("opening the snapshots: %w", err)
 	}
+
 	for _, path := range rest {
 		if err := os.RemoveAll(path); err != nil {
 			return nil, fmt.Errorf("removing an unfinished snapshot: %w", err)
 		}
 	}
+
 	metas, err := s.metas()
 	if err != nil {
 		return nil, err
 	}
+
 	if len(metas) > 0 {
 		s.newest.Store(positionOf(metas[0]))
 	}
+
 	return s, nil
 }
 
@@ -85,6 +90,7 @@ func positionOf(m *snapshotMeta) *position {
 	if err != nil {
 		ms = 0
 	}
+
 	return &position{m.Index, m.Term, time.UnixMilli(ms), m.Size, !m.Checkpoint}
 }
 
@@ -93,6 +99,7 @@ func (s *Snapshots) Newest() (index uint64, written time.Time) {
 	if p := s.newest.Load(); p != nil {
 		return p.index, p.written
 	}
+
 	return 0, time.Time{}
 }
 
@@ -101,6 +108,7 @@ func (s *Snapshots) NewestBytes() int64 {
 	if p := s.newest.Load(); p != nil {
 		return p.bytes
 	}
+
 	return 0
 }
 
@@ -121,22 +129,27 @@ func (s *Snapshots) metas() ([]*snapshotMeta, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the snapshots: %w", err)
 	}
+
 	var out []*snapshotMeta
 	var errs []error
 	for _, d := range dirs {
 		if !d.IsDir() || strings.HasSuffix(d.Name(), tmpSuffix) {
 			continue
 		}
+
 		meta, err := readMeta(filepath.Join(s.dir, d.Name()))
 		if _, deleted := os.Stat(filepath.Join(s.dir, d.Name())); errors.Is(deleted, fs.ErrNotExist) {
 			continue // deleted meanwhile
 		}
+
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
+
 		out = append(out, meta)
 	}
+
 	slices.SortFunc(out, func(a, b *snapshotMeta) int {
 		return cmp.Or(cmp.Compare(b.Term, a.Term), cmp.Compare(b.Index, a.Index), strings.Compare(b.ID, a.ID))
 	})
@@ -148,13 +161,16 @@ func readMeta(dir string) (*snapshotMeta, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading a snapshot: %w", err)
 	}
+
 	meta, err := decodeMeta(text)
 	if err == nil && meta.ID != filepath.Base(dir) {
 		err = fmt.Errorf("it belongs to the snapshot %s", meta.ID)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("the snapshot %s is damaged: %s: %w", dir, RepairAdvice, err)
 	}
+
 	return meta, nil
 }
 
@@ -163,6 +179,7 @@ func (m *snapshotMeta) encode() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encoding %s: %w", metaFile, err)
 	}
+
 	return appendSum(text), nil
 }
 
@@ -171,10 +188,12 @@ func decodeMeta(text []byte) (*snapshotMeta, error) {
 	if !ok {
 		return nil, errors.New("the checksum of " + metaFile + " does not match")
 	}
+
 	var m snapshotMeta
 	if err := json.Unmarshal(text, &m); err != nil {
 		return nil, fmt.Errorf("decoding %s: %w", metaFile, err)
 	}
+
 	return &m, nil
 }
 
@@ -188,9 +207,11 @@ func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 			keep = 1
 		}
 	}
+
 	for _, m := range metas[:min(len(metas), keep)] {
 		out = append(out, &m.SnapshotMeta)
 	}
+
 	return out, err
 }
 
@@ -204,20 +225,24 @@ func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err == nil && meta.Checkpoint {
 		s.readers[id]++
 	}
+
 	s.mu.Unlock()
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if meta.Checkpoint {
 		return &meta.SnapshotMeta, &checkpoint{
 			dir:     filepath.Join(dir, checkpointDir),
 			release: sync.OnceFunc(func() { s.release(id) }),
 		}, nil
 	}
+
 	f, err := openState(dir, meta)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return &meta.SnapshotMeta, f, nil
 }
 
@@ -257,6 +282,7 @@ func openState(dir string, meta *snapshotMeta) (*os.File, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading a snapshot: %w", err)
 	}
+
 	sum := crc32.New(castagnoli)
 	size, err := io.Copy(sum, f)
 	if err == nil && (size != meta.Size || sum.Sum32() != meta.Sum) {
@@ -264,12 +290,15 @@ func openState(dir string, meta *snapshotMeta) (*os.File, error) {
 			"the snapshot is damaged: %s has %d bytes with the checksum %08x, and %d bytes with %08x were written",
 			f.Name(), size, sum.Sum32(), meta.Size, meta.Sum)
 	}
+
 	if err == nil {
 		_, err = f.Seek(0, io.SeekStart)
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	return f, nil
 }
 
@@ -284,9 +313,11 @@ func VerifySnapshot(dir string) error {
 	if err != nil || meta.Checkpoint {
 		return err
 	}
+
 	f, err := openState(dir, meta)
 	if err != nil {
 		return err
 	}
+
 	return f.Close()
 }

@@ -26,6 +26,7 @@ func snapStore(t *testing.T, dir string) *Snapshots {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -37,16 +38,20 @@ func writeState(t *testing.T, s raft.SnapshotStore, index uint64, data []byte) s
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for n := 1; len(data) > 0; n *= 3 {
 		part := data[:min(n, len(data))]
 		if _, err := sink.Write(part); err != nil {
 			t.Fatal(err)
 		}
+
 		data = data[len(part):]
 	}
+
 	if err := errors.Join(sink.Close(), sink.Close(), sink.Cancel()); err != nil {
 		t.Fatal(err)
 	}
+
 	return sink.ID()
 }
 
@@ -55,6 +60,7 @@ func readState(s raft.SnapshotStore, id string) (*raft.SnapshotMeta, []byte, err
 	if err != nil {
 		return nil, nil, err
 	}
+
 	data, err := io.ReadAll(r)
 	return meta, data, errors.Join(err, r.Close())
 }
@@ -64,6 +70,7 @@ func stateOf(n int) []byte {
 	for i := range n {
 		b = append(b, byte(i*i>>3))
 	}
+
 	return b
 }
 
@@ -75,13 +82,16 @@ func TestSnapshotRoundTrip(t *testing.T) {
 	if err != nil || !bytes.Equal(got, want) {
 		t.Fatalf("%d bytes of %d, %v", len(got), len(want), err)
 	}
+
 	if meta.Index != 10 || meta.Term != 3 || meta.ConfigurationIndex != 9 ||
 		!reflect.DeepEqual(meta.Configuration, someConf) || meta.Size != int64(len(want)) {
 		t.Errorf("%+v", meta)
 	}
+
 	if err := VerifySnapshot(filepath.Join(dir, "snapshots", id)); err != nil {
 		t.Error(err)
 	}
+
 	if index, written := snapStore(t, dir).Newest(); index != 10 || time.Since(written) > time.Minute {
 		t.Errorf("the newest is of entry %d and %s", index, written)
 	}
@@ -95,30 +105,38 @@ func TestTwoSnapshotsAreKept(t *testing.T) {
 	for _, index := range []uint64{5, 9, 10, 100} {
 		ids = append(ids, writeState(t, s, index, stateOf(10)))
 	}
+
 	sink, err := s.Create(1, 200, 3, someConf, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := sink.Write([]byte("half")); err != nil {
 		t.Fatal(err)
 	}
+
 	given, err := s.Create(1, 201, 3, someConf, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := errors.Join(given.Cancel(), given.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	if list := dirsIn(t, dir); len(list) != 3 {
 		t.Errorf("beside one that is being written, there are %v", list)
 	}
+
 	list, err := snapStore(t, dir).List()
 	if err != nil || len(list) != 2 || list[0].ID != ids[3] || list[1].ID != ids[2] {
 		t.Errorf("listed: %v, %v", list, err)
 	}
+
 	if list := dirsIn(t, dir); len(list) != 2 {
 		t.Errorf("after a start there are %v", list)
 	}
+
 	if _, err := s.Create(2, 300, 3, someConf, 1, nil); err == nil {
 		t.Error("an unknown version of raft was accepted")
 	}
@@ -130,9 +148,11 @@ func dirsIn(t *testing.T, dir string) (names []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range all {
 		names = append(names, f.Name())
 	}
+
 	return names
 }
 
@@ -145,20 +165,24 @@ func TestAnyFlippedBitInSnapshotIsDetected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for bit := range len(good) * 8 {
 			bad := bytes.Clone(good)
 			bad[bit/8] ^= 1 << (bit % 8)
 			if err := os.WriteFile(path, bad, 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			s, err := OpenSnapshots(dir)
 			if err == nil {
 				_, _, err = readState(s, id)
 			}
+
 			if err == nil {
 				t.Errorf("%s: bit %d of byte %d was not found", name, bit%8, bit/8)
 			}
 		}
+
 		if err := os.WriteFile(path, good, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -175,9 +199,11 @@ func TestSnapshotWithWrongLengthIsDamaged(t *testing.T) {
 		if err := os.Truncate(path, size); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, _, err := readState(s, id); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d bytes", size)) {
 			t.Errorf("of %d bytes: %v", size, err)
 		}
+
 		if err := VerifySnapshot(filepath.Dir(path)); err == nil {
 			t.Errorf("no error for %d bytes", size)
 		}
@@ -192,20 +218,24 @@ func FuzzSnapshotMeta(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	for _, text := range [][]byte{
 		good, good[:len(good)-1], append(good[:len(good):len(good)], ' '), appendSum([]byte("{}")), nil,
 	} {
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		meta, err := decodeMeta(text)
 		if err != nil {
 			return
 		}
+
 		again, err := meta.encode()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if back, err := decodeMeta(again); err != nil || !reflect.DeepEqual(back, meta) {
 			t.Errorf("%s became %s, %v", text, again, err)
 		}

@@ -13,10 +13,12 @@ func DiskSpace(dir string) (free, total int64, err error) {
 	if err != nil {
 		return 0, 0, fmt.Errorf("asking for the free space of %s: %w", dir, err)
 	}
+
 	var mine, all, any uint64
 	if err := windows.GetDiskFreeSpaceEx(path, &mine, &all, &any); err != nil {
 		return 0, 0, fmt.Errorf("asking for the free space of %s: %w", dir, err)
 	}
+
 	return int64(mine), int64(all), nil
 }
 

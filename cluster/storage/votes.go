@@ -22,15 +22,18 @@ func (l *Log) loadVotes(lastTerm uint64) error {
 	if err != nil && err.Error() != "not found" { // the only way to recognize it
 		return fmt.Errorf("reading the term and the vote: %w", err)
 	}
+
 	if len(record) > 0 {
 		text, ok := cutSum(record)
 		if !ok || json.Unmarshal(text, &l.votes) != nil {
 			return fmt.Errorf("the term and the vote in the raft log: %w", ErrDamaged)
 		}
 	}
+
 	if term, _ := l.GetUint64([]byte(termKey)); term < lastTerm {
 		return fmt.Errorf("the term is %d, but the log has an entry of term %d: %w", term, lastTerm, ErrDamaged)
 	}
+
 	return nil
 }
 
@@ -38,15 +41,18 @@ func (l *Log) loadVotes(lastTerm uint64) error {
 func (l *Log) Set(key, value []byte) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	next := maps.Clone(l.votes)
 	next[string(key)] = append([]byte{}, value...)
 	text, err := json.Marshal(next)
 	if err != nil {
 		return fmt.Errorf("encoding the term and the vote: %w", err)
 	}
+
 	if err := l.write(func() error { return l.store.Set([]byte(votesKey), appendSum(text)) }); err != nil {
 		return err
 	}
+
 	l.votes = next
 	return nil
 }
@@ -65,6 +71,7 @@ func (l *Log) SetUint64(key []byte, value uint64) error {
 	if err != nil {
 		l.exitRaftGoroutine()
 	}
+
 	return err
 }
 
@@ -74,5 +81,6 @@ func (l *Log) GetUint64(key []byte) (uint64, error) {
 	if err != nil || len(value) == 0 {
 		return 0, err
 	}
+
 	return binary.BigEndian.Uint64(value), nil
 }

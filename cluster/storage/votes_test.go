@@ -23,6 +23,7 @@ func votes(s raft.StableStore) string {
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err.Error()
 	}
+
 	return fmt.Sprintf("%d %d %s", term, voted, candidate)
 }
 
@@ -33,9 +34,11 @@ func TestVotesRoundTrip(t *testing.T) {
 		if got := votes(s); got != "0 0 " {
 			t.Errorf("a new node has voted: %s", got)
 		}
+
 		if err := errors.Join(vote(s, 300, "node-2"), s.Close()); err != nil {
 			t.Fatal(err)
 		}
+
 		s, _ = open(t, dir, store)
 		if got := votes(s); got != "300 300 node-2" {
 			t.Error(got)
@@ -49,23 +52,28 @@ func TestAnyFlippedBitInVoteIsDetected(t *testing.T) {
 	if err := errors.Join(vote(s, 300, "node-2"), s.StoreLog(&raft.Log{Index: 1, Term: 300})); err != nil {
 		t.Fatal(err)
 	}
+
 	good, err := s.store.Get([]byte(votesKey))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for bit := range len(good) * 8 {
 		bad := bytes.Clone(good)
 		bad[bit/8] ^= 1 << (bit % 8)
 		if err := s.store.Set([]byte(votesKey), bad); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := s.loadVotes(300); !errors.Is(err, ErrDamaged) {
 			t.Errorf("bit %d: %v, %s", bit, err, votes(s))
 		}
 	}
+
 	if err := s.store.Set([]byte(votesKey), nil); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.loadVotes(300); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a log without a vote: %v", err)
 	}

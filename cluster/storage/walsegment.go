@@ -32,12 +32,15 @@ func (f *tailFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, er
 	if err != nil {
 		return nil, err
 	}
+
 	if sealed, _, err := w.Sealed(); err != nil || !sealed {
 		return w, err
 	}
+
 	if err := errors.Join(w.Close(), f.rewrite(info)); err != nil {
 		return nil, fmt.Errorf("rewriting the end of the raft log: %w", err)
 	}
+
 	return f.Filer.RecoverTail(info)
 }
 
@@ -48,27 +51,34 @@ func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 	if err != nil {
 		return err
 	}
+
 	tmp := filepath.Join(f.dir, "rewrite")
 	if err := os.RemoveAll(tmp); err != nil { // left by an interrupted start
 		return err
 	}
+
 	if err := os.Mkdir(tmp, 0o700); err != nil {
 		return err
 	}
+
 	defer func() { _ = os.RemoveAll(tmp) }()
+
 	endless := info
 	endless.SizeLimit = math.MaxInt32 // otherwise the last entry would seal this file as well
 	w, err := segment.NewFiler(tmp, sparseFS{walfs.New()}).Create(endless)
 	if err != nil {
 		return err
 	}
+
 	if err := errors.Join(w.Append(entries), w.Close()); err != nil {
 		return err
 	}
+
 	name := segment.FileName(info)
 	if err := os.Rename(filepath.Join(tmp, name), filepath.Join(f.dir, name)); err != nil {
 		return err
 	}
+
 	return atomicfile.SyncDir(f.dir)
 }
 
@@ -86,9 +96,11 @@ func (f *tailFiler) entries(info types.SegmentInfo) (entries []types.LogEntry, e
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i, err)
 		}
+
 		entries = append(entries, types.LogEntry{Index: i, Data: bytes.Clone(data.Bs)})
 		_ = data.Close()
 	}
+
 	return entries, nil
 }
 

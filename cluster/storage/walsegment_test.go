@@ -30,8 +30,10 @@ func TestLogContinuesAfterFullSegment(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				return s
 			}
+
 			entry := func(i uint64) *raft.Log {
 				return &raft.Log{Index: i, Term: 1, Data: bytes.Repeat([]byte{byte(i)}, 100)}
 			}
@@ -41,32 +43,39 @@ func TestLogContinuesAfterFullSegment(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+
 			if err := errors.Join(s.DeleteRange(1, 1), s.Close()); err != nil { // as after a snapshot
 				t.Fatal(err)
 			}
+
 			fillFile(t, filepath.Join(dir, "wal"), size, c.cut)
 
 			s = open()
 			if last, err := s.LastIndex(); err != nil || last != c.last {
 				t.Fatalf("the log ends at %d, %v; want %d", last, err, c.last)
 			}
+
 			for i := c.last + 1; i < c.last+4; i++ {
 				if err := s.StoreLogs([]*raft.Log{entry(i)}); err != nil {
 					t.Fatalf("entry %d: %v", i, err)
 				}
 			}
+
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
+
 			s = open()
 			defer s.Close()
 			if first, err := s.FirstIndex(); err != nil || first != 2 {
 				t.Errorf("the log begins at %d, %v; want 2", first, err)
 			}
+
 			for i := uint64(2); i < c.last+4; i++ {
 				if i == 4 && !c.cut {
 					continue // written by fillFile
 				}
+
 				var e raft.Log
 				if err := s.GetLog(i, &e); err != nil || !bytes.Equal(e.Data, entry(i).Data) {
 					t.Errorf("entry %d: %v, %d bytes", i, err, len(e.Data))
@@ -85,6 +94,7 @@ func fillFile(t *testing.T, dir string, size uint32, cut bool) {
 	if err != nil || len(list) != 1 {
 		t.Fatal(list, err)
 	}
+
 	var file string
 	for id, base := range list {
 		file = filepath.Join(dir, segment.FileName(types.SegmentInfo{ID: id, BaseIndex: base}))
@@ -92,23 +102,29 @@ func fillFile(t *testing.T, dir string, size uint32, cut bool) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := w.Append([]types.LogEntry{{Index: 4, Data: make([]byte, size)}}); err != nil {
 			t.Fatal(err)
 		}
+
 		if sealed, _, err := w.Sealed(); err != nil || !sealed {
 			t.Fatalf("the file is not full: %v", err)
 		}
+
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if !cut {
 		return
 	}
+
 	b, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const frame = 8 // bytes of the one that says that what is before it is whole
 	end := (len(bytes.TrimRight(b, "\x00")) + frame - 1) / frame * frame
 	if err := os.Truncate(file, int64(end-frame)); err != nil {

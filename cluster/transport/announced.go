@@ -17,14 +17,17 @@ const nameHeadStart = 300 * time.Millisecond
 func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.HandshakeTimeout)
 	defer cancel()
+
 	type result struct {
 		conn net.Conn
 		err  error
 	}
+
 	results := make(chan result)
 	returned := make(chan struct{})
 	nameFailed := make(chan struct{})
 	defer close(returned)
+
 	report := func(r result) {
 		select {
 		case results <- r:
@@ -34,13 +37,16 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 			}
 		}
 	}
+
 	go func() {
 		c, err := m.dialNode(ctx, addr, k, m.opt)
 		if err != nil {
 			close(nameFailed)
 		}
+
 		report(result{c, err})
 	}()
+
 	go func() {
 		select {
 		case <-time.After(nameHeadStart):
@@ -48,17 +54,21 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 		case <-returned:
 			return
 		}
+
 		c, _ := m.dialNode(ctx, direct, k, m.opt.only(node))
 		report(result{conn: c})
 	}()
+
 	var err error
 	for range 2 {
 		r := <-results
 		if r.conn != nil {
 			return r.conn, nil
 		}
+
 		err = cmp.Or(err, r.err)
 	}
+
 	return nil, err
 }
 
@@ -70,10 +80,13 @@ func (o Options) only(node string) Options {
 		if p.Name != node {
 			return fmt.Errorf("%s answers instead of %s", p.Name, node)
 		}
+
 		if authorize == nil {
 			return nil
 		}
+
 		return authorize(k, p)
 	}
+
 	return o
 }

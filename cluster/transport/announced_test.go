@@ -22,23 +22,29 @@ func TestAnnouncedAddressIsDialedIfNameFailsButOnlyForItsNode(t *testing.T) {
 			if addr == "hangs:1" {
 				<-ctx.Done()
 			}
+
 			if owners[addr] != "" {
 				return nil, errNoName
 			}
+
 			return new(net.Dialer).DialContext(ctx, "tcp", addr)
 		},
 	})
+
 	for _, addr := range []string{"hangs:1", "fails:1"} {
 		c, err := alfa.Dial(t.Context(), addr, transport.Forward)
 		if err != nil {
 			t.Fatalf("%s: %v", addr, err)
 		}
+
 		s, err := bravo.Listener(transport.Forward).Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		echo(t, c, s)
 	}
+
 	if _, err := alfa.Dial(t.Context(), "fails:2", transport.Forward); !errors.Is(err, errNoName) {
 		t.Errorf("with another node at the announced address: %v", err)
 	}

@@ -17,8 +17,10 @@ func TestFailedAppendReturnsWhenPeerIsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		done := make(chan struct{})
 		defer close(done)
+
 		tr := newRaft(unreachable(t), RaftOptions{Stalled: func() bool { return false }, Done: done})
 		defer tr.Close()
+
 		var leading atomic.Bool
 		leading.Store(true)
 		tr.SetIsLeader(func(term uint64) bool { return leading.Load() && term == 7 })
@@ -36,12 +38,14 @@ func TestFailedAppendReturnsWhenPeerIsBack(t *testing.T) {
 			default:
 			}
 		}
+
 		go send()
 		held("while the peer is away")
 		if err := tr.AppendEntries("b", "b:1", &raft.AppendEntriesRequest{Term: 7},
 			&raft.AppendEntriesResponse{}); err == nil {
 			t.Fatal("a heartbeat without a peer succeeded")
 		}
+
 		held("after a heartbeat that failed")
 		tr.countHeartbeat("c")
 		held("after another peer's heartbeat")
@@ -69,11 +73,13 @@ func TestSnapshotTimesOutUnlessPeerAnswersHeartbeats(t *testing.T) {
 			layer := &silentLayer{}
 			tr := newRaft(raft.NewNetworkTransport(layer, 1, rpcTimeout, io.Discard), RaftOptions{})
 			defer tr.Close()
+
 			layer.isLoading = func() bool { return tr.isLoading("b") }
 			start := time.Now()
 			for at := time.Second; at < c.heartbeats; at += time.Second {
 				defer time.AfterFunc(at, func() { tr.countHeartbeat("b") }).Stop()
 			}
+
 			err := tr.InstallSnapshot("b", "b:1", &raft.InstallSnapshotRequest{Size: 4},
 				&raft.InstallSnapshotResponse{}, strings.NewReader("rows"))
 			if elapsed := time.Since(start); err == nil || elapsed != c.want {

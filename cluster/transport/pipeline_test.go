@@ -66,25 +66,30 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 				LeaderCommitIndex: commit,
 				Entries:           make([]*raft.Log, entries),
 			}
+
 			if f, err := p.AppendEntries(args, &raft.AppendEntriesResponse{}); err != nil || f == nil {
 				t.Fatalf("send %d: %v, %v", last, f, err)
 			}
 		}
+
 		count := func(want int, what string) {
 			t.Helper()
 			if len(wire.sent) != want {
 				t.Fatalf("%s: %d messages, want %d", what, len(wire.sent), want)
 			}
 		}
+
 		end.moveTo(7)
 		send(7, 7, 0)
 		count(1, "the first")
 		for start := time.Now(); time.Since(start) < time.Second; time.Sleep(2 * time.Millisecond) {
 			send(7, 7, 0)
 		}
+
 		if n := len(wire.sent); n < 15 || n > 21 {
 			t.Errorf("an idle second: %d messages, want one in %s", n, idleInterval)
 		}
+
 		wire.sent = nil
 		wire.at = nil
 
@@ -95,16 +100,19 @@ func TestIdleLeaderSendsFewMessages(t *testing.T) {
 			wrote = time.Now()
 			end.moveTo(8)
 		}()
+
 		send(7, 7, 0)
 		send(7, 7, 1)
 		count(1, "an entry")
 		if len(wire.sent[0].Entries) != 1 || wire.at[0].Sub(wrote) > time.Millisecond {
 			t.Errorf("the entry went %s after it was written", wire.at[0].Sub(wrote))
 		}
+
 		start := time.Now()
 		for range 5 { // not committed yet, so raft keeps sending
 			send(8, 7, 0)
 		}
+
 		count(1, "nothing new")
 		send(8, 8, 0)
 		count(2, "a commit")
@@ -128,9 +136,11 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { _ = tr.Close() })
 		return tr
 	}
+
 	peer := newTransport()
 	stop := make(chan struct{})
 	t.Cleanup(func() { close(stop) })
@@ -144,11 +154,13 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 			}
 		}
 	}()
+
 	p, err := newRaft(newTransport(), RaftOptions{Stalled: func() bool { return false }, Done: stop}).
 		AppendEntriesPipeline("peer", peer.LocalAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const sends = 20
 	sent := make(chan error, sends)
 	go func() {
@@ -158,6 +170,7 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 			sent <- err
 		}
 	}()
+
 	limit := time.After(60 * time.Second)
 	for i := range sends {
 		select {
@@ -169,6 +182,7 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 			t.Fatalf("the sender waits for ever at entry %d", i)
 		}
 	}
+
 	for i := range sends {
 		select {
 		case f := <-p.Consumer():
@@ -179,9 +193,11 @@ func TestPipelineWithoutReaderDoesNotBlock(t *testing.T) {
 			t.Fatalf("answer %d does not come", i)
 		}
 	}
+
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}
+
 	if err := p.Close(); err != nil {
 		t.Error(err)
 	}

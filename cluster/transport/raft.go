@@ -83,6 +83,7 @@ func NewRaft(m *Mux, o RaftOptions) *RaftTransport {
 		Logger:                o.Log,
 		ServerAddressProvider: byID{},
 	})
+
 	inner.TimeoutScale = timeoutScale
 	t := newRaft(inner, o)
 	stream.isLoading = t.isLoading
@@ -140,6 +141,7 @@ func (t *RaftTransport) AppendEntries(
 	if !t.opt.Stalled() {
 		err = t.NetworkTransport.AppendEntries(id, target, args, resp)
 	}
+
 	// As raft makes them.
 	heartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0
 	switch {
@@ -148,6 +150,7 @@ func (t *RaftTransport) AppendEntries(
 	case !heartbeat && err != nil:
 		t.waitForPeer(id, args.Term, before, nil)
 	}
+
 	return err
 }
 
@@ -166,6 +169,7 @@ func (t *RaftTransport) InstallSnapshot(
 		if t.heartbeatsOf(id) == before {
 			return fmt.Errorf("%s does not answer", id)
 		}
+
 		stream, size, err := t.opt.StreamCheckpoint(c.CheckpointDir())
 		if err != nil {
 			return err
@@ -174,6 +178,7 @@ func (t *RaftTransport) InstallSnapshot(
 		args.Size = size
 		data = stream
 	}
+
 	t.setLoading(id, time.Now().Add(loadFactor*rpcTimeout*time.Duration(1+args.Size/timeoutScale)))
 	defer t.setLoading(id, time.Time{})
 	return t.NetworkTransport.InstallSnapshot(id, target, args, resp, data)
@@ -262,12 +267,14 @@ func (t *RaftTransport) AppendEntriesPipeline(
 	if err != nil {
 		return nil, err
 	}
+
 	p := &pipeline{
 		AppendPipeline: inner,
 		opt:            t.opt,
 		out:            make(chan raft.AppendFuture, pipelineAnswers),
 		done:           make(chan struct{}),
 	}
+
 	go p.drain()
 	return p, nil
 }
@@ -298,9 +305,11 @@ func (p *pipeline) AppendEntries(
 			return p.resp, nil
 		}
 	}
+
 	if p.opt.Stalled() {
 		return nil, errStalled
 	}
+
 	f, err := p.AppendPipeline.AppendEntries(args, resp)
 	p.last = next
 	p.sent = time.Now()
@@ -338,9 +347,11 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 	for i := 0; i < len(addrs) && err != nil; i++ {
 		c, err = s.dialNode(addrs[i], id, timeout/time.Duration(len(addrs)))
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	// Raft waits for running transfers before it stops, and a snapshot to a peer that no longer reads takes
 	// minutes.
 	return &raftConn{
@@ -353,14 +364,17 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 func (s *streamLayer) dialNode(addr string, id raft.ServerID, timeout time.Duration) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
+
 	c, err := s.mux.Dial(ctx, addr, Raft)
 	if err != nil {
 		return nil, err
 	}
+
 	if p := peerOf(c.(*tls.Conn)); p.ServerID() != id {
 		_ = closePlain(c)
 		return nil, fmt.Errorf("%s is the address of %s, not of %s", addr, p.ServerID(), id)
 	}
+
 	return c, nil
 }
 
@@ -378,6 +392,7 @@ func (d *raftConn) Read(p []byte) (int, error) {
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || !d.isLoading() {
 			return n, err
 		}
+
 		if err := d.SetReadDeadline(time.Now().Add(rpcTimeout)); err != nil {
 			return 0, err
 		}

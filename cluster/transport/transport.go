@@ -64,6 +64,7 @@ func peerOf(c *tls.Conn) Peer {
 	if len(certs) == 0 {
 		return Peer{}
 	}
+
 	return Peer{Name: certs[0].Subject.CommonName, Instance: certs[0].Subject.SerialNumber}
 }
 
@@ -71,18 +72,22 @@ func (o Options) withDefaults() Options {
 	if o.HandshakeTimeout == 0 {
 		o.HandshakeTimeout = 5 * time.Second
 	}
+
 	if o.MaxPending == 0 {
 		o.MaxPending = 128
 	}
+
 	if o.Dial == nil {
 		o.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "tcp", addr)
 		}
 	}
+
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
+
 	return o
 }
 
@@ -114,10 +119,12 @@ func New(ln net.Listener, id *pki.Holder, opt Options) *Mux {
 		queues: map[Kind]*queue{},
 		open:   map[*acceptedConn]struct{}{},
 	}
+
 	m.ctx, m.stop = context.WithCancel(context.Background())
 	for _, k := range []Kind{Raft, Forward, Hub, Stream, Recordings, Join} {
 		m.queues[k] = &queue{conns: make(chan net.Conn), done: make(chan struct{}), addr: ln.Addr()}
 	}
+
 	m.wg.Add(1)
 	go m.accept()
 	return m
@@ -136,12 +143,14 @@ func (m *Mux) Close() error {
 	for _, q := range m.queues {
 		_ = q.Close()
 	}
+
 	m.mu.Lock()
 	open := slices.Collect(maps.Keys(m.open))
 	m.mu.Unlock()
 	for _, c := range open {
 		_ = c.Close()
 	}
+
 	m.wg.Wait()
 	return err
 }
@@ -154,6 +163,7 @@ func (m *Mux) accept() {
 			if m.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
 				return
 			}
+
 			// Usually out of file descriptors: wait a moment.
 			m.opt.Log.Warn("cluster port: accepting failed", "error", err)
 			select {
@@ -161,8 +171,10 @@ func (m *Mux) accept() {
 				return
 			case <-time.After(50 * time.Millisecond):
 			}
+
 			continue
 		}
+
 		m.addPending(c)
 		m.wg.Add(1)
 		go m.serveConn(c)
@@ -178,6 +190,7 @@ func (m *Mux) addPending(c net.Conn) {
 		_ = m.pending[0].Close()
 		m.pending = slices.Delete(m.pending, 0, 1)
 	}
+
 	m.pending = append(m.pending, c)
 }
 
@@ -192,6 +205,7 @@ func (m *Mux) removePending(c net.Conn) {
 // serveConn performs the handshake, reads the kind, and passes the connection to its listener.
 func (m *Mux) serveConn(plain net.Conn) {
 	defer m.wg.Done()
+
 	conn := &acceptedConn{Conn: tls.Server(plain, m.id.ServerTLS()), mux: m}
 	m.mu.Lock()
 	m.open[conn] = struct{}{}
@@ -201,6 +215,7 @@ func (m *Mux) serveConn(plain net.Conn) {
 		_ = conn.Close()
 		return
 	}
+
 	kind, err := m.handshake(conn)
 	m.removePending(plain)
 	if err != nil {
@@ -209,6 +224,7 @@ func (m *Mux) serveConn(plain net.Conn) {
 		_ = conn.Close()
 		return
 	}
+
 	q := m.queues[kind]
 	select {
 	case q.conns <- conn:
@@ -223,30 +239,37 @@ func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 	if err := conn.SetDeadline(time.Now().Add(m.opt.HandshakeTimeout)); err != nil {
 		return 0, fmt.Errorf("setting a deadline: %w", err)
 	}
+
 	if err := conn.HandshakeContext(m.ctx); err != nil {
 		return 0, fmt.Errorf("handshake: %w", err)
 	}
+
 	var first [1]byte
 	if _, err := io.ReadFull(conn, first[:]); err != nil {
 		return 0, fmt.Errorf("reading the first byte: %w", err)
 	}
+
 	kind := Kind(first[0])
 	if _, ok := m.queues[kind]; !ok {
 		return 0, fmt.Errorf("first byte %#x is not a known kind", first[0])
 	}
+
 	conn.peer, conn.kind, conn.verified = peerOf(conn.Conn), kind, conn.ConnectionState()
 	if conn.peer.Name == "" && kind != Join {
 		return 0, fmt.Errorf("kind %q needs a certificate of the cluster", string(rune(kind)))
 	}
+
 	conn.identified.Store(kind != Join) // set before the first check, so that Reauthorize repeats it after a change
 	if kind != Join {
 		if err := m.authorize(conn); err != nil {
 			return 0, err
 		}
 	}
+
 	if err := conn.SetDeadline(time.Time{}); err != nil {
 		return 0, fmt.Errorf("clearing the deadline: %w", err)
 	}
+
 	return kind, nil
 }
 
@@ -258,6 +281,7 @@ func (m *Mux) Dial(ctx context.Context, addr string, k Kind) (net.Conn, error) {
 			return m.dialEither(ctx, addr, node, direct, k)
 		}
 	}
+
 	return m.dialNode(ctx, addr, k, m.opt)
 }
 
@@ -269,10 +293,12 @@ func (m *Mux) dialNode(ctx context.Context, addr string, k Kind, opt Options) (n
 		plain.Conn, err = connect(ctx, addr)
 		return plain, err
 	}
+
 	c, err := dial(ctx, addr, k, m.id.ClientTLS(), opt)
 	if err != nil {
 		return nil, err
 	}
+
 	verified := c.(*tls.Conn).ConnectionState()
 	m.mu.Lock()
 	m.dialed[plain] = verified
@@ -280,6 +306,7 @@ func (m *Mux) dialNode(ctx context.Context, addr string, k Kind, opt Options) (n
 	if !m.id.Trusts(verified) { // Reauthorize has run during the handshake
 		return nil, errors.Join(errRetired, plain.Close())
 	}
+
 	return c, nil
 }
 
@@ -304,6 +331,7 @@ func (m *Mux) Refused(ctx context.Context, addr string) bool {
 	if err == nil {
 		_ = c.Close()
 	}
+
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
@@ -328,28 +356,34 @@ func Binding(c net.Conn) ([]byte, error) {
 func dial(ctx context.Context, addr string, k Kind, cfg *tls.Config, opt Options) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, opt.HandshakeTimeout)
 	defer cancel()
+
 	plain, err := opt.Dial(ctx, addr)
 	if err != nil {
 		return nil, fmt.Errorf("connecting to %s: %w", addr, err)
 	}
+
 	tc := tls.Client(plain, cfg)
 	if err := tc.HandshakeContext(ctx); err != nil {
 		_ = plain.Close()
 		return nil, fmt.Errorf("handshake with %s: %w", addr, err)
 	}
+
 	if k != Join && opt.AuthorizeOutbound != nil {
 		if err := opt.AuthorizeOutbound(k, peerOf(tc)); err != nil {
 			_ = plain.Close()
 			return nil, fmt.Errorf("connecting to %s: %w", addr, err)
 		}
 	}
+
 	if d, ok := ctx.Deadline(); ok {
 		_ = tc.SetWriteDeadline(d)
 	}
+
 	if _, err := tc.Write([]byte{byte(k)}); err != nil {
 		_ = plain.Close()
 		return nil, fmt.Errorf("writing to %s: %w", addr, err)
 	}
+
 	_ = tc.SetWriteDeadline(time.Time{})
 	return tc, nil
 }
@@ -359,6 +393,7 @@ func PeerOf(c net.Conn) Peer {
 	if t, ok := c.(*acceptedConn); ok {
 		return t.peer
 	}
+
 	return Peer{}
 }
 
@@ -368,9 +403,11 @@ func (m *Mux) authorize(c *acceptedConn) error {
 	if !m.id.Trusts(c.verified) {
 		return errRetired
 	}
+
 	if m.opt.AuthorizeInbound == nil {
 		return nil
 	}
+
 	return m.opt.AuthorizeInbound(c.kind, c.peer)
 }
 
@@ -386,10 +423,12 @@ func (m *Mux) Reauthorize() {
 			_ = c.Close()
 		}
 	}
+
 	for _, t := range open {
 		if !t.identified.Load() {
 			continue
 		}
+
 		if err := m.authorize(t); err != nil {
 			m.opt.Log.Info("cluster port: connection closed", "peer", t.peer.Name, "kind", string(rune(t.kind)), "error", err)
 			_ = t.Close()
@@ -418,6 +457,7 @@ func (t *acceptedConn) Close() error {
 	if last && t.mux.opt.Disconnected != nil {
 		t.mux.opt.Disconnected(t.kind, t.peer)
 	}
+
 	return err
 }
 
@@ -428,6 +468,7 @@ func (m *Mux) connected(k Kind, p Peer) bool {
 			return true
 		}
 	}
+
 	return false
 }
 

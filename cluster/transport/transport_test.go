@@ -26,13 +26,16 @@ func TestConnectionsReachListenerOfTheirKind(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s, err := b.Listener(k).Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := transport.PeerOf(s).Name; got != "alfa" {
 			t.Errorf("kind %c: peer %q, want alfa", k, got)
 		}
+
 		echo(t, c, s)
 	}
 }
@@ -48,13 +51,16 @@ func TestNodeIsDisconnectedWhenItsLastConnectionOfKindCloses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { _ = c.Close() })
 		s, err := m.Listener(k).Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return s
 	}
+
 	first := accept("bravo", transport.Raft)
 	second := accept("bravo", transport.Raft)
 	accept("bravo", transport.Forward)
@@ -63,6 +69,7 @@ func TestNodeIsDisconnectedWhenItsLastConnectionOfKindCloses(t *testing.T) {
 	if len(disconnected) != 0 {
 		t.Fatal("a node with an open connection counts as disconnected")
 	}
+
 	_ = second.Close()
 	if len(disconnected) != 1 || <-disconnected != "bravo" {
 		t.Error("the end of the last connection was not reported")
@@ -77,13 +84,16 @@ func TestOnlyJoinNeedsNoCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := m.Listener(transport.Join).Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if transport.PeerOf(s).Name != "" {
 		t.Error("a client without a certificate has a name")
 	}
+
 	echo(t, c, s)
 
 	for _, k := range []byte{'R', 'F', 'H'} {
@@ -91,14 +101,17 @@ func TestOnlyJoinNeedsNoCertificate(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = tc.Write([]byte{k, 'x'})
 		closed(t, tc)
 	}
+
 	other := authority(t)
 	foreign := node(t, other, "alfa", transport.Options{})
 	if _, err := foreign.Dial(t.Context(), m.Addr().String(), transport.Raft); err == nil {
 		t.Error("a node of another cluster took this one for its own")
 	}
+
 	if _, err := transport.DialJoin(t.Context(), m.Addr().String(),
 		pki.Fingerprint(other.Cert().Raw), transport.Options{}); err == nil {
 		t.Error("joined a cluster that the token does not pin")
@@ -113,21 +126,26 @@ func TestGarbageIsTolerated(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = io.WriteString(c, text)
 		closed(t, c) // half-open connections are closed by the deadline
 	}
+
 	// After the handshake, the first byte is missing or unknown.
 	for _, first := range []string{"", "X"} {
 		tc, err := tls.Dial("tcp", m.Addr().String(), pki.PinnedTLS(pki.Fingerprint(ca.Cert().Raw), pki.NodeName))
 		for tries := 0; err != nil && tries < 20; tries++ { // a busy machine may miss the handshake timeout
 			tc, err = tls.Dial("tcp", m.Addr().String(), pki.PinnedTLS(pki.Fingerprint(ca.Cert().Raw), pki.NodeName))
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_, _ = io.WriteString(tc, first)
 		closed(t, tc)
 	}
+
 	works(t, ca, m)
 }
 
@@ -140,19 +158,23 @@ func TestPendingConnectionsAreBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		held = append(held, c)
 	}
+
 	// The fourth connection closes the first one, which is the oldest.
 	c, err := net.Dial("tcp", m.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	closed(t, held[0])
 	works(t, ca, m) // while silent clients use all places
 	works(t, ca, m)
 	for _, c := range append(held, c) {
 		_ = c.Close()
 	}
+
 	works(t, ca, m)
 }
 
@@ -163,6 +185,7 @@ func TestRaftTransportKeepsPreVote(t *testing.T) {
 	if _, ok := any(tr).(raft.WithPreVote); !ok {
 		t.Error("pre-vote is hidden: raft would turn it off")
 	}
+
 	if tr.LocalAddr() != "alfa.example:8001" {
 		t.Errorf("advertises %s", tr.LocalAddr())
 	}
@@ -176,12 +199,15 @@ func TestCloseClosesConnections(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := b.Listener(transport.Hub).Accept(); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := b.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	closed(t, c)
 	if _, err := b.Listener(transport.Hub).Accept(); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Accept after Close: %v", err)
@@ -200,9 +226,11 @@ func works(t *testing.T, ca *pki.Authority, m *transport.Mux) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			echo(t, c, s)
 			return
 		}
+
 		if ctx.Err() != nil {
 			t.Fatalf("the port no longer works: %v", err)
 		}
@@ -215,9 +243,11 @@ func echo(t *testing.T, a, b net.Conn) {
 		_ = a.Close()
 		_ = b.Close()
 	}()
+
 	if _, err := io.WriteString(a, "hello"); err != nil {
 		t.Fatal(err)
 	}
+
 	buf := make([]byte, 5)
 	if _, err := io.ReadFull(b, buf); err != nil || string(buf) != "hello" {
 		t.Fatalf("got %q, %v", buf, err)
@@ -228,6 +258,7 @@ func echo(t *testing.T, a, b net.Conn) {
 func closed(t *testing.T, c net.Conn) {
 	t.Helper()
 	defer func() { _ = c.Close() }()
+
 	_ = c.SetReadDeadline(time.Now().Add(60 * time.Second))
 	_, err := io.Copy(io.Discard, c)
 	var ne net.Error
@@ -242,6 +273,7 @@ func authority(t testing.TB) *pki.Authority {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return ca
 }
 
@@ -251,10 +283,12 @@ func node(t testing.TB, ca *pki.Authority, name string, opt transport.Options) *
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := transport.New(ln, pki.NewHolder(id, nil), opt)
 	t.Cleanup(func() { _ = m.Close() })
 	return m
@@ -271,11 +305,13 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 		"delta/1": {c.Addr().String()},
 		"bravo/0": {b.Addr().String()},
 	}
+
 	tr := transport.NewRaft(a, transport.RaftOptions{
 		Advertise: "alfa.example:8001",
 		Log:       hclog.NewNullLogger(),
 		Locate:    func(id raft.ServerID) []string { return at[id] },
 	})
+
 	t.Cleanup(func() { _ = tr.Close() })
 	peer := transport.NewRaft(b, transport.RaftOptions{Advertise: "bravo.example:8001", Log: hclog.NewNullLogger()})
 	t.Cleanup(func() { _ = peer.Close() })
@@ -284,6 +320,7 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 			q.Respond(&raft.RequestVoteResponse{Granted: true}, nil)
 		}
 	}()
+
 	// All have one address in raft's configuration. The connection to the first one is pooled, and must serve no other.
 	for _, c := range [][2]string{
 		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"},

@@ -62,6 +62,7 @@ func parseApply(
 		fmt.Fprint(stderr, applyUsage)
 		fs.PrintDefaults()
 	}
+
 	var values, secrets list
 	fs.Var(&values, "set",
 		"`KEY=VALUE` of a setting: a string, or a number, boolean, list or object in JSON; may be repeated")
@@ -83,18 +84,23 @@ func parseApply(
 		} else if err != nil {
 			return o, "", usageError("")
 		}
+
 		if fs.NArg() == 0 {
 			break
 		}
+
 		paths = append(paths, fs.Arg(0))
 		args = fs.Args()[1:]
 	}
+
 	if len(paths) != 1 {
 		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export folder")
 	}
+
 	if o.StepTimeout <= 0 {
 		return o, "", usageError("--step-timeout must be positive")
 	}
+
 	fs.Visit(func(f *flag.Flag) {
 		if f.Name == "root" && root == "" { // an unset variable must not turn a trial into the real thing
 			err = usageError("--root is empty: name a directory, or leave the flag out")
@@ -103,11 +109,13 @@ func parseApply(
 	if err != nil {
 		return o, "", err
 	}
+
 	o.Path = paths[0]
 	o.DryRun = o.DryRun || name == "check"
 	if o.RunChecks && !o.DryRun {
 		return o, "", usageError("apply always runs the checks: leave --run-checks out, or add --dry-run")
 	}
+
 	o.Settings, err = parseSettings(values, secrets, o.Path == "-")
 	return o, root, err
 }
@@ -119,19 +127,24 @@ func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.S
 		if !ok || key == "" {
 			return nil, usageError("--set takes KEY=VALUE, such as --set port=8080")
 		}
+
 		out = append(out, standalone.Setting{Key: key, Value: value})
 	}
+
 	for _, text := range secrets {
 		key, file, _ := strings.Cut(text, "=")
 		if key == "" || file == "" {
 			return nil, usageError("--secret takes KEY=FILE, such as --secret password=/root/password")
 		}
+
 		if file == "-" && stdinUsed {
 			return nil, usageError("standard input can be read only once: name a file in place of one -")
 		}
+
 		stdinUsed = stdinUsed || file == "-"
 		out = append(out, standalone.Setting{Key: key, Secret: file})
 	}
+
 	return out, nil
 }
 
@@ -142,9 +155,11 @@ func standaloneState(root string, stderr io.Writer) (string, error) {
 	if root != "" {
 		return filepath.Join(root, *state), nil
 	}
+
 	if home, err := os.UserHomeDir(); err == nil && os.Geteuid() != 0 {
 		return filepath.Join(cmp.Or(os.Getenv("XDG_STATE_HOME"), filepath.Join(home, ".local", "state")), "muster-agent"), nil
 	}
+
 	err := parseWithConfig(set, nil, stderr)
 	return *state, err
 }
@@ -155,17 +170,21 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 	if err != nil {
 		return err
 	}
+
 	if _, err := os.Stat(root); root != "" && o.DryRun && errors.Is(err, os.ErrNotExist) { // a dry run does not create it
 		if root, err = os.MkdirTemp("", "muster-empty-"); err != nil {
 			return err
 		}
+
 		defer os.Remove(root)
 	}
+
 	if o.State == "" {
 		if o.State, err = standaloneState(root, stderr); err != nil {
 			return err
 		}
 	}
+
 	o.Confined = root != "" && root != "/"
 	o.Log = newLog(stderr, slog.LevelWarn)
 	o.Stdin = os.Stdin
@@ -175,20 +194,27 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
 			return nil, nil, fmt.Errorf("--root: %w", err)
 		}
+
 		return collections(root, o.State, manager, contents)
 	}
+
 	o.Facts = func() (map[string]any, error) {
 		if err := os.MkdirAll(cmp.Or(root, "/"), 0o755); err != nil {
 			return nil, fmt.Errorf("--root: %w", err)
 		}
+
 		return (&runFlags{root: root, state: o.State, manager: manager}).readFacts(ctx, o.Log)
 	}
+
 	if o.Guard, err = newGuard(root, manager, true); err != nil {
 		return err
 	}
+
 	defer heap.Loading()() // most of what a run allocates is needed until it ends
+
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	summary, err := standalone.Apply(ctx, o)
 	switch {
@@ -197,5 +223,6 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 	case summary.Failed > 0 && o.DryRun:
 		return exitStatus(exitFailed)
 	}
+
 	return exitStatus(min(summary.Changed, 1)*exitChanges + min(summary.Failed, 1)*exitStepsFailed)
 }

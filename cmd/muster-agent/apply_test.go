@@ -23,6 +23,7 @@ func newTrial(t *testing.T, doc string, files ...string) trial {
 	for i := 0; i < len(files); i += 2 {
 		r.write(r.app, files[i], files[i+1])
 	}
+
 	return r
 }
 
@@ -32,9 +33,11 @@ func (r trial) write(dir, name, text string) string {
 	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 		r.t.Fatal(err)
 	}
+
 	if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 		r.t.Fatal(err)
 	}
+
 	return name
 }
 
@@ -47,11 +50,13 @@ func (r trial) run(line string, want int, parts ...string) string {
 	if code != want {
 		r.t.Fatalf("%s: status %d, want %d:\n%s", line, code, want, out)
 	}
+
 	for _, part := range parts {
 		if !strings.Contains(out, part) {
 			r.t.Errorf("%s: the output lacks %q:\n%s", line, part, out)
 		}
 	}
+
 	return out
 }
 
@@ -89,6 +94,7 @@ func TestApplyConvergesAndCheckChangesNothing(t *testing.T) {
 	if err := os.Chmod(filepath.Join(r.root, "etc/web.conf"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	r.run("apply --dry-run --diff --set port=90", 2, "content differs (+1 −1)",
 		"mode 0600 instead of 0644", "-port 81\n+port 91\n")
 	r.expect("etc/web.conf", "port 81\nversion 3.10\n")
@@ -170,6 +176,7 @@ func TestKilledApplyReportsItsActionAsInterrupted(t *testing.T) {
 		_, err := os.Stat(filepath.Join(r.root, "began"))
 		return err == nil
 	})
+
 	r.run("apply", 1, "another muster-agent apply")
 	p.end(syscall.SIGKILL)
 	r.run("apply", 4, "failed /b: interrupted")

@@ -40,10 +40,12 @@ func collections(
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the machine: %w", err)
 	}
+
 	editor, err := textfile.NewEditor(m, state)
 	if err != nil {
 		return nil, nil, errors.Join(err, m.Close())
 	}
+
 	units := services.New(m, services.Options{Provider: manager.services})
 	return slices.Concat([]resource.Collection{
 		files.New(m, files.Options{Private: []string{state}, Contents: contents, Validate: editor.Validate}),
@@ -74,14 +76,17 @@ func (m *managerFlags) define(fs *flag.FlagSet) {
 		if name == "" {
 			return nil
 		}
+
 		return pkgname.CheckManager(name)
 	})
+
 	fs.Func("service-manager", "`NAME` of the service manager: systemd, openrc or sysv; default: the one that runs",
 		func(name string) error {
 			m.services = name
 			if !slices.Contains([]string{"", "systemd", "openrc", "sysv"}, name) {
 				return errors.New("use systemd, openrc or sysv")
 			}
+
 			return nil
 		})
 }

@@ -95,6 +95,7 @@ resources:
 			slices.Contains(secrets, string(secret)) {
 			t.Errorf("the secret %q, after %q:\n%s\n%s", secret, secrets, out, arguments)
 		}
+
 		secrets = append(secrets, string(secret))
 	}
 }

@@ -29,32 +29,39 @@ func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 	if err := parse(set, args, stderr); err != nil {
 		return err
 	}
+
 	given := map[string]bool{}
 	set.Visit(func(f *flag.Flag) { given[f.Name] = true })
 	data, err := os.ReadFile(*file)
 	if errors.Is(err, fs.ErrNotExist) && !given["config"] {
 		return nil
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the configuration: %w", err)
 	}
+
 	values, err := decodeConfig(data)
 	if err != nil {
 		return usageError(fmt.Sprintf("%s: %v", *file, err))
 	}
+
 	if values["token-file"] == nil {
 		values["token-file"] = []string{filepath.Join(filepath.Dir(*file), "token")}
 	}
+
 	for name, list := range values {
 		if given[name] || set.Lookup(name) == nil {
 			continue
 		}
+
 		for _, value := range list {
 			if err := set.Set(name, value); err != nil {
 				return usageError(fmt.Sprintf("%s: %s: %v", *file, name, err))
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -64,6 +71,7 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 	if err := ordered.UnmarshalYAML(bytes.NewReader(data), &nodes); err != nil {
 		return nil, fmt.Errorf(`write lines like "bus: amqps://HOST:5671": %w`, err)
 	}
+
 	known := flag.NewFlagSet("", flag.ContinueOnError)
 	new(runFlags).define(known)
 	values := map[string][]string{}
@@ -74,6 +82,7 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 			return nil, fmt.Errorf("line %d: there is no setting %q; the keys are the flags in muster-agent run --help",
 				node.Line, name)
 		}
+
 		items := []*yaml.Node{&node}
 		switch f.Value.(type) {
 		case *list, *allow.List, *networks:
@@ -81,19 +90,24 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 				items = node.Content
 			}
 		}
+
 		if len(items) == 0 { // the default would apply, which allows everything
 			return nil, fmt.Errorf("line %d: %s is an empty list; give a value, such as inventory for allow, or delete the line",
 				node.Line, name)
 		}
+
 		for _, item := range items {
 			if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
 				return nil, fmt.Errorf("line %d: give one value for %s", item.Line, name)
 			}
+
 			if err := f.Value.Set(item.Value); err != nil {
 				return nil, fmt.Errorf("line %d: %q is no value for %s: %w", item.Line, item.Value, name, err)
 			}
+
 			values[name] = append(values[name], item.Value)
 		}
 	}
+
 	return values, nil
 }

@@ -16,6 +16,7 @@ func writeConfig(t *testing.T, text string) string {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -52,6 +53,7 @@ func TestWrongConfigurationIsExplained(t *testing.T) {
 			t.Errorf("%q: status %d, %s", text, code, stderr)
 		}
 	}
+
 	if code, _, stderr := run(t, "status", "--config", "/nowhere"); code != exitFailed ||
 		!strings.Contains(stderr, "/nowhere") {
 		t.Errorf("a missing file: status %d, %s", code, stderr)
@@ -76,16 +78,19 @@ func TestCredentialsFillInAndTheBusOutlivesThem(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var fresh runFlags
 	if err := fresh.useCredentials([]string{"/nowhere", dir}, config); err != nil ||
 		fresh.tokenFile != filepath.Join(dir, "muster.token") {
 		t.Errorf("%+v, %v", fresh, err)
 	}
+
 	configured := runFlags{urls: list{"amqps://c"}, tokenFile: config}
 	if err := configured.useCredentials([]string{dir}, config); err != nil ||
 		len(configured.urls) != 1 || configured.tokenFile != config {
 		t.Errorf("credentials won over flags: %+v, %v", configured, err)
 	}
+
 	saved, _ := os.ReadFile(config)
 	if values, err := decodeConfig(saved); err != nil ||
 		!slices.Equal(values["bus"], []string{"amqps://a", "amqps://[::1]"}) {

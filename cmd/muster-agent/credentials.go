@@ -23,6 +23,7 @@ func findCredential(dirs []string, name string) (path, content string) {
 			return path, string(data)
 		}
 	}
+
 	return "", ""
 }
 
@@ -34,14 +35,17 @@ func (f *runFlags) useCredentials(dirs []string, config string) error {
 			f.tokenFile = path
 		}
 	}
+
 	_, bus := findCredential(dirs, "muster.bus")
 	if len(f.urls) > 0 || bus == "" {
 		return nil
 	}
+
 	f.urls = strings.Fields(bus)
 	if err := saveBus(config, f.urls); err != nil {
 		return fmt.Errorf("save the credential muster.bus: %w", err)
 	}
+
 	return nil
 }
 
@@ -50,13 +54,16 @@ func saveBus(config string, urls []string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := os.Mkdir(filepath.Dir(config), 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
+
 	file, err := os.OpenFile(config, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
+
 	_, err = fmt.Fprintf(file, "\nbus: %s\n", list)
 	return errors.Join(err, file.Sync(), file.Close())
 }

@@ -35,10 +35,12 @@ func TestExamplePluginManagesOneAlias(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	installed := r.write(r.root, "etc/muster-agent/collections/alias", string(script))
 	if err := os.Chmod(installed, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	const others = "postmaster: root\n"
 	r.write(r.root, "etc/aliases", "root:\t\"|/bin/old\"\n"+others)
 	r.run("apply", 2)
@@ -49,5 +51,6 @@ func TestExamplePluginManagesOneAlias(t *testing.T) {
 	if code != 0 {
 		t.Fatalf("plugin test: status %d:\n%s%s", code, out, errs)
 	}
+
 	r.expect("etc/aliases", others+"root: ops@example.org\n")
 }

@@ -21,9 +21,11 @@ func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard,
 	if err == nil && root != "" {
 		root, err = filepath.Abs(root)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("find the guard of risky changes: %w", err)
 	}
+
 	system, err := sys.New(sys.Options{})
 	return &risky.Guard{
 		System: system,
@@ -47,16 +49,20 @@ func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	if err := parse(fs, args, stderr); err != nil {
 		return err
 	}
+
 	all, closeAll, err := collections(*root, m.State, manager, agent.ReadContent(m.State))
 	if err != nil {
 		return err
 	}
 	defer closeAll()
+
 	for _, c := range all {
 		m.Collections[c.Name()] = c
 	}
+
 	if m.Guard, err = newGuard(*root, manager, m.Standalone); err != nil {
 		return err
 	}
+
 	return m.RunGuard(ctx)
 }

@@ -54,30 +54,37 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 		name = args[0]
 		args = args[1:]
 	}
+
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return err
 	}
+
 	if name == "" {
 		return listCommands(inventory.Load(f.machine().Plugins()), stdout)
 	}
+
 	m, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return err
 	}
 	defer closeAll()
+
 	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", newLog(stderr, slog.LevelWarn))
 	if name == wire.CommandFacts {
 		machine.Update(ctx)
 	}
+
 	v := inventory.New(machine, slog.New(slog.DiscardHandler))
 	if p := patcherOf(m, all, ""); p != nil {
 		v.SetUpdates(p)
 	}
+
 	d := v.Collect(ctx, name)
 	if d.Value != nil {
 		out := json.NewEncoder(stdout)
@@ -86,9 +93,11 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 			return err
 		}
 	}
+
 	if d.Error != "" {
 		return errors.New(d.Error)
 	}
+
 	return nil
 }
 
@@ -100,6 +109,7 @@ func patcherOf(m *sys.Machine, all []resource.Collection, file string) agent.Pat
 			return updates.New(m, real, file)
 		}
 	}
+
 	return nil
 }
 
@@ -109,9 +119,11 @@ func listCommands(c inventory.Commands, stdout io.Writer) error {
 	for _, p := range c.Commands {
 		fmt.Fprintf(table, "%s\t%t\t%s\t%s\t%s\n", p.Name, p.Allowed, p.Format, cmp.Or(p.File, "(native)"), p.Description)
 	}
+
 	if err := table.Flush(); err != nil || len(c.Problems) == 0 {
 		return err
 	}
+
 	return errors.New("not loaded:\n" + strings.Join(c.Problems, "\n"))
 }
 
@@ -122,11 +134,13 @@ func (f *runFlags) readFacts(ctx context.Context, log *slog.Logger) (map[string]
 		return nil, fmt.Errorf("open the machine: %w", err)
 	}
 	defer m.Close()
+
 	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return nil, err
 	}
 	defer closeAll()
+
 	machine := plugin.NewFacts(withProviders{f.machine(), all}, m, "", log)
 	machine.Update(ctx)
 	return machine.Facts(), nil

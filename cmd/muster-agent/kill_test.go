@@ -23,6 +23,7 @@ func file(t testing.TB, path, content string) wire.Step {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	watch := true
 	return wire.Step{
 		Collection: "files",
@@ -43,6 +44,7 @@ func script(t testing.TB, line string) wire.Step {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return wire.Step{Collection: "executables", Resource: line, Verb: wire.VerbAct, Action: "run", Args: args}
 }
 
@@ -68,17 +70,20 @@ func killAtRandomMoments(t *testing.T, kills int) {
 	if o.HostName(id) != "web1" {
 		t.Errorf("enrolled as %q", o.HostName(id))
 	}
+
 	interrupted := 0
 	for n := 1; n <= kills; n++ {
 		var steps []wire.Step
 		for i := range 10 {
 			steps = append(steps, file(t, fmt.Sprintf("/f%d", i), fmt.Sprint(n)), script(t, fmt.Sprintf("n%d-%d", n, i)))
 		}
+
 		order := o.Order(id, n, steps...)
 		o.SendUntil(order, "the first script", func() bool {
 			lines, _ := os.ReadFile(filepath.Join(root, "lines"))
 			return strings.Contains(string(lines), fmt.Sprintf("n%d-0\n", n))
 		})
+
 		pause := time.NewTimer(time.Duration(random.IntN(300)) * time.Millisecond)
 		<-pause.C
 		p.end(syscall.SIGKILL)
@@ -88,9 +93,11 @@ func killAtRandomMoments(t *testing.T, kills int) {
 			interrupted++
 		}
 	}
+
 	if a := o.Alerts(); len(a) > 0 {
 		t.Errorf("an order caused an alert: %+v", a[0])
 	}
+
 	t.Logf("%d of %d kills hit a running script", interrupted, kills)
 }
 
@@ -101,10 +108,12 @@ func checkResults(t *testing.T, root string, steps []wire.Step, results map[int]
 	if err != nil && !os.IsNotExist(err) { // killed before its first script
 		t.Fatal(err)
 	}
+
 	lines := map[string]int{}
 	for line := range strings.SplitSeq(string(data), "\n") {
 		lines[line]++
 	}
+
 	for i, s := range steps {
 		r := results[i]
 		switch {
@@ -114,14 +123,17 @@ func checkResults(t *testing.T, root string, steps []wire.Step, results map[int]
 		default:
 			t.Errorf("%s: %+v", s.Resource, r)
 		}
+
 		if s.Verb != wire.VerbAct {
 			continue
 		}
+
 		n := lines[s.Resource]
 		if n > 1 || (n == 0 && r.Status == wire.StatusOK) || (n == 1 && r.Status == wire.StatusSkipped) {
 			t.Errorf("%s was reported as %s, but its line exists %d times", s.Resource, r.Status, n)
 		}
 	}
+
 	return interrupted
 }
 
@@ -138,6 +150,7 @@ func reportDrift(t *testing.T, limit time.Duration) {
 		o.TokenFile(), "--state", t.TempDir(), "--root", root)
 	order := o.Order(o.WaitForAgent(), 1, file(t, "/motd", "hello\n"))
 	o.SendUntil(order, "the agent on the bus", func() bool { return o.Completed(order) })
+
 	// The best of a few attempts counts, since the machine may be busy.
 	best := time.Hour
 	for n := 2; n < 6 && best > limit; n++ {
@@ -145,6 +158,7 @@ func reportDrift(t *testing.T, limit time.Duration) {
 		if err := os.WriteFile(filepath.Join(root, "motd"), []byte("by hand\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		started := time.Now()
 		poll.Until(t, "the alert", func() bool { return len(o.Alerts()) > before })
 		best = min(best, time.Since(started))
@@ -152,12 +166,14 @@ func reportDrift(t *testing.T, limit time.Duration) {
 			a.Resource != "/motd" || a.Origin.Application != "app" {
 			t.Errorf("%+v", a)
 		}
+
 		repair := o.Order(o.WaitForAgent(), n, file(t, "/motd", "hello\n"))
 		o.SendUntil(repair, "the end of the drift", func() bool {
 			all := o.Alerts()
 			return all[len(all)-1].Compliant && o.Completed(repair)
 		})
 	}
+
 	if best > limit {
 		t.Errorf("reported after %v at best", best)
 	}

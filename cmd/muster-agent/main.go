@@ -85,6 +85,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		fmt.Fprint(stderr, usage)
 		return exitUsage
 	}
+
 	var err error
 	switch args[0] {
 	case "run":
@@ -115,6 +116,7 @@ func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		err = usageError(fmt.Sprintf("unknown command %q; the commands are run, apply, check, status, doctor, pause, "+
 			"resume, inventory, plugin, providers, version", args[0]))
 	}
+
 	return exitCode(err, stderr)
 }
 
@@ -140,6 +142,7 @@ func exitCode(err error, stderr io.Writer) int {
 			fmt.Fprintln(stderr, "muster-agent:", string(wrong))
 			fmt.Fprintln(stderr, `Run "muster-agent --help" for help.`)
 		}
+
 		return exitUsage
 	case errors.As(err, &refused):
 		fmt.Fprintln(stderr, "muster-agent:", refused.Error())
@@ -155,14 +158,17 @@ func versionText() string {
 	if version != "" {
 		return version
 	}
+
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
 		return "unknown"
 	}
+
 	for _, s := range info.Settings {
 		if s.Key == "vcs.revision" && len(s.Value) >= 12 {
 			return "devel-" + s.Value[:12]
 		}
 	}
+
 	return "devel"
 }

@@ -28,6 +28,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(runAsAgent) != "" || slices.Contains(os.Args, plugin.SupervisorCommand) {
 		os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 	}
+
 	testenv.Parallel(4)
 	os.Exit(m.Run())
 }
@@ -65,6 +66,7 @@ func start(t testing.TB, args ...string) *process {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return startBinary(t, exe, args...)
 }
 
@@ -77,16 +79,19 @@ func startBinary(t testing.TB, exe string, args ...string) *process {
 	if err := p.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	go func() {
 		_ = p.cmd.Wait()
 		close(p.done)
 	}()
+
 	t.Cleanup(func() {
 		p.end(syscall.SIGKILL)
 		if t.Failed() {
 			t.Logf("the agent said:\n%s", p.out)
 		}
 	})
+
 	return p
 }
 
@@ -110,6 +115,7 @@ func TestCommandLine(t *testing.T) {
 	if err := os.WriteFile(file, []byte("muster-enroll-1.nonsense"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	state := t.TempDir()
 	bus := "amqp://127.0.0.1:1"
 	for name, c := range map[string]struct {
@@ -178,6 +184,7 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 		!strings.Contains(p.out.String(), "refused: the token was used up on 2026-01-01") {
 		t.Fatalf("status %d", code)
 	}
+
 	o.RefuseEnrollments("")
 	p = start(t, args...)
 	o.WaitForAgent()
@@ -187,28 +194,34 @@ func TestExitStatusWhenRefusedOrInUse(t *testing.T) {
 		!strings.Contains(second.out.String(), "in use by another agent") {
 		t.Errorf("a second agent on the same directory ended with %d: %s", code, second.out)
 	}
+
 	poll.Until(t, "a heartbeat", func() bool { return len(o.Presence()) > 0 })
 	if code := p.end(syscall.SIGTERM); code != 0 {
 		t.Errorf("SIGTERM ended the agent with %d", code)
 	}
+
 	poll.Until(t, "the goodbye", func() bool {
 		ps := o.Presence()
 		return ps[len(ps)-1].Stopping
 	})
+
 	code, stdout, _ := run(t, "status", "--state", state)
 	if code != 0 || !strings.Contains(stdout, "Acme") || !strings.Contains(stdout, o.WaitForAgent()) {
 		t.Errorf("status: %d %s", code, stdout)
 	}
+
 	for _, name := range []string{"keys.json", "identity.json", "journal", "ca.pem"} {
 		info, err := os.Stat(filepath.Join(state, name))
 		if err != nil || info.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v, %v; want mode 0600", name, info, err)
 		}
 	}
+
 	if strings.Contains(p.out.String(), fmt.Sprintf("%x", o.Token.Seed)) ||
 		strings.Contains(p.out.String(), o.Token.String()) {
 		t.Error("the token is in the log")
 	}
+
 	// The token file is no longer needed.
 	start(t, "run", "--bus", o.URL, "--token-file", "/nowhere", "--state", state)
 	n := len(o.Presence())
@@ -224,8 +237,10 @@ func TestAgentsSpreadOverTheBusAddresses(t *testing.T) {
 		if err := f.check(); err != nil {
 			t.Fatal(err)
 		}
+
 		first[f.urls[0]] = true
 	}
+
 	if len(first) != 3 {
 		t.Errorf("200 agents began with %v only", first)
 	}

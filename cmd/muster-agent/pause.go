@@ -30,30 +30,38 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 		set.StringVar(&lengthText, "for", lengthText, "`DURATION` of the pause, up to 30d")
 		set.StringVar(&reason, "reason", "", "`TEXT` that others read in the status of the host")
 	}
+
 	if err := parseWithConfig(set, args, stderr); err != nil {
 		return needsRoot(err)
 	}
+
 	length := model.ParseDuration(lengthText)
 	if length < time.Second || length > maxPause {
 		return usageError("--for must be between 1s and 30d, like 2h")
 	}
+
 	if len(reason) > maxPauseReason {
 		return usageError(fmt.Sprintf("--reason has %d bytes; give at most %d", len(reason), maxPauseReason))
 	}
+
 	id, err := agent.ReadIdentity(f.state)
 	if err != nil {
 		return needsRoot(err)
 	}
+
 	if id == nil {
 		return fmt.Errorf("%s holds no enrolled agent; name its directory with --state", f.state)
 	}
+
 	if name == "resume" {
 		return resume(f.state, stdout)
 	}
+
 	user := cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), fmt.Sprint("user ", os.Getuid()))
 	if err := agent.Pause(f.state, length, user, reason); err != nil {
 		return needsRoot(err)
 	}
+
 	_, err = fmt.Fprintf(stdout,
 		"%s\nNo further correction begins. Changes from the orchestrator still run: muster host pause holds them.\n",
 		agent.LocalPause(f.state))
@@ -65,9 +73,11 @@ func resume(state string, stdout io.Writer) error {
 		return errors.New(
 			"no pause was begun on this machine, or it has expired; one of the orchestrator ends with muster host resume")
 	}
+
 	if err := agent.Resume(state); err != nil {
 		return needsRoot(err)
 	}
+
 	_, err := fmt.Fprintln(stdout, "The pause on this machine has ended.")
 	return err
 }

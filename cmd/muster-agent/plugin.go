@@ -50,29 +50,35 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 			if !ok {
 				return errors.New("write KEY=VALUE")
 			}
+
 			trial.Attributes[key] = value
 			return nil
 		})
+
 	fs.SetOutput(stderr)
 	fs.Usage = func() {
 		fmt.Fprint(stderr, pluginUsage)
 		fs.PrintDefaults()
 	}
+
 	var words []string
 	err := fs.Parse(args)
 	for ; err == nil && fs.NArg() > 0; err = fs.Parse(fs.Args()[1:]) {
 		words = append(words, fs.Arg(0))
 	}
+
 	if errors.Is(err, flag.ErrHelp) {
 		return errHelp
 	} else if err != nil {
 		return usageError("")
 	}
+
 	m, err := sys.New(sys.Options{Root: *root})
 	if err != nil {
 		return err
 	}
 	defer m.Close()
+
 	switch {
 	case len(words) == 1 && words[0] == "list":
 		return listPlugins(ctx, m, stdout)
@@ -80,9 +86,11 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 		if trial.Program, err = findPlugin(m, words[1], trial.Facts); err != nil {
 			return err
 		}
+
 		trial.Facts = trial.Facts || filepath.Base(filepath.Dir(trial.Program.Path)) == filepath.Base(plugin.FactDir)
 		return trial.Run(ctx)
 	}
+
 	fs.Usage()
 	return usageError("")
 }
@@ -94,16 +102,19 @@ func findPlugin(m *sys.Machine, name string, facts bool) (*plugin.Program, error
 		dir := filepath.Dir(file)
 		return &plugin.Program{Machine: m, Path: file, Draft: dir != plugin.CollectionDir && dir != plugin.FactDir}, err
 	}
+
 	dirs := []string{plugin.CollectionDir, plugin.FactDir}
 	if facts {
 		dirs = dirs[1:]
 	}
+
 	for _, dir := range dirs {
 		file := filepath.Join(dir, strings.TrimPrefix(name, collection.PluginPrefix))
 		if _, err := m.Lstat(file); !errors.Is(err, os.ErrNotExist) {
 			return &plugin.Program{Machine: m, Path: file}, nil
 		}
 	}
+
 	return nil, fmt.Errorf("there is no plugin %s in %s; to test a file, write ./%[1]s", name, strings.Join(dirs, " or "))
 }
 
@@ -122,6 +133,7 @@ func listPlugins(ctx context.Context, m *sys.Machine, stdout io.Writer) error {
 			}
 		}
 	}
+
 	return errors.Join(append(problems, table.Flush())...)
 }
 
@@ -133,6 +145,7 @@ func (f *runFlags) withPluginFacts(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	facts := plugin.NewFacts(base, m, filepath.Join(f.state, "plugin-facts.json"), log)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -140,6 +153,7 @@ func (f *runFlags) withPluginFacts(
 		defer m.Close()
 		facts.Run(ctx)
 	})
+
 	return facts, func() {
 		cancel()
 		wg.Wait()

@@ -29,6 +29,7 @@ func listProviders(ctx context.Context, all []resource.Collection) (choices []ch
 			choices = append(choices, choice{c.Name(), p})
 		}
 	}
+
 	return choices
 }
 
@@ -51,6 +52,7 @@ func (m withProviders) Facts() map[string]any {
 		facts["provider."+c.Collection] = c.Name
 		facts["providerReason."+c.Collection] = model.PlainText(c.Reason)
 	}
+
 	return facts
 }
 
@@ -64,23 +66,28 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return needsRoot(err)
 	}
+
 	if *form != "table" && *form != "json" {
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
+
 	all, closeAll, err := collections(f.root, f.state, f.manager, nil)
 	if err != nil {
 		return err
 	}
 	defer closeAll()
+
 	if *form == "json" {
 		out := json.NewEncoder(stdout)
 		out.SetIndent("", "  ")
 		return out.Encode(listProviders(ctx, all))
 	}
+
 	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "COLLECTION\tPROVIDER\tREASON")
 	for _, c := range listProviders(ctx, all) {
 		fmt.Fprintf(table, "%s\t%s\t%s\n", c.Collection, c.Name, c.Reason)
 	}
+
 	return table.Flush()
 }

@@ -81,6 +81,7 @@ func parse(fs *flag.FlagSet, args []string, stderr io.Writer) error {
 	case fs.NArg() > 0:
 		return usageError(fmt.Sprintf("%s takes no argument %q", fs.Name(), fs.Arg(0)))
 	}
+
 	return nil
 }
 
@@ -136,23 +137,29 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	if err := parseWithConfig(fs, args, stderr); err != nil {
 		return err
 	}
+
 	if err := f.useCredentials(credentialDirs(), fs.Lookup("config").Value.String()); err != nil {
 		return err
 	}
+
 	if err := f.check(); err != nil {
 		return err
 	}
+
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(defaultMemory)
 	}
+
 	log := newLog(stderr, f.level)
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	context.AfterFunc(ctx, stop) // a second signal ends the process at once
 	binary, err := upgrade.Open()
 	if err != nil {
 		log.Warn("this agent cannot upgrade itself", "error", err)
 	}
+
 	service, stopWatchdog := sdnotify.Start(log)
 	defer stopWatchdog()
 	for ctx.Err() == nil {
@@ -169,6 +176,7 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -178,37 +186,47 @@ func (f *runFlags) check() error {
 			"--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
 				defaultConfig)
 	}
+
 	// Agents with the same list would otherwise all use the first address.
 	rand.Shuffle(len(f.urls), func(i, j int) { f.urls[i], f.urls[j] = f.urls[j], f.urls[i] })
 	if f.discovery.Name == "" && f.discovery.Trust != "" {
 		return usageError("--trust needs --discover; a token says itself whom to trust")
 	}
+
 	if _, _, err := f.discovery.Token(f.state); err != nil && f.discovery.Name != "" {
 		return usageError(err.Error())
 	}
+
 	if f.state == "" {
 		return usageError("--state is empty: name the directory for the agent's keys and journal")
 	}
+
 	if f.interval < time.Second || f.step < time.Second {
 		return usageError("--check-interval and --step-timeout are at least 1s")
 	}
+
 	if f.root == "" && f.simulate {
 		return usageError("--simulate needs --root: name the directory for the files")
 	}
+
 	if f.root == "" {
 		return nil
 	}
+
 	abs, err := filepath.Abs(f.root)
 	if err != nil {
 		return fmt.Errorf("--root: %w", err)
 	}
+
 	if err := os.MkdirAll(abs, 0o755); err != nil {
 		return fmt.Errorf("--root %s is not a directory and cannot be created: %w", f.root, err)
 	}
+
 	f.root = abs
 	if !f.simulate {
 		return nil
 	}
+
 	return simulated.CreateRoot(abs)
 }
 
@@ -217,6 +235,7 @@ func (f *runFlags) collections(state string) (all []resource.Collection, closeAl
 	if f.simulate {
 		return simulated.Open(f.root, state, agent.ReadContent(state))
 	}
+
 	return collections(f.root, state, f.manager, agent.ReadContent(state))
 }
 
@@ -226,6 +245,7 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		return slog.New(slog.NewTextHandler(w, o))
 	}
+
 	return slog.New(slog.NewJSONHandler(w, o))
 }
 
@@ -242,15 +262,18 @@ func runAgent(
 		return err
 	}
 	defer state.Close()
+
 	service.Ready("Connecting to the bus") // an unreachable bus must not delay the boot
 	if err := enroll(ctx, f, state, service, log); err != nil {
 		return err
 	}
+
 	collections, closeCollections, err := f.collections(state.Dir)
 	if err != nil {
 		return err
 	}
 	defer closeCollections()
+
 	loadFirewall(ctx, collections, log)
 	logProviders(ctx, log, collections)
 	logs, err := sys.New(sys.Options{Root: f.root})
@@ -258,20 +281,25 @@ func runAgent(
 		return fmt.Errorf("open the machine: %w", err)
 	}
 	defer logs.Close()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	guard, err := newGuard(f.root, f.manager, false)
 	if err != nil {
 		return err
 	}
+
 	if f.simulate {
 		guard = nil // it would undo with the real collections
 	}
+
 	machine, stopFacts, err := f.withPluginFacts(ctx, withProviders{f.machine(), collections}, log)
 	if err != nil {
 		return err
 	}
 	defer stopFacts()
+
 	id := *state.Identity
 	a, err := agent.Open(agent.Options{
 		Log:           log,
@@ -303,6 +331,7 @@ func runAgent(
 	if err != nil {
 		return err
 	}
+
 	service.SetProbe(a.Probe)
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
@@ -311,6 +340,7 @@ func runAgent(
 	if err == nil {
 		err = c
 	}
+
 	log.Info("the agent has stopped")
 	return err
 }
@@ -326,6 +356,7 @@ func (f *runFlags) withToken(
 		if err != nil {
 			return nil // there need not be a token
 		}
+
 		return use(ctx, state, o)
 	}
 }
@@ -335,6 +366,7 @@ func serviceStatus(connected bool, id agent.Identity) string {
 	if !connected {
 		return "Not connected to the bus; muster-agent doctor says why"
 	}
+
 	return fmt.Sprintf("Connected; enrolled as host %s in environment %s of organization %s",
 		id.Host, id.Environment, id.Organization)
 }
@@ -344,24 +376,29 @@ func serviceStatus(connected bool, id agent.Identity) string {
 func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	connection, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()
+
 	var wg sync.WaitGroup
 	var connectErr error
 	wg.Go(func() {
 		connectErr = a.Connect(connection, f.state, f.urls)
 		cancel()
 	})
+
 	err := a.Run(ctx)
 	disconnect()
 	wg.Wait()
 	if errors.Is(err, agent.ErrUpgrade) {
 		return err
 	}
+
 	if err != nil {
 		log.Error("the agent failed", "error", err)
 		return err
 	}
+
 	return connectErr
 }
 
@@ -371,16 +408,20 @@ func (f *runFlags) enrollOptions(log *slog.Logger) (agent.EnrollOptions, error) 
 	if o.Name == "" {
 		o.Name = o.Facts["hostname"]
 	}
+
 	if f.simulate {
 		o.Facts["simulated"] = f.root
 	}
+
 	text, err := os.ReadFile(f.tokenFile)
 	if err != nil {
 		return o, fmt.Errorf("--token-file: %w", err)
 	}
+
 	if o.Token, err = wire.ParseEnrollToken(string(text)); err != nil {
 		return o, fmt.Errorf("--token-file %s: %w", f.tokenFile, err)
 	}
+
 	return o, nil
 }
 
@@ -394,29 +435,36 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 	if f.tokenFile == "" && f.discovery.Name == "" && state.Identity == nil {
 		return usageError("this machine is not enrolled yet: give an enrollment token with --token-file, or --discover")
 	}
+
 	o, err := f.enrollOptions(log)
 	if err := state.BindToMachine(f.root, o.Token); err != nil {
 		return err
 	}
+
 	if id := state.Identity; id != nil {
 		if err == nil && o.Token.OrgID != id.OrgID {
 			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. "+
 				"To move the machine, stop the agent and name a new state directory",
 				"organization", id.Organization, "token", o.Token.Organization)
 		}
+
 		return nil
 	}
+
 	discovers := f.discovers(err)
 	if err != nil && !discovers {
 		return err
 	}
+
 	if o.Inventory, err = f.readFacts(ctx, log); err != nil {
 		return err
 	}
+
 	if discovers {
 		f.discovery.Waiting = service.Ready
 		return agent.Discover(ctx, state, o, f.discovery)
 	}
+
 	log.Info("enrolling", "organization", o.Token.Organization, "environment", o.Token.Environment, "name", o.Name)
 	return agent.Enroll(ctx, state, o)
 }

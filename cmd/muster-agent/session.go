@@ -32,8 +32,10 @@ func (f *sessionFlags) define(fs *flag.FlagSet) {
 			if path == "" { // it would allow sessions without a key
 				return errors.New("give the path of a file")
 			}
+
 			return nil
 		})
+
 	fs.Var(&f.forward, "session-forward",
 		"let ssh -L reach this `NETWORK`, like 10.1.0.0/16, besides loopback; repeat it for more")
 }
@@ -48,6 +50,7 @@ func (n *networks) Set(text string) error {
 	if err != nil {
 		return errors.New("give a network like 10.1.0.0/16, or 10.1.2.3/32 for one address")
 	}
+
 	*n = append(*n, p)
 	return nil
 }
@@ -59,6 +62,7 @@ func (f *runFlags) sessions(state *agent.State, log *slog.Logger) stream.Handler
 			return &stream.Refusal{Code: wire.RefusedUnsupported, Text: "a simulated machine has no sessions"}
 		}
 	}
+
 	return (&session.Launcher{
 		Log:      log,
 		HostKey:  state.SigningKey,
@@ -73,9 +77,11 @@ func sessionCommand(ctx context.Context, args []string) error {
 	if slices.Equal(args, []string{session.SFTPArgument}) {
 		return session.ServeSFTP()
 	}
+
 	if len(args) > 0 {
 		return usageError("the agent starts this command by itself: to open a session, use muster ssh")
 	}
+
 	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	return session.Main(ctx, os.Stdin, os.Stdout)

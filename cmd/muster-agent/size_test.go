@@ -32,6 +32,7 @@ func releaseBinary(tb testing.TB) (path string, size float64) {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	return path, float64(info.Size()) / (1 << 20)
 }
 
@@ -42,6 +43,7 @@ func TestBinarySize(t *testing.T) {
 	if size > binaryBudget {
 		t.Errorf("the agent has %.1f MB on disk; its budget is %d", size, binaryBudget)
 	}
+
 	cmd := exec.Command(exe, "--help")
 	cmd.Env = []string{"GODEBUG=inittrace=1"}
 	trace, err := cmd.CombinedOutput()
@@ -50,6 +52,7 @@ func TestBinarySize(t *testing.T) {
 		n, _ := strconv.Atoi(m[1])
 		allocated += n
 	}
+
 	if err != nil || allocated == 0 || allocated > initBudget<<20 {
 		t.Errorf("the packages allocate %d bytes at the start; their budget is %d MB: %v\n%s",
 			allocated, initBudget, err, trace)
@@ -66,14 +69,17 @@ func BenchmarkIdleMemory(b *testing.B) {
 	for i := range 200 {
 		steps = append(steps, file(b, fmt.Sprintf("/f%d", i), strings.Repeat(fmt.Sprint(i, "\n"), 500)))
 	}
+
 	order := o.Order(o.WaitForAgent(), 1, steps...)
 	poll.Until(b, "the agent on the bus", func() bool {
 		if len(o.Presence()) == 0 {
 			return false
 		}
+
 		o.Send(order)
 		return true
 	})
+
 	poll.Until(b, "200 files", func() bool { return o.Completed(order) })
 	waitIdle(8 * time.Second) // until the last Watch has started and garbage was collected
 	before := cpu(b, p.cmd.Process.Pid)
@@ -84,6 +90,7 @@ func BenchmarkIdleMemory(b *testing.B) {
 	for b.Loop() {
 		_ = rss(b, p.cmd.Process.Pid)
 	}
+
 	b.ReportMetric(memory, "MB-resident")
 	b.ReportMetric(100*used.Seconds()/idle.Seconds(), "%core")
 	b.ReportMetric(size, "MB-binary")
@@ -104,11 +111,13 @@ func rss(tb testing.TB, pid int) float64 {
 	if err != nil {
 		tb.Skipf("this system has no /proc to measure with: %v", err)
 	}
+
 	_, rest, _ := strings.Cut(string(data), "VmRSS:")
 	var kb float64
 	if _, err := fmt.Sscan(rest, &kb); err != nil {
 		tb.Fatal(err)
 	}
+
 	return kb / 1024
 }
 
@@ -119,10 +128,12 @@ func cpu(tb testing.TB, pid int) time.Duration {
 	if err != nil {
 		tb.Fatal(err)
 	}
+
 	fields := strings.Fields(string(data[strings.LastIndexByte(string(data), ')')+1:]))
 	var user, system int64
 	if _, err := fmt.Sscan(fields[11]+" "+fields[12], &user, &system); err != nil {
 		tb.Fatal(err)
 	}
+
 	return time.Duration(user+system) * 10 * time.Millisecond
 }

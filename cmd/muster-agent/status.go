@@ -46,20 +46,25 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	if err := parseWithConfig(set, args, stderr); err != nil {
 		return needsRoot(err)
 	}
+
 	if *form != "table" && *form != "json" {
 		return usageError(fmt.Sprintf("-o %s is not known; use table or json", *form))
 	}
+
 	if *timeout <= 0 {
 		return usageError("--timeout must be positive, like 10s")
 	}
+
 	id, err := agent.ReadIdentity(f.state)
 	if err != nil {
 		return needsRoot(err)
 	}
+
 	counts, err := journal.Inspect(f.state)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	useServiceProxy(filepath.Join(filepath.Dir(set.Lookup("config").Value.String()), "environment"))
 	s := status{
 		Version:  versionText(),
@@ -69,12 +74,15 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 		Journal:  counts,
 		Checks:   f.diagnose(ctx, id, *timeout),
 	}
+
 	if trial, err := risky.ReadRecord(f.state); err == nil {
 		s.Risky = trial.String()
 	}
+
 	if id == nil && f.discovery.Name != "" {
 		s.Code = agent.ReadCode(f.state)
 	}
+
 	s.Pause = agent.LocalPause(f.state)
 	err = s.print(stdout, name, *form, f.state)
 	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool {
@@ -82,6 +90,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	}); i >= 0 && name == "doctor" {
 		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
 	}
+
 	return err
 }
 
@@ -89,6 +98,7 @@ func needsRoot(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w; run this command as root", err)
 	}
+
 	return err
 }
 
@@ -111,27 +121,33 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 		check.Name = "settings"
 		return []bus.Check{check}
 	}
+
 	o, err := f.enrollOptions(slog.New(slog.DiscardHandler))
 	if len(o.URLs) == 0 && id != nil {
 		o.URLs = id.Bus
 	}
+
 	if len(o.URLs) == 0 {
 		return invalid(errors.New("the address of the bus is missing"),
 			"Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
 	}
+
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return invalid(err, "Write the whole token of muster enroll-token create --token-only to this file.")
 	}
+
 	if id == nil && f.discovers(err) {
 		var trusted bool
 		if o.Token, trusted, err = f.discovery.Token(f.state); err != nil {
 			return invalid(err, "Correct the flags, or "+defaultConfig)
 		}
+
 		if !trusted {
 			return invalid(errors.New("no cluster has responded to this agent yet"),
 				"The agent's log says why. For a test of each stage, give --trust a fingerprint.")
 		}
 	}
+
 	checks, err := agent.Diagnose(ctx, agent.DiagnoseOptions{
 		EnrollOptions: o,
 		State:         f.state,
@@ -143,6 +159,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 	if err != nil {
 		return invalid(err, "Correct the flags, or "+defaultConfig)
 	}
+
 	return checks
 }
 
@@ -152,15 +169,18 @@ func (s status) print(stdout io.Writer, command, form, dir string) error {
 		enc.SetIndent("", "  ")
 		return enc.Encode(s)
 	}
+
 	if command == "status" {
 		if err := s.printAgent(stdout, dir); err != nil {
 			return err
 		}
 	}
+
 	s.printChecks(stdout)
 	if s.Risky != "" {
 		fmt.Fprintln(stdout, "The risky", s.Risky)
 	}
+
 	return nil
 }
 
@@ -169,11 +189,13 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 		_, err := fmt.Fprintf(stdout, "This machine is not accepted yet. Its code is %s.\n\n", s.Code)
 		return err
 	}
+
 	if !s.Member {
 		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file or --discover. "+
 			"If it runs with flags, give them here too.\n\n", dir)
 		return err
 	}
+
 	w := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "agent\t%s\n", s.Identity.Agent)
 	fmt.Fprintf(w, "organization\t%s\n", s.Identity.Organization)
@@ -183,6 +205,7 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 	if s.Pause != "" {
 		fmt.Fprintf(w, "corrections\t%s\n", s.Pause)
 	}
+
 	fmt.Fprintf(w, "unfinished orders\t%d\n", s.Journal.Orders)
 	fmt.Fprintf(w, "unconfirmed results\t%d\n", s.Journal.Results)
 	fmt.Fprintf(w, "unconfirmed alerts\t%d\n", s.Journal.Alerts)
@@ -197,11 +220,13 @@ func (s status) printChecks(w io.Writer) {
 			address = c.Bus
 			fmt.Fprintln(w, "bus", address)
 		}
+
 		fmt.Fprintln(w, strings.TrimRight(fmt.Sprintf("  %-10s  %-7s  %s", c.Name, c.Result, c.Detail), " "))
 		if c.Advice != "" {
 			fmt.Fprintf(w, "%23s%s\n", "", c.Advice)
 		}
 	}
+
 	if s.Running {
 		fmt.Fprintln(w, "The agent is running.")
 	} else if _, err := os.Stat("/etc/init.d/muster-agent"); err == nil {

@@ -32,6 +32,7 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(filepath.Dir(config), "environment"), []byte(c.environment), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		p := start(t, "doctor", "--config", config, "--state", state, "--timeout", "1m")
 		<-p.done
 		code := p.cmd.ProcessState.ExitCode()
@@ -40,6 +41,7 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 			t.Errorf("%q: status %d, want %d and %q:\n%s", c.config, code, c.code, c.text, out)
 		}
 	}
+
 	if _, err := os.Stat(state); err == nil {
 		t.Error("the state directory was created")
 	}

@@ -12,6 +12,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	dir := t.TempDir()
 	_, info := startDev(t, filepath.Join(dir, "dev"), "--http", testPorts(t, 1)[0], "--simulate")
 	n := info.at(t, 0)
+
 	// try runs a command, in which - stands for the environment.
 	try := func(succeeds bool, line string, want ...string) {
 		t.Helper()
@@ -24,13 +25,16 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 			}
 		}
 	}
+
 	write := func(name, text string) string {
 		path := filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil || os.WriteFile(path, []byte(text), 0o600) != nil {
 			t.Fatalf("cannot write %s", path)
 		}
+
 		return path
 	}
+
 	const none = "it has no agent (provision.agent is none)"
 	try(true, "platform create lab --driver libvirt")
 	try(true, "distribution create win --flavor windows --setting image=win.qcow2")
@@ -51,6 +55,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	} {
 		try(false, line+" -", none)
 	}
+
 	try(false, "host role create all -q * --install web", none)
 	try(true, "host role create web -q label.tier:web --install web")
 	try(false, "host label win1 tier=web -", none)

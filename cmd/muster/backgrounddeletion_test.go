@@ -39,6 +39,7 @@ func (s *stallingStore) Update(ctx context.Context, fn func(tx *state.Tx) error)
 		<-ctx.Done()
 		return ctx.Err()
 	}
+
 	return s.Lead.Update(ctx, fn)
 }
 
@@ -49,6 +50,7 @@ func untilDeletions(n *cluster.Node) func(ctx context.Context) error {
 		if orchestrate.DeletionPending(n.Local().Watched(ws)) {
 			return ctx.Err()
 		}
+
 		return ws.Wait(ctx)
 	}
 }
@@ -61,16 +63,19 @@ func rowsAbout(t *testing.T, v *state.View, text string) (rows map[string]int, h
 		if r.Table == "host" {
 			hosts++
 		}
+
 		// The record of a request contains the organization's ID, and is kept for a day. Its usage is kept, too.
 		if !strings.HasPrefix(r.Table, "_") && r.Table != "request" && r.Table != "usage" &&
 			strings.Contains(fmt.Sprint(r.Key, r.Ranges, string(r.Value)), text) {
 			rows[r.Table]++
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return rows, hosts
 }
 
@@ -92,10 +97,12 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 				case <-ctx.Done():
 					return nil
 				}
+
 				return orchestrate.NewDeleter(&stallingStore{Lead: lead, stalls: s}).Work(ctx, untilDeletions(r.nodes.Node(i)))
 			},
 		}}
 	}
+
 	r = newAPICluster(t, 3, clustertest.StableLeader(), clustertest.WithConfig(duties))
 	close(ready)
 	ctx := t.Context()
@@ -122,10 +129,12 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 			t.Fatalf("%s while the other is deleted: %v", op.Name, err)
 		}
 	}
+
 	third := 3 - asked - r.nodes.LeaderIndex()
 	if err := r.nodes.Node(asked).TransferLeadership(ctx, r.nodes.Node(third).Name()); err != nil {
 		t.Fatal(err)
 	}
+
 	s.middle(t, r, asked, org, had)
 	killed := r.nodes.LeaderIndex()
 	r.kill(killed)
@@ -135,6 +144,7 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 			t.Errorf("%s: left are %v, and %d hosts in all", n.Name(), rows, hosts)
 		}
 	}
+
 	select {
 	case err := <-answered:
 		if err != nil && killed != asked {
@@ -143,9 +153,11 @@ func TestLargeDeletionContinuesAfterLeaderChange(t *testing.T) {
 	case <-time.After(waitTimeout):
 		t.Error("the deletion was not answered")
 	}
+
 	if killed == asked {
 		return
 	}
+
 	if err := c.Call(ctx,
 		client.Op{
 			Name:   "hosts.show",
@@ -164,14 +176,17 @@ func (s *stalls) middle(t *testing.T, r *apiCluster, node int, org string, had i
 	case <-time.After(waitTimeout):
 		t.Fatal("no leader stalled in the middle of the deletion")
 	}
+
 	view, err := r.nodes.Node(node).View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	left = len(state.Keys[model.HostRow](view, model.HostsOfOrganization(org)))
 	if left == 0 || left >= had {
 		t.Errorf("%d hosts are left of %d in the middle", left, had)
 	}
+
 	return left
 }
 
@@ -186,27 +201,33 @@ func createLargeOrganization(t *testing.T, r *apiCluster, hosts int) (org string
 				if err != nil {
 					return err
 				}
+
 				o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "acme"}, admin.ID, false)
 				if err != nil {
 					return err
 				}
+
 				e, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "Big"})
 				if err != nil {
 					return err
 				}
+
 				org = o.ID
 				env = e.ID
 			}
+
 			for i := from; i < min(from+100, hosts); i++ {
 				if _, err := orchestrate.CreateHost(tx, org, env, model.Host{Name: fmt.Sprintf("h%05d", i)}); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	return org
 }

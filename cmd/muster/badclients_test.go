@@ -34,8 +34,10 @@ func (s *badClients) repeat(ctx context.Context, network, addr string, talk func
 				case <-ctx.Done():
 				case <-time.After(50 * time.Millisecond):
 				}
+
 				continue
 			}
+
 			s.mu.Lock()
 			s.connections[addr]++
 			s.mu.Unlock()
@@ -65,6 +67,7 @@ func slowly(text string) func(ctx context.Context, c net.Conn) {
 			if _, err := c.Write([]byte{text[i%len(text)]}); err != nil {
 				return
 			}
+
 			select {
 			case <-ctx.Done():
 				return
@@ -91,10 +94,12 @@ func halfClosed(text string) func(ctx context.Context, c net.Conn) {
 	return func(ctx context.Context, c net.Conn) {
 		stop := context.AfterFunc(ctx, func() { c.Close() })
 		defer stop()
+
 		_, _ = io.WriteString(c, text)
 		if tc, ok := c.(*net.TCPConn); ok {
 			_ = tc.CloseWrite()
 		}
+
 		_, _ = io.Copy(io.Discard, c)
 	}
 }
@@ -107,6 +112,7 @@ func neverReading(text string) func(ctx context.Context, c net.Conn) {
 		if tc, ok := c.(*net.TCPConn); ok {
 			_ = tc.SetReadBuffer(1 << 10)
 		}
+
 		for {
 			if _, err := io.WriteString(c, text); err != nil {
 				return
@@ -138,33 +144,41 @@ func (s *badClients) connectToAll(ctx context.Context, n *node, gossip string) {
 		for range 150 { // the cluster port accepts 128 unauthenticated connections
 			s.repeat(ctx, "tcp", addr, silent)
 		}
+
 		for range 20 {
 			s.repeat(ctx, "tcp", addr, slowly(hello))
 		}
+
 		for range 4 {
 			s.repeat(ctx, "tcp", addr, garbage(""))
 			s.repeat(ctx, "tcp", addr, garbage(hello))
 			s.repeat(ctx, "tcp", addr, halfClosed(hello))
 		}
 	}
+
 	ask := "GET /api/organizations/ HTTP/1.1\r\nHost: x\r\n"
 	for range 2 {
 		s.repeat(ctx, "tcp", n.http, neverReading(ask+"\r\n"))
+
 		// No request line.
 		s.repeat(ctx, "tcp", n.http, neverReading("X-Filler: "+strings.Repeat("x", 4096)+"\r\n"))
+
 		// A header beyond the limit.
 		s.repeat(ctx, "tcp", n.http, halfClosed(ask+strings.Repeat("X-Filler: "+strings.Repeat("x", 4000)+"\r\n", 40)))
 		s.repeat(ctx, "tcp", n.http,
 			halfClosed("POST /api/organizations/ HTTP/1.1\r\nHost: x\r\nContent-Length: 99999999999\r\n\r\n{"))
 	}
+
 	for _, addr := range []string{n.cluster, n.bus} {
 		for range 10 {
 			s.repeat(ctx, "tcp", addr, overTLS(silent))
 			s.repeat(ctx, "tcp", addr, overTLS(slowly("JRF")))
 		}
+
 		s.repeat(ctx, "tcp", addr, overTLS(garbage("J\x00\x00\xff\xff")))
 		s.repeat(ctx, "tcp", addr, overTLS(garbage("AMQP\x00\x00\x09\x01\x01\x00\x00\xff\xff\xff\xff")))
 	}
+
 	s.repeat(ctx, "udp", gossip, garbage(""))
 }
 
@@ -180,6 +194,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 		n.waitLogin(pw)
 		nodes = append(nodes, n)
 	}
+
 	first.waitVoters(pw, 3)
 	before := first.status(pw)
 
@@ -187,10 +202,12 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 	if first.args[9] != "--gossip" {
 		t.Fatalf("the arguments have changed: %q", first.args)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	s := &badClients{connections: map[string]int{}}
 	defer s.wg.Wait()
 	defer cancel()
+
 	s.connectToAll(ctx, first, gossip)
 	poll.Until(t, "connections to every port", func() bool {
 		s.mu.Lock()
@@ -200,11 +217,14 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 				return false
 			}
 		}
+
 		return true
 	})
+
 	if code := nodes[1].stop(); code != 0 {
 		t.Errorf("n3 stopped with %d", code)
 	}
+
 	started := time.Now()
 	nodes[1].start().waitLogin(pw)
 	t.Logf("n3 was back after %s", time.Since(started))
@@ -216,9 +236,11 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 		n.do(pw, "organization", "create", fmt.Sprint("org", i))
 		slowest = max(slowest, time.Since(at)) // a write that is blocked never ends
 	}
+
 	if out := nodes[1].do(pw, "organization", "list", "-o", "name"); len(strings.Fields(out)) != 20 {
 		t.Errorf("the organizations are %q", out)
 	}
+
 	// joins at a port with many connections
 	fourth := newNode(t, "n4", "--join", first.cluster, "--token-file", token).start()
 	fourth.waitLogin(pw)
@@ -227,6 +249,7 @@ func TestUntrustedClientsOnEveryPort(t *testing.T) {
 		after = first.status(pw)
 		return after.Leader != "" && after.Tolerance == 1 && len(after.Members) == 4
 	})
+
 	t.Logf("term %d, before %d", after.Term, before.Term) // there may be elections on a busy machine
 	s.mu.Lock()
 	defer s.mu.Unlock()

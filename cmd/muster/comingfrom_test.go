@@ -39,6 +39,7 @@ func TestFreeMarkerFormsOfJinjaGiveWhatThePageSays(t *testing.T) {
 	if want := strings.Count(table, "|\n"); len(rows) != want || want < 20 {
 		t.Fatalf("%d of %d rows were understood", len(rows), want)
 	}
+
 	for _, row := range rows {
 		p := begin(t, "template", "render", "--data", settings, "--template", textFile(t, "template", row[1]))
 		if code := p.wait(); code != 0 || p.stdout.String() != row[2] {
@@ -54,5 +55,6 @@ func blocksOf(t *testing.T, page string) (blocks []pages.Block) {
 			blocks = append(blocks, b)
 		}
 	}
+
 	return blocks
 }

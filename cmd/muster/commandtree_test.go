@@ -17,6 +17,7 @@ func allCommands() []*cobra.Command {
 	for i := 0; i < len(all); i++ {
 		all = append(all, all[i].Commands()...)
 	}
+
 	return all
 }
 
@@ -24,22 +25,27 @@ func TestHelpFitsOneScreenAndNamesAtMost40Commands(t *testing.T) {
 	t.Parallel()
 	out, _, _ := muster(t, "--help")
 	lines := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
+
 	// The prompt needs a line.
 	if len(lines) >= 24 || slices.ContainsFunc(lines, func(line string) bool { return len(line) > 80 }) {
 		t.Errorf("the help does not fit 24 lines of 80 columns:\n%s", out)
 	}
+
 	if again, _, _ := muster(t, "help"); again != out {
 		t.Errorf("muster help differs:\n%s", again)
 	}
+
 	commands := 0
 	for _, cmd := range allCommands()[0].Commands() {
 		if !cmd.IsAdditionalHelpTopicCommand() || cmd.Name() == "help" {
 			commands++
 		}
+
 		if !regexp.MustCompile(`(  |, |muster )` + cmd.Name() + `(,|\n|  | [A-Z])`).MatchString(out) {
 			t.Errorf("the help does not name %s", cmd.Name())
 		}
 	}
+
 	t.Logf("%d top-level commands", commands)
 	if commands > 40 {
 		t.Error("more than 40: make the new one a subcommand")
@@ -73,12 +79,14 @@ func TestCommandsNameHostsByOneRule(t *testing.T) {
 		if cmd.HasSubCommands() && cmd.Name() != "audit" {
 			continue
 		}
+
 		path := cmd.CommandPath()
 		arguments := strings.Fields(strings.NewReplacer("[", "", "]", "").Replace(cmd.Use))[1:]
 		has := func(flag string) bool {
 			f := cmd.Flag(flag)
 			return f != nil && !f.Hidden
 		}
+
 		switch at := slices.Index(arguments, "HOST"); {
 		case at > 0:
 			t.Errorf("%s: HOST is not the first argument", path)

@@ -24,6 +24,7 @@ func digests(t *testing.T, dir string) map[string][32]byte {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		b, err := os.ReadFile(path)
 		out[path] = sha256.Sum256(b)
 		return err
@@ -31,6 +32,7 @@ func digests(t *testing.T, dir string) map[string][32]byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -46,6 +48,7 @@ func TestDebug(t *testing.T) {
 		!strings.Contains(errs, "a server runs") {
 		t.Errorf("of a running node: status %d, %s", code, errs)
 	}
+
 	n.stop()
 	before := digests(t, n.data)
 	out, errs, code := muster(t, "cluster", "debug", "log", n.data)
@@ -53,16 +56,19 @@ func TestDebug(t *testing.T) {
 		!strings.Contains(out, "configuration") {
 		t.Errorf("log: status %d, %s%s", code, errs, out)
 	}
+
 	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "2", "--to", "3", "-o", "json")
 	var lines []cluster.LogLine
 	if err := json.Unmarshal([]byte(out), &lines); code != exitDone ||
 		err != nil || len(lines) != 2 || lines[0].Index != 2 {
 		t.Errorf("a part of the log: status %d, %v, %s%s", code, err, errs, out)
 	}
+
 	out, errs, code = muster(t, "cluster", "debug", "log", n.data, "--from", "100000", "-o", "json")
 	if code != exitDone || strings.TrimSpace(out) != "[]" {
 		t.Errorf("a part that is empty: status %d, %s%s", code, errs, out)
 	}
+
 	var all struct {
 		Tables map[string]struct{ Rows int }
 	}
@@ -70,10 +76,12 @@ func TestDebug(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &all); code != exitDone || err != nil || all.Tables["organization"].Rows != 1 {
 		t.Errorf("state: status %d, %v, %s%s", code, err, errs, out)
 	}
+
 	out, _, code = muster(t, "cluster", "debug", "state", n.data, "organization", "-o", "json")
 	if code != exitDone || !strings.Contains(out, "acme") {
 		t.Errorf("a table: status %d, %s", code, out)
 	}
+
 	for table, shown := range map[string]string{
 		"gossipring":   `"for": "_cluster"`,
 		"busauthority": `"for": "_site"`,
@@ -85,20 +93,24 @@ func TestDebug(t *testing.T) {
 			t.Errorf("%s: status %d, %s", table, code, out)
 		}
 	}
+
 	out, _, code = muster(t, "cluster", "debug", "state", n.data, "user", "-o", "json")
 	if code != exitDone || !strings.Contains(out, "admin") || strings.Contains(out, "argon2") ||
 		!strings.Contains(out, "(secret)") {
 		t.Errorf("users: status %d, %s", code, out)
 	}
+
 	if _, errs, code := muster(t, "cluster", "debug", "state", n.data, "busauthority", "nothing"); code != exitFailed ||
 		!strings.Contains(errs, "no row") {
 		t.Errorf("a missing row: status %d, %s", code, errs)
 	}
+
 	for path, sum := range digests(t, n.data) {
 		if before[path] != sum {
 			t.Errorf("%s was changed", path)
 		}
 	}
+
 	testDebugDamaged(t, n.data)
 }
 
@@ -109,34 +121,42 @@ func testDebugDamaged(t *testing.T, data string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	last, err := store.LastIndex()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var e raft.Log
 	if err := store.GetLog(last-2, &e); err != nil {
 		t.Fatal(err)
 	}
+
 	e.Data[len(e.Data)/2] ^= 1
 	if err := store.StoreLog(&e); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
+
 	out, errs, code := muster(t, "cluster", "debug", "log", data, "-o", "json")
 	var lines []cluster.LogLine
 	if err := json.Unmarshal([]byte(out), &lines); code != exitFailed || err != nil || !strings.Contains(errs, "damage") {
 		t.Fatalf("a damaged log: status %d, %v, %s", code, err, errs)
 	}
+
 	if l := lines[len(lines)-3]; l.Index != last-2 || l.Damage == "" ||
 		lines[len(lines)-1].Index != last || lines[len(lines)-1].Damage != "" {
 		t.Errorf("the entry %+v", l)
 	}
+
 	if _, errs, code := muster(t, "cluster", "debug", "state", data); code != exitFailed ||
 		!strings.Contains(errs, "was read up to entry") {
 		t.Errorf("the state of a damaged log: status %d, %s", code, errs)
 	}
+
 	if _, errs, code := muster(t, "cluster", "debug", "state", t.TempDir()); code != exitUsage ||
 		!strings.Contains(errs, "not the data directory") {
 		t.Errorf("of another directory: status %d, %s", code, errs)

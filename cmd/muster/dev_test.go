@@ -42,9 +42,11 @@ func startDev(t *testing.T, dir string, more ...string) (*program, devInfo) {
 			t.Fatalf("it ended with %d:\n%s", p.code, p.stderr.String())
 		default:
 		}
+
 		_, err := os.Stat(file)
 		return err == nil
 	})
+
 	info := devInfoOf(t, file)
 	poll.Until(t, "its instructions", func() bool { return strings.Contains(p.stdout.String(), "Ctrl-C stops it.") })
 	return p, info
@@ -57,6 +59,7 @@ func devInfoOf(t *testing.T, file string) devInfo {
 	if err := json.Unmarshal([]byte(mustRead(t, file)), &info); err != nil {
 		t.Fatalf("dev.json: %v", err)
 	}
+
 	return info
 }
 
@@ -78,31 +81,38 @@ func TestDevOneNode(t *testing.T) {
 	if err := json.Unmarshal([]byte(mustRead(t, filepath.Join(dir, "dev.json"))), &raw); err != nil {
 		t.Fatal(err)
 	}
+
 	var keys []string
 	for k := range raw {
 		keys = append(keys, k)
 	}
+
 	slices.Sort(keys)
 	if got := strings.Join(keys, " "); got != "admin api bus enroll_token_file environment nodes organization web" {
 		t.Errorf("dev.json has the keys %s", got)
 	}
+
 	if info.API != "http://"+addr+"/api" || len(info.Nodes) != 1 ||
 		info.Nodes[0].API != info.API || info.Nodes[0].Name != "n1" {
 		t.Errorf("dev.json contains %+v", info)
 	}
+
 	if !strings.HasPrefix(info.Bus, "amqps://127.0.0.1:") || !answers(strings.TrimPrefix(info.Bus, "amqps://")) {
 		t.Errorf("nothing answers at %s", info.Bus)
 	}
+
 	for _, path := range []string{info.Admin.PasswordFile, info.EnrollToken, filepath.Join(dir, "dev.json")} {
 		if stat, err := os.Stat(path); err != nil || !filepath.IsAbs(path) || stat.Mode().Perm() != 0o600 {
 			t.Errorf("%s: %v, %v; expected mode 0600", path, stat, err)
 		}
 	}
+
 	// dev.json is written when the server is ready, so the first request succeeds.
 	n := info.at(t, 0)
 	if err := n.login(info.Admin.PasswordFile); err != nil {
 		t.Errorf("right after dev.json was there: %v", err)
 	}
+
 	testDevInstructions(t, p.stdout.String(), info)
 
 	// A second server with the same directory is refused, without an effect on the first.
@@ -110,13 +120,16 @@ func TestDevOneNode(t *testing.T) {
 	if code := second.wait(); code != exitFailed || !strings.Contains(second.stderr.String(), "in use by another server") {
 		t.Errorf("a second one: status %d, %s", code, second.stderr.String())
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "dev.json")); err != nil {
 		t.Errorf("the second one deleted dev.json: %v", err)
 	}
+
 	third := begin(t, "dev", "--data", filepath.Join(t.TempDir(), "other"), "--http", addr)
 	if code := third.wait(); code != exitFailed || !strings.Contains(third.stderr.String(), "--http") {
 		t.Errorf("a port in use: status %d, %s", code, third.stderr.String())
 	}
+
 	if err := n.login(info.Admin.PasswordFile); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
@@ -124,9 +137,11 @@ func TestDevOneNode(t *testing.T) {
 	if code := p.stop(); code != 0 {
 		t.Errorf("Ctrl-C ended it with %d: %s", code, p.stderr.String())
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "dev.json")); !os.IsNotExist(err) {
 		t.Errorf("dev.json still exists: %v", err)
 	}
+
 	fourth := begin(t, "dev", "--data", dir, "--http", addr, "--nodes", "3")
 	if code := fourth.wait(); code != exitFailed || !strings.Contains(fourth.stderr.String(), "was made with --nodes 1") {
 		t.Errorf("another number of nodes: status %d, %s", code, fourth.stderr.String())
@@ -139,10 +154,12 @@ func testDevInstructions(t *testing.T, printed string, info devInfo) {
 	if !strings.Contains(printed, "API: "+info.API) || !strings.Contains(printed, info.Admin.PasswordFile) {
 		t.Errorf("the API or the password is missing in:\n%s", printed)
 	}
+
 	export := regexp.MustCompile(`(?m)^ *export .*$`).FindAllString(printed, -1)
 	if len(export) != 1 {
 		t.Fatalf("%d lines to export in\n%s", len(export), printed)
 	}
+
 	bin := musterProgram(t)
 	out, err := exec.Command("sh", "-c",
 		export[0]+"\n"+bin+" environment list -o name && "+bin+" host list -o json").CombinedOutput()
@@ -158,6 +175,7 @@ func agentLine(t *testing.T, printed string) string {
 	if len(lines) != 1 {
 		t.Fatalf("%d lines that start an agent in\n%s", len(lines), printed)
 	}
+
 	return lines[0]
 }
 
@@ -175,6 +193,7 @@ func startAgent(t *testing.T, printed, bin, name string) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		_ = cmd.Process.Signal(os.Interrupt)
 		_ = cmd.Wait()
@@ -191,6 +210,7 @@ func waitHost(t *testing.T, n *node, info devInfo, name string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p := map[string]string{"org": info.Organization, "env": info.Environment, "host": name}
 	poll.Until(t, name+" to be READY", func() bool {
 		var h model.Host
@@ -207,6 +227,7 @@ func TestDevKeepsStateAfterRestart(t *testing.T) {
 	if testing.Short() {
 		nodes = "1"
 	}
+
 	dir := filepath.Join(t.TempDir(), "dev")
 	args := []string{"--nodes", nodes, "--http", testPorts(t, 1)[0]}
 	p, before := startDev(t, dir, args...)
@@ -224,9 +245,11 @@ func TestDevKeepsStateAfterRestart(t *testing.T) {
 	if a != b {
 		t.Errorf("dev.json was %s, it is %s", b, a)
 	}
+
 	if out := after.at(t, last).do(after.Admin.PasswordFile, "organization", "list", "-o", "name"); out != "Dev\nacme\n" {
 		t.Errorf("the organizations are %q", out)
 	}
+
 	waitHost(t, after.at(t, last), after, "web1") // reconnects by itself
 	startAgent(t, p.stdout.String(), bin, "web2") // the token is still valid
 	waitHost(t, after.at(t, 0), after, "web2")
@@ -238,6 +261,7 @@ func text(v any) string {
 	if err != nil {
 		return err.Error()
 	}
+
 	return string(b)
 }
 
@@ -252,17 +276,20 @@ func TestDevContinuesInterruptedStart(t *testing.T) {
 	if code := p.wait(); code != exitFailed || !strings.Contains(p.stderr.String(), "n3: left the cluster") {
 		t.Errorf("after a node left it ended with %d: %s", code, p.stderr.String())
 	}
+
 	for _, path := range []string{filepath.Join(dir, "n3"), info.EnrollToken} {
 		if err := os.RemoveAll(path); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	_, info = startDev(t, dir, "--nodes", "3", "--http", addr)
 	n := info.at(t, 1)
 	n.waitVoters(info.Admin.PasswordFile, 3)
 	if st := n.status(info.Admin.PasswordFile); st.Epoch != epoch {
 		t.Errorf("the epoch was %d, it is %d", epoch, st.Epoch)
 	}
+
 	if _, err := os.Stat(info.EnrollToken); err != nil {
 		t.Errorf("the token was not created again: %v", err)
 	}
@@ -276,12 +303,15 @@ func TestDevStopsDuringStart(t *testing.T) {
 		_, err := os.Stat(filepath.Join(dir, "n1", "cluster", "node.json"))
 		return err == nil
 	})
+
 	if code := p.stop(); code != 0 {
 		t.Errorf("status %d: %s", code, p.stderr.String())
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "dev.json")); !os.IsNotExist(err) {
 		t.Errorf("dev.json: %v", err)
 	}
+
 	startDev(t, dir, "--nodes", "3", "--http", "127.0.0.1:0")
 }
 
@@ -290,6 +320,7 @@ func TestDevOnAllAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_, info := startDev(t, filepath.Join(t.TempDir(), "dev"), "--http", ":"+port)
 	if info.API != "http://127.0.0.1:"+port+"/api" {
 		t.Errorf("the API is at %s", info.API)

@@ -45,12 +45,14 @@ func readBundle(t *testing.T, path string) map[string]string {
 		if errors.Is(err, io.EOF) {
 			return files
 		}
+
 		must(t, err)
 		content, err := io.ReadAll(archive)
 		must(t, err)
 		if strings.HasSuffix(h.Name, ".pprof") {
 			content = gunzip(t, content)
 		}
+
 		files[strings.TrimPrefix(h.Name, "muster-bundle/")] = string(content)
 	}
 }
@@ -63,6 +65,7 @@ func (n *node) levels(pw string) (all []string) {
 	for _, l := range levels {
 		all = append(all, l.Level)
 	}
+
 	return all
 }
 
@@ -80,11 +83,13 @@ func plantSecrets(t *testing.T, p *process, pw, marker string) []string {
 			Body: map[string]any{"username": "eve", "password": marker + "-user", "email": "eve@example.org"},
 		}, nil) == nil
 	})
+
 	var logged []string
 	poll.Until(t, "its token in the log", func() bool {
 		logged = regexp.MustCompile(`waits for its confirmation.*"token":"([^"]+)`).FindStringSubmatch(p.log.String())
 		return logged != nil
 	})
+
 	keys := strings.Fields(mustRead(t, cluster.ClusterKeyPath(filepath.Join(p.data, "cluster"))))
 	return []string{logged[1], mustRead(t, pw), keys[len(keys)-1], p.do(pw, "cluster", "token", "create"),
 		p.do(pw, "enroll-token", "create", "--token-only", "-O", "acme", "-E", "Prod")}
@@ -94,6 +99,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts and kills three processes")
 	}
+
 	t.Parallel()
 	const marker = "tr0ub4dor"
 	all := threeProcesses(t, "--open-registration", "--bus", "amqp://muster:"+marker+"-bus@127.0.0.1:1/",
@@ -106,6 +112,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 	if levels := n1.levels(pw); !slices.Equal(levels, []string{"debug", "debug", "debug"}) {
 		t.Errorf("the levels are %q", levels)
 	}
+
 	secrets := append(plantSecrets(t, n1, pw, marker), marker)
 	bundle := func(present, missing []string) {
 		t.Helper()
@@ -113,6 +120,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		if code != exitDone {
 			t.Fatalf("status %d: %s", code, warnings)
 		}
+
 		files := readBundle(t, file)
 		for name, content := range files {
 			for i, secret := range secrets {
@@ -121,6 +129,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 				}
 			}
 		}
+
 		for _, node := range present {
 			for name, want := range map[string]string{
 				"settings.json":  `"name": "` + node,
@@ -136,6 +145,7 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 				}
 			}
 		}
+
 		var index spec.BundleIndex
 		must(t, json.Unmarshal([]byte(files["index.json"]), &index))
 		for _, n := range index.Nodes {
@@ -144,11 +154,13 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 				t.Errorf("the index has %+v, and the command says %s", n, warnings)
 			}
 		}
+
 		if len(index.Nodes) != 3 || !strings.Contains(files["n1/log.jsonl"], `"token":"(secret)"`) ||
 			!strings.Contains(files["status.json"], `"members"`) {
 			t.Errorf("the index is %+v, the status %s, and the log %s", index, files["status.json"], files["n1/log.jsonl"])
 		}
 	}
+
 	bundle([]string{"n1", "n2", "n3"}, nil)
 
 	n1.do(pw, "cluster", "log-level", "debug", "--for", "1s")
@@ -162,21 +174,25 @@ func TestBundleAndLogLevelReachAllNodesAndNeedNoLeader(t *testing.T) {
 		_, errs, _ := muster(t, n1.as(pw, "cluster", "status")...)
 		return strings.Contains(errs, "the cluster has no leader")
 	})
+
 	level := begin(t, n1.as(pw, "cluster", "log-level", "debug")...)
 	bundle([]string{"n1"}, []string{"n2", "n3"})
 	if code := level.wait(); code != exitTasksFailed ||
 		!strings.Contains(level.stderr.String(), "no response from n2, n3") {
 		t.Errorf("log-level: status %d, %s", code, level.stderr.String())
 	}
+
 	if levels := n1.levels(pw); !slices.Equal(levels, []string{"debug", "", ""}) {
 		t.Errorf("without a leader the levels are %q", levels)
 	}
+
 	resp, err := http.Get(n1.api() + "/cluster/bundle?consistency=stale")
 	must(t, err)
 	must(t, resp.Body.Close())
 	if resp.StatusCode != http.StatusUnauthorized {
 		t.Errorf("a bundle without credentials: %d", resp.StatusCode)
 	}
+
 	n1.bundleAfterRestart()
 }
 
@@ -203,6 +219,7 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 		must(t, os.Rename(filepath.Join(dir, name+".new"), filepath.Join(dir, name)))
 		return filepath.Join(dir, name)
 	}
+
 	writeCertificate(t, dir)
 	flags := []string{
 		"--bus-password-file", "--smtp-password-file", "--oidc-client-secret-file", "--backup-credentials-file",
@@ -217,6 +234,7 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 	for _, flag := range flags {
 		n.args = append(n.args, flag, write(flag, s3Credentials("hush-1")))
 	}
+
 	p := &process{node: n, bin: musterProgram(t), log: &output{}}
 	p.run()
 	t.Cleanup(func() {
@@ -225,6 +243,7 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 			t.Log(p.log)
 		}
 	})
+
 	logs := func(patterns ...string) {
 		t.Helper()
 		for _, pattern := range patterns {
@@ -233,17 +252,20 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 			})
 		}
 	}
+
 	hangUp := func(config, secret, line string) {
 		t.Helper()
 		write("config", config)
 		for _, flag := range flags {
 			write(flag, secret)
 		}
+
 		must(t, p.cmd.Process.Signal(syscall.SIGHUP))
 		for _, flag := range flags {
 			logs(line + ".*" + flag)
 		}
 	}
+
 	logs("the node is up")
 	hangUp("log-level: debug\n", s3Credentials("hush-2"), "reloaded a secret file")
 	logs(`the log level changes.*"to":"debug"`, `"level":"DEBUG"`)
@@ -253,5 +275,6 @@ func TestHangupReloadsLevelAndSecretFilesAndKeepsValidOnes(t *testing.T) {
 	if log := p.log.String(); strings.Contains(log, "hush") || strings.Count(log, "the log level changes") != 1 {
 		t.Error("the log has a secret, or the level changed again")
 	}
+
 	must(t, p.end(syscall.SIGTERM))
 }

@@ -34,6 +34,7 @@ func newDisaster(t *testing.T) *disaster {
 	if len(parts) != 7 {
 		t.Fatalf("the section must have three blocks of commands:\n%s", section)
 	}
+
 	d.backUp = parts[1]
 	d.start = parts[3]
 	d.restore = parts[5]
@@ -41,9 +42,11 @@ func newDisaster(t *testing.T) *disaster {
 	for i := range 3 {
 		d.nodes = append(d.nodes, nodeOn(t, ports[4*i:], fmt.Sprint("n", i+1)))
 	}
+
 	for _, dir := range []string{"media/safe", "media/keys"} {
 		must(t, os.MkdirAll(filepath.Join(d.dir, dir), 0o700))
 	}
+
 	d.write("passphrase", "a passphrase for this test\n")
 	return d
 }
@@ -58,12 +61,14 @@ func (d *disaster) shell(n *node, commands string) *exec.Cmd {
 	for _, other := range d.nodes {
 		places = append(places, other.name+":8001", other.cluster)
 	}
+
 	cmd := exec.Command("bash", "-e", "-c", strings.NewReplacer(places...).Replace(commands))
 	cmd.Dir = d.dir
 	cmd.Env = []string{"PATH=" + d.bin + ":" + os.Getenv("PATH"), "HOME=" + d.dir, "MUSTER_API=" + n.api()}
 	for flag := range slices.Chunk(n.args[3:], 2) { // those after the name
 		cmd.Env = append(cmd.Env, "MUSTER_"+strings.ToUpper(strings.ReplaceAll(flag[0][2:], "-", "_"))+"="+flag[1])
 	}
+
 	return cmd
 }
 
@@ -74,6 +79,7 @@ func (d *disaster) run(n *node, commands string) string {
 	if err != nil {
 		d.t.Fatalf("%v\n%s\nprints\n%s", err, commands, out)
 	}
+
 	return string(out)
 }
 
@@ -87,12 +93,14 @@ func (d *disaster) spawn(n *node, command string) (kill func()) {
 		_ = cmd.Process.Signal(syscall.SIGKILL)
 		_ = cmd.Wait()
 	}
+
 	d.t.Cleanup(func() {
 		kill()
 		if d.t.Failed() {
 			d.t.Logf("%s said:\n%s", command, log)
 		}
 	})
+
 	return kill
 }
 
@@ -104,11 +112,13 @@ func (d *disaster) startNodes(secret string) (first *node, lose func()) {
 	for i, line := range strings.Split(strings.TrimSpace(d.start), "\n") {
 		kills = append(kills, d.spawn(d.nodes[i], line))
 	}
+
 	poll.Until(d.t, "the administrator", func() bool {
 		i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.login(n.passwordFile()) == nil })
 		first = d.nodes[max(i, 0)]
 		return i >= 0
 	})
+
 	first.waitVoters(first.passwordFile(), 3)
 	return first, func() {
 		for i, kill := range kills {
@@ -126,6 +136,7 @@ func (d *disaster) startAgent(name string, n *node) (kill func()) {
 		_, err := os.Stat(filepath.Join(d.dir, name, "state", "identity.json"))
 		return err == nil
 	})
+
 	return kill
 }
 
@@ -160,6 +171,7 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 	if testing.Short() {
 		t.Skip("-short: starts six nodes and four agents in their own processes")
 	}
+
 	t.Parallel()
 	d := newDisaster(t)
 	first, lose := d.startNodes("the secret of the first cluster")
@@ -167,6 +179,7 @@ func TestSnapshotAndKeysBringBackDataAndAgentsAfterLossOfAllDisks(t *testing.T) 
 	for i, n := range d.nodes {
 		d.startAgent(fmt.Sprint("web", i), n)
 	}
+
 	d.have("s3cret before", "web0", "web1", "web2")
 	id := first.status(first.passwordFile()).Cluster
 	d.run(first, asFormerAdministrator+d.backUp)

@@ -18,6 +18,7 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts agents in their own processes")
 	}
+
 	t.Parallel()
 	d := newDisaster(t)
 	leader := d.nodes[0]
@@ -42,10 +43,12 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 		return fmt.Sprintf("--bus amqps://%s --discover acme/Prod --trust %s --name %s --state %[3]s/state --root %[3]s/root",
 			n.bus, trust, name)
 	}
+
 	kills := map[string]func(){}
 	for _, name := range []string{"web1", "web2", "db1", "intruder"} {
 		kills[name] = d.spawn(n, "muster-agent run "+flags(name))
 	}
+
 	poll.Until(t, "four pending machines", func() bool {
 		return len(strings.Fields(do("host list --pending -o name"))) == 4
 	})
@@ -54,12 +57,14 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 		!strings.Contains(out, "may ask to be accepted") {
 		t.Errorf("the status of a pending machine is %s", out)
 	}
+
 	do("host reject " + code("intruder"))
 	do("host accept -q * --yes")
 	if left := do("host list --pending"); !strings.Contains(left, "a host has this name") ||
 		strings.Count(strings.TrimSpace(left), "\n") != 1 {
 		t.Errorf("after a bulk acceptance the list is\n%s", left)
 	}
+
 	do("host accept " + code("db1") + " --host db1")
 	do("host reject --undo " + code("intruder") + " -E Prod")
 	do("environment discovery Prod --auto-accept 127.0.0.0/8")
@@ -67,6 +72,7 @@ func TestMachinesWithoutTokenAreAcceptedThroughAnyNode(t *testing.T) {
 		kill()
 		d.spawn(n, "muster-agent run "+flags(name))
 	}
+
 	poll.Until(t, "four connected hosts", func() bool {
 		return len(strings.Fields(do("host list agent:online -o name"))) == 4
 	})

@@ -39,9 +39,11 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if !strings.Contains(b.Text, "MUSTER_API: ") {
 				continue
 			}
+
 			if err := yaml.Unmarshal([]byte(b.Text), new(any)); err != nil {
 				t.Errorf("%s is not YAML: %v", b, err)
 			}
+
 			for _, line := range musterCommands(regexp.MustCompile(`(?m)^ *(- )?(run: )?`).ReplaceAllString(b.Text, "")) {
 				checkLine(t, root, b.String(), line)
 			}
@@ -49,6 +51,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if out, err := exec.Command("bash", "-n", "-c", b.Text).CombinedOutput(); err != nil {
 				t.Errorf("%s is not a shell script: %v: %s", b, err, out)
 			}
+
 			for _, line := range musterCommands(b.Text) {
 				commands++
 				checkLine(t, root, b.String(), line)
@@ -57,6 +60,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			if b.File == serverFile { // TestPrintedSettingsStart
 				continue
 			}
+
 			if err := validateDocument(filepath.Join(sites, b.Page), b.Text); err != nil {
 				t.Errorf("%s is neither marked as %s nor a valid site or application: %v", b, serverFile, err)
 			}
@@ -68,6 +72,7 @@ func TestDocumentationIsChecked(t *testing.T) {
 			t.Errorf("%s: no test checks blocks of the kind %q", b, b.Kind)
 		}
 	}
+
 	if commands < 60 {
 		t.Errorf("only %d commands were found", commands)
 	}
@@ -81,20 +86,25 @@ func validateDocument(dir, text string) error {
 	if err := os.MkdirAll(filepath.Join(dir, "applications"), 0o700); err != nil {
 		return err
 	}
+
 	if regexp.MustCompile(`(?m)^(site|library|settings|environments|roles|hosts):`).MatchString(text) {
 		if !regexp.MustCompile(`(?m)^site:`).MatchString(text) {
 			text += "site: example\n"
 		}
+
 		if err := os.WriteFile(filepath.Join(dir, folder.SiteFile), []byte(text), 0o600); err != nil {
 			return err
 		}
+
 		_, err := folder.ReadSite(dir, folder.SiteOptions{})
 		return err
 	}
+
 	document := map[string]any{}
 	if err := yaml.Unmarshal([]byte(text), &document); err != nil {
 		return err
 	}
+
 	if document["name"] == nil {
 		document["name"] = "example"
 		document["format"] = model.Format2
@@ -102,13 +112,16 @@ func validateDocument(dir, text string) error {
 		[]byte(text), 0o600); err != nil {
 		return err
 	}
+
 	var app model.Application
 	if err := app.UnmarshalJSON(model.ToJSON(document)); err != nil {
 		return err
 	}
+
 	if unused := model.UnusedParts(reflect.TypeOf(app), model.ToJSON(document)); unused != nil {
 		return errors.New(strings.Join(unused, "; "))
 	}
+
 	return app.Validate()
 }
 
@@ -122,6 +135,7 @@ func musterCommands(script string) (out []string) {
 		line, _, _ := strings.Cut(m[1], " ...")
 		out = append(out, strings.TrimSpace(line))
 	}
+
 	return out
 }
 
@@ -136,6 +150,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 		if b.File != serverFile {
 			continue
 		}
+
 		for _, m := range secrets.FindAllStringSubmatch(b.Text, -1) {
 			file := filepath.Join(dir, m[1])
 			if _, err := os.Stat(file); os.IsNotExist(err) {
@@ -144,6 +159,7 @@ func TestPrintedSettingsStart(t *testing.T) {
 				}
 			}
 		}
+
 		config := textFile(t, "muster.yaml", strings.ReplaceAll(b.Text, "/etc/muster/", dir+"/"))
 		n := newNode(t, "n1", "--config", config, "--admin-listen", loopback+":0").start()
 		poll.Until(t, fmt.Sprintf("a node with the settings of %s", b), func() bool {
@@ -152,8 +168,10 @@ func TestPrintedSettingsStart(t *testing.T) {
 				t.Fatalf("%s: the node ended with %d:\n%s", b, n.code, n.stderr.String())
 			default:
 			}
+
 			return strings.Contains(n.stderr.String(), "the node is up")
 		})
+
 		n.stop()
 	}
 }
@@ -163,11 +181,13 @@ func writeCertificate(t *testing.T, dir string) {
 	t.Helper()
 	server := httptest.NewTLSServer(nil)
 	defer server.Close()
+
 	pair := server.TLS.Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, block := range map[string]*pem.Block{
 		"api.crt": {Type: "CERTIFICATE", Bytes: pair.Certificate[0]},
 		"api.key": {Type: "PRIVATE KEY", Bytes: key},
@@ -184,6 +204,7 @@ func TestTableOfGroupsMatchesRights(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	actions := []auth.Action{auth.SeeName, auth.Read, auth.Design, auth.Operate, auth.ReadSecret, auth.Manage}
 	for _, group := range []string{
 		auth.GroupAdmin, auth.GroupUsers, auth.GroupAuditors, auth.GroupArchitects, auth.GroupReadonly, auth.GroupNoAccess,
@@ -194,8 +215,10 @@ func TestTableOfGroupsMatchesRights(t *testing.T) {
 			if role.May(a) {
 				row += " yes"
 			}
+
 			row += " |"
 		}
+
 		if !strings.Contains(string(page), row+"\n") {
 			t.Errorf("docs/reference/access.md lacks the row %s", row)
 		}

@@ -18,22 +18,27 @@ func TestExamplesAreValid(t *testing.T) {
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
+
 		if cmd.HasSubCommands() || !cmd.Runnable() || cmd.Name() == "help" {
 			return
 		}
+
 		n++
 		if cmd.Example == "" {
 			t.Errorf("%s has no example", cmd.CommandPath())
 		}
+
 		for line := range strings.Lines(cmd.Example) {
 			for _, end := range []string{"#", " > ", " < ", " | ", " || ", " && ", " 3< ", "..."} {
 				line, _, _ = strings.Cut(line, end)
 			}
+
 			if strings.HasPrefix(strings.TrimSpace(line), "muster ") {
 				checkLine(t, root, cmd.CommandPath(), strings.TrimSpace(line))
 			}
 		}
 	}
+
 	walk(root)
 	if n < 200 {
 		t.Errorf("only %d commands were checked", n)
@@ -48,9 +53,11 @@ func checkLine(t *testing.T, root *cobra.Command, place, line string) {
 		cmd.Flags().VisitAll(func(f *pflag.Flag) { f.Changed = false })
 		err = cmd.ParseFlags(append(rest, "--")) // without arguments it would keep those of the line before
 	}
+
 	if err == nil {
 		err = cmd.ValidateArgs(cmd.Flags().Args())
 	}
+
 	if err != nil {
 		t.Errorf("%s shows %q: %v", place, line, err)
 	}
@@ -63,5 +70,6 @@ func words(line string) []string {
 	for i := range out {
 		out[i] = quoted.ReplaceAllString(out[i], "$1$2")
 	}
+
 	return out
 }

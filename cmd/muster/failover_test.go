@@ -48,24 +48,29 @@ func newAPICluster(t *testing.T, n int, more ...clustertest.Option) *apiCluster 
 				(*h).ServeHTTP(w, q)
 				return
 			}
+
 			panic(http.ErrAbortHandler) // as if the process had ended
 		}), discard())
+
 		server.Start()
 		t.Cleanup(server.CloseClientConnections)
 		r.urls = append(r.urls, server.URL)
 		r.serve(i)
 	}
+
 	hash := auth.HashPassword(apiClusterPassword)
 	err := r.nodes.Leader().Update(t.Context(), func(tx *state.Tx) error {
 		if err := state.RaiseSchema(tx, state.Schema); err != nil {
 			return err
 		}
+
 		_, err := account.FirstStart(tx, "admin", hash)
 		return err
 	})
 	if err != nil {
 		t.Fatalf("first start: %v", err)
 	}
+
 	return r
 }
 
@@ -77,6 +82,7 @@ func (r *apiCluster) serve(i int) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	h := a.Handler()
 	r.api[i].Store(&h)
 }
@@ -102,14 +108,17 @@ func (r *apiCluster) client(i int, change ...func(*client.Config)) *client.Clien
 	} else {
 		at = r.balancer()
 	}
+
 	cfg := client.Config{URL: at + "/api", User: "admin", Password: apiClusterPassword, RetryFor: waitTimeout}
 	for _, f := range change {
 		f(&cfg)
 	}
+
 	c, err := client.New(cfg)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -122,10 +131,12 @@ func (r *apiCluster) balancer() string {
 			if err != nil {
 				panic(err)
 			}
+
 			p.SetURL(to)
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	})
+
 	r.t.Cleanup(b.Close)
 	return b.URL
 }
@@ -150,6 +161,7 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 		nil); err != nil {
 		t.Fatal(err)
 	}
+
 	const writers, kills = 4, 2
 	wrote := make([]atomic.Int64, writers)
 	done := make(chan error, writers)
@@ -161,9 +173,11 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 			Params: map[string]string{"org": "acme"},
 			Body:   map[string]any{"key": fmt.Sprint("k", w), "value": 0},
 		}
+
 		if err := setup.Call(ctx, op, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		c := r.client(-1)
 		go func() {
 			for n := 1; ; n++ {
@@ -173,14 +187,17 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 					return
 				default:
 				}
+
 				if err := c.Call(ctx, updateSetting(w, n), nil); err != nil {
 					done <- fmt.Errorf("writer %d, write %d: %w", w, n, err)
 					return
 				}
+
 				wrote[w].Store(int64(n))
 			}
 		}()
 	}
+
 	for range kills {
 		before := wrote[0].Load()
 		poll.Until(t, "writes before a kill", func() bool { return wrote[0].Load() > before+20 })
@@ -190,20 +207,24 @@ func TestRepeatedWritesAreAppliedOnce(t *testing.T) {
 		poll.Until(t, "writes without the old leader", func() bool { return wrote[0].Load() > at+20 })
 		r.restart(i)
 	}
+
 	close(stop)
 	for range writers {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	}
+
 	view, err := r.nodes.Leader().View(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	org, err := lookup.OrganizationByName(view, "acme")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for w := range writers {
 		s, err := lookup.GetSetting(view, lookup.OwnerOf(org), fmt.Sprint("k", w), lookup.Show{})
 		n := int(wrote[w].Load())
@@ -223,14 +244,17 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 		_, err := r.client(0).ListSiteEvents(ctx, client.WithAfter("now"))
 		return err == nil
 	})
+
 	w := r.client(0)
 	list, err := r.client(1).ListSiteEvents(ctx, client.WithAfter("now"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := w.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]any{"name": "acme"}}, nil); err != nil {
 		t.Fatal(err)
 	}
+
 	var got []spec.Event
 	cursor := list.Cursor
 	for i := range 12 {
@@ -241,31 +265,39 @@ func TestEventsResumeOnAnotherNode(t *testing.T) {
 		}, nil); err != nil {
 			t.Fatal(err)
 		}
+
 		if i == 6 {
 			r.kill(2)
 		}
+
 		from := 1 + i%2
 		if i >= 6 {
 			from = 1
 		}
+
 		l, err := r.client(from).ListSiteEvents(ctx, client.WithAfter(cursor), client.WithWait(time.Minute))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		got = append(got, l.Items...)
 		cursor = l.Cursor
 	}
+
 	envs := 0
 	seen := map[string]bool{}
 	for _, e := range got {
 		if e.Kind == "environment.created" {
 			envs++
 		}
+
 		if seen[e.Cursor] {
 			t.Errorf("duplicate: %+v", e)
 		}
+
 		seen[e.Cursor] = true
 	}
+
 	if envs != 12 {
 		b, _ := json.Marshal(got)
 		t.Errorf("%d environments were reported: %s", envs, b)
@@ -283,6 +315,7 @@ func TestOnlyStaleReadsWithoutLeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	h := a.Handler()
 	r.api[lone].Store(&h)
 	once := func(c *client.Config) { c.RetryFor = 0 }
@@ -298,10 +331,12 @@ func TestOnlyStaleReadsWithoutLeader(t *testing.T) {
 			t.Errorf("a %s without a leader: %v after %s", name, err, time.Since(start))
 		}
 	}
+
 	stale := client.Op{Name: "organizations.list", Query: url.Values{"consistency": {"stale"}}}
 	if err := r.client(lone, once).Call(ctx, stale, nil); err != nil {
 		t.Errorf("a stale read: %v", err)
 	}
+
 	if r.nodes.DroppedMessages() == 0 {
 		t.Error("no message was dropped, so nothing was tested")
 	}

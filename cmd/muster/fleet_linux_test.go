@@ -28,11 +28,13 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &machineTest{t: t, c: c, host: "web00", at: map[string]string{"org": info.Organization, "env": info.Environment}}
 	m.must("platforms.create", map[string]any{
 		"name":   "cloud",
 		"driver": map[string]any{"className": "com.guardis.cortex.server.driver.AmazonEc2Driver"},
 	}, nil)
+
 	for _, app := range []string{"old", "new"} {
 		m.must("applications.create", map[string]any{
 			"name":     app,
@@ -40,6 +42,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 			"files":    []any{map[string]any{"name": "site.conf", "path": "/etc/" + app, "mode": "644"}},
 		}, nil)
 	}
+
 	var old []string
 	for i := range 50 {
 		app := "new"
@@ -48,14 +51,17 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 			app = "old"
 			old = append(old, m.host)
 		}
+
 		m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{app}}, nil)
 		m.must("host.instance.set", map[string]any{}, nil)
 	}
+
 	for _, count := range []int{10, 30, 50} {
 		poll.Until(t, "the hosts to report their packages", func() bool {
 			return len(names("web* state:in-sync package:nginx")) >= count
 		})
 	}
+
 	// The others have 1:10.0p1-7, which is less as a string.
 	want := names("web* document.packages.openssh-server:1:9.2p1-2")
 	if got := names("web* package.openssh-server<9.8"); !slices.Equal(got, want) || len(got) == 0 || len(got) == 50 {
@@ -68,6 +74,7 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	poll.Until(t, "the drift", func() bool { return slices.Equal(names("-state:ready web*"), old) })
 	out := do("drift", "list")
 	t.Log("\n" + out + do("host", "list", "package.openssl<3.0.15") + do("host", "count", "--by", "package.openssl"))
@@ -76,10 +83,12 @@ func TestQuestionsAboutFiftyHostsTakeOneCommand(t *testing.T) {
 			t.Errorf("muster drift does not print %q once", want)
 		}
 	}
+
 	if rows, err := csv.NewReader(strings.NewReader(do("drift", "list", "-q", "web0*", "-o", "csv"))).
 		ReadAll(); err != nil || len(rows) != 1+10 {
 		t.Errorf("the drift as CSV is %q, %v", rows, err)
 	}
+
 	poll.Until(t, "an event for each drifted host", func() bool {
 		return strings.Count(do("log", "events"), "drifted: /etc/old drifted") >= len(old)
 	})

@@ -45,6 +45,7 @@ func TestPublishedClientFolders(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	info, password := devProcess(t)
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)
@@ -62,13 +63,16 @@ func TestPublishedClientFolders(t *testing.T) {
 			t.Errorf("%s and %s differ: %d %s%s", folder, org, code, out, errs)
 		}
 	}
+
 	same(theirs, "acme")
+
 	// Ours into the server by the published client.
 	c.play(once([][2]string{
 		{`applications|import|acme|ours/applications/web`, "conflict"},
 		{`organizations|import|ours|--dry-run`, "* Create orchestration 'O'"},
 		{`hosts|instance|delete|acme|Dev|web 1`, ""},
 	}...))
+
 	c.play([]golden{until(`organizations|delete|acme|--force`, "")})
 	c.play(once([][2]string{
 		{`organizations|show|acme`, "Entity not found"},
@@ -77,23 +81,28 @@ func TestPublishedClientFolders(t *testing.T) {
 		{`applications|files|show-content|acme|web|site.conf`, "listen ${port} of ${_host.name};\n"},
 		{`organizations|export|acme|again`, "exporting web 1"},
 	}...))
+
 	same(ours, "acme")
 	sameFolders(t, theirs, filepath.Join(c.home, "again"))
+
 	// Theirs into the server by ours: as a copy, and over what was changed since.
 	n.do(password, "import", theirs, "-O", "copy")
 	if out, _, _ := muster(t, n.as(password, "diff", theirs, "-O", "copy")...); strings.Join(strings.Fields(out),
 		" ") != "~ job night enabled: false -> true" {
 		t.Errorf("the copy must differ only by its paused job: %s", out)
 	}
+
 	c.play(once([][2]string{
 		{`hosts|applications|render-file|copy|Dev|web 1|web|site.conf`, "listen 81 of web 1;\n"},
 		{`environments|settings|update|copy|Dev|port|-j|{"key": "port", "value": "99"}`, " Value: 99\n"},
 		{`hosts|delete|copy|Dev|bare|--force`, ""},
 		{`environments|add|copy|-j|{"name": "More"}`, " Name: More\n"},
 	}...))
+
 	if out := n.do(password, "apply", "-f", theirs, "-O", "copy", "--prune"); !strings.Contains(out, "bare") {
 		t.Errorf("apply says %s", out)
 	}
+
 	same(theirs, "copy")
 	c.play(once([][2]string{
 		{`environments|list|copy`, "Dev\n"},
@@ -117,31 +126,38 @@ func sameFolders(t *testing.T, of, in string) {
 		if err != nil || e.IsDir() {
 			return err
 		}
+
 		name, err := filepath.Rel(of, path)
 		if err != nil {
 			return err
 		}
+
 		files++
 		old, err := os.ReadFile(path)
 		if err != nil {
 			return err
 		}
+
 		is, err := os.ReadFile(filepath.Join(in, name))
 		if err != nil {
 			if filepath.Base(name) != "instance.json" { // a DEFINED host has none
 				t.Errorf("%s: %v", name, err)
 			}
+
 			return nil
 		}
+
 		a := any(string(old))
 		b := any(string(is))
 		if filepath.Ext(name) == ".json" {
 			a = bare(t, old)
 			b = bare(t, is)
 		}
+
 		if !reflect.DeepEqual(a, b) {
 			t.Errorf("%s: one wrote\n%s\nthe other\n%s", name, old, is)
 		}
+
 		return nil
 	})
 	if err != nil || files < 20 {
@@ -156,6 +172,7 @@ func bare(t *testing.T, text []byte) any {
 	if err := json.Unmarshal(text, &v); err != nil {
 		t.Errorf("no JSON: %v: %s", err, text)
 	}
+
 	return without(v)
 }
 
@@ -165,6 +182,7 @@ func without(v any) any {
 		for _, name := range ownFields() {
 			delete(v, name)
 		}
+
 		for k := range v {
 			v[k] = without(v[k])
 		}
@@ -173,5 +191,6 @@ func without(v any) any {
 			v[i] = without(v[i])
 		}
 	}
+
 	return v
 }

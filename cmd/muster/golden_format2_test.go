@@ -15,6 +15,7 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	info, password := devProcess(t)
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)
@@ -28,6 +29,7 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 			if err := json.Unmarshal([]byte(text), &doc); err != nil || !strings.Contains(text, field) {
 				t.Fatalf("%s lacks %s: %v", text, field, err)
 			}
+
 			delete(doc, "organization")
 			files, _ := doc["files"].([]any)
 			for _, f := range files { // the client uploads an empty content for an absent file, which ignores it
@@ -35,13 +37,16 @@ func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
 					delete(f, "content")
 				}
 			}
+
 			return without(doc)
 		}
+
 		want := shown("first")
 		c.play(once([][2]string{
 			{"applications|export|first|" + name + "|" + name, "exporting " + name},
 			{"applications|import|second|" + name, ""},
 		}...))
+
 		if got := shown("second"); !reflect.DeepEqual(got, want) {
 			t.Errorf("the copy is\n%v\nthe original\n%v", got, want)
 		}

@@ -42,6 +42,7 @@ func goldenLife() []golden {
 		{`hosts|instance|show|` + h, "Entity not found"},
 		{`hosts|provision|` + h, ""},
 	}...)
+
 	return append(out,
 		until(`hosts|show|`+h, " State: READY\n"),
 		golden{
@@ -89,6 +90,7 @@ func goldenApplications() []golden {
 		settled,
 		{line: `hosts|changes|show|` + h + `|2`, want: "Description: Restart service nginx\n   Status: OK\n"},
 	}
+
 	n := 3
 	for _, a := range [][2]string{
 		{`run|` + w + `|reload|--wait`, "Update file site.conf"}, {`update-file|` + w + `|site.conf`, "site.conf"},
@@ -102,8 +104,10 @@ func goldenApplications() []golden {
 				line: `hosts|changes|show|` + h + `|` + strconv.Itoa(n),
 				want: " Status: OK\n",
 			})
+
 		n++
 	}
+
 	return append(out,
 		// As Python prints bytes.
 		golden{line: `hosts|instance|show_file|` + h + `|/etc/nginx/site.conf`, want: `b'listen 80 of web1;\n'`},
@@ -184,6 +188,7 @@ func spoil(name string) func(*comodit) {
 		if err != nil || len(files) == 0 {
 			c.t.Errorf("no machine has %s: %v", name, err)
 		}
+
 		for _, f := range files {
 			if err := os.WriteFile(f, []byte("by hand\n"), 0o600); err != nil {
 				c.t.Error(err)
@@ -298,6 +303,7 @@ func goldenFolders() []golden {
 		{`environments|import|acme|all/environments/E 2|--skip-conflict`, "Executing 'Create host 'h 2''"},
 		{`hosts|applications|render-file|acme|E 2|h 2|web|site.conf`, "listen 83 of h 2;\n"},
 	}...)
+
 	for _, of := range [][3]string{{"applications", "web", "site.conf"}, {"distributions", "os", "ks"}} {
 		noun := of[0] // its picture is a text, since the client's sync fails with any other picture, or without one
 		out = append(out, once([][2]string{
@@ -305,12 +311,14 @@ func goldenFolders() []golden {
 			{noun + `|export|acme|drawn|` + noun, "exporting drawn"},
 			{noun + `|delete|acme|drawn|--force`, ""},
 		}...)...)
+
 		out = append(out, golden{do: func(c *comodit) {
 			c.t.Helper()
 			if err := os.WriteFile(filepath.Join(c.home, noun, "thumb"), []byte("a picture\n"), 0o600); err != nil {
 				c.t.Error(err)
 			}
 		}})
+
 		out = append(out, once([][2]string{
 			{noun + `|import|acme|` + noun, ""},
 			{noun + `|files|show-content|acme|drawn|` + of[2], "${"},
@@ -318,6 +326,7 @@ func goldenFolders() []golden {
 			{noun + `|sync|push|acme|drawn|` + noun + `|--dry-run`, of[2]},
 		}...)...)
 	}
+
 	return out
 }
 
@@ -338,6 +347,7 @@ func goldenEnds() []golden {
 		{line: `hosts|show|` + h, want: "Entity not found"},
 		until(`organizations|delete|acme|--force`, ""),
 	}
+
 	return append(out, once([][2]string{
 		{`organizations|show|acme`, "Entity not found"},
 		{`organizations|import|all`, "Executing 'Create application context 'web''"},

@@ -81,14 +81,17 @@ func goldenTemplated() []golden {
 		{`applications|delete|acme|copy|--force`, ""},
 		{`applications|show|acme|copy`, "Entity not found"},
 	}...)
+
 	for _, of := range []string{"applications|%|acme|web", "platforms|%|acme|cloud", "distributions|%|acme|os"} {
 		noun, at, _ := strings.Cut(of, "%")
 		named := func(name string) string { // for applications, the client prints the name of the file first
 			if noun == "applications|" {
 				return " " + name + ":\n"
 			}
+
 			return " Name: " + name + "\n"
 		}
+
 		out = append(out, once([][2]string{
 			{noun + `files|add` + at + `|-j|{"name": "more", "path": "/etc/more"}`, named("more")},
 			{noun + `files|list` + at, "more\n"},
@@ -108,6 +111,7 @@ func goldenTemplated() []golden {
 			{noun + `parameters|show` + at + `|P 1`, "Entity not found"},
 		}...)...)
 	}
+
 	return out
 }
 
@@ -127,6 +131,7 @@ func goldenSettings() []golden {
 		if strings.Contains(noun, "hostgroups") {
 			out = append(out, golden{line: `organizations|hostgroups|add|acme|-j|{"name": "group", "hosts": []}`, want: "group"})
 		}
+
 		out = append(out, once([][2]string{
 			{noun + `add` + at + `|-j|{"key": "c l", "value": [1]}`, " Value: [1]\n"},
 			{noun + `list` + at, "c l\n"},
@@ -142,6 +147,7 @@ func goldenSettings() []golden {
 			{noun + `delete` + at + `|c l|--force`, ""},
 			{noun + `show` + at + `|c l`, "Entity not found"},
 		}...)...)
+
 		if of[1] != "" {
 			out = append(out, once([][2]string{
 				{noun + `add` + at + `|--non-handler|-j|{"key": "port", "value": "82"}`, " Value: 82\n"},
@@ -150,6 +156,7 @@ func goldenSettings() []golden {
 			}...)...)
 		}
 	}
+
 	return append(out, once([][2]string{
 		{`organizations|settings|add|acme|-j|{"key": "pass", "value": "s3cret-1", "schema": {"type": "string", "secret": true}}`, "pass"},
 		{`organizations|settings|list|acme|--secret`, "pass\n"},
@@ -180,6 +187,7 @@ func goldenOwners() []golden {
 			{noun + `tree` + at, "Username: admin\n"},
 		}...)...)
 	}
+
 	return append(out, once([][2]string{
 		{`organizations|application-keys|add|acme|-j|{"name": "k", "method": "TOKEN", "group": "users"}`, " Token: "},
 		{`organizations|application-keys|add|acme|-j|{"name": "k2", "method": "BASIC_AUTH", "group": "readonly"}`,
@@ -246,9 +254,11 @@ func goldenDefinitions() []golden {
 		{`applications|gits|show|acme|web|site`, "next"},
 		{`applications|gits|delete|acme|web|site|--force`, ""},
 	}...)
+
 	for i := range out {
 		out[i].outside = strings.Contains(out[i].line, "|actions|run|")
 	}
+
 	return out
 }
 
@@ -264,6 +274,7 @@ func goldenRuns() []golden {
 		{`organizations|orchestrations-logs|list|acme|O`, ") STOPPED\n"},
 		{`organizations|orchestrations-logs|show|acme|O|1`, "Entity not found"},
 	}...)
+
 	out = append(out,
 		noChildren("organizations", "pipelines", "add", "acme", "-j", `{"name": "p", "stages": [{"name": "s"}]}`))
 	out = append(out, once([][2]string{
@@ -285,24 +296,29 @@ func goldenRuns() []golden {
 		{`organizations|pipelines-logs|list|acme|p`, ") STOPPED\n"},
 		{`organizations|pipelines-logs|show|acme|p|1`, "Entity not found"},
 	}...)...)
+
 	for _, verb := range []string{"pause", "resume", "cancel"} {
 		out = append(out, golden{line: "organizations|pipelines|actions|" + verb + "|acme|p|1", want: "Entity not found"})
 	}
+
 	for _, verb := range []string{"pause", "resume", "cancel", "continue"} {
 		out = append(out, golden{
 			line: "organizations|orchestrations|actions|" + verb + "|acme|O|1",
 			want: "Entity not found",
 		})
 	}
+
 	out = append(out, once([][2]string{
 		{steps + `delete|acme|p|s|t|--force`, ""},
 		{stages + `delete|acme|p|s|--force`, ""},
 		{`organizations|pipelines|delete|acme|p|--force`, ""},
 		{`organizations|pipelines|list|acme`, "No entities to list"},
 	}...)...)
+
 	for i := range out {
 		out[i].outside = strings.Contains(out[i].line, "|actions|run|")
 	}
+
 	return out
 }
 
@@ -312,6 +328,7 @@ func goldenNotBuilt() []golden {
 		{`app-store|show|0`, "Entity not found"},
 		{`dist-store|show|0`, "Unable to retrieve entity"},
 	}...)
+
 	for _, line := range []string{
 		`dist-store|list`, `dist-store|purchase|0|acme`,
 		`applications|publish|acme|web`, `distributions|publish|acme|os`,
@@ -319,6 +336,7 @@ func goldenNotBuilt() []golden {
 	} {
 		out = append(out, golden{line: line, want: "is not built"})
 	}
+
 	for _, noun := range [][2]string{{"applications", "web"}, {"distributions", "os"}} {
 		for action, want := range map[string]string{
 			"push":              "is not published",
@@ -329,6 +347,7 @@ func goldenNotBuilt() []golden {
 			out = append(out, golden{line: noun[0] + "|" + action + "|acme|" + noun[1], want: want})
 		}
 	}
+
 	return out
 }
 

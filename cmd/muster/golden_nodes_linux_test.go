@@ -38,12 +38,14 @@ func init() {
 func serveWithFarm(at string, args []string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	cmd := serve.ServerCommand(version, &drivers.Set{Any: farmhand{at}})
 	cmd.SetArgs(args[1:])
 	if err := cmd.ExecuteContext(ctx); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return exitFailed
 	}
+
 	return exitDone
 }
 
@@ -96,6 +98,7 @@ func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
 		Properties: m.Properties,
 		Owner:      m.Owner,
 	}
+
 	var err error
 	switch q.Do {
 	case "describe":
@@ -121,10 +124,12 @@ func (f *farm) Ask(q FarmCall, a *FarmAnswer) error {
 	default:
 		return fmt.Errorf("the farm does not %s", q.Do)
 	}
+
 	if err != nil {
 		a.Error = err.Error()
 		a.Final = drivers.IsFinal(err)
 	}
+
 	return nil
 }
 
@@ -135,15 +140,18 @@ func newFarm(t *testing.T, dir string, urls []string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(d.Close)
 	s := rpc.NewServer()
 	if err := s.RegisterName("Farm", &farm{d}); err != nil {
 		t.Fatal(err)
 	}
+
 	l, err := net.Listen("tcp", loopback+":0")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -151,9 +159,11 @@ func newFarm(t *testing.T, dir string, urls []string) string {
 			if err != nil {
 				return
 			}
+
 			go s.ServeConn(conn)
 		}
 	}()
+
 	return l.Addr().String()
 }
 
@@ -166,6 +176,7 @@ func (h farmhand) ask(ctx context.Context, q FarmCall) (a FarmAnswer, err error)
 	if err != nil {
 		return a, err
 	}
+
 	c := rpc.NewClient(conn)
 	err = c.Call("Farm.Ask", q, &a)
 	err = errors.Join(err, c.Close())
@@ -175,6 +186,7 @@ func (h farmhand) ask(ctx context.Context, q FarmCall) (a FarmAnswer, err error)
 			err = drivers.Final(err)
 		}
 	}
+
 	return a, err
 }
 
@@ -236,11 +248,13 @@ func farmNodes(t *testing.T, machines string, more ...string) []*process {
 	for i := range 3 {
 		urls = append(urls, "amqps://"+ports[4*i+3])
 	}
+
 	t.Setenv(farmVariable, newFarm(t, machines, urls))
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return startProcesses(t, self, ports, more...)
 }
 
@@ -252,6 +266,7 @@ func TestPublishedClientBehindHAProxy(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	for _, how := range []struct {
 		name    string
 		signal  syscall.Signal
@@ -273,14 +288,17 @@ func TestPublishedClientBehindHAProxy(t *testing.T) {
 					if how.repeats {
 						s.commands = slices.DeleteFunc(s.commands, func(g golden) bool { return g.outside })
 					}
+
 					c.play(s.commands)
 					t.Logf("%-14s %3d commands, %5.1f s", s.name, len(s.commands), time.Since(at).Seconds())
 				}
 			}()
+
 			restarts, led := restartInTurn(t, all, how.signal, c, done)
 			if restarts < 3 || led == 0 {
 				t.Errorf("only %d restarts, %d of them of the leader", restarts, led)
 			}
+
 			t.Logf("%d commands through %d restarts, %d of them of the leader", c.played, restarts, led)
 		})
 	}
@@ -301,21 +319,26 @@ func restartInTurn(
 			return restarts, led
 		case <-pause.C:
 		}
+
 		if c.calm.Load() {
 			continue
 		}
+
 		p := all[restarts%len(all)]
 		if p.probe("/leaderz") == 200 {
 			led++
 		}
+
 		if err := p.end(sig); err != nil && sig == syscall.SIGTERM {
 			t.Errorf("%s ended with %v", p.name, err)
 		}
+
 		p.run()
 		poll.Until(t, "all to be healthy again", func() bool {
 			_, _, code := clusterHealth(t, all)
 			return code == exitDone && p.probe("/readyz") == 200
 		})
+
 		restarts++
 	}
 }

@@ -19,11 +19,13 @@ func goldenStore() []golden {
 		if os.Rename(editor+".kept", editor) == nil {
 			return
 		}
+
 		if os.Rename(editor, editor+".kept") != nil ||
 			os.WriteFile(editor, []byte("#!/bin/sh\ntouch -d @1 \"$1\"\n"), 0o700) != nil { //nolint:gosec // a program
 			c.t.Fatal("the editor cannot be replaced")
 		}
 	}}
+
 	return []golden{
 		{
 			line: `app-store|list|--with-org`,
@@ -40,6 +42,7 @@ func TestPublishedClientPurchasesFromTheStore(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	info, password := devProcess(t)
 	info.at(t, 0).do(password, "organization", "create", "acme")
 	newComodit(t, dir, info.API, password).play(goldenStore())

@@ -35,6 +35,7 @@ func once(all ...[2]string) (out []golden) {
 	for _, c := range all {
 		out = append(out, golden{line: c[0], want: c[1]})
 	}
+
 	return out
 }
 
@@ -63,6 +64,7 @@ func publishedClient(t *testing.T) (dir string, wanted bool) {
 	if dir == "" {
 		t.Log("COMODIT_CLIENT is not set: the recorded exchanges stand in for the client")
 	}
+
 	return dir, dir != ""
 }
 
@@ -89,13 +91,16 @@ func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := &comodit{t: t, dir: dir, home: t.TempDir()}
 	if err := os.Mkdir(filepath.Join(c.home, ".comodit"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Symlink(filepath.Join(dir, "templates"), filepath.Join(c.home, ".comodit", "templates")); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range map[string]string{
 		".comoditrc": fmt.Sprintf("[client]\ndefault_profile = default\n[default]\napi = %s\nusername = %s\n"+
 			"password = %s\nvnc_viewer_call = echo viewer of %%%%h:%%%%p\n",
@@ -114,6 +119,7 @@ func newComodit(t *testing.T, dir, url, passwordFile string) *comodit {
 			t.Fatal(err)
 		}
 	}
+
 	return c
 }
 
@@ -124,6 +130,7 @@ func (c *comodit) command(script string, args ...string) *exec.Cmd {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(c.t.Context(), "/usr/bin/python3",
 		append([]string{at}, args...)...) //nolint:gosec // the test's own arguments
 	cmd.Dir = c.home
@@ -140,18 +147,22 @@ func (c *comodit) start() {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	cmd.Stderr = &c.said
 	if err := cmd.Start(); err != nil {
 		c.t.Fatal(err)
 	}
+
 	c.t.Cleanup(func() {
 		_ = in.Close()
 		_ = cmd.Wait()
 	})
+
 	c.in = json.NewEncoder(in)
 	c.out = json.NewDecoder(out)
 }
@@ -162,10 +173,12 @@ func (c *comodit) run(words ...string) string {
 	if c.in == nil {
 		c.start()
 	}
+
 	var printed string
 	if err := errors.Join(c.in.Encode(words), c.out.Decode(&printed)); err != nil {
 		c.t.Fatalf("comodit %s: %v\n%s", strings.Join(words, " "), err, &c.said)
 	}
+
 	c.played++
 	return printed
 }
@@ -187,7 +200,9 @@ func (c *comodit) one(g golden) {
 		g.do(c)
 		return
 	}
+
 	defer c.calm.Store(false)
+
 	limit := time.After(2 * waitTimeout)
 	calm := time.After(waitTimeout / 6)
 	tick := time.NewTicker(200 * time.Millisecond)
@@ -198,6 +213,7 @@ func (c *comodit) one(g golden) {
 		if good && !lost.MatchString(out) {
 			return
 		}
+
 		if g.until && !lost.MatchString(out) {
 			select {
 			case <-tick.C:
@@ -208,6 +224,7 @@ func (c *comodit) one(g golden) {
 			case <-limit:
 			}
 		}
+
 		c.t.Errorf("comodit %s\nprints %s\nwant   %s", strings.ReplaceAll(g.line, "|", " "), out, g.want)
 		return
 	}
@@ -252,9 +269,11 @@ func goldenLeftOut() map[string]string {
 		"hosts settings impact":                    "section 5: fails before sending",
 		"organizations hostgroups settings impact": "section 5: fails before sending",
 	}
+
 	for _, noun := range []string{"jobs", "hostgroups", "webhooks", "notification-channels"} {
 		out["organizations "+noun+" clone"] = "section 5: fails before sending"
 	}
+
 	return out
 }
 
@@ -264,23 +283,28 @@ func TestPublishedClientCommands(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	c := newComodit(t, dir, "http://127.0.0.1:9/api", textFile(t, "password", "none"))
 	out, err := c.command("commands.py").CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	has := map[string]int{}
 	for line := range strings.Lines(string(out)) {
 		has[strings.TrimSpace(line)] = 0
 	}
+
 	if len(has) < 300 || has["hosts instance poweroff"] != 0 {
 		t.Fatalf("the client has %d commands:\n%s", len(has), out)
 	}
+
 	for _, s := range goldenSections() {
 		for _, g := range s.commands {
 			if g.do != nil {
 				continue
 			}
+
 			words := g.words()
 			known := false
 			for k := 2; k <= len(words) && !known; k++ {
@@ -290,11 +314,13 @@ func TestPublishedClientCommands(t *testing.T) {
 					has[name]++
 				}
 			}
+
 			if !known {
 				t.Errorf("%s: the client has no command %q", s.name, g.line)
 			}
 		}
 	}
+
 	left := goldenLeftOut()
 	used := map[string]bool{}
 	for name, times := range has {
@@ -302,6 +328,7 @@ func TestPublishedClientCommands(t *testing.T) {
 		if strings.HasSuffix(name, " help") {
 			reason = "help"
 		}
+
 		_, out := left[reason]
 		used[reason] = used[reason] || out
 		switch {
@@ -311,6 +338,7 @@ func TestPublishedClientCommands(t *testing.T) {
 			t.Errorf("%q is run, and left out", name)
 		}
 	}
+
 	for name := range left {
 		if !used[name] {
 			t.Errorf("the client has no %q to be left out", name)
@@ -330,6 +358,7 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
@@ -337,11 +366,13 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 			t.Logf("muster dev said:\n%s", log)
 		}
 	})
+
 	file := filepath.Join(dir, "dev.json")
 	poll.Until(t, "dev.json", func() bool {
 		_, err := os.Stat(file)
 		return err == nil
 	})
+
 	info = devInfoOf(t, file)
 	return info, info.Admin.PasswordFile
 }
@@ -353,6 +384,7 @@ func TestPublishedClient(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	info, password := devProcess(t)
 	c := newComodit(t, dir, info.API, password)
 	c.machines = filepath.Join(filepath.Dir(info.EnrollToken), "machines")
@@ -369,6 +401,7 @@ func TestPublishedClientLibrary(t *testing.T) {
 	if !wanted {
 		return
 	}
+
 	info, password := devProcess(t)
 	c := newComodit(t, dir, info.API, password)
 	out, err := c.command("library.py", info.API, adminName, password).CombinedOutput()

@@ -34,36 +34,45 @@ func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("haproxy: %v", err)
 		}
+
 		t.Skipf("haproxy is not installed: %v", err)
 	}
+
 	port, err := freeport.Take(loopback, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	addr := loopback + ":" + strconv.Itoa(port[0])
 	text, err := os.ReadFile(filepath.Join(repository, "deploy", "haproxy", "haproxy.cfg"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	conf, _, _ := strings.Cut(string(text), "listen bus\n")
 	replace := []string{
 		"bind :80 ", "bind " + addr + " ", "abns@muster", "abns@muster" + strconv.Itoa(port[0]), "fd-hard-limit 100000",
 		"maxconn 200", "option httplog", "no log",
 	}
+
 	for i, node := range nodes {
 		replace = append(replace, fmt.Sprintf(`"$NODE%d":8000`, i+1), node)
 	}
+
 	if !repeats {
 		replace = append(replace, " retry-on ", " # ", "on-marked-down shutdown-sessions", "")
 	}
+
 	if os.Getuid() != 0 {
 		replace = append(replace, " user haproxy", "", " group haproxy", "")
 	}
+
 	conf = strings.NewReplacer(replace...).Replace(conf)
 	file := filepath.Join(t.TempDir(), "haproxy.cfg")
 	if err := os.WriteFile(file, []byte(conf), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	log := &output{}
 	cmd := exec.Command(bin, "-db", "-f", file)
 	cmd.Stdout = log
@@ -71,6 +80,7 @@ func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
@@ -78,14 +88,17 @@ func haproxy(t *testing.T, repeats bool, nodes ...string) string {
 			t.Logf("haproxy said:\n%s", log)
 		}
 	})
+
 	poll.Until(t, "haproxy", func() bool {
 		resp, err := http.Get("http://" + addr + "/readyz")
 		if err != nil {
 			return false
 		}
+
 		_ = resp.Body.Close()
 		return resp.StatusCode == http.StatusOK
 	})
+
 	return addr
 }
 
@@ -95,11 +108,13 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: restarts three processes under load")
 	}
+
 	all := threeProcesses(t, "--drain", "3s")
 	password, err := readSecret(all[0].passwordFile())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wrote atomic.Int64
 	again := func(p *process) {
 		before := wrote.Load()
@@ -109,15 +124,18 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 			return code == exitDone && p.probe("/readyz") == 200 && wrote.Load() > before+20
 		})
 	}
+
 	under := func(name, addr string, do func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
+
 		var wg sync.WaitGroup
 		for i := range 4 {
 			c, err := client.New(client.Config{URL: "http://" + addr + "/api", User: adminName, Password: password})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			wg.Go(func() {
 				for k := 0; ctx.Err() == nil; k++ {
 					name := fmt.Sprintf("%s-%d-%d", name, i, k)
@@ -127,10 +145,12 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 					} else {
 						wrote.Add(1)
 					}
+
 					if err := c.Call(t.Context(), client.Op{Name: "organizations.show", Params: map[string]string{"org": name}},
 						nil); err != nil {
 						t.Errorf("reading %s: %v", name, err)
 					}
+
 					select { // leaves processor time to the nodes
 					case <-time.After(20 * time.Millisecond):
 					case <-ctx.Done():
@@ -138,22 +158,27 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 				}
 			})
 		}
+
 		do()
 		cancel()
 		wg.Wait()
 	}
+
 	under("stopped", haproxy(t, false, all[0].http, all[1].http, all[2].http), func() {
 		for _, p := range all {
 			led := p.probe("/leaderz") == 200
 			if err := p.end(syscall.SIGTERM); err != nil {
 				t.Errorf("%s ended with %v", p.name, err)
 			}
+
 			if led && strings.Contains(p.log.String(), "not handed over") {
 				t.Errorf("%s kept its leadership", p.name)
 			}
+
 			again(p)
 		}
 	})
+
 	under("killed", haproxy(t, true, all[0].http, all[1].http, all[2].http), func() {
 		before := wrote.Load()
 		poll.Until(t, "writes through the second HAProxy", func() bool { return wrote.Load() > before+20 })
@@ -161,17 +186,21 @@ func TestRollingRestartBehindHAProxy(t *testing.T) {
 		if i < 0 {
 			i = 0 // a busy machine may hold an election
 		}
+
 		_ = all[i].end(syscall.SIGKILL)
 		again(all[i])
 	})
+
 	c, err := all[1].client(all[0].passwordFile())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	there, err := client.List[map[string]any](t.Context(), c, client.Op{Name: "organizations.list"})
 	if err != nil || int64(len(there)) != wrote.Load() {
 		t.Errorf("%d organizations exist, %d were acknowledged: %v", len(there), wrote.Load(), err)
 	}
+
 	t.Logf("%d writes, each read again", wrote.Load())
 }
 
@@ -188,6 +217,7 @@ func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
 				if !unready.CompareAndSwap(0, i+1) {
 					t.Error("the write was repeated")
 				}
+
 				_ = poll.Wait(r.Context(), "failed checks", poll.Timeout, func(context.Context) (bool, error) {
 					return refusals.Load() > 4, nil
 				})
@@ -195,24 +225,30 @@ func TestHAProxyLetsUnreadyFakeNodeFinishItsRequests(t *testing.T) {
 				refusals.Add(1)
 				w.WriteHeader(http.StatusServiceUnavailable)
 			}
+
 			fmt.Fprint(w, i+1)
 		}))
+
 		t.Cleanup(node.Close)
 		nodes = append(nodes, node.Listener.Addr().String())
 	}
+
 	url := "http://" + haproxy(t, true, nodes...) + "/api/cluster"
 	responder := func(resp *http.Response, err error) string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		defer resp.Body.Close()
 		body, _ := io.ReadAll(resp.Body) // an error shows in the comparison
 		return string(body)
 	}
+
 	node := responder(http.Post(url, "text/plain", nil))
 	if node != fmt.Sprint(unready.Load()) {
 		t.Fatalf("the response to the write is %q", node)
 	}
+
 	for range 6 {
 		if responder(http.Get(url)) == node {
 			t.Fatal("the node got a new request while it was not ready")

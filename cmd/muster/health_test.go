@@ -27,6 +27,7 @@ func TestHealthNeedsNoLogin(t *testing.T) {
 			return code == exitDone && out == want
 		})
 	}
+
 	other := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	defer other.Close()
 	for _, c := range []struct {
@@ -54,6 +55,7 @@ func TestAdminPasswordFileSetsOnlyTheFirstPassword(t *testing.T) {
 			t.Errorf("with %s: status %d, %s", file, code, errs)
 		}
 	}
+
 	const password = "only for this test\n"
 	given := textFile(t, "given", password)
 	kept := textFile(t, "kept", password)
@@ -62,9 +64,11 @@ func TestAdminPasswordFileSetsOnlyTheFirstPassword(t *testing.T) {
 	if _, err := os.Stat(n.passwordFile()); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the data directory has a password: %v", err)
 	}
+
 	n.stop()
 	if err := os.Remove(given); err != nil {
 		t.Fatal(err)
 	}
+
 	n.start().waitLogin(kept)
 }

@@ -24,26 +24,33 @@ func TestRunningServerJoins(t *testing.T) {
 	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("n2 has the organizations %q", out)
 	}
+
 	first.waitVoters(pw, 2)
 	if err := second.login(old); err == nil {
 		t.Error("the old administrator can still log in")
 	}
+
 	if _, err := os.Stat(second.passwordFile()); !os.IsNotExist(err) {
 		t.Errorf("the old password file still exists: %v", err)
 	}
+
 	if _, err := os.Stat(filepath.Join(second.data, "cluster.before-join")); !os.IsNotExist(err) {
 		t.Errorf("the old state still exists: %v", err)
 	}
+
 	if !answers(second.bus) {
 		t.Error("agents cannot reach n2")
 	}
+
 	_, errs, code := muster(t, second.as(pw, "cluster", "join", first.cluster, "--token-file", token)...)
 	if code != exitConflict || !strings.Contains(errs, "member of a cluster of 2 nodes") {
 		t.Errorf("joining again: status %d, %s", code, errs)
 	}
+
 	if code := second.stop(); code != 0 {
 		t.Errorf("n2 stopped with %d", code)
 	}
+
 	second.start().waitLogin(pw)
 }
 
@@ -59,9 +66,11 @@ func TestServerWithOrganizationsCannotJoin(t *testing.T) {
 		!strings.Contains(errs, "empty its data directory") {
 		t.Errorf("status %d, %s", code, errs)
 	}
+
 	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("afterwards it has the organizations %q", out)
 	}
+
 	if st := first.status(first.passwordFile()); len(st.Members) != 1 {
 		t.Errorf("the other cluster has members %+v", st.Members)
 	}
@@ -86,30 +95,37 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 		{"a token that expired", first.cluster, short, "expired at"},
 		{"no address", "n1", foreign, "is no address with a port"},
 	}
+
 	for _, c := range cases {
 		_, errs, code := muster(t, second.as(pw, "cluster", "join", c.addr, "--token-file", c.token)...)
 		if code != exitFailed || !strings.Contains(errs, c.want) {
 			t.Errorf("%s: status %d, %s", c.name, code, errs)
 		}
+
 		second.waitLogin(pw)
 		if !answers(second.bus) {
 			t.Errorf("%s: agents cannot reach it", c.name)
 		}
 	}
+
 	after := second.status(pw)
 	if len(after.Members) != 1 || after.Epoch != before.Epoch || mustRead(t, pw) != password {
 		t.Errorf("the status was %+v, it is %+v", before, after)
 	}
+
 	if strings.Contains(filesBelow(t, second.data), "before-join") {
 		t.Error("the old directory was not restored")
 	}
+
 	if st := first.status(first.passwordFile()); len(st.Members) != 1 {
 		t.Errorf("the other cluster has members %+v", st.Members)
 	}
+
 	second.do(pw, "organization", "create", "acme")
 	if code := second.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}
+
 	second.start().waitLogin(pw)
 	if out := second.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("after a restart it has the organizations %q", out)
@@ -125,6 +141,7 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	epoch := n.status(pw).Epoch
 	n.stop()
 	cluster := filepath.Join(n.data, "cluster")
@@ -132,19 +149,23 @@ func TestRestartAfterInterruptedJoin(t *testing.T) {
 	if err := os.Rename(cluster, aside); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.Mkdir(cluster, 0o700); err != nil { // the new node had only locked its directory
 		t.Fatal(err)
 	}
+
 	n.start().waitLogin(pw)
 	if now := n.status(pw).Epoch; now != epoch {
 		t.Errorf("the epoch was %d, it is %d: this is another cluster", epoch, now)
 	}
+
 	n.stop()
 
 	// Killed after the join: a directory with node.json belongs to a member.
 	if err := os.CopyFS(aside, os.DirFS(cluster)); err != nil {
 		t.Fatal(err)
 	}
+
 	n.start()
 	poll.Until(t, "a response", func() bool { return c.Call(t.Context(), client.Op{Name: "cluster.show"}, nil) == nil })
 	for _, path := range []string{aside, pw} {
@@ -161,6 +182,7 @@ func TestServerWithWrongTokenIsNotAdded(t *testing.T) {
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "this is not a join token") {
 		t.Errorf("status %d, %s", code, n.stderr.String())
 	}
+
 	n.args = append(n.args, "--token-file", first.joinToken(first.passwordFile()))
 	n.start().waitLogin(first.passwordFile())
 }
@@ -171,6 +193,7 @@ func mustRead(t *testing.T, path string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(b)
 }
 
@@ -189,12 +212,14 @@ func TestRemovedNodeJoinsAgainOnceTheNamedDirectoryIsDeleted(t *testing.T) {
 		if code != exitFailed || !named || folder != filepath.Join(second.data, "cluster") {
 			t.Fatalf("%s: status %d, %s", what, code, second.stderr.String())
 		}
+
 		if what == "removed" {
 			second.start()
 		} else if err := os.RemoveAll(folder); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	second.start().waitLogin(pw)
 	first.waitVoters(pw, 2)
 }

@@ -27,13 +27,16 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 			nil {
 			t.Fatal(err)
 		}
+
 		if ring != nil {
 			if err := os.WriteFile(path, ring.Text(), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		return dir
 	}
+
 	ring := &seal.Keyring{}
 	ring.Add(seal.NewKey())
 	id := ring.IDs()[0]
@@ -56,42 +59,52 @@ func TestKeyExportWithPassphrase(t *testing.T) {
 		if !slices.Contains(c.args, "--data") {
 			c.args = append(c.args, "--data", dir)
 		}
+
 		_, errs, code := muster(t, append([]string{"cluster", "key", "export", file}, c.args...)...)
 		if code != exitUsage || !strings.Contains(errs, c.want) || strings.Contains(errs, word) {
 			t.Errorf("%s: status %d, %s", name, code, errs)
 		}
+
 		if _, err := os.Stat(file); err == nil {
 			t.Fatalf("%s: a refusal left a file", name)
 		}
 	}
+
 	fd, err := syscall.Open(pass, syscall.O_RDONLY, 0) // not by os: the command closes it
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if out, errs, code := muster(t, "cluster", "key", "export", file, "--data", dir, "--passphrase-fd",
 		fmt.Sprint(fd), "-o", "json"); code != exitDone || !strings.Contains(out, id) || errs != "" {
 		t.Fatalf("export: status %d, %s%s", code, out, errs)
 	}
+
 	text, err := os.ReadFile(file)
 	if err != nil || !seal.IsEncrypted(text) || strings.Contains(string(text), "muster-key") {
 		t.Fatalf("the file is %s, %v", text, err)
 	}
+
 	into := folder(nil)
 	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file",
 		other); code != exitUsage || !strings.Contains(errs, "passphrase") {
 		t.Errorf("another passphrase: status %d, %s", code, errs)
 	}
+
 	if _, err := os.Stat(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err == nil {
 		t.Error("a refusal left keys")
 	}
+
 	if out, errs, code := muster(t, "cluster", "key", "import", file, "--data", into, "--passphrase-file",
 		pass, "-o", "json"); code != exitDone || !strings.Contains(out, id) {
 		t.Errorf("import: status %d, %s%s", code, out, errs)
 	}
+
 	if got, err := os.ReadFile(cluster.ClusterKeyPath(filepath.Join(into, "cluster"))); err != nil ||
 		!bytes.Equal(got, ring.Text()) {
 		t.Errorf("the keys there: %v", err)
 	}
+
 	if _, errs, code := muster(t, "cluster", "key", "import", file, "--data", t.TempDir(), "--passphrase-file",
 		pass); code != exitUsage || !strings.Contains(errs, "not the data directory") {
 		t.Errorf("into no data directory: status %d, %s", code, errs)

@@ -25,9 +25,11 @@ func mentionedCommands(name, text string) (all [][]string) {
 			all = append(all, regexp.MustCompile(`[a-z-]+`).FindAllString(m[1], -1))
 		}
 	}
+
 	if strings.HasSuffix(name, ".go") {
 		text = goStrings(text)
 	}
+
 	// The group, the user, and the names of objects in Docker and Kubernetes.
 	text = regexp.MustCompile(`(-[gun]|namespace|exec|install|upgrade|rollback|secret|generic) muster `).
 		ReplaceAllString(text, " ")
@@ -35,6 +37,7 @@ func mentionedCommands(name, text string) (all [][]string) {
 		FindAllStringSubmatch(text, -1) {
 		all = append(all, strings.Fields(m[1]))
 	}
+
 	return all
 }
 
@@ -63,14 +66,17 @@ func unknownWord(cmd *cobra.Command, words []string) string {
 	if len(words) == 0 || !cmd.HasSubCommands() || slices.Contains(prose, words[0]) {
 		return ""
 	}
+
 	if words[0] == "help" && !cmd.HasParent() {
 		return unknownWord(cmd, words[1:])
 	}
+
 	for _, sub := range cmd.Commands() {
 		if sub.Name() == words[0] || sub.HasAlias(words[0]) {
 			return unknownWord(sub, words[1:])
 		}
 	}
+
 	return words[0]
 }
 
@@ -84,22 +90,26 @@ func TestMentionedCommandsExist(t *testing.T) {
 		if err != nil || (name != "." && e.IsDir() && (e.Name() == ".git" || e.Name() == "node_modules")) {
 			return cmp.Or(err, fs.SkipDir)
 		}
+
 		isTest := strings.HasSuffix(name, "_test.go") && !strings.HasPrefix(name, "test/") // these run their commands
 		if !slices.Contains([]string{".go", ".js", ".md", ".sh", ".txt"}, filepath.Ext(name)) ||
 			isTest || name == "CHANGELOG.md" {
 			return nil
 		}
+
 		text, err := os.ReadFile(filepath.Join(repository, name))
 		if !strings.Contains(string(text), "muster ") &&
 			!strings.Contains(string(text), "uster(") && filepath.Ext(name) != ".js" {
 			return err
 		}
+
 		for _, words := range mentionedCommands(name, string(text)) {
 			found++
 			if unknown := unknownWord(root, words); unknown != "" && !slices.Contains(strings.Fields(notCommands), unknown) {
 				t.Errorf("%s names muster %s: there is no command %q", name, strings.Join(words, " "), unknown)
 			}
 		}
+
 		return err
 	})
 	if err != nil || found < 1000 {

@@ -19,6 +19,7 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts an agent in its own process")
 	}
+
 	t.Parallel()
 	d := newDisaster(t)
 	n := d.nodes[0]
@@ -30,13 +31,16 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		n.do(n.passwordFile(), "organization", "create", "acme")
 		n.do(n.passwordFile(), "environment", "create", "Prod", "-O", "acme")
 	}
+
 	state := filepath.Join(d.dir, "web1", "state")
 	id := func() string {
 		if id, _ := agent.ReadIdentity(state); id != nil {
 			return id.Agent
 		}
+
 		return ""
 	}
+
 	build()
 	d.write("token", do("enroll-token", "create", "--token-only"))
 	kill := d.startAgent("web1", n)
@@ -54,10 +58,12 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		URLs:  []string{"amqps://" + n.bus},
 		Token: wrong,
 	})
+
 	must(t, s.Close())
 	if err != nil || mustRead(t, filepath.Join(state, "ca.pem")) != pinned {
 		t.Fatalf("a token whose CA the bus does not have changed the pin: %v", err)
 	}
+
 	if list := do("enroll-token", "list", "-o", "json"); strings.Count(list, `"takeOver": true`) != 1 {
 		t.Errorf("the tokens are %s", list)
 	}
@@ -68,6 +74,7 @@ func TestNewTokenReplacesPinnedCA(t *testing.T) {
 		Type:  "CERTIFICATE",
 		Bytes: other.Certificate().Raw,
 	})))
+
 	d.write("token", do("enroll-token", "create", "--token-only"))
 	d.startAgent("web1", n)
 	poll.Until(t, "the CA of the new token", func() bool { return mustRead(t, filepath.Join(state, "ca.pem")) == pinned })

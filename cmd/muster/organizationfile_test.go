@@ -23,11 +23,13 @@ func organizationFiles(t *testing.T, path string) (names []string, contents map[
 		t.Fatal(err)
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	r, err := archive.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
+
 	contents = map[string]string{}
 	own := regexp.MustCompile(`"(uuid|version)": .*`)
 	for {
@@ -35,9 +37,11 @@ func organizationFiles(t *testing.T, path string) (names []string, contents map[
 		if errors.Is(err, io.EOF) {
 			return names, contents
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if file.Name != archive.SecretsFile {
 			names = append(names, file.Name)
 			contents[file.Name] = own.ReplaceAllString(string(file.Content), "")
@@ -58,6 +62,7 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for h := range 50 {
 		op := client.Op{
 			Name:   "hosts.create",
@@ -73,10 +78,12 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 				}},
 			},
 		}
+
 		if err := cl.Call(t.Context(), op, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	dir := t.TempDir()
 	one := filepath.Join(dir, "one")
 	two := filepath.Join(dir, "two")
@@ -86,21 +93,25 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	if st, err := os.Stat(one); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("the file: %v, %v", st, err)
 	}
+
 	out := fresh.do(first, "organization", "import", one, "--passphrase-file", pass, "-o", "json")
 	if !strings.Contains(out, `"host": 50`) || !strings.Contains(out, `"leftOutCount": 0`) {
 		t.Errorf("import: %s", out)
 	}
+
 	fresh.do(first, "organization", "export", "acme", "--file", two, "--passphrase-file", pass)
 	names, previous := organizationFiles(t, one)
 	again, is := organizationFiles(t, two)
 	if len(names) < 150 || !slices.Equal(names, again) {
 		t.Fatalf("%d files, then %d", len(names), len(again))
 	}
+
 	for _, name := range names {
 		if previous[name] != is[name] {
 			t.Fatalf("%s was\n%s\nand is\n%s", name, previous[name], is[name])
 		}
 	}
+
 	shown := fresh.do(first, "setting", "show", "password", "-O", "acme", "-E", "Default", "--host",
 		"host 023", "-o", "json", "--show-secrets")
 	if !strings.Contains(shown, "s3cret-23") {
@@ -111,23 +122,28 @@ func TestOrganizationMovesBetweenClusters(t *testing.T) {
 	if code != exitDone || !strings.Contains(errs, "50 secrets are not in the file") {
 		t.Errorf("without a passphrase: status %d, %s", code, errs)
 	}
+
 	out, errs, code = muster(t, fresh.as(first, "organization", "import", open, "--name", "acme 2")...)
 	if code != exitDone || !strings.Contains(out, "acme 2") || !strings.Contains(errs, "50 secrets were left out") {
 		t.Errorf("import of it: status %d, %s%s", code, out, errs)
 	}
+
 	if _, errs, code := muster(t, fresh.as(first, "organization", "import", one)...); code != exitConflict ||
 		!strings.Contains(errs, "taken") {
 		t.Errorf("under a name that is taken: status %d, %s", code, errs)
 	}
+
 	b, err := os.ReadFile(one)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b[len(b)/2] ^= 4
 	if _, errs, code := muster(t,
 		fresh.as(first, "organization", "import", textFile(t, "bad", string(b)), "--name", "x")...); code != exitFailed {
 		t.Errorf("a damaged file: status %d, %s", code, errs)
 	}
+
 	if _, errs, code := muster(t, old.as(pw, "organization", "export", "acme")...); code != exitUsage ||
 		!strings.Contains(errs, "--file") {
 		t.Errorf("without a file: status %d, %s", code, errs)

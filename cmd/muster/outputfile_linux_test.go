@@ -35,8 +35,10 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 				if code != exitDone {
 					t.Fatalf("to %s: status %d, %s", file, code, errs)
 				}
+
 				return stdout
 			}
+
 			run(path("plain"))
 			want := fileSize(t, path("plain"))
 			if out := run("-"); len(out) < want/2 || strings.Contains(out, "SHA256") {
@@ -46,15 +48,18 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 			if err := syscall.Mkfifo(path("pipe"), 0o600); err != nil {
 				t.Fatal(err)
 			}
+
 			received := make(chan int, 1)
 			go func() {
 				b, _ := os.ReadFile(path("pipe"))
 				received <- len(b)
 			}()
+
 			run(path("pipe"))
 			if info, err := os.Lstat(path("pipe")); err != nil || info.Mode().Type() != os.ModeNamedPipe {
 				t.Fatalf("the pipe was replaced: %v, %v", info.Mode(), err)
 			}
+
 			if got := <-received; got < want/2 {
 				t.Errorf("the pipe got %d bytes, a file %d", got, want)
 			}
@@ -64,17 +69,21 @@ func TestOutputFileKeepsPipesAndLinks(t *testing.T) {
 				if err := os.MkdirAll(filepath.Dir(path(link)), 0o700); err != nil {
 					t.Fatal(err)
 				}
+
 				if err := os.Symlink(to, path(link)); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			run(path("link"))
 			if got := fileSize(t, path("target")); got < want/2 {
 				t.Errorf("the link's target has %d bytes, a file %d", got, want)
 			}
+
 			if to, err := os.Readlink(path("link")); err != nil || to != "via/link2" {
 				t.Errorf("the link leads to %q, %v", to, err)
 			}
+
 			if _, errs, code := muster(t, line(dir)...); code != exitUsage || !strings.Contains(errs, "is a directory") {
 				t.Errorf("to a directory: status %d, %s", code, errs)
 			}
@@ -88,5 +97,6 @@ func fileSize(t *testing.T, path string) int {
 	if err != nil || !info.Mode().IsRegular() {
 		t.Fatalf("%s: %v, %v", path, info, err)
 	}
+
 	return int(info.Size())
 }

@@ -40,16 +40,19 @@ func startProcesses(t *testing.T, bin string, at []string, more ...string) []*pr
 		if i > 0 {
 			p.args = append(p.args, "--join", all[0].cluster, "--token-file", all[0].joinToken(all[0].passwordFile()))
 		}
+
 		t.Cleanup(func() {
 			_ = p.cmd.Process.Kill()
 			if t.Failed() {
 				t.Logf("%s said:\n%s", p.name, p.log)
 			}
 		})
+
 		p.run()
 		p.waitLogin(all0(all, p).passwordFile())
 		all = append(all, p)
 	}
+
 	all[0].waitVoters(all[0].passwordFile(), 3)
 	return all
 }
@@ -58,6 +61,7 @@ func all0(all []*process, p *process) *process {
 	if len(all) > 0 {
 		return all[0]
 	}
+
 	return p
 }
 
@@ -68,6 +72,7 @@ func (p *process) run() {
 	if err := p.cmd.Start(); err != nil {
 		p.t.Fatal(err)
 	}
+
 	ended := make(chan error, 1)
 	p.ended = ended
 	go func() { ended <- p.cmd.Wait() }()
@@ -79,6 +84,7 @@ func (p *process) end(sig syscall.Signal) error {
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		p.t.Fatal(err)
 	}
+
 	select {
 	case err := <-p.ended:
 		return err
@@ -95,6 +101,7 @@ func (p *process) probe(path string) int {
 	if err != nil {
 		return 0
 	}
+
 	_, _ = io.Copy(io.Discard, resp.Body)
 	_ = resp.Body.Close()
 	return resp.StatusCode
@@ -107,6 +114,7 @@ func clusterHealth(t *testing.T, all []*process, more ...string) (stdout, stderr
 	for _, p := range all {
 		servers = append(servers, p.http)
 	}
+
 	return muster(t, append([]string{"cluster", "status", "--server", strings.Join(servers, ","), "--user", adminName,
 		"--password-file", all[0].passwordFile()}, more...)...)
 }
@@ -116,6 +124,7 @@ func TestClusterStatusExitCodes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts and kills three processes")
 	}
+
 	t.Parallel()
 	all := threeProcesses(t)
 	until := func(want int, what string) string {
@@ -126,14 +135,17 @@ func TestClusterStatusExitCodes(t *testing.T) {
 			out, errs, code = clusterHealth(t, all)
 			return code == want
 		})
+
 		return out + errs
 	}
+
 	out := until(exitDone, "all are healthy")
 	for _, want := range []string{"n1", "n2", "n3", "leader", "embedded hubs"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the table lacks %q:\n%s", want, out)
 		}
 	}
+
 	for _, form := range []string{"json", "yaml"} {
 		var st spec.ClusterStatus
 		var out string
@@ -142,38 +154,47 @@ func TestClusterStatusExitCodes(t *testing.T) {
 			out, _, code = clusterHealth(t, all, "-o", form)
 			return code == exitDone
 		})
+
 		if (form == "json" && json.Unmarshal([]byte(out), &st) != nil) || !strings.Contains(out, "certificateExpires") {
 			t.Errorf("-o %s:\n%s", form, out)
 		}
+
 		if form == "json" &&
 			(!st.Healthy || st.Voters != 3 || st.Tolerance != 1 || st.Members[0].DiskFree == 0 || st.Schema < 1) {
 			t.Errorf("the status is %+v", st)
 		}
 	}
+
 	poll.Until(t, "all to be alive and ready, and one leader", func() bool {
 		leaders := 0
 		for _, p := range all {
 			if p.probe("/livez") != 200 || p.probe("/readyz") != 200 || p.probe("/readyz?voter") != 200 {
 				return false
 			}
+
 			if p.probe("/leaderz") == 200 {
 				leaders++
 			}
 		}
+
 		return leaders == 1
 	})
+
 	_ = all[0].end(syscall.SIGKILL)
 	if out := until(exitTasksFailed, "one of three is dead"); !strings.Contains(out, "not healthy: n1 (does not answer") {
 		t.Errorf("the dead node is not named:\n%s", out)
 	}
+
 	_ = all[1].end(syscall.SIGKILL)
 	if out := until(exitFailed, "no leader"); !strings.Contains(out, "the cluster has no leader") {
 		t.Errorf("the reason is missing:\n%s", out)
 	}
+
 	poll.Until(t, "the last node to be not ready", func() bool { return all[2].probe("/readyz") == 503 })
 	if all[2].probe("/livez") != 200 || all[2].probe("/leaderz") != 503 {
 		t.Errorf("without a leader: livez %d, leaderz %d", all[2].probe("/livez"), all[2].probe("/leaderz"))
 	}
+
 	_ = all[2].end(syscall.SIGKILL)
 	if _, errs, code := clusterHealth(t, all); code != exitUnreachable || !strings.Contains(errs, "no node responds") {
 		t.Errorf("with all dead: status %d, %s", code, errs)

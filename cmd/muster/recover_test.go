@@ -24,6 +24,7 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: kills processes under load")
 	}
+
 	t.Parallel()
 	all := threeProcesses(t)
 	last := all[0]
@@ -32,9 +33,11 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	before := last.status(pw).Epoch
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	var had sync.Map // organizations that n1 has stored: it returned them after they were acknowledged
 	var wrote atomic.Int64
 	var wg sync.WaitGroup
@@ -46,6 +49,7 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 				if err == nil {
 					err = c.Call(ctx, client.Op{Name: "organizations.show", Params: map[string]string{"org": name}}, nil)
 				}
+
 				if err == nil {
 					had.Store(name, true)
 					wrote.Add(1)
@@ -53,10 +57,12 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 			}
 		})
 	}
+
 	poll.Until(t, "writes", func() bool { return wrote.Load() > 50 })
 	for _, p := range all[1:] {
 		_ = p.end(syscall.SIGKILL)
 	}
+
 	poll.Until(t, "n1 to have no leader", func() bool {
 		return last.probe("/leaderz") != 200 && last.probe("/readyz") == 503
 	})
@@ -69,45 +75,55 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 	if code != exitDone || json.Unmarshal([]byte(out), &done) != nil {
 		t.Fatalf("recover: status %d\n%s%s", code, out, errs)
 	}
+
 	if strings.Join(done.Dropped, " ") != "n2 n3" || done.Epoch <= before {
 		t.Errorf("recovered %+v, the epoch before was %d", done, before)
 	}
+
 	last.run()
 	last.waitLogin(pw)
 	if st := last.status(pw); st.Epoch != done.Epoch || st.Voters != 1 || !st.Healthy {
 		t.Errorf("the status is %+v", st)
 	}
+
 	serves := func(p *process) {
 		t.Helper()
 		c, err := p.client(pw)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		there, err := client.List[struct{ Name string }](t.Context(), c, client.Op{Name: "organizations.list"})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		found := map[string]bool{}
 		for _, o := range there {
 			found[o.Name] = true
 		}
+
 		had.Range(func(name, _ any) bool {
 			if !found[name.(string)] {
 				t.Errorf("%s lacks %s, which n1 had", p.name, name)
 			}
+
 			return true
 		})
 	}
+
 	serves(last)
 
 	ports, err := freeport.Take(loopback, 8)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var at []string
 	for _, p := range ports {
 		at = append(at, loopback+":"+strconv.Itoa(p))
 	}
+
 	token := last.joinToken(pw)
 	for i := range 2 {
 		p := &process{node: nodeOn(t, at[4*i:4*i+4], fmt.Sprintf("n%d", i+4)), bin: last.bin, log: &output{}}
@@ -119,9 +135,11 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 		last.waitVoters(pw, i+2)
 		serves(p)
 	}
+
 	for _, p := range all[1:] { // they were a majority of the old cluster
 		p.run()
 	}
+
 	for _, p := range all[1:] {
 		select {
 		case err := <-p.ended:
@@ -133,6 +151,7 @@ func TestRecoverAfterMajorityLoss(t *testing.T) {
 			t.Errorf("%s continues, although it was removed", p.name)
 		}
 	}
+
 	if st := last.status(pw); st.Voters != 3 || !st.Healthy {
 		t.Errorf("afterwards the status is %+v", st)
 	}

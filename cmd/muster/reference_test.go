@@ -30,23 +30,28 @@ func section(b *strings.Builder, cmd *cobra.Command, depth int) {
 	if cmd.Long != "" && cmd.Long != cmd.Short {
 		fmt.Fprintf(b, "%s\n\n", prose(cmd.Long))
 	}
+
 	local := cmd.LocalFlags() // also merges the inherited flags, without which UseLine omits "[flags]"
 	if cmd.Runnable() && !cmd.HasSubCommands() {
 		fmt.Fprintf(b, "```\n%s\n```\n\n", cmd.UseLine())
 	}
+
 	if cmd.Example != "" {
 		fmt.Fprintf(b, "Examples:\n\n```\n%s\n```\n\n", undent(cmd.Example))
 	}
+
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError) // all but --help
 	local.VisitAll(func(f *pflag.Flag) {
 		if f.Name != "help" && !f.Hidden {
 			flags.AddFlag(f)
 		}
 	})
+
 	if usages := flags.FlagUsages(); usages != "" {
 		fmt.Fprintf(b, "Flags%s:\n\n```\n%s\n```\n\n",
 			map[bool]string{true: ", of all commands below, too"}[cmd.HasSubCommands()], undent(usages))
 	}
+
 	for _, sub := range cmd.Commands() {
 		if sub.IsAvailableCommand() {
 			section(b, sub, depth+1)
@@ -64,11 +69,14 @@ func prose(text string) string {
 			out = append(out, "```")
 			code = indented
 		}
+
 		out = append(out, line)
 	}
+
 	if code {
 		out = append(out, "```")
 	}
+
 	return strings.ReplaceAll(strings.Join(out, "\n"), "\n\n```\n\n", "\n```\n\n")
 }
 
@@ -81,9 +89,11 @@ func undent(text string) string {
 			indent = min(indent, len(l)-len(strings.TrimLeft(l, " ")))
 		}
 	}
+
 	for i, l := range lines {
 		lines[i] = strings.TrimRight(l[min(indent, len(l)):], " ")
 	}
+
 	return strings.Join(lines, "\n")
 }
 
@@ -104,13 +114,16 @@ func reference(t *testing.T) map[string]string {
 			if cmd.GroupID != g.ID || (!cmd.IsAvailableCommand() && !topic) || cmd.Name() == "help" {
 				continue
 			}
+
 			text := page(cmd)
 			fmt.Fprintf(&index, "* [muster %s](muster-%s.md): %s\n", cmd.Name(), cmd.Name(), cmd.Short)
 			files["cli/muster-"+cmd.Name()+".md"] = text
 			files["man/muster-"+cmd.Name()+".1"] = man("muster-"+cmd.Name(), cmd.Short, text)
 		}
+
 		index.WriteString("\n")
 	}
+
 	files["cli/README.md"] = strings.TrimRight(index.String(), "\n") + "\n"
 	files["man/muster.1"] = man("muster", root.Short,
 		"# muster\n\n"+prose(root.Long)+"\n\n"+strings.ReplaceAll(index.String(), ".md)", ".1)"))
@@ -135,27 +148,32 @@ func TestCommandReferenceIsInSync(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		for name, text := range files {
 			path := filepath.Join(dir, name)
 			if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+
 	for name, text := range files {
 		b, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil || !bytes.Equal(b, []byte(text)) {
 			t.Errorf("docs/reference/%s does not match the commands (%v): run go generate ./cmd/muster", name, err)
 		}
 	}
+
 	for _, sub := range []string{"cli", "man"} {
 		have, err := os.ReadDir(filepath.Join(dir, sub))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, e := range have {
 			if _, ok := files[sub+"/"+e.Name()]; !ok {
 				t.Errorf("docs/reference/%s/%s belongs to no command: run go generate ./cmd/muster", sub, e.Name())
@@ -175,17 +193,21 @@ func TestReferenceIsComplete(t *testing.T) {
 			t.Errorf("%s is not a man page: %.300s", name, text)
 		}
 	}
+
 	var walk func(cmd *cobra.Command)
 	walk = func(cmd *cobra.Command) {
 		for _, sub := range cmd.Commands() {
 			walk(sub)
 		}
+
 		if !cmd.HasParent() || !cmd.IsAvailableCommand() || slices.Contains([]string{"help"}, cmd.Name()) {
 			return
 		}
+
 		if !strings.Contains(all.String(), "# "+cmd.CommandPath()+"\n") {
 			t.Errorf("%s is not in the reference", cmd.CommandPath())
 		}
 	}
+
 	walk(rootCommand(func(string) string { return "" }))
 }

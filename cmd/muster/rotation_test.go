@@ -34,11 +34,13 @@ func (d *disaster) keepWriting() (stop func() int) {
 			}
 		})
 	}
+
 	stop = func() int {
 		cancel()
 		wg.Wait()
 		return written[0] + written[1] + written[2]
 	}
+
 	d.t.Cleanup(func() { stop() })
 	return stop
 }
@@ -47,6 +49,7 @@ func TestCASigningKeysAndJoinSecretRotateUnderWrites(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts four nodes and three agents in their own processes")
 	}
+
 	t.Parallel()
 	const oldSecret = "the secret before the rotation"
 	d := newDisaster(t)
@@ -56,6 +59,7 @@ func TestCASigningKeysAndJoinSecretRotateUnderWrites(t *testing.T) {
 		t.Helper()
 		return d.run(first, asFormerAdministrator+commands)
 	}
+
 	d.write("conf.ftl", "${round}\n")
 	d.write("web.yaml", `name: web
 files: [{name: conf, path: /conf, template: {name: conf}}]
@@ -67,12 +71,14 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 		text, _ := os.ReadFile(filepath.Join(d.dir, host, file))
 		return string(text)
 	}
+
 	have := func(text string, hosts ...string) {
 		t.Helper()
 		for _, host := range hosts {
 			poll.Until(t, host+" to have "+text, func() bool { return read(host, "root/conf") == text+"\n" })
 		}
 	}
+
 	d.startAgent("online", d.nodes[0])
 	stopOffline := d.startAgent("offline", d.nodes[1])
 	have("before", "online", "offline")
@@ -90,17 +96,21 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 		if err != nil && !strings.Contains(string(out), "continues in the background") { // as on a busy machine
 			t.Fatalf("%v: %s", err, out)
 		}
+
 		return err == nil
 	})
+
 	admin("muster organization key rotate acme --agents; muster setting set round after")
 	have("after", "online")
 	after := first.status(first.passwordFile()).CA
 	if after.Nodes == before.Nodes || after.Bus == before.Bus || after.Phase != "" {
 		t.Fatalf("the CAs were %+v, and are %+v", before, after)
 	}
+
 	if out := admin("muster cluster status || true"); !strings.Contains(out, "agents have not confirmed the new CA") {
 		t.Errorf("the status does not mention the offline agent:\n%s", out)
 	}
+
 	t.Logf("%d writes during the rotations", stopWriting())
 
 	d.startAgent("offline", d.nodes[1])
@@ -122,6 +132,7 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 		behind := admin("muster organization key show acme -o jsonpath='{.agentsWithOldKeys}'")
 		return strings.TrimSpace(behind) == "0" && first.status(first.passwordFile()).CA.Agents == 0
 	})
+
 	for _, host := range []string{"online", "offline", "late"} {
 		pinned, err := pki.ParseCert([]byte(read(host, "state/ca.pem")))
 		must(t, err)
@@ -129,6 +140,7 @@ parameters: [{name: Round, key: round, schema: {type: string}, value: before}]`)
 			t.Errorf("%s keeps the old CA or its old key", host)
 		}
 	}
+
 	poll.Until(t, "the refusal of the old secret", func() bool {
 		return strings.Contains(fmt.Sprint(log), "it has another join secret")
 	})

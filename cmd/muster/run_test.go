@@ -45,10 +45,12 @@ func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "muster" {
 		main()
 	}
+
 	// Else each node reserves memory, which takes seconds under the race detector.
 	if err := os.Setenv("GOGC", "100"); err != nil {
 		panic(err)
 	}
+
 	testenv.Parallel(4)
 	os.Exit(m.Run())
 }
@@ -60,10 +62,12 @@ func musterProgram(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	path := filepath.Join(t.TempDir(), "muster")
 	if err := os.Symlink(self, path); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -104,12 +108,14 @@ func begin(t *testing.T, args ...string) *program {
 		defer close(p.ended)
 		p.code = execute(ctx, args, strings.NewReader(""), &p.stdout, &p.stderr)
 	}()
+
 	t.Cleanup(func() {
 		p.stop()
 		if t.Failed() && (args[0] == "server" || args[0] == "dev") {
 			t.Logf("muster %s said:\n%s%s", strings.Join(args, " "), p.stdout.String(), p.stderr.String())
 		}
 	})
+
 	return p
 }
 
@@ -127,6 +133,7 @@ func (p *program) wait() int {
 	case <-time.After(poll.Timeout):
 		p.t.Fatalf("the program did not end:\n%s", p.stderr.String())
 	}
+
 	return p.code
 }
 
@@ -145,10 +152,12 @@ func testPorts(t *testing.T, n int) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out []string
 	for _, p := range ports {
 		out = append(out, net.JoinHostPort(loopback, strconv.Itoa(p)))
 	}
+
 	return out
 }
 
@@ -176,6 +185,7 @@ func nodeOn(t *testing.T, p []string, name string, more ...string) *node {
 		"--bus-listen", p[3], "--advertise", loopback, "--log-level", "info", "--drain", "0s",
 		"--autopilot-stabilization", "100ms",
 	}, more...)
+
 	return n
 }
 
@@ -203,6 +213,7 @@ func (n *node) client(passwordFile string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return client.New(client.Config{URL: n.api(), User: adminName, Password: pw})
 }
 
@@ -212,6 +223,7 @@ func (n *node) login(passwordFile string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	_, err = client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
@@ -226,6 +238,7 @@ func (n *node) waitLogin(passwordFile string) {
 			n.t.Fatalf("%s ended with %d:\n%s", n.name, n.code, n.stderr.String())
 		default:
 		}
+
 		return n.login(passwordFile) == nil
 	})
 }
@@ -242,6 +255,7 @@ func (n *node) do(passwordFile string, args ...string) string {
 	if code != exitDone {
 		n.t.Fatalf("muster %s: status %d: %s", strings.Join(args, " "), code, errs)
 	}
+
 	return out
 }
 
@@ -261,12 +275,15 @@ func (n *node) status(passwordFile string) spec.ClusterStatus {
 		case exitFailed, exitUnreachable:
 			return false
 		}
+
 		n.t.Fatalf("muster cluster status: status %d: %s", code, errs)
 		return false
 	})
+
 	if err := json.Unmarshal([]byte(out), &st); err != nil {
 		n.t.Fatalf("the status is not JSON: %v", err)
 	}
+
 	return st
 }
 
@@ -278,16 +295,19 @@ func (n *node) waitVoters(passwordFile string, want int) {
 		if err != nil {
 			return false
 		}
+
 		var st spec.ClusterStatus
 		if c.Call(n.t.Context(), client.Op{Name: "cluster.show"}, &st) != nil {
 			return false
 		}
+
 		voters := 0
 		for _, m := range st.Members {
 			if m.Voter {
 				voters++
 			}
 		}
+
 		return voters == want && st.Leader != ""
 	})
 }
@@ -311,6 +331,7 @@ func textFile(t *testing.T, name, content string) string {
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -320,6 +341,7 @@ func answers(addr string) bool {
 	if err != nil {
 		return false
 	}
+
 	c.Close()
 	return true
 }

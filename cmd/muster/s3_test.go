@@ -50,11 +50,13 @@ func startS3(t *testing.T) s3Server {
 		"-master.volumeSizeLimitMB=100", "-volume.max=30", "-volume.minFreeSpace=0",
 		"-filer.localSocket=" + dir + "/f", "-s3.localSocket=" + dir + "/s",
 	}
+
 	for i, part := range []string{"s3", "master", "volume", "filer"} {
 		_, port, _ := net.SplitHostPort(ports[2*i])
 		_, grpc, _ := net.SplitHostPort(ports[2*i+1])
 		args = append(args, "-"+part+".port="+port, "-"+part+".port.grpc="+grpc)
 	}
+
 	cmd := exec.Command(weed, args...)
 	log := &output{}
 	cmd.Dir = dir
@@ -67,10 +69,12 @@ func startS3(t *testing.T) s3Server {
 			t.Logf("SeaweedFS said:\n%s", log)
 		}
 	})
+
 	client, err := minio.New(ports[0], &minio.Options{
 		Creds:      credentials.NewStaticV4("muster", s3Secret, ""),
 		MaxRetries: 1,
 	})
+
 	must(t, err)
 	poll.Until(t, "a bucket that takes objects", func() bool {
 		_ = client.MakeBucket(t.Context(), "backups", minio.MakeBucketOptions{}) // it may exist already
@@ -78,6 +82,7 @@ func startS3(t *testing.T) s3Server {
 			bytes.NewReader(make([]byte, 1<<16)), 1<<16, minio.PutObjectOptions{})
 		return err == nil
 	})
+
 	return s3Server{client, t, "http://" + ports[0] + "/backups"}
 }
 
@@ -97,6 +102,7 @@ func (s s3Server) names(prefix, text string) (all []string) {
 			all = append(all, o.Key)
 		}
 	}
+
 	return all
 }
 
@@ -121,17 +127,21 @@ func (s s3Server) largeBackup() {
 	bucket, err := backup.Open(at, "", login)
 	must(t, err)
 	defer bucket.Close()
+
 	upload := func(end error) (backup.Object, error) {
 		return bucket.Upload(t.Context(), "aa", time.Now(), key, func(w io.Writer) error {
 			if _, err := w.Write(content); err != nil {
 				return err
 			}
+
 			return end
 		})
 	}
+
 	if _, err := upload(io.ErrUnexpectedEOF); err == nil || len(s.names("large/", "")) > 0 {
 		t.Errorf("a snapshot that broke off: %v, %v", err, s.names("large/", ""))
 	}
+
 	o, err := upload(nil)
 	must(t, err)
 	var stored bytes.Buffer
@@ -159,6 +169,7 @@ func s3Status(n *node, pw, what string, done func(b spec.Backup, warnings string
 		b = st.Backups[len(st.Backups)-1]
 		return b.Target == "s3" && done(b, strings.Join(st.Warnings, "\n"))
 	})
+
 	return b
 }
 
@@ -178,6 +189,7 @@ func (d *disaster) moveLeadership(pw string) {
 	if next.status(pw).Leader == next.name {
 		next = d.nodes[1]
 	}
+
 	next.makeLeader(pw, next.name)
 }
 
@@ -207,13 +219,16 @@ func (s s3Server) loseAllDisks() {
 		"muster/muster-notes.txt",
 		"muster/sub/muster-file",
 	}
+
 	for _, name := range foreign {
 		s.put(name, []byte("not of this cluster"))
 	}
+
 	for _, n := range d.nodes {
 		n.args = append(n.args, "--backup-url", s.url+"/muster", "--backup-credentials-file", "s3-credentials",
 			"--backup-keep", "3", "--backup-every", "2s")
 	}
+
 	d.write("s3-credentials", s3Credentials("a wrong secret"))
 	first, lose := d.startNodes("the secret of the first cluster")
 	d.describe(first)
@@ -224,6 +239,7 @@ func (s s3Server) loseAllDisks() {
 				strings.Contains(warnings, "SignatureDoesNotMatch: correct --backup-credentials-file")
 		})
 	}
+
 	d.metrics(first, `backup_last_success_timestamp_seconds{target="s3"} 0`, `backup_failing{target="s3"} 1`)
 	d.write("s3-credentials", s3Credentials(s3Secret))
 	d.startAgent("web", first)
@@ -238,6 +254,7 @@ func (s s3Server) loseAllDisks() {
 			})
 		}
 	}
+
 	exportDue(true)
 	d.run(first, "muster cluster key export stale.keys --clear --data /var/lib/muster")
 	exportDue(false)
@@ -260,6 +277,7 @@ func (s s3Server) loseAllDisks() {
 	for _, n := range d.nodes {
 		n.args = append(n.args, "--backup-keep", "1", "--backup-every", "1h")
 	}
+
 	first, _ = d.startNodes("the secret of the second cluster")
 	s3Status(first, first.passwordFile(), "a backup of the empty cluster",
 		func(b spec.Backup, _ string) bool { return b.Time != "" })
@@ -268,10 +286,12 @@ func (s s3Server) loseAllDisks() {
 	if len(lost) < 3 {
 		t.Fatalf("the new cluster has deleted backups of the lost one: %v", before)
 	}
+
 	d.moveLeadership(first.passwordFile())
 	if out := d.run(first, fetch); !strings.Contains(out, "fetched "+filepath.Base(lost[len(lost)-1])) {
 		t.Errorf("the newest of %v was not fetched:\n%s", lost, out)
 	}
+
 	if now := s.names("muster/", ""); !slices.Equal(now, before) ||
 		slices.ContainsFunc(slices.Concat(foreign, lost), func(name string) bool {
 			return !slices.Contains(now, name)
@@ -279,11 +299,13 @@ func (s s3Server) loseAllDisks() {
 		t.Errorf("before a change of leader the objects were %v, and are %v; all of %v and %v must stay",
 			before, now, foreign, lost)
 	}
+
 	d.run(first, d.restore)
 	if out := d.run(first, asFormerAdministrator+
 		"muster setting show round; muster setting set round after"); !strings.Contains(out, "rotated") {
 		t.Errorf("the restored setting is\n%s", out)
 	}
+
 	d.have("s3cret after", "web")
 	s.refusals(d, first, oldest.File, key)
 }
@@ -303,6 +325,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 			t.Errorf("%s: %v, %s; want %q", command, err, out, want)
 		}
 	}
+
 	d.run(n, "muster cluster key export new.keys --clear --data /var/lib/muster")
 	fails("verify "+file, "give --key-file")
 	fails("verify "+file+" --key-file new.keys", "does not decrypt")
@@ -310,6 +333,7 @@ func (s s3Server) refusals(d *disaster, n *node, oldest, key string) {
 	if bytes.Contains(content, []byte("acme")) {
 		t.Error("the backup is not encrypted")
 	}
+
 	s.put("muster/"+oldest, []byte("a snapshot that anybody can write"))
 	fails("fetch refused --key-file stale.keys", "give a newer export")
 	fails("fetch refused "+oldest+" --key-file stale.keys", "it is not encrypted")

@@ -18,6 +18,7 @@ func TestScheduledSnapshots(t *testing.T) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	old := filepath.Join(dir, "muster-n1-20200101T000000.000Z.snapshot")
 	other := filepath.Join(dir, "muster-n2-20200101T000000.000Z.snapshot")
 	left := filepath.Join(dir, ".muster-n1-new-123")
@@ -27,14 +28,17 @@ func TestScheduledSnapshots(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	n.start().waitLogin(n.passwordFile())
 	mine := func() []string {
 		files, err := filepath.Glob(filepath.Join(dir, "muster-n1-*"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return files
 	}
+
 	first := ""
 	poll.Until(t, "a snapshot", func() bool {
 		for _, f := range mine() {
@@ -42,36 +46,45 @@ func TestScheduledSnapshots(t *testing.T) {
 				first = f
 			}
 		}
+
 		return first != ""
 	})
+
 	poll.Until(t, "the deletion of the oldest", func() bool {
 		_, err1 := os.Stat(old)
 		_, err2 := os.Stat(first)
 		return os.IsNotExist(err1) && os.IsNotExist(err2)
 	})
+
 	poll.Until(t, "the status to show it", func() bool {
 		b := n.status(n.passwordFile()).Backups
 		return len(b) == 1 && b[0].Error == "" && strings.HasPrefix(b[0].File, dir) && b[0].Bytes > 0
 	})
+
 	n.stop()
 	if _, err := os.Stat(left); !os.IsNotExist(err) {
 		t.Errorf("an unfinished file of a killed node: %v", err)
 	}
+
 	if _, err := os.Stat(others); err != nil {
 		t.Errorf("an unfinished file of another node: %v", err)
 	}
+
 	files := mine()
 	if len(files) != 4 || !strings.HasSuffix(files[0], ".snapshot") { // the file of the day, and three checkpoints
 		t.Errorf("%d snapshots are kept: %v", len(files), files)
 	}
+
 	for _, f := range files {
 		if _, errs, code := muster(t, "cluster", "snapshot", "verify", f); code != exitDone {
 			t.Errorf("%s: %s", f, errs)
 		}
+
 		if st, err := os.Stat(f); err != nil || st.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s: %v, %v", f, st.Mode(), err)
 		}
 	}
+
 	if _, err := os.Stat(other); err != nil {
 		t.Errorf("another node's: %v", err)
 	}

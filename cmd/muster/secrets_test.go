@@ -27,6 +27,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	secrets := []string{marker}
 	call := func(name, level string, params map[string]string, body any, secret string) {
 		t.Helper()
@@ -34,19 +35,23 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		if err := c.Call(t.Context(), client.Op{Name: name, Level: level, Params: params, Body: body}, &out); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		if secret == "" {
 			return
 		}
+
 		doc := map[string]any{}
 		if err := json.Unmarshal(out, &doc); err != nil {
 			t.Fatal(err)
 		}
+
 		if made, _ := doc[secret].(string); len(made) > 20 {
 			secrets = append(secrets, made)
 		} else {
 			t.Fatalf("%s gives no %s: %s", name, secret, out)
 		}
 	}
+
 	org := map[string]string{"org": "acme"}
 	app := map[string]string{"org": "acme", "app": "web"}
 	env := map[string]string{"org": "acme", "env": "prod"}
@@ -63,6 +68,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		"files":      []any{map[string]any{"name": "conf", "path": "/etc/conf"}},
 		"users":      []any{map[string]any{"name": "u", "password": marker}},
 	}, "")
+
 	content := "password = ${s}, or " + marker + "\n"
 	if err := c.Upload(t.Context(), client.Op{
 		Name:   "files.content.set",
@@ -71,6 +77,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	}, "conf", []byte(content)); err != nil {
 		t.Fatal(err)
 	}
+
 	secrets = append(secrets, state.Digest([]byte(content)))
 	large := strings.Repeat("# a line that is long enough to make this a large file\n", 6000) + content
 	if err := c.Upload(t.Context(), client.Op{
@@ -80,6 +87,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	}, "conf", []byte(large)); err != nil {
 		t.Fatal(err)
 	}
+
 	call("hosts.create", "", env, map[string]any{"name": "h1", "settings": []any{setting("atCreation")}}, "")
 	call("settings.create", "organization", org, setting("s"), "")
 	call("settings.update", "organization", map[string]string{"org": "acme", "key": "s"},
@@ -98,6 +106,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		"token":                marker,
 		"events":               []string{"host.*"},
 	}, "signingSecret")
+
 	call("notifications.create", "", org,
 		map[string]any{"name": "n", "channel": "slack", "value": `{"url": "https://example.org/` + marker + `"}`}, "")
 	call("applications.gits.create", "", app, map[string]any{
@@ -107,6 +116,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		"token":                marker,
 		"authenticationMethod": "HTTPS",
 	}, "")
+
 	call("applicationkeys.create", "", org, map[string]any{"name": "k", "method": "TOKEN", "group": "admin"}, "token")
 	call("enrolltokens.create", "", env, map[string]any{}, "token")
 	call("users.create", "", nil,
@@ -125,6 +135,7 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 	if err != nil || !bytes.Contains(audit, []byte("settings.create")) || !bytes.Contains(audit, []byte("users.create")) {
 		t.Fatalf("the audit: %v\n%s", err, audit)
 	}
+
 	check := func(where string, text []byte) {
 		for i, s := range secrets {
 			if bytes.Contains(text, []byte(s)) {
@@ -132,8 +143,10 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 			}
 		}
 	}
+
 	check("the audit", audit)
 	before := rowsOf(t, saved, check)
+
 	// Plain text is found, so the search works.
 	call("organizations.create", "", nil, map[string]any{"name": "plain", "description": "control-mark"}, "")
 	n.stop()
@@ -143,33 +156,40 @@ func TestSecretsAreNotStoredInPlainText(t *testing.T) {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		text, err := os.ReadFile(path)
 		if d.Name() == "state.bin" || strings.HasSuffix(path, ".snapshot") {
 			before += rowsOf(t, path, check)
 		} else if d.Name() == "rows" {
 			before += rowsOf(t, filepath.Dir(path), check)
 		}
+
 		check(path, text)
 		if bytes.Contains(text, []byte("plain")) && strings.Contains(path, "/raft/") {
 			control++
 		}
+
 		return err
 	})
 	if err != nil || control == 0 || before == 0 {
 		t.Errorf("%d rows were checked, %d files contain the plain text, %v", before, control, err)
 	}
+
 	text, err := os.ReadFile(cluster.ClusterKeyPath(filepath.Join(n.data, "cluster")))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	key, err := os.ReadFile(filepath.Join(n.data, "cluster", "pki", "ca-key.pem"))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
+
 	noKeysIn(t, n, ring, key)
 }
 
@@ -180,9 +200,11 @@ func rowsOf(t *testing.T, path string, show func(where string, text []byte)) (ro
 	if err != nil {
 		f, err = os.Open(path)
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	defer f.Close() //nolint:errcheck // read only
 	if _, err := state.Inspect(f, func(r state.RawRow) error {
 		rows++
@@ -191,6 +213,7 @@ func rowsOf(t *testing.T, path string, show func(where string, text []byte)) (ro
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return rows
 }
 
@@ -202,37 +225,45 @@ func noKeysIn(t *testing.T, n *node, ring *seal.Keyring, caKey []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	marshalled, err := json.Marshal(gossip)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	secrets := [][]byte{gossip, bytes.Trim(marshalled, `"`), []byte(ring.Keys()[0].Text())}
 	if len(caKey) > 0 {
 		text, err := json.Marshal(caKey)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		secrets = append(secrets, caKey, bytes.Trim(text, `"`)[100:])
 	}
+
 	out, errs, code := muster(t, "cluster", "debug", "state", n.data, "gossipring", "-o", "json")
 	if code != exitDone {
 		t.Fatalf("cluster debug state: %s", errs)
 	}
+
 	for i, s := range secrets {
 		if strings.Contains(out, string(s)) {
 			t.Errorf("cluster debug state shows key %d", i)
 		}
 	}
+
 	err = filepath.WalkDir(filepath.Join(n.data, "cluster", "raft"), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		text, err := os.ReadFile(path)
 		for i, s := range secrets {
 			if bytes.Contains(text, s) {
 				t.Errorf("%s shows key %d", path, i)
 			}
 		}
+
 		return err
 	})
 	if err != nil {

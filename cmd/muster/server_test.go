@@ -23,40 +23,50 @@ func TestServerCreatesClusterInEmptyDirectory(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the password's file: %v, %v; expected mode 0600", info, err)
 	}
+
 	password, err := readSecret(n.passwordFile())
 	if err != nil || len(password) < 20 {
 		t.Errorf("the password has %d characters, %v", len(password), err)
 	}
+
 	if strings.Contains(n.stderr.String(), password) {
 		t.Error("the password is in the log")
 	}
+
 	st := n.status(n.passwordFile())
 	if st.Node != "n1" || st.Leader != "n1" || len(st.Members) != 1 || !st.Members[0].Voter ||
 		st.Members[0].State != "leader" || st.Tolerance != 0 {
 		t.Errorf("the status is %+v", st)
 	}
+
 	if out := n.do(n.passwordFile(), "cluster", "status"); !strings.Contains(out, "n1") ||
 		!strings.Contains(out, "leader") {
 		t.Errorf("the table is\n%s", out)
 	}
+
 	if _, errs, code := muster(t, n.as(textFile(t, "pw", "wrong\n"), "cluster", "status")...); code != exitNotAllowed {
 		t.Errorf("a wrong password: status %d, %s", code, errs)
 	}
+
 	if _, errs, code := muster(t, n.as(n.passwordFile(), "cluster", "leave")...); code != exitConflict ||
 		!strings.Contains(errs, "only member") {
 		t.Errorf("the only member left: status %d, %s", code, errs)
 	}
+
 	second := begin(t, n.args...)
 	if code := second.wait(); code != exitFailed || !strings.Contains(second.stderr.String(), "--http") {
 		t.Errorf("a second server with the same ports: status %d, %s", code, second.stderr.String())
 	}
+
 	if err := n.login(n.passwordFile()); err != nil {
 		t.Errorf("the first server: %v", err)
 	}
+
 	n.do(n.passwordFile(), "organization", "create", "acme")
 	if code := n.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}
+
 	n.start().waitLogin(n.passwordFile())
 	if out := n.do(n.passwordFile(), "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("after a restart the organizations are %q", out)
@@ -70,6 +80,7 @@ func TestSecondServerWithSameDirectoryIsRefused(t *testing.T) {
 	if code := other.wait(); code != exitFailed || !strings.Contains(other.stderr.String(), "in use by another server") {
 		t.Errorf("status %d, %s", code, other.stderr.String())
 	}
+
 	if err := n.login(n.passwordFile()); err != nil {
 		t.Errorf("the first server: %v", err)
 	}
@@ -81,6 +92,7 @@ func TestServerFailsWithoutDataDirectory(t *testing.T) {
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "--data") {
 		t.Errorf("status %d, %s", code, n.stderr.String())
 	}
+
 	if answers(n.http) || answers(n.bus) {
 		t.Error("its ports are still open")
 	}
@@ -98,12 +110,15 @@ func TestThreeNodesJoin(t *testing.T) {
 		if _, err := os.Stat(n.passwordFile()); !os.IsNotExist(err) {
 			t.Errorf("%s has its own administrator password: %v", name, err)
 		}
+
 		nodes = append(nodes, n)
 	}
+
 	first.waitVoters(pw, 3)
 	if st := nodes[2].status(pw); st.Node != "n3" || len(st.Members) != 3 || st.Tolerance != 1 {
 		t.Errorf("the status on n3 is %+v", st)
 	}
+
 	nodes[1].do(pw, "organization", "create", "acme")
 	if out := nodes[2].do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("n3 has the organizations %q", out)
@@ -113,9 +128,11 @@ func TestThreeNodesJoin(t *testing.T) {
 	if err := os.Remove(token); err != nil {
 		t.Fatal(err)
 	}
+
 	if code := nodes[1].stop(); code != 0 {
 		t.Errorf("n2 stopped with %d", code)
 	}
+
 	nodes[1].start().waitLogin(pw)
 
 	// A leader that stops transfers its leadership.
@@ -124,18 +141,22 @@ func TestThreeNodesJoin(t *testing.T) {
 	if code := first.stop(); code != 0 {
 		t.Errorf("n1 stopped with %d", code)
 	}
+
 	if strings.Contains(first.stderr.String(), "not handed over") {
 		t.Error("n1 kept its leadership")
 	}
+
 	nodes[1].waitLogin(pw)
 	var st spec.ClusterStatus
 	poll.Until(t, "another leader", func() bool {
 		st = nodes[1].status(pw)
 		return st.Leader != "n1"
 	})
+
 	if st.Term <= term {
 		t.Errorf("after n1 stopped the status is %+v, the term was %d", st, term)
 	}
+
 	first.start().waitLogin(pw)
 
 	testLeave(t, nodes[2], nodes[1], pw)
@@ -148,6 +169,7 @@ func (n *node) makeLeader(pw, name string) {
 		if n.status(pw).Leader == name {
 			return true
 		}
+
 		_, _, _ = muster(n.t, n.as(pw, "cluster", "transfer-leadership", name)...)
 		return false
 	})
@@ -160,10 +182,12 @@ func testLeave(t *testing.T, n, stays *node, pw string) {
 	if code := n.wait(); code != 0 || !strings.Contains(n.stderr.String(), "left the cluster") {
 		t.Errorf("leaving ended with %d", code)
 	}
+
 	stays.waitVoters(pw, 2)
 	if st := stays.status(pw); len(st.Members) != 2 {
 		t.Errorf("the members are %+v", st.Members)
 	}
+
 	n.start()
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "left its cluster at") ||
 		!strings.Contains(n.stderr.String(), "delete its directory") {
@@ -181,6 +205,7 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 		n.args = append(n.args, "--bootstrap-expect", "3", "--join", join, "--token-file", secret)
 		n.start()
 	}
+
 	var pw string
 	poll.Until(t, "one node to have created the administrator", func() bool {
 		for _, n := range nodes {
@@ -189,12 +214,15 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 				t.Fatalf("%s ended with %d", n.name, n.code)
 			default:
 			}
+
 			if n.login(n.passwordFile()) == nil {
 				pw = n.passwordFile()
 			}
 		}
+
 		return pw != ""
 	})
+
 	for _, n := range nodes {
 		n.waitLogin(pw)
 		if n.passwordFile() != pw {
@@ -204,6 +232,7 @@ func TestThreeNodesBootstrapTogether(t *testing.T) {
 			})
 		}
 	}
+
 	nodes[0].waitVoters(pw, 3)
 	for _, n := range nodes {
 		if strings.Contains(n.stderr.String(), `"level":"ERROR"`) {
@@ -218,6 +247,7 @@ func TestBootstrapNeedsSecret(t *testing.T) {
 	if code := n.wait(); code != exitFailed || !strings.Contains(n.stderr.String(), "is empty") {
 		t.Errorf("status %d, %s", code, n.stderr.String())
 	}
+
 	if _, err := os.Stat(filepath.Join(n.data, "cluster", "node.json")); !os.IsNotExist(err) {
 		t.Errorf("it became a member: %v", err)
 	}
@@ -242,12 +272,15 @@ func TestNodeIsNotReadyDuringBootstrap(t *testing.T) {
 		if err != nil {
 			return false
 		}
+
 		res.Body.Close()
 		if res.StatusCode != http.StatusServiceUnavailable {
 			t.Errorf("readyz answers %d", res.StatusCode)
 		}
+
 		return true
 	})
+
 	if code := n.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}
@@ -264,6 +297,7 @@ func TestSignalsStopServer(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
+
 		ended := make(chan error, 1)
 		go func() { ended <- cmd.Wait() }()
 		n.program = &program{ended: make(chan struct{})}
@@ -272,11 +306,13 @@ func TestSignalsStopServer(t *testing.T) {
 		if err := cmd.Process.Signal(sig); err != nil {
 			t.Fatal(err)
 		}
+
 		select {
 		case err := <-ended:
 			if err != nil {
 				t.Errorf("%v ended it with %v:\n%s", sig, err, log)
 			}
+
 			t.Logf("it took %s to stop", time.Since(at))
 		case <-time.After(waitTimeout / 2):
 			_ = cmd.Process.Kill()
@@ -293,14 +329,17 @@ func filesBelow(t *testing.T, dir string) string {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		info, err := d.Info()
 		if err == nil {
 			out = append(out, path+" "+strconv.FormatInt(info.Size(), 10))
 		}
+
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return strings.Join(out, "\n")
 }

@@ -18,8 +18,10 @@ func TestShutdownAnswersBlockingQueries(t *testing.T) {
 		if err = stopDuringQuery(t); err == nil {
 			return
 		}
+
 		t.Log(err)
 	}
+
 	t.Error(err)
 }
 
@@ -30,22 +32,27 @@ func stopDuringQuery(t *testing.T) error {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	get := func(path string) (*http.Response, error) {
 		req, err := http.NewRequestWithContext(t.Context(), "GET", n.api()+path, nil)
 		if err != nil {
 			return nil, err
 		}
+
 		req.SetBasicAuth(adminName, pw)
 		resp, err := http.DefaultClient.Do(req)
 		if err == nil {
 			resp.Body.Close()
 		}
+
 		return resp, err
 	}
+
 	resp, err := get("/users/")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	done := make(chan error, 1)
 	start := time.Now()
 	go func() {
@@ -54,18 +61,23 @@ func stopDuringQuery(t *testing.T) error {
 		if err == nil && resp.StatusCode != 200 {
 			err = fmt.Errorf("answered %s", resp.Status)
 		}
+
 		done <- err
 	}()
+
 	select {
 	case err := <-done:
 		t.Fatalf("the query ended before the server: %v", err)
 	case <-time.After(time.Second): // usually enough for the query to arrive
 	}
+
 	if code := n.stop(); code != 0 {
 		t.Errorf("it stopped with %d", code)
 	}
+
 	if err := <-done; err != nil {
 		return fmt.Errorf("after %s: %w", time.Since(start), err)
 	}
+
 	return nil
 }

@@ -25,6 +25,7 @@ func (m *machineTest) call(op string, body, out any) error {
 	for k, v := range m.at {
 		p[k] = v
 	}
+
 	return m.c.Call(m.t.Context(), client.Op{Name: op, Params: p, Body: body}, out)
 }
 
@@ -51,6 +52,7 @@ func (m *machineTest) becomes(host model.HostState, machine model.InstanceState,
 		if m.call("hosts.show", nil, &h) != nil || m.call("host.instance.show", nil, &i) != nil {
 			return false
 		}
+
 		return h.State == host && i.State == machine && i.SynapseState == agent
 	})
 }
@@ -64,6 +66,7 @@ func TestDevSimulates(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := &machineTest{t: t, c: c, host: "h 1", at: map[string]string{"org": info.Organization, "env": info.Environment}}
 	class := "com.guardis.cortex.server.driver.AmazonEc2Driver"
 	m.must("platforms.create", map[string]any{"name": "cloud", "driver": map[string]any{"className": class}}, nil)
@@ -73,27 +76,33 @@ func TestDevSimulates(t *testing.T) {
 		"services": []any{map[string]any{"name": "nginx", "enabled": true}},
 		"files":    []any{map[string]any{"name": "motd", "path": "/etc/motd", "mode": "644"}},
 	}, nil)
+
 	m.must("hosts.create", map[string]any{"name": m.host, "platform": "cloud", "applications": []string{"web"}}, nil)
 	var i model.Instance
 	m.must("host.instance.set", map[string]any{}, &i)
 	if i.State != model.InstanceStarting || i.Host != m.host {
 		t.Errorf("right after the request: %+v", i)
 	}
+
 	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
 	i = model.Instance{}
 	m.must("host.instance.show", nil, &i)
 	if ip := property(i, "ip.eth0"); !strings.HasPrefix(ip, "10.") || i.Waiting != "" || i.Error != "" {
 		t.Errorf("the machine is %+v", i)
 	}
+
 	files, _ := filepath.Glob(filepath.Join(dir, "machines", "*", "root", "etc", "motd"))
 	if len(files) != 1 {
 		t.Errorf("the file of the application lies at %v", files)
 	}
+
 	m.powers()
+
 	// The machines start again with the process, as after a power failure.
 	if code := p.stop(); code != 0 {
 		t.Fatalf("it ended with %d", code)
 	}
+
 	startDev(t, dir, "--http", addr, "--simulate")
 	m.becomes(model.HostReady, model.InstanceRunning, model.SynapseUp)
 	m.commands(info)
@@ -103,14 +112,17 @@ func TestDevSimulates(t *testing.T) {
 	if h.State != model.HostDefined {
 		t.Errorf("right after the deletion: %s", h.State)
 	}
+
 	if err := m.call("host.instance.show", nil, nil); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the instance after its deletion: %v", err)
 	}
+
 	poll.Until(t, "the machine to be destroyed", func() bool {
 		left, _ := filepath.Glob(filepath.Join(dir, "machines", "*", "machine.json"))
 		var list json.RawMessage
 		return len(left) == 0 && m.call("machines.list", nil, &list) == nil && strings.Contains(string(list), `"count":0`)
 	})
+
 	m.must("hosts.delete", nil, nil)
 }
 
@@ -120,6 +132,7 @@ func property(i model.Instance, key string) string {
 			return p.Value
 		}
 	}
+
 	return ""
 }
 
@@ -136,54 +149,66 @@ func (m *machineTest) commands(info devInfo) {
 	if out := do("machine", "fetch", m.host, "/etc/motd"); out != "" { // an empty file
 		m.t.Errorf("machine fetch prints %q", out)
 	}
+
 	if out := do("machine", "sensor", m.host, "services", "nginx"); !strings.Contains(out, `"running": true`) {
 		m.t.Errorf("machine sensor prints %s", out)
 	}
+
 	if out := do("machine", "sensor", m.host, "hosts", "hostname"); !strings.Contains(out, m.host) {
 		m.t.Errorf("machine sensor prints %s", out)
 	}
+
 	do("host", "create", "h2", "--platform", "cloud")
 	if out := do("machine", "provision", "h2", "--dry-run"); !strings.HasPrefix(out, "Nothing was done.\n") ||
 		!strings.Contains(out, "machine would be created: 1\n") {
 		m.t.Errorf("machine provision --dry-run prints %s", out)
 	}
+
 	if out := do("host", "show", "h2"); !strings.Contains(out, "not-provisioned") {
 		m.t.Errorf("host show after a dry run prints %s", out)
 	}
+
 	do("machine", "provision", "h2", "--wait")
 	if out := do("machine", "show", "h2"); !strings.Contains(out, "RUNNING") || !strings.Contains(out, "Up") {
 		m.t.Errorf("machine show prints %s", out)
 	}
+
 	do("machine", "pause", "h2", "--wait")
 	do("machine", "resume", "-q", "name:h2", "--wait")
 	if out := do("machine", "vnc", "h2"); !strings.HasSuffix(strings.TrimSpace(out), ":5900") {
 		m.t.Errorf("machine vnc prints %s", out)
 	}
+
 	do("machine", "lock", "h2")
 	_, errs, code := muster(m.t,
 		n.as(info.Admin.PasswordFile, "machine", "off", "h2", "-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "locked") {
 		m.t.Errorf("a locked machine is turned off: %d %s", code, errs)
 	}
+
 	do("machine", "unlock", "h2")
 	do("machine", "image", "h2", "gold", "--wait", "--setting", "comment=x")
 	if out := org("platform", "images", "cloud"); !strings.Contains(out, "gold") {
 		m.t.Errorf("platform images prints %s", out)
 	}
+
 	at := "organizations/" + info.Organization + "/environments/" + info.Environment + "/hosts/h2"
 	org("job", "create", "night", "--action", "STOP_HOST", "--input", at, "--cron", "0 22 * * mon-fri")
 	org("job", "run", "night", "--wait")
 	if out := do("machine", "show", "h2"); !strings.Contains(out, "STOPPED") {
 		m.t.Errorf("after the job: %s", out)
 	}
+
 	if out := org("job", "list", "-o", "name"); out != "night\n" {
 		m.t.Errorf("job list prints %s", out)
 	}
+
 	_, errs, code = muster(m.t, n.as(info.Admin.PasswordFile, "machine", "fetch", "h2", "/etc/motd",
 		"-O", info.Organization, "-E", info.Environment)...)
 	if code != exitConflict || !strings.Contains(errs, "is down since") {
 		m.t.Errorf("a file of a machine that is off: %d %s", code, errs)
 	}
+
 	do("machine", "start", "h2", "--wait")
 	do("machine", "destroy", "h2")
 	poll.Until(m.t, "the machine to be destroyed", func() bool {
@@ -193,6 +218,7 @@ func (m *machineTest) commands(info devInfo) {
 	if out := do("machine", "show", "h2", "-o", "json"); !strings.Contains(out, "192.0.2.7") {
 		m.t.Errorf("a machine that was attached: %s", out)
 	}
+
 	do("machine", "destroy", "h2")
 	do("host", "delete", "h2")
 }
@@ -212,9 +238,11 @@ func (m *machineTest) powers() {
 		m.must("host.instance."+step.op, nil, nil)
 		m.becomes(model.HostReady, step.state, step.agent)
 	}
+
 	if err := m.call("host.instance.start", nil, nil); model.CodeOf(err) != model.Conflict {
 		m.t.Errorf("a running machine is started: %v", err)
 	}
+
 	m.must("applications.create",
 		map[string]any{"name": "bad", "packages": []any{map[string]any{"name": "no-such-package"}}}, nil)
 	m.must("host.applications.create", map[string]any{"application": "bad"}, nil)

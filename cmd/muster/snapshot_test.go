@@ -26,16 +26,20 @@ func TestSnapshotCommands(t *testing.T) {
 		Keys   []string
 		Tables map[string]struct{ Rows int }
 	}
+
 	if err := json.Unmarshal([]byte(old.do(pw, "cluster", "snapshot", "save", file, "-o", "json")), &saved); err != nil {
 		t.Fatal(err)
 	}
+
 	st, err := os.Stat(file)
 	if err != nil || st.Mode().Perm() != 0o600 || uint64(st.Size()) != saved.Bytes || len(saved.SHA256) != 64 {
 		t.Errorf("%v, mode %v, saved %+v", err, st.Mode(), saved)
 	}
+
 	if rest, err := filepath.Glob(filepath.Join(filepath.Dir(file), ".*")); err != nil || len(rest) > 0 {
 		t.Errorf("besides the file there are %v, %v", rest, err)
 	}
+
 	// The first address does not answer: nothing listens on the discard port.
 	again := file + ".again"
 	out, errs, code := muster(t, "cluster", "snapshot", "save", again, "--server", "127.0.0.1:9,"+old.http,
@@ -43,23 +47,28 @@ func TestSnapshotCommands(t *testing.T) {
 	if code != exitDone || !strings.Contains(out, again) {
 		t.Errorf("save from the second of two nodes: status %d, %s%s", code, out, errs)
 	}
+
 	out, errs, code = muster(t, "cluster", "snapshot", "inspect", file, "-o", "json")
 	if code != exitDone || json.Unmarshal([]byte(out), &seen) != nil || seen.SHA256 != saved.SHA256 ||
 		seen.Tables["organization"].Rows != 1 || seen.Epoch == 0 {
 		t.Errorf("inspect: status %d, %s%s", code, out, errs)
 	}
+
 	if out, _, code := muster(t, "cluster", "snapshot", "verify", file); code != exitDone ||
 		!strings.Contains(out, saved.SHA256) {
 		t.Errorf("verify: status %d, %s", code, out)
 	}
+
 	if out, _, code := muster(t, "cluster", "snapshot", "inspect", file); code != exitDone ||
 		!strings.Contains(out, "TABLE") {
 		t.Errorf("inspect: status %d, %s", code, out)
 	}
+
 	b, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b[len(b)/2] ^= 4
 	bad := textFile(t, "bad.snapshot", string(b))
 	for _, verb := range []string{"verify", "inspect"} {
@@ -68,6 +77,7 @@ func TestSnapshotCommands(t *testing.T) {
 			t.Errorf("%s of a damaged one: status %d, %s", verb, code, errs)
 		}
 	}
+
 	if _, errs, code := muster(t, "cluster", "snapshot", "verify", t.TempDir()); code != exitUsage ||
 		!strings.Contains(errs, "raft/snapshots") {
 		t.Errorf("verify of a directory: status %d, %s", code, errs)
@@ -80,14 +90,17 @@ func TestSnapshotCommands(t *testing.T) {
 		!strings.Contains(errs, "nothing was changed") {
 		t.Errorf("without confirmation: status %d, %s", code, errs)
 	}
+
 	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", bad, "--yes")...); code !=
 		exitFailed || !strings.Contains(errs, "damaged") {
 		t.Errorf("a damaged one: status %d, %s", code, errs)
 	}
+
 	cl, err := fresh.client(first)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for cluster, want := range map[string]model.Code{
 		"":                          model.Invalid,
 		"0123":                      model.Conflict,
@@ -99,55 +112,66 @@ func TestSnapshotCommands(t *testing.T) {
 			t.Errorf("for the cluster %q: %v", cluster, err)
 		}
 	}
+
 	before := fresh.status(first)
 	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes")...); code !=
 		exitConflict || len(saved.Keys) != 1 || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("without the other cluster's key: status %d, %s", code, errs)
 	}
+
 	keyFile := exportedKeys(t, old.data)
 	wrong := exportedKeys(t, fresh.data)
 	if _, errs, code := muster(t, fresh.as(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file",
 		wrong)...); code != exitConflict || !strings.Contains(errs, saved.Keys[0]) {
 		t.Errorf("with another key: status %d, %s", code, errs)
 	}
+
 	for _, f := range []string{wrong, textFile(t, "no.keys", "muster-key-1.0.0")} {
 		if _, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", f); code == exitDone ||
 			errs == "" {
 			t.Errorf("verify with %s: status %d, %s", f, code, errs)
 		}
 	}
+
 	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", keyFile, "-o",
 		"json"); code != exitDone || !strings.Contains(out, keyFile) {
 		t.Errorf("verify with the key: status %d, %s%s", code, out, errs)
 	}
+
 	locked := filepath.Join(t.TempDir(), "locked")
 	pass := textFile(t, "pass", "a passphrase of some length")
 	if out, errs, code := muster(t, "cluster", "key", "export", locked, "--data", old.data,
 		"--passphrase-file", pass); code != exitDone {
 		t.Fatalf("export of the keys: status %d, %s%s", code, out, errs)
 	}
+
 	if out, errs, code := muster(t, "cluster", "snapshot", "verify", file, "--key-file", locked,
 		"--passphrase-file", pass); code != exitDone {
 		t.Errorf("verify with the encrypted keys: status %d, %s%s", code, out, errs)
 	}
+
 	fresh.do(first, "cluster", "snapshot", "restore", file, "--yes", "--key-file", locked, "--passphrase-file", pass)
 	after := fresh.status(pw) // the users and the id are those of the snapshot
 	if after.Epoch <= before.Epoch || after.Cluster == before.Cluster ||
 		len(after.Members) != 1 || after.Members[0].Name != "m1" {
 		t.Errorf("before %+v, after %+v", before, after)
 	}
+
 	if out := fresh.do(pw, "organization", "list", "-o", "name"); strings.TrimSpace(out) != "acme" {
 		t.Errorf("it has the organizations %q", out)
 	}
+
 	if _, _, code := muster(t, fresh.as(first, "organization", "list")...); code != exitNotAllowed {
 		t.Errorf("the old password: status %d", code)
 	}
+
 	fresh.do(pw, "user", "create", "eve", "--new-password-file", textFile(t, "eve", "eve-password-1"))
 	_, errs, code = muster(t, "cluster", "snapshot", "save", file+"2", "--api", fresh.api(), "--user",
 		"eve", "--password-file", textFile(t, "eve", "eve-password-1"))
 	if code != exitNotAllowed || !strings.Contains(errs, "administrator") {
 		t.Errorf("a user who is no administrator: status %d, %s", code, errs)
 	}
+
 	if _, err := os.Stat(file + "2"); err == nil {
 		t.Error("a refused command created a file")
 	}
@@ -161,17 +185,21 @@ func exportedKeys(t *testing.T, data string) string {
 		!strings.Contains(errs, "--passphrase-file") {
 		t.Errorf("without a passphrase: status %d, %s", code, errs)
 	}
+
 	if out, errs, code := muster(t, "cluster", "key", "export", path, "--data", data, "--clear"); code != exitDone ||
 		!strings.Contains(errs, "not encrypted") {
 		t.Fatalf("export of the keys: status %d, %s%s", code, out, errs)
 	}
+
 	if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
 		t.Errorf("the file of keys: %v, %v", st, err)
 	}
+
 	if _, errs, code := muster(t, "cluster", "key", "export", path, "--data", data, "--clear"); code != exitUsage ||
 		!strings.Contains(errs, "exists already") {
 		t.Errorf("over a file that is there: status %d, %s", code, errs)
 	}
+
 	return path
 }
 
@@ -186,10 +214,12 @@ func TestKeyCommands(t *testing.T) {
 	if now := n.status(pw).Key; now.ID == old || now.Rotating || now.Keys == 0 {
 		t.Errorf("after the rotation of %s the key is %+v", old, now)
 	}
+
 	before := n.do(pw, "organization", "key", "show", "acme", "-o", "name")
 	if after := n.do(pw, "organization", "key", "rotate", "acme", "-o", "name"); after == before {
 		t.Errorf("the key of the organization is still %s", after)
 	}
+
 	if out := n.do(pw, "organization", "show", "acme"); !strings.Contains(out, "acme") {
 		t.Error(out)
 	}

@@ -16,8 +16,10 @@ func TestTemplateRender(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		return path
 	}
+
 	good := put("good", "port=${port}\n<#list l as x>${x};</#list>")
 	marked := put("marked", "##port## ${HOME}\n")
 	bad := put("bad", "a\nb\n  ${nope}\n")
@@ -48,6 +50,7 @@ func TestTemplateRender(t *testing.T) {
 		{"both on stdin", "", []string{"--template", "-", "--data", "-"}, "", "only one", 64},
 		{"absent file", "", []string{"--template", good + ".absent", "--data", data}, "", "no such file", 64},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			var out, errs bytes.Buffer
@@ -57,15 +60,19 @@ func TestTemplateRender(t *testing.T) {
 				t.Errorf("status %d, stdout %q, stderr %q; want %d, %q, %q",
 					status, out.String(), errs.String(), c.status, c.out, c.errs)
 			}
+
 			if c.status == 1 && strings.Count(errs.String(), "\n") != 1 {
 				t.Errorf("stderr %q is not one line", errs.String())
 			}
+
 			if c.status == 0 && errs.Len() > 0 {
 				t.Errorf("stderr %q on success", errs.String())
 			}
+
 			if strings.HasPrefix(c.errs, "line") && c.name != "data is no JSON" && !strings.HasPrefix(errs.String(), "line ") {
 				t.Errorf("stderr %q does not begin with the line", errs.String())
 			}
+
 			if strings.Contains(errs.String(), "hunter2") {
 				t.Errorf("stderr quotes a value: %q", errs.String())
 			}

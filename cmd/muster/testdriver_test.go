@@ -32,6 +32,7 @@ func TestDriverChecksFindAProgramThatCreatesTwice(t *testing.T) {
 		{"$key.0", "--dry-run", "does not take --dry-run"},
 	} {
 		dir := t.TempDir()
+
 		// The shell writes the program: a file that this process has had open may still be busy in one of its children.
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec",
 			`mkdir machines; cat >files; chmod +x files; exec "$0" platform test-driver files "$1"`,

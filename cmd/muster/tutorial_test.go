@@ -32,6 +32,7 @@ func steps(t *testing.T, page string) (out []step) {
 			out[len(out)-1].want = b.Text
 		}
 	}
+
 	return out
 }
 
@@ -40,18 +41,22 @@ func TestTutorial(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: starts a process for each command of the pages")
 	}
+
 	t.Run("tutorial", func(t *testing.T) {
 		t.Parallel()
 		runPage(t, "docs/tutorial/first-steps.md", 9)
 	})
+
 	t.Run("applications", func(t *testing.T) {
 		t.Parallel()
 		runPage(t, "docs/how-to/applications.md", 5)
 	})
+
 	t.Run("templates", func(t *testing.T) {
 		t.Parallel()
 		runPage(t, "docs/reference/templates.md", 5)
 	})
+
 	t.Run("examples", func(t *testing.T) {
 		t.Parallel()
 		runPage(t, "examples/README.md", 1)
@@ -65,9 +70,11 @@ func runPage(t *testing.T, page string, least int) {
 	if len(all) < least {
 		t.Fatalf("only %d steps were found in %s", len(all), page)
 	}
+
 	if strings.HasPrefix(all[0].commands, "muster dev ") { // as startDev does
 		all = all[1:]
 	}
+
 	shell := devShell(t)
 	for _, s := range all {
 		printed := shell(s.commands)
@@ -86,10 +93,12 @@ func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 	if words := len(strings.Fields(mustRead(t, filepath.Join(repository, "README.md")))); words > 500 {
 		t.Errorf("README.md has %d words, which is more than 500", words)
 	}
+
 	all := slices.DeleteFunc(steps(t, "README.md"), func(s step) bool { return s.want == "" })
 	if len(all) != 1 {
 		t.Fatalf("README.md has %d examples with output", len(all))
 	}
+
 	commands := strings.Split(strings.TrimSpace(all[0].commands), "\n")
 	shell, instructions := devShellWith(t)
 	startPrintedAgent(t, shell, instructions)
@@ -98,6 +107,7 @@ func TestReadmeExamplePrintsWhatIsShown(t *testing.T) {
 		printed = shell(commands[len(commands)-1])
 		return strings.Contains(printed, "differs")
 	})
+
 	for line := range strings.Lines(all[0].want) {
 		if !strings.Contains(printed, line) {
 			t.Errorf("the example prints\n%s\nand not %q", printed, line)
@@ -111,12 +121,14 @@ func startPrintedAgent(t *testing.T, shell func(string) string, instructions str
 	if line == nil {
 		t.Fatalf("the agent's line is missing in\n%s", instructions)
 	}
+
 	agent := exec.CommandContext(t.Context(), "sh", "-c", "exec "+line[1])
 	agent.Dir = strings.TrimSpace(shell("pwd"))
 	agent.Env = []string{"PATH=" + testenv.Programs(t)}
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = agent.Wait() })
 	poll.Until(t, "the host", func() bool { return strings.Contains(shell("muster host list"), "web1") })
 }
@@ -144,6 +156,7 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 	if err := os.CopyFS(filepath.Join(dir, "examples"), os.DirFS(filepath.Join(repository, "examples"))); err != nil {
 		t.Fatal(err)
 	}
+
 	dev, info := startDev(t, filepath.Join(dir, "muster-dev"), append(flags, "--http", testPorts(t, 1)[0])...)
 	env := append(os.Environ(), "PATH="+filepath.Dir(bin)+":"+os.Getenv("PATH"), "HOME="+dir,
 		"MUSTER_API="+info.API, "MUSTER_USER="+info.Admin.Username,
@@ -158,6 +171,7 @@ func devShellWith(t *testing.T, flags ...string) (run func(commands string) stri
 		if err != nil {
 			t.Fatalf("%v\n%s\nprints\n%s", err, commands, printed)
 		}
+
 		return string(printed)
 	}, dev.stdout.String()
 }

@@ -42,6 +42,7 @@ func TestWatcherProcess(t *testing.T) {
 	if len(args) != 4 {
 		return // started as a test
 	}
+
 	slots := make(chan struct{}, 64)
 	count, err := strconv.Atoi(args[3])
 	must(t, err)
@@ -52,6 +53,7 @@ func TestWatcherProcess(t *testing.T) {
 			fmt.Printf("woke %d %v %s\n", i, err, body)
 		}()
 	}
+
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
@@ -63,15 +65,19 @@ func watchOne(addr, token, index string, i int, sent func()) (string, error) {
 			"GET /api/organizations/acme/settings/k%d?wait=5m&index=%s HTTP/1.1\r\nHost: x\r\n%s: %s\r\n\r\n",
 			i, index, spec.HeaderAppKey, token)
 	}
+
 	sent()
 	if err != nil {
 		return "", err
 	}
+
 	defer conn.Close() //nolint:errcheck // read only
+
 	resp, err := http.ReadResponse(bufio.NewReaderSize(conn, 512), nil)
 	if err != nil {
 		return "", err
 	}
+
 	b, err := io.ReadAll(resp.Body)
 	return resp.Status + " " + string(bytes.TrimSpace(b)), err
 }
@@ -102,8 +108,10 @@ func TestTenThousandWatchers(t *testing.T) {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("only %d files may be open", files.Cur)
 		}
+
 		t.Skipf("needs %d open files; %d are allowed", watchers+2000, files.Cur)
 	}
+
 	r := newAPICluster(t, 3)
 	ctx := t.Context()
 	admin := r.client(0)
@@ -114,10 +122,12 @@ func TestTenThousandWatchers(t *testing.T) {
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{"name": "w", "method": "TOKEN", "group": "readonly"},
 	}, &key))
+
 	node := r.nodes.Leader()
 	for from := 0; from < watchers; from += 250 {
 		must(t, node.Update(ctx, func(tx *state.Tx) error { return putSettings(tx, from, from+250) }))
 	}
+
 	// The server under test, with its requests counted.
 	store := &countingStore{Node: node}
 	a, err := api.New(api.Config{Store: store, Log: discard()})
@@ -130,6 +140,7 @@ func TestTenThousandWatchers(t *testing.T) {
 		defer waiting.Add(-1)
 		a.Handler().ServeHTTP(w, q)
 	}), discard())
+
 	go func() { _ = server.Serve(ln) }()
 	t.Cleanup(func() { _ = server.Close() })
 
@@ -151,14 +162,17 @@ func TestTenThousandWatchers(t *testing.T) {
 			if !strings.HasPrefix(line, fmt.Sprintf("woke %d <nil> 200 OK", k)) || !strings.Contains(line, `"version":2`) {
 				t.Errorf("a write of k%d: %s", k, line)
 			}
+
 			t.Logf("the query was answered after %s", time.Since(start))
 		case <-time.After(waitTimeout):
 			t.Fatalf("no query woke for k%d", k)
 		}
+
 		if n := store.locals.Load() - locals; n != 1 {
 			t.Errorf("%d queries read the state again after one write", n)
 		}
 	}
+
 	locals := store.locals.Load()
 	start := time.Now()
 	const commits = 300
@@ -167,6 +181,7 @@ func TestTenThousandWatchers(t *testing.T) {
 			return state.Put(tx, &model.UserRow{ID: "u" + strconv.Itoa(i), Username: "u" + strconv.Itoa(i), Version: 1})
 		}))
 	}
+
 	t.Logf("%.0f commits a second meanwhile, one after another", commits/time.Since(start).Seconds())
 	if n := store.locals.Load() - locals; n != 0 || len(woke) != 0 || waiting.Load() != int64(watchers)-5 {
 		t.Errorf("%d queries woke without a reason; %d still wait", n, waiting.Load())
@@ -179,6 +194,7 @@ func putSettings(tx *state.Tx, from, to int) error {
 	if err != nil {
 		return err
 	}
+
 	owner := lookup.OwnerOf(org)
 	for i := from; i < to; i++ {
 		name := fmt.Sprint("k", i)
@@ -186,12 +202,14 @@ func putSettings(tx *state.Tx, from, to int) error {
 		if !ok {
 			row = &model.SettingRow{ID: fmt.Sprint("id", i), Owner: owner, Name: name}
 		}
+
 		row.Version++
 		row.Value = []byte(strconv.Itoa(row.Version))
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -223,10 +241,12 @@ func startWatchers(t *testing.T, args ...string) <-chan string {
 			}
 		}
 	}()
+
 	t.Cleanup(func() {
 		_ = in.Close()
 		cancel()
 		_ = cmd.Wait() // it was killed
 	})
+
 	return lines
 }

@@ -49,15 +49,18 @@ func Write(w io.Writer, c Config) error {
 	if err != nil {
 		return err
 	}
+
 	var layer bytes.Buffer
 	if err := writeTar(&layer, files, c.Created); err != nil {
 		return err
 	}
+
 	digest := fmt.Sprintf("%x", sha256.Sum256(layer.Bytes()))
 	config, err := json.Marshal(c.describe(digest))
 	if err != nil {
 		return err
 	}
+
 	configName := fmt.Sprintf("%x.json", sha256.Sum256(config))
 	layerName := digest + ".tar"
 	manifest, err := json.Marshal([]any{map[string]any{
@@ -68,6 +71,7 @@ func Write(w io.Writer, c Config) error {
 	if err != nil {
 		return err
 	}
+
 	return writeTar(w, []entry{
 		{"manifest.json", 0o644, 0, manifest},
 		{configName, 0o644, 0, config},
@@ -107,18 +111,22 @@ func (c Config) files() ([]entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the program: %w", err)
 	}
+
 	cas, err := c.readCAs()
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := os.Stat(filepath.Join(c.Agent, "SHA256SUMS")); err != nil {
 		return nil, fmt.Errorf("the agent's packages are missing, which make packages writes to dist/agent: %w", err)
 	}
+
 	var all []entry
 	for dir := range strings.FieldsSeq(
 		"etc/ etc/ssl/ etc/ssl/certs/ usr/ usr/bin/ usr/share/ usr/share/muster/ usr/share/muster/agent/ var/ var/lib/") {
 		all = append(all, entry{name: dir, mode: 0o755})
 	}
+
 	all = append(all,
 		entry{name: "tmp/", mode: 0o1777},
 		entry{name: "var/lib/muster/", mode: 0o700, owner: user}, // a new volume inherits owner and mode
@@ -131,13 +139,16 @@ func (c Config) files() ([]entry, error) {
 	if err != nil {
 		return nil, fmt.Errorf("list the agent's packages: %w", err)
 	}
+
 	for _, p := range packages {
 		content, err := os.ReadFile(filepath.Join(c.Agent, p.Name()))
 		if err != nil {
 			return nil, fmt.Errorf("read the agent's packages: %w", err)
 		}
+
 		all = append(all, entry{"usr/share/muster/agent/" + p.Name(), 0o644, 0, content})
 	}
+
 	return all, nil
 }
 
@@ -149,20 +160,25 @@ func (c Config) readCAs() ([]byte, error) {
 		"/etc/ssl/ca-bundle.pem",
 		"/etc/ssl/cert.pem",
 	}
+
 	if c.CAs != "" {
 		paths = []string{c.CAs}
 	}
+
 	var errs []error
 	for _, path := range paths {
 		text, err := os.ReadFile(path)
 		if err == nil && !bytes.Contains(text, []byte("-----BEGIN CERTIFICATE-----")) {
 			err = fmt.Errorf("%s has no certificate in PEM", path)
 		}
+
 		if err == nil {
 			return text, nil
 		}
+
 		errs = append(errs, err)
 	}
+
 	return nil, fmt.Errorf("read the trusted CAs: %w", errors.Join(errs...))
 }
 
@@ -178,12 +194,15 @@ func writeTar(w io.Writer, entries []entry, modified time.Time) error {
 			Size:    int64(len(e.content)),
 			ModTime: modified,
 		}
+
 		if err := archive.WriteHeader(header); err != nil {
 			return fmt.Errorf("write %s: %w", e.name, err)
 		}
+
 		if _, err := archive.Write(e.content); err != nil {
 			return fmt.Errorf("write %s: %w", e.name, err)
 		}
 	}
+
 	return archive.Close()
 }

@@ -27,6 +27,7 @@ func input(t *testing.T, mode os.FileMode) Config {
 			t.Fatal(err)
 		}
 	}
+
 	return Config{
 		Version: "1.2.0+3",
 		Arch:    "arm64",
@@ -43,6 +44,7 @@ func build(t *testing.T, c Config) []byte {
 	if err := Write(&b, c); err != nil {
 		t.Fatal(err)
 	}
+
 	return b.Bytes()
 }
 
@@ -66,14 +68,17 @@ func TestUserOwnsOnlyTheDataDirectory(t *testing.T) {
 			t.Errorf("the archive lacks %s", want)
 		}
 	}
+
 	outer := tar.NewReader(bytes.NewReader(archive))
 	for name := ""; filepath.Ext(name) != ".tar"; {
 		h, err := outer.Next()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		name = h.Name
 	}
+
 	var owned []string
 	for layer := tar.NewReader(outer); ; {
 		h, err := layer.Next()
@@ -82,12 +87,14 @@ func TestUserOwnsOnlyTheDataDirectory(t *testing.T) {
 		} else if err != nil {
 			t.Fatal(err)
 		}
+
 		if h.Uid == user {
 			owned = append(owned, h.Name)
 		} else if h.Mode&0o004 == 0 {
 			t.Errorf("the user cannot read %s", h.Name)
 		}
 	}
+
 	if got := strings.Join(owned, " "); got != "var/lib/muster/" {
 		t.Errorf("the user owns %q", got)
 	}

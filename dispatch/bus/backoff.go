@@ -19,8 +19,10 @@ func (b *backoff) next() time.Duration {
 		if d := b.first << b.attempt; d > 0 && d < b.limit {
 			ceiling = d
 		}
+
 		b.attempt++
 	}
+
 	return rand.N(ceiling + 1)
 }
 

@@ -15,6 +15,7 @@ func TestBackoff(t *testing.T) {
 				highest[i] = max(highest[i], b.next())
 			}
 		}
+
 		for i, ceiling := range []time.Duration{100, 200, 400, 800, 1000, 1000} {
 			ceiling *= time.Millisecond
 			if highest[i] > ceiling || highest[i] < ceiling*8/10 {
@@ -22,6 +23,7 @@ func TestBackoff(t *testing.T) {
 			}
 		}
 	}
+
 	b = backoff{first: time.Hour, limit: time.Minute}
 	for range 100 { // more attempts than bits
 		if d := b.next(); d < 0 || d > time.Minute {

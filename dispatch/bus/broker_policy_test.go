@@ -88,13 +88,16 @@ func testPermissions(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	if conn.IsClosed() {
 		t.Error("the refusals closed the connection")
 	}
+
 	if !b.rabbit { // RabbitMQ does not check permissions here, so names must be unguessable
 		_, err := rawChannel(t, conn).QueueDeclarePassive(others, true, false, false, false, nil)
 		wantCode(t, err, 403)
 	}
+
 	// The refused operations had no effect.
 	must(t, o.Publish(t.Context(), bus.ExchangeOrders, other.id, true, []byte("x")))
 	if err := o.Publish(t.Context(), "", "perm1.other", true, nil); !errors.Is(err, bus.ErrReturned) {
@@ -140,6 +143,7 @@ func testTopicPermissions(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	must(t, s.Err())
 }
 
@@ -154,6 +158,7 @@ func testEnrollPermissions(t *testing.T, b *broker) {
 			return err
 		}
 	}
+
 	for _, c := range []struct {
 		name    string
 		do      func(ch *amqp.Channel) error
@@ -178,6 +183,7 @@ func testEnrollPermissions(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	s := b.dial(t, token)
 	for _, exchange := range []string{"", bus.ExchangeOrders, bus.ExchangeAgents} {
 		if err := s.Publish(t.Context(), exchange, "agent.enrolling1", false, nil); !bus.IsRefused(err) {
@@ -194,17 +200,21 @@ func testLogin(t *testing.T, b *broker) {
 		must(t, err)
 		return password
 	}
+
 	try := func(user, password string) error {
 		c, err := bus.New(bus.Config{URLs: []string{b.agentURL}, Login: fixed(user, password)})
 		if err != nil {
 			return err
 		}
+
 		s, err := c.Dial(t.Context())
 		if err == nil {
 			_ = s.Close()
 		}
+
 		return err
 	}
+
 	now := time.Now()
 	must(t, try(a.user, sign(a.user, 10, now, a)))
 	must(t, try(a.user, sign(a.user, 11, now.Add(-5*time.Hour), a))) // clocks differ
@@ -231,6 +241,7 @@ func testLogin(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	wg.Wait()
 	b.keys.mu.Lock()
 	b.keys.down = true
@@ -242,6 +253,7 @@ func testLogin(t *testing.T, b *broker) {
 	if !bus.IsRefused(err) {
 		t.Errorf("without keys: %v", err)
 	}
+
 	must(t, try(a.user, sign(a.user, 31, now, a)))
 }
 

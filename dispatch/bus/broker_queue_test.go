@@ -44,6 +44,7 @@ func drain(t *testing.T, ch *amqp.Channel, queue string) []string {
 		if !ok {
 			return got
 		}
+
 		got = append(got, string(d.Body))
 	}
 }
@@ -74,6 +75,7 @@ func testRequeue(t *testing.T, b *broker) {
 			t.Errorf("got %q, redelivered %v", d.Body, d.Redelivered)
 		}
 	}
+
 	must(t, other.Close())
 	from, err = ch.Consume(q, "", false, false, false, false, nil)
 	must(t, err)
@@ -82,8 +84,10 @@ func testRequeue(t *testing.T, b *broker) {
 		if string(d.Body) != want || !d.Redelivered {
 			t.Errorf("got %q, redelivered %v", d.Body, d.Redelivered)
 		}
+
 		must(t, d.Ack(false))
 	}
+
 	wantNothing(t, from)
 }
 
@@ -99,6 +103,7 @@ func testNack(t *testing.T, b *broker) {
 	if !d.Redelivered || string(d.Body) != "x" {
 		t.Errorf("got %+v", d)
 	}
+
 	must(t, d.Nack(false))
 	wantNothing(t, from)
 }
@@ -113,11 +118,13 @@ func testAcks(t *testing.T, b *broker) {
 	for range 4 {
 		last = receive(t, from)
 	}
+
 	must(t, ch.Ack(2, true))
 	must(t, ch.Reject(3, true))
 	if d := receive(t, from); string(d.Body) != "c" {
 		t.Errorf("after the reject: %q", d.Body)
 	}
+
 	must(t, ch.Cancel("tag", false))
 	must(t, ch.Nack(0, true, true)) // all unacknowledged messages
 	poll.Until(t, "both messages are ready again", func() bool {
@@ -125,6 +132,7 @@ func testAcks(t *testing.T, b *broker) {
 		must(t, err)
 		return info.Messages == 2 && info.Consumers == 0
 	})
+
 	wantBodies(t, drain(t, ch, q), "c", "d")
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	must(t, last.Ack(false)) // for the second time
@@ -162,6 +170,7 @@ func testDeclaring(t *testing.T, b *broker) {
 		_, _ = last.QueueDelete("decl.q", false, false, false)
 		_ = last.ExchangeDelete("decl.x", false, false)
 	})
+
 	for _, c := range []struct {
 		name string
 		code int
@@ -220,6 +229,7 @@ func testDeclaring(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	_, err = amqp.DialConfig(b.trustedURL+"/no-such-vhost", amqp.Config{Locale: "en_US"})
 	if err == nil {
 		t.Error("a virtual host that does not exist was opened")
@@ -238,6 +248,7 @@ func testBounds(t *testing.T, b *broker) {
 		must(t, err)
 		return info.Messages == 0
 	})
+
 	q = queue(t, ch, nil)
 	c, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", q, false, false,
 		amqp.Publishing{Expiration: "50", Body: []byte("x")})
@@ -249,6 +260,7 @@ func testBounds(t *testing.T, b *broker) {
 		must(t, err)
 		return info.Messages == 1
 	})
+
 	wantBodies(t, drain(t, ch, q), "stays")
 }
 
@@ -267,6 +279,7 @@ func testExclusive(t *testing.T, b *broker) {
 		var e *amqp.Error
 		return errors.As(err, &e) && e.Code == 404
 	})
+
 	// auto-delete: with the last consumer
 	ch = rawChannel(t, other)
 	_, err = ch.QueueDeclare("auto.q", false, true, false, false, nil)
@@ -276,6 +289,7 @@ func testExclusive(t *testing.T, b *broker) {
 	must(t, ch.Cancel("only", false))
 	_, err = ch.QueueDeclarePassive("auto.q", false, true, false, false, nil)
 	wantCode(t, err, 404)
+
 	// exclusive consumer
 	ch = rawChannel(t, other)
 	q := queue(t, ch, nil)
@@ -305,13 +319,16 @@ func testTopics(t *testing.T, b *broker) {
 		for _, p := range c.patterns {
 			must(t, ch.QueueBind(q, p, name, false, nil))
 		}
+
 		for _, key := range slices.Concat(c.matched, c.others) {
 			publish(t, ch, name, key, key)
 		}
+
 		wantBodies(t, drain(t, ch, q), c.matched...) // once, even if several patterns match
 		for _, p := range c.patterns {
 			must(t, ch.QueueUnbind(q, p, name, nil))
 		}
+
 		publish(t, ch, name, c.matched[0], "unbound")
 		wantBodies(t, drain(t, ch, q))
 		must(t, ch.ExchangeDelete(name, false, false))
@@ -327,9 +344,11 @@ func testGetPurgeDelete(t *testing.T, b *broker) {
 	if !ok || string(d.Body) != "a" || d.MessageCount != 2 {
 		t.Errorf("got %v %+v", ok, d)
 	}
+
 	if n, err := ch.QueuePurge(q, false); err != nil || n != 2 {
 		t.Errorf("purged %d, %v", n, err)
 	}
+
 	must(t, d.Nack(false, true))
 	wantBodies(t, drain(t, ch, q), "a")
 	publish(t, ch, "", q, "x")
@@ -380,6 +399,7 @@ func testProperties(t *testing.T, b *broker) {
 		},
 		Body: []byte("body"),
 	}
+
 	must(t, ch.PublishWithContext(t.Context(), "", q, false, false, want))
 	var d amqp.Delivery
 	poll.Until(t, "the message is there", func() bool {
@@ -389,6 +409,7 @@ func testProperties(t *testing.T, b *broker) {
 		must(t, err)
 		return ok
 	})
+
 	got := amqp.Publishing{
 		ContentType:     d.ContentType,
 		ContentEncoding: d.ContentEncoding,
@@ -404,6 +425,7 @@ func testProperties(t *testing.T, b *broker) {
 		Headers:         d.Headers,
 		Body:            d.Body,
 	}
+
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nsent %+v", got, want)
 	}

@@ -46,12 +46,15 @@ func newKeys() *keys {
 func (k *keys) find(m map[string]ed25519.PublicKey, id string) (ed25519.PublicKey, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
+
 	if k.down {
 		return nil, errors.New("no leader")
 	}
+
 	if key, ok := m[id]; ok {
 		return key, nil
 	}
+
 	return nil, fmt.Errorf("%q: %w", id, bus.ErrNoKey)
 }
 
@@ -76,6 +79,7 @@ func (b *broker) newAgent(t testing.TB, id string) *agent {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b.keys.mu.Lock()
 	b.keys.agents[id] = pub
 	b.keys.mu.Unlock()
@@ -88,6 +92,7 @@ func (b *broker) newToken(t testing.TB, id string) *agent {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	b.keys.mu.Lock()
 	b.keys.tokens[id] = pub
 	b.keys.mu.Unlock()
@@ -112,6 +117,7 @@ func (b *broker) orchestrator(t testing.TB) *bus.Session {
 	if err := bus.Declare(t.Context(), s); err != nil {
 		t.Fatal(err)
 	}
+
 	return s
 }
 
@@ -121,10 +127,12 @@ func (b *broker) connect(t testing.TB, cfg bus.Config) *bus.Session {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := c.Dial(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = s.Close() })
 	return s
 }
@@ -139,13 +147,16 @@ func (b *broker) raw(t testing.TB, a *agent) *amqp.Connection {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		url = b.agentURL
 		sasl = []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}}
 	}
+
 	c, err := amqp.DialConfig(url, amqp.Config{SASL: sasl, Locale: "en_US"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
@@ -156,6 +167,7 @@ func rawChannel(t testing.TB, c *amqp.Connection) *amqp.Channel {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return ch
 }
 
@@ -165,6 +177,7 @@ func listen(t testing.TB) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return ln
 }
 
@@ -177,6 +190,7 @@ func newHubBroker(t testing.TB, change func(*hub.Config)) (*broker, *hub.Hub) {
 	if change != nil {
 		change(&cfg)
 	}
+
 	h := hub.New(cfg)
 	agents := listen(t)
 	trusted := listen(t)
@@ -187,6 +201,7 @@ func newHubBroker(t testing.TB, change func(*hub.Config)) (*broker, *hub.Hub) {
 		_ = h.Close()
 		wg.Wait()
 	})
+
 	b.agentURL = "amqp://" + agents.Addr().String()
 	b.trustedURL = "amqp://any:thing@" + trusted.Addr().String()
 	b.disconnect = func(t *testing.T, user string) {
@@ -194,6 +209,7 @@ func newHubBroker(t testing.TB, change func(*hub.Config)) (*broker, *hub.Hub) {
 			t.Errorf("%d connections of %s", n, user)
 		}
 	}
+
 	return b, h
 }
 
@@ -226,10 +242,12 @@ func receive[T any](t *testing.T, from <-chan T) T {
 		if !ok {
 			t.Fatal("the channel is closed")
 		}
+
 		return v
 	case <-time.After(60 * time.Second):
 		t.Fatal("nothing came in 60 s")
 	}
+
 	panic("unreachable")
 }
 
@@ -275,13 +293,16 @@ func testOrders(t *testing.T, b *broker) {
 		if string(d.Body) != want || d.Exchange != bus.ExchangeOrders || d.Key != a.id || d.Redelivered {
 			t.Errorf("got %+v, want %q", d, want)
 		}
+
 		must(t, d.Ack())
 	}
+
 	must(t, bus.DeleteAgentQueue(t.Context(), o, a.id))
 	must(t, bus.DeleteAgentQueue(t.Context(), o, a.id))
 	if err := o.Publish(t.Context(), bus.ExchangeOrders, a.id, true, []byte("x")); !errors.Is(err, bus.ErrReturned) {
 		t.Errorf("after DeleteAgent: %v", err)
 	}
+
 	if err := bus.DeclareAgentQueue(t.Context(), o, "a.b"); err == nil {
 		t.Error("an id with a dot was declared")
 	}
@@ -297,6 +318,7 @@ func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
 	for range held {
 		must(t, o.Publish(t.Context(), bus.ExchangeOrders, a.id, true, []byte("x")))
 	}
+
 	s := b.dial(t, a)
 	for range 20 {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -305,14 +327,17 @@ func testAcksWhileConsumerEnds(t *testing.T, b *broker) {
 		for i := range held {
 			held[i] = receive(t, orders)
 		}
+
 		cancel()
 		for _, d := range held {
 			runtime.Gosched()
 			_ = d.Nack(true) // fails once the consumer has ended
 		}
+
 		for range orders {
 		}
 	}
+
 	must(t, s.Err())
 }
 
@@ -331,13 +356,16 @@ func testAgentMessages(t *testing.T, b *broker) {
 		if string(d.Body) != string(talk) || d.Key != key || d.User != a.user {
 			t.Errorf("got %+v", d)
 		}
+
 		must(t, d.Ack())
 	}
+
 	must(t, s.Publish(t.Context(), bus.ExchangeAgents, bus.RoutingKey(a.id, bus.TopicPresence), true, []byte("p")))
 	d := receive(t, presence)
 	if id, talk, ok := bus.ParseRoutingKey(d.Key); !ok || id != a.id || talk != bus.TopicPresence {
 		t.Errorf("key %q", d.Key)
 	}
+
 	must(t, d.Ack())
 	wantNothing(t, replies)
 }
@@ -347,6 +375,7 @@ func testEnrollment(t *testing.T, b *broker) {
 	token := b.newToken(t, "tok1")
 	enrollments, err := o.Consume(t.Context(), bus.QueueEnrollments, 1)
 	must(t, err)
+
 	// many machines may hold one token
 	first := b.dial(t, token)
 	second := b.dial(t, token)
@@ -363,8 +392,10 @@ func testEnrollment(t *testing.T, b *broker) {
 		if string(answer.Body) != "welcome" {
 			t.Errorf("got %q", answer.Body)
 		}
+
 		must(t, answer.Ack())
 	}
+
 	must(t, first.Close())
 	poll.Until(t, "the reply queue is deleted with its connection", func() bool {
 		return errors.Is(o.Publish(t.Context(), "", bus.EnrollReplyQueue(token.id, "a0"), true, nil), bus.ErrReturned)
@@ -376,12 +407,15 @@ func testReturned(t *testing.T, b *broker) {
 	if err := o.Publish(t.Context(), bus.ExchangeOrders, "unknown", true, []byte("x")); !errors.Is(err, bus.ErrReturned) {
 		t.Errorf("mandatory: %v", err)
 	}
+
 	if err := o.Publish(t.Context(), bus.ExchangeOrders, "unknown", false, []byte("x")); err != nil {
 		t.Errorf("not mandatory: %v", err)
 	}
+
 	if err := o.Publish(t.Context(), "no.such.exchange", "k", true, []byte("x")); !bus.IsNotFound(err) {
 		t.Errorf("no exchange: %v", err)
 	}
+
 	// The session survives the end of the channel.
 	must(t, bus.DeclareAgentQueue(t.Context(), o, "returned1"))
 	must(t, o.Publish(t.Context(), bus.ExchangeOrders, "returned1", true, []byte("x")))
@@ -402,6 +436,7 @@ func testLarge(t *testing.T, b *broker) {
 		if !bytes.Equal(d.Body, body) {
 			t.Errorf("%d octets became %d", size, len(d.Body))
 		}
+
 		must(t, d.Ack())
 	}
 }
@@ -426,6 +461,7 @@ func testConcurrent(t *testing.T, b *broker) {
 				} else {
 					slots <- struct{}{}
 				}
+
 				if err := o.Publish(t.Context(), bus.ExchangeOrders, key, true,
 					fmt.Appendf(nil, "%d-%d", p, i)); !errors.Is(err, want) {
 					t.Errorf("publish %d-%d: %v, want %v", p, i, err, want)
@@ -433,6 +469,7 @@ func testConcurrent(t *testing.T, b *broker) {
 			}
 		})
 	}
+
 	seen := make(map[string]bool)
 	for range publishers * each / 2 {
 		d := receive(t, from)
@@ -440,6 +477,7 @@ func testConcurrent(t *testing.T, b *broker) {
 		must(t, d.Ack())
 		<-slots
 	}
+
 	wg.Wait()
 	if len(seen) != publishers*each/2 {
 		t.Errorf("%d different messages", len(seen))
@@ -454,6 +492,7 @@ func testSupervised(t *testing.T, b *broker) {
 		MinBackoff: time.Millisecond,
 		MaxBackoff: 100 * time.Millisecond,
 	})
+
 	must(t, err)
 	sessions := make(chan *bus.Session, 100)
 	ended := make(chan error, 1)
@@ -465,6 +504,7 @@ func testSupervised(t *testing.T, b *broker) {
 			return ctx.Err()
 		})
 	}()
+
 	first := receive(t, sessions)
 	if b.rabbit { // its list of connections lags behind
 		poll.Until(t, "closed", func() bool {
@@ -474,17 +514,21 @@ func testSupervised(t *testing.T, b *broker) {
 	} else {
 		b.disconnect(t, a.user)
 	}
+
 	second := receive(t, sessions)
 	for b.rabbit && second.Err() != nil { // it was closed again before the test noticed the first end
 		second = receive(t, sessions)
 	}
+
 	if first.Err() == nil || second.Err() != nil {
 		t.Errorf("first: %v, second: %v", first.Err(), second.Err())
 	}
+
 	var e *amqp.Error
 	if !errors.As(first.Err(), &e) || e.Code != 320 {
 		t.Errorf("first ended with %v", first.Err())
 	}
+
 	cancel()
 	if err := receive(t, ended); !errors.Is(err, context.Canceled) {
 		t.Errorf("Run = %v", err)

@@ -72,17 +72,21 @@ func New(cfg Config) (*Conn, error) {
 	if len(cfg.URLs) == 0 {
 		return nil, errors.New("bus: no URL is set; use one like amqps://host:5671")
 	}
+
 	c := &Conn{cfg: cfg, log: cfg.Log}
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
+
 	for _, raw := range cfg.URLs {
 		e, err := parseEndpoint(raw)
 		if err != nil {
 			return nil, err
 		}
+
 		c.endpoints = append(c.endpoints, e)
 	}
+
 	setDefault(&c.cfg.Heartbeat, 15*time.Second)
 	setDefault(&c.cfg.Timeout, 20*time.Second)
 	setDefault(&c.cfg.MinBackoff, time.Second)
@@ -92,8 +96,10 @@ func New(cfg Config) (*Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		c.cfg.NetDial = dial
 	}
+
 	return c, nil
 }
 
@@ -103,6 +109,7 @@ func (c *Conn) Addresses() []string {
 	for i := range all {
 		all[i] = c.endpoints[(int(c.lastGood.Load())+i)%len(all)].addr
 	}
+
 	return all
 }
 
@@ -118,6 +125,7 @@ func parseEndpoint(raw string) (endpoint, error) {
 	if err != nil {
 		return endpoint{}, errors.New("bus: invalid URL; use one like amqps://host:5671")
 	}
+
 	e := endpoint{host: u.Hostname(), vhost: "/"}
 	port := u.Port()
 	switch u.Scheme {
@@ -133,17 +141,21 @@ func parseEndpoint(raw string) (endpoint, error) {
 	default:
 		return endpoint{}, fmt.Errorf("bus: URL %s: the scheme must be amqp or amqps", u.Redacted())
 	}
+
 	if e.host == "" {
 		return endpoint{}, fmt.Errorf("bus: URL %s has no host", u.Redacted())
 	}
+
 	e.addr = net.JoinHostPort(e.host, port)
 	if u.User != nil {
 		e.user = u.User.Username()
 		e.password, _ = u.User.Password()
 	}
+
 	if len(u.Path) > 1 {
 		e.vhost = u.Path[1:]
 	}
+
 	return e, nil
 }
 
@@ -172,6 +184,7 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 			var lost bool
 			lost, err = c.runSession(ctx, s, session)
 			var stop *stopError
+
 			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed
 			// attempt.
 			switch lasted := time.Since(start); {
@@ -185,17 +198,21 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 				pause.repeat() // the next broker is probably available at once
 			}
 		}
+
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
+
 		if c.cfg.Failed != nil {
 			c.cfg.Failed(err)
 		}
+
 		if c.cfg.Untrusted != nil && errors.As(err, new(*tls.CertificateVerificationError)) {
 			if err := c.cfg.Untrusted(ctx); err != nil {
 				return err
 			}
 		}
+
 		wait := pause.next()
 		log := c.log
 		if IsRefused(err) {
@@ -207,6 +224,7 @@ func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Ses
 				}
 			}
 		}
+
 		log.WarnContext(ctx, "bus not connected", "error", err, "again_in", wait)
 		if err := sleep(ctx, wait); err != nil {
 			return err
@@ -225,8 +243,10 @@ func (c *Conn) runSession(
 ) (lost bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	stop := make(chan struct{})
 	defer close(stop)
+
 	go func() {
 		select {
 		case <-s.Done():
@@ -234,14 +254,17 @@ func (c *Conn) runSession(
 		case <-stop:
 		}
 	}()
+
 	err = session(ctx, s)
 	lost = s.conn.IsClosed()
 	if err != nil && errors.Is(err, context.Canceled) && s.Err() != nil {
 		err = s.Err()
 	}
+
 	if closeErr := s.Close(); closeErr != nil {
 		c.log.DebugContext(ctx, "bus close", "error", closeErr)
 	}
+
 	return lost, err
 }
 
@@ -272,11 +295,13 @@ func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 		if err == nil {
 			return s, n + 1, nil
 		}
+
 		errs = append(errs, fmt.Errorf("bus at %s: %w", c.endpoints[n], err))
 		if ctx.Err() != nil {
 			break
 		}
 	}
+
 	return nil, at, errors.Join(errs...)
 }
 
@@ -284,6 +309,7 @@ func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
+
 	user := e.user
 	password := e.password
 	if c.cfg.Login != nil {
@@ -292,15 +318,18 @@ func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 			return nil, fmt.Errorf("login: %w", err)
 		}
 	}
+
 	conn, err := c.cfg.NetDial(ctx, "tcp", e.addr)
 	if err != nil {
 		return nil, err
 	}
+
 	if e.secure {
 		if conn, err = c.startTLS(ctx, conn, e); err != nil {
 			return nil, err
 		}
 	}
+
 	return c.open(ctx, conn, e, user, password)
 }
 
@@ -315,9 +344,11 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 	if c.cfg.TLS != nil {
 		cfg = c.cfg.TLS.Clone()
 	}
+
 	if cfg.ServerName == "" {
 		cfg.ServerName = e.host
 	}
+
 	t := tls.Client(conn, cfg)
 	if err := t.HandshakeContext(ctx); err != nil {
 		_ = conn.Close() // the handshake's error is returned
@@ -325,8 +356,10 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 			alert.Err.Error() == alertInternal.Error() {
 			return nil, fmt.Errorf("%w (%w)", errBusy, err)
 		}
+
 		return nil, fmt.Errorf("tls: %w", err)
 	}
+
 	return t, nil
 }
 
@@ -338,11 +371,13 @@ func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, passwo
 			return nil, err
 		}
 	}
+
 	undo := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	props := amqp.NewConnectionProperties()
 	if c.cfg.Name != "" {
 		props.SetClientConnectionName(c.cfg.Name)
 	}
+
 	ac, err := amqp.Open(conn, amqp.Config{
 		SASL:       []amqp.Authentication{&amqp.PlainAuth{Username: user, Password: password}},
 		Vhost:      e.vhost,
@@ -353,13 +388,16 @@ func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, passwo
 	if !undo() && err == nil {
 		err = ctx.Err()
 	}
+
 	if err != nil {
 		_ = conn.Close() // the handshake's error is returned
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("handshake: %w", ctx.Err())
 		}
+
 		now, _ := ac.Properties[PropertyTime].(string)
 		return nil, &handshakeError{fmt.Errorf("handshake as %s: %w", user, err), now}
 	}
+
 	return newSession(ac, e, user, c.cfg.Timeout), nil
 }

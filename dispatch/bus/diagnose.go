@@ -58,6 +58,7 @@ func (c *Conn) Diagnose(ctx context.Context, d Diagnosis) []Check {
 	for _, e := range c.endpoints {
 		all = append(all, (&probe{Diagnosis: d, c: c, e: e}).run(ctx)...)
 	}
+
 	return all
 }
 
@@ -94,15 +95,18 @@ func (p *probe) run(ctx context.Context) (all []Check) {
 			cancel()
 			failed = check.Result == CheckFailed
 		}
+
 		check.Bus = p.e.addr
 		check.Name = stage.name
 		all = append(all, check)
 	}
+
 	if p.session != nil {
 		_ = p.session.Close() // the checks are complete
 	} else if p.conn != nil {
 		_ = p.conn.Close()
 	}
+
 	return all
 }
 
@@ -111,20 +115,24 @@ func (p *probe) resolve(ctx context.Context) Check {
 	if err == nil {
 		p.via, err = choose(p.e.addr)
 	}
+
 	if err != nil {
 		return Failed(err, "Correct the setting proxy, or HTTPS_PROXY.")
 	}
+
 	p.peer = "bus"
 	p.addr = p.e.addr
 	if p.via != nil { // the proxy resolves the name of the bus
 		p.peer = "proxy"
 		p.addr = proxyAddress(p.via)
 	}
+
 	host, _, _ := net.SplitHostPort(p.addr)
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err != nil {
 		return Failed(err, "Check the spelling of the "+p.peer+" address, and the name servers in /etc/resolv.conf.")
 	}
+
 	return Passed(fmt.Sprintf("the %s %s is at %s", p.peer, host, strings.Join(found, ", ")))
 }
 
@@ -138,6 +146,7 @@ func (p *probe) connect(ctx context.Context) Check {
 		return Failed(err, "Check the route, and allow outgoing connections to "+p.addr+
 			" in the firewalls. If this network needs a proxy, name it in the setting proxy.")
 	}
+
 	return Passed("connected to " + p.conn.RemoteAddr().String())
 }
 
@@ -145,6 +154,7 @@ func (p *probe) tunnel(ctx context.Context) Check {
 	if p.via == nil {
 		return Check{Result: CheckSkipped, Detail: "none is used"}
 	}
+
 	conn, err := dialThrough(ctx,
 		func(context.Context, string, string) (net.Conn, error) { return p.conn, nil }, p.via, p.e.addr)
 	var status proxyStatus
@@ -155,6 +165,7 @@ func (p *probe) tunnel(ctx context.Context) Check {
 		return Failed(err, "Check that the proxy "+p.addr+" reaches "+p.e.addr+
 			" and allows CONNECT to this port; many allow only 443. To connect directly, set proxy to none.")
 	}
+
 	p.conn = conn
 	return Passed(p.addr + " opened a tunnel")
 }
@@ -165,6 +176,7 @@ func (p *probe) secure(ctx context.Context) Check {
 	if !p.e.secure {
 		return Check{Result: CheckSkipped, Detail: "amqp:// is not encrypted"}
 	}
+
 	conn, err := p.c.startTLS(ctx, p.conn, p.e)
 	var invalid x509.CertificateInvalidError
 	switch {
@@ -183,6 +195,7 @@ func (p *probe) secure(ctx context.Context) Check {
 			"balancer replaces its certificate. "+
 			"If the bus has a new CA, give the agent a new enrollment token.")
 	}
+
 	p.conn = conn
 	return Passed("the certificate is trusted")
 }
@@ -191,29 +204,36 @@ func (p *probe) login(ctx context.Context) Check {
 	if p.c.cfg.Login == nil {
 		return Failed(errors.New("there are no credentials"), p.Unknown)
 	}
+
 	user, password, err := p.c.cfg.Login(ctx)
 	if err != nil {
 		return Failed(err, "Check that the agent's state directory can be read and written.")
 	}
+
 	if p.session, err = p.c.open(ctx, p.conn, p.e, user, password); err == nil {
 		return Passed("as " + user)
 	}
+
 	var refused *handshakeError
 	if !IsRefused(err) || !errors.As(err, &refused) {
 		return Failed(err, "Check that this is the port of the bus: usually 5671 with amqps://, and 5672 with amqp://.")
 	}
+
 	if errors.Is(err, amqp.ErrVhost) {
 		return Failed(err, "Correct the virtual host, which is the path of the bus address.")
 	}
+
 	err = fmt.Errorf("the bus refuses %s", user)
 	theirs, unknown := time.Parse(time.RFC3339, refused.time)
 	if unknown != nil {
 		return Failed(err, "If the time is not "+p.Now().UTC().Format(time.RFC3339)+", "+setClock+". "+p.Unknown)
 	}
+
 	if skew := p.Now().Sub(theirs).Abs(); skew > defaultWindow {
 		return Failed(fmt.Errorf("%w: the clocks differ by %s", err, skew.Round(time.Minute)),
 			"The time of the bus is "+refused.time+"; "+setClock)
 	}
+
 	return Failed(err, p.Unknown)
 }
 
@@ -237,5 +257,6 @@ func ProbeAgent(ctx context.Context, s *Session, id string) error {
 	if err != nil {
 		return fmt.Errorf("queue %s: %w", AgentQueue(id), err)
 	}
+
 	return s.Publish(ctx, ExchangeAgents, RoutingKey(id, TopicReply), true, nil)
 }

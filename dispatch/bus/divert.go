@@ -27,16 +27,19 @@ func Divert(ctx context.Context, s *Session, key string) (<-chan Delivery, error
 	name := "muster.diverted." + rand.Text()
 	err := s.call(ctx, func(ch *amqp.Channel) error {
 		args := bounded(divertedLength, presenceTTL)
+
 		// In case Consume fails.
 		args["x-max-length-bytes"] = int64(divertedBytes)
 		args["x-expires"] = presenceTTL.Milliseconds()
 		if _, err := ch.QueueDeclare(name, false, true, true, false, args); err != nil {
 			return err
 		}
+
 		return ch.QueueBind(name, key, ExchangeAgents, false, nil)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("divert %s: %w", key, err)
 	}
+
 	return s.Consume(ctx, name, divertedPrefetch)
 }

@@ -30,6 +30,7 @@ func (p *pausable) dial(ctx context.Context, network, addr string) (net.Conn, er
 	if err != nil {
 		return nil, err
 	}
+
 	return &pausedConn{Conn: c, p: p}, nil
 }
 

@@ -38,14 +38,17 @@ func (p *Pin) verify(cs tls.ConnectionState) error {
 		sum := sha256.Sum256(c.Raw)
 		return hex.EncodeToString(sum[:]) == p.Digest || (p.Learn && c.CheckSignatureFrom(c) == nil)
 	})
+
 	if i < 0 {
 		return errors.New("the bus does not present the CA that the token pins: " +
 			"the token (or the setting trust) is for another cluster, or the connection is intercepted")
 	}
+
 	ca := cs.PeerCertificates[1+i]
 	if err := VerifyHub(cs, ca, time.Now()); err != nil {
 		return fmt.Errorf("verify the bus: %w", err)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.ca = ca
@@ -64,9 +67,11 @@ func VerifyHub(cs tls.ConnectionState, ca *x509.Certificate, now time.Time) erro
 			leaf = c
 		}
 	}
+
 	if _, err := leaf.Verify(opts); err != nil {
 		return &tls.CertificateVerificationError{UnverifiedCertificates: cs.PeerCertificates, Err: err}
 	}
+
 	return nil
 }
 
@@ -74,9 +79,11 @@ func VerifyHub(cs tls.ConnectionState, ca *x509.Certificate, now time.Time) erro
 func (p *Pin) Learned() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.ca == nil {
 		return ""
 	}
+
 	sum := sha256.Sum256(p.ca.Raw)
 	return hex.EncodeToString(sum[:])
 }
@@ -88,5 +95,6 @@ func (p *Pin) PEM() []byte {
 	if p.ca == nil {
 		return nil
 	}
+
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.ca.Raw})
 }

@@ -109,9 +109,11 @@ func NewPolicy(keys Keys, opts PolicyOptions) *Policy {
 	if p.window == 0 {
 		p.window = defaultWindow
 	}
+
 	if p.now == nil {
 		p.now = time.Now
 	}
+
 	return p
 }
 
@@ -120,12 +122,15 @@ func ParseUser(user string) (id Identity, ok bool) {
 	if user == UserOrchestrator {
 		return Identity{User: user, Role: RoleOrchestrator}, true
 	}
+
 	if rest, found := strings.CutPrefix(user, agentPrefix); found && validID(rest) {
 		return Identity{User: user, Role: RoleAgent, ID: rest}, true
 	}
+
 	if rest, found := strings.CutPrefix(user, enrollPrefix); found && validID(rest) {
 		return Identity{User: user, Role: RoleEnrolling, ID: rest}, true
 	}
+
 	return Identity{}, false
 }
 
@@ -149,20 +154,25 @@ func (p *Policy) authenticate(ctx context.Context, user, password string, repeat
 	if !ok || id.Role == RoleOrchestrator {
 		return Identity{}, fmt.Errorf("%w: invalid user name %.80q", ErrLogin, user)
 	}
+
 	key, err := p.key(ctx, id)
 	if errors.Is(err, ErrNoKey) {
 		return Identity{}, fmt.Errorf("%w: %s: %w", ErrLogin, user, err)
 	}
+
 	if err != nil {
 		return Identity{}, fmt.Errorf("login of %s: %w", user, err)
 	}
+
 	login, err := wire.VerifyLogin(user, password, key, p.now(), p.window)
 	if err != nil {
 		return Identity{}, fmt.Errorf("%w: %s: %w", ErrLogin, user, err)
 	}
+
 	if id.Role == RoleAgent && !p.acceptCounter(id.ID, login, repeated) {
 		return Identity{}, fmt.Errorf("%w: %s: the login was used before (counter %d)", ErrLogin, user, login.Counter)
 	}
+
 	return id, nil
 }
 
@@ -171,6 +181,7 @@ func (p *Policy) key(ctx context.Context, id Identity) (ed25519.PublicKey, error
 	if id.Role == RoleEnrolling {
 		return p.keys.TokenKey(ctx, id.ID)
 	}
+
 	return p.keys.AgentKey(ctx, id.ID)
 }
 
@@ -184,11 +195,13 @@ func (p *Policy) Deleted(ctx context.Context, id Identity) bool {
 func (p *Policy) acceptCounter(id string, login wire.Login, repeated bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	now := p.now()
 	if last, ok := p.last[id]; ok && login.Counter <= last.counter {
 		same := login.Counter == last.counter && login.At.Equal(last.at)
 		return repeated && same && now.Sub(last.received) <= repeatWindow
 	}
+
 	p.last[id] = lastLogin{counter: login.Counter, at: login.At, received: now}
 	return true
 }

@@ -37,6 +37,7 @@ func TestAllow(t *testing.T) {
 		name string
 		key  string
 	}
+
 	grants := map[string][]grant{
 		"agent.1": {
 			{bus.Read, bus.ResourceQueue, "agent.1", ""},
@@ -52,22 +53,26 @@ func TestAllow(t *testing.T) {
 			{bus.Write, bus.ResourceExchange, "muster.enroll", ""},
 		},
 	}
+
 	names := []string{
 		"", "amq.default", "agent.1", "agent.10", "agent.2", "agent.1.x", "agent", "enroll.1", "enroll.1.", "enroll.1.abc",
 		"enroll.10.abc", "enroll.1.abc.d", "muster.agents", "muster.orders", "muster.enroll", "muster.broadcast",
 		"muster.replies", "muster.presence", "muster.enrollments",
 	}
+
 	keys := []string{
 		"", "agent.1.reply", "agent.1.alert", "agent.1.fact", "agent.1.presence",
 		"agent.1.other", "agent.1", "agent.10.reply",
 		"agent.2.reply", "agent.1.reply.x", "agent.*.reply", "agent.#", "#", "enroll", "1",
 	}
+
 	for user, granted := range grants {
 		id, _ := bus.ParseUser(user)
 		allowed := make(map[grant]bool)
 		for _, g := range granted {
 			allowed[g] = true
 		}
+
 		found := 0
 		for _, perm := range []bus.Permission{bus.Configure, bus.Write, bus.Read, "other"} {
 			for _, res := range []bus.Resource{bus.ResourceExchange, bus.ResourceQueue, bus.ResourceTopic, "other"} {
@@ -77,6 +82,7 @@ func TestAllow(t *testing.T) {
 						if res != bus.ResourceTopic {
 							g.key = ""
 						}
+
 						if got := bus.Allow(id, perm, res, name, key); got != allowed[g] {
 							t.Errorf("%s %+v: %v", user, g, got)
 						} else if got {
@@ -86,13 +92,16 @@ func TestAllow(t *testing.T) {
 				}
 			}
 		}
+
 		if found == 0 {
 			t.Errorf("%s has no permissions", user)
 		}
 	}
+
 	if bus.Allow(bus.Identity{User: "agent.1", ID: "1"}, bus.Read, bus.ResourceQueue, "agent.1", "") {
 		t.Error("an identity without a role may read")
 	}
+
 	if o, _ := bus.ParseUser(bus.UserOrchestrator); !bus.Allow(o, bus.Configure, bus.ResourceQueue, "any", "") {
 		t.Error("the orchestrator may not declare a queue")
 	}
@@ -108,10 +117,12 @@ func TestAuthenticateRepeated(t *testing.T) {
 		must(t, err)
 		return password
 	}
+
 	first := sign(5, now)
 	if id, err := p.Authenticate(t.Context(), a.user, first); err != nil || id.Role != bus.RoleAgent || id.ID != "a1" {
 		t.Errorf("%+v, %v", id, err)
 	}
+
 	for _, c := range []struct {
 		name     string
 		ask      func(context.Context, string, string) (bus.Identity, error)
@@ -135,6 +146,7 @@ func TestAuthenticateRepeated(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
+
 	b.keys.down = true
 	if _, err := p.Authenticate(t.Context(), a.user, sign(7, now)); err == nil || errors.Is(err, bus.ErrLogin) {
 		t.Errorf("without keys: %v", err)
@@ -147,6 +159,7 @@ func TestRoutingKeys(t *testing.T) {
 			t.Errorf("%s: %q %q %v", talk, id, got, ok)
 		}
 	}
+
 	for _, key := range []string{
 		"", "agent.", "agent.a", "agent.a.", "agent..reply", "agent.*.reply", "agent.a.b.reply", "x.a.reply",
 	} {
@@ -170,6 +183,7 @@ func TestConfigRefused(t *testing.T) {
 			t.Errorf("%q: %v", url, err)
 		}
 	}
+
 	if _, err := bus.New(bus.Config{}); err == nil {
 		t.Error("a configuration without a URL was accepted")
 	}
@@ -184,6 +198,7 @@ func TestRunStops(t *testing.T) {
 		MinBackoff: time.Millisecond,
 		MaxBackoff: time.Millisecond,
 	})
+
 	must(t, err)
 	must(t, c.Run(t.Context(), func(context.Context, *bus.Session) error { return nil }))
 	want := errors.New("stop")
@@ -193,6 +208,7 @@ func TestRunStops(t *testing.T) {
 		if calls < 3 {
 			return errors.New("try again")
 		}
+
 		return fmt.Errorf("wrapped: %w", bus.Stop(want))
 	})
 	if !errors.Is(err, want) || calls != 3 {
@@ -214,6 +230,7 @@ func TestRunRetriesRefusedLogin(t *testing.T) {
 		MinBackoff: time.Millisecond,
 		MaxBackoff: 10 * time.Millisecond,
 	})
+
 	must(t, err)
 	ended := make(chan error, 1)
 	go func() {

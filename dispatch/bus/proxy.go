@@ -28,6 +28,7 @@ func DialTCP(ctx context.Context, proxy, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return dial(ctx, "tcp", addr)
 }
 
@@ -38,18 +39,22 @@ func proxyDialer(setting string, env httpproxy.Config) (dialFunc, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		via, err := choose(addr)
 		if err != nil {
 			return nil, err
 		}
+
 		if via == nil {
 			return direct(ctx, network, addr)
 		}
+
 		conn, err := dialThrough(ctx, direct, via, addr)
 		if err != nil {
 			return nil, fmt.Errorf("through proxy %s: %w", via.Host, err)
 		}
+
 		return conn, nil
 	}, nil
 }
@@ -62,6 +67,7 @@ func proxyEnvironment() httpproxy.Config {
 			env.HTTPSProxy = os.Getenv(name)
 		}
 	}
+
 	return env
 }
 
@@ -76,18 +82,22 @@ func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.UR
 		if text != "" && !strings.Contains(text, "://") {
 			text = "http://" + text
 		}
+
 		if _, ok := parseProxy(text); !ok {
 			return nil, errors.New(
 				"bus: invalid proxy in the environment; use one like http://host:3128, with a password percent-encoded")
 		}
+
 		find := env.ProxyFunc()
 		return func(addr string) (*url.URL, error) { return find(&url.URL{Scheme: "https", Host: addr}) }, nil
 	}
+
 	via, ok := parseProxy(setting)
 	if !ok || via.Hostname() == "" {
 		return nil, errors.New(
 			"bus: invalid proxy; use one like http://host:3128 or socks5://host:1080, with a password percent-encoded")
 	}
+
 	switch via.Scheme {
 	case "http", "https", "socks5", "socks5h":
 		return func(string) (*url.URL, error) { return via, nil }, nil
@@ -105,14 +115,17 @@ func dialThrough(ctx context.Context, direct dialFunc, via *url.URL, addr string
 			password, _ := via.User.Password()
 			auth = &proxy.Auth{User: via.User.Username(), Password: password}
 		}
+
 		d, err := proxy.SOCKS5("tcp", proxyAddress(via), auth, forwarder(direct))
 		if err != nil {
 			return nil, err
 		}
+
 		cd, ok := d.(proxy.ContextDialer)
 		if !ok {
 			return nil, errors.New("the SOCKS dialer takes no context")
 		}
+
 		return cd.DialContext(ctx, "tcp", addr)
 	case "http", "https":
 		return dialConnect(ctx, direct, via, addr)
@@ -156,21 +169,26 @@ func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string
 	if err != nil {
 		return nil, err
 	}
+
 	if via.Scheme == "https" {
 		conn = tls.Client(conn, &tls.Config{ServerName: via.Hostname()})
 	}
+
 	undo := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	err = tunnel(conn, via, addr)
 	if !undo() && err == nil {
 		err = ctx.Err()
 	}
+
 	if err != nil {
 		_ = conn.Close() // the first error is returned
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
+
 		return nil, err
 	}
+
 	return conn, nil
 }
 
@@ -186,27 +204,34 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 		secret := base64.StdEncoding.EncodeToString([]byte(via.User.Username() + ":" + password))
 		request += "Proxy-Authorization: Basic " + secret + "\r\n"
 	}
+
 	if _, err := conn.Write([]byte(request + "\r\n")); err != nil {
 		return err
 	}
+
 	var head []byte
 	one := make([]byte, 1)
 	for !strings.HasSuffix(string(head[max(0, len(head)-4):]), "\r\n\r\n") {
 		if len(head) == maxAnswer {
 			return errors.New("its response is too long")
 		}
+
 		if _, err := conn.Read(one); err != nil {
 			return fmt.Errorf("its response ended early: %w", err)
 		}
+
 		head = append(head, one[0])
 	}
+
 	status, _, _ := strings.Cut(string(head), "\r\n")
 	version, rest, _ := strings.Cut(status, " ")
 	if !strings.HasPrefix(version, "HTTP/1.") {
 		return errors.New("it does not speak HTTP")
 	}
+
 	if !strings.HasPrefix(rest, "2") {
 		return proxyStatus(rest)
 	}
+
 	return nil
 }

@@ -22,6 +22,7 @@ func server(t *testing.T, handle func(net.Conn)) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = ln.Close() })
 	go func() {
 		for {
@@ -29,12 +30,14 @@ func server(t *testing.T, handle func(net.Conn)) string {
 			if err != nil {
 				return
 			}
+
 			go func() {
 				defer func() { _ = c.Close() }()
 				handle(c)
 			}()
 		}
 	}()
+
 	return ln.Addr().String()
 }
 
@@ -66,14 +69,17 @@ func connectProxy(t *testing.T, target string) string {
 		if err != nil {
 			return
 		}
+
 		if r.Header.Get("Proxy-Authorization") != "Basic dTpw" {
 			_, _ = io.WriteString(c, "HTTP/1.1 407 Proxy Authentication Required\r\n\r\n")
 			return
 		}
+
 		if r.Method != http.MethodConnect || r.Host != "bus.example:5671" {
 			_, _ = io.WriteString(c, "HTTP/1.1 403 Forbidden\r\n\r\n")
 			return
 		}
+
 		_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nVia: x\r\n\r\n")
 		splice(c, br, target)
 	})
@@ -86,23 +92,28 @@ func socksProxy(t *testing.T, target string) string {
 		if _, err := io.ReadFull(c, head); err != nil || head[0] != 5 {
 			return
 		}
+
 		if _, err := io.ReadFull(c, make([]byte, head[1])); err != nil {
 			return
 		}
+
 		_, _ = c.Write([]byte{5, 0})
 		req := make([]byte, 5)
 		if _, err := io.ReadFull(c, req); err != nil || req[1] != 1 || req[3] != 3 {
 			return
 		}
+
 		rest := make([]byte, int(req[4])+2)
 		if _, err := io.ReadFull(c, rest); err != nil {
 			return
 		}
+
 		n := len(rest) - 2
 		if got := fmt.Sprintf("%s:%d", rest[:n], binary.BigEndian.Uint16(rest[n:])); got != "bus.example:5671" {
 			_, _ = c.Write([]byte{5, 4, 0, 1, 0, 0, 0, 0, 0, 0})
 			return
 		}
+
 		_, _ = c.Write([]byte{5, 0, 0, 1, 0, 0, 0, 0, 0, 0})
 		splice(c, c, target)
 	})
@@ -131,26 +142,34 @@ func TestProxies(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			limit := time.Minute
 			if c.want == "deadline" {
 				limit = time.Second
 			}
+
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
+
 			conn, err := dial(ctx, "tcp", "bus.example:5671")
 			if c.want != "" {
 				if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "s3cret") {
 					t.Errorf("error = %v, want %q in it", err, c.want)
 				}
+
 				return
 			}
+
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			defer func() { _ = conn.Close() }()
+
 			if _, err := io.WriteString(conn, "world"); err != nil {
 				t.Fatal(err)
 			}
+
 			got := make([]byte, len("hello world"))
 			if _, err := io.ReadFull(conn, got); err != nil || string(got) != "hello world" {
 				t.Errorf("%q, %v", got, err)
@@ -173,27 +192,32 @@ func TestProxyChoice(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		via, err := choose(c.addr)
 		got := ""
 		if via != nil {
 			got = via.String()
 		}
+
 		if err != nil || got != c.want {
 			t.Errorf("%q for %s: %q, %v, want %q", c.setting, c.addr, got, err, c.want)
 		}
 	}
+
 	for _, setting := range []string{"proxy:3128", "ftp://u:s3cret@proxy", "http://", "http://u:s3cret@h:x"} {
 		if _, err := New(Config{URLs: []string{"amqp://h"}, Proxy: setting}); err == nil ||
 			strings.Contains(err.Error(), "s3cret") {
 			t.Errorf("%q: %v", setting, err)
 		}
 	}
+
 	for proxy, good := range map[string]bool{"http://u:s3cret@[:::": false, "proxy:3128": true, "": true} {
 		_, err := proxyFunc("", httpproxy.Config{HTTPSProxy: proxy})
 		if (err == nil) != good || (err != nil && strings.Contains(err.Error(), "s3cret")) {
 			t.Errorf("environment %q: %v", proxy, err)
 		}
 	}
+
 	t.Setenv("HTTPS_PROXY", "")
 	t.Setenv("https_proxy", "")
 	t.Setenv("ALL_PROXY", "socks5://all:1080")

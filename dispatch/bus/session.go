@@ -60,14 +60,17 @@ func newSession(conn *amqp.Connection, e endpoint, user string, timeout time.Dur
 			}
 		}
 	}()
+
 	go func() {
 		if e := <-closed; e != nil {
 			s.err = fmt.Errorf("%w: %w", ErrClosed, e)
 		} else {
 			s.err = ErrClosed
 		}
+
 		close(s.done)
 	}()
+
 	return s
 }
 
@@ -99,6 +102,7 @@ func (s *Session) Blocked() (reason string, blocked bool) {
 	if why := s.blocked.Load(); why != nil {
 		return *why, true
 	}
+
 	return "", false
 }
 
@@ -111,6 +115,7 @@ func (s *Session) CloseWithin(limit time.Duration) error {
 	if errors.Is(err, amqp.ErrClosed) {
 		return nil
 	}
+
 	return err
 }
 
@@ -119,6 +124,7 @@ func (s *Session) CloseWithin(limit time.Duration) error {
 func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
+
 	result := make(chan error, 1)
 	go func() {
 		ch, err := s.conn.Channel()
@@ -126,13 +132,16 @@ func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) erro
 			result <- err
 			return
 		}
+
 		if err = f(ch); err == nil {
 			err = ch.Close()
 		} else if !ch.IsClosed() {
 			_ = ch.Close() // f's error is returned
 		}
+
 		result <- err
 	}()
+
 	select {
 	case err := <-result:
 		return err
@@ -161,26 +170,32 @@ type returnQuery struct {
 func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.pub != nil && !s.pub.ch.IsClosed() {
 		return s.pub, nil
 	}
+
 	type opened struct {
 		ch  *amqp.Channel
 		err error
 	}
+
 	result := make(chan opened, 1)
 	go func() {
 		ch, err := s.conn.Channel()
 		if err == nil {
 			err = ch.Confirm(false)
 		}
+
 		result <- opened{ch, err}
 	}()
+
 	select {
 	case o := <-result:
 		if o.err != nil {
 			return nil, o.err
 		}
+
 		s.pub = newPublisher(o.ch)
 		return s.pub, nil
 	case <-ctx.Done():
@@ -206,6 +221,7 @@ func (p *publisher) loop(ended <-chan *amqp.Error) {
 				p.returns = nil
 				continue
 			}
+
 			returned[r.MessageId] = true
 		case a := <-p.queries:
 			a.answer <- returned[a.id]
@@ -215,6 +231,7 @@ func (p *publisher) loop(ended <-chan *amqp.Error) {
 			if e != nil {
 				p.closeErr = fmt.Errorf("%w: %w", ErrClosed, e)
 			}
+
 			close(p.closed)
 			return
 		}
@@ -241,6 +258,7 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 	if err != nil {
 		return fmt.Errorf("publish to %q: %w", exchange, err)
 	}
+
 	id := strconv.FormatUint(p.nextID.Add(1), 36)
 	confirm, err := p.ch.PublishWithDeferredConfirmWithContext(ctx, exchange, key, mandatory, false, amqp.Publishing{
 		ContentType: "application/json",
@@ -251,6 +269,7 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 	if err != nil {
 		return fmt.Errorf("publish to %q: %w", exchange, p.reason(err))
 	}
+
 	select {
 	case <-confirm.Done():
 	case <-p.closed:
@@ -258,19 +277,24 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 	case <-ctx.Done():
 		return fmt.Errorf("publish to %q: %w", exchange, ctx.Err())
 	}
+
 	if !confirm.Acked() {
 		return fmt.Errorf("publish to %q: %w", exchange, p.reason(ErrNacked))
 	}
+
 	if !mandatory {
 		return nil
 	}
+
 	returned, err := p.wasReturned(id)
 	if err != nil {
 		return fmt.Errorf("publish to %q: %w", exchange, err)
 	}
+
 	if returned {
 		return fmt.Errorf("publish to %q by %q: %w", exchange, key, ErrReturned)
 	}
+
 	return nil
 }
 
@@ -279,6 +303,7 @@ func (p *publisher) reason(err error) error {
 	if !p.ch.IsClosed() {
 		return err
 	}
+
 	<-p.closed
 	return p.closeErr
 }
@@ -323,6 +348,7 @@ func (c *consumer) send(f func(*amqp.Channel) error) error {
 	if c.closing {
 		return amqp.ErrClosed
 	}
+
 	return f(c.ch)
 }
 
@@ -342,6 +368,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 		from <-chan amqp.Delivery
 		err  error
 	}
+
 	result := make(chan started, 1)
 	go func() {
 		var st started
@@ -350,8 +377,10 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 				st.from, st.err = st.ch.Consume(queue, "", false, false, false, false, nil)
 			}
 		}
+
 		result <- st
 	}()
+
 	timer := time.NewTimer(s.timeout)
 	defer timer.Stop()
 	select {
@@ -359,6 +388,7 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 		if st.err != nil {
 			return nil, fmt.Errorf("consume %s: %w", queue, st.err)
 		}
+
 		to := make(chan Delivery)
 		go forward(ctx, &consumer{ch: st.ch, onHub: s.IsHub()}, st.from, to)
 		return to, nil
@@ -380,6 +410,7 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 			for range from { //nolint:revive // drain it
 			}
 		}()
+
 		c.close()
 	}()
 	for {
@@ -388,6 +419,7 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 			if !ok {
 				return
 			}
+
 			out := Delivery{
 				Body:        d.Body,
 				Exchange:    d.Exchange,
@@ -397,9 +429,11 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 				consumer:    c,
 				tag:         d.DeliveryTag,
 			}
+
 			if c.onHub {
 				out.Source, _ = netip.ParseAddr(d.AppId) // zero if there is none
 			}
+
 			select {
 			case to <- out:
 			case <-ctx.Done():

@@ -106,10 +106,12 @@ func ParseRoutingKey(key string) (id string, t Topic, ok bool) {
 	if !ok {
 		return "", "", false
 	}
+
 	id, last, ok := strings.Cut(rest, ".")
 	if !ok || !validID(id) || !Topic(last).valid() {
 		return "", "", false
 	}
+
 	return id, Topic(last), true
 }
 
@@ -119,11 +121,13 @@ func validID(s string) bool {
 	if s == "" || len(s) > 64 {
 		return false
 	}
+
 	for _, c := range []byte(s) {
 		if c != '-' && c != '_' && (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -137,6 +141,7 @@ func Declare(ctx context.Context, s *Session) error {
 			shared = exchangeShared
 			args[ExchangeAgents] = amqp.Table{"alternate-exchange": exchangeShared}
 		}
+
 		for _, e := range []struct{ name, kind string }{
 			{ExchangeOrders, amqp.ExchangeDirect}, {ExchangeBroadcast, amqp.ExchangeTopic},
 			{shared, amqp.ExchangeTopic}, {ExchangeAgents, amqp.ExchangeTopic}, {ExchangeEnroll, amqp.ExchangeDirect},
@@ -145,16 +150,19 @@ func Declare(ctx context.Context, s *Session) error {
 				return fmt.Errorf("exchange %s: %w", e.name, err)
 			}
 		}
+
 		for _, q := range sharedQueues(shared) {
 			if err := q.declare(ch); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("declare the bus: %w", err)
 	}
+
 	return nil
 }
 
@@ -172,11 +180,13 @@ func (q queueSpec) declare(ch *amqp.Channel) error {
 	if _, err := ch.QueueDeclare(q.name, !q.transient, false, false, q.noWait, q.args); err != nil {
 		return fmt.Errorf("queue %s: %w", q.name, err)
 	}
+
 	for _, key := range q.keys {
 		if err := ch.QueueBind(q.name, key, q.exchange, q.noWait, nil); err != nil {
 			return fmt.Errorf("bind %s to %s by %s: %w", q.name, q.exchange, key, err)
 		}
 	}
+
 	return nil
 }
 
@@ -222,6 +232,7 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 			return fmt.Errorf("declare queue of agent: invalid id %.40q", id)
 		}
 	}
+
 	for batch := range slices.Chunk(ids, 100) {
 		err := s.call(ctx, func(ch *amqp.Channel) error {
 			for i, id := range batch {
@@ -233,16 +244,19 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 					keys:     []string{id},
 					noWait:   s.IsHub() && i < len(batch)-1,
 				}
+
 				if err := q.declare(ch); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("declare queues of agents: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -255,6 +269,7 @@ func DeleteAgentQueue(ctx context.Context, s *Session, id string) error {
 	if err != nil && !IsNotFound(err) {
 		return fmt.Errorf("delete queue of agent %s: %w", id, err)
 	}
+
 	return nil
 }
 
@@ -269,5 +284,6 @@ func DeclareEnrollReplyQueue(ctx context.Context, s *Session, tokenID, agentID s
 	if err != nil {
 		return "", fmt.Errorf("declare queue %s: %w", name, err)
 	}
+
 	return name, nil
 }

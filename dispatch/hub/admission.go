@@ -28,11 +28,13 @@ func (s *silentConns) add(c *conn, limit int) (oldest *conn) {
 				}
 			}
 		}
+
 		if len(s.by[from]) > 0 {
 			oldest = s.by[from][0]
 			s.remove(oldest)
 		}
 	}
+
 	s.by[c.address] = append(s.by[c.address], c)
 	s.n++
 	return oldest
@@ -45,12 +47,14 @@ func (s *silentConns) remove(c *conn) {
 		if o != c {
 			continue
 		}
+
 		s.n--
 		if len(conns) == 1 {
 			delete(s.by, c.address)
 		} else {
 			s.by[c.address] = append(conns[:i:i], conns[i+1:]...)
 		}
+
 		return
 	}
 }
@@ -62,6 +66,7 @@ func addressOf(a net.Addr) string {
 	if err != nil {
 		return a.String()
 	}
+
 	return limits.Network(at.Addr().Unmap())
 }
 
@@ -69,14 +74,17 @@ func addressOf(a net.Addr) string {
 func (h *Hub) admit(c *conn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if h.closed {
 		return false
 	}
+
 	h.wg.Add(1) // under mu, so never while stop waits
 	h.conns[c] = true
 	if !c.trusted {
 		h.addSilent(c)
 	}
+
 	return true
 }
 
@@ -96,6 +104,7 @@ func (h *Hub) beginLogin(c *conn, user string) *amqpError {
 	if h.userLogins.Take(c.address+" "+user, 1) == 0 {
 		return nil
 	}
+
 	h.report(c, "logins of this user")
 	return amqpErrorf(codeAccessRefused, "Login was refused: too many logins of this user, try again later")
 }
@@ -104,30 +113,37 @@ func (h *Hub) beginLogin(c *conn, user string) *amqpError {
 func (h *Hub) register(c *conn) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	user := c.identity.User
 	if !c.trusted {
 		organization := user
 		if h.cfg.Organization != nil {
 			organization = h.cfg.Organization(c.identity)
 		}
+
 		perUser := h.cfg.Limits.ConnectionsPerAgent
 		if c.identity.Role == bus.RoleEnrolling {
 			perUser = h.cfg.Limits.ConnectionsPerToken
 		}
+
 		if len(h.users[user]) >= perUser {
 			h.report(c, "connections of a user")
 			return amqpErrorf(codeNotAllowed, "user '%s' has too many connections: the limit is %d", user, perUser)
 		}
+
 		if !h.logged.Take(1, organization) {
 			h.report(c, "connections of an organization")
 			return amqpErrorf(codeNotAllowed, "the organization of user '%s' has too many connections to this broker", user)
 		}
+
 		c.payer = &payer{shares: h.fromAgents, path: []string{organization, user}}
 		c.out.setPayer(c.payer)
 	}
+
 	if h.users[user] == nil {
 		h.users[user] = make(map[*conn]bool)
 	}
+
 	h.users[user][c] = true
 	return nil
 }
@@ -146,10 +162,12 @@ func (c *conn) pace(f frame) {
 	if c.trusted {
 		return
 	}
+
 	share := machinesPerToken
 	if c.identity.Role == bus.RoleEnrolling {
 		share = 1
 	}
+
 	c.waitFor(c.hub.bytes, share*(len(f.payload)+frameCost+c.out.takeAdded()), "bytes per second")
 	if f.kind == frameMethod {
 		c.waitFor(c.hub.methods, share, "messages per second")
@@ -162,6 +180,7 @@ func (c *conn) waitFor(allowance *limits.Rates, n int, limit string) {
 		if wait == 0 {
 			return
 		}
+
 		c.hub.report(c, limit)
 		timer := time.NewTimer(wait)
 		select {

@@ -58,9 +58,11 @@ func (ch *channel) fail(id methodID, e *amqpError) error {
 	if e == nil {
 		return nil
 	}
+
 	if !e.soft() {
 		return e
 	}
+
 	ch.closing = true
 	ch.dropIncoming()
 	ch.conn.hub.mu.Lock()
@@ -98,18 +100,23 @@ func (ch *channel) method(id methodID, d *decoder) *amqpError {
 		if ch.closing {
 			ch.conn.removeChannel(ch)
 		}
+
 		return nil
 	}
+
 	if ch.closing {
 		return nil
 	}
+
 	if ch.incoming != nil {
 		return amqpErrorf(codeUnexpectedFrame, "expected the content of a message, got method %d.%d", id.class(), id.method())
 	}
+
 	act, ok := ch.action(id)
 	if !ok {
 		return amqpErrorf(codeNotImplemented, "method %d.%d", id.class(), id.method())
 	}
+
 	return act(d)
 }
 
@@ -158,6 +165,7 @@ func syntax(d *decoder) *amqpError {
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "%s", d.err)
 	}
+
 	return nil
 }
 
@@ -166,14 +174,17 @@ func (ch *channel) allow(perm bus.Permission, res bus.Resource, name, key string
 	if res == bus.ResourceExchange && name == "" {
 		name = bus.DefaultExchange
 	}
+
 	if bus.Allow(ch.conn.identity, perm, res, name, key) {
 		return nil
 	}
+
 	user := ch.conn.identity.User
 	if res == bus.ResourceTopic {
 		return amqpErrorf(codeAccessRefused,
 			"%s access to topic '%.100s' in exchange '%.60s' in vhost '/' refused for user '%s'", perm, key, name, user)
 	}
+
 	return amqpErrorf(codeAccessRefused,
 		"%s access to %s '%.100s' in vhost '/' refused for user '%s'", perm, res, name, user)
 }
@@ -183,9 +194,11 @@ func (ch *channel) flow(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	if !active {
 		return amqpErrorf(codeNotImplemented, "active=false: use a prefetch instead")
 	}
+
 	ch.send(channelFlowOK.begin().bit(true))
 	return nil
 }
@@ -197,17 +210,21 @@ func (ch *channel) qos(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	if size != 0 {
 		return amqpErrorf(codeNotImplemented, "prefetch_size!=0 (%d)", size)
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if global {
 		ch.prefetch = int(count)
 	} else {
 		ch.consumerPrefetch = int(count)
 	}
+
 	ch.send(basicQosOK.begin())
 	ch.deliverReady()
 	return nil
@@ -218,10 +235,12 @@ func (ch *channel) confirmSelect(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	ch.confirming = true
 	if !noWait {
 		ch.send(confirmSelectOK.begin())
 	}
+
 	return nil
 }
 
@@ -232,11 +251,13 @@ func (ch *channel) track(e entry, q *queue, c *consumer) uint64 {
 		q.count(e.msg, -1)
 		return ch.nextTag
 	}
+
 	ch.unacked[ch.nextTag] = delivery{entry: e, tag: ch.nextTag, queue: q, consumer: c}
 	q.unacked++
 	if c != nil {
 		c.unacked++
 	}
+
 	return ch.nextTag
 }
 
@@ -253,8 +274,10 @@ func (ch *channel) take(tag uint64, multiple bool) []delivery {
 				list = append(list, d)
 			}
 		}
+
 		slices.SortFunc(list, func(a, b delivery) int { return cmp.Compare(a.tag, b.tag) })
 	}
+
 	for _, d := range list {
 		delete(ch.unacked, d.tag)
 		d.queue.unacked--
@@ -262,6 +285,7 @@ func (ch *channel) take(tag uint64, multiple bool) []delivery {
 			d.consumer.unacked--
 		}
 	}
+
 	return list
 }
 
@@ -281,6 +305,7 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	var multiple, requeue bool
 	switch id {
 	case basicAck:
@@ -291,23 +316,28 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	case basicReject:
 		requeue = bits&1 != 0
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	list := ch.take(tag, multiple)
 	if len(list) == 0 && (!multiple || tag > ch.nextTag) {
 		return amqpErrorf(codePreconditionFailed, "unknown delivery tag %d", tag)
 	}
+
 	if requeue {
 		h.requeueAll(list)
 	} else {
 		for _, d := range list {
 			d.queue.count(d.entry.msg, -1)
 		}
+
 		if id != basicAck {
 			h.stats.Dropped += uint64(len(list))
 		}
 	}
+
 	ch.deliverReady()
 	return nil
 }
@@ -317,15 +347,19 @@ func (ch *channel) recoverAll(id methodID, d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	if !requeue {
 		return amqpErrorf(codeNotImplemented, "requeue=false")
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if id == basicRecover {
 		ch.send(basicRecoverOK.begin())
 	}
+
 	h.requeueAll(ch.takeAll())
 	ch.deliverReady()
 	return nil

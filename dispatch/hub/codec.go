@@ -40,6 +40,7 @@ func readFrame(r *bufio.Reader, limit uint32) (frame, error) {
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return frame{}, err
 	}
+
 	f := frame{kind: head[0], channel: binary.BigEndian.Uint16(head[1:])}
 	size := binary.BigEndian.Uint32(head[3:])
 	switch f.kind {
@@ -47,20 +48,25 @@ func readFrame(r *bufio.Reader, limit uint32) (frame, error) {
 	default:
 		return frame{}, fmt.Errorf("%w: type %d", errFrame, f.kind)
 	}
+
 	if size > limit-frameOverhead {
 		return frame{}, fmt.Errorf("%w: %d bytes, the limit is %d", errFrame, size, limit-frameOverhead)
 	}
+
 	f.payload = make([]byte, size)
 	if _, err := io.ReadFull(r, f.payload); err != nil {
 		return frame{}, err
 	}
+
 	end, err := r.ReadByte()
 	if err != nil {
 		return frame{}, err
 	}
+
 	if end != frameEnd {
 		return frame{}, fmt.Errorf("%w: it ends with byte %#x", errFrame, end)
 	}
+
 	return f, nil
 }
 
@@ -82,10 +88,12 @@ func (d *decoder) take(n int) []byte {
 	if d.err != nil {
 		return nil
 	}
+
 	if n < 0 || n > len(d.b) {
 		d.err = errShort
 		return nil
 	}
+
 	v := d.b[:n]
 	d.b = d.b[n:]
 	return v
@@ -95,6 +103,7 @@ func (d *decoder) octet() byte {
 	if v := d.take(1); v != nil {
 		return v[0]
 	}
+
 	return 0
 }
 
@@ -102,6 +111,7 @@ func (d *decoder) short() uint16 {
 	if v := d.take(2); v != nil {
 		return binary.BigEndian.Uint16(v)
 	}
+
 	return 0
 }
 
@@ -109,6 +119,7 @@ func (d *decoder) long() uint32 {
 	if v := d.take(4); v != nil {
 		return binary.BigEndian.Uint32(v)
 	}
+
 	return 0
 }
 
@@ -116,6 +127,7 @@ func (d *decoder) longlong() uint64 {
 	if v := d.take(8); v != nil {
 		return binary.BigEndian.Uint64(v)
 	}
+
 	return 0
 }
 
@@ -127,6 +139,7 @@ func (d *decoder) longstr() []byte {
 		d.fail(errShort)
 		return nil
 	}
+
 	return d.take(int(n))
 }
 
@@ -151,15 +164,18 @@ func (d *decoder) tableAt(depth int) table {
 	if d.err != nil {
 		return nil
 	}
+
 	if depth > maxDepth {
 		d.fail(errDeep)
 		return nil
 	}
+
 	t := table{}
 	for len(inner.b) > 0 && inner.err == nil {
 		key := inner.shortstr()
 		t[key] = inner.field(depth)
 	}
+
 	d.fail(inner.err)
 	return t
 }
@@ -211,10 +227,12 @@ func (d *decoder) array(depth int) []any {
 		d.fail(errDeep)
 		return nil
 	}
+
 	var list []any
 	for len(inner.b) > 0 && inner.err == nil {
 		list = append(list, inner.field(depth))
 	}
+
 	d.fail(inner.err)
 	return list
 }
@@ -250,6 +268,7 @@ func (e *encoder) shortstr(s string) *encoder {
 	if len(s) > 255 {
 		s = s[:255]
 	}
+
 	e.b = append(e.b, byte(len(s)))
 	e.b = append(e.b, s...)
 	return e
@@ -265,6 +284,7 @@ func (e *encoder) bit(v bool) *encoder {
 	if v {
 		return e.octet(1)
 	}
+
 	return e.octet(0)
 }
 
@@ -285,5 +305,6 @@ func (e *encoder) table(pairs ...any) *encoder {
 			inner.octet('V')
 		}
 	}
+
 	return e.longstr(string(inner.b))
 }

@@ -18,10 +18,12 @@ func TestFrameRoundTrip(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%d bytes: %+v, %v", size, got, err)
 		}
+
 		if len(data) != size+frameOverhead {
 			t.Errorf("%d bytes became %d", size, len(data))
 		}
 	}
+
 	data := appendFrame(nil, frameBody, 1, make([]byte, 4096-frameOverhead+1))
 	if _, err := readFrame(bufio.NewReader(bytes.NewReader(data)), 4096); !errors.Is(err, errFrame) {
 		t.Errorf("one byte too many: %v", err)
@@ -36,6 +38,7 @@ func TestTable(t *testing.T) {
 	if got := d.table(); d.err != nil || !reflect.DeepEqual(got, want) || len(d.b) != 0 {
 		t.Errorf("%v, %v", got, d.err)
 	}
+
 	for text, want := range map[string]any{
 		"b\xff":                             int64(-1),
 		"B\xff":                             int64(255),
@@ -53,6 +56,7 @@ func TestTable(t *testing.T) {
 			t.Errorf("%q: %v, %v", text, got, d.err)
 		}
 	}
+
 	for _, text := range []string{"?", "S\x00\x00\x00\x03ab", "S\xff\xff\xff\xffab", "A\x00\x00\x00\x01t", "l\x00", ""} {
 		d := decoder{b: []byte(text)}
 		got := d.field(0)
@@ -64,6 +68,7 @@ func TestTable(t *testing.T) {
 
 func TestContentHeader(t *testing.T) {
 	t.Parallel()
+
 	// content-type, expiration, message-id, user-id
 	flags := uint16(1<<15 | 1<<8 | 1<<7 | 1<<4)
 	e := (&encoder{}).short(classBasic).short(0).longlong(9).short(flags).shortstr("x/y").
@@ -73,6 +78,7 @@ func TestContentHeader(t *testing.T) {
 		p.expiration != 250*time.Millisecond || !bytes.Equal(p.raw, e.b[12:]) {
 		t.Errorf("%d %+v %v", size, p, err)
 	}
+
 	for name, data := range map[string][]byte{
 		"cut":           e.b[:len(e.b)-1],
 		"more":          append(bytes.Clone(e.b), 0),
@@ -96,6 +102,7 @@ func FuzzFrame(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again := appendFrame(nil, got.kind, got.channel, got.payload)
 		if !bytes.HasPrefix(data, again) || len(again) > 4096 {
 			t.Errorf("%x was read from %x", again, data)
@@ -118,6 +125,7 @@ func FuzzMethods(f *testing.F) {
 			if ch.incoming != nil {
 				_ = ch.content(frame{kind: frameHeader, payload: args})
 			}
+
 			if user == "agent.1" && (len(ch.conn.hub.queues) > 1 || len(ch.conn.hub.exchanges) != before) {
 				t.Errorf("an agent declared something: %v", e)
 			}

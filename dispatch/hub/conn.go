@@ -71,10 +71,12 @@ func newConn(h *Hub, nc net.Conn, config *tls.Config, trusted bool) *conn {
 		writerDone: make(chan struct{}),
 		ended:      make(chan struct{}),
 	}
+
 	c.channelMax = uint16(min(h.cfg.Limits.Channels, 65535))
 	if trusted {
 		c.channelMax = trustedChannels
 	}
+
 	return c
 }
 
@@ -84,9 +86,11 @@ func (c *conn) run(ctx context.Context) {
 	if errors.Is(err, errHandedOver) {
 		return
 	}
+
 	if err == nil {
 		err = c.loop()
 	}
+
 	c.hub.removeConn(c)
 	c.out.close()
 	<-c.writerDone
@@ -101,14 +105,17 @@ func (c *conn) run(ctx context.Context) {
 func (c *conn) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2) // with the wait for a turn
 	defer cancel()
+
 	err := c.nc.SetDeadline(time.Now().Add(c.hub.cfg.HandshakeTimeout))
 	if err == nil {
 		err = c.readProtocolHeader(ctx)
 	}
+
 	if err != nil {
 		close(c.writerDone) // there is no writer
 		return err
 	}
+
 	go func() {
 		defer close(c.writerDone)
 		beat := func() time.Duration { return time.Duration(c.heartbeat.Load()) }
@@ -116,6 +123,7 @@ func (c *conn) start(ctx context.Context) error {
 			_ = c.nc.Close() // ends the reader
 		}
 	}()
+
 	br := bufio.NewReader(c.nc)
 	c.reader = br
 	if err := c.handshake(ctx, br); err != nil {
@@ -124,8 +132,10 @@ func (c *conn) start(ctx context.Context) error {
 			c.closeWith(ae)
 			return c.drain(err)
 		}
+
 		return err
 	}
+
 	return nil
 }
 
@@ -136,6 +146,7 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 		if err := t.HandshakeContext(context.WithValue(ctx, connKey{}, c)); err != nil {
 			return fmt.Errorf("tls: %w", err)
 		}
+
 		c.mu.Lock()
 		c.nc = t
 		c.mu.Unlock()
@@ -143,20 +154,25 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 			return c.handOver(ctx)
 		}
 	}
+
 	if !c.trusted && c.hub.cfg.Auth == nil {
 		return errors.New("this port is for streams only")
 	}
+
 	head := make([]byte, len(protocolHeader))
 	if _, err := io.ReadFull(c.nc, head); err != nil {
 		return err
 	}
+
 	if string(head) != protocolHeader {
 		_, err := io.WriteString(c.nc, protocolHeader) // as AMQP requires
 		return errors.Join(fmt.Errorf("%w: no AMQP 0-9-1 header", errFrame), err)
 	}
+
 	if c.tls == nil && !c.trusted {
 		return c.waitForTurn(ctx, "")
 	}
+
 	return nil
 }
 
@@ -182,9 +198,11 @@ func (c *conn) end() {
 func (c *conn) closeWith(e *amqpError) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closing {
 		return
 	}
+
 	c.closing = true
 	c.end()
 	c.sendOn(0, connectionClose.begin().short(e.code).shortstr(e.Error()).short(0).short(0))
@@ -200,13 +218,16 @@ func (c *conn) sendOn(channel uint16, e *encoder) {
 func (c *conn) setReadTimeout(d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	if c.closing {
 		return
 	}
+
 	var at time.Time
 	if d > 0 {
 		at = time.Now().Add(d)
 	}
+
 	_ = c.nc.SetReadDeadline(at) // reading returns the error
 }
 
@@ -221,23 +242,29 @@ func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
+
 	if err := c.login(ctx, d); err != nil {
 		return err
 	}
+
 	hb := uint16(min(c.hub.cfg.Heartbeat/time.Second, 600))
 	c.sendOn(0, connectionTune.begin().short(c.channelMax).long(uint32(c.hub.cfg.FrameMax)).short(hb))
 	if d, err = c.expect(br, connectionTuneOK); err != nil {
 		return err
 	}
+
 	if err := c.applyTuning(d); err != nil {
 		return err
 	}
+
 	if d, err = c.expect(br, connectionOpen); err != nil {
 		return err
 	}
+
 	if vhost := d.shortstr(); vhost != "/" {
 		return amqpErrorf(codeNotAllowed, "vhost %.100s not found: there is only /", vhost)
 	}
+
 	c.sendOn(0, connectionOpenOK.begin().shortstr(""))
 	return nil
 }
@@ -250,16 +277,20 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 			if errors.Is(err, errFrame) {
 				return nil, amqpErrorf(codeFrameError, "%s", err)
 			}
+
 			return nil, err
 		}
+
 		if f.kind == frameHeartbeat {
 			continue
 		}
+
 		d := &decoder{b: f.payload}
 		result := methodID(d.long())
 		if f.kind != frameMethod || f.channel != 0 || d.err != nil || result != want {
 			return nil, amqpErrorf(codeCommandInvalid, "expected method %d.%d during the handshake", want.class(), want.method())
 		}
+
 		return d, nil
 	}
 }
@@ -273,31 +304,38 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "connection.start-ok: %s", d.err)
 	}
+
 	if caps, ok := props["capabilities"].(table); ok {
 		c.cancelNotify = caps["consumer_cancel_notify"] == true
 	}
+
 	if mechanism != "PLAIN" {
 		return amqpErrorf(codeAccessRefused, "Login was refused: the only mechanism is PLAIN")
 	}
+
 	if c.trusted {
 		c.identity = bus.Identity{User: bus.UserOrchestrator, Role: bus.RoleOrchestrator}
 		return c.register()
 	}
+
 	parts := bytes.SplitN(response, []byte{0}, 3)
 	if len(parts) != 3 || (len(parts[0]) != 0 && !bytes.Equal(parts[0], parts[1])) {
 		return amqpErrorf(codeAccessRefused, "Login was refused: the response is not of mechanism PLAIN")
 	}
+
 	user := string(parts[1])
 	if e := c.hub.beginLogin(c, user); e != nil {
 		c.countRefusedLogin()
 		return e
 	}
+
 	identity, err := c.hub.cfg.Auth.Authenticate(ctx, user, string(parts[2]))
 	if err != nil {
 		c.countRefusedLogin()
 		c.log.WarnContext(ctx, "hub: login refused", "user", fmt.Sprintf("%.80q", user), "error", err)
 		return amqpErrorf(codeAccessRefused, "Login was refused using authentication mechanism PLAIN")
 	}
+
 	c.identity = identity
 	return c.register()
 }
@@ -307,6 +345,7 @@ func (c *conn) register() error {
 	if e := c.hub.register(c); e != nil {
 		return e
 	}
+
 	return nil
 }
 
@@ -324,17 +363,21 @@ func (c *conn) applyTuning(d *decoder) error {
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "connection.tune-ok: %s", d.err)
 	}
+
 	if channels > c.channelMax || frames > uint32(c.hub.cfg.FrameMax) || (frames != 0 && frames < frameMinMax) {
 		return amqpErrorf(codeNotAllowed, "negotiation failed: channel_max %d (at most %d), frame_max %d (%d to %d)",
 			channels, c.channelMax, frames, frameMinMax, c.hub.cfg.FrameMax)
 	}
+
 	if channels > 0 {
 		c.channelMax = channels
 	}
+
 	c.frameMax = uint32(c.hub.cfg.FrameMax)
 	if frames > 0 {
 		c.frameMax = frames
 	}
+
 	c.heartbeat.Store(int64(time.Duration(hb) * time.Second))
 	return nil
 }
@@ -350,13 +393,16 @@ func (c *conn) loop() error {
 				c.closeWith(amqpErrorf(codeFrameError, "%s", err))
 				return c.drain(err)
 			}
+
 			return err
 		}
+
 		c.pace(f)
 		closed, err := c.handle(f)
 		if err == nil && closed {
 			return nil
 		}
+
 		var ae *amqpError
 		if errors.As(err, &ae) {
 			c.closeWith(ae)
@@ -371,6 +417,7 @@ func (c *conn) drain(err error) error {
 	if _, copyErr := io.Copy(io.Discard, io.LimitReader(c.reader, 64<<20)); copyErr != nil {
 		return errors.Join(err, copyErr)
 	}
+
 	return err
 }
 
@@ -403,29 +450,37 @@ func (c *conn) handle(f frame) (closed bool, err error) {
 		if f.channel != 0 {
 			return false, amqpErrorf(codeFrameError, "heartbeat on channel %d", f.channel)
 		}
+
 		return false, nil
 	}
+
 	d := &decoder{b: f.payload}
 	if f.channel == 0 {
 		return c.handleConnection(f, d, closing)
 	}
+
 	if closing {
 		return false, nil
 	}
+
 	ch := c.channels[f.channel]
 	if f.kind == frameMethod {
 		id := methodID(d.long())
 		if d.err != nil {
 			return false, amqpErrorf(codeSyntaxError, "a method frame without a method")
 		}
+
 		if ch == nil {
 			return false, c.openChannel(f.channel, id)
 		}
+
 		return false, ch.fail(id, ch.method(id, d))
 	}
+
 	if ch == nil {
 		return false, amqpErrorf(codeChannelError, "channel %d is not open", f.channel)
 	}
+
 	return false, ch.fail(basicPublish, ch.content(f))
 }
 
@@ -433,6 +488,7 @@ func (c *conn) handleConnection(f frame, d *decoder, closing bool) (closed bool,
 	if f.kind != frameMethod {
 		return false, amqpErrorf(codeUnexpectedFrame, "content on channel 0")
 	}
+
 	switch id := methodID(d.long()); id {
 	case connectionClose:
 		c.sendOn(0, connectionCloseOK.begin())
@@ -443,6 +499,7 @@ func (c *conn) handleConnection(f frame, d *decoder, closing bool) (closed bool,
 		if closing {
 			return false, nil
 		}
+
 		return false, amqpErrorf(codeCommandInvalid, "method %d.%d on channel 0", id.class(), id.method())
 	}
 }
@@ -452,12 +509,15 @@ func (c *conn) openChannel(number uint16, id methodID) error {
 	if id == channelCloseOK {
 		return nil // late response to channel.close
 	}
+
 	if id != channelOpen {
 		return amqpErrorf(codeChannelError, "channel %d is not open", number)
 	}
+
 	if number > c.channelMax {
 		return amqpErrorf(codeNotAllowed, "channel %d is above the limit of %d", number, c.channelMax)
 	}
+
 	ch := newChannel(c, number)
 	c.hub.mu.Lock()
 	c.channels[number] = ch

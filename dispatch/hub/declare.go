@@ -9,13 +9,16 @@ func (ch *channel) lookup(name string) (*queue, *amqpError) {
 	if name == "" {
 		name = ch.lastQueue
 	}
+
 	q := ch.conn.hub.queues[name]
 	if q == nil {
 		return nil, amqpErrorf(codeNotFound, "no queue '%.100s' in vhost '/'", name)
 	}
+
 	if q.owner != nil && q.owner != ch.conn {
 		return nil, amqpErrorf(codeResourceLocked, "cannot obtain exclusive access to locked queue '%s' in vhost '/'", name)
 	}
+
 	return q, nil
 }
 
@@ -24,6 +27,7 @@ func (ch *channel) queueName(name string) string {
 	if name == "" {
 		return ch.lastQueue
 	}
+
 	return name
 }
 
@@ -32,17 +36,21 @@ func (ch *channel) queueDeclare(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	q, e := ch.findOrCreateQueue(a)
 	if e != nil {
 		return e
 	}
+
 	ch.lastQueue = q.name
 	if !a.noWait {
 		ch.send(queueDeclareOK.begin().shortstr(q.name).long(uint32(len(q.ready))).long(uint32(len(q.consumers))))
 	}
+
 	return nil
 }
 
@@ -56,31 +64,39 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 			ch.allow(bus.Configure, bus.ResourceQueue, a.name, "") != nil {
 			return nil, e
 		}
+
 		return ch.lookup(a.name)
 	}
+
 	if a.name == "" {
 		a.name = h.generateName("amq.gen-")
 	} else if h.queues[a.name] == nil && reserved(a.name) {
 		return nil, amqpErrorf(codeAccessRefused, "queue name '%.100s' contains reserved prefix 'amq.*'", a.name)
 	}
+
 	if e := ch.allow(bus.Configure, bus.ResourceQueue, a.name, ""); e != nil {
 		return nil, e
 	}
+
 	if h.queues[a.name] != nil {
 		q, e := ch.lookup(a.name)
 		if e != nil {
 			return nil, e
 		}
+
 		if differs := q.difference(a); differs != "" {
 			return nil, amqpErrorf(codePreconditionFailed, "inequivalent arg '%s' for queue '%s' in vhost '/'", differs, a.name)
 		}
+
 		return q, nil
 	}
+
 	if !ch.conn.trusted {
 		if e := ch.checkEnrolling(a); e != nil {
 			return nil, e
 		}
 	}
+
 	q := &queue{
 		name:       a.name,
 		durable:    a.durable,
@@ -89,14 +105,17 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 		bindings:   make(map[binding]bool),
 		payer:      payer{shares: h.toAgents, path: []string{a.name}},
 	}
+
 	if e := q.setArgs(a.args); e != nil {
 		return nil, e
 	}
+
 	h.queues[q.name] = q
 	if q.exclusive {
 		q.owner = ch.conn
 		ch.conn.exclusive[q] = true
 	}
+
 	return q, nil
 }
 
@@ -108,11 +127,13 @@ func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 		return amqpErrorf(codePreconditionFailed,
 			"cannot declare queue '%.100s': queues of user '%s' must be exclusive and not durable", a.name, c.identity.User)
 	}
+
 	if limit := c.hub.cfg.Limits.QueuesPerConnection; len(c.exclusive) >= limit {
 		c.hub.report(c, "queues of a connection")
 		return amqpErrorf(codePreconditionFailed,
 			"cannot declare queue '%.100s': the limit of %d queues of this connection is reached", a.name, limit)
 	}
+
 	return nil
 }
 
@@ -121,6 +142,7 @@ func (ch *channel) queueBind(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	return ch.changeBinding(a, queueBindOK, func(x *exchange, q *queue) { x.bind(q, a.key) })
 }
 
@@ -129,6 +151,7 @@ func (ch *channel) queueUnbind(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	return ch.changeBinding(a, queueUnbindOK, func(x *exchange, q *queue) {
 		x.unbind(q, a.key)
 		ch.conn.hub.deleteIfUnused(x)
@@ -139,31 +162,39 @@ func (ch *channel) changeBinding(a bindArgs, ok methodID, change func(*exchange,
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	a.queue = ch.queueName(a.queue)
 	if e := ch.allow(bus.Write, bus.ResourceQueue, a.queue, ""); e != nil {
 		return e
 	}
+
 	if e := ch.allow(bus.Read, bus.ResourceExchange, a.exchange, ""); e != nil {
 		return e
 	}
+
 	if a.exchange == "" {
 		return amqpErrorf(codeAccessRefused, "operation not permitted on the default exchange")
 	}
+
 	x := h.exchanges[a.exchange]
 	if x == nil {
 		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.exchange)
 	}
+
 	q, e := ch.lookup(a.queue)
 	if e != nil {
 		return e
 	}
+
 	if len(a.args) > 0 {
 		return amqpErrorf(codeNotImplemented, "arguments of a binding")
 	}
+
 	change(x, q)
 	if !a.noWait {
 		ch.send(ok.begin())
 	}
+
 	return nil
 }
 
@@ -174,22 +205,27 @@ func (ch *channel) queuePurge(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	name = ch.queueName(name)
 	if e := ch.allow(bus.Read, bus.ResourceQueue, name, ""); e != nil {
 		return e
 	}
+
 	q, e := ch.lookup(name)
 	if e != nil {
 		return e
 	}
+
 	n := len(q.ready)
 	h.dropHead(q, n)
 	if !noWait {
 		ch.send(queuePurgeOK.begin().long(uint32(n)))
 	}
+
 	return nil
 }
 
@@ -198,13 +234,16 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	name = ch.queueName(name)
 	if e := ch.allow(bus.Configure, bus.ResourceQueue, name, ""); e != nil {
 		return e
 	}
+
 	n := 0
 	if h.queues[name] != nil { // it is no error if the queue does not exist, as in RabbitMQ
 		q, e := ch.lookup(name)
@@ -216,14 +255,18 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 		case ifEmpty && len(q.ready) > 0:
 			return amqpErrorf(codePreconditionFailed, "queue '%s' in vhost '/' not empty", name)
 		}
+
 		n = h.deleteQueue(q)
 	}
+
 	if ch.conn.trusted && len(h.users[name]) > 0 { // an agent's queue has the name of its user
 		go h.disconnectDeleted(name)
 	}
+
 	if !noWait {
 		ch.send(queueDeleteOK.begin().long(uint32(n)))
 	}
+
 	return nil
 }
 
@@ -232,23 +275,28 @@ func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	x := h.exchanges[a.name]
 	if a.passive {
 		if e := ch.allow(bus.Write, bus.ResourceExchange, a.name, ""); e != nil {
 			return e
 		}
+
 		if x == nil {
 			return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.name)
 		}
 	} else if e := ch.createExchange(x, a); e != nil {
 		return e
 	}
+
 	if !a.noWait {
 		ch.send(exchangeDeclareOK.begin())
 	}
+
 	return nil
 }
 
@@ -257,6 +305,7 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 	if e := ch.allow(bus.Configure, bus.ResourceExchange, a.name, ""); e != nil {
 		return e
 	}
+
 	switch {
 	case a.name == "":
 		return amqpErrorf(codeAccessRefused, "operation not permitted on the default exchange")
@@ -275,6 +324,7 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 		return amqpErrorf(codePreconditionFailed,
 			"inequivalent arg 'durable' or 'auto_delete' for exchange '%s' in vhost '/'", a.name)
 	}
+
 	return nil
 }
 
@@ -287,19 +337,24 @@ func (ch *channel) exchangeDelete(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if e := ch.allow(bus.Configure, bus.ResourceExchange, name, ""); e != nil {
 		return e
 	}
+
 	if name == "" || reserved(name) {
 		return amqpErrorf(codeAccessRefused, "operation not permitted on exchange '%.100s'", name)
 	}
+
 	if x := h.exchanges[name]; x != nil {
 		if ifUnused && len(x.bindings) > 0 {
 			return amqpErrorf(codePreconditionFailed, "exchange '%s' in vhost '/' in use", name)
 		}
+
 		delete(h.exchanges, name)
 		for key, qs := range x.bindings {
 			for q := range qs {
@@ -307,8 +362,10 @@ func (ch *channel) exchangeDelete(d *decoder) *amqpError {
 			}
 		}
 	}
+
 	if !noWait {
 		ch.send(exchangeDeleteOK.begin())
 	}
+
 	return nil
 }

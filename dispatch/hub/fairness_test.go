@@ -43,6 +43,7 @@ func publishAll(t *testing.T, ch *amqp.Channel, agent string, n int, m amqp.Publ
 			bus.RoutingKey(agent, bus.TopicReply), false, false, m)
 		must(t, err)
 	}
+
 	if !last.Wait() {
 		t.Fatal("not confirmed")
 	}
@@ -66,10 +67,12 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 		!strings.Contains(err.Error(), "exclusive") {
 		t.Errorf("a durable queue: %v", err)
 	}
+
 	if _, err := channel(t, c).QueueDeclare("enroll.1."+strings.Repeat("x", 200),
 		false, false, true, false, nil); err == nil {
 		t.Error("a long name")
 	}
+
 	declared := 0
 	for i := range 20 {
 		ch := channel(t, c)
@@ -79,13 +82,16 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 		} else if !strings.Contains(err.Error(), "the limit of 4 queues") {
 			t.Error(err)
 		}
+
 		if !ch.IsClosed() {
 			must(t, ch.Close())
 		}
 	}
+
 	if declared != bounds.QueuesPerConnection {
 		t.Errorf("%d queues", declared)
 	}
+
 	must(t, c.Close())
 	poll.Until(t, "no queues", func() bool { return h.Stats().Queues == 0 })
 	if _, err := channel(t, dial(t, h.agents, "enroll.2")).QueueDeclare("enroll.2.m",
@@ -105,15 +111,18 @@ func TestQueueLimitsCountHeaders(t *testing.T) {
 	for i := range 100 {
 		headers[fmt.Sprint(i)] = strings.Repeat("h", 1000)
 	}
+
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 400, amqp.Publishing{Headers: headers})
 	if s := h.Stats(); s.Ready*100_000 > bounds.BrokerBytes/2+200_000 || s.Dropped == 0 {
 		t.Errorf("%d messages with 100 KB of headers are kept, the limit is %d bytes", s.Ready, bounds.BrokerBytes)
 	}
+
 	before := h.Stats().Ready
 	publishAll(t, channel(t, dial(t, h.agents, "agent.2")), "2", 1, amqp.Publishing{Headers: headers})
 	if h.Stats().Ready != before+1 {
 		t.Error("the message of another agent was dropped")
 	}
+
 	// Unacknowledged messages count too.
 	deliveries, err := o.Consume(bus.QueueReplies, "", false, false, false, false, nil)
 	must(t, err)
@@ -121,10 +130,12 @@ func TestQueueLimitsCountHeaders(t *testing.T) {
 	for range before {
 		last = receive(t, deliveries)
 	}
+
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 50, amqp.Publishing{Headers: headers})
 	if s := h.Stats(); s.Ready+s.Unacked > before+1 {
 		t.Errorf("unacknowledged messages do not count: %+v", s)
 	}
+
 	must(t, last.Ack(true))
 	poll.Until(t, "room again", func() bool { return h.Stats().Unacked == 0 })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Headers: headers})
@@ -140,6 +151,7 @@ func TestFloodDisplacesNoMessageOfOthers(t *testing.T) {
 	for _, user := range []string{"2", "3", "4"} {
 		publishAll(t, channel(t, dial(t, h.agents, "agent."+user)), user, 300, amqp.Publishing{Body: []byte("flood")})
 	}
+
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Body: []byte("last")})
 	got := map[string]int{}
 	for {
@@ -148,8 +160,10 @@ func TestFloodDisplacesNoMessageOfOthers(t *testing.T) {
 		if !ok {
 			break
 		}
+
 		got[string(m.Body)]++
 	}
+
 	if got["first"] != 1 || got["last"] != 1 || got["flood"] < 60 {
 		t.Errorf("%v", got)
 	}
@@ -171,14 +185,17 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 			if err != nil {
 				return
 			}
+
 			// The library sends a frame for each 128 KiB. The connection is closed before the last one.
 			_ = ch.PublishWithContext(t.Context(), bus.ExchangeAgents, bus.RoutingKey("1", bus.TopicReply),
 				false, false, amqp.Publishing{Body: make([]byte, 10<<20)})
 		}
 	}()
+
 	if e := receive(t, closed); e.Code != 506 || !strings.Contains(e.Reason, "memory") {
 		t.Errorf("closed with %v", e)
 	}
+
 	poll.Until(t, "the connection has ended", func() bool { return !h.Connected("agent.1") })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.1")), "1", 1, amqp.Publishing{Body: make([]byte, 1000)})
 	if h.Stats().Ready != 1 {
@@ -203,11 +220,13 @@ func TestFastSenderIsSlowedDown(t *testing.T) {
 			done <- struct{}{}
 		}()
 	}
+
 	poll.Until(t, "the first 100 methods", func() bool { return h.Stats().Published >= 80 })
 	publishAll(t, channel(t, dial(t, h.agents, "agent.2")), "2", 30, amqp.Publishing{})
 	for range 4 {
 		receive(t, done)
 	}
+
 	if d := time.Since(started); d < 2*time.Second { // 128 methods
 		t.Errorf("120 messages took %s", d)
 	}
@@ -232,9 +251,11 @@ func TestRepeatedGetsAreSlowedDown(t *testing.T) {
 		if !ok {
 			t.Fatal("the message is gone")
 		}
+
 		must(t, m.Nack(false, true))
 		must(t, ch.Qos(1, 0, false)) // waits for the nack
 	}
+
 	if d := time.Since(started); d < time.Second {
 		t.Errorf("25 MiB took %s", d)
 	}
@@ -253,10 +274,12 @@ func TestSilentConnectionsKeepNobodyOut(t *testing.T) {
 		must(t, err)
 		t.Cleanup(func() { _ = nc.Close() })
 	}
+
 	must(t, dial(t, h.agents, "agent.2").Close())
 	if logged.IsClosed() {
 		t.Error("a connection that had logged in gave way")
 	}
+
 	poll.Until(t, "the oldest silent connections are closed", func() bool {
 		return h.Stats().Connections <= 1+bounds.SilentConnections
 	})
@@ -276,8 +299,10 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 		if err == nil {
 			err = c.Close()
 		}
+
 		return err
 	}
+
 	var done atomic.Int64
 	var wg sync.WaitGroup
 	for i := range 40 {
@@ -285,15 +310,18 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 			if err := login("127.0.0.1", fmt.Sprintf("agent.%d", i)); err != nil {
 				t.Error(err)
 			}
+
 			done.Add(1)
 		})
 	}
+
 	poll.Until(t, "the first logins", func() bool { return done.Load() >= 5 })
 	before := done.Load()
 	must(t, login("127.0.0.2", "agent.other"))
 	if n := done.Load() - before; n > 20 {
 		t.Errorf("a login from another address waited for %d", n)
 	}
+
 	wg.Wait()
 }
 
@@ -307,14 +335,18 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 	must(t, err)
 	stuck := &stuckReader{Conn: nc, release: make(chan struct{})}
 	defer close(stuck.release)
+
 	c, err := dialErr(h.agents, "agent.1", amqp.Config{
 		Heartbeat: time.Minute,
 		Dial:      func(string, string) (net.Conn, error) { return stuck, nil },
 	})
+
 	must(t, err)
 	defer func() { _ = nc.Close() }()
+
 	_ = c
 	stuck.stick()
+
 	// channel.flow on a channel that is not open would end the connection; a get of a queue that does not exist closes the
 	// channel.
 	open := "\x01\x00\x01\x00\x00\x00\x05\x00\x14\x00\x0a\x00\xce"
@@ -324,9 +356,11 @@ func TestUnreadAnswersAreBounded(t *testing.T) {
 		must(t, nc.SetWriteDeadline(time.Now().Add(time.Minute)))
 		_, err = io.WriteString(nc, strings.Repeat(flow, 10_000))
 	}
+
 	var timeout net.Error
 	if errors.As(err, &timeout) && timeout.Timeout() {
 		t.Error("the connection was kept")
 	}
+
 	poll.Until(t, "disconnected", func() bool { return !h.Connected("agent.1") })
 }

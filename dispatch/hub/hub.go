@@ -58,12 +58,14 @@ func (c *Config) defaults() {
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}
+
 	orDefault(&c.Heartbeat, 15*time.Second)
 	orDefault(&c.HandshakeTimeout, 10*time.Second)
 	orDefault(&c.WriteTimeout, 20*time.Second)
 	if c.Limits == (limits.Limits{}) {
 		c.Limits = limits.Default()
 	}
+
 	orDefault(&c.FrameMax, 128<<10)
 	c.FrameMax = max(c.FrameMax, frameMinMax)
 }
@@ -137,6 +139,7 @@ func New(cfg Config) *Hub {
 		listeners:  make(map[net.Listener]bool),
 		users:      make(map[string]map[*conn]bool),
 	}
+
 	for name, kind := range map[string]string{
 		"":           kindDirect,
 		"amq.direct": kindDirect,
@@ -145,6 +148,7 @@ func New(cfg Config) *Hub {
 	} {
 		h.exchanges[name] = newExchange(name, kind, true, false)
 	}
+
 	return h
 }
 
@@ -157,9 +161,11 @@ func (h *Hub) Serve(ctx context.Context, ln net.Listener, config *tls.Config) er
 	if h.cfg.Auth == nil && h.cfg.Stream == nil {
 		return errors.New("hub: Config.Auth is not set")
 	}
+
 	if config != nil {
 		config = h.serverTLS(config)
 	}
+
 	return h.serve(ctx, ln, func(nc net.Conn) *conn { return newConn(h, nc, config, false) })
 }
 
@@ -176,6 +182,7 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 		_ = ln.Close() // nothing was accepted yet
 		return ErrClosed
 	}
+
 	h.listeners[ln] = true
 	h.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
@@ -188,13 +195,16 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 			_ = nc.Close()
 			return
 		}
+
 		mine.Go(func() {
 			defer h.wg.Done()
+
 			done := context.AfterFunc(ctx, func() { c.closeWith(amqpErrorf(codeForced, "broker is stopping")) })
 			defer done()
 			c.run(ctx)
 		})
 	})
+
 	cancel()
 	stop()
 	_ = ln.Close()
@@ -206,6 +216,7 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 	if closed {
 		return ErrClosed
 	}
+
 	return err
 }
 
@@ -217,13 +228,16 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 			use(nc)
 			continue
 		}
+
 		if ctx.Err() != nil {
 			return nil
 		}
+
 		var ne net.Error
 		if errors.Is(err, net.ErrClosed) || !errors.As(err, &ne) {
 			return fmt.Errorf("hub: accept: %w", err)
 		}
+
 		h.cfg.Log.WarnContext(ctx, "hub: accept", "error", err) // for example, too many open files
 		select {
 		case <-ctx.Done():
@@ -237,9 +251,11 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 func (h *Hub) removeConn(c *conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if !h.conns[c] {
 		return
 	}
+
 	delete(h.conns, c)
 	delete(h.repeating, c) // the report could arrive after a heartbeat of the agent's next connection
 	h.silent.remove(c)
@@ -248,19 +264,23 @@ func (h *Hub) removeConn(c *conn) {
 		if c.payer != nil {
 			h.logged.Add(-1, c.payer.path[0])
 		}
+
 		if len(mine) == 0 {
 			delete(h.users, c.identity.User)
 		}
 	}
+
 	for _, ch := range c.channels { // before messages are requeued, so that none is delivered to this connection again
 		for _, s := range ch.consumers {
 			h.removeConsumer(s)
 		}
 	}
+
 	for _, ch := range c.channels {
 		ch.dropIncoming()
 		h.dropChannel(ch)
 	}
+
 	for q := range c.exclusive {
 		h.deleteQueue(q)
 	}
@@ -282,10 +302,12 @@ func (h *Hub) sweep(ctx context.Context) {
 				h.mu.Unlock()
 				continue
 			}
+
 			h.swept = now
 			for _, q := range h.queues {
 				h.expire(q, now)
 			}
+
 			users := slices.Collect(maps.Keys(h.users))
 			h.mu.Unlock()
 			h.disconnectDeleted(users...)
@@ -311,9 +333,11 @@ func (h *Hub) stop(with func(*conn)) {
 	for _, c := range conns { // before the listeners, whose end would make Serve close the connections
 		with(c)
 	}
+
 	for _, ln := range listeners {
 		_ = ln.Close() // Serve returns the error
 	}
+
 	h.wg.Wait()
 }
 
@@ -331,10 +355,12 @@ func (h *Hub) Disconnect(user string) int {
 	for c := range h.users[user] {
 		conns = append(conns, c)
 	}
+
 	h.mu.Unlock()
 	for _, c := range conns {
 		c.closeWith(amqpErrorf(codeForced, "disconnected by the orchestrator"))
 	}
+
 	return len(conns)
 }
 
@@ -353,6 +379,7 @@ func (h *Hub) disconnectDeleted(users ...string) {
 func (h *Hub) Stats() Stats {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	s := h.stats
 	s.Connections = len(h.conns)
 	s.Queues = len(h.queues)
@@ -361,6 +388,7 @@ func (h *Hub) Stats() Stats {
 		s.Unacked += q.unacked
 		s.Consumers += len(q.consumers)
 	}
+
 	return s
 }
 
@@ -383,11 +411,13 @@ func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
 		l.next = earliest
 	}
+
 	at := l.next
 	if at.Sub(now) > maxWait {
 		l.mu.Unlock()
 		return false
 	}
+
 	l.next = at.Add(l.gap)
 	l.mu.Unlock()
 	if d := at.Sub(now); d > 0 {
@@ -399,5 +429,6 @@ func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 			return false
 		}
 	}
+
 	return true
 }

@@ -34,6 +34,7 @@ func (fakeAuth) Authenticate(_ context.Context, user, password string) (bus.Iden
 	if !ok || password != "right" {
 		return bus.Identity{}, fmt.Errorf("%w: wrong password", bus.ErrLogin)
 	}
+
 	return id, nil
 }
 
@@ -61,6 +62,7 @@ func start(t testing.TB, cfg hub.Config, config *tls.Config) *running {
 		_ = r.Close()
 		wg.Wait()
 	})
+
 	return r
 }
 
@@ -85,10 +87,12 @@ func receive[T any](t testing.TB, from <-chan T) T {
 		if !ok {
 			t.Fatal("the channel is closed")
 		}
+
 		return v
 	case <-time.After(60 * time.Second):
 		t.Fatal("nothing came in 60 s")
 	}
+
 	panic("unreachable")
 }
 
@@ -99,6 +103,7 @@ func dialErr(addr, user string, cfg amqp.Config) (*amqp.Connection, error) {
 	if cfg.TLSClientConfig != nil {
 		scheme = "amqps://"
 	}
+
 	return amqp.DialConfig(scheme+addr, cfg)
 }
 
@@ -132,17 +137,21 @@ func TestConnectedAndDisconnect(t *testing.T) {
 	if h.Connected("agent.1") {
 		t.Error("connected before the login")
 	}
+
 	c := dial(t, h.agents, "agent.1")
 	closed := c.NotifyClose(make(chan *amqp.Error, 1))
 	if !h.Connected("agent.1") || h.Connected("agent.10") || h.Stats().Connections != 1 {
 		t.Errorf("%+v", h.Stats())
 	}
+
 	if n := h.Disconnect("agent.1"); n != 1 {
 		t.Errorf("%d disconnected", n)
 	}
+
 	if e := receive(t, closed); e.Code != amqp.ConnectionForced {
 		t.Errorf("closed with %v", e)
 	}
+
 	poll.Until(t, "gone", func() bool { return !h.Connected("agent.1") && h.Stats().Connections == 0 })
 	if n := h.Disconnect("agent.1"); n != 0 {
 		t.Errorf("%d disconnected again", n)
@@ -155,10 +164,12 @@ func TestTrustedIsTheOrchestrator(t *testing.T) {
 	c, err := amqp.Dial("amqp://any:any@" + h.trusted)
 	must(t, err)
 	defer func() { _ = c.Close() }()
+
 	agentQueue(t, channel(t, c), "1")
 	if !h.Connected(bus.UserOrchestrator) {
 		t.Error("the orchestrator is not connected")
 	}
+
 	if _, err := amqp.Dial("amqp://any:any@" + h.agents); err == nil {
 		t.Error("the port for agents accepted any password")
 	}
@@ -178,14 +189,17 @@ func TestCloseAndKill(t *testing.T) {
 			if graceful := e != nil && e.Code == amqp.ConnectionForced; graceful != (name == "close") {
 				t.Errorf("closed with %v", e)
 			}
+
 			for range 2 {
 				if err := receive(t, h.served); !errors.Is(err, hub.ErrClosed) {
 					t.Errorf("Serve = %v", err)
 				}
 			}
+
 			if err := h.Serve(t.Context(), listen(t), nil); !errors.Is(err, hub.ErrClosed) {
 				t.Errorf("Serve after the end = %v", err)
 			}
+
 			if s := h.Stats(); s.Connections != 0 {
 				t.Errorf("%+v", s)
 			}
@@ -205,9 +219,11 @@ func TestServeEndsWithItsContext(t *testing.T) {
 	if err := receive(t, served); err != nil {
 		t.Errorf("Serve = %v", err)
 	}
+
 	if e := receive(t, closed); e.Code != amqp.ConnectionForced {
 		t.Errorf("closed with %v", e)
 	}
+
 	if err := hub.New(hub.Config{}).Serve(t.Context(), listen(t), nil); err == nil {
 		t.Error("served without an Authenticator")
 	}
@@ -226,6 +242,7 @@ func certificate(t *testing.T) (tls.Certificate, *x509.CertPool) {
 		NotBefore:             time.Now().Add(-time.Hour),
 		NotAfter:              time.Now().Add(time.Hour),
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, key.Public(), key)
 	must(t, err)
 	cert, err := x509.ParseCertificate(der)
@@ -247,9 +264,11 @@ func TestTLS(t *testing.T) {
 		amqp.Config{TLSClientConfig: &tls.Config{RootCAs: pool, ServerName: "other"}}); err == nil {
 		t.Error("a certificate for another name was accepted")
 	}
+
 	if _, err := dialErr(h.agents, "agent.1", amqp.Config{Dial: amqp.DefaultDial(time.Minute)}); err == nil {
 		t.Error("a connection without TLS was accepted")
 	}
+
 	poll.Until(t, "no connections", func() bool { return h.Stats().Connections == 0 })
 }
 
@@ -266,12 +285,15 @@ func TestSlowReader(t *testing.T) {
 	nc, err := net.Dial("tcp", h.agents)
 	must(t, err)
 	defer func() { _ = nc.Close() }()
+
 	stuck := &stuckReader{Conn: nc, release: make(chan struct{})}
 	defer close(stuck.release)
+
 	c, err := dialErr(h.agents, "agent.1", amqp.Config{
 		Heartbeat: time.Minute,
 		Dial:      func(string, string) (net.Conn, error) { return stuck, nil },
 	})
+
 	must(t, err)
 	ch := channel(t, c)
 	_, err = ch.Consume(bus.AgentQueue("1"), "", true, false, false, false, nil)
@@ -286,6 +308,7 @@ func TestSlowReader(t *testing.T) {
 			t.Fatal("not confirmed")
 		}
 	}
+
 	poll.Until(t, "the slow reader is disconnected", func() bool { return !h.Connected("agent.1") })
 	if s := h.Stats(); s.Ready > 32 || s.Dropped == 0 {
 		t.Errorf("%+v", s)
@@ -313,6 +336,7 @@ func (s *stuckReader) Read(b []byte) (int, error) {
 		<-s.release
 		return 0, io.EOF
 	}
+
 	return s.Conn.Read(b)
 }
 
@@ -325,11 +349,13 @@ func TestFaults(t *testing.T) {
 		next = d
 		mu.Unlock()
 	}
+
 	h := start(t, hub.Config{Fault: func(string, string) []time.Duration {
 		mu.Lock()
 		defer mu.Unlock()
 		return next
 	}}, nil)
+
 	o := channel(t, dial(t, h.trusted, "o"))
 	must(t, o.Confirm(false))
 	agentQueue(t, o, "1")
@@ -343,6 +369,7 @@ func TestFaults(t *testing.T) {
 			t.Error("not confirmed")
 		}
 	}
+
 	plan()
 	publish("lost")
 	plan(0, 0)
@@ -355,6 +382,7 @@ func TestFaults(t *testing.T) {
 	for range 4 {
 		got = append(got, string(receive(t, from).Body))
 	}
+
 	if want := "twice twice early late"; strings.Join(got, " ") != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

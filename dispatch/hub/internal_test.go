@@ -21,6 +21,7 @@ func fuzzChannel(t testing.TB, user string) *channel {
 		_ = here.Close()
 		_ = there.Close()
 	})
+
 	c := newConn(h, here, nil, user == bus.UserOrchestrator)
 	c.identity, _ = bus.ParseUser(user)
 	h.queues["agent.1"] = &queue{
@@ -29,6 +30,7 @@ func fuzzChannel(t testing.TB, user string) *channel {
 		bindings:  make(map[binding]bool),
 		payer:     payer{shares: h.toAgents, path: []string{"agent.1"}},
 	}
+
 	ch := newChannel(c, 1)
 	c.channels[1] = ch
 	return ch
@@ -90,6 +92,7 @@ func TestProtocolErrors(t *testing.T) {
 			if e := ch.method(basicConsume, &decoder{b: consume}); e != nil {
 				return e
 			}
+
 			return ch.method(basicConsume, &decoder{b: consume})
 		}},
 	} {
@@ -99,9 +102,11 @@ func TestProtocolErrors(t *testing.T) {
 			if e == nil || e.code != c.code {
 				t.Fatalf("error = %v, want %s", e, codeName(c.code))
 			}
+
 			if hard := ch.fail(0, e) != nil; hard == e.soft() {
 				t.Errorf("%v: closes the connection: %v", e, hard)
 			}
+
 			if ch.conn.assembling != 0 && e.soft() {
 				t.Errorf("%d bytes are still counted", ch.conn.assembling)
 			}
@@ -124,6 +129,7 @@ func TestAssemblingIsBounded(t *testing.T) {
 			break
 		}
 	}
+
 	if last == nil || last.code != codeResourceError {
 		t.Errorf("error = %v", last)
 	}
@@ -139,13 +145,16 @@ func TestLimiter(t *testing.T) {
 				t.Fatal("refused")
 			}
 		}
+
 		// Ten at once, then one every 100 ms.
 		if d := time.Since(start); d < 1300*time.Millisecond || d > 1600*time.Millisecond {
 			t.Errorf("25 events at 10 per second took %s", d)
 		}
+
 		if l.wait(t.Context(), 50*time.Millisecond) {
 			t.Error("an event was allowed too early")
 		}
+
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if l.wait(ctx, time.Minute) {
@@ -162,30 +171,37 @@ func TestSilentConnectionsOfOneNetworkGiveWay(t *testing.T) {
 		c = &conn{address: addressOf(&net.TCPAddr{IP: net.ParseIP(ip), Port: 1})}
 		return c, s.add(c, 100)
 	}
+
 	for i := range 1000 {
 		open(fmt.Sprintf("2001:db8::%x", i+1))
 	}
+
 	if s.n != 50 {
 		t.Errorf("one network has %d connections", s.n)
 	}
+
 	if _, gaveWay := open("192.0.2.1"); gaveWay != nil {
 		t.Errorf("another address cost %s its connection", gaveWay.address)
 	}
+
 	for i := range 200 {
 		c, gaveWay := open(fmt.Sprintf("2001:db8:0:%x::1", i+1))
 		if gaveWay == c || (gaveWay != nil && i < 40 && gaveWay.address != "2001:db8::/64") {
 			t.Fatalf("connection %d: %s gave way", i, gaveWay.address)
 		}
 	}
+
 	if s.n > 100 {
 		t.Errorf("%d connections", s.n)
 	}
+
 	for _, conns := range s.by {
 		for _, c := range conns {
 			s.remove(c)
 			s.remove(c)
 		}
 	}
+
 	if s.n != 0 || len(s.by) != 0 {
 		t.Errorf("%d connections are left", s.n)
 	}
@@ -197,6 +213,7 @@ func BenchmarkRoute(b *testing.B) {
 		q := &queue{bindings: make(map[binding]bool)}
 		x.bind(q, strconv.Itoa(i))
 	}
+
 	for b.Loop() {
 		if len(x.route("1234")) != 1 {
 			b.Fatal("not routed")
@@ -213,6 +230,7 @@ func TestRecover(t *testing.T) {
 	for range 3 {
 		h.enqueue(q, &message{key: "agent.1", body: []byte("x")})
 	}
+
 	h.mu.Unlock()
 	get := (&encoder{}).short(0).shortstr("agent.1").octet(0).b
 	for range 2 {
@@ -220,20 +238,25 @@ func TestRecover(t *testing.T) {
 			t.Fatal(e)
 		}
 	}
+
 	if len(q.ready) != 1 || q.unacked != 2 {
 		t.Fatalf("%d ready, %d unacknowledged", len(q.ready), q.unacked)
 	}
+
 	if e := ch.method(basicRecover, &decoder{b: []byte{1}}); e != nil {
 		t.Fatal(e)
 	}
+
 	if len(q.ready) != 3 || q.unacked != 0 || len(ch.unacked) != 0 || q.bytes != 3*(messageOverhead+1) {
 		t.Errorf("%d ready, %d unacknowledged, %d bytes", len(q.ready), q.unacked, q.bytes)
 	}
+
 	for i, e := range q.ready {
 		if e.seq != uint64(i) || e.redelivered != (i < 2) {
 			t.Errorf("at %d: %+v", i, e)
 		}
 	}
+
 	if e := ch.method(basicRecover, &decoder{b: []byte{0}}); e == nil || e.code != codeNotImplemented {
 		t.Errorf("without requeue: %v", e)
 	}
@@ -250,6 +273,7 @@ func TestQueueBytes(t *testing.T) {
 	for range 25 {
 		h.enqueue(q, &message{body: make([]byte, 300)})
 	}
+
 	if len(q.ready) != 3 || q.bytes != 3*(messageOverhead+300) || h.stats.Dropped != 22 {
 		t.Errorf("%d ready, %d bytes, %d dropped", len(q.ready), q.bytes, h.stats.Dropped)
 	}

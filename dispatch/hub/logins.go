@@ -42,18 +42,24 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 	if !q.places.Take(1, organization, address) {
 		return false
 	}
+
 	defer q.places.Add(-1, organization, address)
+
 	waiting, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
+
 	release, err := q.addresses.Acquire(waiting, address)
 	if err != nil {
 		return false
 	}
 	defer release()
+
 	if release, err = q.organizations.Acquire(waiting, organization); err != nil {
 		return false
 	}
+
 	defer release()
+
 	// All that is ready to run goes first, such as the messages of connected agents. So a busy node begins one login in
 	// each pass through its work, and the passes stay short however slow it is.
 	runtime.Gosched()
@@ -73,13 +79,16 @@ func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 	} else if !h.logins.wait(ctx, organization, c.address, h.cfg.HandshakeTimeout/2) {
 		limit = "logins at once"
 	}
+
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if limit != "" {
 		h.stats.LoginsShed++
 		h.report(c, limit)
 		return errShed
 	}
+
 	h.addSilent(c)
 	c.setReadTimeout(h.cfg.HandshakeTimeout)
 	return c.raw.SetWriteDeadline(time.Now().Add(h.cfg.HandshakeTimeout))
@@ -100,11 +109,14 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 		if err := ctx.Value(connKey{}).(*conn).waitForTurn(ctx, h.claimedOrganization(hello.SupportedProtos)); err != nil {
 			return nil, err
 		}
+
 		if h.cfg.Stream != nil && slices.Contains(hello.SupportedProtos, wire.StreamProtocol) {
 			return streams, nil
 		}
+
 		return config, nil
 	}
+
 	return all
 }
 
@@ -114,8 +126,10 @@ func (h *Hub) claimedOrganization(protocols []string) string {
 	if len(protocols) == 0 || h.cfg.IsOrganization == nil {
 		return ""
 	}
+
 	if id, ok := strings.CutPrefix(protocols[0], bus.OrganizationProtocol); ok && h.cfg.IsOrganization(id) {
 		return id
 	}
+
 	return ""
 }

@@ -273,16 +273,20 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 	if d.err == nil && class != classBasic {
 		return 0, p, fmt.Errorf("content of class %d", class)
 	}
+
 	if flags&1 != 0 {
 		return 0, p, fmt.Errorf("more than one word of property flags")
 	}
+
 	d.properties(flags, &p)
 	if d.err != nil {
 		return 0, p, d.err
 	}
+
 	if len(d.b) > 0 {
 		return 0, p, fmt.Errorf("%d trailing bytes", len(d.b))
 	}
+
 	return size, p, nil
 }
 
@@ -292,6 +296,7 @@ func (d *decoder) properties(flags uint16, p *properties) {
 		if flags&(1<<bit) == 0 {
 			continue
 		}
+
 		switch bit {
 		case 13:
 			d.table()
@@ -303,6 +308,7 @@ func (d *decoder) properties(flags uint16, p *properties) {
 			if err != nil && d.err == nil {
 				d.fail(amqpErrorf(codePreconditionFailed, "invalid expiration %q", text))
 			}
+
 			p.expiration = time.Duration(ms) * time.Millisecond
 			p.expires = true
 		case 6: // timestamp
@@ -325,5 +331,6 @@ func appendContent(b []byte, channel uint16, m *message, frameMax uint32) []byte
 		b = appendFrame(b, frameBody, channel, rest[:n])
 		rest = rest[n:]
 	}
+
 	return b
 }

@@ -14,12 +14,15 @@ func (ch *channel) publish(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	if a.immediate {
 		return amqpErrorf(codeNotImplemented, "immediate=true")
 	}
+
 	if e := ch.allow(bus.Write, bus.ResourceExchange, a.exchange, ""); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	x := h.exchanges[a.exchange]
@@ -27,11 +30,13 @@ func (ch *channel) publish(d *decoder) *amqpError {
 	if x == nil {
 		return amqpErrorf(codeNotFound, "no exchange '%.100s' in vhost '/'", a.exchange)
 	}
+
 	if x.kind == kindTopic {
 		if e := ch.allow(bus.Write, bus.ResourceTopic, a.exchange, a.key); e != nil {
 			return e
 		}
 	}
+
 	ch.incoming = &incoming{publishArgs: a}
 	return nil
 }
@@ -41,6 +46,7 @@ func (ch *channel) content(f frame) *amqpError {
 	if ch.closing {
 		return nil
 	}
+
 	in := ch.incoming
 	switch {
 	case in == nil:
@@ -52,19 +58,23 @@ func (ch *channel) content(f frame) *amqpError {
 	case uint64(len(in.body)+len(f.payload)) > in.size:
 		return amqpErrorf(codeFrameError, "the body is longer than its header says")
 	}
+
 	before := cap(in.body)
 	if before == 0 {
 		in.body = f.payload // nothing else uses it
 	} else {
 		in.body = append(in.body, f.payload...)
 	}
+
 	ch.hold(cap(in.body) - before)
 	if e := ch.checkIncoming(); e != nil {
 		return e
 	}
+
 	if uint64(len(in.body)) == in.size {
 		ch.complete(in)
 	}
+
 	return nil
 }
 
@@ -74,11 +84,13 @@ func (ch *channel) checkIncoming() *amqpError {
 	if c.assembling > 2*c.hub.cfg.Limits.MessageBytes {
 		return amqpErrorf(codeResourceError, "too much data of incomplete messages")
 	}
+
 	if c.payer != nil && c.payer.exceeds() {
 		c.hub.report(c, "bytes of messages")
 		return amqpErrorf(codeResourceError,
 			"the messages of user '%s' take more than its share of the broker's memory", c.identity.User)
 	}
+
 	return nil
 }
 
@@ -88,17 +100,21 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	if errors.As(err, &ae) {
 		return ae
 	}
+
 	if err != nil {
 		return amqpErrorf(codeSyntaxError, "content header: %s", err)
 	}
+
 	if limit := ch.conn.hub.cfg.Limits.MessageBytes; size > uint64(limit) {
 		return amqpErrorf(codePreconditionFailed, "message size %d is larger than configured max size %d", size, limit)
 	}
+
 	user := ch.conn.identity.User
 	if props.userID != "" && props.userID != user && !ch.conn.trusted {
 		return amqpErrorf(codePreconditionFailed,
 			"user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
 	}
+
 	in.headed = true
 	in.size = size
 	in.props = props
@@ -106,6 +122,7 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	if size == 0 {
 		ch.complete(in)
 	}
+
 	return nil
 }
 
@@ -121,10 +138,12 @@ func (ch *channel) complete(in *incoming) {
 		ttl:      in.props.expiration,
 		hasTTL:   in.props.expires,
 	}
+
 	h := ch.conn.hub
 	beat := ch.conn.peekHeartbeat(m)
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	h.stats.Published++
 	switch {
 	case ch.conn.trusted && m.exchange == bus.ExchangeOrders && m.key == bus.KeyRepeats:
@@ -132,6 +151,7 @@ func (ch *channel) complete(in *incoming) {
 	case beat == nil || !h.holdRepeat(ch.conn, beat):
 		ch.route(m, in.mandatory)
 	}
+
 	if ch.confirming {
 		ch.published++
 		ch.send(basicAck.begin().longlong(ch.published).bit(false))
@@ -145,11 +165,13 @@ func (ch *channel) route(m *message, mandatory bool) {
 	if len(queues) > 0 && ch.conn.identity.Role == bus.RoleEnrolling { // a returned message needs its id
 		m.props = ch.conn.sourceProperties()
 	}
+
 	for _, q := range queues {
 		if m.payer != nil && !h.makeRoom(q, m) {
 			h.report(ch.conn, "messages in queue "+q.name)
 		}
 	}
+
 	if len(queues) == 0 && mandatory {
 		h.stats.Returned++
 		ch.conn.out.add(func(b []byte) []byte {
@@ -158,6 +180,7 @@ func (ch *channel) route(m *message, mandatory bool) {
 			return appendContent(b, ch.id, m, ch.conn.frameMax)
 		})
 	}
+
 	h.enqueueAll(m, queues)
 }
 
@@ -168,6 +191,7 @@ func (c *conn) sourceProperties() []byte {
 	if at, err := netip.ParseAddrPort(c.raw.RemoteAddr().String()); err == nil {
 		address = at.Addr().Unmap().WithZone("").String()
 	}
+
 	return (&encoder{}).short(userID | appID).shortstr(c.identity.User).shortstr(address).b
 }
 
@@ -177,11 +201,14 @@ func (h *Hub) targets(m *message) []*queue {
 		if q := h.queues[m.key]; q != nil {
 			return []*queue{q}
 		}
+
 		return nil
 	}
+
 	if x := h.exchanges[m.exchange]; x != nil {
 		return x.route(m.key)
 	}
+
 	return nil // deleted after basic.publish
 }
 
@@ -191,15 +218,19 @@ func (h *Hub) enqueueAll(m *message, queues []*queue) {
 		for _, q := range queues {
 			h.enqueue(q, m)
 		}
+
 		return
 	}
+
 	for _, delay := range h.cfg.Fault(m.exchange, m.key) {
 		if delay <= 0 {
 			for _, q := range queues {
 				h.enqueue(q, m)
 			}
+
 			continue
 		}
+
 		time.AfterFunc(delay, func() {
 			h.mu.Lock()
 			defer h.mu.Unlock()
@@ -215,20 +246,25 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	a.queue = ch.queueName(a.queue)
 	if e := ch.allow(bus.Read, bus.ResourceQueue, a.queue, ""); e != nil {
 		return e
 	}
+
 	q, e := ch.lookup(a.queue)
 	if e != nil {
 		return e
 	}
+
 	if a.tag == "" {
 		a.tag = h.generateName("amq.ctag-")
 	}
+
 	switch {
 	case ch.consumers[a.tag] != nil:
 		return amqpErrorf(codeNotAllowed, "attempt to reuse consumer tag '%.100s'", a.tag)
@@ -238,12 +274,14 @@ func (ch *channel) consume(d *decoder) *amqpError {
 	case len(q.consumers) > 0 && (a.exclusive || q.consumers[0].exclusive):
 		return amqpErrorf(codeAccessRefused, "queue '%s' in vhost '/' in exclusive use", q.name)
 	}
+
 	c := &consumer{tag: a.tag, ch: ch, queue: q, noAck: a.noAck, exclusive: a.exclusive, prefetch: ch.consumerPrefetch}
 	ch.consumers[a.tag] = c
 	q.consumers = append(q.consumers, c)
 	if !a.noWait {
 		ch.send(basicConsumeOK.begin().shortstr(a.tag))
 	}
+
 	h.deliver(q)
 	return nil
 }
@@ -254,15 +292,19 @@ func (ch *channel) cancel(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	if c := ch.consumers[tag]; c != nil {
 		h.removeConsumer(c)
 	}
+
 	if !noWait {
 		ch.send(basicCancelOK.begin().shortstr(tag))
 	}
+
 	return nil
 }
 
@@ -273,31 +315,38 @@ func (ch *channel) get(d *decoder) *amqpError {
 	if e := syntax(d); e != nil {
 		return e
 	}
+
 	h := ch.conn.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	name = ch.queueName(name)
 	if e := ch.allow(bus.Read, bus.ResourceQueue, name, ""); e != nil {
 		return e
 	}
+
 	q, e := ch.lookup(name)
 	if e != nil {
 		return e
 	}
+
 	h.expire(q, time.Now())
 	if len(q.ready) == 0 {
 		ch.send(basicGetEmpty.begin().shortstr(""))
 		return nil
 	}
+
 	if !noAck && len(ch.unacked) >= h.cfg.Limits.UnackedMessages {
 		return amqpErrorf(codePreconditionFailed,
 			"%d messages without an acknowledgement: that is the limit", len(ch.unacked))
 	}
+
 	en := q.pop()
 	var by *consumer
 	if noAck {
 		by = &consumer{noAck: true}
 	}
+
 	tag := ch.track(en, q, by)
 	h.stats.Delivered++
 	left := uint32(len(q.ready))
@@ -306,5 +355,6 @@ func (ch *channel) get(d *decoder) *amqpError {
 		b = appendFrame(b, frameMethod, ch.id, m.b)
 		return appendContent(b, ch.id, en.msg, ch.conn.frameMax)
 	})
+
 	return nil
 }

@@ -64,6 +64,7 @@ func (e *exchange) bind(q *queue, key string) {
 		e.bindings[key] = make(map[*queue]bool)
 		e.patterns[key] = strings.Split(key, ".")
 	}
+
 	e.bindings[key][q] = true
 	q.bindings[binding{e, key}] = true
 }
@@ -74,6 +75,7 @@ func (e *exchange) unbind(q *queue, key string) {
 		delete(e.bindings, key)
 		delete(e.patterns, key)
 	}
+
 	delete(q.bindings, binding{e, key})
 }
 
@@ -97,10 +99,12 @@ func (e *exchange) route(key string) []*queue {
 			}
 		}
 	}
+
 	list := make([]*queue, 0, len(found))
 	for q := range found {
 		list = append(list, q)
 	}
+
 	return list
 }
 
@@ -123,6 +127,7 @@ func matchTopic(pattern, words []string) bool {
 			}
 		}
 	}
+
 	skipHashes()
 	for _, w := range words {
 		next := make([]bool, len(pattern)+1)
@@ -135,9 +140,11 @@ func matchTopic(pattern, words []string) bool {
 				next[i+1] = true
 			}
 		}
+
 		reached = next
 		skipHashes()
 	}
+
 	return reached[len(pattern)]
 }
 
@@ -189,11 +196,13 @@ func (q *queue) setArgs(args table) *amqpError {
 			if !isInt || n < 0 {
 				return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
 			}
+
 			q.maxLength = n
 		case "x-message-ttl":
 			if !isInt || n < 0 || n > int64(1000*time.Hour/time.Millisecond) {
 				return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
 			}
+
 			q.ttl = time.Duration(n) * time.Millisecond
 			q.hasTTL = true
 		case "x-overflow":
@@ -209,6 +218,7 @@ func (q *queue) setArgs(args table) *amqpError {
 			return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s': not supported", key, q.name)
 		}
 	}
+
 	return nil
 }
 
@@ -236,6 +246,7 @@ func (h *Hub) expire(q *queue, now time.Time) {
 	for n < len(q.ready) && !q.ready[n].expires.IsZero() && !now.Before(q.ready[n].expires) {
 		n++
 	}
+
 	h.dropHead(q, n)
 }
 
@@ -244,6 +255,7 @@ func (h *Hub) dropHead(q *queue, n int) {
 		q.count(q.ready[i].msg, -1)
 		q.ready[i] = entry{}
 	}
+
 	q.ready = q.ready[n:]
 	h.stats.Dropped += uint64(n)
 }
@@ -256,6 +268,7 @@ func (q *queue) count(m *message, n int) {
 		q.payer.add(size)
 		return
 	}
+
 	m.payer.add(size)
 	if q.places != nil {
 		q.places.Add(n, m.payer.path...)
@@ -269,11 +282,14 @@ func (h *Hub) makeRoom(q *queue, m *message) bool {
 		if q.places == nil && q.maxLength >= 0 {
 			q.places = limits.NewShares(int(q.maxLength))
 		}
+
 		return !m.payer.exceeds() && (q.places == nil || q.places.Left(m.payer.path...) > 0)
 	}
+
 	for len(q.ready) > 0 && (q.bytes+m.size() > h.cfg.Limits.QueueBytes || q.payer.exceeds()) {
 		h.dropHead(q, 1)
 	}
+
 	return q.bytes+m.size() <= h.cfg.Limits.QueueBytes && !q.payer.exceeds()
 }
 
@@ -290,10 +306,12 @@ func (h *Hub) enqueue(q *queue, m *message) {
 	if q.deleted {
 		return
 	}
+
 	if !h.makeRoom(q, m) {
 		h.stats.Dropped++
 		return
 	}
+
 	now := time.Now()
 	e := entry{msg: m, seq: q.nextSeq}
 	q.nextSeq++
@@ -303,9 +321,11 @@ func (h *Hub) enqueue(q *queue, m *message) {
 		ttl = m.ttl
 		hasTTL = true
 	}
+
 	if hasTTL {
 		e.expires = now.Add(ttl)
 	}
+
 	q.ready = append(q.ready, e)
 	q.count(m, 1)
 	h.deliver(q)
@@ -325,13 +345,16 @@ func (h *Hub) requeue(q *queue, entries []entry) {
 		for _, e := range entries {
 			q.count(e.msg, -1)
 		}
+
 		return
 	}
+
 	back := make([]entry, 0, len(entries)+len(q.ready))
 	for _, e := range entries {
 		e.redelivered = true
 		back = append(back, e)
 	}
+
 	q.ready = append(back, q.ready...)
 	slices.SortFunc(q.ready, func(a, b entry) int { return cmp.Compare(a.seq, b.seq) })
 	h.deliver(q)
@@ -346,6 +369,7 @@ func (h *Hub) deliver(q *queue) {
 		if c == nil {
 			return
 		}
+
 		e := q.pop()
 		tag := c.ch.track(e, q, c)
 		h.stats.Delivered++
@@ -368,6 +392,7 @@ func (q *queue) nextConsumer() *consumer {
 			return c
 		}
 	}
+
 	return nil
 }
 
@@ -375,16 +400,20 @@ func (c *consumer) canReceive() bool {
 	if c.noAck {
 		return !c.ch.conn.out.full()
 	}
+
 	if c.prefetch > 0 && c.unacked >= c.prefetch {
 		return false
 	}
+
 	limit := c.ch.conn.hub.cfg.Limits.UnackedMessages
 	if c.ch.conn.trusted {
 		limit = math.MaxInt
 	}
+
 	if c.ch.prefetch > 0 {
 		limit = min(limit, c.ch.prefetch)
 	}
+
 	return len(c.ch.unacked) < limit && !c.ch.conn.out.full()
 }
 
@@ -403,24 +432,29 @@ func (h *Hub) deleteQueue(q *queue) int {
 	if q.deleted {
 		return 0
 	}
+
 	q.deleted = true
 	delete(h.queues, q.name)
 	if q.owner != nil {
 		delete(q.owner.exclusive, q)
 	}
+
 	for b := range q.bindings {
 		b.exchange.unbind(q, b.key)
 		h.deleteIfUnused(b.exchange)
 	}
+
 	for _, c := range q.consumers {
 		delete(c.ch.consumers, c.tag)
 		if c.ch.conn.cancelNotify {
 			c.ch.send(basicCancel.begin().shortstr(c.tag).bit(true))
 		}
 	}
+
 	for _, e := range q.ready {
 		q.count(e.msg, -1)
 	}
+
 	n := len(q.ready)
 	q.consumers = nil
 	q.ready = nil
@@ -439,10 +473,12 @@ func (h *Hub) dropChannel(ch *channel) {
 	if ch.dropped {
 		return
 	}
+
 	ch.dropped = true
 	for _, c := range ch.consumers {
 		h.removeConsumer(c)
 	}
+
 	h.requeueAll(ch.takeAll())
 }
 
@@ -452,6 +488,7 @@ func (h *Hub) requeueAll(list []delivery) {
 	for _, d := range list {
 		byQueue[d.queue] = append(byQueue[d.queue], d.entry)
 	}
+
 	for q, entries := range byQueue {
 		h.requeue(q, entries)
 	}

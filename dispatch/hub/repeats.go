@@ -29,9 +29,11 @@ func (c *conn) peekHeartbeat(m *message) *heartbeat {
 		m.key != bus.RoutingKey(c.identity.ID, bus.TopicPresence) {
 		return nil
 	}
+
 	if m.size() > maxKeptHeartbeat {
 		return &heartbeat{}
 	}
+
 	b := &heartbeat{m, wire.Repeat{Agent: c.identity.ID}}
 	b.Digest, b.Age = wire.PeekHeartbeat(m.body)
 	return b
@@ -46,11 +48,13 @@ func (h *Hub) holdRepeat(c *conn, b *heartbeat) bool {
 		delete(h.repeating, c) // the report must not undo this heartbeat
 		return false
 	}
+
 	h.repeating[c] = true
 	if !h.reportDue {
 		h.reportDue = true
 		time.AfterFunc(h.cfg.ReportRepeats, h.reportRepeats)
 	}
+
 	return true
 }
 
@@ -58,16 +62,19 @@ func (h *Hub) holdRepeat(c *conn, b *heartbeat) bool {
 func (h *Hub) reportRepeats() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+
 	all := make([]wire.Repeat, 0, len(h.repeating))
 	for c := range h.repeating {
 		all = append(all, c.lastBeat.Repeat)
 	}
+
 	clear(h.repeating)
 	h.reportDue = false
 	q := h.queues[bus.QueuePresence]
 	if q == nil {
 		return
 	}
+
 	for part := range slices.Chunk(all, repeatsPerReport) {
 		body, _ := json.Marshal(part) // strings and numbers
 		h.enqueue(q, &message{key: bus.KeyRepeats, props: (&encoder{}).short(0).b, body: body})
@@ -81,6 +88,7 @@ func (h *Hub) routeRepeated(request *message) {
 		h.cfg.Log.Warn("hub: invalid request for heartbeats", "error", err)
 		return
 	}
+
 	for _, r := range unknown {
 		for c := range h.users[bus.AgentUser(r.Agent)] {
 			if last := c.lastBeat; last.message != nil && last.Digest == r.Digest {

@@ -44,6 +44,7 @@ func (s *sendBuffer) add(f func(b []byte) []byte) {
 		s.hold(len(s.buf) - before)
 		s.added += len(s.buf) - before
 	}
+
 	s.mu.Unlock()
 	signal(s.wake)
 }
@@ -60,6 +61,7 @@ func (s *sendBuffer) hold(n int) {
 func (s *sendBuffer) takeAdded() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	n := s.added
 	s.added = 0
 	return n
@@ -76,6 +78,7 @@ func (s *sendBuffer) setPayer(p *payer) {
 func (s *sendBuffer) discard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	s.closed = true
 	s.buf = nil
 	s.hold(-s.held)
@@ -90,6 +93,7 @@ func (s *sendBuffer) full() bool {
 		s.stalled = true
 		return true
 	}
+
 	return false
 }
 
@@ -105,6 +109,7 @@ func (s *sendBuffer) close() {
 func (s *sendBuffer) take(spare []byte) (buf []byte, closed, stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	buf = s.buf
 	s.buf = spare[:0]
 	stalled = s.stalled
@@ -124,36 +129,44 @@ func (s *sendBuffer) write(nc net.Conn, beat func() time.Duration, timeout time.
 		} else {
 			idle.Reset(time.Hour)
 		}
+
 		heartbeat := false
 		select {
 		case <-s.wake:
 		case <-idle.C:
 			heartbeat = beat() > 0
 		}
+
 		var closed, stalled bool
 		if cap(buf) > 1<<20 {
 			buf = nil // do not keep the memory of a large message
 		}
+
 		buf, closed, stalled = s.take(buf)
 		counted := len(buf)
 		if len(buf) == 0 && heartbeat {
 			buf = appendFrame(buf, frameHeartbeat, 0, nil)
 		}
+
 		if len(buf) > 0 {
 			if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
 				return err
 			}
+
 			if _, err := nc.Write(buf); err != nil {
 				return err
 			}
+
 			s.mu.Lock()
 			s.hold(-counted)
 			s.mu.Unlock()
 		}
+
 		signal(s.drained)
 		if stalled {
 			resume()
 		}
+
 		if closed {
 			return nil
 		}

@@ -13,6 +13,7 @@ func (c *conn) handOver(ctx context.Context) error {
 	if err := c.hub.cfg.Stream(ctx, c.nc); err != nil {
 		return err
 	}
+
 	c.hub.removeConn(c)
 	return errHandedOver
 }

@@ -15,6 +15,7 @@ func TestMatchTopicIsFast(t *testing.T) {
 	if matchTopic(pattern, words) {
 		t.Error("it matched")
 	}
+
 	if d := time.Since(start); d > time.Second {
 		t.Errorf("it took %s", d)
 	}

@@ -27,6 +27,7 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 		n := len(payload)
 		return string([]byte{kind, 0, channel, byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) + payload + "\xce"
 	}
+
 	const header = "AMQP\x00\x00\x09\x01"
 	t.Run("each", func(t *testing.T) {
 		for name, c := range map[string]struct {
@@ -67,6 +68,7 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 				nc, err := net.Dial("tcp", h.agents)
 				must(t, err)
 				defer func() { _ = nc.Close() }()
+
 				_, err = io.WriteString(nc, c.send)
 				must(t, err)
 				must(t, nc.SetReadDeadline(time.Now().Add(time.Minute)))
@@ -77,9 +79,11 @@ func TestMalformedInputEndsConnection(t *testing.T) {
 			})
 		}
 	})
+
 	if _, err := other.QueueDeclare("enroll.1.a", false, false, true, false, nil); err != nil {
 		t.Errorf("another connection was affected: %v", err)
 	}
+
 	poll.Until(t, "only the other connection is left", func() bool { return h.Stats().Connections == 1 })
 }
 
@@ -91,9 +95,11 @@ func nested(n int) string {
 		if body != "" {
 			body = "\x01kF" + body
 		}
+
 		size := len(body)
 		inner = string([]byte{byte(size >> 24), byte(size >> 16), byte(size >> 8), byte(size)}) + body
 	}
+
 	return inner
 }
 
@@ -111,25 +117,30 @@ func TestLimits(t *testing.T) {
 	if _, err := dialErr(h.agents, "enroll.1", amqp.Config{}); err == nil {
 		t.Error("a third connection of one user")
 	}
+
 	poll.Until(t, "the third connection is closed", func() bool { return h.Stats().Connections == 2 })
 	third := dial(t, h.agents, "enroll.2")
 	if _, err := dialErr(h.agents, "enroll.3", amqp.Config{}); err == nil {
 		t.Error("a fourth connection")
 	}
+
 	if _, err := amqp.Dial("amqp://x:y@" + h.trusted); err != nil {
 		t.Errorf("the orchestrator cannot connect: %v", err)
 	}
+
 	channel(t, first)
 	channel(t, first)
 	if _, err := first.Channel(); err == nil {
 		t.Error("a third channel")
 	}
+
 	ch := channel(t, second)
 	_, err := ch.QueueDeclare("enroll.1.a", false, false, true, false, nil)
 	must(t, err)
 	if _, err := ch.QueueDeclare("enroll.1.b", false, false, true, false, nil); err == nil {
 		t.Error("a second queue")
 	}
+
 	ch = channel(t, third)
 	orchestrator := channel(t, dial(t, h.trusted, "o"))
 	must(t, orchestrator.ExchangeDeclare(bus.ExchangeEnroll, "direct", true, false, false, false, nil))
@@ -139,6 +150,7 @@ func TestLimits(t *testing.T) {
 	if e := receive(t, closed); e.Code != 406 {
 		t.Errorf("closed with %v", e)
 	}
+
 	if third.IsClosed() {
 		t.Error("the error closed the connection")
 	}
@@ -149,14 +161,17 @@ func TestLoginsAreLimited(t *testing.T) {
 	bounds := limits.Default()
 	bounds.LoginsPerSecond = 0.002
 	h := start(t, hub.Config{Limits: bounds}, nil)
+
 	// The first login is allowed at once, the next one only after minutes.
 	must(t, dial(t, h.agents, "agent.1").Close())
 	if _, err := dialErr(h.agents, "agent.2", amqp.Config{}); err == nil {
 		t.Error("a second login")
 	}
+
 	if h.Stats().LoginsShed != 1 {
 		t.Errorf("%+v", h.Stats())
 	}
+
 	dial(t, h.trusted, "o") // not limited
 }
 
@@ -196,6 +211,7 @@ func (m *muted) Write(b []byte) (int, error) {
 	if m.off {
 		return len(b), nil
 	}
+
 	return m.Conn.Write(b)
 }
 

@@ -21,9 +21,11 @@ func (w *fixture) addAgentlessHost() {
 			Files:    []model.File{{Name: "user-data"}},
 			Settings: []model.Setting{{Key: "image", Value: []byte(`"win.qcow2"`)}},
 		}
+
 		if _, err := orchestrate.CreateDistribution(tx, w.org, doc, "windows"); err != nil {
 			return err
 		}
+
 		_, err := orchestrate.SetDistribution(tx, w.org, w.host, model.DistributionContext{Distribution: "win"})
 		return err
 	})
@@ -51,16 +53,19 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 				SealingKey: make([]byte, 32),
 				Name:       "a",
 			})
+
 			return err
 		})
 		if err == nil {
 			w.t.Error("an agent has enrolled")
 		}
+
 		w.report(id, "done")
 		w.want(model.HostReady, model.InstanceRunning, "")
 		if got := w.timeline(); !strings.HasSuffix(got, "first boot done, first boot note, first boot note, clean up done") {
 			w.t.Errorf("the timeline is %s", got)
 		}
+
 		w.power(model.ActionOff)
 		w.want(model.HostReady, model.InstanceStopped, "")
 		w.power(model.ActionStart)

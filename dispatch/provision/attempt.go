@@ -46,23 +46,29 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 	if a.driver, a.call, err = j.cfg.callOf(view, w); err != nil {
 		return a.failed(err)
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	limit := time.AfterFunc(j.cfg.CallTimeout, cancel)
 	defer limit.Stop()
+
 	a.call.Epoch = j.cfg.Epoch
 	a.call.Term = j.cfg.Term
 	a.call.OnProgress = func(step drivers.Step, text string) {
 		limit.Reset(j.cfg.CallTimeout)
 		j.progress.report(string(step), text)
 	}
+
 	answer, err := a.do(ctx)
 	if err == nil {
 		return answer
 	}
+
 	if ctx.Err() != nil {
 		return a.failed(fmt.Errorf("the platform did not answer within %s", j.cfg.CallTimeout))
 	}
+
 	failure := a.failed(err)
 	failure.Handle = answer.Handle
 	failure.Gone = answer.Gone
@@ -77,6 +83,7 @@ func withLimitsResumed(r state.Reader, w model.MachineWork) *model.MachineWork {
 	if !w.Since.IsZero() {
 		w.Since = lookup.LimitStart(r, w.OrgID, w.Since)
 	}
+
 	w.Asked = lookup.LimitStart(r, w.OrgID, w.Asked)
 	return &w
 }
@@ -99,12 +106,14 @@ func (a *attempt) do(ctx context.Context) (result, error) {
 		if _, checks := a.driver.(drivers.Checker); checks && a.call.Handle == "" {
 			return result{}, nil // nothing is created before the handle is committed
 		}
+
 		return result{}, a.driver.Destroy(ctx, a.call)
 	case model.ActionCleanUp:
 		return a.cleanUp(ctx)
 	case model.ActionImage:
 		return a.createImage(ctx)
 	}
+
 	return a.power(ctx)
 }
 
@@ -114,39 +123,49 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	if err != nil {
 		return answer, err
 	}
+
 	if limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit {
 		answer = a.timedOut(limit)
 		if lookup.LimitStart(a.view, a.w.OrgID, a.w.Begun).After(a.w.Begun) {
 			answer.Error += ".\nThe organization was suspended meanwhile: if the machine has missed its installer, provision the host again"
 		}
+
 		return answer, nil
 	}
+
 	if failure, overdue := a.checkQuestion(); overdue {
 		return failure, nil
 	}
+
 	if err := a.resumeIfAsked(ctx); err != nil {
 		return answer, err
 	}
+
 	if a.w.Step == model.StepBoot || a.w.Step == model.StepEnroll {
 		return a.awaitAgent(ctx), nil
 	}
+
 	if a.spec, err = a.cfg.spec(a.view, a.w); err != nil {
 		return answer, err
 	}
+
 	if checker, ok := a.driver.(drivers.Checker); ok && a.w.Step == model.StepCheck {
 		handle, findings := checker.Check(ctx, a.call, a.spec)
 		if len(findings) > 0 {
 			return answer, findingsError(findings)
 		}
+
 		answer = result{Handle: handle, Next: model.StepCall}
 	} else {
 		answer, err = a.create(ctx)
 	}
+
 	if err == nil {
 		if answer.Addresses, err = claimAddresses(a.view, a.driver, a.id, answer.Handle); err != nil {
 			return result{}, err
 		}
 	}
+
 	_, cleans := a.driver.(drivers.Cleaner)
 	answer.Seeded = cleans && a.w.Do == model.ActionCreate
 	return answer, err
@@ -158,18 +177,22 @@ func (a *attempt) resumeIfAsked(ctx context.Context) error {
 	if !ok || a.w.Stage != string(model.ActionResume) {
 		return nil
 	}
+
 	m, err := a.driver.Status(ctx, a.call)
 	if err == nil && m.State == drivers.Paused {
 		err = p.Power(ctx, a.call, drivers.Resume)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	w := *a.w // the row is shared
 	w.Stage = string(w.Step)
 	if w.Step == model.StepCall {
 		w.Stage = string(drivers.StepInstall)
 	}
+
 	a.w = &w
 	a.progress.report(w.Stage, "")
 	return nil
@@ -184,6 +207,7 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 			return resultOf(m), nil
 		}
 	}
+
 	var err error
 	m := drivers.Machine{State: drivers.Running} // without an Attacher, the user has said that the machine exists
 	if a.w.Do == model.ActionCreate {
@@ -191,9 +215,11 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	} else if attacher, ok := a.driver.(drivers.Attacher); ok {
 		m, err = attacher.Attach(ctx, a.call, a.spec)
 	}
+
 	if err != nil {
 		return result{Handle: m.Handle, MachineStatus: orchestrate.MachineStatus{Gone: m.State == drivers.Gone}}, err
 	}
+
 	a.previous = m
 	answer := resultOf(m)
 	answer.Booted = m.Booted || a.w.Do == model.ActionAttach
@@ -206,6 +232,7 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	default:
 		answer.Next = model.StepEnroll
 	}
+
 	return answer, nil
 }
 
@@ -214,11 +241,13 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 	if _, attaches := a.driver.(drivers.Attacher); a.w.Do == model.ActionAttach && !attaches {
 		return result{Next: a.w.Step}
 	}
+
 	m, err := a.driver.Status(ctx, a.call)
 	if err != nil {
 		a.progress.report(a.w.Stage, "the state of the machine is unknown: "+err.Error())
 		return result{Next: a.w.Step}
 	}
+
 	answer := resultOf(m)
 	text := ""
 	answer.Next = a.w.Step
@@ -235,14 +264,17 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 			(a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
+
 		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.agentless() {
 			text = a.cfg.loopbackWarning()
 		}
 	}
+
 	text = cmp.Or(a.question, text)
 	if text != "" || a.w.Progress != "" {
 		a.progress.report(a.w.Stage, text)
 	}
+
 	return answer
 }
 
@@ -251,16 +283,19 @@ func (a *attempt) timedOut(limit time.Duration) result {
 	if a.agentless() {
 		return a.firstBootTimedOut(limit)
 	}
+
 	text := fmt.Sprintf("the machine's agent has not enrolled within %s (setting %s)", limit, timeoutSetting)
 	if a.w.Progress != "" {
 		text += ": " + a.w.Progress
 	}
+
 	if s, err := a.cfg.spec(a.view, a.w); err == nil && len(s.Bus) > 0 {
 		text += ".\nThe machine has to reach " + strings.Join(s.Bus, " or ") + " (server option --public-bus-url)"
 		if u, err := url.Parse(s.ReportURL); err == nil && u.Host != "" {
 			text += ", and for downloads " + u.Scheme + "://" + u.Host + " (--public-url)"
 		}
 	}
+
 	return result{
 		Final: true,
 		Error: text + ".\nSee muster machine console; the host becomes ready once the agent enrolls",
@@ -273,10 +308,12 @@ func (a *attempt) firstBootTimedOut(limit time.Duration) result {
 	if a.w.Progress != "" {
 		text += ": " + a.w.Progress
 	}
+
 	if a.cfg.Addresses != nil {
 		node, _ := a.cfg.Addresses()
 		text += ".\nIt has to run its user data or answer file, and to reach " + node + " (server option --public-url)"
 	}
+
 	return result{
 		Final: true,
 		Error: text + ".\nSee muster machine console; the host becomes ready once the report arrives",
@@ -293,6 +330,7 @@ func (a *attempt) goal() string {
 	if a.agentless() {
 		return "it reported done"
 	}
+
 	return "its agent enrolled"
 }
 
@@ -302,6 +340,7 @@ func (a *attempt) cleanUp(ctx context.Context) (result, error) {
 			return result{}, err
 		}
 	}
+
 	m, err := a.driver.Status(ctx, a.call) // the agent may have enrolled before the address was seen
 	return result{MachineStatus: orchestrate.MachineStatus{Properties: m.Properties}}, err
 }
@@ -311,9 +350,11 @@ func (a *attempt) createImage(ctx context.Context) (result, error) {
 	if !ok {
 		return result{}, drivers.Final(errors.New("the driver does not support images"))
 	}
+
 	if err := imager.CreateImage(ctx, a.call, *a.w.Image); err != nil {
 		return result{}, err
 	}
+
 	images, err := imager.Images(ctx, a.call)
 	answer := result{Image: a.w.Image.Name}
 	for _, image := range images {
@@ -321,6 +362,7 @@ func (a *attempt) createImage(ctx context.Context) (result, error) {
 			answer.Image = image.ID
 		}
 	}
+
 	return answer, err
 }
 
@@ -330,15 +372,18 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	if !ok {
 		return result{}, drivers.Final(errors.New("the driver does not support power actions"))
 	}
+
 	if a.w.Step == model.StepCall {
 		if err := p.Power(ctx, a.call, drivers.Action(a.w.Do)); err != nil {
 			return result{}, err
 		}
 	}
+
 	m, err := a.driver.Status(ctx, a.call)
 	if err != nil && a.w.Step == model.StepCall {
 		return result{Next: model.StepBoot}, nil //nolint:nilerr // only the query is repeated, not the action
 	}
+
 	answer := resultOf(m)
 	wanted := orchestrate.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
@@ -361,6 +406,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	default:
 		answer.Next = model.StepBoot
 	}
+
 	return answer, err
 }
 
@@ -384,6 +430,7 @@ func resultOf(m drivers.Machine) result {
 			Properties: m.Properties,
 		},
 	}
+
 	switch m.State {
 	case drivers.Gone:
 		answer.Error = orchestrate.DeletedOnPlatform
@@ -392,6 +439,7 @@ func resultOf(m drivers.Machine) result {
 		answer.Error = withReason("the platform reports that the machine failed", m)
 		answer.Final = true
 	}
+
 	return answer
 }
 
@@ -399,6 +447,7 @@ func withReason(text string, m drivers.Machine) string {
 	if m.Reason == "" {
 		return text
 	}
+
 	return text + ": " + m.Reason
 }
 
@@ -416,5 +465,6 @@ func stateOf(s drivers.State) model.InstanceState {
 	case drivers.Failed, drivers.Gone:
 		return model.InstanceError
 	}
+
 	return ""
 }

@@ -41,6 +41,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
+
 	c.Key = w.InstanceID
 	c.Handle = w.Handle
 	c.Properties = propertyMap(w.Properties)
@@ -49,6 +50,7 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		c.Handle = i.Handle
 		c.Properties = propertyMap(i.Properties)
 	}
+
 	given := map[string]bool{}
 	owners := settingOwners(r, p, w.HostID)
 	for _, owner := range owners {
@@ -56,37 +58,45 @@ func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Dri
 		if err != nil {
 			return nil, c, fmt.Errorf("resolve the settings: %w", err)
 		}
+
 		for _, e := range all {
 			c.Settings[e.Key] = e.Value
 			given[e.Key] = e.Owner.ID != ""
 		}
 	}
+
 	class := cmp.Or(w.Class, p.Document.Driver.ClassName)
 	driver, ok := d.choose(class, given)
 	if !ok {
 		return nil, c, model.Errorf(model.Conflict, "this server has no driver %s", class)
 	}
+
 	if model.IsAgentDriver(class) {
 		if err := checkAgentHost(r, p, c); err != nil {
 			return nil, c, err
 		}
+
 		c.Agent = d.agentOf(r, p.Hypervisor)
 	}
+
 	for _, key := range driver.Describe().PlatformOnly {
 		if textOf(c.Settings[key]) != textOf(valueAt(r, platformOwners(p), key)) {
 			return nil, c, model.Errorf(model.Conflict,
 				"%s: only the platform or its organization may set this: delete it from the host and its environment", key)
 		}
 	}
+
 	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
 		if err := setPowerSettings(r, w, c.Settings); err != nil {
 			return nil, c, err
 		}
 	}
+
 	if key := driver.Describe().Connection; key != "" {
 		c.Connection = textOf(valueAt(r, platformOwners(p), key))
 		c.Reach.Unapproved = !p.Approved || !isApproved(r, driver, owners, key)
 	}
+
 	return driver, c, nil
 }
 
@@ -96,10 +106,12 @@ func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Ca
 		Owner:    drivers.Owner{Cluster: d.ClusterID(), Organization: orgID},
 		Settings: map[string]json.RawMessage{},
 	}
+
 	c.Memory = d.Memory
 	if d.Reach != nil {
 		c.Reach = d.Reach(lookup.OrganizationName(r, orgID))
 	}
+
 	c.Reach.Unapproved = true
 	return c
 }
@@ -110,6 +122,7 @@ func (d DriverQueries) choose(class string, given map[string]bool) (drivers.Driv
 	if ok && d.Drivers.Any != nil && !given[driver.Describe().Connection] {
 		return d.Drivers.Any, true
 	}
+
 	return driver, ok
 }
 
@@ -119,11 +132,13 @@ func settingOwners(r state.Reader, p *model.PlatformRow, hostID string) []model.
 	if attachment, current, err := lookup.PlatformOf(r, p.OrgID, hostID); err == nil && current.ID == p.ID {
 		return []model.Owner{lookup.OwnerOf(attachment)}
 	}
+
 	if t, ok := state.Get[model.MachineTimeline](r, hostID); ok {
 		if env, err := lookup.EnvironmentByID(r, p.OrgID, t.EnvID); err == nil {
 			return []model.Owner{lookup.OwnerOf(p), lookup.OwnerOf(env)}
 		}
 	}
+
 	return platformOwners(p)
 }
 
@@ -137,6 +152,7 @@ func propertyMap(ps []model.Property) map[string]string {
 	for _, p := range ps {
 		out[p.Key] = p.Value
 	}
+
 	return out
 }
 
@@ -146,10 +162,12 @@ func settings(r state.Reader, o model.Owner) (map[string]json.RawMessage, error)
 	if err != nil {
 		return nil, fmt.Errorf("resolve the settings: %w", err)
 	}
+
 	out := make(map[string]json.RawMessage, len(all))
 	for _, e := range all {
 		out[e.Key] = e.Value
 	}
+
 	return out, nil
 }
 
@@ -159,6 +177,7 @@ func distributionOf(r state.Reader, w *model.MachineWork) (*model.DistributionRo
 	if err != nil {
 		return nil, nil
 	}
+
 	all, _ := settings(r, lookup.OwnerOf(attachment)) // it fails only for an owner that does not exist
 	return dist, all
 }
@@ -170,6 +189,7 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	if c.Agent != nil {
 		parts = append(parts, c.Agent.URI, c.Agent.Problem)
 	}
+
 	if w.Provisions() {
 		p, _ := state.Get[model.PlatformRow](r, w.PlatformID)
 		dist, all := distributionOf(r, w)
@@ -178,6 +198,7 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 			parts = append(parts, plan.PathOrigins(r, host))
 		}
 	}
+
 	sum := sha256.New()
 	_ = json.NewEncoder(sum).Encode(parts) // rows and settings are stored as JSON
 	return hex.EncodeToString(sum.Sum(nil))
@@ -193,11 +214,14 @@ func enrollLimit(
 		if err != nil || limit <= 0 {
 			return 0, drivers.Final(errors.New(timeoutSetting + ": give a number of minutes above 0"))
 		}
+
 		return limit, nil
 	}
+
 	if textOf(dist["image"]) == "" {
 		return cmp.Or(about.InstallWithin, about.EnrollWithin), nil
 	}
+
 	return about.EnrollWithin, nil
 }
 
@@ -207,6 +231,7 @@ func textOf(value json.RawMessage) string {
 	if json.Unmarshal(value, &text) != nil {
 		return string(value)
 	}
+
 	return text
 }
 
@@ -216,6 +241,7 @@ func findingsError(findings []drivers.Finding) error {
 	if needsChange(findings) {
 		return drivers.Final(err)
 	}
+
 	return err
 }
 
@@ -227,5 +253,6 @@ func findingLines(findings []drivers.Finding) (lines []string) {
 	for _, f := range findings {
 		lines = append(lines, model.PlainText(plan.MaskJobSecrets(f.String())))
 	}
+
 	return lines
 }

@@ -31,6 +31,7 @@ func (c *fakeCloud) Create(ctx context.Context, call drivers.Call, s drivers.Spe
 		c.terminates = false
 		return drivers.Machine{State: drivers.Gone}, drivers.Final(errors.New("it was terminated"))
 	}
+
 	return c.fakeDriver.Create(ctx, call, s)
 }
 
@@ -41,6 +42,7 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 		w.serves = &fakeCloud{fakeDriver: w.fake, terminates: true}
 		_, stop := w.lead(&leader{})
 		defer stop()
+
 		first := w.provision()
 		pass(time.Second)
 		w.want(model.HostError, model.InstanceError, "it was terminated")
@@ -48,10 +50,12 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 		if id == first {
 			t.Error("the new machine has the key of the terminated one")
 		}
+
 		err := orchestrate.Power(state.DryRun(w.db.Local(), ""), w.org, w.host, model.ActionPause, w.queries().Driver)
 		if model.CodeOf(err) != model.Conflict {
 			t.Errorf("pause: %v", err)
 		}
+
 		pass(time.Minute)
 		w.fake.set(func() { w.fake.machines[id] = drivers.Stopped })
 		pass(5 * time.Minute)
@@ -70,15 +74,18 @@ func TestOnlyPlatformAndOrganizationChooseWhereCredentialsGo(t *testing.T) {
 	for class := range s.Drivers.ByClass {
 		s.Drivers.ByClass[class] = ec2.New()
 	}
+
 	const refusal = "ec2.endpoint: only the platform"
 	elsewhere := textSetting("ec2.endpoint", "https://example.org")
 	for _, o := range []model.Owner{s.platformContext, s.host, s.environment} {
 		s.expectFinding(refusal, true, put(o, elsewhere))
 		s.expectFinding(refusal, true, put(s.platform, textSetting("ec2.endpoint", "https://example.com")), put(o, elsewhere))
 	}
+
 	for _, o := range []model.Owner{s.platform, s.organization} {
 		s.expectFinding(refusal, false, put(o, elsewhere))
 	}
+
 	unknown := model.Platform{Name: "p", Driver: model.Driver{ClassName: "program.none"}}
 	if err := s.Test(t.Context(), s.DB.Local(), s.Org, unknown, false,
 		nil); !strings.Contains(fmt.Sprint(err), "--driver-dir") {

@@ -33,15 +33,19 @@ func TestErrorsOfDriversRevealNeitherSecretsNorAddresses(t *testing.T) {
 			if err == nil {
 				_, err = orchestrate.SetDistribution(tx, w.org, w.host, model.DistributionContext{Distribution: "D"})
 			}
+
 			return err
 		})
+
 		h.prepare = func(_ context.Context, _ drivers.Call, s drivers.Spec) (drivers.Machine, error) {
 			all := s.Distribution.Settings
 			if !strings.HasSuffix(s.ReportURL, "boot/"+text(all["kernelParams"])) {
 				w.t.Errorf("the kernel gets %s", all["kernelParams"])
 			}
+
 			return drivers.Machine{}, drivers.Final(fmt.Errorf("no %s at %s", all["image"], all["mirror"]))
 		}
+
 		w.provision()
 		pass(time.Second)
 		w.want(model.HostError, model.InstanceError, `no "********/report" at "********"`)
@@ -58,6 +62,7 @@ func TestChangingPropertiesCauseNoFloodOfCommits(t *testing.T) {
 				Properties: map[string]string{"name": fmt.Sprint(min(calls.Add(1), 100))},
 			}, nil
 		}
+
 		w.provision()
 		pass(10 * time.Second)
 		if calls.Load() > 10 {
@@ -87,6 +92,7 @@ func TestInstallerAddressesStayVoidAtASecondEnrollment(t *testing.T) {
 			token, _, _ := orchestrate.MachineToken(tx, w.org, id)
 			return orchestrate.Separate(tx, w.org, w.host, token)
 		})
+
 		boot, err := w.queries().Boot(w.db.Local(), w.org, w.host)
 		if i, _ := orchestrate.InstanceOfBootLink(w.db.Local(), boot.Link); i != nil || err != nil {
 			w.t.Errorf("%+v, %v", i, err)

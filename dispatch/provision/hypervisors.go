@@ -27,6 +27,7 @@ func (d *Duty) followHypervisors(ctx context.Context) {
 				retry = time.Now().Add(d.cfg.MaxBackoff)
 			}
 		}
+
 		wait(ctx, ws, nil, retry)
 		pause(ctx, regroupEvery)
 	}
@@ -40,6 +41,7 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 				"after an import, set it again",
 		}
 	}
+
 	host, ok := state.Get[model.HostRow](r, grant.HostID)
 	if !ok {
 		return &drivers.Agent{
@@ -47,11 +49,13 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 				"host must set this again",
 		}
 	}
+
 	a := &drivers.Agent{Host: host.Name}
 	name := orchestrate.HostPath(r, host)
 	if row, ok := state.Get[model.HypervisorRow](r, host.ID); ok {
 		a.URI = row.URI
 	}
+
 	agent, enrolled := state.Find[model.Agent](r, model.AgentOfHost(host.ID))
 	switch {
 	case !enrolled:
@@ -63,13 +67,16 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 		a.Problem = fmt.Sprintf("the agent of %s reports no hypervisor: write hypervisor: "+
 			"qemu:///system to its /etc/muster-agent/agent.yaml, and restart it", name)
 	}
+
 	a.Dial = func(ctx context.Context, vncPort int) (net.Conn, error) {
 		conn, err := d.DialHypervisor(ctx, agent, vncPort)
 		if err != nil {
 			return nil, fmt.Errorf("the hypervisor %s cannot be reached: %w", name, err)
 		}
+
 		return conn, nil
 	}
+
 	return a
 }
 
@@ -81,12 +88,14 @@ func (d DriverQueries) requestedAgent(
 	if !model.IsAgentDriver(doc.Driver.ClassName) {
 		return nil, nil
 	}
+
 	for _, s := range doc.Settings {
 		if s.Key == model.AgentHostKey {
 			host, err := orchestrate.HypervisorHost(r, orgID, doc.Name, s, manages)
 			return d.agentOf(r, orchestrate.GrantOf(r, host)), err
 		}
 	}
+
 	return d.agentOf(r, nil), nil
 }
 
@@ -98,6 +107,7 @@ func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error 
 			"%s: only the platform may set this: delete it from the host, its environment and the organization",
 			model.AgentHostKey)
 	}
+
 	return nil
 }
 

@@ -44,12 +44,14 @@ func newAgentSite(t *testing.T) *agentSite {
 			Platform:     new("hv1"),
 			Distribution: new("os"),
 		})
+
 		s.Must(err)
 		onPlatform, _, err := lookup.PlatformOf(tx, s.Org, h.ID)
 		s.host = lookup.OwnerOf(h)
 		s.platformContext = lookup.OwnerOf(onPlatform)
 		return err
 	})
+
 	return s
 }
 
@@ -63,8 +65,10 @@ func (s *agentSite) report(hostID, uri string) {
 			Command: model.DocumentFacts,
 			Value:   model.ToJSON(map[string]string{"hypervisor": uri, "kernel": model.NewID()}),
 		}
+
 		return inventory.Record(tx, s.Org, []inventory.Answer{facts.Validated()}, inventory.DefaultRetention(), 1<<20)
 	})
+
 	s.follow()
 }
 
@@ -73,6 +77,7 @@ func (s *agentSite) follow() {
 	for _, id := range orchestrate.HypervisorsToFollow(s.DB.Local()) {
 		s.Do(func(tx *state.Tx) error { return orchestrate.FollowHypervisor(tx, id, parameters, files) })
 	}
+
 	if due := orchestrate.HypervisorsToFollow(s.DB.Local()); len(due) > 0 {
 		s.T.Fatalf("the work on %v does not end", due)
 	}
@@ -95,6 +100,7 @@ func by(manages orchestrate.Manages, write rulestest.Write) rulestest.Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		return orchestrate.GrantHypervisors(tx, manages)
 	}
 }
@@ -134,6 +140,7 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 	for _, uri := range []string{"qemu:///system", "", "lxc:///system"} {
 		s.report(s.hv2, uri)
 	}
+
 	taken := s.Enroll("a3", "lab")
 	s.report(taken, "qemu:///system")
 	s.report(s.Enroll("a4", "plain"), "")
@@ -144,6 +151,7 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 		later = h.ID
 		return nil
 	})
+
 	s.Do(by(adminOf(later), s.create(s.Org, "prepared", s.pointAt("later"))))
 	s.expectListing("prepared", "has no agent")
 	s.report(s.Enroll("a5", "later"), "qemu:///system")
@@ -154,10 +162,12 @@ func TestPlatformOfAHypervisorAppearsOnce(t *testing.T) {
 			names = append(names, p.Name)
 		}
 	}
+
 	if want := []string{"hv1", "lab-" + strings.ToLower(taken[:8]),
 		"prepared"}; !slices.Equal(slices.Sorted(slices.Values(names)), want) {
 		t.Errorf("the platforms are %v, want %v", names, want)
 	}
+
 	s.report(s.hv1, "")
 	s.expectListing("hv1", "reports no hypervisor")
 	s.report(s.hv1, "qemu+ssh://elsewhere/system?socket=/run/docker.sock")
@@ -182,14 +192,17 @@ func TestOnlyAnAdministratorOfTheHostChangesItsPlatforms(t *testing.T) {
 			return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt", []byte("<domain/>"))
 		},
 	}
+
 	for name, write := range writes {
 		if err := s.Try(by(adminOf(s.hv2), write)); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by the administrator of another host: %v", name, err)
 		}
+
 		if err := by(adminOf(s.hv1, s.hv2), write)(state.DryRun(s.DB.Local(), "")); err != nil {
 			t.Errorf("%s by the administrator: %v", name, err)
 		}
 	}
+
 	s.Refused(model.Forbidden, "only an administrator", by(adminOf(), s.create(s.Org, "new", s.pointAt("missing"))))
 	s.Refused(model.Invalid, "there is no host", by(adminOf(""), s.create(s.Org, "new", s.pointAt("missing"))))
 	s.Refused(model.Invalid, "there is no host",
@@ -209,6 +222,7 @@ func TestSettingsAndUncheckedWritesReachNoOtherHypervisor(t *testing.T) {
 		s.expectFinding("only the platform may set this", true, put(o, s.pointAt("hv2")))
 		s.expectFinding("belongs to the server", false, put(o, textSetting(keyURL, localURL)))
 	}
+
 	s.Refused(model.Invalid, "reached through the agent", s.as(admin, put(s.platform, textSetting(keyURL, remoteURL))))
 	s.expectFinding("opens no paths", true, s.as(admin, put(s.distribution, textSetting("image", "/etc/shadow"))))
 	s.Do(s.create(s.Org, "imported", s.pointAt("hv2")))
@@ -238,6 +252,7 @@ func TestPlatformFollowsItsHostAndNotItsName(t *testing.T) {
 			Handle:     "{}",
 		})
 	})
+
 	s.Refused(model.Conflict, "has machines", by(adminOf(s.hv1, s.hv2), put(s.platform, s.pointAt("hv1"))))
 
 	s.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, s.Org, s.hv2) })

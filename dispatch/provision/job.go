@@ -74,9 +74,11 @@ func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
 	if w.Inputs == "" || (w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin) {
 		return false
 	}
+
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == j.id && i.Gone {
 		return false // a person decides whether a deleted machine comes back
 	}
+
 	return j.cfg.inputs(r, w) != w.Inputs
 }
 
@@ -86,6 +88,7 @@ func awaitsPredecessor(r state.Reader, w *model.MachineWork) bool {
 	if w.Step != model.StepCheck {
 		return false
 	}
+
 	return slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOfHost(w.HostID)),
 		func(o *model.MachineWork) bool {
 			return o.Do == model.ActionDestroy && o.PlatformID == w.PlatformID && o.Error == ""
@@ -98,6 +101,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	if !ok {
 		return
 	}
+
 	ws := state.NewWatchSet()
 	view := j.cfg.Store.Local()
 	w, ok := j.work(view.Watched(ws))
@@ -105,6 +109,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 		release()
 		return
 	}
+
 	state.Get[model.InstanceRow](view.Watched(ws), w.HostID) // an enrollment ends the wait
 	before := j.previous
 	result := j.attempt(ctx, view, w)
@@ -112,9 +117,11 @@ func (j *job) step(ctx context.Context, platformID string) {
 	if ctx.Err() != nil {
 		return // the work was replaced, or the next leader repeats the call
 	}
+
 	if result.Final && j.cfg.ConsoleTail != nil {
 		result.Console = j.cfg.ConsoleTail(j.id)
 	}
+
 	if isNews(view, w, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, j.id, j.mark, result) })
 		if result.Next == w.Step && w.Error == "" && before.Step == j.previous.Step {
@@ -130,6 +137,7 @@ func (j *job) pollInterval(w *model.MachineWork) time.Duration {
 	if w.Since.IsZero() {
 		return j.cfg.Poll
 	}
+
 	return max(j.cfg.Poll, min(time.Since(w.Since)/10, slowestPoll))
 }
 
@@ -139,6 +147,7 @@ func isNews(r state.Reader, w *model.MachineWork, result orchestrate.DriverResul
 	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
 		return true
 	}
+
 	return (result.Handle != "" && result.Handle != i.Handle) || result.AddsProperties(i)
 }
 
@@ -150,6 +159,7 @@ func (j *job) commitProgress(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		pause(ctx, firstProgress)
 		j.commit(ctx, nil)
 		pause(ctx, progressEvery-firstProgress)
@@ -160,20 +170,24 @@ func (j *job) commitProgress(ctx context.Context) {
 func (j *job) commit(ctx context.Context, fn func(tx *state.Tx) error) {
 	j.committing.Lock()
 	defer j.committing.Unlock()
+
 	steps := j.progress.take()
 	if len(steps) == 0 && fn == nil {
 		return
 	}
+
 	for delay := 100 * time.Millisecond; ctx.Err() == nil; delay = min(2*delay, j.cfg.MinBackoff) {
 		err := j.update(ctx, func(tx *state.Tx) error {
 			if err := orchestrate.RecordProgress(tx, j.id, j.mark, steps); err != nil || fn == nil {
 				return err
 			}
+
 			return fn(tx)
 		})
 		if err == nil || ctx.Err() != nil {
 			return
 		}
+
 		j.cfg.Log.Warn("outcome of a step not recorded yet", "instance", j.id, "error", err)
 		pause(ctx, delay)
 	}
@@ -196,21 +210,25 @@ func (p *progress) report(step, text string) {
 	text = plan.MaskJobSecrets(text)
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if step == "" || (step == p.last.Step && text == p.last.Text) {
 		return
 	}
+
 	p.last = model.MachineEntry{Step: step, Text: text, Start: time.Now().UTC()}
 	if n := len(p.pending); n > 0 && p.pending[n-1].Step == step {
 		p.pending[n-1].Text = text
 	} else {
 		p.pending = append(p.pending, p.last)
 	}
+
 	signal(p.changed)
 }
 
 func (p *progress) take() []model.MachineEntry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	steps := p.pending
 	p.pending = nil
 	return steps

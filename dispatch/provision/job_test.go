@@ -45,11 +45,13 @@ func (h *fakeHypervisor) Create(ctx context.Context, c drivers.Call, s drivers.S
 	if c.Handle == "" {
 		return drivers.Machine{}, drivers.Final(errors.New("the handle was not committed"))
 	}
+
 	if h.prepare != nil {
 		if m, err := h.prepare(ctx, c, s); err != nil || m.State != "" {
 			return m, err
 		}
 	}
+
 	c.Report(drivers.StepStart, "")
 	return h.fakeDriver.Create(ctx, c, s)
 }
@@ -59,6 +61,7 @@ func (h *fakeHypervisor) Status(ctx context.Context, c drivers.Call) (drivers.Ma
 	if m.State == drivers.Paused {
 		m.Reason = "its disk is full"
 	}
+
 	return m, err
 }
 
@@ -79,12 +82,14 @@ func (h *fakeHypervisor) Watch(ctx context.Context, _ drivers.Call) (<-chan driv
 				if e.Key == "" { // the connection is lost
 					return
 				}
+
 				out <- e
 			case <-ctx.Done():
 				return
 			}
 		}
 	}()
+
 	return out, nil
 }
 
@@ -95,6 +100,7 @@ func (h *fakeHypervisor) Discover(context.Context, drivers.Call) (all []drivers.
 			all = append(all, drivers.Found{Kind: drivers.KindMachine, ID: key, Key: key, State: s})
 		}
 	})
+
 	return all, nil
 }
 
@@ -140,11 +146,13 @@ func (w *fixture) addHost(name, platform string) {
 				return err
 			}
 		}
+
 		h, err := orchestrate.CreateHost(tx, w.org, lookup.All[model.EnvironmentRow](tx, w.org)[0].ID,
 			model.Host{Name: name, Platform: &platform})
 		if err == nil {
 			w.host = h.ID
 		}
+
 		return err
 	})
 }
@@ -171,6 +179,7 @@ func (w *fixture) timeline() string {
 			steps = append(steps, e.Step+" "+string(e.Result))
 		}
 	}
+
 	return strings.Join(steps, ", ")
 }
 
@@ -190,8 +199,10 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 				c.Report(drivers.StepImage, fmt.Sprintf("copying: %d", second))
 				time.Sleep(time.Second)
 			}
+
 			return drivers.Machine{}, ctx.Err()
 		}
+
 		id := w.provision()
 		before := w.db.Local().Index()
 		pass(200 * time.Second)
@@ -202,10 +213,12 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "at step image") {
 			w.t.Errorf("a second request: %v", err)
 		}
+
 		pass(time.Hour) // waiting for the agent commits nothing
 		if n := w.db.Local().Index() - before; n > 300/5+3 {
 			w.t.Errorf("%d commits", n)
 		}
+
 		w.enroll(id)
 		pass(time.Second)
 		if got := w.timeline(); got != "check done, image done, start done, enroll done, clean up done" {
@@ -223,20 +236,24 @@ func TestHungPlatformUsesOnlyItsOwnShare(t *testing.T) {
 				hanging.Add(1)
 				<-ctx.Done()
 			}
+
 			return drivers.Machine{}, ctx.Err()
 		}
+
 		first := w.host
 		for n := range 20 {
 			w.provision()
 			synctest.Wait()
 			w.addHost(fmt.Sprint("h", n), "P")
 		}
+
 		w.addHost("other", "Q")
 		w.ready()
 		w.want(model.HostReady, model.InstanceRunning, "")
 		if n := hanging.Load(); n != 4 {
 			w.t.Errorf("%d calls hang", n)
 		}
+
 		pass(2 * time.Minute)
 		w.host = first
 		w.want(model.HostProvisioning, model.InstanceStarting, "did not answer within 2m0s")
@@ -262,6 +279,7 @@ func TestStateFollowsThePlatformAlsoWhenEventsAreMissed(t *testing.T) {
 		if w.ready() == id || h.count("destroy") != 0 {
 			w.t.Errorf("the deleted machine was not replaced; %d were destroyed", h.count("destroy"))
 		}
+
 		w.want(model.HostReady, model.InstanceRunning, "")
 	})
 }
@@ -274,6 +292,7 @@ func TestFailedCleanUpDisturbsNeitherHostNorPower(t *testing.T) {
 		if i := w.instance(); w.state() != model.HostReady || i.Error+i.Waiting != "" {
 			w.t.Errorf("%s, %+v", w.state(), i)
 		}
+
 		h.set(func() { h.cleanErr = nil })
 		w.power(model.ActionReboot)
 		if got := w.timeline(); !strings.HasSuffix(got, "clean up canceled, clean up warning, reboot done, clean up done") {
@@ -327,6 +346,7 @@ func TestTimeLimitNamesAddressesAndKeepsMachineAndConsole(t *testing.T) {
 			h.count("destroy") > 0 {
 			w.t.Errorf("%+v", work)
 		}
+
 		w.addSetting("provision.timeout", `"3"`)
 		w.provision()
 		pass(4 * time.Minute)
@@ -344,8 +364,10 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 				m.Step = drivers.StepInstall
 				m.Progress = "installing"
 			}
+
 			return m, err
 		}
+
 		id := w.provision()
 		report := func(what, log string) {
 			pass(time.Minute)
@@ -353,6 +375,7 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 			w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, what, log) })
 			synctest.Wait()
 		}
+
 		report("failed", strings.Repeat("<", 1<<20)) // grows sixfold as JSON
 		w.want(model.HostError, model.InstanceError, "the installer has failed")
 		w.provision()
@@ -368,6 +391,7 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 			{Setting: "pool", Problem: "full", Remedy: "empty it"},
 			{Problem: "slow", Temporary: true},
 		}
+
 		w.provision()
 		pass(time.Second)
 		w.want(model.HostError, model.InstanceError, "pool: full: empty it; slow")
@@ -441,6 +465,7 @@ func TestOnlyOwnUnusedObjectsAreOrphans(t *testing.T) {
 				c.deletes || h.count("delete") != calls {
 				w.t.Errorf("%s: the dry run differs, or deletes", c.found.ID)
 			}
+
 			_, adoptErr := w.queries().Orphan(w.t.Context(), w.db.Local(), p, w.host, c.found.ID)
 			if (deleteErr == nil) != c.deletes || (adoptErr == nil) != c.adopts {
 				w.t.Errorf("%s: delete: %v; adopt: %v", c.found.ID, deleteErr, adoptErr)
@@ -478,6 +503,7 @@ func TestMachinePausedBeforeItsEnrollmentIsResumed(t *testing.T) {
 			pass(time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "its agent is to enroll")
 		}
+
 		w.enroll(id)
 		w.finish()
 		pass(time.Second)

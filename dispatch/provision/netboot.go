@@ -22,25 +22,31 @@ const bootViewTimeout = 3 * time.Second
 func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.BootRequest) ([]byte, error) {
 	limited, cancel := context.WithTimeout(ctx, bootViewTimeout)
 	defer cancel()
+
 	view, err := d.View(limited)
 	if err != nil {
 		view = store.Local()
 	}
+
 	i, known := state.Find[model.InstanceRow](view, model.WithAddress(req.MAC))
 	if !known {
 		if d.Boots != nil {
 			d.Boots.Note(unknownBoot(req, time.Now()))
 		}
+
 		return nil, nil
 	}
+
 	w, awaited := orchestrate.AwaitedBoot(view, i)
 	if !awaited {
 		return nil, nil
 	}
+
 	script, err := d.installerScript(ctx, view, w, req)
 	if err != nil {
 		return nil, err
 	}
+
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
@@ -50,11 +56,13 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 			ID:     req.ID,
 			Failed: req.Failed,
 		})
+
 		return err
 	})
 	if err != nil || !install {
 		return nil, err
 	}
+
 	return script, nil
 }
 
@@ -65,14 +73,17 @@ func (d DriverQueries) installerScript(
 	if err != nil {
 		return nil, err
 	}
+
 	booter, ok := driver.(drivers.Booter)
 	if !ok {
 		return nil, model.Errorf(model.Conflict, "the machines of %s do not boot from the network", w.Class)
 	}
+
 	s, err := d.spec(r, w)
 	if err != nil {
 		return nil, err
 	}
+
 	return booter.Boot(ctx, call, s, req)
 }
 
@@ -83,11 +94,13 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 	if !ok {
 		return nil, nil
 	}
+
 	addresses := booter.Addresses(handle)
 	err := orchestrate.CheckAddresses(r, instanceID, addresses)
 	if err != nil && model.CodeOf(err) == model.Conflict {
 		err = drivers.Final(err)
 	}
+
 	return addresses, err
 }
 
@@ -100,6 +113,7 @@ func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]
 		power = w.Power
 		err = nil
 	}
+
 	maps.DeleteFunc(settings, func(key string, _ json.RawMessage) bool {
 		return strings.HasPrefix(key, model.PowerPrefix)
 	})

@@ -45,10 +45,12 @@ func newRackBeside(other *fixture, organization string) *rack {
 		if err != nil {
 			return err
 		}
+
 		p, platformErr := orchestrate.CreatePlatform(tx, o.ID, model.Platform{
 			Name:   "rack",
 			Driver: model.Driver{ClassName: class},
 		})
+
 		_, distributionErr := orchestrate.CreateDistribution(tx, o.ID,
 			model.Distribution{Name: "os", Files: []model.File{{Name: "preseed.cfg"}}}, "debian")
 		env := lookup.All[model.EnvironmentRow](tx, o.ID)[0]
@@ -58,6 +60,7 @@ func newRackBeside(other *fixture, organization string) *rack {
 			Distribution: new("os"),
 			Settings:     []model.Setting{textSetting("mac_address", "52-54-00-00-00-0B, 52:54:00:00:00:0A")},
 		})
+
 		if err = errors.Join(platformErr, distributionErr, err); err == nil {
 			r.org = o.ID
 			r.host = h.ID
@@ -65,8 +68,10 @@ func newRackBeside(other *fixture, organization string) *rack {
 			r.platform = lookup.OwnerOf(p)
 			r.environment = lookup.OwnerOf(env)
 		}
+
 		return err
 	})
+
 	return r
 }
 
@@ -83,6 +88,7 @@ func (r *rack) lead() (stop func()) {
 			Log:           slog.New(slog.DiscardHandler),
 		}).Run(ctx)
 	}()
+
 	return func() {
 		cancel()
 		<-done
@@ -95,6 +101,7 @@ func onRack(t *testing.T, test func(r *rack, id string)) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRack(t)
 		defer r.lead()()
+
 		r.wantDisk("before it was provisioned")
 		id := r.provision()
 		pass(10 * time.Second)
@@ -109,6 +116,7 @@ func (r *rack) boot(req drivers.BootRequest) string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return string(script)
 }
 
@@ -118,6 +126,7 @@ func (r *rack) wantInstaller(boot string) string {
 	if script == "" {
 		r.t.Fatalf("the boot %q got no installer: %+v", boot, r.instance())
 	}
+
 	return script
 }
 
@@ -140,6 +149,7 @@ func (r *rack) refusal(writes ...rulestest.Write) string {
 			r.t.Fatal(err)
 		}
 	}
+
 	return fmt.Sprint(errors.Join(orchestrate.Provision(tx, r.org, r.host, r.Driver),
 		r.Check(r.t.Context(), tx, r.host, func() {})))
 }
@@ -157,6 +167,7 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 				r.t.Fatalf("want %q and no token in:\n%s", part, script)
 			}
 		}
+
 		r.installerReports(id, "done")
 		r.installerReports(id, "started") // it was delayed
 		r.wantDisk("after the last report")
@@ -174,6 +185,7 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 		if _, busy := state.Get[model.MachineWork](r.db.Local(), id); busy {
 			r.t.Error("the work continues after the enrollment")
 		}
+
 		r.View = func(context.Context) (*state.View, error) { return nil, errors.New("no leader") }
 		r.wantDisk("without a leader")
 		err := orchestrate.Power(state.DryRun(r.db.Local(), ""), r.org, r.host, model.ActionOff, r.Driver)
@@ -190,6 +202,7 @@ func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
 			return errors.Join(orchestrate.Destroy(tx, r.org, r.host),
 				put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
 		})
+
 		id := r.provision()
 		pass(time.Minute)
 		r.wantInstaller("first")
@@ -205,6 +218,7 @@ func TestMachineGetsTheInstallerAtMostTwicePerRequest(t *testing.T) {
 		for _, boot := range []string{"first", "first", "first", "second", "second"} {
 			r.wantInstaller(boot)
 		}
+
 		r.wantDisk("at the third boot")
 		r.want(model.HostError, model.InstanceError, "started the installer 2 times")
 		r.do(put(r.hostOwner, textSetting("any", "value")))
@@ -221,6 +235,7 @@ func TestOnlyTheMachineThatGotTheInstallerReportsThatItDoesNotStart(t *testing.T
 		if script := r.boot(drivers.BootRequest{MAC: rackMAC, ID: "guess", Failed: true}); script != "" {
 			r.t.Errorf("a report got:\n%s", script)
 		}
+
 		r.want(model.HostProvisioning, model.InstanceStarting, "")
 		r.boot(drivers.BootRequest{MAC: rackMAC, ID: "first", Failed: true})
 		r.want(model.HostError, model.InstanceError, "vmlinuzPath")
@@ -259,6 +274,7 @@ func TestOtherOrganizationCannotTakeTheAddressOfAMachine(t *testing.T) {
 		if got := other.refusal(); !strings.Contains(got, taken) {
 			r.t.Errorf("the request got %q", got)
 		}
+
 		other.provision() // as a job does, without that check
 		pass(time.Minute)
 		other.want(model.HostError, model.InstanceError, taken)
@@ -288,6 +304,7 @@ func TestOnlyOrganizationsThatTheSiteNamesInstallOverTheNetwork(t *testing.T) {
 			"--platform-allow ORGANIZATION=pxe") {
 			r.t.Errorf("the request got %q", got)
 		}
+
 		r.Reach = nil
 		if script, err := r.BootScript(r.t.Context(), r.db, drivers.BootRequest{MAC: rackMAC, ID: "first"}); script != nil ||
 			err == nil {
@@ -315,6 +332,7 @@ func TestSharedPasswordGoesToNoAddressThatALowerLevelNames(t *testing.T) {
 		Key:  password.Key,
 		Link: lookup.OwnerPath(r.db.Local(), r.platform) + "/settings/" + password.Key,
 	}
+
 	for name, c := range map[string]struct {
 		write   rulestest.Write
 		refused bool
@@ -340,6 +358,7 @@ func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
 			r.do(put(r.hostOwner, textSetting(key, value)))
 		}
 	}
+
 	use(first)
 	stop := r.lead()
 	id := r.provision()
@@ -350,12 +369,14 @@ func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
 		[]string{rackMAC}); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("the address of a machine that is yet to be turned off: %v", err)
 	}
+
 	use(second)
 	defer r.lead()()
 	poll.Until(t, "the destruction", func() bool {
 		_, busy := state.Get[model.MachineWork](r.db.Local(), id)
 		return !busy
 	})
+
 	if first.Machine().On || second.Machine().Requests > 0 {
 		t.Errorf("the machines are %+v and %+v", first.Machine(), second.Machine())
 	}
@@ -368,6 +389,7 @@ func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {
 		w.serves = &fakeCloud{fakeDriver: w.fake}
 		_, stop := w.lead(&leader{})
 		defer stop()
+
 		w.ready()
 		w.fake.set(func() { w.fake.err = drivers.Invalid("password", "it is wrong") })
 		before := w.fake.count("status")
@@ -375,6 +397,7 @@ func TestIdleMachineWithWrongCredentialsIsAskedOnlyOncePerList(t *testing.T) {
 		if w.fake.count("status")-before > 13 {
 			t.Errorf("the status was asked for %d times in an hour", w.fake.count("status")-before)
 		}
+
 		w.want(model.HostReady, model.InstanceRunning, "")
 	})
 }

@@ -34,28 +34,34 @@ func (d DriverQueries) discover(
 	if inv.driver, inv.call, err = d.platformCall(r, p, hostID); err != nil {
 		return inv, err
 	}
+
 	discoverer, ok := inv.driver.(drivers.Discoverer)
 	if !ok {
 		return inv, nil
 	}
+
 	all, err := discoverer.Discover(ctx, inv.call)
 	if err != nil {
 		return inv, platformError(p, err)
 	}
+
 	view, err := d.View(ctx)
 	if err != nil {
 		return inv, err
 	}
+
 	for _, f := range all {
 		_, neighbor := state.Get[model.OrganizationRow](view, f.Owner.Organization)
 		if f.Owner.Organization == p.OrgID || (!neighbor && f.Owner.Cluster != d.ClusterID()) {
 			inv.objects = append(inv.objects, object{f, describe(view, inv.call.Owner, f)})
 		}
 	}
+
 	slices.SortFunc(inv.objects, func(a, b object) int {
 		return cmp.Or(cmp.Compare(deletionOrder(a.found.Kind), deletionOrder(b.found.Kind)),
 			cmp.Compare(a.doc.Name, b.doc.Name), cmp.Compare(a.doc.ID, b.doc.ID))
 	})
+
 	return inv, nil
 }
 
@@ -79,19 +85,23 @@ func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformO
 		Size:     f.Size,
 		Overlays: f.Overlays,
 	}
+
 	if f.Owner.Organization != us.Organization {
 		return doc
 	}
+
 	doc.Instance = f.Key
 	doc.Host = hostOf(r, us.Organization, f.Key)
 	if doc.Host != "" || (f.Kind == drivers.KindImage && imageInUse(r, us.Organization, f)) {
 		doc.Status = model.OwnedInUse
 		return doc
 	}
+
 	doc.Adoptable = f.Kind == drivers.KindMachine
 	if f.Owner == us { // else a backup was restored into another cluster, and the first may still use the object
 		doc.Status = model.OwnedOrphan
 	}
+
 	return doc
 }
 
@@ -102,9 +112,11 @@ func hostOf(r state.Reader, orgID, instanceID string) string {
 			return doc.Environment + "/" + doc.Host
 		}
 	}
+
 	if w, ok := state.Get[model.MachineWork](r, instanceID); ok && w.OrgID == orgID {
 		return w.Name
 	}
+
 	return ""
 }
 
@@ -116,6 +128,7 @@ func imageInUse(r state.Reader, orgID string, f drivers.Found) bool {
 			return true
 		}
 	}
+
 	return f.Overlays > 0 ||
 		slices.ContainsFunc(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)), func(w *model.MachineWork) bool {
 			return w.Blocks() && w.Step == model.StepCall && (w.Do == model.ActionCreate || w.Do == model.ActionImage)
@@ -129,10 +142,12 @@ func (inv inventory) find(p *model.PlatformRow, id string) (object, error) {
 			return o, nil
 		}
 	}
+
 	if _, physical := inv.driver.(drivers.Booter); physical {
 		return object{}, model.Errorf(model.Conflict,
 			"platform %q has no orphans: to install one of its machines, set mac_address on a host and provision that", p.Name)
 	}
+
 	return object{}, model.Errorf(model.NotFound, "platform %q has nothing with the id %q: see muster platform machines",
 		p.Name, id)
 }
@@ -145,10 +160,12 @@ func (d DriverQueries) Objects(
 	if _, physical := inv.driver.(drivers.Booter); physical && err == nil {
 		return d.physicalMachines(ctx, r, p, inv.call)
 	}
+
 	var docs []model.PlatformObject
 	for _, o := range inv.objects {
 		docs = append(docs, o.doc)
 	}
+
 	return docs, err
 }
 
@@ -161,10 +178,12 @@ func (d DriverQueries) DeleteOrphan(
 	if err != nil {
 		return err
 	}
+
 	o, err := inv.find(p, id)
 	if err != nil {
 		return err
 	}
+
 	deleter, ok := inv.driver.(drivers.Deleter)
 	switch {
 	case o.doc.Status != model.OwnedOrphan:
@@ -175,9 +194,11 @@ func (d DriverQueries) DeleteOrphan(
 	case dryRun:
 		return nil
 	}
+
 	if err := deleter.Delete(ctx, inv.call, o.found); err != nil {
 		return platformError(p, err)
 	}
+
 	return nil
 }
 
@@ -190,12 +211,14 @@ func (d DriverQueries) Orphan(
 	if err != nil {
 		return model.InstanceRow{}, err
 	}
+
 	o, err := inv.find(p, id)
 	if err == nil && !o.doc.Adoptable {
 		err = model.Errorf(model.Conflict,
 			"the %s %q is %s: only machines of this organization that have no host are adopted",
 			o.doc.Kind, o.doc.Name, o.doc.Status)
 	}
+
 	_, seeded := inv.driver.(drivers.Cleaner)
 	return model.InstanceRow{
 		ID:         o.found.Key,

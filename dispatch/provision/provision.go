@@ -46,6 +46,7 @@ func (c Config) withDefaults() Config {
 			*d = v
 		}
 	}
+
 	set(&c.CallTimeout, 2*time.Minute)
 	set(&c.Poll, 2*time.Second)
 	set(&c.MinBackoff, 2*time.Second)
@@ -80,6 +81,7 @@ func New(cfg Config) *Duty {
 func (d *Duty) Run(ctx context.Context) error {
 	ctx, d.stop = context.WithCancelCause(ctx)
 	defer d.stop(nil)
+
 	d.wg.Go(func() { d.watchPlaces(ctx) })
 	d.wg.Go(func() { d.followHypervisors(ctx) })
 	for ctx.Err() == nil {
@@ -87,10 +89,12 @@ func (d *Duty) Run(ctx context.Context) error {
 		d.assignJobs(ctx, d.cfg.Store.Local().Watched(ws))
 		wait(ctx, ws, d.ended, time.Time{})
 	}
+
 	d.wg.Wait()
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	return nil
 }
 
@@ -98,6 +102,7 @@ func (d *Duty) Run(ctx context.Context) error {
 func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()
+
 	marks := map[string]string{}
 	for _, w := range slices.Concat(state.List[model.MachineWork](view, model.OpenMachineWork),
 		state.List[model.MachineWork](view, model.FailedMachineWork)) {
@@ -105,6 +110,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 		if d.jobs[w.InstanceID] != nil {
 			continue
 		}
+
 		ctx, cancel := context.WithCancel(ctx)
 		j := &job{
 			Duty:     d,
@@ -114,6 +120,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 			event:    make(chan struct{}, 1),
 			progress: newProgress(w),
 		}
+
 		d.jobs[j.id] = j
 		d.wg.Go(func() {
 			j.run(ctx)
@@ -123,6 +130,7 @@ func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 			signal(d.ended)
 		})
 	}
+
 	for id, j := range d.jobs {
 		if marks[id] != j.mark {
 			j.cancel()
@@ -148,6 +156,7 @@ func (d *Duty) update(ctx context.Context, fn func(tx *state.Tx) error) error {
 	if errors.Is(err, state.ErrFenced) {
 		d.stop(err)
 	}
+
 	return err
 }
 
@@ -180,15 +189,18 @@ func (s *slots) acquire(ctx context.Context, platformID string) (release func(),
 func (s *slots) addUsers(platformID string, n int) chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	of := s.byPlatform[platformID]
 	if of == nil {
 		of = &slot{calls: make(chan struct{}, callsPerPlatform)}
 		s.byPlatform[platformID] = of
 	}
+
 	of.users += n
 	if of.users == 0 {
 		delete(s.byPlatform, platformID)
 	}
+
 	return of.calls
 }
 
@@ -196,14 +208,17 @@ func (s *slots) addUsers(platformID string, n int) chan struct{} {
 func wait(ctx context.Context, ws *state.WatchSet, wake <-chan struct{}, until time.Time) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	if !until.IsZero() {
 		defer time.AfterFunc(time.Until(until), cancel).Stop()
 	}
+
 	changed := make(chan struct{})
 	go func() {
 		defer close(changed)
 		_ = ws.Wait(ctx) // the caller checks its context
 	}()
+
 	select {
 	case <-changed:
 	case <-wake:

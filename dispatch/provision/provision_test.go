@@ -49,6 +49,7 @@ func (c *fakeDriver) begin(call string) error {
 	if enter != nil {
 		enter(call)
 	}
+
 	return err
 }
 
@@ -66,6 +67,7 @@ func (c *fakeDriver) count(call string) (n int) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -81,17 +83,21 @@ func (c *fakeDriver) Create(_ context.Context, call drivers.Call, s drivers.Spec
 			if c.boots != "" {
 				c.machines[call.Key] = c.boots
 			}
+
 			c.tokens[call.Key] = s.Token
 		}
 	})
+
 	if err := c.begin("create"); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.tokens[call.Key] != s.Token {
 		return drivers.Machine{}, drivers.Final(errors.New("another token"))
 	}
+
 	return drivers.Machine{
 		Handle:     "vm-" + call.Key,
 		State:      c.machines[call.Key],
@@ -105,11 +111,13 @@ func (c *fakeDriver) Status(_ context.Context, call drivers.Call) (drivers.Machi
 	if err := c.begin("status"); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if s, ok := c.machines[call.Key]; ok {
 		return drivers.Machine{Handle: "vm-" + call.Key, State: s}, nil
 	}
+
 	return drivers.Machine{State: drivers.Gone}, nil
 }
 
@@ -117,6 +125,7 @@ func (c *fakeDriver) Destroy(_ context.Context, call drivers.Call) error {
 	if err := c.begin("destroy"); err != nil {
 		return err
 	}
+
 	c.set(func() { delete(c.machines, call.Key) })
 	return nil
 }
@@ -125,18 +134,22 @@ func (c *fakeDriver) Power(_ context.Context, call drivers.Call, a drivers.Actio
 	if err := c.begin(string(a)); err != nil {
 		return err
 	}
+
 	if a == drivers.Stop {
 		return nil // the guest does not stop yet
 	}
+
 	c.set(func() {
 		c.machines[call.Key] = map[drivers.Action]drivers.State{
 			drivers.Pause: drivers.Paused,
 			drivers.Off:   drivers.Stopped,
 		}[a]
+
 		if c.machines[call.Key] == "" {
 			c.machines[call.Key] = drivers.Running
 		}
 	})
+
 	return nil
 }
 
@@ -161,15 +174,18 @@ func newFixture(t *testing.T) *fixture {
 		if err != nil {
 			return err
 		}
+
 		w.org = o.ID
 		if _, err := orchestrate.CreatePlatform(tx, o.ID,
 			model.Platform{Name: "P", Driver: model.Driver{ClassName: class}}); err != nil {
 			return err
 		}
+
 		if _, err := orchestrate.CreateApplication(tx, o.ID,
 			model.Application{Name: "app", Packages: []model.Package{{Name: "p"}}}); err != nil {
 			return err
 		}
+
 		name := "P"
 		h, err := orchestrate.CreateHost(tx, o.ID, lookup.All[model.EnvironmentRow](tx, o.ID)[0].ID, model.Host{
 			Name:         "h 1",
@@ -177,9 +193,11 @@ func newFixture(t *testing.T) *fixture {
 			Applications: []string{"app"},
 			Settings:     []model.Setting{{Key: "size", Value: []byte(`"big"`)}},
 		})
+
 		w.host = h.ID
 		return err
 	})
+
 	return w
 }
 
@@ -209,6 +227,7 @@ func (w *fixture) instance() model.Instance {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return i
 }
 
@@ -224,6 +243,7 @@ func (w *fixture) enroll(instance string) {
 			Name:       "any",
 			Facts:      map[string]string{"os": "debian", model.MachineIDProperty: "same"},
 		})
+
 		return err
 	})
 }
@@ -237,11 +257,13 @@ func (w *fixture) finish() {
 			for i := range c.Tasks {
 				c.Tasks[i].Status = model.TaskOK
 			}
+
 			c.Done = true
 			if err := agents.PutChange(tx, c); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -259,12 +281,14 @@ func (l *leader) Update(ctx context.Context, fn func(tx *state.Tx) error) error 
 	if l.commits != nil {
 		l.commits()
 	}
+
 	l.mu.Lock()
 	over := l.over
 	l.mu.Unlock()
 	if over {
 		return state.ErrFenced
 	}
+
 	return l.DB.Update(ctx, fn)
 }
 
@@ -294,6 +318,7 @@ func (w *fixture) lead(l *leader) (kill, stop func()) {
 		Log:           slog.New(slog.DiscardHandler),
 		ConsoleTail:   func(string) string { return *cmp.Or(w.console.Load(), new("Kernel panic\n")) },
 	})
+
 	go func() { done <- duty.Run(ctx) }()
 	kill = func() {
 		l.mu.Lock()
@@ -301,6 +326,7 @@ func (w *fixture) lead(l *leader) (kill, stop func()) {
 		l.mu.Unlock()
 		cancel()
 	}
+
 	return kill, func() {
 		cancel()
 		if err := <-done; err != nil && !errors.Is(err, state.ErrFenced) {
@@ -322,6 +348,7 @@ func TestProvision(t *testing.T) {
 			!strings.Contains(i.Waiting, "looked after") {
 			t.Errorf("while it boots: %s, %+v", w.state(), i)
 		}
+
 		w.fake.set(func() { w.fake.machines[id] = drivers.Running })
 		time.Sleep(3 * time.Second)
 		synctest.Wait()
@@ -329,38 +356,45 @@ func TestProvision(t *testing.T) {
 		if !strings.Contains(i.Waiting, "is to enroll") || len(i.Properties) != 2 || i.Properties[1].Value != "big" {
 			t.Errorf("when it runs: %+v", i)
 		}
+
 		w.enroll(id)
 		if i := w.instance(); w.state() != model.HostProvisioning || i.State != model.InstanceRunning ||
 			i.Hostname != "h 1" || i.Waiting != "" {
 			t.Errorf("while the applications are installed: %s, %+v", w.state(), i)
 		}
+
 		w.finish()
 		if w.state() != model.HostReady {
 			t.Errorf("in the end: %s", w.state())
 		}
+
 		w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, model.ActionStop, w.driver) })
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if i := w.instance(); i.State != model.InstanceRunning || i.Waiting == "" {
 			t.Errorf("a machine that is stopping: %+v", i)
 		}
+
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if i := w.instance(); i.State != model.InstanceRunning ||
 			!strings.Contains(i.Error, "is RUNNING after 1m0s, not STOPPED") {
 			t.Errorf("a machine that does not stop: %+v", i)
 		}
+
 		w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, model.ActionOff, w.driver) })
 		synctest.Wait()
 		if i := w.instance(); i.State != model.InstanceStopped || i.Error != "" || w.fake.count("off") != 1 {
 			t.Errorf("turned off: %+v", i)
 		}
+
 		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
 		synctest.Wait()
 		if len(w.fake.machines) != 0 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 ||
 			w.state() != model.HostDefined {
 			t.Errorf("destroyed: %v, %v, %s", w.fake.machines, orchestrate.Machines(w.db.Local(), w.org), w.state())
 		}
+
 		stop()
 	})
 }
@@ -394,6 +428,7 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 						}
 					}
 				}
+
 				id := w.provision()
 				time.Sleep(5 * time.Second)
 				synctest.Wait()
@@ -402,20 +437,24 @@ func TestNextLeaderContinuesCreation(t *testing.T) {
 				if w.state() != model.HostProvisioning {
 					t.Errorf("without a leader: %s", w.state())
 				}
+
 				_, stop = w.lead(&leader{})
 				time.Sleep(5 * time.Second)
 				synctest.Wait()
 				if w.fake.made[id] != 1 || len(w.fake.machines) != 1 {
 					t.Errorf("%d machines were created, and %v exist", w.fake.made[id], w.fake.machines)
 				}
+
 				if i := w.instance(); !strings.Contains(i.Waiting, "is to enroll") {
 					t.Errorf("the next leader reached %+v", i)
 				}
+
 				w.enroll(id)
 				w.finish()
 				if w.state() != model.HostReady {
 					t.Errorf("in the end: %s", w.state())
 				}
+
 				stop()
 			})
 		})
@@ -435,11 +474,13 @@ func TestFailures(t *testing.T) {
 			!strings.Contains(i.Waiting, "tried again at") {
 			t.Errorf("after a temporary error: %s, %+v", w.state(), i)
 		}
+
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if n := w.fake.count("create"); n < 55 || n > 75 {
 			t.Errorf("%d attempts in an hour", n)
 		}
+
 		w.fake.set(func() { w.fake.err = drivers.Final(errors.New("no such size")) })
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
@@ -447,30 +488,36 @@ func TestFailures(t *testing.T) {
 		if i := w.instance(); w.state() != model.HostError || i.State != model.InstanceError || i.Error != "no such size" {
 			t.Errorf("after a final error: %s, %+v", w.state(), i)
 		}
+
 		time.Sleep(time.Hour)
 		synctest.Wait()
 		if w.fake.count("create") != n {
 			t.Error("a final error was retried")
 		}
+
 		w.fake.set(func() { w.fake.err = nil })
 		if again := w.provision(); again != id {
 			t.Errorf("the retry created another instance: %s, %s", again, id)
 		}
+
 		synctest.Wait()
 		if w.state() != model.HostProvisioning || w.instance().Error != "" {
 			t.Errorf("after the retry: %s, %+v", w.state(), w.instance())
 		}
+
 		// The agent enrolls too late, and the host becomes ready by itself.
 		time.Sleep(11 * time.Minute)
 		synctest.Wait()
 		if i := w.instance(); w.state() != model.HostError || !strings.Contains(i.Error, "has not enrolled within 10m0s") {
 			t.Errorf("without its agent: %s, %+v", w.state(), i)
 		}
+
 		w.enroll(id)
 		w.finish()
 		if i := w.instance(); w.state() != model.HostReady || i.Error != "" || i.State != model.InstanceRunning {
 			t.Errorf("with its agent: %s, %+v", w.state(), i)
 		}
+
 		stop()
 	})
 }
@@ -487,6 +534,7 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 				<-hold
 			}
 		}
+
 		id := w.provision()
 		synctest.Wait()
 		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
@@ -494,11 +542,13 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 		if w.state() != model.HostDefined || w.fake.count("destroy") != 0 {
 			t.Errorf("during the creation: %s, %v", w.state(), w.fake.calls)
 		}
+
 		close(hold)
 		synctest.Wait()
 		if len(w.fake.machines) != 0 || w.fake.made[id] != 1 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 {
 			t.Errorf("afterwards: %v, %v", w.fake.machines, w.fake.calls)
 		}
+
 		// The old machine's token is invalid, and a new machine can be created at once.
 		w.do(func(tx *state.Tx) error {
 			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
@@ -510,11 +560,14 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 			if model.CodeOf(err) != model.NotFound {
 				t.Errorf("the agent of a deleted machine enrolled: %v", err)
 			}
+
 			return nil
 		})
+
 		if w.provision() == id {
 			t.Error("the next machine has the same id")
 		}
+
 		stop()
 	})
 }

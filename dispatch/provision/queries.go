@@ -46,6 +46,7 @@ func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
 	if !ok {
 		return orchestrate.DriverInfo{}, false
 	}
+
 	about := driver.Describe()
 	info := orchestrate.DriverInfo{Name: about.Name, Text: about.Text}
 	_, info.Power = driver.(drivers.Power)
@@ -54,6 +55,7 @@ func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
 			info.Lacks = append(info.Lacks, model.MachineAction(action))
 		}
 	}
+
 	_, info.Images = driver.(drivers.Imager)
 	return info, true
 }
@@ -72,6 +74,7 @@ func (d DriverQueries) Console(
 	if !ok {
 		return "", "", nil
 	}
+
 	c, err := consoler.Console(ctx, call)
 	return c.Host, c.Port, err
 }
@@ -83,6 +86,7 @@ func (d DriverQueries) Images(ctx context.Context, r state.Reader, p *model.Plat
 	if !ok {
 		return nil, nil
 	}
+
 	return im.Images(ctx, call)
 }
 
@@ -92,6 +96,7 @@ func (d DriverQueries) ImageParameters(class string) []model.Parameter {
 	if im, ok := driver.(drivers.Imager); ok {
 		return im.ImageParameters()
 	}
+
 	return nil
 }
 
@@ -102,6 +107,7 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 		all := def.Defaults()
 		return all.Settings, all.Parameters, all.Files
 	}
+
 	return nil, nil, nil
 }
 
@@ -119,22 +125,27 @@ func (d DriverQueries) Test(
 	if err != nil {
 		return err
 	}
+
 	call := d.organizationCall(r, orgID)
 	given := map[string]bool{}
 	if call.Agent, err = d.requestedAgent(r, orgID, doc, manages); err != nil {
 		return err
 	}
+
 	for _, p := range doc.Parameters {
 		call.Settings[p.Key] = p.Value
 	}
+
 	for _, s := range doc.Settings {
 		call.Settings[s.Key] = s.Value
 		given[s.Key] = true
 	}
+
 	for key, value := range inherited {
 		call.Settings[key] = value
 		given[key] = true
 	}
+
 	maps.DeleteFunc(call.Settings, func(_ string, value json.RawMessage) bool { return len(value) == 0 })
 	driver, ok := d.choose(doc.Driver.ClassName, given)
 	if !ok && strings.HasPrefix(doc.Driver.ClassName, drivers.ProgramPrefix) {
@@ -142,15 +153,18 @@ func (d DriverQueries) Test(
 			"this server has no driver %s: the site's operator installs programs with muster server --driver-dir",
 			doc.Driver.ClassName)
 	}
+
 	call.Reach.Unapproved = !admin
 	if !admin && call.Reach.Local && isLocal(driver, call.Settings) {
 		return errLocalPlatform(doc.Name)
 	}
+
 	if tester, ok := driver.(drivers.Tester); ok {
 		if findings := tester.Test(ctx, call); len(findings) > 0 {
 			return &model.Error{Code: model.Invalid, Messages: findingLines(findings)}
 		}
 	}
+
 	return nil
 }
 
@@ -163,19 +177,23 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		rendered()
 		return d.checkDestruction(ctx, tx, hostID)
 	}
+
 	w, ok := state.Get[model.MachineWork](tx, i.ID)
 	if !ok || w.Step != model.StepCheck || awaitsPredecessor(tx, w) {
 		return nil
 	}
+
 	driver, call, err := d.callOf(tx, w)
 	checker, ok := driver.(drivers.Checker)
 	if !ok {
 		return err
 	}
+
 	s, err := d.spec(tx, w)
 	if err != nil {
 		return model.Errorf(model.Conflict, "%s", err)
 	}
+
 	rendered()
 	render := s.Render
 	var refused error
@@ -185,17 +203,21 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 			text, err = render(ctx, of, name, vars)
 			return nil
 		}))
+
 		return text, cmp.Or(refused, err)
 	}
+
 	handle, findings := checker.Check(ctx, call, s)
 	_, err = claimAddresses(tx, driver, i.ID, handle)
 	findings = append(findings, drivers.Findings(err)...)
 	if _, err := enrollLimit(tx, w, driver.Describe(), call); err != nil {
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
 	}
+
 	if refused != nil || ctx.Err() != nil || !needsChange(findings) {
 		return refused
 	}
+
 	return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx, hostID, findingLines(findings)...)}
 }
 
@@ -206,6 +228,7 @@ func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostI
 	if !ok || i.Handle == "" {
 		return nil
 	}
+
 	driver, call, _ := d.CallFor(tx.Before(), i) // without a driver there is nothing to check
 	if checker, ok := driver.(drivers.DestroyChecker); ok {
 		if err := checker.CheckDestroy(ctx, call); drivers.IsFinal(err) {
@@ -215,5 +238,6 @@ func (d DriverQueries) checkDestruction(ctx context.Context, tx *state.Tx, hostI
 			}
 		}
 	}
+
 	return nil
 }

@@ -28,7 +28,9 @@ func (a *attempt) checkQuestion() (failure result, overdue bool) {
 			a.prompt = prompt{question, time.Now()}
 		}
 	}
+
 	asked := prompt{a.w.Question, a.w.Asked}
+
 	// Before the machine is started again, its console still ends with the question of the previous attempt.
 	if asked.question == "" && !a.w.Since.IsZero() && time.Since(a.prompt.since) >= promptAfter {
 		asked = a.prompt
@@ -36,9 +38,11 @@ func (a *attempt) checkQuestion() (failure result, overdue bool) {
 			a.question = model.WaitsAtQuestion + asked.question
 		}
 	}
+
 	if asked.question == "" || time.Since(asked.since) < questionLimit {
 		return result{}, false
 	}
+
 	return result{
 		Final: true,
 		Error: fmt.Sprintf("the installer has waited for %.0f minutes at a question: %s\n"+
@@ -54,13 +58,16 @@ func questionAtEnd(output string) string {
 	if last := output[start:]; !strings.HasPrefix(last, "Prompt: '?'") && last != "[Press enter to continue]" {
 		return ""
 	}
+
 	output = output[:start]
 	if title := strings.LastIndex(output, "---\n"); title >= 0 { // it is underlined
 		output = output[title+len("---\n"):]
 	}
+
 	question := strings.Join(strings.Fields(output), " ")
 	if len(question) > maxQuestion {
 		question = "... " + strings.ToValidUTF8(question[len(question)-maxQuestion:], "")
 	}
+
 	return question
 }

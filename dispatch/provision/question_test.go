@@ -21,6 +21,7 @@ func (w *fixture) install(h *fakeHypervisor) string {
 		m.Progress = "installing"
 		return m, err
 	}
+
 	id := w.provision()
 	pass(20 * time.Minute) // the job then polls most slowly
 	return id
@@ -62,11 +63,13 @@ func TestReportedQuestionFailsAfterFiveMinutesAndALateAnswerContinues(t *testing
 			pass(4 * time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "the installer waits at a question: Which disk?")
 		}
+
 		answer := func() {
 			w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerStep(tx, id, "partman") })
 			pass(6 * time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "installing")
 		}
+
 		fail := func() {
 			ask()
 			pass(2 * time.Minute)
@@ -75,6 +78,7 @@ func TestReportedQuestionFailsAfterFiveMinutesAndALateAnswerContinues(t *testing
 				w.t.Errorf("the log is %q", work.Console)
 			}
 		}
+
 		ask()
 		answer()
 		fail()

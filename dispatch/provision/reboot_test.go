@@ -18,8 +18,10 @@ func TestRebootOfFakeMachineLastsUntilItsAgentIsBack(t *testing.T) {
 				a, _ := state.Find[model.Agent](tx, model.AgentOfHost(w.host))
 				return agents.RecordPresence(tx, []agents.Transition{{AgentID: a.ID, Up: true, Version: "1", Started: time.Now()}})
 			})
+
 			pass(time.Minute)
 		}
+
 		startAgent()
 		w.power(model.ActionReboot)
 		pass(10 * time.Minute)
@@ -28,6 +30,7 @@ func TestRebootOfFakeMachineLastsUntilItsAgentIsBack(t *testing.T) {
 		if w.instance().Waiting != "" {
 			w.t.Errorf("the reboot has not ended: %+v", w.instance())
 		}
+
 		w.power(model.ActionReboot)
 		pass(16 * time.Minute)
 		if i := w.instance(); i.Error != "reboot: the agent is not back after 15m0s: see muster machine console" {

@@ -27,6 +27,7 @@ func askDisplay[D, T any](ctx context.Context, d DriverQueries, r state.Reader, 
 	if err != nil {
 		return out, err
 	}
+
 	able, ok := driver.(D)
 	switch {
 	case !ok:
@@ -36,8 +37,10 @@ func askDisplay[D, T any](ctx context.Context, d DriverQueries, r state.Reader, 
 	case i.Handle == "":
 		return out, model.Errorf(model.Conflict, "the machine does not exist yet, so it has no %s", what)
 	}
+
 	if out, err = method(able, ctx, call); err != nil {
 		return out, model.Errorf(model.Conflict, "the %s of the machine cannot be reached: %v", what, err)
 	}
+
 	return out, nil
 }

@@ -23,18 +23,22 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	if !ok || i.ID != w.InstanceID {
 		return drivers.Spec{}, errors.New("the host no longer has this machine")
 	}
+
 	doc, err := document.Instance(r, w.OrgID, w.HostID)
 	if err != nil {
 		return drivers.Spec{}, err
 	}
+
 	host, err := lookup.ByID[model.HostRow](r, w.OrgID, w.HostID)
 	if err != nil {
 		return drivers.Spec{}, err
 	}
+
 	boot, err := d.Boot(r, w.OrgID, w.HostID)
 	if err != nil {
 		return drivers.Spec{}, err
 	}
+
 	s := drivers.Spec{
 		Organization:  doc.Organization,
 		Environment:   doc.Environment,
@@ -55,26 +59,31 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 			if of == drivers.OfDistribution {
 				render = plan.RenderDistributionFile
 			}
+
 			boot.Vars = vars
 			content, err := plan.RenderForMachine(render, r, w.OrgID, w.HostID, name, boot)
 			return content, drivers.Final(err)
 		},
 	}
+
 	s.Packages, s.Services = plan.SoftwareOf(r, host)
 	if _, p, err := lookup.PlatformOf(r, w.OrgID, w.HostID); err == nil {
 		for _, f := range *p.FileList() {
 			s.PlatformFiles = append(s.PlatformFiles, f.Name)
 		}
 	}
+
 	_, dist, err := lookup.DistributionOf(r, w.OrgID, w.HostID)
 	if err != nil {
 		return s, nil //nolint:nilerr // a host may have no distribution
 	}
+
 	s.Distribution = &drivers.Distribution{Name: dist.Name, Origins: plan.PathOrigins(r, host)}
 	for _, f := range *dist.FileList() {
 		s.Distribution.Files = append(s.Distribution.Files, f.Name)
 		s.URLs[f.Name] = boot.FileURL(f.Name)
 	}
+
 	s.Distribution.Settings, err = distributionSettings(r, host, boot)
 	return s, drivers.Final(err)
 }
@@ -86,6 +95,7 @@ func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (
 	if err != nil {
 		return nil, err
 	}
+
 	boot.Link = ""
 	all, err := plan.DistributionSettings(r, host, boot)
 	for _, key := range model.Spellings(model.FlavorArgs) {
@@ -93,6 +103,7 @@ func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (
 			all[key] = withLink[key]
 		}
 	}
+
 	return all, err
 }
 
@@ -102,16 +113,20 @@ func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boo
 	if d.Addresses != nil {
 		boot.Node, boot.Bus = d.Addresses()
 	}
+
 	if _, p, err := lookup.PlatformOf(r, orgID, hostID); err == nil {
 		_, _, boot.Files = d.Defaults(p.Document.Driver.ClassName)
 	}
+
 	i, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok || (i.PlatformID == "" && !i.Provisioning) {
 		return boot, nil
 	}
+
 	if boot.Token, err = d.MachineToken(r, i); err != nil {
 		return boot, fmt.Errorf("create the machine's token: %w", err)
 	}
+
 	boot.Link, err = orchestrate.BootLink(r, i)
 	return boot, err
 }
@@ -121,13 +136,16 @@ func (d DriverQueries) loopbackWarning() string {
 	if d.Addresses == nil {
 		return ""
 	}
+
 	_, bus := d.Addresses()
 	if len(bus) != 1 {
 		return ""
 	}
+
 	if u, err := url.Parse(bus[0]); err != nil || !net.ParseIP(u.Hostname()).IsLoopback() {
 		return ""
 	}
+
 	return "the machine cannot reach the bus at " + bus[0] +
 		": run muster server with --advertise or --public-bus-url, then destroy and provision it again"
 }

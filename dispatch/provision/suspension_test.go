@@ -17,12 +17,15 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 			if err := orchestrate.Provision(tx, w.org, w.host, w.driver); err != nil {
 				return err
 			}
+
 			return rulestest.Suspend(w.org)(tx)
 		})
+
 		pass(time.Hour)
 		if n := h.count("create"); n > 0 {
 			w.t.Fatalf("%d calls", n)
 		}
+
 		w.do(rulestest.Resume(w.org))
 		pass(time.Minute)
 		w.do(rulestest.Suspend(w.org))

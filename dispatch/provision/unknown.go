@@ -50,17 +50,21 @@ type BootList struct {
 func (l *BootList) Merge(r BootReport, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if l.unknown == nil {
 		l.services = map[netip.AddrPort]time.Time{}
 		l.unknown = map[string]model.UnknownBoot{}
 	}
+
 	for _, address := range r.Services {
 		l.services[address] = now
 	}
+
 	for _, boot := range r.Unknown {
 		if boot.Seen.After(l.unknown[boot.MAC].Seen) {
 			l.unknown[boot.MAC] = boot
 		}
+
 		if len(l.unknown) > maxUnknown {
 			l.evict()
 		}
@@ -74,6 +78,7 @@ func (l *BootList) evict() {
 	for _, boot := range l.unknown {
 		count[boot.Address]++
 	}
+
 	delete(l.unknown, slices.MinFunc(slices.Collect(maps.Values(l.unknown)), func(a, b model.UnknownBoot) int {
 		return cmp.Or(count[b.Address]-count[a.Address], a.Seen.Compare(b.Seen))
 	}).MAC)
@@ -83,6 +88,7 @@ func (l *BootList) evict() {
 func (l *BootList) Report(now time.Time) BootReport {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	maps.DeleteFunc(l.services, func(_ netip.AddrPort, heard time.Time) bool { return now.Sub(heard) > serviceSilence })
 	maps.DeleteFunc(l.unknown, func(_ string, boot model.UnknownBoot) bool { return now.Sub(boot.Seen) > unknownAge })
 	return BootReport{
@@ -101,10 +107,13 @@ func unknownBoot(req drivers.BootRequest, now time.Time) model.UnknownBoot {
 			if !unicode.IsPrint(r) {
 				return '?'
 			}
+
 			return r
 		}, strings.ToValidUTF8(strings.TrimSpace(text), "?"))
+
 		return model.CutText(text, maxClaim)
 	}
+
 	return model.UnknownBoot{
 		MAC:      req.MAC,
 		Serial:   claim(req.Serial),
@@ -122,9 +131,11 @@ func (d DriverQueries) bootReport(ctx context.Context, p *model.PlatformRow, c d
 	if err := c.Reach.CheckNetworkBoot(); err != nil {
 		return BootReport{}, platformError(p, err)
 	}
+
 	if d.Boots == nil {
 		return BootReport{}, nil
 	}
+
 	return d.Boots.Report(ctx)
 }
 
@@ -137,6 +148,7 @@ func (d DriverQueries) physicalMachines(
 	if err != nil {
 		return nil, err
 	}
+
 	var all []model.PlatformObject
 	for _, boot := range report.Unknown {
 		if _, known := state.Find[model.InstanceRow](r, model.WithAddress(boot.MAC)); !known {
@@ -149,6 +161,7 @@ func (d DriverQueries) physicalMachines(
 			})
 		}
 	}
+
 	for _, i := range state.List[model.InstanceRow](r, model.InstancesOf(p.OrgID)) {
 		if i.PlatformID == p.ID && len(i.Addresses) > 0 {
 			all = append(all, model.PlatformObject{
@@ -162,6 +175,7 @@ func (d DriverQueries) physicalMachines(
 			})
 		}
 	}
+
 	return all, nil
 }
 
@@ -171,22 +185,27 @@ func (d DriverQueries) DHCP(ctx context.Context, r state.Reader, p *model.Platfo
 	if err != nil {
 		return model.DHCPConfig{}, err
 	}
+
 	booter, ok := driver.(drivers.Booter)
 	if !ok {
 		return model.DHCPConfig{}, model.Errorf(model.Conflict,
 			"the machines of platform %q do not boot from the network: only the driver pxe needs DHCP", p.Name)
 	}
+
 	report, err := d.bootReport(ctx, p, call)
 	if err != nil {
 		return model.DHCPConfig{}, err
 	}
+
 	if len(report.Services) == 0 {
 		return model.DHCPConfig{}, model.Errorf(model.Conflict, "no node serves machines that boot from the network: "+
 			"the site's operator starts one with muster server --pxe-listen")
 	}
+
 	doc := booter.DHCP(report.Services[0])
 	for _, address := range report.Services {
 		doc.Nodes = append(doc.Nodes, address.String())
 	}
+
 	return doc, nil
 }

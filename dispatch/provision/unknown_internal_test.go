@@ -33,10 +33,12 @@ func TestFloodOfUnknownMachinesDisplacesOnlyItself(t *testing.T) {
 	for n := 1; n <= maxUnknown+20; n++ {
 		noteBoot(&l, n, "10.0.0.2", strings.Repeat("<", 4000), now.Add(time.Duration(n)))
 	}
+
 	report := l.Report(now)
 	if len(report.Unknown) != maxUnknown || report.Unknown[maxUnknown-1].Serial != "real" {
 		t.Errorf("%d machines are listed, and the oldest is %+v", len(report.Unknown), report.Unknown[len(report.Unknown)-1])
 	}
+
 	if data, err := json.Marshal(report); err != nil || len(data) > 1<<20-4096 {
 		t.Errorf("%d bytes do not fit into a message between nodes: %v", len(data), err)
 	}
@@ -54,9 +56,11 @@ func TestLatestBootCountsUntilItExpires(t *testing.T) {
 		!slices.Equal(got.Services, service) {
 		t.Errorf("at once: %+v", got)
 	}
+
 	if got := l.Report(now.Add(2 * serviceSilence)); len(got.Unknown) != 1 || len(got.Services) != 0 {
 		t.Errorf("after the node's silence: %+v", got)
 	}
+
 	if got := l.Report(now.Add(2 * unknownAge)); len(got.Unknown) != 0 {
 		t.Errorf("after the expiry: %+v", got)
 	}

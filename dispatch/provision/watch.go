@@ -53,15 +53,19 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 			if !ok {
 				key, ok = d.placeOf(view, i)
 			}
+
 			if !ok {
 				continue
 			}
+
 			if groups[key] == nil {
 				groups[key] = map[string]string{}
 			}
+
 			keys[i.ID] = key
 			groups[key][i.ID] = i.HostID
 		}
+
 		known = keys
 		delete(groups, placeKey{})
 		d.regroup(ctx, places, groups)
@@ -76,9 +80,11 @@ func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) (placeKey, bool) {
 	if watcher, ok := driver.(drivers.Watcher); ok {
 		return placeKey{i.PlatformID, watcher.Place(i.Handle)}, true
 	}
+
 	if err == nil && driver.Describe().ListEvery > 0 {
 		return placeKey{platformID: i.PlatformID}, true
 	}
+
 	return placeKey{}, err == nil
 }
 
@@ -90,11 +96,13 @@ func (d *Duty) regroup(ctx context.Context, places map[placeKey]*place, groups m
 			delete(places, key)
 		}
 	}
+
 	for key, hosts := range groups {
 		if p, ok := places[key]; ok {
 			p.setHosts(hosts)
 			continue
 		}
+
 		ctx, cancel := context.WithCancel(ctx)
 		p := &place{Duty: d, cancel: cancel, changed: make(chan struct{}, 1), hosts: hosts, stale: map[string]bool{}}
 		places[key] = p
@@ -126,9 +134,11 @@ func (p *place) members() map[string]string {
 func (p *place) markStale(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.hosts[id] == "" {
 		return false
 	}
+
 	p.stale[id] = true
 	signal(p.changed)
 	return true
@@ -143,6 +153,7 @@ func (p *place) watch(ctx context.Context, key placeKey) {
 		} else if delay < slowestRejoin && ctx.Err() == nil {
 			p.cfg.Log.Warn("the events of a platform cannot be read", "platform", key.platformID, "error", err)
 		}
+
 		pause(ctx, delay)
 	}
 }
@@ -155,6 +166,7 @@ func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 			return p.cfg.CallFor(view, i)
 		}
 	}
+
 	return nil, drivers.Call{}, errors.New("it has no machines")
 }
 
@@ -165,30 +177,36 @@ func (p *place) subscribe(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	watcher, ok := driver.(drivers.Watcher)
 	if !ok {
 		p.compare(ctx)
 		pause(ctx, driver.Describe().ListEvery)
 		return nil
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	limit := time.AfterFunc(p.cfg.CallTimeout, cancel)
 	events, err := watcher.Watch(ctx, call)
 	limit.Stop()
 	if err != nil {
 		return err
 	}
+
 	p.wg.Go(func() {
 		for ; ctx.Err() == nil; pause(ctx, listEvery) {
 			p.compare(ctx)
 		}
 	})
+
 	for e := range events {
 		if p.markStale(e.Key) {
 			p.wake(e.Key)
 		}
 	}
+
 	return nil
 }
 
@@ -196,6 +214,7 @@ func (p *place) subscribe(ctx context.Context) error {
 func (p *place) compare(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
+
 	listed := map[string]model.InstanceState{}
 	driver, call, _ := p.anyCall()
 	if discoverer, ok := driver.(drivers.Discoverer); ok {
@@ -206,6 +225,7 @@ func (p *place) compare(ctx context.Context) {
 			}
 		}
 	}
+
 	view := p.cfg.Store.Local()
 	for id, hostID := range p.members() {
 		if i, ok := state.Get[model.InstanceRow](view, hostID); ok && i.State != listed[id] {
@@ -223,6 +243,7 @@ func (p *place) observe(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
+
 		p.mu.Lock()
 		stale := p.stale
 		hosts := p.hosts
@@ -239,6 +260,7 @@ func (p *place) observe(ctx context.Context) {
 				}
 			}
 		}
+
 		pause(ctx, observeEvery)
 	}
 }
@@ -250,22 +272,28 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	if !ok || i.ID != id {
 		return nil
 	}
+
 	if w, ok := state.Get[model.MachineWork](view, id); ok && w.Blocks() {
 		return model.Errorf(model.Conflict, "a job works on the machine")
 	}
+
 	driver, call, err := p.cfg.CallFor(view, i)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
+
 	m, err := driver.Status(ctx, call)
 	if drivers.IsFinal(err) && driver.Describe().ListEvery > 0 {
 		return errAwaitsList
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return p.update(ctx, func(tx *state.Tx) error {
 		return orchestrate.RecordMachineStatus(tx, i, resultOf(m).MachineStatus)
 	})

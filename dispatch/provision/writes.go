@@ -29,30 +29,36 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 			platforms[e.New.ID] = true
 		}
 	}
+
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
 		if row.Owner.Level == model.LevelPlatform && !orchestrate.IsMovedLink(e) {
 			platforms[row.Owner.ID] = true
 		}
+
 		if e.New != nil {
 			if err := d.checkSetting(tx, e, admin); err != nil {
 				return nil, err
 			}
 		}
+
 		if text := d.lateEffect(tx.Untracked(), e); text != "" && !slices.Contains(warnings, text) {
 			warnings = append(warnings, text)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(platforms)) {
 		if err := d.checkPlatform(tx, id, admin); err != nil {
 			return nil, err
 		}
 	}
+
 	if d.lacksAgentPackages(tx) {
 		warnings = append(warnings,
 			"the installation of the agent will fail, unless an image has it already, since the node has no agent packages: "+
 				"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
 	}
+
 	return warnings, nil
 }
 
@@ -62,6 +68,7 @@ func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 	if d.HasAgentPackages == nil || d.Drivers.Any != nil { // simulated machines download nothing
 		return false
 	}
+
 	for _, e := range state.Changed[model.InstanceRow](tx) {
 		if i := e.New; i != nil && i.Provisioning && !i.Agentless && (e.Old == nil || e.Old.ID != i.ID) {
 			if _, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID); err == nil &&
@@ -70,6 +77,7 @@ func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -96,17 +104,21 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 	if !ok {
 		return nil
 	}
+
 	driver, call, _ := d.platformCall(tx.Untracked(), p, "") // without a driver it is not local
 	local := isLocal(driver, call.Settings)
 	if !admin {
 		if p.Approved || (local && call.Reach.Local) {
 			return errLocalPlatform(p.Name)
 		}
+
 		return nil
 	}
+
 	if local == p.Approved || (!local && orchestrate.HasMachines(tx.Untracked(), p)) { // machines keep their address
 		return nil
 	}
+
 	p.Approved = local
 	return state.Put(tx, p)
 }
@@ -114,14 +126,17 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 // checkSetting approves or refuses a new value that is an address of the node or may be a path on a hypervisor.
 func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
 	row := *e.New
+
 	// drivers do not get these
 	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole {
 		return nil
 	}
+
 	local := slices.ContainsFunc(slices.Collect(maps.Values(d.Drivers.ByClass)), func(driver drivers.Driver) bool {
 		return row.Name == driver.Describe().Connection && len(row.Value) > 0 &&
 			isLocal(driver, map[string]json.RawMessage{row.Name: row.Value})
 	})
+
 	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
 	switch {
 	case isUnchanged(e):
@@ -138,10 +153,12 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 			"setting %q: only a distribution may name a path on the hypervisor: set it there, "+
 				"or give a URL or the name of a volume of the pool", row.Name)
 	}
+
 	row.Approved = (local || isPath) && row.Kind() == model.SettingSimple && (admin || (isUnchanged(e) && e.Old.Approved))
 	if row.Approved == e.New.Approved {
 		return nil
 	}
+
 	return state.Put(tx, &row)
 }
 
@@ -158,6 +175,7 @@ func namesFile(r state.Reader, row *model.SettingRow) bool {
 	case row.Owner.Level != model.LevelHost || row.Name != key:
 		return false
 	}
+
 	attachment, _, err := lookup.DistributionOf(r, row.Owner.OrgID, hostID)
 	return err == nil &&
 		(key == model.FlavorImage || textOf(valueAt(r, []model.Owner{lookup.OwnerOf(attachment)}, model.FlavorMirror)) == "")
@@ -170,6 +188,7 @@ func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
 			return e.Value
 		}
 	}
+
 	return nil
 }
 
@@ -183,6 +202,7 @@ func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key
 				!isLocal(driver, map[string]json.RawMessage{key: e.Value})
 		}
 	}
+
 	return true
 }
 
@@ -202,6 +222,7 @@ func (d DriverQueries) lateEffect(r state.Reader, e state.RowChange[model.Settin
 			return fmt.Sprintf("%s: existing machines keep the value with which they were created", row.Name)
 		}
 	}
+
 	return ""
 }
 
@@ -212,10 +233,12 @@ func reachesMachine(r state.Reader, o model.Owner) bool {
 	if !attached && o.Level != model.LevelHost {
 		hosts = state.Keys[model.InstanceRow](r, model.InstancesOf(o.OrgID))
 	}
+
 	return lookup.OwnerExists(r, o) == nil && slices.ContainsFunc(hosts, func(id string) bool {
 		if i, ok := state.Get[model.InstanceRow](r, id); !ok || i.Handle == "" || i.Provisioning {
 			return false
 		}
+
 		attachment, _, err := lookup.PlatformOf(r, o.OrgID, id)
 		return err == nil && slices.Contains(plan.ChainOf(r, lookup.OwnerOf(attachment)).Owners, o)
 	})

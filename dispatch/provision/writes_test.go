@@ -44,6 +44,7 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 			MachineToken: func(state.Reader, *model.InstanceRow) (string, error) { return "token", nil },
 		},
 	}
+
 	s.Do(s.as(admin, s.createPlatform("lab", textSetting(keyURL, url))))
 	s.Do(func(tx *state.Tx) error {
 		d, err := orchestrate.CreateDistribution(tx, s.Org, model.Distribution{Name: "os"}, "")
@@ -53,6 +54,7 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 			Platform:     new("lab"),
 			Distribution: new("os"),
 		})
+
 		s.Must(err)
 		onPlatform, p, _ := lookup.PlatformOf(tx, s.Org, h.ID)
 		onDistribution, _, _ := lookup.DistributionOf(tx, s.Org, h.ID)
@@ -63,6 +65,7 @@ func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 		s.distributionContext = lookup.OwnerOf(onDistribution)
 		return nil
 	})
+
 	s.environment = s.Owner(model.LevelEnvironment, s.Env)
 	s.organization = lookup.OwnerOfOrganizationID(s.Org)
 	return s
@@ -78,6 +81,7 @@ func (s *libvirtSite) as(admin bool, write rulestest.Write) rulestest.Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		return rulestest.Err(s.CheckWrite(tx, admin))
 	}
 }
@@ -110,6 +114,7 @@ func (s *libvirtSite) expectFinding(text string, want bool, writes ...rulestest.
 	for _, write := range writes {
 		s.Must(write(tx))
 	}
+
 	s.Must(orchestrate.Provision(tx, s.Org, s.host.ID, s.Driver))
 	if got := fmt.Sprint(s.Check(s.T.Context(), tx, s.host.ID, func() {})); strings.Contains(got, text) != want {
 		s.T.Errorf("want %q: %t, got: %s", text, want, got)
@@ -125,9 +130,11 @@ func TestPathOnTheHypervisorComesOnlyFromTheDistribution(t *testing.T) {
 			for _, value := range []string{"/etc/shadow", " /etc/shadow", "etc/shadow"} {
 				s.expectFinding(key+": "+refusal, true, put(o, textSetting(key, value)))
 			}
+
 			s.expectFinding(refusal, false, put(o, textSetting(key, "debian.img")))
 			s.expectFinding(refusal, false, put(o, textSetting(key, "http://example.org/a")))
 		}
+
 		s.expectFinding(refusal, false, put(s.distribution, textSetting(key, "/srv/a")))
 		s.expectFinding(refusal, true, put(s.distribution, textSetting("disk", "/dev/sda")),
 			put(s.host, s.link(key, s.distribution, "disk")))
@@ -137,10 +144,12 @@ func TestPathOnTheHypervisorComesOnlyFromTheDistribution(t *testing.T) {
 			s.expectFinding(refusal, true, put(s.host, textSetting("x", "/etc/shadow")),
 				put(s.distribution, textSetting(key, template)))
 		}
+
 		below := put(s.distribution, textSetting(key, "/srv/${x}"))
 		s.expectFinding(key+": ", false, below, put(s.host, textSetting("x", "a/b")))
 		s.expectFinding("without ..", true, below, put(s.host, textSetting("x", "../etc/shadow")))
 	}
+
 	s.expectFinding(refusal, true, put(s.host, textSetting("image", "file:///etc/shadow")))
 	s.expectFinding(refusal, true, put(s.host, textSetting("image", "/etc/x://shadow")))
 	s.expectFinding(refusal, true, put(s.distributionContext, textSetting("initrd", "/etc/shadow")))
@@ -160,6 +169,7 @@ func TestTemplateGetsNoPathThatTheDriverHasNotChecked(t *testing.T) {
 		return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, "libvirt.domain.fmt",
 			[]byte(`${_distribution.initrd!"none"}`))
 	})
+
 	if text, err := plan.RenderForMachine(plan.RenderPlatformFile, s.DB.Local(), s.Org, s.host.ID,
 		"libvirt.domain.fmt", plan.Boot{}); string(text) != "none" {
 		t.Errorf("got %q, %v", text, err)
@@ -174,6 +184,7 @@ func TestPathForOneHostIsForbiddenWhenItIsSet(t *testing.T) {
 			s.Refused(model.Forbidden, "only a distribution", s.as(admin, put(o, textSetting(key, "/etc/shadow"))))
 		}
 	}
+
 	s.Do(s.as(member, put(s.Owner(model.LevelHost, s.Host("plain")), textSetting("image", "/srv/logo.png"))))
 	s.Do(s.as(member, put(s.distribution, textSetting("image", "/srv/a"), textSetting("mirror", "http://example.org"))))
 	s.Do(s.as(member, put(s.host, textSetting("vmlinuzPath", "/linux"))))
@@ -220,15 +231,18 @@ func TestOnlySiteAdministratorChangesPlatformOnTheNode(t *testing.T) {
 		if err := s.Try(s.as(member, write)); model.CodeOf(err) != model.Forbidden {
 			t.Errorf("%s by a member: %v", name, err)
 		}
+
 		if err := s.as(admin, write)(state.DryRun(s.DB.Local(), "")); err != nil {
 			t.Errorf("%s by an administrator: %v", name, err)
 		}
 	}
+
 	doc := model.Platform{
 		Name:     "p",
 		Driver:   model.Driver{ClassName: libvirt.Class},
 		Settings: []model.Setting{textSetting(keyURL, localURL)},
 	}
+
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, member, nil), model.Forbidden, "administrator")
 	s.ExpectError(s.Test(t.Context(), s.DB.Local(), s.Org, doc, admin, nil), model.Invalid, "/nonexistent")
 }
@@ -273,6 +287,7 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 			t.Errorf("%s at %s: %q, %v; want %q", key, o.Level, got, err, want)
 		}
 	}
+
 	expect(s.host, "vm_memory", "")
 	s.Do(func(tx *state.Tx) error {
 		return state.Put(tx, &model.InstanceRow{
@@ -283,6 +298,7 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 			Handle:     "{}",
 		})
 	})
+
 	for _, o := range []model.Owner{s.platformContext, s.host, s.environment, s.organization, s.platform} {
 		expect(o, "vm_memory", "at their next start")
 		for _, p := range libvirt.New().Defaults().Parameters {
@@ -291,6 +307,7 @@ func TestSettingThatExistingMachinesGetLaterOrNeverWarns(t *testing.T) {
 			}
 		}
 	}
+
 	expect(s.Owner(model.LevelEnvironment, s.Environment("Other")), "vm_memory", "")
 	expect(s.distribution, "vm_memory", "")
 }
@@ -332,6 +349,7 @@ func TestMachineThatLeftItsPlatformIsKeptWhileItsAgentIsConnected(t *testing.T) 
 				w.t.Errorf("%s: %v", name, err)
 			}
 		}
+
 		connected(false)
 		if w.ready() == id || h.count("destroy") != 0 {
 			w.t.Errorf("want a new machine and no destruction, got %d", h.count("destroy"))
@@ -357,6 +375,7 @@ func TestProvisioningWarnsIfTheNodeHasNoAgentToInstall(t *testing.T) {
 			Platform:     new("lab"),
 			Distribution: new("cloud"),
 		})
+
 		s.Must(err)
 		s.Must(orchestrate.Provision(tx, s.Org, h.ID, s.Driver))
 		if warnings, err := s.CheckWrite(tx, admin); err != nil ||
@@ -374,6 +393,7 @@ func TestScriptOfPXERendersInAPreview(t *testing.T) {
 		Name:   "rack",
 		Driver: model.Driver{ClassName: pxe.Class},
 	})
+
 	w.Must(err)
 	h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "web1", Platform: new("rack")})
 	w.Must(err)

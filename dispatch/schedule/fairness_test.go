@@ -48,12 +48,14 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 					w.org = o.ID
 					return err
 				})
+
 				w.job(model.Job{
 					Name:   "j",
 					Action: "DELETE_HOST",
 					Input:  "organizations/" + org + "/environments/Default/hosts/a",
 					Cron:   "* * * * *",
 				})
+
 				w.do(func(tx *state.Tx) error {
 					return state.Put(tx, &model.RolloutRow{OrgID: w.org, ID: "r", Active: true, Unlisted: 1})
 				})
@@ -61,16 +63,19 @@ func TestDutiesThatRenderDoNotWaitForOneOrganization(t *testing.T) {
 					return state.Put(tx, &model.DeferredPlan{OrgID: w.org, Sequence: 1, Undo: state.Undo(tx)})
 				})
 			}
+
 			time.Sleep(time.Minute) // the jobs become due
 			store := &stalledStore{DB: w.db}
 			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
 			defer cancel()
+
 			var wg sync.WaitGroup
 			wg.Go(func() { _ = run(ctx, store) })
 			time.Sleep(800 * time.Millisecond)
 			if n := store.begun.Load(); n != 2 {
 				t.Errorf("%s: %d transactions have begun, want one for each organization", name, n)
 			}
+
 			wg.Wait()
 		})
 	}

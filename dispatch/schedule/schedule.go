@@ -37,14 +37,17 @@ func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
+
 	if cfg.Retry == 0 {
 		cfg.Retry = time.Second
 	}
+
 	for _, id := range jobs.Postponed(cfg.Store.Local(), cfg.Now()) {
 		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.ScheduleEarlier(tx, id) }); err != nil {
 			return err
 		}
 	}
+
 	var slow limits.Background // a job with slow templates delays only its own organization
 	defer slow.Wait()
 	for {
@@ -57,6 +60,7 @@ func Run(ctx context.Context, cfg Config) error {
 				next = cfg.Now()
 				break
 			}
+
 			err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
 			switch {
 			case ctx.Err() != nil:
@@ -68,6 +72,7 @@ func Run(ctx context.Context, cfg Config) error {
 				next = cfg.Now().Add(cfg.Retry)
 			}
 		}
+
 		if wait(ctx, ws, next, len(due) > 0, cfg.Now) != nil {
 			return nil
 		}
@@ -86,6 +91,7 @@ func organizationOf(r state.Reader, jobID string) string {
 	if j, ok := state.Get[model.JobRow](r, jobID); ok {
 		return j.OrgID
 	}
+
 	return ""
 }
 
@@ -100,6 +106,7 @@ func wait(ctx context.Context, ws *state.WatchSet, next time.Time, ran bool, now
 	case !next.IsZero():
 		wctx, cancel = context.WithTimeout(ctx, max(next.Sub(now()), time.Millisecond))
 	}
+
 	defer cancel()
 	_ = ws.Wait(wctx)
 	return ctx.Err()
@@ -114,9 +121,11 @@ func runOne(ctx context.Context, cfg Config, id string) error {
 	case model.Unavailable, model.Unknown:
 		return err
 	}
+
 	if ctx.Err() != nil || errors.Is(err, state.ErrFenced) {
 		return err
 	}
+
 	failed := err
 	cfg.Log.Warn("a job failed", "job", id, "error", failed)
 	return cfg.Store.Update(ctx, func(tx *state.Tx) error {

@@ -39,6 +39,7 @@ func newFixture(t *testing.T) *fixture {
 		w.org = o.ID
 		return err
 	})
+
 	return w
 }
 
@@ -72,6 +73,7 @@ func (w *fixture) getJob(name string) model.Job {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return jobs.Doc(w.db.Local(), j)
 }
 
@@ -97,6 +99,7 @@ func (w *fixture) startLeader() (stop func()) {
 			},
 		})
 	}()
+
 	return func() {
 		cancel()
 		if err := <-done; err != nil {
@@ -116,6 +119,7 @@ func TestJobsRunWhenDue(t *testing.T) {
 		w.job(model.Job{Name: "once", Action: "DELETE_HOST", Input: input("a"), Date: model.FormatTime(at)})
 		w.job(model.Job{Name: "off", Action: "DELETE_HOST", Input: input("b"), Cron: "* * * * *", Enabled: []byte("false")})
 		w.job(model.Job{Name: "often", Action: "REBUILD_HOST", Input: input("b"), Cron: "* * * * *"})
+
 		// With two leaders, as while the old one has not noticed the new one, each run still happens once.
 		first := w.startLeader()
 		second := w.startLeader()
@@ -123,15 +127,18 @@ func TestJobsRunWhenDue(t *testing.T) {
 		if w.hosts() != 2 || w.getJob("once").Next != model.FormatTime(at) || w.getJob("off").Next != "" {
 			t.Errorf("before anything is due: %d hosts, %+v", w.hosts(), w.getJob("once"))
 		}
+
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
 		if j := w.getJob("once"); w.hosts() != 1 || j.Next != "" || j.LastError != "" || string(j.Enabled) != "false" {
 			t.Errorf("after the date: %d hosts, %+v", w.hosts(), j)
 		}
+
 		// A failed job shows its error and runs again at the next time.
 		if j := w.getJob("often"); !strings.Contains(j.LastError, "has no instance") || j.Next == "" {
 			t.Errorf("a failed job: %+v", j)
 		}
+
 		first()
 		time.Sleep(10 * time.Minute)
 		synctest.Wait()
@@ -139,6 +146,7 @@ func TestJobsRunWhenDue(t *testing.T) {
 		if row.Runs < 11 || row.Runs > 13 {
 			t.Errorf("a job for every minute ran %d times in 12 minutes", row.Runs)
 		}
+
 		second()
 		before := row.Runs
 		time.Sleep(time.Hour) // without a leader
@@ -149,6 +157,7 @@ func TestJobsRunWhenDue(t *testing.T) {
 		if row.Runs != before+1 {
 			t.Errorf("after an hour without a leader it ran %d times, want 1", row.Runs-before)
 		}
+
 		third()
 	})
 }
@@ -169,6 +178,7 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 		if w.hosts() != 1 || hidden == "" || strings.ReplaceAll(hidden, "/a ", "/zz ") != none {
 			t.Errorf("a forbidden host: %q; a missing host: %q", hidden, none)
 		}
+
 		stop()
 		w.allowed = true
 		w.do(func(tx *state.Tx) error { return jobs.Delete(tx, w.org, w.getJob("j").UUID) })
@@ -178,6 +188,7 @@ func TestJobsRunWithRightsOfTheirAuthor(t *testing.T) {
 		if e := w.getJob("odd").LastError; !strings.Contains(e, "DELETE_HOST, PROVISION_HOST") {
 			t.Errorf("an unknown action: %q", e)
 		}
+
 		stop()
 	})
 }
@@ -192,12 +203,14 @@ func TestJobsOfOrganizationsTakeTurns(t *testing.T) {
 			w.host(name)
 			w.job(model.Job{Name: name, Action: "DELETE_HOST", Input: input(name), Date: at})
 		}
+
 		busy := w.org
 		w.do(func(tx *state.Tx) error {
 			o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "quiet"}, "", true)
 			w.org = o.ID
 			return err
 		})
+
 		w.host("a")
 		w.job(model.Job{
 			Name:   "a",
@@ -205,6 +218,7 @@ func TestJobsOfOrganizationsTakeTurns(t *testing.T) {
 			Input:  "organizations/quiet/environments/Default/hosts/a",
 			Date:   at,
 		})
+
 		stop := w.startLeader()
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
@@ -227,6 +241,7 @@ func TestCronJobRunsOnTimeAfterTheClusterTimeWasSetBack(t *testing.T) {
 			return state.Put(tx, j)
 		})
 		defer w.startLeader()()
+
 		<-time.After(25 * time.Hour)
 		synctest.Wait()
 		if w.hosts() != 0 {

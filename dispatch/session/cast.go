@@ -39,6 +39,7 @@ func newRecords(key []byte) (*records, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key of the recording: %w", err)
 	}
+
 	aead, err := cipher.NewGCM(block)
 	return &records{aead: aead}, err
 }
@@ -62,19 +63,23 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 	if size > maxRecord {
 		return nil, errDamaged
 	}
+
 	sealed := make([]byte, size)
 	if err == nil {
 		_, err = io.ReadFull(from, sealed)
 	}
+
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return nil, io.EOF
 	} else if err != nil {
 		return nil, err
 	}
+
 	lines, err := r.aead.Open(sealed[:0], r.nextNonce(), sealed, nil)
 	if err != nil {
 		return nil, errDamaged
 	}
+
 	return lines, nil
 }
 
@@ -97,6 +102,7 @@ func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 			return c.line("r", fmt.Sprintf("%dx%d", columns, rows)), nil
 		}
 	}
+
 	return nil, fmt.Errorf("%w: frame %q of a session", wire.ErrMalformed, kind)
 }
 
@@ -114,9 +120,11 @@ func (c *caster) wholeCharacters(output []byte) string {
 			if !utf8.FullRune(all[i:]) {
 				end = i
 			}
+
 			break
 		}
 	}
+
 	text := string(all[:end])
 	c.partial = append([]byte(nil), all[end:]...)
 	return text
@@ -127,6 +135,7 @@ func printable(text string) string {
 	if utf8.ValidString(text) && !strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
 		return text
 	}
+
 	quoted := strconv.Quote(text)
 	return quoted[1 : len(quoted)-1]
 }
@@ -145,19 +154,23 @@ func writeCast(w io.Writer, stored io.Reader, row *model.HostSessionRow) error {
 	if err != nil {
 		return err
 	}
+
 	in := bufio.NewReader(stored)
 	lines, err := r.open(in)
 	if err == nil || errors.Is(err, io.EOF) {
 		lines = append(castHeader(row, lines), lines...)
 	}
+
 	for ; lines != nil; lines, err = r.open(in) {
 		if _, err := w.Write(lines); err != nil {
 			return err
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
+
 	return err
 }
 
@@ -169,6 +182,7 @@ func castHeader(row *model.HostSessionRow, first []byte) []byte {
 	if json.Unmarshal(first, &event) == nil && event[1] == "r" {
 		width, height, _ = parseSize(fmt.Sprint(event[2]))
 	}
+
 	// A string cannot fail.
 	title, _ := json.Marshal(fmt.Sprintf("%s as %s@%s/%s", row.User, row.Account, row.Environment, row.Host))
 	return fmt.Appendf(nil, `{"version": 2, "width": %d, "height": %d, "timestamp": %d, "title": %s}`+"\n",

@@ -35,6 +35,7 @@ func (r *Relay) serve(ctx context.Context, ln net.Listener) {
 		if err != nil {
 			return
 		}
+
 		wg.Go(func() {
 			defer conn.Close()
 			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -51,17 +52,21 @@ func (r *Relay) send(conn net.Conn) error {
 	if _, err := fmt.Fscanln(io.LimitReader(conn, maxRequest), &orgID, &id); err != nil {
 		return err
 	}
+
 	if !idPattern.MatchString(orgID) || !idPattern.MatchString(id) {
 		return errors.New("the request has no ids")
 	}
+
 	stored, size, err := r.openLocal(orgID, id)
 	if err != nil {
 		return err
 	}
 	defer stored.Close()
+
 	if err := binary.Write(conn, binary.BigEndian, size); err != nil {
 		return err
 	}
+
 	_, err = io.CopyN(conn, stored, size)
 	return err
 }
@@ -78,13 +83,16 @@ func (r *Relay) openRemote(
 	if err != nil {
 		return nil, 0, err
 	}
+
 	_ = conn.SetDeadline(time.Now().Add(requestTimeout)) // writing fails, too
 	if _, err = fmt.Fprintln(conn, row.OrgID, row.ID); err == nil {
 		err = binary.Read(conn, binary.BigEndian, &size)
 	}
+
 	if err != nil {
 		return nil, 0, errors.Join(err, conn.Close())
 	}
+
 	_ = conn.SetDeadline(time.Now().Add(fetchTimeout))
 	return conn, size, nil
 }
@@ -99,21 +107,27 @@ func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow
 	} else {
 		source, size, err = r.openRemote(ctx, node, row)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	defer source.Close()
 	defer context.AfterFunc(ctx, func() { _ = source.Close() })()
+
 	if row.Closed && size != row.Size {
 		return errDamaged
 	}
+
 	rest := &io.LimitedReader{R: source, N: size}
 	if err := writeCast(cast, io.TeeReader(rest, stored), row); err != nil {
 		return err
 	}
+
 	if rest.N > 0 {
 		return io.ErrUnexpectedEOF
 	}
+
 	return nil
 }
 
@@ -124,16 +138,20 @@ func (r *Relay) WriteRecording(ctx context.Context, w io.Writer, row *model.Host
 	if row.Copy == r.cfg.Node || (row.Copy != "" && !r.cfg.Members()[row.Node]) {
 		holders = []string{row.Copy, row.Node}
 	}
+
 	for _, node := range holders {
 		if node == "" {
 			continue
 		}
+
 		err := r.read(ctx, node, row, io.Discard, io.Discard)
 		if err == nil {
 			return r.read(ctx, node, row, w, io.Discard)
 		}
+
 		r.cfg.Log.Warn("a recording cannot be read", "session", row.ID, "from", node, "error", err)
 	}
+
 	return model.Errorf(model.Conflict,
 		"no node that answers has the recording undamaged: see muster cluster status, and the log of node %s", r.cfg.Node)
 }
@@ -143,12 +161,15 @@ func (r *Relay) copy(ctx context.Context, row *model.HostSessionRow) error {
 	if err := r.files.delete(row.OrgID, row.ID); err != nil { // left by an earlier attempt
 		return err
 	}
+
 	f, err := r.files.create(row.OrgID, row.ID)
 	if err != nil {
 		return err
 	}
+
 	if err := errors.Join(r.read(ctx, row.Node, row, io.Discard, f), f.Close()); err != nil {
 		return errors.Join(err, r.files.delete(row.OrgID, row.ID))
 	}
+
 	return nil
 }

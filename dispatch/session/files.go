@@ -30,6 +30,7 @@ func openFiles(dir string, limit int64, full func() bool) (*files, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the directory for recordings: %w", err)
 	}
+
 	return f, f.each(func(orgID string, file fs.FileInfo) { f.used[orgID] += max(file.Size(), minCharge) })
 }
 
@@ -41,9 +42,11 @@ func (f *files) each(visit func(orgID string, file fs.FileInfo)) error {
 		if err != nil {
 			return fmt.Errorf("list the recordings: %w", err)
 		}
+
 		if info, err := entry.Info(); err == nil && !entry.IsDir() { // it may have been deleted meanwhile
 			visit(filepath.Base(filepath.Dir(path)), info)
 		}
+
 		return nil
 	})
 }
@@ -54,13 +57,16 @@ func (f *files) charge(orgID string, bytes int64) error {
 	if bytes > 0 && f.full() {
 		return model.Errorf(model.Conflict, "the node's disk has no space for recordings: ask an administrator of the site")
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if bytes > 0 && f.used[orgID]+bytes > f.limit {
 		return model.Errorf(model.Conflict,
 			"the organization's recordings fill their %d MiB: ask an administrator of the site to raise --recording-mib",
 			f.limit>>20)
 	}
+
 	f.used[orgID] += bytes
 	return nil
 }
@@ -70,14 +76,17 @@ func (f *files) create(orgID, id string) (*file, error) {
 	if err := f.charge(orgID, minCharge); err != nil {
 		return nil, err
 	}
+
 	out := &file{files: f, orgID: orgID, charged: minCharge}
 	err := os.MkdirAll(filepath.Join(f.dir, orgID), 0o700)
 	if err == nil {
 		out.disk, err = os.OpenFile(f.path(orgID, id), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	}
+
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("create a recording: %w", err), f.charge(orgID, -minCharge))
 	}
+
 	return out, nil
 }
 
@@ -86,6 +95,7 @@ func (f *files) size(orgID, id string) int64 {
 	if info, err := os.Stat(f.path(orgID, id)); err == nil {
 		return info.Size()
 	}
+
 	return 0
 }
 
@@ -97,6 +107,7 @@ func (f *files) delete(orgID, id string) error {
 	} else if err != nil {
 		return fmt.Errorf("delete a recording: %w", err)
 	}
+
 	return f.charge(orgID, -max(size, minCharge))
 }
 
@@ -115,13 +126,16 @@ func (f *file) Write(p []byte) (int, error) {
 		return 0, model.Errorf(model.Conflict, "the recording has reached %d MiB: copy large output without a terminal",
 			maxRecording>>20)
 	}
+
 	if size > f.charged {
 		more := size - f.charged + minCharge
 		if err := f.files.charge(f.orgID, more); err != nil {
 			return 0, err
 		}
+
 		f.charged += more
 	}
+
 	n, err := f.disk.Write(p)
 	f.size += int64(n)
 	return n, err

@@ -73,6 +73,7 @@ func New(cfg Config) (*Relay, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return &Relay{cfg: cfg, files: f, open: map[string]*session{}}, nil
 }
 
@@ -98,21 +99,26 @@ func (r *Relay) Open(
 	if err == nil {
 		err = r.add(s)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if s.file, err = r.files.create(row.OrgID, row.ID); err != nil {
 		r.remove(s)
 		return nil, err
 	}
+
 	stream, err := r.connect(ctx, s, audit)
 	if err != nil {
 		if failed := errors.Join(s.file.Close(), r.files.delete(row.OrgID, row.ID)); failed != nil {
 			r.cfg.Log.Warn("an empty recording was not deleted", "session", row.ID, "error", failed)
 		}
+
 		r.remove(s)
 		return nil, err
 	}
+
 	go s.run(stream)
 	return s, nil
 }
@@ -124,23 +130,28 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 		if s.agent, ok = state.Find[model.Agent](tx, model.AgentOfHost(s.row.HostID)); !ok {
 			return model.Errorf(model.Conflict, "the machine of the host has no agent")
 		}
+
 		if len(state.Keys[model.HostSessionRow](tx, model.OpenSessionsOfHost(s.row.HostID))) >= maxPerHost {
 			return model.Errorf(model.Conflict,
 				"the host has %d open sessions, which is the limit: see muster host session list --open", maxPerHost)
 		}
+
 		row := s.row
 		row.Began = tx.Now()
 		if err := s.allowed(tx); err != nil {
 			return err
 		}
+
 		if err := state.Put(tx, &row); err != nil {
 			return err
 		}
+
 		return audit(tx)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	var stream net.Conn
 	if _, err = r.cfg.Store.View(ctx); err == nil { // so that the local state has the row
 		stream, err = r.cfg.DialAgent(ctx, s.agent, wire.SessionParams{
@@ -150,12 +161,14 @@ func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) e
 			Browser: s.row.Client == model.ClientBrowser,
 		})
 	}
+
 	if err != nil { // the audit log keeps the attempt
 		r.update(context.WithoutCancel(ctx), s.row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
 			state.Delete[model.HostSessionRow](tx, row.ID)
 			return nil
 		})
 	}
+
 	return stream, err
 }
 
@@ -170,6 +183,7 @@ func (r *Relay) update(ctx context.Context, id string, write func(*state.Tx, *mo
 		if row, ok := state.Edit[model.HostSessionRow](tx, id); ok {
 			return write(tx, row)
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -190,20 +204,24 @@ func (r *Relay) markClosed(ctx context.Context, id, reason string) {
 func (r *Relay) add(s *session) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	if r.stopped {
 		return model.Errorf(model.Unavailable, "this node is stopping: try another")
 	}
+
 	count := 0
 	for _, other := range r.open {
 		if other.row.OrgID == s.row.OrgID {
 			count++
 		}
 	}
+
 	if count >= maxPerOrganization {
 		return model.Errorf(model.Conflict,
 			"the organization has %d open sessions on this node, which is the limit: see muster host session list --open",
 			maxPerOrganization)
 	}
+
 	r.open[s.row.ID] = s
 	return nil
 }
@@ -211,6 +229,7 @@ func (r *Relay) add(s *session) error {
 func (r *Relay) remove(s *session) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	delete(r.open, s.row.ID)
 	s.end(nil)
 	close(s.done)
@@ -231,6 +250,7 @@ func (r *Relay) stop() {
 		s.end(errNodeStopped)
 		all = append(all, s)
 	}
+
 	r.mu.Unlock()
 	for _, s := range all {
 		<-s.done

@@ -60,15 +60,18 @@ func newRig(t *testing.T, limit int64, names ...string) *rig {
 					defer far.Close()
 					_ = r.nodes[node].send(far)
 				}()
+
 				return near, nil
 			},
 			Members: func() map[string]bool { return maps.Clone(r.members) },
 		})
+
 		w.Must(err)
 		r.nodes[name] = relay
 		r.members[name] = true
 		t.Cleanup(relay.stop)
 	}
+
 	return r
 }
 
@@ -76,13 +79,16 @@ func (r *rig) dialAgent(_ context.Context, _ *model.Agent, p wire.SessionParams)
 	if r.row(p.ID) == nil {
 		r.T.Error("the agent is asked before the session is stored")
 	}
+
 	near, far := net.Pipe()
 	r.machine = wire.NewSessionConn(far, func(kind wire.FrameKind, _ []byte) error {
 		if kind == wire.FrameEnd {
 			return errors.Join(io.EOF, far.Close())
 		}
+
 		return nil
 	})
+
 	return near, r.agentsRefusal
 }
 
@@ -97,6 +103,7 @@ func (r *rig) tryOpen(id, host string) (Conn, error) {
 		if r.denied.Load() {
 			return errors.New("denied")
 		}
+
 		return nil
 	})
 }
@@ -141,11 +148,13 @@ func TestRecordingIsEncryptedAsciicast(t *testing.T) {
 		r.Must(json.Unmarshal([]byte(line), &e))
 		got = append(got, fmt.Sprint(e[1], " ", e[2]))
 	}
+
 	const want = `r 100x30|m exec: rm x\r\x1b[Kls|o [exec: rm x\r\x1b[Kls]` + "\r\n|o caf|o é secret"
 	if err != nil || !strings.HasPrefix(header, `{"version": 2, "width": 100, "height": 30,`) ||
 		strings.Join(got, "|") != want {
 		t.Errorf("%v: %s%q", err, header, got)
 	}
+
 	if stored, _ := os.ReadFile(r.nodes["a"].files.path(r.Org, "s")); bytes.Contains(stored, []byte("secret")) ||
 		int64(len(stored)) != r.row("s").Size {
 		t.Errorf("stored: %q", stored)
@@ -161,6 +170,7 @@ func TestOutputIsRecordedWhenClientLeavesWithoutReading(t *testing.T) {
 		_ = r.machine.Send(wire.FrameOutput, []byte("evidence"))
 		_, _ = io.Copy(io.Discard, r.machine)
 	}()
+
 	r.Must(conn.Close())
 	if cast, err := r.cast("a", "s"); !strings.Contains(cast, "evidence") {
 		t.Errorf("%v: %s", err, cast)
@@ -173,6 +183,7 @@ func TestSessionEnds(t *testing.T) {
 		for r.machine.Send(wire.FrameOutput, make([]byte, wire.MaxFrame)) == nil {
 		}
 	}
+
 	for reason, cause := range map[string]func(r *rig){
 		"lost the right":            func(r *rig) { r.denied.Store(true) },
 		"connection to the machine": func(r *rig) { _ = r.machine.Close() },
@@ -219,6 +230,7 @@ func TestInputWaitsWhileRightsAreUnknown(t *testing.T) {
 	if _, err := r.machine.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("input has passed: %v", err)
 	}
+
 	r.age.Store(0)
 	r.Must(r.machine.SetReadDeadline(time.Time{}))
 	r.Must(rulestest.Err(r.machine.Read(make([]byte, 1))))
@@ -239,8 +251,10 @@ func TestOpenSessionsAreLimited(t *testing.T) {
 			r.ExpectError(rulestest.Err(r.tryOpen("more", r.host)), model.Conflict, "the host has 16 open sessions")
 			r.host = r.Enroll(fmt.Sprint("agent", i), fmt.Sprint("host", i))
 		}
+
 		last = r.open(fmt.Sprint(i))
 	}
+
 	r.ExpectError(rulestest.Err(r.tryOpen("more", r.Enroll("last", "last"))), model.Conflict, "256 open sessions")
 	r.Must(last.Close())
 	r.open("more")
@@ -252,6 +266,7 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	for range 3 {
 		r.ExpectError(rulestest.Err(r.tryOpen("refused", r.host)), model.Forbidden, "no")
 	}
+
 	r.agentsRefusal = nil
 	r.Must(errors.Join(r.open("one").Close(), r.open("two").Close()))
 	restarted, err := New(r.nodes["a"].cfg)
@@ -262,6 +277,7 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	for range 2 { // the rows, then the files
 		restarted.expire(t.Context(), time.Now().AddDate(10, 0, 0))
 	}
+
 	r.Must(r.open("three").Close())
 	if r.row("one") != nil || r.row("refused") != nil {
 		t.Error("rows are left")
@@ -277,6 +293,7 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 			relay.copyMissing(t.Context(), map[string]time.Time{})
 		}
 	}
+
 	copyAll()
 	path := r.nodes["a"].files.path(r.Org, "s")
 	stored, _ := os.ReadFile(path)
@@ -291,12 +308,14 @@ func TestCopyReplacesDamagedOrRemovedNode(t *testing.T) {
 			}
 		}
 	}
+
 	delete(r.members, "a")
 	r.nodes["b"].expire(t.Context(), r.Now())
 	copyAll()
 	if r.row("s").Node != "b" || r.row("s").Copy != "c" {
 		t.Errorf("after a node was removed: %+v", r.row("s").HostSession)
 	}
+
 	r.Must(errors.Join(r.nodes["b"].files.delete(r.Org, "s"), r.nodes["c"].files.delete(r.Org, "s")))
 	r.ExpectError(rulestest.Err(r.cast("b", "s")), model.Conflict, "no node")
 }
@@ -312,6 +331,7 @@ func TestRestartedNodeClosesItsSessions(t *testing.T) {
 	if r.row("s").Closed {
 		t.Fatal("an open session was closed")
 	}
+
 	restarted, err := New(r.nodes["a"].cfg)
 	r.Must(err)
 	restarted.closeAbandoned(t.Context())
@@ -343,16 +363,20 @@ func FuzzFrames(f *testing.F) {
 				if err == nil {
 					stored.Write(sealer.seal(lines))
 				}
+
 				return err
 			}))
+
 		if err := writeCast(&cast, &stored, row); err != nil {
 			t.Fatal(err)
 		}
+
 		for line := range bytes.Lines(cast.Bytes()) {
 			if !json.Valid(line) {
 				t.Errorf("line %q", line)
 			}
 		}
+
 		_ = writeCast(io.Discard, bytes.NewReader(data), row) // as a damaged file
 	})
 }

@@ -62,6 +62,7 @@ func newSession(r *Relay, row model.HostSessionRow, allowed func(state.Reader) e
 	if s.records, err = newRecords(row.Secret); err != nil {
 		return nil, err
 	}
+
 	s.Conn, s.client = net.Pipe()
 	s.ctx, s.end = context.WithCancelCause(context.Background())
 	return s, nil
@@ -72,6 +73,7 @@ func (s *session) Reason() string {
 	if s.ctx.Err() == nil {
 		return ""
 	}
+
 	text := printable(context.Cause(s.ctx).Error())
 	return strings.ToValidUTF8(text[:min(len(text), maxReason)], "")
 }
@@ -86,6 +88,7 @@ func (s *session) Close() error {
 // run relays until the session ends, and then stores its end.
 func (s *session) run(stream net.Conn) {
 	defer s.relay.remove(s)
+
 	s.caster.began = time.Now()
 	s.machine = wire.NewSessionConn(stream, s.record)
 	var wg sync.WaitGroup
@@ -94,6 +97,7 @@ func (s *session) run(stream net.Conn) {
 		defer close(drained)
 		s.copyOutput()
 	})
+
 	wg.Go(s.copyInput)
 	s.watch()
 	_ = s.client.Close()                                                    // a pipe cannot fail
@@ -102,11 +106,13 @@ func (s *session) run(stream net.Conn) {
 	case <-drained:
 	case <-time.After(drainFor):
 	}
+
 	_ = stream.Close() // nothing more is to be sent
 	wg.Wait()
 	if err := s.file.Close(); err != nil {
 		s.relay.cfg.Log.Error("a recording may be incomplete", "session", s.row.ID, "error", err)
 	}
+
 	s.relay.markClosed(context.Background(), s.row.ID, s.Reason())
 }
 
@@ -121,6 +127,7 @@ func (s *session) copyOutput() {
 				s.end(errClientLeft)
 			}
 		}
+
 		if err != nil {
 			s.end(errMachineLost)
 			return
@@ -137,20 +144,25 @@ func (s *session) copyInput() {
 			s.end(errClientLeft)
 			return
 		}
+
 		held := false
 		for s.ctx.Err() == nil && s.stateOlderThan(holdAfter) {
 			select {
 			case <-time.After(checkEvery):
 			case <-s.ctx.Done():
 			}
+
 			held = true
 		}
+
 		if held { // the right may have been withdrawn meanwhile
 			s.check()
 		}
+
 		if s.ctx.Err() != nil {
 			return
 		}
+
 		if _, err := s.machine.Write(buf[:n]); err != nil {
 			return // copyOutput gets the reason
 		}
@@ -170,17 +182,21 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 		} else {
 			s.end(fmt.Errorf("the machine ended it: %.200s", payload))
 		}
+
 		return io.EOF
 	}
+
 	lines, err := s.caster.lines(kind, payload)
 	if err != nil {
 		return err
 	}
+
 	_, err = s.file.Write(s.records.seal(lines))
 	if err == nil && kind == wire.FrameEvent && time.Since(s.synced) > time.Second {
 		err = s.file.disk.Sync()
 		s.synced = time.Now()
 	}
+
 	switch {
 	case model.CodeOf(err) == model.Conflict:
 		s.end(err)
@@ -190,6 +206,7 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	case kind == wire.FrameEvent && s.ctx.Err() == nil:
 		return s.machine.Send(wire.FrameRecorded, nil)
 	}
+
 	return err
 }
 
@@ -224,6 +241,7 @@ func (s *session) obstacle() (err error) {
 			}
 		}
 	}()
+
 	view := s.relay.cfg.Store.Local().WithTime(time.Now()) // logins expire without a write
 	row, exists := state.Get[model.HostSessionRow](view, s.row.ID)
 	agent, enrolled := state.Find[model.Agent](view, model.AgentOfHost(s.row.HostID))
@@ -239,5 +257,6 @@ func (s *session) obstacle() (err error) {
 	case s.stateOlderThan(giveUpAfter):
 		return errNoLeader
 	}
+
 	return nil
 }

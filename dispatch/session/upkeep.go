@@ -26,6 +26,7 @@ func (r *Relay) Run(ctx context.Context, ln net.Listener) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer r.stop()
+
 	wg.Go(func() { r.serve(ctx, ln) })
 	wg.Go(func() { r.repeat(ctx, r.closeAbandoned) })
 	failed := map[string]time.Time{}
@@ -47,11 +48,13 @@ func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
 				if !unreadable {
 					panic(p)
 				}
+
 				r.cfg.Log.Warn("a session cannot be read", "error", err)
 			}
 		}()
 		work(ctx)
 	}
+
 	for {
 		select {
 		case <-time.After(upkeepEvery):
@@ -87,17 +90,20 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	if at < 0 || len(alive) < 2 {
 		return
 	}
+
 	source := alive[(at+len(alive)-1)%len(alive)]
 	maps.DeleteFunc(failed, func(_ string, when time.Time) bool { return time.Since(when) > retryEvery })
 	for _, row := range state.List[model.HostSessionRow](r.cfg.Store.Local(), model.UncopiedHostSessions) {
 		if row.Node != source || !failed[row.ID].IsZero() || ctx.Err() != nil {
 			continue
 		}
+
 		if err := r.copy(ctx, row); err != nil {
 			r.cfg.Log.Warn("a recording was not copied", "session", row.ID, "from", source, "error", err)
 			failed[row.ID] = time.Now()
 			continue
 		}
+
 		r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
 			row.Copy = r.cfg.Node
 			return state.Put(tx, row)
@@ -110,17 +116,21 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	reading, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
+
 	view, err := r.cfg.Store.View(reading)
 	if err != nil {
 		return false
 	}
+
 	if r.cfg.Store.IsLeader() {
 		r.expireRows(ctx, view, now)
 	}
+
 	err = r.files.each(func(orgID string, file fs.FileInfo) {
 		if _, ok := state.Get[model.HostSessionRow](view, file.Name()); ok || now.Sub(file.ModTime()) < orphanAge {
 			return
 		}
+
 		if err := r.files.delete(orgID, file.Name()); err != nil {
 			r.cfg.Log.Warn("an old recording was not deleted", "error", err)
 		}
@@ -128,6 +138,7 @@ func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	if err != nil {
 		r.cfg.Log.Warn("old recordings were not deleted", "error", err)
 	}
+
 	return true
 }
 
@@ -137,6 +148,7 @@ func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time)
 		_, ok := members[node]
 		return !ok
 	}
+
 	for _, id := range state.Keys[model.HostSessionRow](view, model.AllHostSessions) {
 		switch row, _ := state.Get[model.HostSessionRow](view, id); {
 		case ctx.Err() != nil:
@@ -151,6 +163,7 @@ func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time)
 				if removed(row.Node) {
 					row.Node = row.Copy
 				}
+
 				row.Copy = ""
 				return state.Put(tx, row)
 			})

@@ -82,20 +82,24 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 	if req.Addresses, req.CA, err = s.cfg.Endpoints(); err != nil {
 		return nil, err
 	}
+
 	release, err := s.reserve(agent)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Agent = agent.ID
 	req.StreamHello = wire.StreamHello{ID: rand.Text(), Node: s.cfg.Node.Name(), Secret: rand.Text()}
 	if conn, err = s.await(ctx, agent.HostID, req); err != nil {
 		release()
 		return nil, err
 	}
+
 	go func() {
 		defer release()
 		s.supervise(conn, agent.ID)
 	}()
+
 	return conn, nil
 }
 
@@ -103,17 +107,21 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 func (s *Switch) reserve(agent *model.Agent) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.perAgent[agent.ID] >= s.cfg.Limits.StreamsPerAgent {
 		return nil, busy("the agent of the host has %d streams, which is the limit: close some, or try again later",
 			s.cfg.Limits.StreamsPerAgent)
 	}
+
 	if !s.places.Take(1, agent.OrgID) {
 		return nil, busy("the organization has too many streams to agents: close some, or try again later")
 	}
+
 	s.perAgent[agent.ID]++
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
+
 		s.places.Add(-1, agent.OrgID)
 		s.perAgent[agent.ID]--
 		if s.perAgent[agent.ID] == 0 {
@@ -130,6 +138,7 @@ func busy(format string, args ...any) error {
 func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamRequest) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, wire.StreamSecretLife)
 	defer cancel()
+
 	c := &caller{secret: req.Secret, conn: make(chan *framed.Conn, 1)}
 	s.mu.Lock()
 	s.waiting[req.ID] = c
@@ -142,6 +151,7 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 		return conn, nil
 	case err = <-answered:
 	}
+
 	if err == nil { // the agent has passed the request on, or this is the response to a repeat
 		select {
 		case conn := <-c.conn:
@@ -150,9 +160,11 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 			err = busy("the agent of the host did not open the stream in time: try again")
 		}
 	}
+
 	if s.take(req.StreamHello) == nil { // the agent was just in time
 		return <-c.conn, nil
 	}
+
 	return nil, err
 }
 
@@ -163,6 +175,7 @@ func (s *Switch) ask(ctx context.Context, hostID string, req wire.StreamRequest)
 		if model.CodeOf(err) != model.Unavailable {
 			return err
 		}
+
 		select {
 		case <-time.After(askAgain):
 		case <-ctx.Done():
@@ -175,10 +188,12 @@ func (s *Switch) ask(ctx context.Context, hostID string, req wire.StreamRequest)
 func (s *Switch) take(h wire.StreamHello) *caller {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	c := s.waiting[h.ID]
 	if c == nil || subtle.ConstantTimeCompare([]byte(c.secret), []byte(h.Secret)) != 1 {
 		return nil
 	}
+
 	delete(s.waiting, h.ID)
 	return c
 }
@@ -191,12 +206,14 @@ func (s *Switch) supervise(conn *framed.Conn, agentID string) {
 		<-conn.Done()
 		cancel()
 	}()
+
 	for {
 		ws := state.NewWatchSet()
 		if _, ok := state.Get[model.Agent](s.cfg.Node.Local().Watched(ws), agentID); !ok {
 			conn.Abort(errors.New("the agent was deleted"))
 			return
 		}
+
 		if ws.Wait(ctx) != nil {
 			conn.Abort(errStopping)
 			return
@@ -218,6 +235,7 @@ func (s *Switch) ServePeers(ctx context.Context, ln net.Listener) error {
 		if err != nil {
 			return fmt.Errorf("accept a forwarded stream: %w", err)
 		}
+
 		go func() {
 			if s.accept(ctx, conn, false) != nil {
 				_ = conn.Close() // the agent reports the failure
@@ -229,24 +247,29 @@ func (s *Switch) ServePeers(ctx context.Context, ln net.Listener) error {
 func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) error {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()
+
 	deadline, _ := ctx.Deadline()
 	_ = conn.SetDeadline(deadline) // reading returns the error
 	hello, err := wire.ReadStreamHello(conn)
 	if err != nil {
 		return err
 	}
+
 	if hello.Node != s.cfg.Node.Name() && mayForward {
 		peer, err := s.forward(ctx, conn.RemoteAddr(), hello)
 		if err != nil {
 			return refuse(conn, err)
 		}
+
 		go s.join(admit(conn), framed.New(peer))
 		return nil
 	}
+
 	c := s.take(hello)
 	if c == nil {
 		return refuse(conn, wire.ErrStreamUnknown)
 	}
+
 	c.conn <- admit(conn)
 	return nil
 }
@@ -259,15 +282,18 @@ func (s *Switch) forward(ctx context.Context, from net.Addr, hello wire.StreamHe
 		return nil, err
 	}
 	defer release()
+
 	peer, err := s.cfg.Node.DialStream(ctx, hello.Node)
 	if err != nil {
 		return nil, err
 	}
+
 	deadline, _ := ctx.Deadline()
 	if err := errors.Join(peer.SetDeadline(deadline), hello.Present(peer), peer.SetDeadline(time.Time{})); err != nil {
 		_ = peer.Close()
 		return nil, err
 	}
+
 	return peer, nil
 }
 
@@ -290,6 +316,7 @@ func refuse(conn net.Conn, cause error) error {
 	if errors.Is(cause, wire.ErrStreamUnknown) {
 		status = wire.StreamUnknown
 	}
+
 	_, _ = conn.Write([]byte{byte(status)}) // the connection is closed next
 	return cause
 }

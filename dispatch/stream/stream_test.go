@@ -52,6 +52,7 @@ func (n *node) DialStream(_ context.Context, member string) (net.Conn, error) {
 	if to := n.site.nodes[member]; to != nil {
 		return net.Dial("tcp", to.peers)
 	}
+
 	return nil, errors.New("no member")
 }
 
@@ -60,6 +61,7 @@ func listen(t *testing.T) net.Listener {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { ln.Close() })
 	return ln
 }
@@ -80,11 +82,13 @@ func newSite(t *testing.T, l limits.Limits) *site {
 				return wire.Answer{}, nil
 			},
 		})
+
 		s.nodes[name] = n
 		go n.ServePeers(t.Context(), peers)
 		go hub.New(hub.Config{Stream: n.Accept}).Serve(t.Context(), agents,
 			&tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
 	}
+
 	return s
 }
 
@@ -96,6 +100,7 @@ func (s *site) agent(org, id string) *model.Agent {
 		a.HostID = host.ID
 		return state.Put(tx, a)
 	})
+
 	a = &model.Agent{ID: id, OrgID: org, HostID: a.HostID} // limits go by what the caller passes
 	return a
 }
@@ -107,6 +112,7 @@ func (s *site) open(a *model.Agent) (agentstream.Call, func() *framed.Conn) {
 		conn, _ := s.nodes["n1"].Open(s.t.Context(), a, wire.StreamRequest{Purpose: wire.PurposeSSH})
 		opened <- conn
 	}()
+
 	return agentstream.Call{Request: <-s.requests, Proxy: bus.ProxyNone}, func() *framed.Conn { return <-opened }
 }
 
@@ -120,11 +126,13 @@ func (s *site) talk(call agentstream.Call, caller func() *framed.Conn) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	go func() {
 		got, _ := io.ReadAll(conn)
 		io.WriteString(conn, string(got)+" "+call.Request.Agent)
 		conn.Close()
 	}()
+
 	c := caller()
 	io.WriteString(c, "hello")
 	c.CloseWrite()
@@ -162,8 +170,10 @@ func TestOtherAgentCannotTakeAStream(t *testing.T) {
 			forged.Request.Addresses = []string{n.agents}
 			s.refused(forged, "wrong, used or expired")
 		}
+
 		s.talk(own, ownCaller)
 	}
+
 	s.talk(call, caller)
 }
 
@@ -195,16 +205,19 @@ func TestStreamPassesTheAgentsProxy(t *testing.T) {
 		if err != nil {
 			return
 		}
+
 		from, _, _ := http.NewResponseController(w).Hijack()
 		io.WriteString(from, "HTTP/1.1 200 OK\r\n\r\n")
 		go func() {
 			io.Copy(to, from)
 			to.Close()
 		}() // like many proxies, it knows no half-close
+
 		io.Copy(from, to)
 		from.Close()
 	}))
 	defer proxy.Close()
+
 	call, caller := s.open(s.agent("acme", "a"))
 	call.Proxy = proxy.URL
 	call.Request.Addresses = []string{"muster.invalid:5671"}
@@ -225,6 +238,7 @@ func TestStreamsAreBoundedPerAgentAndOrganization(t *testing.T) {
 			t.Errorf("one more stream: %v", err)
 		}
 	}
+
 	call, caller := s.open(a)
 	s.open(a)
 	refused(a, "has 2 streams")
@@ -252,12 +266,15 @@ func TestStreamEndsWhenItsAgentIsDeleted(t *testing.T) {
 			return nil
 		})
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := io.ReadAll(caller()); err == nil || !strings.Contains(err.Error(), "the agent was deleted") {
 		t.Errorf("the caller reads %v", err)
 	}
+
 	if _, err := io.ReadAll(conn); !errors.Is(err, framed.ErrLost) {
 		t.Errorf("the agent reads %v", err)
 	}
@@ -276,20 +293,24 @@ func TestSecretAndHelloExpire(t *testing.T) {
 				if asked == 1 {
 					return wire.Answer{}, model.Errorf(model.Unavailable, "busy")
 				}
+
 				hello = q.Stream.StreamHello
 				return wire.Answer{}, nil
 			},
 		})
+
 		start := time.Now()
 		if _, err := sw.Open(t.Context(), &model.Agent{ID: "a"}, wire.StreamRequest{}); err == nil ||
 			time.Since(start) != 30*time.Second || asked != 2 {
 			t.Fatalf("after %s and %d requests: %v", time.Since(start), asked, err)
 		}
+
 		late, port := net.Pipe()
 		go sw.Accept(t.Context(), port)
 		if err := hello.Present(late); !errors.Is(err, wire.ErrStreamUnknown) {
 			t.Errorf("a late agent gets %v", err)
 		}
+
 		_, port = net.Pipe()
 		if err := sw.Accept(t.Context(), port); err == nil || time.Since(start) != 40*time.Second {
 			t.Errorf("a silent connection ends after %s with %v", time.Since(start), err)
@@ -302,9 +323,11 @@ func hubIdentity(t *testing.T) *pki.Identity {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	id, err := ca.Issue(pki.Subject{Name: "n"}, pki.Never())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return id
 }

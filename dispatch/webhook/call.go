@@ -49,6 +49,7 @@ func (s *Sender) Run(
 	if err != nil {
 		return res, nil, err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
 	pauses := runRetryDelays()
@@ -61,10 +62,12 @@ func (s *Sender) Run(
 		if again {
 			rec.Next = model.FormatTime(time.Now().Add(pauses[attempt-1]))
 		}
+
 		records = append(records, rec)
 		if !again {
 			return result(paths, &rec, answer), records, failed
 		}
+
 		select {
 		case <-time.After(pauses[attempt-1]):
 		case <-ctx.Done():
@@ -83,6 +86,7 @@ func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model
 	if rec.Error == "" && rec.Status < http.StatusOK {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
+
 	return rec
 }
 
@@ -92,6 +96,7 @@ func retryable(status int, failed error) bool {
 	if failed != nil {
 		return !errors.As(failed, &forbidden)
 	}
+
 	return slices.Contains([]int{http.StatusTooManyRequests, http.StatusBadGateway,
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout}, status)
 }
@@ -110,15 +115,18 @@ func (s *Sender) attempt(
 		if errors.As(err, &forbidden) || isDialError(err) {
 			code = model.Conflict
 		}
+
 		return rec, nil, &model.Error{
 			Code:     code,
 			Messages: []string{"no response from the webhook: " + rec.Error},
 			Err:      redactedError{err},
 		}
 	}
+
 	if rec.Status > 299 {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
+
 	return rec, answer, nil
 }
 
@@ -134,19 +142,23 @@ func (s *Sender) sendSigned(ctx context.Context, w *model.Webhook, id string) (s
 	if w.Method != http.MethodGet {
 		body = []byte(w.Body)
 	}
+
 	req, err := newSignedRequest(ctx, w, id, body, time.Now())
 	if err != nil {
 		return 0, nil, err
 	}
+
 	resp, err := s.client.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
+
 	answer, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
 	if err != nil || len(answer) > maxAnswer {
 		answer = nil // only the status is used
 	}
+
 	return resp.StatusCode, answer, nil
 }
 
@@ -164,8 +176,10 @@ func propertyPaths(w *model.Webhook) ([]path, error) {
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "properties: %s: %v", p.Name, err)
 		}
+
 		out = append(out, path{p.Name, e})
 	}
+
 	return out, nil
 }
 
@@ -175,15 +189,18 @@ func parsePath(text string) (e jp.Expr, err error) {
 	if len(text) > maxPathLength {
 		return nil, fmt.Errorf("the jsonPath is longer than %d bytes", maxPathLength)
 	}
+
 	defer func() { // the parser may panic on a tenant's input
 		if recover() != nil {
 			e = nil
 			err = fmt.Errorf("invalid jsonPath %q", text)
 		}
 	}()
+
 	if e, err = jp.ParseString(text); err != nil || len(e) == 0 {
 		return nil, fmt.Errorf("%q is not a JSONPath (RFC 9535) like $.status", text)
 	}
+
 	multiply := 0
 	for _, f := range e {
 		switch f.(type) {
@@ -194,9 +211,11 @@ func parsePath(text string) (e jp.Expr, err error) {
 			return nil, fmt.Errorf("the jsonPath %q has a filter: use only names, numbers and *", text)
 		}
 	}
+
 	if multiply > 1 {
 		return nil, fmt.Errorf("the jsonPath %q has more than one .. or list: use one at most", text)
 	}
+
 	return e, nil
 }
 
@@ -209,9 +228,11 @@ func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.Webhoo
 	if dec.Decode(&doc) != nil {
 		doc = nil
 	}
+
 	for _, p := range paths {
 		res.Properties = append(res.Properties, model.PropertyResult{Name: p.name, Value: findValue(p.expr, doc)})
 	}
+
 	return res
 }
 
@@ -221,6 +242,7 @@ func findValue(e jp.Expr, doc any) (value any) {
 			value = nil
 		}
 	}()
+
 	found := e.Get(doc)
 	switch {
 	case len(found) == 0:
@@ -228,6 +250,7 @@ func findValue(e jp.Expr, doc any) (value any) {
 	case len(found) == 1:
 		return found[0]
 	}
+
 	return found[:min(len(found), maxMatches)]
 }
 
@@ -245,18 +268,22 @@ func newSignedRequest(
 	if err != nil {
 		return nil, fmt.Errorf("signing secret: %w", err)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, w.Method, targetURL(w, true), bytes.NewReader(body))
 	if err != nil {
 		return nil, errors.New("invalid address") // err would contain parameters
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "muster-webhook/1")
 	for _, h := range w.Headers {
 		req.Header.Set(h.Name, h.Value)
 	}
+
 	if w.AuthenticationMethod == "BASIC_AUTH" {
 		req.SetBasicAuth(w.Username, w.Token)
 	}
+
 	stamp := strconv.FormatInt(now.Unix(), 10)
 	req.Header.Set("webhook-id", id)
 	req.Header.Set("webhook-timestamp", stamp)

@@ -25,8 +25,10 @@ func TestRun(t *testing.T) {
 		_, _ = io.WriteString(w, `{"job": {"id": 9007199254740993, "state": "on"}, "steps": [{"n": 1}, {"n": 2}]}`)
 	}))
 	defer server.Close()
+
 	s := NewSender(local())
 	defer s.Close()
+
 	w := hookAt(t, server.URL)
 	w.Method = "PUT"
 	w.Body = `{"deploy": true}`
@@ -34,6 +36,7 @@ func TestRun(t *testing.T) {
 		{Name: "Content-Type", Value: "application/vnd.x+json"},
 		{Name: "Webhook-Signature", Value: "forged"},
 	}
+
 	w.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
 	w.Properties = []model.JSONProperty{
 		{Name: "state", JSONPath: "$.job.state"},
@@ -41,15 +44,18 @@ func TestRun(t *testing.T) {
 		{Name: "steps", JSONPath: "$..n"},
 		{Name: "none", JSONPath: "$.no.such"},
 	}
+
 	res, records, err := s.Run(t.Context(), &w, "msg_r")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, _ := json.Marshal(res)
 	want := `{"returnCode":418,"properties":[{"name":"state","value":"on"},{"name":"id","value":9007199254740993},{"name":"steps","value":[1,2]},{"name":"none","value":null}]}`
 	if string(text) != want {
 		t.Errorf("result %s, want %s", text, want)
 	}
+
 	key, _ := w.SigningKey()
 	if got.Method != "PUT" || body != w.Body || got.URL.Query().Get("k") != "s3cret" ||
 		got.Header.Get("Content-Type") != "application/vnd.x+json" ||
@@ -57,10 +63,12 @@ func TestRun(t *testing.T) {
 		got.Header.Get("webhook-signature") != Sign(key, "msg_r", got.Header.Get("webhook-timestamp"), []byte(w.Body)) {
 		t.Errorf("sent %s %s %v %q", got.Method, got.URL, got.Header, body)
 	}
+
 	if len(records) != 1 || records[0].Status != 418 || records[0].Error == "" ||
 		strings.Contains(records[0].URL, "s3cret") || records[0].Kind != model.DeliveryRun {
 		t.Errorf("records %+v", records)
 	}
+
 	w.Method = "GET"
 	if _, _, err := s.Run(t.Context(), &w, "msg_g"); err != nil || body != "" {
 		t.Errorf("a GET sent the body %q: %v", body, err)
@@ -78,19 +86,23 @@ func TestRunRetries(t *testing.T) {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
+
 	s := NewSender(local())
 	defer s.Close()
+
 	w := hookAt(t, server.URL)
 	res, records, err := s.Run(t.Context(), &w, "msg_again")
 	if err != nil || res.ReturnCode != 200 || len(records) != 2 || records[0].Next == "" ||
 		records[1].Attempt != 2 || len(ids) != 1 {
 		t.Errorf("%+v %+v %v, ids %v", res, records, err, ids)
 	}
+
 	server.Close()
 	w = hookAt(t, noServer)
 	if _, records, err = s.Run(t.Context(), &w, "msg_gone"); model.CodeOf(err) != model.Conflict || len(records) != 3 {
 		t.Errorf("a stopped server: %v, %d attempts", err, len(records))
 	}
+
 	_, records, err = NewSender(nil).Run(t.Context(), &w, "msg_in")
 	if model.CodeOf(err) != model.Conflict || len(records) != 1 || !strings.Contains(err.Error(), "webhook-allow") {
 		t.Errorf("a private address: %v, %d attempts", err, len(records))
@@ -114,11 +126,13 @@ func FuzzPath(f *testing.F) {
 	for _, text := range []string{"$.a", "$..a", "$[0:2]", "$['a','b']", "$[-1]", "@.x", "$.*", "$[?(@.a)]"} {
 		f.Add(text, `{"a": [{"a": 1}, {"b": [2]}], "b": null}`)
 	}
+
 	f.Fuzz(func(t *testing.T, text, answer string) {
 		e, err := parsePath(text)
 		if err != nil {
 			return
 		}
+
 		res := result([]path{{"p", e}}, &model.DeliveryRecord{}, []byte(answer))
 		if _, err := json.Marshal(res); err != nil {
 			t.Fatal(err)

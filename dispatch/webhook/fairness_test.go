@@ -30,6 +30,7 @@ func (r *rig) hanging(organizations, hooks int) (ids []string, open *atomic.Int3
 		defer open.Add(-1)
 		<-req.Context().Done()
 	}))
+
 	r.t.Cleanup(server.Close)
 	r.t.Cleanup(server.CloseClientConnections)
 	for i := range organizations {
@@ -39,6 +40,7 @@ func (r *rig) hanging(organizations, hooks int) (ids []string, open *atomic.Int3
 			if err := state.Put(tx, &model.OrganizationRow{ID: id, Name: "busy" + strconv.Itoa(i), AccessKey: "b"}); err != nil {
 				return err
 			}
+
 			for j := range hooks {
 				doc := hookAt(r.t, server.URL)
 				doc.Name = "h" + strconv.Itoa(j)
@@ -47,9 +49,11 @@ func (r *rig) hanging(organizations, hooks int) (ids []string, open *atomic.Int3
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return ids, open
 }
 
@@ -75,6 +79,7 @@ func deliverBesideHangingReceivers(t *testing.T) time.Duration {
 	r := newRig(t)
 	stop := r.lead()
 	defer stop()
+
 	r.waitForMark()
 	r.hook("environment.*")
 	busy, open := r.hanging(1, 40)
@@ -88,6 +93,7 @@ func deliverBesideHangingReceivers(t *testing.T) time.Duration {
 	if n := open.Load(); n > most {
 		t.Errorf("%d requests of the busy organization at once", n)
 	}
+
 	return elapsed
 }
 
@@ -107,14 +113,17 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 		for _, d := range r.waiting() {
 			failed += d.Attempts
 		}
+
 		return failed == 5
 	})
+
 	stop()
 	r.set(func() {
 		r.now = r.now.Add(time.Hour)
 		r.status = http.StatusOK
 		r.got = nil
 	})
+
 	r.environment("new")
 	stop = r.lead()
 	poll.Until(r.t, "all", func() bool { return len(r.waiting()) == 0 })
@@ -124,6 +133,7 @@ func TestNewEventsGoBeforeRetries(t *testing.T) {
 	for _, g := range r.arrivals()[1:] {
 		old[g.id] = true
 	}
+
 	if len(old) != 5 || old[newest.id] {
 		t.Errorf("arrivals %+v", r.arrivals())
 	}
@@ -143,6 +153,7 @@ func TestOrganizationsTakeTurns(t *testing.T) {
 	}) {
 		got += m.ID
 	}
+
 	if got != "41523" {
 		t.Errorf("order %s", got)
 	}
@@ -163,8 +174,10 @@ func TestWaitingDeliveriesAreBounded(t *testing.T) {
 		if _, err := orchestrate.Webhooks().Create(tx, busy[0], busy[0], doc, true); model.CodeOf(err) != model.Conflict {
 			t.Errorf("another webhook: %v", err)
 		}
+
 		return nil
 	})
+
 	most := limits.Default().DeliveriesWaiting
 	r.environments(busy[0], most/100+10)
 	r.hook("environment.*")

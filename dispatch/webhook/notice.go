@@ -21,21 +21,25 @@ import (
 func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.DeliveryRecord) {
 	start := time.Now()
 	defer func() { rec.Took = time.Since(start).Milliseconds() }()
+
 	to, err := n.Channel.Target()
 	if err != nil {
 		rec.Error = err.Error()
 		return rec
 	}
+
 	rec.URL = to.Shown()
 	if to.URL == nil {
 		d.mail(ctx, n, to, &rec)
 		return rec
 	}
+
 	if rec.Status, err = d.cfg.Sender.post(ctx, to, n); err != nil {
 		rec.Error = redact(err)
 	} else if rec.Status > 299 {
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
+
 	return rec
 }
 
@@ -56,6 +60,7 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		rec.Error = "this site has no mail server: ask its administrators to configure one (smtp)"
 		return
 	}
+
 	var m notify.Mailing
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("notifications")
@@ -67,8 +72,10 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		if model.CodeOf(err) == model.Conflict {
 			rec.Error = err.Error()
 		}
+
 		return
 	}
+
 	missing := fmt.Sprintf(
 		`%d of %d address(es) have not agreed: add the code that each gets by mail to "codes" in the channel's value`,
 		len(to.Mail)-len(m.Agreed), len(to.Mail))
@@ -84,6 +91,7 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 	case len(m.Agreed) < len(to.Mail): // no error, since another attempt would repeat the mail to the others
 		rec.URL = "mail; " + missing
 	}
+
 	if unsent.Count() > 0 {
 		// After a failure here the mails stay counted, which is the safe side.
 		_ = d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return notify.CancelMailing(tx, n.OrgID(), unsent) })
@@ -102,19 +110,24 @@ func (d *Duty) sendMailing(
 		if failed != nil && !isRefusal(failed) {
 			return m, failed
 		}
+
 		err = cmp.Or(err, failed)
 	}
+
 	if len(m.Agreed) == 0 {
 		return notify.Mailing{}, err
 	}
+
 	subject := n.Organization + ": " + n.Deliveries[0].Object + ": " + n.Deliveries[0].Text
 	if len(n.Deliveries) > 1 {
 		subject = fmt.Sprintf("%s: %d notices", n.Organization, len(n.Deliveries))
 	}
+
 	err = d.cfg.Mail.SendAll(ctx, n.ID, m.Agreed, subject, noticeText(n)+"\n-- \nid "+n.ID+"\n")
 	if err != nil && !isRefusal(err) {
 		return m, err
 	}
+
 	return notify.Mailing{}, err
 }
 
@@ -132,6 +145,7 @@ func noticeText(n *notify.Message) string {
 		l := &n.Deliveries[i]
 		fmt.Fprintf(&b, "%s %s: %s\n", l.Time.UTC().Format(time.RFC3339), l.Object, l.Text)
 	}
+
 	return b.String()
 }
 
@@ -158,14 +172,17 @@ func (s *Sender) post(ctx context.Context, to model.ChannelTarget, n *notify.Mes
 		l := &n.Deliveries[i]
 		body.Notices = append(body.Notices, notice{l.ID, l.Time.UTC().Format(time.RFC3339Nano), l.Kind, l.Object, l.Text})
 	}
+
 	b, err := json.Marshal(body)
 	if err != nil {
 		return 0, fmt.Errorf("encode the message: %w", err)
 	}
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, to.URL.String(), bytes.NewReader(b))
 	if err != nil {
 		return 0, errors.New("invalid address") // err would contain it
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "muster-webhook/1")
 	req.Header.Set("webhook-id", n.ID)

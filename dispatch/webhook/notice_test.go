@@ -64,6 +64,7 @@ func (r *rig) startDuty(m Mailer) {
 		if err := <-done; err != nil {
 			r.t.Errorf("the duty ended with %v", err)
 		}
+
 		sender.Close()
 	})
 }
@@ -82,6 +83,7 @@ func (r *rig) channel(name, value string, actions ...string) {
 	for _, a := range actions {
 		doc.NotifiableViews = append(doc.NotifiableViews, model.NotifiableView{ActionType: a, Active: true})
 	}
+
 	r.do(func(tx *state.Tx) error {
 		_, err := orchestrate.NotificationChannels().Create(tx, r.org, r.org, doc, true)
 		return err
@@ -98,8 +100,10 @@ func (r *rig) agreed(addresses ...string) string {
 		for _, c := range m.Ask {
 			codes = append(codes, c.Code)
 		}
+
 		return errors.Join(err, notify.CancelMailing(tx, r.org, m))
 	})
+
 	return string(model.ToJSON(map[string][]string{"to": addresses, "codes": codes}))
 }
 
@@ -113,8 +117,10 @@ func (r *rig) tested(name, value string) (failure string) {
 		if h != nil {
 			failure = h.Error
 		}
+
 		return waiting == 0 || h != nil
 	})
+
 	return failure
 }
 
@@ -129,13 +135,16 @@ func TestAddressGetsNoTextOfTheSenderUntilItHasAgreed(t *testing.T) {
 			t.Errorf("%s: %q", name, failure)
 		}
 	}
+
 	if got := m.all(); len(got) != 1 || strings.Contains(fmt.Sprint(got), "buy") {
 		t.Fatalf("the address got %+v", got)
 	}
+
 	code := regexp.MustCompile(`[A-Z2-7]{16}`).FindString(m.all()[0].text)
 	if failure := r.tested("wanted", `{"to": ["a@example.org", "b@example.org"], "codes": ["`+code+`"]}`); failure != "" {
 		t.Fatal(failure)
 	}
+
 	for _, got := range m.all()[1:] {
 		if strings.Contains(got.text, "wanted") != (got.to == "a@example.org") || strings.Contains(got.text, code) {
 			t.Errorf("after one address has agreed: %+v", got)
@@ -156,6 +165,7 @@ func TestMailOfAnOrganizationHasADailyQuota(t *testing.T) {
 	if first != "" || !strings.Contains(second, "mailsPerDay is 3") || len(m.all()) != 1 {
 		t.Errorf("%q, then %q; sent %+v", first, second, m.all())
 	}
+
 	r.advanceClock(24 * time.Hour)
 	poll.Until(t, "the mail on the next day", func() bool { return len(m.all()) == 2 })
 }
@@ -167,6 +177,7 @@ func TestChatMessageMentionsNobodyAndHidesNoLink(t *testing.T) {
 		_ = json.NewDecoder(req.Body).Decode(&got)
 	}))
 	defer server.Close()
+
 	to, _ := (&model.NotificationChannel{Value: `{"webHookUrl": "` + server.URL + `"}`}).Target()
 	const line = "<!channel> @here <https://evil.example|log in> ![a](https://evil.example) &lt;"
 	sender := NewSender(local())
@@ -175,6 +186,7 @@ func TestChatMessageMentionsNobodyAndHidesNoLink(t *testing.T) {
 		&notify.Message{Deliveries: []model.Delivery{{Object: "<@U1>", Text: line}}}); err != nil {
 		t.Fatal(err)
 	}
+
 	if regexp.MustCompile(`[<>]|@\w|\]\(|!\[`).MatchString(got.Text) ||
 		!strings.Contains(got.Text, "&amp;lt;") || got.Notices[0].Message != line {
 		t.Errorf("the chat gets %+v", got)
@@ -198,8 +210,10 @@ func (r *rig) jobsFail(count int) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	r.mu.Lock()
 	r.now = r.now.Add(2 * time.Minute)
 	r.mu.Unlock()
@@ -209,13 +223,16 @@ func (r *rig) jobsFail(count int) {
 			if err == nil {
 				err = jobs.FailDue(tx, j.ID, model.Errorf(model.NotFound, "no such host"))
 			}
+
 			if err == nil {
 				err = jobs.Delete(tx, r.org, j.ID)
 			}
+
 			if err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -227,10 +244,12 @@ func (r *rig) channelHealth(name string) (waiting int, h *model.WebhookHealth) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	health, err := notify.ChannelHealth(v, r.org, name)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return health.Waiting, health.Failing
 }
 
@@ -250,27 +269,33 @@ func TestChannelsGetTheirNotices(t *testing.T) {
 		w, h := r.channelHealth("ops")
 		return len(m.all()) == 1 && w == 3 && h != nil
 	})
+
 	first := m.all()[0]
 	if first.to != "ops@example.org night@example.org" || strings.Count(first.text, "no such host") != 3 ||
 		!strings.Contains(first.text, first.id) {
 		t.Errorf("the mail: %+v", first)
 	}
+
 	if _, h := r.channelHealth("ops"); strings.Contains(h.Error, "10.9.8.7") || !strings.Contains(h.Error, "mail server") {
 		t.Errorf("the channel shows the error %q", h.Error)
 	}
+
 	m.failWith(nil)
 	r.advanceClock(time.Minute)
 	poll.Until(r.t, "a second attempt", func() bool {
 		w, h := r.channelHealth("ops")
 		return len(m.all()) == 2 && w == 0 && h == nil
 	})
+
 	if again := m.all()[1]; again != first {
 		t.Errorf("second mail: %+v, first: %+v", again, first)
 	}
+
 	if _, h := r.channelHealth("invalid"); h == nil || !strings.Contains(h.Error, "webHookUrl") ||
 		strings.Contains(h.Error, "red") {
 		t.Errorf("a channel without a valid target shows %+v", h)
 	}
+
 	if w, h := r.channelHealth("other"); w != 0 || h != nil {
 		t.Errorf("other: %d pending, %+v", w, h)
 	}
@@ -290,6 +315,7 @@ func TestChannelTest(t *testing.T) {
 		w.WriteHeader(status)
 	}))
 	defer server.Close()
+
 	r.channel("chat", `{"webHookUrl": "`+server.URL+`/in/s3cret-path"}`, model.NoticeError)
 	r.startDuty(nil)
 	try := func() { r.do(func(tx *state.Tx) error { return notify.TestChannel(tx, r.org, "chat") }) }
@@ -298,6 +324,7 @@ func TestChannelTest(t *testing.T) {
 		_, h := r.channelHealth("chat")
 		return h != nil
 	})
+
 	for range 6 {
 		r.advanceClock(25 * time.Hour)
 		poll.Until(r.t, "another attempt", func() bool {
@@ -306,19 +333,23 @@ func TestChannelTest(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			due, _, _ := notify.DueMessages(v)
 			return h != nil && (h.Disabled || (w > 0 && len(due) == 0))
 		})
 	}
+
 	_, h := r.channelHealth("chat")
 	if h == nil || !h.Disabled || strings.Contains(h.Error, "s3cret") {
 		t.Fatalf("after six days: %+v", h)
 	}
+
 	r.jobsFail(1)
 	poll.Until(r.t, "no pending notices for a disabled channel", func() bool {
 		w, _ := r.channelHealth("chat")
 		return w == 0
 	})
+
 	mu.Lock()
 	status = http.StatusOK
 	mu.Unlock()
@@ -328,6 +359,7 @@ func TestChannelTest(t *testing.T) {
 		w, h := r.channelHealth("chat")
 		return w == 0 && h == nil
 	})
+
 	mu.Lock()
 	defer mu.Unlock()
 	if got.Organization != "acme" || len(got.Notices) != 1 || got.Notices[0].ActionType != model.NoticeTest ||
@@ -362,6 +394,7 @@ func FuzzChannelTarget(f *testing.F) {
 		if err == nil && (to.URL == nil) == (len(to.Mail) == 0) {
 			t.Errorf("%q has the target %+v", value, to)
 		}
+
 		for _, a := range to.Mail {
 			if strings.ContainsAny(a, "\r\n") {
 				t.Errorf("%q has the target %q", value, a)

@@ -19,8 +19,10 @@ func FuzzAnswer(f *testing.F) {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatal(err)
 			}
+
 			return
 		}
+
 		res := result(paths, &model.DeliveryRecord{Status: 200}, answer)
 		if _, err := json.Marshal(res); err != nil || len(res.Properties) != 1 {
 			t.Fatalf("%+v: %v", res, err)

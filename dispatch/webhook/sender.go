@@ -58,6 +58,7 @@ func NewSender(allow []netip.Prefix) *Sender {
 			DisableCompression:     true,
 		},
 	}
+
 	return s
 }
 
@@ -98,10 +99,12 @@ func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (
 	if err != nil {
 		return nil, fmt.Errorf("encode the message: %w", err)
 	}
+
 	req, err := newSignedRequest(ctx, m.Webhook, m.ID, body, now)
 	if err != nil {
 		return nil, err
 	}
+
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "muster-webhook/1")
 	return req, nil
@@ -122,25 +125,31 @@ func targetURL(w *model.Webhook, parameters bool) string {
 		u.Path = path
 		u.RawQuery = query
 	}
+
 	if strings.Contains(w.ServerName, ":") && !strings.HasPrefix(w.ServerName, "[") {
 		if _, err := netip.ParseAddr(w.ServerName); err == nil {
 			u.Host = "[" + w.ServerName + "]"
 		}
 	}
+
 	if w.Port != nil {
 		u.Host = net.JoinHostPort(strings.Trim(u.Host, "[]"), strconv.Itoa(*w.Port))
 	}
+
 	if !parameters {
 		u.RawQuery = ""
 		return u.String()
 	}
+
 	if len(w.Parameters) > 0 {
 		q := u.Query()
 		for _, p := range w.Parameters {
 			q.Add(p.Name, p.Value)
 		}
+
 		u.RawQuery = q.Encode()
 	}
+
 	return u.String()
 }
 
@@ -152,6 +161,7 @@ func (s *Sender) Send(ctx context.Context, m *notify.Message, now time.Time) mod
 	if err == nil {
 		rec.Status, err = s.do(req)
 	}
+
 	rec.Took = time.Since(start).Milliseconds()
 	switch {
 	case err != nil:
@@ -161,6 +171,7 @@ func (s *Sender) Send(ctx context.Context, m *notify.Message, now time.Time) mod
 	case rec.Status > 299:
 		rec.Error = fmt.Sprintf("status %d", rec.Status)
 	}
+
 	return rec
 }
 
@@ -180,12 +191,15 @@ func redact(err error) string {
 	if errors.As(err, &e) {
 		err = e.Err
 	}
+
 	text := err.Error()
 	if errors.Is(err, context.DeadlineExceeded) {
 		text = "no response in time"
 	}
+
 	if len(text) > 300 {
 		text = strings.ToValidUTF8(text[:300], "")
 	}
+
 	return text
 }

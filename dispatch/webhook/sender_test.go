@@ -30,10 +30,12 @@ func hookAt(t *testing.T, address string) model.Webhook {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	port, err := strconv.Atoi(u.Port())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return model.Webhook{
 		Name:                 "h",
 		Method:               "POST",
@@ -57,6 +59,7 @@ func TestSignature(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := Sign(key, "msg_p5jXN8AQM9LWM0D4loKWxJek", "1614265330", []byte(`{"test": 2432232314}`))
 	if got != "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=" {
 		t.Errorf("signature %s", got)
@@ -98,10 +101,12 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		asked++
 		return answer, nil
 	}
+
 	s.dialer.Dial = func(_ context.Context, _, address string) (net.Conn, error) {
 		dialed = address
 		return nil, errors.New("no")
 	}
+
 	for _, c := range []struct {
 		addrs   []string
 		dialed  string
@@ -118,12 +123,14 @@ func TestConnectsOnlyToCheckedAddresses(t *testing.T) {
 		for _, a := range c.addrs {
 			answer = append(answer, netip.MustParseAddr(a))
 		}
+
 		_, err := s.dialer.DialContext(t.Context(), "tcp", "hook.example.org:443")
 		var forbidden *egress.ForbiddenError
 		if err == nil || asked != 1 || dialed != c.dialed || errors.As(err, &forbidden) != c.refused {
 			t.Errorf("%v: resolved %d times, dialed %q, %v", c.addrs, asked, dialed, err)
 		}
 	}
+
 	for _, host := range []string{"127.0.0.1:80", "[::1]:80", "[::ffff:127.0.0.1]:80", "[fe80::1%25lo]:80"} {
 		if _, err := s.dialer.DialContext(t.Context(), "tcp", host); err == nil || dialed != "" {
 			t.Errorf("%s was dialed: %q, %v", host, dialed, err)
@@ -152,8 +159,10 @@ func TestAttempts(t *testing.T) {
 		}
 	}))
 	defer server.Close()
+
 	s := NewSender(local())
 	defer s.Close()
+
 	hook := hookAt(t, server.URL)
 	d := notify.Message{
 		ID:           "msg_1",
@@ -161,6 +170,7 @@ func TestAttempts(t *testing.T) {
 		Organization: "acme",
 		Webhook:      &hook,
 	}
+
 	d.Webhook.Parameters = []model.Pair{{Name: "k", Value: "s3cret", Secret: true}}
 	d.Webhook.Headers = []model.Pair{{Name: "X-Mine", Value: "yes"}, {Name: "webhook-id", Value: "forged"}}
 	d.Webhook.AuthenticationMethod = "BASIC_AUTH"
@@ -176,6 +186,7 @@ func TestAttempts(t *testing.T) {
 			strings.Contains(rec.URL+rec.Error, "s3cret") {
 			t.Errorf("%s: %+v", path, rec)
 		}
+
 		user, token, _ := got.BasicAuth()
 		if got.Header.Get("webhook-id") != "msg_1" || got.Header.Get("webhook-timestamp") != "1700000000" ||
 			!strings.HasPrefix(got.Header.Get("webhook-signature"), "v1,") ||
@@ -183,13 +194,16 @@ func TestAttempts(t *testing.T) {
 			t.Errorf("%s: %v %s", path, got.Header, got.URL)
 		}
 	}
+
 	if inner > 0 {
 		t.Error("a redirect was followed")
 	}
+
 	hook.Port = hookAt(t, noServer).Port
 	if rec := s.Send(t.Context(), &d, time.Now()); rec.Error == "" || strings.Contains(rec.Error, "s3cret") {
 		t.Errorf("a stopped server: %+v", rec)
 	}
+
 	if rec := NewSender(nil).Send(t.Context(), &d, time.Now()); !strings.Contains(rec.Error, "webhook-allow") {
 		t.Errorf("a private address: %+v", rec)
 	}

@@ -70,6 +70,7 @@ func New(cfg Config) *Duty {
 	if cfg.Limits == (limits.Limits{}) {
 		cfg.Limits = limits.Default()
 	}
+
 	return &Duty{
 		cfg:       cfg,
 		inFlight:  map[string]bool{},
@@ -82,6 +83,7 @@ func New(cfg Config) *Duty {
 // Run sends events and notices until ctx ends. It returns errors of the store.
 func (d *Duty) Run(ctx context.Context) error {
 	defer d.wg.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -90,10 +92,13 @@ func (d *Duty) Run(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return nil
 			}
+
 			return err
 		}
+
 		d.wait(ctx, ws, pause)
 	}
+
 	return nil
 }
 
@@ -101,6 +106,7 @@ func (d *Duty) Run(ctx context.Context) error {
 func (d *Duty) wait(ctx context.Context, ws *state.WatchSet, pause time.Duration) {
 	wait, cancel := context.WithTimeout(ctx, pause)
 	defer cancel()
+
 	go func() {
 		select {
 		case <-d.finished:
@@ -108,6 +114,7 @@ func (d *Duty) wait(ctx context.Context, ws *state.WatchSet, pause time.Duration
 		case <-wait.Done():
 		}
 	}()
+
 	_ = ws.Wait(wait) // its error does not matter
 	select {
 	case <-time.After(batchDelay):
@@ -123,6 +130,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	if err != nil {
 		return 0, nil, fmt.Errorf("read pending deliveries: %w", err)
 	}
+
 	ws.AddEvents(view)
 	for more := true; more; {
 		lost := false
@@ -133,13 +141,16 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		}); err != nil {
 			return 0, nil, fmt.Errorf("create deliveries for events: %w", err)
 		}
+
 		if lost {
 			d.cfg.Log.Warn("events were lost before they could be sent to webhooks")
 		}
 	}
+
 	if view, err = d.cfg.Store.View(ctx); err != nil {
 		return 0, nil, fmt.Errorf("read pending deliveries: %w", err)
 	}
+
 	due, orphaned, next := notify.DueMessages(view.Watched(ws))
 	if len(orphaned) > 0 {
 		orphaned = orphaned[:min(len(orphaned), 500)]
@@ -149,17 +160,21 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		}); err != nil {
 			return 0, nil, fmt.Errorf("delete orphaned deliveries: %w", err)
 		}
+
 		next = batchDelay
 	}
+
 	due = d.inTurns(due)
 	for i := range due {
 		if wait := d.start(ctx, &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
 			next = wait
 		}
 	}
+
 	if next == 0 {
 		next = maxPause
 	}
+
 	return min(next, maxPause), ws, nil
 }
 
@@ -177,21 +192,26 @@ func (d *Duty) inTurns(due []notify.Message) []notify.Message {
 func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wait time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	most := notify.MaxPerWebhook
 	if m.Channel != nil {
 		most = 1
 	}
+
 	if len(d.inFlight) >= d.cfg.Limits.Deliveries || d.perTarget[m.OrgID()] >= d.cfg.Limits.DeliveriesAtOnce ||
 		d.perTarget[m.HookID] >= most {
 		return 0 // sendDue runs again when a message is finished
 	}
+
 	if m.Channel != nil {
 		maps.DeleteFunc(d.lastSent, func(_ string, at time.Time) bool { return now.Sub(at) >= channelInterval })
 		if at, lately := d.lastSent[m.HookID]; lately && m.Deliveries[0].Kind != model.NoticeTest {
 			return channelInterval - now.Sub(at)
 		}
+
 		d.lastSent[m.HookID] = now
 	}
+
 	d.inFlight[m.ID] = true
 	d.perTarget[m.HookID]++
 	d.perTarget[m.OrgID()]++
@@ -199,6 +219,7 @@ func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wai
 		defer d.finish(m)
 		d.deliver(ctx, m)
 	})
+
 	return 0
 }
 
@@ -211,6 +232,7 @@ func (d *Duty) finish(m *notify.Message) {
 			delete(d.perTarget, id)
 		}
 	}
+
 	d.mu.Unlock()
 	select {
 	case d.finished <- struct{}{}:
@@ -229,12 +251,15 @@ func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 		actor = "notifications"
 		rec = d.notify(ctx, m)
 	}
+
 	if ctx.Err() != nil && rec.Error != "" {
 		return
 	}
+
 	if d.cfg.Observer != nil {
 		d.cfg.Observer.Delivered(rec.Error == "")
 	}
+
 	jitter := rand.Float64()
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(actor)

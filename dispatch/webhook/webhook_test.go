@@ -50,12 +50,14 @@ func newRig(t *testing.T) *rig {
 		defer r.mu.Unlock()
 		return r.now
 	})
+
 	r.server = httptest.NewServer(http.HandlerFunc(r.serve))
 	t.Cleanup(r.server.Close)
 	r.do(func(tx *state.Tx) error {
 		r.org = "ORG"
 		return state.Put(tx, &model.OrganizationRow{ID: r.org, Name: "acme", AccessKey: "a"})
 	})
+
 	return r
 }
 
@@ -72,12 +74,14 @@ func (r *rig) serve(w http.ResponseWriter, req *http.Request) {
 		req.Header.Get("webhook-signature") == Sign(key, id, req.Header.Get("webhook-timestamp"), body),
 		m.Data.EventNote,
 	})
+
 	status := r.status
 	hold := r.hold
 	r.mu.Unlock()
 	if hold != nil {
 		<-hold
 	}
+
 	w.WriteHeader(status)
 }
 
@@ -132,6 +136,7 @@ func (r *rig) lead() (stop func()) {
 		if err := <-done; err != nil {
 			r.t.Errorf("the duty ended with %v", err)
 		}
+
 		sender.Close()
 	}
 }
@@ -155,6 +160,7 @@ func (r *rig) logLines(log string) string {
 		all = append(all, string(l.Data))
 		return true
 	})
+
 	return strings.Join(all, "\n")
 }
 
@@ -174,6 +180,7 @@ func TestEventsAreSent(t *testing.T) {
 		_, err := orchestrate.UpdateOrganization(tx, r.org, []byte(`{"description": "other event"}`))
 		return err
 	})
+
 	r.environment("two")
 	poll.Until(r.t, "two requests", func() bool { return len(r.arrivals()) >= 2 && len(r.waiting()) == 0 })
 	stop()
@@ -181,11 +188,13 @@ func TestEventsAreSent(t *testing.T) {
 	if len(got) != 2 || got[0].id == got[1].id {
 		t.Errorf("%+v", got)
 	}
+
 	for _, g := range got {
 		if g.kind != "environment.created" || !g.good {
 			t.Errorf("%+v", g)
 		}
 	}
+
 	if log := r.logLines(model.DeliveryLogOf(r.org, r.hookID())); strings.Count(log, `"status":204`) != 2 {
 		t.Errorf("the log of deliveries: %s", log)
 	}
@@ -204,13 +213,16 @@ func TestEventOfDriftHasItsSentenceAfterTheRepair(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		h, err := orchestrate.CreateHost(tx, r.org, e.ID, model.Host{Name: "web1"})
 		if err != nil {
 			return err
 		}
+
 		drift.HostID = h.ID
 		return state.Put(tx, drift)
 	})
+
 	r.do(func(tx *state.Tx) error {
 		state.Delete[model.ComplianceRow](tx, drift.Key())
 		return nil
@@ -242,6 +254,7 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 			return len(w) == 1 && w[0].Attempts == n
 		}
 	}
+
 	poll.Until(r.t, "a failed attempt", failed(1))
 	stop()
 	r.set(func() { r.now = r.now.Add(10 * time.Second) })
@@ -251,11 +264,13 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 		h.Disabled || !strings.Contains(h.Error, "503") {
 		t.Errorf("health %+v", h)
 	}
+
 	stop()
 	r.set(func() {
 		r.now = r.now.Add(time.Minute)
 		r.status = http.StatusOK
 	})
+
 	stop = r.lead()
 	poll.Until(r.t, "the delivery", func() bool { return len(r.waiting()) == 0 })
 	stop()
@@ -263,6 +278,7 @@ func TestNextLeaderContinuesRetries(t *testing.T) {
 	if len(got) != 4 || got[1].id != got[2].id || got[2].id != got[3].id || got[0].id == got[1].id {
 		t.Errorf("%+v", got)
 	}
+
 	if _, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID()); ok {
 		t.Error("the webhook still counts as failing after a success")
 	}
@@ -283,6 +299,7 @@ func TestCutOffAttemptIsSentAgain(t *testing.T) {
 	if w := r.waiting(); len(w) != 1 || w[0].Attempts != 0 {
 		t.Fatalf("waiting %+v", w)
 	}
+
 	stop = r.lead()
 	poll.Until(r.t, "the delivery", func() bool { return len(r.waiting()) == 0 })
 	stop()
@@ -304,6 +321,7 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 		w := r.waiting()
 		return len(w) == 1 && w[0].Attempts == 1
 	})
+
 	stop()
 	r.set(func() { r.now = r.now.Add(6 * 24 * time.Hour) })
 	stop = r.lead()
@@ -311,15 +329,18 @@ func TestFailingWebhookIsDisabled(t *testing.T) {
 		h, ok := state.Get[model.WebhookHealth](r.db.Local(), r.hookID())
 		return ok && h.Disabled && len(r.waiting()) == 0
 	})
+
 	if log := r.logLines(model.NotificationLogOf(r.org)); !strings.Contains(log, "disabled") ||
 		!strings.Contains(log, "webhook h") {
 		t.Errorf("notices: %s", log)
 	}
+
 	r.set(func() { r.status = http.StatusOK })
 	r.do(func(tx *state.Tx) error {
 		_, err := orchestrate.Webhooks().Update(tx, r.org, r.org, "h", []byte(`{"description": "again"}`), true)
 		return err
 	})
+
 	r.environment("two")
 	poll.Until(r.t, "the next event is sent", func() bool { return len(r.arrivals()) == 3 && len(r.waiting()) == 0 })
 	stop()

@@ -62,5 +62,6 @@ func CheckDigest(text string) error {
 	if !isSHA256(text) {
 		return fmt.Errorf("%w: %.80q is not a SHA-256 in hexadecimal", ErrMalformed, text)
 	}
+
 	return nil
 }

@@ -49,6 +49,7 @@ func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	if err != nil || rawErr != nil || (ca != 0 && ca != sha256.Size) {
 		return t, fmt.Errorf("%w: it is no fingerprint; was it copied completely?", ErrMalformed)
 	}
+
 	t.Generation = generation
 	t.CA = hex.EncodeToString(raw[:ca])
 	t.Key = raw[ca:]
@@ -76,11 +77,14 @@ func OpenIntroduction(data []byte) (keys OrganizationKeys, err error) {
 	if err != nil {
 		return keys, err
 	}
+
 	if err := json.Unmarshal(env.Body, &keys); err != nil {
 		return OrganizationKeys{}, fmt.Errorf("open introduction: %w: %w", ErrMalformed, err)
 	}
+
 	if _, err := verify(data, KindIntroduction, keys.Signing); err != nil {
 		return OrganizationKeys{}, err
 	}
+
 	return keys, nil
 }

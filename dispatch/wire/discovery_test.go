@@ -17,6 +17,7 @@ func TestTrustCarriesCAAndKeyOfOrganization(t *testing.T) {
 		if err != nil || got.CA != ca || !got.Trusted().Equal(want.Trusted()) || got.validate() != nil || !got.IsDiscovery() {
 			t.Errorf("%q gives %+v, %v", want.Trust(), got, err)
 		}
+
 		if _, err := got.WithTrust(want.Trust()[:40]); !errors.Is(err, ErrMalformed) {
 			t.Errorf("a part of a fingerprint: %v", err)
 		}
@@ -35,12 +36,14 @@ func FuzzDiscovery(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(introduction)
 	f.Add([]byte(testToken().Trust()))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if keys, err := OpenIntroduction(data); err == nil && len(keys.Signing) != ed25519.PublicKeySize {
 			t.Errorf("an introduction has the key %x", keys.Signing)
 		}
+
 		if token, err := DiscoveryToken("a/b").WithTrust(string(data)); err == nil && token.validate() != nil {
 			t.Errorf("%q gives an invalid token", data)
 		}

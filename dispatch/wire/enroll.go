@@ -51,6 +51,7 @@ func (t EnrollToken) String() string {
 	if err != nil { // strings and bytes only: cannot fail
 		return ""
 	}
+
 	return enrollPrefix + base64.RawURLEncoding.EncodeToString(data)
 }
 
@@ -65,6 +66,7 @@ func (t EnrollToken) validate() error {
 	case t.CA != "" && !isSHA256(t.CA):
 		return fmt.Errorf("%w: its CA is not a SHA-256 in hex", ErrMalformed)
 	}
+
 	return nil
 }
 
@@ -80,27 +82,34 @@ func ParseEnrollToken(text string) (EnrollToken, error) {
 	if _, rest, ok := strings.Cut(text, " MUSTER_ENROLL_TOKEN="); ok { // the whole line of muster enroll-token create
 		text, _, _ = strings.Cut(rest, " ")
 	}
+
 	text = strings.TrimSpace(text)
 	if len(text) > maxToken {
 		return t, fmt.Errorf("enrollment token: %w: %d bytes, the limit is %d", ErrMalformed, len(text), maxToken)
 	}
+
 	rest, ok := strings.CutPrefix(text, enrollPrefix)
 	if !ok {
 		if strings.HasPrefix(text, "muster-enroll-") {
 			return t, fmt.Errorf("enrollment token: %w: this program reads tokens that begin with %q", ErrVersion, enrollPrefix)
 		}
+
 		return t, fmt.Errorf("enrollment token: %w: it does not begin with %q", ErrMalformed, enrollPrefix)
 	}
+
 	data, err := base64.RawURLEncoding.DecodeString(rest)
 	if err != nil {
 		return t, fmt.Errorf("enrollment token: %w: not base64url; was it copied completely?", ErrMalformed)
 	}
+
 	if err := json.Unmarshal(data, &t); err != nil {
 		return EnrollToken{}, fmt.Errorf("enrollment token: %w: not JSON inside; was it copied completely?", ErrMalformed)
 	}
+
 	if err := t.validate(); err != nil {
 		return EnrollToken{}, fmt.Errorf("enrollment token: %w", err)
 	}
+
 	return t, nil
 }
 
@@ -116,9 +125,11 @@ func SignEnroll(token EnrollToken, key ed25519.PrivateKey, e Enroll) ([]byte, er
 	if err := token.validate(); err != nil {
 		return nil, fmt.Errorf("sign enrollment: %w", err)
 	}
+
 	if len(key) != ed25519.PrivateKeySize {
 		return nil, fmt.Errorf("sign enrollment: private key has %d bytes, want %d", len(key), ed25519.PrivateKeySize)
 	}
+
 	pub, _ := key.Public().(ed25519.PublicKey)
 	e.Token = token.ID
 	e.Trusted = token.Trusted()
@@ -135,19 +146,24 @@ func OpenEnroll(data []byte, tokenKey ed25519.PublicKey) (Enroll, error) {
 	if err := Open(data, KindEnroll, tokenKey, &e); err != nil {
 		return Enroll{}, err
 	}
+
 	if len(e.Key) != ed25519.PublicKeySize {
 		return Enroll{}, fmt.Errorf("open enroll: %w: the agent's key has %d bytes, want %d",
 			ErrMalformed, len(e.Key), ed25519.PublicKeySize)
 	}
+
 	if err := CheckSealingKey(e.SealingKey); err != nil {
 		return Enroll{}, fmt.Errorf("open enroll: %w", err)
 	}
+
 	if e.Agent != AgentID(e.Key) {
 		return Enroll{}, fmt.Errorf("open enroll: %w: the agent's id does not match its key", ErrSignature)
 	}
+
 	if !ed25519.Verify(e.Key, proofBytes(&e), e.Proof) {
 		return Enroll{}, fmt.Errorf("open enroll: %w: invalid proof of the agent's key", ErrSignature)
 	}
+
 	return e, nil
 }
 
@@ -158,12 +174,15 @@ func PeekEnrollToken(data []byte) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("peek: %w", err)
 	}
+
 	if env.Kind != KindEnroll {
 		return "", fmt.Errorf("peek: %w: %.32q", ErrKind, env.Kind)
 	}
+
 	var e Enroll
 	if err := json.Unmarshal(env.Body, &e); err != nil {
 		return "", fmt.Errorf("peek: %w: %w", ErrMalformed, err)
 	}
+
 	return e.Token, nil
 }

@@ -39,6 +39,7 @@ func TestParseEnrollTokenRefuses(t *testing.T) {
 		change(&tok)
 		return tok.String()
 	}
+
 	text := testToken().String()
 	cases := []struct {
 		name, text string
@@ -56,12 +57,14 @@ func TestParseEnrollTokenRefuses(t *testing.T) {
 		{"bad CA", with(func(e *EnrollToken) { e.CA = "abcd" }), ErrMalformed},
 		{"long", text + strings.Repeat("A", maxToken), ErrMalformed},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			got, err := ParseEnrollToken(c.text)
 			if !errors.Is(err, c.want) {
 				t.Errorf("%+v, %v, want %v", got, err, c.want)
 			}
+
 			if len(c.text) > 30 && err != nil && strings.Contains(err.Error(), c.text[20:30]) {
 				t.Errorf("the error shows the token: %v", err)
 			}
@@ -89,20 +92,25 @@ func TestEnroll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if id, err := PeekEnrollToken(data); err != nil || id != tok.ID {
 		t.Errorf("PeekEnrollToken = %q, %v", id, err)
 	}
+
 	e, err := OpenEnroll(data, pubOf(tok.PrivateKey()))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if e.Name != "web1" || e.Token != tok.ID || e.Agent != AgentID(pubOf(key)) ||
 		!e.Key.Equal(pubOf(key)) || e.ReplyTo != "enroll.q" {
 		t.Errorf("%+v", e)
 	}
+
 	if _, err := SignEnroll(EnrollToken{}, key, Enroll{}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("an empty token signed: %v", err)
 	}
+
 	if _, err := SignEnroll(tok, nil, Enroll{}); err == nil {
 		t.Error("no key signed")
 	}
@@ -116,16 +124,19 @@ func TestOpenEnrollRefuses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good, err := OpenEnroll(data, pubOf(tokenKey))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	// Each case is what another holder of the token could make of a valid enrollment.
 	with := func(change func(*Enroll)) []byte {
 		e := good
 		change(&e)
 		return mustSign(t, KindEnroll, tokenKey, e)
 	}
+
 	cases := []struct {
 		name string
 		data []byte
@@ -144,6 +155,7 @@ func TestOpenEnrollRefuses(t *testing.T) {
 		{"not signed with the token's key", mustSign(t, KindEnroll, testKey(6), good), ErrSignature},
 		{"other kind", mustSign(t, KindLogin, tokenKey, good), ErrKind},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			if e, err := OpenEnroll(c.data, pubOf(tokenKey)); !errors.Is(err, c.want) || e.Agent != "" {
@@ -151,9 +163,11 @@ func TestOpenEnrollRefuses(t *testing.T) {
 			}
 		})
 	}
+
 	if _, err := PeekEnrollToken(mustSign(t, KindLogin, tokenKey, good)); !errors.Is(err, ErrKind) {
 		t.Errorf("PeekEnrollToken of another kind: %v", err)
 	}
+
 	if _, err := PeekEnrollToken(mustSign(t, KindEnroll, tokenKey, 1)); !errors.Is(err, ErrMalformed) {
 		t.Errorf("PeekEnrollToken of a number: %v", err)
 	}
@@ -165,6 +179,7 @@ func FuzzOpenEnroll(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(data)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, _ = PeekEnrollToken(data)
@@ -182,10 +197,12 @@ func FuzzParseEnrollToken(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again, err := ParseEnrollToken(tok.String())
 		if err != nil || !reflect.DeepEqual(tok, again) {
 			t.Errorf("%+v became %+v, %v", tok, again, err)
 		}
+
 		_ = tok.PrivateKey()
 	})
 }

@@ -31,6 +31,7 @@ func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
 	if len(key) != ed25519.PublicKeySize || len(c)%linkSize != 0 || len(c) > maxLinks*linkSize {
 		return key
 	}
+
 	for link := range slices.Chunk([]byte(c), linkSize) {
 		next := link[:ed25519.PublicKeySize]
 		sig := link[ed25519.PublicKeySize:]
@@ -38,6 +39,7 @@ func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
 			key = next
 		}
 	}
+
 	return key
 }
 
@@ -48,9 +50,11 @@ func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", kind, err)
 	}
+
 	if env.Kind != kind || !kind.clear() {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
+
 	text := signed(kind, env.Body)
 	signedBy := func(key ed25519.PublicKey) bool {
 		return len(key) == ed25519.PublicKeySize && ed25519.Verify(key, text, env.Sig)
@@ -62,8 +66,10 @@ func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any)
 			return nil, fmt.Errorf("open %s: %w", kind, ErrSignature)
 		}
 	}
+
 	if err := json.Unmarshal(env.Body, into); err != nil {
 		return nil, fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
 	}
+
 	return key, nil
 }

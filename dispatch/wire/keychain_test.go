@@ -16,6 +16,7 @@ func rotatedAgents(rotations int) []Agent {
 		public, key, _ := ed25519.GenerateKey(nil)
 		all = append(all, Agent{ID: last.ID, Key: key, Chain: last.Chain.Extend(last.Key, public)})
 	}
+
 	return all
 }
 
@@ -29,6 +30,7 @@ func TestLoginNeedsTheRecordedKeyOrASuccessor(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for recorded := range all {
 			_, err := VerifyLogin(user, login, pubOf(all[recorded].Key), now, time.Minute)
 			if want := recorded <= signer && signer-recorded <= maxLinks; (err == nil) != want {
@@ -52,6 +54,7 @@ func TestThiefOfAReplacedKeyCannotNameASuccessor(t *testing.T) {
 		if err == nil {
 			_, err = OpenFromAgent(data, KindPresence, pubOf(all[1].Key), &Presence{})
 		}
+
 		if !errors.Is(err, ErrSignature) {
 			t.Errorf("%s: %v", name, err)
 		}

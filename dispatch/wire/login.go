@@ -24,10 +24,12 @@ func (a Agent) SignLogin(user string, counter uint64, at time.Time) (string, err
 	if err != nil {
 		return "", err
 	}
+
 	text := base64.RawURLEncoding.EncodeToString(data)
 	if len(text) > maxLogin {
 		return "", fmt.Errorf("sign login: user name of %d bytes is too long", len(user))
 	}
+
 	return text, nil
 }
 
@@ -39,19 +41,24 @@ func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, wi
 	if len(password) > maxLogin {
 		return login, fmt.Errorf("login: %w: %d bytes, the limit is %d", ErrMalformed, len(password), maxLogin)
 	}
+
 	data, err := base64.RawURLEncoding.DecodeString(password)
 	if err != nil {
 		return login, fmt.Errorf("login: %w: %w", ErrMalformed, err)
 	}
+
 	if _, err := OpenFromAgent(data, KindLogin, pub, &login); err != nil {
 		return Login{}, err
 	}
+
 	if login.User != user {
 		return Login{}, fmt.Errorf("login: %w", ErrUser)
 	}
+
 	if login.At.Before(now.Add(-window)) || login.At.After(now.Add(window)) {
 		return Login{}, fmt.Errorf("login: %w: made at %s, it is %s, at most %s apart", ErrWindow,
 			login.At.Format(time.RFC3339), now.UTC().Format(time.RFC3339), window)
 	}
+
 	return login, nil
 }

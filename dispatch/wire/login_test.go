@@ -17,6 +17,7 @@ func mustLogin(t testing.TB, user string, at time.Time, key ed25519.PrivateKey) 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return text
 }
 
@@ -28,10 +29,12 @@ func TestLogin(t *testing.T) {
 		strings.Trim(password, "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_") != "" {
 		t.Errorf("password of %d bytes: %s", len(password), password)
 	}
+
 	login, err := VerifyLogin(user, password, pubOf(key), loginTime.Add(2*time.Hour), 2*time.Hour)
 	if err != nil || login.User != user || login.Counter != 42 || !login.At.Equal(loginTime) {
 		t.Errorf("%+v, %v", login, err)
 	}
+
 	if _, err := SignLogin(strings.Repeat("u", maxLogin), 1, loginTime, key); err == nil {
 		t.Error("a statement larger than an AMQP frame was accepted")
 	}
@@ -57,6 +60,7 @@ func TestVerifyLoginRefuses(t *testing.T) {
 		{"cut off", "agent.a", good[:len(good)-4], key, loginTime, ErrMalformed},
 		{"long", "agent.a", good + strings.Repeat("A", maxLogin), key, loginTime, ErrMalformed},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			login, err := VerifyLogin(c.user, c.password, pubOf(c.key), c.now, time.Hour)

@@ -26,9 +26,11 @@ func Compress[T Step | Prediction](list []T) ([]byte, error) {
 	if err == nil {
 		err = errors.Join(json.NewEncoder(w).Encode(list), w.Close())
 	}
+
 	if err == nil && b.Len() > MaxPreview {
 		err = fmt.Errorf("%d steps are too many for one question", len(list))
 	}
+
 	return b.Bytes(), err
 }
 
@@ -39,15 +41,19 @@ func Decompress[T Step | Prediction](data []byte, limit int) (list []T, err erro
 	if t, _ := d.Token(); t != json.Delim('[') {
 		return nil, fmt.Errorf("%w: a preview is not a list", ErrMalformed)
 	}
+
 	for d.More() && len(list) < limit {
 		var next T
 		if err := d.Decode(&next); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrMalformed, err)
 		}
+
 		list = append(list, next)
 	}
+
 	if t, _ := d.Token(); t != json.Delim(']') {
 		return nil, fmt.Errorf("%w: a preview is too long or incomplete", ErrMalformed)
 	}
+
 	return list, nil
 }

@@ -11,13 +11,16 @@ func TestPreviewOfLargeApplicationFitsOneQuestion(t *testing.T) {
 	for i := range steps {
 		steps[i] = Step{Collection: "files", Resource: "/srv/assets/" + Digest([]byte(strconv.Itoa(i))), Verb: VerbRelease}
 	}
+
 	data, err := Compress(steps)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := Decompress[Step](data, len(steps)); err != nil || got[9999].Resource != steps[9999].Resource {
 		t.Errorf("got %d steps: %v", len(got), err)
 	}
+
 	if _, err := Decompress[Step](data, 10); !errors.Is(err, ErrMalformed) {
 		t.Errorf("above the limit: %v", err)
 	}

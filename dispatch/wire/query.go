@@ -89,6 +89,7 @@ func SealAnswer(q Query, a Answer) (SealedAnswer, error) {
 	if err != nil {
 		return SealedAnswer{}, fmt.Errorf("seal answer: %w", err)
 	}
+
 	return sealText(q, text)
 }
 
@@ -97,6 +98,7 @@ func sealText(q Query, text []byte) (SealedAnswer, error) {
 	if err != nil {
 		return SealedAnswer{}, fmt.Errorf("seal answer: %w", err)
 	}
+
 	return SealedAnswer{Agent: q.Agent, Query: q.ID, Body: body}, nil
 }
 
@@ -108,9 +110,11 @@ func OpenAnswer(q Query, s SealedAnswer, key *ecdh.PrivateKey) (Answer, error) {
 	if err != nil {
 		return a, fmt.Errorf("open answer: %w: %w", ErrMalformed, err)
 	}
+
 	if err := json.Unmarshal(text, &a); err != nil {
 		return Answer{}, fmt.Errorf("open answer: %w: %w", ErrMalformed, err)
 	}
+
 	switch {
 	case a.Code != "" && (a.Value != nil || a.Part != nil),
 		len(a.Part) > q.Question.Limit, len(a.Value) > MaxValue, len(a.Text) > maxAnswerText, len(a.Tag) > maxAnswerText,
@@ -118,6 +122,7 @@ func OpenAnswer(q Query, s SealedAnswer, key *ecdh.PrivateKey) (Answer, error) {
 		a.Code == "" && q.Question.Subject == SubjectFile && !a.End && len(a.Part) == 0:
 		return Answer{}, fmt.Errorf("open answer: %w: it does not fit the question", ErrMalformed)
 	}
+
 	return a, nil
 }
 

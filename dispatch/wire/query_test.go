@@ -17,6 +17,7 @@ func testQuery(t testing.TB, q Question) (Query, *ecdh.PrivateKey) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return Query{ID: "Q1", Agent: AgentID(pubOf(testKey(1))), Question: q, AnswerKey: key.PublicKey().Bytes()}, key
 }
 
@@ -30,12 +31,15 @@ func TestAnswerRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if strings.Contains(string(s.Body), "secret") || s.Query != q.ID {
 			t.Errorf("the response is in the clear, or for another query: %+v", s)
 		}
+
 		if got, err := OpenAnswer(q, s, key); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%+v, %v; want %+v", got, err, want)
 		}
+
 		other := q
 		other.ID = "Q2"
 		if _, err := OpenAnswer(other, s, key); !errors.Is(err, ErrMalformed) {
@@ -63,10 +67,12 @@ func TestOpenAnswerRefuses(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := OpenAnswer(q, s, key); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	q, _ := testQuery(t, file)
 	q.AnswerKey = []byte("no key")
 	if _, err := SealAnswer(q, Answer{End: true}); err == nil {
@@ -80,6 +86,7 @@ func FuzzOpenAnswer(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(s.Body)
 	f.Fuzz(func(t *testing.T, data []byte) {
 		s := SealedAnswer{Body: data}
@@ -99,6 +106,7 @@ func FuzzAnswerBody(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if a, err := OpenAnswer(q, s, key); err == nil && (len(a.Part) > 16 || (a.Code != "" && a.Part != nil)) {
 			t.Errorf("%+v", a)
 		}

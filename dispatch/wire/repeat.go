@@ -23,6 +23,7 @@ func PeekHeartbeat(data []byte) (digest string, age time.Duration) {
 	if err != nil || env.Kind != KindPresence {
 		return "", 0
 	}
+
 	before, rest, _ := bytes.Cut(env.Body, []byte(`"age":`)) // quotes within strings are escaped
 	after := bytes.TrimLeft(rest, "0123456789")
 	n, _ := strconv.ParseInt(string(rest[:len(rest)-len(after)]), 10, 64) // 0 if there is none

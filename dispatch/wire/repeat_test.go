@@ -15,6 +15,7 @@ func TestDigestOfHeartbeatIgnoresOnlyItsAge(t *testing.T) {
 		first == "" || age != time.Hour {
 		t.Errorf("a repeat has the digest %q and the age %s; the first had %q", digest, age, first)
 	}
+
 	for _, p := range []Presence{
 		{Version: `"age":2`, Age: time.Second}, {Version: `"age":1`, Age: time.Second, Stopping: true},
 		{Version: `"age":1`, Age: time.Second, Problem: "x"},
@@ -23,6 +24,7 @@ func TestDigestOfHeartbeatIgnoresOnlyItsAge(t *testing.T) {
 			t.Errorf("%+v counts as a repeat", p)
 		}
 	}
+
 	if digest, _ := PeekHeartbeat(mustSign(t, KindLogin, testKey(1), Login{})); digest != "" {
 		t.Error("a login counts as a heartbeat")
 	}

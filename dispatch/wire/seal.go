@@ -110,10 +110,12 @@ func (o Orchestrator) Open(data []byte, kind Kind, into any) error {
 	if err != nil {
 		return err
 	}
+
 	err = decodeSigned(at, o.AgentKey, header.Sig, body, into)
 	if errors.Is(err, ErrSignature) && header.Succession != nil {
 		err = decodeSigned(at, KeyChain(header.Succession).follow(o.AgentKey), header.Sig, body, into)
 	}
+
 	return err
 }
 
@@ -121,6 +123,7 @@ func (o Orchestrator) id() string {
 	if o.AgentID != "" {
 		return o.AgentID
 	}
+
 	return AgentID(o.AgentKey)
 }
 
@@ -139,6 +142,7 @@ func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) 
 	if err != nil {
 		return keys, err
 	}
+
 	// A succession that does not verify may be one that the agent has followed already. The signature of the message
 	// decides.
 	var next OrganizationKeys
@@ -146,9 +150,11 @@ func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) 
 		next.Generation >= keys.Generation {
 		keys = next
 	}
+
 	if err := decodeSigned(at, keys.Signing, header.Sig, body, into); err != nil {
 		return a.Organization, err
 	}
+
 	return keys, nil
 }
 
@@ -156,6 +162,7 @@ func (a Agent) id() string {
 	if a.ID != "" {
 		return a.ID
 	}
+
 	return AgentID(a.Key.Public().(ed25519.PublicKey))
 }
 
@@ -164,14 +171,17 @@ func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body 
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
+
 	header, err := json.Marshal(sealedHeader{Sig: ed25519.Sign(key, append(at.info(), raw...)), Succession: succession})
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
+
 	encrypted, err := encrypt(receiver, at.info(), append(append(header, '\n'), raw...))
 	if err != nil {
 		return nil, fmt.Errorf("seal %s: %w", at.kind, err)
 	}
+
 	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
 }
 
@@ -186,17 +196,21 @@ func decrypt(data []byte, at address, keys []*ecdh.PrivateKey) (header sealedHea
 	case env.Sealed == nil:
 		return header, nil, fmt.Errorf("open %s: %w: it was sent in the clear", at.kind, ErrSealed)
 	}
+
 	for _, key := range keys {
 		text, err := decryptWith(key, at.info(), env.Sealed)
 		if err != nil {
 			continue
 		}
+
 		line, body, _ := bytes.Cut(text, []byte("\n"))
 		if err := json.Unmarshal(line, &header); err != nil {
 			return header, nil, fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
 		}
+
 		return header, body, nil
 	}
+
 	return header, nil, fmt.Errorf("open %s: %w", at.kind, ErrSealed)
 }
 
@@ -204,9 +218,11 @@ func decodeSigned(at address, key ed25519.PublicKey, sig, body []byte, into any)
 	if len(key) != ed25519.PublicKeySize || !ed25519.Verify(key, append(at.info(), body...), sig) {
 		return fmt.Errorf("open %s: %w", at.kind, ErrSignature)
 	}
+
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("open %s: %w: %w", at.kind, ErrMalformed, err)
 	}
+
 	return nil
 }
 
@@ -216,6 +232,7 @@ func encrypt(receiver, info, text []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return hpke.Seal(to, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, text)
 }
 
@@ -224,6 +241,7 @@ func decryptWith(key *ecdh.PrivateKey, info, encrypted []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return hpke.Open(k, hpke.HKDFSHA256(), hpke.ChaCha20Poly1305(), info, encrypted)
 }
 
@@ -232,5 +250,6 @@ func CheckSealingKey(public []byte) error {
 	if _, err := encrypt(public, nil, nil); err != nil {
 		return fmt.Errorf("%w: the sealing key is invalid: %w", ErrMalformed, err)
 	}
+
 	return nil
 }

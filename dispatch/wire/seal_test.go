@@ -17,6 +17,7 @@ func testSealingKey(n byte) *ecdh.PrivateKey {
 	if err != nil {
 		panic(err)
 	}
+
 	return key
 }
 
@@ -33,6 +34,7 @@ func testPair(agent, generation byte) (Orchestrator, Agent) {
 			Sealing:    sealing.PublicKey().Bytes(),
 		},
 	}
+
 	return Orchestrator{
 		Key:             key,
 		SealingKeys:     []*ecdh.PrivateKey{sealing},
@@ -49,6 +51,7 @@ func mustSeal(t testing.TB, end interface {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return data
 }
 
@@ -65,24 +68,29 @@ func TestSealedMessagesOpenAtTheOtherEndOnly(t *testing.T) {
 		Catalogs: []Catalog{{Digest: Digest(nil), Steps: 3}, {Digest: Digest([]byte("x")), Steps: 4}},
 		Contents: []Content{WholeContent([]byte("<&>\x00\n"))},
 	}
+
 	var got Order
 	order := mustSeal(t, o, KindOrder, want)
 	if keys, err := a.Open(order, KindOrder, &got); err != nil || !reflect.DeepEqual(want, got) ||
 		got.Steps() != 7 || !keys.Equal(a.Organization) {
 		t.Errorf("got %+v, %v\nsent %+v", got, err, want)
 	}
+
 	var r Result
 	result := mustSeal(t, a, KindResult, Result{Order: "top secret"})
 	if err := o.Open(result, KindResult, &r); err != nil || r.Order != "top secret" {
 		t.Errorf("%+v, %v", r, err)
 	}
+
 	if env, err := parse(result); err != nil || env.Body != nil || env.Key != a.id() ||
 		bytes.Contains(env.Sealed, []byte("secret")) {
 		t.Errorf("the envelope is %+v, %v", env, err)
 	}
+
 	if _, err := a.Open(result, KindResult, &r); !errors.Is(err, ErrSealed) {
 		t.Errorf("the sender opened its message: %v", err)
 	}
+
 	if _, err := a.Seal(KindResult, strings.Repeat("x", MaxSize)); err == nil {
 		t.Error("a message above MaxSize was sealed")
 	}
@@ -101,6 +109,7 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 		Body:    body,
 		Sig:     ed25519.Sign(o.Key, signed(KindOrder, body)),
 	}.encode()
+
 	// passOn is what an agent can do with a message of its own: encrypt the signed text again.
 	passOn := func(receiver Agent, data []byte, kind Kind) []byte {
 		env, _ := parse(data)
@@ -108,11 +117,13 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		env.Sealed, _ = encrypt(o.AgentSealingKey, address{kind, a.id(), toAgent}.info(), text)
 		env.Kind = kind
 		data, _ = env.encode()
 		return data
 	}
+
 	for name, c := range map[string]struct {
 		data []byte
 		want error
@@ -132,9 +143,11 @@ func TestAgentRefusesWhatTheOrganizationHasNotSealedForIt(t *testing.T) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
+
 	if err := Open(clear, KindOrder, pubOf(o.Key), &Order{}); !errors.Is(err, ErrKind) {
 		t.Errorf("Open took a clear order: %v", err)
 	}
+
 	if _, err := Sign(KindOrder, o.Key, Order{}); !errors.Is(err, ErrKind) {
 		t.Errorf("Sign made a clear order: %v", err)
 	}
@@ -160,6 +173,7 @@ func TestAgentFollowsSuccessionForwardsOnly(t *testing.T) {
 		if !c.follows {
 			next = a
 		}
+
 		if (err == nil) != c.follows || !keys.Equal(next.Organization) {
 			t.Errorf("a succession %s: generation %d, %v", name, keys.Generation, err)
 		}

@@ -57,6 +57,7 @@ func (c *SessionConn) Read(p []byte) (int, error) {
 			return 0, err
 		}
 	}
+
 	n, err := c.Conn.Read(p[:min(len(p), c.unread)])
 	c.unread -= n
 	return n, err
@@ -68,19 +69,23 @@ func (c *SessionConn) next() error {
 	if _, err := io.ReadFull(c.Conn, header[:]); err != nil {
 		return err
 	}
+
 	kind := FrameKind(header[0])
 	size := binary.BigEndian.Uint32(header[1:])
 	if size > MaxFrame {
 		return fmt.Errorf("%w: a frame of a session has %d bytes", ErrMalformed, size)
 	}
+
 	if kind == frameSSH {
 		c.unread = int(size)
 		return nil
 	}
+
 	payload := make([]byte, size)
 	if _, err := io.ReadFull(c.Conn, payload); err != nil {
 		return err
 	}
+
 	return c.handle(kind, payload)
 }
 
@@ -91,8 +96,10 @@ func (c *SessionConn) Write(p []byte) (n int, err error) {
 		if err := c.Send(frameSSH, part); err != nil {
 			return n, err
 		}
+
 		n += len(part)
 	}
+
 	return n, nil
 }
 
@@ -101,8 +108,10 @@ func (c *SessionConn) Send(kind FrameKind, payload []byte) error {
 	if len(payload) > MaxFrame {
 		return fmt.Errorf("%d bytes are too many for a frame of a session", len(payload))
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.out = append(binary.BigEndian.AppendUint32(append(c.out[:0], byte(kind)), uint32(len(payload))), payload...)
 	_, err := c.Conn.Write(c.out)
 	return err

@@ -51,9 +51,11 @@ func (e envelope) encode() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", e.Kind, err)
 	}
+
 	if len(data) > MaxSize {
 		return nil, fmt.Errorf("encode %s: message of %d bytes, the limit is %d", e.Kind, len(data), MaxSize)
 	}
+
 	return data, nil
 }
 
@@ -89,13 +91,16 @@ func (a Agent) Sign(kind Kind, body any) ([]byte, error) {
 	if !kind.clear() {
 		return nil, fmt.Errorf("sign %s: %w: it must be encrypted", kind, ErrKind)
 	}
+
 	if len(key) != ed25519.PrivateKeySize {
 		return nil, fmt.Errorf("sign %s: private key has %d bytes, want %d", kind, len(key), ed25519.PrivateKeySize)
 	}
+
 	raw, err := json.Marshal(body)
 	if err != nil {
 		return nil, fmt.Errorf("sign %s: %w", kind, err)
 	}
+
 	return envelope{
 		Version: Version,
 		Kind:    kind,
@@ -114,9 +119,11 @@ func Open(data []byte, kind Kind, pub ed25519.PublicKey, into any) error {
 	if err != nil {
 		return err
 	}
+
 	if err := json.Unmarshal(body, into); err != nil {
 		return fmt.Errorf("open %s: %w: %w", kind, ErrMalformed, err)
 	}
+
 	return nil
 }
 
@@ -126,19 +133,24 @@ func verify(data []byte, kind Kind, pub ed25519.PublicKey) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", kind, err)
 	}
+
 	if env.Kind != kind || !kind.clear() {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
+
 	if len(pub) != ed25519.PublicKeySize {
 		return nil, fmt.Errorf("open %s: %w: public key has %d bytes, want %d",
 			kind, ErrSignature, len(pub), ed25519.PublicKeySize)
 	}
+
 	if want := KeyID(pub); env.Key != want {
 		return nil, fmt.Errorf("open %s: %w: signed with key %.32q, want %s", kind, ErrSignature, env.Key, want)
 	}
+
 	if !ed25519.Verify(pub, signed(kind, env.Body), env.Sig) {
 		return nil, fmt.Errorf("open %s: %w", kind, ErrSignature)
 	}
+
 	return env.Body, nil
 }
 
@@ -148,15 +160,19 @@ func parse(data []byte) (envelope, error) {
 	if len(data) > MaxSize {
 		return env, fmt.Errorf("%w: %d bytes, the limit is %d", ErrMalformed, len(data), MaxSize)
 	}
+
 	if err := json.Unmarshal(data, &env); err != nil {
 		return env, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
+
 	if env.Version == 0 {
 		return env, fmt.Errorf("%w: no version", ErrMalformed)
 	}
+
 	if env.Version != Version {
 		return env, fmt.Errorf("%w: got %d, want %d", ErrVersion, env.Version, Version)
 	}
+
 	return env, nil
 }
 
@@ -167,6 +183,7 @@ func PeekKeyID(data []byte) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("peek: %w", err)
 	}
+
 	return env.Key, nil
 }
 
@@ -177,5 +194,6 @@ func PeekKind(data []byte) (Kind, error) {
 	if err != nil {
 		return "", fmt.Errorf("peek: %w", err)
 	}
+
 	return env.Kind, nil
 }

@@ -24,6 +24,7 @@ func mustSign(t testing.TB, kind Kind, key ed25519.PrivateKey, body any) []byte 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return data
 }
 
@@ -34,11 +35,13 @@ func altered(t *testing.T, data []byte, change func(*envelope)) []byte {
 	if err := json.Unmarshal(data, &env); err != nil {
 		t.Fatal(err)
 	}
+
 	change(&env)
 	out, err := json.Marshal(env)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -50,9 +53,11 @@ func TestSignOpenRoundTrip(t *testing.T) {
 	if err := Open(data, KindPresence, pubOf(key), &got); err != nil || !reflect.DeepEqual(want, got) {
 		t.Errorf("got %+v, %v\nsent %+v", got, err, want)
 	}
+
 	if id, err := PeekKeyID(data); err != nil || id != KeyID(pubOf(key)) {
 		t.Errorf("PeekKeyID = %q, %v", id, err)
 	}
+
 	if kind, err := PeekKind(data); err != nil || kind != KindPresence {
 		t.Errorf("PeekKind = %q, %v", kind, err)
 	}
@@ -67,6 +72,7 @@ func TestOpenRefuses(t *testing.T) {
 	if err := json.Unmarshal(replaced, &second); err != nil {
 		t.Fatal(err)
 	}
+
 	cases := []struct {
 		name string
 		data []byte
@@ -102,6 +108,7 @@ func TestOpenRefuses(t *testing.T) {
 		{"too large", append(bytes.Clone(good), bytes.Repeat([]byte{' '}, MaxSize)...), KindLogin, pubOf(key), ErrMalformed},
 		{"signed body of another type", mustSign(t, KindLogin, key, []int{1}), KindLogin, pubOf(key), ErrMalformed},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			var into Login
@@ -109,6 +116,7 @@ func TestOpenRefuses(t *testing.T) {
 			if !errors.Is(err, c.want) {
 				t.Errorf("error = %v, want %v", err, c.want)
 			}
+
 			if !reflect.DeepEqual(into, Login{}) {
 				t.Errorf("the target was changed: %+v", into)
 			}
@@ -130,9 +138,11 @@ func TestSignRefuses(t *testing.T) {
 	if _, err := Sign(KindLogin, ed25519.PrivateKey{1}, Login{}); err == nil {
 		t.Error("a short key signed")
 	}
+
 	if _, err := Sign(KindLogin, testKey(1), func() {}); err == nil {
 		t.Error("a function was signed")
 	}
+
 	if _, err := Sign(KindLogin, testKey(1), strings.Repeat("x", MaxSize)); err == nil {
 		t.Error("a message above MaxSize was signed")
 	}
@@ -157,12 +167,14 @@ func FuzzOpen(f *testing.F) {
 		if err == nil {
 			return // another encoding of the seed
 		}
+
 		n := 0
 		for _, e := range []error{ErrMalformed, ErrVersion, ErrKind, ErrSignature} {
 			if errors.Is(err, e) {
 				n++
 			}
 		}
+
 		if n != 1 {
 			t.Errorf("the error wraps %d of the sentinels: %v", n, err)
 		}

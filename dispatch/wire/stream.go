@@ -71,19 +71,23 @@ func (h StreamHello) Present(node io.ReadWriter) error {
 	if len(text) > maxStreamHello {
 		return fmt.Errorf("%w: the hello of the stream has %d bytes", ErrMalformed, len(text))
 	}
+
 	if _, err := node.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(text))), text...)); err != nil {
 		return fmt.Errorf("send the hello of the stream: %w", err)
 	}
+
 	var status [1]byte
 	if _, err := io.ReadFull(node, status[:]); err != nil {
 		return fmt.Errorf("read the node's response: %w", err)
 	}
+
 	switch StreamStatus(status[0]) {
 	case StreamAccepted:
 		return nil
 	case StreamUnreachable:
 		return ErrStreamUnreachable
 	}
+
 	return ErrStreamUnknown
 }
 
@@ -93,16 +97,20 @@ func ReadStreamHello(r io.Reader) (h StreamHello, err error) {
 	if err := binary.Read(r, binary.BigEndian, &size); err != nil {
 		return h, fmt.Errorf("read the hello of a stream: %w", err)
 	}
+
 	if size > maxStreamHello {
 		return h, fmt.Errorf("%w: the hello of a stream has %d bytes", ErrMalformed, size)
 	}
+
 	text := make([]byte, size)
 	if _, err := io.ReadFull(r, text); err != nil {
 		return h, fmt.Errorf("read the hello of a stream: %w", err)
 	}
+
 	// The decoder's error could quote the secret.
 	if json.Unmarshal(text, &h) != nil || h.ID == "" || h.Node == "" || h.Secret == "" {
 		return StreamHello{}, fmt.Errorf("%w: the hello of a stream is incomplete", ErrMalformed)
 	}
+
 	return h, nil
 }

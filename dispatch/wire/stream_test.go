@@ -17,9 +17,11 @@ func FuzzStreamHello(f *testing.F) {
 		if read := len(data) - r.Len(); read > 2+maxStreamHello {
 			t.Fatalf("%d bytes were read", read)
 		}
+
 		if err != nil {
 			return
 		}
+
 		var sent bytes.Buffer
 		err = hello.Present(struct {
 			io.Reader
@@ -28,6 +30,7 @@ func FuzzStreamHello(f *testing.F) {
 		if errors.Is(err, ErrMalformed) {
 			return // escapes have made it too long
 		}
+
 		if again, againErr := ReadStreamHello(&sent); err != nil || againErr != nil || again != hello {
 			t.Errorf("%+v became %+v: %v, %v", hello, again, err, againErr)
 		}

@@ -75,6 +75,7 @@ func OutcomeOf(r StepResult) Outcome {
 	case r.Status == StatusSkipped:
 		return OutcomeSkipped
 	}
+
 	return OutcomeError
 }
 
@@ -97,6 +98,7 @@ func (o Outcome) Result(step int) (r StepResult, ok bool) {
 	default:
 		return r, false
 	}
+
 	return r, true
 }
 
@@ -106,18 +108,22 @@ func (r *Result) StepResults() []StepResult {
 	for _, d := range r.Details {
 		details[d.Step] = d
 	}
+
 	var out []StepResult
 	for i, letter := range []byte(r.Outcomes) {
 		s, ok := Outcome(letter).Result(i)
 		if !ok {
 			continue
 		}
+
 		if d, has := details[i]; has {
 			s.Error = d.Error
 			s.Output = d.Output
 		}
+
 		out = append(out, s)
 	}
+
 	return out
 }
 
@@ -130,11 +136,13 @@ func ChainDigest(before string, h HeldOrder) string {
 		sum.Write(n[:])
 		sum.Write([]byte(s))
 	}
+
 	for _, v := range []uint64{h.Epoch, h.Term, h.Sequence} {
 		var n [8]byte
 		binary.BigEndian.PutUint64(n[:], v)
 		sum.Write(n[:])
 	}
+
 	return hex.EncodeToString(sum.Sum(nil)[:16])
 }
 
@@ -146,6 +154,7 @@ func (s *SyncState) Complete() bool {
 			at = ChainDigest(at, h)
 		}
 	}
+
 	return at == s.Digest
 }
 
@@ -159,11 +168,13 @@ func (s *SyncState) Validate() error {
 	if s.Journal == "" || s.Epoch == 0 || len(s.Orders) > maxHeldOrders {
 		return fmt.Errorf("sync state: %w: journal %q, epoch %d, %d orders", ErrMalformed, s.Journal, s.Epoch, len(s.Orders))
 	}
+
 	for _, h := range s.Orders {
 		if h.ID == "" || h.ChangeNum < 0 || len(h.Steps) == 0 || len(h.Steps) > maxHeldSteps || h.Sequence > s.Highest {
 			return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d",
 				ErrMalformed, h.ID, len(h.Steps), h.Sequence)
 		}
+
 		for _, o := range []byte(h.Steps) {
 			switch Outcome(o) {
 			case OutcomeOK, OutcomeChanged, OutcomeError, OutcomeInterrupted, OutcomeSkipped:
@@ -176,5 +187,6 @@ func (s *SyncState) Validate() error {
 			}
 		}
 	}
+
 	return nil
 }

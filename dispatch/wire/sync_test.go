@@ -55,6 +55,7 @@ func testSyncState() SyncState {
 			},
 		},
 	}
+
 	s.Digest = ChainDigest(ChainDigest(s.Before, s.Orders[0]), s.Orders[1])
 	return s
 }
@@ -67,6 +68,7 @@ func TestSyncStateRoundTrip(t *testing.T) {
 		!reflect.DeepEqual(got, want) || !got.Complete() {
 		t.Errorf("%+v, %v", got, err)
 	}
+
 	for name, change := range map[string]func(*SyncState){
 		"missing order":  func(s *SyncState) { s.Orders = s.Orders[1:] },
 		"other change":   func(s *SyncState) { s.Orders[0].ChangeID = "c9" },
@@ -122,6 +124,7 @@ func FuzzSyncState(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	f.Add(body)
 	f.Add([]byte(`{"journal":"j","epoch":1,"orders":[{"id":"o","steps":".","changeNum":0}]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
@@ -129,6 +132,7 @@ func FuzzSyncState(f *testing.F) {
 		if json.Unmarshal(body, &s) != nil || s.Validate() != nil {
 			return
 		}
+
 		_ = s.Complete()
 		for _, h := range s.Orders {
 			if h.Sequence > s.Highest || h.Steps == "" || h.ID == "" {
@@ -147,10 +151,12 @@ func FuzzOpenSyncRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		var r, again SyncRequest
 		if Open(data, KindSyncRequest, pubOf(key), &r) != nil {
 			return
 		}
+
 		if err := Open(mustSign(t, KindSyncRequest, key, r), KindSyncRequest, pubOf(key), &again); err != nil ||
 			again.Above != r.Above || again.Epoch != r.Epoch {
 			t.Errorf("%+v was opened again as %+v, %v", r, again, err)

@@ -23,5 +23,6 @@ func ParseUpgrade(args []byte) (Upgrade, error) {
 	if err := json.Unmarshal(args, &u); err != nil {
 		return u, fmt.Errorf("%w: %w", ErrMalformed, err)
 	}
+
 	return u, CheckDigest(u.Digest)
 }

@@ -70,6 +70,7 @@ func (o *Order) Steps() int {
 	for _, c := range o.Catalogs {
 		n += c.Steps
 	}
+
 	return n
 }
 

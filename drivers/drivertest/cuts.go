@@ -16,8 +16,10 @@ func Create(ctx context.Context, d drivers.Driver, c drivers.Call, s drivers.Spe
 		if err != nil || m.State != drivers.Preparing || m.Step == drivers.StepInstall {
 			return m, err
 		}
+
 		c.Handle = m.Handle
 	}
+
 	return drivers.Machine{}, errors.New("the machine is still being prepared after 100 calls")
 }
 
@@ -29,10 +31,12 @@ func (s Subject) cuts(t T) {
 		if got := s.life(t, fmt.Sprint("cut-after-", n)); !slices.Equal(got, want) {
 			t.Errorf("a cut after message %d left the objects %v, want %v", n, got, want)
 		}
+
 		if !happened() {
 			if n == 1 {
 				t.Errorf("no connection was cut")
 			}
+
 			t.Logf("cut after each of %d messages", n-1)
 			return
 		}
@@ -50,43 +54,53 @@ func (s Subject) life(t T, name string) []drivers.Kind {
 			s.destroyAtEnd(t, c)
 		}
 	}()
+
 	repeat := func(what string, call func() error) {
 		err := call()
 		if err != nil && !drivers.IsFinal(err) {
 			err = call()
 		}
+
 		if err != nil {
 			t.Fatalf("%s: %s: %v", name, what, err)
 		}
 	}
+
 	objects := func() (kinds []drivers.Kind) {
 		repeat("discover", func() (err error) {
 			kinds, err = s.objectsOf(ctx, c)
 			return err
 		})
+
 		return kinds
 	}
+
 	repeat("check", func() error { return s.check(ctx, &c, spec) })
 	repeat("create", func() error {
 		m, err := Create(ctx, s.Driver, c, spec)
 		if err == nil {
 			c.Handle = m.Handle
 		}
+
 		return err
 	})
+
 	s.becomes(t, name, c.Handle, drivers.Running)
 	if cleaner, ok := s.Driver.(drivers.Cleaner); ok {
 		repeat("clean up", func() error { return cleaner.CleanUp(ctx, c) })
 	}
+
 	kinds := objects()
 	if i := slices.Index(kinds, drivers.KindMachine); !s.Keeps &&
 		(i < 0 || slices.Contains(kinds[i+1:], drivers.KindMachine)) {
 		t.Errorf("%s: want exactly one machine, got %v", name, kinds)
 	}
+
 	repeat("destroy", func() error { return s.Driver.Destroy(ctx, c) })
 	if left := objects(); len(left) > 0 {
 		t.Errorf("%s: destroy left %v", name, left)
 	}
+
 	finished = true
 	return kinds
 }
@@ -97,6 +111,7 @@ func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) 
 	if !ok {
 		return nil
 	}
+
 	var findings []drivers.Finding
 	c.Handle, findings = checker.Check(ctx, *c, spec)
 	for _, f := range findings {
@@ -105,6 +120,7 @@ func (s Subject) check(ctx context.Context, c *drivers.Call, spec drivers.Spec) 
 			return drivers.Final(err)
 		}
 	}
+
 	return err
 }
 
@@ -113,15 +129,18 @@ func (s Subject) objectsOf(ctx context.Context, c drivers.Call) (kinds []drivers
 	if s.Keeps { // it creates no objects
 		return nil, nil
 	}
+
 	if !ok {
 		return nil, errors.New("a subject with Cut must be a Discoverer")
 	}
+
 	all, err := discoverer.Discover(ctx, c)
 	for _, f := range all {
 		if f.Key == c.Key {
 			kinds = append(kinds, f.Kind)
 		}
 	}
+
 	slices.Sort(kinds)
 	return kinds, err
 }

@@ -46,12 +46,15 @@ func (s Subject) call(name, handle string) drivers.Call {
 		Term:   1,
 		Owner:  drivers.Owner{Cluster: "cluster", Organization: "organization"},
 	}
+
 	if name != "" {
 		c.Key = fmt.Sprintf("%.16X", sha256.Sum256([]byte(s.Salt+name)))
 	}
+
 	if s.Call != nil {
 		c = s.Call(c)
 	}
+
 	return c
 }
 
@@ -79,13 +82,16 @@ func (s Subject) Checks() []Check {
 	if p, ok := s.Driver.(drivers.Power); ok {
 		all = append(all, Check{"power", func(t T) { s.power(t, p) }})
 	}
+
 	if im, ok := s.Driver.(drivers.Imager); ok {
 		all = append(all, Check{"images", func(t T) { s.images(t, im) }})
 	}
+
 	all = append(all, Check{"refuse", s.refuse})
 	if s.Cut != nil {
 		all = append(all, Check{"cuts", s.cuts})
 	}
+
 	return all
 }
 
@@ -110,6 +116,7 @@ func (s Subject) made(t T, key, host string) drivers.Machine {
 	if err != nil {
 		t.Fatalf("create %s: %v", key, err)
 	}
+
 	s.becomes(t, key, m.Handle, drivers.Running)
 	return m
 }
@@ -132,6 +139,7 @@ func (s Subject) becomes(t T, key, handle string, want drivers.State) {
 			if err == nil && m.State != want {
 				err = fmt.Errorf("it is %s", m.State)
 			}
+
 			return true, err
 		})
 	if err != nil {
@@ -144,6 +152,7 @@ func (s Subject) create(t T) {
 	if first.Handle == "" || len(first.Handle) > 4096 {
 		t.Errorf("the driver calls the machine %q", first.Handle)
 	}
+
 	// The response was lost, and another leader asks again, with and without what the first one heard.
 	for _, handle := range []string{"", first.Handle} {
 		again, err := s.Driver.Create(t.Context(), s.call("dt-create", handle), s.Spec("h1"))
@@ -151,10 +160,12 @@ func (s Subject) create(t T) {
 			t.Errorf("create again: %+v, %v; the first time it was %s", again, err, first.Handle)
 		}
 	}
+
 	other := s.made(t, "dt-other", "h2")
 	if other.Handle == first.Handle {
 		t.Errorf("two machines are called %s", first.Handle)
 	}
+
 	if f, ok := s.Driver.(drivers.Discoverer); ok {
 		all, err := f.Discover(t.Context(), s.call("", ""))
 		n := 0
@@ -163,6 +174,7 @@ func (s Subject) create(t T) {
 				n++
 			}
 		}
+
 		if err != nil || n != 1 {
 			t.Errorf("of the machine that was asked for three times there are %d: %v", n, err)
 		}
@@ -174,6 +186,7 @@ func (s Subject) destroy(t T) {
 	if checker, ok := s.Driver.(drivers.Checker); ok {
 		handle, _ = checker.Check(t.Context(), s.call("dt-never-2", ""), s.Spec("h"))
 	}
+
 	for name, call := range map[string]drivers.Call{
 		"never made":    s.call("dt-never", ""),
 		"with a handle": s.call("dt-never-2", handle),
@@ -182,23 +195,28 @@ func (s Subject) destroy(t T) {
 			t.Errorf("destroy a machine that was %s: %v", name, err)
 		}
 	}
+
 	m, err := Create(t.Context(), s.Driver, s.call("dt-gone", ""), s.Spec("h"))
 	s.destroyAtEnd(t, s.call("dt-gone", m.Handle))
 	if err != nil {
 		t.Fatalf("%v", err)
 	}
+
 	for range 2 {
 		if err := s.Driver.Destroy(t.Context(), s.call("dt-gone", m.Handle)); err != nil {
 			t.Fatalf("destroy: %v", err)
 		}
 	}
+
 	if s.Keeps {
 		return
 	}
+
 	s.becomes(t, "dt-gone", m.Handle, drivers.Gone)
 	if s.Forgets {
 		return
 	}
+
 	// The call of a leader that was slow must not bring it back.
 	if again, err := s.Driver.Create(t.Context(), s.call("dt-gone", ""), s.Spec("h")); err == nil ||
 		!drivers.IsFinal(err) {
@@ -219,23 +237,28 @@ func (s Subject) power(t T, p drivers.Power) {
 		if slices.Contains(s.Driver.Describe().Lacks, step.a) || step.want == now {
 			continue
 		}
+
 		now = step.want
 		for range 2 { // the response to the first was lost
 			if err := p.Power(t.Context(), s.call("dt-power", m.Handle), step.a); err != nil {
 				t.Fatalf("%s: %v", step.a, err)
 			}
 		}
+
 		s.becomes(t, "dt-power", m.Handle, step.want)
 	}
+
 	if c, ok := s.Driver.(drivers.Consoler); ok {
 		if screen, err := c.Console(t.Context(), s.call("dt-power", m.Handle)); err != nil ||
 			(screen.Host == "") != (screen.Port == "") {
 			t.Errorf("the console: %+v, %v", screen, err)
 		}
 	}
+
 	if err := p.Power(t.Context(), s.call("dt-power", m.Handle), "dance"); !drivers.IsFinal(err) {
 		t.Errorf("an unknown action must fail for good; its error was: %v", err)
 	}
+
 	if err := p.Power(t.Context(), s.call("dt-none", ""), drivers.Start); !drivers.IsFinal(err) {
 		t.Errorf("start of a machine that does not exist must fail for good (a program prints \"error\"); its error was: %v",
 			err)
@@ -250,6 +273,7 @@ func (s Subject) images(t T, im drivers.Imager) {
 			t.Fatalf("make an image: %v", err)
 		}
 	}
+
 	all, err := im.Images(t.Context(), s.call("", ""))
 	n := 0
 	for _, i := range all {
@@ -257,9 +281,11 @@ func (s Subject) images(t T, im drivers.Imager) {
 			n++
 		}
 	}
+
 	if err != nil || n != 1 {
 		t.Errorf("of the image that was asked for twice there are %d: %v", n, err)
 	}
+
 	for _, p := range im.ImageParameters() {
 		if p.Name == "" || p.Key == "" {
 			t.Errorf("an image parameter without name or key: %+v", p)
@@ -274,9 +300,11 @@ func (s Subject) refuse(t T) {
 	if err == nil {
 		return // it needs no key, as it makes nothing
 	}
+
 	if !drivers.IsFinal(err) || (spec.Token != "" && strings.Contains(err.Error(), spec.Token)) {
 		t.Errorf("a creation without a key: %v", err)
 	}
+
 	if drivers.IsFinal(errors.Unwrap(err)) {
 		t.Errorf("final twice: %v", err)
 	}

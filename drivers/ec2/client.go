@@ -49,21 +49,26 @@ func open(c drivers.Call) (*session, error) {
 		AccessKeyID:     drivers.Text(c.Settings, keyAccess),
 		SecretAccessKey: drivers.Text(c.Settings, keySecret),
 	}
+
 	var errs [4]error
 	if s.keys.AccessKeyID == "" || strings.ContainsFunc(s.keys.AccessKeyID, func(r rune) bool {
 		return r <= ' ' || r > '~'
 	}) {
 		errs[0] = drivers.Invalid(keyAccess, "give the id of an access key; the server's own credentials are never used")
 	}
+
 	if s.keys.SecretAccessKey == "" {
 		errs[1] = drivers.Invalid(keySecret, "give the secret of the access key")
 	}
+
 	if s.at.region == "" {
 		s.at.region, errs[2] = regionOf(c.Settings)
 	}
+
 	if errs[2] == nil && (s.at.region == "" || s.at.region != regionIn(s.at.region)) {
 		errs[2] = drivers.Invalid(keyRegion, "give a region like eu-west-1, or set %s", keyZone)
 	}
+
 	s.endpoint, errs[3] = endpointOf(c.Settings, s.at.region)
 	s.http = &http.Transport{DialContext: c.Reach.DialContext, DisableCompression: true, MaxResponseHeaderBytes: 32 << 10}
 	return s, errors.Join(errs[:]...)
@@ -92,6 +97,7 @@ func filters(pairs ...string) form {
 		f[fmt.Sprintf("Filter.%d.Name", n)] = pairs[0]
 		f[fmt.Sprintf("Filter.%d.Value.1", n)] = literal.Replace(pairs[1])
 	}
+
 	return f
 }
 
@@ -113,32 +119,40 @@ func (s *session) do(ctx context.Context, action string, f form) (*response, err
 			values.Set(name, value)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+
 	body := values.Encode()
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.endpoint, strings.NewReader(body))
 	if err != nil {
 		return nil, drivers.Invalid(keyEndpoint, "%v", err)
 	}
+
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded; charset=utf-8")
 	if err := v4.NewSigner().SignHTTP(ctx, s.keys, req, fmt.Sprintf("%x", sha256.Sum256([]byte(body))),
 		"ec2", s.at.region, time.Now()); err != nil {
 		return nil, fmt.Errorf("sign %s: %w", action, err)
 	}
+
 	resp, err := s.http.RoundTrip(req)
 	if err != nil {
 		return nil, s.unreachable(err)
 	}
 	defer resp.Body.Close()
+
 	counted := &countedReader{Reader: io.LimitReader(resp.Body, maxResponse+1), Call: s.Call}
 	defer counted.release()
+
 	data, err := io.ReadAll(counted)
 	if err != nil {
 		return nil, s.unreachable(err)
 	}
+
 	if secret := f["UserData"]; secret != "" { // errors quote invalid values
 		data = bytes.ReplaceAll(data, []byte(secret), []byte("***"))
 	}
+
 	return s.decode(action, resp.StatusCode, data)
 }
 
@@ -147,6 +161,7 @@ func (s *session) addressKey() string {
 	if drivers.Text(s.Settings, keyEndpoint) != "" {
 		return keyEndpoint
 	}
+
 	return keyRegion
 }
 
@@ -154,6 +169,7 @@ func (s *session) unreachable(err error) error {
 	if drivers.IsFinal(err) {
 		return drivers.Invalid(s.addressKey(), "%v", err)
 	}
+
 	return drivers.Unavailable(s.addressKey(), "EC2 does not answer: %.300v", err.Error())
 }
 
@@ -171,8 +187,10 @@ func (r *countedReader) Read(p []byte) (int, error) {
 		if !r.Memory.Take(n, r.Owner.Organization) {
 			return 0, errors.New("the responses of the organization's platforms use too much memory now")
 		}
+
 		r.taken += n
 	}
+
 	return n, err
 }
 
@@ -188,6 +206,7 @@ func (s *session) decode(action string, status int, data []byte) (*response, err
 		bytes.Count(data, []byte("item")) > 2*maxItems {
 		return nil, drivers.Invalid(s.addressKey(), "the response to %s is too large", action)
 	}
+
 	var r response
 	err := xml.Unmarshal(data, &r)
 	failure := cmp.Or(r.Failure, r.GatewayFailure)
@@ -200,6 +219,7 @@ func (s *session) decode(action string, status int, data []byte) (*response, err
 		return nil, drivers.Unavailable(s.addressKey(),
 			"%s: the response has the status %d, and is not from EC2", action, status)
 	}
+
 	return nil, drivers.Invalid(s.addressKey(), "%s: the response has the status %d, and is not from EC2", action, status)
 }
 
@@ -231,6 +251,7 @@ func classify(action string, status int, e apiError) error {
 		"IdempotentParameterMismatch", "InvalidAMIName.Duplicate"):
 		return fmt.Errorf("%s: %w", action, e)
 	}
+
 	return drivers.Final(fmt.Errorf("%s: %w", action, e))
 }
 
@@ -286,6 +307,7 @@ func (all tags) get(key string) string {
 	if i := slices.IndexFunc(all, func(t tag) bool { return t.Key == key }); i >= 0 {
 		return cut(all[i].Value)
 	}
+
 	return ""
 }
 
@@ -311,12 +333,15 @@ func (s *session) each(ctx context.Context, action string, f form, visit func(*r
 		if err != nil {
 			return err
 		}
+
 		objects += len(r.Images) + len(r.instances())
 		visit(r)
 		if r.Next == "" {
 			return nil
 		}
+
 		f["NextToken"] = r.Next
 	}
+
 	return drivers.Final(fmt.Errorf("%s: the region has more than %d objects", action, maxItems))
 }

@@ -94,6 +94,7 @@ func (*Driver) Defaults() drivers.Defaults {
 			Schema:      json.RawMessage(p.schema),
 		})
 	}
+
 	return d
 }
 
@@ -125,6 +126,7 @@ func regionOf(settings map[string]json.RawMessage) (string, error) {
 	case zone != "" && region != "" && regionIn(zone) != region:
 		return "", drivers.Invalid(keyZone, "%.40s is not in the region %s: change it, or %s", zone, region, keyRegion)
 	}
+
 	return cmp.Or(region, regionIn(zone)), nil
 }
 
@@ -136,11 +138,13 @@ func endpointOf(settings map[string]json.RawMessage, region string) (string, err
 	case text == "":
 		return "https://ec2." + region + ".amazonaws.com/", nil
 	}
+
 	u, err := url.Parse(text)
 	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
 		u.Hostname() == "" || u.User != nil || u.RawQuery != "" {
 		return "", drivers.Invalid(keyEndpoint, "give a URL like https://ec2.eu-west-1.amazonaws.com, or none")
 	}
+
 	u.Path = cmp.Or(u.Path, "/")
 	return u.String(), nil
 }
@@ -162,22 +166,27 @@ func parseOptions(settings map[string]json.RawMessage) (options, error) {
 		subnet:       text(keySubnet),
 		keyPair:      text(keyKeyPair),
 	}
+
 	var errs []error
 	if json.Unmarshal(settings[keyGroups], &o.groups) != nil || len(o.groups) == 0 {
 		o.groups = strings.Split(cmp.Or(text(keyGroups), defaultGroup), ",")
 	}
+
 	if len(o.groups) > 16 {
 		o.groups = nil
 		errs = append(errs, drivers.Invalid(keyGroups, "give at most 16 groups"))
 	}
+
 	o.spot = text(keySpot) == "true"
 	if !o.spot && cmp.Or(text(keySpot), "false") != "false" {
 		errs = append(errs, drivers.Invalid(keySpot, "give true or false"))
 	}
+
 	if size, err := strconv.ParseInt(text(keyCapacity), 10, 32); err == nil && size > 0 {
 		o.gibibytes = int((size + 1023) / 1024)
 	} else if text(keyCapacity) != "" {
 		errs = append(errs, drivers.Invalid(keyCapacity, "give a positive whole number of MiB, without a unit"))
 	}
+
 	return o, errors.Join(errs...)
 }

@@ -21,10 +21,12 @@ func callWith(pairs ...string) drivers.Call {
 		Reach:    drivers.Reach{Local: true},
 		Settings: map[string]json.RawMessage{},
 	}
+
 	for pairs = append([]string{keyAccess, "AKIA", keySecret, "secret", keyRegion, "eu-west-1"},
 		pairs...); len(pairs) > 1; pairs = pairs[2:] {
 		c.Settings[pairs[0]] = model.ToJSON(pairs[1])
 	}
+
 	return c
 }
 
@@ -80,6 +82,7 @@ func TestHostileEndpointNeverMakesAMachineGone(t *testing.T) {
 			w.WriteHeader(c.status)
 			fmt.Fprint(w, c.body)
 		}))
+
 		call := callWith(keyEndpoint, server.URL)
 		call.Memory = limits.NewShares(64 << 20)
 		_, err := New().Status(t.Context(), call)
@@ -87,9 +90,11 @@ func TestHostileEndpointNeverMakesAMachineGone(t *testing.T) {
 			strings.Contains(text, "private") || drivers.IsFinal(err) != c.final {
 			t.Errorf("%d %.50s: %v", c.status, c.body, err)
 		}
+
 		if left := call.Memory.Left("acme"); left != 64<<20 {
 			t.Errorf("%d bytes of memory are left", left)
 		}
+
 		server.Close()
 	}
 }
@@ -100,6 +105,7 @@ func TestConsoleOutputIsNotRepeated(t *testing.T) {
 	for n := range 500 {
 		lines = append(lines, fmt.Sprintf("line %d\n", n))
 	}
+
 	window := func(from, to int) string { return strings.Join(lines[from:to], "") }
 	for _, c := range [][3]string{
 		{"", "a", "a"}, {"a", "a", ""}, {"a", "aa", "a"}, {window(0, 400), window(100, 500), window(400, 500)},
@@ -122,13 +128,16 @@ func FuzzResponse(f *testing.F) {
 			if len(err.Error()) > 4096 {
 				t.Errorf("the error has %d bytes", len(err.Error()))
 			}
+
 			return
 		}
+
 		for _, i := range r.instances() {
 			if m := s.machine(i); len(m.Handle) > 4096 || m.State == "" {
 				t.Errorf("%+v", m)
 			}
 		}
+
 		for _, im := range r.Images {
 			_, _ = im.diskParameters(8) // it must not panic
 		}

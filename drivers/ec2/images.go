@@ -62,6 +62,7 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 	if err != nil {
 		return nil, err
 	}
+
 	err = s.each(ctx, "DescribeImages", form{"Owner.1": "self"}, func(r *response) {
 		for _, im := range r.Images {
 			f := drivers.Found{
@@ -71,12 +72,15 @@ func (s *session) discover(ctx context.Context) (all []drivers.Found, err error)
 				Owner:    im.Tags.owner(),
 				Overlays: users[im.ID],
 			}
+
 			for _, d := range im.Disks {
 				f.Size += int64(d.GiB) << 30
 			}
+
 			all = append(all, f)
 		}
 	})
+
 	return all, err
 }
 
@@ -95,6 +99,7 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) ([]model.Image, err
 			})
 		}
 	}
+
 	return images, err
 }
 
@@ -106,6 +111,7 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 	if !regexp.MustCompile(`^[\w()\[\] ./'@-]{3,128}$`).MatchString(want.Name) {
 		return drivers.Final(errors.New("give the image a name of 3 to 128 letters, digits, spaces and ()[]./-'@_"))
 	}
+
 	_, err := with(c, func(s *session) (*response, error) {
 		request := c.Key + "/" + want.ID
 		named := filters("name", want.Name)
@@ -115,11 +121,13 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 			if err != nil {
 				return nil, err
 			}
+
 			switch n := slices.IndexFunc(r.Images, func(im image) bool { return im.Name == want.Name }); {
 			case n < 0 && !asked:
 				if err := s.beginImage(ctx, want, request); err != nil {
 					return nil, err
 				}
+
 				asked = true
 				continue
 			case n < 0: // it is not listed yet
@@ -134,11 +142,13 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, want model.Image
 			default:
 				s.Report(drivers.StepImage, "EC2 is copying the disks")
 			}
+
 			if !pause(ctx) {
 				return nil, ctx.Err()
 			}
 		}
 	})
+
 	return err
 }
 
@@ -147,6 +157,7 @@ func (s *session) beginImage(ctx context.Context, want model.Image, request stri
 	if err != nil {
 		return err
 	}
+
 	f := form{"InstanceId": i.ID, "Name": want.Name, "Description": model.CutText(want.Description, 250)}
 	f.tag(1, "image", s.ownTags(tag{tagImage, request}))
 	_, err = s.do(ctx, "CreateImage", f)
@@ -158,11 +169,13 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 	if f.Owner.Organization != c.Owner.Organization || (f.Kind == drivers.KindMachine && f.Key == "") {
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
 	}
+
 	if f.Kind == drivers.KindMachine {
 		c.Key = f.Key
 		c.Handle = f.Handle
 		return d.Destroy(ctx, c)
 	}
+
 	_, err := with(c, func(s *session) (*response, error) { return nil, s.deleteImage(ctx, f.ID) })
 	return err
 }
@@ -174,27 +187,34 @@ func (s *session) deleteImage(ctx context.Context, id string) error {
 	} else if err != nil {
 		return err
 	}
+
 	im := r.Images[0]
 	if im.Tags.get(tagOrganization) != s.Owner.Organization {
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", id))
 	}
+
 	if r, err = s.do(ctx, "DescribeInstances", filters("image-id", id)); err != nil {
 		return err
 	}
+
 	if n := len(slices.DeleteFunc(r.instances(), instance.terminated)); n > 0 {
 		return drivers.Final(fmt.Errorf("the image %s is in use (instances: %d): destroy those machines first", id, n))
 	}
+
 	if _, err := s.do(ctx, "DeregisterImage", form{"ImageId": id, "DeleteAssociatedSnapshots": "true"}); err != nil {
 		return err
 	}
+
 	for _, d := range im.Disks { // DeregisterImage succeeds also if it could not delete them
 		if d.Snapshot == "" {
 			continue
 		}
+
 		if _, err := s.do(ctx, "DeleteSnapshot", form{"SnapshotId": d.Snapshot}); err != nil &&
 			codeOf(err) != "InvalidSnapshot.NotFound" {
 			return fmt.Errorf("the image is deleted, but its snapshot %.40s is left: %w", d.Snapshot, err)
 		}
 	}
+
 	return nil
 }

@@ -39,6 +39,7 @@ func (r *response) instances() (all []instance) {
 			all = append(all, i)
 		}
 	}
+
 	return all
 }
 
@@ -58,6 +59,7 @@ func (s *session) machine(i instance) drivers.Machine {
 			"ip.eth0":              cut(i.PrivateIP),
 		},
 	}
+
 	switch {
 	case i.terminated():
 		m.State = drivers.Gone
@@ -68,6 +70,7 @@ func (s *session) machine(i instance) drivers.Machine {
 	case i.State == "pending":
 		m.State = drivers.Starting
 	}
+
 	return m
 }
 
@@ -77,29 +80,35 @@ func (s *session) find(ctx context.Context) ([]instance, error) {
 	if s.Key == "" {
 		return nil, drivers.Final(errors.New("the call names no machine"))
 	}
+
 	f := filters("tag:"+tagInstance, s.Key, "tag:"+tagOrganization, s.Owner.Organization)
 	r, err := s.do(ctx, "DescribeInstances", f)
 	if err == nil && len(r.instances()) == 0 && s.at.id != "" { // somebody may have deleted the tags
 		r, err = s.do(ctx, "DescribeInstances", filters("instance-id", s.at.id))
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	all := r.instances()
 	if len(all) == 0 {
 		return nil, s.checkAccount(ctx)
 	}
+
 	if i := all[0]; !i.terminated() &&
 		(i.Tags.get(tagInstance) != s.Key || i.Tags.get(tagOrganization) != s.Owner.Organization) {
 		return nil, drivers.Final(
 			fmt.Errorf("the tags of %.40s were changed: give it %s=%s and %s=%s again, or run muster machine forget",
 				i.ID, tagInstance, s.Key, tagOrganization, s.Owner.Organization))
 	}
+
 	if n := slices.IndexFunc(all, func(i instance) bool {
 		return i.ID == s.at.id || (s.at.id == "" && !i.terminated())
 	}); n > 0 {
 		all[0], all[n] = all[n], all[0]
 	}
+
 	return all, nil
 }
 
@@ -109,6 +118,7 @@ func (s *session) checkAccount(ctx context.Context) error {
 	if s.at.account == "" {
 		return nil
 	}
+
 	f := filters("owner-id", s.at.account)
 	f["MaxResults"] = "200"
 	for range 100 { // a page may be empty
@@ -116,11 +126,13 @@ func (s *session) checkAccount(ctx context.Context) error {
 		if err != nil || len(r.Groups) > 0 {
 			return err
 		}
+
 		f["NextToken"] = r.Next
 		if r.Next == "" {
 			break
 		}
 	}
+
 	return drivers.Invalid(keyAccess, "the machine is in the account %s, and these keys see nothing of that account in %s",
 		s.at.account, s.at.region)
 }
@@ -130,9 +142,11 @@ func (s *session) notYetVisible(since time.Time) error {
 	if launched, err := time.Parse(time.RFC3339, s.Properties[launchedProperty]); err == nil {
 		since = launched
 	}
+
 	if age := time.Since(since); age > visibleWithin || age < -visibleWithin {
 		return nil
 	}
+
 	return fmt.Errorf("EC2 lists no instance for the machine, but may take until %s to list a new one",
 		since.Add(visibleWithin).UTC().Format("15:04:05 MST"))
 }
@@ -143,9 +157,11 @@ func (s *session) existing(ctx context.Context) (instance, error) {
 	if err == nil && len(all) == 0 {
 		err = s.notYetVisible(time.Time{})
 	}
+
 	if err != nil || len(all) == 0 || all[0].terminated() {
 		return instance{}, cmp.Or(err, drivers.Final(errors.New("the instance no longer exists")))
 	}
+
 	return all[0], nil
 }
 
@@ -156,6 +172,7 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 		if err == nil && len(all) == 0 {
 			all, err = s.run(ctx, spec)
 		}
+
 		switch {
 		case err != nil && codeOf(err) != "IdempotentInstanceTerminated":
 			return m, err
@@ -166,12 +183,14 @@ func (*Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) (d
 			return s.machine(all[0]),
 				drivers.Final(fmt.Errorf("the instance was terminated (%s): provision the host for a new one", cut(all[0].Reason)))
 		}
+
 		m = s.machine(all[0])
 		if m.State == drivers.Stopped { // provisioning was restarted
 			_, err = s.do(ctx, "StartInstances", form{"InstanceId.1": all[0].ID})
 			m.State = drivers.Starting
 			m.Reason = ""
 		}
+
 		return m, err
 	})
 }
@@ -181,18 +200,22 @@ func (s *session) run(ctx context.Context, spec drivers.Spec) ([]instance, error
 	if s.at.id != "" {
 		return nil, s.notYetVisible(time.Time{})
 	}
+
 	request, err := s.runRequest(ctx, spec)
 	if err != nil {
 		return nil, err
 	}
+
 	s.Report(drivers.StepStart, "launching "+request["ImageId"]+" as "+request["InstanceType"]+" in "+s.at.region)
 	r, err := s.do(ctx, "RunInstances", request)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(r.Instances) == 0 {
 		return nil, errors.New("the response to RunInstances has no instance")
 	}
+
 	return r.instances(), nil
 }
 
@@ -203,9 +226,11 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 		if len(all) > 0 {
 			return s.machine(all[0]), nil
 		}
+
 		if err = cmp.Or(err, s.notYetVisible(time.Time{})); err != nil {
 			return drivers.Machine{}, err
 		}
+
 		return drivers.Machine{State: drivers.Gone}, nil
 	})
 }
@@ -217,14 +242,17 @@ func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 		if err != nil || len(all) == 0 {
 			return nil, cmp.Or(err, s.notYetVisible(c.Begun))
 		}
+
 		for _, i := range all {
 			if !i.terminated() {
 				_, terminateErr := s.do(ctx, "TerminateInstances", form{"InstanceId.1": i.ID})
 				err = cmp.Or(err, terminateErr)
 			}
 		}
+
 		return nil, err
 	})
+
 	return err
 }
 
@@ -236,21 +264,26 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 		drivers.Off:    "StopInstances",
 		drivers.Reboot: "RebootInstances",
 	}[a]
+
 	if !known {
 		return drivers.Final(fmt.Errorf("EC2 does not have the action %s", a))
 	}
+
 	_, err := with(c, func(s *session) (*response, error) {
 		i, err := s.existing(ctx)
 		if err != nil {
 			return nil, err
 		}
+
 		f := form{"InstanceId.1": i.ID}
 		if a == drivers.Off {
 			f["Force"] = "true"
 			f["SkipOsShutdown"] = "true"
 		}
+
 		return s.do(ctx, action, f)
 	})
+
 	return err
 }
 
@@ -262,6 +295,7 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 		if err != nil {
 			return nil, err
 		}
+
 		var seen []byte
 		for f := (form{"InstanceId": i.ID, "Latest": "true"}); ; {
 			r, err := s.do(ctx, "GetConsoleOutput", f)
@@ -277,8 +311,10 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 				if _, err := w.Write(unseen(seen, text)); err != nil {
 					return nil, err
 				}
+
 				seen = text
 			}
+
 			if !pause(ctx) {
 				return nil, nil
 			}
@@ -287,6 +323,7 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 	if err != nil && !drivers.IsFinal(err) {
 		pause(ctx) // the caller tries again at once, and EC2 limits the rate of requests
 	}
+
 	return err
 }
 
@@ -295,10 +332,12 @@ func unseen(earlier, text []byte) []byte {
 	if rest, ok := bytes.CutPrefix(text, earlier); ok {
 		return rest
 	}
+
 	end := earlier[max(0, len(earlier)-1024):]
 	if at := bytes.LastIndex(text, end); at >= 0 {
 		return text[at+len(end):]
 	}
+
 	return text
 }
 

@@ -14,6 +14,7 @@ func TestFree(t *testing.T) {
 		Keeps:  true,
 		Spec:   func(host string) drivers.Spec { return drivers.Spec{Host: host, Token: "secret"} },
 	})
+
 	if d := (free.Driver{}).Describe(); d.EnrollWithin != 0 {
 		t.Errorf("a machine that is made by hand gets %s only", d.EnrollWithin)
 	}

@@ -43,11 +43,13 @@ func (s *session) locateAgent() error {
 	if a.Problem != "" {
 		return drivers.Invalid(model.AgentHostKey, "%s", a.Problem)
 	}
+
 	e, err := parseEndpoint(s.handle.URL)
 	if err != nil {
 		return drivers.Invalid(model.AgentHostKey,
 			"the agent reports the hypervisor %.100q, which is no URL like qemu:///system", s.handle.URL)
 	}
+
 	s.endpoint = endpoint{driver: e.driver, path: e.path, transport: viaAgent, host: a.Host}
 	return nil
 }
@@ -57,12 +59,14 @@ func dialAgent(ctx context.Context, a *drivers.Agent) (conn net.Conn, tunnel dia
 	if conn, err = a.Dial(ctx, 0); err != nil {
 		return nil, nil, drivers.Unavailable(model.AgentHostKey, "%v", err)
 	}
+
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return conn, func(ctx context.Context, _, address string) (net.Conn, error) {
 		at, err := netip.ParseAddrPort(address)
 		if err != nil || at.Addr() != netip.AddrFrom4([4]byte{127, 0, 0, 1}) {
 			return nil, drivers.Final(errors.New("the agent forwards only 127.0.0.1: let VNC listen there in " + domainFile))
 		}
+
 		return a.Dial(ctx, int(at.Port()))
 	}, nil
 }
@@ -72,5 +76,6 @@ func (e endpoint) addressKey() string {
 	if e.transport == viaAgent {
 		return model.AgentHostKey
 	}
+
 	return keyURL
 }

@@ -21,12 +21,15 @@ func (b *budget) take(n int) bool {
 	if b == nil {
 		return true
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if b.ended || !b.shares.Take(n, b.orgID) {
 		b.refused = !b.ended
 		return false
 	}
+
 	b.taken += n
 	return true
 }
@@ -35,6 +38,7 @@ func (b *budget) give(n int) {
 	if b == nil {
 		return
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.ended {
@@ -47,6 +51,7 @@ func (b *budget) give(n int) {
 func (b *budget) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	b.shares.Add(-b.taken, b.orgID)
 	b.taken = 0
 	b.ended = true
@@ -57,6 +62,7 @@ func (b *budget) wasRefused() bool {
 	if b == nil {
 		return false
 	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.refused

@@ -21,9 +21,11 @@ func TestUnfinishedPacketsCountAgainstTheMemoryOfTheirOrganization(t *testing.T)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer ln.Close()
+
 	wg.Go(func() {
 		for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
 			defer conn.Close()
@@ -31,17 +33,20 @@ func TestUnfinishedPacketsCountAgainstTheMemoryOfTheirOrganization(t *testing.T)
 			conn.Write(words(maxPacket))
 		}
 	})
+
 	memory := limits.NewShares(2 * maxPacket)
 	call := drivers.Call{Reach: drivers.Reach{Local: true}, Memory: memory, Owner: drivers.Owner{Organization: "eve"}}
 	call.Settings = settings{keyURL: model.ToJSON("qemu:///system?socket=" + path)}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	wg.Go(func() { _, _ = connect(ctx, call) })
 	poll.Until(t, "the first packet to be counted", func() bool { return memory.Left("eve") == 0 })
 	if _, err := connect(ctx, call); err == nil || !strings.Contains(err.Error(), "more at once") ||
 		memory.Left("other") != maxPacket {
 		t.Errorf("the second connection: %v; %d bytes are left to others", err, memory.Left("other"))
 	}
+
 	cancel()
 	poll.Until(t, "the memory to be returned", func() bool { return memory.Left("eve") == 2*maxPacket })
 }

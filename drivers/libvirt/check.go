@@ -20,15 +20,18 @@ func (*Driver) Test(ctx context.Context, c drivers.Call) []drivers.Finding {
 		return drivers.Findings(err, optionsErr)
 	}
 	defer s.close()
+
 	var poolErr, networkErr error
 	if s.handle.Pool != "default" {
 		_, poolErr = s.findPool()
 	}
+
 	if name := s.settings.text(keyBridge); name != "" {
 		networkErr = s.checkBridge(name)
 	} else if name := s.settings.text(keyNetwork); name != "" {
 		networkErr = s.checkNetwork(name, false)
 	}
+
 	return drivers.Findings(optionsErr, poolErr, networkErr, s.checkMemory(o.memory))
 }
 
@@ -40,12 +43,14 @@ func (*Driver) Check(ctx context.Context, c drivers.Call, spec drivers.Spec) (st
 		return "", drivers.Findings(err, settingsErr)
 	}
 	defer s.close()
+
 	p.session = s
 	storageErr := p.checkStorage(ctx) // sets the pool
 	if all := drivers.Findings(settingsErr, storageErr, p.checkDomain(ctx),
 		p.checkMemory(p.memory), p.checkMAC()); len(all) > 0 {
 		return "", all
 	}
+
 	return s.handle.String(), nil
 }
 
@@ -53,9 +58,11 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 	if p.pool, poolErr = p.openPool(); poolErr == nil {
 		poolErr = cmp.Or(p.pool.refresh(), p.pool.load())
 	}
+
 	if poolErr != nil {
 		p.pool = &pool{s: p.session, dir: "/"} // enough to check the templates
 	}
+
 	errs := []error{poolErr}
 	needed := uint64(reserve)
 	var base *volume
@@ -65,26 +72,31 @@ func (p *plan) checkStorage(ctx context.Context) (poolErr error) {
 			return nil
 		}))
 	}
+
 	downloads := p.installerDownloads()
 	if isURL(p.image) && base == nil {
 		downloads = append(downloads, download{setting: keyImage, url: p.image})
 	}
+
 	for _, d := range downloads {
 		size, err := p.probe(ctx, d)
 		errs = append(errs, err)
 		needed = needed + size
 	}
+
 	if p.endpoint.driver != driverLXC {
 		_, err := p.renderDisk(ctx, base)
 		errs = append(errs, err)
 	} else if base != nil {
 		needed += base.allocation
 	}
+
 	if poolErr == nil && p.pool.free < needed {
 		errs = append(errs, drivers.Invalid(keyPool,
 			"the pool %q is full: it has %d MiB free, and the machine needs %d; free some space or name another pool",
 			p.handle.Pool, p.pool.free>>20, mebibytes(needed)))
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -93,9 +105,11 @@ func (p *plan) checkDomain(ctx context.Context) error {
 	if err == nil && p.firstMode() == modeInstall {
 		doc, err = p.renderDomain(ctx, modeInstall)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case p.endpoint.driver == driverLXC && (p.kernel != "" || (p.image == "" && p.usesDisk(doc))):
 		err = drivers.Invalid(keyImage, "a container needs a distribution with this setting, and runs no installer")
@@ -110,6 +124,7 @@ func (p *plan) checkDomain(ctx context.Context) error {
 	case p.usesSeed():
 		_, err = p.seed(ctx)
 	}
+
 	return errors.Join(err, p.fitToHypervisor(doc), p.checkNetworks(doc, false))
 }
 
@@ -118,6 +133,7 @@ func (p *plan) checkMAC() error {
 	if p.settings.text(keyMAC) == "" {
 		return nil
 	}
+
 	var inUse error
 	err := p.eachDomain(func(d *domain) {
 		for _, card := range d.doc.Devices.Interfaces {
@@ -127,5 +143,6 @@ func (p *plan) checkMAC() error {
 			}
 		}
 	})
+
 	return cmp.Or(err, inUse)
 }

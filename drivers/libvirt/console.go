@@ -26,6 +26,7 @@ func (d *domain) vnc() (host, port string) {
 			return cmp.Or(g.VNC.Listen, "127.0.0.1"), strconv.Itoa(g.VNC.Port)
 		}
 	}
+
 	return "", ""
 }
 
@@ -36,11 +37,13 @@ func (*Driver) Console(ctx context.Context, c drivers.Call) (console drivers.Con
 		if ip := net.ParseIP(console.Host); ip.IsUnspecified() || ip.IsLoopback() {
 			console.Host = cmp.Or(s.endpoint.host, "127.0.0.1")
 		}
+
 		return nil
 	})
 	if errors.Is(err, errNoDomain) {
 		err = nil
 	}
+
 	return console, err
 }
 
@@ -50,6 +53,7 @@ func (*Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error {
 		if len(d.doc.Devices.Consoles) == 0 || s.endpoint.driver == driverTest {
 			return drivers.Final(errors.New("the machine has no serial console"))
 		}
+
 		return wrap("read the console", s.receive(w, func(w io.Writer) error {
 			return s.rpc.DomainOpenConsole(d.ref, nil, w, 0)
 		}))
@@ -63,24 +67,30 @@ func (*Driver) Screen(ctx context.Context, c drivers.Call) (picture []byte, err 
 		if len(picture) > maxScreenshot {
 			return 0, drivers.Final(errors.New("the screenshot is too large"))
 		}
+
 		return len(p), nil
 	})
+
 	err = withDomain(ctx, c, func(s *session, d *domain) error {
 		if !d.active() {
 			return errOff
 		}
+
 		if len(d.doc.Devices.Videos) == 0 {
 			return drivers.Final(errors.New("the machine has no screen: read its console"))
 		}
+
 		return s.receive(collect, func(w io.Writer) error {
 			_, err := s.rpc.DomainScreenshot(d.ref, w, 0, 0)
 			return wrap("take a screenshot", err)
 		})
 	})
+
 	// go-libvirt reports a decoding error even after a complete picture.
 	if complete := toPNG(picture); complete != nil {
 		return complete, nil
 	}
+
 	return nil, cmp.Or(err, errors.New("the screenshot has an unknown format"))
 }
 
@@ -89,21 +99,25 @@ func toPNG(data []byte) []byte {
 	if bytes.HasPrefix(data, []byte("\x89PNG")) && bytes.HasSuffix(data, []byte("IEND\xaeB`\x82")) {
 		return data
 	}
+
 	var width, height uint16
 	pixels := bytes.NewBuffer(data)
 	if _, err := fmt.Fscanf(pixels, "P6\n%d %d\n255\n", &width, &height); err != nil ||
 		int64(pixels.Len()) != 3*int64(width)*int64(height) {
 		return nil
 	}
+
 	picture := image.NewRGBA(image.Rect(0, 0, int(width), int(height)))
 	for i := 0; i < len(picture.Pix); i += 4 {
 		copy(picture.Pix[i:], pixels.Next(3))
 		picture.Pix[i+3] = 0xff
 	}
+
 	var out bytes.Buffer
 	if png.Encode(&out, picture) != nil {
 		return nil
 	}
+
 	return out.Bytes()
 }
 
@@ -115,6 +129,7 @@ func (*Driver) Dial(ctx context.Context, c drivers.Call) (io.ReadWriteCloser, er
 		cancel()
 		return nil, err
 	}
+
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return vncStream{conn, cancel}, nil
 }
@@ -125,10 +140,12 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := s.ownDomain()
 	if err != nil {
 		return nil, err
 	}
+
 	host, port := d.vnc()
 	dial := s.tunnel
 	ip := net.ParseIP(host)
@@ -149,6 +166,7 @@ func dialVNC(ctx context.Context, c drivers.Call) (net.Conn, error) {
 	case ip.IsUnspecified():
 		host = "127.0.0.1"
 	}
+
 	conn, err := dial(ctx, "tcp", net.JoinHostPort(host, port))
 	return conn, wrap("connect to VNC", err)
 }

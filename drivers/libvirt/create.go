@@ -34,20 +34,26 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, spec drivers.Spec) 
 	if err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if p.session, err = connect(ctx, c); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	defer p.close()
+
 	if p.pool, err = p.openPool(); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if err := p.undoIfDestroyed(); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	m, err := d.step(ctx, p)
 	if late := p.undoIfDestroyed(); err == nil || errors.Is(late, errDestroyed) {
 		err = late
 	}
+
 	m.Handle = p.handle.String()
 	return m, err
 }
@@ -57,6 +63,7 @@ func (p *plan) undoIfDestroyed() error {
 	if gone, err := p.pool.has(goneMarker(p.call.Key)); !gone {
 		return err
 	}
+
 	return cmp.Or(p.deleteMachine(p.pool), errDestroyed)
 }
 
@@ -78,20 +85,25 @@ func (d *Driver) step(ctx context.Context, p *plan) (drivers.Machine, error) {
 	default:
 		return p.launch(ctx, modeInstalled, dom)
 	}
+
 	work, err := p.pendingCopy()
 	if err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if work != nil {
 		if !d.beginCopy(p.call.Owner.Organization) {
 			return preparing(drivers.StepImage, "waiting for another download to finish"), nil
 		}
+
 		defer d.endCopy(p.call.Owner.Organization)
 		return preparing(drivers.StepDisk, "creating the disk"), work(ctx)
 	}
+
 	if created, err := p.ensureDisk(ctx); created || err != nil {
 		return preparing(drivers.StepSeed, "writing the agent's token"), err
 	}
+
 	return p.launch(ctx, p.firstMode(), nil)
 }
 
@@ -112,6 +124,7 @@ func (p *plan) pendingCopy() (func(context.Context) error, error) {
 			return p.fetchInstaller, err
 		}
 	}
+
 	return nil, nil
 }
 
@@ -120,6 +133,7 @@ func (p *plan) verifyBase(context.Context) error {
 		if _, err := p.verify(v, path.Base(v.path)); err != nil {
 			return err
 		}
+
 		return p.pool.touch(p.part(partVerified))
 	})
 }
@@ -129,16 +143,20 @@ func (p *plan) ensureDisk(ctx context.Context) (created bool, err error) {
 	if doc, err := p.renderDomain(ctx, p.firstMode()); err != nil || !p.usesDisk(doc) {
 		return false, err
 	}
+
 	if p.image == "" {
 		return p.ensureDiskOn(ctx, nil)
 	}
+
 	err = p.withBase(func(base *volume) (err error) {
 		if base == nil && p.endpoint.driver != driverTest {
 			return errors.New("the image was deleted meanwhile")
 		}
+
 		created, err = p.ensureDiskOn(ctx, base)
 		return err
 	})
+
 	return created, err
 }
 
@@ -150,37 +168,46 @@ func (p *plan) ensureDiskOn(ctx context.Context, base *volume) (created bool, er
 	if complete, err := p.pool.has(marker); (exists && complete) || err != nil || diskErr != nil {
 		return false, cmp.Or(diskErr, err)
 	}
+
 	// A delayed call of an old leader must not replace the disk that the new leader has put to use.
 	if _, err := p.ownDomain(); !errors.Is(err, errNoDomain) {
 		return false, cmp.Or(err, errors.New("another call has defined the machine meanwhile"))
 	}
+
 	if err = p.pool.deleteAll(p.part(partCopied)); err == nil && exists {
 		if err = p.checkDiskUnused(p.pool, nil); err == nil {
 			err = p.pool.delete(name)
 		}
 	}
+
 	if err != nil {
 		return false, err
 	}
+
 	err = p.during(drivers.StepDisk, "creating the disk", cloneTimeout, func() error {
 		if p.endpoint.driver == driverLXC && base != nil { // the kernel cannot mount an overlay of qcow2
 			if err := p.pool.touch(p.part(partDisk)); err != nil {
 				return err
 			}
+
 			return p.pool.createFrom(name, formatRaw, base)
 		}
+
 		doc, err := p.renderDisk(ctx, base)
 		if err != nil {
 			return err
 		}
+
 		if err = p.pool.create(doc); refused(err) {
 			return drivers.Invalid(diskFile, "%s", explain(err))
 		}
+
 		return err
 	})
 	if err != nil {
 		return false, err
 	}
+
 	return true, p.pool.touch(marker)
 }
 
@@ -190,33 +217,41 @@ func (p *plan) launch(ctx context.Context, mode string, earlier *domain) (m driv
 	if err != nil {
 		return m, err
 	}
+
 	meta, err := p.metadata(mode, earlier)
 	if err != nil {
 		return m, err
 	}
+
 	meta.writeTo(doc)
 	p.call.Report(drivers.StepSeed, "writing the agent's token")
 	if err := p.handOver(ctx, doc); err != nil {
 		return m, err
 	}
+
 	p.call.Report(drivers.StepDefine, "defining the domain")
 	if err := p.defineAs(doc, earlier); err != nil {
 		return m, err
 	}
+
 	dom, err := p.ownDomain()
 	if err = cmp.Or(err, p.checkMAC()); err != nil { // of two machines that are defined at once, one sees the other
 		return m, err
 	}
+
 	p.call.Report(drivers.StepStart, "starting the domain "+doc.Name+busWarning(p.spec.Bus))
 	if err := p.power(dom, drivers.Start); err != nil {
 		return m, err
 	}
+
 	if dom, err = p.ownDomain(); err != nil {
 		return m, err
 	}
+
 	if mode == modeInstall {
 		return p.installing(dom, "the installer is running"), nil
 	}
+
 	return p.machine(dom), nil
 }
 
@@ -228,6 +263,7 @@ func busWarning(bus []string) string {
 			return ""
 		}
 	}
+
 	return "; its agent cannot reach a bus on the loopback: start the server with --advertise or --public-bus-url"
 }
 
@@ -235,17 +271,21 @@ func (p *plan) defineAs(doc *libvirtxml.Domain, earlier *domain) error {
 	if err := p.fitToHypervisor(doc); err != nil {
 		return err
 	}
+
 	if earlier != nil {
 		doc.Name = earlier.doc.Name
 	}
+
 	err := p.define(doc)
 	if earlier == nil && hasCode(err, virt.ErrOperationFailed) { // another domain has the name
 		doc.Name += "-" + strings.ToLower(p.call.Key[:8])
 		err = p.define(doc)
 	}
+
 	if refused(err) {
 		return drivers.Invalid(domainFile, "libvirt refuses the domain: %s", explain(err))
 	}
+
 	return wrap("define the domain", err)
 }
 
@@ -254,6 +294,7 @@ func (p *plan) installing(dom *domain, progress string) drivers.Machine {
 	if m.State == drivers.Paused {
 		progress = "the installation is paused: " + cmp.Or(m.Reason, "resume the machine") + " (muster machine resume HOST)"
 	}
+
 	m.State = drivers.Preparing
 	m.Step = drivers.StepInstall
 	m.Progress = progress
@@ -281,6 +322,7 @@ func (d *Driver) followInstaller(ctx context.Context, p *plan, dom *domain) (dri
 		return drivers.Machine{},
 			drivers.Final(errors.New("the machine was turned off during its installation: provision it again"))
 	}
+
 	return p.launch(ctx, modeInstall, dom)
 }
 
@@ -291,12 +333,15 @@ func (p *plan) forceReboot(dom *domain, now time.Time) error {
 	if err != nil {
 		return err
 	}
+
 	if len(markers) == 0 {
 		return p.pool.touch(fmt.Sprint(prefix, now.Unix()))
 	}
+
 	if olderThan(strings.TrimPrefix(markers[0].Name, prefix), now.Add(-rebootTimeout)) {
 		return p.power(dom, drivers.Off)
 	}
+
 	return nil
 }
 
@@ -308,5 +353,6 @@ func seconds(text string) float64 {
 	if n, err := strconv.ParseFloat(text, 64); err == nil {
 		return n
 	}
+
 	return math.NaN()
 }

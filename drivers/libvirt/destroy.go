@@ -28,6 +28,7 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	if c.Handle == "" {
 		return nil // the handle is committed before anything is created
 	}
+
 	s, err := connect(ctx, c)
 	if err != nil {
 		return err
@@ -41,22 +42,28 @@ func (s *session) destroy(now time.Time) error {
 	if err != nil && !errors.Is(err, errNoDomain) {
 		return err
 	}
+
 	p, err := s.openPool()
 	if drivers.IsFinal(err) { // the pool no longer exists
 		return s.deleteOwnDomain()
 	}
+
 	if err == nil {
 		err = s.checkDiskUnused(p, own)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := p.touch(goneMarker(s.call.Key)); err != nil {
 		return errors.Join(err, s.deleteMachine(p)) // in a full pool this makes room for the next attempt
 	}
+
 	if err := s.deleteMachine(p); err != nil {
 		return err
 	}
+
 	p.expireMarkers(now)
 	return nil
 }
@@ -68,10 +75,12 @@ func (*Driver) CheckDestroy(ctx context.Context, c drivers.Call) error {
 		return nil //nolint:nilerr // Destroy reports it
 	}
 	defer s.close()
+
 	own, err := s.ownDomain()
 	if p, poolErr := s.findPool(); poolErr == nil && (err == nil || errors.Is(err, errNoDomain)) {
 		return s.checkDiskUnused(p, own)
 	}
+
 	return nil
 }
 
@@ -85,23 +94,28 @@ func (s *session) checkDiskUnused(p *pool, own *domain) error {
 	if len(disks) == 0 {
 		return err
 	}
+
 	names := []string{disks[0].Name, s.loopPart(partDisk)}
 	if err := s.checkOtherDomains(names); err != nil {
 		return err
 	}
+
 	volumes, err := s.volumes(func(name string) bool { // Muster's own are based on images only
 		_, ours := parseVolumeName(name)
 		return !ours
 	})
+
 	for _, v := range volumes {
 		if slices.Contains(names, path.Base(v.backing)) {
 			return errDiskInUse("the volume "+v.path+", which is based on it",
 				"delete that volume, or make it independent with qemu-img rebase -b ''")
 		}
 	}
+
 	if err != nil || s.endpoint.driver != driverQEMU || (own != nil && own.active()) {
 		return err
 	}
+
 	return s.checkUnlocked(disks[0])
 }
 
@@ -115,10 +129,12 @@ func (s *session) checkOtherDomains(volumes []string) error {
 		if err != nil && !virt.IsNotFound(err) {
 			return wrap("read a domain", err)
 		}
+
 		if ref.UUID != id && slices.ContainsFunc(volumes, func(name string) bool { return strings.Contains(text, name) }) {
 			return errDiskInUse("the domain "+ref.Name, "detach it there first")
 		}
 	}
+
 	return wrap("list the domains", err)
 }
 
@@ -129,11 +145,13 @@ func (s *session) checkUnlocked(disk virt.StorageVol) error {
 	err := s.receive(writerFunc(func(data []byte) (int, error) {
 		return head.Write(data[:min(len(data), qcow2Header-head.Len())])
 	}), func(w io.Writer) error { return s.rpc.StorageVolDownload(disk, w, 0, qcow2Header, 0) })
+
 	// A guest can give a raw disk a header that names any file of the hypervisor, which qemu-img would then resize.
 	if err == nil && head.Len() == qcow2Header && bytes.HasPrefix(head.Bytes(), []byte("QFI\xfb")) &&
 		!hasDataFile(head.Bytes()) {
 		err = s.rpc.StorageVolResize(disk, 0, virt.StorageVolResizeDelta)
 	}
+
 	switch {
 	case !refused(err):
 		return wrap("test the lock of the disk", err)
@@ -141,6 +159,7 @@ func (s *session) checkUnlocked(disk virt.StorageVol) error {
 		return errDiskInUse("another process",
 			"if the machine was migrated, destroy it on its new hypervisor, or keep it with muster machine forget")
 	}
+
 	return nil
 }
 
@@ -149,9 +168,11 @@ func (s *session) deleteOwnDomain() error {
 	if errors.Is(err, errNoDomain) {
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return s.deleteDomain(d)
 }
 
@@ -160,16 +181,20 @@ func (s *session) deleteMachine(p *pool) error {
 	if err := cmp.Or(s.deleteOwnDomain(), p.refresh()); err != nil {
 		return err
 	}
+
 	if err := cmp.Or(p.delete(s.loopPart(partDisk)), p.delete(s.loopPart(partReset))); err != nil {
 		return err
 	}
+
 	if err := p.deleteParts(""); err != nil {
 		return err
 	}
+
 	left, err := p.parts("")
 	if len(left) > 0 {
 		return fmt.Errorf("the volume %s is left", left[0].Name)
 	}
+
 	return err
 }
 
@@ -192,8 +217,10 @@ func (p *pool) deleteParts(prefixes ...string) error {
 				return err
 			}
 		}
+
 		err = cmp.Or(err, p.delete(v.Name))
 	}
+
 	return err
 }
 

@@ -41,7 +41,9 @@ func (s *session) discover() (found []drivers.Found, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	volumes, err := s.volumes(func(string) bool { return true })
+
 	// By path.
 	overlays := map[string]int{}
 	labels := map[string]string{}
@@ -53,6 +55,7 @@ func (s *session) discover() (found []drivers.Found, err error) {
 			labels[image], _ = url.QueryUnescape(label)
 		}
 	}
+
 	for _, v := range volumes {
 		f := drivers.Found{
 			Kind:       drivers.KindDisk,
@@ -62,9 +65,11 @@ func (s *session) discover() (found []drivers.Found, err error) {
 			Overlays:   overlays[v.path],
 			Properties: map[string]string{"pool": v.ref.Pool, "path": v.path},
 		}
+
 		if v.ref.Pool != s.handle.Pool {
 			f.ID += "@" + v.ref.Pool
 		}
+
 		switch n, ours := parseVolumeName(v.ref.Name); {
 		case ours && (strings.HasPrefix(n.part, partMarker) || strings.Contains(n.part, okInfix)),
 			isLoopName(v.ref.Name), !ours && v.ref.Pool != s.handle.Pool:
@@ -81,8 +86,10 @@ func (s *session) discover() (found []drivers.Found, err error) {
 		case attached[v.path] == 0 && (v.format == formatRaw || v.format == formatQCOW2):
 			f.Kind = drivers.KindImage
 		}
+
 		found = append(found, f)
 	}
+
 	return found, err
 }
 
@@ -94,6 +101,7 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 		Key:   d.meta.Instance,
 		Owner: drivers.Owner{Cluster: d.meta.Cluster, Organization: d.meta.Organization},
 	}
+
 	f.State, _ = d.status()
 	if f.Key != "" {
 		h := s.handle
@@ -103,6 +111,7 @@ func (s *session) foundMachine(d *domain) drivers.Found {
 		f.Handle = h.String()
 		f.Properties = map[string]string{"pool": d.meta.Pool}
 	}
+
 	return f
 }
 
@@ -113,18 +122,22 @@ func (s *session) volumes(wanted func(name string) bool) (volumes []*volume, err
 		if isTemporaryPool(ref.Name) {
 			continue
 		}
+
 		p := &pool{s: s, ref: ref}
 		if err := p.refresh(); err != nil {
 			return nil, err
 		}
+
 		all, err := p.list("")
 		if err != nil {
 			return nil, err
 		}
+
 		for _, ref := range all {
 			if isGoneMarker(ref.Name) || !wanted(ref.Name) {
 				continue
 			}
+
 			if v, err := s.getVolume(ref); err != nil {
 				return nil, err
 			} else if v != nil {
@@ -132,6 +145,7 @@ func (s *session) volumes(wanted func(name string) bool) (volumes []*volume, err
 			}
 		}
 	}
+
 	return volumes, wrap("list the pools", err)
 }
 
@@ -143,6 +157,7 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 		return err
 	}
 	defer s.close()
+
 	s.handle.Pool = cmp.Or(f.Properties["pool"], s.handle.Pool)
 	name, _, _ := strings.Cut(f.ID, "@")
 	switch n, ours := parseVolumeName(name); {
@@ -153,9 +168,11 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 	case n.key == imageKey:
 		return s.deleteImage(name)
 	}
+
 	if _, err := s.ownDomain(); !errors.Is(err, errNoDomain) {
 		return cmp.Or(err, drivers.Final(fmt.Errorf("%s is in use: delete its machine", f.ID)))
 	}
+
 	return s.destroy(d.now())
 }
 
@@ -165,18 +182,22 @@ func (s *session) deleteImage(name string) error {
 	if err != nil {
 		return err
 	}
+
 	found, err := s.discover()
 	if err != nil {
 		return err
 	}
+
 	for _, f := range found {
 		if f.ID == name && f.Overlays > 0 {
 			return drivers.Final(fmt.Errorf("the image %s is in use (disks: %d): destroy those machines first",
 				f.Name, f.Overlays))
 		}
 	}
+
 	if err := p.deleteAll(name + okInfix); err != nil {
 		return err
 	}
+
 	return p.delete(name)
 }

@@ -75,6 +75,7 @@ func (s *session) isSaved(d *domain) (bool, error) {
 	if d.active() || s.endpoint.driver == driverLXC {
 		return false, nil
 	}
+
 	saved, err := s.rpc.DomainHasManagedSaveImage(d.ref, 0)
 	return saved != 0, wrap("look for saved memory", err)
 }
@@ -90,6 +91,7 @@ func (s *session) domainXML(ref virt.Domain, flags virt.DomainXMLFlags) (*libvir
 	if err != nil {
 		return nil, err
 	}
+
 	return parseDomain(text)
 }
 
@@ -99,12 +101,15 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 	if err == nil {
 		d.doc, err = s.domainXML(d.ref, 0)
 	}
+
 	if virt.IsNotFound(err) {
 		return nil, errNoDomain
 	}
+
 	if err != nil {
 		return nil, wrap("read the domain", err)
 	}
+
 	d.ref.Name = d.doc.Name
 	d.state = virt.DomainState(state)
 	d.reason = reason
@@ -116,6 +121,7 @@ func (s *session) readDomain(id virt.UUID) (*domain, error) {
 			d.meta = all.Ours
 		}
 	}
+
 	return d, nil
 }
 
@@ -125,10 +131,12 @@ func (s *session) ownDomain() (*domain, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := s.readDomain(id)
 	if err == nil && (d.meta.Instance != s.call.Key || d.meta.Organization != s.call.Owner.Organization) {
 		return nil, errForeign
 	}
+
 	return d, err
 }
 
@@ -139,10 +147,12 @@ func withDomain(ctx context.Context, c drivers.Call, use func(*session, *domain)
 		return err
 	}
 	defer s.close()
+
 	d, err := s.ownDomain()
 	if err != nil {
 		return err
 	}
+
 	return use(s, d)
 }
 
@@ -156,6 +166,7 @@ func (s *session) eachDomain(visit func(*domain)) error {
 			return err
 		}
 	}
+
 	return wrap("list the domains", err)
 }
 
@@ -164,6 +175,7 @@ func (s *session) define(doc *libvirtxml.Domain) error {
 	if err == nil {
 		_, err = s.rpc.DomainDefineXML(text)
 	}
+
 	return err
 }
 
@@ -173,15 +185,18 @@ func (s *session) deleteDomain(d *domain) error {
 	if s.endpoint.driver != driverLXC {
 		flags = virt.DomainUndefineManagedSave | virt.DomainUndefineSnapshotsMetadata
 	}
+
 	if s.endpoint.driver == driverQEMU {
 		flags |= virt.DomainUndefineNvram | virt.DomainUndefineCheckpointsMetadata
 	}
+
 	undefineErr := s.rpc.DomainUndefineFlags(d.ref, flags)
 	offErr := s.turnOff(d)
 	_, err := s.readDomain(d.ref.UUID)
 	if errors.Is(err, errNoDomain) {
 		return nil
 	}
+
 	return wrap("delete the domain", cmp.Or(err, undefineErr, offErr, errors.New("it was defined again")))
 }
 
@@ -190,6 +205,7 @@ func diskPath(d libvirtxml.DomainDisk) string {
 	if d.Source == nil || d.Source.File == nil {
 		return ""
 	}
+
 	return d.Source.File.File
 }
 
@@ -201,6 +217,7 @@ func mountPath(f libvirtxml.DomainFilesystem) string {
 	case f.Source != nil && f.Source.Mount != nil:
 		return f.Source.Mount.Dir
 	}
+
 	return ""
 }
 
@@ -209,8 +226,10 @@ func storagePaths(doc *libvirtxml.Domain) (paths []string) {
 	for _, d := range doc.Devices.Disks {
 		paths = append(paths, diskPath(d))
 	}
+
 	for _, f := range doc.Devices.Filesystems {
 		paths = append(paths, mountPath(f))
 	}
+
 	return paths
 }

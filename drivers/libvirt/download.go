@@ -29,6 +29,7 @@ func publicURL(text string) string {
 	if err != nil {
 		return "URL"
 	}
+
 	return (&url.URL{Scheme: u.Scheme, Host: u.Host, Path: u.Path}).String()
 }
 
@@ -38,9 +39,11 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 	if err != nil || (request.URL.Scheme != "http" && request.URL.Scheme != "https") {
 		return nil, drivers.Invalid(d.setting, "give a URL that begins with http:// or https://")
 	}
+
 	if offset > 0 {
 		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 	}
+
 	client := http.Client{Transport: &http.Transport{
 		DialContext:            s.call.Reach.DialContext,
 		DisableKeepAlives:      true,
@@ -49,15 +52,18 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 		ResponseHeaderTimeout:  connectTimeout,
 		MaxResponseHeaderBytes: 64 << 10,
 	}}
+
 	response, err := client.Do(request)
 	fail := drivers.Unavailable
 	if err != nil {
 		if drivers.IsFinal(err) {
 			fail = drivers.Invalid
 		}
+
 		// err quotes the whole URL
 		return nil, fail(d.setting, "%s cannot be downloaded: %v", publicURL(d.url), errors.Unwrap(err))
 	}
+
 	switch code := response.StatusCode; {
 	case code == http.StatusOK,
 		offset > 0 && (code == http.StatusPartialContent || code == http.StatusRequestedRangeNotSatisfiable):
@@ -65,6 +71,7 @@ func (s *session) open(ctx context.Context, d download, offset uint64) (*http.Re
 	case code < 500 && code != http.StatusTooManyRequests && code != http.StatusRequestTimeout:
 		fail = drivers.Invalid
 	}
+
 	response.Body.Close()
 	return nil, fail(d.setting, "%s answers %d %s", publicURL(d.url),
 		response.StatusCode, http.StatusText(response.StatusCode))
@@ -76,6 +83,7 @@ func (s *session) probe(ctx context.Context, d download) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	response.Body.Close()
 	return uint64(max(response.ContentLength, 0)), nil
 }
@@ -91,8 +99,10 @@ func (s *session) progress(what string, done, total uint64) io.Writer {
 			if total > 0 {
 				amount = fmt.Sprintf("%d %%", 100*done/total)
 			}
+
 			s.call.Report(drivers.StepImage, what+": "+amount)
 		}
+
 		return len(p), nil
 	})
 }
@@ -110,10 +120,12 @@ func (u *untilError) Read(p []byte) (int, error) {
 	if u.room.Add(-int64(n)) < 0 {
 		return 0, io.EOF
 	}
+
 	if err != nil {
 		u.failed.Store(err != io.EOF)
 		return n, io.EOF
 	}
+
 	return n, nil
 }
 
@@ -128,10 +140,12 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 	if err := cmp.Or(p.pool.touch(name), p.pool.refresh(), p.pool.load()); err != nil {
 		return false, err
 	}
+
 	offset, err := p.fileSize(p.pool.ofName(name))
 	if err != nil {
 		return false, err
 	}
+
 	resumed = offset > 0
 	largest := int64(offset+p.pool.free) - reserve // a full pool would pause all its machines
 	response, err := p.open(ctx, d, offset)
@@ -139,28 +153,34 @@ func (p *plan) fetch(ctx context.Context, d download, name, what string) (resume
 		return resumed, err
 	}
 	defer response.Body.Close()
+
 	switch response.StatusCode {
 	case http.StatusRequestedRangeNotSatisfiable:
 		return resumed, nil
 	case http.StatusOK:
 		offset = 0
 	}
+
 	var total uint64
 	if response.ContentLength > 0 {
 		total = offset + uint64(response.ContentLength)
 	}
+
 	body := &untilError{r: io.TeeReader(response.Body, p.progress(what, offset, total))}
 	body.room.Store(largest - int64(offset))
 	if err := p.rpc.StorageVolUpload(p.pool.ofName(name), body, offset, 0, 0); err != nil {
 		return resumed, wrap(what, err)
 	}
+
 	if body.room.Load() < 0 {
 		return resumed, cmp.Or(p.pool.delete(name),
 			drivers.Invalid(d.setting, "%s is too large for the pool %q: free some space", publicURL(d.url), p.handle.Pool))
 	}
+
 	if body.failed.Load() {
 		return resumed, drivers.Unavailable(d.setting, "the download of %s broke off", publicURL(d.url))
 	}
+
 	return resumed, nil
 }
 
@@ -170,10 +190,12 @@ func (p *plan) fetchInstaller(ctx context.Context) error {
 		if err := p.pool.delete(p.part(d.part)); err != nil {
 			return err
 		}
+
 		if _, err := p.fetch(ctx, d, p.part(d.part), "copying the installer's "+d.part); err != nil {
 			return err
 		}
 	}
+
 	return p.pool.touch(p.fetchedMarker())
 }
 
@@ -184,33 +206,42 @@ func (p *plan) fetchImage(ctx context.Context) error {
 	if v, err := p.pool.verifiedImage(name); v != nil || err != nil {
 		return err // another call has just finished
 	}
+
 	if err := p.pool.deleteAll(name + okInfix); err != nil { // of an image that was deleted or changed by hand
 		return err
 	}
+
 	resumed, err := p.fetch(ctx, download{setting: keyImage, url: p.image}, name, "copying image "+label)
 	if err != nil {
 		return err
 	}
+
 	if err := p.rpc.StoragePoolRefresh(p.pool.ref, 0); err != nil {
 		return wrap("detect the format of the image", err)
 	}
+
 	v, err := p.pool.get(name)
 	if v == nil {
 		return cmp.Or(err, errors.New("the image was deleted while it was copied"))
 	}
+
 	head, err := p.verify(v, label)
 	if err == nil {
 		err = checkFormat(v, head)
 	}
+
 	if err == nil {
 		return p.pool.touch(name + okInfix + url.QueryEscape(fmt.Sprintf("%.50s", label)))
 	}
+
 	if !drivers.IsFinal(err) {
 		return err
 	}
+
 	if resumed {
 		err = errors.New("the resumed download of the image is damaged, and starts again")
 	}
+
 	return cmp.Or(p.pool.delete(name), err)
 }
 
@@ -220,19 +251,23 @@ func (p *plan) verify(v *volume, label string) (head []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sum := p.newHash()
 	keepHead := writerFunc(func(data []byte) (int, error) {
 		head = append(head, data[:min(len(data), 512-len(head))]...)
 		return len(data), nil
 	})
+
 	if err := p.rpc.StorageVolDownload(v.ref, io.MultiWriter(sum, keepHead, p.progress("verifying image "+label, 0, size)),
 		0, 0, 0); err != nil {
 		return nil, wrap("verify the image", err)
 	}
+
 	if actual := hex.EncodeToString(sum.Sum(nil)); actual != p.checksum {
 		return nil, drivers.Invalid(keyChecksum,
 			"the image %s has another checksum, %s:%s: compare both with the publisher's", label, p.algorithm, actual)
 	}
+
 	p.call.Report(drivers.StepImage, "verified image "+label)
 	return head, nil
 }
@@ -244,6 +279,7 @@ func checkFormat(v *volume, head []byte) error {
 			return drivers.Invalid(keyImage, "the file is an archive: give an image in the format qcow2 or raw")
 		}
 	}
+
 	switch {
 	case v.format == formatRaw:
 		return nil
@@ -253,6 +289,7 @@ func checkFormat(v *volume, head []byte) error {
 	case v.backing != "" || hasDataFile(head):
 		return drivers.Invalid(keyImage, "the image refers to another file: make it complete with qemu-img convert")
 	}
+
 	return nil
 }
 

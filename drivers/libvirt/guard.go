@@ -84,11 +84,13 @@ func (g *guard) Write(p []byte) (int, error) {
 			g.drained = false
 		}
 	}
+
 	g.unsent -= len(p)
 	g.mu.Unlock()
 	if _, err := g.Conn.Write(p); err != nil {
 		g.Close() // Read ends the call; after an error here, a reply that has arrived would block for ever
 	}
+
 	return len(p), nil
 }
 
@@ -100,11 +102,13 @@ func (g *guard) Read(p []byte) (int, error) {
 			g.Close()
 			return 0, io.EOF
 		}
+
 		g.unread = g.admit(packet)
 		if h := parseHeader(packet); h.Type != socket.Stream || h.Status == socket.StatusError {
 			g.received += len(packet)
 		}
 	}
+
 	n := copy(p, g.unread)
 	g.unread = g.unread[n:]
 	return n, nil
@@ -120,10 +124,12 @@ func (g *guard) next() []byte {
 		!g.memory.take(int(min(binary.BigEndian.Uint32(size[:]), maxPacket))) {
 		return nil
 	}
+
 	packet := readPacket(io.MultiReader(bytes.NewReader(size[:]), g.Conn))
 	if packet != nil && parseHeader(packet).Type != socket.Reply {
 		g.passing = len(packet)
 	}
+
 	return packet
 }
 
@@ -133,11 +139,13 @@ func readPacket(r io.Reader) []byte {
 	if binary.Read(r, binary.BigEndian, &size) != nil || size < headerSize || size > maxPacket {
 		return nil
 	}
+
 	packet := make([]byte, size)
 	binary.BigEndian.PutUint32(packet, size)
 	if _, err := io.ReadFull(r, packet[4:]); err != nil {
 		return nil
 	}
+
 	return packet
 }
 
@@ -145,6 +153,7 @@ func readPacket(r io.Reader) []byte {
 func (g *guard) admit(packet []byte) []byte {
 	g.mu.Lock()
 	defer g.mu.Unlock()
+
 	h := parseHeader(packet)
 	want := g.expected
 	switch {
@@ -160,6 +169,7 @@ func (g *guard) admit(packet []byte) []byte {
 	case h.Type != socket.Reply:
 		return nil
 	}
+
 	g.expected = socket.Header{}
 	return packet
 }
@@ -172,6 +182,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 		admitted = emptyPacket(g.expected)
 		g.expected.Type = socket.Stream
 	}
+
 	finished := g.replied && g.drained
 	switch {
 	case h.Type == socket.Reply:
@@ -185,6 +196,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 		g.expected = socket.Header{}
 		return append(admitted, packet...)
 	}
+
 	// go-libvirt does not finish what it receives, and libvirtd 9.0 can crash if the connection closes too early.
 	// So the call ends only with libvirtd's response to this packet.
 	if !finished && g.replied && g.drained {
@@ -192,6 +204,7 @@ func (g *guard) admitStream(h socket.Header, packet []byte) (admitted []byte) {
 			g.Close()
 		}
 	}
+
 	return admitted
 }
 
@@ -212,6 +225,7 @@ func wellFormed(h socket.Header, payload []byte) bool {
 		if x.word() == 0 { // go-libvirt would decode the packet as a result
 			return false
 		}
+
 		x.skip(8)
 		x.text()
 	case h.Type == socket.Stream:
@@ -219,6 +233,7 @@ func wellFormed(h socket.Header, payload []byte) bool {
 	default:
 		x.reply(h.Procedure)
 	}
+
 	return !x.short
 }
 
@@ -231,11 +246,13 @@ func (x *xdrScanner) reply(procedure uint32) {
 			x.skip(rest)
 		}
 	}
+
 	volume := func() {
 		for range 3 { // pool, name and key
 			x.text()
 		}
 	}
+
 	switch procedure {
 	case procCreateDomain, procDefineDomain, procDomainXML, procFindNetwork,
 		procCreatePool, procFindPool, procFindPoolByPath,
@@ -286,6 +303,7 @@ func (x *xdrScanner) word() uint64 {
 	if x.short {
 		return 0
 	}
+
 	return uint64(binary.BigEndian.Uint32(start))
 }
 

@@ -35,16 +35,19 @@ func (p *plan) handOver(ctx context.Context, doc *libvirtxml.Domain) error {
 			"muster.bus":   strings.Join(p.spec.Bus, " "),
 		})
 	}
+
 	image, err := p.seed(ctx)
 	if err != nil {
 		return err
 	}
+
 	doc.Devices.Disks = append(doc.Devices.Disks, libvirtxml.DomainDisk{ // cloud kernels have no driver for a CD-ROM
 		Driver:   &libvirtxml.DomainDiskDriver{Name: "qemu", Type: formatRaw},
 		Source:   &libvirtxml.DomainDiskSource{File: &libvirtxml.DomainDiskSourceFile{File: p.pool.path(p.part(partSeed))}},
 		Target:   &libvirtxml.DomainDiskTarget{Dev: "vdz", Bus: "virtio"},
 		ReadOnly: &libvirtxml.DomainDiskReadOnly{},
 	})
+
 	return p.pool.write(p.part(partSeed), image)
 }
 
@@ -57,8 +60,10 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	if p.s.endpoint.driver != driverLXC {
 		firmware := &libvirtxml.DomainSysInfoFWCfg{}
 		for _, name := range names {
@@ -67,18 +72,22 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 				File: p.path(prefix + "-" + name),
 			})
 		}
+
 		doc.SysInfo = append(doc.SysInfo, libvirtxml.DomainSysInfo{FWCfg: firmware})
 		return write(p, prefix+"-")
 	}
+
 	folder := prefix + dirSuffix
 	doc.Devices.Filesystems = append(doc.Devices.Filesystems, libvirtxml.DomainFilesystem{
 		Source:   &libvirtxml.DomainFilesystemSource{Mount: &libvirtxml.DomainFilesystemSourceMount{Dir: p.path(folder)}},
 		Target:   &libvirtxml.DomainFilesystemTarget{Dir: "/etc/credstore"},
 		ReadOnly: &libvirtxml.DomainFilesystemReadOnly{},
 	})
+
 	if err := p.create(newVolume(folder, formatDir)); err != nil {
 		return err
 	}
+
 	return p.s.inDir(p.path(folder), func(inside *pool) error { return write(inside, "") })
 }
 
@@ -86,6 +95,7 @@ func (p *pool) addCredentials(doc *libvirtxml.Domain, prefix string, credentials
 func (p *plan) seed(ctx context.Context) ([]byte, error) {
 	// strings always encode
 	meta, _ := json.Marshal(map[string]string{"instance-id": p.call.Key, "local-hostname": model.Hostname(p.spec.Host)})
+
 	// The token also reaches an agent in the image if the user data does not mention it. A script is not merged with
 	// the user's configuration, so no key of that replaces it.
 	vendor := "#!/bin/sh\n[ -x /usr/bin/muster-agent ] && [ ! -e /etc/muster-agent/agent.yaml ] || exit 0\n" +
@@ -98,18 +108,22 @@ func (p *plan) seed(ctx context.Context) ([]byte, error) {
 		"vendor-data": []byte(vendor),
 		userDataFile:  []byte("#cloud-config\n{}\n"),
 	}
+
 	if p.spec.Agentless {
 		delete(files, "vendor-data")
 	}
+
 	for _, name := range []string{userDataFile, "network-config"} {
 		if slices.Contains(p.files, name) {
 			text, err := p.render(ctx, drivers.OfDistribution, name, p.firstMode())
 			if err != nil {
 				return nil, err
 			}
+
 			files[name] = text
 		}
 	}
+
 	return isoImage("cidata", files)
 }
 
@@ -118,9 +132,11 @@ func isoImage(label string, files map[string][]byte) ([]byte, error) {
 	if err != nil {
 		return nil, wrap("create the seed", err)
 	}
+
 	for name, content := range files {
 		err = cmp.Or(err, writer.AddFile(bytes.NewReader(content), name))
 	}
+
 	var image bytes.Buffer
 	err = cmp.Or(err, writer.WriteTo(&image, label), writer.Cleanup())
 	return image.Bytes(), wrap("create the seed", err)
@@ -133,22 +149,27 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 		return err
 	}
 	defer s.close()
+
 	p, err := s.openPool()
 	if err != nil {
 		return err
 	}
+
 	d, err := s.ownDomain()
 	if err == nil {
 		err = s.detachToken(p, d)
 	}
+
 	if err != nil && !errors.Is(err, errNoDomain) {
 		return err
 	}
+
 	if gone, err := p.has(goneMarker(c.Key)); err != nil {
 		return err
 	} else if gone { // this call may have defined the domain again
 		return s.deleteMachine(p)
 	}
+
 	// A container that reboots itself mounts its directory again, so that stays.
 	if exists, err := p.has(s.part(partEnroll + dirSuffix)); err != nil {
 		return err
@@ -157,9 +178,11 @@ func (*Driver) CleanUp(ctx context.Context, c drivers.Call) error {
 			return err
 		}
 	}
+
 	if err := p.deleteParts(partKernel, partInitrd, partMarker); err != nil {
 		return err
 	}
+
 	return s.deleteToken(p, d)
 }
 
@@ -169,32 +192,39 @@ func (s *session) deleteToken(p *pool, d *domain) error {
 	if d == nil {
 		return p.deleteParts(partEnroll+"-", partSeed)
 	}
+
 	saved, err := s.isSaved(d)
 	if err != nil {
 		return err
 	}
+
 	if !saved && !d.active() {
 		return p.deleteParts(partEnroll+"-", partSeed)
 	}
+
 	volumes, err := p.parts(partEnroll+"-", partSeed)
 	names := map[string]bool{}
 	for _, v := range volumes {
 		names[v.Name] = true
 	}
+
 	files := storagePaths(d.doc) // an earlier call may have ended after it deleted a volume
 	for _, info := range d.doc.SysInfo {
 		for _, entry := range cmp.Or(info.FWCfg, &libvirtxml.DomainSysInfoFWCfg{}).Entry {
 			files = append(files, entry.File)
 		}
 	}
+
 	for _, file := range files {
 		if name := path.Base(file); name == s.part(partSeed) || strings.HasPrefix(name, s.part(partEnroll+"-")) {
 			names[name] = true
 		}
 	}
+
 	for name := range names {
 		err = cmp.Or(err, p.write(name, nil))
 	}
+
 	return err
 }
 
@@ -203,10 +233,12 @@ func (s *session) detachToken(p *pool, d *domain) error {
 	if d.meta.Mode == modeInstall {
 		return errors.New("the installation is not finished")
 	}
+
 	doc, err := s.domainXML(d.ref, virt.DomainXMLInactive|virt.DomainXMLSecure)
 	if err != nil {
 		return wrap("read the domain", err)
 	}
+
 	isCredential := func(path string) bool { return strings.HasPrefix(path, p.path(s.part(partEnroll))) }
 	doc.SysInfo = slices.DeleteFunc(doc.SysInfo, func(info libvirtxml.DomainSysInfo) bool {
 		return info.FWCfg != nil && len(info.FWCfg.Entry) > 0 && isCredential(info.FWCfg.Entry[0].File)

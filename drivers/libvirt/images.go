@@ -31,9 +31,11 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Ima
 			(f.Owner != (drivers.Owner{}) && f.Owner.Organization != c.Owner.Organization) {
 			continue
 		}
+
 		if strings.Contains(f.ID, "@") {
 			f.ID = f.Properties["path"]
 		}
+
 		images = append(images, model.Image{
 			ID:       f.ID,
 			Name:     f.Name,
@@ -42,6 +44,7 @@ func (d *Driver) Images(ctx context.Context, c drivers.Call) (images []model.Ima
 			Settings: []model.Setting{},
 		})
 	}
+
 	return images, err
 }
 
@@ -54,16 +57,19 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 	if label == "" || len(label) > maxLabel {
 		return drivers.Final(fmt.Errorf("give the image a name of at most %d letters and digits", maxLabel))
 	}
+
 	return withDomain(ctx, c, func(s *session, d *domain) error {
 		p, err := s.openPool()
 		if err != nil {
 			return err
 		}
+
 		name := s.imageName(c.Key + label + image.ID)
 		others, err := p.list(volumeName{imageKey, ownerTag(c.Owner), ""}.String())
 		if err != nil {
 			return err
 		}
+
 		for _, v := range others {
 			if other, same := strings.CutSuffix(v.Name, okInfix+label); same && other == name {
 				return nil
@@ -71,10 +77,12 @@ func (*Driver) CreateImage(ctx context.Context, c drivers.Call, image model.Imag
 				return drivers.Final(fmt.Errorf("there is an image %q already: give another name", image.Name))
 			}
 		}
+
 		if err := s.writeImage(ctx, p, d, name); err != nil {
 			_ = p.delete(name) // or it stays as an incomplete image
 			return err
 		}
+
 		return p.touch(name + okInfix + label)
 	})
 }
@@ -86,13 +94,16 @@ func (s *session) writeImage(ctx context.Context, p *pool, d *domain, name strin
 		draft = s.loopPart(partReset)
 		defer p.delete(draft) // or Destroy does
 	}
+
 	if err := s.copyDisk(ctx, p, d, draft); err != nil {
 		return err
 	}
+
 	return s.during(drivers.StepImage, "removing the machine's identity from the image", cloneTimeout, func() error {
 		if err := cmp.Or(s.reset(ctx, p, d, draft), p.refresh(), p.deleteParts(partReset)); err != nil || draft == name {
 			return err
 		}
+
 		return p.clone(name, formatRaw, &volume{ref: p.ofName(draft)})
 	})
 }
@@ -103,24 +114,29 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 	if disk == nil || !slices.Contains(storagePaths(d.doc), disk.path) {
 		return cmp.Or(err, drivers.Final(errors.New("the machine does not run on the disk that Muster created")))
 	}
+
 	for _, used := range d.doc.Devices.Disks {
 		// libvirt guesses formats, and a guest can give a raw disk a header that names any file of the hypervisor.
 		if diskPath(used) == disk.path && (used.Driver == nil || used.Driver.Type != formatQCOW2) {
 			return drivers.Final(errors.New("only a disk in the format qcow2 can become an image"))
 		}
 	}
+
 	if err := s.checkImage(d.meta); err != nil {
 		return err
 	}
+
 	if d.active() {
 		if err := p.touch(s.part(partHalted)); err != nil {
 			return err
 		}
+
 		if err := s.during(drivers.StepImage, "shutting the machine down", haltTimeout,
 			func() error { return s.halt(ctx, d) }); err != nil {
 			return err
 		}
 	}
+
 	copyErr := s.during(drivers.StepImage, "copying the disk", cloneTimeout, func() error {
 		return p.clone(name, disk.format, disk)
 	})
@@ -129,13 +145,16 @@ func (s *session) copyDisk(ctx context.Context, p *pool, d *domain, name string)
 	} else if copyErr != nil {
 		return copyErr
 	}
+
 	if halted, err := p.has(s.part(partHalted)); !halted {
 		return cmp.Or(copyErr, err)
 	}
+
 	d.state = virt.DomainShutoff
 	if err := s.power(d, drivers.Start); err != nil {
 		return err
 	}
+
 	return cmp.Or(copyErr, p.delete(s.part(partHalted)))
 }
 
@@ -145,9 +164,11 @@ func (s *session) halt(ctx context.Context, d *domain) (err error) {
 		if err := s.power(d, drivers.Stop); err != nil && !refused(err) {
 			return err
 		}
+
 		if d, err = s.ownDomain(); err != nil || !d.active() {
 			return err
 		}
+
 		select {
 		case <-tick:
 		case <-ctx.Done():
@@ -164,16 +185,20 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 	if s.endpoint.driver == driverTest { // it runs nothing
 		return nil
 	}
+
 	text, err := s.resetDomain(p, d, image)
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, haltTimeout)
 	defer cancel()
+
 	own, err := connect(ctx, s.call) // libvirt destroys the domain when this connection ends
 	if err != nil {
 		return err
 	}
+
 	events, err := own.events(ctx)
 	if err != nil {
 		return err
@@ -183,6 +208,7 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 		for range events {
 		}
 	}()
+
 	helper, err := own.startDomain(func() (virt.Domain, error) {
 		return own.rpc.DomainCreateXML(text, virt.DomainStartAutodestroy)
 	})
@@ -191,18 +217,22 @@ func (s *session) reset(ctx context.Context, p *pool, d *domain, image string) e
 	} else if err != nil {
 		return wrap("boot the image", err)
 	}
+
 	for e := range events {
 		if e.Dom.UUID == helper.UUID && e.Event == int32(virt.DomainEventStopped) {
 			if e.Detail == int32(virt.DomainEventStoppedShutdown) {
 				return nil
 			}
+
 			return drivers.Final(errors.New("the image was turned off before it had removed its identity"))
 		}
 	}
+
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return drivers.Final(
 			errors.New("the image did not remove its identity: it needs the agent's package and systemd 252 or later"))
 	}
+
 	return errors.New("the connection to the hypervisor was lost")
 }
 
@@ -212,6 +242,7 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 	if err != nil {
 		return "", wrap("read the domain", err)
 	}
+
 	doc := &libvirtxml.Domain{
 		Type:     original.Type,
 		Name:     namePrefix + "reset-" + digest(rand.Text()),
@@ -227,13 +258,16 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 		},
 		VCPU: original.VCPU,
 	}
+
 	if s.endpoint.driver == driverLXC { // a container without an interface would use the hypervisor's network
 		doc.Features = cmp.Or(doc.Features, &libvirtxml.DomainFeatureList{})
 		doc.Features.PrivNet = &libvirtxml.DomainFeature{}
 	}
+
 	if doc.OS != nil && doc.OS.NVRam != nil {
 		doc.OS.NVRam.NVRam = p.path(s.part(partReset + "-nvram"))
 	}
+
 	for _, disk := range original.Devices.Disks {
 		if diskPath(disk) == p.path(s.disk()) {
 			disk.Source.File.File = p.path(image)
@@ -241,17 +275,21 @@ func (s *session) resetDomain(p *pool, d *domain, image string) (string, error) 
 			doc.Devices.Disks = append(doc.Devices.Disks, disk)
 		}
 	}
+
 	for _, f := range original.Devices.Filesystems {
 		if mountPath(f) == p.path(s.disk()) && f.Source.File != nil && f.Target != nil && f.Target.Dir == "/" {
 			f.Source.File.File = p.path(image)
 			doc.Devices.Filesystems = append(doc.Devices.Filesystems, f)
 		}
 	}
+
 	if len(storagePaths(doc)) == 0 { // a container without a root would run on the hypervisor's
 		return "", drivers.Final(errors.New("the machine does not boot from the disk that Muster created"))
 	}
+
 	if err := p.addCredentials(doc, s.part(partReset), map[string]string{"muster.reset": "yes"}); err != nil {
 		return "", err
 	}
+
 	return doc.Marshal()
 }

@@ -63,15 +63,18 @@ func (*Driver) IsLocal(all map[string]json.RawMessage) bool {
 func (d *Driver) beginCopy(organization string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	recent := 0
 	for _, since := range d.copying {
 		if d.now().Sub(since) < copyTurn {
 			recent++
 		}
 	}
+
 	if _, busy := d.copying[organization]; busy || recent >= maxCopies {
 		return false
 	}
+
 	d.copying[organization] = d.now()
 	return true
 }
@@ -98,6 +101,7 @@ func wrap(what string, err error) error {
 	if err == nil {
 		return nil
 	}
+
 	return fmt.Errorf("%s: %w", what, err)
 }
 
@@ -108,6 +112,7 @@ func explain(err error) string {
 	if hasCode(err, virt.ErrXMLDetail) || hasCode(err, virt.ErrXMLError) {
 		text, _, _ = strings.Cut(text, "\n")
 	}
+
 	text = fmt.Sprintf("%.1000s", strings.ReplaceAll(text, "\n", "; "))
 	switch lower := strings.ToLower(text); {
 	case strings.Contains(text, "KVM") || strings.Contains(text, "'kvm'"):
@@ -118,5 +123,6 @@ func explain(err error) string {
 	case strings.Contains(lower, "filesystem type") || strings.Contains(lower, "failed to mount device"):
 		return text + "; the image of a container is one file system without partitions"
 	}
+
 	return text
 }

@@ -84,10 +84,12 @@ func TestDownloadsAreLimitedPerOrganizationAndNode(t *testing.T) {
 		d.beginCopy("c")); got != "true false true false" {
 		t.Error(got)
 	}
+
 	d.endCopy("a")
 	if !d.beginCopy("c") {
 		t.Error("a finished download keeps its place")
 	}
+
 	d.now = func() time.Time { return time.Now().Add(copyTurn) }
 	if d.beginCopy("b") || !d.beginCopy("a") {
 		t.Error("endless downloads block other organizations, or not their own")
@@ -101,15 +103,18 @@ func fakeDaemon(t *testing.T, answer func() []byte) drivers.Call {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { listener.Close() })
 	go func() {
 		if conn, err := listener.Accept(); err == nil {
 			defer conn.Close()
+
 			readPacket(conn)
 			conn.Write(answer())
 			readPacket(conn)
 		}
 	}()
+
 	c := callWith(keyURL, "test:///default?socket="+path)
 	c.Reach.Local = true
 	return c
@@ -162,6 +167,7 @@ func TestFloodOfEventsEndsTheConnection(t *testing.T) {
 			theirs.Write(event)
 		}
 	}()
+
 	if n, _ := io.Copy(io.Discard, struct{ io.Reader }{&guard{Conn: ours}}); n != maxReceived+1<<20 {
 		t.Errorf("%d bytes pass", n)
 	}
@@ -189,12 +195,14 @@ func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					ours, theirs := net.Pipe()
 					defer theirs.Close()
+
 					var finished atomic.Int32
 					go streamingDaemon(theirs, c.procedure, before, &finished)
 					l := virt.NewWithDialer(&guard{Conn: ours})
 					if err := l.Connect(); err != nil {
 						t.Fatal(err)
 					}
+
 					defer time.AfterFunc(time.Minute, func() { theirs.Close() }).Stop()
 					for range 2 { // a late reply must not disturb the next call
 						var got strings.Builder
@@ -202,6 +210,7 @@ func TestStreamOfFakeDaemonMayOvertakeItsReply(t *testing.T) {
 							t.Errorf("received %q, %v", &got, err)
 						}
 					}
+
 					if c.procedure != procOpenConsole && finished.Load() != 2 {
 						t.Errorf("%d of 2 streams were finished", finished.Load())
 					}
@@ -220,6 +229,7 @@ func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atom
 			return append(words(headerSize+uint32(len(payload)), remoteProgram, 1, h.Procedure, kind, uint32(h.Serial), status),
 				payload...)
 		}
+
 		packets := [][]byte{packet(socket.Reply, socket.StatusOK, string(words(0)))}
 		if h.Type == socket.Stream && h.Status == socket.StatusOK {
 			finished.Add(1)
@@ -228,6 +238,7 @@ func streamingDaemon(conn net.Conn, procedure uint32, before int, finished *atom
 			data := func(text string) []byte { return packet(socket.Stream, socket.StatusContinue, text) }
 			packets = slices.Insert([][]byte{data("one "), data("two "), data("")}, before, packets[0])
 		}
+
 		conn.Write(slices.Concat(packets...))
 	}
 }
@@ -273,6 +284,7 @@ func TestHungFakeDaemonIsLeftWithTheContext(t *testing.T) {
 		cancel()
 		return nil
 	})
+
 	if _, err := New().Status(ctx, c); err == nil || drivers.IsFinal(err) {
 		t.Errorf("got %v", err)
 	}
@@ -283,6 +295,7 @@ func TestScreenshotOfOlderLibvirtIsConverted(t *testing.T) {
 	if picture, err := png.Decode(bytes.NewReader(data)); err != nil || fmt.Sprint(picture.At(0, 0)) != "{10 32 9 255}" {
 		t.Fatalf("%v, %v", picture, err)
 	}
+
 	if toPNG(data[:len(data)-1]) != nil {
 		t.Error("a partial picture is accepted")
 	}
@@ -297,6 +310,7 @@ func FuzzPackets(f *testing.F) {
 			theirs.Write(data)
 			theirs.Close()
 		}()
+
 		if passed, _ := io.ReadAll(&guard{Conn: ours}); len(passed) > 0 && parseHeader(passed).Type != socket.Message {
 			t.Errorf("passed a response without a call: %x", passed)
 		}
@@ -310,6 +324,7 @@ func FuzzStream(f *testing.F) {
 		return append(words(headerSize+4*uint32(len(payload)), remoteProgram, 1, procDownload, kind, 1, status),
 			words(payload...)...)
 	}
+
 	reply := packet(socket.Reply, socket.StatusOK)
 	finished := packet(socket.Stream, socket.StatusOK)
 	data := packet(socket.Stream, socket.StatusContinue, 7)
@@ -326,6 +341,7 @@ func FuzzStream(f *testing.F) {
 			theirs.Write(sent)
 			theirs.Close()
 		}()
+
 		want := uint32(socket.Reply)
 		ended := false
 		for p := readPacket(g); p != nil; p = readPacket(g) {
@@ -333,9 +349,11 @@ func FuzzStream(f *testing.F) {
 			if h.Type == socket.Message && h.Procedure == procLifecycleEvent {
 				continue
 			}
+
 			if ended || (h.Type != want && h.Status != socket.StatusError) {
 				t.Fatalf("passed %+v; the call has ended: %t", h, ended)
 			}
+
 			want = socket.Stream
 			ended = h.Status == socket.StatusError || (h.Type == socket.Stream && len(p) == headerSize)
 		}
@@ -351,12 +369,15 @@ func FuzzTexts(f *testing.F) {
 		if e, err := parseEndpoint(text); err == nil && e.host == "" && e.transport != viaUnix {
 			t.Errorf("remote without a host: %+v", e)
 		}
+
 		if n, ours := parseVolumeName(text); ours && n.String() != text {
 			t.Errorf("parsed as %s", n)
 		}
+
 		if doc, err := parseDomain(text); err == nil {
 			storagePaths(doc)
 		}
+
 		toPNG([]byte(text))
 	})
 }

@@ -55,6 +55,7 @@ func parseVolumeName(name string) (volumeName, bool) {
 	if !ours || len(fields) != 3 || len(fields[1]) != len(ownerTag(drivers.Owner{})) {
 		return volumeName{}, false
 	}
+
 	_, err := uuidOf(fields[0])
 	return volumeName{fields[0], fields[1], fields[2]}, err == nil || fields[0] == imageKey
 }
@@ -94,6 +95,7 @@ func (s *session) disk() string {
 	if s.endpoint.driver == driverLXC {
 		return s.loopPart(partDisk)
 	}
+
 	return s.part(partDisk)
 }
 
@@ -112,9 +114,11 @@ func (s *session) ownerOf(n volumeName) (o drivers.Owner) {
 	if o.Cluster == digest(s.call.Owner.Cluster) {
 		o.Cluster = s.call.Owner.Cluster
 	}
+
 	if s.owns(n) {
 		o.Organization = s.call.Owner.Organization
 	}
+
 	return o
 }
 
@@ -127,6 +131,7 @@ func uuidOf(key string) (virt.UUID, error) {
 	if err != nil || len(id) != virt.UUIDBuflen {
 		return virt.UUID{}, drivers.Final(errors.New("the id of an instance has 32 hexadecimal digits"))
 	}
+
 	return virt.UUID(id), nil
 }
 

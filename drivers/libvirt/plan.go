@@ -38,10 +38,12 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 	if target.locate() != nil { // connect reports that
 		return p, err
 	}
+
 	if pathErr := src.checkPaths(target.endpoint.transport); pathErr != nil {
 		p.forbidden = true
 		err = errors.Join(err, pathErr)
 	}
+
 	if spec.Agentless && src.kernel == "" && target.endpoint.driver == driverLXC {
 		err = errors.Join(err, drivers.Invalid(model.ProvisionAgent,
 			"a container gets no user data, so it cannot report done: use a virtual machine, or an image with the agent"))
@@ -49,12 +51,14 @@ func newPlan(c drivers.Call, spec drivers.Spec) (*plan, error) {
 		err = errors.Join(err,
 			drivers.Invalid(keyHandover, "a machine without an agent needs its user data: give auto or seed"))
 	}
+
 	// Root in a container is root on the hypervisor.
 	if own, _ := parseEndpoint(cmp.Or(c.Connection, defaultURL)); c.Handle == "" && c.Agent == nil &&
 		target.endpoint.driver == driverLXC && own.driver != driverLXC {
 		err = errors.Join(err, drivers.Invalid(keyURL,
 			"only a platform or an organization may ask for containers: create a platform with this URL"))
 	}
+
 	return p, err
 }
 
@@ -63,6 +67,7 @@ func (p *plan) firstMode() string {
 	if p.kernel != "" {
 		return modeInstall
 	}
+
 	return modeInstalled
 }
 
@@ -71,9 +76,11 @@ func (p *plan) forcedType() string {
 	if p.endpoint.driver != driverQEMU {
 		return p.endpoint.driver
 	}
+
 	if p.domainType == "template" {
 		return ""
 	}
+
 	return p.domainType
 }
 
@@ -90,13 +97,16 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 		keyMAC:          p.mac,
 		keyFirmware:     p.firmware,
 	}
+
 	vars["_type"] = nil
 	if p.forcedType() != "" { // nil replaces the value of previews
 		vars["_type"] = p.forcedType()
 	}
+
 	if p.endpoint.path == "/system" { // SELinux lets libvirt write logs only there
 		vars["_log"] = "/var/log/libvirt/qemu/" + namePrefix + p.call.Key + "-serial.log"
 	}
+
 	paths := map[string]string{}
 	maps.Copy(paths, p.boot) // as they were checked: rendering them again may give other values
 	for _, key := range []string{keyKernel, keyInitrd} {
@@ -104,14 +114,17 @@ func (p *plan) render(ctx context.Context, of drivers.FileOf, name, mode string)
 			paths[key] = p.pool.path(paths[key])
 		}
 	}
+
 	for _, d := range p.installerDownloads() {
 		paths[d.setting] = p.pool.path(p.part(d.part))
 	}
+
 	vars["_distribution"] = paths
 	text, err := p.spec.Render(ctx, of, name, vars)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
 	}
+
 	return text, nil
 }
 
@@ -121,22 +134,27 @@ func (p *plan) renderDomain(ctx context.Context, mode string) (*libvirtxml.Domai
 	if err != nil {
 		return nil, err
 	}
+
 	doc, err := parseDomain(string(text))
 	if err != nil {
 		return nil, drivers.Invalid(domainFile, "the result is not domain XML: %.200s", err)
 	}
+
 	if doc.OS == nil || doc.OS.Type == nil {
 		return nil, drivers.Invalid(domainFile, "the element <os> with <type> is missing")
 	}
+
 	doc.Type = cmp.Or(p.forcedType(), doc.Type)
 	doc.Name = cmp.Or(doc.Name, p.spec.Host)
 	doc.UUID = formatUUID(p.id)
 	if len(doc.Devices.Interfaces) > 0 {
 		doc.Devices.Interfaces[0].MAC = &libvirtxml.DomainInterfaceMAC{Address: p.mac}
 	}
+
 	if mode == modeInstall {
 		doc.OnReboot = "destroy" // or the installer would start again
 	}
+
 	return doc, nil
 }
 
@@ -153,19 +171,23 @@ func (p *plan) metadata(mode string, earlier *domain) (metadata, error) {
 		Memory:       p.memory,
 		CPUs:         p.cpus,
 	}
+
 	if earlier != nil {
 		m.Image = earlier.meta.Image
 		m.ImageSize = earlier.meta.ImageSize
 		m.ImageTime = earlier.meta.ImageTime
 		return m, nil
 	}
+
 	if p.endpoint.driver != driverQEMU || p.image == "" { // a container has a copy
 		return m, nil
 	}
+
 	disk, err := p.pool.get(p.disk())
 	if disk == nil || disk.backing == "" {
 		return m, err
 	}
+
 	m.Image = disk.backing
 	m.ImageSize, m.ImageTime, err = p.pool.stat(m.Image)
 	return m, err
@@ -177,9 +199,11 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 	if p.endpoint.driver == driverTest { // it has one architecture
 		doc.OS.Type.Arch = ""
 	}
+
 	if p.endpoint.driver != driverQEMU {
 		return nil
 	}
+
 	text, err := p.rpc.ConnectGetDomainCapabilities(optional(doc.Devices.Emulator), optional(doc.OS.Type.Arch),
 		optional(doc.OS.Type.Machine), optional(doc.Type), 0)
 	switch {
@@ -191,6 +215,7 @@ func (p *plan) fitToHypervisor(doc *libvirtxml.Domain) error {
 		doc.Devices.Emulator = ""
 		return p.fitToHypervisor(doc)
 	}
+
 	return drivers.Invalid(keyType, "the hypervisor cannot run type '%s' with %s %s: %s",
 		doc.Type, keyArch, doc.OS.Type.Arch, explain(err))
 }
@@ -202,6 +227,7 @@ func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 	if err := parseXML(text, caps); err != nil {
 		return wrap("read the hypervisor's capabilities", err)
 	}
+
 	const best = "maximum" // since libvirt 7.1
 	if cpu := cmp.Or(doc.CPU, &libvirtxml.DomainCPU{}); doc.Type == driverQEMU && cpu.Model == nil &&
 		slices.Contains([]string{"", "host-passthrough", best}, cpu.Mode) {
@@ -213,9 +239,11 @@ func fitToCapabilities(doc *libvirtxml.Domain, text string) error {
 			cpu.Mode = best
 		}
 	}
+
 	if doc.VCPU != nil && caps.VCPU.Max > 0 && doc.VCPU.Value > caps.VCPU.Max {
 		return drivers.Invalid(keyCPUs, "the hypervisor gives such a machine at most %d processors", caps.VCPU.Max)
 	}
+
 	return nil
 }
 
@@ -224,10 +252,12 @@ func (s *session) checkMemory(memory int) error {
 	if s.endpoint.driver != driverQEMU { // for a container it is only a limit
 		return nil
 	}
+
 	_, kibibytes, _, _, _, _, _, _, err := s.rpc.NodeGetInfo()
 	if err == nil && uint64(memory) > kibibytes>>10 {
 		return drivers.Invalid(keyMemory, "the hypervisor has only %d MiB of memory: give less than that", kibibytes>>10)
 	}
+
 	return wrap("read the hypervisor's memory", err)
 }
 
@@ -235,6 +265,7 @@ func optional(text string) virt.OptString {
 	if text == "" {
 		return nil
 	}
+
 	return virt.OptString{text}
 }
 
@@ -252,26 +283,32 @@ func (p *plan) renderDisk(ctx context.Context, base *volume) (*libvirtxml.Storag
 			return nil, drivers.Invalid(keyCapacity, "the disk would be smaller than its image: give at least %d", least)
 		}
 	}
+
 	text, err := p.render(ctx, drivers.OfPlatform, diskFile, p.firstMode())
 	if err != nil {
 		return nil, err
 	}
+
 	doc := newVolume("", formatQCOW2)
 	if err := parseXML(string(text), doc); err != nil {
 		return nil, drivers.Invalid(diskFile, "the result is not volume XML: %.200s", err)
 	}
+
 	doc.Name = p.disk()
 	doc.Target.Path = ""
 	if base == nil {
 		return doc, nil
 	}
+
 	if doc.Target.Format.Type != formatQCOW2 {
 		return nil, drivers.Invalid(diskFile, "a disk on top of an image needs the format qcow2")
 	}
+
 	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{
 		Path:   base.path,
 		Format: &libvirtxml.StorageVolumeTargetFormat{Type: base.format},
 	}
+
 	return doc, nil
 }
 

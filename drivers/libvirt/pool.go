@@ -45,9 +45,11 @@ func (s *session) findPool() (*pool, error) {
 			"virsh pool-define-as %[1]s dir --target /var/lib/libvirt/images; virsh pool-start %[1]s; "+
 			"virsh pool-autostart %[1]s", s.handle.Pool)
 	}
+
 	if err != nil {
 		return nil, wrap("find the pool", err)
 	}
+
 	p := &pool{s: s, ref: ref}
 	return p, p.load()
 }
@@ -58,9 +60,11 @@ func (s *session) openPool() (*pool, error) {
 	if err != nil || p.active {
 		return p, err
 	}
+
 	if err := s.rpc.StoragePoolCreate(p.ref, 0); err != nil {
 		return nil, drivers.Unavailable(keyPool, "the pool %q does not start: %s", p.ref.Name, explain(err))
 	}
+
 	return p, p.load()
 }
 
@@ -70,10 +74,12 @@ func (p *pool) load() error {
 	if err = cmp.Or(err, parseXML(text, &doc)); err != nil {
 		return wrap("read the pool", err)
 	}
+
 	if !slices.Contains([]string{"dir", "fs", "netfs"}, doc.Type) || doc.Target == nil {
 		return drivers.Invalid(keyPool, "the pool %q has the type %s: name one of type dir, fs or netfs",
 			p.ref.Name, doc.Type)
 	}
+
 	state, _, _, free, err := p.s.rpc.StoragePoolGetInfo(p.ref)
 	p.dir = doc.Target.Path
 	p.free = free
@@ -86,6 +92,7 @@ func (p *pool) refresh() error {
 	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil && !refused(err) {
 		return wrap("refresh the pool", err)
 	}
+
 	return nil
 }
 
@@ -99,6 +106,7 @@ func (s *session) inDir(dir string, use func(*pool) error) (err error) {
 			break
 		}
 	}
+
 	return err
 }
 
@@ -120,16 +128,20 @@ func (s *session) inDirOnce(dir string, use func(*pool) error) error {
 			ref, err = s.rpc.StoragePoolCreateXML(text, 0)
 		}
 	}
+
 	if err != nil {
 		return wrap("open the directory "+dir, err)
 	}
+
 	err = use(&pool{s: s, ref: ref, dir: dir, active: true})
 	if ref.Name != name {
 		return err
 	}
+
 	if closeErr := s.rpc.StoragePoolDestroy(ref); !refused(closeErr) { // else another call has closed it, or will
 		return cmp.Or(err, wrap("close the directory "+dir, closeErr))
 	}
+
 	return err
 }
 
@@ -148,6 +160,7 @@ func (p *pool) has(name string) (bool, error) {
 	if hasCode(err, virt.ErrNoStorageVol) {
 		return false, nil
 	}
+
 	return err == nil, wrap("find the volume "+name, err)
 }
 
@@ -163,9 +176,11 @@ func (p *pool) find(name string) (*volume, error) {
 	if v, err := p.get(name); v != nil || err != nil {
 		return v, err
 	}
+
 	if err := p.s.rpc.StoragePoolRefresh(p.ref, 0); err != nil {
 		return nil, wrap("look for "+name, err)
 	}
+
 	return p.get(name)
 }
 
@@ -174,12 +189,14 @@ func (s *session) getVolume(ref virt.StorageVol) (*volume, error) {
 	if hasCode(err, virt.ErrNoStorageVol) {
 		return nil, nil
 	}
+
 	doc := newVolume("", formatRaw) // a hypervisor may leave out any element
 	doc.BackingStore = &libvirtxml.StorageVolumeBackingStore{}
 	doc.Target.Timestamps = &libvirtxml.StorageVolumeTargetTimestamps{}
 	if err = cmp.Or(err, parseXML(text, doc)); err != nil {
 		return nil, wrap("read the volume "+ref.Name, err)
 	}
+
 	return &volume{
 		ref:        ref,
 		path:       doc.Target.Path,
@@ -202,9 +219,11 @@ func newVolume(name, format string) *libvirtxml.StorageVolume {
 			Permissions: &libvirtxml.StorageVolumeTargetPermissions{Mode: "0600"},
 		},
 	}
+
 	if format == formatDir {
 		doc.Target.Permissions.Mode = "0700"
 	}
+
 	return doc
 }
 
@@ -214,11 +233,13 @@ func (p *pool) create(doc *libvirtxml.StorageVolume) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err = p.s.rpc.StorageVolCreateXML(p.ref, text, 0); refused(err) {
 		if exists, err := p.has(doc.Name); exists || err != nil { // libvirt's drivers differ in their code for this
 			return err
 		}
 	}
+
 	return wrap("create the volume "+doc.Name, err)
 }
 
@@ -230,6 +251,7 @@ func (p *pool) clone(name, format string, source *volume) error {
 	if err := p.delete(name); err != nil {
 		return err
 	}
+
 	return p.createFrom(name, format, source)
 }
 
@@ -241,6 +263,7 @@ func (p *pool) createFrom(name, format string, source *volume) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = p.s.rpc.StorageVolCreateXMLFrom(p.ref, text, source.ref, 0)
 	return wrap("copy "+source.ref.Name, err)
 }
@@ -250,10 +273,12 @@ func (p *pool) write(name string, content []byte) error {
 	if err := p.delete(name); err != nil {
 		return err
 	}
+
 	// Which stores no content.
 	if err := p.touch(name); err != nil || len(content) == 0 || p.s.endpoint.driver == driverTest {
 		return err
 	}
+
 	return wrap("write the volume "+name, p.s.rpc.StorageVolUpload(p.ofName(name), bytes.NewReader(content), 0, 0, 0))
 }
 
@@ -262,6 +287,7 @@ func (p *pool) delete(name string) error {
 	if err := p.s.rpc.StorageVolDelete(p.ofName(name), 0); !hasCode(err, virt.ErrNoStorageVol) {
 		return wrap("delete the volume "+name, err)
 	}
+
 	return nil
 }
 
@@ -271,5 +297,6 @@ func (p *pool) deleteAll(prefix string) error {
 	for _, v := range all {
 		err = cmp.Or(err, p.delete(v.Name))
 	}
+
 	return err
 }

@@ -20,12 +20,14 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (m drivers.Machine, e
 		m = s.machine(d)
 		return nil
 	})
+
 	switch {
 	case errors.Is(err, errNoDomain):
 		return drivers.Machine{Handle: c.Handle, State: drivers.Gone}, nil
 	case errors.Is(err, errForeign):
 		return drivers.Machine{Handle: c.Handle, State: drivers.Failed, Reason: err.Error()}, nil
 	}
+
 	return m, err
 }
 
@@ -35,6 +37,7 @@ func (s *session) machine(d *domain) drivers.Machine {
 	if len(d.doc.Devices.Interfaces) == 0 || d.doc.Devices.Interfaces[0].MAC == nil {
 		return m
 	}
+
 	mac := d.doc.Devices.Interfaces[0].MAC.Address
 	m.Properties["mac.eth0"] = mac
 	if address := s.address(d, mac); address != "" {
@@ -43,6 +46,7 @@ func (s *session) machine(d *domain) drivers.Machine {
 		m.Reason = "KVM may not work on this hypervisor, for example inside another virtual machine: try " +
 			keyType + " = qemu"
 	}
+
 	return m
 }
 
@@ -51,6 +55,7 @@ func (s *session) address(d *domain, mac string) string {
 	if !d.active() {
 		return ""
 	}
+
 	for _, source := range []virt.DomainInterfaceAddressesSource{
 		virt.DomainInterfaceAddressesSrcLease,
 		virt.DomainInterfaceAddressesSrcArp,
@@ -64,6 +69,7 @@ func (s *session) address(d *domain, mac string) string {
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -73,6 +79,7 @@ func (d *domain) status() (state drivers.State, reason string) {
 		if virt.DomainShutoffReason(d.reason) == virt.DomainShutoffMigrated { // only its definition has stayed behind
 			return drivers.Gone, ""
 		}
+
 		return drivers.Stopped, map[virt.DomainShutoffReason]string{
 			virt.DomainShutoffCrashed: "it crashed",
 			virt.DomainShutoffFailed:  "it failed to start",
@@ -90,12 +97,14 @@ func (d *domain) status() (state drivers.State, reason string) {
 			return drivers.Paused,
 				"its disk cannot be written, usually because the pool is full: free some space, then resume it"
 		}
+
 		return drivers.Paused, "the hypervisor paused it: virsh domstate --reason says why"
 	case virt.DomainPmsuspended:
 		return drivers.Paused, "it suspended itself"
 	case virt.DomainCrashed:
 		return drivers.Failed, "it crashed"
 	}
+
 	return drivers.Running, ""
 }
 
@@ -120,6 +129,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		if err := s.setAutostart(d, false); err != nil {
 			return err
 		}
+
 		want = drivers.Stopped
 		err = s.resume(d)
 		if err == nil {
@@ -129,6 +139,7 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 		if err := cmp.Or(s.setAutostart(d, false), s.deleteSavedMemory(d)); err != nil {
 			return err
 		}
+
 		want = drivers.Stopped
 		err = s.turnOff(d)
 	case drivers.Reboot:
@@ -137,20 +148,25 @@ func (s *session) power(d *domain, a drivers.Action) (err error) {
 	default:
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
 	}
+
 	if !refused(err) {
 		return wrap(string(a), err)
 	}
+
 	// libvirt's drivers differ in their codes for an action that was done already.
 	d, readErr := s.ownDomain()
 	if readErr != nil {
 		return readErr
 	}
+
 	if state, _ := d.status(); state == want {
 		return nil
 	}
+
 	if a == drivers.Stop { // a container refuses while it boots or shuts down
 		return wrap(string(a), err)
 	}
+
 	return drivers.Final(fmt.Errorf("libvirt refuses the action %q: %s", a, explain(err)))
 }
 
@@ -160,9 +176,11 @@ func (s *session) setAutostart(d *domain, on bool) error {
 	if on {
 		flag = 1
 	}
+
 	if err := s.rpc.DomainSetAutostart(d.ref, flag); !hasCode(err, virt.ErrOperationInvalid) {
 		return wrap("set autostart", err)
 	}
+
 	return nil
 }
 
@@ -170,6 +188,7 @@ func (s *session) deleteSavedMemory(d *domain) error {
 	if saved, err := s.isSaved(d); !saved {
 		return err
 	}
+
 	return wrap("delete the saved memory", s.rpc.DomainManagedSaveRemove(d.ref, 0))
 }
 
@@ -180,6 +199,7 @@ func (s *session) resume(d *domain) error {
 	case virt.DomainPmsuspended:
 		return s.rpc.DomainPmWakeup(d.ref, 0)
 	}
+
 	return s.rpc.DomainResume(d.ref)
 }
 
@@ -187,6 +207,7 @@ func (s *session) turnOff(d *domain) error {
 	if s.endpoint.driver == driverLXC && d.state == virt.DomainPaused {
 		_ = s.rpc.DomainResume(d.ref) // frozen processes cannot be killed; the next request reports a failure
 	}
+
 	return s.rpc.DomainDestroy(d.ref)
 }
 
@@ -199,6 +220,7 @@ func (s *session) checkNetworks(doc *libvirtxml.Domain, start bool) (err error) 
 			err = errors.Join(err, s.checkBridge(card.Source.Bridge.Bridge))
 		}
 	}
+
 	return err
 }
 
@@ -212,6 +234,7 @@ func (s *session) checkBridge(name string) error {
 	case refused(err):
 		return nil
 	}
+
 	return wrap("find the bridge", err)
 }
 
@@ -221,26 +244,32 @@ func (s *session) checkNetwork(name string, start bool) error {
 	if hasCode(err, virt.ErrNoNetwork) {
 		return drivers.Invalid(keyNetwork, "the network %q does not exist: name another, or set %s", name, keyBridge)
 	}
+
 	if err != nil {
 		return wrap("find the network", err)
 	}
+
 	if start && name == s.settings.text(keyNetwork) { // or the machine could not start with the hypervisor
 		if err := s.rpc.NetworkSetAutostart(network, 1); err != nil && !refused(err) {
 			return wrap("set autostart of the network", err)
 		}
 	}
+
 	if active, err := s.rpc.NetworkIsActive(network); active != 0 || err != nil {
 		return wrap("read the network", err)
 	}
+
 	if name != s.settings.text(keyNetwork) {
 		return drivers.Invalid(keyNetwork,
 			"the network %q is inactive: run virsh net-start %[1]s, or name it in this setting to let Muster start it", name)
 	}
+
 	if start {
 		if err := s.rpc.NetworkCreate(network); err != nil {
 			return drivers.Unavailable(keyNetwork, "the network %q does not start: %s", name, explain(err))
 		}
 	}
+
 	return nil
 }
 
@@ -250,11 +279,13 @@ func (*Driver) Watch(ctx context.Context, c drivers.Call) (<-chan drivers.Event,
 	if err != nil {
 		return nil, err
 	}
+
 	changes, err := s.events(ctx)
 	if err != nil {
 		s.close()
 		return nil, err
 	}
+
 	events := make(chan drivers.Event)
 	go func() {
 		defer close(events)
@@ -263,6 +294,7 @@ func (*Driver) Watch(ctx context.Context, c drivers.Call) (<-chan drivers.Event,
 			events <- drivers.Event{Key: fmt.Sprintf("%X", change.Dom.UUID[:])}
 		}
 	}()
+
 	return events, nil
 }
 
@@ -276,6 +308,7 @@ func (s *session) events(ctx context.Context) (<-chan virt.DomainEventLifecycleM
 		case <-s.rpc.Disconnected():
 		}
 	}()
+
 	events, err := s.rpc.LifecycleEvents(ctx)
 	return events, wrap("subscribe to events", err)
 }

@@ -58,18 +58,22 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 	if err := s.locate(); err != nil {
 		return nil, err
 	}
+
 	ctx, s.close = context.WithCancel(ctx)
 	defer time.AfterFunc(connectTimeout, s.close).Stop()
+
 	conn, tunnel, err := s.endpoint.dial(ctx, c)
 	if err != nil {
 		s.close()
 		return nil, err
 	}
+
 	g := &guard{Conn: conn}
 	if c.Memory != nil {
 		g.memory = &budget{shares: c.Memory, orgID: c.Owner.Organization}
 		context.AfterFunc(ctx, g.memory.end)
 	}
+
 	s.rpc = virt.NewWithDialer(g)
 	s.tunnel = tunnel
 	if err = s.rpc.ConnectToURI(virt.ConnectURI(s.endpoint.driver + "://" + cmp.Or(s.endpoint.path, "/"))); err == nil {
@@ -77,19 +81,24 @@ func connect(ctx context.Context, c drivers.Call) (*session, error) {
 			s.close()
 			return nil, err
 		}
+
 		return s, nil
 	}
+
 	s.close()
 	if g.memory.wasRefused() {
 		return nil, drivers.Unavailable(s.endpoint.addressKey(),
 			"the hypervisors of this organization send more at once than this node keeps for it: try again later")
 	}
+
 	if hasCode(err, virt.ErrAuthFailed) || hasCode(err, virt.ErrAuthUnavailable) {
 		return nil, drivers.Invalid(s.endpoint.addressKey(), "%v: add the user who connects to the group libvirt", err)
 	}
+
 	if refused(err) {
 		return nil, drivers.Invalid(s.endpoint.addressKey(), "libvirt refuses it: %s", explain(err))
 	}
+
 	return nil, drivers.Unavailable(s.endpoint.addressKey(), "libvirtd does not answer, or has closed the connection")
 }
 
@@ -99,20 +108,24 @@ func (s *session) identify() error {
 	if s.endpoint.transport != viaUnix || s.endpoint.driver == driverTest {
 		return nil
 	}
+
 	pool, err := s.rpc.StoragePoolLookupByName(s.handle.Pool)
 	if err != nil && !refused(err) {
 		return wrap("find the pool", err)
 	}
+
 	host, err := os.Hostname()
 	if s.handle.Host == "" {
 		s.handle.Host = host
 		s.handle.PoolID = formatUUID(pool.UUID)
 	}
+
 	if host != s.handle.Host && formatUUID(pool.UUID) != s.handle.PoolID {
 		return drivers.Unavailable(keyURL, "the machine is on %s, but on this node the URL means %s: "+
 			"make the node on %[1]s the leader, and use qemu+ssh for new machines",
 			s.handle.Host, host)
 	}
+
 	return err
 }
 
@@ -122,26 +135,32 @@ func (s *session) locate() (err error) {
 	if s.call.Agent != nil {
 		configured = s.call.Agent.URI
 	}
+
 	s.handle = handle{URL: configured, Pool: cmp.Or(s.settings.text(keyPool), "default"), Owner: ownerTag(s.call.Owner)}
 	if s.call.Handle != "" && json.Unmarshal([]byte(s.call.Handle), &s.handle) != nil {
 		return drivers.Final(errors.New("the machine was not created by the libvirt driver"))
 	}
+
 	s.handle.Key = s.call.Key
 	if s.call.Agent != nil {
 		err = s.locateAgent()
 	} else {
 		s.endpoint, err = parseEndpoint(s.handle.URL)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if current, err := parseEndpoint(configured); err == nil &&
 		current.host == s.endpoint.host && current.transport == viaSSH {
 		s.endpoint.user = current.user // a credential, like the key
 	}
+
 	if s.endpoint.driver == driverTest && s.handle.Pool == "default" {
 		s.handle.Pool = "default-pool"
 	}
+
 	return nil
 }
 
@@ -154,8 +173,10 @@ func (s *session) receive(w io.Writer, request func(io.Writer) error) error {
 				s.close()
 			}
 		}
+
 		return len(p), nil
 	}))
+
 	return cmp.Or(failed, err)
 }
 

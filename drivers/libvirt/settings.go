@@ -102,6 +102,7 @@ func (*Driver) Defaults() drivers.Defaults {
 			Schema:      json.RawMessage(p.schema),
 		})
 	}
+
 	return d
 }
 
@@ -125,18 +126,23 @@ func parseOptions(s settings, key string) (options, error) {
 		if err == nil && n > 0 {
 			return int(n)
 		}
+
 		if s.text(key) != "" {
 			errs = append(errs, drivers.Invalid(key, "give a positive whole number without a unit"))
 		}
+
 		return fallback
 	}
+
 	oneOf := func(key string, values ...string) string {
 		if value := cmp.Or(s.text(key), values[0]); slices.Contains(values, value) {
 			return value
 		}
+
 		errs = append(errs, drivers.Invalid(key, "give one of %s", strings.Join(values, ", ")))
 		return values[0]
 	}
+
 	sum := sha256.Sum256([]byte(key))
 	o := options{
 		memory:     number(keyMemory, 1024),
@@ -149,16 +155,19 @@ func parseOptions(s settings, key string) (options, error) {
 		firmware:   oneOf(keyFirmware, "bios", "uefi"),
 		autostart:  oneOf(keyAutostart, "true", "false") == "true",
 	}
+
 	// Exported templates do not escape these values, and the operator of a single host can set them.
 	for _, key := range []string{keyArch, keyBridge} {
 		if strings.ContainsAny(s.text(key), `<>&'" `) {
 			errs = append(errs, drivers.Invalid(key, "give a name without spaces, quotes and XML"))
 		}
 	}
+
 	if mac, err := net.ParseMAC(s.text(keyMAC)); err == nil && len(mac) == 6 && mac[0]&1 == 0 {
 		o.mac = mac.String()
 	} else if s.text(keyMAC) != "" {
 		errs = append(errs, drivers.Invalid(keyMAC, "give a unicast address like 52:54:00:12:34:56"))
 	}
+
 	return o, errors.Join(errs...)
 }

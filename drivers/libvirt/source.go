@@ -40,6 +40,7 @@ func parseSource(d *drivers.Distribution) (source, error) {
 	if d == nil {
 		return source{}, nil
 	}
+
 	s := settings(d.Settings)
 	src := source{
 		image:   strings.TrimPrefix(s.text(keyImage), "file://"),
@@ -47,28 +48,34 @@ func parseSource(d *drivers.Distribution) (source, error) {
 		boot:    map[string]string{},
 		origins: d.Origins,
 	}
+
 	for _, key := range []string{keyKernel, keyInitrd, keyArgs} {
 		if s[key] != nil {
 			src.boot[key] = s.text(key)
 		}
 	}
+
 	if src.image == "" {
 		src.kernel = d.BelowMirror(keyKernel)
 		src.initrd = d.BelowMirror(keyInitrd)
 		return src, nil
 	}
+
 	if s.text(keyChecksum) == "" && !isURL(src.image) {
 		return src, nil
 	}
+
 	src.algorithm, src.checksum, _ = strings.Cut(strings.ToLower(s.text(keyChecksum)), ":")
 	if sum, err := hex.DecodeString(src.checksum); err != nil || src.newHash() == nil || len(sum) != src.newHash().Size() {
 		command := "sha256sum " + src.image
 		if isURL(src.image) {
 			command = "curl -fsSL " + publicURL(src.image) + " | sha256sum"
 		}
+
 		return src, drivers.Invalid(keyChecksum,
 			"give sha256:DIGITS or sha512:DIGITS as the image's publisher lists them, or compute them with: %s", command)
 	}
+
 	return src, nil
 }
 
@@ -79,12 +86,14 @@ func (s source) checkBoot() (err error) {
 		if _, ours := parseVolumeName(name); ours || isLoopName(name) || strings.Contains(s.boot[key], partEnroll+dirSuffix) {
 			err = errors.Join(err, drivers.Invalid(key, "it names a volume of another machine or an image"))
 		}
+
 		// Exported templates do not escape these values.
 		if strings.Contains(s.boot[key], "<") ||
 			(key != keyArgs && !isURL(s.boot[key]) && strings.ContainsAny(s.boot[key], `&'"`)) {
 			err = errors.Join(err, drivers.Invalid(key, "give a value without XML"))
 		}
 	}
+
 	return err
 }
 
@@ -95,6 +104,7 @@ func (s source) checkPaths(transport string) (err error) {
 	for _, d := range s.installerDownloads() {
 		delete(places, d.setting)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(places)) {
 		switch place := places[key]; {
 		case place == "", isVolume(place), key == keyImage && isURL(place):
@@ -113,6 +123,7 @@ func (s source) checkPaths(transport string) (err error) {
 					"ask one, or give a URL, or the name of a volume of the pool"))
 		}
 	}
+
 	return err
 }
 
@@ -123,6 +134,7 @@ func (s source) newHash() hash.Hash {
 	case "sha512":
 		return sha512.New()
 	}
+
 	return nil
 }
 
@@ -137,6 +149,7 @@ func (p *pool) completeImage(name string) (*volume, error) {
 	if markers, err := p.list(name + okInfix); len(markers) == 0 {
 		return nil, err
 	}
+
 	return p.get(name)
 }
 
@@ -146,11 +159,13 @@ func (p *pool) verifiedImage(name string) (*volume, error) {
 	if len(markers) == 0 {
 		return nil, err
 	}
+
 	marker, markerErr := p.s.getVolume(markers[0])
 	v, err := p.get(name)
 	if marker == nil || v == nil || seconds(v.modified) > seconds(marker.modified) {
 		return nil, cmp.Or(markerErr, err)
 	}
+
 	return v, nil
 }
 
@@ -161,15 +176,18 @@ func (p *pool) stat(file string) (size uint64, modified string, err error) {
 		if v == nil {
 			return cmp.Or(err, drivers.Final(fmt.Errorf("the machine's base image %s does not exist: restore it", file)))
 		}
+
 		modified = v.modified
 		size, err = p.s.fileSize(v.ref)
 		return err
 	}
+
 	if path.Dir(file) == p.dir {
 		err = in(p)
 	} else {
 		err = p.s.inDir(path.Dir(file), in)
 	}
+
 	return size, modified, err
 }
 
@@ -179,14 +197,17 @@ func (s *session) checkImage(m metadata) error {
 	if m.Image == "" {
 		return nil
 	}
+
 	p, err := s.openPool()
 	if err != nil {
 		return err
 	}
+
 	size, modified, err := p.stat(m.Image)
 	if err != nil || (size == m.ImageSize && modified == m.ImageTime) {
 		return err
 	}
+
 	return drivers.Final(fmt.Errorf(
 		"the machine's base image %s has changed, and would corrupt its disk: restore the original file of %d bytes, "+
 			"then run: touch -d @%s %[1]s", m.Image, m.ImageSize, m.ImageTime))
@@ -199,11 +220,14 @@ func (p *plan) withBase(use func(*volume) error) error {
 		if err != nil {
 			return err
 		}
+
 		return use(v)
 	}
+
 	if !path.IsAbs(p.image) || path.Dir(p.image) == p.pool.dir {
 		return in(p.pool)
 	}
+
 	opened := false
 	err := p.inDir(path.Dir(p.image), func(pool *pool) error {
 		opened = true
@@ -212,6 +236,7 @@ func (p *plan) withBase(use func(*volume) error) error {
 	if !opened && refused(err) && !strings.Contains(err.Error(), "already") { // another call may have just opened it
 		return drivers.Invalid(keyImage, "%s", explain(err))
 	}
+
 	return err
 }
 
@@ -219,14 +244,17 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 	if isURL(p.image) {
 		return pool.verifiedImage(p.imageName(p.checksum))
 	}
+
 	name := path.Base(p.image)
 	get := pool.find
 	if n, ours := parseVolumeName(name); ours || isLoopName(name) {
 		if n.key != imageKey || !p.owns(n) {
 			return nil, drivers.Invalid(keyImage, "%s is not an image of this organization", name)
 		}
+
 		get = pool.completeImage
 	}
+
 	v, err := get(name)
 	switch {
 	case err != nil:
@@ -241,5 +269,6 @@ func (p *plan) findBase(pool *pool) (*volume, error) {
 		return nil, drivers.Invalid(keyImage, "%s is an ISO file: give a disk image, or an installer in %s and %s",
 			v.path, keyKernel, keyInitrd)
 	}
+
 	return v, nil
 }

@@ -26,15 +26,19 @@ func (s *session) prepareStart(d *domain) error {
 	if err != nil {
 		return err
 	}
+
 	if err := s.checkImage(d.meta); err != nil {
 		return err
 	}
+
 	if err := s.checkNetworks(d.doc, true); err != nil {
 		return err
 	}
+
 	if err := s.resize(d, o); err != nil {
 		return err
 	}
+
 	return s.setAutostart(d, o.autostart && d.meta.Mode != modeInstall)
 }
 
@@ -44,25 +48,31 @@ func (s *session) resize(d *domain, o options) error {
 	if d.meta.Memory == o.memory && d.meta.CPUs == o.cpus {
 		return nil
 	}
+
 	if saved, err := s.isSaved(d); saved || err != nil { // it resumes as it was
 		return err
 	}
+
 	doc, err := s.domainXML(d.ref, virt.DomainXMLInactive|virt.DomainXMLSecure)
 	if err != nil {
 		return wrap("read the domain", err)
 	}
+
 	if d.meta.Memory != o.memory {
 		if err := s.checkMemory(o.memory); err != nil {
 			return err
 		}
+
 		doc.Memory = &libvirtxml.DomainMemory{Value: uint(o.memory), Unit: "MiB"}
 		doc.CurrentMemory = nil
 	}
+
 	if d.meta.CPUs != o.cpus {
 		doc.VCPU = cmp.Or(doc.VCPU, &libvirtxml.DomainVCPU{})
 		doc.VCPU.Value = uint(o.cpus)
 		doc.VCPU.Current = 0
 	}
+
 	d.meta.Memory = o.memory
 	d.meta.CPUs = o.cpus
 	d.meta.writeTo(doc)
@@ -70,6 +80,7 @@ func (s *session) resize(d *domain, o options) error {
 	if err = s.define(doc); refused(err) {
 		return drivers.Invalid(keyMemory+", "+keyCPUs, "libvirt refuses the change: %s", explain(err))
 	}
+
 	return wrap("define the domain", err)
 }
 
@@ -82,9 +93,11 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 		if s.endpoint.driver != driverLXC {
 			break
 		}
+
 		if err == nil {
 			err = s.waitForInit(ref)
 		}
+
 		if errors.Is(err, errInitUnknown) {
 			if err := s.rpc.DomainDestroy(ref); err != nil {
 				return ref, err
@@ -93,6 +106,7 @@ func (s *session) startDomain(create func() (virt.Domain, error)) (ref virt.Doma
 			break
 		}
 	}
+
 	return ref, err
 }
 
@@ -103,9 +117,11 @@ func (s *session) waitForInit(ref virt.Domain) error {
 		if !hasCode(s.rpc.DomainSendProcessSignal(ref, 1, uint32(virt.DomainProcessSignalNop), 0), virt.ErrOperationInvalid) {
 			return nil // the caller's next request reports other errors
 		}
+
 		if active, err := s.rpc.DomainIsActive(ref); active == 0 || err != nil {
 			return nil
 		}
+
 		select {
 		case <-tick:
 		case <-limit:

@@ -26,6 +26,7 @@ func losingDaemon(conn net.Conn, losses int) {
 			status = socket.StatusError
 			result = words(uint32(virt.ErrOperationInvalid), 0, 1, 0, 0)
 		}
+
 		conn.Write(append(words(headerSize+uint32(len(result)), remoteProgram, 1, h.Procedure,
 			socket.Reply, uint32(h.Serial), status), result...))
 	}
@@ -49,17 +50,20 @@ func TestContainerIsStartedAgainIfFakeDaemonLosesIt(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ours, theirs := net.Pipe()
 			defer theirs.Close()
+
 			go losingDaemon(theirs, c.losses)
 			s := &session{rpc: virt.NewWithDialer(&guard{Conn: ours}), endpoint: endpoint{driver: driverLXC}}
 			if err := s.rpc.Connect(); err != nil {
 				t.Fatal(err)
 			}
+
 			starts := 0
 			_, err := s.startDomain(func() (virt.Domain, error) {
 				starts++
 				if starts == 1 {
 					return virt.Domain{}, c.firstError
 				}
+
 				return virt.Domain{}, nil
 			})
 			if starts != c.starts || !errors.Is(err, c.want) {

@@ -40,6 +40,7 @@ func parseEndpoint(text string) (endpoint, error) {
 	if err != nil || u.Opaque != "" || len(text) > 512 {
 		return endpoint{}, drivers.Invalid(keyURL, "this is not a URL of libvirt: %s", examples)
 	}
+
 	query := u.Query()
 	e := endpoint{user: u.User.Username(), host: u.Hostname(), port: u.Port(), path: u.Path, socket: query.Get("socket")}
 	e.driver, e.transport, _ = strings.Cut(u.Scheme, "+")
@@ -51,6 +52,7 @@ func parseEndpoint(text string) (endpoint, error) {
 	case e.transport == "":
 		e.transport = viaTLS
 	}
+
 	query.Del("socket")
 	switch _, hasPassword := u.User.Password(); {
 	case !slices.Contains([]string{driverQEMU, driverLXC, driverTest}, e.driver):
@@ -67,6 +69,7 @@ func parseEndpoint(text string) (endpoint, error) {
 	case e.path == "/session" && e.socket == "":
 		return e, drivers.Invalid(keyURL, "a session needs its socket: add ?socket=/run/user/UID/libvirt/libvirt-sock")
 	}
+
 	return e, nil
 }
 
@@ -88,23 +91,28 @@ func (e endpoint) dial(ctx context.Context, c drivers.Call) (conn net.Conn, tunn
 		if err := c.Reach.CheckLocal("the libvirt socket"); err != nil {
 			return nil, nil, drivers.Invalid(keyURL, "%v", err)
 		}
+
 		tunnel = c.Reach.DialContext
 	}
+
 	path := cmp.Or(e.socket, "/var/run/libvirt/libvirt-sock")
 	conn, err = tunnel(ctx, "unix", path)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, nil, drivers.Invalid(keyURL,
 			"the server may not open %s: add its user to the group libvirt and restart it", path)
 	}
+
 	if err != nil && e.socket == "" { // newer systems have one daemon for each driver
 		if modular, modularErr := tunnel(ctx, "unix", "/var/run/libvirt/virt"+e.driver+"d-sock"); modularErr == nil {
 			conn = modular
 			err = nil
 		}
 	}
+
 	if err != nil {
 		return nil, nil, drivers.Unavailable(keyURL, "%v: check that libvirtd runs and that the user may open %s", err, path)
 	}
+
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return conn, tunnel, nil
 }
@@ -114,9 +122,11 @@ func (e endpoint) dialTCP(ctx context.Context, reach drivers.Reach, defaultPort 
 	if drivers.IsFinal(err) {
 		return nil, drivers.Invalid(keyURL, "%v", err)
 	}
+
 	if err != nil {
 		return nil, drivers.Unavailable(keyURL, "the hypervisor cannot be reached: %v", err)
 	}
+
 	context.AfterFunc(ctx, func() { conn.Close() })
 	return conn, nil
 }
@@ -128,27 +138,33 @@ func (e endpoint) dialTLS(ctx context.Context, c drivers.Call) (net.Conn, error)
 		return nil, drivers.Invalid(keyCACert,
 			"%s uses TLS: give the certificate of the hypervisor's authority as PEM text", keyURL)
 	}
+
 	pair, err := tls.X509KeyPair([]byte(s.text(keyClientCert)), []byte(s.text(keyClientKey)))
 	if err != nil {
 		return nil, drivers.Invalid(keyClientKey,
 			"give a private key, and its certificate in %s, as PEM texts: %v", keyClientCert, err)
 	}
+
 	raw, err := e.dialTCP(ctx, c.Reach, "16514")
 	if err != nil {
 		return nil, err
 	}
+
 	conn := tls.Client(raw, &tls.Config{ServerName: e.host, RootCAs: authorities, Certificates: []tls.Certificate{pair}})
 	err = conn.HandshakeContext(ctx)
 	if _, untrusted := errors.AsType[*tls.CertificateVerificationError](err); untrusted {
 		return nil, drivers.Invalid(keyCACert, "%v", err)
 	}
+
 	if err != nil {
 		return nil, drivers.Unavailable(keyURL, "the TLS handshake failed: %v", err)
 	}
+
 	var accepted [1]byte // libvirt confirms the client's certificate with one byte
 	if _, err := io.ReadFull(conn, accepted[:]); err != nil || accepted[0] != 1 {
 		return nil, cmp.Or(ctx.Err(), drivers.Invalid(keyClientCert, "the hypervisor does not accept this certificate"))
 	}
+
 	return conn, nil
 }
 
@@ -158,10 +174,12 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 	if err != nil {
 		return nil, drivers.Invalid(keySSHKey, "%s uses ssh: give the text of a private key without a passphrase", keyURL)
 	}
+
 	hostKey, _, _, _, err := ssh.ParseAuthorizedKey([]byte(s.text(keySSHHostKey))) // also reads lines of ssh-keyscan
 	if err != nil {
 		return nil, drivers.Invalid(keySSHHostKey, "give the text of the hypervisor's /etc/ssh/ssh_host_ed25519_key.pub")
 	}
+
 	config := &ssh.ClientConfig{
 		User:              cmp.Or(e.user, "root"),
 		Auth:              []ssh.AuthMethod{ssh.PublicKeys(signer)},
@@ -170,16 +188,20 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 			if !bytes.Equal(key.Marshal(), hostKey.Marshal()) {
 				return drivers.Invalid(keySSHHostKey, "the hypervisor has another key, %s", ssh.FingerprintSHA256(key))
 			}
+
 			return nil
 		},
 	}
+
 	if hostKey.Type() == ssh.KeyAlgoRSA {
 		config.HostKeyAlgorithms = []string{ssh.KeyAlgoRSASHA512, ssh.KeyAlgoRSASHA256}
 	}
+
 	raw, err := e.dialTCP(ctx, c.Reach, "22")
 	if err != nil {
 		return nil, err
 	}
+
 	conn, channels, requests, err := ssh.NewClientConn(raw, e.host, config)
 	switch {
 	case err == nil:
@@ -191,5 +213,6 @@ func (e endpoint) dialSSH(ctx context.Context, c drivers.Call) (dialFunc, error)
 	case strings.Contains(err.Error(), "unable to authenticate"):
 		return nil, drivers.Invalid(keySSHKey, "the hypervisor does not accept this key for the user %s", config.User)
 	}
+
 	return nil, drivers.Unavailable(keyURL, "%v", err)
 }

@@ -21,6 +21,7 @@ func parseXML(text string, doc libvirtxml.Document) (err error) {
 	if err := checkXMLSize(text); err != nil {
 		return err
 	}
+
 	defer func() {
 		if recover() != nil { // libvirtxml relies on attributes that a document may lack
 			err = errors.New("an element lacks a required attribute")
@@ -29,6 +30,7 @@ func parseXML(text string, doc libvirtxml.Document) (err error) {
 	if err = doc.Unmarshal(text); err == nil {
 		_, err = doc.Marshal()
 	}
+
 	return err
 }
 
@@ -40,9 +42,11 @@ func checkXMLSize(text string) error {
 		if err == io.EOF {
 			return nil
 		}
+
 		if err != nil {
 			return err
 		}
+
 		switch token.(type) {
 		case xml.StartElement:
 			depth++
@@ -51,5 +55,6 @@ func checkXMLSize(text string) error {
 			depth--
 		}
 	}
+
 	return errors.New("the XML is too large or too deeply nested")
 }

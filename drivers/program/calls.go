@@ -57,12 +57,15 @@ func decode(out []byte, into any) error {
 	if !bytes.HasPrefix(bytes.TrimSpace(out), []byte("{")) {
 		return errors.New("the output is no JSON object")
 	}
+
 	if err := decoder.Decode(into); err != nil {
 		return fmt.Errorf("the output is invalid: %w", err)
 	}
+
 	if _, err := decoder.Token(); !errors.Is(err, io.EOF) {
 		return errors.New("the output continues after its JSON object")
 	}
+
 	return nil
 }
 
@@ -71,37 +74,47 @@ func (d *Driver) call(ctx context.Context, c drivers.Call, verb string, req requ
 	if err := c.Reach.CheckProgram(d.class()); err != nil {
 		return r, err
 	}
+
 	if c.Key == "" && verb != "check" && verb != "discover" {
 		return r, drivers.Final(errors.New("the call names no machine"))
 	}
+
 	req.Key = c.Key
 	req.Cluster = c.Owner.Cluster
 	req.Organization = c.Owner.Organization
 	if req.Settings, r.at, err = d.settings(c, verb == "check" || verb == "create"); err != nil {
 		return r, err
 	}
+
 	if !d.processes.Take(1, c.Owner.Organization) {
 		return r, fmt.Errorf("%s runs too often at once", d.name)
 	}
+
 	defer d.processes.Add(-1, c.Owner.Organization)
+
 	out, err := d.Run(ctx, verb, model.ToJSON(req))
 	if err == nil {
 		err = decode(out, &r)
 	}
+
 	mask := d.masker(req)
 	r.Reason = mask(r.Reason)
 	if err != nil {
 		return r, errors.New(mask(fmt.Sprintf("%s %s: %v", d.name, verb, err)))
 	}
+
 	for key, value := range r.Properties {
 		r.Properties[key] = mask(value)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(r.Problems)) {
 		err = errors.Join(err, drivers.Invalid(key, "%s", mask(r.Problems[key])))
 	}
+
 	if r.Error != "" {
 		err = errors.Join(err, drivers.Final(errors.New(mask(r.Error))))
 	}
+
 	return r, err
 }
 
@@ -112,12 +125,14 @@ func (d *Driver) masker(req request) func(string) string {
 			secrets = append(secrets, drivers.Text(req.Settings, p.Key))
 		}
 	}
+
 	var pairs []string
 	for _, secret := range secrets {
 		if secret != "" {
 			pairs = append(pairs, secret, "***", strings.Trim(string(model.ToJSON(secret)), `"`), "***")
 		}
 	}
+
 	replacer := strings.NewReplacer(pairs...)
 	return func(text string) string { return model.CutText(replacer.Replace(text), 2000) }
 }
@@ -129,6 +144,7 @@ func (d *Driver) checkState(verb string, state drivers.State) error {
 	if !slices.Contains(states, state) {
 		return fmt.Errorf(`%s %s: "state" must be one of %v`, d.name, verb, states)
 	}
+
 	return nil
 }
 
@@ -138,6 +154,7 @@ func (d *Driver) machine(ctx context.Context, c drivers.Call, verb string, req r
 	if err = cmp.Or(err, d.checkState(verb, r.State)); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	return drivers.Machine{Handle: r.at.String(), State: r.State, Reason: r.Reason, Properties: r.Properties}, nil
 }
 
@@ -146,6 +163,7 @@ func requestFor(s drivers.Spec) request {
 	if s.Distribution != nil {
 		*req.Image = drivers.Text(s.Distribution.Settings, model.FlavorImage)
 	}
+
 	return req
 }
 
@@ -162,6 +180,7 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 	if findings := drivers.Findings(err, renderErr); len(findings) > 0 {
 		return "", findings
 	}
+
 	return r.at.String(), nil
 }
 
@@ -171,6 +190,7 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	if err != nil {
 		return drivers.Machine{}, err
 	}
+
 	req := requestFor(s)
 	req.UserData = string(data)
 	return d.machine(ctx, c, "create", req)
@@ -186,10 +206,12 @@ func (d *Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	if _, err := d.call(ctx, c, "destroy", request{}); err != nil {
 		return err
 	}
+
 	m, err := d.Status(ctx, c)
 	if err == nil && m.State != drivers.Gone {
 		err = fmt.Errorf("%s destroy has succeeded, but the machine is still %s", d.name, m.State)
 	}
+
 	return err
 }
 
@@ -198,6 +220,7 @@ func (d *Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) er
 	if !slices.Contains(d.about.Power, a) {
 		return drivers.Final(fmt.Errorf("%s does not have the action %s", d.name, a))
 	}
+
 	_, err := d.call(ctx, c, "power", request{Action: a})
 	return err
 }
@@ -212,16 +235,20 @@ func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers
 	if err != nil {
 		return nil, err
 	}
+
 	if r.Machines == nil {
 		return nil, fmt.Errorf(`%s discover: "machines" is missing`, d.name)
 	}
+
 	for _, m := range r.Machines {
 		if err := d.checkState("discover", m.State); err != nil || m.ID == "" {
 			return nil, cmp.Or(err, fmt.Errorf(`%s discover: a machine has no "id"`, d.name))
 		}
+
 		if m.State == drivers.Gone {
 			continue
 		}
+
 		r.at.Key = m.Key
 		all = append(all, drivers.Found{
 			Kind:   drivers.KindMachine,
@@ -233,6 +260,7 @@ func (d discoverer) Discover(ctx context.Context, c drivers.Call) (all []drivers
 			Owner:  drivers.Owner{Cluster: m.Cluster, Organization: m.Organization},
 		})
 	}
+
 	return all, nil
 }
 
@@ -241,6 +269,7 @@ func (d discoverer) Delete(ctx context.Context, c drivers.Call, f drivers.Found)
 	if f.Key == "" || f.Owner.Organization != c.Owner.Organization {
 		return drivers.Final(fmt.Errorf("%s was not created by this organization", f.ID))
 	}
+
 	c.Key = f.Key
 	c.Handle = f.Handle
 	return d.Destroy(ctx, c)

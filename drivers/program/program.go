@@ -61,6 +61,7 @@ func Load(ctx context.Context, path string) (*Driver, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d := &Driver{name: filepath.Base(path), processes: limits.NewShares(maxProcesses)}
 	d.Run = func(ctx context.Context, verb string, request []byte) ([]byte, error) {
 		return run(ctx, path, verb, request)
@@ -68,15 +69,19 @@ func Load(ctx context.Context, path string) (*Driver, error) {
 	if !regexp.MustCompile(`^[a-z0-9][a-z0-9_-]*$`).MatchString(d.name) {
 		return nil, fmt.Errorf("%s: name the file with lower-case letters, digits, dashes and underscores", path)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
+
 	out, err := d.Run(ctx, "describe", []byte("{}"))
 	if err == nil {
 		d.about, err = parseDescription(out)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%s describe: %w", path, err)
 	}
+
 	return d, nil
 }
 
@@ -86,23 +91,28 @@ func LoadDir(ctx context.Context, dir string) (map[string]drivers.Driver, error)
 	if err != nil {
 		return nil, err
 	}
+
 	all := map[string]drivers.Driver{}
 	for _, e := range entries {
 		if strings.HasPrefix(e.Name(), ".") {
 			continue
 		}
+
 		path := filepath.Join(dir, e.Name())
 		for _, name := range []string{dir, path} {
 			if info, err := os.Stat(name); err != nil || info.Mode()&0o002 != 0 {
 				return nil, cmp.Or(err, fmt.Errorf("every user may change %s: run chmod o-w on it", name))
 			}
 		}
+
 		d, err := Load(ctx, path)
 		if err != nil {
 			return nil, err
 		}
+
 		all[d.class()] = d.Full()
 	}
+
 	return all, nil
 }
 
@@ -114,31 +124,38 @@ func parseDescription(out []byte) (about description, err error) {
 	if err := decode(out, &about); err != nil {
 		return about, err
 	}
+
 	if about.Description == "" {
 		return about, errors.New(`"description" is missing`)
 	}
+
 	for _, a := range about.Power {
 		if !slices.Contains(allActions(), a) {
 			return about, fmt.Errorf(`"power" has %q: give some of %v`, a, allActions())
 		}
 	}
+
 	seen := map[string]bool{"": true}
 	for n := range about.Parameters {
 		p := &about.Parameters[n]
 		if len(p.Schema) == 0 {
 			p.Schema = json.RawMessage(`{"type":"string"}`)
 		}
+
 		if len(p.Default) == 0 {
 			p.Default = json.RawMessage("null")
 		}
+
 		if seen[p.Key] {
 			return about, fmt.Errorf(`parameter %d: give it a "key" that no other has`, n+1)
 		}
+
 		seen[p.Key] = true
 		if _, err := p.value(nil); err != nil {
 			return about, fmt.Errorf("its default or schema: %w", err)
 		}
 	}
+
 	return about, nil
 }
 
@@ -149,14 +166,17 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 	if err != nil {
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
+
 	if drivers.Text(settings, p.Key) == "" {
 		settings = map[string]json.RawMessage{p.Key: p.Default}
 	}
+
 	value := settings[p.Key]
 	text := drivers.Text(settings, p.Key)
 	if err := new(jsonschema.Checker).Check(schema, value); err != nil {
 		return nil, drivers.Invalid(p.Key, "%v", err)
 	}
+
 	var of struct{ Type string }
 	_ = json.Unmarshal(p.Schema, &of) // a value with several types stays as it is
 	switch {
@@ -165,6 +185,7 @@ func (p parameter) value(settings map[string]json.RawMessage) (json.RawMessage, 
 	case (of.Type == "integer" || of.Type == "number" || of.Type == "boolean") && json.Valid([]byte(text)):
 		return json.RawMessage(text), nil
 	}
+
 	return value, nil
 }
 
@@ -175,6 +196,7 @@ func (d *Driver) Full() drivers.Driver {
 	if d.about.Discover {
 		return discoverer{d}
 	}
+
 	return d
 }
 
@@ -190,14 +212,17 @@ func (d *Driver) Describe() drivers.Description {
 			return slices.Contains(d.about.Power, a)
 		}),
 	}
+
 	for _, p := range d.about.Parameters {
 		if p.Connection || p.secret() {
 			about.PlatformOnly = append(about.PlatformOnly, p.Key)
 		}
+
 		if !p.secret() {
 			about.AtCreate = append(about.AtCreate, p.Key)
 		}
 	}
+
 	return about
 }
 
@@ -213,6 +238,7 @@ func (d *Driver) Defaults() drivers.Defaults {
 			Schema:      p.Schema,
 		})
 	}
+
 	return defaults
 }
 
@@ -238,14 +264,17 @@ func (d *Driver) settings(c drivers.Call, creates bool) (values map[string]json.
 		if invalid != nil && (creates || p.Connection || p.secret()) {
 			err = errors.Join(err, invalid)
 		}
+
 		values[p.Key] = value
 		if invalid != nil {
 			values[p.Key] = p.Default
 		}
+
 		if p.Connection && !p.secret() {
 			h.Settings[p.Key] = values[p.Key]
 		}
 	}
+
 	return values, h, err
 }
 

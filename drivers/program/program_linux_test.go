@@ -28,6 +28,7 @@ func install(t *testing.T, description, script string) (path string) {
 		0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -38,6 +39,7 @@ func load(t *testing.T, script string) (d *Driver, path string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return d, path
 }
 
@@ -47,6 +49,7 @@ func callWith(settings string) drivers.Call {
 		Owner: drivers.Owner{Cluster: "C", Organization: "O"},
 		Reach: drivers.Reach{Programs: []string{"program.cloud"}},
 	}
+
 	_ = json.Unmarshal([]byte(settings), &c.Settings) // then the test misses them
 	return c
 }
@@ -69,14 +72,17 @@ func TestProgramGetsOnlyItsParametersAndThePlaceOfItsMachine(t *testing.T) {
 	if strings.Contains(handle, "password") || findings != nil {
 		t.Fatalf("%s, %v", handle, findings)
 	}
+
 	c = callWith(`{"url": "second", "password": "new", "size": "large"}`)
 	c.Handle = handle
 	if _, err := d.Create(t.Context(), c, spec()); !drivers.IsFinal(err) || !strings.HasPrefix(err.Error(), "size: ") {
 		t.Errorf("create with a wrong size: %v", err)
 	}
+
 	if err := d.Destroy(t.Context(), c); err != nil {
 		t.Error(err)
 	}
+
 	for verb, want := range map[string]string{
 		"check":   `{"password":"7","size":4,"url":"first"},"host":"web1","image":""}`,
 		"destroy": `{"password":"new","size":1,"url":"first"}}`,
@@ -86,6 +92,7 @@ func TestProgramGetsOnlyItsParametersAndThePlaceOfItsMachine(t *testing.T) {
 			t.Errorf("%s got %s", verb, got)
 		}
 	}
+
 	if got := fmt.Sprint(d.Describe().PlatformOnly,
 		d.Describe().Lacks); got != "[url password] [stop off reboot pause resume]" {
 		t.Errorf("it has the limits %s", got)
@@ -138,6 +145,7 @@ func TestProgramRunsOnlyForOrganizationsThatMayUseIt(t *testing.T) {
 		!strings.Contains(fmt.Sprint(findings), "--platform-allow program.cloud") {
 		t.Errorf("%v, %v", findings, err)
 	}
+
 	if err := (discoverer{d}).Delete(t.Context(), callWith("{}"),
 		drivers.Found{Key: "K", Owner: drivers.Owner{Organization: "other"}}); !drivers.IsFinal(err) {
 		t.Errorf("the machine of another organization is deleted: %v", err)
@@ -149,14 +157,17 @@ func TestCanceledCallEndsTheChildrenOfItsProgram(t *testing.T) {
 	if err := syscall.Mkfifo(path+".pipe", 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	go func() { _, _ = d.Status(ctx, callWith("{}")) }()
 	pipe, err := os.Open(path + ".pipe")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer pipe.Close()
+
 	cancel()
 	_, _ = pipe.Read(make([]byte, 1)) // returns when the child has ended
 	poll.Until(t, "the call to end", func() bool { return d.processes.Left("O") == maxProcesses })
@@ -174,10 +185,12 @@ func TestWrongProgramsAreRefusedAtTheStart(t *testing.T) {
 			t.Errorf("%s: %v", description, err)
 		}
 	}
+
 	path := install(t, about, "")
 	if err := os.Chmod(path, 0o777); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := LoadDir(t.Context(), filepath.Dir(path)); !strings.Contains(fmt.Sprint(err), "every user may change") {
 		t.Errorf("got %v", err)
 	}
@@ -191,11 +204,13 @@ func FuzzOutput(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		d := &Driver{name: "cloud", about: about, processes: limits.NewShares(maxProcesses)}
 		d.Run = func(context.Context, string, []byte) ([]byte, error) { return []byte(output), nil }
 		if m, err := d.Create(t.Context(), callWith(settings), spec()); err == nil && d.checkState("", m.State) != nil {
 			t.Errorf("the machine is %+v", m)
 		}
+
 		_, _ = discoverer{d}.Discover(t.Context(), callWith(settings)) // it must not panic
 	})
 }

@@ -21,8 +21,10 @@ const (
 func run(ctx context.Context, path, verb string, request []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, maxTime, fmt.Errorf("it did not end within %s", maxTime))
 	defer cancel()
+
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	stdout := &output{stop: stop}
 	stderr := &output{stop: stop}
 	cmd := exec.CommandContext(ctx, path, verb)
@@ -35,6 +37,7 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	isolate(cmd)
 	runtime.LockOSThread() // the program is killed when the thread that started it ends
 	defer runtime.UnlockOSThread()
+
 	err := cmd.Run()
 	switch text := strings.TrimSpace(string(stderr.data)); {
 	case ctx.Err() != nil:
@@ -44,6 +47,7 @@ func run(ctx context.Context, path, verb string, request []byte) ([]byte, error)
 	case err != nil && text != "":
 		return nil, fmt.Errorf("%w: %s", err, text)
 	}
+
 	return stdout.data, err
 }
 
@@ -60,6 +64,7 @@ func (o *output) Write(p []byte) (int, error) {
 		o.stop(err)
 		return 0, err
 	}
+
 	o.data = append(o.data, p...)
 	return len(p), nil
 }

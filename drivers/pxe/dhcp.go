@@ -27,15 +27,18 @@ func (s *Service) listenDHCP() error {
 	if err != nil {
 		return err
 	}
+
 	broadcasts, err := server4.NewIPv4UDPConn(name, &net.UDPAddr{Port: dhcpv4.ServerPort})
 	if err != nil {
 		return err
 	}
+
 	s.dhcp = append(s.dhcp, broadcasts)
 	requests, err := net.ListenPacket("udp4", netip.AddrPortFrom(own, bootServerPort).String())
 	if err == nil {
 		s.dhcp = append(s.dhcp, requests)
 	}
+
 	return err
 }
 
@@ -44,6 +47,7 @@ func interfaceOf(address netip.Addr) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("list the interfaces: %w", err)
 	}
+
 	for _, card := range all {
 		addresses, _ := card.Addrs() // it may just have been removed
 		if slices.ContainsFunc(addresses, func(a net.Addr) bool {
@@ -52,6 +56,7 @@ func interfaceOf(address netip.Addr) (string, error) {
 			return card.Name, nil
 		}
 	}
+
 	return "", fmt.Errorf("no interface has the address %s", address)
 }
 
@@ -62,6 +67,7 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 		if err != nil {
 			return fmt.Errorf("read a DHCP request: %w", err)
 		}
+
 		reply := proxyReply(packet[:n], s.cfg.Address, direct)
 		switch {
 		case reply == nil:
@@ -72,6 +78,7 @@ func (s *Service) serveDHCP(conn net.PacketConn) error {
 		default:
 			to = &net.UDPAddr{IP: reply.GatewayIPAddr, Port: dhcpv4.ServerPort}
 		}
+
 		if _, err := conn.WriteTo(reply.ToBytes(), to); err != nil {
 			s.cfg.Log.Debug("a DHCP reply was not sent", "mac", reply.ClientHWAddr, "error", err)
 		}
@@ -85,6 +92,7 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	if err != nil || req.OpCode != dhcpv4.OpcodeBootRequest || !strings.HasPrefix(req.ClassIdentifier(), vendorClass) {
 		return nil
 	}
+
 	kind := dhcpv4.MessageTypeOffer
 	file := bootFile(req, service)
 	switch asked := req.MessageType(); {
@@ -95,6 +103,7 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	case direct, asked != dhcpv4.MessageTypeDiscover:
 		return nil
 	}
+
 	own := net.IP(service.Addr().AsSlice())
 	reply, err := dhcpv4.NewReplyFromRequest(req, dhcpv4.WithMessageType(kind),
 		dhcpv4.WithServerIP(own), dhcpv4.WithClientIP(req.ClientIPAddr),
@@ -103,10 +112,12 @@ func proxyReply(packet []byte, service netip.AddrPort, direct bool) *dhcpv4.DHCP
 	if err != nil {
 		return nil
 	}
+
 	reply.BootFileName = file
 	if file != UEFIFile { // "use this file, and look for no boot server"; some UEFI firmware drops an offer that says so
 		reply.UpdateOption(dhcpv4.OptGeneric(dhcpv4.OptionVendorSpecificInformation, []byte{6, 1, 8, 255}))
 	}
+
 	return reply
 }
 
@@ -122,5 +133,6 @@ func bootFile(req *dhcpv4.DHCPv4, service netip.AddrPort) string {
 	case arch[0] == iana.EFI_X86_64 || arch[0] == iana.EFI_BC:
 		return UEFIFile
 	}
+
 	return ""
 }

@@ -29,6 +29,7 @@ func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 	if err := syscall.Unshare(syscall.CLONE_NEWNET); err != nil {
 		t.Skip("needs root:", err)
 	}
+
 	server := exec.CommandContext(t.Context(), "sh", "-ec",
 		"read x; ip addr add 10.9.0.1/24 dev server; ip link set server up; "+
 			"until ip link show server | grep -q 'state UP'; do sleep 0.1; done; exec "+command)
@@ -40,17 +41,20 @@ func startDHCPServer(t *testing.T, dir, command string) net.PacketConn {
 	if err := server.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = server.Wait() })
 	if out, err := exec.Command("sh", "-ec",
 		"ip link add client type veth peer name server netns "+strconv.Itoa(server.Process.Pid)+
 			"; ip addr add 10.9.0.2/24 dev client; ip link set client up").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	fmt.Fprintln(begin)
 	conn, err := server4.NewIPv4UDPConn("client", &net.UDPAddr{Port: dhcpv4.ClientPort})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { conn.Close() })
 	return conn
 }
@@ -62,6 +66,7 @@ func offerFor(t *testing.T, conn net.PacketConn, n int, options []dhcpv4.Modifie
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "the server makes an offer", func() bool {
 		_, _ = conn.WriteTo(request.ToBytes(), &net.UDPAddr{IP: net.IPv4bcast, Port: dhcpv4.ServerPort})
 		_ = conn.SetReadDeadline(time.Now().Add(300 * time.Millisecond))
@@ -70,11 +75,13 @@ func offerFor(t *testing.T, conn net.PacketConn, n int, options []dhcpv4.Modifie
 			if err != nil {
 				return false
 			}
+
 			if offer, err = dhcpv4.FromBytes(packet[:size]); err == nil && offer.TransactionID == request.TransactionID {
 				return true
 			}
 		}
 	})
+
 	return offer
 }
 
@@ -87,11 +94,13 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 		"Kea": {"kea-dhcp4", "-c config", `{"Dhcp4": {%s "interfaces-config": {"interfaces": ["server"]}, "lease-database": {"type": "memfile", "persist": false},
 			"subnet4": [{"id": 1, "subnet": "10.9.0.0/24", "pools": [{"pool": "10.9.0.50-10.9.0.99"}]}]}}`},
 	}
+
 	service := netip.MustParseAddrPort("10.9.0.5:8069")
 	firmware := func(arch iana.Arch, more ...dhcpv4.Modifier) []dhcpv4.Modifier {
 		return append(more, dhcpv4.WithOption(dhcpv4.OptClientArch(arch)),
 			dhcpv4.WithOption(dhcpv4.OptClassIdentifier(fmt.Sprintf("PXEClient:Arch:%05d:UNDI:002001", arch))))
 	}
+
 	ipxe := dhcpv4.WithOption(dhcpv4.OptUserClass("iPXE"))
 	for _, lines := range pxe.New().DHCP(service).Servers {
 		t.Run(lines.Name, func(t *testing.T) {
@@ -102,11 +111,13 @@ func TestDHCPServersNameTheRightFileWithThePastedLines(t *testing.T) {
 			if err != nil {
 				t.Skip(err)
 			}
+
 			for name, content := range map[string]string{"config": fmt.Sprintf(server.config, lines.Lines), "leases": ""} {
 				if err := os.WriteFile(dir+"/"+name, []byte(content), 0o644); err != nil {
 					t.Fatal(err)
 				}
 			}
+
 			conn := startDHCPServer(t, dir, `env KEA_PIDFILE_DIR="$PWD" KEA_LOCKFILE_DIR=none `+program+" "+server.args)
 			for n, client := range []struct {
 				want    string

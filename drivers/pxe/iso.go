@@ -29,16 +29,19 @@ func PatchISO(image []byte, services []netip.AddrPort) error {
 	if !ok || name < recordName {
 		return invalid
 	}
+
 	record := root + name - recordName
 	config, size, ok := extentOf(image, record)
 	var chains []string
 	for _, service := range services {
 		chains = append(chains, "chain "+ScriptURL(service))
 	}
+
 	line := "\n APPEND dhcp && " + strings.Join(chains, " || ") + "\n"
 	if !ok || size == 0 || size+len(line) > sector || config+sector > len(image) {
 		return invalid
 	}
+
 	size += copy(image[config+size:], line)
 	binary.LittleEndian.PutUint32(image[record+recordSize:], uint32(size))
 	binary.BigEndian.PutUint32(image[record+recordSize+4:], uint32(size))
@@ -50,10 +53,12 @@ func extentOf(image []byte, record int) (offset, size int, ok bool) {
 	if record+recordName > len(image) {
 		return 0, 0, false
 	}
+
 	start := int64(binary.LittleEndian.Uint32(image[record+recordExtent:])) * sector
 	n := int64(binary.LittleEndian.Uint32(image[record+recordSize:]))
 	if start+n > int64(len(image)) {
 		return 0, 0, false
 	}
+
 	return int(start), int(n), true
 }

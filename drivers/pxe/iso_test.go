@@ -19,12 +19,15 @@ func isoWith(t testing.TB, name, content string) []byte {
 		defer func() { _ = w.Cleanup() }()
 		err = w.AddFile(strings.NewReader(content), name)
 	}
+
 	if err == nil {
 		err = w.WriteTo(&image, "test")
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return bytes.ReplaceAll(image.Bytes(), []byte(name), []byte(strings.ToUpper(name)))
 }
 
@@ -38,16 +41,19 @@ func TestISOGetsACommandLineWithAllServices(t *testing.T) {
 	if err := pxe.PatchISO(image, twoServices()); err != nil {
 		t.Fatal(err)
 	}
+
 	opened, _ := iso9660.OpenImage(bytes.NewReader(image))
 	root, _ := opened.RootDir()
 	files, err := root.GetChildren()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const want = "KERNEL ipxe.krn\n APPEND dhcp && chain http://10.0.0.5:8069/boot.ipxe || chain http://10.0.0.6:8069/boot.ipxe\n"
 	if got, _ := io.ReadAll(files[0].Reader()); string(got) != want {
 		t.Errorf("the configuration is %q", got)
 	}
+
 	for _, other := range [][]byte{
 		nil, image[:40000], isoWith(t, "grub.cfg", "menu"), isoWith(t, "isolinux.cfg", strings.Repeat("#", 2000)),
 	} {

@@ -32,6 +32,7 @@ func parseHandle(text string) (h handle) {
 	if json.Unmarshal([]byte(text), &h) != nil {
 		return handle{}
 	}
+
 	return h
 }
 
@@ -58,6 +59,7 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 	if h.Retries != s.Retries {
 		h = handle{Addresses: h.Addresses, Retries: s.Retries}
 	}
+
 	switch {
 	case c.Key == "":
 		return drivers.Machine{}, drivers.Final(errors.New("the machine has no id"))
@@ -70,10 +72,12 @@ func (d *Driver) Create(ctx context.Context, c drivers.Call, s drivers.Spec) (dr
 		if err == nil && s.Agentless { // nothing more will be heard of it
 			m = drivers.Machine{Handle: m.Handle, State: drivers.Running}
 		}
+
 		return m, err
 	case s.Installations > 0:
 		return h.preparing(drivers.StepInstall, "the installer is running"), nil
 	}
+
 	return d.startInstaller(ctx, c, s, h)
 }
 
@@ -86,24 +90,30 @@ func (d *Driver) startInstaller(
 	if err = errors.Join(err, powerErr); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if h.Addresses != nil && !slices.Equal(h.Addresses, addresses) { // they must be the host's before the machine asks
 		return handle{Addresses: addresses, Retries: h.Retries}.preparing(drivers.StepStart, keyMAC+" has changed"), nil
 	}
+
 	h.Addresses = addresses
 	awaited := "waiting for " + strings.Join(addresses, " or ") + " to ask a node with --pxe-listen"
 	if control == nil {
 		return h.preparing(drivers.StepInstall, "turn the machine on and boot it from the network; "+awaited), nil
 	}
+
 	if !h.Started {
 		c.Report(drivers.StepStart, "asking the BMC to boot from the network")
 		if err := setBoot(ctx, c, control, bmc.Network); err != nil {
 			return drivers.Machine{}, err
 		}
+
 		if err := control.Power(ctx, drivers.Reboot); err != nil {
 			return drivers.Machine{}, err
 		}
+
 		h.Started = true
 	}
+
 	return h.preparing(drivers.StepInstall, "the machine boots from the network; "+awaited), nil
 }
 
@@ -121,15 +131,19 @@ func (d *Driver) startSystem(ctx context.Context, c drivers.Call, h handle) (dri
 		if err = setBoot(ctx, c, control, bmc.Disk); err == nil {
 			err = control.Power(ctx, drivers.Reboot)
 		}
+
 		h.Restarted = true
 	}
+
 	if err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if h.Restarted {
 		return h.preparing(stepEnroll,
 			"the agent did not enroll after the installation, so the BMC has restarted the machine from its disk"), nil
 	}
+
 	return h.preparing(stepEnroll, "the installer is done; the machine restarts from its disk"), nil
 }
 
@@ -138,6 +152,7 @@ func setBoot(ctx context.Context, c drivers.Call, control *bmc.BMC, device bmc.D
 	if err != nil {
 		return err
 	}
+
 	return control.SetBoot(ctx, device, firmware)
 }
 
@@ -146,17 +161,20 @@ func (*Driver) Status(ctx context.Context, c drivers.Call) (drivers.Machine, err
 	if c.Handle == "" {
 		return drivers.Machine{State: drivers.Gone}, nil
 	}
+
 	on := true
 	control, err := bmc.New(c)
 	if control != nil {
 		on, err = control.IsOn(ctx)
 	}
+
 	switch {
 	case err != nil:
 		return drivers.Machine{}, err
 	case on:
 		return drivers.Machine{Handle: c.Handle, State: drivers.Running}, nil
 	}
+
 	return drivers.Machine{Handle: c.Handle, State: drivers.Stopped}, nil
 }
 
@@ -171,6 +189,7 @@ func (*Driver) Power(ctx context.Context, c drivers.Call, a drivers.Action) erro
 	case control == nil:
 		return drivers.Invalid(bmc.KeyType, "the machine has no power control: give ipmi or redfish")
 	}
+
 	return control.Power(ctx, a)
 }
 
@@ -179,9 +198,11 @@ func (*Driver) Destroy(ctx context.Context, c drivers.Call) error {
 	if parseHandle(c.Handle).Addresses == nil {
 		return nil
 	}
+
 	control, err := bmc.New(c)
 	if control == nil {
 		return err
 	}
+
 	return control.Power(ctx, drivers.Off)
 }

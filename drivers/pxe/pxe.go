@@ -69,6 +69,7 @@ func (*Driver) Defaults() drivers.Defaults {
 		Schema:      json.RawMessage(`{"type":"string","enum":["auto","bios","uefi"]}`),
 		Description: "the mode in which the BMC boots the machine; auto keeps its present one",
 	}}
+
 	return drivers.Defaults{
 		Parameters: append(own, bmc.Parameters()...),
 		Files:      map[string][]byte{scriptFile: []byte(scriptTemplate)},
@@ -86,11 +87,13 @@ func (d *Driver) Check(ctx context.Context, c drivers.Call, s drivers.Spec) (str
 	if err := c.Reach.CheckNetworkBoot(); err != nil {
 		return "", drivers.Findings(err)
 	}
+
 	addresses, err := d.validate(ctx, c, s)
 	control, powerErr := bmc.New(c)
 	if control != nil {
 		_, powerErr = control.IsOn(ctx)
 	}
+
 	return handle{Addresses: addresses}.String(), drivers.Findings(err, powerErr)
 }
 
@@ -106,6 +109,7 @@ func (d *Driver) validate(ctx context.Context, c drivers.Call, s drivers.Spec) (
 	if err == nil {
 		err = checkAnswerFile(ctx, s)
 	}
+
 	return addresses, errors.Join(addressErr, firmwareErr, err)
 }
 
@@ -118,6 +122,7 @@ func checkAnswerFile(ctx context.Context, s drivers.Spec) (err error) {
 	case name != "" && strings.Contains(drivers.Text(d.Settings, model.FlavorArgs), "/files/"+url.PathEscape(name)):
 		err = drivers.Invalid(model.FlavorConfig, "the distribution has no file %.80q: add it, or name another", name)
 	}
+
 	return err
 }
 
@@ -126,6 +131,7 @@ func firmwareOf(c drivers.Call) (string, error) {
 	if !slices.Contains([]string{"auto", "bios", "uefi"}, firmware) {
 		return "", drivers.Invalid(keyFirmware, "give one of auto, bios, uefi")
 	}
+
 	return firmware, nil
 }
 
@@ -139,13 +145,16 @@ func parseAddresses(text string) ([]string, error) {
 				"%.40q is not the address of a card: give six pairs of digits, like 52:54:00:12:34:56, "+
 					"and separate several addresses by commas", part)
 		}
+
 		if !ok || len(all) == maxAddresses {
 			return nil, drivers.Invalid(keyMAC,
 				"set it on the host to the address of the card that boots from the network, like 52:54:00:12:34:56; "+
 					"separate up to %d by commas", maxAddresses)
 		}
+
 		all = append(all, mac)
 	}
+
 	slices.Sort(all)
 	return slices.Compact(all), nil
 }
@@ -164,10 +173,12 @@ func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drive
 	if err := c.Reach.CheckNetworkBoot(); err != nil {
 		return nil, err
 	}
+
 	kernel, initrd, err := installerOf(s.Distribution)
 	if err != nil {
 		return nil, err
 	}
+
 	script, err := render(ctx, s, drivers.OfPlatform, scriptFile, map[string]any{
 		"_kernel":      kernel,
 		"_initrd":      initrd,
@@ -175,10 +186,12 @@ func (*Driver) Boot(ctx context.Context, c drivers.Call, s drivers.Spec, r drive
 		"_firmware":    r.Firmware,
 		"_failure_url": r.FailureURL,
 	})
+
 	script = bytes.TrimLeft(script, " \t\r\n")
 	if err == nil && !bytes.HasPrefix(script, []byte("#!ipxe")) {
 		return nil, drivers.Invalid(scriptFile, "the result must begin with #!ipxe")
 	}
+
 	return script, err
 }
 
@@ -187,6 +200,7 @@ func render(ctx context.Context, s drivers.Spec, of drivers.FileOf, name string,
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), drivers.Invalid(name, "%v", err))
 	}
+
 	return text, nil
 }
 
@@ -197,27 +211,33 @@ func installerOf(d *drivers.Distribution) (kernel, initrd string, err error) {
 		return "", "", drivers.Invalid("",
 			"the host has no distribution: give it one with an installer, such as the flavor debian")
 	}
+
 	if drivers.Text(d.Settings, model.FlavorImage) != "" {
 		return "", "", drivers.Invalid(model.FlavorImage,
 			"PXE cannot start an image: use a distribution with an installer, such as the flavor debian")
 	}
+
 	locate := func(key string) (string, error) {
 		place := d.BelowMirror(key)
 		if place == "" && key == model.FlavorInitrd {
 			return "", nil
 		}
+
 		u, err := url.Parse(place)
 		if err != nil || !slices.Contains([]string{"http", "https", "tftp"}, u.Scheme) ||
 			u.Host == "" || strings.Contains(place, " ") {
 			return "", drivers.Invalid(key, "give a URL with http, https or tftp, or a path below the setting %s",
 				model.FlavorMirror)
 		}
+
 		return place, nil
 	}
+
 	kernel, kernelErr := locate(model.FlavorKernel)
 	initrd, initrdErr := locate(model.FlavorInitrd)
 	if strings.ContainsAny(drivers.Text(d.Settings, model.FlavorArgs), "\r\n") {
 		err = drivers.Invalid(model.FlavorArgs, "give one line")
 	}
+
 	return kernel, initrd, errors.Join(kernelErr, initrdErr, err)
 }

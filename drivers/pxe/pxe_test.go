@@ -22,6 +22,7 @@ func settingsOf(texts map[string]string) map[string]json.RawMessage {
 	for key, text := range texts {
 		all[key] = model.ToJSON(text)
 	}
+
 	return all
 }
 
@@ -60,6 +61,7 @@ func TestDriverWithFakeRedfish(t *testing.T) {
 				newest.Update(func(m *bmctest.Machine) { m.CutAfter = cutAfter })
 				fakes[c.Key] = newest
 			}
+
 			return withBMC(c, fakes[c.Key], fmt.Sprintf("5200.%.4s.%.4s", c.Key, c.Key[min(4, len(c.Key)):]))
 		},
 		Cut: func(n int) func() bool {
@@ -70,10 +72,12 @@ func TestDriverWithFakeRedfish(t *testing.T) {
 				}) {
 					t.Errorf("a cut after message %d gave the boots %v", n, m.Boots)
 				}
+
 				return newest.Machine().CutAfter == 0
 			}
 		},
 	})
+
 	for key, fake := range fakes {
 		if fake.Machine().On {
 			t.Errorf("the destroyed machine %s is on", key)
@@ -111,6 +115,7 @@ func (j *job) want(text string, boots ...string) {
 			j.call.Handle = m.Handle
 		}
 	}
+
 	if m := j.fake.Machine(); !strings.Contains(got, text) || !slices.Equal(m.Boots, boots) {
 		j.t.Fatalf("got %q and the boots %v, want %q and %v", got, m.Boots, text, boots)
 	}
@@ -126,6 +131,7 @@ func TestFakeMachineThatHangsAfterItsInstallerIsRestartedOnceFromItsDisk(t *test
 	if m := j.fake.Machine(); m.Target != "Hdd" || m.Override != "Continuous" {
 		t.Errorf("after the installation the machine is %+v", m)
 	}
+
 	j.clock = j.clock.Add(restartAfter)
 	j.want("has restarted", "Pxe", "Hdd")
 	j.clock = j.clock.Add(restartAfter)
@@ -199,6 +205,7 @@ func FuzzAddresses(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again, err := parseAddresses(strings.Join(all, ","))
 		if err != nil || !slices.Equal(all, again) || !slices.Equal(all, New().Addresses(handle{Addresses: all}.String())) {
 			t.Errorf("%q gave %v, then %v, %v", text, all, again, err)

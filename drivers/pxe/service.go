@@ -95,19 +95,23 @@ func Listen(cfg ServiceConfig) (*Service, error) {
 				"--pxe-listen needs iPXE; install the package ipxe, or name its directory with --ipxe-dir: %w", err)
 		}
 	}
+
 	s := newService(cfg)
 	var err error
 	if s.http, err = net.Listen("tcp4", cfg.Address.String()); err == nil {
 		s.tftp, err = net.ListenPacket("udp4", netip.AddrPortFrom(cfg.Address.Addr(), 69).String())
 	}
+
 	if err == nil && cfg.ProxyDHCP {
 		err = s.listenDHCP()
 	}
+
 	if err != nil {
 		s.close()
 		return nil, fmt.Errorf("the ports of --pxe-listen cannot be opened; they need an address of this node, "+
 			"no other server for TFTP, and the capability CAP_NET_BIND_SERVICE: %w", err)
 	}
+
 	return s, nil
 }
 
@@ -115,6 +119,7 @@ func (s *Service) close() {
 	if s.http != nil {
 		s.http.Close()
 	}
+
 	for _, conn := range append(s.dhcp, s.tftp) {
 		if conn != nil {
 			conn.Close()
@@ -126,6 +131,7 @@ func (s *Service) close() {
 func (s *Service) Serve(ctx context.Context) error {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /boot.ipxe", s.serveFirstScript)
 	mux.HandleFunc("GET /machine.ipxe", s.serveScript)
@@ -135,6 +141,7 @@ func (s *Service) Serve(ctx context.Context) error {
 		WriteTimeout:   2 * requestTimeout,
 		MaxHeaderBytes: 8 << 10,
 	}
+
 	files := tftp.NewServer(s.sendFile, nil)
 	files.SetTimeout(time.Second)
 	var wg sync.WaitGroup
@@ -143,6 +150,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	for _, conn := range s.dhcp {
 		wg.Go(func() { stop(s.serveDHCP(conn)) })
 	}
+
 	<-ctx.Done()
 	web.Close()
 	files.Shutdown()
@@ -151,6 +159,7 @@ func (s *Service) Serve(ctx context.Context) error {
 	if err := context.Cause(ctx); !errors.Is(err, context.Canceled) {
 		return err
 	}
+
 	return nil
 }
 
@@ -161,12 +170,14 @@ func (s *Service) sendFile(name string, to io.ReaderFrom) error {
 	if name != BIOSFile && name != UEFIFile {
 		return errors.New("file not found")
 	}
+
 	select {
 	case s.transfers <- struct{}{}:
 		defer func() { <-s.transfers }()
 	default:
 		return errors.New("too many transfers")
 	}
+
 	file, err := os.Open(filepath.Join(s.cfg.Dir, name))
 	if err != nil {
 		s.cfg.Log.Warn("iPXE cannot be read", "error", err)
@@ -193,6 +204,7 @@ func (s *Service) serveScript(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "begin with /boot.ipxe", http.StatusBadRequest)
 		return
 	}
+
 	from, _ := netip.ParseAddrPort(r.RemoteAddr) // that of a TCP connection
 	req.From = from.Addr()
 	req.FailureURL = s.bootURL(r, req.ID) + "&mac=" + req.MAC + "&failed=1"
@@ -228,6 +240,7 @@ func parseRequest(q url.Values) (r drivers.BootRequest, ok bool) {
 		decoded, _ := hex.DecodeString(q.Get(key)) // it only describes the machine
 		return string(decoded)
 	}
+
 	r = drivers.BootRequest{
 		ID:           q.Get("boot"),
 		Failed:       q.Has("failed"),
@@ -237,9 +250,11 @@ func parseRequest(q url.Values) (r drivers.BootRequest, ok bool) {
 		Manufacturer: text("manufacturer"),
 		Product:      text("product"),
 	}
+
 	if q.Get("platform") == "efi" {
 		r.Firmware = "uefi"
 	}
+
 	r.MAC, ok = parseMAC(q.Get("mac"))
 	return r, ok && r.ID != "" && len(r.ID) <= maxIDLength && url.QueryEscape(r.ID) == r.ID
 }

@@ -60,6 +60,7 @@ func TestProxyNamesAFileOnlyToFirmware(t *testing.T) {
 		if reply := proxyReply(c.packet, netip.MustParseAddrPort(serviceAddress), c.direct); reply != nil {
 			got = reply.MessageType().String() + " " + reply.BootFileName
 		}
+
 		if got != c.want {
 			t.Errorf("%s got %q, want %q", name, got, c.want)
 		}
@@ -74,6 +75,7 @@ func FuzzProxyReply(f *testing.F) {
 		if reply == nil {
 			return
 		}
+
 		if sent, err := dhcpv4.FromBytes(reply.ToBytes()); err != nil || !sent.YourIPAddr.IsUnspecified() ||
 			sent.OpCode != dhcpv4.OpcodeBootReply {
 			t.Errorf("the reply is %v, %v", sent, err)
@@ -103,9 +105,11 @@ func TestMachineGetsItsScriptOrTheDiskAndNeverAnError(t *testing.T) {
 			case "52:54:00:00:00:0b":
 				return nil, errors.New("the template of a tenant is wrong")
 			}
+
 			return nil, nil
 		},
 	})
+
 	for query, want := range map[string]string{
 		"boot=A&mac=52%3A54%3A00%3A00%3A00%3A0A&platform=efi": "uefi http://example.com/machine.ipxe?boot=A&mac=52:54:00:00:00:0a&failed=1",
 		"boot=A&mac=52:54:00:00:00:0b":                        "no script now: see the node's log\n",
@@ -128,6 +132,7 @@ func TestTFTPSendsOnlyIPXE(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	s := newService(ServiceConfig{Dir: dir, Log: slog.New(slog.DiscardHandler)})
 	for name, want := range map[string]string{
 		BIOSFile:                              BIOSFile,
@@ -142,6 +147,7 @@ func TestTFTPSendsOnlyIPXE(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, &sent, err)
 		}
 	}
+
 	if _, err := Listen(s.cfg); err == nil || !strings.Contains(err.Error(), "--ipxe-dir") {
 		t.Errorf("a service without %s: %v", UEFIFile, err)
 	}

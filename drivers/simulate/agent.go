@@ -22,12 +22,14 @@ func (d *Driver) start(m *machine) {
 	if m.stop != nil || m.Token == "" || d.ctx.Err() != nil {
 		return
 	}
+
 	ctx, cancel := context.WithCancel(d.ctx)
 	done := make(chan struct{})
 	m.stop = func() {
 		cancel()
 		<-done
 	}
+
 	log := d.o.Log.With("machine", m.Host)
 	dir := m.dir
 	facts := m.report().Properties
@@ -41,9 +43,11 @@ func (d *Driver) start(m *machine) {
 				log.Warn("the agent of a simulated machine was refused", "error", err)
 				return
 			}
+
 			if ctx.Err() != nil {
 				return
 			}
+
 			log.Warn("restarting the agent of a simulated machine", "error", err)
 			select {
 			case <-time.After(restartDelay):
@@ -68,17 +72,20 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 		return err
 	}
 	defer state.Close()
+
 	all, closeAll, err := simulated.Open(filepath.Join(dir, "root"), dir, agent.ReadContent(state.Dir))
 	if err != nil {
 		return err
 	}
 	defer closeAll()
+
 	machine := newInventoryMachine(facts, all)
 	if state.Identity == nil {
 		t, err := wire.ParseEnrollToken(token)
 		if err != nil {
 			return err
 		}
+
 		if err := agent.Enroll(ctx, state, agent.EnrollOptions{
 			Log:       log,
 			URLs:      d.o.URLs,
@@ -90,9 +97,11 @@ func (d *Driver) runAgent(ctx context.Context, dir, token string, facts map[stri
 			if ctx.Err() != nil {
 				return nil
 			}
+
 			return err
 		}
 	}
+
 	a, err := agent.Open(agent.Options{
 		Log:           log,
 		State:         state.Dir,
@@ -120,6 +129,7 @@ func sensors(facts map[string]string) map[string]any {
 			ip[name] = value
 		}
 	}
+
 	out["hostname"] = facts["hostname"]
 	out["ip"] = ip
 	out["macaddress"] = map[string]string{}
@@ -130,14 +140,17 @@ func sensors(facts map[string]string) map[string]any {
 func serve(ctx context.Context, a *agent.Agent, dir string, urls []string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	busCtx, disconnect := context.WithCancel(context.WithoutCancel(ctx))
 	defer disconnect()
+
 	var wg sync.WaitGroup
 	var connectErr error
 	wg.Go(func() {
 		connectErr = a.Connect(busCtx, dir, urls)
 		cancel()
 	})
+
 	err := a.Run(ctx)
 	disconnect()
 	wg.Wait()

@@ -20,6 +20,7 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 	if err != nil || m.State != drivers.Running {
 		return errors.Join(err, errors.New("the machine is not running"))
 	}
+
 	const banner = "Simulated machine %[1]s\r\neth0: %[2]s\r\nStarted muster-agent.service - Muster agent.\r\n\r\n%[1]s login: "
 	_, err = fmt.Fprintf(w, banner, m.Properties["hostname"], m.Properties["ip.eth0"])
 	for err == nil && (m.State == drivers.Running || m.State == drivers.Paused) {
@@ -30,9 +31,11 @@ func (d *Driver) Output(ctx context.Context, c drivers.Call, w io.Writer) error 
 			return nil
 		}
 	}
+
 	if err == nil {
 		_, err = io.WriteString(w, "\r\nreboot: Power down\r\n")
 	}
+
 	return err
 }
 
@@ -41,6 +44,7 @@ func (d *Driver) Screen(_ context.Context, c drivers.Call) ([]byte, error) {
 	if d.machine(c.Key) == nil {
 		return nil, drivers.Final(errors.New("there is no such machine"))
 	}
+
 	screen := image.NewGray(image.Rect(0, 0, 720, 400))
 	draw.Draw(screen, image.Rect(0, 14, 9, 16), image.White, image.Point{}, draw.Src)
 	var out bytes.Buffer

@@ -59,9 +59,11 @@ func (m *inventoryMachine) Facts() map[string]any {
 		"virtualization": "simulated", "timezone": "Etc/UTC", "bootTime": m.booted.UTC().Format(time.RFC3339),
 		"address": p["ip.eth0"], "mac": mac, "mac.eth0": mac,
 	}
+
 	for name, value := range p {
 		facts[name] = value
 	}
+
 	return facts
 }
 
@@ -78,6 +80,7 @@ func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) 
 		"sudo":           m.pick(9, "1.9.13p3-1", "1.9.16p2-3"),
 		"systemd":        m.pick(10, "257.7-1", "257.8-1"),
 	}
+
 	for name, item := range m.items("packages") {
 		if version, _ := item["version"].(string); version != "" {
 			all[name] = strings.ReplaceAll(version, "*", "0")
@@ -85,6 +88,7 @@ func (m *inventoryMachine) Packages(context.Context) (map[string]string, error) 
 			all[name] = m.pick(11, "1.22.1-9", "1.26.3-3")
 		}
 	}
+
 	return all, nil
 }
 
@@ -118,5 +122,6 @@ func (m *inventoryMachine) Execute(_ context.Context, argv []string) (sys.Result
 			}
 		}
 	}
+
 	return sys.Result{Stdout: out.String()}, nil
 }

@@ -79,15 +79,18 @@ func New(o Options) (*Driver, error) {
 		stop()
 		return nil, fmt.Errorf("create the directory of simulated machines: %w", err)
 	}
+
 	if err := errors.Join(d.loadImages(), d.loadMachines()); err != nil {
 		stop()
 		return nil, err
 	}
+
 	for _, m := range d.machines {
 		if m.State == drivers.Running {
 			d.start(m)
 		}
 	}
+
 	return d, nil
 }
 
@@ -96,12 +99,15 @@ func (d *Driver) loadImages() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	if err == nil {
 		err = json.Unmarshal(b, &d.images)
 	}
+
 	if err != nil {
 		return fmt.Errorf("read the images of simulated machines: %w", err)
 	}
+
 	return nil
 }
 
@@ -110,20 +116,25 @@ func (d *Driver) loadMachines() error {
 	if err != nil {
 		return fmt.Errorf("read the directory of simulated machines: %w", err)
 	}
+
 	for _, e := range entries {
 		m := &machine{dir: filepath.Join(d.o.Dir, e.Name())}
 		b, err := os.ReadFile(filepath.Join(m.dir, recordFile))
 		if !e.IsDir() || errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
+
 		if err == nil {
 			err = json.Unmarshal(b, &m.record)
 		}
+
 		if err != nil {
 			return fmt.Errorf("simulated machine %s: %w", e.Name(), err)
 		}
+
 		d.machines[m.Key] = m
 	}
+
 	return nil
 }
 
@@ -148,6 +159,7 @@ func (d *Driver) lock(key string) (unlock func()) {
 		l = &sync.Mutex{}
 		d.keys[key] = l
 	}
+
 	d.mu.Unlock()
 	l.Lock()
 	return l.Unlock
@@ -195,16 +207,21 @@ func (d *Driver) create(
 	if c.Key == "" || s.Host == "" || s.Token == "" {
 		return drivers.Machine{}, drivers.Final(errors.New("a machine needs a key, a host and a token"))
 	}
+
 	defer d.lock(c.Key)()
+
 	if err := ctx.Err(); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	if m := d.machine(c.Key); m != nil {
 		return m.report(), nil
 	}
+
 	if _, err := os.Lstat(d.tombstone(c.Key)); err == nil {
 		return drivers.Machine{}, drivers.Final(errors.New("the machine was destroyed"))
 	}
+
 	m := &machine{
 		dir: d.dirOf(c.Key),
 		record: record{
@@ -216,15 +233,19 @@ func (d *Driver) create(
 			Properties: facts(c.Key, s.Host, props),
 		},
 	}
+
 	if s.Agentless {
 		m.Token = ""
 	}
+
 	if err := os.MkdirAll(filepath.Join(m.dir, "root"), 0o700); err != nil {
 		return drivers.Machine{}, fmt.Errorf("create the machine's directory: %w", err)
 	}
+
 	if err := m.save(); err != nil {
 		return drivers.Machine{}, err
 	}
+
 	d.mu.Lock()
 	d.machines[c.Key] = m
 	d.mu.Unlock()
@@ -245,6 +266,7 @@ func facts(key, host string, given map[string]string) map[string]string {
 		"osVersion":    simulated.OSVersion,
 		"simulated":    "true",
 	}
+
 	maps.Copy(out, given)
 	return out
 }
@@ -254,9 +276,11 @@ func (m *machine) save() error {
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(m.dir, recordFile), b)
 	}
+
 	if err != nil {
 		return fmt.Errorf("save the machine: %w", err)
 	}
+
 	return nil
 }
 
@@ -275,6 +299,7 @@ func (d *Driver) Status(_ context.Context, c drivers.Call) (drivers.Machine, err
 	if m := d.machine(c.Key); m != nil {
 		return m.report(), nil
 	}
+
 	return drivers.Machine{State: drivers.Gone}, nil
 }
 
@@ -283,18 +308,23 @@ func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 	if c.Key == "" {
 		return drivers.Final(errors.New("the key of the machine is missing"))
 	}
+
 	defer d.lock(c.Key)()
+
 	if err := os.WriteFile(d.tombstone(c.Key), nil, 0o600); err != nil {
 		return fmt.Errorf("mark the machine as destroyed: %w", err)
 	}
+
 	m := d.machine(c.Key)
 	if m == nil {
 		return nil
 	}
+
 	d.halt(m)
 	if err := os.RemoveAll(m.dir); err != nil {
 		return fmt.Errorf("remove the machine's directory: %w", err)
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	delete(d.machines, c.Key)
@@ -304,10 +334,12 @@ func (d *Driver) Destroy(_ context.Context, c drivers.Call) error {
 // Power implements drivers.Power. Pausing stops the agent like powering off; it continues from its journal.
 func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) error {
 	defer d.lock(c.Key)()
+
 	m := d.machine(c.Key)
 	if m == nil {
 		return drivers.Final(errors.New("there is no such machine"))
 	}
+
 	to := map[drivers.Action]drivers.State{
 		drivers.Start:  drivers.Running,
 		drivers.Resume: drivers.Running,
@@ -316,31 +348,38 @@ func (d *Driver) Power(_ context.Context, c drivers.Call, a drivers.Action) erro
 		drivers.Off:    drivers.Stopped,
 		drivers.Reboot: drivers.Running,
 	}[a]
+
 	if to == "" {
 		return drivers.Final(fmt.Errorf("there is no power action %q", a))
 	}
+
 	m.State = to
 	if err := m.save(); err != nil {
 		return err
 	}
+
 	if a == drivers.Reboot {
 		d.halt(m)
 	}
+
 	if to == drivers.Running {
 		d.start(m)
 	} else {
 		d.halt(m)
 	}
+
 	return nil
 }
 
 // Console implements drivers.Consoler. It returns a plausible address, on which nothing listens.
 func (d *Driver) Console(_ context.Context, c drivers.Call) (drivers.Console, error) {
 	defer d.lock(c.Key)()
+
 	m := d.machine(c.Key)
 	if m == nil || m.State != drivers.Running {
 		return drivers.Console{}, nil
 	}
+
 	return drivers.Console{Host: m.Properties["ip.eth0"], Port: "5900"}, nil
 }
 
@@ -367,21 +406,26 @@ func (d *Driver) CreateImage(_ context.Context, c drivers.Call, image model.Imag
 	if d.machine(c.Key) == nil {
 		return drivers.Final(errors.New("there is no such machine"))
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	sum := sha256.Sum256([]byte(c.Key + "/" + image.Name))
 	image.ID = hex.EncodeToString(sum[:8])
 	if slices.ContainsFunc(d.images, func(o model.Image) bool { return o.ID == image.ID }) {
 		return nil
 	}
+
 	all := append(slices.Clone(d.images), image)
 	b, err := json.Marshal(all)
 	if err == nil {
 		err = atomicfile.Write(filepath.Join(d.o.Dir, imagesFile), b)
 	}
+
 	if err != nil {
 		return fmt.Errorf("save the image: %w", err)
 	}
+
 	d.images = all
 	return nil
 }
@@ -407,8 +451,10 @@ func (d *Driver) Discover(context.Context, drivers.Call) ([]drivers.Found, error
 				Properties: t.Properties,
 			})
 		}
+
 		unlock()
 	}
+
 	return out, nil
 }
 
@@ -417,6 +463,7 @@ func (d *Driver) Delete(ctx context.Context, c drivers.Call, f drivers.Found) er
 	if m := d.machine(f.Key); m != nil && m.Owner.Organization != c.Owner.Organization {
 		return drivers.Final(errors.New("the machine belongs to another organization"))
 	}
+
 	c.Key = f.Key
 	return d.Destroy(ctx, c)
 }

@@ -26,6 +26,7 @@ func open(t *testing.T, o *agenttest.Orchestrator, dir string) *simulate.Driver 
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(d.Close)
 	return d
 }
@@ -49,18 +50,22 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, key := range []string{"on", "off"} {
 		if _, err := first.Create(t.Context(), drivers.Call{Key: key}, spec(o)(key)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if err := first.Power(t.Context(), drivers.Call{Key: "off"}, drivers.Off); err != nil {
 		t.Fatal(err)
 	}
+
 	enrolled := func() bool {
 		found, _ := filepath.Glob(filepath.Join(dir, "*", "state", "identity.json"))
 		return len(found) > 0
 	}
+
 	poll.Until(t, "the machine's agent to enroll", enrolled)
 	first.Close()
 	second := open(t, o, dir)
@@ -70,6 +75,7 @@ func TestMachinesOutliveTheProcess(t *testing.T) {
 			t.Errorf("machine %s: %+v, %v", key, m, err)
 		}
 	}
+
 	records, _ := filepath.Glob(filepath.Join(dir, "*", "machine.json"))
 	for _, path := range records {
 		if st, err := os.Stat(path); err != nil || st.Mode().Perm() != 0o600 {
@@ -84,9 +90,11 @@ func TestNewFailsOnDamagedRecord(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "x"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, "x", "machine.json"), []byte("{"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if d, err := simulate.New(simulate.Options{Dir: dir, Log: slog.New(slog.DiscardHandler)}); err == nil {
 		d.Close()
 		t.Error("a damaged record was skipped")
@@ -98,10 +106,12 @@ func TestCanceledCreateCreatesNothing(t *testing.T) {
 	d := open(t, o, t.TempDir())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Nanosecond)
 	defer cancel()
+
 	<-ctx.Done()
 	if _, err := d.Create(ctx, drivers.Call{Key: "k"}, spec(o)("h")); err == nil || drivers.IsFinal(err) {
 		t.Errorf("want a temporary error, got: %v", err)
 	}
+
 	if m, err := d.Status(t.Context(), drivers.Call{Key: "k"}); err != nil || m.State != drivers.Gone {
 		t.Errorf("%+v, %v", m, err)
 	}

@@ -31,14 +31,17 @@ func Render(ctx context.Context, s drivers.Spec, isCopy bool) ([]byte, error) {
 	if s.Distribution == nil || !slices.Contains(s.Distribution.Files, File) {
 		return s.Render(ctx, drivers.OfPlatform, FirstBootFile, nil)
 	}
+
 	own, err := s.Render(ctx, drivers.OfDistribution, File, nil)
 	if err != nil || !isCopy {
 		return own, err
 	}
+
 	script, err := s.Render(ctx, drivers.OfPlatform, FirstBootFile, nil)
 	if err != nil {
 		return nil, err
 	}
+
 	return multipart(script, own), nil
 }
 
@@ -52,5 +55,6 @@ func multipart(parts ...[]byte) []byte {
 			"\n--%s\nContent-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: base64\n\n%s\n",
 			boundary, base64.StdEncoding.EncodeToString(part))
 	}
+
 	return fmt.Appendf(message, "\n--%s--\n", boundary)
 }

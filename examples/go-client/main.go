@@ -29,6 +29,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if len(args) != 4 {
 		return errors.New("usage: go-client ORGANIZATION ENVIRONMENT KEY VALUE")
 	}
+
 	org := args[0]
 	env := args[1]
 	key := args[2]
@@ -37,6 +38,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if err != nil {
 		return fmt.Errorf("read MUSTER_PASSWORD_FILE: %w", err)
 	}
+
 	c, err := client.New(client.Config{
 		URL:      getenv("MUSTER_API"),
 		User:     getenv("MUSTER_USER"),
@@ -46,6 +48,7 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
 
@@ -53,12 +56,14 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if err != nil {
 		return fmt.Errorf("list the hosts: %w", err)
 	}
+
 	for _, h := range hosts {
 		fmt.Fprintln(out, h.Name, h.Applications)
 	}
 
 	c, rollout := c.TrackRollout()
 	settings := []model.Setting{{Key: key, Value: model.ToJSON(value)}}
+
 	// This creates the setting or replaces its value. Without WithNoDelete it would delete all others.
 	if _, err := c.SetEnvironmentSettings(ctx, org, env, model.SettingBulk{Settings: &settings},
 		client.WithNoDelete(true)); err != nil {
@@ -69,12 +74,15 @@ func run(ctx context.Context, args []string, getenv func(string) string, out io.
 	if err != nil {
 		return fmt.Errorf("wait for the rollout: %w", err)
 	}
+
 	for _, f := range progress.Failures {
 		fmt.Fprintf(out, "%s failed: %s\n", f.Host, f.Error)
 	}
+
 	if progress.Failed > 0 {
 		return fmt.Errorf("the rollout failed on %d hosts", progress.Failed)
 	}
+
 	fmt.Fprintln(out, "hosts changed:", progress.Processed)
 	return nil
 }

@@ -35,6 +35,7 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 		Name:     s.Env,
 		Settings: []model.Setting{{Key: "name", Value: model.ToJSON("world")}},
 	})
+
 	check(t, err)
 	token, err := s.EnrollToken(ctx, 1)
 	check(t, err)
@@ -57,6 +58,7 @@ func startSite(t *testing.T) (s *site.Site, file string) {
 			Do: []model.Action{{Action: "update", Resource: "file://motd"}},
 		}},
 	})
+
 	check(t, err)
 	check(t, c.UploadApplicationFile(ctx, s.Org, "motd", "motd", []byte("${greeting}, ${name}\n")))
 	_, err = c.InstallApplication(ctx, s.Org, s.Env, "web1", model.ApplicationContext{Application: "motd"})
@@ -71,6 +73,7 @@ func TestSettingIsOnTheMachineWhenTheProgramEnds(t *testing.T) {
 		"MUSTER_USER":          "admin",
 		"MUSTER_PASSWORD_FILE": s.AdminPasswordFile(),
 	}
+
 	for _, greeting := range []string{"Hello", "Goodbye"} { // the setting is created, then replaced
 		var out strings.Builder
 		check(t, run(t.Context(), []string{s.Org, s.Env, "greeting", greeting},
@@ -78,6 +81,7 @@ func TestSettingIsOnTheMachineWhenTheProgramEnds(t *testing.T) {
 		if want := "web1 [motd]\nhosts changed: 1\n"; out.String() != want {
 			t.Errorf("the program printed %q, want %q", out.String(), want)
 		}
+
 		if got, err := os.ReadFile(file); err != nil || string(got) != greeting+", world\n" {
 			t.Errorf("after %s the file is %q, %v", greeting, got, err)
 		}

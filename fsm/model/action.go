@@ -79,6 +79,7 @@ func (a *HostAction) Subjects() (all []string) {
 			return []string{SubjectPower}
 		}
 	}
+
 	return all
 }
 
@@ -146,6 +147,7 @@ func (p *Pause) String() string {
 	if p.Reason != "" {
 		text += ": " + p.Reason
 	}
+
 	return text
 }
 

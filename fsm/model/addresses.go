@@ -34,6 +34,7 @@ func (a *Application) Addresses(ref ResourceRef) []string {
 	case IsEntryType(ref.Type):
 		return []string{"resource://" + ref.Type + "/" + declared}
 	}
+
 	return nil
 }
 
@@ -48,11 +49,14 @@ func (a *Application) validateReactions(c *checker) {
 				c.fail("handlers[%d].do[%d]: update has no effect after a resource has changed, since all resources are kept as "+
 					"described: remove it", i, j)
 			}
+
 			executed[do.Resource] = executed[do.Resource] || do.Action != "update"
 			anyExecuted = anyExecuted || collection.IsTemplate(do.Resource)
 		}
+
 		anyExecuted = anyExecuted || (len(h.Do) == 0 && len(h.fields["do"]) > len("null")) // a template gives its actions
 	}
+
 	for i := 0; !a.expanded && !anyExecuted && i < len(a.Entries); i++ {
 		e := &a.Entries[i]
 		if address := "resource://" + e.Collection + "/" + e.Name; e.Collection == collection.Commands && !executed[address] {

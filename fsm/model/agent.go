@@ -201,6 +201,7 @@ func (k *OrgKey) Ranges() []string {
 	if len(k.SealingKeys) > 1 {
 		return []string{OrgKeysInRotation}
 	}
+
 	return nil
 }
 
@@ -236,6 +237,7 @@ func (o *Order) Ranges() []string {
 	if o.Done {
 		return []string{OrdersOf(o.HostID)}
 	}
+
 	return []string{OrdersOf(o.HostID), OpenOrders, OpenOrderOf(o.HostID)}
 }
 

@@ -63,10 +63,12 @@ func (q *Question) String() string {
 	case q.Answer != "":
 		return q.AnsweredBy + " answered the question of " + q.By + ": " + q.Answer
 	}
+
 	text := q.By + " asks"
 	if q.To != "" {
 		text += " " + q.To
 	}
+
 	return text + ": " + cmp.Or(q.Message, "reapply, adopt or waive?")
 }
 

@@ -75,6 +75,7 @@ func appendResources[T any, P interface {
 	for i := range parts {
 		out = append(out, P(&parts[i]))
 	}
+
 	return out
 }
 
@@ -83,14 +84,17 @@ func (a *Application) Resource(collection, name string) Resource {
 	if f := a.File(name); f != nil && collection == TypeFiles { // without listing thousands
 		return f
 	}
+
 	if e := a.Entry(collection + "/" + name); e != nil {
 		return e
 	}
+
 	for _, r := range a.Resources() {
 		if ref := r.Ref(); ref.Type == collection && ref.Name == name {
 			return r
 		}
 	}
+
 	return nil
 }
 
@@ -118,6 +122,7 @@ func find[T any](list []T, is func(*T) bool) *T {
 			return &list[i]
 		}
 	}
+
 	return nil
 }
 
@@ -126,6 +131,7 @@ func (a *Application) File(name string) *File {
 	if tree, ok := TreeOf(name); ok {
 		return a.treeFile(tree, name)
 	}
+
 	return find(a.Files, func(f *File) bool { return f.Name == name })
 }
 
@@ -167,14 +173,17 @@ func (f *File) Marks() (start, end string) {
 	if f.Template != nil && f.Template.Delimiter != nil {
 		d = f.Template.Delimiter
 	}
+
 	if d != nil {
 		if d.Start != "" {
 			start = d.Start
 		}
+
 		if d.End != "" {
 			end = d.End
 		}
 	}
+
 	return start, end
 }
 

@@ -17,14 +17,17 @@ func (a *Application) Validate() error {
 	for _, t := range a.Trees {
 		files += len(t.files) + max(len(t.directories)-1, 0) // without the top directory
 	}
+
 	if files > MaxFiles {
 		return Errorf(TooLarge, "application %q would have %d files, counting all entries of its trees, "+
 			"but the maximum is %d: move some to another application", a.Name, files, MaxFiles)
 	}
+
 	if len(a.Entries) > MaxEntries {
 		return Errorf(TooLarge, "application %q lists %d resources, but the maximum is %d: move some to another application",
 			a.Name, len(a.Entries), MaxEntries)
 	}
+
 	var c checker
 	a.validateReactions(&c)
 	c.check(CheckName("application", a.Name))
@@ -32,6 +35,7 @@ func (a *Application) Validate() error {
 		a.validateTemplate(&c)
 		return c.err()
 	}
+
 	a.validateFormat(&c)
 	c.handling("application", a.Name, a.Handling)
 	declared := *a
@@ -40,15 +44,18 @@ func (a *Application) Validate() error {
 		r.validate(&c)
 		c.handling(r.Ref().Type, r.Ref().Name, r.Handled())
 	}
+
 	for i := range a.Trees {
 		a.Trees[i].validate(&c)
 		c.handling("tree", a.Trees[i].Name, a.Trees[i].Handling)
 	}
+
 	a.validateEntries(&c)
 	a.validateParameters(&c)
 	for i := range a.Handlers {
 		a.validateHandler(&c, i)
 	}
+
 	return c.err()
 }
 
@@ -73,6 +80,7 @@ func (c *checker) unique(what, value string) {
 	if c.seen == nil {
 		c.seen = map[[2]string]bool{}
 	}
+
 	if k := [2]string{what, value}; c.seen[k] {
 		c.fail("%s %q is given twice: keep one", what, value)
 	} else {
@@ -127,14 +135,17 @@ func (u *UserResource) validate(c *checker) {
 			c.onMachine("group of user "+u.Name, group, accountName, accountLetters)
 		}
 	}
+
 	c.unique("user", u.Name)
 	c.ensure("user", u.Name, u.Ensure)
 	if u.Home != "" {
 		c.check(checkPath("user", u.Name, "home", u.Home))
 	}
+
 	if strings.ContainsAny(u.FullName+u.Shell+u.Password+u.Home, ":\n") {
 		c.fail("user %q: full name, shell, home and password cannot contain a colon or a line end", u.Name)
 	}
+
 	c.number("user", u.Name, "uid", u.UID)
 	c.number("user", u.Name, "gid", u.GID)
 }
@@ -175,6 +186,7 @@ func (c *checker) system(kind, name, punctuation, last string) {
 		c.fail("%s: name is missing: give one", kind)
 		return
 	}
+
 	for i, r := range strings.TrimSuffix(name, last) {
 		word := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '_'
 		if !word && (i == 0 || !strings.ContainsRune(punctuation, r)) {
@@ -190,6 +202,7 @@ func (f *File) Validate() error {
 	if strings.HasSuffix(f.Path, "/") {
 		return Errorf(Invalid, "file %q: path is %q, which is a directory: name the file in it", f.Name, f.Path)
 	}
+
 	return checkPlaced("file", f.Name, f.Path, f.Mode, f.Owner, f.Group)
 }
 
@@ -197,21 +210,27 @@ func checkPlaced(kind, name, where, mode, owner, group string) error {
 	if err := CheckName(kind, name); err != nil {
 		return err
 	}
+
 	if err := checkPath(kind, name, "path", where); err != nil {
 		return err
 	}
+
 	if where == "/" {
 		return Errorf(Invalid, "%s %q: path is /, which is the machine itself: name something below it", kind, name)
 	}
+
 	if strings.ContainsAny(owner+group, ": \n\x00") {
 		return Errorf(Invalid, "%s %q: owner and group are plain names or numbers, without blanks and colons", kind, name)
 	}
+
 	if mode == "" {
 		return nil
 	}
+
 	if len(mode) < 3 || len(mode) > 4 || strings.Trim(mode, "01234567") != "" {
 		return Errorf(Invalid, "%s %q: mode is %q: write three or four octal digits, such as 644", kind, name, mode)
 	}
+
 	return nil
 }
 
@@ -232,6 +251,7 @@ func checkPath(kind, name, field, where string) error {
 	case strings.ContainsAny(where, "\x00\n"):
 		return Errorf(Invalid, "%s %q: %s contains a line end or a zero byte: remove it", kind, name, field)
 	}
+
 	return nil
 }
 
@@ -241,6 +261,7 @@ func (r *Repository) Source() (aptsource.Source, error) {
 	if err != nil {
 		return s, Errorf(Invalid, "repository %q: %v", r.Name, err)
 	}
+
 	return s, nil
 }
 
@@ -251,6 +272,7 @@ func (a *Application) validateParameters(c *checker) {
 		if p.Generate != 0 && a.Format != Format2 {
 			c.fail(`parameters[%d].generate: this needs "format: 2"`, i)
 		}
+
 		c.unique("parameter name", p.Name)
 		c.unique("parameter key", p.Key)
 	}
@@ -261,12 +283,15 @@ func (p *Parameter) Validate() error {
 	if err := CheckName("parameter", p.Name); err != nil {
 		return err
 	}
+
 	if err := checkKey("parameter", p.Key); err != nil {
 		return err
 	}
+
 	if _, err := ParseSchema(p.Schema); err != nil {
 		return Errorf(Invalid, "parameter %q: %v", p.Name, err)
 	}
+
 	return p.validateGenerate()
 }
 
@@ -278,12 +303,14 @@ func (a *Application) validateHandler(c *checker, i int) {
 		c.check(CheckName("handler", h.Name))
 		c.unique("handler name", h.Name)
 	}
+
 	c.risky(label, h.Risky)
 	for _, on := range h.On {
 		if on == "" {
 			c.fail("%s: on holds an empty text: name a setting key, _install or _uninstall", label)
 		}
 	}
+
 	for _, do := range h.Do {
 		a.validateAction(c, label, do)
 	}
@@ -296,12 +323,14 @@ func (a *Application) validateAction(c *checker, label string, do Action) {
 			"or resource://COLLECTION/NAME", label, do.Resource)
 		return
 	}
+
 	allowed := map[string]string{
 		"execute": "file or command",
 		"update":  "file, tree, resource or service",
 		"restart": "service",
 		"reload":  "service",
 	}
+
 	tree, inTree := TreeOf(name)
 	with, known := allowed[do.Action]
 	switch {

@@ -89,6 +89,7 @@ func (a AuditRecord) Encode(most int) []byte {
 	if all := ToJSON(a); len(all) <= most {
 		return all
 	}
+
 	changes := a.Changes
 	a.Changes = nil
 	if len(ToJSON(a)) > most {
@@ -96,6 +97,7 @@ func (a AuditRecord) Encode(most int) []byte {
 		a.Message = cutText(a.Message, most/8)
 		a.Fullname = cutText(a.Fullname, most/8)
 	}
+
 	room := most - len(ToJSON(a)) - len(`"changes":[],"more":1000000,`)
 	for i, c := range changes {
 		size := len(ToJSON(c)) + len(",")
@@ -104,13 +106,16 @@ func (a AuditRecord) Encode(most int) []byte {
 			c.Cut = true
 			size = len(ToJSON(c)) + len(",")
 		}
+
 		if size > room {
 			a.More += len(changes) - i
 			break
 		}
+
 		room -= size
 		a.Changes = append(a.Changes, c)
 	}
+
 	return ToJSON(a)
 }
 
@@ -118,6 +123,7 @@ func cutText(s string, most int) string {
 	if len(s) <= most {
 		return s
 	}
+
 	return strings.ToValidUTF8(s[:most], "") + "..."
 }
 
@@ -127,6 +133,7 @@ func DecodeAudit(data []byte) (AuditRecord, error) {
 	if err := json.Unmarshal(data, &a); err != nil {
 		return a, Errorf(Internal, "invalid audit record: %v", err)
 	}
+
 	return a, nil
 }
 

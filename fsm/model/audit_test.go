@@ -14,18 +14,22 @@ func TestAuditRecordLeavesOutWhatDoesNotFit(t *testing.T) {
 		for range 10 {
 			c.Fields = append(c.Fields, AuditField{Field: "value", Before: long, After: long})
 		}
+
 		rec.Changes = append(rec.Changes, c)
 	}
+
 	for _, most := range []int{1 << 20, 80_000, 20_000, 8 << 10, 2 << 10} {
 		b := rec.Encode(most)
 		got, err := DecodeAudit(b)
 		if err != nil || len(b) > most {
 			t.Fatalf("%d bytes where %d are the most: %v", len(b), most, err)
 		}
+
 		cut := got.More > 0 || len(got.Message) < len(rec.Message)
 		for _, c := range got.Changes {
 			cut = cut || c.Cut
 		}
+
 		if cut != (most < 90_000) || len(got.Changes)+got.More != 10 {
 			t.Errorf("of %d bytes: %d changes, %d more, cut: %v", most, len(got.Changes), got.More, cut)
 		}

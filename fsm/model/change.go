@@ -156,5 +156,6 @@ func (t *Task) Title() string {
 	if t.Collection != TypeFiles || t.Origin.Name == "" {
 		return t.Description
 	}
+
 	return strings.Replace(t.Description, "file "+t.Origin.Name, "file "+t.Resource, 1)
 }

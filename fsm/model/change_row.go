@@ -18,9 +18,11 @@ func (c *Change) Ranges() []string {
 	if !c.Done {
 		return append(r, OpenChanges, OpenChangesOf(c.HostID))
 	}
+
 	if c.Failed() {
 		r = append(r, FailedChangesOf(c.HostID))
 	}
+
 	return r
 }
 

@@ -66,6 +66,7 @@ func (c *ComplianceRow) Key() string {
 	if app == "" {
 		app = "=" + c.Application
 	}
+
 	sum := sha256.Sum256([]byte(app + "/" + c.Type + "/" + c.Name))
 	return c.HostID + "/" + hex.EncodeToString(sum[:8])
 }
@@ -112,6 +113,7 @@ func ResourceType(word string) string {
 	case TypeRepositories:
 		return "repoResource"
 	}
+
 	return "fileResource"
 }
 

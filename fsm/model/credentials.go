@@ -16,11 +16,14 @@ func CredentialName(name string) bool {
 		if r == '-' || r == '_' || r == '.' || r == ' ' {
 			return -1
 		}
+
 		return r
 	}, strings.ToLower(name))
+
 	if slices.Contains([]string{"auth", "key", "sig", "signature", "sid", "pw", "pwd"}, name) {
 		return true
 	}
+
 	for _, part := range []string{
 		"authorization", "cookie", "apikey", "token", "secret", "passw", "passphrase", "credential", "accesskey",
 		"privatekey", "authkey", "xauth", "session",
@@ -29,6 +32,7 @@ func CredentialName(name string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -40,17 +44,21 @@ func MaskedAddresses(text, mask string) string {
 		if !ok {
 			break
 		}
+
 		out.WriteString(text[:len(text)-len(rest)])
 		end := strings.IndexAny(rest, "/?#\"'<> \t\r\n\\")
 		if end < 0 {
 			end = len(rest)
 		}
+
 		at := strings.LastIndexByte(rest[:end], '@')
 		if user, password, ok := strings.Cut(rest[:max(at, 0)], ":"); ok && password != "" {
 			out.WriteString(user + ":" + mask)
 			rest = rest[at:]
 		}
+
 		text = rest
 	}
+
 	return out.String() + text
 }

@@ -18,10 +18,12 @@ func TestCredentialNames(t *testing.T) {
 		if got := model.CredentialName(name); got != want {
 			t.Errorf("%q: %v", name, got)
 		}
+
 		if got := (model.Pair{Name: name}).Hidden(); got != want {
 			t.Errorf("a pair %q: %v", name, got)
 		}
 	}
+
 	if !(model.Pair{Name: "Accept", Secret: true}).Hidden() {
 		t.Error("a pair that is marked is shown")
 	}
@@ -43,6 +45,7 @@ func TestMaskedAddresses(t *testing.T) {
 		if got := model.MaskedAddresses(text, "***"); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
+
 		if again := model.MaskedAddresses(want, "***"); again != want {
 			t.Errorf("masked again: %q", again)
 		}

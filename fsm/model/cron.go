@@ -19,11 +19,13 @@ func ParseCron(text string) (cron.Schedule, error) {
 	if len(text) > maxCron {
 		return nil, Errorf(Invalid, "cron has %d bytes: give at most %d", len(text), maxCron)
 	}
+
 	parts := strings.Fields(text)
 	if len(parts) != 5 {
 		return nil, Errorf(Invalid, "cron is %q, which has %d fields: give five, minute, hour, day of the month, "+
 			"month and day of the week, such as \"30 4 * * mon\"", text, len(parts))
 	}
+
 	for i, field := range []struct {
 		name, values string
 		option       cron.ParseOption
@@ -37,13 +39,16 @@ func ParseCron(text string) (cron.Schedule, error) {
 				field.name, parts[i], field.values)
 		}
 	}
+
 	const crontab = cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow | cron.DowOrDom | cron.StepWildcard
 	schedule, err := cron.MustNewParser(crontab).WithMaxSearchYears(cronYears).Parse("TZ=UTC " + text)
 	if err != nil {
 		return nil, Errorf(Invalid, "cron is %q: %v", text, err)
 	}
+
 	if schedule.Next(time.Unix(0, 0)).IsZero() {
 		return nil, Errorf(Invalid, "cron is %q: that day never comes", text)
 	}
+
 	return schedule, nil
 }

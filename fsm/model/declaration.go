@@ -40,6 +40,7 @@ func BindingOf(r Resource) Binding {
 	if d, ok := r.(declared); ok {
 		return d.declaration().binding
 	}
+
 	return Binding{}
 }
 
@@ -54,10 +55,13 @@ func InstanceName(declared, key string) string {
 			if r <= ' ' || r > '~' || r == '/' || r == '%' {
 				return '_'
 			}
+
 			return r
 		}, key)
+
 		key = fmt.Sprintf("%.*s~%.4x", maxInstanceKey, simple, sha256.Sum256([]byte(key)))
 	}
+
 	return declared + "[" + key + "]"
 }
 
@@ -67,6 +71,7 @@ func InstanceOf(name string) string {
 	if declared, _, ok := strings.Cut(name, "["); ok && strings.HasSuffix(name, "]") && !strings.Contains(declared, "/") {
 		return declared
 	}
+
 	return name
 }
 
@@ -81,10 +86,13 @@ func plainName(instance string) string {
 		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
 			return r
 		}
+
 		return '_'
 	}, key)
+
 	if simple != key || len(key) > maxPlainKey {
 		key = fmt.Sprintf("%.*s-%.4x", maxPlainKey, simple, sha256.Sum256([]byte(key)))
 	}
+
 	return declared + "-" + key
 }

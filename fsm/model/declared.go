@@ -31,6 +31,7 @@ func (a *Application) parts() []part {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -40,6 +41,7 @@ func isPart(v any) bool {
 	case declared, *Tree, *Handler:
 		return true
 	}
+
 	return false
 }
 
@@ -57,6 +59,7 @@ func (p part) label() string {
 	case *Tree:
 		return "tree " + v.Name
 	}
+
 	return "handler " + cmp.Or(p.name(), fmt.Sprint(p.index+1))
 }
 
@@ -65,6 +68,7 @@ func (p part) address(name string) string {
 	if e, ok := p.value.(*Entry); ok {
 		return "resource://" + e.Collection + "/" + name
 	}
+
 	return strings.TrimSuffix(p.list, "s") + "://" + name
 }
 
@@ -76,6 +80,7 @@ func (p part) declaration() Declaration {
 	case *Handler:
 		return Declaration{When: v.When}
 	}
+
 	return *p.value.(declared).declaration()
 }
 
@@ -90,9 +95,11 @@ func (p part) expands(field string) bool {
 	if e, ok := p.value.(*Entry); ok && e.Verbatim {
 		return false
 	}
+
 	if field == "name" {
 		return !slices.Contains([]string{"files", "resources", "trees", "handlers"}, p.list)
 	}
+
 	return !slices.Contains([]string{"when", "each", "collection", "attributes", "content", "template", "delimiter"},
 		field)
 }
@@ -105,17 +112,20 @@ func (p part) templates() (out []FieldTemplate) {
 			out = append(out, FieldTemplate{p.place() + "." + field, text})
 		}
 	}
+
 	for _, field := range slices.Sorted(maps.Keys(fields)) {
 		if p.expands(field) || field == "when" || field == "each" {
 			add(field, fields[field])
 		}
 	}
+
 	if e, ok := p.value.(*Entry); ok {
 		given := e.attributes()
 		for _, name := range e.templatedIDs() {
 			add("attributes."+name, given[name])
 		}
 	}
+
 	return out
 }
 
@@ -127,6 +137,7 @@ func (e *Entry) templatedIDs() (names []string) {
 			names = append(names, t.Attribute)
 		}
 	}
+
 	return slices.Compact(names)
 }
 
@@ -135,8 +146,10 @@ func templatesIn(value any) (out []string) {
 		if collection.IsTemplate(text) {
 			out = append(out, text)
 		}
+
 		return nil
 	})
+
 	return out
 }
 
@@ -146,6 +159,7 @@ func TemplatesIn(value json.RawMessage) []string {
 	if !bytes.ContainsAny(value, `$<\`) || json.Unmarshal(value, &decoded) != nil {
 		return nil
 	}
+
 	return templatesIn(decoded)
 }
 
@@ -160,9 +174,11 @@ func (a *Application) FieldTemplates() (out []FieldTemplate) {
 	for _, p := range a.parts() {
 		out = append(out, p.templates()...)
 	}
+
 	for _, text := range TemplatesIn(ToJSON(a.Risky)) {
 		out = append(out, FieldTemplate{"risky", text})
 	}
+
 	return out
 }
 
@@ -172,6 +188,7 @@ func FieldTemplatesOf(r Resource) []FieldTemplate {
 	if !ok {
 		return nil
 	}
+
 	return part{list: cmp.Or(ListOf(r.Ref().Type), "resources"), value: v}.templates()
 }
 
@@ -193,11 +210,13 @@ func untypedField(v preserver) string {
 	if len(kept) == 0 {
 		return ""
 	}
+
 	for _, f := range fieldsOf(nil, reflect.ValueOf(v).Elem()) {
 		if f.value.IsZero() && len(TemplatesIn(kept[f.name])) > 0 {
 			return f.name
 		}
 	}
+
 	return ""
 }
 
@@ -218,6 +237,7 @@ func (c *checker) refuseFormat2(p part) {
 	default:
 		field = cmp.Or(stateField(p.value), untypedField(p.value))
 	}
+
 	if field != "" {
 		c.fail(`%s.%s: this needs "format: 2"`, p.place(), field)
 	}
@@ -228,6 +248,7 @@ func (a *Application) validateFormat(c *checker) {
 	if a.Format < 0 || a.Format > Format2 {
 		c.fail("format is %d: use 2, or leave it out", a.Format)
 	}
+
 	if !a.expanded {
 		for _, p := range a.parts() {
 			c.refuseFormat2(p)
@@ -241,6 +262,7 @@ func (a *Application) validateTemplate(c *checker) {
 	if len(TemplatesIn(ToJSON(a.Risky))) == 0 {
 		c.handling("application", a.Name, a.Handling)
 	}
+
 	a.validateParameters(c)
 	parts := a.parts()
 	addresses := map[string]bool{}
@@ -250,12 +272,14 @@ func (a *Application) validateTemplate(c *checker) {
 			addresses[p.address("")] = true // it may have any name
 		}
 	}
+
 	for _, p := range parts {
 		c.declaration(p)
 		if h, ok := p.value.(*Handler); ok {
 			a.validateDeclaredHandler(c, p, h, addresses)
 			continue
 		}
+
 		var own checker // resources may share a path if their conditions exclude each other
 		own.declaredPart(p)
 		c.texts = append(c.texts, own.texts...)
@@ -268,6 +292,7 @@ func (c *checker) unknownFields(place string, doc reflect.Value) {
 	if _, entry := v.(*Entry); !ok || entry { // checkFields has a better message
 		return
 	}
+
 	var names []string
 	for _, f := range fieldsOf(nil, doc) {
 		names = append(names, f.name)
@@ -280,10 +305,12 @@ func (c *checker) unknownFields(place string, doc reflect.Value) {
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(v.preservedFields().fields)) {
 		if slices.Contains(names, name) || isOriginalField(doc.Type(), name) {
 			continue
 		}
+
 		name = fmt.Sprintf("%.40s", name)
 		if near := typo.Nearest(name, names); near != "" {
 			c.fail("%s%s: unknown field: did you mean %q?", place, name, near)
@@ -300,9 +327,11 @@ func (c *checker) declaration(p part) {
 	if len(d.When) > 0 && !isTemplate(d.When) && string(d.When) != "true" && string(d.When) != "false" {
 		c.fail(`%s.when: write true, false, or an expression such as "${port > 0}"`, p.place())
 	}
+
 	if len(d.Each) > 0 && !isTemplate(d.Each) && d.Each[0] != '[' && d.Each[0] != '{' {
 		c.fail(`%s.each: write a list, an object, or an expression such as "${sites}"`, p.place())
 	}
+
 	name := p.name()
 	switch {
 	case p.list == "handlers" && name == "", p.expands("name") && collection.IsTemplate(name):
@@ -335,19 +364,23 @@ func (c *checker) declaredPart(p part) {
 			}[field]
 		}
 	}
+
 	v, err := decodePart(p, fields)
 	if err != nil {
 		c.fail("%s: %v", p.place(), err)
 		return
 	}
+
 	if e, ok := v.(*Entry); ok && len(e.templatedIDs()) > 0 {
 		d, _ := collection.Get(e.Collection)
 		c.check(CheckName("resource", e.Name))
 		if err := cmp.Or(e.checkFields(), d.CheckShape(e.attributes())); err != nil {
 			c.fail("%s: %v", e.Label(), err)
 		}
+
 		return
 	}
+
 	switch v := v.(type) {
 	case Resource:
 		v.validate(c)
@@ -365,9 +398,11 @@ func decodePart(p part, fields map[string]any) (preserver, error) {
 	if err := decode(ToJSON(fields), v); err != nil {
 		return nil, err
 	}
+
 	if field := untypedField(v); field != "" {
 		return nil, fmt.Errorf("%s: gives a string, which this field cannot be", field)
 	}
+
 	return v, nil
 }
 
@@ -379,6 +414,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 		return collection.IsTemplate(address) || addresses[address] || addresses[kind+"://"] ||
 			(kind == "file" && inTree && addresses["tree://"+tree])
 	}
+
 	for _, on := range h.On {
 		kind, _, _ := strings.Cut(on, "://")
 		watched := slices.Contains([]string{"file", "tree", "resource", "package"}, kind) || collection.IsTemplate(kind)
@@ -387,6 +423,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 				"package://NAME or resource://COLLECTION/NAME", p.place(), on)
 		}
 	}
+
 	for i, do := range h.Do {
 		label := fmt.Sprintf("%s.do[%d]", p.place(), i)
 		if !exists(do.Resource) ||
@@ -394,6 +431,7 @@ func (a *Application) validateDeclaredHandler(c *checker, p part, h *Handler, ad
 			a.validateAction(c, label, do)
 		}
 	}
+
 	if len(TemplatesIn(ToJSON(h.Risky))) == 0 {
 		c.risky(p.place(), h.Risky)
 	}

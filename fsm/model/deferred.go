@@ -57,6 +57,7 @@ func (p *DeferredPlan) Edited() []string {
 	if p.Kind == DeferredApplication {
 		return []string{p.AppID}
 	}
+
 	return p.AppIDs
 }
 

@@ -56,22 +56,27 @@ func (w *Webhook) Validate() error {
 	if w.ServerName == "" || strings.ContainsAny(w.ServerName, "/@?# \t\r\n") {
 		c.fail("serverName is %q: give the name or address of the server alone", w.ServerName)
 	}
+
 	if w.Port != nil && (*w.Port < 1 || *w.Port > 65535) {
 		c.fail("port is %d: give a number from 1 to 65535, or null", *w.Port)
 	}
+
 	if w.Path != "" && !strings.HasPrefix(w.Path, "/") {
 		c.fail("path is %q: it must begin with /", w.Path)
 	}
+
 	for _, h := range w.Headers {
 		if h.Name == "" || strings.ContainsAny(h.Name+h.Value, "\r\n\x00") {
 			c.fail("header %q: give a name, and no line breaks", h.Name)
 		}
 	}
+
 	for _, p := range w.Parameters {
 		if p.Name == "" {
 			c.fail("a parameter has no name: give one")
 		}
 	}
+
 	w.validateEvents(&c)
 	return c.err()
 }
@@ -100,6 +105,7 @@ func (w *WebhookRow) Ranges() []string {
 	if len(w.Document.Events) > 0 {
 		r = append(r, EventWebhooks)
 	}
+
 	return r
 }
 
@@ -139,15 +145,19 @@ func (n *NotificationChannel) Validate() error {
 	if n.Channel == "" {
 		c.fail("channel is missing: name the kind of channel")
 	}
+
 	if n.Value != "" && !json.Valid([]byte(n.Value)) {
 		c.fail("value must be a string that contains JSON")
 	}
+
 	for _, v := range n.NotifiableViews {
 		if v.ActionType == "" {
 			c.fail("notifiableViews has an element without an actionType: give one")
 		}
+
 		c.unique("action type", v.ActionType)
 	}
+
 	return c.err()
 }
 
@@ -179,6 +189,7 @@ func (m *RpmModule) Validate() error {
 			c.system("rpm module "+f[0], f[1], "+-._", "")
 		}
 	}
+
 	return c.err()
 }
 
@@ -214,12 +225,15 @@ func (g *Git) Validate() error {
 	if g.Endpoint == "" || strings.HasPrefix(g.Endpoint, "-") || strings.ContainsAny(g.Endpoint, " \t\r\n\x00") {
 		c.fail("endpoint is missing or invalid: give the URL of the repository")
 	}
+
 	if strings.HasPrefix(g.Branch, "-") || strings.ContainsAny(g.Branch, " \t\r\n\x00") {
 		c.fail("branch is %q: give the name of a branch", g.Branch)
 	}
+
 	if g.AuthenticationMethod != "" {
 		c.oneOf("authenticationMethod", g.AuthenticationMethod, "HTTPS", "SSH")
 	}
+
 	return c.err()
 }
 
@@ -245,6 +259,7 @@ func orElse(value, other string) string {
 	if value == "" {
 		return other
 	}
+
 	return value
 }
 
@@ -253,5 +268,6 @@ func list[T any](l []T) []T {
 	if l == nil {
 		return []T{}
 	}
+
 	return l
 }

@@ -27,13 +27,16 @@ func Merge[T any](doc T, patch []byte) (T, error) {
 	if jsontext.Value(patch).Kind() == 'n' {
 		return out, Errorf(Invalid, "the document must be an object, not null")
 	}
+
 	text, err := json.Marshal(doc)
 	if err != nil {
 		return out, Errorf(Internal, "document cannot be written: %v", err)
 	}
+
 	if err := jsonv2.Unmarshal(text, &out); err != nil {
 		return out, Errorf(Internal, "document cannot be read again: %v", err)
 	}
+
 	return out, decode(patch, &out)
 }
 
@@ -41,6 +44,7 @@ func decode(data []byte, v any) error {
 	if err := jsonv2.Unmarshal(data, v, jsonv2.WithUnmarshalers(jsonv2.UnmarshalFromFunc(readStruct))); err != nil {
 		return decodeError(data, err)
 	}
+
 	return nil
 }
 
@@ -54,6 +58,7 @@ func (c *preserved) keep(name string, value json.RawMessage) {
 	if c.fields == nil {
 		c.fields = map[string]json.RawMessage{}
 	}
+
 	c.fields[name] = value
 }
 
@@ -72,23 +77,29 @@ func readStruct(dec *jsontext.Decoder, v any) error {
 	if s.Kind() != reflect.Struct || (!carries && (readsItself || dec.PeekKind() != '{')) {
 		return errors.ErrUnsupported
 	}
+
 	if !carries {
 		return readFields(dec, fieldsOf(nil, s), nil, false)
 	}
+
 	if dec.PeekKind() == '{' {
 		if a, ok := v.(*Application); ok {
 			defer a.nameParameters()
 		}
+
 		return readFields(dec, fieldsOf(nil, s), carrier.preservedFields(), isPart(v))
 	}
+
 	if f, ok := v.(*File); ok && dec.PeekKind() == '"' { // old exports list only the names of files
 		*f = File{}
 		return jsonv2.UnmarshalDecode(dec, &f.Name)
 	}
+
 	raw, err := dec.ReadValue()
 	if err == nil && raw.Kind() != 'n' {
 		err = &jsonv2.SemanticError{JSONKind: raw.Kind(), GoType: s.Type()}
 	}
+
 	s.SetZero()
 	return err
 }
@@ -99,20 +110,24 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 	if _, err := dec.ReadToken(); err != nil {
 		return err
 	}
+
 	for dec.PeekKind() != '}' {
 		token, err := dec.ReadToken()
 		if err != nil {
 			return err
 		}
+
 		name := token.String()
 		into, err := fieldNamed(fields, name, dec)
 		if err != nil {
 			return err
 		}
+
 		var unknown json.RawMessage
 		if !into.IsValid() {
 			into = reflect.ValueOf(&unknown).Elem()
 		}
+
 		kind := dec.PeekKind()
 		into.SetZero()
 		if templates && mayBeUntyped(into.Type(), kind) {
@@ -120,9 +135,11 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 		} else {
 			err = jsonv2.UnmarshalDecode(dec, into.Addr().Interface())
 		}
+
 		if err != nil {
 			return err
 		}
+
 		switch {
 		case c == nil:
 		case unknown != nil:
@@ -133,6 +150,7 @@ func readFields(dec *jsontext.Decoder, fields []field, c *preserved, templates b
 			c.drop(name)
 		}
 	}
+
 	_, err := dec.ReadToken()
 	return err
 }
@@ -143,6 +161,7 @@ func mayBeUntyped(t reflect.Type, kind jsontext.Kind) bool {
 	if t == reflect.TypeFor[*Risky]() {
 		return kind != 'n'
 	}
+
 	return kind == '"' && t.Kind() != reflect.String && t != reflect.TypeFor[*string]() &&
 		t != reflect.TypeFor[json.RawMessage]()
 }
@@ -153,16 +172,20 @@ func readOrKeep(dec *jsontext.Decoder, into reflect.Value) (json.RawMessage, err
 	if err != nil {
 		return nil, err
 	}
+
 	if err = jsonv2.Unmarshal(raw, into.Addr().Interface()); err == nil {
 		return nil, nil
 	}
+
 	if len(TemplatesIn(json.RawMessage(raw))) > 0 {
 		into.SetZero()
 		return json.RawMessage(raw.Clone()), nil
 	}
+
 	if ours, ok := errors.AsType[*Error](err); ok {
 		return nil, ours
 	}
+
 	return nil, Errorf(Invalid, "%s must be %s, not a string", JSONPlace(dec.StackPointer()), kindFor(into.Type()))
 }
 
@@ -178,6 +201,7 @@ func emptyOf(kind jsontext.Kind) json.RawMessage {
 	case 'f':
 		return json.RawMessage("false")
 	}
+
 	return json.RawMessage("null")
 }
 
@@ -194,12 +218,14 @@ func preservedMap(v preserver, always map[string]any) map[string]any {
 	for name, value := range v.preservedFields().fields {
 		out[name] = value
 	}
+
 	maps.Copy(out, always)
 	for _, f := range fieldsOf(nil, reflect.ValueOf(v).Elem()) {
 		if !f.value.IsZero() {
 			out[f.name] = jsonValue(f.value)
 		}
 	}
+
 	return out
 }
 
@@ -216,8 +242,10 @@ func jsonValue(v reflect.Value) any {
 		for i := range list {
 			list[i] = jsonValue(v.Index(i))
 		}
+
 		return list
 	}
+
 	return v.Interface()
 }
 
@@ -243,6 +271,7 @@ func fieldsOf(list []field, s reflect.Value) []field {
 			list = append(list, field{name, s.Field(i), strings.Contains(string(f.Tag), `readonly:"true"`)})
 		}
 	}
+
 	return list
 }
 
@@ -253,6 +282,7 @@ func fieldNamed(fields []field, name string, dec *jsontext.Decoder) (reflect.Val
 			return f.value, nil
 		}
 	}
+
 	for _, f := range fields {
 		if strings.EqualFold(f.name, name) {
 			return reflect.Value{}, Errorf(Invalid,
@@ -260,6 +290,7 @@ func fieldNamed(fields []field, name string, dec *jsontext.Decoder) (reflect.Val
 				JSONPlace(dec.StackPointer().Parent()), name, f.name, f.name)
 		}
 	}
+
 	return reflect.Value{}, nil
 }
 
@@ -275,5 +306,6 @@ func ToJSON(v any) json.RawMessage {
 	if err != nil {
 		panic(fmt.Sprintf("write %T as JSON: %v", v, err))
 	}
+
 	return b
 }

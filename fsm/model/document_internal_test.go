@@ -12,6 +12,7 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 		Name string         `json:"name"`
 		More map[string]any `json:"more"`
 	}
+
 	type base struct {
 		Kept string `json:"kept"`
 	}
@@ -25,6 +26,7 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 		Hidden    string           `json:"-"`
 		Plain     int
 	}
+
 	for _, c := range []struct{ body, want string }{
 		{`{"className": "a", "inner": {"name": "b", "more": {"Name": 1, "name": 2}}, "list": [{"name": "c"}, {}], "byName": {"Name": {"name": "d"}, "NAME": {}}}`, ""},
 		{`{"value": {"Name": 1, "name": 2, "ClassName": 3}, "unknown": {"Name": 1}, "unKnown": [], "hidden": "x", "Hidden": "y", "Plain": 1}`, ""},
@@ -45,6 +47,7 @@ func TestFieldNamesAreCaseSensitive(t *testing.T) {
 			(c.want != "" && (CodeOf(err) != Invalid || !strings.Contains(err.Error(), c.want))) {
 			t.Errorf("%s: %v, want %q", c.body, err, c.want)
 		}
+
 		if _, err := Merge(doc{}, []byte(c.body)); c.want != "" && CodeOf(err) != Invalid {
 			t.Errorf("merging %s: %v", c.body, err)
 		}
@@ -75,15 +78,18 @@ func FuzzNames(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
+
 	f.Add([]byte(`{"name": "a", "Files": [{"Name": 1}], "files": [{"name": "f", "PATH": ""}]}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if _, err := Decode[Setting](data); err != nil {
 			return
 		}
+
 		var all map[string]json.RawMessage
 		if json.Unmarshal(data, &all) != nil {
 			return
 		}
+
 		for key := range all {
 			for _, f := range fieldsOf(nil, reflect.ValueOf(Setting{})) {
 				if name := f.name; key != name && strings.EqualFold(key, name) {

@@ -63,6 +63,7 @@ func document(t *testing.T, p part) model.Application {
 	if err != nil {
 		t.Fatalf("%s: %v", p.given, err)
 	}
+
 	return a
 }
 
@@ -73,12 +74,14 @@ func listed(t *testing.T, a model.Application, list string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var all map[string]json.RawMessage
 	var entities []json.RawMessage
 	if err := errors.Join(json.Unmarshal(text, &all), json.Unmarshal(all[list], &entities)); err != nil ||
 		len(entities) != 1 {
 		t.Fatalf("%s: %v", text, err)
 	}
+
 	return string(entities[0])
 }
 
@@ -92,14 +95,17 @@ func TestPartsAreReturnedAsGiven(t *testing.T) {
 			if err := errors.Join(json.Unmarshal([]byte(p.given), &given), json.Unmarshal([]byte(back), &got)); err != nil {
 				t.Fatal(err)
 			}
+
 			if fmt.Sprint(given) != fmt.Sprint(got) {
 				t.Errorf("given %s\ncame back %s", p.given, back)
 			}
+
 			p.change(&a)
 			after := listed(t, a, p.list)
 			if !strings.Contains(after, p.changed) {
 				t.Errorf("the change does not show: %s", after)
 			}
+
 			again, err := model.Decode[model.Application]([]byte(`{"name":"x","` + p.list + `":[` + after + `]}`))
 			if err != nil || listed(t, again, p.list) != after {
 				t.Errorf("%s is not stable: %v", after, err)
@@ -151,10 +157,12 @@ func TestMergeRefuses(t *testing.T) {
 			t.Errorf("%s: %+v, %v; want a message with %q", patch, got, err, text)
 		}
 	}
+
 	got, err := model.Merge(doc, []byte(`{"link":"l","value":null}`))
 	if err != nil || got.Key != "k" || got.Link != "l" || (string(got.Value) != "null" && got.Value != nil) {
 		t.Errorf("%+v %v", got, err)
 	}
+
 	if doc.Link != "" || string(doc.Value) != "1" {
 		t.Errorf("the document that was merged into is changed: %+v", doc)
 	}
@@ -167,6 +175,7 @@ func TestHandlersAndActions(t *testing.T) {
 			t.Errorf("key %q: %v", key, !want)
 		}
 	}
+
 	for resource, want := range map[string]string{
 		"file://a":     "file a true",
 		"service://b":  "service b true",
@@ -190,10 +199,12 @@ func TestFindingParts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if a.File("f") != &a.Files[0] || a.Service("s") != &a.Services[0] || a.Package("p") != &a.Packages[0] ||
 		a.Handler("h") != &a.Handlers[1] || a.Parameter("port") != &a.Parameters[0] {
 		t.Error("a part that is there is not found")
 	}
+
 	if a.File("g") != nil || a.Service("") != nil || a.Package("f") != nil ||
 		a.Handler("") != nil || a.Parameter("Port") != nil {
 		t.Error("a part is found that is not there; handlers without a name have none, parameters are known by key")
@@ -214,6 +225,7 @@ func TestMarks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		start, end := f.Marks()
 		if got := start + " " + end; got != want {
 			t.Errorf("%s: %q, want %q", template, got, want)
@@ -245,6 +257,7 @@ func TestInvalidPathsModesAndOwners(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		err = f.Validate()
 		if (c.text == "" && err != nil) ||
 			(c.text != "" && (model.CodeOf(err) != model.Invalid || !strings.Contains(fmt.Sprint(err), c.text))) {
@@ -264,11 +277,13 @@ func TestInvalidSystemNames(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := a.Validate(); model.CodeOf(err) != model.Invalid {
 				t.Errorf("%s %q was taken: %v", kind, name, err)
 			}
 		}
 	}
+
 	for doc, ok := range map[string]bool{
 		`{"packages":[{"name":"libstdc++6"},{"name":"python3.11"},{"name":"a:amd64"}]}`:               true,
 		`{"services":[{"name":"getty@tty1.service"},{"name":"systemd-fsck@dev-disk\\x2d1.service"}]}`: true,
@@ -279,6 +294,7 @@ func TestInvalidSystemNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := a.Validate(); (err == nil) != ok {
 			t.Errorf("%s: %v", doc, err)
 		}
@@ -291,6 +307,7 @@ func mustJSON(t *testing.T, v any) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(b)
 }
 
@@ -301,6 +318,7 @@ func TestValidationReportsAllMistakes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var e *model.Error
 	if err := a.Validate(); !errors.As(err, &e) || len(e.Messages) != 5 {
 		t.Errorf("%d strings: %v", len(e.Messages), err)
@@ -356,12 +374,15 @@ func TestErrors(t *testing.T) {
 	if model.CodeOf(wrapped) != model.Conflict || !errors.Is(wrapped, cause) || e.Error() != "one; two: unexpected EOF" {
 		t.Errorf("%s %v", model.CodeOf(wrapped), e)
 	}
+
 	if model.CodeOf(nil) != "" || model.CodeOf(cause) != model.Internal {
 		t.Errorf("nil is %q, any error %q", model.CodeOf(nil), model.CodeOf(cause))
 	}
+
 	if got := (&model.Error{Code: model.Gone}).Error(); got != "gone" {
 		t.Errorf("without a message: %q", got)
 	}
+
 	inner := model.Errorf(model.NotFound, "x")
 	if outer := fmt.Errorf("%w: %w", model.Errorf(model.Unknown, "y"), inner); model.CodeOf(outer) != model.Unknown {
 		t.Errorf("the first code counts, not %s", model.CodeOf(outer))
@@ -382,13 +403,16 @@ func FuzzName(f *testing.F) {
 	for _, s := range []string{"web", "a b", "..", "a/b", "é", "%", "\x00"} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, name string) {
 		if err := model.CheckName("host", name); err != nil {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatalf("code of %v", err)
 			}
+
 			return
 		}
+
 		link := model.LinkTarget{Organization: "o", Environment: "e", Host: name, Key: "k"}
 		if got, err := model.ParseLink(link.String()); err != nil || got != link {
 			t.Fatalf("%q: %+v %v", name, got, err)
@@ -404,14 +428,17 @@ func FuzzTime(f *testing.F) {
 	} {
 		f.Add(s)
 	}
+
 	f.Fuzz(func(t *testing.T, s string) {
 		at, err := model.ParseTime("date", s)
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatalf("code of %v", err)
 			}
+
 			return
 		}
+
 		again, err := model.ParseTime("date", model.FormatTime(at))
 		if err != nil || !again.Equal(at.Truncate(time.Millisecond)) {
 			t.Fatalf("%q is %v, then %v: %v", s, at, again, err)

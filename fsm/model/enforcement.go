@@ -22,6 +22,7 @@ func (e EffectiveDrift) With(level string, r DriftRule) EffectiveDrift {
 		e.Drift = r.Drift
 		e.From = level
 	}
+
 	e.DriftAttempts = cmp.Or(r.DriftAttempts, e.DriftAttempts)
 	e.DriftWait = cmp.Or(r.DriftWait, e.DriftWait)
 	return e
@@ -59,13 +60,16 @@ func (c Correction) String() string {
 	if c.Attempts == 0 {
 		return "the correction waits: " + c.Error
 	}
+
 	if !c.GaveUp {
 		return fmt.Sprintf("correction %d failed: %s", c.Attempts, c.Error)
 	}
+
 	attempts := fmt.Sprintf("%d attempts", c.Attempts)
 	if c.Attempts == 1 {
 		attempts = "1 attempt"
 	}
+
 	return "the agent gave up correcting it after " + attempts + ": " + cmp.Or(c.Error, "something keeps changing it")
 }
 

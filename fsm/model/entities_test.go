@@ -22,22 +22,28 @@ func fuzzDocument[T any, P checked[T]](t *testing.T, data []byte, prepare func(P
 		if model.CodeOf(err) != model.Invalid {
 			t.Fatalf("code of %v", err)
 		}
+
 		return
 	}
+
 	if prepare != nil {
 		prepare(&doc)
 	}
+
 	if err := P(&doc).Validate(); err != nil && model.CodeOf(err) != model.Invalid {
 		t.Fatalf("code of %v", err)
 	}
+
 	text, err := json.Marshal(doc)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	again, err := model.Decode[T](text)
 	if err != nil {
 		t.Fatalf("%s: %v", text, err)
 	}
+
 	if text2, err := json.Marshal(again); err != nil || !bytes.Equal(text, text2) {
 		t.Fatalf("not stable:\n%s\n%s\n%v", text, text2, err)
 	}
@@ -122,8 +128,10 @@ func fuzzPlain[T any](t *testing.T, data []byte) {
 		if model.CodeOf(err) != model.Invalid {
 			t.Fatalf("code of %v", err)
 		}
+
 		return
 	}
+
 	fuzzDocument[plainDocument[T]](t, data, nil)
 }
 
@@ -153,6 +161,7 @@ func TestLinksToEveryLevel(t *testing.T) {
 			t.Errorf("%s: %+v %v", link, got, err)
 		}
 	}
+
 	for _, link := range []string{
 		"", "organizations", "organizations//settings/k", "organizations/o", "organizations/o/settings/",
 		"organizations/o/settings", "settings/k",
@@ -239,16 +248,19 @@ func TestFlavors(t *testing.T) {
 	if got := model.FlavorNames(); got != "centos, cloud-init, debian, fedora, opensuse, ubuntu, windows" {
 		t.Errorf("flavors %s", got)
 	}
+
 	ids := map[string]bool{}
 	for i, f := range model.Flavors() {
 		if f.UUID != model.Flavors()[i].UUID || ids[f.UUID] || len(f.Parameters) == 0 {
 			t.Errorf("flavor %+v", f)
 		}
+
 		ids[f.UUID] = true
 		for _, p := range f.Parameters {
 			if p.Validate() != nil || ids[p.UUID] || len(p.Value) == 0 {
 				t.Errorf("parameter %+v of %s", p, f.Name)
 			}
+
 			ids[p.UUID] = true
 		}
 	}

@@ -62,6 +62,7 @@ func ListOf(name string) string {
 	case TypeFiles, TypeDirectories, TypePackages, TypeServices, TypeUsers, TypeGroups:
 		return name
 	}
+
 	return ""
 }
 
@@ -71,9 +72,11 @@ func (e *Entry) Ref() ResourceRef {
 	if e.binding.Each != "" {
 		name = plainName(name)
 	}
+
 	if d, ok := collection.Get(e.Collection); ok {
 		return ResourceRef{e.Collection, d.IDOf(name, e.Attributes), e.Name}
 	}
+
 	return ResourceRef{e.Collection, name, e.Name}
 }
 
@@ -84,6 +87,7 @@ func (e *Entry) Apply() (string, map[string]any) {
 	if want["ensure"] == "absent" {
 		verb = "Remove "
 	}
+
 	return verb + collection.Noun(e.Collection) + " " + e.Name, want
 }
 
@@ -97,6 +101,7 @@ func (e *Entry) Placed() Place {
 	if d, _ := collection.Get(e.Collection); d.Early {
 		return cmp.Or(e.Place, BeforePackages)
 	}
+
 	return cmp.Or(e.Place, BeforeServices)
 }
 
@@ -105,6 +110,7 @@ func (e *Entry) Restarts() bool {
 	if e.Restart != nil {
 		return *e.Restart
 	}
+
 	return slices.Contains([]string{"lines", "blocks", "ini", "links", "archives", "git"}, e.Collection)
 }
 
@@ -122,6 +128,7 @@ func (e *Entry) EditedFile() string {
 	case "hostname":
 		return "/etc/hostname"
 	}
+
 	return ""
 }
 
@@ -141,18 +148,22 @@ func (e *Entry) Templates() (out []EntryTemplate) {
 	if e.Verbatim {
 		return nil
 	}
+
 	given := e.attributes()
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		if e.IsData(name) {
 			continue
 		}
+
 		collection.MapTexts(given[name], func(text string) any {
 			if collection.IsTemplate(text) {
 				out = append(out, EntryTemplate{name, text})
 			}
+
 			return nil
 		})
 	}
+
 	return out
 }
 
@@ -161,6 +172,7 @@ func (e *Entry) IsData(attribute string) bool {
 	if !e.binding.Expanded && e.Collection != collection.Commands {
 		return false
 	}
+
 	d, _ := collection.Get(e.Collection)
 	return d.IsScript(attribute) || (e.binding.Expanded && d.IsID(attribute))
 }
@@ -180,6 +192,7 @@ func (a *Application) appendEntries(out []Resource, place Place) []Resource {
 			out = append(out, &a.Entries[i])
 		}
 	}
+
 	return out
 }
 
@@ -190,6 +203,7 @@ func (e *Entry) validate(c *checker) {
 		c.fail("%s: %v", e.Label(), err)
 		return
 	}
+
 	c.unique(collection.Noun(e.Collection), e.Ref().Key)
 	if e.Collection == "links" {
 		c.unique("path", path.Clean(e.path()))
@@ -202,16 +216,20 @@ func (e *Entry) checkCollection() error {
 	if _, ok := collection.Get(e.Collection); ok || pluginCollection.MatchString(e.Collection) {
 		return nil
 	}
+
 	if list := ListOf(e.Collection); list != "" {
 		return fmt.Errorf("%s have a list of their own: move it from \"resources\" to %q", list, list)
 	}
+
 	var known []string
 	for _, d := range collection.List() {
 		known = append(known, d.Name)
 	}
+
 	if near := typo.Nearest(fmt.Sprintf("%.40s", e.Collection), known); near != "" {
 		return fmt.Errorf("there is no collection %.40q: did you mean %q?", e.Collection, near)
 	}
+
 	return fmt.Errorf("there is no collection %.80q: use %s, or plugin.NAME with a name in small letters",
 		e.Collection, strings.Join(known, ", "))
 }
@@ -222,15 +240,18 @@ func (e *Entry) checkFields() error {
 	for _, f := range fieldsOf(nil, reflect.ValueOf(e).Elem()) {
 		known = append(known, f.name)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(e.fields)) {
 		if !slices.Contains(known, name) {
 			return fmt.Errorf("there is no field %.40q: move it into \"attributes\", or use one of %s",
 				name, strings.Join(known, ", "))
 		}
 	}
+
 	if e.Place == AfterServices && e.Restart != nil && *e.Restart {
 		return fmt.Errorf("restart has no effect with place %s: restart the service in a handler", AfterServices)
 	}
+
 	return nil
 }
 
@@ -239,6 +260,7 @@ func (e *Entry) checkAttributes() error {
 		return fmt.Errorf("the attributes have %d bytes, but the maximum is %d: use a file",
 			len(e.Attributes), MaxAttributeBytes)
 	}
+
 	given, err := collection.ParseObject(e.Attributes)
 	d, builtIn := collection.Get(e.Collection)
 	id := e.Ref().Key
@@ -252,10 +274,12 @@ func (e *Entry) checkAttributes() error {
 	case !builtIn:
 		return nil
 	}
+
 	var templated []string
 	for _, t := range e.Templates() {
 		templated = append(templated, t.Attribute)
 	}
+
 	return d.Check(id, given, slices.Compact(templated))
 }
 
@@ -268,11 +292,13 @@ func (a *Application) validateEntries(c *checker) {
 			c.fail("%s: place is %.40q: use %s, %s, %s or %s", e.Label(), e.Place, BeforePackages,
 				BeforeFiles, BeforeServices, AfterServices)
 		}
+
 		if file := e.EditedFile(); file != "" && c.seen[[2]string{"path", file}] {
 			c.fail("%s edits %s, which the application also describes as a whole, so each would undo the other: keep one",
 				e.Label(), file)
 		}
 	}
+
 	if len(a.Entries) > 0 {
 		f := a.Footprint()
 		if overlap := f.Overlap(f); overlap != "" {

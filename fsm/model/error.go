@@ -46,9 +46,11 @@ func (e *Error) Error() string {
 			s += "; " + m
 		}
 	}
+
 	if e.Err != nil {
 		s += ": " + e.Err.Error()
 	}
+
 	return s
 }
 
@@ -65,10 +67,12 @@ func CodeOf(err error) Code {
 	if err == nil {
 		return ""
 	}
+
 	var e *Error
 	if errors.As(err, &e) {
 		return e.Code
 	}
+
 	return Internal
 }
 

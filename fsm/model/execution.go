@@ -41,6 +41,7 @@ func (c *HostCommand) Validate() error {
 	case c.As != "" && !regexp.MustCompile(`^\w[\w.@$-]{0,63}$`).MatchString(c.As):
 		return Errorf(Invalid, "as is %.80q: give the name of an account", c.As)
 	}
+
 	_, _, err := c.Times()
 	return err
 }
@@ -59,9 +60,11 @@ func commandTime(field, text string) (time.Duration, error) {
 		n, err = strconv.ParseUint(days, 10, 8)
 		d = time.Duration(n) * 24 * time.Hour
 	}
+
 	if err != nil || d < time.Second || d > maxCommandTime {
 		return 0, Errorf(Invalid, "%s is %.40q: give a time from 1s to 7d", field, text)
 	}
+
 	return d, nil
 }
 
@@ -70,6 +73,7 @@ func (c *HostCommand) Program() string {
 	if c.Script != "" || len(c.Argv) == 0 {
 		return "a script"
 	}
+
 	name, _, _ := strings.Cut(c.Argv[0], " ")
 	name, _, _ = strings.Cut(path.Base(name), "=")
 	return strings.ToValidUTF8(name[:min(len(name), 80)], "")
@@ -81,9 +85,11 @@ func (c *HostCommand) Line() string {
 	if c.Script != "" {
 		words = append(words, "sha256:"+c.Script)
 	}
+
 	for _, arg := range c.Argv {
 		words = append(words, ShellWord(arg))
 	}
+
 	return strings.Join(words, " ")
 }
 
@@ -143,6 +149,7 @@ func (e *ExecutionRow) Deadline() time.Time {
 	if e.Token == "" {
 		return e.Created.Add(e.Expires)
 	}
+
 	return e.Started.Add(e.Limit + e.Expires + time.Minute)
 }
 
@@ -160,6 +167,7 @@ func (e *ExecutionRow) Ranges() []string {
 	case e.Output != "":
 		return []string{ObjectsOf(e.Rollout), ExecutionsWithOutput}
 	}
+
 	return []string{ObjectsOf(e.Rollout)}
 }
 

@@ -49,12 +49,14 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 		instances: map[string][]string{},
 		seen:      map[string]bool{},
 	}
+
 	doc := &x.to.Document
 	for _, p := range a.Document.parts() {
 		if err := x.part(p); err != nil {
 			return nil, &ExpansionError{p.label(), err}
 		}
 	}
+
 	if len(TemplatesIn(ToJSON(a.Document.Risky))) > 0 {
 		fields := part{value: &Service{Handling: a.Document.Handling}}.fields()
 		value, err := x.field(fields["risky"], reflect.TypeFor[Risky](), nil, false)
@@ -62,13 +64,16 @@ func (a *ApplicationRow) Expand(evaluate Evaluator) (*ApplicationRow, error) {
 		if err == nil {
 			err = doc.Risky.UnmarshalJSON(ToJSON(value))
 		}
+
 		if err != nil {
 			return nil, &ExpansionError{"risky", err}
 		}
 	}
+
 	if err := doc.Validate(); err != nil {
 		return nil, &ExpansionError{Err: err}
 	}
+
 	return x.to, nil
 }
 
@@ -89,6 +94,7 @@ func (a *ApplicationRow) Unexpanded() *ApplicationRow {
 			expanded:      true,
 		},
 	}
+
 	out.Files = map[string]FileState{}
 	return out
 }
@@ -107,6 +113,7 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := a.Unexpanded()
 	doc.Name = a.Document.Name
 	doc.Parameters = a.Document.Parameters
@@ -119,12 +126,15 @@ func (a *ApplicationRow) DecodeExpansion(data []byte) (*ApplicationRow, error) {
 			e.binding.Each = "[]"
 		}
 	}
+
 	for i := range doc.Trees {
 		out.ExpandTree(&doc.Trees[i], cmp.Or(a.Document.Tree(doc.Trees[i].Name), &Tree{}).entries)
 	}
+
 	for i := range doc.Handlers {
 		doc.Handlers[i].Do = slices.DeleteFunc(doc.Handlers[i].Do, func(do Action) bool { return do.Action == "update" })
 	}
+
 	out.Document = doc
 	return out, nil
 }
@@ -145,16 +155,19 @@ func (x *expander) part(p part) error {
 	if address := p.address(p.name()); x.instances[address] == nil {
 		x.instances[address] = []string{}
 	}
+
 	if len(d.Each) > 0 {
 		var err error
 		if items, err = Items(d.Each, x.with(nil)); err != nil {
 			return fmt.Errorf("each: %w", err)
 		}
 	}
+
 	x.items += len(items)
 	if x.items > maxItems {
 		return fmt.Errorf("each: the application would have more than %d items", maxItems)
 	}
+
 	fields := p.fields()
 	first := map[string]int{}
 	for i, item := range items {
@@ -162,6 +175,7 @@ func (x *expander) part(p part) error {
 		if other, twice := first[item.Key]; wanted && twice && hasInstances(p) {
 			return fmt.Errorf("each: items %d and %d are both named %.80q", other, i, item.Key)
 		}
+
 		if wanted {
 			first[item.Key] = i
 			err = x.instance(p, maps.Clone(fields), item, Binding{
@@ -171,12 +185,14 @@ func (x *expander) part(p part) error {
 				Count:    len(items),
 			})
 		}
+
 		if err != nil && item.Value != nil {
 			return fmt.Errorf("item %.80q: %w", item.Key, err)
 		} else if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -188,13 +204,16 @@ func (x *expander) when(condition, item json.RawMessage) (bool, error) {
 	if len(condition) == 0 {
 		return true, nil
 	}
+
 	value, err := EvaluateJSON(condition, x.with(item))
 	if err != nil {
 		return false, fmt.Errorf("when: %w", err)
 	}
+
 	if text := string(value); text != "true" && text != "false" {
 		return false, fmt.Errorf("when: gives %s, not true or false", JSONKind(jsontext.Value(value).Kind()))
 	}
+
 	return string(value) == "true", nil
 }
 
@@ -207,6 +226,7 @@ func (x *expander) field(value any, t reflect.Type, item json.RawMessage, late b
 	if len(templatesIn(value)) == 0 {
 		return value, nil
 	}
+
 	return collection.Evaluate(value, t, x.withoutSecrets(item, late))
 }
 
@@ -217,9 +237,11 @@ func (x *expander) withoutSecrets(item json.RawMessage, late bool) collection.Ev
 		if x.bytes > maxExpandedBytes {
 			return nil, errExpansionTooLarge
 		}
+
 		if !late && bytes.Contains(value, []byte(MaskText)) && !strings.Contains(template, MaskText) {
 			return nil, errSecret
 		}
+
 		return value, err
 	}
 }
@@ -233,43 +255,53 @@ func (x *expander) instance(p part, fields map[string]any, item Item, b Binding)
 	if p.list == "handlers" {
 		x.nameInstances(fields)
 	}
+
 	for _, f := range fieldsOf(nil, reflect.ValueOf(p.value).Elem()) {
 		if fields[f.name] == nil || !p.expands(f.name) {
 			continue
 		}
+
 		text, _ := fields[f.name].(string)
 		late := (f.name == "password" || f.name == "location") && collection.IsTemplate(text)
 		if late {
 			b.Secret = text
 		}
+
 		if fields[f.name], err = x.field(fields[f.name], f.value.Type(), item.Value, late); err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}
 	}
+
 	if e, ok := p.value.(*Entry); ok {
 		if fields["attributes"], err = x.ids(e, item.Value); err != nil {
 			return err
 		}
 	}
+
 	if b.Each != "" && hasInstances(p) {
 		fields["name"] = InstanceName(p.name(), item.Key)
 	}
+
 	text := string(ToJSON(fields))
 	x.bytes += len(text)
 	if x.bytes > maxExpandedBytes {
 		return errExpansionTooLarge
 	}
+
 	if p.list != "handlers" && b.Secret == "" && x.seen[p.list+text] { // two lists may name one package
 		return nil
 	}
+
 	x.seen[p.list+text] = true
 	v, err := decodePart(p, fields)
 	if err != nil {
 		return err
 	}
+
 	if d, ok := v.(declared); ok {
 		d.declaration().binding = b
 	}
+
 	return x.add(p, v)
 }
 
@@ -282,6 +314,7 @@ func (x *expander) ids(e *Entry, item json.RawMessage) (given map[string]any, er
 			return nil, fmt.Errorf("attribute %q: %w", name, err)
 		}
 	}
+
 	return given, nil
 }
 
@@ -293,6 +326,7 @@ func (x *expander) add(p part, v preserver) error {
 		if stored.Content == "" && v.NeedsContent() {
 			return errors.New("it has no content: give or upload one, or state keepContent")
 		}
+
 		x.to.Files[v.Name] = stored
 	case *Tree:
 		x.to.ExpandTree(v, p.value.(*Tree).entries)
@@ -301,6 +335,7 @@ func (x *expander) add(p part, v preserver) error {
 			return err
 		}
 	}
+
 	address := p.address(p.name())
 	x.instances[address] = append(x.instances[address], p.address(part{value: v}.name()))
 	for _, f := range fieldsOf(nil, reflect.ValueOf(&x.to.Document).Elem()) {
@@ -308,6 +343,7 @@ func (x *expander) add(p part, v preserver) error {
 			f.value.Set(reflect.Append(f.value, reflect.ValueOf(v).Elem()))
 		}
 	}
+
 	return nil
 }
 
@@ -320,19 +356,24 @@ func (x *expander) nameInstances(handler map[string]any) {
 		if !ok || !collection.IsTemplate(text) {
 			return []any{address}
 		}
+
 		var out []any
 		for _, name := range names {
 			out = append(out, name)
 		}
+
 		return out
 	}
+
 	if list, ok := handler["on"].([]any); ok {
 		on := []any{}
 		for _, address := range list {
 			on = append(on, instances(address)...)
 		}
+
 		handler["on"] = on
 	}
+
 	if list, ok := handler["do"].([]any); ok {
 		do := []any{}
 		for _, action := range list {
@@ -341,6 +382,7 @@ func (x *expander) nameInstances(handler map[string]any) {
 				do = append(do, map[string]any{"action": fields["action"], "resource": address})
 			}
 		}
+
 		handler["do"] = do
 	}
 }
@@ -355,17 +397,21 @@ func (x *expander) resolveActions(h *Handler) error {
 		if tree, inTree := TreeOf(name); kind == "file" && inTree && x.from.Document.Tree(tree) != nil {
 			declared = x.to.Document.Tree(tree) == nil
 		}
+
 		if !declared { // Validate reports it unless it is a rendered name
 			addresses = []string{do.Resource}
 		}
+
 		x.items += len(addresses)
 		if x.items > maxItems {
 			return fmt.Errorf("do: the application would have more than %d items", maxItems)
 		}
+
 		for _, address := range addresses {
 			actions = append(actions, Action{Action: do.Action, Resource: address})
 		}
 	}
+
 	h.Do = actions
 	return nil
 }
@@ -382,6 +428,7 @@ func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	var list []json.RawMessage
 	var object map[string]json.RawMessage
 	var items []Item
@@ -400,6 +447,7 @@ func Items(each json.RawMessage, evaluate collection.Evaluator) ([]Item, error) 
 	default:
 		return nil, fmt.Errorf("gives %s, not a list or an object", JSONKind(kind))
 	}
+
 	return items, nil
 }
 
@@ -412,10 +460,12 @@ func keyOf(item json.RawMessage) string {
 	if object, ok := decoded.(map[string]any); ok && object["name"] != nil {
 		decoded = object["name"]
 	}
+
 	switch decoded.(type) {
 	case map[string]any, []any, nil:
 		return fmt.Sprintf("%.6x", sha256.Sum256(ToJSON(decoded)))
 	}
+
 	return fmt.Sprint(decoded)
 }
 
@@ -431,6 +481,7 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 		} else if err != nil {
 			return nil, err
 		}
+
 		in, length := dec.StackIndex(dec.StackDepth())
 		if isKey := in == '{' && length%2 == 1; token.Kind() != '"' || isKey || !collection.IsTemplate(token.String()) {
 			err = enc.WriteToken(token)
@@ -439,9 +490,11 @@ func EvaluateJSON(value json.RawMessage, evaluate collection.Evaluator) (json.Ra
 		} else {
 			err = enc.WriteValue(jsontext.Value(result))
 		}
+
 		if enc.OutputOffset() > maxExpandedBytes {
 			err = cmp.Or(err, errExpansionTooLarge)
 		}
+
 		if err != nil {
 			return nil, err
 		}

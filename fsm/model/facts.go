@@ -36,6 +36,7 @@ func (f *FactsRow) Ranges() []string {
 	if f.Pending {
 		return []string{PendingFacts}
 	}
+
 	return nil
 }
 

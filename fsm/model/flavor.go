@@ -57,6 +57,7 @@ func Spellings(key string) []string {
 			return keys
 		}
 	}
+
 	return []string{key}
 }
 
@@ -104,6 +105,7 @@ func flavor(name, description, config, kernel, initrd, mirror, args string) Flav
 			f = f.with(p[0], p[1], p[2])
 		}
 	}
+
 	return f
 }
 
@@ -117,6 +119,7 @@ func (f Flavor) with(key, name, value string) Flavor {
 		Value:   ToJSON(value),
 		Schema:  json.RawMessage(`{"type":"string"}`),
 	})
+
 	return f
 }
 
@@ -130,6 +133,7 @@ func FlavorNamed(name string) (Flavor, bool) {
 			return f, true
 		}
 	}
+
 	return Flavor{}, false
 }
 
@@ -139,5 +143,6 @@ func FlavorNames() string {
 	for _, f := range Flavors() {
 		names = append(names, f.Name)
 	}
+
 	return strings.Join(names, ", ")
 }

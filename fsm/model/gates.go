@@ -32,18 +32,22 @@ func (g Gates) Validate() error {
 	if n := g.ApprovalAbove; n != nil && (*n < 0 || *n > maxApprovalAbove) {
 		return Errorf(Invalid, "gates: approvalAbove is %d: give a number of hosts from 0 to %d", *n, maxApprovalAbove)
 	}
+
 	if g.MaxHosts == BatchAll || (Waves{Batch: g.MaxHosts}).Validate() != nil {
 		return Errorf(Invalid,
 			"gates: maxHosts is %.40q: give a number of hosts like 5, or a share from 1%% to 100%%", g.MaxHosts)
 	}
+
 	if len(g.Windows) > maxWindows {
 		return Errorf(Invalid, "gates: these are %d windows, and the limit is %d", len(g.Windows), maxWindows)
 	}
+
 	for _, text := range g.Windows {
 		if _, err := parseWindow(text); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -64,6 +68,7 @@ func (g Gates) Opens(now time.Time) (first time.Time) {
 	if len(g.Windows) == 0 {
 		return now
 	}
+
 	for _, text := range g.Windows {
 		if w, err := parseWindow(text); err == nil {
 			if at := w.opens(now); first.IsZero() || at.Before(first) {
@@ -71,6 +76,7 @@ func (g Gates) Opens(now time.Time) (first time.Time) {
 			}
 		}
 	}
+
 	return first
 }
 
@@ -80,15 +86,19 @@ func (g Gates) String() string {
 	if g.ApprovalAbove != nil {
 		parts = append(parts, "approval above "+strconv.Itoa(*g.ApprovalAbove)+" hosts")
 	}
+
 	if g.MaxHosts != "" {
 		parts = append(parts, "at most "+g.MaxHosts+" at once")
 	}
+
 	for _, w := range g.Windows {
 		parts = append(parts, "window "+w)
 	}
+
 	if parts == nil {
 		return "no gates"
 	}
+
 	return strings.Join(parts, ", ")
 }
 
@@ -111,9 +121,11 @@ func parseWindow(text string) (window, error) {
 		return w, Errorf(Invalid, "gates: a window is %.100q: give days, times and a time zone, "+
 			"like \"sat 02:00-06:00 Europe/Brussels\" or \"mon-fri 22:00-02:00\"", text)
 	}
+
 	if w.to < w.from {
 		w.to += minutesInDay
 	}
+
 	return w, nil
 }
 
@@ -123,33 +135,40 @@ func parseWeekly(text string, zone *time.Location) (w window, clock string, ok b
 	if strings.Contains(words[0], ":") {
 		words = slices.Insert(words, 0, "sun-sat")
 	}
+
 	if len(text) > 100 || len(words) < 2 || len(words) > 3 {
 		return w, "", false
 	}
+
 	w.zone = zone
 	if len(words) == 3 {
 		var err error
+
 		// nodes differ in that
 		w.zone, err = time.LoadLocation(words[2])
 		if err != nil || words[2] == "" || strings.HasPrefix(strings.ToLower(words[2]), "local") {
 			return w, "", false
 		}
 	}
+
 	names := []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 	for part := range strings.SplitSeq(strings.ToLower(words[0]), ",") {
 		first, last, isRange := strings.Cut(part, "-")
 		if !isRange {
 			last = first
 		}
+
 		day := slices.Index(names, first)
 		end := slices.Index(names, last)
 		if day < 0 || end < 0 {
 			return w, "", false
 		}
+
 		for w.days[end] = true; day != end; day = (day + 1) % len(names) {
 			w.days[day] = true
 		}
 	}
+
 	return w, words[1], true
 }
 
@@ -158,10 +177,12 @@ func parseClock(text string) int {
 	if text == "24:00" {
 		return minutesInDay
 	}
+
 	t, err := time.Parse("15:04", text)
 	if err != nil {
 		return -1
 	}
+
 	return t.Hour()*60 + t.Minute()
 }
 
@@ -171,13 +192,16 @@ func (w window) opens(now time.Time) time.Time {
 	for day := today - 1; ; day++ {
 		from := w.reached(year, month, day, w.from)
 		to := w.reached(year, month, day, w.to)
+
 		// The start of summer time can leave nothing of a window.
 		if !w.days[time.Date(year, month, day, 0, 0, 0, 0, time.UTC).Weekday()] || !now.Before(to) || !from.Before(to) {
 			continue
 		}
+
 		if from.After(now) {
 			return from.UTC()
 		}
+
 		return now
 	}
 }
@@ -192,6 +216,7 @@ func (w window) reached(year int, month time.Month, day, minute int) time.Time {
 	if after == before {
 		return at
 	}
+
 	changed, _ := at.ZoneBounds()
 	return slices.MaxFunc([]time.Time{changed, clock.Add(-time.Duration(after) * time.Second)}, time.Time.Compare)
 }
@@ -205,6 +230,7 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 			at = window{zone: zone}.reached(at.Year(), at.Month(), at.Day(), at.Hour()*60+at.Minute())
 		}
 	}
+
 	if w, clock, ok := parseWeekly(text, zone); ok && parseClock(clock) >= 0 {
 		// longer than the hour that summer time skips
 		w.from = parseClock(clock)
@@ -217,6 +243,7 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 			}
 		}
 	}
+
 	switch {
 	case err != nil || at.IsZero():
 		return at, Errorf(Invalid,
@@ -224,6 +251,7 @@ func ParseAt(text string, now time.Time, zone *time.Location) (time.Time, error)
 	case !at.After(now) || at.Sub(now) > RequestLife+time.Hour: // a week may have another hour
 		return at, Errorf(Invalid, "at is %s: give a time within the next 7 days", FormatTime(at))
 	}
+
 	return at.UTC(), nil
 }
 

@@ -12,6 +12,7 @@ func utc(t *testing.T, text string) time.Time {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return at
 }
 
@@ -41,6 +42,7 @@ func TestWindowsOpenInTheirTimeZone(t *testing.T) {
 			t.Errorf("%s at %s: opens at %s (%v), want %s", c.window, c.now, got, err, c.opens)
 		}
 	}
+
 	for _, bad := range []string{
 		"", "sat", "sat 2-6", "sat 02:00", "sat 02:00-02:00", "caturday 02:00-03:00", "02:00-25:00",
 		"02:00-03:00 Local", "02:00-03:00 Mars/Base", "02:00-03:00 ",
@@ -53,6 +55,7 @@ func TestWindowsOpenInTheirTimeZone(t *testing.T) {
 
 func TestAtIsTheNextSuchTimeWithinAWeek(t *testing.T) {
 	t.Parallel()
+
 	// A Saturday.
 	now := utc(t, "2026-01-31 02:30")
 	zone := time.FixedZone("", -3600)
@@ -79,6 +82,7 @@ func TestDateInASkippedHourIsNotEarly(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, err := ParseAt("2026-03-08 02:30", utc(t, "2026-03-07 12:00"), zone); err != nil ||
 		!got.Equal(utc(t, "2026-03-08 07:00")) {
 		t.Errorf("%s, %v; want the end of the skipped hour", got, err)
@@ -101,6 +105,7 @@ func TestGatesWeaken(t *testing.T) {
 			t.Errorf("(%s) must be stricter than (%s)", c.strict, c.weak)
 		}
 	}
+
 	if !(Gates{MaxHosts: "5%"}).Weakens(Gates{MaxHosts: "10"}) {
 		t.Error("a share may be more than a number")
 	}
@@ -113,6 +118,7 @@ func FuzzWindow(f *testing.F) {
 	} {
 		f.Add(seed, uint32(1774745000))
 	}
+
 	f.Fuzz(func(t *testing.T, text string, seconds uint32) {
 		now := time.Unix(int64(seconds), 0)
 		g := Gates{Windows: []string{text}}
@@ -120,6 +126,7 @@ func FuzzWindow(f *testing.F) {
 			(at.Before(now) || at.Sub(now) > 15*24*time.Hour || !g.Opens(at).Equal(at)) {
 			t.Errorf("at %s it opens at %s", now, at)
 		}
+
 		if at, err := ParseAt(text, now, time.UTC); err == nil && !at.After(now) {
 			t.Errorf("at %s it is %s", now, at)
 		}

@@ -40,6 +40,7 @@ func (r DriftRule) CheckDrift() error {
 	case r.DriftWait < 0 || r.DriftWait > maxDriftWait:
 		return Errorf(Invalid, "driftWait is %d: give 1 to %d seconds, or 0 to inherit it", r.DriftWait, maxDriftWait)
 	}
+
 	return nil
 }
 
@@ -57,6 +58,7 @@ func (c *checker) handling(kind, name string, h Handling) {
 	if h.Risky != nil {
 		c.risky(fmt.Sprintf("%s %q", kind, name), h.Risky)
 	}
+
 	if err := h.CheckDrift(); err != nil {
 		c.fail("%s %q: %v", kind, name, err)
 	}

@@ -58,6 +58,7 @@ func (h *HostRow) Ranges() []string {
 	if h.Pause != nil {
 		r = append(r, PausedHosts)
 	}
+
 	return r
 }
 

@@ -36,6 +36,7 @@ func (h *HostgroupRow) Ranges() []string {
 	for _, id := range h.Hosts {
 		r = append(r, HostgroupsOfHost(id))
 	}
+
 	return r
 }
 

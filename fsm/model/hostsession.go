@@ -62,12 +62,15 @@ func (s *HostSessionRow) Ranges() []string {
 	if s.Ended.IsZero() {
 		all = append(all, OpenSessionsOfHost(s.HostID))
 	}
+
 	if !s.Closed {
 		return append(all, UnclosedHostSessions)
 	}
+
 	if s.Copy == "" {
 		all = append(all, UncopiedHostSessions)
 	}
+
 	return all
 }
 

@@ -20,6 +20,7 @@ func NewUUID(random io.Reader) string {
 	if _, err := io.ReadFull(random, b[:]); err != nil {
 		panic(fmt.Sprintf("no randomness: %v", err))
 	}
+
 	return strings.ToUpper(hex.EncodeToString(b[:]))
 }
 
@@ -46,6 +47,7 @@ func CheckName(kind, name string) error {
 	case strings.IndexFunc(name, unicode.IsControl) >= 0:
 		return Errorf(Invalid, "%s: name %q contains a control character: remove it", kind, name)
 	}
+
 	for _, r := range name {
 		switch {
 		case invisible(r):
@@ -55,10 +57,12 @@ func CheckName(kind, name string) error {
 				kind, name, r)
 		}
 	}
+
 	if !norm.NFC.IsNormalString(name) {
 		return Errorf(Invalid, "%s: name %+q is not in composed form (NFC), so it looks like %+q: write that",
 			kind, name, norm.NFC.String(name))
 	}
+
 	return nil
 }
 
@@ -68,6 +72,7 @@ func invisible(r rune) bool {
 	if r < 0x80 {
 		return false // control characters are checked separately
 	}
+
 	return unicode.In(r, unicode.Cf, unicode.Other_Default_Ignorable_Code_Point,
 		unicode.Variation_Selector, unicode.Zl, unicode.Zp) &&
 		!unicode.Is(unicode.Prepended_Concatenation_Mark, r)
@@ -81,6 +86,7 @@ func FormatTime(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
+
 	return t.UTC().Format(timeForm)
 }
 
@@ -90,17 +96,21 @@ func ParseTime(field, s string) (time.Time, error) {
 	if s == "" {
 		return time.Time{}, nil
 	}
+
 	for _, form := range []string{timeForm, "2006-01-02T15:04:05-0700", time.RFC3339Nano} {
 		t, err := time.Parse(form, s)
 		if err != nil {
 			continue
 		}
+
 		t = t.UTC()
 		if t.Year() < 1970 || t.Year() > 9999 {
 			return time.Time{}, Errorf(Invalid, "%s is %q: give a time between 1970 and 9999", field, s)
 		}
+
 		return t, nil
 	}
+
 	return time.Time{}, Errorf(Invalid, "%s is %q: write it as 2018-04-04T15:37:30.612+0200", field, s)
 }
 
@@ -116,6 +126,7 @@ func ParseDuration(text string) time.Duration {
 	if days, err := strconv.ParseUint(count, 10, 16); inDays && err == nil {
 		return time.Duration(days) * 24 * time.Hour
 	}
+
 	length, _ := time.ParseDuration(text)
 	return length
 }

@@ -89,12 +89,15 @@ func (i *InstanceRow) Ranges() []string {
 	if i.Handle != "" {
 		ranges = append(ranges, DrivenInstances)
 	}
+
 	if id, _ := i.Property(MachineIDProperty); id != "" {
 		ranges = append(ranges, InstancesWithMachineID(i.OrgID, id))
 	}
+
 	for _, address := range i.Addresses {
 		ranges = append(ranges, WithAddress(address))
 	}
+
 	return ranges
 }
 
@@ -132,5 +135,6 @@ func (i *InstanceRow) Property(key string) (string, bool) {
 			return p.Value, true
 		}
 	}
+
 	return "", false
 }

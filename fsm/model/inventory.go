@@ -177,6 +177,7 @@ func (r *RunRow) Ranges() []string {
 	if r.State == RunOpen {
 		return []string{ObjectsOf(r.OrgID), OpenRuns}
 	}
+
 	return []string{ObjectsOf(r.OrgID)}
 }
 

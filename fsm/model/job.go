@@ -69,11 +69,13 @@ func (j *Job) UnmarshalJSON(data []byte) error {
 	if err := decode(data, j); err != nil {
 		return err
 	}
+
 	keepIf := func(set bool, name, empty string) {
 		if set {
 			j.keep(name, json.RawMessage(empty))
 		}
 	}
+
 	keepIf(j.Query != "", "q", `""`)
 	keepIf(j.Arguments != nil, "arguments", "{}")
 	keepIf(j.Batch != "", "batch", `""`)
@@ -102,9 +104,11 @@ func (j *Job) Normalize() {
 	if len(j.Enabled) == 0 || string(j.Enabled) == "null" {
 		j.Enabled = json.RawMessage("true")
 	}
+
 	if len(j.Operation) == 0 || string(j.Operation) == "null" {
 		j.Operation = json.RawMessage(`{"operation":"NONE","description":"","arguments":[]}`)
 	}
+
 	j.Cron = strings.Join(strings.Fields(j.Cron), " ")
 }
 
@@ -113,16 +117,19 @@ func (j *Job) OperationArguments() bool {
 	if len(j.Operation) == 0 || string(j.Operation) == "null" {
 		return false
 	}
+
 	var op struct {
 		Arguments json.RawMessage `json:"arguments"`
 	}
 	if json.Unmarshal(j.Operation, &op) != nil {
 		return true
 	}
+
 	switch string(bytes.Join(bytes.Fields(op.Arguments), nil)) {
 	case "", "null", "[]", "{}", `""`:
 		return false
 	}
+
 	return true
 }
 
@@ -134,6 +141,7 @@ func (j *Job) On() (on, ok bool) {
 	case "false", "":
 		return false, true
 	}
+
 	return false, false
 }
 
@@ -144,31 +152,37 @@ func (j *Job) Validate() error {
 	if _, ok := j.On(); !ok {
 		c.fail("enabled is %s: give true or false", j.Enabled)
 	}
+
 	if j.Cron != "" {
 		_, err := ParseCron(j.Cron)
 		c.check(err)
 	}
+
 	_, err := ParseTime("date", j.Date)
 	c.check(err)
 	if op := bytes.TrimSpace(j.Operation); len(op) > 0 && string(op) != "null" && op[0] != '{' {
 		c.fail("operation is not an object: give one, such as {\"operation\": \"NONE\"}, or leave it out")
 	}
+
 	switch {
 	case j.Action == "":
 		c.fail("action is missing: give one, such as %s", JobDeleteHost)
 	case CheckName("action", j.Action) != nil:
 		c.check(CheckName("action", j.Action))
 	}
+
 	var t JobTarget
 	if j.Input != "" {
 		t, err = ParseJobInput(j.Input)
 		c.check(err)
 	}
+
 	if action := JobAction(j.Action); (action == JobRunOrchestration) != (t.Orchestration != "") ||
 		(action == JobRunPipeline) != (t.Pipeline != "") {
 		c.fail("%s takes the input organizations/ORG/orchestrations/NAME, %s takes organizations/ORG/pipelines/NAME, "+
 			"and no other action does", JobRunOrchestration, JobRunPipeline)
 	}
+
 	j.validateSelection(&c)
 	return c.err()
 }
@@ -180,14 +194,18 @@ func (j *Job) validateSelection(c *checker) {
 		if len(j.Arguments) > 0 || j.Waves() != (Waves{}) {
 			c.fail("q is missing: arguments, batch, maxFailures, canary, check and soak are for a job with a selector")
 		}
+
 		return
 	}
+
 	if strings.TrimSpace(j.Query) == "" {
 		c.fail(`q is blank: give a selector; "*" selects all hosts`)
 	}
+
 	if j.Input != "" {
 		c.fail("give the hosts in q or in input, not in both")
 	}
+
 	c.check(j.Waves().Validate())
 	known := fieldsOf(nil, reflect.ValueOf(j).Elem())
 	for _, name := range slices.Sorted(maps.Keys(j.fields)) {
@@ -224,15 +242,18 @@ func ParseJobInput(input string) (JobTarget, error) {
 		into[1] = map[string]*string{"orchestrations": &t.Orchestration, "pipelines": &t.Pipeline}[parts[2]]
 		ok = into[1] != nil
 	}
+
 	for i := 0; ok && i < len(parts); i += 2 {
 		ok = parts[i] == words[i/2] && parts[i+1] != ""
 		*into[i/2] = parts[i+1]
 	}
+
 	if !ok {
 		return JobTarget{}, Errorf(Invalid, "input is %q: give the path of a host, "+
 			"organizations/ORG/environments/ENV/hosts/HOST, followed by /applications/APP/handlers/NAME for %s",
 			input, JobRunHandler)
 	}
+
 	return t, nil
 }
 
@@ -244,10 +265,12 @@ func (t JobTarget) String() string {
 	case t.Pipeline != "":
 		return "organizations/" + t.Organization + "/pipelines/" + t.Pipeline
 	}
+
 	s := "organizations/" + t.Organization + "/environments/" + t.Environment + "/hosts/" + t.Host
 	if t.Application == "" {
 		return s
 	}
+
 	return s + "/applications/" + t.Application + "/handlers/" + t.Handler
 }
 
@@ -283,6 +306,7 @@ func (j *JobRow) Ranges() []string {
 	if !j.Next.IsZero() {
 		rs = append(rs, ScheduledJobs)
 	}
+
 	return rs
 }
 
@@ -295,22 +319,28 @@ func (j *JobRow) NextRun(after time.Time) time.Time {
 	if on, _ := j.Document.On(); !on {
 		return time.Time{}
 	}
+
 	date, err := ParseTime("date", j.Document.Date)
 	if err != nil {
 		return time.Time{}
 	}
+
 	if j.Document.Cron == "" {
 		if !date.IsZero() && j.LastRun.Before(date) {
 			return date
 		}
+
 		return time.Time{}
 	}
+
 	c, err := ParseCron(j.Document.Cron)
 	if err != nil {
 		return time.Time{}
 	}
+
 	if date.After(after) {
 		after = date.Add(-time.Minute)
 	}
+
 	return c.Next(after)
 }

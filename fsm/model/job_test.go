@@ -33,14 +33,17 @@ func TestCronNext(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		table, err := model.ParseCron(c.cron)
 		if err != nil {
 			t.Errorf("%s: %v", c.cron, err)
 			continue
 		}
+
 		if got := table.Next(after).Format(form); got != c.want {
 			t.Errorf("%s after %s: %s, want %s", c.cron, c.after, got, c.want)
 		}
+
 		if got := table.Next(after.Add(30 * time.Second)).Format(form); got != c.want {
 			t.Errorf("%s half a minute after %s: %s, want %s", c.cron, c.after, got, c.want)
 		}
@@ -67,14 +70,17 @@ func FuzzCron(f *testing.F) {
 	for _, s := range []string{"* * * * *", "30 4 1,15 * 5", "*/15 9-17 * jan-mar mon-fri", "0 0 29 2 *"} {
 		f.Add(s, int64(1_800_000_000))
 	}
+
 	f.Fuzz(func(t *testing.T, text string, at int64) {
 		c, err := model.ParseCron(text)
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatalf("%q: %v", text, err)
 			}
+
 			return
 		}
+
 		after := time.Unix(at%4_000_000_000, 0)
 		next := c.Next(after)
 		if !next.IsZero() && (!next.After(after) || !c.Next(next.Add(-time.Minute)).Equal(next)) {
@@ -91,14 +97,17 @@ func TestJobDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	j.Normalize()
 	if err := j.Validate(); err != nil {
 		t.Fatal(err)
 	}
+
 	b, err := json.Marshal(j)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		`"enabled":"true"`,
 		`"cron":"* * * * *"`,
@@ -109,10 +118,12 @@ func TestJobDocument(t *testing.T) {
 			t.Errorf("%s lacks %s", b, want)
 		}
 	}
+
 	if b, _ := json.Marshal(model.Job{Name: "j"}); !strings.Contains(string(b),
 		`"cron":"","date":"","description":"","input":""`) {
 		t.Errorf("an empty one: %s", b)
 	}
+
 	for change, what := range map[string]string{
 		`{"enabled":"perhaps"}`:               "enabled",
 		`{"cron":"x"}`:                        "five",
@@ -128,6 +139,7 @@ func TestJobDocument(t *testing.T) {
 			bad.Normalize()
 			err = bad.Validate()
 		}
+
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), what) {
 			t.Errorf("%s: %v, want %s", change, err, what)
 		}
@@ -142,6 +154,7 @@ func TestEmptiedFieldsOfAJobAreEmptiedByItsUpdate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	edited.Query = ""
 	edited.Arguments = nil
 	edited.Batch = ""

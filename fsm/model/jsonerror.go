@@ -16,10 +16,12 @@ func decodeError(data []byte, err error) error {
 	if ours, ok := errors.AsType[*Error](err); ok {
 		return ours
 	}
+
 	wrong, ok := errors.AsType[*jsonv2.SemanticError](err)
 	if !ok {
 		return SyntaxError(data, err)
 	}
+
 	place := JSONPlace(wrong.JSONPointer)
 	given := JSONKind(wrong.JSONKind)
 	if wrong.JSONKind == '0' && len(wrong.JSONValue) > 0 {
@@ -27,6 +29,7 @@ func decodeError(data []byte, err error) error {
 	} else if wrong.Err != nil {
 		return Errorf(Invalid, "%s cannot be read: %v", place, wrong.Err)
 	}
+
 	return Errorf(Invalid, "%s must be %s, not %s", place, kindFor(wrong.GoType), given)
 }
 
@@ -35,6 +38,7 @@ func SyntaxError(data []byte, err error) error {
 	if len(bytes.TrimSpace(data)) == 0 {
 		return Errorf(Invalid, "the document is empty")
 	}
+
 	syntax, ok := errors.AsType[*jsontext.SyntacticError](err)
 	switch {
 	case !ok:
@@ -42,6 +46,7 @@ func SyntaxError(data []byte, err error) error {
 	case errors.Is(err, io.ErrUnexpectedEOF):
 		return Errorf(Invalid, "the document is not JSON: it is truncated")
 	}
+
 	before := data[:min(syntax.ByteOffset, int64(len(data)))]
 	line := bytes.Count(before, []byte("\n")) + 1
 	column := len(before) - bytes.LastIndexByte(before, '\n')
@@ -49,6 +54,7 @@ func SyntaxError(data []byte, err error) error {
 		return Errorf(Invalid, "%s has the key %q twice (line %d, column %d): keep one",
 			JSONPlace(syntax.JSONPointer.Parent()), syntax.JSONPointer.LastToken(), line, column)
 	}
+
 	return Errorf(Invalid, "the document is not JSON: line %d, column %d: %v", line, column, syntax.Err)
 }
 
@@ -62,9 +68,11 @@ func JSONPlace(at jsontext.Pointer) string {
 			b.WriteString("." + token)
 		}
 	}
+
 	if b.Len() == 0 {
 		return "the document"
 	}
+
 	return strings.TrimPrefix(b.String(), ".")
 }
 
@@ -82,6 +90,7 @@ func JSONKind(kind jsontext.Kind) string {
 	case 'n':
 		return "null"
 	}
+
 	return "a number"
 }
 
@@ -101,5 +110,6 @@ func kindFor(t reflect.Type) string {
 	case reflect.Pointer:
 		return kindFor(t.Elem())
 	}
+
 	return JSONKind('0')
 }

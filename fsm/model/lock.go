@@ -14,6 +14,7 @@ func NewLock(locked bool, by string, at time.Time) Lock {
 	if !locked {
 		return Lock{}
 	}
+
 	return Lock{Locked: true, LockedBy: by, LockedAt: at}
 }
 
@@ -25,6 +26,7 @@ func (l Lock) CheckUnlocked(what string) error {
 	case l.LockedBy == "":
 		return Errorf(Conflict, "%s is locked: unlock it first", what)
 	}
+
 	return Errorf(Conflict, "%s is locked by %s since %s UTC: unlock it first", what,
 		l.LockedBy, l.LockedAt.UTC().Format(time.DateTime))
 }

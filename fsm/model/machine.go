@@ -108,9 +108,11 @@ func (w *MachineWork) Ranges() []string {
 	for _, address := range w.Addresses {
 		rs = append(rs, WithAddress(address))
 	}
+
 	if w.Failed {
 		return append(rs, FailedMachineWork)
 	}
+
 	return append(rs, OpenMachineWork)
 }
 
@@ -227,6 +229,7 @@ func (b *LooseBool) UnmarshalJSON(data []byte) error {
 		*b = text == "true"
 		return nil
 	}
+
 	return Errorf(Invalid, "createDistribution: give true or false, not %s", data)
 }
 
@@ -241,6 +244,7 @@ func Hostname(name string) string {
 			labels = append(labels, strings.Join(words, "-"))
 		}
 	}
+
 	name = strings.Join(labels, ".")
 	return cmp.Or(strings.TrimRight(name[:min(len(name), 63)], ".-"), "host")
 }

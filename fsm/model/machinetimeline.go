@@ -49,6 +49,7 @@ func (t *MachineTimeline) Ranges() []string {
 	if t.Ended.IsZero() {
 		return []string{ObjectsOf(t.OrgID)}
 	}
+
 	return []string{ObjectsOf(t.OrgID), EndedTimelines, EndedTimelinesOf(t.EnvID, t.Host)}
 }
 

@@ -45,13 +45,16 @@ func TestTimes(t *testing.T) {
 	if err != nil || model.FormatTime(at) != "2018-04-04T13:37:30.612+0000" {
 		t.Errorf("got %v %v", model.FormatTime(at), err)
 	}
+
 	if _, err := model.ParseTime("date", "tomorrow"); model.CodeOf(err) != model.Invalid ||
 		!strings.Contains(err.Error(), "date") {
 		t.Errorf("got %v", err)
 	}
+
 	if none, err := model.ParseTime("date", ""); err != nil || model.FormatTime(none) != "" {
 		t.Errorf("no time: %v %v", none, err)
 	}
+
 	if at, err := model.ParseTime("date", time.Unix(0, 0).UTC().Format(time.RFC3339)); err != nil || at.Unix() != 0 {
 		t.Errorf("RFC 3339: %v %v", at, err)
 	}
@@ -69,6 +72,7 @@ func TestDecodeSaysWhatToChange(t *testing.T) {
 			t.Errorf("%s: got %v, want a message with %q", c.body, err, c.text)
 		}
 	}
+
 	if _, err := model.Decode[model.Application]([]byte(`{"files":[{"mode":644}]}`)); err == nil ||
 		!strings.Contains(err.Error(), "mode must be a string") {
 		t.Errorf("a number for a mode: %v", err)
@@ -81,14 +85,17 @@ func TestMergeKeepsWhatIsAbsent(t *testing.T) {
 	if err != nil || got.Key != "k" || string(got.Value) != "[]" || got.Link != "" {
 		t.Errorf("got %+v %v", got, err)
 	}
+
 	if string(doc.Value) != `{"a":1}` {
 		t.Error("the original was changed")
 	}
+
 	app := model.Application{Packages: []model.Package{{Name: "a"}, {Name: "b"}}}
 	merged, err := model.Merge(app, []byte(`{"packages":[{"name":"c"}]}`))
 	if err != nil || len(merged.Packages) != 1 || merged.Packages[0].Name != "c" {
 		t.Errorf("a list must replace the old one: %+v %v", merged.Packages, err)
 	}
+
 	for _, bad := range []string{"null", "[]", "{", ""} {
 		if _, err := model.Merge(doc, []byte(bad)); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%q: %v", bad, err)
@@ -113,22 +120,27 @@ func sameAsGiven(t *testing.T, given []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := json.Marshal(app)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var want, got map[string]any
 	if err := json.Unmarshal(given, &want); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := json.Unmarshal(text, &got); err != nil {
 		t.Fatal(err)
 	}
+
 	for k, v := range want {
 		if !reflect.DeepEqual(got[k], v) {
 			t.Errorf("%s: got %v, want %v", k, got[k], v)
 		}
 	}
+
 	added := map[string]bool{"locked": true, "canPull": true, "canPush": true, "description": true}
 	for k, v := range got {
 		if _, ok := want[k]; !ok && !added[k] && !reflect.DeepEqual(v, []any{}) {
@@ -142,17 +154,20 @@ func TestDemoApplicationsAreReturnedAsGiven(t *testing.T) {
 	if !on {
 		return
 	}
+
 	for _, name := range []string{"lb", "web", "db"} {
 		text, err := os.ReadFile(filepath.Join(demos, name, "definition.json"))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Run(name, func(t *testing.T) {
 			sameAsGiven(t, text)
 			app, err := model.Decode[model.Application](text)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := app.Validate(); err != nil {
 				t.Error(err)
 			}
@@ -166,11 +181,13 @@ func TestServerFieldsAreDropped(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	app.ClearServerFields()
 	text, err := json.Marshal(app)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, gone := range []string{
 		`"uuid"`, `"version"`, `"organization"`, `"locked":true`, `"canPull":true`, "publishedAs",
 	} {
@@ -231,6 +248,7 @@ func TestValidateApplication(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.doc, err)
 		}
+
 		err = app.Validate()
 		switch {
 		case c.text == "" && err != nil:
@@ -262,9 +280,11 @@ func TestNamesThatAgentsRefuseAreInvalid(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", doc, err)
 		}
+
 		if err := app.Validate(); valid != (err == nil) {
 			t.Errorf("%.80s: %v, want valid = %t", doc, err, valid)
 		}
+
 		for _, r := range app.Resources() {
 			if key := r.Ref().Key; valid && strings.HasSuffix(key, "/") {
 				t.Errorf("agents refuse the path %s", key)
@@ -284,6 +304,7 @@ func TestLinks(t *testing.T) {
 			t.Errorf("%s: %v %v", ok, l, err)
 		}
 	}
+
 	for _, bad := range []string{
 		"", "settings/k", "/organizations/o/settings/k", "organizations//settings/k", "organizations/o/hosts/h/settings/k",
 		"organizations/o/settings/", "organizations/o",
@@ -307,6 +328,7 @@ func TestSettingKinds(t *testing.T) {
 			t.Errorf("%+v: %s, want %s", c.s, got, c.want)
 		}
 	}
+
 	if err := (&model.Setting{Key: "_application[x].y"}).Validate(); model.CodeOf(err) != model.Invalid {
 		t.Errorf("a reserved key: %v", err)
 	}
@@ -317,10 +339,12 @@ func TestRangesOfAChange(t *testing.T) {
 	if got := c.Ranges(); !reflect.DeepEqual(got, []string{"owner/H", "num/H/4", "open", "openhost/H"}) {
 		t.Errorf("open: %v", got)
 	}
+
 	c.Done = true
 	if got := c.Ranges(); !reflect.DeepEqual(got, []string{"owner/H", "num/H/4"}) {
 		t.Errorf("done: %v", got)
 	}
+
 	c.Outcomes = "oe"
 	if got := c.Ranges(); !reflect.DeepEqual(got, []string{"owner/H", "num/H/4", "failed/H"}) {
 		t.Errorf("failed: %v", got)
@@ -336,17 +360,21 @@ func FuzzApplication(f *testing.F) {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatalf("code of %v", err)
 			}
+
 			return
 		}
+
 		_ = app.Validate()
 		text, err := json.Marshal(app)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := model.Decode[model.Application](text)
 		if err != nil {
 			t.Fatalf("%s: %v", text, err)
 		}
+
 		if text2, err := json.Marshal(again); err != nil || !bytes.Equal(text, text2) {
 			t.Fatalf("not stable:\n%s\n%s\n%v", text, text2, err)
 		}
@@ -362,6 +390,7 @@ func FuzzLink(f *testing.F) {
 	} {
 		f.Add(link)
 	}
+
 	f.Fuzz(func(t *testing.T, link string) {
 		if l, err := model.ParseLink(link); err == nil && l.String() != link {
 			t.Fatalf("%q became %q", link, l.String())
@@ -376,6 +405,7 @@ func FuzzMerge(f *testing.F) {
 		if err != nil && model.CodeOf(err) != model.Invalid {
 			t.Fatalf("code of %v", err)
 		}
+
 		if err == nil {
 			_ = got.Validate()
 		}

@@ -40,11 +40,13 @@ func TestLookalikeNamesAreRefused(t *testing.T) {
 		}) {
 			t.Errorf("%s: the text itself turns: %q", what, err)
 		}
+
 		s := model.Setting{Key: c.name}
 		if err := s.Validate(); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "key ") {
 			t.Errorf("%s as a key: %v", what, err)
 		}
 	}
+
 	for _, name := range []string{
 		"Web 1 (old) [x]", "café", "Größe", "日本 語", "한국어", "Việt Nam", "עברית", "العربية",
 		"हिन्दी", "ไทย", "🐧", "a.b:c@d", "«»", "\u0600",

@@ -41,19 +41,23 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 		Codes      []string        `json:"codes"`
 		WebHookURL string          `json:"webHookUrl"`
 	}
+
 	if json.Unmarshal([]byte(n.Value), &v) != nil || (len(v.To) == 0 && v.WebHookURL == "") {
 		return ChannelTarget{}, Errorf(Conflict,
 			`the value of channel %q has no target: give {"to": "ops@example.org"} for mail, or {"webHookUrl": "https://..."}`,
 			n.Name)
 	}
+
 	if v.WebHookURL != "" {
 		u, err := url.Parse(v.WebHookURL)
 		if err != nil || (u.Scheme != "https" && u.Scheme != "http") || u.Hostname() == "" || u.User != nil {
 			return ChannelTarget{}, Errorf(Conflict,
 				"webHookUrl in the value of channel %q is not a valid URL: give one like https://chat.example.org/in/...", n.Name)
 		}
+
 		return ChannelTarget{URL: u}, nil
 	}
+
 	var one string
 	var to []string
 	if json.Unmarshal(v.To, &one) == nil {
@@ -61,16 +65,19 @@ func (n *NotificationChannel) Target() (ChannelTarget, error) {
 	} else if json.Unmarshal(v.To, &to) != nil {
 		to = nil
 	}
+
 	if len(to) == 0 || len(to) > maxNoticeMails {
 		return ChannelTarget{}, Errorf(Conflict, "to in the value of channel %q: give an address, or a list of up to %d",
 			n.Name, maxNoticeMails)
 	}
+
 	for i, text := range to {
 		if a, err := mail.ParseAddress(text); err != nil || a.Address != text || strings.ContainsAny(text, "\r\n") {
 			return ChannelTarget{}, Errorf(Conflict,
 				"to in the value of channel %q: number %d is not an address like ops@example.org", n.Name, i+1)
 		}
 	}
+
 	return ChannelTarget{Mail: to, Codes: v.Codes}, nil
 }
 
@@ -100,6 +107,7 @@ func (t ChannelTarget) Shown() string {
 	if t.URL != nil {
 		return t.URL.Scheme + "://" + t.URL.Host
 	}
+
 	return fmt.Sprintf("mail to %d address(es)", len(t.Mail))
 }
 
@@ -114,5 +122,6 @@ func (n *NotificationChannel) Wants(action string) bool {
 			return v.Active && !n.Paused
 		}
 	}
+
 	return (action == NoticeQuestion && n.Wants(NoticeDrift)) || (action == NoticeGate && n.Wants(NoticeError))
 }

@@ -81,21 +81,25 @@ func (o *Orchestration) Validate() error {
 	case (o.Query != "" && strings.TrimSpace(o.Query) == "") || len(o.Query) > maxRunQuery:
 		c.fail(`query: give a selector of at most %d bytes; "*" selects all hosts`, maxRunQuery)
 	}
+
 	c.orderedGroups(o.Hostgroups)
 	c.check(o.Waves.Validate())
 	if o.Waves.Canary != "" {
 		c.fail("waves: an orchestration has no canary: put that host first in its host group, or name it when you start a run")
 	}
+
 	if len(o.Operations) > maxOperations || len(ToJSON(o.Operations)) > maxOperationsBytes {
 		c.fail("an orchestration has at most %d operations of %d bytes in all: install long scripts with an application",
 			maxOperations, maxOperationsBytes)
 		return c.err()
 	}
+
 	for i, op := range o.OrderedOperations() {
 		if err := op.validate(); err != nil {
 			c.fail("operation %d: %s", i+1, err)
 		}
 	}
+
 	return c.err()
 }
 
@@ -104,11 +108,13 @@ func (c *checker) orderedGroups(groups []OrderedHostgroup) {
 		c.fail("there are %d host groups: at most %d are possible", len(groups), maxOrderedGroups)
 		return
 	}
+
 	seen := map[string]bool{}
 	for _, g := range groups {
 		if seen[g.Hostgroup.Name] {
 			c.fail("host group %.80q is given twice: keep one", g.Hostgroup.Name)
 		}
+
 		seen[g.Hostgroup.Name] = true
 	}
 }
@@ -129,10 +135,12 @@ func (op *Operation) validate() error {
 		OperationPatch:   {"security", "reboot", "restart", "for"},
 		OperationReboot:  {"for"},
 	}
+
 	fields, known := takes[op.Action]
 	if !known {
 		return Errorf(Invalid, "action is %.40q: give command, check, patch or reboot", op.Action)
 	}
+
 	var given map[string]json.RawMessage
 	_ = json.Unmarshal(ToJSON(op.OperationAction), &given) // it is an object
 	for _, name := range slices.Sorted(maps.Keys(given)) {
@@ -142,6 +150,7 @@ func (op *Operation) validate() error {
 			return Errorf(Invalid, "the action %s has no field %s: it takes %s", op.Action, name, strings.Join(fields, ", "))
 		}
 	}
+
 	services := []string{"START", "STOP", "RESTART", "RELOAD", "ENABLE", "DISABLE", "UPDATE"}
 	switch {
 	case op.Action != "" && (op.Application != "" || handler || op.ServiceAction != nil):
@@ -160,6 +169,7 @@ func (op *Operation) validate() error {
 		return Errorf(Invalid, "the action of serviceAction is %.40q: give one of %s",
 			op.ServiceAction.Action, strings.Join(services, ", "))
 	}
+
 	return nil
 }
 
@@ -168,10 +178,12 @@ func (a *OperationAction) validateLiterals() error {
 	if strings.Contains(a.Script+a.Host, "${_host.") {
 		return Errorf(Invalid, "${_host...} is only replaced in argv: pass the value to a script as an argument")
 	}
+
 	if env, host, _ := strings.Cut(a.Host, "/"); a.Host != "" &&
 		(CheckName("environment", env) != nil || CheckName("host", host) != nil) {
 		return Errorf(Invalid, "host is %.80q: write it as ENVIRONMENT/HOST", a.Host)
 	}
+
 	return nil
 }
 
@@ -187,6 +199,7 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 	if !slices.ContainsFunc(argv, func(arg string) bool { return strings.Contains(arg, "${_host") }) {
 		return argv, nil
 	}
+
 	placeholder := regexp.MustCompile(`\$\{_host[^}]*\}?`)
 	word := regexp.MustCompile(`^\w[\w.:@+/-]*$`)
 	for _, arg := range argv {
@@ -198,6 +211,7 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 					"%.60s is unknown: use ${_host.name}, ${_host.environment} or ${_host.labels.KEY}; facts are not trusted", found)
 				return ""
 			}
+
 			text, ok := value(name)
 			if !ok {
 				err = Errorf(Invalid, "%.100s has no value: give the host that label", found)
@@ -205,9 +219,11 @@ func Interpolate(argv []string, value func(name string) (string, bool)) (out []s
 				err = Errorf(Invalid,
 					"%.100s is %.80q: a value in a command begins with a letter or digit, and has only those and _.:@+/-", found, text)
 			}
+
 			return text
 		}))
 	}
+
 	return out, err
 }
 
@@ -262,12 +278,15 @@ func (o *OrchestrationRow) Ranges() []string {
 			r = append(r, Naming(op.AppID))
 		}
 	}
+
 	for _, id := range o.Hostgroups {
 		r = append(r, Naming(id))
 	}
+
 	if len(o.Handlers) > 0 {
 		r = append(r, TriggeredOf(o.OrgID))
 	}
+
 	return r
 }
 
@@ -276,6 +295,7 @@ func (o *OrchestrationRow) Right() Right {
 	if o.Waves.Check != "" || slices.ContainsFunc(o.Operations, func(op OperationRow) bool { return op.Executes() }) {
 		return RightExecute
 	}
+
 	return RightOperate
 }
 

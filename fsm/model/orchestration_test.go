@@ -32,10 +32,12 @@ func TestOrchestrationNamesEachMistake(t *testing.T) {
 		if strings.HasPrefix(fields, "{") {
 			fields = `"applicationsOperations": [` + fields + `]`
 		}
+
 		doc, err := model.Decode[model.Orchestration]([]byte(`{"name": "o", ` + fields + `}`))
 		if err == nil {
 			err = doc.Validate()
 		}
+
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.100s: %v, want %q", fields, err, want)
 		}
@@ -48,10 +50,12 @@ func TestInterpolateLeavesOtherVariablesAndRefusesValuesThatAreNoWords(t *testin
 		return model.Interpolate([]string{"sh", "-c", "echo ${HOME} ${_host.name}:${_host.labels.port}"},
 			func(string) (string, bool) { return value, true })
 	}
+
 	if got, err := with("web-1.a"); err != nil ||
 		!slices.Equal(got, []string{"sh", "-c", "echo ${HOME} web-1.a:web-1.a"}) {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	for _, value := range []string{"", "a b", "a;reboot", "$(id)", "--all", "a\n", "'", "${_host.name}"} {
 		if _, err := with(value); model.CodeOf(err) != model.Invalid {
 			t.Errorf("%q: %v", value, err)
@@ -69,6 +73,7 @@ func FuzzInterpolate(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		for _, special := range " \n;|&$`'\"<>(*" {
 			if len(got) != 1 || strings.Count(got[0], string(special)) > strings.Count(arg, string(special)) {
 				t.Fatalf("%q with %q is %q", arg, value, got)

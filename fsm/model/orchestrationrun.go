@@ -32,11 +32,13 @@ func (r *OrchestrationRun) OtherHosts() (ids []string) {
 	if r == nil {
 		return nil
 	}
+
 	for _, op := range r.Operations {
 		if op.HostID != "" && !slices.Contains(ids, op.HostID) {
 			ids = append(ids, op.HostID)
 		}
 	}
+
 	return ids
 }
 
@@ -56,6 +58,7 @@ func (t *Turn) Last() *OperationResult {
 	if len(t.Begun) == 0 {
 		return nil
 	}
+
 	return &t.Begun[len(t.Begun)-1]
 }
 
@@ -93,6 +96,7 @@ func (s RolloutState) Status() RunStatus {
 	case RolloutSucceeded, RolloutSkipped:
 		return RunStopped
 	}
+
 	return RunError
 }
 

@@ -79,10 +79,12 @@ func (o *OrganizationRow) Ranges() []string {
 	if o.Deleting != nil {
 		return []string{AllDeleting}
 	}
+
 	all := []string{AllOrganizations, OrganizationNamed(o.Name), OrganizationOfAccess(o.AccessKey)}
 	if o.Importing != nil {
 		return append(all, AllImporting)
 	}
+
 	return all
 }
 
@@ -139,8 +141,10 @@ func (e *EnvironmentRow) Ranges() []string {
 	if e.Deleting != nil {
 		return []string{AllDeleting, DeletingIn(e.OrgID)}
 	}
+
 	if !e.Gates.IsZero() {
 		return append(e.Object.Ranges(), GatedIn(e.OrgID))
 	}
+
 	return e.Object.Ranges()
 }

@@ -36,6 +36,7 @@ func (t *Task) outcome() (letter byte, text string) {
 	case t.Error == SkippedText:
 		return taskSkipped, SkippedText
 	}
+
 	return taskError, FailedText
 }
 
@@ -44,6 +45,7 @@ func (c *Change) StoreResults() {
 	if c.Tasks == nil {
 		return
 	}
+
 	letters := make([]byte, len(c.Tasks))
 	c.Results = nil
 	for i := range c.Tasks {
@@ -54,9 +56,11 @@ func (c *Change) StoreResults() {
 		if r.Error == text {
 			r.Error = ""
 		}
+
 		if r == (TaskResult{From: i}) {
 			continue
 		}
+
 		if n := len(c.Results); n > 0 {
 			last := &c.Results[n-1]
 			if next := last.From + max(last.Count, 1); next == i && last.Error == r.Error && last.Output == r.Output &&
@@ -65,8 +69,10 @@ func (c *Change) StoreResults() {
 				continue
 			}
 		}
+
 		c.Results = append(c.Results, r)
 	}
+
 	c.Outcomes = strings.TrimRight(string(letters), string(taskPending))
 }
 
@@ -94,6 +100,7 @@ func (c *Change) ApplyResults() {
 			t.Error = SkippedText
 		}
 	}
+
 	for _, r := range c.Results {
 		for i := r.From; i < min(r.From+max(r.Count, 1), len(c.Tasks)); i++ {
 			t := &c.Tasks[i]

@@ -41,12 +41,15 @@ func (a *Application) Footprint() *Footprint {
 	for _, file := range a.AllFiles() {
 		f.writes = append(f.writes, write{label: fmt.Sprintf("file %.200q", file.Name), path: file.Path})
 	}
+
 	for i := range a.Entries {
 		f.add(&a.Entries[i])
 	}
+
 	for i, h := range f.holders {
 		f.holders[i].real = f.follow(h.real) + "/"
 	}
+
 	return f
 }
 
@@ -56,13 +59,16 @@ func (f *Footprint) add(e *Entry) {
 		s, _ := given[name].(string)
 		return s
 	}
+
 	list := func(name string) (items []string, known bool) {
 		collection.MapTexts(given[name], func(item string) any {
 			items = append(items, item)
 			return item
 		})
+
 		return items, e.Verbatim || !slices.ContainsFunc(items, collection.IsTemplate)
 	}
+
 	present := text("ensure") != "absent"
 	switch e.Collection {
 	case "archives", "git":
@@ -85,12 +91,14 @@ func (f *Footprint) add(e *Entry) {
 		if !present || !known {
 			aliases = nil
 		}
+
 		id := strings.ToLower(text("name"))
 		for _, name := range append(aliases, id) {
 			name = strings.ToLower(name)
 			if other := f.names[name]; other != "" && other != id {
 				f.twice = describeSharedName(name, other, id)
 			}
+
 			f.names[name] = id
 		}
 	}
@@ -108,14 +116,17 @@ func (f *Footprint) Overlap(other *Footprint) string {
 	if f == other && f.twice != "" {
 		return f.twice
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(f.names)) {
 		if id := other.names[name]; id != "" && id != f.names[name] {
 			return describeSharedName(name, f.names[name], id)
 		}
 	}
+
 	if len(f.holders) == 0 {
 		return ""
 	}
+
 	left := maxPatternMatches
 	for _, w := range other.writes {
 		real := f.follow(other.follow(w.path))
@@ -124,6 +135,7 @@ func (f *Footprint) Overlap(other *Footprint) string {
 			if left < 0 {
 				return ""
 			}
+
 			member, inside := strings.CutPrefix(real, h.real)
 			switch {
 			case !inside || w.path == h.source:
@@ -141,6 +153,7 @@ func (f *Footprint) Overlap(other *Footprint) string {
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -151,5 +164,6 @@ func (f *Footprint) follow(name string) string {
 			return path.Join(target, name[end:])
 		}
 	}
+
 	return path.Clean(name)
 }

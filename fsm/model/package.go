@@ -26,22 +26,28 @@ func (p *Package) Apply() (string, map[string]any) {
 		title = "Remove package " + p.Name
 		want["ensure"] = p.Ensure
 	}
+
 	if p.Latest() {
 		title = "Install or upgrade package " + p.Name
 		want["ensure"] = p.Ensure
 	}
+
 	if p.Recommends != nil && !p.Absent() { // a template may decide on ensure
 		want["recommends"] = *p.Recommends
 	}
+
 	if p.Repository != "" && !p.Absent() {
 		want["repository"] = p.Repository
 	}
+
 	if p.Version != "" {
 		want["version"] = p.Version
 	}
+
 	if p.Hold != nil {
 		want["hold"] = *p.Hold
 	}
+
 	return title, want
 }
 
@@ -52,14 +58,18 @@ func (p *Package) validate(c *checker) {
 		if err := pkgname.CheckManager(manager); err != nil {
 			c.fail("package %q: names: %v", p.Name, err)
 		}
+
 		c.packageName(p.Names[manager])
 	}
+
 	if err := pkgname.CheckVersion(p.Version); p.Version != "" && err != nil {
 		c.fail("package %q: %v", p.Name, err)
 	}
+
 	if err := pkgname.CheckRepository(p.Repository); p.Repository != "" && err != nil {
 		c.fail("package %q: %v", p.Name, err)
 	}
+
 	switch {
 	case p.Latest() && p.Version != "":
 		c.fail("package %q: ensure is latest, but a version is stated: remove one of them", p.Name)

@@ -48,10 +48,12 @@ func (p *Pipeline) Validate() error {
 	for _, stage := range p.Stages {
 		steps += len(stage.Steps)
 	}
+
 	if max(steps, len(p.Stages)) > maxPipelineSteps {
 		c.fail("a pipeline has at most %d stages, and %[1]d steps in all: divide it", maxPipelineSteps)
 		return c.err()
 	}
+
 	for _, stage := range p.Stages {
 		c.check(CheckName("stage", stage.Name))
 		c.unique("stage name", stage.Name)
@@ -64,9 +66,11 @@ func (p *Pipeline) Validate() error {
 			case step.Webhook != "" && len(step.Hostgroups) > 0:
 				c.fail("step %.80q: a webhook has no hosts: leave out orderedHostGroups", step.Name)
 			}
+
 			c.orderedGroups(step.Hostgroups)
 		}
 	}
+
 	return c.err()
 }
 
@@ -118,6 +122,7 @@ func (p *PipelineRow) Ranges() []string {
 			}
 		}
 	}
+
 	slices.Sort(named)
 	return append(p.Object.Ranges(), slices.Compact(named)...)
 }
@@ -167,6 +172,7 @@ func (p *PipelineRunRow) Ranges() []string {
 	if p.Outcome == "" {
 		return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID), ActiveRollouts, ActiveRolloutsOf(p.OrgID)}
 	}
+
 	return []string{ObjectsOf(p.OrgID), RunsOf(p.PipelineID)}
 }
 

@@ -25,19 +25,23 @@ func (a *Application) appendPlace(out []Resource, place Place) []Resource {
 			out = append(out, d)
 		}
 	}
+
 	for i := 0; place == BeforeServices && i < len(a.Trees); i++ {
 		out = appendResources(out, a.Trees[i].directories)
 	}
+
 	for _, f := range a.AllFiles() {
 		if knownPlace(f.Place) == place {
 			out = append(out, f)
 		}
 	}
+
 	// Each before its parent.
 	slices.SortStableFunc(absent, func(x, y *Directory) int { return cmp.Compare(y.Path, x.Path) })
 	for _, d := range absent {
 		out = append(out, d)
 	}
+
 	return a.appendEntries(out, place)
 }
 
@@ -47,6 +51,7 @@ func knownPlace(stated Place) Place {
 	if stated == "" || !slices.Contains(places(), stated) {
 		return BeforeServices
 	}
+
 	return stated
 }
 
@@ -57,6 +62,7 @@ func (a *Application) appendGroups(out []Resource, absent bool) []Resource {
 			out = append(out, &a.Groups[i])
 		}
 	}
+
 	return out
 }
 
@@ -95,8 +101,10 @@ func stateField(v preserver) string {
 		if is {
 			return field
 		}
+
 		return ""
 	}
+
 	switch v := v.(type) {
 	case *File:
 		return cmp.Or(stated("ensure", v.Ensure != ""), stated("keepContent", v.KeepContent),
@@ -115,5 +123,6 @@ func stateField(v preserver) string {
 	case *Handler:
 		return stated("on", v.FollowsResources())
 	}
+
 	return ""
 }

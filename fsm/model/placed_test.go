@@ -40,6 +40,7 @@ func TestFieldsOfResourcesAreRefusedWithoutFormat2OrEffect(t *testing.T) {
 		if err == nil {
 			err = a.Validate()
 		}
+
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: got %v, want %q", doc, err, want)
 		}

@@ -55,6 +55,7 @@ func (p *Platform) Validate() error {
 	case CheckName("driver class", p.Driver.ClassName) != nil:
 		c.check(CheckName("driver class", p.Driver.ClassName))
 	}
+
 	c.checkLists(p.Files, p.Parameters)
 	return c.err()
 }

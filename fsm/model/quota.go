@@ -41,6 +41,7 @@ func (q Quota) Validate() error {
 			return Errorf(Invalid, "%s: give a number from %d to %d, not %d", f.name, f.least, maxQuota, f.n)
 		}
 	}
+
 	return nil
 }
 

@@ -33,6 +33,7 @@ func (r *RequestRow) Ranges() []string {
 	if r.Sender != "" {
 		out = append(out, LongAnswersTo(r.Sender))
 	}
+
 	return out
 }
 

@@ -36,11 +36,13 @@ func present(attributes map[string]any) map[string]any {
 			if v == nil || *v < 0 {
 				continue
 			}
+
 			value = *v
 		case *bool: // false is stated, too
 			if v == nil {
 				continue
 			}
+
 			value = *v
 		case bool:
 			if !v {
@@ -51,8 +53,10 @@ func present(attributes map[string]any) map[string]any {
 				continue
 			}
 		}
+
 		want[key] = value
 	}
+
 	return want
 }
 
@@ -62,6 +66,7 @@ func (g *GroupResource) Apply() (string, map[string]any) {
 	if g.Ensure == Absent {
 		return removal("group " + g.Name)
 	}
+
 	return "Create group " + g.Name, present(map[string]any{"gid": g.GID})
 }
 
@@ -72,6 +77,7 @@ func (u *UserResource) Apply() (string, map[string]any) {
 	if u.Ensure == Absent {
 		return removal("user " + u.Name)
 	}
+
 	return "Create user " + u.Name, present(map[string]any{
 		"uid":          u.UID,
 		"group":        u.Login(),
@@ -90,6 +96,7 @@ func (u *UserResource) Login() string {
 	if u.LoginGroup == "" && u.GID != nil && *u.GID >= 0 {
 		return strconv.Itoa(*u.GID)
 	}
+
 	return u.LoginGroup
 }
 
@@ -100,10 +107,12 @@ func (r *Repository) Apply() (string, map[string]any) {
 	if s, err := r.Source(); err == nil { // Validate has checked it
 		location = s.String()
 	}
+
 	want := present(map[string]any{"location": location})
 	if len(r.Managers) > 0 {
 		want["managers"] = r.Managers
 	}
+
 	return "Add repository " + r.Name, want
 }
 
@@ -115,6 +124,7 @@ func (d *Directory) Apply() (string, map[string]any) {
 	if d.Ensure == Absent {
 		return removal("directory " + d.Path)
 	}
+
 	return "Create directory " + d.Path, present(map[string]any{"owner": d.Owner, "group": d.Group, "mode": d.Mode})
 }
 
@@ -124,6 +134,7 @@ func (f *File) Apply() (string, map[string]any) {
 	if f.Ensure == Absent {
 		return removal("file " + f.Name)
 	}
+
 	return "Update file " + f.Name, present(map[string]any{
 		"owner":       f.Owner,
 		"group":       f.Group,
@@ -149,11 +160,13 @@ func (s *Service) Apply() (string, map[string]any) {
 	if runs == nil {
 		return "Keep service " + s.Name + " as it is", map[string]any{}
 	}
+
 	verb := "Stop"
 	want := map[string]any{"running": *runs}
 	if s.Enabled != nil {
 		want["enabled"] = *s.Enabled
 	}
+
 	switch {
 	case s.Switched(true):
 		verb = "Enable and start"
@@ -166,5 +179,6 @@ func (s *Service) Apply() (string, map[string]any) {
 	case *runs:
 		verb = "Start"
 	}
+
 	return verb + " service " + s.Name, want
 }

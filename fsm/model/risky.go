@@ -34,6 +34,7 @@ func (r Risky) MarshalJSON() ([]byte, error) {
 	if r.Timeout == 0 && len(r.Check)+len(r.Undo) == 0 {
 		return json.Marshal(!r.Off)
 	}
+
 	return json.Marshal(riskyFields(r))
 }
 
@@ -44,6 +45,7 @@ func (r *Risky) UnmarshalJSON(data []byte) error {
 		jsonv2.Unmarshal(data, (*riskyFields)(r), jsonv2.RejectUnknownMembers(true)) == nil {
 		return nil
 	}
+
 	return Errorf(Invalid,
 		`risky must be true, false, or an object with only timeout (seconds), check and undo (lists): {"timeout": 60, "check": ["sshd", "-t"]}`)
 }
@@ -53,9 +55,11 @@ func (c *checker) risky(label string, r *Risky) {
 	if r == nil {
 		return
 	}
+
 	if r.Timeout != 0 && (r.Timeout < minRiskyTimeout || r.Timeout > maxRiskyTimeout) {
 		c.fail("%s: risky.timeout is %d: give %d to %d seconds", label, r.Timeout, minRiskyTimeout, maxRiskyTimeout)
 	}
+
 	c.command(label+": risky.check", r.Check)
 	c.command(label+": risky.undo", r.Undo)
 }
@@ -80,9 +84,11 @@ func (c *Change) UndoneSummary() string {
 	if !undone || slices.ContainsFunc(c.Tasks, func(t Task) bool { return t.Secret && t.Fail != "" }) {
 		return ""
 	}
+
 	line, _, _ := strings.Cut(c.Tasks[0].Error, "\n")
 	if len(c.Secrets) > 0 || !strings.HasPrefix(line, "undone") {
 		return "undone by the agent"
 	}
+
 	return PlainText(line)
 }

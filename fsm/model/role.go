@@ -30,18 +30,22 @@ func (s *Role) Validate() error {
 	if err := CheckName("role", s.Name); err != nil {
 		return err
 	}
+
 	if strings.TrimSpace(s.Query) == "" || len(s.Query) > maxRoleSelector {
 		return Errorf(Invalid, "q: give a selector of at most %d bytes, like label.tier:web env:prod, or * for all hosts",
 			maxRoleSelector)
 	}
+
 	if len(s.Applications) > maxRoleApplications {
 		return Errorf(Invalid, "applications: give at most %d", maxRoleApplications)
 	}
+
 	for i, name := range s.Applications {
 		if slices.Contains(s.Applications[:i], name) {
 			return Errorf(Invalid, "applications: %.80q is given twice: keep one", name)
 		}
 	}
+
 	return s.Labels.Validate()
 }
 
@@ -67,6 +71,7 @@ func (r *RoleRow) Ranges() []string {
 	case r.Assigned:
 		return append(r.Object.Ranges(), AssignedRolesOf(r.OrgID))
 	}
+
 	return r.Object.Ranges()
 }
 
@@ -94,9 +99,11 @@ func (m *MembershipRow) Ranges() (all []string) {
 	for _, id := range m.Roles {
 		all = append(all, MembersOf(id))
 	}
+
 	if m.Problem != "" {
 		all = append(all, MembershipProblemsOf(m.OrgID))
 	}
+
 	return all
 }
 

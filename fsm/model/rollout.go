@@ -96,6 +96,7 @@ func (r *RolloutRow) HaltIn(epoch uint64) RolloutState {
 	if r.Epoch < epoch && r.Halt != RolloutCanceled {
 		return RolloutPaused
 	}
+
 	return r.Halt
 }
 
@@ -111,9 +112,11 @@ func (r *RolloutRow) Ranges() []string {
 	if r.Active {
 		ranges = append(ranges, ActiveRollouts, ActiveRolloutsOf(r.OrgID))
 	}
+
 	if r.Orchestration != nil {
 		ranges = append(ranges, RunsOf(r.Orchestration.ID))
 	}
+
 	return ranges
 }
 
@@ -153,6 +156,7 @@ func (e *Edit) Overlaps(other *Edit) bool {
 	if e == nil || other == nil || e.AppID != other.AppID || e.Owner != other.Owner || e.ContextID != other.ContextID {
 		return false
 	}
+
 	return e.AppID != "" || e.ContextID != "" || slices.ContainsFunc(e.Keys, func(key string) bool {
 		return slices.Contains(other.Keys, key)
 	})
@@ -200,9 +204,11 @@ func (h *RolloutHostRow) Ranges() []string {
 	if h.State == RolloutRunning {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID), RunningIn(h.EnvID)}
 	}
+
 	if h.State.Open() {
 		return []string{ObjectsOf(h.Rollout), OpenRolloutHostsOf(h.OrgID)}
 	}
+
 	return []string{ObjectsOf(h.Rollout)}
 }
 

@@ -81,11 +81,14 @@ func TestRowsHaveAPlace(t *testing.T) {
 		if r.Table() == "" || nilRow.Table() != r.Table() || r.Key() == "" {
 			t.Errorf("%T: table %q, key %q", r, r.Table(), r.Key())
 		}
+
 		if _, isOrg := r.(*model.OrganizationRow); tables[r.Table()] && !isOrg {
 			t.Errorf("%T shares table %s", r, r.Table())
 		}
+
 		tables[r.Table()] = true
 	}
+
 	for _, r := range all {
 		table, key := r.Parent()
 		switch r.(type) {
@@ -98,6 +101,7 @@ func TestRowsHaveAPlace(t *testing.T) {
 				t.Errorf("%T: parent %q %q", r, table, key)
 			}
 		}
+
 		if slices.Contains(r.Ranges(), "") {
 			t.Errorf("%T has a range without a name", r)
 		}
@@ -112,14 +116,17 @@ func TestRowsReadBack(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%T: %v", r, err)
 		}
+
 		again := reflect.New(reflect.TypeOf(r).Elem()).Interface().(row)
 		if err := json.Unmarshal(text, again); err != nil {
 			t.Fatalf("%T: %v", r, err)
 		}
+
 		twice, err := json.Marshal(again)
 		if err != nil || string(twice) != string(text) {
 			t.Errorf("%T:\n%s\nbecame\n%s %v", r, text, twice, err)
 		}
+
 		if r.Key() != again.Key() || !slices.Equal(r.Ranges(), again.Ranges()) {
 			t.Errorf("%T has another place after it was read back", r)
 		}
@@ -131,6 +138,7 @@ func fill(v reflect.Value, depth int) {
 	if depth > 6 || !v.CanSet() {
 		return
 	}
+
 	switch v.Kind() {
 	case reflect.String:
 		if v.Len() == 0 {
@@ -150,9 +158,11 @@ func fill(v reflect.Value, depth int) {
 			v.Set(reflect.ValueOf([]byte(`{"a":1}`)).Convert(v.Type()))
 			return
 		}
+
 		if v.Len() == 0 {
 			v.Set(reflect.MakeSlice(v.Type(), 1, 1))
 		}
+
 		fill(v.Index(0), depth+1)
 	case reflect.Map:
 		key := reflect.New(v.Type().Key()).Elem()
@@ -166,6 +176,7 @@ func fill(v reflect.Value, depth int) {
 			v.Set(reflect.ValueOf(time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)))
 			return
 		}
+
 		for i := range v.NumField() {
 			fill(v.Field(i), depth+1)
 		}
@@ -181,12 +192,14 @@ func TestRangesKeepTenantsApart(t *testing.T) {
 		if a[i].Key() == b[i].Key() {
 			t.Errorf("%T: both have the key %s", a[i], a[i].Key())
 		}
+
 		for _, r := range a[i].Ranges() {
 			switch a[i].(type) {
 			case *model.OrganizationRow, *model.UserRow, *model.LastUseRow, *model.RegistrationRow:
 				// Their names are the cluster's.
 				continue
 			}
+
 			if slices.Contains(b[i].Ranges(), r) && !slices.Contains(whole, r) {
 				t.Errorf("%T: both are in the range %s", a[i], r)
 			}
@@ -217,6 +230,7 @@ func TestOrderRanges(t *testing.T) {
 	if got := o.Ranges(); !slices.Equal(got, open) {
 		t.Errorf("open: %v", got)
 	}
+
 	o.Done = true
 	if got := o.Ranges(); !slices.Equal(got, open[:1]) {
 		t.Errorf("done: %v", got)
@@ -267,8 +281,10 @@ func TestResourceTypes(t *testing.T) {
 		if seen[name] || !strings.HasSuffix(name, "Resource") || strings.HasPrefix(name, word+"R") {
 			t.Errorf("%s is shown as %s", word, name)
 		}
+
 		seen[name] = true
 	}
+
 	for _, word := range []string{model.TypeDirectories, "cron"} { // the contract has six types
 		if got := model.ResourceType(word); got != "fileResource" {
 			t.Errorf("%s is shown as %s", word, got)
@@ -292,6 +308,7 @@ func TestGroupIDs(t *testing.T) {
 			if seen[id] || len(id) != 32 || id != strings.ToUpper(id) {
 				t.Errorf("group %s of %s: %s", name, owner, id)
 			}
+
 			seen[id] = true
 		}
 	}

@@ -27,10 +27,12 @@ func ParseSecrecy(schema json.RawMessage) *Secrecy {
 		!bytes.Contains(schema, []byte(`\u`)) {
 		return nil
 	}
+
 	var doc any
 	if json.Unmarshal(schema, &doc) != nil {
 		return nil
 	}
+
 	return secrecyOf(doc)
 }
 
@@ -39,14 +41,17 @@ func secrecyOf(schema any) *Secrecy {
 	if !ok {
 		return nil
 	}
+
 	if s["secret"] == true || s["password"] == true {
 		return &Secrecy{all: true}
 	}
+
 	out := &Secrecy{fields: map[string]*Secrecy{}}
 	named, _ := s["properties"].(map[string]any)
 	for name, field := range named {
 		out.fields[name] = secrecyOf(field)
 	}
+
 	for word, v := range s {
 		switch word {
 		case "items", "prefixItems", "additionalItems", "unevaluatedItems", "contains":
@@ -57,6 +62,7 @@ func secrecyOf(schema any) *Secrecy {
 			out.rest = out.rest.Or(secrecyOf(v))
 		}
 	}
+
 	patterns, _ := s["patternProperties"].(map[string]any)
 	for _, v := range patterns {
 		part := secrecyOf(v)
@@ -65,18 +71,22 @@ func secrecyOf(schema any) *Secrecy {
 			out.fields[name] = out.fields[name].Or(part)
 		}
 	}
+
 	if !out.marks() {
 		out = nil
 	}
+
 	for _, word := range []string{"allOf", "anyOf", "oneOf", "if", "then", "else", "not", "contentSchema"} {
 		for _, one := range oneOrMore(s[word]) {
 			out = out.Or(secrecyOf(one))
 		}
 	}
+
 	dependent, _ := s["dependentSchemas"].(map[string]any)
 	for _, v := range dependent {
 		out = out.Or(secrecyOf(v))
 	}
+
 	return out
 }
 
@@ -84,6 +94,7 @@ func oneOrMore(v any) []any {
 	if list, ok := v.([]any); ok {
 		return list
 	}
+
 	return []any{v}
 }
 
@@ -92,6 +103,7 @@ func (s *Secrecy) marks() bool {
 	if s == nil {
 		return false
 	}
+
 	return s.all || s.rest != nil || s.items != nil ||
 		slices.ContainsFunc(slices.Collect(maps.Values(s.fields)), func(f *Secrecy) bool { return f != nil })
 }
@@ -107,12 +119,14 @@ func (s *Secrecy) Or(o *Secrecy) *Secrecy {
 	case o == nil || s.all:
 		return s
 	}
+
 	out := &Secrecy{fields: map[string]*Secrecy{}, rest: s.rest.Or(o.rest), items: s.items.Or(o.items)}
 	for _, from := range []*Secrecy{s, o} {
 		for name := range from.fields {
 			out.fields[name] = s.field(name).Or(o.field(name))
 		}
 	}
+
 	return out
 }
 
@@ -121,9 +135,11 @@ func (s *Secrecy) field(name string) *Secrecy {
 	if s == nil || s.all {
 		return s
 	}
+
 	if f, ok := s.fields[name]; ok {
 		return f
 	}
+
 	return s.rest
 }
 
@@ -132,6 +148,7 @@ func (s *Secrecy) item() *Secrecy {
 	if s == nil || s.all {
 		return s
 	}
+
 	return s.items
 }
 
@@ -143,6 +160,7 @@ func (s *Secrecy) Covers(o *Secrecy) bool {
 	case s == nil || o.all:
 		return false
 	}
+
 	for _, from := range []*Secrecy{s, o} {
 		for name := range from.fields {
 			if !s.field(name).Covers(o.field(name)) {
@@ -150,6 +168,7 @@ func (s *Secrecy) Covers(o *Secrecy) bool {
 			}
 		}
 	}
+
 	return s.rest.Covers(o.rest) && s.items.Covers(o.items)
 }
 
@@ -160,18 +179,23 @@ func (s *Secrecy) Mask(value json.RawMessage) json.RawMessage {
 	if s == nil || len(value) == 0 || string(value) == "null" {
 		return value
 	}
+
 	if fields, ok := objectIn(value); ok && !s.all && (len(s.fields) > 0 || s.rest != nil) {
 		for name, v := range fields {
 			fields[name] = s.field(name).Mask(v)
 		}
+
 		return ToJSON(fields)
 	}
+
 	if list, ok := listIn(value); ok && !s.all && s.items != nil {
 		for i, v := range list {
 			list[i] = s.items.Mask(v)
 		}
+
 		return ToJSON(list)
 	}
+
 	return json.RawMessage(mask)
 }
 
@@ -183,12 +207,15 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 	if s == nil || !bytes.Contains(value, []byte(mask)) {
 		return value, false, nil
 	}
+
 	if string(value) == mask {
 		if len(old) == 0 {
 			return nil, false, Errorf(Invalid, "a mask stands for a secret that was not there before: give its value")
 		}
+
 		return old, true, nil
 	}
+
 	if fields, ok := objectIn(value); ok {
 		had, _ := objectIn(old)
 		any := false
@@ -197,18 +224,23 @@ func (s *Secrecy) Unmask(value, old json.RawMessage) (json.RawMessage, bool, err
 			if err != nil {
 				return nil, false, err
 			}
+
 			fields[name] = previous
 			any = any || one
 		}
+
 		if !any {
 			return value, false, nil
 		}
+
 		return ToJSON(fields), true, nil
 	}
+
 	list, ok := listIn(value)
 	if !ok {
 		return value, false, nil
 	}
+
 	return s.unmaskList(value, list, old)
 }
 
@@ -226,9 +258,11 @@ func (s *Secrecy) unmaskList(
 			if i < len(had) && bytes.Equal(s.item().Mask(had[i]), s.item().Mask(v)) {
 				from[i] = i // several may be equal but for their secrets
 			}
+
 			used[from[i]] = true
 		}
 	}
+
 	any := false
 	for i, v := range list {
 		var previous json.RawMessage
@@ -237,16 +271,20 @@ func (s *Secrecy) unmaskList(
 		} else if i < len(had) && !used[i] {
 			previous = had[i]
 		}
+
 		is, one, err := s.item().Unmask(v, previous)
 		if err != nil {
 			return nil, false, err
 		}
+
 		list[i] = is
 		any = any || one
 	}
+
 	if !any {
 		return value, false, nil
 	}
+
 	return ToJSON(list), true, nil
 }
 
@@ -257,14 +295,18 @@ func (s *Secrecy) Texts(value json.RawMessage) []string {
 		for _, name := range slices.Sorted(maps.Keys(fields)) {
 			out = append(out, s.field(name).Texts(fields[name])...)
 		}
+
 		return out
 	}
+
 	if list, ok := listIn(value); ok && s != nil {
 		for _, v := range list {
 			out = append(out, s.item().Texts(v)...)
 		}
+
 		return out
 	}
+
 	var text string
 	switch {
 	case s == nil, len(value) == 0, string(value) == "null", string(value) == "true", string(value) == "false":
@@ -272,9 +314,11 @@ func (s *Secrecy) Texts(value json.RawMessage) []string {
 	case json.Unmarshal(value, &text) != nil:
 		text = string(value)
 	}
+
 	if text == "" {
 		return nil
 	}
+
 	return []string{text}
 }
 
@@ -282,6 +326,7 @@ func objectIn(raw json.RawMessage) (fields map[string]json.RawMessage, ok bool) 
 	if len(raw) == 0 || raw[0] != '{' {
 		return nil, false
 	}
+
 	return fields, json.Unmarshal(raw, &fields) == nil
 }
 
@@ -289,5 +334,6 @@ func listIn(raw json.RawMessage) (list []json.RawMessage, ok bool) {
 	if len(raw) == 0 || raw[0] != '[' {
 		return nil, false
 	}
+
 	return list, json.Unmarshal(raw, &list) == nil
 }

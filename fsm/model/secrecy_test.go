@@ -45,9 +45,11 @@ func sameJSON(t *testing.T, a, b json.RawMessage) bool {
 	if err := json.Unmarshal(a, &x); err != nil {
 		t.Fatalf("%s: %v", a, err)
 	}
+
 	if err := json.Unmarshal(b, &y); err != nil {
 		t.Fatalf("%s: %v", b, err)
 	}
+
 	return reflect.DeepEqual(x, y)
 }
 
@@ -61,16 +63,19 @@ func FuzzSecrecy(f *testing.F) {
 		if !json.Valid([]byte(value)) {
 			return
 		}
+
 		s := model.ParseSecrecy(json.RawMessage(schema))
 		v := json.RawMessage(value)
 		masked := s.Mask(v)
 		if texts := s.Texts(masked); slices.ContainsFunc(texts, func(text string) bool { return text != model.MaskText }) {
 			t.Errorf("schema %s, value %s: %s shows %q", schema, value, masked, texts)
 		}
+
 		again, _, err := s.Unmask(masked, v)
 		if err != nil || !sameJSON(t, again, v) {
 			t.Errorf("schema %s, value %s: %s becomes %s, %v", schema, value, masked, again, err)
 		}
+
 		if !s.Covers(s) || !s.Or(s).Covers(s) {
 			t.Errorf("schema %s does not cover itself", schema)
 		}

@@ -8,6 +8,7 @@ func Term(key string, values ...string) string {
 	for i, value := range values {
 		quoted[i] = QuoteWord(value)
 	}
+
 	return key + ":" + strings.Join(quoted, ",")
 }
 
@@ -16,5 +17,6 @@ func QuoteWord(text string) string {
 	if text != "" && !strings.ContainsAny(text, " \t\r\n\"'\\,:*?(){}<>=!") {
 		return text
 	}
+
 	return `"` + strings.ReplaceAll(strings.ReplaceAll(text, `\`, `\\`), `"`, `\"`) + `"`
 }

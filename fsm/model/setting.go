@@ -48,6 +48,7 @@ func kindOf(link, property string) SettingKind {
 	case link != "" && property == "":
 		return SettingLink
 	}
+
 	return SettingSimple
 }
 
@@ -56,14 +57,17 @@ func (s *Setting) Validate() error {
 	if err := checkKey("setting", s.Key); err != nil {
 		return err
 	}
+
 	if s.Kind() == SettingLink {
 		if _, err := ParseLink(s.Link); err != nil {
 			return err
 		}
 	}
+
 	if _, err := ParseSchema(s.Schema); err != nil {
 		return Errorf(Invalid, "setting %q: %v", s.Key, err)
 	}
+
 	return s.validateSource()
 }
 
@@ -71,12 +75,15 @@ func checkKey(kind, key string) error {
 	if key == "" {
 		return Errorf(Invalid, "%s: key is missing: give one", kind)
 	}
+
 	if strings.HasPrefix(key, "_") {
 		return Errorf(Invalid, "%s: key %q begins with _, which is reserved: choose another", kind, key)
 	}
+
 	if err := CheckName(kind, key); err != nil {
 		return Errorf(Invalid, "%s", strings.Replace(err.Error(), ": name ", ": key ", 1))
 	}
+
 	return nil
 }
 
@@ -108,10 +115,12 @@ func ParseLink(link string) (LinkTarget, error) {
 			parts = parts[2:]
 		}
 	}
+
 	take("organizations", &t.Organization)
 	if t.Organization == "" {
 		return LinkTarget{}, bad
 	}
+
 	take("environments", &t.Environment)
 	if t.Environment != "" {
 		take("hosts", &t.Host)
@@ -120,6 +129,7 @@ func ParseLink(link string) (LinkTarget, error) {
 		take("distributions", &t.Distribution)
 		take("hostgroups", &t.Hostgroup)
 	}
+
 	if t.Host != "" {
 		take("applications", &t.Application)
 		if len(parts) == 3 && t.Application == "" && (parts[0] == LinkPlatform || parts[0] == LinkDistribution) {
@@ -127,9 +137,11 @@ func ParseLink(link string) (LinkTarget, error) {
 			parts = parts[1:]
 		}
 	}
+
 	if len(parts) != 2 || parts[0] != "settings" || parts[1] == "" {
 		return LinkTarget{}, bad
 	}
+
 	t.Key = parts[1]
 	return t, nil
 }
@@ -149,9 +161,11 @@ func (t LinkTarget) String() string {
 			s += "/" + p[0] + "/" + p[1]
 		}
 	}
+
 	if t.Context != "" {
 		s += "/" + t.Context
 	}
+
 	return s + "/settings/" + t.Key
 }
 
@@ -171,10 +185,12 @@ func ParseSchema(raw json.RawMessage) (Schema, error) {
 	if len(raw) == 0 || string(raw) == "null" {
 		return Schema{}, nil
 	}
+
 	s, err := Decode[Schema](raw)
 	if err != nil {
 		return s, Errorf(Invalid, "schema: %v", err)
 	}
+
 	s.Secret = s.Secret || s.Password
 	return s, nil
 }
@@ -212,6 +228,7 @@ func AddOwners(list, more []Owner) []Owner {
 			list = append(slices.Clip(list), o)
 		}
 	}
+
 	return list
 }
 
@@ -249,12 +266,14 @@ func (s *SettingRow) Ranges() []string {
 	if s.Hosts != "" {
 		r = append(r, HostListsOf(s.Owner.OrgID), AllHostLists)
 	}
+
 	switch s.Kind() {
 	case SettingLink:
 		r = append(r, LinksOf(s.Owner.OrgID))
 	case SettingProperty:
 		r = append(r, PropertiesOf(s.Owner.OrgID))
 	}
+
 	return r
 }
 

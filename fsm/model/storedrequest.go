@@ -73,6 +73,7 @@ func (r *StoredRequestRow) Ranges() []string {
 	if r.State.Open() {
 		return []string{ObjectsOf(r.OrgID), OpenRequests}
 	}
+
 	return []string{ObjectsOf(r.OrgID)}
 }
 

@@ -93,6 +93,7 @@ func (h *HostStateRow) Ranges() []string {
 	if h.LastDrift.IsZero() {
 		return nil
 	}
+
 	return []string{EverDriftedIn(h.OrgID)}
 }
 

@@ -24,6 +24,7 @@ func GenerateSecret(n int) json.RawMessage {
 			text = append(text, secretAlphabet[i])
 		}
 	}
+
 	return ToJSON(string(text))
 }
 
@@ -37,10 +38,12 @@ func SecretSchema(schema json.RawMessage) json.RawMessage {
 	if ParseSecrecy(schema).Whole() {
 		return schema
 	}
+
 	fields, ok := objectIn(schema)
 	if !ok {
 		fields = map[string]json.RawMessage{}
 	}
+
 	fields["secret"] = json.RawMessage("true")
 	return ToJSON(fields)
 }
@@ -51,6 +54,7 @@ func (p *Parameter) SettingSchema() json.RawMessage {
 	if p.Generate == 0 {
 		return p.Schema
 	}
+
 	return SecretSchema(p.Schema)
 }
 
@@ -59,6 +63,7 @@ func checkGenerate(kind, name string, n int) error {
 		return Errorf(Invalid, "%s %q: generate is %d: give a length from %d to %d",
 			kind, name, n, minGenerated, maxGenerated)
 	}
+
 	return nil
 }
 
@@ -67,6 +72,7 @@ func (p *Parameter) validateGenerate() error {
 	if p.Generate != 0 && len(p.Value) > 0 && string(p.Value) != "null" {
 		return Errorf(Invalid, "parameter %q has generate and a value: keep one", p.Name)
 	}
+
 	return checkGenerate("parameter", p.Name, p.Generate)
 }
 
@@ -85,6 +91,7 @@ func (s *Setting) validateSource() error {
 			given = append(given, source.name)
 		}
 	}
+
 	switch {
 	case len(given) > 1 && given[0] != "link":
 		return Errorf(Invalid, "setting %q has %s: keep one", s.Key, strings.Join(given, " and "))
@@ -94,6 +101,7 @@ func (s *Setting) validateSource() error {
 		return Errorf(Invalid, "setting %q: hosts: give a selector of at most %d bytes, like role:web env:Prod",
 			s.Key, maxRoleSelector)
 	}
+
 	return checkGenerate("setting", s.Key, s.Generate)
 }
 

@@ -24,6 +24,7 @@ func (s Suspension) Validate() error {
 	case PlainText(s.Reason) != s.Reason:
 		return Errorf(Invalid, "reason contains a control character: give one line of text")
 	}
+
 	return nil
 }
 

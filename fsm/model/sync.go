@@ -80,6 +80,7 @@ func (a *AppliedRow) Ranges() []string {
 	if len(a.Withdrawn) == 0 {
 		return nil
 	}
+
 	return []string{WithdrawnOf(a.OrgID)}
 }
 
@@ -146,6 +147,7 @@ func ParseEventNote(note string) EventNote {
 	if note == "" || json.Unmarshal([]byte(note), &n) != nil {
 		return EventNote{}
 	}
+
 	return n
 }
 
@@ -160,6 +162,7 @@ func (h *Host) Arguments() string {
 	if strings.HasPrefix(h.Name, "-") {
 		return scope + " -- " + ShellWord(h.Name)
 	}
+
 	return ShellWord(h.Name) + " " + scope
 }
 
@@ -168,5 +171,6 @@ func ShellWord(name string) string {
 	if name != "" && strings.Trim(name, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_.@:+-") == "" {
 		return name
 	}
+
 	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
 }

@@ -58,6 +58,7 @@ func TemplatesOf(row TemplatedRow) []*File {
 	if a, ok := row.(*ApplicationRow); ok {
 		return slices.DeleteFunc(a.Document.AllFiles(), (*File).Verbatim)
 	}
+
 	return appendPointers(nil, *row.FileList())
 }
 
@@ -77,6 +78,7 @@ func clearParts(files []File, parameters []Parameter) {
 		files[i].Version = 0
 		files[i].drop("uuid", "version")
 	}
+
 	for i := range parameters {
 		parameters[i].UUID = ""
 		parameters[i].Version = 0
@@ -92,6 +94,7 @@ func (c *checker) checkLists(files []File, parameters []Parameter) {
 		c.delimiter(&files[i])
 		c.refuseFormat2(part{"files", i, &files[i]})
 	}
+
 	for i := range parameters {
 		p := &parameters[i]
 		c.check(p.Validate())
@@ -111,5 +114,6 @@ func (c *checker) err() error {
 	if len(c.texts) == 0 {
 		return nil
 	}
+
 	return &Error{Code: Invalid, Messages: c.texts}
 }

@@ -14,8 +14,10 @@ func PlainText(s string) string {
 		if unicode.IsControl(r) {
 			return ' '
 		}
+
 		return r
 	}, strings.ToValidUTF8(s, "?"))
+
 	return CutText(s, maxPlainText)
 }
 
@@ -24,8 +26,10 @@ func CutText(s string, n int) string {
 	if len(s) <= n {
 		return s
 	}
+
 	for n > 0 && s[n]&0xc0 == 0x80 {
 		n--
 	}
+
 	return s[:n]
 }

@@ -48,6 +48,7 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 	if a.Files == nil {
 		a.Files = make(map[string]FileState, len(entries))
 	}
+
 	top := path.Clean(t.Path)
 	t.entries = entries
 	t.directories = []Directory{{
@@ -58,6 +59,7 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 		Mode:     t.DirectoryMode,
 		Handling: t.Handling,
 	}}
+
 	t.files = make([]File, 0, len(entries))
 	for _, e := range entries {
 		name := t.Name + "/" + e.Path
@@ -71,8 +73,10 @@ func (a *ApplicationRow) ExpandTree(t *Tree, entries []TreeEntry) {
 				Mode:     cmp.Or(t.DirectoryMode, octal(e.Mode)),
 				Handling: t.Handling,
 			})
+
 			continue
 		}
+
 		a.Files[name] = FileState{Content: e.Digest}
 		t.files = append(t.files, File{
 			Name:      name,
@@ -98,6 +102,7 @@ func DeclaredName(name string) string {
 	if tree, entry, _ := strings.Cut(name, "/"); tree != "" && ValidTreePath(entry) {
 		return tree
 	}
+
 	return name
 }
 
@@ -124,9 +129,11 @@ func (t *Tree) fileMode(uploaded fs.FileMode) string {
 	if err != nil { // not stated
 		return octal(uploaded)
 	}
+
 	if uploaded&0o100 != 0 {
 		mode |= (mode & 0o444) >> 2
 	}
+
 	return octal(fs.FileMode(mode))
 }
 
@@ -145,6 +152,7 @@ func (t *Tree) validate(c *checker) {
 		c.check(err)
 		return
 	}
+
 	c.unique("directory name", t.Name)
 	c.unique("path", path.Clean(t.Path))
 	for _, pattern := range t.Templates {
@@ -153,6 +161,7 @@ func (t *Tree) validate(c *checker) {
 				"such as etc/*.ini", t.Name, pattern)
 		}
 	}
+
 	for _, r := range t.Resources() {
 		if ref := r.Ref(); ref.Name != t.Name {
 			c.check(checkPath("file", ref.Name, "path", ref.Key))
@@ -172,6 +181,7 @@ func (a *Application) AllFiles() []*File {
 	for i := range a.Trees {
 		all = appendPointers(all, a.Trees[i].files)
 	}
+
 	return all
 }
 
@@ -179,6 +189,7 @@ func appendPointers(out []*File, files []File) []*File {
 	for i := range files {
 		out = append(out, &files[i])
 	}
+
 	return out
 }
 
@@ -188,9 +199,11 @@ func (a *Application) treeFile(tree, name string) *File {
 	if t == nil {
 		return nil
 	}
+
 	i, ok := slices.BinarySearchFunc(t.files, name, func(f File, name string) int { return strings.Compare(f.Name, name) })
 	if !ok {
 		return nil
 	}
+
 	return &t.files[i]
 }

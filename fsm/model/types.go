@@ -56,6 +56,7 @@ func TypeNamed(name string) (t Type, ok bool) {
 			return t, true
 		}
 	}
+
 	return Type{}, false
 }
 
@@ -67,6 +68,7 @@ func TypesOf(owner string) []Type {
 			out = append(out, t)
 		}
 	}
+
 	return out
 }
 

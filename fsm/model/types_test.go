@@ -13,9 +13,11 @@ func TestTypesComeAfterTheirOwners(t *testing.T) {
 		if typ.Owner != "" && !slices.Contains(seen, typ.Owner) {
 			t.Errorf("%s comes before its owner %s", typ.Name, typ.Owner)
 		}
+
 		if slices.Contains(seen, typ.Name) {
 			t.Errorf("%s is given twice", typ.Name)
 		}
+
 		seen = append(seen, typ.Name)
 	}
 }
@@ -26,9 +28,11 @@ func TestTypeFieldsExistInDocument(t *testing.T) {
 		for _, f := range typ.Command.Flags {
 			fields = append(fields, f.Field)
 		}
+
 		for _, c := range typ.Command.Columns {
 			fields = append(fields, c.Field)
 		}
+
 		doc := reflect.TypeOf(typ.New()).Elem()
 		for _, name := range fields {
 			name, _, _ = strings.Cut(name, ".")

@@ -23,6 +23,7 @@ func UnusedParts(t reflect.Type, doc []byte) []string {
 	if t != nil {
 		_ = w.value(t) // the decoder reports it
 	}
+
 	return w.found
 }
 
@@ -37,6 +38,7 @@ func (w *unusedFinder) report(at jsontext.Pointer, text string) {
 	if at != "" {
 		text = JSONPlace(at) + ": " + text
 	}
+
 	if len(w.found) < maxUnused {
 		w.found = append(w.found, text)
 	}
@@ -46,6 +48,7 @@ func (w *unusedFinder) value(t reflect.Type) error {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	switch kind := w.dec.PeekKind(); {
 	case len(w.found) == maxUnused:
 	case kind == '{' && t.Kind() == reflect.Struct:
@@ -55,11 +58,14 @@ func (w *unusedFinder) value(t reflect.Type) error {
 		for err == nil && w.dec.PeekKind() != ']' {
 			err = w.value(t.Elem())
 		}
+
 		if err == nil {
 			_, err = w.dec.ReadToken()
 		}
+
 		return err
 	}
+
 	return w.dec.SkipValue()
 }
 
@@ -67,6 +73,7 @@ func (w *unusedFinder) object(t reflect.Type) error {
 	if w.fields[t] == nil {
 		w.fields[t] = fieldsOf(nil, reflect.New(t).Elem())
 	}
+
 	known := w.fields[t]
 	sources := 0
 	_, err := w.dec.ReadToken()
@@ -75,6 +82,7 @@ func (w *unusedFinder) object(t reflect.Type) error {
 		if token, err = w.dec.ReadToken(); err != nil {
 			return err
 		}
+
 		name := token.String()
 		at := slices.IndexFunc(known, func(f field) bool { return f.name == name })
 		switch {
@@ -82,6 +90,7 @@ func (w *unusedFinder) object(t reflect.Type) error {
 			if len(w.found) < maxUnused && !isOriginalField(t, name) {
 				w.report(w.dec.StackPointer().Parent(), unknownField(name, known))
 			}
+
 			err = w.dec.SkipValue()
 		case t == reflect.TypeFor[Handler]() && name == "on":
 			err = w.triggers()
@@ -95,12 +104,15 @@ func (w *unusedFinder) object(t reflect.Type) error {
 			err = w.value(known[at].value.Type())
 		}
 	}
+
 	if err == nil {
 		_, err = w.dec.ReadToken()
 	}
+
 	if sources == 2 {
 		w.report(w.dec.StackPointer(), "with both link and property, neither counts: give one")
 	}
+
 	return err
 }
 
@@ -110,6 +122,7 @@ func isOriginalField(t reflect.Type, name string) bool {
 	if t == reflect.TypeFor[File]() {
 		return name == "parameters"
 	}
+
 	return slices.Contains([]reflect.Type{reflect.TypeFor[Application](),
 		reflect.TypeFor[Distribution](), reflect.TypeFor[Platform]()}, t) &&
 		slices.Contains([]string{"url", "documentation", "license", "price", "canPull",
@@ -125,9 +138,11 @@ func unknownField(name string, known []field) string {
 			names = append(names, f.name)
 		}
 	}
+
 	if near := typo.Nearest(fmt.Sprintf("%.40s", name), names); near != "" {
 		return fmt.Sprintf("there is no field %.40q: is %q meant?", name, near)
 	}
+
 	return fmt.Sprintf("there is no field %.40q: remove it, or use one of %s", name, strings.Join(names, ", "))
 }
 
@@ -136,12 +151,14 @@ func (w *unusedFinder) triggers() error {
 	if w.dec.PeekKind() != '[' {
 		return w.dec.SkipValue()
 	}
+
 	_, err := w.dec.ReadToken()
 	for err == nil && w.dec.PeekKind() == '"' {
 		var token jsontext.Token
 		if token, err = w.dec.ReadToken(); err != nil {
 			return err
 		}
+
 		switch key := token.String(); {
 		case len(w.found) == maxUnused:
 		case strings.ContainsAny(key, "*?"):
@@ -152,9 +169,11 @@ func (w *unusedFinder) triggers() error {
 				fmt.Sprintf("no setting is named %.40q, so the handler would not run: give a key, _install or _uninstall", key))
 		}
 	}
+
 	if err == nil {
 		_, err = w.dec.ReadToken()
 	}
+
 	return err
 }
 
@@ -166,16 +185,20 @@ func (w *unusedFinder) schema() error {
 		if token, err = w.dec.ReadToken(); err != nil {
 			return err
 		}
+
 		name := token.String()
 		for _, keyword := range []string{"secret", "final"} {
 			if len(name) <= len(keyword)+1 && len(w.found) < maxUnused && typo.Likely(name, keyword) {
 				w.report(w.dec.StackPointer().Parent(), fmt.Sprintf("there is no keyword %q: is %q meant?", name, keyword))
 			}
 		}
+
 		err = w.dec.SkipValue()
 	}
+
 	if err == nil {
 		_, err = w.dec.ReadToken()
 	}
+
 	return err
 }

@@ -42,6 +42,7 @@ func (u *UsageRow) Key() string {
 	if u.Past {
 		return u.OrgID + "/" + u.Hour.Format(time.DateOnly)
 	}
+
 	return u.OrgID
 }
 
@@ -50,6 +51,7 @@ func (u *UsageRow) Ranges() []string {
 	if u.Past {
 		return []string{ObjectsOf(u.OrgID)}
 	}
+
 	return []string{LatestUsage}
 }
 

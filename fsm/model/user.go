@@ -114,6 +114,7 @@ func (g *GroupRow) Ranges() []string {
 	for _, u := range g.Users {
 		r = append(r, GroupsOfUser(u))
 	}
+
 	return r
 }
 
@@ -187,9 +188,11 @@ func (k *ApplicationKeyRow) Ranges() []string {
 	if k.TokenHash != "" {
 		r = append(r, ApplicationKeyOfToken(k.TokenHash))
 	}
+
 	if k.AccessKey != "" {
 		r = append(r, ApplicationKeyOfAccess(k.AccessKey))
 	}
+
 	return r
 }
 

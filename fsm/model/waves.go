@@ -58,21 +58,26 @@ func (w Waves) Validate() error {
 	if d := w.SoakTime(); w.Soak != "" && (d < time.Second || d > maxSoak || len(w.Soak) > 20) {
 		return Errorf(Invalid, "soak is %.40q: give a duration from 1s to 24h, like 10m", w.Soak)
 	}
+
 	if w.Check != "" && (strings.TrimSpace(w.Check) == "" || len(w.Check) > maxCheck ||
 		strings.ContainsFunc(w.Check, unicode.IsControl) || !utf8.ValidString(w.Check)) {
 		return Errorf(Invalid,
 			"check: give a shell command of one line and at most %d bytes, like curl -fsS localhost/health", maxCheck)
 	}
+
 	if w.MaxFailures < 0 {
 		return Errorf(Invalid,
 			"max failures is %d: give the number of failed hosts at which the rollout stops", w.MaxFailures)
 	}
+
 	if w.Batch == "" || w.Batch == BatchAll {
 		return nil
 	}
+
 	if n, percent := w.batch(); n < 1 || (percent && n > 100) {
 		return Errorf(Invalid, "batch is %.40q: give a number of hosts like 5, a share from 1%% to 100%%, or all", w.Batch)
 	}
+
 	return nil
 }
 
@@ -83,6 +88,7 @@ func (w Waves) batch() (n int, percent bool) {
 	if err != nil || len(text) > 10 {
 		return 0, false
 	}
+
 	return n, percent
 }
 
@@ -95,6 +101,7 @@ func (w Waves) Size(hosts int) int {
 	case percent:
 		return max(hosts*n/100, 1)
 	}
+
 	return min(n, hosts)
 }
 
@@ -109,15 +116,18 @@ func (w Waves) Stricter(other Waves, hosts int) Waves {
 	if w == (Waves{}) || other == (Waves{}) {
 		return cmp.Or(w, other)
 	}
+
 	if other.Size(hosts) < w.Size(hosts) {
 		w.Batch = other.Batch
 	}
+
 	w.MaxFailures = min(w.MaxFailures, other.MaxFailures)
 	w.Canary = cmp.Or(w.Canary, other.Canary)
 	w.Check = cmp.Or(w.Check, other.Check)
 	if other.SoakTime() > w.SoakTime() {
 		w.Soak = other.Soak
 	}
+
 	return w
 }
 
@@ -127,14 +137,18 @@ func (w Waves) String() string {
 	if w.Batch == BatchAll {
 		text = "all hosts at once"
 	}
+
 	if w.Canary != "" {
 		text = "first " + w.Canary + ", then " + text
 	}
+
 	if w.Check != "" {
 		text += ", check " + ShellWord(w.Check)
 	}
+
 	if w.Soak != "" {
 		text += ", soak " + w.Soak
 	}
+
 	return text
 }

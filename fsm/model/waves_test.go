@@ -7,6 +7,7 @@ func FuzzWaves(f *testing.F) {
 	for _, batch := range []string{"", "all", "1", "10%", "10 %", "100%", "0", "-1", "%", "99999999999999999999"} {
 		f.Add(batch, uint16(7))
 	}
+
 	f.Fuzz(func(t *testing.T, batch string, more uint16) {
 		w := Waves{Batch: batch}
 		hosts := int(more) + 1

@@ -25,15 +25,18 @@ func (w *Webhook) validateEvents(c *checker) {
 	if len(w.Events) > maxWebhookEvents {
 		c.fail("events: there are %d patterns: give at most %d, or *", len(w.Events), maxWebhookEvents)
 	}
+
 	kind := regexp.MustCompile(`^(\*|[a-z]+\.(\*|created|updated|deleted))$`)
 	for _, e := range w.Events {
 		if !kind.MatchString(e) {
 			c.fail("events: %q is no kind of event: write like host.created, host.* or *", e)
 		}
 	}
+
 	if len(w.Events) > 0 && w.Method == "GET" {
 		c.fail("method is GET: events are sent by POST or PUT")
 	}
+
 	if w.SigningSecret != "" {
 		if _, err := w.SigningKey(); err != nil {
 			c.fail("signingSecret: %v", err)
@@ -49,6 +52,7 @@ func (w *Webhook) SigningKey() ([]byte, error) {
 		return nil, fmt.Errorf("give %s and %d to %d bytes in base64, or leave it out to have one made",
 			SigningPrefix, leastSigning, mostSigning)
 	}
+
 	return key, nil
 }
 
@@ -63,6 +67,7 @@ func (w *Webhook) Wants(kind string) bool {
 			return !w.Paused
 		}
 	}
+
 	return false
 }
 

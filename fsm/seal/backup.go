@@ -23,6 +23,7 @@ func (k *Key) backupIdentity() (*age.X25519Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("derive the key for backups: %w", err)
 	}
+
 	return id, nil
 }
 
@@ -32,6 +33,7 @@ func (k *Key) EncryptBackup(w io.Writer) (io.WriteCloser, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return age.Encrypt(w, id.Recipient())
 }
 
@@ -44,14 +46,18 @@ func (r *Keyring) DecryptBackup(from io.Reader) (io.Reader, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		ids = append(ids, id)
 	}
+
 	clear, err := age.Decrypt(from, ids...)
 	if other := (*age.NoIdentityMatchError)(nil); errors.As(err, &other) {
 		return nil, ErrAuth
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrForm, err)
 	}
+
 	return clear, nil
 }

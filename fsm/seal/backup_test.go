@@ -15,9 +15,11 @@ func encryptedBackup(t testing.TB, k *seal.Key, clear []byte) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := w.Write(clear); errors.Join(err, w.Close()) != nil {
 		t.Fatal("the backup was not written")
 	}
+
 	return file.Bytes()
 }
 
@@ -28,6 +30,7 @@ func decryptedBackup(file []byte, keys ...*seal.Key) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return io.ReadAll(r)
 }
 
@@ -40,12 +43,15 @@ func TestBackupOpensOnlyWholeAndWithItsKey(t *testing.T) {
 		bytes.Contains(file, []byte("a snapshot")) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
+
 	if _, err := decryptedBackup(file, newer); !errors.Is(err, seal.ErrAuth) {
 		t.Errorf("with another key: %v", err)
 	}
+
 	if _, err := decryptedBackup(file[:len(file)/2], old); err == nil {
 		t.Error("half of it opens")
 	}
+
 	file[len(file)/2] ^= 1
 	if _, err := decryptedBackup(file, old); err == nil {
 		t.Error("it opens after a change")

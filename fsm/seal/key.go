@@ -65,6 +65,7 @@ func gcm(raw []byte) cipher.AEAD {
 			return aead
 		}
 	}
+
 	panic(fmt.Sprintf("a key of %d bytes: %v", len(raw), err))
 }
 
@@ -107,13 +108,16 @@ func ParseKey(text string) (*Key, error) {
 	if !ok || !ok2 {
 		return nil, fmt.Errorf("%w: it is not a cluster key, which begins with %q", ErrForm, keyPrefix)
 	}
+
 	b, err := base64.RawURLEncoding.Strict().DecodeString(key)
 	if err != nil || len(b) != keySize {
 		return nil, fmt.Errorf("%w: the cluster key is truncated or was changed", ErrForm)
 	}
+
 	k := keyOf([keySize]byte(b))
 	if k.id != id {
 		return nil, fmt.Errorf("%w: the cluster key was changed: its id does not match", ErrForm)
 	}
+
 	return k, nil
 }

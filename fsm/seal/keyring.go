@@ -28,6 +28,7 @@ func (r *Keyring) Add(keys ...*Key) (added bool) {
 			added = true
 		}
 	}
+
 	return added
 }
 
@@ -40,6 +41,7 @@ func (r *Keyring) Get(id string) (*Key, error) {
 			return k, nil
 		}
 	}
+
 	return nil, &MissingKeyError{ID: id}
 }
 
@@ -62,6 +64,7 @@ func (r *Keyring) IDs() []string {
 	for _, k := range r.Keys() {
 		ids = append(ids, k.id)
 	}
+
 	return ids
 }
 
@@ -84,6 +87,7 @@ func (r *Keyring) Text() []byte {
 	for _, k := range r.Keys() {
 		b.WriteString(k.Text() + "\n")
 	}
+
 	return b.Bytes()
 }
 
@@ -96,18 +100,22 @@ func ParseKeyring(text []byte) (*Keyring, error) {
 		if line == "" || line[0] == '#' {
 			continue
 		}
+
 		k, err := ParseKey(line)
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", n+1, err)
 		}
+
 		r.Add(k)
 		if len(r.keys) > maxKeys {
 			return nil, fmt.Errorf("%w: over %d keys", ErrForm, maxKeys)
 		}
 	}
+
 	if len(r.keys) == 0 {
 		return nil, fmt.Errorf("%w: it contains no cluster key", ErrForm)
 	}
+
 	return r, nil
 }
 
@@ -167,6 +175,7 @@ func (r *Keyring) Wrap(d *DataKey, by string) (Wrapped, error) {
 	if err != nil {
 		return Wrapped{}, err
 	}
+
 	return Wrapped{ID: d.ID(), By: by, Key: k.aead.Seal(nil, nil, d.raw[:], wrapPlace(d.domain, d.ID(), by))}, nil
 }
 
@@ -176,13 +185,16 @@ func (r *Keyring) Unwrap(w Wrapped, domain string) (*DataKey, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	id, err := hex.DecodeString(w.ID)
 	if err != nil || len(id) != idSize {
 		return nil, fmt.Errorf("the data key of %q: %w: its id", domain, ErrForm)
 	}
+
 	raw, err := k.aead.Open(nil, nil, w.Key, wrapPlace(domain, w.ID, w.By))
 	if err != nil || len(raw) != keySize {
 		return nil, fmt.Errorf("the data key %s of %q: %w", w.ID, domain, ErrAuth)
 	}
+
 	return &DataKey{id: [idSize]byte(id), domain: domain, raw: [keySize]byte(raw), aead: gcm(raw)}, nil
 }

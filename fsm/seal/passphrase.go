@@ -30,10 +30,12 @@ func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	if len(passphrase) < MinPassphrase {
 		return nil, fmt.Errorf("%w is too short: at least %d characters", ErrPassphrase, MinPassphrase)
 	}
+
 	to, err := age.NewScryptRecipient(passphrase)
 	if err != nil {
 		return nil, fmt.Errorf("%w cannot be used", ErrPassphrase)
 	}
+
 	to.SetWorkFactor(workFactor)
 	var out bytes.Buffer
 	text := armor.NewWriter(&out)
@@ -41,12 +43,15 @@ func (r *Keyring) Encrypt(passphrase string) ([]byte, error) {
 	if err == nil {
 		_, err = w.Write(r.Text())
 	}
+
 	if err == nil {
 		err = errors.Join(w.Close(), text.Close())
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("encrypting the keys: %w", err)
 	}
+
 	return out.Bytes(), nil
 }
 
@@ -62,11 +67,13 @@ func DecryptKeyring(text []byte, passphrase string) (*Keyring, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w is empty", ErrPassphrase)
 	}
+
 	id.SetMaxWorkFactor(maxWorkFactor)
 	var in io.Reader = bytes.NewReader(text)
 	if !strings.HasPrefix(string(text), "age-encryption.org/") {
 		in = armor.NewReader(bytes.NewReader(bytes.TrimSpace(text)))
 	}
+
 	r, err := age.Decrypt(in, id)
 	var other *age.NoIdentityMatchError
 	switch {
@@ -75,9 +82,11 @@ func DecryptKeyring(text []byte, passphrase string) (*Keyring, error) {
 	case err != nil: // the error may quote the file, never the passphrase
 		return nil, fmt.Errorf("%w: it is not an age file with a passphrase: %w", ErrForm, err)
 	}
+
 	clear, err := io.ReadAll(io.LimitReader(r, maxDecrypted))
 	if err != nil {
 		return nil, fmt.Errorf("%w: the file is truncated or was changed", ErrForm)
 	}
+
 	return ParseKeyring(clear)
 }

@@ -18,15 +18,18 @@ func TestEncryptedKeyring(t *testing.T) {
 	if err != nil || !seal.IsEncrypted(text) || seal.IsEncrypted(ring.Text()) {
 		t.Fatal(err)
 	}
+
 	for _, k := range ring.Keys() {
 		if bytes.Contains(text, []byte(k.Text())) || bytes.Contains(text, []byte(k.ID())) {
 			t.Error("the encrypted file shows a key")
 		}
 	}
+
 	got, err := seal.DecryptKeyring(text, pass)
 	if err != nil || !bytes.Equal(got.Text(), ring.Text()) {
 		t.Fatalf("%v, %v", got, err)
 	}
+
 	for name, c := range map[string]struct {
 		text []byte
 		pass string
@@ -42,11 +45,13 @@ func TestEncryptedKeyring(t *testing.T) {
 		if got != nil || !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, %v", name, got, err)
 		}
+
 		if err != nil &&
 			((strings.Contains(err.Error(), c.pass) && c.pass != "") || strings.Contains(err.Error(), ring.Keys()[0].Text())) {
 			t.Errorf("%s: the error tells a secret: %v", name, err)
 		}
 	}
+
 	if _, err := ring.Encrypt("too short"); !errors.Is(err, seal.ErrPassphrase) {
 		t.Errorf("a short passphrase: %v", err)
 	}

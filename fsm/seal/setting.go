@@ -36,6 +36,7 @@ func SettingRecipient(secret []byte, generation uint64) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return id.Recipient().String(), nil
 }
 
@@ -46,6 +47,7 @@ func settingIdentity(secret []byte, generation uint64) (*age.X25519Identity, err
 	if err != nil {
 		return nil, fmt.Errorf("derive the key for sealed settings: %w", err)
 	}
+
 	return id, nil
 }
 
@@ -56,19 +58,23 @@ func SealSetting(recipient string, generation uint64, path, value string) (strin
 	if err != nil {
 		return "", fmt.Errorf("read the public key: %w", err)
 	}
+
 	if len(value) > MaxSetting || !utf8.ValidString(value) {
 		return "", fmt.Errorf("the value must be UTF-8 text of at most %d bytes: encode binary secrets with base64",
 			MaxSetting)
 	}
+
 	var file bytes.Buffer
 	w, err := age.Encrypt(&file, to)
 	if err == nil {
 		_, err = io.WriteString(w, path+"\x00"+value)
 		err = errors.Join(err, w.Close())
 	}
+
 	if err != nil {
 		return "", fmt.Errorf("encrypt the value: %w", err)
 	}
+
 	return strconv.FormatUint(generation, 10) + "." + base64.RawURLEncoding.EncodeToString(file.Bytes()), nil
 }
 
@@ -79,30 +85,37 @@ func OpenSetting(secrets [][]byte, path, text string) (string, error) {
 	generation, errNumber := strconv.ParseUint(number, 10, 64)
 	file, err := base64.RawURLEncoding.DecodeString(encoded)
 	header, _, _ := bytes.Cut(file, []byte("\n---"))
+
 	// Each recipient would cost work.
 	if errNumber != nil || err != nil || len(file) > 2*MaxSetting || bytes.Count(header, []byte("\n-> ")) != 1 {
 		return "", ErrNotSealed
 	}
+
 	var ids []age.Identity
 	for _, secret := range secrets {
 		id, err := settingIdentity(secret, generation)
 		if err != nil {
 			return "", err
 		}
+
 		ids = append(ids, id)
 	}
+
 	r, err := age.Decrypt(bytes.NewReader(file), ids...)
 	if err != nil {
 		return "", ErrOtherKey
 	}
+
 	plain, err := io.ReadAll(r)
 	if err != nil || !utf8.Valid(plain) {
 		return "", ErrNotSealed
 	}
+
 	value, ok := strings.CutPrefix(string(plain), path+"\x00")
 	if !ok {
 		return "", ErrOtherPlace
 	}
+
 	return value, nil
 }
 
@@ -112,15 +125,18 @@ func bech32(prefix string, data []byte) string {
 	for _, c := range []byte(prefix) {
 		values = append(values, c>>5)
 	}
+
 	values = append(values, 0)
 	for _, c := range []byte(prefix) {
 		values = append(values, c&31)
 	}
+
 	start := len(values)
 	padded := append(bytes.Clone(data), 0)
 	for bit := 0; bit < 8*len(data); bit += 5 {
 		values = append(values, byte(binary.BigEndian.Uint16(padded[bit/8:])>>(11-bit%8)&31))
 	}
+
 	sum := uint32(1)
 	for _, v := range append(bytes.Clone(values), make([]byte, 6)...) {
 		top := sum >> 25
@@ -129,12 +145,15 @@ func bech32(prefix string, data []byte) string {
 			sum ^= top >> i & 1 * generator
 		}
 	}
+
 	for shift := 25; shift >= 0; shift -= 5 {
 		values = append(values, byte((sum^1)>>shift&31))
 	}
+
 	text := []byte(prefix + "1")
 	for _, v := range values[start:] {
 		text = append(text, "qpzry9x8gf2tvdw0s3jn54khce6mua7l"[v])
 	}
+
 	return string(text)
 }

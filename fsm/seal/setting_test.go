@@ -14,10 +14,12 @@ func sealedSetting(t testing.TB, secret string, generation uint64) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := SealSetting(recipient, generation, sealedPath, "hunter2")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return text
 }
 
@@ -27,6 +29,7 @@ func TestSealedSettingOpensOnlyWithItsKeyAtItsPath(t *testing.T) {
 	if got, err := OpenSetting(secrets, sealedPath, text[:80]+"\n "+text[80:]); got != "hunter2" || err != nil {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	for _, c := range []struct {
 		path, text string
 		want       error

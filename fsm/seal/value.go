@@ -39,13 +39,16 @@ func ParseHead(value []byte) (Head, error) {
 	if !Sealed(value) || len(value) < headSize+1 {
 		return Head{}, fmt.Errorf("a sealed value: %w", ErrForm)
 	}
+
 	if value[1] != version {
 		return Head{}, fmt.Errorf("a sealed value: %w: this version does not know format %d", ErrForm, value[1])
 	}
+
 	domain, size, ok := domainIn(value)
 	if !ok {
 		return Head{}, fmt.Errorf("a sealed value: %w", ErrForm)
 	}
+
 	h := Head{id: [idSize]byte(value[2:headSize]), Domain: string(domain), size: size}
 	h.KeyID = hex.EncodeToString(h.id[:])
 	return h, nil
@@ -56,6 +59,7 @@ func DomainOf(value []byte) ([]byte, bool) {
 	if !Sealed(value) || len(value) < headSize+1 || value[1] != version {
 		return nil, false
 	}
+
 	domain, _, ok := domainIn(value)
 	return domain, ok
 }
@@ -66,6 +70,7 @@ func domainIn(value []byte) (domain []byte, end int, ok bool) {
 	if w <= 0 || n > uint64(len(value)-headSize-w) {
 		return nil, 0, false
 	}
+
 	at := headSize + w
 	return value[at : at+int(n)], at + int(n), true
 }
@@ -76,6 +81,7 @@ func SealedSize(domain string, clear int) int {
 	for l := len(domain); l >= 0x80; l >>= 7 {
 		n++
 	}
+
 	return headSize + n + len(domain) + clear + nonceAndTag
 }
 
@@ -105,12 +111,15 @@ func (d *DataKey) Open(value []byte, at Place) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		return nil, fmt.Errorf("a sealed value of %q: %w", h.Domain, ErrAuth)
 	}
+
 	clear, err := d.aead.Open(nil, nil, value[size:], bind("muster value 1", d.domain, at.Table, at.Key, string(d.id[:])))
 	if err != nil {
 		return nil, fmt.Errorf("a sealed value of %q: %w", d.domain, ErrAuth)
 	}
+
 	return clear, nil
 }
 
@@ -125,6 +134,7 @@ func (d *DataKey) sealed(value []byte) (size int, ok bool) {
 	if !Sealed(value) || len(value) < headSize+1 || value[1] != version || [idSize]byte(value[2:headSize]) != d.id {
 		return 0, false
 	}
+
 	domain, size, ok := domainIn(value)
 	return size, ok && string(domain) == d.domain
 }
@@ -135,10 +145,12 @@ func bind(texts ...string) []byte {
 	for _, t := range texts {
 		n += len(t) + 2
 	}
+
 	b := make([]byte, 0, n)
 	for _, t := range texts {
 		b = binary.AppendUvarint(b, uint64(len(t)))
 		b = append(b, t...)
 	}
+
 	return b
 }

@@ -28,6 +28,7 @@ func Admit(r Reader, orgID string) {
 	if a == nil {
 		return
 	}
+
 	if err := a(orgID); err != nil {
 		panic(refused{err})
 	}

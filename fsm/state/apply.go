@@ -61,6 +61,7 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 	if p, ok := h.appliedAt(c.ID, c.Base); ok {
 		return Result{Outcome: Applied, Index: p.Index, Pos: p.Pos}, nil
 	}
+
 	switch {
 	case c.Epoch != b.next.epoch || c.Base < h.floor():
 		res.Outcome = TooOld
@@ -72,37 +73,44 @@ func (b *Batch) Commit(c *Commit) (Result, error) {
 		res.Outcome = Fenced
 		return res, nil
 	}
+
 	if key, ok := b.conflict(c); ok {
 		res.Outcome = Conflict
 		res.ConflictKey = key
 		return res, nil
 	}
+
 	old := make([]*record, len(c.Writes))
 	for i := range c.Writes {
 		var err error
 		if old[i], err = b.row(c.Writes[i].Table, c.Writes[i].Key); err != nil {
 			return Result{}, fmt.Errorf("apply commit %s at index %d: %w", c.ID, b.next.index, err)
 		}
+
 		if (old[i] == nil) != c.Writes[i].Create {
 			res.Outcome = Malformed
 			return res, nil
 		}
 	}
+
 	if ok, err := b.raiseSchema(c); !ok || err != nil {
 		res.Outcome = Malformed
 		return res, err
 	}
+
 	res.Outcome = Applied
 	res.Pos = b.pos
 	for i := range c.Writes {
 		b.write(&c.Writes[i], old[i])
 	}
+
 	b.addEvents(c, res.Pos)
 	for i := range c.Appends {
 		if err := b.appendLog(&c.Appends[i]); err != nil {
 			return Result{}, fmt.Errorf("apply commit %s at index %d: %w", c.ID, b.next.index, err)
 		}
 	}
+
 	h.newest().applied[c.ID] = Version{Index: res.Index, Pos: res.Pos}
 	return res, nil
 }
@@ -114,6 +122,7 @@ func (b *Batch) row(table, key string) (*record, error) {
 	if ok || b.next.disk == nil || !b.next.layout.hasTable(table) {
 		return rec, nil
 	}
+
 	return b.next.disk.row(table, key)
 }
 
@@ -130,8 +139,10 @@ func (b *Batch) raiseSchema(c *Commit) (bool, error) {
 		case to > b.st.maxSchema:
 			return false, &SchemaError{What: "the cluster", Schema: to, MaxSchema: b.st.maxSchema, Version: version}
 		}
+
 		b.next.schema = to
 	}
+
 	return true, nil
 }
 
@@ -143,24 +154,29 @@ func wellFormed(c *Commit) bool {
 			(w.Delete && (w.Create || len(w.Ranges) > 0)) || !ascending(w.Ranges) {
 			return false
 		}
+
 		if i == 0 {
 			continue
 		}
+
 		prev := &c.Writes[i-1]
 		if strings.Compare(prev.Table, w.Table) > 0 || (prev.Table == w.Table && prev.Key >= w.Key) {
 			return false
 		}
 	}
+
 	for i, n := range c.Events {
 		if n.Write < 0 || n.Write >= len(c.Writes) || (i > 0 && n.Write <= c.Events[i-1].Write) {
 			return false
 		}
 	}
+
 	for i := range c.Appends {
 		if !c.Appends[i].wellFormed() {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -170,6 +186,7 @@ func ascending(list []string) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -192,16 +209,19 @@ func (b *Batch) conflict(c *Commit) (string, bool) {
 		case ReadContent:
 			hit = after(changeMembers, r.Table, r.Name) || after(changeContent, r.Table, r.Name)
 		}
+
 		if hit {
 			return conflictKey(r.Table, r.Name), true
 		}
 	}
+
 	for i := range c.Writes {
 		w := &c.Writes[i]
 		if after(changeRow, w.Table, w.Key) || after(changeExists, w.Table, w.Key) {
 			return conflictKey(w.Table, w.Key), true
 		}
 	}
+
 	return "", false
 }
 
@@ -226,10 +246,12 @@ func (b *Batch) write(w *Write, old *record) {
 			rec.table = intern(w.Table)
 			rec.key = strings.Clone(w.Key)
 		}
+
 		if !slices.Equal(rec.ranges, w.Ranges) {
 			rec.ranges = cloneStrings(w.Ranges)
 		}
 	}
+
 	b.pos++
 	b.replace(old, rec)
 }
@@ -242,6 +264,7 @@ func (b *Batch) replace(old, rec *record) {
 	} else {
 		b.recordChange(changeRow, row.table, row.key)
 	}
+
 	if old != nil {
 		for _, rng := range old.ranges {
 			if rec.in(rng) {
@@ -250,16 +273,20 @@ func (b *Batch) replace(old, rec *record) {
 				b.recordChange(changeMembers, old.table, rng)
 			}
 		}
+
 		b.addUsage(old, -1)
 	}
+
 	if rec != nil {
 		for _, rng := range rec.ranges {
 			if !old.in(rng) {
 				b.recordChange(changeMembers, rec.table, rng)
 			}
 		}
+
 		b.addUsage(rec, 1)
 	}
+
 	b.next.buffered += b.trees.replace(old, rec)
 }
 
@@ -299,5 +326,6 @@ func cloneStrings(list []string) []string {
 	for i, s := range list {
 		out[i] = strings.Clone(s)
 	}
+
 	return out
 }

@@ -13,6 +13,7 @@ type Dependencies []changeKey
 func (ws *WatchSet) Take() Dependencies {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
+
 	deps := slices.AppendSeq(make(Dependencies, 0, len(ws.reads)), maps.Keys(ws.reads))
 	clear(ws.reads)
 	return deps
@@ -69,6 +70,7 @@ func (v *View) DifferenceFrom(p Position) *Difference {
 			d.lookups += len(g.changes) / len(generations)
 		}
 	})
+
 	return d
 }
 
@@ -88,6 +90,7 @@ func (h *history) after(index uint64) []*generation {
 	for h.generations[i].begin > index {
 		i--
 	}
+
 	return h.generations[i:]
 }
 
@@ -117,20 +120,25 @@ func (d *Difference) Affects(deps Dependencies) (affected bool) {
 				d.collect(h)
 				return
 			}
+
 			affected = slices.ContainsFunc(deps, func(key changeKey) bool { return h.changedAfter(key, d.since) })
 		})
 	}
+
 	if d.keys == nil {
 		return affected || d.unknown
 	}
+
 	for _, key := range deps {
 		if !d.filter[key%changeKey(len(d.filter))] {
 			continue
 		}
+
 		if _, changed := d.keys[key]; changed {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -151,10 +159,12 @@ func (c *EventCursor) Advance(v *View, f func(*Event)) bool {
 	if from.store != v.st || from.restores != c.at.restores || from.epoch != c.at.epoch {
 		return false
 	}
+
 	_, _, err := Events(v, Version{Index: from.index, Pos: math.MaxUint32}, math.MaxInt, func(e *Event) bool {
 		f(e)
 		return false
 	})
+
 	return err == nil
 }
 
@@ -169,5 +179,6 @@ func Committed(r Reader) *View {
 	case *txReader:
 		return r.tx.base
 	}
+
 	return nil
 }

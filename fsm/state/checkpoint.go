@@ -67,15 +67,19 @@ func (c *Checkpoint) Release() {
 // is no new directory.
 func (c *Checkpoint) Save(dir string) error {
 	defer c.Release()
+
 	if c.stored == nil {
 		return errors.New("save a checkpoint: it was released, so the disk may hold a later state")
 	}
+
 	if _, err := os.Lstat(dir); err == nil {
 		return fmt.Errorf("save a checkpoint in %s: %w", dir, os.ErrExist)
 	}
+
 	if err := c.save(dir); err != nil {
 		return fmt.Errorf("save a checkpoint: %w", errors.Join(err, os.RemoveAll(dir)))
 	}
+
 	return nil
 }
 
@@ -86,25 +90,30 @@ func (c *Checkpoint) save(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	var writes uint64
 	if v := c.sn.pub.disk; v != nil {
 		if writes, err = all.verifyWrites(dir, v.writes); err != nil {
 			return all.fail(err)
 		}
 	}
+
 	files, err := describeFiles(all.engine, dir)
 	if err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(filepath.Join(dir, memoryFile), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
+
 	w := bufio.NewWriterSize(&syncingWriter{f: f}, 64<<10)
 	err = writeRecords(w, checkpointMagic, func(out *recordWriter) error { return c.write(out, files, writes) })
 	if err == nil {
 		err = errors.Join(w.Flush(), f.Sync())
 	}
+
 	return errors.Join(err, f.Close(), atomicfile.SyncDir(dir), all.failed())
 }
 
@@ -115,6 +124,7 @@ func (c *Checkpoint) linkFiles(dir string) error {
 	if v == nil {
 		return os.Mkdir(dir, 0o700)
 	}
+
 	defer runtime.KeepAlive(v)
 	return v.d.use(func() error { return v.d.db.Checkpoint(dir) })
 }
@@ -126,9 +136,11 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 	for _, f := range files {
 		out.record(tagFile, f.encode())
 	}
+
 	for _, org := range slices.Sorted(maps.Keys(c.stored)) {
 		out.append(tagUsage, func(b []byte) []byte { return binary.AppendVarint(appendText(b, org), c.stored[org]) })
 	}
+
 	out.record(tagBuffer, binary.AppendUvarint(binary.AppendVarint(nil, p.buffered), writes))
 	for _, table := range p.layout.tables() {
 		for e := range entries(p.members, []byte(table+sep)) {
@@ -137,6 +149,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 			}
 		}
 	}
+
 	return c.sn.writeRest(out, func(row func(*record) error) error {
 		for e := range entries(p.rows, nil) {
 			if e.value == nil {
@@ -145,6 +158,7 @@ func (c *Checkpoint) write(out *recordWriter, files []checkpointFile, writes uin
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -167,9 +181,11 @@ func (s *Store) Load(dir string) error {
 		err = errors.Join(s.Restore(r), r.Close())
 		writer.Wait()
 	}
+
 	if err != nil {
 		return fmt.Errorf("load the checkpoint %s: %w", dir, err)
 	}
+
 	return nil
 }
 
@@ -183,6 +199,7 @@ func (s *Store) load(dir string) error {
 			return nil
 		},
 	}
+
 	files, err := readCheckpoint(l, dir, func(tag byte, payload []byte, _ []checkpointFile) (err error) {
 		d := decoder{}
 		switch tag {
@@ -208,14 +225,17 @@ func (s *Store) load(dir string) error {
 		default:
 			err = l.record(tag, payload)
 		}
+
 		return errors.Join(err, d.end())
 	})
 	if err == nil {
 		b.next.disk, err = s.databases.openFiles(dir, files)
 	}
+
 	if b.next.disk != nil {
 		b.next.disk.writes = writes
 	}
+
 	return b.end(l, err)
 }
 
@@ -233,10 +253,12 @@ func readCheckpoint(
 		if tag != tagFile {
 			return f(tag, payload, files)
 		}
+
 		file, err := decodeCheckpointFile(payload)
 		files = append(files, file)
 		return err
 	})
+
 	return files, err
 }
 
@@ -252,9 +274,11 @@ func WriteCheckpoint(w io.Writer, engine Engine, dir string) error {
 	if all.failed() != nil {
 		return fmt.Errorf("%w the checkpoint %s: %w", ErrDecode, dir, all.failed())
 	}
+
 	if err != nil {
 		return fmt.Errorf("write the checkpoint %s as a snapshot: %w", dir, err)
 	}
+
 	return nil
 }
 
@@ -285,12 +309,14 @@ func (x *exporter) run() error {
 		case tagGeneration:
 			err = errors.Join(l.record(tag, payload), x.merge(nil, nil))
 		}
+
 		x.out.record(tag, payload)
 		return errors.Join(err, x.out.err)
 	})
 	if err != nil {
 		return err
 	}
+
 	x.out.record(tagEnd, binary.AppendUvarint(nil, x.rows))
 	return x.out.err
 }
@@ -301,6 +327,7 @@ func (x *exporter) open(files []checkpointFile) error {
 	if err != nil {
 		return err
 	}
+
 	x.disk = newCursor(v, diskRow, nil, decodeDiskRow)
 	_, err = newCursor(v, diskMember, nil, func(_, _ []byte) (string, error) { return "", nil }).merge(entry[string]{},
 		func(string) bool { return true })
@@ -311,11 +338,13 @@ func (x *exporter) merge(key []byte, rec *record) error {
 	if x.disk == nil {
 		return fmt.Errorf("%w a checkpoint: its records are out of order", ErrDecode)
 	}
+
 	_, err := x.disk.merge(entry[*record]{key, rec}, func(rec *record) bool {
 		x.buf = rec.encode(x.buf[:0])
 		x.out.record(tagRow, x.buf)
 		x.rows++
 		return x.out.err == nil
 	})
+
 	return errors.Join(err, x.out.err)
 }

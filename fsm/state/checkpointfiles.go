@@ -17,6 +17,7 @@ func CheckpointBytes(dir string) (int64, bool) {
 	if err != nil {
 		return 0, false
 	}
+
 	return info.Size(), true
 }
 
@@ -34,6 +35,7 @@ func (f checkpointFile) encode() []byte {
 	if f.data {
 		return append(b, 1)
 	}
+
 	return append(b, 0)
 }
 
@@ -43,6 +45,7 @@ func decodeCheckpointFile(payload []byte) (checkpointFile, error) {
 	if !filepath.IsLocal(f.name) || filepath.Base(f.name) != f.name {
 		d.fail("invalid name of a file")
 	}
+
 	return f, d.end()
 }
 
@@ -51,12 +54,14 @@ func describeFiles(engine Engine, dir string) ([]checkpointFile, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	files := make([]checkpointFile, len(list))
 	for i, e := range list {
 		if files[i], err = describeFile(dir, e.Name(), engine.IsData(e.Name())); err != nil {
 			return nil, err
 		}
 	}
+
 	return files, nil
 }
 
@@ -65,10 +70,12 @@ func describeFile(dir, name string, data bool) (checkpointFile, error) {
 		b, err := os.ReadFile(filepath.Join(dir, name))
 		return checkpointFile{name: name, size: uint64(len(b)), sum: crc32.Checksum(b, castagnoli)}, err
 	}
+
 	info, err := os.Stat(filepath.Join(dir, name))
 	if err != nil {
 		return checkpointFile{}, err
 	}
+
 	return checkpointFile{name: name, size: uint64(info.Size()), data: true}, nil
 }
 
@@ -82,11 +89,13 @@ func (ds *databases) verifyWrites(dir string, least uint64) (writes uint64, err 
 	if err != nil {
 		return 0, err
 	}
+
 	s := db.Snapshot()
 	err = s.Get([]byte{diskMember}, func(value []byte) { writes, _ = binary.Uvarint(value) })
 	if err = errors.Join(err, s.Close(), db.Close()); err == nil && writes < least {
 		err = fmt.Errorf("the files in %s are damaged: they have %d of %d writes", ds.dir, writes, least)
 	}
+
 	return writes, err
 }
 
@@ -95,20 +104,24 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 	if len(files) == 0 {
 		return nil, nil
 	}
+
 	for _, want := range files {
 		result, err := describeFile(dir, want.name, want.data)
 		if err != nil {
 			return nil, damagedFile(err)
 		}
+
 		if result != want {
 			return nil, fmt.Errorf(
 				"%w a checkpoint: its file %s is damaged: size or checksum have changed (%d bytes were written, it has %d)",
 				ErrDecode, want.name, want.size, result.size)
 		}
 	}
+
 	if ds.dir == "" {
 		return ds.openCheckpoint(dir)
 	}
+
 	return ds.create(func(own string) error {
 		for _, f := range files {
 			from := filepath.Join(dir, f.name)
@@ -116,10 +129,12 @@ func (ds *databases) openFiles(dir string, files []checkpointFile) (*diskView, e
 			if f.data && os.Link(from, to) == nil {
 				continue
 			}
+
 			if err := copyFile(from, to); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -130,11 +145,13 @@ func copyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
+
 	w, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err == nil {
 		_, err = io.Copy(w, r)
 		err = errors.Join(err, w.Sync(), w.Close())
 	}
+
 	return errors.Join(err, r.Close())
 }
 
@@ -155,5 +172,6 @@ func (w *syncingWriter) Write(p []byte) (int, error) {
 		w.pending = 0
 		err = w.f.Sync()
 	}
+
 	return n, err
 }

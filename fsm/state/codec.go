@@ -26,17 +26,21 @@ func (c *Commit) EncodedSize() int {
 	for i := range c.Reads {
 		size += 1 + len(c.Reads[i].Table) + len(c.Reads[i].Name) + 4
 	}
+
 	for i := range c.Writes {
 		w := &c.Writes[i]
 		size += 1 + len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 	}
+
 	for i := range c.Events {
 		size += len(c.Events[i].Org) + len(c.Events[i].Object) + len(c.Events[i].Note) +
 			len(c.Events[i].Kind) + len(c.Events[i].Path) + 16
 	}
+
 	for i := range c.Appends {
 		size += c.Appends[i].size()
 	}
+
 	return size
 }
 
@@ -58,6 +62,7 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = appendText(buf, r.Table)
 		buf = appendText(buf, r.Name)
 	}
+
 	buf = binary.AppendUvarint(buf, uint64(len(c.Writes)))
 	for i := range c.Writes {
 		w := &c.Writes[i]
@@ -65,9 +70,11 @@ func (c *Commit) Encode(buf []byte) []byte {
 		if w.Delete {
 			flags |= flagDelete
 		}
+
 		if w.Create {
 			flags |= flagCreate
 		}
+
 		buf = append(buf, flags)
 		buf = appendText(buf, w.Table)
 		buf = appendText(buf, w.Key)
@@ -75,6 +82,7 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = binary.AppendUvarint(buf, uint64(len(w.Value)))
 		buf = append(buf, w.Value...)
 	}
+
 	buf = binary.AppendUvarint(buf, uint64(len(c.Events)))
 	for i := range c.Events {
 		e := &c.Events[i]
@@ -85,6 +93,7 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = appendText(buf, e.Kind)
 		buf = appendText(buf, e.Path)
 	}
+
 	buf = binary.AppendUvarint(buf, uint64(len(c.Appends)))
 	for i := range c.Appends {
 		n := &c.Appends[i]
@@ -92,6 +101,7 @@ func (c *Commit) Encode(buf []byte) []byte {
 		buf = binary.AppendUvarint(buf, uint64(len(n.Data)))
 		buf = append(buf, n.Data...)
 	}
+
 	return buf
 }
 
@@ -113,19 +123,23 @@ func DecodeCommit(data []byte) (*Commit, error) {
 	case format != commitFormat:
 		d.fail(fmt.Sprintf("unknown format %d of a commit", format))
 	}
+
 	c.Actor = d.text()
 	c.Reads = decodeList(&d, 3, func() Read {
 		r := Read{Kind: ReadKind(d.byte()), Table: d.text(), Name: d.text()}
 		if r.Kind < ReadRow || r.Kind > ReadContent {
 			d.fail("unknown kind of read")
 		}
+
 		return r
 	})
+
 	c.Writes = decodeList(&d, 5, func() Write {
 		flags := d.byte()
 		if flags&^(flagDelete|flagCreate) != 0 {
 			d.fail("unknown flags of a write")
 		}
+
 		return Write{
 			Table:  d.text(),
 			Key:    d.text(),
@@ -135,13 +149,16 @@ func DecodeCommit(data []byte) (*Commit, error) {
 			Value:  d.data(),
 		}
 	})
+
 	c.Events = decodeList(&d, 3, func() WriteEvent {
 		write := d.uvarint()
 		if write > math.MaxInt32 {
 			d.fail("an event without a write")
 		}
+
 		return WriteEvent{Write: int(write), Org: d.text(), Object: d.text(), Note: d.text(), Kind: d.text(), Path: d.text()}
 	})
+
 	c.Appends = decodeList(&d, 2, func() LogAppend { return LogAppend{Log: d.text(), Data: d.data()} })
 	return c, d.end()
 }
@@ -152,10 +169,12 @@ func decodeList[T any](d *decoder, size int, item func() T) []T {
 	if n == 0 {
 		return nil
 	}
+
 	out := make([]T, n)
 	for i := range out {
 		out[i] = item()
 	}
+
 	return out
 }
 
@@ -169,6 +188,7 @@ func appendTexts(buf []byte, list []string) []byte {
 	for _, s := range list {
 		buf = appendText(buf, s)
 	}
+
 	return buf
 }
 
@@ -192,6 +212,7 @@ func (d *decoder) byte() byte {
 		d.fail("unexpected end")
 		return 0
 	}
+
 	d.off++
 	return d.s[d.off-1]
 }
@@ -201,16 +222,19 @@ func (d *decoder) uvarint() uint64 {
 		d.off++
 		return uint64(d.s[d.off-1])
 	}
+
 	var v uint64
 	for shift := 0; ; shift += 7 {
 		b := d.byte()
 		if d.err != nil {
 			return 0
 		}
+
 		if (shift == 63 && b > 1) || shift > 63 {
 			d.fail("number too large")
 			return 0
 		}
+
 		v |= uint64(b&0x7f) << shift
 		if b < 0x80 {
 			return v
@@ -224,9 +248,11 @@ func (d *decoder) count(size int) int {
 	if d.err == nil && n > uint64(d.left()/size) {
 		d.fail("length beyond the end")
 	}
+
 	if d.err != nil {
 		return 0
 	}
+
 	return int(n)
 }
 
@@ -235,6 +261,7 @@ func (d *decoder) bytes(n int) string {
 		d.fail("unexpected end")
 		return ""
 	}
+
 	d.off += n
 	return d.s[d.off-n : d.off]
 }
@@ -251,6 +278,7 @@ func (d *decoder) uint32() uint32 {
 	if v > math.MaxUint32 {
 		d.fail("number too large")
 	}
+
 	return uint32(v)
 }
 
@@ -260,6 +288,7 @@ func (d *decoder) uint64() uint64 {
 	if d.err != nil {
 		return 0
 	}
+
 	return binary.BigEndian.Uint64([]byte(b))
 }
 
@@ -272,5 +301,6 @@ func (d *decoder) end() error {
 	if d.err == nil && d.left() > 0 {
 		d.fail("bytes after the end")
 	}
+
 	return d.err
 }

@@ -19,15 +19,19 @@ func randomCommit(r *rand.Rand) *state.Commit {
 		for i := range b {
 			b[i] = byte(r.Uint32())
 		}
+
 		return string(b)
 	}
+
 	texts := func() []string {
 		var out []string
 		for range r.IntN(4) {
 			out = append(out, text())
 		}
+
 		return out
 	}
+
 	c := &state.Commit{
 		Base:   r.Uint64(),
 		Epoch:  r.Uint64() >> r.IntN(64),
@@ -35,23 +39,28 @@ func randomCommit(r *rand.Rand) *state.Commit {
 		Schema: 1 + r.Uint32N(3),
 		Actor:  text(),
 	}
+
 	binary.BigEndian.PutUint64(c.ID[:], r.Uint64())
 	for range r.IntN(5) {
 		c.Reads = append(c.Reads, state.Read{Kind: state.ReadKind(1 + r.IntN(4)), Table: text(), Name: text()})
 	}
+
 	for range r.IntN(5) {
 		w := state.Write{Table: text(), Key: text(), Ranges: texts(), Delete: r.IntN(2) == 0, Create: r.IntN(2) == 0}
 		if v := text(); v != "" {
 			w.Value = []byte(v)
 		}
+
 		c.Writes = append(c.Writes, w)
 		if r.IntN(2) == 0 {
 			c.Events = append(c.Events, state.WriteEvent{Write: len(c.Writes) - 1, Org: text(), Object: text(), Note: text()})
 		}
 	}
+
 	for range r.IntN(3) {
 		c.Appends = append(c.Appends, state.LogAppend{Log: text(), Data: []byte("a record" + text())})
 	}
+
 	return c
 }
 
@@ -64,10 +73,12 @@ func TestCommitRoundTrip(t *testing.T) {
 		if err != nil || !reflect.DeepEqual(got, c) {
 			t.Fatalf("commit %d: %v\n%+v\n%+v", n, err, got, c)
 		}
+
 		cut := data[:r.IntN(len(data))]
 		if _, err := state.DecodeCommit(cut); !errors.Is(err, state.ErrDecode) {
 			t.Fatalf("commit %d cut to %d of %d: %v", n, len(cut), len(data), err)
 		}
+
 		if _, err := state.DecodeCommit(append(data, 0)); !errors.Is(err, state.ErrDecode) {
 			t.Fatalf("commit %d with a byte more: %v", n, err)
 		}
@@ -80,13 +91,16 @@ func TestDecodedCommitDoesNotShareInput(t *testing.T) {
 		Actor:  "me",
 		Writes: []state.Write{{Table: "t", Key: "k", Value: []byte("value")}},
 	}).Encode(nil)
+
 	c, err := state.DecodeCommit(data)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i := range data {
 		data[i] = 'X'
 	}
+
 	if c.Actor != "me" || c.Writes[0].Key != "k" || string(c.Writes[0].Value) != "value" {
 		t.Errorf("the commit shares memory with its input: %+v", c)
 	}
@@ -104,6 +118,7 @@ func FuzzDecodeCommit(f *testing.F) {
 	for range 20 {
 		f.Add(randomCommit(r).Encode(nil))
 	}
+
 	f.Add([]byte{1})
 	f.Fuzz(func(t *testing.T, data []byte) {
 		c, err := state.DecodeCommit(data)
@@ -112,8 +127,10 @@ func FuzzDecodeCommit(f *testing.F) {
 			if !errors.Is(err, state.ErrDecode) || (c == nil && !errors.As(err, &newer) && len(data) > 0 && data[0] == 1) {
 				t.Errorf("commit %v, error %v", c, err)
 			}
+
 			return
 		}
+
 		again, err := state.DecodeCommit(c.Encode(nil))
 		if err != nil || !reflect.DeepEqual(again, c) {
 			t.Errorf("%+v became %+v, %v", c, again, err)
@@ -129,15 +146,18 @@ func FuzzRestore(f *testing.F) {
 		if err := state.Put(tx, &env{ID: "e"}); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &item{ID: "1", Env: "e", Name: "n"})
 	}); err != nil {
 		f.Fatal(err)
 	}
+
 	sn := db.Store().Snapshot()
 	var buf bytes.Buffer
 	if err := sn.Write(&buf); err != nil {
 		f.Fatal(err)
 	}
+
 	want := statetest.Digest(f, db.Store())
 	f.Add(buf.Bytes())
 	f.Add(buf.Bytes()[:buf.Len()-1])
@@ -147,13 +167,16 @@ func FuzzRestore(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		empty := statetest.Digest(t, st)
 		if err := st.Restore(bytes.NewReader(data)); err != nil {
 			if statetest.Digest(t, st) != empty {
 				t.Errorf("a refused snapshot changed the state: %v", err)
 			}
+
 			return
 		}
+
 		if statetest.Digest(t, st) != want && bytes.Equal(data, buf.Bytes()) {
 			t.Error("the valid snapshot restored another state")
 		}
@@ -172,9 +195,11 @@ func TestRestoreFromSlowReader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := st.Restore(slowReader{snapshotOf(t, db)}); err != nil {
 		t.Fatal(err)
 	}
+
 	if statetest.Digest(t, st) != statetest.Digest(t, db.Store()) {
 		t.Error("the restored state differs")
 	}

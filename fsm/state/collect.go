@@ -59,6 +59,7 @@ func NextCollection(r Reader) time.Time {
 	if rec := r.row(tableCollected, nextCollection); rec != nil {
 		return markTime(rec)
 	}
+
 	return time.Time{}
 }
 
@@ -80,16 +81,20 @@ func collectContents(ctx context.Context, u Updater, v *View, age time.Duration,
 		if err := s.findReferences(ctx); err != nil {
 			return c.done, err
 		}
+
 		if err := c.collectHeads(ctx, s); err != nil {
 			return c.done, err
 		}
+
 		if s.last() {
 			break
 		}
 	}
+
 	if err := c.collectUploads(ctx); err != nil {
 		return c.done, err
 	}
+
 	err := c.flush(ctx)
 	return c.done, err
 }
@@ -123,24 +128,29 @@ func (c *collection) collectHeads(ctx context.Context, s *sweep) error {
 		if referenced, covered := s.referenced(key, head); referenced || !covered {
 			return nil
 		}
+
 		g := garbage{key: key, nonce: head.nonce}
 		for n := range head.chunks {
 			g.chunks = append(g.chunks, head.chunkKey(key, n))
 		}
+
 		return c.add(ctx, g)
 	})
 	if err != nil {
 		return err
 	}
+
 	return c.scan.rows(ctx, tableUnreferenced+sep, func(mark *record) error {
 		stale, err := c.isStale(ctx, s, mark.key)
 		if err != nil || !stale {
 			return err
 		}
+
 		c.unmark = append(c.unmark, mark.key)
 		if len(c.unmark) < collectMarks {
 			return nil
 		}
+
 		return c.flush(ctx)
 	})
 }
@@ -160,11 +170,13 @@ func (c *collection) isStale(ctx context.Context, s *sweep, key string) (bool, e
 	case !upload || (exists && head.nonce == nonce):
 		return true, nil
 	}
+
 	hasChunks := false
 	err = c.scan.rows(ctx, tableChunks+sep+key+"/", func(*record) error {
 		hasChunks = true
 		return nil
 	})
+
 	return !hasChunks, err
 }
 
@@ -173,6 +185,7 @@ func (c *collection) head(key string) (head contentHead, exists bool, err error)
 	if rec == nil {
 		return head, false, nil
 	}
+
 	head, err = headOf(c.v, rec)
 	return head, true, err
 }
@@ -185,21 +198,26 @@ func (c *collection) collectUploads(ctx context.Context) error {
 		if head, _, err := c.head(content); err != nil || len(g.chunks) == 0 || head.nonce == nonce {
 			return err
 		}
+
 		return c.add(ctx, g)
 	}
+
 	err := c.scan.rows(ctx, tableChunks+sep, func(rec *record) error {
 		if upload := rec.key[:max(strings.LastIndexByte(rec.key, '/'), 0)]; upload != g.key {
 			if err := end(); err != nil {
 				return err
 			}
+
 			g = garbage{key: upload}
 		}
+
 		g.chunks = append(g.chunks, rec.key)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	return end()
 }
 
@@ -212,12 +230,14 @@ func (c *collection) add(ctx context.Context, g garbage) error {
 			return err
 		}
 	}
+
 	if mark == nil {
 		c.mark = append(c.mark, g.key)
 	} else if c.v.Now().Sub(markTime(mark)) > c.age {
 		c.remove = append(c.remove, g)
 		c.rows = c.rows + rows
 	}
+
 	return nil
 }
 
@@ -228,13 +248,16 @@ func (c *collection) flush(ctx context.Context) error {
 			for _, key := range c.unmark {
 				keepContent(tx, key)
 			}
+
 			return markUnreferenced(tx, c.mark)
 		})
 		if err != nil {
 			return fmt.Errorf("mark unreferenced contents: %w", err)
 		}
+
 		c.done.Marked += len(c.mark)
 	}
+
 	deleted := 0
 	if len(c.remove) > 0 {
 		if err := c.u.Update(ctx, func(tx *Tx) error {
@@ -243,8 +266,10 @@ func (c *collection) flush(ctx context.Context) error {
 		}); err != nil {
 			return fmt.Errorf("delete unreferenced contents: %w", err)
 		}
+
 		c.done.Deleted += deleted
 	}
+
 	c.mark = nil
 	c.unmark = nil
 	c.remove = nil
@@ -257,10 +282,12 @@ func markUnreferenced(tx *Tx, keys []string) error {
 		if tx.row(tableUnreferenced, key) != nil || (isContent(key) && !tx.exists(tableContents, key)) {
 			continue
 		}
+
 		if err := putRaw(tx, tableUnreferenced, key, binary.AppendVarint(nil, tx.Now().Unix())); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -270,6 +297,7 @@ func markTime(rec *record) time.Time {
 	if n <= 0 {
 		return time.Unix(1<<40, 0)
 	}
+
 	return time.Unix(sec, 0)
 }
 
@@ -282,6 +310,7 @@ func headOf(r Reader, rec *record) (contentHead, error) {
 	case err != nil:
 		return contentHead{}, unreadable(err)
 	}
+
 	return decodeHead(value)
 }
 
@@ -294,6 +323,7 @@ func deleteGarbage(tx *Tx, all []garbage, age time.Duration) (deleted int) {
 		if mark == nil || tx.Now().Sub(markTime(mark)) <= age {
 			continue // referenced since
 		}
+
 		digest, nonce, part := strings.Cut(key, "/")
 		rec := tx.row(tableContents, digest)
 		var head contentHead
@@ -303,6 +333,7 @@ func deleteGarbage(tx *Tx, all []garbage, age time.Duration) (deleted int) {
 				continue
 			}
 		}
+
 		switch {
 		case part && rec != nil && head.nonce == nonce: // the upload was completed
 			continue
@@ -311,14 +342,18 @@ func deleteGarbage(tx *Tx, all []garbage, age time.Duration) (deleted int) {
 		case !part:
 			tx.pending(tableContents, digest).rec = nil
 		}
+
 		for _, p := range g.chunks {
 			tx.pending(tableChunks, p).rec = nil
 		}
+
 		tx.pending(tableUnreferenced, key).rec = nil
 		deleted++
 	}
+
 	if deleted > 0 {
 		_ = putRaw(tx, tableCollected, lastCollection, binary.AppendVarint(nil, tx.Now().UnixNano())) // cannot fail
 	}
+
 	return deleted
 }

@@ -33,6 +33,7 @@ func (k *contentStore) collect() state.Collected {
 	if err != nil {
 		k.t.Fatal(err)
 	}
+
 	return got
 }
 
@@ -56,11 +57,13 @@ func (k *contentStore) rows() (n int) {
 		if r.Table == "_contents" || r.Table == "_chunks" || r.Table == "_unreferenced" {
 			n++
 		}
+
 		return nil
 	})
 	if err != nil {
 		k.t.Fatal(err)
 	}
+
 	return n
 }
 
@@ -72,6 +75,7 @@ func (k *contentStore) stage(size int) (digest string) {
 	if err != nil {
 		k.t.Fatal(err)
 	}
+
 	return digest
 }
 
@@ -88,6 +92,7 @@ func TestUnreferencedContentsAreDeleted(t *testing.T) {
 	if got := k.collect(); got != (state.Collected{}) {
 		t.Errorf("an empty store: %+v", got)
 	}
+
 	named := k.stage(1000)
 	early := k.stage(300 << 10)
 	unused := k.stage(500 << 10)
@@ -95,21 +100,26 @@ func TestUnreferencedContentsAreDeleted(t *testing.T) {
 	if got := k.collect(); got != (state.Collected{Marked: 2}) {
 		t.Errorf("first collection: %+v", got)
 	}
+
 	if got := k.later(keepFor - time.Minute); got != (state.Collected{}) || !k.has(early) || !k.has(unused) {
 		t.Errorf("before the age: %+v", got)
 	}
+
 	k.reference("i2", early)
 	if got := k.later(2 * time.Minute); got != (state.Collected{Deleted: 1}) {
 		t.Errorf("after the age: %+v", got)
 	}
+
 	if !k.has(named) || !k.has(early) || k.has(unused) {
 		t.Errorf("exists: named %v, early %v, unused %v", k.has(named), k.has(early), k.has(unused))
 	}
+
 	update(t, k.DB, func(tx *state.Tx) error {
 		state.Delete[note](tx, "i1")
 		state.Delete[note](tx, "i2")
 		return nil
 	})
+
 	k.later(time.Hour)
 	k.later(keepFor + time.Hour)
 	if k.rows() != 0 {
@@ -130,20 +140,25 @@ func TestIncompleteUploadsAreDeleted(t *testing.T) {
 			cancel()
 		}
 	})
+
 	if _, err := state.StageContent(ctx, k, "acme", noise); err == nil {
 		t.Fatal("the upload was not interrupted")
 	}
+
 	k.BeforeCommit(nil)
 	if k.rows() == 0 {
 		t.Fatal("the interrupted upload left no rows")
 	}
+
 	if got := k.collect(); got != (state.Collected{Marked: 1}) {
 		t.Errorf("first collection: %+v", got)
 	}
+
 	digest, err := state.StageContent(t.Context(), k, "acme", noise) // again, completely
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	k.reference("i1", digest)
 	if got := k.later(keepFor + time.Minute); got != (state.Collected{Deleted: 1}) || !k.has(digest) {
 		t.Errorf("after the age: %+v, the content is there: %v", got, k.has(digest))
@@ -159,8 +174,10 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		return state.Put(tx, &note{ID: "i1", Org: "acme", Text: "of " + digest})
 	}
+
 	for _, c := range []struct {
 		name   string
 		marked time.Duration // how long ago the content was marked; 0 if it was not
@@ -177,10 +194,12 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if c.marked > 0 {
 				k.collect()
 				k.now = k.now.Add(c.marked)
 			}
+
 			done := false
 			between := func(f func()) {
 				k.BeforeCommit(func(*state.Commit) {
@@ -190,12 +209,14 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 					}
 				})
 			}
+
 			if c.first {
 				between(func() {
 					if err := k.Inject(addReference); err != nil {
 						t.Error(err)
 					}
 				})
+
 				k.collect()
 			} else {
 				between(func() {
@@ -203,12 +224,15 @@ func TestContentReferencedDuringCollectionIsKept(t *testing.T) {
 						t.Error(err)
 					}
 				})
+
 				update(t, k.DB, addReference)
 			}
+
 			k.BeforeCommit(nil)
 			if !done {
 				t.Fatal("nothing was committed in between")
 			}
+
 			for range 3 {
 				k.later(keepFor + time.Hour)
 				if !k.has(digest) {
@@ -233,15 +257,18 @@ func TestCollectionCommitsAreLimited(t *testing.T) {
 			return err
 		})
 	}
+
 	k.stage(state.MaxContent)
 	most := 0
 	k.BeforeCommit(func(c *state.Commit) { most = max(most, len(c.Writes)) })
 	if got := k.collect(); got.Marked != 701 {
 		t.Errorf("%+v", got)
 	}
+
 	if got := k.later(keepFor + time.Hour); got.Deleted != 701 || k.rows() != 0 {
 		t.Errorf("%+v, %d rows are left", got, k.rows())
 	}
+
 	if most > 600 {
 		t.Errorf("a commit of the collection has %d writes", most)
 	}
@@ -257,17 +284,21 @@ func TestListKeepsItsContents(t *testing.T) {
 		if list, err = state.PutList(tx, "acme", []byte(`["`+one+`"]`)); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &note{ID: "i1", Org: "acme", Text: list})
 	})
+
 	k.collect()
 	k.later(keepFor + time.Hour)
 	if !k.has(list) || !k.has(one) || k.has(other) {
 		t.Errorf("exists: list %v, its content %v, another %v", k.has(list), k.has(one), k.has(other))
 	}
+
 	update(t, k.DB, func(tx *state.Tx) error {
 		state.Delete[note](tx, "i1")
 		return nil
 	})
+
 	k.later(time.Hour)
 	k.later(keepFor + time.Hour)
 	if k.has(list) || k.has(one) {
@@ -282,6 +313,7 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 	if _, err := state.StageContent(t.Context(), k, "acme", body); err != nil {
 		t.Fatal(err)
 	}
+
 	k.SetClock(func() time.Time { return k.now })
 	done := false
 	k.BeforeCommit(func(*state.Commit) {
@@ -292,13 +324,16 @@ func TestStaleTransactionKeepsNothingDeleted(t *testing.T) {
 			k.later(keepFor + time.Hour)
 		}
 	})
+
 	var digest string
 	update(t, k.DB, func(tx *state.Tx) (err error) {
 		if digest, err = state.PutContent(tx, "acme", body); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &note{ID: "i1", Org: "acme", Text: digest})
 	})
+
 	if !k.has(digest) {
 		t.Error("a row refers to a content that does not exist")
 	}
@@ -320,6 +355,7 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 			err = errors.Join(err, failure)
 			return digest
 		}
+
 		for i := range 30 {
 			direct := put(state.PutContent, "direct", i)
 			listed := put(state.PutContent, "listed", i)
@@ -330,21 +366,26 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 			kept = append(kept, direct, listed, inner, outer)
 			err = errors.Join(err, state.Put(tx, &note{ID: fmt.Sprint(i), Org: "acme", Text: direct + outer}))
 		}
+
 		return err
 	})
+
 	waitForDisk(t, k.DB)
 	collect := func(want state.Collected) {
 		t.Helper()
 		if got, err := state.CollectInSweepsForTest(t.Context(), k, k.Local(), keepFor, 16); err != nil || got != want {
 			t.Fatalf("%+v, %v, want %+v", got, err, want)
 		}
+
 		k.now = k.now.Add(keepFor + time.Hour)
 	}
+
 	if cost := k.Measure(func() {
 		collect(state.Collected{Marked: len(lost)})
 	}); cost.Reads[(*note)(nil).Table()] < 30*90/16 {
 		t.Errorf("too few sweeps for 90 contents that are no lists: %+v", cost)
 	}
+
 	k.reference("late", lost[0])
 	collect(state.Collected{Deleted: len(lost) - 1})
 	for _, digest := range append(kept, lost[0]) {
@@ -352,6 +393,7 @@ func TestCollectionInSeveralSweeps(t *testing.T) {
 			t.Fatal("a referenced content was deleted")
 		}
 	}
+
 	if want := 2 * (len(kept) + 1); k.rows() != want {
 		t.Errorf("%d rows are left, want %d and no mark", k.rows(), want)
 	}
@@ -367,6 +409,7 @@ func TestCollectionReadsEachRowOnceForAllOrganizations(t *testing.T) {
 			return errors.Join(err, state.Put(tx, &note{ID: org, Org: org, Text: digest}))
 		})
 	}
+
 	if cost := k.Measure(func() { k.collect() }); cost.Reads[(*note)(nil).Table()] != organizations || cost.Commits != 0 {
 		t.Errorf("%+v", cost)
 	}

@@ -97,6 +97,7 @@ func (o Outcome) String() string {
 	case Malformed:
 		return "malformed"
 	}
+
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
 

@@ -21,6 +21,7 @@ func propose(t *testing.T, db *statetest.DB, c *state.Commit) state.Result {
 	if err != nil {
 		t.Fatalf("propose: %v", err)
 	}
+
 	return res
 }
 
@@ -31,6 +32,7 @@ func attempt(t *testing.T, db *statetest.DB, fn func(tx *state.Tx) error) *state
 	if err != nil || c == nil {
 		t.Fatalf("attempt: commit %v, error %v", c, err)
 	}
+
 	return c
 }
 
@@ -108,18 +110,22 @@ func TestConflicts(t *testing.T) {
 					c.fn(tx)
 					return state.Put(tx, &env{ID: "witness"})
 				})
+
 				update(t, db, fn)
 				want := state.Applied
 				if slices.Contains(c.with, change) {
 					want = state.Conflict
 				}
+
 				res := propose(t, db, commit)
 				if res.Outcome != want {
 					t.Errorf("%s, want %s", res.Outcome, want)
 				}
+
 				if _, ok := state.Get[env](db.Local(), "witness"); ok != (want == state.Applied) {
 					t.Errorf("outcome %s, but the write's presence is %v", res.Outcome, ok)
 				}
+
 				if (res.ConflictKey != "") != (want == state.Conflict) {
 					t.Errorf("conflict key %q", res.ConflictKey)
 				}
@@ -136,11 +142,13 @@ func TestRepeatedCommitTakesEffectOnce(t *testing.T) {
 		i.Count++
 		return state.Put(tx, i)
 	})
+
 	first := propose(t, db, c)
 	update(t, db, changesTo("1", 100))
 	if again := propose(t, db, c); again != first || first.Outcome != state.Applied {
 		t.Errorf("the repeat got %+v, the first %+v", again, first)
 	}
+
 	if i, _ := state.Get[item](db.Local(), "1"); i.Count != 100 {
 		t.Errorf("the repeat changed the row: %+v", i)
 	}
@@ -177,13 +185,16 @@ func TestForgottenCommitsAreTooOld(t *testing.T) {
 		default:
 			t.Fatalf("step %d: the repeat is %s", n, a.Outcome)
 		}
+
 		if b.Outcome != state.Conflict && b.Outcome != state.TooOld {
 			t.Fatalf("step %d: the stale commit is %s", n, b.Outcome)
 		}
 	}
+
 	if forgotten == 0 {
 		t.Error("nothing was ever forgotten")
 	}
+
 	if i, _ := state.Get[item](db.Local(), "1"); i.Count != 1 {
 		t.Errorf("row %+v", i)
 	}
@@ -199,13 +210,16 @@ func TestRepeatedCommitWithOldBase(t *testing.T) {
 	for i := range never {
 		never[i] = attempt(t, db, changesTo("1", 2))
 	}
+
 	for n := range 10 {
 		update(t, db, changesTo("2", n))
 	}
+
 	first := propose(t, db, late)
 	if first.Outcome != state.Applied {
 		t.Fatalf("after 10 commits elsewhere: %s", first.Outcome)
 	}
+
 	both := 0
 	for n := range never {
 		tooOld := propose(t, db, never[n]).Outcome == state.TooOld
@@ -213,11 +227,14 @@ func TestRepeatedCommitWithOldBase(t *testing.T) {
 		if tooOld && again == first {
 			both++
 		}
+
 		if (again != first && again.Outcome != state.TooOld) || (again != first && !tooOld) {
 			t.Fatalf("step %d: the repeat is %+v, the first was %+v", n, again, first)
 		}
+
 		update(t, db, changesTo("2", n))
 	}
+
 	if both == 0 {
 		t.Error("the repeated commit was too old as soon as its base was")
 	}
@@ -246,10 +263,12 @@ func TestInvalidCommitsAreRefused(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			c.spoil(commit)
 			if got := propose(t, db, commit).Outcome; got != c.want {
 				t.Errorf("%s, want %s", got, c.want)
 			}
+
 			if i, _ := state.Get[item](db.Local(), "1"); (i.Count == 1) != (c.want == state.Applied) {
 				t.Errorf("row %+v", i)
 			}
@@ -270,6 +289,7 @@ func TestConflictIsRetried(t *testing.T) {
 			}
 		}
 	})
+
 	runs := 0
 	update(t, db, func(tx *state.Tx) error {
 		runs++
@@ -277,6 +297,7 @@ func TestConflictIsRetried(t *testing.T) {
 		i.Count++
 		return state.Put(tx, i)
 	})
+
 	if i, _ := state.Get[item](db.Local(), "1"); i.Count != 11 || runs != 2 {
 		t.Errorf("count %d after %d runs", i.Count, runs)
 	}
@@ -291,11 +312,13 @@ func TestUpdateEndsWithItsContext(t *testing.T) {
 		if err := db.Inject(changesTo("1", 1)); err != nil {
 			t.Error(err)
 		}
+
 		tries++
 		if tries == 5 {
 			cancel()
 		}
 	})
+
 	err := db.Update(ctx, changesTo("1", 7))
 	if !errors.Is(err, context.Canceled) || model.CodeOf(err) != model.Unavailable || tries != 5 {
 		t.Errorf("after %d tries: %v", tries, err)
@@ -336,6 +359,7 @@ func TestListAppend(t *testing.T) {
 		lists map[string][]string
 		at    string // the list that was appended to
 	}
+
 	var mu sync.Mutex
 	var all []seen
 	var wg sync.WaitGroup
@@ -350,6 +374,7 @@ func TestListAppend(t *testing.T) {
 					for _, i := range state.List[item](tx, "env/e") {
 						s.lists[i.ID] = i.Log
 					}
+
 					i, _ := state.Edit[item](tx, at)
 					i.Log = append(i.Log, id)
 					return state.Put(tx, i)
@@ -357,12 +382,14 @@ func TestListAppend(t *testing.T) {
 				if err != nil {
 					t.Errorf("append: %v", err)
 				}
+
 				mu.Lock()
 				all = append(all, s)
 				mu.Unlock()
 			}
 		})
 	}
+
 	wg.Wait()
 	total := func(s seen) int { return len(s.lists["a"]) + len(s.lists["b"]) + len(s.lists["c"]) }
 	slices.SortFunc(all, func(x, y seen) int { return total(x) - total(y) })
@@ -373,8 +400,10 @@ func TestListAppend(t *testing.T) {
 				t.Fatalf("transaction %d (%s) read %s = %v; in order it was %v", n, s.id, id, list, final[id])
 			}
 		}
+
 		final[s.at] = append(final[s.at], s.id)
 	}
+
 	for _, i := range state.List[item](db.Local(), "env/e") {
 		if !slices.Equal(i.Log, final[i.ID]) {
 			t.Errorf("%s ended as %v, want %v", i.ID, i.Log, final[i.ID])

@@ -51,10 +51,12 @@ func decodeHead(b []byte) (contentHead, error) {
 	if err := d.end(); err != nil {
 		return contentHead{}, err
 	}
+
 	if h.size > MaxContent || h.chunks > MaxContent/chunkSize+2 || len(h.digest) != digestLen {
 		return contentHead{}, fmt.Errorf("%w: a content of %d bytes in %d chunks with the digest %q",
 			ErrDecode, h.size, h.chunks, h.digest)
 	}
+
 	return h, nil
 }
 
@@ -84,6 +86,7 @@ func contentKey(s *Store, d *DataKeys, digest string) (string, error) {
 	if err != nil {
 		return "", unreadable(err)
 	}
+
 	return d.Domain + domainSeparator + names.Name(digest), nil
 }
 
@@ -93,6 +96,7 @@ func (tx *Tx) newContentKey(domain, digest string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return contentKey(tx.store(), d, digest)
 }
 
@@ -122,21 +126,26 @@ func putContent(tx *Tx, domain string, content []byte, list uint64) (digest stri
 	if err != nil {
 		return "", err
 	}
+
 	tx.row(tableCollected, lastCollection)
 	if rec := tx.peek(tableContents, key); rec != nil { // not tracked: see collect.go
 		if tx.peek(tableUnreferenced, key) != nil {
 			tx.contents = append(tx.contents, newContent{domain: domain, key: key, head: contentHead{digest: digest}})
 			keepContent(tx, key)
 		}
+
 		if list != 0 {
 			return digest, markAsList(tx, domain, rec)
 		}
+
 		return digest, nil
 	}
+
 	packed, err := pack(tx.store(), content)
 	if err != nil {
 		return "", err
 	}
+
 	c := newContent{domain, key, newHead(content, digest), packed}
 	c.head.list = list
 	tx.contents = append(tx.contents, c)
@@ -149,6 +158,7 @@ func markAsList(tx *Tx, domain string, rec *record) error {
 	if err != nil || head.list != 0 {
 		return err
 	}
+
 	head.list = 1
 	return putFor(tx, domain, tableContents, rec.key, head.encode())
 }
@@ -163,8 +173,10 @@ func putPacked(tx *Tx, c newContent) error {
 		if err := putFor(tx, c.domain, tableChunks, c.head.chunkKey(c.key, c.head.chunks), part); err != nil {
 			return err
 		}
+
 		c.head.chunks++
 	}
+
 	return putFor(tx, c.domain, tableContents, c.key, c.head.encode())
 }
 
@@ -184,21 +196,26 @@ func storeContents(ctx context.Context, u Updater, contents []newContent) error 
 			size += len(contents[n].packed) + 512 // for keys and ranges
 			n++
 		}
+
 		batch := contents[:n]
 		contents = contents[n:]
 		if len(batch[0].packed) > maxInline {
 			if err := upload(ctx, u, batch[0]); err != nil {
 				return err
 			}
+
 			continue
 		}
+
 		err := u.Update(ctx, func(tx *Tx) error {
 			for _, c := range batch {
 				var err error
+
 				// The first transaction may have made the domain's keys.
 				if c.key, err = tx.newContentKey(c.domain, c.head.digest); err != nil {
 					return err
 				}
+
 				if tx.exists(tableContents, c.key) {
 					keepContent(tx, c.key)
 				} else if len(c.packed) > 0 {
@@ -207,12 +224,14 @@ func storeContents(ctx context.Context, u Updater, contents []newContent) error 
 					}
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("store %d contents before they are referred to: %w", n, err)
 		}
 	}
+
 	return nil
 }
 
@@ -233,20 +252,24 @@ func StageContent(ctx context.Context, u Updater, domain string, content []byte)
 		if key, err = tx.newContentKey(domain, digest); err != nil {
 			return err
 		}
+
 		stored = tx.exists(tableContents, key)
 		if stored {
 			keepContent(tx, key)
 			return nil
 		}
+
 		if err := GrowthRefused(tx); err != nil {
 			return err
 		}
+
 		packed, err = pack(tx.store(), content)
 		return err
 	})
 	if err != nil || stored {
 		return digest, err
 	}
+
 	return digest, upload(ctx, u, newContent{domain, key, newHead(content, digest), packed})
 }
 
@@ -260,6 +283,7 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 	if err != nil {
 		return fmt.Errorf("prepare the upload of content %s: %w", head.digest, err)
 	}
+
 	for part := range slices.Chunk(c.packed, chunkSize) {
 		chunk := head.chunkKey(c.key, head.chunks)
 		head.chunks++
@@ -267,11 +291,13 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 			return fmt.Errorf("upload chunk %d of content %s: %w", head.chunks, head.digest, err)
 		}
 	}
+
 	err = u.Update(ctx, func(tx *Tx) error {
 		if tx.exists(tableContents, c.key) {
 			keepContent(tx, c.key)
 			return nil
 		}
+
 		keepContent(tx, c.key+"/"+head.nonce)
 		for n := range head.chunks { // the collection may have deleted chunks of a slow upload
 			if !tx.exists(tableChunks, head.chunkKey(c.key, n)) {
@@ -279,11 +305,13 @@ func upload(ctx context.Context, u Updater, c newContent) error {
 					"the upload took too long, and parts of it were deleted: send the content again")
 			}
 		}
+
 		return putFor(tx, c.domain, tableContents, c.key, head.encode())
 	})
 	if err != nil {
 		return fmt.Errorf("upload content %s: %w", head.digest, err)
 	}
+
 	return nil
 }
 
@@ -293,14 +321,17 @@ func Content(r Reader, domain, digest string) ([]byte, bool) {
 		content, ok := s.contents[digest]
 		return slices.Clone(content), ok
 	}
+
 	rec := findContent(r, domain, digest)
 	if rec == nil {
 		return nil, false
 	}
+
 	content, err := readContent(r, rec, digest)
 	if err != nil {
 		panic(corrupt{fmt.Errorf("content %s: %w", digest, err)})
 	}
+
 	return content, true
 }
 
@@ -314,6 +345,7 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 	if rec == nil {
 		return nil, fmt.Errorf("%w: a content is missing", ErrDecode)
 	}
+
 	all := r.store().decoded
 	key := decodedKey[T](rec.key)
 	if ref, ok := all.Load(key); ok {
@@ -321,14 +353,17 @@ func DecodedContent[T any](r Reader, domain, digest string) (*T, error) {
 			return t, nil
 		}
 	}
+
 	content, err := readContent(r, rec, digest)
 	if err != nil {
 		return nil, err
 	}
+
 	t := new(T)
 	if err := jsonv2.Unmarshal(content, t, asWritten()); err != nil {
 		return nil, fmt.Errorf("%w: a content does not read as %T: %w", ErrDecode, t, err)
 	}
+
 	ref := weak.Make(t) // weak, so that the memory does not grow with the number of contents
 	all.Store(key, ref)
 	runtime.AddCleanup(t, func(ref weak.Pointer[T]) { all.CompareAndDelete(key, ref) }, ref)
@@ -345,13 +380,16 @@ func findContent(r Reader, domain, digest string) *record {
 	if keys == nil {
 		return nil
 	}
+
 	key, err := contentKey(r.store(), sharedPlain[DataKeys](keys), digest)
 	if err != nil {
 		panic(corrupt{err})
 	}
+
 	if rec := r.peek(tableContents, key); rec != nil {
 		return rec
 	}
+
 	return r.row(tableContents, key)
 }
 
@@ -360,10 +398,12 @@ func readContent(r Reader, rec *record, digest string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	head, err := decodeHead(value)
 	if err != nil {
 		return nil, err
 	}
+
 	return readChunks(r, rec.key, head, digest)
 }
 
@@ -374,16 +414,20 @@ func readChunks(r Reader, key string, head contentHead, digest string) ([]byte, 
 		if part == nil {
 			return nil, fmt.Errorf("%w: chunk %d of %d is missing", ErrDecode, n+1, head.chunks)
 		}
+
 		value, err := openValue(r, part)
 		if err != nil {
 			return nil, err
 		}
+
 		packed = append(packed, value...)
 	}
+
 	content, err := unpack(r.store(), packed, head.size)
 	if err == nil && Digest(content) != digest {
 		err = fmt.Errorf("%w: the digest does not match", ErrDecode)
 	}
+
 	return content, err
 }
 
@@ -401,10 +445,12 @@ func pack(s *Store, content []byte) ([]byte, error) {
 	if len(content) > MaxContent {
 		return nil, model.Errorf(model.TooLarge, "a content of %d bytes is too large: at most %d", len(content), MaxContent)
 	}
+
 	packed := s.enc.EncodeAll(content, []byte{packedZstd})
 	if len(packed) > len(content) {
 		return append([]byte{packedPlain}, content...), nil
 	}
+
 	return packed, nil
 }
 
@@ -412,6 +458,7 @@ func unpack(s *Store, packed []byte, size uint64) ([]byte, error) {
 	if len(packed) == 0 {
 		return nil, fmt.Errorf("%w: it is empty", ErrDecode)
 	}
+
 	var content []byte
 	var err error
 	switch packed[0] {
@@ -424,9 +471,11 @@ func unpack(s *Store, packed []byte, size uint64) ([]byte, error) {
 	default:
 		return nil, fmt.Errorf("%w: unknown compression %d", ErrDecode, packed[0])
 	}
+
 	if uint64(len(content)) != size {
 		return nil, fmt.Errorf("%w: %d bytes instead of %d", ErrDecode, len(content), size)
 	}
+
 	return content, nil
 }
 
@@ -438,6 +487,7 @@ func putFor(tx *Tx, domain, table, key string, value []byte) error {
 	if err := tx.put(&record{table: table, key: key, value: value}, "", "", nil); err != nil {
 		return err
 	}
+
 	tx.pending(table, key).domain = domain
 	return nil
 }

@@ -21,11 +21,13 @@ func contentRows(t *testing.T, v *state.View) (rows []state.RawRow) {
 		if r.Table == "_contents" || r.Table == "_chunks" {
 			rows = append(rows, r)
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return rows
 }
 
@@ -38,11 +40,13 @@ func shows(t *testing.T, v *state.View, texts ...string) (rows []string) {
 				rows = append(rows, r.Table+" "+r.Key)
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return rows
 }
 
@@ -53,6 +57,7 @@ func putContent(t *testing.T, db *statetest.DB, domain, content string) string {
 		digest, err = state.PutContent(tx, domain, []byte(content))
 		return err
 	})
+
 	return digest
 }
 
@@ -81,6 +86,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	if _, ok := state.Content(db.Local(), "other", digest); ok {
 		t.Fatal("another organization reads it by its digest")
 	}
+
 	one := contentRows(t, db.Local())
 	putContent(t, db, "other", text)
 	both := contentRows(t, db.Local())
@@ -89,21 +95,26 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 	if len(one) != 2 || len(both) != 4 || db.Local().Index() != at {
 		t.Fatalf("%d rows, with another organization %d, index %d then %d", len(one), len(both), at, db.Local().Index())
 	}
+
 	large := make([]byte, 700<<10) // some of its chunks start like a sealed value
 	if _, err := rand.Read(large); err != nil {
 		t.Fatal(err)
 	}
+
 	for i := 0; i < len(large); i += 1 << 10 {
 		large[i] = 0xA5
 	}
+
 	big, err := state.StageContent(t.Context(), db, "acme", large)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	putNotes(t, db, note{ID: "1", Org: "acme", Text: digest + " and " + big})
 	if got := shows(t, db.Local(), text, "tr0ub4dor", digest, big, string(large[1000:1030])); len(got) > 0 {
 		t.Errorf("contents or their digests are in %v", got)
 	}
+
 	collect(t, db)
 	wantContent(t, db.Local(), "acme", digest, text)
 	wantContent(t, db.Local(), "acme", big, string(large))
@@ -119,6 +130,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 			return err
 		})
 	}
+
 	v := db.Local()
 	do(t, db, func(tx *state.Tx) error { return state.DeleteOldDataKeys(tx, v, "acme") })
 	wantContent(t, db.Local(), "acme", digest, text)
@@ -135,6 +147,7 @@ func TestContentsAreEncryptedPerOrganization(t *testing.T) {
 		state.Delete[note](tx, "1")
 		return nil
 	})
+
 	collect(t, db)
 	collect(t, db)
 	if rows := contentRows(t, db.Local()); len(rows) > 0 {
@@ -153,9 +166,11 @@ func TestContentsAfterRotationAndRestore(t *testing.T) {
 		_, err := state.RewrapDataKeys(tx, "acme")
 		return err
 	})
+
 	if ids := state.ClusterKeyIDs(db.Local()); !slices.Equal(ids, []string{next.ID()}) {
 		t.Errorf("the state names the cluster keys %v", ids)
 	}
+
 	wantContent(t, db.Local(), "acme", digest, "a file")
 	saved := db.Save(t)
 	only := &seal.Keyring{}
@@ -191,6 +206,7 @@ func TestTransactionWithManyContents(t *testing.T) {
 		largest = max(largest, c.EncodedSize())
 		commits = commits + 1
 	})
+
 	put := func() (digests []string) {
 		t.Helper()
 		update(t, db, func(tx *state.Tx) error {
@@ -201,24 +217,31 @@ func TestTransactionWithManyContents(t *testing.T) {
 				if i == 7 {
 					to = from + 500<<10 // this one does not fit by itself
 				}
+
 				digest, err := state.PutContent(tx, "acme", noise[from:to])
 				if err != nil {
 					return err
 				}
+
 				digests = append(digests, digest)
 			}
+
 			return state.Put(tx, &note{ID: "i1", Org: "acme", Text: digests[0]})
 		})
+
 		return digests
 	}
+
 	for _, digest := range put() {
 		if _, ok := state.Content(db.Local(), "acme", digest); !ok {
 			t.Fatalf("content %s is missing", digest)
 		}
 	}
+
 	if largest > state.MaxCommit || commits > 40 {
 		t.Errorf("%d commits, the largest of %d bytes", commits, largest)
 	}
+
 	commits = 0
 	put()
 	if commits != 1 {

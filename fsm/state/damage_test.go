@@ -28,11 +28,13 @@ func flushedTwice(t testing.TB) (*statetest.DB, state.Options, <-chan error) {
 		putJobs(t, db, first, first+100, 100)
 		db.Store().FlushForTest()
 	}
+
 	putJobs(t, db, 200, 205, 100)
 	must(t, db.Inject(func(tx *state.Tx) error {
 		state.Delete[job](tx, "000150")
 		return nil
 	}))
+
 	return db, o, fatal
 }
 
@@ -42,6 +44,7 @@ func glob(t testing.TB, pattern ...string) []string {
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no file is %v: %v", pattern, err)
 	}
+
 	return paths
 }
 
@@ -80,6 +83,7 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 			if info, err := os.Stat(path); err == nil && info.Size() == 0 && change != nil {
 				continue
 			}
+
 			dir := filepath.Join(t.TempDir(), "copy")
 			name := filepath.Base(path)
 			must(t, os.CopyFS(dir, os.DirFS(good)))
@@ -88,6 +92,7 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 			} else {
 				overwrite(t, filepath.Join(dir, name), change)
 			}
+
 			var b bytes.Buffer
 			err := state.WriteCheckpoint(&b, disk.Pebble{}, dir)
 			inBlock := how == "flipped" && disk.Pebble{}.IsData(name)
@@ -95,17 +100,21 @@ func TestDamagedCheckpointIsRefused(t *testing.T) {
 				!errors.Is(err, state.ErrDecode) {
 				t.Errorf("%s %s: written as a snapshot: %v", name, how, err)
 			}
+
 			if _, refused := state.Inspect(&b, nil); err != nil && refused == nil {
 				t.Errorf("%s %s: what was written before the error is a valid snapshot", name, how)
 			}
+
 			if inBlock {
 				continue
 			}
+
 			if err := st.Load(dir); !errors.Is(err, state.ErrDecode) || st.AppliedIndex() != 0 {
 				t.Errorf("%s %s: loaded: %v, index %d", name, how, err, st.AppliedIndex())
 			}
 		}
 	}
+
 	must(t, st.Load(good))
 	if statetest.Digest(t, st) != statetest.Digest(t, db.Store()) {
 		t.Error("the intact checkpoint has another state")
@@ -128,9 +137,11 @@ func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 				state.Get[job](tx, "000001")
 				return nil
 			})
+
 			if me, ok := errors.AsType[*model.Error](err); !ok || me.Code != model.Unavailable {
 				t.Errorf("the client is not sent to another node: %v", err)
 			}
+
 			return err
 		},
 		"range": func(db *statetest.DB) error {
@@ -147,6 +158,7 @@ func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 				Epoch:  v.Epoch(),
 				Writes: []state.Write{{Table: "jobs", Key: "000001", Delete: true}},
 			})
+
 			return err
 		},
 	} {
@@ -159,10 +171,12 @@ func TestDamagedRowStopsNodeAndIsNeverAbsent(t *testing.T) {
 					return b
 				})
 			}
+
 			must(t, db.Store().Load(dir)) // with empty caches
 			if err := read(db); !errors.Is(err, state.ErrStorage) {
 				t.Errorf("the read: %v", err)
 			}
+
 			mustHaveStopped(t, fatal)
 			if err := db.Store().Checkpoint().Save(o.Dir + "-later"); !errors.Is(err, state.ErrStorage) {
 				t.Errorf("a later checkpoint: %v", err)
@@ -205,9 +219,11 @@ func TestCheckpointOfDamagedDirectoryStopsNode(t *testing.T) {
 			if err := db.Store().Checkpoint().Save(dir); err == nil {
 				t.Fatal("it was saved")
 			}
+
 			if _, err := os.Stat(dir); err == nil {
 				t.Error("its directory remains")
 			}
+
 			mustHaveStopped(t, fatal)
 		})
 	}
@@ -227,27 +243,33 @@ func TestRowsStayInMemoryWhileTheDiskFails(t *testing.T) {
 		errors.Is(err, state.ErrDecode) {
 		t.Errorf("restore: %v", err)
 	}
+
 	if len(fatal) > 0 || db.Store().Buffered() < buffer || !bytes.Equal(db.Save(t), before) {
 		t.Fatalf("%d errors stop the node, the buffer has %d bytes", len(fatal), db.Store().Buffered())
 	}
+
 	must(t, os.Remove(o.Dir))
 	putJobs(t, db, 200, 250, 100)
 	db.Store().WaitForFlushForTest()
 	if n := len(state.List[job](db.Local(), "all")); n != 250 || db.Store().Buffered() >= buffer {
 		t.Fatalf("after the repair there are %d jobs, and the buffer has %d bytes", n, db.Store().Buffered())
 	}
+
 	for i := range 2 { // a directory that is not empty cannot be replaced by a file
 		must(t, os.MkdirAll(filepath.Join(glob(t, o.Dir, "*")[0], fmt.Sprint("flush-", i), "x"), 0o700))
 	}
+
 	for first := 250; len(fatal) == 0 && db.Store().Buffered() < 6*buffer; first += 50 {
 		must(t, db.Inject(func(tx *state.Tx) error {
 			return state.Put(tx, &job{ID: fmt.Sprint("z", first), Org: "a", Done: true, Text: strings.Repeat("x", 20<<10)})
 		}))
 		db.Store().WaitForFlushForTest()
 	}
+
 	if len(fatal) == 0 {
 		t.Fatalf("the node goes on with a buffer of %d bytes", db.Store().Buffered())
 	}
+
 	mustHaveStopped(t, fatal)
 }
 

@@ -37,6 +37,7 @@ func (ds *databases) fail(err error) error {
 	if ds.failure.CompareAndSwap(nil, &err) && ds.fatal != nil {
 		ds.fatal(err)
 	}
+
 	return ds.failed()
 }
 
@@ -45,6 +46,7 @@ func (ds *databases) failed() error {
 	if err := ds.failure.Load(); err != nil {
 		return *err
 	}
+
 	return nil
 }
 
@@ -57,13 +59,16 @@ func (ds *databases) create(fill func(dir string) error) (*diskView, error) {
 		if err == nil && fill != nil {
 			err = fill(dir)
 		}
+
 		var db Database
 		if err == nil {
 			db, err = ds.engine.Open(dir, ds.options(false))
 		}
+
 		if err != nil {
 			return nil, errors.Join(err, os.RemoveAll(dir))
 		}
+
 		return &database{db: db, dir: dir}, nil
 	})
 }
@@ -74,6 +79,7 @@ func (ds *databases) openCheckpoint(dir string) (*diskView, error) {
 		if ds.engine == nil {
 			return nil, errors.New("the store has no engine")
 		}
+
 		db, err := ds.engine.Open(dir, ds.options(true))
 		return &database{db: db}, err
 	})
@@ -87,19 +93,23 @@ func (ds *databases) options(readOnly bool) DatabaseOptions {
 func (ds *databases) add(open func() (*database, error)) (*diskView, error) {
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
+
 	if ds.closed {
 		return nil, errClosed
 	}
+
 	d, err := open()
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrStorage, err)
 	}
+
 	d.all = ds
 	d.snapshots = map[uint64]DatabaseSnapshot{}
 	d.cache = newRowCache()
 	if ds.open == nil {
 		ds.open = map[*database]struct{}{}
 	}
+
 	ds.open[d] = struct{}{}
 	return d.view(), nil
 }
@@ -113,6 +123,7 @@ func (ds *databases) close() (err error) {
 	for _, d := range open {
 		err = errors.Join(err, d.close())
 	}
+
 	return err
 }
 
@@ -134,15 +145,19 @@ type database struct {
 func (d *database) use(f func() error) error {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
+
 	if d.db == nil {
 		return errClosed
 	}
+
 	if err := d.all.failed(); err != nil {
 		return err
 	}
+
 	if err := f(); err != nil {
 		return err
 	}
+
 	return d.all.failed() // the engine may have reported a failure instead of returning it
 }
 
@@ -150,6 +165,7 @@ func (d *database) use(f func() error) error {
 func (d *database) view() *diskView {
 	d.snapshotsMu.Lock()
 	defer d.snapshotsMu.Unlock()
+
 	d.views++
 	v := &diskView{d: d, snapshot: d.db.Snapshot(), number: d.views}
 	d.snapshots[v.number] = v.snapshot
@@ -159,6 +175,7 @@ func (d *database) view() *diskView {
 			go d.release(number)
 		}
 	}, v.number)
+
 	return v
 }
 
@@ -170,6 +187,7 @@ func (d *database) release(number uint64) {
 	if s, ok := d.snapshots[number]; ok {
 		err = s.Close()
 	}
+
 	delete(d.snapshots, number)
 	last := len(d.snapshots) == 0
 	d.snapshotsMu.Unlock()
@@ -177,6 +195,7 @@ func (d *database) release(number uint64) {
 	if last {
 		err = errors.Join(err, d.close())
 	}
+
 	if err != nil {
 		d.all.log.Warn("rows that were replaced could not be deleted from the disk", "error", err)
 	}
@@ -185,18 +204,22 @@ func (d *database) release(number uint64) {
 func (d *database) close() (err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if d.db == nil {
 		return nil
 	}
+
 	for _, s := range d.snapshots {
 		err = errors.Join(err, s.Close())
 	}
+
 	err = errors.Join(err, d.db.Close())
 	d.db = nil
 	d.snapshots = nil
 	if d.dir != "" {
 		err = errors.Join(err, os.RemoveAll(d.dir))
 	}
+
 	d.all.mu.Lock()
 	defer d.all.mu.Unlock()
 	delete(d.all.open, d)

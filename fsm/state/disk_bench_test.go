@@ -36,7 +36,9 @@ func BenchmarkUploadGiB(b *testing.B) {
 			runtime.ReadMemStats(&m)
 			peak = max(peak, m.Sys-m.HeapReleased)
 		}
+
 		must(b, db.Store().Close())
 	}
+
 	b.ReportMetric(float64(peak>>20), "peak-MiB")
 }

@@ -38,6 +38,7 @@ func (j *job) Ranges() []string {
 	if j.Done {
 		return []string{"all", "org/" + j.Org}
 	}
+
 	return []string{"all", "org/" + j.Org, "open", "open/" + j.Org}
 }
 
@@ -93,6 +94,7 @@ func putJobs(t testing.TB, db *statetest.DB, first, end, size int) {
 					return err
 				}
 			}
+
 			return nil
 		}))
 	}
@@ -137,10 +139,12 @@ func randomJobs(r *rand.Rand) func(tx *state.Tx) error {
 			default:
 				err = state.AppendLog(tx, "log", bytes.Repeat([]byte(id), r.IntN(500)))
 			}
+
 			if err != nil {
 				return err
 			}
 		}
+
 		return nil
 	}
 }
@@ -154,19 +158,23 @@ func readAll(v *state.View) string {
 			version, _ := state.VersionOf[job](v, j.ID)
 			fmt.Fprintln(&b, rng, *j, version)
 		}
+
 		first, _ := state.Find[job](v, rng)
 		fmt.Fprintln(&b, keys, first, state.Exceeds[job](v, rng, 33))
 	}
+
 	for n := range 60 {
 		id := fmt.Sprint(n)
 		j, _ := state.Get[job](v, id)
 		content, _ := state.Content(v, "a", state.Digest([]byte(id)))
 		fmt.Fprintln(&b, j, content)
 	}
+
 	state.ReadLog(v, "log", state.LogRange{}, func(l state.LogRecord) bool {
 		fmt.Fprintln(&b, l.Seq, len(l.Data))
 		return true
 	})
+
 	fmt.Fprintln(&b, state.CountStoredBytes(v))
 	return b.String()
 }
@@ -210,11 +218,13 @@ func (w *twins) compare() {
 			w.t.Fatalf("at index %d the store on disk has\n%s\nand that in memory\n%s", memory.Index(), got, want)
 		}
 	}
+
 	same()
 	w.later = append(w.later, same)
 	if !bytes.Equal(statetest.Snapshot(w.t, w.disk), w.memory.Save(w.t)) {
 		w.t.Fatal("the snapshots differ")
 	}
+
 	for _, org := range []string{"a", "b"} {
 		want := state.StoredBytes(memory, org)
 		got := state.StoredBytes(onDisk, org)
@@ -236,6 +246,7 @@ func (w *twins) checkpoint() {
 		if !bytes.Equal(exported(w.t, dir), want) || !bytes.Equal(statetest.Snapshot(w.t, offline), want) {
 			w.t.Fatalf("the checkpoint of index %d has another state", c.Info().Index)
 		}
+
 		must(w.t, offline.Close())
 	})
 }
@@ -244,6 +255,7 @@ func (w *twins) runLater() {
 	for _, check := range w.later {
 		check()
 	}
+
 	w.later = nil
 }
 
@@ -255,6 +267,7 @@ func (w *twins) restart() {
 	if w.r.IntN(3) == 0 {
 		w.o.Tables = jobTables(w.t, [][]string{nil, {"open"}, {"open/a"}}[w.r.IntN(3)]...)
 	}
+
 	w.o.BufferBytes = 20<<10 + w.r.IntN(100<<10)
 	w.disk = openStore(w.t, w.o)
 	must(w.t, w.disk.Load(dir))
@@ -274,6 +287,7 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 		memory: statetest.NewOptions(t, state.Options{Tables: o.Tables, Keys: o.Keys}),
 		disk:   openStore(t, o),
 	}
+
 	must(t, w.disk.Restore(bytes.NewReader(w.memory.Save(t))))
 	var waiting []*state.Commit
 	outcomes := map[state.Outcome]int{}
@@ -284,10 +298,12 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 		if c != nil {
 			waiting = append(waiting, c)
 		}
+
 		for len(waiting) > r.IntN(4) {
 			outcomes[w.propose(waiting[0])]++
 			waiting = waiting[1:]
 		}
+
 		flushed = flushed || w.disk.DiskBytes() > 0
 		switch n := r.IntN(300); {
 		case step%200 == 199:
@@ -308,6 +324,7 @@ func TestStoreOnDiskEqualsStoreInMemory(t *testing.T) {
 			must(t, err)
 		}
 	}
+
 	w.restart()
 	if !flushed || outcomes[state.Applied] < 500 || outcomes[state.Conflict] < 10 || outcomes[state.Malformed] > 0 {
 		t.Errorf("flushed: %t, outcomes: %v", flushed, outcomes)
@@ -320,6 +337,7 @@ func (w *twins) Update(_ context.Context, fn func(tx *state.Tx) error) error {
 	if c != nil {
 		w.propose(c)
 	}
+
 	return err
 }
 
@@ -329,6 +347,7 @@ func TestReadersSeeWholeCommitsDuringFlushes(t *testing.T) {
 	ctx, stop := context.WithCancel(t.Context())
 	defer readers.Wait()
 	defer stop()
+
 	readers.Go(func() {
 		for ctx.Err() == nil {
 			v := db.Local()
@@ -337,9 +356,11 @@ func TestReadersSeeWholeCommitsDuringFlushes(t *testing.T) {
 				t.Errorf("at index %d there are %d jobs, the first %v and the last %v", v.Index(), n, jobs[0], jobs[n-1])
 				return
 			}
+
 			runtime.Gosched()
 		}
 	})
+
 	for round := range 60 { // each deletes five jobs, edits fifteen and adds five
 		must(t, db.Inject(func(tx *state.Tx) (err error) {
 			for n := 5*round - 5; n < 5*round+20 && err == nil; n++ {
@@ -350,9 +371,11 @@ func TestReadersSeeWholeCommitsDuringFlushes(t *testing.T) {
 					err = state.Put(tx, &job{ID: id, Org: "a", Done: n%7 != round%7, Count: round})
 				}
 			}
+
 			return err
 		}))
 	}
+
 	if db.Store().DiskBytes() == 0 {
 		t.Error("nothing was flushed")
 	}
@@ -377,6 +400,7 @@ func TestOpenWorkIsReadWithoutTheDisk(t *testing.T) {
 	if jobs := state.List[job](db.Local(), "open/a"); len(jobs) != 1 {
 		t.Errorf("open jobs: %v", jobs)
 	}
+
 	if _, err := db.Store().Attempt(state.TxOptions{}, readJobs); !errors.Is(err, state.ErrStorage) {
 		t.Errorf("done jobs of a closed store: %v", err)
 	}
@@ -399,6 +423,7 @@ func TestRestoreOfEpochFromStoreOnDisk(t *testing.T) {
 		must(t, err)
 		must(t, sn.Write(&snapshots[i]))
 	}
+
 	if !bytes.Equal(snapshots[0].Bytes(), snapshots[1].Bytes()) {
 		t.Error("the new epoch differs if the backup is on disk")
 	}
@@ -415,6 +440,7 @@ func TestDatabaseBeforeRestoreIsDeletedWithItsLastView(t *testing.T) {
 	if n := len(state.List[job](old, "all")); n != 100 {
 		t.Errorf("the old view has %d jobs", n)
 	}
+
 	poll.Until(t, "only one database", func() bool {
 		runtime.GC()
 		dirs, err := os.ReadDir(o.Dir)
@@ -438,11 +464,13 @@ func TestDeletedContentsFreeTheDisk(t *testing.T) {
 	if n := db.Store().DiskBytes(); n < 4<<20 {
 		t.Fatalf("the content has %d bytes on disk", n)
 	}
+
 	for range 2 {
 		now = now.Add(time.Hour)
 		_, err := state.CollectContents(t.Context(), db, db.Local(), time.Minute)
 		must(t, err)
 	}
+
 	poll.Until(t, "the disk is freed without further writes", func() bool {
 		runtime.GC()
 		return db.Store().DiskBytes() < 1<<20
@@ -468,6 +496,7 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 		if round == 1 { // the compressor has its buffers now
 			before = liveHeap()
 		}
+
 		putJobs(t, db, 500*round, 500*round+500, 1000)
 		_, err := state.StageContent(t.Context(), db, "a", randomContent(byte(round), 4<<20))
 		must(t, err)
@@ -475,12 +504,14 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 			t.Fatalf("the buffer has %d bytes", db.Store().Buffered())
 		}
 	}
+
 	db.Store().WaitForFlushForTest()
 	dir := saveCheckpoint(t, db.Store())
 	must(t, db.Store().Close())
 	if grown := liveHeap() - before; grown > allowed {
 		t.Errorf("writing has added %d MiB to the heap", grown>>20)
 	}
+
 	o.Dir = o.Dir + "2"
 	before = liveHeap()
 	st := openStore(t, o)
@@ -490,6 +521,7 @@ func TestHeapDoesNotGrowWithHistory(t *testing.T) {
 	if grown := liveHeap() - before; grown > allowed {
 		t.Errorf("restoring has added %d MiB to the heap", grown>>20)
 	}
+
 	want := randomContent(7, 4<<20)
 	if got, _ := state.Content(st.View(), "a", state.Digest(want)); !bytes.Equal(got, want) ||
 		len(state.Keys[job](st.View(), "all")) != 8000 {

@@ -33,6 +33,7 @@ func (v *diskView) read(f func() error) error {
 		if err := f(); err != nil {
 			return v.d.all.fail(err)
 		}
+
 		return nil
 	})
 }
@@ -44,6 +45,7 @@ func (v *diskView) row(table, key string) (*record, error) {
 	if cached.view == v.number {
 		return cached.rec, nil
 	}
+
 	var rec *record
 	err := v.read(func() (err error) {
 		diskKey := treeKey([]byte{diskRow}, table, key)
@@ -52,18 +54,22 @@ func (v *diskView) row(table, key string) (*record, error) {
 		}); failed != nil {
 			return failed
 		}
+
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("row %s %q: %w", table, key, err)
 	}
+
 	if rec == nil || table == tableChunks || table == tableLog { // these are large, and not decoded into objects
 		return rec, nil
 	}
+
 	if old := cached.rec; old != nil && old.version == rec.version && bytes.Equal(old.value, rec.value) &&
 		slices.Equal(old.ranges, rec.ranges) {
 		rec = old // it has the decoded object
 	}
+
 	v.d.cache.put(cachedRow{rec, v.number})
 	return rec, nil
 }
@@ -73,6 +79,7 @@ func decodeDiskRow(key, value []byte) (*record, error) {
 	if err == nil && string(key) != rec.table+sep+rec.key {
 		return nil, fmt.Errorf("the key %q has the row %s %q", key, rec.table, rec.key)
 	}
+
 	return rec, err
 }
 
@@ -107,6 +114,7 @@ func newCursor[T comparable](
 	for upper[len(upper)-1] == math.MaxUint8 {
 		upper = upper[:len(upper)-1]
 	}
+
 	upper[len(upper)-1]++
 	return &cursor[T]{view: v, lower: lower, upper: upper, decode: decode, size: firstPage}
 }
@@ -117,6 +125,7 @@ func (c *cursor[T]) fill() error {
 	if len(c.page) > 0 || v == nil {
 		return nil
 	}
+
 	var last []byte
 	size := 0
 	more := false
@@ -130,11 +139,14 @@ func (c *cursor[T]) fill() error {
 			more = len(c.page) == c.size || size >= pageBytes
 			return err == nil && !more
 		})
+
 		if failed != nil {
 			return failed
 		}
+
 		return err
 	})
+
 	c.size = min(4*c.size, maxPage)
 	switch {
 	case err != nil:
@@ -144,6 +156,7 @@ func (c *cursor[T]) fill() error {
 	default:
 		c.lower = slices.Concat(last, []byte{0})
 	}
+
 	return err
 }
 
@@ -154,25 +167,31 @@ func (c *cursor[T]) merge(e entry[T], f func(T) bool) (bool, error) {
 		if err := c.fill(); err != nil {
 			return false, err
 		}
+
 		if len(c.page) == 0 {
 			break
 		}
+
 		next := c.page[0]
 		order := -1
 		if e.key != nil {
 			order = bytes.Compare(next.key, e.key)
 		}
+
 		if order > 0 {
 			break
 		}
+
 		c.page = c.page[1:]
 		if order == 0 {
 			break
 		}
+
 		if !f(next.value) {
 			return false, nil
 		}
 	}
+
 	var tombstone T
 	return e.value == tombstone || f(e.value), nil
 }
@@ -194,6 +213,7 @@ type cachedRow struct {
 
 func newRowCache() *rowCache {
 	c := &rowCache{}
+
 	// fails only for a size below 1
 	c.rows, _ = simplelru.NewLRU(math.MaxInt, func(_ rowName, r cachedRow) { c.bytes -= r.rec.cost() })
 	return c
@@ -211,6 +231,7 @@ func (c *rowCache) put(r cachedRow) {
 	name := rowName{r.rec.table, r.rec.key}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.rows.Remove(name)
 	c.rows.Add(name, r)
 	for c.bytes += r.rec.cost(); c.bytes > rowCacheBytes; {

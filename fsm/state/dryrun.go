@@ -29,12 +29,14 @@ func (tx *Tx) Try(fn func(*Tx) error) (err error) {
 			if !ok {
 				panic(p)
 			}
+
 			err = bad
 		}
 	}()
 	if !tx.dryRun {
 		return errNotDryRun
 	}
+
 	return fn(tx)
 }
 
@@ -56,10 +58,12 @@ func (tx *Tx) WritesByKind() []KindCount {
 			counts[w.Table+w.verb()]++
 		}
 	}
+
 	var out []KindCount
 	for kind, n := range counts {
 		out = append(out, KindCount{Kind: kind, Count: n})
 	}
+
 	slices.SortFunc(out, func(a, b KindCount) int { return strings.Compare(a.Kind, b.Kind) })
 	return out
 }
@@ -79,6 +83,7 @@ func Created[T any, P rowPtr[T]](tx *Tx) []*T {
 	}) {
 		out = append(out, shared[T](tx, p.rec))
 	}
+
 	return out
 }
 
@@ -94,10 +99,13 @@ func Changed[T any, P rowPtr[T]](tx *Tx) []RowChange[T] {
 		if p.old != nil {
 			e.Old = shared[T](tx, p.old)
 		}
+
 		if p.rec != nil {
 			e.New = shared[T](tx, p.rec)
 		}
+
 		out = append(out, e)
 	}
+
 	return out
 }

@@ -42,6 +42,7 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 	if o.IsClusterRow == nil {
 		o.IsClusterRow = func(string, string) bool { return false }
 	}
+
 	pub := s.pub.Load()
 	next := *pub
 	epoch := pub.epoch
@@ -50,9 +51,11 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 	if o.Term != 0 {
 		next.term = o.Term
 	}
+
 	if !o.Time.IsZero() {
 		next.time = max(pub.time, o.Time.UnixNano())
 	}
+
 	if o.Current != nil {
 		now := o.Current.pub
 		own := o.IsClusterRow
@@ -61,6 +64,7 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 				"update all members, wait until `muster cluster status` shows the new schema, then restore again",
 				pub.schema, now.schema)
 		}
+
 		// The schema is never lowered.
 		o.IsClusterRow = func(table, key string) bool { return table == tableSchema || own(table, key) }
 		next.index = max(next.index, now.index)
@@ -69,15 +73,18 @@ func (s *Store) NewEpoch(o EpochOptions) (*Snapshot, error) {
 		epoch = max(epoch, now.epoch)
 		window = o.Current.st.window()
 	}
+
 	if o.ResetTime {
 		next.time = o.Time.UnixNano()
 	}
+
 	next.epoch = max(o.Epoch, epoch+1)
 	next.ring = ring{limit: pub.ring.limit, floor: Version{Index: next.index, Pos: math.MaxUint32}}
 	t := pub.change()
 	if err := t.replaceClusterRows(pub, o); err != nil {
 		return nil, err
 	}
+
 	next.rows = t.rows.CommitOnly()
 	next.members = t.members.CommitOnly()
 	return &Snapshot{st: s, pub: &next, history: newHistory(window, next.index)}, nil
@@ -100,9 +107,11 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 			if err != nil {
 				return err
 			}
+
 			t.replace(rec, next)
 		}
 	}
+
 	if o.Current != nil {
 		for rec := range o.Current.pub.memoryTables() {
 			if o.IsClusterRow(rec.table, rec.key) {
@@ -110,11 +119,13 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 			}
 		}
 	}
+
 	for i, row := range o.Add {
 		value, err := json.Marshal(row)
 		if err != nil {
 			return fmt.Errorf("write row %s %q as JSON: %w", row.Table(), row.Key(), err)
 		}
+
 		t.replace(nil, &record{
 			table:   row.Table(),
 			key:     row.Key(),
@@ -123,6 +134,7 @@ func (t trees) replaceClusterRows(pub *published, o EpochOptions) error {
 			version: Version{Index: pub.index, Pos: math.MaxUint32 - uint32(i)},
 		}) // no entry has so many writes
 	}
+
 	return nil
 }
 
@@ -143,9 +155,11 @@ func rewrap(rec *record, f func(w seal.Wrapped, domain string) (seal.Wrapped, er
 	if err != nil {
 		return nil, fmt.Errorf("wrap the keys of %q: %w", rec.key, err)
 	}
+
 	value, err := json.Marshal(d)
 	if err != nil {
 		return nil, fmt.Errorf("write the keys of %q as JSON: %w", rec.key, err)
 	}
+
 	return &record{table: rec.table, key: rec.key, ranges: rec.ranges, value: value, version: rec.version}, nil
 }

@@ -37,19 +37,23 @@ func (tx *Tx) setEvent(def *TableDef, key string, row any) {
 	if def.event == nil {
 		return
 	}
+
 	p := tx.pending(def.name, key)
 	p.event = nil
 	if def.kind != "" && p.rec == nil {
 		return
 	}
+
 	if org, object, ok := def.event(tx.Untracked(), row); ok {
 		if object == key {
 			object = ""
 		}
+
 		p.event = &WriteEvent{Org: org, Object: object, Kind: def.kind}
 		if def.path != nil {
 			p.event.Path = def.path(row.(Row), tx.Untracked(), tx.base)
 		}
+
 		if def.note != nil && p.rec != nil {
 			p.event.Note = def.note(tx.Untracked(), row)
 		}
@@ -63,6 +67,7 @@ func fitPaths(events []WriteEvent, space int) {
 	for i := range events {
 		paths[i] = &events[i].Path
 	}
+
 	sort.SliceStable(paths, func(i, j int) bool { return len(*paths[i]) < len(*paths[j]) })
 	for _, path := range paths {
 		space -= len(*path) + 2
@@ -101,6 +106,7 @@ func (v Version) compare(w Version) int {
 	case v == w:
 		return 0
 	}
+
 	return 1
 }
 
@@ -114,6 +120,7 @@ func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Eve
 			"events after %s are no longer kept: read the objects again, then follow the events after the version of "+
 				"that response", after)
 	}
+
 	i := sort.Search(len(r.list), func(i int) bool { return r.list[i].Version.compare(after) > 0 })
 	for ; i < len(r.list) && len(evs) < max; i++ {
 		e := &r.list[i]
@@ -122,9 +129,11 @@ func Events(v *View, after Version, max int, match func(*Event) bool) (evs []Eve
 			evs = append(evs, *e)
 		}
 	}
+
 	if end := EventsEnd(v); i == len(r.list) && after.compare(end) < 0 {
 		after = end
 	}
+
 	return evs, after, nil
 }
 
@@ -148,12 +157,15 @@ func (b *Batch) addEvents(c *Commit, pos uint32) {
 			Note:    strings.Clone(n.Note),
 			Path:    strings.Clone(n.Path),
 		}
+
 		if n.Object == "" {
 			e.Object = strings.Clone(w.Key)
 		}
+
 		if e.Org != "" {
 			b.recordChange(changeEvent, tableEvents, e.Org)
 		}
+
 		b.recordChange(changeEvent, tableEvents, "")
 		b.next.ring.add(e)
 	}
@@ -167,5 +179,6 @@ func (w *Write) verb() string {
 	case w.Delete:
 		return ".deleted"
 	}
+
 	return ".updated"
 }

@@ -21,6 +21,7 @@ func events(
 	if err != nil {
 		t.Fatalf("events after %s: %v", after, err)
 	}
+
 	return evs, next
 }
 
@@ -34,25 +35,31 @@ func TestEventsReportChanges(t *testing.T) {
 				return err
 			}
 		}
+
 		if err := state.Put(tx, &item{ID: "1", Env: "e", Name: "silent"}); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &item{ID: "2", Env: "e", Name: "n"})
 	})
+
 	update(t, db, func(tx *state.Tx) error {
 		state.Delete[item](tx, "2")
 		state.Delete[env](tx, "f")
 		if err := state.Put(tx, &env{ID: "f", Note: "again"}); err != nil { // deleted and put: an update
 			return err
 		}
+
 		if err := state.Put(tx, &env{ID: "g"}); err != nil {
 			return err
 		}
+
 		state.Delete[env](tx, "g") // existed only in this transaction
 		i, _ := state.Edit[item](tx, "1")
 		i.Name = "loud"
 		return state.Put(tx, i)
 	})
+
 	evs, next := events(t, db.Local(), from, 100, nil)
 	var got []string
 	for i, e := range evs {
@@ -61,17 +68,21 @@ func TestEventsReportChanges(t *testing.T) {
 			t.Errorf("event %d: version %s after %s, time %v", i, e.Version, evs[i-1].Version, e.Time)
 		}
 	}
+
 	want := []string{"org-e envs.created e me", "org-f envs.created f me", "org-e items.created item n me",
 		"org-f envs.updated f ", "org-e items.updated item loud ", "org-e items.deleted item n "}
 	if !slices.Equal(got, want) {
 		t.Errorf("events\n%q\nwant\n%q", got, want)
 	}
+
 	if v, _ := state.VersionOf[item](db.Local(), "1"); v != evs[4].Version {
 		t.Errorf("the event's version is %s, the row's %s", evs[4].Version, v)
 	}
+
 	if more, again := events(t, db.Local(), next, 100, nil); len(more) != 0 || again != next {
 		t.Errorf("after all: %v, then %s after %s", more, again, next)
 	}
+
 	onlyF := func(e *state.Event) bool { return e.Org == "org-f" }
 	var read []state.Event
 	at := from
@@ -80,6 +91,7 @@ func TestEventsReportChanges(t *testing.T) {
 		evs, at = events(t, db.Local(), at, 1, onlyF)
 		read = append(read, evs...)
 	}
+
 	if len(read) != 2 || at != next {
 		t.Errorf("read one by one: %v, then %s, want %s", read, at, next)
 	}
@@ -92,21 +104,26 @@ func TestReadsForEventsCauseNoConflict(t *testing.T) {
 		if !ok || len(state.Keys[env](r, "all")) == 0 || len(state.List[env](r, "all")) == 0 {
 			return "", "", false
 		}
+
 		return e.Note, i.ID, true
 	}})
+
 	db := statetest.New(t, look, state.Define[env](state.TableOptions[env]{}))
 	from := state.EventsEnd(db.Local())
 	update(t, db, func(tx *state.Tx) error {
 		if err := state.Put(tx, &env{ID: "e", Note: "in this transaction"}); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &item{ID: "1", Env: "e"})
 	})
+
 	c := attempt(t, db, changesTo("1", 5))
 	update(t, db, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e", Note: "edited"}) })
 	if res := propose(t, db, c); res.Outcome != state.Applied {
 		t.Errorf("the event's read conflicts: %+v", res)
 	}
+
 	evs, _ := events(t, db.Local(), from, 9, nil)
 	if len(evs) != 2 || evs[0].Org != "in this transaction" || evs[1].Object != "1" {
 		t.Errorf("events %+v", evs)
@@ -127,9 +144,11 @@ func TestOldEventsAreDeleted(t *testing.T) {
 			t.Fatalf("the last event is %s at index %d", last, db.Local().Index())
 		}
 	}
+
 	if kept < 15 || kept > 30 {
 		t.Errorf("%d events are kept in 3000 bytes", kept)
 	}
+
 	_, _, err := state.Events(db.Local(), from, 1, nil)
 	if model.CodeOf(err) != model.Gone {
 		t.Errorf("events that were forgotten: %v", err)
@@ -151,15 +170,18 @@ func TestEventsAreTheSameOnEveryNode(t *testing.T) {
 		if nodes[i], err = state.NewStore(o); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := nodes[i].Restore(snapshotOf(t, db)); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	type entry struct {
 		index   uint64
 		time    int64
 		commits []*state.Commit
 	}
+
 	var log []entry
 	for n := range 1500 {
 		e := entry{index: db.Store().AppliedIndex() + 1, time: int64(n)}
@@ -172,14 +194,18 @@ func TestEventsAreTheSameOnEveryNode(t *testing.T) {
 					if err := state.Put(tx, &env{ID: "e" + id}); err != nil {
 						return err
 					}
+
 					return state.Put(tx, &item{ID: id, Env: "e" + id, Name: id})
 				})
 			}
+
 			e.commits = append(e.commits, c)
 		}
+
 		log = append(log, e)
 		applyEntries(t, db.Store(), e.index, e.time, e.commits)
 	}
+
 	for i, st := range nodes {
 		for rest := log; len(rest) > 0; {
 			n := min(len(rest), 1+i*r.IntN(50))
@@ -192,15 +218,18 @@ func TestEventsAreTheSameOnEveryNode(t *testing.T) {
 					}
 				}
 			}
+
 			b.Publish()
 			rest = rest[n:]
 			if i == 2 && r.IntN(10) == 0 {
 				st = restored(t, st, o)
 			}
 		}
+
 		if a, b := statetest.Digest(t, db.Store()), statetest.Digest(t, st); a != b {
 			t.Errorf("node %d has fingerprint %s, the first %s", i, b, a)
 		}
+
 		a, endA := events(t, db.Local(), state.EventsStart(db.Local()), 1e6, nil)
 		b, endB := events(t, st.View(), state.EventsStart(st.View()), 1e6, nil)
 		if !slices.Equal(a, b) || endA != endB || len(a) < 50 {
@@ -218,6 +247,7 @@ func applyEntries(t *testing.T, st *state.Store, index uint64, at int64, commits
 			t.Fatal(err)
 		}
 	}
+
 	b.Publish()
 }
 
@@ -228,14 +258,17 @@ func restored(t *testing.T, from *state.Store, o state.Options) *state.Store {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var buf bytes.Buffer
 	sn := from.Snapshot()
 	if err := sn.Write(&buf); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := st.Restore(&buf); err != nil {
 		t.Fatal(err)
 	}
+
 	return st
 }
 
@@ -255,6 +288,7 @@ func TestWatchOfEventsWakesOnlyTheOrganization(t *testing.T) {
 				}
 			}()
 		}
+
 		wait("any")
 		wait("e", "org-e")
 		wait("f", "org-f")
@@ -265,14 +299,17 @@ func TestWatchOfEventsWakesOnlyTheOrganization(t *testing.T) {
 		if len(done) != 0 {
 			t.Errorf("%s woke for a change without an event", <-done)
 		}
+
 		update(t, db, changesTo("1", 1))
 		synctest.Wait()
 		for len(done) > 0 {
 			woke[<-done] = true
 		}
+
 		if !woke["any"] || !woke["e"] || !woke["both"] || woke["f"] {
 			t.Errorf("woke: %v", woke)
 		}
+
 		update(t, db, changesTo("2", 1))
 		synctest.Wait()
 		if len(done) != 1 || <-done != "f" {

@@ -39,6 +39,7 @@ func (s *Store) DiskBytes() (n int64) {
 			return nil
 		}) // 0 if it is closed
 	}
+
 	return n
 }
 
@@ -57,9 +58,11 @@ func (s *Store) Close() error {
 	if s.databases.dir != "" && !again {
 		err = errors.Join(err, os.RemoveAll(s.databases.dir))
 	}
+
 	if err != nil {
 		return fmt.Errorf("close the store: %w", err)
 	}
+
 	return nil
 }
 
@@ -75,6 +78,7 @@ func (s *Store) startFlush() (wait bool) {
 		f.running = make(chan struct{})
 		go s.flush(p)
 	}
+
 	return f.running != nil && p.buffered >= bufferWait*f.limit
 }
 
@@ -104,8 +108,10 @@ func (s *Store) flush(p *published) {
 	} else {
 		s.databases.log.Warn("rows could not be written to disk and stay in memory", "bytes", p.buffered, "error", err)
 	}
+
 	s.historyMu.Lock()
 	defer s.historyMu.Unlock()
+
 	close(s.flusher.running)
 	s.flusher.running = nil
 	s.flusher.retryAt = retryAt
@@ -115,6 +121,7 @@ func (s *Store) flush(p *published) {
 func (s *Store) amend(change func(next *published)) {
 	s.historyMu.Lock()
 	defer s.historyMu.Unlock()
+
 	next := *s.pub.Load()
 	change(&next)
 	s.pub.Store(&next)
@@ -129,6 +136,7 @@ func (s *Store) evict(w *writes, disk *diskView) {
 	for some := range slices.Chunk(w.members, evictStep) {
 		s.amend(func(next *published) { next.members = without(next.members, some) })
 	}
+
 	for some := range slices.Chunk(w.rows, evictStep) {
 		s.amend(func(next *published) { next.rows = without(next.rows, some) })
 	}
@@ -151,14 +159,17 @@ func (p *published) writeBuffer() *writes {
 					continue
 				}
 			}
+
 			w.members = append(w.members, e)
 		}
+
 		for e := range entries(p.rows, all) {
 			if e.value == nil || p.layout.hasRow(e.value) {
 				w.rows = append(w.rows, e)
 			}
 		}
 	}
+
 	return w
 }
 
@@ -182,16 +193,20 @@ func (w *writes) write(all *databases, to *diskView) (next *diskView, err error)
 			return nil, err
 		}
 	}
+
 	defer runtime.KeepAlive(to) // without a view, the database closes itself
+
 	entries := func(yield func(key, value []byte) bool) {
 		if yield([]byte{diskMember}, binary.AppendUvarint(nil, to.writes+1)) {
 			w.onDisk(yield)
 		}
 	}
+
 	err = to.d.use(func() error {
 		if err := to.d.db.Write(entries); err != nil {
 			return fmt.Errorf("%w: %w", ErrStorage, err)
 		}
+
 		next = to.d.view()
 		next.writes = to.writes + 1
 		return nil
@@ -199,6 +214,7 @@ func (w *writes) write(all *databases, to *diskView) (next *diskView, err error)
 	if err != nil && created {
 		err = errors.Join(err, to.d.close())
 	}
+
 	return next, err
 }
 
@@ -219,9 +235,11 @@ func (w *writes) reclaim(disk *diskView, buffered int64) error {
 			}
 		}
 	}
+
 	if first == nil {
 		return nil
 	}
+
 	return disk.d.use(func() error { return disk.d.db.Compact(first, last, reclaimRatio*buffered) })
 }
 
@@ -235,10 +253,12 @@ func (w *writes) onDisk(yield func(key, value []byte) bool) {
 		if e.value != "" {
 			value = buf
 		}
+
 		if !yield(key, value) {
 			return
 		}
 	}
+
 	for _, e := range w.rows {
 		var value []byte
 		key = append(append(key[:0], diskRow), e.key...)
@@ -246,6 +266,7 @@ func (w *writes) onDisk(yield func(key, value []byte) bool) {
 			buf = e.value.encode(buf[:0])
 			value = buf
 		}
+
 		if !yield(key, value) {
 			return
 		}

@@ -48,6 +48,7 @@ func (h *history) changedAfter(k changeKey, index uint64) bool {
 			return at > index
 		}
 	}
+
 	return false
 }
 
@@ -58,6 +59,7 @@ func (h *history) appliedAt(id ID, base uint64) (Version, bool) {
 			return p, ok
 		}
 	}
+
 	return Version{}, false
 }
 
@@ -68,6 +70,7 @@ func (h *history) endEntry(index uint64) {
 	if g := h.newest(); len(g.changes) < full && len(g.applied) < full {
 		return
 	}
+
 	h.begin(index)
 	h.generations = slices.Delete(h.generations, 0, max(len(h.generations)-maxGenerations, 0))
 }

@@ -13,9 +13,11 @@ func TestForgottenGenerationIsFreed(t *testing.T) {
 		h.newest().changes[changeKey(i)] = i
 		h.endEntry(i)
 	}
+
 	runtime.GC()
 	if first.Value() != nil {
 		t.Error("the history no longer has its first generation, but keeps it in memory")
 	}
+
 	runtime.KeepAlive(h)
 }

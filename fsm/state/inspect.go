@@ -51,14 +51,17 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 			if each == nil {
 				return nil
 			}
+
 			return each(rec.raw())
 		},
 	}
+
 	err := l.read(whole, snapMagic, l.record)
 	at := *size
 	if _, rest := io.Copy(io.Discard, whole); err == nil {
 		err = rest
 	}
+
 	c.SnapshotInfo = l.info
 	c.Events = len(l.ring.list)
 	c.Bytes = uint64(*size)
@@ -69,14 +72,17 @@ func Inspect(r io.Reader, each func(RawRow) error) (*SnapshotContents, error) {
 			c.Commits += len(g.applied)
 		}
 	}
+
 	if !errors.Is(err, ErrDecode) {
 		return c, err
 	}
+
 	where := "at its beginning"
 	if l.last != nil {
 		where = fmt.Sprintf("after %d whole records (%d rows, the last %s %q), before byte %d of %d",
 			l.records, l.info.Rows, l.last.table, l.last.key, at, c.Bytes)
 	}
+
 	return c, fmt.Errorf("the snapshot is damaged %s: %w", where, err)
 }
 

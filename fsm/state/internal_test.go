@@ -21,6 +21,7 @@ func TestHistoryMatchesModel(t *testing.T) {
 			full[k] = index
 			m.newest().changes[k] = index
 		}
+
 		id := ID{byte(index), byte(index >> 8)}
 		applied[id] = index
 		m.newest().applied[id] = Version{Index: index}
@@ -29,27 +30,33 @@ func TestHistoryMatchesModel(t *testing.T) {
 			copied = m.clone()
 			copiedAt = index
 		}
+
 		for k, last := range full {
 			if r.IntN(10) > 0 {
 				continue
 			}
+
 			base := max(m.floor(), index-min(uint64(r.IntN(2000)), index))
 			if m.changedAfter(k, base) != (last > base) {
 				t.Fatalf("index %d: mark %d changed at %d, but after(%d) says otherwise", index, k, last, base)
 			}
+
 			if copied != nil && copied.changedAfter(k, copiedAt) {
 				t.Fatalf("index %d: a copy of index %d has changed", index, copiedAt)
 			}
 		}
+
 		for id, at := range applied {
 			if r.IntN(50) > 0 {
 				continue
 			}
+
 			if _, ok := m.appliedAt(id, at-1); ok != (at > m.floor()) {
 				t.Fatalf("index %d: the commit of index %d is remembered: %v, with the floor %d", index, at, ok, m.floor())
 			}
 		}
 	}
+
 	if m.floor() == 0 || len(m.generations) != maxGenerations {
 		t.Errorf("floor %d, %d generations", m.floor(), len(m.generations))
 	}
@@ -69,6 +76,7 @@ func TestChangeKeysNeverChange(t *testing.T) {
 			t.Errorf("mark of %c %s %s is %#x, want %#x", c.kind, c.table, c.name, uint64(got), uint64(c.want))
 		}
 	}
+
 	if changeKeyOf(changeRow, "ab", "c") == changeKeyOf(changeRow, "a", "bc") {
 		t.Error("the names run together")
 	}
@@ -84,6 +92,7 @@ func TestKeepUnknownFields(t *testing.T) {
 		Plain  int
 		Hidden int `json:"-"`
 	}
+
 	for _, c := range []struct{ old, value, want string }{
 		{`{"a":1}`, `{}`, `{}`},
 		{`{"x":1.50}`, `{}`, `{"x":1.50}`},
@@ -96,6 +105,7 @@ func TestKeepUnknownFields(t *testing.T) {
 			t.Errorf("carry(%s, %s) = %s, %v; want %s", c.old, c.value, got, err, c.want)
 		}
 	}
+
 	if _, err := keepUnknownFields([]byte(`[1]`), []byte(`{}`), jsonFields(&row{})); err == nil {
 		t.Error("a stored row that is no object was carried")
 	}
@@ -108,6 +118,7 @@ func FuzzDecodeHead(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again, err := decodeHead(h.encode())
 		if err != nil || again != h {
 			t.Errorf("%+v became %+v, %v", h, again, err)
@@ -123,11 +134,13 @@ func FuzzDecodeRecord(f *testing.F) {
 		value:   []byte("{}"),
 		version: Version{1, 2},
 	}).encode(nil))
+
 	f.Fuzz(func(t *testing.T, data []byte) {
 		r, err := decodeRecord(data)
 		if err != nil {
 			return
 		}
+
 		again, err := decodeRecord(r.encode(nil))
 		if err != nil || again.key != r.key || again.version != r.version || string(again.value) != string(r.value) {
 			t.Errorf("%+v became %+v, %v", r, again, err)
@@ -143,6 +156,7 @@ func FuzzDecodeSchema(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		again, text, err := decodeSchema(encodeSchema(schema, version))
 		if err != nil || again != schema || text != version || schema < 1 {
 			t.Errorf("schema %d of %q became %d of %q, %v", schema, version, again, text, err)
@@ -162,10 +176,12 @@ func FuzzReadEvents(f *testing.F) {
 		if l.events(&decoder{s: string(data)}) != nil {
 			return
 		}
+
 		var again []byte
 		for i := range l.ring.list {
 			again = l.ring.list[i].encode(again)
 		}
+
 		copied := &loader{ring: ring{limit: 1 << 20}}
 		if err := copied.events(&decoder{s: string(again)}); err != nil || len(copied.ring.list) != len(l.ring.list) ||
 			copied.ring.bytes != l.ring.bytes {
@@ -187,6 +203,7 @@ func TestEncodedSize(t *testing.T) {
 			Ranges: []string{"a", "b", "c"},
 			Value:  make([]byte, 100*i),
 		})
+
 		c.Events = append(c.Events, WriteEvent{Write: i, Org: "org", Object: name})
 		got := len(c.Encode(nil))
 		guess := c.EncodedSize()

@@ -16,6 +16,7 @@ func cleanRanges(in []string) []string {
 	if len(in) == 0 {
 		return nil
 	}
+
 	out := slices.Clone(in)
 	slices.Sort(out)
 	return slices.Compact(out)
@@ -26,14 +27,17 @@ func checkNames(table, key string, ranges []string) error {
 	if table == "" || strings.Contains(table, sep) {
 		return model.Errorf(model.Invalid, "the table name %q is empty or contains a NUL byte", table)
 	}
+
 	if key == "" || strings.Contains(key, sep) {
 		return model.Errorf(model.Invalid, "the key %q of a row in %s is empty or contains a NUL byte", key, table)
 	}
+
 	for _, r := range ranges {
 		if r == "" || strings.Contains(r, sep) {
 			return model.Errorf(model.Invalid, "the range %q of row %s %q is empty or contains a NUL byte", r, table, key)
 		}
 	}
+
 	return nil
 }
 
@@ -59,10 +63,12 @@ func changeKeyOf(kind byte, table, name string) changeKey {
 	for i := range len(table) {
 		h = (h ^ uint64(table[i])) * prime
 	}
+
 	h *= prime // a zero byte separates the names
 	for i := range len(name) {
 		h = (h ^ uint64(name[i])) * prime
 	}
+
 	h ^= h >> 32
 	h *= 0x9e3779b97f4a7c15
 	h ^= h >> 29

@@ -19,6 +19,7 @@ func (t *Tables) layout() layout {
 			l[name] = d.open
 		}
 	}
+
 	return l
 }
 
@@ -51,6 +52,7 @@ func (l layout) encode(b []byte, t *Tables) []byte {
 	for _, table := range l.tables() {
 		b = appendTexts(appendText(b, table), l[table])
 	}
+
 	return appendTexts(b, slices.DeleteFunc(t.Names(), func(name string) bool { return !t.defs[name].unmetered }))
 }
 
@@ -61,6 +63,7 @@ func decodeLayout(payload []byte) (layout, error) {
 		table := d.text()
 		l[table] = d.texts()
 	}
+
 	d.texts()
 	return l, d.end()
 }
@@ -75,5 +78,6 @@ func (r *record) cost() int64 {
 	if r.table[0] != '_' {
 		n += len(r.value)
 	}
+
 	return int64(n)
 }

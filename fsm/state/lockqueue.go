@@ -25,12 +25,14 @@ func (l *lockQueues) lock(ctx context.Context, key string) (uint64, error) {
 	if l.queues == nil {
 		l.queues = map[string]*lockQueue{}
 	}
+
 	q := l.queues[key]
 	if q == nil {
 		q = &lockQueue{free: make(chan struct{}, 1)}
 		q.free <- struct{}{}
 		l.queues[key] = q
 	}
+
 	q.users++
 	l.mu.Unlock()
 	select {
@@ -69,19 +71,23 @@ func (l *lockQueues) release(key string, q *lockQueue) {
 func (l *lockQueues) contended(c *Commit) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if len(l.queues) == 0 {
 		return ""
 	}
+
 	for i := range c.Writes {
 		if k := conflictKey(c.Writes[i].Table, c.Writes[i].Key); l.queues[k] != nil {
 			return k
 		}
 	}
+
 	for i := range c.Reads {
 		if k := conflictKey(c.Reads[i].Table, c.Reads[i].Name); c.Reads[i].Kind != ReadExists && l.queues[k] != nil {
 			return k
 		}
 	}
+
 	return ""
 }
 

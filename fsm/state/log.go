@@ -48,6 +48,7 @@ func AppendLog(tx *Tx, log string, data []byte) error {
 			"and the name must not be empty or contain NUL or %s",
 			len(data), log, MaxLogRecord, logSeparator)
 	}
+
 	tx.appends = append(tx.appends, n)
 	return nil
 }
@@ -77,12 +78,14 @@ func (b *Batch) appendLog(n *LogAppend) error {
 	if err != nil {
 		return err
 	}
+
 	rec := &record{
 		table:   tableLog,
 		ranges:  []string{openRange},
 		value:   binary.BigEndian.AppendUint64([]byte{logOpen}, 0),
 		version: Version{Index: b.next.index},
 	}
+
 	if old == nil {
 		rec.key = strings.Clone(n.Log)
 	} else {
@@ -90,16 +93,20 @@ func (b *Batch) appendLog(n *LogAppend) error {
 		rec.ranges = old.ranges
 		rec.value = old.value
 	}
+
 	if len(rec.value) > openHead && len(rec.value)+size > logChunk {
 		next, err := b.closeChunk(rec)
 		if err != nil {
 			return fmt.Errorf("close a chunk of log %q: %w", n.Log, err)
 		}
+
 		rec.value = binary.BigEndian.AppendUint64([]byte{logOpen}, next)
 	}
+
 	if need := binary.MaxVarintLen32 + size; cap(rec.value)-len(rec.value) < need {
 		rec.value = slices.Grow(rec.value, max(need, len(rec.value)))
 	}
+
 	rec.value = append(append(binary.AppendUvarint(rec.value, uint64(size)), stamp...), n.Data...)
 	b.replace(old, rec)
 	return nil
@@ -111,6 +118,7 @@ func (b *Batch) closeChunk(open *record) (next uint64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	b.replace(nil, &record{
 		table:   tableLog,
 		key:     chunkKey(open.key, c.first),
@@ -118,5 +126,6 @@ func (b *Batch) closeChunk(open *record) (next uint64, err error) {
 		value:   c.encode(logPlain, c.body),
 		version: Version{Index: b.next.index},
 	})
+
 	return c.first + c.n, nil
 }

@@ -42,9 +42,11 @@ func CompressLogs(ctx context.Context, u Updater, v *View) (compressed int, err 
 		}); err != nil {
 			return compressed, fmt.Errorf("compress records of logs: %w", err)
 		}
+
 		keys = keys[done:]
 		compressed = compressed + n
 	}
+
 	return compressed, nil
 }
 
@@ -77,6 +79,7 @@ func (c *LogCompactor) Compact(
 	if err != nil {
 		return out, err
 	}
+
 	changed := v.DifferenceFrom(c.at)
 	known := c.sizes
 	c.at = v.Position()
@@ -90,15 +93,18 @@ func (c *LogCompactor) Compact(
 			size.chunks = size.chunks + added
 			size.bytes = size.bytes + added*2*logChunk
 		}
+
 		if !k.Delete && (!ok || !size.within(k, v.Now())) {
 			size = measureLog(v, log)
 		}
+
 		if size.within(k, v.Now()) {
 			c.sizes[log] = size
 		} else if err := applyRetention(ctx, u, v, log, k, &out); err != nil {
 			return out, err
 		}
 	}
+
 	return out, nil
 }
 
@@ -108,9 +114,11 @@ func measureLog(v *View, log string) (s logSize) {
 		if to := mustChunkHead(rec).to; s.chunks == 0 || to.Before(s.oldest) {
 			s.oldest = to
 		}
+
 		s.chunks = s.chunks + 1
 		s.bytes = s.bytes + len(rec.value)
 	}
+
 	return s
 }
 
@@ -119,6 +127,7 @@ func mustChunkHead(rec *record) *chunk {
 	if err != nil {
 		panic(corrupt{fmt.Errorf("row %q of a log: %w", rec.key, err)})
 	}
+
 	return c
 }
 
@@ -130,6 +139,7 @@ func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRe
 			return fmt.Errorf("delete old records of log %q: %w", log, err)
 		}
 	}
+
 	out.DeletedChunks += len(drop)
 	if k.Author != nil && k.Bytes > 0 {
 		n, err := trimLog(ctx, u, v, v.keys(tableLog, chunkRange+log)[len(drop):], k)
@@ -138,12 +148,15 @@ func applyRetention(ctx context.Context, u Updater, v *View, log string, k LogRe
 			return fmt.Errorf("trim log %q: %w", log, err)
 		}
 	}
+
 	if !k.Delete {
 		return nil
 	}
+
 	if err := u.Update(ctx, func(tx *Tx) error { return deleteLogRows(tx, []string{log}) }); err != nil {
 		return fmt.Errorf("delete log %q: %w", log, err)
 	}
+
 	out.DeletedLogs++
 	return nil
 }
@@ -156,20 +169,25 @@ func compressChunks(tx *Tx, keys []string) (done, n int, err error) {
 		if i == maxChunks || size > MaxCommit/2 {
 			return i, n, nil
 		}
+
 		rec := tx.row(tableLog, key)
 		if rec == nil {
 			continue
 		}
+
 		c, err := decodeChunk(rec.value, tx.store().dec)
 		if err != nil {
 			return 0, 0, fmt.Errorf("row %q of a log: %w", key, err)
 		}
+
 		if err := putCompressed(tx, rec, c); err != nil {
 			return 0, 0, err
 		}
+
 		n = n + 1
 		size = size + len(tx.row(tableLog, key).value)
 	}
+
 	return len(keys), n, nil
 }
 
@@ -190,17 +208,20 @@ func expiredChunks(v *View, log string, k LogRetention) []string {
 	if k.Delete {
 		return keys
 	}
+
 	bytes := 0
 	for i, key := range slices.Backward(keys) {
 		rec := v.row(tableLog, key)
 		if rec == nil {
 			continue
 		}
+
 		bytes += len(rec.value)
 		if (k.Bytes > 0 && k.Author == nil && bytes > k.Bytes) || (k.Age > 0 && v.Now().Sub(mustChunkHead(rec).to) > k.Age) {
 			return keys[:i+1]
 		}
 	}
+
 	return nil
 }
 
@@ -210,6 +231,7 @@ func deleteLogRows(tx *Tx, keys []string) error {
 			tx.pending(tableLog, key).rec = nil
 		}
 	}
+
 	return nil
 }
 

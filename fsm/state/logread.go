@@ -28,6 +28,7 @@ func (g *LogRange) before() uint64 {
 	if g.Before == 0 {
 		return math.MaxUint64
 	}
+
 	return g.Before
 }
 
@@ -43,6 +44,7 @@ func LogEnd(r Reader, log string) uint64 {
 	if rec == nil {
 		return 0
 	}
+
 	c := mustChunk(r, rec)
 	return c.first + c.n
 }
@@ -55,6 +57,7 @@ func ReadLog(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 			return
 		}
 	}
+
 	if open != nil {
 		readChunk(r, open, g, each)
 	}
@@ -68,11 +71,13 @@ func ReadLogBack(r Reader, log string, g LogRange, each func(LogRecord) bool) {
 		if rec == nil {
 			continue
 		}
+
 		var some []LogRecord
 		readChunk(r, rec, g, func(l LogRecord) bool {
 			some = append(some, l)
 			return true
 		})
+
 		for _, l := range slices.Backward(some) {
 			if !each(l) {
 				return
@@ -89,6 +94,7 @@ func chunksIn(r Reader, log string, g LogRange) []string {
 	if !exact {
 		first = max(first-1, 0)
 	}
+
 	return keys[first:end]
 }
 
@@ -98,17 +104,20 @@ func readChunk(r Reader, rec *record, g LogRange, each func(LogRecord) bool) boo
 	if err == nil && !head.open && !g.overlaps(head.first, head.first+head.n, head.from, head.to) {
 		return true
 	}
+
 	c := mustChunk(r, rec)
 	more := true
 	err = c.each(func(l LogRecord) bool {
 		if !l.deleted() && g.overlaps(l.Seq, l.Seq+1, l.Time, l.Time) {
 			more = each(l)
 		}
+
 		return more && l.Seq < g.before()
 	})
 	if err != nil {
 		panic(corrupt{fmt.Errorf("row %q of a log: %w", rec.key, err)})
 	}
+
 	return more
 }
 
@@ -117,6 +126,7 @@ func mustChunk(r Reader, rec *record) *chunk {
 	if err != nil {
 		panic(corrupt{fmt.Errorf("row %q of a log: %w", rec.key, err)})
 	}
+
 	return c
 }
 
@@ -155,12 +165,15 @@ func decodeChunkHead(value []byte) (*chunk, error) {
 	default:
 		d.fail("unknown format of a log's row")
 	}
+
 	if c.size > 2*logChunk || c.n > 2*logChunk || c.first > math.MaxUint64/2 {
 		d.fail("impossible size of a log's row")
 	}
+
 	if d.err != nil {
 		return nil, d.err
 	}
+
 	c.body = value[d.off:]
 	return c, nil
 }
@@ -171,20 +184,25 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if c.packed {
 		if dec == nil {
 			return nil, fmt.Errorf("%w: an open row of a log is compressed", ErrDecode)
 		}
+
 		body, err := dec.DecodeAll(c.body, make([]byte, 0, c.size))
 		if err != nil {
 			return nil, fmt.Errorf("%w: decompress the records of a log: %w", ErrDecode, err)
 		}
+
 		if uint64(len(body)) != c.size {
 			return nil, fmt.Errorf("%w: %d bytes of a log's records, not %d", ErrDecode, len(body), c.size)
 		}
+
 		c.body = body
 		c.packed = false
 	}
+
 	n := uint64(0)
 	err = c.each(func(l LogRecord) bool {
 		n++
@@ -192,12 +210,15 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 			if n == 1 || l.Time.Before(c.from) {
 				c.from = l.Time
 			}
+
 			if l.Time.After(c.to) {
 				c.to = l.Time
 			}
 		}
+
 		return true
 	})
+
 	switch {
 	case err != nil:
 		return nil, err
@@ -206,6 +227,7 @@ func decodeChunk(value []byte, dec *zstd.Decoder) (*chunk, error) {
 	case c.n != n:
 		return nil, fmt.Errorf("%w: %d records of a log, not %d", ErrDecode, n, c.n)
 	}
+
 	return c, nil
 }
 
@@ -217,6 +239,7 @@ func (c *chunk) each(f func(LogRecord) bool) error {
 		if k <= 0 || size > uint64(len(body)-k) {
 			return fmt.Errorf("%w: a record of a log is cut", ErrDecode)
 		}
+
 		payload := body[k : k+int(size)]
 		body = body[k+int(size):]
 		index, i := binary.Uvarint(payload)
@@ -224,10 +247,12 @@ func (c *chunk) each(f func(LogRecord) bool) error {
 		if i <= 0 || j <= 0 {
 			return fmt.Errorf("%w: a record of a log has no index or time", ErrDecode)
 		}
+
 		if !f(LogRecord{Seq: seq, Index: index, Time: time.Unix(0, nanos).UTC(), Data: payload[i+j:]}) {
 			return nil
 		}
 	}
+
 	return nil
 }
 
@@ -241,5 +266,6 @@ func (c *chunk) encode(form byte, body []byte) []byte {
 	if form == logZstd {
 		b = binary.AppendUvarint(b, uint64(len(c.body)))
 	}
+
 	return append(b, body...)
 }

@@ -29,13 +29,16 @@ func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetent
 	for _, key := range keys {
 		total += len(v.row(tableLog, key).value)
 	}
+
 	if total <= k.Bytes {
 		return 0, nil
 	}
+
 	used := map[Author]float64{}
 	for _, key := range keys {
 		eachStored(v, key, func(l LogRecord, bytes float64) { used[k.Author(l.Data)] += bytes })
 	}
+
 	excess := excessOf(used, float64(k.Bytes)*trimmedPercent/100)
 	for some := range slices.Chunk(keys, MaxCommit/2/logChunk) {
 		drop := map[string][]uint64{} // numbers of records, by chunk
@@ -47,14 +50,18 @@ func trimLog(ctx context.Context, u Updater, v *View, keys []string, k LogRetent
 				}
 			})
 		}
+
 		if len(drop) == 0 {
 			continue
 		}
+
 		if err := u.Update(ctx, func(tx *Tx) error { return deleteRecords(tx, drop) }); err != nil {
 			return trimmed, err
 		}
+
 		trimmed += len(drop)
 	}
+
 	return trimmed, nil
 }
 
@@ -68,6 +75,7 @@ func eachStored(v *View, key string, f func(l LogRecord, bytes float64)) {
 		size = size + len(l.Data) + 1
 		return true
 	})
+
 	for _, l := range all {
 		f(l, float64(len(rec.value)*(len(l.Data)+1))/float64(size))
 	}
@@ -81,15 +89,18 @@ func excessOf(used map[Author]float64, room float64) map[Author]float64 {
 		ofKind[author.Kind] += bytes
 		ofAuthors[author.Kind] = append(ofAuthors[author.Kind], bytes)
 	}
+
 	share := map[string]float64{}
 	shareOfKind := fairShare(slices.Collect(maps.Values(ofKind)), room)
 	for kind, all := range ofAuthors {
 		share[kind] = fairShare(all, shareOfKind)
 	}
+
 	excess := map[Author]float64{}
 	for author, bytes := range used {
 		excess[author] = bytes - share[author.Kind]
 	}
+
 	return excess
 }
 
@@ -101,8 +112,10 @@ func fairShare(sizes []float64, room float64) float64 {
 		if share := left / float64(len(sizes)-i); size > share {
 			return share
 		}
+
 		left -= size
 	}
+
 	return room
 }
 
@@ -113,6 +126,7 @@ func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 		if rec == nil {
 			continue
 		}
+
 		c := mustChunk(tx, rec)
 		kept := false
 		var body []byte
@@ -121,11 +135,13 @@ func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 				body = append(body, deletedRecord...)
 				return true
 			}
+
 			stamp := binary.AppendVarint(binary.AppendUvarint(nil, l.Index), l.Time.UnixNano())
 			body = append(append(binary.AppendUvarint(body, uint64(len(stamp)+len(l.Data))), stamp...), l.Data...)
 			kept = true
 			return true
 		})
+
 		c.body = body
 		if !kept {
 			tx.pending(tableLog, key).rec = nil
@@ -133,6 +149,7 @@ func deleteRecords(tx *Tx, drop map[string][]uint64) error {
 			return fmt.Errorf("row %q of a log: %w", key, err)
 		}
 	}
+
 	return nil
 }
 

@@ -11,5 +11,6 @@ func Notes[T any](tx *Tx) (all []T) {
 			all = append(all, value)
 		}
 	}
+
 	return all
 }

@@ -19,6 +19,7 @@ func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*
 		if v.ws != nil {
 			v.ws.add(v, changeMembers, table, all)
 		}
+
 		// sorts right after sep
 		names := treeKey(nil, table, prefix)
 		first := treeKey(nil, table, prefix+after+"\x01")
@@ -33,6 +34,7 @@ func InOrder[T any, P rowPtr[T]](r Reader, all, prefix, after string) iter.Seq[*
 				}
 			}
 		}
+
 		if err := merged(memory, disk, func(key string) bool { return yield(shared[T](v, v.row(table, key))) }); err != nil {
 			panic(corrupt{fmt.Errorf("ranges %s %q: %w", table, prefix, err)})
 		}

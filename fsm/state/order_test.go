@@ -21,9 +21,11 @@ func TestInOrderMergesMemoryAndDisk(t *testing.T) {
 			for _, org := range orgs {
 				must(t, state.Put(tx, &job{ID: "of " + org, Org: org, Done: true, Text: text}))
 			}
+
 			return nil
 		})
 	}
+
 	put(strings.Repeat("x", 4<<10), "a1", "a3", "a5", "a7", "b1")
 	waitForDisk(t, db)
 	put("", "a2", "a6")
@@ -31,6 +33,7 @@ func TestInOrderMergesMemoryAndDisk(t *testing.T) {
 		state.Delete[job](tx, "of a5")
 		return nil
 	})
+
 	for after, want := range map[string]string{
 		"":  "[a1 a2 a3 a6 a7]",
 		"2": "[a3 a6 a7]",
@@ -42,6 +45,7 @@ func TestInOrderMergesMemoryAndDisk(t *testing.T) {
 		for j := range state.InOrder[job](db.Local(), "all", "org/a", after) {
 			got = append(got, j.Org)
 		}
+
 		if fmt.Sprint(got) != want {
 			t.Errorf("after %q: got %v, want %s", after, got, want)
 		}

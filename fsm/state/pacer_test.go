@@ -22,18 +22,23 @@ func TestPacerPausesWhileEntriesAreApplied(t *testing.T) {
 			for range paceSteps {
 				err = errors.Join(err, p.step(ctx))
 			}
+
 			return time.Since(start), err
 		}
+
 		if rested, err := work(); err != nil || rested != 0 {
 			t.Errorf("while nothing is applied it rests for %s, %v", rested, err)
 		}
+
 		st.pub.Store(&published{index: 2})
 		if rested, err := work(); err != nil || rested != 8*time.Millisecond { // of both works
 			t.Errorf("after an entry it rests for %s, %v", rested, err)
 		}
+
 		if rested, err := work(); err != nil || rested != 0 {
 			t.Errorf("without another entry it rests for %s, %v", rested, err)
 		}
+
 		cancel()
 		st.pub.Store(&published{index: 3})
 		if _, err := work(); !errors.Is(err, context.Canceled) {

@@ -23,15 +23,18 @@ func (s *Store) Restore(r io.Reader) error {
 			if org := s.ownerOf(rec); org != "" {
 				b.stored[org] += rec.size()
 			}
+
 			if !b.next.layout.hasRow(rec) {
 				b.insert(rec)
 				return nil
 			}
+
 			pending.add(rec)
 			b.next.buffered += rec.cost()
 			if b.next.buffered < s.flusher.limit {
 				return nil
 			}
+
 			pending.sortMembers()
 			disk, err := pending.write(s.databases, b.next.disk)
 			if err == nil {
@@ -39,16 +42,20 @@ func (s *Store) Restore(r io.Reader) error {
 				b.next.buffered = 0
 				pending = writes{}
 			}
+
 			return err
 		},
 	}
+
 	err := l.read(r, snapMagic, l.record)
 	for _, e := range pending.rows {
 		b.insert(e.value)
 	}
+
 	if err = b.end(l, err); err != nil {
 		return fmt.Errorf("restore: %w", err)
 	}
+
 	return nil
 }
 
@@ -87,11 +94,14 @@ func (b *builder) end(l *loader, err error) error {
 		if next.disk != nil {
 			err = errors.Join(err, next.disk.d.close())
 		}
+
 		return err
 	}
+
 	for _, key := range b.left {
 		members.Insert(key, "")
 	}
+
 	next.index = l.info.Index
 	next.term = l.info.Term
 	next.epoch = l.info.Epoch
@@ -131,12 +141,15 @@ func newMemberLoader() *memberLoader {
 					members[string(treeKey(nil, rec.table, rng, rec.key))] = rec.key
 				}
 			}
+
 			for _, k := range slices.Sorted(maps.Keys(members)) {
 				txn.Insert([]byte(k), members[k])
 			}
 		}
+
 		m.done <- txn
 	}()
+
 	return m
 }
 

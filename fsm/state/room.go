@@ -8,5 +8,6 @@ func GrowthRefused(r Reader) error {
 	if why := r.store().noRoom.Load(); why != nil {
 		return *why
 	}
+
 	return nil
 }

@@ -21,6 +21,7 @@ func RotateDataKey(tx *Tx, domain string) error {
 	case len(d.Versions) > 1:
 		return model.Errorf(model.Conflict, "a rotation of the key is already in progress: wait until it has finished")
 	}
+
 	_, err := tx.addDataKey(d)
 	return err
 }
@@ -42,29 +43,36 @@ func FindRowsToReseal(ctx context.Context, v *View, f func([]RowName) error) err
 		if err != nil {
 			return fmt.Errorf("row %s %q: %w", rec.table, rec.key, err)
 		}
+
 		if id, ok := newest[h.Domain]; ok && id != h.KeyID {
 			found = append(found, RowName{rec.table, strings.Clone(rec.key)})
 		}
+
 		if full := found; len(full) == resealBatch {
 			found = nil
 			return f(full)
 		}
+
 		return nil
 	}
+
 	for _, d := range AllDataKeys(v) {
 		newest[d.Domain] = d.newest().ID
 		if len(d.Versions) == 1 {
 			continue
 		}
+
 		for _, table := range []string{tableContents, tableChunks} {
 			if err := s.rows(ctx, table+sep+d.Domain+domainSeparator, check); err != nil {
 				return err
 			}
 		}
 	}
+
 	if err := s.eachSealed(ctx, check); err != nil || len(found) == 0 {
 		return err
 	}
+
 	return f(found)
 }
 
@@ -80,18 +88,22 @@ func Reseal(tx *Tx, rows []RowName) (int, error) {
 		if rec == nil || !rec.sealed() {
 			continue
 		}
+
 		size += len(rec.value)
 		if i > 0 && size > maxReseal {
 			return i, nil
 		}
+
 		value, err := openValue(tx, rec)
 		if err != nil {
 			return 0, unreadable(err)
 		}
+
 		h, err := seal.ParseHead(rec.value)
 		if err != nil {
 			return 0, unreadable(err)
 		}
+
 		p := tx.pending(name.Table, name.Key)
 		p.rec = &record{
 			table:     rec.table,
@@ -101,8 +113,10 @@ func Reseal(tx *Tx, rows []RowName) (int, error) {
 			plaintext: true,
 			version:   rec.version,
 		}
+
 		p.domain = h.Domain
 	}
+
 	return len(rows), nil
 }
 
@@ -114,6 +128,7 @@ func DeleteOldDataKeys(tx *Tx, v *View, domain string) error {
 	if !ok1 || !ok2 || len(d.Versions) < 2 || then.newest().ID != d.newest().ID {
 		return nil
 	}
+
 	return putJSON(tx, tableDataKeys, domain,
 		&DataKeys{Domain: domain, Versions: d.Versions[len(d.Versions)-1:], Names: d.Names}, []string{allDataKeys})
 }
@@ -125,24 +140,29 @@ func RewrapDataKeys(tx *Tx, domain string) (changed bool, err error) {
 	if !ok || active == "" {
 		return false, nil
 	}
+
 	ring := tx.base.st.keys.ring
 	next, err := d.rewrapped(func(w seal.Wrapped, domain string) (seal.Wrapped, error) {
 		if w.By == active {
 			return w, nil
 		}
+
 		changed = true
 		k, err := ring.Unwrap(w, domain)
 		if err != nil {
 			return w, err
 		}
+
 		return ring.Wrap(k, active)
 	})
 	if err != nil {
 		return false, unreadable(err)
 	}
+
 	if !changed {
 		return false, nil
 	}
+
 	return true, putJSON(tx, tableDataKeys, domain, next, []string{allDataKeys})
 }
 
@@ -156,6 +176,7 @@ func ClusterKeyIDs(r Reader) []string {
 			return nil
 		})
 	}
+
 	slices.Sort(ids)
 	return slices.DeleteFunc(slices.Compact(ids), func(id string) bool { return id == "" })
 }
@@ -167,15 +188,18 @@ func DeriveSecrets(r Reader, seed []byte) [][]byte {
 	if ring == nil {
 		return nil
 	}
+
 	active, err := ring.Get(clusterKeys(r.peek(tableClusterKey, clusterKeysRow)).Active)
 	if err != nil {
 		return nil
 	}
+
 	secrets := [][]byte{active.Derive(seed)}
 	for _, k := range ring.Keys() {
 		if k != active {
 			secrets = append(secrets, k.Derive(seed))
 		}
 	}
+
 	return secrets
 }

@@ -68,6 +68,7 @@ func Get[T any, P rowPtr[T]](r Reader, key string) (*T, bool) {
 	if rec == nil {
 		return nil, false
 	}
+
 	return shared[T](r, rec), true
 }
 
@@ -76,11 +77,13 @@ func GetRow(r Reader, table, key string) (Row, bool) {
 	if s, ok := r.(*Static); ok {
 		return s.get(table, key)
 	}
+
 	def := r.store().tables.defs[table]
 	rec := r.row(table, key)
 	if def == nil || rec == nil {
 		return nil, false
 	}
+
 	return def.read(r, rec), true
 }
 
@@ -94,10 +97,12 @@ func DeleteRow(tx *Tx, table, key string) {
 	if rec == nil {
 		return
 	}
+
 	if def == nil || def.event == nil {
 		tx.pending(table, key).rec = nil
 		return
 	}
+
 	row := def.read(tx, rec)
 	tx.pending(table, key).rec = nil
 	tx.setEvent(def, key, row)
@@ -109,6 +114,7 @@ func Edit[T any, P rowPtr[T]](tx *Tx, key string) (*T, bool) {
 	if rec == nil {
 		return nil, false
 	}
+
 	return decode[T](tx, rec, slices.Clone(mustOpenValue(tx, rec))), true
 }
 
@@ -119,6 +125,7 @@ func Find[T any, P rowPtr[T]](r Reader, rng string) (*T, bool) {
 	if rec == nil {
 		return nil, false
 	}
+
 	return shared[T](r, rec), true
 }
 
@@ -130,6 +137,7 @@ func List[T any, P rowPtr[T]](r Reader, rng string) []*T {
 	for i, rec := range recs {
 		out[i] = shared[T](r, rec)
 	}
+
 	return out
 }
 
@@ -146,6 +154,7 @@ func VersionOf[T any, P rowPtr[T]](r Reader, key string) (Version, bool) {
 	if rec == nil {
 		return Version{}, false
 	}
+
 	return rec.version, true
 }
 
@@ -161,29 +170,35 @@ func Put[T any, P rowPtr[T]](tx *Tx, row *T) error {
 	if err != nil {
 		return err
 	}
+
 	if def.check != nil {
 		if err := def.check(row); err != nil {
 			return err
 		}
 	}
+
 	stored := any(row)
 	if def.store != nil {
 		if stored, err = def.store(tx, row); err != nil {
 			return err
 		}
 	}
+
 	value, err := json.Marshal(stored)
 	if err != nil {
 		return fmt.Errorf("write row %s %s as JSON: %w", table, key, err)
 	}
+
 	pt, pk := p.Parent()
 	rec := &record{table: table, key: key, ranges: cleanRanges(p.Ranges()), value: value}
 	if err := tx.put(rec, pt, pk, def.fields); err != nil {
 		return err
 	}
+
 	if def.domain != nil {
 		tx.pending(table, key).domain = def.domain(tx.Untracked(), row)
 	}
+
 	tx.setEvent(def, key, row)
 	return nil
 }
@@ -222,14 +237,17 @@ func decode[T any](by Reader, r *record, value []byte) *T {
 	if err := jsonv2.Unmarshal(value, t, asWritten()); err != nil {
 		panic(corrupt{fmt.Errorf("row %s %q does not read as %T: %w", r.table, r.key, t, err)})
 	}
+
 	if by == nil { // a table of the store's own
 		return t
 	}
+
 	if def := by.store().tables.defs[r.table]; def != nil && def.load != nil {
 		if err := def.load(by, t); err != nil {
 			panic(corrupt{fmt.Errorf("row %s %q: %w", r.table, r.key, err)})
 		}
 	}
+
 	return t
 }
 
@@ -240,6 +258,7 @@ func shared[T any](by Reader, r *record) *T {
 			return t
 		}
 	}
+
 	t := decode[T](by, r, mustOpenValue(by, r))
 	object := any(t)
 	if !r.cache.CompareAndSwap(nil, &object) {
@@ -247,5 +266,6 @@ func shared[T any](by Reader, r *record) *T {
 			return first
 		}
 	}
+
 	return t
 }

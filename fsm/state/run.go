@@ -18,14 +18,17 @@ func (s *Store) Attempt(o TxOptions, fn func(*Tx) error) (c *Commit, err error) 
 			if !ok {
 				panic(p)
 			}
+
 			c = nil
 			err = bad
 		}
 	}()
+
 	tx := s.Begin(o)
 	if err := fn(tx); err != nil {
 		return nil, err
 	}
+
 	return tx.Commit()
 }
 
@@ -64,6 +67,7 @@ func RunIndex(ctx context.Context, s *Store, p Proposer, o TxOptions, fn func(*T
 			s.locks.unlock(r.lockedKey, max(index, r.minIndex))
 		}
 	}()
+
 	var err error
 	index, err = r.loop(ctx)
 	return index, err
@@ -88,17 +92,20 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 			at = tx.Index()
 			return r.fn(tx)
 		})
+
 		var tooMany *contentsError
 		switch {
 		case errors.As(err, &tooMany):
 			if err := r.storeContents(ctx, tooMany.contents); err != nil {
 				return 0, err
 			}
+
 			continue
 		case errors.Is(err, errNoClusterKey):
 			if err := r.awaitClusterKey(ctx); err != nil {
 				return 0, err
 			}
+
 			continue
 		case (err != nil || c == nil) && r.current:
 			return at, err
@@ -106,19 +113,24 @@ func (r *run) loop(ctx context.Context) (uint64, error) {
 			if r.o.Now, err = r.p.Current(ctx, r.minIndex); err != nil {
 				return 0, err
 			}
+
 			r.current = true
 			continue
 		}
+
 		if key := r.contendedKey(c); key != "" {
 			if err := r.lock(ctx, key); err != nil {
 				return 0, err
 			}
+
 			continue
 		}
+
 		res, err := r.p.Propose(ctx, c)
 		if err != nil {
 			return 0, err
 		}
+
 		switch res.Outcome {
 		case Applied:
 			return res.Index, nil
@@ -144,13 +156,16 @@ func (r *run) storeContents(ctx context.Context, contents []newContent) error {
 	if r.stored > maxStored {
 		return tooBusy(fmt.Errorf("new contents in each of %d attempts", maxStored))
 	}
+
 	if r.lockedKey != "" { // the other commits may need it
 		r.s.locks.unlock(r.lockedKey, r.minIndex)
 		r.lockedKey = ""
 	}
+
 	if err := storeContents(ctx, (*contentRun)(r), contents); err != nil {
 		return err
 	}
+
 	return r.catchUp(ctx)
 }
 
@@ -170,6 +185,7 @@ func (r *run) awaitClusterKey(ctx context.Context) error {
 	if ClusterKeysOf(r.s.View().Watched(ws)).Active == "" && ws.Wait(ctx) != nil {
 		return errNoClusterKey
 	}
+
 	r.o.Now = r.p.Now()
 	return nil
 }
@@ -179,6 +195,7 @@ func (r *run) contendedKey(c *Commit) string {
 	if r.lockedKey != "" {
 		return ""
 	}
+
 	return r.s.locks.contended(c)
 }
 
@@ -191,12 +208,14 @@ func (r *run) prepareRetry(ctx context.Context, res Result) error {
 			r.s.locks.unlock(r.lockedKey, r.minIndex)
 			r.lockedKey = ""
 		}
+
 		if err := r.lock(ctx, res.ConflictKey); err != nil {
 			return err
 		}
 	} else if err := r.catchUp(ctx); err != nil {
 		return err
 	}
+
 	r.current = true
 	return nil
 }
@@ -207,6 +226,7 @@ func (r *run) lock(ctx context.Context, key string) error {
 	if err != nil {
 		return tooBusy(err)
 	}
+
 	r.lockedKey = key
 	r.minIndex = max(r.minIndex, index)
 	return r.catchUp(ctx)
@@ -216,9 +236,11 @@ func (r *run) catchUp(ctx context.Context) error {
 	if err := r.s.WaitIndex(ctx, r.minIndex); err != nil {
 		return tooBusy(err)
 	}
+
 	if err := ctx.Err(); err != nil {
 		return tooBusy(err)
 	}
+
 	r.o.Now = r.p.Now()
 	return nil
 }

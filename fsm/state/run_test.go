@@ -29,10 +29,12 @@ func (s *slow) Propose(ctx context.Context, c *state.Commit) (state.Result, erro
 	case <-ctx.Done():
 		return state.Result{}, ctx.Err()
 	}
+
 	res, err := s.DB.Propose(ctx, c)
 	if err == nil && s.spoil != nil {
 		return s.spoil(res)
 	}
+
 	return res, err
 }
 
@@ -60,16 +62,20 @@ func TestConflictingTransactionsQueue(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Wait()
 		if i, _ := state.Get[item](s.Local(), "hot"); i.Count != n {
 			t.Errorf("counted to %d", i.Count)
 		}
+
 		if got := s.proposals.Load(); got > 2*n {
 			t.Errorf("%d proposals for %d updates", got, n)
 		}
+
 		if got := s.questions.Load(); got != 0 {
 			t.Errorf("%d questions to the leader; a refusal answers them", got)
 		}
+
 		start := time.Now()
 		if err := s.update(t.Context(), countUp("hot")); err != nil || time.Since(start) != time.Millisecond {
 			t.Errorf("an update without a conflict took %v: %v", time.Since(start), err)
@@ -92,18 +98,22 @@ func TestNewTransactionsQueueBehindWaitingOnes(t *testing.T) {
 				}
 			})
 		}
+
 		for range waiting {
 			begin()
 		}
+
 		<-time.After(1500 * time.Microsecond) // the first is applied, the others had a conflict
 		for range later {
 			begin()
 			<-time.After(300 * time.Microsecond)
 		}
+
 		wg.Wait()
 		if i, _ := state.Get[item](s.Local(), "hot"); i.Count != waiting+later {
 			t.Errorf("counted to %d", i.Count)
 		}
+
 		if got := s.proposals.Load(); got > 2*waiting+later {
 			t.Errorf("%d proposals for %d updates with a conflict and %d later ones", got, waiting, later)
 		}
@@ -133,15 +143,18 @@ func TestLocksOfTwoKeysDoNotDeadlock(t *testing.T) {
 					if w%2 == 0 {
 						ids = []string{"b", "a"}
 					}
+
 					if w%5 == 0 {
 						ids = ids[:1]
 					}
+
 					err := s.update(t.Context(), func(tx *state.Tx) error {
 						for _, id := range ids {
 							if err := countUp(id)(tx); err != nil {
 								return err
 							}
 						}
+
 						return nil
 					})
 					if err != nil {
@@ -150,12 +163,14 @@ func TestLocksOfTwoKeysDoNotDeadlock(t *testing.T) {
 				}
 			})
 		}
+
 		wg.Go(func() {
 			start := time.Now()
 			if err := s.update(t.Context(), countUp("cold")); err != nil || time.Since(start) != time.Millisecond {
 				t.Errorf("another row took %v: %v", time.Since(start), err)
 			}
 		})
+
 		wg.Wait()
 		a, _ := state.Get[item](s.Local(), "a")
 		b, _ := state.Get[item](s.Local(), "b")
@@ -175,20 +190,24 @@ func TestWaitForLockEndsWithContext(t *testing.T) {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond+time.Microsecond)
 				defer cancel()
+
 				err := s.update(ctx, countUp("hot"))
 				if err != nil {
 					failed.Add(1)
 				}
+
 				if err != nil && !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("error %v", err)
 				}
 			})
 		}
+
 		wg.Wait()
 		i, _ := state.Get[item](s.Local(), "hot")
 		if got := int(failed.Load()); got != 30-i.Count || got == 0 {
 			t.Errorf("%d failed, %d took effect", got, i.Count)
 		}
+
 		if err := s.update(t.Context(), countUp("hot")); err != nil { // the queue must be free again
 			t.Errorf("afterwards: %v", err)
 		}
@@ -219,6 +238,7 @@ func TestRunReturnsErrorForRefusedCommit(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("too old runs again", func(t *testing.T) {
 		s := &slow{DB: newDB(t)}
 		old := true
@@ -227,8 +247,10 @@ func TestRunReturnsErrorForRefusedCommit(t *testing.T) {
 				old = false
 				return state.Result{Outcome: state.TooOld, Index: r.Index}, nil
 			}
+
 			return r, nil
 		}
+
 		err := s.update(t.Context(), func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e"}) })
 		if err != nil || s.proposals.Load() != 2 {
 			t.Errorf("error %v after %d proposals", err, s.proposals.Load())
@@ -256,12 +278,14 @@ func BenchmarkAttempt(b *testing.B) {
 			if err := state.Put(tx, &env{ID: "e"}); err != nil {
 				return err
 			}
+
 			return state.Put(tx, &item{ID: fmt.Sprint(i), Env: "e", Name: fmt.Sprint(i)})
 		})
 		if err != nil {
 			b.Fatal(err)
 		}
 	}
+
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
 		c, err := db.Store().Attempt(state.TxOptions{}, countUp(fmt.Sprint(i%1000)))
@@ -276,6 +300,7 @@ func BenchmarkGet(b *testing.B) {
 	if err := db.Update(b.Context(), func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e"}) }); err != nil {
 		b.Fatal(err)
 	}
+
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, ok := state.Get[env](db.Store().View(), "e"); !ok {

@@ -24,6 +24,7 @@ func (s *scan) rows(ctx context.Context, prefix string, f func(*record) error) e
 		if err := f(rec); err != nil {
 			return err
 		}
+
 		return s.step(ctx)
 	})
 }
@@ -34,16 +35,19 @@ func (s *scan) eachSealed(ctx context.Context, f func(*record) error) error {
 		if first == '_' { // the tables of the store's own
 			continue
 		}
+
 		err := s.rows(ctx, string([]byte{byte(first)}), func(rec *record) error {
 			if !rec.sealed() {
 				return nil
 			}
+
 			return f(rec)
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -54,6 +58,7 @@ func (s *scan) eachHead(ctx context.Context, f func(key string, head contentHead
 		if err != nil {
 			return fmt.Errorf("content %s: %w", rec.key, err)
 		}
+
 		return f(rec.key, head)
 	})
 }
@@ -75,18 +80,22 @@ func (p *pacer) step(ctx context.Context) error {
 	if p.steps%paceSteps != 0 {
 		return nil
 	}
+
 	index := p.st.AppliedIndex()
 	if index == p.index {
 		return ctx.Err()
 	}
+
 	p.index = index
 	rest := time.NewTimer(min(2*time.Since(p.began), 20*time.Millisecond))
 	defer rest.Stop()
+
 	select {
 	case <-rest.C:
 	case <-ctx.Done():
 		return fmt.Errorf("pause for other commits: %w", ctx.Err())
 	}
+
 	p.began = time.Now()
 	return nil
 }

@@ -33,6 +33,7 @@ func (e *SchemaError) Error() string {
 	if e.Version != "" {
 		version = "version " + e.Version + " or later"
 	}
+
 	return fmt.Sprintf("%s has schema %d, but this node knows only schemas up to %d: update it to %s",
 		e.What, e.Schema, e.MaxSchema, version)
 }
@@ -57,10 +58,12 @@ func schemaRow(r Reader) (schema uint32, version string, ok bool) {
 	if rec == nil {
 		return firstSchema, "", false
 	}
+
 	schema, version, err := decodeSchema(rec.value)
 	if err != nil {
 		panic(corrupt{fmt.Errorf("the raised schema: %w", err)})
 	}
+
 	return schema, version, true
 }
 
@@ -73,9 +76,11 @@ func RaiseSchema(tx *Tx, to uint32) error {
 		return model.Errorf(model.Invalid, "this node knows schemas up to %d and cannot raise the cluster's to %d",
 			st.maxSchema, to)
 	}
+
 	if SchemaOf(tx) >= to {
 		return nil
 	}
+
 	return putRaw(tx, tableSchema, schemaKey, encodeSchema(to, st.version))
 }
 
@@ -93,6 +98,7 @@ func (d *decoder) schema() (schema uint32, version string, err error) {
 	if schema < firstSchema {
 		d.fail("invalid schema")
 	}
+
 	version = d.text()
 	return schema, version, d.err
 }
@@ -103,12 +109,15 @@ func (w *Write) raisedSchema(current uint32) (schema uint32, version string, ok 
 	if w.Table != tableSchema {
 		return 0, "", false, nil
 	}
+
 	if w.Key != schemaKey || w.Delete {
 		return 0, "", true, fmt.Errorf("%w: a row %q of the schema, or its deletion", ErrDecode, w.Key)
 	}
+
 	schema, version, err = decodeSchema(w.Value)
 	if err == nil && schema < current {
 		err = fmt.Errorf("%w: schema %d after %d", ErrDecode, schema, current)
 	}
+
 	return schema, version, true, err
 }

@@ -32,6 +32,7 @@ func TestTablesAreChecked(t *testing.T) {
 			t.Errorf("tables %v: error %v, want one that says %q", defs, err, want)
 		}
 	}
+
 	all := statetest.Tables(t, d, state.Define[item](state.TableOptions[item]{Secret: true}))
 	if names := all.Names(); len(names) != 2 || names[0] != "envs" || all.Secret("envs") || !all.Secret("items") ||
 		!all.Secret("unheard") || !all.Secret("_chunks") || all.Secret("_schema") {
@@ -49,13 +50,16 @@ func TestPutValidatesRows(t *testing.T) {
 		if e.Note == "" {
 			return bad
 		}
+
 		return nil
 	}}))
+
 	if err := db.Update(t.Context(), func(tx *state.Tx) error {
 		return state.Put(tx, &env{ID: "e"})
 	}); !errors.Is(err, bad) {
 		t.Errorf("a row that is not valid: %v", err)
 	}
+
 	for _, fn := range []func(tx *state.Tx) error{
 		func(tx *state.Tx) error { return state.Put(tx, &item{ID: "1"}) },
 		func(tx *state.Tx) error { return state.Put(tx, &envAhead{env: env{ID: "e", Note: "n"}}) },
@@ -64,9 +68,11 @@ func TestPutValidatesRows(t *testing.T) {
 			t.Errorf("a row that is not registered: %v", err)
 		}
 	}
+
 	if n := len(state.Keys[env](db.Local(), "all")); n != 0 {
 		t.Errorf("%d refused rows are there", n)
 	}
+
 	update(t, db, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "e", Note: "n"}) })
 }
 
@@ -76,15 +82,18 @@ func TestCommitsHaveClusterSchema(t *testing.T) {
 	if got := state.SchemaOf(db.Local()); got != 1 {
 		t.Errorf("schema %d before it was raised", got)
 	}
+
 	if got := state.SchemaOf(raised.Local()); got != next || state.SchemaVersion(raised.Local()) != "7.8.9" {
 		t.Errorf("raised to %d by %q", got, state.SchemaVersion(raised.Local()))
 	}
+
 	for want, d := range map[uint32]*statetest.DB{1: db, next: raised} {
 		put(t, d, &item{ID: "1", Env: "e", Name: "n"})
 		if c := attempt(t, d, changesTo("1", 7)); c.Schema != want {
 			t.Errorf("a commit of schema %d, want %d", c.Schema, want)
 		}
 	}
+
 	err := db.Update(t.Context(), func(tx *state.Tx) error { return state.RaiseSchema(tx, next) })
 	if model.CodeOf(err) != model.Invalid {
 		t.Errorf("a node raised a schema that it does not know: %v", err)
@@ -97,19 +106,23 @@ func TestRaiseSchemaConflictsWithNewMember(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	old := newDB(t)
 	put(t, old, &item{ID: "1", Env: "e", Name: "n"})
 	if err := db.Restore(snapshotOf(t, old)); err != nil {
 		t.Fatal(err)
 	}
+
 	raise := func(tx *state.Tx) error {
 		state.List[item](tx, "env/e")
 		return state.RaiseSchema(tx, next)
 	}
+
 	c := attemptAt(t, db, raise)
 	if c.Schema != 1 {
 		t.Errorf("the raise itself is of schema %d: older members could not read it", c.Schema)
 	}
+
 	b := db.Batch()
 	b.Entry(db.AppliedIndex()+1, 0)
 	for _, want := range []struct {
@@ -127,16 +140,19 @@ func TestRaiseSchemaConflictsWithNewMember(t *testing.T) {
 			t.Errorf("outcome %v, %v; want %s", res, err, want.o)
 		}
 	}
+
 	b.Publish()
 	if got := state.SchemaOf(db.View()); got != next {
 		t.Errorf("schema %d", got)
 	}
+
 	// Commits that lower the schema or are ahead of it are refused.
 	high := attempt(t, old, changesTo("1", 3))
 	high.Schema = next
 	if res := propose(t, old, high); res.Outcome != state.Malformed {
 		t.Errorf("a commit ahead of the schema: %s", res.Outcome)
 	}
+
 	for _, value := range [][]byte{{1, 0}, {}, {0, 0}, {9, 5, 'x'}} {
 		low := attemptAt(t, db, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "z"}) })
 		low.Writes = []state.Write{{Table: "_schema", Key: "schema", Value: value}}
@@ -145,6 +161,7 @@ func TestRaiseSchemaConflictsWithNewMember(t *testing.T) {
 		if res, err := b.Commit(low); err != nil || res.Outcome != state.Malformed {
 			t.Errorf("the schema's row %v: %v, %v", value, res, err)
 		}
+
 		b.Publish()
 	}
 }
@@ -164,6 +181,7 @@ func TestUnknownSchemaReportsNeededVersion(t *testing.T) {
 			Value:  append([]byte{byte(next), 5}, "7.8.9 and more"...),
 		}},
 	}
+
 	b := old.Store().Batch()
 	b.Entry(old.Store().AppliedIndex()+1, 0)
 	_, err := b.Commit(raise)
@@ -176,11 +194,13 @@ func TestUnknownSchemaReportsNeededVersion(t *testing.T) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
+
 	needs("raise", err)
 	needs("snapshot", old.Store().Restore(snapshotOf(t, raised)))
 	if got := statetest.Digest(t, old.Store()); got != before {
 		t.Error("the refused schema changed the state")
 	}
+
 	_, err = state.Inspect(snapshotOf(t, raised), nil)
 	needs("verify", err)
 	data := attempt(t, raised, func(tx *state.Tx) error { return state.Put(tx, &env{ID: "new"}) }).Encode(nil)

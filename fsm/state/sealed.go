@@ -51,6 +51,7 @@ func (d *DataKeys) Each(f func(w seal.Wrapped, domain string) error) error {
 			return err
 		}
 	}
+
 	return f(d.Names.Wrapped, contentNameDomain(d.Domain))
 }
 
@@ -62,6 +63,7 @@ func (d *DataKeys) rewrapped(f func(w seal.Wrapped, domain string) (seal.Wrapped
 			return nil, err
 		}
 	}
+
 	out.Names.Wrapped, err = f(d.Names.Wrapped, contentNameDomain(d.Domain))
 	return out, err
 }
@@ -86,13 +88,16 @@ func (c *keyCache) dataKey(n DataKeyVersion, domain string) (*seal.DataKey, erro
 	if c.ring == nil {
 		return nil, errNoKeys
 	}
+
 	if k, ok := c.unwrapped.Load(n.ID); ok && k.(*seal.DataKey).Domain() == domain {
 		return k.(*seal.DataKey), nil
 	}
+
 	k, err := c.ring.Unwrap(n.Wrapped, domain)
 	if err == nil {
 		c.unwrapped.Store(n.ID, k)
 	}
+
 	return k, err
 }
 
@@ -103,6 +108,7 @@ func clusterKeys(rec *record) ClusterKeys {
 	if rec == nil {
 		return ClusterKeys{}
 	}
+
 	return *sharedPlain[ClusterKeys](rec)
 }
 
@@ -119,6 +125,7 @@ func putJSON(tx *Tx, table, key string, row any, ranges []string) error {
 	if err != nil {
 		return fmt.Errorf("write row %s %s as JSON: %w", table, key, err)
 	}
+
 	return tx.put(&record{table: table, key: key, ranges: ranges, value: value}, "", "", nil)
 }
 
@@ -128,6 +135,7 @@ func DataKeysOf(r Reader, domain string) (*DataKeys, bool) {
 	if rec == nil {
 		return nil, false
 	}
+
 	return sharedPlain[DataKeys](rec), true
 }
 
@@ -138,6 +146,7 @@ func AllDataKeys(r Reader) []*DataKeys {
 	for i, rec := range recs {
 		out[i] = sharedPlain[DataKeys](rec)
 	}
+
 	return out
 }
 
@@ -146,6 +155,7 @@ func ParseDataKeys(r RawRow) (*DataKeys, bool, error) {
 	if r.Table != tableDataKeys {
 		return nil, false, nil
 	}
+
 	d, err := decodeDataKeys(r.Value)
 	return d, true, err
 }
@@ -155,9 +165,11 @@ func decodeDataKeys(value []byte) (*DataKeys, error) {
 	if err := json.Unmarshal(value, d); err != nil {
 		return nil, fmt.Errorf("%w: the keys of a domain: %w", ErrDecode, err)
 	}
+
 	if d.Domain == "" || len(d.Versions) == 0 {
 		return nil, fmt.Errorf("%w: the keys of the domain %q: there is none", ErrDecode, d.Domain)
 	}
+
 	return d, nil
 }
 
@@ -177,10 +189,12 @@ func openValue(r Reader, rec *record) ([]byte, error) {
 	if !rec.sealed() {
 		return rec.value, nil
 	}
+
 	value, err := unseal(r, rec)
 	if err != nil {
 		return nil, fmt.Errorf("row %s %q: %w", rec.table, rec.key, err)
 	}
+
 	return value, nil
 }
 
@@ -190,6 +204,7 @@ func mustOpenValue(r Reader, rec *record) []byte {
 	if err != nil {
 		panic(corrupt{err})
 	}
+
 	return value
 }
 
@@ -208,9 +223,11 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if r == nil {
 		return nil, errNoKeys
 	}
+
 	v := &r.store().keys
 	k, ok := v.unwrapped.Load(h.KeyID)
 	if !ok {
@@ -218,15 +235,18 @@ func unseal(r Reader, rec *record) ([]byte, error) {
 		if row == nil {
 			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, h.KeyID, h.Domain)
 		}
+
 		versions := sharedPlain[DataKeys](row).Versions
 		i := slices.IndexFunc(versions, func(n DataKeyVersion) bool { return n.ID == h.KeyID })
 		if i < 0 {
 			return nil, fmt.Errorf("%w: %s of %q", errKeyGone, h.KeyID, h.Domain)
 		}
+
 		if k, err = v.dataKey(versions[i], h.Domain); err != nil {
 			return nil, err
 		}
 	}
+
 	return k.(*seal.DataKey).Open(rec.value, seal.Place{Table: rec.table, Key: rec.key})
 }
 
@@ -241,6 +261,7 @@ func unreadable(err error) error {
 			Messages:   []string{"this node cannot read the data on its disk and stops: ask another node"},
 		}
 	}
+
 	var missing *seal.MissingKeyError
 	if errors.As(err, &missing) {
 		return &model.Error{
@@ -251,6 +272,7 @@ func unreadable(err error) error {
 				"this node lacks the cluster key %s and fetches it from the others: ask another node, or try again", missing.ID)},
 		}
 	}
+
 	return &model.Error{Code: model.Internal, Messages: []string{"stored data cannot be read"}, Err: err}
 }
 
@@ -260,10 +282,12 @@ func Unreadable(p any) (error, bool) {
 	if r, ok := p.(refused); ok {
 		return r.err, true
 	}
+
 	bad, ok := p.(corrupt)
 	if !ok {
 		return nil, false
 	}
+
 	return unreadable(bad.err), true
 }
 
@@ -275,16 +299,20 @@ func (tx *Tx) sealingKeys() (map[string]*seal.DataKey, error) {
 		if out[p.domain] != nil {
 			continue
 		}
+
 		d, err := tx.dataKeysFor(p.domain)
 		if err != nil {
 			return nil, err
 		}
+
 		k, err := tx.base.st.keys.dataKey(d.newest(), p.domain)
 		if err != nil {
 			return nil, unreadable(err)
 		}
+
 		out[p.domain] = k
 	}
+
 	return out, nil
 }
 
@@ -293,10 +321,12 @@ func (tx *Tx) dataKeysFor(domain string) (*DataKeys, error) {
 	if d, ok := DataKeysOf(tx, domain); ok {
 		return d, nil
 	}
+
 	names, err := tx.newDataKey(contentNameDomain(domain))
 	if err != nil {
 		return nil, err
 	}
+
 	return tx.addDataKey(&DataKeys{Domain: domain, Names: names})
 }
 
@@ -309,10 +339,12 @@ func (tx *Tx) newDataKey(domain string) (DataKeyVersion, error) {
 	case active == "":
 		return DataKeyVersion{}, errNoClusterKey
 	}
+
 	w, err := ring.Wrap(seal.NewDataKey(domain), active)
 	if err != nil {
 		return DataKeyVersion{}, unreadable(err)
 	}
+
 	return DataKeyVersion{Wrapped: w, Created: tx.Now()}, nil
 }
 
@@ -322,6 +354,7 @@ func (tx *Tx) addDataKey(d *DataKeys) (*DataKeys, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	next := &DataKeys{Domain: d.Domain, Versions: append(slices.Clone(d.Versions), k), Names: d.Names}
 	return next, putJSON(tx, tableDataKeys, d.Domain, next, []string{allDataKeys})
 }

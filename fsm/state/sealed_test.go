@@ -56,6 +56,7 @@ func putNotes(t *testing.T, db *statetest.DB, notes ...note) {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -76,11 +77,13 @@ func rawNotes(t *testing.T, v *state.View) map[string][]byte {
 		if r.Table == "note" {
 			out[r.Key] = r.Value
 		}
+
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -92,12 +95,14 @@ func TestSealedRows(t *testing.T) {
 		if err := state.Put(tx, &note{ID: "1", Org: "acme", Text: "tr0ub4dor"}); err != nil {
 			return err
 		}
+
 		wantNote(t, tx, "1", "tr0ub4dor") // its own write
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantNote(t, db.Local(), "1", "tr0ub4dor")
 	err = db.Update(t.Context(), func(tx *state.Tx) error {
 		n, _ := state.Edit[note](tx, "1")
@@ -105,21 +110,25 @@ func TestSealedRows(t *testing.T) {
 		if err := state.Put(tx, n); err != nil {
 			return err
 		}
+
 		n.Text += "-3"
 		return state.Put(tx, n)
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	wantNote(t, db.Local(), "1", "tr0ub4dor-2-3")
 	if got := state.List[note](db.Local(), "org/acme"); len(got) != 1 || got[0].Text != "tr0ub4dor-2-3" {
 		t.Fatalf("listed %+v", got)
 	}
+
 	var snap bytes.Buffer
 	sn := db.Store().Snapshot()
 	if err := sn.Write(&snap); err != nil {
 		t.Fatal(err)
 	}
+
 	var rows bytes.Buffer
 	if _, err := state.Inspect(bytes.NewReader(snap.Bytes()), func(r state.RawRow) error {
 		rows.Write(r.Value)
@@ -127,6 +136,7 @@ func TestSealedRows(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, b := range map[string][]byte{
 		"the log":      log.Bytes(),
 		"the snapshot": snap.Bytes(),
@@ -150,18 +160,22 @@ func TestMovedOrChangedSealedRowIsRefused(t *testing.T) {
 		"a cut one":                       raw["1"][:4],
 	} {
 		forged := statetest.NewOptions(t, state.Options{Tables: statetest.Tables(t, noteTable()), Keys: ring})
+
 		// The rows of the first store, with the value of note 1 replaced.
 		do(t, forged, func(tx *state.Tx) error {
 			return state.Rows(db.Local(), func(r state.RawRow) error {
 				if r.Table == "note" && r.Key == "1" {
 					r.Value = value
 				}
+
 				if r.Table == "_schema" {
 					return nil
 				}
+
 				return state.PutRawForTest(tx, r)
 			})
 		})
+
 		err := forged.Inject(func(tx *state.Tx) error {
 			state.Get[note](tx, "1")
 			return nil
@@ -169,6 +183,7 @@ func TestMovedOrChangedSealedRowIsRefused(t *testing.T) {
 		if model.CodeOf(err) != model.Internal || strings.Contains(err.Error(), `"b"`) {
 			t.Errorf("%s in the place of note 1: %v, want a refusal", name, err)
 		}
+
 		if err := forged.Inject(func(tx *state.Tx) error {
 			wantNote(t, tx, "2", "b")
 			return nil
@@ -186,17 +201,21 @@ func TestMissingClusterKeyIsUnavailable(t *testing.T) {
 	if err := sn.Write(&snap); err != nil {
 		t.Fatal(err)
 	}
+
 	ring := &seal.Keyring{}
 	away, err := state.NewStore(state.Options{Tables: statetest.Tables(t, noteTable()), Keys: ring})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := away.Restore(bytes.NewReader(snap.Bytes())); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := fmt.Sprint(state.ClusterKeyIDs(away.View())); got != "["+id+"]" {
 		t.Errorf("the state names the keys %s, not %s", got, id)
 	}
+
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"a read": func(tx *state.Tx) error {
 			state.Get[note](tx, "1")
@@ -218,6 +237,7 @@ func TestDataKeyRotation(t *testing.T) {
 	for i := range 100 {
 		putNotes(t, db, note{ID: fmt.Sprintf("%03d", i), Org: "acme", Text: strings.Repeat("x", 2000)})
 	}
+
 	putNotes(t, db, note{ID: "other", Org: "other", Text: "y"})
 	other := rawNotes(t, db.Local())["other"]
 	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
@@ -226,11 +246,13 @@ func TestDataKeyRotation(t *testing.T) {
 	}); model.CodeOf(err) != model.Conflict {
 		t.Fatalf("a second rotation within the first: %v", err)
 	}
+
 	if err := db.Inject(func(tx *state.Tx) error {
 		return state.RotateDataKey(tx, "nobody")
 	}); model.CodeOf(err) != model.NotFound {
 		t.Fatalf("a rotation for what has no key: %v", err)
 	}
+
 	// Encrypt the old rows again while others are written.
 	before := db.Local()
 	after := 0
@@ -238,30 +260,37 @@ func TestDataKeyRotation(t *testing.T) {
 	if len(rows) != 100 {
 		t.Fatalf("%d rows are stale, want 100", len(rows))
 	}
+
 	for len(rows) > 0 {
 		n := 0
 		do(t, db, func(tx *state.Tx) (err error) {
 			n, err = state.Reseal(tx, rows)
 			return err
 		})
+
 		if n == 0 || n == 100 {
 			t.Fatalf("one commit took %d rows", n)
 		}
+
 		rows = rows[n:]
 		putNotes(t, db, note{ID: fmt.Sprintf("new%d", after), Org: "acme", Text: "while it is going on"})
 		after++
 	}
+
 	v := db.Local()
 	if rows := stale(t, v); len(rows) != 0 {
 		t.Fatalf("%d rows are still stale", len(rows))
 	}
+
 	do(t, db, func(tx *state.Tx) error { return state.DeleteOldDataKeys(tx, v, "acme") })
 	if d, _ := state.DataKeysOf(db.Local(), "acme"); len(d.Versions) != 1 {
 		t.Fatalf("there are %d versions of the key", len(d.Versions))
 	}
+
 	for i := range 100 {
 		wantNote(t, db.Local(), fmt.Sprintf("%03d", i), strings.Repeat("x", 2000))
 	}
+
 	if !bytes.Equal(rawNotes(t, db.Local())["other"], other) {
 		t.Error("a row of another organization was encrypted again")
 	}
@@ -275,6 +304,7 @@ func stale(t *testing.T, v *state.View) (rows []state.RowName) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	return rows
 }
 
@@ -285,12 +315,15 @@ func TestRowsToResealComeInBatchesAndSkipOtherContents(t *testing.T) {
 		for i := range 500 {
 			notes = append(notes, note{ID: fmt.Sprint(batch, "-", i), Org: "acme"})
 		}
+
 		putNotes(t, db, notes...)
 	}
+
 	do(t, db, func(tx *state.Tx) error {
 		_, err := state.PutContent(tx, "other", []byte("text"))
 		return err
 	})
+
 	do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 	var sizes []int
 	var err error
@@ -316,6 +349,7 @@ func TestCommitWithOldKeyConflicts(t *testing.T) {
 			do(t, db, func(tx *state.Tx) error { return state.RotateDataKey(tx, "acme") })
 		}
 	})
+
 	tries := 0
 	err := db.Update(t.Context(), func(tx *state.Tx) error {
 		tries++
@@ -324,6 +358,7 @@ func TestCommitWithOldKeyConflicts(t *testing.T) {
 	if err != nil || tries != 2 {
 		t.Fatalf("%d tries, %v: want a conflict and a second one", tries, err)
 	}
+
 	if rows := stale(t, db.Local()); len(rows) != 1 || rows[0].Key != "1" {
 		t.Fatalf("stale are %v, want note 1 only", rows)
 	}
@@ -340,9 +375,11 @@ func TestWritesWaitForTheFirstClusterKey(t *testing.T) {
 		put := func(tx *state.Tx) error { return state.Put(tx, &note{ID: "1", Org: "acme", Text: "a"}) }
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if err := db.Update(ctx, put); model.CodeOf(err) != model.Unavailable {
 			t.Errorf("without a cluster key: %v", err)
 		}
+
 		done := make(chan error, 1)
 		go func() { done <- db.Update(t.Context(), put) }()
 		synctest.Wait()
@@ -350,6 +387,7 @@ func TestWritesWaitForTheFirstClusterKey(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
+
 		wantNote(t, db.Local(), "1", "a")
 	})
 }
@@ -367,17 +405,21 @@ func TestRewrapDataKeys(t *testing.T) {
 			if changed, err := state.RewrapDataKeys(tx, d.Domain); err != nil || !changed {
 				return errors.Join(err, fmt.Errorf("%s: changed %v", d.Domain, changed))
 			}
+
 			return nil
 		})
 	}
+
 	if got := state.ClusterKeyIDs(db.Local()); len(got) != 1 || got[0] != next.ID() {
 		t.Fatalf("the state names %v, want the new key %s and not %s", got, next.ID(), old)
 	}
+
 	wantNote(t, db.Local(), "1", "a")
 	do(t, db, func(tx *state.Tx) error {
 		state.DeleteDataKeys(tx, "other")
 		return nil
 	})
+
 	if _, ok := state.DataKeysOf(db.Local(), "other"); ok {
 		t.Error("the dropped keys are there")
 	}

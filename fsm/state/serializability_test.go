@@ -51,6 +51,7 @@ func randomTx(seed uint64, seen *strings.Builder) func(tx *state.Tx) error {
 				}
 			}
 		}
+
 		return nil
 	}
 }
@@ -59,6 +60,7 @@ func show(i *item) string {
 	if i == nil {
 		return "-"
 	}
+
 	return fmt.Sprintf("%+v", *i)
 }
 
@@ -77,12 +79,14 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 				commit *state.Commit
 				seen   string
 			}
+
 			var waiting []open
 			got := map[state.Outcome]int{}
 			least := 0
 			if window == 8 {
 				least = 60 // so that some grow too old
 			}
+
 			for range 4000 + 100*least {
 				if len(waiting) < least || (len(waiting) < least+6 && r.IntN(2) == 0) {
 					o := open{seed: r.Uint64() >> 32}
@@ -91,16 +95,20 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
+
 					if c != nil {
 						o.commit = c
 						o.seen = seen.String()
 						waiting = append(waiting, o)
 					}
+
 					continue
 				}
+
 				if len(waiting) == 0 {
 					continue
 				}
+
 				n := r.IntN(len(waiting))
 				o := waiting[n]
 				waiting = append(waiting[:n], waiting[n+1:]...)
@@ -108,15 +116,18 @@ func TestAppliedTransactionsAreSerializable(t *testing.T) {
 				if _, err := db.Store().Attempt(state.TxOptions{}, randomTx(o.seed, now)); err != nil {
 					t.Fatal(err)
 				}
+
 				res := propose(t, db, o.commit)
 				got[res.Outcome]++
 				if res.Outcome == state.Applied && now.String() != o.seen {
 					t.Fatalf("transaction %d was applied, but it had seen\n%s\nand would have seen\n%s", o.seed, o.seen, now)
 				}
+
 				if r.IntN(200) == 0 {
 					checkCopy(t, db)
 				}
 			}
+
 			t.Log(got)
 			if got[state.Applied] < 300 || got[state.Conflict] < 100 ||
 				(got[state.TooOld] > 0) != (window == 8) || got[state.Malformed] > 0 {
@@ -133,9 +144,11 @@ func checkCopy(t *testing.T, db *statetest.DB) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := st.Restore(snapshotOf(t, db)); err != nil {
 		t.Fatal(err)
 	}
+
 	a := statetest.Digest(t, db.Store())
 	b := statetest.Digest(t, st)
 	if a != b {

@@ -79,9 +79,11 @@ func (sn *Snapshot) Info() SnapshotInfo {
 		Time:   time.Unix(0, sn.pub.time).UTC(),
 		Schema: sn.pub.schema,
 	}
+
 	if rec := sn.pub.row(tableSchema, schemaKey); rec != nil {
 		_, info.SchemaVersion, _ = decodeSchema(rec.value) // it was verified when it was applied
 	}
+
 	return info
 }
 
@@ -94,6 +96,7 @@ func (sn *Snapshot) Write(w io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("write snapshot: %w", err)
 	}
+
 	return nil
 }
 
@@ -104,14 +107,17 @@ func writeRecords(w io.Writer, magic string, f func(*recordWriter) error) error 
 	if _, err := io.WriteString(both, magic); err != nil {
 		return err
 	}
+
 	z := s2.NewWriter(both, s2.WriterBlockSize(snapBlock), s2.WriterConcurrency(2))
 	err := errors.Join(f(&recordWriter{w: z}), z.Close())
 	if err == nil {
 		_, err = both.Write([]byte{sumChunk, crc32.Size, 0, 0})
 	}
+
 	if err == nil {
 		_, err = w.Write(sum.Sum(nil))
 	}
+
 	return err
 }
 
@@ -122,6 +128,7 @@ func (sn *Snapshot) writeMeta(out *recordWriter) {
 		uint64(r.limit), r.floor.Index, uint64(r.floor.Pos)} {
 		b = binary.AppendUvarint(b, v)
 	}
+
 	out.record(tagMeta, b)
 }
 
@@ -130,6 +137,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 	for i := range sn.pub.ring.list {
 		out.append(tagEvents, sn.pub.ring.list[i].encode)
 	}
+
 	var b []byte
 	rows := uint64(0)
 	pace := pacer{st: sn.st, index: sn.st.AppliedIndex(), began: time.Now()}
@@ -142,6 +150,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 	if err != nil {
 		return err
 	}
+
 	for _, g := range sn.history.generations {
 		out.record(tagGeneration, binary.AppendUvarint(nil, g.begin))
 		for _, k := range slices.Sorted(maps.Keys(g.changes)) {
@@ -149,6 +158,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 				return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(k)), g.changes[k])
 			})
 		}
+
 		for _, id := range slices.SortedFunc(maps.Keys(g.applied), func(a, b ID) int { return bytes.Compare(a[:], b[:]) }) {
 			p := g.applied[id]
 			out.append(tagCommits, func(b []byte) []byte {
@@ -156,6 +166,7 @@ func (sn *Snapshot) writeRest(out *recordWriter, each func(func(*record) error) 
 			})
 		}
 	}
+
 	out.flush()
 	out.record(tagEnd, binary.AppendUvarint(nil, rows))
 	return out.err
@@ -176,6 +187,7 @@ func (o *recordWriter) record(tag byte, payload []byte) {
 	if tag != o.tag {
 		o.flush()
 	}
+
 	if o.err == nil {
 		o.buf = append(binary.AppendUvarint(append(o.buf[:0], tag), uint64(len(payload))), payload...)
 		_, o.err = o.w.Write(o.buf)
@@ -187,6 +199,7 @@ func (o *recordWriter) append(tag byte, encode func(b []byte) []byte) {
 	if tag != o.tag || len(o.batch) >= snapBatch {
 		o.flush()
 	}
+
 	o.batch = encode(o.batch)
 	o.tag = tag
 }
@@ -218,10 +231,12 @@ func decodeRecord(payload []byte) (*record, error) {
 	if d.err != nil {
 		return nil, d.err
 	}
+
 	r.value = bytes.Clone(payload[d.off:])
 	if checkNames(r.table, r.key, r.ranges) != nil || !ascending(r.ranges) {
 		return nil, fmt.Errorf("%w: malformed names of a row", ErrDecode)
 	}
+
 	return r, nil
 }
 
@@ -251,9 +266,11 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 	} else if err != nil {
 		return fmt.Errorf("read snapshot: %w", err)
 	}
+
 	if string(magic) != want {
 		return fmt.Errorf("%w: this is no snapshot of Muster, or one of an unknown format", ErrDecode)
 	}
+
 	sum := crc32.New(castagnoli)
 	good := false
 	_, _ = sum.Write(magic) // a hash never fails
@@ -264,22 +281,27 @@ func (l *loader) read(r io.Reader, want string, record func(tag byte, payload []
 			good = !good && bytes.Equal(result, want)
 			return err
 		}))
+
 	in := bufio.NewReaderSize(z, 64<<10)
 	for ; ; l.records++ {
 		tag, payload, err := readRecord(in)
 		if err != nil {
 			return err
 		}
+
 		if tag == tagEnd {
 			if l.history == nil || len(l.history.generations) == 0 ||
 				!bytes.Equal(payload, binary.AppendUvarint(nil, l.info.Rows)) {
 				return fmt.Errorf("%w a snapshot: rows are missing", ErrDecode)
 			}
+
 			if _, err := in.ReadByte(); !errors.Is(err, io.EOF) || !good {
 				return fmt.Errorf("%w a snapshot: its checksum does not match, or something follows its end (%v)", ErrDecode, err)
 			}
+
 			return nil
 		}
+
 		if err := record(tag, payload); err != nil {
 			return err
 		}
@@ -292,24 +314,30 @@ func readRecord(in *bufio.Reader) (tag byte, payload []byte, err error) {
 	if tag, err = in.ReadByte(); err != nil {
 		return 0, nil, cut(err)
 	}
+
 	n, err := binary.ReadUvarint(in)
 	if err != nil {
 		return 0, nil, cut(err)
 	}
+
 	if n > snapRecord {
 		return 0, nil, fmt.Errorf("%w a snapshot: a record of %d bytes", ErrDecode, n)
 	}
+
 	if int(n) <= in.Size() {
 		if payload, err = in.Peek(int(n)); err != nil {
 			return 0, nil, cut(err)
 		}
+
 		_, _ = in.Discard(int(n)) // cannot fail after Peek
 		return tag, payload, nil
 	}
+
 	payload = make([]byte, n)
 	if _, err := io.ReadFull(in, payload); err != nil {
 		return 0, nil, cut(err)
 	}
+
 	return tag, payload, nil
 }
 
@@ -318,18 +346,22 @@ func (l *loader) record(tag byte, payload []byte) error {
 		((tag == tagChanges || tag == tagCommits) && len(l.history.generations) == 0) {
 		return fmt.Errorf("%w a snapshot: its records are out of order", ErrDecode)
 	}
+
 	if tag == tagRow {
 		rec, err := decodeRecord(payload)
 		if err != nil {
 			return err
 		}
+
 		if l.last != nil && cmp.Or(strings.Compare(l.last.table, rec.table), strings.Compare(l.last.key, rec.key)) >= 0 {
 			return fmt.Errorf("%w a snapshot: its rows are out of order", ErrDecode)
 		}
+
 		l.info.Rows++
 		l.last = rec
 		return l.row(rec)
 	}
+
 	d := decoder{s: string(payload)}
 	switch tag {
 	case tagMeta:
@@ -353,6 +385,7 @@ func (l *loader) record(tag byte, payload []byte) error {
 		return fmt.Errorf("%w a snapshot: unknown record %d: it was written by a newer version; update this node",
 			ErrDecode, tag)
 	}
+
 	return d.end()
 }
 
@@ -363,9 +396,11 @@ func (l *loader) meta(d *decoder) error {
 	if err != nil {
 		return err
 	}
+
 	if schema > l.maxSchema {
 		return &SchemaError{What: "the snapshot", Schema: schema, MaxSchema: l.maxSchema, Version: version}
 	}
+
 	l.info = SnapshotInfo{
 		Index:         d.uvarint(),
 		Term:          d.uvarint(),
@@ -374,11 +409,13 @@ func (l *loader) meta(d *decoder) error {
 		Schema:        schema,
 		SchemaVersion: version,
 	}
+
 	window := d.uvarint()
 	limit := d.uvarint()
 	if window == 0 || window > 1<<40 || limit == 0 || limit > 1<<40 {
 		d.fail("impossible sizes")
 	}
+
 	l.history = &history{window: int(window)}
 	l.ring = ring{limit: int(limit), floor: Version{Index: d.uvarint(), Pos: d.uint32()}}
 	return d.end()
@@ -396,16 +433,21 @@ func (l *loader) events(d *decoder) error {
 			Note:    strings.Clone(d.text()),
 			Path:    strings.Clone(d.text()),
 		}
+
 		if n := len(l.ring.list); n > 0 {
 			last = l.ring.list[n-1].Version
 		}
+
 		if d.err == nil && e.Version.compare(last) <= 0 {
 			d.fail("events out of order")
 		}
+
 		if d.err != nil {
 			return d.err
 		}
+
 		l.ring.add(e)
 	}
+
 	return nil
 }

@@ -27,6 +27,7 @@ func fillBlocks(t *testing.T, db *statetest.DB) {
 		for n := range text {
 			text[n] = 'a' + byte(r.UintN(26))
 		}
+
 		put(t, db, &item{ID: fmt.Sprint(i), Env: "e", Name: fmt.Sprint(i), Log: []string{string(text)}})
 	}
 }
@@ -44,10 +45,12 @@ func TestRestoreFromSlowReaders(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if err := st.Restore(r); err != nil || statetest.Digest(t, st) != statetest.Digest(t, db.Store()) {
 			t.Errorf("%s: the restored state differs: %v", name, err)
 		}
 	}
+
 	c, err := state.Inspect(bytes.NewReader(data), nil)
 	if err != nil || c.Tables["items"].Rows != 12 || int(c.Bytes) != len(data) {
 		t.Errorf("%+v, %v", c, err)
@@ -61,6 +64,7 @@ func blocksOf(snapshot []byte) (out [][]byte) {
 		out = append(out, rest[:n])
 		rest = rest[n:]
 	}
+
 	return out
 }
 
@@ -73,6 +77,7 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 		if len(blocks) < 50 {
 			t.Fatalf("%d blocks only", len(blocks))
 		}
+
 		join := func(parts ...[]byte) []byte { return append([]byte("musterS1"), bytes.Join(parts, nil)...) }
 		without := func(i int) [][]byte { return slices.Delete(slices.Clone(blocks), i, i+1) }
 		swapped := slices.Clone(blocks)
@@ -93,14 +98,17 @@ func TestDamagedSnapshotIsRefused(t *testing.T) {
 			if _, err := state.Inspect(bytes.NewReader(data), nil); !errors.Is(err, state.ErrDecode) {
 				t.Errorf("%s: inspect: %v", name, err)
 			}
+
 			st, err := state.NewStore(state.Options{})
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			if err := st.Restore(bytes.NewReader(data)); !errors.Is(err, state.ErrDecode) || st.AppliedIndex() != 0 {
 				t.Errorf("%s: restore: %v, index %d", name, err, st.AppliedIndex())
 			}
 		}
+
 		for _, n := range []int{0, 4, 10, 1000, len(good) / 2, len(good) - 10} {
 			_, err := state.Inspect(io.MultiReader(bytes.NewReader(good[:n]), iotest.ErrReader(errors.New("the disk failed"))),
 				nil)
@@ -135,6 +143,7 @@ func (f *failing) Write(p []byte) (int, error) {
 	if f.left < 0 {
 		return 0, errFull
 	}
+
 	return len(p), nil
 }
 

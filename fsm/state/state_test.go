@@ -66,9 +66,11 @@ func putAhead[T any, P interface {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := st.Restore(snapshotOf(t, db)); err != nil {
 		t.Fatal(err)
 	}
+
 	c := attemptAt(t, st, func(tx *state.Tx) error { return state.Put[T, P](tx, row) })
 	if res := propose(t, db, c); res.Outcome != state.Applied {
 		t.Fatalf("the row of another version: %s", res.Outcome)
@@ -81,6 +83,7 @@ func attemptAt(t *testing.T, st *state.Store, fn func(tx *state.Tx) error) *stat
 	if err != nil || c == nil {
 		t.Fatalf("attempt: commit %v, error %v", c, err)
 	}
+
 	return c
 }
 
@@ -98,10 +101,12 @@ func put(t *testing.T, db *statetest.DB, items ...*item) {
 			if err := state.Put(tx, &env{ID: i.Env}); err != nil {
 				return err
 			}
+
 			if err := state.Put(tx, i); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -133,23 +138,29 @@ func TestReadsAndWrites(t *testing.T) {
 	if got, ok := state.Get[item](v, "1"); !ok || got.Name != "a" {
 		t.Errorf("Get = %v, %v", got, ok)
 	}
+
 	if _, ok := state.Get[item](v, "9"); ok {
 		t.Error("Get of an absent row found one")
 	}
+
 	if got, ok := state.Find[item](v, "name/e/b"); !ok || got.ID != "2" {
 		t.Errorf("Find = %v, %v", got, ok)
 	}
+
 	if got := state.Keys[item](v, "env/e"); !reflect.DeepEqual(got, []string{"1", "2"}) {
 		t.Errorf("Keys = %v", got)
 	}
+
 	for n, want := range []bool{true, true, false, false} {
 		if got := state.Exceeds[item](v, "env/e", n); got != want {
 			t.Errorf("the range of 2 exceeds %d: %v", n, got)
 		}
 	}
+
 	if got := state.List[item](v, "env/e"); len(got) != 2 || got[0].ID != "1" {
 		t.Errorf("List = %v", got)
 	}
+
 	before, _ := state.VersionOf[item](v, "1")
 	update(t, db, func(tx *state.Tx) error {
 		i, _ := state.Edit[item](tx, "1")
@@ -159,19 +170,24 @@ func TestReadsAndWrites(t *testing.T) {
 		state.Delete[item](tx, "2")
 		return state.Put(tx, i)
 	})
+
 	if got := state.Keys[item](v, "env/e"); len(got) != 2 {
 		t.Errorf("an old view changed: %v", got)
 	}
+
 	v = db.Local()
 	if got := state.Keys[item](v, "env/e"); len(got) != 0 {
 		t.Errorf("range e has %v", got)
 	}
+
 	if got := state.Keys[item](v, "env/e2"); !reflect.DeepEqual(got, []string{"1", "3"}) {
 		t.Errorf("range e2 has %v", got)
 	}
+
 	if _, ok := state.Find[item](v, "name/e/a"); ok {
 		t.Error("the old name still finds the row")
 	}
+
 	after, _ := state.VersionOf[item](v, "1")
 	if after == before || after.Index != v.Index() {
 		t.Errorf("version %v after %v at index %d", after, before, v.Index())
@@ -186,19 +202,24 @@ func TestTxSeesItsWrites(t *testing.T) {
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
+
 		row.Count = 99 // must have no effect
 		state.Delete[item](tx, "b")
 		if got := state.Keys[item](tx, "env/e"); !reflect.DeepEqual(got, []string{"c", "d"}) {
 			t.Errorf("Keys in the transaction = %v", got)
 		}
+
 		if got, ok := state.Get[item](tx, "c"); !ok || got.Count != 1 {
 			t.Errorf("Get of an own write = %+v, %v", got, ok)
 		}
+
 		if _, ok := state.Find[item](tx, "name/e/b"); ok {
 			t.Error("a deleted row is found")
 		}
+
 		return nil
 	})
+
 	if got, _ := state.Get[item](db.Local(), "c"); got == nil || got.Count != 1 {
 		t.Errorf("stored %+v", got)
 	}
@@ -212,6 +233,7 @@ func TestEditIsPrivateAndGetIsShared(t *testing.T) {
 		i.Log[0] = "spoilt"
 		return nil
 	})
+
 	one, _ := state.Get[item](db.Local(), "a")
 	two, _ := state.Get[item](db.Local(), "a")
 	if one.Log[0] != "x" || one != two {
@@ -235,12 +257,14 @@ func TestBadRowsAreRefused(t *testing.T) {
 			t.Errorf("put %+v: %v, want %s", c.row, err, c.want)
 		}
 	}
+
 	err := db.Update(t.Context(), func(tx *state.Tx) error {
 		return state.Put(tx, &env{ID: "big", Note: string(make([]byte, state.MaxCommit))})
 	})
 	if model.CodeOf(err) != model.TooLarge {
 		t.Errorf("a commit beyond the limit: %v", err)
 	}
+
 	if got := state.Keys[env](db.Local(), "all"); len(got) != 0 {
 		t.Errorf("refused rows were stored: %v", got)
 	}
@@ -273,14 +297,17 @@ func TestEditKeepsUnknownFields(t *testing.T) {
 		e.Note = "" // a known field that is left out must not come back
 		return state.Put(tx, e)
 	})
+
 	got, ok := state.Get[envAhead](db.Local(), "e")
 	if !ok || got.Extra["x"] != 1 || got.Note != "" {
 		t.Errorf("got %+v", got)
 	}
+
 	update(t, db, func(tx *state.Tx) error {
 		state.Delete[env](tx, "e")
 		return state.Put(tx, &env{ID: "e"})
 	})
+
 	if got, _ := state.Get[envAhead](db.Local(), "e"); got.Extra != nil {
 		t.Errorf("a new row of the same key has fields of the old: %+v", got)
 	}
@@ -296,6 +323,7 @@ func TestTransfers(t *testing.T) {
 	for i := range rows {
 		put(t, db, &item{ID: fmt.Sprint(i), Env: "e", Name: fmt.Sprint(i), Count: each})
 	}
+
 	var wg sync.WaitGroup
 	for w := range workers {
 		wg.Go(func() {
@@ -310,6 +338,7 @@ func TestTransfers(t *testing.T) {
 					if err := state.Put(tx, a); err != nil {
 						return err
 					}
+
 					b, _ := state.Edit[item](tx, to)
 					b.Count += n
 					return state.Put(tx, b)
@@ -317,16 +346,19 @@ func TestTransfers(t *testing.T) {
 				if err != nil {
 					t.Errorf("transfer: %v", err)
 				}
+
 				sum := 0
 				for _, i := range state.List[item](db.Local(), "env/e") {
 					sum += i.Count
 				}
+
 				if sum != rows*each {
 					t.Errorf("the sum is %d", sum)
 				}
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -351,14 +383,17 @@ func TestPhantom(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 	seen := map[int]string{}
 	for _, i := range state.List[item](db.Local(), "env/e") {
 		if other, ok := seen[i.Count]; ok {
 			t.Errorf("%s and %s both counted %d", other, i.ID, i.Count)
 		}
+
 		seen[i.Count] = i.ID
 	}
+
 	if len(seen) != workers*each {
 		t.Errorf("%d different counts, want %d", len(seen), workers*each)
 	}
@@ -380,23 +415,28 @@ func TestContents(t *testing.T) {
 			digest, err = state.PutContent(tx, "acme", content)
 			return err
 		})
+
 		got, ok := state.Content(db.Local(), "acme", digest)
 		if !ok || !bytes.Equal(got, content) || digest != state.Digest(content) {
 			t.Errorf("%s: %d bytes back, %v, digest %s", name, len(got), ok, digest)
 		}
 	}
+
 	noise = noise[1:]
 	digest, err := state.StageContent(t.Context(), db, "acme", noise)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got, ok := state.Content(db.Local(), "acme", digest); !ok || !bytes.Equal(got, noise) {
 		t.Error("a staged content does not come back")
 	}
+
 	at := db.Local().Index()
 	if _, err := state.StageContent(t.Context(), db, "acme", noise); err != nil || db.Local().Index() != at {
 		t.Errorf("staging what is stored wrote something: %v", err)
 	}
+
 	if _, ok := state.Content(db.Local(), "acme", state.Digest([]byte("never"))); ok {
 		t.Error("a content that was never stored was found")
 	}
@@ -413,6 +453,7 @@ func TestTimeNeverGoesBack(t *testing.T) {
 		if !tx.Now().Equal(at) {
 			t.Errorf("now is %v, want %v", tx.Now(), at)
 		}
+
 		return nil
 	})
 }
@@ -427,6 +468,7 @@ func TestWaitIndex(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("wait for the next index: %v", err)
 	}
+
 	cancel()
 	if err := db.Store().WaitIndex(ctx, at+100); !errors.Is(err, context.Canceled) {
 		t.Errorf("wait without end: %v", err)
@@ -444,6 +486,7 @@ func TestCachedCallsMakeOncePerTransaction(t *testing.T) {
 			return len(digest)
 		})
 	}
+
 	for range 2 {
 		update(t, db, func(tx *state.Tx) error {
 			made = 0
@@ -452,15 +495,19 @@ func TestCachedCallsMakeOncePerTransaction(t *testing.T) {
 					t.Error("the result of another key was returned")
 				}
 			}
+
 			if state.Cached(tx, key{"abc"}, func() string { return "text" }) != "text" {
 				t.Error("a result of another type was returned")
 			}
+
 			return nil
 		})
+
 		if made != 2 {
 			t.Errorf("made %d times in a transaction, want 2", made)
 		}
 	}
+
 	made = 0
 	if length(db.Local(), "ab")+length(db.Local(), "ab") != 4 || made != 2 {
 		t.Errorf("with a view, make was called %d times, want 2", made)

@@ -65,6 +65,7 @@ func (s *Static) members(table, rng string) (out []*record) {
 	for _, key := range s.keys(table, rng) {
 		out = append(out, s.row(table, key))
 	}
+
 	return out
 }
 
@@ -72,6 +73,7 @@ func (s *Static) unique(table, rng string) *record {
 	if all := s.members(table, rng); len(all) > 0 {
 		return all[0]
 	}
+
 	return nil
 }
 
@@ -80,5 +82,6 @@ func (s *Static) get(table, key string) (Row, bool) {
 	if rec == nil {
 		return nil, false
 	}
+
 	return (*rec.cache.Load()).(Row), true
 }

@@ -85,20 +85,25 @@ func NewStore(o Options) (*Store, error) {
 	if o.Window <= 0 {
 		o.Window = DefaultWindow
 	}
+
 	if o.EventBytes <= 0 {
 		o.EventBytes = DefaultEventBytes
 	}
+
 	if o.MaxSchema == 0 {
 		o.MaxSchema = Schema
 	}
+
 	enc, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1))
 	if err != nil {
 		return nil, fmt.Errorf("create the encoder of contents: %w", err)
 	}
+
 	dec, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(MaxContent))
 	if err != nil {
 		return nil, fmt.Errorf("create the decoder of contents: %w", err)
 	}
+
 	s := &Store{
 		history:    newHistory(o.Window, 0),
 		enc:        enc,
@@ -111,12 +116,15 @@ func NewStore(o Options) (*Store, error) {
 		eventBytes: o.EventBytes,
 		keys:       keyCache{ring: o.Keys},
 	}
+
 	if s.tables == nil {
 		s.tables = &Tables{}
 	}
+
 	if err := s.useDisk(o); err != nil {
 		return nil, err
 	}
+
 	s.pub.Store(&published{
 		layout:  s.layout,
 		schema:  firstSchema,
@@ -125,6 +133,7 @@ func NewStore(o Options) (*Store, error) {
 		members: iradix.New[string](),
 		next:    make(chan struct{}),
 	})
+
 	return s, nil
 }
 
@@ -136,17 +145,21 @@ func (s *Store) useDisk(o Options) error {
 		log:    cmp.Or(o.Log, slog.New(slog.DiscardHandler)),
 		fatal:  o.Fatal,
 	}
+
 	s.flusher.limit = int64(cmp.Or(o.BufferBytes, DefaultBufferBytes))
 	if o.Dir == "" {
 		return nil
 	}
+
 	if o.Engine == nil {
 		return errors.New("a store with a directory needs an engine")
 	}
+
 	s.layout = s.tables.layout()
 	if err := os.RemoveAll(o.Dir); err != nil {
 		return fmt.Errorf("%w: %w", ErrStorage, err)
 	}
+
 	return nil
 }
 
@@ -185,6 +198,7 @@ func (s *Store) WaitIndex(ctx context.Context, index uint64) error {
 		if p.index >= index {
 			return nil
 		}
+
 		select {
 		case <-p.next:
 		case <-ctx.Done():

@@ -64,14 +64,17 @@ func (s *sweep) findReferences(ctx context.Context) error {
 	if err != nil || len(s.hashes) == 0 {
 		return err
 	}
+
 	err = s.scan.eachSealed(ctx, func(rec *record) error {
 		value, err := openValue(s.scan.v, rec)
 		if errors.Is(err, errKeyGone) {
 			return nil // the row can never be read again
 		}
+
 		if err != nil { // its references are unknown
 			return unreadable(err)
 		}
+
 		domain, _ := seal.DomainOf(rec.value)
 		s.addReferences(value, string(domain))
 		return nil
@@ -79,6 +82,7 @@ func (s *sweep) findReferences(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return s.followLists(ctx)
 }
 
@@ -98,8 +102,10 @@ func (s *sweep) readHeads(ctx context.Context) error {
 				s.to = s.hashes[len(s.hashes)-1]
 			}
 		}
+
 		return nil
 	})
+
 	s.hashes = append(s.hashes, ofLists...)
 	slices.Sort(s.hashes)
 	s.found = make([]finding, len(s.hashes))
@@ -107,6 +113,7 @@ func (s *sweep) readHeads(ctx context.Context) error {
 		at, _ := slices.BinarySearch(s.hashes, hash)
 		s.found[at] = isUnread
 	}
+
 	return err
 }
 
@@ -120,15 +127,18 @@ func (s *sweep) followLists(ctx context.Context) (err error) {
 			if head.list == 0 || !ok || s.found[at] != due {
 				return nil
 			}
+
 			value, err := readChunks(v, key, head, head.digest)
 			if err != nil {
 				return fmt.Errorf("content %s: %w", key, err)
 			}
+
 			s.found[at] = isReferenced
 			s.addReferences(value, contentDomain(key))
 			return nil
 		})
 	}
+
 	return err
 }
 

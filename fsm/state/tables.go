@@ -90,23 +90,29 @@ func Define[T any, P rowPtr[T]](o TableOptions[T]) TableDef {
 		onDisk:    o.OnDisk,
 		open:      o.Open,
 	}
+
 	d.read = func(r Reader, rec *record) Row { return P(shared[T](r, rec)) }
 	if o.Validate != nil {
 		d.check = func(row any) error { return o.Validate(row.(*T)) }
 	}
+
 	if o.Store != nil {
 		d.store = func(tx *Tx, row any) (any, error) { return o.Store(tx, row.(*T)) }
 		d.load = func(r Reader, row any) error { return o.Load(r, row.(*T)) }
 	}
+
 	if o.Event != nil {
 		d.event = func(r Reader, row any) (string, string, bool) { return o.Event(r, row.(*T)) }
 	}
+
 	if o.Note != nil {
 		d.note = func(r Reader, row any) string { return o.Note(r, row.(*T)) }
 	}
+
 	if o.Sealed != nil {
 		d.domain = func(r Reader, row any) string { return o.Sealed(r, row.(*T)) }
 	}
+
 	return d
 }
 
@@ -116,6 +122,7 @@ func WithPaths(defs []TableDef, path func(row Row, readers ...Reader) string) []
 	for i := range defs {
 		defs[i].path = path
 	}
+
 	return defs
 }
 
@@ -141,8 +148,10 @@ func NewTables(defs ...TableDef) (*Tables, error) {
 		case t.defs[d.name] != nil:
 			return nil, fmt.Errorf("the table %s is defined twice: for %v and for %v", d.name, t.defs[d.name].row, d.row)
 		}
+
 		t.defs[d.name] = d
 	}
+
 	return t, nil
 }
 
@@ -152,6 +161,7 @@ func (t *Tables) Names() []string {
 	for name := range t.defs {
 		out = append(out, name)
 	}
+
 	slices.Sort(out)
 	return out
 }
@@ -168,8 +178,10 @@ func (t *Tables) of(table string, row any) (*TableDef, error) {
 	if d == nil {
 		return nil, model.Errorf(model.Internal, "the table %q of %T is not registered with this store", table, row)
 	}
+
 	if reflect.TypeOf(row) != d.row {
 		return nil, model.Errorf(model.Internal, "the table %q is one of %v, not of %T", table, d.row, row)
 	}
+
 	return d, nil
 }

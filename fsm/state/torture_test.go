@@ -16,15 +16,18 @@ func TestLargeTransactionStaysFast(t *testing.T) {
 	if err := state.Put(tx, &env{ID: "e"}); err != nil {
 		t.Fatal(err)
 	}
+
 	start := time.Now()
 	for i := range 20_000 {
 		name := fmt.Sprint(i)
 		if _, taken := state.Find[item](tx, "name/e/"+name); taken {
 			t.Fatalf("the name %s is taken", name)
 		}
+
 		if err := state.Put(tx, &item{ID: name, Env: "e", Name: name}); err != nil {
 			t.Fatal(err)
 		}
+
 		if elapsed := time.Since(start); elapsed > 10*time.Second {
 			t.Fatalf("%d rows took %s", i, elapsed)
 		}

@@ -36,8 +36,10 @@ func treeKey(b []byte, names ...string) []byte {
 		if i > 0 {
 			b = append(b, sep...)
 		}
+
 		b = append(b, name...)
 	}
+
 	return b
 }
 
@@ -49,10 +51,12 @@ func (p *published) row(table, key string) *record {
 	if ok || p.disk == nil || !p.layout.hasTable(table) {
 		return rec
 	}
+
 	rec, err := p.disk.row(table, key)
 	if err != nil {
 		panic(corrupt{err})
 	}
+
 	return rec
 }
 
@@ -61,6 +65,7 @@ func (p *published) keys(table, rng string, max int) []string {
 	if p.layout.hasRange(table, rng) {
 		return p.mergedKeys(table, rng, max)
 	}
+
 	var buf [128]byte
 	it := p.members.Root().Iterator()
 	it.SeekPrefix(treeKey(buf[:0], table, rng, ""))
@@ -68,6 +73,7 @@ func (p *published) keys(table, rng string, max int) []string {
 	for _, key, ok := it.Next(); ok && len(out) < max; _, key, ok = it.Next() {
 		out = append(out, key)
 	}
+
 	return out
 }
 
@@ -81,11 +87,13 @@ func (p *published) mergedKeys(table, rng string, max int) (out []string) {
 		if len(out) < max {
 			out = append(out, key)
 		}
+
 		return len(out) < max
 	})
 	if err != nil {
 		panic(corrupt{fmt.Errorf("range %s %q: %w", table, rng, err)})
 	}
+
 	return out
 }
 
@@ -96,6 +104,7 @@ func (p *published) list(table, rng string) []*record {
 	for i, key := range keys {
 		out[i] = p.row(table, key)
 	}
+
 	return out
 }
 
@@ -106,11 +115,13 @@ func (p *published) each(prefix string, f func(*record) error) (err error) {
 	if table, _, one := strings.Cut(prefix, sep); one && !p.layout.hasTable(table) {
 		disk = nil
 	}
+
 	failed := merged(entries(p.rows, []byte(prefix)),
 		newCursor(disk, diskRow, []byte(prefix), decodeDiskRow), func(rec *record) bool {
 			err = f(rec)
 			return err == nil
 		})
+
 	return cmp.Or(failed, err)
 }
 
@@ -134,6 +145,7 @@ func merged[T comparable](memory iter.Seq[entry[T]], disk *cursor[T], f func(T) 
 			return err
 		}
 	}
+
 	_, err := disk.merge(entry[T]{}, f)
 	return err
 }
@@ -146,6 +158,7 @@ func without[T comparable](tree *iradix.Tree[T], some []entry[T]) *iradix.Tree[T
 			txn.Delete(e.key)
 		}
 	}
+
 	return txn.CommitOnly()
 }
 
@@ -174,23 +187,28 @@ func (t trees) replace(old, rec *record) (buffered int64) {
 			}
 		}
 	}
+
 	if rec == nil {
 		if t.layout.hasTable(old.table) {
 			t.rows.Insert(treeKey(nil, old.table, old.key), nil)
 			return buffered + entryCost + old.size()
 		}
+
 		t.rows.Delete(treeKey(nil, old.table, old.key))
 		return 0
 	}
+
 	for _, rng := range rec.ranges {
 		if !old.in(rng) {
 			t.members.Insert(treeKey(nil, rec.table, rng, rec.key), rec.key)
 		}
 	}
+
 	t.rows.Insert(treeKey(nil, rec.table, rec.key), rec)
 	if t.layout.hasRow(rec) {
 		buffered += rec.cost()
 	}
+
 	return buffered
 }
 
@@ -199,6 +217,7 @@ func (r *record) in(rng string) bool {
 	if r == nil {
 		return false
 	}
+
 	_, ok := slices.BinarySearch(r.ranges, rng)
 	return ok
 }

@@ -61,15 +61,19 @@ func Cached[K comparable, T any](r Reader, key K, make func() T) T {
 		tx = of.tx
 		ok = true
 	}
+
 	if !ok {
 		return make()
 	}
+
 	if had, ok := tx.cached[key].(T); ok {
 		return had
 	}
+
 	if tx.cached == nil {
 		tx.cached = map[any]any{}
 	}
+
 	v := make()
 	tx.cached[key] = v
 	return v
@@ -83,6 +87,7 @@ func (tx *Tx) Size() int {
 			n += len(p.rec.value) + len(p.rec.key) + 64
 		}
 	}
+
 	return n
 }
 
@@ -102,10 +107,12 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 	if err := checkNames(rec.table, rec.key, rec.ranges); err != nil {
 		return err
 	}
+
 	if parentTable != "" && !tx.exists(parentTable, parentKey) {
 		return model.Errorf(model.NotFound, "%s %q, to which %s %q belongs, does not exist",
 			parentTable, parentKey, rec.table, rec.key)
 	}
+
 	p := tx.pending(rec.table, rec.key)
 	previous := p.rec
 	if previous != nil && known != nil {
@@ -113,15 +120,19 @@ func (tx *Tx) put(rec *record, parentTable, parentKey string, known map[string]b
 		if err != nil {
 			return unreadable(err)
 		}
+
 		value, err := keepUnknownFields(old, rec.value, known)
 		if err != nil {
 			return fmt.Errorf("put %s %q: %w", rec.table, rec.key, err)
 		}
+
 		rec.value = value
 	}
+
 	if p.old != nil {
 		rec.version = p.old.version
 	}
+
 	rec.plaintext = true
 	tx.set(p, rec)
 	return nil
@@ -137,6 +148,7 @@ func (tx *Tx) pending(table, key string) *pending {
 		tx.writes[name] = p
 		tx.set(p, old)
 	}
+
 	return p
 }
 
@@ -150,6 +162,7 @@ func (tx *Tx) set(p *pending, rec *record) {
 			}
 		}
 	}
+
 	p.rec = rec
 }
 
@@ -161,6 +174,7 @@ func (tx *Tx) sorted(cond func(*pending) bool) []*pending {
 			out = append(out, p)
 		}
 	}
+
 	slices.SortFunc(out, func(a, b *pending) int {
 		return cmp.Or(strings.Compare(a.table, b.table), strings.Compare(a.key, b.key))
 	})
@@ -176,6 +190,7 @@ func (tx *Tx) Commit() (*Commit, error) {
 	if tx.dryRun {
 		return nil, errDryRun
 	}
+
 	return tx.assemble()
 }
 
@@ -187,61 +202,75 @@ func (tx *Tx) assemble() (*Commit, error) {
 		Schema: tx.base.pub.schema,
 		Actor:  tx.opts.Actor,
 	}
+
 	size := 64 + len(c.Actor)
 	ofContents := 0
 	keys, err := tx.sealingKeys()
 	if err != nil {
 		return nil, err
 	}
+
 	for _, p := range tx.sorted((*pending).changed) {
 		w := p.write()
 		if k := keys[p.domain]; k != nil && !w.Delete {
 			w.Value = k.Seal(w.Value, seal.Place{Table: w.Table, Key: w.Key})
 		}
+
 		n := len(w.Table) + len(w.Key) + len(w.Value) + 16 + stringsSize(w.Ranges)
 		size += n
 		if isContentTable(w.Table) || w.Table == tableUnreferenced {
 			ofContents += n
 		}
+
 		if p.event != nil {
 			size += len(p.event.Org) + len(p.event.Object) + len(p.event.Note) + len(p.event.Kind) + 9
 			p.event.Write = len(c.Writes)
 			c.Events = append(c.Events, *p.event)
 		}
+
 		c.Writes = append(c.Writes, w)
 	}
+
 	if len(c.Writes) == 0 && len(tx.appends) == 0 {
 		return nil, nil
 	}
+
 	for i := range tx.appends {
 		size += tx.appends[i].size()
 	}
+
 	c.Appends = tx.appends
 	for _, p := range tx.writes {
 		if !p.changed() { // such as a row that was put and deleted again
 			tx.track(ReadRow, p.table, p.key)
 		}
 	}
+
 	for r := range tx.reads {
 		if p := tx.writes[rowName{r.Table, r.Name}]; p != nil && p.changed() && (r.Kind == ReadRow || r.Kind == ReadExists) {
 			continue // a write is verified as a read of its row
 		}
+
 		size += len(r.Table) + len(r.Name) + 5
 		c.Reads = append(c.Reads, r)
 	}
+
 	slices.SortFunc(c.Reads, compareReads)
 	limit := cmp.Or(tx.limit, MaxCommit)
 	if size > limit && size-ofContents <= limit && !tx.dryRun {
 		return nil, &contentsError{tx.contents}
 	}
+
 	if size-ofContents > limit {
 		return nil, model.Errorf(model.TooLarge, "this changes %d bytes at once, but the maximum is %d: split the change",
 			size-ofContents, limit)
 	}
+
 	fitPaths(c.Events, limit-size)
 	if _, err := rand.Read(c.ID[:]); err != nil {
 		return nil, fmt.Errorf("create the ID of a commit: %w", err)
 	}
+
 	return c, nil
 }
 
@@ -249,6 +278,7 @@ func (p *pending) write() Write {
 	if p.rec == nil {
 		return Write{Table: p.table, Key: p.key, Delete: true}
 	}
+
 	return Write{Table: p.table, Key: p.key, Ranges: p.rec.ranges, Value: p.rec.value, Create: p.old == nil}
 }
 
@@ -257,6 +287,7 @@ func stringsSize(list []string) (n int) {
 	for _, s := range list {
 		n += len(s) + 3
 	}
+
 	return n
 }
 
@@ -282,17 +313,22 @@ func (tx *Tx) Changes() []Change {
 		if p.old != nil {
 			c.Old = mustOpenValue(tx, p.old)
 		}
+
 		if p.rec != nil {
 			c.New = mustOpenValue(tx, p.rec)
 		}
+
 		if def != nil { // nil for the store's own tables
 			c.Audit = def.audit
 			c.Masked = def.masked
 		}
+
 		if c.Audit != AuditNothing {
 			c.Row = def.read(tx, cmp.Or(p.rec, p.old))
 		}
+
 		out = append(out, c)
 	}
+
 	return out
 }

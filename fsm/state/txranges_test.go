@@ -37,13 +37,16 @@ func checkRanges(t *testing.T, reader string, r state.Reader, want map[string]ta
 				keys = append(keys, key)
 			}
 		}
+
 		if got := state.Keys[tagged](r, rng); !slices.Equal(got, keys) {
 			t.Fatalf("%s: Keys(%q) = %q, want %q", reader, rng, got, keys)
 		}
+
 		first, ok := state.Find[tagged](r, rng)
 		if ok != (len(keys) > 0) || (ok && first.ID != keys[0]) {
 			t.Fatalf("%s: Find(%q) = %+v, %v; want one of %q", reader, rng, first, ok, keys)
 		}
+
 		for i, row := range state.List[tagged](r, rng) {
 			if row.ID != keys[i] || row.N != want[row.ID].N {
 				t.Fatalf("%s: List(%q)[%d] = %+v, want %+v", reader, rng, i, row, want[keys[i]])
@@ -70,32 +73,39 @@ func TestReadersOfTransactionSeeRightRanges(t *testing.T) {
 					middle = tx.Snapshot()
 					atMiddle = maps.Clone(now)
 				}
+
 				row := tagged{ID: name(), N: rnd.IntN(100)}
 				if rnd.IntN(3) == 0 {
 					state.Delete[tagged](tx, row.ID)
 					delete(now, row.ID)
 					continue
 				}
+
 				for range rnd.IntN(4) {
 					row.Tags = append(row.Tags, name())
 				}
+
 				if err := state.Put(tx, &row); err != nil {
 					return err
 				}
+
 				now[row.ID] = row
 				checkRanges(t, "transaction", tx, now)
 			}
+
 			checkRanges(t, "snapshot", middle, atMiddle)
 			undo = state.Undo(tx)
 			return nil
 		}); err != nil {
 			t.Fatal(err)
 		}
+
 		checkRanges(t, "view", db.Local(), now)
 		past, err := state.ViewWithUndo(db.Local(), undo)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		checkRanges(t, "undo", past, before)
 	}
 }

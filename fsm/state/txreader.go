@@ -28,6 +28,7 @@ func (tx *Tx) Snapshot() Reader {
 		as := *p
 		s.writes[name] = &as
 	}
+
 	return s
 }
 
@@ -52,6 +53,7 @@ func (r *txReader) peek(table, key string) *record {
 	if p := r.writes[rowName{table, key}]; p != nil {
 		return p.rec
 	}
+
 	return r.tx.base.peek(table, key)
 }
 
@@ -59,6 +61,7 @@ func (r *txReader) row(table, key string) *record {
 	if r.writes[rowName{table, key}] == nil {
 		r.track(ReadRow, table, key)
 	}
+
 	return r.peek(table, key)
 }
 
@@ -72,6 +75,7 @@ func (r *txReader) unique(table, rng string) *record {
 	if len(keys) == 0 {
 		return nil
 	}
+
 	return r.row(table, keys[0])
 }
 
@@ -93,12 +97,14 @@ func withWrites(keys []string, written map[string]*pending, rng string) []string
 	if len(written) == 0 {
 		return keys
 	}
+
 	keys = slices.DeleteFunc(keys, func(key string) bool { return written[key] != nil })
 	for key, p := range written {
 		if p.rec.in(rng) {
 			keys = append(keys, key)
 		}
 	}
+
 	slices.Sort(keys)
 	return keys
 }
@@ -110,12 +116,14 @@ func (r *txReader) members(table, rng string) []*record {
 	if len(written) == 0 {
 		return recs
 	}
+
 	recs = slices.DeleteFunc(recs, func(rec *record) bool { return written[rec.key] != nil })
 	for _, p := range written {
 		if p.rec.in(rng) {
 			recs = append(recs, p.rec)
 		}
 	}
+
 	slices.SortFunc(recs, func(a, b *record) int { return strings.Compare(a.key, b.key) })
 	return recs
 }
@@ -128,8 +136,10 @@ func (r *txReader) writtenIn(table, rng string) map[string]*pending {
 			if out == nil {
 				out = map[string]*pending{}
 			}
+
 			out[key] = p
 		}
 	}
+
 	return out
 }

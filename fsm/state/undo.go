@@ -24,9 +24,11 @@ func Undo(tx *Tx, without ...string) []byte {
 			b = append(b, 0)
 			continue
 		}
+
 		b = appendTexts(append(b, 1), p.old.ranges)
 		b = appendText(b, string(mustOpenValue(tx, p.old))) // decrypted, as the key may have been rotated by then
 	}
+
 	return b
 }
 
@@ -38,6 +40,7 @@ func ViewWithUndo(v *View, undo []byte) (Reader, error) {
 	if d.byte() != undoFormat {
 		d.fail("unknown format of an undo record")
 	}
+
 	for n := d.uvarint(); n > 0 && d.err == nil; n-- {
 		table := d.text()
 		key := d.text()
@@ -45,11 +48,14 @@ func ViewWithUndo(v *View, undo []byte) (Reader, error) {
 		if d.byte() == 1 {
 			rec = &record{table: table, key: key, ranges: d.texts(), value: d.data(), plaintext: true}
 		}
+
 		tx.set(tx.pending(table, key), rec)
 	}
+
 	if err := d.end(); err != nil {
 		return nil, fmt.Errorf("undo: %w", err)
 	}
+
 	return tx.Untracked(), nil
 }
 
@@ -59,6 +65,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 	for name, p := range tx.writes {
 		saved[name] = *p
 	}
+
 	appends := slices.Clone(tx.appends)
 	contents := len(tx.contents)
 	notes := len(tx.notes)
@@ -66,6 +73,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 	if err == nil {
 		return nil
 	}
+
 	for name, p := range tx.writes {
 		if old, ok := saved[name]; ok {
 			*p = old
@@ -74,6 +82,7 @@ func (tx *Tx) Atomic(fn func() error) error {
 			delete(tx.writes, name)
 		}
 	}
+
 	tx.appends = appends
 	tx.contents = tx.contents[:contents]
 	tx.notes = tx.notes[:notes]

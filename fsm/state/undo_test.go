@@ -17,6 +17,7 @@ func organizationsOf(r state.Reader) string {
 	for _, o := range lookup.Organizations(r) {
 		names += o.Name + " "
 	}
+
 	return names
 }
 
@@ -32,35 +33,44 @@ func TestViewWithUndoRevertsOneTransaction(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	run(func(tx *state.Tx) error {
 		if err := put(tx, "1", "one"); err != nil {
 			return err
 		}
+
 		return put(tx, "2", "two")
 	})
+
 	var undo []byte
 	run(func(tx *state.Tx) error {
 		state.Delete[model.OrganizationRow](tx, "1")
 		if err := put(tx, "2", "zwei"); err != nil {
 			return err
 		}
+
 		if err := put(tx, "3", "three"); err != nil {
 			return err
 		}
+
 		undo = state.Undo(tx)
 		return nil
 	})
+
 	run(func(tx *state.Tx) error { return put(tx, "4", "four") })
 	past, err := state.ViewWithUndo(db.Local(), undo)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := organizationsOf(past); got != "four one two " {
 		t.Errorf("the past is %q", got)
 	}
+
 	if got := organizationsOf(db.Local()); got != "four three zwei " {
 		t.Errorf("the present is %q", got)
 	}
+
 	if _, err := lookup.OrganizationByName(past, "zwei"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("the new name is in the past: %v", err)
 	}
@@ -84,6 +94,7 @@ func TestUndoOfNothing(t *testing.T) {
 		if u := state.Undo(tx); !bytes.Equal(u, []byte{1, 0}) {
 			t.Errorf("%x", u)
 		}
+
 		return nil
 	})
 	if err != nil {
@@ -100,8 +111,10 @@ func TestAtomicDiscardsOnlyTheWritesThatFailed(t *testing.T) {
 		if got := organizationsOf(tx); got != "one " || !errors.Is(failed, errors.ErrUnsupported) {
 			t.Errorf("after the failure: %q, %v", got, failed)
 		}
+
 		return errors.Join(kept, put("3", "three"))
 	})
+
 	if got := organizationsOf(db.Local()); err != nil || got != "one three " {
 		t.Errorf("committed: %q, %v", got, err)
 	}

@@ -19,6 +19,7 @@ func jsonFields(ptr any) map[string]bool {
 	if t.Kind() != reflect.Struct || marshals || unmarshals {
 		return nil
 	}
+
 	known := map[string]bool{}
 	for _, f := range reflect.VisibleFields(t) {
 		name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
@@ -30,6 +31,7 @@ func jsonFields(ptr any) map[string]bool {
 			known[name] = true
 		}
 	}
+
 	return known
 }
 
@@ -40,6 +42,7 @@ func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error)
 	if dec.PeekKind() != '{' {
 		return nil, fmt.Errorf("the stored row is not a JSON object: %.20q", old)
 	}
+
 	var unknown []byte
 	_, err := dec.ReadToken()
 	for err == nil && dec.PeekKind() != '}' {
@@ -47,26 +50,33 @@ func keepUnknownFields(old, value []byte, known map[string]bool) ([]byte, error)
 		if name, err = dec.ReadToken(); err != nil {
 			break
 		}
+
 		if known[name.String()] {
 			err = dec.SkipValue()
 			continue
 		}
+
 		if unknown, err = jsontext.AppendQuote(append(unknown, ','), name.String()); err != nil {
 			break
 		}
+
 		var field jsontext.Value
 		field, err = dec.ReadValue()
 		unknown = append(append(unknown, ':'), field...)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the stored fields: %w", err)
 	}
+
 	if len(unknown) == 0 {
 		return value, nil
 	}
+
 	if len(value) == len("{}") {
 		unknown = unknown[1:]
 	}
+
 	end := len(value) - 1
 	return append(append(value[:end:end], unknown...), '}'), nil
 }

@@ -60,11 +60,13 @@ func CountStoredBytes(v *View) map[string]int64 {
 		if org := v.st.ownerOf(rec); org != "" {
 			out[org] += rec.size()
 		}
+
 		return nil
 	})
 	if err != nil {
 		panic(corrupt{err})
 	}
+
 	return out
 }
 
@@ -76,9 +78,11 @@ func StorageGrowth(tx *Tx) map[string]int64 {
 		if !p.changed() {
 			continue
 		}
+
 		if p.old != nil {
 			out[tx.store().ownerOf(p.old)] -= p.old.size()
 		}
+
 		switch {
 		case p.rec == nil:
 		case p.domain == "":
@@ -87,6 +91,7 @@ func StorageGrowth(tx *Tx) map[string]int64 {
 			out[p.domain] += int64(len(p.key) + seal.SealedSize(p.domain, len(p.rec.value)))
 		}
 	}
+
 	delete(out, "")
 	return out
 }
@@ -103,12 +108,15 @@ func (s *Store) ownerOf(rec *record) string {
 		(strings.HasPrefix(rec.table, "_") && !isContentTable(rec.table)) {
 		return ""
 	}
+
 	if domain, sealed := seal.DomainOf(rec.value); sealed {
 		if isOrganization(string(domain)) {
 			return string(domain)
 		}
+
 		return ""
 	}
+
 	_, rest, _ := bytes.Cut(rec.value, []byte(`"orgId":"`))
 	org, _, _ := bytes.Cut(rest, []byte(`"`))
 	return string(org)

@@ -31,9 +31,11 @@ func TestStoredBytesMatchRows(t *testing.T) {
 			if err := state.Put(tx, &model.OrganizationRow{ID: id, Name: id, AccessKey: id}); err != nil {
 				return err
 			}
+
 			return state.Put(tx, &model.EnvironmentRow{Object: model.Object{ID: "env-" + id, OrgID: id, OwnerID: id, Name: "e"}})
 		})
 	}
+
 	for i := range 400 {
 		org := orgs[rnd.IntN(2)]
 		count(t, db, sum, func(tx *state.Tx) error {
@@ -42,21 +44,27 @@ func TestStoredBytesMatchRows(t *testing.T) {
 					return err
 				}
 			}
+
 			return nil
 		})
+
 		same(t, fmt.Sprint("operation ", i), db.Local(), sum)
 	}
+
 	if sum["o1"] < 1000 || sum["o2"] < 1000 || len(sum) != 2 {
 		t.Fatalf("the test stores too little: %v", sum)
 	}
+
 	for _, most := range []int{1, 7, 1000} { // another node, in batches of its own
 		other := statetest.New(t, orchestrate.Tables()...)
 		if err := other.Store().Restore(bytes.NewReader(before)); err != nil { // as of a leader
 			t.Fatal(err)
 		}
+
 		replay(t, other.Store(), log, db.Local().Index()-uint64(len(log)), most)
 		same(t, fmt.Sprint("in batches of ", most), other.Local(), sum)
 	}
+
 	db.Restore(t, db.Save(t))
 	same(t, "after a restore", db.Local(), sum)
 	count(t, db, sum, func(tx *state.Tx) error { // and it goes on from there
@@ -93,6 +101,7 @@ func randomWrite(tx *state.Tx, rnd *rand.Rand, org string, i int) error {
 			Value: fmt.Appendf(nil, "%q", strings.Repeat("v", rnd.IntN(700))),
 		})
 	}
+
 	return nil
 }
 
@@ -108,6 +117,7 @@ func count(t *testing.T, db *statetest.DB, sum map[string]int64, fn func(tx *sta
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for org, n := range grown {
 		sum[org] += n
 	}
@@ -120,6 +130,7 @@ func same(t *testing.T, when string, v *state.View, want map[string]int64) {
 	if !maps.Equal(looked, want) {
 		t.Fatalf("%s: the rows have %v bytes, and StorageGrowth returned %v", when, looked, want)
 	}
+
 	for org, n := range want {
 		if got := state.StoredBytes(v, org); got != n {
 			t.Fatalf("%s: %s has %d bytes by the machine's count, and stores %d", when, org, got, n)
@@ -140,6 +151,7 @@ func replay(t *testing.T, st *state.Store, log []*state.Commit, index uint64, mo
 				t.Fatalf("replay the commit of index %d: %v %v", index, res, err)
 			}
 		}
+
 		b.Publish()
 		log = log[n:]
 	}
@@ -155,14 +167,17 @@ func TestSealedSize(t *testing.T) {
 			if got := seal.SealedSize(domain, n); got != len(value) {
 				t.Errorf("domain of %d, %d bytes: %d, and it is %d", len(domain), n, got, len(value))
 			}
+
 			if got, ok := seal.DomainOf(value); !ok || string(got) != domain {
 				t.Errorf("domain of %d: %q %v", len(domain), got, ok)
 			}
+
 			for cut := range min(len(value), 60) {
 				_, _ = seal.DomainOf(value[:cut])
 			}
 		}
 	}
+
 	if _, ok := seal.DomainOf([]byte(`{"orgId":"o"}`)); ok {
 		t.Error("a value in clear has a domain")
 	}

@@ -34,6 +34,7 @@ func (v *View) WithTime(now time.Time) *View {
 	if now.After(c.now) {
 		c.now = now
 	}
+
 	return &c
 }
 
@@ -50,9 +51,11 @@ func (v *View) Await(ctx context.Context, index uint64) (*View, error) {
 	if v.pub.index >= index {
 		return v, nil
 	}
+
 	if err := v.st.WaitIndex(ctx, index); err != nil {
 		return nil, err
 	}
+
 	later := v.st.View().WithTime(v.now)
 	later.ws = v.ws
 	later.admission = v.admission
@@ -71,6 +74,7 @@ func (v *View) row(table, key string) *record {
 		v.ws.add(v, changeRow, table, key)
 		v.ws.add(v, changeExists, table, key)
 	}
+
 	return v.peek(table, key)
 }
 
@@ -78,10 +82,12 @@ func (v *View) unique(table, rng string) *record {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
+
 	keys := v.firstKeys(table, rng, 1)
 	if len(keys) == 0 {
 		return nil
 	}
+
 	return v.row(table, keys[0])
 }
 
@@ -90,6 +96,7 @@ func (v *View) members(table, rng string) []*record {
 		v.ws.add(v, changeMembers, table, rng)
 		v.ws.add(v, changeContent, table, rng)
 	}
+
 	recs := v.pub.list(table, rng)
 	v.st.noteRead(table, max(len(recs), 1))
 	return recs
@@ -99,6 +106,7 @@ func (v *View) keys(table, rng string) []string {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
+
 	return v.firstKeys(table, rng, math.MaxInt)
 }
 
@@ -115,5 +123,6 @@ func Exceeds[T any, P rowPtr[T]](v *View, rng string, n int) bool {
 	if v.ws != nil {
 		v.ws.add(v, changeMembers, table, rng)
 	}
+
 	return len(v.firstKeys(table, rng, n+1)) > n
 }

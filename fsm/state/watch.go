@@ -32,16 +32,20 @@ func NewWatchSetSince(index uint64) *WatchSet {
 func (ws *WatchSet) add(v *View, kind byte, table, name string) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
+
 	if ws.closed {
 		return
 	}
+
 	if ws.st == nil {
 		ws.st = v.st
 		ws.restores = v.pub.restores
 	}
+
 	if v.st != ws.st || v.pub.restores != ws.restores {
 		ws.stale = true
 	}
+
 	k := changeKeyOf(kind, table, name)
 	seen := min(v.pub.index, ws.since)
 	if at, ok := ws.reads[k]; !ok || seen < at {
@@ -64,6 +68,7 @@ func (ws *WatchSet) AddEvents(v *View, orgs ...string) {
 	if len(orgs) == 0 {
 		ws.add(v, changeEvent, tableEvents, "")
 	}
+
 	for _, org := range orgs {
 		ws.add(v, changeEvent, tableEvents, org)
 	}
@@ -79,12 +84,14 @@ func (ws *WatchSet) Wait(ctx context.Context) error {
 		<-ctx.Done()
 		return fmt.Errorf("wait for a change of nothing: %w", ctx.Err())
 	}
+
 	// Register first, then check for past changes, so that no change between the two is missed.
 	woken := ws.st.watchers.add(ws.reads)
 	defer ws.st.watchers.remove(ws.reads, woken)
 	if ws.stale || ws.st.changed(ws.restores, ws.reads) {
 		return nil
 	}
+
 	select {
 	case <-woken:
 		return nil
@@ -98,14 +105,17 @@ func (ws *WatchSet) Wait(ctx context.Context) error {
 func (s *Store) changed(restores uint64, keys map[changeKey]uint64) bool {
 	s.historyMu.RLock()
 	defer s.historyMu.RUnlock()
+
 	if s.pub.Load().restores != restores {
 		return true
 	}
+
 	for k, at := range keys {
 		if at < s.history.floor() || s.history.changedAfter(k, at) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -120,17 +130,21 @@ func (w *watchers) add(keys map[changeKey]uint64) chan struct{} {
 	ch := make(chan struct{}, 1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+
 	if w.waiters == nil {
 		w.waiters = map[changeKey]map[chan struct{}]struct{}{}
 	}
+
 	for k := range keys {
 		set := w.waiters[k]
 		if set == nil {
 			set = map[chan struct{}]struct{}{}
 			w.waiters[k] = set
 		}
+
 		set[ch] = struct{}{}
 	}
+
 	return ch
 }
 
@@ -152,6 +166,7 @@ func (w *watchers) wake(changed []changeKey) {
 	if len(w.waiters) == 0 {
 		return
 	}
+
 	for _, k := range changed {
 		for ch := range w.waiters[k] {
 			signal(ch)

@@ -34,6 +34,7 @@ func TestWatchWakesOnlyForChangedReads(t *testing.T) {
 		"name":   {func(v *state.View) { state.Find[item](v, "name/e/new") }, []string{"create member"}},
 		"parent": {func(v *state.View) { state.VersionOf[env](v, "e") }, []string{"edit parent", "delete parent"}},
 	}
+
 	for change, fn := range changes {
 		t.Run(change, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -55,6 +56,7 @@ func TestWatchWakesOnlyForChangedReads(t *testing.T) {
 						done <- name
 					}()
 				}
+
 				synctest.Wait() // all wait
 				update(t, db, fn)
 				synctest.Wait() // those concerned have ended
@@ -63,14 +65,17 @@ func TestWatchWakesOnlyForChangedReads(t *testing.T) {
 					name := <-done
 					woke[name] = *results[name]
 				}
+
 				for name, r := range reads {
 					want := false
 					for _, w := range r.wakes {
 						want = want || w == change
 					}
+
 					if want && woke[name] != nil {
 						t.Errorf("%s missed the change: %v", name, woke[name])
 					}
+
 					if !want && !errors.Is(woke[name], context.Canceled) {
 						t.Errorf("%s woke: %v", name, woke[name])
 					}
@@ -89,6 +94,7 @@ func TestWaitReportsEarlierChange(t *testing.T) {
 	if i, _ := state.Get[item](v, "1"); i.Count != 0 {
 		t.Errorf("the view moved: %+v", i)
 	}
+
 	if err := ws.Wait(t.Context()); err != nil {
 		t.Errorf("a change between view and wait was missed: %v", err)
 	}
@@ -125,6 +131,7 @@ func TestReadsDuringWaitAreNotWatched(t *testing.T) {
 			_, ok := state.Get[item](v, "b")
 			read <- ok
 		}()
+
 		synctest.Wait()
 		select {
 		case ok := <-read:
@@ -134,6 +141,7 @@ func TestReadsDuringWaitAreNotWatched(t *testing.T) {
 		default:
 			t.Error("the read waits for the wait")
 		}
+
 		put(t, db, &item{ID: "b", Env: "e", Name: "b2"})
 		synctest.Wait()
 		select {
@@ -141,10 +149,12 @@ func TestReadsDuringWaitAreNotWatched(t *testing.T) {
 			t.Errorf("what was read during the wait woke it: %v", err)
 		default:
 		}
+
 		put(t, db, &item{ID: "a", Env: "e", Name: "a2"})
 		if err := <-waited; err != nil {
 			t.Errorf("missed the change: %v", err)
 		}
+
 		cancel()
 	})
 }
@@ -166,15 +176,19 @@ func TestRestoreWakesWatchers(t *testing.T) {
 		if err := db.Store().Restore(snapshotOf(t, other)); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := <-done; err != nil {
 			t.Errorf("a waiter: %v", err)
 		}
+
 		if err := before.Wait(t.Context()); err != nil {
 			t.Errorf("one that waits after the restore: %v", err)
 		}
+
 		if i, _ := state.Get[item](db.Local(), "1"); i.Count != 42 {
 			t.Errorf("restored %+v", i)
 		}
+
 		if i, _ := state.Get[item](old, "1"); i.Count != 0 {
 			t.Errorf("the view from before the restore moved: %+v", i)
 		}
@@ -198,11 +212,13 @@ func TestWatchSetSince(t *testing.T) {
 			t.Errorf("%s has changed since %d: %v", c.key, c.since, got)
 		}
 	}
+
 	ws := state.NewWatchSet()
 	state.Get[item](db.Local().Watched(ws), "a")
 	if ws.Changed() {
 		t.Error("what was just read has changed")
 	}
+
 	if state.NewWatchSetSince(0).Changed() {
 		t.Error("nothing that was read has changed")
 	}
@@ -217,25 +233,31 @@ func TestAwait(t *testing.T) {
 		if same, err := v.Await(t.Context(), v.Index()); err != nil || same != v {
 			t.Errorf("an index that is there: %v", err)
 		}
+
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if _, err := v.Await(ctx, v.Index()+1); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("an index that does not come: %v", err)
 		}
+
 		got := make(chan *state.View)
 		go func() {
 			later, err := v.Await(t.Context(), v.Index()+1)
 			if err != nil {
 				t.Error(err)
 			}
+
 			got <- later
 		}()
+
 		synctest.Wait()
 		put(t, db, &item{ID: "a", Env: "e", Name: "a"})
 		later := <-got
 		if _, ok := state.Get[item](later, "a"); !ok || later.Index() != v.Index()+1 {
 			t.Errorf("index %d after %d", later.Index(), v.Index())
 		}
+
 		put(t, db, &item{ID: "a", Env: "e", Name: "b"})
 		if !ws.Changed() {
 			t.Error("what was read through the later view is not watched")

@@ -37,8 +37,10 @@ func (l *List) Set(text string) error {
 		if !slices.Contains(All(), p) {
 			return fmt.Errorf("%.40q is not one of %s", p, All())
 		}
+
 		*l = append(*l, p)
 	}
+
 	return nil
 }
 
@@ -50,6 +52,7 @@ func (l List) String() string {
 			words = append(words, string(p))
 		}
 	}
+
 	return strings.Join(words, ",")
 }
 
@@ -58,6 +61,7 @@ func (l List) Check(p Permission) error {
 	if l == nil || p == Inventory || slices.Contains(l, p) {
 		return nil
 	}
+
 	return fmt.Errorf("the machine does not allow %s: its owner can add that to allow in /etc/muster-agent/agent.yaml", p)
 }
 
@@ -69,5 +73,6 @@ func ForVerb(verb string) (Permission, bool) {
 	case "patch", "restart-stale", "reboot":
 		return Patch, true
 	}
+
 	return "", false
 }

@@ -21,10 +21,12 @@ func Write(path string, data []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := f.Write(data); err != nil {
 		Discard(f)
 		return err
 	}
+
 	return Commit(f, path)
 }
 
@@ -36,10 +38,12 @@ func Commit(f *os.File, path string) error {
 	if err == nil {
 		err = os.Rename(f.Name(), path)
 	}
+
 	if err != nil {
 		Discard(f)
 		return err
 	}
+
 	dir, _ := filepath.Split(path) // filepath.Dir would resolve ".." without regard to links
 	return SyncDir(dir + ".")
 }
@@ -56,12 +60,15 @@ func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil
 	}
+
 	f, err := os.Open(dir)
 	if err == nil {
 		err = errors.Join(f.Sync(), f.Close())
 	}
+
 	if err != nil && !errors.Is(err, syscall.EINVAL) && !errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("sync the directory: %w", err)
 	}
+
 	return nil
 }

@@ -27,9 +27,11 @@ func TestWriteIgnoresLeftoverOfCrash(t *testing.T) {
 	if got, _ := os.ReadFile(path); string(got) != "new" || info.Mode() != 0o600 {
 		t.Errorf("the file has %q and mode %s", got, info.Mode())
 	}
+
 	if got, _ := os.ReadFile(other); string(got) != "other" {
 		t.Errorf("the target of the leftover link has %q", got)
 	}
+
 	if files, _ := os.ReadDir(dir); len(files) != 1 {
 		t.Errorf("the directory has %v", files)
 	}
@@ -41,6 +43,7 @@ func TestFailedWriteLeavesNoTemporaryFile(t *testing.T) {
 	if err := Write(path, []byte("new")); err == nil {
 		t.Error("a directory was replaced")
 	}
+
 	if _, err := os.Lstat(path + ".new"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the temporary file: %v", err)
 	}
@@ -55,6 +58,7 @@ func TestCommitKeepsOldContentIfSyncFails(t *testing.T) {
 	if err := Commit(f, path); !errors.Is(err, fs.ErrClosed) {
 		t.Errorf("Commit = %v", err)
 	}
+
 	if got, _ := os.ReadFile(path); string(got) != "old" {
 		t.Errorf("the file has %q", got)
 	}

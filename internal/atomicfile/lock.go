@@ -13,9 +13,11 @@ func Lock(path string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := lockFile(f); err != nil {
 		_ = f.Close()
 		return nil, fmt.Errorf("lock %s: %w", path, err)
 	}
+
 	return f, nil
 }

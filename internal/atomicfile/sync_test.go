@@ -17,6 +17,7 @@ func TestWriteSyncsFileAndDirectory(t *testing.T) {
 		must(t, Write(path, []byte("new")))
 		return
 	}
+
 	dir := t.TempDir()
 	cmd := exec.Command("strace", "-f", "-y", "-e", "trace=fsync,/^rename", "-e",
 		"signal=none", os.Args[0], "-test.run=^"+t.Name()+"$")

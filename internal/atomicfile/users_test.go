@@ -27,21 +27,26 @@ func TestNoOtherCodeReplacesFiles(t *testing.T) {
 		"cmd/muster/internal/serve/node.go",       // directories
 		"internal/atomicfile/atomicfile.go",
 	}
+
 	var found []string
 	root := os.DirFS(filepath.Join("..", ".."))
 	must(t, fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() && (path == "test" || (len(path) > 1 && path[0] == '.')) {
 			return fs.SkipDir
 		}
+
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
 			return err
 		}
+
 		code, err := fs.ReadFile(root, path)
 		if bytes.Contains(code, []byte("os.Rename(")) {
 			found = append(found, path)
 		}
+
 		return err
 	}))
+
 	if !slices.Equal(found, renames) {
 		t.Errorf("these files call os.Rename; use atomicfile to replace a file:\n%s", strings.Join(found, "\n"))
 	}

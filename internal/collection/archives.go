@@ -52,6 +52,7 @@ func Excludes(patterns []string, relative string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -64,11 +65,13 @@ func (a *Archive) Validate(string) error {
 	if err := checkPath("path", a.Path); err != nil {
 		return err
 	}
+
 	for _, pattern := range a.Exclude {
 		if _, err := path.Match(pattern, ""); err != nil || !fs.ValidPath(pattern) {
 			return fmt.Errorf("exclude %.200q is not a relative pattern such as logs or conf/*.xml", pattern)
 		}
 	}
+
 	switch {
 	case strings.Contains(a.Path, "#"):
 		return errors.New("path must not contain #")
@@ -92,6 +95,7 @@ func (a *Archive) Validate(string) error {
 	case !a.Remote():
 		return checkPath("source", a.Source)
 	}
+
 	switch u, err := url.Parse(a.Source); {
 	case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") ||
 		strings.ContainsFunc(a.Source, unicode.IsSpace):
@@ -101,5 +105,6 @@ func (a *Archive) Validate(string) error {
 	case a.Checksum == "":
 		return errors.New("checksum is missing: a URL needs one, such as sha256: and the digits that sha256sum prints")
 	}
+
 	return nil
 }

@@ -40,6 +40,7 @@ func ParseMarker(line string) (name string, begins bool) {
 	if found := blockMarker.FindStringSubmatch(line); found != nil {
 		return found[2], found[1] == "BEGIN"
 	}
+
 	return "", false
 }
 
@@ -52,6 +53,7 @@ func (b *Block) Lines(name string) []string {
 	for line := range strings.Lines(b.Content) {
 		lines = append(lines, strings.TrimRight(line, "\r\n"))
 	}
+
 	return append(lines, marker("END"))
 }
 
@@ -62,6 +64,7 @@ func (b *Block) Validate(string) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case b.Comment != "" && (strings.Count(b.Comment, "%s") != 1 || strings.Contains(b.Comment, `"`)):
 		return errors.New(`comment must have %s once, and no quotation mark, as in "// %s" or "<!-- %s -->"`)
@@ -72,5 +75,6 @@ func (b *Block) Validate(string) error {
 	case b.After != "" && b.Before != "":
 		return errors.New("state either after or before")
 	}
+
 	return nil
 }

@@ -46,14 +46,17 @@ func (c *Certificate) Validate(string) error {
 	case strings.Count(c.Content, "-----BEGIN") > 1:
 		return errors.New("content has several certificates: give each a resource of its own")
 	}
+
 	// Package x509 refuses authorities that OpenSSL accepts, so the machine checks the rest.
 	var outline struct {
 		Body      []asn1.RawValue
 		Algorithm []asn1.RawValue
 		Signature asn1.BitString
 	}
+
 	if rest, err := asn1.Unmarshal(block.Bytes, &outline); err != nil || len(rest) > 0 || len(outline.Body) < 6 {
 		return errors.New("content is not a valid certificate: check it with openssl x509")
 	}
+
 	return nil
 }

@@ -49,6 +49,7 @@ func Get(name string) (Definition, bool) {
 			return d, true
 		}
 	}
+
 	return Definition{}, false
 }
 
@@ -57,6 +58,7 @@ func Noun(name string) string {
 	if d, ok := Get(name); ok {
 		return d.Noun
 	}
+
 	switch {
 	case name == "repos":
 		return "repository"
@@ -65,6 +67,7 @@ func Noun(name string) string {
 	case strings.HasPrefix(name, PluginPrefix):
 		return name
 	}
+
 	return strings.TrimSuffix(name, "s")
 }
 

@@ -63,16 +63,20 @@ func (c *Command) Validate(string) error {
 	case c.Interval != nil && c.Check == "":
 		return errors.New("interval is the time between two checks: add a check, or leave it out")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
 		if err := checkVariables(map[string]string{name: ""}); err != nil { // a value may have several lines
 			return err
 		}
+
 		if strings.ContainsRune(c.Environment[name], 0) {
 			return fmt.Errorf("environment: %s contains a NUL character", name)
 		}
 	}
+
 	if c.Directory == "" || c.Directory == "/" {
 		return checkLogin(c.User)
 	}
+
 	return cmp.Or(checkLogin(c.User), checkPath("directory", c.Directory))
 }

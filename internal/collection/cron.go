@@ -39,12 +39,14 @@ func (c *CronEntry) Validate(string) error {
 		c.Ensure == "absent" {
 		return err
 	}
+
 	for name, value := range c.Environment {
 		if len(name)+len(value) > maxCronText || (strings.Contains(value, `"`) && strings.Contains(value, "'")) {
 			return fmt.Errorf("environment: cron cannot read %.40s, which has both kinds of quotes or more than %d bytes",
 				name, maxCronText)
 		}
 	}
+
 	switch command := strings.TrimSpace(c.Command); {
 	case command == "":
 		return errors.New("command is missing")
@@ -54,6 +56,7 @@ func (c *CronEntry) Validate(string) error {
 		return errors.New(
 			"command has a double or final backslash, which versions of cron read differently: put it into a script")
 	}
+
 	return checkCronSchedule(strings.Fields(c.Schedule))
 }
 
@@ -62,9 +65,11 @@ func checkCronSchedule(fields []string) error {
 	if len(fields) == 1 && slices.Contains(strings.Fields(words), fields[0]) {
 		return nil
 	}
+
 	if len(fields) != 5 {
 		return errors.New("schedule must have five fields (minute, hour, day, month, weekday) or be one of " + words)
 	}
+
 	for i, f := range []cronField{
 		{"minute", 0, 59, ""}, {"hour", 0, 23, ""}, {"day", 1, 31, ""},
 		{"month", 1, 12, "jan feb mar apr may jun jul aug sep oct nov dec"}, {"weekday", 0, 7, "sun mon tue wed thu fri sat"},
@@ -76,6 +81,7 @@ func checkCronSchedule(fields []string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -90,9 +96,11 @@ func (f cronField) accepts(item string) bool {
 	if n, err := strconv.ParseUint(step, 10, 8); hasStep && (err != nil || n == 0 || int(n) > f.last+1) {
 		return false
 	}
+
 	if from, to, isRange := strings.Cut(span, "-"); isRange {
 		return f.number(from) >= f.first && f.number(from) <= f.number(to)
 	}
+
 	return span == "*" || (!hasStep && f.number(span) >= f.first)
 }
 
@@ -101,8 +109,10 @@ func (f cronField) number(text string) int {
 	if i := slices.Index(strings.Fields(f.words), strings.ToLower(text)); i >= 0 {
 		return f.first + i
 	}
+
 	if n, err := strconv.ParseUint(text, 10, 8); err == nil && int(n) <= f.last {
 		return int(n)
 	}
+
 	return -1
 }

@@ -21,17 +21,21 @@ func Decode(id string, want json.RawMessage, into Attributes) error {
 	if err := Unmarshal(want, into); err != nil {
 		return err
 	}
+
 	if err := checkTags(reflect.ValueOf(into)); err != nil {
 		return err
 	}
+
 	if err := into.Validate(id); err != nil {
 		return err
 	}
+
 	// The name in the application is not known here: any text may stand in its place.
 	before, after, named := strings.Cut(into.ID("\x00"), "\x00")
 	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || (!named && rest != "") {
 		return fmt.Errorf("the attributes describe %q, not %q", into.ID("NAME"), id)
 	}
+
 	return nil
 }
 
@@ -51,17 +55,20 @@ func checkTags(v reflect.Value) error {
 			if value.IsZero() && name != "" && name != "-" && options == "" {
 				return fmt.Errorf("attribute %q is missing", name)
 			}
+
 			known := f.Tag.Get("enum")
 			if known != "" && value.Kind() == reflect.String && !value.IsZero() &&
 				!slices.Contains(strings.Split(known, ","), value.String()) {
 				return fmt.Errorf("%s %.40q is not known; use one of %s",
 					name, value.String(), strings.ReplaceAll(known, ",", ", "))
 			}
+
 			if err := checkTags(value); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -76,6 +83,7 @@ func checkPath(attribute, name string) error {
 	case path.Clean(name) != name:
 		return fmt.Errorf("%s %.200q is not clean: write %.200q", attribute, name, path.Clean(name))
 	}
+
 	return nil
 }
 
@@ -85,17 +93,21 @@ func Unmarshal(want json.RawMessage, into any) error {
 	if len(bytes.TrimSpace(want)) == 0 {
 		return nil
 	}
+
 	// One pass is enough for valid attributes without null. The rest handles null and explains mistakes.
 	if !bytes.Contains(want, []byte("null")) && jsonv2.Unmarshal(want, into, jsonv2.RejectUnknownMembers(true)) == nil {
 		return nil
 	}
+
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(want, &given); err != nil || given == nil {
 		if err == nil {
 			err = errors.New("it is null")
 		}
+
 		return fmt.Errorf("the wanted attributes are not a JSON object: %w", err)
 	}
+
 	known := attributes(reflect.TypeOf(into).Elem())
 	for name, value := range given {
 		if !slices.Contains(known, name) {
@@ -103,16 +115,20 @@ func Unmarshal(want json.RawMessage, into any) error {
 			if near := typo.Nearest(fmt.Sprintf("%.40s", name), known); near != "" {
 				hint = fmt.Sprintf("; did you mean %q?", near)
 			}
+
 			return fmt.Errorf("unknown attribute %q; known are %s%s", name, strings.Join(known, ", "), hint)
 		}
+
 		if string(value) == "null" {
 			delete(given, name)
 		}
 	}
+
 	clean, err := json.Marshal(given)
 	if err != nil {
 		return fmt.Errorf("the wanted attributes: %w", err)
 	}
+
 	decoder := json.NewDecoder(bytes.NewReader(clean))
 	decoder.DisallowUnknownFields() // in nested objects
 	if err := decoder.Decode(into); err != nil {
@@ -120,8 +136,10 @@ func Unmarshal(want json.RawMessage, into any) error {
 		if errors.As(err, &wrong) {
 			return typeError(wrong)
 		}
+
 		return fmt.Errorf("the wanted attributes: %w", err)
 	}
+
 	return nil
 }
 
@@ -132,6 +150,7 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 	if wrong.Value == "array" || wrong.Value == "object" {
 		found = "an " + wrong.Value
 	}
+
 	switch wrong.Type.Kind() {
 	case reflect.String:
 		wanted = "a string"
@@ -145,6 +164,7 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 	case reflect.Map, reflect.Struct:
 		wanted = "an object"
 	}
+
 	return fmt.Errorf("attribute %q cannot be %s: write %s", wrong.Field, found, wanted)
 }
 
@@ -155,6 +175,7 @@ func attributes(t reflect.Type) []string {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return names
 }

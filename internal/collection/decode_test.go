@@ -19,6 +19,7 @@ func TestDecodeNamesTheMistake(t *testing.T) {
 	if err := Decode("/a#x", []byte(`{"path":"/a","parts":[{"kind":"b"}]}`), new(sample)); err != nil {
 		t.Fatal(err)
 	}
+
 	for want, text := range map[string]string{
 		`{}`:                                   `"path" is missing`,
 		`{"path":"a"}`:                         "absolute",
@@ -39,15 +40,18 @@ func FuzzAttributes(f *testing.F) {
 	for _, d := range List() {
 		f.Add(d.Name, "example", []byte(d.Example))
 	}
+
 	f.Fuzz(func(t *testing.T, collection, name string, want []byte) {
 		d, ok := Get(collection)
 		if !ok {
 			return
 		}
+
 		attributes := d.New()
 		if Unmarshal(want, attributes) != nil {
 			return
 		}
+
 		if id := attributes.ID(name); Decode(id, want, d.New()) == nil && id == "" && name != "" {
 			t.Errorf("%s accepts %s without an id", collection, want)
 		}

@@ -16,16 +16,20 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 		if err != nil || !IsTemplate(text) {
 			return text
 		}
+
 		var result json.RawMessage
 		var typed any
 		if result, err = evaluate(text); err == nil {
 			err = decodeExact(result, &typed)
 		}
+
 		if typed == nil {
 			return omitted{}
 		}
+
 		return typed
 	})
+
 	return convert(value, t), err
 }
 
@@ -38,9 +42,11 @@ func convert(value any, t reflect.Type) any {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	if t == reflect.TypeFor[json.RawMessage]() || (t != nil && t.Kind() == reflect.Interface) {
 		t = nil
 	}
+
 	switch v := value.(type) {
 	case omitted:
 		return nil
@@ -62,8 +68,10 @@ func convert(value any, t reflect.Type) any {
 				out[name] = convert(member, memberType(t, name))
 			}
 		}
+
 		return out
 	}
+
 	return value
 }
 
@@ -77,6 +85,7 @@ func convertList(list []any, t reflect.Type) []any {
 			out = append(out, convert(element, of))
 		}
 	}
+
 	return out
 }
 

@@ -67,11 +67,13 @@ func (f *Firewall) Validate(id string) error {
 	case len(f.Rules) == 0 && f.Policy == nil && f.Ensure != "absent":
 		return errors.New("rules and policy are missing: state at least one of them")
 	}
+
 	for i, r := range f.Rules {
 		if err := r.validate(); err != nil {
 			return fmt.Errorf("rule %d: %w", i+1, err)
 		}
 	}
+
 	return nil
 }
 
@@ -85,22 +87,27 @@ func (r FirewallRule) validate() error {
 	case !regexp.MustCompile(`^(\w[\w.-]*\*?)?$`).MatchString(r.Interface) || len(r.Interface) > 15:
 		return errors.New("interface must be a name of at most 15 characters, such as eth0 or veth*")
 	}
+
 	for i, port := range r.Ports {
 		if _, _, ok := ParsePorts(port); !ok {
 			return fmt.Errorf(`entry %d of ports must be a number from 1 to 65535, or a range such as "8000-8100"`, i+1)
 		}
 	}
+
 	from4, from6, err := ParseNetworks(r.Sources)
 	if err != nil {
 		return fmt.Errorf("sources: %w", err)
 	}
+
 	to4, to6, err := ParseNetworks(r.Destinations)
 	if err != nil {
 		return fmt.Errorf("destinations: %w", err)
 	}
+
 	if r.Sources != nil && r.Destinations != nil && (from4 == nil || to4 == nil) && (from6 == nil || to6 == nil) {
 		return errors.New("sources and destinations have no IP version in common, so no packet can match")
 	}
+
 	return nil
 }
 
@@ -110,6 +117,7 @@ func ParsePorts(entry any) (first, last int, ok bool) {
 	if !isRange {
 		to = from
 	}
+
 	first, firstErr := strconv.Atoi(from)
 	last, lastErr := strconv.Atoi(to)
 	return first, last, firstErr == nil && lastErr == nil && 1 <= first && first <= last && last <= 65535
@@ -122,6 +130,7 @@ func ParseNetworks(entries []string) (v4, v6 []string, err error) {
 		if address, err := netip.ParseAddr(entry); err == nil && address.Zone() == "" {
 			network = netip.PrefixFrom(address, address.BitLen())
 		}
+
 		switch {
 		case !network.IsValid() || network.Addr().Is4In6():
 			return nil, nil, fmt.Errorf("entry %d must be an address or a network, such as 192.0.2.7 or 2001:db8::/32", i+1)
@@ -131,5 +140,6 @@ func ParseNetworks(entries []string) (v4, v6 []string, err error) {
 			v6 = append(v6, network.Masked().String())
 		}
 	}
+
 	return v4, v6, nil
 }

@@ -48,6 +48,7 @@ func (c *Checkout) Validate(string) error {
 	if err := checkPath("path", c.Path); err != nil {
 		return err
 	}
+
 	u, err := url.Parse(c.URL)
 	switch {
 	case c.Revision != "" &&
@@ -67,5 +68,6 @@ func (c *Checkout) Validate(string) error {
 	case c.Password != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https")):
 		return errors.New("password needs an https or http url: state key for SSH")
 	}
+
 	return nil
 }

@@ -25,5 +25,6 @@ func (h *Hostname) Validate(string) error {
 	if len(h.Name) > 64 || !matchesWhole(`[[:alnum:]]+((-+|\.)[[:alnum:]]+)*`, h.Name) {
 		return errors.New("name must have up to 64 characters: letters and digits, with hyphens or a dot between them")
 	}
+
 	return nil
 }

@@ -35,14 +35,17 @@ func (h *HostsEntry) Validate(string) error {
 	if len(h.Addresses) == 0 && h.Ensure != "absent" {
 		return errors.New("addresses is missing: state at least one")
 	}
+
 	if slices.Contains(h.Aliases, "localhost") {
 		return errors.New("aliases cannot contain localhost: make it the name")
 	}
+
 	for i, text := range h.Addresses {
 		if address, err := netip.ParseAddr(text); err != nil || address.Zone() != "" {
 			return fmt.Errorf("addresses: item %d is not an IP address such as 192.0.2.7 or 2001:db8::7", i+1)
 		}
 	}
+
 	return cmp.Or(checkHostNames("name", h.Name), checkHostNames("aliases", h.Aliases...))
 }
 
@@ -52,5 +55,6 @@ func checkHostNames(attribute string, names ...string) error {
 			return fmt.Errorf("%s: a host name has up to 253 letters, digits, hyphens and single dots", attribute)
 		}
 	}
+
 	return nil
 }

@@ -44,6 +44,7 @@ func (k *INIKey) Validate(string) error {
 	case strings.HasSuffix(strings.TrimSpace(value), `\`):
 		return errors.New("value ends with a backslash, which would join it with the next line")
 	}
+
 	return cmp.Or(checkEditedFile(k.Path, k.Owner, k.Mode, k.Validator),
 		checkOneLine("section", k.Section), checkOneLine("key", k.Key), checkOneLine("value", value))
 }

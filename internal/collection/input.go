@@ -20,5 +20,6 @@ func InputFile(collection string, want json.RawMessage) string {
 	case collection == "links" && json.Unmarshal(want, &link) == nil && link.Hard() && link.Force:
 		return link.Target
 	}
+
 	return ""
 }

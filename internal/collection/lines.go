@@ -38,6 +38,7 @@ func (l *Line) ID(name string) string {
 	if l.Match != "" {
 		return l.Path + "#~" + l.Match
 	}
+
 	return l.Path + "#" + name
 }
 
@@ -48,6 +49,7 @@ func (l *Line) Validate(string) error {
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case strings.TrimSpace(l.Line) == "" && (l.Ensure != "absent" || l.Match == ""):
 		return errors.New("line is missing: state the whole line")
@@ -56,6 +58,7 @@ func (l *Line) Validate(string) error {
 	case l.Match != "" && regexp.MustCompile(l.Match).MatchString(""):
 		return errors.New("match also matches an empty text, and so perhaps every line: make it more specific")
 	}
+
 	return nil
 }
 
@@ -66,11 +69,13 @@ func checkLinePattern(attribute, text string) error {
 	if len(text) > 512 {
 		return fmt.Errorf("%s is longer than 512 bytes", attribute)
 	}
+
 	if _, err := pattern.Cost(text, maxLinePattern); errors.Is(err, pattern.ErrTooLarge) {
 		return fmt.Errorf("%s: %w", attribute, err)
 	} else if err != nil {
 		return fmt.Errorf("%s is not a regular expression in the syntax of RE2, which has no lookahead or backreferences",
 			attribute)
 	}
+
 	return checkOneLine(attribute, text)
 }

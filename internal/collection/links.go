@@ -38,10 +38,12 @@ func (l *Link) Validate(string) error {
 	if err := checkPath("path", l.Path); err != nil {
 		return err
 	}
+
 	leadsTo := path.Clean(l.Target)
 	if !path.IsAbs(leadsTo) {
 		leadsTo = path.Join(path.Dir(l.Path), leadsTo)
 	}
+
 	switch {
 	case l.Target == "" && (l.Ensure != "absent" || l.Hard()):
 		return errors.New("target is missing: say what the link points to")
@@ -54,5 +56,6 @@ func (l *Link) Validate(string) error {
 	case l.Hard():
 		return checkPath("target", l.Target)
 	}
+
 	return nil
 }

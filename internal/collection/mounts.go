@@ -44,6 +44,7 @@ func (m *Mount) Validate(string) error {
 		checkOneLine("options", m.Options)); err != nil || m.Ensure == "absent" {
 		return err
 	}
+
 	switch {
 	case !matchesWhole(`[^-#\s].*`, m.Device):
 		return errors.New("device must say what is mounted, and cannot begin with -, # or a space")
@@ -63,5 +64,6 @@ func (m *Mount) Validate(string) error {
 	case m.HasOption("bind"):
 		return checkPath("device", m.Device)
 	}
+
 	return nil
 }

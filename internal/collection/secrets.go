@@ -28,21 +28,25 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 	if !bytes.Contains(want, []byte(`"`+SecretsMember+`"`)) {
 		return want, s
 	}
+
 	given, _ := ParseObject(want)
 	if given[SecretsMember] == nil || json.Unmarshal(encode(given[SecretsMember]), &s) != nil {
 		return want, Secrets{}
 	}
+
 	delete(given, SecretsMember)
 	for name, value := range given {
 		if !slices.Contains(s.Attributes, name) {
 			s.public = append(s.public, name)
 			continue
 		}
+
 		MapTexts(value, func(text string) any {
 			s.Texts = append(s.Texts, text)
 			return nil
 		})
 	}
+
 	return encode(given), s
 }
 
@@ -52,6 +56,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 	if len(s.Attributes) == 0 || state == nil {
 		return state
 	}
+
 	out := make(map[string]any, len(state))
 	for name, value := range state {
 		_, isBool := value.(bool)
@@ -68,6 +73,7 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 			out[name] = Mask
 		}
 	}
+
 	return out
 }
 
@@ -80,6 +86,7 @@ func (s Secrets) MaskText(text string) string {
 	if len(s.Texts) == 0 {
 		return text
 	}
+
 	parts := map[string]bool{}
 	for _, secret := range s.Texts {
 		size := min(len(secret), maskedPart)
@@ -87,6 +94,7 @@ func (s Secrets) MaskText(text string) string {
 			parts[secret[i:i+size]] = true
 		}
 	}
+
 	var out strings.Builder
 	end := -1 // of the masked stretch
 	for i := range len(text) {
@@ -94,15 +102,19 @@ func (s Secrets) MaskText(text string) string {
 			if !parts[text[i:i+size]] {
 				continue
 			}
+
 			if i > end {
 				out.WriteString(Mask)
 			}
+
 			end = max(end, i+size)
 		}
+
 		if i >= end {
 			out.WriteByte(text[i])
 		}
 	}
+
 	return strings.ToValidUTF8(out.String(), "")
 }
 
@@ -111,6 +123,7 @@ func (s Secrets) MaskError(err error) error {
 	if err == nil || len(s.Texts) == 0 {
 		return err
 	}
+
 	return &maskedError{s.MaskText(err.Error()), err}
 }
 

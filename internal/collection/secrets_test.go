@@ -14,6 +14,7 @@ func TestSecretsAreCutAndMasked(t *testing.T) {
 	if strings.Contains(string(want), SecretsMember) || !strings.Contains(string(want), "horse") {
 		t.Errorf("the collection gets %s", want)
 	}
+
 	state := s.MaskState(map[string]any{
 		"line":    "an older secret",
 		"digest":  "12ab",
@@ -21,9 +22,11 @@ func TestSecretsAreCutAndMasked(t *testing.T) {
 		"path":    "/a",
 		"present": true,
 	})
+
 	if got := fmt.Sprint(state); got != "map[digest:*** edits:[f] line:*** path:/a present:true]" {
 		t.Errorf("the state is %s", got)
 	}
+
 	err := s.MaskError(fmt.Errorf(`near q"z, in 'correct-ho...': %w`, fs.ErrInvalid))
 	if err.Error() != "near ***, in '***...': invalid argument" || !errors.Is(err, fs.ErrInvalid) {
 		t.Errorf("the error is %v", err)

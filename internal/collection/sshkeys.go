@@ -31,6 +31,7 @@ func (s *SSHKeys) ID(name string) string {
 	if s.Exclusive {
 		return s.User
 	}
+
 	return s.User + "#" + name
 }
 
@@ -41,6 +42,7 @@ func (s *SSHKeys) Validate(string) error {
 	} else if !removeAll && len(s.Keys) == 0 {
 		return errors.New("keys is missing: state at least one public key")
 	}
+
 	seen := map[string]bool{}
 	for i, line := range s.Keys {
 		key, ok := ParseAuthorizedKey(line)
@@ -52,11 +54,14 @@ func (s *SSHKeys) Validate(string) error {
 		case seen[key.Data]:
 			return fmt.Errorf("keys: item %d repeats an earlier key", i+1)
 		}
+
 		if err := cmp.Or(checkOneLine("it", strings.TrimSpace(line)), checkKeyOptions(key.Options)); err != nil {
 			return fmt.Errorf("keys: item %d: %w", i+1, err)
 		}
+
 		seen[key.Data] = true
 	}
+
 	return checkLogin(s.User)
 }
 
@@ -69,6 +74,7 @@ func checkKeyOptions(options string) error {
 	if options != "" && !matchesWhole(`(?i)((`+flag+`|`+valued+`),)+`, options+",") {
 		return errors.New("an option is unknown to sshd, or its value is not in double quotes")
 	}
+
 	return nil
 }
 
@@ -81,17 +87,20 @@ func ParseAuthorizedKey(line string) (AuthorizedKey, bool) {
 	if strings.HasPrefix(line, "#") {
 		return AuthorizedKey{}, false
 	}
+
 	var key AuthorizedKey
 	key.Type, line = cutKeyField(line)
 	if !strings.HasPrefix(line, "AAAA") { // every key begins with a small length
 		key.Options = key.Type
 		key.Type, line = cutKeyField(line)
 	}
+
 	encoded, comment := cutKeyField(line)
 	data, err := base64.StdEncoding.DecodeString(encoded)
 	if err != nil || !strings.HasPrefix(encoded, "AAAA") {
 		return AuthorizedKey{}, false
 	}
+
 	key.Data = string(data)
 	key.Comment = comment
 	return key, true
@@ -110,6 +119,7 @@ func cutKeyField(text string) (field, rest string) {
 			return text[:i], strings.TrimSpace(text[i:])
 		}
 	}
+
 	return text, ""
 }
 
@@ -123,8 +133,10 @@ func (k AuthorizedKey) complete() bool {
 		if int64(size) > int64(len(data)) {
 			return false
 		}
+
 		fields = append(fields, string(data[:size]))
 		data = data[size:]
 	}
+
 	return len(data) == 0 && len(fields) > 1 && fields[0] == k.Type
 }

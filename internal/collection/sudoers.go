@@ -28,15 +28,19 @@ func (s *Sudoers) Validate(string) error {
 	if strings.TrimSpace(s.Content) == "" && s.Ensure != "absent" {
 		return errors.New("content is missing: state the rules")
 	}
+
 	if strings.ContainsAny(s.Content, "\r\x00") {
 		return errors.New("content contains a carriage return or NUL: end lines with a line feed alone")
 	}
+
 	// visudo accepts these in a copy, but they break the policy once the file is in its place.
 	if matchesWhole(`(?s).*\\[ \t]*\n?`, s.Content) {
 		return errors.New("content ends with a backslash, which would join it with the next file")
 	}
+
 	if matchesWhole(`(?s)(.*\n)?[ \t]*[@#]include(dir)?[ \t]+"?/etc/sudoers(\.d/*)?"?(\s.*)?`, s.Content) {
 		return errors.New("content includes /etc/sudoers or /etc/sudoers.d, and so itself: remove that line")
 	}
+
 	return nil
 }

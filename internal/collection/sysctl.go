@@ -29,10 +29,12 @@ func (s *Sysctl) ID(string) string {
 	if i := strings.IndexAny(key, "./"); i >= 0 && key[i] == '/' {
 		key = strings.NewReplacer(".", "/", "/", ".").Replace(key)
 	}
+
 	parts := strings.Split(key, ".")
 	if last := len(parts) - 1; last > 4 && parts[0] == "net" && (parts[2] == "conf" || parts[2] == "neigh") {
 		return strings.Join(parts[:3], ".") + "." + strings.Join(parts[3:last], "/") + "." + parts[last]
 	}
+
 	return key
 }
 
@@ -48,5 +50,6 @@ func (s *Sysctl) Validate(string) error {
 	case s.Persist != nil && !*s.Persist && s.Apply != nil && !*s.Apply:
 		return errors.New("persist and apply are both false, so the value would have no effect")
 	}
+
 	return checkOneLine("value", *s.Value)
 }

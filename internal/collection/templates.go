@@ -23,9 +23,11 @@ func ParseObject(attributes json.RawMessage) (map[string]any, error) {
 	if len(attributes) > 0 && decodeExact(attributes, &out) != nil {
 		return map[string]any{}, errors.New("attributes must be an object")
 	}
+
 	if out == nil {
 		out = map[string]any{}
 	}
+
 	maps.DeleteFunc(out, func(_ string, v any) bool { return v == nil })
 	return out, nil
 }
@@ -47,6 +49,7 @@ func mapTyped(v any, t reflect.Type, replace func(text string, t reflect.Type) a
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	switch v := v.(type) {
 	case string:
 		return replace(v, t)
@@ -55,14 +58,17 @@ func mapTyped(v any, t reflect.Type, replace func(text string, t reflect.Type) a
 		for i := range v {
 			out[i] = mapTyped(v[i], memberType(t, ""), replace)
 		}
+
 		return out
 	case map[string]any:
 		out := make(map[string]any, len(v))
 		for _, name := range slices.Sorted(maps.Keys(v)) {
 			out[name] = mapTyped(v[name], memberType(t, name), replace)
 		}
+
 		return out
 	}
+
 	return v
 }
 
@@ -75,6 +81,7 @@ func memberType(t reflect.Type, name string) reflect.Type {
 	case t.Kind() == reflect.Struct:
 		return fieldNamed(t, name).Type
 	}
+
 	return nil
 }
 
@@ -84,6 +91,7 @@ func fieldNamed(t reflect.Type, name string) reflect.StructField {
 			return f
 		}
 	}
+
 	return reflect.StructField{}
 }
 
@@ -92,6 +100,7 @@ func (d Definition) field(attribute string) reflect.StructField {
 	if d.New == nil {
 		return reflect.StructField{}
 	}
+
 	return fieldNamed(reflect.TypeOf(d.New()).Elem(), attribute)
 }
 
@@ -114,13 +123,16 @@ func (d Definition) Render(
 		if err != nil || !IsTemplate(text) {
 			return text
 		}
+
 		text, err = render(text)
 		var typed any
 		if t == nil || t.Kind() == reflect.String || !json.Valid([]byte(text)) || decodeExact([]byte(text), &typed) != nil {
 			return text
 		}
+
 		return typed
 	})
+
 	return value, err
 }
 
@@ -130,6 +142,7 @@ func (d Definition) IDOf(name string, attributes json.RawMessage) string {
 	if json.Unmarshal(attributes, into) == nil {
 		return into.ID(name)
 	}
+
 	given, _ := ParseObject(attributes)
 	maps.DeleteFunc(given, func(attribute string, _ any) bool { return d.field(attribute).Tag.Get("id") == "" })
 	_ = json.Unmarshal(encode(given), into) // Check reports the mistakes
@@ -158,12 +171,15 @@ func (d Definition) Check(id string, given map[string]any, templated []string) e
 				"put it into a secret setting, and write ${KEY} here", name)
 		}
 	}
+
 	if len(templated) == 0 {
 		return Decode(id, encode(given), d.New())
 	}
+
 	if err := Unmarshal(encode(shapes), d.New()); err != nil {
 		return err
 	}
+
 	return d.checkLiterals(id, given, templated)
 }
 
@@ -171,6 +187,7 @@ func nullIfTemplate(text string) any {
 	if IsTemplate(text) {
 		return nil
 	}
+
 	return text
 }
 
@@ -183,20 +200,25 @@ func (d Definition) checkLiterals(id string, given map[string]any, templated []s
 	for _, name := range templated {
 		trial[name] = example[name]
 	}
+
 	if err := Unmarshal(encode(trial), into); err != nil {
 		return err
 	}
+
 	if err := checkTags(reflect.ValueOf(into)); err != nil {
 		return err
 	}
+
 	err := into.Validate(id)
 	if err == nil {
 		return nil
 	}
+
 	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	involved := func(name string) bool { return slices.Contains(words, name) || d.field(name).Tag.Get("enum") != "" }
 	if len(words) == 0 || given[words[0]] == nil || slices.ContainsFunc(templated, involved) {
 		return nil
 	}
+
 	return err
 }

@@ -20,10 +20,12 @@ func checkOneLine(attribute string, values ...string) error {
 		if strings.ContainsFunc(value, func(r rune) bool { return r != '\t' && unicode.IsControl(r) }) {
 			return fmt.Errorf("%s contains a line break or another control character", attribute)
 		}
+
 		if len(value) > maxLineLength {
 			return fmt.Errorf("%s is longer than %d bytes", attribute, maxLineLength)
 		}
 	}
+
 	return nil
 }
 
@@ -37,12 +39,15 @@ func checkEditedFile(path, owner, mode string, validate []string) error {
 	if err := checkLogin(owner); err != nil {
 		return fmt.Errorf("owner: the %w", err)
 	}
+
 	if mode != "" && !matchesWhole(`0?[4-7][0-7]{2}`, mode) {
 		return errors.New(`mode must be three octal digits that let the owner read, such as "600"`)
 	}
+
 	if strings.Contains(path, "#") {
 		return errors.New("path cannot contain #")
 	}
+
 	return cmp.Or(CheckValidator(validate), checkPath("path", path))
 }
 
@@ -51,6 +56,7 @@ func CheckValidator(validate []string) error {
 	if len(validate) > 0 && !strings.Contains(strings.Join(validate[1:], " "), "%s") {
 		return errors.New(`validate needs an argument with %s for the file to check, as in ["sshd", "-t", "-f", "%s"]`)
 	}
+
 	return nil
 }
 
@@ -59,6 +65,7 @@ func checkLogin(user string) error {
 	if user != "" && (len(user) > 64 || !matchesWhole(`\w[\w.@-]*`, user)) {
 		return errors.New("user must be a login name: up to 64 letters, digits and _ . @ -")
 	}
+
 	return nil
 }
 
@@ -68,9 +75,11 @@ func checkVariables(environment map[string]string) error {
 		if !matchesWhole(`[A-Za-z_]\w*`, name) {
 			return fmt.Errorf("environment: %.40q is not the name of a variable", name)
 		}
+
 		if err := checkOneLine("environment: "+name, environment[name]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -42,5 +42,6 @@ func (t *Timer) Validate(string) error {
 	case strings.Contains(strings.Join(t.Command, ""), "\x00"):
 		return errors.New("command contains a NUL character")
 	}
+
 	return cmp.Or(checkLogin(t.User), checkVariables(t.Environment))
 }

@@ -24,5 +24,6 @@ func (t *Timezone) Validate(string) error {
 	if len(t.Zone) > 64 || !matchesWhole(`[A-Z][\w+-]*(/[\w+-]+)*`, t.Zone) {
 		return errors.New("zone must be a name such as Europe/Brussels or UTC")
 	}
+
 	return nil
 }

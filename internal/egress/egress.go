@@ -48,19 +48,23 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	if err != nil {
 		return nil, fmt.Errorf("split the address: %w", err)
 	}
+
 	addrs, err := d.lookUp(ctx, host)
 	if err != nil {
 		return nil, err
 	}
+
 	if len(addrs) == 0 || slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !d.Allowed(a) }) {
 		return nil, &ForbiddenError{host, d.option}
 	}
+
 	for _, a := range addrs {
 		var conn net.Conn
 		if conn, err = d.Dial(ctx, network, net.JoinHostPort(a.String(), port)); err == nil {
 			return anonymousConn{conn}, nil
 		}
 	}
+
 	return nil, withoutAddresses(err)
 }
 
@@ -69,10 +73,12 @@ func (d *Dialer) lookUp(ctx context.Context, host string) ([]netip.Addr, error) 
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
 	}
+
 	addrs, err := d.Resolve(ctx, host)
 	if dns, ok := errors.AsType[*net.DNSError](err); err == nil || (ok && dns.IsNotFound) {
 		return addrs, nil
 	}
+
 	return nil, &net.DNSError{Name: host, Err: "the name cannot be resolved now", IsTemporary: true, UnwrapErr: ctx.Err()}
 }
 
@@ -80,6 +86,7 @@ func withoutAddresses(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return &net.OpError{Op: op.Op, Net: op.Net, Err: op.Err}
 	}
+
 	return err
 }
 
@@ -103,15 +110,18 @@ func (d *Dialer) Allowed(a netip.Addr) bool {
 	if a.Zone() != "" {
 		return false
 	}
+
 	a = a.Unmap()
 	for _, p := range d.allow {
 		if p.Contains(a) {
 			return true
 		}
 	}
+
 	if inner, ok := embeddedIPv4(a); ok {
 		return d.Allowed(inner)
 	}
+
 	return isPublic(a)
 }
 
@@ -125,6 +135,7 @@ func embeddedIPv4(a netip.Addr) (netip.Addr, bool) {
 	case netip.MustParsePrefix("2002::/16").Contains(a):
 		return netip.AddrFrom4([4]byte(b[2:6])), true
 	}
+
 	return netip.Addr{}, false
 }
 
@@ -143,10 +154,12 @@ func isPublic(a netip.Addr) bool {
 		a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
 		return false
 	}
+
 	for _, p := range reserved() {
 		if netip.MustParsePrefix(p).Contains(a) {
 			return false
 		}
 	}
+
 	return true
 }

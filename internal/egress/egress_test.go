@@ -19,6 +19,7 @@ func TestErrorsRevealNoAddressOfTheSite(t *testing.T) {
 		_, err = d.DialContext(t.Context(), "tcp", "db.internal:22")
 		return err.Error()
 	}
+
 	private := failure([]netip.Addr{netip.MustParseAddr("10.1.2.3")}, nil)
 	unknown := failure(nil, &net.DNSError{
 		Err:        "no such host",
@@ -26,11 +27,13 @@ func TestErrorsRevealNoAddressOfTheSite(t *testing.T) {
 		Server:     "10.0.0.53:53",
 		IsNotFound: true,
 	})
+
 	late := failure(nil, &net.DNSError{
 		Err:       "read udp 10.0.0.7:4->10.0.0.53:53: i/o timeout",
 		Server:    "10.0.0.53:53",
 		IsTimeout: true,
 	})
+
 	if private != unknown || strings.Contains(private+late, "10.") {
 		t.Errorf("a private name: %s\nan unknown one: %s\nwithout a resolver: %s", private, unknown, late)
 	}
@@ -41,11 +44,13 @@ func TestErrorsOfConnectionsHaveNoAddresses(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	d := New([]netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}, "allow")
 	conn, err := d.DialContext(t.Context(), "tcp", ln.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = conn.SetDeadline(time.Unix(1, 0))
 	_, read := conn.Read(make([]byte, 1))
 	_, write := io.WriteString(conn, "x")

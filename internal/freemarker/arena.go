@@ -31,6 +31,7 @@ func (a *arena[T]) close(list []T) []T {
 	if free := a.room[len(a.room):cap(a.room)]; len(list) > 0 && len(list) <= len(free) && &list[0] == &free[0] {
 		a.room = a.room[:len(a.room)+len(list)]
 	}
+
 	return list[:len(list):len(list)]
 }
 

@@ -22,12 +22,15 @@ func TestArena(t *testing.T) {
 			list = append(list, n+i)
 			same = append(same, n+i)
 		}
+
 		all = append(all, lists.close(list))
 		want = append(want, same)
 	}
+
 	for n := range got {
 		_ = append(all[n], -1)
 	}
+
 	for n := range got {
 		if *got[n] != n || !slices.Equal(all[n], want[n]) {
 			t.Fatalf("%d: %d and %v", n, *got[n], all[n])

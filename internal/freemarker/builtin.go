@@ -35,6 +35,7 @@ func findBuiltin(name string) (builtin, bool) {
 			return b, true
 		}
 	}
+
 	return builtin{}, false
 }
 
@@ -44,8 +45,10 @@ func snake(name string) string {
 		if unicode.IsUpper(c) && i > 0 {
 			b.WriteByte('_')
 		}
+
 		b.WriteRune(unicode.ToLower(c))
 	}
+
 	return b.String()
 }
 
@@ -58,10 +61,12 @@ func (x *builtinExpr) eval(r *renderer) *Value {
 	default:
 		c.v = r.need(x.of)
 	}
+
 	v := x.spec.fn(c)
 	if v != nil && v.kind == kindText {
 		r.charge(x.start, len(v.text))
 	}
+
 	return v
 }
 
@@ -79,6 +84,7 @@ func (c *call) text() string {
 	if !c.v.isText() && c.v.kind != kindNumber && (c.v.kind != kindBool || c.r.format.yes == "") {
 		c.wrong("strings")
 	}
+
 	return c.r.text(c.x.of, c.v)
 }
 
@@ -86,6 +92,7 @@ func (c *call) num() decimal {
 	if c.v.kind != kindNumber {
 		c.wrong("numbers")
 	}
+
 	return c.v.num
 }
 
@@ -93,6 +100,7 @@ func (c *call) list() *Value {
 	if !c.v.isList() {
 		c.wrong("lists")
 	}
+
 	return c.v
 }
 
@@ -104,10 +112,12 @@ func (c *call) items() []*Value {
 	if v.rng == nil {
 		return v.items
 	}
+
 	out := make([]*Value, n)
 	for i := range n {
 		out[i] = v.at(i)
 	}
+
 	return out
 }
 
@@ -120,6 +130,7 @@ func (c *call) textArg(i int) string {
 	if !v.isText() && v.kind != kindNumber {
 		c.r.fail(c.x.args[i], Type, "?%s needs a string here, and %s is %s", c.x.name, c.r.code(c.x.args[i]), v.kindName())
 	}
+
 	return c.r.text(c.x.args[i], v)
 }
 
@@ -128,6 +139,7 @@ func (c *call) textArgOr(i int, other string) string {
 	if c.has(i) {
 		return c.textArg(i)
 	}
+
 	return other
 }
 
@@ -151,6 +163,7 @@ func missingBuiltin(name string) (builtin, bool) {
 				if c.v == nil {
 					return &Value{kind: kindEmpty, more: struct{}{}}
 				}
+
 				return c.v
 			},
 		}, true
@@ -163,10 +176,12 @@ func missingBuiltin(name string) (builtin, bool) {
 				for i := 0; c.v == nil && c.has(i); i++ {
 					c.v = c.r.maybe(c.x.args[i])
 				}
+
 				return c.v
 			},
 		}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -179,6 +194,7 @@ func hasContent(v *Value) bool {
 	case v.kind == kindList, v.kind == kindObject, v.kind == kindMatch:
 		return v.size() > 0
 	}
+
 	return true
 }
 
@@ -215,6 +231,7 @@ func loopBuiltin(name string) (builtin, bool) {
 			},
 		}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -224,6 +241,7 @@ func (c *call) loop() *loop {
 	if l == nil {
 		c.fail(Type, "?%s is for the loop variable of a list only", c.x.name)
 	}
+
 	return l
 }
 
@@ -262,15 +280,18 @@ func kindBuiltin(name string) (builtin, bool) {
 				if !c.v.isBool() {
 					c.wrong("booleans")
 				}
+
 				if c.v.flag {
 					return c.arg(0)
 				}
+
 				return c.arg(1)
 			},
 		}, true
 	case "switch":
 		return builtin{min: 2, max: 99, fn: (*call).choose}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -281,11 +302,14 @@ func (c *call) choose() *Value {
 		if c.r.compare(&binaryExpr{c.x.place, "==", c.x.of, args[0]}, c.v, c.r.need(args[0])) {
 			return c.r.need(args[1])
 		}
+
 		args = args[2:]
 	}
+
 	if len(args) == 1 {
 		return c.r.need(args[0])
 	}
+
 	c.fail(BadValue, "no case of ?switch fits, and it has no default")
 	return nil
 }
@@ -308,5 +332,6 @@ func refusedBuiltin(name string) (builtin, bool) {
 		"trim_to_null", "has_loop_content", "resolve_uri":
 		return builtin{refused: "it is not built"}, true
 	}
+
 	return builtin{}, false
 }

@@ -39,6 +39,7 @@ func dataBuiltin(name string) (builtin, bool) {
 				if !other.isObject() {
 					c.r.fail(c.x.args[0], Type, "?merge needs an object here, and %s is %s", c.r.code(c.x.args[0]), other.kindName())
 				}
+
 				return c.merge(c.v, other, 0)
 			},
 		}, true
@@ -49,12 +50,14 @@ func dataBuiltin(name string) (builtin, bool) {
 	case "flatten":
 		return builtin{fn: func(c *call) *Value { return List(c.flatten(nil, c.list(), 0)...) }}, true
 	}
+
 	return builtin{}, false
 }
 
 // captured returns what write writes.
 func (r *renderer) captured(write func()) string {
 	defer func(before *strings.Builder) { r.out = before }(r.out)
+
 	r.out = &strings.Builder{}
 	write()
 	return r.out.String()
@@ -77,6 +80,7 @@ func (c *call) object() []string {
 	if !c.v.isObject() {
 		c.wrong("objects")
 	}
+
 	return c.v.keys()
 }
 
@@ -85,6 +89,7 @@ func (v *Value) keys() []string {
 	if v == nil || v.kind != kindObject {
 		return nil
 	}
+
 	return v.obj.keys
 }
 
@@ -99,6 +104,7 @@ func (c *call) scalarYAML(v *Value) string {
 	if v != nil && v.kind == kindText && plainYAML.MatchString(v.text) && !wordsOfYAML.MatchString(v.text) {
 		return v.text
 	}
+
 	var b strings.Builder
 	for _, r := range c.json(v) {
 		// JSON allows them, YAML does not
@@ -108,6 +114,7 @@ func (c *call) scalarYAML(v *Value) string {
 			b.WriteRune(r)
 		}
 	}
+
 	return b.String()
 }
 
@@ -123,11 +130,13 @@ func (c *call) writeYAML(v *Value, depth int) {
 		c.r.write(c.x.start, c.scalarYAML(v))
 		return
 	}
+
 	newLine := "\n" + strings.Repeat("  ", depth)
 	for i := range v.size() {
 		if i > 0 {
 			c.r.write(c.x.start, newLine)
 		}
+
 		head := "- "
 		item := v.at(i)
 		if v.kind == kindObject {
@@ -137,6 +146,7 @@ func (c *call) writeYAML(v *Value, depth int) {
 				head = strings.TrimSuffix(head, " ") + newLine + "  "
 			}
 		}
+
 		c.r.write(c.x.start, head)
 		c.writeYAML(item, depth+1)
 	}
@@ -153,6 +163,7 @@ func (c *call) entries() *Value {
 		o.Set("value", c.v.obj.get(key))
 		items[i] = o.Value()
 	}
+
 	return List(items...)
 }
 
@@ -164,8 +175,10 @@ func (c *call) toObject() *Value {
 		if item == nil || item.kind != kindObject || item.obj.get("key") == nil || !item.obj.get("key").isText() {
 			c.fail(Type, "?to_object needs objects with a string as key, and item %d is none", i)
 		}
+
 		o.Set(item.obj.get("key").text, item.obj.get("value"))
 	}
+
 	return o.Value()
 }
 
@@ -177,14 +190,17 @@ func (c *call) merge(base, over *Value, depth int) *Value {
 	for _, key := range base.keys() {
 		o.Set(key, base.obj.get(key))
 	}
+
 	for _, key := range over.keys() {
 		old := o.get(key)
 		value := over.obj.get(key)
 		if old != nil && value != nil && old.kind == kindObject && value.kind == kindObject {
 			value = c.merge(old, value, depth+1)
 		}
+
 		o.Set(key, value)
 	}
+
 	return o.Value()
 }
 
@@ -198,6 +214,7 @@ func (c *call) unique() *Value {
 			items = append(items, item)
 		}
 	}
+
 	return List(items...)
 }
 
@@ -212,6 +229,7 @@ func (c *call) flatten(to []*Value, list *Value, depth int) []*Value {
 			to = append(to, item)
 		}
 	}
+
 	c.r.tooMany(c.x.start, int64(len(to)))
 	return to
 }
@@ -230,6 +248,7 @@ func (c *call) versionAtLeast() *Value {
 			return Bool(len(a) > len(b) || (len(a) == len(b) && a > b))
 		}
 	}
+
 	return Bool(true)
 }
 
@@ -241,5 +260,6 @@ func (c *call) version(s string) string {
 	if rest == s || s[0] == '.' || strings.HasPrefix(rest, ":") {
 		c.fail(Type, "?version_at_least needs versions that begin with a number and have no epoch, such as 8.2")
 	}
+
 	return s[:len(s)-len(rest)]
 }

@@ -22,6 +22,7 @@ func TestDataBuiltinsTransformValues(t *testing.T) {
 			t.Errorf("%s gives %s, %v; want %s", src, got, err, want)
 		}
 	}
+
 	for _, src := range []string{`${text?entries}`, `${[1]?to_object}`, `${o?merge(1)}`, `${o?flatten}`, `${o?base64}`} {
 		if e := failure(t, src, data); e.Kind != Type {
 			t.Errorf("%s fails with %v", src, e)
@@ -60,6 +61,7 @@ func TestVersionsAreComparedByTheirNumbers(t *testing.T) {
 			t.Errorf("%q gives %s, %v", c, got, err)
 		}
 	}
+
 	for _, version := range []string{"", "sid", ".1", "1:2.4"} {
 		if e := failure(t, `${"`+version+`"?version_at_least("1")?c}`, `{}`); e.Kind != Type {
 			t.Errorf("%q fails with %v", version, e)

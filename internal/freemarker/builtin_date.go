@@ -26,6 +26,7 @@ func dateBuiltin(name string) (builtin, bool) {
 	if known {
 		return builtin{max: 1, keyed: true, fn: func(c *call) *Value { return c.toDate(part) }}, true
 	}
+
 	switch name {
 	case "iso_utc", "iso_utc_ms", "iso_utc_nz":
 		return builtin{fn: func(c *call) *Value {
@@ -33,6 +34,7 @@ func dateBuiltin(name string) (builtin, bool) {
 			if name != "iso_utc_ms" {
 				d.at = d.at.Truncate(time.Second)
 			}
+
 			return Text(d.iso(name != "iso_utc_nz"))
 		}}, true
 	case "number_to_datetime":
@@ -41,9 +43,11 @@ func dateBuiltin(name string) (builtin, bool) {
 			if !ok || ms > 1e15 || ms < -1e15 {
 				c.fail(BadValue, "the number is too large for a date")
 			}
+
 			return &Value{kind: kindDate, more: date{time.UnixMilli(ms).UTC(), dateTime}}
 		}}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -51,6 +55,7 @@ func (c *call) theDate() date {
 	if c.v.kind != kindDate {
 		c.wrong("dates")
 	}
+
 	return c.v.more.(date)
 }
 
@@ -68,12 +73,15 @@ func (c *call) toDate(part datePart) *Value {
 		default:
 			d.at = time.Date(1970, 1, 1, d.at.Hour(), d.at.Minute(), d.at.Second(), d.at.Nanosecond(), time.UTC)
 		}
+
 		return &Value{kind: kindDate, more: date{d.at, part}}
 	}
+
 	s := c.text()
 	if !c.has(0) {
 		c.fail(BadValue, "?%s needs a pattern here, such as ?%s('yyyy-MM-dd') or ?%s.iso", c.x.name, c.x.name, c.x.name)
 	}
+
 	format := c.textArg(0)
 	layouts := isoLayouts(part)
 	ok := true
@@ -82,23 +90,28 @@ func (c *call) toDate(part datePart) *Value {
 		layout, ok = javaLayout(format)
 		layouts = []string{layout}
 	}
+
 	if !ok {
 		c.fail(BadValue,
 			"?%s: the date pattern has letters that are not supported; known are y M d H h m s S E a X Z z", c.x.name)
 	}
+
 	for _, layout := range layouts {
 		t, err := time.Parse(layout, s)
 		var extra *time.ParseError
 		if errors.As(err, &extra) && strings.HasPrefix(extra.Message, ": extra text") {
 			t, err = time.Parse(layout, strings.TrimSuffix(s, extra.ValueElem)) // Java reads as far as the pattern goes
 		}
+
 		if err == nil {
 			if part == timeOnly {
 				t = time.Date(1970, 1, 1, t.UTC().Hour(), t.UTC().Minute(), t.UTC().Second(), t.UTC().Nanosecond(), time.UTC)
 			}
+
 			return &Value{kind: kindDate, more: date{t.UTC(), part}}
 		}
 	}
+
 	c.fail(BadValue, "the text %s does not fit the date pattern", c.r.code(c.x.of))
 	return nil
 }
@@ -110,6 +123,7 @@ func isoLayouts(part datePart) []string {
 	case timeOnly:
 		return []string{"15:04:05.999999999Z07:00", "15:04:05.999999999", "15:04Z07:00", "15:04"}
 	}
+
 	return []string{
 		"2006-01-02T15:04:05.999999999Z07:00",
 		"2006-01-02T15:04:05.999999999",
@@ -133,28 +147,35 @@ func javaLayout(s string) (string, bool) {
 			case strings.ContainsAny(s[i+1:i+1+end], "0123456789_"):
 				return "", false
 			}
+
 			b.WriteString(s[i+1 : i+1+end])
 			i += end + 2
 			continue
 		}
+
 		n := 1
 		for i+n < len(s) && s[i+n] == c {
 			n++
 		}
+
 		if (c >= '0' && c <= '9') || c == '_' {
 			return "", false
 		}
+
 		if (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') {
 			layout, ok := javaField(c, n)
 			if !ok {
 				return "", false
 			}
+
 			b.WriteString(layout)
 		} else {
 			b.WriteString(s[i : i+n])
 		}
+
 		i += n
 	}
+
 	return b.String(), true
 }
 
@@ -188,6 +209,7 @@ func javaField(c byte, n int) (string, bool) {
 	case 'z':
 		return "MST", true
 	}
+
 	return "", false
 }
 
@@ -197,9 +219,11 @@ func (d date) iso(zone bool) string {
 		timeOnly: "15:04:05.999",
 		dateTime: "2006-01-02T15:04:05.999",
 	}[d.part]
+
 	if zone && d.part != dateOnly {
 		layout += "Z07:00"
 	}
+
 	return d.at.Format(layout)
 }
 
@@ -211,27 +235,32 @@ func (d date) named(name string) (string, bool) {
 		"long":   "January 2, 2006",
 		"full":   "Monday, January 2, 2006",
 	}
+
 	times := map[string]string{
 		"short":  "3:04 PM",
 		"medium": "3:04:05 PM",
 		"long":   "3:04:05 PM MST",
 		"full":   "3:04:05 PM MST",
 	}
+
 	first, second, two := strings.Cut(name, "_")
 	if !two {
 		second = first
 	}
+
 	day, ok1 := days[first]
 	clock, ok2 := times[second]
 	if !ok1 || !ok2 {
 		return "", false
 	}
+
 	switch d.part {
 	case dateOnly:
 		return d.at.Format(day), true
 	case timeOnly:
 		return d.at.Format(clock), true
 	}
+
 	return d.at.Format(day + ", " + clock), true
 }
 
@@ -247,16 +276,19 @@ func (c *call) dateText(format string) string {
 	if s, ok := d.named(format); ok {
 		return s
 	}
+
 	switch format {
 	case "iso", "xs", "iso_utc":
 		return d.iso(true)
 	case "iso_nz":
 		return d.iso(false)
 	}
+
 	text, ok := javaDate(format, d.at)
 	if !ok {
 		c.fail(BadValue, "?string: the date pattern has an open quote, or letters that stand for nothing; "+
 			"letters that stand for themselves are quoted")
 	}
+
 	return text
 }

@@ -26,6 +26,7 @@ func escapeBuiltin(name string) (builtin, bool) {
 	case "url", "url_path":
 		return builtin{max: 1, fn: (*call).url}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -37,8 +38,10 @@ func scriptText(s string, isJSON bool) string {
 		if i < 0 || i >= len(runes) {
 			return -1
 		}
+
 		return runes[i]
 	}
+
 	code := func(c rune) {
 		if isJSON {
 			fmt.Fprintf(&b, `\u%04X`, c)
@@ -46,6 +49,7 @@ func scriptText(s string, isJSON bool) string {
 			fmt.Fprintf(&b, `\x%02X`, c)
 		}
 	}
+
 	for i, c := range runes {
 		plain := strings.IndexRune("\"\\\n\r\t\b\f", c)
 		switch {
@@ -73,6 +77,7 @@ func scriptText(s string, isJSON bool) string {
 			b.WriteRune(c)
 		}
 	}
+
 	return b.String()
 }
 
@@ -92,6 +97,7 @@ func javaText(s string) string {
 			b.WriteRune(c)
 		}
 	}
+
 	return b.String()
 }
 
@@ -100,6 +106,7 @@ func knownCharset(name string) bool {
 	case "utf-8", "utf8", "iso-8859-1":
 		return true
 	}
+
 	return false
 }
 
@@ -110,6 +117,7 @@ func (c *call) url() *Value {
 	if charset != "" && !knownCharset(charset) {
 		c.fail(BadValue, "only UTF-8 and ISO-8859-1 are known")
 	}
+
 	bytes := []byte(s)
 	if strings.EqualFold(charset, "iso-8859-1") {
 		bytes = bytes[:0:0]
@@ -117,13 +125,16 @@ func (c *call) url() *Value {
 			if r > 0xFF {
 				r = '?'
 			}
+
 			bytes = append(bytes, byte(r))
 		}
 	}
+
 	keep := "_-.!~'()*"
 	if strings.HasSuffix(snake(c.x.name), "_path") {
 		keep += "/"
 	}
+
 	var b strings.Builder
 	for _, x := range bytes {
 		if (x >= '0' && x <= '9') || (x >= 'A' && x <= 'Z') || (x >= 'a' && x <= 'z') || strings.IndexByte(keep, x) >= 0 {
@@ -132,5 +143,6 @@ func (c *call) url() *Value {
 			fmt.Fprintf(&b, "%%%02X", x)
 		}
 	}
+
 	return Text(b.String())
 }

@@ -12,11 +12,13 @@ func evalBuiltin(name string) (builtin, bool) {
 			if err != nil {
 				c.fail(BadValue, "the text %s is not valid JSON", c.r.code(c.x.of))
 			}
+
 			return v
 		}}, true
 	case "interpret":
 		return builtin{fn: (*call).interpret}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -30,15 +32,18 @@ func (c *call) evalText() *Value {
 	if err != nil {
 		c.fail(BadValue, "the text %s is not an expression", c.r.code(c.x.of))
 	}
+
 	c.r.called(c.x.start)
 	defer func() {
 		if p := recover(); p != nil {
 			if e, ok := p.(*Error); ok {
 				c.fail(e.Kind, "the expression in the text %s fails (%s)", c.r.code(c.x.of), e.Kind)
 			}
+
 			panic(p)
 		}
 	}()
+
 	v := c.r.eval(x)
 	c.r.calls--
 	return v
@@ -46,6 +51,7 @@ func (c *call) evalText() *Value {
 
 func (c *call) parseText(s string) (x expr, err error) {
 	defer catch(&err)
+
 	p := &parser{src: c.r.t.src}
 	at := c.x.start
 	l := &exprLexer{src: p.src, text: s, limit: len(s), fixed: at, end: endLimit}
@@ -64,6 +70,7 @@ func (c *call) interpret() *Value {
 	if err != nil {
 		c.fail(BadValue, "the text %s is not a template", c.r.code(c.x.of))
 	}
+
 	c.r.charge(c.x.start, 2*valueBytes*size)
 	return &Value{kind: kindMarkup, more: t}
 }
@@ -81,13 +88,16 @@ func (r *renderer) interpreted(n *callNode, v *Value) (s signal) {
 				kind := e.Kind
 				r.failAt(n.start, kind, "the interpreted template %s fails (%s)", r.code(n.macro), kind)
 			}
+
 			panic(p)
 		}
 	}()
+
 	r.t = t
 	for _, m := range t.macros {
 		r.main.Set(m.name, &Value{kind: kindMacro, more: m})
 	}
+
 	r.exec(t.body)
 	r.t = outer
 	r.calls--

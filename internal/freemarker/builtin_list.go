@@ -12,6 +12,7 @@ func listBuiltin(name string) (builtin, bool) {
 			if !c.v.isList() && !c.v.isObject() {
 				c.wrong("lists and objects")
 			}
+
 			return Int(c.v.size())
 		}}, true
 	case "first":
@@ -19,6 +20,7 @@ func listBuiltin(name string) (builtin, bool) {
 			if l := c.list(); l.size() > 0 {
 				return l.at(0)
 			}
+
 			return nil
 		}}, true
 	case "last":
@@ -44,6 +46,7 @@ func listBuiltin(name string) (builtin, bool) {
 	case "chunk":
 		return builtin{min: 1, max: 2, fn: (*call).chunk}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -56,9 +59,11 @@ func (c *call) join() *Value {
 		if v == nil {
 			continue
 		}
+
 		if b.Len() > MaxTextBytes {
 			c.r.charge(c.x.start, b.Len())
 		}
+
 		switch v.kind {
 		case kindBool:
 			if c.r.format.yes == "" {
@@ -68,14 +73,18 @@ func (c *call) join() *Value {
 		case kindList, kindObject, kindMacro, kindMatch, kindMarkup:
 			c.fail(Type, "item %d of %s is %s, which ?join cannot print", i+1, c.r.code(c.x.of), v.kindName())
 		}
+
 		if b.Len() > 0 || (i > 0 && slices.ContainsFunc(items[:i], func(v *Value) bool { return v != nil })) {
 			b.WriteString(sep)
 		}
+
 		b.WriteString(c.r.text(c.x.of, v))
 	}
+
 	if slices.ContainsFunc(items, func(v *Value) bool { return v != nil }) {
 		return Text(b.String() + c.textArgOr(2, ""))
 	}
+
 	return Text(c.textArgOr(1, ""))
 }
 
@@ -85,16 +94,20 @@ func (c *call) path() []string {
 	if v.isText() {
 		return []string{v.text}
 	}
+
 	if !v.isList() || v.size() == 0 || v.rng != nil {
 		c.fail(BadValue, "?sort_by needs the name of a field, or a list of names")
 	}
+
 	var path []string
 	for _, p := range v.items {
 		if p == nil || !p.isText() {
 			c.fail(BadValue, "?sort_by needs names that are strings")
 		}
+
 		path = append(path, p.text)
 	}
+
 	return path
 }
 
@@ -105,6 +118,7 @@ func (c *call) sorted(path []string) *Value {
 		item *Value
 		rank []int
 	}
+
 	items := c.items()
 	pairs := make([]pair, len(items))
 	for i, v := range items {
@@ -116,6 +130,7 @@ func (c *call) sorted(path []string) *Value {
 				key = nil
 			}
 		}
+
 		switch {
 		case key == nil:
 			c.fail(BadValue, "?%s: item %d of %s has nothing to sort by", c.x.name, i+1, c.r.code(c.x.of))
@@ -124,12 +139,14 @@ func (c *call) sorted(path []string) *Value {
 		case i > 0 && key.kind != pairs[0].key.kind:
 			c.fail(BadValue, "?%s: %s mixes %s and %s", c.x.name, c.r.code(c.x.of), pairs[0].key.kindName(), key.kindName())
 		}
+
 		pairs[i] = pair{key: key, item: v}
 		if key.kind == kindText {
 			c.r.charge(c.x.start, 48*len(key.text))
 			pairs[i].rank = collationKey(key.text)
 		}
 	}
+
 	slices.SortStableFunc(pairs, func(a, b pair) int {
 		switch a.key.kind {
 		case kindNumber:
@@ -143,14 +160,18 @@ func (c *call) sorted(path []string) *Value {
 			case b.key.flag:
 				return -1
 			}
+
 			return 1
 		}
+
 		return slices.Compare(a.rank, b.rank)
 	})
+
 	out := make([]*Value, len(pairs))
 	for i, p := range pairs {
 		out[i] = p.item
 	}
+
 	return List(out...)
 }
 
@@ -173,8 +194,10 @@ func (c *call) find() *Value {
 		case v.kind == kindDate && want.kind == kindDate:
 			return v.more.(date).at.Equal(want.more.(date).at)
 		}
+
 		return false
 	}
+
 	from := 0
 	to := len(items) - 1
 	if c.has(1) && name == "seq_last_index_of" {
@@ -182,6 +205,7 @@ func (c *call) find() *Value {
 	} else if c.has(1) {
 		from = max(c.intArg(1), 0)
 	}
+
 	for i := from; i <= to; i++ {
 		if same(items[i]) {
 			at = i
@@ -190,9 +214,11 @@ func (c *call) find() *Value {
 			}
 		}
 	}
+
 	if name == "seq_contains" {
 		return Bool(at >= 0)
 	}
+
 	return Int(int64(at))
 }
 
@@ -203,10 +229,12 @@ func (c *call) extreme() *Value {
 		if v == nil {
 			continue
 		}
+
 		if best == nil || c.r.compare(&binaryExpr{c.x.place, op, c.x.of, c.x.of}, v, best) {
 			best = v
 		}
 	}
+
 	return best
 }
 
@@ -214,20 +242,24 @@ func (c *call) fields() *Value {
 	if !c.v.isObject() {
 		c.wrong("objects")
 	}
+
 	if c.v.obj == nil {
 		return List()
 	}
+
 	if c.x.name == "keys" {
 		c.r.made(c.x.start, c.v.size())
 		v := textList(c.v.obj.keys)
 		v.coll = true
 		return v
 	}
+
 	c.r.tooMany(c.x.start, c.v.size())
 	out := make([]*Value, 0, len(c.v.obj.keys))
 	for _, k := range c.v.obj.keys {
 		out = append(out, c.v.obj.get(k))
 	}
+
 	return &Value{kind: kindList, items: out, coll: true}
 }
 
@@ -238,6 +270,7 @@ func (c *call) chunk() *Value {
 	if n < 1 {
 		c.fail(BadValue, "?chunk needs a size of at least 1")
 	}
+
 	c.r.made(c.x.start, int64(len(items)/n)+1)
 	var rows []*Value
 	for row := range slices.Chunk(items, n) {
@@ -248,8 +281,10 @@ func (c *call) chunk() *Value {
 				row = append(row, fill)
 			}
 		}
+
 		rows = append(rows, List(row...))
 	}
+
 	return List(rows...)
 }
 
@@ -258,6 +293,7 @@ func lambdaBuiltin(name string) (builtin, bool) {
 	case "filter", "map", "take_while", "drop_while":
 		return builtin{min: 1, max: 1, lambda: true, fn: (*call).each}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -272,11 +308,13 @@ func (c *call) apply(v *Value) *Value {
 		r.scope = before
 		return out
 	}
+
 	start, end := c.x.args[0].span()
 	out := r.eval(&callExpr{place{start, end}, c.x.args[0], []expr{&literal{place{start, end}, v}}})
 	if out == nil {
 		r.missing(c.x.args[0])
 	}
+
 	return out
 }
 
@@ -292,18 +330,22 @@ func (c *call) each() *Value {
 			out = append(out, result)
 			continue
 		}
+
 		if !result.isBool() {
 			c.r.fail(c.x.args[0], Type, "?%s needs a condition, and %s is %s", c.x.name,
 				c.r.code(c.x.args[0]), result.kindName())
 		}
+
 		if name == "take_while" && !result.flag {
 			break
 		}
+
 		dropping = dropping && result.flag
 		if (name == "drop_while" && !dropping) || (name != "drop_while" && result.flag) {
 			out = append(out, v)
 		}
 	}
+
 	c.r.tooMany(c.x.start, int64(len(out)))
 	return List(out...)
 }

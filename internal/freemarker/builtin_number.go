@@ -22,6 +22,7 @@ func numberBuiltin(name string) (builtin, bool) {
 			if d, ok := c.v.more.(date); ok && c.v.kind == kindDate && name == "long" {
 				return Int(d.at.UnixMilli())
 			}
+
 			return c.wrapped(name)
 		}}, true
 	case "abs":
@@ -39,6 +40,7 @@ func numberBuiltin(name string) (builtin, bool) {
 	case "lower_abc", "upper_abc":
 		return builtin{fn: (*call).letters}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -47,6 +49,7 @@ func (c *call) wrapped(name string) *Value {
 	if name == "int" {
 		return number(c.num().wrap(32))
 	}
+
 	return number(c.num().wrap(64))
 }
 
@@ -64,10 +67,12 @@ func (c *call) toNumber() *Value {
 	if c.v.kind == kindNumber {
 		return c.v
 	}
+
 	d, err := parseDecimal(c.text())
 	if err != nil {
 		c.fail(Type, "the text %s is not a number that ?number can read, such as 12, -1.5 or 1e3", c.r.code(c.x.of))
 	}
+
 	return number(d)
 }
 
@@ -75,12 +80,14 @@ func (c *call) toBoolean() *Value {
 	if c.v.isBool() {
 		return c.v
 	}
+
 	switch s := c.text(); {
 	case s == "true", c.r.format.yes != "" && s == c.r.format.yes:
 		return Bool(true)
 	case s == "false", c.r.format.yes != "" && s == c.r.format.no:
 		return Bool(false)
 	}
+
 	c.fail(Type, "the text %s is neither \"true\" nor \"false\"", c.r.code(c.x.of))
 	return nil
 }
@@ -93,11 +100,14 @@ func (c *call) computer() *Value {
 		if c.v.kind == kindEmpty && nothing(c.v) == nil {
 			break
 		}
+
 		if c.v.flag {
 			return Text("true")
 		}
+
 		return Text("false")
 	}
+
 	c.wrong("numbers and booleans")
 	return nil
 }
@@ -118,6 +128,7 @@ func (c *call) toText() *Value {
 	case c.v.isText() && c.x.byKey:
 		return c.r.eval(&indexExpr{c.x.place, &literal{c.x.place, c.v}, c.x.args[0]})
 	}
+
 	c.wrong("numbers, booleans and dates, when it has an argument")
 	return nil
 }
@@ -130,12 +141,14 @@ func (c *call) boolText() *Value {
 		if c.v.flag {
 			return Text(yes)
 		}
+
 		return Text(no)
 	case c.has(0):
 		c.fail(BadValue, "?string on a boolean takes two strings, for true and for false")
 	case c.r.format.yes != "" || c.r.format.no != "":
 		return Text(c.r.text(c.x.of, c.v))
 	}
+
 	return c.computer()
 }
 
@@ -151,10 +164,12 @@ func (c *call) formatted(format string) string {
 	case "currency":
 		return numberPattern("$#,##0.00").format(c.v.num)
 	}
+
 	p, err := parsePattern(format)
 	if err != nil {
 		c.fail(BadValue, "the format of ?string is not a number pattern: %v", err)
 	}
+
 	return p.format(c.v.num)
 }
 
@@ -164,10 +179,12 @@ func (c *call) letters() *Value {
 	if !ok || n < 1 || n > math.MaxInt32 || !c.v.num.isWhole() {
 		c.fail(BadValue, "?%s is for whole numbers from 1", c.x.name)
 	}
+
 	out := letters(int32(n))
 	if strings.HasPrefix(snake(c.x.name), "upper") {
 		return Text(strings.ToUpper(string(out)))
 	}
+
 	return Text(string(out))
 }
 
@@ -180,13 +197,16 @@ func letters(n int32) (out []byte) {
 		if reached+next > n {
 			break
 		}
+
 		weight = next
 		reached += next
 	}
+
 	for ; weight != 0; weight /= 26 {
 		more := (n - reached) / weight
 		out = append(out, 'a'+byte(more))
 		reached += more * weight
 	}
+
 	return out
 }

@@ -28,9 +28,11 @@ func regexBuiltin(name string) (builtin, bool) {
 			if c.v.kind != kindGroups && c.v.kind != kindMatch {
 				c.wrong("matches")
 			}
+
 			return c.v.more.(*Value)
 		}}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -50,18 +52,23 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 			c.fail(BadValue, "?%s knows the flags r, i, m, s and f only", c.x.name)
 		}
 	}
+
 	if !regex && how == "keep" && strings.ContainsAny(flags, "ms") {
 		c.fail(BadValue, "the flags m and s of ?%s need r", c.x.name)
 	}
+
 	if !regex {
 		text = regexp.QuoteMeta(text)
 	}
+
 	if mode != "" {
 		text = "(?" + mode + ")" + text
 	}
+
 	if len(text) > maxRegexp {
 		c.fail(Limit, "the expression %s is longer than %d bytes", c.r.code(c.x.args[0]), maxRegexp)
 	}
+
 	re, cost, err := bounded.Compile(text, maxRegexpCost)
 	switch {
 	case err == nil: // it cannot be cut off once it runs, and takes time by the product of the sizes
@@ -72,6 +79,7 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 		c.fail(BadValue, "the regular expression %s is not valid here; look-around and back-references are not supported",
 			c.r.code(c.x.args[0]))
 	}
+
 	return re
 }
 
@@ -87,21 +95,26 @@ func (c *call) replace() *Value {
 	if strings.Contains(flags, "f") {
 		n = 1
 	}
+
 	if !strings.ContainsAny(flags, "ri") || (old == "" && !strings.Contains(flags, "r")) {
 		c.pattern("", flags, "")
 		count := strings.Count(s, old)
 		if old == "" {
 			count = utf16Length(s) + 1
 		}
+
 		if n > 0 {
 			count = min(count, n)
 		}
+
 		c.r.charge(c.x.start, len(s)+min(count, MaxTextBytes)*min(len(with), MaxTextBytes))
 		if old == "" {
 			return Text(between(s, with, count))
 		}
+
 		return Text(strings.Replace(s, old, with, n))
 	}
+
 	re := c.pattern(old, flags, "")
 	var b strings.Builder
 	last := 0
@@ -109,6 +122,7 @@ func (c *call) replace() *Value {
 	if n < 0 {
 		n = c.room(each)
 	}
+
 	found := re.FindAllStringSubmatchIndex(s, n)
 	c.r.charge(c.x.start, each*len(found))
 	for _, m := range found {
@@ -118,11 +132,13 @@ func (c *call) replace() *Value {
 		} else {
 			b.WriteString(with)
 		}
+
 		last = m[1]
 		if b.Len() > MaxTextBytes {
 			c.r.charge(c.x.start, b.Len())
 		}
 	}
+
 	b.WriteString(s[last:])
 	return Text(b.String())
 }
@@ -136,10 +152,12 @@ func between(s, with string, n int) string {
 		if i < n {
 			out = append(out, put...)
 		}
+
 		if i < len(units) {
 			out = append(out, units[i])
 		}
 	}
+
 	return fromUTF16(out)
 }
 
@@ -158,9 +176,11 @@ func (c *call) expand(b *strings.Builder, s, with string, m []int) {
 				i++
 				g = g*10 + int(with[i]-'0')
 			}
+
 			if g > groups {
 				c.fail(BadValue, "the replacement names group %d, and the expression has %d", g, groups)
 			}
+
 			if m[2*g] >= 0 {
 				b.WriteString(s[m[2*g]:m[2*g+1]])
 			}
@@ -196,6 +216,7 @@ func (c *call) split() *Value {
 			parts = parts[:len(parts)-1]
 		}
 	}
+
 	return textList(parts)
 }
 
@@ -211,12 +232,14 @@ func (c *call) matches() *Value {
 		out.more = groups(m)
 		out.flag = true
 	}
+
 	each := valueBytes * (re.NumSubexp() + 3) // with a value for each group, the whole text and the list of them
 	found := re.FindAllStringSubmatch(s, c.room(each))
 	c.r.charge(c.x.start, each*len(found))
 	for _, m := range found {
 		out.items = append(out.items, &Value{kind: kindGroups, text: m[0], more: groups(m)})
 	}
+
 	c.r.tooMany(c.x.start, int64(len(out.items)))
 	return out
 }

@@ -27,9 +27,11 @@ func textBuiltin(name string) (builtin, bool) {
 			if t, ok := strings.CutSuffix(s, "\r\n"); ok {
 				return t
 			}
+
 			if s != "" && strings.ContainsAny(s[len(s)-1:], "\r\n") {
 				return s[:len(s)-1]
 			}
+
 			return s
 		}), true
 	case "length":
@@ -63,6 +65,7 @@ func textBuiltin(name string) (builtin, bool) {
 	case "truncate", "truncate_c", "truncate_w":
 		return builtin{min: 1, max: 3, fn: (*call).truncate}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -72,6 +75,7 @@ func upper(s string) string {
 	if !strings.ContainsAny(s, "ßŉǰﬀﬁﬂﬃﬄﬅﬆ") {
 		return s
 	}
+
 	return strings.NewReplacer("ß", "SS", "ŉ", "ʼN", "ǰ", "J̌", "ﬀ", "FF", "ﬁ", "FI", "ﬂ", "FL", "ﬃ",
 		"FFI", "ﬄ", "FFL", "ﬅ", "ST", "ﬆ", "ST").Replace(s)
 }
@@ -81,6 +85,7 @@ func textList(parts []string) *Value {
 	for i, p := range parts {
 		v.items[i] = Text(p)
 	}
+
 	return v
 }
 
@@ -93,6 +98,7 @@ func changeFirst(s string, f func(rune) rune) string {
 			break
 		}
 	}
+
 	return string(runes)
 }
 
@@ -110,6 +116,7 @@ func capitalize(s string) string {
 			runes[i] = unicode.ToLower(c)
 		}
 	}
+
 	return string(runes)
 }
 
@@ -121,9 +128,11 @@ func (c *call) pad() *Value {
 	if len(fill) == 0 && n > len(s) {
 		c.fail(BadValue, "the filling of ?%s may not be empty", c.x.name)
 	}
+
 	if n > MaxTextBytes {
 		c.r.charge(c.x.start, n)
 	}
+
 	need := max(n-len(s), 0)
 	c.r.charge(c.x.start, need)
 	padding := make([]uint16, need)
@@ -135,9 +144,11 @@ func (c *call) pad() *Value {
 			padding[i] = fill[i%len(fill)]
 		}
 	}
+
 	if right {
 		return Text(fromUTF16(append(s, padding...)))
 	}
+
 	return Text(fromUTF16(append(padding, s...)))
 }
 
@@ -151,30 +162,37 @@ func (c *call) indexOf() *Value {
 				return false
 			}
 		}
+
 		return true
 	}
+
 	last := len(s) - len(sub)
 	if snake(c.x.name) == "index_of" {
 		from := 0
 		if c.has(1) {
 			from = min(max(c.intArg(1), 0), len(s))
 		}
+
 		c.r.charge(c.x.start, max(last-from, 0))
 		for i := from; i <= last; i++ {
 			if fits(i) {
 				return Int(int64(i))
 			}
 		}
+
 		return Int(-1)
 	}
+
 	if c.has(1) {
 		last = min(c.intArg(1), last)
 	}
+
 	for i := last; i >= 0; i-- {
 		if fits(i) {
 			return Int(int64(i))
 		}
 	}
+
 	return Int(-1)
 }
 
@@ -185,9 +203,11 @@ func (c *call) substring() *Value {
 	if c.has(1) {
 		to = c.intArg(1)
 	}
+
 	if from < 0 || to > len(s) || from > to {
 		c.fail(BadValue, "?substring asks for more than the text has, or ends before it begins")
 	}
+
 	return Text(fromUTF16(s[from:to]))
 }
 
@@ -200,6 +220,7 @@ func (c *call) truncate() *Value {
 	if n < 0 {
 		c.fail(BadValue, "the length given to ?%s is negative", c.x.name)
 	}
+
 	length := len(mark)
 	if c.has(2) {
 		length = c.intArg(2)
@@ -207,9 +228,11 @@ func (c *call) truncate() *Value {
 			c.fail(BadValue, "the length of the mark given to ?%s is negative", c.x.name)
 		}
 	}
+
 	if len(s) <= n {
 		return Text(fromUTF16(s))
 	}
+
 	t := truncation{s: s, max: n, mark: length, dots: len(mark) > 0 && dot(mark[0])}
 	last := t.skip(t.max-t.mark-1, space)
 	kept := []uint16(nil)
@@ -219,12 +242,15 @@ func (c *call) truncate() *Value {
 		if name == "truncate" {
 			least = max((3*n+3)/4-(t.mark+1)-1, 0)
 		}
+
 		kept, ok = t.word(last, least)
 		ok = ok || name == "truncate_w"
 	}
+
 	if last >= 0 && !ok {
 		kept = t.letter(last)
 	}
+
 	return Text(fromUTF16(append(kept, mark...)))
 }
 
@@ -243,6 +269,7 @@ func (t truncation) skip(at int, is func(uint16) bool) int {
 	for at >= 0 && is(t.s[at]) {
 		at--
 	}
+
 	return at
 }
 
@@ -255,6 +282,7 @@ func (t truncation) word(last, least int) ([]uint16, bool) {
 			return append(slices.Clone(t.s[:at+1]), ' '), true
 		}
 	}
+
 	return nil, false
 }
 
@@ -263,23 +291,28 @@ func (t truncation) letter(last int) []uint16 {
 	if last == t.max-t.mark-1 && t.wordEnds(last) {
 		last-- // the blank needs a place
 	}
+
 	for {
 		last = t.skip(last, space)
 		if last < 0 {
 			return nil
 		}
+
 		if !t.dots || !dot(t.s[last]) || t.wordEnds(last) {
 			break
 		}
+
 		last = t.skip(last, dot)
 		if last < 0 {
 			return nil
 		}
 	}
+
 	kept := slices.Clone(t.s[:last+1])
 	if t.wordEnds(last) {
 		kept = append(kept, ' ')
 	}
+
 	return kept
 }
 
@@ -311,10 +344,12 @@ func partBuiltin(name string) (builtin, bool) {
 				if strings.HasSuffix(s, end) {
 					return Text(s)
 				}
+
 				return Text(s + end)
 			},
 		}, true
 	}
+
 	return builtin{}, false
 }
 
@@ -338,10 +373,12 @@ func (c *call) keep() *Value {
 		} else {
 			i = strings.Index(s, sep)
 		}
+
 		if i >= 0 {
 			at = []int{i, i + len(sep)}
 		}
 	}
+
 	before := strings.HasPrefix(name, "keep_before")
 	switch {
 	case at == nil && before:
@@ -351,6 +388,7 @@ func (c *call) keep() *Value {
 	case before:
 		return Text(s[:at[0]])
 	}
+
 	return Text(s[at[1]:])
 }
 
@@ -366,11 +404,14 @@ func (c *call) ensureStart() *Value {
 		if strings.HasPrefix(s, start) {
 			return Text(s)
 		}
+
 		return Text(start + s)
 	}
+
 	at := c.pattern(start, c.textArgOr(2, "r"), "r").FindStringIndex(s)
 	if at != nil && at[0] == 0 {
 		return Text(s)
 	}
+
 	return Text(c.textArg(1) + s)
 }

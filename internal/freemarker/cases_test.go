@@ -38,15 +38,19 @@ func loadCases(t testing.TB) []testCase {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var some []testCase
 		if err := json.Unmarshal(raw, &some); err != nil {
 			t.Fatal(err)
 		}
+
 		cases = append(cases, some...)
 	}
+
 	if len(cases) < 300 {
 		t.Fatalf("only %d cases", len(cases))
 	}
+
 	return cases
 }
 
@@ -57,10 +61,12 @@ func renderText(t testing.TB, src, data string, o Options) (string, error) {
 	if err != nil {
 		t.Fatalf("data: %v", err)
 	}
+
 	tmpl, err := Parse("case", src, o)
 	if err != nil {
 		return "", err
 	}
+
 	return tmpl.Render(context.Background(), v)
 }
 
@@ -71,11 +77,13 @@ func TestCases(t *testing.T) {
 			if data == "" {
 				data = "{}"
 			}
+
 			got, err := renderText(t, c.Template, data, c.options())
 			var e *Error
 			if err != nil && !errors.As(err, &e) {
 				t.Fatalf("the error is no *Error: %v", err)
 			}
+
 			switch {
 			case c.Expected != nil && err != nil && slices.Contains(c.Tags, "lenient"):
 				t.Logf("refused: %v", err)

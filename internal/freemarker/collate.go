@@ -19,18 +19,22 @@ func collationKey(s string) []int {
 			fourth = append(fourth, len(first)+1, int(c))
 			continue
 		}
+
 		weight := strings.IndexRune(firstOrder, lower)
 		if weight < 0 {
 			weight = len(firstOrder) + int(lower)
 		}
+
 		upper := 0
 		if unicode.IsUpper(base) {
 			upper = 1
 		}
+
 		first = append(first, weight)
 		second = append(second, accent)
 		third = append(third, upper)
 	}
+
 	key := append(first, -1)
 	key = append(append(key, second...), -1)
 	key = append(append(key, third...), -1)
@@ -44,5 +48,6 @@ func unaccent(c rune) (base rune, accent int) {
 	if i := int(c) - 0xC0; i >= 0 && i < len(plain) && plain[i] != 0 {
 		return rune(plain[i]), int(unicode.ToLower(c))
 	}
+
 	return c, 0
 }

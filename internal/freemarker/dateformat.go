@@ -17,25 +17,31 @@ func javaDate(pattern string, t time.Time) (string, bool) {
 			if !ok {
 				return "", false
 			}
+
 			i += n
 			continue
 		}
+
 		n := 1
 		for i+n < len(pattern) && pattern[i+n] == c {
 			n++
 		}
+
 		switch {
 		case (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z'):
 			s, ok := dateField(c, n, t)
 			if !ok {
 				return "", false
 			}
+
 			b.WriteString(s)
 		default:
 			b.WriteString(pattern[i : i+n])
 		}
+
 		i += n
 	}
+
 	return b.String(), true
 }
 
@@ -45,6 +51,7 @@ func quoted(b *strings.Builder, s string) (int, bool) {
 		b.WriteByte('\'')
 		return 2, true
 	}
+
 	for i := 1; i < len(s); i++ {
 		switch {
 		case s[i] != '\'':
@@ -56,6 +63,7 @@ func quoted(b *strings.Builder, s string) (int, bool) {
 			return i + 1, true
 		}
 	}
+
 	return 0, false
 }
 
@@ -64,10 +72,12 @@ func dateField(c byte, n int, t time.Time) (string, bool) {
 	if name, ok := dateName(c, n, t); ok {
 		return name, true
 	}
+
 	value, ok := dateNumber(c, t)
 	if (c == 'y' || c == 'Y') && n == 2 {
 		value %= 100
 	}
+
 	return fmt.Sprintf("%0*d", n, value), ok
 }
 
@@ -77,8 +87,10 @@ func dateName(c byte, n int, t time.Time) (string, bool) {
 		if n >= 4 {
 			return long, true
 		}
+
 		return short, true
 	}
+
 	switch c {
 	case 'G':
 		return "AD", true
@@ -97,6 +109,7 @@ func dateName(c byte, n int, t time.Time) (string, bool) {
 	case 'X':
 		return "Z", n <= 3
 	}
+
 	return "", false
 }
 
@@ -109,6 +122,7 @@ func dateNumber(c byte, t time.Time) (int, bool) {
 		week = 1
 		year = year + 1
 	}
+
 	switch c {
 	case 'y':
 		return t.Year(), true
@@ -145,5 +159,6 @@ func dateNumber(c byte, t time.Time) (int, bool) {
 		ms, err := strconv.Atoi(t.Format(".000")[1:])
 		return ms, err == nil
 	}
+
 	return 0, false
 }

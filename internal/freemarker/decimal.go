@@ -38,6 +38,7 @@ func (d decimal) big() *big.Int {
 	if d.unscaled == nil {
 		return new(big.Int)
 	}
+
 	return d.unscaled
 }
 
@@ -56,42 +57,52 @@ func parseDecimal(s string) (decimal, error) {
 		if !allDigits(digits) {
 			return decimal{}, fmt.Errorf("not a number")
 		}
+
 		digits = strings.TrimLeft(digits, "0")
 		if len(digits) > 4 {
 			return decimal{}, fmt.Errorf("the exponent is too large (at most %d digits are kept)", MaxDigits)
 		}
+
 		for _, c := range digits {
 			exponent = exponent*10 + int(c-'0')
 		}
+
 		if strings.HasPrefix(e, "-") {
 			exponent = -exponent
 		}
 	}
+
 	sign := ""
 	rest := mantissa
 	if strings.HasPrefix(rest, "+") || strings.HasPrefix(rest, "-") {
 		sign = rest[:1]
 		rest = rest[1:]
 	}
+
 	whole, frac, dotted := strings.Cut(rest, ".")
 	if !allDigits(whole) || (dotted && !allDigits(frac)) {
 		return decimal{}, fmt.Errorf("not a number")
 	}
+
 	if len(whole) > MaxDigits || len(frac) > MaxDigits {
 		return decimal{}, fmt.Errorf("the number has more than %d digits", MaxDigits)
 	}
+
 	u, ok := new(big.Int).SetString(strings.TrimPrefix(sign, "+")+whole+frac, 10)
 	if !ok {
 		return decimal{}, fmt.Errorf("not a number")
 	}
+
 	d := decimal{u, len(frac) - exponent}
 	if d.scale > 2*MaxDigits || d.scale < -MaxDigits {
 		return decimal{}, fmt.Errorf("the number has more than %d digits", MaxDigits)
 	}
+
 	if d.scale < 0 {
 		d.unscaled.Mul(d.unscaled, pow10(-d.scale))
 		d.scale = 0
 	}
+
 	return d, nil
 }
 
@@ -101,6 +112,7 @@ func allDigits(s string) bool {
 			return false
 		}
 	}
+
 	return s != ""
 }
 
@@ -118,6 +130,7 @@ func align(a, b decimal) (*big.Int, *big.Int, int) {
 	case a.scale > b.scale:
 		return x, new(big.Int).Mul(y, pow10(a.scale-b.scale)), a.scale
 	}
+
 	return x, y, a.scale
 }
 
@@ -169,6 +182,7 @@ func (d decimal) round(scale int, how rounding) decimal {
 	if d.scale <= scale {
 		return d
 	}
+
 	return decimal{divide(d.big(), pow10(d.scale-scale), how), scale}
 }
 
@@ -178,6 +192,7 @@ func divide(num, den *big.Int, how rounding) *big.Int {
 	if r.Sign() == 0 {
 		return q
 	}
+
 	sign := int64(num.Sign() * den.Sign())
 	twice := new(big.Int).Mul(r, big.NewInt(2))
 	half := twice.CmpAbs(den)
@@ -194,9 +209,11 @@ func divide(num, den *big.Int, how rounding) *big.Int {
 	case toCeiling:
 		away = sign > 0
 	}
+
 	if away {
 		q.Add(q, big.NewInt(sign))
 	}
+
 	return q
 }
 
@@ -206,12 +223,15 @@ func (d decimal) fixed() string {
 	if pad := d.scale + 1 - len(digits); pad > 0 {
 		digits = strings.Repeat("0", pad) + digits
 	}
+
 	if d.scale > 0 {
 		digits = digits[:len(digits)-d.scale] + "." + digits[len(digits)-d.scale:]
 	}
+
 	if d.sign() < 0 {
 		digits = "-" + digits
 	}
+
 	return digits
 }
 
@@ -220,12 +240,15 @@ func (d decimal) String() string {
 	if d.scale == 0 && d.big().IsInt64() {
 		return strconv.FormatInt(d.big().Int64(), 10)
 	}
+
 	s := d.round(printFraction, halfEven).fixed()
 	if strings.Contains(s, ".") {
 		s = strings.TrimRight(strings.TrimRight(s, "0"), ".")
 	}
+
 	if s == "-0" {
 		return "0"
 	}
+
 	return s
 }

@@ -43,6 +43,7 @@ func (e *Error) Error() string {
 	if e.Line == 0 {
 		return e.Message
 	}
+
 	return fmt.Sprintf("line %d, column %d: %s", e.Line, e.Column, e.Message)
 }
 
@@ -73,6 +74,7 @@ func (s *source) position(at int) (line, column int) {
 			column++
 		}
 	}
+
 	return line, column
 }
 

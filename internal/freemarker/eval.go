@@ -20,6 +20,7 @@ func (r *renderer) need(x expr) *Value {
 	if v == nil {
 		r.missing(x)
 	}
+
 	return v
 }
 
@@ -28,12 +29,14 @@ func (r *renderer) maybe(x expr) (v *Value) {
 	if _, ok := x.(*parenExpr); !ok {
 		return r.eval(x)
 	}
+
 	c := r.checkpoint()
 	defer func() {
 		if p := recover(); p != nil {
 			if e, ok := p.(*Error); !ok || e.Kind != Missing {
 				panic(p)
 			}
+
 			r.restore(c)
 			v = nil
 		}
@@ -48,6 +51,7 @@ func (r *renderer) truth(x expr) bool {
 		r.fail(x, Type, "a condition must be true or false, and %s is %s; compare it, or test it with ?? or ?has_content",
 			r.code(x), v.kindName())
 	}
+
 	return v.flag
 }
 
@@ -67,13 +71,16 @@ func (r *renderer) text(x expr, v *Value) string {
 			if v.flag {
 				return r.format.yes
 			}
+
 			return r.format.no
 		}
+
 		r.fail(x, Type, "%s is a boolean, which has no text of its own: write %s?c or %s?string('yes', 'no')",
 			r.code(x), r.code(x), r.code(x))
 	case kindList:
 		r.fail(x, Type, "%s is a list: print one item, or %s?join(', '), or walk it with <#list>", r.code(x), r.code(x))
 	}
+
 	r.fail(x, Type, "%s is %s, which cannot be printed", r.code(x), v.kindName())
 	return ""
 }
@@ -85,10 +92,12 @@ func (r *renderer) numberText(x expr, d decimal) string {
 	case "number":
 		return numberPattern("#,##0.###").format(d)
 	}
+
 	p, err := parsePattern(r.format.number)
 	if err != nil {
 		r.fail(x, BadValue, "%v", err)
 	}
+
 	return p.format(d)
 }
 
@@ -100,6 +109,7 @@ func (x *mixedText) eval(r *renderer) *Value {
 		text += r.text(p, r.need(p))
 		r.charge(x.start, len(text))
 	}
+
 	return Text(text)
 }
 
@@ -109,6 +119,7 @@ func (x *listLiteral) eval(r *renderer) *Value {
 	for _, item := range x.items {
 		v.items = append(v.items, r.need(item))
 	}
+
 	return v
 }
 
@@ -120,8 +131,10 @@ func (x *objectLiteral) eval(r *renderer) *Value {
 		if !key.isText() {
 			r.fail(k, Type, "a key must be a string, and %s is %s", r.code(k), key.kindName())
 		}
+
 		o.Set(key.text, r.need(x.values[i]))
 	}
+
 	return o.Value()
 }
 
@@ -131,10 +144,12 @@ func (r *renderer) whole(x expr) int64 {
 	if v.kind != kindNumber {
 		r.fail(x, Type, "a number is needed, and %s is %s", r.code(x), v.kindName())
 	}
+
 	n, ok := v.num.int64()
 	if !ok || n > math.MaxInt32 || n < math.MinInt32 {
 		r.fail(x, BadValue, "the number %s is too large here", r.code(x))
 	}
+
 	return n
 }
 
@@ -147,6 +162,7 @@ func (x *rangeExpr) eval(r *renderer) *Value {
 		g.fits = true
 		return v
 	}
+
 	to := r.whole(x.to)
 	switch x.op {
 	case "..*":
@@ -162,10 +178,12 @@ func (x *rangeExpr) eval(r *renderer) *Value {
 			g.size = -g.size
 			g.step = -1
 		}
+
 		if x.op == ".." {
 			g.size++
 		}
 	}
+
 	return v
 }
 
@@ -195,6 +213,7 @@ func (x *special) eval(r *renderer) *Value {
 	case "error":
 		return Text(r.failed)
 	}
+
 	return nil
 }
 
@@ -206,6 +225,7 @@ func (r *renderer) merged(all ...*Object) *Value {
 			out.Set(k, o.get(k))
 		}
 	}
+
 	return out.Value()
 }
 
@@ -214,9 +234,11 @@ func (x *member) eval(r *renderer) *Value {
 	if !of.isObject() {
 		r.fail(x.of, Type, "%s is %s, so it has no field %s", r.code(x.of), of.kindName(), x.name)
 	}
+
 	if of.obj == nil {
 		return nil
 	}
+
 	return of.obj.get(x.name)
 }
 
@@ -233,24 +255,30 @@ func (x *indexExpr) eval(r *renderer) *Value {
 			if !ok {
 				return nil
 			}
+
 			return of.at(i)
 		case of.isText() || of.kind == kindNumber: // a number is indexed like its text
 			units := utf16Of(r.text(x.of, of))
 			if !ok || i < 0 || i >= int64(len(units)) {
 				r.fail(x, BadValue, "the text %s is shorter than the index %s asks for", r.code(x.of), r.code(x.index))
 			}
+
 			return Text(fromUTF16(units[i : i+1]))
 		}
+
 		r.fail(x.of, Type, "only a list or text has numbered items, and %s is %s", r.code(x.of), of.kindName())
 	case index.isText():
 		if !of.isObject() {
 			r.fail(x.of, Type, "%s is %s, so it has no field %s", r.code(x.of), of.kindName(), r.code(x.index))
 		}
+
 		if of.obj == nil {
 			return nil
 		}
+
 		return of.obj.get(index.text)
 	}
+
 	r.fail(x.index, Type, "an index must be a number, a string or a range, and %s is %s",
 		r.code(x.index), index.kindName())
 	return nil
@@ -270,21 +298,26 @@ func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 	default:
 		r.fail(x.of, Type, "only a list or text has slices, and %s is %s", r.code(x.of), of.kindName())
 	}
+
 	cut := r.cut(x, g, size)
 	if text {
 		if g.step < 0 && cut > 1 {
 			r.fail(x.index, BadValue, "a string is not sliced backwards; %s counts down", r.code(x.index))
 		}
+
 		if cut == 0 {
 			return Text("")
 		}
+
 		return Text(fromUTF16(units[g.from : g.from+cut]))
 	}
+
 	r.copied(x.start, of, cut)
 	v := &Value{kind: kindList, items: make([]*Value, 0, cut)}
 	for i := range cut {
 		v.items = append(v.items, of.at(g.from+i*g.step))
 	}
+
 	return v
 }
 
@@ -293,27 +326,34 @@ func (r *renderer) cut(x *indexExpr, g *numberRange, size int64) int64 {
 	if !g.open && g.size == 0 {
 		return 0
 	}
+
 	beyond := g.from >= size
 	if g.fits && g.step > 0 {
 		beyond = g.from > size
 	}
+
 	if g.from < 0 || beyond {
 		r.fail(x.index, BadValue, "the range %s begins outside of %s", r.code(x.index), r.code(x.of))
 	}
+
 	if g.open {
 		return size - g.from
 	}
+
 	last := g.from + (g.size-1)*g.step
 	if last >= 0 && last < size {
 		return g.size
 	}
+
 	if !g.fits {
 		r.fail(x.index, BadValue, "the range %s ends outside of %s; write start..*length to take what is there",
 			r.code(x.index), r.code(x.of))
 	}
+
 	if last < 0 {
 		return g.from + 1
 	}
+
 	return size - g.from
 }
 
@@ -332,6 +372,7 @@ func (r *renderer) tooMany(at int, n int64) {
 	if n > MaxListItems {
 		r.failAt(at, Limit, "this makes a list of more than %d items", MaxListItems)
 	}
+
 	r.charge(at, int(n)*itemBytes)
 }
 
@@ -347,6 +388,7 @@ func (r *renderer) copied(at int, v *Value, n int64) {
 		r.made(at, n)
 		return
 	}
+
 	r.tooMany(at, n)
 }
 
@@ -354,9 +396,11 @@ func (x *defaultExpr) eval(r *renderer) *Value {
 	if v := r.maybe(x.of); v != nil {
 		return v
 	}
+
 	if x.other == nil {
 		return &Value{kind: kindEmpty}
 	}
+
 	return r.eval(x.other)
 }
 
@@ -381,12 +425,15 @@ func (x *unaryExpr) eval(r *renderer) *Value {
 	if x.op == "!" {
 		return Bool(!r.truth(x.of))
 	}
+
 	v := r.need(x.of)
 	if v.kind != kindNumber {
 		r.fail(x.of, Type, "a number is needed after %s, and %s is %s", x.op, r.code(x.of), v.kindName())
 	}
+
 	if x.op == "-" {
 		return number(v.num.neg())
 	}
+
 	return v
 }

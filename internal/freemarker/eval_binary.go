@@ -16,6 +16,7 @@ func utf16Length(s string) (n int) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -31,6 +32,7 @@ func fromUTF16(u []uint16) string {
 			if i+1 < len(u) {
 				next = rune(u[i+1])
 			}
+
 			c = utf16.DecodeRune(c, next)
 			if c == unicode.ReplacementChar {
 				c = '?'
@@ -38,8 +40,10 @@ func fromUTF16(u []uint16) string {
 				i++
 			}
 		}
+
 		b.WriteRune(c)
 	}
+
 	return b.String()
 }
 
@@ -50,14 +54,17 @@ func (x *binaryExpr) eval(r *renderer) *Value {
 	case "||":
 		return Bool(r.truth(x.a) || r.truth(x.b))
 	}
+
 	a := r.need(x.a)
 	if strings.Contains("-*/%", x.op) {
 		r.operand(x, x.a, a)
 	}
+
 	b := r.need(x.b)
 	if strings.Contains("+-*/%", x.op) {
 		return r.arithmetic(x, a, b)
 	}
+
 	return Bool(r.compare(x, a, b))
 }
 
@@ -65,16 +72,19 @@ func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 	if a.kind == kindNumber && b.kind == kindNumber {
 		return r.calculate(x, a.num, b.num)
 	}
+
 	if x.op != "+" {
 		r.operand(x, x.a, a)
 		r.operand(x, x.b, b)
 	}
+
 	switch {
 	case a.isList() && b.isList():
 		return r.joinLists(x, a, b)
 	case a.kind == kindObject && b.isObject(), a.isObject() && b.kind == kindObject:
 		return r.joinObjects(x, a, b)
 	}
+
 	s := r.text(x.a, a)
 	t := r.text(x.b, b)
 	r.charge(x.start, len(s)+len(t))
@@ -102,6 +112,7 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 		if b.sign() == 0 {
 			r.fail(x, BadValue, "division by zero: %s", r.code(x))
 		}
+
 		d = a.quo(b)
 	case "%":
 		// As Java does, which takes them for 64 bits.
@@ -110,14 +121,18 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 		if b.whole().Sign() == 0 {
 			r.fail(x, BadValue, "division by zero: %s", r.code(x))
 		}
+
 		d = a.rem(b)
 	}
+
 	if d.tooLong() {
 		r.fail(x, Limit, "the result of %s has more than %d digits", r.code(x), MaxDigits)
 	}
+
 	if bits := d.big().BitLen(); bits > 64 {
 		r.charge(x.start, bits/8)
 	}
+
 	return number(d)
 }
 
@@ -129,12 +144,14 @@ func (r *renderer) joinLists(x *binaryExpr, a, b *Value) *Value {
 			r.charge(x.start, int(v.size())*valueBytes)
 		}
 	}
+
 	out := &Value{kind: kindList, items: make([]*Value, 0, n)}
 	for _, v := range []*Value{a, b} {
 		for i := range v.size() {
 			out.items = append(out.items, v.at(i))
 		}
 	}
+
 	return out
 }
 
@@ -144,11 +161,13 @@ func (r *renderer) joinObjects(x *binaryExpr, a, b *Value) *Value {
 		if v.obj == nil {
 			continue
 		}
+
 		r.charge(x.start, keyBytes*len(v.obj.keys))
 		for _, k := range v.obj.keys {
 			out.Set(k, v.obj.get(k))
 		}
 	}
+
 	return out.Value()
 }
 
@@ -164,6 +183,7 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 		if da.part != db.part {
 			r.fail(x, Type, "a date, a time and a date with time do not compare with one another: %s", r.code(x))
 		}
+
 		order = da.at.Compare(db.at)
 	case strings.ContainsAny(x.op, "<>"):
 		r.fail(x, Type, "%s compares numbers and dates only, and here are %s and %s", x.op, a.kindName(), b.kindName())
@@ -179,6 +199,7 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 			"%s compares like with like, and here are %s and %s; a number becomes a string by ?c, "+
 				"a string a number by ?number", x.op, a.kindName(), b.kindName())
 	}
+
 	switch x.op {
 	case "==", "=":
 		return order == 0
@@ -191,5 +212,6 @@ func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 	case ">":
 		return order > 0
 	}
+
 	return order >= 0
 }

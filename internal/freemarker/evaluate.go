@@ -15,15 +15,19 @@ func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, rea
 	if len(t.body) == 1 {
 		only, _ = t.body[0].(*interpNode)
 	}
+
 	if only == nil || only.format != nil || only.start > 0 || data == nil || data.kind != kindObject {
 		text, read, err := t.RenderWithUses(ctx, data)
 		if err != nil {
 			return nil, read, err
 		}
+
 		return quote(text), read, nil
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Time)
 	defer cancel()
+
 	r := newRenderer(ctx, t, data)
 	defer func() { read = r.read }()
 	defer catch(&err)
@@ -56,8 +60,10 @@ func (r *renderer) writeJSON(at int, of expr, v *Value, depth int) {
 			if i > 0 {
 				r.write(at, ",")
 			}
+
 			r.writeJSON(at, of, v.at(i), depth+1)
 		}
+
 		r.write(at, "]")
 	case v.kind == kindObject:
 		r.write(at, "{")
@@ -65,9 +71,11 @@ func (r *renderer) writeJSON(at int, of expr, v *Value, depth int) {
 			if i > 0 {
 				r.write(at, ",")
 			}
+
 			r.write(at, string(quote(key))+":")
 			r.writeJSON(at, of, v.obj.get(key), depth+1)
 		}
+
 		r.write(at, "}")
 	default:
 		r.write(at, string(quote(r.text(of, v))))

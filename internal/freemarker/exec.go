@@ -13,6 +13,7 @@ func (r *renderer) exec(body []node) signal {
 			return s
 		}
 	}
+
 	r.depth--
 	return sigNone
 }
@@ -38,9 +39,11 @@ func (n *interpNode) exec(r *renderer) signal {
 		r.write(n.start, r.text(n.of, v))
 		return sigNone
 	}
+
 	if v.kind != kindNumber {
 		r.fail(n.of, Type, "#{...} prints numbers only, and %s is %s; write ${...}", r.code(n.of), v.kindName())
 	}
+
 	r.write(n.start, n.format.format(v.num))
 	return sigNone
 }
@@ -49,20 +52,24 @@ func (f *hashFormat) format(d decimal) string {
 	if f.max < 0 {
 		return d.String()
 	}
+
 	rounded := d.round(f.max, halfEven)
 	s := rounded.fixed()
 	if d.sign() < 0 && rounded.sign() == 0 {
 		s = "-" + s // as Java does
 	}
+
 	for decimals := len(s) - strings.IndexByte(s, '.') - 1; strings.Contains(s, ".") &&
 		decimals > f.min && s[len(s)-1] == '0'; decimals-- {
 		s = s[:len(s)-1]
 	}
+
 	s = strings.TrimSuffix(s, ".")
 	whole, frac, _ := strings.Cut(s, ".")
 	if len(frac) < f.min {
 		return whole + "." + frac + strings.Repeat("0", f.min-len(frac))
 	}
+
 	return s
 }
 
@@ -74,6 +81,7 @@ func (n *ifNode) exec(r *renderer) signal {
 			return r.exec(a.body)
 		}
 	}
+
 	return r.exec(n.other)
 }
 
@@ -83,9 +91,11 @@ func (n *listNode) exec(r *renderer) signal {
 	if l.size == 0 {
 		return r.exec(n.other)
 	}
+
 	if n.vars.first != "" {
 		return r.walk(l, n.body)
 	}
+
 	before := r.scope
 	r.scope = &scope{parent: before, loop: l}
 	s := r.exec(n.body)
@@ -97,6 +107,7 @@ func afterLoop(s signal) signal {
 	if s == sigReturn {
 		return s
 	}
+
 	return sigNone
 }
 
@@ -108,6 +119,7 @@ func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 		if v.obj != nil {
 			l.keys = v.obj.keys
 		}
+
 		l.size = int64(len(l.keys))
 	case vars.second != "":
 		r.fail(x, Type, "a loop with two variables walks an object, and %s is %s", r.code(x), v.kindName())
@@ -119,6 +131,7 @@ func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 	default:
 		r.fail(x, Type, "a loop walks a list, and %s is %s", r.code(x), v.kindName())
 	}
+
 	return l
 }
 
@@ -136,15 +149,18 @@ func (r *renderer) walk(l *loop, body []node) signal {
 		} else {
 			r.scope = &scope{parent: before, name: l.vars.first, value: l.of.at(l.index), loop: l}
 		}
+
 		s := r.exec(body)
 		if s == sigBreak {
 			break
 		}
+
 		if s == sigReturn {
 			out = s
 			break
 		}
 	}
+
 	r.scope = before
 	return out
 }
@@ -154,9 +170,11 @@ func (n *itemsNode) exec(r *renderer) signal {
 	if n.vars.second == "" && l.keys != nil {
 		r.fail(l.expr, Type, "%s is an object; write <#items as key, value>", r.code(l.expr))
 	}
+
 	if n.vars.second != "" && l.keys == nil {
 		r.fail(l.expr, Type, "%s is no object; write <#items as item>", r.code(l.expr))
 	}
+
 	copied := *l
 	copied.vars = n.vars
 	return r.walk(&copied, n.body)
@@ -166,6 +184,7 @@ func (n *sepNode) exec(r *renderer) signal {
 	if r.innerLoop().last() {
 		return sigNone
 	}
+
 	return r.exec(n.body)
 }
 
@@ -183,8 +202,10 @@ func (n *assignNode) exec(r *renderer) signal {
 		if old == nil {
 			r.failAt(n.start, Missing, "#%s changes %s, which it has not made before", n.scope, n.name)
 		}
+
 		v = r.arithmetic(&binaryExpr{n.place, n.op, target, n.value}, old, r.need(n.value))
 	}
+
 	r.variables(n.scope).Set(n.name, v)
 	return sigNone
 }
@@ -197,6 +218,7 @@ func (r *renderer) variables(scope string) *Object {
 	case "local":
 		return r.frame.locals
 	}
+
 	return r.main
 }
 
@@ -215,14 +237,17 @@ func (n *switchNode) exec(r *renderer) signal {
 		if c.value == nil {
 			continue
 		}
+
 		if v == nil {
 			v = r.need(n.of)
 		}
+
 		if r.compare(&binaryExpr{c.place, "==", n.of, c.value}, v, r.need(c.value)) {
 			from = i
 			break
 		}
 	}
+
 	if from < 0 {
 		for _, c := range n.cases {
 			if c.value == nil {
@@ -231,8 +256,10 @@ func (n *switchNode) exec(r *renderer) signal {
 				}
 			}
 		}
+
 		return sigNone
 	}
+
 	for _, c := range n.cases[from:] {
 		switch s := r.exec(c.body); s {
 		case sigBreak:
@@ -242,6 +269,7 @@ func (n *switchNode) exec(r *renderer) signal {
 			return s
 		}
 	}
+
 	return sigNone
 }
 
@@ -249,9 +277,11 @@ func (n *stopNode) exec(r *renderer) signal {
 	if n.text == nil {
 		r.failAt(n.start, Stop, "the template stops here")
 	}
+
 	if lit, ok := n.text.(*literal); ok && lit.value.kind == kindText {
 		r.failAt(n.start, Stop, "the template stops here: %s", lit.value.text)
 	}
+
 	r.failAt(n.start, Stop, "the template stops here (%s)", r.code(n.text))
 	return sigNone
 }
@@ -261,12 +291,14 @@ func (n *settingNode) exec(r *renderer) signal {
 	if !v.isText() {
 		r.fail(n.value, Type, "the value of a setting must be a string")
 	}
+
 	bad := func(what string) { r.fail(n.value, BadValue, "%s", what) }
 	switch n.name {
 	case "number_format":
 		if _, err := parsePattern(v.text); v.text != "computer" && v.text != "number" && v.text != "c" && err != nil {
 			bad("this is not a number format: " + err.Error())
 		}
+
 		r.format.number = v.text
 	case "boolean_format":
 		yes, no, ok := strings.Cut(v.text, ",")
@@ -277,6 +309,7 @@ func (n *settingNode) exec(r *renderer) signal {
 		case !ok || (yes == "" && no == ""):
 			bad("a boolean format is two strings with a comma between, such as \"yes,no\", or \"c\"")
 		}
+
 		r.format.yes = yes
 		r.format.no = no
 	case "locale":
@@ -291,8 +324,10 @@ func (n *settingNode) exec(r *renderer) signal {
 		if !knownCharset(v.text) {
 			bad("only UTF-8 and ISO-8859-1 are known")
 		}
+
 		r.format.encoding = v.text
 	}
+
 	return sigNone
 }
 
@@ -302,6 +337,7 @@ func (n *attemptNode) exec(r *renderer) signal {
 		r.out.WriteString(text)
 		return s
 	}
+
 	before := r.failed
 	r.failed = failed.Error()
 	s = r.exec(n.recover)
@@ -318,6 +354,7 @@ func (r *renderer) try(body []node) (text string, s signal, failed *Error) {
 			if !ok || e.Kind == Limit {
 				panic(p)
 			}
+
 			r.restore(c)
 			text = ""
 			failed = e
@@ -341,6 +378,7 @@ func compress(text string) string {
 		for j < len(text) && text[j] <= ' ' {
 			j++
 		}
+
 		switch {
 		case j == i:
 			b.WriteByte(text[i])
@@ -353,7 +391,9 @@ func compress(text string) string {
 		default:
 			b.WriteByte(' ')
 		}
+
 		i = j
 	}
+
 	return b.String()
 }

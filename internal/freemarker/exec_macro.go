@@ -10,6 +10,7 @@ func (m *macroNode) word() string {
 	if m.function {
 		return "function"
 	}
+
 	return "macro"
 }
 
@@ -28,10 +29,12 @@ func (n *callNode) exec(r *renderer) signal {
 	if v.kind == kindMarkup {
 		return r.interpreted(n, v)
 	}
+
 	m, ok := v.more.(*macroNode)
 	if v.kind != kindMacro || !ok || m.function {
 		r.failAt(n.start, Type, "<@%s> needs a macro, and it is %s", r.code(n.macro), v.kindName())
 	}
+
 	r.called(n.start)
 	f := &frame{macro: m, call: n, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.bind(n, f)
@@ -54,10 +57,12 @@ func (r *renderer) bind(n *callNode, f *frame) {
 		r.positional(n.place, f, n.args)
 		return
 	}
+
 	known := map[string]bool{}
 	for _, p := range m.params {
 		known[p.name] = true
 	}
+
 	rest := NewObject()
 	for _, a := range n.named {
 		v := r.eval(a.value)
@@ -72,6 +77,7 @@ func (r *renderer) bind(n *callNode, f *frame) {
 				m.name, a.name, line)
 		}
 	}
+
 	if m.rest != "" {
 		f.locals.Set(m.rest, rest.Value())
 	}
@@ -84,6 +90,7 @@ func (r *renderer) positional(at place, f *frame, args []expr) {
 		r.failAt(m.start, BadValue, "the %s %s takes %d arguments, and the call in line %d gives %d",
 			m.word(), m.name, len(m.params), line, len(args))
 	}
+
 	rest := &Value{kind: kindList}
 	for i, a := range args {
 		v := r.eval(a)
@@ -93,6 +100,7 @@ func (r *renderer) positional(at place, f *frame, args []expr) {
 			rest.items = append(rest.items, v)
 		}
 	}
+
 	if m.rest != "" {
 		f.locals.Set(m.rest, rest)
 	}
@@ -105,17 +113,21 @@ func (r *renderer) defaults(at int, f *frame) {
 		if f.locals.get(p.name) != nil {
 			continue
 		}
+
 		if p.fallback == nil {
 			line, _ := r.t.src.position(at)
 			given := "none"
 			if _, ok := f.locals.values[p.name]; ok {
 				given = "something that is missing: neither a setting nor a default gives it"
 			}
+
 			r.failAt(f.macro.start, BadValue, "the %s %s needs a value for its parameter %s, and the call in line %d gives %s",
 				f.macro.word(), f.macro.name, p.name, line, given)
 		}
+
 		open = append(open, p)
 	}
+
 	for len(open) > 0 {
 		var left []param
 		for _, p := range open {
@@ -125,9 +137,11 @@ func (r *renderer) defaults(at int, f *frame) {
 				left = append(left, p)
 			}
 		}
+
 		if len(left) == len(open) {
 			r.missing(open[0].fallback)
 		}
+
 		open = left
 	}
 }
@@ -137,11 +151,13 @@ func (n *nestedNode) exec(r *renderer) signal {
 	if f == nil || f.call == nil || !f.call.block {
 		return sigNone
 	}
+
 	r.called(n.start)
 	values := make([]*Value, 0, len(n.args))
 	for _, a := range n.args {
 		values = append(values, r.eval(a))
 	}
+
 	scopeBefore := r.scope
 	r.frame = f.caller
 	r.scope = f.scope
@@ -152,6 +168,7 @@ func (n *nestedNode) exec(r *renderer) signal {
 			r.push(name, nil)
 		}
 	}
+
 	s := r.exec(f.call.body)
 	r.scope = scopeBefore
 	r.frame = f
@@ -164,6 +181,7 @@ func (n *returnNode) exec(r *renderer) signal {
 	if n.value != nil {
 		r.result = r.eval(n.value)
 	}
+
 	return sigReturn
 }
 
@@ -173,6 +191,7 @@ func (x *callExpr) eval(r *renderer) *Value {
 	if v.kind != kindMacro || !ok || !m.function {
 		r.fail(x.fn, Type, "%s is %s and no function, so it cannot be called", r.code(x.fn), v.kindName())
 	}
+
 	r.called(x.start)
 	f := &frame{macro: m, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.positional(x.place, f, x.args)
@@ -190,5 +209,6 @@ func (x *callExpr) eval(r *renderer) *Value {
 	if s != sigReturn {
 		return nil
 	}
+
 	return result
 }

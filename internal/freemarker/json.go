@@ -34,6 +34,7 @@ func JSONMemory(data []byte) int {
 			values++
 		}
 	}
+
 	return len(data) + values*valueBytes
 }
 
@@ -46,24 +47,30 @@ func DecodeJSON(data []byte) (*Value, error) {
 		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit,
 			"the JSON is %d bytes long; at most %d are allowed", len(data), MaxDataBytes)
 	}
+
 	if JSONMemory(data) > MaxDataMemory {
 		return nil, (&source{name: "data"}).errorAt(0, DataPhase, Limit,
 			"the JSON has too many values: they take more than %d bytes", MaxDataMemory)
 	}
+
 	if !utf8.Valid(data) {
 		return nil, src.errorAt(0, DataPhase, Syntax, "the JSON is not valid UTF-8; save it in that encoding")
 	}
+
 	if v, ok := plain(data); ok {
 		return v, nil
 	}
+
 	d := jsonDecoder{src, jsontext.NewDecoder(bytes.NewBuffer(data))}
 	v, err := d.value()
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := d.dec.ReadToken(); !errors.Is(err, io.EOF) {
 		return nil, d.fail(Syntax, "there is text after the end of the JSON value")
 	}
+
 	return v, nil
 }
 
@@ -77,11 +84,13 @@ func plain(data []byte) (*Value, bool) {
 		if strings.ContainsFunc(inner, func(r rune) bool { return r < ' ' || r == '"' || r == '\\' }) {
 			return nil, false
 		}
+
 		return Text(inner), true
 	case len(data) > 0 && len(data) <= 18 && data[0] != '0' && allDigits(text):
 		n, err := strconv.ParseInt(text, 10, 64)
 		return Int(n), err == nil
 	}
+
 	return nil, false
 }
 
@@ -106,6 +115,7 @@ func (d *jsonDecoder) token() (jsontext.Token, error) {
 		return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax,
 			"the key %q occurs twice in one object", syntax.JSONPointer.LastToken())
 	}
+
 	// The decoder's own text may quote a secret.
 	return t, d.src.errorAt(int(syntax.ByteOffset), DataPhase, Syntax,
 		"this is not JSON: an unexpected character, or a quote or comma that is missing before it")
@@ -116,9 +126,11 @@ func (d *jsonDecoder) value() (*Value, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if d.dec.StackDepth() > MaxDataDepth {
 		return nil, d.fail(Limit, "lists and objects nest deeper than %d", MaxDataDepth)
 	}
+
 	switch t.Kind() {
 	case '"':
 		return Text(t.String()), nil
@@ -129,12 +141,14 @@ func (d *jsonDecoder) value() (*Value, error) {
 		if err != nil {
 			return nil, d.fail(BadValue, "%s", err.Error())
 		}
+
 		return number(n), nil
 	case '[':
 		return d.list()
 	case '{':
 		return d.object()
 	}
+
 	return nil, nil
 }
 
@@ -145,8 +159,10 @@ func (d *jsonDecoder) list() (*Value, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		v.items = append(v.items, item)
 	}
+
 	_, err := d.token()
 	return v, err
 }
@@ -158,13 +174,16 @@ func (d *jsonDecoder) object() (*Value, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		key := t.String()
 		item, err := d.value()
 		if err != nil {
 			return nil, err
 		}
+
 		o.Set(key, item)
 	}
+
 	_, err := d.token()
 	return o.Value(), err
 }

@@ -61,6 +61,7 @@ func directiveKnown(name string) (known, supported bool) {
 		"autoesc", "noautoesc", "on", "call", "transform":
 		return true, false
 	}
+
 	return false, false
 }
 
@@ -73,21 +74,26 @@ func lex(src *source, o Options) []*piece {
 			l.plain()
 			continue
 		}
+
 		if len(l.pieces) > maxNodes {
 			p = l.bad(p.start, Limit, "the template has more than %d parts", maxNodes)
 		}
+
 		l.pos = p.end
 		if p.kind == pieceOpen && (p.name == "noparse" || p.name == "comment") && p.empty() {
 			if !l.verbatim(p) {
 				break
 			}
+
 			continue
 		}
+
 		l.pieces = append(l.pieces, p)
 		if p.kind == pieceBad || (p.tokens != nil && p.tokens[len(p.tokens)-1].kind == tokError) {
 			break
 		}
 	}
+
 	return l.pieces
 }
 
@@ -97,6 +103,7 @@ func (l *lexer) plain() {
 	if next := l.candidate(l.text[l.pos+1:]); next >= 0 {
 		n = next + 1
 	}
+
 	if last := len(l.pieces) - 1; last >= 0 && l.pieces[last].kind == pieceText && l.pieces[last].end == l.pos {
 		l.pieces[last].end += n
 		l.pieces[last].text = l.text[l.pieces[last].start:l.pieces[last].end]
@@ -108,6 +115,7 @@ func (l *lexer) plain() {
 			text:  l.text[l.pos : l.pos+n],
 		}))
 	}
+
 	l.pos += n
 }
 
@@ -119,13 +127,16 @@ func (l *lexer) candidate(text string) int {
 				return i
 			}
 		}
+
 		return -1
 	}
+
 	for i := 0; i < len(text); i++ {
 		if c := text[i]; c == '<' || c == l.opts.Start[0] {
 			return i
 		}
 	}
+
 	return -1
 }
 
@@ -138,6 +149,7 @@ func (l *lexer) special() *piece {
 		if end < 0 {
 			return l.bad(l.pos, Syntax, "the comment that begins here has no -->")
 		}
+
 		return l.piece(piece{kind: pieceComment, start: l.pos, end: l.pos + 4 + end + 3})
 	case strings.HasPrefix(rest, "<#"), strings.HasPrefix(rest, "</#"):
 		return l.tag(rest)
@@ -160,6 +172,7 @@ func (l *lexer) special() *piece {
 	case l.opts.custom() && strings.HasPrefix(rest, l.opts.Start):
 		return l.marked()
 	}
+
 	return nil
 }
 
@@ -202,6 +215,7 @@ func (l *lexer) marked() *piece {
 			quote = c
 		}
 	}
+
 	return l.bad(l.pos, Syntax, "the interpolation that begins here with %s has no %s", l.opts.Start, l.opts.End)
 }
 
@@ -213,13 +227,16 @@ func (l *lexer) tag(rest string) *piece {
 		p.kind = pieceClose
 		skip = 3
 	}
+
 	n := skip
 	for n < len(rest) && ((rest[n] >= 'a' && rest[n] <= 'z') || (rest[n] >= 'A' && rest[n] <= 'Z') || rest[n] == '_') {
 		n++
 	}
+
 	if n == skip || (rest[skip] >= 'A' && rest[skip] <= 'Z') {
 		return nil
 	}
+
 	p.name = rest[skip:n]
 	known, supported := directiveKnown(p.name)
 	switch {
@@ -228,13 +245,16 @@ func (l *lexer) tag(rest string) *piece {
 	case !supported:
 		return l.bad(l.pos, Unsupported, "the directive #%s is not supported here", p.name)
 	}
+
 	l.expression(p, l.pos+n, endTag)
 	if p.kind == pieceClose && !p.empty() {
 		return l.bad(p.tokens[0].start, Syntax, "</#%s takes nothing but >", p.name)
 	}
+
 	if p.tokens[0].kind == tokEnd || p.tokens[0].kind == tokError || p.tokens[0].spaced || p.tokens[0].kind == tokOp {
 		return p
 	}
+
 	return l.bad(l.pos+1, Syntax, "a blank is missing after #%s", p.name)
 }
 
@@ -249,15 +269,18 @@ func (l *lexer) verbatim(open *piece) bool {
 			l.pieces = append(l.pieces, l.bad(open.start, Syntax, "<#%s> has no </#%s>", open.name, open.name))
 			return false
 		}
+
 		at += i
 		end := at + len(closing)
 		for end < len(l.text) && blank(l.text[end]) {
 			end++
 		}
+
 		if end >= len(l.text) || l.text[end] != '>' {
 			at += len(closing)
 			continue
 		}
+
 		if open.name == "comment" {
 			open.kind = pieceComment
 			open.end = end + 1
@@ -272,6 +295,7 @@ func (l *lexer) verbatim(open *piece) bool {
 				to:    end + 1,
 			}))
 		}
+
 		l.pos = end + 1
 		return true
 	}

@@ -49,6 +49,7 @@ func TestEachLimitCutsOff(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 			continue
 		}
+
 		text, err := tmpl.Render(context.Background(), nil)
 		var e *Error
 		if !errors.As(err, &e) || e.Kind != Limit || e.Line < 2 || text != "" {
@@ -64,17 +65,21 @@ func TestTimeLimit(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ctx, cancel := context.WithTimeout(context.Background(), time.Nanosecond)
 		defer cancel()
+
 		<-ctx.Done()
 		_, err = tmpl.Render(ctx, nil)
 		var e *Error
 		if !errors.As(err, &e) || e.Kind != Limit || e.Line != 2 || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v", err)
 		}
+
 		if got := (Limits{}).within(); got.Time != MaxTime || got.Steps != MaxSteps {
 			t.Errorf("the defaults: %+v", got)
 		}
+
 		if got := (Limits{Time: time.Second, Steps: 5}).within(); got.Time != time.Second || got.Steps != 5 {
 			t.Errorf("smaller ones: %+v", got)
 		}
@@ -88,6 +93,7 @@ func TestMemoryOfRenderingIsBounded(t *testing.T) {
 		return "<#assign s = ''?left_pad(500000, 'abc')><#assign l = []><#list 1..1000000 as x><#assign l = [l, " +
 			what + "]></#list>"
 	}
+
 	for name, src := range map[string]string{
 		"lists":      keep("l"),
 		"objects":    keep("{'a': x}"),
@@ -105,6 +111,7 @@ func TestMemoryOfRenderingIsBounded(t *testing.T) {
 		if err != nil {
 			t.Fatal(name, err)
 		}
+
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		_, err = tmpl.Render(context.Background(), nil)
@@ -113,6 +120,7 @@ func TestMemoryOfRenderingIsBounded(t *testing.T) {
 		if !errors.As(err, &e) || e.Kind != Limit {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		if taken := (after.TotalAlloc - before.TotalAlloc) >> 20; taken > 32*8 {
 			t.Errorf("%s took %d MiB", name, taken)
 		}

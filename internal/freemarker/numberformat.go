@@ -24,6 +24,7 @@ func numberPattern(s string) *pattern {
 	if err != nil {
 		return &pattern{maxDecimal: printFraction, minWhole: 1}
 	}
+
 	return p
 }
 
@@ -34,6 +35,7 @@ func parsePattern(s string) (*pattern, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if has {
 		p.negative = true
 		var other pattern
@@ -41,6 +43,7 @@ func parsePattern(s string) (*pattern, error) {
 			return nil, err
 		}
 	}
+
 	return p, p.digits(body)
 }
 
@@ -55,6 +58,7 @@ func cutQuoted(s string, sep byte) (before, after string, found bool) {
 			return s[:i], s[i+1:], true
 		}
 	}
+
 	return s, "", false
 }
 
@@ -70,6 +74,7 @@ func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err er
 			if strings.HasPrefix(s[i+1:], "'") && !quoted {
 				out[max(part, 0)&2].WriteByte('\'')
 			}
+
 			quoted = !quoted
 			continue
 		case isDigit && part == 0:
@@ -79,6 +84,7 @@ func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err er
 		case isDigit && part == 2:
 			return "", errors.New("digits stand in two places")
 		}
+
 		if !quoted && part != 1 {
 			switch c {
 			case '%':
@@ -92,8 +98,10 @@ func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err er
 				return "", errors.New("exponents are not supported")
 			}
 		}
+
 		out[part].WriteRune(c)
 	}
+
 	*prefix = out[0].String()
 	*suffix = out[2].String()
 	return out[1].String(), nil
@@ -109,12 +117,14 @@ func (p *pattern) digits(body string) error {
 	case len(body) > maxPattern:
 		return errors.New("it is too long")
 	}
+
 	if i := strings.LastIndexByte(whole, ','); i >= 0 {
 		p.group = len(whole) - i - 1
 		if p.group == 0 {
 			return errors.New("a comma is out of place")
 		}
 	}
+
 	p.minWhole = strings.Count(whole, "0")
 	p.minDecimal = strings.Count(frac, "0")
 	p.maxDecimal = len(frac)
@@ -125,6 +135,7 @@ func (p *pattern) digits(body string) error {
 			p.minDecimal = 1
 		}
 	}
+
 	return nil
 }
 
@@ -136,6 +147,7 @@ func (p *pattern) format(d decimal) string {
 			d = decimal{d.big(), 0}.scaled(-d.scale)
 		}
 	}
+
 	positive := d.sign() >= 0 // before it is rounded: Java writes -0
 	d = d.round(p.maxDecimal, halfEven)
 	digits := strings.TrimPrefix(d.fixed(), "-")
@@ -145,26 +157,32 @@ func (p *pattern) format(d decimal) string {
 	if len(frac) < p.minDecimal {
 		frac += strings.Repeat("0", p.minDecimal-len(frac))
 	}
+
 	if len(whole) < p.minWhole {
 		whole = strings.Repeat("0", p.minWhole-len(whole)) + whole
 	}
+
 	if whole == "" && frac == "" {
 		whole = "0"
 	}
+
 	if p.group > 0 {
 		for i := len(whole) - p.group; i > 0; i -= p.group {
 			whole = whole[:i] + "," + whole[i:]
 		}
 	}
+
 	if frac != "" {
 		whole += "." + frac
 	}
+
 	switch {
 	case positive:
 		return p.prefix + whole + p.suffix
 	case p.negative:
 		return p.negPrefix + whole + p.negSuffix
 	}
+
 	return "-" + p.prefix + whole + p.suffix
 }
 

@@ -38,6 +38,7 @@ func (e *element) sibling(by int) *element {
 	if e.parent == nil || e.index+by < 0 || e.index+by >= len(e.parent.children) {
 		return nil
 	}
+
 	return e.parent.children[e.index+by]
 }
 
@@ -58,9 +59,11 @@ func (e *element) leafBefore() *element {
 			for !x.closed() {
 				x = x.children[len(x.children)-1]
 			}
+
 			return x
 		}
 	}
+
 	return nil
 }
 
@@ -71,9 +74,11 @@ func (e *element) leafAfter() *element {
 			for !x.closed() {
 				x = x.children[0]
 			}
+
 			return x
 		}
 	}
+
 	return nil
 }
 
@@ -93,6 +98,7 @@ func linesOf(text string) lineTable {
 			t = append(t, i+1)
 		}
 	}
+
 	return t
 }
 
@@ -132,6 +138,7 @@ func (b *outliner) file() *element {
 		root.children[0].parent = nil
 		return root.children[0]
 	}
+
 	return root
 }
 
@@ -142,25 +149,30 @@ func (b *outliner) block(e *element, other ...int) int {
 	if b.depth > maxNesting {
 		b.bad = true
 	}
+
 	for ; b.i < len(b.pieces) && !b.bad; b.i++ {
 		x := b.pieces[b.i]
 		if x.kind == pieceClose || x.kind == pieceCallEnd || clause(x) {
 			break
 		}
+
 		if x.kind == pieceOpen || x.kind == pieceCall {
 			b.i++
 			e.add(b.tag(x))
 			b.i--
 			continue
 		}
+
 		if c := b.leaf(x); c != nil {
 			e.add(c)
 		}
 	}
+
 	b.depth--
 	if n := len(e.children); n > 0 {
 		return e.children[n-1].end
 	}
+
 	return append(other, 0)[0]
 }
 
@@ -172,6 +184,7 @@ func (b *outliner) leaf(x *piece) *element {
 		if b.stripText && b.depth == 1 && x.to == 0 {
 			return nil
 		}
+
 		e.kind = elText
 		e.piece = x
 		from := x.start
@@ -180,6 +193,7 @@ func (b *outliner) leaf(x *piece) *element {
 			e.begin = b.lines.line(from)
 			e.end = b.lines.line(x.to - 1)
 		}
+
 		e.col1 = b.lines[e.begin-1] == from && (x.to > 0 || x.text == "" || x.text[0] != '\t')
 	case pieceInterp, pieceNumber:
 		e.kind = elOutput
@@ -188,6 +202,7 @@ func (b *outliner) leaf(x *piece) *element {
 	default:
 		b.bad = true
 	}
+
 	return e
 }
 
@@ -197,6 +212,7 @@ func (b *outliner) end(kind pieceKind, names ...string) int {
 		b.bad = true
 		return 0
 	}
+
 	x := b.pieces[b.i]
 	b.i++
 	for _, n := range names {
@@ -204,6 +220,7 @@ func (b *outliner) end(kind pieceKind, names ...string) int {
 			return b.last(x)
 		}
 	}
+
 	b.bad = b.bad || len(names) > 0
 	return b.last(x)
 }
@@ -213,6 +230,7 @@ func (b *outliner) next(name string) *piece {
 	if b.bad || b.i >= len(b.pieces) || b.pieces[b.i].kind != pieceOpen || b.pieces[b.i].name != name {
 		return nil
 	}
+
 	b.i++
 	return b.pieces[b.i-1]
 }
@@ -225,8 +243,10 @@ func (b *outliner) tag(x *piece) *element {
 			b.block(e)
 			e.end = b.end(pieceCallEnd)
 		}
+
 		return e
 	}
+
 	switch x.name {
 	case "t", "lt", "rt", "nt":
 		e.kind = elTrim
@@ -259,6 +279,7 @@ func (b *outliner) tag(x *piece) *element {
 	case "attempt":
 		b.attempt(e)
 	}
+
 	return e
 }
 
@@ -281,9 +302,11 @@ func (b *outliner) ifTag(e *element, x *piece) {
 	for c := b.next("elseif"); c != nil; c = b.next("elseif") {
 		b.part(e, b.first(c), b.last(c))
 	}
+
 	if c := b.next("else"); c != nil {
 		b.part(e, b.first(c), b.last(c))
 	}
+
 	e.end = b.end(pieceClose, x.name)
 }
 
@@ -294,6 +317,7 @@ func (b *outliner) list(e *element, x *piece) *element {
 		e.end = b.end(pieceClose, x.name)
 		return e
 	}
+
 	both := b.element(element{begin: e.begin})
 	both.add(e)
 	b.part(both, b.first(c), b.last(c))
@@ -308,20 +332,25 @@ func (b *outliner) switchTag(e *element, x *piece) {
 		e.children[0].piece.text = "" // blanks before the first case are never printed nor seen
 		e.children = nil
 	}
+
 	for {
 		c := b.next("case")
 		if c == nil {
 			c = b.next("default")
 		}
+
 		if c == nil {
 			break
 		}
+
 		end := b.last(c)
 		if c.name == "case" {
 			end = b.first(c)
 		}
+
 		b.part(e, b.first(c), end)
 	}
+
 	e.end = b.end(pieceClose, x.name)
 }
 
@@ -337,11 +366,13 @@ func (b *outliner) attempt(e *element) {
 		mixed.begin = mixed.children[0].begin
 		e.add(mixed)
 	}
+
 	c := b.next("recover")
 	if c == nil {
 		b.bad = true
 		return
 	}
+
 	b.part(e, b.first(c), b.last(c))
 	e.end = b.end(pieceClose, "recover", "attempt")
 }
@@ -353,6 +384,7 @@ func (b *outliner) assign(e *element, x *piece) {
 		b.closing(e, x)
 		return
 	}
+
 	e.kind = elAssign
 	depth := 0
 	from := 0
@@ -361,6 +393,7 @@ func (b *outliner) assign(e *element, x *piece) {
 			e.add(b.element(element{begin: b.lines.line(x.tokens[from].start), end: b.lines.line(max(x.tokens[to-1].end-1, 0))}))
 		}
 	}
+
 	for i, t := range x.tokens {
 		switch {
 		case t.kind != tokOp:
@@ -373,6 +406,7 @@ func (b *outliner) assign(e *element, x *piece) {
 			from = i + 1
 		}
 	}
+
 	add(len(x.tokens) - 1)
 	if len(e.children) == 1 {
 		e.children = nil
@@ -389,5 +423,6 @@ func (p *piece) assigns() bool {
 			}
 		}
 	}
+
 	return false
 }

@@ -45,6 +45,7 @@ func (p *parser) isLoopVariable(name string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -65,6 +66,7 @@ func (p *parser) file() []node {
 	if p.i < len(p.pieces) {
 		p.stray(p.pieces[p.i])
 	}
+
 	return body
 }
 
@@ -76,6 +78,7 @@ func (p *parser) stray(x *piece) {
 	case x.kind == pieceCallEnd:
 		p.fail(x.start, "</@...> closes nothing")
 	}
+
 	p.fail(x.start, "#%s stands where it may not: it belongs %s", x.name, belongs(x.name))
 }
 
@@ -90,6 +93,7 @@ func belongs(name string) string {
 	case "recover":
 		return "into #attempt"
 	}
+
 	return "elsewhere"
 }
 
@@ -98,10 +102,12 @@ func clause(x *piece) bool {
 	if x.kind != pieceOpen {
 		return false
 	}
+
 	switch x.name {
 	case "else", "elseif", "case", "default", "recover":
 		return true
 	}
+
 	return false
 }
 
@@ -111,27 +117,33 @@ func (p *parser) block(open *piece) []node {
 	if p.depth > maxNesting {
 		panic(p.src.errorAt(open.start, ParsePhase, Limit, "tags nest deeper than %d", maxNesting))
 	}
+
 	defer func() { p.depth-- }()
+
 	if open != nil && open.kind == pieceOpen {
 		if end := open.tokens[len(open.tokens)-1]; end.text == "/>" {
 			p.fail(end.start, "#%s needs a closing tag; it may not end with />", open.name)
 		}
 	}
+
 	var out []node
 	for p.i < len(p.pieces) {
 		x := p.pieces[p.i]
 		if x.kind == pieceClose || x.kind == pieceCallEnd || clause(x) {
 			return out
 		}
+
 		p.i++
 		p.count(x.start)
 		if n := p.node(x); n != nil {
 			out = append(out, n)
 		}
 	}
+
 	if open != nil {
 		p.unclosed(open)
 	}
+
 	return out
 }
 
@@ -144,6 +156,7 @@ func tagName(x *piece) string {
 	if x.kind == pieceCall {
 		return "<@...>"
 	}
+
 	return "<#" + x.name + ">"
 }
 
@@ -152,14 +165,17 @@ func (p *parser) close(open *piece) {
 	if p.i >= len(p.pieces) {
 		p.unclosed(open)
 	}
+
 	x := p.pieces[p.i]
 	if x.kind != pieceClose || x.name != open.name {
 		if clause(x) {
 			p.stray(x)
 		}
+
 		line, _ := p.src.position(open.start)
 		p.fail(x.start, "</#%s> was expected here, as the <#%s> of line %d is still open", open.name, open.name, line)
 	}
+
 	p.i++
 }
 
@@ -174,6 +190,7 @@ func (p *parser) node(x *piece) node {
 		if x.text == "" || (p.stripText && p.depth == 1 && x.to == 0) {
 			return nil
 		}
+
 		return &textNode{x.text, x.start}
 	case pieceInterp:
 		e := p.exprs(x)
@@ -190,6 +207,7 @@ func (p *parser) node(x *piece) node {
 	case pieceBad:
 		panic(x.tokens[0].err)
 	}
+
 	return p.directive(x)
 }
 
@@ -234,6 +252,7 @@ func (p *parser) directive(x *piece) node {
 	case "ftl":
 		p.fail(x.start, "#ftl must be the first thing in the file")
 	}
+
 	p.fail(x.start, "#%s is not built", x.name)
 	return nil
 }
@@ -246,16 +265,19 @@ func (p *parser) ifTag(x *piece) node {
 		e.end()
 		n.arms = append(n.arms, ifArm{t, p.block(x)})
 	}
+
 	test(x)
 	for p.at("elseif") {
 		p.i++
 		test(p.pieces[p.i-1])
 	}
+
 	if p.at("else") {
 		p.bare(p.pieces[p.i])
 		p.i++
 		n.other = p.block(x)
 	}
+
 	p.close(x)
 	return n
 }
@@ -268,6 +290,7 @@ func (p *parser) list(x *piece) node {
 		if !e.isWord("in") {
 			e.unexpected("\"in\"")
 		}
+
 		e.take()
 		n.of = e.expression()
 	} else {
@@ -276,6 +299,7 @@ func (p *parser) list(x *piece) node {
 			n.vars = e.loopNames()
 		}
 	}
+
 	e.end()
 	n.place = place{x.start, x.end}
 	p.inList++
@@ -286,6 +310,7 @@ func (p *parser) list(x *piece) node {
 		p.i++
 		n.other = p.block(x)
 	}
+
 	p.close(x)
 	return n
 }
@@ -301,6 +326,7 @@ func (e *exprParser) loopNames() loopVars {
 			e.failAt(at, "the two names of a loop must differ")
 		}
 	}
+
 	return v
 }
 
@@ -315,6 +341,7 @@ func (p *parser) withVars(x *piece, v loopVars) []node {
 			p.loops = append(p.loops, v.second)
 		}
 	}
+
 	body := p.block(x)
 	p.loops = p.loops[:mark]
 	return body
@@ -324,10 +351,12 @@ func (p *parser) items(x *piece) node {
 	if len(p.loops) == 0 || p.loops[len(p.loops)-1] != "#items" {
 		p.fail(x.start, "#items belongs into a #list without \"as\"")
 	}
+
 	e := p.exprs(x)
 	if !e.isWord("as") {
 		e.unexpected("\"as\"")
 	}
+
 	n := &itemsNode{vars: e.loopNames()}
 	e.end()
 	n.place = place{x.start, x.end}
@@ -340,11 +369,13 @@ func (p *parser) sep(x *piece) node {
 	if len(p.loops) == 0 || p.loops[len(p.loops)-1] == "#items" || p.loops[len(p.loops)-1] == "" {
 		p.fail(x.start, "#sep belongs into a #list or #items with a loop variable")
 	}
+
 	p.bare(x)
 	n := &sepNode{body: p.block(x)}
 	if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose && p.pieces[p.i].name == "sep" {
 		p.i++
 	}
+
 	return n
 }
 
@@ -354,11 +385,14 @@ func (p *parser) jump(x *piece) node {
 		if p.inList == 0 {
 			p.fail(x.start, "#continue belongs into a #list")
 		}
+
 		return continueNode{}
 	}
+
 	if p.inList == 0 && p.inSwitch == 0 {
 		p.fail(x.start, "#break belongs into a #list or #switch")
 	}
+
 	return breakNode{}
 }
 

@@ -7,22 +7,27 @@ func (p *parser) assign(x *piece) node {
 	if x.name == "local" && p.macro == nil {
 		p.fail(x.start, "#local belongs into a #macro or #function")
 	}
+
 	target := func() string {
 		if t := e.peek(); t.kind == tokText || t.kind == tokRaw {
 			return e.take().text
 		}
+
 		return e.name("a name")
 	}
+
 	first := target()
 	if e.atEnd() {
 		if e.peek().text == "/>" {
 			e.unexpected("\"=\"")
 		}
+
 		n := &captureNode{place: place{x.start, x.end}, scope: x.name, name: first}
 		n.body = p.block(x)
 		p.close(x)
 		return n
 	}
+
 	var out nodes
 	for name := first; ; name = target() {
 		n := &assignNode{place: place{x.start, x.end}, scope: x.name, name: name}
@@ -30,6 +35,7 @@ func (p *parser) assign(x *piece) node {
 		if op.kind != tokOp {
 			e.unexpected("\"=\"")
 		}
+
 		switch op.text {
 		case "++", "--":
 			n.op = op.text[:1]
@@ -42,15 +48,18 @@ func (p *parser) assign(x *piece) node {
 		default:
 			e.unexpected("\"=\"")
 		}
+
 		out = append(out, n)
 		e.accept(",")
 		if e.atEnd() {
 			break
 		}
+
 		if e.isWord("in") {
 			panic(p.src.errorAt(e.peek().start, ParsePhase, Unsupported, "#assign ... in a namespace is not supported here"))
 		}
 	}
+
 	return out
 }
 
@@ -63,11 +72,13 @@ func (p *parser) switchTag(x *piece) node {
 	e.end()
 	p.inSwitch++
 	defer func() { p.inSwitch-- }()
+
 	for _, before := range p.block(x) {
 		if t, ok := before.(*textNode); !ok || !allBlank(t.text) {
 			p.fail(x.start, "nothing may stand between <#switch> and its first <#case>")
 		}
 	}
+
 	defaults := 0
 	for p.at("case") || p.at("default") {
 		tag := p.pieces[p.i]
@@ -84,13 +95,16 @@ func (p *parser) switchTag(x *piece) node {
 				p.fail(tag.start, "a #switch has only one #default")
 			}
 		}
+
 		c.body = p.block(x)
 		if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose &&
 			(p.pieces[p.i].name == "case" || p.pieces[p.i].name == "default") {
 			p.fail(p.pieces[p.i].start, "</#%s> closes nothing", p.pieces[p.i].name)
 		}
+
 		n.cases = append(n.cases, c)
 	}
+
 	p.close(x)
 	return n
 }
@@ -99,6 +113,7 @@ func (p *parser) define(x *piece) node {
 	if p.macro != nil {
 		p.fail(x.start, "a #%s may not be defined inside another", x.name)
 	}
+
 	e := p.exprs(x)
 	m := &macroNode{place: place{x.start, x.end}, function: x.name == "function"}
 	if t := e.peek(); t.kind == tokText || t.kind == tokRaw {
@@ -106,6 +121,7 @@ func (p *parser) define(x *piece) node {
 	} else {
 		m.name = e.name("a name")
 	}
+
 	parens := e.accept("(")
 	seen := map[string]bool{}
 	for !e.atEnd() && !e.isOp(")") {
@@ -114,6 +130,7 @@ func (p *parser) define(x *piece) node {
 		if seen[a.name] || m.rest != "" {
 			e.failAt(at, "the parameter %q is there twice, or follows the one that takes the rest", a.name)
 		}
+
 		seen[a.name] = true
 		switch {
 		case e.accept("..."):
@@ -124,11 +141,14 @@ func (p *parser) define(x *piece) node {
 		default:
 			m.params = append(m.params, a)
 		}
+
 		e.accept(",")
 	}
+
 	if parens {
 		e.expect(")")
 	}
+
 	e.end()
 	m.body = p.isolated(m, x)
 	p.close(x)
@@ -140,6 +160,7 @@ func (p *parser) nested(x *piece) node {
 	if p.macro == nil || p.macro.function {
 		p.fail(x.start, "#nested belongs into a #macro")
 	}
+
 	e := p.exprs(x)
 	n := &nestedNode{place: place{x.start, x.end}}
 	for !e.atEnd() {
@@ -148,6 +169,7 @@ func (p *parser) nested(x *piece) node {
 			e.unexpected("the end")
 		}
 	}
+
 	return n
 }
 
@@ -155,16 +177,20 @@ func (p *parser) returnTag(x *piece) node {
 	if p.macro == nil {
 		p.fail(x.start, "#return belongs into a #macro or #function")
 	}
+
 	e := p.exprs(x)
 	if e.atEnd() {
 		if p.macro.function {
 			e.unexpected("the value that the #function returns")
 		}
+
 		return &returnNode{}
 	}
+
 	if !p.macro.function {
 		p.fail(x.start, "a #macro returns no value; make it a #function")
 	}
+
 	n := &returnNode{value: e.expression()}
 	e.end()
 	return n
@@ -186,25 +212,31 @@ func (p *parser) call(x *piece) node {
 			n.named = append(n.named, namedArg{place{t.start, t.end}, t.text, value})
 			continue
 		}
+
 		if len(n.named) > 0 {
 			e.unexpected("name=value, or the end")
 		}
+
 		if len(n.args) > 0 {
 			e.accept(",")
 		}
+
 		n.args = append(n.args, e.expression())
 	}
+
 	if e.accept(";") {
 		for !e.atEnd() {
 			n.vars = append(n.vars, e.name("the name of a loop variable"))
 			e.accept(",")
 		}
 	}
+
 	closed := e.peek().text == "/>"
 	e.end()
 	if closed {
 		return n
 	}
+
 	n.block = true
 	inList := p.inList
 	inSwitch := p.inSwitch
@@ -219,14 +251,17 @@ func (p *parser) closeCall(x *piece, n *callNode) {
 	if p.i >= len(p.pieces) {
 		p.unclosed(x)
 	}
+
 	end := p.pieces[p.i]
 	line, _ := p.src.position(x.start)
 	if end.kind != pieceCallEnd {
 		if clause(end) {
 			p.stray(end)
 		}
+
 		p.fail(end.start, "</@> was expected here, as the <@...> of line %d is still open", line)
 	}
+
 	e := p.exprs(end)
 	if !e.atEnd() {
 		start, stop := n.macro.span()
@@ -234,11 +269,13 @@ func (p *parser) closeCall(x *piece, n *callNode) {
 		for !e.atEnd() && e.peek().kind != tokError {
 			e.take()
 		}
+
 		e.end()
 		if result := p.src.snippet(from, e.lastEnd()); result != p.src.snippet(start, stop) {
 			p.fail(end.start, "</@%s> does not fit the <@...> of line %d", result, line)
 		}
 	}
+
 	p.i++
 }
 
@@ -249,6 +286,7 @@ func (p *parser) stop(x *piece) node {
 		n.text = e.expression()
 		e.end()
 	}
+
 	return n
 }
 
@@ -261,6 +299,7 @@ func (p *parser) setting(x *piece) node {
 	default:
 		panic(p.src.errorAt(at, ParsePhase, Unsupported, "the setting %s is not supported here", n.name))
 	}
+
 	e.expect("=")
 	n.value = e.expression()
 	e.end()
@@ -273,6 +312,7 @@ func (p *parser) attempt(x *piece) node {
 	if !p.at("recover") {
 		p.fail(p.pieces[min(p.i, len(p.pieces)-1)].start, "#attempt needs a #recover")
 	}
+
 	p.bare(p.pieces[p.i])
 	p.i++
 	n.recover = p.block(x)
@@ -280,6 +320,7 @@ func (p *parser) attempt(x *piece) node {
 		p.i++
 		return n
 	}
+
 	p.close(x)
 	return n
 }
@@ -292,6 +333,7 @@ func (p *parser) escape(x *piece) node {
 		if !e.isWord("as") {
 			e.unexpected("\"as\"")
 		}
+
 		e.take()
 		rule.body = p.escaped(e.expression())
 		e.end()
@@ -301,8 +343,10 @@ func (p *parser) escape(x *piece) node {
 		if len(before) == 0 {
 			p.fail(x.start, "#noescape belongs into #escape")
 		}
+
 		p.escapes = before[:len(before)-1]
 	}
+
 	body := nodes(p.block(x))
 	p.escapes = before
 	p.close(x)
@@ -314,6 +358,7 @@ func (p *parser) escaped(of expr) expr {
 	if len(p.escapes) == 0 {
 		return of
 	}
+
 	rule := p.escapes[len(p.escapes)-1]
 	start, end := of.span()
 	return &escapedExpr{place: place{start, end}, name: rule.name, body: rule.body, of: of}
@@ -337,19 +382,23 @@ func (p *parser) numberInterp(x *piece) node {
 		if t.kind != tokName || m == nil {
 			e.unexpected("a format such as m2 or m1M3")
 		}
+
 		e.take()
 		n.format.max = 50
 		if m[1] != "" {
 			n.format.min = int(m[1][0] - '0')
 			n.format.max = n.format.min
 		}
+
 		if m[2] != "" {
 			n.format.max = int(m[2][0] - '0')
 		}
+
 		if n.format.min > n.format.max {
 			e.failAt(t.start, "the least number of decimals is above the most")
 		}
 	}
+
 	e.end()
 	return n
 }

@@ -20,6 +20,7 @@ func (e *exprParser) take() *token {
 	if e.i < len(e.toks)-1 {
 		e.i++
 	}
+
 	return t
 }
 
@@ -28,6 +29,7 @@ func (e *exprParser) failAt(at int, format string, args ...any) {
 	if e.shell {
 		err.Message += "; if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
 	}
+
 	panic(err)
 }
 
@@ -40,10 +42,12 @@ func (e *exprParser) unexpected(want string) {
 		if e.shell {
 			err.Message += "; if this is a shell's ${...}, put it in <#noparse> or give the template other delimiters"
 		}
+
 		panic(&err)
 	case t.kind == tokEnd:
 		e.failAt(t.start, "%s is missing here", want)
 	}
+
 	e.failAt(t.start, "unexpected %q, where %s was expected",
 		strings.ToValidUTF8(e.p.src.snippet(t.start, t.end), "?"), want)
 }
@@ -58,6 +62,7 @@ func (e *exprParser) accept(op string) bool {
 		e.take()
 		return true
 	}
+
 	return false
 }
 
@@ -86,6 +91,7 @@ func reserved(w string) bool {
 	case "true", "false", "gt", "gte", "lt", "lte", "as", "in", "using":
 		return true
 	}
+
 	return false
 }
 
@@ -95,6 +101,7 @@ func (e *exprParser) name(what string) string {
 	if t.kind != tokName || (!t.quoted && reserved(t.text)) {
 		e.unexpected(what)
 	}
+
 	return e.take().text
 }
 
@@ -104,11 +111,13 @@ func (e *exprParser) binaryOp() string {
 	if t.kind == tokOp {
 		return t.text
 	}
+
 	if t.kind == tokName && !t.quoted {
 		if op := normalize(t.text); op != t.text {
 			return op
 		}
 	}
+
 	return ""
 }
 
@@ -142,16 +151,19 @@ func (e *exprParser) level(n int) expr {
 	if n == levelUnary {
 		return e.unary()
 	}
+
 	a := e.level(n + 1)
 	for {
 		op := e.binaryOp()
 		if op == "" || !strings.Contains(levelOps(n), " "+op+" ") {
 			return a
 		}
+
 		e.take()
 		if n == levelRange {
 			return e.rangeRest(a, op)
 		}
+
 		e.p.count(e.peek().start)
 		b := e.level(n + 1)
 		e.operand(op, a)
@@ -175,6 +187,7 @@ func (e *exprParser) operand(op string, x expr) {
 	case op == "&&" || op == "||":
 		want = "a boolean"
 	}
+
 	switch l := x.(type) {
 	case *listLiteral:
 		found = "a list"
@@ -185,6 +198,7 @@ func (e *exprParser) operand(op string, x expr) {
 	case *literal:
 		found = l.value.kindName()
 	}
+
 	if found != "" && !strings.Contains(want, strings.TrimPrefix(strings.TrimPrefix(found, "a "), "an ")) {
 		start, _ := x.span()
 		e.failAt(start, "%s needs %s, and here is %s", op, want, found)
@@ -201,6 +215,7 @@ func (e *exprParser) lastEnd() int {
 	if e.i == 0 {
 		return e.toks[0].start
 	}
+
 	return e.toks[e.i-1].end
 }
 
@@ -210,6 +225,7 @@ func (e *exprParser) rangeRest(a expr, op string) expr {
 		x.to = e.level(levelRange + 1)
 		e.operand(op, x.to)
 	}
+
 	e.operand(op, a)
 	x.place = e.from(a)
 	return x
@@ -226,6 +242,7 @@ func (e *exprParser) startsExpression() bool {
 	case tokOp:
 		return strings.Contains(" ( [ { ! - + . ", " "+t.text+" ")
 	}
+
 	return false
 }
 
@@ -234,10 +251,12 @@ func (e *exprParser) unary() expr {
 	if t.kind == tokOp && (t.text == "!" || t.text == "-" || t.text == "+") {
 		e.enter()
 		defer func() { e.depth-- }()
+
 		start := e.take().start
 		of := e.unary()
 		return &unaryExpr{place: place{start, e.lastEnd()}, op: t.text, of: of}
 	}
+
 	return e.postfix(e.primary())
 }
 
@@ -247,6 +266,7 @@ func (e *exprParser) postfix(x expr) expr {
 		if t.kind != tokOp || (e.tight && t.spaced) {
 			return x
 		}
+
 		switch t.text {
 		case ".":
 			e.take()
@@ -254,6 +274,7 @@ func (e *exprParser) postfix(x expr) expr {
 			if n.kind != tokName {
 				e.unexpected("a name")
 			}
+
 			e.take()
 			x = &member{place: e.from(x), of: x, name: n.text}
 		case "[":
@@ -278,6 +299,7 @@ func (e *exprParser) postfix(x expr) expr {
 		default:
 			return x
 		}
+
 		e.p.count(t.start)
 	}
 }
@@ -303,6 +325,7 @@ func (e *exprParser) defaulted(x expr) expr {
 	if e.startsExpression() && !named && !(e.narrow && next.spaced) {
 		d.other = e.expression()
 	}
+
 	d.place = e.from(x)
 	return d
 }
@@ -318,15 +341,18 @@ func (e *exprParser) args(lambdas bool) []expr {
 		if len(args) > 0 {
 			e.accept(",")
 		}
+
 		if lambdas {
 			args = append(args, e.lambdaOr())
 		} else {
 			args = append(args, e.expression())
 		}
+
 		if !e.isOp(")") && !e.isOp(",") && !e.startsExpression() {
 			e.unexpected("\",\" or \")\"")
 		}
 	}
+
 	e.narrow = narrow
 	e.tight = tight
 	return args
@@ -339,13 +365,16 @@ func (e *exprParser) lambdaOr() expr {
 	if parens {
 		j++
 	}
+
 	arrow := j + 1
 	if parens {
 		arrow++
 	}
+
 	if arrow >= len(e.toks) || e.toks[j].kind != tokName || e.toks[arrow].kind != tokOp || e.toks[arrow].text != "->" {
 		return e.expression()
 	}
+
 	start := e.peek().start
 	name := e.toks[j].text
 	e.i = arrow + 1
@@ -359,6 +388,7 @@ func (e *exprParser) builtin(of expr) expr {
 	if t.kind != tokName {
 		e.unexpected("the name of a built-in")
 	}
+
 	e.take()
 	spec, ok := findBuiltin(t.text)
 	switch {
@@ -373,6 +403,7 @@ func (e *exprParser) builtin(of expr) expr {
 			e.failAt(t.start, "?%s is for the loop variable of a list only", t.text)
 		}
 	}
+
 	b := &builtinExpr{of: of, name: t.text, spec: spec}
 	next := e.peek()
 	follows := next.kind == tokOp
@@ -389,6 +420,7 @@ func (e *exprParser) builtin(of expr) expr {
 		if n.kind != tokName {
 			e.unexpected("the name of a format")
 		}
+
 		e.take()
 		b.args = []expr{&literal{place{n.start, n.end}, Text(n.text)}}
 		b.byKey = true
@@ -400,6 +432,7 @@ func (e *exprParser) builtin(of expr) expr {
 	case spec.min > 0:
 		e.failAt(t.start, "?%s needs an argument in brackets", t.text)
 	}
+
 	b.place = e.from(of)
 	return b
 }
@@ -410,6 +443,7 @@ func bracketed(x expr) (*builtinExpr, bool) {
 	for p, ok := in.(*parenExpr); ok; p, ok = in.(*parenExpr) {
 		in = p.of
 	}
+
 	b, ok := in.(*builtinExpr)
 	return b, ok && in != x && b.name == "string" && len(b.args) == 0
 }

@@ -13,6 +13,7 @@ func (e *exprParser) primary() expr {
 		if err != nil {
 			e.failAt(t.start, "%v", err)
 		}
+
 		return &literal{at, number(d)}
 	case tokRaw:
 		e.take()
@@ -25,6 +26,7 @@ func (e *exprParser) primary() expr {
 			e.take()
 			return &nameExpr{at, t.text}
 		}
+
 		if t.text == "true" || t.text == "false" {
 			e.take()
 			return &literal{at, Bool(t.text == "true")}
@@ -44,6 +46,7 @@ func (e *exprParser) primary() expr {
 			return e.special()
 		}
 	}
+
 	e.unexpected("an expression")
 	return nil
 }
@@ -54,11 +57,13 @@ func (e *exprParser) special() expr {
 	if t.kind != tokName {
 		e.unexpected("the name of a special variable")
 	}
+
 	e.take()
 	switch t.text {
 	case "data_model", "globals", "main", "vars", "now", "locale", "error", "namespace", "lang", "locals":
 		return &special{place{start, t.end}, t.text}
 	}
+
 	e.failAt(t.start, "unknown special variable .%s", t.text)
 	return nil
 }
@@ -74,11 +79,13 @@ func (e *exprParser) listLiteral() expr {
 		if len(x.items) > 0 {
 			e.accept(",")
 		}
+
 		x.items = append(x.items, e.expression())
 		if !e.isOp("]") && !e.isOp(",") && !e.startsExpression() {
 			e.unexpected("\",\" or \"]\"")
 		}
 	}
+
 	e.narrow = narrow
 	e.tight = tight
 	x.place = place{start, e.lastEnd()}
@@ -96,12 +103,15 @@ func (e *exprParser) objectLiteral() expr {
 		if len(x.keys) > 0 {
 			e.expect(",")
 		}
+
 		x.keys = append(x.keys, e.expression())
 		if !e.accept(",") {
 			e.expect(":")
 		}
+
 		x.values = append(x.values, e.expression())
 	}
+
 	e.narrow = narrow
 	e.tight = tight
 	x.place = place{start, e.lastEnd()}
@@ -114,10 +124,12 @@ func (p *parser) textLiteral(t *token) expr {
 	if utf16Length(t.text) <= 3 { // too short for an interpolation; the reference does not look for one
 		return &literal{at, Text(t.text)}
 	}
+
 	parts, plain := p.textParts(t)
 	if plain {
 		return &literal{at, Text(t.text)}
 	}
+
 	return &mixedText{at, parts}
 }
 
@@ -131,6 +143,7 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 	if t.end-t.start == len(t.text)+2 {
 		fixed = -1
 	}
+
 	here := place{at, at}
 	plain = true
 	for whole := text; text != ""; {
@@ -138,10 +151,12 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 		if i < 0 {
 			break
 		}
+
 		plain = false
 		if i > 0 {
 			parts = append(parts, &literal{here, Text(text[:i])})
 		}
+
 		l := &exprLexer{
 			src:   p.src,
 			text:  text,
@@ -151,11 +166,13 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 			base:  at + 1 + len(whole) - len(text),
 			end:   endBrace,
 		}
+
 		e := &exprParser{p: p, toks: l.all(&arena[token]{}), depth: p.textDepth}
 		p.textDepth += 10
 		if p.textDepth > maxNesting {
 			panic(p.src.errorAt(at, ParsePhase, Limit, "strings nest too deep"))
 		}
+
 		x := e.expression()
 		e.end()
 		p.textDepth -= 10
@@ -163,9 +180,11 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 		parts = append(parts, &parenExpr{place{start, end}, x})
 		text = text[l.pos:]
 	}
+
 	if text != "" {
 		parts = append(parts, &literal{here, Text(text)})
 	}
+
 	return parts, plain
 }
 
@@ -176,5 +195,6 @@ func nextInterpolation(text string, offset int, braces []int) int {
 			return i
 		}
 	}
+
 	return -1
 }

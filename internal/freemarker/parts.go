@@ -30,7 +30,9 @@ func Parts(text string, o Options) []Part {
 		case p.kind == pieceInterp || p.kind == pieceNumber:
 			part.Kind = InterpolationPart
 		}
+
 		parts = append(parts, part)
 	}
+
 	return parts
 }

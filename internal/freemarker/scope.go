@@ -77,9 +77,11 @@ func newRenderer(ctx context.Context, t *Template, data *Value) *renderer {
 		out:     &strings.Builder{},
 		read:    Uses{Names: map[string]bool{}},
 	}
+
 	for _, m := range t.macros {
 		r.main.Set(m.name, &Value{kind: kindMacro, more: m})
 	}
+
 	return r
 }
 
@@ -102,14 +104,17 @@ func (r *renderer) lookup(name string) *Value {
 			return Bool(!s.loop.last())
 		}
 	}
+
 	for _, o := range []*Object{r.main, r.globals} {
 		if v := o.get(name); v != nil {
 			return v
 		}
 	}
+
 	if !r.read.Names[name] {
 		r.read.Names[name] = true
 	}
+
 	return r.data.obj.get(name)
 }
 
@@ -129,6 +134,7 @@ func (r *renderer) loopOf(name string) *loop {
 			return s.loop
 		}
 	}
+
 	return nil
 }
 
@@ -139,6 +145,7 @@ func (r *renderer) innerLoop() *loop {
 			return s.loop
 		}
 	}
+
 	return nil
 }
 
@@ -152,14 +159,17 @@ func (r *renderer) blamed(x expr) expr {
 	if !ok {
 		return x
 	}
+
 	for s := r.scope; s != nil && s.frame == nil; s = s.parent {
 		if s.name == n.name && s.lazy == nil {
 			return x
 		}
+
 		if s.name == n.name {
 			return s.lazy
 		}
 	}
+
 	return x
 }
 
@@ -180,9 +190,11 @@ func (r *renderer) code(x expr) string {
 	if s := r.t.src.snippet(start, end); s != "" {
 		return s
 	}
+
 	if n, ok := x.(*nameExpr); ok {
 		return n.name
 	}
+
 	return "this expression"
 }
 
@@ -195,6 +207,7 @@ func (r *renderer) missing(x expr) {
 	case *escapedExpr:
 		r.missing(inner.body)
 	}
+
 	code := r.code(x)
 	start, _ := x.span()
 	simple := code
@@ -203,9 +216,11 @@ func (r *renderer) missing(x expr) {
 	default:
 		r.failAt(start, Missing, "%s has no value", code)
 	}
+
 	if m, ok := x.(*member); ok {
 		code = m.name + " in " + r.code(m.of)
 	}
+
 	r.failAt(start, Missing, "the variable %s is missing: neither a setting nor a default gives it; "+
 		"add it, or write %s!default, or test it with <#if %s??>",
 		code, simple, simple)
@@ -221,6 +236,7 @@ func (r *renderer) spend(at, n int) {
 	if r.steps > r.limits.Steps {
 		r.failAt(at, Limit, "the template takes more than %d steps; look for an endless loop", r.limits.Steps)
 	}
+
 	if before/256 != r.steps/256 || before == 0 {
 		if err := r.ctx.Err(); err != nil {
 			e := r.t.src.errorAt(at, RenderPhase, Limit, "the rendering was ended: %v", err)
@@ -244,6 +260,7 @@ func (r *renderer) write(at int, s string) {
 	if r.written > r.limits.Output {
 		r.failAt(at, Limit, "the output is longer than %d bytes", r.limits.Output)
 	}
+
 	r.out.WriteString(s)
 }
 

@@ -14,6 +14,7 @@ func TestErrorsShowNoValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	failed := 0
 	for _, src := range []string{
 		"${pw?number}", "${pw?date}", "${pw?eval}", "${pw?boolean}", "${o[pw].x.y}", "${n[pw]}", "${pw.x}",
@@ -35,14 +36,17 @@ func TestErrorsShowNoValues(t *testing.T) {
 		if err == nil {
 			_, err = tm.Render(t.Context(), data)
 		}
+
 		if err == nil {
 			continue
 		}
+
 		failed++
 		if strings.Contains(err.Error(), secret) {
 			t.Errorf("%s: %v", src, err)
 		}
 	}
+
 	if failed < 40 {
 		t.Errorf("only %d of the templates failed", failed)
 	}

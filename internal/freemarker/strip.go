@@ -22,11 +22,13 @@ func strip(src *source, pieces []*piece, on, stripText bool) {
 	if len(pieces) == 1 && pieces[0].kind == pieceText && !stripText && !allBlank(pieces[0].text) {
 		return // plain text stays as it is
 	}
+
 	b := &outliner{lines: linesOf(src.text), pieces: pieces, stripText: stripText}
 	root := b.file()
 	if root == nil {
 		return // the parser will say what is wrong
 	}
+
 	s := &stripper{src: src, on: on, trims: b.trims}
 	s.clean(root)
 }
@@ -42,21 +44,25 @@ func (s *stripper) clean(e *element) *element {
 		only.end = e.end
 		return s.clean(only)
 	}
+
 	for i, c := range e.children {
 		c = s.clean(c)
 		c.parent = e
 		c.index = i
 		e.children[i] = c
 	}
+
 	kept := e.children[:0]
 	for i, c := range e.children {
 		var before, after *element
 		if len(kept) > 0 {
 			before = kept[len(kept)-1]
 		}
+
 		if i+1 < len(e.children) {
 			after = e.children[i+1]
 		}
+
 		if !c.ignorable(s.on, before, after) {
 			c.index = len(kept)
 			kept = append(kept, c)
@@ -64,10 +70,12 @@ func (s *stripper) clean(e *element) *element {
 			c.piece.text = ""
 		}
 	}
+
 	e.children = kept
 	if e.kind == elMixed && len(kept) == 1 {
 		return kept[0]
 	}
+
 	return e
 }
 
@@ -77,22 +85,27 @@ func (s *stripper) run(e *element) {
 	if p.text == "" {
 		return
 	}
+
 	left := s.trimLeftOf(e)
 	right := s.trimRightOf(e)
 	if !s.on || p.text == "" || (e.atTop() && e.sibling(-1) == nil) {
 		return
 	}
+
 	head := 0
 	tail := 0
 	if !left {
 		tail = s.tailToStrip(e)
 	}
+
 	if !right {
 		head = s.headToStrip(e)
 	}
+
 	if head+tail > len(p.text) {
 		tail = len(p.text) - head
 	}
+
 	p.text = p.text[head : len(p.text)-tail]
 	if head > 0 {
 		e.begin++
@@ -106,6 +119,7 @@ func allBlank(s string) bool {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -115,9 +129,11 @@ func firstBreak(s string) int {
 	if i < 0 {
 		return 0
 	}
+
 	if s[i] == '\r' && i+1 < len(s) && s[i+1] == '\n' {
 		i++
 	}
+
 	return i + 1
 }
 
@@ -130,12 +146,14 @@ func (s *stripper) headToStrip(e *element) int {
 	if (n == 0 && !e.col1) || !allBlank(text[:n]) {
 		return 0
 	}
+
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
 		s.step(e)
 		if x.heeds(false) {
 			return 0
 		}
 	}
+
 	return n
 }
 
@@ -145,12 +163,14 @@ func (s *stripper) tailToStrip(e *element) int {
 	if (n == 0 && !e.col1) || !allBlank(text[n:]) {
 		return 0
 	}
+
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
 		s.step(e)
 		if x.heeds(true) {
 			return 0
 		}
 	}
+
 	return len(text) - n
 }
 
@@ -167,23 +187,28 @@ func (e *element) heeds(before bool) bool {
 	if e.kind == elOutput {
 		return true
 	}
+
 	if e.kind != elText || e.ignorable(true, e.sibling(-1), e.sibling(1)) {
 		return false
 	}
+
 	text := e.piece.text
 	if before {
 		n := strings.IndexAny(text, "\r\n")
 		if n < 0 {
 			return true
 		}
+
 		text = text[:n]
 	} else {
 		n := lastBreak(text)
 		if n == 0 {
 			return true
 		}
+
 		text = text[n:]
 	}
+
 	return strings.ContainsFunc(text, func(c rune) bool { return !javaSpace(c) })
 }
 
@@ -198,9 +223,11 @@ func (e *element) ignorable(on bool, before, after *element) bool {
 		if e.piece.text == "" {
 			return true
 		}
+
 		return on && allBlank(e.piece.text) && ((before == nil && e.atTop()) || before.silent()) &&
 			((after == nil && e.atTop()) || after.silent())
 	}
+
 	return false
 }
 
@@ -209,10 +236,12 @@ func (e *element) silent() bool {
 	if e == nil {
 		return false
 	}
+
 	switch e.kind {
 	case elDefinition, elAssign, elSetting, elComment:
 		return true
 	}
+
 	return false
 }
 
@@ -222,6 +251,7 @@ func javaSpace(c rune) bool {
 	case 0xA0, 0x2007, 0x202F, 0x85:
 		return false
 	}
+
 	return unicode.IsSpace(c) || (c >= 0x1C && c <= 0x1F)
 }
 
@@ -232,21 +262,25 @@ func (s *stripper) trimLeftOf(e *element) (found bool) {
 	if !s.trims {
 		return false
 	}
+
 	p := e.piece
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
 		s.step(e)
 		if x.kind != elTrim || (x.right && !x.left) {
 			continue
 		}
+
 		found = true
 		if n := lastBreak(p.text); x.left && (n > 0 || e.col1) {
 			last := p.text[n:]
 			if allBlank(last) {
 				last = ""
 			}
+
 			p.text = p.text[:n] + strings.TrimLeftFunc(last, javaSpace)
 		}
 	}
+
 	return found
 }
 
@@ -255,20 +289,24 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 	if !s.trims {
 		return false
 	}
+
 	p := e.piece
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
 		s.step(e)
 		if x.kind != elTrim || (x.left && !x.right) {
 			continue
 		}
+
 		found = true
 		if !x.right {
 			continue
 		}
+
 		n := firstBreak(p.text)
 		if n == 0 {
 			return false
 		}
+
 		first := p.text[:n]
 		rest := p.text[n:]
 		if allBlank(first) {
@@ -277,11 +315,14 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 			e.col1 = true
 			continue
 		}
+
 		if allBlank(rest) && s.restGoes(e) {
 			rest = ""
 		}
+
 		p.text = strings.TrimRightFunc(first, javaSpace) + rest
 	}
+
 	return found
 }
 
@@ -293,9 +334,11 @@ func (s *stripper) restGoes(e *element) bool {
 		if x.heeds(false) {
 			goes = false
 		}
+
 		if x.kind == elTrim && x.left {
 			return true
 		}
 	}
+
 	return goes
 }

@@ -13,6 +13,7 @@ func TestLongLineWithTrim(t *testing.T) {
 	if !errors.As(err, &e) || e.Kind != Limit || e.Line != 1 {
 		t.Errorf("got %v", err)
 	}
+
 	if _, err := Parse("t", strings.Repeat("x<#if b></#if>", 20_000), Options{}); err != nil {
 		t.Errorf("without a trimming tag: %v", err)
 	}

@@ -51,8 +51,10 @@ func (l Limits) within() Limits {
 		if v <= 0 || v > most {
 			return most
 		}
+
 		return v
 	}
+
 	return Limits{
 		Output: bound(l.Output, MaxOutputBytes),
 		Work:   bound(l.Work, MaxWorkBytes),
@@ -75,6 +77,7 @@ func (o Options) Check() error {
 	case !utf8.ValidString(o.Start) || !utf8.ValidString(o.End):
 		return fail("the delimiters must be UTF-8 text")
 	}
+
 	return nil
 }
 
@@ -98,15 +101,19 @@ func parse(name, src string, o Options) (t *Template, size int, err error) {
 	if err := o.Check(); err != nil {
 		return nil, 0, err
 	}
+
 	s := &source{name: name, text: src}
 	if len(src) > MaxTemplateBytes {
 		return nil, 0, s.errorAt(0, ParsePhase, Limit, "the template is %d bytes long; at most %d are allowed",
 			len(src), MaxTemplateBytes)
 	}
+
 	if at := badUTF8(src); at >= 0 {
 		return nil, 0, s.errorAt(at, ParsePhase, Syntax, "the template is not valid UTF-8 here; save it in that encoding")
 	}
+
 	defer catch(&err)
+
 	p := &parser{src: s, opts: o, pieces: lex(s, o)}
 	stripOn := p.header()
 	strip(s, p.pieces, stripOn, p.stripText)
@@ -120,6 +127,7 @@ func badUTF8(s string) int {
 	if utf8.ValidString(s) {
 		return -1
 	}
+
 	for i, c := range s {
 		if c == utf8.RuneError {
 			if _, n := utf8.DecodeRuneInString(s[i:]); n == 1 {
@@ -127,6 +135,7 @@ func badUTF8(s string) int {
 			}
 		}
 	}
+
 	return -1
 }
 
@@ -136,9 +145,11 @@ func (p *parser) header() (stripOn bool) {
 	if len(p.pieces) > 1 && p.pieces[0].kind == pieceText && allBlank(p.pieces[0].text) {
 		first = 1
 	}
+
 	if len(p.pieces) == 0 || p.pieces[first].kind != pieceOpen || p.pieces[first].name != "ftl" {
 		return true
 	}
+
 	stripOn = true
 	e := p.exprs(p.pieces[first])
 	for !e.atEnd() {
@@ -147,6 +158,7 @@ func (p *parser) header() (stripOn bool) {
 		if name != "strip_whitespace" && name != "strip_text" && name != "encoding" {
 			panic(p.src.errorAt(at, ParsePhase, Unsupported, "the #ftl parameter %s is not supported here", name))
 		}
+
 		e.expect("=")
 		var flag bool
 		if v, ok := e.primary().(*literal); ok && v.value.kind == kindBool {
@@ -154,6 +166,7 @@ func (p *parser) header() (stripOn bool) {
 		} else if name != "encoding" {
 			e.failAt(at, "%s must be true or false", name)
 		}
+
 		switch name {
 		case "strip_whitespace":
 			stripOn = flag
@@ -161,6 +174,7 @@ func (p *parser) header() (stripOn bool) {
 			p.stripText = flag
 		}
 	}
+
 	p.pieces = p.pieces[first+1:]
 	if len(p.pieces) > 0 && p.pieces[0].kind == pieceText && p.pieces[0].to == 0 {
 		x := p.pieces[0]
@@ -172,6 +186,7 @@ func (p *parser) header() (stripOn bool) {
 			}
 		}
 	}
+
 	return stripOn
 }
 
@@ -180,10 +195,12 @@ func (s *source) snippet(start, end int) string {
 	if start < 0 || end > len(s.text) || start >= end {
 		return ""
 	}
+
 	text := strings.Join(strings.Fields(s.text[start:end]), " ")
 	if runes := []rune(text); len(runes) > 60 {
 		text = string(runes[:57]) + "..."
 	}
+
 	return text
 }
 
@@ -200,6 +217,7 @@ func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string
 	if data == nil {
 		data = NewObject().Value()
 	}
+
 	if data.kind != kindObject {
 		return "", read, &Error{
 			Template: t.src.name,
@@ -208,11 +226,14 @@ func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string
 			Message:  "the data must be a JSON object, name: value",
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Time)
 	defer cancel()
+
 	r := newRenderer(ctx, t, data)
 	defer func() { read = r.read }()
 	defer catch(&err)
+
 	r.out.Grow(len(t.src.text)) // a string is seldom much longer than its template
 	r.exec(t.body)
 	return r.out.String(), r.read, nil

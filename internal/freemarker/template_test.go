@@ -21,9 +21,11 @@ func failure(t *testing.T, src, data string) *Error {
 	if !errors.As(err, &e) {
 		t.Fatalf("%q gives %q and %v, want an *Error", src, text, err)
 	}
+
 	if text != "" {
 		t.Fatalf("%q gives text %q beside an error", src, text)
 	}
+
 	return e
 }
 
@@ -37,6 +39,7 @@ func TestMissingVariableExplains(t *testing.T) {
 			t.Errorf("%q does not say %q", e, want)
 		}
 	}
+
 	if e.Template != "case" || e.Phase != RenderPhase || e.Kind != Missing {
 		t.Errorf("got %+v", e)
 	}
@@ -71,6 +74,7 @@ func TestErrorsNameTheConstruct(t *testing.T) {
 		{"<#function f x><#return f(x)></#function>\n${f(1)}", "{}", "endless recursion", Limit, RenderPhase, 1},
 		{"<#macro m><@m/></#macro><@m/>", "{}", "endless recursion", Limit, RenderPhase, 1},
 	}
+
 	for _, c := range cases {
 		e := failure(t, c.src, c.data)
 		if !strings.Contains(e.Message, c.want) || e.Kind != c.kind || e.Phase != c.phase || e.Line != c.line {
@@ -124,6 +128,7 @@ func TestCanceledContextEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	if _, err := tmpl.Render(ctx, nil); !errors.Is(err, context.Canceled) {
@@ -137,6 +142,7 @@ func TestOptionsRefused(t *testing.T) {
 			t.Errorf("%+v is accepted", o)
 		}
 	}
+
 	if _, err := Parse("t", "ok \xff", Options{}); err == nil || !strings.Contains(err.Error(), "column 4") {
 		t.Errorf("a template that is not UTF-8: %v", err)
 	}
@@ -147,6 +153,7 @@ func TestRenderConcurrently(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host := NewObject()
 	host.Set("name", Text("web1"))
 	data := NewObject()
@@ -161,6 +168,7 @@ func TestRenderConcurrently(t *testing.T) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -170,6 +178,7 @@ func TestDemoMySQL(t *testing.T) {
 	if !on {
 		return
 	}
+
 	const data = `{"root_pass": "r", "dbs": ["a", "b"], "users": [{"name": "u", "password": "p"}, {"name": "v", "password": "q", "host": "h"}],
 		"grants": [{"priv_type": "ALL", "db": "a", "tab": "*", "user": "u", "host": "h"}], "mysql_port": 3306}`
 	for name, want := range map[string][]string{
@@ -182,10 +191,12 @@ func TestDemoMySQL(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		text, err := renderText(t, string(src), data, Options{Start: "${", End: "}"})
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
+
 		for _, w := range want {
 			if !strings.Contains(text, w) {
 				t.Errorf("%s: %q does not hold %q", name, text, w)
@@ -201,14 +212,17 @@ func TestDemoApplications(t *testing.T) {
 	if !on {
 		return
 	}
+
 	definitions, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(definitions) == 0 {
 		t.Fatalf("no definition.json under %s: %v", demos, err)
 	}
+
 	rendered := 0
 	for _, d := range definitions {
 		rendered += demoApplication(t, d)
 	}
+
 	if rendered == 0 {
 		t.Error("no file of a demo application was rendered")
 	}
@@ -220,6 +234,7 @@ func demoApplication(t *testing.T, path string) (rendered int) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var app struct {
 		Files []struct {
 			Name     string
@@ -234,9 +249,11 @@ func demoApplication(t *testing.T, path string) (rendered int) {
 			Schema struct{ Required bool }
 		}
 	}
+
 	if err := json.Unmarshal(raw, &app); err != nil {
 		t.Fatal(err)
 	}
+
 	host := NewObject()
 	host.Set("name", Text("web1"))
 	data := NewObject()
@@ -246,24 +263,30 @@ func demoApplication(t *testing.T, path string) (rendered int) {
 			if p.Schema.Required {
 				data.Set(p.Key, Text("given"))
 			}
+
 			continue
 		}
+
 		v, err := DecodeJSON(p.Value)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		data.Set(p.Key, v)
 	}
+
 	for _, f := range app.Files {
 		src, err := os.ReadFile(filepath.Join(filepath.Dir(path), "files", f.Template.Name))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		tmpl, err := Parse(f.Name, string(src), Options{Start: f.Template.Delimiter.Start, End: f.Template.Delimiter.End})
 		if err != nil {
 			t.Errorf("%s: %s: %v", path, f.Name, err)
 			continue
 		}
+
 		text, err := tmpl.Render(context.Background(), data.Value())
 		switch {
 		case err != nil:
@@ -274,5 +297,6 @@ func demoApplication(t *testing.T, path string) (rendered int) {
 			rendered++
 		}
 	}
+
 	return rendered
 }

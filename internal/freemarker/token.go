@@ -69,6 +69,7 @@ func operatorAt(text string) string {
 	if len(text) > 1 {
 		second = text[1]
 	}
+
 	switch text[0] {
 	case '(', ')', '[', ']', '{', '}', ',', ':', ';':
 		return text[:1]
@@ -80,18 +81,22 @@ func operatorAt(text string) string {
 		if second != '?' {
 			return text[:1]
 		}
+
 		return text[:2]
 	case '=', '!':
 		if second != '=' {
 			return text[:1]
 		}
+
 		return text[:2]
 	}
+
 	for _, op := range operators() {
 		if strings.HasPrefix(text, op) {
 			return op
 		}
 	}
+
 	return ""
 }
 
@@ -114,6 +119,7 @@ func normalize(op string) string {
 	case "-&gt;":
 		return "->"
 	}
+
 	return op
 }
 
@@ -121,6 +127,7 @@ func (l *exprLexer) at(pos int) int {
 	if l.fixed >= 0 {
 		return l.fixed
 	}
+
 	return l.base + pos
 }
 
@@ -143,6 +150,7 @@ func (l *exprLexer) all(room *arena[token]) []token {
 				err:   l.src.errorAt(at, ParsePhase, Limit, "the template's expressions have more than %d parts", maxTokens),
 			}
 		}
+
 		out = append(out, t)
 		if t.kind == tokEnd || t.kind == tokError {
 			return room.close(out)
@@ -159,18 +167,22 @@ func (l *exprLexer) blanks() (skipped bool, bad *token) {
 			skipped = true
 			continue
 		}
+
 		rest := l.text[l.pos:l.limit]
 		if !strings.HasPrefix(rest, "<#--") && !strings.HasPrefix(rest, "<!--") {
 			break
 		}
+
 		end := strings.Index(rest, "-->")
 		if end < 0 {
 			t := l.failed(l.pos, "the comment that begins here has no -->")
 			return skipped, &t
 		}
+
 		l.pos += end + 3
 		skipped = true
 	}
+
 	return skipped, nil
 }
 
@@ -179,16 +191,19 @@ func (l *exprLexer) next() token {
 	if bad != nil {
 		return *bad
 	}
+
 	start := l.pos
 	if start >= l.limit {
 		if l.end == endLimit {
 			return token{kind: tokEnd, start: l.at(start), end: l.at(start), spaced: spaced}
 		}
+
 		return l.failed(max(start-1, 0), "the file ends inside %s", map[ending]string{
 			endTag:   "a tag; its > is missing",
 			endBrace: "an interpolation; its } is missing",
 		}[l.end])
 	}
+
 	t := l.scan()
 	t.spaced = spaced
 	t.start = l.at(start)
@@ -210,6 +225,7 @@ func (l *exprLexer) scan() token {
 	case nameStart(c) || c == '\\':
 		return l.name()
 	}
+
 	if len(l.nest) == 0 {
 		switch {
 		case l.end == endTag && strings.HasPrefix(rest, "/>"):
@@ -223,9 +239,11 @@ func (l *exprLexer) scan() token {
 			return token{kind: tokEnd, text: "}"}
 		}
 	}
+
 	if op := operatorAt(rest); op != "" {
 		return l.operator(op)
 	}
+
 	return l.failed(l.pos, "unexpected character %s", strconv.QuoteRune(c))
 }
 
@@ -238,8 +256,10 @@ func (l *exprLexer) operator(op string) token {
 		if len(l.nest) == 0 || l.nest[len(l.nest)-1] != open {
 			return l.failed(l.pos, "unexpected %q: %s", op, unclosed(l.nest))
 		}
+
 		l.nest = l.nest[:len(l.nest)-1]
 	}
+
 	l.pos += len(op)
 	return token{kind: tokOp, text: normalize(op)}
 }
@@ -248,6 +268,7 @@ func unclosed(nest []byte) string {
 	if len(nest) == 0 {
 		return "nothing is open that it could close"
 	}
+
 	return strconv.Quote(string(nest[len(nest)-1])) + " is still open"
 }
 
@@ -258,11 +279,13 @@ func (l *exprLexer) number() token {
 			l.pos++
 		}
 	}
+
 	digits()
 	if l.pos+1 < l.limit && l.text[l.pos] == '.' && l.text[l.pos+1] >= '0' && l.text[l.pos+1] <= '9' {
 		l.pos++
 		digits()
 	}
+
 	return token{kind: tokNumber, text: l.text[start:l.pos]}
 }
 
@@ -275,10 +298,12 @@ func (l *exprLexer) name() token {
 	for l.pos < l.limit && ((l.text[l.pos] >= 'a' && l.text[l.pos] <= 'z') || l.text[l.pos] == '_') {
 		l.pos++
 	}
+
 	if l.pos < l.limit && l.text[l.pos] < utf8.RuneSelf && l.text[l.pos] != '\\' &&
 		!nameStart(rune(l.text[l.pos])) && !unicode.IsDigit(rune(l.text[l.pos])) {
 		return token{kind: tokName, text: l.text[start:l.pos]}
 	}
+
 	l.pos = start
 	var b strings.Builder
 	t := token{kind: tokName}
@@ -291,14 +316,18 @@ func (l *exprLexer) name() token {
 				t.quoted = true
 				continue
 			}
+
 			return l.failed(l.pos, `unexpected \: in a name it may stand before - . : and # only`)
 		}
+
 		if !nameStart(c) && !unicode.IsDigit(c) {
 			break
 		}
+
 		b.WriteString(l.text[l.pos : l.pos+n])
 		l.pos += n
 	}
+
 	t.text = b.String()
 	return t
 }
@@ -310,6 +339,7 @@ func (l *exprLexer) quoted(raw bool) token {
 	if raw {
 		kind = tokRaw
 	}
+
 	l.pos++
 	var b strings.Builder
 	var braces []int
@@ -323,6 +353,7 @@ func (l *exprLexer) quoted(raw bool) token {
 			if l.pos < l.limit && l.text[l.pos] == '{' {
 				braces = append(braces, b.Len())
 			}
+
 			if bad := l.escape(&b); bad != nil {
 				return *bad
 			}
@@ -330,6 +361,7 @@ func (l *exprLexer) quoted(raw bool) token {
 			b.WriteByte(c)
 		}
 	}
+
 	line, column := l.src.position(l.at(start))
 	return l.failed(max(l.pos-1, start), "the text that begins in line %d, column %d has no closing %s",
 		line, column, string(q))
@@ -340,6 +372,7 @@ func (l *exprLexer) escape(b *strings.Builder) *token {
 	if l.pos >= l.limit {
 		return nil
 	}
+
 	c := l.text[l.pos]
 	l.pos++
 	const from, to = `ntrbf\"'{lga`, "\n\t\r\b\f\\\"'{<>&"
@@ -347,11 +380,13 @@ func (l *exprLexer) escape(b *strings.Builder) *token {
 		b.WriteByte(to[i])
 		return nil
 	}
+
 	if c == 'x' {
 		n := 0
 		for n < 4 && l.pos+n < l.limit && strings.IndexByte("0123456789abcdefABCDEF", l.text[l.pos+n]) >= 0 {
 			n++
 		}
+
 		if n > 0 {
 			code, _ := strconv.ParseUint(l.text[l.pos:l.pos+n], 16, 32)
 			l.pos += n
@@ -359,6 +394,7 @@ func (l *exprLexer) escape(b *strings.Builder) *token {
 			return nil
 		}
 	}
+
 	t := l.failed(l.pos-2, `unknown escape in a string; known are \n \t \r \b \f \\ \" \' \{ \l \g \a and \xHHHH`)
 	return &t
 }

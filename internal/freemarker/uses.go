@@ -21,6 +21,7 @@ func (t *Template) Uses() Uses {
 	for _, m := range t.macros {
 		w.bound[m.name]++ // known in the whole file
 	}
+
 	w.nodes(t.body)
 	return w.uses
 }
@@ -36,6 +37,7 @@ func (w *useWalk) with(names []string, walk func()) {
 	for _, n := range names {
 		w.bound[n]++
 	}
+
 	walk()
 	for _, n := range names {
 		w.bound[n]--
@@ -59,6 +61,7 @@ func (v loopVars) names() []string {
 	if v.first == "" {
 		return nil
 	}
+
 	return []string{v.first, v.first + "_index", v.first + "_has_next", v.second}
 }
 
@@ -73,6 +76,7 @@ func (w *useWalk) node(n node) {
 			w.expr(arm.test)
 			w.nodes(arm.body)
 		}
+
 		w.nodes(n.other)
 	case *listNode:
 		w.expr(n.of)
@@ -86,6 +90,7 @@ func (w *useWalk) node(n node) {
 		if n.op != "=" {
 			w.name(n.name) // what it was counts
 		}
+
 		w.expr(n.value)
 	case *captureNode:
 		w.nodes(n.body)
@@ -120,9 +125,11 @@ func (w *useWalk) macro(n *macroNode) {
 	for _, p := range n.params {
 		names = append(names, p.name)
 	}
+
 	for _, p := range n.params {
 		w.expr(p.fallback) // may be asked before another parameter has its value
 	}
+
 	w.with(names, func() { w.nodes(n.body) })
 }
 
@@ -132,6 +139,7 @@ func (w *useWalk) call(n *callNode) {
 	for _, a := range n.named {
 		w.expr(a.value)
 	}
+
 	w.nodes(n.body) // a parameter of it that got no value lets what is around it be seen
 }
 
@@ -165,6 +173,7 @@ func (w *useWalk) expr(x expr) {
 			w.part(x.of, lit.value.text, true)
 			return
 		}
+
 		w.part(x.of, "", false)
 		w.expr(x.index)
 	case *callExpr:
@@ -200,6 +209,7 @@ func (w *useWalk) part(of expr, name string, known bool) {
 		w.uses.Names[name] = true
 		return
 	}
+
 	w.expr(of)
 }
 
@@ -209,6 +219,7 @@ func (x *special) holdsData() bool {
 	case "data_model", "globals", "vars":
 		return true
 	}
+
 	return false
 }
 
@@ -221,10 +232,12 @@ func MayUse(text string, names ...string) bool {
 			return true
 		}
 	}
+
 	for _, n := range names {
 		if strings.Contains(text, n) {
 			return true
 		}
 	}
+
 	return false
 }

@@ -36,11 +36,13 @@ func TestUses(t *testing.T) {
 			t.Errorf("%s: %v", src, err)
 			continue
 		}
+
 		u := tmpl.Uses()
 		got := slices.Sorted(maps.Keys(u.Names))
 		if u.Any {
 			got = append([]string{"*"}, got...)
 		}
+
 		if strings.Join(got, " ") != want {
 			t.Errorf("%s: reads %v, want %s", src, got, want)
 		}
@@ -55,14 +57,17 @@ func TestUsesLeaveNothingOut(t *testing.T) {
 		if data == "" {
 			data = "{}"
 		}
+
 		tmpl, err := Parse("case", c.Template, c.options())
 		if err != nil || strings.Contains(c.Template, ".now") {
 			continue
 		}
+
 		v, err := DecodeJSON([]byte(data))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		u := tmpl.Uses()
 		less := NewObject()
 		for _, k := range v.obj.keys {
@@ -72,17 +77,20 @@ func TestUsesLeaveNothingOut(t *testing.T) {
 				fewer++
 			}
 		}
+
 		for n := range u.Names {
 			if !MayUse(c.Template, n) {
 				t.Errorf("%s: MayUse denies %q", c.Name, n)
 			}
 		}
+
 		all, errAll := tmpl.Render(context.Background(), v)
 		some, errSome := tmpl.Render(context.Background(), less.Value())
 		if all != some || (errAll == nil) != (errSome == nil) {
 			t.Errorf("%s: %q %v; with what it reads only: %q %v", c.Name, all, errAll, some, errSome)
 		}
 	}
+
 	if fewer == 0 {
 		t.Errorf("every variable is read by the cases: this tells nothing")
 	}
@@ -93,6 +101,7 @@ func TestRenderingReportsWhatItRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for src, want := range map[string]string{
 		"plain":                                     "",
 		"${port}":                                   "port",
@@ -118,11 +127,13 @@ func TestRenderingReportsWhatItRead(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", src, err)
 		}
+
 		_, read, _ := tm.RenderWithUses(t.Context(), data)
 		got := strings.Join(slices.Sorted(maps.Keys(read.Names)), " ")
 		if read.Any {
 			got = "everything"
 		}
+
 		if got != want {
 			t.Errorf("%s read %q, want %q", src, got, want)
 		}

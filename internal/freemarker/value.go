@@ -68,6 +68,7 @@ func (o *Object) Set(key string, v *Value) {
 	if _, ok := o.values[key]; !ok {
 		o.keys = append(o.keys, key)
 	}
+
 	o.values[key] = v
 }
 
@@ -100,6 +101,7 @@ func (v *Value) size() int64 {
 	case v.kind == kindObject:
 		return int64(len(v.obj.keys))
 	}
+
 	return int64(len(v.items))
 }
 
@@ -108,15 +110,19 @@ func (v *Value) at(i int64) *Value {
 	if i < 0 {
 		return nil
 	}
+
 	if v.rng != nil {
 		if !v.rng.open && i >= v.rng.size {
 			return nil
 		}
+
 		return Int(v.rng.from + i*v.rng.step)
 	}
+
 	if i >= int64(len(v.items)) {
 		return nil
 	}
+
 	return v.items[i]
 }
 
@@ -125,6 +131,7 @@ func nothing(v *Value) *Value {
 	if v.kind == kindEmpty && v.more != nil {
 		return v
 	}
+
 	return nil
 }
 
@@ -133,6 +140,7 @@ func (v *Value) kindName() string {
 	if v == nil {
 		return "nothing"
 	}
+
 	return [...]string{
 		"a string", "a number", "a boolean", "a list", "an object", "a date", "nothing", "a macro",
 		"the result of ?matches", "a match", "an interpreted template",

@@ -14,14 +14,17 @@ func claim(port int) (bool, error) {
 	if err != nil {
 		return false, fmt.Errorf("claim port %d: %w", port, err)
 	}
+
 	err = syscall.Bind(fd, &syscall.SockaddrUnix{Name: "@muster-port-" + strconv.Itoa(port)})
 	if err == nil {
 		return true, nil // the socket stays open, so the port is reserved while its server is down
 	}
+
 	_ = syscall.Close(fd)
 	if errors.Is(err, syscall.EADDRINUSE) {
 		return false, nil
 	}
+
 	return false, fmt.Errorf("claim port %d: %w", port, err)
 }
 

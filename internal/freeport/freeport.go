@@ -32,6 +32,7 @@ func Take(host string, n int) ([]int, error) {
 	last := errors.New("no port was tried")
 	for tries := 0; len(ports) < n && tries < 50*n; tries++ {
 		port := first + rand.IntN(size)
+
 		// The claim comes first: a probe of a reserved port could keep its server from listening.
 		if free, err := claim(port); err != nil {
 			return nil, err
@@ -43,23 +44,28 @@ func Take(host string, n int) ([]int, error) {
 			ports = append(ports, port)
 		}
 	}
+
 	if len(ports) < n {
 		return nil, fmt.Errorf("%s does not have %d free ports: %w", host, n, last)
 	}
+
 	return ports, nil
 }
 
 // probe returns an error unless an address is free for TCP and UDP.
 func probe(addr string) error {
 	defer holdForks()()
+
 	ln, err := net.Listen("tcp", addr)
 	if err != nil {
 		return err
 	}
+
 	u, err := net.ListenPacket("udp", addr)
 	if err == nil {
 		err = u.Close()
 	}
+
 	return errors.Join(err, ln.Close())
 }
 
@@ -77,6 +83,7 @@ func searchRange() (first, size int) {
 			}
 		}
 	}
+
 	return outsideOf(from, to)
 }
 
@@ -88,5 +95,6 @@ func outsideOf(from, to int) (first, size int) {
 	case 65536-(to+1) >= minPorts:
 		return to + 1, 65536 - (to + 1)
 	}
+
 	return lowest, 65536 - lowest // the ephemeral range leaves too few ports
 }

@@ -18,23 +18,28 @@ func TestTakeReturnsDistinctFreePorts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	first, size := searchRange()
 	seen := map[int]bool{}
 	for _, p := range ports {
 		if seen[p] {
 			t.Errorf("port %d is returned twice", p)
 		}
+
 		seen[p] = true
 		if p < first || p >= first+size {
 			t.Errorf("port %d is not from %d to %d", p, first, first+size-1)
 		}
+
 		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(p)))
 		if err != nil {
 			t.Errorf("port %d is not free: %v", p, err)
 			continue
 		}
+
 		_ = ln.Close()
 	}
+
 	if len(ports) != 24 {
 		t.Errorf("%d ports, expected 24", len(ports))
 	}
@@ -45,15 +50,18 @@ func TestPortStaysReservedUntilItsProcessExits(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux: processes can't see one another's claims elsewhere")
 	}
+
 	port, err := Take("127.0.0.1", 1)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if os.Getenv("FREEPORT_HOLDS") != "" {
 		fmt.Println("holds", port[0])
 		_, _ = io.Copy(io.Discard, os.Stdin) // until the parent has checked the port
 		return
 	}
+
 	other := exec.Command(os.Args[0],
 		"-test.run=^TestPortStaysReservedUntilItsProcessExits$") //nolint:gosec // this test itself
 	other.Env = append(os.Environ(), "FREEPORT_HOLDS=1")
@@ -61,26 +69,32 @@ func TestPortStaysReservedUntilItsProcessExits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	stdout, err := other.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := other.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	var theirs int
 	if _, err := fmt.Fscanf(stdout, "holds %d\n", &theirs); err != nil {
 		t.Errorf("the other process: %v", err)
 	} else if free, err := claim(theirs); err != nil || free {
 		t.Errorf("port %d, which another process has: free %v, %v", theirs, free, err)
 	}
+
 	_ = stdin.Close()
 	if err := other.Wait(); err != nil {
 		t.Errorf("the other process: %v", err)
 	}
+
 	if free, err := claim(theirs); err != nil || !free {
 		t.Errorf("port %d, after its process ended: free %v, %v", theirs, free, err)
 	}
+
 	if free, err := claim(port[0]); err != nil || free {
 		t.Errorf("port %d, which this process has: free %v, %v", port[0], free, err)
 	}
@@ -90,6 +104,7 @@ func TestPortsAreFreeWhileOtherProcessesStart(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux")
 	}
+
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -101,15 +116,18 @@ func TestPortsAreFreeWhileOtherProcessesStart(t *testing.T) {
 			}
 		})
 	}
+
 	for range 200 {
 		ports, err := Take("127.0.0.1", 1)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ln, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0])))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		_ = ln.Close()
 	}
 }

@@ -29,10 +29,12 @@ func Floor() (release func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
+
 	memory, err := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)()
 	if err != nil {
 		memory = 0 // unknown, so use the minimum
 	}
+
 	f := &floor{bytes: floorOf(memory)}
 	f.adjust()
 	return f.release
@@ -52,14 +54,17 @@ type floor struct {
 func (f *floor) adjust() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	if f.bytes == 0 {
 		return
 	}
+
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/gogc:percent"}}
 	metrics.Read(samples)
 	if percent := percentFor(samples[0].Value.Uint64(), f.bytes); percent != samples[1].Value.Uint64() {
 		debug.SetGCPercent(int(percent)) //nolint:gosec // at most 6,300
 	}
+
 	runtime.AddCleanup(new(*floor), (*floor).adjust, f) // a pointer, since the runtime packs small objects without one
 }
 

@@ -19,6 +19,7 @@ func TestFloorIsBounded(t *testing.T) {
 
 func TestFloorDelaysCollectionsOfASmallHeapOnly(t *testing.T) {
 	defer debug.SetGCPercent(debug.SetGCPercent(defaultPercent)) // the test may have inherited GOGC
+
 	t.Setenv("GOGC", "")
 	t.Setenv("GOMEMLIMIT", "")
 	collect := func() (goal, live uint64) {
@@ -27,24 +28,29 @@ func TestFloorDelaysCollectionsOfASmallHeapOnly(t *testing.T) {
 		metrics.Read(samples)
 		return samples[0].Value.Uint64(), samples[1].Value.Uint64()
 	}
+
 	atFloor := func() bool {
 		goal, _ := collect()
 		return goal > minFloor*9/10 && goal < maxFloor*11/10
 	}
+
 	release := Floor()
 	defer release()
+
 	poll.Until(t, "a small heap may grow to the floor", atFloor)
 	large := make([]byte, maxFloor)
 	poll.Until(t, "a large heap may only double", func() bool {
 		goal, live := collect()
 		return goal < live*21/10
 	})
+
 	runtime.KeepAlive(large)
 	poll.Until(t, "the heap is small again", atFloor)
 	release()
 	if atFloor() {
 		t.Error("the floor holds after its release")
 	}
+
 	t.Setenv("GOGC", "100")
 	defer Floor()()
 	if atFloor() {

@@ -17,6 +17,7 @@ func Loading() (done func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}
 	}
+
 	before := debug.SetGCPercent(loadingPercent)
 	return func() { debug.SetGCPercent(before) }
 }

@@ -24,15 +24,18 @@ func TestLoadingRaisesGOGCUnlessConfigured(t *testing.T) {
 			}
 		}
 	}
+
 	before := percent()
 	done := heap.Loading()
 	if p := percent(); p <= before {
 		t.Errorf("while something is loaded: %d", p)
 	}
+
 	done()
 	if p := percent(); p != before {
 		t.Errorf("afterwards: %d, and %d before", p, before)
 	}
+
 	for _, name := range []string{"GOGC", "GOMEMLIMIT"} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(name, "200")
@@ -40,6 +43,7 @@ func TestLoadingRaisesGOGCUnlessConfigured(t *testing.T) {
 			if p := percent(); p != before {
 				t.Errorf("with %s set: %d", name, p)
 			}
+
 			done()
 		})
 	}

@@ -29,6 +29,7 @@ func sizeOf(v any, limit int) int {
 			if text, ok := e.(string); ok && word == "pattern" {
 				size += patternSize(text, limit-size)
 			}
+
 			if patterns, ok := e.(map[string]any); ok && word == "patternProperties" {
 				for text := range patterns {
 					size += patternSize(text, limit-size)
@@ -36,6 +37,7 @@ func sizeOf(v any, limit int) int {
 			}
 		}
 	}
+
 	return size
 }
 
@@ -48,6 +50,7 @@ func patternSize(text string, limit int) int {
 	case err != nil: // Compile refuses it and says why; parsing it was work, too
 		return maxSize / 10
 	}
+
 	return cost
 }
 
@@ -85,5 +88,6 @@ func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask Mask) error
 	if c.work > maxWork {
 		return errors.New("checking it would take too long: simplify the schema, or send fewer or smaller values at once")
 	}
+
 	return s.check(value, mask)
 }

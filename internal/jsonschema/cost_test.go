@@ -16,6 +16,7 @@ func listOf(n int, format string) string {
 			out[i] = fmt.Sprintf(format, i)
 		}
 	}
+
 	return "[" + strings.Join(out, ",") + "]"
 }
 
@@ -49,6 +50,7 @@ func TestExpensiveSchemasAreRefused(t *testing.T) {
 			if err == nil {
 				err = new(Checker).Check(s, json.RawMessage(c.value))
 			}
+
 			if err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Errorf("%.200v, want %q", err, c.want)
 			}
@@ -69,6 +71,7 @@ func TestOrdinarySchemasCheckLargeValues(t *testing.T) {
 		if err == nil {
 			err = new(Checker).Check(s, json.RawMessage(c.value))
 		}
+
 		if err != nil {
 			t.Errorf("%.100s: %.200v", c.schema, err)
 		}
@@ -81,12 +84,14 @@ func TestManyExpensiveChecksAreRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var c Checker
 	for range 10_000 {
 		if err = c.Check(s, json.RawMessage(`"c"`)); err != nil {
 			break
 		}
 	}
+
 	if err == nil || !strings.Contains(err.Error(), "take too long") {
 		t.Errorf("%v", err)
 	}

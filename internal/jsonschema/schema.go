@@ -33,30 +33,37 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	if len(bytes.TrimSpace(raw)) == 0 || string(bytes.TrimSpace(raw)) == "null" {
 		return &Schema{}, nil
 	}
+
 	doc, err := decode(raw)
 	if err != nil {
 		return nil, err
 	}
+
 	object, ok := doc.(map[string]any)
 	if !ok {
 		return nil, errors.New("a schema is a JSON object")
 	}
+
 	size := sizeOf(object, maxSize)
 	if size > maxSize {
 		return nil, errTooLarge
 	}
+
 	if err := ours(object, "schema"); err != nil {
 		return nil, err
 	}
+
 	c := jsonschema.NewCompiler()
 	c.UseLoader(nowhere{})
 	if err := c.AddResource(location, object); err != nil {
 		return nil, errors.New("it cannot be read as a JSON Schema")
 	}
+
 	compiled, err := c.Compile(location)
 	if err != nil {
 		return nil, errors.New(compileError(err))
 	}
+
 	secret := object["secret"] == true || object["password"] == true
 	return &Schema{compiled: compiled, types: typesOf(object["type"]), secret: secret, size: size}, nil
 }
@@ -76,6 +83,7 @@ func decode(raw json.RawMessage) (any, error) {
 	if err != nil {
 		return nil, errors.New("it is not JSON")
 	}
+
 	return v, finite(v)
 }
 
@@ -98,6 +106,7 @@ func finite(v any) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -109,35 +118,42 @@ func ours(s map[string]any, path string) error {
 			return fmt.Errorf("%s: %s is not supported: insert the schema that it refers to", path, word)
 		}
 	}
+
 	for _, word := range []string{"secret", "password"} { // a string such as "true" would mark nothing
 		if v, ok := s[word]; ok && v != nil && v != true && v != false {
 			return fmt.Errorf("%s: %s must be true or false, without quotes", path, word)
 		}
 	}
+
 	for _, t := range typesOf(s["type"]) {
 		if !slices.Contains([]string{"string", "integer", "number", "boolean", "array", "object", "null"}, t) {
 			return fmt.Errorf("%s: type %q is unknown: use string, integer, number, boolean, array or object", path, t)
 		}
 	}
+
 	if _, old := s["required"].(bool); old {
 		delete(s, "required")
 	}
+
 	if props, ok := s["properties"].(map[string]any); ok {
 		needed, _ := s["required"].([]any)
 		names := make([]string, 0, len(props))
 		for name := range props {
 			names = append(names, name)
 		}
+
 		slices.Sort(names)
 		for _, name := range names {
 			if p, ok := props[name].(map[string]any); ok && p["required"] == true {
 				needed = append(needed, name)
 			}
 		}
+
 		if len(needed) > 0 {
 			s["required"] = unique(needed)
 		}
 	}
+
 	return within(s, path)
 }
 
@@ -158,8 +174,10 @@ func within(s map[string]any, path string) error {
 					}
 				}
 			}
+
 			continue
 		}
+
 		switch v := v.(type) {
 		case map[string]any:
 			if err := ours(v, at); err != nil {
@@ -175,6 +193,7 @@ func within(s map[string]any, path string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -185,6 +204,7 @@ func unique(list []any) []any {
 			out = append(out, v)
 		}
 	}
+
 	return out
 }
 
@@ -200,8 +220,10 @@ func typesOf(v any) []string {
 				out = append(out, s)
 			}
 		}
+
 		return out
 	}
+
 	return nil
 }
 
@@ -210,21 +232,26 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	if s.compiled == nil || len(value) == 0 || string(value) == "null" {
 		return nil
 	}
+
 	v, err := decode(value)
 	if err != nil {
 		return err
 	}
+
 	err = s.compiled.Validate(v)
 	if err == nil {
 		return nil
 	}
+
 	if s.reads(v) {
 		return nil
 	}
+
 	var invalid *jsonschema.ValidationError
 	if !errors.As(err, &invalid) {
 		return errors.New("it does not match its schema")
 	}
+
 	at := leaf(invalid)
 	if mask.Text != "" && bytes.Contains(value, []byte(mask.Text)) {
 		at = certainLeaf(invalid, v, mask)
@@ -232,9 +259,11 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 			return nil
 		}
 	}
+
 	if _, listed := at.ErrorKind.(*kind.Enum); listed && s.secret {
 		return errors.New("it is not one of the allowed values")
 	}
+
 	return errors.New(explain(at))
 }
 
@@ -252,6 +281,7 @@ func (s *Schema) reads(v any) bool {
 	case bool:
 		return wants("string") && s.compiled.Validate(strconv.FormatBool(v)) == nil
 	}
+
 	return false
 }
 
@@ -260,6 +290,7 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	for len(e.Causes) > 0 {
 		e = e.Causes[0]
 	}
+
 	return e
 }
 
@@ -270,6 +301,7 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 	if text, ok := at.(string); ok && mask.hides(text) {
 		return nil
 	}
+
 	alternatives := false
 	switch e.ErrorKind.(type) {
 	case *kind.AnyOf, *kind.OneOf:
@@ -279,16 +311,20 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 			return nil
 		}
 	}
+
 	for _, cause := range e.Causes {
 		found := certainLeaf(cause, value, mask)
 		if found == nil && alternatives {
 			return nil
 		}
+
 		first = cmp.Or(first, found)
 	}
+
 	if len(e.Causes) == 0 {
 		return e
 	}
+
 	return first
 }
 
@@ -302,6 +338,7 @@ func valueAt(value any, path []string) any {
 			value = list[i]
 		}
 	}
+
 	return value
 }
 
@@ -311,6 +348,7 @@ func explain(e *jsonschema.ValidationError) string {
 	if len(e.InstanceLocation) > 0 {
 		at = "at /" + strings.Join(e.InstanceLocation, "/") + ": "
 	}
+
 	return at + reason(e.ErrorKind)
 }
 
@@ -323,6 +361,7 @@ func reason(k jsonschema.ErrorKind) string {
 		if err != nil || len(b) > 200 {
 			return "it is not one of the allowed values"
 		}
+
 		return "it is not one of " + string(b)
 	case *kind.Const:
 		return "it is not the only allowed value"
@@ -355,9 +394,11 @@ func reason(k jsonschema.ErrorKind) string {
 	case *kind.MultipleOf:
 		return "it must be a multiple of " + k.Want.RatString()
 	}
+
 	if path := k.KeywordPath(); len(path) > 0 {
 		return "it does not match " + strings.Join(path, "/") + " of its schema"
 	}
+
 	return "it does not fit its schema"
 }
 
@@ -366,6 +407,7 @@ func articles(types []string) []string {
 	for _, t := range types {
 		out = append(out, article(t))
 	}
+
 	return out
 }
 
@@ -383,6 +425,7 @@ func article(t string) string {
 	case "null":
 		return "null"
 	}
+
 	return "a " + t
 }
 
@@ -394,9 +437,11 @@ func compileError(err error) string {
 		at := leaf(e)
 		return "/" + strings.Join(at.InstanceLocation, "/") + ": " + reason(at.ErrorKind)
 	}
+
 	var pattern *jsonschema.InvalidRegexError
 	if errors.As(err, &pattern) {
 		return fmt.Sprintf("the pattern %q cannot be used: %v", pattern.Regex, pattern.Err)
 	}
+
 	return "it is not a JSON Schema of draft 2020-12"
 }

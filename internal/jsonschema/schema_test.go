@@ -43,10 +43,12 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%s: %v", c.schema, err)
 			continue
 		}
+
 		got := ""
 		if err := s.check(json.RawMessage(c.value), Mask{}); err != nil {
 			got = err.Error()
 		}
+
 		if got != c.want || strings.Contains(got, "s3cret") {
 			t.Errorf("%s of %s: %q, want %q", c.value, c.schema, got, c.want)
 		}
@@ -84,8 +86,10 @@ func FuzzCheck(f *testing.F) {
 			if err.Error() == "" {
 				t.Error("a refusal without a message")
 			}
+
 			return
 		}
+
 		if err := s.check(value, Mask{}); err != nil && err.Error() == "" {
 			t.Error("a refusal without a message")
 		}

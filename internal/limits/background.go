@@ -31,10 +31,12 @@ func (b *Background) Do(party string, work func() error) error {
 	if b == nil {
 		return work()
 	}
+
 	if b.results == nil {
 		b.results = map[string]chan error{}
 		b.slots = make(chan struct{}, maxBackground)
 	}
+
 	if result := b.results[party]; result != nil {
 		select {
 		case err := <-result:
@@ -44,14 +46,17 @@ func (b *Background) Do(party string, work func() error) error {
 			}
 		case <-time.After(pendingFor):
 		}
+
 		return ErrPending
 	}
+
 	result := make(chan error, 1)
 	b.slots <- struct{}{}
 	b.wg.Go(func() {
 		defer func() { <-b.slots }()
 		result <- work()
 	})
+
 	select {
 	case err := <-result:
 		return err

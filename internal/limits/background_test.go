@@ -18,12 +18,14 @@ func TestSlowWorkGoesOnInTheBackgroundAndItsErrorIsReturnedLater(t *testing.T) {
 			runs++
 			return nil
 		}
+
 		expect := func(party string, work func() error, want error, wantRuns int) {
 			t.Helper()
 			if err := b.Do(party, work); !errors.Is(err, want) || runs != wantRuns {
 				t.Errorf("%s: %v after %d runs, want %v after %d", party, err, runs, want, wantRuns)
 			}
 		}
+
 		expect("slow", func() error { return <-end }, limits.ErrPending, 0)
 		expect("slow", count, limits.ErrPending, 0)
 		expect("other", count, nil, 1)

@@ -23,6 +23,7 @@ func TestPartiesTakeTurns(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var mu sync.Mutex
 		var order []string
 		var wg sync.WaitGroup
@@ -33,16 +34,20 @@ func TestPartiesTakeTurns(t *testing.T) {
 					t.Error(err)
 					return
 				}
+
 				mu.Lock()
 				order = append(order, name)
 				mu.Unlock()
 				release()
 			})
+
 			synctest.Wait()
 		}
+
 		for range 5 {
 			ask("busy")
 		}
+
 		ask("quiet")
 		first()
 		wg.Wait()
@@ -63,19 +68,24 @@ func TestPartyIsLimited(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
+
 			got <- release
 		}()
+
 		synctest.Wait()
 		if len(got) != 0 {
 			t.Error("a party got more slots than it may have")
 		}
+
 		if _, err := turns.Acquire(t.Context(), "a"); !errors.Is(err, limits.ErrBusy) {
 			t.Errorf("one request too many: %v", err)
 		}
+
 		other, err := turns.Acquire(t.Context(), "b")
 		if err != nil {
 			t.Errorf("another party: %v", err)
 		}
+
 		one()
 		(<-got)()
 		two()
@@ -94,9 +104,11 @@ func TestCanceledRequestTakesNoSlot(t *testing.T) {
 		release, _ := turns.Acquire(t.Context(), "a")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
+
 		if _, err := turns.Acquire(ctx, "b"); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("waited for a slot in use: %v", err)
 		}
+
 		release()
 		if release, err := turns.Acquire(t.Context(), "c"); err != nil {
 			t.Error(err)
@@ -112,12 +124,15 @@ func TestRates(t *testing.T) {
 		if w := r.Take("a", 50); w != 0 {
 			t.Errorf("the burst had to wait %s", w)
 		}
+
 		if w := r.Take("a", 5); w != 500*time.Millisecond {
 			t.Errorf("5 of 10 per second: wait %s", w)
 		}
+
 		if w := r.Take("b", 1); w != 0 {
 			t.Errorf("another party had to wait %s", w)
 		}
+
 		time.Sleep(500 * time.Millisecond)
 		if w := r.Take("a", 5); w != 0 {
 			t.Errorf("after the wait: %s", w)
@@ -131,6 +146,7 @@ func TestLimitsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	fields := reflect.TypeFor[limits.Limits]()
 	for i := range fields.NumField() {
 		if name := fields.Field(i).Name; !strings.Contains(string(doc), "\n| `"+name+"` | ") {
@@ -145,24 +161,31 @@ func TestSharesLeaveSomethingForOthers(t *testing.T) {
 		for s.Take(1, path...) {
 			n++
 		}
+
 		return n
 	}
+
 	if n := takeAll("acme", "a1"); n < 300 || n > 350 { // a third: half of what its organization may use
 		t.Errorf("one agent got %d of 1000", n)
 	}
+
 	if n := takeAll("acme", "a2"); n < 50 {
 		t.Errorf("another agent of the organization got %d", n)
 	}
+
 	for i := range 50 {
 		takeAll("acme", string(rune('b'+i)))
 	}
+
 	if n := takeAll("other", "b1"); n < 100 {
 		t.Errorf("an agent of another organization got %d", n)
 	}
+
 	s = limits.NewShares(10)
 	if !s.Take(100, "a") || s.Take(1, "b") {
 		t.Error("something large does not fit, or is not counted")
 	}
+
 	s.Add(-100, "a")
 	if left := s.Left("a"); left != 10 {
 		t.Errorf("%d left after all was returned", left)

@@ -12,6 +12,7 @@ func Network(a netip.Addr) string {
 	if p, err := a.Prefix(64); a.Is6() && err == nil {
 		return p.String()
 	}
+
 	return a.String()
 }
 
@@ -36,9 +37,11 @@ func (l *listener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if release := l.admit(conn.RemoteAddr()); release != nil {
 			return &limitedConn{conn, sync.OnceFunc(release)}, nil
 		}
+
 		_ = conn.Close()
 	}
 }
@@ -53,10 +56,12 @@ func (l *listener) admit(remote net.Addr) (release func()) {
 			return nil
 		}
 	}
+
 	if !l.all.Take(1, party...) {
 		end()
 		return nil
 	}
+
 	return func() {
 		l.all.Add(-1, party...)
 		end()

@@ -19,6 +19,7 @@ func (a *arrivals) Accept() (net.Conn, error) {
 	if len(a.from) == 0 {
 		return nil, net.ErrClosed
 	}
+
 	conn, _ := net.Pipe()
 	from := netip.AddrPortFrom(netip.MustParseAddr(a.from[0]), 1)
 	a.from = a.from[1:]
@@ -53,9 +54,11 @@ func TestConnectionsAreLimited(t *testing.T) {
 				for conn, err := ln.Accept(); err == nil; conn, err = ln.Accept() {
 					open = append(open, conn)
 				}
+
 				if len(open) != c.want {
 					t.Errorf("%d connections are open, want %d", len(open), c.want)
 				}
+
 				for _, conn := range open {
 					conn.Close()
 				}

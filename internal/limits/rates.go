@@ -31,16 +31,19 @@ func NewRates(perSecond float64, burst int) *Rates {
 func (r *Rates) Take(name string, n int) (wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	l, ok := r.of.Get(name)
 	if !ok {
 		l = rate.NewLimiter(rate.Limit(r.perSecond), r.burst)
 		r.of.Add(name, l)
 	}
+
 	now := time.Now()
 	taken := l.ReserveN(now, min(n, r.burst))
 	wait = taken.DelayFrom(now)
 	if wait > 0 {
 		taken.CancelAt(now)
 	}
+
 	return wait
 }

@@ -33,6 +33,7 @@ func (s *Shares) leftTo(path []string) int {
 	for i, name := range path {
 		left -= s.used[node{i, name}]
 	}
+
 	return left
 }
 
@@ -40,9 +41,11 @@ func (s *Shares) leftTo(path []string) int {
 func (s *Shares) Take(n int, path ...string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.leftTo(path) <= 0 {
 		return false
 	}
+
 	s.add(n, path)
 	return true
 }

@@ -44,15 +44,18 @@ func (t *Turns) Acquire(ctx context.Context, name string) (release func(), err e
 		p = &party{}
 		t.parties[name] = p
 	}
+
 	if len(p.requests) >= t.maxWaiting && (t.free == 0 || p.slots >= t.perParty) {
 		t.forget(name, p)
 		t.mu.Unlock()
 		return nil, ErrBusy
 	}
+
 	p.requests = append(p.requests, granted)
 	if len(p.requests) == 1 && p.slots < t.perParty {
 		t.waiting = append(t.waiting, name)
 	}
+
 	t.grant()
 	t.mu.Unlock()
 	release = func() { t.release(name) }
@@ -61,9 +64,11 @@ func (t *Turns) Acquire(ctx context.Context, name string) (release func(), err e
 		return release, nil
 	case <-ctx.Done():
 	}
+
 	if !t.cancel(name, granted) {
 		release() // the slot was granted meanwhile
 	}
+
 	return nil, fmt.Errorf("waiting for a turn: %w", ctx.Err())
 }
 
@@ -86,12 +91,14 @@ func (t *Turns) grant() {
 func (t *Turns) release(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p := t.parties[name]
 	t.free++
 	p.slots--
 	if len(p.requests) > 0 && p.slots == t.perParty-1 {
 		t.waiting = append(t.waiting, name)
 	}
+
 	t.forget(name, p)
 	t.grant()
 }
@@ -100,14 +107,17 @@ func (t *Turns) release(name string) {
 func (t *Turns) cancel(name string, request chan struct{}) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
 	p := t.parties[name]
 	if p == nil {
 		return false
 	}
+
 	for i, r := range p.requests {
 		if r != request {
 			continue
 		}
+
 		p.requests = append(p.requests[:i:i], p.requests[i+1:]...)
 		if len(p.requests) == 0 {
 			for j, w := range t.waiting {
@@ -117,9 +127,11 @@ func (t *Turns) cancel(name string, request chan struct{}) bool {
 				}
 			}
 		}
+
 		t.forget(name, p)
 		return true
 	}
+
 	return false
 }
 
@@ -137,20 +149,24 @@ func InTurns[T any](all []T, party func(T) string, had map[string]int) []T {
 		value T
 		turn  int
 	}
+
 	turn := maps.Clone(had)
 	if turn == nil {
 		turn = map[string]int{}
 	}
+
 	places := make([]place, len(all))
 	for i, v := range all {
 		name := party(v)
 		places[i] = place{v, turn[name]}
 		turn[name]++
 	}
+
 	slices.SortStableFunc(places, func(a, b place) int { return cmp.Compare(a.turn, b.turn) })
 	out := make([]T, len(places))
 	for i, p := range places {
 		out[i] = p.value
 	}
+
 	return out
 }

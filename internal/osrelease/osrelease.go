@@ -16,6 +16,7 @@ func Read(root string) Release {
 	if err != nil {
 		data, _ = os.ReadFile(root + "/usr/lib/os-release")
 	}
+
 	return Parse(string(data))
 }
 
@@ -28,6 +29,7 @@ func Parse(content string) Release {
 			r[key] = strings.Trim(value, `"'`)
 		}
 	}
+
 	return r
 }
 

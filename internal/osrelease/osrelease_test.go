@@ -14,6 +14,7 @@ func TestReadPrefersEtc(t *testing.T) {
 	if r := Read(root); len(r) != 0 {
 		t.Errorf("without a file: %v", r)
 	}
+
 	for _, c := range []struct {
 		dir, content string
 		want         []string
@@ -26,6 +27,7 @@ func TestReadPrefersEtc(t *testing.T) {
 			os.WriteFile(dir+"/os-release", []byte(c.content), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		if got := Read(root).IDs(); !slices.Equal(got, c.want) {
 			t.Errorf("with %s: %q, expected %q", c.dir, got, c.want)
 		}

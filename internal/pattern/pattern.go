@@ -31,14 +31,17 @@ func Cost(text string, limit int) (int, error) {
 	if cost > limit {
 		return 0, ErrTooLarge
 	}
+
 	re, err := syntax.Parse(text, syntax.Perl)
 	if err != nil {
 		return 0, err
 	}
+
 	cost += instructions(re, limit)
 	if cost > limit {
 		return 0, ErrTooLarge
 	}
+
 	return cost, nil
 }
 
@@ -48,6 +51,7 @@ func Compile(text string, limit int) (*regexp.Regexp, int, error) {
 	if err != nil {
 		return nil, 0, err
 	}
+
 	re, err := regexp.Compile(text)
 	return re, cost, err
 }
@@ -58,6 +62,7 @@ func parseCost(text string) int {
 	if !ignoresCase(text) {
 		return cost
 	}
+
 	var previous rune
 	for text != "" {
 		r, rest := nextRune(text)
@@ -65,9 +70,11 @@ func parseCost(text string) int {
 			high, _ := nextRune(rest)
 			cost += int(max(min(high, lastFoldedRune)-previous, 0)) / foldsPerUnit
 		}
+
 		previous = r
 		text = rest
 	}
+
 	return cost
 }
 
@@ -77,6 +84,7 @@ func ignoresCase(text string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -87,11 +95,13 @@ func nextRune(text string) (r rune, rest string) {
 		n, _ := strconv.ParseInt(digits[:len(digits)-len(rest)], 16, 32) // the parser refuses what is no character
 		return rune(n), strings.TrimPrefix(rest, "}")
 	}
+
 	escaped, isEscape := strings.CutPrefix(text, `\`)
 	r, size := utf8.DecodeRuneInString(escaped)
 	if isEscape {
 		r = 0
 	}
+
 	return r, escaped[size:]
 }
 
@@ -101,6 +111,7 @@ func instructions(re *syntax.Regexp, limit int) int {
 	for _, sub := range re.Sub {
 		size = min(size+instructions(sub, limit), limit+1)
 	}
+
 	switch re.Op {
 	case syntax.OpLiteral:
 		size = len(re.Rune)
@@ -112,5 +123,6 @@ func instructions(re *syntax.Regexp, limit int) int {
 	default:
 		size += max(len(re.Sub), 1) + len(re.Rune)/runesPerUnit
 	}
+
 	return min(size, limit+1)
 }

@@ -18,6 +18,7 @@ func TestExpensiveExpressionsAreRefusedBeforeTheWork(t *testing.T) {
 			t.Errorf("%.40s would be parsed: it costs %d", text, cost)
 		}
 	}
+
 	for _, text := range []string{
 		"(?:" + strings.Repeat("a", 950) + "){1000}", "((a{10}){10}){10}b", `^\pL{900}`, "a{0,900}",
 	} {
@@ -45,11 +46,13 @@ func FuzzCostBoundsTheProgram(f *testing.F) {
 	for _, text := range []string{"(a|b*|c?d+){2,7}", `(?i)[B-\x{1e942}]`, "(?:){9}", `\x{`, "(a*)*{3,}", `\`} {
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		cost, err := Cost(text, 1000)
 		if err != nil {
 			return
 		}
+
 		re, _ := syntax.Parse(text, syntax.Perl)
 		if program, _ := syntax.Compile(re.Simplify()); len(program.Inst) > 2*cost+4 {
 			t.Errorf("%q costs %d, and has %d instructions", text, cost, len(program.Inst))

@@ -30,6 +30,7 @@ func timeLeft(t testing.TB) (limit time.Duration) {
 			limit = min(limit, (time.Until(deadline) * 9 / 10).Round(time.Millisecond))
 		}
 	}
+
 	return limit
 }
 
@@ -55,17 +56,21 @@ func Wait(ctx context.Context, what string, limit time.Duration, cond func(ctx c
 		if ok && err == nil {
 			return nil
 		}
+
 		if errors.As(err, new(permanentError)) {
 			return fmt.Errorf("waiting for %s: %w", what, err)
 		}
+
 		if err != nil && ctx.Err() == nil {
 			last = err
 		}
+
 		select {
 		case <-ctx.Done():
 			if last != nil {
 				return fmt.Errorf("waited %s for %s: %w", limit, what, last)
 			}
+
 			return fmt.Errorf("waited %s for %s", limit, what)
 		case <-time.After(max(pause, min(3*time.Since(start), 250*time.Millisecond))):
 		}

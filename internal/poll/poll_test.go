@@ -30,6 +30,7 @@ func TestWaitEndsOnSuccessLimitOrPermanentError(t *testing.T) {
 				tries++
 				return c.cond(tries)
 			})
+
 			_, last := c.cond(tries)
 			if fmt.Sprint(err) != c.want || time.Since(start) != c.took || errors.Is(err, broken) != (last != nil) {
 				t.Errorf("%s: %v after %s, want %s after %s", name, err, time.Since(start), c.want, c.took)
@@ -68,6 +69,7 @@ func TestUntilFailsAfterTimeoutOrBeforeDeadline(t *testing.T) {
 				t.Errorf("with %s left: %q, want %q", left, f.failure, want)
 			}
 		}
+
 		start := time.Now()
 		poll.Until(t, "a minute to pass in the bubble", func() bool { return time.Since(start) > time.Minute })
 	})

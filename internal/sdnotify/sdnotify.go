@@ -29,6 +29,7 @@ func Start(log *slog.Logger) (s *Service, stop func()) {
 	if usec, err := strconv.ParseUint(os.Getenv("WATCHDOG_USEC"), 10, 48); err == nil && usec > 0 {
 		go s.feedWatchdog(ctx, time.Duration(usec)*time.Microsecond/4)
 	}
+
 	return s, stop
 }
 
@@ -50,9 +51,11 @@ func (s *Service) feedWatchdog(ctx context.Context, every time.Duration) {
 			return
 		case <-tick.C:
 		}
+
 		if probe := s.probe.Load(); probe != nil {
 			(*probe)()
 		}
+
 		s.send("WATCHDOG=1")
 	}
 }
@@ -62,12 +65,14 @@ func (s *Service) send(message string) {
 	if s.socket == "" {
 		return
 	}
+
 	conn, err := net.Dial("unixgram", s.socket)
 	if err == nil {
 		defer conn.Close()
 		_ = conn.SetDeadline(time.Now().Add(sendTimeout)) // fails only on a closed connection
 		_, err = conn.Write([]byte(message))
 	}
+
 	if err != nil {
 		s.log.Warn("could not notify systemd", "error", err)
 	}

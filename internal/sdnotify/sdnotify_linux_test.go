@@ -15,6 +15,7 @@ func TestWatchdogIsFedOnlyWhileProbeReturns(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer systemd.Close()
+
 	expect := func(want string) {
 		t.Helper()
 		b := make([]byte, 100)
@@ -23,13 +24,16 @@ func TestWatchdogIsFedOnlyWhileProbeReturns(t *testing.T) {
 			t.Fatalf("got %q, %v; want %q", b[:n], err, want)
 		}
 	}
+
 	s := &Service{log: slog.New(slog.DiscardHandler), socket: socket}
 	step := make(chan bool)
 	defer close(step)
+
 	s.SetProbe(func() {
 		<-step
 		<-step
 	})
+
 	go s.feedWatchdog(t.Context(), time.Millisecond)
 	step <- true
 	s.Ready("a\nMAINPID=1")

@@ -62,6 +62,7 @@ func (o Operator) Holds(order int) bool {
 	case ">=":
 		return order >= 0
 	}
+
 	return order == 0
 }
 
@@ -76,14 +77,17 @@ func Parse(text string) (Node, error) {
 	if len(text) > maxLength || !utf8.ValidString(text) {
 		return nil, fmt.Errorf("give UTF-8 text of at most %d KiB", maxLength>>10)
 	}
+
 	p := &parser{rest: strings.TrimLeft(text, spaces)}
 	if p.rest == "" {
 		return And{}, nil
 	}
+
 	node, err := p.alternatives()
 	if err == nil && p.rest != "" {
 		return nil, errors.New("a ) has no ( before it")
 	}
+
 	return node, err
 }
 
@@ -103,6 +107,7 @@ func ValuesOf(node Node, key string) (values []Value) {
 			return node.Values
 		}
 	}
+
 	return values
 }
 
@@ -125,6 +130,7 @@ func (p *parser) keyword(word string) bool {
 		(len(p.rest) > n && !strings.Contains(spaces+"(", p.rest[n:n+1])) {
 		return false
 	}
+
 	p.rest = strings.TrimLeft(p.rest[n:], spaces)
 	return true
 }
@@ -138,6 +144,7 @@ func (p *parser) alternatives() (Node, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		all = append(all, node)
 		switch {
 		case p.keyword("or"), p.keyword("||"):
@@ -158,6 +165,7 @@ func (p *parser) operand() (Node, error) {
 	if p.terms > maxTerms {
 		return nil, fmt.Errorf("there are more than %d terms: give several values of one key as key:a,b", maxTerms)
 	}
+
 	switch {
 	case p.keyword("not"), p.take("-"), !strings.HasPrefix(p.rest, "!=") && p.take("!"):
 		node, err := p.operand()
@@ -167,6 +175,7 @@ func (p *parser) operand() (Node, error) {
 		if err == nil && !p.take(")") {
 			err = errors.New("a ( is not closed")
 		}
+
 		return node, err
 	case p.keyword("or"), p.keyword("and"):
 		return nil, errors.New(`"or" and "and" stand between two terms: put them in double quotes to search for them`)
@@ -175,6 +184,7 @@ func (p *parser) operand() (Node, error) {
 	case p.rest == "" || p.rest[0] == ')':
 		return nil, errors.New("a term is missing at the end or before a ): give a word or key:value there")
 	}
+
 	return p.term()
 }
 
@@ -197,6 +207,7 @@ func (p *parser) expression() (Node, error) {
 			return Expression(text), nil
 		}
 	}
+
 	return nil, fmt.Errorf("a { is not closed within %d bytes", maxWord)
 }
 
@@ -206,15 +217,18 @@ func (p *parser) term() (Node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if key.Text == "" {
 		return nil, fmt.Errorf("a key is missing before %.20q: write key:value or key<value without spaces", start)
 	}
+
 	operator, negated := p.operator()
 	if operator == "" {
 		p.rest = start
 		values, err := p.values(key.Text)
 		return Term{Values: values}, err
 	}
+
 	if operator == Equal && !negated {
 		// key:name<value is key.name<value, as in package:openssl<3 and label:tier=web.
 		ahead := *p
@@ -227,10 +241,12 @@ func (p *parser) term() (Node, error) {
 			}
 		}
 	}
+
 	values, err := p.values(key.Text)
 	if negated {
 		return Not{Term{key.Text, operator, values}}, err
 	}
+
 	return Term{key.Text, operator, values}, err
 }
 
@@ -242,10 +258,12 @@ func (p *parser) operator() (operator Operator, negated bool) {
 			return operator, false
 		}
 	}
+
 	negated = p.take("!=")
 	if negated || p.take("==") || p.take("=") || colon {
 		return Equal, negated
 	}
+
 	return "", false
 }
 
@@ -257,11 +275,14 @@ func (p *parser) values(key string) ([]Value, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if len(p.rest) == before {
 			return nil, fmt.Errorf(`a value is missing after %.60q: give one without a space before it, or * for any`, key)
 		}
+
 		values = append(values, value)
 	}
+
 	return values, nil
 }
 
@@ -287,12 +308,14 @@ func (p *parser) word(stops string) (Value, error) {
 			text = append(text, c)
 		}
 	}
+
 	switch {
 	case quote != 0:
 		return Value{}, fmt.Errorf("a quote is not closed: add %c", quote)
 	case len(text) > maxWord:
 		return Value{}, fmt.Errorf("the word that begins with %.20q has more than %d bytes", text, maxWord)
 	}
+
 	return Value{string(text), pattern}, nil
 }
 
@@ -324,6 +347,7 @@ func Match(pattern, text string) bool {
 			return false
 		}
 	}
+
 	return strings.Trim(pattern, "*") == ""
 }
 

@@ -23,10 +23,12 @@ func Programs(t testing.TB) string {
 	if dir := os.Getenv(binVariable); dir != "" {
 		return dir
 	}
+
 	dir, err := build()
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return dir
 }
 
@@ -35,6 +37,7 @@ func build() (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
+
 	return buildIn(strings.TrimSpace(string(root)))
 }
 
@@ -44,19 +47,24 @@ func buildIn(root string) (string, error) {
 		return "", err
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("wait for another build: %w", err)
 	}
+
 	if dir := os.Getenv(binVariable); dir != "" { // a parallel test has built them
 		return dir, nil
 	}
+
 	if out, err := exec.Command("make", "-s", "-C", root, "build").CombinedOutput(); err != nil {
 		return "", fmt.Errorf("make build: %w\n%s", err, out)
 	}
+
 	dir := filepath.Join(root, "bin")
 	if err := listSources(root, dir); err != nil {
 		return "", err
 	}
+
 	return dir, os.Setenv(binVariable, dir)
 }
 
@@ -67,6 +75,7 @@ func listSources(root, bin string) error {
 		if err == nil && d.IsDir() && path != root && (path == bin || strings.HasPrefix(d.Name(), ".")) {
 			return filepath.SkipDir
 		}
+
 		return err
 	})
 }

@@ -17,13 +17,16 @@ func Shared(t testing.TB, name string) (path string, on bool) {
 		t.Logf("switched off: set MUSTER_SHARED to the directory that has %s", name)
 		return "", false
 	}
+
 	if !filepath.IsAbs(dir) {
 		t.Fatalf("MUSTER_SHARED=%s: give an absolute path, since each package is tested in its own directory", dir)
 	}
+
 	path = filepath.Join(dir, name)
 	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("MUSTER_SHARED: %v", err)
 	}
+
 	return path, true
 }
 
@@ -36,5 +39,6 @@ func Conda(t testing.TB, name string) string {
 	if _, err := os.Stat(filepath.Join(dir, "installed")); err != nil {
 		t.Skipf("%s is not installed: run scripts/setup-lab where micromamba is", name)
 	}
+
 	return filepath.Join(dir, "bin")
 }

@@ -9,6 +9,7 @@ func Likely(a, b string) bool {
 	if strings.EqualFold(a, b) {
 		return false
 	}
+
 	long := max(len(a), len(b))
 	return long >= 4 && editDistance(a, b) <= 1+long/8
 }
@@ -22,6 +23,7 @@ func Nearest(word string, known []string) (nearest string) {
 			most = d - 1
 		}
 	}
+
 	return nearest
 }
 
@@ -32,6 +34,7 @@ func editDistance(a, b string) int {
 	for j := range last {
 		last[j] = j
 	}
+
 	for i := range len(a) {
 		now := make([]int, len(b)+1)
 		now[0] = i + 1
@@ -40,13 +43,16 @@ func editDistance(a, b string) int {
 			if a[i] == b[j] {
 				cost = 0
 			}
+
 			now[j+1] = min(last[j]+cost, last[j+1]+1, now[j]+1)
 			if i > 0 && j > 0 && a[i] == b[j-1] && a[i-1] == b[j] {
 				now[j+1] = min(now[j+1], before[j-1]+1)
 			}
 		}
+
 		before = last
 		last = now
 	}
+
 	return last[len(b)]
 }

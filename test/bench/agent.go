@@ -53,19 +53,23 @@ func runAgent(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return fmt.Errorf("the built agent: %w", err)
 	}
+
 	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
+
 	h, err := startHost(ctx, r, s, "idle", 200, 1)
 	if err != nil {
 		return err
 	}
+
 	memory, processor, err := h.measureIdle(ctx, pick(r, 30*time.Second, time.Second))
 	if err != nil {
 		return err
 	}
+
 	r.add(Against(rowAgentSize, float64(info.Size())/megabyte, AtMost(binaryBudget)))
 	r.add(Against(rowAgentMemory, memory, AtMost(memoryBudget)))
 	r.add(Against(rowAgentTime, processor, None()))
@@ -94,38 +98,47 @@ func startHost(
 	if h.client, err = s.Client(0); err != nil {
 		return nil, err
 	}
+
 	if h.files, err = newFileSet(filepath.Join(r.dir, name), count); err != nil {
 		return nil, err
 	}
+
 	if count > maxCreated {
 		if err := h.files.write(); err != nil {
 			return nil, err
 		}
 	}
+
 	r.log("uploading %d files", count)
 	if err := h.upload(ctx, s, applications); err != nil {
 		return nil, fmt.Errorf("upload: %w", err)
 	}
+
 	token, err := s.EnrollToken(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
+
 	if h.agent, err = s.StartAgent(site.AgentConfig{Host: name, TokenFile: token}); err != nil {
 		return nil, err
 	}
+
 	err = poll.Wait(ctx, "the agent to be READY", limit, func(ctx context.Context) (bool, error) {
 		var host model.Host
 		err := h.client.Call(ctx, client.Op{Name: "hosts.show", Params: h.params}, &host)
 		return host.State == model.HostReady, err
 	})
+
 	r.log("installing %d files", count)
 	start := time.Now()
 	for i := 0; i < applications && err == nil; i++ {
 		err = h.change(ctx, "host.applications.create", map[string]string{"application": fmt.Sprint(name, i)})
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("%w\n%s", err, h.agent.Tail())
 	}
+
 	h.installation = time.Since(start)
 	_, err = h.files.verify()
 	return h, err
@@ -138,6 +151,7 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 	if err != nil {
 		return err
 	}
+
 	err = w.JSON(archive.Definition, map[string]string{"name": s.Org})
 	for a := range applications {
 		name := fmt.Sprint(s.Org, a)
@@ -149,11 +163,13 @@ func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int
 			err = w.File(path.Join("applications", name, archive.FilesFolder, fileName(i)), []byte(content(i)))
 		}
 	}
+
 	err = errors.Join(err,
 		w.JSON(path.Join("environments", s.Env, archive.Definition), map[string]string{"name": s.Env}), w.Close())
 	if err == nil {
 		_, err = h.client.ImportOrganization(ctx, &packed, int64(packed.Len()), client.WithName(s.Org))
 	}
+
 	return err
 }
 
@@ -169,10 +185,12 @@ func (h *managedHost) change(ctx context.Context, operation string, body any) er
 		}, nil); err != nil {
 		return err
 	}
+
 	progress, err := rollout.Wait(ctx, time.Second, nil)
 	if err == nil && (progress.Processed != 1 || progress.Failed > 0) {
 		err = fmt.Errorf("%s: %+v", operation, progress)
 	}
+
 	return err
 }
 
@@ -194,10 +212,12 @@ func (h *managedHost) measureIdle(ctx context.Context, idle time.Duration) (memo
 	if err := sleep(ctx, idle/3); err != nil {
 		return 0, 0, err
 	}
+
 	memory, processor, err = measure(ctx, h.agent.Pid(), idle)
 	if err := errors.Join(err, h.files.damage(1)); err != nil {
 		return 0, 0, err
 	}
+
 	return memory, processor, poll.Wait(ctx, "the compliance error of a changed file",
 		limit, func(ctx context.Context) (bool, error) {
 			es, err := client.List[model.ComplianceError](ctx, h.client,
@@ -225,21 +245,26 @@ func measure(ctx context.Context, pid int, idle time.Duration) (memory, processo
 	if err != nil {
 		return 0, 0, err
 	}
+
 	start := time.Now()
 	var seen []float64
 	for range samples {
 		if err := sleep(ctx, idle/samples); err != nil {
 			return 0, 0, err
 		}
+
 		m, err := resident(pid)
 		if err != nil {
 			return 0, 0, err
 		}
+
 		seen = append(seen, m)
 	}
+
 	after, err := processorTime(pid)
 	if err != nil {
 		return 0, 0, err
 	}
+
 	return Median(seen), 100 * (after - before).Seconds() / time.Since(start).Seconds(), nil
 }

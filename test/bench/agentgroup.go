@@ -62,6 +62,7 @@ func (c *agentCounts) lost() (all int) {
 	for _, n := range c.Lost {
 		all += n
 	}
+
 	return all
 }
 
@@ -77,14 +78,17 @@ func (g *agentGroup) do(ctx context.Context, what string, args json.RawMessage) 
 		if err != nil {
 			return nil, err
 		}
+
 		return nil, g.enroll(ctx, a)
 	case "count", "reset":
 		all := agentCounts{Lost: map[string]int{}}
 		for _, m := range g.machines {
 			all.add(m.count(what == "reset"))
 		}
+
 		return all, nil
 	}
+
 	return nil, fmt.Errorf("unknown request %q", what)
 }
 
@@ -97,6 +101,7 @@ func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
 	if err != nil {
 		return err
 	}
+
 	var starting errgroup.Group
 	starting.SetLimit(enrollmentsAtOnce)
 	for i := a.First; i < a.First+a.Count; i++ {
@@ -111,6 +116,7 @@ func (g *agentGroup) enroll(ctx context.Context, a enrollArgs) error {
 			})
 		})
 	}
+
 	return starting.Wait()
 }
 
@@ -135,6 +141,7 @@ func (m *idleMachine) dial(ctx context.Context, network, address string) (net.Co
 		m.address = address
 		m.dials = m.dials + 1
 	})
+
 	return new(net.Dialer).DialContext(ctx, network, address)
 }
 
@@ -150,21 +157,25 @@ func (m *idleMachine) setConnected(up bool) {
 func (m *idleMachine) count(reset bool) agentCounts {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	c := agentCounts{Agents: 1, Dials: m.dials, Lost: maps.Clone(m.lost)}
 	if m.connected {
 		c.Connected = 1
 	}
+
 	if m.writes > 1 || m.actions > 1 {
 		c.More = 1
 	} else if m.writes == 1 && m.actions == 1 {
 		c.Once = 1
 	}
+
 	if reset {
 		m.dials = 0
 		m.writes = 0
 		m.actions = 0
 		clear(m.lost)
 	}
+
 	return c
 }
 
@@ -189,6 +200,7 @@ func (c idleCollection) Check(_ context.Context, _ string, want json.RawMessage)
 			d.Add("content", "new", "old")
 		}
 	})
+
 	return d, nil
 }
 
@@ -201,6 +213,7 @@ func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessa
 			c.machine.writes = c.machine.writes + 1
 		})
 	}
+
 	return d, err
 }
 

@@ -70,12 +70,14 @@ func runAgents(ctx context.Context, r *run) (err error) {
 	if c.profiles, err = freeport.Take("127.0.0.1", 3); err != nil {
 		return err
 	}
+
 	// Real agents do not share a disk. Without a directory in memory, they do here.
 	states, err := os.MkdirTemp("/dev/shm", "muster-bench-")
 	if err != nil {
 		states = r.dir
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(states)) }()
+
 	c.site, err = site.Start(ctx, site.Config{
 		Bin: r.bin,
 		Dir: r.dir,
@@ -86,10 +88,13 @@ func runAgents(ctx context.Context, r *run) (err error) {
 	if err != nil {
 		return err
 	}
+
 	defer func() { err = errors.Join(err, c.killAgents(), c.site.Stop()) }()
+
 	if err := c.setUp(ctx, states, pick(r, r.agents, 60)); err != nil {
 		return err
 	}
+
 	var errs []error
 	for _, step := range []func(context.Context) error{
 		c.measureIdle, c.measureRestart, c.measureSetting, c.measureOverload, c.measureMemory,
@@ -99,6 +104,7 @@ func runAgents(ctx context.Context, r *run) (err error) {
 			errs = append(errs, err)
 		}
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -115,6 +121,7 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	if err != nil {
 		return err
 	}
+
 	// A busy cluster may elect another leader.
 	c.admin, err = client.New(client.Config{
 		URL:      c.site.Nodes[0].API(),
@@ -125,6 +132,7 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	if err != nil {
 		return err
 	}
+
 	for _, op := range []client.Op{
 		{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
 		{Name: "environments.create", Params: in(), Body: map[string]string{"name": fleetEnv}},
@@ -134,27 +142,34 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 			return err
 		}
 	}
+
 	if err := addFileAndHandler(ctx, c.admin); err != nil {
 		return err
 	}
+
 	args := groupArgs{Dir: states}
 	for _, n := range c.site.Nodes {
 		args.URLs = append(args.URLs, n.BusURL())
 	}
+
 	for i := 0; i < wanted; i += agentsPerGroup {
 		group, err := spawn(ctx, "agents", fmt.Sprint("agents from ", i), args)
 		if err != nil {
 			return err
 		}
+
 		c.groups = append(c.groups, group)
 	}
+
 	start := time.Now()
 	if err := c.enroll(ctx, wanted); err != nil {
 		return fmt.Errorf("enroll the agents: %w", err)
 	}
+
 	if _, err := c.waitUntil(ctx, "all agents are connected and idle", c.idle); err != nil {
 		c.log("the nodes are not idle, so the next result is too high: %v", err)
 	}
+
 	c.result(Compare(rowAgentsConnected, []float64{float64(c.enrolled)}, []float64{float64(wanted)}, AtLeast(1)),
 		"set up in %.0f s", time.Since(start).Seconds())
 	return ctx.Err()
@@ -164,6 +179,7 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 func (c *crowd) enroll(ctx context.Context, wanted int) error {
 	ctx, cancel := context.WithTimeout(ctx, enrollFor+stepLimit)
 	defer cancel()
+
 	var enrolled atomic.Int64
 	var all errgroup.Group
 	start := time.Now()
@@ -178,16 +194,20 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 					&token); err != nil {
 					return err
 				}
+
 				if err := group.call(ctx, "enroll", enrollArgs{token.Token, first, count}, nil); err != nil {
 					return err
 				}
+
 				if n := enrolled.Add(int64(count)); n%(4*agentsPerBatch) == 0 {
 					c.log("%4.0f s: %d of %d agents are enrolled", time.Since(start).Seconds(), n, wanted)
 				}
 			}
+
 			return nil
 		})
 	}
+
 	err := all.Wait()
 	c.enrolled = int(enrolled.Load())
 	return err
@@ -197,6 +217,7 @@ func (c *crowd) killAgents() (err error) {
 	for _, group := range c.groups {
 		err = errors.Join(err, group.kill())
 	}
+
 	return err
 }
 
@@ -208,8 +229,10 @@ func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
 		if err := group.call(ctx, what, nil, &counts); err != nil {
 			return all, err
 		}
+
 		all.add(counts)
 	}
+
 	return all, nil
 }
 
@@ -225,16 +248,20 @@ func (c *crowd) waitUntil(
 		if err != nil {
 			return counts, err
 		}
+
 		if err = holds(ctx, counts); err == nil {
 			return counts, nil
 		}
+
 		if time.Since(start) > stepLimit {
 			return counts, fmt.Errorf("waited %s until %s: %w", stepLimit, what, err)
 		}
+
 		if time.Since(logged) > 5*time.Second {
 			logged = time.Now()
 			c.log("%4.0f s: waiting until %s: %v", time.Since(start).Seconds(), what, err)
 		}
+
 		if !pause(ctx, time.Second) {
 			return counts, context.Cause(ctx)
 		}
@@ -247,12 +274,14 @@ func (c *crowd) back(ctx context.Context, counts agentCounts) error {
 		return fmt.Errorf("%d of %d agents are connected, after %d attempts; lost connections: %v",
 			counts.Connected, c.enrolled, counts.Dials, counts.Lost)
 	}
+
 	var list spec.HostList
 	err := c.admin.Call(ctx,
 		client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
 	if err == nil && list.Total != c.enrolled {
 		return fmt.Errorf("%d of %d hosts are online", list.Total, c.enrolled)
 	}
+
 	return err
 }
 
@@ -261,11 +290,13 @@ func (c *crowd) idle(ctx context.Context, counts agentCounts) error {
 	if err := c.back(ctx, counts); err != nil {
 		return err
 	}
+
 	var quota model.QuotaUse
 	err := c.admin.Call(ctx, client.Op{Name: "quota.show", Params: in()}, &quota)
 	if open := quota.Used.ChangesInFlight; err == nil && open > 0 {
 		return fmt.Errorf("%d changes are open", open)
 	}
+
 	return err
 }
 
@@ -275,6 +306,7 @@ func (c *crowd) measureIdle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	period := pick(c.run, 20*time.Second, time.Second)
 	c.log("measuring the idle nodes for %s", period)
 	measured := []*site.Node{c.site.Nodes[leader], c.site.Nodes[(leader+1)%len(c.site.Nodes)]}
@@ -287,14 +319,17 @@ func (c *crowd) measureIdle(ctx context.Context) error {
 			if err != nil || !pause(ctx, period) {
 				return errors.Join(err, ctx.Err())
 			}
+
 			after, err := processorTime(n.Pid())
 			percent[i] = 100 * (after - before).Seconds() / period.Seconds()
 			return err
 		})
 	}
+
 	if err := all.Wait(); err != nil {
 		return err
 	}
+
 	memory, err := resident(measured[0].Pid())
 	c.result(Against(rowAgentsIdle, percent[0]*1000/float64(c.enrolled), None()),
 		"in all: leader %.1f %% and %.0f MB resident, a follower %.1f %%", percent[0], memory, percent[1])
@@ -305,26 +340,31 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
+
 	start := time.Now()
 	for _, n := range c.site.Nodes {
 		n.Kill()
 	}
+
 	for _, n := range c.site.Nodes {
 		if err := n.Start(); err != nil {
 			return err
 		}
 	}
+
 	counts, err := c.waitUntil(ctx, "all agents are back after the restart",
 		func(ctx context.Context, counts agentCounts) error {
 			if counts.lost() < c.enrolled {
 				return fmt.Errorf("%d agents have noticed", counts.lost())
 			}
+
 			return c.back(ctx, counts)
 		})
 	if err == nil {
 		c.result(Against(rowAgentsRestart, time.Since(start).Seconds(), AtMost(returnBar)),
 			"%d attempts to connect", counts.Dials)
 	}
+
 	return err
 }
 
@@ -332,6 +372,7 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
+
 	start := time.Now()
 	write := client.Op{
 		Name:   "settings.create",
@@ -339,21 +380,26 @@ func (c *crowd) measureSetting(ctx context.Context) error {
 		Params: in("env", fleetEnv),
 		Body:   map[string]any{"key": "port", "value": 8443},
 	}
+
 	if err := c.admin.Call(ctx, write, nil); err != nil {
 		return err
 	}
+
 	_, failed := c.waitUntil(ctx, "the setting has reached all agents",
 		func(ctx context.Context, counts agentCounts) error {
 			if reached := counts.Once + counts.More; reached < c.enrolled {
 				return fmt.Errorf("%d of %d have it", reached, c.enrolled)
 			}
+
 			return c.idle(ctx, counts)
 		})
+
 	counts, err := c.ask(ctx, "count") // now that no order is open
 	if err == nil {
 		c.result(Against(rowAgentsSetting, float64(c.enrolled-counts.Once), AtMost(0)),
 			"after %.0f s; %d got it more often; %d connections were lost",
 			time.Since(start).Seconds(), counts.More, counts.lost())
 	}
+
 	return errors.Join(failed, err)
 }

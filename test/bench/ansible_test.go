@@ -42,11 +42,13 @@ func (l *commandLab) run(argv ...string) (string, float64) {
 		"ANSIBLE_SSH_CONTROL_PATH_DIR=" + l.dir, "ANSIBLE_HOME=" + l.dir,
 		"ANSIBLE_SSH_ARGS=-o ControlMaster=auto -o ControlPersist=60s -o UserKnownHostsFile=/dev/null",
 	}
+
 	start := time.Now()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		l.b.Fatalf("%q: %v\n%s", argv, err, out)
 	}
+
 	return string(out), time.Since(start).Seconds() * 1000
 }
 
@@ -84,6 +86,7 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 		Prefix: []string{"ip", "netns", "exec", l.net.Name},
 		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) },
 	})
+
 	l.must(err)
 	b.Cleanup(func() { _ = l.site.Stop() })
 	l.run("muster", "login", "--user", "admin", "--password-file", l.site.AdminPasswordFile())
@@ -96,10 +99,12 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 	for i := range *guestCount {
 		addresses += l.addGuest(fmt.Sprintf("g%02d", i), token) + ","
 	}
+
 	l.must(poll.Wait(b.Context(), "the agents", 3*time.Minute, func(context.Context) (bool, error) {
 		out, _ := l.run("muster", "host", "list", "agent:online", "-o", "name")
 		return strings.Count(out, "production/") == *guestCount, nil
 	}))
+
 	var ours, theirs []float64
 	for range 6 {
 		out, took := l.run("muster", "run", "-q", "name:g*", "--", "uname")
@@ -110,9 +115,11 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 			!strings.Contains(out, "Linux") || strings.Count(other, "Linux") != *guestCount {
 			b.Fatalf("not all guests have run it:\n%s\n%s", out, other)
 		}
+
 		ours = append(ours, took)
 		theirs = append(theirs, tookOther)
 	}
+
 	row := Compare(fmt.Sprintf("a command on %d guests, ms; times faster than ansible", *guestCount),
 		ours[1:], theirs[1:], AtLeast(10))
 	row.Ratio = 1 / row.Ratio

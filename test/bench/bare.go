@@ -37,6 +37,7 @@ func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	silent := hclog.NewNullLogger()
 	store, err := openStore(a.Store, a.Dir)
 	if err != nil {
@@ -47,20 +48,25 @@ func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 			err = errors.Join(err, store.Close())
 		}
 	}()
+
 	cache, err := raft.NewLogCache(1024, store) // as in Muster
 	if err != nil {
 		return nil, err
 	}
+
 	trans, err := raft.NewTCPTransportWithLogger("127.0.0.1:0", nil, 3, 5*time.Second, silent)
 	if err != nil {
 		return nil, err
 	}
+
 	machine, err := newBareMachine()
 	if err != nil {
 		return nil, err
 	}
+
 	rc := timing().RaftConfig(raft.ServerID(a.Name))
 	rc.Logger = silent
+
 	// Otherwise its idle leader would take processor time from Muster.
 	rc.CommitTimeout = raft.DefaultConfig().CommitTimeout
 	r, err := raft.NewRaft(rc, machine, cache, store, raft.NewInmemSnapshotStore(), trans)
@@ -78,6 +84,7 @@ func openStore(kind, dir string) (s raftStore, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("making a directory: %w", err)
 	}
+
 	if kind == storeBolt {
 		s, err = raftboltdb.New(raftboltdb.Options{
 			Path:                    filepath.Join(dir, "log.db"),
@@ -87,9 +94,11 @@ func openStore(kind, dir string) (s raftStore, err error) {
 	} else {
 		s, err = wal.Open(dir, wal.WithSegmentSize(16<<20), wal.WithLogger(hclog.NewNullLogger())) // as in Muster
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("opening the log: %w", err)
 	}
+
 	return s, nil
 }
 
@@ -102,6 +111,7 @@ func (b *bare) do(ctx context.Context, what string, raw json.RawMessage) (any, e
 		if err != nil {
 			return nil, err
 		}
+
 		return nil, b.raft.BootstrapCluster(c).Error()
 	case "state":
 		return nodeState{
@@ -113,8 +123,10 @@ func (b *bare) do(ctx context.Context, what string, raw json.RawMessage) (any, e
 		if err != nil {
 			return nil, err
 		}
+
 		return drive(ctx, a, b.commit)
 	}
+
 	return nil, fmt.Errorf("a node of plain Raft has no operation %s", what)
 }
 
@@ -126,6 +138,7 @@ func (b *bare) commit(_ context.Context, client int) (bool, error) {
 	if err := f.Error(); err != nil {
 		return false, err
 	}
+
 	err, _ := f.Response().(error)
 	return err == nil, err
 }
@@ -149,6 +162,7 @@ func newBareMachine() (*bareMachine, error) {
 			"ranges": {Name: "ranges", Indexer: &memdb.StringSliceFieldIndex{Field: "Ranges"}},
 		},
 	}}})
+
 	return &bareMachine{db}, err
 }
 
@@ -163,11 +177,13 @@ func (m *bareMachine) ApplyBatch(logs []*raft.Log) []any {
 		if l.Type != raft.LogCommand {
 			continue
 		}
+
 		lines := strings.Split(string(l.Data), "\n")
 		if err := txn.Insert("rows", &bareRow{Key: lines[0], Value: lines[1], Ranges: lines[2:]}); err != nil {
 			out[i] = err
 		}
 	}
+
 	txn.Commit()
 	return out
 }

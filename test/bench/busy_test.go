@@ -30,35 +30,42 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	t.Chdir(filepath.Join("..", "..")) // where the benchmark runs
 	r := &run{options: options{store: storeWAL, bin: testenv.Programs(t)}, dir: t.TempDir()}
 	load, err := BuildLoad(t.Context(), r.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	muster, err := StartMuster(t.Context(), r.bin, filepath.Join(r.dir, "muster"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, n := range muster.Site.Nodes {
 				t.Logf("== %s\n%s", n.Name, n.Tail())
 			}
 		}
+
 		_ = muster.Stop()
 	})
+
 	keepLeader(t, muster, load, busy)
 	etcd, err := StartEtcd(t.Context(), filepath.Join(r.dir, "etcd"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = etcd.Stop() })
 	var ours, theirs []time.Duration
 	for range 5 {
 		ours = append(ours, failOverOf(t, load, muster))
 		theirs = append(theirs, failOverOf(t, load, etcd))
 	}
+
 	t.Logf("failover: %v, etcd %v", ours, theirs)
 	slices.Sort(ours)
 	slices.Sort(theirs)
@@ -78,21 +85,26 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ctx, cancel := context.WithTimeout(t.Context(), busy+5*time.Minute)
 	defer cancel()
+
 	probes := make([]*probe, writers)
 	for i := range probes {
 		if probes[i], err = startProbe(ctx, load, muster, (leader+i)%len(muster.Addrs())); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, _, err := probes[i].next(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	before, err := muster.Site.Status(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for range 8 * runtime.NumCPU() {
 		hog := exec.CommandContext(ctx, "sh", "-c", "while kill -0 $PPID; do :; done") // ends with this process
 		if err := hog.Start(); err != nil {
@@ -103,6 +115,7 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 			_ = hog.Wait()
 		}()
 	}
+
 	var writes, slowest atomic.Int64
 	group := errgroup.Group{}
 	start := time.Now()
@@ -113,24 +126,30 @@ func keepLeader(t *testing.T, muster *Muster, load string, busy time.Duration) {
 				if err != nil {
 					return err
 				}
+
 				writes.Add(1)
 				slowest.Store(max(slowest.Load(), int64(answered.Sub(started)))) // only for the log
 			}
+
 			return p.end()
 		})
 	}
+
 	if err := group.Wait(); err != nil {
 		t.Fatal(err)
 	}
+
 	after, err := muster.Site.Status(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Logf("%.0f writes a second for %s, the slowest in %s",
 		float64(writes.Load())/busy.Seconds(), busy, time.Duration(slowest.Load()))
 	if after.Term != before.Term {
 		t.Errorf("%d elections in %s, and %s leads instead of %s", after.Term-before.Term, busy, after.Leader, before.Leader)
 	}
+
 	if writes.Load() < int64(busy.Seconds())*20 { // a slow machine has less than 100 a second to give
 		t.Errorf("only %d writes succeeded: too few for a proof", writes.Load())
 	}
@@ -142,5 +161,6 @@ func failOverOf(t *testing.T, load string, sys Peer) time.Duration {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return elapsed
 }

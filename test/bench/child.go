@@ -56,11 +56,13 @@ func childMain(args []string) int {
 		fmt.Fprintln(os.Stderr, "unknown kind of child process:", args)
 		return 2
 	}
+
 	defer heap.Floor()() // as muster server does; here for both systems
 	if err := serve(context.Background(), args[0], os.Stdin, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "cluster "+args[0]+":", err)
 		return 1
 	}
+
 	return 0
 }
 
@@ -71,6 +73,7 @@ func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err e
 			err = errors.Join(err, p.close())
 		}
 	}()
+
 	requests := json.NewDecoder(in)
 	answers := json.NewEncoder(out)
 	for {
@@ -80,6 +83,7 @@ func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err e
 		} else if err != nil {
 			return fmt.Errorf("reading a request: %w", err)
 		}
+
 		var result any
 		var err error
 		switch {
@@ -90,12 +94,14 @@ func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err e
 		default:
 			result, err = p.do(ctx, q.Do, q.Args)
 		}
+
 		a := reply{}
 		if err != nil {
 			a.Error = err.Error()
 		} else if a.Result, err = json.Marshal(result); err != nil {
 			return fmt.Errorf("encoding the response to %s: %w", q.Do, err)
 		}
+
 		if err := answers.Encode(a); err != nil {
 			return fmt.Errorf("answering %s: %w", q.Do, err)
 		}
@@ -119,6 +125,7 @@ func spawn(ctx context.Context, kind, name string, args any) (*child, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
+
 	cmd := exec.Command(self, childArg, kind)
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -126,17 +133,21 @@ func spawn(ctx context.Context, kind, name string, args any) (*child, error) {
 	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", name, err)
 	}
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, fmt.Errorf("starting %s: %w", name, err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", name, err)
 	}
+
 	c := &child{name: name, cmd: cmd, in: in, out: json.NewDecoder(out)}
 	if err := c.call(ctx, "start", args, nil); err != nil {
 		return nil, errors.Join(err, c.kill())
 	}
+
 	return c, nil
 }
 
@@ -147,14 +158,18 @@ func (c *child) call(ctx context.Context, what string, args, result any) error {
 	if err != nil {
 		return fmt.Errorf("call %s of %s: %w", c.name, what, err)
 	}
+
 	unhook := context.AfterFunc(ctx, func() { _ = c.kill() })
 	defer unhook()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var a reply
 	if err = json.NewEncoder(c.in).Encode(request{what, text}); err == nil {
 		err = c.out.Decode(&a)
 	}
+
 	switch {
 	case err != nil:
 		return fmt.Errorf("call %s of %s: %w", c.name, what, errors.Join(err, ctx.Err()))
@@ -163,9 +178,11 @@ func (c *child) call(ctx context.Context, what string, args, result any) error {
 	case result == nil:
 		return nil
 	}
+
 	if err := json.Unmarshal(a.Result, result); err != nil {
 		return fmt.Errorf("%s: %s: %w", c.name, what, err)
 	}
+
 	return nil
 }
 
@@ -175,12 +192,14 @@ func (c *child) end() error {
 	if c.ended.Swap(true) {
 		return nil
 	}
+
 	_ = c.in.Close()
 	timer := time.AfterFunc(20*time.Second, func() { _ = c.cmd.Process.Kill() })
 	defer timer.Stop()
 	if err := c.cmd.Wait(); err != nil {
 		return fmt.Errorf("ending %s: %w", c.name, err)
 	}
+
 	return nil
 }
 
@@ -189,9 +208,11 @@ func (c *child) kill() error {
 	if c.ended.Swap(true) {
 		return nil
 	}
+
 	if err := c.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return fmt.Errorf("killing %s: %w", c.name, err)
 	}
+
 	_ = c.cmd.Wait()
 	return nil
 }
@@ -201,5 +222,6 @@ func decode[T any](args json.RawMessage) (v T, err error) {
 	if err = json.Unmarshal(args, &v); err != nil {
 		err = fmt.Errorf("reading the arguments: %w", err)
 	}
+
 	return v, err
 }

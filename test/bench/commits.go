@@ -33,11 +33,13 @@ func runCommits(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, bare.stop()) }()
+
 	own, err := startCluster(ctx, r)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, own.stop()) }()
+
 	type sides struct{ muster, baseline []loadResult }
 	results := map[int]*sides{1: {}, 64: {}, 256: {}}
 	for round := range pick(r, 6, 2) {
@@ -48,18 +50,22 @@ func runCommits(ctx context.Context, r *run) (err error) {
 			if err != nil {
 				return err
 			}
+
 			o, err := own.load(ctx, a)
 			if err != nil {
 				return err
 			}
+
 			fmt.Fprintf(&line, "  %d clients: %.0f/s, bare %.0f/s", clients, o.Rate, b.Rate)
 			if round > 0 { // the first round warms up
 				results[clients].muster = append(results[clients].muster, o)
 				results[clients].baseline = append(results[clients].baseline, b)
 			}
 		}
+
 		r.log("round %d:%s", round, line.String())
 	}
+
 	rate := func(l loadResult) float64 { return l.Rate }
 	p50 := func(l loadResult) float64 { return l.P50 }
 	for _, row := range []struct {
@@ -75,6 +81,7 @@ func runCommits(ctx context.Context, r *run) (err error) {
 		s := results[row.clients]
 		r.add(Compare(row.name, each(s.muster, row.value), each(s.baseline, row.value), row.bar))
 	}
+
 	return nil
 }
 
@@ -83,5 +90,6 @@ func each[T any](list []T, f func(T) float64) (out []float64) {
 	for _, x := range list {
 		out = append(out, f(x))
 	}
+
 	return out
 }

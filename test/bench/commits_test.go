@@ -13,6 +13,7 @@ func TestCommitsSection(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, l := range lines {
 		if strings.Contains(l, `"ratio":0,`) {
 			t.Errorf("not measured: %s", l)

@@ -44,6 +44,7 @@ func comparisons() (out []comparison) {
 		add("10,000 files, REST to result, ms; times the same with 1,000", toolRESTLarge, toolREST, AtMost(10))
 		add("10,000 files, agent alone, ms; times the same with 1,000", toolAloneLarge, toolAlone, AtMost(10))
 	}
+
 	return out
 }
 
@@ -62,6 +63,7 @@ func convergeSection() section {
 	for _, c := range comparisons() {
 		s.rows = append(s.rows, c.expectedRow)
 	}
+
 	s.rows = append(s.rows, expectedRow{rowInstall, None()},
 		expectedRow{rowWatchMemory, AtMost(watchMemoryBudget)}, expectedRow{rowWatchTime, AtMost(watchTimeBudget)})
 	return s
@@ -74,14 +76,17 @@ func runConverge(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
+
 	small, err := startHost(ctx, r, s, toolREST, count, 2)
 	if err != nil {
 		return err
 	}
+
 	large, err := startHost(ctx, r, s, toolRESTLarge, 10*count, 20)
 	if err != nil {
 		return err
 	}
+
 	r.add(Against(rowInstall, small.installation.Seconds(), None()))
 	puppet, err1 := commandTool(r, toolPuppet, count, describeForPuppet)
 	cfengine, err2 := commandTool(r, toolCFEngine, count, describeForCFEngine)
@@ -90,15 +95,18 @@ func runConverge(ctx context.Context, r *run) (err error) {
 	if err := errors.Join(err1, err2, err3, err4); err != nil {
 		return err
 	}
+
 	puppet.every = 3
 	if err := compareTools(ctx, r, []*tool{puppet, cfengine, alone, aloneLarge, small.tool(), large.tool()}); err != nil {
 		return err
 	}
+
 	r.log("idle agent")
 	memory, processor, err := small.measureIdle(ctx, pick(r, 20*time.Second, time.Second))
 	if err != nil {
 		return err
 	}
+
 	r.add(Against(rowWatchMemory, memory, AtMost(watchMemoryBudget)))
 	r.add(Against(rowWatchTime, processor, AtMost(watchTimeBudget)))
 	return nil
@@ -113,28 +121,34 @@ func compareTools(ctx context.Context, r *run, tools []*tool) error {
 			return fmt.Errorf("%s: %w", t.name, err)
 		}
 	}
+
 	for round := range pick(r, 5, 1) {
 		r.log("round %d", round+1)
 		for _, t := range tools {
 			if round%t.every != 0 {
 				continue
 			}
+
 			for _, damaged := range []int{0, damagedFiles} {
 				took, err := t.files.timeRepair(damaged, func() error { return t.apply(ctx) })
 				if err != nil {
 					return fmt.Errorf("%s: %w", t.name, err)
 				}
+
 				t.times[damaged] = append(t.times[damaged], took)
 			}
 		}
 	}
+
 	for _, c := range comparisons() {
 		row := Compare(c.name, named[c.tool].times[c.damaged], named[c.baseline].times[c.damaged], c.bar)
 		if c.bar.kind == barAtLeast {
 			row.Ratio = 1 / row.Ratio
 			row.Holds = c.bar.holds(row.Ratio)
 		}
+
 		r.add(row)
 	}
+
 	return nil
 }

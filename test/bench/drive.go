@@ -39,11 +39,13 @@ func drive(
 			}
 		})
 	}
+
 	wg.Wait()
 	elapsed := time.Since(start)
 	var all []time.Duration
 	for _, t := range took {
 		all = append(all, t...)
 	}
+
 	return loadResult{Rate: float64(len(all)) / elapsed.Seconds(), P50: Quantile(all, 0.5)}, errors.Join(errs...)
 }

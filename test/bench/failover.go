@@ -33,20 +33,24 @@ func runFailover(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, p.stop()) }()
+
 	var musterTimes, etcdTimes []float64
 	for i := range pick(r, 10, 1) {
 		b, err := failOver(ctx, p.load, p.etcd)
 		if err != nil {
 			return fmt.Errorf("etcd: %w", err)
 		}
+
 		o, err := failOver(ctx, p.load, p.muster)
 		if err != nil {
 			return err
 		}
+
 		musterTimes = append(musterTimes, float64(o.Milliseconds()))
 		etcdTimes = append(etcdTimes, float64(b.Milliseconds()))
 		r.log("failover %d: %.0f ms, etcd %.0f ms", i+1, musterTimes[i], etcdTimes[i])
 	}
+
 	r.add(Compare(rowFailover, musterTimes, etcdTimes, AtMost(1)))
 	r.add(Compare(rowWorst, []float64{slices.Max(musterTimes)}, etcdTimes, AtMost(2)))
 	return nil
@@ -62,13 +66,16 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 	if err != nil {
 		return 0, err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(ctx, failoverLimit, errors.New("no write succeeded after the kill"))
 	defer cancel()
+
 	probe, err := startProbe(ctx, load, sys, (leader+1)%len(sys.Addrs()))
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, probe.end()) }()
+
 	// Wait until the cluster has handled writes for a second.
 	var first time.Time
 	for first.IsZero() || time.Since(first) < time.Second {
@@ -78,6 +85,7 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 			first = at
 		}
 	}
+
 	killed := time.Now()
 	sys.Process(leader).Kill()
 	for {
@@ -85,14 +93,17 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 		if err != nil {
 			return 0, err
 		}
+
 		if start.After(killed) {
 			took = answered.Sub(killed)
 			break
 		}
 	}
+
 	if err := sys.Process(leader).Start(); err != nil {
 		return 0, err
 	}
+
 	_, err = sys.Leader(ctx)
 	return took, err
 }
@@ -111,13 +122,16 @@ func startProbe(ctx context.Context, load string, sys Peer, node int) (*probe, e
 	if err != nil {
 		return nil, fmt.Errorf("starting the probe: %w", err)
 	}
+
 	out, err := cmd.StdoutPipe()
 	if err != nil {
 		return nil, fmt.Errorf("starting the probe: %w", err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		return nil, fmt.Errorf("starting the probe: %w", err)
 	}
+
 	return &probe{cmd: cmd, in: in, out: bufio.NewScanner(out)}, nil
 }
 
@@ -126,10 +140,12 @@ func (p *probe) next(ctx context.Context) (begun, answered time.Time, err error)
 	if !p.out.Scan() {
 		return begun, answered, fmt.Errorf("the probe ended: %w", errors.Join(p.out.Err(), context.Cause(ctx)))
 	}
+
 	var b, a int64
 	if _, err := fmt.Sscan(p.out.Text(), &b, &a); err != nil {
 		return begun, answered, fmt.Errorf("the probe wrote %q: %w", p.out.Text(), err)
 	}
+
 	return time.Unix(0, b), time.Unix(0, a), nil
 }
 
@@ -138,8 +154,10 @@ func (p *probe) end() error {
 	_ = p.in.Close()
 	for p.out.Scan() { // read the rest, since a full pipe would keep it from exiting
 	}
+
 	if err := p.cmd.Wait(); err != nil {
 		return fmt.Errorf("the probe: %w", err)
 	}
+
 	return nil
 }

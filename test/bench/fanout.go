@@ -57,6 +57,7 @@ func (m *benchMachine) Execute(_ context.Context, argv []string) (sys.Result, er
 	if argv[0] == "same" {
 		return sys.Result{Stdout: m.name}, nil
 	}
+
 	return sys.Result{Stdout: fmt.Sprint(m.name, " ", m.executions.Add(1))}, nil
 }
 
@@ -64,10 +65,12 @@ func (m *benchMachine) Execute(_ context.Context, argv []string) (sys.Result, er
 func measureCommand(ctx context.Context, r *run, admin *client.Client, agents int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
+
 	fanOut, err := startFanOut(ctx, agents)
 	if err != nil {
 		return fmt.Errorf("start the bare fan-out: %w", err)
 	}
+
 	var bare, same, changing, process, alone []float64
 	for range pick(r, 9, 3) {
 		for _, side := range []struct {
@@ -84,9 +87,11 @@ func measureCommand(ctx context.Context, r *run, admin *client.Client, agents in
 			if err := side.do(); err != nil {
 				return err
 			}
+
 			*side.samples = append(*side.samples, time.Since(start).Seconds()*1000)
 		}
 	}
+
 	r.add(Compare(rowCommand, same, bare, AtMost(commandBar)))
 	r.add(Compare(rowCommandChanged, changing, bare, None()))
 	r.add(Compare(rowRun, process, bare, AtMost(commandBar)))
@@ -105,10 +110,12 @@ func runOnAgents(ctx context.Context, admin *client.Client, command string, agen
 		}, &run); err != nil {
 		return err
 	}
+
 	return admin.FollowRun(ctx, fleetOrg, run.ID, false, func(p spec.RunProgress) (bool, error) {
 		if p.Hosts != agents || p.Failed > 0 {
 			return false, fmt.Errorf("the run has %d of %d hosts, and %d failed", p.Hosts, agents, p.Failed)
 		}
+
 		return p.State != model.RunDone, nil
 	})
 }
@@ -127,6 +134,7 @@ func (p benchPrograms) Stream(
 	if argv[0] == noProcess {
 		return sys.Result{}, nil
 	}
+
 	return p.Collection.Stream(ctx, argv, account, script, live)
 }
 
@@ -136,6 +144,7 @@ func runProgram(ctx context.Context, admin *client.Client, program string, agent
 		HostAction: model.HostAction{Action: "command", HostCommand: model.HostCommand{Argv: []string{program}}},
 		Q:          "agent-*",
 	}
+
 	var ro model.Rollout
 	err := admin.Call(ctx, client.Op{Name: "rollouts.start", Params: in(), Body: req}, &ro)
 	for err == nil && ro.State == model.RolloutRunning {
@@ -143,9 +152,11 @@ func runProgram(ctx context.Context, admin *client.Client, program string, agent
 		err = admin.Call(ctx,
 			client.Op{Name: "rollouts.show", Params: map[string]string{"org": fleetOrg, "rollout": ro.ID}}, &ro)
 	}
+
 	if err == nil && ro.Counts.Succeeded != agents {
 		return fmt.Errorf("%s has not succeeded on all %d hosts: %+v", program, agents, ro.Counts)
 	}
+
 	return err
 }
 
@@ -159,6 +170,7 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 	if err != nil {
 		return nil, err
 	}
+
 	broker := hub.New(hub.Config{Log: slog.New(slog.DiscardHandler)})
 	context.AfterFunc(ctx, func() { broker.Close() })
 	go broker.ServeTrusted(ctx, listener)
@@ -167,6 +179,7 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 		if err != nil {
 			return nil, err
 		}
+
 		go func() {
 			for m := range requests { // after an error the round times out
 				_ = m.Ack(false)
@@ -174,12 +187,14 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 			}
 		}()
 	}
+
 	ch, replies, err := consumeBare(listener.Addr(), trust, "replies", "amq.direct")
 	return func() error {
 		err := ch.PublishWithContext(ctx, "amq.fanout", "", false, false, amqp.Publishing{Body: make([]byte, 400)})
 		for i := 0; i < clients && err == nil; i++ {
 			err = (<-replies).Ack(false) // fails once the broker is closed
 		}
+
 		return err
 	}, err
 }
@@ -192,19 +207,24 @@ func consumeBare(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	ch, err := conn.Channel()
 	if err == nil {
 		err = ch.Confirm(false)
 	}
+
 	if err == nil {
 		_, err = ch.QueueDeclare(queue, false, false, false, false, nil)
 	}
+
 	if err == nil {
 		err = ch.QueueBind(queue, queue, exchange, false, nil)
 	}
+
 	if err != nil {
 		return nil, nil, err
 	}
+
 	deliveries, err := ch.Consume(queue, "", false, false, false, false, nil)
 	return ch, deliveries, err
 }

@@ -23,10 +23,12 @@ func newFileSet(dir string, count int) (fileSet, error) {
 	if err != nil {
 		return fileSet{}, err
 	}
+
 	g, err := user.LookupGroupId(u.Gid)
 	if err != nil {
 		return fileSet{}, err
 	}
+
 	return fileSet{dir, count, u.Username, g.Name}, os.MkdirAll(dir, 0o755)
 }
 
@@ -49,6 +51,7 @@ func (f fileSet) application(name string, from, to int) map[string]any {
 			"mode":  "644",
 		})
 	}
+
 	return map[string]any{"name": name, "files": list}
 }
 
@@ -59,6 +62,7 @@ func (f fileSet) write() error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -70,11 +74,13 @@ func (f fileSet) damage(n int) error {
 		if err != nil {
 			return err
 		}
+
 		err = os.WriteFile(f.path(i), []byte(strings.ToUpper(content(i))), 0o644)
 		if err := errors.Join(err, os.Chtimes(f.path(i), time.Time{}, info.ModTime())); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -86,13 +92,16 @@ func (f fileSet) verify() ([]os.FileInfo, error) {
 		if err == nil {
 			infos[i], err = os.Stat(f.path(i))
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		if string(got) != content(i) || infos[i].Mode() != 0o644 {
 			return nil, fmt.Errorf("%s is not as described", f.path(i))
 		}
 	}
+
 	return infos, nil
 }
 
@@ -103,23 +112,28 @@ func (f fileSet) timeRepair(n int, repair func() error) (float64, error) {
 	if err := errors.Join(err, f.damage(n)); err != nil {
 		return 0, err
 	}
+
 	start := time.Now()
 	if err := repair(); err != nil {
 		return 0, err
 	}
+
 	elapsed := time.Since(start)
 	after, err := f.verify()
 	if err != nil {
 		return 0, err
 	}
+
 	written := 0
 	for i := range after {
 		if !os.SameFile(before[i], after[i]) || !before[i].ModTime().Equal(after[i].ModTime()) {
 			written++
 		}
 	}
+
 	if written > n {
 		return 0, fmt.Errorf("%d files were written, but %d were damaged", written, n)
 	}
+
 	return elapsed.Seconds() * 1000, nil
 }

@@ -12,6 +12,7 @@ func TestOnlyAnExactRepairIsTimed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	exact := func() error { return os.WriteFile(f.path(0), []byte(content(0)), 0o644) }
 	for name, repair := range map[string]func() error{
 		"exact":   exact,
@@ -24,6 +25,7 @@ func TestOnlyAnExactRepairIsTimed(t *testing.T) {
 		if err := f.write(); err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := f.timeRepair(1, repair); (err == nil) != (name == "exact") {
 			t.Errorf("%s: %v", name, err)
 		}

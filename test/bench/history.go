@@ -66,9 +66,11 @@ func largeSection() section {
 			{rowLargeMemory, AtMost(3072)}, {rowLargeDisk, None()},
 		},
 	}
+
 	for _, l := range agedListings() {
 		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
 	}
+
 	return s
 }
 
@@ -86,6 +88,7 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 	if err != nil {
 		return err
 	}
+
 	l := lone{pprof: "127.0.0.1:" + strconv.Itoa(ports[0])}
 	if l.Site, err = site.Start(ctx, site.Config{
 		Bin:   r.bin,
@@ -96,13 +99,16 @@ func (r *run) withLone(ctx context.Context, measure func(lone) error) (err error
 		return err
 	}
 	defer func() { err = errors.Join(err, l.Stop()) }()
+
 	l.node = l.Nodes[0]
 	if l.admin, err = l.Client(0); err != nil {
 		return err
 	}
+
 	if err := measure(l); err != nil {
 		return fmt.Errorf("%w\n%s", err, l.node.Tail())
 	}
+
 	return nil
 }
 
@@ -116,13 +122,16 @@ func (l lone) restart(ctx context.Context) (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	l.node.Kill()
 	if err := l.node.Start(); err != nil {
 		return 0, err
 	}
+
 	if err := l.WaitReady(ctx, 0); err != nil {
 		return 0, err
 	}
+
 	return processorTime(l.node.Pid())
 }
 
@@ -133,10 +142,12 @@ func (l lone) heap(ctx context.Context) (size float64, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, err
 	}
+
 	text, err := io.ReadAll(resp.Body)
 	_, rest, _ := strings.Cut(string(text), "# HeapAlloc = ")
 	_, missing := fmt.Sscan(rest, &size)
@@ -175,16 +186,19 @@ func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, store.Close()) }()
+
 	aged, err := fleetseed.NewAged(ctx, store, fleetOrg, a.hosts, a.planned)
 	for day := 1; day <= days && err == nil; day++ {
 		if day%10 == 1 {
 			r.log("%s: day %d of %d hosts, after %d MiB of log", time.Since(start).Round(time.Second),
 				day, a.hosts, store.LogBytes()/mebibyte)
 		}
+
 		if err = aged.Day(ctx); err == nil && a.after != nil {
 			err = a.after(day, store)
 		}
 	}
+
 	return err
 }
 
@@ -200,12 +214,14 @@ func runHistory(ctx context.Context, r *run) error {
 			if err == nil {
 				err = r.age(ctx, l, aging{options: options, hosts: pick(r, 100, 3), planned: pick(r, 100, 3)})
 			}
+
 			after, gone := processorTime(os.Getpid())
 			used[i] = (after - before).Seconds()
 			if err != nil || gone != nil {
 				return errors.Join(err, gone)
 			}
 		}
+
 		r.add(Compare(rowWorkload, used[1:], used[:1], AtMost(1.3)))
 		return r.measureHeap(ctx, l)
 	})
@@ -219,11 +235,13 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 	if err != nil {
 		return err
 	}
+
 	const written = "\nwrite_bytes"
 	others, err := procNumber(os.Getpid(), "io", written) // bytes that the store has not written
 	if err != nil {
 		return err
 	}
+
 	var heaps []float64
 	return r.age(ctx, l, aging{
 		options: r.onDisk(0),
@@ -233,10 +251,12 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 			if day != days/3 && day != days {
 				return nil
 			}
+
 			before, err := procNumber(os.Getpid(), "io", written)
 			if err = errors.Join(err, store.RestoreTo(ctx, l.Site)); err != nil {
 				return err
 			}
+
 			after, err := procNumber(os.Getpid(), "io", written)
 			heap, failed := l.heapInUse(ctx)
 			heaps = append(heaps, (heap-empty)/1000/float64(hosts))
@@ -245,6 +265,7 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 				r.add(Compare(rowHeapGrowth, heaps[1:], heaps[:1], AtMost(1.3)))
 				r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
 			}
+
 			others += after - before
 			return errors.Join(err, failed)
 		},
@@ -256,12 +277,15 @@ func (l lone) heapInUse(ctx context.Context) (float64, error) {
 	if _, err := l.restart(ctx); err != nil {
 		return 0, err
 	}
+
 	if _, err := agedListings()[0].measure(ctx, l.admin, l.node.Pid(), 1); err != nil {
 		return 0, err
 	}
+
 	if err := l.settle(ctx); err != nil {
 		return 0, err
 	}
+
 	return l.heap(ctx)
 }
 
@@ -272,8 +296,10 @@ func agedListings() (all []listing) {
 			l.query = url.Values{"q": {strings.NewReplacer(".port", ".web_port", "env:prod -state:ready",
 				"env:staging -state:error").Replace(l.query.Get("q"))}}
 		}
+
 		all = append(all, l)
 	}
+
 	return append(all, listing{name: "the rollouts", route: "rollouts.list"},
 		listing{
 			name:   "the changes of a host",
@@ -288,8 +314,10 @@ func runLarge(ctx context.Context, r *run) error {
 		hosts := pick(r, 10_000, 60)
 		days := pick(r, agedDays, 3)
 		var snapshot *os.File
+
 		// Only the node is measured, so the hosts may age with much memory.
 		defer debug.SetGCPercent(debug.SetGCPercent(300))
+
 		roomy := r.onDisk(256 * mebibyte)
 		roomy.Engine = fleetseed.Filtered{Engine: roomy.Engine}
 		err = r.age(ctx, l, aging{
@@ -300,28 +328,34 @@ func runLarge(ctx context.Context, r *run) error {
 				if day == days {
 					snapshot, err = store.Save(r.dir)
 				}
+
 				return err
 			},
 		})
 		if err != nil {
 			return err
 		}
+
 		r.log("restoring")
 		if err := fleetseed.Restore(ctx, l.Site, snapshot); err != nil {
 			return err
 		}
+
 		if err := r.addPeak(rowLargeRestore, l); err != nil {
 			return err
 		}
+
 		elapsed, err := l.restart(ctx)
 		if err != nil {
 			return err
 		}
+
 		r.add(Against(rowLargeRestart, elapsed.Seconds(), AtMost(10)))
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
 		if err != nil {
 			return err
 		}
+
 		return r.useLarge(ctx, l, hosts, len(log))
 	})
 }
@@ -332,6 +366,7 @@ func (r *run) addPeak(row string, l lone) error {
 		r.log("%s: %.0f", row, peak)
 		r.add(Against(row, peak, AtMost(3072)))
 	}
+
 	return err
 }
 
@@ -341,25 +376,30 @@ func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
 		return fmt.Errorf("save a backup: %w", err)
 	}
+
 	r.log("waiting for the sweep of contents")
 	err := poll.Wait(ctx, "the sweep of contents", time.Hour, func(ctx context.Context) (bool, error) {
 		pause(ctx, time.Second)
 		log, err := os.ReadFile(filepath.Join(l.node.Dir, "log"))
 		return strings.Contains(string(log[min(logged, len(log)):]), "swept contents"), err
 	})
+
 	if err = errors.Join(err, l.settle(ctx)); err != nil {
 		return err
 	}
+
 	for _, page := range agedListings() {
 		samples, err := page.measure(ctx, l.admin, l.node.Pid(), pick(r, 9, 3))
 		if err != nil {
 			r.log("%s: %v", page.name, err) // its row then does not hold
 			continue
 		}
+
 		row := Against(page.name, Median(samples), AtMost(pageBar))
 		row.Note = fmt.Sprintf("first %.0f", samples[0])
 		r.add(row)
 	}
+
 	size, err := diskUse(l.node.Dir)
 	r.add(Against(rowLargeDisk, size/1000/float64(hosts), None()))
 	return errors.Join(err, r.addPeak(rowLargeMemory, l))
@@ -372,11 +412,14 @@ func diskUse(dir string) (size float64, err error) {
 		if err != nil { // a file that was deleted meanwhile
 			return nil //nolint:nilerr // it uses no space
 		}
+
 		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
 			seen[stat.Ino] = true
 			size = size + float64(stat.Blocks*512)
 		}
+
 		return nil
 	})
+
 	return size, err
 }

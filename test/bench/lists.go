@@ -38,6 +38,7 @@ func listings() []listing {
 			return client.Op{Name: route, Params: in(params...), Body: map[string]string{"description": strconv.Itoa(round)}}
 		}
 	}
+
 	return []listing{
 		{name: "a page of 10,000 hosts with counts: processor time of the server, ms", route: hosts},
 		{
@@ -76,6 +77,7 @@ func listsSection() section {
 	for _, l := range listings() {
 		s.rows = append(s.rows, expectedRow{l.name, AtMost(pageBar)})
 	}
+
 	s.rows = append(s.rows, expectedRow{rowCommand, AtMost(commandBar)}, expectedRow{rowCommandChanged, None()})
 	s.rows = append(s.rows, expectedRow{rowRun, AtMost(commandBar)}, expectedRow{rowRunAlone, AtMost(commandBar)})
 	s.rows = append(s.rows, expectedRow{rowListLarge, None()}, expectedRow{rowListMemory, None()})
@@ -90,36 +92,44 @@ func runLists(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
+
 	admin, err := seedSite(ctx, r, s, hosts-connected)
 	if err != nil {
 		return fmt.Errorf("create the hosts: %w", err)
 	}
+
 	r.log("created %d hosts; enrolling %d more", hosts-connected, connected)
 	agents, err := startAgents(ctx, r, s, connected)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, agents.stop()) }()
+
 	if err := waitUntilSettled(ctx, admin, hosts, connected); err != nil {
 		return err
 	}
+
 	pid := s.Nodes[0].Pid()
 	for _, l := range listings() {
 		samples, err := l.measure(ctx, admin, pid, pick(r, 15, 3))
 		if err != nil {
 			return fmt.Errorf("%s: %w", l.name, err)
 		}
+
 		row := Against(l.name, Median(samples), AtMost(pageBar))
 		row.Note = fmt.Sprintf("first %.0f, slowest %.0f", samples[0], slices.Max(samples))
 		r.add(row)
 	}
+
 	if err := measureCommand(ctx, r, admin, connected); err != nil {
 		return fmt.Errorf("%s: %w", rowCommand, err)
 	}
+
 	memory, err := resident(pid)
 	if err != nil {
 		return err
 	}
+
 	r.add(Against(rowListMemory, memory*1000/float64(hosts), None()))
 	return measureLargeWrite(ctx, r, admin, pid) // last, since it keeps the server busy
 }
@@ -131,10 +141,12 @@ func seedSite(ctx context.Context, r *run, s *site.Site, hosts int) (*client.Cli
 	if err != nil {
 		return nil, err
 	}
+
 	if err := admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
 		nil); err != nil {
 		return nil, err
 	}
+
 	return admin, fleetseed.EditSite(ctx, s, r.bin, func(store state.Updater) error {
 		return fleetseed.Seed(ctx, store, fleetOrg, hosts)
 	})
@@ -147,6 +159,7 @@ func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connecte
 		if err != nil || events.Count > 0 {
 			return false, err
 		}
+
 		var list spec.HostList
 		err = admin.Call(ctx,
 			client.Op{Name: "fleet.hosts.list", Params: in(), Query: url.Values{"q": {"agent:online"}}}, &list)
@@ -161,22 +174,28 @@ func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds 
 		if err == nil && l.write != nil {
 			err = admin.Call(ctx, l.write(round), nil)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		items, err := client.List[struct{}](ctx, admin, client.Op{Name: l.route, Params: in(l.params...), Query: l.query})
 		if err != nil {
 			return nil, err
 		}
+
 		if len(items) == 0 {
 			return nil, errors.New("the page is empty")
 		}
+
 		after, err := processorTime(pid)
 		if err != nil {
 			return nil, err
 		}
+
 		samples = append(samples, (after-before).Seconds()*1000)
 	}
+
 	return samples, nil
 }
 
@@ -187,12 +206,15 @@ func measureLargeWrite(ctx context.Context, r *run, admin *client.Client, pid in
 		Params: in("env", "prod"),
 		Body:   map[string]any{"key": "port", "value": 8443},
 	}
+
 	if err := admin.Call(ctx, write, nil); err != nil {
 		return err
 	}
+
 	samples, err := listings()[0].measure(ctx, admin, pid, 1)
 	if err == nil {
 		r.add(Against(rowListLarge, samples[0], None()))
 	}
+
 	return err
 }

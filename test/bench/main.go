@@ -25,6 +25,7 @@ func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(childMain(os.Args[2:]))
 	}
+
 	var o options
 	only := flag.String("only", "",
 		"sections to run, separated by commas: "+strings.Join(names(sections()), ", ")+"; empty runs the first five")
@@ -39,8 +40,10 @@ func main() {
 		fmt.Fprintln(os.Stderr, "bench:", err)
 		os.Exit(2)
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	ctx, cancel := context.WithTimeoutCause(ctx, runLimit, fmt.Errorf("the run took longer than %s", runLimit))
 	defer cancel()
 	if err := benchmark(ctx, o); err != nil {
@@ -62,18 +65,22 @@ func (o *options) choose(only string) error {
 	if o.store != storeWAL && o.store != storeBolt {
 		return fmt.Errorf("unknown log store %q: use %s or %s", o.store, storeWAL, storeBolt)
 	}
+
 	o.sections = slices.DeleteFunc(sections(), func(s section) bool { return s.onRequest })
 	if only == "" {
 		return nil
 	}
+
 	o.sections = nil
 	for _, name := range strings.Split(only, ",") {
 		s, ok := find(name)
 		if !ok {
 			return fmt.Errorf("unknown section %q: use some of %s", name, strings.Join(names(sections()), ", "))
 		}
+
 		o.sections = append(o.sections, s)
 	}
+
 	return nil
 }
 
@@ -108,6 +115,7 @@ func find(name string) (section, bool) {
 			return s, true
 		}
 	}
+
 	return section{}, false
 }
 
@@ -115,6 +123,7 @@ func names(list []section) (out []string) {
 	for _, s := range list {
 		out = append(out, s.name)
 	}
+
 	return out
 }
 
@@ -135,6 +144,7 @@ func pick[T any](r *run, full, quick T) T {
 	if r.quick {
 		return quick
 	}
+
 	return full
 }
 
@@ -144,6 +154,7 @@ func benchmark(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
+
 	remove := os.RemoveAll
 	if o.keep {
 		remove = func(dir string) error {
@@ -151,7 +162,9 @@ func benchmark(ctx context.Context, o options) (err error) {
 			return err
 		}
 	}
+
 	defer func() { err = errors.Join(err, remove(dir)) }()
+
 	var all []Row
 	var errs []error
 	for _, s := range o.sections {
@@ -161,19 +174,24 @@ func benchmark(ctx context.Context, o options) (err error) {
 		if err == nil {
 			err = s.run(ctx, r)
 		}
+
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", s.name, err))
 		}
+
 		errs = append(errs, remove(r.dir))
 		rows := complete(s, r.rows)
 		if err := Print(os.Stdout, s.baseline, rows); err != nil {
 			return err
 		}
+
 		all = append(all, rows...)
 	}
+
 	if o.quick {
 		fmt.Println("QUICK: few and short rounds, the results mean nothing")
 	}
+
 	return errors.Join(append(errs, Write(o.out, all))...)
 }
 
@@ -186,7 +204,9 @@ func complete(s section, given []Row) (out []Row) {
 				row = g
 			}
 		}
+
 		out = append(out, row)
 	}
+
 	return out
 }

@@ -22,6 +22,7 @@ func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(childMain(os.Args[2:]))
 	}
+
 	os.Exit(m.Run())
 }
 
@@ -31,12 +32,15 @@ func TestChooseSections(t *testing.T) {
 	if err := o.choose(""); err != nil || len(o.sections) != len(usual) || len(usual) == len(sections()) {
 		t.Errorf("all: %d sections, %v", len(o.sections), err)
 	}
+
 	if err := o.choose("agent,commits"); err != nil || len(o.sections) != 2 || o.sections[0].name != "agent" {
 		t.Errorf("two: %d sections, %v", len(o.sections), err)
 	}
+
 	if err := o.choose("nothing"); err == nil || !strings.Contains(err.Error(), "commits") {
 		t.Errorf("unknown section: %v", err)
 	}
+
 	o.store = "paper"
 	if err := o.choose(""); err == nil || !strings.Contains(err.Error(), storeWAL) {
 		t.Errorf("unknown store: %v", err)
@@ -52,6 +56,7 @@ func results(t *testing.T, o options) ([]string, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return strings.Split(strings.TrimSpace(string(text)), "\n"), runErr
 }
 
@@ -66,10 +71,12 @@ func TestMissingRowDoesNotHold(t *testing.T) {
 			return broken
 		},
 	}
+
 	lines, err := results(t, options{sections: []section{s}})
 	if !errors.Is(err, broken) {
 		t.Errorf("got %v", err)
 	}
+
 	if len(lines) != 2 || !strings.Contains(lines[0], `"holds":false`) || !strings.Contains(lines[1], `"holds":true`) {
 		t.Errorf("got %s", lines)
 	}
@@ -82,18 +89,22 @@ func TestFilledStateHasReadyHosts(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		if _, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: fleetEnv}); err != nil {
 			return err
 		}
+
 		_, err = orchestrate.CreateApplication(tx, o.ID, model.Application{Name: "web"})
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := fill(t.Context(), db, hostsAtOnce+5); err != nil {
 		t.Fatal(err)
 	}
+
 	hosts := 0
 	for _, o := range lookup.Organizations(db.Local()) {
 		for _, e := range lookup.All[model.EnvironmentRow](db.Local(), o.ID) {
@@ -104,6 +115,7 @@ func TestFilledStateHasReadyHosts(t *testing.T) {
 			}
 		}
 	}
+
 	if hosts != hostsAtOnce+5 {
 		t.Errorf("%d hosts are ready", hosts)
 	}

@@ -35,6 +35,7 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 	if err != nil {
 		return nil, err
 	}
+
 	m := &manyAgents{dir: r.dir}
 	urls := []string{s.Nodes[0].BusURL()}
 	programs := []resource.Collection{benchPrograms{executables.New(machine, executables.Options{})}}
@@ -49,12 +50,15 @@ func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAge
 					return m.start(ctx, token, name, urls, agent.Options{Inventory: &benchMachine{name: name}, Collections: programs})
 				})
 			}
+
 			err = starting.Wait()
 		}
+
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("start the agents: %w", err), m.stop())
 		}
 	}
+
 	return m, nil
 }
 
@@ -63,10 +67,12 @@ func newToken(ctx context.Context, s *site.Site) (token wire.EnrollToken, err er
 	if err != nil {
 		return token, err
 	}
+
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return token, err
 	}
+
 	return wire.ParseEnrollToken(strings.TrimSpace(string(text)))
 }
 
@@ -79,6 +85,7 @@ func (m *manyAgents) start(
 	if err != nil {
 		return err
 	}
+
 	var a *agent.Agent
 	if err = agent.Enroll(ctx, folder, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
 		o.Log = log
@@ -88,15 +95,18 @@ func (m *manyAgents) start(
 		o.Version = "bench"
 		a, err = agent.Open(o)
 	}
+
 	if err != nil {
 		return errors.Join(err, folder.Close())
 	}
+
 	m.running.Go(func() error {
 		var parts errgroup.Group
 		parts.Go(func() error { return a.Connect(ctx, folder.Dir, urls) })
 		parts.Go(func() error { return a.Run(ctx) })
 		return errors.Join(parts.Wait(), a.Close(), folder.Close())
 	})
+
 	return nil
 }
 

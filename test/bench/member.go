@@ -45,10 +45,12 @@ func newMember(ctx context.Context, raw json.RawMessage) (part, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, fmt.Errorf("opening a port: %w", err)
 	}
+
 	cfg := cluster.Config{
 		Name:      a.Name,
 		DataDir:   a.Dir,
@@ -59,12 +61,15 @@ func newMember(ctx context.Context, raw json.RawMessage) (part, error) {
 		Log: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError})).With("node",
 			a.Name),
 	}
+
 	cfg.Bootstrap.Token = a.Token
 	defer heap.Loading()() // as muster server does
+
 	n, err := cluster.Open(ctx, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("starting a node: %w", err)
 	}
+
 	return &member{node: n, value: text()}, nil
 }
 
@@ -86,9 +91,11 @@ func (m *member) do(ctx context.Context, what string, raw json.RawMessage) (any,
 		if err != nil {
 			return nil, err
 		}
+
 		m.count = append(m.count, make([]int64, max(0, a.Clients-len(m.count)))...)
 		return drive(ctx, a, m.commit)
 	}
+
 	return nil, fmt.Errorf("a node has no operation %s", what)
 }
 
@@ -100,18 +107,22 @@ func (m *member) commit(ctx context.Context, client int) (bool, error) {
 		if before, ok := state.Get[benchRow](tx, next.Key()); ok {
 			next.Version = before.Version
 		}
+
 		if int64(next.Version) != m.count[client] {
 			return fmt.Errorf("client %d has %d acknowledged commits, and its row has %d", client, m.count[client], next.Version)
 		}
+
 		next.Version++
 		return state.Put(tx, next)
 	})
 	if model.CodeOf(err) == model.Unavailable {
 		return false, nil
 	}
+
 	if err == nil {
 		m.count[client]++
 	}
+
 	return err == nil, err
 }
 

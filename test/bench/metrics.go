@@ -40,6 +40,7 @@ func runMetrics(ctx context.Context, r *run) error {
 	if err != nil {
 		return err
 	}
+
 	var loads [2][]LoadReport
 	for pair := range pick(r, 4, 1) {
 		err := r.withPair(ctx, pair, func(ctx context.Context, both [2]*Muster, interval time.Duration) error {
@@ -48,12 +49,14 @@ func runMetrics(ctx context.Context, r *run) error {
 					return err
 				}
 			}
+
 			return r.measurePuts(ctx, load, both, pair, &loads)
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	rate := func(l LoadReport) float64 { return l.Rate }
 	cpu := func(l LoadReport) float64 { return l.CPU }
 	r.add(Compare(rowMetricsPut, each(loads[1], rate), each(loads[0], rate), AtLeast(0.95)))
@@ -73,17 +76,22 @@ func (r *run) withPair(
 			Admin: i == 1,
 			Args:  []string{"--raft-store", r.store, "--snapshot-every", "0"},
 		}
+
 		if both[i], err = startMusterWith(ctx, cfg); err != nil {
 			return err
 		}
+
 		defer func() { err = errors.Join(err, both[i].Stop()) }()
 	}
+
 	interval := pick(r, 15*time.Second, time.Second)
 	if err := scrape(ctx, both[1].Site); err != nil { // opens the connections
 		return err
 	}
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		// So that each interval of the measurement has one scrape.
@@ -92,12 +100,15 @@ func (r *run) withPair(
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	g.Go(func() error {
 		defer stop()
 		return measure(ctx, both, interval)
 	})
+
 	return g.Wait()
 }
 
@@ -118,18 +129,22 @@ func scrape(ctx context.Context, s *site.Site) error {
 		if err != nil {
 			return err
 		}
+
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return err
 		}
+
 		_, err = io.Copy(io.Discard, resp.Body)
 		if err = errors.Join(err, resp.Body.Close()); err != nil {
 			return fmt.Errorf("scrape %s: %w", n.Name, err)
 		}
+
 		if resp.StatusCode != http.StatusOK {
 			return fmt.Errorf("scrape %s: %s", n.Name, resp.Status)
 		}
 	}
+
 	return nil
 }
 
@@ -143,20 +158,26 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 				if err != nil {
 					return err
 				}
+
 				used[i] += sign * 1000 * t.Seconds() / period.Seconds() / float64(len(m.Site.Nodes))
 			}
 		}
+
 		return nil
 	}
+
 	if err := add(-1); err != nil {
 		return err
 	}
+
 	if !pause(ctx, period) {
 		return ctx.Err()
 	}
+
 	if err := add(1); err != nil {
 		return err
 	}
+
 	r.add(Compare(rowMetricsIdle, used[1:], used[:1], AtMost(1.05)))
 	return nil
 }
@@ -169,20 +190,24 @@ func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, fir
 		if round == 0 {
 			period = pick(r, 10*time.Second, time.Second)
 		}
+
 		for turn := range both {
 			i := (first + round + turn) % 2 // each goes first in every other round
 			l, err := Load(ctx, load, both[i], "-op", "put", "-clients", "64", "-keys", "16", "-time", period.String())
 			if err != nil {
 				return err
 			}
+
 			if l.Missing > 0 {
 				return fmt.Errorf("%d of %d keys did not have the value that was acknowledged last", l.Missing, l.Read)
 			}
+
 			r.log("round %d, metrics %t: %.0f PUT/s, %.0f us each", round, i == 1, l.Rate, l.CPU)
 			if round > 0 {
 				loads[i] = append(loads[i], l)
 			}
 		}
 	}
+
 	return nil
 }

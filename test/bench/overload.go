@@ -30,21 +30,26 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	victim := c.site.Nodes[1] // the first one serves the API here
 	if leader == 1 {
 		victim = c.site.Nodes[2]
 	}
+
 	if err := c.separateCores(ctx); err != nil {
 		return err
 	}
+
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
 	}
+
 	start := time.Now()
 	starved, err := c.starve(ctx, victim)
 	if err != nil {
 		return err
 	}
+
 	counts, failed := c.waitUntil(ctx, "all agents are back after the overload", c.back)
 	moved := counts.Lost[victim.BusAddr]
 	c.result(Against(rowAgentsDropped, float64(counts.lost()-moved), AtMost(0)),
@@ -54,6 +59,7 @@ func (c *crowd) measureOverload(ctx context.Context) error {
 			"with %s of starvation, nodes on one core; %d attempts to connect",
 			pick(c.run, starveFor, time.Second), counts.Dials)
 	}
+
 	return failed
 }
 
@@ -65,12 +71,15 @@ func (c *crowd) separateCores(ctx context.Context) (err error) {
 			err = errors.Join(err, fmt.Errorf("taskset: %w: %s", failed, out))
 		}
 	}
+
 	for _, n := range c.site.Nodes {
 		pin(nodesCore, n.Pid())
 	}
+
 	for _, group := range c.groups {
 		pin(agentsCore, group.cmd.Process.Pid)
 	}
+
 	return err
 }
 
@@ -86,12 +95,14 @@ func (c *crowd) starve(ctx context.Context, victim *site.Node) (agentCounts, err
 			_ = loop.Wait()
 		}()
 	}
+
 	victim.Kill()
 	end := time.Now().Add(pick(c.run, starveFor, time.Second))
 	return c.waitUntil(ctx, "the starvation ends", func(_ context.Context, counts agentCounts) error {
 		if time.Now().After(end) {
 			return nil
 		}
+
 		return fmt.Errorf("%d of %d agents are connected, after %d attempts; the starved nodes have lost %d",
 			counts.Connected, c.enrolled, counts.Dials, counts.lost()-counts.Lost[victim.BusAddr])
 	})
@@ -103,15 +114,18 @@ func (c *crowd) measureMemory(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	with, err := c.liveMemory(ctx)
 	if err = errors.Join(err, c.killAgents()); err != nil || !pause(ctx, 3*time.Second) {
 		return errors.Join(err, ctx.Err())
 	}
+
 	without, err := c.liveMemory(ctx)
 	if err == nil && counts.Connected > 0 {
 		c.result(Against(rowAgentsMemory, (with-without)/1000/float64(counts.Connected), None()),
 			"the running nodes have %.0f MB with their connections", with/megabyte)
 	}
+
 	return err
 }
 
@@ -121,24 +135,29 @@ func (c *crowd) liveMemory(ctx context.Context) (bytes float64, err error) {
 		if !n.Running() {
 			continue
 		}
+
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet,
 			fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/heap?gc=1&debug=1", c.profiles[i]), nil)
 		if err != nil {
 			return 0, err
 		}
+
 		res, err := http.DefaultClient.Do(req)
 		if err != nil {
 			return 0, err
 		}
+
 		profile, err := io.ReadAll(res.Body)
 		found := regexp.MustCompile(`(?m)^# (?:HeapAlloc|Stack) = (\d+)`).FindAllSubmatch(profile, -1)
 		if err = errors.Join(err, res.Body.Close()); err != nil || len(found) != 2 {
 			return 0, errors.Join(fmt.Errorf("the heap profile of %s has no totals", n.Name), err)
 		}
+
 		for _, match := range found {
 			size, _ := strconv.ParseFloat(string(match[1]), 64) // digits
 			bytes += size
 		}
 	}
+
 	return bytes, nil
 }

@@ -57,10 +57,12 @@ func startMusterWith(ctx context.Context, cfg site.Config) (*Muster, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Muster{Site: s, keyFile: filepath.Join(cfg.Dir, "application-key")}
 	if err := p.prepare(ctx); err != nil {
 		return nil, errors.Join(err, s.Stop())
 	}
+
 	return p, nil
 }
 
@@ -70,19 +72,23 @@ func (p *Muster) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	if err := c.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": loadOrg}},
 		nil); err != nil {
 		return fmt.Errorf("making the organization: %w", err)
 	}
+
 	var key model.ApplicationKey
 	op := client.Op{
 		Name:   "applicationkeys.create",
 		Params: map[string]string{"org": loadOrg},
 		Body:   map[string]string{"name": "bench", "method": model.KeyToken, "group": "users"},
 	}
+
 	if err := c.Call(ctx, op, &key); err != nil {
 		return fmt.Errorf("making the application key: %w", err)
 	}
+
 	return os.WriteFile(p.keyFile, []byte(key.Token+"\n"), 0o600)
 }
 
@@ -96,6 +102,7 @@ func (p *Muster) Addrs() (out []string) {
 	for _, n := range p.Site.Nodes {
 		out = append(out, n.HTTP)
 	}
+
 	return out
 }
 
@@ -109,9 +116,11 @@ func (p *Muster) Leader(ctx context.Context) (int, error) {
 			return 0, err
 		}
 	}
+
 	if err := p.Site.WaitVoters(ctx, len(p.Site.Nodes)); err != nil {
 		return 0, err
 	}
+
 	return p.Site.Leader(ctx)
 }
 
@@ -130,16 +139,19 @@ func StartEtcd(ctx context.Context, dir string) (*Etcd, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: run scripts/setup-lab etcd-server", err)
 	}
+
 	const host = "127.0.0.1"
 	ports, err := freeport.Take(host, 6)
 	if err != nil {
 		return nil, err
 	}
+
 	at := func(i int) string { return net.JoinHostPort(host, strconv.Itoa(ports[i])) }
 	var members []string
 	for i := range 3 {
 		members = append(members, fmt.Sprintf("e%d=http://%s", i, at(3+i)))
 	}
+
 	p := &Etcd{}
 	for i := range 3 {
 		name := fmt.Sprintf("e%d", i)
@@ -150,14 +162,17 @@ func StartEtcd(ctx context.Context, dir string) (*Etcd, error) {
 			"--listen-peer-urls", "http://"+at(3+i), "--initial-advertise-peer-urls", "http://"+at(3+i),
 			"--initial-cluster", strings.Join(members, ","), "--initial-cluster-state", "new"))
 	}
+
 	for _, proc := range p.procs {
 		if err := proc.Start(); err != nil {
 			return nil, errors.Join(err, p.Stop())
 		}
 	}
+
 	if _, err := p.Leader(ctx); err != nil {
 		return nil, errors.Join(err, p.Stop())
 	}
+
 	return p, nil
 }
 
@@ -189,43 +204,53 @@ func (p *Etcd) Leader(ctx context.Context) (int, error) {
 			if err := p.call(ctx, i, "/v3/kv/range", `{"key":"AA=="}`, &struct{}{}); err != nil {
 				return false, err
 			}
+
 			var st etcdStatus
 			if err := p.call(ctx, i, "/v3/maintenance/status", `{}`, &st); err != nil {
 				return false, err
 			}
+
 			named[st.Leader] = true
 			if st.Leader == st.Header.Member {
 				leader = i
 			}
 		}
+
 		return leader >= 0 && len(named) == 1, nil
 	})
+
 	return leader, err
 }
 
 func (p *Etcd) call(ctx context.Context, node int, path, body string, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost,
 		"http://"+p.urls[node]+path, bytes.NewReader([]byte(body)))
 	if err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
+
 	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}
+
 	if resp.StatusCode != http.StatusOK {
 		return fmt.Errorf("call etcd: status %d: %.200s", resp.StatusCode, b)
 	}
+
 	if err := json.Unmarshal(b, out); err != nil {
 		return fmt.Errorf("call etcd: %w", err)
 	}
+
 	return nil
 }
 
@@ -234,6 +259,7 @@ func (p *Etcd) Stop() error {
 	for _, proc := range p.procs {
 		proc.Kill()
 	}
+
 	return nil
 }
 
@@ -244,6 +270,7 @@ func BuildLoad(ctx context.Context, dir string) (string, error) {
 	if text, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building the load generator: %w: %s", err, bytes.TrimSpace(text))
 	}
+
 	return out, nil
 }
 
@@ -266,6 +293,7 @@ func Load(ctx context.Context, bin string, sys Peer, more ...string) (LoadReport
 	for i := range sys.Addrs() {
 		pids = append(pids, strconv.Itoa(sys.Process(i).Pid()))
 	}
+
 	cmd := exec.CommandContext(ctx, bin, append(append(args, "-pids", strings.Join(pids, ",")), more...)...)
 	var out, stderr bytes.Buffer
 	cmd.Stdout = &out
@@ -273,9 +301,11 @@ func Load(ctx context.Context, bin string, sys Peer, more ...string) (LoadReport
 	if err := cmd.Run(); err != nil {
 		return LoadReport{}, fmt.Errorf("the load generator: %w: %s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
+
 	var l LoadReport
 	if err := json.Unmarshal(out.Bytes(), &l); err != nil {
 		return LoadReport{}, fmt.Errorf("decode the output of the load generator: %w", err)
 	}
+
 	return l, nil
 }

@@ -61,11 +61,13 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Stop()) }()
+
 	f := &fleet{site: s, bin: r.bin, hosts: hosts}
 	start := time.Now()
 	if err := f.create(ctx); err != nil {
 		return fmt.Errorf("making the fleet: %w", err)
 	}
+
 	r.log("made %d hosts in %s", hosts, time.Since(start).Round(time.Second))
 	var answers, cpus, before, during []float64
 	for i := range pick(r, 5, 1) {
@@ -73,6 +75,7 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		if err != nil {
 			return fmt.Errorf("round %d: %w", i, err)
 		}
+
 		r.log("round %d: answered in %.1f ms, planned in %.1f s; p99 of other requests %.1f ms, before %.1f ms; "+
 			"%.2f s processor time of the leader",
 			i, m.answered, m.took, m.during, m.before, m.cpu)
@@ -81,6 +84,7 @@ func runPlanning(ctx context.Context, r *run) (err error) {
 		before = append(before, m.before)
 		during = append(during, m.during)
 	}
+
 	r.add(Against(rowFleetAnswer, Median(answers), AtMost(100)))
 	r.add(Against(rowFleetCPU, Median(cpus), AtMost(4)))
 	r.add(Compare(rowFleetOthers, during, before, AtMost(2)))
@@ -103,6 +107,7 @@ func in(more ...string) map[string]string {
 	for i := 0; i+1 < len(more); i += 2 {
 		p[more[i]] = more[i+1]
 	}
+
 	return p
 }
 
@@ -113,6 +118,7 @@ func (f *fleet) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	var key model.ApplicationKey
 	for _, op := range []struct {
 		op  client.Op
@@ -132,20 +138,25 @@ func (f *fleet) create(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for _, n := range f.site.Nodes {
 		wire := &http.Client{Timeout: time.Minute, Transport: &http.Transport{MaxIdleConnsPerHost: 2 * fleetMakers}}
 		c, err := client.New(client.Config{URL: n.API(), AppKey: key.Token, RetryFor: 30 * time.Second, HTTP: wire})
 		if err != nil {
 			return err
 		}
+
 		f.clients = append(f.clients, c)
 	}
+
 	if err := f.populate(ctx, admin); err != nil {
 		return err
 	}
+
 	if err := addFileAndHandler(ctx, admin); err != nil {
 		return err
 	}
+
 	return f.clear(ctx)
 }
 
@@ -157,14 +168,17 @@ func addFileAndHandler(ctx context.Context, admin *client.Client) error {
 		nil); err != nil {
 		return err
 	}
+
 	if err := admin.Upload(ctx, client.Op{Name: "files.content.set", Level: "application", Params: app},
 		"site.conf", []byte(fleetTemplate)); err != nil {
 		return err
 	}
+
 	var doc map[string]any
 	if err := json.Unmarshal([]byte(fleetHandlers), &doc); err != nil {
 		return err
 	}
+
 	doc["services"] = []map[string]any{{"name": "nginx", "enabled": true}}
 	return admin.Call(ctx, client.Op{Name: "applications.update", Params: in("app", "web"), Body: doc}, nil)
 }
@@ -173,6 +187,7 @@ func addFileAndHandler(ctx context.Context, admin *client.Client) error {
 func (f *fleet) each(ctx context.Context, do func(ctx context.Context, c *client.Client, i int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
+
 	var wg sync.WaitGroup
 	for w := range fleetMakers {
 		wg.Go(func() {
@@ -183,6 +198,7 @@ func (f *fleet) each(ctx context.Context, do func(ctx context.Context, c *client
 			}
 		})
 	}
+
 	wg.Wait()
 	return context.Cause(ctx)
 }
@@ -192,6 +208,7 @@ func (f *fleet) clear(ctx context.Context) error {
 	if err := f.planned(ctx); err != nil {
 		return err
 	}
+
 	return f.each(ctx, func(ctx context.Context, c *client.Client, i int) error {
 		return c.Call(ctx, client.Op{
 			Name:   "host.changes.clear",
@@ -220,6 +237,7 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 	if err != nil {
 		return m, err
 	}
+
 	others := f.startBackgroundLoad(ctx)
 	start := time.Now()
 	select {
@@ -227,33 +245,41 @@ func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error
 	case <-ctx.Done():
 		return m, ctx.Err()
 	}
+
 	set := time.Now()
 	if err := f.set(ctx, leader, port); err != nil {
 		return m, err
 	}
+
 	m.answered = float64(time.Since(set).Microseconds()) / 1000
 	if err := f.planned(ctx); err != nil {
 		return m, err
 	}
+
 	end := time.Now()
 	m.took = end.Sub(set).Seconds()
 	if m.before, m.during, err = others.end(start, set, end); err != nil {
 		return m, err
 	}
+
 	if err := f.check(ctx, 1); err != nil {
 		return m, err
 	}
+
 	spent, err := processorTime(f.site.Nodes[leader].Pid())
 	if err != nil {
 		return m, err
 	}
+
 	if err := errors.Join(f.set(ctx, leader, port+1), f.planned(ctx)); err != nil {
 		return m, err
 	}
+
 	busy, err := processorTime(f.site.Nodes[leader].Pid())
 	if err != nil {
 		return m, err
 	}
+
 	m.cpu = (busy - spent).Seconds()
 	return m, errors.Join(f.check(ctx, 2), f.clear(ctx))
 }
@@ -268,6 +294,7 @@ func (f *fleet) set(ctx context.Context, leader, port int) error {
 		Query:  map[string][]string{"no_delete": {"true"}},
 		Body:   body,
 	}
+
 	return f.clients[(leader+1)%len(f.clients)].Call(ctx, op, nil)
 }
 
@@ -279,10 +306,12 @@ func (f *fleet) check(ctx context.Context, want int) error {
 		if err != nil {
 			return err
 		}
+
 		if changes := list.Items; len(changes) != want || len(changes[want-1].Tasks) != 2 {
 			return fmt.Errorf("%s has %d changes after %d writes", name, len(changes), want)
 		}
 	}
+
 	return nil
 }
 
@@ -314,11 +343,13 @@ func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
 				case <-ctx.Done():
 					return
 				}
+
 				start := time.Now()
 				err := o.call(ctx, f, c, w, n)
 				if ctx.Err() != nil {
 					return
 				}
+
 				o.mu.Lock()
 				o.seen = append(o.seen, sample{start, time.Since(start)})
 				o.err = errors.Join(o.err, err)
@@ -326,6 +357,7 @@ func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
 			}
 		})
 	}
+
 	return o
 }
 
@@ -334,6 +366,7 @@ func (o *backgroundLoad) call(ctx context.Context, f *fleet, c *client.Client, w
 		return c.Call(ctx,
 			client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(rand.IntN(f.hosts)))}, nil)
 	}
+
 	body := map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "k" + strconv.Itoa(w), "value": n}}}
 	return c.Call(ctx, client.Op{
 		Name:   "settings.bulk",
@@ -358,5 +391,6 @@ func (o *backgroundLoad) end(start, set, end time.Time) (before, during float64,
 			b = append(b, s.took)
 		}
 	}
+
 	return Quantile(a, 0.99), Quantile(b, 0.99), o.err
 }

@@ -25,6 +25,7 @@ func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
 	}); err != nil {
 		return err
 	}
+
 	return poll.Wait(ctx, "the hosts to exist", time.Minute, func(ctx context.Context) (bool, error) {
 		err := admin.Call(ctx, client.Op{Name: "hosts.show", Params: in("env", fleetEnv, "host", hostName(f.hosts-1))}, nil)
 		return err == nil, err
@@ -39,24 +40,29 @@ func fill(ctx context.Context, store state.Updater, hosts int) error {
 			if err != nil {
 				return err
 			}
+
 			env, err := lookup.ByName[model.EnvironmentRow](tx, org.ID, fleetEnv)
 			if err != nil {
 				return err
 			}
+
 			for i := first; i < min(first+hostsAtOnce, hosts); i++ {
 				if _, err := orchestrate.CreateHost(tx, org.ID, env.ID,
 					model.Host{Name: hostName(i), Applications: []string{"web"}}); err != nil {
 					return err
 				}
+
 				if _, err := orchestrate.AdoptHost(tx, org.ID, env.ID, hostName(i)); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("making hosts from %d on: %w", first, err)
 		}
 	}
+
 	return nil
 }

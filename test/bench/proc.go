@@ -15,6 +15,7 @@ func resident(pid int) (float64, error) {
 	if err != nil {
 		return 0, fmt.Errorf("the agent's memory (this needs Linux): %w", err)
 	}
+
 	return parseStatus(string(b))
 }
 
@@ -24,6 +25,7 @@ func parseStatus(text string) (float64, error) {
 	if _, err := fmt.Sscan(rest, &kib); err != nil {
 		return 0, fmt.Errorf("/proc/PID/status has no VmRSS: %w", err)
 	}
+
 	return kib * 1024 / megabyte, nil
 }
 
@@ -34,9 +36,11 @@ func procNumber(pid int, file, name string) (n float64, err error) {
 		_, rest, _ := strings.Cut(string(b), name+":")
 		_, err = fmt.Sscan(rest, &n)
 	}
+
 	if err != nil {
 		return 0, fmt.Errorf("%s of process %d (this needs Linux): %w", name, pid, err)
 	}
+
 	return n, nil
 }
 
@@ -52,5 +56,6 @@ func processorTime(pid int) (time.Duration, error) {
 	if err := unix.ClockGettime(int32(^pid<<3|2), &ts); err != nil { // the clock of clock_getcpuclockid(3)
 		return 0, fmt.Errorf("the processor time of process %d (this needs Linux): %w", pid, err)
 	}
+
 	return time.Duration(ts.Nano()), nil
 }

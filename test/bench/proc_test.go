@@ -10,6 +10,7 @@ func TestStatus(t *testing.T) {
 	if err != nil || m != 16 {
 		t.Errorf("%v, %v", m, err)
 	}
+
 	if m, err := parseStatus("Name:\tx\n"); err == nil {
 		t.Errorf("gave %v", m)
 	}
@@ -19,9 +20,11 @@ func TestThisProcess(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skipf("no /proc here: %v", err)
 	}
+
 	if m, err := resident(os.Getpid()); err != nil || m < 1 || m > 10_000 {
 		t.Errorf("%v MB, %v", m, err)
 	}
+
 	if _, err := processorTime(os.Getpid()); err != nil {
 		t.Error(err)
 	}

@@ -63,6 +63,7 @@ func (b Bar) MarshalJSON() ([]byte, error) {
 	if b.kind == barNone {
 		return []byte("null"), nil
 	}
+
 	return json.Marshal(b.value)
 }
 
@@ -86,6 +87,7 @@ func Compare(name string, samples, baseline []float64, bar Bar) Row {
 		r.Note = "one side has no samples"
 		return r
 	}
+
 	r.Ratio = r.Value / r.Baseline
 	r.Holds = bar.holds(r.Ratio)
 	return r
@@ -101,11 +103,13 @@ func Median(v []float64) float64 {
 	if len(v) == 0 {
 		return 0
 	}
+
 	v = slices.Sorted(slices.Values(v))
 	m := len(v) / 2
 	if len(v)%2 == 0 {
 		return (v[m-1] + v[m]) / 2
 	}
+
 	return v[m]
 }
 
@@ -114,6 +118,7 @@ func Quantile(samples []time.Duration, q float64) float64 {
 	if len(samples) == 0 {
 		return 0
 	}
+
 	s := slices.Sorted(slices.Values(samples))
 	i := int(q*float64(len(s))+0.999999) - 1
 	return float64(s[min(max(i, 0), len(s)-1)].Nanoseconds()) / 1e6
@@ -128,25 +133,31 @@ func Print(w io.Writer, baseline string, rows []Row) error {
 		if !r.Holds {
 			holds = "NO"
 		}
+
 		if r.Note != "" {
 			holds += ": " + r.Note
 		}
+
 		base := "-"
 		ratio := "-"
 		if r.Baseline != 0 {
 			base = fmt.Sprintf("%.2f", r.Baseline)
 			ratio = fmt.Sprintf("%.2f", r.Ratio)
 		}
+
 		_, _ = fmt.Fprintf(tw, "%s\t%.2f\t%s\t%s\t%s\t%s\n", r.Name, r.Value, base, ratio, r.Bar, holds)
 	}
+
 	if err := tw.Flush(); err != nil {
 		return fmt.Errorf("print the results: %w", err)
 	}
+
 	for _, r := range rows {
 		if !r.Holds {
 			_, _ = fmt.Fprintf(w, "DOES NOT HOLD: %s (bar %s)\n", r.Name, r.Bar)
 		}
 	}
+
 	return nil
 }
 
@@ -155,17 +166,21 @@ func Write(path string, rows []Row) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return fmt.Errorf("write the results: %w", err)
 	}
+
 	var text []byte
 	for _, r := range rows {
 		b, err := json.Marshal(r)
 		if err != nil {
 			return fmt.Errorf("write the results: %w", err)
 		}
+
 		text = append(append(text, b...), '\n')
 	}
+
 	if err := os.WriteFile(path, text, 0o644); err != nil {
 		return fmt.Errorf("write the results: %w", err)
 	}
+
 	return nil
 }
 
@@ -175,5 +190,6 @@ func Machine() string {
 	if b, err := os.ReadFile("/proc/loadavg"); err == nil {
 		load = "load " + strings.Join(strings.Fields(string(b))[:3], " ")
 	}
+
 	return fmt.Sprintf("%s/%s, %d cores, %s, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version(), load)
 }

@@ -19,6 +19,7 @@ func TestMedian(t *testing.T) {
 			t.Errorf("median of %v is %v, want %v", c.in, got, c.want)
 		}
 	}
+
 	in := []float64{3, 1, 2}
 	Median(in)
 	if in[0] != 3 {
@@ -31,11 +32,13 @@ func TestQuantile(t *testing.T) {
 	for i := 20; i >= 1; i-- {
 		s = append(s, time.Duration(i)*time.Millisecond)
 	}
+
 	for q, want := range map[float64]float64{0: 1, 0.5: 10, 0.95: 19, 1: 20} {
 		if got := Quantile(s, q); got != want {
 			t.Errorf("quantile %v is %v, want %v", q, got, want)
 		}
 	}
+
 	if got := Quantile(nil, 0.5); got != 0 {
 		t.Errorf("of nothing: %v", got)
 	}
@@ -54,6 +57,7 @@ func TestBars(t *testing.T) {
 			t.Errorf("bar %s: %+v", c.bar, r)
 		}
 	}
+
 	if r := Against("size", 16, AtMost(15)); r.Holds || r.Value != 16 || r.Ratio != 0 {
 		t.Errorf("%+v", r)
 	}
@@ -75,33 +79,40 @@ func TestJSONLinesAndTable(t *testing.T) {
 		Compare("rate", []float64{6}, []float64{10}, AtLeast(0.8)),
 		Compare("round trip", []float64{6}, []float64{2}, None()),
 	}
+
 	path := filepath.Join(t.TempDir(), "bench", "x.json")
 	if err := Write(path, rows); err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	want := `{"name":"rate","value":6,"baseline":10,"ratio":0.6,"bar":0.8,"holds":false}
 {"name":"round trip","value":6,"baseline":2,"ratio":3,"bar":null,"holds":true}
 `
 	if string(text) != want {
 		t.Errorf("%s", text)
 	}
+
 	for line := range strings.Lines(string(text)) {
 		if !json.Valid([]byte(line)) {
 			t.Errorf("no JSON: %s", line)
 		}
 	}
+
 	var out bytes.Buffer
 	if err := Print(&out, "bare", rows); err != nil {
 		t.Fatal(err)
 	}
+
 	if s := out.String(); !strings.Contains(s, "DOES NOT HOLD: rate (bar >= 0.8)") ||
 		strings.Contains(s, "HOLD: round") || !strings.Contains(s, "none") {
 		t.Errorf("%s", s)
 	}
+
 	if err := Write(filepath.Join(path, "below-a-file"), rows); err == nil {
 		t.Error("wrote below a file")
 	}

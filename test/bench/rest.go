@@ -42,12 +42,15 @@ func startPair(ctx context.Context, r *run) (_ *pair, err error) {
 			err = errors.Join(err, p.stop())
 		}
 	}()
+
 	if p.load, err = BuildLoad(ctx, r.dir); err != nil {
 		return nil, err
 	}
+
 	if p.etcd, err = StartEtcd(ctx, filepath.Join(r.dir, "etcd")); err != nil {
 		return nil, err
 	}
+
 	p.muster, err = StartMuster(ctx, r.bin, filepath.Join(r.dir, "muster"), "--raft-store", r.store)
 	return p, err
 }
@@ -57,9 +60,11 @@ func (p *pair) stop() error {
 	if p.muster != nil {
 		errs = append(errs, p.muster.Stop())
 	}
+
 	if p.etcd != nil {
 		errs = append(errs, p.etcd.Stop())
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -80,10 +85,12 @@ func runREST(ctx context.Context, r *run) (err error) {
 			if err != nil {
 				return fmt.Errorf("etcd: %w", err)
 			}
+
 			o, err := r.load(ctx, p.load, p.muster, c.op, c.clients)
 			if err != nil {
 				return err
 			}
+
 			r.log("%s, round %d: %.0f, etcd %.0f; processor time per operation %.0f us, etcd %.0f us",
 				c.row, round, o.Rate, b.Rate, o.CPU, b.CPU)
 			if round > 0 { // the first round warms up
@@ -91,9 +98,11 @@ func runREST(ctx context.Context, r *run) (err error) {
 				etcdLoads = append(etcdLoads, b)
 			}
 		}
+
 		rate := func(l LoadReport) float64 { return l.Rate }
 		r.add(Compare(c.row, each(musterLoads, rate), each(etcdLoads, rate), AtLeast(c.bar)))
 	}
+
 	return nil
 }
 
@@ -105,5 +114,6 @@ func (r *run) load(ctx context.Context, bin string, sys Peer, op string, clients
 	if err == nil && l.Missing > 0 {
 		err = fmt.Errorf("%d of %d keys did not have the value that was acknowledged last", l.Missing, l.Read)
 	}
+
 	return l, err
 }

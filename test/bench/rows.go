@@ -48,7 +48,9 @@ func text() string {
 		for range 3 + r.IntN(7) {
 			b.WriteByte(byte('a' + r.IntN(26)))
 		}
+
 		b.WriteByte(' ')
 	}
+
 	return b.String()[:rowSize]
 }

@@ -30,6 +30,7 @@ func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 			err = errors.Join(err, s.stop())
 		}
 	}()
+
 	a := memberArgs{Store: r.store}
 	for i := range 3 {
 		a.Name = fmt.Sprintf("node-%d", i)
@@ -39,22 +40,26 @@ func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 				return nil, err
 			}
 		}
+
 		c, err := spawn(ctx, "member", a.Name, a)
 		if err != nil {
 			return nil, err
 		}
+
 		s.nodes = append(s.nodes, c)
 		err = poll.Wait(ctx, fmt.Sprintf("%d voters", i+1), startLimit, func(context.Context) (bool, error) {
 			var st nodeState
 			if err := s.nodes[0].call(ctx, "state", nil, &st); err != nil {
 				return false, poll.Permanent(err)
 			}
+
 			return st.Voters == i+1, nil
 		})
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	return s, nil
 }
 
@@ -66,6 +71,7 @@ func startBare(ctx context.Context, r *run) (_ *system, err error) {
 			err = errors.Join(err, s.stop())
 		}
 	}()
+
 	var servers raft.Configuration
 	for i := range 3 {
 		name := fmt.Sprintf("bare-%d", i)
@@ -73,13 +79,16 @@ func startBare(ctx context.Context, r *run) (_ *system, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		s.nodes = append(s.nodes, c)
 		var addr raft.ServerAddress
 		if err := c.call(ctx, "addr", nil, &addr); err != nil {
 			return nil, err
 		}
+
 		servers.Servers = append(servers.Servers, raft.Server{ID: raft.ServerID(name), Address: addr})
 	}
+
 	return s, s.nodes[0].call(ctx, "bootstrap", servers, nil)
 }
 
@@ -92,15 +101,18 @@ func (s *system) load(ctx context.Context, a loadArgs) (res loadResult, err erro
 			if err := c.call(ctx, "state", nil, &st); err != nil {
 				return false, poll.Permanent(err)
 			}
+
 			if st.Leader {
 				leader = i
 			}
 		}
+
 		return leader >= 0, nil
 	})
 	if err != nil {
 		return res, err
 	}
+
 	return res, s.nodes[leader].call(ctx, "load", a, &res)
 }
 
@@ -109,5 +121,6 @@ func (s *system) stop() error {
 	for _, c := range s.nodes {
 		errs = append(errs, c.end())
 	}
+
 	return errors.Join(errs...)
 }

@@ -43,13 +43,16 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 	for i := range pick(r, 256, 2) {
 		app.Files = append(app.Files, model.File{Name: strconv.Itoa(i), Path: "/srv/" + strconv.Itoa(i)})
 	}
+
 	if err := l.admin.Call(ctx, client.Op{Name: "organizations.create", Body: map[string]string{"name": fleetOrg}},
 		nil); err != nil {
 		return err
 	}
+
 	if _, err := l.admin.CreateApplication(ctx, fleetOrg, app); err != nil {
 		return err
 	}
+
 	before, err := peakResident(l.node.Pid())
 	empty, failed := l.heap(ctx)
 	most := empty
@@ -64,6 +67,7 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 			most = max(most, heap)
 		}
 	}
+
 	after, gone := peakResident(l.node.Pid())
 	if err = errors.Join(err, gone); err == nil {
 		r.add(Against(rowFilesHeap, (most-empty)/mebibyte, AtMost(256)))
@@ -71,6 +75,7 @@ func (r *run) uploadFiles(ctx context.Context, l lone) error {
 		row.Note = fmt.Sprintf("%.0f MiB before", before)
 		r.add(row)
 	}
+
 	return err
 }
 
@@ -82,6 +87,7 @@ func organizationsSection() section {
 		{rowIdleOrganizations, None()},
 		{rowOrganizationHeap, None()},
 	}
+
 	return section{
 		name:      "organizations",
 		onRequest: true,
@@ -105,14 +111,17 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 			})
 			pause(ctx, pick(r, 100*time.Second, 0)) // meanwhile the seeded agents go offline, and the contents are swept
 		}
+
 		if err = errors.Join(err, l.settle(ctx)); err != nil {
 			return err
 		}
+
 		idle[i], err = l.load(ctx, period)
 		if heap[i], failed = l.heap(ctx); err != nil || failed != nil {
 			return errors.Join(err, failed)
 		}
 	}
+
 	r.add(Compare(rowIdleOrganizations, []float64{1000 * idle[1]}, []float64{1000 * idle[0]}, None()))
 	r.add(Against(rowOrganizationHeap, (heap[1]-heap[0])/1000/float64(count), None()))
 	requests := map[string]func() (int, error){
@@ -125,6 +134,7 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 			return len(me.Rights), err
 		},
 	}
+
 	for row, request := range requests {
 		var samples []float64
 		for range 9 {
@@ -132,13 +142,17 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 			if got, err := request(); err != nil || got < count {
 				return errors.Join(err, fmt.Errorf("%s: got %d of %d organizations", row, got, count))
 			}
+
 			after, gone := processorTime(l.node.Pid())
 			if err = errors.Join(err, gone); err != nil {
 				return err
 			}
+
 			samples = append(samples, (after-before).Seconds()*1000)
 		}
+
 		r.add(Against(row, Median(samples), AtMost(200)))
 	}
+
 	return nil
 }

@@ -31,6 +31,7 @@ func commandTool(r *run, name string, count int, describe describer) (*tool, err
 	if err := errors.Join(err, files.write(), os.Mkdir(dir, 0o700)); err != nil {
 		return nil, err
 	}
+
 	argv, err := describe(dir, files)
 	return &tool{
 		name:  name,
@@ -42,6 +43,7 @@ func commandTool(r *run, name string, count int, describe describer) (*tool, err
 			if out, err := cmd.CombinedOutput(); err != nil && cmd.ProcessState.ExitCode() != 2 { // 2: it changed something
 				return fmt.Errorf("%w\n%s", err, out)
 			}
+
 			return nil
 		},
 	}, err
@@ -68,11 +70,13 @@ func describeForPuppet(dir string, files fileSet) ([]string, error) {
 			"mode => '0644', backup => false }\n",
 			files.path(i), sources.path(i), files.owner, files.group)
 	}
+
 	manifest := filepath.Join(dir, "site.pp")
 	argv := []string{"puppet", "apply", "--detailed-exitcodes", "--no-report"}
 	for _, name := range strings.Fields("confdir codedir vardir logdir rundir ssldir publicdir") {
 		argv = append(argv, "--"+name, filepath.Join(dir, name))
 	}
+
 	return append(argv, manifest), errors.Join(err, os.WriteFile(manifest, text, 0o600))
 }
 
@@ -81,6 +85,7 @@ func describeForCFEngine(dir string, files fileSet) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	sources, err := writeSources(dir, files)
 	text := fmt.Appendf(nil, `body common control { bundlesequence => { "main" }; }
 body perms described { mode => "644"; owners => { "%s" }; groups => { "%s" }; rxdirs => "false"; }
@@ -90,6 +95,7 @@ bundle agent main { files:
 	for i := range files.count {
 		text = fmt.Appendf(text, "%q copy_from => by_digest(%q), perms => described;\n", files.path(i), sources.path(i))
 	}
+
 	// A policy in its default place is validated once, others before each run.
 	return []string{"env", "CFENGINE_TEST_OVERRIDE_WORKDIR=" + dir, "cf-agent", "--no-lock"}, errors.Join(err,
 		os.Mkdir(filepath.Join(dir, "bin"), 0o700), os.Symlink(validator, filepath.Join(dir, "bin", "cf-promises")),

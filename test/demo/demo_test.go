@@ -25,6 +25,7 @@ func TestMain(m *testing.M) {
 		main()
 		return
 	}
+
 	m.Run()
 }
 
@@ -53,14 +54,17 @@ func runningProcesses(t *testing.T, dir string) []string {
 	if err != nil || len(all) == 0 {
 		t.Skip("there is no /proc here to look for processes")
 	}
+
 	var out []string
 	for _, f := range all {
 		b, err := os.ReadFile(f)
 		if err != nil || !bytes.Contains(b, []byte(dir)) {
 			continue // ended meanwhile
 		}
+
 		out = append(out, strings.ReplaceAll(string(b), "\x00", " "))
 	}
+
 	return out
 }
 
@@ -71,6 +75,7 @@ func waitForExit(t *testing.T, dir string) {
 		if left := runningProcesses(t, dir); len(left) > 0 {
 			return false, fmt.Errorf("still running:\n%s", strings.Join(left, "\n"))
 		}
+
 		return true, nil
 	})
 	if err != nil {
@@ -86,13 +91,16 @@ func TestDemo(t *testing.T) {
 	if err := run(t.Context(), bin, dir, false, &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
+
 	if !strings.Contains(out.String(), "8 steps, each checked in the API and on disk, in ") ||
 		strings.Count(out.String(), " ... ") != 8 {
 		t.Errorf("the summary is missing:\n%s", &out)
 	}
+
 	if !strings.Contains(out.String(), "\n    -- bob\n    +- eve\n") || !strings.HasSuffix(out.String(), nextSteps) {
 		t.Errorf("the diff or what to try next is missing:\n%s", &out)
 	}
+
 	waitForExit(t, dir)
 }
 
@@ -104,21 +112,25 @@ func TestDemoExitsWithStatus1WhenAgentFails(t *testing.T) {
 	if err := os.Symlink(filepath.Join(bin, "muster"), filepath.Join(broken, "muster")); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(filepath.Join(broken, "muster-agent"), []byte("#!/bin/sh\necho no agent today >&2\nexit 3\n"),
 		0o755); err != nil { //nolint:gosec // a program
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	out, err := exec.Command(os.Args[0], "-bin", broken, "-dir", dir).CombinedOutput()
 	var exit *exec.ExitError
 	if !errors.As(err, &exit) || exit.ExitCode() != 1 {
 		t.Errorf("it ended with %v", err)
 	}
+
 	for _, w := range []string{"the demonstration failed: step 3, two agents enroll", "no agent today"} {
 		if !strings.Contains(string(out), w) {
 			t.Errorf("expected %q in\n%s", w, out)
 		}
 	}
+
 	waitForExit(t, dir)
 }
 
@@ -134,15 +146,18 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
 	reached := func(context.Context) (bool, error) { return strings.Contains(out.String(), " 4. "), nil }
 	if err := poll.Wait(t.Context(), "step 4", poll.Timeout, reached); err != nil {
 		t.Fatalf("%v:\n%s", err, &out)
 	}
+
 	if err := cmd.Process.Signal(syscall.SIGINT); err != nil {
 		t.Fatal(err)
 	}
+
 	select {
 	case err := <-ended:
 		if err == nil {
@@ -152,6 +167,7 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 		_ = cmd.Process.Kill()
 		t.Fatalf("it did not stop:\n%s", &out)
 	}
+
 	waitForExit(t, dir)
 }
 
@@ -166,19 +182,24 @@ func TestDemoKeepsRunningWithKeep(t *testing.T) {
 	if kill != "" {
 		defer func() { _ = exec.Command("sh", "-c", kill).Run() }()
 	}
+
 	if err != nil || kill == "" {
 		t.Fatalf("it ended with %v:\n%s", err, out)
 	}
+
 	if n := len(runningProcesses(t, dir)); n != 5 {
 		t.Errorf("%d processes run, expected three nodes and two agents", n)
 	}
+
 	export := regexp.MustCompile(`(?m)^ *export .*\n.*$`).FindString(string(out))
 	list, err := exec.Command("sh", "-c", export).CombinedOutput()
 	if err != nil || !strings.Contains(string(list), "web1") || !strings.Contains(string(list), "web2") {
 		t.Errorf("by the printed lines %q: %v\n%s", export, err, list)
 	}
+
 	if out, err := exec.Command("sh", "-c", kill).CombinedOutput(); err != nil {
 		t.Errorf("%s: %v\n%s", kill, err, out)
 	}
+
 	waitForExit(t, dir)
 }

@@ -43,19 +43,23 @@ func run(ctx context.Context, bin, dir string, keep bool, out io.Writer) (err er
 	if bin, err = filepath.Abs(bin); err != nil {
 		return err
 	}
+
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "muster-demo-"); err != nil {
 			return err
 		}
+
 		defer func() {
 			if err != nil || !keep {
 				err = errors.Join(err, os.RemoveAll(dir))
 			}
 		}()
 	}
+
 	if dir, err = filepath.Abs(dir); err != nil {
 		return err
 	}
+
 	d := &demo{bin: bin, dir: dir, out: out, waitTimeout: waitTimeout}
 	return d.run(ctx, d.steps(), keep)
 }
@@ -69,13 +73,16 @@ func (d *demo) run(ctx context.Context, steps []step, keep bool) error {
 			return nil
 		}
 	}
+
 	stopErr := d.stop()
 	if err == nil {
 		err = stopErr
 	}
+
 	if err == nil {
 		fmt.Fprint(d.out, nextSteps)
 	}
+
 	return err
 }
 
@@ -98,6 +105,7 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout,
 		fmt.Errorf("the demonstration took longer than %s", runTimeout))
 	defer cancel()
+
 	start := time.Now()
 	for i, s := range steps {
 		fmt.Fprintf(d.out, "%2d. %s ... ", i+1, s.title)
@@ -108,11 +116,14 @@ func (d *demo) runSteps(ctx context.Context, steps []step) error {
 			if cause := context.Cause(ctx); cause != nil {
 				err = fmt.Errorf("%w: %w", cause, err)
 			}
+
 			return fmt.Errorf("step %d, %s: %w", i+1, s.title, err)
 		}
+
 		fmt.Fprintf(d.out, "%.1f s\n    %s\n",
 			time.Since(at).Seconds(), strings.ReplaceAll(strings.TrimSpace(checked), "\n", "\n    "))
 	}
+
 	fmt.Fprintf(d.out, "\n%d steps, each checked in the API and on disk, in %.1f s\n",
 		len(steps), time.Since(start).Seconds())
 	return nil
@@ -131,6 +142,7 @@ func (d *demo) stop() error {
 	if d.site == nil {
 		return nil
 	}
+
 	return d.site.Stop()
 }
 
@@ -140,10 +152,12 @@ func (d *demo) restartNodes(ctx context.Context) error {
 		if n.Running() {
 			continue
 		}
+
 		if err := errors.Join(n.Start(), d.site.WaitReady(ctx, i)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -161,16 +175,20 @@ func (d *demo) printAccess() {
 	for _, n := range d.site.Nodes {
 		fmt.Fprintf(d.out, "  node %s   %s   agents: %s   pid %d\n", n.Name, n.API(), n.BusURL(), n.Pid())
 	}
+
 	for _, a := range d.agents {
 		fmt.Fprintf(d.out, "  agent %s  root %s   pid %d\n", a.Host, a.Root, a.Pid())
 	}
+
 	pids := []string{}
 	for _, a := range d.agents {
 		pids = append(pids, strconv.Itoa(a.Pid()))
 	}
+
 	for _, n := range d.site.Nodes {
 		pids = append(pids, strconv.Itoa(n.Pid()))
 	}
+
 	fmt.Fprintf(d.out, `
 What to try next:
   export %s

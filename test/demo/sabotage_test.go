@@ -32,6 +32,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			op := client.Op{Name: "files.content.set", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
 			return c.Upload(ctx, op, "motd", []byte("Welcome elsewhere.\n"))
 		}, []string{motdPath, `is "Welcome elsewhere.\n"`, "expected"}, false},
@@ -40,6 +41,7 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			op := client.Op{Name: "files.content.set", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
 			return c.Upload(ctx, op, "motd", []byte("${undefined}\n"))
 		}, []string{"web1", "ERROR", "undefined is missing"}, false},
@@ -62,10 +64,12 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			d.site.Nodes[(leader+2)%3].Kill()
 			return nil
 		}, nil, true},
 	}
+
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel() // most of them wait for a timeout
@@ -77,26 +81,32 @@ func TestDemoFailsWhenStepIsSabotaged(t *testing.T) {
 				if c.soon {
 					d.waitTimeout = 8 * time.Second
 				}
+
 				ctx, cancel := context.WithTimeout(ctx, 2*d.waitTimeout) // a cluster without a leader waits for longer
 				defer cancel()
 				if err := c.do(ctx, d); err != nil {
 					t.Errorf("break the step: %v", err)
 				}
+
 				return inner(ctx)
 			}
+
 			err := d.run(t.Context(), steps, false)
 			if err == nil {
 				t.Fatalf("the demonstration succeeded:\n%s", &out)
 			}
+
 			for _, w := range append(c.want, fmt.Sprintf("step %d, %s", c.before, steps[c.before-1].title)) {
 				if !strings.Contains(err.Error(), w) {
 					t.Errorf("the error is %q, expected %q in it", err, w)
 				}
 			}
+
 			if !strings.Contains(out.String(), "FAILED") ||
 				strings.Contains(out.String(), "each checked in the API and on disk, in") {
 				t.Errorf("it printed\n%s", &out)
 			}
+
 			waitForExit(t, d.dir)
 		})
 	}

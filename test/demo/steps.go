@@ -72,11 +72,13 @@ func (d *demo) startNodes(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	d.site = s
 	st, err := s.Status(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	return fmt.Sprintf("three voters, %s leads in term %d; the cluster survives the loss of any one",
 		st.Leader, st.Term), nil
 }
@@ -89,6 +91,7 @@ func (d *demo) call(ctx context.Context, node int, op client.Op, out any) error 
 	if err != nil {
 		return err
 	}
+
 	return c.Call(ctx, op, out)
 }
 
@@ -102,20 +105,25 @@ func (d *demo) applySite(ctx context.Context) (string, error) {
 		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, []byte(f[1]), 0o600)); err != nil {
 			return "", err
 		}
+
 		shown += "\n$ cat " + f[0] + "\n" + f[1]
 	}
+
 	applied, err := d.muster(ctx, "apply -f site", "role web created")
 	if err != nil {
 		return "", err
 	}
+
 	var got []byte
 	op := client.Op{Name: "files.content.show", Level: "application", Params: d.site.Params("app", app, "file", "motd")}
 	if err := d.call(ctx, 2, op, &got); err != nil {
 		return "", err
 	}
+
 	if !strings.HasPrefix(string(got), "Welcome to ${_host.name}.") {
 		return "", fmt.Errorf("node 3 has %q as the template", got)
 	}
+
 	return shown + applied, nil
 }
 
@@ -124,18 +132,22 @@ func (d *demo) startAgents(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	for _, name := range []string{"web1", "web2"} {
 		a, err := d.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: filepath.Join(d.dir, name, "root")})
 		if err != nil {
 			return "", err
 		}
+
 		d.agents = append(d.agents, a)
 	}
+
 	for _, a := range d.agents {
 		if err := d.waitState(ctx, a, model.HostReady); err != nil {
 			return "", err
 		}
 	}
+
 	return "web1 and web2 are connected; the token pinned the cluster's CA and the organization's key", nil
 }
 
@@ -147,6 +159,7 @@ func (d *demo) waitState(ctx context.Context, a *site.Agent, want model.HostStat
 			return false, poll.Permanent(fmt.Errorf("the agent of %s exited:\n%s", a.Host, a.Tail()))
 		default:
 		}
+
 		var h model.Host
 		err := d.call(ctx, 0, client.Op{Name: "hosts.show", Params: d.site.Params("host", a.Host)}, &h)
 		return h.State == want, err
@@ -159,10 +172,13 @@ func (d *demo) waitForChanges(ctx context.Context, node int, a *site.Agent, afte
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, d.waitTimeout)
 	defer cancel()
+
 	ctx, ended := context.WithCancelCause(ctx)
 	defer ended(nil)
+
 	go func() {
 		select {
 		case <-a.Done():
@@ -170,16 +186,20 @@ func (d *demo) waitForChanges(ctx context.Context, node int, a *site.Agent, afte
 		case <-ctx.Done():
 		}
 	}()
+
 	changes, err := c.WaitChanges(ctx, d.site.Params("host", a.Host), after, 50*time.Millisecond, nil)
 	if err != nil {
 		if cause := context.Cause(ctx); cause != nil && !errors.Is(err, cause) {
 			err = fmt.Errorf("%w: %w", cause, err)
 		}
+
 		return fmt.Errorf("waiting for the change of %s: %w\n%s", a.Host, err, a.Tail())
 	}
+
 	if len(changes) == 0 {
 		return fmt.Errorf("no change was queued for %s", a.Host)
 	}
+
 	for _, ch := range changes {
 		for _, t := range ch.Tasks {
 			if t.Status != model.TaskOK {
@@ -187,6 +207,7 @@ func (d *demo) waitForChanges(ctx context.Context, node int, a *site.Agent, afte
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -196,14 +217,17 @@ func (d *demo) lastChanges(ctx context.Context, node int) ([]int, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var nums []int
 	for _, a := range d.agents {
 		n, err := c.LastChange(ctx, d.site.Params("host", a.Host))
 		if err != nil {
 			return nil, err
 		}
+
 		nums = append(nums, n)
 	}
+
 	return nums, nil
 }
 
@@ -213,9 +237,11 @@ func onDisk(a *site.Agent, path, want string) error {
 	if err != nil {
 		return err
 	}
+
 	if string(got) != want {
 		return fmt.Errorf("%s on %s is %q, expected %q", path, a.Host, got, want)
 	}
+
 	return nil
 }
 
@@ -228,22 +254,27 @@ func (d *demo) install(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	shown := "both changes ended OK, both files on disk are the rendered template\n"
 	for _, a := range d.agents {
 		labeled, err := d.muster(ctx, "host label "+a.Host+" role=web", "")
 		if err != nil {
 			return "", err
 		}
+
 		shown += labeled
 	}
+
 	for i, a := range d.agents {
 		if err := errors.Join(d.waitForChanges(ctx, 2, a, before[i]), d.waitState(ctx, a, model.HostReady)); err != nil {
 			return "", err
 		}
+
 		if err := onDisk(a, motdPath, wantMotd(a, "Have a good day.")); err != nil {
 			return "", err
 		}
 	}
+
 	return shown, nil
 }
 
@@ -253,6 +284,7 @@ func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.C
 	if err != nil {
 		return nil, err
 	}
+
 	return client.List[model.ComplianceError](ctx, c, client.Op{
 		Name:   "host.compliance.list",
 		Params: d.site.Params("host", a.Host),
@@ -265,6 +297,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 		[]byte(strings.Replace(wantMotd(a, "Have a good day."), "bob", "eve", 1)), 0o600); err != nil {
 		return "", err
 	}
+
 	at := time.Now()
 	var found model.ComplianceError
 	err := poll.Wait(ctx, "the drift", d.waitTimeout, func(ctx context.Context) (bool, error) {
@@ -272,23 +305,28 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 		if err != nil || len(es) == 0 {
 			return false, err
 		}
+
 		found = es[0]
 		return true, nil
 	})
 	if err != nil {
 		return "", err
 	}
+
 	elapsed := time.Since(at)
 	if found.Application != app || found.Name != "motd" {
 		return "", fmt.Errorf("the drift is that of %s/%s", found.Application, found.Name)
 	}
+
 	if err := d.waitState(ctx, a, model.HostError); err != nil {
 		return "", err
 	}
+
 	hosts, err := d.muster(ctx, "host list", "drifted")
 	if err != nil {
 		return "", err
 	}
+
 	diff, err := d.muster(ctx, "drift list "+a.Host+" --diff", "+- eve")
 	return fmt.Sprintf("reported after %.2f s, without a scan\n%s%s", elapsed.Seconds(), hosts, diff), err
 }
@@ -302,9 +340,11 @@ func (d *demo) muster(ctx context.Context, arguments, want string) (string, erro
 	if err == nil && !strings.Contains(string(out), want) {
 		err = fmt.Errorf("expected %q in its output", want)
 	}
+
 	if err != nil {
 		return "", fmt.Errorf("muster %s: %w\n%s", arguments, err, out)
 	}
+
 	return "\n$ muster " + arguments + "\n" + string(out), nil
 }
 
@@ -314,6 +354,7 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	err = poll.Wait(ctx, "the drift to disappear", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		es, err := d.errorsOf(ctx, 1, a)
 		return err == nil && len(es) == 0, err
@@ -321,10 +362,12 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if err := errors.Join(onDisk(a, motdPath, wantMotd(a, "Have a good day.")),
 		d.waitState(ctx, a, model.HostReady)); err != nil {
 		return "", err
 	}
+
 	return "the file is as described again, and the drift is gone\n" + shown, nil
 }
 
@@ -333,12 +376,14 @@ func (d *demo) handler(ctx context.Context) (string, error) {
 	if err := d.setGreeting(ctx, 0, "settings.create", greeting); err != nil {
 		return "", err
 	}
+
 	for _, a := range d.agents {
 		if err := errors.Join(onDisk(a, motdPath, wantMotd(a, greeting)),
 			onDisk(a, notePath, "greeting is now: "+greeting+"\n")); err != nil {
 			return "", err
 		}
 	}
+
 	return "a setting of the environment reached both hosts: file written, script run once on each", nil
 }
 
@@ -348,12 +393,14 @@ func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) e
 	if err != nil {
 		return err
 	}
+
 	set := client.Op{
 		Name:   op,
 		Level:  "environment",
 		Params: d.site.Params("key", "greeting"),
 		Body:   map[string]string{"key": "greeting", "value": greeting},
 	}
+
 	err = poll.Wait(ctx, "the setting to be accepted", d.waitTimeout, func(ctx context.Context) (bool, error) {
 		err := d.call(ctx, node, set, nil)
 		return err == nil, err
@@ -361,11 +408,13 @@ func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) e
 	if err != nil {
 		return err
 	}
+
 	for i, a := range d.agents {
 		if err := d.waitForChanges(ctx, node, a, before[i]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -374,6 +423,7 @@ func (d *demo) killLeader(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	const greeting = "Still here."
 	other := (leader + 1) % len(d.site.Nodes)
 	d.site.Nodes[leader].Kill()
@@ -381,19 +431,23 @@ func (d *demo) killLeader(ctx context.Context) (string, error) {
 	if err := d.setGreeting(ctx, other, "settings.update", greeting); err != nil {
 		return "", err
 	}
+
 	elapsed := time.Since(at)
 	for _, a := range d.agents {
 		if err := onDisk(a, motdPath, wantMotd(a, greeting)); err != nil {
 			return "", err
 		}
+
 		if err := onDisk(a, notePath, "greeting is now: Mind the gap.\ngreeting is now: "+greeting+"\n"); err != nil {
 			return "", err
 		}
 	}
+
 	now, err := d.site.Leader(ctx)
 	if err != nil {
 		return "", err
 	}
+
 	return fmt.Sprintf("%s was killed, %s leads; the change was on both machines %.1f s later, each script ran once more",
 		d.site.Nodes[leader].Name, d.site.Nodes[now].Name, elapsed.Seconds()), nil
 }

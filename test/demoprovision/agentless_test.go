@@ -55,6 +55,7 @@ func TestVirtualMachineWithoutAgentIsReadyAfterDone(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r := newRig(t, 1)
 	r.must(hypervisor.Image{Packages: checkers()}.Write(t.Context(), r.Pool+"/plain.img"))
 	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
@@ -74,6 +75,7 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 1, "--driver-dir", filepath.Dir(l.driver))
 	r.must(hypervisor.Image{
@@ -82,6 +84,7 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 			"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
 		},
 	}.Write(t.Context(), l.dir+"/debian.img"))
+
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
 	r.sh(r.documented("drivers.md", "platform create") +
 		"muster setting set provision.agent none --host web1; muster machine provision web1")
@@ -96,6 +99,7 @@ func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 		t.Log("MUSTER_POWERSHELL=program runs this")
 		return
 	}
+
 	r := newRig(t, 1)
 	run := `curl -fsS "$(muster host distribution link win1 user-data | grep -o "http[^ ]*")" >user-data
 		[ "$(head -n 1 user-data)$(tail -n 1 user-data)" = '<powershell></powershell>' ]

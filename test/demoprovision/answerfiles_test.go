@@ -49,6 +49,7 @@ func (r *rig) inContainer(script string) string {
 	if err != nil {
 		r.t.Fatalf("%.500s: %v\n%s", script, err, out)
 	}
+
 	return out
 }
 
@@ -68,6 +69,7 @@ func TestAnswerFilesAreValidInstallTheAgentAndReport(t *testing.T) {
 			"/usr/local/bin/wget":            "#!/bin/sh\nexec busybox wget \"$@\"",
 		},
 	}.Write(t.Context(), r.Pool+"/box.img"))
+
 	r.sh(`muster platform create lab --driver libvirt --setting libvirt.connectUrl=lxc:///system
 		muster platform create byhand --driver free
 		muster distribution create box --setting image=box.img
@@ -89,6 +91,7 @@ func (r *rig) install(f answerFile) {
 		r.inContainer("echo " + base64.StdEncoding.EncodeToString([]byte(text)) + " | base64 -d >/answers\n" +
 			f.check + "\n{ " + f.commands + "; } >/commands")
 	}
+
 	r.sh(strings.ReplaceAll(`muster distribution create NAME --flavor NAME
 		muster host create NAME --platform byhand --distribution NAME
 		muster machine provision NAME

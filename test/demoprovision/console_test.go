@@ -48,6 +48,7 @@ settings:
 	if _, err := png.Decode(strings.NewReader(r.sh("cat screen.png"))); err != nil {
 		t.Errorf("the screenshot: %v", err)
 	}
+
 	if name := r.desktopName(); !strings.Contains(name, "web1") {
 		t.Errorf("the VNC server is called %q", name)
 	}
@@ -61,6 +62,7 @@ settings:
 func (r *rig) desktopName() string {
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
+
 	password, err := os.ReadFile(r.site.AdminPasswordFile())
 	r.must(err)
 	address := url.URL{
@@ -69,11 +71,13 @@ func (r *rig) desktopName() string {
 		Host:   r.node.HTTP,
 		Path:   "/api/organizations/acme/environments/Dev/hosts/web1/machine/vnc/ws",
 	}
+
 	socket, _, err := websocket.Dial(ctx, address.String(),
 		&websocket.DialOptions{HTTPClient: &http.Client{Transport: &http.Transport{DialContext: r.Dial}}})
 	r.must(err)
 	conn := websocket.NetConn(ctx, socket, websocket.MessageBinary)
 	defer conn.Close()
+
 	exchange := func(send string, receive int) string {
 		_, err := io.WriteString(conn, send)
 		r.must(err)
@@ -82,6 +86,7 @@ func (r *rig) desktopName() string {
 		r.must(err)
 		return string(got)
 	}
+
 	version := exchange("", 12)
 	exchange(version, 2)           // the kinds of security
 	exchange("\x01", 4)            // none

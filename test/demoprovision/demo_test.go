@@ -53,8 +53,10 @@ func newRigOf(t *testing.T, h *hypervisor.Hypervisor, cfg site.Config) *rig {
 		if t.Failed() {
 			t.Log(r.node.Tail())
 		}
+
 		_ = r.site.Stop()
 	})
+
 	r.sh("muster organization create acme; muster environment create Dev")
 	return r
 }
@@ -69,15 +71,18 @@ func (r *rig) must(err error) {
 func (r *rig) try(script string, want ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.t.Context(), timeout)
 	defer cancel()
+
 	out, err := r.shell(ctx, script).CombinedOutput()
 	for _, w := range want {
 		if err == nil && !strings.Contains(string(out), w) {
 			err = fmt.Errorf("expected %q", w)
 		}
 	}
+
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s", script, err, out)
 	}
+
 	return string(out), nil
 }
 
@@ -112,6 +117,7 @@ func TestDemoProvisionsStopsStartsAndDestroys(t *testing.T) {
 	if err := run(t.Context(), repository, "lxc", &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
+
 	t.Log(&out)
 }
 
@@ -124,6 +130,7 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 	for _, url := range []string{"nonsense", "qemu:///nowhere", "qemu+ssh://127.0.0.1:1/system"} {
 		r.sh("! muster platform create bad --driver libvirt --test --setting libvirt.connectUrl="+url, "libvirt.connectUrl")
 	}
+
 	r.sh("! muster platform show bad")
 	r.sh(`for flavor in $(muster distribution flavor list -o name); do
 		muster distribution create $flavor --flavor $flavor $([ $flavor != cloud-init ] || echo --setting image=any)
@@ -138,6 +145,7 @@ func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 	if !on {
 		return
 	}
+
 	r := newRig(t, 1)
 	r.must(os.Symlink(samples, r.dir+"/samples"))
 	r.must(hypervisor.WriteInstaller(t.Context(), r.Pool))

@@ -63,9 +63,11 @@ func (r ec2Rig) only() string {
 		all = r.cloud.Instances("running")
 		return len(all) > 0
 	})
+
 	if len(all) != 1 {
 		r.t.Fatalf("the instances are %v", all)
 	}
+
 	return all[0]
 }
 
@@ -85,6 +87,7 @@ func (r ec2Rig) enroll() {
 		Root:      r.dir + "/root",
 		Prefix:    r.Prefix(),
 	})
+
 	r.must(err)
 	r.until("muster host show web1 -o wide", "READY")
 }
@@ -130,6 +133,7 @@ func (r ec2Rig) writeBox(source string) *metadata {
 				"datasource: {Ec2: {strict_id: false, metadata_urls: ['http://" + listener.Addr().String() + "']}}",
 		},
 	}.Write(r.t.Context(), r.Pool+"/box.img"))
+
 	return m
 }
 
@@ -141,6 +145,7 @@ func (r ec2Rig) boot(m *metadata) {
 		"meta-data/instance-id": id,
 		"user-data":             string(r.userData(id)),
 	})
+
 	r.write("box.xml", `<domain type='lxc'><name>box</name><memory unit='MiB'>512</memory><os><type>exe</type><init>/sbin/init</init></os><devices>
 		<filesystem type='file'><driver type='loop' format='raw'/><source file='`+hypervisor.PoolPath+`/box.img'/><target dir='/'/></filesystem>
 		<interface type='network'><source network='default'/></interface><console type='pty'/></devices></domain>`)
@@ -162,9 +167,11 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		if req.Action != "RunInstances" || !req.Done {
 			return false
 		}
+
 		launches++
 		return launches == 1
 	})
+
 	r.sh("muster setting delete ec2.zone --host web1; muster machine provision web1")
 	r.until("muster machine show web1 -o json", "ec2.instanceId")
 	r.cloud.Hide(false)
@@ -172,6 +179,7 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 	if launches != 2 {
 		t.Errorf("RunInstances was called %d times", launches)
 	}
+
 	r.boot(m)
 	r.until("muster host show web1 -o wide", "READY")
 	r.until("muster machine console web1", "Linux version")
@@ -192,13 +200,16 @@ func TestEC2GuestBecomesReadyAfterALostResponseAndSoDoesItsCopy(t *testing.T) {
 		if id := r.inContainer("cloud-init status --wait >/dev/null || :; cat /etc/machine-id; sync"); id == first {
 			t.Errorf("the copy has the machine id %s", id)
 		}
+
 		r.sh("muster machine destroy from-" + distribution)
 		r.until(idle)
 	}
+
 	r.sh("muster host list", "web1")
 	if name := r.inContainer("cat /etc/hostname"); name != "from-cloud" {
 		t.Errorf("the user data of the distribution was not used: the host name is %q", name)
 	}
+
 	r.wantNothingLeft(3)
 }
 
@@ -213,17 +224,21 @@ func (r ec2Rig) killLeaders(script string, steps ...moto.Request) {
 		if len(rest) == 0 || req != rest[0] {
 			return false
 		}
+
 		if req.Action == "DryRun" && !answered.Load() {
 			return true // the request of the script checks too, and leaves this to the leader
 		}
+
 		rest = rest[1:]
 		select {
 		case reached <- struct{}{}:
 			<-killed
 		case <-r.t.Context().Done():
 		}
+
 		return true
 	})
+
 	r.sh(script)
 	answered.Store(true)
 	for _, step := range steps {
@@ -232,11 +247,13 @@ func (r ec2Rig) killLeaders(script string, steps ...moto.Request) {
 		case <-time.After(timeout):
 			r.t.Fatalf("no leader came to %+v", step)
 		}
+
 		leader, err := r.site.Leader(r.t.Context())
 		if err == nil {
 			r.site.Nodes[leader].Kill()
 			err = r.site.Nodes[leader].Start()
 		}
+
 		killed <- struct{}{}
 		r.must(err)
 	}
@@ -259,6 +276,7 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 	if images := moto.Texts(r.cloud.Call("DescribeImages", "Owner.1", "self"), "imageId"); len(images) != 1 {
 		t.Errorf("the images are %v", images)
 	}
+
 	r.killLeaders("muster machine destroy web1", before("TerminateInstances"), after("TerminateInstances"))
 	r.wantNothingLeft(1)
 }
@@ -270,6 +288,7 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
 		return
 	}
+
 	r := newEC2Rig(t, 1)
 	r.installPublishedClient(source)
 	addPlatform := func(secret string) string {
@@ -277,6 +296,7 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 			"settings": [{"key": "ec2.accessKey", "value": "` + r.cloud.Keys.AccessKeyID + `"}, {"key": "ec2.secretKey", "value": "` + secret + `"},
 			{"key": "ec2.endpoint", "value": "` + r.cloud.URL + `"}]}'`
 	}
+
 	const host = " acme Dev web1"
 	r.sh(addPlatform("wrong")+" || :", "Could not create", "ec2.secretKey")
 	r.sh(addPlatform(r.cloud.Keys.SecretAccessKey), "first-boot.fmt")
@@ -297,11 +317,13 @@ func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}
+
 		r.until("./comodit hosts instance show"+host, "State: "+strings.ToUpper(c.state))
 		if len(r.cloud.Instances(c.state)) != 1 {
 			t.Errorf("after %s no instance is %s", c.verb, c.state)
 		}
 	}
+
 	r.sh("./comodit hosts instance delete" + host)
 	r.wantNothingLeft(1)
 }

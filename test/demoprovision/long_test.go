@@ -22,6 +22,7 @@ func optedIn(t *testing.T) bool {
 	if !long {
 		t.Log("this takes minutes without KVM: MUSTER_TEST_PROVISION=long runs it")
 	}
+
 	return long
 }
 
@@ -31,6 +32,7 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r := newRig(t, 1)
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
 	r.must(hypervisor.Image{Packages: checkers()}.Write(t.Context(), r.Pool+"/debian.qcow2"))
@@ -40,6 +42,7 @@ func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 			blocks = append(blocks, b.Text)
 		}
 	}
+
 	server := r.shell(t.Context(), "unset ${!MUSTER_*}; exec "+blocks[1])
 	r.must(server.Start())
 	t.Cleanup(func() { _ = server.Wait() })
@@ -67,9 +70,11 @@ func newDebianRig(t *testing.T, missing string) (*rig, string) {
 				http.NotFound(w, req)
 				return
 			}
+
 			http.StripPrefix("/debian", http.FileServer(http.Dir(dir))).ServeHTTP(w, req)
 		}))
 	}()
+
 	suite := "http://" + mirror.Addr().String() + "/debian/dists/bookworm"
 	debian, _ := model.FlavorNamed("debian")
 	var params string
@@ -78,6 +83,7 @@ func newDebianRig(t *testing.T, missing string) (*rig, string) {
 			r.must(json.Unmarshal(p.Value, &params))
 		}
 	}
+
 	r.sh(`muster platform create lab --driver libvirt --setting libvirt.type=qemu
 		muster distribution create debian --flavor debian --setting mirror=` + suite + `
 		muster setting set kernelParams 'debian-installer/allow_unauthenticated=true mitigations=off ` + params + `' --distribution debian
@@ -99,9 +105,11 @@ func (r *rig) follow(want ...string) {
 				r.t.Log(time.Now().Format(time.TimeOnly), strings.TrimSpace(line))
 			}
 		}
+
 		if _, err := r.try(showInstallation+"; muster host show web1 -o wide", want...); err == nil {
 			return
 		}
+
 		if strings.Contains(r.sh("muster machine show web1 -o json"), `"ERROR"`) {
 			r.sh(showInstallation, want...)
 			return
@@ -114,6 +122,7 @@ func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r, _ := newDebianRig(t, "")
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
 	r.sh(`echo '{"name": "hello", "packages": [{"name": "hello"}]}' | muster application create -f -
@@ -123,6 +132,7 @@ func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 	if console := r.sh("muster machine console web1"); strings.Contains(console, "1*installer") {
 		t.Errorf("the console has the status line of GNU screen:\n%s", console)
 	}
+
 	r.follow("at step pkgsel", "reports: done", "READY")
 	t.Log(r.sh("muster host timeline web1; muster host list; muster machine fetch web1 /var/lib/dpkg/info/hello.list",
 		"in-sync", "/usr/bin/hello"))
@@ -134,12 +144,14 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r, _ := newDebianRig(t, "/debian/pool/apt-setup-udeb*")
 	r.sh("muster machine provision web1")
 	r.follow("Downloading a file failed", "Prompt: '?'")
 	asked := time.Now()
 	r.until("muster machine show web1", "the installer waits at a question: ")
 	t.Logf("the question was shown after %s", time.Since(asked))
+
 	// The installer's own report, which needs no console.
 	r.until("muster machine show web1", "Downloading a file failed: (retriever/net/error)")
 	t.Log(r.sh(showInstallation))
@@ -151,6 +163,7 @@ func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r, suite := newDebianRig(t, "/debian/dists/*/*Release")
 	r.sh("muster machine provision web1")
 	r.follow("STATE     ERROR", "downloaded preseed.cfg", "reports: started", "reports: failed", suite+"/Release")

@@ -28,10 +28,12 @@ func newLXD(t *testing.T) *lxd {
 	if _, err := exec.LookPath("lxd"); err != nil {
 		guest.Skip(t, "lxd is not installed: run scripts/setup-lab lxd lxd-client")
 	}
+
 	dir, err := os.MkdirTemp("", "lxd") // the path of a socket must be short
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	example, _ := filepath.Abs(repository + "/examples/drivers/lxd") // running it reports a failure
 	l := &lxd{t: t, h: hypervisor.New(t), dir: dir, driver: dir + "/drivers/lxd"}
@@ -58,6 +60,7 @@ func (l *lxd) sh(script string) string {
 		log, _ := os.ReadFile(l.dir + "/log")
 		l.t.Fatalf("%s: %v\n%s", script, err, log)
 	}
+
 	return out
 }
 
@@ -73,6 +76,7 @@ func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	l := newLXD(t)
 	l.addImage("busybox", `mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc; cp /bin/busybox rootfs/bin
 		printf '#!/bin/busybox sh\ntrap exit PWR\nbusybox sleep 9999 & wait\n' >rootfs/sbin/init; chmod +x rootfs/sbin/init`)
@@ -80,6 +84,7 @@ func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 	if out, err := l.try(check + "missing"); err == nil || !strings.Contains(out, "image: LXD has no image") {
 		t.Errorf("with a missing image: %v\n%s", err, out)
 	}
+
 	out := l.sh(check + "busybox")
 	t.Log(out)
 	if !strings.Contains(out, "ok  cuts") || l.sh("lxc list -f csv") != "" {
@@ -92,6 +97,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 3, "--driver-dir", filepath.Dir(l.driver))
 	r.must(hypervisor.Image{
@@ -101,6 +107,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 			"/etc/cloud/cloud.cfg.d/99.cfg": "network: {config: disabled}",
 		},
 	}.Write(t.Context(), l.dir+"/debian.img"))
+
 	l.addImage("debian", "mkdir rootfs; mount -o loop debian.img rootfs")
 	r.sh(r.documented("drivers.md", "platform create") + "muster machine provision web1")
 	containers := func() []string { return strings.Fields(l.sh("lxc list -f csv -c n")) }
@@ -116,6 +123,7 @@ func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	if all := containers(); len(all) != 1 {
 		t.Errorf("the containers are %v", all)
 	}
+
 	t.Log(r.sh(`muster machine stop web1 --wait; muster machine start web1 --wait; muster host timeline web1
 		muster platform machines containers; muster machine destroy web1`, "used"))
 	r.until(idle)

@@ -40,10 +40,12 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+
 	err := prepare(ctx, *driver)
 	if err == nil {
 		err = run(ctx, ".", *driver, os.Stdout)
 	}
+
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "\nthe demonstration failed:", err)
 		os.Exit(1)
@@ -55,9 +57,11 @@ func prepare(ctx context.Context, driver string) error {
 	if driver != "lxc" && driver != "qemu" && driver != "pxe" {
 		return fmt.Errorf("the driver is lxc, qemu or pxe, not %q", driver)
 	}
+
 	if os.Geteuid() != 0 {
 		return errors.New("it starts libvirtd, which needs root; make demo needs none")
 	}
+
 	setup := exec.CommandContext(ctx, "scripts/setup-lab", strings.Fields(hypervisor.Packages+" ipxe ipxe-qemu")...)
 	setup.Stdin = os.Stdin
 	setup.Stdout = os.Stdout
@@ -68,18 +72,21 @@ func prepare(ctx context.Context, driver string) error {
 func run(ctx context.Context, repository, driver string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
+
 	start := time.Now()
 	dir, err := os.MkdirTemp("", "muster-demo-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	fmt.Fprintln(out, "Starting a private libvirtd and a node")
 	h, err := hypervisor.Start(ctx)
 	if err != nil {
 		return err
 	}
 	defer h.Close()
+
 	cfg := site.Config{Dir: dir, Nodes: 1}
 	script := libvirtScript
 	did := "Provisioned, stopped, started and destroyed"
@@ -88,15 +95,18 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		script = pxeScript
 		did = "Installed over the network"
 	}
+
 	l, err := startLab(ctx, h, repository, cfg)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, l.site.Stop()) }()
+
 	fmt.Fprintln(out, "Writing a Debian image with the agent (the first run builds it, which takes about a minute)")
 	if err := (hypervisor.Image{Repository: repository}).Write(ctx, filepath.Join(h.Pool, "debian.img")); err != nil {
 		return err
 	}
+
 	if driver == "pxe" {
 		stop, err := l.preparePXE(ctx)
 		if err != nil {
@@ -104,12 +114,14 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 		}
 		defer stop()
 	}
+
 	cmd := l.shell(ctx, commonScript+script, driver)
 	cmd.Stdout = out
 	cmd.Stderr = out
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%w\nthe log of the node ends with:\n%s", err, l.site.Nodes[0].Tail())
 	}
+
 	fmt.Fprintf(out, "\n%s in %.0f s\n", did, time.Since(start).Seconds())
 	return nil
 }
@@ -127,6 +139,7 @@ func startLab(ctx context.Context, h *hypervisor.Hypervisor, repository string, 
 	if cfg.Bin, err = filepath.Abs(filepath.Join(repository, "bin")); err != nil {
 		return nil, err
 	}
+
 	cfg.Host = hypervisor.Address
 	cfg.Prefix = h.Prefix()
 	cfg.Dial = h.Dial
@@ -135,6 +148,7 @@ func startLab(ctx context.Context, h *hypervisor.Hypervisor, repository string, 
 	if err != nil {
 		return nil, err
 	}
+
 	return &lab{Hypervisor: h, site: s, bin: cfg.Bin, dir: cfg.Dir, node: s.Nodes[0]}, nil
 }
 
@@ -147,6 +161,7 @@ func (l *lab) shell(ctx context.Context, script string, args ...string) *exec.Cm
 		"MUSTER_API=" + l.node.API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + l.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
+
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	return cmd

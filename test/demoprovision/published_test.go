@@ -17,6 +17,7 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
 		return
 	}
+
 	r := newRig(t, 1)
 	r.must(hypervisor.Image{Repository: repository}.Write(t.Context(), r.Pool+"/debian.img"))
 	r.installPublishedClient(source)
@@ -24,6 +25,7 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 		return `./comodit platforms add acme -d -t -j '{"name": "lab", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 			"settings": [{"key": "libvirt.connectUrl", "value": "` + url + `"}, {"key": "libvirt.type", "value": "qemu"}]}'`
 	}
+
 	r.sh(addPlatform("qemu:///nowhere")+" || :", "Could not create", "libvirt.connectUrl")
 	r.sh(addPlatform("qemu:///system"), "libvirt.domain.fmt", "libvirt.disk.fmt")
 	r.sh("./comodit platforms files show-content acme lab libvirt.domain.fmt", "<domain")
@@ -43,9 +45,11 @@ func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}
+
 		r.until("muster machine show web1", c.state)
 		r.sh("./comodit hosts instance show"+host+"; virsh -c qemu:///system domstate web1", "State: "+c.state, c.domain)
 	}
+
 	r.sh("./comodit hosts instance delete" + host)
 	r.until(`! { virsh -c qemu:///system list --all --name; find ` + hypervisor.PoolPath +
 		` -name 'muster-*' ! -name '*.gone'; } | grep .`)

@@ -30,10 +30,12 @@ func (l *lab) preparePXE(ctx context.Context) (stop func(), err error) {
 	if err := hypervisor.WriteInstaller(ctx, l.Pool); err != nil {
 		return nil, err
 	}
+
 	listener, err := l.Listen()
 	if err != nil {
 		return nil, err
 	}
+
 	mirror := &http.Server{Handler: http.FileServer(http.Dir(l.Pool)), ReadHeaderTimeout: time.Minute}
 	go func() { _ = mirror.Serve(listener) }() // until it is closed
 	err = os.Symlink(l.Pool, filepath.Join(l.dir, "pool"))
@@ -44,5 +46,6 @@ func (l *lab) preparePXE(ctx context.Context) (stop func(), err error) {
 	} {
 		err = errors.Join(err, os.WriteFile(filepath.Join(l.dir, name), content, 0o644))
 	}
+
 	return func() { mirror.Close() }, err
 }

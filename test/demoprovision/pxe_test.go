@@ -48,12 +48,14 @@ func newPXERig(t *testing.T, nodes int) pxeRig {
 	if _, err := os.Stat("/usr/lib/ipxe/undionly.kpxe"); err != nil {
 		guest.Skip(t, "ipxe is not installed: run scripts/setup-lab")
 	}
+
 	for i := range nodes {
 		if out, err := h.Command(t.Context(), "ip", "address", "add", pxeAddress(i)+"/24",
 			"dev", "virbr0").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
+
 	r := pxeRig{newRigOf(t, h, site.Config{
 		Nodes: nodes,
 		Args:  []string{"--pxe-dhcp", "proxy"},
@@ -61,6 +63,7 @@ func newPXERig(t *testing.T, nodes int) pxeRig {
 			return site.Place{Prefix: append(h.Prefix(), "env", "MUSTER_PXE_LISTEN="+pxeAddress(i)+":8069")}
 		},
 	})}
+
 	stop, err := r.preparePXE(t.Context())
 	r.must(err)
 	t.Cleanup(stop)
@@ -70,6 +73,7 @@ func newPXERig(t *testing.T, nodes int) pxeRig {
 			t.Logf("%q", log[max(0, len(log)-4000):])
 		}
 	})
+
 	return r
 }
 
@@ -84,6 +88,7 @@ func (r pxeRig) bootFile(node int, features ...byte) string {
 	conn, err := r.Dial(r.t.Context(), "udp4", pxeAddress(node)+":4011")
 	r.must(err)
 	defer conn.Close()
+
 	r.must(conn.SetDeadline(time.Now().Add(timeout)))
 	_, err = conn.Write(req.ToBytes())
 	r.must(err)
@@ -118,6 +123,7 @@ func (r pxeRig) playInstaller(script string) (job string) {
 	if answers == nil {
 		r.t.Fatalf("the machine got no installer:\n%s", script)
 	}
+
 	job, _, _ = strings.Cut(answers[1], "/files/")
 	r.download(answers[1])
 	r.download("-d '' " + job + "/report/started")
@@ -132,6 +138,7 @@ func (r pxeRig) startAgent() {
 		Root:      r.dir + "/root",
 		Prefix:    r.Prefix(),
 	})
+
 	r.must(err)
 	r.until("muster host show web1 -o wide", "READY")
 }
@@ -162,6 +169,7 @@ const turnOn = `virsh -c qemu:///system vol-create-as default metal.img 64M; vir
 // bootSector returns a system that prints a text by the BIOS and halts.
 func bootSector(text string) []byte {
 	sector := make([]byte, 512)
+
 	// xor ax,ax; mov ds,ax; cld; mov si,text; next: lodsb; or al,al; jz halt; mov ah,14; int 16; jmp next; halt: hlt; jmp
 	// halt
 	copy(sector, "\x31\xc0\x8e\xd8\xfc\xbe\x16\x7c\xac\x08\xc0\x74\x06\xb4\x0e\xcd\x10\xeb\xf5\xf4\xeb\xfd"+text+"\r\n")
@@ -182,6 +190,7 @@ func TestEmptyBIOSMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	for range 10 {
 		r.wantDisk(0)
 	}
+
 	r.wantOneInstallation()
 }
 
@@ -191,6 +200,7 @@ func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	r := newPXERig(t, 1)
 	r.sh(`mformat -i pool/part-0 -C -t 32 -h 64 -s 32; mmd -i pool/part-0 ::EFI ::EFI/BOOT; mcopy -i pool/part-0 pool/vmlinuz ::EFI/BOOT/BOOTX64.EFI
 		sed -i "s,<os>.*</os>,<os><type machine='q35'>hvm</type><boot dev='hd'/><boot dev='network'/><loader readonly='yes' type='pflash'>/usr/share/OVMF/OVMF_CODE.fd</loader></os>,
@@ -208,12 +218,14 @@ func TestDemoInstallsAnEmptyMachineOverTheNetwork(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	hypervisor.New(t) // skips where none can run
 	testenv.Programs(t)
 	var out strings.Builder
 	if err := run(t.Context(), repository, "pxe", &out); err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
+
 	t.Log(&out)
 }
 
@@ -245,6 +257,7 @@ func (r pxeRig) newBMC() *relayedBMC {
 	for key, value := range settings {
 		b.settings += "echo -n " + value + " | muster setting set " + key + " - --host web1\n"
 	}
+
 	return b
 }
 
@@ -254,14 +267,17 @@ func (b *relayedBMC) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		b.Config.Handler.ServeHTTP(w, req)
 		return
 	}
+
 	if p.after {
 		b.Config.Handler.ServeHTTP(httptest.NewRecorder(), req)
 	}
+
 	close(p.reached)
 	select {
 	case <-p.release:
 	case <-p.ended:
 	}
+
 	panic(http.ErrAbortHandler)
 }
 
@@ -285,6 +301,7 @@ func (r pxeRig) killLeadersAt(b *relayedBMC, begin func(), points ...*holdPoint)
 			points[i-1].next = p
 		}
 	}
+
 	b.hold.Store(points[0])
 	begin()
 	for _, p := range points {
@@ -293,6 +310,7 @@ func (r pxeRig) killLeadersAt(b *relayedBMC, begin func(), points ...*holdPoint)
 		case <-time.After(timeout):
 			r.t.Fatalf("no leader came to %s", p.method)
 		}
+
 		r.killLeader()
 		close(p.release)
 	}
@@ -304,6 +322,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	b := r.newBMC()
 	before := func(method string) *holdPoint { return &holdPoint{method: method} }
 	after := func(method string) *holdPoint { return &holdPoint{method: method, after: true} }
+
 	// The request leaves the check to the leader.
 	b.Update(func(m *bmctest.Machine) { m.Status = http.StatusServiceUnavailable })
 	r.sh(standIn + addWeb1 + b.settings + "muster machine provision web1")
@@ -329,6 +348,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	for node := range r.site.Nodes {
 		r.wantDisk(node)
 	}
+
 	r.wantOneInstallation()
 	if m := b.Machine(); len(m.Resets) != resets || m.Target != "Hdd" || !m.On {
 		t.Errorf("the installation began after %d resets, and the machine is now %+v", resets, m)
@@ -339,6 +359,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 	if m := b.Machine(); m.On {
 		t.Errorf("the destroyed machine is %+v", m)
 	}
+
 	r.wantDisk(0)
 	r.sh("curl -s -o /dev/null -w '%{http_code}' "+job+"/token", "404")
 	r.sh("muster host create web2 --platform rack --distribution debian; muster setting set mac_address " + metalMAC +
@@ -355,6 +376,7 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
 		return
 	}
+
 	r := newPXERig(t, 1)
 	b := r.newBMC()
 	r.installPublishedClient(source)
@@ -383,11 +405,13 @@ func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 		if out := r.sh("./comodit hosts instance " + c.verb + host); out != "" {
 			t.Fatalf("%s: %s", c.verb, out)
 		}
+
 		r.until(idle+"; ./comodit hosts instance show"+host, "State: "+c.state)
 		if b.Machine().On != (c.state == "RUNNING") {
 			t.Errorf("after %s the machine is %+v", c.verb, b.Machine())
 		}
 	}
+
 	r.sh("./comodit hosts instance delete" + host + "; ./comodit hosts delete -f" + host)
 	r.until(idle)
 	if b.Machine().On {

@@ -48,10 +48,12 @@ func chartRender(t *testing.T, more ...string) chartObjects {
 	if out, err := chartHelm(t, append([]string{"lint", "--strict"}, args...)...); err != nil {
 		t.Fatalf("helm lint: %v\n%s", err, out)
 	}
+
 	out, err := chartHelm(t, append([]string{"template", "muster"}, args...)...)
 	if err != nil {
 		t.Fatalf("helm template: %v\n%s", err, out)
 	}
+
 	all := chartObjects{}
 	for decoder := yaml.NewDecoder(strings.NewReader(out)); ; {
 		var object map[string]any
@@ -60,6 +62,7 @@ func chartRender(t *testing.T, more ...string) chartObjects {
 		} else if err != nil {
 			t.Fatalf("%v\n%s", err, out)
 		}
+
 		all[chartObjects(object).get("kind")+"/"+chartObjects(object).get("metadata name")] = object
 	}
 }
@@ -76,6 +79,7 @@ func (o chartObjects) get(path string) string {
 			return ""
 		}
 	}
+
 	return fmt.Sprint(value)
 }
 
@@ -96,6 +100,7 @@ func chartBlock(t *testing.T, text string) string {
 			return b.Text
 		}
 	}
+
 	t.Fatalf("the documentation has no commands with %q", text)
 	return ""
 }
@@ -125,11 +130,13 @@ func TestChartKeepsMajorityAndPrivatePorts(t *testing.T) {
 		chartContainer + "securityContext allowPrivilegeEscalation": "false",
 		chartContainer + "securityContext capabilities drop":        "[ALL]",
 	})
+
 	const template = "StatefulSet/muster spec template"
 	if five := chartRender(t, "--set", "replicas=5"); five.get(template) != three.get(template) ||
 		five.get("StatefulSet/muster spec replicas") != "5" {
 		t.Error("scaling must change the number of pods, and restart none")
 	}
+
 	if chartRender(t, "--set", "settings.log-level=debug").get(template) == three.get(template) {
 		t.Error("a changed setting restarts no pod")
 	}
@@ -186,23 +193,28 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 	if os.Geteuid() != 0 {
 		guest.Skip(t, "a network namespace needs root")
 	}
+
 	dir := t.TempDir()
 	args := []string{"--set", "settings.open-registration=true", "--set-json", "settings.change-most=2000000"}
 	write := func(name, text string) string {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		return filepath.Join(dir, name)
 	}
+
 	for i, start := range []string{">values.yaml", ">>values.yaml", ">backups.yaml", ">rabbitmq.yaml"} {
 		_, values, _ := strings.Cut(chartBlock(t, "cat "+start), "<<'END'\n")
 		values, _, _ = strings.Cut(values, "\nEND")
 		args = append(args, "-f", write(strconv.Itoa(i), values))
 	}
+
 	objects := chartRender(t, args...)
 	for _, name := range []string{"join-secret", "admin-password", "bus-password"} {
 		write(name, "only-for-this-test-0123456789")
 	}
+
 	write("s3", "aws_access_key_id = id\naws_secret_access_key = only-for-this-test\n")
 	local := strings.NewReplacer("/etc/muster/secrets", dir, "/var/lib/muster", dir+"/data", "$(POD_NAME)", "muster-0")
 	argv := []string{"unshare", "-n", filepath.Join(testenv.Programs(t), "muster")}
@@ -216,6 +228,7 @@ func TestServerAcceptsSettingsOfChart(t *testing.T) {
 		if !node.Running() {
 			t.Fatalf("the node has ended:\n%s", node.Tail())
 		}
+
 		return strings.Contains(node.Tail(), "muster-2.muster-nodes.ops.svc.cluster.local:8001 does not answer")
 	})
 }

@@ -23,10 +23,12 @@ func TestComposeWithRabbitMQ(t *testing.T) {
 			t.Errorf("HAProxy did not refuse %s: %d %s", line, status, body)
 		}
 	}
+
 	const confined = "{{.HostConfig.ReadonlyRootfs}} {{.HostConfig.CapDrop}} {{ne .Config.User \"\"}}"
 	if got := r.sh("docker inspect -f '" + confined + "' $(docker ps -q)"); got != strings.Repeat("true [ALL] true\n", 5) {
 		t.Errorf("read-only root, dropped capabilities and user of the containers:\n%s", got)
 	}
+
 	if out, err := r.try(t.Context(), "BUS=embedded deploy/compose/up"); err == nil ||
 		!strings.Contains(out, "has another bus") {
 		t.Errorf("changing the bus: %v\n%s", err, out)

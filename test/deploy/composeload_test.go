@@ -31,11 +31,13 @@ func (w *composeWriter) during(name string, do func()) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	for i := range 2 {
 		wg.Go(func() {
 			var slowest time.Duration
 			tick := time.NewTicker(100 * time.Millisecond)
 			defer tick.Stop()
+
 			for k := 0; ctx.Err() == nil; k++ {
 				start := time.Now()
 				if _, err := c.CreateOrganization(w.t.Context(),
@@ -44,15 +46,18 @@ func (w *composeWriter) during(name string, do func()) {
 				} else {
 					w.wrote.Add(1)
 				}
+
 				slowest = max(slowest, time.Since(start))
 				<-tick.C
 			}
+
 			w.t.Logf("%s: the slowest write took %s", name, slowest.Round(time.Millisecond))
 			if slowest > composeDelay {
 				w.t.Errorf("%s: a write took more than %s", name, composeDelay)
 			}
 		})
 	}
+
 	w.progress()
 	do()
 	w.progress()
@@ -66,6 +71,7 @@ func (w *composeWriter) progress() {
 		if n := w.wrote.Load(); n < want {
 			return fmt.Errorf("%d of %d", n, want)
 		}
+
 		return nil
 	})
 }
@@ -93,11 +99,14 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 		if status.Leader == follower {
 			follower = "n2"
 		}
+
 		if err == nil && !status.Healthy {
 			err = fmt.Errorf("%+v", status)
 		}
+
 		return err
 	})
+
 	r.wait("HAProxy to use the follower", "muster cluster status -o jsonpath={.node} | grep "+follower)
 	w.during("freeze", func() { r.sh("deploy/compose/compose pause " + follower) })
 	r.askAgent()
@@ -106,12 +115,14 @@ func TestComposeFailsNoWriteWhenNodesAreReplacedOrFrozen(t *testing.T) {
 	if left := r.sh("make -s down >/dev/null 2>&1; docker ps -aq"); left != "" {
 		t.Errorf("containers are left: %s", left)
 	}
+
 	r.up("")
 	r.until("the organizations after a restart", func(ctx context.Context) error {
 		all, err := client.List[model.Organization](ctx, r.client(0), client.Op{Name: "organizations.list"})
 		if err == nil && int64(len(all)) != w.wrote.Load()+1 {
 			t.Errorf("%d organizations exist beside acme, and %d were acknowledged", len(all)-1, w.wrote.Load())
 		}
+
 		return err
 	})
 }

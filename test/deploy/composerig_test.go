@@ -49,6 +49,7 @@ func newComposeRig(t *testing.T, images ...string) *composeRig {
 			guest.Skip(t, program+" is not installed (scripts/setup-lab installs it)")
 		}
 	}
+
 	box := sandbox.New(t)
 	r := &composeRig{
 		t:    t,
@@ -56,12 +57,14 @@ func newComposeRig(t *testing.T, images ...string) *composeRig {
 		path: testenv.Programs(t) + ":" + compose + ":/usr/sbin:/usr/bin",
 		http: &http.Client{Timeout: time.Minute, Transport: &http.Transport{DialContext: box.Dial}},
 	}
+
 	box.Start(t, "dockerd", "env", "PATH="+r.path, "dockerd", "--oom-score-adjust=0",
 		"--default-ulimit", "nofile=20000:20000")
 	repository, err := filepath.Abs(composeRepository)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.sh(`mkdir -p deploy/compose; from=` + repository + `
 cp $from/Makefile .; cp -r $from/deploy/{haproxy,rabbitmq} deploy; cp $from/deploy/compose/{up,compose,*.yaml} deploy/compose
 ln -s ` + sandbox.Image(t, repository, "1.0.0") + ` image.tar`)
@@ -69,6 +72,7 @@ ln -s ` + sandbox.Image(t, repository, "1.0.0") + ` image.tar`)
 	for _, name := range images {
 		r.sh(repository + "/test/deploy/testdata/local-image " + name)
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -77,6 +81,7 @@ ln -s ` + sandbox.Image(t, repository, "1.0.0") + ` image.tar`)
 			t.Logf("== the containers\n%s", out)
 		}
 	})
+
 	return r
 }
 
@@ -96,6 +101,7 @@ func (r *composeRig) sh(script string) string {
 	if err != nil {
 		r.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	r.t.Logf("%5.1f s  %.70s", time.Since(start).Seconds(), strings.ReplaceAll(script, "\n", "; "))
 	return out
 }
@@ -107,6 +113,7 @@ func (r *composeRig) wait(what, script string) {
 		if out, err := r.try(ctx, script); err != nil {
 			return fmt.Errorf("%w: %s", err, out)
 		}
+
 		return nil
 	})
 }
@@ -128,6 +135,7 @@ func (r *composeRig) up(variables string) {
 	if login == "" || strings.Contains(out, r.password()) {
 		r.t.Fatalf("the output lacks the command to sign in, or has the password:\n%s", out)
 	}
+
 	r.wait("the login", login)
 }
 
@@ -137,6 +145,7 @@ func (r *composeRig) password() string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return strings.TrimSpace(string(text))
 }
 
@@ -153,6 +162,7 @@ func (r *composeRig) client(retryFor time.Duration) *client.Client {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -164,18 +174,22 @@ func (r *composeRig) request(method, path string) (status int, body []byte) {
 		if err != nil {
 			return err
 		}
+
 		resp, err := r.http.Do(req)
 		if err != nil {
 			return err
 		}
 		defer resp.Body.Close()
+
 		status = resp.StatusCode
 		if status >= 500 {
 			return fmt.Errorf("status %d", status)
 		}
+
 		body, err = io.ReadAll(resp.Body)
 		return err
 	})
+
 	return status, body
 }
 
@@ -190,11 +204,13 @@ func (r *composeRig) enroll(variables ...string) {
 		token, err = c.CreateEnrollToken(ctx, "acme", "Prod", spec.EnrollTokenRequest{})
 		return err
 	})
+
 	name := "muster-agent-linux-" + runtime.GOARCH
 	_, script := r.request(http.MethodGet, "/agent/install.sh")
 	if !strings.Contains(token.Line, fmt.Sprintf("%x", sha256.Sum256(script))) {
 		r.t.Errorf("the line does not have the checksum of the script; its warnings are %q", token.Warnings)
 	}
+
 	var program []byte
 	for _, file := range []string{name + ".deb", name + ".rpm", name} {
 		_, program = r.request(http.MethodGet, "/agent/"+file)
@@ -202,11 +218,13 @@ func (r *composeRig) enroll(variables ...string) {
 			r.t.Fatalf("the script does not have the checksum of %s", file)
 		}
 	}
+
 	for file, content := range map[string][]byte{"agent": program, "token": []byte(token.Token)} {
 		if err := os.WriteFile(filepath.Join(r.box.Dir, file+".new"), content, 0o600); err != nil {
 			r.t.Fatal(err)
 		}
 	}
+
 	// A file that this process has written may still be open in a child.
 	r.sh("install agent.new agent; mv token.new token")
 	_, bus, _ := strings.Cut(token.Line, " --bus ")
@@ -218,8 +236,10 @@ func (r *composeRig) enroll(variables ...string) {
 		if err == nil && host.State != model.HostReady {
 			err = fmt.Errorf("its state is %s", host.State)
 		}
+
 		return err
 	})
+
 	r.askAgent()
 }
 

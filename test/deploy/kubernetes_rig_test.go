@@ -40,6 +40,7 @@ func kubeStart(t *testing.T) *kube {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	kubeKeepKernel(t)
 	version := os.Getenv("MUSTER_TEST_RELEASE")
 	image := ""
@@ -51,6 +52,7 @@ func kubeStart(t *testing.T) *kube {
 		image = fmt.Sprintf("%s/dist/muster-image_%s_%s.tar", repository, version, runtime.GOARCH)
 		chart = fmt.Sprintf("rm -r deploy/helm/muster; tar -xzf %s/dist/muster-%s.tgz -C deploy/helm; ", repository, version)
 	}
+
 	k := &kube{t: t, box: sandbox.New(t)}
 	k.env = []string{
 		"PATH=" + path, "HOME=" + k.box.Dir, "KUBECONFIG=" + k.box.Dir + "/kubeconfig", "NODE_IP=" + kubeNodeIP,
@@ -60,6 +62,7 @@ func kubeStart(t *testing.T) *kube {
 	for _, part := range []string{"etcd", "apiserver", "containerd"} {
 		k.start(part, "exec "+script+" "+part)
 	}
+
 	k.until("ctr version")
 	k.sh(script + " pause; ctr -n k8s.io images import " + image)
 	k.sh("ctr -n k8s.io images tag docker.io/library/muster:" + version + " registry.example.org/muster:" + version)
@@ -67,6 +70,7 @@ func kubeStart(t *testing.T) *kube {
 	for _, part := range []string{"controllers", "scheduler", "kubelet", "proxy", "coredns"} {
 		k.start(part, "exec "+script+" "+part)
 	}
+
 	k.sh(script + " volumes")
 	t.Cleanup(k.logFailure)
 	k.until("kubectl wait --for=condition=Ready node/node")
@@ -96,6 +100,7 @@ func (k *kube) argv(script string) []string {
 func (k *kube) try(script string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), kubeLimit) // also used after the test's context has ended
 	defer cancel()
+
 	argv := k.argv(script)
 	cmd := k.box.Command(ctx, argv[0], argv[1:]...)
 	var stderr bytes.Buffer
@@ -104,6 +109,7 @@ func (k *kube) try(script string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%s: %w\n%s%s", script, err, out, &stderr)
 	}
+
 	return strings.TrimSpace(string(out)), nil
 }
 
@@ -113,6 +119,7 @@ func (k *kube) sh(script string) string {
 	if err != nil {
 		k.t.Fatal(err)
 	}
+
 	return out
 }
 

@@ -33,6 +33,7 @@ func TestKubernetes(t *testing.T) {
 		t.Log("switched off: make test-kubernetes sets MUSTER_TEST_KUBERNETES=1")
 		return
 	}
+
 	s := &kubeSite{kube: kubeStart(t)}
 	for _, step := range []struct {
 		name string
@@ -61,10 +62,12 @@ func (s *kubeSite) install() {
 		!strings.Contains(err.Error(), `PodSecurity "restricted`) {
 		s.t.Fatalf("the namespace does not enforce Pod Security: %v", err)
 	}
+
 	if notes := s.documented("helm -n muster install"); !strings.Contains(notes,
 		"Sign in at https://muster.example.org as admin") {
 		s.t.Errorf("the notes do not say how to sign in:\n%s", notes)
 	}
+
 	s.signIn()
 	s.documented("{.data.admin-password}")
 	s.enroll("hub", "amqps://"+s.serviceIP("muster-bus")+":5671")
@@ -84,6 +87,7 @@ func (s *kubeSite) client(keepAlive bool) *client.Client {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -120,13 +124,16 @@ func (s *kubeSite) waitHealthy(n int) {
 	s.wait(fmt.Sprintf("%d healthy voters", n), func() error {
 		ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 		defer cancel()
+
 		var st spec.ClusterStatus
 		err := s.api.Call(ctx, client.Op{Name: "cluster.show"}, &st)
 		if err == nil && (!st.Healthy || st.Voters != n || len(st.Members) != n) {
 			err = fmt.Errorf("the status is %+v", st)
 		}
+
 		return err
 	})
+
 	s.until(fmt.Sprintf("kubectl -n muster wait --for=jsonpath={.status.readyReplicas}=%d statefulset/muster", n))
 }
 
@@ -142,18 +149,22 @@ func (s *kubeSite) check(n int) {
 		if err == nil && string(text) != "here\n" {
 			err = fmt.Errorf("its file has %q", text)
 		}
+
 		return err
 	})
+
 	var settings []struct{ Key string }
 	s.wait("the settings", func() (err error) {
 		settings, err = client.List[struct{ Key string }](s.t.Context(), s.api, kubeSettings("settings.list", nil))
 		return err
 	})
+
 	for _, key := range s.written {
 		if !slices.Contains(settings, struct{ Key string }{key}) {
 			s.t.Fatalf("the acknowledged write of %s is lost", key)
 		}
 	}
+
 	if restarts := s.pods("status.containerStatuses[0].restartCount"); slices.ContainsFunc(restarts,
 		func(n string) bool { return n != "0" }) {
 		s.t.Fatalf("the containers were restarted %v times", restarts)
@@ -184,6 +195,7 @@ func (s *kubeSite) underWrites(f func()) {
 				if elapsed := time.Since(start); elapsed > 3*time.Second {
 					s.t.Logf("the write at %s took %.1f s", start.Format(time.StampMilli), elapsed.Seconds())
 				}
+
 				mu.Lock()
 				slowest = max(slowest, time.Since(start))
 				if err == nil {
@@ -191,10 +203,12 @@ func (s *kubeSite) underWrites(f func()) {
 				} else {
 					errs = append(errs, fmt.Errorf("%s: %w", start.Format(time.StampMilli), err))
 				}
+
 				mu.Unlock()
 			}
 		})
 	}
+
 	defer func() {
 		stop()
 		wg.Wait()
@@ -234,6 +248,7 @@ func (s *kubeSite) upgradeWrongly() {
 		s.sh("helm -n muster rollback muster")
 		s.waitHealthy(3)
 	})
+
 	s.check(3)
 }
 
@@ -242,12 +257,14 @@ func (s *kubeSite) evict() {
 		return fmt.Sprintf(`echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' |
 			kubectl create --raw /api/v1/namespaces/muster/pods/%[1]s/eviction -f -`, pod)
 	}
+
 	s.sh("kubectl cordon node") // keeps the first pod from returning
 	s.until(evict("muster-0"))
 	s.until("kubectl -n muster wait --for=jsonpath={.status.phase}=Pending pod/muster-0")
 	if _, err := s.try(evict("muster-1")); err == nil || !strings.Contains(err.Error(), "disruption budget") {
 		s.t.Fatalf("the second eviction: %v", err)
 	}
+
 	s.sh("kubectl -n muster wait --for=condition=Ready pod/muster-1 pod/muster-2; kubectl uncordon node")
 	s.check(3)
 }
@@ -265,6 +282,7 @@ func (s *kubeSite) deleteAllPods() {
 			s.t.Errorf("that is more than %s", limit)
 		}
 	})
+
 	s.check(3)
 }
 
@@ -275,9 +293,11 @@ func (s *kubeSite) loseVolume() {
 		s.documented("delete pvc data-muster-1")
 		s.until("kubectl -n muster wait --for=condition=Ready pod/muster-1")
 	})
+
 	if s.sh(volume) == before {
 		s.t.Fatal("the pod has kept its volume")
 	}
+
 	s.check(3)
 }
 
@@ -290,6 +310,7 @@ func (s *kubeSite) scale() {
 		s.waitHealthy(5)
 		s.documented("replicas=3")
 	})
+
 	s.check(3)
 	if after := s.pods("metadata.uid"); !slices.Equal(before, after) {
 		s.t.Errorf("scaling has replaced the pods %v by %v", before, after)

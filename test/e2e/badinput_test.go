@@ -38,6 +38,7 @@ func TestBadInput(t *testing.T) {
 	if _, err := r.site.StartAgent(site.AgentConfig{Host: badHost, TokenFile: token, Root: root}); err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState(badHost, model.HostReady)
 	in := func(f func(*rig)) func(*testing.T) {
 		return func(t *testing.T) {
@@ -51,6 +52,7 @@ func TestBadInput(t *testing.T) {
 			}
 		}
 	}
+
 	t.Run("body that is not JSON", in((*rig).bodyNotJSON))
 	t.Run("handler of an absent file", in((*rig).absentFile))
 	t.Run("template with a missing value", in(func(r *rig) { r.missingValue(root) }))
@@ -80,9 +82,11 @@ func (r *rig) snapshot() string {
 				"applications": i["applications"],
 			})
 		}
+
 		text, _ := json.Marshal(items)
 		fmt.Fprintf(&b, "%s %s\n", op, text)
 	}
+
 	var st spec.ClusterStatus
 	r.call(client.Op{Name: "cluster.show"}, &st)
 	fmt.Fprintf(&b, "%d members in term %d\n", len(st.Members), st.Term)
@@ -95,6 +99,7 @@ func (r *rig) expectRefusal(wants []string, program string, args ...string) stri
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.ctx, limit)
 	defer cancel()
+
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), program), args...)
 	cmd.Stdout = &out
@@ -109,11 +114,13 @@ func (r *rig) expectRefusal(wants []string, program string, args ...string) stri
 	case !errors.As(err, &exit):
 		r.t.Errorf("%s %v ended with %v:\n%s", program, args, err, out.String())
 	}
+
 	for _, w := range wants {
 		if !strings.Contains(last, w) {
 			r.t.Errorf("the last line of %s is %q, expected %q in it", program, last, w)
 		}
 	}
+
 	r.t.Logf("%s", last)
 	return out.String()
 }
@@ -125,6 +132,7 @@ func (r *rig) serverArgs(data string, more ...string) []string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	at := func(k int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[k])) }
 	return append([]string{
 		"server", "--name", "other", "--data", data, "--http", at(0), "--cluster", at(1), "--gossip", at(2),
@@ -138,6 +146,7 @@ func (r *rig) file(name, text string) string {
 	if err := os.WriteFile(f, []byte(text), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
+
 	return f
 }
 
@@ -146,18 +155,21 @@ func (r *rig) bodyNotJSON() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	for _, body := range []string{"not JSON", `{"name": "cut`, `["a list"]`, `{"name": 7}`, ""} {
 		req, err := http.NewRequestWithContext(r.ctx, http.MethodPost,
 			r.site.Nodes[0].API()+"/organizations/", strings.NewReader(body))
 		if err != nil {
 			r.t.Fatal(err)
 		}
+
 		req.SetBasicAuth("admin", strings.TrimSpace(string(pw)))
 		req.Header.Set("Content-Type", "application/json")
 		resp, err := http.DefaultClient.Do(req)
 		if err != nil {
 			r.t.Fatal(err)
 		}
+
 		text, err := io.ReadAll(resp.Body)
 		resp.Body.Close()
 		var p spec.Problem
@@ -165,6 +177,7 @@ func (r *rig) bodyNotJSON() {
 			len(p.Error) == 0 || p.Error[0] == "" {
 			r.t.Errorf("the response to %q is %d %s (%v), expected 400 with an error text", body, resp.StatusCode, text, err)
 		}
+
 		r.t.Logf("%q: %s", body, p.Error)
 	}
 }
@@ -174,12 +187,14 @@ func (r *rig) absentFile() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	doc := json.RawMessage(
 		`{"name": "broken", "handlers": [{"name": "h", "on": ["k"], "do": [{"action": "update", "resource": "file://nowhere.conf"}]}]}`)
 	err = c.Call(r.ctx, client.Op{Name: "applications.create", Params: r.params(), Body: doc}, nil)
 	if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "nowhere.conf") {
 		r.t.Errorf("got %v, expected an error that names the file", err)
 	}
+
 	r.t.Log(err)
 }
 
@@ -193,6 +208,7 @@ func (r *rig) missingValue(root string) {
 		Params: r.params("host", badHost),
 		Body:   map[string]string{"application": "missing"},
 	}, nil)
+
 	changes := r.waitForChanges(badHost)
 	last := changes[len(changes)-1]
 	for _, want := range []string{"line 2", "no_such_value"} {
@@ -200,12 +216,14 @@ func (r *rig) missingValue(root string) {
 			r.t.Errorf("the change should fail with %q: %s", want, describe(last))
 		}
 	}
+
 	r.t.Log(last.Tasks[0].Error)
 	for _, name := range []string{"a", "b"} { // b is valid, but skipped
 		if _, err := os.Stat(filepath.Join(root, "etc", name)); !errors.Is(err, fs.ErrNotExist) {
 			r.t.Errorf("/etc/%s exists: %v", name, err)
 		}
 	}
+
 	r.waitState(badHost, model.HostError)
 	r.call(client.Op{Name: "host.applications.delete", Params: r.params("host", badHost, "app", "missing")}, nil)
 	r.waitForChanges(badHost)
@@ -246,6 +264,7 @@ func (r *rig) wrongJoinTokens() {
 		if text == good.Token && strings.Contains(output, text) {
 			r.t.Error("the token is in the output")
 		}
+
 		if _, err := os.Stat(filepath.Join(data, "admin-password")); err == nil {
 			r.t.Error("the refused node created a new cluster")
 		}

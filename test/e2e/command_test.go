@@ -35,8 +35,10 @@ func (r *rig) startHosts(n int, args ...string) {
 			Root:      filepath.Join(r.dir, "root-"+name),
 			Args:      args,
 		})
+
 		r.must(err)
 	}
+
 	r.until("the agents to be online", func() bool {
 		out, _ := r.tryMuster(0, 0, "host list agent:online -o name")
 		return strings.Count(out, "\n") == first+n
@@ -91,6 +93,7 @@ func (r *rig) begin(node int, line string, more ...string) *running {
 		cmd: exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"),
 			append(strings.Fields(line), more...)...),
 	}
+
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = r.musterEnvironment(node), p, p
 	r.must(p.cmd.Start())
 	return p
@@ -109,6 +112,7 @@ func (p *running) prints(text string) *running {
 	}); err != nil {
 		p.t.Fatalf("%v:\n%.3000s", err, p.text())
 	}
+
 	return p
 }
 
@@ -120,9 +124,11 @@ func (p *running) ends(status int, wanted ...string) string {
 	for _, text := range wanted {
 		ok = ok && strings.Contains(p.text(), text)
 	}
+
 	if !ok {
 		p.t.Fatalf("%q: %v\n%.3000s\nwant status %d and %q", p.cmd.Args[1:], err, p.text(), status, wanted)
 	}
+
 	return p.text()
 }
 
@@ -142,6 +148,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	for _, host := range []string{"h00", "h01", "h02"} {
 		r.install(host, "db")
 	}
+
 	r.putFile("broken", `<#stop "no">`)
 	r.expectMuster(0, 3, "file upload f "+r.dir+"/broken --application db --canary h02 --wait", "the canary failed")
 	before := r.expectMuster(0, 0, "host list -o csv") // all that follows runs beside a stopped rollout
@@ -165,11 +172,13 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 		strings.Contains(out, "hunter2") {
 		t.Errorf("a line is repeated, or has the secret:\n%s", out)
 	}
+
 	out = r.expectMuster(0, 3, "run h00 --limit 2s -- yes", "longer than its limit of 2s", "bytes left out")
 	if stored := r.expectMuster(0, 0, "rollout output -o jsonpath=[0].output "+rolloutIn(out)); len(stored) > 66<<10 ||
 		strings.Count(out, "\n") > 500_000 {
 		t.Errorf("%d bytes are stored, and %d lines were shown", len(stored), strings.Count(out, "\n"))
 	}
+
 	r.shell("h00 --limit 60s", "sleep 99 & echo $! >pid").ends(0)
 	pid, err := strconv.Atoi(strings.TrimSpace(r.fileOf("h00", "pid")))
 	r.must(err)
@@ -182,6 +191,7 @@ func TestCommandsShowBoundedOutputAndLeaveTheHostAlone(t *testing.T) {
 	if after := r.expectMuster(0, 0, "host list -o csv"); after != before {
 		t.Errorf("the hosts were\n%s\nand are\n%s", before, after)
 	}
+
 	r.expectMuster(0, 0, "host pause h01 -E production --for 1h")
 	r.expectMuster(0, 0, "run h00 h01 -- true", "production/h01: skipped: paused by admin")
 	r.expectMuster(0, 3, "run h01 -- true", "it ran on no host")
@@ -205,14 +215,17 @@ func TestFirstInterruptCancelsAndSecondKills(t *testing.T) {
 	for range 5 {
 		all = append(all, r.shell("h01", "echo >>begun; "+untilGo))
 	}
+
 	r.until("four commands to run, and one to wait", func() bool {
 		return len(r.fileOf("h01", "begun")) >= 4 &&
 			strings.Count(r.expectMuster(0, 0, "rollout list --state running -o name"), "\n") == 5
 	})
+
 	r.expectMuster(0, 0, "run h00 -- true") // the fifth had time to begin
 	if n := len(r.fileOf("h01", "begun")); n != 4 {
 		t.Errorf("%d commands run at once", n)
 	}
+
 	r.putFile("root-h01/go", "")
 	for _, p := range all {
 		p.ends(0)
@@ -294,11 +307,13 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 		if i == 0 {
 			r.site.Nodes[leader].Kill()
 		}
+
 		for _, a := range wave[:10] {
 			a.Kill()
 			r.must(a.Start())
 		}
 	}
+
 	id := rolloutIn(p.ends(3, "interrupted: the agent was restarted"))
 	var out model.RolloutOutput
 	r.must(json.Unmarshal([]byte(r.expectMuster(other, 0, "rollout output -o json "+id)), &out))
@@ -314,6 +329,7 @@ func TestCommandRunsOnceWhileLeaderAndAgentsAreKilled(t *testing.T) {
 			}
 		}
 	}
+
 	if total != hosts {
 		t.Errorf("%d hosts have a result", total)
 	}

@@ -50,11 +50,13 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 	e := newExhauster(q.rig)
 	var attacks sync.WaitGroup
 	defer attacks.Wait()
+
 	var ended atomic.Bool
 	attacks.Go(func() {
 		defer ended.Store(true)
 		e.run()
 	})
+
 	slowest := map[string]time.Duration{}
 	rounds := 0
 	timed := func(what string, f func()) {
@@ -62,6 +64,7 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 		f()
 		slowest[what] = max(slowest[what], time.Since(start))
 	}
+
 	for ; !ended.Load(); rounds++ {
 		timed("a change on a host, and its event at a webhook", func() {
 			q.port++
@@ -69,6 +72,7 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 			<-q.events
 			q.waitForChanges("web1")
 		})
+
 		timed("an event host.state", func() {
 			name := fmt.Sprint("new", rounds)
 			q.call(client.Op{Name: "hosts.create", Params: q.params(), Body: map[string]string{"name": name}}, nil)
@@ -76,12 +80,14 @@ func TestOneAccountCannotExhaustANode(t *testing.T) {
 			}
 		})
 	}
+
 	for what, elapsed := range slowest {
 		t.Logf("%s: at most %s in %d rounds", what, elapsed.Round(time.Millisecond), rounds)
 		if elapsed > time.Second {
 			t.Errorf("%s took too long", what)
 		}
 	}
+
 	size := resident(t, q.site.Nodes[0].Pid())
 	t.Logf("the node took %d MiB", size>>20)
 	if size >= 1<<30 {
@@ -97,10 +103,12 @@ func (q *quiet) hostStates() <-chan string {
 			Type string
 			Data model.EventNote
 		}
+
 		if json.NewDecoder(r.Body).Decode(&event) == nil && event.Type == "host.state" {
 			names <- event.Data.Host
 		}
 	}))
+
 	q.t.Cleanup(receiver.Close)
 	q.webhook(q.params(), "states", receiver.Listener.Addr().(*net.TCPAddr).Port, "host.*")
 	return names
@@ -123,15 +131,18 @@ func newExhauster(r *rig) *exhauster {
 		http: &http.Client{Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 2000}},
 		seen: map[string]map[int]int{},
 	}
+
 	form := "--B\r\nContent-Disposition: form-data; name=\"file\"\r\n\r\n" + largeFailure + "\r\n--B--\r\n"
 	platform := `{"name": "p", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 		"settings": [{"key": "libvirt.connectUrl", "value": "qemu:///system?socket=` + e.hypervisor() + `"}]}`
+
 	// Only an administrator of the site may name a socket.
 	r.call(client.Op{
 		Name:   "platforms.create",
 		Params: map[string]string{"org": hostileOrg},
 		Body:   json.RawMessage(platform),
 	}, nil)
+
 	for _, step := range [][]string{
 		{"/account/_signin_code", "", spec.HeaderIdempotencyKey, usedKey},
 		{inHostile + "/applications/", webApp},
@@ -143,6 +154,7 @@ func newExhauster(r *rig) *exhauster {
 			r.t.Fatalf("POST %s: %d %s", step[0], status, body)
 		}
 	}
+
 	return e
 }
 
@@ -161,6 +173,7 @@ func (e *exhauster) hypervisor() string {
 	if err != nil {
 		e.t.Fatal(err)
 	}
+
 	e.t.Cleanup(func() { _ = ln.Close() })
 	packet := make([]byte, 8<<20-1)
 	binary.BigEndian.PutUint32(packet, 8<<20)
@@ -171,10 +184,12 @@ func (e *exhauster) hypervisor() string {
 				if _, err := conn.Write(packet); err == nil {
 					e.count(listsOfPlatform, http.StatusContinue)
 				}
+
 				_, _ = io.Copy(io.Discard, conn)
 			}()
 		}
 	}()
+
 	return path
 }
 
@@ -186,12 +201,15 @@ func (e *exhauster) send(
 	if err != nil {
 		return 0, nil
 	}
+
 	if !strings.HasPrefix(path, "/links/") {
 		req.SetBasicAuth(hostileUser, hostilePass)
 	}
+
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
+
 	resp, err := e.http.Do(req)
 	if err != nil {
 		return 0, nil
@@ -207,6 +225,7 @@ func (e *exhauster) count(what string, status int) {
 	if e.seen[what] == nil {
 		e.seen[what] = map[int]int{}
 	}
+
 	e.seen[what][status]++
 }
 
@@ -217,6 +236,7 @@ func (e *exhauster) useLink(ctx context.Context) int {
 	if json.Unmarshal(body, &link) != nil || status != http.StatusOK {
 		return status
 	}
+
 	var wg sync.WaitGroup
 	for range 40 {
 		wg.Go(func() {
@@ -224,6 +244,7 @@ func (e *exhauster) useLink(ctx context.Context) int {
 			e.count(usesOfLinks, status)
 		})
 	}
+
 	wg.Wait()
 	return status
 }
@@ -239,6 +260,7 @@ type attack struct {
 func (e *exhauster) attacks() []attack {
 	var bomb bytes.Buffer
 	zip := gzip.NewWriter(&bomb)
+
 	// A buffer does not fail.
 	_, _ = io.WriteString(zip, `{"name": "", "description": "`+strings.Repeat("x", 4<<20-100)+`"}`)
 	_ = zip.Close()
@@ -248,6 +270,7 @@ func (e *exhauster) attacks() []attack {
 			return status
 		}
 	}
+
 	selector := url.QueryEscape(`{name matches "(?:` + strings.Repeat("a", 950) + `){1000}"}`)
 	design := `{"designs": [{"name": "d", "views": {"v": {"map": "(function() { for (;;); })()"}}}]}`
 	return []attack{
@@ -275,6 +298,7 @@ func (e *exhauster) run() {
 		e.t.Logf("after %s of %s: %d MiB",
 			time.Since(start).Round(time.Second), a.what, resident(e.t, e.site.Nodes[0].Pid())>>20)
 	}
+
 	e.repeat(togetherFor, all...)
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -290,8 +314,10 @@ func (e *exhauster) run() {
 func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, cancel := context.WithCancel(e.ctx)
 	defer cancel()
+
 	for _, a := range attacks {
 		for range a.clients {
 			wg.Go(func() {
@@ -301,6 +327,7 @@ func (e *exhauster) repeat(least time.Duration, attacks ...attack) {
 			})
 		}
 	}
+
 	start := time.Now()
 	first := attacks[0]
 	err := poll.Wait(ctx, fmt.Sprintf("%s to get the status %d", first.what, first.status),

@@ -56,6 +56,7 @@ func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 	for _, n := range q.site.Nodes {
 		t.Logf("%s took %d MiB on a quiet cluster", n.Name, resident(t, n.Pid())>>20)
 	}
+
 	attack := q.attack()
 	during := q.measure()
 	attack()
@@ -66,6 +67,7 @@ func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 				what, during[what].Round(time.Millisecond), old.Round(time.Millisecond))
 		}
 	}
+
 	for _, n := range q.site.Nodes {
 		if size := resident(t, n.Pid()); size > mostResident {
 			t.Errorf("%s took %d MiB", n.Name, size>>20)
@@ -83,6 +85,7 @@ func newQuiet(t *testing.T, cfg site.Config) *quiet {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	receiver := &http.Server{
 		Handler: http.HandlerFunc(func(http.ResponseWriter, *http.Request) { q.events <- struct{}{} }),
 	}
@@ -96,6 +99,7 @@ func newQuiet(t *testing.T, cfg site.Config) *quiet {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	q.waitState("web1", model.HostReady)
 	q.install("web1", "web")
 	q.webhook(q.params(), "events", ln.Addr().(*net.TCPAddr).Port, "setting.*")
@@ -134,6 +138,7 @@ func (q *quiet) measure() map[string]time.Duration {
 		case <-time.After(limit):
 			q.t.Fatal("the webhook got no event")
 		}
+
 		q.waitForChanges("web1")
 		all["a change on a host"] = append(all["a change on a host"], time.Since(start))
 		q.users++
@@ -143,11 +148,13 @@ func (q *quiet) measure() map[string]time.Duration {
 		q.login(name)
 		all["a first login"] = append(all["a first login"], time.Since(start))
 	}
+
 	out := map[string]time.Duration{}
 	for what, took := range all {
 		slices.Sort(took)
 		out[what] = took[len(took)/2]
 	}
+
 	return out
 }
 
@@ -156,6 +163,7 @@ func (q *quiet) settingOp() string {
 	if q.port == 8001 {
 		return "settings.create"
 	}
+
 	return "settings.update"
 }
 
@@ -169,6 +177,7 @@ func (q *quiet) login(name string) {
 	if err == nil {
 		err = c.Call(q.ctx, client.Op{Name: "account.verify"}, nil)
 	}
+
 	if err != nil {
 		q.t.Fatalf("a login: %v", err)
 	}
@@ -190,6 +199,7 @@ func (r *rig) hostileOrganization() map[string]string {
 			map[string]string{"username": "admin"},
 		}},
 	}, nil)
+
 	return org
 }
 
@@ -202,10 +212,12 @@ func (q *quiet) attack() (stop func()) {
 	if err != nil {
 		q.t.Fatal(err)
 	}
+
 	q.t.Cleanup(func() { _ = hanging.Close() })
 	for i := range 16 {
 		q.webhook(org, fmt.Sprint("hook", i), hanging.Addr().(*net.TCPAddr).Port, "*")
 	}
+
 	var token struct{ Token string }
 	q.call(client.Op{Name: "enrolltokens.create", Params: org, Body: map[string]any{"uses": 10, "expires": "1h"}}, &token)
 	cfg := hostile{Token: token.Token, Dir: q.t.TempDir()}
@@ -213,14 +225,17 @@ func (q *quiet) attack() (stop func()) {
 		cfg.APIs = append(cfg.APIs, n.API())
 		cfg.Buses = append(cfg.Buses, n.BusURL())
 	}
+
 	text, err := json.Marshal(cfg)
 	if err != nil {
 		q.t.Fatal(err)
 	}
+
 	self, err := os.Executable()
 	if err != nil {
 		q.t.Fatal(err)
 	}
+
 	cmd := exec.Command("nice", "-n", "19", self)
 	cmd.Env = append(os.Environ(), hostileEnv+"="+string(text))
 	cmd.Stderr = os.Stderr
@@ -229,13 +244,16 @@ func (q *quiet) attack() (stop func()) {
 	if err1 != nil || err2 != nil || cmd.Start() != nil {
 		q.t.Fatal("the attackers do not start", err1, err2)
 	}
+
 	q.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 	})
+
 	if _, err := out.Read(make([]byte, 1)); err != nil { // written when all attacks run
 		q.t.Fatal("the attackers ended: ", err)
 	}
+
 	return func() {
 		_ = in.Close()
 		report, _ := io.ReadAll(out)
@@ -244,6 +262,7 @@ func (q *quiet) attack() (stop func()) {
 		if err := json.Unmarshal(report, &done); err != nil {
 			q.t.Fatalf("the attackers reported %q", report)
 		}
+
 		for what, n := range done {
 			if n == 0 {
 				q.t.Errorf("the attack with %s did not take place", what)
@@ -261,5 +280,6 @@ func resident(t *testing.T, pid int) int64 {
 	if _, bad := fmt.Sscan(rest, &kib); err != nil || bad != nil {
 		t.Fatalf("the memory of process %d: %v, %v", pid, err, bad)
 	}
+
 	return kib << 10
 }

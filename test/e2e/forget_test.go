@@ -21,6 +21,7 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState("web1", model.HostReady)
 	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
 	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
@@ -29,9 +30,11 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState("web1", model.HostDefined) // the used token does not bring it back
 	if err := os.Rename(r.enrollToken(1), token); err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState("web1", model.HostReady)
 }

@@ -21,9 +21,11 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 		leader, err = r.site.Leader(r.ctx)
 		return err == nil
 	})
+
 	cl, err := r.site.Client(leader)
 	r.must(err)
 	var stored *client.StoredError
+
 	// On a slow machine the time may have passed when the request arrives.
 	for lead := 3 * time.Second; stored == nil; lead *= 2 {
 		err := cl.Call(r.ctx, client.Op{
@@ -37,6 +39,7 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 			t.Fatalf("the request was not stored: %v", err)
 		}
 	}
+
 	r.site.Nodes[leader].Kill()
 
 	var req model.StoredRequest
@@ -46,14 +49,17 @@ func TestScheduledRequestRunsOnceWhenTheLeaderIsKilled(t *testing.T) {
 		if req.State.Open() {
 			return false
 		}
+
 		if req.State != model.RequestDone {
 			t.Fatalf("the request has ended with %+v", req)
 		}
+
 		r.call(client.Op{Name: "rollouts.list", Params: r.params()}, &rollouts)
 		return slices.ContainsFunc(rollouts.Items, func(ro model.Rollout) bool {
 			return ro.ID == req.Rollout && ro.State == model.RolloutSucceeded
 		})
 	})
+
 	runs := slices.DeleteFunc(rollouts.Items, func(ro model.Rollout) bool { return ro.Request != req.ID })
 	if log := r.fileOf("h00", "log"); log != "ran\n" || len(runs) != 1 {
 		t.Errorf("the log is %q after %d rollouts", log, len(runs))

@@ -35,8 +35,10 @@ func TestMain(m *testing.M) {
 			fmt.Fprintln(os.Stderr, "attack:", err)
 			os.Exit(1)
 		}
+
 		return
 	}
+
 	os.Exit(m.Run())
 }
 
@@ -55,25 +57,30 @@ type hostile struct {
 func attackAll(text string) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+
 	h := &hostile{done: map[string]*atomic.Int64{}}
 	if err := json.Unmarshal([]byte(text), h); err != nil {
 		return err
 	}
+
 	// The attackers have an address of their own, as in reality.
 	from := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	h.http = &http.Client{
 		Timeout:   time.Minute,
 		Transport: &http.Transport{DialContext: from.DialContext, MaxIdleConnsPerHost: 200},
 	}
+
 	state, err := agent.OpenState(filepath.Join(h.Dir, "state"))
 	if err != nil {
 		return err
 	}
 	defer state.Close()
+
 	token, err := wire.ParseEnrollToken(h.Token)
 	if err != nil {
 		return err
 	}
+
 	if err := agent.Enroll(ctx, state, agent.EnrollOptions{
 		Log:   slog.New(slog.DiscardHandler),
 		URLs:  h.Buses,
@@ -82,6 +89,7 @@ func attackAll(text string) error {
 	}); err != nil {
 		return err
 	}
+
 	h.floodAsAgent(ctx, state)
 	h.useToken(ctx, token)
 	h.read(ctx)
@@ -91,12 +99,14 @@ func attackAll(text string) error {
 	for h.idle() && ctx.Err() == nil {
 		time.Sleep(50 * time.Millisecond)
 	}
+
 	fmt.Print("\n")
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	report := map[string]int64{}
 	for what, n := range h.done {
 		report[what] = n.Load()
 	}
+
 	return json.NewEncoder(os.Stdout).Encode(report)
 }
 
@@ -107,6 +117,7 @@ func (h *hostile) idle() bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -138,6 +149,7 @@ func (h *hostile) dial(ctx context.Context, i int, login func() (string, string,
 	if err != nil {
 		return nil, err
 	}
+
 	return c.Dial(ctx)
 }
 
@@ -160,6 +172,7 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 				Resource:   fmt.Sprint("/", n),
 				At:         time.Now(),
 			})
+
 			return bus.TopicAlert, b
 		},
 	} {
@@ -174,6 +187,7 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 					return err
 				}
 			}
+
 			for range 200 { // the broker takes fewer in the time of a pause
 				topic, body := next()
 				if err = sessions[i].Publish(ctx, bus.ExchangeAgents, bus.RoutingKey(s.AgentID(), topic), false, body); err != nil {
@@ -182,6 +196,7 @@ func (h *hostile) floodAsAgent(ctx context.Context, s *agent.State) {
 					break
 				}
 			}
+
 			return err
 		})
 	}
@@ -200,11 +215,13 @@ func (h *hostile) useToken(ctx context.Context, token wire.EnrollToken) {
 		if err != nil {
 			return err
 		}
+
 		for range 10 {
 			if _, err := bus.DeclareEnrollReplyQueue(ctx, s, token.ID, strings.ToLower(rand.Text())); err != nil {
 				break
 			}
 		}
+
 		return nil // it stays open
 	})
 }
@@ -217,10 +234,12 @@ func (h *hostile) request(
 	if err != nil {
 		return err
 	}
+
 	req.SetBasicAuth(user, password)
 	if len(header) == 2 {
 		req.Header.Set(header[0], header[1])
 	}
+
 	resp, err := h.http.Do(req)
 	if err != nil {
 		return err
@@ -249,11 +268,13 @@ func (h *hostile) read(ctx context.Context) {
 	h.repeat(ctx, 50, "event streams", func(i int) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 		defer cancel()
+
 		err := h.request(ctx, i, http.MethodGet, "/organizations/"+hostileOrg+"/events/", "", hostileUser,
 			hostilePass, "Accept", "text/event-stream")
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil
 		}
+
 		return err
 	})
 }
@@ -283,20 +304,24 @@ func (h *hostile) stayConnected(ctx context.Context, from *net.Dialer) {
 			addresses = append(addresses, u.Host)
 		}
 	}
+
 	open := make([][]net.Conn, len(addresses))
 	h.repeat(ctx, len(addresses), "silent connections", func(i int) error {
 		for _, c := range open[i] {
 			_, _ = c.Read(make([]byte, 1)) // until the node closes it
 			_ = c.Close()
 		}
+
 		open[i] = nil
 		for range 200 {
 			c, err := from.DialContext(ctx, "tcp", addresses[i])
 			if err != nil {
 				return err
 			}
+
 			open[i] = append(open[i], c)
 		}
+
 		return nil
 	})
 }

@@ -20,6 +20,7 @@ func (r *platformRig) addBlankHost() {
 	if err := os.WriteFile(r.hv.Pool+"/blank.img", make([]byte, 1<<20), 0o644); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.run("platform create vms --driver libvirt --setting libvirt.type=qemu --setting vm_memory=32")
 	r.run("distribution create os --setting image=blank.img")
 	r.addHost("web1", "vms", "os")
@@ -37,6 +38,7 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 	if _, err := second.Run(r.ctx, `mount --bind "$0" "$1"`, r.hv.Pool, hypervisor.PoolPath); err != nil {
 		t.Fatal(err)
 	}
+
 	r.addBlankHost()
 	r.run("machine provision web1")
 	id := uuid(r.waitInstance("web1", awaitsAgent).UUID)
@@ -52,14 +54,17 @@ func TestMigratedMachineKeepsItsDisk(t *testing.T) {
 			r.virsh("qemu", "undefine "+id)
 		}
 	}
+
 	r.run("machine forget web1")
 	r.refused("platform clean vms --yes", "in use by another process")
 	if state, err := second.Virsh(r.ctx, "qemu", "domstate", id); state != "running" || len(r.inPool("*.disk")) != 1 {
 		t.Errorf("the machine is %q (%v), and has the disks %v", state, err, r.inPool("*.disk"))
 	}
+
 	if _, err := second.Virsh(r.ctx, "qemu", "destroy", id); err != nil {
 		t.Fatal(err)
 	}
+
 	r.run("platform clean vms --yes")
 	r.wantOnly("qemu")
 }
@@ -76,6 +81,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 			}
 		}
 	}
+
 	says(r.run("machine provision web1 --dry-run"), "<domain type='qemu'>")
 	r.run("machine provision web1")
 	r.waitInstance("web1", awaitsAgent)
@@ -88,6 +94,7 @@ func TestCommandsSayWhatHappensToAnExistingMachine(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.run("machine start web1 --wait")
 	says(r.virsh("qemu", "dumpxml web1"), ">49152</memory>")
 
@@ -108,13 +115,16 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	stat := func() string {
 		info, err := os.Stat(secret)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return fmt.Sprint(info.Sys())
 	}
+
 	before := stat()
 	r.run("user create anna --new-password-file " + password)
 	r.run("group add users anna --host web1")

@@ -42,6 +42,7 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 			guest.Skip(t, program+" is missing: run make setup")
 		}
 	}
+
 	r := &toolRig{rig: startSite(t, site.Config{Nodes: 1, Debug: true})}
 	for org, tiers := range map[string]map[string]string{
 		"acme":  {"web1": "web", "db1": "db"},
@@ -55,6 +56,7 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 			Params: params,
 			Body:   map[string]any{"name": "rack", "driver": map[string]string{"className": model.FreeDriver}},
 		}, nil)
+
 		for host, tier := range tiers {
 			params["host"] = host
 			r.call(client.Op{
@@ -62,6 +64,7 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 				Params: params,
 				Body:   map[string]any{"name": host, "labels": map[string]string{"tier": tier}},
 			}, nil)
+
 			r.call(client.Op{Name: "host.platform.set", Params: params, Body: map[string]string{"platform": "rack"}}, nil)
 			r.call(client.Op{
 				Name:   "host.instance.properties.set",
@@ -72,6 +75,7 @@ func startToolRig(t *testing.T, group string, programs ...string) *toolRig {
 			}, nil)
 		}
 	}
+
 	create := strings.Replace(r.printed("muster key create"), "readonly", group, 1)
 	r.sh(fmt.Sprintf("unset MUSTER_APPKEY_FILE; export MUSTER_USER=admin MUSTER_PASSWORD_FILE=%s\n%s",
 		r.site.AdminPasswordFile(), create))
@@ -87,6 +91,7 @@ func (r *toolRig) printed(start string) string {
 			return b.Text
 		}
 	}
+
 	r.t.Fatalf("no code block begins with %q", start)
 	return ""
 }
@@ -105,11 +110,13 @@ func (r *toolRig) sh(script string, wanted ...string) string {
 	if err != nil {
 		r.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	for _, text := range wanted {
 		if !strings.Contains(string(out), text) {
 			r.t.Errorf("%s does not print %q:\n%s", script, text, out)
 		}
 	}
+
 	return string(out)
 }
 
@@ -120,6 +127,7 @@ func TestPrometheusAndAnsibleFindHostsWithReadOnlyKey(t *testing.T) {
 		_, _ = io.WriteString(w, "answer 42\n")
 	}))
 	defer exporter.Close()
+
 	prometheus := r.startPrometheus(exporter.Listener.Addr().(*net.TCPAddr).Port)
 
 	r.putFile("muster-inventory", r.printed("#!/bin/sh"))
@@ -127,6 +135,7 @@ func TestPrometheusAndAnsibleFindHostsWithReadOnlyKey(t *testing.T) {
 	if strings.Contains(graph, "db1") || strings.Contains(graph, "rival") || strings.Contains(graph, "WARNING") {
 		t.Errorf("the inventory is\n%s", graph)
 	}
+
 	r.sh(`ansible env_Prod -i ./muster-inventory -m debug -a 'msg="{{ansible_host}} {{muster_labels.tier}} {{muster_os}}"'; test ! -e evaluated`,
 		"acme+Prod+web1.muster web "+hostileOS)
 	r.sh("if MUSTER_ORGANIZATION=rival ansible-inventory -i ./muster-inventory --graph; then exit 1; fi", `"rival"`)
@@ -141,6 +150,7 @@ func TestPrometheusAndAnsibleFindHostsWithReadOnlyKey(t *testing.T) {
 		len(targets.Data.ActiveTargets) != 2 || strings.Contains(text, "rival1") {
 		t.Errorf("want web1 and Prometheus itself as targets, got %s (%v)", text, err)
 	}
+
 	if log, err := os.ReadFile(r.site.Nodes[0].Log); err != nil || !strings.Contains(string(log), "key discovery") ||
 		strings.Contains(string(log), r.token) {
 		t.Errorf("the node's log must name the key, and not have its token (%v)", err)
@@ -154,6 +164,7 @@ func (r *toolRig) startPrometheus(port int) (url string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	address := fmt.Sprint("127.0.0.1:", ports[0])
 	config := strings.NewReplacer("https://muster.example.org/api", r.site.Nodes[0].API(), "9100",
 		fmt.Sprint(port), "/etc/prometheus", r.dir).
@@ -168,18 +179,21 @@ func (r *toolRig) startPrometheus(port int) (url string) {
 	if err := p.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.t.Cleanup(func() {
 		p.Kill()
 		if r.t.Failed() {
 			r.t.Logf("== prometheus\n%s", p.Tail())
 		}
 	})
+
 	return "http://" + address
 }
 
 // awaitText returns the response from a URL once it has the wanted strings.
 func (r *toolRig) awaitText(url string, wanted ...string) (text string) {
 	r.t.Helper()
+
 	// Prometheus repeats a failed discovery after a minute
 	err := poll.Wait(r.ctx, url, 3*limit, func(context.Context) (bool, error) {
 		resp, err := (&http.Client{Timeout: limit}).Get(url)
@@ -187,6 +201,7 @@ func (r *toolRig) awaitText(url string, wanted ...string) (text string) {
 			return false, err
 		}
 		defer resp.Body.Close()
+
 		body, err := io.ReadAll(resp.Body)
 		text = string(body)
 		for _, part := range wanted {
@@ -194,11 +209,13 @@ func (r *toolRig) awaitText(url string, wanted ...string) (text string) {
 				return false, fmt.Errorf("%s lacks %s", text, part)
 			}
 		}
+
 		return err == nil, err
 	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return text
 }
 
@@ -208,8 +225,10 @@ func TestTypeScriptProgramCreatesHostWithoutCasts(t *testing.T) {
 	if err := os.CopyFS(r.dir, os.DirFS("testdata/typescript")); err != nil {
 		t.Fatal(err)
 	}
+
 	program := r.printed("// create-host.mts")
 	r.putFile("create-host.mts", program)
+
 	// The compiler must refuse a wrong value of an enum and an unknown field of the result, or the types would say
 	// nothing.
 	r.putFile("wrong.mts", strings.NewReplacer(`  body: { name: "web9", labels: { tier: "web" }, drift: "enforce" },`,

@@ -29,6 +29,7 @@ func (r *rig) musterEnvironment(node int) []string {
 func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, 2*limit)
 	defer cancel()
+
 	cmd := exec.CommandContext(ctx, filepath.Join(testenv.Programs(r.t), "muster"), strings.Fields(line)...)
 	cmd.Env = r.musterEnvironment(node)
 	out, err := cmd.CombinedOutput()
@@ -36,9 +37,11 @@ func (r *rig) tryMuster(node, status int, line string, wanted ...string) (string
 	for _, text := range wanted {
 		ok = ok && strings.Contains(string(out), text)
 	}
+
 	if !ok {
 		return "", fmt.Errorf("muster %s: %v\n%.3000s\nwant status %d and %q", line, err, out, status, wanted)
 	}
+
 	return string(out), nil
 }
 
@@ -48,6 +51,7 @@ func (r *rig) expectMuster(node, status int, line string, wanted ...string) stri
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -70,9 +74,11 @@ func (r *rig) putFile(name, text string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		r.t.Fatal(err)
 	}
+
 	if err := os.WriteFile(path+".new", []byte(text), 0o755); err != nil {
 		r.t.Fatal(err)
 	}
+
 	if err := os.Rename(path+".new", path); err != nil {
 		r.t.Fatal(err)
 	}
@@ -91,6 +97,7 @@ func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.waitState(host, model.HostReady)
 	return a
 }
@@ -103,6 +110,7 @@ func TestVogelerSession(t *testing.T) {
 	if !on {
 		return
 	}
+
 	r := startSite(t, site.Config{Nodes: 1})
 	r.putFile("bin/facter", "#!/bin/sh\necho 'kernel: Linux'; echo \"argument: $1\"")
 	r.putFile("bin/ohai", "#!/bin/sh\necho '{\"cpu\": {\"total\": 2}}'")
@@ -142,19 +150,23 @@ func TestOfflineHostAnswersToNextLeader(t *testing.T) {
 	if err := a.Stop(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.awaitMuster(0, "host list agent:offline", "away")
 	id := regexp.MustCompile(`inventory runs show (\w+)`).
 		FindStringSubmatch(r.expectMuster(0, 0, "inventory run large -n all", "1 offline", "/away"))[1]
 	if err := r.site.WaitVoters(r.ctx, 3); err != nil {
 		t.Fatal(err)
 	}
+
 	leader, err := r.site.Leader(r.ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.site.Nodes[leader].Kill()
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.expectMuster((leader+1)%3, 0, "inventory runs show --wait "+id, "away: changed, version 1", "17532 more lines")
 }

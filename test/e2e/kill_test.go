@@ -36,10 +36,12 @@ func killApplication() (json.RawMessage, map[string]string) {
 			"mode":     "755",
 			"template": m{"name": name, "delimiter": m{"start": "${", "end": "}"}},
 		})
+
 		do = append(do, m{"action": "update", "resource": "file://" + name},
 			m{"action": "execute", "resource": "file://" + name})
 		texts[name] = fmt.Sprintf("#!/bin/sh\necho ${round} %d >> lines\n", i)
 	}
+
 	b, _ := json.Marshal(m{
 		"name":        "lines",
 		"files":       files,
@@ -47,6 +49,7 @@ func killApplication() (json.RawMessage, map[string]string) {
 		"parameters":  []m{{"name": "Round", "key": "round", "schema": m{"type": "string"}, "value": "none"}},
 		"handlers":    []m{{"name": "round", "on": []string{"round"}, "do": do}},
 	})
+
 	return b, texts
 }
 
@@ -72,16 +75,20 @@ func testKill(t *testing.T, trials int) {
 		if err != nil {
 			t.Fatalf("MUSTER_SEED: %v", err)
 		}
+
 		seed = n
 	}
+
 	t.Logf("MUSTER_SEED=%d", seed)
 	r := &killRig{rig: startSite(t, site.Config{Nodes: 3}), rnd: rand.New(rand.NewPCG(seed, 1))}
 	token := r.enrollToken(1)
+
 	// The test reads from the kernel's tables which node the agent is connected to.
 	a, err := r.site.StartAgent(site.AgentConfig{Host: "victim", TokenFile: token, Root: filepath.Join(r.dir, "root")})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.agent = a
 	r.waitState("victim", model.HostReady)
 	doc, texts := killApplication()
@@ -99,9 +106,11 @@ func testKill(t *testing.T, trials int) {
 		{"node of the agent", r.killNodeOfAgent},
 		{"agent", r.killAgent},
 	}
+
 	interrupted := 0
 	for _, v := range victims {
 		r.killedMidChange = 0
+
 		// On a busy machine, many kills come after the end of the change.
 		for i := 0; i < trials || (r.killedMidChange < trials/2 && i < 200); i++ {
 			start := time.Now()
@@ -112,11 +121,13 @@ func testKill(t *testing.T, trials int) {
 				t.Errorf("%s, trial %d: a step was interrupted although the agent lived", v.name, i)
 			}
 		}
+
 		t.Logf("%s: %d kills happened before the change was done", v.name, r.killedMidChange)
 		if r.killedMidChange < trials/2 {
 			t.Errorf("%s: too few kills happened during a change for a meaningful test", v.name)
 		}
 	}
+
 	t.Logf("%d trials, %d steps interrupted, %d lines written", r.round, interrupted, r.round*scripts)
 }
 
@@ -133,10 +144,12 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 	if r.lines()[r.expectedLine(strconv.Itoa(scripts-1))] == 0 {
 		r.killedMidChange++
 	}
+
 	if victim == "agent" || r.rnd.IntN(2) == 0 { // a node may stay down until the change is done
 		restart()
 		restart = func() {}
 	}
+
 	interrupted := 0
 	for try := 0; ; try++ {
 		changes := r.waitForChanges("victim")
@@ -146,14 +159,17 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 		if !last.Failed() {
 			break
 		}
+
 		if n == 0 || try > scripts {
 			r.t.Fatalf("%s, trial %d, killed %s: the change failed: %s", victim, i, after, describe(last))
 		}
+
 		// Only the operator can find out whether the interrupted script ran, so the test checks its output.
 		ran := r.lines()[r.expectedLine(where)] > 0
 		if ran && n == countNotOK(last) {
 			break // the last step was interrupted after it had run: nothing to retry
 		}
+
 		q := url.Values{"skip_interrupted": {strconv.FormatBool(ran)}}
 		r.call(client.Op{
 			Name:   "host.changes.retry",
@@ -161,6 +177,7 @@ func (r *killRig) runTrial(victim string, i int, find func() func() func()) int 
 			Query:  q,
 		}, nil)
 	}
+
 	restart()
 	r.check(r.round)
 	return interrupted
@@ -175,19 +192,23 @@ func (r *killRig) waitForRandomMoment() string {
 		if n == 0 {
 			return true, nil
 		}
+
 		tick := time.NewTicker(time.Millisecond) // shorter than in poll.Wait, since a step takes a few milliseconds
 		defer tick.Stop()
 		for range 1000 {
 			if got := r.lines(); got[r.expectedLine(strconv.Itoa(n-1))] > 0 {
 				return true, nil
 			}
+
 			<-tick.C
 		}
+
 		return false, nil
 	})
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	timer := time.NewTimer(more)
 	<-timer.C
 	return fmt.Sprintf("%s after %d lines", more, n)
@@ -209,6 +230,7 @@ func interruptedIn(c model.ChangeView) (int, string) {
 			}
 		}
 	}
+
 	return n, script
 }
 
@@ -220,6 +242,7 @@ func countNotOK(c model.ChangeView) int {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -229,6 +252,7 @@ func digits(s string) string {
 	if i < 1 {
 		return ""
 	}
+
 	return s[i-1 : i]
 }
 
@@ -237,6 +261,7 @@ func describe(c model.ChangeView) string {
 	for _, t := range c.Tasks {
 		fmt.Fprintf(&b, "\n  %2d %s %s %s", t.OrderNum, t.Status, t.Description, t.Error)
 	}
+
 	return b.String()
 }
 
@@ -247,10 +272,12 @@ func (r *killRig) lines() map[string]int {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	m := map[string]int{}
 	for _, l := range strings.Fields(strings.ReplaceAll(string(b), " ", "~")) {
 		m[strings.ReplaceAll(l, "~", " ")]++
 	}
+
 	return m
 }
 
@@ -273,6 +300,7 @@ func (r *killRig) killLeader() func() func() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return func() func() { return r.killNode(i) }
 }
 
@@ -284,6 +312,7 @@ func (r *killRig) killNode(i int) func() {
 		if err := n.Start(); err != nil {
 			r.t.Fatal(err)
 		}
+
 		if err := r.site.WaitReady(r.ctx, i); err != nil {
 			r.t.Fatal(err)
 		}
@@ -302,6 +331,7 @@ func (r *killRig) killNodeOfAgent() func() func() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return func() func() { return r.killNode(i) }
 }
 
@@ -324,31 +354,37 @@ func connectedTo(pid int, nodes []*site.Node) (int, bool, error) {
 	if err != nil {
 		return 0, false, err
 	}
+
 	for _, fd := range fds {
 		l, err := os.Readlink(fmt.Sprintf("/proc/%d/fd/%s", pid, fd.Name()))
 		if n, ok := strings.CutPrefix(l, "socket:["); err == nil && ok {
 			inodes[strings.TrimSuffix(n, "]")] = true
 		}
 	}
+
 	table, err := os.ReadFile(fmt.Sprintf("/proc/%d/net/tcp", pid))
 	if err != nil {
 		return 0, false, err
 	}
+
 	for _, l := range strings.Split(string(table), "\n")[1:] {
 		f := strings.Fields(l)
 		if len(f) < 10 || f[3] != "01" || !inodes[f[9]] {
 			continue
 		}
+
 		_, hexPort, _ := strings.Cut(f[2], ":")
 		port, err := strconv.ParseUint(hexPort, 16, 16)
 		if err != nil {
 			return 0, false, err
 		}
+
 		for i, n := range nodes {
 			if strings.HasSuffix(n.BusAddr, ":"+strconv.FormatUint(port, 10)) {
 				return i, true, nil
 			}
 		}
 	}
+
 	return 0, false, nil
 }

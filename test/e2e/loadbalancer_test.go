@@ -58,6 +58,7 @@ func TestLoadBalancer(t *testing.T) {
 	if !on {
 		return
 	}
+
 	guest.Require(t)
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "nginx")
@@ -75,6 +76,7 @@ func embeddedHubs(t *testing.T, n *guest.Network, cfg site.Config) (*rig, string
 	for _, n := range r.site.Nodes {
 		flags += " --bus " + n.BusURL()
 	}
+
 	return r, flags
 }
 
@@ -85,6 +87,7 @@ func rabbitMQ(t *testing.T, n *guest.Network, cfg site.Config) (*rig, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cfg.Bus = fmt.Sprintf("amqp://orchestrator@%s:%d", n.Address, ports[0])
 	cfg.BusPasswordFile = rabbittest.PasswordFile(t)
 	r := startSite(t, cfg)
@@ -94,6 +97,7 @@ func rabbitMQ(t *testing.T, n *guest.Network, cfg site.Config) (*rig, string) {
 		Prefix: cfg.Prefix,
 		Auth:   "http://" + r.site.Nodes[0].Admin + "/bus/auth",
 	})
+
 	return r, " --bus " + b.AgentURL
 }
 
@@ -111,6 +115,7 @@ func loadBalancer(
 		Prefix: []string{"ip", "netns", "exec", n.Name},
 		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
+
 	r := &lbRig{rig: base, net: n}
 	t.Logf("%-30s %6.2f s", "nodes and bus", time.Since(at).Seconds())
 	first := r.serve("first")
@@ -146,6 +151,7 @@ func (r *lbRig) steps(all ...step) {
 		if r.t.Failed() {
 			r.t.Fatalf("the test ends after the step %q", s.name)
 		}
+
 		r.t.Logf("%-30s %6.2f s", s.name, time.Since(at).Seconds())
 	}
 }
@@ -157,6 +163,7 @@ func (r *lbRig) handle(h http.Handler) string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	server := &http.Server{Handler: h}
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(l) }()
@@ -164,6 +171,7 @@ func (r *lbRig) handle(h http.Handler) string {
 		server.Close()
 		<-ended
 	})
+
 	return l.Addr().String()
 }
 
@@ -185,6 +193,7 @@ func (r *lbRig) startAgent(flags string) {
 			r.t.Logf("== agent and nginx\n%s", out)
 		}
 	})
+
 	r.waitState(lbHost, model.HostReady)
 }
 
@@ -206,10 +215,12 @@ func (r *lbRig) importLB(dir string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(filepath.Join(dir, "files", "nginx.conf"))
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.application(doc, map[string]string{"nginx.conf": string(text)})
 	var got []byte
 	r.call(client.Op{
@@ -218,6 +229,7 @@ func (r *lbRig) importLB(dir string) {
 		Params: r.params("app",
 			lbApp, "file", "nginx.conf"),
 	}, &got)
+
 	if !bytes.Equal(got, text) {
 		r.t.Fatalf("the template was changed:\n%s", got)
 	}
@@ -233,22 +245,27 @@ func (r *lbRig) installLB(dir, upstream string) {
 		"application": lbApp,
 		"settings":    []any{map[string]any{"key": "upstream", "value": []string{upstream}}},
 	}
+
 	r.call(client.Op{Name: "host.applications.create", Params: r.params("host", lbHost), Body: body}, nil)
 	changes := r.waitForChanges(lbHost)
 	if c := changes[len(changes)-1]; c.Failed() {
 		r.t.Fatalf("the installation failed: %s", describe(c))
 	}
+
 	r.waitState(lbHost, model.HostReady)
 	r.checkResponse("first")
+
 	// Debian starts nginx during the installation of the package, before Muster writes the file.
 	started := r.activeSince()
 	written := r.modified()
 	if started < written {
 		r.t.Errorf("nginx was started at %d µs and its file written at %d µs: it was not restarted", started, written)
 	}
+
 	if out, _ := r.guest.Run("systemctl", "is-enabled", "nginx"); strings.TrimSpace(out) != "enabled" {
 		r.t.Errorf("nginx is %s, expected enabled", out)
 	}
+
 	if out := r.guest.MustRun(r.t, "ps", "-C", "nginx", "-o", "user="); !slices.Contains(strings.Fields(out), "nginx") {
 		r.t.Errorf("nginx runs as %q, expected a worker of the declared user", out)
 	}
@@ -263,6 +280,7 @@ func (r *lbRig) get() (string, error) {
 			DialContext:       func(context.Context, string, string) (net.Conn, error) { return r.guest.Dial("127.0.0.1:80") },
 		},
 	}
+
 	resp, err := c.Get("http://" + lbHost + "/")
 	if err != nil {
 		return "", err
@@ -298,6 +316,7 @@ func (r *lbRig) property(name string) int64 {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return n
 }
 
@@ -311,6 +330,7 @@ func (r *lbRig) modified() int64 {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return info.ModTime().UnixMicro()
 }
 
@@ -332,14 +352,17 @@ func (r *lbRig) changeUpstream(upstream string) {
 	if len(after) != len(before)+1 {
 		r.t.Fatalf("%d changes were queued, expected one", len(after)-len(before))
 	}
+
 	c := after[len(after)-1]
 	var did []string
 	for _, t := range c.Tasks {
 		did = append(did, fmt.Sprintf("%s: %s", t.Description, t.Status))
 	}
+
 	if want := []string{"Update file nginx.conf: OK", "Restart service nginx: OK"}; !slices.Equal(did, want) {
 		r.t.Errorf("the change did %q, expected %q", did, want)
 	}
+
 	r.checkResponse("second")
 	written := r.modified()
 	started := r.activeSince()
@@ -347,6 +370,7 @@ func (r *lbRig) changeUpstream(upstream string) {
 		r.t.Errorf("the setting changed at %d, the file was written at %d, nginx started at %d",
 			at.UnixMicro(), written, started)
 	}
+
 	if n := r.starts() - starts; n != 1 {
 		r.t.Errorf("nginx was started %d times, expected once", n)
 	}
@@ -360,6 +384,7 @@ func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.ComplianceE
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	op := client.Op{Name: "host.compliance.show", Params: r.params("host", lbHost, "app", lbApp, "type", kind, "id", name)}
 	err = poll.Wait(r.ctx, "the compliance error of "+name, limit, func(ctx context.Context) (bool, error) {
 		err := c.Call(ctx, op, &e)
@@ -368,6 +393,7 @@ func (r *lbRig) waitForDrift(at time.Time, kind, name string) (model.ComplianceE
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	elapsed := time.Since(at)
 	r.t.Logf("the drift of %s was reported after %s", name, elapsed.Round(time.Millisecond))
 	r.waitState(lbHost, model.HostError)
@@ -390,6 +416,7 @@ func (r *lbRig) runLiveAction(op, key, name string) {
 	if c := changes[len(changes)-1]; c.Failed() {
 		r.t.Errorf("%s failed: %s", op, describe(c))
 	}
+
 	r.waitState(lbHost, model.HostReady)
 	r.checkCompliant()
 }
@@ -420,12 +447,15 @@ func (r *lbRig) serviceDrifts() {
 		if err := errors.Join(json.Unmarshal(e.CurrentState, &is), json.Unmarshal(e.ExpectedState, &should)); err != nil {
 			r.t.Fatal(err)
 		}
+
 		if is.Running == nil || *is.Running || should.Running == nil || !*should.Running {
 			r.t.Errorf("observed %s, expected %s", e.CurrentState, e.ExpectedState)
 		}
+
 		r.runLiveAction("host.applications.services."+repair, "svc", "nginx")
 		r.checkResponse("second")
 	}
+
 	r.checkDriftTime("the service", best)
 }
 
@@ -434,6 +464,7 @@ func (r *lbRig) fileDrifts() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	best := limit
 	for tries := 0; best > driftLimit && tries < 4; tries++ {
 		at := time.Now()
@@ -443,12 +474,15 @@ func (r *lbRig) fileDrifts() {
 		if bytes.Equal(e.CurrentState, e.ExpectedState) || len(e.CurrentState) < 3 {
 			r.t.Errorf("observed %s, expected %s", e.CurrentState, e.ExpectedState)
 		}
+
 		r.runLiveAction("host.applications.files.update", "file", "nginx.conf")
 		if now, err := os.ReadFile(filepath.Join(r.guest.Root, lbConf)); err != nil || !bytes.Equal(now, good) {
 			r.t.Errorf("the file was not repaired: %v\n%s", err, now)
 		}
+
 		r.checkResponse("second")
 	}
+
 	r.checkDriftTime("the file", best)
 }
 
@@ -465,6 +499,7 @@ func (r *lbRig) switchService() {
 			r.t.Errorf("after %s nginx is %s at boot and %s now", s.verb, strings.TrimSpace(boot), strings.TrimSpace(now))
 		}
 	}
+
 	r.checkResponse("second")
 }
 
@@ -483,6 +518,7 @@ func (r *lbRig) badResources() {
 			Params: r.params("host", lbHost),
 			Body:   map[string]string{"application": c.name},
 		}, nil)
+
 		changes := r.waitForChanges(lbHost)
 		last := changes[len(changes)-1]
 		text := describe(last)
@@ -491,15 +527,18 @@ func (r *lbRig) badResources() {
 		} else {
 			r.t.Logf("%s: %s", c.name, last.Tasks[0].Error)
 		}
+
 		r.call(client.Op{Name: "host.applications.delete", Params: r.params("host", lbHost, "app", c.name)}, nil)
 		changes = r.waitForChanges(lbHost)
 		if changes[len(changes)-1].Failed() {
 			r.t.Errorf("%s cannot be uninstalled: %s", c.name, describe(changes[len(changes)-1]))
 		}
 	}
+
 	if _, err := os.Stat(filepath.Join(r.guest.Root, "etc/no-owner")); !errors.Is(err, fs.ErrNotExist) {
 		r.t.Errorf("the file without an owner exists: %v", err)
 	}
+
 	r.waitState(lbHost, model.HostReady)
 	r.checkCompliant()
 	r.checkResponse("second")
@@ -515,6 +554,7 @@ func (r *lbRig) reboot() {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.checkInboundBlocked()
 	best := limit
 	for tries := 0; best > driftLimit && tries < 4; tries++ {
@@ -522,5 +562,6 @@ func (r *lbRig) reboot() {
 		best = min(best, elapsed)
 		r.runLiveAction("host.applications.services.update", "svc", "nginx")
 	}
+
 	r.checkDriftTime("the service after the reboot", best)
 }

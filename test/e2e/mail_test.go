@@ -100,6 +100,7 @@ plain:
 	if err := os.WriteFile(filepath.Join(m.dir, "exim.conf"), []byte(conf), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	return m
 }
 
@@ -110,6 +111,7 @@ func writeCertificate(t *testing.T, dir, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert := &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		NotAfter:              time.Now().Add(time.Hour),
@@ -118,14 +120,17 @@ func writeCertificate(t *testing.T, dir, address string) {
 		IPAddresses:           []net.IP{net.ParseIP(address)},
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	priv, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for name, block := range map[string]*pem.Block{
 		"cert.pem": {Type: "CERTIFICATE", Bytes: der},
 		"key.pem":  {Type: "PRIVATE KEY", Bytes: priv},
@@ -146,6 +151,7 @@ func (m *mailHost) start() {
 			return false, err
 		}
 		defer c.Close()
+
 		var b [4]byte
 		_, err = io.ReadFull(c, b[:])
 		return string(b[:]) == "220 ", err
@@ -172,18 +178,22 @@ func (m *mailHost) messages(words string) (out []message) {
 		if err != nil {
 			m.t.Fatal(err)
 		}
+
 		l, err := mail.ReadMessage(bytes.NewReader(b))
 		if err != nil {
 			m.t.Fatalf("%v\n%s", err, b)
 		}
+
 		body, err := io.ReadAll(base64.NewDecoder(base64.StdEncoding, l.Body))
 		if err != nil {
 			m.t.Fatalf("%v\n%s", err, b)
 		}
+
 		if strings.Contains(string(body), words) {
 			out = append(out, message{l.Header, string(body)})
 		}
 	}
+
 	return out
 }
 
@@ -198,6 +208,7 @@ func (m *mailHost) waitForMessage(to, words string) message {
 		log, _ := os.ReadFile(filepath.Join(m.dir, "mainlog"))
 		m.t.Fatalf("%v\n%s", err, log)
 	}
+
 	return got[0]
 }
 
@@ -213,6 +224,7 @@ func TestMail(t *testing.T) {
 	if err := os.WriteFile(pw, []byte(mailPassword+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) }
 	r := mailRig{
 		http: &http.Client{Transport: &http.Transport{DialContext: dial}},
@@ -228,6 +240,7 @@ func TestMail(t *testing.T) {
 			},
 		}),
 	}
+
 	for _, bad := range [][2]string{
 		{"anna", "anna@example.org\r\nBcc: eve@example.org"}, {"anna", "anna@example.org, eve@example.org"},
 		{"anna", "Anna <anna@example.org>"},
@@ -238,9 +251,11 @@ func TestMail(t *testing.T) {
 			t.Errorf("registering %q with %q: %d %s", bad[0], bad[1], status, text)
 		}
 	}
+
 	if status, text := r.register("Zoë <x>, \"eve@example.org\"", "zoe@example.org"); status != http.StatusOK {
 		t.Fatalf("register: %d %s", status, text)
 	}
+
 	got := m.waitForMessage("zoe@example.org", "muster account confirm")
 	r.checkHeader(got, "zoe@example.org")
 	r.confirm(got, "Zoë <x>, \"eve@example.org\"")
@@ -251,6 +266,7 @@ func TestMail(t *testing.T) {
 		"value":           `{"to": "ops@example.org"}`,
 		"notifiableViews": []any{map[string]any{"actionType": "compError", "active": true}},
 	}
+
 	r.call(client.Op{Name: "notifications.create", Params: r.params(), Body: channel}, nil)
 	m.stop()
 	r.call(client.Op{Name: "notifications.run", Params: r.params("chan", "ops")}, nil)
@@ -258,6 +274,7 @@ func TestMail(t *testing.T) {
 		!strings.Contains(text, "try again") {
 		t.Errorf("register without the mail server: %d %s", status, text)
 	}
+
 	r.waitForFailedDelivery("ops")
 	m.start()
 	asked := m.waitForMessage("ops@example.org", "this code")
@@ -269,19 +286,23 @@ func TestMail(t *testing.T) {
 	if status, text := r.register("ben", "ben@example.org"); status != http.StatusOK {
 		t.Fatalf("register again: %d %s", status, text)
 	}
+
 	last := m.waitForMessage("ben@example.org", "muster account confirm")
 	r.confirm(last, "ben")
 	if n := len(m.messages("Somebody")) + len(m.messages("this code")); n != 3 || len(m.messages("Zoë")) > 0 {
 		t.Errorf("%d messages, expected one for each registration and one that asks for consent, without the name of the account", n)
 	}
+
 	if status, _ := r.register("carl", "nobody@example.org"); status != http.StatusServiceUnavailable {
 		t.Errorf("an address that the mail server refuses: %d", status)
 	}
+
 	r.site.Nodes[0].DumpGoroutines()
 	log, err := os.ReadFile(r.site.Nodes[0].Log)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, secret := range []string{
 		mailPassword, base64.StdEncoding.EncodeToString([]byte("\x00muster\x00" + mailPassword)),
 		tokenOf(got), tokenOf(last), accountPassword,
@@ -307,18 +328,21 @@ func (r mailRig) register(name, address string) (status int, text string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	err = poll.Wait(r.ctx, "the rate limit to allow a registration", limit, func(ctx context.Context) (bool, error) {
 		req, err := http.NewRequestWithContext(ctx, http.MethodPost,
 			r.site.Nodes[0].API()+"/account/_register", bytes.NewReader(body))
 		if err != nil {
 			return false, err
 		}
+
 		req.Header.Set("Content-Type", "application/json")
 		resp, err := r.http.Do(req)
 		if err != nil {
 			return false, err
 		}
 		defer resp.Body.Close()
+
 		b, err := io.ReadAll(resp.Body)
 		status = resp.StatusCode
 		text = string(b)
@@ -327,6 +351,7 @@ func (r mailRig) register(name, address string) (status int, text string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return status, text
 }
 
@@ -336,6 +361,7 @@ func tokenOf(l message) string {
 	if found := tokenLine.FindStringSubmatch(l.text); found != nil {
 		return found[1]
 	}
+
 	return ""
 }
 
@@ -358,11 +384,13 @@ func (r *rig) checkHeader(l message, to string) {
 		"Content-Transfer-Encoding", "Auto-Submitted", "Message-Id",
 		"Return-Path", "Envelope-To", "Received",
 	}
+
 	for name := range l.header {
 		if !slices.Contains(known, name) {
 			r.t.Errorf("the message has the header field %s: %q", name, l.header[name])
 		}
 	}
+
 	if l.header.Get("To") != "<"+to+">" || l.header.Get("Envelope-To") != to ||
 		!strings.Contains(l.header.Get("Received"), "TLS") || !strings.Contains(l.header.Get("Received"), "esmtpsa") {
 		r.t.Errorf("the message to %s has the header %q", to, l.header)

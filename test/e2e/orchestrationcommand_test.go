@@ -35,8 +35,10 @@ func TestCommandLineFollowsAndControlsRuns(t *testing.T) {
 		if got := r.fileOf("h00", "steps"); got != strings.Join(want, "\n")+"\n" {
 			t.Fatalf("the balancer has done %q, want %q", got, want)
 		}
+
 		r.must(os.Remove(r.dir + "/root-h00/steps"))
 	}
+
 	r.expectMuster(0, 0, "rollout orchestration run upgrade --dry-run", "production/h02\n  1. ", `>>steps' h02`)
 
 	r.putFile("root-h02/broken", "disk full\n")

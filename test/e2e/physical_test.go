@@ -46,10 +46,12 @@ func startPhysical(t *testing.T, nodes int) *platformRig {
 				if i < nodes-1 {
 					return site.Place{}
 				}
+
 				return site.Place{Prefix: append(hv.Prefix(), "env", "MUSTER_PXE_LISTEN="+physicalService)}
 			},
 		}),
 	}
+
 	r.run("platform create metal --driver pxe")
 	r.run("distribution create os --setting kernelParams=report=${_report_url} --setting " +
 		"vmlinuzPath=http://mirror.example/linux")
@@ -65,10 +67,12 @@ func (r *platformRig) request(method, address string) (*http.Response, string) {
 		r.t.Fatal(err)
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return resp, string(body)
 }
 
@@ -88,11 +92,13 @@ func (r *platformRig) waitForOutput(line, part string) (out string) {
 			<-tick
 			return false, nil
 		}
+
 		return true, nil
 	})
 	if err != nil {
 		r.t.Fatalf("%v\n%s", err, out)
 	}
+
 	return out
 }
 
@@ -111,15 +117,18 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	if script := r.askForScript(physicalMAC, claims); !strings.Contains(script, "booting from the disk") {
 		t.Errorf("an unknown machine gets:\n%s", script)
 	}
+
 	out := r.waitForOutput("platform machines metal", "SN-4711")
 	t.Log("\n" + out)
 	if !strings.Contains(out, "Acme?[2J") || !strings.Contains(out, "Rack One") ||
 		!strings.Contains(out, "--setting mac_address="+physicalMAC) {
 		t.Error("the list lacks vendor, product or the next command")
 	}
+
 	if out := r.run("platform show metal --dhcp"); strings.Count(out, "http://"+physicalService+"/boot.ipxe") != 3 {
 		t.Errorf("the lines for DHCP servers are:\n%s", out)
 	}
+
 	r.run("organization create neighbor")
 	r.run("platform create metal --driver pxe -O neighbor")
 	r.refused("platform machines metal -O neighbor", "--platform-allow")
@@ -132,6 +141,7 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	if err := r.site.Nodes[0].Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitForOutput("platform machines metal", "SN-4711")
 
 	r.run("host create web1 --platform metal --distribution os --setting mac_address=" + physicalMAC)
@@ -140,6 +150,7 @@ func TestUnknownMachineIsListedOnEveryNodeAndBecomesAHost(t *testing.T) {
 	if out := r.waitForOutput("platform machines metal", r.site.Env+"/web1"); strings.Contains(out, "unknown") {
 		t.Errorf("the machine of a host is still unknown:\n%s", out)
 	}
+
 	r.waitInstance("web1", "turn the machine on")
 	if script := r.askForScript(physicalMAC, ""); !strings.Contains(script, "http://mirror.example/linux") {
 		t.Errorf("the host's machine gets:\n%s", script)
@@ -154,6 +165,7 @@ func checkISO(r *platformRig) {
 		!strings.Contains(image, "chain http://"+physicalService) || strings.Contains(image, secret) {
 		r.t.Errorf("/gpxe: status %d, Content-Length %d, %.100q", resp.StatusCode, resp.ContentLength, image)
 	}
+
 	for _, bad := range []string{
 		good + "x", strings.TrimSuffix(good, secret), strings.Replace(good, "access_key=", "access_key=x", 1),
 		strings.Replace(good, "=demo", "=nobody", 1),
@@ -163,6 +175,7 @@ func checkISO(r *platformRig) {
 			r.t.Errorf("%s: status %d", bad, resp.StatusCode)
 		}
 	}
+
 	r.request("POST", good)
 	if log, err := os.ReadFile(filepath.Join(r.site.Nodes[0].Dir, "log")); err != nil ||
 		strings.Contains(string(log), secret) {
@@ -176,6 +189,7 @@ func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 		t.Log("to run this test, set MUSTER_TEST_PROVISION=long")
 		return
 	}
+
 	r := startPhysical(t, 1)
 	r.waitForOutput("platform show metal --dhcp", "dnsmasq")
 	_, image := r.request("GET", r.isoURL("demo"))
@@ -187,8 +201,10 @@ func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Minute)
 	defer cancel()
+
 	qemu := r.hv.Command(ctx, "qemu-system-x86_64", "-accel", "tcg", "-m", "256",
 		"-nographic", "-device", "isa-debug-exit,iobase=0xf4",
 		"-cdrom", r.dir+"/boot.iso", "-drive", "format=raw,file="+r.dir+"/disk", "-boot", "order=d",
@@ -199,6 +215,7 @@ func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 	if qemu.ProcessState.ExitCode() != 43 {
 		t.Fatalf("the disk did not boot: %v\n%q", err, console)
 	}
+
 	out := r.waitForOutput("platform machines metal", physicalMAC)
 	t.Log("\n" + out)
 	if !strings.Contains(out, "SN 4711") || !strings.Contains(out, "Acme & Sons") || !strings.Contains(out, "Rack One") {
@@ -213,11 +230,13 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	f := bmctest.NewFakeRedfishOn(t, listener)
 	f.Update(func(m *bmctest.Machine) {
 		m.On = true
 		m.Password = "changed-s3cret"
 	})
+
 	waitBMC := func(what string, done func(bmctest.Machine) bool) {
 		t.Helper()
 		if err := poll.Wait(r.ctx, what, limit, func(context.Context) (bool, error) {
@@ -226,10 +245,12 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 			t.Fatalf("%v: %+v\n%s", err, f.Machine(), r.run("host timeline web1"))
 		}
 	}
+
 	settings := []string{"--setting", "mac_address=" + physicalMAC}
 	for key, value := range f.Settings() {
 		settings = append(settings, "--setting", key+"="+value)
 	}
+
 	r.run("host create web1 --platform metal --distribution os", settings...)
 	setPassword := func(password string) { r.run("setting set power.password " + password + " --host web1") }
 	r.refused("machine provision web1", "power.password")
@@ -250,6 +271,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 		m.Status = 0
 		m.Password = bmctest.Password
 	})
+
 	r.request("POST", report+"/done")
 	r.waitInstance("web1", "power.password")
 	setPassword(bmctest.Password)
@@ -266,6 +288,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 			t.Errorf("no query of %s has failed", verb)
 		}
 	}
+
 	r.run("machine destroy web1")
 	r.run("host delete web1")
 	r.waitForWork("the destruction", noWork)
@@ -273,6 +296,7 @@ func TestProvisioningControlsPowerAndBootDeviceOfFakeRedfish(t *testing.T) {
 		strings.Join(m.Resets, " ") != "PowerCycle GracefulShutdown On ForceOff" {
 		t.Errorf("the BMC has %+v", m)
 	}
+
 	timeline := r.run("host timeline web1")
 	t.Log("\n" + timeline)
 	if strings.Contains(timeline, "s3cret") {
@@ -288,5 +312,6 @@ func reportURL(r *platformRig, script string) string {
 	if !ok {
 		r.t.Fatalf("the machine gets:\n%s", script)
 	}
+
 	return strings.Fields(rest)[0]
 }

@@ -45,6 +45,7 @@ func startProcedureRig(t *testing.T) *procedureRig {
 			<-req.Context().Done()
 		}
 	}))
+
 	t.Cleanup(receiver.Close)
 	r.rig = startSite(t, site.Config{Nodes: 3, Args: []string{"--webhook-allow", "127.0.0.0/8"}})
 	r.startHosts(3)
@@ -62,6 +63,7 @@ func startProcedureRig(t *testing.T) *procedureRig {
 			},
 		}, nil)
 	}
+
 	r.call(client.Op{Name: "orchestrations.create", Params: r.params(), Body: json.RawMessage(rollingUpgrade)}, nil)
 	return r
 }
@@ -80,6 +82,7 @@ func (r *procedureRig) leader() int {
 		leader, err = r.site.Leader(r.ctx)
 		return err == nil
 	})
+
 	return leader
 }
 
@@ -94,6 +97,7 @@ func (r *procedureRig) expectLogs(balancer string, first, second int) {
 		if got := r.fileOf(host, "log"); got != want {
 			r.t.Fatalf("%s has run %q, want %q", host, got, want)
 		}
+
 		r.putFile("root-"+host+"/log", "")
 	}
 }
@@ -114,6 +118,7 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 		Body: json.RawMessage(`{"name": "release", "stages": [{"name": "all", "steps": [
 		{"name": "1", "webhook": "before"}, {"name": "2", "orchestration": "roll"}, {"name": "3", "webhook": "silent"}, {"name": "4", "webhook": "after"}]}]}`),
 	}, nil)
+
 	var run model.PipelineContext
 	r.call(client.Op{Name: "pipelines.run", Params: r.params("pipe", "release")}, &run)
 	path := r.params("pipe", "release", "ctx", run.UUID)
@@ -139,6 +144,7 @@ func TestNoStepOfAPipelineRunsTwiceWhenTheLeaderIsKilled(t *testing.T) {
 	if !strings.Contains(run.Error, "step all/3") { // on a slow machine the call has timed out before the kill
 		t.Fatalf("the run has failed with %q", run.Error)
 	}
+
 	t.Log(run.Error)
 	r.call(client.Op{Name: "pipelines.contexts.restart", Params: path, Body: model.RestartRequest{SkipError: true}}, nil)
 	await(model.RunStopped)
@@ -165,6 +171,7 @@ func (r *procedureRig) comodit(dir string, node int, args ...string) *running {
 		rig: r.rig,
 		cmd: exec.CommandContext(ctx, "/usr/bin/python3", append([]string{filepath.Join(dir, "comodit")}, args...)...),
 	}
+
 	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append(os.Environ(), "HOME="+home,
 		"PYTHONPATH="+dir, "PYTHONDONTWRITEBYTECODE=1"), p, p
 	r.must(p.cmd.Start())
@@ -186,6 +193,7 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
 		return
 	}
+
 	t.Parallel()
 	r := startProcedureRig(t)
 	node := (r.leader() + 1) % 3
@@ -193,6 +201,7 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 		return r.comodit(dir, node,
 			append(strings.Fields("organizations "+strings.ReplaceAll(line, "ORG", r.site.Org)), more...)...)
 	}
+
 	shows := func(id, status string) {
 		t.Helper()
 		r.until("the status "+status, func() bool {
@@ -233,9 +242,11 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 		Params: r.params(),
 		Body:   json.RawMessage(`{"name": "release", "stages": [{"name": "all"}]}`),
 	}, nil)
+
 	for _, step := range []string{`"1", "webhook": "before"`, `"2", "orchestration": "roll"`, `"3", "webhook": "after"`} {
 		comodit("pipelines stages steps add ORG release all -j", `{"name": `+step+`}`).ends(0, "Name: ")
 	}
+
 	t.Log(comodit("pipelines actions run ORG release --wait").ends(1,
 		"pipeline release in error for stage all and step 2"))
 	r.expectLogs(wholeUpgrade[:len(wholeUpgrade)-len("in h02\n")], 1, 1)
@@ -251,6 +262,7 @@ func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLea
 	if out := waiting.ends(0); strings.TrimSpace(out) != "" {
 		t.Errorf("the client has printed %s", out)
 	}
+
 	r.expectLogs(wholeUpgrade, 1, 1)
 	if r.called() != "before before after" {
 		t.Errorf("the webhooks %q were called", r.called())

@@ -34,6 +34,7 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	if err := errors.Join(agent.Stop(), agent.Start()); err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitInstance("web1", "RUNNING agent Up")
 	r.virsh("test", "suspend "+uuid(old))
 	r.waitInstance("web1", "PAUSED")
@@ -47,12 +48,14 @@ func TestDomainDeletedByHandIsReportedAndReplaced(t *testing.T) {
 	if err := agent.Stop(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitInstance("web1", "agent Down")
 	r.run("machine provision web1")
 	second := r.waitInstance("web1", awaitsAgent).UUID
 	if out := r.run("platform clean lab --yes"); !strings.Contains(out, ".disk") {
 		t.Errorf("the disk of the deleted machine was no orphan:\n%s", out)
 	}
+
 	r.wantOnly("test", second)
 	if second == old {
 		t.Error("the new machine has the id of the deleted one")
@@ -88,6 +91,7 @@ func TestProvisionListsAllProblemsAndCreatesNothing(t *testing.T) {
 		r.refused("machine provision web1 "+flag, "is full", "libvirt.network",
 			"missing.qcow2 does not exist", "image.checksum", "provision.timeout")
 	}
+
 	r.waitState("web1", model.HostDefined)
 	r.wantOnly("test")
 }
@@ -100,6 +104,7 @@ func serveImage(t *testing.T, hv *hypervisor.Hypervisor, release <-chan struct{}
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := &httptest.Server{
 		Listener: listener,
 		Config: &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
@@ -113,6 +118,7 @@ func serveImage(t *testing.T, hv *hypervisor.Hypervisor, release <-chan struct{}
 			}
 		})},
 	}
+
 	server.Start()
 	t.Cleanup(server.Close)
 	return server.URL + "/os.img", fmt.Sprintf("sha256:%x", sha256.Sum256(image))
@@ -144,9 +150,11 @@ func TestDestroyDuringCopyLeavesOnlyTheNextMachine(t *testing.T) {
 	if len(images.Items) != 1 || images.Items[0].Overlays != 1 || images.Items[0].Size == 0 {
 		t.Errorf("images: %+v", images.Items)
 	}
+
 	if out := r.run("platform clean vms --yes"); !strings.Contains(out, "no orphans") {
 		t.Errorf("clean offers what is in use:\n%s", out)
 	}
+
 	r.run("machine destroy web1")
 	r.waitForWork("the destruction", noWork)
 	r.run("platform clean vms --yes")
@@ -170,8 +178,10 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		config = append(config, fmt.Sprintf("%s = %q", name, path))
 	}
+
 	r := startOn(t, startHypervisor(t, config...), 1)
 	r.run("platform delete lab")
 	r.run("platform create lab --driver com.guardis.cortex.server.services.provisioning.LibvirtDriver --test",
@@ -182,6 +192,7 @@ func TestCorrectedCredentialsResumeWaitingWork(t *testing.T) {
 			"libvirt.clientCert", certificate)
 		r.set("platform", "settings.update", r.params("plat", "lab", "key", "libvirt.clientKey"), "libvirt.clientKey", key)
 	}
+
 	running := r.provision("web1")
 	stopped := r.provision("web2")
 	r.enroll("web1")
@@ -238,9 +249,11 @@ func TestOrphansOfARestoreAreAdoptedOrCleanedButNothingForeign(t *testing.T) {
 			t.Errorf("%q is missing, or wrongly offered for deletion", line)
 		}
 	}
+
 	if strings.Contains(all, "private") || strings.Contains(all, neighbors) {
 		t.Error("the objects of another organization are listed")
 	}
+
 	r.addHost("needed", "lab", nil)
 	r.refused("machine adopt needed "+uuid(foreign), "is foreign")
 	r.refused("machine adopt needed "+uuid(neighbors), "has nothing with the id")
@@ -274,6 +287,7 @@ func TestTenantReachesNeitherSocketNorNetworkOfTheNode(t *testing.T) {
 	if err == nil || !strings.Contains(out, "is not public") {
 		t.Errorf("%v: %s", err, out)
 	}
+
 	r.wantOnly("test")
 }
 
@@ -287,6 +301,7 @@ func (r *platformRig) forHosts(hosts int, op client.Op) {
 			}
 		})
 	}
+
 	wg.Wait()
 }
 
@@ -300,6 +315,7 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 	for n := range hosts {
 		r.addHost(fmt.Sprint("h", n), "lab", nil)
 	}
+
 	connect("test:///default?socket=/run/absent") // so that all jobs begin at the same moment
 	r.forHosts(hosts, client.Op{Name: "host.instance.set", Body: struct{}{}})
 	connect("test:///default")
@@ -313,9 +329,11 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 					ids = append(ids, m.ID)
 				}
 			}
+
 			return len(ids) >= machines
 		}
 	}
+
 	for _, moment := range []func([]model.Machine) bool{
 		reached(hosts*3/4, "call", "enroll"),
 		reached(10, "enroll"),
@@ -326,12 +344,14 @@ func TestTwoHundredMachinesSurviveThreeLeaderKills(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		r.site.Nodes[leader].Kill()
 		t.Logf("killed the leader at %d domains", len(r.domains("test")))
 		if err := r.site.Nodes[leader].Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	r.waitForWork("all machines to run", reached(hosts, "enroll"))
 	r.wantOnly("test", ids...)
 	t.Logf("%d machines run after %s", len(ids), time.Since(start))

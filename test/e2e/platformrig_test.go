@@ -47,6 +47,7 @@ func startHypervisor(t *testing.T, config ...string) *hypervisor.Hypervisor {
 	if err := holder.ConnectToURI(virt.TestDefault); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = holder.Disconnect() })
 	return hv
 }
@@ -64,6 +65,7 @@ func startOn(t *testing.T, hv *hypervisor.Hypervisor, nodes int) *platformRig {
 			Args:   []string{"--platform-allow", "demo=local,neighbor=local"},
 		}),
 	}
+
 	r.run("platform create lab --driver libvirt --test --setting libvirt.connectUrl=test:///default")
 	return r
 }
@@ -86,6 +88,7 @@ func (r *platformRig) run(line string, more ...string) string {
 	if err != nil {
 		r.t.Fatalf("muster %s: %v\n%s", line, err, out)
 	}
+
 	return out
 }
 
@@ -105,6 +108,7 @@ func (r *platformRig) virsh(driver, line string) string {
 	if err != nil {
 		r.t.Fatalf("virsh %s: %v\n%s", line, err, out)
 	}
+
 	return out
 }
 
@@ -127,6 +131,7 @@ func (r *platformRig) wantOnly(driver string, ids ...string) {
 	if got := r.domains(driver); !slices.Equal(got, slices.Sorted(slices.Values(ids))) {
 		r.t.Fatalf("the hypervisor has the domains %v, want %v", got, ids)
 	}
+
 	volumes := r.virsh(driver, "vol-list "+map[string]string{"test": "default-pool", "qemu": "default"}[driver])
 	for _, v := range regexp.MustCompile(`muster-([0-9A-F]{32})\.(\S+)`).FindAllStringSubmatch(volumes, -1) {
 		if v[2] != "gone" && !slices.Contains(ids, v[1]) {
@@ -156,6 +161,7 @@ func (r *platformRig) waitInstance(host, part string) (i model.Instance) {
 	if err != nil {
 		r.t.Fatalf("%v: %+v\n%s", err, i, r.run("host timeline "+host))
 	}
+
 	return i
 }
 
@@ -185,9 +191,11 @@ func (r *platformRig) enroll(host string) (agent *site.Agent) {
 			Prefix:    r.hv.Prefix(),
 		})
 	}
+
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.waitState(host, model.HostReady)
 	return agent
 }
@@ -204,6 +212,7 @@ func (r *platformRig) waitForWork(what string, done func([]model.Machine) bool) 
 		if n := slices.IndexFunc(work.Items, func(m model.Machine) bool { return m.Failed }); n >= 0 {
 			return false, poll.Permanent(errors.New(work.Items[n].Error))
 		}
+
 		return done(work.Items), nil
 	})
 	if err != nil {
@@ -220,8 +229,10 @@ func newCertificates(t *testing.T) (authority, certificate, key string) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
 	}
+
 	caKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // it does not fail with this source
 	leafKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	ca := x509.Certificate{
@@ -230,6 +241,7 @@ func newCertificates(t *testing.T) (authority, certificate, key string) {
 		NotAfter:              time.Now().Add(time.Hour),
 		BasicConstraintsValid: true,
 	}
+
 	leaf := ca
 	ca.IsCA = true
 	ca.KeyUsage = x509.KeyUsageCertSign

@@ -53,6 +53,7 @@ func TestPrintedConfigurationsStart(t *testing.T) {
 		bin+"/muster", bin+"/muster-agent"); err != nil {
 		t.Fatal(err)
 	}
+
 	r.sh(`printf '127.0.0.1 localhost n1 n1.example.com n2.example.com n3.example.com\n' > /etc/hosts
 ip addr add 10.0.0.1/32 dev lo
 printf '#!/bin/sh\nexit 101\n' > /usr/sbin/policy-rc.d; chmod 755 /usr/sbin/policy-rc.d
@@ -66,20 +67,24 @@ rm /usr/sbin/policy-rc.d`)
 		if (b.Kind != "ini" && b.Kind != "haproxy") || b.File == rabbitConfig {
 			continue
 		}
+
 		do, ok := start[b.File]
 		if !ok {
 			t.Errorf("%s: nothing here starts the configuration %q: add how to", b, b.File)
 			continue
 		}
+
 		r.write(b.File, b.Text)
 		at = time.Now()
 		do(b)
 		t.Logf("%-50s %6.2f s", b.File, time.Since(at).Seconds())
 		started++
 	}
+
 	if started != len(start) {
 		t.Errorf("%d configurations were started, expected %d", started, len(start))
 	}
+
 	r.startAgent()
 }
 
@@ -93,6 +98,7 @@ func (r *printedRig) sh(script string) string {
 	if err != nil {
 		r.t.Fatalf("%v\n%s\nprints\n%s", err, script, out)
 	}
+
 	return string(out)
 }
 
@@ -105,6 +111,7 @@ func (r *printedRig) page(begin string) {
 			return
 		}
 	}
+
 	r.t.Fatalf("no page has commands that begin with %q", begin)
 }
 
@@ -113,10 +120,12 @@ func (r *printedRig) write(name, text string) {
 	if err := os.MkdirAll(filepath.Join(r.guest.Root, filepath.Dir(name)), 0o755); err != nil {
 		r.t.Fatal(err)
 	}
+
 	file := filepath.Join(r.t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.guest.Put(r.t, file, name, 0o644)
 }
 
@@ -162,6 +171,7 @@ func (r *printedRig) startHAProxy(config pages.Block) {
 	if !found || !hasTLS {
 		r.t.Fatalf("%s: no line has %q and %q", config, plain, mark)
 	}
+
 	r.sh("openssl req -x509 -newkey rsa:2048 -nodes -days 1 -subj /CN=n1.example.com -out c.pem -keyout k.pem 2>&1; " +
 		"cat c.pem k.pem > /etc/haproxy/muster.pem")
 	r.write("/root/tls.cfg", strings.Replace(config.Text, line, tls, 1))
@@ -207,6 +217,7 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 			agent = strings.Fields(text)
 		}
 	}
+
 	r := startSite(t, site.Config{
 		Nodes:           1,
 		Host:            n.Address,
@@ -215,15 +226,18 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 		BusPasswordFile: settings["bus-password-file"],
 		Dial:            func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
+
 	config = strings.ReplaceAll(config, "muster-admin:8003", r.site.Nodes[0].Admin)
 	b := rabbittest.StartAt(t, rabbittest.Options{Host: n.Address, Port: 5672, Prefix: inNetwork, Config: config})
 	for _, script := range users {
 		b.Shell(t, script)
 	}
+
 	i := slices.Index(agent, "--bus")
 	if len(users) == 0 || i < 0 || !strings.HasPrefix(agent[i+1], "amqps://") {
 		t.Fatalf("the page lacks the broker's users, or an agent that uses TLS: %q, %q", users, agent)
 	}
+
 	_, err := r.site.StartAgent(site.AgentConfig{
 		Host:      "web1",
 		TokenFile: r.enrollToken(1),
@@ -234,5 +248,6 @@ func TestPrintedRabbitMQConfigurationStarts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState("web1", model.HostReady)
 }

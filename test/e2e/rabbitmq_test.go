@@ -30,21 +30,25 @@ func (r *killRig) queryMachine(root string) {
 	if err := os.WriteFile(filepath.Join(root, "large"), []byte(text), 0o600); err != nil {
 		r.t.Fatal(err)
 	}
+
 	var got []byte
 	op := client.Op{
 		Name:   "host.instance.files.show",
 		Params: r.params("host", "victim"),
 		Query:  url.Values{"path": {"/large"}},
 	}
+
 	r.call(op, &got)
 	if string(got) != text {
 		r.t.Errorf("a file of the machine: %d bytes of %d", len(got), len(text))
 	}
+
 	var status struct{ Status map[string]float64 }
 	op = client.Op{
 		Name:   "host.instance.status.show",
 		Params: r.params("host", "victim", "coll", "hosts", "sensor", "uptime"),
 	}
+
 	r.call(op, &status)
 	if status.Status["uptime"] <= 0 {
 		r.t.Errorf("a sensor of the machine: %v", status)
@@ -63,19 +67,23 @@ func (r *killRig) discoverThrough(broker string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	var pending spec.List[spec.PendingMachine]
 	poll.Until(r.t, "the pending machine", func() bool {
 		r.call(client.Op{Name: "discovery.machines.list", Params: r.params()}, &pending)
 		return len(pending.Items) == 1
 	})
+
 	if pending.Items[0].Address != "" {
 		r.t.Errorf("the machine has the address %s", pending.Items[0].Address)
 	}
+
 	r.call(client.Op{
 		Name:   "discovery.accept",
 		Params: r.params(),
 		Body:   spec.AcceptRequest{Codes: []string{pending.Items[0].Code}},
 	}, nil)
+
 	poll.Until(r.t, "the identity of the accepted machine", func() bool {
 		id, _ := agent.ReadIdentity(a.State)
 		return id != nil
@@ -92,11 +100,13 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &killRig{rig: startSite(t, site.Config{
 		Nodes:           1,
 		Bus:             fmt.Sprintf("amqp://orchestrator@127.0.0.1:%d", ports[0]),
 		BusPasswordFile: rabbittest.PasswordFile(t),
 	})}
+
 	b := rabbittest.StartAt(t, rabbittest.Options{Port: ports[0], Auth: "http://" + r.site.Nodes[0].Admin + "/bus/auth"})
 	a, err := r.site.StartAgent(site.AgentConfig{
 		Host:      "victim",
@@ -107,6 +117,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.agent = a
 	r.waitState("victim", model.HostReady)
 	var id *agent.Identity
@@ -114,6 +125,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 		id, _ = agent.ReadIdentity(a.State)
 		return id != nil
 	})
+
 	checkTap := r.tapBroker(b.URL, id.Agent)
 	r.queryMachine(a.Root)
 	r.expectMuster(0, 0, "inventory run facts -n victim --full --wait", "kernelName: linux")
@@ -123,12 +135,14 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 			texts[name] = strings.Replace(text, "\n", "\nwhile [ ! -e go ]; do sleep 0.05; done\n", 1)
 		}
 	}
+
 	gate := filepath.Join(a.Root, "go")
 	open := func() {
 		if err := os.WriteFile(gate, nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	open()
 	r.application(doc, texts)
 	r.install("victim", "lines")
@@ -142,11 +156,14 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 		for s := range scripts {
 			n += r.lines()[r.expectedLine(strconv.Itoa(s))]
 		}
+
 		return n
 	}
+
 	if err := os.Remove(gate); err != nil {
 		t.Fatal(err)
 	}
+
 	r.round++
 	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
 		"round", strconv.Itoa(r.round))
@@ -155,11 +172,13 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	b.Ctl(t, "stop_app")
 	done := count()
 	if done == scripts {
 		t.Error("the broker stopped after the change was done, so nothing was tested")
 	}
+
 	b.Ctl(t, "reset")
 	open()
 	at := time.Now()
@@ -168,6 +187,7 @@ func TestRabbitMQLostMidChange(t *testing.T) {
 	if last := changes[len(changes)-1]; last.Failed() {
 		t.Errorf("the change failed: %s", describe(last))
 	}
+
 	r.check(r.round)
 	t.Logf("%d of %d lines were written when the broker stopped; the change was done %.1f s after the broker's restart",
 		done, scripts, time.Since(at).Seconds())
@@ -185,10 +205,12 @@ func (r *killRig) cancelChanges() {
 			r.t.Fatal(err)
 		}
 	}
+
 	c, err := r.site.Client(0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	for i := range scripts { // each step writes its line, then waits for a file
 		name := fmt.Sprintf("s%d.sh", i)
 		text := fmt.Sprintf("#!/bin/sh\necho ${round} %d >> lines\nwhile [ ! -e go%d ]; do sleep 0.05; done\n", i, i)
@@ -197,6 +219,7 @@ func (r *killRig) cancelChanges() {
 			r.t.Fatal(err)
 		}
 	}
+
 	r.waitForChanges("victim")
 	first := r.round + 1
 	next := r.round + 2
@@ -205,6 +228,7 @@ func (r *killRig) cancelChanges() {
 		r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
 			"round", strconv.Itoa(round))
 	}
+
 	line := func(round, step int) int { return r.lines()[fmt.Sprintf("%d %d", round, step)] }
 	wait := func(what string, ok func() bool) {
 		r.t.Helper()
@@ -212,6 +236,7 @@ func (r *killRig) cancelChanges() {
 			r.t.Fatal(err)
 		}
 	}
+
 	open(0)
 	wait("the second step to begin", func() bool { return line(first, 1) == 1 })
 	list, err := c.ListChanges(r.ctx, r.site.Org, r.site.Env, "victim")
@@ -219,6 +244,7 @@ func (r *killRig) cancelChanges() {
 	if err != nil || len(pending) != 2 {
 		r.t.Fatalf("the pending changes: %+v, %v", pending, err)
 	}
+
 	num := func(k int) map[string]string {
 		return r.params("host", "victim", "num", strconv.Itoa(pending[k].OrderNum))
 	}
@@ -228,6 +254,7 @@ func (r *killRig) cancelChanges() {
 	if ended.Pending() || !ended.Failed() {
 		r.t.Errorf("a change that was canceled before its start: %s", describe(ended))
 	}
+
 	r.call(client.Op{Name: "host.changes.cancel", Params: num(0)}, nil)
 	wait("the agent to receive the cancellation", func() bool {
 		return strings.Contains(r.agent.Tail(), "the order was canceled")
@@ -235,6 +262,7 @@ func (r *killRig) cancelChanges() {
 	for i := range scripts {
 		open(i)
 	}
+
 	r.waitForChanges("victim")
 	r.call(client.Op{Name: "host.changes.show", Params: num(0)}, &ended)
 	for step := range scripts {
@@ -242,21 +270,25 @@ func (r *killRig) cancelChanges() {
 		if step <= 1 { // the second step was running when the agent received the cancellation
 			want = 1
 		}
+
 		if got := line(first, step); got != want || line(next, step) != 0 {
 			r.t.Errorf("step %d: %d lines of the change that was canceled while it ran, expected %d, "+
 				"and %d of the one that was canceled before its start: %s",
 				step, got, want, line(next, step), describe(ended))
 		}
 	}
+
 	if !ended.Failed() || ended.Pending() {
 		r.t.Errorf("the change that was canceled while it ran: %s", describe(ended))
 	}
+
 	r.round++
 	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"),
 		"round", strconv.Itoa(r.round))
 	if changes := r.waitForChanges("victim"); changes[len(changes)-1].Failed() {
 		r.t.Errorf("the change after both: %s", describe(changes[len(changes)-1]))
 	}
+
 	for step := range scripts {
 		if line(r.round, step) != 1 {
 			r.t.Errorf("step %d of the change after both: %d lines", step, line(r.round, step))

@@ -18,10 +18,12 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 		t.Log("switched off: set MUSTER_RELEASE to targets of make release, such as linux_amd64")
 		return
 	}
+
 	root, err := filepath.Abs(repository)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	sh := func(script string) string {
 		t.Helper()
@@ -32,8 +34,10 @@ func TestReleaseIsReproducibleAndSigned(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", script, err, out)
 		}
+
 		return string(out)
 	}
+
 	sh(`ssh-keygen -q -t ed25519 -N '' -f key; git clone -q "$ROOT" first; umask 077; git clone -q first second`)
 	sh(`make -C first release VERSION=v1.2.0-rc.1 &
 find second -name .git -prune -o -exec touch -d yesterday {} +

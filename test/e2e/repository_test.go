@@ -31,14 +31,17 @@ func TestRepository(t *testing.T) {
 		Version: "1.0",
 		Files:   map[string]string{"/usr/bin/only-in-debs": "#!/bin/sh\n"},
 	})
+
 	keys := map[string]string{}
 	for name, repo := range map[string]*guest.Repo{"right": debs, "wrong": other} {
 		text, err := os.ReadFile(repo.Sign(t))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		keys[name] = string(text)
 	}
+
 	n := guest.NewNetwork(t)
 	base, flags := embeddedHubs(t, n, site.Config{
 		Nodes:  1,
@@ -46,6 +49,7 @@ func TestRepository(t *testing.T) {
 		Prefix: []string{"ip", "netns", "exec", n.Name},
 		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return n.Dial(address) },
 	})
+
 	r := &lbRig{rig: base, net: n}
 	const password = "repository-password"
 	files := http.FileServer(http.Dir(debs.Dir))
@@ -55,8 +59,10 @@ func TestRepository(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
+
 		files.ServeHTTP(w, q)
 	}))
+
 	r.guest = guest.Boot(t, guest.Options{Network: n, OutboundOnly: true, Hostname: lbHost})
 	other.Use(t, r.guest)
 	r.startAgent(flags)
@@ -68,16 +74,19 @@ func TestRepository(t *testing.T) {
 			"login": "machine http://" + server + "/ login muster password ${debsPassword}\n",
 		})
 	}
+
 	r.call(client.Op{
 		Name:   "host.applications.create",
 		Params: r.params("host", lbHost),
 		Body:   map[string]string{"application": "wrong"},
 	}, nil)
+
 	changes := r.waitForChanges(lbHost)
 	if text := describe(changes[len(changes)-1]); !strings.Contains(text, "signed with another key") ||
 		strings.Contains(text, password) {
 		t.Errorf("a repository signed with another key: %s", text)
 	}
+
 	r.call(client.Op{Name: "host.applications.delete", Params: r.params("host", lbHost, "app", "wrong")}, nil)
 	r.waitForChanges(lbHost)
 
@@ -86,10 +95,12 @@ func TestRepository(t *testing.T) {
 		Params: r.params("host", lbHost),
 		Body:   map[string]string{"application": "right"},
 	}, nil)
+
 	changes = r.waitForChanges(lbHost)
 	if last := changes[len(changes)-1]; last.Failed() {
 		t.Fatalf("the installation failed: %s", describe(last))
 	}
+
 	r.guest.MustRun(t, "only-in-debs")
 	r.waitState(lbHost, model.HostReady)
 	r.checkCompliant()
@@ -101,9 +112,11 @@ func TestRepository(t *testing.T) {
 		Name:   "host.instance.status.show",
 		Params: r.params("host", lbHost, "coll", "repos", "sensor", "Our debs"),
 	}, &live)
+
 	if !strings.HasSuffix(live.Status["Our debs"].Location, "http://"+server+"/ ./") {
 		t.Errorf("the machine's state of the repository: %+v", live)
 	}
+
 	r.guest.MustRun(t, "find", "/etc/apt/sources.list.d", "-name", "Our_debs*", "-delete")
 	r.waitState(lbHost, model.HostError)
 	var drift model.ComplianceError
@@ -111,6 +124,7 @@ func TestRepository(t *testing.T) {
 		Name:   "host.compliance.show",
 		Params: r.params("host", lbHost, "app", "right", "type", "repos", "id", "Our debs"),
 	}, &drift)
+
 	if drift.Type != "repoResource" || string(drift.CurrentState) != `{"name":"Our debs","present":false}` {
 		t.Errorf("the compliance error: %+v %s", drift, drift.CurrentState)
 	}
@@ -137,5 +151,6 @@ func repositoryApplication(name, server string) json.RawMessage {
 			},
 		},
 	})
+
 	return doc
 }

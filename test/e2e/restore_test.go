@@ -22,6 +22,7 @@ func (r *rig) muster(args ...string) string {
 	if err != nil {
 		r.t.Fatalf("muster %s: %v\n%s", strings.Join(args, " "), err, out)
 	}
+
 	return string(out)
 }
 
@@ -39,6 +40,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.agent = a
 	r.waitState("victim", model.HostReady)
 	doc, texts := killApplication()
@@ -54,6 +56,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 	if err := a.Stop(); err != nil {
 		t.Fatal(err)
 	}
+
 	set("settings.update", 1)
 	set("settings.update", 2) // waits for the first, so the agent has no order for it
 	file := filepath.Join(r.dir, "open.snapshot")
@@ -62,6 +65,7 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	before := r.waitForChanges("victim")
 	r.check(3)
 	for _, agentStopped := range []bool{false, true} {
@@ -70,16 +74,19 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if out := r.muster("cluster", "snapshot", "restore", file, "--yes"); strings.Count(out,
 			"muster rollout resume|cancel|revert") != 2 {
 			t.Errorf("the two open rollouts are not listed:\n%s", out)
 		}
+
 		if agentStopped {
 			r.checkWaitReason("victim")
 			if err := a.Start(); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		after := r.waitForChangeCount("victim", len(before))
 		for i, c := range after {
 			if c.Failed() || c.OrderNum != before[i].OrderNum || len(c.Tasks) != len(before[i].Tasks) {
@@ -87,8 +94,10 @@ func TestRestoreWhileAgentRuns(t *testing.T) {
 					c.OrderNum, c.Description, describe(before[i]), describe(c))
 			}
 		}
+
 		r.check(3)
 	}
+
 	set("settings.update", 4)
 	r.waitForChangeCount("victim", len(before)+1)
 	r.check(4)
@@ -101,9 +110,11 @@ func (r *rig) checkWaitReason(host string) {
 	if out := r.muster("cluster", "status", "-o", "json"); !strings.Contains(out, `"agentsUnheard": 1`) {
 		r.t.Errorf("the status does not count the agent:\n%s", out)
 	}
+
 	if out := r.muster("cluster", "status"); !strings.Contains(out, "1 agents have not reported yet") {
 		r.t.Errorf("the status does not mention the agent:\n%s", out)
 	}
+
 	for _, args := range [][]string{
 		{"change", "list", "--host", host, "-o", "wide"},
 		{"machine", "show", host},
@@ -127,5 +138,6 @@ func (r *rig) waitForChangeCount(host string, n int) []model.ChangeView {
 	if err != nil {
 		r.t.Fatalf("%v: %d of %d", err, len(all), n)
 	}
+
 	return all
 }

@@ -36,13 +36,16 @@ func startSite(t *testing.T, cfg site.Config) *rig {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r := &rig{t: t, ctx: t.Context(), dir: cfg.Dir, site: s}
 	t.Cleanup(func() {
 		if t.Failed() {
 			r.logs()
 		}
+
 		s.Stop()
 	})
+
 	r.call(client.Op{Name: "organizations.create", Body: map[string]string{"name": s.Org}}, nil)
 	r.call(client.Op{Name: "environments.create", Params: r.params(), Body: map[string]string{"name": s.Env}}, nil)
 	return r
@@ -55,16 +58,20 @@ func (r *rig) logs() {
 		for _, n := range r.site.Nodes {
 			n.DumpGoroutines()
 		}
+
 		for _, a := range r.site.Agents {
 			a.DumpGoroutines()
 		}
+
 		if err := os.CopyFS(keep, os.DirFS(r.dir)); err != nil {
 			r.t.Logf("keep %s: %v", keep, err)
 		}
 	}
+
 	for _, n := range r.site.Nodes {
 		r.t.Logf("== %s\n%s", n.Name, n.Tail())
 	}
+
 	for _, a := range r.site.Agents {
 		r.t.Logf("== %s\n%s", a.Host, a.Tail())
 	}
@@ -84,10 +91,12 @@ func (r *rig) callAnyNode(op client.Op, out any) error {
 			if err == nil {
 				err = c.Call(ctx, op, out)
 			}
+
 			code := model.CodeOf(err)
 			if err == nil || (maybeDone && out == nil && code == model.Conflict) {
 				return true, nil
 			}
+
 			maybeDone = maybeDone || code == model.Unknown || client.IsUnreachable(err)
 			last = err
 			if !client.IsUnreachable(err) && code != model.Unavailable && code != model.Unknown {
@@ -95,6 +104,7 @@ func (r *rig) callAnyNode(op client.Op, out any) error {
 				r.t.Fatalf("%s: %v", op.Name, err)
 			}
 		}
+
 		return false, last
 	})
 }
@@ -112,6 +122,7 @@ func (r *rig) enrollToken(uses int) string {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return f
 }
 
@@ -122,11 +133,13 @@ func (r *rig) application(doc json.RawMessage, texts map[string]string) {
 	if err := json.Unmarshal(doc, &named); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.call(client.Op{Name: "applications.create", Params: r.params(), Body: doc}, nil)
 	c, err := r.site.Client(0)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	for name, text := range texts {
 		op := client.Op{Name: "files.content.set", Level: "application", Params: r.params("app", named.Name, "file", name)}
 		if err := c.Upload(r.ctx, op, name, []byte(text)); err != nil {
@@ -143,6 +156,7 @@ func (r *rig) install(host, app string) {
 		Params: r.params("host", host),
 		Body:   map[string]string{"application": app},
 	}, nil)
+
 	for _, c := range r.waitForChanges(host) {
 		if c.Failed() {
 			r.t.Fatalf("installing %s on %s: %s", app, host, describe(c))
@@ -168,23 +182,28 @@ func (r *rig) waitForChanges(host string) []model.ChangeView {
 			Params: r.params("host", host),
 			Query:  map[string][]string{"show_processed": {"true"}},
 		}
+
 		if err := r.callAnyNode(op, &l); err != nil {
 			return false, err
 		}
+
 		all = l.Items
 		for _, c := range all {
 			if c.Pending() {
 				return false, nil
 			}
 		}
+
 		return len(all) > 0, nil
 	})
 	if err != nil {
 		if len(all) > 0 {
 			r.t.Logf("the last change: %s", describe(all[len(all)-1]))
 		}
+
 		r.t.Fatal(err)
 	}
+
 	return all
 }
 
@@ -200,10 +219,12 @@ func (r *rig) waitState(host string, want model.HostState) {
 			default:
 			}
 		}
+
 		c, err := r.site.Client(0)
 		if err != nil {
 			return false, err
 		}
+
 		err = c.Call(r.ctx, client.Op{Name: "hosts.show", Params: r.params("host", host)}, &h)
 		return h.State == want, err
 	})

@@ -49,6 +49,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.site.Nodes[leader].Kill()
 	r.mark(false, "hold-web12")
 	r.call(client.Op{Name: "rollouts.list", Params: r.params()}, nil)
@@ -57,6 +58,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	if err != nil || len(chosen) != 1 {
 		t.Fatalf("hosts that chose to fail: %v, %v", chosen, err)
 	}
+
 	second := chosen[0].Name()
 	r.checkStoppedAfter(second)
 	r.run(0, "rollout show", "2 failed (", "web03", second)
@@ -67,6 +69,7 @@ func TestRolloutKeepsItsLimitsWhenTheLeaderIsKilled(t *testing.T) {
 	if again := r.runs()[before:]; len(again) != 4 {
 		t.Errorf("the retry ran %q, want only the two failed hosts", again)
 	}
+
 	r.run(0, "rollout resume --wait", "50 of 50 hosts succeeded")
 	r.checkRuns(5, 50, "web03", second)
 	r.run(0, "rollout list --since yesterday --actor admin", "Install shop", "Label tier=web")
@@ -79,6 +82,7 @@ func (r rolloutRig) startHosts(n int) {
 		if _, err := r.site.StartAgent(site.AgentConfig{Host: name, TokenFile: token, Root: r.shared(name)}); err != nil {
 			r.t.Fatal(err)
 		}
+
 		r.waitState(name, model.HostReady)
 	}
 }
@@ -92,6 +96,7 @@ func (r rolloutRig) mark(on bool, names ...string) {
 		if !on {
 			err = os.Remove(r.shared(name))
 		}
+
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -118,6 +123,7 @@ func (r rolloutRig) run(status int, line string, parts ...string) {
 		"HOME=" + r.dir, "MUSTER_API=" + node.API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
 	}
+
 	out, err := cmd.CombinedOutput()
 	r.t.Logf("$ muster %s\n%s", line, out)
 	if cmd.ProcessState.ExitCode() != status || slices.ContainsFunc(parts, func(p string) bool {
@@ -145,15 +151,18 @@ func (r rolloutRig) checkRuns(batch, hosts int, retried ...string) {
 			running--
 			continue
 		}
+
 		count[name]++
 		running++
 		if running > batch {
 			r.t.Errorf("%d hosts ran together with %s", running, name)
 		}
 	}
+
 	for _, name := range retried {
 		count[name]--
 	}
+
 	for name, n := range count {
 		if n != 1 || len(count) != hosts {
 			r.t.Fatalf("%s ran %d times, as one of %d hosts", name, n, len(count))

@@ -45,6 +45,7 @@ func startCopyRig(t *testing.T) *copyRig {
 			Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return network.Dial(address) },
 		}),
 	}
+
 	_, err := r.site.StartAgent(site.AgentConfig{
 		Host:      "web1",
 		TokenFile: r.enrollToken(1),
@@ -54,6 +55,7 @@ func startCopyRig(t *testing.T) *copyRig {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	r.waitState("web1", model.HostReady)
 	return r
 }
@@ -67,6 +69,7 @@ func (r *copyRig) upload(bytes int64, command string) *exec.Cmd {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.t.Cleanup(func() { _ = zeros.Close() })
 	cmd.Stdin = io.LimitReader(zeros, bytes)
 	return cmd
@@ -94,11 +97,13 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 		"4mbit", "burst", "16k", "latency", "50ms").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
+
 	copying := r.upload(1<<30, "cat > copy")
 	if err := copying.Start(); err != nil {
 		t.Fatal(err)
 	}
 	defer copying.Process.Signal(os.Interrupt) //nolint:errcheck // it may have ended
+
 	waitForMore := func() {
 		before, _ := os.ReadFile(filepath.Join(r.root, "copy"))
 		err := poll.Wait(r.ctx, "the copy", limit, func(context.Context) (bool, error) {
@@ -109,6 +114,7 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	var times []time.Duration
 	for n := range 11 {
 		waitForMore()
@@ -120,11 +126,13 @@ func TestSessionOnSlowLinkDoesNotDelayOrders(t *testing.T) {
 			Query:  url.Values{"wait": {"1m"}},
 			Body:   map[string]any{"newOrUpdatedSettings": []any{map[string]any{"key": "n", "value": n + 1}}},
 		}, nil)
+
 		times = append(times, time.Since(start))
 		if got, _ := os.ReadFile(filepath.Join(r.root, "f")); string(got) != fmt.Sprint(n+1) {
 			t.Fatalf("the file has %q", got)
 		}
 	}
+
 	slices.Sort(times)
 	t.Logf("from the write to the confirmed change: %v", times)
 	if times[len(times)/2] > 200*time.Millisecond {

@@ -24,11 +24,13 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 	if err := suspended.agent.Stop(); err != nil {
 		t.Fatal(err)
 	}
+
 	r.until("the agent to be offline", func() bool {
 		var e model.Enforcement
 		r.call(client.Op{Name: "host.enforcement.show", Params: r.params("host", "victim")}, &e)
 		return e.Agent == "disconnected"
 	})
+
 	r.set("context", "settings.create", r.params("host", "victim", "app", "lines"), "round", "0")
 	r.set("context", "settings.update", r.params("host", "victim", "app", "lines", "key", "round"), "round", "1")
 	suspension := map[string]string{"name": acme}
@@ -42,6 +44,7 @@ func TestSuspendedOrganizationGetsItsChangesOnceAfterItIsResumed(t *testing.T) {
 	r.site.Org = acme
 	restart := r.expectSameUsageAfter(suspended.killLeader())
 	defer restart()
+
 	if lines, _ := os.ReadFile(filepath.Join(suspended.agent.Root, "lines")); len(lines) > 0 || r.changesOf(acme) != 1 {
 		t.Fatalf("with the installation, %d changes were sent, and the machine wrote %q", r.changesOf(acme), lines)
 	}
@@ -64,6 +67,7 @@ func (r *rig) hostWithLines(host string) *killRig {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.waitState(host, model.HostReady)
 	r.application(killApplication())
 	r.install(host, "lines")
@@ -77,6 +81,7 @@ func (r *rig) reconnect(a *site.Agent) {
 	if err := a.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.until("the agent to be online", func() bool {
 		var since spec.EventList
 		r.call(client.Op{Name: "events.list", Query: url.Values{"after": {start.Cursor}}}, &since)
@@ -96,6 +101,7 @@ func (r *rig) changesOf(org string) (n int) {
 			n += d.Changes
 		}
 	}
+
 	return n
 }
 
@@ -108,6 +114,7 @@ func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 		before = r.usage()
 		return len(before) >= 2 && before[len(before)-1].PeakHosts+before[len(before)-2].PeakHosts == 2
 	})
+
 	restart = kill()
 	after := r.usage()
 	const sampled = 5 * time.Minute // bytes are sampled, and hours and days begin, at its multiples
@@ -117,8 +124,10 @@ func (r *rig) expectSameUsageAfter(kill func() func()) (restart func()) {
 			after[i].HostHours = min(after[i].HostHours, before[i].HostHours)
 		}
 	}
+
 	if len(after) < len(before) || (len(after) == len(before) && !slices.Equal(after, before)) {
 		r.t.Errorf("the usage was %+v, and is %+v", before, after)
 	}
+
 	return restart
 }

@@ -27,6 +27,7 @@ func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string))
 			t.Fatal(err)
 		}
 	}
+
 	conn, err := amqp.Dial(url)
 	must(err)
 	ch, err := conn.Channel()
@@ -37,6 +38,7 @@ func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string))
 	must(ch.QueueBind(q.Name, "#", "muster.agents.shared", false, nil))
 	return func(secrets ...string) {
 		defer conn.Close()
+
 		kinds := map[wire.Kind]bool{}
 		poll.Until(t, "a heartbeat in the tap", func() bool {
 			for m, ok, err := ch.Get(q.Name, true); ok; m, ok, err = ch.Get(q.Name, true) {
@@ -50,8 +52,10 @@ func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string))
 					}
 				}
 			}
+
 			return kinds[wire.KindPresence]
 		})
+
 		for _, kind := range []wire.Kind{
 			wire.KindOrder, wire.KindResult, wire.KindQuery, wire.KindAnswer, wire.KindCollect, wire.KindDocument,
 		} {
@@ -59,6 +63,7 @@ func (r *killRig) tapBroker(url, agentID string) (check func(secrets ...string))
 				t.Errorf("the tap has no message of the kind %s", kind)
 			}
 		}
+
 		_, key, _ := ed25519.GenerateKey(rand.Reader)
 		clear, err := wire.Sign(wire.KindPresence, key, wire.Order{Agent: agentID})
 		must(err)
@@ -79,5 +84,6 @@ func decodeAll(text string) string {
 			all += decodeAll(string(raw))
 		}
 	}
+
 	return all
 }

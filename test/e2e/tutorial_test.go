@@ -24,21 +24,26 @@ func TestClusterTutorialWorksOnFourMachines(t *testing.T) {
 		if b.Page != "docs/tutorial/cluster.md" {
 			continue
 		}
+
 		if b.Kind == "text" {
 			if !strings.Contains(printed, b.Text) {
 				t.Fatalf("%s: the commands print\n%s", b, printed)
 			}
+
 			continue
 		}
+
 		first, _, _ := strings.Cut(b.Text, "\n")
 		for name := range strings.SplitSeq(strings.TrimPrefix(first, "# on "), ", ") {
 			if machines[name] == nil {
 				t.Fatalf("%s: the first line does not name machines, like # on n1, n2", b)
 			}
+
 			printed = runTutorialBlock(t, machines, name, b)
 			ran++
 		}
 	}
+
 	if ran < 10 {
 		t.Errorf("only %d blocks were run", ran)
 	}
@@ -53,10 +58,12 @@ func tutorialMachines(t *testing.T) map[string]*guest.Guest {
 	if err := site.Pack(t.Context(), repository, "1.0.0", dist, bin+"/muster", bin+"/muster-agent"); err != nil {
 		t.Fatal(err)
 	}
+
 	packages, err := filepath.Glob(dist + "/muster_*.deb")
 	if err != nil || len(packages) != 1 {
 		t.Fatalf("packages of the server: %q, %v", packages, err)
 	}
+
 	network := guest.NewNetwork(t)
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "curl", "openssl", "ca-certificates")
@@ -66,12 +73,14 @@ func tutorialMachines(t *testing.T) map[string]*guest.Guest {
 		machines[name] = guest.Boot(t, guest.Options{Hostname: name, Network: network, OutboundOnly: name == "web1"})
 		hosts += machines[name].Address + " " + name + ".example.com " + name + "\n"
 	}
+
 	for _, g := range machines {
 		debs.Use(t, g)
 		g.MustRun(t, "sh", "-ec", `printf %s "$0" > /etc/hosts; mkdir /root/dist; apt-get -q update
 DEBIAN_FRONTEND=noninteractive apt-get install -y -q -o Dpkg::Options::=--force-unsafe-io --no-install-recommends curl openssl ca-certificates`, hosts)
 		g.Put(t, packages[0], "/root/dist/"+filepath.Base(packages[0]), 0o644)
 	}
+
 	return machines
 }
 
@@ -85,6 +94,7 @@ func runTutorialBlock(t *testing.T, machines map[string]*guest.Guest, name strin
 		log, _ := g.Run("journalctl", "--no-pager", "-o", "cat", "-n", "40", "-u", "muster*")
 		t.Fatalf("%s on %s: %v\n%s", b, name, err, log)
 	}
+
 	for line := range strings.Lines(b.Text) {
 		if words := strings.Fields(line); len(words) > 2 && words[0] == "scp" {
 			to, _, _ := strings.Cut(words[len(words)-1], ".")
@@ -93,5 +103,6 @@ func runTutorialBlock(t *testing.T, machines map[string]*guest.Guest, name strin
 			}
 		}
 	}
+
 	return out
 }

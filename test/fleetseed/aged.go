@@ -57,14 +57,17 @@ func NewAged(ctx context.Context, store *Offline, name string, hosts, planned in
 	if err := store.Update(ctx, func(tx *state.Tx) error { return a.createShared(tx, name) }); err != nil {
 		return nil, fmt.Errorf("create the applications: %w", err)
 	}
+
 	for i := range hosts { // one after the other, since all write the row of their token
 		if err := store.Update(ctx, func(tx *state.Tx) error { return a.enroll(tx, i) }); err != nil {
 			return nil, fmt.Errorf("enroll %s: %w", Name(i), err)
 		}
+
 		if err := a.work(ctx, i); err != nil {
 			return nil, err
 		}
 	}
+
 	return a, nil
 }
 
@@ -73,33 +76,39 @@ func (a *Aged) createShared(tx *state.Tx, name string) error {
 	if err != nil {
 		return err
 	}
+
 	a.org = org.ID
 	for i, name := range []string{"prod", "staging"} {
 		env, err := orchestrate.CreateEnvironment(tx, a.org, model.Environment{Name: name})
 		if err != nil {
 			return err
 		}
+
 		a.envs[i] = env.ID
 		_, err = orchestrate.CreateEnrollToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
 		if err = errors.Join(err, orchestrate.SetTokenHosts(tx, a.org, env.ID, "", true)); err != nil {
 			return err
 		}
 	}
+
 	for i, name := range agedApplications() {
 		doc, err := model.Merge(model.Application{Name: name}, fmt.Appendf(nil, agedApplication, name))
 		if err != nil {
 			return err
 		}
+
 		app, err := orchestrate.CreateApplication(tx, a.org, doc)
 		if err != nil {
 			return err
 		}
+
 		for j, file := range [][2]string{{"a"}, {"b"}, {"host", "name = ${_host.name}\nport = ${" + name + "_port?c}\n"}} {
 			if err := orchestrate.PutFileContent(tx, a.org, app.ID, file[0], []byte(file[1]+templateOf(3*i+j))); err != nil {
 				return err
 			}
 		}
 	}
+
 	return orchestrate.SetQuota(tx, a.org, []byte(`{"hosts": 100000, "bytes": 1000000000000}`))
 }
 
@@ -109,6 +118,7 @@ func createOrganization(tx *state.Tx, name string) (*model.OrganizationRow, erro
 	if user, err := account.UserByName(tx, "admin"); err == nil {
 		creator = user.ID
 	}
+
 	return orchestrate.CreateOrganization(tx, model.Organization{Name: name}, creator, false)
 }
 
@@ -125,10 +135,12 @@ func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 	if a.hosts[i], err = orchestrate.CreateHost(tx, a.org, env, doc); err != nil {
 		return err
 	}
+
 	h := a.hosts[i]
 	if err := inventory.Put(tx, h, model.DocumentFacts, factsOf(i)); err != nil {
 		return err
 	}
+
 	_, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
 		TokenID:    env,
 		AgentID:    agentOf(h),
@@ -136,6 +148,7 @@ func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 		SealingKey: publicKey(env),
 		Name:       h.Name,
 	})
+
 	return errors.Join(err,
 		agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
 }
@@ -152,9 +165,11 @@ func (a *Aged) work(ctx context.Context, i int) error {
 		if err == nil && order == nil && done == 0 {
 			err = fmt.Errorf("%s has no order", h.Name)
 		}
+
 		if err != nil || order == nil {
 			return err
 		}
+
 		err = a.store.Update(ctx, func(tx *state.Tx) error {
 			change, _ := agents.EditChange(tx, order.ChangeID)
 			outcomes := make([]agents.StepOutcome, len(change.Tasks))
@@ -162,6 +177,7 @@ func (a *Aged) work(ctx context.Context, i int) error {
 				if task.Fail != "" {
 					return errors.New(task.Fail)
 				}
+
 				outcomes[n] = agents.StepOutcome{
 					Step:    n,
 					OK:      true,
@@ -170,6 +186,7 @@ func (a *Aged) work(ctx context.Context, i int) error {
 					Ended:   tx.Now().UnixMilli() + 40,
 				}
 			}
+
 			return agents.RecordResult(tx, agentOf(h), order.ID, outcomes)
 		})
 		if err != nil {
@@ -186,10 +203,12 @@ func (a *Aged) Day(ctx context.Context) error {
 			return fmt.Errorf("day %d: %w", a.day, err)
 		}
 	}
+
 	err := a.eachHost(ctx, 0, a.planned, a.report)
 	if err == nil {
 		err = a.eachHost(ctx, a.planned, len(a.hosts), a.report)
 	}
+
 	a.day++
 	return err
 }
@@ -204,10 +223,12 @@ func (a *Aged) eachHost(ctx context.Context, first, end int, write func(tx *stat
 				for i := from; i < min(from+10, end) && err == nil; i++ {
 					err = write(tx, i)
 				}
+
 				return err
 			})
 		})
 	}
+
 	return g.Wait()
 }
 
@@ -221,6 +242,7 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 			true, orchestrate.Trigger{Handlers: true}); err != nil {
 			return err
 		}
+
 		_, err := orchestrate.BeginRollout(tx, orchestrate.NewRollout(tx, a.org), model.Waves{})
 		return errors.Join(err, notify.Audit(tx, a.org, model.AuditRecord{
 			Actor:   "admin",
@@ -229,15 +251,19 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 			Message: "Set " + key,
 		}))
 	})
+
 	for more, planner := true, orchestrate.NewPlanner(a.store); more && err == nil; {
 		_, more, err = planner.Step(ctx)
 	}
+
 	for i := 0; i < a.planned && err == nil; i++ {
 		err = a.work(ctx, i)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	view := a.store.Store.View()
 	counter, _ := state.Get[model.ChangeCounter](view, a.hosts[0].ID)
 	change, _ := state.Find[model.Change](view, model.ChangeNumbered(a.hosts[0].ID, counter.Next-1))
@@ -250,10 +276,12 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 		host:    Name(0),
 		file:    lookup.WithTasks(view, change).Tasks[0].Content,
 	}
+
 	original.text, _ = state.Content(view, a.org, original.file)
 	if !bytes.Contains(original.text, []byte(original.host)) {
 		return fmt.Errorf("the first task of %q writes no file with the name of its host", change.Description)
 	}
+
 	return a.eachHost(ctx, a.planned, len(a.hosts), func(tx *state.Tx, i int) error {
 		return original.copyTo(tx, a.hosts[i])
 	})
@@ -272,6 +300,7 @@ func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
 	if err != nil {
 		return err
 	}
+
 	change := *o.change
 	order := *o.order
 	change.Catalogs = slices.Clone(change.Catalogs)
@@ -296,12 +325,15 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 		if i < a.planned || version == 0 {
 			return inventory.Put(tx, h, command, valueOf(i, version))
 		}
+
 		return copyVersion(tx, a.hosts[i%a.planned], h, command)
 	}
+
 	err := put("facter", facterOf, a.day)
 	if a.day%7 == 0 {
 		err = errors.Join(err, put(model.DocumentPackages, packagesOf, a.day/7))
 	}
+
 	if since := (a.day + i) % 25; since < 2 {
 		drift := agents.Observation{
 			Origin:     model.Origin{Application: "web", Type: model.TypeFiles, Name: "a"},
@@ -313,9 +345,11 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 			Expected:   json.RawMessage(`{"mode":"0644"}`),
 			Observed:   json.RawMessage(`{"mode":"0600"}`),
 		}
+
 		err = errors.Join(err,
 			agents.RecordAlert(tx, agentOf(h), drift, agents.ComplianceLimits{Errors: 1000, Bytes: 1 << 20}))
 	}
+
 	return err
 }
 
@@ -334,6 +368,7 @@ func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
 		Checked: source.Checked,
 		History: cmp.Or(own.History, model.NewID()),
 	}
+
 	d.Latest.Version = source.Latest.Version
 	d.Latest.Execution = source.Latest.Execution
 	history := *head
@@ -355,9 +390,11 @@ func Organizations(ctx context.Context, store state.Updater, count int) error {
 		if err == nil {
 			err = Seed(ctx, store, name, 5)
 		}
+
 		if err != nil {
 			return fmt.Errorf("create %s: %w", name, err)
 		}
 	}
+
 	return nil
 }

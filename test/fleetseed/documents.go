@@ -30,14 +30,17 @@ func packagesOf(host, week int) []byte {
 	for n := range 8 * week {
 		upgrades[(host+n*131)%count]++
 	}
+
 	out := fmt.Appendf(nil, `{"openssl":"3.0.%d-1"`, host%20)
 	for n, upgraded := range upgrades {
 		name := "lib" + word() + strconv.Itoa(n)
 		if n < 5 {
 			name = Name(host) + "-" + name
 		}
+
 		out = fmt.Appendf(out, `,"%s":"%d.%d.%d-%d+deb12u%d"`, name, r.IntN(4), r.IntN(40), r.IntN(12), 1+r.IntN(5), upgraded)
 	}
+
 	return append(out, '}')
 }
 
@@ -59,8 +62,10 @@ func facterOf(host, day int) []byte {
 		default:
 			out = append(append(append(append(out, `":"/usr/`...), word()...), '/'), word()...)
 		}
+
 		out = append(out, '"')
 	}
+
 	return append(out, '}')
 }
 
@@ -80,5 +85,6 @@ func templateOf(seed int) (text string) {
 	for r, word := words(seed); len(text) < 2000; {
 		text += fmt.Sprintf("%s_%s = %d\n", word(), word(), r.IntN(10_000))
 	}
+
 	return text
 }

@@ -18,6 +18,7 @@ func (e Filtered) Open(dir string, o state.DatabaseOptions) (state.Database, err
 	if err != nil {
 		return nil, err
 	}
+
 	return &filteredDatabase{Database: db, seed: maphash.MakeSeed(), words: make([]atomic.Uint64, 1<<25)}, nil
 }
 
@@ -58,5 +59,6 @@ func (s filteredSnapshot) Get(key []byte, f func(value []byte)) error {
 	if word, bits := s.of.bitsOf(key); word.Load()&bits != bits {
 		return nil
 	}
+
 	return s.DatabaseSnapshot.Get(key, f)
 }

@@ -37,6 +37,7 @@ func Environment(i int) string {
 	if i%5 == 4 {
 		return "staging"
 	}
+
 	return "prod"
 }
 
@@ -52,8 +53,10 @@ func Seed(ctx context.Context, store state.Updater, organization string, hosts i
 		for n := range packagesPerHost - 1 {
 			packages["lib"+strconv.Itoa(n)] = "1.0-1"
 		}
+
 		s.packages = append(s.packages, model.ToJSON(packages))
 	}
+
 	err := store.Update(ctx, func(tx *state.Tx) error { return s.createShared(tx, organization) })
 	for first := 0; first < hosts && err == nil; first += hostsPerCommit {
 		err = store.Update(ctx, func(tx *state.Tx) error {
@@ -62,9 +65,11 @@ func Seed(ctx context.Context, store state.Updater, organization string, hosts i
 					return fmt.Errorf("create host %s: %w", Name(i), err)
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return err
 }
 
@@ -80,6 +85,7 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 	if err != nil {
 		return err
 	}
+
 	s.orgID = org.ID
 	s.digests = make([]string, len(s.packages))
 	for i, content := range s.packages {
@@ -87,24 +93,30 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 			return err
 		}
 	}
+
 	for _, name := range []string{"prod", "staging"} {
 		env, err := orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: name})
 		if err != nil {
 			return err
 		}
+
 		s.ids[name] = env.ID
 	}
+
 	for _, name := range []string{"web", "db", "cache"} {
 		doc, err := model.Merge(model.Application{Name: name}, []byte(application))
 		if err != nil {
 			return err
 		}
+
 		app, err := orchestrate.CreateApplication(tx, org.ID, doc)
 		if err != nil {
 			return err
 		}
+
 		s.ids[name] = app.ID
 	}
+
 	return nil
 }
 
@@ -113,6 +125,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 		Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)),
 		Labels: model.Labels{"tier": role(i)},
 	}
+
 	agent := &model.Agent{
 		ID:        model.NewID(),
 		OrgID:     s.orgID,
@@ -121,6 +134,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 		PublicKey: make([]byte, ed25519.PublicKeySize),
 		Enrolled:  tx.Now(),
 	}
+
 	variant := i % len(s.packages)
 	packages := model.DocumentVersion{
 		Execution: model.Execution{At: tx.Now()},
@@ -129,6 +143,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 		Digest:    s.digests[variant],
 		Size:      len(s.packages[variant]),
 	}
+
 	err := errors.Join(
 		state.Put(tx, h),
 		state.Put(tx, &model.ContextRow{ID: model.NewID(), OrgID: s.orgID, HostID: h.ID, AppID: s.ids[role(i)], Version: 1}),
@@ -155,6 +170,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 	if err != nil || i%20 != 1 {
 		return err
 	}
+
 	file := model.Origin{Application: role(i), Type: model.TypeFiles, Name: "site.conf"}
 	return agents.PutCompliance(tx, h.ID, file, json.RawMessage(`{"mode":"0644"}`), json.RawMessage(`{"mode":"0600"}`))
 }
@@ -167,12 +183,14 @@ func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 		Resource:    "nginx",
 		Verb:        "apply",
 	}}
+
 	digest, err := state.PutContent(tx, h.OrgID, model.ToJSON(tasks))
 	tasks[0].Status = model.TaskOK
 	if failed {
 		tasks[0].Status = model.TaskError
 		tasks[0].Error = "exit status 1"
 	}
+
 	change := &model.Change{
 		ID:          model.NewID(),
 		OrgID:       h.OrgID,
@@ -183,6 +201,7 @@ func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 		Catalogs:    []model.Catalog{{Digest: digest, Tasks: 1}},
 		Tasks:       tasks,
 	}
+
 	change.StoreResults()
 	return errors.Join(err, state.Put(tx, change), state.Put(tx, &model.ChangeCounter{HostID: h.ID, Next: 1}))
 }

@@ -28,9 +28,11 @@ func EditSite(ctx context.Context, s *site.Site, bin string, edit func(state.Upd
 	if err != nil {
 		return err
 	}
+
 	if err = edit(o); err == nil {
 		err = o.RestoreTo(ctx, s)
 	}
+
 	return errors.Join(err, o.Close())
 }
 
@@ -50,27 +52,34 @@ func Open(ctx context.Context, s *site.Site, bin string, options state.Options, 
 	if err != nil {
 		return nil, err
 	}
+
 	var saved bytes.Buffer
 	if err := admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, &saved); err != nil {
 		return nil, err
 	}
+
 	if options.Keys, err = exportKeys(ctx, s, bin); err != nil {
 		return nil, err
 	}
+
 	if options.Tables, err = state.NewTables(orchestrate.Tables()...); err != nil {
 		return nil, err
 	}
+
 	st, err := state.NewStore(options)
 	if err != nil {
 		return nil, err
 	}
+
 	o := &Offline{Store: st, Now: now}
 	if err = st.Restore(&saved); err == nil && now.Before(st.View().Now()) {
 		err = o.setTimeBack()
 	}
+
 	if err != nil {
 		return nil, errors.Join(err, o.Close())
 	}
+
 	return o, nil
 }
 
@@ -79,10 +88,12 @@ func (o *Offline) setTimeBack() error {
 	if err != nil {
 		return err
 	}
+
 	var b bytes.Buffer
 	if err := sn.Write(&b); err != nil {
 		return err
 	}
+
 	return o.Restore(&b)
 }
 
@@ -92,6 +103,7 @@ func (o *Offline) RestoreTo(ctx context.Context, s *site.Site) error {
 	if err != nil {
 		return err
 	}
+
 	return Restore(ctx, s, f)
 }
 
@@ -101,38 +113,46 @@ func (o *Offline) Save(dir string) (*os.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	w := bufio.NewWriterSize(f, 1<<20)
 	if err := errors.Join(os.Remove(f.Name()), o.Snapshot().Write(w), w.Flush()); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	return f, nil
 }
 
 // Restore replaces the state of a site with a snapshot of Save, closes that, and waits until the nodes are ready.
 func Restore(ctx context.Context, s *site.Site, snapshot *os.File) (err error) {
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
+
 	admin, err := s.Client(0)
 	if err != nil {
 		return err
 	}
+
 	status, err := s.Status(ctx)
 	if err != nil {
 		return err
 	}
+
 	info, err := snapshot.Stat()
 	if err != nil {
 		return err
 	}
+
 	restore := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {status.Cluster}}}
 	if err := admin.Stream(ctx, restore, io.NewSectionReader(snapshot, 0, info.Size()),
 		info.Size(), io.Discard); err != nil {
 		return err
 	}
+
 	for i := range s.Nodes {
 		if err := s.WaitReady(ctx, i); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -144,10 +164,12 @@ func exportKeys(ctx context.Context, s *site.Site, bin string) (*seal.Keyring, e
 	if out, err := export.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("export the cluster's keys: %w: %s", err, out)
 	}
+
 	text, err := os.ReadFile(file)
 	if err = errors.Join(err, os.Remove(file)); err != nil {
 		return nil, err
 	}
+
 	return seal.ParseKeyring(text)
 }
 
@@ -163,16 +185,19 @@ func (o *Offline) Update(ctx context.Context, fn func(tx *state.Tx) error) error
 		if err != nil || c == nil {
 			return err
 		}
+
 		if res, err := o.apply(c); err != nil || res.Outcome == state.Applied {
 			return err
 		}
 	}
+
 	return context.Cause(ctx)
 }
 
 func (o *Offline) apply(c *state.Commit) (state.Result, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	o.logBytes += int64(c.EncodedSize())
 	b := o.Batch()
 	b.Entry(o.AppliedIndex()+1, o.Now.UnixNano())
@@ -181,6 +206,7 @@ func (o *Offline) apply(c *state.Commit) (state.Result, error) {
 		b.Abort()
 		return res, err
 	}
+
 	b.Publish()
 	return res, nil
 }

@@ -42,6 +42,7 @@ func Skip(t testing.TB, reason string) {
 	if os.Getenv("CI") == "true" {
 		t.Fatalf("this test must not be skipped in CI: %s", reason)
 	}
+
 	t.Skip(reason)
 }
 
@@ -50,33 +51,40 @@ func unavailableReason() string {
 	if os.Geteuid() != 0 {
 		return "it needs root"
 	}
+
 	for tool, pkg := range Tools() {
 		if _, err := exec.LookPath(tool); err != nil {
 			return fmt.Sprintf("%s is not installed (package %s)", tool, pkg)
 		}
 	}
+
 	if id := osrelease.Read("")["ID"]; id != "debian" {
 		return fmt.Sprintf("the host is %q, not debian", id)
 	}
+
 	if out, err := exec.Command("unshare", "-m", "-n", "true").CombinedOutput(); err != nil {
 		return fmt.Sprintf("unshare does not work: %s", strings.TrimSpace(string(out)))
 	}
+
 	dir, err := os.MkdirTemp("", "overlay")
 	if err != nil {
 		return err.Error()
 	}
 	defer os.RemoveAll(dir)
+
 	for _, d := range []string{"l", "u", "w", "m"} {
 		if err := os.Mkdir(filepath.Join(dir, d), 0o755); err != nil {
 			return err.Error()
 		}
 	}
+
 	target := filepath.Join(dir, "m")
 	err = unix.Mount("overlay", target, "overlay", 0,
 		fmt.Sprintf("lowerdir=%[1]s/l,upperdir=%[1]s/u,workdir=%[1]s/w", dir))
 	if err != nil {
 		return fmt.Sprintf("overlay mounts do not work in %s: %v", os.TempDir(), err)
 	}
+
 	_ = unix.Unmount(target, unix.MNT_DETACH)
 	return ""
 }
@@ -91,24 +99,29 @@ func BaseRoot() (string, error) {
 	if err != nil {
 		cache = os.TempDir()
 	}
+
 	dir := filepath.Join(cache, "muster-guest")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	lock, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return "", err
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock: %w", err)
 	}
+
 	suite := osrelease.Read("")["VERSION_CODENAME"]
 	target := filepath.Join(dir,
 		fmt.Sprintf("%s-%s-%08x", suite, time.Now().UTC().Format("20060102"), crc32.ChecksumIEEE([]byte(basePackages))))
 	if _, err := os.Stat(target); err == nil {
 		return target, nil
 	}
+
 	return target, createBaseRoot(dir, suite, target)
 }
 
@@ -118,6 +131,7 @@ func createBaseRoot(dir, suite, target string) error {
 			_ = os.RemoveAll(o)
 		}
 	}
+
 	if old, err := filepath.Glob(filepath.Join(dir, suite+"-*")); err == nil {
 		for _, o := range old { // a test that began before midnight may still use yesterday's
 			if info, err := os.Stat(o); err == nil && time.Since(info.ModTime()) > 48*time.Hour {
@@ -125,10 +139,12 @@ func createBaseRoot(dir, suite, target string) error {
 			}
 		}
 	}
+
 	fresh := target + ".new"
 	argv := []string{"--variant=minbase", "--include=" + basePackages, `--aptopt=Acquire::Languages "none"`,
 		"--dpkgopt=path-exclude=/usr/share/doc/*", "--dpkgopt=path-exclude=/usr/share/man/*",
 		"--dpkgopt=path-exclude=/usr/share/locale/*", suite, fresh}
+
 	// The host's package sources are known to work here.
 	for _, pattern := range []string{"/etc/apt/sources.list.d/debian.sources", "/etc/apt/sources.list"} {
 		if info, err := os.Stat(pattern); err == nil && info.Size() > 0 {
@@ -136,12 +152,15 @@ func createBaseRoot(dir, suite, target string) error {
 			break
 		}
 	}
+
 	if out, err := exec.Command("mmdebstrap", argv...).CombinedOutput(); err != nil {
 		return fmt.Errorf("mmdebstrap: %w\n%s", err, out[max(0, len(out)-2048):])
 	}
+
 	now := time.Now() // mmdebstrap sets the time of the release
 	if err := os.Chtimes(fresh, now, now); err != nil {
 		return err
 	}
+
 	return os.Rename(fresh, target)
 }

@@ -16,30 +16,37 @@ func Download(dir, script string, args ...string) error {
 	if err != nil {
 		return err
 	}
+
 	lower, err := withLayer(base, "lists", listPackages)
 	if err != nil {
 		return err
 	}
+
 	work, err := os.MkdirTemp("", "download")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(work)
+
 	const archives = "/var/cache/apt/archives"
+
 	// The mirror may have replaced a package since the lists were fetched.
 	script = "cd " + archives + "; get() { " + script + `; }; get "$@" || { apt-get -q update; get "$@"; }`
 	upper, err := runOnOverlay(work, lower, script, args...)
 	if err != nil {
 		return fmt.Errorf("download %v: %w", args, err)
 	}
+
 	debs, _ := filepath.Glob(upper + archives + "/*.deb") // the pattern is valid
 	if len(debs) == 0 {
 		return fmt.Errorf("download %v: no package was downloaded", args)
 	}
+
 	for _, deb := range debs {
 		if err := copyFile(deb, filepath.Join(dir, filepath.Base(deb)), 0o644); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -18,6 +18,7 @@ func TestFetchDownloadsDebianPackages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := &http.Server{Handler: http.FileServer(http.Dir(r.Dir))}
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(l) }()
@@ -25,6 +26,7 @@ func TestFetchDownloadsDebianPackages(t *testing.T) {
 		server.Close()
 		<-ended
 	})
+
 	g := Boot(t, Options{Network: n, OutboundOnly: true})
 	r.UseURL(t, g, "http://"+l.Addr().String()+"/")
 	g.MustRun(t, "apt-get", "-q", "update")
@@ -38,6 +40,7 @@ func TestFetchDownloadsDebianPackages(t *testing.T) {
 	if _, err := io.WriteString(c, "GET / HTTP/1.0\r\n\r\n"); err != nil {
 		t.Fatal(err)
 	}
+
 	if answer, err := io.ReadAll(c); err != nil || !strings.Contains(string(answer), "Welcome to nginx") {
 		t.Errorf("nginx in the guest answered %q, %v", answer, err)
 	}

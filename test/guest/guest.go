@@ -66,15 +66,18 @@ func Boot(t testing.TB, o Options) *Guest {
 	if err == nil {
 		base, err = o.layers(base)
 	}
+
 	if err != nil {
 		t.Fatalf("make the guests' root: %v", err)
 	}
+
 	g := &Guest{Name: uniqueName("g"), init: o.Init, exited: make(chan struct{})}
 	dir := t.TempDir() // before Close is registered, so that the directory is removed after Close
 	t.Cleanup(g.Close)
 	if err := g.boot(dir, base, o); err != nil {
 		t.Fatalf("boot a guest: %v\n%s", err, g.console())
 	}
+
 	return g
 }
 
@@ -95,24 +98,29 @@ func (g *Guest) boot(dir, base string, o Options) error {
 			return err
 		}
 	}
+
 	// No guest outlives the host's page cache, so none has to wait for the disk.
 	options := "volatile,lowerdir=" + base + ",upperdir=" + upper + ",workdir=" + work
 	if err := unix.Mount("overlay", g.Root, "overlay", 0, options); err != nil {
 		return fmt.Errorf("mount the overlay: %w", err)
 	}
+
 	g.cleanups = append(g.cleanups, func() { _ = unix.Unmount(g.Root, unix.MNT_DETACH) })
 	hostname := o.Hostname
 	if hostname == "" {
 		hostname = g.Name
 	}
+
 	if err := os.WriteFile(filepath.Join(g.Root, "etc/hostname"), []byte(hostname+"\n"), 0o644); err != nil {
 		return err
 	}
+
 	argv := []string{"systemd-nspawn", "-D", g.Root, "--boot", "--register=no", "--keep-unit", "--console=pipe",
 		"--machine=" + g.Name}
 	if o.Init != Systemd { // --boot prefers systemd if it is installed
 		argv = slices.DeleteFunc(argv, func(arg string) bool { return arg == "--boot" })
 	}
+
 	if o.Network == nil {
 		argv = append(argv, "--private-network")
 	} else {
@@ -120,14 +128,18 @@ func (g *Guest) boot(dir, base string, o Options) error {
 		if err != nil {
 			return err
 		}
+
 		argv = append(argv, "--network-namespace-path="+path, "--capability=CAP_NET_ADMIN")
 	}
+
 	if o.Init != Systemd {
 		argv = append(argv, "--hostname="+hostname, "/sbin/init")
 	}
+
 	if err := g.start(dir, argv); err != nil {
 		return err
 	}
+
 	return g.waitUntilBooted()
 }
 
@@ -138,17 +150,21 @@ func (g *Guest) start(dir string, argv []string) error {
 		if _, err := os.Stat(filepath.Join(h, "cgroup.procs")); err != nil {
 			continue
 		}
+
 		group := filepath.Join(h, g.Name)
 		if err := os.Mkdir(group, 0o755); err != nil {
 			return err
 		}
+
 		g.cleanups = append(g.cleanups, func() { removeGroups(group) })
 		script += "echo $$ > " + group + "/cgroup.procs; "
 	}
+
 	var err error
 	if g.log, err = os.Create(filepath.Join(dir, "console")); err != nil {
 		return err
 	}
+
 	g.cleanups = append(g.cleanups, func() { g.log.Close() })
 	g.argv = append([]string{"sh", "-c", script + `exec "$@"`, "sh"}, argv...)
 	return g.launch()
@@ -157,6 +173,7 @@ func (g *Guest) start(dir string, argv []string) error {
 // launch starts the command that start has prepared.
 func (g *Guest) launch() error {
 	g.nspawn = exec.Command(g.argv[0], g.argv[1:]...)
+
 	// /proc/sys/net: each guest has its own network
 	g.nspawn.Env = append(os.Environ(), "SYSTEMD_NSPAWN_API_VFS_WRITABLE=network")
 	g.nspawn.Stdout = g.log
@@ -167,13 +184,16 @@ func (g *Guest) launch() error {
 	go func() {
 		runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
 		defer runtime.UnlockOSThread()
+
 		err := g.nspawn.Start()
 		started <- err
 		if err == nil {
 			_ = g.nspawn.Wait() // the console output shows how it ended
 		}
+
 		close(exited)
 	}()
+
 	return <-started
 }
 
@@ -183,14 +203,17 @@ func removeGroups(group string) {
 			removeGroups(path)
 			return filepath.SkipDir
 		}
+
 		return nil
 	})
+
 	_ = os.Remove(group)
 }
 
 func (g *Guest) waitUntilBooted() error {
 	deadline := time.NewTimer(bootLimit)
 	defer deadline.Stop()
+
 	tick := time.NewTicker(50 * time.Millisecond)
 	defer tick.Stop()
 	last := "no process yet"
@@ -202,21 +225,26 @@ func (g *Guest) waitUntilBooted() error {
 			return fmt.Errorf("not up after %v: %s", bootLimit, last)
 		case <-tick.C:
 		}
+
 		g.pid = child(g.nspawn.Process.Pid)
 		if g.pid == 0 {
 			continue
 		}
+
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d/root%s", g.pid, bootedFile)); err == nil {
 			return nil
 		}
+
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d/root/run/dbus/system_bus_socket", g.pid)); err != nil {
 			continue
 		}
+
 		out, _ := g.Run("systemctl", "is-system-running")
 		last = strings.TrimSpace(out)
 		if last == "running" {
 			return nil
 		}
+
 		if last == "degraded" {
 			failed, _ := g.Run("systemctl", "--failed", "--no-legend")
 			return fmt.Errorf("units failed in the guest: %s", failed)
@@ -230,10 +258,12 @@ func child(pid int) int {
 	if err != nil {
 		return 0
 	}
+
 	f := strings.Fields(string(text))
 	if len(f) != 1 {
 		return 0
 	}
+
 	n, _ := strconv.Atoi(f[0])
 	return n
 }
@@ -254,6 +284,7 @@ func (g *Guest) Command(argv ...string) *exec.Cmd {
 		"LC_ALL=C.UTF-8",
 		"TERM=dumb",
 	}
+
 	return cmd
 }
 
@@ -264,6 +295,7 @@ func (g *Guest) Run(argv ...string) (string, error) {
 	if err != nil {
 		return string(out), fmt.Errorf("%s in the guest: %w\n%s", argv[0], err, out)
 	}
+
 	return string(out), nil
 }
 
@@ -274,6 +306,7 @@ func (g *Guest) MustRun(t testing.TB, argv ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return out
 }
 
@@ -291,16 +324,20 @@ func copyFile(from, to string, mode os.FileMode) error {
 		return err
 	}
 	defer in.Close()
+
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
+
 	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
 		return err
 	}
+
 	if _, err := io.Copy(out, in); err != nil {
 		return errors.Join(err, out.Close())
 	}
+
 	return out.Close()
 }
 
@@ -318,6 +355,7 @@ func (g *Guest) RunInside(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const name = "/usr/local/bin/inside.test"
 	g.Put(t, self, name, 0o755)
 	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout",
@@ -338,6 +376,7 @@ func (g *Guest) console() string {
 	if g.log == nil {
 		return ""
 	}
+
 	text, _ := os.ReadFile(g.log.Name())
 	return string(text[max(0, len(text)-4096):])
 }
@@ -352,11 +391,13 @@ func (g *Guest) Reboot(t testing.TB) {
 	if err := g.shutDown(); err != nil {
 		t.Fatalf("power the guest off: %v", err)
 	}
+
 	select {
 	case <-g.exited:
 	case <-time.After(bootLimit):
 		t.Fatalf("the guest did not power off within %v\n%s", bootLimit, g.console())
 	}
+
 	g.Start(t)
 }
 
@@ -385,9 +426,11 @@ func (g *Guest) Kill() {
 	if g.nspawn == nil || g.nspawn.Process == nil {
 		return
 	}
+
 	if g.pid != 0 && child(g.nspawn.Process.Pid) == g.pid {
 		_ = syscall.Kill(g.pid, syscall.SIGKILL)
 	}
+
 	_ = g.nspawn.Process.Kill()
 	<-g.exited
 }
@@ -398,14 +441,17 @@ func (g *Guest) Close() {
 		if g.pid != 0 && child(g.nspawn.Process.Pid) == g.pid {
 			_ = syscall.Kill(g.pid, syscall.SIGKILL) // systemd-nspawn then cleans up and exits
 		}
+
 		select {
 		case <-g.exited:
 		case <-time.After(10 * time.Second):
 			g.Kill()
 		}
 	}
+
 	for i := len(g.cleanups) - 1; i >= 0; i-- {
 		g.cleanups[i]()
 	}
+
 	g.cleanups = nil
 }

@@ -18,29 +18,35 @@ func TestGuestAllowsOnlyOutboundConnections(t *testing.T) {
 	if out := g.MustRun(t, "hostname"); strings.TrimSpace(out) != "web1" {
 		t.Errorf("hostname = %q", out)
 	}
+
 	l, err := n.Listen(0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
+
 	go func() {
 		for {
 			c, err := l.Accept()
 			if err != nil {
 				return
 			}
+
 			fmt.Fprint(c, "hello")
 			c.Close()
 		}
 	}()
+
 	c, err := g.Dial(l.Addr().String())
 	if err != nil {
 		t.Fatalf("connect from the guest: %v", err)
 	}
 	defer c.Close()
+
 	if text, err := io.ReadAll(c); err != nil || string(text) != "hello" {
 		t.Errorf("read %q, %v", text, err)
 	}
+
 	// The packet must be dropped: a refused connection would mean that it arrived.
 	out, err := n.Command("timeout", "1", "bash", "-c", "exec 3<>/dev/tcp/"+g.Address+"/22").CombinedOutput()
 	if err == nil || strings.Contains(string(out), "refused") {
@@ -56,6 +62,7 @@ func TestGuestInstallsFromRepo(t *testing.T) {
 		Version: "1.0",
 		Files:   map[string]string{"/usr/bin/hello-test": "#!/bin/sh\necho hi\n"},
 	})
+
 	g := Boot(t, Options{})
 	r.Use(t, g)
 	g.MustRun(t, "apt-get", "-q", "update")
@@ -74,8 +81,10 @@ func TestCloseRemovesEverything(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(root, "etc")); err == nil {
 		t.Error("the root is still mounted")
 	}
+
 	if left, _ := filepath.Glob("/sys/fs/cgroup/*/" + name); len(left) > 0 {
 		t.Errorf("control groups left: %v", left)
 	}
+
 	g.Close() // a second call does nothing
 }

@@ -43,6 +43,7 @@ func (i Init) layers(base string) (string, error) {
 	if i == Systemd {
 		return base, nil
 	}
+
 	return withLayer(base, string(i), replaceInit)
 }
 
@@ -51,6 +52,7 @@ func (g *Guest) shutDown() error {
 	if g.init == Systemd {
 		return syscall.Kill(g.pid, powerOff)
 	}
+
 	_, _ = g.Run("telinit", "-t", "0", "0") // the guest may end before the command does
 	return nil
 }

@@ -27,18 +27,22 @@ func buildOnce(base, name, input string, build func(target string) error) (strin
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	lock, err := os.Open(dir)
 	if err != nil {
 		return "", err
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("lock: %w", err)
 	}
+
 	layer := filepath.Join(dir, "layer")
 	if _, err = os.Stat(layer); err != nil {
 		err = build(layer)
 	}
+
 	return layer, err
 }
 
@@ -48,10 +52,12 @@ func createLayer(layer, base, name, script string) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	upper, err := runOnOverlay(dir, base, script, name)
 	if err != nil {
 		return fmt.Errorf("build the layer %s: %w", name, err)
 	}
+
 	// The host's proxy cannot be reached from a guest.
 	return errors.Join(os.RemoveAll(upper+"/etc/apt"), os.Rename(upper, layer))
 }
@@ -65,15 +71,20 @@ func runOnOverlay(dir, lower, script string, args ...string) (upper string, err 
 	if err := errors.Join(os.Mkdir(root, 0o755), os.Mkdir(upper, 0o755), os.Mkdir(work, 0o755)); err != nil {
 		return "", err
 	}
+
 	if err := unix.Mount("overlay", root, "overlay", 0,
 		"lowerdir="+lower+",upperdir="+upper+",workdir="+work); err != nil {
 		return "", fmt.Errorf("mount the overlay: %w", err)
 	}
+
 	defer func() { err = errors.Join(err, unix.Unmount(root, unix.MNT_DETACH)) }()
+
 	if err := copyFile("/etc/resolv.conf", root+"/etc/resolv.conf", 0o644); err != nil {
 		return "", err
 	}
+
 	copyProxySettings(root)
+
 	// Packages send signals to process 1, which must not be the host's.
 	cmd := exec.Command("unshare",
 		append([]string{"--pid", "--fork", "--mount", "--uts", "chroot", root, "sh", "-ec", script, "sh"}, args...)...)
@@ -81,6 +92,7 @@ func runOnOverlay(dir, lower, script string, args ...string) (upper string, err 
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("%w\n%s", err, out[max(0, len(out)-2048):])
 	}
+
 	return upper, nil
 }
 
@@ -103,6 +115,7 @@ func (o Options) layers(base string) (string, error) {
 	if err != nil || len(o.Packages) == 0 {
 		return lower, err
 	}
+
 	script := `printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d; chmod +x /usr/sbin/policy-rc.d; apt-get -q update
 apt-get -qy --no-install-recommends -o Dpkg::Options::=--force-unsafe-io install ` + strings.Join(o.Packages, " ") + `
 apt-get clean; rm -rf /usr/sbin/policy-rc.d /var/lib/apt/lists/*`

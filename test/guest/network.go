@@ -47,6 +47,7 @@ func NewNetwork(t testing.TB) *Network {
 	if err != nil {
 		t.Fatalf("create a network: %v", err)
 	}
+
 	return n
 }
 
@@ -56,6 +57,7 @@ func ip(lines ...string) error {
 			return fmt.Errorf("ip %s: %w: %s", line, err, strings.TrimSpace(string(out)))
 		}
 	}
+
 	return nil
 }
 
@@ -74,6 +76,7 @@ func (n *Network) NewHost(t testing.TB) *Host {
 	if err := n.addHost(h); err != nil {
 		t.Fatalf("create a host of the network: %v", err)
 	}
+
 	return h
 }
 
@@ -93,6 +96,7 @@ func (n *Network) addHost(h *Host) error {
 	if number > 250 {
 		return errors.New("the network is full")
 	}
+
 	h.Address = fmt.Sprintf("%s%d", subnet, number)
 	h.Port = fmt.Sprintf("p%d", number)
 	return ip(
@@ -116,6 +120,7 @@ func (n *Network) attach(g *Guest, outboundOnly bool) (string, error) {
 	if err == nil && outboundOnly {
 		err = blockInbound(g.Name)
 	}
+
 	return "/run/netns/" + g.Name, err
 }
 
@@ -135,6 +140,7 @@ func blockInbound(namespace string) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("block connections to the guest (package nftables): %w: %s", err, out)
 	}
+
 	return nil
 }
 
@@ -172,20 +178,24 @@ func InNamespace[T any](path string, do func() (T, error)) (value T, err error) 
 		return value, err
 	}
 	defer original.Close()
+
 	target, err := os.Open(path)
 	if err == nil {
 		defer target.Close()
 		err = unix.Setns(int(target.Fd()), unix.CLONE_NEWNET)
 	}
+
 	if err != nil {
 		runtime.UnlockOSThread()
 		return value, fmt.Errorf("enter %s: %w", path, err)
 	}
+
 	value, err = do()
 	if back := unix.Setns(int(original.Fd()), unix.CLONE_NEWNET); back != nil {
 		// The thread stays locked, so no other goroutine gets into the wrong namespace.
 		return value, errors.Join(err, fmt.Errorf("leave %s: %w", path, back))
 	}
+
 	runtime.UnlockOSThread()
 	return value, err
 }

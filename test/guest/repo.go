@@ -37,10 +37,12 @@ func NewRepo(t testing.TB) *Repo {
 			Skip(t, tool+" is not installed (package dpkg-dev)")
 		}
 	}
+
 	r := &Repo{Dir: t.TempDir()}
 	if err := r.index(); err != nil {
 		t.Fatal(err)
 	}
+
 	return r
 }
 
@@ -50,6 +52,7 @@ func (r *Repo) Add(t testing.TB, debs ...Deb) {
 	for _, d := range debs {
 		r.build(t, d)
 	}
+
 	if err := r.index(); err != nil {
 		t.Fatal(err)
 	}
@@ -62,6 +65,7 @@ func (r *Repo) build(t testing.TB, d Deb) {
 	if err := d.unpack(tree); err != nil {
 		t.Fatalf("package %s: %v", d.Name, err)
 	}
+
 	file := filepath.Join(r.Dir,
 		fmt.Sprintf("%s_%s_%s.deb", d.Name, strings.ReplaceAll(d.Version, ":", "%3a"), d.Architecture))
 	if out, err := exec.Command("dpkg-deb", "--root-owner-group", "-b", tree, file).CombinedOutput(); err != nil {
@@ -76,48 +80,60 @@ func (d Deb) unpack(tree string) error {
 	for _, line := range d.Control {
 		control += line + "\n"
 	}
+
 	if d.Depends != "" {
 		control += "Depends: " + d.Depends + "\n"
 	}
+
 	write := func(name, content string, mode os.FileMode) error {
 		path := filepath.Join(tree, name)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
 		}
+
 		if err := os.WriteFile(path, []byte(content), mode); err != nil {
 			return err
 		}
+
 		return os.Chmod(path, mode)
 	}
+
 	if err := os.Chmod(tree, 0o755); err != nil {
 		return err
 	}
+
 	if err := write("DEBIAN/control", control, 0o644); err != nil {
 		return err
 	}
+
 	var conffiles string
 	for name, content := range d.Files {
 		mode := os.FileMode(0o644)
 		if dir := filepath.Base(filepath.Dir(name)); dir == "bin" || dir == "sbin" {
 			mode = 0o755
 		}
+
 		if strings.HasPrefix(name, "/etc/") {
 			conffiles += name + "\n"
 		}
+
 		if err := write(name, content, mode); err != nil {
 			return err
 		}
 	}
+
 	if conffiles != "" {
 		if err := write("DEBIAN/conffiles", conffiles, 0o644); err != nil {
 			return err
 		}
 	}
+
 	for name, content := range d.Scripts {
 		if err := write("DEBIAN/"+name, content, 0o755); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -128,6 +144,7 @@ func (r *Repo) index() error {
 	if err != nil {
 		return fmt.Errorf("dpkg-scanpackages: %w", err)
 	}
+
 	return os.WriteFile(filepath.Join(r.Dir, "Packages"), out, 0o644)
 }
 
@@ -139,14 +156,17 @@ func (r *Repo) Fetch(t testing.TB, names ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	others, _ := filepath.Glob(r.Dir + "/*.deb") // the patterns are valid
 	files, _ := filepath.Glob(dir + "/*")
 	for _, f := range files {
 		err = cmp.Or(err, copyFile(f, filepath.Join(r.Dir, filepath.Base(f)), 0o644))
 	}
+
 	if err == nil && len(others) > 0 {
 		err = r.index()
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,18 +178,22 @@ func fetched(names []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	return buildOnce(base, "packages", strings.Join(names, " "), func(target string) error {
 		fresh := &Repo{Dir: target + ".new"}
 		if err := cmp.Or(os.RemoveAll(fresh.Dir), os.Mkdir(fresh.Dir, 0o755)); err != nil {
 			return err
 		}
+
 		if err := Download(fresh.Dir, `apt-get -qy --no-install-recommends --download-only install -- "$@"`,
 			names...); err != nil {
 			return err
 		}
+
 		if err := fresh.index(); err != nil {
 			return err
 		}
+
 		return os.Rename(fresh.Dir, target)
 	})
 }
@@ -189,6 +213,7 @@ func (r *Repo) Copy(t testing.TB, g *Guest, dir string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range files {
 		g.Put(t, filepath.Join(r.Dir, f.Name()), filepath.Join(dir, f.Name()), 0o644)
 	}
@@ -203,10 +228,12 @@ func (r *Repo) Sign(t testing.TB) (key string) {
 			Skip(t, tool+" is not installed (package "+pkg+")")
 		}
 	}
+
 	home, err := os.MkdirTemp("", "gpg") // short, since gpg-agent creates a socket in it
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	run := func(name string, args ...string) []byte {
 		t.Helper()
 		cmd := exec.Command(name, args...)
@@ -216,10 +243,13 @@ func (r *Repo) Sign(t testing.TB) (key string) {
 		if err != nil {
 			t.Fatalf("%s %v: %v", name, args, err)
 		}
+
 		return out
 	}
+
 	t.Cleanup(func() { _ = os.RemoveAll(home) })
 	defer run("gpgconf", "--kill", "all")
+
 	run("gpg", "--batch", "--quiet", "--passphrase", "", "--quick-gen-key", "test@example.com", "ed25519", "sign", "never")
 	key = filepath.Join(t.TempDir(), "key.asc")
 	release := filepath.Join(home, "Release")
@@ -231,6 +261,7 @@ func (r *Repo) Sign(t testing.TB) (key string) {
 			t.Fatal(err)
 		}
 	}
+
 	run("gpg", "--batch", "--yes", "--clearsign", "--output", "InRelease", release)
 	return key
 }
@@ -247,11 +278,13 @@ func (r *Repo) source(t testing.TB, g *Guest, url string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, f := range append(old, filepath.Join(g.Root, "etc/apt/sources.list")) {
 		if err := os.Remove(f); err != nil && !os.IsNotExist(err) {
 			t.Fatal(err)
 		}
 	}
+
 	line := "deb [trusted=yes] " + url + " ./\n"
 	if err := os.WriteFile(filepath.Join(g.Root, "etc/apt/sources.list.d/test.list"), []byte(line), 0o644); err != nil {
 		t.Fatal(err)

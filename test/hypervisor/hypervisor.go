@@ -60,10 +60,12 @@ func New(t testing.TB, config ...string) *Hypervisor {
 			guest.Skip(t, tool+" is not installed: run scripts/setup-lab")
 		}
 	}
+
 	h, err := Start(t.Context(), config...)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(h.Close)
 	return h
 }
@@ -74,11 +76,13 @@ func Start(ctx context.Context, config ...string) (*Hypervisor, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	h := &Hypervisor{dir: dir, config: config, Socket: dir + "/run/libvirt/libvirt-sock", Pool: dir + PoolPath}
 	if err := h.boot(ctx); err != nil {
 		h.Close()
 		return nil, err
 	}
+
 	return h, nil
 }
 
@@ -89,6 +93,7 @@ func (h *Hypervisor) Reboot(ctx context.Context) error {
 	if err := os.RemoveAll(h.dir + "/run"); err != nil {
 		return err
 	}
+
 	return h.boot(ctx)
 }
 
@@ -97,10 +102,12 @@ func (h *Hypervisor) boot(ctx context.Context) error {
 	if err == nil {
 		err = h.waitUntilReady(ctx)
 	}
+
 	if err != nil {
 		log, _ := os.ReadFile(h.dir + "/log")
 		return fmt.Errorf("start libvirtd: %w\n%s", err, log)
 	}
+
 	return nil
 }
 
@@ -110,21 +117,26 @@ func (h *Hypervisor) launch() error {
 	if err != nil {
 		return err
 	}
+
 	if err := writeFile(h.dir+"/etc/libvirt/libvirtd.conf", strings.Join(h.config, "\n")+"\n"); err != nil {
 		return err
 	}
+
 	if err := h.createGroups(); err != nil {
 		return err
 	}
+
 	log, err := os.Create(h.dir + "/log")
 	if err != nil {
 		return err
 	}
 	defer log.Close()
+
 	enter := "mount --make-rprivate /; mount -t proc none /proc; "
 	for _, group := range h.groups {
 		enter += "echo 0 >'" + group + "/cgroup.procs'; "
 	}
+
 	h.cmd = exec.Command("sh", "-ec", enter+`exec unshare --cgroup sh -c "$@"`, "sh", daemonScript, "sh", h.dir, cache)
 	h.cmd.Stdout = log
 	h.cmd.Stderr = log
@@ -133,6 +145,7 @@ func (h *Hypervisor) launch() error {
 		Pdeathsig:  syscall.SIGKILL,
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,
 	}
+
 	started := make(chan error)
 	go func() {
 		runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
@@ -140,6 +153,7 @@ func (h *Hypervisor) launch() error {
 		started <- h.cmd.Start()
 		_ = h.cmd.Wait() // it ends by being killed
 	}()
+
 	return <-started
 }
 
@@ -150,6 +164,7 @@ func (h *Hypervisor) createGroups() error {
 	if err != nil {
 		return err
 	}
+
 	for line := range strings.Lines(string(own)) {
 		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); fields[1] != "" {
 			h.groups = append(h.groups,
@@ -158,19 +173,23 @@ func (h *Hypervisor) createGroups() error {
 			h.groups = append(h.groups, filepath.Join(root, "unified", fields[2], filepath.Base(h.dir)))
 		}
 	}
+
 	if len(h.groups) == 0 {
 		h.groups = []string{filepath.Join(root, filepath.Base(h.dir))}
 	}
+
 	for _, group := range h.groups {
 		if err := os.Mkdir(group, 0o755); err != nil {
 			return err
 		}
+
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // a new group has none
 			if value, err := os.ReadFile(filepath.Join(group, "..", name)); err == nil {
 				_ = os.WriteFile(filepath.Join(group, name), value, 0o644) // entering the group reports a failure
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -185,12 +204,14 @@ func (h *Hypervisor) waitUntilReady(ctx context.Context) error {
 			return ctx.Err()
 		case <-tick:
 		}
+
 		if conn, err := net.Dial("unix", h.Socket); err == nil {
 			conn.Close()
 			out, err := h.Virsh(ctx, "lxc", "net-list", "--name") // is answered when the daemon has started
 			if err == nil && out != "default" {
 				return errors.New("its network did not start")
 			}
+
 			return err
 		}
 	}
@@ -201,6 +222,7 @@ func (h *Hypervisor) URL(driver string) string {
 	if driver == "test" {
 		return "test+unix:///default?socket=" + h.Socket
 	}
+
 	return driver + "+unix:///system?socket=" + h.Socket
 }
 
@@ -242,6 +264,7 @@ func (h *Hypervisor) RunInContainer(ctx context.Context, domain, script string) 
 	if err != nil {
 		return "", err
 	}
+
 	const enter = `exec nsenter -t $(cat /proc/$0/task/$0/children) -m -p -n -u -i sh -ec "$1"`
 	return h.Run(ctx, enter, controller, script)
 }
@@ -266,6 +289,7 @@ func (h *Hypervisor) kill() {
 		})
 		<-h.exited
 	}
+
 	h.walkGroups(func(dir string) { _ = os.Remove(dir) })
 	h.cmd = nil
 	h.groups = nil
@@ -279,9 +303,11 @@ func (h *Hypervisor) walkGroups(visit func(dir string)) {
 			if err == nil && entry.IsDir() {
 				dirs = append(dirs, path)
 			}
+
 			return nil
 		})
 	}
+
 	for _, dir := range slices.Backward(dirs) {
 		visit(dir)
 	}
@@ -292,5 +318,6 @@ func run(ctx context.Context, argv ...string) (string, error) {
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", argv[0], err, out)
 	}
+
 	return strings.TrimSpace(string(out)), err
 }

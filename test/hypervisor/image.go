@@ -50,16 +50,19 @@ func (i Image) Write(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
+
 	work, err := os.MkdirTemp("", "image")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(work)
+
 	for name, content := range i.Files {
 		if err := writeFile(filepath.Join(work, "files", name), content); err != nil {
 			return err
 		}
 	}
+
 	_, err = run(ctx, "unshare", "-m", "sh", "-ec", customizeScript, "sh", base, path, work, i.Repository)
 	return err
 }
@@ -71,6 +74,7 @@ func WriteInstaller(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = run(ctx, "sh", "-ec", `mkdir -p "$1"; cp "$0.kernel" "$1/vmlinuz"; cp "$0.initrd" "$1/initrd"`, base, dir)
 	return err
 }
@@ -92,6 +96,7 @@ func baseImage(ctx context.Context, packages []string) (string, error) {
 		if err := guest.Download(work, kernel, "linux-image-cloud-amd64"); err != nil {
 			return err
 		}
+
 		_, err := run(ctx, append([]string{"unshare", "-m", "sh", "-c", imageScript, "sh", root, path, work}, packages...)...)
 		return err
 	})
@@ -104,28 +109,34 @@ func cached(kind, input string, build func(root, path, work string) error) (stri
 	if err != nil {
 		return "", err
 	}
+
 	dir, err := cacheDir()
 	if err != nil {
 		return "", err
 	}
+
 	path := fmt.Sprintf("%s/%s-%.6x", dir, kind, sha256.Sum256([]byte(root+input)))
 	lock, err := os.Create(path + ".lock")
 	if err != nil {
 		return "", err
 	}
 	defer lock.Close()
+
 	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
 		return "", fmt.Errorf("wait for another build of the %s: %w", kind, err)
 	}
+
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
+
 	older, _ := filepath.Glob(dir + "/" + kind + "-*")
 	for _, file := range older {
 		if info, err := os.Stat(file); err == nil && time.Since(info.ModTime()) > 48*time.Hour {
 			_ = os.RemoveAll(file)
 		}
 	}
+
 	work, err := os.MkdirTemp("", kind)
 	if err != nil {
 		return "", err
@@ -139,6 +150,7 @@ func cacheDir() (string, error) {
 	if err != nil {
 		cache = os.TempDir()
 	}
+
 	dir := filepath.Join(cache, "muster-hypervisor")
 	return dir, os.MkdirAll(dir, 0o755)
 }
@@ -147,5 +159,6 @@ func writeFile(path, content string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
+
 	return os.WriteFile(path, []byte(content), 0o644)
 }

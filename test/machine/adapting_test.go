@@ -52,6 +52,7 @@ func TestAdaptingApplicationsApplyWithoutAServer(t *testing.T) {
 				status)
 		}
 	}
+
 	r.passes(shopAnswers + "; " + shopExists)
 }
 
@@ -63,6 +64,7 @@ func TestAdaptingApplicationsOnAGuest(t *testing.T) {
 	if t.Failed() {
 		return
 	}
+
 	r.behavior("SiteIsAddedAndRemovedWithAReload", reloadsForSites)
 	r.behavior("OptionRestartsPostgreSQLWithoutAHandler", restartsForOptions)
 	r.behavior("InvalidContentLeavesTheOldFile", keepsValidContent)
@@ -84,6 +86,7 @@ func installsExamples(r *rig) {
 		r.muster("application", "create", "-f", r.local(name+".yaml", r.source("testdata/adapting/"+name+".yaml")))
 		r.muster("host", "install", host, name, "--wait")
 	}
+
 	r.passes(shopAnswers + "; " + shopExists)
 	r.changesNothing()
 }
@@ -99,6 +102,7 @@ func reloadsForSites(r *rig) {
 	if r.changeCount() != changes {
 		r.t.Error("reordering the sites has sent a change")
 	}
+
 	r.set("sites", shopSite)
 	r.passes("test ! -e /etc/nginx/conf.d/blog.conf; : >/var/log/nginx/error.log; " + blog +
 		"502; grep -q :8080/ /var/log/nginx/error.log")

@@ -31,6 +31,7 @@ func TestDriftGetsAllFourAnswers(t *testing.T) {
 	for _, resource := range []string{"clerk", "links/current", "note", "t/page"} {
 		r.muster("drift", "adopt", host, resource, "--yes", "--wait")
 	}
+
 	r.waitDrift(0)
 	r.muster("host", "reapply", host, "--wait")
 	r.expect("cat /etc/shop.conf /srv/t/page; readlink /srv/current; getent passwd clerk | cut -d: -f7; "+

@@ -27,6 +27,7 @@ func TestCommandsRunAsAccountsAndAreKilledAsGroups(t *testing.T) {
 
 	// Its result may be recorded before its return.
 	r.waitMuster([]string{"host", "list", "agent:online", "-o", "name"}, host)
+
 	// It seems to be online, so the broker holds the offer.
 	r.sh("systemctl kill -s STOP muster-agent")
 	r.contains(r.musterFails("run", host, "--wait", "--expires", "2s", "--", "touch", "/root/late"), "not run")

@@ -71,6 +71,7 @@ func (r *rig) describeDay() []*subject {
 			"dpkg -i /srv/repo/daemon_1_all.deb; dpkg -i /srv/repo/daemon_2_all.deb",
 		},
 	}
+
 	service.partner = &subject{
 		id:         "daemon/files/conf",
 		onMachine:  "/etc/daemon.conf",
@@ -79,6 +80,7 @@ func (r *rig) describeDay() []*subject {
 		harmless:   service.harmless,
 		partner:    service,
 	}
+
 	all := []*subject{service, service.partner}
 	add := func(id, onMachine, described, deviations, harmless string) {
 		fill := strings.NewReplacer("@", onMachine).Replace
@@ -90,6 +92,7 @@ func (r *rig) describeDay() []*subject {
 			harmless:   strings.Split(fill(harmless), "\n"),
 		})
 	}
+
 	var packages, files, users, contents []string
 	for _, n := range []string{"a", "b", "c"} {
 		debs = append(debs, guest.Deb{Name: "tool" + n, Version: "1"}, guest.Deb{Name: "tool" + n, Version: "2"})
@@ -104,6 +107,7 @@ func (r *rig) describeDay() []*subject {
 		add("users/user"+n, "user"+n, "grep '^@:.*:/bin/sh$' /etc/passwd", "usermod -s /bin/bash @\nuserdel @",
 			"useradd visitor$$\nusermod -c $$ @")
 	}
+
 	r.offerDebs(debs...)
 	r.install(daemonApplication, "conf", "described")
 	r.install(fmt.Sprintf(`{"name":"base","packages":[%s],"files":[%s],"users":[%s]}`,
@@ -127,6 +131,7 @@ func (r *rig) setConnected(up bool) {
 		r.sh("nft add table inet outage; nft delete table inet outage")
 		return
 	}
+
 	r.sh(`nft 'add table inet outage; add chain inet outage out { type filter hook output priority 0; };
 		add rule inet outage out oifname != lo meta l4proto tcp reject with tcp reset'`)
 }
@@ -143,6 +148,7 @@ func (r *rig) driftHistory() map[string]string {
 		parts := form.FindStringSubmatch(e.Message)
 		history[parts[1]] += strings.Join(parts[2:], "")
 	}
+
 	return history
 }
 
@@ -154,6 +160,7 @@ func TestDayInAMinute(t *testing.T) {
 		seed, err = strconv.ParseUint(text, 10, 64)
 		r.must(err)
 	}
+
 	t.Logf("repeat this day with MUSTER_DAY_SEED=%d", seed)
 	random := rand.New(rand.NewPCG(seed, 0))
 	r.muster("drift", "mode", "enforce", "--backoff", "1s", "--attempts", "20")
@@ -172,6 +179,7 @@ func TestDayInAMinute(t *testing.T) {
 			nextSwitch = i + 8 + random.IntN(12)
 			r.setConnected(connected)
 		}
+
 		s := subjects[random.IntN(len(subjects))]
 		r.waitCorrected(s.partner)
 		r.waitCorrected(s)
@@ -185,6 +193,7 @@ func TestDayInAMinute(t *testing.T) {
 				offline++
 			}
 		}
+
 		act := acts[random.IntN(len(acts))]
 		t.Logf("%s connected=%t %s", time.Now().Format("04:05.0"), connected, act)
 		r.sh(waitingDpkg + act)
@@ -194,13 +203,16 @@ func TestDayInAMinute(t *testing.T) {
 	for _, s := range subjects {
 		r.waitCorrected(s)
 	}
+
 	r.waitSh("muster-agent status | grep 'unconfirmed alerts  *0$'")
 	for _, s := range subjects {
 		r.sh(s.described)
 	}
+
 	if got := r.driftHistory(); !maps.Equal(got, want) {
 		t.Errorf("the history of the host is\n%q, want\n%q", got, want)
 	}
+
 	r.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 	t.Logf("%d acts with %d deviations, %d of them without a connection", dayActs, deviations, offline)
 }

@@ -55,6 +55,7 @@ func TestNewerVersionIsNoDriftAfterPackageUpdate(t *testing.T) {
 		debs.Use(t, r.guest)
 		r.sh("apt-get -q update")
 	}
+
 	publish("1")
 	r.install(`{"name":"a","packages":[{"name":"demo"},{"name":"marker"}]}`)
 	publish("2")
@@ -87,8 +88,10 @@ func TestNewContentKeepsACLAndExtendedAttributes(t *testing.T) {
 			r.must(err)
 			all += string(value[:n])
 		}
+
 		return all
 	}
+
 	before := attributes()
 	r.install(`{"name":"a","files":[{"name":"a","path":"/srv/a"}]}`, "a", "new")
 	r.expect("cat /srv/a", "new")
@@ -117,6 +120,7 @@ func TestScriptsAndNamesThatCannotWorkSayWhy(t *testing.T) {
 			"handlers":[{"on":["_install"],"do":[{"action":"execute","resource":"file://s"}]}]}`, "s", c.script)
 		r.contains(r.musterFails("host", "install", host, c.name, "--wait"), c.advice)
 	}
+
 	for resources, advice := range map[string]string{
 		`"packages":[{"name":"--purge"}]`:                "use letters, digits",
 		`"directories":[{"name":"d","path":"relative"}]`: "must be absolute",
@@ -135,6 +139,7 @@ func TestLocalUserCannotRedirectAgentWithLinks(t *testing.T) {
 		r.contains(r.musterFails("host", "install", host, r.create(`{"name":"`+name+`",`+resources+`}`), "--wait"), "link")
 		_, _ = r.tryMuster("host", "uninstall", host, name, "--wait") // may be refused, too
 	}
+
 	r.musterFails("machine", "fetch", host, "/home/local/app/passwd")
 	r.expect("stat -c %U /etc/profile.d /etc/passwd; grep -c ^root /etc/passwd", "root\nroot\n1")
 }

@@ -76,23 +76,27 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 		if !ok {
 			t.Fatalf("add a resource of %s to sampleEntries", d.Name)
 		}
+
 		entries = append(entries,
 			fmt.Sprintf(`{"collection": %q, "name": "sample", "attributes": %s}`, d.Name, cmp.Or(sample.attributes, d.Example)))
 		drifts = append(drifts, sample.drift)
 		ids = append(ids, "applications/shop/"+d.Name+"/sample")
 	}
+
 	r.create(`{"name": "shop", "users": [{"name": "deploy"}], "directories": [{"name": "cache", "path": "/srv/cache", "mode": "755"}],
 		"parameters": [{"name": "port", "key": "port", "value": 8080}, {"name": "token", "key": "token", "schema": {"secret": true}}],
 		"resources": [` + strings.Join(entries, ",") + `]}`)
 	r.muster("setting", "set", "token", secret, "--host", host)
 
 	r.contains(r.muster("application", "collection", "show", "ini"), "key (string, required, id)", "collection: ini")
+
 	// A busy agent answers too late.
 	shown := r.waitMuster([]string{"host", "install", host, "shop", "--dry-run"}, "changed: ")
 	r.contains(shown, `changed: value from "80" to "8080"`, "+line: token ********")
 	if strings.Contains(shown, "would fail") || r.sh(entriesSnapshot) != before {
 		t.Errorf("the dry run predicts a failure, or has changed the machine:\n%s", shown)
 	}
+
 	shown += r.muster("host", "install", host, "shop", "--wait")
 	r.expect("head -1 /etc/shop.conf; cat /srv/cache/site/page /srv/code/page", "token CORRECT-HORSE\nhello\nhello")
 	r.contains(r.muster("machine", "sensor", host, "ini", "sample"), "8080")
@@ -110,6 +114,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 		r.contains(r.muster("host", "install", host, "rival", flag), "warning: ",
 			"applications rival and shop describe timezone differently")
 	}
+
 	r.muster("host", "uninstall", host, "rival", "--wait")
 
 	r.muster("export", "folder")
@@ -120,6 +125,7 @@ func TestResourceOfEachCollectionIsInstalledWatchedAndRemoved(t *testing.T) {
 	if diff := udiff.Unified("before", "after", before, r.sh(entriesSnapshot)); diff != "" {
 		t.Errorf("the machine is not as before:\n%s", diff)
 	}
+
 	shown += r.muster("log", "audit", "-o", "json") + r.sh("journalctl -u muster-agent") + r.site.Nodes[0].Tail()
 	for line := range strings.Lines(shown) {
 		if strings.Contains(strings.ToLower(line), secret) {

@@ -18,9 +18,11 @@ func TestApplicationWithMoreThanAThousandFilesIsUploadedAndInstalled(t *testing.
 		files = append(files, fmt.Sprintf(`{"name":"f%d","path":"/srv/many/f%d","owner":"root","group":"root","mode":"644","template":
 			{"name":"template of f%d","delimiter":{"start":"${","end":"}"},"parameters":[]}}`, i, i, i))
 	}
+
 	for i := 960; i < len(files); i++ {
 		r.local(fmt.Sprint("org/applications/many/files/f", i), fmt.Sprint(i, " on ${_host.name}\n"))
 	}
+
 	r.local("org/applications/many/definition.json", `{"name":"many","files":[`+strings.Join(files, ",")+`]}`)
 	r.muster("apply", "-f", "org") // uploads them one by one
 	r.muster("host", "install", host, "many", "--wait")
@@ -63,6 +65,7 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 	for _, name := range []string{"d", "key", "empty"} {
 		r.must(os.RemoveAll(filepath.Join(r.dir, "t", name)))
 	}
+
 	r.local("t/d", "file")
 	r.local("t/key/new", "new")
 	r.muster("application", "tree", "upload", "t", "t", "--application", "site", "--wait")
@@ -70,6 +73,7 @@ func TestTreeIsInstalledWatchedReplacedAndRemoved(t *testing.T) {
 	if r.sh(invocation) == before {
 		t.Error("the service was not restarted")
 	}
+
 	r.waitDrift(0)
 	r.muster("host", "uninstall", host, "site", "--wait")
 	r.sh("test ! -e /srv/site")

@@ -33,6 +33,7 @@ func TestAgentInstallsAndWorksWithoutSystemd(t *testing.T) {
 		"c", "nonsense: 1")
 	r.create(`{"name":"wall","resources":[{"collection":"firewall","name":"wall","attributes":{"rules":[{"action":"drop","ports":[81]}]}}]}`)
 	piped := "wget -qO- " + strings.TrimSuffix(r.site.Nodes[0].API(), "/api") + "/agent/install.sh | busybox sh -s -- "
+
 	// The guest with OpenRC poses as a system for which there is no package.
 	for _, m := range []struct {
 		init     guest.Init
@@ -77,6 +78,7 @@ func (r *rig) checkBootJobs(init guest.Init, name string) {
 	if init == guest.SysV {
 		r.sh("echo cr:2:once:/usr/sbin/cron >>/etc/inittab")
 	}
+
 	r.muster("host", "install", name, "wall", "--wait")
 	r.muster("host", "install", name, "broken")
 	r.waitSh("grep nonsense /etc/muster-agent/agent.yaml")

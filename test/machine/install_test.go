@@ -27,9 +27,11 @@ func (r *rig) compileAgent(version, arch string) string {
 		"env", "CGO_ENABLED=0", "GOGC=300", "GOARCH=" + arch, "go", "build", "-trimpath", "-tags", "nomsgpack",
 		"-ldflags", "-s -w -X main.version=" + version,
 	}
+
 	if arch != runtime.GOARCH { // it never runs, and compiles in half the time without optimization
 		build = append(build, "-gcflags=all=-N -l -dwarf=false")
 	}
+
 	r.onHost(append(build, "-o", path, "../../cmd/muster-agent")...)
 	return path
 }
@@ -46,6 +48,7 @@ func (r *rig) onHost(argv ...string) string {
 	if err != nil {
 		r.t.Fatalf("%v: %v\n%s", argv, err, out)
 	}
+
 	return string(out)
 }
 
@@ -58,6 +61,7 @@ func (r *rig) paste(command string, status int, parts ...string) {
 	if code := cmd.ProcessState.ExitCode(); code != status {
 		r.t.Fatalf("%s\nexited with %d, want %d:\n%s", command, code, status, out)
 	}
+
 	r.t.Logf("%s", out)
 	r.contains(string(out), parts...)
 }
@@ -84,6 +88,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 				"grep -E '^(Seccomp|NoNewPrivs):' /proc/self/status > /tmp/limits\n",
 		},
 	})
+
 	r.boot(host)
 	debs.Use(t, r.guest)
 	r.sh("apt-get -q update; apt-get -qy -o Dpkg::Options::=--force-unsafe-io --no-install-recommends install curl sudo rpm")
@@ -111,6 +116,7 @@ func TestInstallScriptInstallsUpgradesAndRemovesAgent(t *testing.T) {
 
 	r.pack("1.1.0", dist, r.compileAgent("1.1.0", runtime.GOARCH))
 	r.paste(line, 1, "install.sh has changed")
+
 	// Another package is half-configured, so apt fails although it installs and removes the agent.
 	r.sh("echo false >> /var/lib/dpkg/info/tool.postinst; sed -i '/^Package: " +
 		"tool$/,/^$/s/ok installed/ok half-configured/' /var/lib/dpkg/status")
@@ -154,6 +160,7 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 		found, _ := filepath.Glob(filepath.Join(dist, age, "*_"+runtime.GOARCH+"."+format))
 		return found
 	}
+
 	t.Run("apt", func(t *testing.T) {
 		r := &rig{t: t}
 		r.boot(host)
@@ -162,8 +169,10 @@ func TestPackagesInstallUpgradeAndRemove(t *testing.T) {
 				r.guest.Put(t, file, filepath.Join("/root", age, filepath.Base(file)), 0o644)
 			}
 		}
+
 		r.useDebianPackages()
 	})
+
 	for _, manager := range []string{"dnf", "zypper"} {
 		t.Run(manager, func(t *testing.T) { (&rig{t: t}).useRPMPackages(manager, files("old", "rpm"), files("new", "rpm")) })
 	}
@@ -204,6 +213,7 @@ systemctl start muster-agent`)
 	for _, unit := range []string{"muster", "muster-agent"} {
 		r.write("/run/systemd/system/"+unit+".service.d/test.conf", "[Service]\nWatchdogSec=20\n")
 	}
+
 	r.sh("systemctl daemon-reload; systemctl restart muster muster-agent")
 	for _, unit := range []string{"muster", "muster-agent"} {
 		show := "systemctl show " + unit + " -P "
@@ -223,6 +233,7 @@ func (r *rig) useRPMPackages(manager string, old, newer []string) {
 			guest.Skip(r.t, program+" is not installed")
 		}
 	}
+
 	root := r.t.TempDir()
 	r.onHost("sh", "-ec",
 		`cd "$0"; mkdir bin dev; cp "$(command -v busybox)" bin/; chroot . /bin/busybox --install /bin`, root)
@@ -232,10 +243,12 @@ func (r *rig) useRPMPackages(manager string, old, newer []string) {
 		},
 		"zypper": {"zypper", "--non-interactive", "--root", root, "--no-gpg-checks"},
 	}[manager]
+
 	run := func(verb string, args ...string) string {
 		return r.onHost(slices.Concat(argv, []string{verb}, args)...)
 	}
 	inRoot := func(script string) string { return r.onHost("chroot", root, "/bin/sh", "-ec", script) }
+
 	// zypper fails when it removes the last package of a root.
 	build := r.t.TempDir()
 	r.onHost("sh", "-ec", `cd "$0"; printf '%s\n' Name:base Version:1 Release:1 Summary:base License:MIT %description %files > spec

@@ -47,6 +47,7 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("the library has no applications: %v", err)
 	}
+
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
 		t.Run(name, func(t *testing.T) {
@@ -55,6 +56,7 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 				t.Log("set MUSTER_LIBRARY=all to run this test")
 				return
 			}
+
 			r := start(t)
 			r.offerSets(c.Packages, c.Conflicting)
 			r.sh(c.Prepare)
@@ -71,6 +73,7 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 				r.take(s)
 				r.passes(check)
 			}
+
 			r.changesNothing()
 			r.muster("host", "uninstall", host, name, "--wait")
 			r.passes(c.Uninstalled)
@@ -85,20 +88,24 @@ func readTrial(t *testing.T, name string) (c trial) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	d := yaml.NewDecoder(f)
 	d.KnownFields(true)
 	if err := d.Decode(&c); err != nil {
 		t.Fatal(err)
 	}
+
 	drifts := false
 	sets := false
 	for _, s := range c.Steps {
 		drifts = drifts || s.Drift != ""
 		sets = sets || (!s.Set.IsZero() && s.Fails == "")
 	}
+
 	if !drifts || !sets || c.Answers == "" || c.Uninstalled == "" {
 		t.Fatal("a trial needs answers, a step with drift, a step with set, and uninstalled")
 	}
+
 	return c
 }
 
@@ -117,7 +124,9 @@ func (r *rig) offerSets(sets ...[]string) {
 			repo.Fetch(r.t, packages...)
 		}
 	}
+
 	repo.Use(r.t, r.guest)
+
 	// Syncing files and compiling Python's would take most of the time.
 	r.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/test; dpkg-divert --no-rename /usr/bin/py3compile; " +
 		"ln -sf true /usr/bin/py3compile; apt-get -q update")
@@ -132,6 +141,7 @@ func (r *rig) take(s trialStep) {
 		r.muster("drift", "reapply", host, "--wait")
 		r.waitDrift(0)
 	}
+
 	r.setAll(s.Set, s.Fails)
 }
 
@@ -150,13 +160,16 @@ func (r *rig) setAll(settings yaml.Node, fails string) {
 		if strings.Contains(value, "$CERTIFICATE") || strings.Contains(value, "$KEY") {
 			value = r.certificate().Replace(value)
 		}
+
 		if strings.Contains(value, "$SSHKEY") {
 			value = strings.ReplaceAll(value, "$SSHKEY", strings.TrimSpace(r.sh("cat /root/key.pub")))
 		}
+
 		args := []string{"setting", "set", settings.Content[i].Value, "--host", host, "--wait", "--", value}
 		if _, ok := decoded.(string); ok {
 			r.must(json.Unmarshal([]byte(value), &args[len(args)-1]))
 		}
+
 		if fails != "" && i+2 == len(settings.Content) {
 			r.contains(r.musterFails(args...), fails)
 		} else {
@@ -176,11 +189,13 @@ func (r *rig) certificate() *strings.Replacer {
 			"-addext", "subjectAltName=DNS:localhost", "-out", cert, "-keyout", key).Run())
 		r.guest.Put(r.t, cert, "/root/certificate.pem", 0o644)
 	}
+
 	escaped := func(file string) string {
 		text, err := os.ReadFile(file)
 		r.must(err)
 		return strings.ReplaceAll(string(text), "\n", `\n`)
 	}
+
 	return strings.NewReplacer("$CERTIFICATE", escaped(cert), "$KEY", escaped(key))
 }
 
@@ -194,8 +209,10 @@ func (r *rig) passes(script string) {
 		if time.Now().After(end) {
 			return nil
 		}
+
 		return failure
 	})
+
 	r.must(failure)
 }
 
@@ -209,11 +226,13 @@ func (r *rig) changesNothing() {
 			Changed     bool
 		}
 	}
+
 	r.must(json.Unmarshal([]byte(r.muster("change", "list", "--host", host, "--all", "-o", "json")), &changes))
 	for _, task := range changes[len(changes)-1].Tasks {
 		if task.Changed {
 			r.t.Errorf("a second run changed the machine: %s", task.Description)
 		}
 	}
+
 	r.waitMuster([]string{"drift", "status", host}, "in-sync")
 }

@@ -77,6 +77,7 @@ func TestAgentIsUpgradedOverTheBus(t *testing.T) {
 		r.muster("machine", "upgrade-agent", host, "--wait")
 		r.expectBinary(old + "2")
 	}
+
 	r.expect("journalctl --sync; journalctl -u muster-agent | grep -c 'trying a new binary'; "+
 		"systemctl show -P NRestarts muster-agent", "1\n0")
 	r.contains(r.muster("change", "show", "1", "--host", host, "-o", "json"),
@@ -111,6 +112,7 @@ func TestOldAgentContinuesWhenNewOneFails(t *testing.T) {
 	r.sh("rm -f /root/tried")
 	r.muster("machine", "upgrade-agent", host, "--trial", "1h")
 	r.waitSh("test -e /root/tried")
+
 	// No time to clean up.
 	r.sh("kill -KILL $(systemctl show -P MainPID muster-agent); systemctl kill -s KILL muster-agent || true")
 	r.guest.Reboot(t)
@@ -144,6 +146,7 @@ func TestReinstalledMachineKeepsItsHost(t *testing.T) {
 	r.contains(r.sh("! muster-agent doctor"), "muster machine reenroll web1")
 	r.contains(r.muster("machine", "reenroll", host), "/agent/install.sh")
 	token, _, _ := strings.Cut(r.muster("machine", "reenroll", host, "--token-only"), "\n")
+
 	// The host has no agent now.
 	r.contains(r.sh("! timeout 120 muster-agent run"), "refused", "muster machine reenroll web1")
 	r.sh("test ! -e /etc/f")

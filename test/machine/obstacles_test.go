@@ -23,6 +23,7 @@ func TestAgentDoesNoHarm(t *testing.T) {
 		r.sh("test ! -e /etc/db.ini; sed -i s/new/edited/ /etc/db.bak; mv /etc/db.bak /etc/db.ini")
 		r.waitSh("grep -x password=new /etc/db.ini")
 	})
+
 	r.behavior("CorrectionWaitsForTheProgramThatWritesTheFile", func(r *rig) {
 		r.sh("mkfifo /run/go; systemd-run -q sh -c '(echo first; cat /run/go; echo last) >/etc/list'")
 		r.waitMuster([]string{"drift", "list", host, "-o", "json"}, "another program has /etc/list open for writing")
@@ -30,6 +31,7 @@ func TestAgentDoesNoHarm(t *testing.T) {
 		r.waitSh("grep -x ours /etc/list")
 		r.expect("xargs </etc/list", "first second last ours")
 	})
+
 	r.sh("userdel gone") // its report takes a while
 	r.behavior("RenamedEntrySurvivesTheReleaseOfItsOldName", renamedEntry)
 	r.behavior("FailedStartHasTheJournalAndTheOldServiceRunsAgain", failedSuccessor)
@@ -50,8 +52,10 @@ func missingMount(r *rig) {
 			"the correction waits: it needs the mount /srv/data") < 2 {
 			return errors.New(out)
 		}
+
 		return nil
 	})
+
 	logs := r.create(`{"name":"logs","directories":[{"name":"d","path":"/srv/data/logs"}]}`)
 	r.contains(r.musterFails("host", "install", host, logs, "--wait"), "it needs the mount /srv/data")
 	r.expect("ls /srv/data; systemctl is-active db || :", "inactive")
@@ -74,6 +78,7 @@ func failedSuccessor(r *rig) {
 	if strings.Contains(changes+r.sh("journalctl -u muster-agent"), "hunter22") {
 		r.t.Error("a change or the agent's log has the secret")
 	}
+
 	r.expect("systemctl is-active old; systemctl is-enabled old", "active\nenabled")
 }
 

@@ -28,8 +28,10 @@ func (r *rig) predicted(verb string, args ...string) string {
 		if strings.Contains(out, "warning:") {
 			return errors.New(out)
 		}
+
 		return nil
 	})
+
 	return strings.ReplaceAll(out, "\n     ", " => ")
 }
 
@@ -116,6 +118,7 @@ func restoresOldPath(r *rig) {
 			r.local("edit.json", `{"path":"`+path+`"}`), "--wait")
 		r.expect("cat /srv/m/first "+path, "originalours")
 	}
+
 	r.uninstallAsPredicted("renamed")
 	r.expect("ls /srv/m", "first")
 }
@@ -161,6 +164,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 			Files:   map[string]string{"/etc/t-a": version, "/etc/t-b": version, "/etc/t-c": version},
 		}
 	}
+
 	for _, d := range []guest.Deb{
 		daemonDeb("t-old"), daemonDeb("t-new"), daemonDeb("t-shared"), conf("1"), conf("2"),
 		{Name: "t-dep-lib", Version: "1"}, {Name: "t-dep-tool", Version: "1", Depends: "t-dep-lib"},
@@ -182,6 +186,7 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 	} {
 		repo.Add(t, d)
 	}
+
 	repo.Use(t, r.guest)
 	repo.Copy(t, r.guest, "/srv/debs")
 	r.sh("apt-get update; apt-get install -y t-old t-conf=1 t-auto-old; apt-mark auto t-auto-old")
@@ -194,18 +199,21 @@ func TestUninstallOfPackagesAndServices(t *testing.T) {
 		r.muster("host", "uninstall", host, "killed", "--wait")
 		r.expect("test -d /run/killed;"+installedDebs("t-dep"), "")
 	})
+
 	r.behavior("RemovesOnlyUnusedDependenciesThatPackageBrought", func(r *rig) {
 		r.install(`{"name":"auto","packages":[{"name":"t-auto"}]}`)
 		r.install(`{"name":"kept","packages":[{"name":"t-auto-kept"}]}`)
 		r.uninstallAsPredicted("auto", "package t-auto => removed: with t-auto-new\n")
 		r.expect(installedDebs("t-auto"), "t-auto-deep=1\nt-auto-kept=1\nt-auto-old=1")
 	})
+
 	r.behavior("PurgesWhatWasThere", func(r *rig) {
 		r.muster("host", "install", host, "old", "--wait")
 		r.uninstallAsPredicted("old --purge", "package t-old => removed: with its configuration",
 			"/etc/t-old.conf => removed: with package t-old")
 		r.expect("test ! -e /etc/t-old.conf; systemctl is-active t-old || "+installedDebs("t-old"), "inactive")
 	})
+
 	r.behavior("PackageStaysUntilItsSuccessorIsInstalled", replacesPackages)
 	r.behavior("DryRunShowsRefusedPackages", showsRefusals)
 }
@@ -264,6 +272,7 @@ func replacesPackages(r *rig) {
 			"application", "update", "swap", "-f", r.local("swap.json", `{"packages":[{"name":"`+name+`"}]}`), "--wait",
 		}
 	}
+
 	r.install(`{"name":"swap","packages":[{"name":"t-dep-rival"}]}`)
 	r.musterFails(swap("t-dep-typo")...)
 	r.expect(installedDebs("t-dep"), "t-dep-rival=1")

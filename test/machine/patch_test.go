@@ -54,11 +54,13 @@ func startFarm(t *testing.T) *farm {
 				http.NotFound(w, req)
 				return
 			}
+
 			req.Header.Del("If-Modified-Since") // it counts only seconds
 			repo := map[bool]*guest.Repo{false: f.main, true: f.security}[strings.HasPrefix(req.URL.Path, "/security")]
 			http.ServeFile(w, req, filepath.Join(repo.Dir, filepath.Base(req.URL.Path)))
 		}),
 	}
+
 	go func() { _ = mirror.Serve(listener) }()
 	t.Cleanup(func() { _ = mirror.Close() })
 	token, err := f.site.EnrollToken(t.Context(), 3)
@@ -74,6 +76,7 @@ func startFarm(t *testing.T) *farm {
 		web.startAgent(token)
 		f.webs = append(f.webs, &web)
 	}
+
 	f.waitHosts("agent:online", "web1 web2 web3")
 	return f
 }
@@ -112,6 +115,7 @@ func (f *farm) waitHosts(selector, want string) {
 			got != want {
 			err = fmt.Errorf("it matches %q, want %q", got, want)
 		}
+
 		return err
 	})
 }
@@ -124,6 +128,7 @@ func (f *farm) withFirmware(stayDown *rig, args ...string) (out string, reboots 
 		defer close(done)
 		out, err = f.tryMuster(args...)
 	}()
+
 	reboots = make([]int, len(f.webs))
 	for {
 		select {
@@ -132,6 +137,7 @@ func (f *farm) withFirmware(stayDown *rig, args ...string) (out string, reboots 
 			return out, reboots, err
 		case <-time.After(50 * time.Millisecond):
 		}
+
 		for i, web := range f.webs {
 			if web.guest.Down() && web == stayDown {
 				reboots[i] = 1
@@ -152,12 +158,14 @@ func (f *farm) underLoad() (stop func()) {
 	for i, web := range f.webs {
 		config += fmt.Sprintf("server web%d %s:80 check inter 200 fall 2 rise 2\n", i+1, web.guest.Address)
 	}
+
 	proxy := f.net.Command("haproxy", "-db", "-f", f.local("haproxy.cfg", config))
 	f.must(proxy.Start())
 	f.t.Cleanup(func() {
 		_ = proxy.Process.Kill()
 		_ = proxy.Wait()
 	})
+
 	cl := &http.Client{
 		Timeout: limit,
 		Transport: &http.Transport{
@@ -165,6 +173,7 @@ func (f *farm) underLoad() (stop func()) {
 			DialContext:       func(_ context.Context, _, address string) (net.Conn, error) { return f.net.Dial(address) },
 		},
 	}
+
 	serves := func(address string) bool {
 		resp, err := cl.Get("http://" + address)
 		if err != nil {
@@ -174,6 +183,7 @@ func (f *farm) underLoad() (stop func()) {
 		_, err = io.Copy(io.Discard, resp.Body)
 		return err == nil && resp.StatusCode == http.StatusOK
 	}
+
 	down := func(webs []*rig) []*rig {
 		return slices.DeleteFunc(slices.Clone(webs), func(web *rig) bool { return serves(web.guest.Address) })
 	}
@@ -181,8 +191,10 @@ func (f *farm) underLoad() (stop func()) {
 		if len(down(f.webs)) > 0 || !serves(f.net.Address+":8098") {
 			return fmt.Errorf("%d do not serve, or HAProxy does not", len(down(f.webs)))
 		}
+
 		return nil
 	})
+
 	ctx, cancel := context.WithCancel(f.t.Context())
 	requests := 0
 	failed := 0
@@ -194,10 +206,12 @@ func (f *farm) underLoad() (stop func()) {
 			if !serves(f.net.Address + ":8098") {
 				failed++
 			}
+
 			// asked twice, since one may return while the next is asked
 			fewest = min(fewest, len(f.webs)-len(down(down(f.webs))))
 		}
 	})
+
 	return func() {
 		cancel()
 		wg.Wait()
@@ -229,6 +243,7 @@ func listsUpdates(f *farm) {
 		Version: "1.1",
 		Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\n"},
 	}
+
 	f.main.Add(f.t, fix, guest.Deb{Name: "stated", Version: "1.1"}, f.worker("1.1"))
 	f.must(os.Link(filepath.Join(f.main.Dir, "tls_1.1_all.deb"), filepath.Join(f.security.Dir, "tls_1.1_all.deb")))
 	f.security.Add(f.t)
@@ -244,6 +259,7 @@ func listsUpdates(f *farm) {
 	if strings.Contains(out, "worker") {
 		f.t.Error("the plan has an update that is not for security")
 	}
+
 	f.waitHosts("updates:security reboot:no", "web1 web2 web3")
 	f.contains(f.muster("inventory", "package", "list", "--updates", "-o", "csv"),
 		"web1,production,stated,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
@@ -263,11 +279,13 @@ func patchesInWaves(f *farm) {
 	if err != nil || !slices.Equal(reboots, []int{1, 1, 1}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}
+
 	out := f.muster("rollout", "hosts", "-o", "csv")
 	f.t.Log(out)
 	if strings.Count(out, "tls=1.0,tls=1.1,done,passed") != 3 {
 		f.t.Error("the report lacks versions, reboots or checks")
 	}
+
 	f.waitHosts("updates:any reboot:no state:in-sync", "web1 web2 web3")
 	f.waitHosts("updates:security", "")
 }
@@ -278,6 +296,7 @@ func patchesWithoutOtherRights(f *farm) {
 		web.sh("sed -i 's/ run / run --allow " + what +
 			" /' /etc/systemd/system/muster-agent.service; systemctl daemon-reload; systemctl restart muster-agent")
 	}
+
 	allow(web1, "patch")
 	allow(f.webs[2], "changes")
 	f.waitHosts(`fact.allow:"inventory,patch","inventory,changes"`, "web1 web3")
@@ -294,6 +313,7 @@ func patchesWithoutOtherRights(f *farm) {
 	if web1.sh(invocation) == before {
 		f.t.Error("the stale service was not restarted")
 	}
+
 	f.waitHosts("document.updates.restart:*", "")
 }
 
@@ -303,18 +323,21 @@ func staysUpAfterFailedInstallation(f *farm) {
 		Version: "1.2",
 		Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\ntest -e /repaired\n"},
 	})
+
 	f.publish()
 	out, reboots, err := f.withFirmware(nil, "host", "patch", "-q", "name:web1", "--reboot", "always", "--wait")
 	f.contains(out, "a reboot is pending")
 	if err == nil || reboots[0] != 0 {
 		f.t.Fatalf("the host rebooted %d times: %v", reboots[0], err)
 	}
+
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "tls=1.1,tls=1.2,pending")
 	f.waitHosts("reboot:required", "web1")
 	f.webs[0].sh("touch /repaired")
 	if _, reboots, err := f.withFirmware(nil, "rollout", "retry", "--wait"); err != nil || reboots[0] != 1 {
 		f.t.Fatalf("in the retry, the host rebooted %d times: %v", reboots[0], err)
 	}
+
 	f.waitHosts("updates:none reboot:no state:in-sync", "web1")
 }
 
@@ -326,6 +349,7 @@ func stopsAtHostThatStaysDown(f *farm) {
 	if err == nil || !slices.Equal(reboots, []int{1, 0, 0}) {
 		f.t.Fatalf("the hosts rebooted %v times: %v", reboots, err)
 	}
+
 	web1.guest.Start(f.t)
 	f.waitMuster([]string{"rollout", "show"}, "stopped", "1 of 2 hosts succeeded")
 	if web1.guest.Down() || f.webs[1].guest.Down() {

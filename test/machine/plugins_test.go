@@ -34,6 +34,7 @@ func TestPluginPageWorksAsPrinted(t *testing.T) {
 			printed = r.sh(b.Text)
 		}
 	}
+
 	r.contains(r.muster("host", "list", "fact.plugin.reboot.required:false"), host)
 	r.sh("muster-agent plugin test flag --name checkout --set percent=1; muster-agent plugin test jsonkey")
 	r.contains(r.sh("cat /etc/shop/flags/checkout /etc/shop.json"), "25", "EUR")
@@ -85,9 +86,11 @@ func TestMisbehavingPluginsHarmNothingElse(t *testing.T) {
 		if name == "lies" {
 			trigger = `"interval":5`
 		}
+
 		r.write("/etc/muster-agent/collections/"+name, fmt.Sprintf(moodyPlugin, trigger, misdeed))
 		resources = append(resources, `{"collection":"plugin.`+name+`","name":"`+name+`","attributes":{"n":1}}`)
 	}
+
 	r.sh("chmod 755 /etc/muster-agent/collections/*")
 	r.install(`{"name":"moody","resources":[` + strings.Join(resources, ",") + `]}`)
 	r.sh("touch /run/misbehave; cp -a /etc/muster-agent/collections /etc/muster-agent/facts")
@@ -151,6 +154,7 @@ func TestShippedArchiveAndLinkAreWatchedAndRemoved(t *testing.T) {
 	if plan := r.muster("host", "uninstall", host, "next", "--dry-run"); strings.Contains(plan, "stays") {
 		t.Error(plan)
 	}
+
 	r.muster("host", "uninstall", host, "next", "--wait")
 	r.sh("test ! -e /srv/next; test ! -L /srv/now")
 }

@@ -82,6 +82,7 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 		Args:   serverArgs,
 		Dial:   func(_ context.Context, _, address string) (net.Conn, error) { return r.net.Dial(address) },
 	})
+
 	r.must(err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -89,8 +90,10 @@ func startNodes(t *testing.T, nodes int, serverArgs ...string) *rig {
 				t.Logf("== %s\n%s", n.Name, n.Tail())
 			}
 		}
+
 		_ = r.site.Stop()
 	})
+
 	r.muster("organization", "create", r.site.Org)
 	r.muster("environment", "create", r.site.Env)
 	return r
@@ -135,6 +138,7 @@ func (r *rig) asAdministrator(args ...string) *exec.Cmd {
 		"MUSTER_PASSWORD_FILE=" + r.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=" + r.site.Org,
 		"MUSTER_ENVIRONMENT=" + r.site.Env,
 	}
+
 	return cmd
 }
 
@@ -144,6 +148,7 @@ func (r *rig) tryMuster(args ...string) (string, error) {
 	if err != nil {
 		err = fmt.Errorf("muster %s: %w\n%s", strings.Join(args, " "), err, out)
 	}
+
 	return string(out), err
 }
 
@@ -162,6 +167,7 @@ func (r *rig) musterFails(args ...string) string {
 	if err == nil {
 		r.t.Fatalf("muster %s succeeded:\n%s", strings.Join(args, " "), out)
 	}
+
 	return out
 }
 
@@ -183,6 +189,7 @@ func (r *rig) create(doc string, files ...string) string {
 	for i := 0; i < len(files); i += 2 {
 		r.muster("file", "upload", files[i], r.local("content", files[i+1]), "--application", app.Name)
 	}
+
 	return app.Name
 }
 
@@ -219,6 +226,7 @@ func lacks(text string, parts ...string) error {
 			return fmt.Errorf("%q is missing in:\n%s", p, text)
 		}
 	}
+
 	return nil
 }
 
@@ -246,8 +254,10 @@ func (r *rig) waitMuster(args []string, parts ...string) (out string) {
 		if out, err = r.tryMuster(args...); err != nil {
 			return err
 		}
+
 		return lacks(out, parts...)
 	})
+
 	return out
 }
 
@@ -270,7 +280,9 @@ func (r *rig) waitDrift(n int) (out string) {
 		if len(all) != n {
 			return fmt.Errorf("there are %d: %.2000s", len(all), out)
 		}
+
 		return nil
 	})
+
 	return out
 }

@@ -40,6 +40,7 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 		t.Log("MUSTER_ROLLING_UPGRADE=1 runs examples/rolling-upgrade on four guests")
 		return
 	}
+
 	r := startNodes(t, 3)
 	repo := guest.NewRepo(t)
 	repo.Fetch(t, "nginx", "haproxy", "socat", "curl")
@@ -50,6 +51,7 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 		repo.Use(t, web.guest)
 		web.record("curl", "/usr/bin/curl", "check")
 	}
+
 	lb.record("lbctl", "/usr/local/bin/lbctl", "$*")
 	webs[0].write("/root/hold", "upgrade\n")
 	lb.write("/root/hold", "drain Prod:web3\n")
@@ -68,6 +70,7 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 		_, _ = run.Process.Kill(), wait()
 		t.Log(out.String())
 	})
+
 	webs[0].killLeaderAt("upgrade")
 	lb.killLeaderAt("drain Prod:web3")
 	r.must(wait())
@@ -79,6 +82,7 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 	for _, web := range webs {
 		web.expect("cat /root/steps", "upgrade\ncheck")
 	}
+
 	r.wait("the new version", func() error { return lb.balances("web1 2.0", "web2 2.0", "web3 2.0") })
 }
 
@@ -99,9 +103,11 @@ func (r *rig) startRollingUpgrade(repo *guest.Repo) (lb *rig, webs []*rig) {
 		r.waitMuster([]string{"host", "list", "state:in-sync role:web,balancer", "-o", "name"}, name)
 		return &on
 	}
+
 	for _, name := range []string{"web1", "web2", "web3"} {
 		webs = append(webs, enroll(name, "web"))
 	}
+
 	lb = enroll("lb", "lb")
 	r.wait("the health checks of HAProxy", func() error { return lb.balances("web1", "web2", "web3") })
 	lb.waitSh("test -x /usr/local/bin/lbctl")
@@ -145,6 +151,7 @@ func (r *rig) sendRequests() (stop func()) {
 			}
 		}
 	})
+
 	return func() {
 		cancel()
 		wg.Wait()

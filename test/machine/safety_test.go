@@ -19,8 +19,10 @@ func TestLocalUserGainsNothing(t *testing.T) {
 			r.sh("cd /home/eve; chmod 755 evil; su eve -c 'rm -f run; " + exchange + " evil run'")
 			r.contains(r.musterFails("host", "run-handler", host, "script", "go", "--wait"), "was not run: unsafe path")
 		}
+
 		r.expect("cat /ran", "ours")
 	})
+
 	r.behavior("ByPlantingFiles", func(r *rig) {
 		r.sh(`install -d -m 1777 /srv/t; cd /srv/t; su eve -c 'touch secret open ~/setuid; chmod 6777 ~/setuid; truncate -s 32M holes
 			mkdir .muster-$(printf secret | sha256sum | cut -c-16)'`)
@@ -33,11 +35,13 @@ func TestLocalUserGainsNothing(t *testing.T) {
 		r.muster("host", "uninstall", host, "planted", "--wait")
 		r.expect("stat -c '%U %s' /srv/t/holes", "eve 33554432")
 	})
+
 	r.behavior("ByRedirectingHome", func(r *rig) {
 		r.sh("su eve -c 'ln -s /etc ~/homes'")
 		app := r.create(`{"name":"home","users":[{"name":"worker","home":"/home/eve/homes/worker"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path")
 		r.sh("test ! -e /etc/worker")
+
 		// The link could come after the check.
 		app = r.create(`{"name":"race","users":[{"name":"racer","home":"/home/eve/later/racer"}]}`)
 		r.contains(r.musterFails("host", "install", host, app, "--wait"), "unsafe path", "createHome")
@@ -54,6 +58,7 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 		r.create(strings.NewReplacer("NAME", name, "DIR", spelling).Replace(`{"name":"NAME","services":[{"name":"NAME","enabled":true}],
 			"files":[{"name":"o","path":"DIR/t-old"},{"name":"n","path":"DIR/t-dir/new"}]}`), "o", name, "n", name)
 	}
+
 	for first, last := range map[string]string{"real": "alias", "alias": "real"} {
 		r.muster("host", "install", host, "real", "--wait")
 		r.muster("host", "install", host, "alias", "--wait")
@@ -64,6 +69,7 @@ func TestApplicationsShareResourcesUnderDifferentNames(t *testing.T) {
 		r.expect("test ! -e /lib/t-dir; systemctl is-active real || systemctl is-enabled real || cat /lib/t-old",
 			"inactive\ndisabled\noriginal")
 	}
+
 	r.muster("host", "install", host, "real", "--wait")
 	r.muster("file", "update", "o", "--application", "real", "-f", r.local("edit.json", `{"path":"/lib/t-old"}`), "--wait")
 	r.expect("cat /lib/t-old", "real")

@@ -40,6 +40,7 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	if full {
 		h.apps = 20
 	}
+
 	var err error
 	h.api, err = h.site.Client(0)
 	h.must(err)
@@ -53,6 +54,7 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	for _, name := range names {
 		h.change(name, 1, "host", "install", host, name)
 	}
+
 	installed := h.checkFiles()
 	h.change("", 3, "host", "reapply", host)
 	if written := rewritten(installed, h.checkFiles()); len(written) > 0 {
@@ -65,6 +67,7 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 		drifted = append(drifted, path)
 		script = append(script, []string{"rm ", "chmod 600 ", "echo changed > "}[i%3]+path)
 	}
+
 	h.sh(strings.Join(script, "\n"))
 	h.kill()
 	h.contains(h.waitDrift(100), drifted...)
@@ -74,11 +77,13 @@ func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	if written := rewritten(installed, h.checkFiles()); !slices.Equal(written, drifted) {
 		t.Errorf("the repair wrote %v, want %v", written, drifted)
 	}
+
 	h.expect("cat /srv/runs", strings.Join(names, "\n"))
 	h.waitMuster([]string{"host", "show", host, "-o", "wide"}, "READY", "IN_SYNC")
 	if full {
 		h.checkLongHistory()
 	}
+
 	t.Logf("the agent was killed %d times", h.kills)
 }
 
@@ -95,6 +100,7 @@ func (h *largeHost) describe(app int) string {
 	for i := range largeFiles {
 		files[filepath.Base(largePath(app, i))] = &fstest.MapFile{Data: []byte(largePath(app, i)), Mode: 0o644}
 	}
+
 	var archive strings.Builder
 	w := tar.NewWriter(&archive)
 	h.must(errors.Join(w.AddFS(files), w.Close()))
@@ -117,12 +123,15 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 	for range kills {
 		h.kill()
 	}
+
 	ctx, cancel := context.WithTimeout(h.t.Context(), limit)
 	defer cancel()
+
 	changes, err := h.api.WaitChanges(ctx, h.site.Params("host", host), h.seen, time.Second, func([]model.ChangeView) {})
 	if len(changes) == 0 || ctx.Err() != nil {
 		h.t.Fatalf("%v: %d changes, %v", command, len(changes), err)
 	}
+
 	for _, c := range changes {
 		h.seen = c.OrderNum
 		for i, task := range c.Tasks {
@@ -130,9 +139,11 @@ func (h *largeHost) change(app string, kills int, command ...string) {
 				h.t.Fatalf("%v: %s: %s", command, task.Description, task.Error)
 			}
 		}
+
 		if !c.Failed() {
 			continue
 		}
+
 		h.waitSh("! pgrep -f '/" + app + "/[s]cript'")
 		if strings.Contains(h.sh("cat /srv/runs || true"), app) {
 			h.muster("change", "delete", strconv.Itoa(c.OrderNum), "--host", host)
@@ -152,11 +163,14 @@ func (h *largeHost) checkFiles() map[string]string {
 		if text, err := os.ReadFile(filepath.Join(h.guest.Root, f[0])); err != nil || string(text) != f[0] || f[1] != "644" {
 			h.t.Fatalf("%s has mode %s and contains %q: %v", f[0], f[1], text, err)
 		}
+
 		changed[f[0]] = f[2]
 	}
+
 	if len(changed) != h.apps*largeFiles {
 		h.t.Fatalf("the host has %d files, want %d", len(changed), h.apps*largeFiles)
 	}
+
 	return changed
 }
 
@@ -165,6 +179,7 @@ func (h *largeHost) checkLongHistory() {
 	for range 3 {
 		h.change("", 0, "host", "reapply", host)
 	}
+
 	changes, err := h.api.ListChanges(h.t.Context(), h.site.Org, h.site.Env, host, client.WithShowProcessed(true))
 	h.must(err)
 	first := changes.Items[0]
@@ -182,6 +197,7 @@ func rewritten(before, after map[string]string) (paths []string) {
 			paths = append(paths, path)
 		}
 	}
+
 	slices.Sort(paths)
 	return paths
 }

@@ -65,6 +65,7 @@ func (r *sessionRig) client(script string, status int, parts ...string) string {
 	if code := cmd.ProcessState.ExitCode(); code != status {
 		r.t.Errorf("%s\nexited with %d, want %d:\n%s", script, code, status, out)
 	}
+
 	r.contains(string(out), parts...)
 	return string(out)
 }
@@ -82,6 +83,7 @@ func (r *sessionRig) background(args ...string) *running {
 	out, err := os.CreateTemp(r.dir, "output")
 	r.must(err)
 	defer out.Close()
+
 	cmd := r.asAdministrator(args...)
 	c := &running{r: r, out: out.Name(), done: make(chan struct{})}
 	cmd.Stdout = out
@@ -92,6 +94,7 @@ func (r *sessionRig) background(args ...string) *running {
 		defer close(c.done)
 		_ = cmd.Wait()
 	}()
+
 	r.t.Cleanup(func() { _ = cmd.Process.Signal(os.Interrupt) })
 	return c
 }
@@ -120,13 +123,16 @@ func (c *running) expect(parts ...string) {
 			ended = true
 		default:
 		}
+
 		out, _ := os.ReadFile(c.out)
 		last = lacks(string(out), parts...)
 		if ended {
 			return nil
 		}
+
 		return last
 	})
+
 	c.r.must(last)
 }
 
@@ -148,6 +154,7 @@ func TestSessionsOnGuestWithoutSSHD(t *testing.T) {
 	if _, err := exec.LookPath("tinyproxy"); err != nil {
 		guest.Skip(t, "install tinyproxy-bin, rsync, ansible-core and asciinema")
 	}
+
 	r := startSessionRig(t)
 	for _, step := range []struct {
 		name string
@@ -212,6 +219,7 @@ func (r *sessionRig) forwardPorts() {
 		out, err := r.asAdministrator("curl", "-fsS", "http://127.0.0.1:18080/passwd").CombinedOutput()
 		return errors.Join(err, lacks(string(out), "deploy:x:"))
 	})
+
 	r.muster("host", "session", "kill", r.newestSession().ID)
 	r.client("ssh -F ssh_config -W "+r.guest.Address+":8080 deploy@HOST", 255, "session-forward")
 	r.client("ssh -F ssh_config -o ExitOnForwardFailure=yes -R 9000:localhost:22 deploy@HOST true",
@@ -244,6 +252,7 @@ func (r *sessionRig) checkRights() {
 		r.client("muster host session kill "+id+" "+flags, 1, "no session")
 		r.client("muster host session list -o json "+flags, 0, "[]")
 	}
+
 	r.client("muster host session play "+id+" "+user, 77, "group admin")
 	r.client("MUSTER_ENVIRONMENT= muster group remove users uwe", 0)
 	removed := time.Now()
@@ -275,6 +284,7 @@ func (r *sessionRig) surviveFailures() {
 	if leader, err := r.site.Leader(r.t.Context()); err != nil || leader != 0 {
 		r.muster("cluster", "transfer-leadership", first.Name)
 	}
+
 	shell := r.shell("root")
 	r.muster("machine", "upgrade-agent", host, "--wait")
 	shell.alive(1)
@@ -304,6 +314,7 @@ func (r *sessionRig) recordReboot() {
 		shell.expect(prompt)
 		shell.typeLine("typed-in-secret")
 	}
+
 	shell.expect("updated successfully")
 	shell.typeLine("echo x; reboot -f")
 	shell.expect("the session has ended")
@@ -313,8 +324,10 @@ func (r *sessionRig) recordReboot() {
 		if s.Copy == "" {
 			return fmt.Errorf("%+v", s)
 		}
+
 		return nil
 	})
+
 	r.client("grep -rl 'reboot -f' "+r.site.Nodes[2].Dir+"/data/recordings", 1)
 	r.site.Nodes[2].Kill()
 	r.api = r.site.Nodes[1].API() // it has no copy
@@ -324,5 +337,6 @@ func (r *sessionRig) recordReboot() {
 	if strings.Contains(out, "typed-in-secret") {
 		r.t.Errorf("the recording has the password:\n%s", out)
 	}
+
 	r.client("MUSTER_ENVIRONMENT= muster log audit --secrets -o json", 0, "sessions/"+s.ID+"/recording")
 }

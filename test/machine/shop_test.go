@@ -39,6 +39,7 @@ func TestShopBalancesOverTheHostsOfItsRole(t *testing.T) {
 		r.waitMuster([]string{"host", "show", name, "-o", "wide"}, "READY")
 		return &on
 	}
+
 	lb := enroll("lb", "lb")
 	for _, name := range []string{"web1", "web2", "web3"} {
 		enroll(name, "web")
@@ -70,11 +71,14 @@ func (r *rig) balances(hosts ...string) error {
 		if err != nil {
 			return err
 		}
+
 		seen[strings.TrimPrefix(page, "shop on ")] = true
 	}
+
 	if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, hosts) {
 		return fmt.Errorf("the pages are those of %q, want %q", got, hosts)
 	}
+
 	return nil
 }
 
@@ -85,9 +89,11 @@ func (r *rig) page() (string, error) {
 		return "", err
 	}
 	defer conn.Close()
+
 	if _, err := io.WriteString(conn, "GET / HTTP/1.0\r\nHost: shop.example.org\r\n\r\n"); err != nil {
 		return "", err
 	}
+
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		return "", err

@@ -21,6 +21,7 @@ func TestStandaloneApplyWorksBesideTheAgent(t *testing.T) {
 		t.Helper()
 		r.contains(r.sh("muster-agent "+args+" 2>&1 && echo status 0 || echo status $?"), parts...)
 	}
+
 	agent("check /root/app", "would change user clock: missing", "status 2")
 	agent("apply /root/app", "status 2")
 	agent("apply /root/app", "status 0")

@@ -34,6 +34,7 @@ func TestUpgradeRestartAndBootAreNotDrift(t *testing.T) {
 			"postinst": gatedScript + "systemctl daemon-reload; systemctl start slow\n",
 		},
 	})
+
 	r.install(`{"name":"a","packages":[{"name":"slow"}],"services":[{"name":"slow","enabled":true}],"files":[{"name":"f","path":"/srv/f"}]}`)
 	const alerts = "journalctl -o cat -u muster-agent | grep 'a watched resource changed'"
 
@@ -71,6 +72,7 @@ func TestPackageManagerSurvivesStopAndKillOfAgent(t *testing.T) {
 		_, err := r.tryMuster("host", "install", host, app, "--wait")
 		result <- err
 	}()
+
 	r.waitSh("test -e /root/runs")
 	r.sh("systemctl restart muster-agent; systemctl kill --kill-who=main -s KILL muster-agent; " +
 		"systemctl stop muster-agent; systemctl start muster-agent")
@@ -98,6 +100,7 @@ func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 			Version: "1",
 			Control: []string{"Conflicts: tool"},
 		})
+
 	for name, list := range map[string]string{
 		"a": `{"name":"lib"},{"name":"tool"}`,
 		"b": `{"name":"tool"},{"name":"lib"}`,
@@ -110,6 +113,7 @@ func TestUninstallRemovesOwnDependentPackagesButNoOthers(t *testing.T) {
 		r.muster("host", "uninstall", host, name, "--wait")
 		r.expect("dpkg-query -W lib tool 2>/dev/null || true", "")
 	}
+
 	r.muster("host", "install", host, "a", "--wait")
 	rival := r.create(`{"name":"c","packages":[{"name":"rival"}]}`)
 	out, _ := r.tryMuster("host", "install", host, rival, "--dry-run")

@@ -26,11 +26,13 @@ func TestPackageManagers(t *testing.T) {
 	if os.Getenv("MUSTER_APK") != "" {
 		managers = append(managers, "apk")
 	}
+
 	var agent string
 	if !inside() {
 		requireTools(t)
 		agent = filepath.Join(testenv.Programs(t), "muster-agent")
 	}
+
 	for _, manager := range managers {
 		t.Run(manager, func(t *testing.T) {
 			if !inside() {
@@ -38,6 +40,7 @@ func TestPackageManagers(t *testing.T) {
 				runInside(t, agent)
 				return
 			}
+
 			m := newMachine(t, manager)
 			for _, part := range []struct { // each part continues with the machine of the one before
 				name string
@@ -105,6 +108,7 @@ func signatures(m machine) {
 	if m.try(m.repos, "site", `{"location":"`+m.url+`"}`) == nil { // without a key, dnf verifies packages only
 		m.fails(m.try(m.packages, "demo", `{}`), "key")
 	}
+
 	m.has("")
 	m.must(m.try(m.repos, "site", location("right", m.url)))
 	m.must(m.try(m.repos, "site", absent))
@@ -122,6 +126,7 @@ func application(m machine) {
 	if m.manager != "apt" {
 		m.sh("muster-agent check --package-manager apt /srv/a.json 2>&1 | grep -E 'for apt|names apt'")
 	}
+
 	m.sh(`muster-agent inventory packages | grep '"demo": *"1.0'`)
 }
 
@@ -154,6 +159,7 @@ func recommendations(m machine) {
 	if m.manager != "dnf" && m.manager != "zypper" {
 		return
 	}
+
 	m.sh("by_hand lib; rpm -q app")
 	m.apply("lib", absent)
 	m.has("demo 2.0")
@@ -166,6 +172,7 @@ func names(m machine) {
 	if m.manager != "apt" {
 		m.apply("mailer", absent) // no package has that name
 	}
+
 	m.fails(m.try(m.packages, "heir", `{}`), "postman")
 	m.has("demo 2.0 postman 1.0")
 	uninstall(1)
@@ -193,6 +200,7 @@ func transactions(m machine) {
 	if d, err := m.packages.Check(m.Context(), "app", nil); err != nil || d.Settle == 0 {
 		m.Errorf("Check during a transaction = %+v, %v, want time to settle", d, err)
 	}
+
 	impatient := packages.New(m.sys, packages.Options{LockWait: time.Millisecond})
 	m.fails(m.try(impatient, "app", `{}`), "holds the lock")
 	m.sh("touch /srv/go-on")
@@ -207,6 +215,7 @@ func pacmanTraps(m machine) {
 	if m.manager != "pacman" {
 		return
 	}
+
 	m.sh("sed -i '1a DBPath = /srv/db' /etc/pacman.conf")
 	m.fails(m.try(m.packages, "demo", `{}`), "sets DBPath to /srv/db")
 	m.sh("sed -i 's,/srv/db,/var/lib/pacman/,' /etc/pacman.conf")
@@ -226,6 +235,7 @@ func options(m machine) {
 		m.refuses("demo", `{"repository":"extra"}`, "has no option")
 		return
 	}
+
 	m.must(m.packages.Preview(m.Context(), "demo", []byte(`{"repository":"extra"}`))) // an earlier step may add it
 	m.fails(m.try(m.packages, "demo", `{"repository":"extra"}`), "extra")
 	m.sh("repo=/srv/extra; mkdir $repo; package demo 3.0 recommends=postman; add_extra")
@@ -259,6 +269,7 @@ func packageSuite(m machine) {
 		BadIDs:   map[string]string{"--all": "name of a package", "demo*": "name of a package"},
 		Snapshot: func(t *testing.T) string { return m.with(t).sh("listing | sort; cat /etc/apk/world 2>&1 || true") },
 	}
+
 	resourcetest.Run(m.T, m.packages, c)
 }
 

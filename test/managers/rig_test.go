@@ -36,6 +36,7 @@ func runInside(t *testing.T, agent string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cmd := exec.CommandContext(t.Context(), "unshare", "--mount", "--net", "--pid", "--kill-child",
 		"sh", "testdata/enter.sh", t.TempDir(), agent, self, "-test.v", "-test.run", t.Name(), "-test.timeout",
 		flag.Lookup("test.timeout").Value.String())
@@ -85,6 +86,7 @@ func (m machine) sh(script string) string {
 	if err != nil {
 		m.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return strings.TrimSpace(string(out))
 }
 
@@ -116,6 +118,7 @@ func (m machine) fails(err error, text string) {
 	if err == nil || !strings.Contains(err.Error(), text) {
 		m.Fatalf("error = %v, want one with %q", err, text)
 	}
+
 	m.Log(err)
 }
 
@@ -152,12 +155,14 @@ func (m machine) install(steps ...*wire.Step) (uninstall func(n int)) {
 		m.must(err)
 		change.AfterApply(ctx, i)
 	}
+
 	return func(n int) {
 		m.Helper()
 		var releases []*wire.Step
 		for _, s := range slices.Backward(steps[:n]) {
 			releases = append(releases, &wire.Step{Collection: s.Collection, Resource: s.Resource, Verb: wire.VerbRelease})
 		}
+
 		change := ledger.Change(all, unwatched, "uninstall", releases)
 		for i := range releases {
 			plan, err := change.Release(ctx, i)

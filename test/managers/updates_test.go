@@ -26,8 +26,10 @@ func patching(m machine) {
 		if doc := u.Read(m.Context(), true); !strings.Contains(doc.Error, "patching needs apt, dnf or zypper") {
 			m.Errorf("the document is %+v", doc)
 		}
+
 		return
 	}
+
 	release := "-1"
 	install := "exposed-1.0 plain-1.0 frozen-1.0 stated-1.0 greedy-1.0 bystander"
 	command := map[string]string{"apt": "apt-get -y", "dnf": "dnf -y", "zypper": "zypper -n"}[m.manager]
@@ -35,6 +37,7 @@ func patching(m machine) {
 		release = ""
 		install = strings.ReplaceAll(install, "-", "=")
 	}
+
 	m.sh(updatesScript)
 	m.must(m.packages.Refresh(m.Context()))
 	m.sh(command + " install " + install + "; hold frozen; apt-mark auto exposed 2>&1 || true")
@@ -49,6 +52,7 @@ func patching(m machine) {
 				strings.TrimSpace(fmt.Sprint(p.Name, " ", strings.TrimSuffix(p.Offered, release), " ", p.Security, " ", p.Held)))
 		}
 	}
+
 	const want = "exposed 1.2 true, frozen 1.1 false hold, greedy 1.1 false kept back, plain 1.1 false, stated 1.1 false pinned"
 	if got := strings.Join(listed, ", "); got != want || doc.Error != "" || doc.Manager != m.manager {
 		m.Fatalf("the updates are %s, want %s; document: %+v", got, want, doc)
@@ -59,9 +63,11 @@ func patching(m machine) {
 		for i := 0; i < len(pairs); i += 2 {
 			wanted = append(wanted, patch.Upgrade{Name: pairs[i], After: pairs[i+1] + release})
 		}
+
 		done, err := u.Upgrade(m.Context(), wanted, func([]patch.Upgrade) error { return nil })
 		return strings.ReplaceAll(patch.Format(done), "-1", ""), err
 	}
+
 	before := m.sh("listing")
 	for _, c := range [][3]string{
 		{"helper", "1.0", "is not installed"},
@@ -72,14 +78,17 @@ func patching(m machine) {
 		_, err := upgrade("plain", "1.1", c[0], c[1])
 		m.fails(err, c[2])
 	}
+
 	m.prints("listing", before)
 	if got, err := upgrade("exposed", "1.1", "plain", "1.1"); err != nil ||
 		got != "exposed 1.0 -> 1.1\nhelper -> 1.0\nplain 1.0 -> 1.1\n" {
 		m.Fatalf("the upgrade returned %q, %v", got, err)
 	}
+
 	if got, err := upgrade("exposed", "1.0"); err != nil || got != "exposed 1.1 -> 1.1\n" {
 		m.Fatalf("the downgrade returned %q, %v", got, err)
 	}
+
 	if m.manager == "apt" {
 		m.prints("apt-mark showauto exposed", "exposed")
 	}

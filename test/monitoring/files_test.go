@@ -33,6 +33,7 @@ func read(t *testing.T, path string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(b)
 }
 
@@ -41,6 +42,7 @@ func submatches(pattern, text string) (all []string) {
 	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
 		all = append(all, m[1])
 	}
+
 	return all
 }
 
@@ -61,6 +63,7 @@ func expectExisting(t *testing.T, query, section string) {
 		if base, ok := strings.CutSuffix(name, "_duration_seconds_bucket"); ok {
 			name = base + "_duration_seconds"
 		}
+
 		if !slices.Contains(known, name) {
 			t.Errorf("there is no metric %s: %s", name, query)
 		}
@@ -76,14 +79,17 @@ func dashboardQueries(t *testing.T) (queries []string) {
 	if err := json.Unmarshal([]byte(read(t, dashboard)), &d); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, p := range d.Panels {
 		for _, target := range p.Targets {
 			queries = append(queries, target.Expr)
 		}
 	}
+
 	if want := strings.Count(read(t, dashboard), `"expr"`); len(queries) != want || want == 0 {
 		t.Fatalf("%d of the dashboard's %d queries were found", len(queries), want)
 	}
+
 	return queries
 }
 
@@ -98,15 +104,18 @@ func ruleTests(t *testing.T, file string) map[string][]bool {
 			} `yaml:"alert_rule_test"`
 		}
 	}
+
 	if err := yaml.Unmarshal([]byte(read(t, file)), &doc); err != nil {
 		t.Fatal(err)
 	}
+
 	fires := map[string][]bool{}
 	for _, test := range doc.Tests {
 		for _, c := range test.Checks {
 			fires[c.Alertname] = append(fires[c.Alertname], len(c.Alerts) > 0)
 		}
 	}
+
 	return fires
 }
 
@@ -122,9 +131,11 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 				}
 			}
 		}
+
 		if err := yaml.Unmarshal([]byte(read(t, filepath.Join(rulesDir, file+".yml"))), &doc); err != nil {
 			t.Fatal(err)
 		}
+
 		fires := ruleTests(t, filepath.Join(rulesDir, file+"_test.yml"))
 		for _, group := range doc.Groups {
 			for _, r := range group.Rules {
@@ -133,6 +144,7 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 				if !slices.Contains(fires[r.Alert], true) || !slices.Contains(fires[r.Alert], false) {
 					t.Errorf("%s needs a rule test in which it fires, and one in which it does not", r.Alert)
 				}
+
 				if link := r.Annotations["runbook_url"]; !strings.HasSuffix(link,
 					"/docs/how-to/runbooks.md#"+strings.ToLower(r.Alert)) {
 					t.Errorf("%s links to the runbook %q", r.Alert, link)
@@ -140,6 +152,7 @@ func TestEachAlertHasRuleTestAndRunbookAndUsesExistingMetrics(t *testing.T) {
 			}
 		}
 	}
+
 	slices.Sort(alerts)
 	if books := slices.Sorted(slices.Values(submatches(`(?m)^#+ (Muster\w+)$`, read(t, runbooks)))); !slices.Equal(alerts,
 		books) || len(alerts) == 0 {

@@ -40,6 +40,7 @@ func startSite(t *testing.T, cfg site.Config) rig {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		for _, n := range s.Nodes {
 			n.Kill()
@@ -47,8 +48,10 @@ func startSite(t *testing.T, cfg site.Config) rig {
 				t.Logf("== %s\n%s", n.Name, n.Tail())
 			}
 		}
+
 		_ = s.Stop() // the agents; how they end is not tested here
 	})
+
 	r := rig{s, t}
 	r.call("organizations.create", nil, map[string]string{"name": s.Org}, nil)
 	r.call("environments.create", s.Params(), map[string]string{"name": s.Env}, nil)
@@ -64,6 +67,7 @@ func (r rig) call(name string, params map[string]string, body, out any) {
 		if err == nil {
 			err = c.Call(r.t.Context(), client.Op{Name: name, Params: params, Body: body}, out)
 		}
+
 		switch code := model.CodeOf(err); {
 		case err == nil, maybeDone && code == model.Conflict:
 			return true, nil
@@ -71,6 +75,7 @@ func (r rig) call(name string, params map[string]string, body, out any) {
 			maybeDone = true
 			return false, err
 		}
+
 		return false, poll.Permanent(err)
 	})
 }
@@ -88,18 +93,22 @@ func send(ctx context.Context, method, url string, headers ...string) (int, stri
 	if err != nil {
 		return 0, err.Error()
 	}
+
 	for pair := range slices.Chunk(headers, 2) {
 		req.Header.Set(pair[0], pair[1])
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, err.Error()
 	}
 	defer resp.Body.Close()
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil {
 		return 0, err.Error()
 	}
+
 	return resp.StatusCode, string(body)
 }
 
@@ -110,6 +119,7 @@ func (r rig) scrape(node int) string {
 	if status != http.StatusOK {
 		r.t.Fatalf("the metrics of %s: %d %s", r.Nodes[node].Name, status, text)
 	}
+
 	return text
 }
 
@@ -132,19 +142,23 @@ func TestNodeHasTheDocumentedMetrics(t *testing.T) {
 		Nodes: 1,
 		Args:  []string{"--trusted-proxies", "127.0.0.1", "--log-level", "warn"},
 	})
+
 	r.wait("the documented metrics", func() (bool, error) {
 		got := families(r.scrape(0))
 		want := documented(t, ofNode)
 		if !slices.Equal(got, want) {
 			return false, fmt.Errorf("the node has\n%s\nbut the reference\n%s", got, want)
 		}
+
 		return true, nil
 	})
+
 	got := families(r.organizationMetrics())
 	want := documented(t, ofOrganization)
 	if !slices.Equal(got, want) {
 		t.Errorf("an organization has\n%s\nbut the reference\n%s", got, want)
 	}
+
 	t.Run("each port has its own paths", func(t *testing.T) { checkPorts(t, r.Nodes[0]) })
 	t.Run("callers cause no series", func(t *testing.T) { rig{r.Site, t}.checkSeries() })
 }
@@ -170,6 +184,7 @@ func checkPorts(t *testing.T, n *site.Node) {
 				!strings.Contains(body, c.text) {
 				return false, fmt.Errorf("%d %s", status, body)
 			}
+
 			return true, nil
 		})
 		if err != nil {
@@ -184,6 +199,7 @@ func (r rig) checkSeries() {
 	for i := range 200 {
 		r.call("organizations.create", nil, map[string]string{"name": fmt.Sprint(marker, i)}, nil)
 	}
+
 	routes := spec.Routes()
 	placeholder := regexp.MustCompile(`\{[^}]*\}`)
 	var g errgroup.Group
@@ -196,17 +212,21 @@ func (r rig) checkSeries() {
 			method = route.Method
 			path = placeholder.ReplaceAllString(route.Pattern, marker+rand.Text())
 		}
+
 		g.Go(func() error { // from many addresses, since the errors of one are delayed
 			if status, body := send(r.t.Context(), method, r.Nodes[0].API()+path, "X-Forwarded-For",
 				fmt.Sprintf("10.0.%d.%d", i/250, i%250)); status == 0 {
 				return fmt.Errorf("%s %s: %s", method, path, body)
 			}
+
 			return nil
 		})
 	}
+
 	if err := g.Wait(); err != nil {
 		r.t.Fatal(err)
 	}
+
 	text := r.scrape(0)
 	series := len(submatches(`(?m)^([a-z])`, text))
 	r.t.Logf("%d series", series)

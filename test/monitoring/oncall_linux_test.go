@@ -31,6 +31,7 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	dir := t.TempDir()
 	disk := mountSmallDisk(t, filepath.Join(dir, "n3", "data"))
 	r := startSite(t, site.Config{
@@ -39,6 +40,7 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 		BusPasswordFile: rabbittest.PasswordFile(t),
 		Args:            []string{"--snapshot-every", "2s", "--snapshot-keep", "2", "--webhook-allow", "127.0.0.1"},
 	})
+
 	p := r.startPrometheus("prometheus.yml", "alerts.yml",
 		"n1.example.com:8003", r.Nodes[0].Admin, "n2.example.com:8003",
 		r.Nodes[1].Admin, "n3.example.com:8003", r.Nodes[2].Admin)
@@ -49,9 +51,11 @@ func TestPrometheusNoticesFaultsAndFillsTheDashboard(t *testing.T) {
 	for _, query := range dashboardQueries(t) {
 		p.waitForData(strings.NewReplacer("$job", "muster", "$__rate_interval", "15m").Replace(query))
 	}
+
 	for i := range r.Nodes {
 		promtool(t, r.scrape(i), "check", "metrics")
 	}
+
 	promtool(t, r.organizationMetrics(), "check", "metrics")
 	tenant.waitForData(`ALERTS{alertname="MusterHostsFailed",alertstate="firing",environment="production"}`)
 
@@ -74,12 +78,15 @@ func mountSmallDisk(t *testing.T, dir string) string {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=100m,mode=700"); err != nil {
 		if os.Getenv("CI") == "true" {
 			t.Fatalf("mounting a small disk: %v", err)
 		}
+
 		t.Skipf("a small disk cannot be mounted here (root is needed): %v", err)
 	}
+
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	return dir
 }
@@ -109,6 +116,7 @@ func (p prometheus) work(bus string) *site.Agent {
 		"method":     "POST",
 		"events":     []string{"host.*"},
 	}, nil)
+
 	token, err := p.EnrollToken(p.t.Context(), 1)
 	p.must(err)
 	root := filepath.Join(filepath.Dir(token), "root")
@@ -122,6 +130,7 @@ func (p prometheus) work(bus string) *site.Agent {
 			"name":       "link",
 			"attributes": map[string]string{"path": c.path, "target": "/srv"},
 		}
+
 		p.call("applications.create", p.Params(), map[string]any{"name": c.result, "resources": []any{link}}, nil)
 		p.must(agent.Pause()) // it counts as connected until it has missed some heartbeats
 		p.call("host.applications.create", p.Params("host", "web1"), map[string]string{"application": c.result}, nil)
@@ -129,6 +138,7 @@ func (p prometheus) work(bus string) *site.Agent {
 		p.must(agent.Resume())
 		p.waitForData(fmt.Sprintf(`sum(muster_changes_finished_total{result=%q}) == 1`, c.result))
 	}
+
 	p.waitForData(`muster_deliveries_total{result="succeeded"} > 0`)
 	return agent
 }
@@ -159,6 +169,7 @@ func (p prometheus) fillDisk(n *site.Node, disk string) {
 			return status == want, nil
 		})
 	}
+
 	p.noticed("MusterDiskFull", instance(n), func() {
 		var fs unix.Statfs_t
 		p.must(unix.Statfs(disk, &fs))
@@ -182,8 +193,10 @@ func (p prometheus) loseNodes() {
 			p.checkWithoutLeader(leader)
 			p.must(second.Start())
 		})
+
 		p.must(first.Start())
 	})
+
 	p.waitForData("max(muster_cluster_failure_tolerance) == 1 and max(muster_cluster_leader_changes_total) > 0")
 	p.wait("a healthy cluster", func() (bool, error) {
 		st, err := p.Status(p.t.Context())
@@ -201,10 +214,12 @@ func (r rig) checkWithoutLeader(node int) {
 			}, name)
 		}), nil
 	})
+
 	if status, body := send(r.t.Context(), "POST", "http://"+n.Admin+"/bus/auth/vhost"); status != http.StatusOK ||
 		body != "deny" {
 		r.t.Errorf("/bus/auth without a leader: %d %s", status, body)
 	}
+
 	c, err := r.Client(node)
 	r.must(err)
 	if st, err := c.GetClusterStatus(r.t.Context()); err != nil || st.Leader != "" || st.Tolerance != -1 {

@@ -25,6 +25,7 @@ func needPrometheus(t *testing.T) {
 		if os.Getenv("CI") == "true" {
 			t.Fatal(reason)
 		}
+
 		t.Skip(reason)
 	}
 }
@@ -65,10 +66,12 @@ func (r rig) startPrometheus(config, rules string, replace ...string) prometheus
 			r.t.Fatal(err)
 		}
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 1)
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	p := prometheus{r, fmt.Sprint("127.0.0.1:", ports[0])}
 	server := site.NewProcess("prometheus", filepath.Join(dir, "log"), "prometheus",
 		"--config.file", filepath.Join(dir, config),
@@ -76,12 +79,14 @@ func (r rig) startPrometheus(config, rules string, replace ...string) prometheus
 	if err := server.Start(); err != nil {
 		r.t.Fatal(err)
 	}
+
 	r.t.Cleanup(func() {
 		server.Kill()
 		if r.t.Failed() {
 			r.t.Logf("== prometheus\n%s", server.Tail())
 		}
 	})
+
 	return p
 }
 
@@ -94,9 +99,11 @@ func (p prometheus) values(query string) (values []string, err error) {
 	if status != 200 || json.Unmarshal([]byte(body), &answer) != nil {
 		return nil, fmt.Errorf("%d %s", status, body)
 	}
+
 	for _, series := range answer.Data.Result {
 		values = append(values, fmt.Sprint(series.Value[1]))
 	}
+
 	return values, nil
 }
 

@@ -38,6 +38,7 @@ func TestEC2Driver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cloud := moto.New(t, "../..", listener)
 	for _, test := range []struct {
 		name string
@@ -61,6 +62,7 @@ func (r rig) complete(c drivers.Call, more values) drivers.Call {
 		"ec2.region":    moto.Region,
 		"ec2.endpoint":  r.URL,
 	}
+
 	maps.Copy(all, more)
 	r.must(json.Unmarshal(model.ToJSON(all), &c.Settings))
 	c.Reach.Networks = []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
@@ -120,6 +122,7 @@ func (r rig) suite() {
 			}
 		},
 	})
+
 	if left := r.Instances("running"); len(left) > 0 {
 		r.t.Errorf("%v are left", left)
 	}
@@ -159,11 +162,13 @@ func (r rig) wrongSettings() {
 				named = append(named, f.Setting)
 			}
 		}
+
 		slices.Sort(named)
 		if strings.Join(named, " ") != c.want {
 			r.t.Errorf("got findings for %v, want %s", named, c.want)
 		}
 	}
+
 	if findings := r.Test(r.t.Context(), r.call(nil)); findings != nil || len(r.Instances("running")) > 0 {
 		r.t.Errorf("findings: %v; instances: %v", findings, r.Instances("running"))
 	}
@@ -186,6 +191,7 @@ func (r rig) settingsShapeTheInstance() {
 		"ec2.spot":           true,
 		"vm_capacity":        "20000",
 	})
+
 	doc := r.Call("DescribeInstances", "InstanceId.1", id)
 	volume := moto.Texts(doc, "volumeId")[0]
 	doc += r.Call("DescribeVolumes", "VolumeId.1", volume)
@@ -194,6 +200,7 @@ func (r rig) settingsShapeTheInstance() {
 			r.t.Errorf("the instance lacks %s:\n%s", want, doc)
 		}
 	}
+
 	r.must(r.Power(r.t.Context(), c, drivers.Reboot))
 	c = r.complete(c, values{"ec2.region": "us-east-2", "ec2.zone": "nowhere"}) // the handle says where it is
 	r.must(r.Destroy(r.t.Context(), c))
@@ -225,6 +232,7 @@ func (r rig) listedLate() {
 	if all := r.Instances("running"); len(all) != 1 {
 		r.t.Errorf("the instances are %v", all)
 	}
+
 	r.Call("TerminateInstances", "InstanceId.1", m.Properties["ec2.instanceId"])
 	r.fails(r.Power(ctx, c, drivers.Start), true, "no longer exists")
 	m, err = r.Create(ctx, c, spec(moto.Image, "a"))
@@ -253,6 +261,7 @@ func (r rig) otherOwners() {
 	if !slices.Contains(r.Instances("running"), id) {
 		r.t.Error("the instance no longer runs")
 	}
+
 	r.Call("TerminateInstances", "InstanceId.1", id)
 }
 
@@ -273,6 +282,7 @@ func (r rig) imageLife() {
 	if err != nil || len(images) > 0 || !strings.Contains(fmt.Sprint(findings), "has no image") {
 		r.t.Errorf("another organization has the images %v (%v), and the findings %v", images, err, findings)
 	}
+
 	r.fails(r.Delete(ctx, other, drivers.Found{Kind: drivers.KindImage, ID: found.ID, Owner: other.Owner}),
 		true, "not created by this organization")
 

@@ -89,6 +89,7 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 		seen:     map[string]bool{},
 		admin:    aws.Credentials{AccessKeyID: "none", SecretAccessKey: "none"},
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 1)
 	c.must(err)
 	c.must(os.WriteFile(dir+"/images.json", []byte(images), 0o600))
@@ -103,6 +104,7 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 		_, err := c.send("iam", "ListUsers")
 		return true, err
 	}))
+
 	all := pages.Written(t, repository)
 	c.Keys = c.addUser("muster", all[slices.IndexFunc(all, func(b pages.Block) bool {
 		return strings.Contains(b.Text, "ec2:RunInstances")
@@ -124,6 +126,7 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 			t.Errorf("requests do not match AWS's model of the API: %v\n%s", err, out)
 		}
 	})
+
 	return c
 }
 
@@ -140,6 +143,7 @@ func (c *Cloud) addUser(name, policy string) aws.Credentials {
 		c.must(err)
 		return out
 	}
+
 	iam("CreateUser")
 	iam("PutUserPolicy", "PolicyName", name, "PolicyDocument", policy)
 	key := iam("CreateAccessKey")
@@ -165,27 +169,33 @@ func (c *Cloud) send(service, action string, pairs ...string) (string, error) {
 		"Action":  {action},
 		"Version": {map[string]string{"ec2": "2016-11-15", "iam": "2010-05-08"}[service]},
 	}
+
 	for ; len(pairs) > 1; pairs = pairs[2:] {
 		form.Set(pairs[0], pairs[1])
 	}
+
 	req, err := http.NewRequest(http.MethodPost, c.moto.String()+"/", strings.NewReader(form.Encode()))
 	if err != nil {
 		return "", err
 	}
+
 	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if err := v4.NewSigner().SignHTTP(context.Background(), c.admin, req,
 		fmt.Sprintf("%x", sha256.Sum256([]byte(form.Encode()))), service, Region, time.Now()); err != nil {
 		return "", err
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return "", err
 	}
 	defer resp.Body.Close()
+
 	out, err := io.ReadAll(resp.Body)
 	if resp.StatusCode != http.StatusOK {
 		err = fmt.Errorf("%s: %s: %s", action, resp.Status, out)
 	}
+
 	return string(out), err
 }
 
@@ -196,6 +206,7 @@ func Texts(document, element string) (all []string) {
 			all = append(all, m[1])
 		}
 	}
+
 	return all
 }
 
@@ -227,15 +238,19 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	r := Request{Action: form.Get("Action")}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	for name := range form {
 		c.seen[r.Action+" "+name] = true
 	}
+
 	if form.Has("DryRun") {
 		r.Action = "DryRun"
 	}
+
 	if c.breaks != nil && c.breaks(r) {
 		panic(http.ErrAbortHandler)
 	}
+
 	response := httptest.NewRecorder()
 	first, repeated := c.launches[form.Get("ClientToken")]
 	switch {
@@ -254,10 +269,12 @@ func (c *Cloud) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 			c.launches[form.Get("ClientToken")] = launch{string(body), response}
 		}
 	}
+
 	r.Done = true
 	if c.breaks != nil && c.breaks(r) {
 		panic(http.ErrAbortHandler)
 	}
+
 	w.WriteHeader(response.Code)
 	_, _ = w.Write(response.Body.Bytes()) // the client reports a broken connection
 }

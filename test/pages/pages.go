@@ -34,34 +34,42 @@ func Written(t testing.TB, root string) []Block {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		files = append(files, found...)
 	}
+
 	files = slices.DeleteFunc(files, func(file string) bool {
 		return file == filepath.Join(root, "docs/reference/api.md") ||
 			file == filepath.Join(root, "docs/reference/collections.md")
 	})
+
 	if len(files) < 10 {
 		t.Fatalf("only %d pages in docs", len(files))
 	}
+
 	var all []Block
 	for _, file := range append(files, filepath.Join(root, "README.md"), filepath.Join(root, "examples", "README.md")) {
 		text, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		blocks, err := parse(string(text))
 		if err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
+
 		page, err := filepath.Rel(root, file)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for _, b := range blocks {
 			b.Page = filepath.ToSlash(page)
 			all = append(all, b)
 		}
 	}
+
 	return all
 }
 
@@ -74,6 +82,7 @@ func File(t testing.TB, root, path string) Block {
 			return b
 		}
 	}
+
 	t.Fatalf("no page has a code block for %s", path)
 	return Block{}
 }
@@ -90,6 +99,7 @@ func parse(page string) (all []Block, err error) {
 			if kind == "" {
 				errs = append(errs, fmt.Errorf("line %d: a code block needs a kind, like ```sh", i+1))
 			}
+
 			all = append(all, Block{Line: i + 1, Kind: kind})
 			open = true
 		case fence:
@@ -97,13 +107,16 @@ func parse(page string) (all []Block, err error) {
 			if m := comment.FindStringSubmatch(b.Text); m != nil {
 				b.File = m[1]
 			}
+
 			open = false
 		case open:
 			all[len(all)-1].Text += line
 		case blank && strings.HasPrefix(line, "    ") && strings.TrimSpace(line) != "":
 			errs = append(errs, fmt.Errorf("line %d: put a code block between fences, like ```sh", i+1))
 		}
+
 		blank = strings.TrimSpace(line) == ""
 	}
+
 	return all, errors.Join(errs...)
 }

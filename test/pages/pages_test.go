@@ -10,9 +10,11 @@ func TestParseReturnsBlocks(t *testing.T) {
 	if err != nil || len(blocks) != 2 {
 		t.Fatalf("%+v, %v", blocks, err)
 	}
+
 	if b := blocks[0]; b.Kind != "ini" || b.File != "/etc/a.conf" || b.Line != 3 || b.Text != "# /etc/a.conf\na = 1\n" {
 		t.Errorf("%+v", b)
 	}
+
 	if b := blocks[1]; b.Kind != "sh" || b.File != "" || b.Text != "# comment\nls\n" {
 		t.Errorf("%+v", b)
 	}

@@ -75,6 +75,7 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 				agentstream.Call{Request: *q.Stream, Proxy: bus.ProxyNone})
 		},
 	})
+
 	go hub.New(hub.Config{Stream: streams.Accept}).Serve(r.t.Context(), ln,
 		&tls.Config{Certificates: []tls.Certificate{*id.Certificate()}})
 	return &drivers.Agent{
@@ -85,6 +86,7 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 			if err != nil {
 				return nil, err
 			}
+
 			opened(conn)
 			return conn, nil
 		},
@@ -97,6 +99,7 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 	if os.Getenv("MUSTER_TEST_PROVISION") == "long" {
 		every = 1
 	}
+
 	r := newRig(t, "test")
 	r.virsh("destroy test; undefine test; vol-create-as default-pool base 1M")
 	var left, cuts atomic.Int64
@@ -106,8 +109,10 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 		if cut && cuts.Add(1)%2 == 0 { // in turns, the stream is lost and libvirt closes its socket
 			last.Load().Abort(errors.New("cut"))
 		}
+
 		return !cut
 	}), last.Store)
+
 	r.distribution["image"] = "base"
 	drivertest.Run(t, drivertest.Subject{
 		Driver: libvirt.AgentDriver{Driver: r.driver},
@@ -122,10 +127,12 @@ func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 			return func() bool { return left.Swap(0) <= 0 }
 		},
 	})
+
 	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") ||
 		strings.Contains(left, ".is-") {
 		t.Errorf("left:\n%s", left)
 	}
+
 	t.Logf("%d cuts", cuts.Load())
 }
 
@@ -147,10 +154,12 @@ func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 	listener, err := r.Listen()
 	r.must(err)
 	defer listener.Close()
+
 	if conn, err := n.Dial(listener.Addr().String()); err == nil {
 		conn.Close()
 		r.t.Fatal("the firewall admits a connection")
 	}
+
 	s.start(site.Config{
 		Nodes:  nodes,
 		Host:   outside,
@@ -158,6 +167,7 @@ func (r *rig) withNodesOutside(nodes int) (s *siteRig, inNetwork string) {
 		Dial:   r.Dial,
 		Args:   []string{"--platform-allow", outside},
 	})
+
 	return s, inNetwork
 }
 
@@ -173,8 +183,10 @@ func (s *siteRig) start(cfg site.Config) {
 			out, _ := s.try("muster host timeline web1 || true; grep -hv '\"INFO\"' n?/log hv1/log | tail -20")
 			s.t.Log(out)
 		}
+
 		_ = s.site.Stop()
 	})
+
 	s.site.Org = "acme"
 	s.site.Env = "Dev"
 	s.sh("muster organization create acme; muster environment create Dev")
@@ -194,6 +206,7 @@ func (s *siteRig) startAgent(uri string, buses ...string) *site.Agent {
 		Prefix:    s.Prefix(),
 		Args:      []string{"--config", s.dir + "/agent.yaml"},
 	})
+
 	s.must(err)
 	s.until("muster platform show hv1 -o json", "SynapseAgentDriver", "Dev/hv1", "libvirt.domain.fmt")
 	return a
@@ -215,6 +228,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 	s.must(err)
 	agent := s.startAgent("lxc:///system", s.site.Nodes[1-leader].BusURL()) // so the leader's streams are forwarded
 	s.sh(`muster distribution create debian --setting image=debian.img; muster host create web1 --platform hv1 --distribution debian`)
+
 	// The agent may enroll before the later steps are recorded.
 	t.Log(s.sh("muster machine provision web1 --wait", "check"))
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
@@ -237,6 +251,7 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
+
 	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
 	s.checkPublishedClient()
@@ -250,6 +265,7 @@ func (s *siteRig) checkPublishedClient() {
 		s.t.Log("COMODIT_CLIENT is not set: the published client is not tried")
 		return
 	}
+
 	s.sh(`mkdir .comodit; ln -s ` + source + `/templates .comodit/templates
 		printf '[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n' $MUSTER_API $(cat $MUSTER_PASSWORD_FILE) >.comoditrc`)
 	hosts := func(verb string) string {
@@ -269,6 +285,7 @@ func (s *siteRig) checkPublishedClient() {
 		s.sh(hosts("instance " + step[0]))
 		s.until(hosts("instance show"), "State: "+step[1])
 	}
+
 	s.sh(hosts("instance delete"))
 	s.wait(s.leftovers)
 }
@@ -284,9 +301,11 @@ func (s *siteRig) checkRightsOnHypervisor() {
 		"muster platform clone hv1 copy",
 		"echo '<volume/>' >disk; muster file upload libvirt.disk.fmt disk --platform mine",
 	}
+
 	for _, write := range append(writes[:2:2], strings.Replace(writes[2], "mine", "hv1", 1)) {
 		s.refused(asEve+write, "only an administrator of the host")
 	}
+
 	s.sh("muster group add admin eve --host hv1; "+asEve+strings.Join(writes, "; ")+"; muster platform machines copy",
 		"Dev/web1")
 	s.sh("muster organization export acme --file acme.muster; muster organization import acme.muster --name copied")
@@ -304,6 +323,7 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 	})
 	s.must(err)
 	defer listener.Close()
+
 	go http.Serve(listener, http.FileServer(http.Dir(s.dir)))
 	s.sh(`echo '{"name": "n", "files": [{"name": "n", "path": "/n", "template": {"name": "n"}}]}' | muster application create -f -
 		printf '${n}' >n; muster file upload n n --application n; muster setting set n first --host hv1; muster host install hv1 n --wait`)
@@ -317,6 +337,7 @@ func (s *siteRig) checkOrderDuringSlowCopy(inNetwork string, agent *site.Agent) 
 		fmt.Sscan(stats, &n)
 		return n
 	}
+
 	s.wait(func() error { return lacks(fmt.Sprint(sent() > 1<<20), "true") })
 	before := sent()
 	start := time.Now()
@@ -343,6 +364,7 @@ func (s *siteRig) fastestOrder(agent *site.Agent, want time.Duration) time.Durat
 		s.wait(func() error { return lacks(s.read(agent.Root+"/n"), value) })
 		took = append(took, time.Since(asked))
 	}
+
 	return slices.Min(took)
 }
 
@@ -361,6 +383,7 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 		Bus:             fmt.Sprintf("amqp://orchestrator@%s:%d", hypervisor.Address, ports[0]),
 		BusPasswordFile: rabbittest.PasswordFile(t),
 	})
+
 	node := s.site.Nodes[0]
 	broker := rabbittest.StartAt(t, rabbittest.Options{
 		Host:   hypervisor.Address,
@@ -368,12 +391,14 @@ func TestStreamsWorkWithRabbitMQOnceAgentsReachANode(t *testing.T) {
 		Prefix: r.Prefix(),
 		Auth:   "http://" + node.Admin + "/bus/auth",
 	})
+
 	s.startAgent("qemu:///system", broker.AgentURL)
 	s.refused("muster platform machines hv1", "--public-stream-url")
 	restartWith := func(address string) {
 		s.must(os.WriteFile(s.dir+"/flags", []byte("--public-stream-url tls://"+address), 0o600))
 		s.must(errors.Join(node.Stop(), node.Start(), s.site.WaitReady(t.Context(), 0)))
 	}
+
 	closed := fmt.Sprint("127.0.0.1:", ports[1])
 	restartWith(closed)
 	s.until("muster platform machines hv1", "it reaches no node for a stream ("+closed)
@@ -401,6 +426,7 @@ func (s *siteRig) greetingOfVNC() string {
 		HTTPHeader: request.Header,
 		HTTPClient: &http.Client{Transport: &http.Transport{DialContext: s.Dial}},
 	})
+
 	s.must(err)
 	defer socket.CloseNow()
 	line, _ := bufio.NewReader(websocket.NetConn(s.t.Context(), socket, websocket.MessageBinary)).ReadString('\n')

@@ -35,6 +35,7 @@ func TestDriverKeepsTheContractWithACutAfterEveryMessage(t *testing.T) {
 			return func() bool { return left.Swap(0) <= 0 }
 		},
 	})
+
 	if left := r.virsh("list --all; vol-list default-pool"); strings.Contains(left, "running") ||
 		strings.Contains(left, ".is-") {
 		t.Errorf("left:\n%s", left)
@@ -68,6 +69,7 @@ func TestMachinesNeverShareNameOrMACAddress(t *testing.T) {
 		first.Properties["mac.eth0"] == second.Properties["mac.eth0"] {
 		t.Errorf("%v and %v", first.Properties, second.Properties)
 	}
+
 	r.settings["vm_mac"] = strings.ToUpper(first.Properties["mac.eth0"])
 	r.final(r.tryCreate(new(r.newCall()), "web3"), "vm_mac", "in use")
 }
@@ -86,6 +88,7 @@ func TestMachinesAndDisksOfOthersAreLeftAlone(t *testing.T) {
 	if err != nil || len(found) != 6 {
 		t.Fatalf("%+v, %v", found, err)
 	}
+
 	for _, f := range found {
 		r.final(r.driver.Delete(ctx, other, f))
 		if f.Kind == drivers.KindDisk && f.Key != "" {
@@ -94,6 +97,7 @@ func TestMachinesAndDisksOfOthersAreLeftAlone(t *testing.T) {
 			r.final(r.tryCreate(new(r.newCall()), "thief"), "not an image of this organization")
 		}
 	}
+
 	r.virsh("metadata web1 urn:muster:libvirt --remove --live --config")
 	r.final(r.driver.Destroy(ctx, c), "leaves it alone")
 	if after := r.virsh("list; vol-list default-pool"); after != before {
@@ -165,6 +169,7 @@ func TestDiskWithoutItsDomainIsReusedAndDeleted(t *testing.T) {
 			t.Error("the disk was created again")
 		}
 	}
+
 	r.must(r.tryCreate(&c, "web1"))
 	r.virsh("destroy web1; undefine web1")
 	r.must(r.driver.Destroy(t.Context(), c))
@@ -196,6 +201,7 @@ func TestMachineWithAFullDiskIsPausedWithTheReason(t *testing.T) {
 		m, err := r.driver.Status(t.Context(), c)
 		return lacks(fmt.Sprint(m, err), "paused", "the pool is full")
 	})
+
 	r.must(r.driver.Destroy(t.Context(), c))
 }
 
@@ -216,6 +222,7 @@ func TestMachineOnAnotherNodesHypervisorDoesNotSeemDeleted(t *testing.T) {
 	if m, err := r.driver.Status(t.Context(), c); m.State != drivers.Gone {
 		t.Errorf("on a renamed hypervisor: %v, %v", m, err)
 	}
+
 	c.Handle = strings.Replace(c.Handle, `"poolId":"`, `"poolId":"other-`, 1)
 	_, err := r.driver.Status(t.Context(), c)
 	r.must(lacks(fmt.Sprint(err), "the machine is on other-"))
@@ -234,8 +241,10 @@ func TestLateCreateKeepsTheDiskOfTheRunningMachine(t *testing.T) {
 			c := direct
 			return r.tryCreate(&c, "web1") == nil && r.driver.CleanUp(t.Context(), c) == nil
 		}
+
 		return true
 	})
+
 	late := r.newCall()
 	late.Key = direct.Key
 	r.must(lacks(fmt.Sprint(r.tryCreate(&late, "web1")), "another call has defined"))
@@ -257,6 +266,7 @@ func TestDiskThatAPersonGaveToAnotherDomainIsKept(t *testing.T) {
 			t.Errorf("it would be listed as an orphan: %+v", f)
 		}
 	}
+
 	r.virsh("undefine web1")
 	r.must(r.driver.Destroy(t.Context(), c))
 }
@@ -267,6 +277,7 @@ func TestImageNeedsANewNameAndADiskThatIsNotRaw(t *testing.T) {
 	for range 2 {
 		r.must(r.driver.CreateImage(t.Context(), c, model.Image{ID: "first", Name: "gold"}))
 	}
+
 	r.final(r.driver.CreateImage(t.Context(), c, model.Image{ID: "second", Name: "gold"}), "already")
 	r.files["libvirt.domain.fmt"] = []byte(strings.ReplaceAll(string(r.files["libvirt.domain.fmt"]), "qcow2", "raw"))
 	r.final(r.driver.CreateImage(t.Context(), r.create("web2"), model.Image{Name: "raw"}), "qcow2")

@@ -41,16 +41,20 @@ func TestBrokenDownloadResumesAndImageInUseIsKept(t *testing.T) {
 			http.ServeFile(w, request, file)
 			return
 		}
+
 		w.Header().Set("Content-Length", fmt.Sprint(len(content)))
 		io.WriteString(w, content[:100000])
 	}) + "/debian.qcow2?signature=secret"
+
 	c := r.newCall()
 	if err := r.tryCreate(&c, "web1"); err == nil || drivers.IsFinal(err) || strings.Contains(err.Error(), "secret") {
 		t.Fatalf("a broken download: %v", err)
 	}
+
 	if images, err := r.driver.Images(ctx, c); len(images) > 0 || err != nil {
 		t.Fatalf("a partial image is offered: %v, %v", images, err)
 	}
+
 	r.must(r.tryCreate(&c, "web1"))
 	r.must(lacks(r.virsh("domblkinfo web1 vda"), fmt.Sprint(3<<30)))
 	second := r.create("web2")
@@ -66,11 +70,13 @@ func TestBrokenDownloadResumesAndImageInUseIsKept(t *testing.T) {
 	if images, err := r.driver.Images(ctx, other); len(images) > 0 || err != nil {
 		t.Errorf("another organization sees %v, %v", images, err)
 	}
+
 	image := drivers.Found{Kind: drivers.KindImage, ID: images[0].ID}
 	for _, user := range []drivers.Call{c, second} {
 		r.final(r.driver.Delete(ctx, c, image), "in use")
 		r.must(r.driver.Destroy(ctx, user))
 	}
+
 	r.must(r.driver.Delete(ctx, c, image))
 	if left := r.inPool("muster-image*"); len(left) > 0 {
 		t.Errorf("left: %v", left)
@@ -107,6 +113,7 @@ func TestUnusableImageIsRefusedAndLeavesNothing(t *testing.T) {
 			t.Errorf("%s left %v", c.image, left)
 		}
 	}
+
 	r.must(r.leftovers())
 }
 
@@ -143,11 +150,14 @@ func TestInstallerRunsOnceAndThenTheDiskBoots(t *testing.T) {
 		r.must(err)
 		return lacks(string(m.State), "running")
 	})
+
 	r.must(lacks(r.virsh("list --autostart --name"), "web1"))
 	console, w := io.Pipe()
 	defer console.Close()
+
 	go func() { w.CloseWithError(r.driver.Output(ctx, c, w)) }()
 	defer time.AfterFunc(limit, func() { console.Close() }).Stop()
+
 	_, err = bufio.NewReader(console).ReadString('!')
 	r.must(err)
 	r.must(r.driver.CleanUp(ctx, c))
@@ -176,6 +186,7 @@ func TestInstallerThatIsDoneAndHangsIsPowerCycled(t *testing.T) {
 			}
 		}
 	}
+
 	expect(drivers.Preparing, drivers.Preparing, drivers.Preparing)
 	marker := regexp.MustCompile(`\S+is-installed-`).FindString(r.virsh("vol-list default-pool"))
 	r.virsh("vol-create-as", "default-pool", marker+"0", "0") // done since 1970
@@ -193,11 +204,14 @@ func TestConcurrentCallsShareAnImageOutsideThePool(t *testing.T) {
 		if p.procedure() == procReadVolume && !overtaken.Swap(true) {
 			r.driver.Check(t.Context(), direct, r.spec("web2"))
 		}
+
 		return true
 	})
+
 	if _, findings := r.driver.Check(t.Context(), r.newCall(), r.spec("web1")); len(findings) > 0 || !overtaken.Load() {
 		t.Errorf("overtaken: %v, findings: %v", overtaken.Load(), findings)
 	}
+
 	r.must(r.leftovers())
 }
 
@@ -213,6 +227,7 @@ func TestEndlessDownloadDoesNotFillThePool(t *testing.T) {
 			w.Write(block)
 		}
 	})
+
 	r.final(r.tryCreate(new(r.newCall()), "web1"), "too large for the pool")
 	if left := r.virsh("vol-list small"); strings.Contains(left, "muster-") {
 		t.Errorf("left:\n%s", left)

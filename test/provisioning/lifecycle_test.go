@@ -43,11 +43,13 @@ func TestNewMachinesReturnFromSavedMemoryAndWithTheHypervisor(t *testing.T) {
 		calls[handover] = r.create(handover)
 		r.must(r.driver.CleanUp(t.Context(), calls[handover]))
 	}
+
 	for _, path := range r.tokenVolumes() {
 		if r.read(path) != "" {
 			t.Errorf("%s is not empty", path)
 		}
 	}
+
 	r.must(r.power(r.create("off"), drivers.Off))
 	r.must(r.power(r.create("stopped"), drivers.Stop))
 	r.settings["vm_autostart"] = false
@@ -70,6 +72,7 @@ func TestNewMachinesReturnFromSavedMemoryAndWithTheHypervisor(t *testing.T) {
 		r.must(r.power(c, drivers.Start))
 		r.must(lacks(r.virsh("domstate", name, "--reason")+r.virsh("list --autostart --name"), "booted", name))
 	}
+
 	if left := r.tokenVolumes(); len(left) != before-3 {
 		t.Errorf("of %d volumes these are left: %v", before, left)
 	}
@@ -86,6 +89,7 @@ func TestDiskThatOthersNeedIsNotDestroyed(t *testing.T) {
 		r.final(r.driver.Destroy(ctx, c), by)
 		r.must(lacks(r.virsh("domstate web1; vol-list default"), "running", disk))
 	}
+
 	for _, clone := range [][2]string{
 		{hypervisor.PoolPath, disk},
 		{hypervisor.PoolPath, "./" + disk[len(hypervisor.PoolPath)+1:]},
@@ -97,10 +101,12 @@ func TestDiskThatOthersNeedIsNotDestroyed(t *testing.T) {
 		if clone[0] != hypervisor.PoolPath {
 			r.virsh("pool-create-as other dir --target " + clone[0])
 		}
+
 		refused(clone[0] + "/clone.qcow2")
 		_, err = r.Run(ctx, `rm "$0/clone.qcow2"`, clone[0])
 		r.must(err)
 	}
+
 	rescue := r.create("rescue")
 	r.virsh("attach-disk rescue " + disk + " vdb --config")
 	r.must(r.power(rescue, drivers.Off))
@@ -117,6 +123,7 @@ func TestMachineDoesNotStartOnAChangedImage(t *testing.T) {
 		"image":          r.serveLocally(http.FileServer(http.Dir(dir)).ServeHTTP) + "/image",
 		"image.checksum": r.checksum(dir + "/image"),
 	}
+
 	for _, distribution := range []values{r.distribution, {"image": dir + "/image"}, download} {
 		r.distribution = distribution
 		c := r.create("web1")
@@ -125,6 +132,7 @@ func TestMachineDoesNotStartOnAChangedImage(t *testing.T) {
 		if file == "" {
 			file = r.inPool("muster-image*")[0]
 		}
+
 		r.run("sh", "-ec", `cp -p "$0" "$0.old"; echo other | dd of="$0" conv=notrunc`, file)
 		r.final(r.power(c, drivers.Start), "has changed", "touch -d @")
 		r.final(r.tryCreate(&c, "web1"), "has changed")
@@ -181,6 +189,7 @@ func TestCheckFindsWhatTheHypervisorLacks(t *testing.T) {
 	if _, findings := r.driver.Check(t.Context(), r.newCall(), r.spec("web1")); len(findings) > 0 {
 		t.Error(findings)
 	}
+
 	r.settings["vm_bridge"] = "br9"
 	r.settings["vm_memory"] = 900_000_000
 	r.settings["vm_nvirtcpus"] = 5000

@@ -38,6 +38,7 @@ func optedIn(t *testing.T) bool {
 	if !long {
 		t.Log("opt-in: MUSTER_TEST_PROVISION=long runs it")
 	}
+
 	return long
 }
 
@@ -68,6 +69,7 @@ func newRig(t *testing.T, kind string, config ...string) *rig {
 			}
 		}()
 	}
+
 	return r
 }
 
@@ -83,6 +85,7 @@ func encode(v values) map[string]json.RawMessage {
 	for key, value := range v {
 		out[key], _ = json.Marshal(value)
 	}
+
 	return out
 }
 
@@ -114,6 +117,7 @@ func (r *rig) spec(host string) drivers.Spec {
 			for key, path := range vars["_distribution"].(map[string]string) {
 				distribution[key] = path
 			}
+
 			vars["_host"] = values{"name": host}
 			vars["_distribution"] = distribution
 			vars["vm_bridge"] = r.settings["vm_bridge"]
@@ -134,6 +138,7 @@ func (r *rig) tryCreate(c *drivers.Call, host string) error {
 	if len(findings) > 0 {
 		return drivers.Final(fmt.Errorf("%v", findings))
 	}
+
 	c.Handle = handle
 	_, err := drivertest.Create(r.t.Context(), r.driver, *c, r.spec(host))
 	return err
@@ -171,6 +176,7 @@ func (r *rig) run(argv ...string) string {
 	if err != nil {
 		r.t.Fatalf("%v: %v\n%s", argv, err, out)
 	}
+
 	return string(out)
 }
 
@@ -186,6 +192,7 @@ func (r *rig) checksum(path string) string {
 	file, err := os.Open(path)
 	r.must(err)
 	defer file.Close()
+
 	sum := sha256.New()
 	_, err = io.Copy(sum, file)
 	r.must(err)
@@ -206,6 +213,7 @@ func (r *rig) leftovers() error {
 	if len(volumes) > 0 || domains != "" || pools != "default" {
 		return fmt.Errorf("there are the volumes %q, domains %q and pools %q", volumes, domains, pools)
 	}
+
 	return nil
 }
 
@@ -215,6 +223,7 @@ func lacks(text string, parts ...string) error {
 			return fmt.Errorf("%q is missing in:\n%s", part, text)
 		}
 	}
+
 	return nil
 }
 
@@ -263,19 +272,23 @@ func (r *rig) proxy(pass func(p, request packet) bool) string {
 			if err != nil {
 				return
 			}
+
 			server, err := net.Dial("unix", r.Socket)
 			if err != nil {
 				client.Close()
 				continue
 			}
+
 			var request atomic.Value
 			go forward(client, server, func(p packet) bool {
 				request.Store(p)
 				return pass(p, p)
 			})
+
 			go forward(server, client, func(p packet) bool { return pass(p, request.Load().(packet)) })
 		}
 	}()
+
 	return r.URL(r.kind) + "-proxy"
 }
 
@@ -288,6 +301,7 @@ func forward(from, to net.Conn, pass func(packet) bool) {
 		if _, err := io.ReadFull(from, p[4:]); err != nil || !pass(p) {
 			return
 		}
+
 		if _, err := to.Write(p); err != nil {
 			return
 		}

@@ -43,6 +43,7 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 		Dial:   r.Dial,
 		Args:   append(args, "--platform-allow", "local"),
 	})
+
 	r.must(err)
 	r.t.Cleanup(func() {
 		if r.t.Failed() {
@@ -50,8 +51,10 @@ func (r *rig) withNodes(nodes int, args ...string) *siteRig {
 				"muster host timeline web1; muster machine console web1 | tail -20; grep -hv '\"INFO\"' n?/log | tail")
 			r.t.Log(out)
 		}
+
 		_ = s.site.Stop()
 	})
+
 	s.sh(`muster organization create acme; muster environment create Dev
 		echo '{"name": "motd", "files": [{"name": "motd", "path": "/etc/motd", "template": {"name": "motd"}}]}' | muster application create -f -
 		echo 'this is ${_host.name}' >motd; muster file upload motd motd --application motd`)
@@ -67,10 +70,12 @@ func (s *siteRig) try(script string) (string, error) {
 		"MUSTER_API=" + s.site.Nodes[0].API(), "MUSTER_USER=admin",
 		"MUSTER_PASSWORD_FILE=" + s.site.AdminPasswordFile(), "MUSTER_ORGANIZATION=acme", "MUSTER_ENVIRONMENT=Dev",
 	}
+
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", script, err, out)
 	}
+
 	return string(out), err
 }
 
@@ -99,8 +104,10 @@ func (s *siteRig) untilInside(domain, script string, parts ...string) (out strin
 		if out, err = s.RunInContainer(s.t.Context(), domain, script); err != nil {
 			return err
 		}
+
 		return lacks(out, parts...)
 	})
+
 	return out
 }
 
@@ -123,12 +130,15 @@ func (s *siteRig) provisionAndHideToken() {
 				if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
 					s.t.Errorf("%s is not private (%v)", path, err)
 				}
+
 				text, _ := os.ReadFile(path)
 				token.Store(string(bytes.TrimSpace(text)))
 			}
 		}
+
 		return true
 	}), "--setting image=debian.img")
+
 	timeline := s.sh("muster machine provision web1 --wait", "check", "disk", "seed", "define", "start", "enroll")
 	s.t.Log(timeline)
 	s.until("muster host show web1 -o wide; muster machine show web1 -o json", "READY", "ip.eth0", "192.168.122.")
@@ -147,9 +157,11 @@ func (s *siteRig) waitForCleanUp() {
 			info, err := os.Stat(path)
 			return err == nil && info.Size() == 0
 		})
+
 		if left := slices.Concat(tokens, s.inPool("*/*.token"), s.inPool("*.is-*")); len(left) > 0 {
 			return fmt.Errorf("left: %v", left)
 		}
+
 		return nil
 	})
 }
@@ -170,6 +182,7 @@ func TestContainerBecomesReadyFollowsPowerActionsAndLeavesNothing(t *testing.T) 
 		s.sh("muster machine "+step.action+" web1 --wait; muster machine show web1", step.instance)
 		s.must(lacks(s.virsh("domstate web1"), step.domain))
 	}
+
 	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
 }
@@ -185,8 +198,10 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 		if bytes.Contains(request, []byte("<name>muster-reset-")) {
 			isolated.Store(bytes.Contains(request, []byte("<privnet>")))
 		}
+
 		return true
 	}), "--setting image=debian.img")
+
 	s.sh("muster machine provision web1 --wait")
 	s.untilInside("web1", "cat /etc/motd; mkdir -p /etc/ssh; echo key >/etc/ssh/ssh_host_ed25519_key", "this is web1")
 	id := s.untilInside("web1", "cat /etc/machine-id")
@@ -195,11 +210,13 @@ func TestImageOfAMachineHasItsFilesButNotItsIdentity(t *testing.T) {
 	if !isolated.Load() {
 		t.Error("the copy was booted in the hypervisor's network while it had the identity of its original")
 	}
+
 	s.untilInside("web1", "cat /etc/machine-id /etc/ssh/*; "+agentStatus, id, "Connected")
 	if out := s.untilInside("web2", "cat /etc/machine-id /etc/motd; ls /etc/ssh", "this is web1"); strings.Contains(out,
 		id) || strings.Contains(out, "ssh_host") {
 		t.Errorf("the copy has the identity of its original:\n%s", out)
 	}
+
 	s.sh("muster machine destroy web1; muster machine destroy web2")
 	s.wait(s.leftovers)
 }
@@ -220,15 +237,18 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		{"define", procDefine, ""}, {"start", procStart, ""}, {"enroll", procGetState, ""},
 		{"clean up", procDeleteVolume, "muster.bus"},
 	}
+
 	var next, refreshes, uploaded atomic.Int32
 	reached := make(chan struct{}, len(moments))
 	killed := make(chan struct{})
 	defer close(killed)
+
 	url := s.proxy(func(p, request packet) bool {
 		i := next.Load()
 		if int(i) == len(moments) || p.procedure() != moments[i].procedure {
 			return true
 		}
+
 		now := p.isReply() && bytes.Contains(request, []byte(moments[i].argument))
 		switch moments[i].step {
 		case "check":
@@ -236,13 +256,16 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		case "image":
 			now = uploaded.Add(int32(len(p))) > 50<<20
 		}
+
 		if !now || !next.CompareAndSwap(i, i+1) {
 			return true
 		}
+
 		reached <- struct{}{}
 		<-killed
 		return false
 	})
+
 	s.describe(url, "--setting image="+s.serve(http.FileServer(http.Dir(s.dir)))+
 		"/debian.qcow2 --setting image.checksum="+s.checksum(s.dir+"/debian.qcow2"))
 	s.sh("muster machine provision web1")
@@ -252,6 +275,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		case <-time.After(limit):
 			t.Fatalf("the step %s was not reached", moment.step)
 		}
+
 		leader, err := s.site.Leader(t.Context())
 		s.must(err)
 		s.site.Nodes[leader].Kill()
@@ -259,6 +283,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		s.must(s.site.Nodes[leader].Start())
 		s.must(s.site.WaitReady(t.Context(), leader))
 	}
+
 	s.until("muster host show web1 -o wide", "READY")
 	s.untilInside("web1", "cat /etc/motd", "this is web1")
 	s.waitForCleanUp()
@@ -268,6 +293,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 	if domains != "web1" || len(disks) != 1 {
 		t.Errorf("want one machine, got %q with %v", domains, disks)
 	}
+
 	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
 }
@@ -292,6 +318,7 @@ func TestVirtualMachineEnrollsBySeedWithoutUserData(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	s := newRig(t, "qemu").withNodes(1)
 	image := hypervisor.Image{Repository: repository, Packages: []string{"busybox", "cloud-init", "curl", "libxml2-utils"}}
 	s.must(image.Write(t.Context(), s.Pool+"/cloud.img"))
@@ -306,6 +333,7 @@ func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
 	if !optedIn(t) {
 		return
 	}
+
 	s := newRig(t, "qemu").withNodes(1)
 	s.describe("qemu:///system", "--setting image=debian.img")
 	s.sh("muster machine provision web1 --wait")
@@ -316,6 +344,7 @@ func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
 	if info := s.run("qemu-img", "info", "-U", s.inPool("muster-image*")[0]); strings.Contains(info, "backing") {
 		t.Errorf("the image depends on another:\n%s", info)
 	}
+
 	s.sh("muster machine destroy web1; muster machine destroy web2")
 	s.wait(s.leftovers)
 }

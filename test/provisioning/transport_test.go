@@ -33,6 +33,7 @@ func (r *rig) listen(serve func(net.Conn)) string {
 			}()
 		}
 	}()
+
 	return listener.Addr().String()
 }
 
@@ -43,6 +44,7 @@ func (r *rig) blames(setting string, changed values) {
 	for key, value := range encode(changed) {
 		c.Settings[key] = value
 	}
+
 	if found := r.driver.Test(r.t.Context(), c); len(found) != 1 || found[0].Setting != setting || found[0].Temporary {
 		r.t.Errorf("want a problem of %s, got %#v", setting, found)
 	}
@@ -60,6 +62,7 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 	if !optedIn(t) { // make test does not install an ssh server on a developer's machine
 		return
 	}
+
 	requireProgram(t, "/usr/sbin/sshd", "openssh-server")
 	r := newRig(t, "qemu")
 	dir := t.TempDir()
@@ -72,6 +75,7 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 		sshd.Stdout = conn
 		_ = sshd.Run() // the driver reports what matters
 	})
+
 	r.settings["libvirt.connectUrl"] = "qemu+ssh://root@" + address + "/system"
 	r.settings["libvirt.sshKey"], r.settings["libvirt.sshHostKey"] = r.read(dir+"/user"), "hypervisor "+
 		r.read(dir+"/host.pub")
@@ -84,6 +88,7 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 	vnc, err := r.driver.Dial(t.Context(), c)
 	r.must(err)
 	defer vnc.Close()
+
 	greeting, _ := bufio.NewReader(vnc).ReadString('\n')
 	r.must(lacks(greeting, "RFB 003"))
 	picture, err := r.driver.Screen(t.Context(), c)
@@ -106,6 +111,7 @@ func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
 	if out, err := exec.Command("sh", "-ec", certificates, dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
+
 	r := newRig(t, "qemu", "listen_tls = 1", `listen_addr = "127.0.0.1"`,
 		`ca_file = "`+dir+`/ca.crt"`, `cert_file = "`+dir+`/server.crt"`, `key_file = "`+dir+`/server.key"`)
 	address := r.listen(func(conn net.Conn) {
@@ -114,9 +120,11 @@ func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
 				defer daemon.Close()
 				io.Copy(daemon, conn)
 			}()
+
 			io.Copy(conn, daemon)
 		}
 	})
+
 	r.settings["libvirt.caCert"] = r.read(dir + "/ca.crt")
 	r.settings["libvirt.connectUrl"] = "qemu://" + address + "/system"
 	r.settings["libvirt.clientCert"], r.settings["libvirt.clientKey"] = r.read(dir+

@@ -29,10 +29,12 @@ func newCgroups(name string) *cgroups {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err == nil {
 		return &cgroups{dirs: []string{filepath.Join(cgroupRoot, name)}}
 	}
+
 	g := &cgroups{hierarchies: strings.Fields("cpu cpuacct cpuset blkio devices freezer pids systemd")}
 	for _, h := range g.hierarchies {
 		g.dirs = append(g.dirs, filepath.Join(cgroupRoot, h, name))
 	}
+
 	return g
 }
 
@@ -41,25 +43,30 @@ func (g *cgroups) create() error {
 		if err := os.Mkdir(dir, 0o755); err != nil {
 			return err
 		}
+
 		hierarchy := filepath.Base(filepath.Dir(dir))
 		if hierarchy == "cpu" { // by default, all its processes together would weigh as much as one outside
 			if err := os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("8192"), 0); err != nil {
 				return err
 			}
 		}
+
 		if hierarchy != "cpuset" {
 			continue
 		}
+
 		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // no process can enter while they are empty
 			value, err := os.ReadFile(filepath.Join(filepath.Dir(dir), name))
 			if err == nil {
 				err = os.WriteFile(filepath.Join(dir, name), value, 0)
 			}
+
 			if err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -69,12 +76,14 @@ func (g *cgroups) vacate(pids ...int) error {
 	if g.hierarchies != nil {
 		return nil
 	}
+
 	g.leaf = "init"
 	leaf := filepath.Join(g.dirs[0], g.leaf)
 	err := os.Mkdir(leaf, 0o755)
 	for _, pid := range pids {
 		err = errors.Join(err, os.WriteFile(filepath.Join(leaf, "cgroup.procs"), []byte(strconv.Itoa(pid)), 0))
 	}
+
 	return err
 }
 
@@ -84,6 +93,7 @@ func (g *cgroups) enter() string {
 	for _, dir := range g.dirs {
 		script += "echo $$ >" + filepath.Join(dir, g.leaf, "cgroup.procs") + "; "
 	}
+
 	return script
 }
 
@@ -94,9 +104,11 @@ func (g *cgroups) all() (dirs []string) {
 			if err == nil && d.IsDir() {
 				dirs = append(dirs, path)
 			}
+
 			return nil
 		})
 	}
+
 	return dirs
 }
 
@@ -118,6 +130,7 @@ func (g *cgroups) delete() error {
 					return false, fmt.Errorf("delete a control group: %w", err)
 				}
 			}
+
 			return true, nil
 		})
 }

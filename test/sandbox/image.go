@@ -22,10 +22,12 @@ func Image(t testing.TB, repository, version string) string {
 	if err := site.Pack(t.Context(), repository, version, dir, filepath.Join(bin, "muster-agent")); err != nil {
 		t.Fatal(err)
 	}
+
 	archive, err := os.Create(filepath.Join(dir, "image.tar"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	err = image.Write(archive, image.Config{
 		Version: version,
 		Arch:    runtime.GOARCH,
@@ -33,8 +35,10 @@ func Image(t testing.TB, repository, version string) string {
 		Agent:   filepath.Join(dir, "agent"),
 		Created: time.Unix(0, 0),
 	})
+
 	if err = errors.Join(err, archive.Close()); err != nil {
 		t.Fatal(err)
 	}
+
 	return archive.Name()
 }

@@ -42,35 +42,43 @@ func New(t testing.TB) *Sandbox {
 	if os.Geteuid() != 0 {
 		guest.Skip(t, "a sandbox needs root")
 	}
+
 	for _, program := range []string{"unshare", "nsenter", "ip", "tini"} {
 		if _, err := exec.LookPath(program); err != nil {
 			guest.Skip(t, program+" is not installed (scripts/setup-lab installs it)")
 		}
 	}
+
 	base, err := os.MkdirTemp("", "sandbox") // the path of t.TempDir is too long for sockets
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := os.RemoveAll(base); err != nil {
 			t.Errorf("delete the sandbox: %v", err)
 		}
 	})
+
 	s := &Sandbox{Dir: filepath.Join(base, "test"), logs: base, groups: newCgroups("muster-" + filepath.Base(base))}
 	t.Cleanup(func() {
 		if err := s.groups.delete(); err != nil {
 			t.Error(err)
 		}
 	})
+
 	if err := os.Mkdir(s.Dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := s.groups.create(); err != nil {
 		t.Fatalf("create the sandbox's control groups: %v", err)
 	}
+
 	if err := s.start(t, filepath.Join(base, "root")); err != nil {
 		t.Fatalf("start a sandbox: %v", err)
 	}
+
 	return s
 }
 
@@ -84,28 +92,35 @@ func (s *Sandbox) start(t testing.TB, root string) error {
 	if err != nil {
 		return err
 	}
+
 	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
+
 	if err := cmd.Start(); err != nil {
 		return err
 	}
+
 	if _, err := bufio.NewReader(stdout).ReadString('\n'); err != nil {
 		return fmt.Errorf("%w: %s", cmd.Wait(), &stderr)
 	}
+
 	t.Cleanup(func() {
 		s.groups.thaw()
 		stdin.Close()
 		_ = cmd.Wait() // the exit status does not matter
 	})
+
 	children, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", cmd.Process.Pid))
 	if err != nil {
 		return err
 	}
+
 	if s.pid, err = strconv.Atoi(strings.TrimSpace(string(children))); err != nil {
 		return fmt.Errorf("find the first process: %w", err)
 	}
+
 	return s.groups.vacate(cmd.Process.Pid, s.pid)
 }
 
@@ -131,6 +146,7 @@ func (s *Sandbox) Run(t testing.TB, name string, args ...string) string {
 	if err != nil {
 		t.Fatalf("%s %s: %v\n%s%s", name, strings.Join(args, " "), err, out, &stderr)
 	}
+
 	return string(out)
 }
 
@@ -143,12 +159,14 @@ func (s *Sandbox) Start(t testing.TB, name string, argv ...string) {
 		t.Fatal(err)
 	}
 	defer log.Close()
+
 	cmd := s.Command(context.Background(), argv[0], argv[1:]...)
 	cmd.Stdout = log
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatalf("start %s: %v", name, err)
 	}
+
 	go func() { _ = cmd.Wait() }() // its log says why it ended
 	t.Cleanup(func() {
 		text, _ := os.ReadFile(log.Name())

@@ -37,6 +37,7 @@ func newProcess(name, logPath string, env []string, argv ...string) *Process {
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.cmd != nil {
 		select {
 		case <-p.done:
@@ -44,14 +45,17 @@ func (p *Process) Start() error {
 			return fmt.Errorf("%s is running", p.Name)
 		}
 	}
+
 	if err := os.MkdirAll(filepath.Dir(p.Log), 0o755); err != nil {
 		return err
 	}
+
 	out, err := os.OpenFile(p.Log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return err
 	}
 	defer out.Close()
+
 	cmd := exec.Command(p.argv[0], p.argv[1:]...)
 	cmd.Env = append(os.Environ(), p.env...)
 	cmd.Stdout = out
@@ -60,6 +64,7 @@ func (p *Process) Start() error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
+
 	done := make(chan struct{})
 	p.cmd = cmd
 	p.done = done
@@ -70,6 +75,7 @@ func (p *Process) Start() error {
 		p.mu.Unlock()
 		close(done)
 	}()
+
 	return nil
 }
 
@@ -87,6 +93,7 @@ func (p *Process) Pid() int {
 	if p.cmd == nil {
 		return 0
 	}
+
 	return p.cmd.Process.Pid
 }
 
@@ -104,6 +111,7 @@ func (p *Process) Stop() error {
 	if !p.Running() {
 		return nil // killed by a test, or ended earlier
 	}
+
 	p.mu.Lock()
 	cmd := p.cmd
 	done := p.done
@@ -115,6 +123,7 @@ func (p *Process) Stop() error {
 		p.Kill()
 		return fmt.Errorf("%s did not stop within %s of SIGTERM", p.Name, stopLimit)
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.err
@@ -128,6 +137,7 @@ func (p *Process) signal(sig syscall.Signal) {
 	if cmd == nil {
 		return
 	}
+
 	_ = cmd.Process.Signal(sig)
 	<-done
 }
@@ -141,12 +151,15 @@ func (p *Process) Resume() error { return p.send(syscall.SIGCONT) }
 func (p *Process) send(sig syscall.Signal) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.cmd == nil {
 		return fmt.Errorf("%s was not started", p.Name)
 	}
+
 	if err := p.cmd.Process.Signal(sig); err != nil {
 		return fmt.Errorf("sending %s a signal: %w", p.Name, err)
 	}
+
 	return nil
 }
 
@@ -164,6 +177,7 @@ func (p *Process) Tail() string {
 	if len(b) > 3000 {
 		b = b[len(b)-3000:]
 	}
+
 	return string(b)
 }
 
@@ -174,6 +188,7 @@ func (p *Process) Running() bool {
 	if p.cmd == nil {
 		return false
 	}
+
 	select {
 	case <-p.done:
 		return false

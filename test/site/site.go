@@ -91,9 +91,11 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 3
 	}
+
 	if cfg.Host == "" {
 		cfg.Host = "127.0.0.1"
 	}
+
 	s := &Site{cfg: cfg, Org: "demo", Env: "production"}
 	if cfg.Dial != nil {
 		s.http = &http.Client{
@@ -101,25 +103,31 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 			Transport: &http.Transport{DialContext: cfg.Dial, IdleConnTimeout: time.Minute},
 		}
 	}
+
 	host := cfg.Host
 	if cfg.Prefix != nil || cfg.Place != nil {
 		host = "127.0.0.1" // the address may exist only in the namespace, where all ports are free
 	}
+
 	ports, err := freeport.Take(host, 5*cfg.Nodes)
 	if err != nil {
 		return nil, err
 	}
+
 	for i := range cfg.Nodes {
 		n, err := s.newNode(i, ports[5*i:5*i+5])
 		if err != nil {
 			return nil, err
 		}
+
 		s.Nodes = append(s.Nodes, n)
 	}
+
 	if err := s.startAll(ctx); err != nil {
 		s.Stop()
 		return nil, err
 	}
+
 	return s, nil
 }
 
@@ -133,6 +141,7 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 			place.Prefix = p.Prefix
 		}
 	}
+
 	at := func(k int) string { return net.JoinHostPort(place.Host, strconv.Itoa(ports[k])) }
 	name := fmt.Sprintf("n%d", i+1)
 	n := &Node{
@@ -143,6 +152,7 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 		BusAddr: at(3),
 		join:    i > 0,
 	}
+
 	argv := append([]string{}, place.Prefix...)
 	argv = append(argv, filepath.Join(place.Bin, "muster"), "server", "--name",
 		name, "--data", filepath.Join(n.Dir, "data"),
@@ -150,20 +160,26 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	if n.join {
 		argv = append(argv, "--join", s.Nodes[0].Cluster, "--token-file", s.joinToken())
 	}
+
 	if s.cfg.Admin || s.cfg.Bus != "" {
 		n.Admin = at(4)
 		argv = append(argv, "--admin-listen", n.Admin)
 	}
+
 	if s.cfg.Bus != "" {
 		argv = append(argv, "--bus", s.cfg.Bus)
 	}
+
 	if s.cfg.BusPasswordFile != "" {
 		argv = append(argv, "--bus-password-file", s.cfg.BusPasswordFile)
 	}
+
 	if s.cfg.Debug {
 		argv = append(argv, "--log-level", "debug")
 	}
+
 	argv = append(argv, s.cfg.Args...)
+
 	// No load balancer has to notice; a flag overrides it.
 	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...)
 	return n, os.MkdirAll(n.Dir, 0o755)
@@ -175,32 +191,40 @@ func (s *Site) startAll(ctx context.Context) error {
 	if err := s.Nodes[0].Start(); err != nil {
 		return err
 	}
+
 	if err := s.WaitReady(ctx, 0); err != nil {
 		return err
 	}
+
 	if len(s.Nodes) == 1 {
 		return nil
 	}
+
 	c, err := s.Client(0)
 	if err != nil {
 		return err
 	}
+
 	var tok spec.JoinToken
 	if err := c.Call(ctx, client.Op{Name: "cluster.token", Body: spec.JoinTokenRequest{Expires: "1h", Uses: new(int)}},
 		&tok); err != nil {
 		return fmt.Errorf("make a join token: %w", err)
 	}
+
 	if err := os.WriteFile(s.joinToken(), []byte(tok.Token+"\n"), 0o600); err != nil {
 		return err
 	}
+
 	for i, n := range s.Nodes[1:] {
 		if err := n.Start(); err != nil {
 			return err
 		}
+
 		if err := s.WaitReady(ctx, i+1); err != nil {
 			return err
 		}
 	}
+
 	return s.WaitVoters(ctx, len(s.Nodes))
 }
 
@@ -213,10 +237,12 @@ func (s *Site) WaitReady(ctx context.Context, i int) error {
 			return false, poll.Permanent(fmt.Errorf("%s ended:\n%s", n.Name, n.Tail()))
 		default:
 		}
+
 		c, err := s.Client(i)
 		if err != nil {
 			return false, err
 		}
+
 		_, err = client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
 		return err == nil, err
 	})
@@ -229,12 +255,14 @@ func (s *Site) WaitVoters(ctx context.Context, n int) error {
 		if err != nil {
 			return false, err
 		}
+
 		voters := 0
 		for _, m := range st.Members {
 			if m.Voter {
 				voters++
 			}
 		}
+
 		return voters == n && st.Leader != "", nil
 	})
 }
@@ -245,6 +273,7 @@ func (s *Site) Client(i int) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return client.New(client.Config{
 		URL:      s.Nodes[i].API(),
 		User:     "admin",
@@ -269,11 +298,14 @@ func (s *Site) Status(ctx context.Context) (spec.ClusterStatus, error) {
 			err = c.Call(actx, client.Op{Name: "cluster.show"}, &st)
 			cancel()
 		}
+
 		if err == nil && st.Leader != "" {
 			return st, nil
 		}
+
 		errs = append(errs, fmt.Errorf("%s: %w", n.Name, err))
 	}
+
 	return spec.ClusterStatus{}, errors.Join(errs...)
 }
 
@@ -285,13 +317,16 @@ func (s *Site) Leader(ctx context.Context) (int, error) {
 		if err != nil {
 			return false, err
 		}
+
 		for i, n := range s.Nodes {
 			if n.Name == st.Leader && n.Running() {
 				leader = i
 			}
 		}
+
 		return leader >= 0, nil
 	})
+
 	return leader, err
 }
 
@@ -301,15 +336,18 @@ func (s *Site) EnrollToken(ctx context.Context, uses int) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var tok spec.EnrollToken
 	op := client.Op{
 		Name:   "enrolltokens.create",
 		Params: s.Params(),
 		Body:   spec.EnrollTokenRequest{Uses: &uses, Expires: "24h"},
 	}
+
 	if err := c.Call(ctx, op, &tok); err != nil {
 		return "", fmt.Errorf("make an enrollment token: %w", err)
 	}
+
 	f := filepath.Join(s.cfg.Dir, "enroll-"+tok.ID)
 	return f, os.WriteFile(f, []byte(tok.Token+"\n"), 0o600)
 }
@@ -321,6 +359,7 @@ func (s *Site) Params(more ...string) map[string]string {
 	for i := 0; i+1 < len(more); i += 2 {
 		p[more[i]] = more[i+1]
 	}
+
 	return p
 }
 
@@ -342,9 +381,11 @@ func (s *Site) StartAgent(cfg AgentConfig) (*Agent, error) {
 			cfg.Buses = append(cfg.Buses, n.BusURL())
 		}
 	}
+
 	if cfg.Bin == "" {
 		cfg.Bin = s.cfg.Bin
 	}
+
 	dir := filepath.Join(s.cfg.Dir, cfg.Host)
 	a := &Agent{Host: cfg.Host, Root: cfg.Root, State: filepath.Join(dir, "state")}
 	argv := append([]string{}, cfg.Prefix...)
@@ -354,11 +395,14 @@ func (s *Site) StartAgent(cfg AgentConfig) (*Agent, error) {
 		if err := os.MkdirAll(cfg.Root, 0o755); err != nil {
 			return nil, err
 		}
+
 		argv = append(argv, "--root", cfg.Root)
 	}
+
 	for _, b := range cfg.Buses {
 		argv = append(argv, "--bus", b)
 	}
+
 	argv = append(argv, cfg.Args...)
 	a.Process = newProcess(cfg.Host, filepath.Join(dir, "log"), nil, argv...)
 	s.Agents = append(s.Agents, a)
@@ -371,8 +415,10 @@ func (s *Site) Stop() error {
 	for _, a := range s.Agents {
 		errs = append(errs, a.Stop())
 	}
+
 	for _, n := range s.Nodes {
 		errs = append(errs, n.Stop())
 	}
+
 	return errors.Join(errs...)
 }

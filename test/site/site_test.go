@@ -41,20 +41,24 @@ func TestProcessRestarts(t *testing.T) {
 	if p.Running() || p.Pid() != 0 || p.Stop() != nil {
 		t.Error("the process runs before its start")
 	}
+
 	start(t, p)
 	waitForOutput(t, p, "hello")
 	if err := p.Start(); err == nil || !strings.Contains(err.Error(), "it is running") {
 		t.Errorf("started twice: %v", err)
 	}
+
 	if err := p.Stop(); err != nil || p.Running() {
 		t.Errorf("Stop returned %v", err)
 	}
+
 	waitForOutput(t, p, "bye")
 	first := p.Pid()
 	start(t, p)
 	if p.Pid() == first {
 		t.Error("the second process has the first one's id")
 	}
+
 	p.Kill()
 	if p.Running() || p.Stop() != nil {
 		t.Error("the process runs after Kill")
@@ -68,10 +72,12 @@ func TestStopReturnsExitStatus(t *testing.T) {
 	if err := p.Stop(); err == nil || !strings.Contains(err.Error(), "7") {
 		t.Errorf("it ended with status 7, and Stop returned %v", err)
 	}
+
 	absent := newProcess("absent", filepath.Join(t.TempDir(), "log"), nil, filepath.Join(t.TempDir(), "nothing"))
 	if err := absent.Start(); err == nil || !strings.Contains(err.Error(), "start absent") {
 		t.Errorf("a program that is not there: %v", err)
 	}
+
 	if absent.Running() {
 		t.Error("a process that could not start is running")
 	}
@@ -92,6 +98,7 @@ func TestStartReturnsOutputOfNodeThatExits(t *testing.T) {
 		[]byte("#!/bin/sh\necho no node today \"$@\"\nexit 1\n"), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	s, err := Start(t.Context(), Config{
 		Bin:             bin,
 		Dir:             t.TempDir(),
@@ -104,6 +111,7 @@ func TestStartReturnsOutputOfNodeThatExits(t *testing.T) {
 	if err == nil || s != nil {
 		t.Fatal("Start succeeded")
 	}
+
 	for _, w := range []string{
 		"n1 ended",
 		"no node today server --name n1 --data ",

@@ -37,6 +37,7 @@ var registerModel = porcupine.Model{
 		if v := string(in.(input)); v != "" {
 			return true, v
 		}
+
 		return before.(string) == out.(string), before
 	},
 	Equal:             func(a, b any) bool { return a == b },
@@ -62,10 +63,12 @@ func (r *register) add(op porcupine.Operation) {
 func (r *register) check() (ok bool, report string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	res := porcupine.CheckOperationsTimeout(registerModel, r.ops, time.Minute)
 	if res == porcupine.Ok {
 		return true, ""
 	}
+
 	slices.SortFunc(r.ops, func(a, b porcupine.Operation) int { return int(a.Call - b.Call) })
 	var b strings.Builder
 	fmt.Fprintf(&b, "the history of %s is not linearizable (%s)\n", r.key, res)
@@ -73,6 +76,7 @@ func (r *register) check() (ok bool, report string) {
 		fmt.Fprintf(&b, "%s..%s client %d %s\n",
 			time.Duration(op.Call), time.Duration(op.Return), op.ClientId, registerModel.DescribeOperation(op.Input, op.Output))
 	}
+
 	return false, b.String()
 }
 
@@ -112,12 +116,14 @@ func (l *lab) newOrganization(org string) *client.Client {
 		Params: map[string]string{"org": org},
 		Body:   map[string]string{"name": "e"},
 	}, nil)
+
 	var key struct{ Token string }
 	op := client.Op{
 		Name:   "applicationkeys.create",
 		Params: map[string]string{"org": org},
 		Body:   map[string]any{"name": "torture", "method": "TOKEN", "group": "admin"},
 	}
+
 	l.retryCall(admin, op, &key)
 	return l.clientOf(client.Config{URL: "http://" + l.frontAddr + "/api", AppKey: key.Token, HTTP: l.http})
 }
@@ -143,16 +149,20 @@ func (c *clients) run(r *rand.Rand) (stop func()) {
 			}
 		})
 	}
+
 	for id := range 6 {
 		start(15*time.Millisecond, func(r *rand.Rand) { c.useRegister(id, r) })
 	}
+
 	for range 2 {
 		start(25*time.Millisecond, func(*rand.Rand) { c.createSetting() })
 	}
+
 	start(30*time.Millisecond, c.uploadFile)
 	for range 3 { // one may hang on a dead node until the load balancer notices
 		start(30*time.Millisecond, func(*rand.Rand) { c.probe() })
 	}
+
 	return func() {
 		close(ended)
 		wg.Wait()
@@ -162,11 +172,13 @@ func (c *clients) run(r *rand.Rand) (stop func()) {
 func (c *clients) pick(r *rand.Rand) *register {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	i := r.IntN(registers)
 	if p := c.current[i]; p == nil || p.started >= registerOps {
 		c.current[i] = &register{key: fmt.Sprint("r-", len(c.all))}
 		c.all = append(c.all, c.current[i])
 	}
+
 	c.current[i].started++
 	return c.current[i]
 }
@@ -176,6 +188,7 @@ func (c *clients) useRegister(id int, r *rand.Rand) {
 	p := c.pick(r)
 	ctx, cancel := context.WithTimeout(c.l.t.Context(), opLimit)
 	defer cancel()
+
 	op := porcupine.Operation{ClientId: id, Input: input(""), Output: "", Call: c.now()}
 	if r.IntN(2) == 0 {
 		got, err := c.get(ctx, c.api, p.key)
@@ -183,12 +196,14 @@ func (c *clients) useRegister(id int, r *rand.Rand) {
 			c.refused.Add(1)
 			return
 		}
+
 		c.reads.Add(1)
 		op.Output = got
 		op.Return = c.now()
 		p.add(op)
 		return
 	}
+
 	value := fmt.Sprint("v", c.values.Add(1))
 	err := c.put(ctx, p.key, value)
 	op.Input = input(value)
@@ -203,6 +218,7 @@ func (c *clients) useRegister(id int, r *rand.Rand) {
 		c.unknown.Add(1)
 		op.Return = math.MaxInt64
 	}
+
 	p.add(op)
 }
 
@@ -211,6 +227,7 @@ func (c *clients) op(name, key string, body any) client.Op {
 	if key != "" {
 		op.Params["key"] = key
 	}
+
 	return op
 }
 
@@ -221,6 +238,7 @@ func (c *clients) get(ctx context.Context, at *client.Client, key string) (strin
 	if model.CodeOf(err) == model.NotFound {
 		return "", nil
 	}
+
 	return doc.Value, err
 }
 
@@ -234,6 +252,7 @@ func (c *clients) put(ctx context.Context, key, value string) error {
 			err = c.api.Call(ctx, c.op("settings.update", key, body), nil)
 		}
 	}
+
 	return err
 }
 
@@ -241,12 +260,14 @@ func (c *clients) put(ctx context.Context, key, value string) error {
 func (c *clients) createSetting() {
 	ctx, cancel := context.WithTimeout(c.l.t.Context(), opLimit)
 	defer cancel()
+
 	n := c.values.Add(1)
 	key := fmt.Sprint("j-", n)
 	value := fmt.Sprint("w", n)
 	if c.largeValues.Load() {
 		value += strings.Repeat("-", 32<<10)
 	}
+
 	if c.api.Call(ctx, c.op("settings.create", "", map[string]any{"key": key, "value": value}), nil) == nil {
 		c.mu.Lock()
 		c.acknowledged[key] = value
@@ -270,12 +291,14 @@ func (c *clients) probe() {
 func (c *clients) firstWrite(after time.Time) (time.Duration, bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	slices.Sort(c.probes)
 	for _, at := range c.probes {
 		if d := at - after.Sub(c.begin); d >= 0 {
 			return d, true
 		}
 	}
+
 	return 0, false
 }
 
@@ -283,6 +306,7 @@ func (c *clients) firstWrite(after time.Time) (time.Duration, bool) {
 func (c *clients) longestGap(from, to time.Time) (longest time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	slices.Sort(c.probes)
 	last := from.Sub(c.begin)
 	end := to.Sub(c.begin)
@@ -292,6 +316,7 @@ func (c *clients) longestGap(from, to time.Time) (longest time.Duration) {
 			last = at
 		}
 	}
+
 	return longest
 }
 
@@ -304,16 +329,19 @@ func (c *clients) settings(node int) (map[string]string, string) {
 		err := at.Call(ctx, c.op("settings.list", "", nil), &text)
 		return err == nil, err
 	})
+
 	var list struct {
 		Items []struct{ Key, Value string }
 	}
 	if err := json.Unmarshal(text, &list); err != nil {
 		c.l.t.Fatal(err)
 	}
+
 	out := map[string]string{}
 	for _, s := range list.Items {
 		out[s.Key] = s.Value
 	}
+
 	return out, string(text)
 }
 
@@ -325,6 +353,7 @@ func (c *clients) countLost() (lost, acked int) {
 	for k, v := range c.acknowledged {
 		before[k] = v
 	}
+
 	c.mu.Unlock()
 	for i := range c.l.site.Nodes {
 		have, _ := c.settings(i)
@@ -335,6 +364,7 @@ func (c *clients) countLost() (lost, acked int) {
 			}
 		}
 	}
+
 	return lost, len(before)
 }
 
@@ -351,6 +381,7 @@ func (c *clients) waitForAgreement() {
 					c.l.site.Nodes[0].Name, c.l.site.Nodes[i+1].Name, differences(first, other))
 			}
 		}
+
 		return true, nil
 	})
 }
@@ -363,14 +394,17 @@ func differences(a, b map[string]string) string {
 			keys = append(keys, k)
 		}
 	}
+
 	for k := range b {
 		if _, ok := a[k]; !ok {
 			keys = append(keys, k)
 		}
 	}
+
 	if len(keys) == 0 {
 		return "fields other than the values"
 	}
+
 	slices.Sort(keys)
 	return strings.Join(keys, ", ")
 }
@@ -386,12 +420,14 @@ func (c *clients) check() {
 			p.add(porcupine.Operation{ClientId: 100 + i, Input: input(""), Output: have[p.key], Call: call, Return: ret})
 		}
 	}
+
 	c.waitForAgreement()
 	for _, p := range c.all {
 		if ok, report := p.check(); !ok {
 			t.Error(report)
 		}
 	}
+
 	c.checkFiles(len(c.files))
 	t.Logf("%d files", len(c.files))
 	lost, acked := c.countLost()

@@ -15,10 +15,12 @@ func (l *lab) kill(nodes ...int) (end func() int) {
 	for _, i := range nodes {
 		l.node(i).Kill()
 	}
+
 	return func() int {
 		for _, i := range nodes {
 			l.must(l.node(i).Start())
 		}
+
 		return 1
 	}
 }
@@ -28,10 +30,12 @@ func (l *lab) pause(nodes ...int) (end func() int) {
 	for _, i := range nodes {
 		l.must(l.node(i).Pause())
 	}
+
 	return func() int {
 		for _, i := range nodes {
 			l.must(l.node(i).Resume())
 		}
+
 		return 1
 	}
 }
@@ -41,6 +45,7 @@ func bothWays(pairs ...[2]int) (out [][2]int) {
 	for _, p := range pairs {
 		out = append(out, p, [2]int{p[1], p[0]})
 	}
+
 	return out
 }
 
@@ -58,6 +63,7 @@ func (l *lab) dropRepeatedly(pairs ...[2]int) (end func() int) {
 				stopped = true
 			case <-time.After(300 * time.Millisecond):
 			}
+
 			lost += heal()
 			if !stopped {
 				select {
@@ -66,12 +72,14 @@ func (l *lab) dropRepeatedly(pairs ...[2]int) (end func() int) {
 				case <-time.After(250 * time.Millisecond):
 				}
 			}
+
 			if stopped {
 				dropped <- lost
 				return
 			}
 		}
 	}()
+
 	return func() int {
 		close(stop)
 		return <-dropped
@@ -83,10 +91,12 @@ func (l *lab) slowDisk(writes int, nodes ...int) (end func() int) {
 	for _, i := range nodes {
 		l.must(l.disks[i].limitWrites(writes))
 	}
+
 	return func() int {
 		for _, i := range nodes {
 			l.must(l.disks[i].limitWrites(0))
 		}
+
 		return 1
 	}
 }
@@ -99,6 +109,7 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 	return func() int {
 		c.largeValues.Store(false)
 		l.must(l.disks[i].free())
+
 		// A node that cannot write stops. It continues if it found free pages in its database file.
 		stopped := false
 		l.waitFor("the node to stop, or to be ready again", func(ctx context.Context) (bool, error) {
@@ -106,12 +117,15 @@ func (l *lab) fillDisk(c *clients, i int) (end func() int) {
 			if stopped {
 				return true, nil
 			}
+
 			return l.answersReady(ctx, i), nil
 		})
+
 		if stopped {
 			l.t.Logf("%s stopped because its disk was full", l.node(i).Name)
 			l.must(l.node(i).Start())
 		}
+
 		return 1
 	}
 }
@@ -173,6 +187,7 @@ func faults() []fault {
 		{"the followers cannot connect", func(l *lab, _ *clients) func() int {
 			_, a, b := l.leader()
 			end := l.dropPackets(bothWays([2]int{a, b})...)
+
 			// While there is a leader the followers may have nothing to tell each other. This attempt shows that they
 			// could not.
 			_ = l.hosts[a].Command("timeout", "1", "bash", "-c", ": </dev/tcp/"+l.hosts[b].Address+"/9").Run()
@@ -219,13 +234,16 @@ func faults() []fault {
 func (l *lab) answersReady(ctx context.Context, i int) bool {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
+
 	c, err := l.site.Client(i)
 	if err == nil {
 		_, err = client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
 	}
+
 	if err != nil {
 		return false
 	}
+
 	resp, err := l.http.Get("http://" + l.node(i).HTTP + "/readyz")
 	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }

@@ -65,16 +65,19 @@ func newLab(t *testing.T, bin string) *lab {
 			guest.Skip(t, tool+" is not installed (scripts/setup-lab installs it)")
 		}
 	}
+
 	dir := t.TempDir()
 	for i := range 3 {
 		l.hosts = append(l.hosts, l.net.NewHost(t))
 		l.disks = append(l.disks, newDisk(t, filepath.Join(dir, fmt.Sprintf("n%d", i+1), "data"), l.hosts[i].Name))
 	}
+
 	dial := func(_ context.Context, _, address string) (net.Conn, error) { return l.net.Dial(address) }
 	l.http = &http.Client{
 		Timeout:   time.Minute,
 		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute},
 	}
+
 	var err error
 	l.site, err = site.Start(t.Context(), site.Config{
 		Bin:   bin,
@@ -89,15 +92,18 @@ func newLab(t *testing.T, bin string) *lab {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, n := range l.site.Nodes {
 				t.Logf("== %s\n%s", n.Name, logTail(n))
 			}
 		}
+
 		_ = l.site.Stop()
 		l.saveLogs()
 	})
+
 	l.startHAProxy(dir)
 	return l
 }
@@ -108,11 +114,13 @@ func (l *lab) saveLogs() {
 	if dir == "" {
 		return
 	}
+
 	for _, n := range l.site.Nodes {
 		text, err := os.ReadFile(n.Log)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, n.Name+".log"), text, 0o600)
 		}
+
 		if err != nil {
 			l.t.Log(err)
 		}
@@ -128,6 +136,7 @@ func logTail(n *site.Node) string {
 			lines = append(lines, line)
 		}
 	}
+
 	return strings.Join(lines[max(0, len(lines)-60):], "")
 }
 
@@ -139,35 +148,43 @@ func newDisk(t *testing.T, dir, group string) *disk {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(image, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	size := int64(512 << 20)
 	if isLong() {
 		size = 4 << 30 // for the files of many rounds
 	}
+
 	if err := os.Truncate(image, size); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, argv := range [][]string{{"mkfs.ext4", "-q", "-m", "0", image}, {"mount", "-o", "loop", image, dir}} {
 		if out, err := exec.Command(argv[0], argv[1:]...).CombinedOutput(); err != nil {
 			guest.Skip(t, fmt.Sprintf("cannot create a disk for a node: %s: %v: %s", strings.Join(argv, " "), err, out))
 		}
 	}
+
 	t.Cleanup(func() { _ = unix.Unmount(dir, unix.MNT_DETACH) })
 	var st unix.Stat_t
 	if err := errors.Join(os.Remove(filepath.Join(dir, "lost+found")),
 		os.Chmod(dir, 0o700), unix.Stat(dir, &st)); err != nil {
 		t.Fatal(err)
 	}
+
 	d.device = fmt.Sprintf("%d:%d", unix.Major(st.Dev), unix.Minor(st.Dev))
 	if err := os.Mkdir(d.group, 0o755); err != nil {
 		guest.Skip(t, fmt.Sprintf("a disk cannot be slowed down here: %v", err))
 	}
+
 	t.Cleanup(func() { _ = os.Remove(d.group) })
 	if err := d.limitWrites(0); err != nil {
 		guest.Skip(t, fmt.Sprintf("a disk cannot be slowed down here: %v", err))
 	}
+
 	return d
 }
 
@@ -175,6 +192,7 @@ func newDisk(t *testing.T, dir, group string) *disk {
 // limitWrites slows down.
 func (d *disk) prefix(h *guest.Host) []string {
 	script := "echo $$ > " + d.group + `/cgroup.procs && exec "$@"`
+
 	// The namespace has another /sys, so enter the group first.
 	return []string{"sh", "-c", script, "sh", "ip", "netns", "exec", h.Name}
 }
@@ -192,10 +210,12 @@ func (d *disk) fill() error {
 		return err
 	}
 	defer f.Close() //nolint:errcheck // the content does not matter
+
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.dir, &st); err != nil {
 		return err
 	}
+
 	size := int64(st.Bavail) * st.Bsize
 	for _, chunk := range []int64{64 << 20, 1 << 20, 4096} {
 		for at := int64(0); err == nil && at < size; at += chunk {
@@ -203,13 +223,17 @@ func (d *disk) fill() error {
 			if serr != nil {
 				return serr
 			}
+
 			err = unix.Fallocate(int(f.Fd()), 0, info.Size(), chunk)
 		}
+
 		if err != nil && !errors.Is(err, syscall.ENOSPC) {
 			return err
 		}
+
 		err = nil
 	}
+
 	return nil
 }
 
@@ -249,6 +273,7 @@ backend nodes
 			fmt.Fprintf(&cfg, "\tserver %s %s check inter 200 fall 2 rise 2\n", n.Name, n.HTTP)
 		}
 	}
+
 	servers()
 	fmt.Fprintf(&cfg, `frontend writes
 	bind %s
@@ -261,6 +286,7 @@ backend leader
 	if err := os.WriteFile(file, []byte(cfg.String()), 0o600); err != nil {
 		l.t.Fatal(err)
 	}
+
 	cmd := h.Command("haproxy", "-db", "-f", file)
 	var output bytes.Buffer
 	cmd.Stdout = &output
@@ -268,11 +294,13 @@ backend leader
 	if err := cmd.Start(); err != nil {
 		l.t.Fatal(err)
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
 		_ = cmd.Wait()
 	}()
+
 	l.t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		<-ended
@@ -280,6 +308,7 @@ backend leader
 			l.t.Logf("== haproxy\n%s", output.String())
 		}
 	})
+
 	c := l.client(l.frontAddr)
 	l.waitFor("HAProxy to serve", func(ctx context.Context) (bool, error) {
 		_, err := client.List[map[string]any](ctx, c, client.Op{Name: "users.list"})
@@ -293,6 +322,7 @@ func (l *lab) client(addr string) *client.Client {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	return l.clientOf(client.Config{
 		URL:      "http://" + addr + "/api",
 		User:     "admin",
@@ -306,6 +336,7 @@ func (l *lab) clientOf(cfg client.Config) *client.Client {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	return c
 }
 
@@ -324,6 +355,7 @@ func (l *lab) leader() (leader, a, b int) {
 	if err != nil {
 		l.t.Fatal(err)
 	}
+
 	return i, (i + 1) % 3, (i + 2) % 3
 }
 
@@ -338,6 +370,7 @@ func (l *lab) waitReady() {
 			}
 		})
 	}
+
 	wg.Wait()
 	if l.t.Failed() {
 		l.t.FailNow()
@@ -355,22 +388,28 @@ func (l *lab) checkLeaderRouting() {
 			if err != nil {
 				return false, err
 			}
+
 			resp, err := l.http.Do(req)
 			if err != nil {
 				return false, err
 			}
+
 			if err := resp.Body.Close(); err != nil {
 				return false, err
 			}
+
 			if resp.StatusCode == http.StatusOK {
 				leaders++
 			}
 		}
+
 		if leaders != 1 {
 			return false, fmt.Errorf("%d nodes do", leaders)
 		}
+
 		return true, nil
 	})
+
 	l.leaderWrites++
 	l.retryCall(l.client(l.leaderAddr),
 		client.Op{Name: "organizations.create", Body: map[string]string{"name": fmt.Sprint("routed", l.leaderWrites)}}, nil)
@@ -386,9 +425,11 @@ func (l *lab) retryCall(c *client.Client, op client.Op, out any) {
 		if code == model.Invalid {
 			return false, poll.Permanent(err)
 		}
+
 		if out == nil && code == model.Conflict {
 			return true, nil
 		}
+
 		return err == nil, err
 	})
 }
@@ -398,6 +439,7 @@ func run(cmd *exec.Cmd, input string) error {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", strings.Join(cmd.Args, " "), err, out)
 	}
+
 	return nil
 }
 
@@ -417,6 +459,7 @@ func (l *lab) dropPackets(pairs ...[2]int) (heal func() int) {
 	for _, p := range pairs {
 		rules += fmt.Sprintf(" ip saddr %s ip daddr %s counter drop\n", l.hosts[p[0]].Address, l.hosts[p[1]].Address)
 	}
+
 	l.must(run(l.net.Command("nft", "-f", "-"), rules+" }\n}\n"))
 	return func() int {
 		out, err := l.net.Command("nft", "list", "table", "bridge", "cut").Output()
@@ -434,12 +477,14 @@ func (l *lab) dropShare(percent int, nodes ...int) (heal func() int) {
 			" iif eth0 numgen random mod 100 < %d counter drop\n }\n}\n", percent)
 		l.must(run(l.hosts[i].Command("nft", "-f", "-"), rules))
 	}
+
 	return func() (lost int) {
 		for _, i := range nodes {
 			out, err := l.hosts[i].Command("nft", "list", "table", "inet", "loss").Output()
 			l.must(err, run(l.hosts[i].Command("nft", "delete", "table", "inet", "loss"), ""))
 			lost += packets(string(out))
 		}
+
 		return lost
 	}
 }
@@ -450,5 +495,6 @@ func packets(text string) (sum int) {
 		n, _ := strconv.Atoi(m[1])
 		sum += n
 	}
+
 	return sum
 }

@@ -36,6 +36,7 @@ func fileContent(number int64, size int) []byte {
 	for i := range text {
 		text[i] = letters[r.IntN(len(letters))]
 	}
+
 	return text
 }
 
@@ -49,6 +50,7 @@ func (c *clients) upload(ctx context.Context, number int64, size int) error {
 	if _, err := c.fileAPI.CreateApplication(ctx, c.fileOrg(), app); err != nil {
 		return err
 	}
+
 	return c.fileAPI.UploadApplicationFile(ctx, c.fileOrg(), app.Name, "f", fileContent(number, size))
 }
 
@@ -57,13 +59,16 @@ func (c *clients) uploadFile(r *rand.Rand) {
 	if !c.manyFiles.Load() && r.IntN(16) > 0 {
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(c.l.t.Context(), opLimit)
 	defer cancel()
+
 	n := c.values.Add(1)
 	err := c.upload(ctx, n, fileSize)
 	if model.CodeOf(err) == model.Invalid {
 		c.l.t.Errorf("uploading a file: %v", err)
 	}
+
 	if err == nil {
 		c.mu.Lock()
 		c.files = append(c.files, n)
@@ -84,6 +89,7 @@ func (c *clients) checkFiles(last int) {
 				got, err = at.DownloadApplicationFile(ctx, c.fileOrg(), fmt.Sprint("a", n), "f")
 				return err == nil || model.CodeOf(err) == model.NotFound, err
 			})
+
 			if !bytes.Equal(got, fileContent(n, fileSize)) {
 				c.l.t.Errorf("the file of a%d was acknowledged, but is %.20q on %s", n, got, node.Name)
 			}
@@ -107,12 +113,15 @@ func (l *lab) pauseWhen(i int, pattern string, timeout time.Duration) bool {
 		if len(l.filesOf(i, pattern)) == 0 {
 			continue
 		}
+
 		l.must(l.node(i).Pause())
 		if len(l.filesOf(i, pattern)) > 0 {
 			return true
 		}
+
 		l.must(l.node(i).Resume())
 	}
+
 	return false
 }
 
@@ -120,10 +129,12 @@ func (l *lab) pauseWhen(i int, pattern string, timeout time.Duration) bool {
 func (l *lab) killWhen(c *clients, pattern string) (end func() int) {
 	c.manyFiles.Store(true)
 	defer c.manyFiles.Store(false)
+
 	x, _, _ := l.leader()
 	if !l.pauseWhen(x, pattern, 2*limit) {
 		l.t.Fatalf("%s never had a file %s", l.node(x).Name, pattern)
 	}
+
 	return l.kill(x)
 }
 
@@ -135,6 +146,7 @@ func (l *lab) leaderStatus(ctx context.Context) (spec.ClusterMember, error) {
 			return m, err
 		}
 	}
+
 	return spec.ClusterMember{}, errors.Join(err, errors.New("no leader"))
 }
 
@@ -147,6 +159,7 @@ func (l *lab) outrun(c *clients) {
 			return err == nil, err
 		})
 	}
+
 	c.manyFiles.Store(true)
 	defer c.manyFiles.Store(false)
 	from := uint64(0)
@@ -169,12 +182,15 @@ func (l *lab) killDuringTransfer(c *clients, sender bool) (end func() int) {
 	if sender {
 		pattern = "raft/snapshots/*/state.bin"
 	}
+
 	if !l.pauseWhen(a, pattern, 2*limit) {
 		l.t.Fatal("no snapshot was sent")
 	}
+
 	if !sender {
 		return l.kill(a)
 	}
+
 	defer func() { l.must(l.node(a).Resume()) }()
 	return l.kill(x)
 }
@@ -192,15 +208,18 @@ func (l *lab) damage(c *clients, how func(path string) error) (end func() int) {
 	for _, path := range l.filesOf(i, "raft/snapshots/*/checkpoint/*.sst") {
 		l.must(how(path))
 	}
+
 	before, err := os.ReadFile(n.Log)
 	l.must(err, n.Start())
 	l.waitFor("the damaged node to stop", func(ctx context.Context) (bool, error) {
 		_ = l.client(n.HTTP).Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard) // reads all rows
 		return !n.Running(), nil
 	})
+
 	if log, err := os.ReadFile(n.Log); err != nil || !strings.Contains(string(log[len(before):]), storage.RepairAdvice) {
 		l.t.Errorf("%s does not say how to replace it: %v\n%s", n.Name, err, logTail(n))
 	}
+
 	return func() int {
 		var token spec.JoinToken
 		l.retryCall(l.client(l.frontAddr),
@@ -218,6 +237,7 @@ func overwrite(path string) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = f.WriteAt([]byte("damaged"), 20)
 	return errors.Join(err, f.Close())
 }
@@ -230,9 +250,11 @@ func storeFaults() []fault {
 			return l.killWhen(c, "raft/snapshots/*.tmp/checkpoint/MANIFEST-*")
 		}},
 	}
+
 	if !isLong() {
 		return list
 	}
+
 	return append(list,
 		fault{"kill -9 of the receiver of a transfer", func(l *lab, c *clients) func() int {
 			return l.killDuringTransfer(c, false)

@@ -35,6 +35,7 @@ func TestTorture(t *testing.T) {
 			t.Fatalf("MUSTER_SEED: %v", err)
 		}
 	}
+
 	t.Logf("MUSTER_SEED=%d", seed)
 	duration := time.Duration(0)
 	hold := 1500 * time.Millisecond
@@ -43,8 +44,10 @@ func TestTorture(t *testing.T) {
 		if duration, err = time.ParseDuration(s); err != nil {
 			t.Fatalf("MUSTER_TORTURE: %v", err)
 		}
+
 		hold = 5 * time.Second
 	}
+
 	r := rand.New(rand.NewPCG(seed, 0))
 	l := newLab(t, testenv.Programs(t))
 	for start, round := time.Now(), 1; round == 1 || time.Since(start) < duration; round++ {
@@ -65,10 +68,12 @@ func (l *lab) round(name string, r *rand.Rand, hold time.Duration) {
 			stop()
 		}
 	}()
+
 	list := append(faults(), storeFaults()...)
 	if pick := os.Getenv("MUSTER_FAULTS"); pick != "" {
 		list = slices.DeleteFunc(list, func(f fault) bool { return !regexp.MustCompile(pick).MatchString(f.name) })
 	}
+
 	r.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	for _, f := range list {
 		l.inject(c, f, hold+time.Duration(r.IntN(1000))*time.Millisecond)
@@ -76,6 +81,7 @@ func (l *lab) round(name string, r *rand.Rand, hold time.Duration) {
 			l.t.FailNow()
 		}
 	}
+
 	stop()
 	stop = nil
 	c.check()
@@ -107,6 +113,7 @@ func (l *lab) inject(c *clients, f fault, hold time.Duration) {
 	if effect == 0 {
 		l.t.Errorf("%s had no effect, so nothing was tested", f.name)
 	}
+
 	for _, n := range l.site.Nodes {
 		if !n.Running() {
 			l.t.Errorf("%s has exited:\n%s", n.Name, logTail(n))
@@ -121,6 +128,7 @@ func (l *lab) waitForWrite(c *clients, after time.Time) (d time.Duration) {
 		d, ok = c.firstWrite(after)
 		return ok, nil
 	})
+
 	return d
 }
 
@@ -143,5 +151,6 @@ func (l *lab) term() uint64 {
 		term = st.Term
 		return err == nil, err
 	})
+
 	return term
 }

@@ -38,6 +38,7 @@ func build(t *testing.T, version, tags string) string {
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", version, err, out)
 	}
+
 	return filepath.Join(dir, "muster")
 }
 
@@ -55,6 +56,7 @@ func (u *upgrade) setBuild(i int, program string) {
 	if err := os.Remove(link); err != nil && !errors.Is(err, os.ErrNotExist) {
 		u.t.Fatal(err)
 	}
+
 	u.must(os.Symlink(program, link))
 }
 
@@ -69,23 +71,28 @@ func newUpgrade(t *testing.T, tags string) *upgrade {
 		u.bins[i] = t.TempDir()
 		u.setBuild(i, u.old)
 	}
+
 	var turn atomic.Int64
 	dial := func(ctx context.Context, network, addr string) (c net.Conn, err error) {
 		var d net.Dialer
 		if addr != u.frontAddr {
 			return d.DialContext(ctx, network, addr)
 		}
+
 		for range 3 {
 			if c, err = d.DialContext(ctx, network, u.site.Nodes[turn.Add(1)%3].HTTP); err == nil {
 				return c, nil
 			}
 		}
+
 		return nil, err
 	}
+
 	u.http = &http.Client{
 		Timeout:   time.Minute,
 		Transport: &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 64, IdleConnTimeout: time.Minute},
 	}
+
 	var err error
 	u.site, err = site.Start(t.Context(), site.Config{
 		Dir:   t.TempDir(),
@@ -98,15 +105,18 @@ func newUpgrade(t *testing.T, tags string) *upgrade {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if t.Failed() {
 			for _, n := range u.site.Nodes {
 				t.Logf("== %s\n%s", n.Name, logTail(n))
 			}
 		}
+
 		_ = u.site.Stop()
 		u.saveLogs()
 	})
+
 	return u
 }
 
@@ -116,6 +126,7 @@ func (u *upgrade) clusterSchema(i int) int {
 	if u.client(u.site.Nodes[i].HTTP).Call(u.t.Context(), client.Op{Name: "cluster.show"}, &text) != nil {
 		return 0
 	}
+
 	var st struct{ Schema int }
 	u.must(json.Unmarshal(text, &st))
 	return st.Schema
@@ -135,6 +146,7 @@ func (u *upgrade) makeLeader(i int) {
 		if l, _, _ := u.leader(); l == i {
 			return true, nil
 		}
+
 		return false, u.client(u.frontAddr).Call(ctx,
 			client.Op{Name: "cluster.transfer", Body: spec.LeaderRequest{To: name}}, nil)
 	})
@@ -152,6 +164,7 @@ func (u *upgrade) run() {
 	c := newClients(u.lab, "upgrade")
 	stop := c.run(rand.New(rand.NewPCG(1, 2)))
 	defer func() { stop() }()
+
 	check := func(what string) {
 		t.Helper()
 		u.waitReady()
@@ -162,11 +175,13 @@ func (u *upgrade) run() {
 				t.Errorf("%s has exited:\n%s", n.Name, logTail(n))
 			}
 		}
+
 		t.Logf("%s: %d acknowledged, %d lost", what, acked, lost)
 		if t.Failed() {
 			t.FailNow()
 		}
 	}
+
 	check("three old")
 	for i := range 3 {
 		u.must(u.node(i).Stop())
@@ -176,14 +191,17 @@ func (u *upgrade) run() {
 		if i == 2 {
 			break
 		}
+
 		u.makeLeader(i)
 		check("new leader")
 		if s := u.clusterSchema(0); s > 1 {
 			t.Errorf("the cluster's schema is %d while an old node is a member", s)
 		}
+
 		u.makeLeader(2)
 		check("old leader")
 	}
+
 	u.waitFor("the schema to be raised", func(context.Context) (bool, error) { return u.clusterSchema(0) == 2, nil })
 	check("schema raised")
 	u.downgrade(c)
@@ -209,6 +227,7 @@ func (u *upgrade) downgrade(c *clients) {
 	if !strings.Contains(string(after[len(before):]), "start version new or later") {
 		t.Errorf("the old build ended without naming the version that it needs:\n%s", after[len(before):])
 	}
+
 	u.setBuild(2, u.new)
 	u.must(u.node(2).Start())
 }
@@ -220,6 +239,7 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 	c := newClients(u.lab, "upgrade")
 	stop := sync.OnceFunc(c.run(rand.New(rand.NewPCG(1, 2))))
 	defer stop()
+
 	for _, step := range []struct {
 		node          int
 		program, want string
@@ -235,14 +255,17 @@ func TestVersionsOfOneSchemaReplaceEachOther(t *testing.T) {
 			for _, m := range st.Members {
 				versions = append(versions, m.Version)
 			}
+
 			return st.Healthy && strings.Join(versions, " ") == step.want, err
 		})
 	}
+
 	u.waitFor("enough operations", func(context.Context) (bool, error) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return len(c.all) >= 5 && len(c.acknowledged) >= 200 && c.reads.Load() >= 200 && c.writes.Load() >= 200, nil
 	})
+
 	stop()
 	c.check()
 	u.refuseUnknownFormat(u.node(2))
@@ -259,6 +282,7 @@ func (u *upgrade) refuseUnknownFormat(n *site.Node) {
 		"has schema 99, and this software supports schemas up to 1: start version 7.1.0 or later") {
 		u.t.Errorf("the node ended without naming the version that it needs:\n%s", n.Tail())
 	}
+
 	if after := u.digests(dir); !maps.Equal(before, after) {
 		u.t.Errorf("the refused directory was changed from\n%v to\n%v", before, after)
 	}
@@ -271,9 +295,11 @@ func (u *upgrade) digests(dir string) map[string]string {
 		if err != nil || d.IsDir() || path == "cluster/lock" {
 			return err
 		}
+
 		data, err := os.ReadFile(filepath.Join(dir, path))
 		all[path] = fmt.Sprintf("%x", sha256.Sum256(data))
 		return err
 	}))
+
 	return all
 }

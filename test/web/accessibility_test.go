@@ -51,6 +51,7 @@ func TestFleetScreensAreAccessibleAndTheirCommandsWork(t *testing.T) {
 		p.Press(kb.Escape)
 		checkReflow(p)
 	}
+
 	p.Wait(`said.includes("1 host failed, 1 host drifted") && said.includes("1 of 1 host done, 1 failed")`)
 	p.Wait(`document.querySelector(".del [aria-label=removed]") && document.querySelector(".add [aria-label=added]")`)
 	for _, key := range []string{"/", "?"} {
@@ -95,6 +96,7 @@ func runShownCommand(p *Page, more string) {
 	if hasWords {
 		line += " -- " + words
 	}
+
 	home := p.t.TempDir()
 	s := p.server
 	must(p.t, os.WriteFile(home+"/password", []byte(s.Password), 0o600))
@@ -106,6 +108,7 @@ func runShownCommand(p *Page, more string) {
 		"MUSTER_USER=" + s.User,
 		"MUSTER_PASSWORD_FILE=" + home + "/password",
 	}
+
 	if out, err := shell.CombinedOutput(); err != nil {
 		p.t.Errorf("%s: %v\n%s", line, err, out)
 	}
@@ -140,16 +143,19 @@ func TestEachActionOnSelectionHasPlanAndWorkingCommand(t *testing.T) {
 		if i > 3 {
 			p.Click("More actions")
 		}
+
 		p.Click(action[0])
 		for fields := action[1:]; len(fields) > 0; fields = fields[2:] {
 			p.Fill(fields[0], fields[1])
 		}
+
 		p.See("Plan: ")
 		runShownCommand(p, " --dry-run")
 		if action[0] != "Delete machines" {
 			p.Click("Cancel")
 		}
 	}
+
 	submit(p)
 	waitText(p, "td.host-state", "Not provisioned")
 	p.Click("Select web1")

@@ -62,6 +62,7 @@ func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 		!strings.Contains(s.Do("GET", "{E}/groups/readonly", nil), "guest") {
 		t.Errorf("groups: %s", s.Do("GET", "{O}/groups/tree", nil))
 	}
+
 	inspect(p, "people")
 
 	g.Click("Turn on")
@@ -94,6 +95,7 @@ func TestNewKeyIsShownOnceAndAudited(t *testing.T) {
 	if len(token) < 20 || strings.Contains(p.Eval("document.body.outerHTML + JSON.stringify(localStorage)"), token) {
 		t.Errorf("the token %q is too short, or still in the page", token)
 	}
+
 	p.Click("Create token")
 	submit(p)
 	p.Click("Done")
@@ -180,11 +182,13 @@ func TestSiteIsAdministeredInTheBrowser(t *testing.T) {
 	if err := os.WriteFile(credentials, []byte("aws_access_key_id = a\naws_secret_access_key = b\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	s, nodes := lab.Site(t, site.Config{
 		Nodes: 3,
 		Args: []string{"--open-registration", "--webhook-allow", "127.0.0.0/8",
 			"--backup-url", "http://127.0.0.1:1/nobody-listens", "--backup-credentials-file", credentials},
 	})
+
 	s.CreateOrganization("acme")
 	register(s, nodes)
 	p := s.Open("/users")
@@ -244,6 +248,7 @@ func register(s *Server, nodes *site.Site) {
 		found = token.FindSubmatch(log)
 		return found != nil
 	})
+
 	p.Fill("Token", string(found[1]))
 	p.Click("Confirm")
 	p.See("You can now sign in as visitor.")
@@ -257,6 +262,7 @@ func deliverTests(p *Page) {
 		}
 	}))
 	defer receiver.Close()
+
 	p.Visit("{O}/webhooks")
 	p.Click("Add webhook")
 	p.Fill("Name", "deploys")
@@ -297,6 +303,7 @@ func copyOrganization(p *Page) {
 		files.items.add(new File([saved], "acme.muster"));
 		document.querySelector("[type=file]").files = files.files;
 	})(new DataTransfer())`)
+
 	submit(p)
 	p.See("Imported copy", "deploys")
 	p.Go("/organizations")

@@ -63,6 +63,7 @@ func quietDir(t testing.TB) string {
 	if err != nil {
 		return t.TempDir()
 	}
+
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	return dir
 }
@@ -86,10 +87,12 @@ func (m *machineSet) enrollWith(request, environment string, hosts ...string) {
 			Log:     slog.New(slog.DiscardHandler),
 			Version: "dev",
 		})
+
 		must(m.t, err)
 		m.driver = driver
 		m.t.Cleanup(driver.Close)
 	}
+
 	for i, host := range hosts {
 		_, err := m.driver.Create(m.t.Context(), drivers.Call{Key: host}, drivers.Spec{Host: host, Token: token.Token})
 		must(m.t, err)
@@ -97,6 +100,7 @@ func (m *machineSet) enrollWith(request, environment string, hosts ...string) {
 			m.waitHosts("state:in-sync app:web env:"+environment, started)
 		}
 	}
+
 	records, err := filepath.Glob(filepath.Join(m.dir, "*", "machine.json"))
 	must(m.t, err)
 	for _, record := range records {
@@ -159,10 +163,12 @@ func (s *Server) lastChanges() map[string]int {
 		Name       string
 		LastChange struct{ OrderNum int }
 	}
+
 	numbers := map[string]int{}
 	for _, host := range decodeAs[struct{ Items []row }](s.t, s.Do("GET", "{O}/hosts/?limit=1000", nil)).Items {
 		numbers[host.Name] = host.LastChange.OrderNum
 	}
+
 	return numbers
 }
 
@@ -170,6 +176,7 @@ func numberedHosts(role string, n int) (names []string) {
 	for i := range n {
 		names = append(names, fmt.Sprintf("%s-%04d.%s", role, i+1, []string{"ams", "fra"}[i%2]))
 	}
+
 	return names
 }
 

@@ -35,11 +35,13 @@ func TestSecondEditorSeesBothVersionsAndLosesNothing(t *testing.T) {
 	second := s.NewUser("second", "{O}/groups/architects").Open("{O}/applications/web")
 	second.Fill("Template", shopTemplate+"# by the second\n")
 	second.See("Plan: 2 hosts will change")
+
 	// The second page gets no events, like a hidden tab, so only If-Match can protect the first edit.
 	hide := func(hidden string) {
 		second.Eval(`Object.defineProperty(document, "hidden", {value: ` + hidden +
 			`, configurable: true}).dispatchEvent(new Event("visibilitychange"))`)
 	}
+
 	hide("true")
 	second.Settle()
 	first.Fill("Template", "# by the first\n"+shopTemplate)
@@ -71,6 +73,7 @@ func TestEditSurvivesClosedTabAndEndedSession(t *testing.T) {
 
 	p.Go("{O}/applications/web")
 	p.See("typed before the tab closed", "Plan:")
+
 	// The session ends at the last moment: between the click and its request.
 	p.Eval(`((plain) => (window.fetch = async (url, options) => {
 		if (options.headers?.["Idempotency-Key"]) {
@@ -79,6 +82,7 @@ func TestEditSurvivesClosedTabAndEndedSession(t *testing.T) {
 		}
 		return plain(url, options);
 	}))(window.fetch).name`)
+
 	p.Click("Save and apply")
 	p.See("Your session has ended")
 	wantAbsent(t, "the file", s.Do("GET", shopFile, nil), "typed")

@@ -34,6 +34,7 @@ func BenchmarkBudgets(b *testing.B) {
 	} else {
 		s = startLargeFleet(b, largeFleet)
 	}
+
 	p := s.Open("/account")
 	_, err := chromedp.Call(p.Ctx, performance.Enable, performance.EnableParams{TimeDomain: "threadTicks"})
 	must(b, err)
@@ -97,10 +98,12 @@ func measureInteractions(p *Page) {
 			painted(p, `document.querySelector(".hosts[aria-busy=false]")`)
 			times = append(times, 1000*(pageMetric(p, "TaskDuration")-before))
 		}
+
 		slices.Sort(times)
 		withinBudget(p.t, what+", median", times[rounds/2], 50, "ms")
 		withinBudget(p.t, what+", slowest 5 %", times[rounds*95/100], 80, "ms")
 	}
+
 	keys := strings.Split("web fra"+strings.Repeat(kb.Backspace, 7), "")
 	typeKeys(p, "f")
 	measure("type a letter of a filter", func(i int) { p.Press(keys[i%len(keys)]) })
@@ -124,6 +127,7 @@ func measureCommitToPixel(p *Page) {
 		times = append(times, float64(time.Since(start).Milliseconds()))
 		p.Eval("new Promise((resolve) => setTimeout(resolve, 1000))")
 	}
+
 	slices.Sort(times)
 	withinBudget(p.t, "commit to pixel, median of elapsed time", times[len(times)/2], 300, "ms")
 }
@@ -143,6 +147,7 @@ func measureScreens(p *Page) {
 			name = p.Eval(`document.querySelector("h1").innerText`)
 		}
 	}
+
 	withinBudget(p.t, "largest further screen ("+name+"), gzip", largest, 30, "KB")
 }
 
@@ -163,12 +168,15 @@ func measureMemory(p *Page) {
 			for i := range settings {
 				settings[i] = map[string]any{"key": fmt.Sprint("key", i), "value": write}
 			}
+
 			p.server.Do("PUT", "{O}/environments/Events/settings/", map[string]any{"newOrUpdatedSettings": settings})
 		}
+
 		p.server.Do("POST", "{O}/rollouts/_start",
 			fmt.Sprintf(`{"q": "name:*-000??.*", "action": "label", "labels": {"round": "%d"}}`, round))
 		painted(p, `document.querySelector('[aria-busy=false] [aria-rowcount="101"]')`)
 	}
+
 	_, err = chromedp.Call(p.Ctx, heapprofiler.CollectGarbage, struct{}{})
 	must(p.t, err)
 	what := fmt.Sprintf("heap after %d events, with %.0f DOM nodes", events.Load(), pageMetric(p, "Nodes"))
@@ -191,5 +199,6 @@ func countEvents(s *Server) *atomic.Int64 {
 			}
 		}
 	}()
+
 	return &events
 }

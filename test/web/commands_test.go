@@ -14,6 +14,7 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 	for _, host := range []string{"web1", "web2", "db1"} {
 		roots = append(roots, startAgent(s, host, ""))
 	}
+
 	p := s.Open("{O}/hosts")
 	p.Click("css:th input")
 	p.Click("Run command")
@@ -30,6 +31,7 @@ func TestCommandShowsLiveLinesAndGroupsEqualResults(t *testing.T) {
 		must(t, os.WriteFile(roots[i]+"/new", []byte(result), 0o644))
 		must(t, os.Rename(roots[i]+"/new", roots[i]+"/result"))
 	}
+
 	p.See("Failed on 1 host db1 exit status 1 <b>began-42 disk full", "Succeeded on 2 hosts web1, web2", "all fine")
 	p.Axe()
 	p.Screenshot("command")

@@ -28,6 +28,7 @@ func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 		fmt.Fprint(w, "<html><body>attack")
 	}))
 	defer attacker.Close()
+
 	p := s.Open("{O}/settings")
 	wantAbsent(t, "what scripts can read", p.Eval("[document.cookie, localStorage, sessionStorage]"), "eyJ")
 	p.Allow("") // the browser reports each attack
@@ -55,6 +56,7 @@ func TestOtherOriginsCannotUseTheSession(t *testing.T) {
 		p.Eval("setTimeout(() => document.forms[0].submit(), 100)")
 		p.See("pages of other sites are refused")
 	}
+
 	wantAbsent(t, "the organization", s.Do("GET", "{O}/environments/", nil), "forged")
 	p.Go("{O}/settings")
 	p.See("Production") // the session was there to be abused
@@ -98,6 +100,7 @@ func TestAddressesOfDevAndWebSignInOnce(t *testing.T) {
 		strings.Contains(p.Eval("location.href"), "code") {
 		t.Errorf("before the user has agreed, the page is at %s and the server reports %s", p.Eval("location.href"), got)
 	}
+
 	p.AgreeToSignIn()
 	p.Wait(`location.href.endsWith("/o/Dev")`)
 

@@ -33,16 +33,19 @@ func crawl(p *Page, deep bool, check func(address string)) {
 			if strings.HasPrefix(strings.ToLower(link), "javascript:") {
 				p.t.Errorf("%s links to %s", queue[0], link)
 			}
+
 			kind := ids.ReplaceAllString(link, "=")
 			if !deep {
 				kind, _, _ = strings.Cut(kind, "?")
 			}
+
 			if strings.HasPrefix(link, "/") && !passedOver.MatchString(link) && !seen[kind] {
 				seen[kind] = true
 				queue = append(queue, link)
 			}
 		}
 	}
+
 	p.t.Logf("%s saw %d screens", p.server.User, len(seen))
 	if len(seen) < 10 {
 		p.t.Errorf("only these screens were found: %v", seen)
@@ -62,6 +65,7 @@ func newHostile(t *testing.T) *Server {
 		must(t, err)
 		return string(encoded[1 : len(encoded)-1])
 	}
+
 	parts := strings.NewReplacer(
 		"NAMED", `"name": "NAME", "description": "TEXT"`,
 		"SETTINGS", `"settings": [{"key": "NAME", "value": "TEXT"}]`,
@@ -83,6 +87,7 @@ func newHostile(t *testing.T) *Server {
 	for _, kind := range []string{"applications", "platforms", "distributions"} {
 		s.Upload(at(kind+"/*/files/*/content"), hostileText)
 	}
+
 	s.Upload(at("applications/*/thumb"), `<svg xmlns="http://www.w3.org/2000/svg" onload="alert(4)"/>`)
 	create("environments/*/hosts/",
 		`{NAMED, SETTINGS, "platform": "NAME", "distribution": "NAME", "applications": ["NAME"]}`)
@@ -100,8 +105,10 @@ func newHostile(t *testing.T) *Server {
 		if strings.HasSuffix(path, "/etc/"+hostileName) {
 			return os.WriteFile(path, []byte("drift "+hostileText), 0o644)
 		}
+
 		return nil
 	}))
+
 	s.WaitFor("{O}/hosts/?q=state:drifted", `"total":1`)
 	user := s.NewUser("target", "{O}/groups/admin")
 	s.Do("PUT", "/users/target", map[string]string{"fullname": hostileText})
@@ -118,12 +125,14 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 			`document.querySelector("body script, [onerror], img.thumbnail")?.outerHTML ?? probe.refusals.splice(0).join()`); found != "" {
 			t.Errorf("%s: %s", address, found)
 		}
+
 		p.See(hostileName)
 		visited = append(visited, address)
 		if strings.Contains(p.Text(), "<script>alert(2)</script>") {
 			withText = append(withText, address)
 		}
 	}
+
 	crawl(p, true, check)
 	for _, end := range []string{"/applications", "/settings", "/drift"} {
 		// On a busy machine a screen can seem settled before it is complete, so it is visited again.
@@ -136,9 +145,11 @@ func TestHostileTextIsShownAsText(t *testing.T) {
 					check(address)
 				}
 			}
+
 			return slices.ContainsFunc(withText, matches)
 		})
 	}
+
 	p.Go("{O}/terminal" + strings.Repeat("/"+url.PathEscape(hostileName), 2))
 	p.See("Not connected")
 	check("the terminal")
@@ -170,6 +181,7 @@ func TestAuditorAndReaderSeeNoSecretAndNothingRefused(t *testing.T) {
 					t.Errorf("%s: %s", address, found)
 				}
 			}
+
 			crawl(p, false, check)
 			for address, text := range map[string]string{
 				shopHost + "/settings?of=applications:web&key=tls_key": "string, secret",
@@ -195,12 +207,14 @@ func TestUserOfOneEnvironmentSeesNothingOfOthers(t *testing.T) {
 		`{"name": "forbidden-1", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
 	s.Do("POST", other+"/hosts/forbidden-1/instance/", "{}")
 	p := s.NewUser("walled", "{E}/groups/users").Open("{O}")
+
 	// Each answer is searched, not only what the screens show of it.
 	p.Eval(`((plain) => (window.fetch = async (...request) => {
 		const response = await plain(...request);
 		response.clone().text().then((text) => text.includes("forbidden") && console.error(response.url + " " + text), () => {});
 		return response;
 	}))(window.fetch).name`)
+
 	crawl(p, false, func(address string) { wantAbsent(t, address, p.Text(), "forbidden") })
 
 	p.Visit("{O}/hosts")

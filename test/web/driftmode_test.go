@@ -13,6 +13,7 @@ func TestDriftModeOfOrganizationAndHostIsEdited(t *testing.T) {
 		p.Fill("Attempts", "3")
 		submit(p)
 	}
+
 	choose("Enforce")
 	p.Visit("{O}/hosts")
 	p.Click("web1")

@@ -20,6 +20,7 @@ func TestEntryIsEditedWithTheFormOfItsSchema(t *testing.T) {
 	p.See("target: releases/9443")
 	p.Click("Advanced")
 	p.Fill("Drift", "Enforce")
+
 	// unlike Fill, it allows the field to be replaced
 	p.Wait(call("probe.prepare", "Risky", "Yes, with timeout and check"))
 	p.Fill("Timeout", "90")

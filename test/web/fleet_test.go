@@ -34,6 +34,7 @@ func followGuide(t *testing.T, org, user string, simulated bool) {
 	if simulated { // the other test does it
 		inspect = func(*Page, string) {}
 	}
+
 	p := s.Browser()
 	p.Go("/")
 	p.Fill("User name", s.User)
@@ -53,6 +54,7 @@ func followGuide(t *testing.T, org, user string, simulated bool) {
 	if !simulated {
 		line = strings.Replace(line, " --simulate", "", 1)
 	}
+
 	terminal := exec.Command("sh", "-c", line)
 	terminal.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	must(t, terminal.Start())
@@ -60,6 +62,7 @@ func followGuide(t *testing.T, org, user string, simulated bool) {
 		must(t, syscall.Kill(-terminal.Process.Pid, syscall.SIGKILL))
 		_ = terminal.Wait() // it was killed
 	})
+
 	p.See("is connected")
 	p.Click("Create example")
 	p.See("Hello from agent-")
@@ -71,6 +74,7 @@ func followGuide(t *testing.T, org, user string, simulated bool) {
 		p.Click("Edit it for me")
 		submit(p)
 	}
+
 	waitText(p, ".diff .add b", "Somebody added this line.")
 	inspect(p, "guide")
 	p.Click("Reapply")
@@ -176,17 +180,21 @@ func TestEightTabsStayLiveAndSignOutTogether(t *testing.T) {
 		tab.See("No hosts yet")
 		tabs = append(tabs, tab)
 	}
+
 	for _, name := range []string{"before-close", "after-close"} {
 		s.Do("POST", "{E}/hosts/", map[string]string{"name": name})
 		for _, tab := range tabs {
 			tab.See(name, "Live")
 		}
+
 		tabs[0].Close() // the first one has started the stream
 		tabs = tabs[1:]
 	}
+
 	for _, tab := range tabs[2:] {
 		tab.Close()
 	}
+
 	tabs[0].Click("Signed in as")
 	tabs[0].Click("Sign out")
 	waitText(tabs[1], "h1", "Sign in")
@@ -242,6 +250,7 @@ func typeKeys(p *Page, letters string) {
 			Key:  letter,
 			Text: letter,
 		})
+
 		must(p.t, err)
 	}
 }
@@ -254,6 +263,7 @@ func tabTo(p *Page, text string) {
 			return
 		}
 	}
+
 	p.t.Fatalf("the Tab key does not reach %q", text)
 }
 
@@ -283,6 +293,7 @@ func TestRolloutStopsAtCanaryAndIsReverted(t *testing.T) {
 		submit(p)
 		waitText(p, ".head .status", step[1])
 	}
+
 	m.power(drivers.Start, "web2")
 	waitText(p, ".head .status, .progress .status", "Stopped|1 failed|2 pending")
 	p.Tab("{O}").See("Open rollouts", "Stopped: the canary failed", "started by admin",

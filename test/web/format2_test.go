@@ -57,6 +57,7 @@ func TestFormat2IsEditedAsOneDocumentBesideItsResult(t *testing.T) {
 			mistake.to))
 		p.See(mistake.message)
 	}
+
 	p.Resize(1440, 900)
 	p.Axe()
 	p.Screenshot("application-document-error")
@@ -90,6 +91,7 @@ func TestFormsAndHostShowAndKeepTheFieldsOfFormat2(t *testing.T) {
 		p.Screenshot("format2-form-" + field)
 		submitDialog(p)
 	}
+
 	p := s.Open(app)
 	p.See("for each ${sites}, if ${item.port > 0}", "==> /etc/nginx/conf.d/blog.conf <== server { listen 8081;")
 	p.Screenshot("format2-files")

@@ -44,11 +44,13 @@ func (m *fakeMachine) Read(_ context.Context, refresh bool) patch.Updates {
 	doc := patch.Updates{Manager: "apt", Refreshed: time.Now().Truncate(time.Hour), Reboot: m.RebootReasons()}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	m.refreshed = m.refreshed || refresh
 	doc.Packages = slices.DeleteFunc([]patch.Update{
 		{Name: "curl", Installed: m.installed["curl"], Offered: "8.14.1-2"},
 		{Name: "openssl", Installed: m.installed["openssl"], Offered: "3.5.4-1", Security: true},
 	}, func(u patch.Update) bool { return u.Installed == u.Offered || (u.Security && !m.refreshed) })
+
 	return doc
 }
 
@@ -60,6 +62,7 @@ func (m *fakeMachine) Upgrade(
 	for _, u := range wanted {
 		m.installed[u.Name] = u.After
 	}
+
 	return wanted, begin(wanted)
 }
 
@@ -67,6 +70,7 @@ func (m *fakeMachine) RebootReasons() []string {
 	if m.kernel == "6.12.1" {
 		return []string{"a newer kernel is installed"}
 	}
+
 	return nil
 }
 
@@ -100,6 +104,7 @@ func startFakeMachine(s *Server, host, kernel, openssl string) {
 		Name:      host,
 		Inventory: m.Facts(),
 	}))
+
 	a, err := agent.Open(agent.Options{
 		Log:       log,
 		State:     st.Dir,
@@ -109,6 +114,7 @@ func startFakeMachine(s *Server, host, kernel, openssl string) {
 		Inventory: m,
 		Patcher:   m,
 	})
+
 	must(s.t, err)
 	var wg sync.WaitGroup
 	wg.Go(func() { _ = a.Connect(ctx, st.Dir, bus) }) // the test ends both

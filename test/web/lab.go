@@ -56,6 +56,7 @@ func (l *Lab) Bin(t testing.TB) string {
 	if _, err := findChromium(); err != nil {
 		t.Skip(err)
 	}
+
 	return testenv.Programs(t)
 }
 
@@ -68,6 +69,7 @@ func findChromium() (string, error) {
 			return path, nil
 		}
 	}
+
 	return "", errors.New("there is no Chromium: apt-get install chromium-headless-shell")
 }
 
@@ -77,18 +79,21 @@ func (l *Lab) startBrowser() (context.Context, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
 		chromedp.NoSandbox, chromedp.DisableGPU,
 		chromedp.WSURLReadTimeout(2*time.Minute), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
+
 	// events of newer browsers are no errors
 	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithErrorf(func(string, ...any) {}))
 	l.stopBrowser = func() {
 		cancel()
 		stop()
 	}
+
 	return ctx, chromedp.Do(ctx, chromedp.Navigate("about:blank"))
 }
 
@@ -98,6 +103,7 @@ func (l *Lab) checkCommand(t testing.TB, line string) {
 	if _, checked := l.commands.LoadOrStore(line, true); checked {
 		return
 	}
+
 	if fault := l.commandFault(t, line); fault != "" {
 		t.Errorf("a screen shows the command %s\n%s", line, fault)
 	}
@@ -107,6 +113,7 @@ func (l *Lab) commandFault(t testing.TB, line string) string {
 	if strings.HasPrefix(line, "muster server") {
 		line += " --help"
 	}
+
 	shell := exec.Command("/bin/sh", "-c", line)
 	shell.Dir = t.TempDir()
 	shell.Env = []string{"PATH=" + l.Bin(t), "MUSTER_API=http://127.0.0.1:1/api"}
@@ -116,6 +123,7 @@ func (l *Lab) commandFault(t testing.TB, line string) string {
 		Match(out) {
 		return string(out)
 	}
+
 	return ""
 }
 
@@ -124,6 +132,7 @@ func timeout() time.Duration {
 	if d, err := time.ParseDuration(os.Getenv("MUSTER_WEB_TIMEOUT")); err == nil {
 		return d
 	}
+
 	return 2 * time.Minute
 }
 

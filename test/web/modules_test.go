@@ -36,6 +36,7 @@ func TestWriteWhoseAnswerIsLostIsDoneOnce(t *testing.T) {
 		const answer = await plain(url, options);
 		return options.method === "POST" && !url.includes("dry_run") && losses.length > 0 ? losses.pop()() : answer;
 	}))(fetch, [() => new Response("", { status: 504 }), () => Promise.reject(new TypeError("connection lost"))]).name`)
+
 	p.Click("Apply configuration")
 	submit(p)
 	m.waitHosts("state:in-sync", 1)

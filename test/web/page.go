@@ -115,12 +115,14 @@ func (p *Page) observe(event any) {
 		if thrown := e.ExceptionDetails.Exception; thrown != nil {
 			text += " " + thrown.Description
 		}
+
 		p.faults = append(p.faults, text)
 	case *runtime.EventConsoleAPICalled:
 		var line string
 		if e.Type == "debug" && len(e.Args) > 0 && json.Unmarshal(e.Args[0].Value, &line) == nil {
 			p.commands = append(p.commands, line)
 		}
+
 		if e.Type == "error" && len(e.Args) > 0 {
 			p.faults = append(p.faults, "console: "+e.Args[0].Description+string(e.Args[0].Value))
 		}
@@ -139,6 +141,7 @@ func (p *Page) observe(event any) {
 		if e.Type == "Script" && e.LoaderID != "" { // the script of a worker has no loader, and ends elsewhere
 			p.loading = append(p.loading, e.RequestID)
 		}
+
 		p.requests = append(p.requests, e.Request.Method+" "+e.Request.URL)
 		if strings.HasPrefix(e.Request.URL, "http") && !strings.HasPrefix(e.Request.URL, p.Origin+"/") {
 			p.faults = append(p.faults, "request to another host: "+e.Request.URL)
@@ -153,6 +156,7 @@ func (p *Page) finish() {
 			p.t.Errorf("in the browser: %s", fault)
 		}
 	}
+
 	commands := p.commands
 	p.mu.Unlock()
 	p.Close()
@@ -172,6 +176,7 @@ func (p *Page) Allow(texts ...string) {
 func (p *Page) Requests() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	requests := p.requests
 	p.requests = nil
 	return requests
@@ -210,6 +215,7 @@ func (p *Page) Settle() {
 		defer p.mu.Unlock()
 		return len(p.loading) == 0
 	}
+
 	poll.Until(p.t, "the modules of the screen", func() bool {
 		before := loaded()
 		p.Wait("probe.settled()")
@@ -287,10 +293,12 @@ func (p *Page) Fill(name, text string) {
 	if p.Eval("document.activeElement.tagName") == "SELECT" {
 		return
 	}
+
 	if text == "" {
 		p.Press(kb.Backspace)
 		return
 	}
+
 	_, err := chromedp.Call(p.Ctx, input.InsertText, input.InsertTextParams{Text: text})
 	must(p.t, err)
 }
@@ -316,6 +324,7 @@ func (p *Page) Theme(name string) {
 			{Name: "prefers-reduced-motion", Value: "reduce"},
 		},
 	})
+
 	must(p.t, err)
 	p.Eval("new Promise(requestAnimationFrame)")
 }
@@ -330,6 +339,7 @@ func (p *Page) Axe() {
 		_, err = chromedp.Run(p.Ctx, chromedp.Evaluate[bool](string(source)+";true"))
 		must(p.t, err)
 	}
+
 	for _, theme := range []string{"dark", "light"} {
 		p.Theme(theme)
 		if findings := p.Eval(call("probe.axe", theme)); findings != "" {
@@ -345,6 +355,7 @@ func (p *Page) Screenshot(name string) {
 	if dir == "" {
 		return
 	}
+
 	p.Eval("document.fonts.ready")
 	picture, err := chromedp.Run(p.Ctx, chromedp.CaptureScreenshot())
 	must(p.t, err)
@@ -358,15 +369,18 @@ func (p *Page) Screenshots(name string) {
 	if os.Getenv("MUSTER_WEB_SHOTS") == "" {
 		return
 	}
+
 	p.Settle()
 	for _, theme := range []string{"dark", "light"} {
 		p.Theme(theme)
 		p.Screenshot(name + "-" + theme)
 	}
+
 	for _, width := range []int64{1024, 390} {
 		p.Resize(width, 844)
 		p.Settle()
 		p.Screenshot(fmt.Sprintf("%s-%d", name, width))
 	}
+
 	p.Resize(1440, 900)
 }

@@ -28,19 +28,23 @@ func askToJoin(t *testing.T, m *machineSet, name string) (code func() string) {
 		wg.Wait()
 		st.Close()
 	})
+
 	wg.Go(func() {
 		o := agent.EnrollOptions{
 			Log:  slog.New(slog.DiscardHandler),
 			URLs: regexp.MustCompile(`amqps://[\w.:]+`).FindAllString(settings.Line, -1),
 			Name: name,
 		}
+
 		_ = agent.Discover(ctx, st, o, agent.Discovery{Name: settings.Discover, Trust: settings.Trust}) // the test ends it
 	})
+
 	return func() string {
 		poll.Until(t, name+" is pending", func() bool {
 			code := agent.ReadCode(st.Dir)
 			return code != "" && strings.Contains(m.Do("GET", "{O}/discovered/", ""), code)
 		})
+
 		return agent.ReadCode(st.Dir)
 	}
 }

@@ -17,6 +17,7 @@ func TestUnknownMachineBecomesAHostInTheBrowser(t *testing.T) {
 	if os.Getuid() != 0 {
 		t.Skip("needs root, for the port of TFTP")
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 1)
 	must(t, err)
 	service := fmt.Sprintf("127.69.%d.%d:%d", ports[0]>>8, ports[0]&255, ports[0]) // TFTP needs an address of its own

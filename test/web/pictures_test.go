@@ -35,6 +35,7 @@ func BenchmarkPictures(b *testing.B) {
 	for _, host := range staging[:3] {
 		p.Click("Select " + host)
 	}
+
 	p.Eval("document.activeElement.blur()")
 	p.Screenshots("hosts")
 	p.Visit("{O}/hosts/Staging/" + staging[0])

@@ -94,6 +94,7 @@ func TestWindowsHostIsProvisionedWithoutAgent(t *testing.T) {
 	for _, text := range []string{"In sync", "Offline", "Install application", "Create image"} {
 		wantAbsent(t, "the page", p.Text(), text)
 	}
+
 	p.Axe()
 	p.Click("Drift")
 	p.See("Drift is unknown")
@@ -150,6 +151,7 @@ func TestGuideLeadsThroughProvisioningToRepairedDrift(t *testing.T) {
 		p.Fill("Name", "first")
 		submitDialog(p)
 	}
+
 	p.See("Describe the host")
 	p.Fill("Name", "web-01")
 	p.Click("Create host")
@@ -191,6 +193,7 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 	if err != nil {
 		t.Skip("there is no QEMU: apt-get install qemu-system-x86")
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 2)
 	must(t, err)
 	vnc := fmt.Sprintf("127.0.0.1:%d", ports[0])
@@ -208,6 +211,7 @@ func TestScreenOfQEMUIsDrawnUnderThePolicy(t *testing.T) {
 			r.Out.URL = &url.URL{Scheme: "http", Host: vnc, Path: "/"}
 		}
 	}})
+
 	t.Cleanup(func() { _ = proxy.Config.Close() }) // does not wait for the event stream
 	s.URL = proxy.URL
 

@@ -28,6 +28,7 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 	if text := m.read("web5"); !strings.Contains(text, "listen 8080;") {
 		t.Errorf("the file is %s", text)
 	}
+
 	p.Visit("{O}/hosts/Production/web5/applications")
 	p.See("Roles front", "From role front")
 	p.Screenshot("role-host")
@@ -43,5 +44,6 @@ func TestMachineGetsAndLosesApplicationWithLabelOfRole(t *testing.T) {
 		_, err := os.Stat(m.file("web5"))
 		return os.IsNotExist(err)
 	})
+
 	m.waitHosts("state:in-sync -app:web", 1)
 }

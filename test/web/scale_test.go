@@ -39,11 +39,14 @@ func startLargeFleet(t testing.TB, machines int) *Server {
 						err = state.Put(tx, &model.HostRow{Object: model.NewObject(org.UUID, env.UUID, fleetseed.Name(i))})
 					}
 				}
+
 				return err
 			})
 		}
+
 		return err
 	}))
+
 	return s
 }
 
@@ -67,6 +70,7 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 		typed += letter
 		p.Wait(fmt.Sprintf(`document.querySelector('[aria-busy=false] [aria-rowcount="%d"]')`, seededWith(typed)+1))
 	}
+
 	other := s.Open(p.Eval("location.pathname + location.search"))
 	waitText(other, "td.host-name", p.Eval(shownNames))
 	other.Close()
@@ -86,6 +90,7 @@ func TestListOfTenThousandHostsFiltersAndKeepsItsPlace(t *testing.T) {
 	if after := p.Eval(place); after != before {
 		t.Errorf("scroll position, focus, selection and rows were\n%s\nand are\n%s", before, after)
 	}
+
 	p.Eval("scrollTo(0, 4000 * 32)")
 	p.Wait(`document.querySelector('[aria-rowindex="4005"]')`)
 	waitFocus(p, `[aria-rowindex="307"]`, "")
@@ -102,6 +107,7 @@ func seededWith(query string) (n int) {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -128,10 +134,12 @@ func TestChangeOnManyHostsIsRetriedAndSurvivesItsLeader(t *testing.T) {
 	for _, node := range killed {
 		node.Kill()
 	}
+
 	p.Wait(`statuses.includes("Connecting")`)
 	for _, node := range killed {
 		must(t, node.Start())
 	}
+
 	m.power(drivers.Start, hosts[213])
 	followProgress(p)
 	waitText(p, ".topbar > [role=status], .progress .keys", "Live|214 of 214 214 succeeded")
@@ -148,6 +156,7 @@ func TestPageShowsStaleDataWithoutLeader(t *testing.T) {
 	for _, node := range nodes.Nodes[1:] {
 		node.Kill()
 	}
+
 	p.Go("{O}/hosts?q=web")
 	p.See("Stale: as of", "The cluster does not answer", "web1")
 	must(t, nodes.Nodes[1].Start())
@@ -195,6 +204,7 @@ func checkOneMoreChange(s *Server, before map[string]int, changed []string) {
 	for _, host := range changed {
 		before[host]++
 	}
+
 	after := s.lastChanges()
 	for host, want := range before {
 		if after[host] != want {

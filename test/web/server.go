@@ -74,6 +74,7 @@ func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err 
 	if err != nil {
 		return nil, func() {}, err
 	}
+
 	s = &Server{User: "admin", Org: "Dev", Dir: filepath.Join(dir, "data"), lab: l}
 	argv := append([]string{
 		filepath.Join(bin, "muster"), "dev", "--simulate", "--http", "127.0.0.1:0", "--data", s.Dir, "--agent-packages", dir,
@@ -83,23 +84,28 @@ func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err 
 		process.Kill()
 		os.RemoveAll(dir)
 	}
+
 	if err := process.Start(); err != nil {
 		return nil, stop, err
 	}
+
 	var info struct {
 		API   string
 		Admin map[string]string
 	}
+
 	err = poll.Wait(context.Background(), "muster dev", 2*time.Minute, func(context.Context) (bool, error) {
 		if !process.Running() {
 			return false, poll.Permanent(fmt.Errorf("it has ended: %s", process.Tail()))
 		}
+
 		text, err := os.ReadFile(filepath.Join(s.Dir, "dev.json"))
 		return err == nil && json.Unmarshal(text, &info) == nil, nil
 	})
 	if err != nil {
 		return nil, stop, err
 	}
+
 	s.URL = strings.TrimSuffix(info.API, "/api")
 	return s, stop, s.readPassword(info.Admin["password_file"])
 }
@@ -139,6 +145,7 @@ func (s *Server) Try(method, path string, body any) (status int, answer string) 
 		must(s.t, err)
 		text = string(encoded)
 	}
+
 	return s.send(method, path, "application/json", strings.NewReader(text))
 }
 
@@ -149,6 +156,7 @@ func (s *Server) Do(method, path string, body any) string {
 	if status >= 300 {
 		s.t.Fatalf("%s %s: %d %s", method, path, status, answer)
 	}
+
 	return answer
 }
 
@@ -186,6 +194,7 @@ func (s *Server) send(method, path, kind string, body io.Reader) (int, string) {
 	res, err := http.DefaultClient.Do(req)
 	must(s.t, err)
 	defer res.Body.Close()
+
 	answer, err := io.ReadAll(res.Body)
 	must(s.t, err)
 	return res.StatusCode, string(answer)

@@ -91,6 +91,7 @@ func TestTerminalIsRecordedAndPlayed(t *testing.T) {
 	if got := p.Eval("[window.sameDocument, " + allowsInlineStyles + "]"); got != "[null,false]" {
 		t.Errorf("the list has the policy of the terminal: %s", got)
 	}
+
 	inspect(p, "sessions")
 	p.Click("Play session")
 	p.See("Speed") // the list also has a control "Play", and stays until the player has loaded

@@ -71,6 +71,7 @@ func TestSaveOnlyLeavesHostsNotApplied(t *testing.T) {
 		p.See("Not applied", "server 10.0.1.99;")
 		wantAbsent(t, host, s.Do("GET", siteOn(host), nil), "10.0.1.99")
 	}
+
 	p.Click("Apply configuration")
 	submitDialog(p)
 	s.WaitFor(siteOn("web-02"), "10.0.1.99")
@@ -105,6 +106,7 @@ func TestLevelsAreAddedEditedAndDeleted(t *testing.T) {
 	for _, value := range []string{`"hush"`, `3.10`, `"0644"`} {
 		s.WaitFor("{E}/hosts/db-01/explanations/", `"value":`+value)
 	}
+
 	p.Click("python")
 	p.Click("Delete setting")
 	submitDialog(p)
@@ -125,6 +127,7 @@ func TestErrorOfAStepIsShownOnAHostWithSecrets(t *testing.T) {
 	s := newShop(t, "Failing")
 	s.Do("PUT", "{O}/applications/web", `{"packages": [{"name": "no-such-package"}]}`)
 	s.WaitFor("{O}/hosts/?q=state:failed", `"total":2`)
+
 	// As the pages ask.
 	const changes, hidden = "{E}/hosts/web-01/changes/?show_processed=true&obfuscate=true", "may contain secrets"
 	wantAbsent(t, changes, s.Do("GET", changes, nil), hidden)

@@ -60,6 +60,7 @@ func newShop(t *testing.T, name string) *Server {
 		s.Do("POST", "{E}/hosts/",
 			`{"name": "`+host+`", "platform": "lab", "distribution": "debian", "applications": ["web"]}`)
 	}
+
 	s.Do("PUT", "{E}/hosts/web-01/settings/", `{"newOrUpdatedSettings": [{"key": "port", "value": 9443}]}`)
 	s.Do("POST", "{E}/hosts/web-01/applications/web/settings/", `{"key": "log_level", "value": "debug"}`)
 	s.Do("POST", "{E}/hosts/web-01/instance/", "{}")

@@ -32,6 +32,7 @@ func startBalancer(t *testing.T, nodes *site.Site) string {
 	if err != nil {
 		t.Skip("there is no HAProxy: apt-get install haproxy")
 	}
+
 	ports, err := freeport.Take("127.0.0.1", 1)
 	must(t, err)
 	address := fmt.Sprintf("127.0.0.1:%d", ports[0])
@@ -50,6 +51,7 @@ listen web
 	for i, node := range nodes.Nodes {
 		config += fmt.Sprintf("  server n%d %s\n", i, node.HTTP)
 	}
+
 	file := filepath.Join(t.TempDir(), "haproxy.cfg")
 	must(t, os.WriteFile(file, []byte(config), 0o600))
 	balancer := site.NewProcess("haproxy", file+".log", program, "-db", "-f", file)
@@ -69,6 +71,7 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 		Args:  []string{"--ui-dir="},
 		Place: func(int) site.Place { return site.Place{Bin: filepath.Dir(installed)} },
 	})
+
 	must(t, nodes.WaitVoters(t.Context(), 3))
 	s.URL = startBalancer(t, nodes)
 	s.CreateOrganization("Upgraded")
@@ -84,6 +87,7 @@ func TestRollingUpgradeKeepsPositionAndDraft(t *testing.T) {
 		p.Allow("Failed to load resource", "Failed to fetch", "Refused to apply style")
 		p.Fill("Template", "my draft")
 	}
+
 	oldVersion := idle.Eval("document.body.dataset.main")
 	for i, node := range nodes.Nodes {
 		must(t, node.Stop())

@@ -21,6 +21,7 @@ func TestSecondClickAfterLostAnswersWritesNothing(t *testing.T) {
 		if (window.mended || !options.headers?.["Idempotency-Key"]) return answer;
 		return new Response("", { status: 504, headers: { "Retry-After": "0.001" } });
 	}))(fetch).name`)
+
 	p.Click("css:dialog .primary")
 	p.See("status 504")
 	p.Eval("(window.mended = true)")
@@ -56,6 +57,7 @@ func TestEditAfterThePlanIsRefusedAndItsNewPlanIsShown(t *testing.T) {
 	if status, _ := m.Try("GET", "{O}/environments/Production/hosts/web1/applications/note", nil); status != 404 {
 		t.Errorf("after the refusal, the installation has status %d", status)
 	}
+
 	submit(p)
 	m.WaitFor("{O}/environments/Production/hosts/web1/applications/note/files/note", "edited meanwhile")
 }

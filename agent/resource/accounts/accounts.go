@@ -17,9 +17,11 @@ func Provider(confined bool) resource.Provider {
 	if confined {
 		err = resource.ErrUnavailable
 	}
+
 	if err != nil {
 		return resource.Provider{Reason: err.Error()}
 	}
+
 	return p
 }
 
@@ -41,15 +43,18 @@ func detect() (resource.Provider, error) {
 	if useradd != "" || err != nil {
 		return resource.Provider{Name: "shadow", Reason: useradd + " exists"}, err
 	}
+
 	adduser, err := statProgram("adduser") // Debian's is a different program, which needs useradd
 	busybox, busyboxErr := statProgram("busybox")
 	if err := cmp.Or(err, busyboxErr); err != nil {
 		return resource.Provider{}, err
 	}
+
 	if !os.SameFile(adduser, busybox) {
 		return resource.Provider{}, errors.New(
 			"this machine has neither useradd nor the adduser of BusyBox; install the package passwd, shadow-utils or shadow")
 	}
+
 	return resource.Provider{Name: "busybox", Reason: "useradd is not installed, and adduser is BusyBox"}, nil
 }
 
@@ -59,5 +64,6 @@ func statProgram(name string) (os.FileInfo, error) {
 	if path == "" {
 		return nil, err
 	}
+
 	return os.Stat(path)
 }

@@ -23,6 +23,7 @@ func shell(t *testing.T, script string) string {
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return string(out)
 }
 
@@ -43,13 +44,16 @@ func TestBusyBox(t *testing.T) {
 		if program := os.Getenv("MUSTER_TEST_BUSYBOX"); program != "" {
 			g.Put(t, program, "/usr/bin/busybox", 0o755)
 		}
+
 		g.RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	u := users.New(m, users.Options{})
 	g := groups.New(m, groups.Options{})
 	shell(t, "usermod -aG games daemon; rm /usr/sbin/user??? /usr/sbin/group??? /etc/gshadow")
@@ -58,6 +62,7 @@ func TestBusyBox(t *testing.T) {
 	if p := u.Provider(t.Context()); p.Name != "busybox" || p != g.Provider(t.Context()) {
 		t.Fatalf("Provider = %+v", p)
 	}
+
 	apply(t, u, "daemon", `{"shell":"/bin/sh"}`, "apk add shadow")
 	apply(t, u, "games", `{"ensure":"absent"}`, "keep the group games")
 	apply(t, g, "daemon", `{"gid":4000}`, "apk add shadow")
@@ -65,6 +70,7 @@ func TestBusyBox(t *testing.T) {
 		t.Log("this BusyBox has no adduser: set MUSTER_TEST_BUSYBOX to test changes")
 		return
 	}
+
 	snapshot := func(t *testing.T) string { return shell(t, "cat /etc/passwd /etc/group; cut -d: -f1,2 /etc/shadow") }
 	resourcetest.Run(t, g, resourcetest.Case{
 		ID:       "team",
@@ -72,6 +78,7 @@ func TestBusyBox(t *testing.T) {
 		Absent:   `{"ensure":"absent"}`,
 		Snapshot: snapshot,
 	})
+
 	resourcetest.Run(t, u, resourcetest.Case{
 		ID:       "web",
 		Want:     `{"uid":4001,"home":"/srv/a/web","shell":"/bin/sh","gecos":"-x","groups":["adm","mail"],"passwordHash":"$6$a$b"}`,
@@ -80,6 +87,7 @@ func TestBusyBox(t *testing.T) {
 		Snapshot: snapshot,
 		Slow:     true,
 	})
+
 	apply(t, u, "service", `{"system":true}`, "")
 	apply(t, u, "visitor", `{"home":"/opt","group":"8"}`, "")
 	if got := shell(t, "id -gn service visitor; stat -c %u /opt /srv/a/web"); got != "service\nmail\n0\n4001\n" {

@@ -31,18 +31,22 @@ func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 		if err != nil || r.ExitCode == 0 {
 			return err
 		}
+
 		err = fmt.Errorf("%s failed (status %d): %s", argv[0], r.ExitCode, strings.TrimSpace(r.Stderr))
 		if !strings.Contains(r.Stderr, "cannot lock") && !strings.Contains(r.Stderr, "+': File exists") {
 			return err
 		}
+
 		lock := findLock(m)
 		if lock == "" && wasFree { // not a lock that has just ended, but for example a full disk
 			return err
 		}
+
 		wasFree = lock == ""
 		if time.Now().After(deadline) {
 			return fmt.Errorf("%w; remove %s if no program uses it", err, lock)
 		}
+
 		select {
 		case <-time.After(lockRetry):
 		case <-ctx.Done():
@@ -60,8 +64,10 @@ func findLock(m Runner) string {
 			}
 		}
 	}
+
 	if m.Locked("/etc/.pwd.lock") {
 		return "/etc/.pwd.lock"
 	}
+
 	return ""
 }

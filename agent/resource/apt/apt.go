@@ -59,9 +59,11 @@ func Update(ctx context.Context, r Runner, lockWait time.Duration, options ...st
 		if err != nil || res.ExitCode == 0 {
 			return err
 		}
+
 		if !strings.Contains(res.Stderr, "Could not get lock") || time.Now().After(deadline) {
 			return fmt.Errorf("apt-get update failed: %s", ErrorText(res))
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for another apt-get update: %w", ctx.Err())
@@ -82,21 +84,26 @@ func ErrorText(r sys.Result) string {
 			why = append(why, line)
 		}
 	}
+
 	for line := range strings.Lines(r.Stderr) {
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "W: ") && !strings.Contains(line, "GPG error") {
 			continue
 		}
+
 		if line != "" && !slices.Contains(words, line) {
 			words = append(words, line)
 		}
 	}
+
 	if len(words) == 0 {
 		words = strings.Split(strings.TrimSpace(r.Stdout), "\n")
 	}
+
 	words = append(why[:min(len(why), keep)], words[max(0, len(words)-keep):]...)
 	if text := strings.Join(words, "; "); text != "" {
 		return text
 	}
+
 	return fmt.Sprintf("status %d without output", r.ExitCode)
 }

@@ -44,6 +44,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil || !have.Complete {
 		return resource.State{"present": false}, err
 	}
+
 	edits, err := c.listEdits(ctx, have)
 	return resource.State{
 		"present":  true,
@@ -60,6 +61,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	if err := collection.Decode(id, want, &a); err != nil {
 		return resource.Diff{}, err
 	}
+
 	return c.compare(ctx, id, a)
 }
 
@@ -68,6 +70,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 	if err != nil {
 		return d, err
 	}
+
 	c.watch(id, have)
 	switch absent := a.Ensure == resource.Absent; {
 	case absent && have.ID == "":
@@ -76,6 +79,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 		d.Add("present", !absent, absent)
 		return d, nil
 	}
+
 	switch checksum, _, err := c.identify(ctx, a, have); {
 	case errors.Is(err, fs.ErrNotExist): // an earlier step may bring it
 		d.Add("source", a.Source, have.Stated.Source)
@@ -84,28 +88,36 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 	case checksum != have.Checksum:
 		d.Add("checksum", checksum, have.Checksum)
 	}
+
 	if a.File != have.Stated.File {
 		d.Add("file", a.File, have.Stated.File)
 	}
+
 	if a.Mode != have.Stated.Mode {
 		d.Add("mode", a.Mode, have.Stated.Mode)
 	}
+
 	if a.Strip != have.Stated.Strip {
 		d.Add("strip", a.Strip, have.Stated.Strip)
 	}
+
 	if !slices.Equal(a.Exclude, have.Stated.Exclude) {
 		d.Add("exclude", a.Exclude, have.Stated.Exclude)
 	}
+
 	if a.Owner != "" && a.Owner != have.Stated.Owner {
 		d.Add("owner", a.Owner, have.Stated.Owner)
 	}
+
 	if a.Group != "" && a.Group != have.Stated.Group {
 		d.Add("group", a.Group, have.Stated.Group)
 	}
+
 	edits, err := c.listEdits(ctx, have)
 	if len(edits) > 0 {
 		d.Add("edits", []string{}, edits)
 	}
+
 	return d, err
 }
 
@@ -117,10 +129,12 @@ func (c *Collection) listEdits(ctx context.Context, have *manifest) ([]string, e
 		if err != nil {
 			return nil, err
 		}
+
 		if how != "" {
 			edits = append(edits, fmt.Sprintf("%.200s (%s)", strings.TrimPrefix(name, have.Stated.Path+"/"), how))
 		}
 	}
+
 	return posix.Abbreviate(edits), nil
 }
 
@@ -150,6 +164,7 @@ func (c *Collection) differs(ctx context.Context, name string, m *member) (how s
 	case i.Type.IsRegular() && stampOf(i) != m.Stamp:
 		_, digest, err = c.sys.Inspect(ctx, name, m.Size)
 	}
+
 	switch {
 	case err != nil:
 		return "", err
@@ -160,6 +175,7 @@ func (c *Collection) differs(ctx context.Context, name string, m *member) (how s
 	case i.Perm != m.Perm:
 		return "mode", nil
 	}
+
 	m.Stamp = stampOf(i)
 	return "", nil
 }
@@ -170,32 +186,41 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err := collection.Decode(id, want, &a); err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, err := c.compare(ctx, id, a)
 	if err == nil && !d.Empty() {
 		err = c.apply(ctx, id, a)
 	}
+
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("archive %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
 func (c *Collection) apply(ctx context.Context, id string, a collection.Archive) (err error) {
 	c.changing.Lock()
 	defer c.changing.Unlock()
+
 	ch := &change{Collection: c, store: c.storeOf(id), want: a}
 	defer ch.store.prune()
+
 	if ch.have, err = ch.store.load(); err != nil {
 		return err
 	}
+
 	ch.have.ID = id
 	defer c.watch(id, ch.have)
+
 	if a.Ensure == resource.Absent {
 		return ch.remove(ctx)
 	}
+
 	if err := ch.plan(ctx); err != nil {
 		return err
 	}
+
 	return ch.unpack(ctx)
 }
 
@@ -204,6 +229,7 @@ func (c *Collection) watch(id string, have *manifest) {
 	if len(names) > 0 && have.Stated.Checksum == "" {
 		names = slices.Insert(names, 0, have.Stated.Source)
 	}
+
 	c.watched.Set(id, names)
 }
 
@@ -227,11 +253,13 @@ func (c *Collection) Record(
 		dir, _, _ := strings.Cut(id, "#") // it may outlast the archive that made it
 		return resource.Original{Dir: dir}, err
 	}
+
 	have.Stated.Checksum = have.Checksum
 	edits, err := c.listEdits(ctx, have)
 	if err != nil {
 		return resource.Original{}, err
 	}
+
 	return resource.Found(original{have.Stated, edits})
 }
 
@@ -245,28 +273,35 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		if err := r.Decode(&old); err != nil {
 			return p, err
 		}
+
 		if _, err := os.Stat(c.storeOf(id).path(old.Checksum)); errors.Is(err, fs.ErrNotExist) {
 			return resource.InUse("the archive that was there before is no longer kept"), nil
 		}
+
 		p = resource.Plan{Effect: resource.Restored, Detail: "the earlier archive"}
 		unchanged = resource.Unchanged()
 	}
+
 	d, err := c.compare(ctx, id, old.Archive)
 	if err == nil && r.Undo && len(old.Edits) > 0 {
 		if edits, _ := d.Observed["edits"].([]string); len(d.Observed) == 1 && slices.Equal(edits, old.Edits) {
 			return unchanged, nil // the step failed before it wrote anything
 		}
+
 		p.Lost = "edits by hand are lost: " + strings.Join(old.Edits, ", ")
 		unchanged.Lost = p.Lost
 	}
+
 	if err != nil || d.Empty() {
 		return unchanged, err
 	}
+
 	p.Do = func(ctx context.Context) error { return c.apply(ctx, id, old.Archive) }
 	have, err := c.storeOf(id).load()
 	if err == nil && p.Effect == resource.Removed {
 		p.Files = c.listRemovable(have)
 	}
+
 	return p, err
 }
 
@@ -281,10 +316,12 @@ func (c *Collection) listRemovable(have *manifest) []string {
 		if err == nil && i.Type.IsDir() {
 			entries, err = c.sys.ReadDir(name)
 		}
+
 		stays := func(base string) bool { return gone[name+"/"+base] == nil }
 		if err == nil && m.Original == nil && i.Type == m.Type && !slices.ContainsFunc(entries, stays) {
 			gone[name] = m
 		}
 	}
+
 	return paths(gone)
 }

@@ -82,6 +82,7 @@ func TestEditedMemberStaysWhenItIsExcluded(t *testing.T) {
 	if err != nil || fmt.Sprint(p.Files) != d.Expand("[$D/opt/app/old $D/opt/app/sbin]") {
 		t.Errorf("uninstalling would remove %v (error %v)", p.Files, err)
 	}
+
 	uninstall(resource.Removed)
 	d.Expect("ls opt/app; cat opt/app/bin/run", "bin data")
 }
@@ -95,6 +96,7 @@ func pack(t testing.TB, headers ...tar.Header) []byte {
 			t.Fatal(err)
 		}
 	}
+
 	return b.Bytes()
 }
 
@@ -110,6 +112,7 @@ func TestHostileArchiveChangesNothing(t *testing.T) {
 		d.Refuses(want("$D/a"), text)
 		d.Expect("test ! -e opt; ls state/archives", "")
 	}
+
 	refused("leads out", tar.Header{Name: "v/../../x"})
 	refused("leads out", tar.Header{Name: "/v/x"})
 	refused("leads out", symlink("v/l", "/etc"))
@@ -135,9 +138,11 @@ func TestBackslashSeparatesOnlyInZipFromWindows(t *testing.T) {
 			_, err := w.CreateHeader(&zip.FileHeader{Name: name, CreatorVersion: system << 8})
 			d.Must(err)
 		}
+
 		d.Must(w.Close())
 		d.Must(os.WriteFile(d.Path+"/a", b.Bytes(), 0o644))
 	}
+
 	const fat, unix = 0, 3
 	write(fat, `v\..\..\x`)
 	d.Refuses(want("$D/a"), "leads out")

@@ -46,11 +46,13 @@ func (b *bounded) Read(p []byte) (int, error) {
 	if err := b.ctx.Err(); err != nil {
 		return 0, err
 	}
+
 	n, err := b.r.Read(p)
 	b.left -= int64(n)
 	if b.left < 0 {
 		return 0, errTooLarge
 	}
+
 	return n, err
 }
 
@@ -62,14 +64,17 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		return err
 	}
 	defer f.Close()
+
 	if a.File != "" {
 		return walkFile(f, a, visit)
 	}
+
 	in := bufio.NewReader(f)
 	magic, err := in.Peek(6)
 	if err != nil {
 		return fmt.Errorf("read its first bytes: %w", err)
 	}
+
 	is := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
 	untar := func(r io.Reader) error { return walkTar(&bounded{ctx, r, limit}, visit) }
 	switch {
@@ -80,6 +85,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		if err != nil {
 			return err
 		}
+
 		return untar(r)
 	case is("\x28\xb5\x2f\xfd"), is("\x50\x2a\x4d\x18"):
 		r, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
@@ -94,6 +100,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		return c.stream(ctx,
 			sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
 	}
+
 	return untar(in)
 }
 
@@ -103,6 +110,7 @@ func walkFile(f *os.File, a collection.Archive, visit visitor) error {
 	if err != nil {
 		return err
 	}
+
 	mode, _ := strconv.ParseInt(cmp.Or(a.Mode, "644"), 8, 64) // it is valid
 	return visit(&tar.Header{Typeflag: tar.TypeReg, Name: a.File, Mode: mode, Size: info.Size(), ModTime: info.ModTime()},
 		f)
@@ -120,6 +128,7 @@ func walkTar(in io.Reader, visit visitor) error {
 		case err == nil && h.Typeflag != tar.TypeXGlobalHeader:
 			err = visit(h, r)
 		}
+
 		if err != nil {
 			return err
 		}
@@ -137,6 +146,7 @@ func (z *zipFile) ReadAt(p []byte, offset int64) (int, error) {
 	if z.left < 0 {
 		return 0, errTooMany
 	}
+
 	return z.file.ReadAt(p, offset)
 }
 
@@ -145,17 +155,20 @@ func walkZip(f *os.File, visit visitor) error {
 	if err != nil {
 		return err
 	}
+
 	file := &zipFile{f, maxZipIndex}
 	r, err := zip.NewReader(file, i.Size())
 	if err != nil {
 		return err
 	}
+
 	file.left = math.MaxInt64
 	for _, entry := range r.File {
 		if err := visitZip(entry, visit); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -167,27 +180,33 @@ func visitZip(entry *zip.File, visit visitor) error {
 	if slices.Contains(windowsSystems(), entry.CreatorVersion>>8) {
 		entry.Name = strings.ReplaceAll(entry.Name, `\`, "/")
 	}
+
 	content, err := entry.Open()
 	if err != nil {
 		return err
 	}
 	defer content.Close()
+
 	var target []byte
 	if entry.Mode().Type() == fs.ModeSymlink {
 		if target, err = io.ReadAll(io.LimitReader(content, maxTarget+1)); err != nil {
 			return err
 		}
 	}
+
 	h, err := tar.FileInfoHeader(entry.FileInfo(), string(target))
 	if err != nil {
 		return err
 	}
+
 	h.Name = entry.Name
 	if h.Mode&0o777 == 0 { // not all systems record modes
 		h.Mode = 0o644
 	}
+
 	if h.Typeflag == tar.TypeDir {
 		h.Mode |= h.Mode & 0o444 >> 2
 	}
+
 	return visit(h, content)
 }

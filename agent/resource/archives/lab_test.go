@@ -42,11 +42,13 @@ func TestOwnerChangesAndCannotRedirectRoot(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	for _, owner := range []string{"root", "daemon", "root", "daemon", "nobody"} {
 		d.Apply(want("$D/1", `"owner":"`+owner+`"`))
 		d.Expect(`find opt/app -printf '%u\n' | uniq`, owner)
 	}
+
 	d.Sh("mkdir etc; rm -r opt/app/bin; ln -s $D/etc opt/app/bin; chown -h nobody opt/app/bin 2")
 	d.Apply(want("$D/1", `"owner":"nobody"`))
 	d.Expect("ls -A etc", "")
@@ -59,6 +61,7 @@ func TestOwnerIsNotTakenFromDirectoryThatAnybodyCouldMake(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	for _, script := range []string{
 		"mkdir -m 1777 opt; install -d -o nobody opt/app",
 		"chmod 1777 .; install -d -o nobody opt",
@@ -71,6 +74,7 @@ func TestOwnerIsNotTakenFromDirectoryThatAnybodyCouldMake(t *testing.T) {
 		d.Refuses(want("$D/1"), "state the owner")
 		d.Apply(want("$D/1", `"owner":"nobody"`))
 	}
+
 	d := start(t)
 	d.Sh("install -d -o nobody home home/a; ln -s home/a opt")
 	d.Apply(want("$D/1"))
@@ -81,6 +85,7 @@ func TestSourceOfAnotherUserNeedsChecksum(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	d.Sh("mkdir home; mv 1 home; chown -R nobody home")
 	d.Refuses(want("$D/home/1", `"owner":"daemon"`), "needs a checksum")
@@ -91,6 +96,7 @@ func TestSourceThatAppearsAfterItsCheckIsNotUnpacked(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	d.Apply(want("$D/1"))
 	d.Sh("rm 1 opt/app/old; chown nobody 2")
@@ -102,8 +108,10 @@ func TestSourceThatAppearsAfterItsCheckIsNotUnpacked(t *testing.T) {
 				d.Sh("mv 2 1")
 			}
 		}
+
 		return nil
 	}})
+
 	d.Must(err)
 	_, err = New(m, d.Path+"/state").Apply(t.Context(), d.ID, []byte(d.Expand(want("$D/1"))))
 	d.Must(err)
@@ -119,8 +127,10 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 				if op == sys.OpExec && name != tool {
 					return os.ErrNotExist
 				}
+
 				return nil
 			}})
+
 			d.Must(err)
 			d.Collection = New(m, d.Path+"/state")
 			const password = `sesame42 "@\`
@@ -130,10 +140,12 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 					w.WriteHeader(http.StatusUnauthorized)
 					return
 				}
+
 				d.Expect("pgrep -af '^[^ ]*"+tool+" .*sesame42' || true", "")
 				http.ServeFile(w, r, d.Path+r.URL.Path)
 			}))
 			defer server.Close()
+
 			checksum := `"checksum":"` + d.Sh("sha512sum 1")[:128] + `"`
 			login := fmt.Sprintf(`"username":"u","password":%q`, password)
 			d.Refuses(want(server.URL+"/1", checksum), tool+" ended with status")
@@ -153,14 +165,17 @@ func TestSecretInURLStaysOutOfArguments(t *testing.T) {
 		if op == sys.OpExec && name == "curl" {
 			return os.ErrNotExist
 		}
+
 		return nil
 	}})
+
 	d.Must(err)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		d.Expect("pgrep -af '^[^ ]*wget .*sesame44' || true", "")
 		http.ServeFile(w, r, d.Path+"/1")
 	}))
 	defer server.Close()
+
 	attributes := want(server.URL+"/sesame44/1", `"checksum":"`+d.Sh("sha256sum 1")[:64]+`"`,
 		`"_secret":{"attributes":["source"]}`)
 	_, err = resource.Apply(t.Context(), New(m, d.Path+"/state"), d.ID, []byte(d.Expand(attributes)))

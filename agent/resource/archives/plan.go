@@ -38,31 +38,38 @@ func (ch *change) plan(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	owner, err := ch.resolveOwner(ctx, existing, found)
 	if err != nil {
 		return err
 	}
+
 	if err := ch.readArchive(ctx, owner.UID); err != nil {
 		return err
 	}
+
 	ch.members[ch.want.Path] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true}
 	for _, m := range ch.members {
 		m.UID = owner.UID
 		m.GID = owner.GID
 	}
+
 	for dir := path.Dir(ch.want.Path); dir != "/"; dir = path.Dir(dir) {
 		if len(dir) > len(existing) || ch.have.Members[dir] != nil {
 			ch.members[dir] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true, UID: -1, GID: -1}
 		}
 	}
+
 	if err := errors.Join(ch.checkSpace(existing), ch.checkOtherArchives()); err != nil {
 		return err
 	}
+
 	for _, name := range paths(ch.members) {
 		if err := ch.findOriginal(ctx, name, ch.members[name]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -75,10 +82,12 @@ func (ch *change) nearestDirectory() (string, sys.Info, error) {
 		} else if err != nil {
 			return "", sys.Info{}, err
 		}
+
 		f, err := root.Open(".")
 		if err = errors.Join(err, root.Close()); err != nil {
 			return "", sys.Info{}, err
 		}
+
 		i, err := sys.Stat(f)
 		return dir, i, errors.Join(err, f.Close())
 	}
@@ -90,22 +99,26 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 	if err != nil || os.Geteuid() != 0 || ch.sys.Unprivileged() {
 		return owner, err
 	}
+
 	if owner.UID < 0 {
 		owner.UID = int(dir.UID)
 		if err := ch.checkGivenByRoot(name, dir.UID); err != nil {
 			return owner, err
 		}
 	}
+
 	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) &&
 		(top == nil || top.Original != nil) {
 		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: give both the same owner",
 			ch.sys.UserName(int(dir.UID)))
 	}
+
 	if owner.GID < 0 {
 		var user sys.User
 		user, _, err = ch.sys.LookupUser(ctx, fmt.Sprint(owner.UID))
 		owner.GID = user.GID
 	}
+
 	return owner, err
 }
 
@@ -114,6 +127,7 @@ func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
 	if uid == 0 {
 		return nil
 	}
+
 	above := path.Dir(ch.sys.RealPath(dir + "/x"))
 	for ; above != "/"; above = path.Dir(above) {
 		if i, err := ch.sys.Lstat(above); err != nil {
@@ -122,11 +136,13 @@ func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
 			break
 		}
 	}
+
 	err := ch.sys.CheckProtected(above)
 	if errors.Is(err, sys.ErrUnsafePath) {
 		return fmt.Errorf("%s belongs to %s, who would get the members: state the owner (%w)",
 			dir, ch.sys.UserName(int(uid)), err)
 	}
+
 	return err
 }
 
@@ -144,21 +160,26 @@ func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 			return fmt.Errorf("source: %w", err)
 		}
 	}
+
 	if ch.checksum, ch.sourceStamp, err = ch.identify(ctx, source, ch.have); err != nil {
 		return err
 	}
+
 	if err := ch.obtain(ctx, ch.store, ch.want, ch.checksum); err != nil {
 		return fmt.Errorf("source: %w", err)
 	}
+
 	file := ch.store.path(ch.checksum)
 	limit := maxSize(ch.want)
 	i, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
+
 	if ch.want.MaxSize == 0 {
 		limit = min(limit, max(alwaysAllowed, maxRatio*i.Size()))
 	}
+
 	ch.members, err = ch.scan(ctx, file, ch.want, limit)
 	return err
 }
@@ -168,16 +189,20 @@ func (ch *change) checkSpace(dir string) error {
 	for _, m := range ch.members {
 		needed += m.Size
 	}
+
 	for _, m := range ch.have.Members {
 		needed -= m.Size
 	}
+
 	var st unix.Statfs_t
 	if err := unix.Statfs(ch.sys.HostPath(dir), &st); err != nil {
 		return err
 	}
+
 	if free := int64(st.Bavail) * int64(st.Bsize); st.Blocks > 0 && needed > free {
 		return fmt.Errorf("it needs %d MiB, and %s has %d MiB free", needed>>20, dir, free>>20)
 	}
+
 	return nil
 }
 
@@ -189,12 +214,14 @@ func (ch *change) checkOtherArchives() error {
 		if err != nil {
 			return err
 		}
+
 		for _, name := range paths(other.Members) {
 			if m := ch.members[name]; other.ID != ch.have.ID && m != nil && !m.Type.IsDir() {
 				return fmt.Errorf("%s belongs to the archive %s: exclude it from one of them", name, other.ID)
 			}
 		}
 	}
+
 	return err
 }
 
@@ -205,10 +232,12 @@ func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err
 	} else if !ch.belowReplacedMember(name) {
 		m.Original, err = ch.keepOriginal(ctx, name, m.Type.IsDir())
 	}
+
 	if err == nil && m.Original != nil && m.Original.Type.IsDir() != m.Type.IsDir() {
 		err = fmt.Errorf("%s exists, and only one of it and the member is a directory: move it away, or exclude the member",
 			name)
 	}
+
 	m.Shared = m.Shared || (m.Original != nil && m.Type.IsDir())
 	return err
 }
@@ -221,6 +250,7 @@ func (ch *change) belowReplacedMember(name string) bool {
 			return !earlier.Type.IsDir()
 		}
 	}
+
 	return false
 }
 
@@ -244,6 +274,7 @@ func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (
 	default:
 		err = fmt.Errorf("%s is a special file: move it away, or exclude the member", name)
 	}
+
 	a := posix.AttrOf(ch.sys, i)
 	o.Type = i.Type
 	o.Perm = a.Perm
@@ -260,17 +291,21 @@ func (ch *change) keepFile(ctx context.Context, name string) (digest string, i s
 		return "", i, err
 	}
 	defer f.Close()
+
 	if i, err = sys.Stat(f); err != nil { // not by name: a user could exchange the file
 		return "", i, err
 	}
+
 	ch.kept += i.Size
 	if ch.kept > maxSize(ch.want) {
 		return "", i, fmt.Errorf("%s is too large to keep a copy: move it away", name)
 	}
+
 	sum := sha256.New()
 	err = ch.store.put(io.TeeReader(&bounded{ctx, f, i.Size}, sum), func() (string, error) {
 		digest = fmt.Sprintf("%x", sum.Sum(nil))
 		return digest, nil
 	})
+
 	return digest, i, err
 }

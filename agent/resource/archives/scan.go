@@ -46,11 +46,13 @@ func (c *Collection) scan(
 		if err := s.visit(h, &bounded{ctx, content, h.Size}); err != nil {
 			return fmt.Errorf("member %.200q: %w", h.Name, err)
 		}
+
 		return nil
 	})
 	if err == nil && len(s.members) == 0 {
 		err = errors.New("no member is left to unpack: check strip and exclude")
 	}
+
 	return s.members, err
 }
 
@@ -67,6 +69,7 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	case path.IsAbs(h.Name) || slices.Contains(strings.Split(h.Name, "/"), ".."):
 		return errors.New("its name leads out of the directory")
 	}
+
 	m, err := s.describe(h, content)
 	relative := s.place(h.Name)
 	switch {
@@ -80,6 +83,7 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 		return errors.New(
 			"it is a link that leads out of the directory: exclude it, and describe it as a link if you need it")
 	}
+
 	return s.add(path.Join(s.Path, relative), m)
 }
 
@@ -99,6 +103,7 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 		if first == nil {
 			return nil, errors.New("it is a hard link to a file outside the archive")
 		}
+
 		*m = *first
 	case tar.TypeReg, tar.TypeGNUSparse:
 		s.files[path.Clean(h.Name)] = m
@@ -106,17 +111,21 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	default:
 		m.Type = fs.ModeIrregular
 	}
+
 	s.left -= m.Size
 	if m.Size < 0 || s.left < 0 {
 		return nil, errTooLarge
 	}
+
 	if m.Type.IsRegular() && m.Digest == "" {
 		sum := sha256.New()
 		if _, err := io.Copy(sum, content); err != nil {
 			return nil, err
 		}
+
 		m.Digest = fmt.Sprintf("%x", sum.Sum(nil))
 	}
+
 	return m, nil
 }
 
@@ -128,6 +137,7 @@ func (s *scanner) place(name string) string {
 	if relative == "." || collection.Excludes(s.Exclude, relative) {
 		return ""
 	}
+
 	return relative
 }
 
@@ -139,8 +149,10 @@ func staysInside(link, target string) bool {
 		if part == ".." && descended {
 			return false
 		}
+
 		descended = descended || (part != ".." && part != ".")
 	}
+
 	return target != "" && len(target) <= maxTarget && !path.IsAbs(target) &&
 		filepath.IsLocal(path.Join(path.Dir(link), target))
 }
@@ -150,9 +162,11 @@ func (s *scanner) add(name string, m *member) error {
 	if err := sys.CheckPath(name); err != nil {
 		return err
 	}
+
 	if earlier := s.members[name]; earlier != nil && earlier.Type != m.Type {
 		return errors.New("an earlier member of another type has the same name")
 	}
+
 	s.members[name] = m
 	for dir := path.Dir(name); dir != s.Path; dir = path.Dir(dir) {
 		switch parent := s.members[dir]; {
@@ -163,8 +177,10 @@ func (s *scanner) add(name string, m *member) error {
 			return errors.New("it is below a link or a file")
 		}
 	}
+
 	if len(s.members) > maxMembers {
 		return errTooMany
 	}
+
 	return nil
 }

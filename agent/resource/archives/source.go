@@ -34,6 +34,7 @@ func newHash(checksum string) hash.Hash {
 	if strings.HasPrefix(checksum, "sha512:") {
 		return sha512.New()
 	}
+
 	return sha256.New()
 }
 
@@ -48,6 +49,7 @@ func (c *Collection) identify(
 		digits := strings.ToLower(a.Checksum[strings.Index(a.Checksum, ":")+1:])
 		return fmt.Sprintf("sha%d:%s", 4*len(digits), digits), stamp{}, nil
 	}
+
 	f, _, err := c.sys.OpenContent(a.Source)
 	if errors.Is(err, fs.ErrNotExist) && a.Source == have.Stated.Source {
 		return have.Checksum, stamp{}, nil
@@ -55,14 +57,17 @@ func (c *Collection) identify(
 		return "", stamp{}, fmt.Errorf("source: %w", err)
 	}
 	defer f.Close()
+
 	i, err := sys.Stat(f)
 	if err != nil || (a.Source == have.Stated.Source && stampOf(i) == have.SourceStamp) {
 		return have.Checksum, have.SourceStamp, err
 	}
+
 	var stable stamp
 	if time.Since(i.Changed) > 2*time.Second { // a younger file can change again without a new time
 		stable = stampOf(i)
 	}
+
 	sum := newHash(have.Checksum)
 	_, err = io.Copy(sum, &bounded{ctx, f, maxSize(a)})
 	return checksumOf(sum), stable, err
@@ -73,18 +78,22 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 	if _, err := os.Stat(s.path(checksum)); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	keep := func(r io.Reader) error {
 		sum := newHash(checksum)
 		return s.put(io.TeeReader(&bounded{ctx, r, maxSize(a)}, sum), func() (string, error) {
 			if result := checksumOf(sum); result != checksum {
 				return "", fmt.Errorf("its checksum is %s, not %s: find out why, then correct source or checksum", result, checksum)
 			}
+
 			return checksum, nil
 		})
 	}
+
 	if a.Remote() {
 		return c.download(ctx, a, keep)
 	}
+
 	f, _, err := c.sys.OpenContent(a.Source)
 	if err != nil {
 		return err
@@ -99,9 +108,11 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 	if err != nil {
 		return errors.New("it is no URL")
 	}
+
 	if a.Username+a.Password != "" {
 		u.User = url.UserPassword(a.Username, a.Password)
 	}
+
 	err = c.stream(ctx, sys.Command{
 		Argv: []string{
 			"curl", "--disable", "--fail", "--silent", "--show-error", "--location", "--globoff", "--proto", "=http,https",
@@ -113,6 +124,7 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 	if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	wget := sys.Command{Argv: []string{"wget", "-q", "-T", "60", "-t", "1", "-O", "-"}, Env: sys.ProxyEnvironment()}
 	if u.User == nil && u.RawQuery == "" && !resource.IsSecret(ctx, "source") { // that of BusyBox has no -i
 		wget.Argv = append(wget.Argv, u.String())
@@ -120,9 +132,11 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 		wget.Argv = append(wget.Argv, "-i", "-")
 		wget.Stdin = []byte(u.String())
 	}
+
 	if err = c.stream(ctx, wget, consume); errors.Is(err, fs.ErrNotExist) {
 		return errors.New("neither curl nor wget is installed: add the package curl to the application")
 	}
+
 	return err
 }
 
@@ -133,18 +147,23 @@ func (c *Collection) stream(ctx context.Context, command sys.Command, consume fu
 		return err
 	}
 	defer r.Close()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	end, ended := io.Pipe()
 	command.Output = w
 	command.Limit = 1000
 	go func() {
 		defer w.Close()
+
 		result, err := c.sys.Run(ctx, command)
 		if err == nil && result.ExitCode != 0 {
 			err = fmt.Errorf("%s %w", command.Argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
 		}
+
 		ended.CloseWithError(err)
 	}()
+
 	return consume(io.MultiReader(r, end))
 }

@@ -74,9 +74,11 @@ func (s store) load() (*manifest, error) {
 	if err == nil {
 		err = json.Unmarshal(data, m)
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("read %s: %w", s.path(manifestFile), err)
 	}
+
 	return m, nil
 }
 
@@ -85,6 +87,7 @@ func (s store) save(m *manifest) error {
 	if err != nil {
 		return err
 	}
+
 	return s.put(bytes.NewReader(data), func() (string, error) { return manifestFile, nil })
 }
 
@@ -93,18 +96,22 @@ func (s store) put(content io.Reader, name func() (string, error)) error {
 	if err := os.MkdirAll(string(s), 0o700); err != nil {
 		return err
 	}
+
 	f, err := os.OpenFile(s.path("new"), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return err
 	}
 	defer atomicfile.Discard(f)
+
 	if _, err := io.Copy(f, content); err != nil {
 		return err
 	}
+
 	final, err := name()
 	if err != nil {
 		return err
 	}
+
 	return atomicfile.Commit(f, s.path(final))
 }
 
@@ -114,17 +121,20 @@ func (s store) prune() {
 	if err != nil {
 		return
 	}
+
 	keep := map[string]bool{manifestFile: true, m.Checksum: true, m.Previous: true}
 	for _, member := range m.Members {
 		if member.Original != nil {
 			keep[member.Original.Digest] = true
 		}
 	}
+
 	entries, _ := os.ReadDir(string(s))
 	for _, e := range entries {
 		if !keep[e.Name()] {
 			_ = os.Remove(s.path(e.Name()))
 		}
 	}
+
 	_ = os.Remove(string(s)) // if it is empty
 }

@@ -34,9 +34,11 @@ func (ch *change) unpack(ctx context.Context) error {
 	if err := ch.removeObsolete(ctx); err != nil {
 		return err
 	}
+
 	if have.Checksum != ch.checksum {
 		have.Previous = have.Checksum
 	}
+
 	have.Checksum = ch.checksum
 	have.SourceStamp = ch.sourceStamp
 	have.Stated = ch.want
@@ -47,12 +49,15 @@ func (ch *change) unpack(ctx context.Context) error {
 	if ch.want.Remote() {
 		have.Stated.Source = ""
 	}
+
 	if err := ch.store.save(have); err != nil {
 		return err
 	}
+
 	if err := ch.transferDirectories(); err != nil {
 		return err
 	}
+
 	files := map[int][]string{} // paths to write, by entry
 	for _, name := range paths(ch.members) {
 		m := ch.members[name]
@@ -66,13 +71,16 @@ func (ch *change) unpack(ctx context.Context) error {
 		default:
 			files[m.entry] = append(files[m.entry], name)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	if err := ch.writeFiles(ctx, files); err != nil {
 		return err
 	}
+
 	have.Complete = true
 	return ch.store.save(have)
 }
@@ -88,24 +96,29 @@ func (ch *change) transferDirectories() error {
 		if !m.Type.IsDir() || m.Original != nil || m.UID < 0 {
 			continue
 		}
+
 		i, err := ch.sys.Lstat(name)
 		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) || (err == nil && (!i.Type.IsDir() || int(i.UID) == m.UID)) {
 			continue
 		}
+
 		redirected, linkErr := ch.isRedirected(name)
 		if err = cmp.Or(err, linkErr); err == nil && !redirected {
 			taken = append(taken, name)
 			err = ch.sys.Chown(name, 0, -1)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	for _, name := range slices.Backward(taken) {
 		if err := ch.sys.Chown(name, ch.members[name].UID, ch.members[name].GID); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -123,6 +136,7 @@ func (ch *change) makeDirectory(name string, m *member) error {
 			return err
 		}
 	}
+
 	return ch.sys.Mkdir(name, m.attr())
 }
 
@@ -135,19 +149,23 @@ func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error 
 			if len(names) == 0 {
 				return nil
 			}
+
 			err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
 			for _, name := range names[1:] {
 				err = cmp.Or(err, ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]))
 			}
+
 			return err
 		})
 	if err != nil || len(ch.members) < manyFiles {
 		return err
 	}
+
 	dir, err := os.OpenFile(ch.sys.HostPath(ch.want.Path), unix.O_DIRECTORY, 0)
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(unix.Syncfs(int(dir.Fd())), dir.Close())
 }
 
@@ -169,22 +187,27 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 		return err
 	}
 	defer dir.Close()
+
 	_ = dir.Remove(tempFile) // if it stays, OpenFile fails
 	f, err := dir.OpenFile(tempFile, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
 	defer f.Close()
+
 	err = m.fill(f, &bounded{ctx, content, m.Size})
 	if err == nil && len(ch.members) < manyFiles {
 		err = f.Sync()
 	}
+
 	if err == nil {
 		err = dir.Rename(tempFile, path.Base(name))
 	}
+
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, errors.Join(err, dir.Remove(tempFile)))
 	}
+
 	i, err := sys.Stat(f)
 	m.Stamp = stampOf(i)
 	return err
@@ -196,12 +219,15 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 	if _, err := io.Copy(f, io.TeeReader(content, sum)); err != nil {
 		return err
 	}
+
 	if fmt.Sprintf("%x", sum.Sum(nil)) != m.Digest {
 		return errors.New("its source has changed")
 	}
+
 	if err := f.Chown(m.UID, m.GID); err != nil {
 		return err
 	}
+
 	modified := unix.NsecToTimeval(m.Modified * 1e9)
 	return errors.Join(unix.Fchmod(int(f.Fd()), m.Perm), unix.Futimes(int(f.Fd()), []unix.Timeval{modified, modified}))
 }
@@ -214,6 +240,7 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 		if next := ch.members[name]; next != nil && next.Type == m.Type {
 			continue
 		}
+
 		if collection.Excludes(ch.want.Exclude, strings.TrimPrefix(name, ch.want.Path+"/")) {
 			if how, err := ch.differs(ctx, name, m); err != nil {
 				return err
@@ -221,10 +248,12 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 				continue
 			}
 		}
+
 		if err := cmp.Or(ctx.Err(), ch.takeBack(ctx, name, m)); err != nil && !isMissing(err) {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -233,25 +262,31 @@ func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
 	if redirected, err := ch.isRedirected(name); redirected || err != nil {
 		return err
 	}
+
 	if m.Type.IsDir() && !ch.have.Complete {
 		_ = ch.sys.Remove(path.Join(name, tempFile)) // there rarely is one
 	}
+
 	o := m.Original
 	if o == nil {
 		if i, err := ch.sys.Lstat(name); err != nil || i.Type != m.Type {
 			return err
 		}
+
 		if err := ch.sys.Remove(name); !errors.Is(err, syscall.ENOTEMPTY) && !errors.Is(err, syscall.EBUSY) {
 			return err
 		}
+
 		return nil
 	}
+
 	switch how, err := ch.differs(ctx, name, o); {
 	case err != nil || how == "" || o.Type.IsDir():
 		return err
 	case o.Type == fs.ModeSymlink:
 		return ch.sys.Symlink(o.Target, name, o.attr())
 	}
+
 	return ch.copyFile(ctx, name, o, os.Open, ch.store.path(o.Digest))
 }
 
@@ -262,9 +297,11 @@ func (ch *change) isRedirected(name string) (bool, error) {
 	if m := ch.have.Members[dir]; m == nil || m.Shared {
 		return false, nil
 	}
+
 	if redirected, err := ch.isRedirected(dir); redirected || err != nil {
 		return redirected, err
 	}
+
 	i, err := ch.sys.Lstat(dir)
 	return i.Type == fs.ModeSymlink, err
 }
@@ -274,6 +311,7 @@ func (ch *change) remove(ctx context.Context) error {
 	if err := ch.removeObsolete(ctx); err != nil {
 		return err
 	}
+
 	clear(ch.have.Members)
 	return os.Remove(ch.store.path(manifestFile))
 }

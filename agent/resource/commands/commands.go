@@ -39,6 +39,7 @@ func named(id string, err error) error {
 	if err == nil {
 		return nil
 	}
+
 	return fmt.Errorf("command %s: %w", id, err)
 }
 
@@ -54,12 +55,14 @@ func (c *Collection) run(ctx context.Context, w collection.Command, attribute, s
 		User:    w.User,
 		Timeout: seconds(w.Timeout, collection.DefaultCommandTimeout).Seconds(),
 	})
+
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
 		exit.Stderr = strings.TrimSpace(out.Stdout) + "\n" + out.Stderr // never empty, so that a step reports the whole error
 		return out, fmt.Errorf("its %s %w", attribute, exit)
 	} else if err != nil {
 		return out, fmt.Errorf("its %s: %w", attribute, err)
 	}
+
 	return out, nil
 }
 
@@ -68,11 +71,13 @@ func (c *Collection) check(ctx context.Context, w collection.Command) (d resourc
 	if w.Check == "" {
 		return d, nil
 	}
+
 	_, err = c.run(ctx, w, "check", w.Check)
 	if _, ended := errors.AsType[*resource.ExitError](err); ended {
 		d.Add(collection.Differs, false, err.Error())
 		return d, nil
 	}
+
 	return d, err
 }
 
@@ -82,10 +87,12 @@ func (c *Collection) execute(ctx context.Context, w collection.Command) (resourc
 	if err != nil {
 		return out, err
 	}
+
 	d, err := c.check(ctx, w)
 	if err == nil && !d.Empty() {
 		err = fmt.Errorf("it ran, but then %v", d.Observed[collection.Differs])
 	}
+
 	return out, err
 }
 
@@ -100,6 +107,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, err := c.check(ctx, w)
 	return d, named(id, err)
 }
@@ -110,13 +118,16 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, err := c.check(ctx, w)
 	if err == nil && !d.Empty() {
 		_, err = c.execute(ctx, w)
 	}
+
 	if err != nil {
 		return resource.Diff{}, named(id, err)
 	}
+
 	return d, nil
 }
 
@@ -126,14 +137,17 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 		return resource.Output{}, named(id,
 			fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
 	}
+
 	if len(a.Args) == 0 {
 		return resource.Output{}, named(id, errors.New("the machine does not have it: reapply the host"))
 	}
+
 	want, secrets := collection.CutSecrets(a.Args)
 	w, err := decode(id, want)
 	if err != nil {
 		return resource.Output{}, secrets.MaskError(err)
 	}
+
 	out, err := c.execute(ctx, w)
 	out.Stdout = secrets.MaskText(out.Stdout)
 	out.Stderr = secrets.MaskText(out.Stderr)
@@ -165,10 +179,12 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	if err != nil || w.Undo == "" { // it may never have been applied
 		return stays, nil
 	}
+
 	if !r.Purge {
 		stays.Detail = "its undo runs only with --purge"
 		return stays, nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Removed,
 		Detail: "by its undo",

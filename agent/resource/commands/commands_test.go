@@ -19,6 +19,7 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := New(m)
 	for _, test := range []struct{ check, run, differs, failure string }{
 		{
@@ -43,11 +44,13 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 			!strings.Contains(text, test.differs) {
 			t.Errorf("check %s: %v, %v", test.check, d, err)
 		}
+
 		_, err = resource.Apply(t.Context(), c, id, want)
 		if (err == nil) != (test.failure == "") || !strings.Contains(fmt.Sprint(err), test.failure) {
 			t.Errorf("apply %s: %v", test.run, err)
 		}
 	}
+
 	_, err = c.Apply(t.Context(), (&collection.Command{Run: "touch ran"}).ID("c"),
 		[]byte(`{"check": "sleep 600", "run": "touch ran", "timeout": 1}`))
 	if _, ran := m.Lstat("/ran"); !errors.Is(err, context.DeadlineExceeded) || ran == nil {

@@ -64,9 +64,11 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return w, err
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, err
 	}
+
 	var err error
 	w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent)
 	return w, err
@@ -79,9 +81,11 @@ func (c *Collection) resolve(
 	if err == nil && w.Ensure != resource.Absent {
 		st, err = posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
 	}
+
 	if err != nil {
 		return false, st, fmt.Errorf("directory %s: %w", id, err)
 	}
+
 	return w.Ensure == resource.Absent, st, nil
 }
 
@@ -98,6 +102,7 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 	case i.Type != fs.ModeDir:
 		return i, true, fmt.Errorf("directory %s: a file is in its place; remove it or change the path", id)
 	}
+
 	return i, true, nil
 }
 
@@ -106,13 +111,16 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("directory: %w", err)
 	}
+
 	i, there, err := c.lstat(id)
 	if err != nil {
 		return nil, err
 	}
+
 	if !there {
 		return resource.State{"present": false, "path": id}, nil
 	}
+
 	return posix.Describe(c.sys, id, i), nil
 }
 
@@ -122,6 +130,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, _, err := c.compare(id, absent, st)
 	return d, err
 }
@@ -136,6 +145,7 @@ func (c *Collection) compare(id string, absent bool, st posix.Stated) (resource.
 	case there:
 		st.Compare(c.sys, i, &d)
 	}
+
 	return d, i, err
 }
 
@@ -145,13 +155,16 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, i, err := c.compare(id, absent, st)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	if err := ctx.Err(); err != nil {
 		return resource.Diff{}, fmt.Errorf("directory %s: %w", id, err)
 	}
+
 	_, create := d.Expected["present"]
 	switch {
 	case absent:
@@ -163,9 +176,11 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	default:
 		err = st.Set(c.sys, id, i)
 	}
+
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("directory %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -177,6 +192,7 @@ func (c *Collection) remove(id string) error {
 	case isNotEmpty(err):
 		return errors.New("it is not empty; remove what is in it first")
 	}
+
 	return err
 }
 

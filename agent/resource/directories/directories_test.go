@@ -24,6 +24,7 @@ func collection(t *testing.T, o sys.Options) (*directories.Collection, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { m.Close() })
 	return directories.New(m, directories.Options{}), o.Root
 }
@@ -35,6 +36,7 @@ func tree(t *testing.T, dir string) string {
 		if err != nil {
 			return err
 		}
+
 		info, err := d.Info()
 		b.WriteString(path + " " + info.Mode().String() + " " + info.ModTime().String() + "\n")
 		return err
@@ -42,6 +44,7 @@ func tree(t *testing.T, dir string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b.String()
 }
 
@@ -63,6 +66,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 		Snapshot: func(t *testing.T) string { return tree(t, dir) },
 		Stable:   resourcetest.Tree(dir),
 	})
+
 	if info, err := os.Stat(dir + "/srv/www"); err != nil || info.Mode().Perm() != 0o755 {
 		t.Errorf("the directory above: %v, %v", info, err)
 	}
@@ -74,6 +78,7 @@ func TestApplyRefusesOtherFileTypesAndFullDirectories(t *testing.T) {
 		os.Symlink("full", dir+"/link")); err != nil {
 		t.Fatal(err)
 	}
+
 	before := tree(t, dir)
 	for _, x := range []struct{ id, want, text string }{
 		{"/full", `{"ensure":"absent"}`, "not empty"},
@@ -86,6 +91,7 @@ func TestApplyRefusesOtherFileTypesAndFullDirectories(t *testing.T) {
 			t.Errorf("Apply(%s, %s) = %v, want %q", x.id, x.want, err, x.text)
 		}
 	}
+
 	if tree(t, dir) != before {
 		t.Error("something changed")
 	}
@@ -99,15 +105,19 @@ func TestApplySucceedsAfterFailedCall(t *testing.T) {
 			if fail && o == op && name == "/d" {
 				return boom
 			}
+
 			return nil
 		}})
+
 		if _, err := c.Apply(t.Context(), "/d", json.RawMessage(`{"mode":"1777"}`)); !errors.Is(err, boom) {
 			t.Errorf("%s: Apply = %v", op, err)
 		}
+
 		fail = false
 		if _, err := c.Apply(t.Context(), "/d", json.RawMessage(`{"mode":"1777"}`)); err != nil {
 			t.Errorf("%s: Apply again = %v", op, err)
 		}
+
 		if s, err := c.Read(t.Context(), "/d"); err != nil || s["mode"] != "1777" {
 			t.Errorf("%s: Read = %v, %v", op, s, err)
 		}
@@ -123,17 +133,20 @@ func FuzzApply(f *testing.F) {
 		if err := os.Mkdir(root, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		m, err := sys.New(sys.Options{Root: root, Unprivileged: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer m.Close()
+
 		c := directories.New(m, directories.Options{})
 		if _, err := c.Apply(t.Context(), id, want); err == nil {
 			if d, err := c.Check(t.Context(), id, want); err != nil || !d.Empty() {
 				t.Errorf("Check after Apply(%q, %s) = %v, %v", id, want, d, err)
 			}
 		}
+
 		if left, _ := os.ReadDir(outer); len(left) != 1 {
 			t.Errorf("Apply(%q) made something outside the root: %v", id, left)
 		}

@@ -27,10 +27,12 @@ func (c *Collection) Record(
 	if err := sys.CheckPath(id); err != nil {
 		return o, fmt.Errorf("directory %s: %w", id, err)
 	}
+
 	i, there, err := c.lstat(id)
 	if err == nil && there {
 		o, err = resource.Found(posix.AttrOf(c.sys, i))
 	}
+
 	o.Dir = path.Dir(id)
 	return o, err
 }
@@ -40,6 +42,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Plan{}, err
 	}
+
 	i, there, err := c.lstat(id)
 	switch {
 	case err != nil && there:
@@ -53,34 +56,42 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
 	}
+
 	p := resource.Unchanged()
 	if r.Added || r.Purge {
 		if p, err = c.planRemoval(ctx, id, r); err != nil || p.Effect.Gone() {
 			return p, err
 		}
 	}
+
 	if !r.Exists || (r.Added && r.Package == "") { // data that stays keeps its protection
 		return p, nil
 	}
+
 	var old sys.Attr
 	if err := r.Decode(&old); err != nil {
 		return p, err
 	}
+
 	is := posix.AttrOf(c.sys, i)
 	to := is
 	all := r.PutsBack() // it came back as the parent of something else
 	if all || r.States("owner") {
 		to.UID = old.UID
 	}
+
 	if all || r.States("group") {
 		to.GID = old.GID
 	}
+
 	if all || r.States("mode") {
 		to.Perm = old.Perm
 	}
+
 	if to == is {
 		return p, nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Restored,
 		Detail: strings.Join(posix.Changes(c.sys, is, to), ", "),
@@ -101,6 +112,7 @@ func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan,
 			if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
 				return err
 			}
+
 			return c.sys.Mkdir(id, old)
 		},
 	}, err
@@ -112,27 +124,33 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	if r.Package != "" {
 		owners = append(slices.Clip(owners), dpkg.File{Package: r.Package})
 	}
+
 	for _, o := range owners {
 		if !o.Removed(ctx, r.Change) {
 			return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + o.Package}, nil
 		}
 	}
+
 	users, err := c.sys.Users()
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	for _, u := range users {
 		if u.Home == id && !slices.Contains(r.Change.Unwanted("users"), u.Name) {
 			return resource.InUse("it is the home of user " + u.Name), nil
 		}
 	}
+
 	s := search{Collection: c, Release: r, top: id}
 	if s.packaged, err = c.packages.RemovedPaths(ctx, r); err != nil {
 		return resource.Plan{}, err
 	}
+
 	covered := c.sys.IsMountPoint(id) // its own entries cannot be seen yet
 	if covered {
 		if !r.Change.Effect(ctx, "mounts", id).Gone() {
@@ -141,6 +159,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 	} else if data, err := s.findData(ctx, ""); err != nil || data != "" {
 		return resource.InUse("it contains " + data), err
 	}
+
 	return resource.Plan{
 		Effect: resource.Removed,
 		Do: func(context.Context) error {
@@ -151,6 +170,7 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 					return err
 				}
 			}
+
 			return nil
 		},
 	}, nil
@@ -174,6 +194,7 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	slices.Sort(names)
 	for _, base := range names {
 		rel := path.Join(sub, base)
@@ -182,23 +203,28 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 		if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, gone) {
 			continue
 		}
+
 		i, err := s.sys.Lstat(name)
 		if err != nil {
 			return "", err
 		}
+
 		copied := s.fromSkeleton(ctx, rel, i)
 		if !copied && !s.packaged(name) {
 			return rel, nil
 		}
+
 		if i.Type.IsDir() {
 			if data, err := s.findData(ctx, rel); err != nil || data != "" {
 				return data, err
 			}
 		}
+
 		if copied {
 			s.skeleton = append(s.skeleton, name)
 		}
 	}
+
 	return "", nil
 }
 
@@ -209,15 +235,18 @@ func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool 
 	if from, err := s.sys.Lstat(source); err != nil || from.Type != i.Type || !s.Added || name == source {
 		return false
 	}
+
 	for _, collection := range []string{"files", "directories"} {
 		if slices.Contains(s.Change.Recorded(collection), name) {
 			return slices.Contains(s.Change.Unwanted(collection), name) &&
 				s.Change.Effect(ctx, collection, name) == resource.Restored
 		}
 	}
+
 	if i.Type != 0 {
 		return i.Type.IsDir()
 	}
+
 	is, err := s.sys.Digest(ctx, name)
 	old, sourceErr := s.sys.Digest(ctx, source)
 	return err == nil && sourceErr == nil && is == old

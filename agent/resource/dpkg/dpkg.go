@@ -69,6 +69,7 @@ func (d *Database) Conffile(name string) (File, error) {
 	} else if err != nil {
 		return File{}, err
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if status != d.status {
@@ -76,9 +77,11 @@ func (d *Database) Conffile(name string) (File, error) {
 		if err := pkgmgr.Lines(d.sys, statusFile, statusParser(all)); err != nil {
 			return File{}, err
 		}
+
 		d.status = status
 		d.conffiles = all
 	}
+
 	return d.conffiles[name], nil
 }
 
@@ -88,14 +91,17 @@ func (d *Database) OtherConffile(ctx context.Context, name string) pkgmgr.File {
 	if !strings.HasPrefix(name, "/etc/") || d.sys.Confined() {
 		return pkgmgr.File{}
 	}
+
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	stamp, err := pkgmgr.Stamp(d.sys, append(pkgmgr.RPMFiles(), pkgmgr.PacmanLocal, pkgmgr.ApkInstalled)...)
 	if err == nil && stamp != d.stamp {
 		if d.others, err = pkgmgr.Configuration(ctx, d.sys); err == nil {
 			d.stamp = stamp
 		}
 	}
+
 	return d.others[name]
 }
 
@@ -109,8 +115,10 @@ func statusParser(all map[string]File) func(line string) {
 			if field == "Package" {
 				pkg = strings.TrimSpace(value)
 			}
+
 			return
 		}
+
 		// A flag such as "obsolete" after the digest says that the package no longer has the file.
 		if at := strings.LastIndexByte(line, ' '); field == "Conffiles" && at > 1 && len(line[at+1:]) == 32 {
 			all[line[1:at]] = File{Package: pkg, Path: line[1:at], MD5: line[at+1:], Conffile: true}
@@ -125,6 +133,7 @@ func merged(name string) string {
 			return "/usr" + name
 		}
 	}
+
 	return name
 }
 
@@ -137,6 +146,7 @@ func (d *Database) Owners(ctx context.Context, c resource.Change, name string) (
 	if err != nil {
 		return nil, fmt.Errorf("find its package: %w", err)
 	}
+
 	return all.(map[string][]File)[merged(name)], nil
 }
 
@@ -145,16 +155,19 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 	for _, p := range paths {
 		all[merged(p)] = nil
 	}
+
 	lists, err := d.sys.ReadDir(infoDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	slices.Sort(lists)
 	for _, list := range lists {
 		pkg, ok := strings.CutSuffix(list, ".list")
 		if !ok {
 			continue
 		}
+
 		err := pkgmgr.Lines(d.sys, path.Join(infoDir, list), func(line string) {
 			if others, ok := all[merged(line)]; ok {
 				all[merged(line)] = append(others, File{Package: pkg, Path: line})
@@ -164,6 +177,7 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 			return nil, err
 		}
 	}
+
 	return all, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
 		if others, ok := all[merged(f.Path)]; ok {
 			all[merged(f.Path)] = append(others, File{
@@ -181,16 +195,19 @@ func (d *Database) File(ctx context.Context, c resource.Change, name string) (Fi
 	if f, err := d.Conffile(name); err != nil || f.Conffile {
 		return f, err
 	}
+
 	owners, err := d.Owners(ctx, c, name)
 	if len(owners) == 0 {
 		return File{}, err
 	}
+
 	f := owners[0]
 	err = pkgmgr.Lines(d.sys, path.Join(infoDir, f.Package+".md5sums"), func(line string) {
 		if sum, name, _ := strings.Cut(line, "  "); "/"+name == f.Path {
 			f.MD5 = sum
 		}
 	})
+
 	return f, err
 }
 
@@ -200,33 +217,41 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	if d.sys.Confined() {
 		return resource.ErrUnavailable
 	}
+
 	dir, err := os.MkdirTemp("/var/tmp", "muster-package-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	run := func(argv ...string) (string, error) {
 		r, err := d.sys.Run(ctx, sys.Command{Argv: argv, Dir: dir})
 		if err == nil && r.ExitCode != 0 {
 			err = fmt.Errorf("%s failed: %s", argv[0], apt.ErrorText(r))
 		}
+
 		line, _, _ := strings.Cut(r.Stdout, "\n")
 		return line, err
 	}
+
 	version, err := run("dpkg-query", "-W", `-f=${binary:Package}=${Version}\n`, "--", f.Package)
 	if err != nil {
 		return err
 	}
+
 	if _, err := run("apt-get", "-q", "download", "--", version); err != nil {
 		return err
 	}
+
 	archives, err := d.sys.ReadDir(dir)
 	if err != nil || len(archives) != 1 {
 		return errors.Join(fmt.Errorf("apt-get did not download %s", version), err)
 	}
+
 	if _, err := run("dpkg-deb", "--extract", "./"+archives[0], "tree"); err != nil {
 		return err
 	}
+
 	return use(path.Join(dir, "tree", f.Path))
 }
 
@@ -238,27 +263,33 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 		if len(removed) == 0 || d.sys.Confined() {
 			return paths, nil
 		}
+
 		// It prints no paths for a package that is gone.
 		list, err := d.sys.Run(ctx, sys.Command{
 			Argv:  append([]string{"dpkg-query", "--listfiles", "--"}, removed...),
 			Limit: 16 << 20,
 		})
+
 		for line := range strings.SplitSeq(list.Stdout, "\n") {
 			paths[merged(line)] = true
 		}
+
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return paths, err
 		}
+
 		return paths, pkgmgr.Contents(ctx, d.sys, removed, nil, func(f pkgmgr.File) {
 			if slices.Contains(removed, f.Package) {
 				paths[merged(f.Path)] = true
 			}
 		})
 	})
+
 	return func(name string) bool {
 		if !all.(map[string]bool)[merged(name)] {
 			return false
 		}
+
 		f, err := d.Conffile(name)
 		return err == nil && (!f.Conffile || r.Purge)
 	}, err

@@ -17,6 +17,7 @@ func parse(text string) map[string]File {
 	for line := range strings.SplitSeq(text, "\n") {
 		add(line)
 	}
+
 	return all
 }
 

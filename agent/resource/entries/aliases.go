@@ -45,6 +45,7 @@ func (k hosts) Current(_ context.Context, id string) (string, error) {
 	for i, note := range notes {
 		notes[i], _, _ = parseTaken(note)
 	}
+
 	return strings.Join(canonicalSet(notes, ""), " "), err
 }
 
@@ -64,12 +65,15 @@ func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit
 			}
 		}
 	}
+
 	if err == nil {
 		err = edit()
 	}
+
 	for i := 0; i < len(wanted) && err == nil; i++ {
 		err = k.take(ctx, id, wanted[i])
 	}
+
 	return err
 }
 
@@ -81,22 +85,26 @@ func (k hosts) take(ctx context.Context, id, alias string) error {
 	if err != nil || len(indexes) == 0 {
 		return err
 	}
+
 	err = k.editor.Edit(ctx, takenAliases(id), func(notes []string) []string {
 		for _, i := range slices.Backward(indexes) {
 			if note := fmt.Sprint(alias, " ", i, " ", all[i]); !slices.Contains(notes, note) {
 				notes = append(notes, note)
 			}
 		}
+
 		return notes
 	})
 	if err != nil {
 		return err
 	}
+
 	return k.editor.Edit(ctx, p, func(lines []string) []string {
 		for i, line := range lines {
 			h := parseHostsLine(line, alias)
 			lines[i] = h.format(h.others)
 		}
+
 		return lines
 	})
 }
@@ -112,18 +120,22 @@ func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line s
 	}) {
 		return err
 	}
+
 	if f, err := k.editor.Get(textfile.AllLines(hostsFile)); err != nil || !f.Exists {
 		return err
 	}
+
 	p := textfile.Part{
 		Path:   hostsFile,
 		Select: textfile.Where(func(l string) bool { return l == cmp.Or(rest, line) }),
 		Place:  func(lines []string) (int, string) { return min(index, len(lines)), "" },
 	}
+
 	return k.editor.Edit(ctx, p, func(old []string) []string {
 		if len(old) == 0 && rest != "" {
 			return []string{hostsLine{address: previous.address}.format([]string{alias})}
 		}
+
 		return append([]string{line}, old[min(1, len(old)):]...)
 	})
 }
@@ -135,15 +147,18 @@ func (k hosts) compareAliases(ctx context.Context, id string, wanted []string) (
 	if err = cmp.Or(fileErr, err); err != nil {
 		return "", err
 	}
+
 	for _, alias := range wanted {
 		if indexes := aliasPart(id, alias).Select(all); len(indexes) > 0 {
 			return fmt.Sprintf("another host has the name %s, in %s", alias, nameLines(hostsFile, indexes)), nil
 		}
 	}
+
 	for alias := range strings.FieldsSeq(taken) {
 		if !slices.Contains(wanted, alias) {
 			return "the former alias " + alias + " is not back on its line", nil
 		}
 	}
+
 	return "", nil
 }

@@ -24,6 +24,7 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 			for ; begin <= i; begin++ {
 				indexes = append(indexes, begin)
 			}
+
 			begin = -1
 		default:
 			if begin >= 0 {
@@ -31,6 +32,7 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 				unpaired = append(unpaired, begin)
 				begin = -1
 			}
+
 			if found == name && begins {
 				begin = i
 			} else if found == name {
@@ -39,10 +41,12 @@ func findBlock(lines []string, name string) (indexes, unpaired []int) {
 			}
 		}
 	}
+
 	if begin >= 0 {
 		indexes = append(indexes, begin)
 		unpaired = append(unpaired, begin)
 	}
+
 	return indexes, unpaired
 }
 
@@ -51,6 +55,7 @@ func placeBlock(lines []string, name string, a *collection.Block) int {
 	if own, _ := findBlock(lines, name); len(own) > 0 {
 		return own[0]
 	}
+
 	at := placeLine(lines, &collection.Line{After: a.After, Before: a.Before})
 	for i := at; i < len(lines); i++ {
 		if other, begins := collection.ParseMarker(lines[i]); begins {
@@ -62,6 +67,7 @@ func placeBlock(lines []string, name string, a *collection.Block) int {
 			return around[0]
 		}
 	}
+
 	return at
 }
 
@@ -97,6 +103,7 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 	if err != nil {
 		return resource.Diff{}, nil, err
 	}
+
 	indexes, unpaired := findBlock(all, name)
 	d := textfile.Presence(a.Ensure, len(indexes) > 0)
 	want := a.Lines(name)
@@ -108,17 +115,20 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 	case len(indexes) > 0:
 		d = compareBlock(all[indexes[0]:indexes[len(indexes)-1]+1], want, a.Content)
 	}
+
 	return d, func() error {
 		if len(unpaired) > 0 {
 			return fmt.Errorf(
 				"%w: in %s a marker of the block is alone: add the other one, or remove it with the lines of the block",
 				errAmbiguous, nameLines(p.Path, unpaired))
 		}
+
 		if want != nil {
 			if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
 				return err
 			}
 		}
+
 		// An edit in place would drop empty lines, so all old lines go.
 		return k.editor.Edit(ctx, p, func(old []string) []string { return append(make([]string, len(old)), want...) })
 	}, nil
@@ -138,5 +148,6 @@ func compareBlock(found, want []string, content string) (d resource.Diff) {
 	case !slices.Equal(found, want):
 		d.Add("content", content, textfile.Clip(strings.Join(append(slices.Clone(inner), ""), "\n")))
 	}
+
 	return d
 }

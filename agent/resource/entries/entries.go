@@ -36,9 +36,11 @@ func nameLines(file string, indexes []int) string {
 	for _, i := range indexes {
 		numbers = append(numbers, strconv.Itoa(i+1))
 	}
+
 	if len(numbers) == 1 {
 		return "line " + numbers[0] + " of " + file
 	}
+
 	return "lines " + strings.Join(posix.Abbreviate(numbers), ", ") + " of " + file
 }
 
@@ -47,13 +49,16 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 	if len(command) == 0 {
 		return nil
 	}
+
 	return func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
+
 		// A shorter one would garble the message.
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 {
 			exit.Stderr = strings.ReplaceAll(exit.Stderr, value, "***")
 			return fmt.Errorf("%s %w", command[0], exit)
 		}
+
 		return err
 	}
 }
@@ -63,21 +68,26 @@ func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, creat
 	if create == nil && owner == "" && mode == "" {
 		return nil
 	}
+
 	if f, err := e.Get(*p); err != nil || f.Exists {
 		return err
 	}
+
 	if create != nil && !*create {
 		return fmt.Errorf("%s does not exist, and create is false", p.Path)
 	}
+
 	perm, _ := strconv.ParseUint(mode, 8, 32) // it is valid or empty
 	p.Perm = uint32(perm)
 	if owner == "" {
 		return nil
 	}
+
 	user, found, err := e.Machine.LookupUser(ctx, owner)
 	if err != nil || !found {
 		return cmp.Or(err, fmt.Errorf("the owner %s does not exist: declare it", owner))
 	}
+
 	p.Owner = &user
 	return nil
 }

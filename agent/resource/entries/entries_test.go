@@ -128,6 +128,7 @@ func FuzzFiles(f *testing.F) {
 	for i, c := range all {
 		f.Add(uint8(i), c.after+c.before)
 	}
+
 	f.Fuzz(func(t *testing.T, i uint8, content string) {
 		c := all[int(i)%len(all)]
 		content = "#\n" + content[:min(len(content), 4096)] + "\n#\n"
@@ -215,6 +216,7 @@ func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
 		wg.Go(func() { r.Install(t, "lines", fmt.Sprint(i), fmt.Sprintf(`{"path":"/f","line":"#%d"}`, i)) })
 		wg.Go(func() { r.Install(t, "hosts", "x", fmt.Sprintf(`{"name":"h%d","addresses":["::1"]}`, i)) })
 	}
+
 	wg.Wait()
 	content, readErr := os.ReadFile(r.root + "/f")
 	info, err := os.Stat(r.root + "/f")
@@ -241,6 +243,7 @@ func TestNewKeyDoesNotContinueAnUnfinishedValue(t *testing.T) {
 		r.Refuse(t, "ini", `{"path":"/f","section":"`+section+`","key":"k","value":"2"}`,
 			"line 2 of /f ends with a backslash")
 	}
+
 	r.expect(t, content)
 }
 
@@ -291,21 +294,26 @@ func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
 		return errors.Join(os.WriteFile(r.root+"/g", nil, 0o600), os.Remove(r.root+"/etc/hosts"),
 			os.Symlink("../g", r.root+"/etc/hosts"))
 	})
+
 	m, err := sys.New(sys.Options{
 		Root: r.root,
 		Before: func(_ sys.Op, name string) error {
 			if name == "/f" { // the old link has been followed
 				return relink()
 			}
+
 			return nil
 		},
 	})
+
 	must(t, err)
 	defer m.Close()
+
 	e, err := textfile.NewEditor(m, t.TempDir())
 	must(t, err)
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
+
 	events := 0
 	must(t, resourcetest.Host(New(e)).Get("hosts").(resource.Watcher).Watch(ctx, []string{"db"}, func(string) {
 		must(t, os.WriteFile(r.root+"/g", []byte("#"), 0o600)) // causes the next event
@@ -314,6 +322,7 @@ func TestWatchFollowsLinkThatChangesWhileItBegins(t *testing.T) {
 			stop()
 		}
 	}))
+
 	if events < 3 {
 		t.Errorf("%d events: the new target is not watched", events)
 	}
@@ -327,6 +336,7 @@ func TestBlockWithOneMarkerIsRefusedAndLosesNoOtherLine(t *testing.T) {
 	if _, err := resource.Apply(t.Context(), r.Get("blocks"), "/f#x", []byte(want)); !errors.Is(err, errAmbiguous) {
 		t.Errorf("got %v", err)
 	}
+
 	installed.Release(t)
 	r.expect(t, "a\nx\nb\n")
 }

@@ -28,6 +28,7 @@ func parseHostsLine(line, name string) (h hostsLine) {
 	if commented {
 		h.comment = " #" + comment
 	}
+
 	for i, field := range strings.Fields(line) {
 		switch {
 		case i == 0:
@@ -39,6 +40,7 @@ func parseHostsLine(line, name string) (h hostsLine) {
 			h.others = append(h.others, field)
 		}
 	}
+
 	return h
 }
 
@@ -47,6 +49,7 @@ func (h hostsLine) format(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
+
 	return h.address + "\t" + strings.Join(names, " ") + h.comment
 }
 
@@ -55,6 +58,7 @@ func canonical(text string) string {
 	if address, err := netip.ParseAddr(text); err == nil {
 		return address.String()
 	}
+
 	return strings.ToLower(text)
 }
 
@@ -67,6 +71,7 @@ func canonicalSet(texts []string, except string) []string {
 			set = append(set, text)
 		}
 	}
+
 	slices.Sort(set)
 	return slices.Compact(set)
 }
@@ -79,6 +84,7 @@ func hostsPart(name string) textfile.Part {
 			if h := parseHostsLine(line, name); !h.own() {
 				return h.format(h.others)
 			}
+
 			return ""
 		},
 	}
@@ -97,6 +103,7 @@ func (k hosts) observe(id string) (addresses, aliases []string, err error) {
 			aliases = append(aliases, h.others...)
 		}
 	}
+
 	return canonicalSet(addresses, ""), canonicalSet(aliases, ""), err
 }
 
@@ -118,15 +125,18 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 		if !slices.Equal(addresses, wanted) {
 			d.Add("addresses", a.Addresses, addresses)
 		}
+
 		if a.Aliases != nil && !slices.Equal(aliases, canonicalSet(a.Aliases, id)) {
 			d.Add("aliases", a.Aliases, aliases)
 		}
 	}
+
 	edit := func() error {
 		return k.editor.Edit(ctx, hostsPart(id), func(old []string) []string {
 			return rewriteHosts(old, wanted, append([]string{a.Name}, aliases...))
 		})
 	}
+
 	var exclusive []string
 	switch {
 	case err != nil, a.Ensure == resource.Absent:
@@ -136,6 +146,7 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 		aliases = a.Aliases
 		exclusive = canonicalSet(a.Aliases, id)
 	}
+
 	if err == nil && d.Empty() {
 		var reason string
 		reason, err = k.compareAliases(ctx, id, exclusive)
@@ -143,6 +154,7 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 			d = textfile.Ineffective(reason)
 		}
 	}
+
 	return d, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
 }
 
@@ -160,8 +172,10 @@ func rewriteHosts(old, addresses, names []string) (lines []string) {
 			lines = append(lines, h.format(names))
 		}
 	}
+
 	for _, address := range addresses {
 		lines = append(lines, hostsLine{address: address}.format(names))
 	}
+
 	return lines
 }

@@ -26,6 +26,7 @@ func findKey(all []statement, section, key string) (found []statement, last *sta
 			}
 		}
 	}
+
 	return found, last
 }
 
@@ -33,6 +34,7 @@ func indexesOf(statements []statement) (indexes []int) {
 	for _, s := range statements {
 		indexes = append(indexes, s.indexes...)
 	}
+
 	return indexes
 }
 
@@ -49,14 +51,17 @@ func iniPart(id string) textfile.Part {
 			if _, last := findKey(scanStatements(lines), section, key); last != nil {
 				return last.last() + 1, ""
 			}
+
 			if section != "" {
 				return len(lines), "[" + section + "]"
 			}
+
 			if i := slices.IndexFunc(lines, func(line string) bool {
 				return strings.HasPrefix(strings.TrimSpace(line), "[")
 			}); i >= 0 {
 				return i, ""
 			}
+
 			return len(lines), ""
 		},
 	}
@@ -75,9 +80,11 @@ func separator(lines []string) string {
 			if strings.Contains(line, key+"=") {
 				break
 			}
+
 			return " = "
 		}
 	}
+
 	return "="
 }
 
@@ -104,6 +111,7 @@ func inEffect(found []statement, file, value string) []statement {
 			return found[i+1:]
 		}
 	}
+
 	return found
 }
 
@@ -121,11 +129,13 @@ func checkExtent(file string, all, changed []statement) error {
 				errAmbiguous, nameLines(file, s.indexes))
 		}
 	}
+
 	for _, s := range all {
 		if s.value == "" && s.doubtful > 0 && slices.Contains(indexesOf(changed), s.doubtful) {
 			return checkExtent(file, nil, []statement{s})
 		}
 	}
+
 	return nil
 }
 
@@ -143,14 +153,17 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 			" may be this key in another spelling: state it as the file does, or use lines"
 		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
 	}
+
 	if a.Ensure == resource.Absent {
 		return textfile.Presence(a.Ensure, len(found) > 0), func() error {
 			if err := checkExtent(p.Path, all, found); err != nil {
 				return err
 			}
+
 			return k.editor.Set(ctx, p)
 		}, err
 	}
+
 	current := inEffect(found, p.Path, value)
 	d := textfile.Presence(a.Ensure, len(current) > 0)
 	for _, s := range current {
@@ -158,6 +171,7 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 			d.Add("value", *a.Value, textfile.Clip(s.value))
 		}
 	}
+
 	return d, func() error {
 		switch {
 		case len(found) == 0:
@@ -166,9 +180,11 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 			return fmt.Errorf("%w: %s give the key different values, and each may count: remove all but one, or use lines",
 				errAmbiguous, nameLines(p.Path, indexesOf(current)))
 		}
+
 		if err := checkExtent(p.Path, all, current); err != nil {
 			return err
 		}
+
 		return k.editor.Set(ctx, p, rewriteKey(lines, found, len(found)-len(current), value)...)
 	}, err
 }
@@ -178,12 +194,15 @@ func rewriteKey(lines []string, found []statement, kept int, value string) (rewr
 	for _, i := range indexesOf(found[:kept]) {
 		rewritten = append(rewritten, lines[i])
 	}
+
 	for _, s := range found[kept:] {
 		rewritten = append(append(rewritten, withValue(lines[s.indexes[0]], value)), make([]string, len(s.indexes)-1)...)
 	}
+
 	if kept == len(found) {
 		rewritten = append(rewritten, withValue(lines[found[kept-1].indexes[0]], value))
 	}
+
 	return rewritten
 }
 
@@ -192,6 +211,7 @@ func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lin
 	if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
 		return err
 	}
+
 	all := scanStatements(lines)
 	indent := ""
 	at, heading := p.Place(lines)
@@ -199,13 +219,16 @@ func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lin
 		if s.last() != at-1 || s.key == "" {
 			continue
 		}
+
 		if endsWithBackslash(lines[at-1]) {
 			return fmt.Errorf("%w: line %d of %s ends with a backslash, so a new line would continue it: remove the backslash",
 				errAmbiguous, at, p.Path)
 		}
+
 		if heading == "" {
 			indent = indentation(lines[s.indexes[0]])
 		}
 	}
+
 	return k.editor.Set(ctx, p, indent+a.Key+separator(lines)+value)
 }

@@ -10,6 +10,7 @@ func splitKey(line string) (key, value string) {
 	if isComment(line) {
 		return "", ""
 	}
+
 	key, value, _ = strings.Cut(line, "=")
 	return strings.TrimSpace(key), strings.TrimSpace(value)
 }
@@ -51,6 +52,7 @@ func (s *statement) continuesWith(lines []string, i int, afterBlank bool) bool {
 	case deeper && !afterBlank:
 		s.doubtful = i
 	}
+
 	return false
 }
 
@@ -62,6 +64,7 @@ func (s *statement) isOpen() bool {
 				(strings.HasPrefix(rest, pair) && pair[0] == pair[1] && strings.Count(s.value, pair+pair[:1]) < 2)
 		}
 	}
+
 	return false
 }
 
@@ -75,6 +78,7 @@ func scanStatements(lines []string) (all []statement) {
 			afterBlank = afterBlank || text == ""
 			continue
 		}
+
 		heading, _, closed := strings.Cut(text, "]")
 		if n := len(all) - 1; n >= 0 && all[n].continuesWith(lines, i, afterBlank) {
 			all[n].indexes = append(all[n].indexes, i)
@@ -87,8 +91,10 @@ func scanStatements(lines []string) (all []statement) {
 		} else if key, value := splitKey(line); key != "" {
 			all = append(all, statement{section: section, key: key, value: value, indexes: []int{i}})
 		}
+
 		afterBlank = false
 	}
+
 	return all
 }
 
@@ -104,10 +110,12 @@ func (s *statement) mayBe(section, key string) bool {
 	if s.key == "" || (s.section == section && s.key == key) || !strings.EqualFold(s.section, section) {
 		return false
 	}
+
 	name := strings.TrimPrefix(s.key, "export ")
 	if before, after, found := strings.Cut(name, ":"); found && !strings.Contains(key, ":") &&
 		(s.value == "" || indentation(after) != "") {
 		name = strings.TrimSpace(before)
 	}
+
 	return name == key || (section != "" && foldName(name) == foldName(key))
 }

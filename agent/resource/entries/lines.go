@@ -28,34 +28,41 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 		same:     func(string, string) bool { return true },
 		replaces: func(string) bool { return false },
 	}
+
 	if a.Line != "" {
 		s.stated = []string{a.Line}
 	}
+
 	if a.After+a.Before != "" {
 		s.part.Moves = true
 		s.region = func(lines []string) region {
 			return findRegion(lines, a, func(line string) bool { return s.selects(line, true) })
 		}
 	}
+
 	if pattern, ok := strings.CutPrefix(name, "~"); ok && (a.Match != "" || a.Line == "") { // a name may begin with ~, too
 		match, err := regexp.Compile(pattern)
 		if err != nil {
 			return nil, fmt.Errorf("match: %w", err)
 		}
+
 		s.replaces = match.MatchString
 		s.unique = true
 	}
+
 	if s.region != nil {
 		all, err := k.editor.Lines(textfile.AllLines(file))
 		if err != nil {
 			return nil, err
 		}
+
 		if r := findRegion(all, a, s.replaces); r.block && r.from > 0 {
 			s.block = blockMark + digest(all[r.from-1])
 		} else if r.block {
 			s.block = blockMark
 		}
 	}
+
 	return s, s.load(id)
 }
 
@@ -63,6 +70,7 @@ func placeLine(lines []string, a *collection.Line) int {
 	if a.After == "" && a.Before == "" {
 		return len(lines)
 	}
+
 	found := textfile.Where(regexp.MustCompile(a.After + a.Before).MatchString)(lines) // one is empty, the other valid
 	switch {
 	case len(found) == 0:
@@ -70,6 +78,7 @@ func placeLine(lines []string, a *collection.Line) int {
 	case a.Before != "":
 		return found[0]
 	}
+
 	return found[len(found)-1] + 1
 }
 
@@ -78,6 +87,7 @@ func (k lines) Parts(_ context.Context, id string, a *collection.Line) ([]textfi
 	if err != nil {
 		return nil, err
 	}
+
 	return s.parts(), nil
 }
 
@@ -88,6 +98,7 @@ func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.part.Select = textfile.Where(func(line string) bool { return s.mine[s.digest(line)] })
 	found, err := k.editor.Lines(s.part)
 	return resource.State{"present": len(found) > 0}, err
@@ -98,6 +109,7 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	if err != nil {
 		return resource.Diff{}, nil, err
 	}
+
 	old, d, err := s.compare(func(d *resource.Diff, old []string) {
 		if i := slices.IndexFunc(old, func(line string) bool { return line != a.Line }); i >= 0 {
 			d.Add("line", a.Line, textfile.Clip(old[i]))
@@ -108,31 +120,37 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	if err != nil {
 		return d, nil, err
 	}
+
 	all, err := k.editor.Lines(textfile.AllLines(a.Path))
 	indexes := s.part.Select(all)
 	s.moves = isMisplaced(s, all, indexes)
 	if s.moves && d.Empty() {
 		d = textfile.Ineffective(nameLines(a.Path, indexes) + ": it is on the wrong side of its anchor")
 	}
+
 	return d, func() error {
 		if s.unique && !s.absent && spansBlocks(all, indexes) {
 			return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
 				errAmbiguous, nameLines(a.Path, indexes))
 		}
+
 		if i := findUnintendedBlock(all, a); i >= 0 && len(indexes) == 0 && !s.absent {
 			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: "+
 				"state an anchor that matches with before or after",
 				errAmbiguous, nameLines(a.Path, []int{i}))
 		}
+
 		if at := placeLine(all, a); len(indexes) == 0 && !s.absent && at > 0 &&
 			endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
 			return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: state another anchor, "+
 				"or indent the line if you mean that",
 				errAmbiguous, nameLines(a.Path, []int{at - 1}))
 		}
+
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
 			return err
 		}
+
 		return s.apply(ctx, old)
 	}, err
 }
@@ -145,10 +163,12 @@ func isMisplaced(s *set, all []string, indexes []int) bool {
 	if s.region == nil || s.absent || len(indexes) == 0 {
 		return false
 	}
+
 	var old []string
 	for _, i := range indexes {
 		old = append(old, all[i])
 	}
+
 	r := s.region(all)
 	kept := s.rewrite(old)
 	for n, i := range indexes {
@@ -156,5 +176,6 @@ func isMisplaced(s *set, all []string, indexes []int) bool {
 			return false
 		}
 	}
+
 	return true
 }

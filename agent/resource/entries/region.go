@@ -34,6 +34,7 @@ func findRegion(lines []string, a *collection.Line, replaced func(line string) b
 	if pattern.MatchString(a.Line) {
 		return r
 	}
+
 	for i, line := range lines {
 		switch isAnchor := pattern.MatchString(line) && !replaced(line); {
 		case isAnchor && a.Before != "":
@@ -46,6 +47,7 @@ func findRegion(lines []string, a *collection.Line, replaced func(line string) b
 			r.to = i
 		}
 	}
+
 	return r
 }
 
@@ -54,11 +56,13 @@ func spansBlocks(lines []string, indexes []int) bool {
 	if !slices.ContainsFunc(indexes, func(i int) bool { return !isComment(lines[i]) }) {
 		return false
 	}
+
 	for n, i := range indexes[1:] {
 		if slices.ContainsFunc(lines[indexes[n]+1:i], blockStart.MatchString) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -69,17 +73,21 @@ func findUnintendedBlock(lines []string, a *collection.Line) int {
 	if isComment(a.Line) || blockStart.MatchString(a.Line) || placeLine(lines, a) < len(lines) {
 		return -1
 	}
+
 	for i, line := range slices.Backward(lines) {
 		if !blockStart.MatchString(line) {
 			continue
 		}
+
 		words := strings.Fields(strings.ToLower(line))
 		condition := words[0] == "match" && !slices.Equal(words, []string{"match", "all"})
 		if (a.After == "" && condition && indentation(a.Line) == "") ||
 			(a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)) {
 			return i
 		}
+
 		break
 	}
+
 	return -1
 }

@@ -64,6 +64,7 @@ func (s *set) load(id string) error {
 			elsewhere[owner] = s.block != "" && sum != s.block
 		}
 	}
+
 	for _, claim := range all {
 		if owner, sum, _ := strings.Cut(claim, " "); strings.HasPrefix(claim, s.owner) {
 			s.mine[sum] = true
@@ -71,9 +72,11 @@ func (s *set) load(id string) error {
 			s.shared[sum] = true
 		}
 	}
+
 	for i, line := range s.stated {
 		s.index[s.digest(line)] = i
 	}
+
 	s.part.Select = s.where(func(line string) bool { return s.selects(line, true) })
 	return err
 }
@@ -85,6 +88,7 @@ func (s *set) where(selected func(line string) bool) func([]string) []int {
 		if s.region == nil {
 			return indexes
 		}
+
 		r := s.region(lines)
 		return slices.DeleteFunc(indexes, func(i int) bool { return r.block && !r.contains(i) })
 	}
@@ -111,6 +115,7 @@ func (s *set) missing(old []string) []string {
 	for _, line := range old {
 		found[s.identity(line)] = true
 	}
+
 	return slices.DeleteFunc(slices.Clone(s.stated), func(line string) bool { return found[s.identity(line)] })
 }
 
@@ -119,6 +124,7 @@ func (s *set) rewrite(old []string) (lines []string) {
 	if s.absent {
 		return nil
 	}
+
 	missing := s.missing(old)
 	seen := map[int]bool{}
 	for _, line := range old {
@@ -132,13 +138,16 @@ func (s *set) rewrite(old []string) (lines []string) {
 		case !s.same(s.stated[i], line):
 			line = s.stated[i]
 		}
+
 		seen[i] = seen[i] || stated
 		lines = append(lines, line)
 	}
+
 	if i := slices.IndexFunc(lines, func(line string) bool { return line != "" }); s.moves && i >= 0 {
 		missing = append(missing, lines[i])
 		lines[i] = ""
 	}
+
 	return append(lines, missing...)
 }
 
@@ -155,6 +164,7 @@ func (s *set) compare(differs func(d *resource.Diff, old []string)) (old []strin
 	case len(old) == 0 || slices.ContainsFunc(s.stated, unclaimed):
 		d = textfile.Presence(resource.Present, false)
 	}
+
 	return old, d, err
 }
 
@@ -175,24 +185,29 @@ func (s *set) apply(ctx context.Context, old []string) error {
 			added = append(added, s.owner+foundMark+sum)
 		}
 	}
+
 	if s.mine[s.block] {
 		claims = append(claims, s.owner+s.block)
 	} else if s.block != "" {
 		added = append(added, s.owner+s.block)
 	}
+
 	if len(added) > 0 {
 		if err := s.editor.Edit(ctx, s.claims, func(old []string) []string { return append(old, added...) }); err != nil {
 			return err
 		}
 	}
+
 	err := s.editor.Edit(ctx, s.part, s.rewrite)
 	if _, refused := errors.AsType[*resource.ExitError](err); refused {
 		return errors.Join(err, s.editor.Edit(ctx, s.claims, func(all []string) []string {
 			return all[:min(len(s.mine), len(all))]
 		}))
 	}
+
 	if err != nil || len(claims) == len(s.mine) {
 		return err
 	}
+
 	return s.editor.Set(ctx, s.claims, append(claims, added...)...)
 }

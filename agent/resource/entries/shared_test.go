@@ -18,6 +18,7 @@ func TestEditWaitsForTheProgramThatWritesTheFile(t *testing.T) {
 			_, err := r.Get("hosts").Apply(t.Context(), "db", []byte(`{"name":"db","addresses":["::2"]}`))
 			done <- err
 		}()
+
 		synctest.Wait()
 		_, err = f.WriteString("last\n")
 		must(t, err, f.Close(), <-done)

@@ -30,10 +30,12 @@ func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessag
 	if err := collection.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
 		return err
 	}
+
 	_, apply, err := c.kind.Plan(ctx, id, &a)
 	if err != nil {
 		return err
 	}
+
 	return apply()
 }
 
@@ -46,6 +48,7 @@ func (k sshKeys) triggers(id string) []string {
 			return []string{"/etc/passwd", path.Clean(user.Home), path.Join(user.Home, ".ssh")}
 		}
 	}
+
 	return []string{"/etc/passwd"}
 }
 
@@ -56,6 +59,7 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 	if err != nil || !found || !path.IsAbs(user.Home) {
 		return nil, err
 	}
+
 	s := &set{
 		editor:   k.editor,
 		absent:   a.Ensure == resource.Absent,
@@ -77,10 +81,12 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 			return !named && line != "" && line[0] != '#'
 		},
 	}
+
 	s.part.Identity = s.identity
 	for _, line := range a.Keys {
 		s.stated = append(s.stated, strings.TrimSpace(line))
 	}
+
 	return s, s.load(id)
 }
 
@@ -90,6 +96,7 @@ func sameKey(stated, line string) bool {
 	if wanted.Comment == "" {
 		found.Comment = ""
 	}
+
 	return wanted == found
 }
 
@@ -103,10 +110,12 @@ func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([
 	if err != nil {
 		return nil, err
 	}
+
 	if s == nil { // the user is gone, but its claims must not outlive the resource
 		s = &set{editor: k.editor, part: textfile.Part{Path: "missing", Private: true}}
 		err = s.load(id)
 	}
+
 	return s.parts(), err
 }
 
@@ -115,6 +124,7 @@ func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
 	if err != nil || s == nil {
 		return resource.State{"present": false}, err
 	}
+
 	found, err := k.editor.Lines(s.part)
 	return resource.State{"present": len(found) > 0}, err
 }
@@ -126,28 +136,33 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 			return fmt.Errorf("user %s does not exist or has no home: declare it", a.User)
 		}, err
 	}
+
 	old, d, err := s.compare(func(d *resource.Diff, old []string) { d.Add("keys", a.Keys, reportedKeys(old)) })
 	var modes map[string]uint32
 	var obstacle error
 	if err == nil && !s.absent {
 		modes, obstacle, err = k.checkAccess(s.part.Path, s.part.Owner)
 	}
+
 	if d.Empty() && obstacle != nil {
 		d = textfile.Ineffective(obstacle.Error())
 	} else if d.Empty() && len(modes) > 0 {
 		d = textfile.Ineffective("sshd ignores " + s.part.Path + " while others may write to it, its directory or the home")
 	}
+
 	return d, func() error {
 		for name, perm := range modes {
 			if err := k.editor.Machine.Chmod(name, perm); err != nil {
 				return err
 			}
 		}
+
 		if len(old) == 0 {
 			if err := k.createDirectory(s.part.Owner); err != nil {
 				return err
 			}
 		}
+
 		return cmp.Or(s.apply(ctx, old), obstacle)
 	}, err
 }
@@ -164,14 +179,17 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, nil, err
 		}
+
 		if err != nil || info.Type == fs.ModeSymlink || name == "/" {
 			continue
 		}
+
 		other := int(info.UID) != user.UID && !k.editor.Machine.Unprivileged()
 		if other && (info.UID != 0 || info.Perm&0o055 == 0) {
 			obstacle = fmt.Errorf("sshd ignores %s because of the owner of %s: review it, and use chown %s",
 				file, name, user.Name)
 		}
+
 		switch {
 		case info.Perm&0o022 == 0:
 		case name == home && (other || info.Perm&0o1000 != 0):
@@ -180,6 +198,7 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 			modes[name] = info.Perm &^ 0o022
 		}
 	}
+
 	return modes, obstacle, nil
 }
 
@@ -189,6 +208,7 @@ func (k sshKeys) createDirectory(user *sys.User) error {
 		attr.UID = -1
 		attr.GID = -1
 	}
+
 	err := k.editor.Machine.Mkdir(path.Join(user.Home, ".ssh"), attr)
 	switch {
 	case errors.Is(err, fs.ErrExist):
@@ -196,5 +216,6 @@ func (k sshKeys) createDirectory(user *sys.User) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("the home of %s is missing; state createHome for the user: %w", user.Name, err)
 	}
+
 	return err
 }

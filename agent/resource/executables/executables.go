@@ -71,10 +71,12 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("executable: %w", err)
 	}
+
 	_, err := c.sys.Lstat(id)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("executable %s: %w", id, err)
 	}
+
 	return resource.State{"present": err == nil, "path": id}, nil
 }
 
@@ -96,6 +98,7 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 	if err != nil {
 		return out, fmt.Errorf("executable %s: %w", id, err)
 	}
+
 	return out, nil
 }
 
@@ -104,10 +107,12 @@ func (c *Collection) act(ctx context.Context, id string, a resource.Action) (res
 	if err != nil {
 		return resource.Output{}, err
 	}
+
 	cmd, err := c.command(ctx, args)
 	if err != nil {
 		return resource.Output{}, err
 	}
+
 	cmd.Verify = true
 	cmd.Digest = a.Digest
 	return c.run(ctx, cmd, args)
@@ -119,6 +124,7 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 	if err != nil {
 		return resource.Output{}, err
 	}
+
 	cmd.Argv = []string{"sh", "-e", sys.ScriptPath}
 	cmd.Script = script
 	return c.run(ctx, cmd, args)
@@ -132,6 +138,7 @@ func (c *Collection) Stream(
 	if err != nil {
 		return sys.Result{}, err
 	}
+
 	cmd.Script = script
 	cmd.Live = live
 	return c.sys.Run(ctx, cmd)
@@ -145,21 +152,26 @@ func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resou
 			fmt.Errorf("it ran longer than its timeout of %v: %w", limit, context.DeadlineExceeded))
 		defer cancel()
 	}
+
 	r, err := c.sys.Run(ctx, cmd)
 	out := resource.Output{ExitCode: r.ExitCode, Stdout: r.Stdout, Stderr: r.Stderr, Truncated: r.Truncated}
 	if err != nil {
 		return out, err
 	}
+
 	if r.ExitCode != 0 {
 		tail := r.Stderr
 		if len(tail) > stderrTail {
 			tail = strings.ToValidUTF8(tail[len(tail)-stderrTail:], "")
 		}
+
 		if r.Advice != "" {
 			tail = r.Advice + "\n" + tail
 		}
+
 		return out, &resource.ExitError{Code: r.ExitCode, Stderr: tail}
 	}
+
 	return out, nil
 }
 
@@ -168,31 +180,38 @@ func parse(id string, a resource.Action) (Args, error) {
 	if a.Verb != Run {
 		return args, fmt.Errorf("the action %q is not known; an executable knows %q", a.Verb, Run)
 	}
+
 	if err := resource.Decode(a.Args, &args); err != nil {
 		return args, fmt.Errorf("arguments of %q: %w", Run, err)
 	}
+
 	if len(args.Argv) == 0 {
 		args.Argv = []string{id}
 	}
+
 	for _, word := range args.Argv {
 		if strings.ContainsRune(word, 0) {
 			return args, errors.New("argv contains a NUL character")
 		}
 	}
+
 	if args.Cwd != "" && args.Cwd != "/" {
 		if err := sys.CheckPath(args.Cwd); err != nil {
 			return args, fmt.Errorf("cwd: %w", err)
 		}
 	}
+
 	// One day; converting to a Duration must not overflow.
 	if args.Timeout < 0 || args.Timeout > 86400 {
 		return args, fmt.Errorf("timeout %v: it must be between 0 and 86400 seconds", args.Timeout)
 	}
+
 	for name, value := range args.Env {
 		if name == "" || strings.ContainsAny(name, "=\x00") || strings.ContainsRune(value, 0) {
 			return args, fmt.Errorf("env: %q cannot be the name of a variable, or its value holds a NUL character", name)
 		}
 	}
+
 	return args, nil
 }
 
@@ -203,24 +222,30 @@ func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error
 		if err != nil {
 			return cmd, err
 		}
+
 		if !ok || user.GID < 0 {
 			return cmd, fmt.Errorf("user %q does not exist on this machine; create it first or change user", args.User)
 		}
+
 		if user.UID != os.Geteuid() {
 			if os.Geteuid() != 0 {
 				return cmd, fmt.Errorf("the agent does not run as root and cannot run a program as %q", args.User)
 			}
+
 			if cmd.As, err = c.credential(user); err != nil {
 				return cmd, err
 			}
 		}
+
 		cmd.Env = append(cmd.Env, "HOME="+user.Home, "USER="+user.Name, "LOGNAME="+user.Name)
 	} else if os.Geteuid() == 0 {
 		cmd.Env = append(cmd.Env, "HOME=/root")
 	}
+
 	for name, value := range args.Env {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}
+
 	return cmd, nil
 }
 
@@ -229,12 +254,14 @@ func (c *Collection) credential(user sys.User) (*sys.Credential, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cred := &sys.Credential{UID: uint32(user.UID), GID: uint32(user.GID), Groups: []uint32{uint32(user.GID)}}
 	for _, g := range groups {
 		if slices.Contains(g.Members, user.Name) && g.GID != user.GID {
 			cred.Groups = append(cred.Groups, uint32(g.GID))
 		}
 	}
+
 	return cred, nil
 }
 

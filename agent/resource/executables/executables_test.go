@@ -25,14 +25,17 @@ func collection(t *testing.T, script string) (*executables.Collection, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := errors.Join(os.Chmod(dir, 0o755), os.MkdirAll(dir+"/srv", 0o755),
 		os.WriteFile(dir+"/srv/run.sh", []byte("#!/bin/sh\n"+script), 0o755)); err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := sys.New(sys.Options{Root: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { m.Close() })
 	return executables.New(m, executables.Options{}), dir
 }
@@ -48,9 +51,11 @@ func TestRunBelowRoot(t *testing.T) {
 	if want := dir + "\n" + dir + "/srv/run.sh a;b $HOME hello\n"; err != nil || out.Stdout != want || out.ExitCode != 0 {
 		t.Errorf("Act = %+v, %v, want %q", out, err, want)
 	}
+
 	if out, err = run(t, c, `{"cwd":"/srv"}`); err != nil || !strings.HasPrefix(out.Stdout, dir+"/srv\n") {
 		t.Errorf("without argv the id is run: %+v, %v", out, err)
 	}
+
 	if _, err := os.Stat(dir + "/srv/ran"); err != nil {
 		t.Error(err)
 	}
@@ -64,6 +69,7 @@ func TestNonZeroExitReturnsExitErrorAndOutput(t *testing.T) {
 		!strings.HasSuffix(exit.Stderr, "last words\n") || len(exit.Stderr) > 2048 {
 		t.Errorf("error = %v", err)
 	}
+
 	if out.ExitCode != 3 || out.Stdout != "out\n" || !strings.HasPrefix(out.Stderr, "1\n") {
 		t.Errorf("Output = %+v", out)
 	}
@@ -79,12 +85,15 @@ func TestTimeout(t *testing.T) {
 			!strings.Contains(err.Error(), "longer than its timeout of "+limit.String()) {
 			t.Errorf("error = %v", err)
 		}
+
 		if elapsed := time.Since(start); elapsed > limit+time.Minute {
 			t.Errorf("a timeout of %s ended it after %s", limit, elapsed)
 		}
+
 		if out.Stdout == "begun\n" {
 			return
 		}
+
 		if limit > 10*time.Second {
 			t.Fatalf("Output = %+v, %v", out, err)
 		}
@@ -111,13 +120,16 @@ func TestInvalidArgumentsAreRefused(t *testing.T) {
 			t.Errorf("Act(%s) = %v, want %q", args, err, text)
 		}
 	}
+
 	if _, err := c.Act(t.Context(), "/srv/run.sh", resource.Action{Verb: "start"}); err == nil ||
 		!strings.Contains(err.Error(), `knows "run"`) {
 		t.Errorf("Act(start) = %v", err)
 	}
+
 	if _, err := os.Stat(dir + "/ran"); err == nil {
 		t.Error("it ran")
 	}
+
 	for _, f := range []func(context.Context, string, json.RawMessage) (resource.Diff, error){c.Check, c.Apply} {
 		if _, err := f(t.Context(), "/srv/run.sh", nil); err == nil || !strings.Contains(err.Error(), "can only be run") {
 			t.Errorf("Check or Apply = %v", err)
@@ -131,9 +143,11 @@ func TestDoneReturnsErrOutcomeUnknown(t *testing.T) {
 		1); !errors.Is(err, resource.ErrOutcomeUnknown) {
 		t.Errorf("Done = %v", err)
 	}
+
 	if s, err := c.Read(t.Context(), "/srv/run.sh"); err != nil || s["present"] != true {
 		t.Errorf("Read = %v, %v", s, err)
 	}
+
 	if s, err := c.Read(t.Context(), "/srv/none"); err != nil || s["present"] != false {
 		t.Errorf("Read = %v, %v", s, err)
 	}
@@ -155,10 +169,12 @@ func FuzzArgs(f *testing.F) {
 		if err != nil || len(strings.TrimSpace(string(args))) == 0 {
 			return
 		}
+
 		var given map[string]any
 		if err := json.Unmarshal(args, &given); err != nil {
 			t.Fatalf("accepted %q, which is not an object", args)
 		}
+
 		for key := range given {
 			if !slices.Contains([]string{"argv", "cwd", "env", "user", "timeout"}, key) {
 				t.Errorf("accepted the argument %q", key)

@@ -20,12 +20,15 @@ func TestRunAsOtherUser(t *testing.T) {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("in CI this may not be skipped: it needs root")
 		}
+
 		t.Skip("it needs root")
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := executables.New(m, executables.Options{})
 	out, err := c.Act(t.Context(), "id", resource.Action{
 		Verb: "run",
@@ -40,13 +43,16 @@ func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root to mount a file system")
 	}
+
 	c, dir := collection(t, "")
 	if err := os.Mkdir(dir+"/noexec", 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := unix.Mount("tmpfs", dir+"/noexec", "tmpfs", unix.MS_NOEXEC, "size=64k"); err != nil {
 		t.Fatal(err)
 	}
+
 	defer unix.Unmount(dir+"/noexec", unix.MNT_DETACH) //nolint:errcheck // the directory of the test goes away
 	for _, s := range []struct{ path, text, advice string }{
 		{"/srv/crlf", "#!/bin/sh\r\necho a\r\n", "save it with LF only"},
@@ -61,6 +67,7 @@ func TestScriptThatCannotStartSaysWhatToDo(t *testing.T) {
 		if err := os.WriteFile(dir+s.path, []byte(s.text), 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		_, err := c.Act(t.Context(), s.path, resource.Action{Verb: "run"})
 		if err == nil || !strings.Contains(err.Error(), s.advice) {
 			t.Errorf("%s: %v, want %q", s.path, err, s.advice)

@@ -20,28 +20,35 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Part{}, fmt.Errorf("%w: %w", resource.ErrInvalidName, err)
 	}
+
 	f, real, err := c.sys.OpenContent(id)
 	if err != nil {
 		return resource.Part{}, err
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	if c.isPrivate(real) {
 		return resource.Part{}, fmt.Errorf("%w: %s", resource.ErrPrivate, id)
 	}
+
 	info, err := f.Stat()
 	if err != nil {
 		return resource.Part{}, err
 	}
+
 	p := resource.Part{Size: info.Size()}
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		p.Tag = fmt.Sprintf("%x-%x", st.Dev, st.Ino)
 	}
+
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = f.SetReadDeadline(deadline) // some files of /proc block; others ignore the deadline
 	}
+
 	if _, err := f.Seek(offset, io.SeekStart); err != nil {
 		return resource.Part{}, err
 	}
+
 	buf := make([]byte, limit)
 	n, err := io.ReadFull(f, buf)
 	switch {
@@ -52,6 +59,7 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 	default:
 		p.End = p.Size > 0 && offset+int64(n) >= p.Size
 	}
+
 	p.Data = buf[:n]
 	return p, nil
 }
@@ -64,14 +72,17 @@ func (c *Collection) isPrivate(real string) bool {
 			return true
 		}
 	}
+
 	for _, dir := range c.privateDirs {
 		if at, err := filepath.EvalSymlinks(dir); err == nil {
 			dir = at
 		}
+
 		if rel, err := filepath.Rel(dir, real); err == nil && rel != ".." &&
 			!strings.HasPrefix(rel, ".."+string(os.PathSeparator)) {
 			return true
 		}
 	}
+
 	return false
 }

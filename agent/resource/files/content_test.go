@@ -27,10 +27,12 @@ func readAll(t *testing.T, c *files.Collection, id string, limit int) ([]byte, e
 		if err != nil {
 			return out, err
 		}
+
 		out = append(out, p.Data...)
 		if p.End {
 			return out, nil
 		}
+
 		if len(p.Data) == 0 {
 			t.Fatalf("%s: an empty part that is not the end", id)
 		}
@@ -44,16 +46,19 @@ func TestReadContent(t *testing.T) {
 		if err := os.Chmod(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		o := sys.Options{}
 		at := dir
 		if root {
 			o.Root = dir
 			at = ""
 		}
+
 		m, err := sys.New(o)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { m.Close() }) //nolint:errcheck // a test's
 		c := files.New(m, files.Options{Private: []string{filepath.Join(dir, "state")}})
 		text := bytes.Repeat([]byte("0123456789"), 100)
@@ -63,10 +68,12 @@ func TestReadContent(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		if err := errors.Join(os.Mkdir(filepath.Join(dir, "state"), 0o700), os.Symlink("text", filepath.Join(dir, "link")),
 			os.Symlink("state/keys", filepath.Join(dir, "sly")), syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600)); err != nil {
 			t.Fatal(err)
 		}
+
 		put("text", text)
 		put("empty", nil)
 		put("state/keys", []byte("seed"))
@@ -77,6 +84,7 @@ func TestReadContent(t *testing.T) {
 				}
 			}
 		}
+
 		for name, want := range map[string]error{
 			"/none":       fs.ErrNotExist,
 			"/state/keys": resource.ErrPrivate,
@@ -94,18 +102,22 @@ func TestReadContent(t *testing.T) {
 				t.Errorf("root %t: %q; want %q", root, err, text)
 			}
 		}
+
 		if _, err := c.ReadContent(t.Context(), "etc/passwd", 0, 10); !errors.Is(err, resource.ErrInvalidName) {
 			t.Errorf("a path that is not absolute: %v", err)
 		}
+
 		// A replaced file has a new tag.
 		before, err := c.ReadContent(t.Context(), at+"/text", 0, 10)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		put("new", text)
 		if err := os.Rename(filepath.Join(dir, "new"), filepath.Join(dir, "text")); err != nil {
 			t.Fatal(err)
 		}
+
 		if after, err := c.ReadContent(t.Context(), at+"/text", 10, 10); err != nil || after.Tag == before.Tag {
 			t.Errorf("tags %q and %q, %v", before.Tag, after.Tag, err)
 		}
@@ -118,14 +130,17 @@ func TestReadContentOfProc(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := files.New(m, files.Options{})
 	if b, err := readAll(t, c, "/proc/meminfo", 50); err != nil || !strings.HasPrefix(string(b), "MemTotal:") {
 		t.Errorf("%.40q, %v", b, err)
 	}
+
 	sly := filepath.Join(t.TempDir(), "sly")
 	if err := os.Symlink("/proc/self", sly); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, name := range []string{
 		"/proc/self/environ",
 		"/proc/" + strconv.Itoa(os.Getpid()) + "/environ",
@@ -137,6 +152,7 @@ func TestReadContentOfProc(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, p.Data, err)
 		}
 	}
+
 	if _, err := c.ReadContent(t.Context(), "/dev/null", 0, 10); !errors.Is(err, sys.ErrNotRegular) {
 		t.Errorf("a device: %v", err)
 	}

@@ -102,30 +102,38 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return w, nil, err
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, nil, err
 	}
+
 	ensure, err := resource.Ensure(w.Ensure, resource.Present, resource.Absent)
 	if err != nil {
 		return w, nil, err
 	}
+
 	w.Ensure = ensure
 	if (w.Content != nil && w.ContentBase64 != nil) || (w.Digest != "" && (w.Content != nil || w.ContentBase64 != nil)) {
 		return w, nil, errors.New("the content is stated twice; state one of content, contentBase64 and digest")
 	}
+
 	if w.Content != nil {
 		return w, []byte(*w.Content), nil
 	}
+
 	if w.ContentBase64 == nil {
 		return w, nil, nil
 	}
+
 	content, err := base64.StdEncoding.DecodeString(*w.ContentBase64)
 	if err != nil {
 		return w, nil, fmt.Errorf("contentBase64 is not base64: %w", err)
 	}
+
 	if content == nil {
 		content = []byte{}
 	}
+
 	return w, content, nil
 }
 
@@ -134,23 +142,28 @@ func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	if w.Ensure == resource.Absent {
 		return wanted{absent: true}, nil
 	}
+
 	stated, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	if w.KeepContent {
 		if _, there, err := c.lstat(id); err != nil || there {
 			return wanted{stated: stated}, err
 		}
 	}
+
 	out := wanted{content: content, digest: w.Digest, stated: stated, validator: w.Validate}
 	if content != nil {
 		sum := sha256.Sum256(content)
 		out.digest = hex.EncodeToString(sum[:])
 	}
+
 	return out, nil
 }
 
@@ -167,6 +180,7 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 	case i.Type != 0 && i.Type != fs.ModeSymlink:
 		return i, true, fmt.Errorf("file %s: a device, pipe or socket is in its place; remove it or change the path", id)
 	}
+
 	return i, true, nil
 }
 
@@ -175,18 +189,22 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("file: %w", err)
 	}
+
 	i, there, err := c.lstat(id)
 	if err != nil {
 		return nil, err
 	}
+
 	if !there {
 		return resource.State{"present": false, "path": id}, nil
 	}
+
 	state := posix.Describe(c.sys, id, i)
 	if i.Type == fs.ModeSymlink {
 		state["type"] = "link"
 		return state, nil
 	}
+
 	digest, err := c.sys.Digest(ctx, id)
 	switch {
 	case err == nil:
@@ -194,6 +212,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	case !errors.Is(err, sys.ErrTooLarge):
 		return nil, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	return state, nil
 }
 
@@ -203,6 +222,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, _, err := c.compare(ctx, id, w)
 	return d, err
 }
@@ -218,20 +238,25 @@ func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource
 			return d, i, nil
 		}
 	}
+
 	i, there, err := c.lstat(id)
 	if err != nil {
 		return d, i, err
 	}
+
 	if w.absent || !there {
 		if w.absent == there {
 			d.Add("present", !w.absent, there)
 		}
+
 		return d, i, nil
 	}
+
 	if i.Type == fs.ModeSymlink {
 		d.Add("type", "file", "link")
 		return d, i, nil
 	}
+
 	w.stated.Compare(c.sys, i, &d)
 	if w.digest != "" {
 		have := ""
@@ -242,10 +267,12 @@ func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource
 		} else if err != nil {
 			return d, i, fmt.Errorf("file %s: %w", id, err)
 		}
+
 		if have != w.digest {
 			d.Add("content", "sha256:"+w.digest, "sha256:"+have)
 		}
 	}
+
 	return d, i, nil
 }
 
@@ -256,16 +283,20 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, i, err := c.compare(ctx, id, w)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	if err := ctx.Err(); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	if err := c.change(ctx, id, w, d, i); err != nil {
 		return resource.Diff{}, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -274,8 +305,10 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 		if err := c.sys.Remove(id); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
+
 		return nil
 	}
+
 	_, create := d.Expected["present"]
 	_, link := d.Expected["type"]
 	_, rewrite := d.Expected["content"]
@@ -283,38 +316,47 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 		if c.contents == nil {
 			return errors.New("its content is stated by digest only")
 		}
+
 		var err error
 		if w.content, err = c.contents(w.digest); err != nil {
 			return err
 		}
 	}
+
 	if link && w.content == nil {
 		return errors.New("a link is in its place and no content is stated; state the content or remove the link")
 	}
+
 	if (create || link || rewrite) && len(w.validator) > 0 && c.validate != nil {
 		if err := c.validate(ctx, w.validator, id, w.content); err != nil {
 			return fmt.Errorf("it was not changed: %w", err)
 		}
 	}
+
 	switch {
 	case create:
 		if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
 			return fmt.Errorf("make the directories above: %w", err)
 		}
+
 		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
 	case link:
 		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
 	}
+
 	a := c.inherited(id, w.stated, i)
+
 	// A user who loses a file may still have it open, or have given it an access control list.
 	if taken := i.UID != 0 && a.UID >= 0 && a.UID != int(i.UID); rewrite || (taken && w.content != nil) {
 		return c.sys.WriteFile(id, w.content, a)
 	}
+
 	w.stated.Perm = &a.Perm
 	err := w.stated.Set(c.sys, id, i)
 	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // a new file is safe
 		return c.sys.WriteFile(id, w.content, a)
 	}
+
 	return err
 }
 
@@ -325,6 +367,7 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 	if c.sys.Unprivileged() {
 		return a
 	}
+
 	if i.UID != 0 && a.UID != int(i.UID) {
 		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
 		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && a.UID == 0) { // the user may have put the file there
@@ -332,15 +375,19 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 			if a.UID < 0 {
 				a.UID = os.Geteuid()
 			}
+
 			return a
 		}
 	}
+
 	if a.UID < 0 {
 		a.UID = int(i.UID)
 	}
+
 	if a.GID < 0 {
 		a.GID = int(i.GID)
 	}
+
 	switch {
 	case stated.Perm != nil || i.UID == 0:
 	case a.UID == 0:
@@ -348,6 +395,7 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 	case a.UID != int(i.UID) || a.GID != int(i.GID):
 		a.Perm &= 0o777
 	}
+
 	return a
 }
 

@@ -30,6 +30,7 @@ func collection(t *testing.T, o sys.Options) (*files.Collection, string) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { m.Close() })
 	return files.New(m, files.Options{}), o.Root
 }
@@ -42,16 +43,19 @@ func tree(t *testing.T, dir string) string {
 		if err != nil {
 			return err
 		}
+
 		var st syscall.Stat_t
 		if err := syscall.Lstat(path, &st); err != nil {
 			return err
 		}
+
 		fmt.Fprintln(&b, path, st.Ino, st.Mode, st.Uid, st.Gid, st.Size, st.Ctim, st.Mtim)
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b.String()
 }
 
@@ -84,6 +88,7 @@ func apply(t *testing.T, c *files.Collection, id, want string) resource.Diff {
 	if err != nil {
 		t.Fatalf("Apply(%s): %v", want, err)
 	}
+
 	return d
 }
 
@@ -92,11 +97,13 @@ func TestDiffShowsDigestNotContent(t *testing.T) {
 	if err := os.WriteFile(dir+"/f", []byte("old secret"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	d := apply(t, c, "/f", `{"content":"new secret"}`)
 	text, _ := json.Marshal(d)
 	if strings.Contains(string(text), "secret") || !strings.HasPrefix(d.Expected["content"].(string), "sha256:") {
 		t.Errorf("Diff = %s", text)
 	}
+
 	if s, _ := os.Stat(dir + "/f"); s.Mode().Perm() != 0o600 {
 		t.Errorf("the mode was not stated, and changed to %v", s.Mode())
 	}
@@ -109,24 +116,30 @@ func TestBinaryAndEmptyContent(t *testing.T) {
 	if got, _ := os.ReadFile(dir + "/b"); string(got) != string(blob) {
 		t.Errorf("content = %v", got)
 	}
+
 	for _, want := range []string{`{"content":""}`, `{"contentBase64":""}`} {
 		if err := os.WriteFile(dir+"/e", []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		if d := apply(t, c, "/e", want); d.Empty() {
 			t.Errorf("%s is not stated content", want)
 		}
+
 		if got, _ := os.ReadFile(dir + "/e"); len(got) != 0 {
 			t.Errorf("%s left %q", want, got)
 		}
 	}
+
 	apply(t, c, "/new", `{"mode":"600"}`)
 	if s, err := os.Stat(dir + "/new"); err != nil || s.Size() != 0 || s.Mode().Perm() != 0o600 {
 		t.Errorf("a new file without content: %v, %v", s, err)
 	}
+
 	if err := os.WriteFile(dir+"/kept", []byte("kept"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	apply(t, c, "/kept", `{"mode":"640"}`)
 	if got, _ := os.ReadFile(dir + "/kept"); string(got) != "kept" {
 		t.Errorf("content that is not stated is now %q", got)
@@ -139,6 +152,7 @@ func TestOtherFileTypeInTheWay(t *testing.T) {
 		os.WriteFile(dir+"/plain", nil, 0o600), os.Symlink(t.TempDir(), dir+"/out")); err != nil {
 		t.Fatal(err)
 	}
+
 	for id, text := range map[string]string{
 		"/d":       "a directory is in its place",
 		"/pipe":    "pipe",
@@ -151,14 +165,17 @@ func TestOtherFileTypeInTheWay(t *testing.T) {
 				t.Errorf("Apply(%s, %s) = %v, want %q", id, want, err, text)
 			}
 		}
+
 		if tree(t, dir) != before {
 			t.Errorf("Apply(%s) changed something", id)
 		}
 	}
+
 	if _, err := c.Apply(t.Context(), "/l", json.RawMessage(`{"mode":"600"}`)); err == nil ||
 		!strings.Contains(err.Error(), "a link is in its place") {
 		t.Errorf("a link without content = %v", err)
 	}
+
 	apply(t, c, "/l", `{"content":"x"}`)
 	if s, _ := os.Lstat(dir + "/l"); !s.Mode().IsRegular() {
 		t.Errorf("the link was not replaced: %v", s.Mode())
@@ -173,8 +190,10 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 			if o == op && on.Load() {
 				return boom
 			}
+
 			return nil
 		}})
+
 		apply(t, c, "/f", `{"content":"old"}`)
 		before := tree(t, dir+"/f")
 		on.Store(true)
@@ -182,9 +201,11 @@ func TestFailedWriteKeepsOldFile(t *testing.T) {
 			!d.Empty() {
 			t.Errorf("%s: Apply = %v, %v", op, d, err)
 		}
+
 		if tree(t, dir+"/f") != before {
 			t.Errorf("%s: the file changed", op)
 		}
+
 		on.Store(false)
 		apply(t, c, "/f", `{"content":"new","mode":"600"}`)
 		if got, _ := os.ReadFile(dir + "/f"); string(got) != "new" {
@@ -198,6 +219,7 @@ func TestWatchReportsManualEdit(t *testing.T) {
 	apply(t, c, "/etc/f", `{"content":"a"}`)
 	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 	defer cancel()
+
 	changes := make(chan string, 100)
 	ended := make(chan error, 1)
 	go func() { ended <- c.Watch(ctx, []string{"/etc/f"}, func(id string) { changes <- id }) }()
@@ -209,10 +231,12 @@ func TestWatchReportsManualEdit(t *testing.T) {
 			if id != "/etc/f" {
 				t.Errorf("event for %s", id)
 			}
+
 			cancel()
 			if err := <-ended; err != nil {
 				t.Errorf("Watch = %v", err)
 			}
+
 			return
 		case <-ctx.Done():
 			t.Fatal("no event within 60 s")
@@ -234,17 +258,20 @@ func FuzzApply(f *testing.F) {
 		if err := os.Mkdir(root, 0o755); err != nil {
 			t.Fatal(err)
 		}
+
 		m, err := sys.New(sys.Options{Root: root, Unprivileged: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer m.Close()
+
 		c := files.New(m, files.Options{})
 		if _, err := c.Apply(t.Context(), id, want); err == nil {
 			if d, err := c.Check(t.Context(), id, want); err != nil || !d.Empty() {
 				t.Errorf("Check after Apply(%q, %s) = %v, %v", id, want, d, err)
 			}
 		}
+
 		if left, _ := os.ReadDir(outer); len(left) != 1 {
 			t.Errorf("Apply(%q) made something outside the root: %v", id, left)
 		}

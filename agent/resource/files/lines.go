@@ -24,28 +24,34 @@ func (c *Collection) Explain(ctx context.Context, id string, raw json.RawMessage
 	if observed["content"] == nil {
 		return
 	}
+
 	i, err := c.sys.Lstat(id)
 	if err != nil || i.Size > maxCounted {
 		return
 	}
+
 	found, err := c.ReadContent(ctx, id, 0, int(i.Size))
 	sum := sha256.Sum256(found.Data)
 	if err != nil || observed["content"] != "sha256:"+hex.EncodeToString(sum[:]) || !isText(found.Data) {
 		return // it is binary, or was replaced since the check
 	}
+
 	w, wanted, err := parse(id, raw)
 	if err == nil && wanted == nil && c.contents != nil {
 		wanted, err = c.contents(w.Digest)
 	}
+
 	if err != nil || wanted == nil || len(wanted) > maxCounted || !isText(wanted) {
 		return
 	}
+
 	added := 0
 	removed := 0
 	for _, d := range lcs.DiffLines(lines(wanted), lines(found.Data)) {
 		added = added + d.ReplEnd - d.ReplStart
 		removed = removed + d.End - d.Start
 	}
+
 	observed["linesAdded"] = added
 	observed["linesRemoved"] = removed
 }

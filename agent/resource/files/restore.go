@@ -45,18 +45,22 @@ func (c *Collection) inspect(name string, consume func(io.Reader) error) (versio
 		return version{}, err
 	}
 	defer f.Close()
+
 	i, err := sys.Stat(f) // not by name: a user could exchange the file, and become the owner of somebody else's content
 	if err != nil {
 		return version{}, err
 	}
+
 	v := version{Attr: posix.AttrOf(c.sys, i)}
 	sum := md5.New()
 	if i.Size > maxCopy {
 		return v, sys.ErrTooLarge
 	}
+
 	if v.Extended, err = sys.ReadXattrs(f); err != nil {
 		return v, err
 	}
+
 	err = consume(io.TeeReader(io.LimitReader(f, maxCopy), sum))
 	v.MD5 = hex.EncodeToString(sum.Sum(nil))
 	return v, err
@@ -77,28 +81,34 @@ func (c *Collection) Record(
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
+
 	if _, there, err := c.lstat(id); err != nil || !there {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
+
 	var digest string
 	v, err := c.inspect(id, func(r io.Reader) (err error) {
 		digest, err = copies.Keep(r)
 		return err
 	})
+
 	if w, _, _ := parse(id, want); errors.Is(err, sys.ErrTooLarge) && w.KeepContent {
 		err = nil // only its attributes change
 	} else if errors.Is(err, sys.ErrTooLarge) {
 		err = fmt.Errorf("it is larger than %d MiB; move it away or change the path", maxCopy>>20)
 	}
+
 	conffile, dpkgErr := c.packages.Conffile(id)
 	if err = errors.Join(err, dpkgErr); err != nil {
 		return resource.Original{}, fmt.Errorf("file %s: cannot keep a copy of the existing file: %w", id, err)
 	}
+
 	v.Packaged = conffile.Conffile && conffile.MD5 == v.MD5
 	if f := c.packages.OtherConffile(ctx, id); f.Digest != "" {
 		now, err := c.inspect(id, f.Verify)
 		v.Packaged = err == nil && now.MD5 == v.MD5
 	}
+
 	o, err := resource.Found(v)
 	o.Copy = digest
 	o.Dir = path.Dir(id)
@@ -121,6 +131,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.was)); err != nil {
 		return resource.Plan{}, err
 	}
+
 	var err error
 	_, r.there, err = c.lstat(id)
 	switch {
@@ -131,36 +142,44 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
 	}
+
 	if applied, content, _ := parse(id, r.Applied); applied.KeepContent && !r.Purge {
 		return r.keepingContent(ctx, applied.Digest, content)
 	}
+
 	if r.there && !r.Exists && !r.Purge && r.WasAbsent() {
 		return resource.Foreign(), nil
 	}
+
 	owner, err := c.packages.File(ctx, r.Change, id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	if owner.Package == "" && (!r.Exists || r.Purge) {
 		if !r.there {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
+
 		return resource.Plan{
 			Effect: resource.Removed,
 			Do:     resource.Applying(c, id, resource.State{"ensure": resource.Absent}),
 		}, nil
 	}
+
 	if r.there {
 		if r.is, err = c.inspect(id, discard); err != nil && !errors.Is(err, sys.ErrTooLarge) {
 			return resource.Plan{}, err
 		}
 	}
+
 	switch {
 	case owner.Package != "":
 		return r.ofPackage(ctx, owner), nil
 	case !r.there && (r.Added || r.was.Packaged): // its package was purged
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
+
 	return r.toOriginal(), nil
 }
 
@@ -171,11 +190,13 @@ func (r *restoration) keepingContent(ctx context.Context, digest string, content
 	if !there {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
+
 	if r.Exists {
 		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, i), r.was.Attr)
 		if len(changes) == 0 || i.Type != 0 || r.was.Link != nil {
 			return resource.Unchanged(), err
 		}
+
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: strings.Join(changes, ", "),
@@ -184,10 +205,12 @@ func (r *restoration) keepingContent(ctx context.Context, digest string, content
 			},
 		}, err
 	}
+
 	if have, err := r.sys.Digest(ctx, r.id); err != nil ||
 		have != cmp.Or(digest, fmt.Sprintf("%x", sha256.Sum256(content))) {
 		return resource.InUse("its content has changed"), nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Removed,
 		Do:     resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent}),
@@ -200,6 +223,7 @@ func (r *restoration) toOriginal() resource.Plan {
 	if r.lostXattrs() {
 		changes = append(changes, "extended attributes")
 	}
+
 	switch {
 	case r.was.Link != nil && string(r.was.Link) != string(r.is.Link):
 		changes = []string{"the link to " + string(r.was.Link)}
@@ -208,6 +232,7 @@ func (r *restoration) toOriginal() resource.Plan {
 	case len(changes) == 0:
 		return resource.Unchanged()
 	}
+
 	return resource.Plan{Effect: resource.Restored, Detail: strings.Join(changes, ", "), Do: r.writeOriginal}
 }
 
@@ -219,11 +244,13 @@ func (r *restoration) lostXattrs() bool {
 			return true
 		}
 	}
+
 	return false
 }
 
 func (r *restoration) writeOriginal(context.Context) (err error) {
 	var content []byte
+
 	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may
 	// have it open.
 	intact := r.was.MD5 != "" && r.was.MD5 == r.is.MD5 && !r.lostXattrs()
@@ -233,11 +260,13 @@ func (r *restoration) writeOriginal(context.Context) (err error) {
 			return err
 		}
 	}
+
 	if r.was.Link == nil {
 		if content, err = r.Copies.Copy(r.Copy); err != nil {
 			return err
 		}
 	}
+
 	v := r.was
 	v.Xattrs = &v.Extended
 	return r.write(v, content)
@@ -247,9 +276,11 @@ func (r *restoration) write(v version, content []byte) error {
 	if err := r.sys.MkdirAll(path.Dir(r.id)); err != nil {
 		return err
 	}
+
 	if v.Link != nil {
 		return r.sys.Symlink(string(v.Link), r.id, v.Attr)
 	}
+
 	return r.sys.WriteFile(r.id, content, v.Attr)
 }
 
@@ -260,8 +291,10 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 		if r.Exists && r.there { // the package's scripts may need the file
 			p.Do = r.toOriginal().Do
 		}
+
 		return p
 	}
+
 	if f.Other != nil {
 		f.MD5 = r.findPackaged(*f.Other)
 		if f.MD5 == "" && r.Exists {
@@ -273,6 +306,7 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 			}
 		}
 	}
+
 	packaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
 	upgraded := (f.MD5 != "" && r.was.Packaged) || (!f.Conffile && packaged(r.is))
 	p := resource.Plan{Effect: resource.Restored, Detail: "the version of package " + f.Package}
@@ -284,9 +318,11 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 	case !packaged(r.is) || (r.Exists && r.is.Attr != r.was.Attr):
 		p.Do = func(ctx context.Context) error { return r.writePackaged(ctx, f) }
 	}
+
 	if p.Do == nil {
 		return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + f.Package}
 	}
+
 	return p
 }
 
@@ -300,11 +336,13 @@ func (r *restoration) findPackaged(f pkgmgr.File) string {
 	if original, err := r.Copies.Copy(r.Copy); err == nil && f.Verify(bytes.NewReader(original)) == nil {
 		return r.was.MD5
 	}
+
 	for _, name := range append(r.beside(), r.id) {
 		if v, err := r.inspect(name, f.Verify); err == nil {
 			return v.MD5
 		}
 	}
+
 	return ""
 }
 
@@ -320,27 +358,34 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 		if err != nil {
 			return err
 		}
+
 		if f.MD5 != "" && v.MD5 != f.MD5 {
 			return fs.ErrNotExist
 		}
+
 		if r.Copy != "" {
 			v.Attr = r.was.Attr
 			v.Extended = r.was.Extended.ForOtherContent()
 			v.Xattrs = &v.Extended
 		}
+
 		return r.write(v, content)
 	}
+
 	if f.MD5 != "" && r.is.MD5 == f.MD5 {
 		return from(r.id)
 	}
+
 	for _, dist := range r.beside() {
 		if f.Conffile && from(dist) == nil {
 			return r.sys.Remove(dist)
 		}
 	}
+
 	if err := r.packages.Unpack(ctx, f, from); err != nil {
 		return fmt.Errorf("it stays, since the version of package %s cannot be restored; "+
 			"make the installed version available to apt, then retry: %w", f.Package, err)
 	}
+
 	return nil
 }

@@ -84,6 +84,7 @@ func (c *Collection) run(ctx context.Context, input string, argv ...string) (str
 	case r.Truncated:
 		return "", fmt.Errorf("the %s is larger than %d MiB", table, maxListing>>20)
 	}
+
 	return r.Stdout, nil
 }
 
@@ -92,28 +93,35 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("firewall: %w", resource.ErrUnavailable)
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	var script []byte
 	lock, err := os.Open(dir)
 	if err == nil {
 		defer lock.Close()
 		err = unix.Flock(int(lock.Fd()), unix.LOCK_EX)
 	}
+
 	if err == nil {
 		script, err = os.ReadFile(scriptFile)
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("read the firewall rules: %w", err)
 	}
+
 	f := found{script: string(script), sets: parseScript(string(script))}
 	tables, err := c.run(ctx, "", "nft", "list", "tables", "inet")
 	if slices.Contains(linesOf(tables), table) {
 		f.listing, err = c.run(ctx, "", "nft", "--stateless", "--numeric-protocol", "list "+table)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	// If the file was deleted or damaged, correcting one set must not take the others out of the table: one may allow what
 	// another drops.
 	switch {
@@ -122,6 +130,7 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	case f.listing != "":
 		f.sets = parseScript(c.stored)
 	}
+
 	return do(f)
 }
 
@@ -133,9 +142,11 @@ func (c *Collection) expected(ctx context.Context, script string) (string, error
 		if err != nil {
 			return "", fmt.Errorf("load the rules into an empty network namespace: %w", err)
 		}
+
 		c.script = script
 		c.listing = listing
 	}
+
 	return c.listing, nil
 }
 
@@ -147,6 +158,7 @@ func (c *Collection) Read(ctx context.Context, id string) (state resource.State,
 		state = resource.State{"present": stored && f.listing != "", "table": own}
 		return nil
 	})
+
 	return state, err
 }
 
@@ -167,15 +179,19 @@ func (c *Collection) converge(
 	if err := collection.Decode(id, raw, want); err != nil {
 		return d, fmt.Errorf("firewall rule set %s: %w", id, err)
 	}
+
 	if want.Ensure == resource.Absent {
 		want = nil
 	}
+
 	err = c.with(ctx, func(f found) (err error) {
 		if d, err = c.differ(ctx, f, id, want); err != nil || d.Empty() || !apply {
 			return err
 		}
+
 		return c.write(ctx, f.sets, id, want, "")
 	})
+
 	return d, err
 }
 
@@ -188,36 +204,46 @@ func (c *Collection) differ(
 		if stored || strings.Contains(f.listing, comment(id)) {
 			d.Add("present", false, true)
 		}
+
 		return d, nil
 	}
+
 	if !stored || f.listing == "" {
 		d.Add("present", true, false)
 		if stored {
 			d.Context = resource.State{"reason": "its rules are not loaded"}
 		}
+
 		return d, nil
 	}
+
 	if orderOf(is) != orderOf(*want) {
 		d.Add("order", orderOf(*want), orderOf(is))
 	}
+
 	if len(is.Rules)+len(want.Rules) > 0 && !reflect.DeepEqual(is.Rules, want.Rules) {
 		d.Add("rules", want.Rules, is.Rules)
 	}
+
 	if !reflect.DeepEqual(is.Policy, want.Policy) {
 		d.Add("policy", want.Policy, is.Policy)
 	}
+
 	script := f.sets.script()
 	expected, err := c.expected(ctx, script)
 	if err != nil {
 		return d, err
 	}
+
 	if missing, foreign := f.sets.compare(id, expected, f.listing); len(missing)+len(foreign) > 0 {
 		d.Add("table", summarize(missing), summarize(foreign))
 	}
+
 	atBoot, err := c.sys.HasBootJob(bootJob())
 	if !atBoot || script != f.script {
 		d.Add("loadedAtBoot", true, false)
 	}
+
 	return d, err
 }
 
@@ -233,23 +259,29 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 	if set != nil {
 		all[id] = *set
 	}
+
 	script := all.script()
 	if _, err := c.run(ctx, cmp.Or(load, script), "nft", "-f", "-"); err != nil {
 		return err
 	}
+
 	c.stored = script
 	if len(all) == 0 {
 		if err := c.sys.DeleteBootJob(bootJob()); err != nil {
 			return err
 		}
+
 		return os.RemoveAll(dir)
 	}
+
 	if err := errors.Join(os.MkdirAll(dir, 0o700), c.sys.CreateBootJob(bootJob())); err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(bootFile, []byte(sys.BootID()), 0o600); err != nil {
 		return err
 	}
+
 	return c.sys.WriteFile(scriptFile, []byte(script), sys.Attr{Perm: 0o600})
 }
 
@@ -260,12 +292,14 @@ func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 	if err != nil || string(last) == sys.BootID() || c.sys.Confined() {
 		return nil // checks report a missing table
 	}
+
 	return c.with(ctx, func(f found) error {
 		if f.listing == "" {
 			if _, err := c.run(ctx, f.sets.script(), "nft", "-f", "-"); err != nil {
 				return err
 			}
 		}
+
 		return os.WriteFile(bootFile, []byte(sys.BootID()), 0o600)
 	})
 }
@@ -280,9 +314,11 @@ func (c *Collection) Record(
 				return err
 			}
 		}
+
 		o.Copy, err = copies.Keep(strings.NewReader(deleteTable + f.listing))
 		return err
 	})
+
 	return o, err
 }
 
@@ -294,12 +330,15 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if r.Undo {
 		load, err = r.Copies.Copy(r.Copy)
 	}
+
 	if !r.Purge {
 		err = errors.Join(err, r.Decode(&old))
 	}
+
 	if err != nil {
 		return p, err
 	}
+
 	err = c.with(ctx, func(f found) error {
 		is, stored := f.sets[id]
 		switch {
@@ -315,10 +354,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			p.Effect = resource.Restored
 			p.Detail = "rules"
 		}
+
 		p.Do = func(ctx context.Context) error {
 			return c.with(ctx, func(f found) error { return c.write(ctx, f.sets, id, old, string(load)) })
 		}
 		return nil
 	})
+
 	return p, err
 }

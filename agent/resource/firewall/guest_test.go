@@ -24,6 +24,7 @@ func sh(t *testing.T, script string) string {
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return string(out)
 }
 
@@ -32,6 +33,7 @@ func apply(t *testing.T, c *Collection, id, want string) {
 	if _, err := c.Apply(t.Context(), id, json.RawMessage(want)); err != nil {
 		t.Fatal(err)
 	}
+
 	if d, err := c.Check(t.Context(), id, json.RawMessage(want)); err != nil || !d.Empty() {
 		t.Fatalf("Check after Apply(%s) = %v, %v", want, d, err)
 	}
@@ -42,10 +44,12 @@ func TestFirewallInGuest(t *testing.T) {
 		guest.Boot(t, guest.Options{Network: guest.NewNetwork(t)}).RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := New(m)
 	other := sh(t,
 		"nft 'add table inet other; add chain inet other c; add rule inet other c drop'; nft list table inet other")
@@ -73,6 +77,7 @@ func TestFirewallInGuest(t *testing.T) {
 				"nft list ruleset; cat "+scriptFile+" /etc/systemd/system/sysinit.target.wants/muster-* 2>/dev/null || true")
 		},
 	})
+
 	t.Run("edits are drift", func(t *testing.T) { testEdits(t, c) })
 	t.Run("loaded once after a boot", func(t *testing.T) {
 		apply(t, c, "base", `{"policy":{"input":"drop"}}`)
@@ -85,6 +90,7 @@ func TestFirewallInGuest(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("correcting a lost file keeps the other sets", func(t *testing.T) {
 		const base = `{"policy":{"input":"drop"}}`
 		apply(t, c, "base", base)
@@ -99,6 +105,7 @@ func TestFirewallInGuest(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("traffic", func(t *testing.T) { testTraffic(t, c) })
 	if now := sh(t, "nft list table inet other"); now != other {
 		t.Errorf("another table became %s", now)
@@ -136,6 +143,7 @@ func testTraffic(t *testing.T, c *Collection) {
 		}
 		defer l.Close()
 	}
+
 	apply(t, c, "base", `{"policy":{"input":"reject","output":"drop"}}`)
 	apply(t, c, "open", `{"rules":[{"action":"accept","ports":["81-82"],"interface":"ne*"},{"action":"accept","ports":[84],"interface":"eth0"},
 		{"action":"accept","ports":[83],"sources":["2001:db8::/64","198.51.100.0/24"]}]}`)
@@ -154,6 +162,7 @@ func testTraffic(t *testing.T, c *Collection) {
 		if want == "drop" {
 			timeout = 300 * time.Millisecond
 		}
+
 		conn, err := guest.InNamespace("/run/netns/peer", func() (net.Conn, error) {
 			return net.DialTimeout("tcp", address, timeout)
 		})
@@ -163,13 +172,16 @@ func testTraffic(t *testing.T, c *Collection) {
 		} else if errors.Is(err, syscall.ECONNREFUSED) {
 			got = "reject"
 		}
+
 		if got != want {
 			t.Errorf("%s: %s (%v), want %s", address, got, err, want)
 		}
 	}
+
 	conn, err := net.DialTimeout("tcp", "127.0.0.1:85", time.Minute)
 	if err != nil {
 		t.Fatalf("loopback: %v", err)
 	}
+
 	conn.Close()
 }

@@ -38,6 +38,7 @@ func parseScript(script string) sets {
 			all[name] = set
 		}
 	}
+
 	return all
 }
 
@@ -48,6 +49,7 @@ func (all sets) script() string {
 	if len(all) == 0 {
 		return deleteTable
 	}
+
 	described, _ := json.Marshal(all) // they were decoded from JSON
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Written by muster-agent. Do not edit.\n%s%s\n%s%s {\n", setsPrefix, described, deleteTable, table)
@@ -57,6 +59,7 @@ func (all sets) script() string {
 				direction, strings.Join(rules, "\n\t\t"))
 		}
 	}
+
 	return b.String() + "}\n"
 }
 
@@ -74,10 +77,12 @@ func (all sets) chain(direction string) []string {
 			if cmp.Or(r.Direction, "input") != direction {
 				continue
 			}
+
 			for _, line := range render(r) {
 				rules = append(rules, line+comment(name))
 			}
 		}
+
 		p := cmp.Or(all[name].Policy, &collection.FirewallPolicy{})
 		if action := map[string]string{
 			"input":   p.Input,
@@ -87,9 +92,11 @@ func (all sets) chain(direction string) []string {
 			policies = append(policies, action+comment(name))
 		}
 	}
+
 	if len(rules)+len(policies) == 0 {
 		return nil
 	}
+
 	// Without these, a machine loses its addresses and neighbors some time after the change was confirmed.
 	const discovery = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, " +
 		"mld-listener-report, mld-listener-done, mld2-listener-report } accept"
@@ -101,6 +108,7 @@ func (all sets) chain(direction string) []string {
 			`oifname "lo" accept`, discovery, "udp sport 68 udp dport 67 accept", "udp sport 546 udp dport 547 accept",
 		},
 	}
+
 	return slices.Concat([]string{"ct state established,related accept"}, essential[direction], rules, policies)
 }
 
@@ -113,6 +121,7 @@ func render(r collection.FirewallRule) (lines []string) {
 			device = `oifname "` + r.Interface + `" `
 		}
 	}
+
 	var ports []string
 	for _, entry := range r.Ports {
 		first, last, _ := collection.ParsePorts(entry)
@@ -120,8 +129,10 @@ func render(r collection.FirewallRule) (lines []string) {
 		if last > first {
 			text += "-" + strconv.Itoa(last)
 		}
+
 		ports = append(ports, text)
 	}
+
 	if len(ports) > 0 {
 		protocol = match(cmp.Or(r.Protocol, "tcp")+" dport", ports)
 	} else { // by number, since /etc/protocols may be missing
@@ -135,16 +146,20 @@ func render(r collection.FirewallRule) (lines []string) {
 			"vrrp": "112",
 			"sctp": "132",
 		}
+
 		protocol = match("meta l4proto", strings.Fields(numbers[r.Protocol]))
 	}
+
 	if len(r.Sources)+len(r.Destinations) == 0 {
 		return []string{device + protocol + r.Action}
 	}
+
 	add := func(family string, from, to []string) {
 		if (len(from) > 0) == (len(r.Sources) > 0) && (len(to) > 0) == (len(r.Destinations) > 0) {
 			lines = append(lines, device+match(family+" saddr", from)+match(family+" daddr", to)+protocol+r.Action)
 		}
 	}
+
 	from4, from6, _ := collection.ParseNetworks(r.Sources)
 	to4, to6, _ := collection.ParseNetworks(r.Destinations)
 	add("ip", from4, to4)
@@ -157,6 +172,7 @@ func match(field string, values []string) string {
 	if len(values) == 0 {
 		return ""
 	}
+
 	return field + " { " + strings.Join(values, ", ") + " } "
 }
 
@@ -170,11 +186,13 @@ func (all sets) compare(name, expected, observed string) (missing, foreign []str
 	if len(missing)+len(foreign) == 0 && !slices.Equal(want, is) {
 		return []string{"the described order"}, []string{"another order"}
 	}
+
 	ofOtherSet := func(line string) bool {
 		_, owner, _ := strings.Cut(strings.TrimSuffix(line, `"`), ` comment "`)
 		_, known := all[owner]
 		return known && owner != name
 	}
+
 	return slices.DeleteFunc(missing, ofOtherSet), slices.DeleteFunc(foreign, ofOtherSet)
 }
 
@@ -186,6 +204,7 @@ func linesOf(listing string) (lines []string) {
 			lines = append(lines, line)
 		}
 	}
+
 	return lines
 }
 
@@ -195,11 +214,13 @@ func subtract(a, b []string) (rest []string) {
 	for _, line := range b {
 		count[line]++
 	}
+
 	for _, line := range a {
 		count[line]--
 		if count[line] < 0 {
 			rest = append(rest, line)
 		}
 	}
+
 	return rest
 }

@@ -18,11 +18,13 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	if c.sys.Confined() {
 		return resource.ErrUnavailable
 	}
+
 	all := func() {
 		for _, id := range ids {
 			changed(id)
 		}
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan error)
 	go func() { ended <- watchTable(ctx, all) }()
@@ -41,14 +43,17 @@ func watchTable(ctx context.Context, changed func()) error {
 	if err != nil {
 		return fmt.Errorf("open a netlink socket: %w", err)
 	}
+
 	socket := os.NewFile(uintptr(fd), "netlink")
 	defer socket.Close()
+
 	if err := unix.Bind(fd, &unix.SockaddrNetlink{
 		Family: unix.AF_NETLINK,
 		Groups: 1 << (unix.NFNLGRP_NFTABLES - 1),
 	}); err != nil {
 		return fmt.Errorf("subscribe to nftables: %w", err)
 	}
+
 	defer context.AfterFunc(ctx, func() { socket.Close() })()
 	buffer := make([]byte, 64<<10)
 	for {

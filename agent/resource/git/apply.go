@@ -19,26 +19,32 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 	if err := c.makeDirectory(ctx, ch); err != nil {
 		return err
 	}
+
 	fresh := !slices.Contains(ch.entries, ".git")
 	if fresh {
 		if err := c.sys.Mkdir(ch.dir+"/.git", ch.attr(0o755)); err != nil {
 			return err
 		}
 	}
+
 	if err := ch.mark(cloning); err != nil {
 		return err
 	}
+
 	err := ch.recover(ctx)
 	if err == nil {
 		_, err = ch.git(ctx, "init", "--quiet")
 	}
+
 	if err == nil {
 		err = ch.move(ctx)
 	}
+
 	// No file was written.
 	if _, statErr := c.sys.Lstat(path.Join(ch.dir, ".git", cloning)); err != nil && fresh && statErr == nil {
 		err = errors.Join(err, ch.removeRepository(ctx, ch.directory == nil))
 	}
+
 	return err
 }
 
@@ -49,15 +55,19 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 	for above := path.Dir(dir); isMissing(err); above = path.Dir(above) {
 		nearest, err = c.sys.Lstat(above)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if nearest.UID == 0 {
 		nearest.UID = uint32(os.Geteuid())
 	}
+
 	if ch.repository, err = c.open(ctx, dir, cmp.Or(ch.want.Owner, fmt.Sprint(nearest.UID))); err != nil {
 		return err
 	}
+
 	switch other := int(nearest.UID) != ch.owner.UID; {
 	case other && nearest.UID != 0:
 		err = fmt.Errorf("the directory belongs to %s: state that user as owner, or change the path",
@@ -69,6 +79,7 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 	case other:
 		err = c.sys.Chown(dir, ch.owner.UID, ch.owner.GID)
 	}
+
 	return cmp.Or(err, ch.checkProtected())
 }
 
@@ -76,22 +87,27 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 	if err := ch.recover(ctx); err != nil {
 		return err
 	}
+
 	if ch.differs("owner") { // it is root's
 		next, err := c.open(ctx, ch.dir, ch.want.Owner)
 		if err != nil {
 			return err
 		}
+
 		if err := ch.giveTo(ctx, next); err != nil {
 			return err
 		}
 	}
+
 	if err := ch.mark(fetching); err != nil {
 		return err
 	}
+
 	err := ch.move(ctx)
 	if exit := new(resource.ExitError); (errors.As(err, &exit) && exit.Code > 128) || ctx.Err() != nil {
 		return err // git was killed
 	}
+
 	return errors.Join(err, ch.unmark(fetching))
 }
 
@@ -110,6 +126,7 @@ func (co *checkout) recover(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for _, f := range co.hidden {
 		for _, flag := range []string{"--no-assume-unchanged", "--no-skip-worktree"} { // git applies only one at a time
 			if _, err := f.git(ctx, "update-index", flag, "--", f.name); err != nil {
@@ -117,18 +134,22 @@ func (co *checkout) recover(ctx context.Context) error {
 			}
 		}
 	}
+
 	if !co.marked(writing) {
 		return nil
 	}
+
 	for _, r := range co.edited {
 		stash, err := r.git(ctx, "stash", "create")
 		if err == nil && stash != "" {
 			_, err = r.git(ctx, "stash", "store", "--message=found after an interrupted checkout", stash)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -139,12 +160,14 @@ func (ch *change) move(ctx context.Context) error {
 		return err
 	}
 	defer disconnect()
+
 	to := ch.position
 	if ch.ahead || slices.ContainsFunc([]string{"present", "url", "revision"}, ch.differs) {
 		if to, err = ch.fetch(ctx); err != nil {
 			return err
 		}
 	}
+
 	return ch.switchTo(ctx, to, ch.want.Force, ch.want.Submodules)
 }
 
@@ -154,20 +177,24 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 	if err != nil {
 		return err
 	}
+
 	// That leaves untracked files of the commit.
 	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted {
 		if err := co.checkUntracked(ctx, to.Commit, dropped); err != nil {
 			return err
 		}
 	}
+
 	commands := [][]string{
 		{"update-ref", "refs/muster/previous", cmp.Or(co.Applied, to.Commit)},
 		{"update-ref", appliedRef, to.Commit},
 	}
+
 	if to.URL != co.URL && to.URL != "" {
 		commands = append(commands, []string{"config", "remote.origin.url", to.URL},
 			[]string{"config", "--replace-all", "remote.origin.fetch", "+refs/heads/*:refs/remotes/origin/*"})
 	}
+
 	if to.Branch == "" {
 		commands = append(commands, []string{"checkout", "--quiet", "--force", "--detach", to.Commit, "--"})
 	} else {
@@ -175,32 +202,42 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 			[]string{"config", "branch." + to.Branch + ".remote", "origin"},
 			[]string{"config", "branch." + to.Branch + ".merge", "refs/heads/" + to.Branch})
 	}
+
 	if submodules {
 		update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
+
 		// recover has kept the edits; --force also overwrites untracked files
 		if force || len(co.edited) > 0 || co.misreported {
 			update = append(update, "--force")
 		}
+
 		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
 	}
+
 	if err := co.mark(writing); err != nil {
 		return err
 	}
+
 	if err := co.unmark(cloning); err != nil {
 		return err
 	}
+
 	if err := co.drop(ctx, dropped); err != nil {
 		return err
 	}
+
 	if err := co.each(ctx, commands...); err != nil {
 		return err
 	}
+
 	if dropped, err = co.listDropped(ctx, ""); err != nil {
 		return err
 	}
+
 	if err := co.drop(ctx, dropped); err != nil {
 		return err
 	}
+
 	return co.unmark(removing, writing)
 }
 
@@ -221,6 +258,7 @@ func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped [
 	if err != nil || len(untracked) == 0 {
 		return err
 	}
+
 	out, err := co.git(ctx, "ls-tree", "-r", "-z", "--name-only", commit)
 	files := strings.Split(out, "\x00")
 	slices.Sort(files)
@@ -234,11 +272,13 @@ func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped [
 				return inTheWay(name)
 			}
 		}
+
 		for i, _ := slices.BinarySearch(files, name+"/"); i < len(files) && strings.HasPrefix(files[i], name+"/"); i++ {
 			if _, err := co.sys.Lstat(path.Join(co.dir, files[i])); !errors.Is(err, fs.ErrNotExist) {
 				return cmp.Or(err, inTheWay(files[i]))
 			}
 		}
 	}
+
 	return err
 }

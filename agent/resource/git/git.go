@@ -33,6 +33,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil || !co.present {
 		return resource.State{"present": false, "path": id}, err
 	}
+
 	return resource.State{
 		"present":  true,
 		"path":     id,
@@ -62,6 +63,7 @@ func checkSecrets(ctx context.Context) error {
 				attribute)
 		}
 	}
+
 	return nil
 }
 
@@ -69,40 +71,50 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 	if err := cmp.Or(collection.Decode(id, want, &ch.want), checkSecrets(ctx)); err != nil {
 		return ch, err
 	}
+
 	if ch.checkout, err = c.inspect(ctx, id); err != nil {
 		return ch, err
 	}
+
 	c.watched.Set(id, ch.files)
 	if ch.want.Ensure == resource.Absent {
 		if ch.hasRepository() || (ch.directory != nil && len(ch.entries) == 0) {
 			ch.diff.Add("present", false, true)
 		}
+
 		return ch, nil
 	}
+
 	if !ch.present || ch.marked(writing) {
 		ch.diff.Add("present", true, false)
 		return ch, nil
 	}
+
 	owner, err := posix.Resolve(ctx, c.sys, ch.want.Owner, "", "")
 	if err != nil {
 		return ch, err
 	}
+
 	owner.Compare(c.sys, *ch.directory, &ch.diff)
 	if ch.URL != ch.want.URL {
 		ch.diff.Add("url", ch.want.URL, ch.URL)
 	}
+
 	if work := ch.localWork(); len(work) > 0 {
 		ch.diff.Add("edits", []string{}, work)
 	}
+
 	if ch.want.Submodules && ch.outdated {
 		ch.diff.Add("submodules", true, false)
 	}
+
 	at, err := ch.isAt(ctx, ch.want.Revision)
 	if !at && ch.Branch != ch.want.Revision {
 		ch.diff.Add("revision", ch.want.Revision, cmp.Or(ch.Branch, ch.Commit))
 	} else if !at {
 		ch.diff.Add("revision", ch.want.Revision, ch.Commit)
 	}
+
 	return ch, err
 }
 
@@ -132,9 +144,11 @@ func (ch *change) refusal(ctx context.Context) (err error) {
 	default:
 		work = strings.Join(ch.localWork(), ", ")
 	}
+
 	if work != "" {
 		return fmt.Errorf(`it has local changes: %q; push or undo them, or state "force": true to discard them`, work)
 	}
+
 	return err
 }
 
@@ -144,6 +158,7 @@ func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessag
 	if err != nil {
 		return checkSecrets(ctx) // for other errors, an earlier step may bring git or the owner
 	}
+
 	return ch.refusal(ctx)
 }
 
@@ -153,6 +168,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err != nil || ch.diff.Empty() {
 		return resource.Diff{}, err
 	}
+
 	err = ch.refusal(ctx)
 	switch {
 	case err != nil:
@@ -163,12 +179,15 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	default:
 		err = c.clone(ctx, &ch)
 	}
+
 	if err == nil {
 		err = c.verify(ctx, id, want)
 	}
+
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("checkout %s: %w", id, err)
 	}
+
 	return ch.diff, nil
 }
 
@@ -178,6 +197,7 @@ func (c *Collection) verify(ctx context.Context, id string, want json.RawMessage
 	if err == nil && !d.Empty() {
 		err = fmt.Errorf("git succeeded, but the checkout still differs: %v", d.Observed)
 	}
+
 	return err
 }
 

@@ -40,11 +40,13 @@ func suite(t *testing.T, run resourcetest.Runner) {
 		d.Expand(at("--orphan")):                        "revision",
 		d.Expand(from("https://u:p@example.org/a", "")): "credentials",
 	}
+
 	for _, url := range []string{
 		"ext::sh -c id", "--upload-pack=id", "ssh://-oProxyCommand=id/a", "fd::3", "host:-a", "other://a/b",
 	} {
 		invalid[d.Expand(from(url, ""))] = "url must"
 	}
+
 	run(t, d.Collection, resourcetest.Case{
 		ID:       d.ID,
 		Want:     d.Expand(at("main", force)),
@@ -70,6 +72,7 @@ func TestRevisionsAndMovingBranch(t *testing.T) {
 	for _, revision := range []string{first, "main", first[:8], "main"} {
 		d.Apply(at(revision, `"depth":1`))
 	}
+
 	d.Sh("git -C origin commit -qm 3 --allow-empty; git -C app fetch -q")
 	d.Observes(at("main"), "null")
 	d.Sh("git -C app pull -q; mv origin gone")
@@ -196,6 +199,7 @@ func TestWorkInSubmodulesIsKept(t *testing.T) {
 	for range 2 {
 		d.Refuses(at("main", `"submodules":true`), "would be overwritten")
 	}
+
 	d.Apply(at("main", `"submodules":true`, force))
 }
 
@@ -220,22 +224,26 @@ func TestPasswordStaysOutOfArgumentsAndFiles(t *testing.T) {
 		Path: d.Sh("git --exec-path") + "/git-http-backend",
 		Env:  []string{"GIT_PROJECT_ROOT=" + d.Path, "GIT_HTTP_EXPORT_ALL=1"},
 	}
+
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, given, _ := r.BasicAuth(); given != password {
 			w.Header().Set("WWW-Authenticate", `Basic realm="test"`)
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
+
 		d.Expect("pgrep -af '^[^ ]*git.*sesame43' || true", "")
 		backend.ServeHTTP(w, r)
 	}))
 	defer server.Close()
+
 	url := server.URL + "/origin"
 	login := fmt.Sprintf(`"password":%q`, password)
 	if text := d.Refuses(from(url, "v1", `"password":"sesame"`),
 		"Authentication failed"); strings.Contains(text, "sesame") {
 		t.Error(text)
 	}
+
 	d.Apply(from(url, "v1", login))
 	d.Expect("grep -rl sesame app || true", "")
 	d.Sh("cd origin; git submodule -q add $D/app private; git commit -qm steal")

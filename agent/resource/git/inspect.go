@@ -77,6 +77,7 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 	if err := sys.CheckPath(dir); err != nil {
 		return nil, err
 	}
+
 	i, err := c.sys.Lstat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -86,23 +87,29 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 	case !i.Type.IsDir():
 		return nil, fmt.Errorf("a file or link is at %s: remove it or change the path", dir)
 	}
+
 	co.directory = &i
 	if co.repository, err = c.open(ctx, dir, fmt.Sprint(i.UID)); err != nil {
 		return nil, err
 	}
+
 	if co.entries, err = c.sys.ReadDir(dir); err != nil || !slices.Contains(co.entries, ".git") {
 		return co, err
 	}
+
 	if co.internal, err = c.sys.ReadDir(dir + "/.git"); err != nil {
 		return nil, err
 	}
+
 	co.present = slices.Contains(co.internal, "objects") && !co.marked(cloning)
 	if !co.present {
 		return co, nil
 	}
+
 	if err := co.readFiles(ctx, co.repository, ""); err != nil {
 		return nil, err
 	}
+
 	return co, co.readPosition(ctx)
 }
 
@@ -116,11 +123,13 @@ func (co *checkout) readPosition(ctx context.Context) error {
 		head = "refs/heads/" + co.Branch
 		co.files = slices.Insert(co.files, 0, path.Join(co.dir, ".git", head))
 	}
+
 	if err == nil && co.Commit != applied && co.Commit != "" {
 		var ahead bool
 		ahead, err = co.hasLocalCommits(ctx, head)
 		co.ahead = co.ahead || ahead
 	}
+
 	return errors.Join(urlErr, err)
 }
 
@@ -130,16 +139,19 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 	if err := r.checkProtected(); err != nil {
 		return err
 	}
+
 	out, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames",
 		"--untracked-files=no", "--ignore-submodules=all")
 	if err != nil {
 		return err
 	}
+
 	at, edits := parseStatus(out)
 	unedited, err := r.listUnedited(ctx, out)
 	if err != nil {
 		return err
 	}
+
 	edits = slices.DeleteFunc(edits, func(name string) bool { return unedited[name] })
 	co.misreported = co.misreported || (pinned != "" && len(unedited) > 0)
 	if pinned == "" {
@@ -152,18 +164,22 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 			return err
 		}
 	}
+
 	if out, err = r.git(ctx, "ls-files", "-v", "--stage", "-z"); err != nil {
 		return err
 	}
+
 	for line := range strings.SplitSeq(out, "\x00") {
 		stage, name, _ := strings.Cut(line, "\t")
 		fields := strings.Fields(stage) // tag, mode, object, stage
 		if !fs.ValidPath(name) || len(fields) != 4 {
 			continue
 		}
+
 		if len(co.files) < resource.MaxPaths {
 			co.files = append(co.files, path.Join(r.dir, name))
 		}
+
 		if fields[1] == "160000" {
 			if err := co.readSubmodule(ctx, path.Join(r.dir, name), fields[2]); err != nil {
 				return err
@@ -173,12 +189,15 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 			edits = append(edits, name+" (hidden from git)")
 		}
 	}
+
 	for _, name := range edits {
 		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
 	}
+
 	if len(edits) > 0 && at.Commit != "" {
 		co.edited = append(co.edited, r)
 	}
+
 	return nil
 }
 
@@ -188,6 +207,7 @@ func (r repository) isHidden(tag, name string) bool {
 	if !strings.EqualFold(tag, "S") {
 		return tag == "h"
 	}
+
 	_, err := r.sys.Lstat(path.Join(r.dir, name))
 	return !isMissing(err)
 }
@@ -202,6 +222,7 @@ func (co *checkout) readSubmodule(ctx context.Context, dir, pinned string) error
 	case len(co.submodules) == maxSubmodules:
 		return fmt.Errorf("it has more than %d submodules", maxSubmodules)
 	}
+
 	r := co.repository
 	r.dir = dir
 	co.submodules = append(co.submodules, r)
@@ -221,6 +242,7 @@ func parseStatus(out string) (at position, edits []string) {
 			edits = append(edits, fields[len(fields)-1])
 		}
 	}
+
 	return at, edits
 }
 
@@ -238,6 +260,7 @@ func (co *checkout) isAt(ctx context.Context, revision string) (bool, error) {
 	case co.Applied == "" || co.Applied == co.Commit:
 		return true, nil
 	}
+
 	base, err := co.lookup(ctx, "merge-base", co.Applied, co.Commit)
 	return base != co.Commit, err
 }
@@ -248,5 +271,6 @@ func (co *checkout) localWork() []string {
 	if co.ahead {
 		work = append(work, "(local commits)")
 	}
+
 	return work
 }

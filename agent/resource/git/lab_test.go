@@ -28,6 +28,7 @@ func TestRootRunsNothingOfUser(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	const owner = `"owner":"nobody"`
 	d.Install(at("v1", owner))(resource.Removed)
@@ -46,6 +47,7 @@ func TestCredentialsGoOnlyToStatedOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	d.Sh("chmod 1777 .; mkdir app; chown nobody app")
 	d.Refuses(at("v1", `"key":"sesame"`), "state the owner")
@@ -55,6 +57,7 @@ func TestUndoReportsNewOwnerAndRemovedCheckout(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	d.Apply(at("v1"))
 	c := New(d.Machine)
@@ -77,15 +80,18 @@ func TestProxyPasswordGoesOnlyToRoot(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs git and root")
 	}
+
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		status := http.StatusGone
 		if r.Header.Get("Proxy-Authorization") == "" {
 			w.Header().Set("Proxy-Authenticate", `Basic realm="test"`)
 			status = http.StatusProxyAuthRequired
 		}
+
 		w.WriteHeader(status)
 	}))
 	defer proxy.Close()
+
 	d := resourcetest.NewDirectory(t, "$D/app")
 	d.Collection = New(d.Machine)
 	for _, scheme := range []string{"http://", ""} {
@@ -98,10 +104,12 @@ func TestProxyPasswordGoesOnlyToRoot(t *testing.T) {
 // serveSSH serves a repository on one connection.
 func serveSSH(conn net.Conn, config *ssh.ServerConfig, dir string) {
 	defer conn.Close()
+
 	_, channels, requests, err := ssh.NewServerConn(conn, config)
 	if err != nil {
 		return
 	}
+
 	go ssh.DiscardRequests(requests)
 	for offered := range channels {
 		channel, requests, _ := offered.Accept()
@@ -110,6 +118,7 @@ func serveSSH(conn net.Conn, config *ssh.ServerConfig, dir string) {
 			if r.Type != "exec" {
 				continue
 			}
+
 			cmd := exec.Command("git", "upload-pack", dir)
 			cmd.Stdout = channel
 			stdin, _ := cmd.StdinPipe()
@@ -125,6 +134,7 @@ func TestSSHNeedsKeyAndKnownHost(t *testing.T) {
 	if _, err := exec.LookPath("ssh"); err != nil || os.Geteuid() != 0 {
 		t.Skip("needs ssh and root")
 	}
+
 	d := start(t)
 	private := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	signer, err := ssh.NewSignerFromKey(private)
@@ -135,17 +145,21 @@ func TestSSHNeedsKeyAndKnownHost(t *testing.T) {
 		if ssh.FingerprintSHA256(key) != ssh.FingerprintSHA256(signer.PublicKey()) {
 			return nil, errors.New("unknown key")
 		}
+
 		return nil, nil
 	}}
+
 	config.AddHostKey(signer)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	d.Must(err)
 	defer l.Close()
+
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			go serveSSH(conn, config, d.Path+"/origin")
 		}
 	}()
+
 	url := fmt.Sprintf("ssh://git@%s/origin", l.Addr())
 	owner := `"owner":"nobody"`
 	key := fmt.Sprintf(`"key":%q`, pem.EncodeToMemory(block))

@@ -27,14 +27,17 @@ func (ch *change) connect() (disconnect func(), err error) {
 	if ch.as != nil && ch.want.Owner == "" && ch.want.Password+ch.want.Key != "" {
 		return nil, fmt.Errorf("it belongs to %s, who could read the credentials: state the owner", ch.owner.Name)
 	}
+
 	protocols := "https:http:ssh:git"
 	if ch.isLocal() { // submodules of a remote repository must not read this machine
 		protocols += ":file"
 	}
+
 	proxies := sys.ProxyEnvironment()
 	if ch.as != nil {
 		proxies = sys.PublicProxyEnvironment()
 	}
+
 	ch.env = append(proxies, "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
 	if u, err := url.Parse(ch.want.URL); err == nil && ch.want.Password != "" {
 		// The empty helper turns off those that would store the password. Submodules on other servers do not get it.
@@ -44,20 +47,25 @@ func (ch *change) connect() (disconnect func(), err error) {
 			"-c",
 			fmt.Sprintf("credential.%s://%s.helper=%s", u.Scheme, u.Host, credentialHelper),
 		}
+
 		ch.env = append(ch.env, "MUSTER_GIT_USERNAME="+cmp.Or(ch.want.Username, "git"),
 			"MUSTER_GIT_PASSWORD="+ch.want.Password)
 	}
+
 	ssh := "ssh -o BatchMode=yes -o ConnectTimeout=30 -o ServerAliveInterval=30"
 	dir := ""
 	if ch.want.Key != "" {
 		ssh += ` -o IdentitiesOnly=yes -i "$MUSTER_GIT_SSH/key"`
 	}
+
 	if ch.want.KnownHosts != "" {
 		ssh += ` -o StrictHostKeyChecking=yes -o GlobalKnownHostsFile=/dev/null -o UserKnownHostsFile="$MUSTER_GIT_SSH/hosts"`
 	}
+
 	if ch.want.Key+ch.want.KnownHosts != "" {
 		dir, err = ch.writeKeys()
 	}
+
 	ch.env = append(ch.env, "GIT_SSH_COMMAND="+ssh, "MUSTER_GIT_SSH="+dir)
 	return func() { _ = os.RemoveAll(dir) }, err
 }
@@ -70,13 +78,16 @@ func (ch *change) writeKeys() (string, error) {
 			return "", err
 		}
 	}
+
 	for name, text := range map[string]string{"key": ch.want.Key, "hosts": ch.want.KnownHosts} {
 		file := filepath.Join(dir, name)
 		err = errors.Join(err, os.WriteFile(file, []byte(text+"\n"), 0o400), os.Chown(file, ch.owner.UID, -1))
 	}
+
 	if err = errors.Join(err, os.Chmod(dir, 0o711)); err != nil {
 		return "", errors.Join(err, os.RemoveAll(dir))
 	}
+
 	return dir, nil
 }
 
@@ -87,6 +98,7 @@ func (ch *change) remote(ctx context.Context, command []string, refs ...string) 
 		err == nil && i.UID == 0 && ch.as != nil {
 		options = []string{"--upload-pack=git -c 'safe.directory=*' upload-pack"} // git distrusts even root's repositories
 	}
+
 	return ch.git(ctx, slices.Concat(command, options, []string{"--", ch.want.URL}, refs)...)
 }
 
@@ -98,10 +110,12 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	if err != nil {
 		return to, err
 	}
+
 	command := []string{"fetch", "--quiet", "--no-recurse-submodules", "--update-shallow"}
 	if ch.want.Depth > 0 && (ch.Commit == "" || ch.marked("shallow")) { // history that is there stays
 		command = append(command, fmt.Sprint("--depth=", ch.want.Depth))
 	}
+
 	switch head, symbolic := strings.CutPrefix(refs, "ref: refs/heads/"); {
 	case revision == "" && symbolic:
 		to.Branch, _, _ = strings.Cut(head, "\t")
@@ -117,18 +131,22 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	default:
 		return to, fmt.Errorf("the repository has no branch or tag %s", revision)
 	}
+
 	if to.Branch != "" {
 		revision = "refs/remotes/origin/" + to.Branch
 		if err = ch.checkBranch(ctx, to.Branch); err == nil {
 			_, err = ch.remote(ctx, command, "+refs/heads/"+to.Branch+":"+revision)
 		}
 	}
+
 	if err != nil {
 		return to, err
 	}
+
 	if to.Commit, err = ch.commitOf(ctx, revision); err == nil && to.Commit == "" {
 		err = fmt.Errorf("the repository has no commit %s", revision)
 	}
+
 	return to, err
 }
 
@@ -138,6 +156,7 @@ func (ch *change) checkBranch(ctx context.Context, branch string) error {
 	if ahead && !ch.want.Force {
 		return fmt.Errorf(`the branch %s has local commits: push them, or state "force": true to discard them`, branch)
 	}
+
 	return err
 }
 
@@ -146,10 +165,12 @@ func (ch *change) fetchCommit(ctx context.Context, command []string) error {
 	if _, err := ch.remote(ctx, command, ch.want.Revision); err == nil {
 		return nil
 	}
+
 	command = []string{"fetch", "--quiet", "--no-recurse-submodules", "--tags"}
 	if ch.marked("shallow") {
 		command = append(command, "--unshallow")
 	}
+
 	_, err := ch.remote(ctx, command, "+refs/heads/*:refs/remotes/origin/*")
 	return err
 }

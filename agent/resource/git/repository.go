@@ -33,13 +33,16 @@ func (c *Collection) open(ctx context.Context, dir, owner string) (r repository,
 	if err == nil && (!known || (user.GID < 0 && user.UID != os.Geteuid())) {
 		err = fmt.Errorf("user %q does not exist on this machine; create it first or change owner", owner)
 	}
+
 	r = repository{sys: c.sys, dir: dir, owner: user}
 	if c.sys.Unprivileged() {
 		r.owner = sys.User{UID: os.Geteuid(), GID: -1, Home: os.Getenv("HOME")}
 	}
+
 	if err != nil || r.owner.UID == os.Geteuid() {
 		return r, err
 	}
+
 	groups, err := c.sys.Groups()
 	r.as = &sys.Credential{UID: uint32(user.UID), GID: uint32(user.GID)}
 	for _, g := range groups {
@@ -47,6 +50,7 @@ func (c *Collection) open(ctx context.Context, dir, owner string) (r repository,
 			r.as.Groups = append(r.as.Groups, uint32(g.GID))
 		}
 	}
+
 	return r, err
 }
 
@@ -56,15 +60,18 @@ func (r repository) checkProtected() error {
 	if r.owner.UID != 0 {
 		return nil
 	}
+
 	err := r.sys.CheckProtected(r.dir)
 	for _, name := range []string{".git", ".git/config"} {
 		if _, statErr := r.sys.StatProtected(path.Join(r.dir, name)); err == nil && !isMissing(statErr) {
 			err = statErr
 		}
 	}
+
 	if err != nil {
 		return fmt.Errorf("git does not run as root in %s; give the checkout one owner: %w", r.dir, err)
 	}
+
 	return nil
 }
 
@@ -86,6 +93,7 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 		Limit: maxOutput,
 		Grace: 5 * time.Second,
 	})
+
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", fmt.Errorf("%w; the application needs the package git", err)
@@ -99,6 +107,7 @@ func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	case result.Truncated:
 		return "", fmt.Errorf("git %s printed more than %d MiB", args[0], maxOutput>>20)
 	}
+
 	return strings.TrimSuffix(result.Stdout, "\n"), nil
 }
 
@@ -108,6 +117,7 @@ func (r repository) lookup(ctx context.Context, args ...string) (string, error) 
 	if exit := new(resource.ExitError); errors.As(err, &exit) && exit.Code == 1 {
 		return "", nil
 	}
+
 	return out, err
 }
 
@@ -123,6 +133,7 @@ func (r repository) hasLocalCommits(ctx context.Context, revision string) (bool,
 	if revision != "--branches" && !strings.HasPrefix(revision, "refs/heads/") {
 		args = append(args, "--tags")
 	}
+
 	out, err := r.git(ctx, append(args, "--")...)
 	return out != "", err
 }
@@ -134,6 +145,7 @@ func (r repository) each(ctx context.Context, commands ...[]string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -143,6 +155,7 @@ func (r repository) tool(ctx context.Context, argv ...string) error {
 	if err == nil && result.ExitCode != 0 {
 		err = fmt.Errorf("%s %w", argv[0], &resource.ExitError{Code: result.ExitCode, Stderr: result.Stderr})
 	}
+
 	return err
 }
 
@@ -168,5 +181,6 @@ func (r repository) unmark(markers ...string) error {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -34,10 +34,12 @@ func (c *Collection) Record(
 	if err != nil {
 		return resource.Original{}, err
 	}
+
 	old := original{Position: co.position, Work: co.localWork()}
 	if co.directory != nil {
 		old.Directory = new(posix.AttrOf(c.sys, *co.directory))
 	}
+
 	o, err := resource.Found(old)
 	o.Exists = co.present
 	o.Dir = path.Dir(id)
@@ -57,10 +59,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case !r.Exists || r.Purge:
 		return co.planRemoval(ctx, old.Directory)
 	}
+
 	p, err := co.planReturn(ctx, old)
 	if r.Undo {
 		p.Lost = co.describeLoss(old)
 	}
+
 	return p, err
 }
 
@@ -74,6 +78,7 @@ func (co *checkout) describeLoss(was original) string {
 	case was.Directory != nil && was.Directory.UID != posix.AttrOf(co.sys, *co.directory).UID:
 		return "it keeps its new owner"
 	}
+
 	return ""
 }
 
@@ -82,14 +87,17 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 	if !co.present || was.Position.Commit == "" {
 		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
 	}
+
 	to := was.Position
 	if !co.marked(writing) && co.URL == to.URL &&
 		(co.Applied == to.Applied || (co.Commit == to.Commit && co.Branch == to.Branch)) {
 		return resource.Unchanged(), nil
 	}
+
 	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.marked(writing)) {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", strings.Join(work, ", "))), nil
 	}
+
 	if to.Branch != "" && to.Branch != co.Branch { // somebody may have worked on it
 		tip, err := co.commitOf(ctx, "refs/heads/"+to.Branch)
 		to.Commit = cmp.Or(tip, to.Commit)
@@ -97,6 +105,7 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 			return resource.Plan{}, err
 		}
 	}
+
 	return resource.Plan{
 		Effect: resource.Restored,
 		Detail: "revision " + cmp.Or(to.Branch, to.Commit),
@@ -104,6 +113,7 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 			if err := co.recover(ctx); err != nil {
 				return err
 			}
+
 			return co.switchTo(ctx, to, false, len(co.submodules) > 0 && !co.outdated)
 		},
 	}, nil
@@ -115,33 +125,40 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 	if err != nil || work != "" {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", work)), err
 	}
+
 	untracked := co.entries
 	if co.present {
 		untracked, err = co.listUntracked(ctx)
 	}
+
 	p := resource.Plan{
 		Effect: resource.Removed,
 		Do: func(ctx context.Context) error {
 			if err := co.remove(ctx, found == nil); err != nil || found == nil || found.UID == co.owner.UID {
 				return err
 			}
+
 			return co.sys.Chown(co.dir, found.UID, found.GID)
 		},
 	}
+
 	if found != nil || len(untracked) > 0 {
 		p.Effect = resource.Restored
 		p.Detail = "the checkout is removed; its directory and untracked files stay"
 	}
+
 	stays := map[string]bool{}
 	for _, name := range untracked {
 		top, _, _ := strings.Cut(name, "/")
 		stays[top] = true
 	}
+
 	for _, name := range co.entries {
 		if !stays[name] {
 			p.Files = append(p.Files, path.Join(co.dir, name))
 		}
 	}
+
 	return p, err
 }
 
@@ -150,14 +167,17 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 	if !co.present {
 		return "", nil
 	}
+
 	if work := co.localWork(); len(work) > 0 && !co.marked(removing) {
 		return strings.Join(work, ", "), nil
 	}
+
 	for _, r := range append([]repository{co.repository}, co.submodules...) {
 		others := "--all"
 		if r.dir != co.dir { // the commit of a submodule need not be on a remote branch
 			others = "refs/stash"
 		}
+
 		for _, refs := range []string{others, "--branches"} {
 			if ahead, err := r.hasLocalCommits(ctx, refs); err != nil {
 				return "", err
@@ -166,6 +186,7 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 			}
 		}
 	}
+
 	for _, r := range co.submodules { // their directories are deleted as a whole
 		if untracked, err := r.listUntracked(ctx); err != nil {
 			return "", err
@@ -173,6 +194,7 @@ func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 			return path.Join(r.dir, untracked[0]), nil
 		}
 	}
+
 	return "", nil
 }
 
@@ -182,15 +204,18 @@ func (co *checkout) remove(ctx context.Context, withDirectory bool) error {
 		if err := errors.Join(co.recover(ctx), co.mark(removing)); err != nil {
 			return err
 		}
+
 		for _, r := range slices.Backward(co.submodules) {
 			if err := co.tool(ctx, "rm", "-rf", "--", co.sys.HostPath(r.dir)); err != nil {
 				return err
 			}
 		}
+
 		if err := co.deleteTracked(ctx); err != nil {
 			return err
 		}
 	}
+
 	return co.removeRepository(ctx, withDirectory)
 }
 
@@ -199,14 +224,18 @@ func (r repository) removeRepository(ctx context.Context, withDirectory bool) er
 	if err := r.tool(ctx, "rm", "-rf", trash); err != nil {
 		return err
 	}
+
 	if err := r.sys.RenameBase(r.dir+"/.git", trash); err != nil && !isMissing(err) {
 		return err
 	}
+
 	if err := r.tool(ctx, "rm", "-rf", trash); err != nil || !withDirectory {
 		return err
 	}
+
 	if err := r.sys.Remove(r.dir); !errors.Is(err, syscall.ENOTEMPTY) {
 		return err
 	}
+
 	return nil
 }

@@ -21,24 +21,30 @@ func (co *checkout) listDropped(ctx context.Context, commit string) (dropped []r
 				revision = ""
 			}
 		}
+
 		if _, err := co.sys.Lstat(r.dir + "/.git"); isMissing(err) {
 			continue
 		}
+
 		gone := slices.ContainsFunc(dropped, func(d repository) bool { return d.dir == parent.dir })
 		if commit == "" {
 			revision = "HEAD"
 		}
+
 		if !gone && revision != "" {
 			entry, err := parent.git(ctx, "ls-tree", revision, "--", ":(literal)"+strings.TrimPrefix(r.dir, parent.dir+"/"))
 			if err != nil {
 				return nil, err
 			}
+
 			gone = !strings.HasPrefix(entry, "160000 ")
 		}
+
 		if gone {
 			dropped = append(dropped, r)
 		}
 	}
+
 	return dropped, nil
 }
 
@@ -52,16 +58,20 @@ func (co *checkout) drop(ctx context.Context, submodules []repository) error {
 				return err
 			}
 		}
+
 		if err := r.deleteTracked(ctx); err != nil {
 			return err
 		}
+
 		if err := co.sys.Remove(r.dir + "/.git"); err != nil {
 			return err
 		}
+
 		if err := co.sys.Remove(r.dir); err != nil && !errors.Is(err, syscall.ENOTEMPTY) {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -70,6 +80,7 @@ func (r repository) deleteTracked(ctx context.Context) error {
 	if err == nil {
 		_, err = r.git(ctx, "read-tree", "--reset", "-u", empty)
 	}
+
 	return err
 }
 
@@ -80,9 +91,11 @@ func (co *checkout) listUntrackedIn(ctx context.Context, submodules []repository
 		if err != nil {
 			return nil, err
 		}
+
 		for _, name := range untracked {
 			names = append(names, path.Join(strings.TrimPrefix(r.dir, co.dir+"/"), name))
 		}
 	}
+
 	return names, nil
 }

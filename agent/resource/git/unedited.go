@@ -19,12 +19,14 @@ func (r repository) listUnedited(ctx context.Context, status string) (unedited m
 			objects[f[8]] = f[7]
 		}
 	}
+
 	unedited = map[string]bool{}
 	for batch := range slices.Chunk(names, 200) {
 		out, err := r.git(ctx, append([]string{"hash-object", "--no-filters", "--"}, batch...)...)
 		if err != nil {
 			return nil, err
 		}
+
 		var others []string
 		for i, object := range strings.SplitN(out, "\n", len(batch)) {
 			if object == objects[batch[i]] {
@@ -33,10 +35,12 @@ func (r repository) listUnedited(ctx context.Context, status string) (unedited m
 				others = append(others, ":(literal)"+batch[i])
 			}
 		}
+
 		if err := r.addConverted(ctx, others, unedited); err != nil {
 			return nil, err
 		}
 	}
+
 	return unedited, nil
 }
 
@@ -46,20 +50,24 @@ func (r repository) addConverted(ctx context.Context, pathspecs []string, unedit
 	if len(pathspecs) == 0 {
 		return nil
 	}
+
 	out, err := r.git(ctx, append([]string{"ls-files", "--eol", "-z", "--"}, pathspecs...)...)
 	for line := range strings.SplitSeq(out, "\x00") {
 		ends, name, _ := strings.Cut(line, "\t")
 		if !strings.HasPrefix(ends, "i/mixed w/crlf") || !strings.Contains(ends, "eol=crlf") {
 			continue
 		}
+
 		patch, err := r.git(ctx, "diff-files", "--patch", "--ignore-cr-at-eol", "--no-ext-diff",
 			"--no-textconv", "--text", "--", ":(literal)"+name)
 		if err != nil {
 			return err
 		}
+
 		if !strings.Contains(patch, "\n@@") {
 			unedited[name] = true
 		}
 	}
+
 	return err
 }

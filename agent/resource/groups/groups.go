@@ -57,19 +57,24 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 		return w, fmt.Errorf("%q cannot be the name of a group; use a letter, then letters, digits and _ . - (32 at most)",
 			id)
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, err
 	}
+
 	var err error
 	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent); err != nil {
 		return w, err
 	}
+
 	if w.GID != nil && *w.GID == -1 {
 		w.GID = nil
 	}
+
 	if w.GID != nil && (*w.GID < 0 || *w.GID > maxID) {
 		return w, fmt.Errorf("gid %d is out of range", *w.GID)
 	}
+
 	return w, nil
 }
 
@@ -77,10 +82,12 @@ func (c *Collection) want(id string, raw json.RawMessage) (Want, error) {
 	if c.sys.Confined() {
 		return Want{}, fmt.Errorf("group %s: %w", id, resource.ErrUnavailable)
 	}
+
 	w, err := parse(id, raw)
 	if err != nil {
 		return w, fmt.Errorf("group %s: %w", id, err)
 	}
+
 	return w, nil
 }
 
@@ -89,9 +96,11 @@ func (c *Collection) observe(id string) (sys.Group, bool, error) {
 	if err != nil {
 		return sys.Group{}, false, fmt.Errorf("group %s: %w", id, err)
 	}
+
 	if i := slices.IndexFunc(all, func(g sys.Group) bool { return g.Name == id }); i >= 0 {
 		return all[i], true, nil
 	}
+
 	return sys.Group{}, false, nil
 }
 
@@ -100,13 +109,16 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	if _, err := c.want(id, nil); err != nil {
 		return nil, err
 	}
+
 	g, there, err := c.observe(id)
 	if err != nil {
 		return nil, err
 	}
+
 	if !there {
 		return resource.State{"present": false, "name": id}, nil
 	}
+
 	return resource.State{"present": true, "name": id, "gid": g.GID, "members": append([]string{}, g.Members...)}, nil
 }
 
@@ -116,6 +128,7 @@ func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (r
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	return c.compare(id, w)
 }
 
@@ -125,15 +138,19 @@ func (c *Collection) compare(id string, w Want) (resource.Diff, error) {
 	if err != nil {
 		return d, err
 	}
+
 	if absent := w.Ensure == resource.Absent; absent || !there {
 		if absent == there {
 			d.Add("present", !absent, there)
 		}
+
 		return d, nil
 	}
+
 	if w.GID != nil && *w.GID != g.GID {
 		d.Add("gid", *w.GID, g.GID)
 	}
+
 	return d, nil
 }
 
@@ -143,18 +160,22 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("group %s: %w", id, err)
 	}
 	defer unlock()
+
 	d, err := c.compare(id, w)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	if err := c.change(ctx, id, w, d); err != nil {
 		return resource.Diff{}, fmt.Errorf("group %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -183,12 +204,15 @@ func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	default:
 		argv = []string{"groupmod"}
 	}
+
 	if create && w.System {
 		argv = append(argv, "--system")
 	}
+
 	if w.GID != nil {
 		argv = append(argv, "--gid", strconv.Itoa(*w.GID))
 	}
+
 	return append(argv, "--", id), nil
 }
 
@@ -197,6 +221,7 @@ func (c *Collection) change(ctx context.Context, id string, w Want, d resource.D
 	if err != nil {
 		return err
 	}
+
 	return accounts.Run(ctx, c.sys, nil, argv...)
 }
 
@@ -205,6 +230,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	if c.sys.Confined() {
 		return fmt.Errorf("groups: %w", resource.ErrUnavailable)
 	}
+
 	return c.sys.Watch(ctx, []string{"/etc/group"}, func(string) {
 		for _, id := range ids {
 			changed(id)
@@ -217,10 +243,12 @@ func (c *Collection) List(context.Context) ([]string, error) {
 	if c.sys.Confined() {
 		return nil, fmt.Errorf("groups: %w", resource.ErrUnavailable)
 	}
+
 	all, err := c.sys.Groups()
 	names := make([]string, 0, len(all))
 	for _, g := range all {
 		names = append(names, g.Name)
 	}
+
 	return names, err
 }

@@ -21,6 +21,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := groups.New(m, groups.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
@@ -38,12 +39,14 @@ func FuzzCheck(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
+
 	c := groups.New(m, groups.Options{})
 	f.Fuzz(func(t *testing.T, id string, want []byte) {
 		d, err := c.Check(t.Context(), id, want)
 		if err == nil && (id == "" || strings.HasPrefix(id, "-") || strings.ContainsAny(id, ":\n /,")) {
 			t.Errorf("the name %q was let through", id)
 		}
+
 		if len(d.Expected) != len(d.Observed) {
 			t.Errorf("Diff = %v", d)
 		}

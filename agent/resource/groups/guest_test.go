@@ -20,10 +20,12 @@ func TestShadowTools(t *testing.T) {
 		guest.Boot(t, guest.Options{}).RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := groups.New(m, groups.Options{})
 	snapshot := func(t *testing.T) string {
 		a, err1 := os.ReadFile("/etc/group")
@@ -31,8 +33,10 @@ func TestShadowTools(t *testing.T) {
 		if err := errors.Join(err1, err2); err != nil {
 			t.Fatal(err)
 		}
+
 		return string(a) + string(b)
 	}
+
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID:     "ops",
 		Want:   `{"gid":4321}`,
@@ -46,24 +50,30 @@ func TestShadowTools(t *testing.T) {
 		BadIDs:   map[string]string{"-x": "name of a group", "a:b": "name of a group", "": "name of a group"},
 		Snapshot: snapshot,
 	})
+
 	if _, err := c.Apply(t.Context(), "sysops", json.RawMessage(`{"system":true,"gid":-1}`)); err != nil {
 		t.Fatal(err)
 	}
+
 	if s, err := c.Read(t.Context(), "sysops"); err != nil || s["gid"].(int) >= 1000 {
 		t.Errorf("Read = %v, %v", s, err)
 	}
+
 	before := snapshot(t)
 	if _, err := c.Apply(t.Context(), "ops", json.RawMessage(`{"gid":0}`)); err == nil ||
 		!strings.Contains(err.Error(), "GID '0' already exists") {
 		t.Errorf("a number that is taken = %v", err)
 	}
+
 	if _, err := c.Apply(t.Context(), "root", json.RawMessage(`{"ensure":"absent"}`)); err == nil ||
 		!strings.Contains(err.Error(), "primary group") {
 		t.Errorf("a group in use = %v", err)
 	}
+
 	if snapshot(t) != before {
 		t.Error("something changed")
 	}
+
 	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "sysops") {
 		t.Errorf("List = %v, %v", names, err)
 	}

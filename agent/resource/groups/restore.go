@@ -20,10 +20,12 @@ func (c *Collection) Record(
 	if _, err := c.want(id, nil); err != nil {
 		return resource.Original{}, err
 	}
+
 	g, there, err := c.observe(id)
 	if !there {
 		return resource.Original{}, err
 	}
+
 	return resource.Found(g)
 }
 
@@ -49,29 +51,35 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
 	}
+
 	if !r.Added || r.Package != "" {
 		gid := old.GID
 		if gid == g.GID || !r.States("gid") {
 			return resource.Unchanged(), nil
 		}
+
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "gid " + strconv.Itoa(gid),
 			Do:     resource.Applying(c, id, resource.State{"gid": gid}),
 		}, nil
 	}
+
 	users, err := c.sys.Users()
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	for _, u := range users {
 		if (u.GID == g.GID || slices.Contains(g.Members, u.Name)) && r.Change.Effect(ctx, "users", u.Name) == resource.Stays {
 			return resource.InUse("user " + u.Name + " is in it"), nil
 		}
 	}
+
 	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "group", id, g.GID); name != "" && !r.Purge {
 		return resource.InUse("it is the group of " + name), nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Removed,
 		Do:     resource.Applying(c, id, resource.State{"ensure": resource.Absent}),
@@ -83,11 +91,13 @@ func (c *Collection) putBack(ctx context.Context, id string, was sys.Group) erro
 	if err := resource.Applying(c, id, resource.State{"gid": was.GID})(ctx); err != nil {
 		return err
 	}
+
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
 		return err
 	}
 	defer unlock()
+
 	is, _, err := c.observe(id)
 	users, usersErr := c.sys.Users()
 	busyBox, toolsErr := accounts.OnlyBusyBox()
@@ -97,10 +107,12 @@ func (c *Collection) putBack(ctx context.Context, id string, was sys.Group) erro
 		if busyBox {
 			argv = []string{"addgroup", name, id}
 		}
+
 		if err == nil && !slices.Contains(is.Members, name) &&
 			slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name }) {
 			err = accounts.Run(ctx, c.sys, nil, argv...)
 		}
 	}
+
 	return err
 }

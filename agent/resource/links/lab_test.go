@@ -16,6 +16,7 @@ func TestUserCannotRedirectHardLink(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Skip("needs root")
 	}
+
 	d := start(t)
 	d.Sh("mkdir home private; touch private/a; ln -s ../private home/dir; chown -h nobody home home/dir")
 	d.Refuses(`{"path":"$D/link","target":"$D/home/dir/a","type":"hard"}`, "unsafe path")

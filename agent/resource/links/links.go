@@ -42,13 +42,16 @@ func (c *Collection) inspect(name string) (e entry, err error) {
 	if err := sys.CheckPath(name); err != nil {
 		return e, err
 	}
+
 	e.Info, err = c.sys.Lstat(name)
 	if err == nil && e.Type == fs.ModeSymlink {
 		e.target, e.Info, err = c.sys.Readlink(name)
 	}
+
 	if errors.Is(err, fs.ErrNotExist) {
 		return entry{}, nil
 	}
+
 	e.exists = true
 	return e, err
 }
@@ -70,6 +73,7 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	case e.Type.IsRegular() && e.Linked:
 		return resource.State{"present": true, "path": id, "type": "hard"}, nil
 	}
+
 	return resource.State{"present": false, "path": id}, nil
 }
 
@@ -88,9 +92,11 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 	if err := collection.Decode(id, want, &ch.Link); err != nil {
 		return ch, err
 	}
+
 	if ch.found, err = c.inspect(id); err != nil {
 		return ch, err
 	}
+
 	wanted := ch.Ensure != resource.Absent
 	present := ch.found.target != ""
 	if ch.Hard() {
@@ -99,26 +105,32 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		if err != nil {
 			return ch, err
 		}
+
 		if c.sys.RealPath(ch.Target) == c.sys.RealPath(id) {
 			return ch, errors.New("target leads to the link itself: change one of the paths")
 		}
+
 		ch.linkable = target.exists && target.Type.IsRegular()
 		present = ch.linkable && target.Inode == ch.found.Inode
 	}
+
 	ch.displaces = wanted && !present && ch.found.hasData()
 	if wanted {
 		if ch.owner, err = posix.Resolve(ctx, c.sys, ch.Owner, ch.Group, ""); err != nil {
 			return ch, err
 		}
 	}
+
 	if wanted != present {
 		ch.diff.Add("present", wanted, present)
 	} else if present && !ch.Hard() {
 		if ch.Target != ch.found.target {
 			ch.diff.Add("target", ch.Target, ch.found.target)
 		}
+
 		ch.owner.Compare(c.sys, ch.found.Info, &ch.diff)
 	}
+
 	ch.loops = wanted && !ch.Hard() && ch.Target != ch.found.target && c.leadsBack(id, ch.Target)
 	return ch, nil
 }
@@ -134,19 +146,23 @@ func (c *Collection) leadsBack(name, target string) bool {
 		if !path.IsAbs(target) {
 			target = path.Join(path.Dir(at), target)
 		}
+
 		next := ""
 		for part := path.Clean(target); part != "/"; part = path.Dir(part) {
 			real := c.sys.RealPath(part)
 			if real == self {
 				return true
 			}
+
 			if e, err := c.inspect(real); err == nil && e.target != "" && next == "" {
 				at = real
 				next = e.target
 			}
 		}
+
 		target = next
 	}
+
 	return false
 }
 
@@ -156,9 +172,11 @@ func (ch change) refusal() error {
 		return fmt.Errorf("the target %s leads to the link %s itself on this machine: change one of the paths",
 			ch.Target, ch.Path)
 	}
+
 	if ch.displaces && !ch.Force {
 		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or state "force": true`, ch.Path)
 	}
+
 	return nil
 }
 
@@ -180,14 +198,17 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	if err != nil || ch.diff.Empty() {
 		return resource.Diff{}, err
 	}
+
 	if ch.Ensure == resource.Absent {
 		err = c.sys.Remove(id)
 	} else {
 		err = c.create(ch)
 	}
+
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	return ch.diff, nil
 }
 
@@ -195,25 +216,31 @@ func (c *Collection) create(ch change) error {
 	if err := ch.refusal(); err != nil {
 		return err
 	}
+
 	if ch.Hard() && !ch.linkable {
 		return fmt.Errorf("the target %s of a hard link must be a regular file: create it first, or make the link symbolic",
 			ch.Target)
 	}
+
 	if err := c.sys.MkdirAll(path.Dir(ch.Path)); err != nil {
 		return err
 	}
+
 	aside, err := c.moveAside(ch)
 	if err != nil {
 		return err
 	}
+
 	if ch.Hard() {
 		err = c.sys.Link(ch.Target, ch.Path)
 	} else {
 		err = c.sys.Symlink(ch.Target, ch.Path, ch.owner.Attr(0))
 	}
+
 	if err != nil && aside != "" {
 		err = errors.Join(err, c.moveBack(aside, ch.Path))
 	}
+
 	return err
 }
 
@@ -228,22 +255,27 @@ func (c *Collection) moveAside(ch change) (string, error) {
 	if !ch.displaces {
 		return "", nil
 	}
+
 	aside := originalOf(ch.Path)
 	kept, err := c.inspect(aside)
 	if err != nil || (kept.exists && !ch.found.Type.IsDir()) {
 		return "", err
 	}
+
 	if kept.exists {
 		aside = posix.Beside(ch.Path, rand.Text()[:8]) + "/" + path.Base(aside)
 	}
+
 	if err := c.sys.Mkdir(path.Dir(aside), sys.Attr{Perm: 0o700, UID: -1, GID: -1}); err != nil &&
 		!errors.Is(err, fs.ErrExist) {
 		return "", err
 	}
+
 	if err := c.sys.Rename(ch.Path, aside); err != nil {
 		_ = c.sys.Remove(path.Dir(aside)) // it stays if the rename has happened
 		return "", err
 	}
+
 	return aside, nil
 }
 
@@ -252,6 +284,7 @@ func (c *Collection) moveBack(aside, name string) error {
 	if err := c.sys.Rename(aside, name); err != nil {
 		return err
 	}
+
 	return c.sys.Remove(path.Dir(aside))
 }
 

@@ -58,6 +58,7 @@ func TestLinkThatLeadsToItselfReplacesNothing(t *testing.T) {
 	for _, target := range []string{"here/link", "$D/here/link", "back", "here/back/below"} {
 		d.Refuses(`{"path":"$D/link","target":"`+target+`","force":true}`, "itself")
 	}
+
 	d.Expect("cat link", "data")
 	d.Sh("ln -sf a link")
 	d.Refuses(`{"path":"$D/link","target":"here/link"}`, "itself")

@@ -37,18 +37,21 @@ func (c *Collection) Record(
 	if err = errors.Join(err, keptErr); err != nil || !e.exists {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
+
 	old := original{Attr: posix.AttrOf(c.sys, e.Info), Symbolic: []byte(e.target)}
 	digest := ""
 	var l collection.Link
 	if collection.Decode(id, want, &l) == nil && l.Hard() && e.Linked {
 		old.Hard = l.Target
 	}
+
 	old.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked)
 	if old.Later && e.Type.IsRegular() && e.Size <= maxCopy {
 		if digest, old.Attr, err = c.keep(id, copies); err != nil {
 			return resource.Original{}, err
 		}
 	}
+
 	o, err := resource.Found(old)
 	o.Dir = path.Dir(id)
 	o.Copy = digest
@@ -62,10 +65,12 @@ func (c *Collection) keep(name string, copies resource.Copies) (digest string, _
 		return "", sys.Attr{}, err
 	}
 	defer f.Close()
+
 	i, err := sys.Stat(f) // not by name: a user could exchange the file
 	if err == nil {
 		digest, err = copies.Keep(io.LimitReader(f, maxCopy))
 	}
+
 	return digest, posix.AttrOf(c.sys, i), err
 }
 
@@ -77,6 +82,7 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	if err := errors.Join(err, keptErr, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
+
 	displaced := r.Exists && old.Symbolic == nil && kept.exists
 	p := resource.Plan{Effect: resource.Restored}
 	switch {
@@ -106,12 +112,14 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	default:
 		return resource.Unchanged(), nil
 	}
+
 	// drift that was corrected by force
 	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo {
 		p.Do = func(ctx context.Context) error {
 			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
 		}
 	}
+
 	return p, nil
 }
 
@@ -122,5 +130,6 @@ func (c *Collection) putBack(id string, removeLink bool) error {
 			return err
 		}
 	}
+
 	return c.moveBack(originalOf(id), id)
 }

@@ -30,6 +30,7 @@ func (p apk) world() (map[string]string, error) {
 		name, _, _ := strings.Cut(bareName(entry), "@")
 		entries[name] = entry
 	}
+
 	return entries, err
 }
 
@@ -38,6 +39,7 @@ func (p apk) read(context.Context) (db database, err error) {
 	if err != nil {
 		return db, err
 	}
+
 	err = pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, db.addApkLine)
 	for i, s := range db.packages {
 		switch constraint := strings.TrimPrefix(world[s.name], bareName(world[s.name])); {
@@ -47,6 +49,7 @@ func (p apk) read(context.Context) (db database, err error) {
 			db.holds = append(db.holds, s.name)
 		}
 	}
+
 	return db, err
 }
 
@@ -55,9 +58,11 @@ func (db *database) addApkLine(line string) {
 	if key == "P" {
 		db.packages = append(db.packages, status{name: value, state: installedWord})
 	}
+
 	if len(db.packages) == 0 {
 		return
 	}
+
 	switch s := &db.packages[len(db.packages)-1]; key {
 	case "V":
 		s.version = value
@@ -89,10 +94,12 @@ func (p apk) hold(_ context.Context, s status, on bool) error {
 	if err != nil {
 		return err
 	}
+
 	entry := bareName(cmp.Or(world[s.name], s.name))
 	if on {
 		entry += "=" + s.version
 	}
+
 	return pkgmgr.Edit(p.sys, apkWorld, func(text string) string {
 		entries := append(without(strings.Fields(text), []string{world[s.name]}), entry)
 		return strings.Join(sorted(entries), "\n") + "\n"
@@ -107,12 +114,14 @@ func (p apk) search(ctx context.Context, name string) (map[string][]string, erro
 	if r.ExitCode == 1 && !strings.Contains(r.Stderr, "ERROR") { // apk 3 has found nothing
 		return nil, nil
 	}
+
 	found := map[string][]string{}
 	for line := range strings.SplitSeq(r.Stdout, "\n") {
 		if name, version := pkgmgr.CutVersion(line); name != "" && !strings.Contains(line, " ") {
 			found[name] = append(found[name], version)
 		}
 	}
+
 	return found, err
 }
 
@@ -138,6 +147,7 @@ func (p apk) candidate(ctx context.Context, name string) (string, error) {
 			return match[2], err
 		}
 	}
+
 	return "", err
 }
 
@@ -145,10 +155,12 @@ func (apk) arguments(t transaction, world map[string]string) []string {
 	if t.install == "" {
 		return append([]string{"del", "--rdepends", "--"}, t.remove...)
 	}
+
 	t.install = bareName(cmp.Or(world[t.install], t.install)) // with the tag of its repository
 	if t.from.installed() && t.version == "" {
 		return []string{"add", "--upgrade", "--", t.install}
 	}
+
 	return []string{"add", "--", t.target(apkForNow)}
 }
 
@@ -156,10 +168,12 @@ func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[
 	if world, err = p.world(); err != nil {
 		return "", nil, err
 	}
+
 	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"apk", "--simulate"}, p.arguments(t, world)...)...)
 	if strings.Contains(r.Stdout+r.Stderr, "B in ") { // it came to its summary; the status counts broken packages
 		err = nil
 	}
+
 	return r.Stdout, world, err
 }
 
@@ -170,6 +184,7 @@ func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if err != nil || t.orphans {
 		return purged, err
 	}
+
 	db, err := p.read(ctx)
 	var removed []string
 	for _, s := range db.packages {
@@ -178,6 +193,7 @@ func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 			removed = append(removed, s.name)
 		}
 	}
+
 	return removed, err
 }
 
@@ -186,6 +202,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	if err != nil {
 		return err
 	}
+
 	for _, name := range captures(apkPurged, text) {
 		if slices.Contains(t.kept, name) { // it came as a dependency, and stays only with an entry
 			if err := p.hold(ctx, status{name: name}, false); err != nil {
@@ -193,6 +210,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 			}
 		}
 	}
+
 	args := p.arguments(t, world)
 	switch {
 	case t.purge:
@@ -200,12 +218,14 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	case t.from.state == halfInstalled && (t.version == "" || t.version == t.from.version):
 		args = []string{"fix", "--", t.install}
 	}
+
 	err = p.change(ctx, args...)
 	if t.version != "" { // a version alone is no hold
 		if world, worldErr := p.world(); worldErr != nil || world[t.install] != "" {
 			err = errors.Join(err, p.hold(ctx, status{name: t.install}, false))
 		}
 	}
+
 	return outdatedIf(err, "apk update", "No such file", "404")
 }
 
@@ -223,5 +243,6 @@ func (p apk) dependencies(_ context.Context, names []string) ([]string, error) {
 			g.needs[name] = strings.Fields(value)
 		}
 	})
+
 	return g.dependencies(names), err
 }

@@ -37,9 +37,11 @@ func (p aptGet) query(ctx context.Context, argv ...string) (string, error) {
 		if err != nil || r.ExitCode == 0 || strings.Contains(r.Stderr, "E: No packages found") {
 			return r.Stdout, err
 		}
+
 		if try == queryTries || !strings.Contains(r.Stderr, "out of sync") {
 			return "", fmt.Errorf("%s %s failed: %s", argv[0], argv[1], apt.ErrorText(r))
 		}
+
 		select {
 		case <-ctx.Done():
 			return "", fmt.Errorf("%s %s: %w", argv[0], argv[1], ctx.Err())
@@ -60,10 +62,12 @@ func parseCandidate(text, name string) string {
 	if !strings.HasPrefix(text, name+":\n") {
 		return ""
 	}
+
 	_, rest, _ := strings.Cut(text, "Candidate:")
 	if words := strings.Fields(rest); len(words) > 0 && words[0] != "(none)" {
 		return words[0]
 	}
+
 	return ""
 }
 
@@ -77,6 +81,7 @@ func parseProviders(text, name string) []string {
 	if !strings.HasPrefix(text, "Package: "+name+"\n") {
 		return nil
 	}
+
 	_, wantedArch, _ := strings.Cut(name, ":")
 	_, rest, _ := strings.Cut(text, "\nReverse Provides:")
 	var names []string
@@ -86,6 +91,7 @@ func parseProviders(text, name string) []string {
 			names = append(names, provider)
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -98,10 +104,12 @@ func parseMadison(text, name string) []string {
 		if len(f) < 3 || strings.TrimSpace(f[0]) != name {
 			continue
 		}
+
 		if v := strings.TrimSpace(f[1]); !slices.Contains(have, v) {
 			have = append(have, v)
 		}
 	}
+
 	return have
 }
 
@@ -123,6 +131,7 @@ func (p aptGet) hold(ctx context.Context, s status, on bool) error {
 	if on {
 		verb = "hold"
 	}
+
 	_, err := pkgmgr.Change(ctx, p.sys, "apt-mark", verb, exactNames, apt.NoStatusCache, "--", s.name)
 	return err
 }
@@ -141,9 +150,11 @@ func (p aptGet) arguments(t transaction) []string {
 	case t.from.state == halfInstalled:
 		options = []string{"--reinstall"}
 	}
+
 	if t.version != "" {
 		options = append(options, "--allow-downgrades")
 	}
+
 	return slices.Concat(options, p.options, []string{"install", "--", t.target("=")})
 }
 
@@ -152,6 +163,7 @@ func (p aptGet) commit(ctx context.Context, t transaction) error {
 	if t.install != "" && len(t.removed) == 0 { // another program may install a conflicting package after the simulation
 		argv = append(argv, "--no-remove")
 	}
+
 	return p.run(ctx, append(argv, p.arguments(t)...), t.from.incomplete())
 }
 
@@ -163,6 +175,7 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 			r, err = apt.Run(ctx, p.sys, argv...)
 		}
 	}
+
 	switch {
 	case err != nil:
 		return err
@@ -173,6 +186,7 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	case strings.Contains(r.Stderr, "E: Failed to fetch"):
 		return &notAvailableError{"apt-get failed: " + apt.ErrorText(r)}
 	}
+
 	return fmt.Errorf("apt-get failed: %s", apt.ErrorText(r))
 }
 
@@ -189,6 +203,7 @@ func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if t.install == "" {
 		args = append([]string{"--ignore-hold", "--allow-change-held-packages"}, args...)
 	}
+
 	r, err := p.sys.Run(ctx, sys.Command{
 		Limit: listLimit,
 		Argv:  slices.Concat(apt.Get(p.lockWait), []string{"--simulate"}, args),
@@ -196,15 +211,19 @@ func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if r.ExitCode == 0 {
 		return parseRemoved(r.Stdout), nil
 	}
+
 	if held := parseSection(r.Stdout, "held packages will be changed:"); held != "" {
 		return nil, heldError(pkgname.Apt, held)
 	}
+
 	if removed := parseSection(r.Stdout, "will be REMOVED:"); removed != "" {
 		return nil, fmt.Errorf("this would remove %s, and apt refuses: %s", removed, apt.ErrorText(r))
 	}
+
 	return nil, outdatedIf(fmt.Errorf("apt refuses the change: %s", apt.ErrorText(r)), unknownRelease)
 }
 
@@ -220,6 +239,7 @@ func parseRemoved(text string) []string {
 			names = without(names, f[1:2])
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -232,8 +252,10 @@ func parseSection(text, heading string) string {
 		if !strings.HasPrefix(line, " ") {
 			break
 		}
+
 		words = append(words, strings.Fields(line)...)
 	}
+
 	return strings.Join(words, " ")
 }
 
@@ -247,6 +269,7 @@ func (p aptGet) dependencies(ctx context.Context, names []string) ([]string, err
 	if err != nil {
 		return nil, err
 	}
+
 	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
 	lines := strings.Split(tree, "\n") // each package of the tree has a line with only its name
 	return slices.DeleteFunc(strings.Fields(automatic), func(name string) bool {

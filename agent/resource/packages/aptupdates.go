@@ -22,16 +22,19 @@ func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []
 	if err != nil {
 		return nil, err
 	}
+
 	sources := parseSources(text)
 	if len(sources) == 0 {
 		return nil, errors.New("apt has no package index: the machine has no repositories, or their lists were deleted")
 	}
+
 	text, err = p.query(ctx, append([]string{"apt-cache", "policy", exactNames, apt.NoStatusCache, "--"},
 		slices.Sorted(maps.Keys(installed))...)...)
 	offers := parseOffers(text, sources)
 	if err != nil || len(offers) == 0 {
 		return nil, err
 	}
+
 	possible, _, err := p.simulateArguments(ctx, upgradeArguments([]string{"--with-new-pkgs", "upgrade"}, nil, keep))
 	for name, o := range offers {
 		if possible[name] == o.version {
@@ -39,8 +42,10 @@ func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []
 		} else if o.held == "" {
 			o.held = patch.KeptBack
 		}
+
 		offers[name] = o
 	}
+
 	return offers, err
 }
 
@@ -63,6 +68,7 @@ func parseSources(text string) map[string]bool {
 			sources[last] = true
 		}
 	}
+
 	delete(sources, pkgmgr.DpkgStatus)
 	return sources
 }
@@ -89,11 +95,13 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 		case !offered:
 			continue
 		}
+
 		if m := aptVersion.FindStringSubmatch(line); m != nil {
 			listed = m[1]
 			if priority, _ := strconv.Atoi(m[2]); priority > 0 {
 				o.allowed = append(o.allowed, listed)
 			}
+
 			if listed == o.version && m[3] != "" {
 				o.held = patch.Phased
 			}
@@ -101,8 +109,10 @@ func parseOffers(text string, security map[string]bool) map[string]offer {
 			security[m[1]] && version.Debian(listed, installed) > 0 {
 			o.security = true
 		}
+
 		offers[name] = o
 	}
+
 	return offers
 }
 
@@ -112,9 +122,11 @@ func upgradeArguments(verb []string, upgrades []patch.Upgrade, keep []status) []
 	for _, u := range upgrades {
 		args = append(args, u.Name+"="+u.After)
 	}
+
 	for _, s := range keep {
 		args = append(args, s.name+"="+s.version)
 	}
+
 	return args
 }
 
@@ -130,13 +142,16 @@ func (p aptGet) simulateArguments(
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if r.ExitCode != 0 {
 		return nil, nil, fmt.Errorf("apt refuses the updates: %s", apt.ErrorText(r))
 	}
+
 	installed = map[string]string{}
 	for _, m := range aptInstalls.FindAllStringSubmatch(r.Stdout, -1) {
 		installed[m[1]] = m[2]
 	}
+
 	return installed, parseRemoved(r.Stdout), nil
 }
 
@@ -153,11 +168,13 @@ func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, ke
 	if err != nil {
 		return err
 	}
+
 	err = p.run(ctx,
 		append(apt.Get(p.lockWait), upgradeArguments([]string{"--no-remove", "install"}, upgrades, keep)...), false)
 	if automatic == "" {
 		return err
 	}
+
 	_, unmarked := pkgmgr.Change(ctx, p.sys,
 		append([]string{"apt-mark", "auto", exactNames, apt.NoStatusCache, "--"}, strings.Fields(automatic)...)...)
 	return errors.Join(err, unmarked)

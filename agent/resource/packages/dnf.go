@@ -25,6 +25,7 @@ func (p dnf) holds() holdList {
 	if p.program == "yum" {
 		l.file = "/etc/yum.conf"
 	}
+
 	return l
 }
 
@@ -32,6 +33,7 @@ func (p dnf) read(ctx context.Context) (db database, err error) {
 	if db.packages, err = p.rpm.read(ctx); err == nil {
 		db.holds, err = p.holds().read(p.sys)
 	}
+
 	return db, err
 }
 
@@ -58,6 +60,7 @@ func (p dnf) search(ctx context.Context, args ...string) (string, error) {
 	if r.ExitCode == 1 && dnfFoundNothing.MatchString(r.Stderr+r.Stdout) {
 		return "", nil
 	}
+
 	return r.Stdout, outdatedIf(err, "Unknown repo")
 }
 
@@ -77,6 +80,7 @@ func parseDnfList(text, name string) (versions []string) {
 			versions = append(versions, row[2])
 		}
 	}
+
 	return sorted(versions)
 }
 
@@ -94,6 +98,7 @@ func (p dnf) refresh(ctx context.Context) error {
 	if _, err := pkgmgr.Change(ctx, p.sys, p.program, "clean", "expire-cache"); err != nil {
 		return err
 	}
+
 	_, err := pkgmgr.Change(ctx, p.sys, p.program, "-y", "--setopt=*.skip_if_unavailable=0", "makecache")
 	return err
 }
@@ -108,6 +113,7 @@ func (p dnf) arguments(t transaction) []string {
 	case t.from.installed() && p.program == "yum" && compareVersions(t.version, t.from.version) < 0:
 		return []string{"downgrade", rpmTarget(t)}
 	}
+
 	return []string{"install", rpmTarget(t)}
 }
 
@@ -120,10 +126,12 @@ func withArchitectures(t transaction, installed []status) transaction {
 		if i := slices.Index(t.remove, name); foreign && i >= 0 {
 			t.remove[i] += ".x86_64"
 		}
+
 		if foreign && t.install == name && !t.from.installed() { // an upgrade must change both
 			t.install += ".x86_64"
 		}
 	}
+
 	return t
 }
 
@@ -134,6 +142,7 @@ func (p dnf) resolve(ctx context.Context, args ...string) (installed map[string]
 	if !proposed || r.ExitCode > 1 {
 		return nil, nil, err
 	}
+
 	installed, removed = parseDnfTransaction(table)
 	return installed, removed, nil
 }
@@ -156,6 +165,7 @@ func parseDnfTransaction(text string) (installed map[string]string, removed []st
 			installed[name] = row[4]
 		}
 	}
+
 	return installed, sorted(without(removed, slices.Collect(maps.Keys(installed))))
 }
 
@@ -164,6 +174,7 @@ func (p dnf) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	_, removed, err := p.resolve(ctx, p.arguments(withArchitectures(t, installed))...)
 	return removed, err
 }
@@ -173,6 +184,7 @@ func (p dnf) commit(ctx context.Context, t transaction) error {
 	if err != nil {
 		return err
 	}
+
 	_, err = pkgmgr.Change(ctx, p.sys, append(p.command("-y"), p.arguments(withArchitectures(t, installed))...)...)
 	return outdatedIf(err, "Error downloading", "Failed to download", "Error opening", "incorrect checksum")
 }
@@ -185,11 +197,13 @@ func (p dnf) automatic(ctx context.Context, names []string) ([]string, error) {
 	if p.program == "yum" { // it has neither recommendations nor this command
 		return names, nil
 	}
+
 	r, err := pkgmgr.Query(ctx, p.sys, p.program, "-q", "--disablerepo=*", dnfIgnoreHolds, "repoquery",
 		"--userinstalled", "--qf", "%{name}.%{arch} ")
 	var chosen []string
 	for name := range strings.FieldsSeq(r.Stdout) {
 		chosen = append(chosen, rpmName(name))
 	}
+
 	return without(names, chosen), err
 }

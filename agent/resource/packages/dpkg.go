@@ -22,9 +22,11 @@ func (p aptGet) read(ctx context.Context) (database, error) {
 	if err != nil {
 		return database{}, err
 	}
+
 	if r.ExitCode != 0 || r.Truncated {
 		return database{}, fmt.Errorf("dpkg-query failed: %s", apt.ErrorText(r))
 	}
+
 	return parseDatabase(r.Stdout), nil
 }
 
@@ -36,11 +38,13 @@ func parseDatabase(text string) database {
 		if len(f) != 6 {
 			continue
 		}
+
 		rows = append(rows, f)
 		if f[0] == "dpkg" && f[1] != notInstalled { // the native architecture is by definition that of dpkg
 			db.native = f[3]
 		}
 	}
+
 	for _, f := range rows {
 		s := status{name: db.aptName(f[0] + ":" + f[3]), state: f[1], arch: f[3]}
 		if s.present() {
@@ -51,13 +55,16 @@ func parseDatabase(text string) database {
 				}
 			}
 		}
+
 		if f[5] == "hold" {
 			db.holds = append(db.holds, s.name)
 		}
+
 		if s.state != notInstalled {
 			db.packages = append(db.packages, s)
 		}
 	}
+
 	return db
 }
 
@@ -66,5 +73,6 @@ func (db database) aptName(id string) string {
 	if name, arch, _ := strings.Cut(id, ":"); arch == db.native || arch == "all" {
 		return name
 	}
+
 	return id
 }

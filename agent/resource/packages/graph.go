@@ -17,11 +17,13 @@ func (g graph) dependencies(names []string) []string {
 			providers[bareName(what)] = append(providers[bareName(what)], name)
 		}
 	}
+
 	all := slices.Clone(names)
 	for i := 0; i < len(all); i++ {
 		for _, what := range g.needs[all[i]] {
 			all = append(all, without(providers[bareName(what)], all)...)
 		}
 	}
+
 	return sorted(all[len(names):])
 }

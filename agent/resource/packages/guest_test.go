@@ -39,10 +39,12 @@ func onGuest(t *testing.T, debs []guest.Deb, test func(m machine)) {
 		g.RunInside(t)
 		return
 	}
+
 	s, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m := machine{t, packages.New(s, packages.Options{}), t.Context()}
 	m.sh("echo force-unsafe-io >/etc/dpkg/dpkg.cfg.d/fast")
 	test(m)
@@ -69,6 +71,7 @@ func (m machine) sh(script string) string {
 	if err != nil {
 		m.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return string(out)
 }
 
@@ -85,6 +88,7 @@ func (m machine) check(id string) resource.Diff {
 	if err != nil {
 		m.Fatal(err)
 	}
+
 	return d
 }
 
@@ -95,6 +99,7 @@ func (m machine) fails(id, want, text string) {
 	if _, err := m.c.Apply(m.ctx, id, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
 		m.Errorf("Apply(%s, %s) = %v, want %q", id, want, err, text)
 	}
+
 	if m.sh("dpkg -l") != before {
 		m.Errorf("Apply(%s, %s) changed packages", id, want)
 	}
@@ -106,6 +111,7 @@ func (m machine) refuses(id, want, text string) {
 	if err := m.c.Preview(m.ctx, id, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
 		m.Errorf("Preview(%s, %s) = %v, want %q", id, want, err, text)
 	}
+
 	m.fails(id, want, text)
 }
 
@@ -141,17 +147,21 @@ func TestOnlyPackagesThatWereAskedForAreRemoved(t *testing.T) {
 						m.Error(err)
 					}
 				}
+
 				m.hasState("installed", "lib", "app")
 				for id := range strings.FieldsSeq(order) {
 					change.apply(id, absent)
 				}
+
 				m.hasState("not-installed", "lib", "app")
 			}
 		})
+
 		m.run("conflicting package that the change removes is replaced", func(m machine) {
 			m.apply("app", "")
 			m.withPeers("app", "app").apply("rival", "")
 		})
+
 		m.run("circular dependency goes unless it is declared", func(m machine) {
 			m.sh(`echo 'APT::Get::AutomaticRemove "true";' >/etc/apt/apt.conf.d/autoremove`)
 			m.apply("web", "")
@@ -159,6 +169,7 @@ func TestOnlyPackagesThatWereAskedForAreRemoved(t *testing.T) {
 			m.apply("web", absent)
 			m.hasState("installed", "middle")
 		})
+
 		m.run("held and essential packages stay", func(m machine) {
 			m.sh("apt-mark hold middle; dpkg -i /srv/repo/vital*")
 			m.refuses("middle", absent, "apt-mark unhold middle")
@@ -182,42 +193,51 @@ func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
 			m.apply("plain", "")
 			m.fails("unknown", "", "127.0.0.1:1")
 		})
+
 		m.run("names are not patterns", func(m machine) {
 			for _, id := range []string{"rea.", "real+", "singl."} {
 				m.fails(id, "", "does not exist")
 			}
+
 			m.fails("rea.", `{"version":"1"}`, "does not exist")
 			m.apply("plai.", absent)
 			m.hasState("installed", "plain")
 		})
+
 		m.run("outdated cache of apt hides no removal", func(m machine) {
 			m.apply("left", "")
+
 			// apt trusts its cache while the database keeps its size and the second of its last change.
 			m.sh(`apt-cache gencaches; touch -r /var/lib/dpkg/status /tmp/before
 				dpkg -P left; dpkg -i /srv/repo/next_*.deb; touch -r /tmp/before /var/lib/dpkg/status`)
 			m.apply("left", "")
 		})
+
 		m.run("foreign architecture is another package", func(m machine) {
 			m.fails("foreign", "", "does not exist")
 			m.apply("foreign:i386", `{"version":"1"}`)
 			if m.check("foreign").Empty() || !m.check("dpkg:"+strings.TrimSpace(m.sh("dpkg --print-architecture"))).Empty() {
 				m.Error("the architectures are confused")
 			}
+
 			m.apply("foreign", absent)
 			m.hasState("installed", "foreign:i386")
 			m.apply("foreign:i386", absent)
 		})
+
 		m.run("only provider is installed and removed", func(m machine) {
 			m.apply("single", "")
 			if m.check("real").Empty() {
 				m.Error("a provider counts as a real package")
 			}
+
 			m.withPeers("single", "single only").apply("single", absent)
 			m.withPeers("only", "single only").apply("only", absent)
 			m.hasState("installed", "only")
 			m.apply("single", absent)
 			m.hasState("not-installed", "only")
 		})
+
 		m.run("several providers are listed and an installed one is accepted", func(m machine) {
 			m.refuses("many", "", "providers instead: one, two")
 			m.sh("dpkg -i /srv/repo/two*")
@@ -226,6 +246,7 @@ func TestPackagesAreFoundByExactNameInAnySource(t *testing.T) {
 			m.hasState("installed", "two")
 			m.hasState("not-installed", "one")
 		})
+
 		m.run("outdated index is updated", func(m machine) {
 			m.sh("cd /srv/repo; mv real_1_all.deb moved.deb; sed -i s/real_1_all/moved/ Packages")
 			m.apply("real", `{"version":"1"}`)
@@ -246,6 +267,7 @@ func TestIncompletePackagesGetTimeToSettleAndAreRepaired(t *testing.T) {
 			m.apply("demo", "")
 			m.sh("grep mine /etc/demo.conf")
 		})
+
 		for state, script := range map[string]string{
 			"unpacked":         "dpkg --unpack /srv/repo/demo*",
 			"half-installed":   "touch /run/crash-preinst; ! dpkg -i /srv/repo/demo*",
@@ -258,10 +280,12 @@ func TestIncompletePackagesGetTimeToSettleAndAreRepaired(t *testing.T) {
 				if d := m.check("demo"); d.Empty() || d.Settle == 0 {
 					m.Errorf("Check = %+v", d)
 				}
+
 				m.apply("demo", "")
 				m.hasState("installed", "demo")
 			})
 		}
+
 		m.sh("dpkg -r demo; rm /etc/demo.conf")
 		m.run("missing package is drift once the lock is free", missingUnderLock)
 		m.run("removed package gets its deleted configuration file back", func(m machine) {
@@ -276,16 +300,20 @@ func missingUnderLock(m machine) {
 	if err == nil {
 		err = unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK})
 	}
+
 	if err != nil {
 		m.Fatal(err)
 	}
+
 	if d := m.check("demo"); d.Settle == 0 {
 		m.Errorf("Check with the lock = %+v", d)
 	}
+
 	s, err := sys.New(sys.Options{})
 	if err != nil {
 		m.Fatal(err)
 	}
+
 	m.c = packages.New(s, packages.Options{LockWait: time.Millisecond})
 	m.fails("demo", "", "another package manager holds the lock")
 	lock.Close()

@@ -29,6 +29,7 @@ func heldError(manager, name string) error {
 		pkgname.Pacman: "take %s out of IgnorePkg in pacman.conf",
 		pkgname.Apk:    "run apk add %s",
 	}
+
 	return fmt.Errorf("this would change packages that are on hold; to allow it, state hold in the application, or "+
 		advice[manager]+" on the machine", name)
 }
@@ -39,13 +40,16 @@ func (m manager) setHold(ctx context.Context, id string, on bool) error {
 	if err != nil || db.held(s.name) == on {
 		return err
 	}
+
 	if err := m.hold(ctx, s, on); err != nil {
 		return err
 	}
+
 	if db, err = m.read(ctx); err == nil && !on && db.held(s.name) {
 		return fmt.Errorf("it stays on hold by a pattern that may cover other packages; change that on the machine: %s",
 			strings.Join(db.holds, " "))
 	}
+
 	return err
 }
 
@@ -55,12 +59,14 @@ func (m manager) withoutHolds(ctx context.Context, ids []string, change func() e
 	if err != nil {
 		return err
 	}
+
 	for _, id := range ids {
 		if s, err := m.status(ctx, db, id); err != nil {
 			return err
 		} else if !db.held(s.name) {
 			continue
 		}
+
 		defer func() {
 			if err != nil {
 				err = errors.Join(err, m.setHold(context.WithoutCancel(ctx), id, true))
@@ -70,6 +76,7 @@ func (m manager) withoutHolds(ctx context.Context, ids []string, change func() e
 			return err
 		}
 	}
+
 	return change()
 }
 
@@ -85,10 +92,12 @@ func (l holdList) parse(line string) (key string, names []string) {
 	if !ok || !slices.Contains(l.keys, strings.TrimSpace(key)) {
 		return "", nil
 	}
+
 	for part := range strings.Lines(value) {
 		part, _, _ = strings.Cut(part, "#")
 		names = append(names, strings.Fields(strings.ReplaceAll(part, ",", " "))...)
 	}
+
 	return key, names
 }
 
@@ -100,10 +109,12 @@ func (l holdList) lines(section string) (lines []string) {
 			lines[len(lines)-1] += line
 			continue
 		}
+
 		key, _ := l.parse(line)
 		lines = append(lines, line)
 		open = key != "" && l.file != pkgmgr.PacmanConf
 	}
+
 	return lines
 }
 
@@ -114,6 +125,7 @@ func (l holdList) read(s System) (all []string, err error) {
 		_, names := l.parse(line)
 		all = append(all, names...)
 	}
+
 	return all, err
 }
 
@@ -127,6 +139,7 @@ func (l holdList) edit(text, name string, on bool) string {
 	if section == "" {
 		section = "[" + l.section + "]\n"
 	}
+
 	lines := l.lines(section)
 	missing := on
 	for i, line := range slices.Backward(lines) {
@@ -140,13 +153,16 @@ func (l holdList) edit(text, name string, on bool) string {
 		default:
 			continue
 		}
+
 		lines[i] = ""
 		if len(names) > 0 {
 			lines[i] = key + "=" + strings.Join(names, " ") + "\n"
 		}
 	}
+
 	if missing {
 		lines = append(lines, l.keys[0]+"="+name+"\n")
 	}
+
 	return before + strings.Join(lines, "") + after
 }

@@ -14,10 +14,12 @@ func (m manager) withOptions(w Want) (provider, error) {
 	if err := pkgname.CheckRepository(w.Repository); w.Repository != "" && err != nil {
 		return nil, err
 	}
+
 	if m.name != pkgname.Dnf && strings.ContainsAny(w.Repository, ",:") {
 		return nil, fmt.Errorf("%q cannot be the repository of a package for %s; name one, without a colon",
 			w.Repository, m.name)
 	}
+
 	switch p := m.provider.(type) {
 	case aptGet:
 		p.options = w.options("-oAPT::Install-Recommends=true", "-oAPT::Install-Recommends=false", "-oAPT::Default-Release=")
@@ -26,12 +28,14 @@ func (m manager) withOptions(w Want) (provider, error) {
 		if p.program == "yum" && w.Recommends != nil {
 			return nil, errors.New("yum has no option for recommends; leave it out for this machine")
 		}
+
 		p.options = w.options("--setopt=install_weak_deps=1", "--setopt=install_weak_deps=0", "--enablerepo=")
 		return p, nil
 	case zypper:
 		p.options = w.options("--recommends", "--no-recommends", "--from=")
 		return p, nil
 	}
+
 	return nil, fmt.Errorf("%s has no option for recommends or repository; leave them out for this machine", m.name)
 }
 
@@ -44,8 +48,10 @@ func (w Want) options(recommends, noRecommends, repository string) (args []strin
 	default:
 		args = append(args, noRecommends)
 	}
+
 	if w.Repository != "" {
 		args = append(args, repository+w.Repository)
 	}
+
 	return args
 }

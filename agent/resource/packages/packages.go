@@ -45,6 +45,7 @@ func New(s System, o Options) *Collection {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute
 	}
+
 	return &Collection{sys: s, options: o, rpm: &rpmDatabase{sys: s}, changing: make(chan struct{}, 1)}
 }
 
@@ -83,22 +84,28 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 	if err := checkName(id, manager); err != nil {
 		return w, err
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, err
 	}
+
 	var err error
 	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent, Latest, Purged); err != nil {
 		return w, err
 	}
+
 	if w.Version != "" && w.Ensure != resource.Present {
 		return w, fmt.Errorf("version is stated with ensure %q; it goes with %q only", w.Ensure, resource.Present)
 	}
+
 	if w.removes() && w.Hold != nil && *w.Hold {
 		return w, fmt.Errorf("hold is stated with ensure %q; only an installed package can be on hold", w.Ensure)
 	}
+
 	if w.Version != "" {
 		return w, pkgname.CheckVersion(w.Version)
 	}
+
 	return w, nil
 }
 
@@ -106,12 +113,15 @@ func (c *Collection) want(id string, raw json.RawMessage) (m manager, w Want, er
 	if m, err = c.manager(); err == nil {
 		w, err = parse(id, m.name, raw)
 	}
+
 	if err == nil && (w.Recommends != nil || w.Repository != "") {
 		m.provider, err = m.withOptions(w)
 	}
+
 	if err != nil {
 		return m, w, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	return m, w, nil
 }
 
@@ -121,13 +131,16 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil {
 		return nil, err
 	}
+
 	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return nil, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	if !s.installed() {
 		return resource.State{"installed": false, "status": s.state}, nil
 	}
+
 	return resource.State{"installed": true, "version": s.version, "architecture": s.arch, "hold": db.held(s.name)}, nil
 }
 
@@ -137,10 +150,12 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, err := m.compare(ctx, id, w)
 	if err != nil {
 		return d, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -158,13 +173,16 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 	if err != nil {
 		return err
 	}
+
 	d, err := m.compare(ctx, id, w)
 	if err == nil && needsTransaction(d) {
 		_, err = m.plan(ctx, id, w)
 	}
+
 	if err == nil || notAvailable(err) || errors.Is(err, errShared) {
 		return nil
 	}
+
 	return fmt.Errorf("package %s: %w", id, err)
 }
 
@@ -176,6 +194,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	return c.apply(ctx, m, id, w)
 }
 
@@ -186,12 +205,14 @@ func (c *Collection) apply(ctx context.Context, m manager, id string, w Want) (r
 	case <-ctx.Done():
 		return resource.Diff{}, fmt.Errorf("package %s: wait for another change of packages: %w", id, ctx.Err())
 	}
+
 	d, err := m.apply(ctx, id, w)
 	if errors.Is(err, errShared) {
 		return resource.Diff{}, nil
 	} else if err != nil {
 		return resource.Diff{}, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -205,28 +226,35 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, err := m.compare(ctx, id, w)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	if needsTransaction(d) {
 		var own []string
 		if w.Hold != nil {
 			own = []string{id}
 		}
+
 		err = m.withoutHolds(ctx, own, func() error { return m.changeOrUpdate(ctx, id, w) })
 	}
+
 	if err == nil && w.Hold != nil && !w.removes() {
 		err = m.setHold(ctx, id, *w.Hold)
 	}
+
 	if err != nil {
 		return d, err
 	}
+
 	left, err := m.compare(ctx, id, w)
 	if err == nil && !left.Empty() {
 		err = fmt.Errorf("%s ended without an error, but the package is not as wanted: %v instead of %v",
 			m.name, left.Observed, left.Expected)
 	}
+
 	return d, err
 }
 
@@ -236,6 +264,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	if err != nil {
 		return fmt.Errorf("packages: %w", err)
 	}
+
 	return m.watch(ctx, func() {
 		for _, id := range ids {
 			changed(id)
@@ -249,16 +278,19 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("packages: %w", err)
 	}
+
 	db, err := m.read(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("list of packages: %w", err)
 	}
+
 	var names []string
 	for _, s := range db.packages {
 		if s.installed() {
 			names = append(names, s.name)
 		}
 	}
+
 	return names, nil
 }
 
@@ -269,15 +301,18 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	if name := m.canonical(db, id); w.removes() && s.name != name {
 		if !m.removesProviders(w) {
 			return resource.Diff{}, nil
 		}
+
 		// The agent installs a provider only if it is the only one, so it removes no other.
 		if providers, err := m.providers(ctx, name); err != nil || !slices.Equal(providers, []string{s.name}) {
 			return resource.Diff{}, err
 		}
 	}
+
 	d, err := m.diff(ctx, db, s, w)
 	busy = busy || pkgmgr.Lock(m.sys, m.name) != ""
 	switch {
@@ -289,6 +324,7 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 	case s.incomplete():
 		d.Settle = settleIncomplete
 	}
+
 	return d, err
 }
 
@@ -304,14 +340,18 @@ func (m manager) diff(ctx context.Context, db database, s status, w Want) (resou
 		} else if w.Ensure == Purged && s.state == configFiles {
 			d.Add("purged", true, false)
 		}
+
 		return d, nil
 	}
+
 	if !s.installed() {
 		d.Add("installed", true, false)
 	}
+
 	if held := db.held(s.name); w.Hold != nil && s.installed() && held != *w.Hold {
 		d.Add("hold", *w.Hold, held)
 	}
+
 	// rpm installs several versions of a kernel.
 	stated := func(other status) bool { return other.name == s.name && m.matches(w.Version, other.version) }
 	switch {
@@ -322,9 +362,11 @@ func (m manager) diff(ctx context.Context, db database, s status, w Want) (resou
 		if err != nil {
 			return d, err
 		}
+
 		if newest != "" && newest != s.version {
 			d.Add("version", newest, s.version)
 		}
 	}
+
 	return d, nil
 }

@@ -42,6 +42,7 @@ func (s *scripted) Run(_ context.Context, c sys.Command) (sys.Result, error) {
 			return r, nil
 		}
 	}
+
 	return sys.Result{ExitCode: 127, Stderr: "no response for " + line}, nil
 }
 
@@ -55,6 +56,7 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 			t.Errorf("Apply(%q) = %v", id, err)
 		}
 	}
+
 	for want, text := range map[string]string{
 		`{"version":"1 2"}`:                 "version of a package",
 		`{"version":"1.*"}`:                 "version of a package",
@@ -70,9 +72,11 @@ func TestInvalidNamesAndWantsRunNothing(t *testing.T) {
 			t.Errorf("Apply(%s) = %v, want %q", want, err, text)
 		}
 	}
+
 	if len(s.ran) > 0 {
 		t.Errorf("ran %v", s.ran)
 	}
+
 	for _, good := range []string{"g++", "libstdc++6", "0ad", "libc6:amd64", "python3.11"} {
 		if _, err := c.Read(t.Context(), good); err == nil || strings.Contains(err.Error(), "name of a package") {
 			t.Errorf("Read(%q) = %v", good, err)
@@ -86,10 +90,12 @@ func TestUnknownPackageUpdatesIndexOnce(t *testing.T) {
 		"apt-cache":  {},
 		"apt-get":    {},
 	}}
+
 	_, err := packages.New(s, packages.Options{}).Apply(t.Context(), "x", nil)
 	if err == nil || !strings.Contains(err.Error(), "package x: it does not exist in the machine's package sources") {
 		t.Errorf("Apply = %v", err)
 	}
+
 	all := strings.Join(s.ran, "\n")
 	if strings.Count(all, " update") != 1 || strings.Contains(all, " install ") {
 		t.Errorf("ran\n%s", all)
@@ -106,12 +112,14 @@ func TestCommandLine(t *testing.T) {
 			Stderr:   "W: old\nE: Unable to fetch x\nE: Maybe run update?\n",
 		},
 	}}
+
 	c := packages.New(s, packages.Options{LockWait: 90 * time.Second})
 	_, err := c.Apply(t.Context(), "x", json.RawMessage(`{"version":"1.0"}`))
 	if err == nil ||
 		!strings.HasSuffix(err.Error(), "apt refuses the change: E: Unable to fetch x; E: Maybe run update?") {
 		t.Errorf("Apply = %v", err)
 	}
+
 	last := s.ran[len(s.ran)-1]
 	want := "apt-get -y -q -oDir::Cache::pkgcache= -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=90 -o " +
 		"Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold -o APT::Get::AutomaticRemove=false --simulate " +
@@ -119,6 +127,7 @@ func TestCommandLine(t *testing.T) {
 	if last != want {
 		t.Errorf("ran %q\nwant %q", last, want)
 	}
+
 	_, err = c.Apply(t.Context(), "x", json.RawMessage(`{"version":"3.0"}`))
 	if err == nil || !strings.Contains(err.Error(), "do not have version 3.0; they have 2.0, 1.0") {
 		t.Errorf("Apply = %v", err)
@@ -131,6 +140,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := packages.New(m, packages.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
@@ -152,6 +162,7 @@ func TestChangesRunOneAtATime(t *testing.T) {
 		_, err := c.Apply(context.Background(), "x", nil)
 		first <- err
 	}()
+
 	<-entered
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -159,6 +170,7 @@ func TestChangesRunOneAtATime(t *testing.T) {
 		!strings.Contains(err.Error(), "another change of packages") {
 		t.Errorf("second Apply = %v", err)
 	}
+
 	close(leave)
 	<-first
 }

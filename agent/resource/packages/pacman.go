@@ -36,6 +36,7 @@ func (p pacman) checkDatabase() error {
 				pkgmgr.PacmanConf, dir, usual)
 		}
 	}
+
 	return err
 }
 
@@ -43,16 +44,19 @@ func (p pacman) read(context.Context) (db database, err error) {
 	if err := p.checkDatabase(); err != nil {
 		return db, err
 	}
+
 	entries, err := p.sys.ReadDir(pkgmgr.PacmanLocal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return db, err
 	}
+
 	for _, entry := range sorted(entries) {
 		s := status{state: halfInstalled} // until pacman has written the description
 		s.name, s.version = pkgmgr.CutVersion(entry)
 		if s.name == "" {
 			continue
 		}
+
 		field := ""
 		err := pkgmgr.Lines(p.sys, path.Join(pkgmgr.PacmanLocal, entry, "desc"), func(line string) {
 			switch {
@@ -68,8 +72,10 @@ func (p pacman) read(context.Context) (db database, err error) {
 		if err != nil {
 			return db, err
 		}
+
 		db.packages = append(db.packages, s)
 	}
+
 	db.holds, err = p.holds().read(p.sys)
 	return db, err
 }
@@ -99,14 +105,17 @@ func (p pacman) run(ctx context.Context, changes bool, args ...string) (sys.Resu
 			usable = before + after
 		}
 	}
+
 	conf := pkgmgr.PacmanConf
 	if err == nil && usable != all {
 		conf = "/run/muster-pacman.conf"
 		err = writeSettings(p.sys, conf, usable)
 	}
+
 	if err != nil {
 		return sys.Result{}, err
 	}
+
 	c := pkgmgr.Command(append([]string{"pacman", "--noconfirm", "--config", conf}, args...)...)
 	c.OutlivesAgent = changes
 	return pkgmgr.Run(ctx, p.sys, c)
@@ -126,6 +135,7 @@ func parsePacmanInfo(text string) (all []pacmanInfo) {
 				values[strings.TrimRight(key, " ")] = strings.TrimSpace(value)
 			}
 		}
+
 		if name := values["Name"]; name != "" {
 			all = append(all, pacmanInfo{
 				target:    values["Repository"] + "/" + name,
@@ -137,6 +147,7 @@ func parsePacmanInfo(text string) (all []pacmanInfo) {
 			})
 		}
 	}
+
 	return all
 }
 
@@ -144,6 +155,7 @@ func (p pacman) info(ctx context.Context, names []string) ([]pacmanInfo, error) 
 	if len(names) == 0 {
 		return nil, nil
 	}
+
 	r, err := p.run(ctx, false, append([]string{"-Si", "--"}, names...)...)
 	return parsePacmanInfo(r.Stdout), err
 }
@@ -154,6 +166,7 @@ func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
 	if err != nil && !pacmanFoundNothing(r) {
 		return nil, err
 	}
+
 	return p.info(ctx, sorted(strings.Fields(r.Stdout)))
 }
 
@@ -164,20 +177,24 @@ func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	files, err := p.sys.ReadDir(pacmanCache)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	conf, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, file := range files {
 		match := pacmanArchive.FindStringSubmatch(file)
 		if match != nil && match[1] == name && (slices.Contains(files, file+".sig") || pacmanUnsigned.MatchString(conf)) {
 			all = append(all, pacmanInfo{target: path.Join(pacmanCache, file), name: match[1], version: match[2]})
 		}
 	}
+
 	return slices.DeleteFunc(all, func(i pacmanInfo) bool { return i.name != name }), nil
 }
 
@@ -191,6 +208,7 @@ func (p pacman) versions(ctx context.Context, name string) (versions []string, e
 	for _, i := range offers {
 		versions = append(versions, i.version)
 	}
+
 	return sorted(versions), err
 }
 
@@ -203,6 +221,7 @@ func (p pacman) providers(ctx context.Context, name string) (names []string, err
 			names = append(names, i.name)
 		}
 	}
+
 	return sorted(names), err
 }
 
@@ -211,9 +230,11 @@ func (p pacman) candidate(ctx context.Context, name string) (string, error) {
 	if f := strings.Fields(r.Stdout); len(f) >= 4 { // NAME OLD -> NEW
 		return f[3], nil
 	}
+
 	if r.ExitCode == 1 && !strings.Contains(r.Stderr, "error:") {
 		return "", nil
 	}
+
 	return "", err
 }
 
@@ -226,6 +247,7 @@ func (p pacman) arguments(ctx context.Context, t transaction) ([]string, error) 
 	case t.version == "":
 		return []string{"-S", "--", t.install}, nil
 	}
+
 	offers, err := p.offers(ctx, t.install)
 	switch i := slices.IndexFunc(offers, func(i pacmanInfo) bool { return i.version == t.version }); {
 	case i < 0:
@@ -242,9 +264,11 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if t.install == "" {
 		args = append([]string{"--cascade"}, args...)
 	}
+
 	r, err := p.run(ctx, false, append([]string{"--print", "--print-format=%n"}, args...)...)
 	switch names := sorted(strings.Fields(r.Stdout)); {
 	case err != nil:
@@ -255,6 +279,7 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 		if err := p.refusePartialUpgrade(ctx, t.install, names); err != nil || args[0] == "-U" {
 			return nil, err
 		}
+
 		return p.conflicts(ctx, names)
 	}
 }
@@ -267,17 +292,20 @@ func (p pacman) refusePartialUpgrade(ctx context.Context, target string, names [
 	if err != nil && !pacmanFoundNothing(r) {
 		return err
 	}
+
 	outdated := strings.Fields(r.Stdout)
 	left := without(outdated, names)
 	upgraded := without(without(outdated, left), []string{target})
 	if len(upgraded) == 0 {
 		return nil
 	}
+
 	needed, err := p.dependencies(ctx, left)
 	if shared := without(upgraded, without(upgraded, needed)); len(shared) > 0 {
 		return fmt.Errorf("this would upgrade %s without other packages that need it, which may break them; "+
 			"run pacman -Syu on the machine first", strings.Join(shared, ", "))
 	}
+
 	return err
 }
 
@@ -297,6 +325,7 @@ func (p pacman) conflicts(ctx context.Context, names []string) (found []string, 
 			}
 		}
 	}
+
 	return sorted(without(found, names)), errors.Join(err, readErr)
 }
 
@@ -306,17 +335,21 @@ func (p pacman) commit(ctx context.Context, t transaction) error {
 		if t.purge {
 			argv = append(argv, "--nosave")
 		}
+
 		if _, err := pkgmgr.Change(ctx, p.sys, slices.Concat(argv, []string{"--"}, t.removed)...); err != nil {
 			return err
 		}
 	}
+
 	if t.install == "" {
 		return nil
 	}
+
 	args, err := p.arguments(ctx, t)
 	if err == nil {
 		_, err = p.run(ctx, true, args...)
 	}
+
 	return outdatedIf(err, "failed retrieving file", "failed to retrieve")
 }
 
@@ -327,5 +360,6 @@ func (p pacman) dependencies(ctx context.Context, names []string) ([]string, err
 		g.provides[i.name] = i.provides
 		g.needs[i.name] = i.needs
 	}
+
 	return g.dependencies(names), err
 }

@@ -21,6 +21,7 @@ func TestParseDatabaseNamesForeignArchitecturesOnly(t *testing.T) {
 			{"dpkg", "unpacked", "3", "arm64", nil},
 		},
 	}
+
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("parseDatabase = %+v, want %+v", got, want)
 	}
@@ -30,11 +31,13 @@ func TestParseCandidateAndMadison(t *testing.T) {
 	if v := parseCandidate("x:\n  Installed: (none)\n  Candidate: 1:2.0-3\n  Version table:\n", "x"); v != "1:2.0-3" {
 		t.Error(v)
 	}
+
 	for _, none := range []string{"", "N: Unable to locate package x\n", "x:\n  Candidate: (none)\n"} {
 		if v := parseCandidate(none, "x"); v != "" {
 			t.Errorf("parseCandidate(%q) = %q", none, v)
 		}
 	}
+
 	if got := parseMadison(" x | 2 | a\n x | 1 | a\n x | 2 | b\nrubbish\n", "x"); !slices.Equal(got, []string{"2", "1"}) {
 		t.Error(got)
 	}
@@ -50,6 +53,7 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("a removed package provides %v", s.provides)
 			}
 		}
+
 		parseOffers(text, parseSources(text))
 		parseRPMs(text)
 		parseDnfList(text, "x")
@@ -60,6 +64,7 @@ func FuzzParse(f *testing.F) {
 		if slices.Contains(parseProviders(text, "x"), "") {
 			t.Errorf("a provider without a name from %q", text)
 		}
+
 		for _, v := range slices.Concat(parseMadison(text, "x"), parseRemoved(text),
 			[]string{parseCandidate(text, "x"), parseSection(text, ":")}) {
 			if v != strings.TrimSpace(v) || strings.Contains(v, "\n") {
@@ -77,7 +82,9 @@ func FuzzWant(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		id = pkgname.For(id, pkgname.Apt)
+
 		// apt takes every accepted name as a package.
 		if word := id + "=" + w.Version; strings.ContainsAny(word, " \t\n/*?;&|$`'\"\\") ||
 			id[0] == '-' || id[len(id)-1] == '-' {

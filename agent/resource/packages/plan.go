@@ -21,6 +21,7 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 	if err != nil {
 		return t, err
 	}
+
 	asked, kept, err := m.peers(ctx, db, id, w)
 	switch {
 	case err != nil:
@@ -39,29 +40,36 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 			return t, err
 		}
 	}
+
 	t.kept = kept
 	if t.removed, err = m.simulate(ctx, t); err != nil {
 		return t, err
 	}
+
 	for _, name := range without(t.removed, asked) {
 		if db.held(name) {
 			return t, heldError(m.name, name)
 		}
 	}
+
 	roots := asked
 	if m.name != pkgname.Apt { // only packages that need each other go together
 		roots = t.remove
 	}
+
 	if len(roots) > 0 && len(without(t.removed, asked)) > 0 {
 		dependencies, err := m.dependencies(ctx, roots)
 		if r, ok := m.provider.(recommender); ok && err == nil && len(dependencies) > 0 {
 			dependencies, err = r.automatic(ctx, dependencies)
 		}
+
 		if err != nil {
 			return t, err
 		}
+
 		asked = append(asked, dependencies...)
 	}
+
 	if others := without(t.removed, without(asked, kept)); len(others) > 0 {
 		verb := "installing"
 		advice := "choose a package or version without this conflict"
@@ -69,8 +77,10 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 			verb = "removing"
 			advice = "keep this package"
 		}
+
 		return t, &collateralError{verb, strings.Join(others, ", "), advice}
 	}
+
 	return t, nil
 }
 
@@ -91,15 +101,18 @@ func (m manager) findAvailable(ctx context.Context, s status, stated string) (tr
 	if err != nil || (stated == "" && (len(have) > 0 || s.present())) {
 		return t, err
 	}
+
 	if len(have) > 0 {
 		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(stated, v) })
 		if len(matching) == 0 {
 			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s",
 				stated, strings.Join(have, ", "))}
 		}
+
 		t.version = slices.MaxFunc(matching, compareVersions)
 		return t, nil
 	}
+
 	providers, err := m.providers(ctx, s.name)
 	switch {
 	case err != nil:
@@ -110,6 +123,7 @@ func (m manager) findAvailable(ctx context.Context, s status, stated string) (tr
 	case len(providers) > 1 || stated != "":
 		return t, fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
 	}
+
 	t.install = providers[0]
 	return t, nil
 }
@@ -120,6 +134,7 @@ func (m manager) change(ctx context.Context, id string, w Want) error {
 	if err != nil {
 		return err
 	}
+
 	return m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) })
 }
 
@@ -135,12 +150,14 @@ func (m manager) peers(ctx context.Context, db database, id string, w Want) (rem
 		if err != nil {
 			return nil, nil, err
 		}
+
 		if !slices.Contains(peers.Removed, peer) {
 			kept = append(kept, s.name)
 		} else if m.removesProviders(w) || s.name == m.canonical(db, peer) {
 			removed = append(removed, s.name)
 		}
 	}
+
 	return removed, kept, nil
 }
 
@@ -151,10 +168,12 @@ func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
 	if !notAvailable(err) {
 		return err
 	}
+
 	updateErr := m.refresh(ctx)
 	if err = m.change(ctx, id, w); notAvailable(err) && updateErr != nil {
 		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
 	}
+
 	return err
 }
 

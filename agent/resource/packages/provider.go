@@ -65,6 +65,7 @@ func (t transaction) target(separator string) string {
 	if t.version == "" {
 		return t.install
 	}
+
 	return t.install + separator + t.version
 }
 
@@ -80,6 +81,7 @@ func (c *Collection) detect() (pkgmgr.Manager, error) {
 	if c.sys.Confined() {
 		return pkgmgr.Manager{}, resource.ErrUnavailable
 	}
+
 	return pkgmgr.Detect(c.sys, c.options.Manager)
 }
 
@@ -91,6 +93,7 @@ func (c *Collection) Canonical(_ context.Context, id string) string {
 	if found, err := c.detect(); err == nil {
 		return pkgname.For(id, found.Name)
 	}
+
 	return id
 }
 
@@ -109,6 +112,7 @@ func (c *Collection) manager() (manager, error) {
 	case pkgname.Apk:
 		m.provider = apk{c.sys}
 	}
+
 	return m, err
 }
 
@@ -126,10 +130,12 @@ func checkName(id, manager string) error {
 		refused = notDebian
 		advice = "small letters, digits and + - ."
 	}
+
 	if !pkgname.Valid(name) || refused.MatchString(name) {
 		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names",
 			name, manager, advice)
 	}
+
 	return nil
 }
 
@@ -138,9 +144,11 @@ func (m manager) matches(stated, version string) bool {
 	if m.name == pkgname.Apt {
 		return stated == version
 	}
+
 	if _, rest, epoch := strings.Cut(version, ":"); epoch && !strings.Contains(stated, ":") {
 		version = rest
 	}
+
 	return strings.HasPrefix(version+"-", strings.TrimPrefix(stated, "0:")+"-")
 }
 
@@ -153,6 +161,7 @@ func (m manager) canonical(db database, id string) string {
 	case pkgname.Dnf, pkgname.Zypper:
 		return rpmName(name)
 	}
+
 	return name
 }
 
@@ -168,15 +177,18 @@ func (m manager) status(ctx context.Context, db database, id string) (status, er
 			provider = s
 		}
 	}
+
 	if own.present() || provider.name == "" {
 		return own, nil
 	}
+
 	// A provider does not replace a real package of that name. Only apt can tell that cheaply enough for a check.
 	if m.name == pkgname.Apt {
 		if version, err := m.candidate(ctx, own.name); err != nil || version != "" {
 			return own, err
 		}
 	}
+
 	return provider, nil
 }
 
@@ -186,6 +198,7 @@ func (m manager) find(ctx context.Context, id string) (database, status, error) 
 	if err != nil {
 		return db, status{}, err
 	}
+
 	s, err := m.status(ctx, db, id)
 	return db, s, err
 }
@@ -201,6 +214,7 @@ func captures(form *regexp.Regexp, text string) (found []string) {
 	for _, match := range form.FindAllStringSubmatch(text, -1) {
 		found = append(found, match[1])
 	}
+
 	return found
 }
 
@@ -209,6 +223,7 @@ func bareName(dependency string) string {
 	if at := strings.IndexAny(dependency, "<=>~"); at >= 0 {
 		return dependency[:at]
 	}
+
 	return dependency
 }
 
@@ -220,6 +235,7 @@ func outdatedIf(err error, texts ...string) error {
 			return &notAvailableError{err.Error()}
 		}
 	}
+
 	return err
 }
 

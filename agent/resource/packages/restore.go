@@ -28,6 +28,7 @@ func (c *Collection) Record(
 	if err != nil {
 		return resource.Original{}, err
 	}
+
 	var o resource.Original
 	db, s, err := m.find(ctx, id)
 	if err == nil && s.present() {
@@ -40,11 +41,14 @@ func (c *Collection) Record(
 				names = append(names, other.name)
 			}
 		}
+
 		o.Copy, err = copies.Keep(strings.NewReader(strings.Join(names, "\n")))
 	}
+
 	if err != nil {
 		return o, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	return o, nil
 }
 
@@ -56,28 +60,34 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	if !r.Added && !r.Purge {
 		return c.toOriginal(ctx, m, id, r)
 	}
+
 	p := resource.Plan{Effect: resource.Removed}
 	w := Want{Ensure: resource.Absent, uninstalls: true}
 	if r.States("hold") {
 		w.Hold = new(bool)
 	}
+
 	if r.Purge {
 		p.Detail = "with its configuration"
 		w.Ensure = Purged
 	}
+
 	once, err := r.Change.Once("packages", func() (any, error) {
 		return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name()))
 	})
 	if err != nil {
 		return p, fmt.Errorf("package %s: %w", id, err)
 	}
+
 	all := once.(*removal)
 	if !slices.Contains(all.ids, id) {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
+
 	var along []string
 	if !all.exact {
 		if along, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
@@ -88,14 +98,17 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			return p, fmt.Errorf("package %s: %w", id, err)
 		}
 	}
+
 	brought := all.claim(id, r)
 	p.Also = without(append(without(along, brought), brought...), all.ids)
 	p.Do = func(ctx context.Context) error {
 		if _, err := c.apply(ctx, m, id, w); err != nil || len(brought) == 0 {
 			return err
 		}
+
 		return m.removeDependencies(ctx, transaction{remove: brought, purge: r.Purge}, all)
 	}
+
 	return p, nil
 }
 
@@ -106,10 +119,12 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.States("hold")) {
 		return resource.Unchanged(), err
 	}
+
 	db, s, err := m.find(ctx, id)
 	if err != nil || (!s.present() && !old.Replaced) {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
+
 	p := resource.Unchanged()
 	want := resource.State{}
 	var changes []string
@@ -128,15 +143,18 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 			changes = []string{"the available version"}
 		}
 	}
+
 	if r.States("hold") {
 		want["hold"] = old.Held
 		if db.held(s.name) != old.Held {
 			changes = append(changes, "hold")
 		}
 	}
+
 	if len(changes) == 0 {
 		return p, nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Restored,
 		Detail: strings.Join(changes, ", "),
@@ -160,39 +178,47 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	if err != nil {
 		return nil, err
 	}
+
 	for _, id := range unwanted {
 		d, err := m.compare(ctx, id, w)
 		s, statusErr := m.status(ctx, db, id)
 		if err = errors.Join(err, statusErr); err != nil {
 			return nil, err
 		}
+
 		if !d.Empty() {
 			all.ids = append(all.ids, id)
 			all.names = append(all.names, s.name)
 		}
 	}
+
 	_, kept, err := m.peers(ctx, db, "", w)
 	if err != nil || len(all.names) == 0 {
 		return all, err
 	}
+
 	removed, err := m.simulate(ctx, transaction{remove: all.names})
 	if err != nil { // the package that is refused reports it
 		return all, nil
 	}
+
 	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.held)
 	dependencies, err := m.dependencies(ctx, all.names)
 	if err != nil || len(dependencies) == 0 ||
 		len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
 		return all, err
 	}
+
 	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true}) // after a refusal, the dependencies stay
 	all.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), all.names, kept))
 	all.unused = slices.DeleteFunc(all.unused, db.held)
+
 	// A declared package counts as unneeded if it came as a dependency. What that one needs must stay, too.
 	if others := without(unneeded, slices.Concat(all.names, all.unused)); len(others) > 0 {
 		dependencies, err = m.dependencies(ctx, others)
 		all.unused = without(all.unused, dependencies)
 	}
+
 	return all, err
 }
 
@@ -202,12 +228,14 @@ func (all *removal) claim(id string, r resource.Release) (brought []string) {
 	if err != nil { // the package was there, or its record is damaged
 		return nil
 	}
+
 	for _, name := range without(all.unused, strings.Fields(string(before))) {
 		if by := all.claimed[name]; by == "" || by == id {
 			all.claimed[name] = id
 			brought = append(brought, name)
 		}
 	}
+
 	return brought
 }
 
@@ -216,6 +244,7 @@ func (m manager) removedWith(ctx context.Context, id string, w Want) ([]string, 
 	if d, err := m.compare(ctx, id, w); err != nil || d.Empty() { // it went with an earlier one
 		return nil, err
 	}
+
 	t, err := m.plan(ctx, id, w)
 	return t.removed, err
 }
@@ -229,16 +258,20 @@ func (m manager) removeDependencies(ctx context.Context, t transaction, all *rem
 	if err != nil || len(t.remove) == 0 {
 		return err
 	}
+
 	if _, t.kept, err = m.peers(ctx, db, "", Want{}); err != nil {
 		return err
 	}
+
 	t.removed, err = m.simulate(ctx, t)
 	others := slices.DeleteFunc(without(t.removed, all.names), func(name string) bool { return all.claimed[name] != "" })
 	if err != nil || len(others) > 0 {
 		return err
 	}
+
 	if err := m.withoutHolds(ctx, t.removed, func() error { return m.commit(ctx, t) }); err != nil {
 		return fmt.Errorf("remove the dependencies that the package brought: %w", err)
 	}
+
 	return nil
 }

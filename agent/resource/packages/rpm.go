@@ -28,18 +28,22 @@ type rpmDatabase struct {
 func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	stamp, err := pkgmgr.Stamp(d.sys, pkgmgr.RPMFiles()...)
 	if err != nil || (stamp != "" && stamp == d.stamp && time.Now().Before(d.expires)) {
 		return d.packages, err
 	}
+
 	r, err := pkgmgr.Query(ctx, d.sys, "rpm", "-qa", "--qf",
 		`%{NAME} %{ARCH} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}[ %{PROVIDENAME}]\n`)
 	if err != nil {
 		return nil, err
 	}
+
 	if strings.Contains(r.Stderr, "error:") { // its status may be 0 although it cannot open the database
 		return nil, fmt.Errorf("rpm cannot read its database: %.500s", strings.TrimSpace(r.Stderr))
 	}
+
 	d.stamp = stamp
 	d.expires = time.Now().Add(time.Minute)
 	d.packages = parseRPMs(r.Stdout)
@@ -52,6 +56,7 @@ func parseRPMs(text string) (packages []status) {
 		if len(f) < 3 || f[0] == "gpg-pubkey" {
 			continue
 		}
+
 		s := status{name: rpmName(f[0] + "." + f[1]), state: installedWord, arch: strings.Clone(f[1])}
 		s.version = strings.Clone(strings.TrimPrefix(f[2], "0:")) // copies, so that the text is not kept
 		for _, name := range f[3:] {
@@ -59,8 +64,10 @@ func parseRPMs(text string) (packages []status) {
 				s.provides = append(s.provides, strings.Clone(name))
 			}
 		}
+
 		packages = append(packages, s)
 	}
+
 	slices.SortFunc(packages, func(a, b status) int { // of several kernels, the last one counts
 		return cmp.Or(cmp.Compare(a.name, b.name), compareVersions(a.version, b.version))
 	})
@@ -76,6 +83,7 @@ func rpmName(name string) string {
 	if strings.HasPrefix(arch, ".i") && runtime.GOARCH != "386" {
 		return name
 	}
+
 	return strings.TrimSuffix(name, arch)
 }
 
@@ -104,6 +112,7 @@ func (d *rpmDatabase) dependencies(ctx context.Context, names []string) ([]strin
 	if strings.Contains(r.Stderr, "unknown tag") { // before rpm 4.12
 		r, err = pkgmgr.Query(ctx, d.sys, "rpm", "-qa", "--qf", format+`\n`)
 	}
+
 	g := newGraph()
 	for line := range strings.Lines(r.Stdout) {
 		if f := strings.Split(line, "\t"); len(f) == 3 {
@@ -112,5 +121,6 @@ func (d *rpmDatabase) dependencies(ctx context.Context, names []string) ([]strin
 			g.needs[name] = strings.Fields(f[2])
 		}
 	}
+
 	return g.dependencies(names), err
 }

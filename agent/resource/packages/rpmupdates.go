@@ -20,11 +20,13 @@ func (p dnf) checkUpdate(ctx context.Context, options ...string) (map[string]str
 	if err != nil && r.ExitCode != dnfHasUpdates {
 		return nil, err
 	}
+
 	versions := map[string]string{}
 	text, _, _ := strings.Cut(r.Stdout, "Obsoleting ")
 	for _, row := range dnfListRow.FindAllStringSubmatch(text, -1) {
 		versions[rpmName(row[1])] = row[2]
 	}
+
 	return versions, nil
 }
 
@@ -33,10 +35,12 @@ func (p dnf) offers(ctx context.Context, _ map[string]status, keep []status) (ma
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
+
 	security, err := p.checkUpdate(ctx, "--security")
 	if err != nil {
 		return nil, err
 	}
+
 	possible, _, err := p.resolve(ctx, append([]string{"-C", "--setopt=best=0"}, p.upgradeArguments(nil, keep)...)...)
 	offers := map[string]offer{}
 	for name, newest := range all {
@@ -45,8 +49,10 @@ func (p dnf) offers(ctx context.Context, _ map[string]status, keep []status) (ma
 			o.version = newest
 			o.held = patch.KeptBack
 		}
+
 		offers[name] = o
 	}
+
 	return offers, err
 }
 
@@ -54,10 +60,12 @@ func (p dnf) upgradeArguments(upgrades []patch.Upgrade, keep []status) (args []s
 	for _, s := range keep {
 		args = append(args, "--exclude="+s.name)
 	}
+
 	args = append(args, "upgrade")
 	for _, u := range upgrades {
 		args = append(args, rpmTarget(transaction{install: u.Name, version: u.After}))
 	}
+
 	return args
 }
 
@@ -88,6 +96,7 @@ func (p zypper) list(ctx context.Context, args ...string) (map[string]string, er
 		values := zypperAttributes(element[1])
 		versions[rpmName(values["name"]+"."+values["arch"])] = values["edition"]
 	}
+
 	return versions, err
 }
 
@@ -96,10 +105,12 @@ func (p zypper) offers(ctx context.Context, installed map[string]status, _ []sta
 	if err != nil || len(all) == 0 {
 		return nil, err
 	}
+
 	possible, err := p.list(ctx, "list-updates")
 	if err != nil {
 		return nil, err
 	}
+
 	fixed, err := p.securityFixes(ctx, installed)
 	offers := map[string]offer{}
 	for name, newest := range all {
@@ -108,8 +119,10 @@ func (p zypper) offers(ctx context.Context, installed map[string]status, _ []sta
 			o.version = newest
 			o.held = patch.KeptBack
 		}
+
 		offers[name] = o
 	}
+
 	return offers, err
 }
 
@@ -119,16 +132,19 @@ func (p zypper) securityFixes(ctx context.Context, installed map[string]status) 
 	if err != nil || len(patches) == 0 {
 		return nil, err
 	}
+
 	argv := []string{"zypper", "--non-interactive", "--no-refresh", "info", "--type=patch", "--conflicts", "--"}
 	for name := range patches {
 		argv = append(argv, name)
 	}
+
 	r, err := pkgmgr.Query(ctx, p.sys, argv...)
 	for _, fix := range zypperFix.FindAllStringSubmatch(r.Stdout, -1) {
 		if s, ok := installed[rpmName(fix[1])]; ok && compareComplete(s.version, fix[2]) < 0 {
 			names = append(names, s.name)
 		}
 	}
+
 	return names, err
 }
 
@@ -137,6 +153,7 @@ func (p zypper) upgradeArguments(upgrades []patch.Upgrade, options ...string) []
 	for _, u := range upgrades {
 		args = append(args, u.Name+"="+u.After)
 	}
+
 	return args
 }
 
@@ -152,6 +169,7 @@ func (p zypper) simulateUpgrades(
 			installed[s.name] = s.version
 		}
 	}
+
 	return installed, removed, err
 }
 

@@ -56,6 +56,7 @@ func (c *Collection) updater() (survey, error) {
 	if err == nil && !ok {
 		err = fmt.Errorf("%s does not say which updates are for security: patching needs apt, dnf or zypper", m.name)
 	}
+
 	return survey{manager: m, updater: u}, err
 }
 
@@ -68,6 +69,7 @@ func (s *survey) readInstalled(ctx context.Context) (err error) {
 			s.installed[p.name] = p
 		}
 	}
+
 	return err
 }
 
@@ -75,12 +77,14 @@ func (s *survey) readOffers(ctx context.Context, declared Declared) (err error) 
 	if err := s.readInstalled(ctx); err != nil {
 		return err
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(declared)) {
 		var w Want
 		if p, ok := s.installed[s.canonical(s.db, id)]; ok && json.Unmarshal(declared[id], &w) == nil && w.Version != "" {
 			s.pinned = append(s.pinned, p)
 		}
 	}
+
 	s.offered, err = s.offers(ctx, s.installed, s.pinned)
 	return err
 }
@@ -93,6 +97,7 @@ func (s *survey) held(name string) string {
 	case s.db.held(name):
 		return patch.Hold
 	}
+
 	return s.offered[name].held
 }
 
@@ -101,6 +106,7 @@ func (s *survey) order(a, b string) int {
 	if s.name == pkgname.Apt {
 		return version.Debian(a, b)
 	}
+
 	return compareComplete(a, b)
 }
 
@@ -109,6 +115,7 @@ func compareComplete(a, b string) int {
 	if !strings.Contains(b, ":") {
 		b = "0:" + b
 	}
+
 	return compareVersions(a, b)
 }
 
@@ -120,9 +127,11 @@ func (c *Collection) exclusively(ctx context.Context, m manager, f func() error)
 	case <-ctx.Done():
 		return fmt.Errorf("wait for another change of packages: %w", ctx.Err())
 	}
+
 	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
 		return err
 	}
+
 	return f()
 }
 
@@ -132,6 +141,7 @@ func (c *Collection) Refresh(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+
 	return c.exclusively(ctx, s.manager, func() error { return s.refresh(ctx) })
 }
 
@@ -141,9 +151,11 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 	if err == nil {
 		err = c.exclusively(ctx, s.manager, func() error { return s.readOffers(ctx, declared) })
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(s.offered)) {
 		if p, ok := s.installed[name]; ok && s.order(s.offered[name].version, p.version) > 0 {
 			all = append(all, patch.Update{
@@ -155,6 +167,7 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 			})
 		}
 	}
+
 	return all, nil
 }
 
@@ -169,27 +182,33 @@ func (c *Collection) Upgrade(
 	if err != nil {
 		return nil, err
 	}
+
 	err = c.exclusively(ctx, s.manager, func() error {
 		if err := s.readOffers(ctx, declared); err != nil {
 			return err
 		}
+
 		todo, expected, err := s.planUpgrades(ctx, wanted)
 		if err != nil {
 			return err
 		}
+
 		before := s.installed
 		if len(todo) > 0 {
 			if err := begin(expected); err != nil {
 				return err
 			}
+
 			err = s.commitUpgrades(ctx, todo, s.pinned)
 			if unread := s.readInstalled(context.WithoutCancel(ctx)); unread != nil {
 				return errors.Join(err, unread)
 			}
 		}
+
 		done = s.differences(before, wanted)
 		return cmp.Or(err, s.verifyUpgrades(todo))
 	})
+
 	return done, err
 }
 
@@ -207,19 +226,24 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 				return nil, nil, err
 			}
 		}
+
 		todo = append(todo, u)
 	}
+
 	if len(todo) == 0 {
 		return nil, nil, nil
 	}
+
 	versions, removed, err := s.simulateUpgrades(ctx, todo, s.pinned)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	if len(removed) > 0 {
 		return nil, nil, fmt.Errorf("these updates would remove %s, and patching removes nothing",
 			strings.Join(removed, ", "))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
 		p, ok := s.installed[name]
 		switch {
@@ -229,8 +253,10 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 		case s.held(name) == patch.Hold || s.held(name) == patch.Pinned:
 			return nil, nil, fmt.Errorf("these updates would change %s, which is held (%s)", name, s.held(name))
 		}
+
 		expected = append(expected, patch.Upgrade{Name: name, Before: p.version, After: versions[name]})
 	}
+
 	return todo, expected, nil
 }
 
@@ -240,15 +266,18 @@ func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) 
 	if why := s.held(u.Name); why != "" {
 		return fmt.Errorf("package %s is held (%s): patch again for a new plan, which leaves it alone", u.Name, why)
 	}
+
 	if ok && o.version != u.After && o.allowed == nil {
 		if o.allowed, err = s.versions(ctx, u.Name); err != nil {
 			return err
 		}
 	}
+
 	if !ok || (o.version != u.After && (s.order(u.After, o.version) > 0 || !slices.Contains(o.allowed, u.After))) {
 		return fmt.Errorf("the machine's repositories no longer offer version %s of %s: patch again for a new plan",
 			u.After, u.Name)
 	}
+
 	return nil
 }
 
@@ -260,6 +289,7 @@ func (s *survey) differences(before map[string]status, wanted []patch.Upgrade) (
 			all = append(all, u)
 		}
 	}
+
 	return all
 }
 
@@ -270,5 +300,6 @@ func (s *survey) verifyUpgrades(upgrades []patch.Upgrade) error {
 				s.name, u.Name, cmp.Or(p.state, notInstalled), p.version, u.After)
 		}
 	}
+
 	return nil
 }

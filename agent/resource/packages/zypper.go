@@ -51,6 +51,7 @@ func (p zypper) change(ctx context.Context, args ...string) error {
 	if slices.Contains([]int{zypperRebootNeeded, zypperRestartNeeded, zypperSkippedRepos}, r.ExitCode) {
 		return nil
 	}
+
 	return err
 }
 
@@ -58,6 +59,7 @@ func (p zypper) hold(ctx context.Context, s status, on bool) error {
 	if on {
 		return p.change(ctx, "addlock", "--", s.name)
 	}
+
 	return p.change(ctx, "removelock", "--", s.name)
 }
 
@@ -73,9 +75,11 @@ func parseSolvables(text string) (all []solvable) {
 			list = element[1]
 			continue
 		}
+
 		values := zypperAttributes(element[2])
 		all = append(all, solvable{list, rpmName(values["name"] + "." + values["arch"]), values["edition"]})
 	}
+
 	return all
 }
 
@@ -84,6 +88,7 @@ func zypperAttributes(element string) map[string]string {
 	for _, attribute := range zypperAttribute.FindAllStringSubmatch(element, -1) {
 		values[attribute[1]] = attribute[2]
 	}
+
 	return values
 }
 
@@ -96,21 +101,26 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 		if err == nil {
 			err = writeSettings(p.sys, conf, text+"\n[main]\nlocksfile.apply = false\n")
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		c.Env = append(c.Env, "ZYPP_CONF="+conf)
 	}
+
 	r, err := pkgmgr.Run(ctx, p.sys, c)
 	if err == nil ||
 		slices.Contains([]int{zypperRebootNeeded, zypperRestartNeeded, zypperFoundNothing, zypperSkippedRepos}, r.ExitCode) {
 		return parseSolvables(r.Stdout), nil
 	}
+
 	if problems := captures(zypperProblem, r.Stdout); len(problems) > 0 {
 		text := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;",
 			"&").Replace(strings.Join(problems, "; "))
 		err = fmt.Errorf("zypper refuses the change: %.1000s", strings.Join(strings.Fields(text), " "))
 	}
+
 	return nil, err
 }
 
@@ -126,6 +136,7 @@ func (p zypper) versions(ctx context.Context, name string) (versions []string, e
 			versions = append(versions, s.version)
 		}
 	}
+
 	return sorted(versions), err
 }
 
@@ -136,6 +147,7 @@ func (p zypper) providers(ctx context.Context, name string) (names []string, err
 			names = append(names, s.name)
 		}
 	}
+
 	return sorted(names), err
 }
 
@@ -146,6 +158,7 @@ func (p zypper) candidate(ctx context.Context, name string) (string, error) {
 			return s.version, nil
 		}
 	}
+
 	return "", err
 }
 
@@ -155,13 +168,16 @@ func (p zypper) arguments(t transaction, options ...string) []string {
 	if t.orphans {
 		verb[1] = "--clean-deps"
 	}
+
 	if t.install != "" {
 		verb = append([]string{"install", "--no-force-resolution"}, p.options...)
 		names = []string{t.target("=")}
 	}
+
 	if t.version != "" {
 		verb = append(verb, "--oldpackage")
 	}
+
 	return slices.Concat(verb, options, []string{"--name", "--"}, names)
 }
 
@@ -172,6 +188,7 @@ func (p zypper) simulate(ctx context.Context, t transaction) (removed []string, 
 			removed = append(removed, s.name)
 		}
 	}
+
 	return sorted(removed), outdatedIf(err, "not found on medium", "not found by its alias") // a dry run downloads
 }
 

@@ -42,11 +42,13 @@ func (f File) Verify(content io.Reader) error {
 	if _, err := io.Copy(io.MultiWriter(long, short), content); err != nil {
 		return err
 	}
+
 	// apk 3 shortens SHA-256.
 	if (f.Digest != "" && strings.HasPrefix(hex.EncodeToString(long.Sum(nil)), f.Digest)) ||
 		hex.EncodeToString(short.Sum(nil)) == f.Digest {
 		return nil
 	}
+
 	return fmt.Errorf("it is not the version of package %s", f.Package)
 }
 
@@ -61,6 +63,7 @@ func Owner(ctx context.Context, s System, paths ...string) string {
 			}
 		})
 	}
+
 	return owner
 }
 
@@ -70,6 +73,7 @@ func Contents(ctx context.Context, s System, packages, paths []string, each func
 	if s.Confined() {
 		return nil
 	}
+
 	return errors.Join(rpmContents(ctx, s, "-q", packages, each), rpmContents(ctx, s, "-qf", paths, each),
 		pacmanContents(s, each), Lines(s, ApkInstalled, apkParser(each)))
 }
@@ -82,6 +86,7 @@ func Configuration(ctx context.Context, s System) (map[string]File, error) {
 			all[f.Path] = f
 		}
 	}
+
 	database, err := firstFile(s, RPMFiles())
 	if database != "" && err == nil {
 		var r sys.Result
@@ -92,6 +97,7 @@ func Configuration(ctx context.Context, s System) (map[string]File, error) {
 			}
 		}
 	}
+
 	return all, errors.Join(err, Contents(ctx, s, nil, nil, add))
 }
 
@@ -99,32 +105,38 @@ func rpmContents(ctx context.Context, s System, query string, names []string, ea
 	if database, err := firstFile(s, RPMFiles()); err != nil || database == "" {
 		return err
 	}
+
 	var owners []string
 	for some := range slices.Chunk(names, 100) { // the exit status counts the names that rpm does not know
 		r, err := Query(ctx, s, append([]string{"rpm", query, "--qf", `\t%{NAME}\n`, "--"}, some...)...)
 		if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
 			return nil
 		}
+
 		if err != nil && (r.ExitCode == 0 || r.ExitCode > len(some) || strings.Contains(r.Stderr, "cannot open Packages")) {
 			return err
 		}
+
 		for line := range strings.SplitSeq(r.Stdout, "\n") {
 			if name, ok := strings.CutPrefix(line, "\t"); ok && !slices.Contains(owners, name) {
 				owners = append(owners, name)
 			}
 		}
 	}
+
 	for _, owner := range owners {
 		r, err := Query(ctx, s, "rpm", "-q", "--qf", `[%{FILENAMES}\t%{FILEDIGESTS}\n]`, "--", owner)
 		if err != nil {
 			return err
 		}
+
 		for line := range strings.SplitSeq(r.Stdout, "\n") {
 			if name, digest, ok := strings.Cut(line, "\t"); ok {
 				each(File{owner, name, digest})
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -134,6 +146,7 @@ func CutVersion(text string) (name, version string) {
 	if at := len(parts) - 2; at > 0 {
 		return strings.Join(parts[:at], "-"), strings.Join(parts[at:], "-")
 	}
+
 	return "", ""
 }
 
@@ -142,16 +155,19 @@ func pacmanContents(s System, each func(File)) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	for _, entry := range entries {
 		name, _ := CutVersion(entry)
 		if name == "" {
 			continue
 		}
+
 		digests := map[string]string{}
 		listing := false
 		if err := Lines(s, path.Join(PacmanLocal, entry, "mtree"), mtreeParser(digests)); err != nil {
 			return err
 		}
+
 		err := Lines(s, path.Join(PacmanLocal, entry, "files"), func(line string) {
 			if line == "" || line == "%FILES%" {
 				listing = line != ""
@@ -163,6 +179,7 @@ func pacmanContents(s System, each func(File)) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -187,6 +204,7 @@ func apkParser(each func(File)) func(line string) {
 			f.Path = ""
 			f.Digest = ""
 		}
+
 		switch key {
 		case "P":
 			f.Package = value
@@ -212,15 +230,18 @@ func Lines(f Files, name string, each func(line string)) error {
 		return err
 	}
 	defer file.Close()
+
 	var text io.Reader = file
 	if path.Base(name) == "mtree" {
 		if text, err = gzip.NewReader(file); err != nil {
 			return err
 		}
 	}
+
 	s := bufio.NewScanner(text)
 	for s.Buffer(nil, 1<<20); s.Scan(); {
 		each(s.Text())
 	}
+
 	return s.Err()
 }

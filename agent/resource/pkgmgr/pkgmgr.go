@@ -40,6 +40,7 @@ func inRPMDirs(names ...string) (paths []string) {
 			paths = append(paths, path.Join(dir, name))
 		}
 	}
+
 	return paths
 }
 
@@ -87,12 +88,15 @@ func Detect(f Files, setting string) (Manager, error) {
 			err = fmt.Errorf(
 				"the agent's setting package-manager names %s, which is not installed; install it or remove the setting", setting)
 		}
+
 		return m, err
 	}
+
 	release, err := ReadFile(f, "/etc/os-release")
 	if err != nil {
 		return Manager{}, err
 	}
+
 	for _, system := range osrelease.Parse(release).IDs() {
 		if i := slices.IndexFunc(all, func(k kind) bool { return slices.Contains(k.systems, system) }); i >= 0 {
 			if m, err := all[i].find(f, "/etc/os-release names "+system); !errors.Is(err, ErrNone) {
@@ -100,6 +104,7 @@ func Detect(f Files, setting string) (Manager, error) {
 			}
 		}
 	}
+
 	for _, k := range all {
 		if database, err := firstFile(f, k.databases); err != nil {
 			return Manager{}, err
@@ -109,12 +114,14 @@ func Detect(f Files, setting string) (Manager, error) {
 			return m, err
 		}
 	}
+
 	for _, k := range all {
 		if m, err := k.find(f,
 			"neither /etc/os-release nor a database points to a package manager"); !errors.Is(err, ErrNone) {
 			return m, err
 		}
 	}
+
 	return Manager{}, ErrNone
 }
 
@@ -123,6 +130,7 @@ func Provider(m Manager, err error) resource.Provider {
 	if err != nil {
 		return resource.Provider{Reason: err.Error()}
 	}
+
 	return resource.Provider{Name: m.Name, Reason: m.Reason}
 }
 
@@ -134,13 +142,16 @@ func (k kind) find(f Files, why string) (Manager, error) {
 			paths = append(paths, path.Join(dir, program))
 		}
 	}
+
 	found, err := firstFile(f, paths)
 	if err != nil {
 		return Manager{}, err
 	}
+
 	if found == "" {
 		return Manager{}, ErrNone
 	}
+
 	return Manager{k.name, path.Base(found), why + ", and " + found + " exists"}, nil
 }
 
@@ -151,6 +162,7 @@ func firstFile(f Files, names []string) (string, error) {
 			return name, err
 		}
 	}
+
 	return "", nil
 }
 
@@ -167,6 +179,7 @@ func Stamp(f Files, names ...string) (string, error) {
 			fmt.Fprintln(&stamp, name, i.Size, i.Modified.UnixNano())
 		}
 	}
+
 	return stamp.String(), nil
 }
 
@@ -180,9 +193,11 @@ func ReadFile(f Files, name string) (string, error) {
 		return "", err
 	}
 	defer file.Close()
+
 	text, err := io.ReadAll(io.LimitReader(file, limit))
 	if len(text) == limit {
 		return "", fmt.Errorf("%s is larger than %d MiB", name, limit>>20)
 	}
+
 	return string(text), err
 }

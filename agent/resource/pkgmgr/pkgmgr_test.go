@@ -26,16 +26,19 @@ func TestDetectPrefersSettingThenDistributionThenDatabase(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer m.Close()
+
 		names := []string{"/etc/os-release", c.database}
 		for _, program := range strings.Fields(c.programs) {
 			names = append(names, "/usr/bin/"+program)
 		}
+
 		for _, name := range names {
 			if err := errors.Join(m.MkdirAll(path.Dir(name)),
 				os.WriteFile(m.HostPath(name), []byte(c.release), 0o755)); err != nil {
 				t.Fatal(err)
 			}
 		}
+
 		if got := Provider(Detect(m, c.setting)); got.Name != c.name || !strings.Contains(got.Reason, c.reason) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
@@ -49,6 +52,7 @@ func FuzzDatabases(f *testing.F) {
 		if before, section, after := CutSection(text, "a"); before+section+after != text || strings.Contains(section, "\n[") {
 			t.Errorf("CutSection = %q, %q, %q", before, section, after)
 		}
+
 		apk := apkParser(func(File) {})
 		for line := range strings.SplitSeq(text, "\n") {
 			apk(line)

@@ -38,14 +38,17 @@ func Lock(l Locks, manager string) string {
 		if _, err := l.Lstat(PacmanLock); err == nil {
 			return PacmanLock
 		}
+
 		return ""
 	case pkgname.Apk:
 		names = []string{"/lib/apk/db/lock"}
 		held = func(name string) bool { return flocked(l, name) }
 	}
+
 	if i := slices.IndexFunc(names, held); i >= 0 {
 		return names[i]
 	}
+
 	return ""
 }
 
@@ -66,9 +69,11 @@ func Wait(ctx context.Context, l Locks, manager string, limit time.Duration) err
 			if lock == PacmanLock {
 				advice += ", or remove the file if pacman was killed"
 			}
+
 			return fmt.Errorf("another package manager holds the lock %s; %s: %w", lock, advice, ctx.Err())
 		}
 	}
+
 	return nil
 }
 
@@ -86,17 +91,20 @@ func flocked(f Files, name string) bool {
 		return false
 	}
 	defer file.Close()
+
 	var st unix.Stat_t
 	locks, err := ReadFile(f, "/proc/locks")
 	if err != nil || unix.Fstat(int(file.Fd()), &st) != nil {
 		return false
 	}
+
 	for line := range strings.Lines(locks) { // the device is not compared: overlayfs and btrfs show another one there
 		if strings.Contains(line, "FLOCK") && strings.Contains(line, "WRITE") &&
 			strings.Contains(line, fmt.Sprintf(":%d ", st.Ino)) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -129,6 +137,7 @@ func Run(ctx context.Context, r apt.Runner, c sys.Command) (sys.Result, error) {
 		said := slices.Concat(reasonLines(result.Stdout), reasonLines(result.Stderr))
 		err = fmt.Errorf("%s failed with status %d: %s", c.Argv[0], result.ExitCode, strings.Join(said, "; "))
 	}
+
 	return result, err
 }
 
@@ -141,11 +150,13 @@ func reasonLines(text string) (lines []string) {
 			lines = append(lines, fmt.Sprintf("%.300s", strings.Join(words, " ")))
 		}
 	}
+
 	for i, line := range lines {
 		if strings.HasPrefix(strings.ToLower(line), "error:") {
 			return lines[i:min(len(lines), i+keep)]
 		}
 	}
+
 	return lines[max(0, len(lines)-keep):]
 }
 
@@ -164,14 +175,18 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 		return err
 	}
 	defer lock.Close()
+
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
 		return fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
+
 	defer unix.Flock(int(lock.Fd()), unix.LOCK_UN) //nolint:errcheck // closing unlocks, too
+
 	attr := sys.Attr{Perm: 0o644, UID: -1, GID: -1}
 	file, target, err := e.OpenContent(name)
 	if err == nil {
 		defer file.Close()
+
 		var i sys.Info
 		i, err = sys.Stat(file)
 		name = target
@@ -179,16 +194,20 @@ func Edit(e Editor, name string, edit func(text string) string) error {
 	} else if errors.Is(err, fs.ErrNotExist) {
 		err = e.MkdirAll(path.Dir(name))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	text, err := ReadFile(e, name)
 	if err != nil {
 		return err
 	}
+
 	if text != "" && !strings.HasSuffix(text, "\n") {
 		text += "\n"
 	}
+
 	return e.WriteFile(name, []byte(edit(text)), attr)
 }
 
@@ -208,7 +227,9 @@ func CutSection(text, name string) (before, section, after string) {
 		case start < at && trimmed != "" && trimmed[0] != '#':
 			end = at + len(line)
 		}
+
 		at += len(line)
 	}
+
 	return text[:start], text[start:end], text[end:]
 }

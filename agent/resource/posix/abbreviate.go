@@ -9,5 +9,6 @@ func Abbreviate(names []string) []string {
 	if len(names) > shown {
 		out = append(out, fmt.Sprintf("(%d more)", len(names)-shown))
 	}
+
 	return out
 }

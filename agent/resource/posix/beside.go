@@ -13,5 +13,6 @@ func Beside(name, purpose string) string {
 	if len(base) > 200 {
 		base = fmt.Sprintf("%x", sha256.Sum256([]byte(base)))
 	}
+
 	return path.Join(path.Dir(name), "."+base+".muster-"+purpose)
 }

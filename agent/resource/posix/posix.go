@@ -36,32 +36,41 @@ func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, 
 		if err != nil {
 			return st, err
 		}
+
 		st.Perm = &perm
 	}
+
 	if owner != "" {
 		user, ok, err := s.LookupUser(ctx, owner)
 		if err != nil {
 			return st, err
 		}
+
 		if !ok {
 			return st, fmt.Errorf("user %q does not exist on this machine; create it first or change owner", owner)
 		}
+
 		st.UID = user.UID
 	}
+
 	if group != "" {
 		g, ok, err := s.LookupGroup(ctx, group)
 		if err != nil {
 			return st, err
 		}
+
 		if !ok {
 			return st, fmt.Errorf("group %q does not exist on this machine; create it first or change group", group)
 		}
+
 		st.GID = g.GID
 	}
+
 	if s.Unprivileged() {
 		st.UID = -1
 		st.GID = -1
 	}
+
 	return st, nil
 }
 
@@ -72,6 +81,7 @@ func ParseMode(text string) (uint32, error) {
 	if err != nil || perm > 0o7777 || len(text) < 3 || len(text) > 5 || text[0] == '+' {
 		return 0, fmt.Errorf("mode %q is not an octal number such as 644 or 0755", text)
 	}
+
 	return uint32(perm), nil
 }
 
@@ -83,9 +93,11 @@ func (st Stated) Compare(s System, i sys.Info, d *resource.Diff) {
 	if st.UID >= 0 && st.UID != int(i.UID) {
 		d.Add("owner", st.owner, s.UserName(int(i.UID)))
 	}
+
 	if st.GID >= 0 && st.GID != int(i.GID) {
 		d.Add("group", st.group, s.GroupName(int(i.GID)))
 	}
+
 	if st.Perm != nil && *st.Perm != i.Perm {
 		d.Add("mode", FormatMode(*st.Perm), FormatMode(i.Perm))
 	}
@@ -104,17 +116,20 @@ func (st Stated) Set(s Setter, name string, i sys.Info) error {
 	if st.Perm != nil {
 		perm = *st.Perm
 	}
+
 	owned := (st.UID < 0 || st.UID == int(i.UID)) && (st.GID < 0 || st.GID == int(i.GID))
 	if !owned {
 		if err := s.Chown(name, st.UID, st.GID); err != nil {
 			return fmt.Errorf("set owner and group: %w", err)
 		}
 	}
+
 	if perm != i.Perm || (!owned && perm&0o6000 != 0) {
 		if err := s.Chmod(name, perm); err != nil {
 			return fmt.Errorf("set mode: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -123,6 +138,7 @@ func (st Stated) Attr(perm uint32) sys.Attr {
 	if st.Perm != nil {
 		perm = *st.Perm
 	}
+
 	return sys.Attr{Perm: perm, UID: st.UID, GID: st.GID}
 }
 

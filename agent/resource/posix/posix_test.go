@@ -58,25 +58,30 @@ func TestCompareModesAsNumbers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var d resource.Diff
 		st.Compare(accounts{}, sys.Info{Perm: c.perm}, &d)
 		if d.Empty() != c.same {
 			t.Errorf("mode %s against %o: %v", c.mode, c.perm, d)
 		}
 	}
+
 	st, err := posix.Resolve(t.Context(), accounts{}, "web", "web", "600")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var d resource.Diff
 	st.Compare(accounts{}, sys.Info{Perm: 0o4755}, &d)
 	want := resource.Diff{
 		Expected: resource.State{"owner": "web", "group": "web", "mode": "0600"},
 		Observed: resource.State{"owner": "root", "group": "root", "mode": "4755"},
 	}
+
 	if !reflect.DeepEqual(d, want) {
 		t.Errorf("Compare = %+v, want %+v", d, want)
 	}
+
 	st, _ = posix.Resolve(t.Context(), accounts{unprivileged: true}, "web", "web", "")
 	if st.UID != -1 || st.GID != -1 {
 		t.Errorf("unprivileged: %+v, want no owner", st)
@@ -113,10 +118,12 @@ func TestSetRestoresSetuidAfterChown(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var s calls
 		if err := st.Set(&s, "/f", c.info); err != nil || !reflect.DeepEqual(s.done, c.want) {
 			t.Errorf("Set(%+v) did %v, %v, want %v", c, s.done, err, c.want)
 		}
+
 		s = calls{fail: errors.New("boom")}
 		if err := st.Set(&s, "/f", sys.Info{}); !errors.Is(err, s.fail) || len(s.done) != 1 {
 			t.Errorf("Set continued after chown failed: %v, %v", s.done, err)
@@ -132,6 +139,7 @@ func FuzzParseMode(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		if again, err := posix.ParseMode(posix.FormatMode(perm)); err != nil || again != perm || perm > 0o7777 {
 			t.Errorf("%q is %o, written %s, read %o, %v", text, perm, posix.FormatMode(perm), again, err)
 		}

@@ -13,6 +13,7 @@ func AttrOf(s System, i sys.Info) sys.Attr {
 	if s.Unprivileged() {
 		return sys.Attr{Perm: i.Perm, UID: -1, GID: -1}
 	}
+
 	return sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
 }
 
@@ -22,12 +23,15 @@ func Changes(s System, from, to sys.Attr) []string {
 	if from.UID != to.UID {
 		out = append(out, "owner "+s.UserName(to.UID))
 	}
+
 	if from.GID != to.GID {
 		out = append(out, "group "+s.GroupName(to.GID))
 	}
+
 	if from.Perm != to.Perm {
 		out = append(out, "mode "+FormatMode(to.Perm))
 	}
+
 	return out
 }
 
@@ -47,13 +51,16 @@ func Remaining(
 			if attribute == "group" {
 				has = i.GID
 			}
+
 			if err != nil || int(has) != number || c.Effect(ctx, collection, name) != resource.Stays {
 				continue
 			}
+
 			if to := c.Wanted(collection, name, attribute); to == "" || to == account || to == strconv.Itoa(number) {
 				return name
 			}
 		}
 	}
+
 	return ""
 }

@@ -37,6 +37,7 @@ func (aptSources) check(_ string, s aptsource.Source) error {
 	if strings.Contains(s.Option(aptsource.SignedBy), "https:") {
 		return errors.New("for apt, signed-by cannot be a URL; make the key a file of the application")
 	}
+
 	return checkOptions(s, pkgname.Apt, []string{
 		aptsource.Architectures, aptsource.CheckValidUntil, aptsource.SignedBy, aptsource.Trusted,
 	})
@@ -46,9 +47,11 @@ func (p aptSources) add(ctx context.Context, id string, source aptsource.Source,
 	if err := p.sys.MkdirAll(directory); err != nil {
 		return fmt.Errorf("make the directory of apt's sources: %w", err)
 	}
+
 	if err := p.trySource(ctx, id, source, create); err != nil {
 		return err
 	}
+
 	return p.sys.WriteFile(file(id), render(source), readable)
 }
 
@@ -65,15 +68,18 @@ func (p aptSources) find(id string) (f sourceFile, there bool, err error) {
 	case i.Type == fs.ModeSymlink:
 		return sourceFile{location: "(a link)"}, true, nil
 	}
+
 	r, err := p.sys.Open(file(id))
 	if err != nil {
 		return f, false, err
 	}
 	defer r.Close()
+
 	text, err := io.ReadAll(io.LimitReader(r, sizeLimit))
 	if err != nil {
 		return f, false, fmt.Errorf("read %s: %w", file(id), err)
 	}
+
 	f = parseFile(string(text))
 	return f, !f.foreign, nil
 }
@@ -85,16 +91,19 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 		return err
 	}
 	defer func() { err = errors.Join(err, removeFile(p.sys, trial)) }()
+
 	alone := []string{"-o", "Dir::Etc::sourcelist=" + trial}
 	if create { // with the other sources: apt fails if two disagree about a repository
 		r, err := apt.Run(ctx, p.sys, append(append([]string{"apt-get"}, alone...), "indextargets")...)
 		if err != nil {
 			return err
 		}
+
 		if r.ExitCode != 0 {
 			return fmt.Errorf("apt cannot use it together with the machine's other sources: %s", apt.ErrorText(r))
 		}
 	}
+
 	alone = append(alone, "-o", "Dir::Etc::sourceparts=/dev/null", "-o",
 		"APT::Get::List-Cleanup=0", "-o", "APT::Update::Error-Mode=any",
 		"-o", "Dir::Cache::pkgcache=", "-o", "Dir::Cache::srcpkgcache=")
@@ -106,6 +115,7 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 		return fmt.Errorf("it is not added, since it is signed with another key than those that it may be signed with; "+
 			"name the file of its key before the URL, as [signed-by=/etc/apt/keyrings/NAME.asc]: %w", err)
 	}
+
 	return fmt.Errorf("it is not added, since apt cannot use it: %w", err)
 }
 
@@ -118,5 +128,6 @@ func (p aptSources) restore(ctx context.Context, id string, r resource.Release) 
 	if f, _, err := p.find(id); err != nil || f.foreign {
 		return resource.Plan{Effect: resource.Stays, Detail: "its file holds other repositories"}, err
 	}
+
 	return files.New(p.sys, files.Options{}).Restore(ctx, file(id), r)
 }

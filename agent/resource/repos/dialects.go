@@ -29,21 +29,26 @@ func renderRepo(id string, s aptsource.Source, notes string) string {
 	if s.Option(aptsource.Trusted) == "yes" {
 		signed = 0
 	}
+
 	text := fmt.Sprintf("[%s]\n%s\n%sname=%[1]s\nenabled=1\n", safeName(id), fileHeader, notes)
 	text += fmt.Sprintf("%s=%s\ngpgcheck=%d\n", cmp.Or(s.Option(aptsource.Mirrors), "baseurl"), s.URL, signed)
 	if priority := s.Option(aptsource.Priority); priority != "" {
 		text += "priority=" + priority + "\n"
 	}
+
 	var keys []string
 	for key := range strings.SplitSeq(s.Option(aptsource.SignedBy), ",") {
 		if path.IsAbs(key) {
 			key = "file://" + key
 		}
+
 		keys = append(keys, key)
 	}
+
 	if keys[0] != "" {
 		text += "gpgkey=" + strings.Join(keys, " ") + "\n"
 	}
+
 	return text
 }
 
@@ -73,14 +78,17 @@ func (d dnf) try(ctx context.Context, _, entry, dir string) error {
 		if err := d.sys.WriteFile(dir+"/trial.repo", []byte(entry+"skip_if_unavailable=0\n"+settings), readable); err != nil {
 			return err
 		}
+
 		_, err := pkgmgr.Query(ctx, d.sys, d.program, "-y", "--setopt=reposdir="+dir, "--setopt=cachedir="+dir, "makecache")
 		return err
 	}
+
 	if s := parseEntry(entry); s.Option(aptsource.SignedBy) != "" && s.Option(aptsource.Trusted) == "" {
 		if err := fetch("repo_gpgcheck=1\n"); err == nil || !dnfUnsignedIndex.MatchString(err.Error()) {
 			return err
 		}
 	}
+
 	return fetch("")
 }
 
@@ -105,11 +113,13 @@ func (z zypper) try(ctx context.Context, id, entry, dir string) error {
 	if err := z.sys.WriteFile(dir+"/trial.repo", []byte(entry), readable); err != nil {
 		return err
 	}
+
 	_, err := pkgmgr.Query(ctx, z.sys, "zypper", "--non-interactive", "--reposd-dir",
 		dir, "--cache-dir", dir+"/cache", "refresh")
 	if err != nil {
 		return err
 	}
+
 	return errors.Join(os.RemoveAll("/var/cache/zypp/raw/"+safeName(id)),
 		os.RemoveAll("/var/cache/zypp/solv/"+safeName(id)))
 }
@@ -130,6 +140,7 @@ func (pacman) render(id string, s aptsource.Source, notes string) string {
 	if s.Option(aptsource.Trusted) == "yes" {
 		level = "Never"
 	}
+
 	return fmt.Sprintf("[%s]\n%s\n%sSigLevel = %s\nServer = %s\n", safeName(id), fileHeader, notes, level, s.URL)
 }
 
@@ -142,12 +153,15 @@ func (p pacman) try(ctx context.Context, _, entry, dir string) error {
 	if err == nil { // pacman 7 downloads as another user
 		err = errors.Join(p.sys.Chmod(dir, 0o755), p.sys.WriteFile(conf, []byte(options+"\n"+entry), readable))
 	}
+
 	if err == nil { // without --noconfirm, it imports no key from a key server
 		_, err = pkgmgr.Query(ctx, p.sys, "pacman", "--config", conf, "--dbpath", dir, "-Sy")
 	}
+
 	if err == nil {
 		_, err = pkgmgr.Change(ctx, p.sys, "pacman", "--config", conf, "-Syy")
 	}
+
 	return err
 }
 
@@ -167,9 +181,11 @@ func (apk) cut(text, id string) (before, entry, after string) {
 	if !found {
 		return text, "", ""
 	}
+
 	if inner, after, closed := strings.Cut(rest, end); closed {
 		return before, begin + inner + end, after
 	}
+
 	return before, begin, rest
 }
 
@@ -183,6 +199,7 @@ func (a apk) try(ctx context.Context, _, entry, dir string) error {
 	if err := a.sys.WriteFile(list, []byte(entry), readable); err != nil {
 		return err
 	}
+
 	_, err := pkgmgr.Change(ctx, a.sys, "apk", "--wait=600", "--repositories-file", list, "update")
 	return err
 }

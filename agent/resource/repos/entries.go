@@ -55,6 +55,7 @@ func notes(text, kind string) (words []string) {
 			words = append(words, strings.Fields(value)...)
 		}
 	}
+
 	return words
 }
 
@@ -63,21 +64,25 @@ func (e entries) check(id string, s aptsource.Source) error {
 	if reserved[id] == e.manager {
 		return fmt.Errorf("%s reserves this name; choose another one", e.manager)
 	}
+
 	if s.URL == "" {
 		return nil
 	}
+
 	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat ||
 		!slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
 		return fmt.Errorf(
 			`its location is one for apt, but this machine uses %s; state a URL alone, or "managers": ["apt"] to skip it here`,
 			e.manager)
 	}
+
 	for _, key := range strings.FieldsFunc(s.Option(aptsource.SignedBy), func(r rune) bool { return r == ',' }) {
 		if !path.IsAbs(key) && (e.manager != pkgname.Dnf || !strings.HasPrefix(key, "https:")) {
 			return fmt.Errorf("for %s, signed-by must be the path of a key file; make the key a file of the application",
 				e.manager)
 		}
 	}
+
 	return checkOptions(s, e.manager, e.options())
 }
 
@@ -99,6 +104,7 @@ func (e entries) find(id string) (f sourceFile, there bool, err error) {
 	if err != nil || entry == "" {
 		return f, false, err
 	}
+
 	s := parseEntry(entry)
 	f.location = e.format(s)
 	if imported := notes(entry, noteDigest); len(imported) > 0 {
@@ -106,6 +112,7 @@ func (e entries) find(id string) (f sourceFile, there bool, err error) {
 		digest, err = e.keyDigest(s)
 		f.oldKey = digest != imported[0]
 	}
+
 	return f, true, err
 }
 
@@ -143,12 +150,15 @@ func parseEntry(entry string) (s aptsource.Source) {
 			options[key] = "***"
 		}
 	}
+
 	if strings.HasPrefix(entry, "[") && !signatureSetting.MatchString(entry) {
 		options[aptsource.Trusted] = "(the machine's default)"
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(options)) {
 		s.Options = append(s.Options, aptsource.Option{Name: name, Value: options[name]})
 	}
+
 	s.URL = strings.Join(urls, " + ")
 	return s
 }
@@ -164,10 +174,12 @@ func (e entries) others(id string) (map[string]string, error) {
 	if err != nil || path.Ext(own) != repoSuffix {
 		return texts, err
 	}
+
 	names, err := e.sys.ReadDir(path.Dir(own))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	for _, name := range names {
 		name = path.Join(path.Dir(own), name)
 		if name != own && path.Ext(name) == repoSuffix {
@@ -176,6 +188,7 @@ func (e entries) others(id string) (map[string]string, error) {
 			}
 		}
 	}
+
 	return texts, nil
 }
 
@@ -183,43 +196,52 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
 		return err
 	}
+
 	others, err := e.others(id)
 	old, readErr := e.entry(id)
 	if err = errors.Join(err, readErr); err != nil {
 		return err
 	}
+
 	ours := notes(old, noteImported)
 	for name, text := range others {
 		if _, entry, _ := e.cut(text, id); entry != "" {
 			return fmt.Errorf("%s has a repository of this name already; give this one another name", name)
 		}
+
 		ours = append(ours, notes(text, noteImported)...)
 	}
+
 	comments, added, err := e.importKeys(ctx, s, ours)
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, e.deleteKeys(context.WithoutCancel(ctx), added))
 		}
 	}()
+
 	if err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp("/var/tmp", "muster-repository-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
+
 	entry := e.render(id, s, comments)
 	if err := e.try(ctx, id, entry, dir); err != nil {
 		return fmt.Errorf(
 			"it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w",
 			e.manager, err)
 	}
+
 	if err = e.put(ctx, id, entry); err != nil {
 		if now, readErr := e.entry(id); readErr != nil || now != old {
 			added = nil // the entry may be in place, and then needs its keys
 		}
 	}
+
 	return err
 }
 
@@ -233,15 +255,18 @@ func (e entries) put(ctx context.Context, id, entry string) error {
 	if err = errors.Join(err, readErr); err != nil {
 		return err
 	}
+
 	needed := notes(entry+strings.Join(slices.Collect(maps.Values(others)), "\n"), noteImported)
 	unneeded := slices.DeleteFunc(notes(old, noteImported), func(key string) bool { return slices.Contains(needed, key) })
 	if err := e.deleteKeys(ctx, unneeded); err != nil {
 		return err
 	}
+
 	name := e.file(id)
 	if entry+others[name] == "" && path.Ext(name) == repoSuffix {
 		return removeFile(e.sys, name)
 	}
+
 	return pkgmgr.Edit(e.sys, name, func(text string) string {
 		before, _, after := e.cut(text, id)
 		return before + entry + after
@@ -253,6 +278,7 @@ func (e entries) record(_ context.Context, id string, _ resource.Copies) (resour
 	if err != nil || entry == "" {
 		return resource.Original{}, err
 	}
+
 	return resource.Found(entry)
 }
 
@@ -262,11 +288,13 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	if err == nil && !r.Purge {
 		err = r.Decode(&old)
 	}
+
 	p := resource.Plan{
 		Effect: resource.Restored,
 		Detail: "location",
 		Do:     func(ctx context.Context) error { return e.put(ctx, id, old) },
 	}
+
 	switch {
 	case err != nil || is+old == "":
 		return resource.Plan{Effect: resource.Missing}, err
@@ -278,5 +306,6 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	case len(notes(old, noteImported)) > 0: // its keys may have been deleted
 		p.Do = func(ctx context.Context) error { return e.add(ctx, id, parseEntry(old), false) }
 	}
+
 	return p, nil
 }

@@ -30,9 +30,11 @@ func FuzzEntry(f *testing.F) {
 			if err != nil || e.check("x", s) != nil {
 				continue
 			}
+
 			if len(s.KeyFiles()) > 0 {
 				comments = noteSignedBy + s.Option(aptsource.SignedBy) + "\n"
 			}
+
 			_, entry, _ := d.cut(d.render("x", s, comments), "x")
 			if got := e.format(parseEntry(entry)); got != e.format(s) {
 				t.Errorf("%s reads %q as %q", manager, e.format(s), got)

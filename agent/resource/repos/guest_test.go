@@ -46,10 +46,12 @@ func TestApt(t *testing.T) {
 		g.RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := repos.New(m, repos.Options{LockWait: time.Minute})
 	resourcetest.Run(t, c, resourcetest.Case{
 		ID:       "Our repository",
@@ -65,6 +67,7 @@ func TestApt(t *testing.T) {
 		},
 		BadIDs: map[string]string{"": "name of a repository", "x\ny": "name of a repository"},
 	})
+
 	t.Run("refused", func(t *testing.T) { refused(t, c) })
 	t.Run("the machine's own files", func(t *testing.T) { ownSources(t, c) })
 	t.Run("its packages can be installed", func(t *testing.T) { installs(t, m, c) })
@@ -84,6 +87,7 @@ func snapshot(t *testing.T) string {
 		if err != nil || d.IsDir() {
 			return err
 		}
+
 		text, err := os.ReadFile(name)
 		b.WriteString(name + "\n" + string(text))
 		return err
@@ -91,6 +95,7 @@ func snapshot(t *testing.T) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return b.String()
 }
 
@@ -100,6 +105,7 @@ func apply(t *testing.T, c resource.Collection, id, want string) resource.Diff {
 	if err != nil {
 		t.Fatalf("Apply(%s, %s): %v", id, want, err)
 	}
+
 	return d
 }
 
@@ -117,11 +123,14 @@ func refused(t *testing.T, c *repos.Collection) {
 		if err == nil || !strings.Contains(err.Error(), text) || !d.Empty() {
 			t.Errorf("Apply(%s) = %v, %v, want %q", location, d, err, text)
 		}
+
 		t.Log(err)
 	}
+
 	if _, err := c.Apply(t.Context(), "refused", nil); err == nil || !strings.Contains(err.Error(), "state one") {
 		t.Errorf("Apply without a location: %v", err)
 	}
+
 	if after := snapshot(t); after != before {
 		t.Errorf("something changed:\n%s\nbefore:\n%s", after, before)
 	}
@@ -134,19 +143,24 @@ func ownSources(t *testing.T, c *repos.Collection) {
 		t.Fatal(err)
 	}
 	defer os.Remove(own)
+
 	if _, err := c.Apply(t.Context(), "debian", json.RawMessage(want(signed))); err == nil ||
 		!strings.Contains(err.Error(), "another name") {
 		t.Errorf("Apply over the machine's own sources: %v", err)
 	}
+
 	if d := apply(t, c, "debian", `{"ensure":"absent"}`); !d.Empty() {
 		t.Errorf("the machine's own sources were removed: %v", d)
 	}
+
 	if _, err := os.Stat(own); err != nil {
 		t.Error(err)
 	}
+
 	if err := os.WriteFile(own, []byte(stanza), 0o644); err != nil {
 		t.Fatal(err)
 	}
+
 	if d := apply(t, c, "debian", want(trusted)); !d.Empty() {
 		t.Errorf("an equivalent file was not accepted: %v", d)
 	}
@@ -160,6 +174,7 @@ func installs(t *testing.T, m *sys.Machine, c *repos.Collection) {
 		if s, err := p.Read(t.Context(), "only-there"); err != nil || s["version"] != version {
 			t.Errorf("from %s: %v, %v", location, s, err)
 		}
+
 		apply(t, c, "new", `{"ensure":"absent"}`)
 		if out, err := exec.Command("apt-get", "update").CombinedOutput(); err != nil {
 			t.Errorf("apt-get update: %v\n%s", err, out)
@@ -179,21 +194,26 @@ func cutOff(t *testing.T) {
 			if op == at.op {
 				seen++
 			}
+
 			if seen == at.after+1 { // every later call fails
 				return power
 			}
+
 			return nil
 		}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		c := repos.New(m, repos.Options{LockWait: time.Minute})
 		if _, err := c.Apply(t.Context(), "cut", json.RawMessage(want(signed))); !errors.Is(err, power) {
 			t.Errorf("%v: Apply = %v", at, err)
 		}
+
 		if _, err := os.Stat(filepath.Join(sources, "cut.sources")); err == nil {
 			t.Errorf("%v: the file is there already", at)
 		}
+
 		seen = 100
 		apply(t, c, "cut", want(signed))
 		apply(t, c, "cut", `{"ensure":"absent"}`)
@@ -206,6 +226,7 @@ func cutOff(t *testing.T) {
 func watches(t *testing.T, c *repos.Collection) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
+
 	changes := make(chan string, 1000)
 	ended := make(chan error, 1)
 	go func() { ended <- c.Watch(ctx, []string{"a b", "other"}, func(id string) { changes <- id }) }()
@@ -213,6 +234,7 @@ func watches(t *testing.T, c *repos.Collection) {
 	for n := 0; len(changes) == 0 && ctx.Err() == nil; n++ {
 		apply(t, c, "a b", wants[n%2])
 	}
+
 	select {
 	case id := <-changes:
 		if id != "a b" {
@@ -221,6 +243,7 @@ func watches(t *testing.T, c *repos.Collection) {
 	case <-ctx.Done():
 		t.Fatal("no event")
 	}
+
 	cancel()
 	if err := <-ended; err != nil {
 		t.Errorf("Watch = %v", err)

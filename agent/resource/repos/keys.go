@@ -32,8 +32,10 @@ func (e entries) keyDigest(s aptsource.Source) (string, error) {
 		if err != nil {
 			return "", err
 		}
+
 		sum.Write([]byte(text))
 	}
+
 	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
@@ -46,34 +48,41 @@ func (e entries) importKeys(
 	if !ok || len(s.KeyFiles()) == 0 {
 		return "", nil, nil
 	}
+
 	trusted, err := ring.trusted(ctx)
 	if err != nil {
 		return "", nil, err
 	}
+
 	var imported []string
 	for _, file := range s.KeyFiles() {
 		keys, err := ring.keysIn(ctx, file)
 		if err != nil {
 			return "", added, fmt.Errorf("read the key in %s: %w", file, err)
 		}
+
 		for _, key := range keys {
 			if !slices.Contains(trusted, key) {
 				added = append(added, key)
 			}
+
 			if !slices.Contains(trusted, key) || slices.Contains(ours, key) {
 				imported = append(imported, key)
 			}
 		}
+
 		if err := ring.trust(ctx, file, keys); err != nil {
 			return "", added, fmt.Errorf("import the key in %s: %w", file, err)
 		}
 	}
+
 	digest, err := e.keyDigest(s)
 	lines := []string{
 		noteSignedBy + s.Option(aptsource.SignedBy),
 		noteDigest + digest,
 		noteImported + strings.Join(imported, " "),
 	}
+
 	return strings.Join(lines, "\n") + "\n", added, err
 }
 
@@ -82,15 +91,18 @@ func (e entries) deleteKeys(ctx context.Context, keys []string) error {
 	if !ok || len(keys) == 0 {
 		return nil
 	}
+
 	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
 		return err
 	}
+
 	trusted, err := ring.trusted(ctx)
 	for _, key := range trusted {
 		if slices.Contains(keys, key) {
 			err = errors.Join(err, ring.distrust(ctx, key))
 		}
 	}
+
 	return err
 }
 
@@ -103,6 +115,7 @@ func fingerprints(ctx context.Context, s System, args ...string) (keys []string,
 	for _, match := range primaryKey.FindAllStringSubmatch(r.Stdout, -1) {
 		keys = append(keys, match[1])
 	}
+
 	return keys, err
 }
 
@@ -112,6 +125,7 @@ func (z zypper) keysIn(ctx context.Context, file string) ([]string, error) {
 	for i, key := range keys {
 		keys[i] = strings.ToLower(key[len(key)-8:])
 	}
+
 	return keys, err
 }
 
@@ -139,10 +153,12 @@ func (p pacman) trusted(ctx context.Context) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	keys, err := fingerprints(ctx, p.sys, "--homedir", strings.TrimSpace(r.Stdout), "--list-keys")
 	if err != nil {
 		return nil, fmt.Errorf("list the keys of pacman; if it has no keyring, run pacman-key --init: %w", err)
 	}
+
 	return keys, nil
 }
 
@@ -151,6 +167,7 @@ func (p pacman) trust(ctx context.Context, file string, keys []string) error {
 	if err == nil {
 		_, err = pkgmgr.Change(ctx, p.sys, append([]string{"pacman-key", "--lsign-key"}, keys...)...)
 	}
+
 	return err
 }
 
@@ -170,6 +187,7 @@ func (a apk) trusted(context.Context) ([]string, error) {
 	if err := a.sys.MkdirAll(apkKeys); err != nil {
 		return nil, err
 	}
+
 	return a.sys.ReadDir(apkKeys)
 }
 
@@ -183,6 +201,7 @@ func (a apk) trust(_ context.Context, file string, keys []string) error {
 	case old != "":
 		return fmt.Errorf("%s is another key; a new key needs a new file name", name)
 	}
+
 	return a.sys.WriteFile(name, []byte(key), readable)
 }
 

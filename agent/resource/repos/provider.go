@@ -34,6 +34,7 @@ func (c *Collection) detect() (pkgmgr.Manager, error) {
 	if c.sys.Confined() {
 		return pkgmgr.Manager{}, resource.ErrUnavailable
 	}
+
 	return pkgmgr.Detect(c.sys, c.options.Manager)
 }
 
@@ -54,6 +55,7 @@ func (c *Collection) providerOf(m pkgmgr.Manager) provider {
 	default:
 		return aptSources{c.sys, c.options.LockWait}
 	}
+
 	return e
 }
 
@@ -72,12 +74,15 @@ func (c *Collection) request(id string, raw json.RawMessage) (r request, err err
 		r.provider = c.providerOf(m)
 		r.skip = len(r.Managers) > 0 && !slices.Contains(r.Managers, m.Name)
 	}
+
 	if err == nil && !r.skip {
 		err = r.check(id, r.source)
 	}
+
 	if err != nil {
 		return r, fmt.Errorf("repository %s: %w", id, err)
 	}
+
 	return r, nil
 }
 
@@ -89,5 +94,6 @@ func checkOptions(s aptsource.Source, manager string, known []string) error {
 				manager, o.Name, strings.Join(known, ", "))
 		}
 	}
+
 	return nil
 }

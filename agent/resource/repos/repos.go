@@ -49,6 +49,7 @@ func New(s System, o Options) *Collection {
 	if o.LockWait <= 0 {
 		o.LockWait = 10 * time.Minute
 	}
+
 	return &Collection{sys: s, options: o}
 }
 
@@ -76,12 +77,15 @@ func safeName(id string) string {
 		if r < utf8.RuneSelf && (unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("-_.", r)) {
 			return r
 		}
+
 		return '_'
 	}, id)
+
 	if base != id || strings.HasPrefix(base, ".") || len(base) > longest {
 		sum := sha256.Sum256([]byte(id))
 		base = strings.TrimLeft(base[:min(len(base), longest)], ".") + "-" + hex.EncodeToString(sum[:4])
 	}
+
 	return base
 }
 
@@ -90,15 +94,19 @@ func parse(id string, raw json.RawMessage) (w Want, source aptsource.Source, err
 		return w, source, fmt.Errorf("%q cannot be the name of a repository; use up to %d bytes of printable text",
 			id, maxName)
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, source, err
 	}
+
 	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent); err != nil {
 		return w, source, err
 	}
+
 	if w.Location != "" {
 		source, err = aptsource.Parse(w.Location, nil)
 	}
+
 	return w, source, err
 }
 
@@ -108,14 +116,17 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	f, there, err := r.find(id)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", id, err)
 	}
+
 	state := resource.State{"present": there, "name": id}
 	if there {
 		state["location"] = f.location
 	}
+
 	return state, nil
 }
 
@@ -125,10 +136,12 @@ func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (r
 	if err != nil || r.skip {
 		return resource.Diff{}, err
 	}
+
 	d, err := r.compare(id)
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("repository %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -148,6 +161,7 @@ func (r request) compare(id string) (resource.Diff, error) {
 	case there && r.Location != "" && f.oldKey:
 		d.Add("key", "the content of the key file", "an earlier one")
 	}
+
 	return d, nil
 }
 
@@ -159,13 +173,16 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil || r.skip {
 		return resource.Diff{}, err
 	}
+
 	d, err := r.compare(id)
 	if err == nil && !d.Empty() {
 		err = c.change(ctx, id, r, d)
 	}
+
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("repository %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -173,17 +190,21 @@ func (c *Collection) change(ctx context.Context, id string, r request, d resourc
 	if err := ctx.Err(); err != nil {
 		return err
 	}
+
 	if r.Ensure == resource.Absent {
 		return r.remove(ctx, id)
 	}
+
 	if r.Location == "" {
 		return errors.New("it does not exist, and no location is stated; state one")
 	}
+
 	for _, key := range r.source.KeyFiles() {
 		if _, err := c.sys.Lstat(key); err != nil {
 			return fmt.Errorf("the key that signed-by names cannot be read; make it a file of the application: %w", err)
 		}
 	}
+
 	_, create := d.Expected["present"]
 	return r.add(ctx, id, r.source, create)
 }
@@ -195,6 +216,7 @@ func removeFile(s System, name string) error {
 	if err := s.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	return nil
 }
 
@@ -204,11 +226,13 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	if err != nil {
 		return fmt.Errorf("repositories: %w", err)
 	}
+
 	in := map[string][]string{}
 	for _, id := range ids {
 		name := c.providerOf(m).file(id)
 		in[name] = append(in[name], id)
 	}
+
 	return c.sys.Watch(ctx, slices.Collect(maps.Keys(in)), func(name string) {
 		for _, id := range in[name] {
 			changed(id)

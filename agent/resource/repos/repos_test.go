@@ -17,6 +17,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := repos.New(m, repos.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")

@@ -15,6 +15,7 @@ func (c *Collection) Record(
 	if err != nil {
 		return resource.Original{}, err
 	}
+
 	return r.record(ctx, id, copies)
 }
 
@@ -24,5 +25,6 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	return r.restore(ctx, id, release)
 }

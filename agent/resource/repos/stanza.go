@@ -33,6 +33,7 @@ func render(s aptsource.Source) []byte {
 	if len(s.Components) > 0 {
 		field(fieldComponents, strings.Join(s.Components, " "))
 	}
+
 	for _, o := range s.Options {
 		name := map[string]string{
 			aptsource.Architectures:   fieldArchitectures,
@@ -40,8 +41,10 @@ func render(s aptsource.Source) []byte {
 			aptsource.SignedBy:        "Signed-By",
 			aptsource.Trusted:         "Trusted",
 		}[o.Name]
+
 		field(name, strings.ReplaceAll(o.Value, ",", " "))
 	}
+
 	return []byte(b.String())
 }
 
@@ -58,10 +61,12 @@ func parseFile(text string) sourceFile {
 	if err != nil {
 		return sourceFile{location: "(" + err.Error() + ")"}
 	}
+
 	var lines []string
 	for _, s := range stanzas {
 		lines = append(lines, stanzaLine(s))
 	}
+
 	return sourceFile{location: strings.Join(lines, "; "), foreign: len(lines) > 1 && !strings.HasPrefix(text, fileHeader)}
 }
 
@@ -87,10 +92,12 @@ func splitStanzas(text string) ([]map[string]string, error) {
 				now = map[string]string{}
 				all = append(all, now)
 			}
+
 			last = name
 			now[name] = strings.TrimSpace(value)
 		}
 	}
+
 	return all, nil
 }
 
@@ -104,6 +111,7 @@ func stanzaLine(fields map[string]string) string {
 		for i := range words {
 			words[i] = aptsource.Redact(words[i])
 		}
+
 		switch name {
 		case strings.ToLower(fieldURIs):
 			s.URL = strings.Join(words, " + ")
@@ -117,14 +125,17 @@ func stanzaLine(fields map[string]string) string {
 		case strings.ToLower(fieldArchitectures):
 			name = aptsource.Architectures
 		}
+
 		if strings.Contains(value, "-----BEGIN") {
 			words = []string{"(a key in the file)"}
 		}
+
 		usual := (name == "types" && value == "deb") || (name == "enabled" && value == "yes") || strings.HasPrefix(name, "x-")
 		if !usual {
 			s.Options = append(s.Options, aptsource.Option{Name: name, Value: strings.Join(words, ",")})
 		}
 	}
+
 	slices.SortFunc(s.Options, func(a, b aptsource.Option) int { return cmp.Compare(a.Name, b.Name) })
 	return s.String()
 }

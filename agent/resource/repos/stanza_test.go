@@ -13,6 +13,7 @@ func TestRender(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	const want = `# Kept by Muster.
 Types: deb
 URIs: https://deb.example.com/debian
@@ -70,9 +71,11 @@ func TestFile(t *testing.T) {
 			(!plain && (!strings.HasPrefix(base, want) || len(base) != len(want)+8)) {
 			t.Errorf("file(%q) = %s, want %s", id, name, want)
 		}
+
 		if other, ok := seen[name]; ok {
 			t.Errorf("%q and %q have one file", id, other)
 		}
+
 		seen[name] = id
 	}
 }
@@ -88,6 +91,7 @@ func FuzzStanza(f *testing.F) {
 		if strings.Contains(got.location, "\n") || strings.Contains(got.location, "//joe:hush@") {
 			t.Errorf("read(%q) = %q", text, got.location)
 		}
+
 		if s, err := aptsource.Parse(text, nil); err == nil {
 			if again := parseFile(string(render(s))); again != (sourceFile{location: s.String()}) {
 				t.Errorf("%q is written and read as %+v", s, again)
@@ -104,11 +108,13 @@ func FuzzWant(f *testing.F) {
 		if err != nil || w.Location == "" {
 			return
 		}
+
 		name := file(id)
 		if base := strings.TrimPrefix(name, directory+"/"); strings.ContainsAny(base, "/ \n") ||
 			base[0] == '.' || len(base) > 255 {
 			t.Errorf("%q is kept in %q", id, name)
 		}
+
 		if lines := strings.Count(string(render(source)), "\n"); lines > 9 {
 			t.Errorf("%q makes %d lines", want, lines)
 		}

@@ -56,6 +56,7 @@ func (d *Directory) Sh(script string) string {
 	if err != nil {
 		d.T.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return strings.Join(strings.Fields(string(out)), " ")
 }
 
@@ -82,6 +83,7 @@ func (d *Directory) Refuses(want, text string) string {
 	if err == nil || !strings.Contains(err.Error(), text) {
 		d.T.Fatalf("Apply(%s) = %v, want an error with %q", want, err, text)
 	}
+
 	return err.Error()
 }
 
@@ -111,6 +113,7 @@ func (d *Directory) Install(want string) (uninstall func(resource.Effect)) {
 		if p.Do != nil {
 			d.Must(p.Do(d.T.Context()))
 		}
+
 		if p.Effect != effect {
 			d.T.Errorf("the effect is %q (%s), want %q", p.Effect, p.Detail, effect)
 		}

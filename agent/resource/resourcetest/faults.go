@@ -29,6 +29,7 @@ func (s suite) faults(t *testing.T) {
 			s.mustApply(t, want) // the first round may leave what later ones find, such as a parent directory
 		}
 	}
+
 	failed := 0
 	for i := range cycle {
 		st := &cycle[i]
@@ -37,20 +38,24 @@ func (s suite) faults(t *testing.T) {
 		if err != nil {
 			t.Fatalf("Apply(%s): %v", st.want, err)
 		}
+
 		st.result = s.c.Stable(t)
 		failed += s.checkFaults(t, s.c.Want)
 		if st.want == s.c.Want && s.c.Absent != "" {
 			failed += s.checkFaults(t, s.c.Absent)
 		}
 	}
+
 	for slices.ContainsFunc(cycle, func(st stage) bool { return len(st.calls) > 0 }) {
 		for i := range cycle {
 			failed += s.applyFaults(t, &cycle[i])
 		}
 	}
+
 	if failed == 0 {
 		t.Error("no system call was made to fail")
 	}
+
 	t.Logf("%d system calls were made to fail", failed)
 }
 
@@ -66,6 +71,7 @@ func (s suite) sample(calls []call) []call {
 	case os.Getenv("MUSTER_ALL_FAULTS") != "":
 		return slices.DeleteFunc(calls, func(c call) bool { return c.repeated && !hasEffect(c) })
 	}
+
 	calls = slices.DeleteFunc(calls, func(c call) bool { return !hasEffect(c) })
 	return calls[max(0, len(calls)-slowSample):]
 }
@@ -81,16 +87,19 @@ func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	if err != nil {
 		t.Fatalf("Check(%s): %v", want, err)
 	}
+
 	right := slices.Sorted(maps.Keys(d.Expected))
 	for _, c := range calls {
 		fault := failDuring(t, c, check)
 		if fault != "" {
 			failed++
 		}
+
 		if got := slices.Sorted(maps.Keys(d.Expected)); err == nil && !slices.Equal(got, right) {
 			t.Errorf("Check(%s) found %q instead of %q, and hid the failure of\n%s", want, got, right, fault)
 		}
 	}
+
 	return failed
 }
 
@@ -103,6 +112,7 @@ func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 		s.mustApply(t, st.want)
 		return 0
 	}
+
 	var err error
 	var fault string
 	for before := s.c.Stable(t); len(st.calls) > 0; {
@@ -111,10 +121,12 @@ func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 		if fault != "" {
 			failed++
 		}
+
 		if !s.c.Slow || err == nil || s.c.Stable(t) != before {
 			break
 		}
 	}
+
 	what := "succeeded"
 	if err != nil {
 		what = "was repeated"
@@ -122,12 +134,15 @@ func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 			t.Fatalf("Apply(%s) cannot be repeated after\n%s\n%v", st.want, fault, err)
 		}
 	}
+
 	if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(st.want)); err != nil || !d.Empty() {
 		t.Fatalf("Apply(%s) %s after\n%s\nbut Check = %v, %v", st.want, what, fault, d, err)
 	}
+
 	if got := s.c.Stable(t); got != st.result {
 		t.Fatalf("Apply(%s) %s after\n%s\nbut left:\n%s\ninstead of:\n%s", st.want, what, fault, got, st.result)
 	}
+
 	return failed
 }
 

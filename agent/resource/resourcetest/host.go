@@ -34,6 +34,7 @@ func (h Host) describe(t *testing.T, kind, name, want string) Installed {
 	if err := collection.Unmarshal([]byte(want), attributes); err != nil {
 		t.Fatal(err)
 	}
+
 	id := attributes.ID(name)
 	return Installed{h.Get(kind), id, []byte(want), resource.Release{Copies: copies{}, Change: onlyRelease{kind, id}}}
 }
@@ -47,6 +48,7 @@ func (h Host) Install(t *testing.T, kind, name, want string) Installed {
 	if err != nil {
 		t.Fatalf("Record(%s): %v", want, err)
 	}
+
 	r.apply(t)
 	return r
 }
@@ -66,6 +68,7 @@ func (r Installed) Check(t *testing.T) resource.Diff {
 	if err != nil {
 		t.Fatalf("Check(%s): %v", r.want, err)
 	}
+
 	return d
 }
 
@@ -83,9 +86,11 @@ func (r Installed) apply(t *testing.T) resource.Diff {
 	if err != nil {
 		t.Fatalf("Apply(%s): %v", r.want, err)
 	}
+
 	if d, err := r.col.Check(t.Context(), r.id, r.want); err != nil || !d.Empty() {
 		t.Fatalf("Check(%s) after Apply = %v, %v, want nothing", r.want, d, err)
 	}
+
 	return changed
 }
 
@@ -105,9 +110,11 @@ func (r Installed) Release(t *testing.T) {
 	if err == nil && plan.Do != nil {
 		err = plan.Do(t.Context())
 	}
+
 	if err != nil {
 		t.Fatalf("release %s: %v", r.id, err)
 	}
+
 	if plan, err := restorer.Restore(t.Context(), r.id, r.release); err != nil || plan.Do != nil {
 		t.Errorf("the second release of %s = %v, %v, want nothing to do", r.id, plan.Effect, err)
 	}

@@ -24,10 +24,12 @@ func TestFailureReachesTheCaller(t *testing.T) {
 		if failDuring(t, c, work) == "" {
 			t.Errorf("%v was not made to fail", c)
 		}
+
 		if errors.Is(err, syscall.EIO) {
 			noticed = append(noticed, c.name)
 		}
 	}
+
 	for _, name := range []string{"openat", "write", "fchmodat", "clone"} {
 		if !slices.Contains(noticed, name) {
 			t.Errorf("the failures of %q were noticed, but none of %s", noticed, name)

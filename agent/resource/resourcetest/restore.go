@@ -21,21 +21,25 @@ func (s suite) restore(t *testing.T, found string) {
 	if !ok {
 		t.Fatal("the collection is no Restorer")
 	}
+
 	s.mustApply(t, found)
 	release := resource.Release{Copies: copies{}, Change: onlyRelease{s.col.Name(), s.c.ID}}
 	original, err := restorer.Record(t.Context(), s.c.ID, json.RawMessage(s.c.Want), release.Copies)
 	if err != nil {
 		t.Fatalf("Record: %v", err)
 	}
+
 	var stated map[string]any
 	if err := json.Unmarshal([]byte(s.c.Want), &stated); err != nil {
 		t.Fatal(err)
 	}
+
 	release.History = resource.History{
 		Original: original,
 		Added:    !original.Exists,
 		Stated:   slices.Sorted(maps.Keys(stated)),
 	}
+
 	s.mustApply(t, s.c.Want)
 	for _, release.Stop = range []bool{s.col.Name() == "services", false} { // an interrupted release is planned again
 		before := s.c.Snapshot(t)
@@ -43,18 +47,22 @@ func (s suite) restore(t *testing.T, found string) {
 		if err != nil {
 			t.Fatalf("Restore: %v", err)
 		}
+
 		if after := s.c.Snapshot(t); after != before {
 			t.Errorf("planning changed something:\n%s\nbefore:\n%s", after, before)
 		}
+
 		if plan.Do != nil {
 			if err := plan.Do(t.Context()); err != nil {
 				t.Fatalf("the plan %q: %v", plan.Detail, err)
 			}
 		}
 	}
+
 	if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(found)); err != nil || !d.Empty() {
 		t.Errorf("Check(%s) after the release = %v, %v, want nothing", found, d, err)
 	}
+
 	s.mustApply(t, s.c.Want)
 }
 
@@ -72,6 +80,7 @@ func (c copies) Copy(digest string) ([]byte, error) {
 	if data, ok := c[digest]; ok {
 		return data, nil
 	}
+
 	return nil, fs.ErrNotExist
 }
 
@@ -88,5 +97,6 @@ func (r onlyRelease) Unwanted(collection string) []string {
 	if collection != r.collection {
 		return nil
 	}
+
 	return []string{r.id}
 }

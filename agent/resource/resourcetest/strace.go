@@ -49,20 +49,24 @@ func parseCalls(trace string) []call {
 			if c.path == "" {
 				continue // cannot be told from the runtime's own
 			}
+
 			if strings.HasSuffix(c.path, "/testlog.txt") {
 				continue // go test records the opened files there, and fails the package if it cannot
 			}
 		}
+
 		seen[c]++
 		text := volatile.ReplaceAllString(m[0], "")
 		if c.name == "read" {
 			text = volatile.ReplaceAllString(c.path, "")
 		}
+
 		c.nth = seen[c]
 		c.repeated = texts[text]
 		texts[text] = true
 		calls = append(calls, c)
 	}
+
 	return calls
 }
 
@@ -74,11 +78,13 @@ func failDuring(t *testing.T, c call, do func()) string {
 	if c.path != "" {
 		args = append(args, "--trace-path="+c.path)
 	}
+
 	for line := range strings.Lines(strace(t, do, args...)) {
 		if strings.Contains(line, "(INJECTED)") {
 			return strings.TrimSpace(line)
 		}
 	}
+
 	return ""
 }
 
@@ -96,6 +102,7 @@ func strace(t *testing.T, do func(), args ...string) string {
 	work := make(chan func())
 	done := make(chan struct{})
 	defer close(work) // other goroutines may use the thread only when strace has left
+
 	go func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
@@ -105,6 +112,7 @@ func strace(t *testing.T, do func(), args ...string) string {
 			close(done)
 		}
 	}()
+
 	// fails without Yama, which then needs no permission
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0)
 	cmd := exec.Command("strace",
@@ -113,10 +121,13 @@ func strace(t *testing.T, do func(), args ...string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := cmd.Start(); err != nil {
 		t.Skipf("needs the package strace: %v", err)
 	}
+
 	defer func() { _ = cmd.Wait() }() // it ends by our signal
+
 	out := bufio.NewReader(pipe)
 	for printed := ""; !strings.HasSuffix(printed, " attached\n"); {
 		line, err := out.ReadString('\n')
@@ -125,18 +136,22 @@ func strace(t *testing.T, do func(), args ...string) string {
 			t.Skipf("strace cannot attach to this process: %s", printed)
 		}
 	}
+
 	work <- do
 	go func() {
 		<-done
+
 		// strace overlooks a signal that arrives just before it waits for the thread.
 		for again := time.Tick(20 * time.Millisecond); cmd.Process.Signal(unix.SIGTERM) == nil; {
 			<-again
 		}
 	}()
+
 	trace, err := io.ReadAll(out)
 	<-done
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return string(trace)
 }

@@ -59,6 +59,7 @@ func newSuite(col resource.Collection, c Case) suite {
 	if c.Stable == nil {
 		c.Stable = c.Snapshot
 	}
+
 	return suite{col: col, c: c}
 }
 
@@ -71,13 +72,16 @@ func (s suite) run(t *testing.T, withFaults bool) {
 	if c.Other != "" {
 		t.Run("drift is detected and repaired", s.drift)
 	}
+
 	t.Run("a change causes an event", s.watch)
 	if withFaults {
 		t.Run("each system call fails once", s.faults)
 	}
+
 	if c.Other != "" && !c.KeepsChanges {
 		t.Run("what was changed is restored", func(t *testing.T) { s.restore(t, c.Other) })
 	}
+
 	if c.Absent != "" {
 		t.Run("what was added is removed", func(t *testing.T) { s.restore(t, c.Absent) })
 		t.Run("absent", s.absent)
@@ -96,10 +100,12 @@ func (s suite) unknown(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "unknown attribute") {
 			t.Errorf("Check(%s) = %v, want an error that names the unknown attribute", want, err)
 		}
+
 		_, err = s.col.Apply(t.Context(), s.c.ID, json.RawMessage(want))
 		if err == nil || !strings.Contains(err.Error(), "unknown attribute") {
 			t.Errorf("Apply(%s) = %v, want an error that names the unknown attribute", want, err)
 		}
+
 		if after := s.c.Snapshot(t); after != before {
 			t.Errorf("Apply(%s) changed something:\n%s\nbefore:\n%s", want, after, before)
 		}
@@ -113,19 +119,24 @@ func (s suite) invalid(t *testing.T) {
 		if _, err := s.col.Check(t.Context(), id, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("Check(%q, %s) = %v, want an error with %q", id, want, err, text)
 		}
+
 		if _, err := s.col.Apply(t.Context(), id, json.RawMessage(want)); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("Apply(%q, %s) = %v, want an error with %q", id, want, err, text)
 		}
+
 		if after := s.c.Snapshot(t); after != before {
 			t.Errorf("Apply(%q, %s) changed something:\n%s\nbefore:\n%s", id, want, after, before)
 		}
 	}
+
 	for want, text := range s.c.Invalid {
 		refused(s.c.ID, want, text)
 	}
+
 	for _, want := range []string{`[]`, `null`, `"x"`, `{`, `{"ensure":"perhaps"}`, `{"ensure":1}`} {
 		refused(s.c.ID, want, "")
 	}
+
 	for id, text := range s.c.BadIDs {
 		refused(id, s.c.Want, text)
 	}
@@ -137,10 +148,12 @@ func (s suite) check(t *testing.T) {
 	if err != nil || d.Empty() {
 		t.Fatalf("Check before Apply = %v, %v, want a difference", d, err)
 	}
+
 	sameKeys(t, d)
 	if _, err := s.col.Read(t.Context(), s.c.ID); err != nil {
 		t.Errorf("Read: %v", err)
 	}
+
 	if after := s.c.Snapshot(t); after != before {
 		t.Errorf("Check or Read changed something:\n%s\nbefore:\n%s", after, before)
 	}
@@ -151,11 +164,13 @@ func sameKeys(t *testing.T, d resource.Diff) {
 	if len(d.Expected) != len(d.Observed) {
 		t.Errorf("Expected %v and Observed %v have different keys", d.Expected, d.Observed)
 	}
+
 	for key := range d.Expected {
 		if _, ok := d.Observed[key]; !ok {
 			t.Errorf("Observed lacks %q", key)
 		}
 	}
+
 	if _, err := json.Marshal(d); err != nil {
 		t.Errorf("the Diff is not JSON: %v", err)
 	}
@@ -166,25 +181,31 @@ func (s suite) apply(t *testing.T, want string, create bool) {
 	if err != nil {
 		t.Fatalf("Check: %v", err)
 	}
+
 	done, err := s.col.Apply(t.Context(), s.c.ID, json.RawMessage(want))
 	if err != nil {
 		t.Fatalf("Apply: %v", err)
 	}
+
 	a, _ := json.Marshal(planned)
 	b, _ := json.Marshal(done)
 	if string(a) != string(b) {
 		t.Errorf("Apply changed %s, but Check returned %s", b, a)
 	}
+
 	if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(want)); err != nil || !d.Empty() {
 		t.Errorf("Check after Apply = %v, %v, want nothing", d, err)
 	}
+
 	before := s.c.Snapshot(t)
 	if d, err := s.col.Apply(t.Context(), s.c.ID, json.RawMessage(want)); err != nil || !d.Empty() {
 		t.Errorf("second Apply = %v, %v, want nothing", d, err)
 	}
+
 	if after := s.c.Snapshot(t); after != before {
 		t.Errorf("second Apply changed something:\n%s\nbefore:\n%s", after, before)
 	}
+
 	if state, err := s.col.Read(t.Context(), s.c.ID); create && (err != nil || state["present"] == false) {
 		t.Errorf("Read after Apply = %v, %v", state, err)
 	}
@@ -195,6 +216,7 @@ func (s suite) drift(t *testing.T) {
 	if err != nil || d.Empty() {
 		t.Fatalf("Check of another want = %v, %v, want a difference", d, err)
 	}
+
 	sameKeys(t, d)
 	s.apply(t, s.c.Other, false)
 	s.apply(t, s.c.Want, false)
@@ -205,10 +227,12 @@ func (s suite) absent(t *testing.T) {
 		if _, err := s.col.Apply(t.Context(), s.c.ID, json.RawMessage(s.c.Absent)); err != nil {
 			t.Fatalf("Apply(%s): %v", s.c.Absent, err)
 		}
+
 		if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(s.c.Absent)); err != nil || !d.Empty() {
 			t.Errorf("Check(%s) = %v, %v, want nothing", s.c.Absent, d, err)
 		}
 	}
+
 	if state, err := s.col.Read(t.Context(), s.c.ID); err != nil ||
 		(state["present"] != false && state["installed"] != false) {
 		t.Errorf("Read of an absent resource = %v, %v", state, err)

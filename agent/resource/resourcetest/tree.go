@@ -19,6 +19,7 @@ func Tree(dir string) func(*testing.T) string {
 			if err != nil {
 				return err
 			}
+
 			var content any = ""
 			switch info.Mode().Type() {
 			case 0:
@@ -26,6 +27,7 @@ func Tree(dir string) func(*testing.T) string {
 			case fs.ModeSymlink:
 				content, err = os.Readlink(name)
 			}
+
 			owner := info.Sys().(*syscall.Stat_t)
 			fmt.Fprintf(&b, "%s %v %d:%d %q\n", name, info.Mode(), owner.Uid, owner.Gid, content)
 			return err
@@ -33,6 +35,7 @@ func Tree(dir string) func(*testing.T) string {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return b.String()
 	}
 }

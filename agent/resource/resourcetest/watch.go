@@ -18,11 +18,13 @@ func (s suite) watch(t *testing.T) {
 	if !ok {
 		t.Fatal("the collection is no Watcher")
 	}
+
 	events := make(chan string, 1)
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
+
 	wg.Go(func() {
 		err := watcher.Watch(ctx, []string{s.c.ID}, func(id string) {
 			select {
@@ -30,38 +32,46 @@ func (s suite) watch(t *testing.T) {
 			default:
 			}
 		})
+
 		if ctx.Err() == nil {
 			t.Errorf("Watch ended early: %v", err)
 		}
 	})
+
 	eventWithin := func(limit time.Duration) bool {
 		select {
 		case id := <-events:
 			if id != s.c.ID {
 				t.Fatalf("Watch reported %q instead of %q", id, s.c.ID)
 			}
+
 			return true
 		case <-time.After(limit):
 			return false
 		}
 	}
+
 	// Watch does not say when it is ready, so the change is repeated until it is seen.
 	for seen, limit := false, time.Second; !seen; limit *= 2 {
 		if limit > time.Minute {
 			t.Fatal("Watch reported no change")
 		}
+
 		s.checkUntilQuiet(t, eventWithin)
 		if s.c.Disturb != nil {
 			s.c.Disturb(t)
 		} else {
 			s.mustApply(t, cmp.Or(s.c.Other, s.c.Absent))
 		}
+
 		seen = eventWithin(limit)
 		if d, err := s.col.Check(ctx, s.c.ID, json.RawMessage(s.c.Want)); err != nil || d.Empty() {
 			t.Fatalf("Check after the change = %v, %v, want a difference", d, err)
 		}
+
 		s.mustApply(t, s.c.Want)
 	}
+
 	s.checkUntilQuiet(t, eventWithin)
 }
 
@@ -72,9 +82,11 @@ func (s suite) checkUntilQuiet(t *testing.T, eventWithin func(time.Duration) boo
 		if _, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(s.c.Want)); err != nil {
 			t.Fatalf("Check: %v", err)
 		}
+
 		if !eventWithin(100 * time.Millisecond) {
 			return
 		}
 	}
+
 	t.Fatal("each Check causes an event")
 }

@@ -35,12 +35,15 @@ func (s systemd) dial(ctx context.Context) (*bus, error) {
 	if err != nil {
 		return nil, fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err)
 	}
+
 	if err = conn.Auth(nil); err == nil {
 		err = conn.Hello()
 	}
+
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("systemd cannot be reached at %s: %w", s.bus, err), conn.Close())
 	}
+
 	b := &bus{machine: s.sys, conn: conn, ch: make(chan *dbus.Signal, signalBuffer)}
 	conn.Signal(b.ch)
 	return b, nil
@@ -68,6 +71,7 @@ func (b *bus) reload(ctx context.Context) error {
 	if err := b.call(ctx, "Reload").Err; err != nil {
 		return fmt.Errorf("reload systemd's unit files: %w", err)
 	}
+
 	return nil
 }
 
@@ -77,12 +81,14 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		dbus.WithMatchInterface(manager), dbus.WithMatchMember("JobRemoved")); err != nil {
 		return err
 	}
+
 	what := strings.ToLower(strings.TrimSuffix(method, "Unit"))
 	if method != "StopUnit" {
 		// A unit that failed too often refuses to start until this call. For a unit that did not fail, it
 		// returns a meaningless error.
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 	}
+
 	// Without a reference, systemd may forget an inactive unit before its result is read. The reference ends with the
 	// connection.
 	_ = b.call(ctx, "RefUnit", name).Err
@@ -91,14 +97,17 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	if err := b.call(ctx, method, name, "replace").Store(&job); err != nil {
 		return fmt.Errorf("%s %s: %w", what, name, err)
 	}
+
 	result, err := b.waitForJob(ctx, job)
 	if err != nil {
 		return fmt.Errorf("%s %s: %w", what, name, err)
 	}
+
 	u, err := b.unit(ctx, name)
 	if err != nil {
 		return err
 	}
+
 	switch {
 	case method == "StopUnit" && u.active == "failed":
 		// It has stopped, whatever its exit status: a JVM ends with 143. The mark would leave the machine "degraded".
@@ -110,6 +119,7 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 	case (result == "done" || result == "skipped" || result == "") && u.active != "failed":
 		return nil
 	}
+
 	return fmt.Errorf("%s %s: the job ended as %q, the unit is %s/%s with result %q, exit status %d%s",
 		what, name, result, u.active, u.sub, u.result, u.exitStatus, b.lastLines(ctx, name, started))
 }
@@ -126,9 +136,11 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath) (string, erro
 			if !ok {
 				return "", errors.New("the connection to systemd was lost")
 			}
+
 			if s.Name != manager+".JobRemoved" || len(s.Body) < 4 {
 				continue
 			}
+
 			if path, _ := s.Body[1].(dbus.ObjectPath); path == job {
 				result, _ := s.Body[3].(string)
 				return result, nil
@@ -138,6 +150,7 @@ func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath) (string, erro
 			if err != nil {
 				return "", err
 			}
+
 			if gone && len(b.ch) == 0 {
 				return "", nil
 			}
@@ -155,6 +168,7 @@ func (b *bus) jobGone(ctx context.Context, job dbus.ObjectPath) (bool, error) {
 	case errors.As(err, &dbusErr):
 		return true, nil
 	}
+
 	return false, fmt.Errorf("ask systemd for a job: %w", err)
 }
 
@@ -167,6 +181,7 @@ func (b *bus) unitWithoutJob(ctx context.Context, name string) (unit, error) {
 		if err != nil || u.job == 0 {
 			return u, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return u, fmt.Errorf("wait for the job of %s: %w", name, ctx.Err())
@@ -180,12 +195,14 @@ func (b *bus) subscribe(ctx context.Context, match ...dbus.MatchOption) error {
 	if err := b.conn.AddMatchSignalContext(ctx, match...); err != nil {
 		return fmt.Errorf("subscribe to systemd: %w", err)
 	}
+
 	if err := b.call(ctx, "Subscribe").Err; err != nil {
 		var dbusErr dbus.Error
 		if !errors.As(err, &dbusErr) || dbusErr.Name != "org.freedesktop.systemd1.AlreadySubscribed" {
 			return fmt.Errorf("subscribe to systemd: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -203,6 +220,7 @@ func (b *bus) watchFiles(ctx context.Context) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -217,12 +235,15 @@ func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []stri
 				if ctx.Err() != nil {
 					return nil
 				}
+
 				return errors.New("the connection to systemd was lost")
 			}
+
 			which := paths[string(s.Path)]
 			if s.Path == managerPath {
 				which = ids
 			}
+
 			for _, id := range which {
 				changed(id)
 			}
@@ -235,14 +256,17 @@ func (b *bus) list(ctx context.Context) ([]string, error) {
 	if err := b.call(ctx, "ListUnitsByPatterns", []string{}, []string{"*.service"}).Store(&units); err != nil {
 		return nil, err
 	}
+
 	var names []string
 	for _, u := range units {
 		if len(u) < 3 || u[2] == "not-found" {
 			continue
 		}
+
 		if name, ok := u[0].(string); ok {
 			names = append(names, strings.TrimSuffix(name, ".service"))
 		}
 	}
+
 	return names, nil
 }

@@ -26,6 +26,7 @@ func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	if err := b.property(ctx, "UnitPath", &dirs); err != nil || len(dirs) == 0 {
 		return ""
 	}
+
 	pattern := `^\s*Alias\s*=(.*\s)?` + regexp.QuoteMeta(name) + `(\s|$)`
 	r, err := s.sys.Run(ctx,
 		sys.Command{Argv: append([]string{"grep", "-rlsE", "--include=*" + path.Ext(name), "--", pattern}, dirs...)})
@@ -33,10 +34,12 @@ func (s systemd) findAlias(ctx context.Context, b *bus, name string) string {
 	for file := range strings.FieldsSeq(r.Stdout) {
 		units = append(units, path.Base(file))
 	}
+
 	units = slices.Compact(units)
 	if err != nil || len(units) != 1 {
 		return ""
 	}
+
 	return units[0]
 }
 
@@ -48,10 +51,12 @@ func (s systemd) readInstall(u unit) (install map[string][]string, file string) 
 		return nil, ""
 	}
 	defer f.Close()
+
 	text, err := io.ReadAll(io.LimitReader(f, maxUnitFile))
 	if err != nil {
 		return nil, ""
 	}
+
 	return parseInstall(string(text), u.id), file
 }
 
@@ -70,6 +75,7 @@ func parseInstall(text, id string) map[string][]string {
 			install[key] = append(install[key], strings.Fields(words)...)
 		}
 	}
+
 	return install
 }
 
@@ -79,12 +85,14 @@ func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, erro
 	if len(install["WantedBy"])+len(install["RequiredBy"]) > 0 {
 		return no, nil // a disabled unit is also "indirect" if a link gives it another name
 	}
+
 	all := either
 	for _, name := range install["Also"] {
 		other, err := b.unit(ctx, name)
 		if err != nil {
 			return no, err
 		}
+
 		switch m := other.enabled(); {
 		case m == either || other.file == "indirect" || other.load != "loaded":
 		case all == either:
@@ -93,6 +101,7 @@ func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, erro
 			all = neither
 		}
 	}
+
 	return all, nil
 }
 
@@ -109,9 +118,11 @@ func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on
 	default:
 		err = s.disable(ctx, b, name, u)
 	}
+
 	if err != nil {
 		return fmt.Errorf("change whether %s starts at boot: %w", u.id, err)
 	}
+
 	return b.reload(ctx)
 }
 
@@ -123,6 +134,7 @@ func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error
 	if err := b.call(ctx, "DisableUnitFiles", []string{u.id}, false).Store(&changes); err != nil {
 		return err
 	}
+
 	for _, change := range changes {
 		link := strings.TrimPrefix(change.Link, configDir+"/")
 		if change.Type == "unlink" && file != "" &&
@@ -132,6 +144,7 @@ func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error
 			}
 		}
 	}
+
 	return nil
 }
 

@@ -31,10 +31,12 @@ func (o openRC) state(ctx context.Context, s script) (string, error) {
 	if !s.native {
 		return s.lsbState(ctx, o.sys)
 	}
+
 	r, err := s.call(ctx, o.sys, "status")
 	if err != nil {
 		return "", err
 	}
+
 	switch r.ExitCode {
 	case 0, openRCUnsupervised:
 		return o.daemonState(s, stateStarted)
@@ -48,8 +50,10 @@ func (o openRC) state(ctx context.Context, s script) (string, error) {
 		if marked, err := exists(o.sys, startedMark(s)); marked || err != nil {
 			return stateCrashed, err
 		}
+
 		return stateStopped, nil
 	}
+
 	return "", failure(r, s.path(), "status")
 }
 
@@ -59,6 +63,7 @@ func (o openRC) daemonState(s script, reported string) (string, error) {
 	if err != nil || len(own) == 0 {
 		return reported, err
 	}
+
 	daemons, err := livePIDs(o.sys, own...)
 	children, childErr := livePIDs(o.sys, option(s, "child_pid"))
 	supervised, optionErr := exists(o.sys, option(s, "respawn_max"))
@@ -71,6 +76,7 @@ func (o openRC) daemonState(s script, reported string) (string, error) {
 	case supervised:
 		return stateRespawning, err
 	}
+
 	return reported, err
 }
 
@@ -87,19 +93,23 @@ func (o openRC) recordedPIDFiles(s script) (files []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if path.IsAbs(name) {
 		root, _, err := readFile(o.sys, option(s, "chroot"))
 		return []string{path.Join("/", root, name)}, err
 	}
+
 	for _, name := range s.pidFiles {
 		found, err := exists(o.sys, name)
 		if err != nil {
 			return nil, err
 		}
+
 		if found && (len(s.pidFiles) == 1 || strings.Contains(name, s.name)) {
 			files = append(files, name)
 		}
 	}
+
 	return files, nil
 }
 
@@ -112,6 +122,7 @@ func (openRC) marks(s script) (started string, links []string, err error) {
 	for _, level := range bootLevels() {
 		links = append(links, levelLink(level, s))
 	}
+
 	return startedMark(s), links, nil
 }
 
@@ -126,10 +137,12 @@ func (o openRC) levelsOf(s script) (levels []string, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		if found {
 			levels = append(levels, level)
 		}
 	}
+
 	return levels, nil
 }
 
@@ -142,9 +155,11 @@ func (o openRC) setEnabled(ctx context.Context, s script, on bool) error {
 	if on {
 		return run(ctx, o.sys, "rc-update", "add", s.name, "default")
 	}
+
 	levels, err := o.levelsOf(s)
 	if err != nil {
 		return err
 	}
+
 	return run(ctx, o.sys, append([]string{"rc-update", "del", s.name}, levels...)...)
 }

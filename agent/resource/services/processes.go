@@ -18,6 +18,7 @@ func readProc(pid int, name string) (string, error) {
 	if errors.Is(err, syscall.ESRCH) {
 		return "", nil
 	}
+
 	return string(data), unlessMissing(err)
 }
 
@@ -29,14 +30,17 @@ func visitProcesses(file string, visit func(pid int, content string) error) erro
 		if err != nil {
 			continue
 		}
+
 		content, err := readProc(pid, file)
 		if err == nil {
 			err = visit(pid, content)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	return err
 }
 
@@ -51,18 +55,22 @@ func livePIDs(m System, files ...string) (pids []int, err error) {
 		if err != nil {
 			return nil, err
 		}
+
 		var pid int
 		if _, err := fmt.Sscan(text, &pid); err != nil || slices.Contains(pids, pid) {
 			continue
 		}
+
 		status, err := readProc(pid, "status")
 		if err != nil {
 			return nil, err
 		}
+
 		if isAlive(status) {
 			pids = append(pids, pid)
 		}
 	}
+
 	return pids, nil
 }
 
@@ -76,13 +84,16 @@ func (s script) findDaemons(m System, pidFiles []string) ([]int, error) {
 	if err != nil || len(pids) > 0 || len(s.pidFiles) > 0 || !s.present {
 		return pids, err
 	}
+
 	name := fmt.Sprintf("Name:\t%.15s\n", cmp.Or(s.daemon, s.name)) // the kernel keeps 15 bytes
 	err = visitProcesses("status", func(pid int, status string) error {
 		if strings.HasPrefix(status, name) && isAlive(status) && isOrphan(status) && len(pids) < maxDaemons {
 			pids = append(pids, pid)
 		}
+
 		return nil
 	})
+
 	return pids, err
 }
 
@@ -99,14 +110,18 @@ func findTransition(id string) (t transition, err error) {
 		if found == (transition{}) {
 			return nil
 		}
+
 		status, err := readProc(pid, "status")
 		if strings.Contains(status, "\nUid:\t0\t") {
 			t.runlevel = t.runlevel || found.runlevel
+
 			// A subshell in the background keeps the script's arguments.
 			t.script = t.script || (found.script && !isOrphan(status))
 		}
+
 		return err
 	})
+
 	return t, err
 }
 
@@ -122,8 +137,10 @@ func parseTransition(name, cmdline string) (t transition) {
 		if strings.HasPrefix(arg, "/etc/rc") && len(base) > 3 && strings.ContainsAny(base[:1], "SK") {
 			base = base[3:]
 		}
+
 		t.script = t.script || (changes && base == name && (strings.HasPrefix(arg, "/etc/") || arg == "./"+name))
 		t.runlevel = t.runlevel || slices.Contains([]string{"/etc/init.d/rc", "/etc/rc.d/rc", "/lib/init/rc"}, arg)
 	}
+
 	return t
 }

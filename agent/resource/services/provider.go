@@ -42,6 +42,7 @@ func (c *Collection) Provider(context.Context) resource.Provider {
 	if err != nil {
 		return resource.Provider{Reason: cmp.Or(choice.Reason, err.Error())}
 	}
+
 	return choice
 }
 
@@ -51,6 +52,7 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 	if err != nil {
 		return nil, resource.Provider{}, err
 	}
+
 	switch choice.Name {
 	case "systemd":
 		return systemd{c.sys, cmp.Or(c.options.Bus, DefaultBus)}, choice, nil
@@ -62,13 +64,16 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 			if err != nil {
 				return nil, resource.Provider{}, err
 			}
+
 			if path != "" {
 				choice.Reason += "; " + path + " exists"
 				return scripts{c.sys, sysV{c.sys, tool}}, choice, nil
 			}
 		}
+
 		choice.Reason += "; neither update-rc.d nor chkconfig is installed"
 	}
+
 	return nil, choice, fmt.Errorf("this machine has no supported service manager (systemd, OpenRC, System V): %s",
 		choice.Reason)
 }
@@ -78,12 +83,14 @@ func (c *Collection) choose() (resource.Provider, error) {
 	if c.sys.Confined() {
 		return resource.Provider{}, resource.ErrUnavailable
 	}
+
 	if c.options.Provider != "" {
 		return resource.Provider{
 			Name:   c.options.Provider,
 			Reason: "the setting service-manager names " + c.options.Provider,
 		}, nil
 	}
+
 	for _, m := range []struct{ name, title, sign string }{
 		{"systemd", "systemd", "/run/systemd/system"},
 		{"openrc", "OpenRC", softLevel},
@@ -92,6 +99,7 @@ func (c *Collection) choose() (resource.Provider, error) {
 			return resource.Provider{Name: m.name, Reason: m.title + " booted this machine: " + m.sign + " exists"}, err
 		}
 	}
+
 	comm, err := os.ReadFile("/proc/1/comm")
 	first := strings.TrimSpace(string(comm))
 	choice := resource.Provider{Reason: "process 1 is " + first + ", and neither systemd nor OpenRC runs"}
@@ -100,6 +108,7 @@ func (c *Collection) choose() (resource.Provider, error) {
 	} else {
 		choice.Reason += "; to use init scripts anyway, set service-manager to sysv"
 	}
+
 	return choice, err
 }
 
@@ -112,6 +121,7 @@ func unlessMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	return err
 }
 
@@ -125,9 +135,11 @@ func readFile(s System, name string) (text string, info fs.FileInfo, err error) 
 		return "", nil, unlessMissing(err)
 	}
 	defer f.Close()
+
 	if info, err = f.Stat(); err != nil {
 		return "", nil, err
 	}
+
 	data, err := io.ReadAll(io.LimitReader(f, maxScript))
 	return strings.TrimSpace(string(data)), info, err
 }
@@ -146,6 +158,7 @@ func failure(r sys.Result, argv ...string) error {
 	if r.ExitCode == 0 {
 		return nil
 	}
+
 	output := strings.Join(strings.Fields(r.Stdout+" "+r.Stderr+" "+r.Advice), " ")
 	return fmt.Errorf("%s failed: %s (status %d)", strings.Join(argv, " "), cmp.Or(output, "no output"), r.ExitCode)
 }

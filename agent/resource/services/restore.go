@@ -32,6 +32,7 @@ func (c *Collection) Record(
 	if err != nil || !s.present {
 		return resource.Original{}, err
 	}
+
 	return resource.Found(original{s.switches, c.packageOf(ctx, s.file)})
 }
 
@@ -41,6 +42,7 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 	if name == "" {
 		return ""
 	}
+
 	return pkgmgr.Owner(ctx, c.sys, name, "/usr"+name)
 }
 
@@ -52,10 +54,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if err != nil || !s.present {
 		return resource.Plan{Effect: resource.Missing}, err
 	}
+
 	var old original
 	if err := r.Decode(&old); err != nil {
 		return resource.Plan{}, err
 	}
+
 	is := s.switches
 	to := old.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
@@ -76,16 +80,20 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case !r.States("running"): // it was left alone, but may have failed because of the application's files
 		to = switches{Running: is.Running || (to.Running && s.failed), Enabled: is.Enabled}
 	}
+
 	if r.Stop {
 		return c.planStop(id, is, to, ends), nil
 	}
+
 	p := resource.Unchanged()
 	if r.Package != "" {
 		p.Detail = "it belongs to package " + r.Package
 	}
+
 	if want, words := switchTo(is, to); len(want) > 0 {
 		p = resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
 	}
+
 	p.Running = is.Running && to.Running
 	return p, nil
 }
@@ -102,6 +110,7 @@ func (c *Collection) planStop(id string, is, to switches, ends bool) resource.Pl
 	case to.Running:
 		return resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
 	}
+
 	want["running"] = false // also stops its sockets and timers
 	_, words = switchTo(switches{Enabled: is.Enabled}, to)
 	return resource.Plan{Effect: resource.Stopped, Detail: words, Do: resource.Applying(c, id, want)}
@@ -115,10 +124,12 @@ func switchTo(is, to switches) (resource.State, string) {
 		want["enabled"] = to.Enabled
 		words = append(words, map[bool]string{true: "enabled", false: "disabled"}[to.Enabled])
 	}
+
 	if is.Running != to.Running {
 		want["running"] = to.Running
 		words = append(words, map[bool]string{true: "running", false: "stopped"}[to.Running])
 	}
+
 	return want, strings.Join(words, ", ")
 }
 
@@ -129,9 +140,11 @@ func (c *Collection) disableRemains(ctx context.Context, id string) error {
 	if _, err := c.Apply(ctx, id, nil); err != nil { // reads changed unit files
 		return err
 	}
+
 	s, err := c.status(ctx, id)
 	if err != nil || !s.startsWithoutPackage {
 		return err
 	}
+
 	return resource.Applying(c, id, resource.State{"enabled": false, "running": false})(ctx)
 }

@@ -49,6 +49,7 @@ func (s script) running() (meaning, time.Duration) {
 	case stateUnknown:
 		return either, 0
 	}
+
 	return meaningOf(s.state == stateStarted), 0
 }
 
@@ -58,6 +59,7 @@ func (s script) checkUsable() error {
 			"%s does not exist on this machine or is not executable; install the package that contains it, or check the name",
 			s.path())
 	}
+
 	return nil
 }
 
@@ -98,18 +100,22 @@ func (s *script) parse(text string) {
 		if value, ok := variables[name]; ok {
 			return value
 		}
+
 		return "?"
 	}
+
 	for line := range strings.Lines(text) {
 		line = os.Expand(line, lookUp)
 		if m := assignment.FindStringSubmatch(line); m != nil && len(m[2]) < 256 {
 			variables[m[1]] = m[2]
 		}
+
 		if m := pidFileName.FindStringSubmatch(line); m != nil && sys.CheckPath(m[1]) == nil &&
 			!slices.Contains(s.pidFiles, m[1]) {
 			s.pidFiles = append(s.pidFiles, m[1])
 		}
 	}
+
 	for _, name := range []string{"prog", "exec", "command", "DAEMON"} {
 		if program := variables[name]; program != "" {
 			s.daemon = path.Base(program)
@@ -151,6 +157,7 @@ func (s script) lsbState(ctx context.Context, m System) (string, error) {
 	case r.ExitCode == 3:
 		return stateStopped, nil
 	}
+
 	return "", failure(r, s.path(), "status")
 }
 
@@ -162,5 +169,6 @@ func (s script) stateByProcess(m System) (string, error) {
 	case len(s.pidFiles) > 0:
 		return stateStopped, err
 	}
+
 	return stateUnknown, err
 }

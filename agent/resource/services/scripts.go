@@ -39,9 +39,11 @@ func (p scripts) inspect(ctx context.Context, id string) (script, error) {
 	if err != nil || !s.present {
 		return s, err
 	}
+
 	if s.atBoot, err = p.rc.enabled(s); err != nil {
 		return s, err
 	}
+
 	s.state, err = p.rc.state(ctx, s)
 	return s, err
 }
@@ -56,6 +58,7 @@ func (p scripts) inspectIdle(ctx context.Context, id string) (script, error) {
 	if err != nil {
 		return script{}, err
 	}
+
 	return p.inspect(ctx, id)
 }
 
@@ -65,6 +68,7 @@ func poll(ctx context.Context, limit time.Duration, test func() (bool, error)) (
 		if ok, err := test(); ok || err != nil || time.Now().After(deadline) {
 			return ok, err
 		}
+
 		select {
 		case <-ctx.Done():
 			return false, fmt.Errorf("wait for the service: %w", context.Cause(ctx))
@@ -93,15 +97,18 @@ func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff,
 		if err != nil {
 			return d, err
 		}
+
 		d = compare(w, s)
 		if d.Expected["running"] == nil {
 			return d, nil
 		}
+
 		if t, err := findTransition(id); err != nil || t.script || t.runlevel {
 			d.Settle = settleJob
 			return d, err
 		}
 	}
+
 	return d, nil
 }
 
@@ -110,20 +117,25 @@ func (p scripts) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d := compare(w, s)
 	start, stop, enable, disable := needed(w, d)
 	if start || enable {
 		err = s.checkUsable()
 	}
+
 	if stop && err == nil && !s.stopped() {
 		err = p.change(ctx, s, "stop")
 	}
+
 	if (enable || disable) && err == nil {
 		err = p.setEnabled(ctx, s, enable)
 	}
+
 	if start && err == nil && s.state != stateStarted {
 		err = p.start(ctx, s)
 	}
+
 	return d, err
 }
 
@@ -131,9 +143,11 @@ func (p scripts) setEnabled(ctx context.Context, s script, on bool) error {
 	if err := p.rc.setEnabled(ctx, s, on); err != nil {
 		return err
 	}
+
 	if is, err := p.rc.enabled(s); err != nil || is == on {
 		return err
 	}
+
 	return fmt.Errorf("the link of %s in the default runlevel did not change; check the runlevels in the script's header",
 		s.path())
 }
@@ -142,11 +156,13 @@ func (p scripts) start(ctx context.Context, s script) error {
 	if s.state == stateRespawning {
 		return p.change(ctx, s, "restart")
 	}
+
 	if s.native && s.state == stateCrashed { // OpenRC refuses to start it, and may fail to stop it
 		if err := run(ctx, p.sys, s.path(), "zap"); err != nil {
 			return err
 		}
 	}
+
 	return p.change(ctx, s, "start")
 }
 
@@ -163,10 +179,12 @@ func (p scripts) change(ctx context.Context, s script, verb string) error {
 		if err := p.change(ctx, s, "stop"); err != nil {
 			return err
 		}
+
 		return p.change(ctx, s, "start")
 	case r.ExitCode != 0:
 		return failure(r, s.path(), verb)
 	}
+
 	reached, err := poll(ctx, daemonDelay, func() (_ bool, err error) {
 		s.state, err = p.rc.state(ctx, s)
 		running, _ := s.running()
@@ -175,6 +193,7 @@ func (p scripts) change(ctx context.Context, s script, verb string) error {
 	if err != nil || reached {
 		return err
 	}
+
 	return fmt.Errorf("%s %s succeeded, but the state of the service is %q; see the daemon's log", s.path(), verb, s.state)
 }
 
@@ -190,6 +209,7 @@ func (p scripts) act(ctx context.Context, id string, a action) error {
 	case a.reload:
 		return p.change(ctx, s, "reload")
 	}
+
 	return p.change(ctx, s, "restart")
 }
 
@@ -204,22 +224,27 @@ func (p scripts) done(ctx context.Context, id string, a action, started time.Tim
 	case s.stopped():
 		return false, nil
 	}
+
 	files, err := p.rc.pidFiles(s)
 	mark, _, markErr := p.rc.marks(s)
 	if err := cmp.Or(err, markErr); err != nil {
 		return false, err
 	}
+
 	known := false
 	for _, name := range append(files, mark) {
 		info, err := p.sys.Lstat(name)
 		if info.Modified.After(started) {
 			return true, nil
 		}
+
 		known = known || err == nil
 	}
+
 	if a.reload || !known {
 		return false, resource.ErrOutcomeUnknown
 	}
+
 	return false, nil
 }
 

@@ -62,6 +62,7 @@ func TestOpenRC(t *testing.T) {
 		guest.Boot(t, guest.Options{Init: guest.OpenRC}).RunInside(t)
 		return
 	}
+
 	c := detected(t, "openrc", "/run/openrc/softlevel")
 	native := newService(t, c, "native", openRCScript+"command_background=yes\npidfile=/run/$(echo computed).pid\n")
 	t.Run("suite", native.suite)
@@ -73,6 +74,7 @@ func TestOpenRC(t *testing.T) {
 		s.apply(t, wantOn)
 		s.killed(t)
 	})
+
 	t.Run("supervised", func(t *testing.T) {
 		s := newService(t, c, "watched", openRCScript+"supervisor=supervise-daemon\nrespawn_delay=600\n")
 		s.apply(t, wantOn)
@@ -93,9 +95,11 @@ func TestSystemV(t *testing.T) {
 			g.Put(t, program, "/usr/sbin/chkconfig", 0o755)
 			g.MustRun(t, "sh", "-ec", "rm /usr/sbin/update-rc.d; cd /etc; mkdir rc.d; mv init.d rc?.d rc.d; ln -s rc.d/* .")
 		}
+
 		g.RunInside(t)
 		return
 	}
+
 	c := detected(t, "sysv", "process 1 is init")
 	s := newService(t, c, "lsb", lsbScript)
 	t.Run("suite", s.suite)
@@ -113,6 +117,7 @@ func TestSystemV(t *testing.T) {
 			careless.apply(t, wantOff)
 		}
 	})
+
 	t.Run("killed status is an error", func(t *testing.T) {
 		newService(t, c, "dying", "#!/bin/sh\nkill -9 $$\n").fails(t, wantOff, "status 137")
 	})
@@ -121,6 +126,7 @@ func TestSystemV(t *testing.T) {
 		missing.apply(t, wantOff)
 		missing.fails(t, wantOn, "install the package")
 	})
+
 	t.Run("no tool", func(t *testing.T) {
 		shell(t, "rm -f /usr/sbin/update-rc.d /usr/sbin/chkconfig")
 		detected(t, "", "neither update-rc.d nor chkconfig")
@@ -134,10 +140,12 @@ func detected(t *testing.T, name, reason string) *services.Collection {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := services.New(m, services.Options{})
 	if p := c.Provider(t.Context()); p.Name != name || !strings.Contains(p.Reason, reason) {
 		t.Fatalf("Provider = %+v, want %q because of %q", p, name, reason)
 	}
+
 	return c
 }
 
@@ -147,6 +155,7 @@ func shell(t *testing.T, script string) string {
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return strings.TrimSpace(string(out))
 }
 
@@ -161,6 +170,7 @@ func newService(t *testing.T, c *services.Collection, name, script string) servi
 	if err := os.WriteFile("/etc/init.d/"+name, []byte(strings.ReplaceAll(script, "NAME", name)), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	shell(t, "cp /bin/sleep /usr/bin/"+name+"d")
 	return service{c, name}
 }
@@ -172,6 +182,7 @@ func (s service) pid(t *testing.T) (pid string) {
 		pid = shell(t, "pidof "+s.name+"d || :")
 		return len(strings.Fields(pid)) == 1
 	})
+
 	return pid
 }
 
@@ -196,6 +207,7 @@ func (s service) check(t *testing.T) resource.Diff {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return d
 }
 
@@ -222,6 +234,7 @@ func (s service) suite(t *testing.T) {
 			return shell(t, "ls /etc/rc?.d/ /etc/runlevels/*; /etc/init.d/"+s.name+" status >/dev/null 2>&1; echo $?")
 		},
 	})
+
 	if names, err := s.c.List(t.Context()); err != nil || !slices.Equal(names, []string{s.name}) {
 		t.Errorf("List = %v, %v", names, err)
 	}
@@ -237,6 +250,7 @@ func (s service) behavior(t *testing.T) {
 	if d := s.check(t); len(d.Expected) != 2 {
 		t.Errorf("Check after try-restart of a stopped service = %+v", d)
 	}
+
 	shell(t, "touch /run/broken")
 	s.fails(t, wantOn, "bad configuration")
 	shell(t, "rm /run/broken")
@@ -249,6 +263,7 @@ func (s service) restarts(t *testing.T) {
 		if done, _ := s.c.Done(t.Context(), s.name, resource.Action{Verb: verb}, started); done {
 			t.Errorf("Done before %s", verb)
 		}
+
 		s.act(t, verb)
 		if done, err := s.c.Done(t.Context(), s.name, resource.Action{Verb: verb}, started); !done || s.pid(t) == before {
 			t.Errorf("Done after %s = %v, %v, or the daemon is the same", verb, done, err)
@@ -260,8 +275,10 @@ func (s service) killed(t *testing.T) {
 	pid := s.pid(t)
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
+
 	var seen atomic.Bool
 	wg.Go(func() { _ = s.c.Watch(ctx, []string{s.name}, func(string) { seen.Store(true) }) })
 	poll.Until(t, "a pidfd of the daemon", func() bool {
@@ -273,6 +290,7 @@ func (s service) killed(t *testing.T) {
 		d := s.check(t)
 		return d.Observed["running"] == false && d.Settle == 0
 	})
+
 	s.apply(t, wantOn)
 	s.pid(t)
 }
@@ -283,13 +301,16 @@ func (s service) slowRestart(t *testing.T) {
 	if err := restart.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "the start", func() bool { return os.Remove("/run/held") == nil })
 	if d := s.check(t); d.Empty() || d.Settle == 0 {
 		t.Errorf("Check during a restart = %+v, want a transitional state", d)
 	}
+
 	shell(t, "rm /run/hold")
 	if err := restart.Wait(); err != nil {
 		t.Error(err)
 	}
+
 	s.pid(t)
 }

@@ -79,6 +79,7 @@ func validateID(id string) error {
 	if len(id) > 240 || !nameForm.MatchString(id) || id[0] == '.' {
 		return fmt.Errorf("%q cannot be the name of a service", id)
 	}
+
 	return nil
 }
 
@@ -89,12 +90,15 @@ func withProvider[T any](c *Collection, id string, do func(provider) (T, error))
 	if err == nil {
 		err = validateID(id)
 	}
+
 	if err == nil {
 		result, err = do(p)
 	}
+
 	if err != nil {
 		return zero, fmt.Errorf("service %s: %w", id, err)
 	}
+
 	return result, nil
 }
 
@@ -109,9 +113,11 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if err != nil {
 		return nil, err
 	}
+
 	if !s.present {
 		return resource.State{"present": false, "running": false, "enabled": false}, nil
 	}
+
 	state := resource.State{"present": true, "running": s.Running, "enabled": s.Enabled}
 	maps.Copy(state, s.details)
 	return state, nil
@@ -124,12 +130,14 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 		if err := resource.Decode(raw, &w); err != nil {
 			return resource.Diff{}, err
 		}
+
 		// A package may stop its service during an upgrade, which may begin or end while the service is read.
 		upgrading := pkgmgr.Busy(c.sys)
 		d, err := p.check(ctx, id, w)
 		if !d.Empty() && (upgrading || pkgmgr.Busy(c.sys)) {
 			d.Settle = max(d.Settle, settleJob)
 		}
+
 		return d, err
 	})
 }
@@ -142,6 +150,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 		if err := resource.Decode(raw, &w); err != nil {
 			return resource.Diff{}, err
 		}
+
 		return p.apply(ctx, id, w)
 	})
 }
@@ -153,12 +162,14 @@ func parseAction(a resource.Action) (action, error) {
 	if err := resource.Decode(a.Args, &struct{}{}); err != nil {
 		return action{}, fmt.Errorf("arguments of %q: %w", a.Verb, err)
 	}
+
 	switch a.Verb {
 	case Restart, TryRestart:
 		return action{onlyRunning: a.Verb == TryRestart}, nil
 	case Reload, TryReload:
 		return action{reload: true, onlyRunning: a.Verb == TryReload}, nil
 	}
+
 	return action{}, fmt.Errorf("the action %q is not known; a service knows %q, %q, %q and %q",
 		a.Verb, TryRestart, TryReload, Restart, Reload)
 }
@@ -170,6 +181,7 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 		if err == nil {
 			err = p.act(ctx, id, parsed)
 		}
+
 		return resource.Output{}, err
 	})
 }
@@ -181,6 +193,7 @@ func (c *Collection) Done(ctx context.Context, id string, a resource.Action, sta
 		if err != nil {
 			return false, err
 		}
+
 		return p.done(ctx, id, parsed, time.Unix(0, started))
 	})
 }
@@ -196,13 +209,16 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 			valid = append(valid, id)
 		}
 	}
+
 	p, _, err := c.detect()
 	if err == nil {
 		err = p.watch(ctx, valid, changed)
 	}
+
 	if err != nil {
 		return fmt.Errorf("watch services: %w", err)
 	}
+
 	return invalid
 }
 
@@ -212,8 +228,10 @@ func (c *Collection) List(ctx context.Context) (names []string, err error) {
 	if err == nil {
 		names, err = p.list(ctx)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("list of services: %w", err)
 	}
+
 	return names, nil
 }

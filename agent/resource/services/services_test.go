@@ -23,6 +23,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := services.New(m, services.Options{})
 	_, err1 := c.Check(t.Context(), "x", nil)
 	_, err2 := c.Act(t.Context(), "x", resource.Action{Verb: "restart"})
@@ -39,11 +40,13 @@ func TestMissingBusIsAnError(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := services.New(m, services.Options{Provider: "systemd", Bus: "unix:path=" + t.TempDir() + "/none"})
 	if _, err := c.Check(t.Context(), "x", nil); err == nil ||
 		!strings.Contains(err.Error(), "systemd cannot be reached") {
 		t.Errorf("Check = %v", err)
 	}
+
 	for id, text := range map[string]string{
 		"":                       "name of a service",
 		"-x":                     "name of a service",
@@ -55,10 +58,12 @@ func TestMissingBusIsAnError(t *testing.T) {
 			t.Errorf("Check(%q) = %v", id, err)
 		}
 	}
+
 	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "stop"}); err == nil ||
 		!strings.Contains(err.Error(), `"restart" and "reload"`) {
 		t.Errorf("Act(stop) = %v", err)
 	}
+
 	if _, err := c.Act(t.Context(), "x", resource.Action{Verb: "restart", Args: json.RawMessage(`{"now":true}`)}); err ==
 		nil || !strings.Contains(err.Error(), `unknown attribute "now"`) {
 		t.Errorf("Act with arguments = %v", err)

@@ -22,6 +22,7 @@ func meaningOf(b bool) meaning {
 	if b {
 		return yes
 	}
+
 	return no
 }
 
@@ -36,10 +37,12 @@ func (u unit) enabled() meaning {
 		if u.initScript() {
 			return meaningOf(u.wanted)
 		}
+
 		return either
 	case "indirect":
 		return u.alsoEnabled
 	}
+
 	return no // disabled, enabled-runtime, linked, linked-runtime, masked, masked-runtime, bad, or no file
 }
 
@@ -49,6 +52,7 @@ func (u unit) running() (meaning, time.Duration) {
 	if u.job != 0 {
 		settle = settleJob
 	}
+
 	switch {
 	case u.sub == "auto-restart" || u.sub == "auto-restart-queued" || u.crashLoop():
 		return neither, 2*stableAfter + min(u.restartDelay, maxRestartDelay) + u.startDuration
@@ -63,6 +67,7 @@ func (u unit) running() (meaning, time.Duration) {
 	case u.oneshot && u.triggered: // the job of a timer may take hours
 		return either, 0
 	}
+
 	return neither, settleJob // activating, deactivating, maintenance, or waiting for its start
 }
 
@@ -107,9 +112,11 @@ func compare(w Want, u observation) resource.Diff {
 		d.Add("running", *w.Running, !*w.Running)
 		d.Settle = settle
 	}
+
 	if w.Enabled != nil && !u.enabled().fulfils(*w.Enabled) {
 		d.Add("enabled", *w.Enabled, !*w.Enabled)
 		d.Settle = 0
 	}
+
 	return d
 }

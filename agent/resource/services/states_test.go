@@ -144,14 +144,17 @@ func testStates(t *testing.T, attribute string, rows []stateRow) {
 		guest.Boot(t, guest.Options{}).RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := services.New(m, services.Options{})
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) { r.test(t, c, attribute) })
 	}
+
 	systemctl(t, "kill", "-s", "KILL", "deactivating*", "reloading*") // they would delay the shutdown
 }
 
@@ -169,20 +172,24 @@ func (r stateRow) test(t *testing.T, c *services.Collection, attribute string) {
 		if err == nil && s["present"] == false { // systemd notices new files by the time of their directory, which is coarse
 			systemctl(t, "daemon-reload")
 		}
+
 		return strings.Contains(fmt.Sprint(s["unitFileState"], " ", s["state"]), r.state)
 	})
+
 	for _, value := range []string{"true", "false"} {
 		d, err := c.Check(t.Context(), r.name, fmt.Appendf(nil, `{%q:%s}`, attribute, value))
 		if err != nil || d.Empty() != strings.Contains(r.fulfils, value) || (!d.Empty() && (d.Settle > 0) != r.settles) {
 			t.Errorf("Check(%s: %s) = %+v, %v", attribute, value, d, err)
 		}
 	}
+
 	for i, step := range r.steps {
 		want := json.RawMessage(fmt.Sprintf(`{"enabled":%t,"running":%[1]t}`, step.on))
 		_, err := c.Apply(t.Context(), r.name, want)
 		if (err != nil) != (step.fails != "") || !strings.Contains(fmt.Sprint(err), step.fails) {
 			t.Fatalf("step %d: Apply(%s) = %v, want %q", i, want, err, step.fails)
 		}
+
 		r.sh(t, step.verify)
 		if d, err := c.Check(t.Context(), r.name, want); err != nil || d.Empty() != (step.fails == "") {
 			t.Errorf("step %d: Check(%s) = %+v, %v", i, want, d, err)

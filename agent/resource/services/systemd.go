@@ -24,6 +24,7 @@ func unitName(id string) string {
 			return id
 		}
 	}
+
 	return id + ".service"
 }
 
@@ -51,15 +52,18 @@ func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, e
 		return resource.Diff{}, err
 	}
 	defer b.close()
+
 	booting := b.bootsOrShutsDown(ctx) // a boot may begin or end while the unit is read
 	u, err := s.inspect(ctx, b, unitName(id))
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d := compare(w, u)
 	if !d.Empty() && u.stopped() && (booting || b.bootsOrShutsDown(ctx)) {
 		d.Settle = max(d.Settle, settleJob)
 	}
+
 	return d, nil
 }
 
@@ -70,29 +74,36 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 		return resource.Diff{}, err
 	}
 	defer b.close()
+
 	u, err := s.inspectReloaded(ctx, b, name)
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d := compare(w, u)
 	if d.Empty() {
 		return d, nil
 	}
+
 	start, stop, enable, disable := needed(w, d)
 	if err := u.checkUsable(name); err != nil && (start || enable) {
 		return d, err
 	}
+
 	if stop {
 		err = s.stop(ctx, b, u, disable)
 	}
+
 	if err == nil && (enable || disable) {
 		err = s.setEnabled(ctx, b, name, u, enable)
 	}
+
 	if err == nil && start {
 		if err = b.job(ctx, "StartUnit", u.id); err == nil && u.oneshot {
 			err = s.recordRun(u)
 		}
 	}
+
 	return d, err
 }
 
@@ -106,6 +117,7 @@ func (s systemd) stop(ctx context.Context, b *bus, u unit, disabling bool) error
 			}
 		}
 	}
+
 	return b.job(ctx, "StopUnit", u.id)
 }
 
@@ -119,6 +131,7 @@ func (u unit) checkUsable(name string) error {
 	case u.load == "error" || u.load == "bad-setting":
 		return fmt.Errorf("systemd cannot use the unit file of %s (%s): %s", name, u.load, u.loadError)
 	}
+
 	return nil
 }
 
@@ -128,21 +141,26 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 	if a.reload {
 		method = "ReloadOrRestartUnit"
 	}
+
 	b, err := s.dial(ctx)
 	if err != nil {
 		return err
 	}
 	defer b.close()
+
 	u, err := s.inspectReloaded(ctx, b, name)
 	if err != nil {
 		return err
 	}
+
 	if a.onlyRunning && u.exists() && u.stopped() {
 		return nil
 	}
+
 	if err := u.checkUsable(name); err != nil {
 		return err
 	}
+
 	return b.job(ctx, method, u.id)
 }
 
@@ -154,20 +172,25 @@ func (s systemd) done(ctx context.Context, id string, a action, started time.Tim
 		return false, err
 	}
 	defer b.close()
+
 	u, err := s.inspect(ctx, b, unitName(id))
 	if err == nil {
 		u, err = b.unitWithoutJob(ctx, u.id)
 	}
+
 	if err != nil {
 		return false, err
 	}
+
 	if u.oneshot && !u.hasRun { // systemd may have forgotten the run
 		return false, resource.ErrOutcomeUnknown
 	}
+
 	since := u.activeSince
 	if a.reload || u.oneshot {
 		since = u.changedAt
 	}
+
 	return (u.isActive() || (u.oneshot && u.active == "inactive")) && since > uint64(max(started.UnixMicro(), 0)), nil
 }
 
@@ -178,19 +201,23 @@ func (s systemd) watch(ctx context.Context, ids []string, changed func(id string
 		return err
 	}
 	defer b.close()
+
 	paths := map[string][]string{}
 	for _, id := range ids {
 		watched, err := s.watchService(ctx, b, unitName(id))
 		if err != nil {
 			return fmt.Errorf("%s: %w", id, err)
 		}
+
 		for _, path := range watched {
 			paths[path] = append(paths[path], id)
 		}
 	}
+
 	if err := b.watchFiles(ctx); err != nil {
 		return err
 	}
+
 	return b.signals(ctx, paths, ids, changed)
 }
 
@@ -200,16 +227,20 @@ func (s systemd) watchService(ctx context.Context, b *bus, name string) (paths [
 	if err != nil {
 		return nil, err
 	}
+
 	for _, name := range append(service.triggers, service.id) {
 		u, err := b.unit(ctx, name)
 		if err == nil {
 			err = b.watchUnit(ctx, u)
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		paths = append(paths, string(u.path))
 	}
+
 	return paths, nil
 }
 

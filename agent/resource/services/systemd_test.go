@@ -42,6 +42,7 @@ func systemctl(t *testing.T, args ...string) string {
 	if err != nil && args[0] != "is-active" && args[0] != "is-enabled" {
 		t.Fatalf("systemctl %v: %v\n%s", args, err, out)
 	}
+
 	return strings.TrimSpace(string(out))
 }
 
@@ -53,10 +54,12 @@ func TestSystemd(t *testing.T) {
 		g.RunInside(t)
 		return
 	}
+
 	m, err := sys.New(sys.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := services.New(m, services.Options{})
 	unitFile(t, "demo.service", demo)
 	t.Run("suite", func(t *testing.T) { suite(t, c) })
@@ -75,10 +78,12 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := services.New(m, services.Options{Provider: "systemd", Bus: g.Bus()})
 	if s, err := c.Read(t.Context(), "dbus.socket"); err != nil || s["running"] != true {
 		t.Errorf("Read = %v, %v", s, err)
 	}
+
 	ended := make(chan error, 1)
 	changes := make(chan string, 1000)
 	go func() {
@@ -88,6 +93,7 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 		g.MustRun(t, "systemctl", "restart", "systemd-journald")
 		return len(changes) > 0
 	})
+
 	g.MustRun(t, "systemctl", "stop", "dbus.socket", "dbus.service")
 	select {
 	case err := <-ended:
@@ -97,6 +103,7 @@ func overAnotherBus(t *testing.T, g *guest.Guest) {
 	case <-time.After(60 * time.Second):
 		t.Error("Watch did not notice that the bus ended")
 	}
+
 	g.MustRun(t, "systemctl", "start", "dbus.socket", "dbus.service")
 }
 
@@ -117,18 +124,22 @@ func suite(t *testing.T, c *services.Collection) {
 			return systemctl(t, "show", "-p", "ActiveState,UnitFileState,MainPID", "demo") + strings.Join(links, " ")
 		},
 	})
+
 	if a, e := systemctl(t, "is-active", "demo"), systemctl(t, "is-enabled", "demo"); a != "active" || e != "enabled" {
 		t.Errorf("systemctl says %s, %s", a, e)
 	}
+
 	if d, err := c.Apply(t.Context(), "demo.service", json.RawMessage(`{"running":false}`)); err != nil ||
 		len(d.Expected) != 1 {
 		t.Errorf("Apply = %v, %v", d, err)
 	}
+
 	a := systemctl(t, "is-active", "demo")
 	e := systemctl(t, "is-enabled", "demo")
 	if a != "inactive" || e != "enabled" {
 		t.Errorf("only running was stated; systemctl says %s, %s", a, e)
 	}
+
 	for want, state := range map[string]string{
 		`{"running":true,"enabled":false}`: "active disabled",
 		`{"running":false,"enabled":true}`: "inactive enabled",
@@ -138,6 +149,7 @@ func suite(t *testing.T, c *services.Collection) {
 			t.Errorf("Apply(%s) = %v; systemctl says %s", want, err, got)
 		}
 	}
+
 	systemctl(t, "stop", "demo")
 	systemctl(t, "enable", "demo")
 	if names, err := c.List(t.Context()); err != nil || !strings.Contains(strings.Join(names, " "), "dbus") {
@@ -153,15 +165,19 @@ func actions(t *testing.T, c *services.Collection) {
 		if done, err := c.Done(t.Context(), "demo", a, started); err != nil || done {
 			t.Errorf("Done(%s) before = %v, %v", verb, done, err)
 		}
+
 		if _, err := c.Act(t.Context(), "demo", a); err != nil {
 			t.Fatalf("Act(%s): %v", verb, err)
 		}
+
 		if done, err := c.Done(t.Context(), "demo", a, started); err != nil || !done {
 			t.Errorf("Done(%s) after = %v, %v", verb, done, err)
 		}
+
 		if done, err := c.Done(t.Context(), "demo", a, time.Now().UnixNano()); err != nil || done {
 			t.Errorf("Done(%s) of a later one = %v, %v", verb, done, err)
 		}
+
 		if same := before == systemctl(t, "show", "-p", "MainPID", "demo"); same != (verb == "reload") {
 			t.Errorf("%s: the same process is %v", verb, same)
 		}
@@ -174,18 +190,22 @@ func stoppedStays(t *testing.T, c *services.Collection) {
 		if _, err := c.Act(t.Context(), "demo", resource.Action{Verb: verb}); err != nil {
 			t.Errorf("Act(%s) of a stopped unit: %v", verb, err)
 		}
+
 		if is := systemctl(t, "is-active", "demo"); is != "inactive" {
 			t.Errorf("%s of a stopped unit: it is %s", verb, is)
 		}
+
 		systemctl(t, "start", "demo")
 		before := systemctl(t, "show", "-p", "MainPID", "demo")
 		if _, err := c.Act(t.Context(), "demo", resource.Action{Verb: verb}); err != nil {
 			t.Errorf("Act(%s) of a running unit: %v", verb, err)
 		}
+
 		if same := before == systemctl(t, "show", "-p", "MainPID", "demo"); same != (verb == services.TryReload) {
 			t.Errorf("%s of a running unit: the same process is %v", verb, same)
 		}
 	}
+
 	if _, err := c.Act(t.Context(), "no-such", resource.Action{Verb: services.TryRestart}); err == nil ||
 		!strings.Contains(err.Error(), "does not exist") {
 		t.Errorf("Act on a missing unit = %v", err)
@@ -207,18 +227,23 @@ func failures(t *testing.T, c *services.Collection) {
 		if err == nil || !strings.Contains(err.Error(), x.text) || !d.Empty() {
 			t.Errorf("Apply(%s) = %v, %v, want %q", x.id, d, err, x.text)
 		}
+
 		t.Log(err)
 	}
+
 	if _, err := c.Act(t.Context(), "broken", resource.Action{Verb: "restart"}); err == nil ||
 		!strings.Contains(err.Error(), "failed") {
 		t.Errorf("Act = %v", err)
 	}
+
 	if done, err := c.Done(t.Context(), "broken", resource.Action{Verb: "restart"}, 1); err != nil || done {
 		t.Errorf("Done of a failed restart = %v, %v", done, err)
 	}
+
 	if s, err := c.Read(t.Context(), "no-such"); err != nil || s["present"] != false {
 		t.Errorf("Read(no-such) = %v, %v", s, err)
 	}
+
 	unitFile(t, "touchy.service", "[Unit]\nStartLimitBurst=2\nStartLimitIntervalSec=1000\n[Service]\nType=oneshot\n"+
 		"RemainAfterExit=yes\nExecStart=/usr/bin/test -e /run/calm\n")
 	for range 4 {
@@ -227,12 +252,15 @@ func failures(t *testing.T, c *services.Collection) {
 			t.Errorf("Apply = %v", err)
 		}
 	}
+
 	if err := os.WriteFile("/run/calm", nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	if _, err := c.Apply(t.Context(), "touchy", json.RawMessage(`{"running":true}`)); err != nil {
 		t.Errorf("Apply after the cause is gone = %v", err)
 	}
+
 	systemctl(t, "reset-failed")
 }
 
@@ -254,15 +282,18 @@ func initScript(t *testing.T, c *services.Collection) {
 	if err := os.WriteFile("/etc/init.d/oldstyle", []byte(script), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, on := range []string{"true", "false"} {
 		want := json.RawMessage(`{"running":` + on + `,"enabled":` + on + `}`)
 		d, err := c.Apply(t.Context(), "oldstyle", want)
 		if err != nil || d.Empty() {
 			t.Fatalf("Apply(%s) = %v, %v", want, d, err)
 		}
+
 		if d, err := c.Check(t.Context(), "oldstyle", want); err != nil || !d.Empty() {
 			t.Errorf("Check(%s) = %v, %v", want, d, err)
 		}
+
 		links, _ := filepath.Glob("/etc/rc2.d/S*oldstyle")
 		if (len(links) == 1) != (on == "true") {
 			t.Errorf("enabled %s: links %v", on, links)
@@ -276,13 +307,16 @@ func aliasAndStale(t *testing.T, c *services.Collection) {
 	if _, err := c.Apply(t.Context(), "real", want); err != nil {
 		t.Fatal(err)
 	}
+
 	if d, err := c.Check(t.Context(), "other", want); err != nil || !d.Empty() {
 		t.Errorf("Check of the alias = %v, %v", d, err)
 	}
+
 	unitFile(t, "real.service", strings.Replace(demo, "infinity", "12345", 1))
 	if _, err := c.Act(t.Context(), "real", resource.Action{Verb: "restart"}); err != nil {
 		t.Fatal(err)
 	}
+
 	if out := systemctl(t, "show", "-p", "ExecStart", "real"); !strings.Contains(out, "12345") {
 		t.Errorf("restarted with the old unit file: %s", out)
 	}
@@ -297,6 +331,7 @@ func watches(t *testing.T, c *services.Collection) {
 		defer mu.Unlock()
 		return count[id]
 	}
+
 	ended := make(chan error, 1)
 	go func() {
 		ended <- c.Watch(ctx, []string{"demo", "real", "not-yet"}, func(id string) {
@@ -305,20 +340,24 @@ func watches(t *testing.T, c *services.Collection) {
 			count[id]++
 		})
 	}()
+
 	poll.Until(t, "an event for a stop", func() bool {
 		systemctl(t, "restart", "demo")
 		return of("demo") > 0
 	})
+
 	before := of("demo")
 	other := of("real")
 	pid := strings.TrimPrefix(systemctl(t, "show", "-p", "MainPID", "demo"), "MainPID=")
 	if err := exec.Command("kill", "-9", pid).Run(); err != nil {
 		t.Fatal(err)
 	}
+
 	poll.Until(t, "an event for a killed process", func() bool { return of("demo") > before })
 	if of("real") != other {
 		t.Error("event for a unit that did not change")
 	}
+
 	before = of("not-yet")
 	unitFile(t, "not-yet.service", demo)
 	systemctl(t, "enable", "--now", "not-yet")
@@ -336,5 +375,6 @@ func endsWithContext(t *testing.T, c *services.Collection) {
 	if _, err := c.Apply(ctx, "slow", json.RawMessage(`{"running":true}`)); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Apply = %v", err)
 	}
+
 	systemctl(t, "stop", "slow")
 }

@@ -26,6 +26,7 @@ func (v sysV) bootDirs() ([]string, error) {
 			level = f[1]
 		}
 	}
+
 	return []string{"/etc/rcS.d", "/etc/rc" + level + ".d", "/etc/rc.d/rc" + level + ".d"}, err
 }
 
@@ -34,6 +35,7 @@ func (v sysV) enabled(s script) (bool, error) {
 	if err != nil {
 		return false, err
 	}
+
 	starts := func(link string) bool { return len(link) > 3 && link[0] == 'S' && link[3:] == s.name }
 	for _, dir := range dirs {
 		links, err := v.sys.ReadDir(dir + "/.") // it may be a link
@@ -41,6 +43,7 @@ func (v sysV) enabled(s script) (bool, error) {
 			return err == nil, err
 		}
 	}
+
 	return false, nil
 }
 
@@ -54,12 +57,15 @@ func (v sysV) setEnabled(ctx context.Context, s script, on bool) error {
 		enable = "on"
 		disable = "off"
 	}
+
 	if !on {
 		return run(ctx, v.sys, v.tool, s.name, disable)
 	}
+
 	if err := run(ctx, v.sys, register...); err != nil {
 		return err
 	}
+
 	return run(ctx, v.sys, v.tool, s.name, enable)
 }
 
@@ -71,5 +77,6 @@ func (v sysV) marks(s script) (started string, links []string, err error) {
 			links = append(links, fmt.Sprintf("%s/S%02d%s", dir, number, s.name))
 		}
 	}
+
 	return "/var/lock/subsys/" + s.name, links, err
 }

@@ -65,11 +65,14 @@ func (b *bus) unit(ctx context.Context, name string) (unit, error) {
 	if err := b.call(ctx, "LoadUnit", name).Store(&u.path); err != nil {
 		return u, fmt.Errorf("ask systemd for %s: %w", name, err)
 	}
+
 	var p map[string]dbus.Variant
 	if err := b.conn.Object(destination, u.path).CallWithContext(ctx, properties+".GetAll", 0, "").Store(&p); err != nil {
 		return u, fmt.Errorf("ask systemd for the state of %s: %w", name, err)
 	}
+
 	u.read(p)
+
 	// The property is cached until the next reload. This call fails for a unit without a file.
 	_ = b.call(ctx, "GetUnitFileState", u.id).Store(&u.file)
 	return u, nil
@@ -88,6 +91,7 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	} {
 		*to = value[string](p, key)
 	}
+
 	u.activeSince = value[uint64](p, "ActiveEnterTimestamp")
 	u.changedAt = value[uint64](p, "StateChangeTimestamp")
 	u.stale = value[bool](p, "NeedDaemonReload")
@@ -104,9 +108,11 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	if begun != 0 && u.activeSince > begun {
 		u.startDuration = min(time.Duration(u.activeSince-begun)*time.Microsecond, settleJob)
 	}
+
 	if job := value[[]any](p, "Job"); len(job) > 0 {
 		u.job, _ = job[0].(uint32)
 	}
+
 	if e := value[[]any](p, "LoadError"); len(e) > 1 {
 		u.loadError, _ = e[1].(string)
 	}
@@ -120,23 +126,29 @@ func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error)
 			u, err = b.unit(ctx, primary)
 		}
 	}
+
 	if err != nil {
 		return u, err
 	}
+
 	for _, name := range u.triggers {
 		trigger, err := b.unit(ctx, name)
 		if err != nil {
 			return u, err
 		}
+
 		u.triggered = u.triggered || (trigger.isActive() && u.load == "loaded")
 	}
+
 	if u.oneshot && !u.hasRun {
 		_, err := s.sys.Lstat(path.Join(ranDir, u.id))
 		u.hasRun = err == nil
 	}
+
 	if u.file == "indirect" {
 		u.alsoEnabled, err = s.alsoEnabled(ctx, b, u)
 	}
+
 	return u, err
 }
 
@@ -146,9 +158,11 @@ func (s systemd) inspectReloaded(ctx context.Context, b *bus, name string) (unit
 	if err != nil || (!u.stale && u.load == "loaded" && !s.hasNewDropIn(u)) {
 		return u, err
 	}
+
 	if err := b.reload(ctx); err != nil {
 		return u, err
 	}
+
 	return s.inspect(ctx, b, name)
 }
 
@@ -170,5 +184,6 @@ func (s systemd) recordRun(u unit) error {
 	if err := s.sys.MkdirAll(ranDir); err != nil {
 		return err
 	}
+
 	return s.sys.WriteFile(path.Join(ranDir, u.id), nil, sys.Attr{Perm: 0o644, UID: -1, GID: -1})
 }

@@ -36,11 +36,13 @@ func (p scripts) findTargets(ids []string) targets {
 				t.files[name] = append(t.files[name], id)
 			}
 		}
+
 		pids, _ := s.findDaemons(p.sys, pidFiles)
 		for _, pid := range pids {
 			t.pids[pid] = append(t.pids[pid], id)
 		}
 	}
+
 	return t
 }
 
@@ -55,6 +57,7 @@ func (p scripts) watch(ctx context.Context, ids []string, changed func(id string
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -63,10 +66,13 @@ func (p scripts) watch(ctx context.Context, ids []string, changed func(id string
 func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id string), afterGap bool) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
+
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
+
 	search := time.NewTimer(watchStart)
 	defer search.Stop()
+
 	events := make(chan []string)
 	ended := make(chan error, 1)
 	send := func(ids []string) {
@@ -75,6 +81,7 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 		case <-ctx.Done():
 		}
 	}
+
 	t := p.findTargets(ids)
 	wg.Go(func() {
 		ended <- p.sys.Watch(ctx, slices.Collect(maps.Keys(t.files)), func(name string) { send(t.files[name]) })
@@ -85,6 +92,7 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 			send(ids)
 		})
 	}
+
 	for {
 		var affected []string
 		select {
@@ -96,12 +104,15 @@ func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id
 			if !t.equal(p.findTargets(ids)) {
 				return nil
 			}
+
 			if afterGap {
 				affected = ids
 				afterGap = false
 			}
+
 			search.Reset(daemonSearch)
 		}
+
 		for _, id := range affected {
 			changed(id)
 		}
@@ -114,6 +125,7 @@ func waitForExit(ctx context.Context, pid int) {
 		status, err := readProc(pid, "status")
 		return err == nil && !isAlive(status)
 	}
+
 	if fd, err := unix.PidfdOpen(pid, unix.PIDFD_NONBLOCK); err == nil {
 		f := os.NewFile(uintptr(fd), "pidfd")
 		defer f.Close()
@@ -122,6 +134,7 @@ func waitForExit(ctx context.Context, pid int) {
 			return
 		}
 	}
+
 	for ctx.Err() == nil && !ended() {
 		select {
 		case <-ctx.Done():

@@ -37,9 +37,11 @@ func CreateRoot(root string) error {
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return err
 	}
+
 	return atomicfile.Write(file,
 		fmt.Appendf(nil, "ID=%s\nVERSION_ID=%s\nPRETTY_NAME=\"%[1]s %[2]s, simulated\"\n", OS, OSVersion))
 }
@@ -53,21 +55,26 @@ func Open(
 	if err != nil {
 		return nil, nil, fmt.Errorf("inspect the machine: %w", err)
 	}
+
 	all = []resource.Collection{
 		files.New(m, files.Options{Contents: contents}), directories.New(m, directories.Options{}), &executables{m},
 		&fakePlugins{dir: dir, fakeCollection: &fakeCollection{name: "plugin"}, members: map[string]*fakeCollection{}},
 	}
+
 	names := []string{"repos", "packages", "services", "users", "groups"}
 	for _, d := range collection.List() {
 		names = append(names, d.Name)
 	}
+
 	for _, name := range names {
 		s, err := openFake(name, filepath.Join(dir, name+".json"))
 		if err != nil {
 			return nil, nil, errors.Join(err, m.Close())
 		}
+
 		all = append(all, s)
 	}
+
 	return all, func() { _ = m.Close() }, nil
 }
 
@@ -80,6 +87,7 @@ func Recorded(all []resource.Collection, name string) map[string]resource.State 
 			return maps.Clone(s.items)
 		}
 	}
+
 	return nil
 }
 
@@ -101,12 +109,15 @@ func openFake(name, file string) (*fakeCollection, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
 	}
+
 	if err == nil {
 		err = json.Unmarshal(b, &s.items)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read the simulated %s: %w", name, err)
 	}
+
 	return s, nil
 }
 
@@ -118,6 +129,7 @@ func (s *fakeCollection) existsAttribute() string {
 	if s.name == "packages" {
 		return "installed"
 	}
+
 	return "present"
 }
 
@@ -125,16 +137,19 @@ func (s *fakeCollection) existsAttribute() string {
 func (s *fakeCollection) Read(_ context.Context, id string) (resource.State, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	out := resource.State{s.existsAttribute(): false}
 	item, ok := s.items[id]
 	if !ok {
 		return out, nil
 	}
+
 	for k, v := range item {
 		if k != "passwordHash" {
 			out[k] = v
 		}
 	}
+
 	out[s.existsAttribute()] = true
 	return out, nil
 }
@@ -143,10 +158,12 @@ func (s *fakeCollection) Read(_ context.Context, id string) (resource.State, err
 func (s *fakeCollection) List(context.Context) ([]string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	var out []string
 	for id := range s.items {
 		out = append(out, id)
 	}
+
 	return out, nil
 }
 
@@ -162,31 +179,38 @@ func (s *fakeCollection) Check(_ context.Context, id string, want json.RawMessag
 func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	d, next, absent, err := s.compare(id, want)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	if s.name == "packages" && !absent && strings.HasPrefix(id, missingPrefix) {
 		return resource.Diff{}, fmt.Errorf(
 			"there is no package %s: names that begin with %s cannot be installed on a simulated machine", id, missingPrefix)
 	}
+
 	old, had := s.items[id]
 	if absent {
 		delete(s.items, id)
 	} else {
 		s.items[id] = next
 	}
+
 	b, err := json.Marshal(s.items)
 	if err == nil {
 		err = atomicfile.Write(s.file, b)
 	}
+
 	if err != nil {
 		delete(s.items, id)
 		if had {
 			s.items[id] = old
 		}
+
 		return resource.Diff{}, fmt.Errorf("save the simulated %s: %w", s.name, err)
 	}
+
 	return d, nil
 }
 
@@ -201,25 +225,31 @@ func (s *fakeCollection) compare(
 			return d, nil, false, fmt.Errorf("the wanted attributes are not a JSON object: %w", err)
 		}
 	}
+
 	item, had := s.items[id]
 	if want["ensure"] == "absent" {
 		if had {
 			d.Add(s.existsAttribute(), false, true)
 		}
+
 		return d, nil, true, nil
 	}
+
 	delete(want, "ensure")
 	next = resource.State{}
 	for k, v := range item {
 		next[k] = v
 	}
+
 	if !had && s.name != "services" { // a missing service shows in its attributes
 		d.Add(s.existsAttribute(), true, false)
 	}
+
 	for k, v := range want {
 		if found, ok := item[k]; ok && reflect.DeepEqual(found, v) {
 			continue
 		}
+
 		next[k] = v
 		switch {
 		case k == "passwordHash":
@@ -230,6 +260,7 @@ func (s *fakeCollection) compare(
 			d.Add(k, v, item[k])
 		}
 	}
+
 	return d, next, false, nil
 }
 
@@ -251,6 +282,7 @@ func (s *fakeCollection) Restore(_ context.Context, id string, r resource.Releas
 	case r.Stop:
 		return resource.Plan{Effect: resource.Stopped, Do: resource.Applying(s, id, resource.State{"running": false})}, nil
 	}
+
 	return resource.Plan{
 		Effect: resource.Removed,
 		Do:     resource.Applying(s, id, resource.State{"ensure": resource.Absent}),
@@ -262,9 +294,11 @@ func (s *fakeCollection) Act(_ context.Context, id string, a resource.Action) (r
 	if s.name == collection.Commands {
 		return resource.Output{Stdout: "simulated: command " + id + " was not run\n"}, nil
 	}
+
 	if s.name != "services" {
 		return resource.Output{}, fmt.Errorf("simulated %s have no action %q", s.name, a.Verb)
 	}
+
 	return resource.Output{Stdout: "simulated: " + a.Verb + " of service " + id + "\n"}, nil
 }
 
@@ -293,8 +327,10 @@ func (p *fakePlugins) Member(name string) resource.Collection {
 		if err != nil || len(p.members) == maxPlugins {
 			return nil
 		}
+
 		p.members[name] = s
 	}
+
 	return p.members[name]
 }
 
@@ -310,6 +346,7 @@ func (e *executables) Read(_ context.Context, id string) (resource.State, error)
 	if errors.Is(err, fs.ErrNotExist) {
 		return resource.State{"present": false}, nil
 	}
+
 	return resource.State{"present": err == nil}, err
 }
 

@@ -62,6 +62,7 @@ func trustTriggers(id string) []string {
 	for _, s := range trustStores() {
 		names = append(names, s.bundle)
 	}
+
 	return names
 }
 
@@ -76,8 +77,10 @@ stores:
 				continue stores
 			}
 		}
+
 		return &s, nil
 	}
+
 	return nil, nil
 }
 
@@ -87,6 +90,7 @@ func (certificateCollection) Provider(context.Context) resource.Provider {
 	if s == nil {
 		return resource.Provider{Reason: cmp.Or(err, errors.New(noTrustStore)).Error()}
 	}
+
 	return resource.Provider{Name: s.name, Reason: strings.Join(s.signs, " and ") + " exist"}
 }
 
@@ -101,6 +105,7 @@ func (s *trustStore) trusts(certificate []byte) (bool, error) {
 			return true, nil
 		}
 	}
+
 	return false, ignoreMissing(err)
 }
 
@@ -117,6 +122,7 @@ func (k certificates) Parts(_ context.Context, id string, _ *collection.Certific
 	if s == nil {
 		return nil, err
 	}
+
 	return []textfile.Part{s.anchor(id)}, nil
 }
 
@@ -130,27 +136,34 @@ func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func()
 	if s == nil {
 		return err
 	}
+
 	if err := k.Put(ctx, pendingUpdate(id), textfile.Regular("pending\n", 0o600)); err != nil {
 		return err
 	}
+
 	if err := writeFile(); err != nil {
 		return err
 	}
+
 	if s.name == "debian" { // its tool computes hashes and runs hooks only for new links, and leaves dangling ones
 		if err := k.Put(ctx, textfile.Part{Path: debianLink(id)}, textfile.File{}); err != nil {
 			return err
 		}
 	}
+
 	if err := k.run(ctx, strings.Fields(s.update)...); err != nil {
 		return err
 	}
+
 	unlinked, err := s.lacksLink(id)
 	if unlinked { // a dangling or deleted link HASH.0 would hide another authority with the same subject
 		err = k.run(ctx, "openssl", "rehash", path.Dir(debianLink(id)))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return k.Put(ctx, pendingUpdate(id), textfile.File{})
 }
 
@@ -158,6 +171,7 @@ func (s *trustStore) lacksLink(id string) (bool, error) {
 	if s.name != "debian" {
 		return false, nil
 	}
+
 	found, err := exists(debianLink(id))
 	return !found && err == nil, err
 }
@@ -167,6 +181,7 @@ func (k certificates) Read(_ context.Context, id string) (resource.State, error)
 	if s == nil {
 		return resource.State{"present": false}, err
 	}
+
 	f, err := k.Get(s.anchor(id))
 	return resource.State{"present": f.Exists, "content": firstCertificate(f.Data)}, err
 }
@@ -176,6 +191,7 @@ func firstCertificate(data []byte) string {
 	if block, _ := pem.Decode(data); block != nil && block.Type == "CERTIFICATE" {
 		return string(pem.EncodeToMemory(block))
 	}
+
 	return ""
 }
 
@@ -186,15 +202,18 @@ func (k certificates) Verify(ctx context.Context, a *collection.Certificate) err
 	if a.Ensure == resource.Absent {
 		return nil
 	}
+
 	if _, err := x509.ParseCertificate(block.Bytes); err == nil {
 		return nil
 	}
+
 	if _, err := k.Run(ctx, sys.Command{
 		Argv:  []string{"openssl", "x509", "-noout"},
 		Stdin: pem.EncodeToMemory(block),
 	}); err != nil {
 		return fmt.Errorf("content is an unusual certificate, which openssl must accept: %w", err)
 	}
+
 	return nil
 }
 
@@ -207,6 +226,7 @@ func (k certificates) Plan(
 			return errors.New(noTrustStore + ": add the package ca-certificates")
 		}, err
 	}
+
 	write := func(f textfile.File) error {
 		return k.Revert(ctx, id, "", func() error { return k.Put(ctx, s.anchor(id), f) })
 	}
@@ -215,6 +235,7 @@ func (k certificates) Plan(
 	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
 		return textfile.Presence(a.Ensure, f.Exists || pending != ""), func() error { return write(textfile.File{}) }, err
 	}
+
 	block, _ := pem.Decode([]byte(a.Content))
 	wanted := rootFile(firstCertificate([]byte(a.Content)), 0o644)
 	trusted, err := s.trusts(block.Bytes)
@@ -232,13 +253,16 @@ func (k certificates) Plan(
 	default:
 		d = compareFile(s.anchor(id), f, wanted)
 	}
+
 	return d, func() error {
 		if err := write(wanted); err != nil {
 			return err
 		}
+
 		if trusted, err := s.trusts(block.Bytes); err != nil || trusted {
 			return err
 		}
+
 		return errors.Join(fmt.Errorf("%s left the certificate out of %s: it must be an authority, and not be distrusted",
 			s.update, s.bundle), write(f))
 	}, cmp.Or(err, linkErr)

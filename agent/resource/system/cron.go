@@ -40,6 +40,7 @@ func detectCron() (resource.Provider, error) {
 			return resource.Provider{Name: "cron", Reason: daemon + " exists"}, nil
 		}
 	}
+
 	return resource.Provider{Reason: "neither cron nor crond is installed"}, nil
 }
 
@@ -62,6 +63,7 @@ func cronJobOf(id string) cronJob {
 	if user != "root" {
 		name = id
 	}
+
 	mark := " # muster-" + fileName(name)
 	return cronJob{
 		user:      user,
@@ -103,8 +105,10 @@ func (j cronJob) content(a *collection.CronEntry) textfile.File {
 		if strings.Contains(a.Environment[name], quote) {
 			quote = "'"
 		}
+
 		text += name + "=" + quote + a.Environment[name] + quote + "\n"
 	}
+
 	command := strings.ReplaceAll(cronCommand(a.Command), "%", `\%`)
 	return rootFile(text+singleSpaced(a.Schedule)+" "+j.user+" "+command+"\n", 0o600)
 }
@@ -117,15 +121,18 @@ func (k cron) exports(
 	if len(environment) == 0 {
 		return f, "", nil
 	}
+
 	text := header
 	for _, name := range slices.Sorted(maps.Keys(environment)) {
 		text += "export " + name + "='" + strings.ReplaceAll(environment[name], "'", `'\''`) + "'\n"
 	}
+
 	user, found, err := k.Machine.LookupUser(ctx, job.user)
 	f = rootFile(text, 0o400)
 	if found {
 		f.Attr.UID = user.UID
 	}
+
 	return f, ". " + job.variables.Path + "; ", err
 }
 
@@ -135,6 +142,7 @@ func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.D
 	if strings.HasPrefix(line, "@") {
 		count = 1
 	}
+
 	if fields := strings.SplitN(line, " ", count+1); len(fields) > count && line[0] != '#' &&
 		strings.HasPrefix(fields[count], prefix) {
 		compare(&d, "schedule", singleSpaced(a.Schedule), textfile.Clip(strings.Join(fields[:count], " ")))
@@ -142,6 +150,7 @@ func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.D
 			d.Add("command", a.Command, textfile.Clip(command))
 		}
 	}
+
 	return d
 }
 
@@ -152,17 +161,21 @@ func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d res
 			if len(value) > 1 && (value[0] == '"' || value[0] == '\'') {
 				value = value[1 : len(value)-1]
 			}
+
 			environment[name] = value
 		} else if d.Empty() {
 			d = compareCronLine(a, line, j.user+" ")
 		}
 	}
+
 	if !maps.Equal(environment, a.Environment) {
 		d.Add("environment", a.Environment, environment)
 	}
+
 	if whole := compareFile(j.file, f, j.content(a)); whole.Empty() || d.Empty() {
 		return whole
 	}
+
 	return d
 }
 
@@ -179,12 +192,15 @@ func checkBusyboxLine(line string) error {
 	if strings.Contains(line, "#") {
 		return errors.New("crond of BusyBox ends a command at #: put it into a script")
 	}
+
 	if line[0] == '@' {
 		return errors.New("crond of BusyBox may ignore @reboot: use a service")
 	}
+
 	if strings.Contains(strings.Fields(line)[4], "7") {
 		return errors.New("crond of BusyBox has no weekday 7: write 0 for Sunday")
 	}
+
 	return nil
 }
 
@@ -197,12 +213,15 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 		if err := k.Put(ctx, job.variables, exports); err != nil {
 			return err
 		}
+
 		return cmp.Or(k.Put(ctx, job.file, f), k.Set(ctx, job.line, lines...))
 	}
+
 	d := textfile.Presence(a.Ensure, f.Exists || len(lines) > 0)
 	if err = cmp.Or(err, variablesErr); err != nil || a.Ensure == resource.Absent {
 		return d, func() error { return write(textfile.File{}) }, err
 	}
+
 	provider, err := detectCron()
 	var prefix string
 	if provider.Name == busybox {
@@ -211,6 +230,7 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 			return d, nil, err
 		}
 	}
+
 	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
 	switch {
 	case provider.Name == "":
@@ -230,19 +250,24 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 	case string(variables.Data) != string(exports.Data) || variables.Attr != exports.Attr:
 		d = textfile.Ineffective(job.variables.Path + " was changed")
 	}
+
 	if d.Empty() {
 		d, err = k.compareUser(ctx, job.user)
 	}
+
 	return d, func() error {
 		if err := k.checkUser(ctx, job.user); err != nil {
 			return err
 		}
+
 		if provider.Name != busybox {
 			return write(job.content(a))
 		}
+
 		if err := checkBusyboxLine(line); err != nil {
 			return err
 		}
+
 		return write(textfile.File{}, line+job.mark)
 	}, err
 }

@@ -29,6 +29,7 @@ func testMounts(t *testing.T, h host) {
 			tmpfs + `"mounted":false}`:        "noauto",
 		},
 	})
+
 	sh(t, `mount -t tmpfs -o size=3m,noexec,noatime none '/mnt/a b'; touch '/mnt/a b/kept'`)
 	found := sh(t, state)
 	installed := h.Install(t, "mounts", "x", tmpfs+`"options":"size=1m"}`)
@@ -50,6 +51,7 @@ func testMounts(t *testing.T, h host) {
 		t.Fatal(err)
 	}
 	defer f.Close()
+
 	h.Refuse(t, "mounts", at+`"ensure":"absent"}`, "busy")
 	expect(t, state, before)
 	installed.Release(t)
@@ -92,9 +94,11 @@ func inNamespace(t *testing.T) bool {
 	if os.Getenv("MUSTER_MOUNT_NAMESPACE") != "" {
 		return true
 	}
+
 	if err := exec.Command("unshare", "-m", "sh", "-c", "losetup -f && mkfs.ext4 -V").Run(); err != nil {
 		guest.Skip(t, "needs root, loop devices and e2fsprogs: "+err.Error())
 	}
+
 	sh(t, `MUSTER_MOUNT_NAMESPACE=1 unshare -m sh -ec 'for dir in /run /etc; do mount -n -t tmpfs -o mode=755 none $dir; done
 		exec "$0" -test.run ^`+t.Name()+`' '`+os.Args[0]+`'`)
 	return false
@@ -105,6 +109,7 @@ func TestMountsOfDevices(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	h := newHost(t, sys.Options{})
 	uuid := sh(t, `mkfs.ext4 -q /run/image 8M >/dev/null; blkid -o value -s UUID -p /run/image`)
 	image := h.Install(t, "mounts", "x",

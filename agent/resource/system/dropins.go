@@ -22,6 +22,7 @@ func dropInDirs(id string) (dirs []string) {
 	for _, dir := range []string{unitDir, systemdDir + "/"} {
 		dirs = append(dirs, dir+timerUnit(id)+".d/", dir+serviceUnit(id)+".d/")
 	}
+
 	return dirs
 }
 
@@ -30,6 +31,7 @@ func timerTriggers(id string) []string {
 	for _, dir := range dropInDirs(id) {
 		names = append(names, dir+sys.AnyEntry)
 	}
+
 	return names
 }
 
@@ -42,19 +44,23 @@ func findOverrides(id string) (names []string, err error) {
 		if ignoreMissing(err) != nil {
 			return nil, err
 		}
+
 		for _, f := range files {
 			if !strings.HasSuffix(f.Name(), ".conf") || strings.HasPrefix(f.Name(), ".") {
 				continue
 			}
+
 			text, err := os.ReadFile(dir + f.Name())
 			if ignoreMissing(err) != nil {
 				return nil, err
 			}
+
 			if described.Match(text) {
 				names = append(names, dir+f.Name())
 			}
 		}
 	}
+
 	return names, nil
 }
 
@@ -64,10 +70,12 @@ func disableOverrides(names []string) error {
 		if err := moveAside(name + disabledSuffix); err != nil {
 			return err
 		}
+
 		if err := os.Rename(name, name+disabledSuffix); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -91,10 +99,12 @@ func (c timerCollection) Record(
 	if err != nil {
 		return o, err
 	}
+
 	names, err := findOverrides(id)
 	if err == nil && len(names) > 0 {
 		o.State, err = json.Marshal(names)
 	}
+
 	return o, err
 }
 
@@ -104,30 +114,37 @@ func (c timerCollection) Restore(ctx context.Context, id string, r resource.Rele
 	if err != nil || r.Purge {
 		return p, err
 	}
+
 	var recorded []string
 	if err := r.Decode(&recorded); err != nil {
 		return p, err
 	}
+
 	disabled, err := findDisabled(recorded)
 	if err != nil || len(disabled) == 0 {
 		return p, err
 	}
+
 	finish := p.Do // it reloads systemd
 	if finish == nil {
 		finish = c.machine.reloadSystemd
 	}
+
 	if p.Effect == resource.Stays {
 		p.Effect = resource.Restored
 		p.Detail = "its drop-in files"
 	}
+
 	p.Do = func(ctx context.Context) error {
 		for _, name := range disabled {
 			if err := os.Rename(name+disabledSuffix, name); err != nil {
 				return err
 			}
 		}
+
 		return finish(ctx)
 	}
+
 	return p, nil
 }
 
@@ -139,9 +156,11 @@ func findDisabled(names []string) (disabled []string, err error) {
 				disabled = append(disabled, name)
 			}
 		}
+
 		if ignoreMissing(err) != nil {
 			return nil, err
 		}
 	}
+
 	return disabled, nil
 }

@@ -24,6 +24,7 @@ func testLines(t *testing.T, h host) {
 			`{"path":"/run/f","line":"a","validate":["true"]}`: "%s",
 		},
 	})
+
 	sh(t, `touch /run/bound; mount --bind /run/f /run/bound`)
 	h.Install(t, "lines", "x", `{"path":"/run/bound","match":"^o","line":"o"}`)
 	expect(t, `cat /run/f; stat -c %U:%a /run/f`, "o\napp:640")
@@ -40,6 +41,7 @@ func testINI(t *testing.T, h host) {
 		Snapshot: contents("/run/i"),
 		Invalid:  map[string]string{key + `"value":"1\n[t]"}`: "line break", key + `"value":null}`: "value is missing"},
 	})
+
 	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","mode":"4755"}`, "mode must")
 	h.Refuse(t, "ini", `{"path":"/run/new","key":"k","value":"1","owner":"gone"}`, "does not exist")
 	h.Install(t, "ini", "x", `{"path":"/run/new","key":"k","value":"1","owner":"app","mode":"600"}`)
@@ -57,6 +59,7 @@ func testHosts(t *testing.T, h host) {
 		Snapshot: contents("/etc/hosts"),
 		Invalid:  map[string]string{`{"name":"db","addresses":["10.0.0"]}`: "not an IP address"},
 	})
+
 	sh(t, `echo 10.0.0.1 web db >>/etc/hosts`)
 	h.Install(t, "hosts", "x", want)
 	expect(t, `echo $(getent -s files hosts db web)`, "10.0.0.2 db sql 10.0.0.1 web")
@@ -77,6 +80,7 @@ func testSSHKeys(t *testing.T, h host) {
 		expect(t, tools+`/opt/usr/sbin/sshd -T -f /run/sshd_config -h /run/b | grep ^passwordauth`,
 			"passwordauthentication no")
 	})
+
 	sh(t, `chmod 777 /home/app`)
 	installed.Repair(t, "present")
 	expect(t, login, "a, b")
@@ -88,6 +92,7 @@ func testSSHKeys(t *testing.T, h host) {
 			"refused")
 		h.Refuse(t, "sshkeys", want(a), "chown app")
 	}
+
 	sh(t, `chown app /home/app/.ssh/authorized_keys`)
 	installed.Release(t)
 	expect(t, login, "refused")
@@ -105,11 +110,13 @@ func testSSHKeys(t *testing.T, h host) {
 			want(sh(t, "cat /run/a")): "private key",
 		},
 	})
+
 	h.Refuse(t, "sshkeys", fmt.Sprintf(`{"user":"gone","keys":[%q]}`, a), "does not exist")
 	sh(t, `touch /root/.ssh/authorized_keys`)
 	for _, attack := range []string{"ln -sf /root/.ssh/authorized_keys .ssh/", "rm -r .ssh; ln -s /root/.ssh .ssh"} {
 		sh(t, `cd /home/app; setpriv --reuid app sh -ec '`+attack+`'`)
 		h.Refuse(t, "sshkeys", want(a), "unsafe path")
 	}
+
 	expect(t, `cat /root/.ssh/authorized_keys`, "")
 }

@@ -33,6 +33,7 @@ func TestInGuest(t *testing.T) {
 		g.RunInside(t)
 		return
 	}
+
 	sh(t, `useradd -m -p '*' app; useradd sshd; mkdir -m 777 /out; mkdir -p /etc/cron.d /var/spool/cron/crontabs /run/sshd
 		for deb in $(find /debs -name '*.deb'); do dpkg-deb -x $deb /opt; done`)
 	h := newHost(t, sys.Options{})
@@ -56,10 +57,12 @@ func newHost(t *testing.T, o sys.Options) host {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	e, err := textfile.NewEditor(m, "/run")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	return append(entries.New(e), New(e, services.New(m, services.Options{}))...)
 }
 
@@ -69,6 +72,7 @@ func sh(t *testing.T, script string) string {
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", script, err, out)
 	}
+
 	return strings.TrimSpace(string(out))
 }
 
@@ -96,8 +100,10 @@ func contents(names ...string) func(*testing.T) string {
 			if ignoreMissing(err) != nil {
 				t.Fatal(err)
 			}
+
 			all += string(data)
 		}
+
 		return all
 	}
 }
@@ -109,6 +115,7 @@ func waitForContent(t *testing.T, name, want string) {
 			if got := contents(name)(t); got != want {
 				return false, fmt.Errorf("it has %q", got)
 			}
+
 			return true, nil
 		})
 	if err != nil {

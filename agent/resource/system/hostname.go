@@ -49,6 +49,7 @@ func (k hostname) Revert(_ context.Context, _, name string, writeFile func() err
 			return fmt.Errorf("set the hostname: %w", err)
 		}
 	}
+
 	return writeFile()
 }
 
@@ -76,6 +77,7 @@ func (k hostname) Watch(ctx context.Context, ids []string, changed func(id strin
 		return fmt.Errorf("watch %s: %w", kernelHostname, err)
 	}
 	defer unix.Close(fd) //nolint:errcheck // nothing was written
+
 	stopped, stopper, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("watch %s: %w", kernelHostname, err)
@@ -88,11 +90,13 @@ func (k hostname) Watch(ctx context.Context, ids []string, changed func(id strin
 		if _, err := unix.Poll(fds, -1); err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("watch %s: %w", kernelHostname, err)
 		}
+
 		if fds[0].Revents != 0 {
 			for _, id := range ids {
 				changed(id)
 			}
 		}
 	}
+
 	return nil
 }

@@ -27,15 +27,18 @@ func testCron(t *testing.T, h host) {
 	for _, name := range (sys.BootJob{Name: "muster-firewall", Argv: []string{"nft"}}).Paths() {
 		sh(t, `test ! -e `+name)
 	}
+
 	t.Run("a second job in the file cannot be adopted", func(t *testing.T) {
 		for script, want := range map[string]bool{"s/true/false/": false, "$a @hourly root false": true} {
 			sh(t, `sed -i '`+script+`' /etc/cron.d/muster-firewall`)
 			if d := job.Check(t); (d.Context[collection.Incomplete] == true) != want {
 				t.Errorf("after %s the drift is %v, want incomplete = %t", script, d, want)
 			}
+
 			h.Install(t, "cron", "firewall", `{"schedule":"@daily","command":"true"}`)
 		}
 	})
+
 	job.Release(t)
 	sh(t, `systemd-run -u test-cron cron -f; useradd left`)
 	waitForContent(t, "/out/cron", cronOutput)
@@ -57,7 +60,9 @@ func testBusyboxCron(t *testing.T, h host) {
 	if os.Getenv("MUSTER_ALL_FAULTS") == "" { // crond itself waits for a full minute
 		sh(t, `cut -d' ' -f6- /var/spool/cron/crontabs/app | setpriv --reuid app sh`)
 	}
+
 	waitForContent(t, "/out/crond", cronOutput)
+
 	// The command is public.
 	expect(t, `grep -rh 's 5%' /var/spool/cron/crontabs /out/parsed || stat -c '%U %a' /etc/muster-cron-*`, "app 400")
 	sh(t, `systemctl stop test-crond`)
@@ -77,6 +82,7 @@ func testCronDaemon(t *testing.T, h host, daemon, schedule, file string) {
 			`{"schedule":"@daily","command":"a\nb"}`:         "line break",
 		},
 	})
+
 	installed := h.Install(t, "cron", "a."+daemon, `{"schedule":"`+schedule+`","user":"app","environment":{"A":"it's 5%"},
 		"command":"printf '%s,\\%s\\n' \"$A\" $(id -un) >/out/`+daemon+`"}`)
 	sh(t, `sed -i 's/@reboot/@daily/; s/^[*]/1/' `+file)
@@ -100,6 +106,7 @@ func testTimers(t *testing.T, h host) {
 			`{"calendar":"daily","command":["+/bin/true"]}`: "command",
 		},
 	})
+
 	h.Refuse(t, "timers", `{"calendar":"sometimes","command":["true"]}`, "sometimes")
 	h.Refuse(t, "timers", `{"calendar":"30 2 * * *","command":["true"]}`, "systemd.time(7)")
 	const odd = "a \"b\" 'c' $A ${A} %h \\ é\t"

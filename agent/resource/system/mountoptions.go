@@ -26,6 +26,7 @@ func optionValues(options string) map[string]string {
 		name, value, _ := strings.Cut(option, "=")
 		values[name] = value
 	}
+
 	return values
 }
 
@@ -49,10 +50,12 @@ func sameOption(name, stated, found string) bool {
 		words := map[string]string{"0": "off", "1": "noaccess", "2": "invisible", "4": "ptraceable"}
 		return cmp.Or(words[stated], stated) == cmp.Or(words[found], found)
 	}
+
 	if _, err := strconv.Atoi(stated); (err != nil && (name == "uid" || name == "gid")) ||
 		(name == "commit" && stated == "0") {
 		return true
 	}
+
 	return strings.TrimLeft(stated, "0") == strings.TrimLeft(found, "0")
 }
 
@@ -67,6 +70,7 @@ func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string
 			other[name] = value
 		}
 	}
+
 	return other
 }
 
@@ -84,6 +88,7 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 			"autodefrag":     "noautodefrag",
 		},
 	}[live.FSType]
+
 	stated := optionValues(a.Options)
 	found := optionValues(live.Options)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
@@ -92,9 +97,11 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 			options += defaults[name] + ","
 		}
 	}
+
 	if !a.HasOption("noatime") && (live.HasOption("noatime") || live.HasOption("nodiratime")) {
 		options += "relatime,"
 	}
+
 	return options
 }
 
@@ -113,5 +120,6 @@ func keptOptions(entries []string, wanted, now string) (kept []string) {
 			kept = append(kept, option)
 		}
 	}
+
 	return kept
 }

@@ -44,6 +44,7 @@ func (k mounts) Current(_ context.Context, id string) (string, error) {
 	if err != nil || live == nil {
 		return "", err
 	}
+
 	a := live.attributes()
 	a.Device, err = lastingName(a.Device)
 	return fstabLine(a), err
@@ -64,9 +65,11 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 			err = k.verifyReverted(ctx, id, state)
 		}
 	}
+
 	if err != nil && !errors.Is(err, errKept) {
 		return err
 	}
+
 	return cmp.Or(restoreFiles(), k.reloadSystemd(ctx), err)
 }
 
@@ -77,9 +80,11 @@ func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
 	if err = cmp.Or(fileErr, err); err != nil {
 		return err
 	}
+
 	if kept := keptOptions(entries, state, now); len(kept) > 0 {
 		return fmt.Errorf("%s is still mounted with %s; %w", id, strings.Join(kept, ","), errKept)
 	}
+
 	return nil
 }
 
@@ -92,6 +97,7 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 		state["fstype"] = live.FSType
 		state["options"] = live.Options
 	}
+
 	return state, cmp.Or(fileErr, err)
 }
 
@@ -104,35 +110,42 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 	if err = cmp.Or(fileErr, err); err != nil || a.Ensure == resource.Absent {
 		return d, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
 	}
+
 	var entries []string
 	if trueByDefault(a.Persist) {
 		entries = []string{fstabLine(a)}
 	}
+
 	stored := compareFstab(a, lines)
 	rewrite := !stored.Empty()
 	onDemand := a.HasOption("noauto")
 	if live == nil && !rewrite && !onDemand && a.HasOption("x-systemd.automount") {
 		onDemand, err = awaitsAccess(id)
 	}
+
 	mounted := *cmp.Or(a.Mounted, new(live != nil || !onDemand))
 	if d.Empty() || (!mounted && !rewrite) {
 		d = stored
 		compare(&d, "mounted", mounted, live != nil)
 	}
+
 	if mounted && live != nil {
 		err = k.compareLive(ctx, &d, a, live)
 	} else if mounted && !rewrite {
 		d.Settle = restOfBoot()
 	}
+
 	return d, func() (err error) {
 		if mounted { // first, so that fstab gets only entries that work
 			err = k.activate(ctx, a)
 		} else {
 			err = k.unmount(ctx, id)
 		}
+
 		if (err != nil && !errors.Is(err, errKept)) || !rewrite {
 			return err
 		}
+
 		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx), err)
 	}, err
 }
@@ -143,6 +156,7 @@ func restOfBoot() time.Duration {
 	if syscall.Sysinfo(&info) != nil {
 		return 0
 	}
+
 	return max(0, 2*time.Minute-time.Duration(info.Uptime)*time.Second)
 }
 
@@ -151,18 +165,22 @@ func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
 	if !d.Empty() {
 		return d
 	}
+
 	for _, line := range lines {
 		entry := parseFstabLine(textfile.Clip(line))
 		compare(&d, "device", a.Device, entry.Device)
 		if a.FSType != "auto" {
 			compare(&d, "fstype", a.FSType, entry.FSType)
 		}
+
 		if entry.Options != a.Options {
 			d.Add("options", a.Options, hidePasswords(entry.Options))
 		}
+
 		compare(&d, "dump", a.Dump, entry.Dump)
 		compare(&d, "pass", a.Pass, entry.Pass)
 	}
+
 	return d
 }
 
@@ -171,9 +189,11 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 	if !same {
 		d.Add("device", a.Device, live.attributes().Device)
 	}
+
 	if !sameType(a, live) {
 		d.Add("fstype", a.FSType, live.FSType)
 	}
+
 	compare(d, "options", a.Options, optionsInEffect(a, live))
 	return err
 }
@@ -185,26 +205,33 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	if err == nil && path.IsAbs(a.Device) {
 		err = k.checkPath(a.Device)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if live == nil {
 		return k.mount(ctx, *a, a.Path)
 	}
+
 	same, err := k.sameDevice(ctx, a, live)
 	if err != nil {
 		return err
 	}
+
 	if same && sameType(a, live) {
 		return k.remount(ctx, a, live)
 	}
+
 	// The new file system is tried elsewhere first, so that a mistake does not cost the old one.
 	if err := k.mountElsewhere(ctx, *a, func(string) error { return nil }); err != nil {
 		return err
 	}
+
 	if err := k.unmountTop(ctx, a.Path); err != nil {
 		return err
 	}
+
 	return k.activate(ctx, a) // the wanted one may have been below
 }
 
@@ -215,6 +242,7 @@ func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func
 	if err == nil {
 		err = use(point)
 	}
+
 	return cmp.Or(err, k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
 }
 
@@ -227,17 +255,20 @@ func (k mounts) checkPath(name string) error {
 		if err := k.Machine.CheckProtected(dir); err != nil {
 			return err
 		}
+
 		target, err := os.Readlink(strings.TrimRight(name, "/"))
 		if errors.Is(err, syscall.EINVAL) {
 			return nil
 		} else if err != nil {
 			return ignoreMissing(err)
 		}
+
 		name = target
 		if !path.IsAbs(target) {
 			name = dir + target
 		}
 	}
+
 	return fmt.Errorf("%s: %w", name, syscall.ELOOP)
 }
 
@@ -256,9 +287,11 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 			}
 		}
 	}()
+
 	if err := k.createMountPoint(&a); err != nil {
 		return err
 	}
+
 	if err = k.checkPath(point); errors.Is(err, sys.ErrUnsafePath) {
 		err = k.mountElsewhere(ctx, a, func(source string) error { return k.Machine.Bind(source, point) })
 	} else if err == nil {
@@ -267,12 +300,15 @@ func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (er
 			StartsDaemons: true,
 		})
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := k.verifyMounted(ctx, &a); err != nil {
 		return errors.Join(err, k.unmount(ctx, point))
 	}
+
 	return nil
 }
 
@@ -282,6 +318,7 @@ func listMissing(name string) (missing []string, err error) {
 		if _, err := os.Lstat(name); !errors.Is(err, os.ErrNotExist) {
 			return missing, err
 		}
+
 		missing = append(missing, name)
 	}
 }
@@ -290,15 +327,18 @@ func (k mounts) createMountPoint(a *collection.Mount) error {
 	if found, err := exists(a.Path); err != nil || found {
 		return err
 	}
+
 	if a.HasOption("bind") {
 		source, err := os.Stat(a.Device)
 		if err != nil {
 			return fmt.Errorf("%w; if the application makes it, give the mount the place before-services", err)
 		}
+
 		if !source.IsDir() {
 			return cmp.Or(k.Machine.MkdirAll(path.Dir(a.Path)), k.Machine.WriteFile(a.Path, nil, sys.Attr{Perm: 0o644}))
 		}
 	}
+
 	return k.Machine.MkdirAll(a.Path)
 }
 
@@ -310,6 +350,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 		if err := unix.Statfs(a.Device, &source); err != nil {
 			return fmt.Errorf("examine %s: %w", a.Device, err)
 		}
+
 		for flag, option := range map[int64]string{
 			unix.ST_RDONLY: "ro,",
 			unix.ST_NOSUID: "nosuid,",
@@ -321,6 +362,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 			}
 		}
 	}
+
 	argv := []string{"mount", "-o", options + resets(a, live) + a.Options}
 	err := k.checkPath(a.Path)
 	if errors.Is(err, sys.ErrUnsafePath) { // a helper would resolve the name of the descriptor
@@ -330,14 +372,17 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 	} else if err == nil {
 		err = k.run(ctx, append(argv, "--", live.Device, a.Path)...)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if live, err := mountedAt(a.Path); err != nil {
 		return err
 	} else if live != nil && len(contradictedOptions(a, live)) > 0 {
 		return fmt.Errorf("%s is still mounted with %s; %w", a.Path, optionsInEffect(a, live), errKept)
 	}
+
 	return k.verifyMounted(ctx, a)
 }
 
@@ -346,10 +391,12 @@ func (k mounts) verifyMounted(ctx context.Context, a *collection.Mount) error {
 	if err != nil || live == nil {
 		return cmp.Or(err, errors.New("mount succeeded, but nothing is mounted: check that the device exists"))
 	}
+
 	var d resource.Diff
 	if err := k.compareLive(ctx, &d, a, live); err != nil || d.Empty() {
 		return err
 	}
+
 	return fmt.Errorf("the kernel mounts it as %q: state that if you mean it", fstabLine(live.attributes()))
 }
 
@@ -359,6 +406,7 @@ func (k mounts) unmount(ctx context.Context, point string) error {
 		if live, err := mountedAt(point); err != nil || live == nil {
 			return err
 		}
+
 		if err := k.unmountTop(ctx, point); err != nil {
 			return err
 		}
@@ -372,8 +420,10 @@ func (k mounts) unmountTop(ctx context.Context, point string) error {
 	} else if err == nil {
 		err = k.run(ctx, "umount", "--", point)
 	}
+
 	if err != nil {
 		return fmt.Errorf("%s stays mounted (fuser -vm shows what uses it): %w", point, err)
 	}
+
 	return nil
 }

@@ -40,6 +40,7 @@ func FuzzFormats(f *testing.F) {
 		if got := strings.Join(unquoteWords(quoteWord(text)), "|"); got != text {
 			t.Errorf("the word %q is read as %q", text, got)
 		}
+
 		a := collection.Mount{Path: "/" + text, Device: text, FSType: "auto", Options: "defaults"}
 		if got := parseFstabLine(fstabLine(&a)); a.Validate("") == nil && got != a {
 			t.Errorf("the entry %v is read as %v", a, got)

@@ -38,6 +38,7 @@ func tableFields(line string) []string {
 			})
 		}
 	}
+
 	return fields
 }
 
@@ -47,6 +48,7 @@ func parseFstabLine(line string) collection.Mount {
 	if f[1] == "" || strings.HasPrefix(f[0], "#") {
 		return collection.Mount{}
 	}
+
 	dump, _ := strconv.Atoi(f[4]) // both are optional
 	pass, _ := strconv.Atoi(f[5])
 	return collection.Mount{
@@ -74,6 +76,7 @@ func fstabPart(point string) textfile.Part {
 			}); i >= 0 {
 				return i, ""
 			}
+
 			return len(lines), ""
 		},
 	}
@@ -95,6 +98,7 @@ func resolve(name string) (string, error) {
 	if !path.IsAbs(name) {
 		return name, nil
 	}
+
 	real, err := filepath.EvalSymlinks(name)
 	return cmp.Or(real, name), ignoreMissing(err)
 }
@@ -106,16 +110,20 @@ func mountedAt(point string) (*liveMount, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	top := findMount(string(table), point)
 	if top == nil {
 		if point, err = resolve(point); err != nil {
 			return nil, err
 		}
+
 		top = findMount(string(table), point)
 	}
+
 	if top == nil || !strings.HasPrefix(top.Device, "/dev/loop") {
 		return top, nil
 	}
+
 	image, err := os.ReadFile("/sys/block/" + path.Base(top.Device) + "/loop/backing_file")
 	top.image = strings.TrimSuffix(string(image), "\n")
 	return top, ignoreMissing(err)
@@ -137,6 +145,7 @@ func lastingName(device string) (string, error) {
 			return dir + link.Name(), err
 		}
 	}
+
 	return device, ignoreMissing(err)
 }
 
@@ -149,6 +158,7 @@ func findMount(table, point string) (top *liveMount) {
 		if len(f) < 6 || len(g) < 3 || g[0] == "autofs" {
 			continue
 		}
+
 		m := &liveMount{id: f[0], parent: f[1], number: f[2], root: f[3], flags: f[5]}
 		m.Mount = collection.Mount{
 			Path:    f[4],
@@ -156,6 +166,7 @@ func findMount(table, point string) (top *liveMount) {
 			Device:  g[1],
 			Options: f[5] + strings.TrimPrefix(","+g[2], ",rw"),
 		}
+
 		if m.Path == point && (top == nil || top.parent != m.id) {
 			top = m
 			for _, other := range slices.Backward(earlier) {
@@ -165,8 +176,10 @@ func findMount(table, point string) (top *liveMount) {
 				}
 			}
 		}
+
 		earlier = append(earlier, m)
 	}
+
 	return top
 }
 
@@ -175,6 +188,7 @@ func (l *liveMount) attributes() *collection.Mount {
 	if l.bindOf != "" {
 		return &collection.Mount{Path: l.Path, Device: l.bindOf, FSType: "none", Options: "bind," + l.flags}
 	}
+
 	return &collection.Mount{Path: l.Path, Device: cmp.Or(l.image, l.Device), FSType: l.FSType, Options: l.Options}
 }
 
@@ -196,8 +210,10 @@ func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveM
 		} else if err != nil {
 			return false, err
 		}
+
 		device = strings.TrimSpace(out)
 	}
+
 	wanted, wantedErr := resolve(device)
 	found, err := resolve(live.Device)
 	return path.Clean(wanted) == path.Clean(found) || wanted == live.image, cmp.Or(wantedErr, err)
@@ -219,11 +235,13 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 			return o == stated || strings.HasPrefix(o, stated+"=")
 		}), found)
 	}
+
 	flags := map[string]bool{}
 	if !a.HasOption("bind") &&
 		!slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {
 		flags["ro"] = false
 	}
+
 	for _, option := range options {
 		switch option {
 		case "ro", "rw":
@@ -234,11 +252,13 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 			flags["no"+option] = false
 		}
 	}
+
 	for _, flag := range slices.Sorted(maps.Keys(flags)) {
 		opposite := strings.TrimPrefix(flag, "no")
 		if flag == "ro" {
 			opposite = "rw"
 		}
+
 		switch found := live.HasOption(flag); {
 		case found && !flags[flag]:
 			replace(opposite, flag)
@@ -246,15 +266,18 @@ func optionsInEffect(a *collection.Mount, live *liveMount) string {
 			replace(flag, opposite)
 		}
 	}
+
 	wanted := sizeInPages(a.Options)
 	found := sizeInPages(live.Options)
 	if live.FSType == "tmpfs" && wanted != 0 && found != 0 && wanted != found {
 		replace("size", "size="+sizeOption(live.Options))
 	}
+
 	other := contradictedOptions(a, live)
 	for _, name := range slices.Sorted(maps.Keys(other)) {
 		replace(name, name+"="+other[name])
 	}
+
 	return strings.Join(options, ",")
 }
 
@@ -270,6 +293,7 @@ func sizeInPages(options string) uint64 {
 	if err != nil {
 		return 0
 	}
+
 	size <<= 10 * (1 + strings.IndexAny("kmgt", text[len(digits):]))
 	page := uint64(os.Getpagesize())
 	return (size + page - 1) / page

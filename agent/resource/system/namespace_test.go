@@ -12,6 +12,7 @@ func TestEntryWithOctalEscapesIsFound(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const entry = `tmpfs /run/R\046D\303\251 tmpfs defaults 0 0`
 	sh(t, `printf '%s\n' '`+entry+`' >/etc/fstab`)
 	newHost(t, sys.Options{}).Install(t, "mounts", "x", `{"path":"/run/R&Dé","device":"tmpfs","fstype":"tmpfs"}`)
@@ -22,6 +23,7 @@ func TestProcIsRemountedWhateverItsSourceAndGetsItsOptionsBack(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const proc, state = `{"path":"/proc","device":"none","fstype":"proc","options":`, `findmnt -no SOURCE,OPTIONS /proc`
 	sh(t, `mount -t proc proc /proc`) // the machine's own instance must not change
 	h := newHost(t, sys.Options{})
@@ -40,6 +42,7 @@ func TestOptionThatRemountIgnoresOrKeepsIsReported(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const tmpfs = `{"path":"/run/a","device":"tmpfs","fstype":"tmpfs","options":`
 	sh(t, `mkdir /run/a; mount -t tmpfs tmpfs /run/a`)
 	h := newHost(t, sys.Options{})
@@ -57,6 +60,7 @@ func TestMountBelowDirectoryOfUserFollowsNoLink(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const data = `{"path":"/run/db/15/data","device":"/run/image","fstype":"ext4","options":"loop,`
 	sh(t, `mkfs.ext4 -q /run/image 8M; mkdir -p /run/db /run/private; mount -t tmpfs none /run/private; ln -s ../private /run/db/link; chown -hR 70 /run/db`)
 	h := newHost(t, sys.Options{})
@@ -68,9 +72,11 @@ func TestMountBelowDirectoryOfUserFollowsNoLink(t *testing.T) {
 	if err == nil {
 		err = m.Chown("/run/db/15/data", 70, 70)
 	}
+
 	if err != nil {
 		t.Errorf("the top of the file system cannot be given to the user: %v", err)
 	}
+
 	installed.Release(t)
 	h.Install(t, "mounts", "x", `{"path":"/run/db/bound","device":"/run/private","options":"bind,ro"}`).Release(t)
 	h.Refuse(t, "mounts", `{"path":"/run/db/link","device":"tmpfs","fstype":"tmpfs","options":"ro"}`, "unsafe path")
@@ -83,6 +89,7 @@ func TestParameterThatAnotherFileSetsAtBootIsReported(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const key = `{"key":"net.none.a.b","apply":false,`
 	sh(t, `mkdir /etc/sysctl.d /run/sysctl.d; cd /etc/sysctl.d; echo net/none/a/b=1 | tee ../sysctl.conf >60-old.conf; ln -s ../sysctl.conf 99-sysctl.conf`)
 	h := newHost(t, sys.Options{})
@@ -100,6 +107,7 @@ func TestWriteOnlyParameterIsNamedAsSuch(t *testing.T) {
 	if !inNamespace(t) {
 		return
 	}
+
 	const key = `{"key":"net.ipv4.route.flush","value":"1"`
 	h := newHost(t, sys.Options{})
 	h.Refuse(t, "sysctl", key+`}`, "write-only")

@@ -28,6 +28,7 @@ func testSudoers(t *testing.T, h host) {
 		Disturb:  running("chmod 666 /etc/sudoers.d/x"),
 		Slow:     true,
 	})
+
 	installed := h.Install(t, "sudoers", "a.b", `{"content":"Cmnd_Alias ID=/bin/ls"}`)
 	h.Install(t, "sudoers", "a.b", `{"content":"Cmnd_Alias ID=/usr/bin/id"}`)
 	rule := h.Install(t, "sudoers", "b", `{"content":"app ALL=ID"}`)
@@ -37,6 +38,7 @@ func testSudoers(t *testing.T, h host) {
 	if err := h.Get("sudoers").(resource.Previewer).Preview(t.Context(), "x", []byte(include)); err != nil {
 		t.Errorf("the dry run read the included file: %v", err)
 	}
+
 	h.Refuse(t, "sudoers", include, "syntax error")
 	expect(t, `visudo -cq; `+allowed, "/usr/bin/id")
 	rule.Release(t)
@@ -61,6 +63,7 @@ func testSysctl(t *testing.T, h host) {
 			`{"key":"net/../../x","value":"1"}`: "key must be",
 		},
 	})
+
 	h.Refuse(t, "sysctl", key+`"value":"999"}`, "refuses")
 	h.Refuse(t, "sysctl", `{"key":"net.none","value":"1"}`, "no parameter")
 	h.Refuse(t, "sysctl", `{"key":"net.ipv4.ip_local_reserved_ports","value":"1,2,3"}`, `"1-3"`)
@@ -73,6 +76,7 @@ func testSysctl(t *testing.T, h host) {
 		expect(t, `cd /proc/sys/net/ipv4; echo 0 >conf/v.1/arp_ignore; `+boot+`; cat conf/v.1/arp_ignore ip_local_port_range`,
 			"2\n2000\t5000")
 	}
+
 	sh(t, `rm /etc/sysctl.d/zz-muster.conf`)
 	installed.Repair(t, "persist")
 	installed.Release(t)
@@ -89,6 +93,7 @@ func testHostname(t *testing.T, h host) {
 		Snapshot: contents("/etc/hostname", kernelHostname),
 		Invalid:  map[string]string{`{"name":"-a"}`: "name must"},
 	})
+
 	h.Install(t, "hostname", "x", `{"name":"b"}`).Purge(t)
 	expect(t, `hostname; hostnamectl --static`, "web-1.example.com\nweb-1.example.com")
 }
@@ -103,6 +108,7 @@ func testTimezone(t *testing.T, h host) {
 		Snapshot: contents(localtime, zoneName),
 		Invalid:  map[string]string{`{"zone":"../../../etc/shadow"}`: "zone must"},
 	})
+
 	h.Refuse(t, "timezone", `{"zone":"Europe"}`, "has no zone")
 	alias := h.Install(t, "timezone", "x", `{"zone":"UTC"}`)
 	sh(t, `dpkg-reconfigure -f noninteractive tzdata`)
@@ -124,6 +130,7 @@ func newAuthority(t *testing.T, name string) string {
 func testCertificates(t *testing.T, h host) {
 	const trusted = `for n in a b; do for store in -no-CAfile '-no-CApath -no-CAstore -CAfile /etc/ssl/certs/ca-certificates.crt'; do
 		if openssl verify $store /run/$n.crt >/dev/null 2>&1; then printf $n; fi; done; done`
+
 	// It is slow with all authorities.
 	sh(t, `sed -i '$!d' /etc/ca-certificates.conf; rm /etc/ssl/certs/*; update-ca-certificates`)
 	a := newAuthority(t, "a")
@@ -141,14 +148,17 @@ func testCertificates(t *testing.T, h host) {
 			fmt.Sprintf(`{"content":%q}`, sh(t, "cat /run/a.crt /run/b.crt")): "several",
 		},
 	})
+
 	negative := sh(t, `openssl req -x509 -key /run/a.key -subj /CN=negative -set_serial -5 | tee /run/negative.crt`)
 	t.Run("an authority with a negative serial number is trusted", func(t *testing.T) {
 		defer h.Install(t, "certificates", "negative", fmt.Sprintf(`{"content":%q}`, negative)).Release(t)
+
 		sh(t, `openssl verify /run/negative.crt`)
 		block, _ := pem.Decode([]byte(negative))
 		block.Bytes[bytes.Index(block.Bytes, []byte{0xa0, 3, 2, 1})] = 4 // the tag of the version
 		h.Refuse(t, "certificates", fmt.Sprintf(`{"content":%q}`, pem.EncodeToMemory(block)), "openssl must accept")
 	})
+
 	installed := h.Install(t, "certificates", "x", a)
 	sh(t, `rm /etc/ssl/certs/muster-x.pem`)
 	installed.Repair(t, "present")
@@ -159,8 +169,10 @@ func testCertificates(t *testing.T, h host) {
 		if op == sys.OpExec {
 			return errors.New("interrupted")
 		}
+
 		return nil
 	}}).Refuse(t, "certificates", absent, "interrupted")
+
 	installed.Release(t)
 	expect(t, trusted+`; find /etc/ssl/certs -xtype l`, "")
 }
@@ -173,6 +185,7 @@ func testTrustLayouts(t *testing.T, h host) {
 		for _, sign := range s.signs {
 			sh(t, `p=`+sign+`; case $p in *bin/*) ln -sf /bin/true $p;; *) test -e $p || mkdir -p $p;; esac`)
 		}
+
 		expectProvider(t, h.Get("certificates"), s.name)
 		h.Refuse(t, "certificates", newAuthority(t, "c"), "left the certificate out of "+s.bundle)
 		expect(t, `ls `+s.anchors, "")

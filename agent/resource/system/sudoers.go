@@ -45,6 +45,7 @@ func (k sudoers) policy() (lines []string, include int, err error) {
 	if lines, err = k.Lines(textfile.AllLines(sudoersMain)); err == nil && len(lines) == 0 {
 		lines, err = k.Lines(textfile.AllLines("/usr" + sudoersMain)) // SUSE
 	}
+
 	return lines, slices.IndexFunc(lines, func(line string) bool {
 		f := strings.Fields(line)
 		return len(f) > 1 && (f[0] == "@includedir" || f[0] == "#includedir") &&
@@ -58,10 +59,12 @@ func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
 	if a.Ensure == resource.Absent || strings.Contains(a.Content, "@include") || strings.Contains(a.Content, "#include") {
 		return nil
 	}
+
 	_, err := k.Run(ctx, sys.Command{Argv: []string{"visudo", "-c", "-f", "-"}, Stdin: []byte(a.Content + "\n")})
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("add the package sudo to the application: %w", err)
 	}
+
 	return err
 }
 
@@ -71,10 +74,12 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 	if err != nil || include < 0 {
 		return cmp.Or(err, errors.New(notIncluded))
 	}
+
 	names, err := k.Machine.ReadDir(sudoersDir)
 	if ignoreMissing(err) != nil {
 		return err
 	}
+
 	lines[include] = ""
 	for _, other := range slices.Compact(slices.Sorted(slices.Values(append(names, name)))) {
 		file := candidate
@@ -84,17 +89,21 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 			if ignoreMissing(err) != nil {
 				return err
 			}
+
 			if err != nil || !info.Mode().IsRegular() || strings.Contains(other, ".") || strings.HasSuffix(other, "~") {
 				continue // as sudo does
 			}
 		}
+
 		lines[include] += "#include " + strings.ReplaceAll(file, " ", `\ `) + "\n"
 	}
+
 	return k.WithCandidate(ctx, sudoersMain, []byte(strings.Join(lines, "\n")+"\n"),
 		func(ctx context.Context, policy string) error {
 			if err := k.run(ctx, "visudo", "-c", "-f", policy); err != nil {
 				return fmt.Errorf("together with the other rules of the machine, %w", err)
 			}
+
 			return nil
 		})
 }
@@ -106,6 +115,7 @@ func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (re
 	if err != nil || a.Ensure == resource.Absent {
 		return d, func() error { return k.Put(ctx, p, textfile.File{}) }, err
 	}
+
 	wanted := rootFile(strings.TrimSuffix(a.Content, "\n")+"\n", 0o440)
 	_, include, err := k.policy()
 	switch {
@@ -116,6 +126,7 @@ func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (re
 	case f.Exists:
 		d = compareFile(p, f, wanted)
 	}
+
 	p.Validate = func(ctx context.Context, candidate string) error {
 		return k.verifyTogether(ctx, fileName(id), candidate)
 	}

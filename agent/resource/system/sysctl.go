@@ -29,6 +29,7 @@ func sysctlTriggers(key string) []string {
 	for _, dir := range sysctlDirs() {
 		names = append(names, dir+sys.AnyEntry)
 	}
+
 	return names
 }
 
@@ -45,6 +46,7 @@ func sysctlParts(key string) (own, last textfile.Part) {
 		name, _ := parseAssignment(line)
 		return name == key
 	})
+
 	return textfile.Part{Path: ownSysctlFile, Select: assigns, Disposable: true},
 		textfile.Part{Path: lastSysctlFile, Select: assigns, Complete: true}
 }
@@ -74,6 +76,7 @@ func (k sysctl) Current(_ context.Context, id string) (string, error) {
 	if err != nil && isWriteOnly(id) {
 		return "", nil
 	}
+
 	return string(value), ignoreMissing(err)
 }
 
@@ -82,11 +85,14 @@ func (k sysctl) Revert(ctx context.Context, id, state string, restoreFiles func(
 	if err = cmp.Or(err, restoreFiles()); err != nil || now == "" || state == "" || now == state {
 		return err
 	}
+
 	err = os.WriteFile(sysctlPath(id), []byte(state), 0)
+
 	// Only a boot resets kernel.modules_disabled and the like.
 	if errors.Is(err, syscall.EINVAL) || errors.Is(err, syscall.EPERM) {
 		return nil
 	}
+
 	return err
 }
 
@@ -96,10 +102,12 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	state := resource.State{"present": len(lines) > 0}
 	if info, err := os.Stat(sysctlPath(id)); err != nil || info.Mode()&0o004 == 0 { // what only root may read can be a key
 		return state, ignoreMissing(err)
 	}
+
 	value, err := k.Current(ctx, id)
 	state["value"] = singleSpaced(value)
 	return state, err
@@ -120,6 +128,7 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (reso
 	default:
 		return k.plan(ctx, id, a)
 	}
+
 	return textfile.Ineffective(reason), func() error { return errors.New(reason) }, nil
 }
 
@@ -135,6 +144,7 @@ func (k sysctl) plan(
 			return cmp.Or(k.Set(ctx, own), k.Set(ctx, last))
 		}, err
 	}
+
 	value := strings.TrimSpace(*a.Value)
 	persist := trueByDefault(a.Persist)
 	compare(&d, "persist", persist, len(ownLines) > 0)
@@ -145,6 +155,7 @@ func (k sysctl) plan(
 			overridden = i >= len(ownLines)
 		}
 	}
+
 	stale := trueByDefault(a.Apply) && (live == "" || !sameValue(value, live))
 	if stale && live == "" {
 		d = textfile.Ineffective("the kernel has no such parameter")
@@ -152,18 +163,22 @@ func (k sysctl) plan(
 	} else if stale {
 		d.Add("value", *a.Value, singleSpaced(live))
 	}
+
 	return d, func() error {
 		if stale {
 			if err := k.setLive(ctx, id, value, live); err != nil {
 				return err
 			}
 		}
+
 		if !persist {
 			return k.Set(ctx, own)
 		}
+
 		if err := k.Set(ctx, own, id+" = "+value); err != nil || !overridden {
 			return err
 		}
+
 		return k.Set(ctx, last, id+" = "+value)
 	}, nil
 }
@@ -173,6 +188,7 @@ func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
 	if old == "" {
 		return fmt.Errorf("the kernel has no parameter %s: check its name, load its module, or set apply to false", id)
 	}
+
 	refused := os.WriteFile(sysctlPath(id), []byte(value+"\n"), 0)
 	now, err := k.Current(ctx, id)
 	switch {
@@ -181,8 +197,10 @@ func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
 	case err == nil && !sameValue(value, now):
 		err = fmt.Errorf("the kernel turns the value into %q: state that if you mean it", singleSpaced(now))
 	}
+
 	if err != nil && now != old {
 		return errors.Join(err, os.WriteFile(sysctlPath(id), []byte(old), 0))
 	}
+
 	return err
 }

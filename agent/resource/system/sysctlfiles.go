@@ -21,6 +21,7 @@ func parseAssignment(line string) (key, value string) {
 	if !ok {
 		return "", ""
 	}
+
 	return (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
 }
 
@@ -33,21 +34,25 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 		if ignoreMissing(err) != nil {
 			return nil, err
 		}
+
 		for _, f := range files {
 			if base := f.Name(); strings.HasSuffix(base, ".conf") && base[0] != '.' && base > after && !f.IsDir() {
 				byBase[base] = dir + base
 			}
 		}
 	}
+
 	for _, base := range slices.Sorted(maps.Keys(byBase)) {
 		real, err := resolve(byBase[base])
 		if err != nil {
 			return nil, err
 		}
+
 		if real != ownSysctlFile && real != lastSysctlFile {
 			names = append(names, byBase[base])
 		}
 	}
+
 	return names, nil
 }
 
@@ -60,12 +65,14 @@ func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 	} else if !trueByDefault(a.Persist) {
 		return "", nil
 	}
+
 	names, err := listOtherSysctlFiles(after)
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		if ignoreMissing(err) != nil {
 			return "", err
 		}
+
 		for line := range strings.Lines(string(text)) {
 			key, value := parseAssignment(line)
 			if a.Ensure == "absent" {
@@ -80,6 +87,7 @@ func findOverride(id string, a *collection.Sysctl) (file string, err error) {
 			}
 		}
 	}
+
 	return file, err
 }
 

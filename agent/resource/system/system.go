@@ -87,6 +87,7 @@ func (m machine) checkUser(ctx context.Context, name string) error {
 	if err == nil && (!found || user.Name != name || user.GID < 0) {
 		return fmt.Errorf("%w %s: declare it", errNoUser, name)
 	}
+
 	return err
 }
 
@@ -95,9 +96,11 @@ func (m machine) compareUser(ctx context.Context, name string) (d resource.Diff,
 	if name == "" || name == "root" {
 		return d, nil
 	}
+
 	if err = m.checkUser(ctx, name); !errors.Is(err, errNoUser) {
 		return d, err
 	}
+
 	d = textfile.Ineffective(err.Error())
 	d.Settle = restOfBoot()
 	return d, nil
@@ -111,6 +114,7 @@ func (m machine) reloadSystemd(ctx context.Context) error {
 	if booted, err := exists(systemdDir); !booted {
 		return err
 	}
+
 	return m.run(ctx, "systemctl", "daemon-reload")
 }
 
@@ -123,6 +127,7 @@ func ignoreMissing(err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	return err
 }
 
@@ -133,11 +138,14 @@ func fileName(name string) string {
 		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
 			return r
 		}
+
 		return '_'
 	}, name)
+
 	if safe == name && name != "" && len(name) <= 100 {
 		return name
 	}
+
 	return fmt.Sprintf("%.100s-%.4x", safe, sha256.Sum256([]byte(name)))
 }
 
@@ -151,6 +159,7 @@ func compareFile(p textfile.Part, found, wanted textfile.File) resource.Diff {
 	case found.Attr != sys.Attr{Perm: wanted.Attr.Perm}:
 		return textfile.Ineffective(fmt.Sprintf("%s must belong to root and have the mode %o", p.Path, wanted.Attr.Perm))
 	}
+
 	return resource.Diff{}
 }
 

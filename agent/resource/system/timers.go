@@ -62,9 +62,11 @@ func unquoteWords(text string) (words []string) {
 			word, _ = strconv.Unquote(quoted) // it is valid
 			rest = text[len(quoted):]
 		}
+
 		words = append(words, strings.ReplaceAll(word, "%%", "%"))
 		text = rest
 	}
+
 	return words
 }
 
@@ -75,11 +77,13 @@ func timerFiles(id string, a *collection.Timer) (files []textfile.File, descript
 	for _, word := range a.Command {
 		command = append(command, quoteWord(strings.ReplaceAll(word, "$", "$$")))
 	}
+
 	environment := header
 	escape := strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 	for _, name := range slices.Sorted(maps.Keys(a.Environment)) {
 		environment += name + `="` + escape.Replace(a.Environment[name]) + "\"\n"
 	}
+
 	service := fmt.Sprintf("[Service]\nType=oneshot\nUser=%s\nEnvironmentFile=%s\nExecStart=%s\n",
 		cmp.Or(a.User, "root"), timerParts(id)[environmentFile].Path, strings.Join(command, " "))
 	timer := fmt.Sprintf(
@@ -93,9 +97,11 @@ func timerFiles(id string, a *collection.Timer) (files []textfile.File, descript
 		environmentFile: rootFile(environment, 0o600),
 		bootLink:        {},
 	}
+
 	if trueByDefault(a.Enabled) {
 		files[bootLink] = textfile.Link(unitDir + timerUnit(id))
 	}
+
 	return files, description
 }
 
@@ -106,6 +112,7 @@ func assignments(text string) map[string]string {
 		key, value, _ := strings.Cut(line, "=")
 		values[key] = textfile.Clip(value)
 	}
+
 	return values
 }
 
@@ -119,17 +126,21 @@ func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff)
 	if command := unquoteWords(strings.ReplaceAll(values["ExecStart"], "$$", "$")); !slices.Equal(command, a.Command) {
 		d.Add("command", a.Command, command)
 	}
+
 	for name, value := range assignments(variables) {
 		if unquoted, err := strconv.Unquote(value); err == nil {
 			value = unquoted
 		}
+
 		if name != "" && name[0] != '#' {
 			environment[name] = value
 		}
 	}
+
 	if !maps.Equal(environment, a.Environment) {
 		d.Add("environment", a.Environment, environment)
 	}
+
 	return d
 }
 
@@ -142,6 +153,7 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	if booted, err := exists(systemdDir); !booted {
 		return "", false, err
 	}
+
 	out, err := k.Run(ctx, sys.Command{Argv: []string{
 		"systemctl", "show", "--property=ActiveState,Description,Job", "--", timerUnit(id),
 	}})
@@ -149,9 +161,11 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	if values["ActiveState"] == "" {
 		return "", false, cmp.Or(err, errors.New("systemctl show printed no state"))
 	}
+
 	if values["ActiveState"] == "active" {
 		started = values["Description"]
 	}
+
 	return started, values["Job"] != "" && values["Job"] != "0", err
 }
 
@@ -166,18 +180,23 @@ func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() 
 	if err == nil && now != "" {
 		err = k.run(ctx, "systemctl", "stop", "--", timerUnit(id))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := writeFiles(); err != nil {
 		return err
 	}
+
 	if err := k.reloadSystemd(ctx); err != nil || (now == "" && state == "") {
 		return err
 	}
+
 	if state == "" { // a failed run would leave the machine degraded; a pattern, unlike a name, need not match
 		return k.run(ctx, "systemctl", "reset-failed", "--", serviceUnit(id)+"*")
 	}
+
 	return k.run(ctx, "systemctl", "start", "--", timerUnit(id))
 }
 
@@ -186,6 +205,7 @@ func (k timers) Watch(ctx context.Context, ids []string, changed func(id string)
 	for _, id := range ids {
 		byUnit[timerUnit(id)] = id
 	}
+
 	return k.units.Watch(ctx, slices.Collect(maps.Keys(byUnit)), func(unit string) { changed(byUnit[unit]) })
 }
 
@@ -205,13 +225,16 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 	if a.Ensure == resource.Absent {
 		return nil
 	}
+
 	if booted, err := exists(systemdDir); !booted {
 		return cmp.Or(err, errors.New("timers need systemd, which does not run on this machine: use the collection cron"))
 	}
+
 	err := k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
 	if _, refused := errors.AsType[*resource.ExitError](err); refused {
 		return fmt.Errorf(`%w; write the calendar as in systemd.time(7), such as "daily" or "Mon..Fri 02:30"`, err)
 	}
+
 	return err
 }
 
@@ -225,10 +248,12 @@ func (k timers) Plan(
 			return d, nil, err
 		}
 	}
+
 	started, changing, err := k.status(ctx, id)
 	if err != nil {
 		return d, nil, err
 	}
+
 	var overrides []string
 	wanted, description := timerFiles(id, a)
 	if a.Ensure == resource.Absent {
@@ -244,24 +269,29 @@ func (k timers) Plan(
 			d, err = k.compareUser(ctx, a.User)
 		}
 	}
+
 	if changing {
 		d.Settle = timerSettle
 	}
+
 	if !wanted[bootLink].Exists {
 		description = ""
 	}
+
 	return d, func() error {
 		if a.User != "" && a.Ensure != resource.Absent {
 			if err := k.checkUser(ctx, a.User); err != nil {
 				return err
 			}
 		}
+
 		return k.Revert(ctx, id, description, func() error {
 			for i, p := range parts {
 				if err := k.Put(ctx, p, wanted[i]); err != nil {
 					return err
 				}
 			}
+
 			return disableOverrides(overrides)
 		})
 	}, err
@@ -271,6 +301,7 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 	if len(found[serviceFile].Data) == 0 || len(found[timerFile].Data) == 0 { // missing or masked
 		return textfile.Presence(resource.Present, false)
 	}
+
 	wanted, description := timerFiles(id, a)
 	for i, p := range timerParts(id)[:bootLink] {
 		if whole := compareFile(p, found[i], wanted[i]); !whole.Empty() {
@@ -281,10 +312,12 @@ func compareTimer(id string, a *collection.Timer, found []textfile.File, started
 			}
 		}
 	}
+
 	compare(&d, "enabled", trueByDefault(a.Enabled), found[bootLink].Exists)
 	compare(&d, "running", trueByDefault(a.Enabled), started != "")
 	if d.Empty() && started != "" && started != description {
 		return textfile.Ineffective("systemd has loaded another version of " + timerUnit(id))
 	}
+
 	return d
 }

@@ -33,6 +33,7 @@ func zoneOf(f textfile.File) string {
 	if !f.Exists {
 		return "UTC"
 	}
+
 	_, zone, _ := strings.Cut(f.Link, "zoneinfo/")
 	return zone
 }
@@ -51,6 +52,7 @@ func (k timezone) Plan(
 	if errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR) {
 		err = nil
 	}
+
 	known := bytes.HasPrefix(rules, []byte("TZif"))
 	names := []string{a.Zone}
 	if known { // an upgrade of tzdata replaces an alias by its zone, such as UTC by Etc/UTC
@@ -58,27 +60,33 @@ func (k timezone) Plan(
 		real, err = resolve(zoneDir + a.Zone)
 		names = append(names, strings.TrimPrefix(real, zoneDir))
 	}
+
 	active := slices.Contains(names, zoneOf(f)) || (known && bytes.Equal(f.Data, rules))
 	if named != "" && !slices.Contains(names, named) {
 		d.Add("zone", a.Zone, named)
 	}
+
 	if !active {
 		d.Add("zone", a.Zone, zoneOf(f))
 	} else if !known && f.Exists {
 		d = textfile.Ineffective(zoneDir + a.Zone + " is missing")
 	}
+
 	return d, func() error {
 		if !known {
 			return fmt.Errorf("%s has no zone %s: check its name, or install the package tzdata", zoneDir, a.Zone)
 		}
+
 		if !active {
 			if err := k.Put(ctx, textfile.Part{Path: localtime}, textfile.Link(zoneDir+a.Zone)); err != nil {
 				return err
 			}
 		}
+
 		if named == "" {
 			return nil
 		}
+
 		return k.Set(ctx, valuePart(zoneName), a.Zone)
 	}, cmp.Or(linkErr, nameErr, ignoreMissing(err))
 }

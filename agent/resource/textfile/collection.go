@@ -72,6 +72,7 @@ func Presence(ensure string, exists bool) (d resource.Diff) {
 	if wanted := ensure != resource.Absent; wanted != exists {
 		d.Add("present", wanted, exists)
 	}
+
 	return d
 }
 
@@ -90,6 +91,7 @@ func (c *Collection[A]) available() error {
 	if c.options.WholeMachine && c.editor.Machine.Confined() {
 		return fmt.Errorf("%s: %w", c.Name(), resource.ErrUnavailable)
 	}
+
 	return nil
 }
 
@@ -102,6 +104,7 @@ func (c *Collection[A]) decode(id string, want json.RawMessage) (A, error) {
 	if err := c.available(); err != nil {
 		return a, err
 	}
+
 	return a, collection.Decode(id, want, a)
 }
 
@@ -110,6 +113,7 @@ func (c *Collection[A]) Read(ctx context.Context, id string) (resource.State, er
 	if err := c.available(); err != nil {
 		return nil, err
 	}
+
 	return c.kind.Read(ctx, id)
 }
 
@@ -119,10 +123,12 @@ func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessa
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, _, err := c.kind.Plan(ctx, id, a)
 	if err == nil && c.differsBeyond(ctx, id, want, d) {
 		d.Context = resource.State{collection.Incomplete: true}
 	}
+
 	return d, err
 }
 
@@ -133,15 +139,18 @@ func (c *Collection[A]) differsBeyond(ctx context.Context, id string, want json.
 	if err != nil || d.Empty() || d.Observed["present"] != nil {
 		return false
 	}
+
 	maps.Copy(adopted, d.Observed)
 	delete(adopted, "running") // no attribute: enabled describes it
 	if want, err = json.Marshal(adopted); err != nil {
 		return false
 	}
+
 	a, err := c.decode(id, want)
 	if err != nil {
 		return true
 	}
+
 	rest, _, err := c.kind.Plan(ctx, id, a)
 	_, live := c.kind.(Live)
 	return err == nil && !rest.Empty() && (!live || rest.Context["reason"] != nil)
@@ -151,6 +160,7 @@ func (c *Collection[A]) verify(ctx context.Context, a A) error {
 	if v, ok := c.kind.(Verifier[A]); ok {
 		return v.Verify(ctx, a)
 	}
+
 	return nil
 }
 
@@ -160,9 +170,11 @@ func (c *Collection[A]) Preview(ctx context.Context, id string, want json.RawMes
 	if err != nil {
 		return err
 	}
+
 	if err := c.verify(ctx, a); !errors.Is(err, fs.ErrNotExist) { // an earlier step may install the tool
 		return err
 	}
+
 	return nil
 }
 
@@ -172,16 +184,20 @@ func (c *Collection[A]) Apply(ctx context.Context, id string, want json.RawMessa
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	d, apply, err := c.kind.Plan(ctx, id, a)
 	if err != nil || d.Empty() {
 		return resource.Diff{}, err
 	}
+
 	if err := c.verify(ctx, a); err != nil {
 		return resource.Diff{}, err
 	}
+
 	if err := apply(); err != nil {
 		return resource.Diff{}, err
 	}
+
 	return d, nil
 }
 
@@ -197,6 +213,7 @@ func (c *Collection[A]) current(ctx context.Context, id string) (string, error) 
 	if live, ok := c.kind.(Live); ok {
 		return live.Current(ctx, id)
 	}
+
 	return "", nil
 }
 
@@ -208,31 +225,38 @@ func (c *Collection[A]) Record(
 	if err != nil {
 		return o, err
 	}
+
 	parts, err := c.kind.Parts(ctx, id, a)
 	if err != nil {
 		return o, err
 	}
+
 	r := record[A]{Want: a, Parts: map[int]savedPart{}}
 	for i, p := range parts {
 		f, err := c.editor.Get(p)
 		if err != nil {
 			return o, err
 		}
+
 		if r.Parts[i], err = p.save(f); err != nil {
 			return o, err
 		}
+
 		o.Exists = o.Exists || p.existed(r.Parts[i])
 		if i == 0 {
 			o.Dir = path.Dir(p.Path)
 		}
 	}
+
 	if r.Live, err = c.current(ctx, id); err != nil {
 		return o, err
 	}
+
 	data, err := json.Marshal(r)
 	if err == nil {
 		o.Copy, err = copies.Keep(bytes.NewReader(data))
 	}
+
 	return o, err
 }
 
@@ -241,10 +265,12 @@ func (c *Collection[A]) load(release resource.Release) (r record[A], err error) 
 	if err := c.available(); err != nil || release.Copy == "" {
 		return r, err
 	}
+
 	data, err := release.Copies.Copy(release.Copy)
 	if err != nil {
 		return r, fmt.Errorf("read the original: %w", err)
 	}
+
 	err = json.Unmarshal(data, &r)
 	return r, err
 }
@@ -255,18 +281,22 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	if err != nil || (release.Copy == "" && c.options.Permanent) {
 		return resource.Unchanged(), err
 	}
+
 	parts, err := c.kind.Parts(ctx, id, r.Want)
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	purge := release.Purge && !c.options.Permanent
 	if purge {
 		r.Live = ""
 	}
+
 	now, err := c.current(ctx, id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
+
 	var deleted []string
 	differs := now != r.Live
 	revoked := false
@@ -276,6 +306,7 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		if err != nil {
 			return resource.Plan{}, err
 		}
+
 		restorations[i] = one
 		differs = differs || !one.after.equal(one.before)
 		revoked = revoked || one.revoked
@@ -283,12 +314,15 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 			deleted = append(deleted, p.Path)
 		}
 	}
+
 	do := func(ctx context.Context) error {
 		if live, ok := c.kind.(Live); ok {
 			return live.Revert(ctx, id, r.Live, func() error { return c.editor.restore(ctx, restorations) })
 		}
+
 		return c.editor.restore(ctx, restorations)
 	}
+
 	switch existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent); {
 	case revoked && differs:
 		return resource.Plan{Effect: resource.Restored, Detail: "except for what it has revoked", Files: deleted, Do: do}, nil
@@ -301,6 +335,7 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 	case existed:
 		return resource.Unchanged(), nil
 	}
+
 	return resource.Plan{Effect: resource.Missing}, nil
 }
 
@@ -322,6 +357,7 @@ func (c *Collection[A]) planPart(
 	if one.before, err = c.editor.Get(p); err != nil {
 		return one, err
 	}
+
 	switch {
 	case release.Undo: // the change that is undone may have deleted the file or the heading
 		one.missing, err = p.save(one.before)
@@ -333,14 +369,17 @@ func (c *Collection[A]) planPart(
 		saved, err = p.withoutRevoked(one.before, saved)
 		one.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists
 	}
+
 	if !release.Undo && err == nil {
 		var note created
 		note, err = c.editor.getCreated(p)
 		saved = note.inherit(p, saved)
 	}
+
 	if err != nil {
 		return one, err
 	}
+
 	one.saved = saved
 	p.Disposable = p.Disposable || (release.Undo && !one.before.Exists)
 	one.recreates = p.Disposable
@@ -353,6 +392,7 @@ func isAbsent(applied json.RawMessage, recorded any) bool {
 	if applied == nil {
 		applied, _ = json.Marshal(recorded) // it was decoded
 	}
+
 	var want struct{ Ensure string }
 	return json.Unmarshal(applied, &want) == nil && want.Ensure == resource.Absent
 }
@@ -366,9 +406,11 @@ func (e *Editor) restore(ctx context.Context, all []restoration) error {
 		if err := e.update(ctx, p, func(f File) (File, error) { return p.restore(f, one.saved) }); err != nil {
 			return err
 		}
+
 		if err := e.noteCreated(ctx, one.Part, one.missing); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

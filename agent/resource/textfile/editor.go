@@ -90,6 +90,7 @@ func NewEditor(m *sys.Machine, state string) (*Editor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the state directory: %w", err)
 	}
+
 	host, err := sys.New(sys.Options{})
 	return &Editor{Machine: m, host: host, notes: notes, lock: make(chan struct{}, 1)}, err
 }
@@ -106,21 +107,26 @@ func (e *Editor) locate(p Part) (at location, info *sys.Info, err error) {
 	if p.Private {
 		at = location{e.host, path.Join(e.notes, p.Path)}
 	}
+
 	if err := sys.CheckPath(at.name); err != nil {
 		return at, nil, err
 	}
+
 	found, err := at.m.Lstat(at.name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return at, nil, nil
 	}
+
 	if err != nil || found.Type != fs.ModeSymlink || p.Select == nil {
 		return at, &found, err
 	}
+
 	f, real, err := at.m.OpenContent(at.name)
 	if err != nil {
 		return at, nil, fmt.Errorf("follow the link: %w", err)
 	}
 	defer f.Close()
+
 	at.name = path.Join("/", strings.TrimPrefix(real, at.m.HostPath("/")))
 	found, err = at.m.Lstat(at.name)
 	return at, &found, err
@@ -137,22 +143,27 @@ func (e *Editor) read(p Part) (File, location, error) {
 	case info.Type != 0:
 		return File{}, at, fmt.Errorf("%s %w", p.Path, sys.ErrNotRegular)
 	}
+
 	f, err := at.m.Open(at.name)
 	if err != nil {
 		return File{}, at, err
 	}
 	defer f.Close()
+
 	opened, err := sys.Stat(f) // the owner must be that of the content, even if the file was replaced meanwhile
 	if err != nil {
 		return File{}, at, err
 	}
+
 	var data []byte
 	if opened.Size <= maxSize {
 		data, err = io.ReadAll(io.LimitReader(f, maxSize+1))
 	}
+
 	if max(opened.Size, int64(len(data))) > maxSize {
 		err = fmt.Errorf("%s is larger than %d MiB, and is not edited", p.Path, maxSize>>20)
 	}
+
 	return File{
 		Exists: true,
 		Data:   data,
@@ -180,14 +191,17 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 	case <-ctx.Done():
 		return fmt.Errorf("wait for another edit: %w", context.Cause(ctx))
 	}
+
 	for range 3 {
 		if err := e.waitUntilClosed(ctx, p); err != nil {
 			return err
 		}
+
 		old, at, err := e.read(p)
 		if err != nil {
 			return err
 		}
+
 		f, err := change(old)
 		switch {
 		case err != nil || f.equal(old):
@@ -197,18 +211,22 @@ func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, er
 		case p.Validate == nil:
 			return at.write(f, !old.Exists)
 		}
+
 		if err := e.WithCandidate(ctx, at.name, f.Data, p.Validate); err != nil {
 			return fmt.Errorf("%s was not changed: %w", p.Path, err)
 		}
+
 		if err := e.waitUntilClosed(ctx, p); err != nil {
 			return err
 		}
+
 		if now, err := e.Get(p); err != nil {
 			return err
 		} else if now.equal(old) {
 			return at.write(f, !old.Exists)
 		}
 	}
+
 	return fmt.Errorf("another program keeps changing %s", p.Path)
 }
 
@@ -218,13 +236,16 @@ func (at location) write(f File, isNew bool) error {
 			return err
 		}
 	}
+
 	if at.m.Unprivileged() {
 		f.Attr.UID = -1
 		f.Attr.GID = -1
 	}
+
 	if f.Link != "" {
 		return at.m.Symlink(f.Link, at.name, f.Attr)
 	}
+
 	return at.m.WriteFile(at.name, f.Data, f.Attr)
 }
 
@@ -246,9 +267,11 @@ func (e *Editor) WithCandidate(
 	} else if err != nil {
 		return err
 	}
+
 	if err := at.write(Regular(string(content), 0o600), at.m == e.host); err != nil {
 		return err
 	}
+
 	return cmp.Or(use(ctx, at.m.HostPath(at.name)), at.m.Remove(at.name))
 }
 
@@ -258,6 +281,7 @@ func (e *Editor) RunValidator(ctx context.Context, command []string, candidate s
 	for _, argument := range command[1:] {
 		argv = append(argv, strings.ReplaceAll(argument, "%s", candidate))
 	}
+
 	_, err := e.Run(ctx, sys.Command{Argv: argv, Verify: true})
 	return err
 }
@@ -266,11 +290,13 @@ func (e *Editor) RunValidator(ctx context.Context, command []string, candidate s
 func (e *Editor) Validate(ctx context.Context, command []string, name string, content []byte) error {
 	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
+
 		// The step would report only the status.
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" {
 			exit.Stderr = "no output"
 			return fmt.Errorf("%s %w", command[0], exit)
 		}
+
 		return err
 	})
 }
@@ -282,5 +308,6 @@ func (e *Editor) Run(ctx context.Context, c sys.Command) (string, error) {
 	if err == nil && r.ExitCode != 0 {
 		err = fmt.Errorf("%s %w", c.Argv[0], &resource.ExitError{Code: r.ExitCode, Stderr: cmp.Or(r.Stderr, r.Stdout)})
 	}
+
 	return r.Stdout, err
 }

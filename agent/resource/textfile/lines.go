@@ -31,13 +31,16 @@ func parse(name string, data []byte) (*document, error) {
 	case strings.HasPrefix(text, byteOrderMark):
 		d.mark = byteOrderMark
 	}
+
 	if 2*strings.Count(text, "\r\n") > strings.Count(text, "\n") {
 		d.newline = "\r\n"
 	}
+
 	for raw := range strings.Lines(text[len(d.mark):]) {
 		line := strings.TrimSuffix(strings.TrimSuffix(raw, "\r\n"), "\n")
 		d.insert(len(d.lines), line, raw[len(line):])
 	}
+
 	return d, nil
 }
 
@@ -48,8 +51,10 @@ func (d *document) bytes() []byte {
 		if end == "" && i < len(d.lines)-1 {
 			end = d.newline
 		}
+
 		data = append(append(data, line...), end...)
 	}
+
 	return data
 }
 
@@ -66,6 +71,7 @@ func (d *document) without(indexes []int) *document {
 			rest.insert(len(rest.lines), line, d.ends[i])
 		}
 	}
+
 	return rest
 }
 
@@ -73,6 +79,7 @@ func (d *document) pick(indexes []int) (lines []string) {
 	for _, i := range indexes {
 		lines = append(lines, d.lines[i])
 	}
+
 	return lines
 }
 
@@ -88,6 +95,7 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 			deleted = append(deleted, i)
 		}
 	}
+
 	added := lines[min(len(indexes), len(lines)):]
 	if (len(indexes) == 0 || p.Moves) && len(added) > 0 && p.Place != nil {
 		var heading string
@@ -96,14 +104,17 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 			added = append([]string{heading}, added...)
 		}
 	}
+
 	for n, line := range added {
 		d.insert(at+n, line, d.newline)
 	}
+
 	for n, i := range deleted {
 		if i >= at {
 			deleted[n] += len(added)
 		}
 	}
+
 	*d = *d.without(deleted)
 }
 
@@ -115,6 +126,7 @@ func Where(selected func(line string) bool) func([]string) []int {
 				indexes = append(indexes, i)
 			}
 		}
+
 		return indexes
 	}
 }
@@ -130,10 +142,12 @@ func (e *Editor) Lines(p Part) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	d, err := parse(p.Path, f.Data)
 	if err != nil {
 		return nil, err
 	}
+
 	return d.pick(p.Select(d.lines)), nil
 }
 
@@ -146,6 +160,7 @@ func (e *Editor) Edit(ctx context.Context, p Part, rewrite func(old []string) []
 		if err != nil {
 			return f, err
 		}
+
 		indexes := p.Select(d.lines)
 		d.replace(p, indexes, rewrite(d.pick(indexes)))
 		return p.withContent(f, d.bytes()), nil
@@ -161,6 +176,7 @@ func (p Part) withContent(f File, content []byte) File {
 	if len(content) == 0 && (p.Disposable || !f.Exists) {
 		return File{}
 	}
+
 	if !f.Exists {
 		f = Regular("", cmp.Or(p.Perm, 0o644))
 		if p.Owner != nil {
@@ -168,6 +184,7 @@ func (p Part) withContent(f File, content []byte) File {
 			f.Attr.GID = p.Owner.GID
 		}
 	}
+
 	f.Data = content
 	return f
 }
@@ -179,5 +196,6 @@ func Clip(text string) string {
 	if len(text) > limit {
 		text = text[:limit] + "…\x00"
 	}
+
 	return strings.ToValidUTF8(text, "\uFFFD")
 }

@@ -27,11 +27,13 @@ func (p Part) save(f File) (savedPart, error) {
 	if p.Select == nil {
 		return savedPart{File: f}, nil
 	}
+
 	s := savedPart{File: File{Exists: f.Exists}}
 	d, err := parse(p.Path, f.Data)
 	if err != nil {
 		return s, err
 	}
+
 	indexes := p.Select(d.lines)
 	others := d.without(indexes).lines
 	for n, i := range indexes {
@@ -39,14 +41,18 @@ func (p Part) save(f File) (savedPart, error) {
 		if line.Index > 0 {
 			line.After = checksum(others[line.Index-1])
 		}
+
 		s.Lines = append(s.Lines, line)
 	}
+
 	if p.Place != nil {
 		_, s.Heading = p.Place(d.lines)
 	}
+
 	if last := len(d.lines) - 1; last >= 0 && d.ends[last] == "" {
 		s.Unterminated = checksum(d.lines[last])
 	}
+
 	return s, nil
 }
 
@@ -60,19 +66,23 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 	if p.Select == nil {
 		return s.File, nil
 	}
+
 	d, err := parse(p.Path, f.Data)
 	if err != nil || (!f.Exists && !p.Disposable) {
 		return f, err
 	}
+
 	var original []string
 	for _, line := range s.Lines {
 		original = append(original, string(line.Text))
 	}
+
 	indexes := p.Select(d.lines)
 	moved := p.Moves && len(indexes) == len(original)
 	if isRepetition(d.pick(indexes), original) && !moved {
 		return f, nil
 	}
+
 	indexes = p.withRemainders(d, indexes, original)
 	if placed := d.without(indexes); (len(indexes) != len(original) || moved) && placed.putBack(s.Lines) &&
 		len(p.Select(placed.lines)) == len(original) {
@@ -80,13 +90,16 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 	} else {
 		d.replace(p, indexes, original)
 	}
+
 	if i := slices.Index(d.lines, s.Heading); s.Heading != "" && i >= 0 &&
 		(i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[")) {
 		d = d.without([]int{i})
 	}
+
 	if last := len(d.lines) - 1; last >= 0 && checksum(d.lines[last]) == s.Unterminated {
 		d.ends[last] = ""
 	}
+
 	p.Disposable = p.Disposable || !s.File.Exists
 	return p.withContent(f, d.bytes()), nil
 }
@@ -102,19 +115,23 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 	if p.Remainder == nil {
 		return indexes
 	}
+
 	indexes = slices.DeleteFunc(indexes, func(i int) bool {
 		rest := p.Remainder(d.lines[i])
 		if rest == "" || slices.Contains(original, d.lines[i]) {
 			return false
 		}
+
 		d.lines[i] = rest
 		return true
 	})
+
 	for _, line := range original {
 		if rest := p.Remainder(line); rest != "" && slices.Contains(d.lines, rest) {
 			indexes = append(indexes, slices.Index(d.lines, rest))
 		}
 	}
+
 	slices.Sort(indexes)
 	return slices.Compact(indexes)
 }
@@ -130,12 +147,14 @@ func (d *document) putBack(lines []savedLine) bool {
 		if at < 0 {
 			return false
 		}
+
 		copy(d.lines[at+n+1:], d.lines[at:limit])
 		copy(d.ends[at+n+1:], d.ends[at:limit])
 		d.lines[at+n] = string(line.Text)
 		d.ends[at+n] = line.End
 		limit = at
 	}
+
 	return true
 }
 
@@ -144,6 +163,7 @@ func (s savedLine) position(lines []string) int {
 	if s.Index == 0 {
 		return 0
 	}
+
 	for distance := range max(len(lines), s.Index) {
 		for _, at := range []int{s.Index + distance, s.Index - distance} {
 			if at > 0 && at <= len(lines) && checksum(lines[at-1]) == s.After {
@@ -151,5 +171,6 @@ func (s savedLine) position(lines []string) int {
 			}
 		}
 	}
+
 	return -1
 }

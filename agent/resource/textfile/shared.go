@@ -26,14 +26,17 @@ func (e *Editor) checkClosed(p Part) (open bool, _ error) {
 	if !p.shared() {
 		return false, nil
 	}
+
 	at, info, err := e.locate(p)
 	if err != nil || info == nil || info.Type != 0 {
 		return false, err
 	}
+
 	open, err = at.m.IsOpenForWriting(at.name)
 	if open {
 		err = fmt.Errorf("another program has %s open for writing", p.Path)
 	}
+
 	return open, err
 }
 
@@ -49,6 +52,7 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 		default:
 			return fmt.Errorf("%w: retry when it has closed the file", err)
 		}
+
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait until %s is closed: %w", p.Path, context.Cause(ctx))
@@ -66,20 +70,24 @@ func (c *Collection[A]) CheckCorrection(
 	if err != nil {
 		return err
 	}
+
 	parts, err := c.kind.Parts(ctx, id, r.Want)
 	if err != nil {
 		return nil // the correction reports it
 	}
+
 	for i, p := range parts {
 		if open, err := c.editor.checkClosed(p); open {
 			return err
 		}
+
 		if _, info, err := c.editor.locate(p); err == nil && info == nil && p.shared() &&
 			r.Parts[i].File.Exists && !p.Disposable && !p.Complete {
 			return fmt.Errorf("%s is missing, and the agent has not created it: "+
 				"restore the file, or reapply to create it with only the described lines", p.Path)
 		}
 	}
+
 	return nil
 }
 
@@ -91,6 +99,7 @@ func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
 			names = append(names, c.editor.Machine.RealPath(p.Path))
 		}
 	}
+
 	return names
 }
 
@@ -100,21 +109,26 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	if p.Select == nil && !f.Exists {
 		return savedPart{}, nil
 	}
+
 	if !p.shared() {
 		return s, nil
 	}
+
 	d, err := parse(p.Path, f.Data)
 	if err != nil {
 		return s, err
 	}
+
 	identity := p.Identity
 	if identity == nil {
 		identity = func(line string) string { return line }
 	}
+
 	forms := map[string][]string{}
 	for _, line := range d.pick(p.Select(d.lines)) {
 		forms[identity(line)] = append(forms[identity(line)], line)
 	}
+
 	var kept []savedLine
 	for _, line := range s.Lines {
 		if key := identity(string(line.Text)); len(forms[key]) > 0 {
@@ -123,6 +137,7 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 			kept = append(kept, line)
 		}
 	}
+
 	s.Lines = kept
 	return s, nil
 }
@@ -142,10 +157,12 @@ func (e *Editor) getCreated(p Part) (c created, err error) {
 	if !p.shared() || p.Disposable {
 		return c, nil
 	}
+
 	f, err := e.Get(createdNote(p))
 	if err == nil && f.Exists {
 		_ = json.Unmarshal(f.Data, &c) // without the note, an empty file stays
 	}
+
 	return c, err
 }
 
@@ -157,6 +174,7 @@ func (c created) inherit(p Part, s savedPart) savedPart {
 			s.Heading = heading
 		}
 	}
+
 	return s
 }
 
@@ -165,18 +183,22 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 	if !p.shared() || p.Disposable {
 		return nil
 	}
+
 	c, err := e.getCreated(p)
 	c.File = c.File || !missing.File.Exists
 	if missing.Heading != "" && !slices.Contains(c.Headings, missing.Heading) {
 		c.Headings = append(c.Headings, missing.Heading)
 	}
+
 	if err != nil || (!c.File && len(c.Headings) == 0) {
 		return err
 	}
+
 	lines, err := e.Lines(AllLines(p.Path))
 	if err != nil {
 		return err
 	}
+
 	c.File = c.File && len(lines) > 0
 	c.Headings = slices.DeleteFunc(c.Headings, func(heading string) bool { return !slices.Contains(lines, heading) })
 	var note File
@@ -184,5 +206,6 @@ func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) err
 		data, _ := json.Marshal(c) // strings can be encoded
 		note = Regular(string(data), 0o600)
 	}
+
 	return e.Put(ctx, createdNote(p), note)
 }

@@ -14,10 +14,12 @@ func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id
 	if err := c.available(); err != nil {
 		return err
 	}
+
 	live, ok := c.kind.(resource.Watcher)
 	if !ok {
 		return c.watchFiles(ctx, ids, changed)
 	}
+
 	ctx, stop := context.WithCancel(ctx)
 	result := make(chan error)
 	go func() { result <- live.Watch(ctx, ids, changed) }()
@@ -37,17 +39,20 @@ func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed fu
 				byPath[name] = append(byPath[name], id)
 			}
 		}
+
 		round, restart := context.WithCancel(ctx)
 		follow := func(ids []string, report bool) {
 			for _, id := range ids {
 				if report {
 					changed(id)
 				}
+
 				if slices.ContainsFunc(c.paths(ctx, id), func(name string) bool { return !slices.Contains(byPath[name], id) }) {
 					restart()
 				}
 			}
 		}
+
 		begun := func() { follow(ids, restarted) } // what changed until now has caused no event
 		err := c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), begun, func(name string) {
 			follow(byPath[name], true)
@@ -65,6 +70,7 @@ func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
 	if c.options.Triggers != nil {
 		names = c.options.Triggers(id)
 	}
+
 	parts, _ := c.kind.Parts(ctx, id, c.newAttributes())
 	for _, p := range parts {
 		if !p.Private {
@@ -72,5 +78,6 @@ func (c *Collection[A]) paths(ctx context.Context, id string) (names []string) {
 			names = append(names, p.Path, at.name)
 		}
 	}
+
 	return slices.Compact(names)
 }

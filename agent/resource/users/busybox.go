@@ -35,6 +35,7 @@ func (c *Collection) tools() (tools, error) {
 	if only {
 		return busyBox{c}, err
 	}
+
 	return shadow{c}, err
 }
 
@@ -48,28 +49,36 @@ func (b busyBox) add(ctx context.Context, id string, p plan) error {
 	if err != nil {
 		return err
 	}
+
 	if !create {
 		argv = append(argv, "-H")
 	}
+
 	if p.System {
 		argv = append(argv, "-S")
 	}
+
 	if p.Shell != "" {
 		argv = append(argv, "-s", p.Shell)
 	}
+
 	if p.UID != nil {
 		argv = append(argv, "-u", strconv.Itoa(*p.UID))
 	}
+
 	group, err := b.primaryGroup(ctx, id, p)
 	if err != nil {
 		return err
 	}
+
 	if group != "" {
 		argv = append(argv, "-G", group)
 	}
+
 	if err := b.tool(ctx, nil, append(argv, id)...); err != nil {
 		return err
 	}
+
 	return b.setGroups(ctx, id, p.groups)
 }
 
@@ -78,12 +87,15 @@ func (b busyBox) prepareHome(p plan, home string) (bool, error) {
 	if !p.managesHome() {
 		return false, nil
 	}
+
 	if _, err := b.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		return false, err
 	}
+
 	if err := b.checkHome(home); err != nil {
 		return false, err
 	}
+
 	return true, b.sys.MkdirAll(path.Dir(home))
 }
 
@@ -94,13 +106,16 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 	if err != nil {
 		return "", err
 	}
+
 	numberTaken := false
 	for _, g := range all {
 		if g.GID == p.gid || (p.gid < 0 && g.Name == id) {
 			return g.Name, nil
 		}
+
 		numberTaken = numberTaken || (p.UID != nil && g.GID == *p.UID)
 	}
+
 	switch {
 	case p.gid >= 0:
 		return p.Group, nil
@@ -109,6 +124,7 @@ func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, e
 	case numberTaken:
 		return id, b.tool(ctx, nil, "addgroup", id)
 	}
+
 	return "", nil
 }
 
@@ -120,11 +136,13 @@ func (b busyBox) setGroups(ctx context.Context, id string, groups []string) erro
 			err = b.tool(ctx, nil, "delgroup", id, g)
 		}
 	}
+
 	for _, g := range groups {
 		if err == nil && !slices.Contains(o.groups, g) {
 			err = b.tool(ctx, nil, "addgroup", id, g)
 		}
 	}
+
 	return err
 }
 
@@ -133,17 +151,21 @@ func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d re
 		_, ok := d.Expected[key]
 		return ok
 	}
+
 	if slices.ContainsFunc([]string{"uid", "group", "dir", "shell", "gecos"}, differs) {
 		return accounts.NeedsShadow("change the uid, primary group, home, shell or gecos of an existing user")
 	}
+
 	if differs("groups") {
 		if err := b.setGroups(ctx, id, p.groups); err != nil {
 			return err
 		}
 	}
+
 	if differs("passwordHash") {
 		return b.setHash(ctx, id, p.PasswordHash)
 	}
+
 	return nil
 }
 
@@ -154,6 +176,7 @@ func (b busyBox) delete(ctx context.Context, u sys.User) error {
 	if err := cmp.Or(err, usersErr); err != nil {
 		return err
 	}
+
 	if i := slices.IndexFunc(groups, func(g sys.Group) bool { return g.Name == u.Name }); i >= 0 {
 		g := groups[i]
 		uses := func(other sys.User) bool {
@@ -163,6 +186,7 @@ func (b busyBox) delete(ctx context.Context, u sys.User) error {
 			return accounts.NeedsShadow("delete a user and keep the group " + g.Name + ", which is not only this user's")
 		}
 	}
+
 	return b.tool(ctx, nil, "deluser", u.Name)
 }
 
@@ -174,5 +198,6 @@ func (b busyBox) ensureGroup(ctx context.Context, name string, gid int) error {
 	if _, found, err := b.sys.LookupGroup(ctx, name); found || err != nil {
 		return err
 	}
+
 	return b.tool(ctx, nil, "addgroup", "-g", strconv.Itoa(gid), name)
 }

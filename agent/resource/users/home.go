@@ -17,6 +17,7 @@ func (p plan) managesHome() bool {
 	if p.CreateHome != nil {
 		return *p.CreateHome
 	}
+
 	return !p.System
 }
 
@@ -26,6 +27,7 @@ func (c *Collection) checkHome(home string) error {
 		return fmt.Errorf("the home %s is not created or moved: %w; set createHome to false and declare the directory",
 			home, err)
 	}
+
 	return nil
 }
 
@@ -36,31 +38,40 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 		if err != nil {
 			return err
 		}
+
 		return c.tool(ctx, nil, append(usermod, "--", id)...)
 	}
+
 	if err := c.checkHome(home); err != nil {
 		return err
 	}
+
 	move, err := c.ownsHome(old, home)
 	if err == nil && move {
 		err = c.checkHome(old.Home)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if err := c.sys.MkdirAll(path.Dir(home)); err != nil {
 		return err
 	}
+
 	if !move {
 		if err := c.tool(ctx, nil, append(usermod, "--", id)...); err != nil {
 			return err
 		}
+
 		return c.tool(ctx, nil, "mkhomedir_helper", id)
 	}
+
 	if err := c.tool(ctx, nil, append(usermod, "--move-home", "--", id)...); err != nil {
 		// usermod changes the account before it moves the directory. With the old home the next attempt moves it.
 		return errors.Join(err, c.tool(ctx, nil, "usermod", "--home", old.Home, "--", id))
 	}
+
 	return nil
 }
 
@@ -70,13 +81,16 @@ func (c *Collection) ownsHome(u sys.User, to string) (bool, error) {
 	if u.UID == 0 || sys.CheckPath(u.Home) != nil || strings.HasPrefix(to, u.Home+"/") {
 		return false, nil
 	}
+
 	info, err := c.sys.Lstat(u.Home)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
+
 	if err != nil || !info.Type.IsDir() || int(info.UID) != u.UID {
 		return false, err
 	}
+
 	all, err := c.sys.Users()
 	shared := slices.ContainsFunc(all, func(o sys.User) bool {
 		return o.Name != u.Name && strings.HasPrefix(o.Home+"/", u.Home+"/")

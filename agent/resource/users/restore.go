@@ -34,18 +34,22 @@ func (c *Collection) Record(
 	if c.sys.Confined() {
 		err = resource.ErrUnavailable
 	}
+
 	if err != nil {
 		return resource.Original{}, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	a, exists, err := c.account(ctx, id)
 	if err != nil {
 		return resource.Original{}, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	o, err := resource.Found(a)
 	o.Exists = exists
 	if !exists && (plan{Want: w}).managesHome() {
 		o.Dir = cmp.Or(w.Home, "/home/"+id)
 	}
+
 	return o, err
 }
 
@@ -59,6 +63,7 @@ func (c *Collection) account(ctx context.Context, id string) (a account, exists 
 		_, err := c.sys.Lstat(a.Home)
 		a.HasHome = err == nil
 	}
+
 	return a, o.exists, errors.Join(err, hashErr, expiryErr, groupErr)
 }
 
@@ -68,11 +73,13 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	if c.sys.Confined() {
 		return resource.Plan{}, resource.ErrUnavailable
 	}
+
 	var old account
 	is, exists, err := c.account(ctx, id)
 	if err = errors.Join(err, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
+
 	switch {
 	case r.PutsBack() && !r.Dropped && (!exists || (is.UID == old.UID && is.Hash == "!" && old.Hash != "!")):
 		// or it was interrupted
@@ -86,12 +93,15 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
 	}
+
 	if !r.Added || r.Package != "" {
 		return c.planAttributes(id, r, old, is)
 	}
+
 	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, is.UID); name != "" && !r.Purge {
 		return resource.InUse("it owns " + name), nil
 	}
+
 	keepGroup := old.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
 	return resource.Plan{
 		Effect: resource.Removed,
@@ -100,10 +110,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 				!keepGroup || !is.HasGroup {
 				return err
 			}
+
 			tools, err := c.tools()
 			if err != nil {
 				return err
 			}
+
 			return tools.ensureGroup(ctx, id, is.GID) // a login group with the user's name was deleted with the user
 		},
 	}, nil
@@ -117,38 +129,47 @@ func (c *Collection) putBack(ctx context.Context, id string, was account) error 
 		return err
 	}
 	defer unlock()
+
 	tools, err := c.tools()
 	all, groupsErr := c.sys.Groups()
 	o, userErr := c.observe(id)
 	if err = errors.Join(err, groupsErr, userErr); err != nil {
 		return err
 	}
+
 	if !slices.ContainsFunc(all, func(g sys.Group) bool { return g.GID == was.GID }) {
 		name := was.Group
 		if !nameForm.MatchString(name) {
 			name = id
 		}
+
 		err = tools.ensureGroup(ctx, name, was.GID)
 	}
+
 	if err == nil && !o.exists {
 		p := plan{
 			gid:  was.GID,
 			Want: Want{UID: &was.UID, Home: was.Home, Shell: was.Shell, Gecos: was.Gecos, CreateHome: new(false)},
 		}
+
 		for _, g := range all {
 			if slices.Contains(was.Groups, g.Name) {
 				p.groups = append(p.groups, g.Name)
 			}
 		}
+
 		p.System = was.UID < firstPersonalID
 		err = tools.add(ctx, id, p)
 	}
+
 	if err == nil && was.Expiry != "" { // before the password, so that an expired account is never open
 		err = tools.setExpiry(ctx, id, was.Expiry)
 	}
+
 	if err != nil || was.Hash == "" {
 		return err
 	}
+
 	return c.setHash(ctx, id, was.Hash)
 }
 
@@ -165,6 +186,7 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 	if r.Dropped {
 		was = withoutRevoked(was, is)
 	}
+
 	differs := map[string]bool{
 		"uid":          was.UID != is.UID,
 		"group":        was.GID != is.GID,
@@ -174,14 +196,17 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 		"gecos":        was.Gecos != is.Gecos,
 		"passwordHash": was.Hash != is.Hash,
 	}
+
 	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.States(attribute) })
 	if err != nil || len(differs) == 0 {
 		return resource.Unchanged(), err
 	}
+
 	var d resource.Diff
 	for attribute := range differs {
 		d.Add(strings.Replace(attribute, "home", "dir", 1), nil, nil)
 	}
+
 	p := plan{
 		gid:    was.GID,
 		groups: was.Groups,
@@ -194,6 +219,7 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 			CreateHome:   &was.HasHome,
 		},
 	}
+
 	return resource.Plan{
 		Effect: resource.Restored,
 		Detail: strings.Join(slices.Sorted(maps.Keys(differs)), ", "),
@@ -203,10 +229,12 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 				return err
 			}
 			defer unlock()
+
 			tools, err := c.tools()
 			if err != nil {
 				return err
 			}
+
 			return tools.modify(ctx, id, p, is.User, d)
 		},
 	}, nil
@@ -219,8 +247,10 @@ func withoutRevoked(was, is account) account {
 	if strings.HasSuffix(is.Shell, "/nologin") || strings.HasSuffix(is.Shell, "/false") {
 		was.Shell = is.Shell
 	}
+
 	if !strings.HasPrefix(was.Hash, "!") && !strings.HasPrefix(was.Hash, "*") {
 		was.Hash = is.Hash
 	}
+
 	return was
 }

@@ -33,16 +33,20 @@ func (c shadow) add(ctx context.Context, id string, p plan) error {
 		if err := c.checkHome(cmp.Or(p.Home, "/home/"+id)); err != nil {
 			return err
 		}
+
 		argv = append(argv, "--create-home")
 	} else {
 		argv = append(argv, "--no-create-home")
 	}
+
 	if p.System {
 		argv = append(argv, "--system")
 	}
+
 	if p.UID != nil {
 		argv = append(argv, "--uid", strconv.Itoa(*p.UID))
 	}
+
 	gid := p.gid
 	if gid < 0 {
 		// useradd fails if a group has the user's name, unless it is given.
@@ -50,15 +54,18 @@ func (c shadow) add(ctx context.Context, id string, p plan) error {
 		if err != nil {
 			return err
 		}
+
 		if i := slices.IndexFunc(groups, func(g sys.Group) bool { return g.Name == id }); i >= 0 {
 			gid = groups[i].GID
 		} else {
 			argv = append(argv, "--user-group")
 		}
 	}
+
 	if gid >= 0 {
 		argv = append(argv, "--gid", strconv.Itoa(gid))
 	}
+
 	argv = append(argv, p.common()...)
 	return c.tool(ctx, nil, append(argv, "--", id)...)
 }
@@ -68,6 +75,7 @@ func (p plan) common() []string {
 	if len(p.groups) > 0 {
 		argv = append(argv, "--groups", strings.Join(p.groups, ","))
 	}
+
 	for _, a := range []struct{ flag, value string }{
 		{"--home-dir", p.Home},
 		{"--shell", p.Shell},
@@ -77,6 +85,7 @@ func (p plan) common() []string {
 			argv = append(argv, a.flag, a.value)
 		}
 	}
+
 	return argv
 }
 
@@ -85,6 +94,7 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 		_, ok := d.Expected[key]
 		return ok
 	}
+
 	argv := []string{"usermod"}
 	for _, a := range []struct{ key, flag, value string }{
 		{"group", "--gid", strconv.Itoa(p.gid)},
@@ -97,9 +107,11 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 			argv = append(argv, a.flag, a.value)
 		}
 	}
+
 	if differs("uid") {
 		argv = append(argv, "--uid", strconv.Itoa(*p.UID))
 	}
+
 	if differs("dir") && p.managesHome() {
 		if err := c.changeHome(ctx, id, p.Home, old, argv); err != nil {
 			return err
@@ -109,9 +121,11 @@ func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d r
 			return err
 		}
 	}
+
 	if differs("passwordHash") {
 		return c.setHash(ctx, id, p.PasswordHash)
 	}
+
 	return nil
 }
 

@@ -76,8 +76,10 @@ func (l *NameList) UnmarshalJSON(b []byte) error {
 				*l = append(*l, name)
 			}
 		}
+
 		return nil
 	}
+
 	return json.Unmarshal(b, (*[]string)(l))
 }
 
@@ -94,32 +96,40 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 	if !nameForm.MatchString(id) {
 		return w, fmt.Errorf("%q cannot be the name of a user; use a letter, then letters, digits and _ . - (32 at most)", id)
 	}
+
 	if err := resource.Decode(raw, &w); err != nil {
 		return w, err
 	}
+
 	var err error
 	if w.Ensure, err = resource.Ensure(w.Ensure, resource.Present, resource.Absent); err != nil {
 		return w, err
 	}
+
 	if w.UID != nil && *w.UID == -1 {
 		w.UID = nil
 	}
+
 	if w.UID != nil && (*w.UID < 0 || *w.UID > maxID) {
 		return w, fmt.Errorf("uid %d is out of range", *w.UID)
 	}
+
 	for attribute, path := range map[string]string{"home": w.Home, "shell": w.Shell} {
 		if path == "" {
 			continue
 		}
+
 		if err := sys.CheckPath(path); err != nil && path != "/" {
 			return w, fmt.Errorf("%s: %w", attribute, err)
 		}
 	}
+
 	for attribute, text := range map[string]string{"home": w.Home, "shell": w.Shell, "gecos": w.Gecos} {
 		if strings.ContainsAny(text, ":\n\x00") {
 			return w, fmt.Errorf("%s must not contain a colon or a line break", attribute)
 		}
 	}
+
 	for _, name := range append([]string{w.Group}, w.Groups...) {
 		if name != "" && !nameForm.MatchString(name) {
 			if _, err := strconv.ParseUint(name, 10, 32); err != nil {
@@ -127,10 +137,12 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 			}
 		}
 	}
+
 	if w.PasswordHash != "" && !hashForm.MatchString(w.PasswordHash) {
 		return w, errors.New(
 			`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; a plain password is not accepted`)
 	}
+
 	return w, nil
 }
 
@@ -145,38 +157,48 @@ func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (
 	if c.sys.Confined() {
 		return plan{}, resource.ErrUnavailable
 	}
+
 	w, err := parse(id, raw)
 	if err != nil {
 		return plan{}, err
 	}
+
 	p := plan{Want: w, gid: -1}
 	if w.Ensure == resource.Absent {
 		return p, nil
 	}
+
 	group := func(name string) (sys.Group, error) {
 		g, ok, err := c.sys.LookupGroup(ctx, name)
 		if err == nil && !ok {
 			err = fmt.Errorf("group %q does not exist on this machine; create it first or change the group", name)
 		}
+
 		return g, err
 	}
+
 	if w.Group != "" {
 		g, err := group(w.Group)
 		if err != nil {
 			return p, err
 		}
+
 		p.gid = g.GID
 	}
+
 	for _, name := range w.Groups {
 		if name == "" {
 			continue
 		}
+
 		g, err := group(name)
 		if err != nil {
 			return p, err
 		}
+
 		p.groups = append(p.groups, g.Name)
 	}
+
 	slices.Sort(p.groups)
 	p.groups = slices.Compact(p.groups)
 	return p, nil
@@ -188,13 +210,16 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	if _, err := c.plan(ctx, id, nil); err != nil {
 		return nil, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	o, err := c.observe(id)
 	if err != nil {
 		return nil, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	if !o.exists {
 		return resource.State{"present": false, "name": id}, nil
 	}
+
 	return resource.State{
 		"present": true,
 		"name":    id,
@@ -220,23 +245,28 @@ func (c *Collection) observe(id string) (observed, error) {
 	if err != nil {
 		return observed{}, err
 	}
+
 	i := slices.IndexFunc(users, func(u sys.User) bool { return u.Name == id })
 	if i < 0 {
 		return observed{}, nil
 	}
+
 	all, err := c.sys.Groups()
 	if err != nil {
 		return observed{}, err
 	}
+
 	o := observed{exists: true, user: users[i], group: strconv.Itoa(users[i].GID), groups: []string{}}
 	for _, g := range all {
 		if g.GID == o.user.GID {
 			o.group = g.Name
 		}
+
 		if slices.Contains(g.Members, id) {
 			o.groups = append(o.groups, g.Name)
 		}
 	}
+
 	slices.Sort(o.groups)
 	return o, nil
 }
@@ -247,10 +277,12 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	d, o, err := c.compare(id, p)
 	if err != nil {
 		return d, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	if o.exists && !d.Empty() { // the contract shows these even if they are not stated
 		d.Context = resource.State{
 			"dir":    o.user.Home,
@@ -259,6 +291,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 			"groups": append([]string{}, o.groups...),
 		}
 	}
+
 	return d, nil
 }
 
@@ -268,18 +301,23 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 	if err != nil {
 		return d, o, err
 	}
+
 	if absent := p.Ensure == resource.Absent; absent || !o.exists {
 		if absent == o.exists {
 			d.Add("present", !absent, o.exists)
 		}
+
 		return d, o, nil
 	}
+
 	if p.UID != nil && *p.UID != o.user.UID {
 		d.Add("uid", *p.UID, o.user.UID)
 	}
+
 	if p.gid >= 0 && p.gid != o.user.GID {
 		d.Add("group", p.Group, o.group)
 	}
+
 	// A member entry in the primary group has no effect.
 	others := slices.DeleteFunc(slices.Clone(o.groups), func(g string) bool {
 		return g == o.group && !slices.Contains(p.groups, g)
@@ -287,21 +325,25 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 	if len(p.groups) > 0 && !slices.Equal(p.groups, others) {
 		d.Add("groups", p.groups, o.groups)
 	}
+
 	for _, a := range []struct{ name, want, have string }{
 		{"dir", p.Home, o.user.Home}, {"shell", p.Shell, o.user.Shell}, {"gecos", p.Gecos, o.user.Gecos}} {
 		if a.want != "" && a.want != a.have {
 			d.Add(a.name, a.want, a.have)
 		}
 	}
+
 	if p.PasswordHash != "" {
 		hash, err := c.sys.PasswordHash(id)
 		if err != nil {
 			return d, o, err
 		}
+
 		if hash != p.PasswordHash {
 			d.Add("passwordHash", "***", "***")
 		}
 	}
+
 	return d, o, nil
 }
 
@@ -311,6 +353,7 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	if err != nil {
 		return resource.Diff{}, fmt.Errorf("user %s: %w", id, err)
 	}
+
 	return d, nil
 }
 
@@ -319,19 +362,23 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, 
 	if err != nil {
 		return resource.Diff{}, err
 	}
+
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 	defer unlock()
+
 	d, o, err := c.compare(id, p)
 	if err != nil || d.Empty() {
 		return d, err
 	}
+
 	tools, err := c.tools()
 	if err != nil {
 		return d, err
 	}
+
 	switch {
 	case p.Ensure == resource.Absent:
 		if err = tools.delete(ctx, o.user); err != nil && orLock {
@@ -344,6 +391,7 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, 
 	default:
 		err = tools.modify(ctx, id, p, o.user, d)
 	}
+
 	return d, err
 }
 
@@ -357,9 +405,11 @@ func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failur
 	if err == nil && day != expired {
 		err = t.setExpiry(ctx, id, expired)
 	}
+
 	if err != nil {
 		return fmt.Errorf("%w; the account could not be locked either: %w", failure, err)
 	}
+
 	return fmt.Errorf("%w; the account is locked, but its processes still run: "+
 		"end them and retry, or unlock it with usermod --expiredate '' %s", failure, id)
 }
@@ -372,6 +422,7 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	if c.sys.Confined() {
 		return fmt.Errorf("users: %w", resource.ErrUnavailable)
 	}
+
 	return c.sys.Watch(ctx, accountFiles(), func(string) {
 		for _, id := range ids {
 			changed(id)
@@ -384,10 +435,12 @@ func (c *Collection) List(context.Context) ([]string, error) {
 	if c.sys.Confined() {
 		return nil, fmt.Errorf("users: %w", resource.ErrUnavailable)
 	}
+
 	all, err := c.sys.Users()
 	names := make([]string, 0, len(all))
 	for _, u := range all {
 		names = append(names, u.Name)
 	}
+
 	return names, err
 }

@@ -41,6 +41,7 @@ func (m machine) LookupGroup(_ context.Context, name string) (sys.Group, bool, e
 			return g, true, nil
 		}
 	}
+
 	return sys.Group{}, false, nil
 }
 func (machine) PasswordHash(string) (string, error)  { return "$6$a$b", nil }
@@ -71,9 +72,11 @@ func TestCheckComparesStatedAttributes(t *testing.T) {
 		for key := range d.Expected {
 			got = append(got, key)
 		}
+
 		if err != nil || strings.Join(got, ",") != keys {
 			t.Errorf("Check(%s) = %v, %v, want %q", want, d, err, keys)
 		}
+
 		if text, _ := json.Marshal(d); strings.Contains(string(text), "$6$") {
 			t.Errorf("Check(%s) shows a hash: %s", want, text)
 		}
@@ -100,10 +103,12 @@ func TestInvalidWantsChangeNothing(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("Apply(%s) = %v, want %q", want, err, text)
 		}
+
 		if err != nil && strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("the error shows the password: %v", err)
 		}
 	}
+
 	for _, id := range []string{"", "-x", "a:b", "a b", "x;rm", "ü", strings.Repeat("x", 33)} {
 		if _, err := c.Apply(t.Context(), id, nil); err == nil || !strings.Contains(err.Error(), "name of a user") {
 			t.Errorf("Apply(%q) = %v", id, err)
@@ -117,6 +122,7 @@ func TestUnavailableUnderRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer m.Close()
+
 	c := users.New(m, users.Options{})
 	_, err1 := c.Apply(t.Context(), "x", nil)
 	_, err2 := c.Read(t.Context(), "x")
@@ -137,6 +143,7 @@ func FuzzCheck(f *testing.F) {
 		if err == nil && (id == "" || strings.HasPrefix(id, "-") || strings.ContainsAny(id, ":\n /,")) {
 			t.Errorf("the name %q was let through", id)
 		}
+
 		if len(d.Expected) != len(d.Observed) {
 			t.Errorf("Diff = %v", d)
 		}

@@ -29,20 +29,25 @@ func Apply(
 		if d.Extra() && !how.Prune {
 			continue
 		}
+
 		if how.Between != nil && done > 0 {
 			if err := how.Between(); err != nil {
 				return done, err
 			}
 		}
+
 		if how.Before != nil {
 			how.Before(d)
 		}
+
 		a := applier{c: c, org: org, how: how, d: d}
 		if err = a.apply(ctx); err != nil {
 			return done, fmt.Errorf("%s: %w", d.Title(), err)
 		}
+
 		done++
 	}
+
 	return done, nil
 }
 
@@ -62,12 +67,14 @@ func (a *applier) apply(ctx context.Context) error {
 	if err := a.checkUnchanged(ctx); err != nil {
 		return err
 	}
+
 	switch a.d.Action {
 	case Create:
 		return a.create(ctx, a.d.local)
 	case Update:
 		return a.update(ctx)
 	}
+
 	op := a.d.server.op(a.d.server.Type.Route+".delete", a.org)
 	op.IfMatch = a.tag
 	return a.call(ctx, op, nil)
@@ -81,6 +88,7 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 		(a.d.Action == Delete && (old.Type.Name == "hostgroup" || old.Type.Name == "orchestration")) {
 		return nil // creating fails if the name is taken
 	}
+
 	now := newObject(old.Type, old.owner, old.name)
 	f := &fetcher{c: a.c, org: a.org, how: FetchOptions{Secrets: old.clear}, slots: make(chan struct{}, 1)}
 	err := f.show(ctx, now)
@@ -88,13 +96,16 @@ func (a *applier) checkUnchanged(ctx context.Context) error {
 		return model.Errorf(model.Conflict,
 			"it was deleted on the server after the comparison, so it was not changed: see muster diff, and apply again")
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if len(fields(now, old)) > 0 || len(fields(old, now)) > 0 {
 		return model.Errorf(model.Conflict, "it was changed on the server after the comparison, "+
 			"so it was not changed here: see muster diff, merge the changes, and apply again")
 	}
+
 	a.tag = now.tag
 	return nil
 }
@@ -106,6 +117,7 @@ func (a *applier) call(ctx context.Context, op client.Op, body any) error {
 	if a.writes != nil {
 		return a.record(op, nil)
 	}
+
 	return a.tried(a.c.Call(ctx, op, nil))
 }
 
@@ -114,6 +126,7 @@ func (a *applier) tried(err error) error {
 	if a.trial == nil {
 		return err
 	}
+
 	return a.trial.judge(a.d, err)
 }
 
@@ -122,9 +135,11 @@ func (a *applier) upload(ctx context.Context, o *Object, content string) error {
 	if o.isInline(content) {
 		return nil
 	}
+
 	if err := a.send(ctx, o.contentOp("set", a.org, content), content, o.Contents[content]); err != nil {
 		return fmt.Errorf("%s: %w", content, err)
 	}
+
 	return nil
 }
 
@@ -134,6 +149,7 @@ func (a *applier) send(ctx context.Context, op client.Op, name string, content [
 	if a.writes != nil {
 		return a.record(op, content)
 	}
+
 	return a.tried(a.c.Upload(ctx, op, name, content))
 }
 
@@ -143,18 +159,22 @@ func (a *applier) create(ctx context.Context, o *Object) error {
 	if o.Type.Single {
 		verb = ".set"
 	}
+
 	if err := a.call(ctx, o.op(o.Type.Route+verb, a.org), o.withInlineContents(o.newDoc(a.org))); err != nil ||
 		a.trial != nil {
 		return err
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
 		if !isContent(name) {
 			continue
 		}
+
 		if err := a.upload(ctx, o, name); err != nil {
 			return err
 		}
 	}
+
 	return a.uploadTrees(ctx)
 }
 
@@ -174,12 +194,15 @@ func (o *Object) newDoc(org string) *ordered.Object {
 					known = append(known, s)
 				}
 			}
+
 			v = known
 		case key != o.Type.NameField && !o.sent(key) && !o.embeds(key), v == archive.Mask:
 			continue
 		}
+
 		out.SetValueForKey(key, archive.WithoutMasks(v))
 	}
+
 	return out
 }
 
@@ -191,6 +214,7 @@ func withOrigin(setting, exported *ordered.Object) *ordered.Object {
 			setting.SetValueForKey(key, exported.Get(key))
 		}
 	}
+
 	return setting
 }
 
@@ -201,9 +225,11 @@ func (a *applier) update(ctx context.Context) error {
 	if o.Type.Single && o.name != a.d.server.name { // another platform or distribution, with its settings
 		return a.call(ctx, o.op(o.Type.Route+".set", a.org), o.newDoc(a.org))
 	}
+
 	if o.whole && o.Type.Files {
 		return a.replaceApplication(ctx)
 	}
+
 	var settings []any
 	document := false
 	for _, f := range a.d.Fields {
@@ -216,24 +242,29 @@ func (a *applier) update(ctx context.Context) error {
 			if old := items(a.d.server.Doc, f.list)[f.item]; old != nil && isUnknownSecret(item) {
 				item.SetValueForKey("value", old.Get("value")) // a mask keeps the value, too
 			}
+
 			if !isEmpty(item.Get("hosts")) || !isEmpty(item.Get("sealed")) {
 				item = withOrigin(item, items(o.Doc, f.list)[f.item])
 			}
+
 			settings = append(settings, item)
 		case items(a.d.server.Doc, f.list)[f.item] == nil:
 			err = a.call(ctx, o.op(f.list+".create", a.org), archive.WithoutMasks(item))
 		default: // a mask does not change a secret
 			err = a.call(ctx, o.op(f.list+".update", a.org, param(f.list), f.item), item)
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
+
 	if document {
 		if err := a.document(ctx); err != nil {
 			return err
 		}
 	}
+
 	if len(settings) > 0 {
 		op := o.settingsOp("bulk", a.org)
 		op.Query = map[string][]string{"no_delete": {"true"}}
@@ -241,6 +272,7 @@ func (a *applier) update(ctx context.Context) error {
 			return err
 		}
 	}
+
 	for _, f := range a.d.Fields {
 		var err error
 		switch {
@@ -251,10 +283,12 @@ func (a *applier) update(ctx context.Context) error {
 		case f.extra && a.how.Prune:
 			err = a.call(ctx, o.op(f.list+".delete", a.org, param(f.list), f.item), nil)
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
+
 	return a.uploadTrees(ctx)
 }
 
@@ -268,10 +302,12 @@ func without(item *ordered.Object) *ordered.Object {
 	if item == nil {
 		return nil
 	}
+
 	out := item.Clone()
 	for _, key := range serverFields() {
 		out.RemoveValueForKey(key)
 	}
+
 	return out
 }
 
@@ -284,6 +320,7 @@ func (a *applier) document(ctx context.Context) error {
 			doc.SetValueForKey(key, o.Doc.Get(key))
 		}
 	}
+
 	op := o.op(o.Type.Route+".update", a.org)
 	op.IfMatch = a.tag
 	return a.call(ctx, op, doc)

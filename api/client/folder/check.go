@@ -23,16 +23,19 @@ func Check(local, server *Tree) (warnings []string, err error) {
 			below[collection(o.owner, o.Type)] = append(below[collection(o.owner, o.Type)], o.name)
 		}
 	}
+
 	for _, o := range local.Objects {
 		old := ordered.New()
 		if have[o.home] != nil {
 			old = have[o.home].Doc
 		}
+
 		warnings = append(warnings, o.ignoredParts(old)...)
 		for _, t := range model.TypesOf(o.Type.Name) {
 			if !o.Doc.Has(t.Path) || !slices.Contains(o.Type.Computed, t.Path) {
 				continue
 			}
+
 			listed := names(o.Doc.Get(t.Path))
 			files := slices.Sorted(slices.Values(below[collection(o, t)]))
 			edited := !slices.Equal(listed, names(old.Get(t.Path)))
@@ -46,6 +49,7 @@ func Check(local, server *Tree) (warnings []string, err error) {
 			}
 		}
 	}
+
 	return warnings, nil
 }
 
@@ -53,6 +57,7 @@ func (t *Tree) ignoredFiles() (warnings []string) {
 	for _, file := range t.ignored {
 		warnings = append(warnings, file+" is ignored: the layout has no such file or folder")
 	}
+
 	return warnings
 }
 
@@ -64,6 +69,7 @@ func (t *Tree) UnusedParts() []string {
 			all = append(all, o.file+": "+text)
 		}
 	}
+
 	return all
 }
 
@@ -72,6 +78,7 @@ func (t *Tree) objectsByPath() map[string]*Object {
 	if t == nil {
 		return nil
 	}
+
 	return t.byPath()
 }
 
@@ -81,9 +88,11 @@ func names(v any) (all []string) {
 	if !ok && !isEmpty(v) {
 		list = []any{v}
 	}
+
 	for _, item := range list {
 		all = append(all, fmt.Sprint(item))
 	}
+
 	slices.Sort(all)
 	return all
 }
@@ -98,15 +107,18 @@ func (o *Object) ignoredParts(server *ordered.Object) (warnings []string) {
 				fmt.Sprintf("%s: %q is ignored: the folder says that it is %q", o.file, at.Type.Name, at.name))
 		}
 	}
+
 	if o.Doc.Has("locked") && !matches(server.Get("locked"), o.Doc.Get("locked")) {
 		warnings = append(warnings, fmt.Sprintf(`%s: "locked" is ignored: use muster %s lock or unlock`, o.file, o.Type.Name))
 	}
+
 	for _, name := range []string{archive.GroupsFile, archive.QuotaFile} {
 		if o.Contents[name] != nil {
 			warnings = append(warnings,
 				strings.TrimPrefix(o.home+"/", "/")+name+" is ignored: only muster organization import reads it")
 		}
 	}
+
 	return warnings
 }
 
@@ -125,6 +137,7 @@ func values(doc *ordered.Object) map[string]any {
 						name = text
 					}
 				}
+
 				add(at+"/"+name, item)
 			}
 		case *ordered.Object:
@@ -133,6 +146,7 @@ func values(doc *ordered.Object) map[string]any {
 			}
 		}
 	}
+
 	add("", doc)
 	return all
 }
@@ -151,6 +165,7 @@ func NeedsSecrets(local, server *Tree) bool {
 		if have[o.home] == nil || archive.MaskedFields("", have[o.home].Doc) == nil {
 			continue
 		}
+
 		ours := values(o.Doc)
 		for at, v := range values(have[o.home].Doc) {
 			if isMask(v) && ours[at] != nil && !isMask(ours[at]) {
@@ -158,6 +173,7 @@ func NeedsSecrets(local, server *Tree) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -171,17 +187,20 @@ func MissingSecrets(local, server *Tree) (missing []string) {
 		if old := have[o.home]; old != nil && old.name == o.name { // another platform of a host has new settings
 			theirs = values(old.Doc)
 		}
+
 		for key, setting := range items(o.Doc, "settings") {
 			if at := "settings/" + key; isUnknownSecret(setting) && theirs[at] == nil {
 				ours[at+"/value"] = archive.Mask
 			}
 		}
+
 		for _, at := range slices.Sorted(maps.Keys(ours)) {
 			if isMask(ours[at]) && theirs[at] == nil {
 				missing = append(missing, strings.TrimSpace(o.home+" "+strings.TrimSuffix(at, "/value")))
 			}
 		}
 	}
+
 	return missing
 }
 
@@ -202,11 +221,14 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 				kept = append(kept, fmt.Sprintf("%s of %s is not pruned, since it is a secret: delete it with muster %s delete",
 					f.Name, d.Title(), strings.TrimSuffix(f.list, "s")))
 			}
+
 			return secret
 		})
+
 		if (d.Extra() && !prune) || (d.Action == Update && len(d.Fields) == 0) {
 			continue
 		}
+
 		lost := d.lostObjects()
 		if i := slices.IndexFunc(lost, func(o *Object) bool { return o.Instance != nil }); i >= 0 {
 			kept = append(kept,
@@ -215,6 +237,7 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 					d.Title(), lost[i].Title()))
 			continue
 		}
+
 		for _, o := range lost {
 			if name := d.lostSecret(o); name != "" {
 				return nil, nil, model.Errorf(model.Conflict, "%s would be deleted with the secret %s of %s: "+
@@ -222,8 +245,10 @@ func Deletable(all []Difference, prune bool) (out []Difference, kept []string, e
 					d.Title(), name, o.Title())
 			}
 		}
+
 		out = append(out, d)
 	}
+
 	return out, kept, nil
 }
 
@@ -232,6 +257,7 @@ func (d *Difference) lostObjects() []*Object {
 	if d.Action == Update && d.local.Type.Single && d.local.name != d.server.name {
 		return []*Object{d.server}
 	}
+
 	return slices.DeleteFunc(slices.Clone(d.all), func(o *Object) bool { return !o.within(d.server) })
 }
 
@@ -245,5 +271,6 @@ func (d *Difference) lostSecret(o *Object) string {
 			}
 		}
 	}
+
 	return ""
 }

@@ -54,6 +54,7 @@ func (d *Difference) Title() string {
 	if d.local != nil {
 		return d.local.Title()
 	}
+
 	return d.server.Title()
 }
 
@@ -70,6 +71,7 @@ func Compare(local, server *Tree) []Difference {
 	if server != nil {
 		have = server.byPath()
 	}
+
 	var out []Difference
 	for _, o := range usedFirst(local.Objects) {
 		d := Difference{Action: Create, Kind: o.Type.Title, Path: o.home, local: o, server: have[o.home]}
@@ -77,13 +79,16 @@ func Compare(local, server *Tree) []Difference {
 			d.Action = Update
 			d.Fields = fields(o, d.server)
 		}
+
 		if d.server == nil || len(d.Fields) > 0 {
 			out = append(out, d)
 		}
 	}
+
 	if server == nil {
 		return out
 	}
+
 	want := local.byPath()
 	deleted := map[*Object]bool{}
 	var last []Difference
@@ -91,6 +96,7 @@ func Compare(local, server *Tree) []Difference {
 		if o.owner == nil || want[o.home] != nil {
 			continue
 		}
+
 		deleted[o] = deleted[o.owner] || local.complete[collection(o.owner, o.Type)]
 		if deleted[o] && !deleted[o.owner] { // otherwise it is deleted with its owner
 			last = append(last, Difference{
@@ -102,6 +108,7 @@ func Compare(local, server *Tree) []Difference {
 			})
 		}
 	}
+
 	slices.Reverse(last)
 	return append(out, last...)
 }
@@ -149,6 +156,7 @@ func fields(local, server *Object) []Field {
 		if local.whole && isProcedure(local.Type) {
 			a = rewrite(key, a, withoutRanks)
 		}
+
 		switch {
 		case local.embeds(key) && b != nil:
 			out = append(out, itemFields(key, server.Doc, local)...)
@@ -163,17 +171,21 @@ func fields(local, server *Object) []Field {
 			out = append(out, newField(Field{Name: key}, shownA, shownB))
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(local.Contents)) {
 		a := server.Contents[name]
 		b := local.Contents[name]
 		if !isContent(name) || string(a) == string(b) {
 			continue
 		}
+
 		out = append(out, contentField(Field{Name: name, list: contentPart, item: name}, a, b))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(local.trees)) {
 		out = append(out, treeFields(name, server.trees[name], local.trees[name])...)
 	}
+
 	return out
 }
 
@@ -183,6 +195,7 @@ func contentField(f Field, server, folder []byte) Field {
 	if utf8.Valid(server) && utf8.Valid(folder) {
 		return newField(f, string(server), string(folder))
 	}
+
 	return newField(f, len(server), len(folder))
 }
 
@@ -201,6 +214,7 @@ func newField(f Field, server, folder any) Field {
 		f.Server = server
 		f.Folder = folder
 	}
+
 	return f
 }
 
@@ -214,6 +228,7 @@ func (o *Object) plain(key string) any {
 	case isProcedure(o.Type):
 		return rewrite(key, v, groupsAsNames)
 	}
+
 	return v
 }
 
@@ -231,6 +246,7 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 		if list == "settings" {
 			b = statedSetting(b)
 		}
+
 		switch {
 		case list == "settings" && a == nil && isUnknownSecret(b):
 		case list == "settings" && a != nil && !isEmpty(b.Get("generate")) &&
@@ -242,6 +258,7 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 			out = append(out, newField(f, withoutSecrets(a), withoutSecrets(b)))
 		}
 	}
+
 	for _, name := range order(server, list) {
 		if is[name] == nil {
 			out = append(out, Field{
@@ -253,9 +270,11 @@ func itemFields(list string, server *ordered.Object, o *Object) []Field {
 			})
 		}
 	}
+
 	if whole && out == nil && !slices.Equal(order(server, list), order(local, list)) {
 		out = append(out, Field{Name: "order of " + list, Server: order(server, list), Folder: order(local, list)})
 	}
+
 	return out
 }
 
@@ -274,6 +293,7 @@ func statedSetting(s *ordered.Object) *ordered.Object {
 	if !isEmpty(s.Get("hosts")) {
 		s.RemoveValueForKey("value")
 	}
+
 	return s
 }
 
@@ -298,21 +318,26 @@ func withoutSecrets(v any) any {
 		for i := range v {
 			out[i] = withoutSecrets(v[i])
 		}
+
 		return out
 	case *ordered.Object:
 		if hosts, ok := v.Get("hosts").(string); ok && v.Has("key") {
 			return tagHosts + " " + hosts
 		}
+
 		if sealed, ok := v.Get("sealed").(string); ok && v.Has("key") { // its end differs for each value
 			return tagSealed + " ..." + sealed[max(len(sealed)-8, 0):]
 		}
+
 		value, ok := v.ValueForKey("value")
 		if ok && v.Has("key") && !v.Has("name") && v.Get("link") == nil && v.Get("property") == nil {
 			if isSecret(v) || holdsSecret(v) {
 				return archive.Mask
 			}
+
 			return value
 		}
+
 		out := ordered.New()
 		for _, key := range v.Keys() {
 			switch item := v.Get(key); {
@@ -323,8 +348,10 @@ func withoutSecrets(v any) any {
 				out.SetValueForKey(key, withoutSecrets(item))
 			}
 		}
+
 		return out
 	}
+
 	return v
 }
 
@@ -333,9 +360,11 @@ func (o *Object) withoutSecrets(key string, v any) any {
 	if !slices.Contains(o.Type.Secrets, key) && !isCredential(key) {
 		return withoutSecrets(v)
 	}
+
 	if isEmpty(v) {
 		return nil
 	}
+
 	return archive.Mask
 }
 
@@ -361,11 +390,13 @@ func matches(server, local any) bool {
 		if !ok {
 			break
 		}
+
 		keys := b.Keys()
 		isEntry := b.Has("collection")
 		if isEntry {
 			keys = slices.Concat(keys, a.Keys())
 		}
+
 		return !slices.ContainsFunc(keys, func(key string) bool {
 			old := a.Get(key)
 			is := b.Get(key)
@@ -381,6 +412,7 @@ func matches(server, local any) bool {
 			case key == "value" || key == "schema":
 				return old != archive.Mask && is != archive.Mask && !equal(old, is)
 			}
+
 			return !matches(old, is)
 		})
 	case []any:
@@ -388,6 +420,7 @@ func matches(server, local any) bool {
 			return slices.EqualFunc(a, b, matches)
 		}
 	}
+
 	return local == archive.Mask || (isEmpty(local) && isEmpty(server)) || equal(server, local)
 }
 
@@ -400,6 +433,7 @@ func isEmpty(v any) bool {
 	case *ordered.Object:
 		return len(v.Keys()) == 0
 	}
+
 	return v == nil || v == "" || v == false
 }
 
@@ -411,6 +445,7 @@ func equal(a, b any) bool {
 		if !ok || a == b {
 			return ok
 		}
+
 		fa, _, errA := big.ParseFloat(a.String(), 10, 512, big.ToNearestEven)
 		fb, _, errB := big.ParseFloat(b.String(), 10, 512, big.ToNearestEven)
 		return errA == nil && errB == nil && !fa.IsInf() && fa.Cmp(fb) == 0
@@ -423,10 +458,12 @@ func equal(a, b any) bool {
 			return !b.Has(k) || !equal(a.Get(k), b.Get(k))
 		})
 	}
+
 	switch b.(type) {
 	case []any, *ordered.Object:
 		return false
 	}
+
 	return a == b
 }
 
@@ -435,6 +472,7 @@ func field(v any, key string) any {
 	if o, ok := v.(*ordered.Object); ok {
 		return o.Get(key)
 	}
+
 	return nil
 }
 
@@ -443,6 +481,7 @@ func idOf(list string) string {
 	if list == "settings" {
 		return "key"
 	}
+
 	return "name"
 }
 
@@ -455,6 +494,7 @@ func items(doc *ordered.Object, list string) map[string]*ordered.Object {
 			out[name] = item.(*ordered.Object)
 		}
 	}
+
 	return out
 }
 
@@ -467,5 +507,6 @@ func order(doc *ordered.Object, list string) []string {
 			out = append(out, name)
 		}
 	}
+
 	return out
 }

@@ -15,11 +15,13 @@ func as(t testing.TB, word, doc string) *Object {
 	if err != nil {
 		t.Skip("no document")
 	}
+
 	org, _ := model.TypeNamed("organization")
 	typ, ok := model.TypeNamed(word)
 	if !ok {
 		t.Fatalf("there is no type %s", word)
 	}
+
 	made := newObject(typ, newObject(org, nil, "acme"), "x")
 	made.Doc = o
 	return made
@@ -121,6 +123,7 @@ func TestFieldsThatDiffer(t *testing.T) {
 			for _, f := range fields(as(t, c.kind, c.local), as(t, c.kind, c.server)) {
 				got = append(got, f.Name)
 			}
+
 			if strings.Join(got, " ") != c.want {
 				t.Errorf("%q, want %q", got, c.want)
 			}
@@ -140,6 +143,7 @@ func TestDifferencesHideSecrets(t *testing.T) {
 	if len(got) != 4 {
 		t.Errorf("%d fields differ: %+v", len(got), got)
 	}
+
 	for _, f := range got {
 		var text strings.Builder
 		writeAny(&text, f.Server)

@@ -30,6 +30,7 @@ func Read(dir string) (*Tree, error) {
 		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
+
 	r := &reader{
 		root:   root,
 		dir:    dir,
@@ -37,24 +38,30 @@ func Read(dir string) (*Tree, error) {
 		seen:   map[string]bool{},
 		tree:   &Tree{complete: map[string]bool{}},
 	}
+
 	org := r.layout.Organization()
+
 	// The folder has a part of an organization.
 	if err = r.object(nil, org, archive.Definition, ""); errors.Is(err, fs.ErrNotExist) {
 		part := newObject(org, nil, "")
 		part.Doc = ordered.New()
 		err = cmp.Or(r.below(part, ""), r.noteIgnored(part, ""))
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if len(r.tree.Objects) == 0 {
 		return nil, model.Errorf(model.Invalid,
 			"%s is no export of an organization: it has neither %s nor a folder like applications or environments",
 			dir, archive.Definition)
 	}
+
 	if first := r.tree.Objects[0]; first.owner == nil {
 		r.tree.Organization = first.name
 	}
+
 	return r.tree, nil
 }
 
@@ -79,17 +86,21 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 	if err != nil {
 		return err
 	}
+
 	doc, err := ordered.DecodeObject(b)
 	if err != nil {
 		return r.errorf(file, "%s", err)
 	}
+
 	name, ok := doc.Get(t.NameField).(string)
 	if !ok {
 		return r.errorf(file, "%q is missing: it must be a text, the name", t.NameField)
 	}
+
 	if err := model.CheckName(t.Title, name); err != nil {
 		return r.errorf(file, "%s", err)
 	}
+
 	o := newObject(t, owner, name)
 	o.Doc = doc
 	for _, list := range []string{"settings", "files", "parameters"} {
@@ -97,17 +108,21 @@ func (r *reader) object(owner *Object, t model.Type, file, folder string) error 
 			return err
 		}
 	}
+
 	if r.seen[o.home] {
 		return r.errorf(file, "another file describes %s, too: remove one", o.Title())
 	}
+
 	r.seen[o.home] = true
 	r.tree.Objects = append(r.tree.Objects, o)
 	if archive.Flat(t) {
 		return nil
 	}
+
 	if err := r.contents(o, folder); err != nil {
 		return err
 	}
+
 	return cmp.Or(r.below(o, folder), r.noteIgnored(o, folder))
 }
 
@@ -127,12 +142,14 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 			known = append(known, name)
 		}
 	}
+
 	for _, t := range r.layout.Children(o.Type) {
 		known = append(known, t.Path)
 		if t.Single {
 			known[len(known)-1] += ".json"
 		}
 	}
+
 	entries, err := r.list(cmp.Or(folder, "."))
 	for _, e := range entries {
 		name := e.Name()
@@ -141,6 +158,7 @@ func (r *reader) noteIgnored(o *Object, folder string) error {
 			r.tree.ignored = append(r.tree.ignored, path.Join(folder, name))
 		}
 	}
+
 	return err
 }
 
@@ -149,11 +167,13 @@ func (r *reader) named(host *Object, t model.Type) error {
 	if host.Type.Name != "host" || host.Doc.Get(t.Path) == nil {
 		return nil
 	}
+
 	r.tree.complete[collection(host, t)] = true
 	for _, name := range names(host.Doc.Get(t.Path)) {
 		if err := model.CheckName(t.NameField, name); err != nil {
 			return r.errorf(host.file, "%s", err)
 		}
+
 		o := newObject(t, host, name)
 		o.Doc = ordered.New()
 		if !r.seen[o.home] {
@@ -162,6 +182,7 @@ func (r *reader) named(host *Object, t model.Type) error {
 			r.tree.Objects = append(r.tree.Objects, o)
 		}
 	}
+
 	return nil
 }
 
@@ -172,14 +193,17 @@ func (r *reader) checkList(doc *ordered.Object, list, file string) error {
 	if v != nil && !ok {
 		return r.errorf(file, "%q must be a list", list)
 	}
+
 	seen := map[string]bool{}
 	for i, item := range all {
 		name, _ := field(item, idOf(list)).(string)
 		if name == "" || seen[name] {
 			return r.errorf(file, "item %d of %q needs a %q of its own", i+1, list, idOf(list))
 		}
+
 		seen[name] = true
 	}
+
 	return nil
 }
 
@@ -194,26 +218,32 @@ func (r *reader) below(owner *Object, folder string) error {
 				r.tree.complete[collection(owner, t)] = ok && (v == nil || v == "") // the owner's document says that there is none
 				err = r.named(owner, t)
 			}
+
 			if err != nil {
 				return err
 			}
+
 			continue
 		}
+
 		entries, err := r.list(at)
 		if errors.Is(err, fs.ErrNotExist) {
 			err = r.named(owner, t)
 		} else if err == nil {
 			r.tree.complete[collection(owner, t)] = true
 		}
+
 		if err != nil {
 			return err
 		}
+
 		for _, e := range entries {
 			if err := r.entry(owner, t, path.Join(at, e.Name()), e); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -223,19 +253,23 @@ func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) er
 	if !archive.Flat(t) {
 		file = path.Join(at, archive.Definition)
 	}
+
 	foreign := isForeign(e.Name())
 	switch {
 	case archive.Flat(t) && !strings.HasSuffix(at, ".json"):
 		if foreign {
 			return nil
 		}
+
 		return r.errorf(at, "only files NAME.json belong here: remove it")
 	case !archive.Flat(t) && !e.IsDir():
 		if foreign {
 			return nil
 		}
+
 		return r.errorf(at, "this must be a folder with %s, not a %s", archive.Definition, what(e.Type()))
 	}
+
 	err := r.object(owner, t, file, at)
 	switch {
 	case !errors.Is(err, fs.ErrNotExist):
@@ -243,6 +277,7 @@ func (r *reader) entry(owner *Object, t model.Type, at string, e fs.DirEntry) er
 	case foreign:
 		return nil
 	}
+
 	return r.errorf(file, "the file is missing: every object has one")
 }
 
@@ -255,34 +290,43 @@ func (r *reader) contents(o *Object, folder string) error {
 		} else if errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
+
 		return err
 	}
+
 	own := []string{archive.GroupsFile}
 	if o.owner == nil {
 		own = append(own, archive.QuotaFile)
 	}
+
 	if o.Type.Picture {
 		own = append(own, archive.PictureFile)
 	}
+
 	for _, name := range own {
 		if err := read(name, name); err != nil {
 			return err
 		}
 	}
+
 	if !o.Type.Files {
 		return nil
 	}
+
 	if err := r.trees(o, folder); err != nil {
 		return err
 	}
+
 	entries, err := r.list(path.Join(folder, archive.FilesFolder))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	known := map[string]string{}
 	for _, name := range order(o.Doc, "files") {
 		known[archive.FileName(name, "")] = name
 	}
+
 	for _, e := range entries {
 		at := path.Join(archive.FilesFolder, e.Name())
 		if name, ok := known[e.Name()]; ok {
@@ -293,6 +337,7 @@ func (r *reader) contents(o *Object, folder string) error {
 			return r.errorf(path.Join(folder, at), "%s has no file of this name: add it to \"files\", or remove it", o.Title())
 		}
 	}
+
 	return nil
 }
 
@@ -302,17 +347,21 @@ func (r *reader) list(dir string) ([]fs.DirEntry, error) {
 	if err != nil {
 		return nil, r.readError(dir, err)
 	}
+
 	if !info.IsDir() {
 		return nil, r.errorf(dir, "this must be a folder, not a %s", what(info.Mode()))
 	}
+
 	all, err := fs.ReadDir(r.root.FS(), dir)
 	if err != nil {
 		return nil, r.readError(dir, err)
 	}
+
 	r.entries += len(all)
 	if r.entries > maxEntries {
 		return nil, r.errorf(dir, "the folder holds more than %d files", maxEntries)
 	}
+
 	return all, nil
 }
 
@@ -328,17 +377,21 @@ func (r *reader) file(name string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, r.readError(name, err)
 	}
+
 	if !info.Mode().IsRegular() {
 		return nil, r.errorf(name, "this must be a plain file, not a %s", what(info.Mode()))
 	}
+
 	r.bytes += info.Size()
 	if info.Size() > limit || r.bytes > maxBytes {
 		return nil, r.errorf(name, "the file has more than %d bytes, or all together more than %d", limit, maxBytes)
 	}
+
 	b, err := r.root.ReadFile(name)
 	if err != nil {
 		return nil, r.readError(name, err)
 	}
+
 	return b, nil
 }
 
@@ -347,6 +400,7 @@ func (r *reader) readError(name string, err error) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s: %w", path.Join(r.dir, name), err)
 	}
+
 	return r.errorf(name, "%s", err)
 }
 
@@ -359,5 +413,6 @@ func what(mode fs.FileMode) string {
 	case mode.IsRegular():
 		return "plain file"
 	}
+
 	return "device or pipe"
 }

@@ -16,6 +16,7 @@ func put(t testing.TB, dir, file, content string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -41,19 +42,23 @@ func TestReadFolder(t *testing.T) {
 	} {
 		put(t, dir, left, "of others")
 	}
+
 	tree, err := Read(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var titles []string
 	for _, o := range tree.Objects {
 		titles = append(titles, o.Title()+" at "+o.Path())
 	}
+
 	want := "organization at |application web at applications/web|environment Dev at environments/Dev|" +
 		"host Dev/h at environments/Dev/hosts/h|application on host Dev/h/web at environments/Dev/hosts/h/applications/web"
 	if got := strings.Join(titles, "|"); got != want || tree.Organization != "acme" {
 		t.Errorf("%s: %s, want %s", tree.Organization, got, want)
 	}
+
 	if got := string(tree.Objects[1].Contents["files/motd"]); got != "hello" {
 		t.Errorf("the content is %q", got)
 	}
@@ -68,17 +73,20 @@ func TestHostileFolders(t *testing.T) {
 			if err := os.RemoveAll(path); err != nil {
 				t.Fatal(err)
 			}
+
 			if err := os.Symlink(target, path); err != nil {
 				t.Skipf("no symbolic links here: %v", err)
 			}
 		}
 	}
+
 	with := func(file, content string) func(*testing.T, string) {
 		return func(t *testing.T, dir string) {
 			t.Helper()
 			put(t, dir, file, content)
 		}
 	}
+
 	for name, c := range map[string]struct {
 		make func(*testing.T, string)
 		want string
@@ -174,6 +182,7 @@ func TestHostileFolders(t *testing.T) {
 					strings.Contains(err.Error(), "is missing") {
 					return
 				}
+
 				t.Errorf("%v, want %s", err, c.want)
 			}
 		})

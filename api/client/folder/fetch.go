@@ -33,6 +33,7 @@ func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) 
 	if err := f.show(ctx, top); err != nil {
 		return nil, err
 	}
+
 	objects, err := f.subtree(ctx, top)
 	tree := &Tree{Organization: org, Objects: objects, complete: map[string]bool{}}
 	for _, o := range objects {
@@ -40,6 +41,7 @@ func Fetch(ctx context.Context, c *client.Client, org string, how FetchOptions) 
 			tree.complete[collection(o, t)] = true
 		}
 	}
+
 	return tree, err
 }
 
@@ -60,6 +62,7 @@ func (f *fetcher) call(ctx context.Context, op client.Op, out any) (tag string, 
 	case <-ctx.Done():
 		return "", context.Cause(ctx)
 	}
+
 	defer func() { <-f.slots }()
 	return f.c.CallTagged(ctx, op, out)
 }
@@ -70,23 +73,28 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 	if !f.how.Secrets {
 		op.Query = url.Values{"obfuscate": {"true"}}
 	}
+
 	var raw json.RawMessage
 	var err error
 	if o.tag, err = f.call(ctx, op, &raw); err == nil {
 		o.Doc, err = ordered.DecodeObject(raw)
 	}
+
 	if err != nil {
 		return fmt.Errorf("read %s: %w", o.Title(), err)
 	}
+
 	o.clear = f.how.Secrets
 	if o.owner == nil {
 		o.Doc.RemoveValueForKey("access") // credentials of agents and boot media are not exported
 	}
+
 	f.mu.Lock()
 	f.done++
 	if f.how.Progress != nil {
 		f.how.Progress(f.done)
 	}
+
 	f.mu.Unlock()
 	if state, _ := o.Doc.Get("state").(string); o.Type.Name == "host" && state != "DEFINED" {
 		if _, err := f.call(ctx, o.op("host.instance.show", f.org), &raw); model.CodeOf(err) == model.NotFound {
@@ -94,9 +102,11 @@ func (f *fetcher) show(ctx context.Context, o *Object) error {
 		} else if err != nil {
 			return err
 		}
+
 		o.Instance, err = ordered.DecodeObject(raw)
 		return err
 	}
+
 	return f.contents(ctx, o)
 }
 
@@ -107,9 +117,11 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 			names = append(names, archive.FilesFolder+"/"+name)
 		}
 	}
+
 	if o.Type.Picture {
 		names = append(names, archive.PictureFile)
 	}
+
 	for _, name := range names {
 		b := []byte{}
 		_, err := f.call(ctx, o.contentOp("show", f.org, name), &b)
@@ -119,6 +131,7 @@ func (f *fetcher) contents(ctx context.Context, o *Object) error {
 			return fmt.Errorf("read %s of %s: %w", name, o.Title(), err)
 		}
 	}
+
 	return f.trees(ctx, o)
 }
 
@@ -135,8 +148,10 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		below = append(below, found...)
 	}
+
 	all := make([][]*Object, len(below))
 	g, ctx := errgroup.WithContext(ctx)
 	for i, sub := range below {
@@ -144,9 +159,11 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 			if err = f.show(ctx, sub); err == nil && !onlyByRole(sub) {
 				all[i], err = f.subtree(ctx, sub)
 			}
+
 			return err
 		})
 	}
+
 	err := g.Wait()
 	out := []*Object{o}
 	for i, list := range all {
@@ -155,6 +172,7 @@ func (f *fetcher) subtree(ctx context.Context, o *Object) ([]*Object, error) {
 			o.Doc.SetValueForKey("applications", slices.DeleteFunc(names, func(name any) bool { return name == below[i].name }))
 		}
 	}
+
 	return out, err
 }
 
@@ -171,15 +189,19 @@ func (f *fetcher) list(ctx context.Context, owner *Object, t model.Type) (found 
 	} else if err != nil {
 		return nil, fmt.Errorf("list %s of %s: %w", t.Path, owner.Title(), err)
 	}
+
 	for _, item := range list.Items {
 		name, _ := item[t.NameField].(string)
 		if t.Single && name == "" {
 			continue
 		}
+
 		if err := model.CheckName(t.Title, name); err != nil { // it becomes a file name
 			return nil, fmt.Errorf("list %s of %s: %w", t.Path, owner.Title(), err)
 		}
+
 		found = append(found, newObject(t, owner, name))
 	}
+
 	return found, nil
 }

@@ -15,11 +15,13 @@ func (r *siteReader) addLibrary(top *node) {
 		if item.kind != "string" { // check reports it
 			continue
 		}
+
 		app, err := library.Get(item.text())
 		if err != nil {
 			r.add(item, "%v", err)
 			continue
 		}
+
 		n := r.parse(item.file, []byte(app.Source))
 		doc, _ := app.Document() // parse has reported it
 		n.set("copyOf", &node{kind: "string", scalar: doc.CopyOf})
@@ -35,6 +37,7 @@ func (n *node) moveTo(other *node) {
 	for _, item := range n.items {
 		item.moveTo(other)
 	}
+
 	for _, field := range n.fields {
 		field.moveTo(other)
 	}
@@ -45,6 +48,7 @@ func missingApplication(name string, known []string) string {
 	if slices.Contains(library.Names(), name) {
 		return "add it to the key library, or describe your own in applications/"
 	}
+
 	return chooseOrAdd(name, known, "applications/")
 }
 
@@ -58,9 +62,11 @@ func nameInLibrary(top *ordered.Object, objects []*Object, docs map[*Object]*ord
 			others = append(others, o)
 		}
 	}
+
 	if names != nil {
 		top.SetValueForKey("library", names)
 	}
+
 	return others
 }
 
@@ -70,6 +76,7 @@ func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
 	if err != nil || o.Type.Name != "application" {
 		return false
 	}
+
 	whole := *o
 	whole.whole = true
 	for name := range o.Contents {
@@ -77,6 +84,7 @@ func (o *Object) isAsInLibrary(doc *ordered.Object) bool {
 			return false
 		}
 	}
+
 	want, _ := app.Document() // it differs then
 	have, err := model.Decode[model.Application](model.ToJSON(whole.withInlineContents(doc)))
 	return err == nil && have.CopyOf == want.CopyOf && have.DriftRule == want.DriftRule && library.Diff(have, want) == ""

@@ -46,6 +46,7 @@ func (n *node) get(key string) *node {
 	if n == nil || n.fields[key] == nil || n.fields[key].kind == "null" {
 		return nil
 	}
+
 	return n.fields[key]
 }
 
@@ -54,9 +55,11 @@ func (n *node) set(key string, value *node) {
 		n.kind = "object"
 		n.fields = map[string]*node{}
 	}
+
 	if n.fields[key] == nil {
 		n.keys = append(n.keys, key)
 	}
+
 	n.fields[key] = value
 }
 
@@ -65,6 +68,7 @@ func (n *node) text() string {
 	if n == nil {
 		return ""
 	}
+
 	text, _ := n.scalar.(string)
 	return text
 }
@@ -74,18 +78,22 @@ func (n *node) find(text string) *node {
 	if n.text() == text {
 		return n
 	}
+
 	if n.fields[text] != nil {
 		return n.fields[text]
 	}
+
 	inner := slices.Clone(n.items)
 	for _, key := range n.keys {
 		inner = append(inner, n.fields[key])
 	}
+
 	for _, child := range inner {
 		if found := child.find(text); found != nil {
 			return found
 		}
 	}
+
 	return nil
 }
 
@@ -98,6 +106,7 @@ func (n *node) entry(label string) *node {
 			return item
 		}
 	}
+
 	return nil
 }
 
@@ -109,6 +118,7 @@ func (n *node) locate(message string) *node {
 	if _, err := fmt.Sscanf(message, "operation %d:", &number); err == nil {
 		message = fmt.Sprintf("applicationsOperations[%d]", number-1)
 	}
+
 	path := regexp.MustCompile(`^[A-Za-z]+(\[\d+\]|\.[A-Za-z]+)*`).FindString(message)
 	for _, step := range strings.FieldsFunc(path, func(r rune) bool { return strings.ContainsRune(".[]", r) }) {
 		if i, err := strconv.Atoi(step); err == nil && i < len(at.items) {
@@ -117,16 +127,19 @@ func (n *node) locate(message string) *node {
 			at = at.fields[step]
 		}
 	}
+
 	within := at
 	for _, quoted := range regexp.MustCompile(`"([^"]+)"`).FindAllStringSubmatch(message, 2) {
 		found := within.find(quoted[1])
 		if found == nil && within.fields["resources"] != nil {
 			found = within.fields["resources"].entry(quoted[1])
 		}
+
 		if found != nil {
 			at = found
 		}
 	}
+
 	return at
 }
 
@@ -150,8 +163,10 @@ func (m *mistakes) addError(n *node, title string, err error) {
 		if err != nil {
 			m.add(n, "%s: %v", title, err)
 		}
+
 		return
 	}
+
 	for _, text := range e.Messages {
 		m.add(n.locate(text), "%s: %s", title, text)
 	}
@@ -161,6 +176,7 @@ func (m *mistakes) err() error {
 	if m.messages == nil {
 		return nil
 	}
+
 	return &model.Error{Code: model.Invalid, Messages: m.messages}
 }
 
@@ -179,6 +195,7 @@ func (m *mistakes) parse(file string, text []byte) *node {
 	case len(docs) == 1:
 		return m.convert(file, docs[0], 0)
 	}
+
 	return empty
 }
 
@@ -192,6 +209,7 @@ func decodeYAML(text []byte) (docs []*yaml.Node, err error) {
 		} else if err != nil {
 			return nil, err
 		}
+
 		if top := doc.Content[0]; top.Kind != yaml.ScalarNode || top.Value != "" {
 			docs = append(docs, top)
 		}
@@ -207,6 +225,7 @@ func syntaxError(text []byte, err error) (line int, problem string) {
 	if found := prefix.FindStringSubmatch(err.Error()); found != nil && found[1] != "" {
 		from, _ = strconv.Atoi(found[1]) // it has only digits
 	}
+
 	lines := bytes.SplitAfter(text, []byte("\n"))
 	from = min(from, len(lines))
 	return from + sort.Search(len(lines)-from, func(i int) bool {
@@ -223,9 +242,11 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 		m.add(n, "the site is too large, or too deep: use fewer aliases")
 		return n
 	}
+
 	if y.Kind == yaml.AliasNode {
 		return m.convert(file, y.Alias, depth+1)
 	}
+
 	n.tag = ordered.UnknownTag(y)
 	switch y.Kind {
 	case yaml.SequenceNode:
@@ -240,9 +261,11 @@ func (m *mistakes) convert(file string, y *yaml.Node, depth int) *node {
 		if n.scalar, err = ordered.ScalarFromYAML(y); err != nil {
 			m.add(n, "%v", err)
 		}
+
 		n.kind = kindOf(n.scalar)
 		n.blank = n.scalar == nil && y.Value == ""
 	}
+
 	return n
 }
 
@@ -267,10 +290,12 @@ func (m *mistakes) convertFields(n *node, y *yaml.Node, depth int) {
 			n.set(key.Value, value)
 		}
 	}
+
 	for _, from := range merged { // "<<" adds the keys that are missing
 		if from.kind != "object" {
 			m.add(from, "<< must refer to an object")
 		}
+
 		for _, key := range from.keys {
 			if n.fields[key] == nil {
 				n.set(key, from.fields[key])
@@ -293,8 +318,10 @@ func kindOf(v any) string {
 	case *ordered.Object:
 		return "object"
 	}
+
 	if strings.ContainsAny(fmt.Sprint(v), ".eE") {
 		return "number"
 	}
+
 	return "integer"
 }

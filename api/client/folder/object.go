@@ -38,6 +38,7 @@ func newObject(t model.Type, owner *Object, name string) *Object {
 	if owner != nil {
 		above = owner.home
 	}
+
 	o.file, o.home = archive.Paths(t, above, name)
 	return o
 }
@@ -63,6 +64,7 @@ func (o *Object) Title() string {
 			names = append([]string{at.name}, names...)
 		}
 	}
+
 	return strings.TrimSpace(o.Type.Title + " " + strings.Join(names, "/"))
 }
 
@@ -72,14 +74,17 @@ func (o *Object) op(name, org string, more ...string) client.Op {
 	if word, _, _ := strings.Cut(name, "."); slices.Contains([]string{"settings", "files", "parameters", "thumb"}, word) {
 		op.Level = o.Type.Name // several types share these operations
 	}
+
 	for at := o; at.owner != nil; at = at.owner {
 		if at.Type.Param != "" {
 			op.Params[at.Type.Param] = at.name
 		}
 	}
+
 	if len(more) == 2 {
 		op.Params[more[0]] = more[1]
 	}
+
 	return op
 }
 
@@ -88,6 +93,7 @@ func (o *Object) settingsOp(verb, org string, more ...string) client.Op {
 	if o.Type.Name == "hostgroup" {
 		return o.op("hostgroups.settings."+verb, org, more...)
 	}
+
 	return o.op("settings."+verb, org, more...)
 }
 
@@ -96,6 +102,7 @@ func (o *Object) contentOp(verb, org, content string) client.Op {
 	if file, ok := strings.CutPrefix(content, archive.FilesFolder+"/"); ok {
 		return o.op("files.content."+verb, org, "file", file)
 	}
+
 	return o.op("thumb."+verb, org)
 }
 
@@ -122,6 +129,7 @@ func (t *Tree) byPath() map[string]*Object {
 	for _, o := range t.Objects {
 		all[o.home] = o
 	}
+
 	return all
 }
 
@@ -130,11 +138,13 @@ func (t *Tree) Only(paths ...string) *Tree {
 	if len(paths) == 0 {
 		return t
 	}
+
 	within := func(path string) bool {
 		return slices.ContainsFunc(paths, func(p string) bool {
 			return strings.HasPrefix(path+"/", strings.Trim(p, "/")+"/")
 		})
 	}
+
 	out := &Tree{
 		Organization: t.Organization,
 		Site:         t.Site,
@@ -142,16 +152,19 @@ func (t *Tree) Only(paths ...string) *Tree {
 		whole:        t.all(),
 		complete:     maps.Clone(t.complete),
 	}
+
 	for _, file := range t.ignored {
 		if within(file) {
 			out.ignored = append(out.ignored, file)
 		}
 	}
+
 	for _, o := range t.Objects {
 		if within(o.home) {
 			out.Objects = append(out.Objects, o)
 		}
 	}
+
 	maps.DeleteFunc(out.complete, func(path string, _ bool) bool { return !within(strings.Trim(path, "/")) })
 	return out
 }
@@ -168,6 +181,7 @@ func (t *Tree) Pause() (paths []string) {
 			paths = append(paths, o.home)
 		}
 	}
+
 	return paths
 }
 
@@ -179,6 +193,7 @@ func (t *Tree) Rename(org string) {
 			o.Doc.SetValueForKey("name", org)
 		}
 	}
+
 	t.Renamed = t.Organization != ""
 	t.Organization = org
 }
@@ -202,6 +217,7 @@ func (t *Tree) Concerns(h model.HostSummary) bool {
 		case "context":
 			o = o.owner
 		}
+
 		return o.Type.Name == "host" && o.name == h.Name && o.owner.name == h.Environment
 	})
 }
@@ -213,6 +229,7 @@ func (t *Tree) GivingRoles() (names []string) {
 			names = append(names, o.name)
 		}
 	}
+
 	return names
 }
 
@@ -224,5 +241,6 @@ func (t *Tree) Masked() []string {
 			out = append(out, strings.TrimSpace(o.home+" "+name))
 		}
 	}
+
 	return out
 }

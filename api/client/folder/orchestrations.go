@@ -22,6 +22,7 @@ func (s *shape) simplifyProcedure() {
 	if s.item != nil {
 		s.item.simplifyProcedure()
 	}
+
 	for _, key := range slices.Clone(s.keys) {
 		switch {
 		case isRank(key):
@@ -43,6 +44,7 @@ func rewrite(key string, v any, change func(key string, v any) any) any {
 		for i := range v {
 			out[i] = rewrite("", v[i], change)
 		}
+
 		return out
 	case *ordered.Object:
 		out := ordered.New()
@@ -51,6 +53,7 @@ func rewrite(key string, v any, change func(key string, v any) any) any {
 				out.SetValueForKey(key, value)
 			}
 		}
+
 		return out
 	default:
 		return v
@@ -63,10 +66,12 @@ func groupsAsNames(key string, v any) any {
 	if !ok || !isGroupList(key) {
 		return v
 	}
+
 	names := make([]any, len(list))
 	for i, item := range list {
 		names[i] = field(field(item, "hostGroup"), "name")
 	}
+
 	return names
 }
 
@@ -76,10 +81,12 @@ func namesAsGroups(key string, v any) any {
 	if !ok || !isGroupList(key) {
 		return v
 	}
+
 	list := make([]any, len(names))
 	for i, name := range names {
 		list[i], _ = ordered.Decode(model.ToJSON(map[string]any{"hostGroup": map[string]any{"name": name}})) // it is JSON
 	}
+
 	return list
 }
 
@@ -88,6 +95,7 @@ func withoutRanks(key string, v any) any {
 	if isRank(key) {
 		return nil
 	}
+
 	return v
 }
 
@@ -97,6 +105,7 @@ func (r *siteReader) checkProcedure(top, n *node) {
 	for _, item := range n.items {
 		r.checkProcedure(top, item)
 	}
+
 	for _, key := range n.keys {
 		switch value := n.fields[key]; {
 		case key == "handlers", value.kind == "null", value.kind == "string" && value.text() == "":

@@ -17,10 +17,12 @@ func FuzzRead(f *testing.F) {
 		"platforms/p/definition.json", "distributions/d/definition.json",
 		"environments/Dev/hosts/h/instance.json", "hostgroups/g.json", "users/u.json",
 	}
+
 	for i := range files {
 		f.Add(uint8(i), []byte(
 			`{"name": "web", "files": [{"name": "../../x"}], "settings": [{"key": "a", "value": 1e400}], "organization": 7}`))
 	}
+
 	f.Add(uint8(0), []byte("{\"name\": \"\xff\"}"))
 	f.Add(uint8(3), []byte(`[`))
 	f.Fuzz(func(t *testing.T, at uint8, content []byte) {
@@ -29,16 +31,20 @@ func FuzzRead(f *testing.F) {
 		if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(path, content, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		tree, err := Read(dir)
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid || len(err.Error()) < 10 {
 				t.Fatalf("%v", err)
 			}
+
 			return
 		}
+
 		if got := Compare(tree, tree); len(got) > 0 {
 			t.Fatalf("a folder differs from itself: %+v", got)
 		}

@@ -10,6 +10,7 @@ func usedFirst(objects []*Object) []*Object {
 			roles[o.name] = o
 		}
 	}
+
 	var sorted []*Object
 	seen := map[*Object]bool{}
 	var add func(o *Object)
@@ -17,6 +18,7 @@ func usedFirst(objects []*Object) []*Object {
 		if o == nil || seen[o] {
 			return
 		}
+
 		seen[o] = true
 		if roles[o.name] == o {
 			text, _ := o.Doc.Get("q").(string)
@@ -25,10 +27,13 @@ func usedFirst(objects []*Object) []*Object {
 				add(roles[used.Text])
 			}
 		}
+
 		sorted = append(sorted, o)
 	}
+
 	for _, o := range objects {
 		add(o)
 	}
+
 	return sorted
 }

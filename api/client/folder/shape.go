@@ -43,6 +43,7 @@ func (s *shape) set(key string, value *shape) {
 	if s.fields[key] == nil {
 		s.keys = append(s.keys, key)
 	}
+
 	s.fields[key] = value
 }
 
@@ -56,6 +57,7 @@ func shapeOf(t reflect.Type, template bool) *shape {
 	if t.Kind() == reflect.Pointer {
 		t = t.Elem()
 	}
+
 	s := &shape{kind: spec.KindOf(t), template: template}
 	switch {
 	case t == reflect.TypeFor[model.Risky]():
@@ -63,6 +65,7 @@ func shapeOf(t reflect.Type, template bool) *shape {
 	case t == reflect.TypeFor[model.LooseBool]():
 		s.or = &shape{kind: "string"}
 	}
+
 	if s.kind == "array" || t.Kind() == reflect.Map {
 		s.item = shapeOf(t.Elem(), template)
 	} else if s.kind == "object" {
@@ -74,12 +77,15 @@ func shapeOf(t reflect.Type, template bool) *shape {
 			if f.Name == "batch" || f.Name == "maxHosts" {
 				field.or = &shape{kind: "integer"}
 			}
+
 			if t == reflect.TypeFor[model.Pair]() && f.Name == "value" {
 				field.tags = []string{tagFile, tagEnv}
 			}
+
 			s.set(f.Name, field)
 		}
 	}
+
 	return s
 }
 
@@ -90,11 +96,13 @@ func objectShape(t model.Type) *shape {
 	for _, key := range t.Computed {
 		s.remove(key)
 	}
+
 	for _, key := range t.Secrets {
 		if field := s.fields[key]; field != nil { // others are parts of a field
 			field.tags = []string{tagFile, tagEnv}
 		}
 	}
+
 	if t.Settings {
 		s.set("settings", &shape{
 			kind: "object",
@@ -106,13 +114,16 @@ func objectShape(t model.Type) *shape {
 			},
 		})
 	}
+
 	if isProcedure(t) {
 		s.simplifyProcedure()
 	}
+
 	if t.Name == "role" {
 		s.set("hosts", s.fields["q"])
 		s.remove("q")
 	}
+
 	for _, sub := range archive.NewLayout().Children(t) {
 		inner := objectShape(sub)
 		switch {
@@ -134,6 +145,7 @@ func objectShape(t model.Type) *shape {
 			s.set(sub.Path, &shape{kind: "object", item: inner, doc: "Each " + sub.Title + " by its name."})
 		}
 	}
+
 	return s
 }
 
@@ -149,11 +161,13 @@ func siteShape() *shape {
 		item: &shape{kind: "string"},
 		doc:  "Applications of the library: " + strings.Join(library.Names(), ", ") + ".",
 	})
+
 	s.set("hosts", &shape{
 		kind: "object",
 		item: objectShape(host),
 		doc:  "Hosts that need something of their own, by ENVIRONMENT/HOST.",
 	})
+
 	return s
 }
 
@@ -171,6 +185,7 @@ func (m *mistakes) check(n *node, s *shape, place string) {
 	if s.or != nil && s.or.kind == n.kind {
 		s = s.or
 	}
+
 	switch {
 	case n.tag != "":
 		m.checkTag(n, s, place)
@@ -191,9 +206,11 @@ func (m *mistakes) checkParts(n *node, s *shape, place string) {
 	if item == nil {
 		item = &shape{}
 	}
+
 	for i, child := range n.items {
 		m.check(child, item, place+"["+strconv.Itoa(i)+"]")
 	}
+
 	for _, key := range n.keys {
 		switch inner := strings.TrimPrefix(place+"."+key, "."); {
 		case s.fields == nil:
@@ -229,6 +246,7 @@ func choose(word string, known []string) string {
 	if near := typo.Nearest(word[:min(len(word), 80)], known); near != "" {
 		return `did you mean "` + near + `"?`
 	}
+
 	return "use one of " + strings.Join(known, ", ")
 }
 
@@ -257,6 +275,7 @@ func proposal(s *shape, n *node) string {
 	case s.kind == "string":
 		return "write one value, in quotes if it begins with [ or {"
 	}
+
 	return "write one, without quotes"
 }
 
@@ -272,13 +291,16 @@ func Schema(of string) ([]byte, error) {
 			names = append(names, key)
 		}
 	}
+
 	for _, t := range archive.NewLayout().Children(archive.NewLayout().Organization()) {
 		shapes[t.Name] = objectShape(t)
 		names = append(names, t.Name)
 	}
+
 	if shapes[of] == nil {
 		return nil, model.Errorf(model.Invalid, "there is no schema %.40q: %s", of, choose(of, names))
 	}
+
 	schema := shapes[of].schema()
 	schema["$schema"] = "http://json-schema.org/draft-07/schema#"
 	b, err := json.MarshalIndent(schema, "", " ")
@@ -290,15 +312,18 @@ func (s *shape) schema() map[string]any {
 	if s.kind != "" {
 		out["type"] = []string{s.kind, "null"}
 	}
+
 	if s.enum != nil {
 		out["enum"] = s.enum
 	}
+
 	switch {
 	case s.fields != nil:
 		properties := map[string]any{}
 		for key, field := range s.fields {
 			properties[key] = field.schema()
 		}
+
 		out["properties"] = properties
 		out["additionalProperties"] = false
 	case s.kind == "object":
@@ -306,18 +331,23 @@ func (s *shape) schema() map[string]any {
 	case s.kind == "array":
 		out["items"] = s.item.schema()
 	}
+
 	forms := []any{out}
 	if s.or != nil {
 		forms = append(forms, s.or.schema())
 	}
+
 	if s.template && s.kind != "" && (s.kind != "string" || s.enum != nil) {
 		forms = append(forms, map[string]any{"type": "string", "pattern": `\$\{`})
 	}
+
 	if len(forms) > 1 {
 		out = map[string]any{"anyOf": forms}
 	}
+
 	if s.doc != "" {
 		out["description"] = s.doc
 	}
+
 	return out
 }

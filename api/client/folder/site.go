@@ -40,25 +40,31 @@ func ReadSite(dir string, how SiteOptions) (*Tree, error) {
 		return nil, model.Errorf(model.Invalid, "the folder cannot be read: %s", err)
 	}
 	defer func() { _ = root.Close() }()
+
 	r := &siteReader{
 		how:    how,
 		reader: reader{root: root, dir: dir, layout: archive.NewLayout(), tree: &Tree{complete: map[string]bool{}}},
 	}
+
 	top, err := r.assemble()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, model.Errorf(model.Invalid, "%s is no site, since it has no %s: create one with muster init",
 			dir, SiteFile)
 	}
+
 	if err := cmp.Or(err, r.err()); err != nil {
 		return nil, err
 	}
+
 	r.check(top, siteShape(), "")
 	if r.err() != nil {
 		return nil, r.err()
 	}
+
 	if err := cmp.Or(r.translate(top), r.err()); err != nil {
 		return nil, err
 	}
+
 	return r.tree, nil
 }
 
@@ -75,6 +81,7 @@ func (r *siteReader) document(name string) (*node, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return r.parse(path.Join(r.dir, name), text), nil
 }
 
@@ -84,10 +91,12 @@ func (r *siteReader) assemble() (*node, error) {
 	if err != nil || (top.kind != "object" && top.kind != "null") {
 		return top, err
 	}
+
 	entries, err := r.list(".")
 	if err != nil {
 		return nil, err
 	}
+
 	keys := siteShape().keys
 	types := r.layout.Children(r.layout.Organization())
 	for _, e := range entries {
@@ -102,6 +111,7 @@ func (r *siteReader) assemble() (*node, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			top.set(key, part)
 		case slices.ContainsFunc(types, func(t model.Type) bool { return t.Path == e.Name() }):
 		case near == key:
@@ -112,11 +122,13 @@ func (r *siteReader) assemble() (*node, error) {
 			r.tree.ignored = append(r.tree.ignored, e.Name())
 		}
 	}
+
 	for _, t := range types {
 		if err := r.addFolder(top, t); err != nil {
 			return nil, err
 		}
 	}
+
 	r.addLibrary(top)
 	return top, nil
 }
@@ -125,6 +137,7 @@ func cutYAML(name string) (base string, ok bool) {
 	if base, ok = strings.CutSuffix(name, ".yaml"); ok {
 		return base, true
 	}
+
 	return strings.CutSuffix(name, ".yml")
 }
 
@@ -135,6 +148,7 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+
 	for _, e := range entries {
 		name, isYAML := cutYAML(e.Name())
 		file := path.Join(t.Path, e.Name())
@@ -144,21 +158,26 @@ func (r *siteReader) addFolder(top *node, t model.Type) error {
 			folder = file
 			file = path.Join(file, t.Name+".yaml")
 		}
+
 		if e.Name()[0] == '.' || (!isYAML && strings.HasPrefix(name, "README")) {
 			continue
 		}
+
 		if _, err := r.root.Lstat(file); err != nil || (!isYAML && !e.IsDir()) {
 			r.add(&node{file: path.Join(r.dir, t.Path, e.Name()), line: 1},
 				"each %s is a file NAME.yaml, or a folder with %s.yaml: rename or remove this", t.Title, t.Name)
 			continue
 		}
+
 		n, err := r.document(file)
 		if err != nil {
 			return err
 		}
+
 		n.folder = folder
 		r.addObject(top, t.Path, name, n)
 	}
+
 	return err
 }
 
@@ -167,6 +186,7 @@ func (r *siteReader) addObject(top *node, key, name string, n *node) {
 	if top.get(key) == nil {
 		top.set(key, &node{file: n.file, line: 1, kind: "object"})
 	}
+
 	switch all := top.get(key); {
 	case all.kind != "object": // check reports it
 	case all.fields[name] != nil:

@@ -23,13 +23,16 @@ func TestSchemaAcceptsTheExampleAndRefusesAMisspeltKey(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if lines := bytes.Count(text, []byte("\n")); lines > 80 {
 			t.Errorf("%s has %d lines", file, lines)
 		}
+
 		text = bytes.ReplaceAll(text, []byte("!hosts "), nil) // an editor knows the tags
 		if err := validateWithSchema(t, of, text); err != nil {
 			t.Errorf("%s: %v", file, err)
 		}
+
 		if validateWithSchema(t, of, append(text, "descripton: x\n"...)) == nil {
 			t.Errorf("%s: the schema accepts an unknown key", file)
 		}
@@ -52,8 +55,10 @@ func validateWithSchema(t *testing.T, of string, text []byte) error {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return v
 	}
+
 	c := jsonschema.NewCompiler()
 	must(nil, c.AddResource("schema.json", must(jsonschema.UnmarshalJSON(bytes.NewReader(must(Schema(of)).([]byte))))))
 	doc := must(jsonschema.UnmarshalJSON(bytes.NewReader(model.ToJSON(must(ordered.DecodeYAML(text))))))
@@ -72,18 +77,22 @@ func FuzzReadSite(f *testing.F) {
 	} {
 		f.Add([]byte("site: s\n" + rest))
 	}
+
 	f.Fuzz(func(t *testing.T, content []byte) {
 		dir := t.TempDir()
 		if err := os.WriteFile(filepath.Join(dir, SiteFile), content, 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		tree, err := ReadSite(dir, SiteOptions{})
 		if err != nil {
 			if model.CodeOf(err) != model.Invalid || !bytes.Contains([]byte(err.Error()), []byte(SiteFile+":")) {
 				t.Fatal(err)
 			}
+
 			return
 		}
+
 		if got := CompareSite(tree, tree, nil).Differences; len(got) > 0 {
 			t.Fatalf("a site differs from itself: %+v", got)
 		}

@@ -33,10 +33,12 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 		c.Differences = Compare(local, nil)
 		return c
 	}
+
 	own := ownership{}
 	for _, id := range created {
 		own[id] = true
 	}
+
 	c.forget = own.missingIn(server.all())
 	stated := *server
 	stated.Objects = slices.DeleteFunc(slices.Clone(server.Objects), isByRole)
@@ -47,16 +49,19 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 	for _, o := range local.Objects {
 		want.Objects = append(want.Objects, o.withEmptyFields(have[o.home]))
 	}
+
 	for _, o := range stated.Objects {
 		if described[o.home] != nil || kept[o] == nil {
 			continue
 		}
+
 		want.Objects = append(want.Objects, o.withoutContent())
 		if own.has(o) {
 			c.Warnings = append(c.Warnings,
 				fmt.Sprintf("%s is no longer in the site, but is not pruned: %s", o.Title(), whyKept(kept[o])))
 		}
 	}
+
 	for _, d := range Compare(want, &stated) {
 		d.Fields = slices.DeleteFunc(d.Fields, func(f Field) bool {
 			foreign := f.extra && ((f.list == "settings" && !own[idIn(items(d.server.Doc, f.list)[f.item])]) ||
@@ -69,12 +74,15 @@ func CompareSite(local, server *Tree, created []string) SiteComparison {
 					c.Added = append(c.Added, idIn(setting))
 				}
 			}
+
 			return foreign
 		})
+
 		if d.Action != Update || len(d.Fields) > 0 {
 			c.Differences = append(c.Differences, d)
 		}
 	}
+
 	return c
 }
 
@@ -93,6 +101,7 @@ func (own ownership) has(o *Object) bool {
 	if o.Type.Embedded {
 		return own.has(o.owner)
 	}
+
 	return own[idIn(o.Doc)]
 }
 
@@ -105,6 +114,7 @@ func (own ownership) missingIn(t *Tree) []string {
 			delete(left, idIn(s))
 		}
 	}
+
 	return slices.Sorted(maps.Keys(left))
 }
 
@@ -116,6 +126,7 @@ func (own ownership) kept(objects []*Object) map[*Object]*Object {
 			kept[at] = o
 		}
 	}
+
 	return kept
 }
 
@@ -123,6 +134,7 @@ func whyKept(cause *Object) string {
 	if cause.Instance != nil {
 		return cause.Title() + " has a machine"
 	}
+
 	return "the site did not create " + cause.Title()
 }
 
@@ -134,6 +146,7 @@ func (o *Object) withoutContent() *Object {
 	if o.Type.Settings {
 		out.Doc.SetValueForKey("settings", []any{})
 	}
+
 	return out
 }
 
@@ -143,6 +156,7 @@ func (o *Object) withEmptyFields(server *Object) *Object {
 	if !o.whole || server == nil {
 		return o
 	}
+
 	out := *o
 	empty := spec.EmptyFields(reflect.TypeOf(o.Type.New()).Elem())
 	out.Doc = o.Doc.Clone()
@@ -150,11 +164,13 @@ func (o *Object) withEmptyFields(server *Object) *Object {
 		empty["files"] = []byte("[]")
 		empty["parameters"] = []byte("[]")
 	}
+
 	for _, key := range server.Doc.Keys() {
 		if value, err := ordered.Decode(empty[key]); err == nil && !o.Doc.Has(key) && !isEmpty(server.Doc.Get(key)) {
 			out.Doc.SetValueForKey(key, value)
 		}
 	}
+
 	return &out
 }
 
@@ -166,19 +182,23 @@ func (c *SiteComparison) Select(prune bool) (secrets []string) {
 		if d.Extra() && !prune {
 			continue
 		}
+
 		d.Fields = slices.DeleteFunc(slices.Clone(d.Fields), func(f Field) bool { return f.extra && !prune })
 		for _, f := range d.Fields {
 			if f.extra && holdsSecret(items(d.server.Doc, f.list)[f.item]) {
 				secrets = append(secrets, f.Name+" of "+d.Title())
 			}
 		}
+
 		for _, o := range d.lostObjects() {
 			if name := d.lostSecret(o); name != "" {
 				secrets = append(secrets, name+" of "+o.Title())
 			}
 		}
+
 		out = append(out, d)
 	}
+
 	c.Differences = out
 	return secrets
 }
@@ -192,8 +212,10 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 		if d.Action != Delete && d.local.Type.Name == "application" {
 			return 0
 		}
+
 		return 1
 	}
+
 	slices.SortStableFunc(all, func(a, b Difference) int { return rank(a) - rank(b) })
 	for i := range all {
 		a := applier{c: cl, org: org, how: ApplyOptions{Prune: true}, d: &all[i], writes: &out.Writes}
@@ -201,6 +223,7 @@ func (c *SiteComparison) Writes(ctx context.Context, cl *client.Client, org stri
 			return out, fmt.Errorf("%s: %w", a.d.Title(), err)
 		}
 	}
+
 	return out, nil
 }
 
@@ -210,9 +233,11 @@ func (a *applier) record(op client.Op, content []byte) (err error) {
 	if o := cmp.Or(a.d.local, a.d.server); o.source != "" {
 		w.Title = o.source + ": " + w.Title
 	}
+
 	if op.Body != nil {
 		w.Body = model.ToJSON(op.Body)
 	}
+
 	w.Method, w.Path, err = op.Target()
 	*a.writes = append(*a.writes, w)
 	return err
@@ -227,13 +252,16 @@ func (a *applier) replaceApplication(ctx context.Context) error {
 	if err := a.call(ctx, op, o.withInlineContents(o.Doc)); err != nil {
 		return err
 	}
+
 	for _, f := range a.d.Fields {
 		if f.list != contentPart {
 			continue
 		}
+
 		if err := a.upload(ctx, o, f.item); err != nil {
 			return err
 		}
 	}
+
 	return a.uploadTrees(ctx)
 }

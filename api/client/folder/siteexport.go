@@ -40,6 +40,7 @@ func (t *Tree) WriteSite(dir, site string) error {
 			for _, key := range doc.Keys() {
 				top.SetValueForKey(key, doc.Get(key))
 			}
+
 			docs[o] = top
 		case o.Type.Files:
 			separate = append(separate, o)
@@ -52,18 +53,22 @@ func (t *Tree) WriteSite(dir, site string) error {
 			if !docs[o.owner].Has(o.Type.Path) {
 				docs[o.owner].SetValueForKey(o.Type.Path, ordered.New())
 			}
+
 			docs[o.owner].Get(o.Type.Path).(*ordered.Object).SetValueForKey(o.name, doc)
 		}
 	}
+
 	separate = nameInLibrary(top, separate, docs)
 	for _, o := range t.Objects {
 		if o.Instance != nil && !slices.ContainsFunc(docs[o].Keys(), func(key string) bool { return key != "labels" }) {
 			hosts.RemoveValueForKey(o.owner.name + "/" + o.name)
 		}
 	}
+
 	if len(hosts.Keys()) > 0 {
 		top.SetValueForKey("hosts", hosts)
 	}
+
 	return writeFolder(dir, false, false, func(
 		file func(string, []byte) error, _ func(string) error, tree func(string, *filetree.Tree) error,
 	) error {
@@ -72,6 +77,7 @@ func (t *Tree) WriteSite(dir, site string) error {
 				return err
 			}
 		}
+
 		return writeYAML(SiteFile, top, file)
 	})
 }
@@ -82,17 +88,21 @@ func (o *Object) siteDocument() *ordered.Object {
 	for _, key := range slices.Concat(o.Type.Computed, []string{o.Type.NameField, "settings"}) {
 		from.RemoveValueForKey(key)
 	}
+
 	if o.Type.Name == "role" {
 		from.SetValueForKey("hosts", from.Get("q"))
 	}
+
 	if isProcedure(o.Type) {
 		from = rewrite("", from, groupsAsNames).(*ordered.Object)
 	}
+
 	doc := stated(from, objectShape(o.Type)).(*ordered.Object)
 	settings := ordered.New()
 	for _, key := range o.Type.Secrets {
 		doc.RemoveValueForKey(key)
 	}
+
 	byKey := items(o.Doc, "settings")
 	for _, key := range order(o.Doc, "settings") {
 		s := stated(statedSetting(byKey[key]), settingShape()).(*ordered.Object)
@@ -102,6 +112,7 @@ func (o *Object) siteDocument() *ordered.Object {
 				s.RemoveValueForKey("schema")
 			}
 		}
+
 		switch keys := s.Keys(); {
 		case archive.MaskedFields("", s) != nil:
 		case len(keys) == 1 && (keys[0] == "hosts" || keys[0] == "sealed"):
@@ -112,9 +123,11 @@ func (o *Object) siteDocument() *ordered.Object {
 			settings.SetValueForKey(key, tagged{tagSetting, s})
 		}
 	}
+
 	if len(settings.Keys()) > 0 {
 		doc.SetValueForKey("settings", settings)
 	}
+
 	return doc
 }
 
@@ -125,12 +138,15 @@ func stated(v any, s *shape) any {
 		for i := range list {
 			out[i] = stated(list[i], s.item)
 		}
+
 		return out
 	}
+
 	from, ok := v.(*ordered.Object)
 	if !ok || s.fields == nil {
 		return v
 	}
+
 	out := ordered.New()
 	for _, key := range s.keys {
 		value := stated(from.Get(key), s.fields[key])
@@ -140,6 +156,7 @@ func stated(v any, s *shape) any {
 			out.SetValueForKey(key, value)
 		}
 	}
+
 	return out
 }
 
@@ -154,12 +171,15 @@ func (o *Object) writeSeparately(
 	if len(rest)+len(o.trees) == 0 {
 		return writeYAML(o.home+".yaml", doc, file)
 	}
+
 	if err := o.eachContent(rest, file); err != nil {
 		return err
 	}
+
 	if err := o.eachTree(tree); err != nil {
 		return err
 	}
+
 	return writeYAML(path.Join(o.home, o.Type.Name+".yaml"), doc, file)
 }
 
@@ -170,6 +190,7 @@ func writeYAML(name string, doc any, file func(string, []byte) error) error {
 	if err := out.Encode(toYAML(doc)); err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	return file(name, b.Bytes())
 }
 
@@ -200,5 +221,6 @@ func toYAML(v any) *yaml.Node {
 	default:
 		n.Value = string(model.ToJSON(v))
 	}
+
 	return n
 }

@@ -31,6 +31,7 @@ func (r *siteReader) translate(top *node) error {
 	} else {
 		r.addError(top.get("site"), "site", model.CheckName("site", r.tree.Site))
 	}
+
 	environments := cmp.Or(top.get("environments"), &node{})
 	for _, key := range cmp.Or(top.get("hosts"), &node{}).keys {
 		n := top.get("hosts").fields[key]
@@ -43,6 +44,7 @@ func (r *siteReader) translate(top *node) error {
 			r.addObject(environments.fields[env], "hosts", name, n)
 		}
 	}
+
 	own := *top
 	own.keys = slices.DeleteFunc(slices.Clone(top.keys), func(key string) bool {
 		return slices.Contains([]string{"site", "organization", "library", "hosts"}, key)
@@ -55,6 +57,7 @@ func chooseOrAdd(name string, known []string, where string) string {
 	if text := choose(name, known); strings.HasSuffix(text, "?") {
 		return text
 	}
+
 	return "add it to " + where
 }
 
@@ -64,6 +67,7 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 		r.add(n, "%v", err)
 		return nil
 	}
+
 	o := newObject(t, owner, name)
 	children := r.layout.Children(t)
 	o.Doc = ordered.New()
@@ -83,19 +87,23 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 			o.Doc.SetValueForKey(key, r.value(value))
 		}
 	}
+
 	if isProcedure(t) {
 		r.checkProcedure(top, n)
 		o.Doc = rewrite("", o.Doc, namesAsGroups).(*ordered.Object)
 	}
+
 	numberAsString(o.Doc, "batch")
 	numberAsString(o.Doc.Get("waves"), "batch")
 	numberAsString(o.Doc.Get("gates"), "maxHosts")
 	if t.Settings {
 		o.Doc.SetValueForKey("settings", r.settings(n.get("settings")))
 	}
+
 	if err := r.addContents(o, n); err != nil {
 		return err
 	}
+
 	r.validate(top, o, n)
 	r.tree.Objects = append(r.tree.Objects, o)
 	for _, sub := range children {
@@ -107,6 +115,7 @@ func (r *siteReader) addTranslated(top *node, owner *Object, t model.Type, name 
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -125,6 +134,7 @@ func (r *siteReader) members(t model.Type, n *node) *node {
 	default:
 		return n
 	}
+
 	return all
 }
 
@@ -145,18 +155,22 @@ func (r *siteReader) value(n *node) any {
 		for _, item := range n.items {
 			list = append(list, r.value(item))
 		}
+
 		return list
 	case n.kind == "object":
 		out := ordered.New()
 		for _, key := range n.keys {
 			out.SetValueForKey(key, r.value(n.fields[key]))
 		}
+
 		// A header or parameter of a webhook.
 		if tag := cmp.Or(n.get("value"), &node{}).tag; tag != "" && n.tag != tagSetting {
 			out.SetValueForKey("secret", true)
 		}
+
 		return out
 	}
+
 	return n.scalar
 }
 
@@ -165,31 +179,38 @@ func (r *siteReader) secret(n *node) string {
 	if r.how.Getenv == nil {
 		return archive.Mask
 	}
+
 	if n.tag == tagEnv {
 		if r.how.Getenv(n.text()) == "" {
 			r.add(n, "!env: the variable %s is not set, or empty: set it to the secret", n.text())
 		}
+
 		return r.how.Getenv(n.text())
 	}
+
 	name := n.text()
 	if !filepath.IsAbs(name) {
 		name = filepath.Join(r.dir, name)
 	}
+
 	var b []byte
 	f, err := os.Open(name) // it may be outside of the folder, or a pipe
 	if err == nil {
 		b, err = io.ReadAll(io.LimitReader(f, maxSecret+1))
 		_ = f.Close()
 	}
+
 	text := string(b)
 	if line := strings.TrimRight(text, "\r\n"); !strings.Contains(line, "\n") {
 		text = line
 	}
+
 	if err != nil {
 		r.add(n, "!file: %v: put the secret there", err)
 	} else if text == "" || len(b) > maxSecret || !utf8.Valid(b) {
 		r.add(n, "!file: %s must have UTF-8 text of 1 to %d bytes: encode binary secrets with base64", name, maxSecret)
 	}
+
 	return text
 }
 
@@ -211,22 +232,27 @@ func (r *siteReader) settings(all *node) []any {
 		default:
 			doc.SetValueForKey("value", r.value(n))
 		}
+
 		doc.SetValueForKey("key", key)
 		if valueTag == tagFile || valueTag == tagEnv {
 			schema, ok := doc.Get("schema").(*ordered.Object)
 			if !ok {
 				schema = ordered.New()
 			}
+
 			schema.SetValueForKey("secret", true)
 			doc.SetValueForKey("schema", schema)
 		}
+
 		if s, err := model.Decode[model.Setting](model.ToJSON(doc)); err != nil ||
 			(len(doc.Keys()) > 1 && s.Validate() != nil) {
 			r.add(n, "setting %.80q: %v", key, cmp.Or(err, s.Validate()))
 		}
+
 		r.checkSupplied(n, doc)
 		list = append(list, doc)
 	}
+
 	return list
 }
 
@@ -254,10 +280,12 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 		if err := r.contents(o, n.folder); err != nil {
 			return err
 		}
+
 		entries, err := r.list(n.folder)
 		if err != nil {
 			return err
 		}
+
 		for _, e := range entries {
 			known := slices.Contains([]string{o.Type.Name + ".yaml", archive.FilesFolder,
 				archive.TreesFolder, archive.PictureFile}, e.Name())
@@ -267,27 +295,33 @@ func (r *siteReader) addContents(o *Object, n *node) error {
 			}
 		}
 	}
+
 	if !o.Type.Files {
 		return nil
 	}
+
 	parameters, _ := o.Doc.Get("parameters").([]any)
 	for _, p := range parameters {
 		if p, ok := p.(*ordered.Object); ok && isEmpty(p.Get("name")) {
 			p.SetValueForKey("name", p.Get("key"))
 		}
 	}
+
 	for name, f := range items(o.Doc, "files") {
 		content, inline := f.Get("content").(string)
 		f.RemoveValueForKey("content")
 		if !inline {
 			continue
 		}
+
 		if o.Contents[archive.FilesFolder+"/"+name] != nil {
 			r.add(cmp.Or(n.get("files").find(name), n), "file %q has a content here, and one in %s/%s: keep one",
 				name, n.folder, archive.FilesFolder)
 		}
+
 		o.Contents[archive.FilesFolder+"/"+name] = []byte(content)
 	}
+
 	return nil
 }
 
@@ -304,17 +338,20 @@ func (r *siteReader) validate(top *node, o *Object, n *node) {
 	case n.get("applications") != nil:
 		named = n.get("applications").items
 	}
+
 	apps := cmp.Or(top.get("applications"), &node{})
 	for _, item := range named {
 		if name := item.text(); apps.fields[name] == nil {
 			r.add(item, "the site has no application %.80q: %s", name, missingApplication(name, apps.keys))
 		}
 	}
+
 	if slices.ContainsFunc(archive.MaskedFields("", o.Doc), func(at string) bool {
 		return !strings.HasPrefix(at, "parameters/") && !strings.HasPrefix(at, "settings/")
 	}) {
 		return // a mask may not be a valid value
 	}
+
 	r.addError(n, o.Title(), o.validate(r.how))
 }
 
@@ -325,33 +362,41 @@ func (o *Object) validate(how SiteOptions) error {
 	if err := json.Unmarshal(text, doc); err != nil {
 		return err
 	}
+
 	if unused := o.UnusedParts(); unused != nil {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
+
 	var all []error
 	if v, ok := doc.(interface{ Validate() error }); ok && o.owner != nil {
 		all = append(all, v.Validate())
 	}
+
 	if v, ok := doc.(interface{ CheckDrift() error }); ok {
 		all = append(all, v.CheckDrift())
 	}
+
 	if env, ok := doc.(*model.Environment); ok {
 		all = append(all, env.Gates.Validate())
 	}
+
 	waves, err := model.Decode[model.Waves](model.ToJSON(o.Doc.Get("waves")))
 	if err = cmp.Or(err, waves.Validate()); err != nil {
 		all = append(all, model.Errorf(model.Invalid, "waves: %v", err))
 	}
+
 	app, ok := doc.(*model.Application)
 	if err := cmp.Or(all...); err != nil || !ok || how.CheckTemplates == nil {
 		return err
 	}
+
 	contents := map[string][]byte{}
 	for _, name := range slices.Sorted(maps.Keys(o.Contents)) {
 		if file, ok := strings.CutPrefix(name, archive.FilesFolder+"/"); ok {
 			contents[file] = o.Contents[name]
 		}
 	}
+
 	return how.CheckTemplates(app, contents)
 }
 
@@ -370,6 +415,7 @@ func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
 	if !ok {
 		return doc
 	}
+
 	doc = doc.Clone()
 	files = slices.Clone(files)
 	for i, f := range files {
@@ -379,6 +425,7 @@ func (o *Object) withInlineContents(doc *ordered.Object) *ordered.Object {
 			files[i] = file
 		}
 	}
+
 	doc.SetValueForKey("files", files)
 	return doc
 }

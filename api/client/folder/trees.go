@@ -22,6 +22,7 @@ func (o *Object) treeNames() []string {
 	if o.Type.Name != "application" {
 		return nil
 	}
+
 	return order(o.Doc, "trees")
 }
 
@@ -32,6 +33,7 @@ func (r *reader) trees(o *Object, folder string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
+
 	names := o.treeNames()
 	for _, e := range entries {
 		at := path.Join(folder, e.Name())
@@ -39,22 +41,28 @@ func (r *reader) trees(o *Object, folder string) error {
 		if i < 0 && isForeign(e.Name()) {
 			continue
 		}
+
 		if i < 0 {
 			return r.errorf(at, "%s has no tree of this name: add it to \"trees\", or remove it", o.Title())
 		}
+
 		tree, err := filetree.Read(r.root.FS(), at)
 		if err != nil {
 			return r.errorf(at, "%s", err)
 		}
+
 		for _, content := range tree.Contents {
 			r.bytes += int64(len(content))
 		}
+
 		r.entries += len(tree.Entries)
 		if r.entries > maxEntries || r.bytes > maxBytes {
 			return r.errorf(at, "the folder holds more than %d files or %d bytes", maxEntries, maxBytes)
 		}
+
 		o.trees[names[i]] = tree
 	}
+
 	return nil
 }
 
@@ -66,10 +74,12 @@ func (f *fetcher) trees(ctx context.Context, o *Object) error {
 		if err == nil {
 			o.trees[name], err = filetree.Unpack(packed)
 		}
+
 		if err != nil {
 			return fmt.Errorf("read tree %s of %s: %w", name, o.Title(), err)
 		}
 	}
+
 	return nil
 }
 
@@ -82,14 +92,17 @@ func (a *applier) uploadTrees(ctx context.Context) error {
 		}) {
 			continue
 		}
+
 		packed, err := o.trees[name].Pack()
 		if err == nil {
 			err = a.send(ctx, o.op("trees.content.set", a.org, "tree", name), name, packed)
 		}
+
 		if err != nil {
 			return fmt.Errorf("tree %s: %w", name, err)
 		}
 	}
+
 	return nil
 }
 
@@ -98,13 +111,16 @@ func treeFields(name string, server, local *filetree.Tree) (out []Field) {
 	if server == nil {
 		server = &filetree.Tree{}
 	}
+
 	pairs := map[string][2]model.TreeEntry{} // by path
 	for _, e := range server.Entries {
 		pairs[e.Path] = [2]model.TreeEntry{e}
 	}
+
 	for _, e := range local.Entries {
 		pairs[e.Path] = [2]model.TreeEntry{pairs[e.Path][0], e}
 	}
+
 	for _, at := range slices.Sorted(maps.Keys(pairs)) {
 		a := pairs[at][0]
 		b := pairs[at][1]
@@ -114,10 +130,12 @@ func treeFields(name string, server, local *filetree.Tree) (out []Field) {
 		if old != is {
 			out = append(out, newField(f, old, is))
 		}
+
 		if a.Digest != "" && b.Digest != "" && a.Digest != b.Digest {
 			out = append(out, contentField(f, server.Contents[a.Digest], local.Contents[b.Digest]))
 		}
 	}
+
 	return out
 }
 
@@ -129,5 +147,6 @@ func describeEntry(e model.TreeEntry) any {
 	case e.IsDir():
 		return fmt.Sprintf("directory, mode %o", e.Mode)
 	}
+
 	return fmt.Sprintf("file, mode %o", e.Mode)
 }

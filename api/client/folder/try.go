@@ -33,11 +33,14 @@ func Try(
 		if err == nil && !t.hasNewOwner(d) {
 			err = (&applier{c: c.Trying(), org: org, how: ApplyOptions{Prune: prune}, d: d, trial: t}).apply(ctx)
 		}
+
 		if err != nil {
 			return fmt.Errorf("%s: %w", d.Title(), err)
 		}
+
 		t.record(d)
 	}
+
 	return nil
 }
 
@@ -54,6 +57,7 @@ func (t *trial) hasNewOwner(d *Difference) bool {
 	if d.local == nil || d.local.owner == nil {
 		return false
 	}
+
 	earlier := t.changed[d.local.owner.home]
 	return earlier != nil && earlier.Action == Create
 }
@@ -64,10 +68,12 @@ func (t *trial) record(d *Difference) {
 		(d.Action == Create || !slices.Contains([]string{"organization", "environment", "host"}, d.local.Type.Name)) {
 		t.names[d.local.name] = true
 	}
+
 	for _, o := range []*Object{d.local, d.server} {
 		if o == nil {
 			continue
 		}
+
 		for _, list := range []string{"parameters", "settings"} {
 			for name, item := range items(o.Doc, list) {
 				written := d.Action != Update || slices.ContainsFunc(d.Fields, func(f Field) bool {
@@ -88,10 +94,12 @@ func (t *trial) judge(d *Difference, err error) error {
 	if err != nil && !errors.As(err, &plan) && !(refused && t.dependsOnEarlier(d)) {
 		return err
 	}
+
 	t.started = true
 	if t.report != nil && err != nil {
 		t.report(d, plan)
 	}
+
 	return nil
 }
 
@@ -101,15 +109,18 @@ func (t *trial) dependsOnEarlier(d *Difference) bool {
 	if d.Action == Delete {
 		return t.releases(d)
 	}
+
 	if t.started && d.local.Type.Files { // its parts refer to one another
 		return true
 	}
+
 	sent := []any{d.local.Doc}
 	if d.Action == Update {
 		sent = nil
 		if d.local.Type.Owner == "host" {
 			sent = append(sent, d.local.name)
 		}
+
 		for _, f := range d.Fields {
 			sent = append(sent, d.local.Doc.Get(f.Name), f.item)
 			if setting := items(d.local.Doc, "settings")[f.item]; setting != nil {
@@ -117,11 +128,13 @@ func (t *trial) dependsOnEarlier(d *Difference) bool {
 			}
 		}
 	}
+
 	for name := range t.names {
 		if mentions(sent, name) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -132,6 +145,7 @@ func (t *trial) releases(d *Difference) bool {
 		if !uses(o, d.server) {
 			continue
 		}
+
 		used = true
 		earlier := t.changed[o.home]
 		for at := o.owner; at != nil; at = at.owner {
@@ -139,10 +153,12 @@ func (t *trial) releases(d *Difference) bool {
 				earlier = above
 			}
 		}
+
 		if earlier == nil || (earlier.local != nil && uses(earlier.local, d.server)) {
 			return false
 		}
 	}
+
 	return used && d.server.Doc.Get("locked") != true
 }
 
@@ -158,6 +174,7 @@ func uses(o, used *Object) bool {
 		groups, _ := o.plain("orderedHostGroup").([]any)
 		return slices.Contains(groups, any(used.name))
 	}
+
 	return used.Type.Name == "role" && o.home != used.home && mentions(o.Doc.Get("q"), used.name)
 }
 
@@ -171,6 +188,7 @@ func mentions(v any, name string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -179,6 +197,7 @@ func (d *Difference) validate(prune bool) error {
 	if d.local == nil || d.local.Type.Name != "application" {
 		return nil
 	}
+
 	doc := d.local.Doc
 	if d.server != nil {
 		doc = overlay(d.server.Doc, doc)
@@ -189,23 +208,28 @@ func (d *Difference) validate(prune bool) error {
 			for _, name := range order(d.local.Doc, list) {
 				all = append(all, overlay(old[name], is[name]))
 			}
+
 			for _, name := range order(d.server.Doc, list) {
 				if is[name] == nil && (!prune || d.local.Doc.Get(list) == nil) {
 					all = append(all, old[name])
 				}
 			}
+
 			doc.SetValueForKey(list, all)
 		}
 	}
+
 	if slices.ContainsFunc(archive.MaskedFields("", doc), func(at string) bool {
 		return !strings.HasPrefix(at, "parameters/")
 	}) {
 		return nil // a mask may not be a valid value
 	}
+
 	app, err := model.Decode[model.Application](model.ToJSON(doc))
 	if err != nil {
 		return err
 	}
+
 	return app.Validate()
 }
 
@@ -214,9 +238,11 @@ func overlay(base, top *ordered.Object) *ordered.Object {
 	if base == nil {
 		return top
 	}
+
 	out := base.Clone()
 	for _, key := range top.Keys() {
 		out.SetValueForKey(key, top.Get(key))
 	}
+
 	return out
 }

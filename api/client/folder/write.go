@@ -29,26 +29,32 @@ func (t *Tree) each(
 		if err := writeDocument(o.file, o.Doc, file); err != nil {
 			return err
 		}
+
 		if o.Instance != nil {
 			if err := writeDocument(path.Join(o.home, "instance.json"), o.Instance, file); err != nil {
 				return err
 			}
 		}
+
 		if err := o.eachContent(slices.Sorted(maps.Keys(o.Contents)), file); err != nil {
 			return err
 		}
+
 		if err := o.eachTree(tree); err != nil {
 			return err
 		}
+
 		for _, sub := range layout.Children(o.Type) {
 			if sub.Single {
 				continue
 			}
+
 			if err := folder(path.Join(o.home, sub.Path)); err != nil { // an empty folder means that there are no objects
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -59,10 +65,12 @@ func (o *Object) eachContent(names []string, f func(name string, content []byte)
 		if err := model.CheckName("file", last); err != nil {
 			return err
 		}
+
 		if err := f(path.Join(o.home, dir, archive.FileName(last, "")), o.Contents[name]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -72,10 +80,12 @@ func (o *Object) eachTree(f func(name string, t *filetree.Tree) error) error {
 		if err := model.CheckName("tree", name); err != nil {
 			return err
 		}
+
 		if err := f(path.Join(o.home, archive.TreesFolder, archive.FileName(name, "")), o.trees[name]); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -84,6 +94,7 @@ func writeDocument(name string, doc *ordered.Object, file func(name string, cont
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
+
 	return file(name, text)
 }
 
@@ -92,13 +103,16 @@ func (t *Tree) Pack(w io.Writer) error {
 	if len(t.Objects) == 0 || t.Objects[0].owner != nil {
 		return model.Errorf(model.Invalid, "this is only a part of an organization: %s is missing", archive.Definition)
 	}
+
 	out, err := archive.NewWriter(w, archive.Manifest{Organization: t.Organization}, time.Now())
 	if err == nil {
 		err = t.each(out.File, out.Folder, out.Tree)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return out.Close()
 }
 
@@ -121,36 +135,44 @@ func writeFolder(
 		fileMode = 0o600
 		dirMode = 0o700
 	}
+
 	if err := os.MkdirAll(dir, dirMode); err != nil {
 		return fmt.Errorf("create the folder: %w", err)
 	}
+
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return fmt.Errorf("open the folder: %w", err)
 	}
 	defer func() { _ = root.Close() }()
+
 	if err := clearFolder(root, replace); err != nil {
 		return err
 	}
+
 	folder := func(name string) error { return root.MkdirAll(name, dirMode) }
 	return each(func(name string, content []byte) error {
 		if err := folder(path.Dir(name)); err != nil {
 			return err
 		}
+
 		f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, fileMode)
 		if errors.Is(err, fs.ErrExist) {
 			return model.Errorf(model.Conflict, "%s exists already: two names are the same to this file system",
 				path.Join(dir, name))
 		}
+
 		if err != nil {
 			return err
 		}
+
 		_, err = f.Write(content)
 		return errors.Join(err, f.Close())
 	}, folder, func(name string, tree *filetree.Tree) error {
 		if err := folder(name); err != nil {
 			return err
 		}
+
 		return tree.Write(root, name)
 	})
 }
@@ -161,19 +183,23 @@ func clearFolder(root *os.Root, replace bool) error {
 	if err != nil {
 		return fmt.Errorf("read the folder: %w", err)
 	}
+
 	if !replace && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !isForeign(e.Name()) }) {
 		return model.Errorf(model.Conflict, "%s is not empty: choose another folder, or replace what it holds (--force)",
 			root.Name())
 	}
+
 	layout := archive.NewLayout()
 	ours := []string{archive.Definition}
 	for _, t := range layout.Children(layout.Organization()) {
 		ours = append(ours, t.Path)
 	}
+
 	for _, name := range ours {
 		if err := root.RemoveAll(name); err != nil {
 			return fmt.Errorf("make room in the folder: %w", err)
 		}
 	}
+
 	return nil
 }

@@ -19,14 +19,17 @@ func limitProcess() error {
 	if err != nil {
 		return err
 	}
+
 	var usedKiB uint64
 	_, data, _ := strings.Cut(string(status), "VmData:")
 	if _, err := fmt.Sscan(data, &usedKiB); err != nil {
 		return fmt.Errorf("read VmData: %w", err)
 	}
+
 	limit := func(resource int, n uint64) error {
 		return syscall.Setrlimit(resource, &syscall.Rlimit{Cur: n, Max: n})
 	}
+
 	// optional: on a small machine the worker dies, not the server
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0)
 	return errors.Join(limit(syscall.RLIMIT_DATA, usedKiB<<10+views.MaxMemory),

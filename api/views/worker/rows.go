@@ -24,6 +24,7 @@ func parseKey(text string) (key any) {
 	if json.Unmarshal([]byte(text), &key) != nil {
 		return text
 	}
+
 	return key
 }
 
@@ -33,12 +34,14 @@ func (o keyOrder) selectRows(rows []row, job views.Job) []row {
 	if job.Descending {
 		direction = -1
 	}
+
 	start := parseKey(job.StartKey)
 	end := parseKey(job.EndKey)
 	rows = slices.DeleteFunc(rows, func(r row) bool {
 		return (job.StartKey != "" && direction*o.compare(r.key, start) < 0) ||
 			(job.EndKey != "" && direction*o.compare(r.key, end) > 0)
 	})
+
 	slices.SortStableFunc(rows, func(a, b row) int {
 		return direction * cmp.Or(o.compare(a.key, b.key), cmp.Compare(a.ID, b.ID))
 	})
@@ -50,9 +53,11 @@ func groupKey(key any, level int) any {
 	if level == 0 {
 		return nil
 	}
+
 	if list, ok := key.([]any); ok {
 		return list[:min(level, len(list))]
 	}
+
 	return key
 }
 
@@ -67,6 +72,7 @@ func (o keyOrder) compare(a, b any) int {
 	if c := cmp.Compare(typeRank(a), typeRank(b)); c != 0 {
 		return c
 	}
+
 	switch a := a.(type) {
 	case float64:
 		return cmp.Compare(a, b.(float64))
@@ -77,6 +83,7 @@ func (o keyOrder) compare(a, b any) int {
 	case map[string]any:
 		return o.compare(members(a), members(b.(map[string]any)))
 	}
+
 	return 0
 }
 
@@ -84,6 +91,7 @@ func members(object map[string]any) (list []any) {
 	for _, name := range slices.Sorted(maps.Keys(object)) {
 		list = append(list, name, object[name])
 	}
+
 	return list
 }
 
@@ -95,6 +103,7 @@ func typeRank(key any) int {
 		if key {
 			return 2
 		}
+
 		return 1
 	case float64:
 		return 3
@@ -103,5 +112,6 @@ func typeRank(key any) int {
 	case []any:
 		return 5
 	}
+
 	return 6
 }

@@ -42,12 +42,15 @@ func Main(stdin io.Reader, stdout io.Writer) {
 	} else if out.ViewResult, err = compute(gob.NewDecoder(bufio.NewReader(stdin))); err == nil {
 		printed, err = json.Marshal(out)
 	}
+
 	if len(printed) > views.MaxOutput {
 		err = errTooMuch
 	}
+
 	if err != nil {
 		printed, _ = json.Marshal(views.Output{Error: fmt.Sprintf("%.500s", err)}) // it is a string
 	}
+
 	_, _ = stdout.Write(printed) // if the server is gone, nobody needs the result
 }
 
@@ -68,17 +71,21 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 			err = fmt.Errorf("the JavaScript engine failed: %v", p)
 		}
 	}()
+
 	var job views.Job
 	if err := input.Decode(&job); err != nil {
 		return result, fmt.Errorf("read the job: %w", err)
 	}
+
 	e, err := newEngine(job)
 	if err != nil || job.Query == "" {
 		return result, err
 	}
+
 	if result.Warnings, err = e.mapAll(input); err != nil {
 		return result, err
 	}
+
 	result.TotalRows = len(e.rows)
 	result.Rows = []spec.ViewRow{}
 	order := newKeyOrder()
@@ -90,13 +97,16 @@ func compute(input *gob.Decoder) (result spec.ViewResult, err error) {
 			for n < len(rest) && order.compare(key, groupKey(rest[n].key, job.GroupLevel)) == 0 {
 				n++
 			}
+
 			if next, err = e.reduce(key, rest[:n]); err != nil {
 				return result, fmt.Errorf("the reduce function failed: %w", err)
 			}
 		}
+
 		result.Rows = append(result.Rows, next)
 		rest = rest[n:]
 	}
+
 	return result, nil
 }
 
@@ -110,8 +120,10 @@ func newEngine(job views.Job) (*engine, error) {
 		if err == nil {
 			f, err = e.compile(file, source)
 		}
+
 		return f
 	}
+
 	e.stringify, e.parse, e.defineField = compile("", "JSON.stringify"), compile("",
 		"JSON.parse"), compile("", "_defineField")
 	for _, name := range slices.Sorted(maps.Keys(job.Views)) {
@@ -120,11 +132,13 @@ func newEngine(job views.Job) (*engine, error) {
 		if source := job.Views[name].Reduce; source != "" {
 			reducer = compile(name+"/reduce.js", source)
 		}
+
 		if name == job.Query {
 			e.mapper = mapper
 			e.reducer = reducer
 		}
 	}
+
 	return e, errors.Join(err, e.vm.Set("emit", e.emit))
 }
 
@@ -133,17 +147,21 @@ func (e *engine) compile(file, source string) (goja.Callable, error) {
 	if strings.TrimSpace(source) == "" {
 		return nil, fmt.Errorf("%s is missing or empty", file)
 	}
+
 	if _, err := e.vm.RunScript(file, "_f="+source); err != nil {
 		text := strings.Replace(err.Error(), "SyntaxError: SyntaxError", "SyntaxError", 1)
 		if !strings.Contains(text, file) {
 			text = file + ": " + text
 		}
+
 		return nil, errors.New(text)
 	}
+
 	f, ok := goja.AssertFunction(e.vm.Get("_f"))
 	if !ok {
 		return nil, fmt.Errorf("%s is not a function", file)
 	}
+
 	return f, nil
 }
 
@@ -158,6 +176,7 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 		} else if err != nil {
 			return nil, fmt.Errorf("read a document: %w", err)
 		}
+
 		before := len(e.rows)
 		switch err := e.mapOne(doc); {
 		case e.tooMuch():
@@ -172,10 +191,12 @@ func (e *engine) mapAll(input *gob.Decoder) (warnings []string, err error) {
 			}
 		}
 	}
+
 	if failed > 0 {
 		warnings = append(warnings,
 			fmt.Sprintf("%d host(s) are left out because the map function failed, first for %s", failed, first))
 	}
+
 	return warnings, nil
 }
 
@@ -187,6 +208,7 @@ func (e *engine) mapOne(doc views.Document) error {
 			return err
 		}
 	}
+
 	e.id = doc.ID
 	_, err := e.mapper(goja.Undefined(), object)
 	return err
@@ -200,14 +222,17 @@ func (e *engine) emit(key, value goja.Value) (err error) {
 	if r.Key, err = e.toJSON(key); err != nil {
 		return err
 	}
+
 	if r.Value, err = e.toJSON(value); err != nil {
 		return err
 	}
+
 	e.bytes += len(r.Key) + len(r.Value)
 	if e.tooMuch() {
 		e.vm.Interrupt(errTooMuch) // unlike an exception, it cannot be caught
 		return nil
 	}
+
 	r.key = parseKey(string(r.Key))
 	e.rows = append(e.rows, r)
 	return nil
@@ -217,10 +242,12 @@ func (e *engine) toJSON(value goja.Value) (json.RawMessage, error) {
 	if value == nil { // the argument is missing
 		value = goja.Null()
 	}
+
 	text, err := e.stringify(goja.Undefined(), value)
 	if err != nil || goja.IsUndefined(text) {
 		return json.RawMessage("null"), err
 	}
+
 	return json.RawMessage(text.String()), nil
 }
 
@@ -231,22 +258,27 @@ func (e *engine) reduce(key any, rows []row) (out spec.ViewRow, err error) {
 		keys = append(keys, []any{r.Key, r.ID})
 		values = append(values, r.Value)
 	}
+
 	text, err := json.Marshal([]any{keys, values})
 	if err != nil {
 		return out, err
 	}
+
 	parsed, err := e.parse(goja.Undefined(), e.vm.ToValue(string(text)))
 	if err != nil {
 		return out, err
 	}
+
 	arguments := parsed.ToObject(e.vm)
 	value, err := e.reducer(goja.Undefined(), arguments.Get("0"), arguments.Get("1"), e.vm.ToValue(false))
 	if err != nil {
 		return out, err
 	}
+
 	if out.Value, err = e.toJSON(value); err != nil {
 		return out, err
 	}
+
 	out.Key, err = json.Marshal(key)
 	return out, err
 }

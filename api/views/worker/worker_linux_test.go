@@ -18,6 +18,7 @@ func TestMain(m *testing.M) {
 		Main(os.Stdin, os.Stdout)
 		syscall.Exit(0) // os.Exit takes a second under the race detector
 	}
+
 	os.Exit(m.Run())
 }
 
@@ -30,6 +31,7 @@ func query(t *testing.T, view model.View, job views.Job, timeout time.Duration) 
 	for i, facts := range []string{`{"os":"debian","cpus":10}`, `{"os":"Rocky","cpus":4}`, `{"os":"debian","cpus":2}`} {
 		docs = append(docs, views.Document{ID: fmt.Sprint("h", i), Fields: map[string][]byte{"facts": []byte(facts)}})
 	}
+
 	result, err := views.Runner{
 		Command: []string{"/proc/self/exe", views.WorkerArgument},
 		Timeout: timeout,
@@ -37,10 +39,12 @@ func query(t *testing.T, view model.View, job views.Job, timeout time.Duration) 
 	if err != nil {
 		return fmt.Sprint(model.CodeOf(err), ": ", err)
 	}
+
 	var rows []string
 	for _, r := range result.Rows {
 		rows = append(rows, fmt.Sprintf("%s%s=%s", r.ID, r.Key, r.Value))
 	}
+
 	return strings.Join(append(rows, result.Warnings...), " ") + "."
 }
 
@@ -103,6 +107,7 @@ func TestHostileViewsAreStopped(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: uses up the memory and time of workers")
 	}
+
 	for _, c := range []struct {
 		source  string
 		timeout time.Duration

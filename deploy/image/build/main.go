@@ -35,18 +35,22 @@ func run() error {
 	if c.Muster == "" || *out == "" || flag.NArg() > 0 {
 		return errors.New("give -muster and -o, and no arguments")
 	}
+
 	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("SOURCE_DATE_EPOCH"), "0"), 10, 64)
 	if err != nil {
 		return fmt.Errorf("SOURCE_DATE_EPOCH: %w", err)
 	}
+
 	c.Created = time.Unix(seconds, 0)
 	var archive bytes.Buffer
 	if err := image.Write(&archive, c); err != nil {
 		return err
 	}
+
 	if err := os.WriteFile(*out, archive.Bytes(), 0o644); err != nil {
 		return err
 	}
+
 	fmt.Println(image.Name(c.Version))
 	return nil
 }

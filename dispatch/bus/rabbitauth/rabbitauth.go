@@ -22,8 +22,10 @@ func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
+
 	mux := http.NewServeMux()
 	bounds := limits.Default()
+
 	// That machines declare to enroll, by token.
 	queues := limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken)
 	handle := func(pattern string, allowed func(r *http.Request) bool) {
@@ -33,21 +35,25 @@ func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
 				http.Error(w, "the body is not a form, or too large", http.StatusBadRequest)
 				return
 			}
+
 			if declares(r) && queues.Take(r.PostForm.Get("username"), 1) > 0 {
 				// RabbitMQ refuses the declaration, but does not remember that for its next attempt.
 				http.Error(w, "too many queues of this user", http.StatusTooManyRequests)
 				return
 			}
+
 			text := "deny"
 			if allowed(r) {
 				text = "allow"
 			}
+
 			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 			if _, err := io.WriteString(w, text); err != nil {
 				log.DebugContext(r.Context(), "answer to RabbitMQ not sent", "error", err)
 			}
 		})
 	}
+
 	handle("/user", func(r *http.Request) bool {
 		_, err := policy.AuthenticateRepeated(r.Context(), r.PostForm.Get("username"), r.PostForm.Get("password"))
 		switch {
@@ -56,12 +62,15 @@ func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
 		case err != nil:
 			log.ErrorContext(r.Context(), "bus login not checked", "error", err)
 		}
+
 		return err == nil
 	})
+
 	handle("/vhost", func(r *http.Request) bool {
 		_, ok := identity(r)
 		return ok && r.PostForm.Get("vhost") == "/"
 	})
+
 	handle("/resource", func(r *http.Request) bool { return allow(r, bus.Resource(r.PostForm.Get("resource"))) })
 	handle("/topic", func(r *http.Request) bool { return allow(r, bus.ResourceTopic) })
 	return mux

@@ -25,6 +25,7 @@ func (k oneKey) AgentKey(_ context.Context, id string) (ed25519.PublicKey, error
 	if id == "1" {
 		return k.pub, nil
 	}
+
 	return nil, fmt.Errorf("agent %q: %w", id, bus.ErrNoKey)
 }
 
@@ -37,10 +38,12 @@ func TestHandler(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	good, err := wire.SignLogin("agent.1", 1, time.Now(), key)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var logged bytes.Buffer
 	h := rabbitauth.Handler(bus.NewPolicy(oneKey{pub}, bus.PolicyOptions{}), slog.New(slog.NewTextHandler(&logged, nil)))
 	form := func(pairs ...string) url.Values {
@@ -48,17 +51,21 @@ func TestHandler(t *testing.T) {
 		for i := 0; i < len(pairs); i += 2 {
 			v.Set(pairs[i], pairs[i+1])
 		}
+
 		return v
 	}
+
 	queue := form("username", "agent.1", "vhost", "/", "resource", "queue", "name", "agent.1", "permission", "read")
 	but := func(v url.Values, key, value string) url.Values {
 		c := url.Values{}
 		for k := range v {
 			c.Set(k, v.Get(k))
 		}
+
 		c.Set(key, value)
 		return c
 	}
+
 	topic := form("username", "agent.1", "vhost", "/", "resource", "topic", "name", "muster.agents",
 		"permission", "write", "routing_key", "agent.1.reply")
 	for _, c := range []struct {
@@ -94,6 +101,7 @@ func TestHandler(t *testing.T) {
 			}
 		})
 	}
+
 	if text := logged.String(); strings.Contains(text, good) || strings.Contains(text, "secret-word") ||
 		!strings.Contains(text, "agent.2") {
 		t.Errorf("log: %s", text)
@@ -120,6 +128,7 @@ func TestHandlerRefusesOtherRequests(t *testing.T) {
 			t.Errorf("%s %.20s: %d, want %d", c.method, c.path, w.Code, c.want)
 		}
 	}
+
 	// Values in the URL are not read.
 	r := httptest.NewRequest(http.MethodPost, "/vhost?username=agent.1&vhost=/", nil)
 	w := httptest.NewRecorder()
@@ -140,21 +149,25 @@ func TestTokenHolderCannotDeclareManyQueues(t *testing.T) {
 			"permission": {"configure"},
 			"name":       {fmt.Sprintf("enroll.%s.m%d", token, n)},
 		}
+
 		r := httptest.NewRequest(http.MethodPost, "/resource", strings.NewReader(form.Encode()))
 		r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		return w.Code
 	}
+
 	allowed := 0
 	for i := range 50_000 {
 		if declare("1", i) == http.StatusOK {
 			allowed++
 		}
 	}
+
 	if allowed < 100 || allowed > 5_000 {
 		t.Errorf("%d queues", allowed)
 	}
+
 	if code := declare("2", 1); code != http.StatusOK {
 		t.Errorf("another token: %d", code)
 	}

@@ -47,6 +47,7 @@ func PasswordFile(t testing.TB) string {
 	if err := os.WriteFile(f, []byte(password+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	return f
 }
 
@@ -58,6 +59,7 @@ func Need(t testing.TB) {
 		if os.Getenv("CI") == "true" {
 			t.Fatal(reason)
 		}
+
 		t.Skip(reason)
 	}
 }
@@ -76,22 +78,27 @@ func Start(t testing.TB, auth http.Handler) *Broker {
 func StartAt(t testing.TB, o Options) *Broker {
 	t.Helper()
 	Need(t)
+
 	// t.TempDir fails the test if the Erlang node still writes files while the directory is removed.
 	dir, err := os.MkdirTemp("", "rabbittest")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	p, err := freeport.Take("127.0.0.1", 3)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if o.Port == 0 {
 		o.Port = p[0]
 	}
+
 	if o.Host == "" {
 		o.Host = "127.0.0.1"
 	}
+
 	dist := p[1]
 	epmd := p[2]
 	b := &Broker{
@@ -99,6 +106,7 @@ func StartAt(t testing.TB, o Options) *Broker {
 		AgentURL: fmt.Sprintf("amqp://%s:%d", o.Host, o.Port),
 		options:  o,
 	}
+
 	b.env = environment(dir, o.Host, o.Port, dist, epmd)
 	write(t, dir, "rabbitmq.conf", cmp.Or(o.Config, configuration(o.Auth)))
 	write(t, dir, "enabled_plugins", "[rabbitmq_auth_backend_http,rabbitmq_auth_backend_cache].\n")
@@ -137,6 +145,7 @@ func write(t testing.TB, dir, name, text string) {
 			t.Fatal(err)
 		}
 	}
+
 	if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -163,11 +172,13 @@ func (b *Broker) run(t testing.TB, dir string, epmd int) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
+
 	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // the exit status does not matter
 		close(exited)
 	}()
+
 	t.Cleanup(func() { b.stop(t, cmd, exited, epmd) })
 	pid := filepath.Join(dir, "pid")
 	await(t, "RabbitMQ is up", exited, func() bool {
@@ -184,6 +195,7 @@ func (b *Broker) stop(t testing.TB, cmd *exec.Cmd, exited <-chan struct{}, epmd 
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		<-exited
 	}
+
 	argv := append(append([]string{}, b.options.Prefix...), "epmd", "-port", fmt.Sprint(epmd), "-kill")
 	kill := exec.Command(argv[0], argv[1:]...)
 	kill.Env = b.env
@@ -201,6 +213,7 @@ func await(t testing.TB, what string, gone <-chan struct{}, cond func() bool) {
 			t.Fatalf("RabbitMQ exited before: %s", what)
 		default:
 		}
+
 		return cond()
 	})
 }
@@ -212,6 +225,7 @@ func (b *Broker) Ctl(t testing.TB, args ...string) string {
 	if err != nil {
 		t.Fatalf("rabbitmqctl %s: %v: %s", args[0], err, out)
 	}
+
 	return string(out)
 }
 
@@ -223,6 +237,7 @@ func (b *Broker) Shell(t testing.TB, script string) {
 	if p := b.options.Prefix; len(p) > 0 {
 		cmd = exec.Command(p[0], append(append([]string{}, p[1:]...), cmd.Args...)...)
 	}
+
 	cmd.Env = b.env
 	cmd.Stdin = strings.NewReader(strings.Repeat(password+"\n", 2))
 	if out, err := cmd.CombinedOutput(); err != nil {

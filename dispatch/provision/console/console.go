@@ -76,16 +76,19 @@ func (r *Recorder) Run(ctx context.Context) {
 				_, _ = r.need(view, i) // not every driver has a console
 			}
 		}
+
 		r.startAndStop(ctx, ws, &wg)
 		changed, cancel := context.WithTimeout(ctx, linger/4)
 		wg.Go(func() {
 			defer cancel()
 			_ = ws.Wait(changed)
 		})
+
 		select {
 		case <-changed.Done():
 		case <-r.asked:
 		}
+
 		cancel()
 		pause(ctx, flushEvery) // many machines change the state many times a second
 	}
@@ -95,14 +98,17 @@ func (r *Recorder) Run(ctx context.Context) {
 func (r *Recorder) need(view state.Reader, i *model.InstanceRow) (*recording, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	rec := r.recordings[i.ID]
 	if rec == nil {
 		if _, _, err := r.outputter(view, i); err != nil {
 			return nil, err
 		}
+
 		rec = &recording{instance: i, id: rand.Text()[:8]}
 		r.recordings[i.ID] = rec
 	}
+
 	rec.needed = time.Now()
 	return rec, nil
 }
@@ -112,10 +118,12 @@ func (r *Recorder) outputter(view state.Reader, i *model.InstanceRow) (drivers.O
 	if err != nil {
 		return nil, call, err
 	}
+
 	out, ok := driver.(drivers.Outputter)
 	if !ok {
 		return nil, call, model.Errorf(model.Conflict, "machines of the driver %s have no console", driver.Describe().Name)
 	}
+
 	return out, call, nil
 }
 
@@ -123,6 +131,7 @@ func (r *Recorder) outputter(view state.Reader, i *model.InstanceRow) (drivers.O
 func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *sync.WaitGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	view := r.local().Watched(ws)
 	running := map[string]int{}
 	var waiting, idle []*recording
@@ -135,6 +144,7 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 			rec.stop = nil
 			rec.err = nil
 		}
+
 		switch {
 		case deleted:
 			delete(r.recordings, id)
@@ -146,10 +156,12 @@ func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *syn
 			running[i.OrgID]++
 		}
 	}
+
 	slices.SortFunc(idle, func(a, b *recording) int { return b.needed.Compare(a.needed) })
 	for _, rec := range idle[min(len(idle), maxIdle):] {
 		delete(r.recordings, rec.instance.ID)
 	}
+
 	for _, rec := range waiting {
 		switch n := running[rec.instance.OrgID]; {
 		case n >= maxRunning:
@@ -178,6 +190,7 @@ func last(text []byte, n int) []byte {
 	for len(text) > 0 && !utf8.RuneStart(text[0]) {
 		text = text[1:]
 	}
+
 	return text
 }
 
@@ -189,17 +202,21 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	if !ok {
 		return "", "", model.Errorf(model.NotFound, "the host no longer has a machine")
 	}
+
 	w, working := state.Get[model.MachineWork](view, i.ID)
 	failed := working && w.Console != ""
 	rec, err := r.need(view, i)
 	if err != nil && !failed {
 		return "", "", err
 	}
+
 	if err != nil { // there is only the installer's log
 		rec = &recording{id: "log"}
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	rec.read = time.Now()
 	if rec.stop == nil {
 		select {
@@ -207,6 +224,7 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 		default:
 		}
 	}
+
 	if failed && w.Console != rec.failure {
 		rec.failure = w.Console
 		if !bytes.Contains(rec.text, []byte(w.Console)) {
@@ -214,18 +232,22 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 			if !w.Failed {
 				when = "the installer asked"
 			}
+
 			rec.add("\n--- saved when " + when + " ---\n" + w.Console)
 		}
 	}
+
 	if len(rec.text) == 0 && rec.err != nil && !working && i.State == model.InstanceRunning {
 		return "", "", model.Errorf(model.Conflict, "the console of the machine cannot be read: %v", rec.err)
 	}
+
 	end := rec.dropped + len(rec.text)
 	unread := rec.text
 	id, number, _ := strings.Cut(after, "-")
 	if at, err := strconv.Atoi(number); err == nil && id == rec.id && at >= 0 && at <= end {
 		unread = last(rec.text, end-at)
 	}
+
 	return string(unread), rec.id + "-" + strconv.Itoa(end), nil
 }
 
@@ -236,5 +258,6 @@ func (r *Recorder) Tail(instanceID string) string {
 	if rec := r.recordings[instanceID]; rec != nil {
 		return string(last(rec.text, maxTail))
 	}
+
 	return ""
 }

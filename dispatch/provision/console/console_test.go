@@ -45,6 +45,7 @@ func (r *rig) Output(ctx context.Context, _ drivers.Call, w io.Writer) error {
 			if text == "" {
 				return errors.New("connection lost")
 			}
+
 			fmt.Fprint(w, text)
 		case <-ctx.Done():
 			return nil
@@ -56,6 +57,7 @@ func must[T any](value T, err error) T {
 	if err != nil {
 		panic(err)
 	}
+
 	return value
 }
 
@@ -70,8 +72,10 @@ func withRig(t *testing.T, machines int, test func(t *testing.T, r *rig)) {
 				Name:     "Dev",
 				Settings: []model.Setting{secret},
 			}))
+
 			return nil
 		})
+
 		for n := range machines {
 			r.update(func(tx *state.Tx) error {
 				doc := must(model.Decode[model.Host](fmt.Appendf(nil, `{"name": "vm%d", "platform": "Demo Platform"}`, n)))
@@ -83,6 +87,7 @@ func withRig(t *testing.T, machines int, test func(t *testing.T, r *rig)) {
 					Handle: "h",
 					State:  model.InstanceStarting,
 				}
+
 				r.machines = append(r.machines[:n], i)
 				return errors.Join(state.Put(tx, i), state.Put(tx, &model.MachineWork{
 					InstanceID: i.ID,
@@ -91,6 +96,7 @@ func withRig(t *testing.T, machines int, test func(t *testing.T, r *rig)) {
 				}))
 			})
 		}
+
 		r.Recorder = console.New(r.db.Local, r)
 		go r.Run(t.Context())
 		test(t, r)
@@ -112,6 +118,7 @@ func (r *rig) read(after string) (text, cursor string) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
+
 	return text, cursor
 }
 
@@ -153,6 +160,7 @@ func TestOnlyTheEndOfAFloodIsKept(t *testing.T) {
 				t.Errorf("cursor %s: %d bytes", cursor, len(got))
 			}
 		}
+
 		if !strings.HasSuffix(r.Tail(r.machines[0].ID), "the end\n") {
 			t.Error("the tail lacks the last line")
 		}
@@ -173,15 +181,18 @@ func TestConsoleIsOpenOnlyWhileItIsNeeded(t *testing.T) {
 				Console:    "no disk\n",
 			})
 		})
+
 		r.expectOpen(3*time.Minute, 0)
 		if got, _ := r.read(""); got != "boot\n\n--- saved when provisioning failed ---\nno disk\n" {
 			t.Errorf("read %q", got)
 		}
+
 		r.expectOpen(time.Second, 1)
 		r.update(func(tx *state.Tx) error {
 			state.Delete[model.InstanceRow](tx, i.HostID)
 			return nil
 		})
+
 		r.expectOpen(time.Second, 0)
 	})
 }
@@ -194,6 +205,7 @@ func TestOrganizationHasALimitedNumberOfOpenConsoles(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+
 		r.expectOpen(time.Second, 128)
 	})
 }

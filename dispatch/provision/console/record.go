@@ -42,6 +42,7 @@ func (c chunks) Write(p []byte) (int, error) {
 	for part := range slices.Chunk(p, maxChunk) {
 		c <- bytes.Clone(part)
 	}
+
 	return len(p), nil
 }
 
@@ -53,6 +54,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		defer close(closed)
 		r.keepOpen(ctx, rec, output)
 	}()
+
 	var pending []byte
 	var received time.Time
 	var flush <-chan time.Time
@@ -61,9 +63,11 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 		if len(pending) >= maxPending {
 			input = nil
 		}
+
 		if flush == nil && len(pending) > 0 {
 			flush = time.After(flushEvery)
 		}
+
 		select {
 		case <-closed:
 			return
@@ -89,12 +93,15 @@ func complete(pending []byte, silent time.Duration) int {
 	if silent >= wordPause || (silent >= promptPause && bytes.HasSuffix(pending, []byte(" "))) {
 		return len(pending)
 	}
+
 	if n := bytes.LastIndexAny(pending, "\r\n") + 1; n > 0 || len(pending) < maxPending {
 		return n
 	}
+
 	if n := bytes.LastIndexAny(pending, " \x1b"); n > 0 {
 		return n
 	}
+
 	return len(pending)
 }
 
@@ -109,6 +116,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 			attempt = 0
 			continue
 		}
+
 		r.mu.Lock()
 		hasReader := time.Since(rec.read) < wordPause
 		r.mu.Unlock()
@@ -116,15 +124,18 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 		if attempt > eagerAttempts && attempt%lazyFactor != 0 && !hasReader {
 			continue
 		}
+
 		r.setError(rec, nil)
 		start := time.Now()
 		driver, call, err := r.outputter(view, i)
 		if err == nil {
 			err = driver.Output(ctx, call, output)
 		}
+
 		if time.Since(start) > wordPause {
 			attempt = 0
 		}
+
 		if attempt > eagerAttempts && !working { // other errors are normal for a machine that starts
 			r.setError(rec, err)
 		}

@@ -67,6 +67,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if errors.Is(err, io.EOF) && c.eof.Load() {
 		return n, io.EOF
 	}
+
 	return n, c.explain(err)
 }
 
@@ -81,9 +82,11 @@ func (c *Conn) explain(err error) error {
 	if err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		return err
 	}
+
 	if cause := c.lost(); cause != nil {
 		return cause
 	}
+
 	return net.ErrClosed
 }
 
@@ -123,10 +126,12 @@ func (c *Conn) end(cause error) {
 				c.err = fmt.Errorf("%w: %w", ErrLost, cause)
 			}
 		}
+
 		raw := c.raw
 		if t, ok := raw.(interface{ NetConn() net.Conn }); ok {
 			_ = t.NetConn().Close() // TLS would wait to send its alert
 		}
+
 		_ = raw.Close()
 		close(c.done)
 		_ = c.received.Close()
@@ -141,6 +146,7 @@ func (c *Conn) receive() error {
 		if err := c.fill(buf[:headerSize]); err != nil {
 			return err
 		}
+
 		kind := buf[0]
 		size := int(binary.BigEndian.Uint16(buf[1:]))
 		switch {
@@ -148,6 +154,7 @@ func (c *Conn) receive() error {
 			if err := c.fill(buf[:size]); err != nil {
 				return err
 			}
+
 			if size > 0 {
 				_, _ = c.received.Write(buf[:size]) // after Close the data is dropped
 			}
@@ -177,6 +184,7 @@ func (c *Conn) fill(p []byte) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -190,18 +198,22 @@ func (c *Conn) send() {
 		if err != nil {
 			c.end(err)
 		}
+
 		return err == nil
 	}
+
 	for {
 		_ = c.toSend.SetReadDeadline(time.Now().Add(pingEvery))
 		n, err := c.toSend.Read(buf[headerSize:])
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			break
 		}
+
 		if !frame(kindData, n) {
 			return
 		}
 	}
+
 	// The peer closes the connection, not this end: a socket that is closed with unread pings discards what it has not
 	// sent yet.
 	for kind, closed := byte(kindEOF), c.closed; frame(kind, 0); {

@@ -21,16 +21,20 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 		t.Fatal(err)
 	}
 	defer ln.Close()
+
 	if a, err = net.Dial("tcp", ln.Addr().String()); err == nil {
 		b, err = ln.Accept()
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		a.Close()
 		b.Close()
 	})
+
 	return a, b
 }
 
@@ -47,6 +51,7 @@ func eachRoute(
 			return framed.New(a), framed.New(b)
 		})
 	})
+
 	t.Run("relayed", func(t *testing.T) {
 		test(t, func(t *testing.T, pair func(*testing.T) (a, b net.Conn)) (*framed.Conn, *framed.Conn) {
 			a, left := pair(t)
@@ -68,14 +73,17 @@ func TestDataArrivesAfterHalfCloseAndClose(t *testing.T) {
 			a.Write(want)
 			a.CloseWrite()
 		}()
+
 		go func() {
 			got, _ := io.ReadAll(b)
 			b.Write(got)
 			b.Close()
 		}()
+
 		if got, err := io.ReadAll(a); err != nil || !bytes.Equal(got, want) {
 			t.Fatalf("%d of %d bytes came back: %v", len(got), len(want), err)
 		}
+
 		<-a.Done()
 		<-b.Done()
 		if _, err := a.Write([]byte("x")); !errors.Is(err, net.ErrClosed) {
@@ -92,16 +100,19 @@ func TestIdleAndBlockedStreamsStayOpen(t *testing.T) {
 			if _, err := b.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatalf("a read of an idle stream: %v", err)
 			}
+
 			a.SetWriteDeadline(time.Now().Add(time.Minute))
 			n, err := a.Write(make([]byte, 1<<20))
 			if !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatalf("a write that nobody reads: %v", err)
 			}
+
 			a.Close()
 			b.SetReadDeadline(time.Time{})
 			if got, err := io.ReadAll(b); err != nil || len(got) != n {
 				t.Errorf("%d of %d bytes arrived: %v", len(got), n, err)
 			}
+
 			<-a.Done()
 		})
 	})
@@ -155,10 +166,12 @@ func FuzzFrames(f *testing.F) {
 			peer.Write(data)
 			peer.Close()
 		}()
+
 		got, err := io.ReadAll(c)
 		if len(got) > len(data) || (err == nil && !bytes.ContainsAny(data, "EC")) {
 			t.Errorf("%d bytes from %d, and the error %v", len(got), len(data), err)
 		}
+
 		<-c.Done()
 	})
 }

@@ -22,14 +22,17 @@ func Join(a, b net.Conn) {
 func relay(to, from net.Conn) {
 	copied := make(chan struct{})
 	defer close(copied)
+
 	if c, ok := from.(*Conn); ok {
 		go closeAfter(to, c, copied)
 	}
+
 	_, err := io.Copy(to, from)
 	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
 		_ = half.CloseWrite() // the other direction notices a failure
 		return
 	}
+
 	if c, ok := to.(*Conn); ok {
 		select {
 		case <-c.closed:
@@ -39,6 +42,7 @@ func relay(to, from net.Conn) {
 		default:
 		}
 	}
+
 	stop(to, err)
 }
 
@@ -52,6 +56,7 @@ func closeAfter(to net.Conn, from *Conn, copied <-chan struct{}) {
 			stop(to, io.ErrShortWrite)
 		}
 	}
+
 	stop(to, from.err)
 }
 
@@ -60,5 +65,6 @@ func stop(conn net.Conn, err error) {
 	if c, ok := conn.(*Conn); ok && err != nil {
 		c.Abort(err)
 	}
+
 	_ = conn.Close()
 }

@@ -61,11 +61,13 @@ func New(c drivers.Call) (*BMC, error) {
 	if json.Unmarshal(c.Settings[KeyPassword], &login.password) != nil { // space is part of a password
 		login.password = drivers.Text(c.Settings, KeyPassword)
 	}
+
 	switch kind := drivers.Text(c.Settings, KeyType); kind {
 	case "", "none":
 		if drivers.Text(c.Settings, KeyAddress) != "" {
 			return nil, drivers.Invalid(KeyType, "give ipmi or redfish, since %s is set", KeyAddress)
 		}
+
 		return nil, nil
 	case "ipmi":
 		p, errs[0] = newIPMI(c, login)
@@ -74,15 +76,19 @@ func New(c drivers.Call) (*BMC, error) {
 	default:
 		return nil, drivers.Invalid(KeyType, "%.40q is not one of none, ipmi and redfish", kind)
 	}
+
 	if login.user == "" {
 		errs[1] = drivers.Invalid(KeyUser, "give a user of the BMC")
 	}
+
 	if login.password == "" {
 		errs[2] = drivers.Invalid(KeyPassword, "give the password of the BMC's user")
 	}
+
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
+
 	return &BMC{p}, nil
 }
 
@@ -109,6 +115,7 @@ func Parameters() []model.Parameter {
 			Schema:      json.RawMessage(p.schema),
 		})
 	}
+
 	return all
 }
 
@@ -120,6 +127,7 @@ func (b *BMC) IsOn(ctx context.Context) (on bool, err error) {
 		on, err = s.isOn(ctx)
 		return err
 	})
+
 	return on, err
 }
 
@@ -129,6 +137,7 @@ func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 	if a != drivers.Start && a != drivers.Stop && a != drivers.Off && a != drivers.Reboot {
 		return drivers.Final(fmt.Errorf("a BMC cannot %s a machine", a))
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	return b.protocol.with(ctx, func(s session) error {
@@ -141,6 +150,7 @@ func (b *BMC) Power(ctx context.Context, a drivers.Action) error {
 		case !on && (a == drivers.Start || a == drivers.Reboot):
 			return s.power(ctx, drivers.Start)
 		}
+
 		return nil
 	})
 }
@@ -158,6 +168,7 @@ func unreachable(err error) error {
 	if drivers.IsFinal(err) {
 		return drivers.Invalid(KeyAddress, "%v", err)
 	}
+
 	return drivers.Unavailable(KeyAddress, "the BMC does not respond: %.300s", err.Error())
 }
 

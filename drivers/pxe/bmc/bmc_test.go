@@ -33,13 +33,16 @@ func callWith(settings map[string]string, pairs ...string) drivers.Call {
 	for ; len(pairs) > 1; pairs = pairs[2:] {
 		settings[pairs[0]] = pairs[1]
 	}
+
 	c := drivers.Call{
 		Settings: map[string]json.RawMessage{},
 		Reach:    drivers.Reach{Networks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}},
 	}
+
 	for key, value := range settings {
 		c.Settings[key], _ = json.Marshal(value)
 	}
+
 	return c
 }
 
@@ -81,6 +84,7 @@ func TestWrongSettingIsNamed(t *testing.T) {
 	if b, err := New(drivers.Call{}); b != nil || err != nil {
 		t.Errorf("without settings: %v, %v", b, err)
 	}
+
 	for _, pairs := range [][]string{
 		{KeyType, "wake-on-lan"}, {KeyType, "none"}, {KeyUser, ""}, {KeyPassword, ""},
 		{KeyUser, strings.Repeat("u", 17)}, {KeyPassword, strings.Repeat("s3cret", 4)},
@@ -104,6 +108,7 @@ func TestPrivateAddressNeedsTheSitesPermission(t *testing.T) {
 		must(t, err)
 		wantFinding(t, query(t, b), KeyAddress, true, "platform-allow")
 	}
+
 	if n := f.Machine().Requests; n != 0 {
 		t.Errorf("the BMC got %d requests", n)
 	}
@@ -114,6 +119,7 @@ func TestSilentBMCGivesTemporaryErrorAtTheDeadline(t *testing.T) {
 	udp, err := net.ListenPacket("udp", "127.0.0.1:0")
 	must(t, err)
 	defer udp.Close()
+
 	tcp, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer tcp.Close()
@@ -143,15 +149,18 @@ func TestPowerAndBootDeviceWithFakeRedfish(t *testing.T) {
 			t.Errorf("after %s: on is %t, %v", a, on, err)
 		}
 	}
+
 	must(t, b.SetBoot(ctx, Disk, "auto"))
 	for _, a := range []drivers.Action{drivers.Start, drivers.Reboot, drivers.Off} {
 		must(t, b.Power(ctx, a))
 	}
+
 	m := f.Machine()
 	if strings.Join(m.Resets, " ") != "On PowerCycle GracefulShutdown On PowerCycle ForceOff" ||
 		strings.Join(m.Boots, " ") != "Pxe None Hdd Hdd" || m.Mode != "UEFI" {
 		t.Errorf("the BMC has %+v", m)
 	}
+
 	if err := b.Power(ctx, drivers.Pause); !drivers.IsFinal(err) {
 		t.Errorf("pause: %v", err)
 	}
@@ -176,9 +185,11 @@ func TestFakeRedfishGetsNoPasswordUntilItsCertificateIsTrusted(t *testing.T) {
 		wantFinding(t, query(t, open(t, f.Settings(), KeyCertificate, certificate)),
 			KeyCertificate, true, f.Settings()[KeyCertificate])
 	}
+
 	if n := f.Machine().Requests; n != 0 {
 		t.Errorf("the BMC got %d requests", n)
 	}
+
 	must(t, query(t, open(t, f.Settings(), KeyCertificate,
 		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: f.Certificate().Raw})))))
 }
@@ -195,12 +206,14 @@ func TestCertificateOfACAMustHaveTheName(t *testing.T) {
 		must(t, err)
 		return c
 	}
+
 	ca := sign(&x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: "CA"},
 		IsCA:                  true,
 		BasicConstraintsValid: true,
 	}, nil)
+
 	leaf := sign(&x509.Certificate{SerialNumber: big.NewInt(2), DNSNames: []string{"bmc1"}}, ca)
 	for _, host := range []string{"bmc1", "bmc2"} {
 		config, err := trust(host, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: ca.Raw})))
@@ -228,6 +241,7 @@ func TestCutConnectionToFakeRedfishIsTemporary(t *testing.T) {
 				must(t, call())
 			}
 		}
+
 		if m := f.Machine(); m.CutAfter != 0 || !slices.Equal(m.Boots, []string{"Pxe"}) {
 			t.Errorf("cut after request %d: the BMC has %+v", n, m)
 		}
@@ -243,9 +257,11 @@ func TestRedfishLinksAndRedirectsDoNotLeaveTheBMC(t *testing.T) {
 			http.Redirect(w, r, other.URL+r.URL.Path, http.StatusTemporaryRedirect)
 			return
 		}
+
 		_, _ = io.WriteString(w, `{"Members": [`+members.Load().(string)+`]}`)
 	}))
 	defer server.Close()
+
 	member := `{"@odata.id": "` + other.URL + systemsPath + `/1"}`
 	for list, want := range map[string]string{
 		member:                "status 307",
@@ -256,6 +272,7 @@ func TestRedfishLinksAndRedirectsDoNotLeaveTheBMC(t *testing.T) {
 		members.Store(list)
 		wantFinding(t, query(t, open(t, other.Settings(), KeyAddress, server.URL)), KeyAddress, true, want)
 	}
+
 	if n := other.Machine().Requests; n != 0 {
 		t.Errorf("another host got %d requests", n)
 	}
@@ -270,9 +287,11 @@ func TestFakeRedfishThatRefusesItsOwnETagGetsTheBootDevice(t *testing.T) {
 			if r.Header.Get("If-Match") != accepted {
 				return &http.Response{StatusCode: http.StatusPreconditionFailed, Body: http.NoBody}, nil
 			}
+
 			written++
 			return &http.Response{StatusCode: http.StatusNoContent, Body: http.NoBody}, nil
 		})
+
 		if err := s.setBoot(t.Context(), Network, ""); err != nil || written != 1 {
 			t.Errorf("%s: %d writes, %v", accepted, written, err)
 		}
@@ -302,8 +321,10 @@ func FuzzRedfish(f *testing.F) {
 			if r.URL.Host != "bmc1" || r.URL.Scheme != "https" {
 				t.Errorf("a request goes to %s", r.URL)
 			}
+
 			return &http.Response{StatusCode: status, Body: io.NopCloser(strings.NewReader(body))}, nil
 		})
+
 		for _, err := range []error{
 			s.readSystem(t.Context()),
 			s.power(t.Context(), drivers.Off),
@@ -326,6 +347,7 @@ func (r *replay) Read(p []byte) (int, error) {
 	if len(r.datagrams) == 0 {
 		return 0, os.ErrClosed
 	}
+
 	n := copy(p, r.datagrams[0])
 	r.datagrams = r.datagrams[1:]
 	return n, nil
@@ -364,6 +386,7 @@ func FuzzIPMI(f *testing.F) {
 		if s.run(t.Context(), func(session) error { return nil }) == nil {
 			t.Error("a BMC without the password completed the login")
 		}
+
 		s.active.Store(true)
 		conn.datagrams = [][]byte{afterLogin}
 		if _, err := s.isOn(t.Context()); err == nil {

@@ -38,12 +38,15 @@ func newIPMI(c drivers.Call, login credentials) (*ipmi, error) {
 	if !ok {
 		errs[0] = drivers.Invalid(KeyAddress, "give the BMC as HOST or HOST:PORT, with an IPv6 address in brackets")
 	}
+
 	if len(login.user) > maxUser {
 		errs[1] = drivers.Invalid(KeyUser, "IPMI allows at most %d bytes", maxUser)
 	}
+
 	if len(login.password) > maxPassword {
 		errs[2] = drivers.Invalid(KeyPassword, "IPMI allows at most %d bytes", maxPassword)
 	}
+
 	return &ipmi{credentials: login, address: address, reach: c.Reach}, errors.Join(errs[:]...)
 }
 
@@ -53,9 +56,11 @@ func hostAndPort(address string) (string, bool) {
 	if err != nil || u.Host != address || u.Hostname() == "" {
 		return "", false
 	}
+
 	if u.Port() == "" {
 		return net.JoinHostPort(u.Hostname(), ipmiPort), true
 	}
+
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	return net.JoinHostPort(u.Hostname(), u.Port()), err == nil && port > 0
 }
@@ -66,10 +71,12 @@ func (p *ipmi) with(ctx context.Context, do func(session) error) error {
 		return unreachable(err)
 	}
 	defer conn.Close()
+
 	s, err := newIPMISession(conn, p.credentials)
 	if err != nil {
 		return err
 	}
+
 	return s.run(ctx, do)
 }
 
@@ -85,6 +92,7 @@ func newIPMISession(conn net.Conn, login credentials) (*ipmiSession, error) {
 	if err != nil {
 		return nil, drivers.Invalid(KeyUser, "%v", err)
 	}
+
 	s := &ipmiSession{Conn: conn, client: c}
 	c.WithUDPProxy(s).WithTimeout(resendAfter).WithMaxPrivilegeLevel(types.PrivilegeLevelOperator)
 	return s, nil
@@ -97,16 +105,20 @@ func (s *ipmiSession) run(ctx context.Context, do func(session) error) (err erro
 			err = drivers.Unavailable(KeyAddress, "the response is not valid IPMI")
 		}
 	}()
+
 	if err := s.login(ctx); err != nil {
 		return err
 	}
+
 	defer func() { _ = s.client.WithRetry(0).Close(ctx) }() // a BMC also ends idle sessions itself
 	if _, err := s.client.SetSessionPrivilegeLevel(ctx, types.PrivilegeLevelOperator); err != nil {
 		if _, refused := types.IsResponseError(err); refused {
 			return missingRole()
 		}
+
 		return ipmiError(err)
 	}
+
 	return do(s)
 }
 
@@ -117,20 +129,24 @@ func (s *ipmiSession) login(ctx context.Context) error {
 	if err != nil && ctx.Err() == nil { // some controllers ignore a suite that they lack
 		opened, err = s.client.WithCipherSuiteID(types.CipherSuiteID3).OpenSession(ctx)
 	}
+
 	status, refused := errors.AsType[*types.RmcpStatusError](err)
 	if (refused && status.StatusCode() != types.RmcpStatusCodeNoResToCreateSess) ||
 		(err == nil &&
 			(opened.AuthAlg == 0 || opened.IntegrityAlg == 0 || types.CryptAlg(opened.CryptAlg) != types.CryptAlg_AES_CBC_128)) {
 		return drivers.Invalid(KeyAddress, "the BMC offers no encrypted session: enable its cipher suite 17 or 3")
 	}
+
 	if err == nil {
 		if _, err = s.client.RAKPMessage1(ctx); errors.Is(err, os.ErrDeadlineExceeded) {
 			return drivers.Unavailable(KeyUser, "the BMC ignores the login: check that it has this user")
 		}
 	}
+
 	if err == nil {
 		_, err = s.client.RAKPMessage3(ctx)
 	}
+
 	s.active.Store(err == nil)
 	return ipmiError(err)
 }
@@ -152,10 +168,12 @@ func (s *ipmiSession) Read(p []byte) (int, error) {
 // decodes reports whether a datagram is encrypted, and the library decodes it without a panic.
 func (s *ipmiSession) decodes(datagram []byte) (ok bool) {
 	defer func() { _ = recover() }()
+
 	var packet types.Rmcp
 	if packet.Unpack(datagram) != nil || packet.Session20 == nil || !packet.Session20.SessionHeader20.PayloadEncrypted {
 		return false
 	}
+
 	_ = s.client.ParseRmcpResponse(context.Background(), datagram, types.Command{}, &chassis.ChassisControlResponse{})
 	return true
 }
@@ -172,10 +190,12 @@ func (s *ipmiSession) power(ctx context.Context, a drivers.Action) error {
 		drivers.Off:    chassis.ChassisControlPowerDown,
 		drivers.Reboot: chassis.ChassisControlPowerCycle,
 	}[a])
+
 	if err = ipmiError(err); a == drivers.Reboot && drivers.IsFinal(err) { // the power cycle is optional in IPMI
 		_, err = s.client.ChassisControl(ctx, chassis.ChassisControlHardReset)
 		return ipmiError(err)
 	}
+
 	return err
 }
 
@@ -186,11 +206,14 @@ func (s *ipmiSession) setBoot(ctx context.Context, d Device, firmware string) er
 		if err := ipmiError(s.client.GetSystemBootOptionsParamFor(ctx, &flags)); err != nil && !drivers.IsFinal(err) {
 			return err
 		}
+
 		mode = flags.BIOSBootType
 	}
+
 	if d == Network {
 		return ipmiError(s.client.SetBootDevice(ctx, types.BootDeviceSelectorForcePXE, mode, false))
 	}
+
 	return ipmiError(s.client.SetBootDevice(ctx, types.BootDeviceSelectorForceHardDrive, mode, true))
 }
 
@@ -199,9 +222,11 @@ func ipmiError(err error) error {
 	if err == nil {
 		return nil
 	}
+
 	if errors.Is(err, client.ErrRAKPAuthentication) {
 		return wrongPassword()
 	}
+
 	if status, ok := errors.AsType[*types.RmcpStatusError](err); ok {
 		switch status.StatusCode() {
 		case types.RmcpStatusCodeInvalidIntegrityCheckValue:
@@ -211,8 +236,10 @@ func ipmiError(err error) error {
 		case types.RmcpStatusCodeInvalidRole, types.RmcpStatusCodeUnauthorizedRoleOfPriLevel:
 			return missingRole()
 		}
+
 		return drivers.Unavailable(KeyAddress, "the BMC opens no session: %v", status)
 	}
+
 	if response, ok := types.IsResponseError(err); ok {
 		switch response.CompletionCode() {
 		case 0xd4: // insufficient privilege
@@ -220,10 +247,13 @@ func ipmiError(err error) error {
 		case 0x80, 0xc1, 0xc9, 0xcc, 0xd6: // the BMC lacks the command, or one of its values
 			return drivers.Invalid(KeyType, "the BMC does not support the request: %v", response)
 		}
+
 		return drivers.Unavailable(KeyAddress, "the BMC refuses the request now: %v", response)
 	}
+
 	if op, ok := errors.AsType[*net.OpError](err); ok {
 		return unreachable(op.Err)
 	}
+
 	return unreachable(err)
 }

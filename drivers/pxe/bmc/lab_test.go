@@ -52,6 +52,7 @@ func startPyghmi(t *testing.T) (address string, commands func() string) {
 	if exec.Command(python, "-c", "import pyghmi").Run() != nil {
 		t.Skip("needs python3-pyghmi")
 	}
+
 	port := freePort(t)
 	log := filepath.Join(t.TempDir(), "log")
 	start(t, python, "testdata/bmc.py", port, log)
@@ -80,12 +81,14 @@ func TestPowerAndBootDeviceByIPMI(t *testing.T) {
 			t.Errorf("after %s: on is %t, %v", a, on, err)
 		}
 	}
+
 	// The bytes are those of IPMI 2.0, sections 28.3 and 28.13. This BMC refuses the power cycle (02), so a reset (03)
 	// follows.
 	const want = "boot 058004, boot 05a004, boot 05e008, boot 05c008, power 01, power 02, power 03, power 05, power 01, power 00"
 	if got := commands(); got != want {
 		t.Errorf("the BMC got %s, want %s", got, want)
 	}
+
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyPassword, "old-s3cret")),
 		KeyPassword, true, "refuses this password")
 	wantFinding(t, query(t, open(t, ipmiSettings(address), KeyUser, "nobody")), KeyUser, false, "ignores the login")
@@ -102,26 +105,31 @@ func dropResponse(t *testing.T, address string, n int) string {
 		front.Close()
 		back.Close()
 	})
+
 	go func() {
 		for p := make([]byte, 1500); ; {
 			size, from, err := front.ReadFrom(p)
 			if err != nil {
 				return
 			}
+
 			_, _ = back.Write(p[:size])
 			_ = back.SetReadDeadline(time.Now().Add(resendAfter))
 			if size, err = back.Read(p); err != nil {
 				continue
 			}
+
 			if p[5]&0x80 != 0 {
 				_, _ = front.WriteTo(datagram(0x80, "short"), from)
 			}
+
 			n--
 			if n != 0 {
 				_, _ = front.WriteTo(p[:size], from)
 			}
 		}
 	}()
+
 	return front.LocalAddr().String()
 }
 
@@ -135,6 +143,7 @@ func TestIPMISurvivesLostAndDamagedResponses(t *testing.T) {
 			wantFinding(t, err, KeyAddress, false, "")
 			must(t, direct.Power(t.Context(), drivers.Start))
 		}
+
 		if on, err := direct.IsOn(t.Context()); !on {
 			t.Errorf("without response %d the machine is off: %v", n, err)
 		}
@@ -148,6 +157,7 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 		t.Log("to run this test, set MUSTER_SUSHY to sushy-emulator of OpenStack's sushy-tools")
 		return
 	}
+
 	// For its certificate.
 	donor := bmctest.NewFakeRedfish(t)
 	dir := t.TempDir()
@@ -164,6 +174,7 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 	} {
 		must(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
+
 	start(t, program, "--fake", "--config", dir+"/config", "-i", "127.0.0.1", "-p", port,
 		"--ssl-certificate", dir+"/cert", "--ssl-key", dir+"/key")
 	b := open(t, donor.Settings(), KeyAddress, "127.0.0.1:"+port)
@@ -181,9 +192,11 @@ func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 			if got := doc.Boot.BootSourceOverrideTarget + " " + doc.Boot.BootSourceOverrideMode; got != want[1] {
 				t.Errorf("the system boots from %s, want %s", got, want[1])
 			}
+
 			return err
 		}))
 	}
+
 	for _, a := range []drivers.Action{drivers.Start, drivers.Stop, drivers.Reboot, drivers.Reboot, drivers.Off} {
 		must(t, b.Power(ctx, a))
 		poll.Until(t, "the state follows "+string(a), func() bool {

@@ -42,18 +42,22 @@ func newRedfish(c drivers.Call, login credentials) (*redfish, error) {
 	if !strings.Contains(address, "://") {
 		address = "https://" + address
 	}
+
 	u, err := url.Parse(address)
 	if err == nil {
 		p.host = u.Host
 		p.path = strings.TrimSuffix(u.Path, "/")
 	}
+
 	if p.path == "/redfish/v1" || p.path == systemsPath {
 		p.path = ""
 	}
+
 	if err != nil || u.Scheme != "https" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" ||
 		(p.path != "" && !strings.HasPrefix(p.path, systemsPath+"/")) {
 		return nil, drivers.Invalid(KeyAddress, "give the BMC as HOST, HOST:PORT or https://HOST%s/ID", systemsPath)
 	}
+
 	p.tls, err = trust(u.Hostname(), drivers.Text(c.Settings, KeyCertificate))
 	return p, err
 }
@@ -74,6 +78,7 @@ func trust(host, setting string) (*tls.Config, error) {
 			return nil, drivers.Invalid(KeyCertificate, "give sha256:FINGERPRINT, or certificates as PEM")
 		}
 	}
+
 	verify := func(state tls.ConnectionState) error {
 		leaf := state.PeerCertificates[0]
 		options := options
@@ -81,26 +86,32 @@ func trust(host, setting string) (*tls.Config, error) {
 		if bytes.Equal(pinned, sum[:]) || containsCertificate(setting, leaf) {
 			return nil
 		}
+
 		options.Intermediates = x509.NewCertPool()
 		for _, c := range state.PeerCertificates[1:] {
 			options.Intermediates.AddCert(c)
 		}
+
 		reason := "it has another fingerprint"
 		if pinned == nil {
 			_, err := leaf.Verify(options)
 			if err == nil {
 				return nil
 			}
+
 			reason = err.Error()
 		}
+
 		return untrustedError{drivers.Invalid(KeyCertificate,
 			"the BMC's certificate is not trusted (%.200s); if it is the right one, set sha256:%x", reason, sum)}
 	}
+
 	// Some controllers have no others; Go offers them last.
 	suites := []uint16{tls.TLS_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_RSA_WITH_AES_256_GCM_SHA384}
 	for _, suite := range tls.CipherSuites() {
 		suites = append(suites, suite.ID)
 	}
+
 	// verify replaces the default check
 	return &tls.Config{
 		InsecureSkipVerify: true,
@@ -117,6 +128,7 @@ func containsCertificate(text string, c *x509.Certificate) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -160,10 +172,12 @@ func (p *redfish) with(ctx context.Context, do func(session) error) error {
 		MaxResponseHeaderBytes: 32 << 10,
 	}
 	defer transport.CloseIdleConnections()
+
 	s := &redfishSession{redfish: *p, http: transport}
 	if err := s.readSystem(ctx); err != nil {
 		return err
 	}
+
 	return do(s)
 }
 
@@ -173,6 +187,7 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 		if _, err := s.send(ctx, http.MethodGet, systemsPath, nil, &systems); err != nil {
 			return err
 		}
+
 		switch n := len(systems.Members); {
 		case n == 0:
 			return drivers.Invalid(KeyAddress, "the BMC lists no system")
@@ -180,8 +195,10 @@ func (s *redfishSession) readSystem(ctx context.Context) error {
 			return drivers.Invalid(KeyAddress, "the BMC has %d systems: give the URL of one, such as %.200q",
 				n, "https://"+s.host+systems.Members[0].Path)
 		}
+
 		s.path = systems.Members[0].Path
 	}
+
 	header, err := s.send(ctx, http.MethodGet, s.path, nil, &s.system)
 	s.system.ETag = cmp.Or(header.Get("ETag"), s.system.ETag)
 	return err
@@ -193,23 +210,28 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	if body != nil {
 		content, _ = json.Marshal(body) // maps of strings
 	}
+
 	ref, err := url.Parse(path)
 	if err != nil {
 		return nil, drivers.Invalid(KeyAddress, "the BMC refers to %.100q, which is not a path", path)
 	}
+
 	target := url.URL{Scheme: "https", Host: s.host, Path: ref.Path} // the credentials go to no other host
 	req, err := http.NewRequestWithContext(ctx, method, target.String(), bytes.NewReader(content))
 	if err != nil {
 		return nil, drivers.Invalid(KeyAddress, "%.300s", err.Error())
 	}
+
 	req.SetBasicAuth(s.user, s.password)
 	req.Header.Set("Accept", "application/json")
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
+
 	if method == http.MethodPatch && s.system.ETag != "" {
 		req.Header.Set("If-Match", s.system.ETag)
 	}
+
 	s.status = 0
 	resp, err := s.http.RoundTrip(req)
 	if untrusted, ok := errors.AsType[untrustedError](err); ok {
@@ -217,7 +239,9 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	} else if err != nil {
 		return nil, unreachable(err)
 	}
+
 	defer resp.Body.Close()
+
 	s.status = resp.StatusCode
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
 	switch {
@@ -228,6 +252,7 @@ func (s *redfishSession) send(ctx context.Context, method, path string, body, re
 	case len(data) > maxResponse || (result != nil && json.Unmarshal(data, result) != nil):
 		return nil, drivers.Invalid(KeyAddress, "the response is not from a Redfish service")
 	}
+
 	return resp.Header, nil
 }
 
@@ -239,15 +264,18 @@ func (s *redfishSession) refusal(request string, status int, data []byte) error 
 			Details []struct{ Message string } `json:"@Message.ExtendedInfo"`
 		}
 	}
+
 	_ = json.Unmarshal(data, &r) // the message is optional
 	message := r.Error.Message
 	if len(r.Error.Details) > 0 {
 		message = cmp.Or(r.Error.Details[0].Message, message)
 	}
+
 	text := fmt.Sprintf("the BMC responds to %s with status %d", request, status)
 	if message != "" {
 		text += fmt.Sprintf(": %.200q", strings.ReplaceAll(message, s.password, "***"))
 	}
+
 	switch {
 	case status == http.StatusUnauthorized:
 		return wrongPassword()
@@ -258,6 +286,7 @@ func (s *redfishSession) refusal(request string, status int, data []byte) error 
 			http.StatusPreconditionFailed, http.StatusTooManyRequests}, status):
 		return drivers.Unavailable(KeyAddress, "%s", text)
 	}
+
 	return drivers.Invalid(KeyAddress, "%s", text)
 }
 
@@ -268,6 +297,7 @@ func (s *redfishSession) isOn(context.Context) (bool, error) {
 	case "Off":
 		return false, nil
 	}
+
 	return false, drivers.Unavailable(KeyAddress, "the BMC reports no power state")
 }
 
@@ -279,12 +309,14 @@ func (s *redfishSession) power(ctx context.Context, a drivers.Action) error {
 		drivers.Off:    {"ForceOff"},
 		drivers.Reboot: {"ForceRestart", "PowerCycle"},
 	}[a]
+
 	i := slices.IndexFunc(kinds, func(kind string) bool {
 		return len(reset.Allowed) == 0 || slices.Contains(reset.Allowed, kind)
 	})
 	if i < 0 || reset.Target == "" {
 		return drivers.Invalid(KeyType, "the BMC does not offer the reset %s", strings.Join(kinds, " or "))
 	}
+
 	_, err := s.send(ctx, http.MethodPost, reset.Target, map[string]string{"ResetType": kinds[i]}, nil)
 	return err
 }
@@ -294,15 +326,18 @@ func (s *redfishSession) setBoot(ctx context.Context, d Device, firmware string)
 	if d == Network {
 		boot = map[string]string{"BootSourceOverrideTarget": "Pxe", "BootSourceOverrideEnabled": "Once"}
 	}
+
 	if mode := map[string]string{"bios": "Legacy", "uefi": "UEFI"}[firmware]; mode != "" &&
 		s.system.Boot.Mode != "" && mode != s.system.Boot.Mode {
 		boot["BootSourceOverrideMode"] = mode // many controllers have it read-only
 	}
+
 	err := s.patchBoot(ctx, boot)
 	if d == Disk && drivers.IsFinal(err) { // some controllers have no lasting override
 		boot["BootSourceOverrideEnabled"] = "Once"
 		err = s.patchBoot(ctx, boot)
 	}
+
 	return err
 }
 
@@ -316,5 +351,6 @@ func (s *redfishSession) patchBoot(ctx context.Context, boot map[string]string) 
 			break
 		}
 	}
+
 	return err
 }

@@ -26,9 +26,11 @@ func Unpack(archive []byte) (*Tree, error) {
 	default:
 		err = b.addTar(archive)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return b.tree(), nil
 }
 
@@ -41,14 +43,17 @@ func (b *builder) addGzip(archive []byte) error {
 	if err != nil {
 		return damaged(err)
 	}
+
 	plain, err := io.ReadAll(io.LimitReader(r, MaxArchive+1))
 	if err != nil {
 		return damaged(err)
 	}
+
 	if len(plain) > MaxArchive {
 		return model.Errorf(model.TooLarge,
 			"the archive unpacks to more than %d bytes: split the tree, or make a package of it", MaxArchive)
 	}
+
 	return b.addTar(plain)
 }
 
@@ -67,10 +72,12 @@ func (b *builder) addTar(archive []byte) error {
 			if len(left) < tarEnd || len(bytes.Trim(rest.Bytes(), "\x00")) > 0 {
 				return damaged(errors.New("its end is missing, or data follows it"))
 			}
+
 			return nil
 		case err != nil:
 			return damaged(err)
 		}
+
 		mode := fs.FileMode(h.Mode).Perm()
 		switch h.Typeflag {
 		case tar.TypeReg, tar.TypeGNUSparse:
@@ -86,6 +93,7 @@ func (b *builder) addTar(archive []byte) error {
 		default:
 			mode |= fs.ModeIrregular
 		}
+
 		if err := b.add(h.Name, mode, func() (io.ReadCloser, error) { return io.NopCloser(r), nil }); err != nil {
 			return err
 		}
@@ -100,10 +108,12 @@ func (b *builder) addZip(archive []byte) error {
 	if bytes.Count(archive, []byte("PK\x01\x02")) > maxZipHeaders {
 		return errTooMany()
 	}
+
 	r, err := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
 	if err != nil {
 		return damaged(err)
 	}
+
 	for _, f := range r.File {
 		const unix, macOS = 3, 19
 		name := f.Name
@@ -115,10 +125,12 @@ func (b *builder) addZip(archive []byte) error {
 				mode = fs.ModeDir | 0o755
 			}
 		}
+
 		if err := b.add(name, mode, f.Open); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -134,16 +146,20 @@ func (t *Tree) Pack() ([]byte, error) {
 			h.Name = e.Path + "/"
 			h.Typeflag = tar.TypeDir
 		}
+
 		err := w.WriteHeader(h)
 		if err == nil {
 			_, err = w.Write(content)
 		}
+
 		if err != nil {
 			return nil, fmt.Errorf("pack %q: %w", e.Path, err)
 		}
 	}
+
 	if err := errors.Join(w.Close(), compressed.Close()); err != nil {
 		return nil, fmt.Errorf("end the archive: %w", err)
 	}
+
 	return out.Bytes(), nil
 }

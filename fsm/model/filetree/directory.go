@@ -24,10 +24,12 @@ func Read(fsys fs.FS, name string) (*Tree, error) {
 	case !info.Mode().IsRegular() || info.Size() > MaxArchive:
 		return nil, model.Errorf(model.Invalid, "this must be a directory, or an archive of at most %d bytes", MaxArchive)
 	}
+
 	archive, err := fs.ReadFile(fsys, name)
 	if err != nil {
 		return nil, unreadable(name, err)
 	}
+
 	return Unpack(archive)
 }
 
@@ -38,6 +40,7 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 		if err == nil {
 			info, err = d.Info()
 		}
+
 		switch {
 		case err != nil:
 			return unreadable(at, err)
@@ -46,11 +49,13 @@ func readDir(fsys fs.FS, top string) (*Tree, error) {
 		case d.IsDir() && d.Name() == gitDir:
 			return fs.SkipDir
 		}
+
 		return b.add(strings.TrimPrefix(at, top+"/"), info.Mode(), func() (io.ReadCloser, error) { return fsys.Open(at) })
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return b.tree(), nil
 }
 
@@ -62,10 +67,12 @@ func (t *Tree) Write(root *os.Root, folder string) error {
 		if err == nil {
 			err = root.Chmod(name, e.Mode)
 		}
+
 		if err != nil {
 			return fmt.Errorf("write the tree: %w", err)
 		}
 	}
+
 	return nil
 }
 
@@ -73,10 +80,12 @@ func (t *Tree) create(root *os.Root, name string, e model.TreeEntry) error {
 	if e.IsDir() {
 		return root.Mkdir(name, e.Mode)
 	}
+
 	f, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, e.Mode)
 	if err != nil {
 		return err
 	}
+
 	_, err = f.Write(t.Contents[e.Digest])
 	return errors.Join(err, f.Close())
 }

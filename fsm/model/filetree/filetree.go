@@ -54,6 +54,7 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	if err := checkPath(name); err != nil {
 		return err
 	}
+
 	name = path.Clean(name)
 	switch {
 	case name == "." && mode.IsDir(), slices.Contains(strings.Split(name, "/"), gitDir):
@@ -70,7 +71,9 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 	case b.given[name]:
 		return model.Errorf(model.Invalid, "%q is there twice: keep one", name)
 	}
+
 	b.given[name] = true
+
 	// Who else may write depends on the author's umask, and set-user-ID needs the explicit mode of a file.
 	e := model.TreeEntry{Path: name, Mode: mode&0o755 | 0o700}
 	if !mode.IsDir() {
@@ -78,9 +81,11 @@ func (b *builder) add(name string, mode fs.FileMode, open func() (io.ReadCloser,
 		if err != nil {
 			return err
 		}
+
 		e.Mode = mode&0o755 | 0o400
 		e.Digest = digest
 	}
+
 	return b.put(e)
 }
 
@@ -89,14 +94,17 @@ func (b *builder) put(e model.TreeEntry) error {
 	if old, ok := b.entries[e.Path]; ok && old.IsDir() != e.IsDir() {
 		return model.Errorf(model.Invalid, "%q is both a file and a directory: keep one", e.Path)
 	}
+
 	b.entries[e.Path] = e
 	if len(b.entries) > model.MaxFiles {
 		return errTooMany()
 	}
+
 	dir := path.Dir(e.Path)
 	if above, ok := b.entries[dir]; dir == "." || (ok && above.IsDir()) {
 		return nil
 	}
+
 	return b.put(model.TreeEntry{Path: dir, Mode: 0o755})
 }
 
@@ -112,6 +120,7 @@ func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string,
 		return "", unreadable(name, err)
 	}
 	defer func() { _ = r.Close() }()
+
 	content, err := io.ReadAll(io.LimitReader(r, maxFile+1))
 	b.size += len(content)
 	switch {
@@ -124,6 +133,7 @@ func (b *builder) read(name string, open func() (io.ReadCloser, error)) (string,
 		return "", model.Errorf(model.TooLarge,
 			"with %q the files of the tree have more than %d bytes: split the tree, or make a package of it", name, maxBytes)
 	}
+
 	sum := sha256.Sum256(content)
 	digest := hex.EncodeToString(sum[:])
 	b.contents[digest] = content
@@ -145,5 +155,6 @@ func checkPath(name string) error {
 	case !model.ValidTreePath(path.Clean(name)):
 		return model.Errorf(model.Invalid, "the name %.200q is not UTF-8 or contains a control character: rename it", name)
 	}
+
 	return nil
 }

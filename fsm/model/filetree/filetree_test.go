@@ -33,6 +33,7 @@ func tarOf(t testing.TB, headers ...tar.Header) []byte {
 		_, err := w.Write(make([]byte, h.Size))
 		check(t, err)
 	}
+
 	check(t, w.Close())
 	return out.Bytes()
 }
@@ -46,11 +47,13 @@ func zipOf(t testing.TB, headers ...tar.Header) []byte {
 		if h.Mode != 0 {
 			zh.SetMode(h.FileInfo().Mode())
 		}
+
 		f, err := w.CreateHeader(zh)
 		check(t, err)
 		_, err = f.Write(make([]byte, h.Size))
 		check(t, err)
 	}
+
 	check(t, w.Close())
 	return out.Bytes()
 }
@@ -76,6 +79,7 @@ func listing(tree *filetree.Tree) (out string) {
 	for _, e := range tree.Entries {
 		out += fmt.Sprintf("%s %o %t %d, ", e.Path, e.Mode, e.IsDir(), len(tree.Contents[e.Digest]))
 	}
+
 	return out
 }
 
@@ -96,10 +100,12 @@ func TestAllFormatsGiveTheSameTree(t *testing.T) {
 		if listing(tree) != want || listing(folder) != want {
 			t.Errorf("%s: %s\nas a directory: %s", format, listing(tree), listing(folder))
 		}
+
 		check(t, root.Symlink("key", "bin/link"))
 		if _, err := filetree.Read(root.FS(), "bin"); !strings.Contains(fmt.Sprint(err), `"link" is a symbolic link`) {
 			t.Errorf("a directory with a link: %v", err)
 		}
+
 		check(t, root.Close())
 	}
 }
@@ -117,8 +123,10 @@ func TestHostileEntriesAreRefused(t *testing.T) {
 		for i := range n {
 			all = append(all, tar.Header{Name: fmt.Sprint(i), Size: size})
 		}
+
 		return all
 	}
+
 	for want, headers := range map[string][]tar.Header{
 		`"a/../../b" is absolute or`:   {{Name: "a/../../b"}},
 		`"/etc/passwd" is absolute or`: {{Name: "/etc/passwd"}},
@@ -184,12 +192,14 @@ func FuzzUnpack(f *testing.F) {
 		if code := model.CodeOf(err); code == model.Invalid || code == model.TooLarge {
 			return
 		}
+
 		check(t, err)
 		for _, e := range tree.Entries {
 			if !fs.ValidPath(e.Path) || e.Mode&^0o755 != 0 {
 				t.Errorf("accepted %+v", e)
 			}
 		}
+
 		packed, err := tree.Pack()
 		check(t, err)
 		if again, err := filetree.Unpack(packed); err != nil || !reflect.DeepEqual(again, tree) {

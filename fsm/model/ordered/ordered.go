@@ -52,6 +52,7 @@ func (o *Object) SetValueForKey(key string, value any) {
 	if !o.Has(key) {
 		o.keys = append(o.keys, key)
 	}
+
 	o.values[key] = value
 }
 
@@ -74,14 +75,17 @@ func (o *Object) MarshalJSON() ([]byte, error) {
 		if i > 0 {
 			out = append(out, ',')
 		}
+
 		var field bytes.Buffer
 		enc := json.NewEncoder(&field)
 		enc.SetEscapeHTML(false)
 		if err := errors.Join(enc.Encode(key), field.WriteByte(':'), enc.Encode(o.values[key])); err != nil {
 			return nil, err
 		}
+
 		out = append(out, field.Bytes()...)
 	}
+
 	return append(out, '}'), nil
 }
 
@@ -93,9 +97,11 @@ func Decode(doc []byte) (any, error) {
 	if err != nil {
 		return nil, model.SyntaxError(doc, err)
 	}
+
 	if _, err := dec.ReadToken(); !errors.Is(err, io.EOF) {
 		return nil, model.Errorf(model.Invalid, "something follows the end of the document: remove it")
 	}
+
 	return v, nil
 }
 
@@ -105,10 +111,12 @@ func DecodeObject(doc []byte) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	o, ok := v.(*Object)
 	if !ok {
 		return nil, model.Errorf(model.Invalid, "the document must be an object: begin with {")
 	}
+
 	return o, nil
 }
 
@@ -117,9 +125,11 @@ func decode(dec *jsontext.Decoder) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if dec.StackDepth() > maxDepth {
 		return nil, fmt.Errorf("lists and objects are nested deeper than %d levels", maxDepth)
 	}
+
 	switch token.Kind() {
 	case '{':
 		o := New()
@@ -128,13 +138,16 @@ func decode(dec *jsontext.Decoder) (any, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			key := name.String()
 			v, err := decode(dec)
 			if err != nil {
 				return nil, err
 			}
+
 			o.SetValueForKey(key, v)
 		}
+
 		_, err = dec.ReadToken()
 		return o, err
 	case '[':
@@ -144,8 +157,10 @@ func decode(dec *jsontext.Decoder) (any, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			list = append(list, v)
 		}
+
 		_, err = dec.ReadToken()
 		return list, err
 	case '"':
@@ -155,5 +170,6 @@ func decode(dec *jsontext.Decoder) (any, error) {
 	case 'n':
 		return nil, nil
 	}
+
 	return token.Bool(), nil
 }

@@ -17,6 +17,7 @@ func TestDecodeKeepsTheDocument(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		var b strings.Builder
 		enc := json.NewEncoder(&b)
 		enc.SetEscapeHTML(false)
@@ -44,6 +45,7 @@ func TestDecodeErrorsNameTheLine(t *testing.T) {
 			t.Errorf("%.40q: %v, want %s", doc, err, want)
 		}
 	}
+
 	if _, err := ordered.DecodeObject([]byte("[]")); err == nil || !strings.Contains(err.Error(), "begin with {") {
 		t.Errorf("a list: %v", err)
 	}
@@ -54,6 +56,7 @@ func TestObject(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := o.Clone()
 	c.RemoveValueForKey("b")
 	c.SetValueForKey("a", "x")
@@ -70,15 +73,18 @@ func FuzzDecode(f *testing.F) {
 	for _, s := range []string{`{"a":[1,2.5,null,{"b":"c"}]}`, `{"a":1,"a":2}`, "\xff", "[[[[", `"\ud800"`, "1e999999"} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, doc []byte) {
 		v, err := ordered.Decode(doc)
 		if err != nil {
 			return
 		}
+
 		b, err := json.Marshal(v)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if _, err := ordered.Decode(b); err != nil {
 			t.Fatalf("%q was written as %q: %v", doc, b, err)
 		}

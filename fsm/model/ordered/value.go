@@ -13,6 +13,7 @@ func ParseValue(text string) any {
 	if _, isText := v.(string); err != nil || v == nil || isText || strings.TrimSpace(text) != text {
 		return text
 	}
+
 	return withExactNumbers(v)
 }
 
@@ -34,5 +35,6 @@ func withExactNumbers(v any) any {
 			v.SetValueForKey(key, withExactNumbers(v.Get(key)))
 		}
 	}
+
 	return v
 }

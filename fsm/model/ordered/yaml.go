@@ -23,6 +23,7 @@ func DecodeYAML(text []byte) (any, error) {
 	if err := UnmarshalYAML(bytes.NewReader(text), &doc); err != nil || doc.IsZero() {
 		return nil, err
 	}
+
 	left := maxYAMLNodes
 	return fromYAML(&doc, &left, 0)
 }
@@ -36,13 +37,16 @@ func UnmarshalYAML(r io.Reader, into any) error {
 		if err = in.Decode(&next); err != nil {
 			break
 		}
+
 		if first := next.Content[0]; first.Kind != yaml.ScalarNode || first.Value != "" {
 			return fmt.Errorf("line %d: there is a second document: give only one", first.Line)
 		}
 	}
+
 	if errors.Is(err, io.EOF) {
 		return nil
 	}
+
 	return err
 }
 
@@ -52,14 +56,17 @@ func DecodeText(text []byte) (any, error) {
 	if !braced {
 		return DecodeYAML(text)
 	}
+
 	v, notJSON := Decode(text)
 	if notJSON == nil {
 		return v, nil
 	}
+
 	v, err := DecodeYAML(text)
 	if err != nil && bytes.HasPrefix(bytes.TrimSpace(rest), []byte(`"`)) {
 		return nil, notJSON
 	}
+
 	return v, err
 }
 
@@ -73,10 +80,12 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 	if *left < 0 || depth > 100 {
 		return nil, fmt.Errorf("line %d: the document is too large, or too deep", n.Line)
 	}
+
 	if UnknownTag(n) != "" {
 		return nil, fmt.Errorf(
 			"line %d: only a site has tags like !env: write the value itself, and quote it if ! is its first character", n.Line)
 	}
+
 	switch n.Kind {
 	case yaml.DocumentNode:
 		return fromYAML(n.Content[0], left, depth)
@@ -89,16 +98,20 @@ func fromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 			if err != nil {
 				return nil, err
 			}
+
 			list = append(list, v)
 		}
+
 		return list, nil
 	case yaml.MappingNode:
 		return objectFromYAML(n, left, depth)
 	}
+
 	v, err := ScalarFromYAML(n)
 	if err != nil {
 		return nil, fmt.Errorf("line %d: %w", n.Line, err)
 	}
+
 	return v, nil
 }
 
@@ -108,6 +121,7 @@ func UnknownTag(n *yaml.Node) string {
 		slices.Contains([]string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!map", "!!seq"}, n.ShortTag()) {
 		return ""
 	}
+
 	return n.ShortTag()
 }
 
@@ -123,35 +137,44 @@ func objectFromYAML(n *yaml.Node, left *int, depth int) (any, error) {
 			} else {
 				merged = append(merged, value)
 			}
+
 			continue
 		}
+
 		if key.Kind != yaml.ScalarNode {
 			return nil, fmt.Errorf("line %d: a key must be a string", key.Line)
 		}
+
 		if o.Has(key.Value) {
 			return nil, fmt.Errorf("line %d: the key %q is a duplicate", key.Line, key.Value)
 		}
+
 		v, err := fromYAML(value, left, depth+1)
 		if err != nil {
 			return nil, err
 		}
+
 		o.SetValueForKey(key.Value, v)
 	}
+
 	for _, value := range merged { // "<<" adds the keys that are missing
 		v, err := fromYAML(value, left, depth+1)
 		if err != nil {
 			return nil, err
 		}
+
 		from, ok := v.(*Object)
 		if !ok {
 			return nil, fmt.Errorf("line %d: << must refer to an object", value.Line)
 		}
+
 		for _, k := range from.Keys() {
 			if !o.Has(k) {
 				o.SetValueForKey(k, from.Get(k))
 			}
 		}
 	}
+
 	return o, nil
 }
 
@@ -169,6 +192,7 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 		if n.Decode(&b) != nil {
 			return nil, errors.New("this is neither true nor false: remove its tag")
 		}
+
 		return b, nil
 	case "!!int", "!!float":
 		isJSON := jsonNumber().MatchString(n.Value)
@@ -178,9 +202,11 @@ func ScalarFromYAML(n *yaml.Node) (any, error) {
 		case !isJSON && strings.HasPrefix(strings.TrimLeft(n.Value, "+-"), "0") && !strings.ContainsAny(n.Value, "xob"):
 			return n.Value, nil // 0644 is no number of JSON, and other programs read different numbers
 		}
+
 		return nil, errors.New("this number would be printed in another form, as 1.10 becomes 1.1: " +
 			"quote it if it is a string, or write it in its shortest decimal form")
 	}
+
 	return n.Value, nil
 }
 
@@ -191,5 +217,6 @@ func NumberToYAML(number json.Number) *yaml.Node {
 		n.Tag = "!!float"
 		n.Style = yaml.TaggedStyle
 	}
+
 	return n
 }

@@ -39,15 +39,18 @@ func TestDecodeYAML(t *testing.T) {
 			t.Errorf("%q: %v", text, err)
 			continue
 		}
+
 		if b, err := json.Marshal(v); err != nil || string(b) != want {
 			t.Errorf("%q: %s, %v; want %s", text, b, err, want)
 		}
 	}
+
 	bomb := "a: &a [x,x,x,x,x,x,x,x,x,x]\n"
 	for c := 'b'; c < 'k'; c++ {
 		bomb += string(c) + ": &" + string(c) + " [" +
 			strings.TrimSuffix(strings.Repeat("*"+string(c-1)+",", 10), ",") + "]\n"
 	}
+
 	for text, want := range map[string]string{
 		"a: 1\na: 2\n": `line 2: the key "a" is a duplicate`,
 		"a: [":         "line 1",
@@ -79,6 +82,7 @@ func TestPrintedNumberIsReadBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if v, err := DecodeYAML(text); v != number || err != nil {
 			t.Errorf("%s was printed as %s, and read as %#v, %v", number, text, v, err)
 		}
@@ -91,11 +95,13 @@ func FuzzDecodeYAML(f *testing.F) {
 	} {
 		f.Add([]byte(s))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		v, err := DecodeYAML(text)
 		if err != nil {
 			return
 		}
+
 		if _, err := json.Marshal(v); err != nil {
 			t.Errorf("%q became what is no JSON: %v", text, err)
 		}

@@ -28,14 +28,17 @@ func newWorld(t *testing.T) *world {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Default")
 		if err != nil {
 			return err
 		}
+
 		w.org = o.ID
 		w.env = e.ID
 		return nil
 	})
+
 	return w
 }
 
@@ -55,6 +58,7 @@ func (w *world) refused(code model.Code, text string, fn func(tx *state.Tx) erro
 	if model.CodeOf(err) != code || !strings.Contains(fmt.Sprint(err), text) {
 		w.t.Errorf("got %v (%s), want %s with %q", err, model.CodeOf(err), code, text)
 	}
+
 	if after := w.db.Local().Index(); after != before {
 		w.t.Errorf("a refused request changed the state")
 	}

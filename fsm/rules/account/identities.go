@@ -17,6 +17,7 @@ func UserOfIdentity(r state.Reader, issuer, subject string) (*model.UserRow, boo
 	if !ok {
 		return nil, false
 	}
+
 	return state.Get[model.UserRow](r, i.UserID)
 }
 
@@ -26,22 +27,27 @@ func LinkIdentity(tx *state.Tx, userID, issuer, subject string) (model.Identity,
 	if _, err := UserByID(tx, userID); err != nil {
 		return model.Identity{}, err
 	}
+
 	// Core 1.0 section 2: a subject has at most 255 ASCII characters.
 	if issuer == "" || len(issuer) > 500 || subject == "" || len(subject) > 255 {
 		return model.Identity{}, model.Errorf(model.Invalid,
 			"give the issuer (at most 500 bytes) and the subject (at most 255)")
 	}
+
 	key := model.IdentityKey(issuer, subject)
 	if i, ok := state.Get[model.IdentityRow](tx, key); ok {
 		if i.UserID == userID {
 			return identityDoc(i), nil
 		}
+
 		return model.Identity{}, model.Errorf(model.Conflict, "this login of the provider is another user's")
 	}
+
 	if len(state.Keys[model.IdentityRow](tx, model.IdentitiesOf(userID))) >= maxIdentities {
 		return model.Identity{}, model.Errorf(model.Conflict, "a user has at most %d logins at providers: delete one first",
 			maxIdentities)
 	}
+
 	row := &model.IdentityRow{ID: key, UserID: userID, Issuer: issuer, Subject: subject, Created: tx.Now()}
 	return identityDoc(row), state.Put(tx, row)
 }
@@ -54,10 +60,12 @@ func RegisterIdentity(tx *state.Tx, issuer, subject string, doc model.User) (*mo
 		return nil, model.Errorf(model.Conflict,
 			"there is an account %q already: log in to it with its password and link this login of the provider", doc.Username)
 	}
+
 	u, err := CreateUser(tx, doc, "")
 	if err != nil {
 		return nil, err
 	}
+
 	_, err = LinkIdentity(tx, u.ID, issuer, subject)
 	return u, err
 }
@@ -68,6 +76,7 @@ func Identities(r state.Reader, userID string) []model.Identity {
 	for _, i := range state.List[model.IdentityRow](r, model.IdentitiesOf(userID)) {
 		out = append(out, identityDoc(i))
 	}
+
 	slices.SortFunc(out, func(a, b model.Identity) int {
 		return cmp.Or(cmp.Compare(a.Created, b.Created), cmp.Compare(a.UUID, b.UUID))
 	})
@@ -81,13 +90,16 @@ func DeleteIdentity(tx *state.Tx, userID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	i, ok := state.Get[model.IdentityRow](tx, id)
 	if !ok || i.UserID != userID {
 		return model.Errorf(model.NotFound, "identity not found")
 	}
+
 	if u.PasswordHash == "" && len(state.Keys[model.IdentityRow](tx, model.IdentitiesOf(userID))) == 1 {
 		return model.Errorf(model.Conflict, "the user could not log in any more: set a password first, or delete the user")
 	}
+
 	state.Delete[model.IdentityRow](tx, id)
 	DeleteSessions(tx, userID, "")
 	return nil

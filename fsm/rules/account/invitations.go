@@ -21,6 +21,7 @@ func Invitations(r state.Reader, orgID string) []model.Invitation {
 	}) {
 		out = append(out, InvitationDoc(r, i))
 	}
+
 	return out
 }
 
@@ -34,6 +35,7 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 		By:           i.By,
 		Created:      model.FormatTime(i.Created),
 	}
+
 	envID := i.Owner.ID
 	if i.Owner.Level == model.LevelHost {
 		if h, err := lookup.ByID[model.HostRow](r, i.Owner.OrgID, i.Owner.ID); err == nil {
@@ -41,16 +43,19 @@ func InvitationDoc(r state.Reader, i *model.InvitationRow) model.Invitation {
 			envID = h.EnvID()
 		}
 	}
+
 	if i.Owner.Level != model.LevelOrganization {
 		if e, err := lookup.EnvironmentByID(r, i.Owner.OrgID, envID); err == nil {
 			doc.Environment = e.Name
 		}
 	}
+
 	if u, ok := accepter(r, i); ok {
 		doc.Accepted = true
 		doc.Fullname = u.Fullname
 		doc.Email = u.Email
 	}
+
 	return doc
 }
 
@@ -59,6 +64,7 @@ func accepter(r state.Reader, i *model.InvitationRow) (*model.UserRow, bool) {
 	if i.AcceptedBy == "" {
 		return nil, false
 	}
+
 	return state.Get[model.UserRow](r, i.AcceptedBy)
 }
 
@@ -67,6 +73,7 @@ func invitation(r state.Reader, orgID, id string) (*model.InvitationRow, error) 
 	if !ok || i.Owner.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "there is no invitation %q", id)
 	}
+
 	return i, nil
 }
 
@@ -78,17 +85,21 @@ func ConfirmInvitation(tx *state.Tx, orgID, id string, anyUser bool) (model.Grou
 	if err != nil {
 		return model.Group{}, err
 	}
+
 	u, ok := accepter(tx, i)
 	if !ok && anyUser {
 		u, ok = state.Find[model.UserRow](tx, model.UserNamed(i.Username))
 	}
+
 	if !ok {
 		return model.Group{}, model.Errorf(model.Conflict,
 			"%q has not accepted the invitation: ask for that, and check the spelling of the name", i.Username)
 	}
+
 	if err := join(tx, orgID, u); err != nil {
 		return model.Group{}, err
 	}
+
 	return groupDoc(tx, i.Owner, i.Group), nil
 }
 
@@ -100,10 +111,12 @@ func InvitationsOfUser(r state.Reader, u *model.UserRow) []model.Invitation {
 			out = append(out, InvitationDoc(r, i))
 		}
 	}
+
 	slices.SortFunc(out, func(a, b model.Invitation) int {
 		return cmp.Or(cmp.Compare(a.Organization, b.Organization), cmp.Compare(a.Environment, b.Environment),
 			cmp.Compare(a.Host, b.Host), cmp.Compare(a.Group, b.Group))
 	})
+
 	return out
 }
 
@@ -115,9 +128,11 @@ func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.In
 	if err != nil {
 		return nil, err
 	}
+
 	if !slices.ContainsFunc(rows, func(i *model.InvitationRow) bool { return !u.Created.Before(i.Created) }) {
 		return []model.Invitation{}, join(tx, orgID, u)
 	}
+
 	var left []model.Invitation
 	for _, old := range rows {
 		i, _ := state.Edit[model.InvitationRow](tx, old.ID)
@@ -125,8 +140,10 @@ func AcceptInvitations(tx *state.Tx, orgID string, u *model.UserRow) ([]model.In
 		if err := state.Put(tx, i); err != nil {
 			return nil, err
 		}
+
 		left = append(left, InvitationDoc(tx, i))
 	}
+
 	return left, nil
 }
 
@@ -136,6 +153,7 @@ func DeclineInvitations(tx *state.Tx, orgID string, u *model.UserRow) error {
 	for _, i := range rows {
 		state.Delete[model.InvitationRow](tx, i.ID)
 	}
+
 	return err
 }
 
@@ -144,9 +162,11 @@ func invitationsTo(r state.Reader, orgID string, u *model.UserRow) ([]*model.Inv
 		func(i *model.InvitationRow) bool {
 			return i.Owner.OrgID != orgID
 		})
+
 	if len(rows) == 0 {
 		return nil, noInvitation()
 	}
+
 	return rows, nil
 }
 
@@ -161,6 +181,7 @@ func InvitingOrganization(r state.Reader, name string, u *model.UserRow) (orgID 
 			return i.Owner.OrgID, nil
 		}
 	}
+
 	return "", noInvitation()
 }
 
@@ -171,19 +192,24 @@ func join(tx *state.Tx, orgID string, u *model.UserRow) error {
 		if i.Owner.OrgID != orgID {
 			continue
 		}
+
 		g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(i.Owner.ID, i.Group))
 		if !ok {
 			g = &model.GroupRow{Owner: i.Owner, Name: i.Group, Version: 1, Users: []string{}}
 		}
+
 		if !slices.Contains(g.Users, u.ID) {
 			g.Users = append(g.Users, u.ID)
 		}
+
 		g.Version++
 		if err := state.Put(tx, g); err != nil {
 			return err
 		}
+
 		state.Delete[model.InvitationRow](tx, i.ID)
 	}
+
 	return nil
 }
 
@@ -193,6 +219,7 @@ func DeleteInvitation(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	state.Delete[model.InvitationRow](tx, i.ID)
 	return nil
 }
@@ -205,20 +232,25 @@ func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 			had[i.Username] = true
 			continue
 		}
+
 		state.Delete[model.InvitationRow](tx, i.ID)
 	}
+
 	for _, name := range names {
 		if had[name] {
 			continue
 		}
+
 		had[name] = true
 		if err := CheckAccount(model.User{Username: name}); err != nil {
 			return err
 		}
+
 		if len(state.Keys[model.InvitationRow](tx, model.InvitationsOf(o.OrgID))) >= maxInvitations {
 			return model.Errorf(model.Conflict, "the organization has %d invitations that wait: take some back first",
 				maxInvitations)
 		}
+
 		if err := state.Put(tx, &model.InvitationRow{
 			ID:       model.NewID(),
 			Owner:    o,
@@ -230,5 +262,6 @@ func invite(tx *state.Tx, o model.Owner, group string, names []string) error {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -17,8 +17,10 @@ func (w *world) user(name string) string {
 		if err == nil {
 			id = u.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -35,6 +37,7 @@ func (w *world) groupAs(o model.Owner, name, users string, siteAdmin bool) model
 		g, err = account.UpdateGroup(tx, o, name, []byte(`{"users":`+users+`}`), siteAdmin)
 		return err
 	})
+
 	return g
 }
 
@@ -46,8 +49,10 @@ func (w *world) accept(id string) (left []model.Invitation) {
 		if err == nil {
 			left, err = account.AcceptInvitations(tx, w.org, u)
 		}
+
 		return err
 	})
+
 	return left
 }
 
@@ -64,18 +69,22 @@ func TestUserJoinsGroupsOnlyAfterAccepting(t *testing.T) {
 	if len(known.Users) != 1 || known.Users[0] != (model.User{Username: "eve", Invited: true}) || w.memberships(eve) != 0 {
 		t.Fatalf("group %+v", known)
 	}
+
 	for _, i := range account.Invitations(w.db.Local(), w.org) {
 		if i.Accepted || i.Fullname != "" || i.Email != "" {
 			t.Errorf("an invitation that is not accepted contains %+v", i)
 		}
+
 		w.refused(model.Conflict, "has not accepted", func(tx *state.Tx) error {
 			_, err := account.ConfirmInvitation(tx, w.org, i.UUID, false)
 			return err
 		})
 	}
+
 	if left := w.accept(eve); len(left) != 0 || w.memberships(eve) != 2 {
 		t.Fatalf("after accepting, %+v is left, and eve is in %d groups", left, w.memberships(eve))
 	}
+
 	if g := w.group(org, "auditors", `[{"username":"eve"}]`); g.Users[0].Fullname == "" {
 		t.Errorf("a member of the organization is invited again: %+v", g)
 	}
@@ -99,19 +108,23 @@ func TestAccountNewerThanInvitationNeedsConfirmation(t *testing.T) {
 		list[0].Environment != "Default" || list[0].Group != "users" {
 		t.Fatalf("invitations %+v", list)
 	}
+
 	confirm := func(tx *state.Tx) error {
 		_, err := account.ConfirmInvitation(tx, w.org, list[0].UUID, false)
 		return err
 	}
+
 	eve := w.user("eve")
 	w.refused(model.Conflict, "has not accepted", confirm)
 	w.group(w.owner(model.LevelOrganization, w.org), "admin", `[{"username":"`+w.member()+`"},{"username":"eve"}]`)
 	if left := w.accept(eve); len(left) != 2 || w.memberships(eve) != 0 {
 		t.Fatalf("accepted by itself: %+v", left)
 	}
+
 	if list := account.Invitations(w.db.Local(), w.org); !list[0].Accepted || list[0].Fullname == "" {
 		t.Errorf("invitations %+v", list)
 	}
+
 	w.refused(model.NotFound, "no invitation", func(tx *state.Tx) error {
 		_, err := account.ConfirmInvitation(tx, "ANOTHER", list[0].UUID, false)
 		return err
@@ -126,6 +139,7 @@ func TestAccountNewerThanInvitationNeedsConfirmation(t *testing.T) {
 	if n := w.memberships(eve); n != 2 {
 		t.Errorf("after the confirmation eve is in %d groups", n)
 	}
+
 	if list := account.Invitations(w.db.Local(), w.org); len(list) != 0 {
 		t.Errorf("invitations that are done: %+v", list)
 	}
@@ -151,13 +165,16 @@ func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 	if w.memberships(eve)+w.memberships(fay) != 0 {
 		t.Error("the list sent again accepts invitations")
 	}
+
 	if g := w.groupAs(env, "users", `[{"username":"eve"},{"username":"nobody"}]`, true); g.Users[0].Invited ||
 		!g.Users[1].Invited {
 		t.Errorf("group %+v", g)
 	}
+
 	if w.memberships(eve) != 2 || w.memberships(fay) != 0 {
 		t.Errorf("eve is in %d groups, fay in %d", w.memberships(eve), w.memberships(fay))
 	}
+
 	for _, i := range account.Invitations(w.db.Local(), w.org) {
 		if i.Username == "fay" {
 			w.do(func(tx *state.Tx) error {
@@ -166,6 +183,7 @@ func TestSiteAdministratorAddsUsersAtOnce(t *testing.T) {
 			})
 		}
 	}
+
 	if w.memberships(fay) != 1 {
 		t.Error("an administrator of the site cannot confirm an invitation")
 	}
@@ -181,18 +199,21 @@ func TestInvitationsEnd(t *testing.T) {
 	if len(list) != 1 || list[0].Username != "fay" {
 		t.Fatalf("invitations %+v", list)
 	}
+
 	w.do(func(tx *state.Tx) error { return account.DeleteInvitation(tx, w.org, list[0].UUID) })
 	w.group(w.owner(model.LevelEnvironment, w.env), "admin", `[{"username":"gil"}]`)
 	w.refused(model.Invalid, "colon", func(tx *state.Tx) error {
 		_, err := account.UpdateGroup(tx, org, "users", []byte(`{"users":[{"username":"a:b"}]}`), true)
 		return err
 	})
+
 	w.user("anna")
 	w.groupAs(org, "admin", `[{"username":"anna"}]`, true)
 	w.refused(model.Conflict, "would be empty", func(tx *state.Tx) error {
 		_, err := account.UpdateGroup(tx, org, "admin", []byte(`{"users":[{"username":"nobody"}]}`), true)
 		return err
 	})
+
 	w.do(func(tx *state.Tx) error { return orchestrate.DeleteEnvironment(tx, w.org, w.env) })
 	if n := len(state.Keys[model.InvitationRow](w.db.Local(), model.InvitationsOf(w.org))); n != 0 {
 		t.Errorf("%d invitations outlive their environment", n)

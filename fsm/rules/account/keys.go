@@ -33,6 +33,7 @@ func ApplicationKeys(r state.Reader, orgID string) []model.ApplicationKey {
 	for _, k := range lookup.SortedByName(rows, func(k *model.ApplicationKeyRow) string { return k.Name }) {
 		out = append(out, keyDoc(r, k))
 	}
+
 	return out
 }
 
@@ -42,6 +43,7 @@ func GetApplicationKey(r state.Reader, orgID, name string) (model.ApplicationKey
 	if err != nil {
 		return model.ApplicationKey{}, err
 	}
+
 	return keyDoc(r, k), nil
 }
 
@@ -54,23 +56,29 @@ func CreateApplicationKey(
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return none, err
 	}
+
 	if doc.Method == "" {
 		doc.Method = model.KeyToken
 	}
+
 	if doc.Method != model.KeyToken && doc.Method != model.KeyBasicAuth {
 		return none, model.Errorf(model.Invalid, "method is %q: use TOKEN or BASIC_AUTH", doc.Method)
 	}
+
 	if !slices.Contains(model.GroupNames(), doc.Group) {
 		return none, model.Errorf(model.Invalid, "group is %q: use admin, users, auditors, readonly, no access or architects",
 			doc.Group)
 	}
+
 	if _, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, doc.Name); err == nil {
 		return none, model.NameTaken("application key", doc.Name)
 	}
+
 	expires, err := expiryOf(tx, doc.ExpirationDate)
 	if err != nil {
 		return none, err
 	}
+
 	k := &model.ApplicationKeyRow{
 		Object:      model.NewObject(orgID, orgID, doc.Name),
 		Description: doc.Description,
@@ -80,6 +88,7 @@ func CreateApplicationKey(
 		Group:       doc.Group,
 		Expires:     expires,
 	}
+
 	return newKeySecret(tx, k)
 }
 
@@ -90,6 +99,7 @@ func expiryOf(tx *state.Tx, text string) (time.Time, error) {
 	if err == nil && !at.IsZero() && !at.After(tx.Now()) {
 		err = model.Errorf(model.Invalid, "expirationDate is %s, which is past: give a time to come, or leave it out", text)
 	}
+
 	return at, err
 }
 
@@ -102,15 +112,18 @@ func newKeySecret(tx *state.Tx, k *model.ApplicationKeyRow) (model.ApplicationKe
 		k.AccessKey = model.NewSecret()
 		k.SecretHash = model.HashSecret(secret)
 	}
+
 	if err := state.Put(tx, k); err != nil {
 		return model.ApplicationKey{}, err
 	}
+
 	doc := keyDoc(tx, k)
 	if k.Method == model.KeyToken {
 		doc.Token = secret
 	} else {
 		doc.SecretKey = secret
 	}
+
 	return doc, nil
 }
 
@@ -121,24 +134,29 @@ func UpdateApplicationKey(tx *state.Tx, orgID, name string, patch []byte) (model
 	if err != nil {
 		return none, err
 	}
+
 	k, _ := state.Edit[model.ApplicationKeyRow](tx, found.ID)
 	doc, err := model.Merge(keyDoc(tx, k), patch)
 	if err != nil {
 		return none, err
 	}
+
 	if doc.Method != k.Method || doc.Group != k.Group {
 		return none, model.Errorf(model.Invalid, "method and group of an application key cannot change: make another key")
 	}
+
 	if doc.Name != k.Name {
 		if _, err := lookup.ByName[model.ApplicationKeyRow](tx, orgID, doc.Name); err == nil {
 			return none, model.NameTaken("application key", doc.Name)
 		}
 	}
+
 	if doc.ExpirationDate != model.FormatTime(k.Expires) { // a key that has expired can still be renamed
 		if k.Expires, err = expiryOf(tx, doc.ExpirationDate); err != nil {
 			return none, err
 		}
 	}
+
 	k.Name = doc.Name
 	k.Description = doc.Description
 	k.Version++
@@ -152,6 +170,7 @@ func ResetApplicationKey(tx *state.Tx, orgID, name string) (model.ApplicationKey
 	if err != nil {
 		return model.ApplicationKey{}, err
 	}
+
 	k, _ := state.Edit[model.ApplicationKeyRow](tx, found.ID)
 	k.Version++
 	return newKeySecret(tx, k)
@@ -163,6 +182,7 @@ func DeleteApplicationKey(tx *state.Tx, orgID, name string) error {
 	if err != nil {
 		return err
 	}
+
 	dropKey(tx, k.ID)
 	return nil
 }

@@ -21,10 +21,12 @@ func CheckAccount(doc model.User) error {
 	if err := model.CheckName("user", doc.Username); err != nil {
 		return err
 	}
+
 	if strings.Contains(doc.Username, ":") {
 		return model.Errorf(model.Invalid,
 			"user: name %q contains a colon, which Basic authentication cannot carry: remove it", doc.Username)
 	}
+
 	return checkPerson(doc)
 }
 
@@ -33,11 +35,13 @@ func checkPerson(doc model.User) error {
 	if len(doc.Fullname) > 200 || len(doc.Email) > 254 {
 		return model.Errorf(model.Invalid, "fullname has at most 200 bytes, email at most 254")
 	}
+
 	for _, s := range []string{doc.Fullname, doc.Email} {
 		if strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r == 0x7f }) {
 			return model.Errorf(model.Invalid, "fullname and email hold no line ends or other control characters: remove them")
 		}
 	}
+
 	return nil
 }
 
@@ -48,6 +52,7 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 	if err := CheckAccount(doc); err != nil {
 		return "", err
 	}
+
 	waiting := state.List[model.RegistrationRow](tx, model.AllRegistrations)
 	left := len(waiting)
 	same := 0
@@ -59,11 +64,13 @@ func Register(tx *state.Tx, doc model.User, passwordHash, network string) (token
 			same++
 		}
 	}
+
 	if left >= maxRegistrations || same >= maxOfNetwork {
 		e := model.Errorf(model.Unavailable, "too many registrations wait to be confirmed: try again tomorrow")
 		e.RetryAfter = time.Hour
 		return "", e
 	}
+
 	token = rand.Text()
 	return token, state.Put(tx, &model.RegistrationRow{
 		ID:           model.NewID(),
@@ -85,10 +92,12 @@ func ConfirmRegistration(tx *state.Tx, token string) (*model.UserRow, error) {
 	if !ok || !tx.Now().Before(w.Expires) {
 		return nil, model.Errorf(model.NotFound, "the token is of no registration, or of one that is over: register again")
 	}
+
 	u, err := CreateUser(tx, model.User{Username: w.Username, Fullname: w.Fullname, Email: w.Email}, w.PasswordHash)
 	if err != nil {
 		return nil, err
 	}
+
 	state.Delete[model.RegistrationRow](tx, w.ID)
 	return u, nil
 }

@@ -30,15 +30,18 @@ func CreateSession(
 	if err != nil {
 		return nil, model.LoginKey{}, err
 	}
+
 	if life < time.Minute || life > MaxSessionLife {
 		return nil, model.LoginKey{}, model.Errorf(model.Invalid, "expires: give a time from 1m to %s, not %s",
 			MaxSessionLife, life)
 	}
+
 	tidySessions(tx, userID)
 	key, err := SigningLoginKey(tx)
 	if err != nil {
 		return nil, key, err
 	}
+
 	s := &model.SessionRow{
 		ID:          model.NewID(),
 		UserID:      userID,
@@ -49,6 +52,7 @@ func CreateSession(
 		Expires:     tx.Now().Add(life),
 		Password:    passwordMark(u),
 	}
+
 	return s, key, state.Put(tx, s)
 }
 
@@ -60,8 +64,10 @@ func tidySessions(tx *state.Tx, userID string) {
 			live = append(live, s)
 			continue
 		}
+
 		dropSession(tx, s.ID)
 	}
+
 	slices.SortFunc(live, func(a, b *model.SessionRow) int {
 		return cmp.Or(validUntil(a).Compare(validUntil(b)), cmp.Compare(a.ID, b.ID))
 	})
@@ -83,9 +89,11 @@ func SigningLoginKey(tx *state.Tx) (model.LoginKey, error) {
 	if !ok {
 		row = &model.LoginKeys{}
 	}
+
 	if len(row.Keys) > 0 && tx.Now().Sub(row.Keys[0].Created) < loginKeyAge {
 		return row.Keys[0], nil
 	}
+
 	row.Keys = slices.DeleteFunc(row.Keys, func(k model.LoginKey) bool {
 		return tx.Now().Sub(k.Created) >= loginKeyAge+MaxSessionLife
 	})
@@ -100,6 +108,7 @@ func YoungLoginKey(r state.Reader) (model.LoginKey, bool) {
 	if !ok || len(row.Keys) == 0 || r.Now().Sub(row.Keys[0].Created) >= loginKeyAge {
 		return model.LoginKey{}, false
 	}
+
 	return row.Keys[0], true
 }
 
@@ -120,10 +129,12 @@ func LoginKey(r state.Reader, id string) (model.LoginKey, bool) {
 	if !ok {
 		return model.LoginKey{}, false
 	}
+
 	i := slices.IndexFunc(row.Keys, func(k model.LoginKey) bool { return k.ID == id })
 	if i < 0 {
 		return model.LoginKey{}, false
 	}
+
 	return row.Keys[i], true
 }
 
@@ -134,10 +145,12 @@ func OpenSession(r state.Reader, id string) (*model.SessionRow, *model.UserRow, 
 	if !ok || !r.Now().Before(validUntil(s)) {
 		return nil, nil, model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 	}
+
 	u, ok := state.Get[model.UserRow](r, s.UserID)
 	if !ok || subtle.ConstantTimeCompare([]byte(s.Password), []byte(passwordMark(u))) != 1 {
 		return nil, nil, model.Errorf(model.Unauthenticated, "the session has ended: log in again")
 	}
+
 	return s, u, nil
 }
 
@@ -153,6 +166,7 @@ func Sessions(r state.Reader, userID string) []model.Session {
 			out = append(out, SessionDoc(r, s))
 		}
 	}
+
 	return out
 }
 
@@ -175,6 +189,7 @@ func DeleteSession(tx *state.Tx, userID, id string) error {
 	if !ok || s.UserID != userID {
 		return model.Errorf(model.NotFound, "there is no session %q", id)
 	}
+
 	dropSession(tx, id)
 	return nil
 }
@@ -193,6 +208,7 @@ func lastUsed(r state.Reader, id string) string {
 	if l, ok := state.Get[model.LastUseRow](r, id); ok {
 		return model.FormatTime(l.Time)
 	}
+
 	return ""
 }
 
@@ -209,5 +225,6 @@ func NoteUse(tx *state.Tx, id, address string) error {
 	if (!key && !session) || !LastUseDue(tx, id) {
 		return nil
 	}
+
 	return state.Put(tx, &model.LastUseRow{ID: id, Time: tx.Now(), Address: address})
 }

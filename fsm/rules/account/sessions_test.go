@@ -17,8 +17,10 @@ func (w *world) session(userID string, life time.Duration) (id string, key model
 			id = s.ID
 			key = k
 		}
+
 		return err
 	})
+
 	return id, key
 }
 
@@ -36,23 +38,28 @@ func TestSessionsEnd(t *testing.T) {
 	ben := w.user("ben")
 	open := func(id string) bool {
 		w.t.Helper()
+
 		// The state's time goes on.
 		w.do(func(tx *state.Tx) error { return state.Put(tx, &model.LastUseRow{ID: "tick", Time: tx.Now()}) })
 		_, _, err := account.OpenSession(w.db.Local(), id)
 		if err != nil && model.CodeOf(err) != model.Unauthenticated {
 			t.Errorf("open %s: %v", id, err)
 		}
+
 		return err == nil
 	}
+
 	short, _ := w.session(anna, time.Hour)
 	*now = now.Add(30 * time.Minute)
 	if !open(short) {
 		t.Error("a session ends early")
 	}
+
 	*now = now.Add(31 * time.Minute)
 	if open(short) {
 		t.Error("a session outlives its time")
 	}
+
 	a, _ := w.session(anna, time.Hour)
 	b, _ := w.session(anna, time.Hour)
 	other, _ := w.session(ben, time.Hour)
@@ -61,20 +68,25 @@ func TestSessionsEnd(t *testing.T) {
 	if open(a) || !open(b) || !open(other) {
 		t.Error("revoking one session ends another, or not that one")
 	}
+
 	w.do(func(tx *state.Tx) error { return account.SetPassword(tx, anna, "another hash") })
 	if open(b) || !open(other) {
 		t.Error("another password leaves the sessions, or ends those of others")
 	}
+
 	w.do(func(tx *state.Tx) error { return account.DeleteUser(tx, ben) })
 	if open(other) || len(state.Keys[model.SessionRow](w.db.Local(), model.SessionsOf(ben))) != 0 {
 		t.Error("a session outlives its user")
 	}
+
 	for range 60 {
 		w.session(anna, time.Hour)
 	}
+
 	if n := len(account.Sessions(w.db.Local(), anna)); n != 50 {
 		t.Errorf("%d sessions of one user, want 50 at most", n)
 	}
+
 	w.refused(model.Invalid, "expires", func(tx *state.Tx) error {
 		_, _, err := account.CreateSession(tx, anna, model.SessionClient, "", "", 31*24*time.Hour)
 		return err
@@ -91,19 +103,23 @@ func TestLoginKeysRotate(t *testing.T) {
 	if _, k := w.session(anna, time.Hour); k.ID != first.ID {
 		t.Error("the key is changed early")
 	}
+
 	*now = now.Add(2 * 24 * time.Hour)
 	_, second := w.session(anna, time.Hour)
 	if second.ID == first.ID || len(second.Secret) != 32 {
 		t.Errorf("the key after a month: %+v", second)
 	}
+
 	if _, ok := account.LoginKey(w.db.Local(), first.ID); !ok {
 		t.Error("the key before is forgotten while sessions are signed with it")
 	}
+
 	*now = now.Add(31 * 24 * time.Hour)
 	w.session(anna, time.Hour)
 	if _, ok := account.LoginKey(w.db.Local(), first.ID); ok {
 		t.Error("the first key is kept for good")
 	}
+
 	w.do(account.RotateLoginKeys)
 	if _, ok := account.LoginKey(w.db.Local(), second.ID); ok {
 		t.Error("a rotation by hand keeps the old keys")
@@ -128,6 +144,7 @@ func TestCodesAreTakenOnce(t *testing.T) {
 		_, err := account.BeginTOTP(tx, anna)
 		return err
 	})
+
 	w.refused(model.Unauthenticated, "not right", use(1, "right"))
 	w.refused(model.Invalid, "clock", func(tx *state.Tx) error { return account.ConfirmTOTP(tx, anna, "wrong", step(1)) })
 	w.do(func(tx *state.Tx) error { return account.ConfirmTOTP(tx, anna, "right", step(5)) })
@@ -135,6 +152,7 @@ func TestCodesAreTakenOnce(t *testing.T) {
 		_, err := account.BeginTOTP(tx, anna)
 		return err
 	})
+
 	w.refused(model.Unauthenticated, "used already", use(5, "right"))
 	w.refused(model.Unauthenticated, "used already", use(4, "right"))
 	w.refused(model.Unauthenticated, "not right", use(6, "wrong"))
@@ -154,24 +172,29 @@ func TestRegistration(t *testing.T) {
 				"hash", "192.0.2.1")
 			return err
 		})
+
 		return token
 	}
+
 	confirm := func(token string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := account.ConfirmRegistration(tx, token)
 			return err
 		}
 	}
+
 	first := register("anna")
 	second := register("anna")
 	if _, err := account.UserByName(w.db.Local(), "anna"); model.CodeOf(err) != model.NotFound {
 		t.Fatalf("an unconfirmed account is a user: %v", err)
 	}
+
 	w.do(confirm(first))
 	u, err := account.UserByName(w.db.Local(), "anna")
 	if err != nil || u.Admin || u.Email != "anna@example.org" || u.PasswordHash != "hash" {
 		t.Fatalf("user %+v %v", u, err)
 	}
+
 	w.refused(model.NotFound, "register again", confirm(first))
 	w.refused(model.Conflict, "taken already", confirm(second))
 	late := register("ben")
@@ -181,6 +204,7 @@ func TestRegistration(t *testing.T) {
 	if n := len(state.Keys[model.RegistrationRow](w.db.Local(), model.AllRegistrations)); n != 1 {
 		t.Errorf("%d registrations are kept, want the one that is not over", n)
 	}
+
 	w.refused(model.Invalid, "control characters", func(tx *state.Tx) error {
 		_, err := account.Register(tx, model.User{Username: "x", Email: "a@b\r\nBcc: c@d"}, "", "")
 		return err
@@ -196,9 +220,11 @@ func TestRegistrationsOfOneAddressKeepNobodyOut(t *testing.T) {
 			return err
 		}
 	}
+
 	for range 20 {
 		w.do(from("192.0.2.1"))
 	}
+
 	w.refused(model.Unavailable, "too many registrations", from("192.0.2.1"))
 	w.do(from("192.0.2.2"))
 }
@@ -213,27 +239,33 @@ func TestLastUse(t *testing.T) {
 			model.ApplicationKey{Name: "ci", Method: "TOKEN", Group: "architects"}, "anna")
 		return err
 	})
+
 	use := func() uint64 {
 		w.do(func(tx *state.Tx) error { return account.NoteUse(tx, key.UUID, "192.0.2.1") })
 		return w.db.Local().Index()
 	}
+
 	at := use()
 	*now = now.Add(50 * time.Minute)
 	if use() != at {
 		t.Error("written again within the hour")
 	}
+
 	*now = now.Add(11 * time.Minute)
 	if use() == at {
 		t.Error("not written after an hour")
 	}
+
 	doc, err := account.GetApplicationKey(w.db.Local(), w.org, "ci")
 	if err != nil || doc.LastUsed == "" {
 		t.Errorf("key %+v %v", doc, err)
 	}
+
 	w.do(func(tx *state.Tx) error { return account.DeleteApplicationKey(tx, w.org, "ci") })
 	if _, ok := state.Get[model.LastUseRow](w.db.Local(), key.UUID); ok {
 		t.Error("the last use outlives the key")
 	}
+
 	at = w.db.Local().Index()
 	if use() != at {
 		t.Error("the use of a key that is gone is written")
@@ -251,16 +283,20 @@ func TestIdentity(t *testing.T) {
 			return err
 		})
 	}
+
 	w.refused(model.Conflict, "another user", func(tx *state.Tx) error {
 		_, err := account.LinkIdentity(tx, ben, "https://op", "7")
 		return err
 	})
+
 	if u, ok := account.UserOfIdentity(w.db.Local(), "https://op", "7"); !ok || u.ID != anna {
 		t.Errorf("%+v %v", u, ok)
 	}
+
 	if _, ok := account.UserOfIdentity(w.db.Local(), "https://other", "7"); ok {
 		t.Error("the same subject of another provider is the same user")
 	}
+
 	w.do(func(tx *state.Tx) error { return account.DeleteUser(tx, anna) })
 	if _, ok := account.UserOfIdentity(w.db.Local(), "https://op", "7"); ok {
 		t.Error("an identity outlives its user")
@@ -284,17 +320,21 @@ func TestSignInCodeEnds(t *testing.T) {
 			code, err = account.CreateSignInCode(tx, anna, tx.Now().Add(time.Hour))
 			return err
 		})
+
 		if listed := account.Sessions(w.db.Local(), anna); len(listed) > 0 {
 			t.Errorf("a code is listed as a session: %v", listed)
 		}
+
 		*now = now.Add(c.after)
 		if c.rotate {
 			w.do(account.RotateLoginKeys)
 		}
+
 		w.do(func(tx *state.Tx) error {
 			if _, _, err := account.RedeemSignInCode(tx, code); (err == nil) != c.works {
 				t.Errorf("%s: %v", name, err)
 			}
+
 			return nil
 		})
 	}

@@ -22,11 +22,13 @@ func CreateSignInCode(tx *state.Tx, userID string, sessionEnds time.Time) (strin
 	if err != nil {
 		return "", err
 	}
+
 	tidySessions(tx, userID)
 	key, err := SigningLoginKey(tx)
 	if err != nil {
 		return "", err
 	}
+
 	code := rand.Text()
 	return code, state.Put(tx, &model.SessionRow{
 		ID:       codeID(key, code),
@@ -49,6 +51,7 @@ func OpenSignInCode(r state.Reader, code string) (*model.SessionRow, *model.User
 		return nil, nil, model.Errorf(model.Unauthenticated,
 			"this sign-in address was used or has expired: run muster web for a new one")
 	}
+
 	return row, user, nil
 }
 
@@ -59,6 +62,7 @@ func RedeemSignInCode(tx *state.Tx, code string) (*model.UserRow, time.Duration,
 	if err != nil {
 		return nil, 0, err
 	}
+
 	dropSession(tx, row.ID)
 	return user, row.Expires.Sub(tx.Now()), nil
 }
@@ -68,5 +72,6 @@ func validUntil(s *model.SessionRow) time.Time {
 	if s.Kind == codeSession {
 		return s.Created.Add(SignInCodeLife)
 	}
+
 	return s.Expires
 }

@@ -16,10 +16,12 @@ func BeginTOTP(tx *state.Tx, userID string) ([]byte, error) {
 	if _, err := UserByID(tx, userID); err != nil {
 		return nil, err
 	}
+
 	t, ok := state.Edit[model.TOTPRow](tx, userID)
 	if ok && t.Confirmed {
 		return nil, model.Errorf(model.Conflict, "one-time codes are in use already: end them first")
 	}
+
 	secret := make([]byte, totpSecretBytes)
 	_, _ = rand.Read(secret) // never fails: crypto/rand ends the program instead
 	return secret, state.Put(tx, &model.TOTPRow{UserID: userID, Secret: secret, Created: tx.Now()})
@@ -41,11 +43,13 @@ func ConfirmTOTP(tx *state.Tx, userID, code string, step CodeStep) error {
 	if !ok || t.Confirmed {
 		return model.Errorf(model.Conflict, "there are no one-time codes to confirm: ask for a secret first")
 	}
+
 	at, ok := step(t.Secret, code)
 	if !ok {
 		return model.Errorf(model.Invalid,
 			"code: it is not the present one: check the clock of the device that makes the codes")
 	}
+
 	t.Confirmed = true
 	t.LastStep = at
 	return state.Put(tx, t)
@@ -60,6 +64,7 @@ func UseCode(tx *state.Tx, userID, code string, step CodeStep) error {
 			return state.Put(tx, t)
 		}
 	}
+
 	return model.Errorf(model.Unauthenticated,
 		"the one-time code is not right, or was used already: wait for the next one")
 }
@@ -69,6 +74,7 @@ func EndTOTP(tx *state.Tx, userID string) error {
 	if _, ok := state.Get[model.TOTPRow](tx, userID); !ok {
 		return model.Errorf(model.NotFound, "there are no one-time codes")
 	}
+
 	state.Delete[model.TOTPRow](tx, userID)
 	return nil
 }

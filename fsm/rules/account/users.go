@@ -34,9 +34,11 @@ func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserR
 	if err := CheckAccount(doc); err != nil {
 		return nil, err
 	}
+
 	if _, taken := state.Find[model.UserRow](tx, model.UserNamed(doc.Username)); taken {
 		return nil, model.NameTaken("user", doc.Username)
 	}
+
 	u := &model.UserRow{
 		ID:           model.NewID(),
 		Version:      1,
@@ -47,6 +49,7 @@ func CreateUser(tx *state.Tx, doc model.User, passwordHash string) (*model.UserR
 		PasswordHash: passwordHash,
 		Created:      tx.Now(),
 	}
+
 	return u, state.Put(tx, u)
 }
 
@@ -57,22 +60,27 @@ func UpdateUser(tx *state.Tx, userID string, patch []byte) (*model.UserRow, erro
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "user not found")
 	}
+
 	doc, err := model.Merge(UserDoc(u), patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := checkPerson(doc); err != nil {
 		return nil, err
 	}
+
 	if doc.Username != u.Username {
 		return nil, model.Errorf(model.Invalid, "a user name cannot change: create %q and delete %q",
 			doc.Username, u.Username)
 	}
+
 	if u.Admin && !doc.Admin {
 		if err := otherAdmin(tx, u); err != nil {
 			return nil, err
 		}
 	}
+
 	u.Fullname = doc.Fullname
 	u.Email = doc.Email
 	u.Admin = doc.Admin
@@ -87,6 +95,7 @@ func otherAdmin(r state.Reader, u *model.UserRow) error {
 			return nil
 		}
 	}
+
 	return model.Errorf(model.Conflict, "%q is the only administrator: make another user one first", u.Username)
 }
 
@@ -96,6 +105,7 @@ func SetPassword(tx *state.Tx, userID, passwordHash string) error {
 	if !ok {
 		return model.Errorf(model.NotFound, "user not found")
 	}
+
 	u.PasswordHash = passwordHash
 	u.Version++
 	DeleteSessions(tx, userID, "")
@@ -108,22 +118,26 @@ func DeleteUser(tx *state.Tx, userID string) error {
 	if err != nil {
 		return err
 	}
+
 	if u.Admin {
 		if err := otherAdmin(tx, u); err != nil {
 			return err
 		}
 	}
+
 	for _, k := range state.Keys[model.GroupRow](tx, model.GroupsOfUser(userID)) {
 		g, ok := state.Edit[model.GroupRow](tx, k)
 		if !ok {
 			continue
 		}
+
 		g.Users = slices.DeleteFunc(g.Users, func(id string) bool { return id == userID })
 		g.Version++
 		if err := state.Put(tx, g); err != nil {
 			return err
 		}
 	}
+
 	dropUserRows(tx, userID)
 	state.Delete[model.UserRow](tx, userID)
 	return nil
@@ -135,6 +149,7 @@ func FirstStart(tx *state.Tx, username, passwordHash string) (bool, error) {
 	if len(state.Keys[model.UserRow](tx, model.AllUsers)) > 0 {
 		return false, nil
 	}
+
 	_, err := CreateUser(tx, model.User{Username: username, Admin: true}, passwordHash)
 	return err == nil, err
 }
@@ -151,6 +166,7 @@ func Memberships(r state.Reader, userID string) []Membership {
 	for _, g := range state.List[model.GroupRow](r, model.GroupsOfUser(userID)) {
 		out = append(out, Membership{g.Owner, g.Name})
 	}
+
 	return out
 }
 
@@ -164,11 +180,13 @@ func MembershipsIn(r state.Reader, userID, orgID string) (out []Membership) {
 			rng = model.GroupsOfOrganization(orgID)
 		}
 	}
+
 	for _, g := range state.List[model.GroupRow](r, rng) {
 		if g.Owner.OrgID == orgID && slices.Contains(g.Users, userID) {
 			out = append(out, Membership{g.Owner, g.Name})
 		}
 	}
+
 	return out
 }
 
@@ -181,6 +199,7 @@ func Groups(r state.Reader, o model.Owner) []model.Group {
 	for _, name := range model.GroupNames() {
 		out = append(out, groupDoc(r, o, name))
 	}
+
 	return out
 }
 
@@ -193,6 +212,7 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 		Users:           []model.User{},
 		ApplicationKeys: []model.ApplicationKey{},
 	}
+
 	if g, ok := state.Get[model.GroupRow](r, model.GroupKey(o.ID, name)); ok {
 		doc.Version = g.Version
 		for _, id := range g.Users {
@@ -201,9 +221,11 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 			}
 		}
 	}
+
 	for _, i := range state.List[model.InvitationRow](r, model.InvitationsTo(o.ID, name)) {
 		doc.Users = append(doc.Users, model.User{Username: i.Username, Invited: true})
 	}
+
 	if o.Level == model.LevelOrganization {
 		for _, k := range ApplicationKeys(r, o.OrgID) {
 			if k.Group == name {
@@ -211,6 +233,7 @@ func groupDoc(r state.Reader, o model.Owner, name string) model.Group {
 			}
 		}
 	}
+
 	return doc
 }
 
@@ -219,6 +242,7 @@ func GetGroup(r state.Reader, o model.Owner, name string) (model.Group, error) {
 	if err := groupOwner(r, o, name); err != nil {
 		return model.Group{}, err
 	}
+
 	return groupDoc(r, o, name), nil
 }
 
@@ -226,10 +250,12 @@ func groupOwner(r state.Reader, o model.Owner, name string) error {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return err
 	}
+
 	if o.Level == model.LevelContext || !slices.Contains(model.GroupNames(), name) {
 		return model.Errorf(model.NotFound,
 			"group %q not found: the groups are admin, users, auditors, readonly, no access and architects", name)
 	}
+
 	return nil
 }
 
@@ -241,6 +267,7 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	if err := groupOwner(tx, o, name); err != nil {
 		return model.Group{}, err
 	}
+
 	doc, err := model.Decode[struct {
 		Name  *string       `json:"name"`
 		Users *[]model.User `json:"users"`
@@ -248,33 +275,41 @@ func UpdateGroup(tx *state.Tx, o model.Owner, name string, patch []byte, anyUser
 	if err != nil {
 		return model.Group{}, err
 	}
+
 	if doc.Name != nil && *doc.Name != name {
 		return model.Group{}, model.Errorf(model.Invalid, "the name of group %q cannot change: the groups are fixed", name)
 	}
+
 	if doc.Users == nil {
 		return groupDoc(tx, o, name), nil
 	}
+
 	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(o.ID, name))
 	if !ok {
 		g = &model.GroupRow{Owner: o, Name: name, Version: 1}
 	}
+
 	var joined []*model.UserRow
 	if g.Users, joined, err = members(tx, o, name, *doc.Users, anyUser); err != nil {
 		return model.Group{}, err
 	}
+
 	if len(g.Users) == 0 && o.Level == model.LevelOrganization && name == model.GroupAdmin {
 		return model.Group{}, model.Errorf(model.Conflict,
 			"group %q of the organization would be empty, and nobody could manage it: leave one user", name)
 	}
+
 	g.Version++
 	if err := state.Put(tx, g); err != nil {
 		return model.Group{}, err
 	}
+
 	for _, u := range joined {
 		if err := join(tx, o.OrgID, u); err != nil {
 			return model.Group{}, err
 		}
 	}
+
 	return groupDoc(tx, o, name), nil
 }
 
@@ -287,12 +322,14 @@ func members(
 	for _, i := range state.List[model.InvitationRow](tx, model.InvitationsTo(o.ID, group)) {
 		waiting[i.Username] = true
 	}
+
 	ids = []string{}
 	var invited []string
 	for _, member := range list {
 		if member.Username == "" {
 			return nil, nil, model.Errorf(model.Invalid, "a member of group %q has no username: give one", group)
 		}
+
 		u, ok := state.Find[model.UserRow](tx, model.UserNamed(member.Username))
 		switch {
 		case ok && slices.Contains(ids, u.ID):
@@ -305,6 +342,7 @@ func members(
 			invited = append(invited, member.Username)
 		}
 	}
+
 	return ids, joined, invite(tx, o, group, invited)
 }
 
@@ -318,28 +356,34 @@ func GroupTree(r state.Reader, o model.Owner) (model.GroupTree, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return model.GroupTree{}, err
 	}
+
 	t := model.GroupTree{
 		Organization:          lookup.OrganizationName(r, o.OrgID),
 		GroupViews:            peopled(r, o),
 		EnvironmentGroupViews: []model.EnvironmentGroupView{},
 	}
+
 	if o.Level != model.LevelOrganization {
 		return t, nil
 	}
+
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 		view := model.EnvironmentGroupView{
 			Environment:    e.Name,
 			GroupViews:     peopled(r, lookup.OwnerOf(e)),
 			HostGroupViews: []model.HostGroupView{},
 		}
+
 		for _, h := range lookup.Hosts(r, o.OrgID, e.ID) {
 			view.HostGroupViews = append(view.HostGroupViews, model.HostGroupView{
 				Host:       h.Name,
 				GroupViews: peopled(r, lookup.OwnerOf(h)),
 			})
 		}
+
 		t.EnvironmentGroupViews = append(t.EnvironmentGroupViews, view)
 	}
+
 	return t, nil
 }
 
@@ -365,9 +409,11 @@ func usable(r state.Reader, k *model.ApplicationKeyRow, ok bool) (*model.Applica
 	if !ok || !lookup.OrgKept(r, k.OrgID) {
 		return nil, model.Errorf(model.Unauthenticated, "unknown application key")
 	}
+
 	if !k.Expires.IsZero() && !r.Now().Before(k.Expires) {
 		return nil, model.Errorf(model.Unauthenticated, "the application key expired at %s", model.FormatTime(k.Expires))
 	}
+
 	return k, nil
 }
 
@@ -377,6 +423,7 @@ func UserByName(r state.Reader, username string) (*model.UserRow, error) {
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "user %q not found", username)
 	}
+
 	return u, nil
 }
 
@@ -386,6 +433,7 @@ func UserByID(r state.Reader, userID string) (*model.UserRow, error) {
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "user not found")
 	}
+
 	return u, nil
 }
 

@@ -25,6 +25,7 @@ func enrollWithWeb(w *rulestest.World) string {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
+
 	return h
 }
 
@@ -41,22 +42,27 @@ func TestAlertsOutOfOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return len(list)
 	}
+
 	w.Alert("a1", 5, at, false, `{"mode":"1"}`)
 	if errors() != 1 {
 		t.Fatal("drift is not seen")
 	}
+
 	w.Alert("a1", 7, at.Add(2*time.Second), true, "")
 	w.WritesNothing("an alert from before", func() { w.Alert("a1", 6, at.Add(time.Second), false, `{"mode":"2"}`) })
 	w.WritesNothing("a repeated alert", func() { w.Alert("a1", 7, at.Add(2*time.Second), true, "") })
 	if errors() != 0 {
 		t.Error("an old alert undid a newer one")
 	}
+
 	w.Alert("a1", 1, at.Add(time.Hour), false, `{"mode":"3"}`) // it lost its journal
 	if errors() != 1 {
 		t.Error("the alert of an agent that restarted its count is ignored")
 	}
+
 	w.WritesNothing("an alert of an agent that is not", func() { w.Alert("a9", 9, at, false, `{}`) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n != 0 {
@@ -76,6 +82,7 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 		Value:  rulestest.Value(`"tr0ub4dor"`),
 		Schema: rulestest.Value(`{"secret":true}`),
 	})
+
 	at := time.Now()
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordAlert(tx, "a1", agents.Observation{
@@ -88,14 +95,17 @@ func TestResourceThatCannotBeCheckedIsComplianceError(t *testing.T) {
 			At:         at,
 		}, rulestest.AlertLimits)
 	})
+
 	if doc := w.HostDoc(h); doc.State != "ERROR" {
 		t.Errorf("the host is %s", doc.State)
 	}
+
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != 1 ||
 		!slices.Contains(list[0].Differences, "cannot be checked: /conf/******** is a directory") {
 		t.Fatalf("compliance errors: %+v %v", list, err)
 	}
+
 	w.Alert("a1", 6, at.Add(time.Second), true, "")
 	if list, err = agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("after the check works again: %+v %v", list, err)
@@ -112,6 +122,7 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 		Value:  rulestest.Value(`"tr0ub4dor"`),
 		Schema: rulestest.Value(`{"secret":true}`),
 	})
+
 	attributes := map[string]string{"users": "gecos", "repos": "location", "lines": "line"}
 	for kind, attribute := range attributes {
 		w.Do(func(tx *state.Tx) error {
@@ -126,6 +137,7 @@ func TestSecretsThatPeopleWriteOnMachinesAreMaskedInDrift(t *testing.T) {
 			}, rulestest.AlertLimits)
 		})
 	}
+
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if shown := string(model.ToJSON(list)); err != nil || len(list) != len(attributes) ||
 		strings.Contains(shown, "tr0ub4dor") {
@@ -143,20 +155,24 @@ func TestAlertsAreBounded(t *testing.T) {
 		"nested": map[string]string{"y": strings.Repeat("y", 1<<20)},
 		"mode":   "644",
 	}
+
 	for i := range 500 {
 		attrs[fmt.Sprintf("z%03d", i)] = strings.Repeat("z", 500)
 	}
+
 	huge, _ := json.Marshal(attrs)
 	w.Alert("a1", 1, time.Now(), false, string(huge))
 	got, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
 	if err != nil || len(got.CurrentState) > 10<<10 {
 		t.Fatalf("%d bytes, %v", len(got.CurrentState), err)
 	}
+
 	var kept struct{ Mode, Long, Nested string }
 	if err := json.Unmarshal(got.CurrentState, &kept); err != nil || kept.Mode != "644" ||
 		!strings.Contains(kept.Long, "left out") || !strings.Contains(kept.Nested, "left out") {
 		t.Errorf("kept %.200v %v", kept, err)
 	}
+
 	for _, name := range []string{"a\x00b", "a\nb", strings.Repeat("n", 300)} {
 		w.Refused(model.Invalid, "invalid resource name", func(tx *state.Tx) error {
 			return agents.RecordAlert(tx, "a1", agents.Observation{
@@ -188,15 +204,18 @@ func TestInventedDriftIsBounded(t *testing.T) {
 			Observed:   rulestest.Value(`{"text":"` + strings.Repeat("x", 900) + `"}`),
 			At:         time.Now().Add(time.Duration(i) * time.Second),
 		}
+
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, few) })
 		if !agents.AlertRecorded(w.DB.Local(), "a1", o) {
 			t.Fatalf("alert %d is not recorded", i)
 		}
 	}
+
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 	if err != nil || len(list) != few.Errors {
 		t.Fatalf("%d errors, %v", len(list), err)
 	}
+
 	size := 0
 	omitted := 0
 	for _, row := range state.List[model.ComplianceRow](w.DB.Local(), model.ComplianceOf(h)) {
@@ -205,19 +224,24 @@ func TestInventedDriftIsBounded(t *testing.T) {
 			omitted++
 		}
 	}
+
 	if size > few.Bytes+few.Errors*100 || omitted == 0 {
 		t.Errorf("%d bytes, %d without states", size, omitted)
 	}
+
 	if n := len(state.Keys[model.AlertMark](w.DB.Local(), model.AlertMarksOf("a1"))); n > 2*few.Errors {
 		t.Errorf("%d marks", n)
 	}
+
 	announced := 0
 	state.ReadLog(w.DB.Local(), model.NotificationLogOf(w.Org), state.LogRange{}, func(l state.LogRecord) bool {
 		if strings.Contains(string(l.Data), "more are not recorded") {
 			announced++
 		}
+
 		return true
 	})
+
 	if announced != 1 {
 		t.Errorf("announced %d times", announced)
 	}
@@ -231,12 +255,14 @@ func TestPresenceTransitions(t *testing.T) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
 	}
+
 	is := func(want string) {
 		t.Helper()
 		if doc, err := document.Instance(w.DB.Local(), w.Org, h); err != nil || doc.SynapseState != want {
 			t.Errorf("the agent is %q, want %q, %v", doc.SynapseState, want, err)
 		}
 	}
+
 	is(model.SynapseUp)
 	record(agents.Transition{AgentID: "a1", Version: "v1"})
 	is(model.SynapseDown)
@@ -244,15 +270,18 @@ func TestPresenceTransitions(t *testing.T) {
 		p, _ := state.Get[model.Presence](w.DB.Local(), "a1")
 		return p.Since
 	}
+
 	down := since()
 	w.WritesNothing("what is known", func() {
 		record(agents.Transition{AgentID: "a1"}, agents.Transition{AgentID: "a1", Version: "v1"},
 			agents.Transition{AgentID: "a9", Up: true})
 	})
+
 	record(agents.Transition{AgentID: "a1", Version: "v2"})
 	if !since().Equal(down) {
 		t.Error("another version moved the time of the transition")
 	}
+
 	record(agents.Transition{AgentID: "a1", Up: true})
 	is(model.SynapseUp)
 	if p, _ := state.Get[model.Presence](w.DB.Local(), "a1"); p.Version != "v2" {
@@ -272,16 +301,20 @@ func TestComplianceAfterARestore(t *testing.T) {
 				_, err := orchestrate.InstallApplication(tx, r.Org, r.hostID, model.ApplicationContext{Application: "web"})
 				return err
 			})
+
 			r.Alert("a1", 5, at, false, `{"mode":"1"}`)
 		})
+
 		return r, func() int {
 			list, err := agents.ComplianceErrors(r.DB.Local(), r.Org, r.hostID, plan.SeeAll)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			return len(list)
 		}
 	}
+
 	stand := func(r *restoredWorld, retold uint64) {
 		r.Do(func(tx *state.Tx) error {
 			more, err := agents.RecordSyncState(tx, "a1", agents.SyncState{
@@ -290,23 +323,28 @@ func TestComplianceAfterARestore(t *testing.T) {
 				Complete:    true,
 				AlertsReset: retold,
 			})
+
 			if more {
 				t.Error("the sync state is not complete")
 			}
+
 			return err
 		})
 	}
+
 	t.Run("ended since", func(t *testing.T) {
 		r, errors := restored(t)
 		stand(r, 9)
 		if errors() != 0 {
 			t.Error("an error that the agent no longer reports is still there")
 		}
+
 		r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
 		if errors() != 1 {
 			t.Error("an error that the agent reports again is missing")
 		}
 	})
+
 	t.Run("reported again before the sync state", func(t *testing.T) {
 		r, errors := restored(t)
 		r.Alert("a1", 10, at.Add(time.Second), false, `{"mode":"1"}`)
@@ -315,6 +353,7 @@ func TestComplianceAfterARestore(t *testing.T) {
 			t.Error("the reported error is missing")
 		}
 	})
+
 	t.Run("an agent that reports nothing again", func(t *testing.T) {
 		r, errors := restored(t)
 		stand(r, 0)
@@ -338,25 +377,31 @@ func TestErrorsOfWhatIsGoneFromAnApplicationGo(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app,
 			[]byte(`{"packages":[{"name":"kept"}],"services":[]}`), orchestrate.Trigger{})
 		return err
 	})
+
 	var did []string
 	for _, task := range w.Change(h).Tasks {
 		did = append(did, task.Description+" "+string(task.Want))
 	}
+
 	want := []string{
 		"Stop service s unless it ran before ",
 		"Remove or restore package gone ",
 		"Remove or restore service s ",
 	}
+
 	if !slices.Equal(did, want) {
 		t.Errorf("got %q, want %q", did, want)
 	}
+
 	o := w.Order(h, "O1")
 	for i, left := range []int{2, 1} { // the service had none
 		w.Reply("a1", o.ID, agents.StepOutcome{Step: i, OK: true})
@@ -385,14 +430,17 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 			Observed:   rulestest.Value(`{}`),
 			At:         time.Now(),
 		}
+
 		if name != "other" {
 			o.Resource = "/conf"
 		}
+
 		w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, "a1", o, rulestest.AlertLimits) })
 		list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		names := ""
 		for _, e := range list {
 			if since == "" && e.Name == "conf" {
@@ -400,27 +448,35 @@ func TestDriftOfAFileThatIsRenamed(t *testing.T) {
 			} else if e.Name != "other" && e.Since != since {
 				t.Errorf("%s is wrong since %s, and was first reported at %s", e.Name, e.Since, since)
 			}
+
 			names += e.Name + " "
 		}
+
 		return names
 	}
+
 	report(1, "other", false)
 	if got := report(2, "conf", false); got != "conf other " {
 		t.Fatalf("errors of %s", got)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateFile(tx, w.Org, app, "conf", []byte(`{"name": "main"}`))
 		return err
 	})
+
 	if got := report(3, "conf", false); got != "conf other " {
 		t.Errorf("reported under the old name: errors of %s", got)
 	}
+
 	if got := report(4, "main", false); got != "main other " {
 		t.Errorf("reported under the new name: errors of %s", got)
 	}
+
 	if got := report(5, "conf", false); got != "conf other " {
 		t.Errorf("reported under the old name again: errors of %s", got)
 	}
+
 	if got := report(6, "main", true); got != "other " {
 		t.Errorf("it is well, by its new name: errors of %s", got)
 	}

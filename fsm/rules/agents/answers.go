@@ -30,16 +30,19 @@ func Suspensions(r state.Reader, hostID string) []Suspension {
 	for _, w := range state.List[model.WaiverRow](r, model.ObjectsOf(hostID)) {
 		out = append(out, Suspension{Collection: w.Type, ID: w.ID, Until: w.Until})
 	}
+
 	for _, q := range state.List[model.QuestionRow](r, model.ObjectsOf(hostID)) {
 		if q.Answer == "" {
 			out = append(out, Suspension{Collection: q.Type, ID: q.ID})
 		}
 	}
+
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 		if c.Adopted && awaitsChanges(r, c.OrgID, hostID) {
 			out = append(out, Suspension{Collection: c.Type, ID: declaredKey(r, c)})
 		}
 	}
+
 	return out
 }
 
@@ -81,6 +84,7 @@ func DriftOf(r state.Reader, res *model.HostResource) *model.ComplianceRow {
 			return c
 		}
 	}
+
 	return nil
 }
 
@@ -92,6 +96,7 @@ func waiverOf(r state.Reader, c *model.ComplianceRow) *model.WaiverRow {
 			return w
 		}
 	}
+
 	return nil
 }
 
@@ -102,6 +107,7 @@ func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
 			return q
 		}
 	}
+
 	return nil
 }
 
@@ -114,12 +120,14 @@ func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
 		moved.Name = c.Name
 		return state.Put(tx, &moved)
 	}
+
 	if q := openQuestion(tx, c); q != nil && (q.AppID != c.AppID || q.Name != c.Name) {
 		moved := *q
 		moved.AppID = c.AppID
 		moved.Name = c.Name
 		return state.Put(tx, &moved)
 	}
+
 	return nil
 }
 
@@ -132,13 +140,16 @@ func Deviations(c *model.ComplianceRow) []string {
 	if json.Unmarshal(c.Expected, &expected) != nil || json.Unmarshal(c.Observed, &observed) != nil || len(expected) == 0 {
 		return []string{state.Digest(c.Observed)}
 	}
+
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(expected)) {
 		out = append(out, resourceID(name, string(observed[name])))
 	}
+
 	if reason := plan.Ineffective(c); reason != "" {
 		out = append(out, resourceID("reason", reason))
 	}
+
 	return out
 }
 
@@ -148,6 +159,7 @@ func isWaived(r state.Reader, c *model.ComplianceRow) bool {
 	if w == nil {
 		return false
 	}
+
 	return w.Any || !slices.ContainsFunc(Deviations(c), func(d string) bool { return !slices.Contains(w.Covers, d) })
 }
 
@@ -158,10 +170,12 @@ func DeleteWaiver(tx *state.Tx, w *model.WaiverRow, why string) (*model.Complian
 		OriginOf(tx, &w.HostResource).ID()+": the waiver "+why); err != nil {
 		return nil, err
 	}
+
 	found := DriftOf(tx, &w.HostResource)
 	if found == nil || found.Sync != model.SyncWaived {
 		return nil, nil
 	}
+
 	c := *found
 	c.Sync, _ = plan.Sentence(&c, w.ID)
 	return &c, state.Put(tx, &c)
@@ -174,9 +188,11 @@ func RecordAnswer(tx *state.Tx, c *model.ComplianceRow, answer string) error {
 		_, err := DeleteWaiver(tx, w, "has ended, since "+tx.Actor()+" chose to "+answer)
 		return err
 	}
+
 	if q := openQuestion(tx, c); q != nil {
 		return CloseQuestion(tx, *q, answer)
 	}
+
 	return nil
 }
 
@@ -188,9 +204,11 @@ func CloseQuestion(tx *state.Tx, q model.QuestionRow, answer string) error {
 	if answer != model.AnswerNone {
 		q.AnsweredBy = tx.Actor()
 	}
+
 	if err := state.Put(tx, &q); err != nil {
 		return err
 	}
+
 	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID,
 		OriginOf(tx, &q.HostResource).ID()+": "+q.String())
 }
@@ -202,6 +220,7 @@ func DeleteAnswers(tx *state.Tx, hostID string, match func(*model.HostResource) 
 			state.Delete[model.WaiverRow](tx, w.Key())
 		}
 	}
+
 	for _, q := range state.List[model.QuestionRow](tx, model.ObjectsOf(hostID)) {
 		if match(&q.HostResource) {
 			state.Delete[model.QuestionRow](tx, q.Key())
@@ -219,6 +238,7 @@ func addAnswers(r state.Reader, c *model.ComplianceRow, doc *model.ComplianceErr
 	if w := waiverOf(r, c); w != nil {
 		doc.Waiver = &w.Waiver
 	}
+
 	if q := openQuestion(r, c); q != nil {
 		doc.Question = &q.Question
 	}
@@ -239,11 +259,14 @@ func DriftText(r state.Reader, c *model.ComplianceRow) string {
 	} else if w != nil {
 		text += "; it has changed again since it was " + w.String()
 	}
+
 	if q := openQuestion(r, c); q != nil {
 		text += "; " + q.String()
 	}
+
 	if c.Cause != "" {
 		text += "; likely cause: " + c.Cause
 	}
+
 	return text
 }

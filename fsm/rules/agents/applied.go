@@ -22,14 +22,17 @@ func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) err
 		if !ok || i.Provisioning {
 			return nil
 		}
+
 		old = &model.AppliedRow{OrgID: i.OrgID, HostID: hostID}
 	}
+
 	a := *old
 	a.Catalogs = slices.Clone(a.Catalogs)
 	a.Withdrawn = slices.Clone(a.Withdrawn)
 	if err := edit(&a); err != nil || reflect.DeepEqual(&a, old) {
 		return err
 	}
+
 	return state.Put(tx, &a)
 }
 
@@ -52,8 +55,10 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			if err := addCatalog(tx, a, catalog, tasks[:catalog.Tasks]); err != nil {
 				return err
 			}
+
 			tasks = tasks[catalog.Tasks:]
 		}
+
 		if n := len(a.Catalogs) - spareCatalogs; n > 0 &&
 			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
 			var err error
@@ -61,9 +66,11 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 				return err
 			}
 		}
+
 		if err := endRepairedDrift(tx, a, c); err != nil {
 			return err
 		}
+
 		_, behind := state.Get[model.NotAppliedRow](tx, c.HostID)
 		a.Compare = a.Compare || behind || late || c.Failed() || c.Retries != "" || len(c.Warnings) > 0
 		return compareIfIdle(tx, a)
@@ -79,10 +86,12 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 		resources = resources || t.Monitor != nil
 		succeeded = succeeded && t.Status == model.TaskOK
 	}
+
 	if resources && succeeded {
 		a.Catalogs = append(slices.DeleteFunc(a.Catalogs, func(c model.Catalog) bool { return c == catalog }), catalog)
 		return nil
 	}
+
 	var reached []model.Task
 	for _, t := range tasks {
 		t.Restart = nil
@@ -95,6 +104,7 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 			reached = append(reached, t)
 		}
 	}
+
 	partial, err := putCatalogs(tx, a.OrgID, reached)
 	a.Catalogs = append(a.Catalogs, partial...)
 	return err
@@ -107,6 +117,7 @@ func CompareApplied(tx *state.Tx, hostID string) error {
 	if tx.IsDryRun() {
 		return nil
 	}
+
 	// The write may have removed the reason.
 	if facts, ok := state.Edit[model.FactsRow](tx, hostID); ok && len(facts.Held) > 0 && !facts.Pending {
 		facts.Pending = true
@@ -114,6 +125,7 @@ func CompareApplied(tx *state.Tx, hostID string) error {
 			return err
 		}
 	}
+
 	return editApplied(tx, hostID, func(a *model.AppliedRow) error {
 		a.Compare = true
 		return compareIfIdle(tx, a)
@@ -125,6 +137,7 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 	if !a.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(a.HostID))) > 0 {
 		return nil
 	}
+
 	a.Compare = false
 	found := plan.NotApplied(tx, a)
 	a.Withdrawn = slices.DeleteFunc(a.Withdrawn, func(w model.Withdrawn) bool {
@@ -133,15 +146,18 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 			return w.AppID == "" || u.Origin.Application == name
 		})
 	})
+
 	if len(found) == 0 {
 		a.Expansions = nil
 		state.Delete[model.NotAppliedRow](tx, a.HostID)
 		return nil
 	}
+
 	row := model.NotAppliedRow{OrgID: a.OrgID, HostID: a.HostID, Message: plan.Summarize(found)}
 	if old, ok := state.Get[model.NotAppliedRow](tx, a.HostID); ok && *old == row {
 		return nil
 	}
+
 	return state.Put(tx, &row)
 }
 
@@ -153,10 +169,12 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 		if !ok || len(c.Keys) == 0 {
 			return nil
 		}
+
 		w := model.Withdrawn{Rollout: ro.ID, Keys: c.Keys, Waves: ro.Waves}
 		if h, ok := state.Get[model.HostRow](tx.Untracked(), c.HostID); ok {
 			w.Waves = ro.WavesIn(h.EnvID())
 		}
+
 		// The host may keep this for long, and a check needs its author.
 		w.Waves.Check = ""
 		w.Waves.Soak = ""
@@ -164,6 +182,7 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 			lookup.WithTasks(tx, c).Tasks[0].Origin.Application); err == nil {
 			w.AppID = app.ID
 		}
+
 		a.Withdrawn = append(slices.DeleteFunc(a.Withdrawn, func(old model.Withdrawn) bool {
 			return old.AppID == w.AppID && old.Waves == w.Waves && slices.Equal(old.Keys, w.Keys)
 		}), w)
@@ -179,6 +198,7 @@ func doubtApplied(tx *state.Tx, hostID string) error {
 		for i := range tasks {
 			tasks[i].Fail = "the machine got changes that the restored snapshot lacks"
 		}
+
 		a.Compare = true
 		a.Catalogs, err = putCatalogs(tx, a.OrgID, tasks)
 		return err
@@ -204,6 +224,7 @@ func RecordExpansion(tx *state.Tx, ctx *model.ContextRow, app *model.Application
 			_, installed := state.Get[model.ContextRow](tx, id)
 			return !installed
 		})
+
 		all[ctx.ID], err = state.PutContent(tx, ctx.OrgID, app.EncodeExpansion())
 		a.Expansions = all
 		return err

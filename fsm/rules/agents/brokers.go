@@ -13,6 +13,7 @@ func Bus(r state.Reader) model.BusRow {
 	if b, ok := state.Get[model.BusRow](r, model.BusKey); ok {
 		return *b
 	}
+
 	return model.BusRow{}
 }
 
@@ -24,12 +25,15 @@ func BrokerProblems(r state.Reader) []string {
 		if p.Detail != "" {
 			text += " (" + p.Detail + ")"
 		}
+
 		remedy := p.Remedy
 		if p.Fault == model.BrokerBlocked {
 			remedy = "free memory or disk space on its machine, or raise its limits"
 		}
+
 		out = append(out, text+": "+remedy)
 	}
+
 	return out
 }
 
@@ -41,6 +45,7 @@ func brokerFault(p model.BrokerProblem) string {
 	case model.BrokerSilent:
 		return "has not answered" + since
 	}
+
 	return "has been unreachable" + since
 }
 
@@ -50,6 +55,7 @@ func busWaits(r state.Reader) string {
 	if !b.Down || len(b.Problems) == 0 {
 		return ""
 	}
+
 	return fmt.Sprintf("message broker %s since %s", b.Problems[0].Fault, showTime(b.Problems[0].Since))
 }
 

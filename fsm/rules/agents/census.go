@@ -25,16 +25,19 @@ func TakeCensus(r state.Reader) (c Census) {
 			c.Offline++
 			continue
 		}
+
 		c.Online++
 		first := FirstOpen(r, a.HostID)
 		if first == nil {
 			continue
 		}
+
 		if since, due := dueSince(r, first, p); due && (c.OldestDue == nil || since.Before(c.DueSince)) {
 			c.OldestDue = first
 			c.DueSince = since
 		}
 	}
+
 	return c
 }
 
@@ -43,14 +46,17 @@ func dueSince(r state.Reader, c *model.Change, p *model.Presence) (time.Time, bo
 	if Withheld(r, c) != "" || HostWaits(r, c.HostID) != "" {
 		return time.Time{}, false
 	}
+
 	times := []time.Time{c.Created, p.Since}
 	if o, sent := state.Get[model.Order](r, c.Order); sent && o.Answered {
 		return time.Time{}, false
 	} else if sent {
 		times = append(times, o.Issued)
 	}
+
 	if previous, ok := state.Find[model.Change](r, model.ChangeNumbered(c.HostID, c.OrderNum-1)); ok {
 		times = append(times, previous.Ended)
 	}
+
 	return slices.MaxFunc(times, time.Time.Compare), true
 }

@@ -20,8 +20,10 @@ func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 			(due != nil && c.OldestDue.ID != due.ID) {
 			t.Errorf("%s: %+v", when, c)
 		}
+
 		return c
 	}
+
 	first := w.Draft(h, 2)
 	second := w.Draft(h, 1)
 	w.Connected("a1", false)
@@ -31,6 +33,7 @@ func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 	if c := expect("connected", 1, first); c.DueSince.Before(p.Since) {
 		t.Errorf("due since %s, but connected since %s", c.DueSince, p.Since)
 	}
+
 	w.Order(h, "o1")
 	expect("sent", 1, first)
 	w.Reply("a1", "o1", agents.StepOutcome{Step: 0, OK: true})
@@ -40,10 +43,12 @@ func TestChangeIsDueUntilItsConnectedAgentBeginsIt(t *testing.T) {
 	if c := expect("after the first", 1, second); c.DueSince.Before(ended.Ended) {
 		t.Errorf("due since %s, but the change before it ended at %s", c.DueSince, ended.Ended)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		row, _ := state.Edit[model.HostRow](tx, h)
 		row.Pause = &model.Pause{}
 		return state.Put(tx, row)
 	})
+
 	expect("paused", 1, nil)
 }

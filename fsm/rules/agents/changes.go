@@ -15,6 +15,7 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	if !ok {
 		return nil, false
 	}
+
 	return lookup.WithTasks(tx, c), true
 }
 
@@ -29,16 +30,20 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		r.Output = Truncate(r.Output, max(min(maxOutput, room-jsonLen(r.Error)), 0))
 		room -= jsonLen(r.Error) + jsonLen(r.Output)
 	}
+
 	if c.Done && c.Ended.IsZero() {
 		c.Ended = tx.Now()
 	}
+
 	old, had := state.Get[model.Change](tx, c.ID)
 	if err := state.Put(tx, c); err != nil || !had || !c.Done || (old.Done && old.Outcomes == c.Outcomes) {
 		return err
 	}
+
 	if err := recordInRollout(tx, c); err != nil {
 		return err
 	}
+
 	return recordApplied(tx, c, old.Done)
 }
 
@@ -47,6 +52,7 @@ func CreateChange(tx *state.Tx, c *model.Change) (err error) {
 	if c.Catalogs, err = putCatalogs(tx, c.OrgID, c.Tasks); err != nil {
 		return err
 	}
+
 	return PutChange(tx, c)
 }
 
@@ -58,6 +64,7 @@ func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog,
 		for to < len(all) && all[to].Origin.Application == all[from].Origin.Application {
 			to++
 		}
+
 		tasks := slices.Clone(all[from:to])
 		for i := range tasks {
 			t := tasks[i].Planned()
@@ -65,15 +72,19 @@ func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog,
 			for j := range t.Restart {
 				t.Restart[j] -= from
 			}
+
 			tasks[i] = t
 		}
+
 		digest, err := state.PutList(tx, orgID, model.ToJSON(tasks))
 		if err != nil {
 			return nil, err
 		}
+
 		out = append(out, model.Catalog{Digest: digest, Tasks: len(tasks)})
 		from = to
 	}
+
 	return out, nil
 }
 
@@ -86,6 +97,7 @@ func EndPending(c *model.Change, text string, interrupted bool) {
 			t.Interrupted = interrupted
 		}
 	}
+
 	c.Done = true
 }
 
@@ -97,6 +109,7 @@ func NewestChanges(r state.Reader, hostID string, lowest int) iter.Seq[*model.Ch
 		if !ok {
 			return
 		}
+
 		for num := counter.Next - 1; num >= max(lowest, counter.Oldest); num-- {
 			if c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num)); ok && !yield(c) {
 				return

@@ -25,16 +25,19 @@ func complianceRow(r state.Reader, h *model.HostRow, o model.Origin) *model.Comp
 		row.AppID = ctx.AppID
 		return row
 	}
+
 	for _, ctx := range plan.ContextsByPosition(r, h.ID) {
 		a, ok := plan.ApplicationOn(r, ctx)
 		if !ok {
 			continue
 		}
+
 		if a.Document.Resource(o.Type, o.Name) != nil {
 			row.AppID = a.ID
 			break
 		}
 	}
+
 	return row
 }
 
@@ -58,13 +61,16 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if !ok {
 		return nil
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
 		return nil
 	}
+
 	row := complianceRow(tx, h, o.Origin)
 	if row.AppID == "" {
 		return nil
 	}
+
 	row.Expected = object(o.Expected)
 	row.Observed = object(o.Observed)
 	row.Since = tx.Now()
@@ -74,28 +80,34 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	if o.Resource == "" {
 		o.Resource = declaredKey(tx, row)
 	}
+
 	if row.Type == model.TypeFiles || row.Type == model.TypeDirectories {
 		row.Path = declaredKey(tx, row)
 	}
+
 	if o.Correction.Hindered() {
 		row.Correction = o.Correction
 		row.Correction.Error = cleanCause(
 			plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
 	}
+
 	hideOutput(tx, row)
 	row.Sync, row.Message = plan.Sentence(row, o.Resource)
 	if err := moveAnswers(tx, row); err != nil {
 		return err
 	}
+
 	if isWaived(tx, row) {
 		row.Sync = model.SyncWaived
 	}
+
 	old := lastReported(tx, row)
 	if old != nil {
 		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) &&
 			bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
 			return nil
 		}
+
 		row.Since = old.Since
 		row.Adopted = old.Adopted && bytes.Equal(old.Observed, row.Observed)
 		keepCause(row, old)
@@ -104,14 +116,17 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	} else if full {
 		return setUnlisted(tx, hostID, row.Resource, true)
 	}
+
 	if old == nil || old.Sync != row.Sync {
 		if err := notify.Drift(tx, o.Origin, row); err != nil {
 			return err
 		}
 	}
+
 	if err := addCorrection(tx, o, row, old); err != nil {
 		return err
 	}
+
 	omitLargeStates(tx, row, limits.Bytes)
 	return state.Put(tx, row)
 }
@@ -122,11 +137,13 @@ func declaredKey(r state.Reader, c *model.ComplianceRow) string {
 	if !ok {
 		return c.Name
 	}
+
 	if a, ok := plan.ApplicationOn(r, ctx); ok {
 		if res := a.Document.Resource(c.Type, c.Name); res != nil {
 			return res.Ref().Key
 		}
 	}
+
 	return c.Name
 }
 
@@ -137,6 +154,7 @@ func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 	if n != limit-1 {
 		return n >= limit, nil
 	}
+
 	return false, notify.Host(tx, model.NotificationLogOf, "", hostID,
 		fmt.Sprintf("%d resources have drifted; more are not recorded until some of these are compliant or deleted", limit))
 }
@@ -149,6 +167,7 @@ func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 			size += len(c.Expected) + len(c.Observed)
 		}
 	}
+
 	if size > limit {
 		row.Expected = json.RawMessage(`{}`)
 		row.Observed = model.ToJSON(map[string]string{
@@ -163,6 +182,7 @@ func deleteOldMarks(tx *state.Tx, mark *model.AlertMark, limit int) {
 		len(state.Keys[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))) < limit {
 		return
 	}
+
 	marks := state.List[model.AlertMark](tx, model.AlertMarksOf(mark.AgentID))
 	slices.SortFunc(marks, func(a, b *model.AlertMark) int { return a.At.Compare(b.At) })
 	for _, m := range marks[:len(marks)/2] {
@@ -177,6 +197,7 @@ func object(raw json.RawMessage) json.RawMessage {
 	if err := json.Unmarshal(raw, &m); err != nil || m == nil || !jsontext.Value(raw).IsValid() {
 		return json.RawMessage("{}")
 	}
+
 	return model.ToJSON(m)
 }
 
@@ -193,6 +214,7 @@ func lastReported(tx *state.Tx, row *model.ComplianceRow) (last *model.Complianc
 			state.Delete[model.ComplianceRow](tx, c.Key())
 		}
 	}
+
 	return last
 }
 
@@ -206,6 +228,7 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 	if !ok {
 		return nil
 	}
+
 	row := complianceRow(tx, h, o.Origin)
 	row.Resource = by.Resource
 	if q := openQuestion(tx, row); q != nil {
@@ -213,9 +236,11 @@ func clearCompliance(tx *state.Tx, hostID string, o Observation, by *model.Alert
 			return err
 		}
 	}
+
 	if lastReported(tx, row) == nil {
 		return nil
 	}
+
 	state.Delete[model.ComplianceRow](tx, row.Key())
 	return reportCompliant(tx, hostID, o)
 }
@@ -226,11 +251,13 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
+
 	out := []model.ComplianceError{}
 	clear := see.Secrets(plan.HostSecrets(r, hostID))
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 		out = append(out, complianceDoc(r, c, clear))
 	}
+
 	slices.SortFunc(out, func(a, b model.ComplianceError) int {
 		return cmp.Or(cmp.Compare(a.Application, b.Application), cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name))
 	})
@@ -243,6 +270,7 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.Com
 	if clear {
 		c = WithOutput(c)
 	}
+
 	doc := model.ComplianceError{
 		Application: c.Application,
 		Type:        model.ResourceType(c.Type),
@@ -254,14 +282,17 @@ func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.Com
 		Cause:       c.Cause,
 		Correction:  c.Correction,
 	}
+
 	doc.ExpectedState, doc.CurrentState = plan.ComplianceStates(r, c)
 	if !clear {
 		doc.ExpectedState = maskDigest(doc.ExpectedState)
 		doc.CurrentState = maskDigest(doc.CurrentState)
 	}
+
 	if c.AppID != "" {
 		doc.Application = cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application)
 	}
+
 	doc.Resource = model.Origin{Application: doc.Application, Type: c.Type, Name: c.Name}.ID()
 	addAnswers(r, c, &doc)
 	return doc
@@ -273,6 +304,7 @@ func maskDigest(raw json.RawMessage) json.RawMessage {
 	if json.Unmarshal(raw, &fields) != nil || fields["content"] == nil {
 		return raw
 	}
+
 	fields["content"] = json.RawMessage(lookup.Mask)
 	return model.ToJSON(fields)
 }
@@ -282,14 +314,17 @@ func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*mo
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
+
 	row := &model.ComplianceRow{HostID: hostID, Application: appName, Type: typ, Name: name}
 	if a, err := lookup.ByName[model.ApplicationRow](r, orgID, appName); err == nil {
 		row.AppID = a.ID
 	}
+
 	found, ok := state.Get[model.ComplianceRow](r, row.Key())
 	if ok {
 		return found, nil
 	}
+
 	if typ == model.TypeFiles { // other collections are shown as files
 		for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(hostID)) {
 			row.Type = c.Type
@@ -298,6 +333,7 @@ func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*mo
 			}
 		}
 	}
+
 	return nil, model.Errorf(model.NotFound, "there is no compliance error applications/%s/%s/%s", appName, typ, name)
 }
 
@@ -310,6 +346,7 @@ func GetComplianceError(
 	if err != nil {
 		return model.ComplianceError{}, err
 	}
+
 	return complianceDoc(r, c, see.Secrets(plan.HostSecrets(r, hostID))), nil
 }
 
@@ -320,10 +357,12 @@ func DeleteComplianceError(tx *state.Tx, orgID, hostID, appName, typ, name strin
 	if err != nil {
 		return err
 	}
+
 	if awaitsAnswer(tx, c) {
 		return model.Errorf(model.Conflict, "%s is waived or has an open question, so its error stays: reapply or adopt it",
 			name)
 	}
+
 	return Dismiss(tx, c)
 }
 
@@ -333,6 +372,7 @@ func DeleteComplianceErrors(tx *state.Tx, orgID, hostID string) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
+
 	errs := slices.Clone(state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
 	return Dismiss(tx, slices.DeleteFunc(errs, func(c *model.ComplianceRow) bool { return awaitsAnswer(tx, c) })...)
 }

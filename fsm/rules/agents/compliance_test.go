@@ -68,15 +68,18 @@ func TestComplianceShowsWholeStates(t *testing.T) {
 		if err != nil || len(list) != 1 {
 			t.Fatalf("%s %s: %+v %v", c.typ, c.name, list, err)
 		}
+
 		got := list[0]
 		if string(got.ExpectedState) != c.wantExpected || string(got.CurrentState) != c.wantCurrent {
 			t.Errorf("%s %s: expected %s\ncurrent %s", c.typ, c.name, got.ExpectedState, got.CurrentState)
 		}
+
 		shown := strings.TrimSuffix(got.Type, "Resource") + "s" // as the published client makes the identifier
 		if one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", shown, c.name, plan.SeeAll); err != nil ||
 			string(one.CurrentState) != c.wantCurrent {
 			t.Errorf("applications/all/%s/%s: %+v %v", shown, c.name, one, err)
 		}
+
 		w.Do(func(tx *state.Tx) error { return agents.DeleteComplianceError(tx, w.Org, h, "all", shown, c.name) })
 	}
 }
@@ -92,12 +95,14 @@ func TestComplianceOfFileAndDirectoryOfOneName(t *testing.T) {
 				rulestest.Value(`{"mode":"1"}`), rulestest.Value(`{"mode":"2"}`))
 		})
 	}
+
 	for _, path := range []string{"/etc/conf", "/etc/conf.d"} {
 		one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", "files", "conf", plan.SeeAll)
 		var current struct{ Path string }
 		if err != nil || json.Unmarshal(one.CurrentState, &current) != nil || current.Path != path {
 			t.Errorf("got %+v %v, want that of %s", one, err, path)
 		}
+
 		w.Do(func(tx *state.Tx) error {
 			return agents.DeleteComplianceError(tx, w.Org, h, "all", "files", "conf")
 		})
@@ -115,21 +120,25 @@ func TestComplianceErrors(t *testing.T) {
 			return agents.PutCompliance(tx, h, origin, rulestest.Value(expected), rulestest.Value(observed))
 		})
 	}
+
 	put(`{"mode":"644"}`, `null`)
 	got, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "web", "files", "conf", plan.SeeAll)
 	if err != nil || got.Type != "fileResource" || string(got.CurrentState) != `{"path":"/etc/conf","present":true}` ||
 		string(got.ExpectedState) != `{"mode":"644","path":"/etc/conf","present":true}` {
 		t.Errorf("got %+v %v", got, err)
 	}
+
 	index := w.DB.Local().Index()
 	put(`{"mode":"644"}`, `{}`)
 	if w.DB.Local().Index() != index {
 		t.Error("the same error was written again")
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
 		return err
 	})
+
 	w.Finish(h)
 	put(`{"mode":"600"}`, `{"mode":"1"}`) // the agent still says web
 	list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll)
@@ -137,6 +146,7 @@ func TestComplianceErrors(t *testing.T) {
 		string(list[0].ExpectedState) != `{"mode":"600","path":"/etc/conf","present":true}` {
 		t.Errorf("after a rename: %+v %v", list, err)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		return agents.DeleteComplianceError(tx, w.Org, h, "www", "files", "conf")
 	})
@@ -150,6 +160,7 @@ func TestComplianceErrors(t *testing.T) {
 	if list, _ := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
 		t.Errorf("after uninstalling: %+v", list)
 	}
+
 	put(`{}`, `{"mode":"2"}`) // was on its way
 	if list, _ := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); len(list) != 0 {
 		t.Errorf("of an application that is gone: %+v", list)

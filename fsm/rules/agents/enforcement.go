@@ -17,9 +17,11 @@ func HostDrift(r state.Reader, h *model.HostRow) model.EffectiveDrift {
 	if o, ok := state.Get[model.OrganizationRow](r, h.OrgID); ok {
 		rule = rule.With("organization", o.DriftRule)
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		rule = rule.With("environment", e.DriftRule)
 	}
+
 	return rule.With("host", h.DriftRule)
 }
 
@@ -35,6 +37,7 @@ func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
 			out = append(out, a)
 		}
 	}
+
 	return out
 }
 
@@ -47,25 +50,31 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 		LocalPause:     LocalPause(r, h.ID),
 		Resources:      []model.EnforcedResource{},
 	}
+
 	if p, ok := presenceOfHost(r, h.ID); ok {
 		out.Agent = "disconnected"
 		if p.Up {
 			out.Agent = "connected"
 		}
+
 		out.PauseConfirmed = h.Pause != nil && p.Pause.Until == h.Pause.Until.UnixNano()
 	}
+
 	if !resources {
 		return out
 	}
+
 	notes := map[string]string{} // by resourceID
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		if c.Correction.Hindered() {
 			notes[c.Resource] = c.Correction.String()
 		}
 	}
+
 	for _, s := range Suspensions(r, h.ID) {
 		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, asked about or being adopted"
 	}
+
 	var ids []string
 	for _, a := range Applications(r, h.ID) {
 		for _, res := range a.Document.Resources() {
@@ -76,15 +85,18 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 			if rule.Drift != model.DriftEnforce {
 				notes[id] = "application " + a.Name + " declares it too, and does not enforce it"
 			}
+
 			ids = append(ids, id)
 			out.Resources = append(out.Resources, model.EnforcedResource{ID: origin.ID(), EffectiveDrift: rule})
 		}
 	}
+
 	for i, id := range ids {
 		if out.Resources[i].Drift == model.DriftEnforce {
 			out.Resources[i].Note = notes[id]
 		}
 	}
+
 	return out
 }
 
@@ -93,6 +105,7 @@ func presenceOfHost(r state.Reader, hostID string) (*model.Presence, bool) {
 	if !ok {
 		return nil, false
 	}
+
 	return state.Get[model.Presence](r, a.ID)
 }
 
@@ -101,6 +114,7 @@ func LocalPause(r state.Reader, hostID string) string {
 	if p, ok := presenceOfHost(r, hostID); ok && p.Up {
 		return p.Pause.Local
 	}
+
 	return ""
 }
 
@@ -109,12 +123,14 @@ func recordPause(tx *state.Tx, p *model.Presence, t Transition) error {
 	if t.Version == "" {
 		return nil
 	}
+
 	old := p.Pause
 	p.Pause = t.Pause
 	a, ok := state.Get[model.Agent](tx.Untracked(), t.AgentID)
 	if !ok || old.Local == t.Pause.Local {
 		return nil
 	}
+
 	return notify.Host(tx, model.NotificationLogOf, "", a.HostID,
 		cmp.Or(t.Pause.Local, "the pause on the machine has ended"))
 }
@@ -126,14 +142,17 @@ func addCorrection(tx *state.Tx, o Observation, row, old *model.ComplianceRow) e
 	if !c.Hindered() {
 		return nil
 	}
+
 	row.Message += "; " + c.String()
 	if old != nil && old.Correction.Hindered() && old.Correction.GaveUp == c.GaveUp {
 		return nil
 	}
+
 	action := ""
 	if c.GaveUp {
 		action = model.NoticeError
 	}
+
 	return notify.Host(tx, model.NotificationLogOf, action, row.HostID, o.Origin.ID()+" is not corrected: "+c.String())
 }
 
@@ -143,6 +162,7 @@ func reportCompliant(tx *state.Tx, hostID string, o Observation) error {
 	if o.Correction.Attempts <= 0 {
 		return notify.Compliant(tx, hostID, o.Origin)
 	}
+
 	text := fmt.Sprintf("%s was corrected by the agent at %s", o.Origin.ID(), o.At.UTC().Format(time.RFC3339))
 	return notify.Host(tx, model.NotificationLogOf, model.NoticeCompliant, hostID, text)
 }

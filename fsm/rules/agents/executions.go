@@ -33,10 +33,12 @@ func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSp
 	if !ok {
 		return model.Errorf(model.Conflict, "the host has no agent")
 	}
+
 	payload, err := state.PutContent(tx, row.OrgID, e.Payload)
 	if err != nil {
 		return err
 	}
+
 	row.Awaits = e.Name
 	return state.Put(tx, &model.ExecutionRow{
 		ExecutionSpec: e,
@@ -56,6 +58,7 @@ func ExecutionOf(r state.Reader, row *model.RolloutHostRow, name string) (*model
 	if name == "" {
 		return nil, false
 	}
+
 	return state.Get[model.ExecutionRow](r, model.ExecutionKey(row.Rollout, row.HostID, name))
 }
 
@@ -64,9 +67,11 @@ func Halted(r state.Reader, e *model.ExecutionRow) bool {
 	if e.Token == "" && lookup.Suspended(r, e.OrgID) {
 		return true
 	}
+
 	if !e.BeginsTurn || e.Token != "" {
 		return false
 	}
+
 	ro, ok := state.Get[model.RolloutRow](r, e.Rollout)
 	return !ok || ro.Halt == model.RolloutPaused || ro.Halt == model.RolloutCanceled
 }
@@ -86,6 +91,7 @@ func Overdue(r state.Reader, e *model.ExecutionRow, now time.Time) string {
 	case begun:
 		return "interrupted: it began, but the agent has not reported its end"
 	}
+
 	return fmt.Sprintf("not run: the agent did not begin it within %s", e.Expires)
 }
 
@@ -95,10 +101,12 @@ func EndOverdue(tx *state.Tx, agentID, id string) error {
 	if !ok {
 		return nil
 	}
+
 	e.Failure = Overdue(tx, e, tx.Now())
 	if e.Failure == "" {
 		return nil
 	}
+
 	return endExecution(tx, e)
 }
 
@@ -107,6 +115,7 @@ func editOpenExecution(tx *state.Tx, agentID, id string) (*model.ExecutionRow, b
 	if !ok {
 		return nil, false
 	}
+
 	own := *e
 	return &own, true
 }
@@ -118,6 +127,7 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 	if !ok || Halted(tx, e) {
 		return nil, nil
 	}
+
 	e.Failure = Overdue(tx, e, tx.Now())
 	switch {
 	case e.Failure != "":
@@ -134,6 +144,7 @@ func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRo
 	default:
 		return e, nil
 	}
+
 	return nil, endExecution(tx, e)
 }
 
@@ -168,32 +179,39 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 		if !ok {
 			continue
 		}
+
 		e.Canceled = o.Killed && Killed(tx, e)
 		e.Failure = o.Failure
 		e.ExitStatus = o.ExitStatus
 		if e.Token == "" && e.Epoch == tx.Epoch() && e.Failure == "" {
 			e.Failure = "the agent reported a result without the permission to begin"
 		}
+
 		if len(o.Output) > minHostOutput && !state.HasContent(tx, e.OrgID, state.Digest([]byte(o.Output))) {
 			if _, counted := stored[e.Rollout]; !counted {
 				stored[e.Rollout] = storedOutput(tx.Untracked(), e.Rollout)
 			}
+
 			if stored[e.Rollout]+len(o.Output) > maxRolloutOutput || int64(len(o.Output)) > room {
 				o.Output = cutMiddle(o.Output, minHostOutput)
 			}
+
 			stored[e.Rollout] = stored[e.Rollout] + len(o.Output)
 			room = room - int64(len(o.Output))
 		}
+
 		e.OutputSize = len(o.Output)
 		if o.Output != "" {
 			if e.Output, err = state.PutContent(tx, e.OrgID, []byte(o.Output)); err != nil {
 				return err
 			}
 		}
+
 		if err := endExecution(tx, e); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -206,6 +224,7 @@ func storedOutput(r state.Reader, rollout string) (size int) {
 			size = size + e.OutputSize
 		}
 	}
+
 	return size
 }
 
@@ -216,10 +235,12 @@ func endExecution(tx *state.Tx, e *model.ExecutionRow) error {
 	if err := state.Put(tx, e); err != nil || !e.EndsTurn {
 		return err
 	}
+
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(e.Rollout, e.HostID))
 	if !ok || row.Awaits != e.Name {
 		return nil
 	}
+
 	row.Awaits = ""
 	return EndRolloutHost(tx, row, ExecutionState(e), e.Failure)
 }
@@ -236,6 +257,7 @@ func ExecutionState(e *model.ExecutionRow) model.RolloutState {
 	case e.Failure != "":
 		return model.RolloutFailed
 	}
+
 	return model.RolloutSucceeded
 }
 
@@ -250,6 +272,7 @@ func ExecutionWaits(r state.Reader, e *model.ExecutionRow) string {
 	case Halted(r, e):
 		return "the rollout is paused or canceled"
 	}
+
 	return cmp.Or(why, "the agent has not begun the "+e.Name+" yet")
 }
 
@@ -258,6 +281,7 @@ func CleanFailure(r state.Reader, hostID, text string) string {
 	if text == "" {
 		return ""
 	}
+
 	return cmp.Or(model.PlainText(Truncate(CleanOutput(r, hostID, text), maxReason)), "failed")
 }
 
@@ -267,6 +291,7 @@ func CleanOutput(r state.Reader, hostID, text string) string {
 	if text == "" {
 		return ""
 	}
+
 	text = plan.MaskTexts(r, hostID, cutMiddle(text, maxHostOutput))[0]
 	var out strings.Builder
 	for _, c := range strings.ReplaceAll(text, "\r\n", "\n") {
@@ -276,6 +301,7 @@ func CleanOutput(r state.Reader, hostID, text string) string {
 			out.WriteRune(c)
 		}
 	}
+
 	return cutMiddle(out.String(), maxHostOutput)
 }
 
@@ -284,6 +310,7 @@ func cutMiddle(text string, limit int) string {
 	if len(text) <= limit {
 		return text
 	}
+
 	half := limit/2 - 32 // leaves room for the note
 	return fmt.Sprintf("%s\n[%d bytes left out]\n%s",
 		strings.ToValidUTF8(text[:half], ""), len(text)-2*half, strings.ToValidUTF8(text[len(text)-half:], ""))

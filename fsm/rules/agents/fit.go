@@ -27,10 +27,12 @@ func jsonLen(s string) int {
 	if s == "" {
 		return 0
 	}
+
 	b, err := json.Marshal(s)
 	if err != nil { // cannot fail
 		return len(s)
 	}
+
 	return len(b) - 2
 }
 
@@ -40,6 +42,7 @@ func Truncate(s string, limit int) string {
 	if len(s) <= limit && jsonLen(s) <= limit {
 		return strings.ToValidUTF8(s, "\uFFFD")
 	}
+
 	for keep := min(len(s), limit); keep > 1; keep = keep * 3 / 4 {
 		head := s[:keep/2]
 		tail := s[len(s)-keep/2:]
@@ -49,9 +52,11 @@ func Truncate(s string, limit int) string {
 			return out
 		}
 	}
+
 	if limit >= len(leftOut) {
 		return leftOut
 	}
+
 	return ""
 }
 
@@ -62,10 +67,12 @@ func shorten(raw json.RawMessage) json.RawMessage {
 	if len(raw) <= maxAttribute {
 		return raw
 	}
+
 	var attrs map[string]json.RawMessage
 	if err := json.Unmarshal(raw, &attrs); err != nil {
 		return nil
 	}
+
 	out := map[string]json.RawMessage{}
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(attrs)) {
@@ -75,13 +82,17 @@ func shorten(raw json.RawMessage) json.RawMessage {
 			if json.Unmarshal(value, &text) != nil {
 				text = string(value)
 			}
+
 			value = model.ToJSON(Truncate(text, maxAttribute))
 		}
+
 		size += jsonLen(key) + len(value) + 4
 		if size > maxObserved {
 			break
 		}
+
 		out[key] = value
 	}
+
 	return model.ToJSON(out)
 }

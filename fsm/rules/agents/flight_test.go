@@ -43,12 +43,14 @@ func TestRandomOrders(t *testing.T) {
 				now:   time.Now(),
 				ended: map[string]string{},
 			}
+
 			f.DB.SetClock(func() time.Time { return f.now })
 			f.Token("any", 0, time.Time{})
 			for range 250 {
 				f.step()
 				f.check()
 			}
+
 			f.land()
 		})
 	}
@@ -69,8 +71,10 @@ func (f *flight) step() {
 			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
 			return err
 		})
+
 		return
 	}
+
 	h := hosts[f.rnd.IntN(len(hosts))].ID
 	switch f.rnd.IntN(12) {
 	case 0, 1:
@@ -96,6 +100,7 @@ func (f *flight) step() {
 			f.answer(orders[f.rnd.IntN(len(orders))])
 		}
 	}
+
 	for _, o := range orders {
 		f.Do(func(tx *state.Tx) error {
 			_, err := agents.ExpireOrder(tx, o.ID)
@@ -116,6 +121,7 @@ func (f *flight) draftOn(h string) {
 				Verb:       "apply",
 			})
 		}
+
 		_, err := orchestrate.QueueChange(tx, h, d)
 		return err
 	})
@@ -127,16 +133,19 @@ func (f *flight) answer(o *model.Order) {
 	if !ok {
 		f.T.Fatalf("order %s is open for a deleted change", o.ID)
 	}
+
 	c = lookup.WithTasks(f.DB.Local(), c)
 	for _, i := range f.rnd.Perm(len(c.Tasks)) {
 		if c.Tasks[i].Status != model.TaskPending {
 			continue
 		}
+
 		r := sentReply{o.AgentID, o.ID, agents.StepOutcome{Step: i, OK: f.rnd.IntN(4) > 0, Interrupted: f.rnd.IntN(9) == 0}}
 		f.sent = append(f.sent, r)
 		f.Reply(r.agent, r.order, r.out)
 		return
 	}
+
 	f.T.Fatalf("order %s is open and has nothing to answer", o.ID)
 }
 
@@ -148,24 +157,29 @@ func (f *flight) check() {
 		if out[o.HostID] {
 			f.T.Fatalf("host %s has two orders", o.HostID)
 		}
+
 		out[o.HostID] = true
 		c, ok := state.Get[model.Change](view, o.ChangeID)
 		if !ok || c.Done || c.Order != o.ID || c.HostID != o.HostID {
 			f.T.Fatalf("order %+v is open for change %+v", o, c)
 		}
+
 		if a, ok := state.Find[model.Agent](view, model.AgentOfHost(o.HostID)); !ok || a.ID != o.AgentID {
 			f.T.Fatalf("order %s is open for agent %s, the host has %+v", o.ID, o.AgentID, a)
 		}
+
 		for _, other := range state.List[model.Change](view, model.OpenChangesOf(o.HostID)) {
 			if other.OrderNum < c.OrderNum {
 				f.T.Fatalf("change %d is out before change %d", c.OrderNum, other.OrderNum)
 			}
 		}
 	}
+
 	for _, h := range state.List[model.HostRow](view, model.ObjectsOf(f.Env)) {
 		for _, c := range state.List[model.Change](view, model.ChangesOf(h.ID)) {
 			f.checkChange(lookup.WithTasks(view, c))
 		}
+
 		for _, o := range state.List[model.Order](view, model.OrdersOf(h.ID)) {
 			if _, ok := state.Get[model.Change](view, o.ChangeID); !ok {
 				f.T.Fatalf("order %s is kept for a deleted change", o.ID)
@@ -183,16 +197,19 @@ func (f *flight) checkChange(c *model.Change) {
 		if (task.Status == model.TaskError) != (task.Error != "") {
 			f.T.Fatalf("task %d of change %s is %s with the text %q", i, c.ID, task.Status, task.Error)
 		}
+
 		// An expiry may be corrected by what happened; nothing else that was reported changes.
 		key := fmt.Sprint(c.ID, "/", i)
 		now := string(task.Status) + task.Error
 		if old, ok := f.ended[key]; ok && old != now {
 			f.T.Fatalf("task %s was %q and is %q", key, old, now)
 		}
+
 		if task.Status != model.TaskPending && (len(task.Error) < 8 || task.Error[:8] != "expired:") {
 			f.ended[key] = now
 		}
 	}
+
 	if c.Done == pending {
 		f.T.Fatalf("change %s: done is %v with tasks pending %v", c.ID, c.Done, pending)
 	}
@@ -208,10 +225,12 @@ func (f *flight) land() {
 			f.answer(o)
 			f.check()
 		}
+
 		waiting := state.List[model.Change](view, model.OpenChanges)
 		if len(orders)+len(waiting) == 0 {
 			return
 		}
+
 		for _, c := range waiting {
 			f.Do(func(tx *state.Tx) error {
 				_, _, err := agents.NextOrder(tx, c.HostID, f.id("order"), 1, time.Hour)
@@ -219,5 +238,6 @@ func (f *flight) land() {
 			})
 		}
 	}
+
 	f.T.Fatal("changes stay open though everything is answered")
 }

@@ -44,6 +44,7 @@ func KeysOf(r state.Reader, orgID string) (Keys, error) {
 	if !ok {
 		return Keys{}, model.Errorf(model.NotFound, "the organization has no signing key")
 	}
+
 	return Keys{Signing: signingKey(row.Secrets[0], row.Public.Generation), Public: row.Public, row: row}, nil
 }
 
@@ -55,14 +56,17 @@ func SealingKeysOf(r state.Reader, orgID string) ([]*ecdh.PrivateKey, error) {
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "the organization has no sealing key")
 	}
+
 	var keys []*ecdh.PrivateKey
 	for _, raw := range row.SealingKeys {
 		key, err := ecdh.X25519().NewPrivateKey(raw)
 		if err != nil {
 			return nil, fmt.Errorf("sealing key of organization %s: %w", orgID, err)
 		}
+
 		keys = append(keys, key)
 	}
+
 	return keys, nil
 }
 
@@ -71,6 +75,7 @@ func (k Keys) SigningKeyOf(r state.Reader, keys model.OrgPublicKeys) ed25519.Pri
 	if secret := k.secretOf(r, keys); secret != nil {
 		return signingKey(secret, keys.Generation)
 	}
+
 	return nil
 }
 
@@ -78,11 +83,13 @@ func (k Keys) secretOf(r state.Reader, keys model.OrgPublicKeys) []byte {
 	if keys.Generation > k.Public.Generation+maxLostRotations {
 		return nil
 	}
+
 	for _, secret := range slices.Concat(k.row.Secrets, state.DeriveSecrets(r, k.row.Seed)) {
 		if bytes.Equal(signingKey(secret, keys.Generation).Public().(ed25519.PublicKey), keys.Signing) {
 			return secret
 		}
 	}
+
 	return nil
 }
 
@@ -105,6 +112,7 @@ func RotateKeys(tx *state.Tx, orgID string) error {
 	if !ok {
 		return model.Errorf(model.NotFound, "the organization has no signing key")
 	}
+
 	return putGeneration(tx, row, row.Public.Generation+1)
 }
 
@@ -113,10 +121,12 @@ func putGeneration(tx *state.Tx, row *model.OrgKey, generation uint64) error {
 	if len(secrets) == 0 {
 		return model.Errorf(model.Unavailable, "the cluster has no key yet, as it is still starting: try again in a moment")
 	}
+
 	sealing, err := ecdh.X25519().GenerateKey(rand.Reader)
 	if err != nil {
 		return fmt.Errorf("generate a sealing key: %w", err)
 	}
+
 	row.Secrets = withFirst(row.Secrets, secrets[0])
 	row.SealingKeys = withFirst(row.SealingKeys[:min(len(row.SealingKeys), maxSealingKeys-1)], sealing.Bytes())
 	row.Public = model.OrgPublicKeys{
@@ -124,6 +134,7 @@ func putGeneration(tx *state.Tx, row *model.OrgKey, generation uint64) error {
 		Signing:    signingKey(secrets[0], generation).Public().(ed25519.PublicKey),
 		Sealing:    sealing.PublicKey().Bytes(),
 	}
+
 	return state.Put(tx, row)
 }
 
@@ -141,10 +152,12 @@ func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error
 	if err != nil || trusted.Generation < k.Public.Generation || bytes.Equal(trusted.Signing, k.Public.Signing) {
 		return err
 	}
+
 	secret := k.secretOf(tx, trusted)
 	if secret == nil {
 		return nil
 	}
+
 	row, _ := state.Edit[model.OrgKey](tx, orgID)
 	row.Secrets = withFirst(row.Secrets, secret)
 	return putGeneration(tx, row, trusted.Generation+1)
@@ -165,21 +178,25 @@ func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *se
 				if !ok {
 					continue
 				}
+
 				current := row.Secrets[0]
 				for _, k := range ring.Keys() {
 					row.Secrets = withFirst(row.Secrets, k.Derive(row.Seed))
 				}
+
 				row.Secrets = withFirst(row.Secrets, current)
 				if err := state.Put(tx, row); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -190,14 +207,17 @@ func RecordKeys(tx *state.Tx, agentID string, trusted model.OrgPublicKeys, seali
 	if !ok || (a.OrgKeys.Equal(trusted) && serial <= a.SealingSerial) {
 		return nil
 	}
+
 	if err := OvertakeKeys(tx, a.OrgID, trusted); err != nil {
 		return err
 	}
+
 	a.OrgKeys = trusted
 	if serial > a.SealingSerial {
 		a.SealingKey = sealingKey
 		a.SealingSerial = serial
 	}
+
 	return state.Put(tx, a)
 }
 
@@ -210,6 +230,7 @@ func RotateAgentKeys(tx *state.Tx, orgID string) error {
 	if !ok {
 		return model.Errorf(model.NotFound, "the organization has no signing key")
 	}
+
 	row.AgentRound++
 	return state.Put(tx, row)
 }
@@ -227,11 +248,13 @@ func RecordAgentKey(tx *state.Tx, agentID string, from, next []byte) error {
 	if !ok || !bytes.Equal(a.PublicKey, from) || bytes.Equal(from, next) {
 		return nil
 	}
+
 	a.PublicKey = next
 	a.KeyReplaced = tx.Now()
 	if org, ok := state.Get[model.OrgKey](tx, a.OrgID); ok {
 		a.KeyRound = org.AgentRound
 	}
+
 	return state.Put(tx, a)
 }
 
@@ -241,6 +264,7 @@ func RecordCA(tx *state.Tx, agentID, pin string) error {
 	if !ok || a.CA == pin {
 		return nil
 	}
+
 	a.CA = pin
 	return state.Put(tx, a)
 }
@@ -250,11 +274,13 @@ func AgentsWithOldCA(r state.Reader, ca model.BusCA) (n int) {
 	if len(ca.Replaced) == 0 {
 		return 0
 	}
+
 	for _, a := range state.List[model.Agent](r, model.AllAgents) {
 		if a.CA != ca.Pin {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -265,11 +291,13 @@ func AgentsWithOldKeys(r state.Reader, orgID string) (n int) {
 	if !ok || (row.Public.Generation == 0 && row.AgentRound == 0) {
 		return 0
 	}
+
 	for _, a := range state.List[model.Agent](r, model.AgentsOf(orgID)) {
 		if !a.OrgKeys.Equal(row.Public) || a.KeyRound < row.AgentRound {
 			n++
 		}
 	}
+
 	return n
 }
 
@@ -285,11 +313,13 @@ func DeleteOldSealingKeys(ctx context.Context, db Updater, view *state.View) err
 		if AgentsWithOldKeys(view, seen.OrgID) > 0 {
 			continue
 		}
+
 		err := db.Update(ctx, func(tx *state.Tx) error {
 			row, ok := state.Edit[model.OrgKey](tx, seen.OrgID)
 			if !ok || !row.Public.Equal(seen.Public) {
 				return nil
 			}
+
 			row.SealingKeys = row.SealingKeys[:1]
 			return state.Put(tx, row)
 		})
@@ -297,5 +327,6 @@ func DeleteOldSealingKeys(ctx context.Context, db Updater, view *state.View) err
 			return fmt.Errorf("delete the old sealing keys of organization %s: %w", seen.OrgID, err)
 		}
 	}
+
 	return nil
 }

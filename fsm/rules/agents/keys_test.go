@@ -30,8 +30,10 @@ func newKeyWorld(t *testing.T) *keyWorld {
 		if err == nil {
 			w.org = org.ID
 		}
+
 		return err
 	})
+
 	return w
 }
 
@@ -48,6 +50,7 @@ func (w *keyWorld) keys() agents.Keys {
 	if err != nil {
 		w.t.Fatal(err)
 	}
+
 	return k
 }
 
@@ -69,6 +72,7 @@ func TestNewClusterKeyGivesSigningKeysThatOldSecretsDoNotYield(t *testing.T) {
 	if bytes.Equal(withOldKey.Signing, withNewKey.Signing) || bytes.Equal(first.Signing, withOldKey.Signing) {
 		t.Error("a rotation repeated a signing key")
 	}
+
 	w.db.Restore(t, stolen)
 	w.update(func(tx *state.Tx) error { return agents.OvertakeKeys(tx, w.org, withNewKey) })
 	k := w.keys()
@@ -94,6 +98,7 @@ func TestRotationsKeepBoundedKeys(t *testing.T) {
 	for range 20 {
 		w.rotate()
 	}
+
 	row, _ := state.Get[model.OrgKey](w.db.Local(), w.org)
 	if len(row.Secrets) != 1 || len(row.SealingKeys) != 8 || w.keys().SigningKeyOf(w.db.Local(), first) == nil {
 		t.Errorf("%d secrets and %d sealing keys", len(row.Secrets), len(row.SealingKeys))
@@ -110,6 +115,7 @@ func TestReplayedHeartbeatDoesNotBringAnOldSealingKeyBack(t *testing.T) {
 			return agents.RecordKeys(tx, "a", model.OrgPublicKeys{}, []byte("old"), serial)
 		})
 	}
+
 	if a, _ := state.Get[model.Agent](w.DB.Local(), "a"); string(a.SealingKey) != "new" {
 		t.Errorf("the key is %q", a.SealingKey)
 	}
@@ -123,11 +129,14 @@ func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
 		if err == nil {
 			doc.Sealed, err = seal.SealSetting(public.Recipient, public.Generation, "settings/"+key, "hunter2")
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return doc
 	}
+
 	docs := []model.Setting{sealed("first")}
 	snapshot := w.db.Save(t)
 	next := seal.NewKey()
@@ -140,6 +149,7 @@ func TestSealedSettingOpensAfterRotationsAndAfterAnOlderRestore(t *testing.T) {
 			return orchestrate.BulkSettings(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.org, ID: w.org},
 				docs, true, orchestrate.Trigger{})
 		})
+
 		w.db.Restore(t, snapshot)
 	}
 }

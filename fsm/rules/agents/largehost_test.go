@@ -33,6 +33,7 @@ func answer(w *rulestest.Synced, ok bool) {
 	for i := range outs {
 		outs[i] = agents.StepOutcome{Step: i, OK: ok, Skipped: !ok && i > 0}
 	}
+
 	w.Reply("a1", w.Order(w.HostID, model.NewID()).ID, outs...)
 }
 
@@ -84,6 +85,7 @@ func TestRemovalEndsDriftOfRenamedFile(t *testing.T) {
 		_, err := orchestrate.UpdateFile(tx, w.Org, w.AppID, "b", []byte(`{"name":"c"}`))
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, w.AppID, "c") })
 	answer(w, true)
 	w.Expect(rulestest.InSync)
@@ -96,6 +98,7 @@ func TestSharedFileStaysDriftedIfUninstallDoesNotArrive(t *testing.T) {
 		_, err := orchestrate.CloneApplication(tx, w.Org, w.AppID, "twin")
 		return err
 	})
+
 	installApp(w, "twin")
 	w.Repair()
 	report(w, "a", false, 9)
@@ -117,5 +120,6 @@ func TestRebuildRestartsSharedServiceForFilesOfEachApplication(t *testing.T) {
 	if got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+
 	w.Expect(rulestest.InSync)
 }

@@ -20,6 +20,7 @@ func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 	for i := range 4900 {
 		files = append(files, fmt.Sprintf("d%d/f%d.conf", i%100, i), fmt.Sprint("${name!}", i))
 	}
+
 	w.Do(w.PutTree(w.App(`{"name":"large","trees":[{"name":"t","path":"/s","templates":["*.conf"]}]}`), files...))
 	installApp(w, "large")
 	answer(w, false)
@@ -27,6 +28,7 @@ func TestThousandsOfResourcesFailAreRetriedAndUninstalled(t *testing.T) {
 		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
 		return err
 	})
+
 	answer(w, true)
 	w.Expect(rulestest.InSync)
 	w.Save(w.At, rulestest.PlainSetting("name", "1"))
@@ -42,6 +44,7 @@ func TestAgentThatFloodsWithDriftCanBeRevoked(t *testing.T) {
 	for i := range 2 * rulestest.AlertLimits.Errors {
 		report(w, fmt.Sprint("t/", strings.Repeat("n", 300), i), false, rulestest.AlertLimits.Errors)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, w.HostID) })
 	if left := state.Keys[model.UnlistedDrift](w.DB.Local(), model.UnlistedDriftOf(w.HostID)); len(left) > 0 {
 		t.Errorf("rows are left: %v", left)

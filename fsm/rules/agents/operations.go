@@ -17,11 +17,13 @@ func endOperation(
 	if last == nil {
 		return result, reason
 	}
+
 	// It replaces the error of an expired order.
 	late := last.State == model.RolloutFailed && result == model.RolloutSucceeded
 	if last.State != model.RolloutRunning && !late {
 		return result, reason
 	}
+
 	if result == model.RolloutCanceled || result == model.RolloutSkipped {
 		// The host is in the middle of its operations, so the next one must not begin.
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Outcome == "" {
@@ -29,6 +31,7 @@ func endOperation(
 			reason = cmp.Or(reason, "its change was canceled")
 		}
 	}
+
 	last.State = result
 	last.Ended = tx.Now()
 	last.Reason = Truncate(reason, maxReason)
@@ -39,5 +42,6 @@ func endOperation(
 		return model.RolloutFailed, fmt.Sprintf("operation %d has succeeded late: restart the run to go on with the next",
 			len(row.Turn.Begun))
 	}
+
 	return model.RolloutRunning, ""
 }

@@ -18,36 +18,44 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
 		return nil, false, nil
 	}
+
 	agent, ok := state.Find[model.Agent](tx, model.AgentOfHost(hostID))
 	if !ok {
 		return nil, false, nil
 	}
+
 	first := FirstOpen(tx, hostID)
 	if first == nil || Withheld(tx, first) != "" {
 		return nil, false, nil
 	}
+
 	sync, ok := state.Edit[model.AgentSync](tx, agent.ID)
 	if !ok {
 		return nil, false, model.Errorf(model.Internal, "agent %s has no sync state", agent.ID)
 	}
+
 	if !InSync(tx, agent, sync) {
 		return nil, false, nil
 	}
+
 	sync.LastSequence++
 	if err := state.Put(tx, sync); err != nil {
 		return nil, false, err
 	}
+
 	change, _ := state.Edit[model.Change](tx, first.ID)
 	if change.Started.IsZero() { // after a restore, a change may get a second order
 		if err := usage.CountChange(tx, agent.OrgID); err != nil {
 			return nil, false, err
 		}
 	}
+
 	change.Order = id
 	change.Started = tx.Now()
 	if err := state.Put(tx, change); err != nil {
 		return nil, false, err
 	}
+
 	o := &model.Order{
 		ID:       id,
 		AgentID:  agent.ID,
@@ -60,6 +68,7 @@ func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) 
 		Issued:   tx.Now(),
 		Expires:  tx.Now().Add(ttl),
 	}
+
 	return o, true, state.Put(tx, o)
 }
 
@@ -71,6 +80,7 @@ func FirstOpen(r state.Reader, hostID string) *model.Change {
 			first = c
 		}
 	}
+
 	return first
 }
 
@@ -86,6 +96,7 @@ func ExpireOrder(tx *state.Tx, id string) (bool, error) {
 	if !ok || o.Done || o.Answered || lookup.Suspended(tx, o.OrgID) || tx.Now().Before(OrderExpiry(tx, o)) {
 		return false, nil
 	}
+
 	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+
 		OrderExpiry(tx, o).UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
 }
@@ -97,6 +108,7 @@ func RefuseOrder(tx *state.Tx, id, reason string) (bool, error) {
 	if !ok || o.Done || o.Answered {
 		return false, nil
 	}
+
 	return true, CloseOrder(tx, o, reason, false)
 }
 
@@ -106,13 +118,16 @@ func CloseOrder(tx *state.Tx, o *model.Order, text string, interrupted bool) err
 	if err := state.Put(tx, o); err != nil {
 		return err
 	}
+
 	c, ok := EditChange(tx, o.ChangeID)
 	if !ok {
 		return nil
 	}
+
 	EndPending(c, text, interrupted)
 	if err := notify.ChangeEnded(tx, c); err != nil {
 		return err
 	}
+
 	return PutChange(tx, c)
 }

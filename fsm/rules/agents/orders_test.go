@@ -23,6 +23,7 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 	if o := w.Order(h, "none"); o != nil {
 		t.Errorf("an order without a change: %+v", o)
 	}
+
 	first := w.Draft(h, 2)
 	second := w.Draft(h, 1)
 	o := w.Order(h, "O1")
@@ -30,21 +31,26 @@ func TestOrdersOneAtATimeInOrder(t *testing.T) {
 		o.Sequence != 1 || !o.Expires.After(o.Issued) {
 		t.Fatalf("order %+v", o)
 	}
+
 	if again := w.Order(h, "O2"); again != nil {
 		t.Errorf("a second order at the same time: %+v", again)
 	}
+
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 1, OK: true, Changed: true})
 	if c := w.Row(first); c.Done || c.Tasks[1].Status != model.TaskOK ||
 		!c.Tasks[1].Changed || c.Tasks[0].Status != model.TaskPending {
 		t.Errorf("after the second step's reply: %+v", c)
 	}
+
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, Error: "no"})
 	if c := w.Row(first); !c.Done || !c.Failed() {
 		t.Errorf("after both replies: %+v", c)
 	}
+
 	if o := w.Order(h, "O2"); o == nil || o.ChangeID != second.ID || o.Sequence != 2 {
 		t.Errorf("the next order: %+v", o)
 	}
+
 	if o := w.Order("nowhere", "O3"); o != nil {
 		t.Errorf("an order for no host: %+v", o)
 	}
@@ -71,6 +77,7 @@ func TestRepliesThatChangeNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.WritesNothing(name, func() { w.Reply(r.agent, r.order, r.out) }) })
 	}
+
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, Skipped: true}, agents.StepOutcome{Step: 1, Skipped: true})
 	if row := w.Row(c); !row.Done || row.Tasks[0].Output != "first" ||
 		row.Tasks[1].Error != "skipped: an earlier task failed" {
@@ -94,6 +101,7 @@ func TestOutcomesAlwaysHaveAText(t *testing.T) {
 			t.Errorf("task %d: %q", i, got)
 		}
 	}
+
 	if !row.Tasks[0].Interrupted || row.Tasks[1].Interrupted {
 		t.Error("which task was interrupted is not kept")
 	}
@@ -116,18 +124,22 @@ func TestLongOutputsAreTruncated(t *testing.T) {
 			for i := range steps {
 				w.Reply("a1", "O-"+name, agents.StepOutcome{Step: i, Output: "HEAD" + text + "TAIL", Error: "WHY" + text})
 			}
+
 			row := w.Row(c)
 			if !row.Done {
 				t.Fatal("the change did not end")
 			}
+
 			if b, _ := json.Marshal(row); len(b) > 200<<10 {
 				t.Errorf("the change takes %d bytes", len(b))
 			}
+
 			first := row.Tasks[0]
 			if !strings.HasPrefix(first.Output, "HEAD") || !strings.HasSuffix(first.Output, "TAIL") ||
 				!strings.Contains(first.Output, "bytes left out") {
 				t.Errorf("the first output is not its head and tail: %d bytes", len(first.Output))
 			}
+
 			for i := range row.Tasks {
 				if row.Tasks[i].Error == "" || row.Tasks[i].Status != model.TaskError {
 					t.Fatalf("task %d: %s %q", i, row.Tasks[i].Status, row.Tasks[i].Error)
@@ -157,23 +169,28 @@ func TestChangeWithThousandsOfTasks(t *testing.T) {
 				Origin:      model.Origin{Application: fmt.Sprint("app", i/1000)},
 			})
 		}
+
 		c, err = orchestrate.QueueChange(tx, h, d)
 		return err
 	})
+
 	w.Order(h, "O1")
 	outs := make([]agents.StepOutcome, n/2)
 	for i := range outs {
 		outs[i] = agents.StepOutcome{Step: i, OK: i%7 > 0, Error: "no such directory"}
 	}
+
 	w.Reply("a1", "O1", outs...)
 	w.Do(func(tx *state.Tx) error {
 		o, _ := state.Edit[model.Order](tx, "O1")
 		return agents.CloseOrder(tx, o, "expired: it took too long", false)
 	})
+
 	row := w.Row(c)
 	if size := len(model.ToJSON(row)); size > 200<<10 || !row.Done || len(row.Catalogs) != 10 {
 		t.Errorf("the row has %d bytes and %d catalogs", size, len(row.Catalogs))
 	}
+
 	if row.Tasks[0].Error != "no such directory" || row.Tasks[1].Status != model.TaskOK ||
 		row.Tasks[n-1].Error != "expired: it took too long" || row.Tasks[n-1].Resource != "/x9999" {
 		t.Errorf("%+v %+v %+v", row.Tasks[0], row.Tasks[1], row.Tasks[n-1])
@@ -195,25 +212,31 @@ func TestExpiredOrders(t *testing.T) {
 			closed, err = agents.ExpireOrder(tx, "O1")
 			return err
 		})
+
 		return closed
 	}
+
 	if expire() {
 		t.Error("an order was closed before its time")
 	}
+
 	now = now.Add(2 * time.Hour)
 	if !expire() || expire() {
 		t.Error("an order is closed once")
 	}
+
 	row := w.Row(c)
 	if !row.Done || !strings.HasPrefix(row.Tasks[1].Error, "expired: ") ||
 		!strings.Contains(row.Tasks[1].Error, "retry the change") {
 		t.Errorf("%+v", row)
 	}
+
 	// The agent carried it out after all: the result replaces the expiry.
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true, Changed: true})
 	if row := w.Row(c); row.Tasks[0].Status != model.TaskOK || row.Tasks[0].Error != "" || !row.Done {
 		t.Errorf("the late reply: %+v", row.Tasks[0])
 	}
+
 	w.Order(h, "O2")
 	w.Reply("a1", "O2", agents.StepOutcome{Step: 9, OK: true})
 	now = now.Add(2 * time.Hour)
@@ -223,6 +246,7 @@ func TestExpiredOrders(t *testing.T) {
 			return err
 		})
 	})
+
 	if w.Row(next).Done {
 		t.Error("an order that the agent has was closed")
 	}
@@ -238,9 +262,11 @@ func TestOrderThatCannotBeSent(t *testing.T) {
 		_, err := agents.RefuseOrder(tx, "O1", "too large")
 		return err
 	})
+
 	if row := w.Row(c); !row.Done || row.Tasks[0].Error != "too large" {
 		t.Errorf("%+v", row)
 	}
+
 	w.Draft(h, 1)
 	w.Order(h, "O2")
 	w.Reply("a1", "O2", agents.StepOutcome{Step: 5})
@@ -267,22 +293,27 @@ func TestDeletedInstanceInterruptsItsChange(t *testing.T) {
 		!strings.HasPrefix(row.Tasks[1].Error, "interrupted: ") {
 		t.Errorf("the change that was out: %+v", row)
 	}
+
 	view := w.DB.Local()
 	if _, ok := state.Get[model.Change](view, waiting.ID); ok {
 		t.Error("a change that was not begun is kept")
 	}
+
 	if _, ok := state.Get[model.Order](view, "O1"); ok {
 		t.Error("the order is kept")
 	}
+
 	w.WritesNothing("a reply of the forgotten agent", func() {
 		w.Reply("a1", "O1", agents.StepOutcome{Step: 1, OK: true})
 	})
 	if again := w.Enroll("a2", "h1"); again != h {
 		t.Errorf("the new machine is host %s, not %s", again, h)
 	}
+
 	if got := document.HostState(w.DB.Local(), h); got != model.HostReady {
 		t.Errorf("the new machine is %s for what happened to the old one", got)
 	}
+
 	if o := w.Order(h, "O2"); o != nil {
 		t.Errorf("an order of the old machine for the new one: %+v", o)
 	}
@@ -305,6 +336,7 @@ func TestDeletedChangesTakeTheirOrders(t *testing.T) {
 		if _, ok := state.Get[model.Order](w.DB.Local(), id); ok {
 			t.Errorf("order %s is kept", id)
 		}
+
 		w.WritesNothing("a repeated reply of a deleted change", func() { w.Reply("a1", id, agents.StepOutcome{OK: true}) })
 	}
 }

@@ -24,6 +24,7 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	if see.Secrets(c.Secrets) {
 		return c.Tasks
 	}
+
 	out := slices.Clone(c.Tasks)
 	failed := slices.ContainsFunc(out, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 	for i := range out {
@@ -56,6 +57,7 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 			t.Output = HiddenOutput
 		}
 	}
+
 	return out
 }
 
@@ -70,15 +72,18 @@ func maskOutcomes(r *state.Tx, hostID string, outs []StepOutcome) []StepOutcome 
 			texts = append(texts, Truncate(out.Error, plan.MaxMasked), Truncate(out.Output, plan.MaxMasked))
 		}
 	}
+
 	if len(at) == 0 {
 		return outs
 	}
+
 	outs = slices.Clone(outs)
 	texts = plan.MaskTexts(r.Untracked(), hostID, texts...)
 	for n, i := range at {
 		outs[i].Error = texts[2*n]
 		outs[i].Output = texts[2*n+1]
 	}
+
 	return outs
 }
 
@@ -93,6 +98,7 @@ func maskCheckError(r *state.Tx, hostID string, observed json.RawMessage) json.R
 	if json.Unmarshal(observed, &found) != nil || found.Error == "" {
 		return observed
 	}
+
 	found.Error = plan.MaskTexts(r.Untracked(), hostID, found.Error)[0]
 	return model.ToJSON(found)
 }
@@ -106,10 +112,12 @@ func hideOutput(tx *state.Tx, row *model.ComplianceRow) {
 	if (!failed && row.Correction.Error == "") || len(plan.HostSecrets(tx.Untracked(), row.HostID)) == 0 {
 		return
 	}
+
 	if failed {
 		row.Output.Check = model.PlainText(found.Error)
 		row.Observed = model.ToJSON(checkError{HiddenOutput})
 	}
+
 	if row.Correction.Error != "" {
 		row.Output.Correction = row.Correction.Error
 		row.Correction.Error = HiddenOutput
@@ -124,9 +132,11 @@ func WithOutput(c *model.ComplianceRow) *model.ComplianceRow {
 		out.Observed = model.ToJSON(checkError{text})
 		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
 	}
+
 	if text := c.Output.Correction; text != "" {
 		out.Correction.Error = text
 		out.Message = strings.Replace(out.Message, HiddenOutput, text, 1)
 	}
+
 	return &out
 }

@@ -33,6 +33,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 	} {
 		w.Set(org, model.Setting{Key: name, Value: model.ToJSON(v), Schema: secret})
 	}
+
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "linked", Link: "organizations/Demo/settings/pw"})
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
@@ -42,6 +43,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	long := strings.Repeat("x", 50) + "second-o\n[1234 bytes left out]\nrst-one" + strings.Repeat("y", 50)
 	for printed, want := range map[string]string{
 		`+ mysql --password=p"a'ss\word&1 -u root`:      `+ mysql --password=******** -u root`,
@@ -65,6 +67,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 			if err := state.Put(tx, o); err != nil {
 				return err
 			}
+
 			return agents.CreateChange(tx, &model.Change{
 				ID:       "c",
 				OrgID:    w.Org,
@@ -74,6 +77,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 				Tasks:    []model.Task{{Status: model.TaskPending}, {OrderNum: 1, Status: model.TaskPending}},
 			})
 		})
+
 		w.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a", "o", []agents.StepOutcome{{OK: true, Output: printed}})
 		})
@@ -85,6 +89,7 @@ func TestSecretsAreMaskedInOutput(t *testing.T) {
 		if got := c.Tasks[0].Output; got != want {
 			t.Errorf("output %q\nis stored as %q,\nwant %q", printed, got, want)
 		}
+
 		if got := c.Tasks[1].Error; got != want {
 			t.Errorf("error %q\nis stored as %q,\nwant %q", printed, got, want)
 		}

@@ -26,6 +26,7 @@ func (t Transition) IsNew(p *model.Presence) bool {
 	if p.Up != t.Up || (t.Copied && !p.Copied) || (t.Single && p.Copied) {
 		return true
 	}
+
 	// Two copies may have different versions.
 	return t.Version != "" && !p.Copied &&
 		(p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started))
@@ -50,12 +51,14 @@ func Problem(r state.Reader, hostID string) string {
 	if !ok {
 		return ""
 	}
+
 	switch p, ok := state.Get[model.Presence](r, a.ID); {
 	case ok && p.Copied:
 		return copiedText
 	case ok && p.Up && p.Problem != "":
 		return problemText + p.Problem
 	}
+
 	return ""
 }
 
@@ -66,47 +69,57 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 		if !ok || !t.IsNew(p) {
 			continue
 		}
+
 		if p.Up != t.Up {
 			p.Since = tx.Now()
 			if err := reportPresence(tx, t); err != nil {
 				return err
 			}
 		}
+
 		if (t.Copied && !p.Copied) || (t.Single && p.Copied) {
 			text := copiedText
 			p.Copied = t.Copied
 			if !p.Copied {
 				text = "only one machine runs the agent of this host again; it gets changes"
 			}
+
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
 				return err
 			}
 		}
+
 		if t.Version != "" && p.Problem != t.Problem {
 			text := problemText + t.Problem
 			p.Problem = t.Problem
 			if p.Problem == "" {
 				text = "the agent works again"
 			}
+
 			if err := reportAgent(tx, t.AgentID, text); err != nil {
 				return err
 			}
 		}
+
 		if err := recordPause(tx, p, t); err != nil {
 			return err
 		}
+
 		p.Up = t.Up
 		if t.Version != "" {
 			p.Version = t.Version
 		}
+
 		if t.Version != "" && !p.Started.Equal(t.Started) {
 			p.Started = t.Started
 			p.Restarted = tx.Now()
 		}
+
 		if err := state.Put(tx, p); err != nil {
 			return err
 		}
 	}
+
 	return recordJournals(tx, ts)
 }
 
@@ -118,15 +131,18 @@ func recordJournals(tx *state.Tx, ts []Transition) error {
 		if !ok || !JournalChanged(tx, t.AgentID, t.Journal) {
 			continue
 		}
+
 		sync, ok := state.Edit[model.AgentSync](tx, t.AgentID)
 		if !ok || !InSync(tx, a, sync) {
 			continue
 		}
+
 		sync.Journal = t.Journal
 		if err := state.Put(tx, sync); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -135,10 +151,12 @@ func JournalChanged(r state.Reader, agentID, journal string) bool {
 	if journal == "" {
 		return false
 	}
+
 	sync, ok := state.Get[model.AgentSync](r, agentID)
 	if !ok || sync.Journal == journal {
 		return false
 	}
+
 	a, ok := state.Get[model.Agent](r, agentID)
 	return ok && InSync(r, a, sync)
 }
@@ -151,6 +169,7 @@ func ReportExcess(tx *state.Tx, agentIDs []string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -159,6 +178,7 @@ func reportPresence(tx *state.Tx, t Transition) error {
 	if t.Up {
 		text = "the agent is connected"
 	}
+
 	return reportAgent(tx, t.AgentID, text)
 }
 
@@ -167,5 +187,6 @@ func reportAgent(tx *state.Tx, agentID, text string) error {
 	if !ok {
 		return nil
 	}
+
 	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, text)
 }

@@ -16,15 +16,18 @@ func rebootDeadline(r state.Reader, o *model.Order) (deadline time.Time, timeout
 	if !known || p.Up || o.Done {
 		return deadline, 0
 	}
+
 	if c, ok := state.Get[model.Change](r, o.ChangeID); ok {
 		timeout = lookup.RebootTimeout(r, c)
 	}
+
 	switch {
 	case timeout == 0:
 		return deadline, 0
 	case p.Since.After(o.Issued):
 		return p.Since.Add(timeout), timeout
 	}
+
 	return o.Issued.Add(timeout), timeout
 }
 
@@ -41,6 +44,7 @@ func ExpireReboot(tx *state.Tx, id string) error {
 	if !ok || !RebootOverdue(tx, o) {
 		return nil
 	}
+
 	_, timeout := rebootDeadline(tx, o)
 	return CloseOrder(tx, o, fmt.Sprintf("%sthe machine was not back from its reboot within %s: look at its console",
 		ExpiredPrefix, timeout), false)
@@ -52,6 +56,7 @@ func AwaitsRestart(r state.Reader, hostID string, since time.Time) bool {
 	if !ok {
 		return false
 	}
+
 	p, ok := state.Get[model.Presence](r, a.ID)
 	return ok && !p.Started.IsZero() && !(p.Up && p.Restarted.After(since))
 }

@@ -33,26 +33,31 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	if !ok || o.AgentID != agentID {
 		return nil
 	}
+
 	c, ok := EditChange(tx, o.ChangeID)
 	if !ok {
 		return finishOrder(tx, o, true)
 	}
+
 	news := false
 	var unwatched []*model.Task
 	for _, out := range maskOutcomes(tx, c.HostID, outs) {
 		if out.Step < 0 || out.Step >= len(c.Tasks) {
 			continue
 		}
+
 		if t := &c.Tasks[out.Step]; recordTask(c, t, out) {
 			news = true
 			if out.Started > 0 && out.Started <= out.Ended && len(c.Times) < maxTimes {
 				c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
 			}
+
 			if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
 				unwatched = append(unwatched, t)
 			}
 		}
 	}
+
 	deleteUnwatched(tx, c.HostID, unwatched)
 	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
 	if news {
@@ -60,11 +65,13 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 			return err
 		}
 	}
+
 	if news && c.Done {
 		if err := notify.ChangeEnded(tx, c); err != nil {
 			return err
 		}
 	}
+
 	return finishOrder(tx, o, c.Done)
 }
 
@@ -86,6 +93,7 @@ func ResultRecorded(r state.Reader, agentID, orderID string) bool {
 	if !ok || o.AgentID != agentID || !o.Answered || !o.Done {
 		return false
 	}
+
 	c, ok := state.Get[model.Change](r, o.ChangeID)
 	return !ok || !slices.ContainsFunc(c.Results, func(r model.TaskResult) bool {
 		return strings.HasPrefix(r.Error, ExpiredPrefix)
@@ -98,6 +106,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	if !awaitsResult(t) {
 		return false
 	}
+
 	t.Changed = out.Changed
 	t.Output = out.Output
 	t.Interrupted = out.Interrupted
@@ -108,6 +117,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 		t.Error = ""
 		return true
 	}
+
 	t.Status = model.TaskError
 	t.Undone = out.Undone
 	switch {
@@ -123,6 +133,7 @@ func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	default:
 		t.Error = model.FailedText
 	}
+
 	return true
 }
 
@@ -141,12 +152,14 @@ func deleteUnwatched(tx *state.Tx, hostID string, tasks []*model.Task) {
 	if len(tasks) == 0 {
 		return
 	}
+
 	ids := map[string]bool{}
 	origins := map[model.Origin]bool{}
 	for _, t := range tasks {
 		ids[resourceID(t.Collection, t.Resource)] = true
 		origins[t.Origin] = true
 	}
+
 	DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return ids[res.Resource] && !isAnswered(tx, res) })
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		if ids[c.Resource] || (c.Resource == "" && origins[model.Origin{
@@ -163,6 +176,7 @@ func finishOrder(tx *state.Tx, o *model.Order, final bool) error {
 	if o.Answered && (o.Done || !final) {
 		return nil
 	}
+
 	o.Answered = true
 	o.Done = o.Done || final
 	return state.Put(tx, o)
@@ -211,35 +225,43 @@ func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceL
 	if !ok {
 		return nil
 	}
+
 	for _, name := range []string{o.Collection, o.Resource} {
 		if len(name) > maxAlertName || strings.ContainsRune(name, 0) {
 			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
 		}
 	}
+
 	for _, name := range []string{o.Origin.Application, o.Origin.Type, model.DeclaredName(o.Origin.Name)} {
 		if err := model.CheckName("resource", name); name != "" && err != nil { // it appears in logs and notices
 			return model.Errorf(model.Invalid, "invalid resource name in an alert: %.80q", name)
 		}
 	}
+
 	if AlertRecorded(tx, agentID, o) {
 		return nil
 	}
+
 	mark := o.mark(agentID)
 	deleteOldMarks(tx, mark, limits.Errors) // one commit has to delete them with the errors, when the agent is revoked
 	if err := state.Put(tx, mark); err != nil {
 		return err
 	}
+
 	if err := setUnlisted(tx, a.HostID, mark.Resource, false); err != nil {
 		return err
 	}
+
 	if o.Compliant {
 		return clearCompliance(tx, a.HostID, o, mark)
 	}
+
 	o.Expected = shorten(o.Expected)
 	o.Observed = maskCheckError(tx, a.HostID, shorten(o.Observed))
 	if model.HasFreeText(o.Origin.Type) {
 		o.Observed = plan.MaskState(tx.Untracked(), a.HostID, o.Observed)
 	}
+
 	o.Cause = cleanCause(o.Cause)
 	return putCompliance(tx, a.HostID, o, mark, limits)
 }

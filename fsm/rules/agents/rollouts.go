@@ -15,9 +15,11 @@ func Withheld(r state.Reader, c *model.Change) string {
 	if lookup.Suspended(r, c.OrgID) {
 		return "the organization is suspended"
 	}
+
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok && h.Pause != nil {
 		return h.Pause.String()
 	}
+
 	return HeldBack(r, c)
 }
 
@@ -26,16 +28,19 @@ func HeldBack(r state.Reader, c *model.Change) string {
 	if c.Rollout == "" {
 		return ""
 	}
+
 	ro, ok := state.Get[model.RolloutRow](r, c.Rollout)
 	if !ok {
 		return ""
 	}
+
 	switch halt := ro.HaltIn(r.Epoch()); {
 	case halt != "" && (c.Held || halt != model.RolloutStopped):
 		return "rollout " + ro.ID + " is " + string(halt)
 	case c.Held:
 		return "waits for its wave of rollout " + ro.ID
 	}
+
 	return ""
 }
 
@@ -47,6 +52,7 @@ func MaySend(r state.Reader, a *model.Agent) bool {
 	if first == nil || Withheld(r, first) != "" {
 		return false
 	}
+
 	return first.Rollout == "" || !Offline(r, a)
 }
 
@@ -64,11 +70,13 @@ func DeleteUnsent(tx *state.Tx, c *model.Change, result model.RolloutState, reas
 			return err
 		}
 	}
+
 	state.Delete[model.Change](tx, c.ID)
 	row, ok := editRolloutHost(tx, c)
 	if !ok {
 		return nil
 	}
+
 	row.Changes = slices.DeleteFunc(row.Changes, func(num int) bool { return num == c.OrderNum })
 	return settle(tx, row, result, reason)
 }
@@ -79,6 +87,7 @@ func recordInRollout(tx *state.Tx, c *model.Change) error {
 	if !ok {
 		return nil
 	}
+
 	return settle(tx, row, model.RolloutSucceeded, "")
 }
 
@@ -86,6 +95,7 @@ func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool
 	if c.Rollout == "" {
 		return nil, false
 	}
+
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(c.Rollout, c.HostID))
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
@@ -104,12 +114,14 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 			result = model.RolloutCanceled
 		}
 	}
+
 	if row.State == model.RolloutPending && !row.Follows {
 		// The action is still to be carried out.
 		if ro, ok := state.Get[model.RolloutRow](tx, row.Rollout); ok && ro.Action != nil {
 			return state.Put(tx, row)
 		}
 	}
+
 	return EndRolloutHost(tx, row, result, reason)
 }
 
@@ -122,6 +134,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			return state.Put(tx, row)
 		}
 	}
+
 	if result == model.RolloutSucceeded && row.State == model.RolloutRunning &&
 		row.Check != model.CheckPassed && row.Check != model.CheckSkipped {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
@@ -130,6 +143,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			return state.Put(tx, row)
 		}
 	}
+
 	// A late result has replaced the error of an expired order.
 	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
@@ -138,6 +152,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			row.Check = model.CheckFailed
 		}
 	}
+
 	row.State = result
 	row.Reason = Truncate(reason, maxReason)
 	row.Ended = tx.Now()
@@ -146,6 +161,7 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 			row.Attempt = ro.Attempt
 		}
 	}
+
 	return state.Put(tx, row)
 }
 
@@ -160,5 +176,6 @@ func ChangesOf(r state.Reader, row *model.RolloutHostRow) []*model.Change {
 			out = append(out, c)
 		}
 	}
+
 	return out
 }

@@ -47,6 +47,7 @@ func InSync(r state.Reader, a *model.Agent, l *model.AgentSync) bool {
 	if l.Epoch != 0 {
 		return l.Epoch == r.Epoch()
 	}
+
 	// A row of an older version. An epoch is the time of its beginning, in milliseconds, or later.
 	return a.Enrolled.UnixMilli() >= 0 && uint64(a.Enrolled.UnixMilli()) >= r.Epoch()
 }
@@ -57,6 +58,7 @@ func AgentInSync(r state.Reader, agentID string) bool {
 	if !ok {
 		return true
 	}
+
 	l, ok := state.Get[model.AgentSync](r, agentID)
 	return !ok || InSync(r, a, l)
 }
@@ -75,12 +77,14 @@ func KnownUpTo(r state.Reader, a *model.Agent) uint64 {
 	if !ok {
 		return 0
 	}
+
 	known := l.LastSequence
 	for _, o := range state.List[model.Order](r, model.OpenOrderOf(a.HostID)) {
 		if o.AgentID == a.ID {
 			known = min(known, max(o.Sequence, 1)-1)
 		}
 	}
+
 	return known
 }
 
@@ -89,14 +93,17 @@ func WaitsFor(r state.Reader, hostID string) string {
 	if why := Problem(r, hostID); why != "" {
 		return why
 	}
+
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok || AgentInSync(r, a.ID) {
 		return ""
 	}
+
 	const since = "the cluster was restored, and the agent has not reported yet what it did since the snapshot"
 	if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
 		return since + ": waiting for its report"
 	}
+
 	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
 }
 
@@ -110,24 +117,29 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 	if !ok {
 		return false, nil
 	}
+
 	sync, ok := state.Edit[model.AgentSync](tx, agentID)
 	if !ok || InSync(tx, a, sync) || s.Epoch != tx.Epoch() || s.Above > KnownUpTo(tx, a) {
 		return false, nil
 	}
+
 	whole := s.Complete && s.Floor <= s.Above && remembers(tx, a, sync, s)
 	if did, err := releaseOrders(tx, a, s, whole); did || err != nil {
 		return did, err
 	}
+
 	for _, h := range s.Orders {
 		if did, err := recordHeldOrder(tx, a, sync, h); did || err != nil {
 			return did, err
 		}
 	}
+
 	if !whole {
 		if did, err := interruptLostChange(tx, a); did || err != nil {
 			return did, err
 		}
 	}
+
 	dropRepeated(tx, a.HostID, s.AlertsReset)
 	sync.LastSequence = max(sync.LastSequence, s.Highest)
 	sync.Epoch = tx.Epoch()
@@ -142,6 +154,7 @@ func dropRepeated(tx *state.Tx, hostID string, retold uint64) {
 	if retold == 0 {
 		return
 	}
+
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		if c.Sequence <= retold {
 			state.Delete[model.ComplianceRow](tx, c.Key())
@@ -154,16 +167,19 @@ func remembers(r state.Reader, a *model.Agent, l *model.AgentSync, s SyncState) 
 	if l.Journal == "" || l.Journal != s.Journal {
 		return false
 	}
+
 	for _, h := range s.Orders {
 		if _, known := state.Get[model.Order](r, h.ID); !known && h.ChangeID == "" {
 			return false
 		}
 	}
+
 	for _, o := range state.List[model.Order](r, model.OrdersOf(a.HostID)) {
 		if o.Answered && o.AgentID == a.ID && o.Sequence > s.Highest {
 			return false
 		}
 	}
+
 	return true
 }
 
@@ -178,18 +194,22 @@ func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did b
 		if slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ID == id }) {
 			continue
 		}
+
 		o, _ := state.Edit[model.Order](tx, id)
 		again := slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ChangeID != "" && h.ChangeID == o.ChangeID })
 		if !whole && !again {
 			return true, CloseOrder(tx, o, unknownOutcome, true)
 		}
+
 		state.Delete[model.Order](tx, id)
 		if c, ok := state.Edit[model.Change](tx, o.ChangeID); ok && c.Order == id {
 			c.Order = ""
 			return true, state.Put(tx, c)
 		}
+
 		return true, nil
 	}
+
 	return false, nil
 }
 
@@ -199,15 +219,19 @@ func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrd
 		if o.AgentID != a.ID {
 			return false, nil
 		}
+
 		c, ok := EditChange(tx, o.ChangeID)
 		if !ok {
 			return false, nil
 		}
+
 		return applySteps(tx, o, c, h, false)
 	}
+
 	if !changeIDs().MatchString(h.ChangeID) {
 		return false, nil
 	}
+
 	c, known := EditChange(tx, h.ChangeID)
 	switch {
 	case known && (c.HostID != a.HostID || c.Done || c.Order != ""):
@@ -219,6 +243,7 @@ func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrd
 			return false, err
 		}
 	}
+
 	c.Order = h.ID
 	return applySteps(tx, &model.Order{
 		ID:       h.ID,
@@ -245,24 +270,29 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 			news = true
 		}
 	}
+
 	open := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
 	if open && h.Done {
 		EndPending(c, unknownOutcome, true)
 		open = false
 		news = true
 	}
+
 	if o.Done == open || !o.Answered {
 		news = true
 	}
+
 	if !news {
 		return false, nil
 	}
+
 	o.Answered = true
 	o.Done = !open
 	c.Done = !open
 	if err := PutChange(tx, c); err != nil {
 		return false, err
 	}
+
 	return true, state.Put(tx, o)
 }
 
@@ -280,16 +310,19 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 	if !ok {
 		counter = &model.ChangeCounter{HostID: a.HostID}
 	}
+
 	num := h.ChangeNum
 	if _, taken := state.Find[model.Change](tx, model.ChangeNumbered(a.HostID, num)); taken ||
 		num > counter.Next+maxSkippedNumbers {
 		num = counter.Next
 	}
+
 	if num >= counter.Next || num < counter.Oldest {
 		counter.Next = max(counter.Next, num+1)
 		counter.Oldest = min(counter.Oldest, num)
 		_ = state.Put(tx, counter) // cannot fail
 	}
+
 	c := &model.Change{
 		ID:          h.ChangeID,
 		OrgID:       a.OrgID,
@@ -301,6 +334,7 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 		Description: "Change from before the restore, as the agent reports it",
 		Secrets:     []model.Owner{lookup.OwnerOfOrganizationID(a.OrgID)}, // which ones its files read was lost
 	}
+
 	for i := range min(h.Total, maxRestoredTasks) {
 		c.Tasks = append(c.Tasks, model.Task{
 			OrderNum:    i,
@@ -309,9 +343,11 @@ func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, e
 			Fail:        "the content of this step was lost in the restore: rebuild the host",
 		})
 	}
+
 	if err := doubtApplied(tx, a.HostID); err != nil {
 		return nil, err
 	}
+
 	return c, CreateChange(tx, c)
 }
 
@@ -322,10 +358,12 @@ func interruptLostChange(tx *state.Tx, a *model.Agent) (did bool, err error) {
 		if open.Order != "" || open.Epoch == tx.Epoch() {
 			continue
 		}
+
 		c, _ := EditChange(tx, open.ID)
 		EndPending(c, unknownOutcome, true)
 		return true, PutChange(tx, c)
 	}
+
 	return false, nil
 }
 

@@ -30,6 +30,7 @@ func newRestored(t *testing.T, before func(r *restoredWorld)) *restoredWorld {
 		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", "a1", "h1"))
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1", Up: true, Version: "1", Journal: "J"}})
 	})
@@ -48,6 +49,7 @@ func (r *restoredWorld) queue() *model.Change {
 			plan.Draft{Tasks: []model.Task{{Description: "x", Status: model.TaskPending}}})
 		return err
 	})
+
 	return c
 }
 
@@ -59,6 +61,7 @@ func (r *restoredWorld) reportSync(highest uint64, held ...agents.HeldOrder) {
 		if n > 20 {
 			r.T.Fatal("the sync state is never complete")
 		}
+
 		r.Do(func(tx *state.Tx) error {
 			var err error
 			more, err = agents.RecordSyncState(tx, "a1", s)
@@ -73,6 +76,7 @@ func held(id, change string, seq uint64, over bool, ok bool) agents.HeldOrder {
 	if over {
 		h.Steps = []agents.StepOutcome{{OK: ok, Error: map[bool]string{false: "no"}[ok]}}
 	}
+
 	return h
 }
 
@@ -81,6 +85,7 @@ func (r *restoredWorld) change(id string) *model.Change {
 	if !ok {
 		return nil
 	}
+
 	return lookup.WithTasks(r.DB.Local(), c)
 }
 
@@ -91,6 +96,7 @@ func (r *restoredWorld) next(id string) bool {
 		_, ok, err = agents.NextOrder(tx, r.hostID, id, 2, time.Hour)
 		return err
 	})
+
 	return ok
 }
 
@@ -101,6 +107,7 @@ func TestNoOrderBeforeTheSyncState(t *testing.T) {
 	if r.next("o1") || !strings.Contains(agents.WaitsFor(r.DB.Local(), r.hostID), "waiting for its report") {
 		t.Errorf("an order was written; it waits for %q", agents.WaitsFor(r.DB.Local(), r.hostID))
 	}
+
 	for _, s := range []agents.SyncState{
 		{Epoch: 1, Journal: "J", Complete: true}, {Epoch: 3, Journal: "J", Complete: true},
 		{Epoch: 2, Above: 1, Journal: "J", Complete: true},
@@ -109,18 +116,22 @@ func TestNoOrderBeforeTheSyncState(t *testing.T) {
 			_, err := agents.RecordSyncState(tx, "a1", s)
 			return err
 		})
+
 		if agents.AgentInSync(r.DB.Local(), "a1") {
 			t.Errorf("in step by %+v", s)
 		}
 	}
+
 	if ids := agents.OutOfSync(r.DB.Local()); len(ids) != 1 {
 		t.Errorf("out of step: %v", ids)
 	}
+
 	r.reportSync(6)
 	l, _ := state.Get[model.AgentSync](r.DB.Local(), "a1")
 	if !r.next("o2") || l.LastSequence != 6 || agents.WaitsFor(r.DB.Local(), r.hostID) != "" {
 		t.Errorf("no order after the sync state, sync row %+v", l)
 	}
+
 	if o, _ := state.Get[model.Order](r.DB.Local(), "o2"); o.Sequence != 7 || o.Epoch != 2 {
 		t.Errorf("the order is %+v", o)
 	}
@@ -146,6 +157,7 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 					t.Fatal("no order")
 				}
 			})
+
 			since := r.queue()
 			s := agents.SyncState{Epoch: 2, Journal: "J", Highest: 9, Complete: true}
 			spoil(&s)
@@ -156,12 +168,14 @@ func TestSyncStateWithoutOldOrdersInterruptsThem(t *testing.T) {
 					return err
 				})
 			}
+
 			for _, c := range []*model.Change{out, waiting} {
 				c = r.change(c.ID)
 				if !c.Done || !c.Tasks[0].Interrupted || c.Tasks[0].Status != model.TaskError {
 					t.Errorf("%+v", c)
 				}
 			}
+
 			if r.change(since.ID).Done || !r.next("o2") || r.change(since.ID).Order != "o2" {
 				t.Errorf("what came since: %+v", r.change(since.ID))
 			}
@@ -184,6 +198,7 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 		open = r.queue()
 		slow = r.queue()
 	})
+
 	other := r.Host("h2")
 	var foreign *model.Change
 	r.Do(func(tx *state.Tx) error {
@@ -195,9 +210,11 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 		}); err != nil {
 			return err
 		}
+
 		foreign, _ = state.Get[model.Change](tx, "FOREIGN")
 		return nil
 	})
+
 	bad := held("o6", "../x", 6, true, true)
 	r.reportSync(7, held("o1", gone.ID, 1, true, true), held("o2", open.ID, 2, true, false),
 		held("o3", foreign.ID, 3, true, true),
@@ -205,20 +222,25 @@ func TestSyncStateOfManyOrders(t *testing.T) {
 	if r.change(gone.ID) != nil || r.change("../x") != nil || r.change("FOREIGN").Done {
 		t.Error("what was deleted, is not to be, or is another's was recorded")
 	}
+
 	if c := r.change(open.ID); !c.Done || c.Tasks[0].Error != "no" {
 		t.Errorf("the one that was open: %+v", c)
 	}
+
 	if c := r.change("LATER"); c == nil || !c.Done || c.Failed() {
 		t.Errorf("the one that is unknown: %+v", c)
 	}
+
 	if len(state.List[model.Order](r.DB.Local(), model.OpenOrderOf(r.hostID))) != 2 || r.next("o8") {
 		t.Error("both that are not over are out, and so nothing else")
 	}
+
 	for _, id := range []string{"o5", "o7"} {
 		r.Do(func(tx *state.Tx) error {
 			return agents.RecordResult(tx, "a1", id, []agents.StepOutcome{{OK: true}})
 		})
 	}
+
 	if !r.change(slow.ID).Done || !r.change("LATEST").Done ||
 		document.HostState(r.DB.Local(), r.hostID) != model.HostReady {
 		t.Errorf("at the end: %+v, %+v, %s",

@@ -35,10 +35,12 @@ func setUnlisted(tx *state.Tx, hostID, resource string, drifted bool) error {
 	if old, ok := state.Get[model.UnlistedDrift](tx, u.Key()); ok {
 		u = old
 	}
+
 	hashes := keptHashes(u, func(s slot) bool { return s != at })
 	if drifted && len(hashes) < hashesPerPart*hashLen {
 		hashes = append(hashes, at.hash...)
 	}
+
 	return putHashes(tx, u, hashes)
 }
 
@@ -48,6 +50,7 @@ func keptHashes(u *model.UnlistedDrift, keep func(slot) bool) (hashes []byte) {
 			hashes = append(hashes, hash...)
 		}
 	}
+
 	return hashes
 }
 
@@ -60,6 +63,7 @@ func putHashes(tx *state.Tx, old *model.UnlistedDrift, hashes []byte) error {
 		state.Delete[model.UnlistedDrift](tx, old.Key())
 		return nil
 	}
+
 	return state.Put(tx, &model.UnlistedDrift{HostID: old.HostID, Part: old.Part, Hashes: hashes})
 }
 
@@ -72,6 +76,7 @@ func Dismiss(tx *state.Tx, errs ...*model.ComplianceRow) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -82,19 +87,23 @@ func endRepairedDrift(tx *state.Tx, a *model.AppliedRow, c *model.Change) error 
 	if len(parts) == 0 {
 		return nil
 	}
+
 	untouched := map[slot]bool{}
 	for _, t := range plan.AppliedTasks(tx, a) {
 		untouched[slotOf(resourceID(t.Collection, t.Resource))] = true
 	}
+
 	for _, t := range c.Tasks {
 		if t.Monitor != nil && t.Status == model.TaskOK {
 			delete(untouched, slotOf(resourceID(t.Collection, t.Resource)))
 		}
 	}
+
 	for _, u := range parts {
 		if err := putHashes(tx, u, keptHashes(u, func(s slot) bool { return untouched[s] })); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

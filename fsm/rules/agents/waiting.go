@@ -17,26 +17,33 @@ func HostWaits(r state.Reader, hostID string) string {
 		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
 			return model.NoAgent
 		}
+
 		return "no agent has enrolled for this host yet"
 	}
+
 	if why := busWaits(r); why != "" { // it hides whether agents are connected
 		return why
 	}
+
 	if why := WaitsFor(r, hostID); why != "" {
 		return why
 	}
+
 	p, ok := state.Get[model.Presence](r, a.ID)
 	if ok && p.Up {
 		return ""
 	}
+
 	text := "agent offline"
 	if ok && !p.Since.IsZero() {
 		text += " since " + showTime(p.Since)
 	}
+
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok &&
 		(i.State == model.InstanceStopped || i.State == model.InstancePaused) {
 		return text + fmt.Sprintf(", as its machine is %s", i.State)
 	}
+
 	return text
 }
 
@@ -46,16 +53,20 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	if c.Done {
 		return ""
 	}
+
 	if first != nil && first.OrderNum < c.OrderNum {
 		return fmt.Sprintf("behind change %d: %s", first.OrderNum, ChangeWaits(r, nil, first))
 	}
+
 	o, sent := state.Get[model.Order](r, c.Order)
 	if why := Withheld(r, c); why != "" && !sent {
 		if also := WaitsFor(r, c.HostID); also != "" {
 			return why + "; " + also
 		}
+
 		return why
 	}
+
 	began := sent && o.Answered
 	trial := ""
 	if sent && !c.Canceled {
@@ -64,11 +75,13 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 				timeout)
 		}
 	}
+
 	if why := HostWaits(r, c.HostID); why != "" {
 		var deadline time.Time
 		if sent {
 			deadline, _ = rebootDeadline(r, o)
 		}
+
 		switch {
 		case !deadline.IsZero():
 			why = "rebooting; " + why + "; it must be back by " + showTime(deadline)
@@ -77,8 +90,10 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		case began:
 			why += "; it had begun this change"
 		}
+
 		return why + trial
 	}
+
 	switch {
 	case !sent:
 		return "about to be sent to the agent"
@@ -87,5 +102,6 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	case began:
 		return "agent at work since " + showTime(o.Issued) + trial
 	}
+
 	return "sent to the agent at " + showTime(o.Issued) + ", no response yet" + trial
 }

@@ -39,6 +39,7 @@ func TestChangeSaysHowFarItsAgentIs(t *testing.T) {
 		_, err := orchestrate.CancelChange(tx, w.Org, h, first.OrderNum)
 		return err
 	})
+
 	waits(w, first, "canceled: the agent ends its current task first")
 	w.Connected("a1", false)
 	waits(w, first, "canceled, but the agent does not know yet; agent offline since ")
@@ -72,11 +73,13 @@ func TestChangeSaysThatItsAgentIsOffline(t *testing.T) {
 		!strings.HasPrefix(doc.Reason, "change 0: agent offline since ") {
 		t.Errorf("the host is %s: %s", doc.State, doc.Reason)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		i, _ := state.Edit[model.InstanceRow](tx, h)
 		i.State = model.InstanceStopped
 		return state.Put(tx, i)
 	})
+
 	waits(w, c, ", as its machine is STOPPED")
 }
 
@@ -102,16 +105,19 @@ func TestChangeSaysThatNoBrokerWorks(t *testing.T) {
 				Since:  since,
 			}},
 		}
+
 		w.Do(func(tx *state.Tx) error { return state.Put(tx, &row) })
 		waits(w, c, want)
 		if got := agents.HostWaits(w.DB.Local(), h); strings.Contains(got, "secret") {
 			t.Errorf("users read the broker's address: %s", got)
 		}
 	}
+
 	w.Do(func(tx *state.Tx) error { // another broker works
 		return state.Put(tx,
 			&model.BusRow{Problems: []model.BrokerProblem{{Name: "b", Fault: model.BrokerSilent, Since: since}}})
 	})
+
 	waits(w, c, "agent offline")
 }
 

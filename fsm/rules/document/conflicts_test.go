@@ -35,6 +35,7 @@ func TestHostIsNotInSyncWhileTwoApplicationsContradictEachOther(t *testing.T) {
 		s.Settle()
 		s.ExpectSync("h00", c.want)
 	}
+
 	const conflict = "applications rival and web describe /etc/nginx/site.conf differently"
 	s.ExpectJSON(s.HostDoc(h), conflict)
 	if got := document.Sync(s.DB.Local(), s.HostRow(h), plan.SeeAll).Resources; len(got) != 1 || got[0].Command != "" {

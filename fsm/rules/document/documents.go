@@ -28,6 +28,7 @@ func PlatformContext(r state.Reader, c *model.PlatformContextRow, show lookup.Sh
 	if p, ok := state.Get[model.PlatformRow](r, c.OfID); ok {
 		doc.Platform = p.Name
 	}
+
 	doc.Organization, doc.Environment, doc.Host = placeOf(r, c.HostID)
 	return doc
 }
@@ -38,6 +39,7 @@ func DistributionContext(r state.Reader, c *model.DistributionContextRow, show l
 	if d, ok := state.Get[model.DistributionRow](r, c.OfID); ok {
 		doc.Distribution = d.Name
 	}
+
 	doc.Organization, doc.Environment, doc.Host = placeOf(r, c.HostID)
 	return doc
 }
@@ -54,15 +56,18 @@ func ApplicationContext(r state.Reader, c *model.ContextRow, show lookup.Show) m
 		Settings:     lookup.Settings(r, lookup.OwnerOf(c), show),
 		Organization: lookup.OrganizationName(r, c.OrgID),
 	}
+
 	if doc.Services == nil {
 		doc.Services = []model.ServiceSwitch{}
 	}
+
 	if h, ok := state.Get[model.HostRow](r, c.HostID); ok {
 		doc.Host = h.Name
 		if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 			doc.Environment = e.Name
 		}
 	}
+
 	return doc
 }
 
@@ -80,22 +85,28 @@ func Host(r state.Reader, h *model.HostRow, show lookup.Show) model.Host {
 		Applications: []string{},
 		Settings:     lookup.Settings(r, lookup.OwnerOf(h), show),
 	}
+
 	setState(r, &doc, h.ID)
 	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
 		doc.Roles = append(doc.Roles, role.Name)
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		doc.Environment = e.Name
 	}
+
 	if _, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
 		doc.Platform = &p.Name
 	}
+
 	if _, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
 		doc.Distribution = &d.Name
 	}
+
 	for _, c := range lookup.Contexts(r, h.OrgID, h.ID) {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, c.AppID))
 	}
+
 	return doc
 }
 
@@ -113,9 +124,11 @@ func Environment(r state.Reader, e *model.EnvironmentRow, show lookup.Show) mode
 		DriftRule:    e.DriftRule,
 		Settings:     lookup.Settings(r, lookup.OwnerOf(e), show),
 	}
+
 	for _, h := range lookup.Hosts(r, e.OrgID, e.ID) {
 		doc.Hosts = append(doc.Hosts, h.Name)
 	}
+
 	return doc
 }
 
@@ -134,9 +147,11 @@ func Organization(r state.Reader, o *model.OrganizationRow, show lookup.Show) mo
 		Groups:       model.GroupNames(),
 		Settings:     lookup.Settings(r, lookup.OwnerOf(o), show),
 	}
+
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.ID) {
 		doc.Environments = append(doc.Environments, e.Name)
 	}
+
 	return doc
 }
 
@@ -163,11 +178,13 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 		Hosts:        []model.GroupedHost{},
 		Settings:     lookup.Settings(r, lookup.OwnerOf(g), show),
 	}
+
 	for i, id := range g.Hosts {
 		h, ok := state.Get[model.HostRow](r, id)
 		if !ok || (may != nil && !may(h)) || hostDeleting(r, h) {
 			continue
 		}
+
 		org, env, host := placeOf(r, id)
 		doc.Hosts = append(doc.Hosts, model.GroupedHost{
 			Position:      i,
@@ -177,6 +194,7 @@ func Hostgroup(r state.Reader, g *model.HostgroupRow, show lookup.Show, may func
 			CanonicalName: env + "/" + host,
 		})
 	}
+
 	return doc
 }
 
@@ -198,6 +216,7 @@ func OrchestrationsOfHost(r state.Reader, orgID, hostID string) []*model.Orchest
 			}
 		}
 	}
+
 	return lookup.SortedByName(out, func(o *model.OrchestrationRow) string { return o.Name })
 }
 
@@ -216,14 +235,17 @@ func Orchestration(
 		Query:        o.Query,
 		Waves:        o.Waves,
 	}
+
 	for i, op := range o.Operations {
 		doc.Operations = append(doc.Operations, op.Document(i, lookup.ApplicationName(r, op.AppID)))
 	}
+
 	for i, id := range o.Hostgroups {
 		if g, ok := state.Get[model.HostgroupRow](r, id); ok {
 			doc.Hostgroups = append(doc.Hostgroups, model.OrderedHostgroup{Position: i, Hostgroup: Hostgroup(r, g, show, may)})
 		}
 	}
+
 	return doc
 }
 
@@ -233,6 +255,7 @@ func DescribeOrchestrationHandler(o *model.OrchestrationRow, name string) (int, 
 	if i < 0 {
 		return 0, model.Errorf(model.NotFound, "orchestration %q has no handler %q", o.Name, name)
 	}
+
 	return i, nil
 }
 
@@ -242,6 +265,7 @@ func OrchestrationHandler(o *model.OrchestrationRow, name string) (model.Orchest
 	if err != nil {
 		return model.OrchestrationHandler{}, err
 	}
+
 	return o.Handlers[i], nil
 }
 
@@ -263,6 +287,7 @@ func driverWords(class string) (name, description string) {
 	if class == model.FreeDriver {
 		return name, "machines that somebody else made"
 	}
+
 	return name, "this server has no driver of that class"
 }
 
@@ -279,8 +304,10 @@ func Role(r state.Reader, role *model.RoleRow, show lookup.Show) model.Role {
 		Applications: []string{},
 		Settings:     lookup.Settings(r, lookup.OwnerOf(role), show),
 	}
+
 	for _, id := range role.AppIDs {
 		doc.Applications = append(doc.Applications, lookup.ApplicationName(r, id))
 	}
+
 	return doc
 }

@@ -22,16 +22,20 @@ func TestInstanceDocument(t *testing.T) {
 		if err := state.Put(tx, &model.Agent{ID: "a", OrgID: w.Org, EnvID: w.Env, HostID: h}); err != nil {
 			return err
 		}
+
 		return state.Put(tx, &model.Presence{AgentID: "a", Up: true})
 	})
+
 	i, err := document.Instance(w.DB.Local(), w.Org, h)
 	if err != nil || i.State != model.InstanceRunning || i.SynapseState != model.SynapseUp ||
 		i.Hostname != "h1" || i.Environment != "Default" {
 		t.Errorf("got %+v %v", i, err)
 	}
+
 	if !slices.Equal(i.Properties, []model.Property{{Key: "hostname", Value: "h1"}}) {
 		t.Errorf("properties %+v", i.Properties)
 	}
+
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "a"}) })
 	if i, _ := document.Instance(w.DB.Local(), w.Org, h); i.SynapseState != model.SynapseDown {
 		t.Errorf("agent state %s", i.SynapseState)
@@ -48,10 +52,12 @@ func TestStoredApplicationComesBackAsGiven(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := json.Marshal(document.Application(view, a, lookup.Show{}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		`"custom":1`, `"note":null`, `"extra":[]`, `"price":"0.00"`,
 		`"organization":"Demo"`, `"version":1`, `"uuid":"` + a.ID,
@@ -73,10 +79,12 @@ func TestContextDocuments(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			_, err = orchestrate.InstallApplication(tx, w.Org, h, c)
 			return err
 		}
 	}
+
 	w.Refused(model.Invalid, "application is missing", install(`{}`))
 	w.Refused(model.Invalid, `"nope" does not exist`, install(`{"application":"nope"}`))
 	w.Refused(model.Invalid, `names "x"`, install(`{"application":"web","services":[{"name":"x"}]}`))
@@ -91,10 +99,12 @@ func TestContextDocuments(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := json.Marshal(document.ApplicationContext(view, c, lookup.Show{}))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, want := range []string{
 		`"enabled":"true"`, `"services":[{"name":"httpd","enabled":false}]`, `"host":"h1"`,
 		`"environment":"Default"`, `"organization":"Demo"`, `"key":"port"`,
@@ -103,6 +113,7 @@ func TestContextDocuments(t *testing.T) {
 			t.Errorf("%s is missing in %s", want, text)
 		}
 	}
+
 	if got := w.Steps(h); got != "apply files /etc/conf, apply services httpd" {
 		t.Errorf("plan %s", got)
 	}
@@ -113,6 +124,7 @@ func text(v any) string {
 	if err != nil {
 		return err.Error()
 	}
+
 	return string(b)
 }
 
@@ -125,6 +137,7 @@ func TestPlatformDocument(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := text(document.Platform(w.DB.Local(), p, lookup.Show{}))
 	for _, part := range []string{
 		`"uuid":"` + id + `"`, `"version":1`, `"organization":"Demo"`, `"custom":{"a":1}`,
@@ -136,10 +149,12 @@ func TestPlatformDocument(t *testing.T) {
 			t.Errorf("no %s in %s", part, got)
 		}
 	}
+
 	d, err := lookup.ByName[model.DistributionRow](w.DB.Local(), w.Org, "os")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got = text(document.Distribution(w.DB.Local(), d, lookup.Show{}))
 	for _, part := range []string{
 		`"uuid":"` + distID + `"`, `"locked":false`, `"url":"http://x"`, `"canPull":false`, `"key":"mirror"`,
@@ -148,6 +163,7 @@ func TestPlatformDocument(t *testing.T) {
 			t.Errorf("no %s in %s", part, got)
 		}
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		p, err := orchestrate.UpdatePlatform(tx, w.Org, id,
 			[]byte(`{"description":"d","driver":{"className":"z"},"settings":[],"files":[],"parameters":[],"uuid":"U","version":40}`))
@@ -155,8 +171,10 @@ func TestPlatformDocument(t *testing.T) {
 			len(p.Document.Parameters) != 3 || p.Document.Driver.ClassName != "z") {
 			t.Errorf("updated %+v", p)
 		}
+
 		return err
 	})
+
 	if n := len(lookup.Settings(w.DB.Local(), lookup.OwnerOf(p), lookup.Show{})); n != 2 {
 		t.Errorf("an update left %d settings", n)
 	}
@@ -182,6 +200,7 @@ func TestSecretDefaultsAreMaskedOrNotedAsShown(t *testing.T) {
 		if string(one.Value) != c.want || string(all[1].Value) != c.want || string(all[0].Value) != `"80"` {
 			t.Errorf("%+v shows %s, and %s in the application", c.show, one.Value, model.ToJSON(all))
 		}
+
 		if *c.show.Clear != (c.want != lookup.Mask) {
 			t.Errorf("%s is shown, but the note for the audit is %v", c.want, *c.show.Clear)
 		}
@@ -199,6 +218,7 @@ func TestHostgroupOmitsHiddenAndDeletingHosts(t *testing.T) {
 		if _, err := orchestrate.CreateHost(tx, w.Org, old, model.Host{Name: "deleting"}); err != nil {
 			return err
 		}
+
 		group, err = orchestrate.CreateHostgroup(tx, w.Org, model.Hostgroup{
 			Name: "g",
 			Hosts: []model.GroupedHost{
@@ -206,8 +226,10 @@ func TestHostgroupOmitsHiddenAndDeletingHosts(t *testing.T) {
 				{Position: 2, Environment: "Default", Host: "shown"},
 			},
 		}, nil)
+
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.MarkEnvironmentDeleted(tx, w.Org, old) })
 	got := document.Hostgroup(w.DB.Local(), group, lookup.Show{},
 		func(h *model.HostRow) bool { return h.ID != hidden }).Hosts

@@ -19,6 +19,7 @@ func DescribeFile(k model.TemplatedRow, f *model.File) model.File {
 		start, end := f.Marks()
 		doc.Delimiter = &model.Delimiter{Start: start, End: end}
 	}
+
 	return doc
 }
 
@@ -28,10 +29,12 @@ func Files(r state.Reader, orgID, ofID string) ([]model.File, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := []model.File{}
 	for i := range *k.FileList() {
 		out = append(out, DescribeFile(k, &(*k.FileList())[i]))
 	}
+
 	return out, nil
 }
 
@@ -41,10 +44,12 @@ func File(r state.Reader, orgID, ofID, name string) (model.File, error) {
 	if err != nil {
 		return model.File{}, err
 	}
+
 	f, err := lookup.FindFile(k, name)
 	if err != nil {
 		return model.File{}, err
 	}
+
 	return DescribeFile(k, f), nil
 }
 
@@ -58,6 +63,7 @@ func parameterDoc(k model.TemplatedRow, p *model.Parameter, show lookup.Show) mo
 			show.NoteClear()
 		}
 	}
+
 	doc.UUID = k.State().Parameters[p.Name].ID
 	return doc
 }
@@ -70,6 +76,7 @@ func FindParameter(k model.TemplatedRow, name string) (*model.Parameter, error) 
 			return &list[i], nil
 		}
 	}
+
 	return nil, model.Errorf(model.NotFound, "%s %q has no parameter %q", k.Table(), k.Base().Name, name)
 }
 
@@ -79,10 +86,12 @@ func Parameters(r state.Reader, orgID, ofID string, show lookup.Show) ([]model.P
 	if err != nil {
 		return nil, err
 	}
+
 	out := []model.Parameter{}
 	for i := range *k.ParameterList() {
 		out = append(out, parameterDoc(k, &(*k.ParameterList())[i], show))
 	}
+
 	return out, nil
 }
 
@@ -92,10 +101,12 @@ func Parameter(r state.Reader, orgID, ofID, name string, show lookup.Show) (mode
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	p, err := FindParameter(k, name)
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	return parameterDoc(k, p, show), nil
 }
 
@@ -106,9 +117,11 @@ func shownParts(k model.TemplatedRow, show lookup.Show) (files []model.File, par
 	for i := range *k.FileList() {
 		files = append(files, DescribeFile(k, &(*k.FileList())[i]))
 	}
+
 	for i := range *k.ParameterList() {
 		params = append(params, parameterDoc(k, &(*k.ParameterList())[i], show))
 	}
+
 	return files, params
 }
 

@@ -49,6 +49,7 @@ func (a Awaited) AddTo(doc *model.Host) {
 	default:
 		return
 	}
+
 	if !drifted {
 		doc.Sync = model.SyncPending
 	}
@@ -62,6 +63,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		doc.State = model.HostDefined
 		return false
 	}
+
 	drift, found := driftOf(r, hostID)
 	doc.Sync = cmp.Or(drift, model.SyncPending)
 	if instance.Gone {
@@ -70,6 +72,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 		doc.Sync = model.SyncUnknown
 		return false
 	}
+
 	if instance.Provisioning {
 		doc.State = model.HostProvisioning
 		doc.Reason = cmp.Or(machineWaits(r, instance), agents.HostWaits(r, hostID))
@@ -78,28 +81,34 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 			doc.Reason = "its machine could not be made: " + instance.Error
 			doc.Sync = model.SyncUnknown
 		}
+
 		return false
 	}
+
 	if instance.Agentless {
 		doc.State = model.HostReady
 		doc.Sync = model.SyncUnknown
 		doc.Reason = agentlessReason(r, instance)
 		return false
 	}
+
 	if why := agents.Problem(r, hostID); why != "" {
 		doc.State = model.HostError
 		doc.Reason = why
 		doc.Sync = cmp.Or(drift, model.SyncUnknown)
 		return false
 	}
+
 	if first := agents.FirstOpen(r, hostID); first != nil {
 		doc.State = model.HostUpdating
 		if installs(r, instance) {
 			doc.State = model.HostProvisioning
 		}
+
 		doc.Reason = fmt.Sprintf("change %d: %s", first.OrderNum, agents.ChangeWaits(r, nil, first))
 		return false
 	}
+
 	var reasons []string
 	failed, actions := failedChanges(r, instance)
 	doc.State = model.HostReady
@@ -109,26 +118,32 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 			reasons = append(reasons, failureReason(r, c))
 		}
 	}
+
 	if len(reasons) > 0 || len(UnwaivedDrift(r, hostID)) > 0 {
 		doc.State = model.HostError
 	}
+
 	reasons = append(reasons, found...)
 	behind, isBehind := state.Get[model.NotAppliedRow](r, hostID)
 	if isBehind {
 		reasons = append(reasons, behind.Message)
 	}
+
 	ofRoles := roleReasons(r, hostID)
 	reasons = append(reasons, ofRoles...)
 	if h, ok := state.Get[model.HostRow](r, hostID); ok && h.Pause != nil {
 		reasons = append(reasons, h.Pause.String())
 	}
+
 	if pause := agents.LocalPause(r, hostID); pause != "" {
 		reasons = append(reasons, pause)
 	}
+
 	waits := agents.HostWaits(r, hostID)
 	if waits != "" {
 		reasons = append(reasons, waits)
 	}
+
 	switch {
 	case drift != "":
 	case isBehind || actions || len(ofRoles) > 0:
@@ -138,6 +153,7 @@ func SetOwnState(r state.Reader, doc *model.Host, hostID string) (idle bool) {
 	default:
 		doc.Sync = model.InSync
 	}
+
 	doc.Reason = strings.Join(reasons, "; ")
 	return true
 }
@@ -148,6 +164,7 @@ func agentlessReason(r state.Reader, i *model.InstanceRow) string {
 	if i.State != model.InstanceRunning {
 		reasons = append(reasons, "its machine is "+string(i.State))
 	}
+
 	return strings.Join(append(reasons, roleReasons(r, i.HostID)...), "; ")
 }
 
@@ -158,9 +175,11 @@ func roleReasons(r state.Reader, hostID string) (reasons []string) {
 		reasons = append(reasons, fmt.Sprintf(
 			"not applied: its facts no longer match the role %q, whose applications stay until you uninstall them", role.Name))
 	}
+
 	if m.Problem != "" {
 		reasons = append(reasons, "not applied: "+m.Problem)
 	}
+
 	return reasons
 }
 
@@ -170,6 +189,7 @@ func failureReason(r state.Reader, c *model.Change) string {
 	if undone := lookup.WithTasks(r, c).UndoneSummary(); undone != "" {
 		text += " and was " + undone
 	}
+
 	return text
 }
 
@@ -183,6 +203,7 @@ func failedChanges(r state.Reader, i *model.InstanceRow) (nums []int, actions bo
 		nums = append(nums, f.Num)
 		actions = actions || f.Action != nil
 	}
+
 	slices.Sort(nums)
 	return slices.Compact(nums), actions
 }

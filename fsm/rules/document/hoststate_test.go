@@ -25,6 +25,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 		Collection: "files",
 		Resource:   "/etc/a",
 	}
+
 	report := func(expected, observed string) {
 		alert.Sequence++
 		alert.Expected = rulestest.Value(expected)
@@ -34,6 +35,7 @@ func TestDriftOfflineAndUncheckedAreToldApart(t *testing.T) {
 			return agents.RecordAlert(tx, "a1", alert, agents.ComplianceLimits{Errors: 9, Bytes: 999})
 		})
 	}
+
 	report(`{"error":""}`, `{"error":"I/O error"}`)
 	w.Expect("ERROR CANNOT_BE_CHECKED; /etc/a: cannot be checked: I/O error")
 	for _, end := range []func(){w.Repair, func() { report("", "") }} {
@@ -56,6 +58,7 @@ func TestHostStates(t *testing.T) {
 		h = row.ID
 		return err
 	})
+
 	expect := func(want model.HostState) {
 		t.Helper()
 		view := w.DB.Local()
@@ -63,15 +66,18 @@ func TestHostStates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := document.Host(view, row, lookup.Show{}).State; got != want {
 			t.Errorf("state %s, want %s", got, want)
 		}
 	}
+
 	expect(model.HostDefined)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1")
 		return err
 	})
+
 	expect(model.HostUpdating)
 	w.Finish(h)
 	expect(model.HostReady)
@@ -117,6 +123,7 @@ func TestReadyHostSaysThatItsAgentIsOffline(t *testing.T) {
 	if doc := w.HostDoc(h); doc.State != model.HostReady || doc.Reason != "" {
 		t.Errorf("with its agent the host is %s: %s", doc.State, doc.Reason)
 	}
+
 	w.Connected("a1", false)
 	if doc := w.HostDoc(h); doc.State != model.HostReady || !strings.HasPrefix(doc.Reason, "agent offline since ") {
 		t.Errorf("without its agent the host is %s: %s", doc.State, doc.Reason)
@@ -135,6 +142,7 @@ func TestHostSaysWhatFailed(t *testing.T) {
 		!strings.HasPrefix(doc.Reason, "change 0 failed (") {
 		t.Errorf("the host is %s: %s, failed changes %v", doc.State, doc.Reason, doc.Failed)
 	}
+
 	w.Connected("a1", false)
 	doc = w.HostDoc(h)
 	if !strings.Contains(doc.Reason, "; agent offline since ") {
@@ -152,6 +160,7 @@ func TestReasonCountsDriftByKind(t *testing.T) {
 			t.Errorf("the host is %s %s: %s, want %s", h.State, h.Sync, h.Reason, want)
 		}
 	}
+
 	s.Report("h00", "web", "services/nginx", `{"error": "denied"}`, model.Correction{})
 	expect("ERROR CANNOT_BE_CHECKED: a resource cannot be checked")
 	s.Report("h00", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
@@ -177,11 +186,13 @@ func TestHostIsUpdatingWhileItsChangeIsStillBeingPlanned(t *testing.T) {
 		orchestrate.DeferChanges(tx)
 		return s.SetPort("81")(tx)
 	})
+
 	s.ExpectJSON(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h00"]), "Run handlers: port changed")
 	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"UPDATING"`, "being planned")
 	if got := document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h01"]); len(got) > 0 {
 		t.Errorf("a host without the application awaits %+v", got)
 	}
+
 	s.Settle()
 	s.ExpectJSON(s.HostDoc(s.IDs["h00"]), `"state":"READY"`)
 }

@@ -16,9 +16,11 @@ func placeOf(r state.Reader, hostID string) (org, env, host string) {
 	if !ok {
 		return "", "", ""
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		env = e.Name
 	}
+
 	return lookup.OrganizationName(r, h.OrgID), env, h.Name
 }
 
@@ -28,10 +30,12 @@ func UpcomingPlans(r state.Reader, orgID, hostID string) []*model.DeferredPlan {
 	if len(all) == 0 {
 		return nil
 	}
+
 	c, ok := state.Get[model.ChangeCounter](r, hostID)
 	if !ok {
 		return all
 	}
+
 	return slices.DeleteFunc(slices.Clone(all), func(p *model.DeferredPlan) bool { return p.Sequence <= c.Planned })
 }
 
@@ -43,6 +47,7 @@ func UpcomingChanges(r state.Reader, orgID, hostID string) []model.UpcomingChang
 			out = append(out, DescribeDeferred(r, p))
 		}
 	}
+
 	return out
 }
 
@@ -51,14 +56,17 @@ func PendingRollouts(r state.Reader, orgID string) ([]model.PendingRollout, erro
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return nil, err
 	}
+
 	out := []model.PendingRollout{}
 	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
 		progress, ok := state.Get[model.DeferredProgress](r, p.Key())
 		if !ok {
 			progress = &model.DeferredProgress{}
 		}
+
 		out = append(out, model.PendingRollout{UpcomingChange: DescribeDeferred(r, p), Done: progress.Done})
 	}
+
 	return out, nil
 }
 
@@ -69,18 +77,23 @@ func DescribeDeferred(r state.Reader, p *model.DeferredPlan) model.UpcomingChang
 		Created:     model.FormatTime(p.Created),
 		Actor:       p.Actor,
 	}
+
 	if p.Unsent {
 		out.Description = "Find what is not applied: " + strings.Join(p.Keys, ", ") + " changed"
 	}
+
 	if role, ok := state.Get[model.RoleRow](r, p.Owner.ID); ok && p.Kind == model.DeferredRole {
 		out.Description = "Apply role " + role.Name
 	}
+
 	if p.Kind == model.DeferredSite {
 		out.Description = "Apply site " + p.Site
 	}
+
 	if p.Kind == model.DeferredApplication {
 		out.Description = "Apply application " + lookup.ApplicationName(r, p.AppID)
 	}
+
 	return out
 }
 
@@ -96,10 +109,12 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 	if err != nil {
 		return model.Instance{}, err
 	}
+
 	i, ok := state.Get[model.InstanceRow](r, hostID)
 	if !ok {
 		return model.Instance{}, NoInstance(model.NotFound, h)
 	}
+
 	doc := model.Instance{
 		UUID:         i.ID,
 		Version:      i.Version,
@@ -111,15 +126,19 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 		Locked:       i.Locked,
 		Properties:   slices.Clone(i.Properties),
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		doc.Environment = e.Name
 	}
+
 	if name, ok := i.Property("hostname"); ok {
 		doc.Hostname = name
 	}
+
 	if i.Agentless {
 		doc.SynapseState = model.SynapseNone
 	}
+
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID)); ok {
 		if p, ok := state.Get[model.Presence](r, a.ID); ok {
 			doc.AgentVersion = p.Version
@@ -128,18 +147,22 @@ func Instance(r state.Reader, orgID, hostID string) (model.Instance, error) {
 			}
 		}
 	}
+
 	doc.Waiting = agents.WaitsFor(r, hostID)
 	doc.Error = i.Error
 	doc.Reason = i.Reason
 	if doc.Waiting == "" {
 		doc.Waiting = machineWaits(r, i)
 	}
+
 	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
 		doc.Step = w.Stage
 	}
+
 	if doc.Properties == nil {
 		doc.Properties = []model.Property{}
 	}
+
 	return doc, nil
 }
 
@@ -171,5 +194,6 @@ func machineWaits(r state.Reader, i *model.InstanceRow) string {
 	case w.Step == model.StepBoot:
 		return string(w.Do) + ": the driver was asked, and is looked after"
 	}
+
 	return string(w.Do) + ": the driver is asked"
 }

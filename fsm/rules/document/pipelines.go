@@ -16,13 +16,16 @@ func Pipeline(r state.Reader, p *model.PipelineRow, _ lookup.Show) model.Pipelin
 		Organization: lookup.OrganizationName(r, p.OrgID),
 		Stages:       []model.Stage{},
 	}
+
 	for _, row := range p.Stages {
 		stage := model.Stage{Name: row.Name, Description: row.Description, Order: row.Order, Steps: []model.Step{}}
 		for _, step := range row.Steps {
 			stage.Steps = append(stage.Steps, pipelineStep(r, step))
 		}
+
 		doc.Stages = append(doc.Stages, stage)
 	}
+
 	return doc
 }
 
@@ -31,14 +34,17 @@ func pipelineStep(r state.Reader, row model.StepRow) model.Step {
 	if hook, ok := state.Get[model.WebhookRow](r, row.WebhookID); ok {
 		step.Webhook = hook.Name
 	}
+
 	if o, ok := state.Get[model.OrchestrationRow](r, row.OrchestrationID); ok {
 		step.Orchestration = o.Name
 	}
+
 	for i, id := range row.Hostgroups {
 		if g, ok := state.Get[model.HostgroupRow](r, id); ok {
 			group := model.Hostgroup{Name: g.Name, Hosts: []model.GroupedHost{}, Settings: []model.Setting{}}
 			step.Hostgroups = append(step.Hostgroups, model.OrderedHostgroup{Position: i, Hostgroup: group})
 		}
 	}
+
 	return step
 }

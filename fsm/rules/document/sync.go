@@ -34,6 +34,7 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 			givenUp++
 		}
 	}
+
 	add := func(kind model.Sync, one, many string) {
 		if n := count[kind]; n == 1 {
 			sync = cmp.Or(sync, kind)
@@ -43,18 +44,22 @@ func driftOf(r state.Reader, hostID string) (sync model.Sync, reasons []string) 
 			reasons = append(reasons, fmt.Sprintf("%d resources %s", n, many))
 		}
 	}
+
 	add(model.SyncDrifted, "has drifted", "have drifted")
 	if givenUp > 0 {
 		reasons = append(reasons, fmt.Sprintf("the agent gave up correcting %d", givenUp))
 	}
+
 	add(model.SyncUnchecked, "cannot be checked", "cannot be checked")
 	add(model.SyncWaived, "is waived", "are waived")
 	if sync == model.SyncWaived {
 		sync = ""
 	}
+
 	if hasUnlistedDrift(r, hostID) {
 		return cmp.Or(sync, model.SyncDrifted), append(reasons, unlistedText)
 	}
+
 	return sync, reasons
 }
 
@@ -77,26 +82,32 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 	if !ok {
 		return out
 	}
+
 	rebuild := "muster host reapply --wait " + host.Arguments()
 	enforced := enforcedResources(r, h)
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		if c.Output != (model.DriftOutput{}) && see.Secrets(plan.HostSecrets(r, h.ID)) {
 			c = agents.WithOutput(c)
 		}
+
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(r, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		res := model.SyncResource{ID: o.ID(), Sync: c.Sync, Message: agents.DriftText(r, c)}
 		if c.Sync == model.SyncDrifted {
 			res.Command = "muster drift reapply --wait " + host.Arguments()
 		}
+
 		if enforced[res.ID] {
 			res.Message += "; its drift mode is enforce"
 		}
+
 		out.Resources = append(out.Resources, res)
 	}
+
 	applied, ok := state.Get[model.AppliedRow](r, h.ID)
 	if !ok {
 		applied = &model.AppliedRow{OrgID: h.OrgID, HostID: h.ID}
 	}
+
 	if hasUnlistedDrift(r, h.ID) {
 		out.Resources = append(out.Resources, model.SyncResource{
 			Sync:    model.SyncDrifted,
@@ -104,6 +115,7 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 			Command: rebuild,
 		})
 	}
+
 	var behind []model.SyncResource
 	visible := true
 	add := func(u plan.Unapplied, command string) {
@@ -115,23 +127,28 @@ func Sync(r state.Reader, h *model.HostRow, see plan.See) model.SyncStatus {
 			Command: command,
 		})
 	}
+
 	if _, ok := state.Get[model.NotAppliedRow](r, h.ID); ok || applied.Compare {
 		for _, u := range plan.NotApplied(r, applied) {
 			if u.Conflict { // no command repairs it
 				out.Resources = append(out.Resources, model.SyncResource{Sync: model.SyncNotApplied, Message: u.Sentence()})
 				continue
 			}
+
 			add(u, rebuild)
 		}
 	}
+
 	for _, f := range plan.Failures(r, instance) {
 		if f.Action != nil {
 			add(*f.Action, fmt.Sprintf("muster change retry %d --wait %s", f.Num, host.Flags()))
 		}
 	}
+
 	if !visible {
 		behind = []model.SyncResource{{Sync: model.SyncNotApplied, Message: plan.SecretsNotApplied, Command: rebuild}}
 	}
+
 	out.Resources = append(out.Resources, behind...)
 	slices.SortFunc(out.Resources, func(a, b model.SyncResource) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Sync, b.Sync), cmp.Compare(a.Message, b.Message))
@@ -146,6 +163,7 @@ func enforcedResources(r state.Reader, h *model.HostRow) map[string]bool {
 	for _, res := range agents.Enforcement(r, h, drifted).Resources {
 		ids[res.ID] = res.Drift == model.DriftEnforce
 	}
+
 	return ids
 }
 

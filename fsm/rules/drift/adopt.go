@@ -52,6 +52,7 @@ func observedValues(c *model.ComplianceRow) map[string]json.RawMessage {
 	if json.Unmarshal(c.Expected, &expected) != nil || json.Unmarshal(c.Observed, &observed) != nil {
 		return nil
 	}
+
 	maps.DeleteFunc(observed, func(name string, _ json.RawMessage) bool { return expected[name] == nil })
 	return observed
 }
@@ -68,6 +69,7 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	p := &Proposal{AdoptRequest: req, tx: tx, ctx: ctx, observed: observedValues(req.Drift)}
 	p.app, _ = state.Edit[model.ApplicationRow](tx, app.ID)
 	p.Resource = model.Origin{Application: app.Name, Type: req.Drift.Type, Name: req.Drift.Name}.ID()
@@ -75,14 +77,17 @@ func Propose(tx *state.Tx, req AdoptRequest) (*Proposal, error) {
 		if errors.As(err, new(*model.Error)) {
 			return nil, err
 		}
+
 		return nil, p.refusal(err)
 	}
+
 	var hosts []string
 	p.Scope = "host"
 	if p.editsApp {
 		p.Scope = "application"
 		hosts = state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOfApplication(app.ID))
 	}
+
 	reviewed := []any{p.Adoption, p.observed, app.Version, ctx.ID, ctx.Version, hosts}
 	p.Proposal = state.Digest(model.ToJSON(reviewed))[:32]
 	return p, nil
@@ -104,30 +109,38 @@ func (p *Proposal) edit() error {
 	if err := p.checkPlain(res); err != nil {
 		return err
 	}
+
 	if res == nil {
 		return errors.New("the application no longer declares it")
 	}
+
 	if err := p.checkObserved(); err != nil {
 		return err
 	}
+
 	before := definitionOf(res)
 	if err := p.editResource(res); err != nil {
 		return err
 	}
+
 	edited := p.app.Document.Resource(p.Drift.Type, p.Drift.Name)
 	if p.app.Document.IsTemplate() && edited != nil && !model.IsPlain(edited) {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
+
 	if after := definitionOf(edited); after != before {
 		p.editsApp = true
 		p.addDiff(p.Resource, before, after)
 	}
+
 	if p.editsApp && len(p.settings) > 0 {
 		p.describe("run no handlers of these settings; other resources that read them wait for muster host reapply")
 	}
+
 	if !p.editsApp && !p.EditsHost() {
 		return errors.New("the description has this state already: wait for the changes of the host, or reapply it")
 	}
+
 	return nil
 }
 
@@ -137,23 +150,28 @@ func (p *Proposal) checkPlain(res model.Resource) error {
 	if !p.app.Document.IsTemplate() {
 		return nil
 	}
+
 	app, err := plan.Expansion(p.tx, p.ctx)
 	if err != nil {
 		return errors.New("the application cannot be expanded on this host: correct that first")
 	}
+
 	if app.Document.Resource(p.Drift.Type, p.Drift.Name) == nil {
 		return errors.New("the application no longer declares it on this host")
 	}
+
 	if !model.IsPlain(res) {
 		return errors.New("its declaration has each or templates, and so stands for other resources too: " +
 			"edit the application or its settings, reapply or waive")
 	}
+
 	if model.IsConditional(res) && slices.ContainsFunc(p.app.Document.Resources(), func(other model.Resource) bool {
 		return other != res && other.Ref().Type == p.Drift.Type &&
 			(other.Ref().Name == p.Drift.Name || collection.IsTemplate(other.Ref().Name))
 	}) {
 		return errors.New("several declarations may give it, depending on the host: edit the application, reapply or waive")
 	}
+
 	return nil
 }
 
@@ -177,6 +195,7 @@ func (p *Proposal) checkObserved() error {
 		return errors.New(
 			"the machine has more than the description can state, and would lose it: edit the application, reapply or waive")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		text := string(p.observed[name])
 		switch {
@@ -189,6 +208,7 @@ func (p *Proposal) checkObserved() error {
 			return fmt.Errorf("the value of %.40q is or contains a secret: set it by hand, or reapply", name)
 		}
 	}
+
 	return nil
 }
 
@@ -203,6 +223,7 @@ func isOffline(r state.Reader, hostID string) bool {
 	if !ok {
 		return false
 	}
+
 	presence, ok := state.Get[model.Presence](r, agent.ID)
 	return ok && !presence.Up
 }
@@ -228,6 +249,7 @@ func visible(text string) string {
 			fmt.Fprintf(&b, "<%U>", r)
 		}
 	}
+
 	return b.String()
 }
 
@@ -237,16 +259,19 @@ func (p *Proposal) Apply() error {
 	if err := agents.RecordAnswer(p.tx, p.Drift, model.AnswerAdopt); err != nil {
 		return err
 	}
+
 	if drift, ok := state.Edit[model.ComplianceRow](p.tx, p.Drift.Key()); ok {
 		drift.Adopted = true
 		if err := state.Put(p.tx, drift); err != nil {
 			return err
 		}
 	}
+
 	err := p.write()
 	if model.CodeOf(err) == model.Invalid {
 		return p.refusal(fmt.Errorf("the description would be invalid: %w", err))
 	}
+
 	return err
 }
 
@@ -258,6 +283,7 @@ func (p *Proposal) write() error {
 			return err
 		}
 	}
+
 	switch {
 	case p.service != "":
 		_, err := orchestrate.RunServiceAction(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, p.Drift.Name, p.service)
@@ -267,5 +293,6 @@ func (p *Proposal) write() error {
 	case p.tree != nil:
 		return orchestrate.PutTree(p.tx, p.app.OrgID, p.app.ID, model.DeclaredName(p.Drift.Name), p.tree)
 	}
+
 	return orchestrate.ReplaceApplication(p.tx, *p.app)
 }

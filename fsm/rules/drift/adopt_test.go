@@ -27,10 +27,12 @@ func (s *site) adopt(resource string, doc *model.Adoption) rulestest.Write {
 		if err != nil {
 			return err
 		}
+
 		p, err := drift.Propose(tx, drift.AdoptRequest{Host: s.host(), Drift: found, Content: s.content, See: plan.SeeAll})
 		if err != nil {
 			return err
 		}
+
 		*doc = p.Adoption
 		return p.Apply()
 	}
@@ -45,6 +47,7 @@ func TestAdoptedDriftIsNotEnforcedUntilItsChangeEnds(t *testing.T) {
 	if got := agents.Suspensions(s.DB.Local(), s.IDs["h00"]); len(got) != 1 || got[0].ID != "/etc/nginx/site.conf" {
 		t.Errorf("suspended before its wave: %v", got)
 	}
+
 	s.Do(s.Control(adoption, rollout.VerbCancel))
 	s.Settle()
 	s.expectHost(model.HostError, 0, 1)
@@ -66,11 +69,13 @@ func TestAdoptionKeepsSecretsOut(t *testing.T) {
 			t.Errorf("%q: %v", content, err)
 		}
 	}
+
 	s.editSiteConf("size 9;\nkey s3cret-default;\n")
 	dry := s.DryRun(adopt)
 	if shown := string(model.ToJSON([]any{dry, doc})); strings.Contains(shown, "s3cret") {
 		t.Errorf("the plan has a secret: %s", shown)
 	}
+
 	s.Do(adopt)
 	if got, err := orchestrate.FileContent(s.DB.Local(), s.Org, s.AppID,
 		"site.conf"); string(got) != "size 9;\nkey ${tls_key};\n" {
@@ -94,6 +99,7 @@ func newSiteWithAllKinds(t *testing.T) *site {
 		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
 			[]byte(resources), orchestrate.Trigger{Handlers: true}))
 	})
+
 	s.Settle()
 	return s
 }
@@ -136,11 +142,13 @@ func TestAdoptionOfEachKindOfResourceCanBeReverted(t *testing.T) {
 		if !strings.Contains(doc.Diff, c.diff) || strings.Contains(doc.Diff, "s3cret") || dry.Count != c.hosts {
 			t.Errorf("%s: %d hosts, %s", c.resource, dry.Count, doc.Diff)
 		}
+
 		reviewed := doc.Proposal
 		adoption := s.Begin(model.Waves{}, s.adopt(c.resource, &doc))
 		if doc.Proposal != reviewed {
 			t.Errorf("%s: the proposal differs from that of the dry run", c.resource)
 		}
+
 		s.Settle()
 		s.Expect(s.Revert(adoption), model.RolloutSucceeded, model.RolloutCounts{Succeeded: c.hosts})
 	}
@@ -169,6 +177,7 @@ func TestDriftThatCannotBeDescribedIsNotAdopted(t *testing.T) {
 		s.report(c.resource, c.observed)
 		s.Refused(model.Conflict, c.why, s.adopt(c.resource, new(model.Adoption)))
 	}
+
 	s.Do(s.ask(model.HostAction{Resource: "/c"})) // an entry is also found by the path of its file
 	s.SetOnline("h00", false)
 	s.Refused(model.Conflict, "offline", s.adopt("data", new(model.Adoption)))
@@ -189,8 +198,10 @@ func TestAdoptionLeavesTemplatesOfFormat2Alone(t *testing.T) {
 			return agents.PutCompliance(tx, s.IDs["h00"], model.Origin{Application: "two", Type: kind, Name: name},
 				[]byte(observed), []byte(observed))
 		})
+
 		return s.adopt(name, new(model.Adoption))
 	}
+
 	s.content = []byte("644 h00\nmore\n")
 	content := `{"content": "sha256:` + state.Digest(s.content) + `"}`
 	s.Refused(model.Conflict, "has each or templates", adopt("files/site[a]", content))

@@ -30,6 +30,7 @@ func (p *Proposal) editFile(f *model.File) error {
 	}); err != nil {
 		return err
 	}
+
 	stored := p.app.Files[f.Name]
 	stored.Version++
 	err := p.editContent(f, &stored.Content)
@@ -42,14 +43,17 @@ func (p *Proposal) editContent(f *model.File, digest *string) error {
 	if !NeedsContent(p.Drift) {
 		return nil
 	}
+
 	old, _ := state.Content(p.tx, p.app.OrgID, *digest)
 	if err := p.checkContent(f, old); err != nil {
 		return err
 	}
+
 	content, err := p.adoptedContent(f, old)
 	if err != nil || bytes.Equal(content, old) {
 		return err
 	}
+
 	p.editsApp = true
 	if plan.IsText(old) && plan.IsText(content) {
 		p.describe("edit the content of %s in application %s", p.noun(), p.app.Name)
@@ -58,6 +62,7 @@ func (p *Proposal) editContent(f *model.File, digest *string) error {
 		p.describe("replace the binary %s in application %s by %d bytes with the SHA-256 %s", p.noun(),
 			p.app.Name, len(content), state.Digest(content))
 	}
+
 	*digest, err = state.PutContent(p.tx, p.app.OrgID, content)
 	return err
 }
@@ -67,14 +72,17 @@ func (p *Proposal) checkContent(f *model.File, old []byte) error {
 	if string(p.observed["content"]) != `"sha256:`+state.Digest(p.Content)+`"` {
 		return errors.New("the file has changed since the agent reported it: review a new proposal in a moment")
 	}
+
 	if max(len(old), len(p.Content)) > maxContent {
 		return errors.New("the file is larger than 1 MiB: copy it with muster machine fetch and muster file upload")
 	}
+
 	versions, err := plan.VersionsOf(p.tx, p.app.OrgID, p.Host.ID, p.app.Name, f.Name, p.See)
 	if err == nil && versions.ChangesSecret(p.Content) {
 		err = errors.New(
 			"a line that differs may contain a secret: change the secret with muster setting set, or edit the template")
 	}
+
 	return err
 }
 
@@ -82,9 +90,11 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 	if f.Verbatim() {
 		return p.Content, nil
 	}
+
 	if !plan.IsText(old) {
 		old = nil
 	}
+
 	start, end := f.Marks()
 	template := p.templateOf(string(old), freemarker.Options{Start: start, End: end}, p.See)
 	switch {
@@ -95,6 +105,7 @@ func (p *Proposal) adoptedContent(f *model.File, old []byte) ([]byte, error) {
 		return nil, errors.New("it is a template, and the machine's file is not UTF-8 text: " +
 			"reapply, or replace the template with muster file upload")
 	}
+
 	return p.Content, plan.CheckTemplate(p.tx, p.app.OrgID, f, p.Content)
 }
 
@@ -109,6 +120,7 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("%w: edit the template or its settings by hand, reapply or waive", err)
 	}
+
 	for _, key := range slices.Sorted(maps.Keys(changed)) {
 		setting := model.Setting{Key: key, Value: changed[key]}
 		if slices.ContainsFunc(p.settings, func(s model.Setting) bool {
@@ -116,14 +128,17 @@ func (p *Proposal) carry(t unrender.Template, found string) (string, error) {
 		}) {
 			continue
 		}
+
 		if old, ok := state.Get[model.SettingRow](p.tx, model.SettingKey(p.ctx.ID, key)); ok {
 			setting.Schema = old.Schema
 		}
+
 		p.settings = append(p.settings, setting)
 		p.describe("set setting %s of application %s to %s, on host %s only", key, p.app.Name, setting.Value, p.Host.Name)
 		p.addDiff("settings of "+p.Host.Name,
 			fmt.Sprintf("%s: %s\n", key, t.Settings[key]), fmt.Sprintf("%s: %s\n", key, setting.Value))
 	}
+
 	return text, nil
 }
 
@@ -134,6 +149,7 @@ func (p *Proposal) treeOf(res model.Resource) *model.Tree {
 	if ref.Type == model.TypeDirectories || (ref.Type == model.TypeFiles && inside) {
 		return p.app.Document.Tree(name)
 	}
+
 	return nil
 }
 
@@ -142,6 +158,7 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if p.tree, err = orchestrate.TreeContent(p.tx, p.app.OrgID, p.app.ID, t.Name); err != nil {
 		return err
 	}
+
 	// The contents are stored already.
 	p.tree.Entries = slices.Clone(p.tree.Entries)
 	p.tree.Contents = nil
@@ -150,6 +167,7 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 	if i < 0 {
 		return errors.New("it is the top of a tree: edit the tree in the application")
 	}
+
 	if p.isMissing() {
 		p.tree.Entries = slices.DeleteFunc(p.tree.Entries, func(e model.TreeEntry) bool {
 			return strings.HasPrefix(e.Path+"/", path+"/")
@@ -158,26 +176,32 @@ func (p *Proposal) editTree(t *model.Tree, res model.Resource) (err error) {
 		p.describe("remove %s from tree %s of application %s", path, t.Name, p.app.Name)
 		return nil
 	}
+
 	entry := &p.tree.Entries[i]
 	mode := ""
 	fields := map[string]any{"content": nil}
 	if (entry.IsDir() && t.DirectoryMode == "") || (!entry.IsDir() && t.Mode == "") {
 		fields["mode"] = &mode
 	}
+
 	if err := p.copyValues(fields); err != nil {
 		return err
 	}
+
 	if mode != "" {
 		bits, err := strconv.ParseUint(mode, 8, 9)
 		if err != nil {
 			return errNotStatable("mode")
 		}
+
 		p.addDiff(p.Resource, fmt.Sprintf("mode: %04o\n", uint32(entry.Mode)), fmt.Sprintf("mode: %04o\n", bits))
 		entry.Mode = fs.FileMode(bits)
 		p.editsApp = true
 	}
+
 	if f, ok := res.(*model.File); ok {
 		return p.editContent(f, &entry.Digest)
 	}
+
 	return nil
 }

@@ -35,6 +35,7 @@ func definitionOf(res model.Resource) string {
 		masked.Attributes = model.ToJSON(attributes)
 		res = &masked
 	}
+
 	var b bytes.Buffer
 	_ = json.Indent(&b, model.ToJSON(res), "", "  ") // it is valid JSON
 	return b.String() + "\n"
@@ -48,13 +49,16 @@ func (p *Proposal) editResource(res model.Resource) error {
 	if e, ok := res.(*model.Entry); ok {
 		return p.editEntry(e)
 	}
+
 	if tree := p.treeOf(res); tree != nil {
 		return p.editTree(tree, res)
 	}
+
 	if p.isMissing() {
 		p.remove(res)
 		return nil
 	}
+
 	switch r := res.(type) {
 	case *model.Service:
 		return p.switchService(r)
@@ -79,15 +83,18 @@ func (p *Proposal) editResource(res model.Resource) error {
 			p.describe("make %s in application %s present instead of absent", p.noun(), p.app.Name)
 			return nil
 		}
+
 		if r.Latest() && p.observed["version"] != nil {
 			return errors.New(
 				"the package is described as the latest, and a newer version is available: edit the application, reapply or waive")
 		}
+
 		return p.copyValues(map[string]any{"version": &r.Version, "hold": &r.Hold})
 	case *model.Repository:
 		r.Components = nil // the observed location has them
 		return p.copyValues(map[string]any{"location": &r.Location})
 	}
+
 	return p.copyValues(nil)
 }
 
@@ -99,11 +106,14 @@ func (p *Proposal) copyValues(fields map[string]any) error {
 		if known && field == nil {
 			continue
 		}
+
 		if !known || json.Unmarshal(p.observed[name], field) != nil {
 			return errNotStatable(name)
 		}
+
 		p.describeValue(name)
 	}
+
 	return nil
 }
 
@@ -148,21 +158,25 @@ func (p *Proposal) switchService(s *model.Service) error {
 		return errors.New("the service states running apart from enabled, which one host cannot override: " +
 			"edit the application, reapply or waive")
 	}
+
 	var running bool
 	if json.Unmarshal(p.observed["running"], &running) != nil {
 		return errors.New("a service is described as running and enabled, or as neither, so adopting would start or stop " +
 			"it: reapply or waive")
 	}
+
 	old := plan.ServiceOn(p.ctx, s).Enabled
 	if old != nil && *old == running {
 		return nil
 	}
+
 	words := "stopped, and not started at boot"
 	p.service = "disable"
 	if running {
 		p.service = "enable"
 		words = "running, and started at boot"
 	}
+
 	p.describe("describe %s as %s, on host %s only", p.noun(), words, p.Host.Name)
 	p.addDiff(p.noun()+" of "+p.Host.Name, fmt.Sprintf("enabled: %s\n", model.ToJSON(old)),
 		fmt.Sprintf("enabled: %t\n", running))
@@ -180,15 +194,18 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 			p.remove(e)
 			return nil
 		}
+
 		p.observed = map[string]json.RawMessage{"ensure": model.ToJSON("absent")}
 	} else if p.observed["present"] != nil {
 		delete(p.observed, "present")
 		p.observed["ensure"] = model.ToJSON("present")
 	}
+
 	if running := p.observed["running"]; running != nil && e.Collection == "timers" { // enabled describes both
 		delete(p.observed, "running")
 		p.observed["enabled"] = running
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(p.observed)) {
 		isTemplate := slices.ContainsFunc(old.Templates(), func(t model.EntryTemplate) bool { return t.Attribute == name })
 		switch {
@@ -212,13 +229,16 @@ func (p *Proposal) editEntry(e *model.Entry) error {
 			}
 		}
 	}
+
 	e.Attributes = model.ToJSON(attributes)
 	if e.Verbatim && len(old.Templates()) > 0 {
 		return errors.New("a value of the machine would be read as template code: edit the application")
 	}
+
 	if e.Ref() != old.Ref() {
 		return errors.New("the values of the machine would make it another resource: edit the application")
 	}
+
 	return nil
 }
 
@@ -242,15 +262,18 @@ func (p *Proposal) editTemplatedAttribute(attributes map[string]any, name string
 	if !ok {
 		return fmt.Errorf("%.40q has templates inside a list or an object: edit the application or its settings", name)
 	}
+
 	var found string
 	if json.Unmarshal(p.observed[name], &found) != nil { // a template may stand for a number or a boolean
 		found = string(p.observed[name])
 	}
+
 	public := func(o model.Owner, secret bool) bool { return !secret && p.See(o, false) }
 	text, err := p.carry(p.templateOf(template, freemarker.Options{Start: "${", End: "}"}, public), found)
 	attributes[name] = text
 	if text != template {
 		p.describe("edit the template of %s of %s in application %s", name, p.noun(), p.app.Name)
 	}
+
 	return err
 }

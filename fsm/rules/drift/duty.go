@@ -33,6 +33,7 @@ func Run(ctx context.Context, store Store) error {
 		if err != nil {
 			return err
 		}
+
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
@@ -51,6 +52,7 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 	if err != nil {
 		return 0, err
 	}
+
 	// keys by organization
 	idle := maxIdle
 	due := map[string][]string{}
@@ -61,12 +63,15 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 			due[res.OrgID] = append(due[res.OrgID], res.Key())
 		}
 	}
+
 	for _, w := range state.List[model.WaiverRow](view.Watched(ws), model.AllAnswers) {
 		add(&w.HostResource, w.Until)
 	}
+
 	for _, q := range state.List[model.QuestionRow](view.Watched(ws), model.AllAnswers) {
 		add(&q.HostResource, q.Due)
 	}
+
 	for _, keys := range due {
 		err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("")
@@ -75,9 +80,11 @@ func Step(ctx context.Context, store Store, ws *state.WatchSet) (time.Duration, 
 					return err
 				}
 			}
+
 			return nil
 		}))
 	}
+
 	return idle, err
 }
 
@@ -86,18 +93,22 @@ func doDue(tx *state.Tx, key string, now time.Time) error {
 	if w, ok := state.Get[model.WaiverRow](tx, key); ok && !w.Until.After(now) {
 		return endWaiver(tx, w, "has expired")
 	}
+
 	q, ok := state.Edit[model.QuestionRow](tx, key)
 	if !ok || q.Due.After(now) {
 		return nil
 	}
+
 	if q.Answer != "" {
 		state.Delete[model.QuestionRow](tx, key)
 		return nil
 	}
+
 	c := agents.DriftOf(tx, &q.HostResource)
 	if c == nil { // the agent did not report it again after a restore or a new enrollment
 		return agents.CloseQuestion(tx, *q, model.AnswerNone)
 	}
+
 	q.Reminders++
 	return send(tx, q, c)
 }

@@ -32,6 +32,7 @@ func Find(r state.Reader, h *model.HostRow, name string) (*model.ComplianceRow, 
 	if c == nil && err == nil {
 		err = model.Errorf(model.NotFound, "host %q has no drift of %.200q: see muster drift list", h.Name, name)
 	}
+
 	return c, err
 }
 
@@ -40,6 +41,7 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 	if name == "" {
 		return nil, model.Errorf(model.Invalid, "resource is missing: name it as applications/APPLICATION/COLLECTION/NAME")
 	}
+
 	first := ""
 	for _, row := range rows {
 		res := resourceOf(row)
@@ -48,12 +50,15 @@ func find[T any](r state.Reader, rows []*T, name string, resourceOf func(*T) mod
 		if !inPath && !slices.Contains([]string{id, res.Type + "/" + res.Name, res.Name, res.ID}, name) {
 			continue
 		}
+
 		if found != nil {
 			return nil, model.Errorf(model.Invalid, "%.200q names several resources: write %s or %s", name, first, id)
 		}
+
 		found = row
 		first = id
 	}
+
 	return found, nil
 }
 
@@ -64,33 +69,40 @@ func Waive(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.WaiverRow
 	if err := cmp.Or(err, checkLength("reason", a.Reason, maxText)); err != nil {
 		return nil, err
 	}
+
 	reason := strings.TrimSpace(model.PlainText(a.Reason))
 	if reason == "" {
 		return nil, model.Errorf(model.Invalid, "reason is missing: say why this drift is acceptable")
 	}
+
 	found, err := Find(tx, h, a.Resource)
 	if err != nil {
 		return nil, err
 	}
+
 	w := &model.WaiverRow{
 		HostResource: agents.ResourceOf(tx, found),
 		Covers:       agents.Deviations(found),
 		Waiver:       model.Waiver{Until: until.UTC(), Reason: reason, Any: a.Any, By: tx.Actor(), Since: tx.Now().UTC()},
 	}
+
 	if !agents.HasWaiver(tx, found) {
 		if len(state.Keys[model.WaiverRow](tx, model.ObjectsOf(h.ID))) >= maxPerHost {
 			return nil, model.Errorf(model.Conflict,
 				"host %q has %d waivers, which is the limit: revoke some, or change its description", h.Name, maxPerHost)
 		}
+
 		if err := agents.RecordAnswer(tx, found, model.AnswerWaive); err != nil {
 			return nil, err
 		}
 	}
+
 	waived := *found
 	waived.Sync = model.SyncWaived
 	if err := cmp.Or(state.Put(tx, w), state.Put(tx, &waived)); err != nil {
 		return nil, err
 	}
+
 	return w, notify.Host(tx, model.NotificationLogOf, "", h.ID,
 		agents.OriginOf(tx, &w.HostResource).ID()+" is "+w.String())
 }
@@ -102,23 +114,28 @@ func endOfWaiver(now time.Time, a model.HostAction) (time.Time, error) {
 			"a waiver needs one end: give either until, a date like %s, or for, a duration like 7d",
 			now.Add(7*day).Format(time.DateOnly))
 	}
+
 	if a.For != "" {
 		length := model.ParseDuration(a.For)
 		if length < time.Second || length > maxWaiver {
 			return now, model.Errorf(model.Invalid, "for is %.40q: give a duration from 1s to 3650d, like 12h or 7d", a.For)
 		}
+
 		return now.Add(length), nil
 	}
+
 	until, err := model.ParseTime("until", a.Until)
 	if date, notDate := time.Parse(time.DateOnly, a.Until); notDate == nil {
 		until = date.Add(day - time.Second)
 		err = nil
 	}
+
 	example := now.Add(7 * day).UTC()
 	if err != nil || !until.After(now) || until.Sub(now) > maxWaiver {
 		return now, model.Errorf(model.Invalid, "until is %.40q: give a date or a time in the next ten years, like %s or %s",
 			a.Until, example.Format(time.DateOnly), example.Format(time.RFC3339))
 	}
+
 	return until, nil
 }
 
@@ -126,6 +143,7 @@ func checkLength(field, text string, limit int) error {
 	if len(text) > limit {
 		return model.Errorf(model.Invalid, "%s has %d bytes: give at most %d", field, len(text), limit)
 	}
+
 	return nil
 }
 
@@ -136,9 +154,11 @@ func Revoke(tx *state.Tx, h *model.HostRow, name string) (*model.WaiverRow, erro
 	if err != nil {
 		return nil, err
 	}
+
 	if w == nil {
 		return nil, model.Errorf(model.NotFound, "host %q has no waiver for %.200q: see muster drift waivers", h.Name, name)
 	}
+
 	return w, endWaiver(tx, w, "was revoked by "+tx.Actor())
 }
 
@@ -148,6 +168,7 @@ func endWaiver(tx *state.Tx, w *model.WaiverRow, why string) error {
 	if err != nil || c == nil {
 		return err
 	}
+
 	text := agents.OriginOf(tx, &w.HostResource).ID() + " has drifted, and its waiver " + why + ": " + c.Message
 	return notify.Host(tx, nil, model.NoticeDrift, w.HostID, text)
 }
@@ -159,13 +180,16 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 	if remind < minRemind || remind > maxRemind {
 		return nil, model.Errorf(model.Invalid, "remind is %.40q: give the time between reminders, from 1m to 30d", a.Remind)
 	}
+
 	if err := cmp.Or(checkLength("message", a.Message, maxText), checkLength("to", a.To, maxAddressee)); err != nil {
 		return nil, err
 	}
+
 	c, err := Find(tx, h, a.Resource)
 	if err != nil {
 		return nil, err
 	}
+
 	q := &model.QuestionRow{
 		HostResource: agents.ResourceOf(tx, c),
 		Remind:       int(remind.Seconds()),
@@ -176,14 +200,17 @@ func Ask(tx *state.Tx, h *model.HostRow, a model.HostAction) (*model.QuestionRow
 			Since:   tx.Now().UTC(),
 		},
 	}
+
 	if err := makeRoom(tx, q); err != nil {
 		return nil, err
 	}
+
 	if agents.HasWaiver(tx, c) {
 		if err := agents.RecordAnswer(tx, c, "ask"); err != nil {
 			return nil, err
 		}
 	}
+
 	return q, send(tx, q, c)
 }
 
@@ -193,10 +220,12 @@ func makeRoom(tx *state.Tx, q *model.QuestionRow) error {
 	if _, replaces := state.Get[model.QuestionRow](tx, q.Key()); replaces || len(all) < maxPerHost {
 		return nil
 	}
+
 	i := slices.IndexFunc(all, func(old *model.QuestionRow) bool { return old.Answer != "" })
 	if i < 0 {
 		return model.Errorf(model.Conflict, "the host has %d open questions, which is the limit: answer some", maxPerHost)
 	}
+
 	state.Delete[model.QuestionRow](tx, all[i].Key())
 	return nil
 }
@@ -207,11 +236,13 @@ func send(tx *state.Tx, q *model.QuestionRow, c *model.ComplianceRow) error {
 	if err := state.Put(tx, q); err != nil {
 		return err
 	}
+
 	text := agents.OriginOf(tx, &q.HostResource).ID() + " needs an answer (see muster drift questions): " +
 		q.String() + " (" + c.Message + ")"
 	if q.Reminders > 0 {
 		text = "reminder " + strconv.Itoa(q.Reminders) + ": " + text
 	}
+
 	return notify.Host(tx, model.NotificationLogOf, model.NoticeQuestion, q.HostID, text)
 }
 
@@ -241,9 +272,11 @@ func subjectOf(r state.Reader, res *model.HostResource, c *model.ComplianceRow) 
 			s.Environment = env.Name
 		}
 	}
+
 	if c != nil {
 		s.Drift = c.Message
 		s.Path = c.Path
 	}
+
 	return s
 }

@@ -28,6 +28,7 @@ func newSite(t *testing.T) *site {
 		const channel = `{"channel": "mail", "value": "{\"to\": \"ops@example.org\"}", "notifiableViews": [{"actionType": "compError", "active": true}]}`
 		return rulestest.Err(orchestrate.NotificationChannels().CreateJSON(tx, s.Org, s.Org, []byte(channel), true))
 	})
+
 	return s
 }
 
@@ -50,6 +51,7 @@ func (s *site) waivers() (docs []model.HostWaiver) {
 	for _, w := range state.List[model.WaiverRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
 		docs = append(docs, drift.DescribeWaiver(s.DB.Local(), w))
 	}
+
 	return docs
 }
 
@@ -57,6 +59,7 @@ func (s *site) questions() (docs []model.HostQuestion) {
 	for _, q := range state.List[model.QuestionRow](s.DB.Local(), model.ObjectsOf(s.Org)) {
 		docs = append(docs, drift.DescribeQuestion(s.DB.Local(), q))
 	}
+
 	return docs
 }
 
@@ -73,9 +76,11 @@ func (s *site) expectHost(want model.HostState, suspended, notices int) {
 	if got := document.HostState(s.DB.Local(), s.IDs["h00"]); got != want {
 		s.T.Errorf("the host is %s, want %s", got, want)
 	}
+
 	if got := agents.Suspensions(s.DB.Local(), s.IDs["h00"]); len(got) != suspended {
 		s.T.Errorf("suspended: %v, want %d", got, suspended)
 	}
+
 	if got := state.List[model.Delivery](s.DB.Local(), model.AllDeliveries); len(got) != notices {
 		s.T.Errorf("notices: %s, want %d", model.ToJSON(got), notices)
 	}
@@ -92,6 +97,7 @@ func TestInvalidWaiversAndQuestionsAreRefused(t *testing.T) {
 		Until:    "2001-01-01",
 		Reason:   "r",
 	}))
+
 	s.Refused(model.NotFound, `host "h00" has no`, s.waive(model.HostAction{Resource: "nginx", For: "1h", Reason: "r"}))
 	s.Refused(model.Invalid, "from 1m", s.ask(model.HostAction{Resource: "site.conf", Remind: "1s"}))
 	s.Refused(model.Invalid, "resource is missing", s.ask(model.HostAction{}))
@@ -141,6 +147,7 @@ func TestQuestionIsRepeatedUntilItIsAnswered(t *testing.T) {
 	if err != nil || len(events) != 1 || !strings.Contains(events[0].Note, "admin asks ops: keep?") {
 		t.Errorf("events of reminders: %v, %v", events, err)
 	}
+
 	s.ExpectJSON(s.questions(), `"reminders":1`)
 	s.ExpectJSON(document.Sync(s.DB.Local(), s.host(), plan.SeeAll),
 		"; admin asks ops: keep?; likely cause: a login of root")

@@ -22,13 +22,16 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 	if err != nil {
 		return nil, err
 	}
+
 	if operator != selector.Equal && f.choices != nil {
 		return nil, fmt.Errorf("%s has no order: write %s:VALUE", key, key)
 	}
+
 	var choices []string
 	if f.choices != nil {
 		choices = f.choices()
 	}
+
 	var others []selector.Value
 	exact := map[string]bool{}
 	folded := map[string]bool{}
@@ -38,6 +41,7 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 				return nil, err
 			}
 		}
+
 		switch {
 		case v.Pattern || operator != selector.Equal || f.compare != nil ||
 			(f.key == keyAddress && strings.Contains(v.Text, "/")):
@@ -51,9 +55,11 @@ func (q *query) compareKey(key string, operator selector.Operator, values ...sel
 			if err != nil {
 				return nil, err
 			}
+
 			exact[choice] = true
 		}
 	}
+
 	tests, err := compileEach(q, others, func(v selector.Value) (test, error) { return q.test(f, operator, v) })
 	return q.anyValue(f, func(h *Host, value string) bool {
 		return exact[value] || (len(folded) > 0 && folded[strings.ToLower(value)]) ||
@@ -66,15 +72,19 @@ func (q *query) choose(key, text string, choices []string) (string, error) {
 	if !q.spend(len(choices) * workPerValue) {
 		return "", errors.New("there are too many values: use a pattern")
 	}
+
 	if slices.Contains(choices, text) {
 		return text, nil
 	}
+
 	if i := slices.IndexFunc(choices, func(c string) bool { return strings.EqualFold(c, text) }); i >= 0 {
 		return choices[i], nil
 	}
+
 	if !q.typed() && !q.access.Complete { // the choices include hidden ones
 		choices = nil
 	}
+
 	return "", unknown(key, text, choices)
 }
 
@@ -85,10 +95,12 @@ func (q *query) anyValue(f *field, passes test) predicate {
 		if !q.spend(0) {
 			return false
 		}
+
 		values = f.values(h, values[:0])
 		if f.synonyms != nil {
 			values = f.synonyms(h, values)
 		}
+
 		return slices.ContainsFunc(values, func(value string) bool { return q.spend(len(value)) && passes(h, value) })
 	}
 }
@@ -108,11 +120,13 @@ func (q *query) test(f *field, operator selector.Operator, v selector.Value) (te
 		if err != nil {
 			return nil, fmt.Errorf("%.80q is not a network like 10.1.0.0/16", v.Text)
 		}
+
 		return func(_ *Host, value string) bool {
 			address, err := netip.ParseAddr(value)
 			return q.spend(0) && err == nil && network.Contains(address)
 		}, nil
 	}
+
 	return func(h *Host, value string) bool {
 		return q.spend(len(value)+len(v.Text)) && q.holds(f, h, value, operator, v.Text)
 	}, nil
@@ -123,16 +137,19 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 	if f.compare != nil {
 		return operator.Holds(f.compare(h, value, other))
 	}
+
 	versions := f.versions || hasVersionPrefix(value) || hasVersionPrefix(other)
 	if versions {
 		value = strings.TrimPrefix(value, "v")
 		other = strings.TrimPrefix(other, "v")
 	}
+
 	x, isNumber := number(value)
 	y, otherIsNumber := number(other)
 	if versions || !isNumber || !otherIsNumber {
 		return beginsWithDigit(value) == beginsWithDigit(other) && operator.Holds(version.Debian(value, other))
 	}
+
 	result := operator.Holds(cmp.Compare(x, y))
 	if !f.numbers && strings.Contains(value, ".") && strings.Contains(other, ".") && min(x, y) >= 0 &&
 		result != operator.Holds(version.Debian(value, other)) {
@@ -140,6 +157,7 @@ func (q *query) holds(f *field, h *Host, value string, operator selector.Operato
 			"%s is compared with %.40s as a number, although some values give another result as versions, like 3.10 and 3.9: "+
 				"write v%.40[2]s to compare versions, or {KEY + 0 < %.40[2]s} to compare numbers", cmp.Or(f.key, "a value"), other))
 	}
+
 	return result
 }
 
@@ -151,6 +169,7 @@ func number(text string) (float64, bool) {
 	if !beginsWithDigit(text) || strings.Count(text, ".") > 1 {
 		return 0, false
 	}
+
 	n, err := strconv.ParseFloat(text, 64)
 	return n, err == nil
 }

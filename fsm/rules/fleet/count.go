@@ -26,11 +26,13 @@ func (q *query) distinctOf(values valuesFunc, h *Host, buffer []string) []string
 	if q.work < 0 {
 		return nil
 	}
+
 	buffer = values(h, buffer[:0])
 	if len(buffer) < 2 {
 		q.spend(0)
 		return buffer
 	}
+
 	q.spend(len(buffer) * workPerValue)
 	slices.Sort(buffer)
 	return slices.Compact(buffer)
@@ -48,6 +50,7 @@ func (q *query) count(values valuesFunc, hosts []*Host) map[string]int {
 			}
 		}
 	}
+
 	return counts
 }
 
@@ -65,12 +68,15 @@ func (s *Selection) Facets() map[string][]model.Facet {
 				counts[value] += c.hosts
 			}
 		}
+
 		for value, count := range counts {
 			facets = append(facets, model.Facet{Value: value, Count: count, Query: model.Term(key, value)})
 		}
+
 		slices.SortFunc(facets, func(a, b model.Facet) int { return compareFacets(key, a, b) })
 		all[key] = facets[:min(len(facets), maxFacetValues)]
 	}
+
 	return all
 }
 
@@ -89,8 +95,10 @@ func classify(hosts []*Host) (counts []classCount) {
 			counts = append(counts, classCount{example: h})
 			index[h.class] = i
 		}
+
 		counts[i].hosts++
 	}
+
 	return counts
 }
 
@@ -99,6 +107,7 @@ func compareFacets(key string, a, b model.Facet) int {
 	if key == keyState {
 		return urgency(model.HostStatus(a.Value)) - urgency(model.HostStatus(b.Value))
 	}
+
 	return cmp.Or(b.Count-a.Count, strings.Compare(a.Value, b.Value))
 }
 
@@ -110,6 +119,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "group: %v", err)
 	}
+
 	groups := map[model.Facet]*model.HostCount{}
 	count := func(value, query string, h *Host) {
 		id := model.Facet{Value: value, Query: query}
@@ -119,10 +129,13 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 				Facet:  model.Facet{Value: shorten(value), Query: cmp.Or(query, model.Term(f.key, shorten(value)))},
 				States: model.StatusCounts{},
 			}
+
 			groups[id] = g
 		}
+
 		addToCount(g, &h.Summary)
 	}
+
 	var values []string
 	without := "-" + f.key + ":*"
 	for _, h := range s.Hosts {
@@ -130,6 +143,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 		if len(values) == 0 {
 			count("", without, h)
 		}
+
 		for _, value := range values {
 			count(value, "", h)
 			if len(groups) > maxGroups {
@@ -137,6 +151,7 @@ func (s *Selection) GroupBy(key string) ([]*model.HostCount, error) {
 			}
 		}
 	}
+
 	sorted := slices.SortedFunc(maps.Values(groups), func(a, b *model.HostCount) int {
 		return cmp.Or(compareFacets(f.key, a.Facet, b.Facet), strings.Compare(a.Query, b.Query))
 	})
@@ -151,6 +166,7 @@ func addToCount(g *model.HostCount, h *model.HostSummary) {
 		g.Hosts = insertSorted(g.Hosts, h.Name)
 		g.Hosts = g.Hosts[:min(len(g.Hosts), hostsInGroup)]
 	}
+
 	if h.Since != "" && (g.Since == "" || h.Since < g.Since) {
 		g.Since = h.Since
 	}
@@ -161,5 +177,6 @@ func insertSorted(set []string, text string) []string {
 	if i, found := slices.BinarySearch(set, text); !found {
 		return slices.Insert(set, i, text)
 	}
+
 	return set
 }

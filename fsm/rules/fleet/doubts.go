@@ -51,12 +51,14 @@ func (q *query) sparing(matches predicate) predicate {
 	if !q.excluding || q.rechecking || q.hosts == nil {
 		return matches
 	}
+
 	return func(h *Host) bool {
 		q.lacks = ""
 		spared := matches(h)
 		if !spared && q.lacks != "" {
 			q.unspared = q.lacks
 		}
+
 		return spared
 	}
 }
@@ -78,17 +80,20 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 	if err != nil || q.rechecking || q.hosts == nil {
 		return matches, err
 	}
+
 	family, name, dotted := strings.Cut(t.Key, ".")
 	family = canonicalKey(family)
 	q.excludesLabel = q.excludesLabel || (q.excluding && family == keyLabel)
 	if (!q.excluding && (!q.typed() || (!q.alternative && len(t.Values) == 1))) || (family == keyDocument && !dotted) {
 		return matches, nil
 	}
+
 	for _, value := range q.unmatched(t, family, matches) {
 		text := value
 		if t.Key != "" {
 			text = t.Key + string(t.Operator) + value
 		}
+
 		switch freeText := slices.Contains([]string{"", keyName, keyID, keyAddress}, family); {
 		case !q.excluding && freeText:
 			q.doubt(unusual, fmt.Sprintf("%.80s matches no host", text))
@@ -100,6 +105,7 @@ func (q *query) checkedTerm(t selector.Term) (predicate, error) {
 			q.doubt(unusual, fmt.Sprintf("-%.80s excludes no host", text))
 		}
 	}
+
 	return q.sparing(matches), nil
 }
 
@@ -113,6 +119,7 @@ func (q *query) mayBeTypingError(t selector.Term, family, name string) bool {
 	case keyLabel:
 		return t.Operator == selector.Equal && q.someHostHas(keyLabel, name)
 	}
+
 	return t.Operator == selector.Equal && q.typed()
 }
 
@@ -128,6 +135,7 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 		q.terms = terms
 		q.rechecking = false
 	}()
+
 	listed := family == keyState || canonicalKey(t.Key) == keyAgent || q.objectField(family) != nil
 	var known map[string]bool // names or ids
 	if t.Operator == selector.Equal && len(t.Values) > 1 && (family == keyName || family == keyID) {
@@ -141,6 +149,7 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 			}
 		}
 	}
+
 	for i, v := range t.Values {
 		found := true
 		switch {
@@ -155,9 +164,11 @@ func (q *query) unmatched(t selector.Term, family string, whole predicate) (text
 			matches, err := q.term(selector.Term{Key: t.Key, Operator: t.Operator, Values: []selector.Value{v}})
 			found = err != nil || slices.ContainsFunc(q.hosts, matches)
 		}
+
 		if !found {
 			texts = append(texts, v.Text)
 		}
 	}
+
 	return texts
 }

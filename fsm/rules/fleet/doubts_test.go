@@ -36,11 +36,13 @@ func TestValuesThatMayBeVersionsAreNotComparedAsNumbersSilently(t *testing.T) {
 	for i, value := range []string{`"3.8"`, `"3.10"`, `3.12`} {
 		f.Set(lookup.OwnerOf(f.host(i)), rulestest.PlainSetting("python", value))
 	}
+
 	f.expect(map[string]string{
 		"setting.python<v3.9":         "0",
 		`{setting.python >= "v3.10"}`: "12",
 		"{setting.python + 0 < 3.5}":  "12",
 	})
+
 	f.expectQuestions(map[string]string{
 		"setting.python<3.9":         "write v3.9 to compare versions",
 		"{3.9 <= setting.python}":    "write v3.9",
@@ -63,6 +65,7 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 		"-document:facter":           "",
 		`{not (name matches "^db")}`: "",
 	}
+
 	for _, selector := range []string{
 		`{label.tier != "bd"}`, `{"bd" != label.tier}`, `{label.tier not in ["db", "bd"]}`,
 		`{!(label.tier == "bd")}`, `{name not matches "^bd"}`,
@@ -72,6 +75,7 @@ func TestEveryExclusionThatSparesNoHostMustBeConfirmed(t *testing.T) {
 	} {
 		cases[selector] = "excludes no host"
 	}
+
 	f.expectQuestions(cases)
 	if f.selection("-label.hold:yes").Unsafe || !f.selection(`{label.tier != "bd"}`).Unsafe {
 		t.Error("a job may exclude a label that no host has, but not a value")
@@ -90,9 +94,11 @@ func TestExclusionThatLacksDataOfAHostMustBeConfirmed(t *testing.T) {
 		"-document.role.kind:db",
 		`{not (document.role.kind contains "db")}`,
 	}
+
 	for _, selector := range exclusions {
 		f.expectQuestions(map[string]string{selector: "have not reported", selector + " name:web*": ""})
 	}
+
 	f.expectQuestions(map[string]string{"label.kind:db": "", "-document:role": ""})
 	f.putDocument(2, "role", `{"kind": "cache"}`)
 	for _, selector := range exclusions {
@@ -116,6 +122,7 @@ func TestAlternativeThatMatchesNoHostIsNamed(t *testing.T) {
 		"id:" + strings.ToLower(id) + "," + id:          "",
 		"web* or db*":                                   "",
 	})
+
 	if s := f.selection("label.tier:web,bd"); len(s.Warnings) != 1 || s.Warnings[0] != "label.tier:bd matches no host" {
 		t.Errorf("the warnings are %q", s.Warnings)
 	}

@@ -40,6 +40,7 @@ func (q *query) resourceIDs() func(c *model.ComplianceRow) string {
 		o.Application = cmp.Or(lookup.ApplicationName(q.shared, o.Application), o.Application)
 		return o.ID()
 	})
+
 	return func(c *model.ComplianceRow) string {
 		return id(model.Origin{Application: cmp.Or(c.AppID, c.Application), Type: c.Type, Name: c.Name})
 	}
@@ -55,10 +56,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	if known := []string{byResource, byHost, byEnvironment, byNothing}; !slices.Contains(known, by) {
 		return list, model.Errorf(model.Invalid, "group: %v", unknown("grouping", by, known))
 	}
+
 	order := strings.TrimPrefix(req.Sort, "-")
 	if known := []string{"hosts", "errors", "since", "name"}; !slices.Contains(known, order) {
 		return list, model.Errorf(model.Invalid, "sort: %v", unknown("order", order, known))
 	}
+
 	id := s.query.resourceIDs()
 	groups := map[string][]finding{}
 	wanted := func(c *model.ComplianceRow) bool {
@@ -75,17 +78,21 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 			}
 		}
 	}
+
 	all := make([]placed[[]finding], 0, len(groups))
 	for group, findings := range groups {
 		all = append(all, placed[[]finding]{driftSortValue(order, group, findings), group, group, findings})
 	}
+
 	shown, next, exact := page(all, req)
 	if !exact && order != "name" {
 		list.Warnings = append(list.Warnings, movedWarning)
 	}
+
 	for _, findings := range shown {
 		list.Items = append(list.Items, s.describeDrift(by, findings))
 	}
+
 	list.Count = len(shown)
 	list.Total = len(groups)
 	list.Hosts = len(drifted.Hosts)
@@ -94,6 +101,7 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 	if list.Errors == 0 {
 		list.LastDrift = model.FormatTime(s.lastDrift())
 	}
+
 	return list, s.query.checkWork()
 }
 
@@ -104,9 +112,11 @@ func (s *Selection) narrowed(matches predicate) *Selection {
 		Hosts:      slices.DeleteFunc(slices.Clone(s.Hosts), not(matches)),
 		nearMisses: map[string][]*Host{},
 	}
+
 	for key, hosts := range s.nearMisses {
 		out.nearMisses[key] = slices.DeleteFunc(slices.Clone(hosts), not(matches))
 	}
+
 	return out
 }
 
@@ -133,6 +143,7 @@ func driftSortValue(order, group string, findings []finding) string {
 	case "since":
 		return model.FormatTime(since)
 	}
+
 	return sortableText(group)
 }
 
@@ -142,10 +153,12 @@ func extent(findings []finding) (hosts int, since time.Time) {
 		if i == 0 || f.host != findings[i-1].host {
 			hosts++
 		}
+
 		if i == 0 || f.Since.Before(since) {
 			since = f.Since
 		}
 	}
+
 	return hosts, since
 }
 
@@ -160,26 +173,31 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 		Since:       model.FormatTime(since),
 		Differences: differences(findings),
 	}
+
 	for _, f := range findings {
 		g.Environments = insertSorted(g.Environments, f.host.Summary.Environment)
 	}
+
 	if by == byResource || by == byNothing {
 		g.Path = first.Path
 		g.Name = first.Name
 		g.Type = first.Type
 		g.Application = cmp.Or(lookup.ApplicationName(s.query.shared, first.AppID), first.Application)
 	}
+
 	if by == byHost || by == byNothing {
 		g.Host = host.Name
 		g.Environment = host.Environment
 		g.Query = model.Term(keyID, host.UUID)
 	}
+
 	switch by {
 	case byResource:
 		verb := "cannot be checked"
 		if slices.ContainsFunc(findings, func(f finding) bool { return f.Sync != model.SyncUnchecked }) {
 			verb = "differs"
 		}
+
 		g.Message = fmt.Sprintf("%s %s on %s", first.Title(), verb, plural(hosts, "host"))
 		g.Query = model.Term(keyDrift, first.resource)
 	case byHost:
@@ -192,6 +210,7 @@ func (s *Selection) describeDrift(by string, findings []finding) model.DriftGrou
 	default:
 		g.Message = first.Message
 	}
+
 	return g
 }
 
@@ -208,11 +227,13 @@ func differences(findings []finding) []*model.DriftDifference {
 			known[string(key)] = d
 			all = append(all, d)
 		}
+
 		d.Count++
 		if d.Count <= hostsInDifference {
 			d.Hosts = append(d.Hosts, model.HostName{Environment: f.host.Summary.Environment, Name: f.host.Summary.Name})
 		}
 	}
+
 	slices.SortStableFunc(all, func(a, b *model.DriftDifference) int {
 		return cmp.Or(b.Count-a.Count, strings.Compare(a.Resource, b.Resource))
 	})
@@ -225,11 +246,13 @@ func (s *Selection) lastDrift() (last time.Time) {
 	for _, row := range state.List[model.HostStateRow](s.query.shared, model.EverDriftedIn(s.query.orgID)) {
 		times[row.HostID] = row.LastDrift
 	}
+
 	for _, h := range s.Hosts {
 		if t := times[h.Summary.UUID]; t.After(last) {
 			last = t
 		}
 	}
+
 	return last
 }
 
@@ -237,5 +260,6 @@ func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
+
 	return strconv.Itoa(n) + " " + noun + "s"
 }

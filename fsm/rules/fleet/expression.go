@@ -38,6 +38,7 @@ func (q *query) expression(text string) (predicate, error) {
 		reason, _, _ := strings.Cut(err.Error(), "\n")
 		return nil, fmt.Errorf("in {%.80s}: %s", text, reason)
 	}
+
 	return expression{q, []rune(text)}.condition(tree.Node)
 }
 
@@ -73,6 +74,7 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 			return e.search(n)
 		}
 	}
+
 	return nil, fmt.Errorf(
 		"the part at %.40q is not a condition: use ==, !=, <, <=, >, >=, in, matches, contains, startsWith or endsWith",
 		e.from(node))
@@ -83,19 +85,23 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 		left, right = right, left
 		operator = selector.Operator(strings.NewReplacer("<", ">", ">", "<").Replace(string(operator)))
 	}
+
 	if key := keyOf(left); key != "" {
 		if _, isNil := right.(*ast.NilNode); isNil {
 			present, err := e.compareKey(key, operator, selector.Value{Text: "*", Pattern: true})
 			return not(present), err
 		}
+
 		if values := e.literals(right); values != nil {
 			return e.checkedTerm(selector.Term{Key: key, Operator: operator, Values: values})
 		}
 	}
+
 	sides, err := compileEach(e.query, []ast.Node{left, right}, e.operand)
 	if err != nil {
 		return nil, err
 	}
+
 	var others []string
 	return e.checked(left, e.anyValue(sides[0], func(h *Host, value string) bool {
 		others = sides[1].values(h, others[:0])
@@ -111,6 +117,7 @@ func (e expression) checked(node ast.Node, matches predicate) predicate {
 		e.excludesLabel = e.excludesLabel || strings.HasPrefix(keyOf(node), keyLabel)
 		e.checkSpares(matches, fmt.Sprintf("the negated condition at %.40q", e.from(node)))
 	}
+
 	return e.sparing(matches)
 }
 
@@ -120,6 +127,7 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	if !ok {
 		return nil, fmt.Errorf("%s needs a string in quotes on its right", n.Operator)
 	}
+
 	quoted := regexp.QuoteMeta(text.Value)
 	re, cost, err := e.compileRegexp(map[string]string{
 		"matches":    text.Value,
@@ -130,10 +138,12 @@ func (e expression) search(n *ast.BinaryNode) (predicate, error) {
 	if err != nil {
 		return nil, fmt.Errorf("in %.80q: %w", text.Value, err)
 	}
+
 	f, err := e.operand(n.Left)
 	if err != nil {
 		return nil, err
 	}
+
 	return e.checked(n.Left, e.anyValue(f, func(_ *Host, value string) bool {
 		return e.spend(len(value)*(cost+2)) && re.MatchString(value)
 	})), nil
@@ -144,10 +154,12 @@ func (q *query) compileRegexp(text string) (*regexp.Regexp, int, error) {
 	if q.regexps+maxRegexp > maxRegexps {
 		return nil, 0, errRegexps
 	}
+
 	re, cost, err := pattern.Compile(text, maxRegexp)
 	if err != nil {
 		cost = maxRegexp
 	}
+
 	q.regexps += cost
 	q.spend(cost * regexpWork)
 	return re, cost, err
@@ -158,14 +170,17 @@ func (e expression) operand(node ast.Node) (*field, error) {
 	if key := keyOf(node); key != "" {
 		return e.field(key)
 	}
+
 	if values := e.literals(node); values != nil {
 		return &field{values: func(_ *Host, list []string) []string {
 			for _, v := range values {
 				list = append(list, v.Text)
 			}
+
 			return list
 		}}, nil
 	}
+
 	switch n := node.(type) {
 	case *ast.BuiltinNode:
 		if n.Name == "len" && len(n.Arguments) == 1 {
@@ -182,11 +197,13 @@ func (e expression) operand(node ast.Node) (*field, error) {
 					if math.IsNaN(result) || math.IsInf(result, 0) {
 						return ""
 					}
+
 					return strconv.FormatFloat(result, 'f', -1, 64)
 				}),
 			}, err
 		}
 	}
+
 	return nil, fmt.Errorf(
 		"the part at %.40q is not supported: use keys, strings, numbers, lists, len(KEY) and + - * / %% **", e.from(node))
 }
@@ -209,6 +226,7 @@ func (e expression) numberOf(f *field, h *Host) float64 {
 			return n
 		}
 	}
+
 	return math.NaN()
 }
 
@@ -231,9 +249,11 @@ func (e expression) literals(node ast.Node) (values []selector.Value) {
 			if more == nil {
 				return nil
 			}
+
 			values = append(values, more...)
 		}
 	}
+
 	return values
 }
 
@@ -247,6 +267,7 @@ func keyOf(node ast.Node) string {
 		if owner == "" {
 			return ""
 		}
+
 		switch property := n.Property.(type) {
 		case *ast.StringNode:
 			return owner + "." + property.Value
@@ -254,5 +275,6 @@ func keyOf(node ast.Node) string {
 			return owner + "." + property.String()
 		}
 	}
+
 	return ""
 }

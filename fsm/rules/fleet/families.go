@@ -22,8 +22,10 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 			if value, ok := h.Summary.Labels[name]; ok {
 				return append(list, value)
 			}
+
 			return list
 		}
+
 		err = q.checkSpelling(family, name)
 	case keyFact:
 		canonical, known := inventory.FactName(name)
@@ -32,6 +34,7 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 			q.noteLack(value == "" && h.facts == nil, "their facts")
 			return value
 		})
+
 		f.versions = canonical == "osVersion" || canonical == "kernel"
 		if slices.Contains([]string{"cpus", "memoryBytes", "swapBytes", "uptime"}, canonical) {
 			f.numbers = true
@@ -39,9 +42,11 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 				if _, ok := number(text); !ok {
 					return "", fmt.Errorf("%s is a number: give digits without a unit, not %.80q", f.key, text)
 				}
+
 				return text, nil
 			}
 		}
+
 		if !known && q.typed() && !q.someHostHas(family, name) {
 			err = unknown(family, name, q.knownNames(family))
 		}
@@ -53,6 +58,7 @@ func (q *query) namedField(family, name string) (f *field, err error) {
 	case keySetting:
 		f.values, err = q.settingValues(name)
 	}
+
 	return f, err
 }
 
@@ -62,19 +68,23 @@ func (q *query) packageField(f *field, name string) {
 	if q.typed() && !slices.ContainsFunc(q.hosts, installed) {
 		q.warn(fmt.Sprintf("no host has the package %.80q", name))
 	}
+
 	f.versions = true
 	f.values = func(h *Host, list []string) []string {
 		q.noteLack(h.packages == nil, "their packages")
 		if h.instance != nil && h.packages == nil {
 			q.warn("some hosts have not reported their packages yet: -document:packages selects them")
 		}
+
 		return append(list, versions(h)...)
 	}
+
 	f.compare = func(h *Host, have, given string) int { return version.Installed(h.osFamily, have, given) }
 	f.normalize = func(text string) (string, error) {
 		if !beginsWithDigit(text) {
 			return "", fmt.Errorf("%.80q is not a version like 3.0.2; package:%s selects hosts with any version", text, name)
 		}
+
 		return text, nil
 	}
 }
@@ -91,6 +101,7 @@ func (q *query) documentValues(h *Host, name string) []string {
 			return inventory.Values(q.own, d.HostID, d.Command, path)
 		}
 	}
+
 	q.noteLack(true, "the document")
 	return nil
 }
@@ -100,6 +111,7 @@ func cutName(path, name string) (rest string, ok bool) {
 	if rest, ok = strings.CutPrefix(path, name); !ok || rest == "" {
 		return "", ok
 	}
+
 	return strings.CutPrefix(rest, ".")
 }
 
@@ -108,6 +120,7 @@ func (q *query) namesIn(family string) valuesFunc {
 	if family == keySetting {
 		return q.settingKeys()
 	}
+
 	return func(h *Host, list []string) []string {
 		switch family {
 		case keyLabel:
@@ -131,6 +144,7 @@ func (q *query) namesIn(family string) valuesFunc {
 				}
 			}
 		}
+
 		return list
 	}
 }
@@ -143,6 +157,7 @@ func (q *query) knownNames(family string) []string {
 	case keySetting:
 		return append(q.declaredKeys(), q.distinct(q.namesIn(family))...)
 	}
+
 	return q.distinct(q.namesIn(family))
 }
 
@@ -160,14 +175,17 @@ func (q *query) checkSpelling(family, name string) error {
 	if !q.typed() || q.someHostHas(family, name) {
 		return nil
 	}
+
 	if family == keyDocument {
 		name, _, _ = strings.Cut(name, ".")
 	}
+
 	for _, known := range q.knownNames(family) {
 		if q.spend(len(name)*len(known)) && (strings.EqualFold(name, known) || typo.Likely(name, known)) {
 			return fmt.Errorf("no host has the %s %.80q: did you mean %q?", family, name, known)
 		}
 	}
+
 	q.warn(fmt.Sprintf("no host has the %s %.80q", family, name))
 	return nil
 }

@@ -74,6 +74,7 @@ func canonicalKey(key string) string {
 	case "pkg":
 		return keyPackage
 	}
+
 	return key
 }
 
@@ -99,6 +100,7 @@ func single(value func(h *Host) string) valuesFunc {
 		if v := value(h); v != "" {
 			return append(list, v)
 		}
+
 		return list
 	}
 }
@@ -109,6 +111,7 @@ func (q *query) field(key string) (*field, error) {
 	if f := cmp.Or(q.hostField(canonicalKey(key)), q.objectField(canonicalKey(key))); f != nil {
 		return f, nil
 	}
+
 	family, name, dotted := strings.Cut(key, ".")
 	family = canonicalKey(family)
 	switch {
@@ -121,6 +124,7 @@ func (q *query) field(key string) (*field, error) {
 	case name == "" || strings.ContainsAny(name, "*?"):
 		return nil, fmt.Errorf("%.80q needs a name without wildcards after the dot; %s:PATTERN matches names", key, family)
 	}
+
 	return q.namedField(family, name)
 }
 
@@ -131,13 +135,16 @@ func (q *query) unknownKey(key string) error {
 			return fmt.Errorf("there is no key %.80q: did you mean %q?", key, family+"."+key)
 		}
 	}
+
 	if family, name, dotted := strings.Cut(key, "."); dotted && nearest(family, families()) != "" {
 		return fmt.Errorf("there is no key %.80q: did you mean %.80q?", key, nearest(family, families())+"."+name)
 	}
+
 	known := slices.Concat(plainKeys(), families())
 	if short := []string{"env", "app"}; nearest(key, short) != "" {
 		known = append(known, short...)
 	}
+
 	return unknown("key", key, known)
 }
 
@@ -164,6 +171,7 @@ func (q *query) hostField(key string) *field {
 			q.noteLack(h.Summary.OS == "", "their facts")
 			return h.Summary.OS
 		})
+
 		f.synonyms = single(func(h *Host) string {
 			name, _, _ := strings.Cut(h.Summary.OS, " ")
 			return name
@@ -192,20 +200,25 @@ func (q *query) hostField(key string) *field {
 			for _, c := range h.drift {
 				list = append(list, id(c))
 			}
+
 			return list
 		}
+
 		f.synonyms = func(h *Host, list []string) []string {
 			for _, c := range h.drift {
 				list = append(list, c.Name)
 			}
+
 			if len(h.drift) > 0 {
 				list = append(list, strconv.Itoa(len(h.drift)))
 			}
+
 			return list
 		}
 	default:
 		return nil
 	}
+
 	return f
 }
 
@@ -219,11 +232,13 @@ func (q *query) objectField(key string) *field {
 			if !q.access.Complete {
 				names = q.distinct(f.values)
 			}
+
 			for _, env := range lookup.All[model.EnvironmentRow](q.shared, q.orgID) {
 				if q.access.Read(env.ID, "") || !q.typed() { // the author of a role may see more
 					names = append(names, env.Name)
 				}
 			}
+
 			return names
 		}
 	case keyApplication:
@@ -241,12 +256,15 @@ func (q *query) objectField(key string) *field {
 			if visible {
 				return append(list, h.names.hostgroups...)
 			}
+
 			return list
 		}
+
 		f.choices = func() []string { return objectNames[model.HostgroupRow](q, nil) }
 	default:
 		return nil
 	}
+
 	return f
 }
 
@@ -265,6 +283,7 @@ func objectNames[T any, P interface {
 	case shown != nil:
 		names = q.distinct(shown)
 	}
+
 	return names
 }
 
@@ -278,6 +297,7 @@ func stateWords() []string {
 	for _, status := range model.HostStatuses() {
 		words = append(words, string(status))
 	}
+
 	return words
 }
 
@@ -291,9 +311,11 @@ func (q *query) agentWord(word string) (string, error) {
 	case agentNone:
 		return agentNone, nil
 	}
+
 	if !q.typed() || beginsWithDigit(strings.TrimPrefix(word, "v")) ||
 		slices.Contains(q.distinct(q.hostField(keyAgentVersion).values), word) {
 		return word, nil
 	}
+
 	return "", unknown("agent state or version", word, []string{agentOnline, agentOffline, agentNone})
 }

@@ -58,6 +58,7 @@ func report(t *testing.T, db *statetest.DB, r *fleet.Reporter) (events []state.E
 	for more := true; more; must(t, err) {
 		more, err = r.Step(t.Context(), db.Local())
 	}
+
 	events, _, err = state.Events(db.Local(), before, math.MaxInt, nil)
 	must(t, err)
 	return events
@@ -70,19 +71,23 @@ func TestReporterReportsEachChangeOnceAcrossLeaders(t *testing.T) {
 	if events := report(t, db, r); len(events) != 300 {
 		t.Fatalf("300 new hosts cause %d events", len(events))
 	}
+
 	repair(t, db)
 	events := report(t, db, r)
 	if len(events) != 1 || events[0].Kind != "host.state" ||
 		events[0].Path != "/organizations/acme/environments/prod/hosts/web-00001.ams" {
 		t.Fatalf("a repair causes %+v", events)
 	}
+
 	if note := model.ParseEventNote(events[0].Note); note.Previous != model.StatusDrifted ||
 		note.Summary.Status != model.StatusInSync {
 		t.Errorf("the event says %s", events[0].Note)
 	}
+
 	if events := report(t, db, fleet.NewReporter(db, &fleet.Index{})); len(events) != 0 {
 		t.Errorf("the next leader repeats %d events", len(events))
 	}
+
 	if drift, err := selected(t, &fleet.Index{}, db, fleetseed.Name(1)).Drift("", "",
 		fleet.PageRequest{Limit: 1}); err != nil || drift.LastDrift == "" {
 		t.Errorf("the time of the last drift is missing: %+v, %v", drift, err)
@@ -101,10 +106,12 @@ func (s stalledStore) Update(ctx context.Context, fn func(*state.Tx) error) erro
 	if err := tx.Try(fn); err != nil {
 		return err
 	}
+
 	if rows := state.Created[model.HostStateRow](tx); len(rows) > 0 && rows[0].OrgID == s.orgID {
 		close(s.stalled)
 		<-ctx.Done()
 	}
+
 	return s.DB.Update(ctx, fn)
 }
 
@@ -116,6 +123,7 @@ func TestReporterDoesNotWaitForASlowOrganization(t *testing.T) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	wg.Go(func() { _ = fleet.NewReporter(store, &fleet.Index{}).Run(ctx) })
 	<-store.stalled
 	var host *model.HostRow
@@ -126,6 +134,7 @@ func TestReporterDoesNotWaitForASlowOrganization(t *testing.T) {
 		host, err = orchestrate.CreateHost(tx, "OTHER", env.ID, model.Host{Name: "web"})
 		return err
 	}))
+
 	poll.Until(t, "the report of the other organization", func() bool {
 		_, ok := state.Get[model.HostStateRow](db.Local(), host.ID)
 		return ok
@@ -145,6 +154,7 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 			t.Errorf("%.40s: %v", text, err)
 		}
 	}
+
 	for n, want := range []model.Code{"", model.Invalid} {
 		err := db.Update(t.Context(), func(tx *state.Tx) error {
 			rule := model.Role{
@@ -152,6 +162,7 @@ func TestExpensiveRegularExpressionsAreRefusedAloneAndTogether(t *testing.T) {
 				Query:  strings.Repeat(`{name matches "a{999}"} `, 15),
 				Labels: model.Labels{"a": "b"},
 			}
+
 			_, err := orchestrate.CreateRole(tx, orgID, rule)
 			must(t, err)
 			return new(fleet.Index).Get(tx, orgID).CheckRoles(tx, fleet.FullAccess())
@@ -174,19 +185,23 @@ func TestHistoryHasEveryQuarterOfAWeek(t *testing.T) {
 		report(t, db, r)
 		return index.Get(db.Local(), orgID).History(time.Time{}, fleet.FullAccess())
 	}
+
 	after(0)
 	repair(t, db)
 	if points := after(30 * time.Minute); len(points) != 4 || points[1].States[model.StatusDrifted] != 1 ||
 		points[2].States[model.StatusInSync] != 3 {
 		t.Errorf("after half an hour: %v", points)
 	}
+
 	if points := after(8 * 24 * time.Hour); len(points) != 7*24*4+1 {
 		t.Errorf("after eight days: %d points", len(points))
 	}
+
 	must(t, db.Update(t.Context(), func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnvironment(tx, orgID, model.Environment{Name: "Empty"})
 		return err
 	}))
+
 	after(15 * time.Minute)
 	if rows := state.Keys[model.HostCountsRow](db.Local(), model.ObjectsOf(orgID)); len(rows) != 1 {
 		t.Errorf("%d samples are left after the next write", len(rows))
@@ -203,6 +218,7 @@ func TestIndexReadsOnlyChangedHostsAgain(t *testing.T) {
 		_, err := orchestrate.UpdateEnvironment(tx, orgID, before[0].Row.EnvID(), []byte(`{"description": "new"}`))
 		return err
 	}))
+
 	for i, h := range selected(t, index, db, "").Hosts {
 		if renewed := h != before[i]; renewed != (h.Summary.Name == fleetseed.Name(1)) {
 			t.Errorf("%s was read again: %v", h.Summary.Name, renewed)
@@ -218,6 +234,7 @@ func FuzzSelect(f *testing.F) {
 	} {
 		f.Add(text)
 	}
+
 	f.Fuzz(func(t *testing.T, text string) {
 		hosts.Suggest(text, fleet.FullAccess())
 		s, err := hosts.Select(text, fleet.FullAccess())
@@ -225,8 +242,10 @@ func FuzzSelect(f *testing.F) {
 			if model.CodeOf(err) != model.Invalid {
 				t.Fatal(err)
 			}
+
 			return
 		}
+
 		if others, err := hosts.Select("-("+text+")", fleet.FullAccess()); err == nil &&
 			len(s.Hosts)+len(others.Hosts) != s.All {
 			t.Errorf("%d hosts match and %d do not, of %d", len(s.Hosts), len(others.Hosts), s.All)
@@ -243,6 +262,7 @@ func BenchmarkPage(b *testing.B) {
 		_, _, err := s.Page(fleet.PageRequest{Limit: 100})
 		must(b, err)
 	}
+
 	envID := selected(b, index, db, "").Hosts[0].Row.EnvID()
 	b.Run("after a write", func(b *testing.B) {
 		for b.Loop() {
@@ -250,9 +270,11 @@ func BenchmarkPage(b *testing.B) {
 				_, err := orchestrate.UpdateEnvironment(tx, orgID, envID, []byte(`{"description": "new"}`))
 				return err
 			}))
+
 			page("")
 		}
 	})
+
 	for _, text := range []string{
 		"*", "web fra", "setting.port:80 fact.os:debian", "package.openssl<3.0.10", "{fact.cpus * 20 > setting.port}",
 	} {

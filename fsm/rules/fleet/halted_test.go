@@ -18,6 +18,7 @@ func TestHostsOfAStoppedRolloutAreNotUpdating(t *testing.T) {
 			t.Errorf("h01 is %s (%s), want %s", got.Status, got.Reason, want)
 		}
 	}
+
 	id := s.Begin(model.Waves{Canary: "h00"}, s.SetTemplate("broken"))
 	expect(model.StatusUpdating)
 	s.Settle()

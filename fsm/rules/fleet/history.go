@@ -25,10 +25,12 @@ func (f *Fleet) counts() *model.HostCountsRow {
 		if row.Environments[env] == nil && len(row.Environments) < environmentsSampled {
 			row.Environments[env] = model.StatusCounts{}
 		}
+
 		if counts := row.Environments[env]; counts != nil {
 			counts[h.Summary.Status]++
 		}
 	}
+
 	return row
 }
 
@@ -41,12 +43,15 @@ func putSample(tx *state.Tx, sample *model.HostCountsRow) (bool, error) {
 		if i > 0 && sample.Time.Sub(row.Time) >= historyKept {
 			state.Delete[model.HostCountsRow](tx, last.Key())
 		}
+
 		last = row
 	}
+
 	same := maps.Equal(last.Total, sample.Total) && maps.EqualFunc(last.Environments, sample.Environments, maps.Equal)
 	if same || !sample.Time.After(last.Time) {
 		return same, nil
 	}
+
 	return true, state.Put(tx, sample)
 }
 
@@ -59,12 +64,14 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 			partial[h.profile.environment] = true
 		}
 	}
+
 	visible := memoize(func(row *model.HostCountsRow) model.StatusCounts {
 		sum := model.StatusCounts{}
 		if access.Complete {
 			maps.Copy(sum, row.Total)
 			return sum
 		}
+
 		for id, counts := range row.Environments {
 			if _, exists := state.Get[model.EnvironmentRow](f.view, id); exists && access.Read(id, "") && !partial[id] {
 				for status, n := range counts {
@@ -72,8 +79,10 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 				}
 			}
 		}
+
 		return sum
 	})
+
 	var points []model.HostCounts
 	now := f.view.Now()
 	rows := state.List[model.HostCountsRow](f.view, model.ObjectsOf(f.orgID))
@@ -82,9 +91,11 @@ func (f *Fleet) History(since time.Time, access Access) []model.HostCounts {
 		for len(rows) > 1 && !rows[1].Time.After(t) {
 			rows = rows[1:]
 		}
+
 		if !t.Before(since) && !t.Before(rows[0].Time) {
 			points = append(points, model.HostCounts{Time: model.FormatTime(t), States: visible(rows[0])})
 		}
 	}
+
 	return append(points, model.HostCounts{Time: model.FormatTime(now), States: visible(f.counts())})
 }

@@ -56,16 +56,20 @@ func (x *Index) Get(r state.Reader, orgID string) *Fleet {
 	c := x.cacheOf(orgID)
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	f.snapshot = c.newest
 	if f.at != view.Position() {
 		if len(c.names) > 2*len(f.hosts) { // most are no longer used
 			clear(c.names)
 		}
+
 		f.refresh(c.names)
 	}
+
 	if !f.at.Before(c.newest.at) {
 		c.newest = f.snapshot
 	}
+
 	return f
 }
 
@@ -86,6 +90,7 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 			return
 		case <-time.After(warmEvery):
 		}
+
 		// A node that has not got its keys yet cannot read rows. Requests report that.
 		view := local()
 		if state.DryRun(view, "").Try(func(*state.Tx) error {
@@ -94,11 +99,13 @@ func (x *Index) KeepWarm(ctx context.Context, local func() *state.View) {
 		}) != nil {
 			events = state.EventCursor{}
 		}
+
 		for orgID := range large {
 			_ = state.DryRun(view, "").Try(func(tx *state.Tx) error {
 				if ctx.Err() == nil {
 					x.Get(tx, orgID)
 				}
+
 				return nil
 			})
 		}
@@ -113,6 +120,7 @@ func (x *Index) findLarge(view *state.View, events *state.EventCursor, large map
 		changed = slices.AppendSeq(changed, maps.Keys(x.orgs))
 		x.mu.Unlock()
 	}
+
 	for _, orgID := range changed {
 		delete(large, orgID)
 		if !lookup.OrgKept(view, orgID) {
@@ -129,12 +137,15 @@ func (x *Index) findLarge(view *state.View, events *state.EventCursor, large map
 func (x *Index) cacheOf(orgID string) *cache {
 	x.mu.Lock()
 	defer x.mu.Unlock()
+
 	if x.orgs == nil {
 		x.orgs = map[string]*cache{}
 	}
+
 	if x.orgs[orgID] == nil {
 		x.orgs[orgID] = &cache{names: map[profile]*names{}}
 	}
+
 	return x.orgs[orgID]
 }
 
@@ -145,6 +156,7 @@ func haltsIn(view *state.View) func(key string) model.RolloutState {
 		if rollout, ok := state.Get[model.RolloutRow](view, key); ok {
 			return rollout.HaltIn(view.Epoch())
 		}
+
 		return ""
 	})
 }
@@ -173,10 +185,12 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		f.ids = state.Keys[model.HostRow](ownView, model.HostsOfOrganization(f.orgID))
 		f.members = own.Take()
 	}
+
 	sharedChanged := changed.Affects(f.shared)
 	if sharedChanged {
 		f.shared = nil
 	}
+
 	s := newSummarizer(view, view.Watched(shared), f.orgID, known)
 	halt := haltsIn(view)
 	f.hosts = make([]*Host, 0, len(f.ids))
@@ -184,6 +198,7 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		for len(old) > 0 && old[0].Summary.UUID != id && old[0].Summary.UUID < id {
 			old = old[1:]
 		}
+
 		var h *Host
 		switch {
 		case len(old) == 0 || old[0].Summary.UUID != id || old[0].outdated(changed, halt):
@@ -196,10 +211,12 @@ func (f *Fleet) refresh(known map[profile]*names) {
 		default:
 			h = old[0]
 		}
+
 		if h != nil {
 			f.hosts = append(f.hosts, h)
 		}
 	}
+
 	f.shared = append(shared.Take(), f.shared...)
 	slices.Sort(f.shared)
 	f.at = f.view.Position()
@@ -215,6 +232,7 @@ func (f *Fleet) Host(id string) *Host {
 	if !ok {
 		return nil
 	}
+
 	return f.hosts[i]
 }
 
@@ -227,6 +245,7 @@ func memoize[K comparable, V any](f func(K) V) func(K) V {
 			value = f(key)
 			known[key] = value
 		}
+
 		return value
 	}
 }

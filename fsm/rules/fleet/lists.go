@@ -36,14 +36,17 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var keys []string
 	l := &HostList{
 		tree:  tree,
 		query: &query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork, keys: &keys, bySelector: true},
 	}
+
 	if l.matches, err = l.query.compile(tree); err != nil {
 		return nil, err
 	}
+
 	given := givenLabels(r, orgID)
 	for _, key := range keys {
 		switch {
@@ -58,9 +61,11 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 				"only env:, label.KEY:, role: and app: are allowed", key)
 		}
 	}
+
 	if !l.apps {
 		return l, nil
 	}
+
 	for _, role := range NewRoleMatcher(r, orgID).Roles {
 		for _, id := range role.AppIDs {
 			if name := lookup.ApplicationName(r, id); role.Untrusted != "" && l.MayRead(name) {
@@ -70,6 +75,7 @@ func NewHostList(r state.Reader, orgID, text string) (*HostList, error) {
 			}
 		}
 	}
+
 	return l, nil
 }
 
@@ -87,6 +93,7 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 	case selector.Not:
 		return inner(node.Node)
 	}
+
 	var keys []string
 	q := &query{
 		own:        l.query.own,
@@ -97,10 +104,12 @@ func (l *HostList) mayName(node selector.Node, app string) bool {
 		keys:       &keys,
 		bySelector: true,
 	}
+
 	matches, err := q.compile(node)
 	if term, ok := node.(selector.Term); err != nil || !ok || canonicalKey(term.Key) != keyApplication {
 		return err != nil || slices.Contains(keys, keyApplication)
 	}
+
 	with := &Host{record: &record{}}
 	without := &Host{record: &record{}}
 	with.Summary.Applications = []string{app}
@@ -120,28 +129,34 @@ func (l *HostList) Hosts() ([]model.ListedHost, error) {
 				Row:  row,
 				base: model.HostSummary{UUID: row.ID, Name: row.Name, Environment: env.Name, Labels: row.Labels},
 			}}
+
 			h.Summary = h.base
 			if l.apps {
 				for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(row.ID)) {
 					h.Summary.Applications = append(h.Summary.Applications, appName(ctx.AppID))
 				}
 			}
+
 			if !l.matches(h) {
 				continue
 			}
+
 			h.facts = inventory.FactsOf(r, row.ID)
 			h.readMachine(r)
 			if i := slices.IndexFunc(h.addresses, isIP); i >= 0 {
 				all = append(all, model.ListedHost{Name: row.Name, Environment: env.Name, Address: h.addresses[i]})
 			}
+
 			if len(all) > maxListHosts {
 				return nil, fmt.Errorf("it matches more than %d hosts: select fewer", maxListHosts)
 			}
 		}
 	}
+
 	if l.query.work < 0 || len(model.ToJSON(all)) > maxListBytes {
 		return nil, errors.New("it takes too much work or space: use fewer patterns, or select fewer hosts")
 	}
+
 	slices.SortFunc(all, func(a, b model.ListedHost) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Environment, b.Environment))
 	})
@@ -163,19 +178,23 @@ func ListedEnvironments(r state.Reader, orgID, text string) (all []*model.Enviro
 	if !ok {
 		nodes = selector.And{tree}
 	}
+
 	for _, node := range nodes {
 		term, ok := node.(selector.Term)
 		if !ok || canonicalKey(term.Key) != keyEnvironment || term.Operator != selector.Equal ||
 			slices.ContainsFunc(term.Values, func(v selector.Value) bool { return v.Pattern }) {
 			continue
 		}
+
 		matches, err := (&query{own: r, shared: r, orgID: orgID, access: FullAccess(), work: maxWork}).compile(term)
 		for _, env := range lookup.All[model.EnvironmentRow](r, orgID) {
 			if err == nil && matches(&Host{record: &record{}, Summary: model.HostSummary{Environment: env.Name}}) {
 				all = append(all, env)
 			}
 		}
+
 		break
 	}
+
 	return all
 }

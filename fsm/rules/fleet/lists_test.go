@@ -25,6 +25,7 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 		f.Must(err)
 		return string(lastDigits(hosts)), next
 	}
+
 	for sort, want := range map[string]string{
 		"":          "2137604589",
 		"-address":  "9876543210",
@@ -38,10 +39,12 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 			more, next = page(fleet.PageRequest{Sort: sort, Limit: 3, After: next})
 			got += more
 		}
+
 		if rest, _ := page(fleet.PageRequest{Sort: sort, Limit: 10, Offset: 8}); got != want || rest != want[8:] {
 			t.Errorf("sorted by %q: %s and from 8 on %s, want %s", sort, got, rest, want)
 		}
 	}
+
 	s := f.selection("app:web env:prod")
 	facets := s.Facets()
 	const counts = "4 10 [{prod 4 environment:prod} {staging 2 environment:staging}] [{drifted 1 state:drifted} " +
@@ -49,6 +52,7 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 	if got := fmt.Sprint(len(s.Hosts), s.All, facets["environment"], facets["state"]); got != counts {
 		t.Errorf("the counts are %s", got)
 	}
+
 	groups, err := f.selection("").GroupBy("reason")
 	f.Must(err)
 	var reasons []string
@@ -58,6 +62,7 @@ func TestFleetListsAreSortedPagedAndCounted(t *testing.T) {
 			t.Errorf("%s does not select the %d hosts of its group", g.Query, g.Count)
 		}
 	}
+
 	if want := []string{
 		"", "/etc/site.conf drifted", "Apply service nginx failed", "agent offline",
 	}; !slices.Equal(reasons, want) {
@@ -111,6 +116,7 @@ func (f *seededFleet) checkCache(after string, view *state.View) {
 	}) {
 		f.T.Fatalf("the cache is stale after %s", after)
 	}
+
 	for _, h := range got.Hosts {
 		if doc := document.Host(view, h.Row, lookup.Show{}); doc.State != h.Summary.State || doc.Sync != h.Summary.Sync {
 			f.T.Fatalf("after %s the summary is %+v, but the host is %+v", after, h.Summary, doc)
@@ -133,8 +139,10 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 			f.Must(err)
 			f.checkCache("planning", f.DB.Local())
 		}
+
 		return rolloutID
 	}
+
 	f.checkCache("the start", first)
 	prod := f.environment("prod")
 	staging := f.environment("staging")
@@ -157,15 +165,18 @@ func TestFleetCacheFollowsWrites(t *testing.T) {
 		return rulestest.Err(orchestrate.UpdateApplication(tx, f.Org, db.ID,
 			[]byte(`{"name": "sql"}`), orchestrate.Trigger{Handlers: true}))
 	})
+
 	write("renaming an environment", atOnce, f.renameEnvironment("staging", "test"))
 	if deferred == 0 {
 		t.Error("no write was deferred")
 	}
+
 	id := write("the start of a rollout", model.Waves{Batch: "1"}, f.PutSetting(staging, "port", "2"))
 	write("its pause", atOnce, site.Control(id, rollout.VerbPause))
 	if len(f.selection("reason:*paused").Hosts) == 0 {
 		t.Error("no host waits for the paused rollout")
 	}
+
 	f.checkCache("going back to an earlier view", first)
 	f.DB.Restore(t, snapshot)
 	f.checkCache("a restore", f.DB.Local())
@@ -184,6 +195,7 @@ func TestHostWhoseStatusChangesBetweenPagesIsListedOnce(t *testing.T) {
 		row.HostID = inSync
 		return state.Put(tx, &row)
 	})
+
 	rest, _, err := f.selection("").Page(fleet.PageRequest{Limit: 10, After: next})
 	if got := string(lastDigits(append(hosts, rest...))); err != nil || got != "2139760458" {
 		t.Errorf("the pages have the hosts %s, %v", got, err)

@@ -33,12 +33,15 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	if strings.HasPrefix(req.Sort, "-") {
 		sign = -1
 	}
+
 	compare := func(a, b placed[T]) int {
 		if order := strings.Compare(a.value, b.value); order != 0 {
 			return sign * order
 		}
+
 		return strings.Compare(a.name, b.name)
 	}
+
 	returned, rest := decodeSketch(req.After)
 	value, name, continued := strings.Cut(rest, "\x00")
 	last := placed[T]{value: value, name: name}
@@ -46,6 +49,7 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 	if continued {
 		all, returned, exact = remaining(all, returned, func(p placed[T]) bool { return compare(p, last) <= 0 })
 	}
+
 	offset := min(req.Offset, len(all))
 	all = smallest(all, offset+req.Limit+1, compare)
 	if len(all) > offset+req.Limit {
@@ -53,15 +57,19 @@ func page[T any](all []placed[T], req PageRequest) (items []T, next string, exac
 		if end := all[len(all)-1]; !continued || compare(end, last) > 0 {
 			last = end
 		}
+
 		for _, p := range all {
 			returned.toggle(tagOf(p.id))
 		}
+
 		next = returned.encode() + last.value + "\x00" + last.name
 	}
+
 	items = make([]T, len(all)-offset)
 	for i := range items {
 		items[i] = all[offset+i].item
 	}
+
 	return items, next, exact
 }
 
@@ -76,6 +84,7 @@ func remaining[T any](
 			returned.toggle(tagOf(p.id))
 		}
 	}
+
 	moved, exact := returned.tags()
 	rest = slices.DeleteFunc(all, func(p placed[T]) bool {
 		tag := tagOf(p.id)
@@ -83,8 +92,10 @@ func remaining[T any](
 		if done {
 			others.toggle(tag)
 		}
+
 		return done
 	})
+
 	return rest, others, exact
 }
 
@@ -99,6 +110,7 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 		if bounded && compare(item, kept[n-1]) > 0 {
 			continue
 		}
+
 		kept = append(kept, item)
 		if len(kept) == 2*n {
 			slices.SortFunc(kept, compare)
@@ -106,6 +118,7 @@ func smallest[T any](items []T, n int, compare func(a, b T) int) []T {
 			bounded = true
 		}
 	}
+
 	slices.SortFunc(kept, compare)
 	return kept[:min(n, len(kept))]
 }
@@ -117,14 +130,17 @@ func (s *Selection) Page(req PageRequest) (hosts []*Host, next string, err error
 	if err != nil {
 		return nil, "", model.Errorf(model.Invalid, "sort: %v", err)
 	}
+
 	all := make([]placed[*Host], len(s.Hosts))
 	for i, h := range s.Hosts {
 		all[i] = placed[*Host]{value(h), h.sortName, h.Summary.UUID, h}
 	}
+
 	hosts, next, exact := page(all, req)
 	if !exact && canonicalKey(strings.TrimPrefix(req.Sort, "-")) != keyName {
 		s.Warnings = append(s.Warnings, movedWarning)
 	}
+
 	return hosts, next, s.query.checkWork()
 }
 
@@ -153,9 +169,11 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 			if h.Summary.LastChange == nil {
 				return ""
 			}
+
 			return h.Summary.LastChange.Time
 		}, nil
 	}
+
 	f, err := s.query.field(key)
 	var values []string
 	return func(h *Host) string {
@@ -163,9 +181,11 @@ func (s *Selection) sortValue(key string) (func(h *Host) string, error) {
 		if len(values) == 0 {
 			return ""
 		}
+
 		if n, ok := number(values[0]); ok && !f.versions {
 			return sortableNumber(n)
 		}
+
 		return sortableText(shorten(values[0]))
 	}, err
 }
@@ -175,6 +195,7 @@ func sortableNumber(n float64) string {
 	if n < 0 {
 		return fmt.Sprintf("%017x", ^math.Float64bits(n))
 	}
+
 	return fmt.Sprintf("%017x", math.Float64bits(n)|1<<63)
 }
 
@@ -194,7 +215,9 @@ func sortableText(text string) string {
 		case out[length] < math.MaxUint8:
 			out[length]++
 		}
+
 		out = append(out, max(c, 1))
 	}
+
 	return string(out)
 }

@@ -11,6 +11,7 @@ func numberedItems(count int) (all []placed[int]) {
 	for i := range count {
 		all = append(all, placed[int]{strconv.Itoa(i % 7), strconv.Itoa(i), strconv.Itoa(i), i})
 	}
+
 	return all
 }
 
@@ -27,13 +28,16 @@ func TestItemsThatMoveBetweenPagesAreReturnedOnce(t *testing.T) {
 			if !exact {
 				break
 			}
+
 			for _, i := range items {
 				seen[i]++
 			}
+
 			p := &all[r.IntN(len(all))]
 			p.value = strconv.Itoa(r.IntN(7))
 			p.name = p.name + " renamed"
 		}
+
 		for i := range all {
 			if seen[i] != 1 {
 				t.Fatalf("seed %d: item %d was returned %d times", seed, i, seen[i])

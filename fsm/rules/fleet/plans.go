@@ -22,6 +22,7 @@ func readDeferred(r state.Reader, orgID string) (all []deferred) {
 		scope := plan.NewScope(r, r, p)
 		all = append(all, deferred{scope, scope.OwnerIDs(), map[profile]bool{}})
 	}
+
 	return all
 }
 
@@ -31,11 +32,13 @@ func (d deferred) concerns(rec *record) bool {
 		slices.ContainsFunc(rec.contexts, func(c *model.ContextRow) bool { return d.owners[c.ID] }) {
 		return d.scope.Concerns(rec.Row.ID, false)
 	}
+
 	concerns, known := d.byProfile[rec.profile]
 	if !known {
 		concerns = d.scope.Concerns(rec.Row.ID, false)
 		d.byProfile[rec.profile] = concerns
 	}
+
 	return concerns
 }
 
@@ -47,6 +50,7 @@ func awaited(rec *record, writes []deferred) (a document.Awaited) {
 			a.Comparison = a.Comparison || write.Unsent
 		}
 	}
+
 	return a
 }
 

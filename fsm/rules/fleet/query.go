@@ -58,6 +58,7 @@ func (q *query) spend(bytes int) bool {
 	if free && q.work <= maxWork-freeWork {
 		state.Admit(q.own, q.orgID)
 	}
+
 	return q.work >= 0
 }
 
@@ -66,6 +67,7 @@ func (q *query) checkWork() error {
 		return model.Errorf(model.Invalid,
 			"q: this takes too much work: put a term like app:NAME first, or use fewer patterns and documents")
 	}
+
 	return nil
 }
 
@@ -83,6 +85,7 @@ func (q *query) countTerm() error {
 	if q.terms > maxTerms {
 		return fmt.Errorf("there are more than %d terms and patterns, with those of roles: use fewer", maxTerms)
 	}
+
 	return nil
 }
 
@@ -100,10 +103,12 @@ func (q *query) compile(node selector.Node) (predicate, error) {
 		if _, several := node.Node.(selector.And); several && err == nil && !q.excluding {
 			q.checkSpares(part, "the terms of -(…) together")
 		}
+
 		return not(part), err
 	case selector.Expression:
 		return q.expression(string(node))
 	}
+
 	return q.checkedTerm(node.(selector.Term))
 }
 
@@ -114,10 +119,12 @@ func compileEach[T, R any](q *query, items []T, compile func(T) (R, error)) (par
 		if err := q.countTerm(); err != nil {
 			return nil, err
 		}
+
 		if parts[i], err = compile(item); err != nil {
 			return nil, err
 		}
 	}
+
 	return parts, nil
 }
 
@@ -146,9 +153,11 @@ func (q *query) term(t selector.Term) (predicate, error) {
 			return q.word(selector.Value{Text: address.String()})
 		}
 	}
+
 	if each == nil {
 		return q.compareKey(t.Key, t.Operator, t.Values...)
 	}
+
 	parts, err := compileEach(q, t.Values, each)
 	return anyOf(parts...), err
 }
@@ -158,10 +167,12 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 	if name.Pattern {
 		return q.compareKey(key, selector.Equal, name)
 	}
+
 	present, err := q.compareKey(key+"."+name.Text, selector.Equal, selector.Value{Text: "*", Pattern: true})
 	if key != keyDocument {
 		return present, err
 	}
+
 	return func(h *Host) bool { // the question is whether the host has reported it
 		defer func(lacks string) { q.lacks = lacks }(q.lacks)
 		return present(h)
@@ -173,12 +184,15 @@ func (q *query) word(v selector.Value) (predicate, error) {
 	if v.Pattern && v.Text == "*" && q.keys != nil { // no name can escape it
 		return allOf(), nil
 	}
+
 	if v.Pattern {
 		return q.compareKey(keyName, selector.Equal, v)
 	}
+
 	if v.Text == "" {
 		return nil, errors.New("a word is empty: give * for all hosts")
 	}
+
 	q.doubts = unsafe
 	q.noteKey(keyWord)
 	word := strings.ToLower(v.Text)
@@ -195,17 +209,21 @@ func (q *query) role(name selector.Value) (predicate, error) {
 	if !q.typed() && len(q.within[len(q.within)-1].Labels) > 0 {
 		return nil, errors.New("a rule cannot use role:, since others may change that role: repeat its terms")
 	}
+
 	if !q.access.Read("", "") {
 		return nil, errors.New("roles belong to the organization, which you may not read: give their terms instead")
 	}
+
 	row, err := lookup.ByName[model.RoleRow](q.shared, q.orgID, name.Text)
 	if err != nil {
 		return nil, unknown(keyRole, name.Text, objectNames[model.RoleRow](q, nil))
 	}
+
 	q.noteKey(keyRole)
 	if row.Assigned && !q.bySelector {
 		return func(h *Host) bool { return q.spend(len(h.profile.roles)) && strings.Contains(h.profile.roles, row.ID) }, nil
 	}
+
 	return q.saved(row)
 }
 
@@ -213,16 +231,20 @@ func (q *query) saved(row *model.RoleRow) (predicate, error) {
 	if slices.ContainsFunc(q.within, func(outer *model.RoleRow) bool { return outer.ID == row.ID }) {
 		return nil, fmt.Errorf("the role %q uses itself", row.Name)
 	}
+
 	q.within = append(q.within, row)
 	defer func() { q.within = q.within[:len(q.within)-1] }()
+
 	var matches predicate
 	tree, err := selector.Parse(row.Query)
 	if err == nil {
 		matches, err = q.compile(tree)
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("in the role %q: %w", row.Name, err)
 	}
+
 	return matches, nil
 }
 
@@ -241,6 +263,7 @@ func unknown(what, word string, known []string) error {
 	case len(known) == 0:
 		return errors.New(text)
 	}
+
 	return fmt.Errorf("%s: use one of %s", text, strings.Join(known, ", "))
 }
 
@@ -249,14 +272,17 @@ func nearest(word string, known []string) string {
 	if word == "" || len(word) > 80 {
 		return ""
 	}
+
 	if near := typo.Nearest(word, known); near != "" {
 		return near
 	}
+
 	word = strings.ToLower(word)
 	for _, k := range known {
 		if lower := strings.ToLower(k); strings.HasPrefix(lower, word) || (len(lower) > 2 && strings.HasPrefix(word, lower)) {
 			return k
 		}
 	}
+
 	return ""
 }

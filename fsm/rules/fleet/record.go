@@ -76,14 +76,17 @@ func readRecord(r state.Reader, id string) *record {
 		documents: state.List[model.DocumentRow](r, model.ObjectsOf(id)),
 		facts:     inventory.FactsOf(r, id),
 	}
+
 	if d, ok := inventory.Get(r, id, model.DocumentPackages); ok {
 		rec.packages = d
 	}
+
 	var applications []string
 	for _, c := range rec.contexts {
 		applications = append(applications, c.AppID)
 		rec.settings = append(rec.settings, state.List[model.SettingRow](r, model.SettingsOf(c.ID))...)
 	}
+
 	slices.Sort(applications)
 	rec.profile = profile{
 		environment:  row.EnvID(),
@@ -91,12 +94,15 @@ func readRecord(r state.Reader, id string) *record {
 		hostgroups:   strings.Join(state.Keys[model.HostgroupRow](r, model.HostgroupsOfHost(id)), " "),
 		roles:        strings.Join(lookup.Membership(r, id).Roles, " "),
 	}
+
 	if c, ok := state.Find[model.PlatformContextRow](r, model.AttachedTo(id)); ok {
 		rec.profile.platform = c.OfID
 	}
+
 	if c, ok := state.Find[model.DistributionContextRow](r, model.AttachedTo(id)); ok {
 		rec.profile.distribution = c.OfID
 	}
+
 	rec.readMachine(r)
 	rec.readLastChange(r)
 	rec.readStatus(r)
@@ -108,6 +114,7 @@ func (rec *record) readMachine(r state.Reader) {
 	if rec.instance, ok = state.Get[model.InstanceRow](r, rec.Row.ID); !ok {
 		return
 	}
+
 	fact := func(name string) string { return rec.fact(name, r.Now()) }
 	candidates := []string{fact("publicIp"), fact("address"), fact("ip.eth0")}
 	for _, p := range rec.instance.Properties {
@@ -115,17 +122,20 @@ func (rec *record) readMachine(r state.Reader) {
 			candidates = append(candidates, fact(p.Key))
 		}
 	}
+
 	for name, value := range rec.facts {
 		if strings.HasPrefix(name, "ip.") || strings.HasPrefix(name, "ip6.") {
 			candidates = append(candidates, value)
 		}
 	}
+
 	slices.Sort(candidates[3:])
 	for _, address := range candidates {
 		if address != "" && !slices.Contains(rec.addresses, address) {
 			rec.addresses = append(rec.addresses, address)
 		}
 	}
+
 	rec.base.Address = shorten(cmp.Or(candidates...))
 	rec.base.OS = shorten(strings.TrimSpace(fact("os") + " " + fact("osVersion")))
 	rec.osFamily = unique.Make(fact("osFamily")).Value()
@@ -149,6 +159,7 @@ func (rec *record) fact(name string, now time.Time) string {
 	if !ok && rec.instance != nil {
 		value, _ = rec.instance.Property(name)
 	}
+
 	return value
 }
 
@@ -157,20 +168,24 @@ func (rec *record) readLastChange(r state.Reader) {
 	if !ok {
 		return
 	}
+
 	rec.planned = counter.Planned
 	var c *model.Change
 	for num := counter.Next - 1; c == nil && num >= max(0, counter.Next-deletedChanges); num-- {
 		c, _ = state.Find[model.Change](r, model.ChangeNumbered(rec.Row.ID, num))
 	}
+
 	if c == nil {
 		return
 	}
+
 	last := &model.LastChange{
 		OrderNum:    c.OrderNum,
 		Description: shorten(c.Description),
 		Time:        model.FormatTime(c.Created),
 		Actor:       c.Actor,
 	}
+
 	switch {
 	case c.Done && c.Failed():
 		last.Result = "failed"
@@ -181,6 +196,7 @@ func (rec *record) readLastChange(r state.Reader) {
 	default:
 		last.Result = "pending"
 	}
+
 	rec.base.LastChange = last
 }
 
@@ -190,17 +206,20 @@ func (rec *record) readAgent(r state.Reader) (since time.Time) {
 	if !ok {
 		return since
 	}
+
 	rec.base.Agent = agentOffline
 	presence, ok := state.Get[model.Presence](r, agent.ID)
 	if !ok {
 		return since
 	}
+
 	rec.base.AgentVersion = presence.Version
 	if presence.Up {
 		rec.base.Agent = agentOnline
 	} else {
 		rec.base.OfflineSince = model.FormatTime(presence.Since)
 	}
+
 	return presence.Since
 }
 
@@ -256,6 +275,7 @@ func (rec *record) readStatus(r state.Reader) {
 	default:
 		s.Status = model.StatusInSync
 	}
+
 	s.Reason = shorten(s.Reason)
 	s.Since = model.FormatTime(since)
 }
@@ -265,6 +285,7 @@ func halted(r state.Reader, c *model.Change) bool {
 	if c.Order != "" || agents.HeldBack(r, c) == "" {
 		return false
 	}
+
 	ro, _ := state.Get[model.RolloutRow](r, c.Rollout) // it holds the change back
 	return ro.HaltIn(r.Epoch()) != ""
 }
@@ -274,12 +295,14 @@ func currentStep(r state.Reader, c *model.Change) string {
 	if c.Order == "" || c.Canceled || agents.HostWaits(r, c.HostID) != "" {
 		return ""
 	}
+
 	tasks := lookup.WithTasks(r, c).Tasks
 	for i := range tasks {
 		if tasks[i].Status == model.TaskPending {
 			return fmt.Sprintf("Step %d of %d: %s", i+1, len(tasks), tasks[i].Title())
 		}
 	}
+
 	return ""
 }
 
@@ -290,6 +313,7 @@ func failedStep(r state.Reader, c *model.Change) string {
 			return t.Title()
 		}
 	}
+
 	return c.Description
 }
 
@@ -301,6 +325,7 @@ func driftReason(drift []*model.ComplianceRow) (reason string, since time.Time) 
 	case first.Sync == model.SyncUnchecked:
 		return first.Title() + " cannot be checked", first.Since
 	}
+
 	return first.Title() + " drifted", first.Since
 }
 
@@ -308,5 +333,6 @@ func shorten(text string) string {
 	if len(text) <= maxText {
 		return text
 	}
+
 	return strings.ToValidUTF8(text[:maxText], "") + "…"
 }

@@ -78,16 +78,19 @@ func NewReporter(store Store, index *Index) *Reporter {
 // Run reports until ctx ends or the store fails.
 func (r *Reporter) Run(ctx context.Context) error {
 	defer r.running.Wait()
+
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for {
 		if err := r.collect(); err != nil { // first, so that the view has the commits of these reports
 			return err
 		}
+
 		view, err := r.store.View(ctx)
 		if err != nil {
 			return err
 		}
+
 		r.start(ctx, view, time.Now())
 		if len(r.active) == 0 {
 			ws := state.NewWatchSet()
@@ -96,6 +99,7 @@ func (r *Reporter) Run(ctx context.Context) error {
 			_ = ws.Wait(idle) // after the timeout, a sweep is due
 			cancel()
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil
@@ -132,11 +136,13 @@ func (r *Reporter) start(ctx context.Context, view *state.View, now time.Time) {
 			r.running.Go(func() {
 				r.slots <- struct{}{}
 				defer func() { <-r.slots }()
+
 				var o outcome
 				err := state.DryRun(view, "").Try(func(*state.Tx) (err error) { // a row may be unreadable
 					o, err = r.report(ctx, view, orgID, hosts, sampleDue)
 					return err
 				})
+
 				o.err = err
 				result <- o
 			})
@@ -154,6 +160,7 @@ func (r *Reporter) collect() error {
 				p.pending = true
 				return fmt.Errorf("report the hosts of organization %s: %w", orgID, o.err)
 			}
+
 			p.result = nil
 			p.hosts = o.hosts
 			p.rested = o.rested
@@ -166,6 +173,7 @@ func (r *Reporter) collect() error {
 		default:
 		}
 	}
+
 	return nil
 }
 
@@ -176,9 +184,11 @@ func (r *Reporter) report(
 	if err := ctx.Err(); err != nil {
 		return o, err
 	}
+
 	start := time.Now()
 	f := r.index.Get(view, orgID)
 	rows, done, left := unreported(f, reported)
+
 	// The progress of deferred plans changes summaries without events.
 	planning := len(state.Keys[model.DeferredPlan](view, model.DeferredPlansOf(orgID))) > 0
 	o = outcome{
@@ -187,9 +197,11 @@ func (r *Reporter) report(
 		more:   left || planning,
 		rested: time.Now().Add(min(restFactor*time.Since(start), maxRest)),
 	}
+
 	if len(rows) > 0 {
 		err = r.store.Update(ctx, func(tx *state.Tx) error { return putReports(tx, rows) })
 	}
+
 	if sampleDue && err == nil {
 		sample := f.counts()
 		sample.Time = view.Now().Truncate(sampleEvery)
@@ -198,6 +210,7 @@ func (r *Reporter) report(
 			return err
 		})
 	}
+
 	return o, err
 }
 
@@ -207,6 +220,7 @@ func (r *Reporter) markPending(orgID string, sampleDue bool) {
 	if p == nil {
 		p = &progress{}
 	}
+
 	p.pending = true
 	p.sampleDue = p.sampleDue || sampleDue
 	r.orgs[orgID] = p
@@ -225,14 +239,17 @@ func (r *Reporter) findPending(view *state.View) {
 			r.markPending(e.Org, false)
 		}
 	})
+
 	if !known {
 		for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 			r.markPending(orgID, false)
 		}
 	}
+
 	if !sweep && known {
 		return
 	}
+
 	changed := view.DifferenceFrom(r.sweptAt)
 	halt := haltsIn(view)
 	for orgID, p := range r.orgs {
@@ -241,6 +258,7 @@ func (r *Reporter) findPending(view *state.View) {
 			r.markPending(orgID, sampleDue)
 		}
 	}
+
 	r.swept = view.Now()
 	r.sweptAt = view.Position()
 }
@@ -253,6 +271,7 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 		for len(reported) > 0 && reported[0] != h && reported[0].Summary.UUID <= h.Summary.UUID {
 			reported = reported[1:]
 		}
+
 		switch {
 		case len(reported) > 0 && reported[0] == h:
 			reported = reported[1:]
@@ -265,8 +284,10 @@ func unreported(f *Fleet, reported []*Host) (rows []*model.HostStateRow, done []
 				size = size + rowBytes + len(row.Note)
 			}
 		}
+
 		done = append(done, h)
 	}
+
 	return rows, done, left
 }
 
@@ -276,6 +297,7 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 	if !ok {
 		old = &model.HostStateRow{}
 	}
+
 	summary := h.Summary
 	text := model.ToJSON(summary)
 	row := &model.HostStateRow{
@@ -286,22 +308,27 @@ func report(r state.Reader, h *Host) *model.HostStateRow {
 		Drifted:   summary.Drift > 0,
 		LastDrift: old.LastDrift,
 	}
+
 	if row.Digest == old.Digest {
 		return nil
 	}
+
 	if row.Drifted || old.Drifted {
 		row.LastDrift = r.Now()
 	}
+
 	if len(text) > (state.MaxCommit-reportBytes)/2 { // no tenant may stop the reports with a commit that is too large
 		summary.Applications = []string{}
 		summary.Labels = nil
 	}
+
 	row.Note = string(model.ToJSON(model.EventNote{
 		Environment: summary.Environment,
 		Host:        summary.Name,
 		Summary:     &summary,
 		Previous:    old.Status,
 	}))
+
 	return row
 }
 
@@ -312,5 +339,6 @@ func putReports(tx *state.Tx, rows []*model.HostStateRow) error {
 			return err
 		}
 	}
+
 	return nil
 }

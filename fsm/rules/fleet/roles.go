@@ -51,6 +51,7 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 	if len(roles) == 0 {
 		return m
 	}
+
 	given := givenLabels(r, orgID)
 	for _, row := range roles {
 		role := AssignedRole{RoleRow: row}
@@ -60,13 +61,16 @@ func NewRoleMatcher(r state.Reader, orgID string) *RoleMatcher {
 			if role.Err == nil {
 				role.Err = checkAssignable(key, given)
 			}
+
 			if !isTrusted(key) {
 				role.Untrusted = key
 				m.machine = m.machine || (key != keyName && key != keyID)
 			}
 		}
+
 		m.Roles = append(m.Roles, role)
 	}
+
 	return m
 }
 
@@ -78,21 +82,25 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 	if len(m.Roles) == 0 {
 		return nil
 	}
+
 	rec := &record{Row: row, base: model.HostSummary{UUID: row.ID, Name: row.Name, Labels: row.Labels}}
 	if m.machine {
 		rec.facts = inventory.FactsOf(r, row.ID)
 		rec.readMachine(r)
 	}
+
 	h := &Host{record: rec, Summary: rec.base}
 	if env, ok := state.Get[model.EnvironmentRow](r, row.EnvID()); ok {
 		h.Summary.Environment = env.Name
 	}
+
 	results := map[string]Match{}
 	for _, role := range m.Roles {
 		if role.Err != nil {
 			results[role.ID] = Unsure
 			continue
 		}
+
 		m.query.work = maxRoleWork
 		m.query.lacks = ""
 		switch matches := role.matches(h); {
@@ -103,6 +111,7 @@ func (m *RoleMatcher) Match(r state.Reader, row *model.HostRow) map[string]Match
 			results[role.ID] = Matches
 		}
 	}
+
 	return results
 }
 
@@ -115,6 +124,7 @@ func (q *query) compileWithKeys(row *model.RoleRow) (matches predicate, keys []s
 	if matches, err = q.saved(row); errors.Unwrap(err) != nil {
 		err = errors.Unwrap(err) // the callers name the role
 	}
+
 	return matches, keys, err
 }
 
@@ -123,14 +133,17 @@ func (q *query) noteKey(key string) {
 	if q.keys == nil {
 		return
 	}
+
 	family, name, dotted := strings.Cut(key, ".")
 	key = canonicalKey(family)
 	if key == keyFact {
 		name, _ = inventory.FactName(name)
 	}
+
 	if dotted {
 		key += "." + name
 	}
+
 	*q.keys = append(*q.keys, key)
 }
 
@@ -142,6 +155,7 @@ func givenLabels(r state.Reader, orgID string) map[string]string {
 			given[keyLabel+"."+key] = role.Name
 		}
 	}
+
 	return given
 }
 
@@ -159,5 +173,6 @@ func checkAssignable(key string, given map[string]string) error {
 		return fmt.Errorf("a role that gives applications or settings cannot select by %s: only name:, env:, label.KEY: "+
 			"and fact.NAME: are allowed", key)
 	}
+
 	return nil
 }

@@ -44,6 +44,7 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 		if len(row.Labels) == 0 {
 			continue
 		}
+
 		all.query.terms = 0
 		all.query.work = maxWork
 		matches, err := all.query.saved(row)
@@ -51,13 +52,16 @@ func readRules(own, shared state.Reader, orgID string) *rules {
 		if count > maxRuleLabels {
 			err = errRuleLabels()
 		}
+
 		if err != nil {
 			all.tooLarge = all.tooLarge || errors.Is(err, errRegexps)
 			all.warnings = append(all.warnings, fmt.Sprintf("the rule %q labels no hosts: %v", row.Name, err))
 			continue
 		}
+
 		all.list = append(all.list, rule{matches, row.Labels})
 	}
+
 	return all
 }
 
@@ -75,6 +79,7 @@ func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped b
 		if r.query.lacks != "" {
 			unsure = slices.AppendSeq(unsure, maps.Keys(rule.labels))
 		}
+
 		switch {
 		case r.query.work < 0:
 			return nil, nil, true
@@ -86,16 +91,19 @@ func (r *rules) labels(h *Host) (labels model.Labels, unsure []string, skipped b
 			maps.Copy(labels, earlier)
 		}
 	}
+
 	for key := range labels {
 		if _, own := h.base.Labels[key]; own {
 			labels = maps.Clone(labels)
 			delete(labels, key)
 		}
 	}
+
 	unsure = slices.DeleteFunc(unsure, func(key string) bool {
 		_, own := h.base.Labels[key]
 		return own
 	})
+
 	slices.Sort(unsure)
 	return labels, slices.Compact(unsure), false
 }
@@ -107,6 +115,7 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 		_, err := (&query{own: f.view, shared: r, orgID: f.orgID, access: access, work: maxWork}).saved(row)
 		return err
 	}
+
 	state.Admit(tx, f.orgID)
 	var broken error
 	labels := 0
@@ -121,6 +130,7 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 				return err
 			}
 		}
+
 		switch err := compile(tx.Untracked(), row); {
 		case err != nil && written:
 			return model.Errorf(model.Invalid, "q: %v", err)
@@ -129,11 +139,14 @@ func (f *Fleet) CheckRoles(tx *state.Tx, access Access) error {
 				row.Name)
 		}
 	}
+
 	if labels > maxRuleLabels {
 		return model.Errorf(model.Invalid, "labels: %v", errRuleLabels())
 	}
+
 	if readRules(f.view, tx.Untracked(), f.orgID).tooLarge && !readRules(f.view, f.view, f.orgID).tooLarge {
 		return model.Errorf(model.Invalid, "q: in all rules of the organization, %v", errRegexps)
 	}
+
 	return broken
 }

@@ -36,25 +36,31 @@ func (f *Fleet) Search(
 	if len(s.words) > maxSearchWords {
 		return nil, 0, "", model.Errorf(model.Invalid, "q: give at most %d words", maxSearchWords)
 	}
+
 	for _, h := range s.hosts {
 		host := &h.Summary
 		if s.matches(host.UUID, host.Name, host.Description, host.Address) {
 			s.add(model.SearchResult{Type: "host", Name: host.Name, Path: host.Path, Detail: host.Environment})
 		}
+
 		s.addSettings(h.settings, host.Name)
 	}
+
 	for _, t := range model.TypesOf(string(model.LevelOrganization)) {
 		if t.Local { // credentials
 			continue
 		}
+
 		for _, key := range state.RowKeys(f.view, t.Name, model.ObjectsOf(f.orgID)) {
 			row, _ := state.GetRow(f.view, t.Name, key)
 			s.addObject(row)
 		}
 	}
+
 	if access.Read("", "") {
 		s.addSettings(lookup.SettingRows(f.view, f.orgID), lookup.OrganizationName(f.view, f.orgID))
 	}
+
 	total = len(s.found)
 	results, next, _ = page(s.found, req)
 	return results, total, next, s.checkWork()
@@ -69,6 +75,7 @@ func (s *search) matches(id string, texts ...string) bool {
 			return false
 		}
 	}
+
 	return len(s.words) > 0
 }
 
@@ -81,9 +88,11 @@ func (s *search) add(r model.SearchResult) {
 	} else if strings.HasPrefix(name, text) {
 		rank = 2
 	}
+
 	if strings.Contains(r.Path, "/hosts/") { // they are many, and would hide the others
 		rank++
 	}
+
 	s.found = append(s.found, placed[*model.SearchResult]{strconv.Itoa(rank) + name, r.Path, r.Path, &r})
 }
 
@@ -94,19 +103,23 @@ func (s *search) addObject(row state.Row) {
 	if env, isEnv := row.(*model.EnvironmentRow); isEnv {
 		envID = env.ID
 	}
+
 	if !ok || !s.access.Read(envID, "") {
 		return
 	}
+
 	object := named.Base()
 	path := lookup.URLPath(row, s.shared)
 	if s.matches(object.ID, object.Name) {
 		s.add(model.SearchResult{Type: row.Table(), Name: object.Name, Path: path})
 	}
+
 	s.addSettings(lookup.SettingRows(s.shared, object.ID), object.Name)
 	templated, ok := row.(model.TemplatedRow)
 	if !ok {
 		return
 	}
+
 	for _, file := range *templated.FileList() {
 		if s.matches("", file.Name, file.Path) {
 			s.add(model.SearchResult{
@@ -117,6 +130,7 @@ func (s *search) addObject(row state.Row) {
 			})
 		}
 	}
+
 	for _, p := range *templated.ParameterList() {
 		if s.matches("", p.Key, p.Name) {
 			s.add(model.SearchResult{
@@ -135,11 +149,13 @@ func (s *search) addSettings(rows []*model.SettingRow, owner string) {
 		if !s.matches("", row.Name) {
 			continue
 		}
+
 		if !s.access.Settings(row.Owner, true) {
 			if _, err := lookup.GetSetting(s.shared, row.Owner, row.Name, lookup.Show{NoSecret: true}); err != nil {
 				continue
 			}
 		}
+
 		s.add(model.SearchResult{Type: row.Table(), Name: row.Name, Path: lookup.URLPath(row, s.shared), Detail: owner})
 	}
 }
@@ -162,9 +178,11 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 	} else {
 		return suggestKeys(term, typed)
 	}
+
 	for _, word := range words {
 		counts[word] += 0 // it is possible, even if no host has it
 	}
+
 	before := term[:len(term)-len(typed)]
 	prefix := strings.ToLower(strings.Trim(typed, `"`))
 	var all []model.Suggestion
@@ -173,6 +191,7 @@ func (f *Fleet) Suggest(text string, access Access) []model.Suggestion {
 			all = append(all, model.Suggestion{Value: before + model.QuoteWord(word) + suffix, Count: count})
 		}
 	}
+
 	slices.SortFunc(all, func(a, b model.Suggestion) int {
 		return cmp.Or(b.Count-a.Count, strings.Compare(a.Value, b.Value))
 	})
@@ -185,10 +204,12 @@ func suggestKeys(term, typed string) (all []model.Suggestion) {
 		if slices.Contains(families(), key) {
 			end = "."
 		}
+
 		if rest, ok := strings.CutPrefix(key, typed); ok {
 			all = append(all, model.Suggestion{Value: term + rest + end})
 		}
 	}
+
 	return all
 }
 
@@ -210,5 +231,6 @@ func (q *query) suggestValues(key string) (counts map[string]int, others []strin
 	default:
 		return q.count(f.values, q.hosts), nil
 	}
+
 	return map[string]int{}, others
 }

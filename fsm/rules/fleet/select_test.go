@@ -63,6 +63,7 @@ func lastDigits(hosts []*fleet.Host) (digits []byte) {
 	for _, h := range hosts {
 		digits = append(digits, h.Row.Name[strings.IndexByte(h.Row.Name, '.')-1])
 	}
+
 	return digits
 }
 
@@ -111,6 +112,7 @@ func TestFleetSelectorsMatchHosts(t *testing.T) {
 		"{fact.osVersion == 9.10}": "7", "{len(package) == 2}": "6",
 		"{1 < fact.cpus < 3}": "0369", `{name endsWith ".lon"}`: "258",
 	})
+
 	f.expect(map[string]string{"-label:teir": "!did you mean"})
 	for selector, asks := range map[string]bool{
 		"app:web -fra":           true,
@@ -150,6 +152,7 @@ func TestFleetSelectorErrorsProposeACorrection(t *testing.T) {
 		"{all(app, true)}":              "!not a condition",
 		`{name matches "a{900}b{900}"}`: "!too large", "name:" + strings.Repeat("a*,", 300) + "b": "!more than 200",
 	})
+
 	f.putDocument(0, "large", `"`+strings.Repeat("b", 3<<20)+`"`)
 	f.expect(map[string]string{"document.large:*" + strings.Repeat("b", 1000) + "c": "!too much work"})
 }
@@ -164,6 +167,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 			Settings: []model.Setting{rulestest.PlainSetting("port", "2")},
 		}, nil))
 	})
+
 	org := lookup.OwnerOfOrganizationID(f.Org)
 	host := func(i int) model.Owner { return lookup.OwnerOf(f.host(i)) }
 	f.Set(org, rulestest.PlainSetting("db", `{"port": 5432}`))
@@ -171,6 +175,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 	for _, i := range []int{0, 1, 4} {
 		f.Set(host(i), rulestest.PlainSetting("port", "8443"))
 	}
+
 	f.Set(f.Context(host(1).ID, "web"), rulestest.PlainSetting("port", "1"))
 	f.Set(host(3), model.Setting{Key: "port", Link: "organizations/Demo/settings/other", Value: rulestest.Value("7")})
 	f.Set(f.environment("staging"), model.Setting{
@@ -178,6 +183,7 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 		Value:  rulestest.Value("4"),
 		Schema: rulestest.Value(`{"type": "integer", "final": true}`),
 	})
+
 	f.expect(map[string]string{
 		"setting.port:8443":           "0",
 		"setting.port:1":              "1",
@@ -189,12 +195,14 @@ func TestFleetSelectsByEffectiveSettings(t *testing.T) {
 		"setting.db.port:5432 app:db": "26",
 		"hostgroup:g":                 "2",
 	})
+
 	f.Set(org, model.Setting{Key: "zone", Property: "zone"})
 	f.Do(func(tx *state.Tx) error {
 		machine, _ := state.Edit[model.InstanceRow](tx, f.host(8).ID)
 		machine.Properties = []model.Property{{Key: "zone", Value: "b"}}
 		return state.Put(tx, machine)
 	})
+
 	f.expect(map[string]string{"setting.zone:b": "8"}) // other hosts inherit the same setting
 	f.App(`{"format": 2, "name": "computed", "parameters": [{"key": "workers", "value": "${_facts.cpus}"}]}`)
 	f.Do(f.Install(host(0).ID, "computed"))
@@ -209,6 +217,7 @@ func (f *seededFleet) checked(write rulestest.Write) rulestest.Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		return f.index.Get(tx, f.Org).CheckRoles(tx, fleet.FullAccess())
 	}
 }
@@ -221,11 +230,13 @@ func TestFleetRolesAndRules(t *testing.T) {
 		f.Must(err)
 		return row.ID
 	}
+
 	create := func(name, selector string, labels model.Labels) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error {
 			return rulestest.Err(orchestrate.CreateRole(tx, f.Org, model.Role{Name: name, Query: selector, Labels: labels}))
 		})
 	}
+
 	remove := func(name string) rulestest.Write {
 		return f.checked(func(tx *state.Tx) error { return orchestrate.DeleteRole(tx, f.Org, id(name)) })
 	}
@@ -249,6 +260,7 @@ func TestFleetRolesAndRules(t *testing.T) {
 		"label.size:small": "01367",
 		"label.tier:other": "",
 	})
+
 	f.putDocument(2, "facts", `{"cpus": 1}`)
 	f.expect(map[string]string{"label.size:big": "58"})
 	staging := f.environment("staging")
@@ -256,6 +268,7 @@ func TestFleetRolesAndRules(t *testing.T) {
 		return rulestest.Err(orchestrate.CreateSetting(tx, staging,
 			rulestest.PlainSetting("port", "1"), orchestrate.Trigger{}))
 	})
+
 	f.expect(map[string]string{"label.size:big": "4589"})
 	f.Do(remove("a"))
 	f.Do(f.renameEnvironment("prod", "live"))

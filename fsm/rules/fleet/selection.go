@@ -50,6 +50,7 @@ func (f *Fleet) newQuery(access Access) *query {
 			return !access.Read(h.profile.environment, h.Summary.UUID)
 		})
 	}
+
 	return q
 }
 
@@ -64,6 +65,7 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "q: %v", err)
 	}
+
 	s := &Selection{All: len(q.hosts), query: q, nearMisses: map[string][]*Host{}}
 	for _, h := range q.hosts {
 		q.unspared = ""
@@ -72,22 +74,27 @@ func (f *Fleet) selectWith(q *query, text string) (*Selection, error) {
 			if h.instance == nil { // it has no machine to harm yet
 				level = unusual
 			}
+
 			q.doubt(level,
 				fmt.Sprintf("some hosts are selected only because they have not reported %s, which an exclusion needs", q.unspared))
 		}
+
 		if q.excludesLabel && (h.rulesSkipped || len(f.warnings) > 0) { // a rule may have failed to set it
 			q.doubts = unsafe
 		}
+
 		if h.rulesSkipped {
 			q.warn("some hosts have no labels from rules, since the rules take too much work: use fewer or simpler ones")
 		}
 	}
+
 	s.BareWords = q.doubts >= unusual
 	s.Unsafe = q.doubts == unsafe
 	s.Warnings = q.warnings
 	if q.access.Complete {
 		s.Warnings = append(s.Warnings, f.warnings...)
 	}
+
 	return s, q.checkWork()
 }
 
@@ -98,16 +105,20 @@ func (s *Selection) add(h *Host, conditions []condition) bool {
 		if c.matches(h) {
 			continue
 		}
+
 		if c.facet == "" || (missed != "" && missed != c.facet) {
 			return false
 		}
+
 		missed = c.facet
 	}
+
 	if missed == "" {
 		s.Hosts = append(s.Hosts, h)
 	} else {
 		s.nearMisses[missed] = append(s.nearMisses[missed], h)
 	}
+
 	return missed == ""
 }
 
@@ -116,28 +127,34 @@ func (q *query) conditions(text string) ([]condition, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	nodes, ok := tree.(selector.And)
 	if !ok {
 		nodes = selector.And{tree}
 	}
+
 	conditions := make([]condition, len(nodes))
 	seen := map[string]string{}
 	for i, node := range nodes {
 		if conditions[i].matches, err = q.compile(node); err != nil {
 			return nil, err
 		}
+
 		term, _ := node.(selector.Term)
 		key := canonicalKey(term.Key)
 		if key == keyApplication || !slices.Contains(facetKeys(), key) {
 			continue
 		}
+
 		conditions[i].facet = key
 		value := term.Values[0].Text
 		if other, ok := seen[key]; ok && other != value {
 			q.warn(fmt.Sprintf("hosts must match both terms with %s: for either value, write %s",
 				term.Key, model.Term(term.Key, other, value)))
 		}
+
 		seen[key] = value
 	}
+
 	return conditions, nil
 }

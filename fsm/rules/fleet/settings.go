@@ -25,6 +25,7 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 	if !known {
 		return nil, unknown(keySetting, name, q.knownNames(keySetting))
 	}
+
 	var resolvers []*resolver
 	for end := len(name); end > 0 && len(resolvers) <= maxKeyDots; end = strings.LastIndexByte(name[:end], '.') {
 		key := name[:end]
@@ -34,25 +35,31 @@ func (q *query) settingValues(name string) (valuesFunc, error) {
 			return nil, fmt.Errorf("the setting %q is secret, so hosts cannot be selected by it", key)
 		}
 	}
+
 	inherited := map[*names][]string{} // the values of hosts without settings of their own
 	return func(h *Host, list []string) []string {
 		if values, ok := inherited[h.names]; ok && len(h.settings) == 0 {
 			return append(list, values...)
 		}
+
 		before := len(list)
 		same := len(h.settings) == 0
 		for _, r := range resolvers {
 			if len(h.contexts) == 0 {
 				list = r.appendValues(list, h, &model.ContextRow{})
 			}
+
 			for _, context := range h.contexts {
 				list = r.appendValues(list, h, context)
 			}
+
 			same = same && !r.ofMachine
 		}
+
 		if same {
 			inherited[h.names] = slices.Clone(list[before:])
 		}
+
 		return list
 	}, nil
 }
@@ -87,16 +94,19 @@ func (q *query) newResolver(key, path string) *resolver {
 		app, _ := lookup.TemplatedByID(q.shared, q.orgID, id) // nil for a host without applications
 		return app
 	})
+
 	scalars := memoize(func(value string) []string {
 		if !q.spend(len(value)) {
 			return nil
 		}
+
 		var decoded any
 		d := json.NewDecoder(strings.NewReader(value))
 		d.UseNumber()
 		_ = d.Decode(&decoded) // it is valid, or empty if there is no value
 		return inventory.Scalars(decoded, path)
 	})
+
 	r.secret = memoize(func(schema string) bool { return model.ParseSecrecy([]byte(schema)) != nil })
 	r.inherited = memoize(func(p placement) *model.SettingRow {
 		return plan.ActiveSetting(q.shared, plan.Chain{Owners: p.names.owners, Templated: application(p.appID)}, key)
@@ -112,6 +122,7 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 	if !r.q.spend(len(h.settings)) {
 		return list
 	}
+
 	active := usage{r.inherited(placement{h.names, context.AppID}), context.AppID}
 	for _, row := range h.settings { // those of the host come first
 		applies := row.Name == r.key && (row.Owner.Level == model.LevelHost || row.Owner.ID == context.ID)
@@ -119,15 +130,18 @@ func (r *resolver) appendValues(list []string, h *Host, context *model.ContextRo
 			active.row = row
 		}
 	}
+
 	if active.row == nil || active.row.Kind() != model.SettingProperty {
 		return append(list, r.values(active)...)
 	}
+
 	r.ofMachine = true
 	if h.instance != nil && r.visible(active.row) {
 		if value, ok := h.instance.Property(active.row.Property); ok {
 			return append(list, value)
 		}
 	}
+
 	return list
 }
 
@@ -151,8 +165,10 @@ func (r *resolver) value(row *model.SettingRow, app model.TemplatedRow) json.Raw
 		if err == nil && !e.Secret && string(e.Value) != lookup.Mask {
 			return e.Value
 		}
+
 		r.warnHidden()
 	}
+
 	return nil
 }
 
@@ -162,6 +178,7 @@ func (r *resolver) visible(row *model.SettingRow) bool {
 		r.warnHidden()
 		return false
 	}
+
 	return true
 }
 
@@ -178,21 +195,26 @@ func (q *query) settingKeys() valuesFunc {
 				keys = append(keys, row.Name)
 			}
 		}
+
 		return keys
 	}
+
 	inherited := memoize(func(n *names) (keys []string) {
 		for _, owner := range n.owners {
 			if q.access.Settings(owner, false) {
 				keys = appendKeys(keys, state.List[model.SettingRow](q.shared, model.SettingsOf(owner.ID)))
 			}
 		}
+
 		for _, name := range n.applications {
 			if app, err := lookup.ByName[model.ApplicationRow](q.shared, q.orgID, name); err == nil {
 				keys = appendParameterKeys(keys, app)
 			}
 		}
+
 		return keys
 	})
+
 	return func(h *Host, list []string) []string {
 		return appendKeys(append(list, inherited(h.names)...), h.settings)
 	}
@@ -205,6 +227,7 @@ func (q *query) declaredKeys() (keys []string) {
 			keys = appendParameterKeys(keys, app)
 		}
 	}
+
 	return keys
 }
 
@@ -212,5 +235,6 @@ func appendParameterKeys(keys []string, app *model.ApplicationRow) []string {
 	for _, p := range *app.ParameterList() {
 		keys = append(keys, p.Key)
 	}
+
 	return keys
 }

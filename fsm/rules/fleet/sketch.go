@@ -55,9 +55,11 @@ func (s *sketch) tags() (map[uint64]bool, bool) {
 			}
 		}
 	}
+
 	if rest != (sketch{}) {
 		return nil, false
 	}
+
 	return found, true
 }
 
@@ -66,6 +68,7 @@ func (s *sketch) encode() string {
 	for _, cell := range s {
 		b = binary.BigEndian.AppendUint64(b, cell)
 	}
+
 	return string(b)
 }
 
@@ -74,8 +77,10 @@ func decodeSketch(text string) (s sketch, rest string) {
 	if len(text) < sketchBytes {
 		return s, ""
 	}
+
 	for i := range s {
 		s[i] = binary.BigEndian.Uint64([]byte(text[8*i : 8*i+8]))
 	}
+
 	return s, text[sketchBytes:]
 }

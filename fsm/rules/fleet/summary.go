@@ -61,6 +61,7 @@ func newSummarizer(own, shared state.Reader, orgID string, known map[profile]*na
 			if n := readNames(shared, orgID, p); !reflect.DeepEqual(n, known[p]) {
 				known[p] = n
 			}
+
 			return known[p]
 		}),
 		rules:    readRules(own, shared, orgID),
@@ -75,11 +76,13 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 	if n == nil {
 		return nil
 	}
+
 	awaits := awaited(rec, s.deferred)
 	same := old != nil && old.awaited == awaits && old.names == n
 	if same && old.RuleLabels == nil && len(old.unsureLabels) == 0 && !old.rulesSkipped && len(s.rules.list) == 0 {
 		return old
 	}
+
 	h := &Host{record: rec, Summary: rec.base, names: n, awaited: awaits}
 	h.addAwaited()
 	h.Summary.Environment = n.environment
@@ -91,6 +94,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 		old.rulesSkipped == h.rulesSkipped {
 		return old
 	}
+
 	h.class = unique.Make(class{n, h.Summary.Status, h.Summary.OS, h.Summary.Agent, h.updatesWord(), h.reboot})
 	h.sortName = h.Summary.Name + "\x00" + n.environment
 	h.Summary.Path = n.hostsPath + url.PathEscape(h.Summary.Name)
@@ -98,6 +102,7 @@ func (s *summarizer) summarize(rec *record, old *Host) *Host {
 		h.Summary.Labels = maps.Clone(h.RuleLabels)
 		maps.Copy(h.Summary.Labels, rec.base.Labels)
 	}
+
 	return h
 }
 
@@ -107,16 +112,20 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 	if err != nil {
 		return nil
 	}
+
 	n := &names{environment: env.Name, hostsPath: lookup.URLPath(env, r) + "/hosts/", applications: []string{}}
 	if platform, ok := state.Get[model.PlatformRow](r, p.platform); ok {
 		n.platform = platform.Name
 	}
+
 	if distribution, ok := state.Get[model.DistributionRow](r, p.distribution); ok {
 		n.distribution = distribution.Name
 	}
+
 	for id := range strings.FieldsSeq(p.applications) {
 		n.applications = append(n.applications, lookup.ApplicationName(r, id))
 	}
+
 	slices.Sort(n.applications)
 	var groups []*model.HostgroupRow
 	for id := range strings.FieldsSeq(p.hostgroups) {
@@ -124,13 +133,16 @@ func readNames(r state.Reader, orgID string, p profile) *names {
 			groups = append(groups, group)
 		}
 	}
+
 	for _, group := range lookup.SortedByName(groups, func(g *model.HostgroupRow) string { return g.Name }) {
 		n.hostgroups = append(n.hostgroups, group.Name)
 		n.owners = append(n.owners, lookup.OwnerOf(group))
 	}
+
 	for _, role := range lookup.Roles(r, strings.Fields(p.roles)) {
 		n.owners = append(n.owners, lookup.OwnerOf(role))
 	}
+
 	n.owners = append(n.owners, lookup.OwnerOf(env), lookup.OwnerOfOrganizationID(orgID))
 	return n
 }

@@ -14,6 +14,7 @@ func (rec *record) updatesWord() string {
 	if rec.base.Updates == nil {
 		return ""
 	}
+
 	return string(rec.base.Updates.State)
 }
 
@@ -32,6 +33,7 @@ func (q *query) updatesField() *field {
 			} else if u != nil && u.Pending > 0 {
 				return append(list, string(model.UpdatesAny))
 			}
+
 			return list
 		},
 		choices: func() []string {

@@ -33,6 +33,7 @@ func editorsOf(tx *state.Tx) (ids []string) {
 			ids = append(ids, string(id))
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids)
 }
@@ -66,15 +67,18 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 	if len(e.gates) == 0 {
 		return e, nil
 	}
+
 	ids, err := changedHosts(tx, e.gates)
 	for _, id := range ids {
 		e.add(tx, id)
 	}
+
 	for _, id := range drivenHosts(tx) {
 		for _, envID := range e.add(tx, id) {
 			e.atOnce[envID] = append(e.atOnce[envID], id)
 		}
 	}
+
 	for _, c := range state.Changed[model.RolloutRow](tx) {
 		if resumed(c) {
 			for _, row := range state.List[model.RolloutHostRow](tx.Before(), model.ObjectsOf(c.New.Key())) {
@@ -82,6 +86,7 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 			}
 		}
 	}
+
 	e.findWeakened(tx, orgID)
 	for _, other := range state.Notes[effects](tx) {
 		maps.Copy(e.weakened, other.weakened)
@@ -90,6 +95,7 @@ func effectsOf(tx *state.Tx, orgID string) (effects, error) {
 			maps.Copy(e.hosts[envID], hosts)
 		}
 	}
+
 	return e, err
 }
 
@@ -103,6 +109,7 @@ func (e effects) touch(envID string) bool {
 	if gated && e.hosts[envID] == nil {
 		e.hosts[envID] = map[string]bool{}
 	}
+
 	return gated
 }
 
@@ -111,12 +118,14 @@ func (e effects) add(tx *state.Tx, hostID string) (envIDs []string) {
 	if !inService(tx.Before(), hostID) {
 		return nil
 	}
+
 	for _, r := range []state.Reader{tx.Before(), tx.Untracked()} {
 		if h, ok := state.Get[model.HostRow](r, hostID); ok && e.touch(h.EnvID()) {
 			e.hosts[h.EnvID()][hostID] = true
 			envIDs = append(envIDs, h.EnvID())
 		}
 	}
+
 	return slices.Compact(envIDs)
 }
 
@@ -126,6 +135,7 @@ func inService(r state.Reader, hostID string) bool {
 	if !ok || !i.Provisioning {
 		return ok
 	}
+
 	_, driven := state.Get[model.MachineWork](r, i.ID)
 	counter, changed := state.Get[model.ChangeCounter](r, hostID)
 	return !driven && changed && counter.Next > 0
@@ -138,6 +148,7 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 	if err != nil {
 		return nil, err
 	}
+
 	chosen, err := chosenHosts(tx)
 	ids = append(ids, chosen...)
 	before := tx.Before()
@@ -147,31 +158,37 @@ func changedHosts(tx *state.Tx, gates map[string]model.Gates) ([]string, error) 
 		_, deferred := state.Get[model.DeferredPlan](before, key)
 		return rollout || deferred
 	}
+
 	for _, c := range state.Changed[model.Change](tx) {
 		withdraws = withdraws || c.Old != nil
 		if c.Old == nil && !earlier(c.New.Rollout) {
 			ids = append(ids, c.New.HostID)
 		}
 	}
+
 	for _, row := range state.Created[model.RolloutHostRow](tx) {
 		if !earlier(row.Rollout) {
 			ids = append(ids, row.HostID)
 		}
 	}
+
 	// An edit that sends nothing reaches the machine with the next change.
 	for _, c := range state.Changed[model.NotAppliedRow](tx) {
 		if c.New != nil && !withdraws {
 			ids = append(ids, c.New.HostID)
 		}
 	}
+
 	for _, c := range state.Changed[model.InstanceRow](tx) {
 		if c.New == nil {
 			ids = append(ids, c.Old.HostID)
 		}
 	}
+
 	for _, c := range moves(tx) {
 		ids = append(ids, c.New.ID)
 	}
+
 	return ids, err
 }
 
@@ -180,11 +197,13 @@ func chosenHosts(tx *state.Tx) (ids []string, err error) {
 	for _, d := range state.Notes[declared](tx) {
 		ids = append(ids, d.hostIDs...)
 	}
+
 	for _, c := range state.Changed[model.RolloutHostRow](tx) {
 		if c.Old != nil && c.New != nil && c.New.State == model.RolloutFailed && c.New.Attempt < c.Old.Attempt {
 			ids = append(ids, c.New.HostID)
 		}
 	}
+
 	for _, c := range state.Changed[model.RolloutRow](tx) {
 		switch {
 		case c.New == nil, slices.Contains(state.Notes[harmless](tx), harmless(c.New.Key())):
@@ -193,6 +212,7 @@ func chosenHosts(tx *state.Tx) (ids []string, err error) {
 			if err != nil {
 				return nil, fmt.Errorf("read the selected hosts: %w", err)
 			}
+
 			ids = append(ids, *selected...)
 		case c.Old != nil && c.New.Attempt > c.Old.Attempt:
 			for _, row := range state.List[model.RolloutHostRow](tx.Before(), model.ObjectsOf(c.New.Key())) {
@@ -202,6 +222,7 @@ func chosenHosts(tx *state.Tx) (ids []string, err error) {
 			}
 		}
 	}
+
 	return ids, nil
 }
 
@@ -213,6 +234,7 @@ func startedWork(tx *state.Tx) (all []*model.MachineWork) {
 			all = append(all, c.New)
 		}
 	}
+
 	return all
 }
 
@@ -220,6 +242,7 @@ func drivenHosts(tx *state.Tx) (ids []string) {
 	for _, w := range startedWork(tx) {
 		ids = append(ids, w.HostID)
 	}
+
 	return ids
 }
 
@@ -236,12 +259,14 @@ func (e effects) findWeakened(tx *state.Tx, orgID string) {
 	if org, ok := state.Get[model.OrganizationRow](r, orgID); !ok || org.BeingDeleted() { // it has no machines
 		return
 	}
+
 	after := orchestrate.GatesOf(r, orgID)
 	for _, c := range moves(tx) {
 		if from := c.Old.EnvID(); after[c.New.EnvID()].Weakens(e.gates[from]) && inService(tx.Before(), c.New.ID) {
 			e.weakened[from] = "it moves hosts to an environment with weaker gates"
 		}
 	}
+
 	for id, old := range e.gates {
 		if env, ok := state.Get[model.EnvironmentRow](r, id); !ok || env.BeingDeleted() {
 			e.weakened[id] = "it deletes the environment with its gates"
@@ -249,6 +274,7 @@ func (e effects) findWeakened(tx *state.Tx, orgID string) {
 			e.weakened[id] = fmt.Sprintf("it weakens the gates from (%s) to (%s)", old, env.Gates)
 		}
 	}
+
 	for id := range e.weakened {
 		e.touch(id)
 	}
@@ -261,6 +287,7 @@ func Rollouts(tx *state.Tx) (all []*model.RolloutRow) {
 			all = append(all, c.New)
 		}
 	}
+
 	return all
 }
 
@@ -273,26 +300,32 @@ func Binding(tx *state.Tx) (string, error) {
 	for _, d := range state.Notes[declared](tx) {
 		parts = append(parts, d.binds)
 	}
+
 	var actions []string // the order of new rollouts is random
 	for _, ro := range Rollouts(tx) {
 		// The plan shows all of it, and the dry run of a pipeline adds one for its changes.
 		if ro.Action == nil && ro.Waves.Check == "" {
 			continue
 		}
+
 		action := []any{ro.Action, ro.Waves.Check}
 		if run := ro.Orchestration; run != nil {
 			action = append(action, run.ID, run.Operations)
 		}
+
 		actions = append(actions, string(model.ToJSON(action)))
 	}
+
 	for _, w := range startedWork(tx) {
 		parts = append(parts, w.InstanceID, w.Do)
 	}
+
 	for _, c := range state.Changed[model.EnvironmentRow](tx) {
 		if c.Old != nil && !c.Old.Gates.IsZero() {
 			parts = append(parts, c.Old.ID, c.Old.Gates)
 		}
 	}
+
 	slices.Sort(actions)
 	return state.Digest(model.ToJSON(append(parts, actions))), err
 }

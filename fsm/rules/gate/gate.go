@@ -53,6 +53,7 @@ func Person(r state.Reader, actor model.JobActor) string {
 	if k, ok := state.Get[model.ApplicationKeyRow](r, actor.KeyID); ok && k.Person != "" {
 		return k.Person
 	}
+
 	return cmp.Or(actor.UserID, actor.KeyID)
 }
 
@@ -63,6 +64,7 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	if err != nil || len(e.hosts) == 0 {
 		return Verdict{}, err
 	}
+
 	v := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e, editors: editorsOf(tx)}
 	all := map[string]bool{}
 	for _, envID := range v.Gated {
@@ -70,11 +72,13 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 		if req.Emergency != "" {
 			continue
 		}
+
 		in := "environment " + environmentName(tx.Before(), envID) + ": "
 		if why := e.needsApproval(tx, envID, Person(tx, req.Actor)); why != "" && !req.Approved {
 			v.Approval = true
 			v.Reasons = append(v.Reasons, in+"a second person must approve, since "+why)
 		}
+
 		places := NewPlaces(tx.Before(), req.OrgID, envID, e.gates[envID])
 		for _, hostID := range e.atOnce[envID] {
 			if why := places.Take(hostID, false); why != "" {
@@ -83,13 +87,16 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 				break
 			}
 		}
+
 		if why := places.closed(); why != "" && len(e.atOnce[envID]) == 0 && len(Rollouts(tx)) > 0 {
 			v.Notes = append(v.Notes, in+why+", and its hosts wait until then")
 		}
+
 		if len(e.atOnce[envID]) > 0 {
 			TrackPlaces(tx, req.OrgID, envID, e.gates[envID])
 		}
 	}
+
 	v.Hosts = len(all)
 	return v, nil
 }
@@ -100,12 +107,15 @@ func (e effects) needsApproval(tx *state.Tx, envID, person string) string {
 	if why := e.weakened[envID]; why != "" || limit == nil || len(e.hosts[envID]) == 0 {
 		return why
 	}
+
 	if *limit == 0 {
 		return "every change needs that"
 	}
+
 	if n := len(e.used(tx, envID, person).Changed); n > *limit {
 		return fmt.Sprintf("one person would change %d hosts within an hour, and the limit is %d", n, *limit)
 	}
+
 	return ""
 }
 
@@ -115,6 +125,7 @@ func (e effects) used(tx *state.Tx, envID, person string) *model.GateUseRow {
 	for id := range e.hosts[envID] {
 		use.Changed[id] = tx.Now()
 	}
+
 	return use
 }
 
@@ -126,10 +137,12 @@ func useOf(r state.Reader, envID, person string) *model.GateUseRow {
 		Changed:  map[string]time.Time{},
 		Sessions: map[string]time.Time{},
 	}
+
 	if old, ok := state.Get[model.GateUseRow](r, use.Key()); ok {
 		maps.Copy(use.Changed, old.Changed)
 		maps.Copy(use.Sessions, old.Sessions)
 	}
+
 	maps.DeleteFunc(use.Changed, func(_ string, at time.Time) bool { return r.Now().Sub(at) >= countedFor })
 	maps.DeleteFunc(use.Sessions, func(_ string, until time.Time) bool { return !r.Now().Before(until) })
 	return use
@@ -141,10 +154,12 @@ func (e effects) record(tx *state.Tx, person string) error {
 		if e.gates[envID].ApprovalAbove == nil || len(hosts) == 0 {
 			continue
 		}
+
 		if err := state.Put(tx, e.used(tx, envID, person)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -163,6 +178,7 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 		Approved:  req.Approved,
 		Emergency: req.Emergency != "" && len(v.Gated) > 0,
 	}
+
 	for _, found := range Rollouts(tx) {
 		ro := *found
 		if _, older := state.Get[model.RolloutRow](tx.Before(), ro.Key()); older {
@@ -170,15 +186,18 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 		} else {
 			ro.Clearance = c
 		}
+
 		if err := state.Put(tx, &ro); err != nil {
 			return err
 		}
 	}
+
 	for _, f := range state.Notes[cleared](tx) {
 		if err := f(c); err != nil {
 			return err
 		}
 	}
+
 	switch {
 	case c.Emergency:
 		names := strings.Join(environmentNames(tx.Before(), v.Gated), ", ")
@@ -187,6 +206,7 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	case c.Approved:
 		return nil
 	}
+
 	return v.effects.record(tx, c.Person)
 }
 
@@ -196,20 +216,24 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 	if ro.Clearance.Approved || ro.Clearance.Emergency {
 		return nil
 	}
+
 	e, err := effectsOf(tx, ro.OrgID)
 	if err != nil {
 		return err
 	}
+
 	for envID, hosts := range e.hosts {
 		maps.DeleteFunc(hosts, func(id string, _ bool) bool {
 			_, known := state.Get[model.RolloutHostRow](tx.Untracked(), model.RolloutHostKey(ro.Key(), id))
 			return known
 		})
+
 		if e.needsApproval(tx, envID, ro.Clearance.Person) != "" {
 			return model.Errorf(model.Conflict, "this needs approval because of the gates of an environment: "+
 				"make the change on this host alone, which can be approved")
 		}
 	}
+
 	return e.record(tx, ro.Clearance.Person)
 }
 
@@ -224,6 +248,7 @@ func environmentName(r state.Reader, id string) string {
 	if e, ok := state.Get[model.EnvironmentRow](r, id); ok {
 		return e.Name
 	}
+
 	return ""
 }
 
@@ -235,6 +260,7 @@ func environmentNames(r state.Reader, ids []string) []string {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return names
 }
@@ -250,6 +276,7 @@ func CheckSession(r state.Reader, h *model.HostRow, actor model.JobActor) error 
 	if !sessionsNeedApproval(r, h) || !useOf(r, h.EnvID(), Person(r, actor)).Sessions[h.ID].IsZero() {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden,
 		"a session on this host needs approval, which holds for an hour: ask with muster host session request")
 }
@@ -260,12 +287,14 @@ func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Ti
 	if !sessionsNeedApproval(tx, h) {
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", h.Name)
 	}
+
 	use := useOf(tx, h.EnvID(), Person(tx, actor))
 	use.Sessions[h.ID] = tx.Now().Add(sessionFor)
 	if len(use.Sessions) > maxSessions {
 		return time.Time{}, model.Errorf(model.Conflict,
 			"%d hosts of the environment are open to you already: wait until the hour of one has ended", maxSessions)
 	}
+
 	Declare(tx, []string{h.ID}, "sessions")
 	return use.Sessions[h.ID], state.Put(tx, use)
 }

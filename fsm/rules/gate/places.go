@@ -40,6 +40,7 @@ func (p *Places) closed() string {
 	case p.opens.After(p.r.Now()):
 		return "the next window opens at " + model.FormatTime(p.opens)
 	}
+
 	return ""
 }
 
@@ -48,18 +49,23 @@ func (p *Places) Waits(hostID string, anyTime bool) string {
 	if !p.gates.Paces() || !inService(p.r, hostID) {
 		return ""
 	}
+
 	if why := p.closed(); why != "" && !anyTime {
 		return why
 	}
+
 	if p.gates.MaxHosts == "" {
 		return ""
 	}
+
 	if p.busy == nil {
 		p.count()
 	}
+
 	if !p.busy[hostID] && len(p.busy) >= p.most {
 		return fmt.Sprintf("the limit of hosts in progress (%s) is reached", p.gates.MaxHosts)
 	}
+
 	return ""
 }
 
@@ -69,6 +75,7 @@ func (p *Places) Take(hostID string, anyTime bool) string {
 	if why == "" && p.busy != nil && inService(p.r, hostID) {
 		p.busy[hostID] = true
 	}
+
 	return why
 }
 
@@ -78,17 +85,20 @@ func (p *Places) count() {
 	for _, row := range state.List[model.RolloutHostRow](p.r, model.RunningIn(p.envID)) {
 		ids = append(ids, row.HostID)
 	}
+
 	for _, w := range state.List[model.MachineWork](p.r, model.MachineWorkOf(p.orgID)) {
 		if h, ok := state.Get[model.HostRow](p.r, w.HostID); ok && h.EnvID() == p.envID && w.Blocks() {
 			ids = append(ids, h.ID)
 		}
 	}
+
 	p.busy = map[string]bool{}
 	for _, id := range ids {
 		if i, ok := state.Get[model.InstanceRow](p.r, id); !ok || !i.Provisioning {
 			p.busy[id] = true
 		}
 	}
+
 	p.most = model.Waves{Batch: p.gates.MaxHosts}.Size(len(state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))))
 }
 
@@ -99,5 +109,6 @@ func UntilWindow(r state.Reader, orgID string, most time.Duration) time.Duration
 			most = min(most, left)
 		}
 	}
+
 	return most
 }

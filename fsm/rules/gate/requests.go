@@ -43,6 +43,7 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 	if !row.At.IsZero() {
 		row.Expires = row.At.Add(maxLate)
 	}
+
 	open := 0
 	own := 0
 	ended := 0
@@ -56,16 +57,19 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 			own++
 		}
 	}
+
 	if open >= maxOpen || own >= maxOpenOfPerson {
 		return nil, model.Errorf(model.Conflict,
 			"nothing was done: %d requests are open, and %d of them are yours: see muster rollout requests, and withdraw some",
 			open, own)
 	}
+
 	if len(body) > 0 {
 		if row.Write.Body, err = state.PutContent(tx, row.OrgID, body); err != nil {
 			return nil, err
 		}
 	}
+
 	return &row, hold(tx, &row, v)
 }
 
@@ -78,9 +82,11 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
 	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) { // at a later time the gates are asked again
 		row.At = v.NotBefore
 	}
+
 	if !v.Approval {
 		return state.Put(tx, row)
 	}
+
 	row.State = model.RequestWaiting
 	row.Editors = v.editors
 	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID,
@@ -101,6 +107,7 @@ func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, s
 	case !r.Now().Before(row.Expires):
 		return model.RequestExpired, "it could not run in time"
 	}
+
 	return row.State, row.Error
 }
 
@@ -121,6 +128,7 @@ func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow
 			most = min(most, row.At.Sub(r.Now()))
 		}
 	}
+
 	slices.SortFunc(rows, func(a, b *model.StoredRequestRow) int {
 		return cmp.Or(a.At.Compare(b.At), a.Created.Compare(b.Created))
 	})
@@ -133,9 +141,11 @@ func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
 	if !ok {
 		return nil, model.Errorf(model.Conflict, "the request was deleted")
 	}
+
 	if now, _ := StateOf(tx, row); !now.Open() {
 		return nil, model.Errorf(model.Conflict, "request %s has ended: its state is %s", row.ID, now)
 	}
+
 	return row, nil
 }
 
@@ -154,6 +164,7 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 	case now != model.RequestWaiting:
 		return model.Errorf(model.Conflict, "request %s does not wait for approval: its state is %s", row.ID, now)
 	}
+
 	return nil
 }
 
@@ -163,9 +174,11 @@ func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*mo
 	if err == nil {
 		err = CheckApprover(tx, row, actor)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	row.State = model.RequestScheduled
 	row.Approver = actor.Name
 	row.Write.Plan = cmp.Or(row.Write.Plan, planID)
@@ -178,6 +191,7 @@ func End(tx *state.Tx, key string, result model.RequestState, why string) (*mode
 	if err != nil {
 		return nil, err
 	}
+
 	return row, end(tx, row, result, why)
 }
 
@@ -187,9 +201,11 @@ func Expire(tx *state.Tx, key string) error {
 	if !ok || !row.State.Open() {
 		return nil
 	}
+
 	if now, why := StateOf(tx, row); !now.Open() {
 		return end(tx, row, now, why)
 	}
+
 	return nil
 }
 
@@ -202,6 +218,7 @@ func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, w
 	if err := state.Put(tx, row); err != nil || result == model.RequestDone || result == model.RequestWithdrawn {
 		return err
 	}
+
 	return report(tx, row.OrgID, "request "+row.ID,
 		fmt.Sprintf("request %s of %s was not run (%s): muster rollout requests %[1]s", row.ID, row.Actor.Name, result))
 }
@@ -219,24 +236,30 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 	if !due {
 		return model.Errorf(model.Unavailable, "the request is not due")
 	}
+
 	if Person(tx, row.Actor) != row.Person {
 		return model.Errorf(model.Conflict, "its key has got a new secret from another person")
 	}
+
 	binding, err := Binding(tx)
 	if err != nil {
 		return err
 	}
+
 	if binding != row.Write.Binding {
 		return ErrOutdated()
 	}
+
 	row.Rollout = rolloutID
 	for _, begun := range state.Created[model.PipelineRunRow](tx) {
 		run = begun
 	}
+
 	if run != nil {
 		row.Pipeline = run.Name
 		row.Run = run.ID
 	}
+
 	return end(tx, row, model.RequestDone, "")
 }
 
@@ -250,6 +273,7 @@ func Postpone(tx *state.Tx, key string, v Verdict) error {
 	if row, due := editDue(tx, key); due {
 		return hold(tx, row, v)
 	}
+
 	return nil
 }
 
@@ -259,6 +283,7 @@ func Fail(tx *state.Tx, key string, cause error) error {
 	if !due {
 		return nil
 	}
+
 	switch model.CodeOf(cause) {
 	case model.Unavailable, model.Unknown:
 		row.At = tx.Now().Add(retryAfter)
@@ -266,6 +291,7 @@ func Fail(tx *state.Tx, key string, cause error) error {
 	case model.Internal:
 		return end(tx, row, model.RequestFailed, "the server could not do it; its log says why")
 	}
+
 	return end(tx, row, model.RequestFailed, cause.Error())
 }
 
@@ -288,6 +314,7 @@ func Describe(r state.Reader, row *model.StoredRequestRow) model.StoredRequest {
 		Run:          row.Run,
 		Actions:      []string{},
 	}
+
 	doc.State, doc.Error = StateOf(r, row)
 	return doc
 }

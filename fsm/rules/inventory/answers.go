@@ -34,10 +34,12 @@ func (a Answer) Validated() Answer {
 		a.Refused = true
 		a.Error = "the agent answered with an invalid name of a command"
 	}
+
 	if a.Refused {
 		a.Digest = ""
 		a.Value = nil
 	}
+
 	if a.Value != nil {
 		a.Digest = state.Digest(a.Value)
 		if err := validateValue(a.Command, a.Value); err != nil {
@@ -46,9 +48,11 @@ func (a Answer) Validated() Answer {
 			a.Error = "the response was not stored: " + err.Error()
 		}
 	}
+
 	if a.Digest == "" {
 		a.Error = cmp.Or(a.Error, "the agent answered without a value")
 	}
+
 	a.Digest = printable(a.Digest, 64)
 	a.Format = printable(a.Format, 16)
 	a.Error = printable(a.Error, maxError)
@@ -62,6 +66,7 @@ func printable(text string, n int) string {
 		if unicode.IsPrint(r) {
 			return r
 		}
+
 		return ' '
 	}, fmt.Sprintf("%.*s", n, text))
 }
@@ -76,21 +81,26 @@ func Record(tx *state.Tx, orgID string, answers []Answer, keep Retention, room i
 		if byRun[a.RunID] == nil {
 			order = append(order, a.RunID)
 		}
+
 		byRun[a.RunID] = append(byRun[a.RunID], a)
 	}
+
 	for _, id := range order {
 		if err := rec.run(id, byRun[id]); err != nil {
 			return err
 		}
 	}
+
 	for _, a := range byRun[""] {
 		if !Native(a.Command) {
 			continue
 		}
+
 		if _, err := rec.document(a); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -107,46 +117,58 @@ func (rec *recording) run(id string, answers []Answer) error {
 	if id == "" {
 		return nil
 	}
+
 	row, ok := state.Edit[model.RunRow](rec.tx, id)
 	if !ok || row.OrgID != rec.orgID {
 		return nil
 	}
+
 	run, err := LoadRun(rec.tx, row)
 	if err != nil {
 		return err
 	}
+
 	batch := &model.RunAnswers{OrgID: rec.orgID, RunID: id, Batch: row.Batches}
 	for _, a := range answers {
 		i, waits := run.waitsFor(a.HostID)
 		if !waits {
 			continue
 		}
+
 		outcome, err := rec.document(a)
 		if err != nil {
 			return err
 		}
+
 		if outcome == nil {
 			continue
 		}
+
 		if a.Command != row.Command {
 			outcome.Command = a.Command
 		}
+
 		row.Answered[i/8] |= 1 << (i % 8)
 		if outcome.Error != "" {
 			row.Failed[i/8] |= 1 << (i % 8)
 		}
+
 		batch.Answers = append(batch.Answers, *outcome)
 	}
+
 	if len(batch.Answers) == 0 {
 		return nil
 	}
+
 	row.Batches++
 	if len(run.Waiting()) == 0 {
 		row.State = model.RunDone
 	}
+
 	if err := state.Put(rec.tx, batch); err != nil {
 		return err
 	}
+
 	return state.Put(rec.tx, row)
 }
 
@@ -160,12 +182,15 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 		ExitStatus: a.ExitStatus,
 		Error:      a.Error,
 	}
+
 	if a.Refused {
 		return out, nil
 	}
+
 	if agent, ok := state.Get[model.Agent](tx, a.AgentID); !ok || agent.HostID != a.HostID || agent.OrgID != rec.orgID {
 		return nil, nil
 	}
+
 	d, exists := editDocument(tx, rec.orgID, a.HostID, a.Command)
 	if !exists && !Native(a.Command) && len(state.Keys[model.DocumentRow](tx, model.ObjectsOf(a.HostID))) >= maxDocuments {
 		out.Error = fmt.Sprintf(
@@ -173,6 +198,7 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 			maxDocuments)
 		return out, nil
 	}
+
 	d.Checked = model.Execution{At: tx.Now(), DurationMS: out.DurationMS, ExitStatus: a.ExitStatus}
 	switch {
 	case a.Digest == "":
@@ -188,12 +214,15 @@ func (rec *recording) document(a Answer) (*model.HostAnswer, error) {
 		if err := addVersion(tx, d, a.Format, a.Value, rec.keep); err != nil {
 			return nil, err
 		}
+
 		out.Version = d.Latest.Version
 		out.Changed = true
 	}
+
 	if a.RunID == "" && !out.Changed && out.Error == d.Error {
 		return out, nil
 	}
+
 	d.Error = out.Error
 	return out, state.Put(tx, d)
 }

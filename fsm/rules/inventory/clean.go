@@ -26,16 +26,19 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 		if !lookup.LimitPassed(view, run.OrgID, run.Created, run.Expires.Sub(run.Created), view.Now()) {
 			continue
 		}
+
 		if err := u.Update(ctx, func(tx *state.Tx) error { return EndRun(tx, run.ID, model.RunExpired) }); err != nil {
 			return fmt.Errorf("end run %s: %w", run.ID, err)
 		}
 	}
+
 	changed := view.DifferenceFrom(since)
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		all := model.ObjectsOf(orgID)
 		if !state.RangeChanged[model.RunRow](changed, all) || !state.Exceeds[model.RunRow](view, all, keptRuns) {
 			continue
 		}
+
 		ended := slices.DeleteFunc(state.List[model.RunRow](view, all), func(run *model.RunRow) bool {
 			return run.State == model.RunOpen
 		})
@@ -46,6 +49,7 @@ func CleanRuns(ctx context.Context, u state.Updater, view *state.View, since sta
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -56,13 +60,16 @@ func deleteRun(ctx context.Context, u state.Updater, id string) (err error) {
 			for _, key := range keys[:min(len(keys), batchesPerCommit)] {
 				state.Delete[model.RunAnswers](tx, key)
 			}
+
 			more = len(keys) > batchesPerCommit
 			if !more {
 				state.Delete[model.RunRow](tx, id)
 			}
+
 			return nil
 		})
 	}
+
 	return err
 }
 
@@ -74,6 +81,7 @@ func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep 
 			h, _ := state.Get[model.DocumentHistory](view, id)
 			return hasDocument(view, h) && !keep.exceeded(h, view.Now())
 		})
+
 		for done := 0; len(due) > 0; due = due[done:] {
 			err := u.Update(ctx, func(tx *state.Tx) (err error) {
 				done, err = cleanHistories(tx, due[:min(len(due), historiesPerCommit)], keep, view.Now())
@@ -84,6 +92,7 @@ func CleanVersions(ctx context.Context, u state.Updater, view *state.View, keep 
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -100,6 +109,7 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 		if !ok {
 			continue
 		}
+
 		kept := hasDocument(tx, h)
 		room -= trim(tx, h, room, func() bool { return !kept || keep.exceeded(h, now) })
 		if !kept && h.Oldest == h.Latest {
@@ -107,10 +117,12 @@ func cleanHistories(tx *state.Tx, ids []string, keep Retention, now time.Time) (
 		} else if err := state.Put(tx, h); err != nil {
 			return 0, err
 		}
+
 		if room == 0 {
 			return i, nil
 		}
 	}
+
 	return len(ids), nil
 }
 
@@ -121,6 +133,7 @@ func Delete(tx *state.Tx, h *model.HostRow, command string) error {
 	if _, ok := state.Get[model.DocumentRow](tx, key); !ok {
 		return model.Errorf(model.NotFound, "host %q has no document %.64q", h.Name, command)
 	}
+
 	state.Delete[model.DocumentRow](tx, key)
 	return nil
 }

@@ -20,20 +20,25 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 	if err := CheckName("design document", name); err != nil {
 		return err
 	}
+
 	size := 0
 	for view, v := range views {
 		if err := CheckName("view", view); err != nil {
 			return err
 		}
+
 		if strings.TrimSpace(v.Map) == "" {
 			return model.Errorf(model.Invalid, "view %s/%s has no map function", name, view)
 		}
+
 		size += len(v.Map) + len(v.Reduce)
 	}
+
 	if len(views) == 0 || len(views) > maxViews || size > maxDesignSize {
 		return model.Errorf(model.Invalid, "design document %s: give 1 to %d views with up to %d KiB of JavaScript",
 			name, maxViews, maxDesignSize>>10)
 	}
+
 	row := &model.DesignRow{Object: model.NewObject(orgID, orgID, name), Views: views}
 	switch old, exists := state.Find[model.DesignRow](tx, model.ObjectNamed(orgID, name)); {
 	case exists && maps.Equal(old.Views, views):
@@ -44,6 +49,7 @@ func PutDesign(tx *state.Tx, orgID, name string, views map[string]model.View) er
 	case len(state.Keys[model.DesignRow](tx, model.ObjectsOf(orgID))) >= maxDesigns:
 		return model.Errorf(model.Invalid, "an organization has at most %d design documents: delete one", maxDesigns)
 	}
+
 	return state.Put(tx, row)
 }
 
@@ -53,5 +59,6 @@ func GetDesign(r state.Reader, orgID, name string) (*model.DesignRow, error) {
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "there is no design document %.64q: see muster inventory view list", name)
 	}
+
 	return row, nil
 }

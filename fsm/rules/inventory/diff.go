@@ -54,6 +54,7 @@ func (d *differ) compare(path string, from, to any) {
 	if reflect.DeepEqual(from, to) {
 		return
 	}
+
 	if reflect.TypeOf(from) == reflect.TypeOf(to) {
 		switch from := from.(type) {
 		case map[string]any:
@@ -71,6 +72,7 @@ func (d *differ) compare(path string, from, to any) {
 			}
 		}
 	}
+
 	d.add(Difference{path, Changed, from, to})
 }
 
@@ -78,6 +80,7 @@ func lines(text string) (all []any) {
 	for line := range strings.SplitSeq(text, "\n") {
 		all = append(all, line)
 	}
+
 	return all
 }
 
@@ -87,6 +90,7 @@ func (d *differ) compareObjects(path string, from, to map[string]any) {
 	if path != "" {
 		path += "."
 	}
+
 	for _, key := range slices.Compact(keys) {
 		a, inFrom := from[key]
 		b, inTo := to[key]
@@ -107,9 +111,11 @@ func (d *differ) compareLists(path string, from, to []any) {
 	for _, element := range removed {
 		d.add(Difference{path, Removed, element, nil})
 	}
+
 	for _, element := range added {
 		d.add(Difference{path, Added, nil, element})
 	}
+
 	if len(removed)+len(added) == 0 {
 		d.add(Difference{Path: path, Kind: Reordered})
 	}
@@ -121,10 +127,12 @@ func subtract(a, b []any) (rest []any) {
 		text, _ := json.Marshal(element) // it was decoded from JSON
 		return string(text)
 	}
+
 	count := map[string]int{}
 	for _, element := range b {
 		count[encode(element)]++
 	}
+
 	for _, element := range a {
 		key := encode(element)
 		count[key]--
@@ -132,5 +140,6 @@ func subtract(a, b []any) (rest []any) {
 			rest = append(rest, element)
 		}
 	}
+
 	return rest
 }

@@ -42,16 +42,19 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 		if t.Nanosecond() == 0 { // a time from a table stands for its whole second
 			t = t.Add(time.Second - 1)
 		}
+
 		matches = func(v model.DocumentVersion) bool { return !v.At.After(t) }
 	} else if when != "" && notNumber != nil {
 		return none, model.Errorf(model.Invalid,
 			"%.40q is neither the number of a version nor a time like 2026-03-01T12:00:00Z", when)
 	}
+
 	d, ok := Get(r, h.ID, command)
 	if !ok {
 		return none, model.Errorf(model.NotFound, "host %q has no document %.64q: ask for it with muster inventory run",
 			h.Name, command)
 	}
+
 	if notNumber == nil {
 		if v, ok := versionOf(r, d, number); ok {
 			return v, nil
@@ -63,6 +66,7 @@ func FindVersion(r state.Reader, h *model.HostRow, command, when string) (model.
 			}
 		}
 	}
+
 	oldest := oldestVersion(r, d)
 	return none, model.Errorf(model.NotFound,
 		"document %q of host %q has no version for %q: versions %d to %d are kept, the first of them from %s",
@@ -78,6 +82,7 @@ func NotBeforeFirst(r state.Reader, hostID, command, when string) string {
 			return "1"
 		}
 	}
+
 	return when
 }
 
@@ -95,6 +100,7 @@ func decoded[T any](r state.Reader, hostID, command string) *T {
 	if !ok {
 		return nil
 	}
+
 	return decodedRow[T](r, d)
 }
 
@@ -102,10 +108,12 @@ func decodedRow[T any](r state.Reader, d *model.DocumentRow) *T {
 	if t, ok := d.Decoded.Load().(*T); ok {
 		return t
 	}
+
 	t, err := state.DecodedContent[T](r, d.OrgID, d.Latest.Digest)
 	if err == nil {
 		d.Decoded.Store(t)
 	}
+
 	return t
 }
 
@@ -115,6 +123,7 @@ func AtPath(value any, path string) (found []any) {
 	if path == "" {
 		return []any{value}
 	}
+
 	switch v := value.(type) {
 	case map[string]any:
 		var keys []string
@@ -123,6 +132,7 @@ func AtPath(value any, path string) (found []any) {
 				keys = append(keys, key)
 			}
 		}
+
 		slices.Sort(keys)
 		for _, key := range keys {
 			found = append(found, AtPath(v[key], path[min(len(key)+1, len(path)):])...)
@@ -133,10 +143,12 @@ func AtPath(value any, path string) (found []any) {
 		if i, err := strconv.Atoi(first); err == nil && len(first) <= maxDigits && i >= 0 && i < len(v) {
 			return AtPath(v[i], path[min(len(first)+1, len(path)):])
 		}
+
 		for _, element := range v {
 			found = append(found, AtPath(element, path)...)
 		}
 	}
+
 	return found
 }
 
@@ -160,21 +172,25 @@ func Values(r state.Reader, hostID, command, path string) []string {
 	if !ok {
 		return nil
 	}
+
 	cached, _ := d.Searched.Load().([]search)
 	for _, s := range cached {
 		if s.path == path {
 			return s.values
 		}
 	}
+
 	content, _ := state.Content(r, d.OrgID, d.Latest.Digest)
 	values := Scalars(Decode(content), path)
 	size := len(path)
 	for _, v := range values {
 		size += len(v) + 16
 	}
+
 	if size <= cachedBytes {
 		d.Searched.Store(append([]search{{path, values}}, cached[:min(len(cached), cachedSearches-1)]...))
 	}
+
 	return values
 }
 
@@ -198,5 +214,6 @@ func appendScalars(out []string, value any) []string {
 	case bool:
 		out = append(out, strconv.FormatBool(v))
 	}
+
 	return out
 }

@@ -54,6 +54,7 @@ func FactName(name string) (canonical string, known bool) {
 	case "macaddress", "mac_addresses":
 		return "mac", true
 	}
+
 	for _, p := range [...]struct{ given, canonical string }{
 		{"ip.", "ip."}, {"ip6.", "ip6."}, {"mac.", "mac."}, {"ipaddress_", "ip."},
 		{"macaddress_", "mac."}, {"macaddress.", "mac."},
@@ -63,6 +64,7 @@ func FactName(name string) (canonical string, known bool) {
 			return p.canonical + device, true
 		}
 	}
+
 	return name, slices.Contains(FactNames(), name) || strings.HasPrefix(name, "plugin.")
 }
 
@@ -75,6 +77,7 @@ func (f *Facts) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &all); err != nil {
 		return err
 	}
+
 	*f = make(Facts, len(all))
 	for name, value := range all {
 		switch v := value.(type) {
@@ -85,10 +88,12 @@ func (f *Facts) UnmarshalJSON(data []byte) error {
 		default:
 			return fmt.Errorf("the fact %.40q is neither a string nor a number", name)
 		}
+
 		if !isShortText(name) || !isShortText((*f)[name]) {
 			return fmt.Errorf("the fact %.40q is too long or has control characters", name)
 		}
 	}
+
 	return nil
 }
 
@@ -109,6 +114,7 @@ func FactsOf(r state.Reader, hostID string) Facts {
 	if all := decoded[Facts](r, hostID, model.DocumentFacts); all != nil {
 		return *all
 	}
+
 	return nil
 }
 
@@ -117,12 +123,14 @@ func (f Facts) Get(name string, now time.Time) (string, bool) {
 	if value, ok := f[name]; ok {
 		return value, true
 	}
+
 	name, _ = FactName(name)
 	if name == "uptime" { // not stored, or the document would change all the time
 		if boot, err := time.Parse(time.RFC3339, f["bootTime"]); err == nil {
 			return strconv.Itoa(max(0, int(now.Sub(boot).Seconds()))), true
 		}
 	}
+
 	value, ok := f[name]
 	return value, ok
 }
@@ -136,9 +144,11 @@ func recordHypervisor(tx *state.Tx, d *model.DocumentRow, value []byte) error {
 	if !ok {
 		row = &model.HypervisorRow{OrgID: d.OrgID, HostID: d.HostID}
 	}
+
 	if row.URI == facts[model.HypervisorFact] {
 		return nil
 	}
+
 	row.URI = facts[model.HypervisorFact]
 	return state.Put(tx, row)
 }
@@ -154,9 +164,11 @@ func markFactsPending(tx *state.Tx, d *model.DocumentRow, previous string) error
 				return ok && app.Document.IsTemplate()
 			})
 	}
+
 	if !ok || row.Pending {
 		return nil
 	}
+
 	row.Pending = true
 	return state.Put(tx, row)
 }

@@ -39,6 +39,7 @@ func newFixture(t *testing.T) *fixture {
 			table[model.DocumentRow](), table[model.DocumentHistory](), table[model.RunRow](), table[model.RunAnswers](),
 			table[model.DocumentVersionRow]()),
 	}
+
 	f.SetClock(func() time.Time { return f.now })
 	f.must(f.Update(t.Context(), func(tx *state.Tx) error {
 		f.must(state.Put(tx, &model.OrganizationRow{ID: "o"}))
@@ -47,8 +48,10 @@ func newFixture(t *testing.T) *fixture {
 			f.must(state.Put(tx, &model.HostRow{Object: model.Object{ID: id, OrgID: "o", OwnerID: "e"}}))
 			f.must(state.Put(tx, &model.Agent{ID: id, HostID: id, OrgID: "o"}))
 		}
+
 		return nil
 	}))
+
 	return f
 }
 
@@ -64,6 +67,7 @@ func (f *fixture) tryRun(command string, hosts ...string) (run Run, err error) {
 		run, err = CreateRun(tx, "o", command, "", hosts)
 		return err
 	})
+
 	return run, err
 }
 
@@ -104,11 +108,13 @@ func TestOnlyAwaitedAnswersAreRecorded(t *testing.T) {
 	f.record("b", Answer{RunID: id, Command: "x", Value: []byte("2")})
 	f.record("a", Answer{Command: "x", Value: []byte("2")})
 	f.record("a", Answer{RunID: "other", Command: "x", Value: []byte("2")})
+
 	// A content of the organization that is not its own.
 	f.record("a", Answer{RunID: id, Command: "x", Digest: f.load(id).Hosts})
 	if f.Local().Index() != before {
 		t.Fatal("a response that nobody waits for was recorded")
 	}
+
 	f.record("a", Answer{RunID: id, Command: "x", Digest: state.Digest([]byte("1")), Duration: time.Second})
 	f.record("a", Answer{RunID: id, Command: "x", Value: []byte("2")})
 	if d, _ := Get(f.Local(), "a", "x"); d.Latest.Version != 1 ||
@@ -125,6 +131,7 @@ func TestAnswersBeyondLimitsFailWithReason(t *testing.T) {
 			t.Errorf("%s %.30s: %+v, want the error %q", command, value, got, want)
 		}
 	}
+
 	expect("x", "1 2", "more than one")
 	expect("x", strings.Repeat("[", 100), "levels deep")
 	expect("x", strings.Repeat("1", maxValue+1), "the limit is")
@@ -135,6 +142,7 @@ func TestAnswersBeyondLimitsFailWithReason(t *testing.T) {
 	for i := range maxDocuments {
 		f.ask(fmt.Sprint("c", i), "1")
 	}
+
 	expect("more", "1", "64 documents")
 }
 
@@ -147,14 +155,17 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 	} {
 		f.ask("packages", value)
 	}
+
 	if all := slices.Collect(Versions(f.Local(), "a", "packages")); len(all) != 3 {
 		t.Errorf("versions %v, want 3", all)
 	}
+
 	host, _ := state.Get[model.HostRow](f.Local(), "a")
 	if v, err := FindVersion(f.Local(), host, "packages",
 		start.Add(210*time.Minute).Format(time.RFC3339)); v.Version != 3 {
 		t.Errorf("after three and a half hours: %v, %v", v, err)
 	}
+
 	for _, want := range []int{2, 1} {
 		f.now = f.now.Add(24*time.Hour - time.Minute)
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
@@ -162,6 +173,7 @@ func TestPackageDatesOutlastRetention(t *testing.T) {
 			t.Errorf("versions %v, want %d", all, want)
 		}
 	}
+
 	first, dates := DatesOfPackages(f.Local(), "a")
 	if got := fmt.Sprint(first.Sub(start), dates["x"].Installed.Sub(start), dates["x"].Changed.Sub(start),
 		len(dates)); got != "1h0m0s 2h0m0s 3h0m0s 2" {
@@ -177,14 +189,17 @@ func TestRunsDoNotPileUp(t *testing.T) {
 	if f.load(both).State != model.RunOpen || f.load(one).State != model.RunSuperseded {
 		t.Errorf("the runs are %s and %s", f.load(both).State, f.load(one).State)
 	}
+
 	f.record("a", Answer{RunID: both, Command: "x"})
 	f.now = f.now.Add(time.Hour)
 	for i := range maxOpenRuns - 2 {
 		f.run(fmt.Sprint("c", i), "a")
 	}
+
 	if _, err := f.tryRun("y", "a"); model.CodeOf(err) != model.Conflict {
 		t.Errorf("one run too many: %v", err)
 	}
+
 	f.now = f.now.Add(runExpiry + time.Second)
 	f.must(CleanRuns(t.Context(), f, f.Local(), state.Position{}))
 	f.ask("x", "1")

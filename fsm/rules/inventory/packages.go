@@ -36,6 +36,7 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 	} else if err != nil || begin.Kind() != '{' {
 		return cmp.Or(err, errors.New("the packages are no object"))
 	}
+
 	all := make([]installed, 0, len(data)/32)
 	for in.PeekKind() != '}' {
 		var texts [2]string
@@ -44,18 +45,22 @@ func (p *Packages) UnmarshalJSON(data []byte) error {
 			if err != nil || token.Kind() != '"' {
 				return cmp.Or(err, fmt.Errorf("the version of the package %.40q is no text", texts[0]))
 			}
+
 			texts[i] = token.String()
 			if !isShortText(texts[i]) {
 				return fmt.Errorf("the package %.40q is too long or has control characters", texts[0])
 			}
 		}
+
 		all = append(all, installed{texts[0], texts[1]})
 	}
+
 	slices.SortFunc(all, func(a, b installed) int { return strings.Compare(a.name, b.name) })
 	*p = make(Packages, len(all))
 	for i, one := range all {
 		(*p)[i] = unique.Make(one)
 	}
+
 	return nil
 }
 
@@ -64,6 +69,7 @@ func PackagesOf(r state.Reader, hostID string) Packages {
 	if p := decoded[Packages](r, hostID, model.DocumentPackages); p != nil {
 		return *p
 	}
+
 	return nil
 }
 
@@ -81,6 +87,7 @@ func (p Packages) Matching(pattern string) (found Packages) {
 			found = append(found, p[i])
 		}
 	}
+
 	return found
 }
 
@@ -91,6 +98,7 @@ func PackagesIn(r state.Reader, d *model.DocumentRow) Packages {
 			return *p
 		}
 	}
+
 	return nil
 }
 
@@ -100,6 +108,7 @@ func (p Packages) Versions(name string) []string {
 	if !ok {
 		return nil
 	}
+
 	return strings.Fields(p[i].Value().versions)
 }
 
@@ -129,13 +138,16 @@ func DatesOfPackages(r state.Reader, hostID string) (first time.Time, changed ma
 	if !ok {
 		return first, nil
 	}
+
 	h, ok := state.Get[model.DocumentHistory](r, d.History)
 	if !ok {
 		return d.Latest.At, nil
 	}
+
 	if dates, err := state.DecodedContent[map[string]PackageDates](r, d.OrgID, h.Dates); err == nil {
 		changed = *dates
 	}
+
 	return h.First, changed
 }
 
@@ -145,6 +157,7 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 	if err := after.UnmarshalJSON(value); err != nil {
 		return "", err
 	}
+
 	before := PackagesOf(tx, d.HostID)
 	first, known := DatesOfPackages(tx, d.HostID)
 	next := map[string]PackageDates{}
@@ -160,9 +173,11 @@ func putPackageDates(tx *state.Tx, d *model.DocumentRow, value []byte) (string, 
 			next[name] = dates
 		}
 	}
+
 	content, err := json.Marshal(next)
 	if err != nil {
 		return "", err
 	}
+
 	return state.PutContent(tx, d.OrgID, content)
 }

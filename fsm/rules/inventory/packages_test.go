@@ -24,17 +24,21 @@ func FuzzPackagesReadLikeAMap(f *testing.F) {
 		if err := validateValue(model.DocumentPackages, []byte(text)); err != nil {
 			f.Errorf("%s: %v", text, err)
 		}
+
 		f.Add([]byte(text))
 	}
+
 	f.Fuzz(func(t *testing.T, text []byte) {
 		var got Packages
 		if got.UnmarshalJSON(text) != nil || validateValue(model.DocumentPackages, text) != nil {
 			return
 		}
+
 		var want map[string]string
 		if err := json.Unmarshal(text, &want); err != nil || len(got) != len(want) {
 			t.Fatalf("%d packages, want %v: %v", len(got), want, err)
 		}
+
 		for name, versions := range want {
 			if !slices.Equal(got.Versions(name), strings.Fields(versions)) {
 				t.Errorf("%q has %q, want %q", name, got.Versions(name), versions)

@@ -34,6 +34,7 @@ func LoadRun(r state.Reader, row *model.RunRow) (Run, error) {
 	if err != nil {
 		return Run{}, fmt.Errorf("read the hosts of run %s: %w", row.ID, err)
 	}
+
 	return Run{row, hosts}, nil
 }
 
@@ -53,6 +54,7 @@ func (r Run) Waiting() (hostIDs []string) {
 			hostIDs = append(hostIDs, id)
 		}
 	}
+
 	return hostIDs
 }
 
@@ -63,6 +65,7 @@ func (r Run) Answers(from state.Reader, batch int) (all []model.HostAnswer) {
 			all = append(all, row.Answers...)
 		}
 	}
+
 	return all
 }
 
@@ -72,6 +75,7 @@ func (r Run) waitsFor(hostID string) (int, bool) {
 	if !found || r.State != model.RunOpen {
 		return 0, false
 	}
+
 	answered, _ := r.Outcome(i)
 	return i, !answered
 }
@@ -82,10 +86,12 @@ func Awaited(r state.Reader, runID, hostID string) bool {
 	if !ok || row.State != model.RunOpen {
 		return false
 	}
+
 	run, err := LoadRun(r, row)
 	if err != nil {
 		return false
 	}
+
 	_, waits := run.waitsFor(hostID)
 	return waits
 }
@@ -96,6 +102,7 @@ func Online(r state.Reader, hostID string) bool {
 	if !ok {
 		return false
 	}
+
 	p, ok := state.Get[model.Presence](r, a.ID)
 	return ok && p.Up
 }
@@ -105,6 +112,7 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 	if err := CheckName("command", command); err != nil {
 		return Run{}, err
 	}
+
 	hosts := slices.Compact(slices.Sorted(slices.Values(hostIDs)))
 	bits := (len(hosts) + 7) / 8
 	run := Run{
@@ -122,24 +130,30 @@ func CreateRun(tx *state.Tx, orgID, command, selector string, hostIDs []string) 
 			Failed:   make([]byte, bits),
 		},
 	}
+
 	if len(state.Keys[model.RunRow](tx, model.ObjectsOf(orgID))) >= maxRuns {
 		return Run{}, model.Errorf(model.Conflict, "the organization has started too many runs: try again in a minute")
 	}
+
 	open, err := supersede(tx, run)
 	if err != nil {
 		return Run{}, err
 	}
+
 	if open >= maxOpenRuns {
 		return Run{}, model.Errorf(model.Conflict,
 			"%d runs still wait for hosts: see muster inventory runs list, and cancel some", open)
 	}
+
 	list, err := json.Marshal(hosts)
 	if err != nil {
 		return Run{}, err
 	}
+
 	if run.Hosts, err = state.PutContent(tx, orgID, list); err != nil {
 		return Run{}, err
 	}
+
 	return run, state.Put(tx, run.RunRow)
 }
 
@@ -152,23 +166,28 @@ func supersede(tx *state.Tx, next Run) (open int, err error) {
 		_, askedAgain := next.waitsFor(hostID)
 		return !askedAgain || Online(r, hostID)
 	}
+
 	for _, row := range state.List[model.RunRow](r, model.ObjectsOf(next.OrgID)) {
 		if row.State != model.RunOpen {
 			continue
 		}
+
 		open++
 		if row.Command != next.Command || ended == maxSuperseded {
 			continue
 		}
+
 		run, err := LoadRun(r, row)
 		if err == nil && !slices.ContainsFunc(run.Waiting(), needed) {
 			ended++
 			err = EndRun(tx, row.ID, model.RunSuperseded)
 		}
+
 		if err != nil {
 			return 0, err
 		}
 	}
+
 	return open - ended, nil
 }
 
@@ -178,6 +197,7 @@ func EndRun(tx *state.Tx, id, final string) error {
 	if !ok || row.State != model.RunOpen {
 		return nil
 	}
+
 	row.State = final
 	return state.Put(tx, row)
 }

@@ -43,6 +43,7 @@ func CheckName(what, name string) error {
 		return model.Errorf(model.Invalid, "%.70q is not the name of a %s: use up to 64 letters, digits, dots, "+
 			"dashes and underscores, and begin with a letter or digit", name, what)
 	}
+
 	return nil
 }
 
@@ -58,21 +59,26 @@ func validateValue(command string, value []byte) error {
 	} else if Native(command) {
 		limit = maxNativeSize
 	}
+
 	if len(value) > limit {
 		return fmt.Errorf("it has %d bytes, and the limit is %d", len(value), limit)
 	}
+
 	d := jsontext.NewDecoder(bytes.NewBuffer(value))
 	for more := true; more; more = d.StackDepth() > 0 {
 		if _, err := d.ReadToken(); err != nil {
 			return errors.New("it is not valid JSON")
 		}
+
 		if d.StackDepth() > maxDepth {
 			return fmt.Errorf("it is nested more than %d levels deep", maxDepth)
 		}
 	}
+
 	if _, err := d.ReadToken(); !errors.Is(err, io.EOF) {
 		return errors.New("it is more than one JSON value")
 	}
+
 	switch command {
 	case model.DocumentFacts:
 		return new(Facts).UnmarshalJSON(value)
@@ -81,6 +87,7 @@ func validateValue(command string, value []byte) error {
 	case model.DocumentUpdates:
 		return new(updateCounts).UnmarshalJSON(value)
 	}
+
 	return nil
 }
 
@@ -89,6 +96,7 @@ func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
 	if err := errors.Join(CheckName("command", command), validateValue(command, value)); err != nil {
 		return model.Errorf(model.Invalid, "document %.64q: %v", command, err)
 	}
+
 	d, _ := editDocument(tx, h.OrgID, h.ID, command)
 	d.Checked = model.Execution{At: tx.Now()}
 	d.Error = ""
@@ -97,6 +105,7 @@ func Put(tx *state.Tx, h *model.HostRow, command string, value []byte) error {
 			return err
 		}
 	}
+
 	return state.Put(tx, d)
 }
 
@@ -110,6 +119,7 @@ func editDocument(tx *state.Tx, orgID, hostID, command string) (d *model.Documen
 		d.Error = old.Error
 		d.History = old.History
 	}
+
 	return d, exists
 }
 
@@ -119,6 +129,7 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 	if err != nil {
 		return err
 	}
+
 	previous := d.Latest
 	d.Latest = model.DocumentVersion{
 		Execution: d.Checked,
@@ -127,17 +138,21 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 		Digest:    digest,
 		Size:      len(value),
 	}
+
 	if d.Command == model.DocumentFacts {
 		if err := markFactsPending(tx, d, previous.Digest); err != nil {
 			return err
 		}
+
 		if err := recordHypervisor(tx, d, value); err != nil {
 			return err
 		}
 	}
+
 	if previous.Version == 0 {
 		return nil
 	}
+
 	h, ok := state.Edit[model.DocumentHistory](tx, d.History)
 	if !ok {
 		h = &model.DocumentHistory{
@@ -148,19 +163,23 @@ func addVersion(tx *state.Tx, d *model.DocumentRow, format string, value []byte,
 			Oldest:   previous.Version,
 			Latest:   previous.Version,
 		}
+
 		d.History = h.ID
 		if err := state.Put(tx, h); err != nil {
 			return err
 		}
 	}
+
 	if err := archive(tx, h, previous); err != nil {
 		return fmt.Errorf("keep version %d of document %s: %w", previous.Version, d.Key(), err)
 	}
+
 	trim(tx, h, versionsPerCommit, func() bool { return keep.exceeded(h, tx.Now()) })
 	if d.Command == model.DocumentPackages {
 		if h.Dates, err = putPackageDates(tx, d, value); err != nil {
 			return fmt.Errorf("date the packages of host %s: %w", d.HostID, err)
 		}
 	}
+
 	return state.Put(tx, h)
 }

@@ -25,14 +25,17 @@ func (c *updateCounts) UnmarshalJSON(data []byte) error {
 		refreshed:   u.Refreshed,
 		HostUpdates: model.HostUpdates{State: model.UpdatesNone, Reboot: len(u.Reboot) > 0},
 	}
+
 	for _, p := range u.Packages {
 		if p.Held == "" {
 			c.Pending++
 		}
+
 		if p.Held == "" && p.Security {
 			c.Security++
 		}
 	}
+
 	switch {
 	case u.Error != "":
 		c.State = model.UpdatesUnknown
@@ -41,6 +44,7 @@ func (c *updateCounts) UnmarshalJSON(data []byte) error {
 	case c.Pending > 0:
 		c.State = model.UpdatesAny
 	}
+
 	return err
 }
 
@@ -53,9 +57,11 @@ func CountUpdates(r state.Reader, hostID string) (counts model.HostUpdates, repo
 			reported = true
 		}
 	}
+
 	if !reported || d.Error != "" {
 		counts.State = model.UpdatesUnknown
 	}
+
 	return counts, reported
 }
 
@@ -68,6 +74,7 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		if v.At.After(at) {
 			continue
 		}
+
 		d, _ := Get(r, hostID, model.DocumentUpdates) // it has versions
 		content, unread := Content(r, hostID, model.DocumentUpdates, v.Version)
 		u, err := patch.ParseUpdates(content)
@@ -80,11 +87,14 @@ func UpdatesAt(r state.Reader, hostID string, at time.Time) patch.Updates {
 		case v.Version == d.Latest.Version && !d.Checked.At.After(at) && d.Error != patch.OldIndex:
 			u.Error = cmp.Or(u.Error, d.Error)
 		}
+
 		return u
 	}
+
 	if oldest > 1 {
 		return patch.Updates{Error: "the version of its document from the time of the plan is no longer kept"}
 	}
+
 	return patch.Updates{Error: "its agent had not reported any"}
 }
 
@@ -104,9 +114,11 @@ func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) erro
 		if !ok || d.Error != "" {
 			return false
 		}
+
 		c := decodedRow[updateCounts](r, d)
 		return c != nil && c.State != model.UpdatesUnknown && isOld(c.refreshed, d.Latest.At, view.Now())
 	}
+
 	due := slices.DeleteFunc(state.List[model.Agent](view, model.AllAgents), func(a *model.Agent) bool {
 		return !old(view, a.HostID)
 	})
@@ -116,17 +128,20 @@ func MarkOldUpdates(ctx context.Context, u state.Updater, view *state.View) erro
 				if !old(tx, a.HostID) {
 					continue
 				}
+
 				d, _ := editDocument(tx, a.OrgID, a.HostID, model.DocumentUpdates)
 				d.Error = patch.OldIndex
 				if err := state.Put(tx, d); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("mark old package indexes: %w", err)
 		}
 	}
+
 	return nil
 }

@@ -28,6 +28,7 @@ func Versions(r state.Reader, hostID, command string) iter.Seq[model.DocumentVer
 		if !ok {
 			return
 		}
+
 		for number := d.Latest.Version; ; number-- {
 			if v, ok := versionOf(r, d, number); !ok || !yield(v) {
 				return
@@ -41,14 +42,17 @@ func versionOf(r state.Reader, d *model.DocumentRow, number int) (v model.Docume
 	if number == d.Latest.Version {
 		return d.Latest, true
 	}
+
 	row, ok := state.Get[model.DocumentVersionRow](r, model.DocumentVersionKey(d.History, number))
 	if !ok {
 		return v, false
 	}
+
 	v = row.DocumentVersion
 	if row.Base != "" {
 		v.Digest = hex.EncodeToString(row.Sum)
 	}
+
 	return v, true
 }
 
@@ -59,6 +63,7 @@ func oldestVersion(r state.Reader, d *model.DocumentRow) model.DocumentVersion {
 			return v
 		}
 	}
+
 	return d.Latest
 }
 
@@ -69,24 +74,29 @@ func Content(r state.Reader, hostID, command string, number int) ([]byte, error)
 	if !ok {
 		return nil, nil
 	}
+
 	row := &model.DocumentVersionRow{DocumentVersion: d.Latest}
 	if number != d.Latest.Version {
 		if row, ok = state.Get[model.DocumentVersionRow](r, model.DocumentVersionKey(d.History, number)); !ok {
 			return nil, nil
 		}
 	}
+
 	if row.Base == "" {
 		content, _ := state.Content(r, d.OrgID, row.Digest)
 		return content, nil
 	}
+
 	base, _ := state.Content(r, d.OrgID, row.Base)
 	content, err := applyDelta(base, row.Delta)
 	if err == nil && state.Digest(content) != hex.EncodeToString(row.Sum) {
 		err = errors.New("the digest does not match")
 	}
+
 	if err != nil {
 		return nil, fmt.Errorf("read version %d of document %s: %w", number, d.Key(), err)
 	}
+
 	return content, nil
 }
 
@@ -100,6 +110,7 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 		if err != nil {
 			return err
 		}
+
 		if found && len(delta) <= min(max(len(value)/8, smallDelta), maxDelta) {
 			row.Sum, _ = hex.DecodeString(v.Digest) // it is that of a content
 			row.Digest = ""
@@ -107,12 +118,15 @@ func archive(tx *state.Tx, h *model.DocumentHistory, v model.DocumentVersion) er
 			row.Delta = delta
 		}
 	}
+
 	if row.Base == "" {
 		h.Base = v.Digest
 	}
+
 	if h.Oldest == h.Latest {
 		h.Replaced = row.Replaced
 	}
+
 	h.Latest = v.Version + 1
 	h.Size = h.Size + v.Size
 	return state.Put(tx, row)
@@ -127,6 +141,7 @@ func makeDelta(base, value []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("create the encoder of a difference: %w", err)
 	}
+
 	return enc.EncodeAll(value, nil), nil
 }
 
@@ -156,12 +171,15 @@ func trim(tx *state.Tx, h *model.DocumentHistory, most int, due func() bool) (de
 			if row.Digest == h.Base { // so that it does not outlive the retention for ever
 				h.Base = ""
 			}
+
 			state.Delete[model.DocumentVersionRow](tx, row.Key())
 		}
+
 		h.Oldest++
 		if next, ok := state.Get[model.DocumentVersionRow](tx, model.DocumentVersionKey(h.ID, h.Oldest)); ok {
 			h.Replaced = next.Replaced
 		}
 	}
+
 	return deleted
 }

@@ -18,6 +18,7 @@ func facterValue(seed, n int) string {
 	for i := range 250 {
 		values[fmt.Sprint("key", i)] = state.Digest(fmt.Append(nil, seed, " ", i))[:36]
 	}
+
 	text, _ := json.Marshal(values)
 	return string(text)
 }
@@ -27,8 +28,10 @@ func (f *fixture) rowsOf(table string) (n int) {
 		if r.Table == table {
 			n++
 		}
+
 		return nil
 	}))
+
 	return n
 }
 
@@ -39,11 +42,13 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 	for version := 1; version <= 25; version++ {
 		f.ask("x", value(version))
 	}
+
 	for range 2 {
 		f.now = f.now.Add(time.Minute)
 		_, err := state.CollectContents(t.Context(), f, f.Local(), time.Second)
 		f.must(err)
 	}
+
 	d, _ := Get(f.Local(), "a", "x")
 	kept := slices.Collect(Versions(f.Local(), "a", "x"))
 	whole := 0
@@ -52,6 +57,7 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 		if string(content) != value(v.Version) || err != nil || v.Digest != state.Digest(content) {
 			t.Errorf("version %d has the digest %s and the value %.40s, %v", v.Version, v.Digest, content, err)
 		}
+
 		if state.HasContent(f.Local(), "o", v.Digest) {
 			whole++
 		} else if row, _ := state.Get[model.DocumentVersionRow](f.Local(),
@@ -59,12 +65,15 @@ func TestOldVersionsAreSmallDifferencesThatSurviveTheirBase(t *testing.T) {
 			t.Errorf("the difference of version %d has %d bytes", v.Version, len(row.Delta))
 		}
 	}
+
 	if len(kept) != 10 || f.rowsOf("documentversion") != 9 || whole != 2 { // the latest, and the first of the other seed
 		t.Errorf("%d versions are kept in %d rows, %d of them whole", len(kept), f.rowsOf("documentversion"), whole)
 	}
+
 	if state.HasContent(f.Local(), "o", state.Digest([]byte(value(1)))) {
 		t.Error("the first version is kept, although no difference needs it")
 	}
+
 	if cost := f.Measure(func() {
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
 	}); cost.Reads["documentversion"]+cost.Commits != 0 {
@@ -83,12 +92,15 @@ func TestVersionsOfDeletedDocumentAreHiddenAndThenDeleted(t *testing.T) {
 				f.must(addVersion(tx, d, "json", fmt.Append(nil, value), f.keep))
 				f.must(state.Put(tx, d))
 			}
+
 			return nil
 		}))
 	}
+
 	for i := range versionsPerCommit/4 + 2 {
 		put(4*i, 4*i+1, 4*i+2, 4*i+3)
 	}
+
 	f.must(f.Update(t.Context(), func(tx *state.Tx) error { return Delete(tx, h, "x") }))
 	put(-1, -2)
 	for range 2 {
@@ -96,8 +108,10 @@ func TestVersionsOfDeletedDocumentAreHiddenAndThenDeleted(t *testing.T) {
 			len(slices.Collect(Versions(f.Local(), "a", "x"))) != 2 {
 			t.Errorf("the new document begins with %s, %v", first, err)
 		}
+
 		f.must(CleanVersions(t.Context(), f, f.Local(), f.keep))
 	}
+
 	versions := f.rowsOf("documentversion")
 	histories := f.rowsOf("documenthistory")
 	if versions != 1 || histories != 1 {
@@ -115,6 +129,7 @@ func FuzzDelta(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got, err := applyDelta(base, delta); !bytes.Equal(got, value) || err != nil {
 			t.Errorf("got %q, %v", got, err)
 		}

@@ -16,14 +16,17 @@ func Target(r state.Reader, j *model.JobRow) *model.HostRow {
 	if err != nil {
 		return nil
 	}
+
 	e, err := lookup.ByName[model.EnvironmentRow](r, j.OrgID, t.Environment)
 	if err != nil {
 		return nil
 	}
+
 	h, err := lookup.HostByName(r, j.OrgID, e.ID, t.Host)
 	if err != nil {
 		return nil
 	}
+
 	return h
 }
 
@@ -41,6 +44,7 @@ func comoditAction(name string) (action rollout.Action, verb string, err error) 
 			}
 		}
 	}
+
 	return action, "", model.Errorf(model.Conflict, "this server does not know the action %q: use one of %s",
 		name, strings.Join(known, ", "))
 }
@@ -54,19 +58,23 @@ func (w World) runOnInput(
 	if err != nil {
 		return nil, err
 	}
+
 	if own := lookup.OrganizationName(tx, j.OrgID); t.Organization != own {
 		return nil, model.Errorf(model.Conflict, "input names organization %q: a job acts within its own, %q",
 			t.Organization, own)
 	}
+
 	action, verb, err := comoditAction(j.Document.Action)
 	if err != nil {
 		return nil, err
 	}
+
 	h := Target(tx, j)
 	if h == nil || !w.May(tx, actor, h, action.Right) {
 		return nil, model.Errorf(model.NotFound, "there is no host %s/%s that %s may change",
 			t.Environment, t.Host, actor.Name)
 	}
+
 	switch model.JobAction(j.Document.Action) {
 	case model.JobRunHandler:
 		if t.Handler == "" {
@@ -77,9 +85,11 @@ func (w World) runOnInput(
 			err = orchestrate.Destroy(tx, j.OrgID, h.ID)
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := w.Actions.Do(tx, h, model.HostAction{
 		Action:      action.Name,
 		Verb:        verb,
@@ -88,11 +98,13 @@ func (w World) runOnInput(
 	}); err != nil {
 		return nil, err
 	}
+
 	ro := orchestrate.NewRollout(tx, j.OrgID)
 	ro.Cause = model.Cause{EnvID: h.EnvID(), HostID: h.ID}
 	if begun, err := orchestrate.BeginRollout(tx, ro, waves); !begun || err != nil {
 		return nil, err
 	}
+
 	return ro, nil
 }
 
@@ -102,8 +114,10 @@ func Busy(r state.Reader, hostID string) bool {
 	if !ok {
 		return false
 	}
+
 	if w, ok := state.Get[model.MachineWork](r, i.ID); ok && w.Blocks() {
 		return true
 	}
+
 	return len(state.Keys[model.Change](r, model.OpenChangesOf(hostID))) > 0
 }

@@ -49,6 +49,7 @@ func Doc(r state.Reader, j *model.JobRow) model.Job {
 			doc.LastError = "the state of its rollout is " + string(doc.LastResult) + ": see muster rollout show " + j.Rollout
 		}
 	}
+
 	return doc
 }
 
@@ -63,10 +64,12 @@ func Create(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) (*m
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	j := newJob(orgID, doc)
 	if err := putJob(tx, j, actor, ""); err != nil {
 		return nil, err
 	}
+
 	return j, checkNotPast(tx, j, time.Time{})
 }
 
@@ -79,6 +82,7 @@ func checkNotPast(tx *state.Tx, j *model.JobRow, wasDue time.Time) error {
 	if j.Document.Cron != "" || j.Next.IsZero() || j.Next.Equal(wasDue) || j.Next.After(tx.Now().Add(-dateTolerance)) {
 		return nil
 	}
+
 	return model.Errorf(model.Invalid,
 		"date is %s, which is past, and there is no cron: give a time in the future, or run the job by hand", j.Document.Date)
 }
@@ -91,6 +95,7 @@ func Import(tx *state.Tx, orgID string, doc model.Job, actor model.JobActor) err
 	if err != nil || j.Document.Cron != "" || j.Next.After(tx.Now()) {
 		return err
 	}
+
 	j.Next = time.Time{}
 	return state.Put(tx, j)
 }
@@ -100,21 +105,26 @@ func putJob(tx *state.Tx, j *model.JobRow, actor model.JobActor, oldName string)
 	if err := j.Document.Validate(); err != nil {
 		return err
 	}
+
 	if err := validateAction(&j.Document); err != nil {
 		return err
 	}
+
 	own := lookup.OrganizationName(tx, j.OrgID)
 	if o, ok := state.Get[model.OrganizationRow](tx, j.OrgID); ok && o.Importing != nil {
 		own = o.Importing.Name
 	}
+
 	if t, err := model.ParseJobInput(j.Document.Input); err == nil && t.Organization != own {
 		return model.Errorf(model.Invalid, "input is %q: a job acts within its own organization, %q", j.Document.Input, own)
 	}
+
 	if j.Document.Name != oldName {
 		if _, taken := state.Find[model.JobRow](tx, model.ObjectNamed(j.OrgID, j.Document.Name)); taken {
 			return model.NameTaken("job", j.Document.Name)
 		}
 	}
+
 	j.Name = j.Document.Name
 	j.Actor = actor
 	j.Next = j.NextRun(tx.Now())
@@ -128,9 +138,11 @@ func validateAction(doc *model.Job) error {
 		_, err := rollout.ParseAction(doc.Action, doc.Arguments)
 		return err
 	}
+
 	if _, err := rollout.ActionNamed(doc.Action); err == nil {
 		return model.Errorf(model.Invalid, "q is missing: the action %s needs a selector, like name:web1", doc.Action)
 	}
+
 	return nil
 }
 
@@ -141,21 +153,25 @@ func Update(tx *state.Tx, orgID, name string, patch []byte, actor model.JobActor
 	if err != nil {
 		return nil, err
 	}
+
 	j, _ := state.Edit[model.JobRow](tx, found.ID)
 	doc, err := model.Merge(j.Document, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	doc.Normalize()
 	if doc.Date != j.Document.Date {
 		j.LastRun = time.Time{} // the job runs again at the new date
 	}
+
 	due := j.Next
 	j.Document = doc
 	j.Version++
 	if err := putJob(tx, j, actor, j.Name); err != nil {
 		return nil, err
 	}
+
 	return j, checkNotPast(tx, j, due)
 }
 
@@ -165,6 +181,7 @@ func Delete(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	state.Delete[model.JobRow](tx, j.ID)
 	return nil
 }

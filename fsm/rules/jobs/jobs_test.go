@@ -24,9 +24,11 @@ func TestJobsFollowRenamedApplications(t *testing.T) {
 				return err
 			}
 		}
+
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"name": "site"}`), orchestrate.Trigger{})
 		return err
 	})
+
 	for job, of := range map[string]string{"web": "site", "webby": "webby"} {
 		j, err := jobs.ByName(w.DB.Local(), w.Org, job)
 		if want := host + of + "/handlers/conf changed"; err != nil || j.Document.Input != want {
@@ -48,18 +50,22 @@ func TestJobRunsOnceWhenItIsDue(t *testing.T) {
 		Input:  "organizations/Demo/environments/Default/hosts/h1",
 		Date:   model.FormatTime(now.Add(time.Hour)),
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{Name: "ann"})
 		return err
 	})
+
 	if due, next := jobs.Due(w.DB.Local(), now); len(due) != 0 || next.IsZero() {
 		t.Errorf("due early: %v, next %s", due, next)
 	}
+
 	now = now.Add(61 * time.Minute)
 	due, _ := jobs.Due(w.DB.Local(), now)
 	if len(due) != 1 {
 		t.Fatalf("due: %v", due)
 	}
+
 	for _, may := range []bool{false, true, true} { // refused, run, and not due any more
 		world := jobs.World{May: func(state.Reader, model.JobActor, *model.HostRow, model.Right) bool { return may }}
 		err := w.Try(func(tx *state.Tx) error { return jobs.RunDue(tx, due[0], world) })
@@ -67,6 +73,7 @@ func TestJobRunsOnceWhenItIsDue(t *testing.T) {
 			t.Errorf("who asks may change the host: %v, but the job ends with %v", may, err)
 		}
 	}
+
 	if n := len(w.Open(h)); n != 1 {
 		t.Errorf("the host has %d changes, want 1", n)
 	}
@@ -81,6 +88,7 @@ func TestJobWithADateThatHasPassedIsRefused(t *testing.T) {
 		Input:  "organizations/Demo/environments/Default/hosts/h1",
 		Date:   "2001-01-01T00:00:00.000+0000",
 	}
+
 	w.Refused(model.Invalid, "which is past", func(tx *state.Tx) error {
 		_, err := jobs.Create(tx, w.Org, doc, model.JobActor{})
 		return err

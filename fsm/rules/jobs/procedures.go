@@ -15,10 +15,12 @@ func (w World) runProcedure(
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	if now, open := rollout.PipelineStateOf(tx.Before(), j.OrgID, j.PipelineRun); open {
 		return nil, model.Plan{}, model.Errorf(model.Conflict,
 			"the last run of its pipeline, %s, is %s: let it end, or cancel it", j.PipelineRun, now)
 	}
+
 	o, p, err := procedureOf(tx, j)
 	switch {
 	case err != nil:
@@ -28,10 +30,12 @@ func (w World) runProcedure(
 	case waves != model.Waves{}:
 		return nil, model.Plan{}, rollout.ErrPipelineWaves()
 	}
+
 	run, found, err := w.Actions.StartPipeline(tx, p, actor)
 	if err == nil {
 		j.PipelineRun = run.ID
 	}
+
 	return nil, found, err
 }
 
@@ -47,6 +51,7 @@ func procedureOf(r state.Reader, j *model.JobRow) (o *model.OrchestrationRow, p 
 	default:
 		p, err = lookup.ByName[model.PipelineRow](r, j.OrgID, t.Pipeline)
 	}
+
 	return o, p, err
 }
 
@@ -57,8 +62,10 @@ func (w World) checkProcedure(tx *state.Tx, j *model.JobRow) error {
 	if err != nil {
 		return model.Errorf(model.Invalid, "input: %s", err.Error())
 	}
+
 	if err := w.Actions.MayRun(tx.Untracked(), o, p, j.Actor); model.CodeOf(err) == model.Forbidden {
 		return err
 	}
+
 	return nil
 }

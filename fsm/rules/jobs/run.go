@@ -46,6 +46,7 @@ func Due(r state.Reader, now time.Time) (due []string, next time.Time) {
 			next = j.Next
 		}
 	}
+
 	return due, next
 }
 
@@ -57,6 +58,7 @@ func Postponed(r state.Reader, now time.Time) (ids []string) {
 			ids = append(ids, j.ID)
 		}
 	}
+
 	return ids
 }
 
@@ -66,10 +68,12 @@ func ScheduleEarlier(tx *state.Tx, id string) error {
 	if !ok {
 		return nil
 	}
+
 	next := j.NextRun(tx.Now())
 	if next.IsZero() || !next.Before(j.Next) {
 		return nil
 	}
+
 	j.Next = next
 	return state.Put(tx, j)
 }
@@ -82,11 +86,13 @@ func RunDue(tx *state.Tx, id string, w World) error {
 		!lookup.OrganizationThere(tx, j.OrgID) || lookup.Suspended(tx, j.OrgID) {
 		return nil
 	}
+
 	tx.SetActor("job " + j.Name)
 	held, err := w.runGated(tx, j)
 	if err != nil {
 		return err
 	}
+
 	return reschedule(tx, j, held)
 }
 
@@ -96,10 +102,12 @@ func FailDue(tx *state.Tx, id string, cause error) error {
 	if !ok || j.Next.IsZero() || j.Next.After(tx.Now()) {
 		return nil
 	}
+
 	failure := "the server could not do it; its log says why"
 	if model.CodeOf(cause) != model.Internal {
 		failure = model.PlainText(cause.Error())
 	}
+
 	return reschedule(tx, j, failure)
 }
 
@@ -108,9 +116,11 @@ func reschedule(tx *state.Tx, j *model.JobRow, failure string) error {
 	if err := record(tx, j, failure); err != nil {
 		return err
 	}
+
 	if j.Document.Cron == "" {
 		j.Document.Enabled = json.RawMessage("false")
 	}
+
 	j.Next = j.NextRun(tx.Now())
 	return state.Put(tx, j)
 }
@@ -125,16 +135,20 @@ func Run(
 	if !ok {
 		return nil, model.Plan{}, model.Errorf(model.NotFound, "there is no such job")
 	}
+
 	ro, found, err := w.run(tx, j, actor, waves)
 	if model.CodeOf(err) == model.NotFound { // the published client would report that the job does not exist
 		err = model.Errorf(model.Conflict, "job %q: %s", j.Name, err)
 	}
+
 	if err != nil {
 		return nil, found, err
 	}
+
 	if j.Document.Cron == "" && !j.Next.IsZero() && !j.Next.After(tx.Now()) {
 		j.Next = time.Time{}
 	}
+
 	return ro, found, cmp.Or(record(tx, j, ""), state.Put(tx, j))
 }
 
@@ -152,14 +166,17 @@ func (w World) run(
 	default:
 		ro, err = w.runOnInput(tx, j, actor, waves)
 	}
+
 	j.Rollout = ""
 	j.Skipped = ro == nil && j.Document.Query != ""
 	if ro != nil {
 		j.Rollout = ro.ID
 	}
+
 	if model.JobAction(j.Document.Action) != model.JobRunPipeline {
 		j.PipelineRun = ""
 	}
+
 	return ro, found, err
 }
 
@@ -173,12 +190,15 @@ func record(tx *state.Tx, j *model.JobRow, failure string) error {
 	if failure == "" {
 		return notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what+" was run"+orchestrate.AskedBy(tx))
 	}
+
 	what += " failed: " + failure
 	if err := notify.Log(tx, model.OtherLogOf(j.OrgID), "", "", what); err != nil {
 		return err
 	}
+
 	if err := notify.Log(tx, model.NotificationLogOf(j.OrgID), "", "", what); err != nil {
 		return err
 	}
+
 	return notify.Organization(tx, model.NoticeError, j.OrgID, "job "+j.Name, what)
 }

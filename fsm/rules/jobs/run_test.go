@@ -31,10 +31,12 @@ func (s site) world() jobs.World {
 			if err != nil {
 				return jobs.Selection{}, err
 			}
+
 			selected := jobs.Selection{CanaryID: s.IDs[req.Canary]}
 			for _, h := range found.Hosts {
 				selected.Hosts = append(selected.Hosts, h.Row)
 			}
+
 			return selected, nil
 		},
 	}
@@ -47,10 +49,12 @@ func (s site) create(fields string) rulestest.Write {
 		if err != nil {
 			return err
 		}
+
 		j, err := jobs.Create(tx, s.Org, doc, model.JobActor{Name: "ann"})
 		if err != nil {
 			return err
 		}
+
 		return jobs.Check(tx, j, s.world())
 	}
 }
@@ -175,6 +179,7 @@ func TestJobWithoutMatchingHostsIsSkippedAndFollowsRenames(t *testing.T) {
 		return rulestest.Err(orchestrate.UpdateApplication(tx, s.Org, s.AppID,
 			[]byte(`{"name": "site"}`), orchestrate.Trigger{}))
 	})
+
 	s.expectJob(`"lastResult":"skipped"`, `"application":"site"`)
 }
 
@@ -215,9 +220,11 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			return jobs.Check(tx, j, w)
 		}
 	}
+
 	s.Do(s.create(`"cron": "* * * * *", "q": "name:h*", ` + restartNginx))
 	for _, patch := range []string{`{"description": "d"}`, `{"enabled": false}`, `{"enabled": true}`} {
 		s.Do(byAdmin(patch))
@@ -225,6 +232,7 @@ func TestUpdateByAnotherActorDoesNotReachMoreHosts(t *testing.T) {
 			t.Errorf("after %s the actor is %s", patch, s.job().Actor.Name)
 		}
 	}
+
 	s.Do(byAdmin(`{"enabled": true, "q": "name:h00,h01"}`))
 	if got := s.job().Actor.Name; got != "admin" {
 		t.Errorf("after a change of the selector the actor is %s", got)
@@ -238,11 +246,13 @@ func TestJobRunsOnceAfterASuspension(t *testing.T) {
 	s.Do(rulestest.Suspend(s.Org))
 	s.Advance(3 * 366 * 24 * time.Hour)
 	s.runDue()
+
 	// The leader has found it due just before.
 	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })
 	if runs := s.job().Runs; runs != 0 {
 		t.Fatalf("%d runs during the suspension", runs)
 	}
+
 	s.Do(rulestest.Resume(s.Org))
 	s.runDue()
 	s.Do(func(tx *state.Tx) error { return jobs.RunDue(tx, s.job().ID, s.world()) })

@@ -33,9 +33,11 @@ func (w World) selectHosts(
 	if req.Action, err = rollout.ParseAction(j.Document.Action, j.Document.Arguments); err != nil {
 		return req, selected, err
 	}
+
 	if selected, err = w.Select(tx, req); err != nil {
 		return req, selected, err
 	}
+
 	return req, selected, checkNoSecrets(tx.Before(), j.OrgID, req.Action, selected.Hosts)
 }
 
@@ -49,6 +51,7 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 			return err
 		}
 	}
+
 	switch {
 	case existed && sameWork(&old.Document, &j.Document):
 		return nil
@@ -57,15 +60,18 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 	case j.Document.Query == "":
 		return nil
 	}
+
 	req, selected, err := w.selectHosts(tx, j, j.Actor)
 	if err != nil {
 		return err
 	}
+
 	if selected.CanaryID != "" && !slices.ContainsFunc(selected.Hosts, func(h *model.HostRow) bool {
 		return h.ID == selected.CanaryID
 	}) {
 		return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 	}
+
 	if len(selected.Hosts) == 0 { // hosts may match later, so the arguments are tried on the others
 		req.Q = "*"
 		if selected, err = w.Select(tx, req); model.CodeOf(err) == model.Forbidden {
@@ -74,6 +80,7 @@ func Check(tx *state.Tx, j *model.JobRow, w World) error {
 			return err
 		}
 	}
+
 	return w.Actions.Check(tx, j.OrgID, &req.Action, selected.Hosts)
 }
 
@@ -96,6 +103,7 @@ func (w World) handOver(tx *state.Tx, old, j *model.JobRow) error {
 	case rights.Orphaned || !sameWork(&old.Document, &j.Document):
 		return nil
 	}
+
 	j.Actor = old.Actor
 	return state.Put(tx, j)
 }
@@ -123,9 +131,11 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 	if len(a.Value) > 0 {
 		settings = append(slices.Clip(settings), model.Setting{Key: a.Key})
 	}
+
 	if len(settings) == 0 {
 		return nil
 	}
+
 	declared := lookup.SecretParameters(r, orgID)
 	for _, s := range settings {
 		marked := func(h *model.HostRow) bool {
@@ -133,14 +143,17 @@ func checkNoSecrets(r state.Reader, orgID string, a model.HostAction, hosts []*m
 			if ctx, _, err := lookup.ContextByName(r, orgID, h.ID, a.Application); err == nil {
 				owner = lookup.OwnerOf(ctx).ID
 			}
+
 			row, ok := state.Get[model.SettingRow](r, model.SettingKey(owner, s.Key))
 			return ok && model.ParseSecrecy(row.Schema) != nil
 		}
+
 		if declared[s.Key] != nil || model.ParseSecrecy(s.Schema) != nil || slices.ContainsFunc(hosts, marked) {
 			return model.Errorf(model.Invalid,
 				"setting %.80q is secret, and all readers of the organization see jobs: set it with muster setting set", s.Key)
 		}
 	}
+
 	return nil
 }
 
@@ -152,10 +165,12 @@ func (w World) runOnSelection(
 	if err := checkEnded(tx.Before(), j); err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	req, selected, err := w.selectHosts(tx, j, actor)
 	if err != nil || len(selected.Hosts) == 0 {
 		return nil, model.Plan{}, err
 	}
+
 	waves = model.Waves{
 		Batch:       cmp.Or(waves.Batch, j.Document.Batch),
 		MaxFailures: cmp.Or(waves.MaxFailures, j.Document.MaxFailures),
@@ -164,6 +179,7 @@ func (w World) runOnSelection(
 		Soak:        cmp.Or(waves.Soak, j.Document.Soak),
 		Author:      actor,
 	}
+
 	ro, found, err := w.Actions.Start(tx, j.OrgID,
 		model.ActionRequest{HostAction: req.Action, Q: req.Q}, selected.Hosts, waves)
 	found.Waves.Canary = req.Canary
@@ -177,10 +193,13 @@ func checkEnded(r state.Reader, j *model.JobRow) error {
 		if !ok {
 			break
 		}
+
 		if now := rollout.StateOf(r, j.OrgID, id); now.Open() {
 			return model.Errorf(model.Conflict, "rollout %s of the last run is still %s: let it end, or cancel it", id, now)
 		}
+
 		id = ro.ReplacedBy
 	}
+
 	return nil
 }

@@ -25,6 +25,7 @@ func ByName[T any, P object[T]](r state.Reader, ownerID, name string) (*T, error
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "%s %q not found", Title[T, P](), name)
 	}
+
 	return row, nil
 }
 
@@ -34,6 +35,7 @@ func ByID[T any, P object[T]](r state.Reader, orgID, id string) (*T, error) {
 	if !ok || P(row).Base().OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "%s not found", Title[T, P]())
 	}
+
 	return row, nil
 }
 
@@ -61,6 +63,7 @@ func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, er
 	if !ok || o.Importing != nil {
 		return nil, model.Errorf(model.NotFound, "organization %q not found", name)
 	}
+
 	return o, nil
 }
 
@@ -70,6 +73,7 @@ func OrganizationByID(r state.Reader, orgID string) (*model.OrganizationRow, err
 	if !ok || o.Deleting != nil {
 		return nil, model.Errorf(model.NotFound, "organization not found")
 	}
+
 	return o, nil
 }
 
@@ -91,6 +95,7 @@ func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.Organizat
 	if !ok || accessKey == "" {
 		return nil, model.Errorf(model.NotFound, "unknown access key")
 	}
+
 	return o, nil
 }
 
@@ -101,6 +106,7 @@ func Organizations(r state.Reader) []*model.OrganizationRow {
 		func(o *model.OrganizationRow) bool {
 			return o.Importing != nil
 		})
+
 	return SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 
@@ -112,9 +118,11 @@ func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []strin
 			ids = append(ids, e.Org)
 		}
 	})
+
 	if !known {
 		return state.Keys[model.OrganizationRow](v, model.AllOrganizations), false
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids), true
 }
@@ -125,9 +133,11 @@ func EnvironmentByID(r state.Reader, orgID, envID string) (*model.EnvironmentRow
 	if !ok || e.OrgID != orgID || e.Deleting != nil {
 		return nil, model.Errorf(model.NotFound, "environment not found")
 	}
+
 	if _, err := OrganizationByID(r, orgID); err != nil {
 		return nil, err
 	}
+
 	return e, nil
 }
 
@@ -137,6 +147,7 @@ func HostByName(r state.Reader, orgID, envID, name string) (*model.HostRow, erro
 	if err == nil && h.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "host %q not found", name)
 	}
+
 	return h, err
 }
 
@@ -150,14 +161,17 @@ func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.Contex
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
 	}
+
 	a, err := ByName[model.ApplicationRow](r, orgID, appName)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	c, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, a.ID))
 	if !ok {
 		return nil, nil, model.Errorf(model.NotFound, "application %q is not installed on this host", appName)
 	}
+
 	return c, a, nil
 }
 
@@ -173,6 +187,7 @@ func ApplicationName(r state.Reader, appID string) string {
 	if a, ok := state.Get[model.ApplicationRow](r, appID); ok {
 		return a.Name
 	}
+
 	return ""
 }
 
@@ -181,12 +196,14 @@ func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
 	}
+
 	c, ok := state.Find[model.PlatformContextRow](r, model.AttachedTo(hostID))
 	if ok {
 		if p, ok := state.Get[model.PlatformRow](r, c.OfID); ok {
 			return c, p, nil
 		}
 	}
+
 	return nil, nil, model.Errorf(model.NotFound, "this host has no platform")
 }
 
@@ -197,12 +214,14 @@ func DistributionOf(
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
 	}
+
 	c, ok := state.Find[model.DistributionContextRow](r, model.AttachedTo(hostID))
 	if ok {
 		if d, ok := state.Get[model.DistributionRow](r, c.OfID); ok {
 			return c, d, nil
 		}
 	}
+
 	return nil, nil, model.Errorf(model.NotFound, "this host has no distribution")
 }
 
@@ -212,6 +231,7 @@ func FindFile(k model.TemplatedRow, name string) (*model.File, error) {
 	if f == nil {
 		return nil, model.Errorf(model.NotFound, "%s %q has no file %q", k.Table(), k.Base().Name, name)
 	}
+
 	return f, nil
 }
 
@@ -222,6 +242,7 @@ func FindAnyFile(k model.TemplatedRow, name string) (*model.File, error) {
 			return f, nil
 		}
 	}
+
 	return FindFile(k, name)
 }
 
@@ -236,6 +257,7 @@ func OrganizationName(r state.Reader, orgID string) string {
 	if o, ok := state.Get[model.OrganizationRow](r, orgID); ok {
 		return o.Name
 	}
+
 	return ""
 }
 
@@ -249,8 +271,10 @@ func TemplatedByID(r state.Reader, orgID, id string) (model.TemplatedRow, error)
 	} else if d, ok := state.Get[model.DistributionRow](r, id); ok {
 		k = d
 	}
+
 	if k == nil || k.Base().OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "application, platform or distribution not found")
 	}
+
 	return k, nil
 }

@@ -28,6 +28,7 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 		w.Env = e.ID
 		return err
 	})
+
 	w.App(strings.Replace(rulestest.WebApp, `"value":80`, `"value":99`, 1))
 	theirs := w.Host("h1", "web")
 	for id, want := range map[string]string{h: "80", theirs: "99"} {
@@ -35,20 +36,24 @@ func TestSameNamesInTwoOrganizations(t *testing.T) {
 		if id == theirs {
 			org = other
 		}
+
 		o, err := plan.Origin(w.DB.Local(), org, id, "web", "port")
 		if err != nil || string(o.Value) != want {
 			t.Errorf("host of %s: %s %v", org, o.Value, err)
 		}
 	}
+
 	w.Set(w.Owner(model.LevelOrganization, other), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	if w.Steps(theirs) == "" {
 		t.Error("their handlers did not run")
 	}
+
 	w.Org = mine
 	w.Env = env
 	if got := w.Steps(h); got != "" {
 		t.Errorf("a setting of the other organization set off %s", got)
 	}
+
 	for _, doc := range []any{
 		lookup.All[model.EnvironmentRow](w.DB.Local(), mine), lookup.All[model.ApplicationRow](w.DB.Local(), mine),
 		lookup.Hosts(w.DB.Local(), mine, env),
@@ -87,6 +92,7 @@ func TestObjectsAreFoundOnlyInTheirOrganization(t *testing.T) {
 			t.Errorf("%s: %v in its organization, %v in another", name, own, foreign)
 		}
 	}
+
 	if n := len(lookup.Hosts(view, other, w.Env)) + len(lookup.Contexts(view, other, host)); n > 0 {
 		t.Errorf("another organization lists %d of the objects", n)
 	}
@@ -119,17 +125,21 @@ func TestListsAreSortedByName(t *testing.T) {
 	for _, name := range names {
 		w.App(`{"name": "` + name + `"}`)
 	}
+
 	var host, got string
 	for _, name := range names {
 		host = w.Host(name, names...)
 	}
+
 	view := w.DB.Local()
 	for _, h := range lookup.Hosts(view, w.Org, w.Env) {
 		got += h.Name
 	}
+
 	for _, c := range lookup.Contexts(view, w.Org, host) {
 		got += lookup.ApplicationName(view, c.AppID)
 	}
+
 	if got != "abcdeabcde" {
 		t.Errorf("hosts and applications are listed as %s", got)
 	}

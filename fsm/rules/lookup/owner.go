@@ -12,6 +12,7 @@ func OwnerPath(r state.Reader, o model.Owner) string {
 	if !ok {
 		return ""
 	}
+
 	return Path(r, row)
 }
 
@@ -26,6 +27,7 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	if c, ok := row.(interface{ Base() *model.Attachment }); ok && c.Base().OrgID == o.OrgID {
 		return c.Base().HostID, true
 	}
+
 	return "", false
 }
 
@@ -49,13 +51,16 @@ func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	case model.LevelPlatform, model.LevelDistribution:
 		id = o.ID
 	}
+
 	if id == "" {
 		return nil
 	}
+
 	k, err := TemplatedByID(r, o.OrgID, id)
 	if err != nil {
 		return nil
 	}
+
 	return k
 }
 
@@ -66,6 +71,7 @@ func hasOwnParameters(o model.Owner) bool {
 		model.LevelPlatform, model.LevelDistribution:
 		return true
 	}
+
 	return false
 }
 
@@ -77,6 +83,7 @@ func OwnerExists(r state.Reader, o model.Owner) error {
 		if o.ID != o.OrgID {
 			return model.Errorf(model.NotFound, "organization not found")
 		}
+
 		_, err = OrganizationByID(r, o.ID)
 	case model.LevelEnvironment:
 		_, err = EnvironmentByID(r, o.OrgID, o.ID)
@@ -99,6 +106,7 @@ func OwnerExists(r state.Reader, o model.Owner) error {
 	default:
 		err = model.Errorf(model.NotFound, "unknown level %q", o.Level)
 	}
+
 	return err
 }
 
@@ -115,5 +123,6 @@ func OwnerOf(row state.Row) model.Owner {
 	case *model.OrganizationRow:
 		o.OrgID = row.ID
 	}
+
 	return o
 }

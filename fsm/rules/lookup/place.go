@@ -24,6 +24,7 @@ func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 		case *model.HostRow:
 			p.HostID = at.ID
 		}
+
 		p.Path = strings.TrimSuffix(lastPart(at, readers)+"/"+p.Path, "/")
 		table, key := at.Parent()
 		switch table {
@@ -33,6 +34,7 @@ func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 		case "":
 			return p, true
 		}
+
 		if at, ok = rowAt(table, key, readers); !ok {
 			return p, false
 		}
@@ -49,6 +51,7 @@ func Path(r state.Reader, row state.Row) string {
 	case p.OrgID == "":
 		return p.Path
 	}
+
 	return "organizations/" + OrganizationName(r, p.OrgID) + "/" + p.Path
 }
 
@@ -58,6 +61,7 @@ func rowAt(table, key string, readers []state.Reader) (state.Row, bool) {
 			return row, true
 		}
 	}
+
 	return nil, false
 }
 
@@ -88,6 +92,7 @@ func lastPart(row state.Row, readers []state.Reader) string {
 		if app, ok := rowAt((*model.ApplicationRow)(nil).Table(), row.AppID, readers); ok {
 			return lastPart(app, readers)
 		}
+
 		return "applications/" + row.AppID
 	case *model.PlatformContextRow:
 		return string(model.LevelPlatform)
@@ -100,5 +105,6 @@ func lastPart(row state.Row, readers []state.Reader) string {
 	case *model.ComplianceRow:
 		return row.Table() + strings.TrimSuffix("/"+row.Type+"/"+row.Name, "/")
 	}
+
 	return row.Table()
 }

@@ -51,10 +51,12 @@ func TestPlaceOfDeletedRowIsFoundInTheEarlierState(t *testing.T) {
 		lookup.OwnerPath(after, owner); paths != "" {
 		t.Errorf("deleted rows have the paths %q", paths)
 	}
+
 	want := lookup.Place{OrgID: w.Org, EnvID: w.Env, HostID: host, Path: "environments/Default/hosts/h1/settings/port"}
 	if got, ok := lookup.PlaceOf(setting, after, before); !ok || got != want {
 		t.Errorf("the place is %+v, want %+v", got, want)
 	}
+
 	event := &state.Event{Kind: "host.updated", Org: w.Org, Object: host}
 	old := lookup.EventPath(before, event)
 	is := lookup.EventPath(after, event)

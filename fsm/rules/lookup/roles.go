@@ -10,6 +10,7 @@ func Membership(r state.Reader, hostID string) model.MembershipRow {
 	if m, ok := state.Get[model.MembershipRow](r, hostID); ok {
 		return *m
 	}
+
 	return model.MembershipRow{}
 }
 
@@ -21,6 +22,7 @@ func Roles(r state.Reader, ids []string) []*model.RoleRow {
 			roles = append(roles, role)
 		}
 	}
+
 	return SortedByName(roles, func(role *model.RoleRow) string { return role.Name })
 }
 

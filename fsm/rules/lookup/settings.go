@@ -43,6 +43,7 @@ func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 	for _, s := range SettingRows(r, o.ID) {
 		out = append(out, SettingDoc(s))
 	}
+
 	return out
 }
 
@@ -71,15 +72,18 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 	if len(rows) == 0 {
 		return out
 	}
+
 	schemas := ParameterSchemas(r, o)
 	for _, row := range rows {
 		if row.Owner.OrgID != o.OrgID || (show.Key != "" && show.Key != row.Name) {
 			continue
 		}
+
 		if s, ok := ShowSetting(row, schemas[row.Name], show); ok {
 			out = append(out, s)
 		}
 	}
+
 	return out
 }
 
@@ -89,10 +93,12 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 	if len(s.Schema) == 0 && !show.AsGiven {
 		s.Schema = declared.Schema
 	}
+
 	secrecy := declared.Secrecy.Or(model.ParseSecrecy(s.Schema))
 	if (show.SecretOnly && secrecy == nil) || (show.NoSecret && secrecy.Whole()) {
 		return s, false
 	}
+
 	if secrecy != nil && len(s.Value) > 0 {
 		if show.Obfuscate || show.NoSecret {
 			s.Value = secrecy.Mask(s.Value)
@@ -100,6 +106,7 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 			show.NoteClear()
 		}
 	}
+
 	return s, true
 }
 
@@ -114,6 +121,7 @@ func (d *Declared) add(p *model.Parameter, first bool) {
 	if first || (secrecy.Whole() && !d.Secrecy.Whole()) {
 		d.Schema = p.SettingSchema()
 	}
+
 	d.Secrecy = d.Secrecy.Or(secrecy)
 }
 
@@ -141,9 +149,11 @@ func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 			out[p.Key] = d
 		}
 	}
+
 	for _, key := range DriverSecrets() {
 		out[key] = driverSecret()
 	}
+
 	return out
 }
 
@@ -152,6 +162,7 @@ func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
 	if slices.Contains(DriverSecrets(), key) {
 		return driverSecret()
 	}
+
 	found := false
 	for _, k := range TemplatedFor(r, o) {
 		for i := range *k.ParameterList() {
@@ -161,6 +172,7 @@ func ParameterSchema(r state.Reader, o model.Owner, key string) (d Declared) {
 			}
 		}
 	}
+
 	return d
 }
 
@@ -170,6 +182,7 @@ func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 	for _, key := range DriverSecrets() {
 		out[key] = driverSecret().Secrecy
 	}
+
 	for _, k := range TemplatedFor(r, OwnerOfOrganizationID(orgID)) {
 		for _, p := range *k.ParameterList() {
 			if s := model.ParseSecrecy(p.SettingSchema()); s != nil {
@@ -177,6 +190,7 @@ func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -187,17 +201,22 @@ func TemplatedFor(r state.Reader, o model.Owner) []model.TemplatedRow {
 		if k := TemplatedOfOwner(r, o); k != nil {
 			templated = append(templated, k)
 		}
+
 		return templated
 	}
+
 	for _, a := range All[model.ApplicationRow](r, o.OrgID) {
 		templated = append(templated, a)
 	}
+
 	for _, p := range All[model.PlatformRow](r, o.OrgID) {
 		templated = append(templated, p)
 	}
+
 	for _, d := range All[model.DistributionRow](r, o.OrgID) {
 		templated = append(templated, d)
 	}
+
 	return templated
 }
 
@@ -209,6 +228,7 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 			return s, nil
 		}
 	}
+
 	return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 }
 
@@ -219,6 +239,7 @@ func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID st
 	if err != nil {
 		return model.SettingTree{}, err
 	}
+
 	t := model.SettingTree{
 		Organization:  o.Name,
 		Settings:      Settings(r, OwnerOf(o), show),
@@ -226,46 +247,57 @@ func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID st
 		Distributions: []model.DistributionSetting{},
 		Platforms:     []model.PlatformSetting{},
 	}
+
 	for _, d := range All[model.DistributionRow](r, orgID) {
 		t.Distributions = append(t.Distributions, model.DistributionSetting{
 			Distribution: d.Name,
 			Settings:     Settings(r, OwnerOf(d), show),
 		})
 	}
+
 	for _, p := range All[model.PlatformRow](r, orgID) {
 		t.Platforms = append(t.Platforms, model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(p), show)})
 	}
+
 	for _, e := range All[model.EnvironmentRow](r, orgID) {
 		es := model.EnvironmentSetting{Environment: e.Name, Settings: []model.Setting{}, Hosts: []model.HostSetting{}}
 		if mayRead(e.ID, "") {
 			es.Settings = Settings(r, OwnerOf(e), show)
 		}
+
 		for _, h := range Hosts(r, orgID, e.ID) {
 			if !mayRead(e.ID, h.ID) {
 				continue
 			}
+
 			hs := model.HostSetting{
 				Host:         h.Name,
 				Settings:     Settings(r, OwnerOf(h), show),
 				Applications: []model.ApplicationSetting{},
 			}
+
 			for _, c := range Contexts(r, orgID, h.ID) {
 				hs.Applications = append(hs.Applications, model.ApplicationSetting{
 					Application: ApplicationName(r, c.AppID),
 					Settings:    Settings(r, OwnerOf(c), show),
 				})
 			}
+
 			if c, d, err := DistributionOf(r, orgID, h.ID); err == nil {
 				hs.Distribution = &model.DistributionSetting{Distribution: d.Name, Settings: Settings(r, OwnerOf(c), show)}
 			}
+
 			if c, p, err := PlatformOf(r, orgID, h.ID); err == nil {
 				hs.Platform = &model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(c), show)}
 			}
+
 			es.Hosts = append(es.Hosts, hs)
 		}
+
 		if len(es.Hosts) > 0 || mayRead(e.ID, "") {
 			t.Environments = append(t.Environments, es)
 		}
 	}
+
 	return t, nil
 }

@@ -27,11 +27,13 @@ func TestSecretsAreShownAsAsked(t *testing.T) {
 	if a != 3 || b != 2 || c != 1 || d != 1 {
 		t.Errorf("counts %d %d %d %d", a, b, c, d)
 	}
+
 	for _, s := range lookup.Settings(w.DB.Local(), o, lookup.Show{Obfuscate: true}) {
 		if strings.Contains(string(s.Value), "s3cret") {
 			t.Errorf("%s is shown", s.Key)
 		}
 	}
+
 	if _, err := lookup.GetSetting(w.DB.Local(), o, "pass",
 		lookup.Show{NoSecret: true}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("a secret setting was shown: %v", err)
@@ -63,8 +65,10 @@ func TestDriverSecretsNeedNoParameter(t *testing.T) {
 		if string(one.Value) != lookup.Mask || len(public) > 0 || !lookup.SecretParameters(tx, w.Org)[key].Whole() {
 			t.Errorf("the key is not secret: %s, %v", one.Value, public)
 		}
+
 		return err
 	})
+
 	app := w.App(`{"name": "a", "parameters": [{"name": "Key", "key": "libvirt.sshKey"}]}`)
 	w.Refused(model.Invalid, "is a private key", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Key", []byte(`{"value": "private"}`))

@@ -21,6 +21,7 @@ func LimitStart(r state.Reader, orgID string, start time.Time) time.Time {
 		o.Resumed.After(start) && o.Resumed.Sub(r.Now()) < time.Hour {
 		return o.Resumed
 	}
+
 	return start
 }
 

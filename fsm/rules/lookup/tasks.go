@@ -16,6 +16,7 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 	for _, catalog := range c.Catalogs {
 		total += catalog.Tasks
 	}
+
 	out.Tasks = make([]model.Task, 0, total)
 	for _, catalog := range c.Catalogs {
 		first := len(out.Tasks)
@@ -28,9 +29,11 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 					t.Restart[j] += first
 				}
 			}
+
 			out.Tasks = append(out.Tasks, t)
 		}
 	}
+
 	out.ApplyResults()
 	return &out
 }
@@ -42,9 +45,11 @@ func catalogTasks(r state.Reader, orgID string, catalog model.Catalog) []model.T
 		if err != nil {
 			state.Content(r, orgID, catalog.Digest) // fails the reader if the catalog exists but cannot be decrypted
 		}
+
 		if err != nil || len(*tasks) != catalog.Tasks {
 			return make([]model.Task, catalog.Tasks) // its organization is being deleted
 		}
+
 		return *tasks
 	})
 }
@@ -56,12 +61,14 @@ func RebootTimeout(r state.Reader, c *model.Change) time.Duration {
 	if len(c.Catalogs) != 1 || c.Catalogs[0].Tasks > maxTasks {
 		return 0
 	}
+
 	for _, t := range catalogTasks(r, c.OrgID, c.Catalogs[0]) {
 		if t.Verb == patch.VerbReboot {
 			reboot, _ := patch.ParseReboot(t.Args) // the server has written them
 			return reboot.Timeout()
 		}
 	}
+
 	return 0
 }
 
@@ -75,5 +82,6 @@ func RiskyTimeout(r state.Reader, c *model.Change) (longest int) {
 			}
 		}
 	}
+
 	return longest
 }

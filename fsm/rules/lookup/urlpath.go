@@ -17,17 +17,21 @@ func URLPath(row state.Row, readers ...state.Reader) string {
 		table = string(model.LevelOrganization)
 		key = work.OrgID
 	}
+
 	if table == "" {
 		return urlPart(row, readers)
 	}
+
 	owner, ok := rowAt(table, key, readers)
 	if !ok {
 		return ""
 	}
+
 	above := URLPath(owner, readers...)
 	if above == "" {
 		return ""
 	}
+
 	return above + urlPart(row, readers)
 }
 
@@ -55,12 +59,15 @@ func urlPart(row state.Row, readers []state.Reader) string {
 		if app, ok := rowAt((*model.ApplicationRow)(nil).Table(), row.AppID, readers); ok {
 			application = urlPart(app, readers)
 		}
+
 		return "/compliance" + application + "/" + url.PathEscape(row.Type) + "/" + url.PathEscape(row.Name)
 	}
+
 	collection, name, named := strings.Cut(lastPart(row, readers), "/")
 	if !named {
 		return "/" + collection
 	}
+
 	return "/" + collection + "/" + url.PathEscape(name)
 }
 
@@ -70,12 +77,15 @@ func EventPath(r state.Reader, e *state.Event) string {
 	if e.Path != "" {
 		return e.Path
 	}
+
 	table, _, _ := strings.Cut(e.Kind, ".")
 	if row, ok := state.GetRow(r, table, e.Object); ok {
 		return URLPath(row, r)
 	}
+
 	if org, ok := state.Get[model.OrganizationRow](r, e.Org); ok {
 		return URLPath(org, r)
 	}
+
 	return "/organizations/"
 }

@@ -36,6 +36,7 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 			if !ok {
 				continue
 			}
+
 			rec.Changes = append(rec.Changes, change)
 			if change.Action == "created" {
 				switch c.Row.(type) {
@@ -47,6 +48,7 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 			}
 		}
 	}
+
 	switch { // who may see a new environment or host may see the record
 	case env != nil && rec.EnvID == "":
 		rec.EnvID = env.EnvID
@@ -54,9 +56,11 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 		rec.EnvID = host.EnvID
 		rec.HostID = host.HostID
 	}
+
 	if strings.HasSuffix(rec.Object, "/settings") {
 		rec.Message += settingKeys(&rec)
 	}
+
 	if err := recordCause(tx, model.Cause{
 		Request: rec.Request,
 		Message: rec.Message,
@@ -65,11 +69,13 @@ func Audit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	}); err != nil {
 		return err
 	}
+
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		if ro.Waves.Check != "" { // it runs as root, like a command
 			rec.Message += "; check: " + ro.Waves.Check
 		}
 	}
+
 	return appendAudit(tx, orgID, rec)
 }
 
@@ -81,14 +87,17 @@ func settingKeys(rec *model.AuditRecord) string {
 			keys = append(keys, key)
 		}
 	}
+
 	if len(keys) == 0 {
 		return ""
 	}
+
 	named := min(len(keys), messageKeys)
 	text := ": " + strings.Join(keys[:named], ", ")
 	if more := len(keys) - named + rec.More; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
+
 	return text
 }
 
@@ -103,6 +112,7 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 			}
 		}
 	}
+
 	for _, r := range state.Created[model.RolloutRow](tx) {
 		edit := *r
 		edit.Cause = cause
@@ -110,6 +120,7 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 			return err
 		}
 	}
+
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		if edit, ok := state.Edit[model.DeferredPlan](tx, p.Key()); ok {
 			edit.Cause = cause
@@ -118,6 +129,7 @@ func recordCause(tx *state.Tx, cause model.Cause) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -138,6 +150,7 @@ func appendAudit(tx *state.Tx, orgID string, rec model.AuditRecord) error {
 	if orgID != "" {
 		log = model.AuditLogOf(orgID)
 	}
+
 	return state.AppendLog(tx, log, rec.Encode(auditBytes))
 }
 
@@ -158,6 +171,7 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 	if _, ok := c.Row.(*model.ApplicationRow); ok {
 		before, after = a.withPagedFiles(c)
 	}
+
 	deletes, _ := c.Row.(interface{ BeingDeleted() bool })
 	switch {
 	case before == nil:
@@ -168,11 +182,13 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 		out.Action = "deleted"
 		after = nil
 	}
+
 	masked := c.Masked
 	if s, is := c.Row.(*model.SettingRow); is {
 		if a.secret(s) {
 			masked = []string{"value"}
 		}
+
 		out.Object = strings.TrimPrefix(a.place.Path+"/settings/"+s.Name, "/")
 		out.EnvID = a.place.EnvID
 		out.HostID = a.place.HostID
@@ -182,13 +198,16 @@ func (a *auditor) change(c state.Change) (out model.AuditChange, ok bool) {
 		out.EnvID = at.EnvID
 		out.HostID = at.HostID
 	}
+
 	if c.Audit == state.AuditName {
 		return out, true
 	}
+
 	d := differ{masked: masked}
 	if !d.objects("", before, after) {
 		return out, false
 	}
+
 	out.Fields = d.fields
 	out.Cut = d.cut
 	return out, out.Action != "updated" || len(out.Fields) > 0
@@ -206,10 +225,13 @@ func (a *auditor) secret(s *model.SettingRow) bool {
 				break
 			}
 		}
+
 		return lookup.ParameterSchema(a.after, s.Owner, s.Name).Secrecy != nil
 	}
+
 	if a.schemas == nil {
 		a.schemas = lookup.ParameterSchemas(a.after, s.Owner)
 	}
+
 	return a.schemas[s.Name].Secrecy != nil
 }

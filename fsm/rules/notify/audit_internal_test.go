@@ -16,6 +16,7 @@ func TestShownValue(t *testing.T) {
 		b, _ := json.Marshal(head + "... (" + strconv.Itoa(n) + " bytes)")
 		return string(b)
 	}
+
 	for _, c := range []struct{ value, want string }{
 		{`"short"`, `"short"`},
 		{`""`, `""`},
@@ -31,6 +32,7 @@ func TestShownValue(t *testing.T) {
 		if got := string(shownValue(json.RawMessage(c.value), false)); got != c.want {
 			t.Errorf("%.60s is shown as %s in place of %s", c.value, got, c.want)
 		}
+
 		if got := string(shownValue(json.RawMessage(c.value), true)); len(c.value) > 4 && got != lookup.Mask {
 			t.Errorf("%.60s is shown as %s where it is secret", c.value, got)
 		}

@@ -35,17 +35,21 @@ func (d *differ) diff(path string, before, after json.RawMessage, secret bool) {
 	if bytes.Equal(before, after) {
 		return
 	}
+
 	depth := strings.Count(path, ".") + strings.Count(path, "[")
 	if !secret && depth < maxAuditDepth && d.objects(path, before, after) {
 		return
 	}
+
 	if !secret && before != nil && after != nil && depth < maxAuditDepth && d.lists(path, before, after) {
 		return
 	}
+
 	if len(d.fields) == maxAuditFields {
 		d.cut = true
 		return
 	}
+
 	d.fields = append(d.fields, model.AuditField{
 		Field:  path,
 		Before: shownValue(before, secret),
@@ -60,6 +64,7 @@ func (d *differ) objects(path string, before, after json.RawMessage) bool {
 	if !okB || !okA {
 		return false
 	}
+
 	d.fieldsOf(path, b, a)
 	return true
 }
@@ -73,10 +78,12 @@ func (d *differ) fieldsOf(path string, b, a map[string]json.RawMessage) {
 		if (path == "" && isServerField(key)) || bytes.Equal(before, after) {
 			continue
 		}
+
 		name := key
 		if path != "" {
 			name = path + "." + key
 		}
+
 		d.diff(name, before, after, slices.Contains(d.masked, name) ||
 			(hidden && isSecretPart(key)) || isSecretName(key, before, after))
 	}
@@ -89,6 +96,7 @@ func isServerField(key string) bool {
 		"appId", "ofId", "lastFile", "fileIndexes":
 		return true
 	}
+
 	return false
 }
 
@@ -99,9 +107,11 @@ func (d *differ) lists(path string, before, after json.RawMessage) bool {
 	if !okB || !okA {
 		return false
 	}
+
 	for _, key := range keysOf(b, a) {
 		d.diff(path+"["+key+"]", b[key], a[key], false)
 	}
+
 	return true
 }
 
@@ -116,9 +126,11 @@ func fieldsOf(raw json.RawMessage) (fields map[string]json.RawMessage, ok bool) 
 	if raw == nil {
 		return nil, true
 	}
+
 	if jsontext.Value(raw).Kind() != '{' {
 		return nil, false
 	}
+
 	err := jsonv2.Unmarshal(raw, &fields)
 	return fields, err == nil
 }
@@ -128,22 +140,27 @@ func elementsOf(raw json.RawMessage) (map[string]json.RawMessage, bool) {
 	if len(raw) == 0 || raw[0] != '[' {
 		return nil, false
 	}
+
 	var list []json.RawMessage
 	if json.Unmarshal(raw, &list) != nil {
 		return nil, false
 	}
+
 	m := map[string]json.RawMessage{}
 	for _, e := range list {
 		var h struct{ Name, Key string }
 		if len(e) == 0 || e[0] != '{' || json.Unmarshal(e, &h) != nil {
 			return nil, false
 		}
+
 		name := cmp.Or(h.Key, h.Name)
 		if _, twice := m[name]; twice || name == "" {
 			return nil, false
 		}
+
 		m[name] = e
 	}
+
 	return m, true
 }
 
@@ -156,6 +173,7 @@ func isSecretObject(fields map[string]json.RawMessage) bool {
 			return true
 		}
 	}
+
 	return string(marked) == "true" || string(fields["password"]) == "true" || model.ParseSecrecy(fields["schema"]) != nil
 }
 
@@ -166,6 +184,7 @@ func isSecretPart(key string) bool {
 	case "value", "default", "const", "enum", "examples":
 		return true
 	}
+
 	return false
 }
 
@@ -179,6 +198,7 @@ func isSecretName(key string, values ...json.RawMessage) bool {
 	default:
 		return false
 	}
+
 	return !slices.ContainsFunc(values, func(v json.RawMessage) bool {
 		return string(v) == "true" || string(v) == "false"
 	})
@@ -190,6 +210,7 @@ func quoted(e any) json.RawMessage {
 	if !ok {
 		return nil
 	}
+
 	return json.RawMessage(`"` + s + `"`)
 }
 
@@ -203,16 +224,20 @@ func shownValue(raw json.RawMessage, secret bool) json.RawMessage {
 	if raw == nil || string(raw) == "null" || string(raw) == `""` {
 		return raw
 	}
+
 	if secret {
 		return json.RawMessage(lookup.Mask)
 	}
+
 	raw = maskedValue(raw)
 	if bytes.Contains(raw, []byte("://")) { // mask passwords in URLs before cutting
 		raw = json.RawMessage(model.MaskedAddresses(string(raw), lookup.MaskText))
 	}
+
 	if len(raw) <= maxAuditValue {
 		return raw
 	}
+
 	head := bytes.ToValidUTF8(raw[:maxAuditValue/2], nil) // remove a partial character
 	return model.ToJSON(fmt.Sprintf("%s... (%d bytes)", head, len(raw)))
 }
@@ -222,12 +247,14 @@ func maskedValue(raw json.RawMessage) json.RawMessage {
 	if raw[0] != '{' && raw[0] != '[' {
 		return raw
 	}
+
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.UseNumber()
 	var v any
 	if d.Decode(&v) != nil {
 		return json.RawMessage(lookup.Mask)
 	}
+
 	return model.ToJSON(maskedDeep(v))
 }
 
@@ -243,6 +270,7 @@ func maskedDeep(v any) any {
 				v[key] = lookup.MaskText
 				continue
 			}
+
 			v[key] = maskedDeep(e)
 		}
 	case []any:
@@ -250,5 +278,6 @@ func maskedDeep(v any) any {
 			v[i] = maskedDeep(v[i])
 		}
 	}
+
 	return v
 }

@@ -13,6 +13,7 @@ func (a *auditor) withPagedFiles(c state.Change) (before, after []byte) {
 	if !had || !has || len(old.Pages)+len(is.Pages) == 0 {
 		return c.Old, c.New
 	}
+
 	return withOwnPages(*old, is), withOwnPages(*is, old)
 }
 
@@ -22,18 +23,22 @@ func withOwnPages(row model.ApplicationRow, other *model.ApplicationRow) []byte 
 	for _, ref := range other.Pages {
 		shared[ref.Digest] = true
 	}
+
 	if len(row.Pages) > 0 {
 		row.Document.Files = nil
 	}
+
 	for _, ref := range row.Pages {
 		if !shared[ref.Digest] {
 			row.Document.Files = append(row.Document.Files, ref.Page.Files...)
 		}
 	}
+
 	states := map[string]model.FileState{}
 	for _, f := range row.Document.Files {
 		states[f.Name] = row.Files[f.Name]
 	}
+
 	row.Files = states
 	return model.ToJSON(row)
 }

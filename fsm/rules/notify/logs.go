@@ -34,11 +34,13 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 		if _, ok := state.Get[model.OrganizationRow](r, orgID); !ok && log != model.AuditSite {
 			deleted = true
 		}
+
 		if hookID != "" {
 			_, ok := state.Get[model.WebhookRow](r, hookID)
 			_, channel := state.Get[model.NotificationRow](r, hookID)
 			deleted = deleted || (!ok && !channel)
 		}
+
 		switch kind {
 		case "audit":
 			return state.LogRetention{
@@ -50,6 +52,7 @@ func (k LogLimits) RetentionOf(r state.Reader) func(log string) state.LogRetenti
 		case "delivery":
 			return state.LogRetention{Bytes: deliveriesBytes, Age: deliveriesAge, Delete: deleted}
 		}
+
 		return state.LogRetention{Bytes: linesBytes, Age: linesAge, Delete: deleted}
 	}
 }
@@ -67,6 +70,7 @@ func lastRecord(r state.Reader, log string) (at time.Time) {
 		at = l.Time
 		return false
 	})
+
 	return at
 }
 
@@ -77,5 +81,6 @@ func Log(tx *state.Tx, log, envID, hostID, message string) error {
 	if err != nil {
 		return fmt.Errorf("write a line of a log: %w", err)
 	}
+
 	return state.AppendLog(tx, log, b)
 }

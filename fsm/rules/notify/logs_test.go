@@ -30,13 +30,16 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 					rec.Request = rand.Text()
 					w.Must(notify.AuditRead(tx, "", rec))
 				}
+
 				return nil
 			})
+
 			_, err := state.CompressLogs(t.Context(), w.DB, w.DB.Local())
 			w.Must(err)
 			w.Must(rulestest.Err(new(state.LogCompactor).Compact(t.Context(), w.DB,
 				w.DB.Local(), keep.RetentionOf(w.DB.Local()))))
 		}
+
 		ann := 0
 		others := 0
 		state.ReadLog(w.DB.Local(), model.AuditSite, state.LogRange{}, func(l state.LogRecord) bool {
@@ -47,8 +50,10 @@ func TestFloodOfOneActorDisplacesNoRecordsOfOthers(t *testing.T) {
 			} else if rec.Object == fmt.Sprint(ann) && l.Seq == uint64(ann*401) {
 				ann++
 			}
+
 			return true
 		})
+
 		if ann != 20 || others < 1000 || others > 3000 {
 			t.Errorf("%s: 20 records of ann and 8000 others became %d and %d", name, ann, others)
 		}

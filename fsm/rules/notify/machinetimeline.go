@@ -29,18 +29,22 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 		if !ok {
 			t = &model.MachineTimeline{HostID: hostID, OrgID: h.OrgID}
 		}
+
 		t.EnvID = h.EnvID()
 		t.Host = h.Name
 	} else if !ok {
 		return nil
 	}
+
 	t.Ended = time.Time{}
 	if _, has := state.Get[model.InstanceRow](tx, hostID); !has {
 		t.Ended = tx.Now()
 	}
+
 	if e.Start.IsZero() {
 		e.Start = tx.Now()
 	}
+
 	e.Text = model.CutText(e.Text, maxEntryText)
 	if !mergeEntry(t.Entries, e) {
 		e.Number = 1
@@ -48,8 +52,10 @@ func MachineEntry(tx *state.Tx, hostID string, e model.MachineEntry) error {
 		if n := len(t.Entries); n > 0 {
 			e.Number = t.Entries[n-1].Number + 1
 		}
+
 		t.Entries = append(t.Entries, e)
 	}
+
 	t.Entries = latestEntries(t.Entries)
 	return state.Put(tx, t)
 }
@@ -60,19 +66,23 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		if len(entries) == 0 {
 			return false
 		}
+
 		last := &entries[len(entries)-1]
 		repeated := last.Instance == e.Instance && last.Step == e.Step && last.Result == e.Result && last.Text == e.Text
 		if repeated {
 			last.Attempt++
 		}
+
 		return repeated
 	}
+
 	at := slices.IndexFunc(entries, func(o model.MachineEntry) bool {
 		return o.Instance == e.Instance && o.Result == model.StepRunning
 	})
 	if at < 0 {
 		return e.Step == ""
 	}
+
 	current := &entries[at]
 	elapsed := max(e.Start.Sub(current.Start).Milliseconds(), 0)
 	if e.Result == model.StepRunning && e.Step != current.Step {
@@ -80,6 +90,7 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		current.Millis = elapsed
 		return false
 	}
+
 	current.Result = e.Result
 	current.Attempt = max(e.Attempt, current.Attempt)
 	if e.Result == model.StepRunning {
@@ -88,6 +99,7 @@ func mergeEntry(entries []model.MachineEntry, e model.MachineEntry) bool {
 		current.Text = cmp.Or(e.Text, current.Text)
 		current.Millis = elapsed
 	}
+
 	return true
 }
 
@@ -100,5 +112,6 @@ func latestEntries(entries []model.MachineEntry) []model.MachineEntry {
 			return entries[i+1:]
 		}
 	}
+
 	return entries
 }

@@ -34,11 +34,13 @@ func mailOfToday(tx *state.Tx, orgID string) *model.MailRow {
 	if !ok {
 		row = &model.MailRow{OrgID: orgID, Secret: rand.Text()}
 	}
+
 	if today := tx.Now().UTC().Format(time.DateOnly); row.Day != today {
 		row.Day = today
 		row.Sent = 0
 		row.Asked = nil
 	}
+
 	return row
 }
 
@@ -62,15 +64,18 @@ func BeginMailing(tx *state.Tx, orgID string, to model.ChannelTarget) (m Mailing
 			row.Asked = append(row.Asked, code)
 		}
 	}
+
 	quota := model.DefaultQuota()
 	if own, ok := state.Get[model.QuotaRow](tx, orgID); ok {
 		quota = own.Quota
 	}
+
 	row.Sent += m.Count()
 	if row.Sent > quota.MailsPerDay {
 		return Mailing{}, model.Errorf(model.Conflict, "the organization's quota for mailsPerDay is %d, "+
 			"and is used up until midnight UTC: ask an administrator of the site to raise it", quota.MailsPerDay)
 	}
+
 	return m, state.Put(tx, row)
 }
 

@@ -64,6 +64,7 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 			to = target(r, d.HookID)
 			targets[d.HookID] = to
 		}
+
 		wait := d.Next.Sub(r.Now())
 		switch {
 		case to == nil:
@@ -77,6 +78,7 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 			waiting[d.HookID] = append(waiting[d.HookID], d)
 		}
 	}
+
 	for id, all := range waiting {
 		m := *targets[id]
 		if m.Channel != nil {
@@ -85,10 +87,12 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 			for i := range m.Deliveries {
 				_, _ = h.Write([]byte(m.Deliveries[i].ID)) // a hash never returns an error
 			}
+
 			m.ID = "msg_" + hex.EncodeToString(h.Sum(nil)[:16])
 			due = append(due, m)
 			continue
 		}
+
 		slices.SortFunc(all, byUrgency)
 		for _, d := range all[:min(len(all), MaxPerWebhook)] {
 			m.ID = d.ID
@@ -96,15 +100,19 @@ func DueMessages(r state.Reader) (due []Message, orphaned []string, next time.Du
 			due = append(due, m)
 		}
 	}
+
 	slices.SortFunc(due, func(a, b Message) int {
 		if a.failing != b.failing {
 			if a.failing {
 				return 1
 			}
+
 			return -1
 		}
+
 		return byUrgency(&a.Deliveries[0], &b.Deliveries[0])
 	})
+
 	return due, orphaned, next
 }
 
@@ -119,6 +127,7 @@ func target(r state.Reader, hookID string) *Message {
 	if failing && h.Disabled {
 		return nil
 	}
+
 	if w, ok := state.Get[model.WebhookRow](r, hookID); ok && len(w.Document.Events) > 0 {
 		return &Message{
 			HookID:       hookID,
@@ -127,6 +136,7 @@ func target(r state.Reader, hookID string) *Message {
 			failing:      failing,
 		}
 	}
+
 	if n, ok := state.Get[model.NotificationRow](r, hookID); ok {
 		if _, err := n.Document.Target(); err == nil {
 			return &Message{
@@ -137,6 +147,7 @@ func target(r state.Reader, hookID string) *Message {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -153,6 +164,7 @@ func batch(all []*model.Delivery) []model.Delivery {
 			out = append(out, *d)
 		}
 	}
+
 	return out
 }
 
@@ -173,12 +185,14 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 		if !ok { // deleted in the meantime
 			continue
 		}
+
 		row.Attempts++
 		d = row
 		if rec.Error == "" || row.Attempts > len(pauses) {
 			state.Delete[model.Delivery](tx, row.ID)
 			continue
 		}
+
 		pause := pauses[row.Attempts-1]
 		row.Next = tx.Now().Add(pause + time.Duration(jitter*float64(pause)/4))
 		rec.Next = model.FormatTime(row.Next)
@@ -186,9 +200,11 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 			return err
 		}
 	}
+
 	if d == nil {
 		return nil
 	}
+
 	rec.ID = m.ID
 	rec.Kind = d.Kind
 	rec.Object = d.Object
@@ -196,11 +212,13 @@ func RecordAttempt(tx *state.Tx, m *Message, rec model.DeliveryRecord, jitter fl
 	if m.Channel != nil {
 		rec.Object = fmt.Sprintf("%d notice(s)", len(m.Deliveries))
 	}
+
 	if rec.Error == "" {
 		state.Delete[model.WebhookHealth](tx, d.HookID)
 	} else if err := recordFailure(tx, d, &rec); err != nil {
 		return err
 	}
+
 	return logAttempt(tx, d.OrgID, d.HookID, rec)
 }
 
@@ -209,6 +227,7 @@ func logAttempt(tx *state.Tx, orgID, hookID string, rec model.DeliveryRecord) er
 	if err != nil {
 		return fmt.Errorf("write an attempt to deliver: %w", err)
 	}
+
 	return state.AppendLog(tx, model.DeliveryLogOf(orgID, hookID), b)
 }
 
@@ -220,10 +239,12 @@ func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) e
 			return err
 		}
 	}
+
 	h, ok := state.Edit[model.WebhookHealth](tx, d.HookID)
 	if !ok {
 		h = &model.WebhookHealth{HookID: d.HookID, OrgID: d.OrgID, Since: tx.Now()}
 	}
+
 	h.Error = rec.Error
 	if !h.Disabled && lookup.LimitPassed(tx.Untracked(), d.OrgID, h.Since, disableAfter, tx.Now()) {
 		h.Disabled = true
@@ -233,6 +254,7 @@ func recordFailure(tx *state.Tx, d *model.Delivery, rec *model.DeliveryRecord) e
 			return err
 		}
 	}
+
 	return state.Put(tx, h)
 }
 
@@ -244,6 +266,7 @@ func logHook(tx *state.Tx, d *model.Delivery, text string) error {
 	} else if w, ok := state.Get[model.WebhookRow](tx.Untracked(), d.HookID); ok {
 		name = "webhook " + w.Name
 	}
+
 	return Log(tx, model.NotificationLogOf(d.OrgID), "", "", name+": "+text)
 }
 
@@ -260,6 +283,7 @@ func WebhookHealth(r state.Reader, orgID, name string) (Health, error) {
 	if err != nil {
 		return Health{}, err
 	}
+
 	return healthOf(r, w.ID), nil
 }
 
@@ -270,10 +294,12 @@ func ChannelHealth(r state.Reader, orgID, name string) (Health, error) {
 	if err != nil {
 		return Health{}, err
 	}
+
 	h := healthOf(r, n.ID)
 	if _, bad := n.Document.Target(); bad != nil && h.Failing == nil {
 		h.Failing = &model.WebhookHealth{HookID: n.ID, OrgID: n.OrgID, Error: model.PlainText(bad.Error())}
 	}
+
 	return h, nil
 }
 

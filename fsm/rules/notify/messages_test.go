@@ -33,20 +33,24 @@ func newSite(t *testing.T) *site {
 		if err != nil {
 			return err
 		}
+
 		s.org = o.ID
 		hook := model.Webhook{Name: "hook", ServerName: "hooks.example.org", Path: "/in", Events: []string{"environment.*"}}
 		if _, err := orchestrate.Webhooks().Create(tx, s.org, s.org, hook, true); err != nil {
 			return err
 		}
+
 		channel := model.NotificationChannel{
 			Name:            "ops",
 			Channel:         "mail",
 			Value:           `{"to": "ops@example.org"}`,
 			NotifiableViews: []model.NotifiableView{{ActionType: model.NoticeError, Active: true}},
 		}
+
 		_, err = orchestrate.NotificationChannels().Create(tx, s.org, s.org, channel, true)
 		return err
 	})
+
 	s.enqueueEvents()
 	return s
 }
@@ -80,6 +84,7 @@ func (s *site) settings(org string, n int) {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
@@ -92,6 +97,7 @@ func (s *site) environment(name string) {
 		_, err := orchestrate.CreateEnvironment(tx, s.org, model.Environment{Name: name})
 		return err
 	})
+
 	s.enqueueEvents()
 }
 
@@ -112,6 +118,7 @@ func (s *site) health() notify.Health {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+
 	return h
 }
 
@@ -121,6 +128,7 @@ func TestWebhookGetsOnlyEventsThatItWants(t *testing.T) {
 		_, err := orchestrate.CreateApplication(tx, s.org, model.Application{Name: "web"})
 		return err
 	})
+
 	s.enqueueEvents()
 	s.environment("one")
 	due := s.due()
@@ -138,6 +146,7 @@ func TestOtherEventsDoNotStopWebhooks(t *testing.T) {
 	for range 5 {
 		s.enqueueEvents()
 	}
+
 	if due := s.due(); len(due) != 1 {
 		t.Errorf("due: %+v", due)
 	}
@@ -153,11 +162,13 @@ func TestFloodOfEventsDelaysNoOtherOrganization(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		busy = o.ID
 		_, err = orchestrate.Webhooks().Create(tx, busy, busy,
 			model.Webhook{Name: "all", ServerName: "hooks.example.org", Path: "/", Events: []string{"*"}}, true)
 		return err
 	})
+
 	s.enqueueEvents()
 	s.settings(busy, 15_000)
 	s.environment("one")
@@ -168,8 +179,10 @@ func TestFloodOfEventsDelaysNoOtherOrganization(t *testing.T) {
 		if calls == 50 {
 			t.Fatal("the event of the other organization still waits after 50 commits")
 		}
+
 		s.enqueueEvents()
 	}
+
 	t.Logf("%d commits", calls)
 }
 
@@ -182,12 +195,14 @@ func TestFailedMessageIsSentAgainUnderItsIDUntilItSucceeds(t *testing.T) {
 		h.Failing == nil || h.Failing.Error != "it answered 503" {
 		t.Fatalf("after a failure: due %+v, health %+v", due, h)
 	}
+
 	s.now = s.now.Add(time.Minute)
 	s.environment("two") // the store's time goes on with a write
 	again := s.due()
 	if len(again) != 2 || again[1].ID != first.ID { // the new event goes first
 		t.Fatalf("due again: %+v, first was %s", again, first.ID)
 	}
+
 	s.attempt(again[1], "")
 	if h := s.health(); h.Waiting != 1 || h.Failing != nil {
 		t.Errorf("after a success: %+v", h)
@@ -204,13 +219,16 @@ func TestWebhookThatFailsForDaysIsDisabledUntilItIsUpdated(t *testing.T) {
 	if h := s.health(); h.Failing == nil || !h.Failing.Disabled {
 		t.Fatalf("after six days: %+v", h.Failing)
 	}
+
 	if due, orphaned, _ := notify.DueMessages(s.db.Local()); len(due) != 0 || len(orphaned) != 2 {
 		t.Errorf("a disabled webhook: %d due, %d orphaned", len(due), len(orphaned))
 	}
+
 	s.do(func(tx *state.Tx) error {
 		_, err := orchestrate.Webhooks().Update(tx, s.org, s.org, "hook", []byte(`{"description": "mended"}`), true)
 		return err
 	})
+
 	if h := s.health(); h.Failing != nil {
 		t.Errorf("after an update: %+v", h.Failing)
 	}
@@ -228,21 +246,26 @@ func TestNoticesToAChannelGoTogether(t *testing.T) {
 	if due := s.due(); len(due) != 0 {
 		t.Errorf("sent at once: %+v", due)
 	}
+
 	s.now = s.now.Add(time.Minute)
 	s.environment("tick")
 	for _, m := range s.due() {
 		if m.Channel == nil {
 			continue
 		}
+
 		var texts []string
 		for _, d := range m.Deliveries {
 			texts = append(texts, d.Text)
 		}
+
 		if got := strings.Join(texts, ", "); got != "first, second" {
 			t.Errorf("the channel gets %q", got)
 		}
+
 		return
 	}
+
 	t.Error("the channel gets nothing")
 }
 
@@ -255,6 +278,7 @@ func TestMessageIsDueAfterTheClusterTimeWasSetBack(t *testing.T) {
 		d.Next = tx.Now().AddDate(0, 1, 0)
 		return state.Put(tx, d)
 	})
+
 	if due := s.due(); len(due) != 1 {
 		t.Errorf("due: %+v", due)
 	}
@@ -270,14 +294,17 @@ func TestMessagesWaitWhileOrganizationIsSuspended(t *testing.T) {
 	if due, orphaned, _ := notify.DueMessages(s.db.Local()); len(due)+len(orphaned) > 0 {
 		t.Fatalf("due: %+v, orphaned: %v", due, orphaned)
 	}
+
 	s.do(rulestest.Resume(s.org))
 	due := s.due()
 	if len(due) != 2 {
 		t.Fatalf("due: %+v", due)
 	}
+
 	for _, m := range due {
 		s.attempt(m, "refused")
 	}
+
 	if h := s.health(); h.Failing.Disabled || h.Waiting != 1 {
 		t.Errorf("the suspension counted as failures: %+v", h.Failing)
 	}

@@ -21,10 +21,12 @@ func Organization(tx *state.Tx, action, orgID, object, text string) error {
 		if !n.Document.Wants(action) || target(r, n.ID) == nil {
 			continue
 		}
+
 		if err := putNotice(tx, n, action, object, text, noticeDelay); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -34,6 +36,7 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 	if waiting > most {
 		return nil
 	}
+
 	d := model.Delivery{
 		ID:     "msg_" + model.NewID(),
 		OrgID:  n.OrgID,
@@ -44,6 +47,7 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 		Time:   tx.Now(),
 		Next:   tx.Now().Add(hold),
 	}
+
 	if waiting == most {
 		d.Text = fmt.Sprintf("%d notices are waiting, and further ones are dropped: see {O}/notification/", waiting)
 		if err := Log(tx, model.NotificationLogOf(n.OrgID), "", "",
@@ -51,6 +55,7 @@ func putNotice(tx *state.Tx, n *model.NotificationRow, action, object, text stri
 			return err
 		}
 	}
+
 	return state.Put(tx, &d)
 }
 
@@ -67,9 +72,11 @@ func TestChannel(tx *state.Tx, orgID, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := n.Document.Target(); err != nil {
 		return err
 	}
+
 	state.Delete[model.WebhookHealth](tx, n.ID)
 	return putNotice(tx, n, model.NoticeTest, "channel "+n.Name, "this is a test of the notification channel "+n.Name, 0)
 }
@@ -80,5 +87,6 @@ func channelNamed(r state.Reader, orgID, name string) (*model.NotificationRow, e
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "notification channel %q not found", name)
 	}
+
 	return n, nil
 }

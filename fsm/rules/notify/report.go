@@ -15,18 +15,22 @@ func Host(tx *state.Tx, log func(orgID string) string, action, hostID, text stri
 	if !ok {
 		return nil
 	}
+
 	name := h.EnvID() + "/" + h.Name
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		name = e.Name + "/" + h.Name
 	}
+
 	if log != nil {
 		if err := Log(tx, log(h.OrgID), h.EnvID(), h.ID, name+": "+text); err != nil {
 			return err
 		}
 	}
+
 	if action == "" {
 		return nil
 	}
+
 	return Organization(tx, action, h.OrgID, name, text)
 }
 
@@ -38,16 +42,20 @@ func ChangeEnded(tx *state.Tx, c *model.Change) error {
 			failed++
 		}
 	}
+
 	if failed == 0 {
 		return nil
 	}
+
 	text := fmt.Sprintf("change %d (%s) failed: %d of %d tasks", c.OrderNum, c.Description, failed, len(c.Tasks))
 	if len(c.Secrets) > 0 { // where a file could not be rendered may tell something about a secret
 		text = fmt.Sprintf("change %d (%s) failed", c.OrderNum, c.Description)
 	}
+
 	if undone := c.UndoneSummary(); undone != "" {
 		text = fmt.Sprintf("change %d (%s) failed and was %s", c.OrderNum, c.Description, undone)
 	}
+
 	return Host(tx, model.NotificationLogOf, model.NoticeError, c.HostID, text)
 }
 
@@ -57,13 +65,16 @@ func Drift(tx *state.Tx, o model.Origin, c *model.ComplianceRow) error {
 	if c.Sync == model.SyncWaived {
 		return Host(tx, model.NotificationLogOf, "", c.HostID, what+" has drifted, which is waived: "+c.Message)
 	}
+
 	if c.Sync == model.SyncDrifted {
 		what += " has drifted"
 	}
+
 	text := what + ": " + c.Message
 	if c.Cause != "" {
 		text += "; likely cause: " + c.Cause
 	}
+
 	return Host(tx, model.NotificationLogOf, model.NoticeDrift, c.HostID, text)
 }
 

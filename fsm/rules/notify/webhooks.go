@@ -27,6 +27,7 @@ func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 		w.Since = 0
 		return nil
 	}
+
 	if w.Since == 0 {
 		n := 0
 		for _, other := range state.List[model.WebhookRow](tx.Untracked(), model.ObjectsOf(w.OrgID)) {
@@ -34,13 +35,16 @@ func PrepareWebhook(tx *state.Tx, w *model.WebhookRow) error {
 				n++
 			}
 		}
+
 		if n >= maxWebhooks {
 			return model.Errorf(model.Conflict,
 				"events: %d webhooks of this organization get events, and no more may: "+
 					"delete one, or let a receiver pass them on", n)
 		}
+
 		w.Since = tx.Index()
 	}
+
 	return ensureSecret(w)
 }
 
@@ -49,10 +53,12 @@ func ensureSecret(w *model.WebhookRow) error {
 	if w.Document.SigningSecret != "" {
 		return nil
 	}
+
 	var key [32]byte
 	if _, err := rand.Read(key[:]); err != nil {
 		return fmt.Errorf("make a signing secret: %w", err)
 	}
+
 	w.Document.SigningSecret = model.SigningPrefix + base64.StdEncoding.EncodeToString(key[:])
 	return nil
 }
@@ -63,6 +69,7 @@ func webhookNamed(r state.Reader, orgID, name string) (*model.WebhookRow, error)
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "webhook %q not found", name)
 	}
+
 	return w, nil
 }
 
@@ -73,20 +80,24 @@ func StartRun(tx *state.Tx, orgID, name string) (row *model.WebhookRow, id strin
 	if err != nil {
 		return nil, "", err
 	}
+
 	row, _ = state.Edit[model.WebhookRow](tx, found.ID)
 	if row.Document.SigningSecret == "" {
 		if err := ensureSecret(row); err != nil {
 			return nil, "", err
 		}
+
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
 			return nil, "", err
 		}
 	}
+
 	var raw [16]byte
 	if _, err := rand.Read(raw[:]); err != nil {
 		return nil, "", fmt.Errorf("make the id of a run: %w", err)
 	}
+
 	return row, "msg_" + hex.EncodeToString(raw[:]), nil
 }
 
@@ -95,11 +106,13 @@ func RecordRun(tx *state.Tx, row *model.WebhookRow, records []model.DeliveryReco
 	if _, ok := state.Get[model.WebhookRow](tx.Untracked(), row.ID); !ok {
 		return nil
 	}
+
 	for _, rec := range records {
 		if err := logAttempt(tx, row.OrgID, row.ID, rec); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -112,22 +125,26 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 		mark = &model.EventMark{Epoch: v.Epoch(), Index: v.Index(), Pos: ^uint32(0)} // earlier events are not delivered
 		return false, false, state.Put(tx, mark)
 	}
+
 	hooks := hooksOf(tx)
 	after := state.Version{Index: mark.Index, Pos: mark.Pos}
 	if mark.Epoch != v.Epoch() {
 		lost = len(hooks) > 0
 		after = state.EventsStart(v)
 	}
+
 	if len(hooks) == 0 { // no webhook wants events, so skip them
 		end := state.EventsEnd(v)
 		if mark.Epoch == v.Epoch() && end.Index-mark.Index < 20*markEvery {
 			return false, false, nil
 		}
+
 		mark.Epoch = v.Epoch()
 		mark.Index = end.Index
 		mark.Pos = end.Pos
 		return false, false, state.Put(tx, mark)
 	}
+
 	enqueued := 0
 	queues := queues{hooks: hooks, wanting: map[[2]string][]*model.WebhookRow{}, waiting: map[string]int{}}
 	match := func(e *state.Event) bool { return len(queues.wantedBy(e)) > 0 }
@@ -136,14 +153,17 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 		lost = len(hooks) > 0
 		found, next, err = state.Events(v, state.EventsStart(v), eventsAtOnce, match)
 	}
+
 	if err != nil {
 		return false, lost, err
 	}
+
 	if lost {
 		if err := logLostEvents(tx, hooks); err != nil {
 			return false, lost, err
 		}
 	}
+
 	more = len(found) == eventsAtOnce
 	for i := range found {
 		if i > 0 && tx.Size() > maxEnqueued {
@@ -151,16 +171,20 @@ func EnqueueEvents(tx *state.Tx, v *state.View) (more, lost bool, err error) {
 			more = true
 			break
 		}
+
 		n, err := queues.add(tx, v.Epoch(), &found[i])
 		if err != nil {
 			return false, lost, err
 		}
+
 		enqueued += n
 	}
+
 	// Write the mark with each delivery, and otherwise rarely: after a failover the skipped events are read again.
 	if enqueued == 0 && !more && !lost && mark.Epoch == v.Epoch() && next.Index-mark.Index < markEvery {
 		return false, false, nil
 	}
+
 	mark.Epoch = v.Epoch()
 	mark.Index = next.Index
 	mark.Pos = next.Pos
@@ -174,8 +198,10 @@ func hooksOf(r state.Reader) map[string][]*model.WebhookRow {
 		if h, ok := state.Get[model.WebhookHealth](r, w.ID); ok && h.Disabled {
 			continue
 		}
+
 		out[w.OrgID] = append(out[w.OrgID], w)
 	}
+
 	return out
 }
 
@@ -184,6 +210,7 @@ func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
 	for org := range hooks {
 		orgs = append(orgs, org)
 	}
+
 	slices.Sort(orgs)
 	for _, org := range orgs {
 		err := Log(tx, model.NotificationLogOf(org), "", "",
@@ -193,6 +220,7 @@ func logLostEvents(tx *state.Tx, hooks map[string][]*model.WebhookRow) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -213,8 +241,10 @@ func (q *queues) wantedBy(e *state.Event) []*model.WebhookRow {
 				out = append(out, w)
 			}
 		}
+
 		q.wanting[key] = out
 	}
+
 	return out
 }
 
@@ -224,16 +254,19 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 		if e.Version.Index <= w.Since {
 			continue
 		}
+
 		n++
 		waiting, counted := q.waiting[w.ID]
 		if !counted {
 			waiting = len(state.Keys[model.Delivery](tx.Untracked(), model.DeliveriesOf(w.ID)))
 			q.waiting[w.ID] = waiting
 		}
+
 		most := mostWaiting(len(q.hooks[e.Org]))
 		if waiting > most {
 			continue
 		}
+
 		q.waiting[w.ID]++
 		if waiting == most { // this one is still taken, so that the next ones are dropped without another line
 			line := fmt.Sprintf("webhook %s: %d events are waiting, and further ones are dropped: read the objects again",
@@ -242,6 +275,7 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 				return n, err
 			}
 		}
+
 		cursor := fmt.Sprintf("%d-%d", epoch, e.Version.Index)
 		sum := sha256.Sum256([]byte(fmt.Sprintf("%s\x00%s-%d", w.ID, cursor, e.Version.Pos)))
 		d := model.Delivery{
@@ -257,9 +291,11 @@ func (q *queues) add(tx *state.Tx, epoch uint64, e *state.Event) (n int, err err
 			Time:   e.Time,
 			Next:   tx.Now(),
 		}
+
 		if err := state.Put(tx, &d); err != nil {
 			return n, err
 		}
 	}
+
 	return n, nil
 }

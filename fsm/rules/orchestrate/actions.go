@@ -22,10 +22,12 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 	if err != nil {
 		return nil, nil, err
 	}
+
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	return ctx, app, checkHasAgent(tx, h)
 }
 
@@ -36,10 +38,12 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	if err != nil {
 		return nil, err
 	}
+
 	f := app.Document.File(file)
 	if f == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no file %q", appName, file)
 	}
+
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
 }
 
@@ -51,10 +55,12 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 	if err != nil {
 		return nil, err
 	}
+
 	s := app.Document.Service(service)
 	if s == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no service %q", appName, service)
 	}
+
 	switch verb {
 	case "restart":
 		return QueueChange(tx, hostID, plan.RestartService(tx, ctx, s))
@@ -65,6 +71,7 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 		if err != nil {
 			return nil, err
 		}
+
 		return c, agents.CompareApplied(tx, hostID) // afterwards the machine may differ from its description
 	case "update":
 	case "enable", "disable":
@@ -75,6 +82,7 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 			if !s.Switched(on) {
 				ctx.Services = append(ctx.Services, model.ServiceSwitch{Name: service, Enabled: &on})
 			}
+
 			ctx.Version++
 			if err := state.Put(tx, ctx); err != nil {
 				return nil, err
@@ -84,6 +92,7 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 		return nil, model.Errorf(model.Invalid,
 			"action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
 	}
+
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
 }
 
@@ -94,25 +103,31 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 	if err != nil {
 		return nil, err
 	}
+
 	pkg := app.Document.Package(name)
 	if pkg == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no package %q", appName, name)
 	}
+
 	if verb != "install" && verb != "update" {
 		return nil, model.Errorf(model.Invalid, "action %q on a package: use install or update", verb)
 	}
+
 	if pkg.Latest() && release != "" {
 		return nil, model.Errorf(model.Conflict,
 			"application %q keeps package %q at the latest version: state the version there", appName, name)
 	}
+
 	if pkg.Absent() {
 		return nil, model.Errorf(model.Conflict,
 			"application %q states that package %q is absent: change the application instead", appName, name)
 	}
+
 	if pkg.Version != "" && release != pkg.Version && (verb == "update" || release != "") {
 		return nil, model.Errorf(model.Conflict,
 			"application %q states version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
+
 	return QueueChange(tx, hostID, plan.InstallPackage(tx, ctx, pkg, release, verb == "update"))
 }
 
@@ -123,14 +138,17 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 	if err != nil {
 		return nil, err
 	}
+
 	h := app.Document.Handler(handler)
 	if h == nil {
 		return nil, model.Errorf(model.NotFound, "application %q has no handler %q", appName, handler)
 	}
+
 	if err := notify.Host(tx, nil, model.NoticeCustom, hostID,
 		"handler "+handler+" of application "+appName+" is run"+AskedBy(tx)); err != nil {
 		return nil, err
 	}
+
 	return QueueChange(tx, hostID, plan.RunHandler(tx, ctx, h))
 }
 
@@ -141,9 +159,11 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if err := checkHasAgent(tx, h); err != nil {
 		return nil, err
 	}
+
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
 }
 
@@ -154,6 +174,7 @@ func ParseResource(id string) (model.Origin, error) {
 		return model.Origin{}, model.Errorf(model.Invalid,
 			"resource is %.200q: write it as applications/APPLICATION/COLLECTION/NAME", id)
 	}
+
 	return model.Origin{Application: parts[1], Type: parts[2], Name: parts[3]}, nil
 }
 
@@ -163,6 +184,7 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 	if err := checkHasAgent(tx, h); err != nil {
 		return nil, err
 	}
+
 	return QueueChange(tx, h.ID, plan.ApplyResources(tx, h, resources))
 }
 
@@ -173,16 +195,20 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err
 	}
+
 	var drifted []model.Origin
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(h.ID)) {
 		o := model.Origin{Application: cmp.Or(lookup.ApplicationName(tx, c.AppID), c.Application), Type: c.Type, Name: c.Name}
 		if (id != "" && id != o.ID()) || agents.HasWaiver(tx, c) {
 			continue
 		}
+
 		if err := agents.RecordAnswer(tx, c, model.AnswerReapply); err != nil {
 			return nil, err
 		}
+
 		drifted = append(drifted, o)
 	}
+
 	return ApplyResources(tx, h, drifted)
 }

@@ -21,9 +21,11 @@ func distributionSetting(r state.Reader, h *model.HostRow, key string) json.RawM
 	if !ok {
 		return nil
 	}
+
 	if e, ok := plan.ResolveKey(r, lookup.OwnerOf(c), key); ok && string(e.Value) != "null" {
 		return e.Value
 	}
+
 	return nil
 }
 
@@ -32,6 +34,7 @@ func IsAgentless(r state.Reader, h *model.HostRow) bool {
 	if i, ok := state.Get[model.InstanceRow](r, h.ID); ok {
 		return i.Agentless
 	}
+
 	return sameJSON(distributionSetting(r, h, model.ProvisionAgent), model.ToJSON(model.AgentNone))
 }
 
@@ -46,10 +49,12 @@ func checkNoApplications(r state.Reader, h *model.HostRow) error {
 	if len(contexts) == 0 || !IsAgentless(r, h) {
 		return nil
 	}
+
 	remedy := "uninstall it"
 	if contexts[0].ByRole {
 		remedy = "leave the host out of the selector of the role that gives it"
 	}
+
 	return model.Errorf(model.Conflict,
 		"host %q cannot have the application %q, since %s: %s, or choose another distribution",
 		h.Name, lookup.ApplicationName(r, contexts[0].AppID), model.NoAgent, remedy)
@@ -61,6 +66,7 @@ func roleWithoutAgent(r state.Reader, h *model.HostRow, roles []*model.RoleRow) 
 	if at < 0 || !IsAgentless(r, h) {
 		return ""
 	}
+
 	return fmt.Sprintf("the role %q gives applications, but %s", roles[at].Name, model.NoAgent)
 }
 
@@ -73,6 +79,7 @@ func checkAgentSetting(r state.Reader, h *model.HostRow) (agentless bool, err er
 		return false, model.Errorf(model.Conflict, "the setting %s of host %q is invalid: give %s or %s",
 			model.ProvisionAgent, h.Name, model.AgentInstall, model.AgentNone)
 	}
+
 	return agentless, checkNoApplications(r, h)
 }
 
@@ -83,10 +90,12 @@ func checkCanReport(r state.Reader, h *model.HostRow) error {
 	if err != nil {
 		return err
 	}
+
 	fromImage := distributionSetting(r, h, model.FlavorImage) != nil
 	if slices.ContainsFunc(*d.FileList(), func(f model.File) bool { return !fromImage || f.Name == "user-data" }) {
 		return nil
 	}
+
 	return model.Errorf(model.Conflict,
 		"a machine without an agent is ready when it reports done, but distribution %q has no file that does so: "+
 			"create it with a flavor, such as cloud-init or windows, or give it a file user-data", d.Name)
@@ -102,9 +111,11 @@ func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
+
 	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, i.HostID,
 		"provisioned: the machine runs, without an agent"); err != nil {
 		return err
 	}
+
 	return finishWork(tx, w, i, "")
 }

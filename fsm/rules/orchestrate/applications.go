@@ -16,20 +16,25 @@ func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*mode
 	if err != nil {
 		return nil, err
 	}
+
 	doc.ClearServerFields()
 	a := &model.ApplicationRow{Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)}, Document: doc}
 	if err := checkNew(tx, a); err != nil {
 		return nil, err
 	}
+
 	if err := plan.CheckApplication(tx, a); err != nil {
 		return nil, err
 	}
+
 	if err := checkNameFree(tx, a); err != nil {
 		return nil, err
 	}
+
 	if err := storeInlineContents(tx, a); err != nil {
 		return nil, err
 	}
+
 	return a, state.Put(tx, a)
 }
 
@@ -38,6 +43,7 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 	if _, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID); err != nil {
 		return nil, err
 	}
+
 	a, _ := state.Edit[model.ApplicationRow](tx, appID)
 	return a, checkUnlocked(a)
 }
@@ -63,17 +69,20 @@ func updateApplication(
 	if err != nil {
 		return nil, err
 	}
+
 	old := a.Document
 	return a, applyEdit(tx, orgID, a.ID, t.Force, func() error {
 		doc, err := model.Merge(old, patch)
 		if err != nil {
 			return err
 		}
+
 		if parts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name") {
 			if doc, err = model.Decode[model.Application](patch); err != nil {
 				return err
 			}
 		}
+
 		doc.ClearServerFields()
 		if !parts {
 			doc.Files = old.Files
@@ -81,20 +90,24 @@ func updateApplication(
 		} else if err := carryParts(tx, a, &doc); err != nil {
 			return err
 		}
+
 		if doc.Name != a.Name {
 			if _, taken := state.Find[model.ApplicationRow](tx, model.ObjectNamed(orgID, doc.Name)); taken {
 				return model.NameTaken("application", doc.Name)
 			}
+
 			if err := moveApplicationLinks(tx, orgID, a.Name, doc.Name); err != nil {
 				return err
 			}
 		}
+
 		a.Manifests = keptManifests(a, &doc)
 		a.Name = doc.Name
 		a.Document = doc
 		if err := checkTrees(tx, a); err != nil {
 			return err
 		}
+
 		return putTemplated(tx, a)
 	})
 }
@@ -111,16 +124,19 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 	if err := moveApplicationJobs(tx, orgID, was, is); err != nil {
 		return err
 	}
+
 	org := lookup.OrganizationName(tx, orgID)
 	for _, key := range state.Keys[model.SettingRow](tx, model.LinksOf(orgID)) {
 		row, ok := state.Edit[model.SettingRow](tx, key)
 		if !ok {
 			continue
 		}
+
 		t, err := model.ParseLink(row.Link)
 		if err != nil || t.Application != was || t.Organization != org {
 			continue
 		}
+
 		t.Application = is
 		row.Link = t.String()
 		row.Version++
@@ -128,6 +144,7 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -138,6 +155,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	if err != nil {
 		return err
 	}
+
 	var hosts []string
 	site := collectedBy(tx)
 	later := false
@@ -148,20 +166,25 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 			hosts = append(hosts, c.HostID)
 		}
 	}
+
 	if err := errInUse(tx, hosts, "application %q is installed on %d host(s): uninstall it there first",
 		a.Name, len(hosts)); err != nil {
 		return err
 	}
+
 	if err := checkNoRoleGives(tx, a); err != nil {
 		return err
 	}
+
 	if err := checkNotOrchestrated(tx, appID, "application", a.Name); err != nil {
 		return err
 	}
+
 	if later {
 		site.plan.Unused = append(site.plan.Unused, appID)
 		return nil
 	}
+
 	deleteRow(tx, a)
 	return nil
 }
@@ -172,12 +195,14 @@ func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.Applicati
 	if err != nil {
 		return nil, err
 	}
+
 	doc := from.Document
 	doc.Name = name
 	to, err := CreateApplication(tx, orgID, doc)
 	if err != nil {
 		return nil, err
 	}
+
 	copyParts(&from.Templated, &to.Templated)
 	to.Manifests = from.Manifests
 	stored := StoredTypes()
@@ -186,6 +211,7 @@ func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.Applicati
 			return nil, err
 		}
 	}
+
 	return to, state.Put(tx, to)
 }
 
@@ -194,6 +220,7 @@ func LockApplication(tx *state.Tx, orgID, appID string, locked bool) error {
 	if _, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID); err != nil {
 		return err
 	}
+
 	a, _ := state.Edit[model.ApplicationRow](tx, appID)
 	a.Lock = model.NewLock(locked, tx.Actor(), tx.Now())
 	a.Version++
@@ -208,6 +235,7 @@ func renameInHandlers(doc *model.Application, was, is string) {
 				doc.Handlers[i].On[j] = "file://" + is
 			}
 		}
+
 		for j := range doc.Handlers[i].Do {
 			do := &doc.Handlers[i].Do[j]
 			if kind, name, _ := strings.Cut(do.Resource, "://"); kind == "file" && name == was {

@@ -27,6 +27,7 @@ func SetDistribution(
 	if err != nil {
 		return nil, err
 	}
+
 	h, _ := state.Get[model.HostRow](tx, hostID) // attach has read it
 	return c, checkNoApplications(tx, h)
 }
@@ -38,14 +39,17 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 	if err != nil {
 		return nil, err
 	}
+
 	what := TP(nil).Table()
 	if name == "" {
 		return nil, model.Errorf(model.Invalid, "%s is missing: name the %s of the host", what, what)
 	}
+
 	of, err := lookup.ByName[T, TP](tx, orgID, name)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "%s %q does not exist: create it first", what, name)
 	}
+
 	c := CP(new(C))
 	*c.Base() = model.Attachment{ID: model.NewID(), OrgID: orgID, HostID: hostID, OfID: TP(of).Key(), Version: 1}
 	old, had := state.Find[C, CP](tx, model.AttachedTo(hostID))
@@ -55,15 +59,19 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 				return nil, err
 			}
 		}
+
 		c.Base().Version = CP(old).Base().Version + 1
 	}
+
 	return c, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
 		if had {
 			deleteRow(tx, CP(old))
 		}
+
 		if err := state.Put[C, CP](tx, c); err != nil {
 			return err
 		}
+
 		return createSettings(tx, lookup.OwnerOf(c), settings)
 	}, lookup.Path(tx, c))
 }
@@ -74,6 +82,7 @@ func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance",
 			h.Name, what)
 	}
+
 	return nil
 }
 
@@ -83,6 +92,7 @@ func DetachPlatform(tx *state.Tx, orgID, hostID string) error {
 	if err != nil {
 		return err
 	}
+
 	return detach(tx, hostID, p.Table(), c)
 }
 
@@ -92,6 +102,7 @@ func DetachDistribution(tx *state.Tx, orgID, hostID string) error {
 	if err != nil {
 		return err
 	}
+
 	return detach(tx, hostID, d.Table(), c)
 }
 
@@ -101,6 +112,7 @@ func detach(tx *state.Tx, hostID, what string, c state.Row) error {
 			return err
 		}
 	}
+
 	return deleteLinked(tx, c)
 }
 
@@ -112,11 +124,13 @@ func copyAttachments(tx *state.Tx, from, to *model.HostRow) error {
 			return err
 		}
 	}
+
 	if c, d, err := lookup.DistributionOf(tx, from.OrgID, from.ID); err == nil {
 		doc := model.DistributionContext{Distribution: d.Name, Settings: lookup.OwnSettings(tx, lookup.OwnerOf(c))}
 		if _, err := SetDistribution(tx, to.OrgID, to.ID, doc); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -22,10 +22,12 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	secret, err := hkdf.Key(sha256.New, seed, nil, "muster: boot link", 16)
 	if err != nil {
 		return "", fmt.Errorf("derive the addresses of a machine: %w", err)
 	}
+
 	return i.HostID + "." + hex.EncodeToString(secret), nil
 }
 
@@ -39,6 +41,7 @@ func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error)
 			return i, nil
 		}
 	}
+
 	return nil, model.Errorf(model.NotFound,
 		"this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
 }
@@ -56,11 +59,13 @@ func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 	if err != nil {
 		return nil //nolint:nilerr // a host may have no distribution
 	}
+
 	for _, f := range *d.FileList() {
 		lines := plan.OldAgentLines(tx.Untracked(), d, i.HostID, f.Name)
 		if len(lines) == 0 {
 			continue
 		}
+
 		text := fmt.Sprintf(
 			"file %q of distribution %q installs comodit-agent, which no longer exists, so the host will not become ready: "+
 				"replace it in lines %s as docs/how-to/provisioning.md shows under \"Old kickstart files\"",
@@ -74,5 +79,6 @@ func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -48,6 +48,7 @@ func NewChangeCleaner(s Store, kept ChangeRetention, clock func() time.Time) *Ch
 	if clock == nil {
 		clock = time.Now
 	}
+
 	return &ChangeCleaner{store: s, kept: kept, clock: clock}
 }
 
@@ -63,6 +64,7 @@ func (u *ChangeCleaner) now(leader time.Time) time.Time {
 			u.jumped += ahead
 		}
 	}
+
 	u.last = leader
 	u.ours = ours
 	return leader.Add(-u.jumped)
@@ -75,6 +77,7 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	if err != nil {
 		return 0, err
 	}
+
 	before := u.now(view.Now()).Add(-u.kept.Expiry)
 	var due []string
 	for _, c := range state.List[model.Change](view, model.OpenChanges) {
@@ -82,6 +85,7 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 			due = append(due, c.ID)
 		}
 	}
+
 	for batch := range slices.Chunk(due, expireBatch) {
 		n := 0
 		err := u.store.Update(ctx, func(tx *state.Tx) error {
@@ -91,17 +95,21 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 				if err != nil {
 					return fmt.Errorf("expire change %s: %w", id, err)
 				}
+
 				if done {
 					n++
 				}
 			}
+
 			return nil
 		})
+
 		expired += n
 		if err != nil {
 			return expired, err
 		}
 	}
+
 	return expired, nil
 }
 
@@ -112,10 +120,12 @@ func awaySince(r state.Reader, c *model.Change, before time.Time) (time.Time, bo
 		!lookup.LimitStart(r, c.OrgID, c.Created).Before(before) {
 		return time.Time{}, false
 	}
+
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
 	if !ok {
 		return time.Time{}, false
 	}
+
 	p, ok := state.Get[model.Presence](r, a.ID)
 	return presenceSince(p, ok), ok && !p.Up && p.Since.Before(before)
 }
@@ -124,6 +134,7 @@ func presenceSince(p *model.Presence, ok bool) time.Time {
 	if !ok {
 		return time.Time{}
 	}
+
 	return p.Since
 }
 
@@ -133,27 +144,33 @@ func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
 	if !ok || c.Done {
 		return false, nil
 	}
+
 	since, away := awaySince(tx, c, before)
 	if !away {
 		return false, nil
 	}
+
 	text := "the agent of the host is disconnected since " + since.UTC().Format(time.RFC3339)
 	line := fmt.Sprintf("change %d (%s) expired: %s", c.OrderNum, c.Description, text)
 	if err := notify.Host(tx, model.NotificationLogOf, "", c.HostID, line); err != nil {
 		return false, err
 	}
+
 	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
 		if o.Answered {
 			return true, agents.CloseOrder(tx, o,
 				agents.ExpiredPrefix+text+", and it had begun this change; check the machine, then retry the change", true)
 		}
+
 		return true, agents.CloseOrder(tx, o, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
 	}
+
 	edit, _ := agents.EditChange(tx, id)
 	agents.EndPending(edit, agents.ExpiredPrefix+text+"; retry the change once the machine is back", false)
 	if err := notify.ChangeEnded(tx, edit); err != nil {
 		return false, err
 	}
+
 	return true, agents.PutChange(tx, edit)
 }
 
@@ -171,6 +188,7 @@ func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) 
 	if err != nil {
 		return 0, err
 	}
+
 	before := u.now(view.Now()).Add(-u.kept.Age)
 	var batch []oldChanges
 	rows := 0
@@ -181,23 +199,27 @@ func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) 
 		rows = 0
 		return err
 	}
+
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		for _, hostID := range state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID)) {
 			parts, failed := u.deletable(view, hostID, before)
 			if err := cmp.Or(ctx.Err(), u.markResolved(ctx, hostID, failed)); err != nil {
 				return dropped, err
 			}
+
 			for _, part := range parts {
 				if rows+len(part.ids) > deleteBatch {
 					if err := flush(); err != nil {
 						return dropped, err
 					}
 				}
+
 				batch = append(batch, part)
 				rows = rows + len(part.ids) + 1
 			}
 		}
 	}
+
 	err = flush()
 	return dropped, err
 }
@@ -207,6 +229,7 @@ func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (
 	if len(batch) == 0 {
 		return 0, nil
 	}
+
 	err = u.store.Update(ctx, func(tx *state.Tx) error {
 		n = 0
 		for _, part := range batch {
@@ -216,6 +239,7 @@ func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (
 					n++
 				}
 			}
+
 			if counter, ok := state.Edit[model.ChangeCounter](tx, part.hostID); ok && part.oldest > counter.Oldest {
 				counter.Oldest = part.oldest
 				if err := state.Put(tx, counter); err != nil {
@@ -223,11 +247,13 @@ func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (
 				}
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return 0, fmt.Errorf("delete old changes: %w", err)
 	}
+
 	return n, nil
 }
 
@@ -239,6 +265,7 @@ func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed 
 			return fmt.Errorf("mark the resolved tasks of change %s: %w", id, err)
 		}
 	}
+
 	return nil
 }
 
@@ -251,7 +278,9 @@ func (u *ChangeCleaner) deletable(
 	if !ok {
 		return nil, nil
 	}
+
 	var due []string
+
 	// left counts the processed changes from num on, once failed is set
 	num := counter.Oldest
 	oldest := counter.Next
@@ -261,21 +290,26 @@ func (u *ChangeCleaner) deletable(
 		if !ok {
 			continue
 		}
+
 		if counter.Next-num <= u.kept.Max && !c.Created.Before(before) {
 			break
 		}
+
 		if !c.Done {
 			oldest = min(oldest, num)
 			continue
 		}
+
 		if failed == nil {
 			failed = unresolvedChanges(r, hostID)
 			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
 				len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
+
 		if left <= alwaysKept || (left <= u.kept.Max && !c.Created.Before(before)) {
 			break
 		}
+
 		left--
 		if failed[c.ID] {
 			oldest = min(oldest, num)
@@ -283,16 +317,20 @@ func (u *ChangeCleaner) deletable(
 			due = append(due, c.ID)
 		}
 	}
+
 	for ids := range slices.Chunk(due, deleteBatch) {
 		parts = append(parts, oldChanges{hostID: hostID, ids: ids})
 	}
+
 	oldest = min(oldest, num)
 	if len(due) == 0 {
 		failed = nil
 	}
+
 	if oldest > counter.Oldest {
 		parts = append(parts, oldChanges{hostID: hostID, oldest: oldest})
 	}
+
 	return parts, failed
 }
 
@@ -304,5 +342,6 @@ func unresolvedChanges(r state.Reader, hostID string) map[string]bool {
 			ids[f.Change] = true
 		}
 	}
+
 	return ids
 }

@@ -44,12 +44,15 @@ func (u *cleanerWorld) member(agent, host string, up bool) string {
 		if _, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", agent, host)); err != nil {
 			return err
 		}
+
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: agent, Up: up, Version: "1"}})
 	})
+
 	a, ok := state.Get[model.Agent](u.DB.Local(), agent)
 	if !ok {
 		u.T.Fatal("no agent")
 	}
+
 	id = a.HostID
 	return id
 }
@@ -68,9 +71,11 @@ func (u *cleanerWorld) queue(host string, n int) (ids []string) {
 			if err == nil {
 				ids = append(ids, c.ID)
 			}
+
 			return err
 		})
 	}
+
 	return ids
 }
 
@@ -87,6 +92,7 @@ func (u *cleanerWorld) change(id string) *model.Change {
 	if !ok {
 		u.T.Fatalf("change %s is missing", id)
 	}
+
 	return lookup.WithTasks(u.DB.Local(), c)
 }
 
@@ -103,6 +109,7 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 		order, _, err = agents.NextOrder(tx, away, "o1", 1, 24*time.Hour)
 		return err
 	})
+
 	u.expire(0)
 	u.pass(59 * time.Minute)
 	u.expire(0)
@@ -118,14 +125,17 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 			t.Errorf("change %d: %+v", i, c)
 		}
 	}
+
 	if o, ok := state.Get[model.Order](u.DB.Local(), order.ID); !ok || !o.Done {
 		t.Errorf("its order: %+v", o)
 	}
+
 	for _, id := range append(here, late...) {
 		if c := u.change(id); c.Done {
 			t.Errorf("a change that is not due ended: %+v", c)
 		}
 	}
+
 	// The agent carried it out after all: its result is recorded.
 	u.Do(func(tx *state.Tx) error {
 		return agents.RecordResult(tx, "a1", order.ID, []agents.StepOutcome{{Step: 0, OK: true}})
@@ -133,6 +143,7 @@ func TestChangesOfHostsThatStayAwayExpire(t *testing.T) {
 	if c := u.change(gone[0]); c.Tasks[0].Status != model.TaskOK || c.Tasks[1].Status != model.TaskError {
 		t.Errorf("after a late reply: %+v", c)
 	}
+
 	u.expire(0)
 	u.pass(time.Hour)
 	u.expire(1)
@@ -148,14 +159,18 @@ func TestChangeThatWasBegunExpires(t *testing.T) {
 		if _, _, err := agents.NextOrder(tx, host, "o1", 1, 24*time.Hour); err != nil {
 			return err
 		}
+
 		return nil
 	})
+
 	u.Do(func(tx *state.Tx) error {
 		if err := agents.RecordResult(tx, "a1", "o1", []agents.StepOutcome{{Step: 0, OK: true}}); err != nil {
 			return err
 		}
+
 		return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1"}})
 	})
+
 	u.expire(0)
 	u.pass(61 * time.Minute)
 	u.expire(1)
@@ -178,6 +193,7 @@ func TestOldChangesAreDeleted(t *testing.T) {
 			return err
 		})
 	}
+
 	open := u.queue(host, 1)[0]
 	left := func() (n int) {
 		for _, id := range ids {
@@ -185,8 +201,10 @@ func TestOldChangesAreDeleted(t *testing.T) {
 				n++
 			}
 		}
+
 		return n
 	}
+
 	for _, step := range []struct {
 		pass    time.Duration
 		dropped int
@@ -197,6 +215,7 @@ func TestOldChangesAreDeleted(t *testing.T) {
 			t.Errorf("after %s: %d dropped, %d left, %v; want %+v", step.pass, n, left(), err, step)
 		}
 	}
+
 	if _, ok := state.Get[model.Change](u.DB.Local(), ids[29]); !ok || u.change(open).Done {
 		t.Error("what is new, or open, was dropped")
 	}
@@ -216,38 +235,46 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 				Resource:   resource,
 				Verb:       "apply",
 			}}})
+
 			id = c.ID
 			return err
 		})
+
 		u.Finish(host, failing...)
 		return id
 	}
+
 	failed := u.queue(host, 1)[0]
 	u.Finish(host, 0, 1)
 	mends := one("/a")
 	for range 25 {
 		one("/c")
 	}
+
 	drop := func(want int) {
 		t.Helper()
 		u.pass(25 * time.Hour)
 		for range 20 { // the newest stay
 			one("/c")
 		}
+
 		if n, err := u.work.DeleteOld(t.Context()); err != nil || n != want {
 			t.Errorf("%d changes dropped, %v; want %d", n, err, want)
 		}
 	}
+
 	is := func(want model.HostState) {
 		t.Helper()
 		if got := document.HostState(u.DB.Local(), host); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}
+
 	drop(26)
 	if _, ok := state.Get[model.Change](u.DB.Local(), mends); ok || !u.change(failed).Done {
 		t.Error("the failed change was dropped, or the one that made a part of it good was not")
 	}
+
 	is(model.HostError)
 	one("/b")
 	is(model.HostReady)
@@ -255,6 +282,7 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 	if _, ok := state.Get[model.Change](u.DB.Local(), failed); ok {
 		t.Error("a failed change that was made good is kept")
 	}
+
 	is(model.HostReady)
 }
 
@@ -269,6 +297,7 @@ func TestSuspensionDoesNotCountTowardsTheExpiryOfAChange(t *testing.T) {
 			t.Fatalf("%d changes expired, want %d: %v", n, want, err)
 		}
 	}
+
 	u.Do(rulestest.Suspend(u.Org))
 	expectExpired(5*time.Hour, 0)
 	u.Do(rulestest.Resume(u.Org))
@@ -285,6 +314,7 @@ func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
 		u.Finish(host)
 		u.pass(20 * time.Hour)
 	}
+
 	clean := func(want, mostRows int) {
 		t.Helper()
 		var n int
@@ -295,17 +325,20 @@ func TestCleanerAndListsReadOnlyTheChangesThatTheyNeed(t *testing.T) {
 			t.Errorf("%d changes were deleted, want %d: %v, %+v", n, want, err, cost)
 		}
 	}
+
 	clean(0, 1)
 	u.pass(20 * time.Hour)
 	clean(3, 15)
 	if cost := u.DB.Measure(func() { clean(0, 1) }); cost.Commits != 0 {
 		t.Errorf("without old changes: %+v", cost)
 	}
+
 	var last []model.ChangeView
 	cost := u.DB.Measure(func() {
 		last, _ = orchestrate.Changes(u.DB.Local(), u.Org, host,
 			orchestrate.ChangeFilter{Processed: true, Last: 5}, plan.SeeAll)
 	})
+
 	if len(last) != 5 || last[4].OrderNum != 62 || cost.Reads["change"] > 7 {
 		t.Errorf("the last %d changes: %+v", len(last), cost)
 	}
@@ -321,17 +354,21 @@ func TestDeletionAtOnceDoesNotLoadAllHistory(t *testing.T) {
 		if err == nil {
 			host = h.ID
 		}
+
 		return err
 	})
+
 	for first := 0; first < changes; first += perCommit {
 		w.Do(func(tx *state.Tx) error {
 			tx.AllowLarge()
 			for num := first; num < first+perCommit; num++ {
 				w.Must(state.Put(tx, &model.Change{ID: model.NewID(), OrgID: w.Org, HostID: host, OrderNum: num, Done: true}))
 			}
+
 			return nil
 		})
 	}
+
 	tx := state.DryRun(w.DB.Local(), "")
 	tx.AllowLarge()
 	w.Must(orchestrate.DeleteOrganization(tx, w.Org))

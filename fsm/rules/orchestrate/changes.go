@@ -22,21 +22,27 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
+
 	// everything is installed once the agent enrolls
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil, nil
 	}
+
 	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
 	}
+
 	if from := runningRolePlan(tx).plan; from != nil {
 		return queueFrom(tx, hostID, d, from)
 	}
+
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
+
 	// A response would tell the author of the template about the secrets.
 	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 {
 		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
 	}
+
 	return c, err
 }
 
@@ -48,22 +54,27 @@ func queueNow(
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
+
 	counter, ok := state.Edit[model.ChangeCounter](tx, hostID)
 	if !ok {
 		counter = &model.ChangeCounter{HostID: hostID}
 	}
+
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
 		return nil, nil
 	}
+
 	if err := storeContents(tx, h.OrgID, d); err != nil {
 		return nil, err
 	}
+
 	if len(d.Secrets) > 0 {
 		if err := agents.RecordSecrets(tx, h); err != nil {
 			return nil, err
 		}
 	}
+
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
 		ID:          model.NewID(),
@@ -82,10 +93,12 @@ func queueNow(
 		Warnings:    d.Warnings,
 		Keys:        d.Keys,
 	}
+
 	counter.Next++
 	if err := state.Put(tx, counter); err != nil {
 		return nil, err
 	}
+
 	return c, agents.CreateChange(tx, c)
 }
 
@@ -98,6 +111,7 @@ func storeContents(tx *state.Tx, orgID string, d plan.Draft) (err error) {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -119,12 +133,14 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 	if err != nil {
 		return nil, err
 	}
+
 	changes := agents.NewestChanges(r, hostID, f.From)
 	if !f.Processed {
 		open := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID)))
 		slices.Reverse(open)
 		changes = slices.Values(open)
 	}
+
 	out := []model.ChangeView{}
 	first := agents.FirstOpen(r, hostID)
 	tasks := 0
@@ -132,14 +148,17 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 		if c.OrderNum < f.From || (f.Last > 0 && len(out) == f.Last) {
 			break
 		}
+
 		view := changeView
 		if tasks >= maxListedTasks {
 			view = abridgedView
 		}
+
 		v := view(r, h, first, c, see)
 		out = append(out, v)
 		tasks = tasks + len(v.Tasks)
 	}
+
 	slices.Reverse(out)
 	return out, nil
 }
@@ -152,6 +171,7 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 		row.Outcomes = ""
 		row.Results = nil
 	}
+
 	v := changeView(r, h, first, &row, see)
 	all := v.Tasks
 	v.Tasks = []model.TaskView{}
@@ -161,6 +181,7 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 			v.Tasks = append(v.Tasks, all[i])
 		}
 	}
+
 	return v
 }
 
@@ -183,12 +204,15 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 		Ended:        model.FormatTime(c.Ended),
 		Warnings:     c.Warnings,
 	}
+
 	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok {
 		v.Rollout = ro.ID
 	}
+
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		v.Environment = e.Name
 	}
+
 	tasks := agents.VisibleTasks(lookup.WithTasks(r, c), see)
 	v.Tasks = make([]model.TaskView, len(tasks))
 	behind := "" // the reason of all pending tasks but the first
@@ -203,24 +227,29 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 			Changed:     t.Changed,
 			Output:      t.Output,
 		}
+
 		if title := t.Title(); title != t.Description {
 			v.Tasks[i].Title = title
 		}
+
 		if t.Status != model.TaskPending {
 			continue
 		}
+
 		v.Tasks[i].Waiting = behind
 		if behind == "" {
 			v.Tasks[i].Waiting = v.Waiting
 			behind = fmt.Sprintf("behind task %d", t.OrderNum)
 		}
 	}
+
 	for _, t := range c.Times {
 		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // times tell which files changed
 			v.Tasks[t.Task].Started = model.FormatTime(time.UnixMilli(t.Started))
 			v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Ended))
 		}
 	}
+
 	return v
 }
 
@@ -230,10 +259,12 @@ func changeNumbered(r state.Reader, orgID, hostID string, num int) (*model.HostR
 	if err != nil {
 		return nil, nil, err
 	}
+
 	c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
 	if !ok {
 		return nil, nil, model.Errorf(model.NotFound, "host %q has no change %d", h.Name, num)
 	}
+
 	return h, c, nil
 }
 
@@ -243,6 +274,7 @@ func GetChange(r state.Reader, orgID, hostID string, num int, see plan.See) (mod
 	if err != nil {
 		return model.ChangeView{}, err
 	}
+
 	return changeView(r, h, agents.FirstOpen(r, hostID), c, see), nil
 }
 
@@ -255,22 +287,27 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 	if err != nil {
 		return err
 	}
+
 	if inFlight(c) {
 		return model.Errorf(model.Conflict,
 			"change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
 	}
+
 	if c.Done && !c.Failed() { // it may have resolved earlier failures
 		if err := markResolved(tx, hostID, state.Keys[model.Change](tx, model.FailedChangesOf(hostID))...); err != nil {
 			return err
 		}
 	}
+
 	if c.Done {
 		deleteChangeRow(tx, c)
 		return nil
 	}
+
 	if err := deleteUnsent(tx, c); err != nil {
 		return err
 	}
+
 	return agents.CompareApplied(tx, hostID)
 }
 
@@ -284,6 +321,7 @@ func deleteChangeRow(tx *state.Tx, c *model.Change) {
 	if c.Order != "" {
 		state.Delete[model.Order](tx, c.Order)
 	}
+
 	state.Delete[model.Change](tx, c.ID)
 }
 
@@ -293,6 +331,7 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
 	}
+
 	for _, c := range state.List[model.Change](tx, model.ChangesOf(hostID)) {
 		if c.Done {
 			deleteChangeRow(tx, c)
@@ -302,9 +341,11 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 			}
 		}
 	}
+
 	if processedOnly {
 		return nil
 	}
+
 	return agents.CompareApplied(tx, hostID)
 }
 
@@ -316,25 +357,31 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	if err != nil {
 		return nil, err
 	}
+
 	if found.Done {
 		return nil, model.Errorf(model.Conflict, "change %d is processed already: there is nothing to cancel", num)
 	}
+
 	c, _ := agents.EditChange(tx, found.ID)
 	if c.Canceled {
 		return c, nil
 	}
+
 	c.Canceled = true
 	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
 		o.Cancel = true
 		if err := state.Put(tx, o); err != nil {
 			return nil, err
 		}
+
 		return c, state.Put(tx, c)
 	}
+
 	agents.EndPending(c, agents.CanceledPrefix+"it had not started", false)
 	if err := notify.ChangeEnded(tx, c); err != nil {
 		return nil, err
 	}
+
 	return c, agents.PutChange(tx, c)
 }
 
@@ -347,18 +394,22 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	if err != nil {
 		return nil, err
 	}
+
 	if !old.Done {
 		return nil, model.Errorf(model.Conflict, "change %d is not processed yet: wait for it to end", num)
 	}
+
 	d := plan.Retry(tx, h, lookup.WithTasks(tx, old), skipInterrupted)
 	if len(d.Tasks) == 0 {
 		return nil, model.Errorf(model.Conflict, "change %d has nothing to retry: all its tasks are done", num)
 	}
+
 	d.Keys = old.Keys
 	c, err := QueueChange(tx, hostID, d)
 	if err == nil && c == nil {
 		err = cmp.Or(checkHasAgent(tx, h), document.NoInstance(model.Conflict, h))
 	}
+
 	return c, err
 }
 
@@ -369,12 +420,14 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 	if !ok || len(failed) == 0 {
 		return nil
 	}
+
 	left := plan.Failures(tx, i)
 	for _, id := range failed {
 		c, ok := agents.EditChange(tx, id)
 		if !ok {
 			continue
 		}
+
 		noted := false
 		for k := range c.Tasks {
 			t := &c.Tasks[k]
@@ -384,12 +437,15 @@ func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 				noted = true
 			}
 		}
+
 		if !noted {
 			continue
 		}
+
 		if err := agents.PutChange(tx, c); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

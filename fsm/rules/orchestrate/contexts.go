@@ -19,10 +19,12 @@ func InstallApplication(
 	if err != nil {
 		return nil, err
 	}
+
 	err = withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() (err error) {
 		ctx, err = install(tx, orgID, hostID, doc)
 		return err
 	}, lookup.Path(tx, h)+"/applications/"+doc.Application)
+
 	return ctx, err
 }
 
@@ -31,28 +33,35 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	if err != nil {
 		return nil, err
 	}
+
 	if doc.Application == "" {
 		return nil, model.Errorf(model.Invalid, "application is missing: name the application to install")
 	}
+
 	app, err := lookup.ByName[model.ApplicationRow](tx, orgID, doc.Application)
 	if err != nil {
 		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
 	}
+
 	if IsAgentless(tx, host) {
 		return nil, model.Errorf(model.Conflict, "application %q cannot be installed on host %q: %s",
 			app.Name, host.Name, model.NoAgent)
 	}
+
 	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
 		return nil, err
 	}
+
 	if old, ok := state.Find[model.ContextRow](tx, model.ContextOf(hostID, app.ID)); ok && old.ByRole {
 		return reinstall(tx, old, doc)
 	} else if ok {
 		return nil, model.Errorf(model.Conflict, "application %q is installed on host %q already", app.Name, host.Name)
 	}
+
 	if err := checkContext(app, doc); err != nil {
 		return nil, err
 	}
+
 	ctx := &model.ContextRow{
 		ID:       model.NewID(),
 		OrgID:    orgID,
@@ -63,19 +72,24 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		Services: doc.Services,
 		ByRole:   doc.ByRole,
 	}
+
 	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
 		ctx.Position = max(ctx.Position, other.Position+1)
 	}
+
 	if err := state.Put(tx, ctx); err != nil {
 		return nil, err
 	}
+
 	if err := createSettings(tx, lookup.OwnerOf(ctx), doc.Settings); err != nil {
 		return nil, err
 	}
+
 	return ctx, withGenerated(tx, []*model.ContextRow{ctx}, func() error {
 		if _, ok := state.Get[model.InstanceRow](tx, hostID); !ok {
 			return nil
 		}
+
 		_, err := QueueChange(tx, hostID, plan.Install(tx, ctx))
 		return err
 	})
@@ -90,13 +104,16 @@ func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext
 	if err := state.Put(tx, &ctx); err != nil {
 		return nil, err
 	}
+
 	t := Trigger{Handlers: true}
 	if err := BulkSettings(tx, lookup.OwnerOf(old), doc.Settings, true, t); err != nil {
 		return nil, err
 	}
+
 	if err := assignRoles(tx, ctx.HostID, roleCause{}); err != nil || len(doc.Enabled)+len(doc.Services) == 0 {
 		return &ctx, err
 	}
+
 	return UpdateContext(tx, ctx.OrgID, ctx.HostID, doc.Application,
 		model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
 }
@@ -108,15 +125,18 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 			return model.Errorf(model.Invalid, "services names %q, which application %q does not have: correct the name",
 				s.Name, app.Name)
 		}
+
 		for _, other := range doc.Services[:i] {
 			if other.Name == s.Name {
 				return model.Errorf(model.Invalid, "service %q is given twice: keep one", s.Name)
 			}
 		}
 	}
+
 	if len(doc.Enabled) == 0 {
 		return nil
 	}
+
 	var v any
 	if err := json.Unmarshal(doc.Enabled, &v); err == nil {
 		switch v.(type) {
@@ -124,6 +144,7 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 			return nil
 		}
 	}
+
 	return model.Errorf(model.Invalid, "enabled must be true, false or a string")
 }
 
@@ -134,22 +155,27 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 	if err != nil {
 		return nil, err
 	}
+
 	type changeable struct {
 		Application string                `json:"application"`
 		Enabled     json.RawMessage       `json:"enabled,omitempty"`
 		Services    []model.ServiceSwitch `json:"services"`
 	}
+
 	doc, err := model.Merge(changeable{app.Name, found.Enabled, found.Services}, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if doc.Application != app.Name {
 		return nil, model.Errorf(model.Invalid, "the application of a context cannot change: uninstall %q and install %q",
 			app.Name, doc.Application)
 	}
+
 	if err := checkContext(app, model.ApplicationContext{Enabled: doc.Enabled, Services: doc.Services}); err != nil {
 		return nil, err
 	}
+
 	ctx, _ := state.Edit[model.ContextRow](tx, found.ID)
 	ctx.Enabled = doc.Enabled
 	ctx.Services = doc.Services
@@ -157,9 +183,11 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 	if err := state.Put(tx, ctx); err != nil {
 		return nil, err
 	}
+
 	if t.Force {
 		return ctx, applyWithNewFacts(tx, ctx)
 	}
+
 	_, err = QueueChange(tx, hostID, plan.SwitchServices(tx, found, ctx))
 	return ctx, err
 }
@@ -170,18 +198,22 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
 		return err
 	}
+
 	ctx, _, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
 		return err
 	}
+
 	if err := checkNotOfRole(tx, ctx); err != nil && !ctx.ByRole && collectedBy(tx).active {
 		return leaveToRoles(tx, ctx)
 	} else if err != nil {
 		return err
 	}
+
 	if err := uninstall(tx, ctx, t); err != nil || !ctx.ByRole {
 		return err
 	}
+
 	return assignRoles(tx, hostID, roleCause{}) // it may have been the last one of a role that the host no longer matches
 }
 
@@ -194,10 +226,12 @@ func uninstall(tx *state.Tx, ctx *model.ContextRow, t Trigger) error {
 			if c.AppID != ctx.AppID {
 				continue
 			}
+
 			if err := agents.Dismiss(tx, c); err != nil { // another application may share the resource
 				return err
 			}
 		}
+
 		agents.DeleteAnswers(tx, hostID, func(res *model.HostResource) bool { return res.AppID == ctx.AppID })
 		deleteRow(tx, ctx)
 		_, err := QueueChange(tx, hostID, draft)
@@ -210,5 +244,6 @@ func settingKeys(r state.Reader, ownerID string) []string {
 	for _, s := range lookup.SettingRows(r, ownerID) {
 		keys = append(keys, s.Name)
 	}
+
 	return keys
 }

@@ -20,16 +20,20 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	if !ok {
 		counter = &model.DeferredCounter{OrgID: p.OrgID}
 	}
+
 	counter.Last++
 	var undo []byte
 	if p.Kind != model.DeferredRole { // that compares no states
 		// large, and no effective value depends on them
 		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table())
 	}
+
 	if err := state.Put(tx, counter); err != nil {
 		return err
 	}
+
 	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
+
 	// As a list, the undo keeps the contents that the previous row of an application needs.
 	p.Undo = undo
 	if len(undo) > maxUndo || (undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0) {
@@ -37,9 +41,11 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 		if err != nil {
 			return err
 		}
+
 		p.Undo = nil
 		p.Content = digest
 	}
+
 	return state.Put(tx, &p)
 }
 
@@ -54,28 +60,34 @@ func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan
 	if !ok || slices.Contains(runningRolePlan(tx).hosts, hostID) {
 		return nil
 	}
+
 	for _, p := range document.UpcomingPlans(tx, h.OrgID, hostID) {
 		if p.Sequence > last {
 			break
 		}
+
 		scope := scopes[p.Key()]
 		if scope == nil {
 			after := state.Reader(tx.Before())
 			if _, before := state.Get[model.DeferredPlan](after, p.Key()); !before {
 				after = tx // this transaction created it
 			}
+
 			var err error
 			if scope, err = plan.DeferredScope(tx.Before(), after, p); err != nil {
 				return err
 			}
+
 			if scopes != nil {
 				scopes[p.Key()] = scope
 			}
 		}
+
 		if err := queueDeferred(tx, scope, hostID); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -85,12 +97,15 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	if err := markPlanned(tx, hostID, from.Sequence); err != nil {
 		return err
 	}
+
 	running := runningRolePlan(tx)
 	defer func(outer rolePlan) { *running = outer }(*running)
+
 	*running = rolePlan{from, append(slices.Clone(running.hosts), hostID)}
 	if from.Kind == model.DeferredRole {
 		return assignRoles(tx, hostID, roleCause{plan: from})
 	}
+
 	contexts := plan.ContextsByPosition(tx, hostID)
 	return withGenerated(tx, contexts, func() error { return queueDrafts(tx, scope, hostID, contexts) })
 }
@@ -101,6 +116,7 @@ func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*mod
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil
 	}
+
 	compare := false
 	for _, ctx := range contexts {
 		d := scope.Draft(tx, ctx)
@@ -108,13 +124,16 @@ func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*mod
 		if err := storeKept(tx, ctx, d.Kept); err != nil {
 			return err
 		}
+
 		if _, err := queueFrom(tx, hostID, d, scope.Write); err != nil {
 			return err
 		}
 	}
+
 	if !compare {
 		return nil
 	}
+
 	return agents.CompareApplied(tx, hostID)
 }
 
@@ -124,9 +143,11 @@ func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPl
 	if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
 		c, err = queueNow(tx, hostID, failedDraft(d, err), from, from.Key())
 	}
+
 	if ro, ok := state.Get[model.RolloutRow](tx, from.Rollout); ok && err == nil && c != nil {
 		err = enlist(tx, ro, c)
 	}
+
 	return c, err
 }
 
@@ -150,6 +171,7 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 		Verb:        plan.VerbApply,
 		Fail:        agents.Truncate(err.Error(), agents.MaxError),
 	}
+
 	t.Collection = d.Tasks[0].Collection
 	t.Resource = d.Tasks[0].Resource
 	t.Origin = d.Tasks[0].Origin
@@ -163,9 +185,11 @@ func markPlanned(tx *state.Tx, hostID string, sequence uint64) error {
 	if !ok {
 		c = &model.ChangeCounter{HostID: hostID}
 	}
+
 	if c.Planned >= sequence {
 		return nil
 	}
+
 	c.Planned = sequence
 	return state.Put(tx, c)
 }

@@ -30,6 +30,7 @@ func newFleet(t *testing.T, n int) (w *rulestest.World, app string, hosts []stri
 	for k := range n {
 		hosts = append(hosts, w.Host(fmt.Sprintf("h%03d", k), "web"))
 	}
+
 	return w, app, hosts
 }
 
@@ -40,6 +41,7 @@ func step(w *rulestest.World, e *orchestrate.Planner) (hosts int, more bool) {
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	return hosts, more
 }
 
@@ -74,6 +76,7 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 	t.Parallel()
 	w, _, hosts := newFleet(t, manyHosts)
 	env := w.Owner(model.LevelEnvironment, w.Env)
+
 	// shields what is below
 	w.Set(w.Owner(model.LevelHost, hosts[3]), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	w.Finish(hosts[3])
@@ -82,16 +85,19 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 	if now := w.DB.Local().Index(); now != index+1 {
 		t.Errorf("the write took %d commits", now-index)
 	}
+
 	for _, h := range hosts[:5] {
 		if s := w.Steps(h); s != "" {
 			t.Fatalf("planned at once: %s", s)
 		}
+
 		coming := document.UpcomingChanges(w.DB.Local(), w.Org, h)
 		st := document.HostState(w.DB.Local(), h)
 		if len(coming) != 1 || coming[0].Description != "Run handlers: port changed" || st != model.HostUpdating {
 			t.Errorf("host %s: %+v, %s", h, coming, st)
 		}
 	}
+
 	// A leader works off a part, another one the rest.
 	step(w, orchestrate.NewPlanner(w.DB))
 	planAll(w)
@@ -100,21 +106,26 @@ func TestALargeSettingIsAnsweredAtOnceAndPlannedAfterwards(t *testing.T) {
 		if i == 3 {
 			want = ""
 		}
+
 		if s := w.Steps(h); s != want {
 			t.Errorf("host %d: %s", i, s)
 		}
+
 		if len(document.UpcomingChanges(w.DB.Local(), w.Org, h)) != 0 {
 			t.Errorf("host %d is still to get something", i)
 		}
 	}
+
 	c := w.Open(hosts[0])[0]
 	if content, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok ||
 		string(content) != "h000 listens on 8080\n" {
 		t.Errorf("the file is %q", content)
 	}
+
 	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("the deferred plan is still there")
 	}
+
 	// What sets nothing off leaves nothing behind.
 	w.Set(env, model.Setting{Key: "port", Value: rulestest.Value("8080")})
 	planAll(w)
@@ -132,14 +143,17 @@ func TestLaterWritesDoNotOvertake(t *testing.T) {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, hosts[70], "web", "nginx", "restart")
 		return err
 	})
+
 	want := "apply files /etc/conf, act services nginx restart\nact services nginx restart"
 	if s := w.Steps(hosts[70]); s != want {
 		t.Errorf("the host has %s", s)
 	}
+
 	planAll(w)
 	if s := w.Steps(hosts[70]); s != want {
 		t.Errorf("afterwards the host has %s", s)
 	}
+
 	if s := w.Steps(hosts[71]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("its neighbor has %s", s)
 	}
@@ -156,32 +170,39 @@ func TestTwoLargeWritesAndAHostInBetween(t *testing.T) {
 			orchestrate.Trigger{Handlers: true})
 		return err
 	})
+
 	var late string
 	w.Do(func(tx *state.Tx) error {
 		h, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "late")
 		if err != nil {
 			return err
 		}
+
 		late = h.ID
 		_, err = orchestrate.InstallApplication(tx, w.Org, h.ID, model.ApplicationContext{Application: "web"})
 		return err
 	})
+
 	coming := document.UpcomingChanges(w.DB.Local(), w.Org, hosts[0])
 	if len(coming) != 2 || coming[1].Description != "Apply application web" {
 		t.Errorf("to come: %+v", coming)
 	}
+
 	planAll(w)
 	if s := w.Steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart\napply packages nginx" {
 		t.Errorf("a host has %s", s)
 	}
+
 	if s := w.Steps(late); strings.Count(s, "\n") != 0 || !strings.HasPrefix(s, "apply packages nginx, apply files") {
 		t.Errorf("the late host has %s", s)
 	}
+
 	w.Do(func(tx *state.Tx) error { // what was removed from the application is removed from the host
 		_, err := orchestrate.UpdateApplication(tx, w.Org, app,
 			[]byte(`{"packages": []}`), orchestrate.Trigger{Handlers: true})
 		return err
 	})
+
 	w.Finish(hosts[0])
 	planAll(w)
 	if s := w.Steps(hosts[0]); s != "release packages nginx" {
@@ -197,6 +218,7 @@ func TestALargeGroup(t *testing.T) {
 	for k := range manyHosts {
 		in = append(in, model.GroupedHost{Position: k, Environment: "Default", Host: fmt.Sprintf("h%03d", k)})
 	}
+
 	var id string
 	w.Do(func(tx *state.Tx) error {
 		g, err := orchestrate.CreateHostgroup(tx, w.Org,
@@ -204,12 +226,15 @@ func TestALargeGroup(t *testing.T) {
 		if err == nil {
 			id = g.ID
 		}
+
 		return err
 	})
+
 	planAll(w)
 	if s := w.Steps(hosts[5]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("joining: %s", s)
 	}
+
 	w.Finish(hosts[5])
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHostgroup(tx, w.Org, id) })
 	planAll(w)
@@ -227,9 +252,11 @@ func TestALargeDefault(t *testing.T) {
 		_, err := orchestrate.UpdateParameter(tx, w.Org, app, "Port", []byte(`{"value": 81}`))
 		return err
 	})
+
 	if len(w.Open(hosts[0])) != 0 {
 		t.Error("planned at once")
 	}
+
 	planAll(w)
 	if s := w.Steps(hosts[0]); s != "apply files /etc/conf, act services nginx restart" {
 		t.Errorf("%s", s)
@@ -247,6 +274,7 @@ func (s *fencedStore) Update(ctx context.Context, fn func(tx *state.Tx) error) e
 	if s.left < 0 {
 		return state.ErrFenced
 	}
+
 	return s.Store.Update(ctx, fn)
 }
 
@@ -260,13 +288,16 @@ func TestTheNextLeaderGoesOn(t *testing.T) {
 	}); !errors.Is(err, state.ErrFenced) {
 		t.Fatalf("the old leader ended with %v", err)
 	}
+
 	done := 0
 	for _, h := range hosts {
 		done += len(w.Open(h))
 	}
+
 	if done == 0 || done == len(hosts) {
 		t.Fatalf("the old leader planned for %d hosts", done)
 	}
+
 	planAll(w)
 	for _, h := range hosts {
 		if n := len(w.Open(h)); n != 1 {
@@ -285,10 +316,12 @@ func TestDeferredPlansGoWithTheirOrganization(t *testing.T) {
 	for _, h := range hosts {
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 	for more := true; more; {
 		_, more = step(w, e)
 	}
+
 	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("a deferred plan is left")
 	}
@@ -305,13 +338,16 @@ func TestDryRunOfALargeWrite(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := orchestrate.DryRun(t.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if p.Count != 119 || len(p.Hosts) != 100 || p.LeftOut != 19 || p.Hosts[0].Changes[0].Tasks[0].Diff == "" {
 		t.Errorf("%d hosts, %d shown, %d left out", p.Count, len(p.Hosts), p.LeftOut)
 	}
+
 	if orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Error("it was written")
 	}
@@ -326,6 +362,7 @@ func TestLargeWritesWaitForNoMachine(t *testing.T) {
 	for i := range 70 {
 		w.Host(fmt.Sprint("h", i), "web")
 	}
+
 	var late *model.HostRow
 	w.Do(func(tx *state.Tx) (err error) {
 		platform := "Demo Platform"
@@ -336,14 +373,17 @@ func TestLargeWritesWaitForNoMachine(t *testing.T) {
 		}); err != nil {
 			return err
 		}
+
 		return orchestrate.Provision(tx, w.Org, late.ID, func(string) (orchestrate.DriverInfo, bool) {
 			return orchestrate.DriverInfo{}, true
 		})
 	})
+
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Value: rulestest.Value("81")})
 	if !orchestrate.HasDeferredPlans(w.DB.Local()) {
 		t.Fatal("the write was planned at once: it is not large")
 	}
+
 	e := orchestrate.NewPlanner(w.DB)
 	for more := true; more; {
 		var err error
@@ -351,6 +391,7 @@ func TestLargeWritesWaitForNoMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	if got := w.Steps(late.ID); got != "" {
 		t.Errorf("before its machine is there, the host gets %s", got)
 	}

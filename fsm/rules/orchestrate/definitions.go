@@ -52,6 +52,7 @@ func (k StoredType[T, D, P]) CreateJSON(tx *state.Tx, orgID, ownerID string, bod
 	if err != nil {
 		return nil, err
 	}
+
 	return k.Create(tx, orgID, ownerID, doc, secret)
 }
 
@@ -146,9 +147,11 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 			if is.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
 				is.Endpoint = old.Endpoint
 			}
+
 			if old.Endpoint != is.Endpoint && old.Token != "" && p.keepsSecret("token", is.Token) {
 				return p.errOtherServer("git repository", old.Name)
 			}
+
 			is.Token = unmask(old.Token, is.Token)
 			return nil
 		},
@@ -163,6 +166,7 @@ func masked(text string) string {
 	if text == "" {
 		return ""
 	}
+
 	return lookup.MaskText
 }
 
@@ -171,6 +175,7 @@ func unmask(was, is string) string {
 	if is == lookup.MaskText {
 		return was
 	}
+
 	return is
 }
 
@@ -180,8 +185,10 @@ func maskedPairs(pairs []model.Pair) []model.Pair {
 		if p.Hidden() {
 			p.Value = masked(p.Value)
 		}
+
 		out[i] = p
 	}
+
 	return out
 }
 
@@ -193,13 +200,16 @@ func unmaskPairs(was, is []model.Pair) (any bool, err error) {
 			if w.Name != is[i].Name || !w.Hidden() || w.Value == "" || is[i].Value != lookup.MaskText {
 				continue
 			}
+
 			if !is[i].Hidden() {
 				return false, model.Errorf(model.Invalid, "%q is secret: give its value, or another, to make it public", w.Name)
 			}
+
 			is[i].Value = w.Value
 			any = true
 		}
 	}
+
 	return any, nil
 }
 
@@ -228,9 +238,11 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 	if model.Sends(p.body, "headers") {
 		shown.Headers = maskedPairs(was.Headers)
 	}
+
 	if model.Sends(p.body, "parameters") {
 		shown.Parameters = maskedPairs(was.Parameters)
 	}
+
 	// The signature vouches for the body, also to a server that takes no other secret.
 	signs := was.SigningSecret != "" && p.keepsSecret("signingSecret", is.SigningSecret) && was.Body != is.Body
 	sameRequest := bytes.Equal(requestOf(shown), requestOf(*is))
@@ -244,15 +256,18 @@ func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
 		if err != nil {
 			return err
 		}
+
 		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool {
 			return w.Hidden() && w.Value != ""
 		})
 		secrets = secrets || (!p.seesSecrets && (masked || unsent))
 	}
+
 	if signs || (secrets && !sameRequest) {
 		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: "+
 			"send new or empty ones, or ask somebody who may see them", was.Name)
 	}
+
 	return nil
 }
 
@@ -278,13 +293,16 @@ func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change
 		if orgID != ownerID {
 			return model.Errorf(model.NotFound, "organization not found")
 		}
+
 		_, err := lookup.OrganizationByID(r, orgID)
 		return err
 	}
+
 	a, err := lookup.ByID[model.ApplicationRow](r, orgID, ownerID)
 	if err != nil || !change {
 		return err
 	}
+
 	return checkUnlocked(a)
 }
 
@@ -293,10 +311,12 @@ func (k StoredType[T, D, P]) List(r state.Reader, orgID, ownerID string, secret 
 	if err := k.owner(r, orgID, ownerID, false); err != nil {
 		return nil, err
 	}
+
 	out := []any{}
 	for _, row := range lookup.All[T, P](r, ownerID) {
 		out = append(out, k.shown(r, row, secret))
 	}
+
 	return out, nil
 }
 
@@ -307,6 +327,7 @@ func (k StoredType[T, D, P]) shown(r state.Reader, row *T, secret bool) D {
 	if !secret {
 		k.mask(&doc)
 	}
+
 	return doc
 }
 
@@ -319,6 +340,7 @@ func (k StoredType[T, D, P]) Masked(doc any) any {
 	if !ok {
 		return doc
 	}
+
 	k.mask(&hidden)
 	return hidden
 }
@@ -327,6 +349,7 @@ func (k StoredType[T, D, P]) find(r state.Reader, orgID, ownerID, name string) (
 	if row, ok := state.Find[T, P](r, model.ObjectNamed(ownerID, name)); ok && P(row).Base().OrgID == orgID {
 		return row, nil
 	}
+
 	return nil, model.Errorf(model.NotFound, "%s %q not found", lookup.Title[T, P](), name)
 }
 
@@ -335,10 +358,12 @@ func (k StoredType[T, D, P]) Get(r state.Reader, orgID, ownerID, name string, se
 	if err := k.owner(r, orgID, ownerID, false); err != nil {
 		return nil, err
 	}
+
 	row, err := k.find(r, orgID, ownerID, name)
 	if err != nil {
 		return nil, err
 	}
+
 	return k.shown(r, row, secret), nil
 }
 
@@ -348,6 +373,7 @@ func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, 
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err
 	}
+
 	row := new(T)
 	*P(row).Base() = model.Object{ID: model.NewID(), OrgID: orgID, OwnerID: ownerID}
 	return k.put(tx, row, doc, secret)
@@ -360,12 +386,14 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 	if err := k.validate(&doc); err != nil {
 		return nil, err
 	}
+
 	if name := k.name(&doc); name != base.Name {
 		base.Name = name
 		if err := checkNameFree(tx, P(row)); err != nil {
 			return nil, err
 		}
 	}
+
 	base.Version++
 	*k.doc(row) = doc
 	if k.prepare != nil {
@@ -373,9 +401,11 @@ func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any,
 			return nil, err
 		}
 	}
+
 	if err := state.Put[T, P](tx, row); err != nil {
 		return nil, err
 	}
+
 	return k.shown(tx, row, secret), nil
 }
 
@@ -385,19 +415,23 @@ func (k StoredType[T, D, P]) Update(tx *state.Tx, orgID, ownerID, name string, p
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return nil, err
 	}
+
 	found, err := k.find(tx, orgID, ownerID, name)
 	if err != nil {
 		return nil, err
 	}
+
 	row, _ := state.Edit[T, P](tx, P(found).Key())
 	old := *k.doc(row)
 	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := k.restore(&old, &doc, patchRequest{body: patch, seesSecrets: secret}); err != nil {
 		return nil, err
 	}
+
 	return k.put(tx, row, doc, secret)
 }
 
@@ -406,13 +440,16 @@ func (k StoredType[T, D, P]) Delete(tx *state.Tx, orgID, ownerID, name string) e
 	if err := k.owner(tx, orgID, ownerID, true); err != nil {
 		return err
 	}
+
 	row, err := k.find(tx, orgID, ownerID, name)
 	if err != nil {
 		return err
 	}
+
 	if err := checkNotInPipeline(tx, P(row).Key(), lookup.Title[T, P](), name); err != nil {
 		return err
 	}
+
 	state.Delete[T, P](tx, P(row).Key())
 	return nil
 }
@@ -424,6 +461,7 @@ func (k StoredType[T, D, P]) copyAll(tx *state.Tx, from, to string) error {
 		if !ok {
 			continue
 		}
+
 		base := P(row).Base()
 		base.ID = model.NewID()
 		base.OwnerID = to
@@ -432,5 +470,6 @@ func (k StoredType[T, D, P]) copyAll(tx *state.Tx, from, to string) error {
 			return err
 		}
 	}
+
 	return nil
 }

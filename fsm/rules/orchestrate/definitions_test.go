@@ -19,6 +19,7 @@ func hook(w *rulestest.World) {
 			Path:       "/in",
 			Headers:    []model.Pair{{Name: "X-Key", Value: "s3cret", Secret: true}},
 		}, true)
+
 		return err
 	})
 }
@@ -32,12 +33,14 @@ func TestSecretOfADefinitionStaysWhenItsMaskIsSentBack(t *testing.T) {
 	if err != nil || shown.Headers[0].Value == "s3cret" {
 		t.Fatalf("shown as %+v, %v", shown, err)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat",
 			[]byte(`{"description": "d", "headers": [{"name": "X-Key", "value": "`+
 				shown.Headers[0].Value+`", "secret": true}]}`), false)
 		return err
 	})
+
 	doc, err = orchestrate.Webhooks().Get(w.DB.Local(), w.Org, w.Org, "chat", true)
 	kept, _ := doc.(model.Webhook)
 	if err != nil || kept.Headers[0].Value != "s3cret" || kept.Description != "d" {
@@ -55,9 +58,11 @@ func TestWebhookWithAnUnseenSecretCannotBePointedElsewhere(t *testing.T) {
 			return err
 		}
 	}
+
 	if err := w.Try(move(false)); err == nil {
 		t.Error("who may not see the secret has it sent to another server")
 	}
+
 	w.Do(move(true))
 }
 
@@ -69,6 +74,7 @@ func TestWebhookWithAnUnseenSecretCannotSendAnotherRequest(t *testing.T) {
 			return rulestest.Err(orchestrate.Webhooks().Update(tx, w.Org, w.Org, "chat", []byte(patch), sees))
 		}
 	}
+
 	hook(w)
 	w.Do(update(
 		`{"headers": [], "method": "POST", "authenticationMethod": "BASIC_AUTH", "username": "u", "token": "t", "events": ["host.*"]}`, true))
@@ -80,6 +86,7 @@ func TestWebhookWithAnUnseenSecretCannotSendAnotherRequest(t *testing.T) {
 	} {
 		w.Refused(model.Forbidden, "another request", update("{"+change+"}", false))
 	}
+
 	w.Do(update(`{"description": "d", "paused": true}`, false))
 	w.Do(update(`{"path": "/other", "body": "b", "token": "own", "signingSecret": ""}`, false))
 }

@@ -28,6 +28,7 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	if envID == "" {
 		rng = model.HostsOfOrganization(orgID)
 	}
+
 	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
 }
 
@@ -39,15 +40,18 @@ func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.Environment
 		return errInUse(tx, with, "environment %q has %d host(s) with a machine: destroy or forget the machines first",
 			e.Name, len(with))
 	}
+
 	with := state.Keys[model.InstanceRow](tx, model.InstancesOf(o.ID)) // instances have the keys of their hosts
 	if err := errInUse(tx, with, "organization %q has %d host(s) with a machine: destroy or forget the machines first",
 		o.Name, len(with)); err != nil {
 		return err
 	}
+
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOf(o.ID))); n > 0 {
 		return model.Errorf(model.Conflict, "%d machine(s) of organization %q are still to be destroyed: "+
 			"list its machines, and delete from that list those that are to be kept", n, o.Name)
 	}
+
 	return nil
 }
 
@@ -61,6 +65,7 @@ func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 			return !ok
 		})
 	}
+
 	slices.Sort(hosts)
 	return slices.DeleteFunc(state.Keys[model.InstanceRow](tx, model.InstancesOf(e.OrgID)), func(id string) bool {
 		_, in := slices.BinarySearch(hosts, id)
@@ -75,12 +80,15 @@ func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkDeletable(tx, o, nil); err != nil {
 		return err
 	}
+
 	if err := usage.Close(tx, o); err != nil {
 		return err
 	}
+
 	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
 	o.Deleting = deletionMark(tx)
 	return state.Put(tx, o)
@@ -93,9 +101,11 @@ func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkDeletable(tx, nil, e); err != nil {
 		return err
 	}
+
 	e, _ = state.Edit[model.EnvironmentRow](tx, envID)
 	e.Deleting = deletionMark(tx)
 	return withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error { return state.Put(tx, e) }, lookup.Path(tx, e))
@@ -135,6 +145,7 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
+
 	for _, id := range state.Keys[model.OrganizationRow](view, model.AllDeleting) {
 		more = true
 		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
@@ -147,6 +158,7 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 			return true, fmt.Errorf("delete organization %s: %w", id, err)
 		}
 	}
+
 	for _, id := range state.Keys[model.EnvironmentRow](view, model.AllDeleting) {
 		more = true
 		err := d.part(ctx, func(tx *state.Tx, rows *deletion) {
@@ -159,6 +171,7 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 			return true, fmt.Errorf("delete environment %s: %w", id, err)
 		}
 	}
+
 	return more, nil
 }
 
@@ -172,6 +185,7 @@ func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deleti
 		d.most /= 2
 		return nil
 	}
+
 	return err
 }
 
@@ -199,12 +213,15 @@ func workLoop(
 		if err != nil {
 			return err
 		}
+
 		if !more {
 			if err := wait(ctx); err != nil {
 				return nil //nolint:nilerr // ctx has ended
 			}
+
 			continue
 		}
+
 		select {
 		case <-ctx.Done():
 			return nil

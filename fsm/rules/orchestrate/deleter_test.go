@@ -31,6 +31,7 @@ func crowd(w *rulestest.World, n int) {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
@@ -50,6 +51,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 						return err
 					}
 				}
+
 				mark := leave(w)[kind]
 				concurrent := true
 				w.DB.BeforeCommit(func(*state.Commit) {
@@ -60,14 +62,17 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 						}
 					}
 				})
+
 				if err := w.Try(mark); model.CodeOf(err) != model.Conflict ||
 					!strings.Contains(err.Error(), "1 host(s) with a machine") {
 					t.Fatalf("with an instance created at the same time: %v", err)
 				}
+
 				host, err := lookup.HostByName(w.DB.Local(), w.Org, w.Env, "h00001")
 				if err != nil {
 					t.Fatal(err)
 				}
+
 				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, host.ID) })
 				concurrent = true
 				w.DB.BeforeCommit(func(*state.Commit) { // the mark comes at the same time as the instance
@@ -78,6 +83,7 @@ func TestNoInstanceInADeletedEnvironment(t *testing.T) {
 						}
 					}
 				})
+
 				for _, name := range []string{"h00001", "new"} {
 					if err := w.Try(adopt(name)); model.CodeOf(err) != model.NotFound {
 						t.Errorf("machine %s in a deleted object: %v", name, err)
@@ -99,12 +105,15 @@ func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 		for i := range 1200 {
 			doc.Hosts = append(doc.Hosts, model.GroupedHost{Environment: "Default", Host: fmt.Sprintf("h%05d", i)})
 		}
+
 		_, err := orchestrate.CreateHostgroup(tx, w.Org, doc, nil)
 		return err
 	})
+
 	for _, kind := range []string{"environment", "organization"} {
 		w.Do(leave(w)[kind])
 	}
+
 	commits := 0
 	w.DB.BeforeCommit(func(*state.Commit) { commits++ })
 	for n := 0; ; n++ {
@@ -112,20 +121,25 @@ func TestLargeDeletionsFitTheirCommits(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if !more {
 			break
 		}
+
 		if n > 1000 {
 			t.Fatal("it does not end")
 		}
 	}
+
 	if commits < 5 {
 		t.Errorf("all went in %d commits", commits)
 	}
+
 	err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
 		if !strings.HasPrefix(r.Table, "_") && r.Table != "usage" {
 			t.Errorf("left is %s %s", r.Table, r.Key)
 		}
+
 		return nil
 	})
 	if err != nil {

@@ -53,23 +53,28 @@ func dependentsByTable() map[string][]dependents {
 			below[owner] = append(below[owner], dependents{row.Table(), keyed})
 		}
 	}
+
 	for _, t := range slices.Backward(model.Types()) {
 		if t.Owner != "" && !t.Embedded {
 			below[t.Owner] = append(below[t.Owner], dependents{table: t.Name})
 		}
 	}
+
 	for _, t := range model.Types() {
 		if t.Settings {
 			add(false, t.Name, &model.SettingRow{})
 		}
 	}
+
 	for _, level := range []model.Level{model.LevelOrganization, model.LevelEnvironment, model.LevelHost} {
 		add(false, string(level), &model.InvitationRow{}, &model.GroupRow{})
 	}
+
 	for _, hook := range []state.Row{&model.WebhookRow{}, &model.NotificationRow{}} {
 		add(false, hook.Table(), &model.Delivery{})
 		add(true, hook.Table(), &model.WebhookHealth{})
 	}
+
 	host := string(model.LevelHost)
 	org := string(model.LevelOrganization)
 	deferred := &model.DeferredPlan{}
@@ -116,6 +121,7 @@ func (d *deletion) row(table, key string) {
 		d.rows((*model.RoleRow)(nil).Table(), model.DeletingIn(key))
 		d.rows((*model.EnvironmentRow)(nil).Table(), model.DeletingIn(key))
 	}
+
 	for _, b := range d.below[table] {
 		if b.keyed {
 			d.row(b.table, key)
@@ -123,12 +129,15 @@ func (d *deletion) row(table, key string) {
 			d.rows(b.table, model.ObjectsOf(key))
 		}
 	}
+
 	if !d.step() {
 		return
 	}
+
 	if model.Level(table) == model.LevelOrganization {
 		state.DeleteDataKeys(d.tx, key)
 	}
+
 	state.DeleteRow(d.tx, table, key)
 }
 
@@ -137,14 +146,17 @@ func (d *deletion) rows(table, rng string) {
 	if !d.step() {
 		return
 	}
+
 	history := isHistory(table)
 	if history && d.past > maxPastRows {
 		return
 	}
+
 	for _, key := range state.FirstKeys(d.tx, table, rng, d.left+1) {
 		if d.stopped() || (history && d.past > maxPastRows) {
 			return
 		}
+
 		d.row(table, key)
 		if history {
 			d.past++
@@ -158,6 +170,7 @@ func (d *deletion) removeHostsFromHostgroups(envID string) {
 	if !ok || !d.step() {
 		return
 	}
+
 	if hosts := state.Keys[model.HostRow](d.tx, model.ObjectsOf(envID)); len(hosts) > 1 {
 		slices.Sort(hosts)
 		removeFromHostgroups(d.tx, func(id string) bool {

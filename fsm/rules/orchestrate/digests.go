@@ -28,14 +28,17 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	out := Digests{}
 	others := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		delete(others, id)
 	}
+
 	if err := addDigests(tx, slices.Collect(maps.Keys(others)), out); err != nil {
 		return nil, err
 	}
+
 	for some := range slices.Chunk(ids, digestBatch) {
 		err := tx.Atomic(func() error {
 			scopes := map[string]*plan.Scope{}
@@ -44,12 +47,14 @@ func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 					return err
 				}
 			}
+
 			return cmp.Or(addDigests(tx, some, out), errDiscard)
 		})
 		if !errors.Is(err, errDiscard) {
 			return nil, err
 		}
 	}
+
 	return out, nil
 }
 
@@ -71,29 +76,37 @@ func addDigests(tx *state.Tx, ids []string, out Digests) error {
 		for _, c := range changes[id] {
 			tasks = append(tasks, lookup.WithTasks(tx, c).Tasks...)
 		}
+
 		h, exists := state.Get[model.HostRow](tx, id)
 		if i := machines[id]; i != nil && exists {
 			installs, err := planInstallation(tx, h, i)
 			if err != nil {
 				return err
 			}
+
 			for _, c := range installs {
 				tasks = append(tasks, c.Tasks...)
 			}
+
 			files = plan.MachineFileDigests(tx, h)
 		}
+
 		if exists {
 			tasks = repeatable(tx, h, tasks)
 		}
+
 		if len(tasks) == 0 && other[id] == "" {
 			continue
 		}
+
 		digest := state.Digest(model.ToJSON([]any{other[id], files, tasks}))[:32]
 		if _, older := state.Get[model.HostRow](tx.Before(), id); exists && !older {
 			id = lookup.Path(tx, h)
 		}
+
 		out[id] = digest
 	}
+
 	return nil
 }
 
@@ -103,15 +116,18 @@ func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		own[p.Key()] = true
 	}
+
 	for _, ro := range state.Created[model.RolloutRow](tx) {
 		own[ro.Key()] = true
 	}
+
 	byHost := map[string][]*model.Change{}
 	for _, c := range agents.ByNumber(state.Created[model.Change](tx)) {
 		if own[c.Rollout] {
 			byHost[c.HostID] = append(byHost[c.HostID], c)
 		}
 	}
+
 	return byHost
 }
 
@@ -123,16 +139,19 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 			out[w.New.HostID] += string(w.New.Do) + " "
 		}
 	}
+
 	for _, i := range state.Changed[model.InstanceRow](tx) {
 		if i.New == nil {
 			out[i.Old.HostID] += "delete machine " + i.Old.ID + " "
 		}
 	}
+
 	for _, h := range state.Changed[model.HostRow](tx) {
 		if h.New == nil {
 			out[h.Old.ID] += "delete host"
 		}
 	}
+
 	return out
 }
 
@@ -147,16 +166,19 @@ func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task
 			if inputs == "" { // the write uninstalls it
 				inputs = plan.InputsDigest(tx.Before(), h, &t)
 			}
+
 			t.Inputs = inputs
 			t.Content = ""
 			t.Want = nil
 			t.Watch = nil
 			t.Fail = ""
 		}
+
 		t.AppID = ""
 		t.Restart = nil
 		tasks[i] = t
 	}
+
 	slices.SortStableFunc(tasks, func(a, b model.Task) int {
 		return cmp.Compare(a.Origin.Application, b.Origin.Application)
 	})

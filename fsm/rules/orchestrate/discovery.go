@@ -48,6 +48,7 @@ func (c *Candidate) Trim() error {
 	if err := checkRequestedName(c.Name); err != nil {
 		return err
 	}
+
 	left := maxCandidateBytes
 	facts := map[string]string{}
 	for _, p := range properties(c.Facts) {
@@ -56,10 +57,12 @@ func (c *Candidate) Trim() error {
 			left = left - size
 		}
 	}
+
 	c.Facts = facts
 	if len(c.Inventory) > left {
 		c.Inventory = nil // the agent is asked for it when it is connected
 	}
+
 	return nil
 }
 
@@ -68,9 +71,11 @@ func (c *Candidate) Duplicate(r state.Reader) string {
 	if _, ok := state.Find[model.HostRow](r, model.ObjectNamed(c.EnvID, c.Name)); ok {
 		return "a host has this name"
 	}
+
 	if c.Shared {
 		return "another pending machine has this name"
 	}
+
 	return ""
 }
 
@@ -96,13 +101,16 @@ func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow
 		if _, err := lookup.EnvironmentByID(r, d.OrgID, d.EnvID); err != nil || !lookup.OrgKept(r, d.OrgID) {
 			continue
 		}
+
 		if d.On() {
 			return d, true
 		}
+
 		if r.Now().Sub(d.Closed) < closedLogins && (found == nil || d.Closed.After(found.Closed)) {
 			found = d
 		}
 	}
+
 	return found, found != nil
 }
 
@@ -115,10 +123,12 @@ func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID strin
 	} else if d.On() {
 		return nil
 	}
+
 	if other, ok := DiscoveryOfToken(tx, tokenID); ok && other.On() {
 		return model.Errorf(model.Conflict, "machines that ask for %q reach an environment that had this name before: "+
 			"turn discovery off there, or choose another name", name)
 	}
+
 	d.Name = name
 	d.TokenID = tokenID
 	d.PublicKey = key
@@ -132,6 +142,7 @@ func StopDiscovery(tx *state.Tx, envID string) error {
 	if !ok || !d.On() {
 		return nil
 	}
+
 	d.Closed = tx.Now()
 	d.AutoAccept = nil
 	return state.Put(tx, d)
@@ -143,6 +154,7 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	if len(networks) > maxAutoAccept {
 		return model.Errorf(model.Invalid, "autoAccept: give at most %d networks", maxAutoAccept)
 	}
+
 	var all []netip.Prefix
 	for _, text := range networks {
 		p, err := netip.ParsePrefix(text)
@@ -150,10 +162,12 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 			return model.Errorf(model.Invalid,
 				"autoAccept: %.60q is not a network: give one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
 		}
+
 		if !slices.Contains(all, p) {
 			all = append(all, p)
 		}
 	}
+
 	d, ok := state.Edit[model.DiscoveryRow](tx, envID)
 	switch {
 	case !ok && len(all) == 0, ok && slices.Equal(d.AutoAccept, all):
@@ -161,6 +175,7 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	case !ok || !d.On():
 		return errDiscoveryOff()
 	}
+
 	d.AutoAccept = all
 	return state.Put(tx, d)
 }
@@ -177,11 +192,13 @@ func RejectMachines(tx *state.Tx, envID string, codes []string) error {
 	if !ok || !d.On() {
 		return errDiscoveryOff()
 	}
+
 	for _, code := range codes {
 		if !slices.Contains(d.Rejected, code) {
 			d.Rejected = append(d.Rejected, code)
 		}
 	}
+
 	d.Rejected = d.Rejected[max(0, len(d.Rejected)-maxRejected):]
 	return state.Put(tx, d)
 }
@@ -194,9 +211,11 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 			return model.Errorf(model.NotFound, "no machine with the code %s is rejected in this environment", code)
 		}
 	}
+
 	if len(codes) == 0 {
 		return nil
 	}
+
 	d.Rejected = slices.DeleteFunc(d.Rejected, func(code string) bool { return slices.Contains(codes, code) })
 	return state.Put(tx, d)
 }
@@ -212,6 +231,7 @@ func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error)
 	if err != nil {
 		return nil, err
 	}
+
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
 }
 
@@ -221,10 +241,12 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	if !c.MatchesRule(tx) {
 		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
 	}
+
 	a, err := enrollCandidate(tx, c, "", " by a rule")
 	if err != nil {
 		return nil, err
 	}
+
 	return a, CheckQuota(tx)
 }
 
@@ -232,6 +254,7 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 	if !c.Pending(tx) {
 		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", c.Code)
 	}
+
 	d, _ := state.Get[model.DiscoveryRow](tx, c.EnvID)
 	e := Enrollment{
 		TokenID:    d.TokenID,
@@ -243,9 +266,11 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 		Facts:      c.Facts,
 		Report:     ReportFacts(c.Inventory),
 	}
+
 	if host != "" {
 		e.Name = host
 	}
+
 	token := &model.EnrollToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID} // it is not stored
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
 		if host == "" {
@@ -253,18 +278,22 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 				"if it is the machine of that host, accept it with --host %[2]s; otherwise give --host another name",
 				c.Code, c.Name)
 		}
+
 		if err := releaseHost(tx, h, token); err != nil {
 			return nil, err
 		}
 	}
+
 	a, err := enrollWith(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
+
 	text := "the machine " + c.Code
 	if c.Address.IsValid() {
 		text += " at " + c.Address.String()
 	}
+
 	return a, notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, text+" was accepted"+by)
 }
 
@@ -274,12 +303,14 @@ func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {
 		return nil
 	}
+
 	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok {
 		if p, ok := state.Get[model.Presence](tx, a.ID); ok && p.Up {
 			return model.Errorf(model.Conflict,
 				"the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
 		}
 	}
+
 	return reenroll(tx, h.OrgID, h.ID, token)
 }
 
@@ -290,6 +321,7 @@ func ReportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
 		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {
 			return err
 		}
+
 		return nil
 	}
 }

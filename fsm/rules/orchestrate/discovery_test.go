@@ -21,6 +21,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 		env, _ := state.Get[model.EnvironmentRow](tx, w.Env)
 		return orchestrate.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
 	})
+
 	accept := func(tx *state.Tx) error {
 		_, err := orchestrate.AcceptMachine(tx,
 			orchestrate.Candidate{
@@ -30,9 +31,12 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 				AgentID:   "new",
 				PublicKey: rulestest.KeyOf("new"),
 			}, "web1")
+
 		return err
 	}
+
 	w.Refused(model.Conflict, "is connected", accept)
+
 	// The public key alone enrolls nothing.
 	w.Refused(model.NotFound, "unknown enrollment token", enrollAs("public", "web2"))
 	w.Do(func(tx *state.Tx) error { return state.Put(tx, &model.Presence{AgentID: "old"}) })
@@ -41,9 +45,11 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(host)); !ok || a.ID != "new" {
 		t.Errorf("the agent of the host is %+v", a)
 	}
+
 	if _, err := orchestrate.AgentKey(view, "old"); err == nil {
 		t.Error("the former agent can log in")
 	}
+
 	if open := state.Keys[model.Change](view, model.OpenChangesOf(host)); len(open) != 1 {
 		t.Errorf("the host has %d open changes, want its installation", len(open))
 	}
@@ -56,12 +62,15 @@ func TestCandidateKeepsOnlySmallAndValidFacts(t *testing.T) {
 		Facts:     map[string]string{"os": "debian", "a": "two\nlines"},
 		Inventory: make([]byte, 4<<10),
 	}
+
 	for i := range 100 {
 		c.Facts[fmt.Sprint("z", i)] = strings.Repeat("x", 1000)
 	}
+
 	if err := c.Trim(); err != nil || c.Facts["os"] != "debian" || len(c.Facts) != 5 || c.Inventory != nil {
 		t.Errorf("%d facts and %d bytes of inventory are left: %v", len(c.Facts), len(c.Inventory), err)
 	}
+
 	c.Name = "a\x1b[2J"
 	if model.CodeOf(c.Trim()) != model.Invalid {
 		t.Error("a name with control characters is valid")

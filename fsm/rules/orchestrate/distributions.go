@@ -17,16 +17,19 @@ func CreateDistribution(
 	if err != nil {
 		return nil, err
 	}
+
 	settings, err := flavored(doc.Settings, flavor)
 	if err != nil {
 		return nil, err
 	}
+
 	doc.Settings = nil
 	doc.ClearServerFields()
 	d := &model.DistributionRow{Templated: model.Templated{Object: model.NewObject(orgID, orgID, doc.Name)}, Document: doc}
 	if err := checkNew(tx, d); err != nil {
 		return nil, err
 	}
+
 	return d, createLinked(tx, d, settings)
 }
 
@@ -35,10 +38,12 @@ func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) 
 	if flavor == "" {
 		return settings, nil
 	}
+
 	f, ok := model.FlavorNamed(flavor)
 	if !ok {
 		return nil, model.Errorf(model.Invalid, "there is no flavor %q: choose one of %s", flavor, model.FlavorNames())
 	}
+
 	for _, p := range f.Parameters {
 		if !slices.ContainsFunc(settings, func(s model.Setting) bool {
 			return slices.Contains(model.Spellings(p.Key), s.Key)
@@ -46,6 +51,7 @@ func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) 
 			settings = append(settings, model.Setting{Key: p.Key, Value: p.Value, Schema: p.Schema})
 		}
 	}
+
 	return settings, nil
 }
 
@@ -55,6 +61,7 @@ func UpdateDistribution(tx *state.Tx, orgID, id string, patch []byte) (*model.Di
 	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
+
 	d, _ := state.Edit[model.DistributionRow](tx, id)
 	return d, updateTemplated(tx, d, func() (name string, err error) {
 		d.Document, err = model.Merge(d.Document, patch)
@@ -70,12 +77,15 @@ func DeleteDistribution(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkUnlocked(d); err != nil {
 		return err
 	}
+
 	if err := checkDetached[model.DistributionContextRow](tx, d); err != nil {
 		return err
 	}
+
 	return deleteLinked(tx, d)
 }
 
@@ -86,6 +96,7 @@ func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.Distributio
 	if err != nil {
 		return nil, err
 	}
+
 	doc := from.Document
 	doc.Name = name
 	doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(from))
@@ -93,10 +104,12 @@ func CloneDistribution(tx *state.Tx, orgID, id, name string) (*model.Distributio
 	if err != nil {
 		return nil, err
 	}
+
 	copyParts(&from.Templated, &to.Templated)
 	if err := state.Put(tx, to); err != nil {
 		return nil, err
 	}
+
 	return to, pointLinksIntoCopy(tx, from, to)
 }
 
@@ -105,5 +118,6 @@ func LockDistribution(tx *state.Tx, orgID, id string, locked bool) error {
 	if _, err := lookup.ByID[model.DistributionRow](tx, orgID, id); err != nil {
 		return err
 	}
+
 	return lockTemplated(tx, orgID, id, locked)
 }

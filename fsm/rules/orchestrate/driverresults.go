@@ -61,6 +61,7 @@ func instanceOfWork(tx *state.Tx, w *model.MachineWork) *model.InstanceRow {
 	if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok && i.ID == w.InstanceID {
 		return i
 	}
+
 	return nil
 }
 
@@ -69,6 +70,7 @@ func putInstance(tx *state.Tx, i *model.InstanceRow) error {
 	if old, ok := state.Get[model.InstanceRow](tx, i.HostID); ok && sameStatus(old, i) {
 		return nil
 	}
+
 	i.Version++
 	return state.Put(tx, i)
 }
@@ -84,6 +86,7 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 	if !ok || len(steps) == 0 {
 		return nil
 	}
+
 	for _, e := range steps {
 		e.Instance = instanceID
 		e.Result = model.StepRunning
@@ -93,10 +96,12 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 		if e.Step == stageInstall && w.Since.IsZero() {
 			w.Since = tx.Now()
 		}
+
 		if err := notify.MachineEntry(tx, w.HostID, e); err != nil {
 			return err
 		}
 	}
+
 	return state.Put(tx, w)
 }
 
@@ -107,17 +112,21 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	if !ok {
 		return nil
 	}
+
 	if len(a.Handle) > maxHandle {
 		a = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
 	}
+
 	if err := CheckAddresses(tx, instanceID, a.Addresses); err != nil { // another machine was faster
 		a = DriverResult{Error: err.Error(), RetryAfter: time.Second}
 	}
+
 	if instanceOfWork(tx, w) != nil {
 		if err := SetProperties(tx, w.HostID, properties(a.Properties)); err != nil {
 			return err
 		}
 	}
+
 	i := instanceOfWork(tx, w)
 	if i != nil {
 		i.Handle = cmp.Or(a.Handle, i.Handle)
@@ -126,6 +135,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 			i.Addresses = a.Addresses
 		}
 	}
+
 	switch {
 	case a.Error != "":
 		return recordFailure(tx, w, i, a)
@@ -135,6 +145,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 		i.Seeded = false
 		return finishWork(tx, w, i, "")
 	}
+
 	i.Error = ""
 	switch {
 	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
@@ -146,6 +157,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	case w.Do == model.ActionImage:
 		return finishImage(tx, w, i, a.Image)
 	}
+
 	i.State = a.State
 	i.Reason = ""
 	return finishWork(tx, w, i, string(w.Do)+" is done, it is "+string(a.State))
@@ -163,9 +175,11 @@ func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next
 		err = endStage(tx, w, model.StepDone, "")
 		w.Stage = string(w.Do)
 	}
+
 	if next != model.StepCall && w.Since.IsZero() {
 		w.Since = tx.Now()
 	}
+
 	w.Step = next
 	w.Error = ""
 	w.Attempts = 0
@@ -179,6 +193,7 @@ func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow
 	if err := beginStage(tx, w, string(model.StepEnroll)); err != nil {
 		return err
 	}
+
 	return finishWork(tx, w, i, "")
 }
 
@@ -190,12 +205,15 @@ func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line s
 			return err
 		}
 	}
+
 	if err := endStage(tx, w, model.StepDone, ""); err != nil || i == nil {
 		return err
 	}
+
 	if err := putInstance(tx, i); err != nil {
 		return err
 	}
+
 	return beginCleanUp(tx, i)
 }
 
@@ -204,11 +222,13 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 	if !i.Seeded || i.Provisioning {
 		return nil
 	}
+
 	h, hasHost := state.Get[model.HostRow](tx, i.HostID)
 	p, hasPlatform := state.Get[model.PlatformRow](tx, i.PlatformID)
 	if !hasHost || !hasPlatform {
 		return nil
 	}
+
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
 		Do:   model.ActionCleanUp,
 		Step: model.StepCall,
@@ -232,12 +252,15 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	} else {
 		err = retryStage(tx, w)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if i == nil || w.Do == model.ActionCleanUp {
 		return state.Put(tx, w)
 	}
+
 	i.Error = w.Error
 	i.Gone = i.Gone || a.Gone
 	switch {
@@ -247,6 +270,7 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	case a.State != "":
 		i.State = a.State
 	}
+
 	return errors.Join(putInstance(tx, i), state.Put(tx, w))
 }
 
@@ -256,6 +280,7 @@ func plainLines(text string) string {
 	for n, line := range lines {
 		lines[n] = model.PlainText(line)
 	}
+
 	return model.CutText(strings.Join(lines, " "), maxWorkError)
 }
 
@@ -265,8 +290,10 @@ func consoleTail(text string) string {
 		if r != '\n' && r != '\t' && !strconv.IsPrint(r) {
 			return -1
 		}
+
 		return r
 	}, text)
+
 	for size := maxConsole; ; size /= 2 {
 		text = strings.ToValidUTF8(text[max(len(text)-size, 0):], "")
 		if quoted, _ := json.Marshal(text); len(quoted) <= maxConsole*3/2 { // a string always encodes
@@ -285,6 +312,7 @@ func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, image
 			Description: "made from the image " + w.Image.Name + " of " + w.Name,
 			Settings:    append(settings, model.Setting{Key: "image", Value: value}),
 		}
+
 		if _, err := CreateDistribution(tx, w.OrgID, doc, ""); err != nil {
 			return recordFailure(tx, w, i, DriverResult{
 				Error: "the image was made, the distribution was not: " + err.Error(),
@@ -292,5 +320,6 @@ func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, image
 			})
 		}
 	}
+
 	return finishWork(tx, w, i, "the image "+w.Image.Name+" was made")
 }

@@ -34,26 +34,32 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 			out.Objects = append(out.Objects, model.PlanObjects{Kind: d.Kind, Count: d.Count})
 		}
 	}
+
 	ids, err := hostsInDryRun(ctx, tx)
 	if err != nil {
 		return out, err
 	}
+
 	var places []hostPlace
 	for _, id := range ids {
 		h, ok := state.Get[model.HostRow](tx, id)
 		if !ok {
 			continue
 		}
+
 		if !may(h) {
 			out.NoAccessToAllResources = true
 			continue
 		}
+
 		p := hostPlace{host: h}
 		if e, ok := state.Get[model.EnvironmentRow](tx, h.EnvID()); ok {
 			p.env = e.Name
 		}
+
 		places = append(places, p)
 	}
+
 	slices.SortFunc(places, func(a, b hostPlace) int {
 		return cmp.Or(cmp.Compare(a.env, b.env), cmp.Compare(a.host.Name, b.host.Name))
 	})
@@ -63,15 +69,18 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 			return out, err
 		}
 	}
+
 	out.Count = len(places)
 	out.LeftOut = len(places) - len(shown)
 	if err := describeHosts(ctx, tx, &out, shown, see); err != nil {
 		return out, err
 	}
+
 	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx),
 		func(ro *model.RolloutRow) bool { return ro.Site != "" }) {
 		return out, nil
 	}
+
 	return out, checkLeftOut(ctx, tx, &out, places[len(shown):], see)
 }
 
@@ -88,22 +97,27 @@ func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []h
 		if out.Refused != nil || time.Since(start) > maxDryRunCheck {
 			break
 		}
+
 		err := tx.Atomic(func() error {
 			for _, p := range some {
 				if err := cmp.Or(ctx.Err(), CatchUp(tx, p.host.ID)); err != nil {
 					return err
 				}
+
 				if failure := knownFailure(tx, p.host.ID, see); failure != "" {
 					out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
 				}
 			}
+
 			return errDiscard
 		})
 		if !errors.Is(err, errDiscard) {
 			return err
 		}
+
 		out.Unchecked -= len(some)
 	}
+
 	return nil
 }
 
@@ -119,8 +133,10 @@ func unlikeFirst(r state.Reader, places []hostPlace) []hostPlace {
 		} else {
 			rest = append(rest, p)
 		}
+
 		seen[kind] = true
 	}
+
 	return append(first, rest...)
 }
 
@@ -131,12 +147,14 @@ func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
 		if _, older := state.Get[model.Change](tx.Before(), c.ID); older {
 			continue
 		}
+
 		for _, t := range lookup.WithTasks(tx, c).Tasks {
 			if t.Fail != "" && (!t.Secret || see.Secrets(c.Secrets)) {
 				return t.Description + ": " + t.Fail
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -147,6 +165,7 @@ func isShownKind(kind string) bool {
 	case "notapplied", "presence", "membership":
 		return false
 	}
+
 	return kind != "change.created" && kind != "rollout.created"
 }
 
@@ -162,12 +181,14 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 	for _, c := range state.Created[model.Change](tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
+
 	budget := maxDryRunDiffs
 	machines := newMachines(tx)
 	for _, p := range shown {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
+
 		o := plan.HostPlan{
 			Before:    tx.Before(),
 			After:     tx,
@@ -176,6 +197,7 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			Budget:    &budget,
 			Renderers: map[string]*plan.Renderer{},
 		}
+
 		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[p.host.ID])
 		if i := machines[p.host.ID]; i != nil {
@@ -183,18 +205,23 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 			if changes, err = planInstallation(tx, p.host, i); err != nil {
 				return err
 			}
+
 			doc.Machine = o.Machine()
 			o.NewMachine = true
 		}
+
 		if len(changes)+len(doc.Machine) == 0 { // nothing would change there
 			out.Count--
 			continue
 		}
+
 		for _, c := range changes {
 			doc.Changes = append(doc.Changes, o.Change(c))
 		}
+
 		out.Hosts = append(out.Hosts, doc)
 	}
+
 	return nil
 }
 
@@ -204,27 +231,33 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	for _, c := range state.Created[model.Change](tx) {
 		ids = append(ids, c.HostID)
 	}
+
 	ids = slices.AppendSeq(ids, maps.Keys(newMachines(tx)))
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		scope, err := plan.DeferredScope(tx.Before(), tx, p)
 		if err != nil {
 			return nil, err
 		}
+
 		if p.Kind == model.DeferredRole {
 			hosts, _ := outdatedHosts(tx.Untracked(), p)
 			ids = append(ids, slices.DeleteFunc(hosts, func(id string) bool { return !scope.Affects(id, true) })...)
 		}
+
 		last := ""
 		for _, c := range scope.Contexts() {
 			if err := ctx.Err(); err != nil {
 				return nil, err
 			}
+
 			if c.HostID != last && scope.Affects(c.HostID, true) {
 				ids = append(ids, c.HostID)
 			}
+
 			last = c.HostID
 		}
 	}
+
 	slices.Sort(ids)
 	return slices.Compact(ids), nil
 }
@@ -237,10 +270,12 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 		if e.New == nil || !e.New.Provisioning {
 			continue
 		}
+
 		if e.Old == nil || (e.Old.State == model.InstanceError && e.New.State != model.InstanceError) {
 			out[e.New.HostID] = e.New
 		}
 	}
+
 	return out
 }
 
@@ -252,10 +287,12 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 	if err := state.Put(tx, i); err != nil {
 		return nil, err
 	}
+
 	first := 0
 	if counter, ok := state.Get[model.ChangeCounter](tx, h.ID); ok {
 		first = counter.Next
 	}
+
 	var out []*model.Change
 	for _, ctx := range plan.ContextsByPosition(tx, h.ID) {
 		if d := plan.Install(tx, ctx); len(d.Tasks) > 0 {
@@ -269,6 +306,7 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 			})
 		}
 	}
+
 	return out, nil
 }
 
@@ -280,13 +318,16 @@ func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
 		for i := range unnumbered {
 			unnumbered[i].OrderNum = 0
 		}
+
 		key := state.Digest(model.ToJSON(unnumbered))
 		if _, ok := at[key]; !ok {
 			at[key] = len(groups)
 			groups = append(groups, model.PlanGroup{Changes: h.Changes})
 		}
+
 		g := &groups[at[key]]
 		g.Hosts = append(g.Hosts, h.Environment+"/"+h.Host)
 	}
+
 	return groups
 }

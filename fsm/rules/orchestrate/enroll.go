@@ -31,14 +31,17 @@ func CreateEnrollToken(
 	if !ok || env.Deleting != nil || !lookup.OrgKept(tx, env.OrgID) {
 		return nil, model.Errorf(model.NotFound, "environment not found")
 	}
+
 	if uses < 0 {
 		return nil, model.Errorf(model.Invalid,
 			"uses is %d: give how many machines may enroll with the token, or 0 for any number", uses)
 	}
+
 	if !expires.IsZero() && !expires.After(tx.Now()) {
 		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out",
 			expires.Format(time.RFC3339))
 	}
+
 	t := &model.EnrollToken{
 		ID:        id,
 		OrgID:     env.OrgID,
@@ -49,6 +52,7 @@ func CreateEnrollToken(
 		Created:   tx.Now(),
 		Creator:   creator,
 	}
+
 	return t, state.Put(tx, t)
 }
 
@@ -58,9 +62,11 @@ func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.PublicKey, nil
 	}
+
 	if d, ok := DiscoveryOfToken(r, id); ok {
 		return d.PublicKey, nil
 	}
+
 	return nil, model.Errorf(model.NotFound, "unknown enrollment token")
 }
 
@@ -69,9 +75,11 @@ func TokenOrganization(r state.Reader, id string) string {
 	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.OrgID
 	}
+
 	if d, ok := DiscoveryOfToken(r, id); ok {
 		return d.OrgID
 	}
+
 	return ""
 }
 
@@ -81,6 +89,7 @@ func AgentKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "unknown agent")
 	}
+
 	return a.PublicKey, nil
 }
 
@@ -106,6 +115,7 @@ func checkRequestedName(name string) error {
 		return model.Errorf(model.Invalid,
 			"the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
 	}
+
 	return nil
 }
 
@@ -133,9 +143,11 @@ func properties(facts map[string]string) []model.Property {
 			if size > maxFactBytes {
 				return out
 			}
+
 			out = append(out, p)
 		}
 	}
+
 	return out
 }
 
@@ -155,6 +167,7 @@ func checkValue(p model.Property) error {
 		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1",
 			p.Key, p.Value)
 	}
+
 	return nil
 }
 
@@ -177,29 +190,36 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 		_, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
 		ok = err == nil || token.InstanceID != "" // the host of a provisioned machine may have moved
 	}
+
 	if !ok {
 		return nil, model.Errorf(model.NotFound,
 			"unknown enrollment token: it was deleted, or belongs to another cluster; ask for a new one")
 	}
+
 	if a, ok := state.Get[model.Agent](tx, e.AgentID); ok {
 		if a.TokenID == e.TokenID && bytes.Equal(a.PublicKey, e.PublicKey) {
 			return a, nil
 		}
+
 		return nil, model.Errorf(model.Conflict,
 			"this agent is enrolled already: start it without a token, or empty its state directory to enroll it again")
 	}
+
 	if !token.Expires.IsZero() && !tx.Now().Before(token.Expires) {
 		return nil, model.Errorf(model.Forbidden, "the enrollment token expired at %s: ask for a new one",
 			token.Expires.UTC().Format(time.RFC3339))
 	}
+
 	if token.Uses > 0 && token.Used >= token.Uses {
 		return nil, model.Errorf(model.Forbidden,
 			"the enrollment token was valid for %d enrollment(s) and is used up: ask for a new one", token.Uses)
 	}
+
 	a, err := enrollWith(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
+
 	token.Used++
 	return a, state.Put(tx, token)
 }
@@ -209,19 +229,24 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 	if lookup.Suspended(tx, token.OrgID) {
 		return nil, ErrSuspended
 	}
+
 	host, err := hostOfEnrollment(tx, token, e)
 	if err != nil {
 		return nil, err
 	}
+
 	if e.Again { // the agent's journal would refuse the orders of a new host, which are numbered from 1
 		return nil, model.Errorf(model.Gone, "this agent was deleted: enroll the machine with new keys")
 	}
+
 	if err := applyTokenDefaults(tx, token, host.ID); err != nil {
 		return nil, err
 	}
+
 	if err := warnOfSharedMachineID(tx, host.ID); err != nil {
 		return nil, err
 	}
+
 	a := &model.Agent{
 		ID:         e.AgentID,
 		OrgID:      token.OrgID,
@@ -232,22 +257,28 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		TokenID:    e.TokenID,
 		Enrolled:   tx.Now(),
 	}
+
 	if err := agents.OvertakeKeys(tx, a.OrgID, e.Trusted); err != nil {
 		return nil, err
 	}
+
 	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the Welcome brings them
 		a.OrgKeys = keys.Public
 		a.KeyRound = keys.AgentRound
 	}
+
 	if err := state.Put(tx, a); err != nil {
 		return nil, err
 	}
+
 	if err := state.Put(tx, &model.AgentSync{AgentID: a.ID, Epoch: tx.Epoch()}); err != nil {
 		return nil, err
 	}
+
 	if err := notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, "a machine enrolled"); err != nil {
 		return nil, err
 	}
+
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
 }
 
@@ -259,32 +290,40 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 				return nil, err
 			}
 		}
+
 		return enrollMachine(tx, token, e.Facts)
 	}
+
 	if token.HostID != "" {
 		h, err := lookup.ByID[model.HostRow](tx, token.OrgID, token.HostID)
 		if err != nil || h.EnvID() != token.EnvID {
 			return nil, model.Errorf(model.Forbidden,
 				"the host of this enrollment token was deleted or moved: ask for a new one")
 		}
+
 		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
 	}
+
 	if err := checkRequestedName(e.Name); err != nil {
 		return nil, err
 	}
+
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
 	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)
 	if err != nil || !described || token.TakeOver {
 		return h, err
 	}
+
 	gain := gainByName(tx, token, h.ID) // after the adoption, which renders the files
 	if gain == "" {
 		return h, nil
 	}
+
 	env, err := lookup.EnvironmentByID(tx, token.OrgID, token.EnvID)
 	if err != nil {
 		return nil, err
 	}
+
 	return nil, model.Errorf(model.Forbidden,
 		"the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
 			"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q",
@@ -299,13 +338,16 @@ func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	if plan.HasSecrets(tx, h) {
 		return "secrets"
 	}
+
 	if !maps.Equal(h.Labels, token.Labels) { // it has all keys of the token by now
 		return "labels of its own"
 	}
+
 	for _, ctx := range state.List[model.ContextRow](tx, model.ContextsOf(h.ID)) {
 		if ctx.ByRole || slices.Contains(token.AppIDs, ctx.AppID) {
 			continue
 		}
+
 		name := lookup.ApplicationName(tx, ctx.AppID)
 		for _, row := range hostLists(tx.Untracked(), h.OrgID) {
 			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
@@ -313,6 +355,7 @@ func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -322,11 +365,13 @@ func deleteAgent(tx *state.Tx, hostID string) {
 	if !ok {
 		return
 	}
+
 	state.Delete[model.AgentSync](tx, a.ID)
 	state.Delete[model.Presence](tx, a.ID)
 	for _, k := range state.Keys[model.AlertMark](tx, model.AlertMarksOf(a.ID)) {
 		state.Delete[model.AlertMark](tx, k)
 	}
+
 	state.Delete[model.Agent](tx, a.ID)
 	for _, id := range state.Keys[model.Order](tx, model.OrdersOf(hostID)) {
 		state.Delete[model.Order](tx, id)

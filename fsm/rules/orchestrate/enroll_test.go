@@ -20,25 +20,30 @@ func TestEnrollment(t *testing.T) {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "planned", Applications: []string{"web"}})
 		return err
 	})
+
 	w.Token("two", 2, time.Time{})
 	h := w.Enroll("a1", "planned")
 	if n := len(w.Open(h)); n != 1 {
 		t.Errorf("%d changes for the planned host's application, want 1", n)
 	}
+
 	a, ok := state.Find[model.Agent](w.DB.Local(), model.AgentOfHost(h))
 	if !ok || a.ID != "a1" || a.OrgID != w.Org || a.EnvID != w.Env {
 		t.Errorf("agent %+v", a)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 		return err
 	})
+
 	w.WritesNothing("the same enrollment asked again", func() {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 			return err
 		})
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a3", "h3"))
 		return err
@@ -84,6 +89,7 @@ func TestEnrollTokens(t *testing.T) {
 			return err
 		}
 	}
+
 	w.Refused(model.NotFound, "environment not found", make("nowhere", 0, time.Time{}))
 	w.Refused(model.Invalid, "uses is -1", make(w.Env, -1, time.Time{}))
 	w.Refused(model.Invalid, "which is in the past", make(w.Env, 0, past))
@@ -91,15 +97,19 @@ func TestEnrollTokens(t *testing.T) {
 	if token, ok := state.Get[model.EnrollToken](w.DB.Local(), "t"); !ok || token.Uses != 3 || token.Creator != "alice" {
 		t.Errorf("token %+v", token)
 	}
+
 	if key, err := orchestrate.TokenKey(w.DB.Local(), "t"); err != nil || !key.Equal(rulestest.KeyOf("t")) {
 		t.Errorf("key %v %v", key, err)
 	}
+
 	if _, err := orchestrate.TokenKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown token: %v", err)
 	}
+
 	if _, err := orchestrate.AgentKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown agent: %v", err)
 	}
+
 	if _, err := agents.KeysOf(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown organization: %v", err)
 	}
@@ -115,10 +125,12 @@ func TestMovedHostTakesItsAgentAlong(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		other = e.ID
 		_, err = orchestrate.UpdateHost(tx, w.Org, h, []byte(`{"environment":"Other"}`))
 		return err
 	})
+
 	if a, ok := state.Find[model.Agent](w.DB.Local(), model.AgentOfHost(h)); !ok || a.EnvID != other {
 		t.Errorf("the agent is %+v", a)
 	}

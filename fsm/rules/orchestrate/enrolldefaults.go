@@ -17,9 +17,11 @@ func SetTokenDefaults(
 	if !ok || t.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "unknown enrollment token")
 	}
+
 	if err := labels.Validate(); err != nil {
 		return nil, err
 	}
+
 	t.Labels = labels
 	t.AppIDs = nil
 	for _, name := range applications {
@@ -27,10 +29,12 @@ func SetTokenDefaults(
 		if err != nil {
 			return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", name)
 		}
+
 		if !slices.Contains(t.AppIDs, app.ID) {
 			t.AppIDs = append(t.AppIDs, app.ID)
 		}
 	}
+
 	return t, state.Put(tx, t)
 }
 
@@ -42,23 +46,28 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 	if !ok || t.OrgID != orgID {
 		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
+
 	t.TakeOver = takeOver
 	if host == "" {
 		return state.Put(tx, t)
 	}
+
 	if takeOver || t.Uses != 1 {
 		return model.Errorf(model.Invalid,
 			"a token for one host works once, and for no other host: leave out uses and takeOver")
 	}
+
 	h, err := lookup.HostByName(tx, orgID, t.EnvID, host)
 	if err != nil {
 		return err
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return model.Errorf(model.Conflict,
 			"the host %q has a machine already: use muster machine reenroll, or muster machine token while it is provisioned",
 			host)
 	}
+
 	t.HostID = h.ID
 	return state.Put(tx, t)
 }
@@ -70,13 +79,16 @@ func applyTokenDefaults(tx *state.Tx, t *model.EnrollToken, hostID string) error
 		if err != nil {
 			return model.Errorf(model.Conflict, "an application of the enrollment token was deleted: ask for a new token")
 		}
+
 		if ctx, installed := state.Find[model.ContextRow](tx, model.ContextOf(hostID, id)); installed && !ctx.ByRole {
 			continue
 		}
+
 		if _, err := InstallApplication(tx, t.OrgID, hostID, model.ApplicationContext{Application: app.Name}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -87,9 +99,11 @@ func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error 
 	if maps.Equal(labels, h.Labels) {
 		return nil
 	}
+
 	if err := labels.Validate(); err != nil {
 		return err
 	}
+
 	h.Labels = labels
 	h.Version++
 	return withRoles(tx, hostID, func() error { return state.Put(tx, h) })

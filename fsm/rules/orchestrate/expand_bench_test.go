@@ -21,6 +21,7 @@ func BenchmarkExpand(b *testing.B) {
 	}); err != nil {
 		b.Fatal(err)
 	}
+
 	e := orchestrate.NewPlanner(db)
 	b.ResetTimer()
 	for {
@@ -28,6 +29,7 @@ func BenchmarkExpand(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
+
 		if !more {
 			return
 		}
@@ -44,29 +46,35 @@ func fleetOf(b *testing.B, hosts int) (*statetest.DB, model.Owner) {
 			b.Fatal(err)
 		}
 	}
+
 	env := model.Owner{Level: model.LevelEnvironment}
 	must(func(tx *state.Tx) error {
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Demo"}, "", false)
 		if err != nil {
 			return err
 		}
+
 		e, err := orchestrate.CreateEnvironment(tx, o.ID, model.Environment{Name: "Default"})
 		if err != nil {
 			return err
 		}
+
 		env.OrgID = o.ID
 		env.ID = e.ID
 		app, err := model.Decode[model.Application]([]byte(fleetApp))
 		if err != nil {
 			return err
 		}
+
 		a, err := orchestrate.CreateApplication(tx, o.ID, app)
 		if err != nil {
 			return err
 		}
+
 		return orchestrate.PutFileContent(tx, o.ID, a.ID, "conf",
 			[]byte("# ${_host.name}\nlisten ${port};\nserver_name ${_host.name}.example.org;\n"))
 	})
+
 	for k := 0; k < hosts; k += 20 {
 		must(func(tx *state.Tx) error {
 			for i := k; i < min(k+20, hosts); i++ {
@@ -75,12 +83,15 @@ func fleetOf(b *testing.B, hosts int) (*statetest.DB, model.Owner) {
 					model.Host{Name: name, Applications: []string{"web"}}); err != nil {
 					return err
 				}
+
 				if _, err := orchestrate.AdoptHost(tx, env.OrgID, env.ID, name); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		})
 	}
+
 	return db, env
 }

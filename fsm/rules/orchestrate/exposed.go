@@ -23,20 +23,24 @@ func ExposedSetting(tx *state.Tx, orgID string) string {
 			}
 		}
 	}
+
 	if len(lost) == 0 {
 		return ""
 	}
+
 	owners := organizationOwners(r, orgID)
 	for key, secrecy := range lost {
 		if lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
 			continue // another parameter with the key is secret
 		}
+
 		for _, o := range owners {
 			if hasPlainSetting(r, o.ID, key, secrecy) {
 				return lookup.OwnerPath(r, o) + "/settings/" + key
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -58,12 +62,15 @@ func editsOf[T any, P interface {
 		if e.Old == nil {
 			continue
 		}
+
 		k := parameterEdit{was: P(e.Old)}
 		if e.New != nil {
 			k.is = P(e.New)
 		}
+
 		out = append(out, k)
 	}
+
 	return out
 }
 
@@ -76,17 +83,21 @@ func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
 				out[p.Key] = out[p.Key].Or(s)
 			}
 		}
+
 		return out
 	}
+
 	out := marked(was)
 	if is == nil {
 		return out
 	}
+
 	for key, s := range marked(is) {
 		if s.Covers(out[key]) {
 			delete(out, key)
 		}
 	}
+
 	return out
 }
 
@@ -96,21 +107,25 @@ func exposedBelow(r state.Reader, ofID, key string, secrecy *model.Secrecy) stri
 	if hasPlainSetting(r, ofID, key, secrecy) {
 		return "settings/" + key
 	}
+
 	for _, c := range state.List[model.ContextRow](r, model.ContextsOfApplication(ofID)) {
 		if hasPlainSetting(r, c.ID, key, secrecy) {
 			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
 		}
 	}
+
 	for _, c := range state.List[model.PlatformContextRow](r, model.AttachmentsOf(ofID)) {
 		if hasPlainSetting(r, c.ID, key, secrecy) {
 			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
 		}
 	}
+
 	for _, c := range state.List[model.DistributionContextRow](r, model.AttachmentsOf(ofID)) {
 		if hasPlainSetting(r, c.ID, key, secrecy) {
 			return lookup.OwnerPath(r, lookup.OwnerOf(c)) + "/settings/" + key
 		}
 	}
+
 	return ""
 }
 
@@ -120,15 +135,18 @@ func organizationOwners(r state.Reader, orgID string) []model.Owner {
 	for _, g := range lookup.All[model.HostgroupRow](r, orgID) {
 		out = append(out, lookup.OwnerOf(g))
 	}
+
 	for _, role := range lookup.AssignedRoles(r, orgID) {
 		out = append(out, lookup.OwnerOf(role))
 	}
+
 	for _, e := range lookup.All[model.EnvironmentRow](r, orgID) {
 		out = append(out, lookup.OwnerOf(e))
 		for _, h := range lookup.Hosts(r, orgID, e.ID) {
 			out = append(out, lookup.OwnerOf(h))
 		}
 	}
+
 	return out
 }
 
@@ -144,6 +162,7 @@ func sameJSON(a, b json.RawMessage) bool {
 	if len(a) == 0 || len(b) == 0 {
 		return len(a) == len(b)
 	}
+
 	return json.Unmarshal(a, &x) == nil && json.Unmarshal(b, &y) == nil && reflect.DeepEqual(x, y)
 }
 
@@ -162,5 +181,6 @@ func AddedHostLists(tx *state.Tx) (all []*model.SettingRow) {
 			all = append(all, e.New)
 		}
 	}
+
 	return all
 }

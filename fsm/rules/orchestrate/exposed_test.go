@@ -37,12 +37,14 @@ func TestExposedSetting(t *testing.T) {
 			if err := c.edit(tx); err != nil {
 				return err
 			}
+
 			opened = orchestrate.ExposedSetting(tx, w.Org)
 			return model.Errorf(model.Conflict, "only looked at")
 		})
 		if model.CodeOf(err) != model.Conflict {
 			t.Errorf("%s: %v", what, err)
 		}
+
 		if (c.want == "" && opened != "") || !strings.HasSuffix(opened, c.want) {
 			t.Errorf("%s would show %q, want %q", what, opened, c.want)
 		}

@@ -36,11 +36,13 @@ func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) er
 		if err := PlanFacts(ctx, s, slow); err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(time.Second): // the remaining ones are not due yet
 		case <-ctx.Done():
 		}
 	}
+
 	return nil
 }
 
@@ -51,12 +53,14 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 	if err != nil {
 		return err
 	}
+
 	due := map[string][]string{} // ids of hosts, by organization
 	for _, row := range state.List[model.FactsRow](view, model.PendingFacts) {
 		if view.Now().Sub(row.Planned) >= factsInterval {
 			due[row.OrgID] = append(due[row.OrgID], row.HostID)
 		}
 	}
+
 	for orgID, hosts := range due {
 		if failure := slow.Do(orgID, func() error {
 			return planFactsOf(ctx, s, hosts)
@@ -64,6 +68,7 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 			err = errors.Join(err, failure)
 		}
 	}
+
 	return err
 }
 
@@ -74,10 +79,12 @@ func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 		if model.CodeOf(err) == model.TooLarge {
 			err = s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, tooLarge) })
 		}
+
 		if err != nil {
 			return fmt.Errorf("plan the facts of host %s: %w", hostID, err)
 		}
 	}
+
 	return nil
 }
 
@@ -88,19 +95,23 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
+
 	old, ok := state.Get[model.FactsRow](tx, hostID)
 	if !ok || !old.Pending {
 		return nil
 	}
+
 	facts := mergedFacts(tx, old)
 	digest, err := state.PutContent(tx, old.OrgID, model.ToJSON(facts))
 	if err != nil {
 		return err
 	}
+
 	before := tx.Snapshot()
 	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest}); err != nil {
 		return err
 	}
+
 	row := model.FactsRow{
 		OrgID:   old.OrgID,
 		HostID:  hostID,
@@ -108,16 +119,19 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 		Held:    map[string]model.HeldFacts{},
 		Planned: tx.Now(),
 	}
+
 	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
 		previous := plan.FactsDigest(before, hostID, ctx.ID)
 		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
 		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
 			continue
 		}
+
 		d, why := plan.FactsDraft(before, tx, ctx, changed)
 		if failure != nil && len(d.Tasks) > 0 {
 			why = "it keeps the earlier facts: " + failure.Error()
 		}
+
 		if why != "" {
 			row.Held[ctx.ID] = model.HeldFacts{
 				Digest: previous,
@@ -128,16 +142,19 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 			return err
 		}
 	}
+
 	if len(row.Held)+len(old.Held) > 0 {
 		pending := row // so that CompareApplied does not ask for another plan
 		pending.Pending = true
 		if err := state.Put(tx, &pending); err != nil {
 			return err
 		}
+
 		if err := agents.CompareApplied(tx, hostID); err != nil {
 			return err
 		}
 	}
+
 	return state.Put(tx, &row)
 }
 
@@ -148,11 +165,13 @@ func mergedFacts(r state.Reader, row *model.FactsRow) map[string]json.RawMessage
 	if !ok {
 		return facts
 	}
+
 	reported := plan.DecodeFacts(r, row.OrgID, d.Latest.Digest)
 	maps.Copy(facts, reported)
 	if len(model.ToJSON(facts)) > maxMergedFacts {
 		return reported
 	}
+
 	return facts
 }
 
@@ -163,6 +182,7 @@ func changedFacts(was, is map[string]json.RawMessage) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	slices.Sort(names)
 	return slices.Compact(names)
 }
@@ -173,22 +193,27 @@ func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	if err := CatchUp(tx, ctx.HostID); err != nil {
 		return err
 	}
+
 	before := tx.Snapshot()
 	row, ok := state.Edit[model.FactsRow](tx, ctx.HostID)
 	if !ok || row.Held[ctx.ID].Why == "" {
 		_, err := QueueChange(tx, ctx.HostID, plan.Apply(tx, ctx))
 		return err
 	}
+
 	delete(row.Held, ctx.ID)
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
+
 	d := plan.Reapply(before, tx, ctx)
 	if err := storeKept(tx, ctx, d.Kept); err != nil {
 		return err
 	}
+
 	if _, err := QueueChange(tx, ctx.HostID, d); err != nil {
 		return err
 	}
+
 	return agents.CompareApplied(tx, ctx.HostID)
 }

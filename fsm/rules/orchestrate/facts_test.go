@@ -23,11 +23,13 @@ func TestFactsOfAgentsTakeLittleSpace(t *testing.T) {
 	for i := range 5000 {
 		e.Facts[fmt.Sprintf("z%04d", i)] = strings.Repeat("x", 1000)
 	}
+
 	before := state.StoredBytes(w.DB.Local(), w.Org)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Enroll(tx, e)
 		return err
 	})
+
 	if grown := state.StoredBytes(w.DB.Local(), w.Org) - before; grown > 64<<10 {
 		t.Errorf("an enrollment stores %d bytes", grown)
 	}
@@ -45,6 +47,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h1", Applications: []string{"a"}})
 		return err
 	})
+
 	w.Token("any", 0, time.Time{})
 	e := rulestest.Enrollment("any", "a1", "h1")
 	e.Facts = map[string]string{
@@ -57,40 +60,50 @@ func TestFactsBecomeProperties(t *testing.T) {
 		"9":        "x",
 		"big":      strings.Repeat("x", 2000),
 	}
+
 	for i := range 300 {
 		e.Facts[fmt.Sprintf("z%03d", i)] = "x"
 	}
+
 	var host string
 	w.Do(func(tx *state.Tx) error {
 		a, err := orchestrate.Enroll(tx, e)
 		if err == nil {
 			host = a.HostID
 		}
+
 		return err
 	})
+
 	i, err := document.Instance(w.DB.Local(), w.Org, host)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	got := map[string]string{}
 	for _, p := range i.Properties {
 		got[p.Key] = p.Value
 	}
+
 	if got["ip.eth0"] != "192.0.2.7" || got["hostname"] != "box" || got["os"] != "debian" || i.Hostname != "box" {
 		t.Errorf("the properties are %v, the host name is %s", got, i.Hostname)
 	}
+
 	for _, key := range []string{"empty", "", "b c", "9", "big"} {
 		if _, ok := got[key]; ok {
 			t.Errorf("the fact %q became a property", key)
 		}
 	}
+
 	if len(got) > 260 {
 		t.Errorf("%d facts became properties", len(got))
 	}
+
 	changes := w.Open(host)
 	if len(changes) != 1 {
 		t.Fatalf("%d changes, expected the installation alone", len(changes))
 	}
+
 	for _, task := range changes[0].Tasks {
 		if task.Fail != "" {
 			t.Errorf("%s: %s", task.Description, task.Fail)
@@ -128,29 +141,35 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 				Name:     name,
 				Settings: []model.Setting{{Key: "about", Property: c.key}},
 			})
+
 			return err
 		})
+
 		e := rulestest.Enrollment("any", name, name)
 		e.Facts = map[string]string{c.key: c.value}
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.Enroll(tx, e)
 			return err
 		})
+
 		w.Set(w.Owner(model.LevelHost, reader), model.Setting{
 			Key:   "peer",
 			Value: rulestest.Value(`"none"`),
 			Link:  "organizations/Demo/environments/Default/hosts/" + name + "/settings/about",
 		})
+
 		if got := w.Rendered(reader, "a", "f"); got != c.want {
 			t.Errorf("%s=%q: the other host's file is %q, want %q", c.key, c.value, got, c.want)
 		}
 	}
+
 	err := w.Try(func(tx *state.Tx) error { // users choose host names that a machine may not
 		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
 	})
 	if model.CodeOf(err) != model.Conflict {
 		t.Errorf("a machine of a host with a space in its name: %v", err)
 	}
+
 	w.Refused(model.Invalid, "one line", func(tx *state.Tx) error {
 		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "os", Value: "a\nb"}}, nil)
 	})

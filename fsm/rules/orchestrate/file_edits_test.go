@@ -42,23 +42,27 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 			if _, err := orchestrate.CreateFile(tx, w.Org, app, model.File{Name: "new", Path: "/new"}); err != nil {
 				return err
 			}
+
 			return orchestrate.PutFileContent(tx, w.Org, app, "new", []byte("x"))
 		}, "apply files /new, apply services nginx restart[0]"},
 		"a new file with empty content": {func(tx *state.Tx, w *rulestest.World, app string) error {
 			if _, err := orchestrate.CreateFile(tx, w.Org, app, model.File{Name: "new", Path: "/new"}); err != nil {
 				return err
 			}
+
 			return orchestrate.PutFileContent(tx, w.Org, app, "new", nil)
 		}, "apply files /new, apply services nginx restart[0]"},
 		"empty content again": {func(tx *state.Tx, w *rulestest.World, app string) error {
 			if _, err := orchestrate.CreateFile(tx, w.Org, app, model.File{Name: "new", Path: "/new"}); err != nil {
 				return err
 			}
+
 			for range 2 {
 				if err := orchestrate.PutFileContent(tx, w.Org, app, "new", []byte{}); err != nil {
 					return err
 				}
 			}
+
 			return nil
 		}, "apply files /new, apply services nginx restart[0]"},
 	} {
@@ -70,12 +74,14 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 			}
 		})
 	}
+
 	t.Run("empty content on many hosts", func(t *testing.T) {
 		w, app, hosts := newFleet(t, manyHosts)
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.CreateFile(tx, w.Org, app, model.File{Name: "new", Path: "/new"})
 			return err
 		})
+
 		w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, app, "new", nil) })
 		planAll(w)
 		for _, h := range hosts {
@@ -86,6 +92,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 			}
 		}
 	})
+
 	t.Run("deleted", func(t *testing.T) {
 		w := rulestest.New(t)
 		app := w.App(`{"name":"web","files":[{"name":"a","path":"/a"},{"name":"b","path":"/b"}]}`)
@@ -96,6 +103,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 			t.Errorf("tasks %+v", c.Tasks)
 		}
 	})
+
 	t.Run("of a distribution", func(t *testing.T) {
 		w := rulestest.New(t)
 		var dist string
@@ -105,8 +113,10 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 			if err == nil {
 				dist = d.ID
 			}
+
 			return err
 		})
+
 		h := w.Host("h1")
 		w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, dist, "ks", []byte("x")) })
 		if got := w.Steps(h); got != "" {
@@ -123,12 +133,14 @@ func TestEditedFileOnManyHostsIsDeferred(t *testing.T) {
 	if got := w.Steps(hosts[0]); got != "" {
 		t.Errorf("a host was planned in the transaction of the write: %s", got)
 	}
+
 	planAll(w)
 	for _, h := range hosts {
 		c := w.Change(h)
 		if got := w.Steps(h); got != "apply files /etc/conf, apply services nginx restart[0]" {
 			t.Fatalf("host %s: %s", h, got)
 		}
+
 		if text, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[0].Content); !ok ||
 			!strings.HasSuffix(string(text), " serves 80\n") {
 			t.Fatalf("host %s gets %q", h, text)

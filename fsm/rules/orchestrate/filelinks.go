@@ -26,9 +26,11 @@ func CreateFileLink(
 	if k == nil || owner.OrgID != orgID {
 		return time.Time{}, model.Errorf(model.NotFound, "context not found")
 	}
+
 	if _, err := lookup.FindFile(k, file); err != nil {
 		return time.Time{}, err
 	}
+
 	// An error is reported when the file is read.
 	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{})
 	if !see.All(read) {
@@ -36,6 +38,7 @@ func CreateFileLink(
 			"file %q contains settings that you may not see: ask a member of the organization's group users for the address",
 			file)
 	}
+
 	trimFileLinks(tx, hostID)
 	l := &model.FileLinkRow{
 		Digest:  digest,
@@ -48,6 +51,7 @@ func CreateFileLink(
 		Actor:   tx.Actor(),
 		Sources: read,
 	}
+
 	return l.Expires, state.Put(tx, l)
 }
 
@@ -75,6 +79,7 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 	if !ok || !l.Expires.After(r.Now()) {
 		return nil, errNoFileLink()
 	}
+
 	return l, nil
 }
 
@@ -86,14 +91,17 @@ func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	state.Delete[model.FileLinkRow](tx, digest)
 	k := lookup.TemplatedOfOwner(tx, l.Owner)
 	if k == nil {
 		return nil, errNoFileLink()
 	}
+
 	content, read, err := plan.RenderFor(tx, k, l.Owner, l.HostID, l.File, plan.SeeAll, boot)
 	if slices.ContainsFunc(read, func(s model.Source) bool { return !slices.Contains(l.Sources, s) }) {
 		return nil, errNoFileLink()
 	}
+
 	return content, err
 }

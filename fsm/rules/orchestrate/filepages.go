@@ -31,30 +31,36 @@ func loadApplication(r state.Reader, a *model.ApplicationRow) error {
 	if a.Document.IsTemplate() {
 		a.Derived = &sync.Map{}
 	}
+
 	files := 0
 	for _, digest := range a.FileIndexes {
 		index, err := state.DecodedContent[[]model.PageRef](r, a.OrgID, digest)
 		if err != nil {
 			return fmt.Errorf("read an index of files: %w", err)
 		}
+
 		for _, ref := range *index {
 			if ref.Page, err = state.DecodedContent[model.FilePage](r, a.OrgID, ref.Digest); err != nil {
 				return fmt.Errorf("read a page of files: %w", err)
 			}
+
 			a.Pages = append(a.Pages, ref)
 			files += len(ref.Page.Files)
 		}
 	}
+
 	if files > 0 {
 		a.Document.Files = make([]model.File, 0, files)
 		a.Files = make(map[string]model.FileState, files)
 	}
+
 	for _, ref := range a.Pages {
 		a.Document.Files = append(a.Document.Files, ref.Page.Files...)
 		for i, st := range ref.Page.States {
 			a.Files[ref.Page.Files[i].Name] = st
 		}
 	}
+
 	return expandTrees(r, a)
 }
 
@@ -67,20 +73,25 @@ func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.Application
 		for _, f := range a.Document.Files {
 			row.Files[f.Name] = a.Files[f.Name]
 		}
+
 		return &row, nil
 	}
+
 	row.Document.Files = nil
 	pages, err := storePages(tx, a)
 	if err != nil {
 		return nil, err
 	}
+
 	for index := range slices.Chunk(pages, pageSize) {
 		digest, err := state.PutList(tx, a.OrgID, model.ToJSON(index))
 		if err != nil {
 			return nil, err
 		}
+
 		row.FileIndexes = append(row.FileIndexes, digest)
 	}
+
 	return &row, nil
 }
 
@@ -91,6 +102,7 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 	for _, ref := range a.Pages {
 		loaded[ref.Page.States[0].Number] = ref
 	}
+
 	size := 0
 	for files := a.Document.Files; len(files) > 0; {
 		page := firstPage(files, a.Files)
@@ -103,14 +115,17 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 				return nil, err
 			}
 		}
+
 		pages = append(pages, ref)
 		size = size + ref.Size
 	}
+
 	if size > maxPageBytes {
 		return nil, model.Errorf(model.TooLarge, "the descriptions of the files of application %q take %d bytes, "+
 			"but the maximum is %d: move files into a tree, or to another application",
 			a.Name, size, maxPageBytes)
 	}
+
 	return pages, nil
 }
 
@@ -122,8 +137,10 @@ func firstPage(files []model.File, states map[string]model.FileState) model.File
 		if i > 0 && st.Number/pageSize != page.States[0].Number/pageSize {
 			break
 		}
+
 		page.Files = files[:i+1]
 		page.States = append(page.States, st)
 	}
+
 	return page
 }

@@ -22,6 +22,7 @@ func withFiles(n int) model.Application {
 	for i := range n {
 		doc.Files = append(doc.Files, model.File{Name: fmt.Sprint("f", i), Path: fmt.Sprint("/srv/f", i)})
 	}
+
 	return doc
 }
 
@@ -33,6 +34,7 @@ func manyFiles(w *rulestest.World, n int) string {
 	for _, f := range doc.Files {
 		contents[f.Name] = []byte(f.Name + " on ${_host.name}")
 	}
+
 	id := w.App(string(model.ToJSON(doc)))
 	w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContents(tx, w.Org, id, maps.All(contents)) })
 	return id
@@ -81,19 +83,23 @@ func TestChangeOfOneFileIsSmallAmongThousands(t *testing.T) {
 			}),
 			committed(w, func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, id, "f0") }),
 		}
+
 		t.Logf("%d files: upload, create, update and delete commit %d bytes", n, sizes)
 		if max(sizes[0], sizes[1], sizes[2], sizes[3]) > 12<<10 {
 			t.Error("a commit has more than 12 KiB")
 		}
+
 		// The release repeats the open applies, which may be its successors.
 		if got := w.Steps(h); strings.Count(got, "/srv/f") != 5 {
 			t.Errorf("the host gets %.300s", got)
 		}
+
 		files, err := document.Files(w.DB.Local(), w.Org, id)
 		if err != nil || len(files) != n || files[7].Name != "renamed" || files[7].UUID != old.UUID ||
 			files[8].UUID == old.UUID || files[n-1].Name != "added" {
 			t.Errorf("%d files, want %d in their order and with their ids: %v", len(files), n, err)
 		}
+
 		if got := w.Rendered(h, "many", "renamed"); got != "f8 on h1" {
 			t.Errorf("the renamed file is %q", got)
 		}
@@ -110,6 +116,7 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 		clone, err = orchestrate.CloneApplication(tx, w.Org, id, "copy")
 		return err
 	})
+
 	w.Content(id, "f1050", "only in the original")
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, id) })
 	collectContents(w)
@@ -118,6 +125,7 @@ func TestCloneOfThousandsOfFilesOutlivesItsOriginal(t *testing.T) {
 		"f1050"); string(got) != "f1050 on ${_host.name}" || stores(w, "only in the original") {
 		t.Errorf("the clone has %q (%v), or the original's content stays", got, err)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, clone.ID) })
 	collectContents(w)
 	if n := state.StoredBytes(w.DB.Local(), w.Org) - empty; n != 0 {
@@ -133,6 +141,7 @@ func TestDeferredPlanKeepsThePreviousFiles(t *testing.T) {
 	for i := range manyHosts {
 		h = w.Host(fmt.Sprint("h", i), "many")
 	}
+
 	w.Content(id, "f7", "new")
 	collectContents(w)
 	planAll(w)
@@ -148,10 +157,12 @@ func TestFilesBeyondTheLimitsAreRefused(t *testing.T) {
 	for i := range long.Files {
 		long.Files[i].Path += strings.Repeat("/directory", 400)
 	}
+
 	w.Refused(model.TooLarge, "bytes, but the maximum is 4194304", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateApplication(tx, w.Org, long)
 		return err
 	})
+
 	id := w.App(string(model.ToJSON(withFiles(model.MaxFiles))))
 	w.Refused(model.TooLarge, `"many" would have 10001 files, counting all entries of its trees, but the maximum is 10000`,
 		func(tx *state.Tx) error {

@@ -30,17 +30,21 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	if err != nil {
 		return model.File{}, err
 	}
+
 	if model.FileNamed(k, doc.Name) != nil {
 		return model.File{}, model.NameTaken("file", doc.Name)
 	}
+
 	*k.FileList() = append(*k.FileList(), clearFile(doc))
 	put := putTemplated
 	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()) {
 		put = func(tx *state.Tx, k model.TemplatedRow) error { return withFileChanges(tx, k, putTemplated) }
 	}
+
 	if err := put(tx, k); err != nil {
 		return model.File{}, err
 	}
+
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
 }
 
@@ -50,6 +54,7 @@ func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, mod
 	if a, ok := k.(*model.ApplicationRow); ok {
 		return applyEdit(tx, a.OrgID, a.ID, false, func() error { return put(tx, a) })
 	}
+
 	return put(tx, k)
 }
 
@@ -61,38 +66,46 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 	if err != nil {
 		return model.File{}, err
 	}
+
 	f, err := lookup.FindFile(k, name)
 	if err != nil {
 		return model.File{}, err
 	}
+
 	doc, err := model.Merge(*f, patch)
 	if err != nil {
 		return model.File{}, err
 	}
+
 	for _, field := range []*json.RawMessage{&doc.When, &doc.Each} {
 		if string(*field) == "null" { // as for all other fields of a patch, it clears
 			*field = nil
 		}
 	}
+
 	st := k.State().Files[name]
 	st.Version++
 	if doc.Name != name {
 		if model.FileNamed(k, doc.Name) != nil {
 			return model.File{}, model.NameTaken("file", doc.Name)
 		}
+
 		delete(k.State().Files, name)
 		if a, ok := k.(*model.ApplicationRow); ok {
 			renameInHandlers(&a.Document, name, doc.Name)
 		}
 	}
+
 	if err := plan.CheckTemplate(tx, orgID, &doc, contentOf(tx, orgID, st)); err != nil {
 		return model.File{}, err
 	}
+
 	*f = clearFile(doc)
 	k.State().Files[doc.Name] = st
 	if err := withFileChanges(tx, k, putTemplated); err != nil {
 		return model.File{}, err
 	}
+
 	return document.DescribeFile(k, f), nil
 }
 
@@ -100,6 +113,7 @@ func contentOf(r state.Reader, orgID string, st model.FileState) []byte {
 	if st.Content == "" {
 		return nil
 	}
+
 	content, _ := state.Content(r, orgID, st.Content)
 	return content
 }
@@ -111,14 +125,17 @@ func DeleteFile(tx *state.Tx, orgID, ofID, name string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, err := lookup.FindFile(k, name); err != nil {
 		return err
 	}
+
 	if a, ok := k.(*model.ApplicationRow); ok {
 		if err := checkNotInHandlers(a, name); err != nil {
 			return err
 		}
 	}
+
 	*k.FileList() = slices.DeleteFunc(*k.FileList(), func(f model.File) bool { return f.Name == name })
 	return withFileChanges(tx, k, putTemplated)
 }
@@ -133,6 +150,7 @@ func checkNotInHandlers(a *model.ApplicationRow, name string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -143,9 +161,11 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if _, err := lookup.FindAnyFile(k, name); err != nil {
 		return nil, err
 	}
+
 	return contentOf(r, orgID, k.State().Files[name]), nil
 }
 
@@ -162,30 +182,37 @@ func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string
 	if err != nil {
 		return err
 	}
+
 	changed := false
 	for name, content := range contents {
 		f, err := lookup.FindFile(k, name)
 		if err != nil {
 			return err
 		}
+
 		if err := plan.CheckTemplate(tx, orgID, f, content); err != nil {
 			return err
 		}
+
 		st := k.State().Files[name]
 		if st.Content == state.Digest(content) {
 			continue
 		}
+
 		if st.Content, err = state.PutContent(tx, orgID, content); err != nil {
 			return err
 		}
+
 		st.Version++
 		changed = true
 		k.State().Files[name] = st
 		k.Base().Version++
 	}
+
 	if !changed {
 		return nil
 	}
+
 	return withFileChanges(tx, k, storeTemplated) // the document is as valid as it was
 }
 
@@ -204,19 +231,24 @@ func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (mod
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && doc.Name == "" {
 		doc.Name = doc.Key
 	}
+
 	if _, err := document.FindParameter(k, doc.Name); err == nil {
 		return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 	}
+
 	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
+
 	*k.ParameterList() = append(*k.ParameterList(), clearParameter(doc, 1))
 	if err := putParameters(tx, k, doc.Key); err != nil {
 		return model.Parameter{}, err
 	}
+
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
@@ -234,31 +266,39 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	p, err := document.FindParameter(k, name)
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	doc, err := model.Merge(*p, patch)
 	if err != nil {
 		return model.Parameter{}, err
 	}
+
 	if err := keepSecretDefault(&doc, p, model.Sends(patch, "value")); err != nil {
 		return model.Parameter{}, err
 	}
+
 	if doc.Name != name {
 		if _, err := document.FindParameter(k, doc.Name); err == nil {
 			return model.Parameter{}, model.NameTaken("parameter", doc.Name)
 		}
+
 		k.State().Parameters[doc.Name] = k.State().Parameters[name]
 	}
+
 	if err := checkParameter(k, &doc, &jsonschema.Checker{}); err != nil {
 		return model.Parameter{}, err
 	}
+
 	key := p.Key
 	*p = clearParameter(doc, p.Version+1)
 	if err := putParameters(tx, k, key, doc.Key); err != nil {
 		return model.Parameter{}, err
 	}
+
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
@@ -269,9 +309,11 @@ func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	if previous == nil || len(old.Value) == 0 {
 		return nil
 	}
+
 	if !sent {
 		doc.Value = previous.Mask(old.Value)
 	}
+
 	value, kept, err := previous.Unmask(doc.Value, old.Value)
 	switch {
 	case err != nil:
@@ -285,6 +327,7 @@ func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 		return model.Errorf(model.Invalid, "parameter %q has a secret default: to change the schema, send a default too",
 			old.Name)
 	}
+
 	doc.Value = value
 	return nil
 }
@@ -295,10 +338,12 @@ func DeleteParameter(tx *state.Tx, orgID, ofID, name string) error {
 	if err != nil {
 		return err
 	}
+
 	p, err := document.FindParameter(k, name)
 	if err != nil {
 		return err
 	}
+
 	key := p.Key
 	*k.ParameterList() = slices.DeleteFunc(*k.ParameterList(), func(o model.Parameter) bool { return o.Name == name })
 	return putParameters(tx, k, key)

@@ -14,6 +14,7 @@ func GatesOf(r state.Reader, orgID string) map[string]model.Gates {
 	for _, e := range state.List[model.EnvironmentRow](r, model.GatedIn(orgID)) {
 		all[e.ID] = e.Gates
 	}
+
 	return all
 }
 
@@ -22,12 +23,14 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	if !model.Sends(patch, "gates") {
 		return old, nil
 	}
+
 	doc, err := model.Decode[struct {
 		Gates model.Gates `json:"gates"`
 	}](patch)
 	if err != nil {
 		return old, err
 	}
+
 	return doc.Gates, doc.Gates.Validate()
 }
 
@@ -40,20 +43,24 @@ func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]m
 		if err != nil {
 			return nil, err
 		}
+
 		var hosts []string
 		for _, c := range scope.Contexts() {
 			hosts = append(hosts, c.HostID)
 		}
+
 		if p.Kind == model.DeferredRole {
 			outdated, _ := outdatedHosts(r, p) // a conflict becomes the problem of its host
 			hosts = append(hosts, outdated...)
 		}
+
 		for _, id := range union(hosts) {
 			if h, ok := state.Get[model.HostRow](r, id); ok && !envs[h.EnvID()].IsZero() && scope.Concerns(id, true) {
 				ids = append(ids, id)
 			}
 		}
 	}
+
 	return ids, nil
 }
 
@@ -65,15 +72,18 @@ func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*mo
 			envs[id] = g
 		}
 	}
+
 	if len(envs) == 0 {
 		return nil
 	}
+
 	later, err := ConcernedHosts(tx, plans, envs)
 	r := tx.Untracked()
 	ro.Paced = len(later) > 0 || slices.ContainsFunc(hostIDs, func(id string) bool {
 		h, ok := state.Get[model.HostRow](r, id)
 		return ok && envs[h.EnvID()].Paces()
 	})
+
 	return err
 }
 
@@ -81,5 +91,6 @@ func hostsOf(changes []*model.Change) (ids []string) {
 	for _, c := range changes {
 		ids = append(ids, c.HostID)
 	}
+
 	return ids
 }

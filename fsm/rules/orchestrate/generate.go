@@ -18,6 +18,7 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 	if collectedBy(tx).active { // a later write of the site may bring a shared value
 		return queue()
 	}
+
 	var before state.Reader
 	var planned []string
 	p := model.DeferredPlan{Kind: model.DeferredSettings}
@@ -26,9 +27,11 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 		if len(missing) == 0 || isImporting(tx, ctx.OrgID) {
 			continue
 		}
+
 		if before == nil {
 			before = tx.Snapshot()
 		}
+
 		written := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: ctx.OrgID, ID: ctx.HostID}}
 		for _, param := range missing {
 			row := &model.SettingRow{
@@ -40,11 +43,14 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 				Schema:    model.SecretSchema(nil),
 				Generated: true,
 			}
+
 			if err := state.Put(tx, row); err != nil {
 				return err
 			}
+
 			written.Keys = append(written.Keys, param.Key)
 		}
+
 		planned = append(planned, ctx.ID)
 		if p.OrgID == "" {
 			p.OrgID = ctx.OrgID
@@ -54,9 +60,11 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 			p.Settings = append(p.Settings, written)
 		}
 	}
+
 	if err := queue(); err != nil || before == nil {
 		return err
 	}
+
 	return planChanges(tx, before, p, planned...)
 }
 
@@ -66,7 +74,9 @@ func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
 	if !tx.IsDryRun() {
 		return model.GenerateSecret(n)
 	}
+
 	sum := sha256.Sum256([]byte(key))
+
 	// letters and digits, like a real one
 	sample := strings.NewReplacer("+", "", "/", "").Replace(base64.RawStdEncoding.EncodeToString(sum[:]))
 	return model.ToJSON(strings.Repeat(sample, n/len(sample)+1)[:n])
@@ -86,5 +96,6 @@ func copiedSettings(r state.Reader, h *model.HostRow) (all []model.Setting) {
 			all = append(all, s)
 		}
 	}
+
 	return all
 }

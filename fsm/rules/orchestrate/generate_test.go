@@ -22,6 +22,7 @@ func password(w *rulestest.World, hostID string) string {
 	if !ok {
 		return ""
 	}
+
 	return strings.Trim(string(row.Value), `"`)
 }
 
@@ -37,12 +38,14 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 	if password(s.World, a) != "" {
 		t.Error("a dry run stored a secret")
 	}
+
 	s.Do(s.Install(a, "db"))
 	s.Do(s.Install(b, "db"))
 	first := password(s.World, a)
 	if !regexp.MustCompile(`^[A-Za-z0-9]{32}$`).MatchString(first) || first == password(s.World, b) {
 		t.Errorf("the secrets are %q and %q", first, password(s.World, b))
 	}
+
 	s.Settle()
 	s.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, s.Org, a, "db", orchestrate.Trigger{Handlers: true})
@@ -52,10 +55,12 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 		s.DryRun(s.Install(a, "db")),
 		lookup.Settings(s.DB.Local(), s.Owner(model.LevelHost, a), lookup.Show{Obfuscate: true}),
 	}
+
 	s.Do(s.Install(a, "db"))
 	if strings.Contains(string(model.ToJSON(append(shown, s.Open(a)))), first) {
 		t.Error("a plan, a change or a masked setting has the secret")
 	}
+
 	s.Settle()
 	s.ExpectFiles("h00", first, first)
 
@@ -64,6 +69,7 @@ func TestGeneratedSecretsDifferSurviveReinstallingAndAreInNoPlan(t *testing.T) {
 		clone, err = orchestrate.CloneHost(tx, s.Org, a)
 		return err
 	})
+
 	if got := password(s.World, clone.ID); got == "" || got == first {
 		t.Errorf("the clone has the secret %q", got)
 	}
@@ -80,6 +86,7 @@ func TestSharedSecretIsUsedUntilItIsDeleted(t *testing.T) {
 	if password(s.World, host) != "" || len(password(s.World, s.Env)) != 12 {
 		t.Fatal("the host has a secret of its own, or the environment has none")
 	}
+
 	shared := password(s.World, s.Env)
 	s.Do(func(tx *state.Tx) error {
 		return orchestrate.DeleteSetting(tx, env, "password", orchestrate.Trigger{Handlers: true})
@@ -101,15 +108,18 @@ func TestNewParameterIsGeneratedForEachHostAndReachesOtherReaders(t *testing.T) 
 				if deferred {
 					orchestrate.DeferChanges(tx)
 				}
+
 				return rulestest.Err(orchestrate.WriteApplication(tx, s.Org, id,
 					[]byte(databaseApp), orchestrate.Trigger{Handlers: true}))
 			}))
+
 			s.Settle()
 			for _, host := range s.Names {
 				own := password(s.World, s.IDs[host])
 				s.ExpectFiles(host, "shop", own, "shop "+own)
 				s.ExpectSync(host, model.InSync)
 			}
+
 			s.Refused(model.Conflict, "a machine can choose",
 				s.checked(s.PutSetting(s.Owner(model.LevelEnvironment, s.Env), "password", `"shared"`)))
 		})

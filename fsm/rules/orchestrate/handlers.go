@@ -23,6 +23,7 @@ func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write f
 	if len(keys) == 0 {
 		return write()
 	}
+
 	err := withChanges(tx, model.DeferredPlan{
 		OrgID:  o.OrgID,
 		Kind:   model.DeferredSettings,
@@ -34,6 +35,7 @@ func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write f
 	if err != nil || o.Level != model.LevelRole {
 		return err
 	}
+
 	return followRoleSettings(tx, o.ID, t)
 }
 
@@ -63,10 +65,12 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	if collect(tx, p) {
 		return write()
 	}
+
 	before := tx.Snapshot()
 	if err := write(); err != nil {
 		return err
 	}
+
 	return planChanges(tx, before, p)
 }
 
@@ -79,6 +83,7 @@ func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planne
 		(n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil) {
 		return deferPlan(tx, p)
 	}
+
 	contexts := slices.DeleteFunc(scope.Contexts(), func(ctx *model.ContextRow) bool {
 		return slices.Contains(planned, ctx.ID)
 	})
@@ -94,29 +99,35 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 		if len(drafts[i].Tasks) > 0 {
 			size += drafts[i].Size()
 		}
+
 		if size > maxDirectBytes {
 			return deferPlan(tx, *scope.Write)
 		}
 	}
+
 	for i, ctx := range contexts {
 		if err := storeKept(tx, ctx, drafts[i].Kept); err != nil {
 			return err
 		}
 	}
+
 	var compare []string // sorted like the contexts
 	for i, ctx := range contexts {
 		if _, err := QueueChange(tx, ctx.HostID, drafts[i]); err != nil {
 			return err
 		}
+
 		if drafts[i].Compare {
 			compare = append(compare, ctx.HostID)
 		}
 	}
+
 	for _, hostID := range slices.Compact(compare) {
 		if err := compareApplied(tx, hostID); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -125,5 +136,6 @@ func compareApplied(tx *state.Tx, hostID string) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
+
 	return agents.CompareApplied(tx, hostID)
 }

@@ -18,15 +18,18 @@ func CreateHostgroup(
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	hosts, err := groupedHosts(tx, orgID, doc.Hosts, may)
 	if err != nil {
 		return nil, err
 	}
+
 	g := &model.HostgroupRow{Object: model.NewObject(orgID, orgID, doc.Name), Description: doc.Description, Hosts: hosts}
 	var keys []string
 	for i := range doc.Settings {
 		keys = append(keys, doc.Settings[i].Key)
 	}
+
 	return g, createLinked(tx, g, doc.Settings, keys...)
 }
 
@@ -44,15 +47,19 @@ func groupedHosts(
 		if err != nil {
 			return nil, unknown
 		}
+
 		h, err := lookup.HostByName(r, orgID, env.ID, d.Host)
 		if err != nil || (may != nil && !may(h)) {
 			return nil, unknown
 		}
+
 		if slices.Contains(out, h.ID) {
 			return nil, model.Errorf(model.Invalid, "host %q of environment %q is given twice: keep one", d.Host, d.Environment)
 		}
+
 		out = append(out, h.ID)
 	}
+
 	return out, nil
 }
 
@@ -64,29 +71,35 @@ func UpdateHostgroup(
 	if _, err := lookup.ByID[model.HostgroupRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
+
 	g, _ := state.Edit[model.HostgroupRow](tx, id)
 	type changeable struct {
 		Name        string              `json:"name"`
 		Description string              `json:"description"`
 		Hosts       []model.GroupedHost `json:"hosts"`
 	}
+
 	old := changeable{g.Name, g.Description, document.Hostgroup(tx, g, lookup.Show{}, may).Hosts}
 	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := rename(tx, g, doc.Name); err != nil {
 		return nil, err
 	}
+
 	hosts, err := groupedHosts(tx, orgID, doc.Hosts, may)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, id := range g.Hosts {
 		if h, ok := state.Get[model.HostRow](tx, id); ok && may != nil && !may(h) {
 			hosts = append(hosts, id)
 		}
 	}
+
 	g.Description = doc.Description
 	g.Hosts = hosts
 	g.Version++
@@ -102,9 +115,11 @@ func DeleteHostgroup(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkNotOrchestrated(tx, id, "host group", g.Name); err != nil {
 		return err
 	}
+
 	return deleteLinked(tx, g, settingKeys(tx, id)...)
 }
 
@@ -114,6 +129,7 @@ func removeFromHostgroups(tx *state.Tx, leaves func(hostID string) bool, groups 
 		if g, ok := state.Get[model.HostgroupRow](tx, id); !ok || !slices.ContainsFunc(g.Hosts, leaves) {
 			continue
 		}
+
 		g, _ := state.Edit[model.HostgroupRow](tx, id)
 		g.Hosts = slices.DeleteFunc(g.Hosts, leaves)
 		g.Version++

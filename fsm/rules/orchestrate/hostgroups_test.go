@@ -29,21 +29,27 @@ func TestHostgroupSettings(t *testing.T) {
 				Hosts:    hosts,
 				Settings: []model.Setting{{Key: "port", Value: rulestest.Value(port)}},
 			}, nil)
+
 			return err
 		})
+
 		return g
 	}
+
 	in := model.GroupedHost{Environment: "Default", Host: "h1"}
 	holds := func(what, want string, ran bool) {
 		t.Helper()
 		if got := w.Rendered(h, "web", "conf"); got != want {
 			t.Errorf("%s: %s holds, want %s", what, got, want)
 		}
+
 		if steps := w.Steps(h); (steps != "") != ran {
 			t.Errorf("%s: set off %q", what, steps)
 		}
+
 		w.Finish(h)
 	}
+
 	b := group("b", "2", in)
 	holds("a group", "2", true)
 	group("c", "3", in)
@@ -55,6 +61,7 @@ func TestHostgroupSettings(t *testing.T) {
 			[]byte(`{"hosts":[{"environment":"Default","host":"h1"}]}`), nil)
 		return err
 	})
+
 	holds("entering a group that comes before", "4", true)
 	w.Set(lookup.OwnerOf(a), model.Setting{Key: "port", Value: rulestest.Value("5")})
 	holds("a setting of the group", "5", true)
@@ -78,6 +85,7 @@ func TestHostgroupSettings(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
+
 	w.Refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateHostgroup(tx, other, model.Hostgroup{Name: "g", Hosts: []model.GroupedHost{in}}, nil)
 		return err
@@ -93,10 +101,12 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 		_, err := orchestrate.SetPlatform(tx, w.Org, h, model.PlatformContext{Platform: "cloud"})
 		return err
 	})
+
 	c, p, err := lookup.PlatformOf(w.DB.Local(), w.Org, h)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	o := w.OtherOrganization()
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"platform update": func(tx *state.Tx) error {
@@ -147,11 +157,13 @@ func TestOtherOrganizationsPlatformsAreNotFound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "", fn) })
 	}
+
 	w.Refused(model.Invalid, "does not exist", func(tx *state.Tx) error {
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o, "Default")
 		if err != nil {
 			return err
 		}
+
 		cloud := "cloud"
 		_, err = orchestrate.CreateHost(tx, o, e.ID, model.Host{Name: "x", Platform: &cloud})
 		return err

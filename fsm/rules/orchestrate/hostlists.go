@@ -38,6 +38,7 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 	if err == nil {
 		hosts, err = l.Hosts()
 	}
+
 	if err != nil {
 		return nil, &model.Error{
 			Code:     model.Invalid,
@@ -45,6 +46,7 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 			Err:      ErrHostList,
 		}
 	}
+
 	return model.ToJSON(hosts), nil
 }
 
@@ -57,6 +59,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 		return model.Errorf(model.Conflict,
 			"this organization has %d lists of hosts, which is the maximum: share one at a role or an environment", maxHostLists)
 	}
+
 	switch {
 	case !collectedBy(tx).active && !isImporting(tx.Untracked(), orgID):
 		doc.Value, err = listHosts(tx.Untracked(), orgID, doc.Key, doc.Hosts)
@@ -65,6 +68,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 	default:
 		doc.Value = json.RawMessage("[]")
 	}
+
 	return err
 }
 
@@ -75,6 +79,7 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 	if bytes.Equal(value, old.Value) {
 		return state.Put(tx, &row)
 	}
+
 	row.Value = value
 	row.Version = old.Version + 1
 	return withHandlers(tx, row.Owner, []string{row.Name}, Trigger{Handlers: true}, func() error {
@@ -89,6 +94,7 @@ func hostLists(r state.Reader, orgID string) (all []*model.SettingRow) {
 			all = append(all, row)
 		}
 	}
+
 	return all
 }
 
@@ -98,24 +104,29 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 	if err := checkHostLists(tx, orgID); err != nil {
 		return err
 	}
+
 	for _, row := range hostLists(tx, orgID) {
 		value, err := listHosts(tx.Untracked(), orgID, row.Name, row.Hosts)
 		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); ok && old.Version == row.Version {
 			if err != nil || bytes.Equal(value, row.Value) {
 				continue
 			}
+
 			// What differed before is left to the duty, since the author may have no right to it.
 			if previous, _ := listHosts(tx.Before(), orgID, row.Name, row.Hosts); bytes.Equal(previous, value) {
 				continue
 			}
 		}
+
 		if err == nil {
 			err = storeHostList(tx, row, value)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -126,6 +137,7 @@ func CheckHostLists(tx *state.Tx, orgID string) error {
 		len(state.Changed[model.ApplicationRow](tx)) == 0 {
 		return nil
 	}
+
 	return checkHostLists(tx, orgID)
 }
 
@@ -134,16 +146,19 @@ func checkHostLists(tx *state.Tx, orgID string) error {
 		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); !ok || old.Hosts != row.Hosts {
 			continue
 		}
+
 		_, err := fleet.NewHostList(tx.Untracked(), orgID, row.Hosts)
 		if err == nil {
 			continue
 		}
+
 		if _, earlier := fleet.NewHostList(tx.Before(), orgID, row.Hosts); earlier == nil {
 			text := fmt.Sprintf("the list of hosts %s/settings/%s would no longer work, so change it first: %v",
 				lookup.OwnerPath(tx.Untracked(), row.Owner), row.Name, err)
 			return &model.Error{Code: model.Conflict, Messages: []string{text}, Err: ErrHostList}
 		}
 	}
+
 	return nil
 }
 
@@ -179,6 +194,7 @@ func (s *listerState) isSettled(view *state.View) bool {
 	if settled == nil || (settled.at != view.Position() && view.DifferenceFrom(settled.at).Affects(settled.dependsOn)) {
 		return false
 	}
+
 	settled.at = view.Position()
 	return true
 }
@@ -200,11 +216,13 @@ func (l *HostLister) Work(ctx context.Context, wait func(ctx context.Context) er
 		if err := l.Step(ctx); err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
 		}
 	}
+
 	return nil
 }
 
@@ -214,27 +232,33 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+
 	orgs := map[string]bool{}
 	for _, row := range state.List[model.SettingRow](view, model.AllHostLists) {
 		orgs[row.Owner.OrgID] = true
 	}
+
 	l.orgs.Range(func(id, _ any) bool {
 		if !orgs[id.(string)] {
 			l.orgs.Delete(id)
 		}
+
 		return true
 	})
+
 	for id := range orgs {
 		s, _ := l.orgs.LoadOrStore(id, &listerState{})
 		if s.(*listerState).isSettled(view) {
 			continue
 		}
+
 		if failure := l.slow.Do(id, func() error {
 			return l.check(ctx, view, id, s.(*listerState))
 		}); !errors.Is(failure, limits.ErrPending) {
 			err = errors.Join(err, failure)
 		}
 	}
+
 	return err
 }
 
@@ -246,6 +270,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	if now.Before(s.next) || !lookup.OrgKept(view, orgID) || isImporting(view, orgID) {
 		return nil
 	}
+
 	differs := map[string]listChange{}
 	due := map[string]json.RawMessage{}
 	values := map[string]json.RawMessage{}
@@ -257,42 +282,52 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 			value, _ = listHosts(view.Watched(ws), orgID, row.Name, row.Hosts) // update reports the error
 			values[row.Hosts] = value
 		}
+
 		if bytes.Equal(value, row.Value) && row.Problem == "" {
 			continue
 		}
+
 		c, had := s.differs[row.ID]
 		if !had {
 			c.first = now
 		}
+
 		if !had || !bytes.Equal(c.value, value) {
 			c.value = value
 			c.since = now
 		}
+
 		differs[row.ID] = c
 		if now.Sub(c.since) >= listSettles || now.Sub(c.first) >= listMostLate {
 			due[row.ID] = value
 		}
 	}
+
 	if len(differs) == 0 {
 		s.settled.Store(&settledLists{view.Position(), ws.Take()})
 	}
+
 	maps.DeleteFunc(differs, func(id string, _ listChange) bool {
 		_, ok := due[id]
 		return ok
 	})
+
 	s.differs = differs
 	elapsed := time.Since(start)
 	if l.slow != nil { // an organization gets a small share of the leader's time
 		s.next = now.Add(20 * elapsed)
 	}
+
 	for _, row := range rows {
 		if _, ok := due[row.ID]; !ok {
 			continue
 		}
+
 		if err := l.update(ctx, row.Key()); err != nil {
 			return fmt.Errorf("update the list of hosts %s: %w", row.Key(), err)
 		}
 	}
+
 	return nil
 }
 
@@ -306,25 +341,31 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 			if !ok || row.Hosts == "" {
 				return nil
 			}
+
 			if deferred {
 				DeferChanges(tx)
 			}
+
 			value, err := listHosts(tx.Untracked(), row.Owner.OrgID, row.Name, row.Hosts)
 			if err == nil {
 				err = storeHostList(tx, row, value)
 			}
+
 			if err == nil {
 				ro := NewRollout(tx, row.Owner.OrgID)
 				ro.Clearance.AnyTime = true
 				_, err = BeginRollout(tx, ro, model.Waves{})
 			}
+
 			return err
 		})
 	}
+
 	err := write(false)
 	if model.CodeOf(err) == model.TooLarge {
 		err = write(true)
 	}
+
 	switch code := model.CodeOf(err); {
 	case err == nil, code == model.Unavailable, code == model.NotFound:
 		// An earlier write is being planned, or the owner is gone.
@@ -332,6 +373,7 @@ func (l *HostLister) update(ctx context.Context, key string) error {
 	case code != model.Invalid && code != model.Conflict && code != model.TooLarge:
 		return err
 	}
+
 	return l.store.Update(ctx, func(tx *state.Tx) error {
 		return reportHostList(tx, key, agents.Truncate(err.Error(), agents.MaxError))
 	})
@@ -344,6 +386,7 @@ func reportHostList(tx *state.Tx, key, problem string) error {
 	if !ok || row.Hosts == "" || row.Problem == problem {
 		return nil
 	}
+
 	row.Problem = problem
 	line := fmt.Sprintf("the list of hosts %s/settings/%s is out of date: %s",
 		lookup.OwnerPath(tx, row.Owner), row.Name, problem)

@@ -73,14 +73,17 @@ func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 		s.enroll(fmt.Sprintf("web%02d", 20-i), fmt.Sprint("192.0.2.", 20-i))
 		s.pass(1)
 	}
+
 	s.pass(7)
 	if n := len(s.Open(s.IDs["h00"])); n == 0 || n > 3 {
 		t.Errorf("the balancer got %d changes", n)
 	}
+
 	s.Settle()
 	if s.Rendered(s.IDs["h00"], "lb", "conf") != "21 from web01 192.0.2.1" {
 		t.Errorf("the list is %s", s.setting().Value)
 	}
+
 	backends := func(do func(name string)) {
 		for name := range s.IDs {
 			if strings.HasPrefix(name, "web") {
@@ -88,6 +91,7 @@ func TestBalancerFollowsItsBackendsInFewChangesAndNotTheirAgents(t *testing.T) {
 			}
 		}
 	}
+
 	backends(func(name string) { s.SetOnline(name, false) })
 	s.WritesNothing("a list", func() { s.pass(7) })
 
@@ -116,6 +120,7 @@ func TestEmptyListOfHostsReleasesNothing(t *testing.T) {
 					t.Fatalf("%s, the host gets: %s", when, steps)
 				}
 			}
+
 			s.Do(s.Install(lb, "lb"))
 			expect("before the first backend", false, false)
 			s.enroll("web1", "192.0.2.1")
@@ -149,6 +154,7 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 			Labels: model.Labels{"family": "deb"},
 		}))
 	})
+
 	for _, selector := range []string{
 		"state:ready", "agent:online", "drift:1", "reason:x", "web*", "web", "fact.os:debian", "address:192.0.2.1",
 		"role:named", "role:rule", "label.family:deb",
@@ -156,6 +162,7 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 	} {
 		s.Refused(model.Invalid, "a list of hosts cannot select by", s.list(selector))
 	}
+
 	s.enroll("web1", "192.0.2.1")
 	for selector, write := range map[string]rulestest.Write{
 		"app:shop env:default": s.update("named", `{"applications": ["shop"]}`),
@@ -169,6 +176,7 @@ func TestListSelectsOnlyByWhatMachinesCannotChoose(t *testing.T) {
 			return orchestrate.CheckHostLists(tx, s.Org)
 		})
 	}
+
 	s.Do(s.list("role:web"))
 	s.Do(s.update("web", `{"q": "name:h*"}`)) // without the check
 	s.pass(7)
@@ -199,6 +207,7 @@ func TestListReachesBalancersInWavesAndCorrectsItsStoppedRollout(t *testing.T) {
 		org.Waves.Batch = "1"
 		return state.Put(tx, org)
 	})
+
 	s.Settle()
 	s.TakeWaves()
 	s.Do(s.label("web1", ""))
@@ -230,9 +239,11 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 			if _, err := orchestrate.SetTokenDefaults(tx, s.Org, name, labels, nil); err != nil {
 				return err
 			}
+
 			return orchestrate.SetTokenHosts(tx, s.Org, name, "", name == "all")
 		})
 	}
+
 	for name, labels := range map[string]string{
 		"web1":  `"role": "web"`,
 		"web2":  `"role": "web"`,
@@ -242,6 +253,7 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 		s.IDs[name] = describeHost(s.World, name)
 		s.Do(s.label(name, labels))
 	}
+
 	describeHost(s.World, "listed", "lb")
 	describeHost(s.World, "unlisted", "shop")
 
@@ -266,6 +278,7 @@ func TestListsAreNotComputedAgainForAnotherOrganization(t *testing.T) {
 	if cost := s.DB.Measure(step); cost.Reads["host"] == 0 {
 		t.Fatalf("the first check: %+v", cost)
 	}
+
 	s.OtherOrganization()
 	if cost := s.DB.Measure(step); cost.Reads["host"] != 0 {
 		t.Errorf("after a write of another organization: %+v", cost)

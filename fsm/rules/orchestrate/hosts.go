@@ -18,18 +18,22 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
+
 	h := &model.HostRow{
 		Object:      model.NewObject(orgID, envID, doc.Name),
 		Description: doc.Description,
 		Labels:      doc.Labels,
 		DriftRule:   doc.DriftRule,
 	}
+
 	if err := cmp.Or(h.Labels.Validate(), h.CheckDrift()); err != nil {
 		return nil, err
 	}
+
 	if err := checkNameFree(tx, h); err != nil {
 		return nil, err
 	}
+
 	return h, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
 		return fillHost(tx, h, doc)
 	}, lookup.Path(tx, h))
@@ -40,28 +44,34 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 	if err := state.Put(tx, h); err != nil {
 		return err
 	}
+
 	if err := createSettings(tx, lookup.OwnerOf(h), doc.Settings); err != nil {
 		return err
 	}
+
 	if err := assignRoles(tx, h.ID, roleCause{}); err != nil {
 		return err
 	}
+
 	if isSet(doc.Platform) {
 		if _, err := SetPlatform(tx, h.OrgID, h.ID, model.PlatformContext{Platform: *doc.Platform}); err != nil {
 			return err
 		}
 	}
+
 	if isSet(doc.Distribution) {
 		if _, err := SetDistribution(tx, h.OrgID, h.ID,
 			model.DistributionContext{Distribution: *doc.Distribution}); err != nil {
 			return err
 		}
 	}
+
 	for _, app := range doc.Applications {
 		if _, err := install(tx, h.OrgID, h.ID, model.ApplicationContext{Application: app}); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -73,14 +83,17 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return nil, err
 	}
+
 	h, _ := state.Edit[model.HostRow](tx, hostID)
 	n, err := model.Merge(named{h.Name, h.Description}, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if h.DriftRule, err = mergeDriftRule(h.DriftRule, patch); err != nil {
 		return nil, err
 	}
+
 	type labeled struct {
 		Labels model.Labels `json:"labels"`
 	}
@@ -88,19 +101,23 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	if err != nil {
 		return nil, err
 	}
+
 	if err := l.Labels.Validate(); err != nil {
 		return nil, err
 	}
+
 	move, err := model.Decode[struct {
 		Environment *string `json:"environment"`
 	}](patch)
 	if err != nil {
 		return nil, err
 	}
+
 	env, err := lookup.EnvironmentByID(tx, orgID, h.EnvID())
 	if err != nil {
 		return nil, err
 	}
+
 	old := lookup.OwnerPath(tx, lookup.OwnerOf(h))
 	if isSet(move.Environment) && *move.Environment != env.Name {
 		if env, err = lookup.ByName[model.EnvironmentRow](tx, orgID, *move.Environment); err != nil {
@@ -108,12 +125,14 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 				*move.Environment)
 		}
 	}
+
 	moved := env.ID != h.EnvID()
 	renamed := n.Name != h.Name
 	var keys []string // keys whose values may change for the host's own applications
 	if moved {
 		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
 	}
+
 	relabeled := !maps.Equal(h.Labels, l.Labels)
 	h.Name = n.Name
 	h.Description = n.Description
@@ -134,9 +153,11 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	} else {
 		err = state.Put(tx, h)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return h, hostVariableChanged(tx, lookup.OwnerOf(h))
 }
 
@@ -145,6 +166,7 @@ func moveHost(tx *state.Tx, h *model.HostRow, moved bool, was, is string) error 
 	if err := state.Put(tx, h); err != nil {
 		return err
 	}
+
 	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok && moved {
 		a, _ := state.Edit[model.Agent](tx, a.ID)
 		a.EnvID = h.EnvID()
@@ -152,6 +174,7 @@ func moveHost(tx *state.Tx, h *model.HostRow, moved bool, was, is string) error 
 			return err
 		}
 	}
+
 	return moveLinks(tx, h.OrgID, was, is)
 }
 
@@ -161,9 +184,11 @@ func DeleteHost(tx *state.Tx, orgID, hostID string) error {
 	if err != nil {
 		return err
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
 		return model.Errorf(model.Conflict, "host %q has an instance: delete or forget it first", h.Name)
 	}
+
 	return deleteLinked(tx, h)
 }
 
@@ -173,10 +198,12 @@ func CloneHost(tx *state.Tx, orgID, hostID string) (*model.HostRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	to, err := copyHost(tx, h, h.EnvID(), freeHostName(tx, h.EnvID(), h.Name+"-clone"))
 	if err != nil {
 		return nil, err
 	}
+
 	return to, pointLinksIntoCopy(tx, h, to)
 }
 
@@ -186,6 +213,7 @@ func freeHostName(r state.Reader, envID, base string) string {
 		if _, taken := state.Find[model.HostRow](r, model.ObjectNamed(envID, name)); !taken {
 			return name
 		}
+
 		name = base + "-" + strconv.Itoa(n)
 	}
 }
@@ -203,19 +231,23 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	if err != nil {
 		return nil, err
 	}
+
 	if err := copyAttachments(tx, from, to); err != nil {
 		return nil, err
 	}
+
 	for _, c := range lookup.Contexts(tx, from.OrgID, from.ID) {
 		if _, given := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, c.AppID)); c.ByRole && !given {
 			continue
 		}
+
 		doc := document.ApplicationContext(tx, c, lookup.Show{})
 		doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(c))
 		if _, err := InstallApplication(tx, from.OrgID, to.ID, doc); err != nil {
 			return nil, err
 		}
 	}
+
 	return to, nil
 }
 
@@ -242,22 +274,27 @@ func adoptHost(
 			return nil, err
 		}
 	}
+
 	env, err := lookup.EnvironmentByID(tx, orgID, h.EnvID())
 	if err != nil { // the environment may be about to be deleted
 		return nil, err
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
 		return nil, model.Errorf(model.Conflict, "a host named %q has a machine already: choose another name with --name. "+
 			"If it is that machine, reinstalled, enroll it with the line from: muster machine reenroll %s -O %q -E %q",
 			name, name, lookup.OrganizationName(tx, orgID), env.Name)
 	}
+
 	if report != nil {
 		if err := report(tx, h); err != nil {
 			return nil, err
 		}
 	}
+
 	if err := addDefaultLabels(tx, h.ID, labels); err != nil {
 		return nil, err
 	}
+
 	return h, createInstance(tx, h, sortedProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }

@@ -26,21 +26,25 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	for _, e := range state.Changed[model.PlatformRow](tx) {
 		repointed[cmp.Or(e.New, e.Old).ID] = false
 	}
+
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		if row := cmp.Or(e.New, e.Old); row.Owner.Level == model.LevelPlatform && !IsMovedLink(e) {
 			changed := e.Old == nil || e.New == nil || string(e.Old.Value) != string(e.New.Value) || e.Old.Kind() != e.New.Kind()
 			repointed[row.Owner.ID] = repointed[row.Owner.ID] || (changed && row.Name == model.AgentHostKey)
 		}
 	}
+
 	for _, id := range slices.Sorted(maps.Keys(repointed)) {
 		p, ok := state.Get[model.PlatformRow](tx, id)
 		if !ok || (p.Hypervisor == nil && !model.IsAgentDriver(p.Document.Driver.ClassName)) {
 			continue
 		}
+
 		if err := grantHypervisor(tx, id, repointed[id], manages); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -56,9 +60,11 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	if p.Hypervisor != nil {
 		old, _ = state.Get[model.HostRow](tx, p.Hypervisor.HostID)
 	}
+
 	if old != nil && !manages(old.EnvID(), old.ID) {
 		return errHypervisorRights(p.Name)
 	}
+
 	setting, named := state.Get[model.SettingRow](tx, model.SettingKey(p.ID, model.AgentHostKey))
 	switch {
 	case !named || !model.IsAgentDriver(p.Document.Driver.ClassName):
@@ -69,16 +75,19 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 			return err
 		}
 	}
+
 	if old != nil && (host == nil || host.ID != old.ID) &&
 		(HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
 		return model.Errorf(model.Conflict,
 			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
 				"or delete or forget their instances first", p.Name, old.Name)
 	}
+
 	grant := GrantOf(tx, host)
 	if grant == p.Hypervisor || (grant != nil && p.Hypervisor != nil && *grant == *p.Hypervisor) {
 		return nil
 	}
+
 	p.Hypervisor = grant
 	return state.Put(tx, p)
 }
@@ -88,10 +97,12 @@ func GrantOf(r state.Reader, host *model.HostRow) *model.HypervisorGrant {
 	if host == nil {
 		return nil
 	}
+
 	grant := &model.HypervisorGrant{HostID: host.ID}
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(host.ID)); ok {
 		grant.AgentID = a.ID
 	}
+
 	return grant
 }
 
@@ -107,12 +118,14 @@ func HypervisorHost(
 		return nil, model.Errorf(model.Invalid, "%s: give the host as ENVIRONMENT/HOST, such as Prod/hv1, and not by a link",
 			model.AgentHostKey)
 	}
+
 	var host *model.HostRow
 	envID := ""
 	if env, err := lookup.ByName[model.EnvironmentRow](r, orgID, envName); err == nil {
 		envID = env.ID
 		host, _ = state.Find[model.HostRow](r, model.ObjectNamed(envID, name))
 	}
+
 	switch {
 	case host != nil && manages(envID, host.ID):
 		return host, nil
@@ -120,6 +133,7 @@ func HypervisorHost(
 		return nil, model.Errorf(model.Invalid, "%s: there is no host %.200q in this organization: see muster host list",
 			model.AgentHostKey, text)
 	}
+
 	return nil, errHypervisorRights(platform)
 }
 
@@ -134,6 +148,7 @@ func HostPath(r state.Reader, host *model.HostRow) string {
 	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
 		return env.Name + "/" + host.Name
 	}
+
 	return host.Name
 }
 
@@ -145,9 +160,11 @@ func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer b
 	if !reported || !exists {
 		return nil, false, nil
 	}
+
 	if _, err := lookup.EnvironmentByID(r, host.OrgID, host.EnvID()); err != nil { // it is being deleted
 		return nil, false, nil
 	}
+
 	name := string(model.ToJSON(HostPath(r, host)))
 	for _, p := range platformsOn(r, host) {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey)); ok &&
@@ -155,6 +172,7 @@ func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer b
 			stale = append(stale, p)
 		}
 	}
+
 	return host, row.URI != "" && !row.Offered, stale
 }
 
@@ -171,6 +189,7 @@ func HypervisorsToFollow(r state.Reader) (due []string) {
 			due = append(due, id)
 		}
 	}
+
 	return due
 }
 
@@ -182,34 +201,41 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 	if host == nil {
 		return nil
 	}
+
 	settings := []model.Setting{{Key: model.AgentHostKey, Value: model.ToJSON(HostPath(tx, host))}}
 	for _, p := range stale {
 		if err := BulkSettings(tx, lookup.OwnerOf(p), settings, true, Trigger{}); err != nil {
 			return err
 		}
 	}
+
 	if !offer {
 		return nil
 	}
+
 	row, _ := state.Edit[model.HypervisorRow](tx, hostID)
 	row.Offered = true
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
+
 	prepared := platformsOn(tx, host)
 	for _, p := range prepared {
 		if p.Hypervisor.AgentID != "" {
 			continue
 		}
+
 		p, _ = state.Edit[model.PlatformRow](tx, p.ID) // it was created before the host had an agent
 		p.Hypervisor = GrantOf(tx, host)
 		if err := state.Put(tx, p); err != nil {
 			return err
 		}
 	}
+
 	if len(prepared) > 0 {
 		return nil
 	}
+
 	return createHypervisorPlatform(tx, host, settings, parameters, files)
 }
 
@@ -227,19 +253,24 @@ func createHypervisorPlatform(
 		Settings:    settings,
 		Parameters:  parameters,
 	}
+
 	if _, err := lookup.ByName[model.PlatformRow](tx, host.OrgID, doc.Name); err == nil {
 		doc.Name = fmt.Sprintf("%.40s-%.8s", host.Name, strings.ToLower(host.ID))
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		doc.Files = append(doc.Files, model.File{Name: name})
 	}
+
 	created, err := CreatePlatform(tx, host.OrgID, doc)
 	if err != nil {
 		return err
 	}
+
 	if err := PutFileContents(tx, host.OrgID, created.ID, maps.All(files)); err != nil {
 		return err
 	}
+
 	p, _ := state.Edit[model.PlatformRow](tx, created.ID)
 	p.Hypervisor = GrantOf(tx, host)
 	return cmp.Or(state.Put(tx, p), CheckQuota(tx))

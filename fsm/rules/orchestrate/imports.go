@@ -25,12 +25,14 @@ func BeginImport(tx *state.Tx, doc model.Organization, by string) (*model.Organi
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
 	}
+
 	name := doc.Name
 	doc.Name = "import " + model.NewID()
 	o, err := CreateOrganization(tx, doc, "", false)
 	if err != nil {
 		return nil, err
 	}
+
 	o, _ = state.Edit[model.OrganizationRow](tx, o.ID)
 	o.Importing = &model.Importing{Name: name, By: by, Seen: tx.Now()}
 	return o, state.Put(tx, o)
@@ -43,9 +45,11 @@ func ContinueImport(tx *state.Tx, orgID string) error {
 	if !ok || o.Importing == nil {
 		return model.Errorf(model.Conflict, "the import took too long and was deleted: start it again")
 	}
+
 	if tx.Now().Sub(o.Importing.Seen) < importHeartbeat {
 		return nil
 	}
+
 	o, _ = state.Edit[model.OrganizationRow](tx, orgID)
 	o.Importing = &model.Importing{Name: o.Importing.Name, By: o.Importing.By, Seen: tx.Now()}
 	return state.Put(tx, o)
@@ -57,15 +61,18 @@ func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, 
 	if err := ContinueImport(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	o, _ := state.Edit[model.OrganizationRow](tx, orgID)
 	if err := checkOrganizationName(tx, o.Importing.Name); err != nil {
 		return nil, err
 	}
+
 	o.Name = o.Importing.Name
 	o.Importing = nil
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
 	}
+
 	g, ok := state.Edit[model.GroupRow](tx, model.GroupKey(o.ID, model.GroupAdmin))
 	switch {
 	case ok && len(g.Users) > 0:
@@ -73,6 +80,7 @@ func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, 
 	case !ok:
 		g = &model.GroupRow{Owner: lookup.OwnerOf(o), Name: model.GroupAdmin, Version: 1}
 	}
+
 	g.Users = []string{adminID}
 	return o, state.Put(tx, g)
 }
@@ -83,6 +91,7 @@ func DeleteImport(tx *state.Tx, orgID string) (more bool, err error) {
 	if !ok || o.Importing == nil {
 		return false, nil
 	}
+
 	d := newDeletion(tx, importRows)
 	d.row(o.Table(), orgID)
 	return d.stopped(), nil
@@ -94,10 +103,12 @@ func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next tim
 	if err != nil {
 		return 0, 0, err
 	}
+
 	for _, o := range state.List[model.OrganizationRow](view, model.AllImporting) {
 		if view.Now().Sub(o.Importing.Seen) < importTimeout {
 			continue
 		}
+
 		for more := true; more; {
 			err := s.Update(ctx, func(tx *state.Tx) error {
 				tx.SetActor("system")
@@ -109,7 +120,9 @@ func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next tim
 				return dropped, 0, fmt.Errorf("delete an abandoned import: %w", err)
 			}
 		}
+
 		dropped++
 	}
+
 	return dropped, importsEvery, nil
 }

@@ -14,11 +14,13 @@ import (
 // being created).
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	w, i, err := installation(tx, instanceID)
+
 	// The next boot would get the installer again.
 	delayed := err == nil && w.Installer == "done" && report == "started" && len(w.Boots) > 0
 	if err != nil || w.Installer == report || delayed {
 		return err
 	}
+
 	w.Installer = report
 	stage := stageInstall
 	who := "the installer"
@@ -26,19 +28,24 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		stage = stageFirstBoot
 		who = "the first boot"
 	}
+
 	if err := notify.MachineNote(tx, i, stage, who+" reports: "+report); err != nil {
 		return err
 	}
+
 	asked := endQuestion(w)
 	if report == "failed" {
 		return recordFailure(tx, w, i, DriverResult{Error: who + " has failed", Final: true, Console: log})
 	}
+
 	if w.Failed && (asked || report == "done") { // after a time limit: the installed system has yet to be started
 		return restartWork(tx, w)
 	}
+
 	if report == "done" && i.Agentless && w.Step == model.StepEnroll {
 		return finishWithoutAgent(tx, w, i)
 	}
+
 	return state.Put(tx, w)
 }
 
@@ -49,13 +56,16 @@ func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := notify.MachineNote(tx, i, stageInstall, "the installer is at step "+model.PlainText(step)); err != nil ||
 		!endQuestion(w) {
 		return err
 	}
+
 	if w.Failed {
 		return restartWork(tx, w)
 	}
+
 	return state.Put(tx, w)
 }
 
@@ -67,6 +77,7 @@ func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) err
 	if err != nil || (w.Failed && w.Question == "") || w.Question == question {
 		return err
 	}
+
 	w.Question = question
 	w.Asked = tx.Now()
 	w.Console = consoleTail(log)
@@ -76,6 +87,7 @@ func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) err
 		Result:   model.StepWarning,
 		Text:     model.WaitsAtQuestion + question,
 	}
+
 	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
 }
 
@@ -84,6 +96,7 @@ func endQuestion(w *model.MachineWork) bool {
 	if w.Question == "" {
 		return false
 	}
+
 	w.Question = ""
 	w.Asked = time.Time{}
 	w.Console = ""
@@ -97,5 +110,6 @@ func installation(tx *state.Tx, instanceID string) (*model.MachineWork, *model.I
 			return w, i, nil
 		}
 	}
+
 	return nil, nil, model.Errorf(model.Conflict, "the machine is not being installed")
 }

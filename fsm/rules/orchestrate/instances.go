@@ -23,17 +23,21 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 		Properties: sortedProperties(nil, props),
 		Created:    tx.Now(),
 	}
+
 	waiting := *i
 	waiting.Provisioning = true // so that nothing is queued before the installation
 	if err := withProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
 		return err
 	}
+
 	if err := prepareInstallation(tx, h); err != nil {
 		return err
 	}
+
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
+
 	return installAll(tx, h.ID)
 }
 
@@ -43,6 +47,7 @@ func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	if err := CatchUp(tx, h.ID); err != nil {
 		return err
 	}
+
 	return followMachine(tx, h)
 }
 
@@ -57,6 +62,7 @@ func installAll(tx *state.Tx, hostID string) error {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -71,6 +77,7 @@ func sortedProperties(props, more []model.Property) []model.Property {
 			out = append(out, p)
 		}
 	}
+
 	slices.SortFunc(out, func(a, b model.Property) int { return cmp.Compare(a.Key, b.Key) })
 	return out
 }
@@ -81,10 +88,12 @@ func instanceFor(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error)
 	if err != nil {
 		return nil, err
 	}
+
 	i, ok := state.Edit[model.InstanceRow](tx, hostID)
 	if !ok {
 		return nil, document.NoInstance(model.NotFound, h)
 	}
+
 	return i, nil
 }
 
@@ -94,6 +103,7 @@ func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
 	if err != nil {
 		return err
 	}
+
 	i.Lock = model.NewLock(locked, tx.Actor(), tx.Now())
 	i.Version++
 	return state.Put(tx, i)
@@ -107,9 +117,11 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := i.Lock.CheckUnlocked("the instance"); err != nil {
 		return err
 	}
+
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
 		o, _ := state.Edit[model.Order](tx, id)
 		if err := agents.CloseOrder(tx, o,
@@ -118,15 +130,18 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 			return err
 		}
 	}
+
 	for _, c := range state.List[model.Change](tx, model.OpenChangesOf(hostID)) {
 		if err := deleteUnsent(tx, c); err != nil {
 			return err
 		}
 	}
+
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
+
 	return withProperties(tx, h, i.Properties, nil, func() error {
 		deleteInstanceRows(tx, hostID)
 		return cancelStage(tx, i)
@@ -141,9 +156,11 @@ func deleteInstanceRows(tx *state.Tx, hostID string) {
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
+
 	for _, k := range state.Keys[model.DocumentRow](tx, model.ObjectsOf(hostID)) {
 		state.Delete[model.DocumentRow](tx, k)
 	}
+
 	state.Delete[model.InstanceRow](tx, hostID)
 }
 
@@ -154,17 +171,21 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	if !ok {
 		return model.Errorf(model.NotFound, "the host has no instance")
 	}
+
 	props = slices.DeleteFunc(slices.Clone(props), func(p model.Property) bool {
 		v, known := i.Property(p.Key)
 		return known && v == p.Value
 	})
+
 	if len(props) == 0 {
 		return nil
 	}
+
 	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, hostID)
 	if err != nil {
 		return err
 	}
+
 	all := sortedProperties(i.Properties, props)
 	err = withProperties(tx, h, i.Properties, all, func() error {
 		i.Properties = all
@@ -174,5 +195,6 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	if err != nil {
 		return err
 	}
+
 	return followMachine(tx, h)
 }

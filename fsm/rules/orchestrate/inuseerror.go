@@ -24,12 +24,14 @@ func errInUse(r state.Reader, hostIDs []string, format string, args ...any) erro
 	if len(hostIDs) == 0 {
 		return nil
 	}
+
 	e := &InUseError{Refused: model.Errorf(model.Conflict, format, args...)}
 	for _, id := range hostIDs {
 		if h, ok := state.Get[model.HostRow](r, id); ok {
 			e.Hosts = append(e.Hosts, h)
 		}
 	}
+
 	e.Hosts = lookup.SortedByName(e.Hosts, func(h *model.HostRow) string { return canonicalName(r, h) })
 	return e
 }
@@ -39,5 +41,6 @@ func canonicalName(r state.Reader, h *model.HostRow) string {
 	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
 		return e.Name + "/" + h.Name
 	}
+
 	return h.Name
 }

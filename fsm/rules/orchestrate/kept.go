@@ -12,16 +12,20 @@ func storeKept(tx *state.Tx, ctx *model.ContextRow, kept plan.Kept) error {
 	if kept.Expansion != nil {
 		return agents.RecordExpansion(tx, ctx, kept.Expansion)
 	}
+
 	if kept.Held == nil {
 		return nil
 	}
+
 	row, ok := state.Edit[model.FactsRow](tx, ctx.HostID)
 	if !ok {
 		row = &model.FactsRow{OrgID: ctx.OrgID, HostID: ctx.HostID, Digest: kept.Held.Digest}
 	}
+
 	if row.Held == nil {
 		row.Held = map[string]model.HeldFacts{}
 	}
+
 	held := *kept.Held
 	held.Why = agents.Truncate(held.Why, agents.MaxError)
 	row.Held[ctx.ID] = held

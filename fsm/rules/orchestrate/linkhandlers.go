@@ -16,6 +16,7 @@ func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() e
 	if isImporting(tx, o.OrgID) {
 		return write()
 	}
+
 	return withHandlers(tx, o, slices.Concat(keys, linkedKeys(tx, o.OrgID, paths...)), Trigger{Handlers: true}, write)
 }
 
@@ -25,11 +26,13 @@ func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.S
 	if err := checkNameFree(tx, P(row)); err != nil {
 		return err
 	}
+
 	o := lookup.OwnerOf(P(row))
 	return withLinkHandlers(tx, o, keys, func() error {
 		if err := state.Put[T, P](tx, row); err != nil {
 			return err
 		}
+
 		return createSettings(tx, o, settings)
 	}, lookup.Path(tx, P(row)))
 }
@@ -53,11 +56,13 @@ func rename(tx *state.Tx, o object, name string) error {
 	if name == o.Base().Name {
 		return nil
 	}
+
 	old := lookup.Path(tx, o)
 	o.Base().Name = name
 	if err := checkNameFree(tx, o); err != nil {
 		return err
 	}
+
 	return moveLinks(tx, o.Base().OrgID, old, lookup.Path(tx, o))
 }
 
@@ -67,6 +72,7 @@ func checkNameFree(tx *state.Tx, o object) error {
 	if len(state.RowKeys(tx, o.Table(), model.ObjectNamed(base.OwnerID, base.Name))) == 0 {
 		return nil
 	}
+
 	t, _ := model.TypeNamed(o.Table())
 	return model.NameTaken(t.Title, base.Name)
 }
@@ -78,10 +84,12 @@ func linkedKeys(r state.Reader, orgID string, paths ...string) []string {
 		if !slices.ContainsFunc(paths, func(p string) bool { return strings.HasPrefix(l.Link, p+"/") }) {
 			continue
 		}
+
 		if t, err := model.ParseLink(l.Link); err == nil {
 			keys = append(keys, t.Key)
 		}
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
@@ -97,8 +105,10 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 		if (from < 0 && to < 0) || (from >= 0 && to >= 0 && was[from].Value == is[to].Value) {
 			continue
 		}
+
 		keys = append(keys, s.Name)
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
@@ -110,6 +120,7 @@ func withProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, wr
 	if len(keys) == 0 {
 		return write()
 	}
+
 	return withChanges(tx, model.DeferredPlan{
 		OrgID:     h.OrgID,
 		Kind:      model.DeferredSettings,
@@ -125,6 +136,7 @@ func moveJobInputs(tx *state.Tx, orgID, was, is string) error {
 		if !strings.HasPrefix(input+"/", was+"/") {
 			return input
 		}
+
 		return is + strings.TrimPrefix(input, was)
 	})
 }
@@ -138,18 +150,22 @@ func moveEnvironmentJobs(tx *state.Tx, orgID, was, is string) error {
 		if !inArguments && !inCanary {
 			continue
 		}
+
 		j, _ = state.Edit[model.JobRow](tx, j.ID)
 		if inArguments {
 			j.Document.Arguments["environment"] = model.ToJSON(is)
 		}
+
 		if inCanary {
 			j.Document.Canary = is + "/" + host
 		}
+
 		j.Version++
 		if err := state.Put(tx, j); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -161,6 +177,7 @@ func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
 		if err != nil || (a.Application != was && origin.Application != was) {
 			continue
 		}
+
 		j, _ = state.Edit[model.JobRow](tx, j.ID)
 		if a.Application == was {
 			j.Document.Arguments["application"] = model.ToJSON(is)
@@ -168,16 +185,19 @@ func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
 			origin.Application = is
 			j.Document.Arguments["resource"] = model.ToJSON(origin.ID())
 		}
+
 		j.Version++
 		if err := state.Put(tx, j); err != nil {
 			return err
 		}
 	}
+
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		t, err := model.ParseJobInput(input)
 		if err != nil || t.Application != was {
 			return input
 		}
+
 		t.Application = is
 		return t.String()
 	})
@@ -190,11 +210,13 @@ func replaceJobInputs(tx *state.Tx, orgID string, convert func(input string) str
 		if !ok {
 			continue
 		}
+
 		input := strings.Trim(j.Document.Input, "/")
 		to := convert(input)
 		if to == input {
 			continue
 		}
+
 		j, _ = state.Edit[model.JobRow](tx, id)
 		j.Document.Input = to
 		j.Version++
@@ -202,5 +224,6 @@ func replaceJobInputs(tx *state.Tx, orgID string, convert func(input string) str
 			return err
 		}
 	}
+
 	return nil
 }

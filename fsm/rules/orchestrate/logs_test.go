@@ -29,6 +29,7 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	do(func(tx *state.Tx) error {
 		return state.Put(tx, &model.OrganizationRow{ID: "A", Name: "acme", AccessKey: "a"})
 	})
@@ -41,9 +42,11 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 					return err
 				}
 			}
+
 			return notify.Audit(tx, org, model.AuditRecord{Actor: "ann", Message: "did it"})
 		})
 	}
+
 	do(func(tx *state.Tx) error {
 		return notify.Audit(tx, "", model.AuditRecord{Actor: "ann", Message: "did it"})
 	})
@@ -53,13 +56,16 @@ func TestLogsOfADeletedOrganization(t *testing.T) {
 		if _, err := new(state.LogCompactor).Compact(t.Context(), db, db.Local(), kept.RetentionOf(db.Local())); err != nil {
 			t.Fatal(err)
 		}
+
 		return state.Logs(db.Local())
 	}
+
 	if got := tidy(); !slices.Equal(got, []string{
 		"agent/A", "audit/A", "audit/B", "audit/site", "notification/A", "other/A",
 	}) {
 		t.Errorf("at first there are %q", got)
 	}
+
 	now = now.Add(101 * time.Hour)
 	if got := tidy(); !slices.Equal(got, []string{"agent/A", "audit/A", "audit/site", "notification/A", "other/A"}) {
 		t.Errorf("later there are %q", got)
@@ -78,6 +84,7 @@ func TestHostLogs(t *testing.T) {
 			return agents.RecordPresence(tx, []agents.Transition{{AgentID: "a1", Up: up}})
 		})
 	}
+
 	presence(true) // it is so already
 	presence(false)
 	presence(false)
@@ -87,30 +94,37 @@ func TestHostLogs(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
+
 	w.Order(h, "o1")
 	for range 2 {
 		w.Reply("a1", "o1", agents.StepOutcome{Step: 0, Error: "no"})
 	}
+
 	drift := model.Origin{Application: "web", Type: "services", Name: "httpd"}
 	for range 2 {
 		w.Do(func(tx *state.Tx) error {
 			return agents.PutCompliance(tx, h, drift, rulestest.Value(`{"running":true}`), rulestest.Value(`{"running":false}`))
 		})
 	}
+
 	for range 2 {
 		w.Do(func(tx *state.Tx) error { return agents.ClearCompliance(tx, h, drift) })
 	}
+
 	lines := func(log string) (all []string) {
 		state.ReadLog(w.DB.Local(), log, state.LogRange{}, func(l state.LogRecord) bool {
 			var rec model.LogRecord
 			if err := json.Unmarshal(l.Data, &rec); err != nil || rec.HostID != h || rec.EnvID == "" {
 				t.Errorf("%s: %v", l.Data, err)
 			}
+
 			all = append(all, rec.Message)
 			return true
 		})
+
 		return all
 	}
+
 	if got := lines(model.AgentLogOf(w.Org)); !slices.Equal(got, []string{
 		"Default/h1: a machine enrolled",
 		"Default/h1: the agent is disconnected",
@@ -118,6 +132,7 @@ func TestHostLogs(t *testing.T) {
 	}) {
 		t.Errorf("the agents' log: %q", got)
 	}
+
 	got := lines(model.NotificationLogOf(w.Org))
 	if len(got) != 3 || !strings.Contains(got[0], "failed: 1 of") ||
 		!strings.HasPrefix(got[1], "Default/h1: applications/web/services/httpd has drifted: service httpd: ") ||
@@ -139,6 +154,7 @@ func BenchmarkAudit(b *testing.B) {
 			}); err != nil {
 				b.Fatal(err)
 			}
+
 			owner := model.Owner{Level: model.LevelOrganization, OrgID: org, ID: org}
 			for n := 0; b.Loop(); n++ {
 				err := db.Update(b.Context(), func(tx *state.Tx) error {
@@ -146,6 +162,7 @@ func BenchmarkAudit(b *testing.B) {
 					if err := state.Put(tx, row); err != nil || !audited {
 						return err
 					}
+
 					return notify.Audit(tx, org, model.AuditRecord{
 						Actor:   "ann",
 						Kind:    model.ActorUser,

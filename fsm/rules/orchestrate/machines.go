@@ -34,22 +34,27 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 	if err != nil {
 		return err
 	}
+
 	if i, ok := state.Edit[model.InstanceRow](tx, hostID); ok {
 		if !i.Gone {
 			return provisionAgain(tx, h, i)
 		}
+
 		if err := checkNotMigrated(tx, h, i); err != nil {
 			return err
 		}
+
 		if err := DeleteInstance(tx, orgID, hostID); err != nil {
 			return err
 		}
+
 		// Muster has not deleted the machine, so it does not know who needs its disks.
 		if err := notify.MachineNote(tx, i, "platform",
 			"what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
 		}
 	}
+
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
 }
 
@@ -58,6 +63,7 @@ func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) er
 	if !i.Gone {
 		return nil
 	}
+
 	if a, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID)); ok {
 		if p, ok := state.Get[model.Presence](r, a.ID); ok && p.Up {
 			return model.Errorf(model.Conflict,
@@ -66,6 +72,7 @@ func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) er
 				h.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -81,12 +88,15 @@ func Reattach(
 	if err != nil {
 		return err
 	}
+
 	if err := checkProperties(props); err != nil {
 		return err
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
 		return errHasInstance(h)
 	}
+
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall},
 		sortedProperties(nil, props))
 }
@@ -96,6 +106,7 @@ func checkProperties(props []model.Property) error {
 	if len(props) > maxFacts {
 		return model.Errorf(model.Invalid, "%d properties are too many: give at most %d", len(props), maxFacts)
 	}
+
 	names := factNames()
 	for i, p := range props {
 		switch {
@@ -105,10 +116,12 @@ func checkProperties(props []model.Property) error {
 		case slices.ContainsFunc(props[:i], func(o model.Property) bool { return o.Key == p.Key }):
 			return model.Errorf(model.Invalid, "property %q is given twice: keep one", p.Key)
 		}
+
 		if err := checkValue(p); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -125,17 +138,21 @@ func beginProvisioning(
 		return model.Errorf(model.Conflict, "host %q has no platform, which is needed to make its machine: give it one first",
 			h.Name)
 	}
+
 	class := p.Document.Driver.ClassName
 	if _, ok := driver(class); !ok {
 		return errNoDriver(p)
 	}
+
 	agentless, err := checkAgentSetting(tx, h)
 	if err == nil && agentless && w.Do == model.ActionCreate {
 		err = checkCanReport(tx, h)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	i := &model.InstanceRow{
 		ID:           model.NewID(),
 		OrgID:        h.OrgID,
@@ -148,17 +165,21 @@ func beginProvisioning(
 		Agentless:    agentless,
 		PlatformID:   p.ID,
 	}
+
 	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
 		return err
 	}
+
 	if !agentless { // a token without its row enrolls nothing
 		if _, err := ensureMachineToken(tx, i); err != nil {
 			return err
 		}
 	}
+
 	if err := beginWork(tx, h, i, class, w); err != nil || w.Do != model.ActionCreate {
 		return err
 	}
+
 	return warnOfOldAgent(tx, i)
 }
 
@@ -184,9 +205,11 @@ func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class strin
 		"machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
 		return err
 	}
+
 	if err := errors.Join(cancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
 		return err
 	}
+
 	return state.Put(tx, &w)
 }
 
@@ -200,11 +223,13 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 	if !ok || !w.Provisions() {
 		return errHasInstance(h)
 	}
+
 	if !w.Failed {
 		return model.Errorf(model.Conflict,
 			"host %q has an instance already: its provisioning is in progress since %s, at step %s",
 			h.Name, model.FormatTime(w.Begun), w.Stage)
 	}
+
 	return retryWork(tx, w)
 }
 
@@ -220,6 +245,7 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 			w.Installer = ""
 		}
 	}
+
 	return restartWork(tx, w)
 }
 
@@ -239,20 +265,25 @@ func restartWork(tx *state.Tx, w *model.MachineWork) error {
 		if w.Provisions() && i.Provisioning {
 			i.State = model.InstanceStarting
 		}
+
 		if err := putInstance(tx, i); err != nil {
 			return err
 		}
 	}
+
 	if !failed {
 		return state.Put(tx, w)
 	}
+
 	w.Since = time.Time{}
 	if w.Step != model.StepCheck { // the driver continues with what it finds
 		w.Step = model.StepCall
 	}
+
 	if err := beginStage(tx, w, firstStage(w)); err != nil {
 		return err
 	}
+
 	return state.Put(tx, w)
 }
 
@@ -262,15 +293,18 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	if !ok || w.Mark != mark {
 		return nil
 	}
+
 	note := model.MachineEntry{
 		Instance: instanceID,
 		Step:     w.Stage,
 		Result:   model.StepNote,
 		Text:     "settings or templates have changed: trying again",
 	}
+
 	if err := notify.MachineEntry(tx, w.HostID, note); err != nil {
 		return err
 	}
+
 	return restartWork(tx, w)
 }
 
@@ -281,11 +315,13 @@ func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []b
 	if !ok {
 		return "", nil, model.Errorf(model.NotFound, "the organization has no keys")
 	}
+
 	const idBytes = 8
 	raw, err := hkdf.Key(sha256.New, key.Seed, nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
 	if err != nil {
 		return "", nil, model.Errorf(model.Internal, "derive the token of a machine: %v", err)
 	}
+
 	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
 }
 
@@ -296,13 +332,16 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken,
 	if err != nil {
 		return nil, err
 	}
+
 	id, seed, err := MachineToken(tx, i.OrgID, i.ID)
 	if err != nil {
 		return nil, err
 	}
+
 	if t, ok := state.Get[model.EnrollToken](tx, id); ok {
 		return t, nil
 	}
+
 	t := &model.EnrollToken{
 		ID:         id,
 		OrgID:      i.OrgID,
@@ -314,6 +353,7 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken,
 		HostID:     i.HostID,
 		InstanceID: i.ID,
 	}
+
 	return t, state.Put(tx, t)
 }
 
@@ -324,6 +364,7 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	if err != nil {
 		return nil, nil, err
 	}
+
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	switch {
 	case !ok:
@@ -334,11 +375,13 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up",
 			h.Name)
 	}
+
 	t, err := ensureMachineToken(tx, i)
 	if err == nil && t.Used >= t.Uses {
 		return nil, nil, model.Errorf(model.Conflict,
 			"the token of the machine of host %q is used up: muster machine reenroll prints a new one", h.Name)
 	}
+
 	return t, i, err
 }
 
@@ -351,16 +394,20 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 		return nil, model.Errorf(model.Forbidden,
 			"the machine of this enrollment token was deleted: provision its host again, and use the new token")
 	}
+
 	if _, has := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); has || !i.Provisioning {
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
 	}
+
 	// Before the installation, which uses them.
 	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil {
 		return nil, err
 	}
+
 	if err := prepareInstallation(tx, h); err != nil {
 		return nil, err
 	}
+
 	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
 	i.Provisioning = false
 	i.State = model.InstanceRunning
@@ -370,20 +417,25 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 	if err := state.Put(tx, i); err != nil {
 		return nil, err
 	}
+
 	if err := endWaitForAgent(tx, i); err != nil {
 		return nil, err
 	}
+
 	if err := installAll(tx, h.ID); err != nil {
 		return nil, err
 	}
+
 	if err := notify.Host(tx, model.OtherLogOf, model.NoticeProvisioned, h.ID,
 		"provisioned: the machine runs and its agent has enrolled"); err != nil {
 		return nil, err
 	}
+
 	counter, ok := state.Get[model.ChangeCounter](tx, h.ID)
 	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(h.ID))) == 0 {
 		return h, nil
 	}
+
 	i.Installs = counter.Next
 	return h, state.Put(tx, i)
 }
@@ -398,6 +450,7 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	case w.Failed, w.Provisions() && (w.Step == model.StepBoot || w.Step == model.StepEnroll):
 		return finishProvisioning(tx, w, i)
 	}
+
 	return nil
 }
 
@@ -413,6 +466,7 @@ func checkHasAgent(r state.Reader, h *model.HostRow) error {
 		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned",
 			h.Name)
 	}
+
 	return nil
 }
 
@@ -423,24 +477,30 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	if err != nil {
 		return err
 	}
+
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
+
 	if err := checkNotMigrated(tx, h, i); err != nil {
 		return err
 	}
+
 	if err := DeleteInstance(tx, orgID, hostID); err != nil {
 		return err
 	}
+
 	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
 	if !ok {
 		return nil
 	}
+
 	remains := model.Remains{Handle: i.Handle, Properties: i.Properties, Addresses: i.Addresses}
 	if len(i.Addresses) > 0 {
 		remains.Power, _ = PowerSettings(tx, orgID, hostID) // without them the machine stays on
 	}
+
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
 		Do:      model.ActionDestroy,
 		Step:    model.StepCall,
@@ -454,6 +514,7 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 	if !ok {
 		return
 	}
+
 	state.Delete[model.MachineWork](tx, i.ID)
 	if id, _, err := MachineToken(tx, i.OrgID, i.ID); err == nil {
 		state.Delete[model.EnrollToken](tx, id)
@@ -470,6 +531,7 @@ func Machines(r state.Reader, orgID string) []model.Machine {
 	for _, w := range rows {
 		out = append(out, DescribeMachine(r, w))
 	}
+
 	return out
 }
 
@@ -487,9 +549,11 @@ func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
 		Failed:       w.Failed,
 		Begun:        model.FormatTime(w.Begun),
 	}
+
 	if p, ok := state.Get[model.PlatformRow](r, w.PlatformID); ok {
 		doc.Platform = p.Name
 	}
+
 	return doc
 }
 
@@ -499,6 +563,7 @@ func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	if !ok || w.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "there is no work on a machine %q", id)
 	}
+
 	return w, nil
 }
 
@@ -508,6 +573,7 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return w, retryWork(tx, w)
 }
 
@@ -518,9 +584,11 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if w.Do != model.ActionDestroy {
 		return model.Errorf(model.Conflict, "the machine is that of %s: delete or forget that host's instance", w.Name)
 	}
+
 	state.Delete[model.MachineWork](tx, id)
 	return endStage(tx, w, model.StepCanceled, "the machine was left on its platform"+AskedBy(tx))
 }

@@ -26,6 +26,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 	if !ok || i.ID != seen.ID {
 		return nil
 	}
+
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	switch {
 	case i.Version != seen.Version || (hasWork && w.Blocks()):
@@ -37,6 +38,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 	case i.State == s.State && i.Gone == s.Gone:
 		return SetProperties(tx, i.HostID, properties(s.Properties))
 	}
+
 	i.State = s.State
 	i.Gone = s.Gone
 	i.Error = ""
@@ -53,6 +55,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 		i.Reason = model.PlainText(s.Reason)
 		text += ": " + i.Reason
 	}
+
 	return errors.Join(putInstance(tx, i), SetProperties(tx, i.HostID, properties(s.Properties)),
 		notify.MachineNote(tx, i, "platform", text), notify.Host(tx, log, notice, i.HostID, text))
 }
@@ -65,22 +68,27 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	if err != nil {
 		return err
 	}
+
 	if _, ok := state.Get[model.InstanceRow](tx, hostID); ok {
 		return errHasInstance(h)
 	}
+
 	if _, p, err := lookup.PlatformOf(tx, orgID, hostID); err != nil || p.ID != orphan.PlatformID {
 		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", h.Name)
 	}
+
 	// The id comes from a hypervisor that the tenant may control, and keys the work of all organizations.
 	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
 	taken := hasWork || len(state.Keys[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))) > 0
 	if id, err := hex.DecodeString(orphan.ID); err != nil || len(id) != 16 || taken || len(orphan.Handle) > maxHandle {
 		return model.Errorf(model.Conflict, "the machine is not an orphan of this organization")
 	}
+
 	i := &orphan
 	if i.Agentless, err = checkAgentSetting(tx, h); err != nil {
 		return err
 	}
+
 	i.OrgID = orgID
 	i.HostID = hostID
 	i.Version = 1
@@ -89,10 +97,12 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
+
 	if i.Provisioning {
 		if _, err := ensureMachineToken(tx, i); err != nil {
 			return err
 		}
 	}
+
 	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+AskedBy(tx))
 }

@@ -29,6 +29,7 @@ func firstStage(w *model.MachineWork) string {
 	case w.Do == model.ActionCleanUp:
 		return "clean up"
 	}
+
 	return string(w.Do)
 }
 
@@ -41,6 +42,7 @@ func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 		e.Actor = w.Actor
 		e.Attempt = w.Retries + 1
 	}
+
 	return notify.MachineEntry(tx, w.HostID, e)
 }
 
@@ -66,6 +68,7 @@ func cancelStage(tx *state.Tx, i *model.InstanceRow) error {
 	if _, ok := state.Get[model.MachineTimeline](tx, i.HostID); !ok {
 		return nil
 	}
+
 	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCanceled})
 }
 
@@ -76,11 +79,13 @@ func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 	if !ok {
 		return nil
 	}
+
 	id, _ := i.Property(model.MachineIDProperty)
 	same := state.Keys[model.InstanceRow](tx.Before(), model.InstancesWithMachineID(i.OrgID, id))
 	if !slices.ContainsFunc(same, func(other string) bool { return other != hostID }) {
 		return nil
 	}
+
 	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: " +
 		"empty that file in the image"
 	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
@@ -99,11 +104,13 @@ func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Du
 	if err != nil {
 		return 0, 0, err
 	}
+
 	var ended []*model.MachineTimeline // without their entries
 	for _, key := range state.Keys[model.MachineTimeline](view, model.EndedTimelines) {
 		t, _ := state.Get[model.MachineTimeline](view, key)
 		ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
 	}
+
 	slices.SortFunc(ended, func(a, b *model.MachineTimeline) int { return b.Ended.Compare(a.Ended) })
 	var old []*model.MachineTimeline
 	count := map[string]int{}
@@ -113,6 +120,7 @@ func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Du
 			old = append(old, t)
 		}
 	}
+
 	for batch := range slices.Chunk(old, 200) {
 		err := s.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("system")
@@ -121,11 +129,13 @@ func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Du
 					state.Delete[model.MachineTimeline](tx, t.HostID)
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return 0, 0, fmt.Errorf("delete old timelines: %w", err)
 		}
 	}
+
 	return len(old), time.Hour, nil
 }

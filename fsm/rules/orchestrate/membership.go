@@ -28,6 +28,7 @@ func (c roleCause) removes(role *model.RoleRow) bool {
 	if c.plan != nil {
 		return c.plan.Owner.ID == role.ID && (c.plan.Reselect || !role.Assigned)
 	}
+
 	return c.before[role.ID] != fleet.NoMatch
 }
 
@@ -42,6 +43,7 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 			state.List[model.EnvironmentRow](r, model.ObjectsOf(orgID)),
 		}))
 	}
+
 	return state.Cached(r, k, func() *fleet.RoleMatcher { return fleet.NewRoleMatcher(r, orgID) })
 }
 
@@ -72,10 +74,12 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			roles = append(roles, role.RoleRow)
 		}
 	}
+
 	next.Problem = roleWithoutAgent(p.r, h, roles)
 	if next.Problem != "" {
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
+
 	if slices.ContainsFunc(roles, isNew) {
 		kept := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
 		if conflict := p.conflict(append(kept, roles...)); conflict != "" {
@@ -83,25 +87,30 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			roles = slices.DeleteFunc(roles, isNew)
 		}
 	}
+
 	for _, role := range roles {
 		next.Roles = append(next.Roles, role.ID)
 		next.AppIDs = appendNew(next.AppIDs, role.AppIDs...)
 	}
+
 	given := slices.Clone(next.AppIDs)
 	for _, role := range lookup.Roles(p.r, old.Roles) {
 		if slices.Contains(next.Roles, role.ID) || cause.removes(role) {
 			continue
 		}
+
 		apps := slices.DeleteFunc(slices.Clone(role.AppIDs), func(id string) bool {
 			ctx, ok := state.Find[model.ContextRow](p.r, model.ContextOf(h.ID, id))
 			return !ok || !ctx.ByRole || slices.Contains(given, id)
 		})
+
 		if len(apps) > 0 {
 			next.Roles = append(next.Roles, role.ID)
 			next.Kept = append(next.Kept, role.ID)
 			next.AppIDs = appendNew(next.AppIDs, apps...)
 		}
 	}
+
 	slices.Sort(next.Roles)
 	slices.Sort(next.Kept)
 	return old, next
@@ -113,6 +122,7 @@ func appendNew(list []string, items ...string) []string {
 			list = append(list, item)
 		}
 	}
+
 	return list
 }
 
@@ -124,11 +134,13 @@ func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 			if _, known := p.conflicts[pair]; !known {
 				p.conflicts[pair] = roleConflict(p.r, a, b)
 			}
+
 			if text := p.conflicts[pair]; text != "" {
 				return text
 			}
 		}
 	}
+
 	return ""
 }
 
@@ -137,6 +149,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	if a.Name > b.Name {
 		a, b = b, a
 	}
+
 	others := lookup.SettingRows(r, b.ID)
 	for _, s := range lookup.SettingRows(r, a.ID) {
 		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
@@ -145,6 +158,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
 		}
 	}
+
 	return ""
 }
 
@@ -153,6 +167,7 @@ func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
 			canonicalName(r, h), conflict)
 	}
+
 	return model.Errorf(model.Conflict,
 		"%s, and the host %s would have both: give the same value, set it in only one, or change a selector",
 		conflict, canonicalName(r, h))
@@ -166,11 +181,13 @@ func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, con
 		if reflect.DeepEqual(old, next) {
 			continue
 		}
+
 		ids = append(ids, h.ID)
 		if conflict == nil && next.Problem != "" && next.Problem != old.Problem {
 			conflict = errRoleConflict(r, h, next.Problem)
 		}
 	}
+
 	slices.Sort(ids)
 	return ids, conflict
 }
@@ -185,9 +202,11 @@ func withRoles(tx *state.Tx, hostID string, write func() error) error {
 			return err
 		}
 	}
+
 	if err := write(); err != nil {
 		return err
 	}
+
 	return assignRoles(tx, hostID, roleCause{before: before})
 }
 
@@ -203,27 +222,34 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	if !ok {
 		return nil
 	}
+
 	p := newMembershipPlanner(tx, h.OrgID)
 	if old, next := p.next(h, cause); reflect.DeepEqual(old, next) {
 		return nil
 	}
+
 	if err := CatchUp(tx, hostID); err != nil { // it may change the membership
 		return err
 	}
+
 	old, next := p.next(h, cause)
 	if attended := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0); attended {
 		if next.Problem != "" && next.Problem != old.Problem {
 			return errRoleConflict(tx, h, next.Problem)
 		}
+
 		return changeMembership(tx, h, old, next, cause)
 	}
+
 	before := tx.Snapshot()
 	err := tx.Atomic(func() error {
 		if err := changeMembership(tx, h, old, next, cause); err != nil || !cause.machine || !releases(tx, before) {
 			return err
 		}
+
 		return errReleases
 	})
+
 	switch code := model.CodeOf(err); {
 	case errors.Is(err, errReleases):
 		old.Problem = err.Error()
@@ -232,6 +258,7 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	default:
 		return err
 	}
+
 	return putMembership(tx, old)
 }
 
@@ -243,10 +270,12 @@ func releases(tx *state.Tx, before state.Reader) bool {
 			return true
 		}
 	}
+
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		if _, earlier := state.Get[model.DeferredPlan](before, p.Key()); earlier {
 			continue
 		}
+
 		scope := plan.NewScope(before, tx, p)
 		for _, ctx := range scope.Contexts() {
 			if d := scope.Draft(tx, ctx); d.FirstRelease() != "" {
@@ -254,6 +283,7 @@ func releases(tx *state.Tx, before state.Reader) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -267,20 +297,24 @@ func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.Membership
 			}
 		}
 	}
+
 	var keys []string
 	for _, id := range slices.Concat(old.Roles, next.Roles) {
 		if slices.Contains(old.Roles, id) != slices.Contains(next.Roles, id) {
 			keys = appendNew(keys, settingKeys(tx, id)...)
 		}
 	}
+
 	t := Trigger{Handlers: cause.plan == nil || !cause.plan.Unsent}
 	if err := withHandlers(tx, lookup.OwnerOf(h), keys, t, func() error { return putMembership(tx, next) }); err != nil {
 		return err
 	}
+
 	for _, id := range next.AppIDs {
 		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(h.ID, id)); installed {
 			continue
 		}
+
 		if _, err := InstallApplication(tx, h.OrgID, h.ID, model.ApplicationContext{
 			Application: lookup.ApplicationName(tx, id),
 			ByRole:      true,
@@ -288,6 +322,7 @@ func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.Membership
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -299,6 +334,7 @@ func putMembership(tx *state.Tx, m model.MembershipRow) error {
 	case !exists || !reflect.DeepEqual(*old, m):
 		return state.Put(tx, &m)
 	}
+
 	return nil
 }
 
@@ -312,6 +348,7 @@ func checkNotOfRole(r state.Reader, ctx *model.ContextRow) error {
 				role.Name, lookup.ApplicationName(r, ctx.AppID))
 		}
 	}
+
 	return nil
 }
 
@@ -320,6 +357,7 @@ func followMachine(tx *state.Tx, h *model.HostRow) error {
 	if !roleMatcher(tx, h.OrgID).ReadsMachines() {
 		return nil
 	}
+
 	return assignRoles(tx, h.ID, roleCause{machine: true})
 }
 
@@ -334,11 +372,13 @@ func FollowFacts(
 		if !ok || !p.matcher.ReadsMachines() {
 			continue
 		}
+
 		if old, next := p.next(h, roleCause{machine: true}); !reflect.DeepEqual(old, next) {
 			err = errors.Join(err, store.Update(ctx, func(tx *state.Tx) error {
 				return assignRoles(tx, id, roleCause{machine: true})
 			}))
 		}
 	}
+
 	return err
 }

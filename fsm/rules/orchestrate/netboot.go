@@ -26,11 +26,13 @@ func CheckAddresses(r state.Reader, instanceID string, addresses []string) error
 			return model.Errorf(model.Conflict,
 				"mac_address: %s belongs to the machine of another host: correct it, or destroy or forget that machine", mac)
 		}
+
 		if len(state.Keys[model.MachineWork](r, model.WithAddress(mac))) > 0 {
 			return model.Errorf(model.Unavailable,
 				"mac_address: the previous machine with %s is still being destroyed: see muster machine operation list", mac)
 		}
 	}
+
 	return nil
 }
 
@@ -56,9 +58,11 @@ func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install 
 	if !ok || found.ID != instanceID {
 		return false, nil
 	}
+
 	if _, ok := AwaitedBoot(tx, found); !ok {
 		return false, nil
 	}
+
 	w, _ := state.Edit[model.MachineWork](tx, instanceID)
 	i := instanceOfWork(tx, w)
 	fail := func(text string) (bool, error) {
@@ -75,6 +79,7 @@ func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install 
 			"so it now boots from its disk: look at its screen, "+
 			"check that the answer file reports to ${_report_url}/done", len(w.Boots)))
 	}
+
 	w.Boots = append(slices.Clone(w.Boots), b.ID)
 	w.InstallerState = model.InstallerState{}
 	w.Console = ""
@@ -92,17 +97,20 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 	if err != nil {
 		return nil, err
 	}
+
 	owner := lookup.OwnerOf(attachment)
 	all, err := plan.ResolveAt(r, owner)
 	if err != nil {
 		return nil, err
 	}
+
 	out := map[string]json.RawMessage{}
 	for _, e := range all {
 		if strings.HasPrefix(e.Key, model.PowerPrefix) {
 			out[e.Key] = e.Value
 		}
 	}
+
 	chain := plan.ChainOf(r, owner)
 	address := plan.ActiveSetting(r, chain, model.PowerAddress)
 	password := plan.ActiveSetting(r, chain, model.PowerPassword)
@@ -110,6 +118,7 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 		return nil, model.Errorf(model.Conflict, "%s: set it where %s is set, as a value or as a link to the shared one",
 			model.PowerPassword, model.PowerAddress)
 	}
+
 	return out, nil
 }
 
@@ -122,6 +131,7 @@ func breadth(s *model.SettingRow) int {
 	case s.Owner.Level == model.LevelHost, s.Owner.Level == model.LevelPlatformContext:
 		return 0
 	}
+
 	return 1
 }
 
@@ -134,11 +144,13 @@ func checkHasPowerControl(r state.Reader, h *model.HostRow, i *model.InstanceRow
 	if len(i.Addresses) == 0 {
 		return nil
 	}
+
 	all, err := PowerSettings(r, h.OrgID, h.ID)
 	if kind := all[model.PowerType]; err == nil && (isEmpty(kind) || string(kind) == `"none"`) {
 		return model.Errorf(model.Conflict,
 			"the machine of host %q has no power control: set %s to ipmi or redfish, or use its power button",
 			h.Name, model.PowerType)
 	}
+
 	return err
 }

@@ -33,20 +33,24 @@ func TestChangesOfAHost(t *testing.T) {
 	for _, v := range []string{"1", "2", "3"} {
 		w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value(v)})
 	}
+
 	all, err := orchestrate.Changes(w.DB.Local(), w.Org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if err != nil || len(all) != 4 {
 		t.Fatalf("%d changes, %v", len(all), err)
 	}
+
 	for i, c := range all {
 		if c.OrderNum != i || c.Key == "" || c.Description == "" || c.Done != (i == 0) {
 			t.Errorf("change %d: %+v", i, c)
 		}
 	}
+
 	w.Do(func(tx *state.Tx) error { // 1 is on its way
 		c, _ := state.Edit[model.Change](tx, all[1].UUID)
 		c.Order = "O"
 		return state.Put(tx, c)
 	})
+
 	w.Refused(model.Conflict, "on its way", func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 1) })
 	w.Refused(model.NotFound, "no change 9", func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 9) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, h, 3) })
@@ -54,11 +58,13 @@ func TestChangesOfAHost(t *testing.T) {
 	if _, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, 0, plan.SeeAll); model.CodeOf(err) != model.NotFound {
 		t.Errorf("change 0: %v", err)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, h, false) })
 	left, _ := orchestrate.Changes(w.DB.Local(), w.Org, h, orchestrate.ChangeFilter{Processed: true}, plan.SeeAll)
 	if len(left) != 1 || left[0].OrderNum != 1 {
 		t.Errorf("left: %+v", left)
 	}
+
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value("4")})
 	if _, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, 4, plan.SeeAll); err != nil {
 		t.Errorf("a number was given twice: %v", err)
@@ -78,15 +84,19 @@ func TestApplicationsAndTheirParts(t *testing.T) {
 		if f.Name != "c" || f.Mode != "600" || f.Path != "/a" || f.Version != 3 || f.UUID == "" {
 			t.Errorf("got %+v", f)
 		}
+
 		return err
 	})
+
 	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "c"); err != nil ||
 		string(text) != "${_host.name}" {
 		t.Errorf("content %q %v", text, err)
 	}
+
 	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "b"); err != nil || len(text) != 0 {
 		t.Errorf("a file without content: %q %v", text, err)
 	}
+
 	w.Refused(model.Conflict, "handler 1", func(tx *state.Tx) error {
 		return orchestrate.DeleteFile(tx, w.Org, appID, "c")
 	})
@@ -94,14 +104,17 @@ func TestApplicationsAndTheirParts(t *testing.T) {
 		_, err := orchestrate.CreateFile(tx, w.Org, appID, model.File{Name: "b", Path: "/z"})
 		return err
 	})
+
 	w.Refused(model.Invalid, "absolute", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateFile(tx, w.Org, appID, model.File{Name: "z", Path: "z"})
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateFile(tx, w.Org, appID, model.File{Name: "z", Path: "/z"})
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "z") })
 	var clone string
 	w.Do(func(tx *state.Tx) error {
@@ -109,9 +122,11 @@ func TestApplicationsAndTheirParts(t *testing.T) {
 		clone = a.ID
 		return err
 	})
+
 	if text, _ := orchestrate.FileContent(w.DB.Local(), w.Org, clone, "c"); string(text) != "${_host.name}" {
 		t.Errorf("the clone has %q", text)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockApplication(tx, w.Org, appID, true) })
 	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error {
 		return orchestrate.PutFileContent(tx, w.Org, appID, "b", []byte("x"))
@@ -137,42 +152,53 @@ func TestClonesAndMoves(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		if c.Name != "h1-clone" || document.HostState(tx, c.ID) != model.HostDefined {
 			t.Errorf("clone %+v", c)
 		}
+
 		e, err := orchestrate.CloneEnvironment(tx, w.Org, w.Env, "Second")
 		if err != nil {
 			return err
 		}
+
 		other = e.ID
 		if doc := document.Environment(tx, e, lookup.Show{}); !slices.Equal(doc.Hosts, []string{"h1", "h1-clone"}) {
 			t.Errorf("hosts %v", doc.Hosts)
 		}
+
 		twin, err := lookup.HostByName(tx, w.Org, other, "h1")
 		if err != nil {
 			return err
 		}
+
 		o, err := plan.Origin(tx, w.Org, twin.ID, "web", "port")
 		if string(o.Value) != "7" {
 			t.Errorf("setting %s", o.Value)
 		}
+
 		return err
 	})
+
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateHost(tx, w.Org, h, []byte(`{"environment":"Second"}`))
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		row, err := orchestrate.UpdateHost(tx, w.Org, h, []byte(`{"environment":"Second","name":"moved"}`))
 		if row.EnvID() != other || row.Version != 2 {
 			t.Errorf("moved %+v", row)
 		}
+
 		return err
 	})
+
 	w.Refused(model.Invalid, `environment "Third" does not exist`, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateHost(tx, w.Org, h, []byte(`{"environment":"Third"}`))
 		return err
 	})
+
 	w.Refused(model.Invalid, `platform "P" does not exist`, func(tx *state.Tx) error {
 		p := "P"
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "x", Platform: &p})
@@ -191,6 +217,7 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 		other = o.ID
 		return err
 	})
+
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"host": func(tx *state.Tx) error {
 			_, err := lookup.ByID[model.HostRow](tx, other, h)
@@ -237,6 +264,7 @@ func TestObjectsOfOtherOrganizationsAreNotFound(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.NotFound, "not found", fn) })
 	}
+
 	if hosts := lookup.Hosts(w.DB.Local(), other, w.Env); len(hosts) != 0 {
 		t.Errorf("hosts of another organization: %v", hosts)
 	}
@@ -253,6 +281,7 @@ func TestCloneIsIndependent(t *testing.T) {
 		Value:  rulestest.Value("7"),
 		Schema: rulestest.Value(`{"secret":true}`),
 	})
+
 	w.Finish(h)
 	var hostClone, appClone string
 	w.Do(func(tx *state.Tx) error {
@@ -260,31 +289,38 @@ func TestCloneIsIndependent(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		c, err := orchestrate.CloneHost(tx, w.Org, h)
 		if err != nil {
 			return err
 		}
+
 		second, err := orchestrate.CloneHost(tx, w.Org, h)
 		if err == nil && second.Name != "h1-clone-2" {
 			t.Errorf("the second clone is named %q", second.Name)
 		}
+
 		appClone = a.ID
 		hostClone = c.ID
 		return err
 	})
+
 	w.Content(appClone, "conf", "second")
 	w.Set(w.Context(hostClone, "web"), model.Setting{Key: "port", Value: rulestest.Value("9")})
 	if text, err := orchestrate.FileContent(w.DB.Local(), w.Org, appID, "conf"); err != nil || string(text) != "first" {
 		t.Errorf("the original has the content %q %v", text, err)
 	}
+
 	if o, err := plan.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != "7" {
 		t.Errorf("the original has port %s %v", o.Value, err)
 	}
+
 	mine, err1 := document.Files(w.DB.Local(), w.Org, appID)
 	theirs, err2 := document.Files(w.DB.Local(), w.Org, appClone)
 	if err1 != nil || err2 != nil || mine[0].UUID == theirs[0].UUID {
 		t.Errorf("a file and its copy have one id: %v %v", err1, err2)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, hostClone) })
 	if got := document.HostState(w.DB.Local(), h); got != model.HostReady {
 		t.Errorf("the original is %s", got)

@@ -16,6 +16,7 @@ func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	o := &model.OrchestrationRow{Object: model.NewObject(orgID, orgID, "")}
 	return o, putOrchestration(tx, o, doc)
 }
@@ -25,6 +26,7 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 	if err := doc.Validate(); err != nil {
 		return err
 	}
+
 	if doc.Name != o.Name {
 		old := o.Name
 		o.Name = doc.Name
@@ -32,18 +34,22 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 			return err
 		}
 	}
+
 	o.Operations = nil
 	for i, op := range doc.OrderedOperations() {
 		row, err := operationRow(tx, o.OrgID, i, op)
 		if err != nil {
 			return err
 		}
+
 		o.Operations = append(o.Operations, row)
 	}
+
 	var err error
 	if o.Hostgroups, err = hostgroupIDs(tx, o.OrgID, "orderedHostGroup", doc.Hostgroups); err != nil {
 		return err
 	}
+
 	o.Description = doc.Description
 	o.Query = doc.Query
 	o.Waves = doc.Waves
@@ -55,11 +61,13 @@ func renameInJobs(tx *state.Tx, orgID, collection, was, is string) error {
 	if was == "" {
 		return nil
 	}
+
 	prefix := "organizations/" + lookup.OrganizationName(tx, orgID) + "/" + collection + "/"
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		if input == prefix+was {
 			return prefix + is
 		}
+
 		return input
 	})
 }
@@ -74,8 +82,10 @@ func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHos
 			return nil, model.Errorf(model.Invalid, "%s names %q, which does not exist: create the host group first",
 				field, g.Hostgroup.Name)
 		}
+
 		ids = append(ids, row.ID)
 	}
+
 	return ids, nil
 }
 
@@ -85,11 +95,13 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 	if op.Action != "" {
 		return model.OperationRow{OperationAction: op.OperationAction}, nil
 	}
+
 	a, err := lookup.ByName[model.ApplicationRow](r, orgID, op.Application)
 	if err != nil {
 		return none, model.Errorf(model.Invalid,
 			"operation %d names the application %q, which does not exist: create it first", i+1, op.Application)
 	}
+
 	handler := isSet(op.Handler)
 	switch {
 	case handler && a.Document.Handler(*op.Handler) == nil:
@@ -99,9 +111,11 @@ func operationRow(r state.Reader, orgID string, i int, op model.Operation) (mode
 		return none, model.Errorf(model.Invalid, "operation %d: application %q has no service %q: correct the name",
 			i+1, a.Name, op.ServiceAction.Name)
 	}
+
 	if !handler {
 		op.Handler = nil
 	}
+
 	return model.OperationRow{AppID: a.ID, Handler: op.Handler, ServiceAction: op.ServiceAction}, nil
 }
 
@@ -112,10 +126,12 @@ func UpdateOrchestration(tx *state.Tx, orgID, id string, patch []byte) (*model.O
 	if err != nil {
 		return nil, err
 	}
+
 	doc, err := model.Merge(document.Orchestration(tx, o, lookup.Show{}, nil), patch)
 	if err != nil {
 		return nil, err
 	}
+
 	o.Version++
 	return o, putOrchestration(tx, o, doc)
 }
@@ -125,6 +141,7 @@ func editOrchestration(tx *state.Tx, orgID, id string) (*model.OrchestrationRow,
 	if !ok || o.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "orchestration not found")
 	}
+
 	return o, nil
 }
 
@@ -135,9 +152,11 @@ func DeleteOrchestration(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkNotInPipeline(tx, id, "orchestration", o.Name); err != nil {
 		return err
 	}
+
 	state.Delete[model.OrchestrationRow](tx, id)
 	return nil
 }
@@ -148,16 +167,19 @@ func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.Orchestrat
 	if err != nil {
 		return nil, err
 	}
+
 	o.ID = model.NewID()
 	o.Version = 1
 	o.Name = name
 	if err := checkNameFree(tx, o); err != nil {
 		return nil, err
 	}
+
 	for i := range o.Handlers {
 		o.Handlers[i].UUID = model.NewID()
 		o.Handlers[i].Version = 1
 	}
+
 	return o, state.Put(tx, o)
 }
 
@@ -168,10 +190,12 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 	if len(using) == 0 {
 		return checkNotInPipeline(r, id, kind, name)
 	}
+
 	e := model.Errorf(model.Conflict, "%s %q is named by %d orchestration(s): change them first", kind, name, len(using))
 	for _, o := range using {
 		e.Messages = append(e.Messages, o.Name)
 	}
+
 	return e
 }
 
@@ -183,37 +207,46 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 	if err != nil {
 		return none, err
 	}
+
 	at := len(o.Handlers)
 	old := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
 		if at, err = document.DescribeOrchestrationHandler(o, name); err != nil {
 			return none, err
 		}
+
 		old = o.Handlers[at]
 	}
+
 	doc, err := model.Merge(old, patch)
 	if err != nil {
 		return none, err
 	}
+
 	doc.UUID = old.UUID
 	doc.Version = old.Version + 1
 	if doc.Triggers == nil {
 		doc.Triggers = []string{}
 	}
+
 	if err := model.CheckName("handler", doc.Name); err != nil {
 		return none, err
 	}
+
 	if slices.Contains(doc.Triggers, "") {
 		return none, model.Errorf(model.Invalid, "triggers contains an empty text: name a setting key")
 	}
+
 	if _, err := document.DescribeOrchestrationHandler(o, doc.Name); err == nil && doc.Name != name {
 		return none, model.NameTaken("handler", doc.Name)
 	}
+
 	if at == len(o.Handlers) {
 		o.Handlers = append(o.Handlers, doc)
 	} else {
 		o.Handlers[at] = doc
 	}
+
 	o.Version++
 	return doc, state.Put(tx, o)
 }
@@ -224,10 +257,12 @@ func DeleteOrchestrationHandler(tx *state.Tx, orgID, id, name string) error {
 	if err != nil {
 		return err
 	}
+
 	i, err := document.DescribeOrchestrationHandler(o, name)
 	if err != nil {
 		return err
 	}
+
 	o.Handlers = slices.Delete(o.Handlers, i, i+1)
 	o.Version++
 	return state.Put(tx, o)

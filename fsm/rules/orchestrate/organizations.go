@@ -19,9 +19,11 @@ func CreateOrganization(
 	if err := checkOrganizationName(tx, doc.Name); err != nil {
 		return nil, err
 	}
+
 	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
+
 	o := &model.OrganizationRow{
 		ID:          model.NewID(),
 		Version:     1,
@@ -33,25 +35,31 @@ func CreateOrganization(
 		Waves:       doc.Waves,
 		DriftRule:   doc.DriftRule,
 	}
+
 	if err := state.Put(tx, o); err != nil {
 		return nil, err
 	}
+
 	if err := agents.CreateKeys(tx, o.ID); err != nil {
 		return nil, err
 	}
+
 	owner := lookup.OwnerOf(o)
 	if err := createSettings(tx, owner, doc.Settings); err != nil {
 		return nil, err
 	}
+
 	if creatorID != "" {
 		g := &model.GroupRow{Owner: owner, Name: model.GroupAdmin, Version: 1, Users: []string{creatorID}}
 		if err := state.Put(tx, g); err != nil {
 			return nil, err
 		}
 	}
+
 	if populated {
 		return o, populate(tx, o.ID)
 	}
+
 	return o, nil
 }
 
@@ -73,9 +81,11 @@ func checkOrganizationName(r state.Reader, name string) error {
 	if err := model.CheckName("organization", name); err != nil {
 		return err
 	}
+
 	if _, taken := state.Find[model.OrganizationRow](r, model.OrganizationNamed(name)); taken {
 		return model.NameTaken("organization", name)
 	}
+
 	return nil
 }
 
@@ -85,13 +95,16 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 	if !ok {
 		return nil, model.Errorf(model.NotFound, "organization not found")
 	}
+
 	n, err := model.Merge(named{o.Name, o.Description}, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if o.DriftRule, err = mergeDriftRule(o.DriftRule, patch); err != nil {
 		return nil, err
 	}
+
 	if model.Sends(patch, "waves") {
 		doc, err := model.Decode[struct {
 			Waves model.Waves `json:"waves"`
@@ -99,23 +112,28 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 		if err := cmp.Or(err, checkDefaultWaves(doc.Waves)); err != nil {
 			return nil, err
 		}
+
 		o.Waves = doc.Waves
 	}
+
 	renamed := n.Name != o.Name
 	if renamed {
 		if err := checkOrganizationName(tx, n.Name); err != nil {
 			return nil, err
 		}
+
 		if err := moveLinks(tx, orgID, "organizations/"+o.Name, "organizations/"+n.Name); err != nil {
 			return nil, err
 		}
 	}
+
 	o.Name = n.Name
 	o.Description = n.Description
 	o.Version++
 	if err := state.Put(tx, o); err != nil || !renamed {
 		return o, err
 	}
+
 	return o, hostVariableChanged(tx, lookup.OwnerOf(o))
 }
 
@@ -125,6 +143,7 @@ func ResetAccess(tx *state.Tx, orgID string) (model.Access, error) {
 	if !ok {
 		return model.Access{}, model.Errorf(model.NotFound, "organization not found")
 	}
+
 	o.SecretKey = model.NewSecret()
 	o.Version++
 	return model.Access{AccessKey: o.AccessKey, SecretKey: o.SecretKey}, state.Put(tx, o)
@@ -137,12 +156,15 @@ func DeleteOrganization(tx *state.Tx, orgID string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkDeletable(tx, o, nil); err != nil {
 		return err
 	}
+
 	if err := usage.Close(tx, o); err != nil {
 		return err
 	}
+
 	deleteRow(tx, o)
 	return nil
 }
@@ -152,9 +174,11 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.Gates.Validate(), doc.CheckDrift()); err != nil {
 		return nil, err
 	}
+
 	e := &model.EnvironmentRow{
 		Object:      model.NewObject(orgID, orgID, doc.Name),
 		Description: doc.Description,
@@ -162,6 +186,7 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		Gates:       doc.Gates,
 		DriftRule:   doc.DriftRule,
 	}
+
 	return e, createLinked(tx, e, doc.Settings)
 }
 
@@ -170,24 +195,29 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
 	}
+
 	e, _ := state.Edit[model.EnvironmentRow](tx, envID)
 	n, err := model.Merge(named{e.Name, e.Description}, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	if e.DriftRule, err = mergeDriftRule(e.DriftRule, patch); err != nil {
 		return nil, err
 	}
+
 	paced, err := model.Merge(struct {
 		Waves model.Waves `json:"waves"`
 	}{e.Waves}, patch)
 	if err := cmp.Or(err, checkDefaultWaves(paced.Waves)); err != nil {
 		return nil, err
 	}
+
 	e.Waves = paced.Waves
 	if e.Gates, err = mergeGates(e.Gates, patch); err != nil {
 		return nil, err
 	}
+
 	old := lookup.Path(tx, e)
 	renamed := n.Name != e.Name
 	oldName := e.Name
@@ -197,22 +227,27 @@ func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.
 	if !renamed {
 		return e, state.Put(tx, e)
 	}
+
 	if err := checkNameFree(tx, e); err != nil {
 		return nil, err
 	}
+
 	is := lookup.Path(tx, e)
 	err = withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error {
 		if err := state.Put(tx, e); err != nil {
 			return err
 		}
+
 		if err := moveEnvironmentJobs(tx, orgID, oldName, e.Name); err != nil {
 			return err
 		}
+
 		return moveLinks(tx, orgID, old, is)
 	}, is)
 	if err != nil {
 		return nil, err
 	}
+
 	return e, hostVariableChanged(tx, lookup.OwnerOf(e))
 }
 
@@ -223,9 +258,11 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkDeletable(tx, nil, e); err != nil {
 		return err
 	}
+
 	return deleteLinked(tx, e)
 }
 
@@ -236,6 +273,7 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 	if err != nil {
 		return nil, err
 	}
+
 	to, err := CreateEnvironment(tx, orgID, model.Environment{
 		Name:        name,
 		Description: from.Description,
@@ -247,10 +285,12 @@ func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.Environme
 	if err != nil {
 		return nil, err
 	}
+
 	for _, h := range lookup.Hosts(tx, orgID, envID) {
 		if _, err := copyHost(tx, h, to.ID, h.Name); err != nil {
 			return nil, err
 		}
 	}
+
 	return to, pointLinksIntoCopy(tx, from, to)
 }

@@ -21,6 +21,7 @@ func TestOrganizationKeepsAnAdministrator(t *testing.T) {
 		_, err := account.CreateUser(tx, model.User{Username: "ann"}, "hash")
 		return err
 	})
+
 	update := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := account.UpdateGroup(tx, model.Owner{Level: model.LevelOrganization, OrgID: w.Org, ID: w.Org},
@@ -28,6 +29,7 @@ func TestOrganizationKeepsAnAdministrator(t *testing.T) {
 			return err
 		}
 	}
+
 	w.Do(update(`{"name":"admin","users":[{"username":"ann"}]}`))
 	w.Refused(model.Conflict, "nobody could manage it", update(`{"users":[]}`))
 	w.Refused(model.Invalid, "the groups are fixed", update(`{"name":"root","users":[{"username":"ann"}]}`))
@@ -43,18 +45,22 @@ func TestCreatorBecomesAdmin(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Bobs"}, u.ID, false)
 		if err != nil {
 			return err
 		}
+
 		want := []account.Membership{{Owner: lookup.OwnerOf(o), Group: "admin"}}
 		if got := account.Memberships(tx, u.ID); !slices.Equal(got, want) {
 			t.Errorf("memberships %+v", got)
 		}
+
 		if doc := document.Organization(tx, o, lookup.Show{}); len(doc.Environments) != 0 ||
 			len(doc.Groups) != 6 || doc.Access.SecretKey == "" {
 			t.Errorf("document %+v", doc)
 		}
+
 		return nil
 	})
 }
@@ -66,24 +72,30 @@ func TestOrganizations(t *testing.T) {
 		_, err := orchestrate.CreateOrganization(tx, model.Organization{Name: "Demo"}, "", false)
 		return err
 	})
+
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Default"})
 		return err
 	})
+
 	before, err := lookup.OrganizationByName(w.DB.Local(), "Demo")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		access, err := orchestrate.ResetAccess(tx, w.Org)
 		if access.AccessKey != before.AccessKey || access.SecretKey == before.SecretKey {
 			t.Errorf("access %+v", access)
 		}
+
 		return err
 	})
+
 	if o, err := lookup.OrganizationByAccessKey(w.DB.Local(), before.AccessKey); err != nil || o.ID != w.Org {
 		t.Errorf("by access key: %v", err)
 	}
+
 	h := w.Host("h1")
 	w.Refused(model.Conflict, "1 host(s)", func(tx *state.Tx) error {
 		return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
@@ -121,9 +133,11 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		host = h.ID
 		return nil
 	})
+
 	w.Set(w.Context(host, "web"), link("ctx", at+"hosts/h/applications/web/settings/other"))
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
@@ -131,8 +145,10 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 			Driver:   model.Driver{ClassName: "x.FreeDriver"},
 			Settings: []model.Setting{link("zone", "organizations/Demo/platforms/p/settings/region")},
 		})
+
 		return err
 	})
+
 	links := func(clone func(tx *state.Tx) error) map[string]string {
 		t.Helper()
 		out := map[string]string{}
@@ -141,14 +157,18 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 			for _, l := range orchestrate.AddedLinks(tx) {
 				out[l.New.Name] = l.New.Link
 			}
+
 			return err
 		})
+
 		return out
 	}
+
 	got := links(func(tx *state.Tx) error {
 		_, err := orchestrate.CloneEnvironment(tx, w.Org, w.Env, "Staging")
 		return err
 	})
+
 	to := "organizations/Demo/environments/Staging/"
 	if want := map[string]string{
 		"db":  to + "hosts/h/settings/password",
@@ -159,10 +179,12 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 	}; !maps.Equal(got, want) {
 		t.Errorf("environment: %v, want %v", got, want)
 	}
+
 	got = links(func(tx *state.Tx) error {
 		_, err := orchestrate.CloneHost(tx, w.Org, host)
 		return err
 	})
+
 	if want := map[string]string{
 		"up":  at + "settings/db",
 		"own": at + "hosts/h-clone/settings/up",
@@ -170,14 +192,17 @@ func TestLinksOfAClonePointIntoTheClone(t *testing.T) {
 	}; !maps.Equal(got, want) {
 		t.Errorf("host: %v, want %v", got, want)
 	}
+
 	got = links(func(tx *state.Tx) error {
 		p, err := lookup.ByName[model.PlatformRow](tx, w.Org, "p")
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.ClonePlatform(tx, w.Org, p.ID, "p2")
 		return err
 	})
+
 	if got["zone"] != "organizations/Demo/platforms/p2/settings/region" {
 		t.Errorf("platform: %v", got)
 	}

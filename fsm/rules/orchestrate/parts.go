@@ -17,16 +17,20 @@ func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 		if f.Content == nil {
 			continue
 		}
+
 		st := a.Files[f.Name]
 		if content := []byte(*f.Content); st.Content != state.Digest(content) {
 			if st.Content, err = state.PutContent(tx, a.OrgID, content); err != nil {
 				return err
 			}
+
 			st.Version++
 		}
+
 		a.Files[f.Name] = st
 		f.Content = nil
 	}
+
 	return nil
 }
 
@@ -37,6 +41,7 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 	for _, f := range a.Document.Files {
 		old[f.Name] = f
 	}
+
 	for _, f := range doc.Files {
 		previous, had := old[f.Name]
 		inline := f.Content != nil
@@ -44,6 +49,7 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 		if !had || sameJSON(model.ToJSON(previous), model.ToJSON(f)) {
 			continue
 		}
+
 		st := a.Files[f.Name]
 		st.Version++
 		a.Files[f.Name] = st
@@ -53,10 +59,12 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 			}
 		}
 	}
+
 	// The files of a page have consecutive numbers.
 	if !slices.IsSortedFunc(doc.Files, func(f, g model.File) int { return position(a, f) - position(a, g) }) {
 		renumberFiles(a, doc.Files)
 	}
+
 	return carryParameters(a, doc)
 }
 
@@ -65,6 +73,7 @@ func position(a *model.ApplicationRow, f model.File) int {
 	if st, ok := a.Files[f.Name]; ok {
 		return st.Number
 	}
+
 	return a.LastFile + 1
 }
 
@@ -73,6 +82,7 @@ func renumberFiles(a *model.ApplicationRow, files []model.File) {
 	if len(files) <= pageSize {
 		return
 	}
+
 	for _, f := range files {
 		st := a.Files[f.Name]
 		a.LastFile++
@@ -91,14 +101,17 @@ func carryParameters(a *model.ApplicationRow, doc *model.Application) error {
 			if err := keepSecretDefault(p, old, true); err != nil {
 				return err
 			}
+
 			p.Version = old.Version
 			if !sameJSON(model.ToJSON(p), model.ToJSON(old)) {
 				p.Version++
 			}
 		}
+
 		if err := checkParameter(&model.ApplicationRow{Document: *doc}, p, &checker); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -29,39 +29,49 @@ func TestParameters(t *testing.T) {
 			Key:     "mail",
 			Value:   rulestest.Value(`"m"`),
 		})
+
 		if p.Version != 1 || p.UUID == "theirs" || p.UUID == "" {
 			t.Errorf("got %+v", p)
 		}
+
 		return err
 	})
+
 	if p, err := document.Parameter(w.DB.Local(), w.Org, appID, "Mail Host", lookup.Show{}); err != nil ||
 		p.Key != "mail" {
 		t.Errorf("by name: %+v %v", p, err)
 	}
+
 	if _, err := document.Parameter(w.DB.Local(), w.Org, appID, "mail",
 		lookup.Show{}); model.CodeOf(err) != model.NotFound {
 		t.Errorf("by key: %v", err)
 	}
+
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{Name: "Mail Host", Key: "m2"})
 		return err
 	})
+
 	w.Refused(model.Invalid, `parameter key "mail" is given twice`, func(tx *state.Tx) error {
 		_, err := orchestrate.CreateParameter(tx, w.Org, appID, model.Parameter{Name: "Other", Key: "mail"})
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateParameter(tx, w.Org, appID, "Mail Host", []byte(`{"name":"Mail"}`))
 		return err
 	})
+
 	list, err := document.Parameters(w.DB.Local(), w.Org, appID, lookup.Show{})
 	if err != nil || len(list) != 3 || list[2].Name != "Mail" || string(list[2].Value) != `"m"` || list[2].Version != 2 {
 		t.Errorf("list %+v %v", list, err)
 	}
+
 	all, err := plan.Resolve(w.DB.Local(), w.Org, h, appID)
 	if err != nil || len(all) != 2 || all[0].Key != "mail" || all[1].Key != "port" {
 		t.Errorf("resolved %+v %v", all, err)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteParameter(tx, w.Org, appID, "Mail") })
 	w.Refused(model.NotFound, `no parameter "Mail"`, func(tx *state.Tx) error {
 		return orchestrate.DeleteParameter(tx, w.Org, appID, "Mail")
@@ -87,6 +97,7 @@ func TestTemplateThatIsNotUTF8IsRefused(t *testing.T) {
 			return orchestrate.PutFileContent(tx, w.Org, appID, "conf", []byte(content))
 		})
 	}
+
 	w.Content(appID, "conf", "# \xfcber\n") // not UTF-8, but no template either
 	if got := w.Rendered(h, "web", "conf"); got != "# \xfcber\n" {
 		t.Errorf("a string in Latin-1 is given as %q", got)
@@ -101,27 +112,33 @@ func TestFilesAndPicture(t *testing.T) {
 	if err != nil || len(list) != 1 || list[0].Version != 1 || list[0].UUID == "" {
 		t.Errorf("files %+v %v", list, err)
 	}
+
 	one, err := document.File(w.DB.Local(), w.Org, appID, "conf")
 	if err != nil || one.UUID != list[0].UUID {
 		t.Errorf("file %+v %v", one, err)
 	}
+
 	w.Content(appID, "conf", "\x00\xff<#if") // no text: taken and given as it is
 	h := w.Host("h1", "web")
 	if got := w.Rendered(h, "web", "conf"); got != "\x00\xff<#if" {
 		t.Errorf("rendered %q", got)
 	}
+
 	w.Content(appID, "conf", "##port## ${port}")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateFile(tx, w.Org, appID, "conf",
 			[]byte(`{"template":{"name":"conf","delimiter":{"start":"##","end":"##"}}}`))
 		return err
 	})
+
 	if got := w.Rendered(h, "web", "conf"); got != "80 ${port}" {
 		t.Errorf("with other marks %q", got)
 	}
+
 	if _, err := orchestrate.Thumb(w.DB.Local(), w.Org, appID); model.CodeOf(err) != model.NotFound {
 		t.Errorf("no picture yet: %v", err)
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.PutThumb(tx, w.Org, appID, []byte("png")) })
 	if got, err := orchestrate.Thumb(w.DB.Local(), w.Org, appID); err != nil || string(got) != "png" {
 		t.Errorf("picture %q %v", got, err)
@@ -139,6 +156,7 @@ func TestReferencesFollowRenames(t *testing.T) {
 		Key:  "port",
 		Link: "organizations/Demo/environments/Default/hosts/h2/applications/web/settings/port",
 	})
+
 	check := func(app string) {
 		t.Helper()
 		o, err := plan.Origin(w.DB.Local(), w.Org, h1, app, "port")
@@ -146,36 +164,44 @@ func TestReferencesFollowRenames(t *testing.T) {
 			t.Errorf("got %s %v", o.Value, err)
 		}
 	}
+
 	check("web")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"Prod","description":"d"}`))
 		return err
 	})
+
 	check("web")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(`{"name":"www"}`), orchestrate.Trigger{})
 		return err
 	})
+
 	check("www")
 	s, err := lookup.GetSetting(w.DB.Local(), w.Owner(model.LevelHost, h1), "port", lookup.Show{})
 	if err != nil || s.Link != "organizations/Demo/environments/Prod/hosts/h2/applications/www/settings/port" {
 		t.Errorf("link %q %v", s.Link, err)
 	}
+
 	host, err := lookup.ByID[model.HostRow](w.DB.Local(), w.Org, h1)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if doc := document.Host(w.DB.Local(), host, lookup.Show{}); doc.Environment != "Prod" || doc.Applications[0] != "www" {
 		t.Errorf("host %+v", doc)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Test"})
 		return err
 	})
+
 	w.Refused(model.Conflict, "already", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"Test"}`))
 		return err
 	})
+
 	w.Refused(model.Invalid, "cannot be part of a URL", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateEnvironment(tx, w.Org, w.Env, []byte(`{"name":"a/b"}`))
 		return err
@@ -193,13 +219,16 @@ func TestUpdateSettingKeepsWhatIsAbsent(t *testing.T) {
 		if s.Version != 2 || string(s.Value) != "1" || s.Link == "" || string(s.Schema) != `{"secret":true}` {
 			t.Errorf("got %+v", s)
 		}
+
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		s, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"value":null}`), orchestrate.Trigger{})
 		if string(s.Value) != "null" {
 			t.Errorf("a null that was sent became %s", s.Value)
 		}
+
 		return err
 	})
 }
@@ -214,6 +243,7 @@ func TestConcurrentCommits(t *testing.T) {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "x"})
 		return err
 	}
+
 	for _, c := range []struct {
 		name          string
 		first, second func(tx *state.Tx) error
@@ -228,6 +258,7 @@ func TestConcurrentCommits(t *testing.T) {
 			if err := orchestrate.DeleteInstance(tx, w.Org, h); err != nil {
 				return err
 			}
+
 			return orchestrate.DeleteHost(tx, w.Org, h)
 		}, func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, w.Owner(model.LevelHost, h), model.Setting{Key: "k"}, orchestrate.Trigger{})
@@ -243,10 +274,12 @@ func TestConcurrentCommits(t *testing.T) {
 					if err != nil {
 						t.Fatalf("alone it must succeed: %v", err)
 					}
+
 					if err := w.DB.Update(context.Background(), c.first); err != nil {
 						t.Fatal(err)
 					}
 				}
+
 				return err
 			})
 			if model.CodeOf(err) != c.want || runs < 2 {
@@ -268,6 +301,7 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 			return err
 		}
 	}
+
 	first := true
 	w.Do(func(tx *state.Tx) error {
 		err := set("x")(tx)
@@ -275,8 +309,10 @@ func TestChangeNumbersOfConcurrentCommits(t *testing.T) {
 			first = false
 			err = w.DB.Update(context.Background(), set("y"))
 		}
+
 		return err
 	})
+
 	open := w.Open(h)
 	if len(open) != 2 || open[0].OrderNum != 1 || open[1].OrderNum != 2 ||
 		!strings.Contains(open[0].Description, "y changed") {
@@ -294,14 +330,17 @@ func TestLargeFiles(t *testing.T) {
 	if _, err := rand.Read(junk); err != nil {
 		t.Fatal(err)
 	}
+
 	put := func(file string, content []byte) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error { return orchestrate.PutFileContent(tx, w.Org, appID, file, content) })
 	}
+
 	install := func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "app"})
 		return err
 	}
+
 	put("a", append([]byte{0}, junk...))
 	put("b", []byte(base64.StdEncoding.EncodeToString(junk)+"${_host.name}"))
 	w.Do(install)

@@ -26,37 +26,45 @@ func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 	if err := checkPatchable(tx, h, p.Reboot != nil); err != nil {
 		return nil, err
 	}
+
 	updates := inventory.UpdatesAt(tx.Untracked(), h.ID, p.Planned)
 	if updates.Error != "" {
 		return nil, model.Errorf(model.Conflict, "its updates are unknown: %s; correct that, and patch again", updates.Error)
 	}
+
 	var upgrades []patch.Upgrade
 	for _, u := range updates.Packages {
 		if u.Held == "" && (u.Security || !p.Security) {
 			upgrades = append(upgrades, patch.Upgrade{Name: u.Name, Before: u.Installed, After: u.Offered})
 		}
 	}
+
 	// The tasks have one resource, so that any later patching resolves a failure.
 	const resource = "updates"
 	d := plan.Draft{Description: "Install updates"}
 	if p.Security {
 		d.Description = "Install security updates"
 	}
+
 	add := func(t model.Task) {
 		t.OrderNum = len(d.Tasks)
 		d.Tasks = append(d.Tasks, t)
 	}
+
 	if n := len(upgrades); n == 1 {
 		add(patchTask("Upgrade 1 package", resource, patch.VerbUpgrade, upgrades))
 	} else if n > 1 {
 		add(patchTask(fmt.Sprintf("Upgrade %d packages", n), resource, patch.VerbUpgrade, upgrades))
 	}
+
 	if p.Restart {
 		add(patchTask("Restart stale services", resource, patch.VerbRestart, struct{}{}))
 	}
+
 	if p.Reboot != nil {
 		add(rebootTask(resource, *p.Reboot))
 	}
+
 	return QueueChange(tx, h.ID, d)
 }
 
@@ -66,6 +74,7 @@ func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, erro
 	if err := checkPatchable(tx, h, true); err != nil {
 		return nil, err
 	}
+
 	return QueueChange(tx, h.ID, plan.Draft{Description: "Reboot", Tasks: []model.Task{rebootTask("boot", r)}})
 }
 
@@ -73,12 +82,15 @@ func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
 	if err := checkHasAgent(tx, h); err != nil {
 		return err
 	}
+
 	if err := inventory.Allowed(tx.Untracked(), h.ID).Check(allow.Patch); err != nil {
 		return model.Errorf(model.Conflict, "%v", err)
 	}
+
 	if i, ok := state.Get[model.InstanceRow](tx, h.ID); ok && reboots {
 		return i.Lock.CheckUnlocked("the instance")
 	}
+
 	return nil
 }
 
@@ -97,5 +109,6 @@ func rebootTask(resource string, r patch.Reboot) model.Task {
 	if r.IfNeeded {
 		return patchTask("Reboot if needed", resource, patch.VerbReboot, r)
 	}
+
 	return patchTask("Reboot", resource, patch.VerbReboot, r)
 }

@@ -15,6 +15,7 @@ func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.Pipe
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	p := &model.PipelineRow{Object: model.NewObject(orgID, orgID, "")}
 	return p, putPipeline(tx, p, doc)
 }
@@ -24,6 +25,7 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 	if err := doc.Validate(); err != nil {
 		return err
 	}
+
 	if doc.Name != p.Name {
 		old := p.Name
 		p.Name = doc.Name
@@ -31,6 +33,7 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 			return err
 		}
 	}
+
 	p.Description = doc.Description
 	p.Stages = nil
 	for _, stage := range doc.Stages {
@@ -40,10 +43,13 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 			if err != nil {
 				return err
 			}
+
 			row.Steps = append(row.Steps, resolved)
 		}
+
 		p.Stages = append(p.Stages, row)
 	}
+
 	p.Sort()
 	return state.Put(tx, p)
 }
@@ -57,14 +63,17 @@ func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, 
 			return row, model.Errorf(model.Invalid, "step %q names the webhook %.80q, which does not exist: create it first",
 				step.Name, step.Webhook)
 		}
+
 		row.WebhookID = hook.ID
 		return row, nil
 	}
+
 	o, err := lookup.ByName[model.OrchestrationRow](r, orgID, step.Orchestration)
 	if err != nil {
 		return row, model.Errorf(model.Invalid,
 			"step %q names the orchestration %.80q, which does not exist: create it first", step.Name, step.Orchestration)
 	}
+
 	row.OrchestrationID = o.ID
 	row.Hostgroups, err = hostgroupIDs(r, orgID, "orderedHostGroups", step.Hostgroups)
 	return row, err
@@ -85,11 +94,13 @@ func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) err
 	if err != nil {
 		return nil, err
 	}
+
 	p := *found
 	doc := document.Pipeline(tx, found, lookup.Show{})
 	if err := edit(&doc); err != nil {
 		return nil, err
 	}
+
 	p.Version++
 	return &p, putPipeline(tx, &p, doc)
 }
@@ -100,6 +111,7 @@ func ClonePipeline(tx *state.Tx, orgID, id, name string) (*model.PipelineRow, er
 	if err != nil {
 		return nil, err
 	}
+
 	doc := document.Pipeline(tx, found, lookup.Show{})
 	doc.Name = name
 	return CreatePipeline(tx, orgID, doc)
@@ -112,11 +124,13 @@ func DeletePipeline(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	for _, run := range state.List[model.PipelineRunRow](tx, model.ActiveRolloutsOf(orgID)) {
 		if run.PipelineID == id {
 			return model.Errorf(model.Conflict, "run %s of pipeline %q is still open: let it end, or cancel it", run.ID, p.Name)
 		}
 	}
+
 	state.Delete[model.PipelineRow](tx, id)
 	return nil
 }
@@ -128,9 +142,11 @@ func checkNotInPipeline(r state.Reader, id, kind, name string) error {
 	if len(using) == 0 {
 		return nil
 	}
+
 	e := model.Errorf(model.Conflict, "%s %q is named by %d pipeline(s): change them first", kind, name, len(using))
 	for _, p := range using {
 		e.Messages = append(e.Messages, p.Name)
 	}
+
 	return e
 }

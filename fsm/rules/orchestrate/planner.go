@@ -61,12 +61,14 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	if err != nil {
 		return 0, false, err
 	}
+
 	had := map[string]bool{}
 	for _, key := range state.Keys[model.DeferredPlan](view, model.AllDeferredPlans) {
 		p, ok := state.Get[model.DeferredPlan](view, key)
 		if !ok || had[p.OrgID] {
 			continue
 		}
+
 		had[p.OrgID] = true
 		var n int
 		err := e.slow.Do(p.OrgID, func() (err error) {
@@ -76,11 +78,13 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 		if errors.Is(err, limits.ErrPending) {
 			continue
 		}
+
 		hosts += n
 		if err != nil {
 			return hosts, true, fmt.Errorf("carry out deferred plan %s: %w", key, err)
 		}
 	}
+
 	return hosts, len(had) > 0, nil
 }
 
@@ -93,19 +97,24 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		if err != nil {
 			return 0, err
 		}
+
 		w = &batches{size: firstBatch, most: mostBatch}
 		for _, c := range scope.Contexts() {
 			w.hosts = append(w.hosts, c.HostID)
 		}
+
 		w.hosts = slices.Compact(w.hosts)
 		if p.Kind == model.DeferredRole {
 			w.hosts, _ = outdatedHosts(view, p) // a conflict becomes the problem of its host
 		}
+
 		if m, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
 			w.next, _ = slices.BinarySearch(w.hosts, m.After+"\x00")
 		}
+
 		e.plans.Store(p.Key(), w)
 	}
+
 	n := min(w.size, len(w.hosts)-w.next)
 	size := 0
 	done := 0
@@ -115,6 +124,7 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 		size = tx.Size()
 		return err
 	})
+
 	switch {
 	case model.CodeOf(err) == model.TooLarge && n > 1:
 		w.size = n / 2
@@ -123,19 +133,23 @@ func (e *Planner) batch(ctx context.Context, view *state.View, p *model.Deferred
 	case err != nil:
 		return 0, err
 	}
+
 	if done < n { // they take long to plan
 		w.size = done
 		n = done
 	}
+
 	w.next += n
 	if w.next == len(w.hosts) {
 		e.plans.Delete(p.Key())
 	}
+
 	if n == w.size && size < wantBytes/2 {
 		w.size = min(w.size*2, w.most)
 	} else if size > wantBytes && w.size > 1 {
 		w.size = w.size * 3 / 4
 	}
+
 	return n, nil
 }
 
@@ -144,10 +158,12 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	if _, ok := state.Get[model.DeferredPlan](tx, p.Key()); !ok {
 		return len(hosts), nil // the organization was deleted
 	}
+
 	progress, ok := state.Edit[model.DeferredProgress](tx, p.Key())
 	if !ok {
 		progress = &model.DeferredProgress{Plan: p.Key()}
 	}
+
 	scopes := map[string]*plan.Scope{}
 	start := time.Now()
 	for _, id := range hosts {
@@ -155,19 +171,24 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 			last = false
 			break
 		}
+
 		done++
 		if _, ok := state.Get[model.InstanceRow](tx.Before(), id); ok {
 			progress.Given++
 		}
+
 		if err := catchUpTo(tx, id, p.Sequence, scopes); err != nil {
 			return 0, err
 		}
+
 		progress.Done = progress.Done + 1
 		progress.After = id
 	}
+
 	if !last {
 		return done, state.Put(tx, progress)
 	}
+
 	state.Delete[model.DeferredProgress](tx, p.Key())
 	state.Delete[model.DeferredPlan](tx, p.Key())
 	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts",
@@ -176,11 +197,13 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 		len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
 		deleteRow(tx, role)
 	}
+
 	for _, id := range p.Unused {
 		if err := DeleteApplication(tx, p.OrgID, id); err != nil && model.CodeOf(err) != model.NotFound {
 			line += "; an application was not pruned: " + err.Error()
 		}
 	}
+
 	return done, notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 

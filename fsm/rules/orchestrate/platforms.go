@@ -13,6 +13,7 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 	if err != nil {
 		return nil, err
 	}
+
 	settings := doc.Settings
 	doc.Settings = nil
 	doc.ClearServerFields()
@@ -20,6 +21,7 @@ func CreatePlatform(tx *state.Tx, orgID string, doc model.Platform) (*model.Plat
 	if err := checkNew(tx, p); err != nil {
 		return nil, err
 	}
+
 	return p, createLinked(tx, p, settings)
 }
 
@@ -29,6 +31,7 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 	if _, err := lookup.ByID[model.PlatformRow](tx, orgID, id); err != nil {
 		return nil, err
 	}
+
 	p, _ := state.Edit[model.PlatformRow](tx, id)
 	return p, updateTemplated(tx, p, func() (name string, err error) {
 		class := p.Document.Driver.ClassName
@@ -37,6 +40,7 @@ func UpdatePlatform(tx *state.Tx, orgID, id string, patch []byte) (*model.Platfo
 			err = model.Errorf(model.Conflict,
 				"platform %q has machines, which another driver could not destroy: delete or forget their instances first", p.Name)
 		}
+
 		p.Document.ClearServerFields()
 		p.Document.Settings = nil
 		return p.Document.Name, err
@@ -50,6 +54,7 @@ func HasMachines(r state.Reader, p *model.PlatformRow) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -60,13 +65,16 @@ func DeletePlatform(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkDetached[model.PlatformContextRow](tx, p); err != nil {
 		return err
 	}
+
 	if n := len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(id))); n > 0 {
 		return model.Errorf(model.Conflict, "%d machine(s) of platform %q are still to be destroyed: "+
 			"list the organization's machines, and delete from that list those that are to be kept", n, p.Name)
 	}
+
 	return deleteLinked(tx, p)
 }
 
@@ -76,6 +84,7 @@ func ClonePlatform(tx *state.Tx, orgID, id, name string) (*model.PlatformRow, er
 	if err != nil {
 		return nil, err
 	}
+
 	doc := from.Document
 	doc.Name = name
 	doc.Settings = lookup.OwnSettings(tx, lookup.OwnerOf(from))
@@ -83,9 +92,11 @@ func ClonePlatform(tx *state.Tx, orgID, id, name string) (*model.PlatformRow, er
 	if err != nil {
 		return nil, err
 	}
+
 	copyParts(&from.Templated, &to.Templated)
 	if err := state.Put(tx, to); err != nil {
 		return nil, err
 	}
+
 	return to, pointLinksIntoCopy(tx, from, to)
 }

@@ -32,23 +32,28 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			_, err = orchestrate.CreatePlatform(tx, w.Org, p)
 			return err
 		})
 	}
+
 	w.Refused(model.Conflict, "taken", func(tx *state.Tx) error {
 		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{Name: "cloud", Driver: model.Driver{ClassName: "c"}})
 		return err
 	})
+
 	w.Refused(model.Conflict, "taken", func(tx *state.Tx) error {
 		_, err := orchestrate.CloneDistribution(tx, w.Org, distID, "os")
 		return err
 	})
+
 	w.Refused(model.Invalid, "choose one of centos, cloud-init, debian, fedora, opensuse, ubuntu, windows",
 		func(tx *state.Tx) error {
 			_, err := orchestrate.CreateDistribution(tx, w.Org, model.Distribution{Name: "x"}, "beos")
 			return err
 		})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, true) })
 	for name, fn := range map[string]func(tx *state.Tx) error{
 		"update": func(tx *state.Tx) error {
@@ -64,6 +69,7 @@ func TestInvalidPlatformsAndDistributions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.Conflict, "is locked: unlock it first", fn) })
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, false) })
 	w.Refused(model.NotFound, "distribution not found", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateDistribution(tx, w.Org, platID, []byte(`{}`))
@@ -84,13 +90,16 @@ func TestLinksToContexts(t *testing.T) {
 		if _, err := orchestrate.SetPlatform(tx, w.Org, h, model.PlatformContext{Platform: "cloud"}); err != nil {
 			return err
 		}
+
 		_, err := orchestrate.SetDistribution(tx, w.Org, h, model.DistributionContext{Distribution: "os"})
 		return err
 	})
+
 	pc, _, err := lookup.PlatformOf(w.DB.Local(), w.Org, h)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for link, want := range map[string]string{
 		"organizations/Demo/platforms/cloud/settings/zone":                              `"p-zone"`,
 		"organizations/Demo/distributions/os/settings/mirror":                           `"m"`,
@@ -104,32 +113,39 @@ func TestLinksToContexts(t *testing.T) {
 			t.Errorf("%s: %s %v", link, o.Value, err)
 		}
 	}
+
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{
 		Key:  "port",
 		Link: "organizations/Demo/environments/Default/hosts/h1/platform/settings/only",
 	})
+
 	w.Finish(h)
 	w.Set(lookup.OwnerOf(pc), model.Setting{Key: "only", Value: rulestest.Value(`"here"`)})
 	if w.Steps(h) == "" {
 		t.Error("a change behind the link set nothing off")
 	}
+
 	w.Finish(h)
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{
 		Key:  "port",
 		Link: "organizations/Demo/platforms/cloud/settings/zone",
 	})
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdatePlatform(tx, w.Org, platID, []byte(`{"name":"sky (1)"}`))
 		return err
 	})
+
 	s, err := lookup.GetSetting(w.DB.Local(), w.Owner(model.LevelHost, h), "port", lookup.Show{})
 	if err != nil || s.Link != "organizations/Demo/platforms/sky (1)/settings/zone" {
 		t.Errorf("the link is %q %v", s.Link, err)
 	}
+
 	if got := w.Steps(h); got != "" {
 		t.Errorf("a rename set off %s", got)
 	}
+
 	// What is locked may still be linked to; what is not there resolves to the default.
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, true) })
 }
@@ -147,30 +163,37 @@ func TestAttachments(t *testing.T) {
 		h, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h1", Platform: &p, Distribution: &d})
 		return err
 	})
+
 	doc := document.Host(w.DB.Local(), h, lookup.Show{})
 	if doc.Platform == nil || *doc.Platform != "cloud" || doc.Distribution == nil || *doc.Distribution != "os" {
 		t.Errorf("host %+v", doc)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.SetPlatform(tx, w.Org, h.ID, model.PlatformContext{
 			Platform: "cloud",
 			Settings: []model.Setting{{Key: "k", Value: rulestest.Value("1")}},
 		})
+
 		return err
 	})
+
 	var clone *model.HostRow
 	w.Do(func(tx *state.Tx) (err error) {
 		clone, err = orchestrate.CloneHost(tx, w.Org, h.ID)
 		return err
 	})
+
 	c, _, err := lookup.PlatformOf(w.DB.Local(), w.Org, clone.ID)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := document.PlatformContext(w.DB.Local(), c, lookup.Show{}); len(got.Settings) != 1 ||
 		got.Host != "h1-clone" || got.Environment != "Default" {
 		t.Errorf("the clone's context %+v", got)
 	}
+
 	for what, fn := range map[string]func(tx *state.Tx) error{
 		"platform":     func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, w.Org, platID) },
 		"distribution": func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, w.Org, distID) },
@@ -182,11 +205,13 @@ func TestAttachments(t *testing.T) {
 			t.Errorf("%s in use: %+v", what, used)
 		}
 	}
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DetachPlatform(tx, w.Org, clone.ID) })
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "h1")
 		return err
 	})
+
 	w.Refused(model.Conflict, "its platform stays", func(tx *state.Tx) error {
 		return orchestrate.DetachPlatform(tx, w.Org, h.ID)
 	})
@@ -197,8 +222,10 @@ func TestAttachments(t *testing.T) {
 		if err := orchestrate.DeleteInstance(tx, w.Org, h.ID); err != nil {
 			return err
 		}
+
 		return orchestrate.DeleteEnvironment(tx, w.Org, w.Env)
 	})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeletePlatform(tx, w.Org, platID) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, w.Org, distID) })
 }

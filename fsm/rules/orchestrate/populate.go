@@ -23,22 +23,27 @@ func populate(tx *state.Tx, orgID string) error {
 	if _, err := CreateEnvironment(tx, orgID, model.Environment{Name: defaultEnvironment}); err != nil {
 		return err
 	}
+
 	p := model.Platform{
 		Name:        demoPlatform,
 		Description: "Existing machines: install the agent on them",
 		Driver:      model.Driver{ClassName: model.FreeDriver},
 	}
+
 	if _, err := CreatePlatform(tx, orgID, p); err != nil {
 		return err
 	}
+
 	d := model.Distribution{Name: demoDistribution, Description: "Debian, with the settings of its flavor"}
 	if _, err := CreateDistribution(tx, orgID, d, demoFlavor); err != nil {
 		return err
 	}
+
 	a, err := CreateApplication(tx, orgID, wordpress())
 	if err != nil {
 		return err
 	}
+
 	return PutFileContent(tx, orgID, a.ID, demoVirtualHost, []byte(wordpressHost))
 }
 

@@ -22,43 +22,53 @@ func Power(
 			return resumeBoot(tx, w)
 		}
 	}
+
 	i, h, p, info, err := drivenMachine(tx, orgID, hostID, driver)
 	if err != nil {
 		return err
 	}
+
 	if !info.Power {
 		return model.Errorf(model.Conflict,
 			"platform %q (%s) has no power actions: use muster host reboot, or the machine's own", p.Name, info.Name)
 	}
+
 	if slices.Contains(info.Lacks, do) {
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
 	}
+
 	if err := checkHasPowerControl(tx, h, i); err != nil {
 		return err
 	}
+
 	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
 		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
 			return err
 		}
 	}
+
 	if from := powerFrom(do); !slices.Contains(from, i.State) {
 		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
 			h.Name, i.State, powerPhrase(do), joinStates(from))
 	}
+
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	forcesShutdown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) &&
 		w.Step == model.StepBoot && do == model.ActionOff
 	if err := checkIdle(tx, h, i); err != nil && !forcesShutdown {
 		return err
 	}
+
 	if do == model.ActionStart {
 		i.State = model.InstanceStarting
 	}
+
 	i.Error = ""
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
+
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: do, Step: model.StepCall})
 }
 
@@ -68,14 +78,17 @@ func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (Driver
 	if err != nil || !i.Provisioning {
 		return nil
 	}
+
 	w, hasWork := state.Edit[model.MachineWork](tx, i.ID)
 	p, hasPlatform := state.Get[model.PlatformRow](tx, i.PlatformID)
 	if !hasWork || !hasPlatform || !w.Provisions() || w.Failed || w.Since.IsZero() {
 		return nil
 	}
+
 	if info, _ := driver(p.Document.Driver.ClassName); !info.Power || slices.Contains(info.Lacks, model.ActionResume) {
 		return nil
 	}
+
 	return w
 }
 
@@ -84,6 +97,7 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	if err := beginStage(tx, w, string(model.ActionResume)); err != nil {
 		return err
 	}
+
 	w.Since = tx.Now()
 	return restartWork(tx, w)
 }
@@ -93,6 +107,7 @@ func AskedBy(tx *state.Tx) string {
 	if tx.Actor() == "" {
 		return ""
 	}
+
 	return ", asked by " + tx.Actor()
 }
 
@@ -104,9 +119,11 @@ func drivenMachine(
 	if i, err = instanceFor(tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
+
 	if h, err = lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
+
 	p, ok := state.Get[model.PlatformRow](tx, i.PlatformID)
 	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
 	switch {
@@ -121,9 +138,11 @@ func drivenMachine(
 			"host %q is being provisioned (step %s, since %s): wait until it is ready, or destroy its machine",
 			h.Name, w.Stage, model.FormatTime(w.Begun))
 	}
+
 	if info, ok = driver(p.Document.Driver.ClassName); !ok {
 		return nil, nil, nil, info, errNoDriver(p)
 	}
+
 	return i, h, p, info, nil
 }
 
@@ -133,6 +152,7 @@ func checkIdle(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 		return model.Errorf(model.Conflict, "%s of the machine of host %q is in progress since %s, at step %s: wait for it",
 			w.Do, h.Name, model.FormatTime(w.Begun), w.Stage)
 	}
+
 	return nil
 }
 
@@ -146,6 +166,7 @@ func powerFrom(do model.MachineAction) []model.InstanceState {
 	case model.ActionOff:
 		return []model.InstanceState{model.InstanceRunning, model.InstancePaused, model.InstanceStarting, model.InstanceError}
 	}
+
 	return []model.InstanceState{model.InstanceRunning} // pause, stop, reboot
 }
 
@@ -157,6 +178,7 @@ func StateAfter(do model.MachineAction) model.InstanceState {
 	case model.ActionPause:
 		return model.InstancePaused
 	}
+
 	return model.InstanceStopped
 }
 
@@ -165,6 +187,7 @@ func joinStates(states []model.InstanceState) string {
 	for _, s := range states {
 		texts = append(texts, string(s))
 	}
+
 	return strings.Join(texts, " or ")
 }
 
@@ -180,32 +203,40 @@ func CreateImage(
 	if err != nil {
 		return err
 	}
+
 	if i.Agentless {
 		return model.Errorf(model.Conflict,
 			"Muster cannot make an image of host %q, since %s: only the agent's package deletes the identity of a copy. "+
 				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
 	}
+
 	if !info.Images {
 		return model.Errorf(model.Conflict, "platform %q (%s) makes no images", p.Name, info.Name)
 	}
+
 	if image.Name == "" {
 		image.Name = h.Name
 	}
+
 	if err := model.CheckName("image", image.Name); err != nil {
 		return err
 	}
+
 	if image.CreateDistribution {
 		if _, err := lookup.ByName[model.DistributionRow](tx, orgID, image.Name); err == nil {
 			return model.NameTaken("distribution", image.Name)
 		}
 	}
+
 	if err := checkIdle(tx, h, i); err != nil {
 		return err
 	}
+
 	// The driver shuts it down.
 	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped {
 		return err
 	}
+
 	image.ID = model.NewID() // tells a repeated call from a second request
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
 		Do:    model.ActionImage,
@@ -219,5 +250,6 @@ func powerPhrase(do model.MachineAction) string {
 	if do == model.ActionOff {
 		return "power it off"
 	}
+
 	return string(do) + " it"
 }

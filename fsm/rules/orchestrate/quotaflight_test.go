@@ -18,6 +18,7 @@ func inFlight(w *rulestest.World) int {
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	return orchestrate.DescribeQuota(w.DB.Local(), o).Used.ChangesInFlight
 }
 
@@ -36,12 +37,15 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 				return err
 			}
 		}
+
 		e, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Other"})
 		if err == nil {
 			other = e.ID
 		}
+
 		return err
 	})
+
 	// and neither do those of another environment, though they make the first guess too large
 	w.Do(func(tx *state.Tx) error {
 		for n := range 25 {
@@ -50,33 +54,41 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 				model.Host{Name: name, Applications: []string{"web"}}); err != nil {
 				return err
 			}
+
 			h, err := orchestrate.AdoptHost(tx, w.Org, other, name)
 			if err != nil {
 				return err
 			}
+
 			for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(h.ID)) {
 				state.Delete[model.Change](tx, id)
 			}
 		}
+
 		return nil
 	})
+
 	if n := inFlight(w); n != 0 {
 		t.Fatalf("%d changes are in flight", n)
 	}
+
 	quota := func(n int) {
 		w.Do(func(tx *state.Tx) error {
 			return orchestrate.SetQuota(tx, w.Org, fmt.Appendf(nil, `{"changesInFlight": %d}`, n))
 		})
 	}
+
 	write := func(value string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			if err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte(value)}},
 				true, orchestrate.Trigger{Handlers: true}); err != nil {
 				return err
 			}
+
 			return orchestrate.CheckQuota(tx)
 		}
 	}
+
 	quota(manyHosts - 1)
 	w.Refused(model.Forbidden,
 		fmt.Sprintf("the organization's quota for changesInFlight is %d, it has 0 and this would add %d",
@@ -86,15 +98,19 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 	if n := inFlight(w); n != manyHosts {
 		t.Errorf("%d changes are in flight after the write, of %d hosts", n, manyHosts)
 	}
+
 	w.Refused(model.Forbidden, fmt.Sprintf("it has %d and this would add %d", manyHosts, manyHosts), write("2"))
+
 	// The edit of the application concerns those elsewhere, too.
 	w.Refused(model.Forbidden, "changesInFlight", func(tx *state.Tx) error {
 		if _, err := orchestrate.UpdateApplication(tx, w.Org, app, []byte(`{"packages": [{"name": "nginx"}]}`),
 			orchestrate.Trigger{}); err != nil {
 			return err
 		}
+
 		return orchestrate.CheckQuota(tx)
 	})
+
 	e := orchestrate.NewPlanner(w.DB)
 	for more := true; more; {
 		_, more = step(w, e)
@@ -102,10 +118,12 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 			t.Fatalf("%d changes are in flight while the write is worked off", n)
 		}
 	}
+
 	w.Finish(hosts[0])
 	if n := inFlight(w); n != manyHosts-1 {
 		t.Errorf("%d changes are in flight after one host is done", n)
 	}
+
 	quota(2*manyHosts - 1)
 	w.Do(write("2"))
 }
@@ -121,6 +139,7 @@ func BenchmarkLargeWrite(b *testing.B) {
 			}); err != nil {
 				b.Fatal(err)
 			}
+
 			for b.Loop() {
 				tx := db.Store().Begin(state.TxOptions{})
 				err := orchestrate.BulkSettings(tx, env, []model.Setting{{Key: "port", Value: []byte("8080")}},
@@ -128,6 +147,7 @@ func BenchmarkLargeWrite(b *testing.B) {
 				if err == nil {
 					err = orchestrate.CheckQuota(tx)
 				}
+
 				if err != nil && (quota > 20_000 || model.CodeOf(err) != model.Forbidden) {
 					b.Fatal(err)
 				}

@@ -13,8 +13,10 @@ func QuotaOf(r state.Reader, orgID string) model.Quota {
 		if q.Bytes == 0 { // not set
 			q.Bytes = model.DefaultQuota().Bytes
 		}
+
 		return q
 	}
+
 	return model.DefaultQuota()
 }
 
@@ -41,9 +43,11 @@ func SetQuota(tx *state.Tx, orgID string, patch []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if err := q.Validate(); err != nil {
 		return err
 	}
+
 	return state.Put(tx, &model.QuotaRow{OrgID: orgID, Quota: q})
 }
 
@@ -60,6 +64,7 @@ func changesInFlight(r state.Reader, orgID string) int {
 	for _, host := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
 		n += len(state.Keys[model.Change](r, model.OpenChangesOf(host)))
 	}
+
 	return n
 }
 
@@ -72,8 +77,10 @@ func upcomingChanges(r state.Reader, orgID string) int {
 		if m, ok := state.Get[model.DeferredProgress](r, i.Key()); ok {
 			left -= m.Given
 		}
+
 		n += max(left, 0)
 	}
+
 	return n
 }
 
@@ -83,9 +90,11 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	if p.Unsent {
 		return 0
 	}
+
 	if p.Kind == model.DeferredRole {
 		return p.Hosts // planRole has counted them
 	}
+
 	r := tx.Untracked()
 	past := tx.Before()
 	scope := plan.NewScope(past, r, p)
@@ -94,12 +103,14 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 		bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
 		return bound
 	}
+
 	hosts := map[string]bool{}
 	for _, ctx := range scope.Contexts() {
 		if _, ok := state.Get[model.InstanceRow](r, ctx.HostID); ok {
 			hosts[ctx.HostID] = true
 		}
 	}
+
 	return len(hosts)
 }
 
@@ -112,27 +123,34 @@ func CheckQuota(tx *state.Tx) error {
 		if by[orgID] == nil {
 			by[orgID] = &made{}
 		}
+
 		return by[orgID]
 	}
+
 	for _, h := range state.Created[model.HostRow](tx) {
 		of(h.OrgID).hosts++
 	}
+
 	for _, a := range state.Created[model.ApplicationRow](tx) {
 		of(a.OrgID).apps++
 	}
+
 	for _, c := range state.Created[model.Change](tx) {
 		if h, ok := state.Get[model.HostRow](tx.Before(), c.HostID); ok && !c.Done {
 			of(h.OrgID).changes++
 		}
 	}
+
 	for _, i := range state.Created[model.DeferredPlan](tx) {
 		of(i.OrgID).changes += max(i.Hosts, 1)
 	}
+
 	for orgID, m := range by {
 		if err := m.within(tx.Before(), orgID); err != nil {
 			return err
 		}
 	}
+
 	return checkByteQuota(tx)
 }
 
@@ -148,17 +166,20 @@ func (m *made) within(r state.Reader, orgID string) error {
 			return err
 		}
 	}
+
 	if m.apps > 0 {
 		if err := errQuota("applications", q.Applications, m.apps,
 			len(state.Keys[model.ApplicationRow](r, model.ObjectsOf(orgID)))); err != nil {
 			return err
 		}
 	}
+
 	// Counting the changes of all organizations is faster than counting those of one.
 	if m.changes > 0 &&
 		len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
 		return errQuota("changesInFlight", q.ChangesInFlight, m.changes, changesInFlight(r, orgID))
 	}
+
 	return nil
 }
 
@@ -166,6 +187,7 @@ func errQuota(name string, quota, more, has int) error {
 	if has+more <= quota {
 		return nil
 	}
+
 	return model.Errorf(model.Forbidden, "the organization's quota for %s is %d, it has %d and this would add %d: "+
 		"remove some, or ask an administrator of the site for more", name, quota, has, more)
 }

@@ -30,13 +30,16 @@ func TestRandomOperations(t *testing.T) {
 				seen:  map[string]bool{w.Org: true, w.Env: true},
 				next:  map[string]int{},
 			}
+
 			for range 150 {
 				r.step()
 				r.check()
 			}
+
 			for _, h := range r.hosts() {
 				_ = w.Try(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h.ID) })
 			}
+
 			w.Do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, w.Org) })
 			r.check()
 		})
@@ -63,6 +66,7 @@ func (r *walker) step() {
 	if len(hosts) > 0 {
 		host = hosts[r.rnd.IntN(len(hosts))].ID
 	}
+
 	app := r.pick("web", "full")
 	verbs := []func(tx *state.Tx) error{
 		func(tx *state.Tx) error {
@@ -71,6 +75,7 @@ func (r *walker) step() {
 				Applications: []string{app},
 				Settings:     []model.Setting{{Key: "x"}},
 			})
+
 			return err
 		},
 		func(tx *state.Tx) error {
@@ -92,6 +97,7 @@ func (r *walker) step() {
 				Application: app,
 				Settings:    []model.Setting{{Key: "port"}},
 			})
+
 			return err
 		},
 		func(tx *state.Tx) error {
@@ -112,6 +118,7 @@ func (r *walker) step() {
 				rulestest.Value(`{}`), rulestest.Value(`{}`))
 		},
 	}
+
 	err := r.DB.Update(context.Background(), verbs[r.rnd.IntN(len(verbs))])
 	if code := model.CodeOf(err); code == model.Internal {
 		r.T.Fatalf("a verb failed: %v", err)
@@ -128,6 +135,7 @@ func (r *walker) check() {
 		if names[h.EnvID()+h.Name] {
 			r.T.Fatalf("two hosts are named %q", h.Name)
 		}
+
 		names[h.EnvID()+h.Name] = true
 		alive[h.ID] = true
 		r.seen[h.ID] = true
@@ -135,18 +143,22 @@ func (r *walker) check() {
 			alive[c.ID] = true
 			r.seen[c.ID] = true
 		}
+
 		r.checkChanges(view, h.ID)
 	}
+
 	for _, o := range state.List[model.OrganizationRow](view, model.AllOrganizations) {
 		alive[o.ID] = true
 		for _, e := range state.List[model.EnvironmentRow](view, model.ObjectsOf(o.ID)) {
 			alive[e.ID] = true
 		}
 	}
+
 	for id := range r.seen {
 		if alive[id] {
 			continue
 		}
+
 		left := len(state.Keys[model.SettingRow](view, model.SettingsOf(id))) +
 			len(state.Keys[model.GroupRow](view, model.GroupsOf(id))) +
 			len(state.Keys[model.ContextRow](view, model.ContextsOf(id))) +
@@ -167,12 +179,14 @@ func (r *walker) checkChanges(view *state.View, host string) {
 		if nums[c.OrderNum] || counter == nil || c.OrderNum >= counter.Next {
 			r.T.Fatalf("change number %d is there twice or beyond the counter %+v", c.OrderNum, counter)
 		}
+
 		nums[c.OrderNum] = true
 		c = lookup.WithTasks(view, c)
 		for i, task := range c.Tasks {
 			if task.OrderNum != i {
 				r.T.Fatalf("task %d has number %d", i, task.OrderNum)
 			}
+
 			for _, n := range task.Restart {
 				if n < 0 || n >= i || c.Tasks[n].Collection != model.TypeFiles {
 					r.T.Fatalf("task %d restarts for %d", i, n)
@@ -180,10 +194,12 @@ func (r *walker) checkChanges(view *state.View, host string) {
 			}
 		}
 	}
+
 	if counter != nil {
 		if counter.Next < r.next[host] {
 			r.T.Fatalf("the counter went back from %d to %d", r.next[host], counter.Next)
 		}
+
 		r.next[host] = counter.Next
 	}
 }

@@ -24,9 +24,11 @@ func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrollToken)
 	if !ok {
 		return model.Errorf(model.NotFound, "unknown enrollment token")
 	}
+
 	if err := bind(token); err != nil {
 		return err
 	}
+
 	return state.Put(tx, token)
 }
 
@@ -42,6 +44,7 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	if err := replaceAgent(tx, orgID, hostID, token, why); err != nil {
 		return err
 	}
+
 	for _, id := range state.Keys[model.Change](tx, model.OpenChangesOf(hostID)) {
 		c, _ := agents.EditChange(tx, id)
 		c.Canceled = true
@@ -49,10 +52,12 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 		if err := notify.ChangeEnded(tx, c); err != nil {
 			return err
 		}
+
 		if err := agents.PutChange(tx, c); err != nil {
 			return err
 		}
 	}
+
 	i, _ := state.Edit[model.InstanceRow](tx, hostID)
 	i.Created = tx.Now() // see plan.Failures
 	return state.Put(tx, i)
@@ -65,15 +70,18 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 	if err != nil {
 		return err
 	}
+
 	if w, ok := state.Get[model.MachineWork](tx, i.ID); ok && w.Blocks() {
 		return model.Errorf(model.Conflict,
 			"the machine is being worked on: wait until muster machine operation list does not show it")
 	}
+
 	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
 		if t.InstanceID == i.ID && t.Used < t.Uses {
 			state.Delete[model.EnrollToken](tx, t.ID) // of an earlier call
 		}
 	}
+
 	token.HostID = hostID
 	token.InstanceID = i.ID
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(hostID)) {
@@ -82,15 +90,18 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 			return err
 		}
 	}
+
 	deleteAgent(tx, hostID)
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
+
 	i.Provisioning = true
 	i.Agentless = false
 	i.Version++
 	if err := state.Put(tx, i); err != nil {
 		return err
 	}
+
 	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, why+": its agent has to enroll again"+AskedBy(tx))
 }

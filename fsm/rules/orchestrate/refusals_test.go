@@ -25,9 +25,11 @@ func TestRefusals(t *testing.T) {
 		if _, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{Name: "Second"}); err != nil {
 			return err
 		}
+
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h2"})
 		return err
 	})
+
 	w.OtherOrganization()
 	org := w.Owner(model.LevelOrganization, w.Org)
 	w.Set(org, model.Setting{Key: "there", Value: rulestest.Value("1")})
@@ -37,24 +39,28 @@ func TestRefusals(t *testing.T) {
 			return err
 		}
 	}
+
 	file := func(patch string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateFile(tx, w.Org, appID, "a", []byte(patch))
 			return err
 		}
 	}
+
 	setting := func(s model.Setting) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := orchestrate.CreateSetting(tx, org, s, orchestrate.Trigger{})
 			return err
 		}
 	}
+
 	host := func(doc model.Host) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := orchestrate.CreateHost(tx, w.Org, w.Env, doc)
 			return err
 		}
 	}
+
 	for name, c := range map[string]struct {
 		code model.Code
 		text string
@@ -268,6 +274,7 @@ func TestRefusals(t *testing.T) {
 					Group:          "admin",
 					ExpirationDate: "9999-12-31T23:59:59.999-1200",
 				}, "alice")
+
 			return err
 		}},
 	} {
@@ -306,23 +313,28 @@ func TestLockedApplication(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { w.Refused(model.Conflict, "", fn) })
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.ApplyFile(tx, w.Org, h, "web", "conf")
 		return err
 	})
+
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "port", Value: rulestest.Value("5")})
 	if got := strings.Count(w.Steps(h), "apply files /etc/conf"); got != 2 {
 		t.Errorf("%d writings of the file, want the live action and the handler", got)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CloneApplication(tx, w.Org, appID, "free")
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		a, err := lookup.ByName[model.ApplicationRow](tx, w.Org, "free")
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.UpdateApplication(tx, w.Org, a.ID,
 			[]byte(`{"description":"the copy is not locked"}`), orchestrate.Trigger{})
 		return err
@@ -339,8 +351,10 @@ func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 		if err := orchestrate.LockInstance(tx, w.Org, h, true); err != nil {
 			return err
 		}
+
 		return orchestrate.LockApplication(tx, w.Org, app, true)
 	})
+
 	i, _ := state.Get[model.InstanceRow](w.DB.Local(), h)
 	since := "is locked by alice since " + i.LockedAt.UTC().Format(time.DateTime)
 	w.Refused(model.Conflict, "the instance "+since, func(tx *state.Tx) error {

@@ -30,6 +30,7 @@ func Request(r state.Reader, id string) (*model.RequestRow, bool) {
 	if !ok || r.Now().Sub(row.Made) >= requestRetention {
 		return nil, false
 	}
+
 	return row, true
 }
 
@@ -43,6 +44,7 @@ func PutRequest(tx *state.Tx, row model.RequestRow) error {
 		row.Answer = nil
 		row.Large = true
 	}
+
 	return state.Put(tx, &row)
 }
 
@@ -52,6 +54,7 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 	if err != nil {
 		return 0, 0, err
 	}
+
 	for {
 		n := 0
 		more := false
@@ -64,6 +67,7 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 		if err != nil {
 			return deleted, 0, fmt.Errorf("delete old requests: %w", err)
 		}
+
 		deleted += n
 		if !more {
 			hour := time.Duration(view.Now().Unix()%3600) * time.Second
@@ -79,27 +83,33 @@ func deleteRequestBatch(tx *state.Tx) (n int, more bool, err error) {
 	if tx.Now().Unix() <= 0 {
 		return 0, false, errNoTime
 	}
+
 	end := model.HourOf(tx.Now().Add(-requestRetention))
 	mark, ok := state.Edit[model.RequestMark](tx, model.RequestMarkKey)
 	if !ok { // first run: start from now
 		return 0, false, state.Put(tx, &model.RequestMark{Hour: end})
 	}
+
 	from := mark.Hour
 	for ; mark.Hour < end; mark.Hour++ {
 		if mark.Hour-from == hoursAtOnce {
 			return n, true, state.Put(tx, mark)
 		}
+
 		keys := state.Keys[model.RequestRow](tx, model.RequestsOf(mark.Hour))
 		for _, key := range keys {
 			if n == requestBatch {
 				return n, true, state.Put(tx, mark)
 			}
+
 			state.Delete[model.RequestRow](tx, key)
 			n++
 		}
 	}
+
 	if mark.Hour == from {
 		return n, false, nil
 	}
+
 	return n, false, state.Put(tx, mark)
 }

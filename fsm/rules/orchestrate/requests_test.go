@@ -21,8 +21,10 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return n
 	}
+
 	forget()         // begins to count the hours
 	const many = 450 // more than two commits delete
 	w.Do(func(tx *state.Tx) error {
@@ -31,19 +33,24 @@ func TestRequestsAreRememberedForADay(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	now = now.Add(23 * time.Hour)
 	if n := forget(); n != 0 {
 		t.Errorf("%d requests are deleted within their day", n)
 	}
+
 	if row, ok := orchestrate.Request(w.DB.Local(), "r0"); !ok || row.Status != 201 {
 		t.Errorf("after 23 hours: %+v %v", row, ok)
 	}
+
 	now = now.Add(3 * time.Hour)
 	if n := forget(); n != many {
 		t.Errorf("%d requests are deleted after their day, want %d", n, many)
 	}
+
 	if _, ok := orchestrate.Request(w.DB.Local(), "r0"); ok {
 		t.Error("a request is known after its day")
 	}
@@ -61,14 +68,17 @@ func TestStoredAnswersOfOneSenderAreBounded(t *testing.T) {
 		row, _ := orchestrate.Request(w.DB.Local(), id)
 		return row
 	}
+
 	for i := range 1000 {
 		if row := put(fmt.Sprint("r", i), "busy", 3000); row.Large {
 			t.Fatalf("answer %d is not stored", i)
 		}
 	}
+
 	if row := put("more", "busy", 3000); !row.Large || len(row.Answer) > 0 {
 		t.Errorf("one response too many is stored: %d bytes", len(row.Answer))
 	}
+
 	if put("short", "busy", 500).Large || put("other", "quiet", 3000).Large {
 		t.Error("a short response, or one to another sender, is not stored")
 	}

@@ -23,6 +23,7 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 			return nil, nil
 		}
 	}
+
 	e := &model.Edit{}
 	apps := state.Changed[model.ApplicationRow](tx)
 	settings := state.Changed[model.SettingRow](tx)
@@ -32,6 +33,7 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 			return s.Old == nil && s.New.Generated
 		})
 	}
+
 	ofOneHost := len(settings) == 0 || cmp.Or(settings[0].New, settings[0].Old).Owner.Level == model.LevelContext
 	switch {
 	case len(contexts) == 1 && len(apps)+len(settings) == 0 && switchesServices(contexts[0]):
@@ -44,14 +46,17 @@ func recordEdit(tx *state.Tx, orgID string) (*model.Edit, error) {
 	case len(apps) > 0 || len(settings) == 0:
 		return nil, nil
 	}
+
 	for i, s := range settings {
 		row := cmp.Or(s.New, s.Old)
 		if i > 0 && row.Owner != e.Owner {
 			return nil, nil
 		}
+
 		e.Owner = row.Owner
 		e.Keys = append(e.Keys, row.Name)
 	}
+
 	undo := state.Undo(tx, (*model.Change)(nil).Table(),
 		(*model.ChangeCounter)(nil).Table(), (*model.AppliedRow)(nil).Table())
 	var err error
@@ -72,13 +77,16 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 		if len(e.Keys) > named {
 			text += fmt.Sprintf(" and %d more", len(e.Keys)-named)
 		}
+
 		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:] // pairs like environments/Prod
 		for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path, 2))) {
 			pair[0] = strings.TrimSuffix(pair[0], "s")
 			text += " of " + strings.Join(pair, " ")
 		}
+
 		return text
 	}
+
 	app := state.Changed[model.ApplicationRow](tx)[0]
 	var files []string
 	for _, f := range app.New.Document.Files {
@@ -86,9 +94,11 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 			files = append(files, f.Path)
 		}
 	}
+
 	if len(files) == 1 {
 		return "Edit file " + files[0] + " of application " + app.New.Name
 	}
+
 	return "Edit application " + app.New.Name
 }
 
@@ -105,19 +115,24 @@ func fingerprint(r, before state.Reader, e *model.Edit) string {
 			doc.Files = nil
 			files = nil
 		}
+
 		parts = append(parts, doc, files, a.FileIndexes, a.Manifests)
 	}
+
 	if ctx, ok := state.Get[model.ContextRow](r, e.ContextID); ok {
 		parts = append(parts, append([]model.ServiceSwitch{}, ctx.Services...))
 	}
+
 	for _, key := range e.Keys {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(e.Owner.ID, key)); ok {
 			parts = append(parts, key, s.Value, s.Link, s.Property, s.Schema, s.Hosts)
 		}
+
 		if s, ok := state.Get[model.SettingRow](before, model.SettingKey(e.Owner.ID, key)); ok && len(s.Value) > 0 {
 			parts = append(parts, declared()[key].Secrecy.Mask(s.Value))
 		}
 	}
+
 	return state.Digest(model.ToJSON(parts))
 }
 
@@ -129,19 +144,23 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	if err != nil {
 		return fmt.Errorf("read the description before the rollout: %w", err)
 	}
+
 	if fingerprint(tx, before, e) != e.After {
 		return model.Errorf(model.Conflict,
 			"what this rollout wrote was edited again: revert the later rollouts first, or edit it by hand")
 	}
+
 	if old, ok := state.Get[model.ContextRow](before, e.ContextID); ok {
 		patch := model.ToJSON(map[string]any{"services": append([]model.ServiceSwitch{}, old.Services...)})
 		_, err := UpdateContext(tx, orgID, old.HostID, lookup.ApplicationName(tx, old.AppID), patch, Trigger{Handlers: true})
 		return err
 	}
+
 	old, hasApp := state.Get[model.ApplicationRow](before, e.AppID)
 	if err := restoreSettings(tx, before, e, Trigger{Handlers: !hasApp}); err != nil || !hasApp {
 		return err
 	}
+
 	return ReplaceApplication(tx, *old)
 }
 
@@ -150,9 +169,11 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 	if len(e.Keys) == 0 {
 		return nil
 	}
+
 	if err := checkOwner(tx, e.Owner); err != nil {
 		return err
 	}
+
 	return withHandlers(tx, e.Owner, e.Keys, t, func() error {
 		writer := newSettingWriter(tx, e.Owner)
 		var docs []model.Setting
@@ -163,16 +184,19 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 				state.Delete[model.SettingRow](tx, key)
 				continue
 			}
+
 			current, _ := state.Get[model.SettingRow](tx, key)
 			if len(e.Keys) == 1 && current != nil && old.Hosts != "" && old.Hosts == current.Hosts {
 				return model.Errorf(model.Conflict,
 					"the setting %q follows the hosts that it selects: change these, or give it a value", name)
 			}
+
 			docs = append(docs, lookup.SettingDoc(old))
 			if _, err := writer.put(tx, lookup.SettingDoc(old), current); err != nil {
 				return err
 			}
 		}
+
 		return checkLinkCycles(tx, e.Owner, docs)
 	})
 }
@@ -184,6 +208,7 @@ func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	if err != nil {
 		return err
 	}
+
 	old.Object = current.Object
 	old.Lock = current.Lock
 	old.Thumb = current.Thumb

@@ -25,13 +25,16 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 			renamed = append(renamed, e.New.ID)
 		}
 	}
+
 	if !concerned || !lookup.OrgKept(tx.Untracked(), orgID) ||
 		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
 	}
+
 	if err := checkRoles(tx, orgID); err != nil {
 		return err
 	}
+
 	for _, envID := range renamed {
 		old := fleet.NewRoleMatcher(tx.Before(), orgID)
 		is := roleMatcher(tx, orgID)
@@ -46,6 +49,7 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -56,19 +60,23 @@ func checkRoles(tx *state.Tx, orgID string) error {
 		if role.Err != nil {
 			return model.Errorf(model.Invalid, "the selector of the role %q would not work: %v", role.Name, role.Err)
 		}
+
 		if role.Untrusted == "" {
 			continue
 		}
+
 		if secrets := plan.RoleSecrets(tx, role.RoleRow); len(secrets) > 0 {
 			return model.Errorf(model.Conflict,
 				"the role %q selects by %s, which a machine can choose, so it may not give %s: select only by env: and label.KEY:",
 				role.Name, role.Untrusted, secrets[0].What)
 		}
 	}
+
 	written := map[string]bool{}
 	for _, s := range state.Changed[model.SettingRow](tx) {
 		written[cmp.Or(s.New, s.Old).Owner.ID] = true
 	}
+
 	for _, a := range roles {
 		for _, b := range roles {
 			if written[a.ID] && a.ID != b.ID {
@@ -78,6 +86,7 @@ func checkRoles(tx *state.Tx, orgID string) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -87,11 +96,13 @@ func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 	if conflict == "" {
 		return nil
 	}
+
 	for _, m := range state.List[model.MembershipRow](r, model.MembersOf(a.ID)) {
 		if h, ok := state.Get[model.HostRow](r, m.HostID); ok && slices.Contains(m.Roles, b.ID) {
 			return errRoleConflict(r, h, conflict)
 		}
 	}
+
 	return nil
 }
 
@@ -115,14 +126,17 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 	if was != nil {
 		before = g.matcher.Match(g.r, was)
 	}
+
 	after := g.matcher.Match(g.r, is)
 	for _, role := range g.matcher.Roles {
 		if after[role.ID] != fleet.Matches || before[role.ID] == fleet.Matches {
 			continue
 		}
+
 		if _, known := g.secrets[role.ID]; !known {
 			g.secrets[role.ID] = plan.RoleSecrets(g.r, role.RoleRow)
 		}
+
 		for _, s := range g.secrets[role.ID] {
 			if (s.Owner.Level != model.LevelEnvironment || s.Owner.ID == is.EnvID()) && !g.see(s.Owner, true) {
 				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may "+
@@ -130,6 +144,7 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -143,20 +158,24 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 			return err
 		}
 	}
+
 	for _, h := range state.List[model.HostRow](g.r, model.ObjectsOf(t.EnvID)) {
 		if _, taken := state.Get[model.InstanceRow](g.r, h.ID); taken || (t.HostID != "" && t.HostID != h.ID) {
 			continue
 		}
+
 		old := h
 		is := *h
 		is.Labels = withDefaultLabels(h.Labels, t.Labels)
 		if t.TakeOver || t.HostID != "" { // other tokens get no host that has secrets
 			old = nil
 		}
+
 		if err := g.CheckHost(old, &is); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 

@@ -22,17 +22,21 @@ func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, err
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
 	}
+
 	if len(state.Keys[model.RoleRow](tx, model.ObjectsOf(orgID))) >= maxRoles {
 		return nil, model.Errorf(model.Conflict, "this organization has %d roles, which is the maximum: delete one", maxRoles)
 	}
+
 	role := &model.RoleRow{Object: model.NewObject(orgID, orgID, doc.Name)}
 	if err := fillRole(tx, role, doc); err != nil {
 		return nil, err
 	}
+
 	role.Assigned = len(role.AppIDs)+len(doc.Settings) > 0
 	if err := createLinked(tx, role, doc.Settings); err != nil {
 		return nil, err
 	}
+
 	return role, planRole(tx, role, role.Assigned, model.DeferredPlan{})
 }
 
@@ -41,9 +45,11 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	if err := doc.Validate(); err != nil {
 		return err
 	}
+
 	if _, err := selector.Parse(doc.Query); err != nil {
 		return model.Errorf(model.Invalid, "q: %v", err)
 	}
+
 	role.Description = doc.Description
 	role.Query = doc.Query
 	role.Labels = doc.Labels
@@ -53,8 +59,10 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 		if err != nil {
 			return model.Errorf(model.Invalid, "applications: %.80q does not exist: create it first", name)
 		}
+
 		role.AppIDs = append(role.AppIDs, app.ID)
 	}
+
 	return nil
 }
 
@@ -65,24 +73,29 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 	if err != nil {
 		return nil, err
 	}
+
 	previous := document.Role(tx, old, lookup.Show{})
 	previous.Settings = nil
 	doc, err := model.Merge(previous, patch)
 	if err != nil {
 		return nil, err
 	}
+
 	role, _ := state.Edit[model.RoleRow](tx, id)
 	if err := fillRole(tx, role, doc); err != nil {
 		return nil, err
 	}
+
 	if err := rename(tx, role, doc.Name); err != nil {
 		return nil, err
 	}
+
 	role.Assigned = givesSomething(tx, role)
 	role.Version++
 	if err := state.Put(tx, role); err != nil {
 		return nil, err
 	}
+
 	reselect := role.Query != old.Query
 	changed := (role.Assigned || old.Assigned) && (reselect || !slices.Equal(role.AppIDs, old.AppIDs))
 	return role, planRole(tx, role, changed, model.DeferredPlan{Reselect: reselect})
@@ -98,6 +111,7 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 	if err != nil {
 		return err
 	}
+
 	if len(state.Keys[model.MembershipRow](tx, model.MembersOf(id)))+
 		len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))) > 0 {
 		role := *old
@@ -105,11 +119,13 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 		if err := state.Put(tx, &role); err != nil {
 			return err
 		}
+
 		if err := planRole(tx, &role, true, model.DeferredPlan{Reselect: true}); err != nil ||
 			!plansRolesDirectly(tx, orgID) {
 			return err
 		}
 	}
+
 	deleteRow(tx, old)
 	return nil
 }
@@ -121,6 +137,7 @@ func followRoleSettings(tx *state.Tx, id string, t Trigger) error {
 	if !ok {
 		return nil
 	}
+
 	changed := role.Assigned != givesSomething(tx, role)
 	if changed {
 		role.Assigned = !role.Assigned
@@ -128,6 +145,7 @@ func followRoleSettings(tx *state.Tx, id string, t Trigger) error {
 			return err
 		}
 	}
+
 	blocked := len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(role.OrgID))) > 0
 	return planRole(tx, role, changed || blocked, model.DeferredPlan{Unsent: changed && !t.Handlers})
 }
@@ -142,6 +160,7 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
 		return err
 	}
+
 	p.OrgID = role.OrgID
 	p.Kind = model.DeferredRole
 	p.Owner = lookup.OwnerOf(role)
@@ -151,27 +170,33 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	state.Admit(tx, role.OrgID)
 	r := tx.Untracked()
 	hosts, conflict := outdatedHosts(r, &p)
 	if conflict != nil {
 		return conflict
 	}
+
 	for _, id := range hosts {
 		if _, ok := state.Get[model.InstanceRow](r, id); ok {
 			p.Hosts++
 		}
 	}
+
 	listed := len(hosts)
 	for _, earlier := range state.Created[model.DeferredPlan](tx) {
 		listed += len(earlier.HostIDs)
 	}
+
 	p.ManyHosts = listed > maxListedHosts
 	if !p.ManyHosts {
 		p.HostIDs = hosts
 	}
+
 	return deferPlan(tx, p)
 }
 
@@ -183,6 +208,7 @@ func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
 				role.Name, app.Name)
 		}
 	}
+
 	return nil
 }
 

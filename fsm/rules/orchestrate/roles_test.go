@@ -74,6 +74,7 @@ func (s roleSite) checked(write rulestest.Write) rulestest.Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		return orchestrate.CheckRoles(tx, s.Org)
 	}
 }
@@ -129,12 +130,14 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 		if p := s.DryRun(write); p.Count != 1 || len(p.Hosts[0].Changes) != 2 {
 			t.Fatalf("the plan is %s", model.ToJSON(p))
 		}
+
 		s.Do(write)
 		a := s.HostDoc(s.IDs["h00"]).State
 		b := s.HostDoc(s.IDs["h01"]).State
 		if a != model.HostUpdating || b != model.HostReady {
 			t.Errorf("the states are %s and %s", a, b)
 		}
+
 		s.expectShop("h00")
 		s.ExpectFiles("h00", "listen 81;", "red")
 		s.Do(s.label("h01", `"role": "shop"`))
@@ -152,6 +155,7 @@ func TestHostHasApplicationsOfRoleWhileItMatches(t *testing.T) {
 		if _, left := state.Get[model.RoleRow](view, id); left || len(lookup.SettingRows(view, id)) > 0 {
 			t.Error("the role or its settings are left")
 		}
+
 		for _, name := range s.Names {
 			s.ExpectSync(name, model.InSync)
 		}
@@ -179,13 +183,16 @@ func TestLabelOfTokenDecidesRolesBeforeFirstChange(t *testing.T) {
 		if _, err := orchestrate.SetTokenDefaults(tx, s.Org, "t", model.Labels{"role": "shop"}, nil); err != nil {
 			return err
 		}
+
 		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("t", "new", "new"))
 		if err == nil {
 			s.Names = []string{"new"}
 			s.IDs["new"] = a.HostID
 		}
+
 		return err
 	})
+
 	s.expectShop("new")
 	s.ExpectFiles("new", "red")
 }
@@ -205,6 +212,7 @@ func TestFirstSettingAssignsRoleAndResolvesBetweenGroupAndEnvironment(t *testing
 			Settings: []model.Setting{rulestest.PlainSetting("port", `"83"`)},
 		}, nil))
 	})
+
 	s.Settle()
 	s.ExpectFiles("h00", "listen 81;", "listen 82;", "listen 83;")
 }
@@ -235,6 +243,7 @@ func TestChangedFactUninstallsNothing(t *testing.T) {
 		s.report("h01", `{"osVersion": `+version+`}`)
 		s.expectShop("h00", "h01")
 	}
+
 	s.ExpectFiles("h00", "red")
 	s.Do(s.label("h00", `"unrelated": "yes"`))
 	s.Do(s.update("old", `{"description": "d"}`))
@@ -286,12 +295,14 @@ func TestRoleRefusesWhatItCannotFollow(t *testing.T) {
 			Labels: model.Labels{"bad": "yes"},
 		}))
 	})
+
 	for _, q := range []string{
 		"state:failed", "drift:*", "app:web", "setting.port:1", "-(env:Default agent:online)", `{state == "failed"}`,
 		"h0", "role:rule", "fact.uptime>1", "label.bad:yes", "label:b*",
 	} {
 		s.Refused(model.Invalid, "cannot select by", s.create("x", q, "shop"))
 	}
+
 	s.Refused(model.Invalid, "does not exist", s.create("x", "*", "none"))
 	s.Refused(model.Invalid, "cannot select by", s.PutSetting(s.role("rule"), "port", `"1"`))
 	s.Do(s.create("x", "env:Def* label.a:b", "shop"))
@@ -315,6 +326,7 @@ func TestMachineCannotChooseRoleWithSecret(t *testing.T) {
 			return rulestest.Err(orchestrate.CreateSetting(tx, o, doc, orchestrate.Trigger{}))
 		})
 	}
+
 	const why = "which a machine can choose"
 	for _, q := range []string{
 		"name:h00", "h*", "fact.os:debian", "os:debian", "address:10.0.0.0/8", "label.a:b or -name:x", `{name == "x"}`,
@@ -322,6 +334,7 @@ func TestMachineCannotChooseRoleWithSecret(t *testing.T) {
 		s.Refused(model.Conflict, why, s.create("x", q, "", secret("token")))
 		s.Refused(model.Conflict, why, s.create("x", q, "web"))
 	}
+
 	s.Do(s.create("trusted", "env:Default label.a:b", "web", secret("token")))
 	s.Refused(model.Conflict, why, s.update("trusted", `{"q": "name:h00"}`))
 	s.Do(s.create("named", "name:h*", "shop"))
@@ -334,6 +347,7 @@ func TestMachineCannotChooseRoleWithSecret(t *testing.T) {
 		Key:  "l",
 		Link: "organizations/Demo/environments/Default/settings/unread",
 	}))
+
 	s.Refused(model.Conflict, why, s.checked(func(tx *state.Tx) error {
 		return orchestrate.PutFileContent(tx, s.Org, s.shop, "conf", []byte("${unread}"))
 	}))
@@ -352,11 +366,14 @@ func roleFleet(t *testing.T, hosts int) roleSite {
 				if err != nil {
 					return err
 				}
+
 				s.IDs[h.Name] = h.ID
 			}
+
 			return nil
 		})
 	}
+
 	for i := range 20 {
 		s.Do(s.create(fmt.Sprint("r", i), fmt.Sprint("label.role:r", i), "shop", color(fmt.Sprint("c", i))))
 		for planner, more := orchestrate.NewPlanner(s.DB), true; more; {
@@ -365,10 +382,12 @@ func roleFleet(t *testing.T, hosts int) roleSite {
 			s.Must(err)
 		}
 	}
+
 	for _, name := range []string{"h0", "h1", "h20"} {
 		s.Enroll(name, name)
 		s.Finish(s.IDs[name])
 	}
+
 	return s
 }
 
@@ -379,6 +398,7 @@ func (s roleSite) expectOnlyHostIsPlanned() {
 		if err := s.label("h0", `"role": "r1"`)(tx); err != nil {
 			return err
 		}
+
 		commit, err := tx.Commit()
 		changes := state.Created[model.Change](tx)
 		if len(changes) != 1 || changes[0].HostID != s.IDs["h0"] ||
@@ -386,8 +406,10 @@ func (s roleSite) expectOnlyHostIsPlanned() {
 			s.T.Errorf("%d changes, %d deferred plans, %d reads",
 				len(changes), len(state.Created[model.DeferredPlan](tx)), len(commit.Reads))
 		}
+
 		return err
 	})
+
 	if got := s.Rendered(s.IDs["h0"], "shop", "conf"); got != "c1" ||
 		len(document.UpcomingChanges(s.DB.Local(), s.Org, s.IDs["h20"])) > 0 {
 		s.T.Errorf("the file is %q, or another host awaits changes", got)
@@ -406,6 +428,7 @@ func TestFactRemovesNothingByTheDeferredPlanOfARole(t *testing.T) {
 	for i := range 400 { // too many for a write to plan them itself
 		tools = append(tools, fmt.Sprint("p", i))
 	}
+
 	s.Do(s.create("old", "fact.osVersion:12", "", model.Setting{Key: "tools", Value: model.ToJSON(tools)}))
 	s.report("h00", `{"osVersion": "12"}`)
 	s.Settle()
@@ -414,5 +437,6 @@ func TestFactRemovesNothingByTheDeferredPlanOfARole(t *testing.T) {
 	if steps := s.Steps(s.IDs["h00"]); steps != "" {
 		t.Errorf("the steps are %.200q", steps)
 	}
+
 	s.expectNotApplied("h00", "would remove resources")
 }

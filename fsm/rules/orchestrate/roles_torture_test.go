@@ -27,6 +27,7 @@ func TestTenThousandHostsInTwentyRolesAreListedInTime(t *testing.T) {
 			t.Errorf("the role has %d hosts, want 500", len(selection.Hosts))
 		}
 	}
+
 	t.Log("the list took", fastest)
 	if fastest > budget {
 		t.Errorf("that is more than %s", budget)

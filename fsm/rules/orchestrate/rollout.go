@@ -38,29 +38,36 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 			ro.Environments = environmentWaves(r, ro.OrgID)
 		}
 	}
+
 	old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces))
 	proven := ro.Reverts && ok && old.Replaces == "" // reverting a correction or a revert brings back what had failed
 	if ok && old.Reverts && ro.Reverts {
 		old, ok = state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, old.Replaces))
 	}
+
 	if ok && old.InWaves() {
 		defaults = old.Waves
 	}
+
 	if !proven && w.Batch != model.BatchAll {
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
+
 	if w.Check != "" {
 		ro.Author = w.Author
 	} else if !ro.Reverts && defaults.Check != "" { // the check of an edit need not hold before it
 		w.Check = defaults.Check
 		ro.Author = old.Author
 	}
+
 	w.Author = (model.JobActor{})
 	if !ro.Reverts {
 		w.Soak = cmp.Or(w.Soak, defaults.Soak)
 	}
+
 	w.Batch = cmp.Or(w.Batch, defaults.Batch)
 	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
+
 	// The changes of a site are held until all are planned, so that each host gets one.
 	w = completeWaves(w)
 	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 ||
@@ -75,6 +82,7 @@ func completeWaves(w model.Waves) model.Waves {
 	if w.Batch == "" && w.MaxFailures > 0 {
 		w.Batch = defaultBatch
 	}
+
 	w.Batch = cmp.Or(w.Batch, model.BatchAll)
 	w.MaxFailures = max(w.MaxFailures, 1)
 	return w
@@ -88,6 +96,7 @@ func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 			all[e.ID] = completeWaves(e.Waves)
 		}
 	}
+
 	return all
 }
 
@@ -97,10 +106,12 @@ func checkDefaultWaves(w model.Waves) error {
 		return model.Errorf(model.Invalid,
 			"waves: a canary cannot be the default, since no host is part of every write: name it with the write")
 	}
+
 	if w.Verifies() {
 		return model.Errorf(model.Invalid,
 			"waves: a check or a soak cannot be the default, since none fits every write: give it with the write")
 	}
+
 	return w.Validate()
 }
 
@@ -111,6 +122,7 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
 	}
+
 	changes := OwnChanges(tx)
 	plans := ownPlans(tx)
 	titled := ro.Title != ""
@@ -122,40 +134,50 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	case !ro.Reverts:
 		return false, nil
 	}
+
 	if asked.Canary != "" && !concerns(tx, changes, plans, asked.Canary) {
 		return false, model.Errorf(model.Invalid,
 			"canary: this write does not change that host: name one that a dry run lists")
 	}
+
 	var err error
 	if ro.Edit, err = recordEdit(tx, ro.OrgID); err != nil {
 		return false, err
 	}
+
 	if ro.Edit != nil && ro.Edit.ContextID == "" && !titled {
 		ro.Title = describeEdit(tx, ro.Edit)
 	}
+
 	hosts := countHosts(changes, plans)
 	samples := sampleChanges(tx, ro.OrgID, changes, plans)
 	if err := replaceCorrected(tx, ro, samples); err != nil {
 		return false, err
 	}
+
 	if ro.Site != "" && len(plans) > 0 {
 		ro.LastPlan = plans[len(plans)-1].Key()
 	}
+
 	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
 		return false, err
 	}
+
 	SetWaves(tx.Untracked(), ro, asked, hosts > 1)
 	for _, c := range samples {
 		if err := inheritWaves(tx.Untracked(), ro, c, hosts, asked != model.Waves{}); err != nil {
 			return false, err
 		}
 	}
+
 	if err := cmp.Or(checkNoLeak(tx, ro), state.Put(tx, ro)); err != nil {
 		return false, err
 	}
+
 	if err := EnlistOwn(tx, ro); err != nil {
 		return false, err
 	}
+
 	return true, state.Put(tx, ro)
 }
 
@@ -165,10 +187,12 @@ func countHosts(changes []*model.Change, plans []*model.DeferredPlan) int {
 	for _, c := range changes {
 		hosts[c.HostID] = true
 	}
+
 	n := len(hosts)
 	for _, p := range plans {
 		n += max(p.Hosts, 2)
 	}
+
 	return n
 }
 
@@ -183,11 +207,13 @@ func EnlistOwn(tx *state.Tx, ro *model.RolloutRow) error {
 			return err
 		}
 	}
+
 	for _, c := range OwnChanges(tx) {
 		if err := enlist(tx, ro, c); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -208,6 +234,7 @@ func OwnChanges(tx *state.Tx) []*model.Change {
 	for _, p := range state.Created[model.DeferredPlan](tx) {
 		own[p.Key()] = true
 	}
+
 	return agents.ByNumber(slices.DeleteFunc(state.Created[model.Change](tx), func(c *model.Change) bool {
 		return !own[c.Rollout]
 	}))
@@ -227,15 +254,18 @@ func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	if !ro.InWaves() || tx.IsDryRun() {
 		return nil
 	}
+
 	for _, p := range state.List[model.DeferredPlan](tx, model.DeferredPlansOf(ro.OrgID)) {
 		if _, older := state.Get[model.DeferredPlan](tx.Before(), p.Key()); !older || p.Unsent {
 			continue
 		}
+
 		if earlier, ok := state.Get[model.RolloutRow](tx.Before(), p.Rollout); !ok || earlier.Waves != ro.Waves {
 			return model.Errorf(model.Unavailable,
 				"an earlier write is still being planned, and would take this one along: try again in a moment")
 		}
 	}
+
 	return nil
 }
 
@@ -264,12 +294,15 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 	} else {
 		merged, err = mergeForSite(tx, ro, &c)
 	}
+
 	if err != nil || merged {
 		return err
 	}
+
 	for _, w := range withdrawnIn(tx.Untracked(), &c) {
 		c.Keys = union(c.Keys, w.Keys)
 	}
+
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), c.HostID))
 	if !ok {
 		h, _ := state.Get[model.HostRow](tx, c.HostID) // it has just got the change
@@ -278,6 +311,7 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 		row.Linked = ro.Action != nil
 		row.Follows = ro.Action != nil
 	}
+
 	switch {
 	case !needed, ro.Action != nil && row.State == model.RolloutFailed: // a retry renders the files again
 		return cmp.Or(agents.DeleteUnsent(tx, &c, model.RolloutCanceled, ""), agents.CompareApplied(tx, c.HostID))
@@ -297,6 +331,7 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 		row.State = model.RolloutRunning
 		row.Started = tx.Now()
 	}
+
 	row.Changes = append(row.Changes, c.OrderNum)
 	row.Idle = false
 	return cmp.Or(state.Put(tx, row), state.Put(tx, &c))
@@ -309,6 +344,7 @@ func applicationsOf(c *model.Change) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }
 
@@ -318,11 +354,13 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
+
 	var apps []string
 	for _, c := range agents.ByNumber(state.List[model.Change](tx, model.OpenChangesOf(hostID))) {
 		if c.Order != "" || (ro.Outcome == model.RolloutReverted && c.Rollout == model.RolloutKey(ro.OrgID, ro.ReplacedBy)) {
 			continue
 		}
+
 		reason := ""
 		own := applicationsOf(lookup.WithTasks(tx, c))
 		switch {
@@ -333,10 +371,12 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 		default:
 			continue
 		}
+
 		if err := agents.DeleteUnsent(tx, c, model.RolloutCanceled, reason); err != nil {
 			return err
 		}
 	}
+
 	return agents.CompareApplied(tx, hostID)
 }
 
@@ -347,14 +387,17 @@ func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 		if c.Rollout == row.Rollout || c.OrderNum < row.First || c.Order != "" {
 			continue
 		}
+
 		later, ok := state.Get[model.RolloutRow](r, c.Rollout)
 		if !ok || later.Reverts || (!c.Held && later.HaltIn(r.Epoch()) != model.RolloutPaused) {
 			continue
 		}
+
 		var apps []string // none if the changes were deleted
 		for _, own := range agents.ChangesOf(r, row) {
 			apps = append(apps, applicationsOf(lookup.WithTasks(r, own))...)
 		}
+
 		if apps == nil || slices.ContainsFunc(applicationsOf(lookup.WithTasks(r, c)), func(name string) bool {
 			return slices.Contains(apps, name)
 		}) {
@@ -362,5 +405,6 @@ func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 				"reached: revert that one first, or let it end", later.ID)
 		}
 	}
+
 	return nil
 }

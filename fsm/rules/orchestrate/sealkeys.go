@@ -17,10 +17,12 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return model.SealKey{}, err
 	}
+
 	d, ok := state.DataKeysOf(r, orgID)
 	if !ok {
 		return model.SealKey{}, nil
 	}
+
 	newest := d.Versions[len(d.Versions)-1]
 	doc := model.SealKey{
 		ID:         newest.ID,
@@ -28,10 +30,12 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 		ClusterKey: newest.By,
 		Rotating:   len(d.Versions) > 1,
 	}
+
 	if keys, ok := state.Get[model.OrgKey](r, orgID); ok {
 		doc.Generation = keys.Public.Generation
 		doc.AgentsWithOldKeys = agents.AgentsWithOldKeys(r, orgID)
 	}
+
 	return doc, nil
 }
 
@@ -41,12 +45,15 @@ func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return model.SealKey{}, err
 	}
+
 	if err := state.RotateDataKey(tx, orgID); err != nil {
 		return model.SealKey{}, err
 	}
+
 	if err := agents.RotateKeys(tx, orgID); err != nil {
 		return model.SealKey{}, err
 	}
+
 	return SealKeyOf(tx, orgID)
 }
 
@@ -57,6 +64,7 @@ func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
 	if !ok {
 		return model.SealingKey{}, model.Errorf(model.NotFound, "the organization has no key")
 	}
+
 	recipient, err := seal.SettingRecipient(row.Secrets[0], row.Public.Generation)
 	return model.SealingKey{Recipient: recipient, Generation: row.Public.Generation}, err
 }
@@ -67,7 +75,9 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 	if row, ok := state.Get[model.OrgKey](tx.Untracked(), o.OrgID); ok {
 		secrets = slices.Concat(row.Secrets, state.DeriveSecrets(tx, row.Seed))
 	}
+
 	state.Admit(tx, o.OrgID)
+
 	// The keys stand for the organization, whose name may change.
 	path := strings.SplitN(lookup.OwnerPath(tx, o)+"/settings/"+key, "/", 3)
 	value, err := seal.OpenSetting(secrets, path[len(path)-1], text)
@@ -75,5 +85,6 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 		return nil, model.Errorf(model.Invalid, "setting %q: sealed: %v: seal it for %s with muster setting seal",
 			key, err, path[len(path)-1])
 	}
+
 	return model.ToJSON(value), nil
 }

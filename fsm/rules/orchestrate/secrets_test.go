@@ -27,18 +27,22 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 				Value:  json.RawMessage(`"` + marker + `"`),
 				Schema: json.RawMessage(`{"type": "string", "secret": true}`),
 			}, orchestrate.Trigger{})
+
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
+
 	rendered := "password = " + marker + "\n"
 	digest := w.Change(h).Tasks[4].Content
 	if got, ok := state.Content(w.DB.Local(), w.Org, digest); !ok || string(got) != rendered ||
 		digest != state.Digest([]byte(rendered)) {
 		t.Fatalf("rendered %q, %v", got, ok)
 	}
+
 	rows := 0
 	changes := 0
 	err := state.Rows(w.DB.Local(), func(r state.RawRow) error {
@@ -46,12 +50,14 @@ func TestNoRowShowsARenderedSecret(t *testing.T) {
 		if r.Table == "change" {
 			changes++
 		}
+
 		for _, s := range []string{marker, digest} {
 			if bytes.Contains(r.Value, []byte(s)) || strings.Contains(r.Key, s) ||
 				strings.Contains(strings.Join(r.Ranges, " "), s) {
 				t.Errorf("row %s %s shows it", r.Table, r.Key)
 			}
 		}
+
 		return nil
 	})
 	if err != nil || rows < 10 || changes == 0 {

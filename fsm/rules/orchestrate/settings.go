@@ -21,11 +21,13 @@ func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 		if seen[doc.Key] {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
 		}
+
 		seen[doc.Key] = true
 		if _, err := at.put(tx, doc, nil); err != nil {
 			return err
 		}
 	}
+
 	return checkLinkCycles(tx, o, docs)
 }
 
@@ -67,16 +69,20 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
+
 	kept, err := p.fillValue(tx, &doc, old)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := p.checkNotFinal(tx, doc.Key); err != nil {
 		return nil, err
 	}
+
 	if err := p.checkValue(tx, &doc, kept); err != nil {
 		return nil, err
 	}
+
 	row := &model.SettingRow{
 		Owner:     p.owner,
 		Name:      doc.Key,
@@ -89,15 +95,18 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		Sealed:    doc.Sealed,
 		Generated: kept && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
 	}
+
 	if string(row.Schema) == "null" {
 		row.Schema = nil
 	}
+
 	if old != nil {
 		row.ID = old.ID
 		row.Version = old.Version + 1
 	} else {
 		row.ID = model.NewID()
 	}
+
 	return row, state.Put(tx, row)
 }
 
@@ -107,10 +116,12 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
 		return false, err
 	}
+
 	// comparing them would let anybody test a guess
 	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask {
 		doc.Sealed = ""
 	}
+
 	switch {
 	case doc.Hosts != "":
 		return true, p.fillHostList(tx, doc, old)
@@ -123,11 +134,13 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 			doc.Value = old.Value
 			return true, nil
 		}
+
 		doc.Value, err = openSealed(tx, p.owner, doc.Key, doc.Sealed)
 		return true, err
 	case old != nil && len(doc.Value) > 0:
 		return p.keepSecret(tx, doc, old)
 	}
+
 	return false, nil
 }
 
@@ -137,6 +150,7 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 	if old == nil {
 		old = &model.SettingRow{}
 	}
+
 	switch {
 	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
 	case doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID)),
@@ -148,6 +162,7 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 		return model.Errorf(model.Invalid,
 			"setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
 	}
+
 	return nil
 }
 
@@ -157,22 +172,27 @@ func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *mode
 	if !bytes.Contains(doc.Value, []byte(lookup.MaskText)) {
 		return false, nil
 	}
+
 	declared := lookup.ParameterSchema(r, p.owner, old.Name).Secrecy
 	previous := declared.Or(model.ParseSecrecy(old.Schema))
 	value, kept, err := previous.Unmask(doc.Value, old.Value)
 	if err != nil {
 		return false, model.Errorf(model.Invalid, "setting %q: %v", doc.Key, err)
 	}
+
 	if !kept {
 		return false, nil
 	}
+
 	if len(doc.Schema) == 0 {
 		doc.Schema = old.Schema
 	}
+
 	if !declared.Or(model.ParseSecrecy(doc.Schema)).Covers(previous) {
 		return false, model.Errorf(model.Invalid, "setting %q is secret: to make it public, send a value with the new schema",
 			doc.Key)
 	}
+
 	doc.Value = value
 	return true, nil
 }
@@ -187,11 +207,13 @@ func replaceSetting(
 		if row, err = at.put(tx, doc, old); err != nil {
 			return err
 		}
+
 		return checkLinkCycle(tx, row)
 	})
 	if err != nil {
 		return model.Setting{}, err
 	}
+
 	// No masking: the caller sent the value.
 	made, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{})
 	return made, nil
@@ -203,21 +225,25 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 		if above.ID == p.owner.ID {
 			continue
 		}
+
 		at := model.SettingKey(above.ID, key)
 		if p.above != nil {
 			if _, there := slices.BinarySearch(p.above[above.ID], at); !there {
 				continue
 			}
 		}
+
 		row, ok := state.Get[model.SettingRow](r, at)
 		if !ok {
 			continue
 		}
+
 		if plan.IsFinal(row, p.chain.Templated) {
 			return model.Errorf(model.Conflict, "setting %q is final at %s: it cannot be overridden below",
 				key, lookup.OwnerPath(r, above))
 		}
 	}
+
 	return nil
 }
 
@@ -227,9 +253,11 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
 	}
+
 	if _, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key)); ok {
 		return model.Setting{}, model.Errorf(model.Conflict, "there is a setting %q already: update it instead", doc.Key)
 	}
+
 	return replaceSetting(tx, o, doc, nil, t)
 }
 
@@ -239,27 +267,33 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
 	}
+
 	old, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key))
 	if !ok {
 		return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 	}
+
 	sent, err := model.Decode[model.Setting](patch)
 	if err != nil {
 		return model.Setting{}, err
 	}
+
 	doc := lookup.SettingDoc(old)
 	doc.Value = nil // it may be large, and Merge would copy it
 	if doc, err = model.Merge(doc, patch); err != nil {
 		return model.Setting{}, err
 	}
+
 	if len(old.Value) > 0 && len(sent.Value) == 0 { // a secret that is not sent is treated like a masked one
 		doc.Value = lookup.ParameterSchema(tx, o, key).Secrecy.Or(model.ParseSecrecy(old.Schema)).Mask(old.Value)
 	}
+
 	replaceSource(&doc, sent)
 	if doc.Key != key {
 		return model.Setting{}, model.Errorf(model.Invalid, "the key of a setting cannot change: delete %q and create %q",
 			key, doc.Key)
 	}
+
 	return replaceSetting(tx, o, doc, old, t)
 }
 
@@ -272,6 +306,7 @@ func replaceSource(doc *model.Setting, sent model.Setting) {
 		doc.Property = sent.Property
 		doc.Version = sent.Version
 	}
+
 	if supplied || (len(sent.Value) > 0 && string(sent.Value) != lookup.Mask) || sent.Link != "" || sent.Property != "" {
 		doc.Hosts = sent.Hosts
 		doc.Sealed = sent.Sealed
@@ -283,9 +318,11 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
 	}
+
 	if _, ok := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, key)); !ok {
 		return model.Errorf(model.NotFound, "setting %q not found", key)
 	}
+
 	return withHandlers(tx, o, []string{key}, t, func() error {
 		state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
 		return nil
@@ -299,15 +336,18 @@ func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bo
 	if err := checkOwner(tx, o); err != nil {
 		return err
 	}
+
 	keys := make([]string, 0, len(docs))
 	listed := make(map[string]struct{}, len(docs))
 	for _, doc := range docs {
 		if _, twice := listed[doc.Key]; twice {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
 		}
+
 		keys = append(keys, doc.Key)
 		listed[doc.Key] = struct{}{}
 	}
+
 	var deleted []string
 	if !noDelete { // otherwise concurrent writes of other keys do not conflict
 		for _, at := range state.Keys[model.SettingRow](tx, model.SettingsOf(o.ID)) {
@@ -317,20 +357,24 @@ func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bo
 			}
 		}
 	}
+
 	return withHandlers(tx, o, append(slices.Clone(keys), deleted...), t, func() error {
 		for _, key := range deleted {
 			state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
 		}
+
 		at := newSettingWriter(tx, o)
 		if len(docs) >= manySettings {
 			at.readAbove(tx)
 		}
+
 		for _, doc := range docs {
 			old, _ := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key))
 			if _, err := at.put(tx, doc, old); err != nil {
 				return err
 			}
 		}
+
 		return checkLinkCycles(tx, o, docs)
 	})
 }
@@ -340,17 +384,20 @@ func moveLinks(tx *state.Tx, orgID, was, is string) error {
 	if err := moveJobInputs(tx, orgID, was, is); err != nil {
 		return err
 	}
+
 	for _, key := range state.Keys[model.SettingRow](tx, model.LinksOf(orgID)) {
 		row, ok := state.Edit[model.SettingRow](tx, key)
 		if !ok || !strings.HasPrefix(row.Link, was+"/") {
 			continue
 		}
+
 		row.Link = is + strings.TrimPrefix(row.Link, was)
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -363,12 +410,14 @@ func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
 		if !strings.HasPrefix(l.New.Link, old+"/") {
 			continue
 		}
+
 		row, _ := state.Edit[model.SettingRow](tx, l.New.Key())
 		row.Link = is + strings.TrimPrefix(row.Link, old)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -377,8 +426,10 @@ func checkOwner(r state.Reader, o model.Owner) error {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return err
 	}
+
 	if d, ok := state.Get[model.DistributionRow](r, o.ID); ok && o.Level == model.LevelDistribution {
 		return checkUnlocked(d)
 	}
+
 	return nil
 }

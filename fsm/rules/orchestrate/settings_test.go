@@ -19,18 +19,22 @@ func TestBadSettings(t *testing.T) {
 		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "k"}, orchestrate.Trigger{})
 		return err
 	})
+
 	w.Refused(model.Invalid, "reserved", func(tx *state.Tx) error {
 		_, err := orchestrate.CreateSetting(tx, o, model.Setting{Key: "_host"}, orchestrate.Trigger{})
 		return err
 	})
+
 	w.Refused(model.NotFound, `"x" not found`, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateSetting(tx, o, "x", []byte(`{}`), orchestrate.Trigger{})
 		return err
 	})
+
 	w.Refused(model.Invalid, "cannot change", func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateSetting(tx, o, "k", []byte(`{"key":"l"}`), orchestrate.Trigger{})
 		return err
 	})
+
 	w.Refused(model.Invalid, "twice", func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, o, []model.Setting{{Key: "a"}, {Key: "a"}}, true, orchestrate.Trigger{})
 	})
@@ -50,9 +54,11 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			return orchestrate.BulkSettings(tx, o, []model.Setting{s}, true, orchestrate.Trigger{Handlers: true})
 		}
 	}
+
 	org := w.Owner(model.LevelOrganization, w.Org)
 	ctx := w.Context(host, "one")
 	w.Do(set(org, `{"key": "port", "value": 9007199254740993}`))
@@ -70,13 +76,16 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.UpdateParameter(tx, w.Org, a.ID, "The port", []byte(`{"value": "eighty"}`))
 		return err
 	})
+
 	// Of several applications one that accepts it is enough, where it may be meant for any.
 	w.App(`{"name": "two", "parameters": [{"name": "Port", "key": "port", "schema": {"type": "string"}}]}`)
 	w.Do(set(org, `{"key": "port", "value": "http"}`))
 	w.Refused(model.Invalid, "an integer is required", set(ctx, `{"key": "port", "value": "http"}`))
+
 	// The error names only what the host uses.
 	w.Refused(model.Invalid, `of application "two"`,
 		set(w.Owner(model.LevelHost, w.Host("h2", "two")), `{"key": "port", "value": []}`))
@@ -101,6 +110,7 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 						test.noDelete, orchestrate.Trigger{Handlers: true})
 				}
 			}
+
 			tries := 0
 			w.Do(func(tx *state.Tx) error {
 				tries++
@@ -109,11 +119,14 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 						return err
 					}
 				}
+
 				return one("a")(tx)
 			})
+
 			if tries != test.tries {
 				t.Errorf("it was tried %d times, want %d", tries, test.tries)
 			}
+
 			_, err := lookup.GetSetting(w.DB.Local(), o, "b", lookup.Show{})
 			if gone := model.CodeOf(err) == model.NotFound; gone == test.noDelete {
 				t.Errorf("the other: %v", err)
@@ -139,6 +152,7 @@ func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 				return err
 			}
 		}
+
 		return orchestrate.BulkSettings(tx, o,
 			[]model.Setting{{
 				Key:    "own",
@@ -146,6 +160,7 @@ func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 				Schema: rulestest.Value(`{"secret":true}`),
 			}}, true, orchestrate.Trigger{})
 	})
+
 	for key, want := range map[string]string{"own": `"deep"`, "pass": `"deep"`, "open": string(masked)} {
 		if s, err := lookup.GetSetting(w.DB.Local(), o, key, lookup.Show{}); err != nil || string(s.Value) != want {
 			t.Errorf("%s is %s (%v), want %s", key, s.Value, err, want)
@@ -184,8 +199,10 @@ func TestSettingsOfALockedDistribution(t *testing.T) {
 		if err == nil {
 			o = lookup.OwnerOf(d)
 		}
+
 		return err
 	})
+
 	lock(true)
 	none := orchestrate.Trigger{}
 	for what, write := range map[string]func(tx *state.Tx) error{
@@ -204,6 +221,7 @@ func TestSettingsOfALockedDistribution(t *testing.T) {
 			w.Refused(model.Conflict, `distribution "os" is locked: unlock it first`, write)
 		})
 	}
+
 	lock(false)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "k", none) })
 }

@@ -28,6 +28,7 @@ func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjec
 		if !slices.ContainsFunc(ro.Subjects, func(s string) bool { return slices.Contains(subjects, s) }) {
 			continue
 		}
+
 		row, err := editWaitingHost(tx, ro, hostID)
 		switch {
 		case err != nil || row == nil:
@@ -37,10 +38,12 @@ func Supersede(tx *state.Tx, rollouts []*model.RolloutRow, hostID string, subjec
 		default:
 			err = agents.EndRolloutHost(tx, row, model.RolloutSkipped, by+" wrote the same before its turn")
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -50,17 +53,21 @@ func editWaitingHost(tx *state.Tx, ro *model.RolloutRow, hostID string) (*model.
 	if listed && row.State == model.RolloutPending {
 		return row, nil
 	}
+
 	h, exists := state.Get[model.HostRow](tx.Untracked(), hostID)
 	if listed || !exists || ro.Unlisted == 0 {
 		return nil, nil
 	}
+
 	ids, err := state.DecodedContent[[]string](tx, ro.OrgID, ro.Selected)
 	if err != nil {
 		return nil, fmt.Errorf("read the hosts of rollout %s: %w", ro.ID, err)
 	}
+
 	if !slices.Contains(*ids, hostID) {
 		return nil, nil
 	}
+
 	return NewRolloutHost(ro, h), nil
 }
 
@@ -70,12 +77,14 @@ func supersedeActions(tx *state.Tx, orgID string) error {
 	if len(open) == 0 {
 		return nil
 	}
+
 	written := writtenSubjects(tx)
 	for _, hostID := range slices.Sorted(maps.Keys(written)) {
 		if err := Supersede(tx, open, hostID, written[hostID], "a later request"); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -88,6 +97,7 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 			written[hostID] = append(written[hostID], a.Subjects()...)
 		}
 	}
+
 	for _, c := range state.Changed[model.SettingRow](tx) {
 		s := cmp.Or(c.New, c.Old)
 		add(s.Owner.ID, s.Owner.Level == model.LevelHost, model.HostAction{Action: "set", Key: s.Name})
@@ -99,6 +109,7 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 			})
 		}
 	}
+
 	for _, c := range state.Changed[model.ContextRow](tx) {
 		ctx := cmp.Or(c.New, c.Old)
 		app := lookup.ApplicationName(r, ctx.AppID)
@@ -112,10 +123,12 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 			})
 		}
 	}
+
 	for _, c := range state.Changed[model.HostRow](tx) {
 		if c.Old == nil || c.New == nil {
 			continue
 		}
+
 		add(c.New.ID, c.Old.EnvID() != c.New.EnvID(), model.HostAction{Action: "move"})
 		add(c.New.ID, !reflect.DeepEqual(c.Old.Pause, c.New.Pause), model.HostAction{Action: "pause"})
 		for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(c.Old.Labels)), maps.Keys(c.New.Labels)) {
@@ -124,17 +137,20 @@ func writtenSubjects(tx *state.Tx) map[string][]string {
 			add(c.New.ID, had != has || old != is, model.HostAction{Action: "label", Labels: map[string]*string{key: nil}})
 		}
 	}
+
 	for _, c := range state.Changed[model.InstanceRow](tx) {
 		hostID := cmp.Or(c.New, c.Old).HostID
 		whole := c.Old == nil || c.New == nil
 		add(hostID, whole || c.Old.ID != c.New.ID, model.HostAction{Action: "destroy"})
 		add(hostID, !whole && !reflect.DeepEqual(c.Old.Lock, c.New.Lock), model.HostAction{Action: "lock"})
 	}
+
 	for _, c := range state.Changed[model.MachineWork](tx) {
 		if c.New != nil {
 			add(c.New.HostID, true, model.HostAction{Action: "power", Verb: string(c.New.Do)})
 		}
 	}
+
 	return written
 }
 

@@ -19,9 +19,11 @@ func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Sus
 	if err := s.Validate(); err != nil {
 		return s, err
 	}
+
 	if o.Suspended != nil {
 		s.Since = o.Suspended.Since
 	}
+
 	o.Suspended = &s
 	o.Version = o.Version + 1
 	return s, cmp.Or(state.Put(tx, &o),
@@ -33,6 +35,7 @@ func Resume(tx *state.Tx, org *model.OrganizationRow) error {
 	if org.Suspended == nil {
 		return model.Errorf(model.Conflict, "organization %q is not suspended", org.Name)
 	}
+
 	o := *org
 	o.Suspended = nil
 	o.Resumed = tx.Now()

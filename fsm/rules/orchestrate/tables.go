@@ -167,11 +167,14 @@ func objectOptions[T any, P namedRow[T]](how storage) state.TableOptions[T] {
 		if err := check(r); err != nil {
 			return err
 		}
+
 		return model.CheckName(t.Title, P(r).Base().Name)
 	}
+
 	for _, field := range t.Secrets {
 		o.Masked = append(o.Masked, "document."+field)
 	}
+
 	return o
 }
 
@@ -187,15 +190,18 @@ func organizationOptions[T any, P row[T]](how storage, audit state.Audit, org fu
 			if org(r) == "" {
 				return model.Errorf(model.Internal, "the row %q of table %s names no organization", P(r).Key(), P(r).Table())
 			}
+
 			return nil
 		},
 		Event:  func(_ state.Reader, r *T) (string, string, bool) { return org(r), P(r).Key(), true },
 		Audit:  audit,
 		Secret: how != inClear,
 	}
+
 	if how == sealed {
 		o.Sealed = func(_ state.Reader, r *T) string { return org(r) }
 	}
+
 	return o
 }
 
@@ -270,6 +276,7 @@ func define[T any, P row[T]](how storage, o state.TableOptions[T]) state.TableDe
 	} else if o.Sealed == nil {
 		o.Sealed = func(state.Reader, *T) string { return state.DomainSite }
 	}
+
 	return state.Define[T, P](o)
 }
 
@@ -283,6 +290,7 @@ func changeEvent(r state.Reader, c *model.Change) (org, object string, ok bool) 
 	if !ok {
 		return "", "", false
 	}
+
 	return h.OrgID, c.ID, true
 }
 
@@ -302,5 +310,6 @@ func presenceEvent(r state.Reader, p *model.Presence) (org, object string, ok bo
 	if !ok {
 		return "", "", false
 	}
+
 	return a.OrgID, a.HostID, true
 }

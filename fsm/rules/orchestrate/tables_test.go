@@ -13,6 +13,7 @@ func TestTablesDeclareHowTheyAreStored(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, m := range regexp.MustCompile(`state\.Define\[model\.(\w+)`).FindAllStringSubmatch(string(source), -1) {
 		t.Errorf("the table of %s does not declare how its rows are stored: use define, internal, ofOrganization or objects",
 			m[1])

@@ -29,8 +29,10 @@ func corrects(c *model.Change, earlier []string) (some, all bool) {
 		if strings.HasPrefix(key, model.KeyResource) {
 			return model.KeyResource
 		}
+
 		return model.KeySettings
 	}
+
 	all = len(earlier) > 0
 	for _, key := range earlier {
 		written := key != many(key) && slices.Contains(c.Keys, key)
@@ -38,6 +40,7 @@ func corrects(c *model.Change, earlier []string) (some, all bool) {
 		some = some || written || perhaps
 		all = all && written
 	}
+
 	return some, all
 }
 
@@ -48,6 +51,7 @@ func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n i
 	if len(open) == 0 || open[0].OrderNum >= c.OrderNum {
 		return nil, 0
 	}
+
 	a, enrolled := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
 	offline := enrolled && agents.Offline(r, a)
 	waits := false
@@ -55,6 +59,7 @@ func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n i
 		if e.Order != "" || e.OrderNum >= c.OrderNum {
 			continue
 		}
+
 		waits = waits || agents.Withheld(r, e) != ""
 		e = lookup.WithTasks(r, e)
 		if slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
@@ -64,6 +69,7 @@ func unsentBefore(r state.Reader, c *model.Change) (earlier []*model.Change, n i
 			}
 		}
 	}
+
 	return earlier, n
 }
 
@@ -72,10 +78,12 @@ func replacedHost(r state.Reader, ro *model.RolloutRow, hostID string) *model.Ro
 	if ro.Replaces == "" || ro.Action != nil {
 		return nil
 	}
+
 	// see takeOverSite
 	if old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces)); ok && ofSameSite(ro, old) {
 		return nil
 	}
+
 	row, _ := state.Get[model.RolloutHostRow](r, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
 	return row
 }
@@ -92,10 +100,12 @@ func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Ch
 		if !some && (old == nil || e.OrderNum < old.First) {
 			continue
 		}
+
 		// A deferred plan has rendered it after that write.
 		for some && i > due && !earlier[i-1].Created.Before(writtenAt(r, e)) {
 			i--
 		}
+
 		// A paused restart has nothing that could be out of date.
 		return slices.DeleteFunc(earlier[i:], func(e *model.Change) bool {
 			return agents.HeldBack(r, e) != "" && len(e.Keys) == 0 && !slices.ContainsFunc(e.Tasks, func(t model.Task) bool {
@@ -103,6 +113,7 @@ func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Ch
 			})
 		})
 	}
+
 	return nil
 }
 
@@ -111,6 +122,7 @@ func writtenAt(r state.Reader, c *model.Change) time.Time {
 	if ro, ok := state.Get[model.RolloutRow](r, c.Rollout); ok && ro.Action == nil {
 		return ro.Created
 	}
+
 	return c.Created
 }
 
@@ -120,6 +132,7 @@ func mayTake(r state.Reader, ro *model.RolloutRow, c, earlier *model.Change) boo
 	if _, all := corrects(c, earlier.Keys); all || agents.HeldBack(r, earlier) == "" {
 		return true
 	}
+
 	other, _ := state.Get[model.RolloutRow](r, earlier.Rollout) // it holds the change back
 	return other.ID == ro.ID || other.ID == ro.Replaces || slices.Contains(ro.Carries, other.ID)
 }
@@ -131,15 +144,19 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 	if old == nil && len(state.Keys[model.Change](tx.Untracked(), model.OpenChangesOf(queued.HostID))) < 2 {
 		return true, nil
 	}
+
 	c := lookup.WithTasks(tx, queued)
+
 	// results of agents must not conflict with the write
 	if earlier, due := unsentBefore(tx.Untracked(), c); old == nil && due == len(earlier) {
 		return true, nil
 	}
+
 	taken := outdated(tx, ro, c)
 	if old == nil && slices.ContainsFunc(taken, func(e *model.Change) bool { return !mayTake(tx.Untracked(), ro, c, e) }) {
 		return true, nil
 	}
+
 	lists, needed, err := remainingWork(tx, ro, old, c)
 	for _, e := range taken {
 		switch {
@@ -156,9 +173,11 @@ func takeOver(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (needed 
 			err = agents.DeleteUnsent(tx, e, model.RolloutSkipped, "rollout "+ro.ID+" took over")
 		}
 	}
+
 	if err != nil || len(lists) == 0 {
 		return needed, err
 	}
+
 	c.Keys = union(c.Keys)
 	c.Warnings = union(c.Warnings)
 	c.Tasks = plan.JoinTasks(append(lists, c.Tasks)...)
@@ -175,16 +194,19 @@ func remainingWork(
 	if old == nil {
 		return nil, true, nil
 	}
+
 	needed = !ro.Reverts || !old.Started.IsZero()
 	state.List[model.Change](tx, model.OpenChangesOf(c.HostID)) // only these can still change, and one read stands for all
 	for _, e := range slices.Backward(slices.Collect(agents.NewestChanges(tx.Untracked(), c.HostID, old.First))) {
 		if e.OrderNum >= c.OrderNum {
 			continue
 		}
+
 		e = lookup.WithTasks(tx, e)
 		if !slices.Contains(applicationsOf(e), c.Tasks[0].Origin.Application) {
 			continue
 		}
+
 		needed = needed || e.Rollout != old.Rollout
 		if e.Done && e.Failed() && !ro.Reverts && slices.Contains(old.Changes, e.OrderNum) {
 			h, _ := state.Get[model.HostRow](tx, c.HostID)
@@ -192,11 +214,13 @@ func remainingWork(
 			if err := storeContents(tx, ro.OrgID, rest); err != nil {
 				return nil, false, err
 			}
+
 			lists = append(lists, rest.Tasks)
 			c.Retries = e.ID
 			c.Secrets = model.AddOwners(c.Secrets, rest.Secrets)
 		}
 	}
+
 	return lists, needed, nil
 }
 
@@ -211,10 +235,12 @@ func sampleChanges(
 			samples = append(samples, lookup.WithTasks(r, c))
 		}
 	}
+
 	if len(plans) == 0 || len(state.Keys[model.RolloutRow](r, model.ActiveRolloutsOf(orgID)))+
 		len(state.Keys[model.AppliedRow](r, model.WithdrawnOf(orgID))) == 0 {
 		return samples
 	}
+
 	for _, p := range plans {
 		scope := plan.NewScope(tx.Before(), r, p)
 		seen := map[string]bool{}
@@ -223,6 +249,7 @@ func sampleChanges(
 			if others == "" || seen[ctx.AppID+others] {
 				continue
 			}
+
 			if d := scope.Draft(r, ctx); len(d.Tasks) > 0 {
 				seen[ctx.AppID+others] = true
 				samples = append(samples, &model.Change{
@@ -235,6 +262,7 @@ func sampleChanges(
 			}
 		}
 	}
+
 	return samples
 }
 
@@ -246,11 +274,13 @@ func unreachedBy(r state.Reader, hostID string) (names string) {
 			names += fmt.Sprint(c.Rollout, c.Held)
 		}
 	}
+
 	if a, ok := state.Get[model.AppliedRow](r, hostID); ok {
 		for _, w := range a.Withdrawn {
 			names += w.Rollout
 		}
 	}
+
 	return names
 }
 
@@ -260,11 +290,13 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 	if (ro.Edit == nil && ro.Site == "") || ro.Reverts {
 		return nil
 	}
+
 	r := tx.Untracked()
 	found := slices.DeleteFunc(state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)),
 		func(old *model.RolloutRow) bool {
 			return old.Halt != model.RolloutStopped
 		})
+
 	slices.SortFunc(found, func(a, b *model.RolloutRow) int { return a.Created.Compare(b.Created) })
 	for _, c := range samples {
 		for _, e := range outdated(r, ro, c) {
@@ -274,12 +306,14 @@ func replaceCorrected(tx *state.Tx, ro *model.RolloutRow, samples []*model.Chang
 			}
 		}
 	}
+
 	i := slices.IndexFunc(found, func(old *model.RolloutRow) bool {
 		return old.Outcome == "" && (ro.Edit.Overlaps(old.Edit) || (ofSameSite(ro, old) && old.Halt == model.RolloutStopped))
 	})
 	if i < 0 {
 		return nil
 	}
+
 	old, _ := state.Edit[model.RolloutRow](tx, found[i].Key())
 	ro.Replaces = old.ID
 	old.ReplacedBy = ro.ID
@@ -297,6 +331,7 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 		if !ok || other.ID == ro.ID || (!held && !other.InWaves()) { // a released change gives its place in the wave away
 			continue
 		}
+
 		some, all := corrects(c, e.Keys)
 		switch halt := other.HaltIn(r.Epoch()); {
 		case other.ID == ro.Replaces && (ro.Reverts || (other.Halt == model.RolloutStopped && len(other.Carries) == 0)):
@@ -311,6 +346,7 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 			slowDown(r, ro, other, hosts, append(slices.Clip(other.Carries), other.ID)...)
 		}
 	}
+
 	for _, w := range withdrawnIn(r, c) {
 		_, replaced := corrects(c, w.Keys)
 		canceled := &model.RolloutRow{Waves: w.Waves}
@@ -323,6 +359,7 @@ func inheritWaves(r state.Reader, ro *model.RolloutRow, c *model.Change, hosts i
 			slowDown(r, ro, canceled, hosts, w.Rollout)
 		}
 	}
+
 	return nil
 }
 
@@ -332,10 +369,12 @@ func withdrawnIn(r state.Reader, c *model.Change) []model.Withdrawn {
 	if !ok || len(a.Withdrawn) == 0 {
 		return nil
 	}
+
 	tasks := c.Tasks
 	if tasks == nil {
 		tasks = lookup.WithTasks(r, c).Tasks
 	}
+
 	return slices.DeleteFunc(slices.Clone(a.Withdrawn), func(w model.Withdrawn) bool {
 		name := lookup.ApplicationName(r, w.AppID)
 		return !slices.ContainsFunc(tasks, func(t model.Task) bool {
@@ -353,18 +392,22 @@ func slowDown(r state.Reader, ro, other *model.RolloutRow, hosts int, carried ..
 			limits.Check = ""
 			limits.Soak = ""
 		}
+
 		if ro.Waves.Check == "" && limits.Check != "" {
 			ro.Author = other.Author
 		}
+
 		own := map[string]model.Waves{}
 		for _, id := range slices.AppendSeq(slices.Collect(maps.Keys(ro.Environments)), maps.Keys(other.Environments)) {
 			there := min(hosts, len(state.Keys[model.HostRow](r, model.ObjectsOf(id))))
 			own[id] = ro.WavesIn(id).Stricter(other.WavesIn(id), there)
 		}
+
 		ro.Waves = ro.Waves.Stricter(limits, hosts)
 		ro.Environments = own
 		ro.Active = true
 	}
+
 	ro.Carries = union(ro.Carries, carried)
 }
 
@@ -377,6 +420,7 @@ func InheritWaves(tx *state.Tx, ro *model.RolloutRow) error {
 	if len(samples) == 0 {
 		return nil
 	}
+
 	hosts := max(countHosts(changes, plans),
 		ro.Unlisted+len(state.Keys[model.RolloutHostRow](tx.Untracked(), model.ObjectsOf(ro.Key()))))
 	for _, c := range samples {
@@ -384,6 +428,7 @@ func InheritWaves(tx *state.Tx, ro *model.RolloutRow) error {
 			return err
 		}
 	}
+
 	return nil
 }
 

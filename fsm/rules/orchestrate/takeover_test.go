@@ -25,8 +25,10 @@ func describeHost(w *rulestest.World, name string, apps ...string) (id string) {
 		if err == nil {
 			id = h.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -56,6 +58,7 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 		w.Refused(model.Forbidden, "muster enroll-token create --host "+name, enrollAs("old", name))
 		w.Do(enrollAs("allowed", name))
 	}
+
 	describeHost(w, "plain", "web")
 	w.Do(enrollAs("old", "plain"))
 	w.Do(enrollAs("old", "new"))
@@ -72,6 +75,7 @@ func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 		w.Token(token, uses, time.Time{})
 		return func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, token, host, takeOver) }
 	}
+
 	w.Refused(model.NotFound, "nobody", bind("a", "nobody", 1, false))
 	w.Refused(model.Invalid, "works once", bind("b", "db", 0, false))
 	w.Refused(model.Invalid, "works once", bind("c", "db", 1, true))
@@ -82,6 +86,7 @@ func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 	if a, ok := state.Find[model.Agent](w.DB.Local(), model.AgentOfHost(db)); !ok || a.TokenID != "for db" {
 		t.Errorf("the agent of the host is %+v", a)
 	}
+
 	w.Refused(model.Forbidden, "used up", enrollAs("for db", "other"))
 	w.Refused(model.Conflict, "muster machine reenroll", bind("d", "db", 1, false))
 	w.Environment("Other")

@@ -16,6 +16,7 @@ func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	switch k.(type) {
 	case *model.ApplicationRow:
 		k, _ = state.Edit[model.ApplicationRow](tx, id)
@@ -24,6 +25,7 @@ func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
 	case *model.DistributionRow:
 		k, _ = state.Edit[model.DistributionRow](tx, id)
 	}
+
 	return k, checkUnlocked(k)
 }
 
@@ -37,16 +39,19 @@ func putTemplated(tx *state.Tx, k model.TemplatedRow) error {
 	if err := k.Check(); err != nil {
 		return err
 	}
+
 	k.Base().Version++
 	completeParts(k)
 	if a, ok := k.(*model.ApplicationRow); ok {
 		if err := plan.CheckApplication(tx, a); err != nil {
 			return err
 		}
+
 		if err := storeInlineContents(tx, a); err != nil {
 			return err
 		}
 	}
+
 	return storeTemplated(tx, k)
 }
 
@@ -59,6 +64,7 @@ func storeTemplated(tx *state.Tx, k model.TemplatedRow) error {
 	case *model.DistributionRow:
 		return state.Put(tx, row)
 	}
+
 	return model.Errorf(model.Internal, "there is no table for %T", k)
 }
 
@@ -71,15 +77,19 @@ func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
 		return err
 	}
+
 	if err := k.Check(); err != nil {
 		return err
 	}
+
 	if err := checkParameters(k); err != nil {
 		return err
 	}
+
 	for i := range *k.ParameterList() {
 		(*k.ParameterList())[i].Version = 1
 	}
+
 	completeParts(k)
 	return nil
 }
@@ -90,16 +100,19 @@ func updateTemplated(tx *state.Tx, k model.TemplatedRow, merge func() (name stri
 	if err := checkUnlocked(k); err != nil {
 		return err
 	}
+
 	files := *k.FileList()
 	parameters := *k.ParameterList()
 	name, err := merge()
 	if err != nil {
 		return err
 	}
+
 	*k.FileList(), *k.ParameterList() = files, parameters
 	if err := rename(tx, k, name); err != nil {
 		return err
 	}
+
 	return putTemplated(tx, k)
 }
 
@@ -109,6 +122,7 @@ func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) e
 	for _, c := range state.List[C, P](tx, model.AttachmentsOf(k.Key())) {
 		hosts = append(hosts, P(c).Base().HostID)
 	}
+
 	return errInUse(tx, hosts, "%s %q is that of %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
 }
 
@@ -122,17 +136,21 @@ func completeParts(k model.TemplatedRow) {
 			base.LastFile++
 			st = model.FileState{Number: base.LastFile, Version: 1}
 		}
+
 		files[f.Name] = st
 	}
+
 	params := map[string]model.FileState{}
 	for _, p := range *k.ParameterList() {
 		st, ok := base.Parameters[p.Name]
 		if !ok {
 			st = model.FileState{ID: model.NewID()}
 		}
+
 		st.Version = p.Version
 		params[p.Name] = st
 	}
+
 	base.Files = files
 	base.Parameters = params
 }
@@ -143,6 +161,7 @@ func copyParts(from, to *model.Templated) {
 		st.Content = from.Files[file].Content
 		to.Files[file] = st
 	}
+
 	to.Thumb = from.Thumb
 }
 
@@ -152,6 +171,7 @@ func lockTemplated(tx *state.Tx, orgID, id string, locked bool) error {
 	if k == nil {
 		return err
 	}
+
 	k.State().Lock = model.NewLock(locked, tx.Actor(), tx.Now())
 	k.Base().Version++
 	return storeTemplated(tx, k)
@@ -163,11 +183,13 @@ func Thumb(r state.Reader, orgID, ofID string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	if thumb := k.State().Thumb; thumb != "" {
 		if content, ok := state.Content(r, orgID, thumb); ok {
 			return content, nil
 		}
 	}
+
 	return nil, model.Errorf(model.NotFound, "%s %q has no picture", k.Table(), k.Base().Name)
 }
 
@@ -177,9 +199,11 @@ func PutThumb(tx *state.Tx, orgID, ofID string, content []byte) error {
 	if err != nil {
 		return err
 	}
+
 	if k.State().Thumb, err = state.PutContent(tx, orgID, content); err != nil {
 		return err
 	}
+
 	k.Base().Version++
 	return storeTemplated(tx, k)
 }

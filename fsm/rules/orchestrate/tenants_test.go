@@ -183,6 +183,7 @@ func TestOwnersOfOtherOrganizationsAreNotFound(t *testing.T) {
 			if got := lookup.Settings(w.DB.Local(), o, lookup.Show{}); len(got) != 0 {
 				t.Errorf("settings %+v", got)
 			}
+
 			for name, fn := range map[string]func(tx *state.Tx) error{
 				"show": func(tx *state.Tx) error {
 					_, err := lookup.GetSetting(tx, o, "k", lookup.Show{})
@@ -223,6 +224,7 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "web"})
 		return err
 	})
+
 	w.Order(h, "O1")
 	other := w.OtherOrganization()
 	w.Do(func(tx *state.Tx) error {
@@ -230,16 +232,20 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		if _, err := orchestrate.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0,
 			tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
 			return err
 		}
+
 		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("theirs", "a2", "h1"))
 		if err == nil && (a.OrgID != other || a.EnvID != e.ID || a.HostID == h) {
 			err = fmt.Errorf("their agent is %+v", a)
 		}
+
 		return err
 	})
+
 	w.WritesNothing("a reply to another organization's order", func() {
 		w.Reply("a2", "O1", agents.StepOutcome{OK: true})
 	})
@@ -247,6 +253,7 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 	if list, err := agents.ComplianceErrors(w.DB.Local(), w.Org, h, plan.SeeAll); err != nil || len(list) != 0 {
 		t.Errorf("an agent reported drift of another organization's host: %+v %v", list, err)
 	}
+
 	mine, err1 := agents.KeysOf(w.DB.Local(), w.Org)
 	theirs, err2 := agents.KeysOf(w.DB.Local(), other)
 	if err1 != nil || err2 != nil || mine.Signing.Equal(theirs.Signing) {

@@ -38,6 +38,7 @@ func collect(tx *state.Tx, p model.DeferredPlan) bool {
 	case !slices.Contains(c.plan.AppIDs, p.AppID):
 		c.plan.AppIDs = append(c.plan.AppIDs, p.AppID)
 	}
+
 	return true
 }
 
@@ -52,14 +53,17 @@ func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	if err == nil {
 		err = resolveHostLists(tx, orgID)
 	}
+
 	c.active = false
 	if err != nil {
 		return err
 	}
+
 	return withGenerated(tx, state.Created[model.ContextRow](tx), func() error {
 		if err := planInstallationsAgain(tx); err != nil {
 			return err
 		}
+
 		return planChanges(tx, tx.Before(), c.plan)
 	})
 }
@@ -71,31 +75,37 @@ func planInstallationsAgain(tx *state.Tx) error {
 	for _, c := range OwnChanges(tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
+
 	contexts := state.Created[model.ContextRow](tx)
 	slices.SortStableFunc(contexts, func(a, b *model.ContextRow) int { return cmp.Compare(a.Position, b.Position) })
 	for _, ctx := range contexts {
 		if _, ok := state.Get[model.InstanceRow](tx, ctx.HostID); !ok {
 			continue
 		}
+
 		for _, c := range byHost[ctx.HostID] {
 			if slices.Equal(applicationsOf(c), []string{lookup.ApplicationName(tx, ctx.AppID)}) {
 				state.Delete[model.Change](tx, c.ID)
 			}
 		}
 	}
+
 	for hostID := range byHost {
 		if err := freeNumbers(tx, hostID); err != nil {
 			return err
 		}
 	}
+
 	for _, ctx := range contexts {
 		if _, ok := state.Get[model.InstanceRow](tx, ctx.HostID); !ok {
 			continue
 		}
+
 		if _, err := QueueChange(tx, ctx.HostID, plan.Install(tx, ctx)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -114,15 +124,18 @@ func freeNumbers(tx *state.Tx, hostID string) error {
 	if !ok {
 		return nil
 	}
+
 	first := 0
 	if old, ok := state.Get[model.ChangeCounter](tx.Before(), hostID); ok {
 		first = old.Next
 	}
+
 	for ; counter.Next > first; counter.Next-- {
 		if _, used := state.Find[model.Change](tx, model.ChangeNumbered(hostID, counter.Next-1)); used {
 			break
 		}
 	}
+
 	return state.Put(tx, counter)
 }
 
@@ -140,11 +153,13 @@ func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (mer
 			return false, err
 		}
 	}
+
 	if into == nil || !slices.Contains(applicationsOf(into), c.Tasks[0].Origin.Application) {
 		if _, err := takeOver(tx, ro, c); err != nil {
 			return false, err
 		}
 	}
+
 	if into == nil {
 		c.Description = ro.Title
 		c.Tasks = plan.JoinTasks(append(lists, c.Tasks)...)
@@ -152,6 +167,7 @@ func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (mer
 		*queued = *c
 		return false, err
 	}
+
 	into.Tasks = plan.JoinTasks(into.Tasks, c.Tasks)
 	into.Secrets = model.AddOwners(into.Secrets, c.Secrets)
 	into.Keys = union(into.Keys, c.Keys)
@@ -166,10 +182,12 @@ func unsentIn(r state.Reader, ro *model.RolloutRow, hostID string) *model.Change
 	if !ok || len(row.Changes) == 0 {
 		return nil
 	}
+
 	c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, row.Changes[len(row.Changes)-1]))
 	if !ok || c.Done || c.Order != "" {
 		return nil
 	}
+
 	return lookup.WithTasks(r, c)
 }
 
@@ -184,6 +202,7 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 		if earlier.OrderNum >= c.OrderNum || (!earlier.Done && earlier.Order != "") {
 			continue
 		}
+
 		of, ok := state.Get[model.RolloutRow](tx, earlier.Rollout)
 		stopped := ok && ofSameSite(ro, of) && of.Halt == model.RolloutStopped
 		earlier = lookup.WithTasks(tx, earlier)
@@ -203,10 +222,12 @@ func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists []
 			c.Keys = union(c.Keys, earlier.Keys)
 			err = agents.DeleteUnsent(tx, earlier, model.RolloutSkipped, "rollout "+ro.ID+" took over")
 		}
+
 		if err != nil {
 			return nil, err
 		}
 	}
+
 	return lists, nil
 }
 
@@ -216,6 +237,7 @@ func RecordSite(tx *state.Tx, orgID, name string, created, forget []string) (mod
 	if err := model.CheckName("site", name); err != nil {
 		return model.Site{}, err
 	}
+
 	row := &model.SiteRow{OrgID: orgID, Site: model.Site{Name: name}}
 	if old, ok := state.Get[model.SiteRow](tx, row.Key()); ok {
 		created = slices.Concat(created, old.Objects)
@@ -223,15 +245,18 @@ func RecordSite(tx *state.Tx, orgID, name string, created, forget []string) (mod
 		return row.Site, model.Errorf(model.Conflict,
 			"this organization has %d sites, which is the maximum: prune all objects of one", maxSites)
 	}
+
 	slices.Sort(forget)
 	row.Objects = slices.DeleteFunc(append([]string{}, slices.Compact(slices.Sorted(slices.Values(created)))...),
 		func(id string) bool {
 			_, gone := slices.BinarySearch(forget, id)
 			return gone
 		})
+
 	if len(row.Objects) == 0 {
 		state.Delete[model.SiteRow](tx, row.Key())
 		return row.Site, nil
 	}
+
 	return row.Site, state.Put(tx, row)
 }

@@ -19,30 +19,37 @@ func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error
 	if err != nil {
 		return err
 	}
+
 	if err := CheckHasTree(a, name); err != nil {
 		return err
 	}
+
 	manifest := model.ToJSON(tree.Entries)
 	if a.Manifests[name].Content == state.Digest(manifest) {
 		return nil
 	}
+
 	state.Admit(tx, orgID)
 	for _, content := range tree.Contents {
 		if _, err := state.PutContent(tx, orgID, content); err != nil {
 			return err
 		}
 	}
+
 	digest, err := state.PutList(tx, orgID, manifest)
 	if err != nil {
 		return err
 	}
+
 	if a.Manifests == nil {
 		a.Manifests = map[string]model.FileState{}
 	}
+
 	a.Manifests[name] = model.FileState{Version: a.Manifests[name].Version + 1, Content: digest}
 	if err := checkTrees(tx, a); err != nil {
 		return err
 	}
+
 	return withFileChanges(tx, a, putTemplated)
 }
 
@@ -52,24 +59,30 @@ func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, err
 	if err != nil {
 		return nil, err
 	}
+
 	if err := CheckHasTree(a, name); err != nil {
 		return nil, err
 	}
+
 	state.Admit(r, orgID)
 	tree := &filetree.Tree{Contents: map[string][]byte{}}
 	if tree.Entries, err = manifestOf(r, a, name); err != nil {
 		return nil, err
 	}
+
 	for _, e := range tree.Entries {
 		if e.IsDir() {
 			continue
 		}
+
 		content, ok := state.Content(r, orgID, e.Digest)
 		if !ok {
 			return nil, model.Errorf(model.Internal, "the content of %q in tree %q is missing", e.Path, name)
 		}
+
 		tree.Contents[e.Digest] = content
 	}
+
 	return tree, nil
 }
 
@@ -79,6 +92,7 @@ func CheckHasTree(a *model.ApplicationRow, name string) error {
 		return model.Errorf(model.NotFound,
 			"application %q has no tree %q: add it to \"trees\" of the application, with a name and a path", a.Name, name)
 	}
+
 	return nil
 }
 
@@ -88,10 +102,12 @@ func manifestOf(r state.Reader, a *model.ApplicationRow, name string) ([]model.T
 	if !uploaded {
 		return nil, nil
 	}
+
 	entries, err := state.DecodedContent[[]model.TreeEntry](r, a.OrgID, st.Content)
 	if err != nil {
 		return nil, fmt.Errorf("read the manifest of tree %q: %w", name, err)
 	}
+
 	return *entries, nil
 }
 
@@ -103,8 +119,10 @@ func expandTrees(r state.Reader, a *model.ApplicationRow) error {
 		if err != nil {
 			return err
 		}
+
 		a.ExpandTree(t, entries)
 	}
+
 	return nil
 }
 
@@ -114,16 +132,19 @@ func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	if err := expandTrees(tx, a); err != nil {
 		return err
 	}
+
 	stored, _ := state.Get[model.ApplicationRow](tx, a.ID)
 	for _, f := range model.TemplatesOf(a) {
 		if _, inTree := model.TreeOf(f.Name); !inTree ||
 			(a.Files[f.Name] == stored.Files[f.Name] && reflect.DeepEqual(f, stored.Document.File(f.Name))) {
 			continue
 		}
+
 		if err := plan.CheckTemplate(tx, a.OrgID, f, contentOf(tx, a.OrgID, a.Files[f.Name])); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -138,9 +159,11 @@ func keptManifests(a *model.ApplicationRow, doc *model.Application) map[string]m
 				st, ok = a.Manifests[old.Name]
 			}
 		}
+
 		if ok {
 			kept[t.Name] = st
 		}
 	}
+
 	return kept
 }

@@ -57,6 +57,7 @@ func TestTreeRendersOnlyItsTemplatesAndServesHandlers(t *testing.T) {
 	if got := w.Open(h)[0].Tasks[1].Fail; !strings.Contains(got, "t/run, which is not in its tree") {
 		t.Errorf("a handler for a missing file fails with %q", got)
 	}
+
 	w.Do(w.PutTree(id, "d/a.conf", "${_host.name}", "binary.conf", "\x00${x}", "run", "#!${x%y}"))
 	w.Finish(h)
 	for file, want := range map[string]string{"t/d/a.conf": "h1", "t/binary.conf": "\x00${x}", "t/run": "#!${x%y}"} {
@@ -64,10 +65,12 @@ func TestTreeRendersOnlyItsTemplatesAndServesHandlers(t *testing.T) {
 			t.Errorf("%s is %q, want %q", file, got, want)
 		}
 	}
+
 	w.Set(w.Context(h, "site"), model.Setting{Key: "deploy", Value: rulestest.Value("2")})
 	if got := string(w.Open(h)[0].Tasks[4].Want); !strings.Contains(got, `"mode":"750","owner":"www"`) {
 		t.Errorf("the script is wanted as %s", got)
 	}
+
 	if got := w.TakeResources(h); got != "/s /s/d /s/binary.conf /s/d/a.conf /s/run /s/run" {
 		t.Errorf("the handler does %q", got)
 	}
@@ -89,6 +92,7 @@ func TestWrongTreeChangesNothing(t *testing.T) {
 	} {
 		w.Refused(model.Invalid, want, write)
 	}
+
 	w.Refused(model.NotFound, `has no tree "t"`, w.PutTree(w.App(rulestest.WebApp)))
 	other := w.OtherOrganization()
 	w.Refused(model.NotFound, "", func(tx *state.Tx) error {
@@ -98,6 +102,7 @@ func TestWrongTreeChangesNothing(t *testing.T) {
 		_, err := orchestrate.TreeContent(tx, other, id, "t")
 		return err
 	})
+
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockApplication(tx, w.Org, id, true) })
 	w.Refused(model.Conflict, "locked", w.PutTree(id))
 }
@@ -110,6 +115,7 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 	for range 100_000 {
 		random.WriteString(model.NewID())
 	}
+
 	large := random.String()
 	w.Do(func(tx *state.Tx) error { return orchestrate.SetQuota(tx, w.Org, []byte(`{"bytes":1048576}`)) })
 	w.Refused(model.Forbidden, "quota for bytes", w.PutTree(id, "large", large))
@@ -117,14 +123,17 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 		orchestrate.ResetQuota(tx, w.Org)
 		return nil
 	})
+
 	w.Do(w.PutTree(id, "large", large, "a", "old"))
 	if n := committed(w, w.PutTree(id, "large", large, "a", "new")); n > 4096 {
 		t.Errorf("a small difference commits %d bytes", n)
 	}
+
 	collectContents(w)
 	if !stores(w, large) || !stores(w, "new") || stores(w, "old") {
 		t.Error("the stored contents are not those of the last upload")
 	}
+
 	w.Do(patchApplication(w, id, `{"handlers":[],"trees":[]}`))
 	collectContents(w)
 	if stores(w, large) {
@@ -154,6 +163,7 @@ func TestTreeWithThousandsOfFilesReachesItsHosts(t *testing.T) {
 	for i := range thousands {
 		pairs = append(pairs, fmt.Sprint("f", i), fmt.Sprint(i))
 	}
+
 	for _, upload := range [][]string{pairs, nil} {
 		w.Do(w.PutTree(id, upload...))
 		planAll(w)

@@ -23,15 +23,18 @@ func UpgradeAgent(
 	if err != nil {
 		return nil, err
 	}
+
 	if err := checkHasAgent(tx, h); err != nil {
 		return nil, err
 	}
+
 	i, _ := state.Get[model.InstanceRow](tx, hostID)
 	architecture, _ := i.Property("architecture")
 	version, digest, err := find(architecture)
 	if err != nil {
 		return nil, err
 	}
+
 	what := "Upgrade the agent to version " + version
 	return QueueChange(tx, hostID, plan.Draft{
 		Description: what,

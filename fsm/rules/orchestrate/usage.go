@@ -12,9 +12,11 @@ func checkByteQuota(tx *state.Tx) error {
 		if more <= 0 {
 			continue
 		}
+
 		if err := state.GrowthRefused(tx); err != nil {
 			return err
 		}
+
 		q := QuotaOf(tx.Before(), org)
 		has := state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
@@ -22,6 +24,7 @@ func checkByteQuota(tx *state.Tx) error {
 				"remove some, or ask an administrator of the site for more", q.Bytes, has, more)
 		}
 	}
+
 	return nil
 }
 
@@ -30,5 +33,6 @@ func Room(r state.Reader, org string) int64 {
 	if state.GrowthRefused(r) != nil {
 		return 0
 	}
+
 	return int64(QuotaOf(r, org).Bytes) - state.StoredBytes(r, org)
 }

@@ -35,22 +35,27 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 		} else if err != nil {
 			grown = nil
 		}
+
 		return grown
 	}
+
 	count := func() map[string]int64 {
 		t.Helper()
 		c := state.CountStoredBytes(db.Local())
 		return c
 	}
+
 	for _, name := range []string{"acme", "corp"} {
 		do(func(tx *state.Tx) error {
 			o, err := orchestrate.CreateOrganization(tx, model.Organization{Name: name}, "", false)
 			if err == nil {
 				ids[name] = o.ID
 			}
+
 			return err
 		})
 	}
+
 	sum := count()
 	for i := range 300 {
 		org := ids[[]string{"acme", "corp"}[rnd.IntN(2)]]
@@ -65,6 +70,7 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 				if env == nil {
 					return model.Errorf(model.NotFound, "none")
 				}
+
 				_, err := orchestrate.CreateHost(tx, org, env.ID, model.Host{Name: fmt.Sprint("h", i)})
 				return err
 			case 2:
@@ -74,27 +80,34 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 					model.Setting{Key: fmt.Sprint("k", i), Value: value}, orchestrate.Trigger{})
 				return err
 			}
+
 			if env == nil {
 				return model.Errorf(model.NotFound, "none")
 			}
+
 			return orchestrate.DeleteEnvironment(tx, org, env.ID)
 		})
+
 		for o, by := range grown {
 			sum[o] += by
 		}
+
 		if got := count(); got[ids["acme"]] != sum[ids["acme"]] || got[ids["corp"]] != sum[ids["corp"]] {
 			t.Fatalf("operation %d: counted %v, by what was added %v", i, got, sum)
 		}
 	}
+
 	db.Restore(t, db.Save(t))
 	if got := count(); !maps.Equal(got, sum) {
 		t.Fatalf("after a restore %v are counted, before it %v", got, sum)
 	}
+
 	for name, id := range ids {
 		if got := state.StoredBytes(db.Local(), id); got != sum[id] {
 			t.Errorf("%s has %d bytes by the machine's count, and stores %d", name, got, sum[id])
 		}
 	}
+
 	thing := bytes.Repeat([]byte("0123456789 abc"), 1000)
 	for range 2 { // the second time it is there already
 		for o, by := range do(func(tx *state.Tx) error {
@@ -103,10 +116,12 @@ func TestStoredBytesMatchTheRows(t *testing.T) {
 		}) {
 			sum[o] += by
 		}
+
 		if got := state.StoredBytes(db.Local(), ids["acme"]); got != sum[ids["acme"]] {
 			t.Errorf("with a content %d bytes are counted, by what was added %d", got, sum[ids["acme"]])
 		}
 	}
+
 	do(func(tx *state.Tx) error { return orchestrate.DeleteOrganization(tx, ids["corp"]) })
 	if n := state.StoredBytes(db.Local(), ids["corp"]); n != 0 {
 		t.Errorf("%d bytes of a deleted organization are left", n)

@@ -20,27 +20,33 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool
 	if err != nil {
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
 	}
+
 	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || kept {
 		return nil
 	}
+
 	if err := p.checker.Check(own, doc.Value); err != nil {
 		return model.Errorf(model.Invalid, "setting %q: the value does not match its schema: %v", doc.Key, err)
 	}
+
 	var first, unused error
 	for _, k := range p.templated() {
 		param := model.ParameterFor(k, doc.Key)
 		if param == nil {
 			continue
 		}
+
 		s, err := jsonschema.Compile(param.Schema)
 		if err == nil {
 			err = p.checker.Check(s, doc.Value)
 		} else {
 			err = nil // an invalid schema is no mistake of the value
 		}
+
 		if err == nil {
 			return nil
 		}
+
 		if p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID) {
 			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
 				doc.Key, param.Name, k.Table(), err)
@@ -49,6 +55,7 @@ func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool
 				doc.Key, param.Name, k.Table(), k.Base().Name, err)
 		}
 	}
+
 	return cmp.Or(first, unused)
 }
 
@@ -57,9 +64,11 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 	if _, p, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil && p.ID == id {
 		return true
 	}
+
 	if _, d, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil && d.ID == id {
 		return true
 	}
+
 	return slices.ContainsFunc(state.List[model.ContextRow](r, model.ContextsOf(host.ID)),
 		func(c *model.ContextRow) bool { return c.AppID == id })
 }
@@ -70,25 +79,31 @@ func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Che
 	if err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: %s", p.Name, schemaError(err))
 	}
+
 	if _, ok := of.(*model.ApplicationRow); !ok && p.Generate != 0 {
 		return model.Errorf(model.Invalid, "parameter %q: only applications have generate: use muster setting set --generate",
 			p.Name)
 	}
+
 	if err := p.Validate(); err == nil && p.Generate > 0 && c.Check(s, model.SampleSecret(p.Generate)) != nil {
 		return model.Errorf(model.Invalid,
 			"parameter %q: the schema refuses a string of %d letters and digits: change it, or generate", p.Name, p.Generate)
 	}
+
 	hasDefault := !slices.Contains([]string{"", "null", `""`}, string(p.Value))
 	if hasDefault && slices.Contains(lookup.DriverSecrets(), p.Key) && !model.ParseSecrecy(p.Schema).Whole() {
 		return model.Errorf(model.Invalid, `parameter %q: %s is a private key: add "secret": true to the schema`,
 			p.Name, p.Key)
 	}
+
 	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
 		return nil // the expansion checks what it gives
 	}
+
 	if err := c.Check(s, p.Value); err != nil {
 		return model.Errorf(model.Invalid, "parameter %q: the value does not match the schema: %v", p.Name, err)
 	}
+
 	return nil
 }
 
@@ -101,6 +116,7 @@ func checkParameters(k model.TemplatedRow) error {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -114,24 +130,30 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 			for _, o := range append(way[i:], at) {
 				names = append(names, lookup.OwnerPath(r, o.Owner)+"/settings/"+o.Name)
 			}
+
 			return model.Errorf(model.Invalid, "setting %q: its link leads to itself: %s: change one of them",
 				row.Name, strings.Join(names, " -> "))
 		}
+
 		way = append(way, at)
 		if len(way) > plan.MaxLinks {
 			return model.Errorf(model.Invalid,
 				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
 		}
+
 		t, err := model.ParseLink(at.Link)
 		if err != nil {
 			return nil
 		}
+
 		o, ok := plan.OwnerAt(r, t)
 		if !ok || o.OrgID != at.Owner.OrgID {
 			return nil
 		}
+
 		at = plan.ActiveSetting(r, plan.ChainOf(r, o), t.Key)
 	}
+
 	return nil
 }
 
@@ -141,12 +163,14 @@ func checkLinkCycles(r state.Reader, o model.Owner, docs []model.Setting) error 
 		if docs[i].Kind() != model.SettingLink {
 			continue
 		}
+
 		if row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, docs[i].Key)); ok {
 			if err := checkLinkCycle(r, row); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -155,5 +179,6 @@ func schemaError(err error) string {
 	if text := err.Error(); strings.HasPrefix(text, "schema") {
 		return text
 	}
+
 	return "schema: " + err.Error()
 }

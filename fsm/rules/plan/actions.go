@@ -20,6 +20,7 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 		if !p.setContext(ctx) {
 			continue
 		}
+
 		for _, res := range inOrder(&p.app.Document) {
 			if ref := res.Ref(); slices.Contains(resources, model.Origin{
 				Application: p.app.Name,
@@ -30,10 +31,12 @@ func ApplyResources(r state.Reader, h *model.HostRow, resources []model.Origin) 
 			}
 		}
 	}
+
 	p.draft.Description = "Reapply " + strconv.Itoa(len(p.draft.Tasks)) + " resources"
 	if len(p.draft.Tasks) == 1 {
 		p.draft.Description = "Reapply " + p.draft.Tasks[0].Origin.ID()
 	}
+
 	p.addReactions()
 	return p.draft
 }
@@ -69,10 +72,12 @@ func InstallPackage(r state.Reader, ctx *model.ContextRow, pkg *model.Package, r
 			want["ensure"] = "latest"
 		}
 	}
+
 	if release != "" {
 		want["version"] = release
 		what += " to " + release
 	}
+
 	return planTasks(r, ctx, "", func(p *planner) {
 		t := p.taskFor(pkg, VerbApply, what)
 		t.Watch = described
@@ -92,10 +97,12 @@ func planTasks(r state.Reader, ctx *model.ContextRow, description string, add fu
 	if p == nil {
 		return Draft{}
 	}
+
 	add(p)
 	if description == "" {
 		description = p.draft.Tasks[0].Description
 	}
+
 	p.addReactions()
 	p.draft.Description = description + " of application " + p.app.Name
 	return p.draft
@@ -110,6 +117,7 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 		Contents:    map[int][]byte{},
 		Retries:     old.ID,
 	}
+
 	now := map[int]int{} // new orderNum by old
 	renderers := map[string]*Renderer{}
 	_, declared := declarations(r, h.ID, "")
@@ -122,18 +130,23 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 			if err == nil { // the write that corrected it has planned the application
 				continue
 			}
+
 			t.Fail = err.Error()
 		}
+
 		if obsolete[keyOfTask(&t)] || (len(obsolete) > 0 && t.Dropped) { // the edit that replaced its successor releases it
 			continue
 		}
+
 		if t.Status == model.TaskOK || (skipInterrupted && t.Interrupted) {
 			continue
 		}
+
 		key := sharedKey(t.Collection, t.Resource)
 		if _, ok := declared[key]; (ok || kept[key]) && t.Verb == VerbRelease {
 			continue
 		}
+
 		again := resetTask(t, len(d.Tasks))
 		now[i] = again.OrderNum
 		content, secrets, hasContent := replan(r, h, &again, renderers)
@@ -147,14 +160,17 @@ func Retry(r state.Reader, h *model.HostRow, old *model.Change, skipInterrupted 
 				written = written || old.Tasks[from].Changed
 			}
 		}
+
 		d.Tasks = append(d.Tasks, again)
 		if hasContent {
 			d.Contents[again.OrderNum] = content
 		}
+
 		if written && t.Verb != VerbRelease { // the agent knows whether a released service keeps running
 			d.Tasks = append(d.Tasks, restartOf(again, len(d.Tasks)))
 		}
 	}
+
 	return d
 }
 
@@ -170,6 +186,7 @@ func listObsolete(old *model.Change, declared map[resourceKey]int) map[resourceK
 			delete(obsolete, keyOfTask(t))
 		}
 	}
+
 	return obsolete
 }
 
@@ -192,6 +209,7 @@ func restartOf(t model.Task, num int) model.Task {
 	if string(t.Want) == "{}" {
 		action = ifRunning + action
 	}
+
 	return model.Task{
 		OrderNum:    num,
 		Description: "Restart service " + t.Origin.Name,
@@ -214,19 +232,23 @@ func replan(
 	if t.Verb != VerbApply || t.Monitor == nil || !*t.Monitor {
 		return nil, nil, false
 	}
+
 	ctx, app, err := Installed(r, h.OrgID, h.ID, t.Origin.Application)
 	if err != nil {
 		return nil, nil, false
 	}
+
 	res := app.Document.Resource(t.Origin.Type, t.Origin.Name)
 	if res != nil { // its check may have been corrected
 		t.Risky = inheritRisky(RiskyOf(&app.Document, res), t.Risky)
 	}
+
 	switch res.(type) {
 	case *model.File, *model.UserResource, *model.Repository, *model.Entry:
 	default: // does not depend on the host
 		return nil, nil, false
 	}
+
 	p := newPlanner(r, ctx)
 	p.data = renderers[ctx.ID]
 	p.apply(res)
@@ -234,6 +256,7 @@ func replan(
 	if res.Ref().Key != t.Resource {
 		return nil, nil, false
 	}
+
 	is := p.draft.Tasks[0]
 	t.Want = is.Want
 	t.Content = is.Content

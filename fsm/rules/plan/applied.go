@@ -23,6 +23,7 @@ func appliedTo(r state.Reader, hostID string) map[resourceKey]*model.Task {
 	if !ok {
 		return nil
 	}
+
 	return lastTasks(r, a)
 }
 
@@ -38,6 +39,7 @@ func lastTasks(r state.Reader, a *model.AppliedRow) map[resourceKey]*model.Task 
 			delete(out, keyOfTask(t))
 		}
 	}
+
 	return out
 }
 
@@ -48,6 +50,7 @@ func AppliedTasks(r state.Reader, a *model.AppliedRow) []model.Task {
 		t.Restart = nil
 		out = append(out, *t)
 	}
+
 	return out
 }
 
@@ -73,6 +76,7 @@ func (u Unapplied) Sentence() string {
 	if u.Conflict {
 		return u.Why
 	}
+
 	return u.Title + ": not applied: " + u.Why
 }
 
@@ -91,22 +95,27 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 		if p == nil {
 			continue
 		}
+
 		whole := Unapplied{
 			Origin: model.Origin{Application: p.app.Name, Type: collectionApplications, Name: p.app.Name},
 			Title:  "application " + p.app.Name,
 		}
+
 		whole.Why = heldFacts(r, ctx)
 		if whole.Why != "" {
 			out = append(out, whole)
 		}
+
 		if p.failed != nil {
 			whole.Why = p.failed.Error()
 			out = append(out, whole)
 			for key, t := range applied {
 				declared[key] = declared[key] || p.owns(t)
 			}
+
 			continue
 		}
+
 		d := p.applyExcept(nil)
 		out = addConflicts(out, r, ctx, d)
 		for i := range d.Tasks {
@@ -120,17 +129,21 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 				if t.Secret {
 					u.Secret = d.Secrets
 				}
+
 				keys = append(keys, key)
 				first[key] = u
 			}
+
 			declared[key] = true
 		}
 	}
+
 	for _, key := range keys {
 		if !matches[key] {
 			out = append(out, first[key])
 		}
 	}
+
 	maps.DeleteFunc(applied, func(key resourceKey, _ *model.Task) bool { return declared[key] })
 	for _, t := range inOrderOfRun(applied) {
 		out = append(out, Unapplied{
@@ -139,6 +152,7 @@ func NotApplied(r state.Reader, a *model.AppliedRow) []Unapplied {
 			Why:    "it was removed from the description",
 		})
 	}
+
 	return out
 }
 
@@ -149,12 +163,14 @@ func addConflicts(all []Unapplied, r state.Reader, ctx *model.ContextRow, d Draf
 	if p == nil {
 		return all
 	}
+
 	p.draft = d
 	for _, text := range p.conflicts() {
 		if !slices.ContainsFunc(all, func(u Unapplied) bool { return u.Why == text }) {
 			all = append(all, Unapplied{Origin: model.Origin{Application: p.app.Name}, Why: text, Conflict: true})
 		}
 	}
+
 	return all
 }
 
@@ -174,29 +190,35 @@ func whyNotApplied(was, is *model.Task) string {
 	case was.Fail != "":
 		return was.Fail
 	}
+
 	changed := map[string]bool{}
 	if !sameContent(was, is) {
 		changed["content"] = true
 	}
+
 	want := was.Want
 	if len(was.Watch) > 0 {
 		want = was.Watch
 	}
+
 	if !bytes.Equal(want, is.Want) {
 		var from, to map[string]json.RawMessage
 		if json.Unmarshal(want, &from) != nil || json.Unmarshal(is.Want, &to) != nil {
 			return "it changed"
 		}
+
 		for _, key := range slices.AppendSeq(slices.Collect(maps.Keys(from)), maps.Keys(to)) {
 			if !bytes.Equal(from[key], to[key]) {
 				changed[key] = true
 			}
 		}
 	}
+
 	delete(changed, collection.SecretsMember)
 	if len(changed) == 0 {
 		return ""
 	}
+
 	return strings.Join(slices.Sorted(maps.Keys(changed)), ", ") + " changed"
 }
 
@@ -212,6 +234,7 @@ func (p *planner) removeLeftovers() map[string][]int {
 	if _, behind := state.Get[model.NotAppliedRow](p.r, p.host.ID); !ok || (!behind && !a.Compare) {
 		return nil
 	}
+
 	left := lastTasks(p.r, a)
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
 		for _, t := range lookup.WithTasks(p.r, c).Tasks {
@@ -220,22 +243,26 @@ func (p *planner) removeLeftovers() map[string][]int {
 			}
 		}
 	}
+
 	for _, ctx := range ContextsByPosition(p.r, p.host.ID) {
 		if p.setContext(ctx) {
 			for _, res := range p.app.Document.Resources() {
 				delete(left, resourceKey{res.Ref().Type, res.Ref().Key})
 			}
+
 			if p.failed != nil {
 				maps.DeleteFunc(left, func(_ resourceKey, t *model.Task) bool { return p.owns(t) })
 			}
 		}
 	}
+
 	byApp := map[string][]model.Resource{}
 	ids := map[string]string{}
 	for _, t := range inOrderOfRun(left) {
 		byApp[t.Origin.Application] = append(byApp[t.Origin.Application], leftoverOf(t))
 		ids[t.Origin.Application] = t.AppID
 	}
+
 	files := map[string][]int{}
 	for _, name := range slices.Sorted(maps.Keys(byApp)) {
 		// The application may be deleted.
@@ -248,6 +275,7 @@ func (p *planner) removeLeftovers() map[string][]int {
 		removal.finish()
 		files[ids[name]] = removal.files
 	}
+
 	return files
 }
 
@@ -266,21 +294,27 @@ func Summarize(all []Unapplied) string {
 		if len(rest) > 0 {
 			text += "; " + Summarize(rest)
 		}
+
 		return text
 	}
+
 	if slices.ContainsFunc(all, func(u Unapplied) bool { return len(u.Secret) > 0 }) {
 		return SecretsNotApplied
 	}
+
 	if len(all) == 1 {
 		return model.PlainText(all[0].Sentence())
 	}
+
 	var titles []string
 	for _, u := range all[:min(len(all), maxNamed)] {
 		titles = append(titles, u.Title)
 	}
+
 	text := "not applied: " + strings.Join(titles, ", ")
 	if len(all) > maxNamed {
 		text += fmt.Sprintf(" and %d more", len(all)-maxNamed)
 	}
+
 	return model.PlainText(text)
 }

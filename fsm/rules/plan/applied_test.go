@@ -35,6 +35,7 @@ func TestSettingWritesChangedFilesBeforeHandlers(t *testing.T) {
 		if got := w.Steps(w.HostID); got != c[2] {
 			t.Errorf("%s=%s queues %q, want %q", c[0], c[1], got, c[2])
 		}
+
 		w.Finish(w.HostID)
 		w.Expect(rulestest.InSync)
 	}
@@ -50,6 +51,7 @@ func TestSavedSettingIsNotAppliedUntilItIsSentOrUndone(t *testing.T) {
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "port", orchestrate.Trigger{}) })
 		w.Expect(rulestest.InSync)
 	}
+
 	w.Set(w.At, model.Setting{Key: "name", Link: "organizations/Demo/settings/target"})
 	w.Save(org, rulestest.PlainSetting("target", `"x"`))
 	w.Expect(aBehind)
@@ -96,11 +98,13 @@ func TestChangeThatDoesNotArriveIsNotApplied(t *testing.T) {
 						return err
 					})
 				}
+
 				w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChange(tx, w.Org, w.HostID, 1) })
 				if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got, "READY NOT_APPLIED") ||
 					!strings.HasSuffix(got, c.want) {
 					t.Errorf("the host is %q, want %q", got, c.want)
 				}
+
 				w.Repair()
 			})
 		}
@@ -117,6 +121,7 @@ func TestFailedRestartIsNotApplied(t *testing.T) {
 		_, err := orchestrate.RetryChange(tx, w.Org, w.HostID, 1, false)
 		return err
 	})
+
 	w.Finish(w.HostID)
 	w.Expect(rulestest.InSync)
 }
@@ -136,16 +141,19 @@ func TestHostIsNotInSyncAfterRestoreLostItsChange(t *testing.T) {
 		Total:     1,
 		Steps:     []agents.StepOutcome{{OK: true}},
 	}
+
 	for more := true; more; {
 		w.Do(func(tx *state.Tx) (err error) {
 			more, err = agents.RecordSyncState(tx, "a1", agents.SyncState{Epoch: tx.Epoch(), Orders: []agents.HeldOrder{lost}})
 			return err
 		})
 	}
+
 	if got := w.Status(w.HostID, plan.SeeAll); !strings.HasPrefix(got,
 		"READY NOT_APPLIED; /etc/a: not applied: the machine got changes that") {
 		t.Errorf("the host is %q", got)
 	}
+
 	w.Repair()
 }
 
@@ -181,6 +189,7 @@ func TestSettingOfManyHostsIsPendingUntilItIsPlanned(t *testing.T) {
 	for i := range 70 {
 		w.Host(fmt.Sprint("n", i), "site")
 	}
+
 	work := func() {
 		for p := orchestrate.NewPlanner(w.DB); orchestrate.HasDeferredPlans(w.DB.Local()); {
 			if _, _, err := p.Step(t.Context()); err != nil {
@@ -188,6 +197,7 @@ func TestSettingOfManyHostsIsPendingUntilItIsPlanned(t *testing.T) {
 			}
 		}
 	}
+
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	w.Save(env, rulestest.PlainSetting("unused", "1"))
 	w.Expect(rulestest.InSync)
@@ -207,17 +217,20 @@ func TestManySettingsOfManyHostsFitOneCommit(t *testing.T) {
 	for i := range 40 {
 		w.Host(fmt.Sprint("n", i), "site")
 	}
+
 	env := w.Owner(model.LevelEnvironment, w.Env)
 	all := []model.Setting{rulestest.PlainSetting("name", "1")}
 	for i := range 100 {
 		all = append(all, rulestest.PlainSetting(fmt.Sprint("key", i), "1"))
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, env, all, true, orchestrate.Trigger{Handlers: true})
 	})
 	for _, id := range state.Keys[model.HostRow](w.DB.Local(), model.ObjectsOf(w.Env)) {
 		w.Finish(id)
 	}
+
 	w.Save(env, rulestest.PlainSetting("name", "2"))
 	w.Expect(aBehind)
 }
@@ -234,6 +247,7 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 			"/etc/b": state.Digest([]byte(w.Rendered(w.HostID, "site", "b"))),
 		}
 	}
+
 	machine := described()
 	seen := map[bool]int{}
 	for round := range 300 {
@@ -244,6 +258,7 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 				func() { w.Content(w.AppID, "b", fmt.Sprint("${name!}", rnd.IntN(2))) },
 			}[rnd.IntN(5)]()
 		}
+
 		failing := [][]int{nil, nil, {0}}[rnd.IntN(3)]
 		for _, c := range w.Open(w.HostID) {
 			for _, task := range c.Tasks[len(failing):] {
@@ -252,14 +267,17 @@ func TestHostIsInSyncOnlyIfItsMachineIs(t *testing.T) {
 				}
 			}
 		}
+
 		w.Finish(w.HostID, failing...)
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteChanges(tx, w.Org, w.HostID, true) })
 		same := maps.Equal(machine, described())
 		if got := w.Status(w.HostID, plan.SeeAll); (got == rulestest.InSync) != same {
 			t.Fatalf("round %d: the host is %q; its machine has the described files: %v", round, got, same)
 		}
+
 		seen[same]++
 	}
+
 	if a, _ := state.Get[model.AppliedRow](w.DB.Local(), w.HostID); len(a.Catalogs) > 10 ||
 		seen[true] < 30 || seen[false] < 30 {
 		t.Errorf("%d catalogs are recorded; rounds in sync and not: %v", len(a.Catalogs), seen)
@@ -276,6 +294,7 @@ func TestWhatIsNotAppliedRevealsNoSecret(t *testing.T) {
 	if got := w.Steps(w.HostID); got != "apply files /etc/b" {
 		t.Errorf("a wrong guess queues %q, unlike a right one", got)
 	}
+
 	w.Finish(w.HostID)
 	w.Save(w.At, secretSetting("pw", "wrong"))
 	w.Expect("READY NOT_APPLIED; /etc/b: not applied: content changed")
@@ -308,10 +327,12 @@ func TestDiffMasksPresentAndFormerSecrets(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if diff, _, _ := v.Diff([]byte(c.found), false, false); !strings.Contains(diff, c.want) ||
 			strings.Contains(strings.ToLower(diff), "hunter") {
 			t.Errorf("template %q, found %q:\n%s", c.template, c.found, diff)
 		}
+
 		if diff, _, note := v.Diff([]byte{0}, false, false); diff != "" || note != "binary file" {
 			t.Errorf("a binary file: %q, %q", diff, note)
 		}

@@ -61,18 +61,21 @@ func SoftwareOf(r state.Reader, host *model.HostRow) (packages, services []strin
 		if !ok {
 			continue
 		}
+
 		for _, p := range app.Document.Packages {
 			// Only the agent knows names and options.
 			if !p.Absent() && len(p.Names) == 0 && p.Recommends == nil && p.Repository == "" {
 				packages = append(packages, p.Name)
 			}
 		}
+
 		for _, s := range app.Document.Services {
 			if on := ServiceOn(ctx, &s); mayRun(on) && (on.Enabled == nil || *on.Enabled) {
 				services = append(services, s.Name)
 			}
 		}
 	}
+
 	slices.Sort(packages)
 	slices.Sort(services)
 	return slices.Compact(packages), slices.Compact(services)
@@ -102,14 +105,17 @@ func newMachineData(
 	if c, _, err := lookup.PlatformOf(r, host.OrgID, host.ID); err == nil {
 		m.platform.Renderer, m.platform.vars = resolveVariables(r, lookup.OwnerOf(c), see)
 	}
+
 	if c, _, err := lookup.DistributionOf(r, host.OrgID, host.ID); err == nil {
 		m.distribution.Renderer, m.distribution.vars = resolveVariables(r, lookup.OwnerOf(c), see)
 		m.inheritHardware()
 		if err := m.renderSettings(ctx); err != nil {
 			return nil, err
 		}
+
 		m.fillSpellings()
 	}
+
 	return m, nil
 }
 
@@ -141,10 +147,12 @@ func (m *machineData) with(settings variables, token string) variables {
 		for _, f := range *m.distribution.chain.Templated.FileList() {
 			urls[f.Name] = m.boot.FileURL(f.Name)
 		}
+
 		if name := textOf(m.distribution.vars[model.FlavorConfig]); name != "" { // it may be uploaded later
 			urls[name] = m.boot.FileURL(name)
 		}
 	}
+
 	id := m.host.ID
 	mode := "create"
 	i, exists := state.Get[model.InstanceRow](m.r, m.host.ID)
@@ -153,9 +161,11 @@ func (m *machineData) with(settings variables, token string) variables {
 		id = cmp.Or(m.boot.machineID, i.ID)
 		enabled = !i.Agentless
 	}
+
 	if (exists && !i.Provisioning) || textOf(m.distribution.vars[model.FlavorImage]) != "" {
 		mode = "define"
 	}
+
 	packages, services := SoftwareOf(m.r, m.host)
 	_, address, _ := strings.Cut(m.boot.Node, "://")
 	script := m.boot.Node + "/agent/install.sh"
@@ -165,6 +175,7 @@ func (m *machineData) with(settings variables, token string) variables {
 			out[key] = value
 		}
 	}
+
 	for name, value := range map[string]any{
 		"_urls":         urls,
 		"_report_url":   m.boot.URL("report"),
@@ -192,10 +203,12 @@ func (m *machineData) with(settings variables, token string) variables {
 	} {
 		out[name] = model.ToJSON(value)
 	}
+
 	out["_network"] = model.ToJSON(cmp.Or(textOf(settings["libvirt.network"]), "default"))
 	if kind := domainType(settings); kind != "" {
 		out["_type"] = model.ToJSON(kind)
 	}
+
 	return out
 }
 
@@ -206,9 +219,11 @@ func domainType(settings variables) string {
 			return kind
 		}
 	}
+
 	if kind := textOf(settings["libvirt.type"]); kind == "kvm" || kind == "qemu" {
 		return kind
 	}
+
 	return ""
 }
 
@@ -219,6 +234,7 @@ func (m *machineData) isTemplate(key string) bool {
 	if m.distribution.sources[key].Secret || (!strings.Contains(text, "${") && !strings.Contains(text, "<#")) {
 		return false
 	}
+
 	return m.rank(key) > 0
 }
 
@@ -233,6 +249,7 @@ func (m *machineData) rank(key string) int {
 		model.ParameterFor(chain.Templated, key) != nil:
 		return 1
 	}
+
 	return 0
 }
 
@@ -245,6 +262,7 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 	if len(keys) == 0 {
 		return nil
 	}
+
 	public := maps.Clone(d.vars)
 	maps.DeleteFunc(public, func(key string, _ json.RawMessage) bool { return d.sources[key].Secret })
 	vars := m.with(public, "")
@@ -259,13 +277,16 @@ func (m *machineData) renderSettings(ctx context.Context) error {
 		if err == nil {
 			text, d.derived[key], err = d.render(ctx, t)
 		}
+
 		if err != nil {
 			return model.Errorf(model.Invalid,
 				"setting %q of the distribution: %v; its value is a template that can use all settings except secret ones",
 				key, err)
 		}
+
 		d.vars[key] = model.ToJSON(text)
 	}
+
 	return nil
 }
 
@@ -281,9 +302,11 @@ func (m *machineData) fillSpellings() {
 			d.derived[key] = machineSources(m.r, m.host)
 			set = []string{key}
 		}
+
 		if len(set) == 0 {
 			continue
 		}
+
 		best := slices.MaxFunc(set, func(a, b string) int { return m.rank(a) - m.rank(b) })
 		for _, name := range model.Spellings(key) {
 			d.vars[name] = d.vars[best]
@@ -300,6 +323,7 @@ func machineSources(r state.Reader, host *model.HostRow) []model.Source {
 	for _, o := range HostSecrets(r, host.ID) {
 		out = append(out, model.Source{Owner: o, Secret: true})
 	}
+
 	return out
 }
 
@@ -308,13 +332,16 @@ func (m *machineData) prepare(re *Renderer, vars variables) {
 	if re.derived == nil {
 		re.derived = map[string][]model.Source{}
 	}
+
 	job := machineSources(m.r, m.host)
 	for _, name := range []string{"_urls", "_report_url", "_agent"} {
 		re.derived[name] = job
 	}
+
 	if m.distribution.Renderer != nil {
 		re.derived[distributionVariable] = slices.AppendSeq(slices.Clone(job), maps.Values(m.distribution.sources))
 	}
+
 	re.data, re.err = dataOf(m.r, m.host, vars)
 }
 
@@ -326,20 +353,25 @@ func newMachineRenderer(
 	if err != nil {
 		return nil, err
 	}
+
 	own := m.distribution
 	if owner.Level == model.LevelPlatformContext {
 		own = m.platform
 	}
+
 	if own.Renderer == nil {
 		return nil, model.Errorf(model.NotFound, "context not found")
 	}
+
 	vars := m.with(own.vars, boot.Token)
 	if owner.Level == model.LevelPlatformContext {
 		maps.Copy(vars, networkBootExamples(r, host))
 	}
+
 	for name, value := range boot.Vars {
 		vars[name] = model.ToJSON(value)
 	}
+
 	for _, key := range model.PathKeys() {
 		if m.distribution.vars[key] == nil { // another spelling is then an application's setting, which no driver has checked
 			maps.DeleteFunc(m.distribution.vars, func(name string, _ json.RawMessage) bool {
@@ -347,6 +379,7 @@ func newMachineRenderer(
 			})
 		}
 	}
+
 	var replaced variables
 	_ = json.Unmarshal(model.ToJSON(boot.Vars[distributionVariable]), &replaced) // what is no object replaces nothing
 	for key, value := range replaced {
@@ -354,6 +387,7 @@ func newMachineRenderer(
 			m.distribution.vars[name] = value
 		}
 	}
+
 	vars[distributionVariable] = model.ToJSON(m.distribution.vars)
 	m.prepare(own.Renderer, vars)
 	return own.Renderer, nil
@@ -366,6 +400,7 @@ func networkBootExamples(r state.Reader, host *model.HostRow) variables {
 		!strings.HasSuffix(p.Document.Driver.ClassName, ".PxeDriver") {
 		return nil
 	}
+
 	return variables{
 		"_kernel":      []byte(`"http://MIRROR/KERNEL"`),
 		"_initrd":      []byte(`"http://MIRROR/INITRD"`),
@@ -382,11 +417,13 @@ func withPublicError[T any](what string, boot Boot, render func(See, Boot) (T, e
 	if err == nil {
 		return out, nil
 	}
+
 	boot.Link = ""
 	boot.Token = ""
 	if _, err := render(func(_ model.Owner, secret bool) bool { return !secret }, boot); err != nil {
 		return out, err
 	}
+
 	return out, model.Errorf(model.Invalid, "%s cannot be rendered; the reason is hidden because it may depend on "+
 		"secrets: render it as a member of the group users", what)
 }
@@ -406,6 +443,7 @@ func DistributionSettings(r state.Reader, host *model.HostRow, boot Boot) (map[s
 		if err != nil {
 			return nil, err
 		}
+
 		return m.distribution.vars, nil
 	})
 }
@@ -425,14 +463,18 @@ func OldAgentLines(r state.Reader, d *model.DistributionRow, hostID, file string
 			lines = append(lines, strconv.Itoa(i+1))
 		}
 	}
+
 	if len(lines) == 0 {
 		return nil
 	}
+
 	public := func(_ model.Owner, secret bool) bool { return !secret }
+
 	// An error is reported when the file is used.
 	text, _ := RenderDistributionFile(r, d.OrgID, hostID, file, public, Boot{})
 	if !bytes.Contains(text, []byte("/usr/bin/comodit-agent")) {
 		return nil
 	}
+
 	return lines
 }

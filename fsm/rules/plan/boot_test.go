@@ -26,10 +26,12 @@ func TestFileLinksExpire(t *testing.T) {
 		_, err := orchestrate.SetDistribution(tx, w.Org, h, model.DistributionContext{Distribution: "os"})
 		return err
 	})
+
 	c, _, err := lookup.DistributionOf(w.DB.Local(), w.Org, h)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	link := func(digest string) {
 		t.Helper()
 		w.Do(func(tx *state.Tx) error {
@@ -37,12 +39,14 @@ func TestFileLinksExpire(t *testing.T) {
 			return err
 		})
 	}
+
 	use := func(digest string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			_, err := orchestrate.UseFileLink(tx, digest, plan.Boot{})
 			return err
 		}
 	}
+
 	link("used")
 	w.Do(use("used"))
 	w.Refused(model.NotFound, "expired or was used already", use("used"))
@@ -52,17 +56,21 @@ func TestFileLinksExpire(t *testing.T) {
 		_, err := orchestrate.GetFileLink(tx, "late")
 		return err
 	})
+
 	now = now.Add(time.Second)
 	w.Refused(model.NotFound, "expired or was used already", use("late"))
 	for i := range 70 {
 		now = now.Add(time.Second)
 		link(fmt.Sprint("many ", i))
 	}
+
 	if n := len(state.Keys[model.FileLinkRow](w.DB.Local(), model.FileLinksOf(h))); n != 64 {
 		t.Errorf("a host has %d addresses", n)
 	}
+
 	w.Refused(model.NotFound, "", use("many 0"))
 	w.Do(use("many 69"))
+
 	// The URL of a file in a deleted context is invalid.
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	w.Do(func(tx *state.Tx) error { return orchestrate.DetachDistribution(tx, w.Org, h) })
@@ -88,23 +96,29 @@ func TestPlatformSettingsResolve(t *testing.T) {
 			Platform: "cloud",
 			Settings: []model.Setting{{Key: "size", Value: rulestest.Value(`"big"`)}},
 		})
+
 		return err
 	})
+
 	rendered := func() string {
 		t.Helper()
 		b, err := plan.RenderPlatformFile(w.DB.Local(), w.Org, h, "boot.ipxe", plan.SeeAll, plan.Boot{})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return string(b)
 	}
+
 	c, p, err := lookup.PlatformOf(w.DB.Local(), w.Org, h)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if got := rendered(); got != "p-zone big h1 ${x}" {
 		t.Errorf("from the platform: %q", got)
 	}
+
 	for _, o := range []model.Owner{
 		w.Owner(model.LevelOrganization, w.Org),
 		w.Owner(model.LevelEnvironment, w.Env),
@@ -115,19 +129,23 @@ func TestPlatformSettingsResolve(t *testing.T) {
 		if got := rendered(); !strings.HasPrefix(got, string(o.Level)+" big") {
 			t.Errorf("from %s: %q", o.Level, got)
 		}
+
 		all, err := plan.ResolveAt(w.DB.Local(), lookup.OwnerOf(c))
 		if err != nil || !strings.Contains(fmt.Sprintf("%+v", all), "From:organizations/Demo") {
 			t.Errorf("resolved %+v %v", all, err)
 		}
 	}
+
 	w.Set(lookup.OwnerOf(p), model.Setting{
 		Key:    "zone",
 		Value:  rulestest.Value(`"last word"`),
 		Schema: rulestest.Value(`{"final":true}`),
 	})
+
 	if got := rendered(); !strings.HasPrefix(got, "last word") {
 		t.Errorf("a final one: %q", got)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.DeleteSetting(tx, lookup.OwnerOf(p), "zone", orchestrate.Trigger{})
 	})
@@ -139,6 +157,7 @@ func TestPlatformSettingsResolve(t *testing.T) {
 	} {
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteSetting(tx, o, "zone", orchestrate.Trigger{}) })
 	}
+
 	if got := rendered(); !strings.HasPrefix(got, "default big") {
 		t.Errorf("the parameter's default: %q", got)
 	}

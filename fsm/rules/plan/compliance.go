@@ -20,13 +20,16 @@ func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current
 	if json.Unmarshal(c.Observed, &found) == nil && found["error"] != nil {
 		return overlay(want, json.RawMessage(`{}`)), c.Observed
 	}
+
 	expected = overlay(want, c.Expected)
 	if json.Unmarshal(c.Expected, &differs) != nil || json.Unmarshal(c.Observed, &found) != nil {
 		return expected, c.Observed
 	}
+
 	for key := range differs { // the agent's report has the observed values
 		delete(want, key)
 	}
+
 	for _, key := range []string{"present", "installed"} {
 		if string(found[key]) == "false" { // a missing resource has no attributes
 			keep := map[string]any{}
@@ -35,9 +38,11 @@ func ComplianceStates(r state.Reader, c *model.ComplianceRow) (expected, current
 					keep[name] = v
 				}
 			}
+
 			want = keep
 		}
 	}
+
 	return expected, overlay(want, c.Observed)
 }
 
@@ -47,12 +52,15 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 	if json.Unmarshal(over, &m) != nil {
 		return over
 	}
+
 	all := maps.Clone(base)
 	if all == nil {
 		all = map[string]any{}
 	}
+
 	for key, v := range m {
 		all[key] = v
+
 		// Add the names of contract section 3.6 for fields that the agent names differently.
 		switch key {
 		case "home":
@@ -63,6 +71,7 @@ func overlay(base map[string]any, over json.RawMessage) json.RawMessage {
 			}
 		}
 	}
+
 	return model.ToJSON(all)
 }
 
@@ -73,10 +82,12 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	if !ok {
 		return nil
 	}
+
 	app, ok := ApplicationOn(r, ctx)
 	if !ok {
 		return nil
 	}
+
 	res := app.Document.Resource(c.Type, c.Name)
 	switch res := res.(type) {
 	case nil:
@@ -89,12 +100,14 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 		_, want := ServiceOn(ctx, res).Apply()
 		return want
 	}
+
 	_, out := res.Apply()
 	if e, ok := res.(*model.Entry); ok { // rendered values are in the agent's report, if they differ
 		for _, t := range e.Templates() {
 			delete(out, t.Attribute)
 		}
 	}
+
 	out["present"] = out["ensure"] != "absent"
 	delete(out, "ensure")
 	if key := res.Ref().Key; strings.HasPrefix(key, "/") {
@@ -102,9 +115,11 @@ func described(r state.Reader, c *model.ComplianceRow) map[string]any {
 	} else if out["name"] == nil {
 		out["name"] = key
 	}
+
 	if mode, ok := out["mode"].(string); ok { // the format of agents
 		out["mode"] = strings.Repeat("0", max(0, 4-len(mode))) + mode
 	}
+
 	return out
 }
 
@@ -117,14 +132,18 @@ func userState(u *model.UserResource) map[string]any {
 		"shell":   u.Shell,
 		"gecos":   u.FullName,
 	}
+
 	if u.Groups == nil {
 		out["groups"] = []string{}
 	}
+
 	if u.UID != nil && *u.UID >= 0 {
 		out["uid"] = strconv.Itoa(*u.UID)
 	}
+
 	if login := u.Login(); login != "" {
 		out["gid"] = login
 	}
+
 	return out
 }

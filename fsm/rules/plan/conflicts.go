@@ -43,6 +43,7 @@ func indexOf(r state.Reader, app *model.ApplicationRow) resourceIndex {
 				x.edited[e.EditedFile()] = true
 			}
 		}
+
 		return x
 	})
 }
@@ -54,12 +55,14 @@ func (p *planner) conflicts() (warnings []string) {
 	if tx, ok := r.(*state.Tx); ok {
 		r = tx.Untracked()
 	}
+
 	compared := 0
 	for _, ctx := range ContextsByPosition(r, p.host.ID) {
 		other := newPlanner(r, ctx)
 		if ctx.ID == p.ctx.ID || other == nil {
 			continue
 		}
+
 		index := indexOf(r, other.app)
 		own := indexOf(r, p.app).footprint
 		if overlap := cmp.Or(own.Overlap(index.footprint), index.footprint.Overlap(own)); overlap != "" &&
@@ -67,11 +70,13 @@ func (p *planner) conflicts() (warnings []string) {
 			names := min(p.app.Name, other.app.Name) + " and " + max(p.app.Name, other.app.Name)
 			warnings = append(warnings, model.PlainText("in the applications "+names+", "+overlap))
 		}
+
 		for i := range p.draft.Tasks {
 			t := &p.draft.Tasks[i]
 			if t.Verb != VerbApply || t.Origin.Application != p.app.Name || len(warnings) == maxConflicts {
 				continue
 			}
+
 			what := p.editConflict(t, index)
 			if res := index.byKey[sharedKey(t.Collection, t.Resource)]; res != nil && compared < maxShared {
 				compared++
@@ -79,6 +84,7 @@ func (p *planner) conflicts() (warnings []string) {
 					what = title(t.Collection, t.Resource)
 				}
 			}
+
 			if what != "" {
 				const format = "applications %s and %s describe %.200s differently, so each undoes the other: describe it in one of them"
 				warnings = slices.Compact(append(warnings,
@@ -86,6 +92,7 @@ func (p *planner) conflicts() (warnings []string) {
 			}
 		}
 	}
+
 	return warnings
 }
 
@@ -95,13 +102,16 @@ func (p *planner) editConflict(t *model.Task, other resourceIndex) string {
 	if t.Collection == model.TypeFiles && other.edited[t.Resource] {
 		return t.Resource
 	}
+
 	if t.Place == "" {
 		return ""
 	}
+
 	file := p.app.Document.Entry(t.Collection + "/" + t.Origin.Name).EditedFile()
 	if other.byKey[resourceKey{model.TypeFiles, file}] == nil {
 		return ""
 	}
+
 	return file
 }
 
@@ -112,9 +122,11 @@ func (p *planner) contradicts(res model.Resource, t *model.Task, template string
 	if own.Secret || t.Secret {
 		return p.draft.templates[doneKey(&own)] != template
 	}
+
 	if own.Fail != "" || t.Fail != "" {
 		return false
 	}
+
 	a := statedBy(&own)
 	b := statedBy(t)
 	maps.DeleteFunc(a, func(name string, value any) bool { return b[name] == nil || reflect.DeepEqual(value, b[name]) })
@@ -128,11 +140,14 @@ func statedBy(t *model.Task) map[string]any {
 	if want["ensure"] == nil {
 		want["ensure"] = "present"
 	}
+
 	if groups, ok := want["groups"].([]any); ok && t.Collection == model.TypeUsers {
 		slices.SortFunc(groups, func(a, b any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	}
+
 	if mode, ok := want["mode"].(string); ok {
 		want["mode"] = strings.TrimLeft(mode, "0")
 	}
+
 	return want
 }

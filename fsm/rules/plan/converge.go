@@ -11,9 +11,11 @@ func Converge(r state.Reader, ctx *model.ContextRow, keys []string) Draft {
 	if p == nil {
 		return Draft{}
 	}
+
 	if p.failed != nil {
 		return p.failure("", p.failed)
 	}
+
 	p.applyAll()
 	p.handlers(keys...)
 	p.addReactions()

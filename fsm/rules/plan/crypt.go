@@ -25,12 +25,14 @@ func passwordHash(r state.Reader, orgID, user, password string) (string, error) 
 	if !ok {
 		return "", model.Errorf(model.Internal, "the organization has no key to make a salt with")
 	}
+
 	mac := hmac.New(sha256.New, key.Seed)
 	mac.Write([]byte("salt\x00" + user + "\x00" + password))
 	salt := mac.Sum(nil)[:16]
 	for i, b := range salt {
 		salt[i] = cryptAlphabet[b&63]
 	}
+
 	return sha512Crypt(password, salt), nil
 }
 

@@ -26,21 +26,26 @@ func Differences(c *model.ComplianceRow) []string {
 	if json.Unmarshal(c.Expected, &want) != nil || json.Unmarshal(c.Observed, &found) != nil {
 		return []string{"it differs"}
 	}
+
 	if reason := Ineffective(c); reason != "" {
 		return []string{reason}
 	}
+
 	out := []string{}
 	for _, key := range slices.Sorted(maps.Keys(want)) {
 		words := inWords(key, want[key], found[key])
 		if c.Type == "sudoers" && key == "content" && want[key] != collection.Mask { // there is no diff to ask for
 			words = cmp.Or(listChanges(key, linesOf(want[key]), linesOf(found[key])), words)
 		}
+
 		added, counted := found["linesAdded"].(float64)
 		if removed, ok := found["linesRemoved"].(float64); ok && counted && key == "content" {
 			words += fmt.Sprintf(" (+%d −%d)", int(added), int(removed))
 		}
+
 		out = append(out, words)
 	}
+
 	return out
 }
 
@@ -51,9 +56,11 @@ func Ineffective(c *model.ComplianceRow) string {
 		Present bool
 		Reason  string
 	}{Present: true}
+
 	if json.Unmarshal(c.Observed, &found) != nil || found.Present {
 		return ""
 	}
+
 	return model.PlainText(found.Reason)
 }
 
@@ -66,6 +73,7 @@ func Sentence(c *model.ComplianceRow, key string) (model.Sync, string) {
 		kind = model.SyncUnchecked
 		words = cannotBeChecked + strings.TrimPrefix(why, collection.Noun(c.Type)+" "+key+": ")
 	}
+
 	return kind, model.PlainText(title(c.Type, key) + ": " + words)
 }
 
@@ -76,6 +84,7 @@ func title(kind, key string) string {
 	if (strings.HasPrefix(key, "/") && !model.IsEntryType(kind)) || key == kind {
 		return key
 	}
+
 	return collection.Noun(kind) + " " + key
 }
 
@@ -89,12 +98,15 @@ func inWords(key string, want, found any) string {
 		"purged":    {"its configuration files remain", "it was purged"},
 		"hold":      {"not on hold", "on hold, but should not be"},
 	}
+
 	if is, ok := found.(bool); ok && words[key][0] != "" {
 		if is {
 			return words[key][1]
 		}
+
 		return words[key][0]
 	}
+
 	switch key {
 	case "error":
 		return cannotBeChecked + fmt.Sprint(found)
@@ -105,6 +117,7 @@ func inWords(key string, want, found any) string {
 	case "passwordHash":
 		return "the password differs"
 	}
+
 	wantList, _ := want.([]any)
 	foundList, _ := found.([]any)
 	changes := listChanges(key, wantList, foundList)
@@ -118,6 +131,7 @@ func inWords(key string, want, found any) string {
 	case changes != "" && (strings.HasSuffix(driftValue(found), "…") || strings.HasSuffix(driftValue(want), "…")):
 		return changes // the part that is cut may be the one that differs
 	}
+
 	return key + " " + driftValue(found) + " instead of " + driftValue(want)
 }
 
@@ -130,15 +144,18 @@ func listChanges(key string, want, found []any) string {
 		for _, e := range other {
 			known[fmt.Sprint(e)] = true
 		}
+
 		if only := slices.DeleteFunc(slices.Clone(list), func(e any) bool { return known[fmt.Sprint(e)] }); len(only) > 0 {
 			parts = append(parts, verb+" "+driftValue(only))
 		}
 	}
+
 	describe("added", found, want)
 	describe("removed", want, found)
 	if len(parts) == 0 {
 		return ""
 	}
+
 	return key + ": " + strings.Join(parts, ", ")
 }
 
@@ -149,6 +166,7 @@ func linesOf(text any) (lines []any) {
 			lines = append(lines, line)
 		}
 	}
+
 	return lines
 }
 
@@ -161,23 +179,29 @@ func driftValue(v any) string {
 	if n, ok := v.(float64); ok { // without an exponent
 		text = strconv.FormatFloat(n, 'f', -1, 64)
 	}
+
 	if object, ok := v.(map[string]any); ok {
 		text = string(model.ToJSON(object))
 	}
+
 	if list, ok := v.([]any); ok {
 		texts := make([]string, len(list))
 		for i, e := range list {
 			texts[i] = driftValue(e)
 		}
+
 		text = strings.Join(texts, ",")
 	}
+
 	text = regexp.MustCompile(`://[^/\s@]*@`).ReplaceAllString(text, "://***@")
 	if runes := []rune(text); len(runes) > maxDriftValue {
 		text = string(runes[:maxDriftValue-1]) + "…"
 	}
+
 	if text == "" || v == nil {
 		return "none"
 	}
+
 	return text
 }
 
@@ -188,9 +212,11 @@ func (o *HostPlan) drift(t *model.Task) string {
 	if err != nil {
 		return ""
 	}
+
 	row := model.ComplianceRow{HostID: o.Host.ID, AppID: app.ID, Type: t.Origin.Type, Name: t.Origin.Name}
 	if c, ok := state.Get[model.ComplianceRow](o.Before, row.Key()); ok {
 		return strings.Join(Differences(c), ", ")
 	}
+
 	return ""
 }

@@ -37,15 +37,19 @@ func machineFiles(r state.Reader, h *model.HostRow, see See) (out []machineFile)
 			if failure == nil {
 				f.content, _, f.err = re.file(k, f.file)
 			}
+
 			out = append(out, f)
 		}
 	}
+
 	if ctx, p, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
 		add(p, lookup.OwnerOf(ctx))
 	}
+
 	if ctx, d, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
 		add(d, lookup.OwnerOf(ctx))
 	}
+
 	return out
 }
 
@@ -56,8 +60,10 @@ func MachineFileDigests(r state.Reader, h *model.HostRow) (out []string) {
 		if p := parsedFile(r, f.of, f.file); p.timed() {
 			f.content = p.content
 		}
+
 		out = append(out, f.file.Name, state.Digest(f.content))
 	}
+
 	return out
 }
 
@@ -72,6 +78,7 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 			Resource:    name,
 			Action:      "render",
 		}
+
 		switch {
 		case f.failure != nil:
 			t.Error = f.failure.Error()
@@ -82,8 +89,10 @@ func (o *HostPlan) Machine() (out []model.PlanTask) {
 			t.Diff, t.Note = o.differ(name, nil, f.content, false, true)
 			t.Note = cmp.Or(t.Note, o.replacedType(f.owner, f.content))
 		}
+
 		out = append(out, t)
 	}
+
 	return out
 }
 
@@ -93,10 +102,12 @@ func (o *HostPlan) replacedType(owner model.Owner, content []byte) string {
 	if written == nil {
 		return ""
 	}
+
 	_, settings := resolveVariables(o.After, owner, o.masked)
 	if kind := domainType(settings); kind != "" && kind != string(written[1]) {
 		return "the driver replaces the domain's type by " + kind
 	}
+
 	return ""
 }
 
@@ -105,6 +116,7 @@ func (o *HostPlan) unknownProperties() string {
 	if len(state.Keys[model.SettingRow](o.After, model.PropertiesOf(o.Host.OrgID))) == 0 {
 		return ""
 	}
+
 	return "the properties of the machine are not known yet, so settings that take their value from them are empty"
 }
 
@@ -135,9 +147,11 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		Warnings:    c.Warnings,
 		Risk:        describeRisk(c.Tasks),
 	}
+
 	if !o.NewMachine {
 		out.Planned = c.Tasks
 	}
+
 	for i := range c.Tasks {
 		t := &c.Tasks[i]
 		doc := model.PlanTask{
@@ -148,9 +162,11 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 			Resource:    t.Resource,
 			Action:      cmp.Or(t.Action, t.Verb),
 		}
+
 		if !t.Secret || o.See.Secrets(c.Secrets) {
 			doc.Error = t.Fail
 		}
+
 		if t.Collection == model.TypeFiles && t.Verb == VerbApply && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 			doc.File = t.Origin.Name
@@ -160,16 +176,20 @@ func (o *HostPlan) Change(c *model.Change) model.PlanChange {
 		} else if t.Place != "" && doc.Error == "" {
 			doc.Diff, doc.Note = o.diff(t)
 		}
+
 		if t.Verb == patch.VerbUpgrade {
 			upgrades, _ := patch.ParseUpgrades(t.Args) // they are from a valid document
 			doc.Diff = patch.Format(upgrades)
 		}
+
 		doc.Drift = o.drift(t)
 		if doc.Error != "" && o.NewMachine {
 			doc.Note = o.unknownProperties()
 		}
+
 		out.Tasks = append(out.Tasks, doc)
 	}
+
 	return out
 }
 
@@ -183,18 +203,22 @@ func (o *HostPlan) diff(t *model.Task) (diff, note string) {
 			return "", "the current file cannot be rendered: " + err.Error()
 		}
 	}
+
 	is, has, err := o.text(o.After, "after", t)
 	if err != nil {
 		return "", "not shown: " + err.Error()
 	}
+
 	name := t.Resource
 	if t.Place != "" {
 		name = t.Collection + "/" + t.Origin.Name
 	}
+
 	diff, note = o.differ(name, old, is, had, has)
 	if diff == "" && had && has && !t.Secret && bytes.Equal(old, is) {
 		note = "" // the description is unchanged
 	}
+
 	return diff, note
 }
 
@@ -203,14 +227,17 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	if !isText(was) || !isText(is) {
 		return "", "binary file"
 	}
+
 	from := "a/" + strings.TrimPrefix(path, "/")
 	to := "b/" + strings.TrimPrefix(path, "/")
 	if !had {
 		from = "/dev/null"
 	}
+
 	if !has {
 		to = "/dev/null"
 	}
+
 	// Unlike ToUnified, Unified panics on an error.
 	diff, err := udiff.ToUnified(from, to, string(was), udiff.Lines(string(was), string(is)), udiff.DefaultContextLines)
 	switch {
@@ -221,6 +248,7 @@ func (o *HostPlan) differ(path string, was, is []byte, had, has bool) (diff, not
 	case len(diff) > maxFileDiff || len(diff) > *o.Budget:
 		return "", "the diff is too long"
 	}
+
 	*o.Budget -= len(diff)
 	return diff, ""
 }
@@ -232,14 +260,17 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 	if ctx == nil {
 		return nil, false, nil
 	}
+
 	re := o.Renderers[when+ctx.ID]
 	if re == nil {
 		re = newRenderer(r, o.Host, lookup.OwnerOf(ctx), o.masked)
 		o.Renderers[when+ctx.ID] = re
 	}
+
 	if t.Place != "" {
 		return entryText(re, app, t)
 	}
+
 	f := app.Document.File(t.Origin.Name)
 	if f == nil || f.Path != t.Resource { // it may have another name in this state
 		all := app.Document.AllFiles()
@@ -247,11 +278,14 @@ func (o *HostPlan) text(r state.Reader, when string, t *model.Task) ([]byte, boo
 		if i < 0 {
 			return nil, false, nil
 		}
+
 		f = all[i]
 	}
+
 	if f.Ensure == model.Absent {
 		return nil, false, nil
 	}
+
 	content, _, err := re.file(app, f)
 	return content, true, err
 }
@@ -263,13 +297,16 @@ func (o *HostPlan) context(r state.Reader, name string) (*model.ContextRow, *mod
 		if err != nil {
 			continue
 		}
+
 		ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(o.Host.ID, a.ID))
 		if !ok {
 			continue
 		}
+
 		if app, ok := ApplicationOn(r, ctx); ok {
 			return ctx, app
 		}
 	}
+
 	return nil, nil
 }

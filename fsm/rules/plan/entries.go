@@ -30,6 +30,7 @@ func parseAttribute(r state.Reader, text string) (*freemarker.Template, error) {
 		p.template, p.err = freemarker.Parse("attribute", text, freemarker.Options{Limits: limits})
 		return p
 	})
+
 	return p.template, p.err
 }
 
@@ -41,6 +42,7 @@ func attributeError(attribute string, err error) error {
 			`attribute %q: %w (if the text is no template, as with a shell's ${NAME}, add "verbatim": true to the resource)`,
 			attribute, err)
 	}
+
 	return fmt.Errorf("attribute %q: %w", attribute, err)
 }
 
@@ -55,6 +57,7 @@ func checkEntryTemplates(r state.Reader, app *model.ApplicationRow) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -70,6 +73,7 @@ func entryUses(r state.Reader, entries ...model.Entry) freemarker.Uses {
 			}
 		}
 	}
+
 	return all
 }
 
@@ -81,12 +85,14 @@ func (re *Renderer) entry(
 	if e.Verbatim {
 		return secrets, nil, nil
 	}
+
 	d, _ := collection.Get(e.Collection)
 	re.bound = model.BindingOf(e)
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if e.IsData(name) {
 			continue
 		}
+
 		secret := d.IsSecret(name)
 		note := func(t *freemarker.Template, text string, read []model.Source, err error) error {
 			if of := SecretOwners(read); len(of) > 0 {
@@ -94,21 +100,26 @@ func (re *Renderer) entry(
 				owners = model.AddOwners(owners, of)
 				secrets.Texts = append(secrets.Texts, re.secretsIn(text, t.Uses())...)
 			}
+
 			re.entryBytes += len(text)
 			if re.entryBytes > maxRenderedEntries {
 				return fmt.Errorf("the templates of the application's resources give more than %d bytes together",
 					maxRenderedEntries)
 			}
+
 			return err
 		}
+
 		want[name], err = re.attribute(d, name, want[name], note)
 		if err != nil {
 			return secrets, owners, attributeError(name, err)
 		}
+
 		if secret {
 			secrets.Attributes = append(secrets.Attributes, name)
 		}
 	}
+
 	return secrets, owners, nil
 }
 
@@ -126,15 +137,18 @@ func (re *Renderer) attribute(
 			if err != nil {
 				return "", err
 			}
+
 			text, read, err := re.render(context.Background(), t)
 			return text, note(t, text, read, err)
 		})
 	}
+
 	return d.Evaluate(name, value, func(template string) (json.RawMessage, error) {
 		t, err := parseAttribute(re.r, template)
 		if err != nil {
 			return nil, err
 		}
+
 		result, read, err := re.evaluate(t)
 		return result, note(t, cmp.Or(textOf(result), string(result)), read, err)
 	})
@@ -146,11 +160,13 @@ func (re *Renderer) secretsIn(text string, uses freemarker.Uses) (found []string
 	if re.compiled != nil { // items and defaults may contain any of them
 		keys = re.chain.keys(re.r)
 	}
+
 	for _, key := range keys {
 		if e, ok := resolveKey(re.r, re.chain, key, nil); ok {
 			found = append(found, re.marks.of(re.chain, key, nil).Texts(e.Value)...)
 		}
 	}
+
 	return slices.DeleteFunc(found, func(secret string) bool {
 		// In a list or object.
 		return !strings.Contains(text, secret) && !strings.Contains(text, strings.Trim(strconv.Quote(secret), `"`))
@@ -163,6 +179,7 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	if len(e.Templates()) == 0 {
 		return nil
 	}
+
 	p.draft.noteTemplate(t, string(model.ToJSON(want)))
 	secrets, owners, err := p.renderer().entry(e, want)
 	t.Secret = len(owners) > 0
@@ -170,12 +187,15 @@ func (p *planner) attributes(e *model.Entry, t *model.Task, want map[string]any)
 	if len(secrets.Attributes) > 0 {
 		want[collection.SecretsMember] = secrets
 	}
+
 	if err == nil {
 		err = checkRendered(t, want)
 	}
+
 	if err != nil {
 		clear(want)
 	}
+
 	return err
 }
 
@@ -185,9 +205,11 @@ func checkRendered(t *model.Task, want map[string]any) error {
 	if len(rendered) > model.MaxAttributeBytes {
 		return fmt.Errorf("the rendered attributes have more than %d bytes", model.MaxAttributeBytes)
 	}
+
 	if d, builtIn := collection.Get(t.Collection); builtIn {
 		return secrets.MaskError(collection.Decode(t.Resource, rendered, d.New()))
 	}
+
 	return nil
 }
 
@@ -197,6 +219,7 @@ func (p *planner) writesInput(t *model.Task) bool {
 	if t.Secret && t.Place != "" {
 		return p.writesInputOf(p.app.Document.Entry(t.Collection + "/" + t.Origin.Name))
 	}
+
 	return p.writes(collection.InputFile(t.Collection, t.Want))
 }
 
@@ -217,12 +240,15 @@ func RestartsServices(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); ok {
 		return e.Restarts()
 	}
+
 	if placeOf(r) != "" {
 		return (&model.Entry{Collection: r.Ref().Type}).Restarts()
 	}
+
 	if f, ok := r.(*model.File); ok {
 		return f.Place != model.AfterServices
 	}
+
 	return r.Ref().Type == model.TypeFiles
 }
 
@@ -233,18 +259,22 @@ func entryText(re *Renderer, app *model.ApplicationRow, t *model.Task) ([]byte, 
 	if e == nil || e.Ref().Key != t.Resource {
 		return nil, false, nil
 	}
+
 	_, want := e.Apply()
 	if _, _, err := re.entry(e, want); err != nil {
 		return nil, true, err
 	}
+
 	d, _ := collection.Get(e.Collection)
 	var out []byte
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if d.IsSecret(name) {
 			want[name] = lookup.MaskText
 		}
+
 		out = appendAttribute(out, name+":", want[name])
 	}
+
 	return out, true, nil
 }
 
@@ -259,8 +289,10 @@ func appendAttribute(out []byte, label string, value any) []byte {
 		for _, element := range v {
 			out = appendAttribute(out, "  -", element)
 		}
+
 		return out
 	}
+
 	return fmt.Appendf(out, "%s %s\n", label, model.ToJSON(value))
 }
 
@@ -272,6 +304,7 @@ func EntryID(r state.Reader, hostID, kind, nameOrID string) (string, bool) {
 			return ref.Key, true
 		}
 	}
+
 	return "", false
 }
 
@@ -283,17 +316,21 @@ func MaskState(r state.Reader, hostID string, observed json.RawMessage) json.Raw
 	if !ok || err != nil {
 		return observed
 	}
+
 	forms := formsOf(knownSecrets(r, h))
 	changed := false
 	masked := collection.MapTexts(found, func(text string) any {
 		if len(forms) == 0 || (len(text) <= MaxMasked && maskForms(text, forms) == text) {
 			return text
 		}
+
 		changed = true
 		return collection.Mask
 	})
+
 	if !changed {
 		return observed
 	}
+
 	return model.ToJSON(masked)
 }

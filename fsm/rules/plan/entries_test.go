@@ -32,6 +32,7 @@ func expectSteps(w *rulestest.Synced, want string) {
 	if got := w.Steps(w.HostID); got != want {
 		w.T.Errorf("the steps are\n%s, want\n%s", got, want)
 	}
+
 	w.Finish(w.HostID)
 }
 
@@ -64,6 +65,7 @@ func TestInvalidEntriesAreRefused(t *testing.T) {
 	} {
 		w.Refused(model.Invalid, want, withEntries(w, entries))
 	}
+
 	w.Refused(model.TooLarge, "the maximum is 1000", withEntries(w, strings.Repeat("{},", model.MaxEntries)+"{}"))
 }
 
@@ -95,6 +97,7 @@ func TestSettingsRenderEntriesAgain(t *testing.T) {
 	if got := string(w.Change(w.HostID).Tasks[0].Want); !strings.Contains(got, `"depth":5`) {
 		t.Errorf("the agent gets %s", got)
 	}
+
 	expectSteps(w, "apply git /g")
 	w.Save(w.At, rulestest.PlainSetting("depth", "6"))
 	w.Expect("READY NOT_APPLIED; checkout /g: not applied: depth changed")
@@ -128,6 +131,7 @@ func TestSecretsInEntriesAreNotShown(t *testing.T) {
 	)(tx); err != nil {
 		t.Fatal(err)
 	}
+
 	p, err := orchestrate.DryRun(t.Context(), tx, func(*model.HostRow) bool { return true }, plan.SeeAll)
 	shown := strings.ToLower(string(model.ToJSON(p)))
 	for _, want := range []string{`+password: ********\n+port: 80`, `type \"***\" is not known`, "verbatim"} {
@@ -135,6 +139,7 @@ func TestSecretsInEntriesAreNotShown(t *testing.T) {
 			t.Errorf("want %s and no secret in %s (error %v)", want, shown, err)
 		}
 	}
+
 	if got := plan.MaskState(w.DB.Local(), w.HostID,
 		rulestest.Value(`{"line": "pw=hunter2", "path": "/a"}`)); string(got) != `{"line":"***","path":"/a"}` {
 		t.Errorf("an observed state is shown as %s", got)
@@ -158,6 +163,7 @@ func TestContradictingApplicationsGetAWarning(t *testing.T) {
 			_, err := orchestrate.InstallApplication(tx, w.Org, w.HostID, model.ApplicationContext{Application: "other"})
 			return err
 		})
+
 		if got := strings.Join(w.Change(w.HostID).Warnings, "\n"); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: the warning is %q, want %q", list, got, want)
 		}

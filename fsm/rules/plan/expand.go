@@ -51,10 +51,12 @@ func compile(r state.Reader, app *model.ApplicationRow) *compiled {
 	if app.Derived == nil {
 		return state.Cached(r, key, func() *compiled { return newCompiled(r, app) })
 	}
+
 	c, ok := app.Derived.Load(key)
 	if !ok {
 		c, _ = app.Derived.LoadOrStore(key, newCompiled(r, app))
 	}
+
 	return c.(*compiled)
 }
 
@@ -67,6 +69,7 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 		schemas:   map[string]*jsonschema.Schema{},
 		results:   map[string]expansion{},
 	}
+
 	var readFacts []string
 	add := func(text string) (uses freemarker.Uses) {
 		p, had := c.templates[text]
@@ -74,30 +77,38 @@ func newCompiled(r state.Reader, app *model.ApplicationRow) *compiled {
 			p.template, p.err = parseField(text)
 			c.templates[text] = p
 		}
+
 		if p.err == nil {
 			uses = p.template.Uses()
 		}
+
 		c.uses = addUses(c.uses, uses)
 		if uses.Names[FactsVariable] {
 			readFacts = append(readFacts, text)
 		}
+
 		return uses
 	}
+
 	for _, t := range app.Document.FieldTemplates() {
 		c.fields = addUses(c.fields, add(t.Text))
 	}
+
 	for _, p := range app.Document.Parameters {
 		for _, text := range model.TemplatesIn(p.Value) {
 			c.defaults[p.Key] = addUses(c.defaults[p.Key], add(text))
 		}
+
 		if s, err := jsonschema.Compile(p.Schema); err == nil && len(p.Schema) > 0 {
 			c.schemas[p.Key] = s
 			c.uses.Names[p.Key] = true
 		}
 	}
+
 	for key := range c.defaults {
 		c.uses.Names[key] = true
 	}
+
 	c.text = strings.Join(readFacts, "\n")
 	c.namesFacts = !c.uses.Any && strings.Count(c.text, FactsVariable) == len(namedFact.FindAllString(c.text, -1)) &&
 		!strings.Contains(c.text, `\`)
@@ -114,6 +125,7 @@ func parseField(text string) (*freemarker.Template, error) {
 	if clock.MatchString(text) {
 		return nil, errors.New("only contents may read the time: remove .now")
 	}
+
 	return freemarker.Parse("field", text,
 		freemarker.Options{Limits: freemarker.Limits{Output: 1 << 20, Steps: 500_000, Work: 16 << 20}})
 }
@@ -123,6 +135,7 @@ func addUses(to, more freemarker.Uses) freemarker.Uses {
 	if to.Names == nil {
 		to.Names = map[string]bool{}
 	}
+
 	maps.Copy(to.Names, more.Names)
 	to.Any = to.Any || more.Any
 	return to
@@ -133,6 +146,7 @@ func (c *compiled) template(text string) (*freemarker.Template, error) {
 	if p, ok := c.templates[text]; ok {
 		return p.template, p.err
 	}
+
 	return parseField(text)
 }
 
@@ -143,6 +157,7 @@ func (c *compiled) usesIn(value json.RawMessage) (uses freemarker.Uses) {
 			uses = addUses(uses, t.Uses())
 		}
 	}
+
 	return uses
 }
 
@@ -151,6 +166,7 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 	if !app.Document.IsTemplate() {
 		return keys
 	}
+
 	c := compile(r, app)
 	keys = slices.Clone(keys)
 	for _, p := range app.Document.Parameters {
@@ -158,6 +174,7 @@ func withDependents(r state.Reader, app *model.ApplicationRow, keys []string) []
 			keys = append(keys, p.Key)
 		}
 	}
+
 	return keys
 }
 
@@ -168,18 +185,21 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 	if err := checkEntryTemplates(r, app); err != nil || !doc.IsTemplate() {
 		return err
 	}
+
 	c := newCompiled(r, app)
 	for _, t := range doc.FieldTemplates() {
 		if _, err := c.template(t.Text); err != nil {
 			return model.Errorf(model.Invalid, "%s: %v", t.Place, err)
 		}
 	}
+
 	for i, p := range doc.Parameters {
 		for _, text := range model.TemplatesIn(p.Value) {
 			if _, err := c.template(text); err != nil {
 				return model.Errorf(model.Invalid, "parameters[%d].value: %v", i, err)
 			}
 		}
+
 		for _, later := range doc.Parameters[i:] {
 			if c.defaults[p.Key].Names[later.Key] {
 				return model.Errorf(model.Invalid,
@@ -187,6 +207,7 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 			}
 		}
 	}
+
 	for i := range doc.Files {
 		if f := &doc.Files[i]; f.Content != nil {
 			if err := CheckTemplate(r, app.OrgID, f, []byte(*f.Content)); err != nil {
@@ -194,6 +215,7 @@ func CheckApplication(r state.Reader, app *model.ApplicationRow) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -205,18 +227,22 @@ func Expansion(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow, er
 	if !ok || !app.Document.IsTemplate() {
 		return app, nil
 	}
+
 	host, ok := state.Get[model.HostRow](r, ctx.HostID)
 	if !ok {
 		return app.Unexpanded(), nil
 	}
+
 	chain := listedChain(r, lookup.OwnerOf(ctx))
 	expanded, err := expandFor(r, host, app, chain, SeeAll)
 	if err != nil {
 		return expanded, err
 	}
+
 	if err := checkEmptyLists(r, host, app, expanded, chain); err != nil {
 		return app.Unexpanded(), err
 	}
+
 	return expanded, nil
 }
 
@@ -228,6 +254,7 @@ func ApplicationOn(r state.Reader, ctx *model.ContextRow) (*model.ApplicationRow
 	if err != nil { // the planner reports it
 		app = lastExpansion(r, ctx, app)
 	}
+
 	return app, app != nil
 }
 
@@ -237,6 +264,7 @@ func Installed(r state.Reader, orgID, hostID, appName string) (*model.ContextRow
 	if err != nil {
 		return nil, nil, err
 	}
+
 	app, err := Expansion(r, ctx)
 	return ctx, app, err
 }
@@ -262,13 +290,16 @@ func expandFor(
 			c.store(key, x)
 		}
 	}
+
 	if x.err == nil {
 		return x.app, nil
 	}
+
 	failure, ok := errors.AsType[*model.ExpansionError](x.err)
 	if !ok || failure.Part == "" {
 		return app.Unexpanded(), model.Errorf(model.Invalid, "application %s on %s: %v", app.Name, host.Name, x.err)
 	}
+
 	return app.Unexpanded(), model.Errorf(model.Invalid, "application %s: %s on %s: %v",
 		app.Name, failure.Part, host.Name, failure.Err)
 }
@@ -281,6 +312,7 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 			b = fmt.Appendf(b, "%q=%s\n", name, vars[name])
 		}
 	}
+
 	// Hosts differ in some fact, so only those count that the templates name.
 	for _, name := range slices.Sorted(maps.Keys(facts)) {
 		if !c.namesFacts || strings.Contains(c.text, FactsVariable+"."+name) ||
@@ -288,9 +320,11 @@ func (c *compiled) key(r state.Reader, host *model.HostRow, app *model.Applicati
 			b = fmt.Appendf(b, "fact %q=%s\n", name, facts[name])
 		}
 	}
+
 	if c.uses.Reads(HostVariable) {
 		b = fmt.Appendf(b, "%s %q %q", host.ID, lookup.Path(r, host), host.Description)
 	}
+
 	return state.Digest(b)
 }
 
@@ -299,13 +333,16 @@ func (c *compiled) store(key string, x expansion) {
 	if x.app != nil {
 		size += len(x.app.Document.Resources())
 	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
+
 	c.resources += size
 	if c.resources > maxCachedResources {
 		clear(c.results)
 		c.resources = size
 	}
+
 	c.results[key] = x
 }
 
@@ -316,9 +353,11 @@ func (c *compiled) expand(
 	if err := checkCompatibility(app.Document.Compatibility, textOf(facts["os"]), textOf(facts["osVersion"])); err != nil {
 		return nil, &model.ExpansionError{Part: "compatibility", Err: err}
 	}
+
 	if re.err != nil {
 		return nil, re.err
 	}
+
 	var checker jsonschema.Checker
 	for _, p := range app.Document.Parameters {
 		s := c.schemas[p.Key]
@@ -332,6 +371,7 @@ func (c *compiled) expand(
 			}
 		}
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), freemarker.MaxTime)
 	defer cancel()
 	return app.Expand(func(text string, item json.RawMessage) (json.RawMessage, error) {
@@ -339,17 +379,21 @@ func (c *compiled) expand(
 		if err == nil {
 			err = ctx.Err()
 		}
+
 		if err != nil {
 			return nil, err
 		}
+
 		data := re.data
 		if item != nil {
 			value, err := freemarker.DecodeJSON(item)
 			if err != nil {
 				return nil, err
 			}
+
 			data = data.With(itemVariable, value)
 		}
+
 		value, _, err := t.Evaluate(ctx, data)
 		return value, err
 	})
@@ -364,6 +408,7 @@ func (c *compiled) maskOf(key string, vars variables) jsonschema.Mask {
 			mask.Inside = mask.Inside || (name != key && uses.Reads(name) && strings.Contains(string(value), mask.Text))
 		}
 	}
+
 	return mask
 }
 
@@ -374,14 +419,17 @@ func checkCompatibility(list []model.Compatibility, system, version string) erro
 		if strings.EqualFold(c.Type, system) && (c.Version == "" || strings.HasPrefix(version+".", c.Version+".")) {
 			return nil
 		}
+
 		names = append(names, strings.TrimSpace(c.Type+" "+c.Version))
 	}
+
 	switch {
 	case len(list) == 0:
 		return nil
 	case system == "":
 		return errors.New("the host has not reported its operating system yet")
 	}
+
 	return fmt.Errorf(
 		"the host has %.40s %.40s, but the application is made for %s: add the system to the list if it works there",
 		system, version, strings.Join(names, ", "))

@@ -47,6 +47,7 @@ func newAdapting(t *testing.T, docs ...string) adapting {
 		w.AppID = w.App(doc)
 		w.Do(w.Install(w.HostID, lookup.ApplicationName(w.DB.Local(), w.AppID)))
 	}
+
 	return w
 }
 
@@ -57,6 +58,7 @@ func (w adapting) report(facts string) {
 		h, _ := state.Get[model.HostRow](tx, w.HostID)
 		return inventory.Put(tx, h, model.DocumentFacts, []byte(facts))
 	})
+
 	w.Must(orchestrate.PlanFacts(w.T.Context(), w.DB, nil))
 }
 
@@ -76,6 +78,7 @@ func (w adapting) sent(want string) {
 	if got := w.Steps(w.HostID); got != want {
 		w.T.Fatalf("the host gets %q, want %q\n%s", got, want, model.ToJSON(w.Open(w.HostID)))
 	}
+
 	w.Finish(w.HostID)
 }
 
@@ -86,6 +89,7 @@ func (w adapting) fails(text string) {
 	if len(open) != 1 || len(open[0].Tasks) != 1 || !strings.Contains(open[0].Tasks[0].Fail, text) {
 		w.T.Fatalf("the host gets %q, want only the failure %q", w.Steps(w.HostID), text+fmt.Sprint(open[0].Tasks))
 	}
+
 	w.Finish(w.HostID, 0)
 }
 
@@ -141,6 +145,7 @@ func TestFailedExpansionReleasesNothingAndUninstallingWorks(t *testing.T) {
 	if got := w.Steps(w.HostID); got != "apply packages nginx, apply applications nginx FAIL" {
 		t.Fatalf("a rebuild sends %q", got)
 	}
+
 	w.Finish(w.HostID, 1)
 	w.uninstall("other")
 	w.sent("")
@@ -199,6 +204,7 @@ func TestChangedFactNeverReleases(t *testing.T) {
 			"since the new ones would remove package postgresql-15")
 		return w
 	}
+
 	w := upgraded()
 	w.set("options", `{"max_connections": 200}`)
 	w.sent("apply " + fmt.Sprintf(option, 15))
@@ -214,10 +220,12 @@ func TestChangedFactNeverReleases(t *testing.T) {
 		return rulestest.Err(orchestrate.UpdateContext(tx, w.Org, w.HostID, "postgresql",
 			[]byte("{}"), orchestrate.Trigger{Force: true}))
 	})
+
 	if got := w.Steps(w.HostID); !strings.Contains(got, "apply packages postgresql-17") ||
 		!strings.Contains(got, "release packages postgresql-15") {
 		t.Fatalf("accepting the facts sends %q", got)
 	}
+
 	w.Finish(w.HostID)
 	w.Expect(rulestest.InSync)
 	w.Advance(time.Minute)
@@ -283,6 +291,7 @@ func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
 			t.Errorf("%s is not marked as secret, or lacks the secret: %s", task.Description, task.Want)
 		}
 	}
+
 	w.sent("apply users u, apply files /url, apply files /ann")
 	w.renders("x", "url", "db://hunter22")
 	w.renders("x", "key[ann]", "k-ann")
@@ -292,6 +301,7 @@ func TestOnlyContentsAndAttributesSeeSecrets(t *testing.T) {
 		strings.Contains(text, "k-ann") {
 		t.Errorf("the preview is %s, %v", text, err)
 	}
+
 	w.set("pw", `"another1"`)
 	w.sent("apply users u, apply files /url")
 	w.set("leak", "true")
@@ -326,6 +336,7 @@ func TestMistakesOfFormat2NameTheField(t *testing.T) {
 			return rulestest.Err(orchestrate.CreateApplication(tx, w.Org, app))
 		})
 	}
+
 	for doc, want := range map[string]string{
 		file + `"content": "", "when": "${'a'}"}]`:          "file f on h1: when: gives a string, not true or false",
 		file + `"mode": "644"}]`:                            "file f on h1: it has no content",
@@ -350,12 +361,14 @@ func FuzzExpand(f *testing.F) {
 		if err != nil || !json.Valid([]byte(value)) {
 			return
 		}
+
 		rows := state.NewStatic()
 		host := &model.HostRow{Object: model.NewObject("org", "env", "h")}
 		rows.Add(host, &model.FactsRow{HostID: host.ID, Digest: rows.AddContent([]byte(debian12))})
 		for _, key := range []string{"sites", "options"} {
 			rows.Add(&model.SettingRow{Owner: lookup.OwnerOf(host), Name: key, Value: []byte(value)})
 		}
+
 		if _, err := plan.PreviewApplication(rows, host, "", &doc, plan.SeeAll); err != nil &&
 			model.CodeOf(err) == model.Internal {
 			t.Error(err)

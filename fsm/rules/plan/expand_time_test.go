@@ -21,6 +21,7 @@ func processorTime(t *testing.T) time.Duration {
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
 		t.Fatal(err)
 	}
+
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 }
 
@@ -31,16 +32,19 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 		plain = append(plain, fmt.Sprintf(`{"name": "f%d", "path": "/etc/s%[1]d"}`, i))
 		items = append(items, fmt.Sprintf(`{"name": "s%d"}`, i))
 	}
+
 	measure := func(doc string, contents map[string]string) time.Duration {
 		w := rulestest.New(t)
 		id := w.App(doc)
 		for name, content := range contents {
 			w.Content(id, name, content)
 		}
+
 		last := ""
 		for i := range hosts {
 			last = w.Host(fmt.Sprint("h", i), "x")
 		}
+
 		runtime.GC()
 		began := processorTime(t)
 		w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("81")})
@@ -49,16 +53,20 @@ func TestEachIsPlannedInAtMostTwiceTheTimeOfPlainFiles(t *testing.T) {
 			_, more, err = planner.Step(t.Context())
 			w.Must(err)
 		}
+
 		elapsed := processorTime(t) - began
 		if open := w.Open(last); len(open) != 1 || len(open[0].Tasks) != files {
 			t.Fatalf("a host gets %s", w.Steps(last))
 		}
+
 		return elapsed
 	}
+
 	contents := map[string]string{}
 	for i := range files {
 		contents[fmt.Sprint("f", i)] = fmt.Sprintf("s%d ${port}", i)
 	}
+
 	base := measure(`{"name": "x", "parameters": [{"name": "port", "key": "port", "value": 80}], "files": [`+
 		strings.Join(plain, ",")+`]}`, contents)
 	each := measure(`{"format": 2, "name": "x", "parameters": [{"key": "port", "value": 80}, {"key": "sites", "value": [`+

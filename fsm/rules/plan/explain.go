@@ -32,12 +32,14 @@ func explain(
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return model.Explanation{}, err
 	}
+
 	c := ChainOf(r, o)
 	e, ok := resolveKey(r, c, key, nil)
 	out := model.Explanation{Key: key, Schema: e.Schema, Candidates: []model.Candidate{}, Way: []string{}}
 	if ok {
 		out.From = e.From
 	}
+
 	chosen := ActiveSetting(r, c, key)
 	secrecy := newMarks(r, o.OrgID).of(c, key, nil)
 	var owners []model.Owner // of the candidates
@@ -46,10 +48,12 @@ func explain(
 		if !has {
 			continue
 		}
+
 		secrecy = secrecy.Or(model.ParseSecrecy(row.Schema))
 		out.Candidates = append(out.Candidates, candidate(r, c, row, row.Key() == chosen.Key(), see))
 		owners = append(owners, owner)
 	}
+
 	out.Secret = secrecy != nil
 	if c.Templated != nil {
 		if p := model.ParameterFor(c.Templated, key); p != nil && len(p.Value) > 0 {
@@ -60,36 +64,44 @@ func explain(
 				Final:  schemaIsFinal(p.Schema),
 				Counts: chosen == nil,
 			}
+
 			if chosen != nil {
 				d.Why = "there is a setting"
 			}
+
 			out.Candidates = append(out.Candidates, d)
 			owners = append(owners, lookup.OwnerOfOrganizationID(o.OrgID))
 		}
 	}
+
 	if len(out.Candidates) == 0 {
 		return out, model.Errorf(model.NotFound, "setting %q is neither set nor declared here", key)
 	}
+
 	if c.isComputed(r, key) { // the candidate shows the template
 		var err error
 		if e.Value, err = computed(key); err != nil {
 			out.Problem = err.Error()
 		}
 	}
+
 	if _, held := c.heldValue(r, e); held {
 		out.Problem = "the application keeps this earlier value of the property: see why the host is not applied"
 	}
+
 	out.Way = linkPath(r, chosen)
 	for i, owner := range owners {
 		if secrecy != nil && !see(owner, true) {
 			out.Candidates[i].Value = secrecy.Mask(out.Candidates[i].Value)
 		}
 	}
+
 	source := c.sourceOf(e, secrecy)
 	out.Hidden = chosen != nil && chosen.Kind() != model.SettingProperty && !see(chosen.Owner, false)
 	if !out.Hidden {
 		out.Value = see.shown(e, secrecy, source).Value
 	}
+
 	return out, nil
 }
 
@@ -104,18 +116,21 @@ func candidate(r state.Reader, c Chain, row *model.SettingRow, counts bool, see 
 		Final:    IsFinal(row, c.Templated),
 		Counts:   counts,
 	}
+
 	if !counts {
 		d.Why = "a nearer one applies"
 		if chosen := ActiveSetting(r, c, row.Name); chosen != nil && IsFinal(chosen, c.Templated) {
 			d.Why = "the one at " + lookup.OwnerPath(r, chosen.Owner) + " is final"
 		}
 	}
+
 	if !see(row.Owner, false) {
 		d.Value = nil
 		d.Link = ""
 		d.Property = ""
 		d.Hidden = true
 	}
+
 	return d
 }
 
@@ -129,23 +144,28 @@ func linkPath(r state.Reader, row *model.SettingRow) []string {
 				"no more than "+strconv.Itoa(MaxLinks)+" links are followed, so the default of the last one applies")
 			break
 		}
+
 		seen[row.Key()] = true
 		t, err := model.ParseLink(row.Link)
 		if err != nil {
 			break
 		}
+
 		o, ok := OwnerAt(r, t)
 		if !ok || o.OrgID != row.Owner.OrgID {
 			way = append(way, row.Link+": not found, so the link's default applies")
 			break
 		}
+
 		row = ActiveSetting(r, ChainOf(r, o), t.Key)
 		if row == nil {
 			way = append(way, t.String()+": it is not set there")
 			break
 		}
+
 		way = append(way, lookup.OwnerPath(r, row.Owner)+"/settings/"+row.Name)
 	}
+
 	return way
 }
 

@@ -29,6 +29,7 @@ func Subject(t *model.Task) (thing, part string) {
 	if t.Verb == verbAct {
 		part = t.Action
 	}
+
 	return t.Collection + "\x00" + t.Resource, part
 }
 
@@ -43,6 +44,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 		if c.Created.Before(i.Created) {
 			continue
 		}
+
 		c = lookup.WithTasks(r, c)
 		began := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskOK || t.Attempted() })
 		for k := range c.Tasks {
@@ -51,26 +53,32 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			if t.Status != model.TaskError || t.Resolved || left[[2]string{what, part}].Num > c.OrderNum {
 				continue
 			}
+
 			f := failure{Num: c.OrderNum, Change: c.ID, handles: t.Handles}
 			if t.Collection == collectionExecutables {
 				f.exec = t.Resource
 			}
+
 			if t.Collection == collectionApplications {
 				f.appID = t.AppID
 			}
+
 			if part != "" && began {
 				why := fmt.Sprintf("its %s in change %d did not succeed", strings.TrimPrefix(part, ifRunning), c.OrderNum)
 				f.Action = &Unapplied{Origin: t.Origin, Title: title(t.Collection, t.Resource), Why: why, Secret: c.Secrets}
 			}
+
 			left[[2]string{what, part}] = f
 			if first < 0 || c.OrderNum < first {
 				first = c.OrderNum
 			}
 		}
 	}
+
 	if len(left) == 0 {
 		return nil
 	}
+
 	deleteUndeclared(r, i.HostID, left)
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool {
 		return f.appID != "" && expansionError(r, i.HostID, f.appID) == nil
@@ -81,6 +89,7 @@ func Failures(r state.Reader, i *model.InstanceRow) map[[2]string]failure {
 			resolveFailures(left, lookup.WithTasks(r, c))
 		}
 	}
+
 	return left
 }
 
@@ -89,6 +98,7 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 	if c.Retries != "" {
 		maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.Change == c.Retries })
 	}
+
 	done := map[[2]string]bool{}
 	for k := range c.Tasks {
 		if t := &c.Tasks[k]; t.Status == model.TaskOK {
@@ -96,6 +106,7 @@ func resolveFailures(left map[[2]string]failure, c *model.Change) {
 			done[[2]string{what, part}] = true
 		}
 	}
+
 	maps.DeleteFunc(left, func(key [2]string, f failure) bool {
 		return f.Num < c.OrderNum && (done[key] || done[[2]string{key[0], ""}])
 	})
@@ -106,6 +117,7 @@ func deleteUndeclared(r state.Reader, hostID string, left map[[2]string]failure)
 	if !slices.ContainsFunc(slices.Collect(maps.Values(left)), func(f failure) bool { return f.exec != "" }) {
 		return
 	}
+
 	declared := map[string]bool{}
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(hostID)) {
 		if app, ok := ApplicationOn(r, ctx); ok {
@@ -114,5 +126,6 @@ func deleteUndeclared(r state.Reader, hostID string, left map[[2]string]failure)
 			}
 		}
 	}
+
 	maps.DeleteFunc(left, func(_ [2]string, f failure) bool { return f.exec != "" && !declared[f.exec] })
 }

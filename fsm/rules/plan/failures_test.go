@@ -17,6 +17,7 @@ func partly(w *rulestest.World, hostID string, from int) {
 	for i := from; i < len(w.Change(hostID).Tasks); i++ {
 		failing = append(failing, i)
 	}
+
 	w.Finish(hostID, failing...)
 }
 
@@ -27,6 +28,7 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		*rulestest.World
 		h, app string
 	}
+
 	act := func(fn func(tx *state.Tx, w failedHost) error) func(failedHost) {
 		return func(w failedHost) { w.Do(func(tx *state.Tx) error { return fn(tx, w) }) }
 	}
@@ -36,11 +38,13 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 			return err
 		})
 	}
+
 	good := func(w failedHost) { w.Finish(w.h) }
 	rebuild := act(func(tx *state.Tx, w failedHost) error {
 		_, err := orchestrate.Rebuild(tx, w.Org, w.h)
 		return err
 	})
+
 	uninstall := act(func(tx *state.Tx, w failedHost) error {
 		return orchestrate.UninstallApplication(tx, w.Org, w.h, "full", orchestrate.Trigger{})
 	})
@@ -49,9 +53,11 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 		_, err := orchestrate.RunHandler(tx, w.Org, w.h, "full", "first")
 		return err
 	})
+
 	remove := func(num int) func(failedHost) {
 		return act(func(tx *state.Tx, w failedHost) error { return orchestrate.DeleteChange(tx, w.Org, w.h, num) })
 	}
+
 	// Of the installation, change 0, the packages and all behind them failed, the script among it.
 	for name, c := range map[string]struct {
 		then []func(failedHost)
@@ -97,10 +103,12 @@ func TestHostIsFailedUntilTheFailureIsResolved(t *testing.T) {
 				_, err := orchestrate.InstallApplication(tx, w.Org, w.h, model.ApplicationContext{Application: "full"})
 				return err
 			})(w)
+
 			partly(w.World, w.h, 2)
 			for _, then := range c.then {
 				then(w)
 			}
+
 			if got := document.HostState(w.DB.Local(), w.h); got != c.want || len(w.Open(w.h)) > 0 {
 				t.Errorf("%s, want %s; open: %s", got, c.want, w.Steps(w.h))
 			}

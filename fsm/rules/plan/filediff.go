@@ -34,28 +34,34 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 	if err != nil {
 		return nil, err
 	}
+
 	f, err := lookup.FindAnyFile(app, file)
 	if err != nil {
 		return nil, err
 	}
+
 	host, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
+
 	content, sources, err := newRenderer(r, host, lookup.OwnerOf(ctx), nil).file(app, f)
 	if !see.All(sources) {
 		return nil, model.Errorf(model.Forbidden,
 			"file %q reads settings that you may not see: ask a member of the organization's group users", file)
 	}
+
 	v := &FileVersions{Path: f.Path, described: version{"as described", content, err == nil}}
 	last, applied := appliedTo(r, hostID)[resourceKey{model.TypeFiles, f.Path}]
 	if err != nil && !applied {
 		return nil, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
+
 	if applied {
 		old, ok := state.Content(r, orgID, last.Content)
 		v.applied = version{"as applied", old, ok || last.Content == ""}
 	}
+
 	v.mask.forms = formsOf(knownSecrets(r, host))
 	if len(SecretOwners(sources)) > 0 || (applied && last.Secret) {
 		public, _, err := newRenderer(r, host, lookup.OwnerOf(ctx),
@@ -63,8 +69,10 @@ func VersionsOf(r state.Reader, orgID, hostID, appName, file string, see See) (*
 		if err != nil { // the template cannot compute with masks, so no line is known to be public
 			public = nil
 		}
+
 		v.mask.locateSecrets(string(content), string(public))
 	}
+
 	return v, nil
 }
 
@@ -81,26 +89,32 @@ func (v *FileVersions) Diff(found []byte, missing, repair bool) (diff string, li
 	case !to.exists:
 		return "", 0, "the template cannot be rendered: muster host render says why"
 	}
+
 	if !isText(from.content) || !isText(to.content) {
 		return "", 0, "binary file"
 	}
+
 	edits := udiff.Lines(string(from.content), string(to.content))
 	u, err := udiff.ToUnifiedDiff(from.label(v.Path), to.label(v.Path),
 		string(from.content), edits, udiff.DefaultContextLines)
 	if err != nil {
 		return "", 0, "not shown: " + err.Error()
 	}
+
 	for _, e := range edits {
 		lines += max(countLines(string(from.content[e.Start:e.End])), countLines(e.New))
 	}
+
 	if len(u.String()) > maxFileDiff {
 		return "", lines, "the diff is too long"
 	}
+
 	for _, h := range u.Hunks { // after the comparison, so that a line whose secret changed is shown
 		for i := range h.Lines {
 			h.Lines[i].Content = v.mask.apply(h.Lines[i].Content)
 		}
 	}
+
 	return u.String(), lines, ""
 }
 
@@ -111,6 +125,7 @@ func (v *FileVersions) MaskUnknownLines() {
 	for line := range strings.SplitSeq(string(v.described.content), "\n") {
 		known[v.mask.apply(line)] = true
 	}
+
 	v.mask.known = known
 }
 
@@ -118,6 +133,7 @@ func (v version) label(path string) string {
 	if !v.exists {
 		return "/dev/null"
 	}
+
 	return path + " (" + v.name + ")"
 }
 
@@ -143,6 +159,7 @@ func (m *lineMask) locateSecrets(clear, masked string) {
 	for line := range strings.SplitSeq(clear, "\n") {
 		secret[line] = true
 	}
+
 	var withMasks []string
 	for line := range strings.SplitSeq(masked, "\n") {
 		if secret[line] || m.public[line] {
@@ -152,15 +169,18 @@ func (m *lineMask) locateSecrets(clear, masked string) {
 			withMasks = append(withMasks, line)
 		}
 	}
+
 	m.all = len(secret) == 0 || len(secret) > maxSecretLines
 	if m.all {
 		return
 	}
+
 	for line := range secret {
 		same := 0
 		for _, other := range withMasks {
 			same = max(same, commonPrefix(line, other))
 		}
+
 		// The secret may begin like its mask, and an edit may change the punctuation before it.
 		lead := strings.TrimFunc(strings.TrimRightFunc(line[:same], isWordRune), func(r rune) bool { return !isWordRune(r) })
 		m.leads = append(m.leads, lead)
@@ -172,6 +192,7 @@ func commonPrefix(a, b string) (n int) {
 	for n < len(a) && n < len(b) && a[n] == b[n] {
 		n++
 	}
+
 	return n
 }
 
@@ -185,6 +206,7 @@ func (m *lineMask) apply(line string) string {
 	if m.all && !public {
 		return lookup.MaskText + end
 	}
+
 	text = maskForms(text, m.forms)
 	shown := len(text)
 	for _, lead := range m.leads {
@@ -192,11 +214,14 @@ func (m *lineMask) apply(line string) string {
 			shown = min(shown, len(text)-len(strings.TrimLeft(rest, " \t=:\"',")))
 		}
 	}
+
 	if shown < len(text) {
 		text = text[:shown] + lookup.MaskText
 	}
+
 	if m.known != nil && !m.known[text] && !public {
 		text = lookup.MaskText
 	}
+
 	return text + end
 }

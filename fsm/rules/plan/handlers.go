@@ -33,6 +33,7 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 		edit(&t)
 		p.act(t)
 	}
+
 	kind, name, _ := do.Target()
 	f := p.app.Document.File(name)
 	s := p.app.Document.Service(name)
@@ -59,6 +60,7 @@ func (p *planner) action(h *model.Handler, do model.Action, edit func(*model.Tas
 	case kind == "service" && s != nil && mayRun(ServiceOn(p.ctx, s)):
 		act(p.serviceHandler(ServiceOn(p.ctx, s), do.Action))
 	}
+
 	p.markAction(h.Risky, do)
 }
 
@@ -88,6 +90,7 @@ func (p *planner) serviceHandler(s *model.Service, action string) model.Task {
 		t.Action = ifRunning + action
 		t.Description += " if it runs"
 	}
+
 	return t
 }
 
@@ -104,12 +107,14 @@ func (p *planner) act(t model.Task) {
 		p.add(t)
 		return
 	}
+
 	old := &p.draft.Tasks[before]
 	t.Handles = cmp.Or(t.Handles, old.Handles)
 	if t.IfNotified {
 		t.IfNotified = old.IfNotified
 		t.Description = old.Description
 	}
+
 	old.Handles = t.Handles
 	old.IfNotified = t.IfNotified
 	old.Description = t.Description
@@ -126,13 +131,16 @@ func (p *planner) removeTask(num int) {
 		if n > num {
 			return n - 1
 		}
+
 		return n
 	}
+
 	p.draft.Tasks = slices.Delete(p.draft.Tasks, num, num+1)
 	contents := map[int][]byte{}
 	for n, c := range p.draft.Contents {
 		contents[shift(n)] = c
 	}
+
 	p.draft.Contents = contents
 	clear(p.done)
 	for i := range p.draft.Tasks {
@@ -141,8 +149,10 @@ func (p *planner) removeTask(num int) {
 		for j := range t.Restart {
 			t.Restart[j] = shift(t.Restart[j])
 		}
+
 		p.done[doneKey(t)] = i
 	}
+
 	for i := range p.files {
 		p.files[i] = shift(p.files[i])
 	}
@@ -154,6 +164,7 @@ func SwitchServices(r state.Reader, was, is *model.ContextRow) Draft {
 	if p == nil {
 		return Draft{}
 	}
+
 	p.draft.Description = "Switch services of application " + p.app.Name
 	for i := range p.app.Document.Services {
 		s := &p.app.Document.Services[i]
@@ -161,5 +172,6 @@ func SwitchServices(r state.Reader, was, is *model.ContextRow) Draft {
 			p.apply(s)
 		}
 	}
+
 	return p.draft
 }

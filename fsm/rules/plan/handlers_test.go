@@ -37,6 +37,7 @@ func TestWhoseHandlersRun(t *testing.T) {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h4", Applications: []string{"web"}})
 		return err
 	})
+
 	expect := func(what, want1, want2 string) {
 		t.Helper()
 		g1 := w.Steps(h1)
@@ -45,16 +46,19 @@ func TestWhoseHandlersRun(t *testing.T) {
 		if g1 != want1 || g2 != want2 || g3 != "" {
 			t.Errorf("%s: got %q, %q, %q", what, g1, g2, g3)
 		}
+
 		for _, h := range []string{h1, h2} {
 			w.Finish(h)
 		}
 	}
+
 	change := func(v string, tr orchestrate.Trigger) {
 		w.Do(func(tx *state.Tx) error {
 			return orchestrate.BulkSettings(tx, env,
 				[]model.Setting{{Key: "port", Value: rulestest.Value(v)}, {Key: "other", Value: rulestest.Value(v)}}, true, tr)
 		})
 	}
+
 	change("1", orchestrate.Trigger{Handlers: true})
 	expect("environment", one, one)
 	change("1", orchestrate.Trigger{Handlers: true})
@@ -90,8 +94,10 @@ func TestParameterDefaultRunsHandlers(t *testing.T) {
 		if p.Version != 2 {
 			t.Errorf("version %d", p.Version)
 		}
+
 		return err
 	})
+
 	if len(w.Open(h1)) != 1 || len(w.Open(h2)) != 0 {
 		t.Errorf("changes: %d and %d, want 1 and 0", len(w.Open(h1)), len(w.Open(h2)))
 	}

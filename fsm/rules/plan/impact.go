@@ -21,6 +21,7 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 	if _, err := lookup.GetSetting(r, o, key, lookup.Show{}); err != nil {
 		return model.SettingImpact{}, err
 	}
+
 	state.Admit(r, o.OrgID)
 	x := &impact{
 		r:      r,
@@ -32,6 +33,7 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 		run:    map[string][]bool{},
 		hidden: map[string]bool{},
 	}
+
 	x.out = model.SettingImpact{
 		SettingHandlerContexts:         []model.SettingHandlerContext{},
 		OtherResources:                 []string{},
@@ -39,19 +41,23 @@ func Impact(r state.Reader, o model.Owner, key string, see Visibility) (model.Se
 		PackageResources:               []string{},
 		ModuleResources:                []string{},
 	}
+
 	places := placesOf(o, []string{key}, r)
 	for _, p := range places {
 		if !slices.Contains(x.keys, p.key) {
 			x.keys = append(x.keys, p.key)
 		}
 	}
+
 	x.links(places[1:])
 	for _, h := range hostsFor(r, o, len(places) > 1) {
 		x.host(h)
 	}
+
 	for app, i := range x.at {
 		x.out.SettingHandlerContexts[i].NoAccessToAllResources = x.hidden[app]
 	}
+
 	return x.out, nil
 }
 
@@ -78,9 +84,11 @@ func hostsFor(r state.Reader, o model.Owner, linked bool) []*model.HostRow {
 			out = append(out, lookup.Hosts(r, o.OrgID, e.ID)...)
 		}
 	}
+
 	if !linked && o.Level == model.LevelHost {
 		out = slices.DeleteFunc(out, func(h *model.HostRow) bool { return h.ID != o.ID })
 	}
+
 	return out
 }
 
@@ -90,20 +98,25 @@ func (x *impact) hasTargetValue(row *model.SettingRow) bool {
 		if row.Key() == x.target {
 			return true
 		}
+
 		if row.Kind() != model.SettingLink {
 			return false
 		}
+
 		seen[row.Key()] = true
 		t, err := model.ParseLink(row.Link)
 		if err != nil {
 			return false
 		}
+
 		o, ok := OwnerAt(x.r, t)
 		if !ok || o.OrgID != row.Owner.OrgID {
 			return false
 		}
+
 		row = ActiveSetting(x.r, ChainOf(x.r, o), t.Key)
 	}
+
 	return false
 }
 
@@ -116,6 +129,7 @@ func (x *impact) affectedKeys(o model.Owner) []string {
 			out = append(out, key)
 		}
 	}
+
 	return out
 }
 
@@ -126,11 +140,13 @@ func (x *impact) links(places []place) {
 		if !ok || !x.hasTargetValue(row) {
 			continue
 		}
+
 		show, ok := x.see(x.hostOf(p.owner))
 		if !ok {
 			x.out.NoAccessToAllResources = true
 			continue
 		}
+
 		if _, err := lookup.GetSetting(x.r, p.owner, p.key, show); err == nil {
 			x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, p.owner)+"/settings/"+p.key)
 		}
@@ -150,9 +166,11 @@ func (x *impact) hostOf(o model.Owner) model.Owner {
 	case model.LevelPlatformContext, model.LevelDistributionContext:
 		hostID, ok = lookup.AttachedHost(x.r, o)
 	}
+
 	if !ok {
 		return o
 	}
+
 	return model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
 }
 
@@ -162,10 +180,12 @@ func (x *impact) host(h *model.HostRow) {
 			x.context(h, ctx)
 		}
 	}
+
 	if c, p, err := lookup.PlatformOf(x.r, h.OrgID, h.ID); err == nil {
 		o := lookup.OwnerOf(c)
 		x.files(h, o, p, x.affectedKeys(o), nil)
 	}
+
 	if c, d, err := lookup.DistributionOf(x.r, h.OrgID, h.ID); err == nil {
 		o := lookup.OwnerOf(c)
 		x.files(h, o, d, x.affectedKeys(o), nil)
@@ -180,6 +200,7 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 	if !ok || len(keys) == 0 {
 		return
 	}
+
 	keys = withDependents(x.r, app, keys)
 	run := make([]bool, len(app.Document.Handlers))
 	written := map[string]bool{}
@@ -191,12 +212,15 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 			}
 		}
 	}
+
 	if slices.Contains(run, true) {
 		x.handlers(h, app, run)
 	}
+
 	if app.Document.IsTemplate() {
 		x.declarations(h, o, app, keys, written)
 	}
+
 	x.files(h, o, app, keys, written)
 	for _, e := range app.Document.Entries {
 		name := e.Collection + "/" + e.Name
@@ -205,6 +229,7 @@ func (x *impact) context(h *model.HostRow, ctx *model.ContextRow) {
 			uses = entryUses(x.r, e)
 			x.uses[app.ID+"#"+name] = uses
 		}
+
 		if !written["resource://"+name] && slices.ContainsFunc(keys, uses.Reads) {
 			x.other(h, o, name)
 		}
@@ -225,10 +250,12 @@ func (x *impact) declarations(
 			uses = c.usesIn(model.ToJSON(model.FieldTemplatesOf(res)))
 			x.uses[at] = uses
 		}
+
 		address := "resource://" + ref.Type + "/" + ref.Name
 		if ref.Type == model.TypeFiles {
 			address = "file://" + ref.Name
 		}
+
 		if !written[address] && slices.ContainsFunc(keys, uses.Reads) {
 			written[address] = true
 			x.other(h, o, ref.Type+"/"+ref.Name)
@@ -245,6 +272,7 @@ func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []boo
 			return // the application is hidden, too
 		}
 	}
+
 	i, known := x.at[app.ID]
 	if !known {
 		i = len(x.out.SettingHandlerContexts)
@@ -253,6 +281,7 @@ func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []boo
 			model.SettingHandlerContext{Application: app.Name, Hosts: []model.ImpactedHost{}})
 		x.run[app.ID] = make([]bool, len(run))
 	}
+
 	c := &x.out.SettingHandlerContexts[i]
 	c.Handlers = []model.ImpactedHandler{}
 	for j, hd := range app.Document.Handlers {
@@ -261,13 +290,16 @@ func (x *impact) handlers(h *model.HostRow, app *model.ApplicationRow, run []boo
 			c.Handlers = append(c.Handlers, model.ImpactedHandler{Do: hd.Do})
 		}
 	}
+
 	if !seen {
 		return
 	}
+
 	host := model.ImpactedHost{Name: h.Name}
 	if e, ok := state.Get[model.EnvironmentRow](x.r, h.EnvID()); ok {
 		host.Environment = e.Name
 	}
+
 	c.Hosts = append(c.Hosts, host)
 }
 
@@ -276,12 +308,14 @@ func (x *impact) files(h *model.HostRow, o model.Owner, k model.TemplatedRow, ke
 	if len(keys) == 0 {
 		return
 	}
+
 	for _, f := range model.TemplatesOf(k) {
 		tree, inTree := model.TreeOf(f.Name)
 		if written["file://"+f.Name] || (inTree && written["tree://"+tree]) ||
 			!slices.ContainsFunc(keys, x.usesOf(k, f).Reads) {
 			continue
 		}
+
 		x.other(h, o, "files/"+f.Name)
 	}
 }
@@ -292,6 +326,7 @@ func (x *impact) other(h *model.HostRow, o model.Owner, name string) {
 		x.out.NoAccessToAllResources = true
 		return
 	}
+
 	x.out.OtherResources = append(x.out.OtherResources, lookup.OwnerPath(x.r, o)+"/"+name)
 }
 
@@ -301,16 +336,19 @@ func (x *impact) usesOf(k model.TemplatedRow, f *model.File) freemarker.Uses {
 	if u, ok := x.uses[at]; ok {
 		return u
 	}
+
 	var u freemarker.Uses
 	keys := x.keys
 	if app, ok := k.(*model.ApplicationRow); ok {
 		keys = withDependents(x.r, app, keys)
 	}
+
 	if content := storedContent(x.r, k, f.Name); isText(content) && freemarker.MayUse(string(content), keys...) {
 		if t, err := parseTemplate(f, content); err == nil {
 			u = t.Uses()
 		}
 	}
+
 	x.uses[at] = u
 	return u
 }

@@ -20,26 +20,33 @@ func impact(w *rulestest.World, o model.Owner, key string, see plan.Visibility) 
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	var out []string
 	for _, c := range got.SettingHandlerContexts {
 		line := c.Application + ":"
 		for _, h := range c.Hosts {
 			line += " " + h.Environment + "/" + h.Name
 		}
+
 		for _, h := range c.Handlers {
 			line += " " + h.Do[0].Action + " " + h.Do[0].Resource
 		}
+
 		if c.NoAccessToAllResources {
 			line += " ..."
 		}
+
 		out = append(out, line)
 	}
+
 	for _, r := range got.OtherResources {
 		out = append(out, strings.TrimPrefix(r, "organizations/Demo/"))
 	}
+
 	if got.NoAccessToAllResources {
 		out = append(out, "...")
 	}
+
 	return strings.Join(out, "\n")
 }
 
@@ -61,6 +68,7 @@ func impactWorld(t *testing.T) (w *rulestest.World, h1, h2 string) {
 		_, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h3", Applications: []string{"site"}})
 		return err
 	})
+
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("1")})
 	w.Set(w.Owner(model.LevelHost, h2), model.Setting{Key: "port", Value: rulestest.Value("2")})
 	return w, h1, h2
@@ -78,6 +86,7 @@ func TestImpact(t *testing.T) {
 			t.Errorf("%s:\n%s\nwant\n%s", what, got, want)
 		}
 	}
+
 	check("of the organization, overridden at h2", org, "port", `
 site: Default/h1 update file://conf
 `+at1+`applications/site/files/motd
@@ -91,6 +100,7 @@ site: Default/h2 update file://conf
 		Key:  "name",
 		Link: "organizations/Demo/environments/Default/settings/listen",
 	})
+
 	w.Set(env, model.Setting{Key: "lost", Link: "organizations/Demo/environments/Default/hosts/h2/settings/port"})
 	check("through links", org, "port", `
 site: Default/h1 Default/h2 update file://conf execute file://motd
@@ -134,19 +144,23 @@ func TestImpactOfPlatformFiles(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		d, err := orchestrate.CreateDistribution(tx, w.Org,
 			model.Distribution{Name: "os", Files: []model.File{{Name: "kickstart"}}}, "")
 		if err != nil {
 			return err
 		}
+
 		for of, name := range map[string]string{p.ID: "boot", d.ID: "kickstart"} {
 			if err := orchestrate.PutFileContent(tx, w.Org, of, name, []byte("${proxy}")); err != nil {
 				return err
 			}
 		}
+
 		_, err = orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: "h", Platform: &metal, Distribution: &os})
 		return err
 	})
+
 	w.Set(org, model.Setting{Key: "proxy", Value: rulestest.Value(`"x"`)})
 	const at = "environments/Default/hosts/h/"
 	if got := impact(w, org, "proxy", rulestest.All); got != at+"platform/files/boot\n"+at+"distribution/files/kickstart" {
@@ -165,11 +179,13 @@ func TestImpactWithinSight(t *testing.T) {
 		Link:   "organizations/Demo/settings/port",
 		Schema: rulestest.Value(`{"secret": true}`),
 	})
+
 	sees := func(levels ...model.Level) plan.Visibility {
 		return func(o model.Owner) (lookup.Show, bool) {
 			return lookup.Show{NoSecret: true}, slices.Contains(levels, o.Level) && (o.Level != model.LevelHost || o.ID == h1)
 		}
 	}
+
 	for _, c := range []struct {
 		see  plan.Visibility
 		want string
@@ -185,6 +201,7 @@ func TestImpactWithinSight(t *testing.T) {
 			t.Errorf("got\n%s\nwant\n%s", got, c.want)
 		}
 	}
+
 	if got := impact(w, org, "port", rulestest.All); !strings.Contains(got, "\nsettings/hush") {
 		t.Errorf("who may see secrets does not see the link: %s", got)
 	}

@@ -17,6 +17,7 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 	if !installed || !exists {
 		return ""
 	}
+
 	type key struct{ app *model.ApplicationRow }
 	text := state.Cached(r, key{app}, func() []byte {
 		doc := app.Document
@@ -26,6 +27,7 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 		doc.Locked = false
 		return model.ToJSON(doc)
 	})
+
 	all := []string{state.Digest(text)}
 	inTemplate := func(string) bool { return false }
 	if expanded, ok := ApplicationOn(r, ctx); ok && t.Collection == model.TypeFiles {
@@ -34,17 +36,21 @@ func InputsDigest(r state.Reader, h *model.HostRow, t *model.Task) string {
 			inTemplate = usesOf(r, expanded, f).Reads
 		}
 	}
+
 	named := func(name string) bool { return inTemplate(name) || bytes.Contains(text, []byte(name)) }
 	if named(HostVariable) {
 		all = append(all, lookup.Path(r, h), h.Description)
 	}
+
 	if named(FactsVariable) {
 		all = append(all, FactsDigest(r, h.ID, ctx.ID))
 	}
+
 	for _, e := range listedChain(r, lookup.OwnerOf(ctx)).resolve(r) {
 		if named(e.Key) {
 			all = append(all, e.Key, string(e.Value))
 		}
 	}
+
 	return state.Digest(model.ToJSON(all))
 }

@@ -20,6 +20,7 @@ func keptExpansion(was, is *planner) Kept {
 	if was == nil || is == nil || was.failed != nil || is.failed == nil {
 		return Kept{}
 	}
+
 	return Kept{Expansion: was.app}
 }
 
@@ -31,15 +32,18 @@ func lastExpansion(r state.Reader, ctx *model.ContextRow, failed *model.Applicat
 	if !ok || !exists || a.Expansions[ctx.ID] == "" {
 		return failed
 	}
+
 	type key struct {
 		app    compiledKey
 		digest string
 	}
+
 	return state.Cached(r, key{compiledKey{app, app.Version}, a.Expansions[ctx.ID]}, func() *model.ApplicationRow {
 		content, _ := state.Content(r, ctx.OrgID, a.Expansions[ctx.ID])
 		if last, err := app.DecodeExpansion(content); err == nil {
 			return last
 		}
+
 		return failed
 	})
 }
@@ -53,9 +57,11 @@ func (c Chain) heldValue(r state.Reader, e Effective) (value string, held bool) 
 	if e.property == "" || c.templateOf() == nil || len(c.Owners) == 0 {
 		return "", false
 	}
+
 	if row, ok := state.Get[model.FactsRow](r, c.host); ok {
 		value, held = row.Held[c.Owners[0].ID].Values[propertyKey(e)]
 	}
+
 	return value, held
 }
 
@@ -66,10 +72,12 @@ func propertiesDraft(was, is *planner, keys []string) Draft {
 	if why == "" {
 		return d
 	}
+
 	held := model.HeldFacts{Digest: FactsDigest(is.r, is.host.ID, is.ctx.ID), Why: why, Values: map[string]string{}}
 	if row, ok := state.Get[model.FactsRow](is.r, is.host.ID); ok {
 		maps.Copy(held.Values, row.Held[is.ctx.ID].Values)
 	}
+
 	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
 	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	for _, key := range keys {
@@ -77,6 +85,7 @@ func propertiesDraft(was, is *planner, keys []string) Draft {
 			held.Values[propertyKey(e)] = valueAt(was.r, from, key)
 		}
 	}
+
 	return Draft{Compare: true, Kept: Kept{Held: &held}}
 }
 
@@ -85,6 +94,7 @@ func releasedKeys(was, is *planner) (keys []string) {
 	if row, ok := state.Get[model.FactsRow](was.r, was.host.ID); !ok || len(row.Held[was.ctx.ID].Values) == 0 {
 		return nil
 	}
+
 	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
 	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	return slices.DeleteFunc(to.keys(is.r), func(key string) bool {

@@ -39,6 +39,7 @@ func TestChangedPropertyNeverReleases(t *testing.T) {
 			w.Set(w.Owner(model.LevelHost, machine), own)
 			own = model.Setting{Key: "rack", Link: "organizations/Demo/environments/Default/hosts/h2/settings/rack"}
 		}
+
 		w.Do(setRack(machine, "a1"))
 		w.Set(w.At, own)
 		move := func(rack, steps string) {
@@ -47,6 +48,7 @@ func TestChangedPropertyNeverReleases(t *testing.T) {
 			w.aMinuteLater()
 			w.sent(steps)
 		}
+
 		move("a2", "apply files /f")
 		move("b1", "")
 		w.hasStatus("it keeps the earlier properties (rack), since the new ones would remove package row-a")
@@ -93,6 +95,7 @@ func TestExplanationEvaluatesDefaultsWithoutSecrets(t *testing.T) {
 		w.Must(err)
 		w.ExpectJSON(e, parts...)
 	}
+
 	explain("workers", plan.SeeAll, `"key":"workers","value":6`, `"kind":"default","value":"${_facts.cpus * n}"`)
 	explain("workers", func(o model.Owner, _ bool) bool { return o != w.At }, `"key":"workers","value":"********"`)
 	explain("url", plan.SeeAll, `"key":"url","value":"********"`)

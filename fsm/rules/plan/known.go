@@ -25,11 +25,13 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 		for _, p := range *k.ParameterList() {
 			found[p.Key] = true
 		}
+
 		if app, ok := k.(*model.ApplicationRow); ok {
 			uses := entryUses(r, app.Document.Entries...)
 			if app.Document.IsTemplate() {
 				uses = addUses(uses, compile(r, app).uses)
 			}
+
 			maps.Copy(found, uses.Names)
 			all = all && !uses.Any
 			for _, h := range app.Document.Handlers {
@@ -38,41 +40,50 @@ func OtherKeys(r state.Reader, o model.Owner, key string, see See) (keys []strin
 				}
 			}
 		}
+
 		for _, f := range model.TemplatesOf(k) {
 			content := storedContent(r, k, f.Name)
 			if !isText(content) {
 				continue
 			}
+
 			var uses freemarker.Uses
 			parsed++
 			if parsed > maxParsed {
 				return nil, false
 			}
+
 			if t, err := parseTemplate(f, content); err == nil {
 				uses = t.Uses()
 			}
+
 			maps.Copy(found, uses.Names)
 			all = all && !uses.Any
 		}
 	}
+
 	owners := []model.Owner{org, o}
 	for _, e := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
 		owners = append(owners, lookup.OwnerOf(e))
 	}
+
 	for _, owner := range owners {
 		if !see(owner, false) {
 			continue
 		}
+
 		for _, s := range state.List[model.SettingRow](r, model.SettingsOf(owner.ID)) {
 			if s.Name != key || owner.ID != o.ID {
 				found[s.Name] = true
 			}
 		}
 	}
+
 	for _, s := range state.List[model.SettingRow](r, model.LinksOf(o.OrgID)) {
 		if to, err := model.ParseLink(s.Link); err == nil && see(s.Owner, false) {
 			found[to.Key] = true
 		}
 	}
+
 	return slices.Sorted(maps.Keys(found)), all
 }

@@ -23,25 +23,31 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 			if err != nil {
 				return err
 			}
+
 			_, err = orchestrate.CreateHost(tx, w.Org, e.ID, model.Host{
 				Name:     "back",
 				Settings: []model.Setting{{Key: "addr", Property: "ip.eth0"}, {Key: "own", Value: rulestest.Value("1")}},
 			})
+
 			return err
 		}
 	}
+
 	back := func(tx *state.Tx) string {
 		for _, h := range state.List[model.HostRow](tx, model.HostsOfOrganization(w.Org)) {
 			if h.ID != lb {
 				return h.ID
 			}
 		}
+
 		return ""
 	}
+
 	adopt := func(tx *state.Tx) error {
 		_, err := orchestrate.AdoptHost(tx, w.Org, w.Env, "back", model.Property{Key: "ip.eth0", Value: "192.0.2.1"})
 		return err
 	}
+
 	forget := func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, back(tx)) }
 	remove := func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, back(tx)) }
 	move := func(patch string) func(tx *state.Tx) error {
@@ -50,51 +56,64 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 			return err
 		}
 	}
+
 	create := func(tx *state.Tx) error {
 		_, err := orchestrate.CreateEnvironment(tx, w.Org, model.Environment{
 			Name:     "Other",
 			Settings: []model.Setting{{Key: "where", Value: rulestest.Value("2")}},
 		})
+
 		return err
 	}
+
 	destroy := func(tx *state.Tx) error {
 		e, err := lookup.ByName[model.EnvironmentRow](tx, w.Org, "Other")
 		if err != nil {
 			return err
 		}
+
 		return orchestrate.DeleteEnvironment(tx, w.Org, e.ID)
 	}
+
 	group := func(doc string) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
 			g, err := model.Decode[model.Hostgroup]([]byte(doc))
 			if err == nil {
 				_, err = orchestrate.CreateHostgroup(tx, w.Org, g, nil)
 			}
+
 			return err
 		}
 	}
+
 	ungroup := func(tx *state.Tx) error {
 		g, err := lookup.ByName[model.HostgroupRow](tx, w.Org, "G")
 		if err != nil {
 			return err
 		}
+
 		return orchestrate.DeleteHostgroup(tx, w.Org, g.ID)
 	}
+
 	platform := func(tx *state.Tx) error {
 		_, err := orchestrate.CreatePlatform(tx, w.Org, model.Platform{
 			Name:     "P",
 			Driver:   model.Driver{ClassName: "a.B"},
 			Settings: []model.Setting{{Key: "x", Value: rulestest.Value("3")}},
 		})
+
 		return err
 	}
+
 	unplatform := func(tx *state.Tx) error {
 		p, err := lookup.ByName[model.PlatformRow](tx, w.Org, "P")
 		if err != nil {
 			return err
 		}
+
 		return orchestrate.DeletePlatform(tx, w.Org, p.ID)
 	}
+
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "where", Value: rulestest.Value("1")})
 	for _, c := range []struct {
 		what, link string
@@ -128,6 +147,7 @@ func TestHandlersRunWhenLinkTargetsChange(t *testing.T) {
 			if got := len(w.Open(lb)); got != c.runs[i] {
 				t.Errorf("%s: %d changes after step %d, expected %d", c.what, got, i, c.runs[i])
 			}
+
 			w.Finish(lb)
 		}
 	}

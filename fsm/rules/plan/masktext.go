@@ -34,11 +34,13 @@ func MaskTexts(r state.Reader, hostID string, texts ...string) []string {
 	if !ok {
 		return texts
 	}
+
 	forms := formsOf(knownSecrets(r, h))
 	out := make([]string, len(texts))
 	for i, text := range texts {
 		out[i] = maskForms(text, forms)
 	}
+
 	return out
 }
 
@@ -61,6 +63,7 @@ func StripEscapes(text string) string {
 		if unicode.IsControl(r) && r != '\n' && r != '\t' {
 			return -1
 		}
+
 		return r
 	}, text)
 }
@@ -77,10 +80,12 @@ func knownSecrets(r state.Reader, h *model.HostRow) []string {
 			return present // its organization is being deleted
 		}
 	}
+
 	former = slices.DeleteFunc(former, func(s string) bool {
 		_, has := slices.BinarySearch(present, s)
 		return has
 	})
+
 	return append(former[max(0, len(former)-maxFormerSecrets):], present...)
 }
 
@@ -98,6 +103,7 @@ func formsOf(secrets []string) []string {
 			strings.ReplaceAll(s, "'", `'\''`), strings.ReplaceAll(s, "'", `\'`),
 			url.QueryEscape(s), url.PathEscape(s), base64.StdEncoding.EncodeToString([]byte(s)))
 	}
+
 	for _, s := range secrets {
 		for line := range strings.Lines(s) {
 			line = strings.TrimSpace(line)
@@ -106,6 +112,7 @@ func formsOf(secrets []string) []string {
 			}
 		}
 	}
+
 	slices.Sort(out)
 	return slices.DeleteFunc(slices.Compact(out), func(s string) bool { return strings.TrimSpace(s) == "" })
 }
@@ -120,6 +127,7 @@ func ends(secrets []string) []string {
 			out = append(out, s)
 		}
 	}
+
 	return out
 }
 
@@ -135,18 +143,22 @@ func maskForms(text string, forms []string) string {
 			if i < 0 {
 				break
 			}
+
 			from := at + i
 			to := at + i + len(f)
 			if len(f) > shortSecret || alone(text, from, to) {
 				found = append(found, span{from, to})
 			}
+
 			at = from + 1
 		}
 	}
+
 	found = append(found, atCuts(text, forms)...)
 	if len(found) == 0 {
 		return text
 	}
+
 	slices.SortFunc(found, func(a, b span) int { return a.from - b.from })
 	var out strings.Builder
 	end := 0
@@ -155,8 +167,10 @@ func maskForms(text string, forms []string) string {
 			out.WriteString(text[end:s.from])
 			out.WriteString(lookup.MaskText)
 		}
+
 		end = max(end, s.to)
 	}
+
 	out.WriteString(text[end:])
 	return out.String()
 }
@@ -166,6 +180,7 @@ func atCuts(text string, forms []string) (found []span) {
 	if !strings.Contains(text, " bytes left out") {
 		return nil
 	}
+
 	for _, cut := range regexp.MustCompile(`\n(\[|\.\.\. )\d+ bytes left out(\]| \.\.\.)\n`).
 		FindAllStringIndex(text, maxCuts) {
 		head := text[:cut[0]]
@@ -175,12 +190,14 @@ func atCuts(text string, forms []string) (found []span) {
 				if strings.HasSuffix(head, f[:n]) {
 					found = append(found, span{cut[0] - n, cut[0]})
 				}
+
 				if strings.HasPrefix(tail, f[len(f)-n:]) {
 					found = append(found, span{cut[1], cut[1] + n})
 				}
 			}
 		}
 	}
+
 	return found
 }
 

@@ -29,34 +29,43 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 			if t.Verb == verbAct && !t.IfNotified {
 				always[doneKey(t)] = true
 			}
+
 			if t.Verb != verbAct {
 				verbs[keyOfTask(t)] = t.Verb
 			}
+
 			if t.Collection == model.TypeFiles && (i < repository || strings.HasPrefix(t.Resource, aptSettings)) {
 				early[keyOfTask(t)] = true
 			}
+
 			for _, n := range t.Restart {
 				restarts[doneKey(t)] = append(restarts[doneKey(t)], keyOfTask(&list[n]))
 			}
 		}
+
 		out = append(slices.DeleteFunc(out, func(t model.Task) bool {
 			verb := verbs[keyOfTask(&t)]
 			return repeated[doneKey(&t)] || verb == VerbRelease || (verb != "" && t.Verb != verbAct)
 		}), list...)
 	}
+
 	slices.SortStableFunc(out, func(a, b model.Task) int {
 		order := cmp.Compare(phase(&a, early[keyOfTask(&a)]), phase(&b, early[keyOfTask(&b)]))
 		if order == 0 && a.Verb == VerbApply && a.Collection == model.TypeDirectories {
 			if removes(&a) {
 				a, b = b, a
 			}
+
 			return cmp.Compare(a.Resource, b.Resource) // parents are made first, and removed last
 		}
+
 		if order == 0 && a.Place != "" {
 			return slices.Index(entries, keyOfTask(&a)) - slices.Index(entries, keyOfTask(&b))
 		}
+
 		return order
 	})
+
 	numbers := map[resourceKey]int{}
 	for i := range out {
 		t := resetTask(out[i], i)
@@ -67,14 +76,17 @@ func MergeTasks(lists ...[]model.Task) []model.Task {
 				t.Restart = append(t.Restart, n)
 			}
 		}
+
 		slices.Sort(t.Restart)
 		t.Restart = slices.Compact(t.Restart)
 		out[i] = t
 		numbers[keyOfTask(&t)] = i
 	}
+
 	if slices.ContainsFunc(out, func(t model.Task) bool { return t.Dropped }) {
 		out, _ = placeReleases(out, nil)
 	}
+
 	return out
 }
 
@@ -86,14 +98,17 @@ func mergeEntryOrder(order []resourceKey, list []model.Task) []resourceKey {
 		if t.Place == "" {
 			continue
 		}
+
 		key := keyOfTask(&t)
 		if at := slices.Index(order[:next], key); at >= 0 {
 			next = at
 			continue
 		}
+
 		order = slices.DeleteFunc(order, func(k resourceKey) bool { return k == key })
 		order = slices.Insert(order, next, key)
 	}
+
 	return order
 }
 
@@ -125,6 +140,7 @@ func phase(t *model.Task, early bool) int {
 	case kind == model.TypeGroups && removes(t):
 		kind = "absent groups"
 	}
+
 	return part + parts*slices.Index([]string{
 		first, model.TypeGroups, model.TypeUsers, "absent groups", string(model.BeforePackages),
 		beforeRepositories, model.TypeRepositories,
@@ -150,19 +166,23 @@ func JoinTasks(lists ...[]model.Task) (out []model.Task) {
 			if byApp[name] == nil {
 				names = append(names, name)
 			}
+
 			earlier := slices.DeleteFunc(byApp[name], func(l []model.Task) bool {
 				return len(l) == 1 && l[0].Collection == collectionApplications
 			})
 			byApp[name] = append(earlier, movedTasks(list[from:to], 0, -from))
 		}
 	}
+
 	for _, name := range names {
 		tasks := byApp[name][0]
 		if len(byApp[name]) > 1 {
 			tasks = MergeTasks(byApp[name]...)
 		}
+
 		out = append(out, movedTasks(tasks, len(out), len(out))...)
 	}
+
 	return out
 }
 
@@ -177,11 +197,14 @@ func partAt(list []model.Task, from int) (name string, to int) {
 		if !own && !slices.ContainsFunc(t.Restart, func(n int) bool { return from <= n && n < to }) {
 			continue
 		}
+
 		if at := slices.IndexFunc(list[to:i+1], func(t model.Task) bool { return t.Verb == VerbRelease }); at >= 0 {
 			name = list[to+at].Origin.Application // the part may have begun with a file that is handed over
 		}
+
 		to = i + 1
 	}
+
 	return name, to
 }
 
@@ -196,5 +219,6 @@ func movedTasks(tasks []model.Task, first, offset int) []model.Task {
 			out[i].Restart[j] += offset
 		}
 	}
+
 	return out
 }

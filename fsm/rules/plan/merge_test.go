@@ -25,10 +25,12 @@ func TestMergeTasksKeepsTheLastStateInOrder(t *testing.T) {
 		task(VerbApply, model.TypeFiles, "/a", "a"),
 		task(VerbApply, model.TypeServices, "nginx", "service", 2),
 	})
+
 	var got []string
 	for _, m := range merged {
 		got = append(got, fmt.Sprint(m.OrderNum, " ", m.Description, m.Restart))
 	}
+
 	if want := []string{
 		"0 release[]", "1 package[]", "2 b[]", "3 a[]", "4 service[2 3]", "5 run b[]",
 	}; !slices.Equal(got, want) {
@@ -42,13 +44,16 @@ func TestMergeTasksKeepsTheOrderOfEntries(t *testing.T) {
 		for _, name := range names {
 			tasks = append(tasks, model.Task{Verb: VerbApply, Collection: "plugin.db", Resource: name, Place: place})
 		}
+
 		return tasks
 	}
+
 	got := ""
 	for _, m := range MergeTasks(entries(model.BeforeServices, "b", "d", "e"),
 		entries(model.BeforeServices, "b", "c", "d"), entries(model.BeforePackages, "a")) {
 		got += m.Resource
 	}
+
 	if got != "abcde" {
 		t.Errorf("the order is %s", got)
 	}
@@ -61,6 +66,7 @@ func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
 		out.Origin.Application = app
 		return out
 	}
+
 	stop := task("a", VerbRelease, model.TypeServices, "own")
 	stop.Action = actionStop
 	file := task("a", VerbRelease, model.TypeFiles, "/a")
@@ -71,6 +77,7 @@ func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
 		task("b", VerbRelease, model.TypeFiles, "/b"),
 		task("b", VerbRelease, model.TypeServices, "web", 0),
 	}
+
 	line := func(lists ...[]model.Task) (out []string) {
 		for _, list := range lists {
 			for _, t := range list {
@@ -78,11 +85,14 @@ func TestJoinTasksKeepsHandOversWithTheirRemoval(t *testing.T) {
 				for _, n := range t.Restart {
 					text += " for " + list[n].Resource
 				}
+
 				out = append(out, text)
 			}
 		}
+
 		return out
 	}
+
 	for name, removal := range map[string][]model.Task{
 		"service at the end": {file, web(0)},
 		"between releases":   {stop, shared, file, web(1, 2), task("a", VerbRelease, model.TypeServices, "own", 1, 2)},

@@ -31,6 +31,7 @@ func TestEntriesThatWouldUndoEachOtherAreRefused(t *testing.T) {
 	} {
 		w.Refused(model.Invalid, want, withEntries(w, entries...))
 	}
+
 	w.Do(withEntries(w, entry("archives", "a", shop+`, "exclude": ["conf"]`),
 		key("/opt/shop-1/conf/a.ini"), host("a", `"a"`),
 		checkout, entry("lines", "l", `"path": "/srv/.env", "line": "A=1", "create": true`)))
@@ -52,10 +53,12 @@ func TestOtherGroupsOrOverlapOfTwoApplicationsShowInTheHostsStatus(t *testing.T)
 			s.Do(s.Install(h, name))
 			s.Settle()
 		}
+
 		if want == "" {
 			s.ExpectSync("h00", model.InSync)
 			continue
 		}
+
 		s.ExpectSync("h00", model.SyncNotApplied)
 		s.ExpectJSON(s.HostDoc(h), want)
 	}

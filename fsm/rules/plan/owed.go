@@ -45,19 +45,23 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 	if !behind && len(failed) == 0 && !last && !drops {
 		return o
 	}
+
 	var open []*model.Task
 	for _, c := range state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)) {
 		if !c.Held || behind || len(failed) > 0 || last { // a rollout may still withdraw it
 			open = append(open, p.ownTasks(lookup.WithTasks(p.r, c))...)
 		}
 	}
+
 	if !behind && len(failed)+len(open) == 0 {
 		return o
 	}
+
 	o.keys = map[resourceKey]bool{}
 	for _, t := range slices.Concat(failed, open) {
 		o.keys[keyOfTask(t)] = true
 	}
+
 	applied := appliedTo(p.r, p.host.ID)
 	known := declaredKeys(was, &p.app.Document)
 	left := map[resourceKey]*model.Task{}
@@ -66,22 +70,28 @@ func (p *planner) listOwed(was *model.Application, last bool) *owed {
 		if !p.owns(t) {
 			continue
 		}
+
 		if !known[key] {
 			left[key] = t
 		}
+
 		if !o.keys[key] && (!known[key] || t.Fail != "") {
 			o.applied = applied
 		}
 	}
+
 	if len(failed) == 0 && o.applied == nil && !last && !p.lost { // the open changes may well succeed
 		if drops { // but one of them may have the successor
 			return o
 		}
+
 		return &owed{}
 	}
+
 	for _, t := range inOrderOfRun(left) {
 		o.leftovers = append(o.leftovers, leftoverOf(t))
 	}
+
 	return o
 }
 
@@ -92,6 +102,7 @@ func declaredKeys(docs ...*model.Application) map[resourceKey]bool {
 			keys[resourceKey{r.Ref().Type, r.Ref().Key}] = true
 		}
 	}
+
 	return keys
 }
 
@@ -100,6 +111,7 @@ func (p *planner) owns(t *model.Task) bool {
 	if t.AppID == p.app.ID || t.Origin.Application != p.app.Name {
 		return t.AppID == p.app.ID
 	}
+
 	_, other := state.Get[model.ApplicationRow](p.r, t.AppID)
 	return !other
 }
@@ -111,6 +123,7 @@ func (p *planner) ownTasks(c *model.Change) (out []*model.Task) {
 			out = append(out, t)
 		}
 	}
+
 	return out
 }
 
@@ -121,19 +134,23 @@ func (p *planner) failedTasks() (out []*model.Task) {
 	if len(changes) == 0 {
 		return nil
 	}
+
 	instance, ok := state.Get[model.InstanceRow](p.r, p.host.ID)
 	if !ok {
 		return nil
 	}
+
 	failures := Failures(p.r, instance)
 	unresolved := map[string]bool{}
 	for _, f := range failures {
 		unresolved[f.Change] = true
 	}
+
 	for _, c := range changes {
 		if c.Canceled || !unresolved[c.ID] {
 			continue
 		}
+
 		c = lookup.WithTasks(p.r, c)
 		hidden := slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Secret && t.Fail != "" })
 		for _, t := range p.ownTasks(c) {
@@ -143,6 +160,7 @@ func (p *planner) failedTasks() (out []*model.Task) {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -177,6 +195,7 @@ func placeOf(r model.Resource) model.Place {
 			return cmp.Or(r.place, (&model.Entry{Collection: r.ref.Type}).Placed())
 		}
 	}
+
 	return ""
 }
 
@@ -185,6 +204,7 @@ func (o *owed) withLeftovers(resources []model.Resource) []model.Resource {
 	if len(o.leftovers) == 0 {
 		return resources
 	}
+
 	position := func(r model.Resource) int {
 		return phase(&model.Task{Collection: r.Ref().Type, Place: placeOf(r), Verb: VerbApply}, false)
 	}

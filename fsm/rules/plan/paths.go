@@ -15,6 +15,7 @@ func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigi
 	if err != nil {
 		return nil
 	}
+
 	chain := listedChain(r, lookup.OwnerOf(attachment))
 	m := machineData{distribution: level{Renderer: &Renderer{chain: chain}}}
 	origins := map[string]model.PathOrigin{}
@@ -24,12 +25,14 @@ func PathOrigins(r state.Reader, host *model.HostRow) map[string]model.PathOrigi
 			if !ok || (name != key && m.rank(name) == 0) { // as in fillSpellings
 				continue
 			}
+
 			origin := pathOrigin(ActiveSetting(r, chain, name), textOf(e.Value))
 			if other, ok := origins[key]; !ok || origin < other {
 				origins[key] = origin
 			}
 		}
 	}
+
 	return origins
 }
 
@@ -43,5 +46,6 @@ func pathOrigin(row *model.SettingRow, value string) model.PathOrigin {
 	case row != nil && row.Approved:
 		return model.PathFromAdministrator
 	}
+
 	return model.PathFromDistribution
 }

@@ -43,6 +43,7 @@ func (d *Draft) noteTemplate(t *model.Task, template string) {
 	if d.templates == nil {
 		d.templates = map[string]string{}
 	}
+
 	d.templates[doneKey(t)] = template
 }
 
@@ -52,9 +53,11 @@ func (d *Draft) Size() int {
 	for i := range d.Tasks {
 		n += 256 + len(d.Tasks[i].Want) + len(d.Tasks[i].Args)
 	}
+
 	for _, c := range d.Contents {
 		n += len(c) / 3 // compressed
 	}
+
 	return n
 }
 
@@ -84,9 +87,11 @@ func newPlanner(r state.Reader, ctx *model.ContextRow) *planner {
 	if p.host, ok = state.Get[model.HostRow](r, ctx.HostID); !ok {
 		return nil
 	}
+
 	if !p.setContext(ctx) {
 		return nil
 	}
+
 	return p
 }
 
@@ -96,10 +101,12 @@ func (p *planner) setContext(ctx *model.ContextRow) bool {
 	if !ok {
 		return false
 	}
+
 	if ctx != p.ctx {
 		p.app, p.failed = Expansion(p.r, ctx)
 		p.lost = p.failed != nil
 	}
+
 	p.ctx = ctx
 	p.described = app
 	p.files = nil
@@ -113,10 +120,12 @@ func Install(r state.Reader, ctx *model.ContextRow) Draft {
 	if p == nil {
 		return Draft{}
 	}
+
 	p.draft.Description = "Install application " + p.app.Name
 	if p.failed != nil {
 		return p.failure(p.draft.Description, p.failed)
 	}
+
 	removal := p.beginEdit(nil, p.listOwed(&p.app.Document, false))
 	p.files = slices.Clone(removal.files)
 	p.applyAll()
@@ -133,6 +142,7 @@ func Apply(r state.Reader, ctx *model.ContextRow) Draft {
 	if p == nil {
 		return Draft{}
 	}
+
 	return p.applyExcept(nil)
 }
 
@@ -147,15 +157,18 @@ func (p *planner) applyExcept(except map[model.ResourceRef]bool) Draft {
 		failed:    p.failed,
 		done:      map[string]int{},
 	}
+
 	p.draft = Draft{Description: "Apply application " + p.app.Name, Contents: map[int][]byte{}}
 	if p.failed != nil {
 		return p.failure(p.draft.Description, p.failed)
 	}
+
 	for _, res := range inOrder(&p.app.Document) {
 		if !except[res.Ref()] {
 			p.apply(res)
 		}
 	}
+
 	return p.draft
 }
 
@@ -166,6 +179,7 @@ func Rebuild(r state.Reader, hostID string) Draft {
 	if !ok {
 		return Draft{}
 	}
+
 	p := &planner{r: r, host: host, done: map[string]int{}, draft: Draft{Contents: map[int][]byte{}}}
 	released := p.removeLeftovers()
 	services := map[string]*model.Service{}
@@ -175,16 +189,19 @@ func Rebuild(r state.Reader, hostID string) Draft {
 			if p.failed != nil {
 				failures = append(failures, p.failureTask(p.failed))
 			}
+
 			p.files = released[ctx.AppID]
 			p.applyAll()
 			p.restartShared(services)
 		}
 	}
+
 	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
 	p.addReactions()
 	for _, t := range failures { // last, so that the other applications are applied
 		p.add(t)
 	}
+
 	p.draft.Description = "Apply the whole expected state"
 	return p.draft
 }
@@ -245,6 +262,7 @@ func (p *planner) want(t model.Task, want map[string]any) int {
 	if n, ok := p.done[doneKey(&t)]; ok {
 		return n
 	}
+
 	watch := true
 	t.Monitor = &watch
 	t.Want = model.ToJSON(want)
@@ -270,12 +288,14 @@ func inOrder(doc *model.Application) []model.Resource {
 	if len(doc.Repositories) == 0 {
 		return all
 	}
+
 	var keys []string
 	for i := range doc.Repositories {
 		if s, err := doc.Repositories[i].Source(); err == nil {
 			keys = append(keys, s.KeyFiles()...)
 		}
 	}
+
 	var early, rest []model.Resource
 	for _, r := range all {
 		if f, ok := r.(*model.File); ok && f.Place == "" &&
@@ -285,6 +305,7 @@ func inOrder(doc *model.Application) []model.Resource {
 			rest = append(rest, r)
 		}
 	}
+
 	first := slices.IndexFunc(rest, func(r model.Resource) bool { return r.Ref().Type == model.TypeRepositories })
 	return slices.Insert(rest, first, early...)
 }
@@ -296,6 +317,7 @@ func (p *planner) apply(r model.Resource) {
 	if err == nil {
 		r, err = p.onHost(r)
 	}
+
 	title, want := r.Apply()
 	t := p.taskFor(r, VerbApply, title)
 	num, had := p.done[doneKey(&t)]
@@ -306,6 +328,7 @@ func (p *planner) apply(r model.Resource) {
 			p.draft.Secrets = model.AddOwners(p.draft.Secrets, owners)
 			p.draft.noteTemplate(&t, model.BindingOf(r).Secret)
 		}
+
 		switch r := r.(type) {
 		case *model.File:
 			err = p.content(r, &t, want)
@@ -315,16 +338,20 @@ func (p *planner) apply(r model.Resource) {
 		case *model.Entry:
 			err = p.attributes(r, &t, want)
 		}
+
 		if err != nil {
 			t.Fail = collection.Noun(t.Collection) + " " + t.Origin.Name + ": " + err.Error()
 		}
+
 		// A service restarts when a file of its application changed: its package may have started it before the file was
 		// there.
 		if s, ok := r.(*model.Service); ok && mayRun(s) {
 			t.Restart = slices.Clone(p.files)
 		}
+
 		p.want(t, want)
 	}
+
 	p.notify(&p.draft.Tasks[num], r.Ref())
 	if p.reactions().Restarts(r) && (!had || !slices.Contains(p.files, num)) {
 		p.files = append(p.files, num)
@@ -348,11 +375,13 @@ func (p *planner) onHost(r model.Resource) (model.Resource, error) {
 		if r.Password == "" || r.Ensure == model.Absent || strings.ContainsAny(r.Password[:1], "$!*") {
 			return r, nil
 		}
+
 		u := *r
 		err := error(nil)
 		u.Password, err = passwordHash(p.r, p.app.OrgID, r.Name, r.Password)
 		return &u, err
 	}
+
 	return r, nil
 }
 
@@ -361,18 +390,22 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 	if f.Ensure == model.Absent || f.KeepContent { // it needs no upload
 		p.draft.noteTemplate(t, "none")
 	}
+
 	if f.Ensure == model.Absent {
 		return nil
 	}
+
 	if digest := p.app.Files[f.Name].Content; digest != "" {
 		start, end := f.Marks()
 		p.draft.noteTemplate(t, digest+start+end)
 	}
+
 	// It is stored as the host needs it.
 	if digest := p.app.Files[f.Name].Content; f.Verbatim() && digest != state.Digest(nil) {
 		t.Content = digest
 		return nil
 	}
+
 	content, read, err := p.renderer().file(p.app, f)
 	owners := SecretOwners(read)
 	t.Secret = len(owners) > 0
@@ -387,6 +420,7 @@ func (p *planner) content(f *model.File, t *model.Task, want map[string]any) err
 		t.Inputs = p.inputs(f)
 		p.draft.Contents[len(p.draft.Tasks)] = content
 	}
+
 	return nil
 }
 
@@ -400,6 +434,7 @@ func ServiceOn(ctx *model.ContextRow, s *model.Service) *model.Service {
 			break
 		}
 	}
+
 	return &on
 }
 

@@ -28,16 +28,19 @@ func TestInstallPlan(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
+
 	const want = "apply groups g, apply users u, apply packages p, apply directories /d, apply files /a, " +
 		"apply files /b, apply files /run.sh, " +
 		"apply services on restart[4 5 6], apply services off, act executables /run.sh run"
 	if got := w.Steps(h); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+
 	c := w.Change(h)
 	if c.OrderNum != 0 || c.Actor != "alice" || c.Description != "Install application full" {
 		t.Errorf("change %+v", c)
 	}
+
 	for i, wantJSON := range map[int]string{
 		0: `{"ensure":"present","gid":7}`,
 		1: `{"createHome":true,"ensure":"present","group":"g","home":"/home/u","passwordHash":"$6$x$y"}`,
@@ -51,16 +54,20 @@ func TestInstallPlan(t *testing.T) {
 		if got := string(c.Tasks[i].Want); got != wantJSON {
 			t.Errorf("task %d wants %s, not %s", i, got, wantJSON)
 		}
+
 		if c.Tasks[i].Monitor == nil || !*c.Tasks[i].Monitor {
 			t.Errorf("task %d is not watched", i)
 		}
 	}
+
 	if got, ok := state.Content(w.DB.Local(), w.Org, c.Tasks[4].Content); !ok || string(got) != "hello h1\n" {
 		t.Errorf("content %q %v", got, ok)
 	}
+
 	if got := string(c.Tasks[9].Args); got != `{"argv":["/run.sh"]}` {
 		t.Errorf("arguments %s", got)
 	}
+
 	if o := c.Tasks[4].Origin; o != (model.Origin{Application: "full", Type: "files", Name: "a"}) {
 		t.Errorf("origin %+v", o)
 	}
@@ -77,17 +84,21 @@ func TestClearPasswordIsHashedOnce(t *testing.T) {
 			_, err := orchestrate.Rebuild(tx, w.Org, h)
 			return err
 		})
+
 		c := w.Change(h)
 		wants = append(wants, string(c.Tasks[0].Want))
 		if c.Tasks[0].Fail != "" || strings.Contains(wants[0], "sesame") ||
 			!strings.Contains(wants[0], `"passwordHash":"$6$`) {
 			t.Errorf("task %+v wants %s", c.Tasks[0], wants[0])
 		}
+
 		if got := string(c.Tasks[1].Want); got != `{"ensure":"present","passwordHash":"!"}` {
 			t.Errorf("a locked account: %s", got)
 		}
+
 		w.Finish(h)
 	}
+
 	if wants[0] != wants[1] {
 		t.Error("the same password got another hash")
 	}
@@ -116,10 +127,12 @@ func TestTemplateErrorBecomesTheTasks(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
+
 	if fail := w.Change(h).Tasks[4].Fail; !strings.Contains(fail, "file a: line 2, column") ||
 		!strings.Contains(fail, "missing") {
 		t.Errorf("got %q", fail)
 	}
+
 	if _, err := plan.RenderHostFile(w.DB.Local(), w.Org, h, "full", "a",
 		plan.SeeAll); model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("rendering: %v", err)
@@ -137,11 +150,13 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 			return orchestrate.UninstallApplication(tx, w.Org, h, "full", orchestrate.Trigger{Handlers: handlers})
 		})
 	}
+
 	view := w.DB.Local()
 	ctx, _, err := lookup.ContextByName(view, w.Org, h, "full")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	without := plan.Uninstall(view, ctx, false, false)
 	uninstall(true)
 	const rest = "release services off stop, apply users u, apply packages p, apply files /b, release files /run.sh, " +
@@ -150,14 +165,17 @@ func TestUninstallKeepsWhatIsShared(t *testing.T) {
 	if got := w.Steps(h); got != "act executables /run.sh run, "+strings.ReplaceAll(rest, "3 4 5", "4 5 6") {
 		t.Errorf("got\n%s", got)
 	}
+
 	if got := rulestest.TaskLine(t, without.Tasks); got != rest {
 		t.Errorf("without handlers: got\n%s", got)
 	}
+
 	for _, task := range w.Change(h).Tasks[1:] {
 		if task.Monitor == nil || *task.Monitor != (task.Origin.Application == "other") {
 			t.Errorf("only the remaining application is watched, but: %+v", task)
 		}
 	}
+
 	w.Refused(model.NotFound, "not installed", func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.Org, h, "full", orchestrate.Trigger{})
 	})
@@ -177,25 +195,30 @@ func TestRepositories(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "debs"})
 		return err
 	})
+
 	const want = "apply files /srv/key.asc, apply files /etc/apt/auth.conf.d/r.conf, apply repos r, " +
 		"apply repos shared, apply packages p, " +
 		"apply files /etc/p.conf, apply services s restart[0 1 5]"
 	if got := w.Steps(h); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+
 	if got := string(w.Change(h).Tasks[2].Want); got !=
 		`{"ensure":"present","location":"[signed-by=/srv/key.asc] https://deb.example.com s main"}` {
 		t.Errorf("repository r wants %s", got)
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateApplication(tx, w.Org, appID,
 			[]byte(`{"repositories":[{"name":"r","location":"https://deb.example.com t main"}]}`), orchestrate.Trigger{})
 		return err
 	})
+
 	if got := w.Steps(h); got != "apply repos shared, apply repos r" {
 		t.Errorf("after an edit: %s", got)
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.Org, h, "debs", orchestrate.Trigger{})
@@ -247,17 +270,22 @@ func TestLiveActions(t *testing.T) {
 			if err == nil {
 				key = change.ID
 			}
+
 			return err
 		})
+
 		if got := w.Change(h); w.Steps(h) != c.want || string(got.Tasks[0].Want) != c.wantJSON || got.ID != key {
 			t.Errorf("got %s %s", w.Steps(h), got.Tasks[0].Want)
 		}
+
 		w.Finish(h)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Rebuild(tx, w.Org, h)
 		return err
 	})
+
 	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, ") || strings.Contains(got, "act") {
 		t.Errorf("rebuild: %s", got)
 	}
@@ -274,18 +302,22 @@ func TestLiveActionsRefused(t *testing.T) {
 		bare = row.ID
 		return err
 	})
+
 	w.Refused(model.NotFound, `no file "z"`, func(tx *state.Tx) error {
 		_, err := orchestrate.ApplyFile(tx, w.Org, h, "full", "z")
 		return err
 	})
+
 	w.Refused(model.Invalid, "use start, stop, restart", func(tx *state.Tx) error {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, h, "full", "on", "kill")
 		return err
 	})
+
 	w.Refused(model.Conflict, "has no instance", func(tx *state.Tx) error {
 		_, err := orchestrate.RunHandler(tx, w.Org, bare, "full", "first")
 		return err
 	})
+
 	w.Refused(model.Conflict, "has no instance", func(tx *state.Tx) error {
 		_, err := orchestrate.Rebuild(tx, w.Org, bare)
 		return err
@@ -301,23 +333,28 @@ func TestDisableIsRemembered(t *testing.T) {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, h, "full", "on", "disable")
 		return err
 	})
+
 	ctx, _, err := lookup.ContextByName(w.DB.Local(), w.Org, h, "full")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if doc := document.ApplicationContext(w.DB.Local(), ctx,
 		lookup.Show{}); string(model.ToJSON(doc.Services)) != `[{"name":"on","enabled":false}]` {
 		t.Errorf("overrides %s", model.ToJSON(doc.Services))
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
 			[]byte(`{"services":[{"name":"off","enabled":true}]}`), orchestrate.Trigger{})
 		return err
 	})
+
 	if got := w.Steps(h); got != "apply services on, apply services off" {
 		t.Errorf("switched: %s", got)
 	}
+
 	w.Refused(model.Invalid, `names "z"`, func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateContext(tx, w.Org, h, "full",
 			[]byte(`{"services":[{"name":"z"}]}`), orchestrate.Trigger{})
@@ -336,14 +373,17 @@ func TestChangedApplicationIsApplied(t *testing.T) {
 			return err
 		})
 	}
+
 	update(`{"description":"new","files":[]}`, orchestrate.Trigger{})
 	if got := w.Steps(h); got != "" {
 		t.Errorf("nothing differs, and files change in their collection only: %s", got)
 	}
+
 	update(`{"packages":[{"name":"q"}],"users":[]}`, orchestrate.Trigger{})
 	if got := w.Steps(h); got != "apply packages q, release packages p, release users u" {
 		t.Errorf("got %s", got)
 	}
+
 	w.Finish(h)
 	update(`{"directories":[]}`, orchestrate.Trigger{Force: true})
 	if got := w.Steps(h); !strings.HasPrefix(got, "apply groups g, apply packages q") ||
@@ -361,10 +401,12 @@ func TestRetry(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "full"})
 		return err
 	})
+
 	w.Refused(model.Conflict, "not processed yet", func(tx *state.Tx) error {
 		_, err := orchestrate.RetryChange(tx, w.Org, h, 0, false)
 		return err
 	})
+
 	c := w.Change(h)
 	w.Do(func(tx *state.Tx) error { // file b could not be written, all behind it is skipped; file a was changed
 		e, _ := agents.EditChange(tx, c.ID)
@@ -375,19 +417,23 @@ func TestRetry(t *testing.T) {
 				e.Tasks[i].Error = "skipped"
 			}
 		}
+
 		e.Tasks[4].Changed = true
 		e.Tasks[9].Interrupted = true
 		e.Done = true
 		return agents.PutChange(tx, e)
 	})
+
 	if s := document.HostState(w.DB.Local(), h); s != model.HostError {
 		t.Errorf("state %s", s)
 	}
+
 	w.Content(appID, "b", "now there")
 	if got, want := w.Steps(
 		h), "apply files /b, apply files /run.sh, apply services on restart[0 1], apply services off"; got != want {
 		t.Errorf("after the upload: %s, want %s", got, want)
 	}
+
 	w.Finish(h)
 	retry := func(skip bool) {
 		w.Do(func(tx *state.Tx) error {
@@ -395,23 +441,28 @@ func TestRetry(t *testing.T) {
 			return err
 		})
 	}
+
 	retry(true)
 	const want = "apply files /b, apply files /run.sh, apply services on restart[0 1], act services on restart, apply services off"
 	if got := w.Steps(h); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
+
 	got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[0].Content)
 	if string(got) != "now there" {
 		t.Errorf("content %q", got)
 	}
+
 	w.Finish(h)
 	if s := document.HostState(w.DB.Local(), h); s != model.HostReady {
 		t.Errorf("state %s after the retry", s)
 	}
+
 	retry(false)
 	if got := w.Steps(h); got != want+", act executables /run.sh run" {
 		t.Errorf("with the interrupted task: %s", got)
 	}
+
 	w.Finish(h)
 	w.Refused(model.Conflict, "nothing to retry", func(tx *state.Tx) error {
 		_, err := orchestrate.RetryChange(tx, w.Org, h, 1, false)
@@ -425,14 +476,17 @@ func TestDemoLoadBalancer(t *testing.T) {
 	if !on {
 		return
 	}
+
 	doc, err := os.ReadFile(filepath.Join(dir, "definition.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	text, err := os.ReadFile(filepath.Join(dir, "files", "nginx.conf"))
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	w := rulestest.New(t)
 	w.Content(w.App(string(doc)), "nginx.conf", string(text))
 	h := w.Host("lb")
@@ -441,17 +495,21 @@ func TestDemoLoadBalancer(t *testing.T) {
 			Application: "Cluster-LoadBalancer",
 			Settings:    []model.Setting{{Key: "upstream", Value: rulestest.Value(`["10.0.0.1:80"]`)}},
 		})
+
 		return err
 	})
+
 	if got := w.Steps(h); got !=
 		"apply packages nginx, apply files /etc/nginx/nginx.conf, apply services nginx restart[1]" {
 		t.Errorf("install: %s", got)
 	}
+
 	got, _ := state.Content(w.DB.Local(), w.Org, w.Change(h).Tasks[1].Content)
 	if !strings.Contains(string(got), "    server 10.0.0.1:80 fail_timeout=30s;\n") ||
 		strings.Contains(string(got), "<#") {
 		t.Errorf("rendered:\n%s", got)
 	}
+
 	w.Finish(h)
 	w.Set(w.Context(h, "Cluster-LoadBalancer"), model.Setting{Key: "upstream", Value: rulestest.Value(`["10.0.0.2:80"]`)})
 	if got := w.Steps(h); got != "apply files /etc/nginx/nginx.conf, act services nginx restart" {

@@ -22,8 +22,10 @@ func TestHandlerPlans(t *testing.T) {
 			action, resource, _ := strings.Cut(s, " ")
 			parts = append(parts, `{"action":"`+action+`","resource":"`+resource+`"}`)
 		}
+
 		return `{"on":[` + on + `],"do":[` + strings.Join(parts, ",") + `]}`
 	}
+
 	const x, y, both = `"x"`, `"y"`, `"x","y"`
 	for name, c := range map[string]struct {
 		handlers []string
@@ -69,6 +71,7 @@ func TestHandlerPlans(t *testing.T) {
 			if got := w.Steps(h); got != c.x {
 				t.Errorf("x changed:\n got %s\nwant %s", got, c.x)
 			}
+
 			w.Finish(h)
 			w.Do(func(tx *state.Tx) error {
 				return orchestrate.BulkSettings(tx, host,
@@ -77,6 +80,7 @@ func TestHandlerPlans(t *testing.T) {
 						{Key: "y", Value: rulestest.Value("2")},
 					}, true, orchestrate.Trigger{Handlers: true})
 			})
+
 			if got := w.Steps(h); got != c.xy {
 				t.Errorf("both changed:\n got %s\nwant %s", got, c.xy)
 			}
@@ -96,19 +100,24 @@ func TestInstallHandlersRunOnce(t *testing.T) {
 			Application: "app",
 			Settings:    []model.Setting{{Key: "x", Value: rulestest.Value("1")}},
 		})
+
 		return err
 	})
+
 	if count() != 1 {
 		t.Errorf("installed with a setting: %s", w.Steps(h))
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.Rebuild(tx, w.Org, h)
 		return err
 	})
+
 	if count() != 0 {
 		t.Errorf("a rebuild runs handlers: %s", w.Steps(h))
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.Org, h, "app", orchestrate.Trigger{Handlers: true})
@@ -129,24 +138,29 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "app"})
 		return err
 	})
+
 	c := w.Change(h)
 	fail := c.Tasks[1].Fail
 	if !strings.Contains(fail, "file b: line 2, column") || !strings.Contains(fail, "who") || c.Tasks[0].Fail != "" {
 		t.Fatalf("the plan says %q", fail)
 	}
+
 	w.Order(h, "O1")
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true, Changed: true})
 	w.Reply("a1", "O1", agents.StepOutcome{Step: 1, Error: fail})
 	for i := 2; i < len(c.Tasks); i++ {
 		w.Reply("a1", "O1", agents.StepOutcome{Step: i, Skipped: true})
 	}
+
 	view, err := orchestrate.GetChange(w.DB.Local(), w.Org, h, c.OrderNum, plan.SeeAll)
 	if err != nil || !view.Done || view.Tasks[1].Error != fail || view.Tasks[2].Error == "" {
 		t.Errorf("the change is shown as %+v, %v", view, err)
 	}
+
 	if got := document.HostState(w.DB.Local(), h); got != model.HostError {
 		t.Errorf("the host is %s", got)
 	}
+
 	again := func() *model.Change {
 		t.Helper()
 		var c2 *model.Change
@@ -155,20 +169,25 @@ func TestMissingTemplateValueFailsTheChange(t *testing.T) {
 			c2, err = orchestrate.RetryChange(tx, w.Org, h, c.OrderNum, false)
 			return err
 		})
+
 		return c2
 	}
+
 	if got := again(); got.Tasks[0].Fail != fail {
 		t.Errorf("retried with the value still missing: %q", got.Tasks[0].Fail)
 	}
+
 	w.Finish(h, 0)
 	w.Set(w.Owner(model.LevelHost, h), model.Setting{Key: "who", Value: rulestest.Value(`"me"`)})
 	got := again()
 	if got.Tasks[0].Fail != "" || got.Tasks[0].Resource != "/b" {
 		t.Errorf("retried with the value: %+v", got.Tasks[0])
 	}
+
 	if text, ok := state.Content(w.DB.Local(), w.Org, got.Tasks[0].Content); !ok || string(text) != "one\n  me\n" {
 		t.Errorf("content %q", text)
 	}
+
 	// File a was written in the first attempt, so its restarts are added to those for file b.
 	if steps := w.Steps(h); !strings.Contains(steps, "act services s restart") ||
 		!strings.Contains(steps, "act services t restart") {
@@ -195,12 +214,15 @@ func TestRetryAfterInterruption(t *testing.T) {
 				if err := state.Put(tx, &model.Agent{ID: "a1", OrgID: w.Org, EnvID: w.Env, HostID: h}); err != nil {
 					return err
 				}
+
 				return state.Put(tx, &model.AgentSync{AgentID: "a1", Epoch: tx.Epoch()})
 			})
+
 			w.Do(func(tx *state.Tx) error {
 				_, err := orchestrate.RunHandler(tx, w.Org, h, "app", "h")
 				return err
 			})
+
 			num := w.Change(h).OrderNum
 			w.Order(h, "O1")
 			w.Reply("a1", "O1", agents.StepOutcome{Step: 0, OK: true})
@@ -210,9 +232,11 @@ func TestRetryAfterInterruption(t *testing.T) {
 				_, err := orchestrate.RetryChange(tx, w.Org, h, num, c.skip)
 				return err
 			})
+
 			if got := w.Steps(h); got != c.want {
 				t.Errorf("got %s, want %s", got, c.want)
 			}
+
 			if d := w.Change(h).Description; !strings.Contains(d, "retry of change") {
 				t.Errorf("description %q", d)
 			}
@@ -230,6 +254,7 @@ func TestRetryDoesNotBringBackADeletedResource(t *testing.T) {
 		_, err := orchestrate.ApplyFile(tx, w.Org, h, "app", "a")
 		return err
 	})
+
 	num := w.Change(h).OrderNum
 	w.Finish(h, 0)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteFile(tx, w.Org, appID, "a") })
@@ -250,6 +275,7 @@ func TestSharedResourcesSurviveInAnyOrder(t *testing.T) {
 		for _, name := range order {
 			w.App(strings.ReplaceAll(doc, "NAME", name))
 		}
+
 		h := w.Host("h1", "one", "two")
 		off := func(name string) string {
 			w.Do(func(tx *state.Tx) error {
@@ -259,10 +285,12 @@ func TestSharedResourcesSurviveInAnyOrder(t *testing.T) {
 			w.Finish(h)
 			return steps
 		}
+
 		if got := off(order[0]); got != "apply groups g, apply users u, apply packages p, apply directories /d, "+
 			"apply files /shared, apply services s restart[4]" {
 			t.Errorf("%s went and took along %s", order[0], got)
 		}
+
 		const all = "release services s stop, release files /shared, release packages p, release users u, release directories /d, " +
 			"release groups g, release services s restart[1]"
 		if got := off(order[1]); got != all {
@@ -286,11 +314,13 @@ func TestRetryOfUninstallLeavesWhatIsDeclaredAgain(t *testing.T) {
 		_, err := orchestrate.InstallApplication(tx, w.Org, h, model.ApplicationContext{Application: "two"})
 		return err
 	})
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.RetryChange(tx, w.Org, h, failed, false)
 		return err
 	})
+
 	if got := w.Steps(h); got != "release packages q" {
 		t.Errorf("got %s", got)
 	}

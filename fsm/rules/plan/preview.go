@@ -26,14 +26,17 @@ func Preview(
 	if err != nil {
 		return nil, err
 	}
+
 	owner := lookup.OwnerOf(host)
 	if app != "" {
 		row, _, err := lookup.ContextByName(r, orgID, hostID, app)
 		if err != nil {
 			return nil, err
 		}
+
 		owner = lookup.OwnerOf(row)
 	}
+
 	if of != "" {
 		owners := machineOwners(r, host)
 		i := slices.IndexFunc(owners, func(o model.Owner) bool { return string(o.Level) == of+"context" })
@@ -41,13 +44,16 @@ func Preview(
 			return nil, model.Errorf(model.Invalid,
 				"context %q: give platform or distribution, if the host has one, and no application", of)
 		}
+
 		owner = owners[i]
 	}
+
 	out, err := renderPreview(ctx, r, host, owner, text, o, see, boot)
 	var fault *freemarker.Error
 	if errors.As(err, &fault) {
 		return nil, model.Errorf(model.Invalid, "template: %v", fault)
 	}
+
 	return []byte(out), err
 }
 
@@ -65,13 +71,16 @@ func renderPreview(
 	if err != nil {
 		return "", err
 	}
+
 	if owner.Level == model.LevelHost {
 		owner = previewOwner(r, host, t.Uses())
 	}
+
 	re, err := rendererFor(ctx, r, host, owner, see, boot)
 	if err != nil {
 		return "", err
 	}
+
 	out, _, err := re.render(ctx, t)
 	return out, err
 }
@@ -85,6 +94,7 @@ func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) mod
 			return ok
 		})
 	}
+
 	owners := machineOwners(r, host)
 	switch {
 	case len(owners) == 0:
@@ -93,5 +103,6 @@ func previewOwner(r state.Reader, host *model.HostRow, uses freemarker.Uses) mod
 	case names("_urls", "_agent", "_report_url", "_applications", "_org", "_config", "_setup_url"):
 		return owners[len(owners)-1]
 	}
+
 	return lookup.OwnerOf(host)
 }

@@ -26,10 +26,12 @@ func PreviewApplication(
 	if err != nil {
 		return model.Application{}, err
 	}
+
 	owner := lookup.OwnerOf(host)
 	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(host.ID, app.ID)); ok {
 		owner = lookup.OwnerOf(ctx)
 	}
+
 	chain := listedChain(r, owner)
 	expanded := app
 	chain.Templated = app
@@ -39,6 +41,7 @@ func PreviewApplication(
 			return model.Application{}, err
 		}
 	}
+
 	re, vars := resolveChain(r, host.OrgID, chain, func(o model.Owner, secret bool) bool {
 		return !secret && see(o, false)
 	})
@@ -53,29 +56,35 @@ func PreviewApplication(
 			doc.Users[i].Password = model.MaskText
 		}
 	}
+
 	for i := range doc.Parameters {
 		doc.Parameters[i].Value = vars[doc.Parameters[i].Key]
 	}
+
 	size := 0
 	for i := range doc.Files {
 		f := &doc.Files[i]
 		if err := re.inlineContent(expanded, f); err != nil {
 			return doc, model.Errorf(model.Invalid, "application %s: file %s on %s: %v", app.Name, f.Name, host.Name, err)
 		}
+
 		size += len(*cmp.Or(f.Content, new(string)))
 		if size > maxPreviewBytes {
 			return doc, model.Errorf(model.TooLarge,
 				"the files have more than %d bytes: render them one by one with muster host render", maxPreviewBytes)
 		}
 	}
+
 	for i := range doc.Entries {
 		e := &doc.Entries[i]
 		want, _ := collection.ParseObject(e.Attributes) // Validate has checked them
 		if _, _, err := re.entry(e, want); err != nil {
 			return doc, model.Errorf(model.Invalid, "application %s: %s on %s: %v", app.Name, e.Label(), host.Name, err)
 		}
+
 		e.Attributes = model.ToJSON(want)
 	}
+
 	return doc, nil
 }
 
@@ -84,6 +93,7 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 	if draft == nil {
 		return lookup.ByName[model.ApplicationRow](r, orgID, name)
 	}
+
 	app := &model.ApplicationRow{Document: *draft, Derived: &sync.Map{}}
 	app.Object = model.NewObject(orgID, orgID, draft.Name)
 	app.Files = map[string]model.FileState{}
@@ -92,14 +102,17 @@ func draftRow(r state.Reader, orgID, name string, draft *model.Application) (*mo
 		maps.Copy(app.Files, stored.Files)
 		app.Document.Parameters = withEmptyDefaults(draft.Parameters, &stored.Document)
 	}
+
 	for _, f := range draft.Files {
 		if f.Content != nil {
 			app.Files[f.Name] = model.FileState{Content: state.Digest([]byte(*f.Content))}
 		}
 	}
+
 	if err := app.Check(); err != nil {
 		return nil, err
 	}
+
 	return app, CheckApplication(r, app)
 }
 
@@ -112,6 +125,7 @@ func withEmptyDefaults(parameters []model.Parameter, stored *model.Application) 
 			parameters[i].Value = old.Value
 		}
 	}
+
 	return parameters
 }
 
@@ -122,15 +136,19 @@ func (re *Renderer) inlineContent(app *model.ApplicationRow, f *model.File) erro
 		if isText(content) && app.Files[f.Name].Content != "" {
 			f.Content = new(string(content))
 		}
+
 		return err
 	}
+
 	if f.Verbatim() {
 		return nil
 	}
+
 	t, err := parseTemplate(f, []byte(*f.Content))
 	if err != nil {
 		return err
 	}
+
 	re.bound = model.BindingOf(f)
 	text, _, err := re.render(context.Background(), t)
 	f.Content = &text

@@ -32,6 +32,7 @@ func TestPreviewMasksThePasswordOfAUser(t *testing.T) {
 		doc.Users[0].Password != model.MaskText || doc.Users[1].Password != "" {
 		t.Errorf("the preview is %s", text)
 	}
+
 	ctx, _ := state.Find[model.ContextRow](w.DB.Local(), model.ContextsOf(w.HostID))
 	app, err := plan.Expansion(w.DB.Local(), ctx)
 	w.Must(err)

@@ -49,10 +49,12 @@ func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 					t.Log("\n" + strings.Join(x.log, "\n"))
 				}
 			}()
+
 			for _, name := range []string{"a", "b"} {
 				x.ids[name] = x.App(x.document(name))
 				x.Do(x.Install(x.HostID, name))
 			}
+
 			x.check(false)
 			for range 50 {
 				byMachine := x.IntN(3) == 0
@@ -61,11 +63,13 @@ func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 				} else {
 					x.writeSomething()
 				}
+
 				x.check(byMachine)
 				if x.IntN(3) > 0 {
 					x.carryOut(true)
 				}
 			}
+
 			x.expectUninstalling()
 		})
 	}
@@ -83,6 +87,7 @@ func (x *expanding) document(name string) string {
 		return x.pick(`true`, `true`, `"${on}"`, `"${_facts.cpus > 2}"`, `"${_facts.osVersion == '12'}"`,
 			`"${(rack!'') != 'b'}"`, `"${list?size > 0}"`)
 	}
+
 	each := func() string {
 		return x.pick(`"${list}"`, `"${list}"`, `"${1.._facts.cpus}"`, `["${rack!'a'}"]`, `"${computed}"`)
 	}
@@ -105,8 +110,10 @@ func (x *expanding) maybeDeferred(write rulestest.Write) {
 		if deferred {
 			orchestrate.DeferChanges(tx)
 		}
+
 		return write(tx)
 	})
+
 	for planner, more := orchestrate.NewPlanner(x.DB), deferred; more; {
 		var err error
 		_, more, err = planner.Step(x.T.Context())
@@ -145,6 +152,7 @@ func (x *expanding) writeSomething() {
 			rulestest.PlainSetting("on", x.pick(`true`, `false`, `true`, `"yes"`)),
 			rulestest.PlainSetting("rack", `"b"`), {Key: "rack", Property: "rack"},
 		}[x.IntN(4):][:1]
+
 		t.Handlers = x.IntN(6) > 0
 		x.note("%s %+v", model.ToJSON(settings), t)
 		x.maybeDeferred(func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, x.At, settings, true, t) })
@@ -187,11 +195,13 @@ func (x *expanding) check(byMachine bool) {
 		if err != nil {
 			continue
 		}
+
 		declared[name] = map[string]bool{}
 		for _, res := range app.Document.Resources() {
 			declared[name][res.Ref().Type+" "+res.Ref().Key] = true
 		}
 	}
+
 	for name, old := range x.declared {
 		for resource := range old { // or the next edit would release it
 			if byMachine && !declared[name][resource] {
@@ -199,6 +209,7 @@ func (x *expanding) check(byMachine bool) {
 			}
 		}
 	}
+
 	x.declared = declared
 	for _, c := range slices.DeleteFunc(x.Open(x.HostID), func(c *model.Change) bool { return x.seen[c.ID] }) {
 		x.seen[c.ID] = true
@@ -222,6 +233,7 @@ func (x *expanding) carryOut(faults bool) {
 			if faults {
 				failAt = x.IntN(8 * len(c.Tasks))
 			}
+
 			x.Reply("a1", o.ID, x.run(c, failAt)...)
 		} else if len(x.Open(x.HostID)) > 0 {
 			x.T.Fatalf("no order for %s", x.Steps(x.HostID))
@@ -238,13 +250,16 @@ func (x *expanding) run(c *model.Change, failAt int) []agents.StepOutcome {
 			for i++; i < len(c.Tasks); i++ {
 				outcomes = append(outcomes, agents.StepOutcome{Step: i, Skipped: true, Error: "skipped"})
 			}
+
 			break
 		}
+
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
 		if t.Monitor != nil && t.Action == "" {
 			x.machine[t.Collection+" "+t.Resource] = *t.Monitor
 		}
 	}
+
 	x.note("change %d ends", c.OrderNum)
 	return outcomes
 }
@@ -258,11 +273,13 @@ func (x *expanding) expectUninstalling() {
 		x.uninstall(name)
 		x.check(false)
 	}
+
 	for _, c := range x.Open(x.HostID) {
 		if slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Fail != "" }) {
 			x.T.Fatalf("uninstalling fails: %s", x.Steps(x.HostID))
 		}
 	}
+
 	x.carryOut(false)
 	x.Rebuild()
 	x.carryOut(false)

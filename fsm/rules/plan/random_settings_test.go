@@ -54,6 +54,7 @@ func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
 		props: map[string]map[string]string{},
 		set:   map[string]map[string]model.Setting{},
 	}
+
 	l.App(rulestest.WebApp)
 	h1 := l.Host("h1", "web")
 	h2 := l.Host("h2", "web")
@@ -66,12 +67,15 @@ func newLedger(t *testing.T, rnd *rand.Rand) *ledger {
 		{l.Context(h1, "web"), env + "/hosts/h1/applications/web", []int{4, 2, 1, 0}, h1},
 		{l.Context(h2, "web"), env + "/hosts/h2/applications/web", []int{5, 3, 1, 0}, h2},
 	}
+
 	for _, p := range l.owners {
 		l.set[p.path] = map[string]model.Setting{}
 	}
+
 	for _, h := range []string{h1, h2} {
 		l.props[h] = map[string]string{"hostname": "h1"}
 	}
+
 	l.props[h2]["hostname"] = "h2"
 	return l
 }
@@ -88,24 +92,29 @@ func (l *ledger) want(at int, key string, seen map[string]bool) string {
 		if !ok {
 			continue
 		}
+
 		found = &s
 		from = p
 		if isFinal(s) {
 			break
 		}
 	}
+
 	if found == nil {
 		if key == "port" && at >= 4 {
 			return "80" // the parameter's default
 		}
+
 		return ""
 	}
+
 	switch found.Kind() {
 	case model.SettingProperty:
 		v, ok := l.props[l.owners[at].host][found.Property]
 		if !ok {
 			return ""
 		}
+
 		text, _ := json.Marshal(v)
 		return string(text)
 	case model.SettingLink:
@@ -113,10 +122,12 @@ func (l *ledger) want(at int, key string, seen map[string]bool) string {
 		if seen[id] {
 			return string(found.Value)
 		}
+
 		next := map[string]bool{id: true}
 		for k := range seen {
 			next[k] = true
 		}
+
 		for i, p := range l.owners {
 			for _, k := range []string{"port", "a", "b"} {
 				if found.Link == p.path+"/settings/"+k {
@@ -127,6 +138,7 @@ func (l *ledger) want(at int, key string, seen map[string]bool) string {
 			}
 		}
 	}
+
 	return string(found.Value)
 }
 
@@ -138,6 +150,7 @@ func (l *ledger) values() map[string]string {
 			out[fmt.Sprint(at, key)] = l.want(at, key, nil)
 		}
 	}
+
 	return out
 }
 
@@ -153,12 +166,14 @@ func (l *ledger) change() string {
 		if _, had := l.set[p.path][key]; had != (err == nil) {
 			l.T.Fatalf("delete %s of %s: had it %v, %v", key, p.path, had, err)
 		}
+
 		delete(l.set[p.path], key)
 		return "delete " + p.path + " " + key
 	case 2:
 		if p.host == "" {
 			p = l.owners[2]
 		}
+
 		v := fmt.Sprint("v", l.rnd.IntN(3))
 		l.Do(func(tx *state.Tx) error {
 			return orchestrate.SetProperties(tx, p.host, []model.Property{{Key: "rack", Value: v}})
@@ -182,23 +197,29 @@ func (l *ledger) change() string {
 	default:
 		s = model.Setting{Key: key, Value: rulestest.Value(fmt.Sprint(l.rnd.IntN(4)))}
 	}
+
 	err := l.Try(func(tx *state.Tx) error { return orchestrate.BulkSettings(tx, p.owner, []model.Setting{s}, true, all) })
 	final := false
 	for _, i := range p.above[1:] {
 		final = final || isFinal(l.set[l.owners[i].path][key])
 	}
+
 	if !final && l.isCycle(p.path, key, s) {
 		if model.CodeOf(err) != model.Invalid || !strings.Contains(err.Error(), "leads to itself") {
 			l.T.Fatalf("set %+v at %s: a link cycle, and %v", s, p.path, err)
 		}
+
 		return "refused cycle"
 	}
+
 	if (err == nil) == final || (err != nil && model.CodeOf(err) != model.Conflict) {
 		l.T.Fatalf("set %+v at %s: final above is %v, %v", s, p.path, final, err)
 	}
+
 	if err == nil {
 		l.set[p.path][key] = s
 	}
+
 	return fmt.Sprintf("set %s %s value %s link %q property %q", p.path, key, s.Value, s.Link, s.Property)
 }
 
@@ -214,12 +235,14 @@ func (l *ledger) compare(what string, before, after map[string]string) {
 				l.T.Fatalf("after %s: %s at %s is %s (%v), want %q", what, key, p.path, got.Value, err, want)
 			}
 		}
+
 		id := fmt.Sprint(at, "port")
 		changed := before[id] != after[id]
 		if ran := len(l.Open(p.host)); (changed && ran != 1) || (!changed && ran != 0) {
 			l.T.Fatalf("after %s: port at %s went from %q to %q, and %d changes are queued",
 				what, p.path, before[id], after[id], ran)
 		}
+
 		l.Finish(p.host)
 	}
 }
@@ -235,11 +258,13 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 			l.set[path][first] = old
 		}
 	}()
+
 	seen := map[string]bool{}
 	for at, s := path, s; s.Kind() == model.SettingLink; {
 		if seen[at+" "+key] {
 			return true
 		}
+
 		seen[at+" "+key] = true
 		next := -1
 		for i, p := range l.owners {
@@ -250,9 +275,11 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 				}
 			}
 		}
+
 		if next < 0 {
 			return false
 		}
+
 		found := false
 		for i := len(l.owners[next].above) - 1; i >= 0; i-- { // from far to near
 			p := l.owners[l.owners[next].above[i]]
@@ -265,9 +292,11 @@ func (l *ledger) isCycle(path, key string, s model.Setting) bool {
 				}
 			}
 		}
+
 		if !found {
 			return false
 		}
 	}
+
 	return false
 }

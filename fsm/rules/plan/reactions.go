@@ -38,32 +38,39 @@ func ReactionsOf(doc *model.Application) Reactions {
 		if doc.Format != model.Format2 || !h.FollowsResources() {
 			continue
 		}
+
 		var keys []string
 		for _, do := range h.Do {
 			x, ok := reactionOf(doc, h, do)
 			if !ok {
 				continue
 			}
+
 			keys = append(keys, x.Handles)
 			if n, twice := at[x.Handles]; twice && out.All[n].Risky != nil {
 				x = out.All[n]
 			}
+
 			at[x.Handles] = len(out.All)
 			out.All = append(out.All, x)
 		}
+
 		for _, on := range h.On {
 			if model.IsAddress(on) {
 				out.notifies[on] = append(out.notifies[on], keys...)
 			}
 		}
 	}
+
 	all := out.All[:0]
+
 	// A repeated action takes its last position, so that it follows all that precedes it in a handler.
 	for n, x := range out.All {
 		if at[x.Handles] == n {
 			all = append(all, x)
 		}
 	}
+
 	out.All = all
 	return out
 }
@@ -87,6 +94,7 @@ func reactionOf(doc *model.Application, h *model.Handler, do model.Action) (Reac
 	default:
 		return x, false
 	}
+
 	x.Resource = target.Ref().Key
 	x.Risky = inheritRisky(h.Risky, RiskyOf(doc, target))
 	return x, true
@@ -97,11 +105,13 @@ func (x Reactions) lookup(ref model.ResourceRef) (keys []string, named bool) {
 	if len(x.notifies) == 0 {
 		return nil, false
 	}
+
 	for _, address := range x.doc.Addresses(ref) {
 		more, ok := x.notifies[address]
 		keys = append(keys, more...)
 		named = named || ok
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys), named
 }
@@ -118,6 +128,7 @@ func (x Reactions) Restarts(r model.Resource) bool {
 	if e, ok := r.(*model.Entry); len(x.notifies) == 0 || (ok && e.Restart != nil) {
 		return RestartsServices(r)
 	}
+
 	_, named := x.lookup(r.Ref())
 	return !named && RestartsServices(r)
 }
@@ -136,11 +147,13 @@ func (p *planner) reactions() reacting {
 	if p.app == nil || p.app.Document.Format != model.Format2 { // a host may have no application
 		return reacting{}
 	}
+
 	at := slices.IndexFunc(p.reacting, func(x reacting) bool { return x.ctx.ID == p.ctx.ID })
 	if at < 0 {
 		at = len(p.reacting)
 		p.reacting = append(p.reacting, reacting{ReactionsOf(&p.app.Document), p.ctx, p.app, map[resourceKey]bool{}})
 	}
+
 	return p.reacting[at]
 }
 
@@ -148,12 +161,14 @@ func (p *planner) reactions() reacting {
 func (p *planner) notify(t *model.Task, ref model.ResourceRef) {
 	own := p.reactions()
 	keys := own.Notified(ref)
+
 	// Its address has its name, which an edit has removed from the handler.
 	if t.Verb == VerbRelease && ref.Type == model.TypePackages {
 		keys = append(keys, slices.DeleteFunc(p.former.Notified(ref), func(key string) bool {
 			return !slices.ContainsFunc(own.All, func(x Reaction) bool { return x.Handles == key })
 		})...)
 	}
+
 	if len(keys) > 0 {
 		t.Notifies = slices.Compact(slices.Sorted(slices.Values(append(keys, t.Notifies...))))
 	}
@@ -179,6 +194,7 @@ func (p *planner) addReactions() {
 		p.addRestarts()
 		p.addReactionsOf(func(Reaction) bool { return true })
 	}
+
 	p.ctx = ctx
 	p.app = app
 }
@@ -190,17 +206,20 @@ func (p *planner) addRestarts() {
 	if len(own.reapplied) == 0 {
 		return
 	}
+
 	var files []int
 	for _, r := range own.doc.Resources() {
 		if ref := r.Ref(); own.reapplied[resourceKey{ref.Type, ref.Key}] && own.Restarts(r) {
 			files = append(files, p.done[doneKey(&model.Task{Collection: ref.Type, Resource: ref.Key, Verb: VerbApply})])
 		}
 	}
+
 	for i := range own.doc.Services {
 		s := ServiceOn(p.ctx, &own.doc.Services[i])
 		if len(files) == 0 || !mayRun(s) || own.reapplied[resourceKey{model.TypeServices, s.Ref().Key}] {
 			continue
 		}
+
 		t := p.serviceAction(s, "restart")
 		t.Action = ifRunning + "restart"
 		t.Handles = "restart service://" + s.Name
@@ -210,6 +229,7 @@ func (p *planner) addRestarts() {
 			file := &p.draft.Tasks[n]
 			file.Notifies = slices.Compact(slices.Sorted(slices.Values(append(file.Notifies, t.Handles))))
 		}
+
 		p.act(t)
 	}
 }
@@ -220,17 +240,20 @@ func (p *planner) addReactionsOf(wanted func(Reaction) bool) {
 	if len(own.All) == 0 || len(p.draft.Tasks) == 0 {
 		return
 	}
+
 	due := p.leftDue()
 	for i := range p.draft.Tasks {
 		for _, key := range p.draft.Tasks[i].Notifies {
 			due[key] = true
 		}
 	}
+
 	for _, x := range own.All {
 		subject := resourceKey{x.Collection, x.Resource}
 		if x.Collection == collectionExecutables {
 			subject.collection = model.TypeFiles
 		}
+
 		if wanted(x) && (due[x.Handles] || own.reapplied[subject]) {
 			p.action(x.handler, x.do, func(t *model.Task) {
 				t.Handles = x.Handles
@@ -247,10 +270,12 @@ func (p *planner) leftDue() map[string]bool {
 	if len(state.Keys[model.Change](p.r, model.FailedChangesOf(p.host.ID))) == 0 {
 		return due
 	}
+
 	if instance, ok := state.Get[model.InstanceRow](p.r, p.host.ID); ok {
 		for _, f := range Failures(p.r, instance) {
 			due[f.handles] = true
 		}
 	}
+
 	return due
 }

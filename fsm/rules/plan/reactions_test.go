@@ -34,6 +34,7 @@ func TestAddedAndRemovedSitesReloadWithoutRestart(t *testing.T) {
 	if got := w.Steps(w.HostID); got != "apply files /main, apply files /a, apply services nginx restart[0], "+reload {
 		t.Errorf("installation: %s", got)
 	}
+
 	w.expectAfter("sites", `["a", "b"]`, "apply files /b, "+reload)
 	w.expectAfter("sites", `["b", "a"]`, "")
 	w.expectAfter("sites", `["b"]`, "release files /a, "+reload)
@@ -64,12 +65,14 @@ func TestReappliedFileRestartsServicesUnlessAHandlerNamesIt(t *testing.T) {
 			kind, name, _ := strings.Cut(id, "/")
 			origins = append(origins, model.Origin{Application: "nginx", Type: kind, Name: name})
 		}
+
 		w.Finish(w.HostID)
 		w.Do(func(tx *state.Tx) error {
 			h, _ := state.Get[model.HostRow](tx, w.HostID)
 			_, err := orchestrate.ApplyResources(tx, h, origins)
 			return err
 		})
+
 		if got := w.Steps(w.HostID); got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.resources, got, c.want)
 		}

@@ -48,12 +48,14 @@ func (e edit) draft() Draft {
 		d.Kept = keptExpansion(e.was, p)
 		return d
 	}
+
 	p.lost = e.was.failed != nil
 	p.former = ReactionsOf(&e.was.app.Document)
 	o := &owed{}
 	if !e.byMachine || p.lost {
 		o = p.listOwed(&e.was.app.Document, false)
 	}
+
 	keys := withDependents(p.r, p.described, e.keys)
 	var before Draft
 	var same map[model.ResourceRef]bool
@@ -61,6 +63,7 @@ func (e edit) draft() Draft {
 		same = e.unchangedFiles(keys, o)
 		before = e.was.applyExcept(same)
 	}
+
 	is := p.applyExcept(same)
 	e.markForced(&before, &is, keys)
 	is.Description = e.description
@@ -71,6 +74,7 @@ func (e edit) draft() Draft {
 	if e.was.failed != nil && !p.reachedMachine() {
 		handled = []string{"_install"}
 	}
+
 	p.handlers(handled...)
 	p.addReactions()
 	return p.draft
@@ -82,6 +86,7 @@ func (e edit) changes(key string) bool {
 	if slices.Contains(e.keys, key) || e.was.failed != nil {
 		return true
 	}
+
 	old := e.was.renderer()
 	is := e.is.renderer()
 	return !bytes.Equal(old.defaults[key], is.defaults[key]) || (!e.byMachine && len(SecretOwners(is.derived[key])) > 0)
@@ -95,15 +100,18 @@ func (e edit) unchangedFiles(keys []string, o *owed) map[model.ResourceRef]bool 
 	if previous.Document.Format != is.Document.Format {
 		return nil
 	}
+
 	old := map[string]*model.File{}
 	same := map[model.ResourceRef]bool{}
 	for _, f := range previous.Document.AllFiles() {
 		old[f.Name] = f
 	}
+
 	for _, f := range is.Document.AllFiles() {
 		same[f.Ref()] = previous.Files[f.Name] == is.Files[f.Name] && !o.mayInclude(f.Ref()) &&
 			(len(keys) == 0 || !slices.ContainsFunc(keys, e.is.uses(f).Reads)) && reflect.DeepEqual(old[f.Name], f)
 	}
+
 	return same
 }
 
@@ -114,14 +122,17 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 	if e.byMachine || (!e.force && len(before.Secrets)+len(is.Secrets) == 0) {
 		return
 	}
+
 	secret := map[resourceKey]bool{}
 	each := map[model.ResourceRef]string{}
 	for _, t := range slices.Concat(before.Tasks, is.Tasks) {
 		secret[keyOfTask(&t)] = secret[keyOfTask(&t)] || t.Secret
 	}
+
 	for _, res := range e.was.app.Document.Resources() {
 		each[res.Ref()] = model.BindingOf(res).Each
 	}
+
 	forced := map[resourceKey]bool{}
 	for _, res := range e.is.app.Document.Resources() {
 		if key := (resourceKey{res.Ref().Type, res.Ref().Key}); e.force || secret[key] {
@@ -129,6 +140,7 @@ func (e edit) markForced(before, is *Draft, keys []string) {
 				(len(keys) > 0 && slices.ContainsFunc(keys, e.is.uses(res).Reads))
 		}
 	}
+
 	for i := range before.Tasks {
 		if t := &before.Tasks[i]; t.Verb == VerbApply && forced[keyOfTask(t)] {
 			t.Fail = "forced"
@@ -143,6 +155,7 @@ func (p *planner) reachedMachine() bool {
 			return true
 		}
 	}
+
 	return slices.ContainsFunc(state.List[model.Change](p.r, model.OpenChangesOf(p.host.ID)), func(c *model.Change) bool {
 		return len(p.ownTasks(lookup.WithTasks(p.r, c))) > 0
 	})
@@ -155,6 +168,7 @@ func changedDefaults(was, is *planner) (keys []string) {
 	if reflect.DeepEqual(old, current) {
 		return nil
 	}
+
 	from := listedChain(was.r, lookup.OwnerOf(was.ctx))
 	to := listedChain(is.r, lookup.OwnerOf(is.ctx))
 	for _, p := range slices.Concat(old, current) {
@@ -162,6 +176,7 @@ func changedDefaults(was, is *planner) (keys []string) {
 			keys = append(keys, p.Key)
 		}
 	}
+
 	return keys
 }
 
@@ -174,6 +189,7 @@ func (s *Scope) templateDraft(was, is *planner, keys []string) Draft {
 	} else {
 		d = edit{was: was, is: is, description: description, keys: keys, force: s.Write.Force}.draft()
 	}
+
 	// The state before a deferred plan includes later writes, so the machine may have yet another state.
 	d.Compare = d.Compare || (s.Write.Sequence > 0 && len(d.Tasks) == 0) || is.holdsFacts()
 	return d
@@ -187,6 +203,7 @@ func heldFacts(r state.Reader, ctx *model.ContextRow) string {
 	if row, ok := state.Get[model.FactsRow](r, ctx.HostID); ok {
 		return row.Held[ctx.ID].Why
 	}
+
 	return ""
 }
 
@@ -199,10 +216,12 @@ func FactsDraft(before, after state.Reader, ctx *model.ContextRow, changed []str
 	if old == nil || is == nil || is.app.Document.Format != model.Format2 {
 		return Draft{}, ""
 	}
+
 	keys := releasedKeys(old, is)
 	if len(changed) == 0 {
 		return machineDraft(old, is, "properties", keys, keys)
 	}
+
 	return machineDraft(old, is, "facts", slices.Concat(changed, keys), append(keys, FactsVariable))
 }
 
@@ -211,19 +230,23 @@ func machineDraft(was, is *planner, what string, changed, keys []string) (d Draf
 	if len(keys) == 0 || (was.failed != nil && is.failed != nil) {
 		return Draft{}, ""
 	}
+
 	names := strings.Join(changed[:min(len(changed), maxNamed)], ", ")
 	if len(changed) > maxNamed {
 		names += " and more"
 	}
+
 	if is.failed != nil {
 		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones fail: %v", what, names, is.failed)
 	}
+
 	description := fmt.Sprintf("Update resources of application %s: %s changed (%s)", is.app.Name, what, names)
 	d = edit{was: was, is: is, description: description, keys: keys, byMachine: true}.draft()
 	if released := cmp.Or(d.FirstRelease(), firstDropped(was, is)); released != "" {
 		return Draft{}, fmt.Sprintf("it keeps the earlier %s (%s), since the new ones would remove %s: "+
 			"keep it with a setting, or accept that with muster host application configure --force", what, names, released)
 	}
+
 	return d, ""
 }
 
@@ -236,6 +259,7 @@ func firstDropped(was, is *planner) string {
 			return noun(ref)
 		}
 	}
+
 	return ""
 }
 
@@ -246,6 +270,7 @@ func Reapply(before, after state.Reader, ctx *model.ContextRow) Draft {
 	if old == nil || is == nil {
 		return Draft{}
 	}
+
 	return edit{
 		was:         old,
 		is:          is,
@@ -262,6 +287,7 @@ func (d *Draft) FirstRelease() (name string) {
 			name = noun(model.ResourceRef{Type: t.Collection, Key: t.Resource})
 		}
 	}
+
 	return name
 }
 
@@ -273,30 +299,37 @@ func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]
 		if ctx.ID == exceptContext {
 			continue
 		}
+
 		if _, err := Expansion(r, ctx); err != nil {
 			failed[ctx.AppID] = true
 		}
 	}
+
 	if len(failed) == 0 {
 		return nil
 	}
+
 	var tasks []model.Task
 	if a, ok := state.Get[model.AppliedRow](r, hostID); ok {
 		tasks = lookup.WithTasks(r, &model.Change{OrgID: a.OrgID, Catalogs: a.Catalogs}).Tasks
 	}
+
 	open := slices.SortedFunc(slices.Values(state.List[model.Change](r, model.OpenChangesOf(hostID))),
 		func(a, b *model.Change) int {
 			return a.OrderNum - b.OrderNum
 		})
+
 	for _, c := range open {
 		tasks = slices.Concat(tasks, lookup.WithTasks(r, c).Tasks)
 	}
+
 	kept := map[resourceKey]bool{}
 	for _, t := range tasks {
 		if failed[t.AppID] && t.Monitor != nil {
 			kept[sharedKey(t.Collection, t.Resource)] = *t.Monitor
 		}
 	}
+
 	for _, ctx := range ContextsByPosition(r, hostID) { // it may share a resource that another application has applied
 		if app, ok := ApplicationOn(r, ctx); ok && failed[ctx.AppID] {
 			for _, res := range app.Document.Resources() {
@@ -304,6 +337,7 @@ func keptByFailed(r state.Reader, hostID, exceptContext string) map[resourceKey]
 			}
 		}
 	}
+
 	return kept
 }
 
@@ -312,5 +346,6 @@ func expansionError(r state.Reader, hostID, appID string) (err error) {
 	if ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID)); ok {
 		_, err = Expansion(r, ctx)
 	}
+
 	return err
 }

@@ -18,21 +18,26 @@ func Uninstall(r state.Reader, ctx *model.ContextRow, handlers, purge bool) Draf
 	if p == nil {
 		return Draft{}
 	}
+
 	p.draft.Description = "Uninstall application " + p.app.Name
 	if purge {
 		p.draft.Description = "Uninstall and purge application " + p.app.Name
 	}
+
 	if p.failed != nil {
 		p.app = lastExpansion(r, ctx, p.app)
 	}
+
 	if handlers {
 		p.handlers("_uninstall")
 		clear(p.done) // another application may describe the same files
 	}
+
 	why := uninstalled
 	if purge {
 		why = purged
 	}
+
 	p.beginRemoval(p.listOwed(&p.app.Document, true).withLeftovers(p.app.Document.Resources()), why).finish()
 	p.dropChecks()
 	return p.draft
@@ -43,6 +48,7 @@ func sharedKey(collection, id string) resourceKey {
 	if collection == model.TypeServices {
 		id = strings.TrimSuffix(id, ".service")
 	}
+
 	return resourceKey{collection, id}
 }
 
@@ -60,10 +66,12 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 		if ctx.ID == exceptContext {
 			continue
 		}
+
 		a, _ := Expansion(r, ctx) // see keptByFailed
 		if a == nil {
 			continue
 		}
+
 		for _, res := range inOrder(&a.Document) {
 			key := sharedKey(res.Ref().Type, res.Ref().Key)
 			if _, ok := at[key]; !ok {
@@ -72,6 +80,7 @@ func declarations(r state.Reader, hostID, exceptContext string) (all []declarati
 			}
 		}
 	}
+
 	return all, at
 }
 
@@ -108,9 +117,11 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		written: map[string][]int{},
 		risky:   map[model.ResourceRef]*model.Risky{},
 	}
+
 	if len(resources) == 0 {
 		return m
 	}
+
 	var at map[resourceKey]int
 	m.others, at = declarations(p.r, p.host.ID, p.ctx.ID)
 	var own []model.ResourceRef
@@ -122,14 +133,17 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 		if kept[sharedKey(ref.Type, ref.Key)] {
 			continue
 		}
+
 		restarts[ref] = p.reactions().Restarts(r)
 		early[ref] = placeOf(r) == model.AfterServices
 		if why != edited { // a service that stays is not reloaded
 			restarts[ref] = RestartsServices(r)
 		}
+
 		if _, left := r.(leftover); !left || p.failed != nil {
 			m.reasons[ref] = why
 		}
+
 		if i, ok := at[sharedKey(ref.Type, ref.Key)]; !ok {
 			own = append(own, ref)
 			m.risky[ref] = p.riskyRelease(r)
@@ -137,10 +151,12 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 			p.forget(ref)
 		}
 	}
+
 	for len(own) > 0 && early[own[0]] { // they may need the services
 		p.add(m.task(own[0]))
 		own = own[1:]
 	}
+
 	for _, ref := range own {
 		if ref.Type == model.TypeServices {
 			t := m.task(ref)
@@ -149,9 +165,11 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 			if !t.Purge {
 				t.Description += " unless it ran before"
 			}
+
 			p.add(t)
 		}
 	}
+
 	m.handOver(false)
 	last := releasedLast()
 	nested := []string{model.TypeDirectories, collectionMounts}
@@ -160,20 +178,25 @@ func (p *planner) beginRemoval(resources []model.Resource, why reason) *removal 
 			// Each before its parent, a mount before its directory.
 			return cmp.Or(cmp.Compare(b.Key, a.Key), cmp.Compare(b.Type, a.Type))
 		}
+
 		return slices.Index(last, a.Type) - slices.Index(last, b.Type)
 	})
+
 	waits := []string{model.TypeUsers, model.TypeGroups, model.TypeServices}
 	m.reacted = why == edited
 	for len(own) > 0 && !slices.Contains(waits, own[0].Type) {
 		if own[0].Type == model.TypePackages {
 			m.react()
 		}
+
 		num := p.add(m.task(own[0]))
 		if restarts[own[0]] {
 			m.files = append(m.files, num)
 		}
+
 		own = own[1:]
 	}
+
 	m.react()
 	m.later = own
 	return m
@@ -185,6 +208,7 @@ func (m *removal) react() {
 	if m.reacted {
 		return
 	}
+
 	m.reacted = true
 	m.p.addReactionsOf(func(x Reaction) bool { return x.Collection == collection.Commands })
 }
@@ -203,6 +227,7 @@ func (m *removal) finish() {
 		if ref.Type == model.TypeServices {
 			t.Restart = slices.Clone(m.files)
 		}
+
 		m.p.add(t)
 	}
 }
@@ -219,23 +244,28 @@ func (m *removal) handOver(services bool) {
 		if (d.Ref().Type == model.TypeServices) != services || (!m.shared[i] && (!services || len(written) == 0)) {
 			continue
 		}
+
 		if p.ctx != d.ctx {
 			p.setContext(d.ctx)
 		}
+
 		p.files = nil
 		if services && m.shared[i] {
 			p.files = m.files
 		} else if services {
 			p.files = written
 		}
+
 		num := len(p.draft.Tasks)
 		p.apply(d.Resource)
 		if num == len(p.draft.Tasks) {
 			continue
 		}
+
 		if m.shared[i] {
 			p.draft.Tasks[num].Description = "Keep " + noun(d.Ref()) + " as application " + p.app.Name + " describes it"
 		}
+
 		if RestartsServices(d.Resource) {
 			m.files = append(m.files, num)
 			m.written[d.ctx.ID] = append(written, num)
@@ -248,6 +278,7 @@ func (m *removal) task(ref model.ResourceRef) model.Task {
 	if m.reasons[ref] == purged {
 		title = "Purge "
 	}
+
 	t := m.p.task(ref, VerbRelease, title+noun(ref))
 	t.Monitor = new(bool)
 	t.Purge = m.reasons[ref] == purged
@@ -275,6 +306,7 @@ func (m *removal) finishEdit() {
 	if len(m.risky) == 0 { // nothing is released
 		return
 	}
+
 	p := m.p
 	p.draft.Tasks, p.draft.Contents = placeReleases(p.draft.Tasks, p.draft.Contents)
 	p.files = nil
@@ -288,10 +320,12 @@ func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
 	if len(was) == 0 {
 		return nil
 	}
+
 	spelling := map[resourceKey]string{}
 	for _, r := range p.app.Document.Resources() {
 		spelling[sharedKey(r.Ref().Type, r.Ref().Key)] = r.Ref().Key
 	}
+
 	for _, r := range was {
 		if is, ok := spelling[sharedKey(r.Ref().Type, r.Ref().Key)]; !ok {
 			out = append(out, r)
@@ -299,6 +333,7 @@ func (p *planner) dropped(was []model.Resource) (out []model.Resource) {
 			p.forget(r.Ref())
 		}
 	}
+
 	return out
 }
 

@@ -55,22 +55,26 @@ func resolveChain(r state.Reader, orgID string, chain Chain, see See) (*Renderer
 		out.defaults = variables{}
 		out.items = map[string]itemList{}
 	}
+
 	vars := map[string]json.RawMessage{}
 	for _, e := range out.chain.resolve(r) {
 		if see != nil {
 			secrecy := out.marks.of(out.chain, e.Key, nil)
 			out.sources[e.Key] = out.chain.sourceOf(e, secrecy)
+
 			// A condition must be able to ask whether an optional secret was given.
 			if out.defaults == nil || string(e.Value) != `""` || !see.source(model.Source{Owner: e.Owner}) {
 				e = see.shown(e, secrecy, out.sources[e.Key])
 			}
 		}
+
 		if chain.isComputed(r, e.Key) {
 			out.defaults[e.Key] = e.Value
 		} else {
 			vars[e.Key] = e.Value
 		}
 	}
+
 	return out, vars
 }
 
@@ -81,6 +85,7 @@ func rendererFor(
 	if owner.Level == model.LevelPlatformContext || owner.Level == model.LevelDistributionContext {
 		return newMachineRenderer(ctx, r, host, owner, see, boot)
 	}
+
 	return newRenderer(r, host, owner, see), nil
 }
 
@@ -91,8 +96,10 @@ func (re *Renderer) source(key string) model.Source {
 		if e, has := resolveKey(re.r, re.chain, key, nil); has {
 			s = re.chain.sourceOf(e, re.marks.of(re.chain, key, nil))
 		}
+
 		re.sources[key] = s
 	}
+
 	return s
 }
 
@@ -102,6 +109,7 @@ func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 	if read.Any {
 		keys = slices.AppendSeq(re.chain.keys(re.r), maps.Keys(re.derived))
 	}
+
 	var out []model.Source
 	for _, key := range keys {
 		for _, s := range append([]model.Source{re.source(key)}, re.derived[key]...) {
@@ -110,6 +118,7 @@ func (re *Renderer) sourcesOf(read freemarker.Uses) []model.Source {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -119,6 +128,7 @@ func (re *Renderer) render(ctx context.Context, t *freemarker.Template) (string,
 	if err != nil {
 		return "", sources, err
 	}
+
 	text, read, err := t.RenderWithUses(ctx, data)
 	return text, re.sourcesOf(read), err
 }
@@ -133,6 +143,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
 		about.Set("environment", freemarker.Text(env.Name))
 	}
+
 	about.Set("hostname", freemarker.Text(model.Hostname(host.Name)))
 	about.Set("name", freemarker.Text(host.Name))
 	about.Set("organization", freemarker.Text(lookup.OrganizationName(r, host.OrgID)))
@@ -150,6 +161,7 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 				Message:  fmt.Sprintf("the settings take more than %d bytes together", freemarker.MaxDataMemory),
 			}
 		}
+
 		var v *freemarker.Value
 		var err error
 		switch {
@@ -160,8 +172,10 @@ func dataOf(r state.Reader, host *model.HostRow, vars map[string]json.RawMessage
 				return nil, err
 			}
 		}
+
 		data.Set(key, v)
 	}
+
 	return data.Value(), nil
 }
 
@@ -171,6 +185,7 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	if f.Verbatim() {
 		return storedContent(re.r, k, f.Name), nil, nil
 	}
+
 	p := parsedFile(re.r, k, f)
 	switch {
 	case p.err != nil:
@@ -178,6 +193,7 @@ func (re *Renderer) file(k model.TemplatedRow, f *model.File) ([]byte, []model.S
 	case p.template == nil:
 		return bytes.Clone(p.content), nil, nil
 	}
+
 	re.timed = re.timed || p.timed()
 	re.bound = model.BindingOf(f)
 	text, read, err := re.render(context.Background(), p.template)
@@ -190,6 +206,7 @@ func (re *Renderer) text(name string, template []byte) ([]byte, []model.Source, 
 	if err != nil {
 		return nil, nil, err
 	}
+
 	text, read, err := re.render(context.Background(), t)
 	return []byte(text), read, err
 }
@@ -203,6 +220,7 @@ func parsedFile(r state.Reader, k model.TemplatedRow, f *model.File) parsed {
 			if isText(p.content) {
 				p.template, p.err = parseTemplate(f, p.content)
 			}
+
 			return p
 		})
 }
@@ -231,13 +249,16 @@ func CheckTemplate(r state.Reader, orgID string, f *model.File, content []byte) 
 	if f.Verbatim() {
 		return nil
 	}
+
 	if !isText(content) {
 		return checkEncoding(f, content)
 	}
+
 	state.Admit(r, orgID)
 	if _, err := parseTemplate(f, content); err != nil {
 		return model.Errorf(model.Invalid, "file %q: template: %v", f.Name, err)
 	}
+
 	return nil
 }
 
@@ -248,6 +269,7 @@ func checkEncoding(f *model.File, content []byte) error {
 	if bytes.HasPrefix(content, []byte("\xff\xfe")) || bytes.HasPrefix(content, []byte("\xfe\xff")) {
 		text = bytes.ReplaceAll(content, []byte{0}, nil)
 	}
+
 	start, _ := f.Marks()
 	isTemplate := slices.ContainsFunc([]string{start, "<#", "<@"}, func(mark string) bool {
 		return bytes.Contains(text, []byte(mark))
@@ -255,14 +277,17 @@ func checkEncoding(f *model.File, content []byte) error {
 	if slices.Contains(text, 0) || !isTemplate {
 		return nil
 	}
+
 	at := 0
 	for {
 		r, size := utf8.DecodeRune(content[at:])
 		if r == utf8.RuneError && size <= 1 {
 			break
 		}
+
 		at += size
 	}
+
 	line := bytes.Count(content[:at], []byte("\n")) + 1
 	column := utf8.RuneCount(content[bytes.LastIndexByte(content[:at], '\n')+1:at]) + 1
 	return model.Errorf(model.Invalid, "file %q: line %d, column %d (byte %d): 0x%02X is not UTF-8, "+
@@ -276,6 +301,7 @@ func storedContent(r state.Reader, k model.TemplatedRow, name string) []byte {
 	if digest == "" {
 		return nil
 	}
+
 	content, _ := state.Content(r, k.Base().OrgID, digest)
 	return content
 }
@@ -287,6 +313,7 @@ func RenderHostFile(r state.Reader, orgID, hostID, appName, file string, see See
 	if err != nil {
 		return nil, err
 	}
+
 	content, _, err := RenderFor(r, app, lookup.OwnerOf(ctx), hostID, file, see, Boot{})
 	return content, err
 }
@@ -300,6 +327,7 @@ func RenderPlatformFile(r state.Reader, orgID, hostID, file string, see See, boo
 	if err != nil {
 		return nil, err
 	}
+
 	content, _, err := RenderFor(r, p, lookup.OwnerOf(ctx), hostID, file, see, boot)
 	return content, err
 }
@@ -310,6 +338,7 @@ func RenderDistributionFile(r state.Reader, orgID, hostID, file string, see See,
 	if err != nil {
 		return nil, err
 	}
+
 	content, _, err := RenderFor(r, d, lookup.OwnerOf(ctx), hostID, file, see, boot)
 	return content, err
 }
@@ -324,23 +353,28 @@ func RenderFor(
 		if err != nil {
 			return nil, nil, err
 		}
+
 		k = app
 	}
+
 	f, err := lookup.FindAnyFile(k, file)
 	useDefault := owner.Level == model.LevelPlatformContext &&
 		boot.Files[file] != nil && k.State().Files[file].Content == ""
 	if err != nil && !useDefault {
 		return nil, nil, err
 	}
+
 	host, err := lookup.ByID[model.HostRow](r, owner.OrgID, hostID)
 	if err != nil {
 		return nil, nil, err
 	}
+
 	re, err := rendererFor(context.Background(), r, host, owner, see, boot)
 	if err != nil {
 		// It may depend on all these.
 		return nil, append(machineSources(r, host), model.Source{Owner: lookup.OwnerOfOrganizationID(host.OrgID)}), err
 	}
+
 	var content []byte
 	var read []model.Source
 	if useDefault {
@@ -348,8 +382,10 @@ func RenderFor(
 	} else {
 		content, read, err = re.file(k, f)
 	}
+
 	if err != nil {
 		return nil, read, model.Errorf(model.Invalid, "file %q: %v", file, err)
 	}
+
 	return content, read, nil
 }

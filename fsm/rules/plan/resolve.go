@@ -40,6 +40,7 @@ func listedChain(r state.Reader, o model.Owner) Chain {
 			c.listed[s.Key()] = s
 		}
 	}
+
 	return c
 }
 
@@ -57,6 +58,7 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 		if !ok {
 			return c
 		}
+
 		c.Owners = append(c.Owners, at)
 		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: row.HostID}
 	case model.LevelPlatformContext, model.LevelDistributionContext:
@@ -64,31 +66,38 @@ func ChainOf(r state.Reader, o model.Owner) Chain {
 		if !ok {
 			return c
 		}
+
 		c.Owners = append(c.Owners, at)
 		grouped = false
 		at = model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID}
 	case model.LevelHostgroup, model.LevelRole:
 		c.Owners = append(c.Owners, at)
 	}
+
 	if at.Level == model.LevelHost {
 		row, ok := state.Get[model.HostRow](r, at.ID)
 		if !ok {
 			return c
 		}
+
 		c.Owners = append(c.Owners, at)
 		c.host = at.ID
 		if grouped {
 			c.Owners = append(c.Owners, groupOwners(r, row)...)
 		}
+
 		at = model.Owner{Level: model.LevelEnvironment, OrgID: o.OrgID, ID: row.EnvID()}
 	}
+
 	if at.Level == model.LevelEnvironment {
 		c.Owners = append(c.Owners, at)
 	}
+
 	c.Owners = append(c.Owners, lookup.OwnerOfOrganizationID(o.OrgID))
 	if !grouped && c.Templated != nil {
 		c.Owners = append(c.Owners, lookup.OwnerOf(c.Templated))
 	}
+
 	return c
 }
 
@@ -98,9 +107,11 @@ func groupOwners(r state.Reader, h *model.HostRow) []model.Owner {
 	for _, g := range lookup.HostgroupsOf(r, h.ID) {
 		out = append(out, lookup.OwnerOf(g))
 	}
+
 	for _, role := range lookup.Roles(r, lookup.Membership(r, h.ID).Roles) {
 		out = append(out, lookup.OwnerOf(role))
 	}
+
 	return out
 }
 
@@ -110,10 +121,12 @@ func Resolve(r state.Reader, orgID, hostID, appID string) ([]Effective, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err
 	}
+
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(hostID, appID))
 	if !ok || ctx.OrgID != orgID {
 		return nil, model.Errorf(model.NotFound, "the application is not installed on this host")
 	}
+
 	return resolveOwner(r, lookup.OwnerOf(ctx)), nil
 }
 
@@ -123,6 +136,7 @@ func ResolveAt(r state.Reader, o model.Owner) ([]Effective, error) {
 	if err := lookup.OwnerExists(r, o); err != nil {
 		return nil, err
 	}
+
 	return resolveOwner(r, o), nil
 }
 
@@ -141,6 +155,7 @@ func (c Chain) resolve(r state.Reader) []Effective {
 			out = append(out, e)
 		}
 	}
+
 	return out
 }
 
@@ -152,11 +167,13 @@ func (c Chain) keys(r state.Reader) []string {
 			keys = append(keys, s.Name)
 		}
 	}
+
 	if c.Templated != nil {
 		for _, p := range *c.Templated.ParameterList() {
 			keys = append(keys, p.Key)
 		}
 	}
+
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
@@ -172,23 +189,28 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 	if c.Templated != nil {
 		param = model.ParameterFor(c.Templated, key)
 	}
+
 	row := ActiveSetting(r, c, key)
 	e := Effective{Key: key}
 	if param != nil {
 		e.Schema = param.SettingSchema()
 	}
+
 	if row == nil {
 		if param == nil || len(param.Value) == 0 {
 			return e, false
 		}
+
 		e.Value = asTyped(param.Value, param.Schema)
 		e.From = "organizations/" + lookup.OrganizationName(r, c.Templated.Base().OrgID) + "/" + c.Templated.Table() + "s/" +
 			c.Templated.Base().Name + "/parameters/" + param.Name
 		return e, true
 	}
+
 	if len(row.Schema) > 0 {
 		e.Schema = row.Schema
 	}
+
 	e.From = lookup.OwnerPath(r, row.Owner)
 	e.Value = row.Value
 	e.Owner = row.Owner
@@ -212,12 +234,15 @@ func resolveKey(r state.Reader, c Chain, key string, seen []string) (Effective, 
 			}
 		}
 	}
+
 	if value, held := c.heldValue(r, e); held && len(seen) == 0 {
 		e.Value = json.RawMessage(value)
 	}
+
 	if param != nil {
 		e.Value = asTyped(e.Value, param.Schema)
 	}
+
 	e.Value = asTyped(e.Value, row.Schema)
 	return e, len(e.Value) > 0
 }
@@ -228,9 +253,11 @@ func asTyped(value, schema json.RawMessage) json.RawMessage {
 	if len(value) == 0 || strings.IndexByte(`"[{n`, value[0]) >= 0 {
 		return value
 	}
+
 	if s, err := model.ParseSchema(schema); err != nil || s.Type != "string" {
 		return value
 	}
+
 	return slices.Concat(json.RawMessage(`"`), value, json.RawMessage(`"`))
 }
 
@@ -243,14 +270,17 @@ func ActiveSetting(r state.Reader, c Chain, key string) *model.SettingRow {
 		if c.listed == nil {
 			row, ok = state.Get[model.SettingRow](r, at)
 		}
+
 		if !ok {
 			continue
 		}
+
 		found = row
 		if IsFinal(row, c.Templated) {
 			break
 		}
 	}
+
 	return found
 }
 
@@ -259,13 +289,16 @@ func followLink(r state.Reader, row *model.SettingRow, seen []string) (Effective
 	if len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
 		return Effective{}, false
 	}
+
 	to, key, ok := linkTarget(r, row)
 	if !ok {
 		return Effective{}, false
 	}
+
 	if to.isComputed(r, key) { // only its own application evaluates it
 		return Effective{}, false
 	}
+
 	return resolveKey(r, to, key, append(slices.Clone(seen), row.Key()))
 }
 
@@ -275,10 +308,12 @@ func linkTarget(r state.Reader, row *model.SettingRow) (Chain, string, bool) {
 	if err != nil {
 		return Chain{}, "", false
 	}
+
 	o, ok := OwnerAt(r, t)
 	if !ok || o.OrgID != row.Owner.OrgID {
 		return Chain{}, "", false
 	}
+
 	return ChainOf(r, o), t.Key, true
 }
 
@@ -289,40 +324,49 @@ func OwnerAt(r state.Reader, t model.LinkTarget) (model.Owner, bool) {
 	if err != nil {
 		return none, false
 	}
+
 	if t.Environment == "" {
 		return ownerInOrganization(r, org, t)
 	}
+
 	env, err := lookup.ByName[model.EnvironmentRow](r, org.ID, t.Environment)
 	if err != nil {
 		return none, false
 	}
+
 	if t.Host == "" {
 		return lookup.OwnerOf(env), t.Application == ""
 	}
+
 	host, err := lookup.HostByName(r, org.ID, env.ID, t.Host)
 	if err != nil {
 		return none, false
 	}
+
 	switch {
 	case t.Context == model.LinkPlatform:
 		c, _, err := lookup.PlatformOf(r, org.ID, host.ID)
 		if err != nil {
 			return none, false
 		}
+
 		return lookup.OwnerOf(c), true
 	case t.Context == model.LinkDistribution:
 		c, _, err := lookup.DistributionOf(r, org.ID, host.ID)
 		if err != nil {
 			return none, false
 		}
+
 		return lookup.OwnerOf(c), true
 	case t.Application == "":
 		return lookup.OwnerOf(host), true
 	}
+
 	ctx, _, err := lookup.ContextByName(r, org.ID, host.ID, t.Application)
 	if err != nil {
 		return none, false
 	}
+
 	return lookup.OwnerOf(ctx), true
 }
 
@@ -335,20 +379,24 @@ func ownerInOrganization(r state.Reader, org *model.OrganizationRow, t model.Lin
 		if err != nil {
 			return none, false
 		}
+
 		return lookup.OwnerOf(p), true
 	case t.Distribution != "":
 		d, err := lookup.ByName[model.DistributionRow](r, org.ID, t.Distribution)
 		if err != nil {
 			return none, false
 		}
+
 		return lookup.OwnerOf(d), true
 	case t.Hostgroup != "":
 		g, err := lookup.ByName[model.HostgroupRow](r, org.ID, t.Hostgroup)
 		if err != nil {
 			return none, false
 		}
+
 		return lookup.OwnerOf(g), true
 	}
+
 	return lookup.OwnerOf(org), t.Host == "" && t.Application == ""
 }
 
@@ -359,12 +407,14 @@ func Origin(r state.Reader, orgID, hostID, appName, key string) (model.OriginSet
 	if err != nil {
 		return model.OriginSetting{}, err
 	}
+
 	c := ChainOf(r, lookup.OwnerOf(ctx))
 	e, ok := resolveKey(r, c, key, nil)
 	if !ok {
 		return model.OriginSetting{}, model.Errorf(model.NotFound, "setting %q has no value for application %q on this host",
 			key, appName)
 	}
+
 	secrecy := newMarks(r, orgID).of(c, key, nil)
 	return model.OriginSetting{
 		Key:     key,
@@ -387,9 +437,11 @@ func IsFinal(row *model.SettingRow, of model.TemplatedRow) bool {
 	if len(row.Schema) > 0 {
 		return schemaIsFinal(row.Schema)
 	}
+
 	if of == nil {
 		return false
 	}
+
 	p := model.ParameterFor(of, row.Name)
 	return p != nil && schemaIsFinal(p.Schema)
 }

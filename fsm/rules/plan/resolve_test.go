@@ -24,10 +24,12 @@ func TestNearestSettingHolds(t *testing.T) {
 		if err != nil || string(o.Value) != wantText || o.From != wantFrom {
 			t.Errorf("got %s from %s, %v; want %s from %s", o.Value, o.From, err, wantText, wantFrom)
 		}
+
 		if got := w.Rendered(h, "web", "conf"); got != wantText+" h1 Default Demo" {
 			t.Errorf("rendered %q", got)
 		}
 	}
+
 	check("80", "organizations/Demo/applications/web/parameters/Port")
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("81")})
 	check("81", "organizations/Demo")
@@ -42,15 +44,18 @@ func TestNearestSettingHolds(t *testing.T) {
 		Value:  rulestest.Value("85"),
 		Schema: rulestest.Value(`{"final":true}`),
 	})
+
 	check("85", "organizations/Demo")
 	w.Refused(model.Conflict, "final at organizations/Demo", func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h),
 			[]model.Setting{{Key: "port", Value: rulestest.Value("1")}}, true, orchestrate.Trigger{})
 	})
+
 	many := []model.Setting{{Key: "port", Value: rulestest.Value("1")}}
 	for i := range 12 {
 		many = append(many, model.Setting{Key: "other" + strconv.Itoa(i), Value: rulestest.Value("1")})
 	}
+
 	// These are looked for above all at once.
 	w.Refused(model.Conflict, "final at organizations/Demo", func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h), many, true, orchestrate.Trigger{})
@@ -58,6 +63,7 @@ func TestNearestSettingHolds(t *testing.T) {
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h), many[1:], true, orchestrate.Trigger{})
 	})
+
 	// One that comes above after these were looked for, and before they are committed, is seen, too.
 	w.DB.BeforeCommit(func(*state.Commit) {
 		w.DB.BeforeCommit(nil)
@@ -70,6 +76,7 @@ func TestNearestSettingHolds(t *testing.T) {
 			t.Error(err)
 		}
 	})
+
 	err := w.Try(func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Owner(model.LevelHost, h), many[1:], true, orchestrate.Trigger{})
 	})
@@ -94,6 +101,7 @@ func TestLinkSettings(t *testing.T) {
 			t.Errorf("got %s %v, want %s", o.Value, err, want)
 		}
 	}
+
 	link("organizations/Demo/environments/Default/hosts/h2/settings/p")
 	check(`"default"`)
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "p", Value: rulestest.Value("1")})
@@ -104,17 +112,20 @@ func TestLinkSettings(t *testing.T) {
 		_, err := orchestrate.UpdateHost(tx, w.Org, h2, []byte(`{"name":"renamed"}`))
 		return err
 	})
+
 	check("2") // links follow a rename
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.UpdateOrganization(tx, w.Org, []byte(`{"name":"Demo2"}`))
 		return err
 	})
+
 	check("2")
 	own := "organizations/Demo2/environments/Default/hosts/h1/applications/web/settings/port"
 	w.Refused(model.Invalid, "its link leads to itself: "+own+" -> "+own+": change", func(tx *state.Tx) error {
 		return orchestrate.BulkSettings(tx, w.Context(h1, "web"),
 			[]model.Setting{{Key: "port", Link: own, Value: rulestest.Value(`"default"`)}}, true, orchestrate.Trigger{})
 	})
+
 	check("2")
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.CreateOrganization(tx,
@@ -122,8 +133,10 @@ func TestLinkSettings(t *testing.T) {
 				Name:     "Other",
 				Settings: []model.Setting{{Key: "p", Value: rulestest.Value(`"stolen"`)}},
 			}, "", false)
+
 		return err
 	})
+
 	link("organizations/Other/settings/p")
 	check(`"default"`) // the wall between tenants
 	w.Refused(model.Invalid, "not the path of a setting", func(tx *state.Tx) error {
@@ -143,14 +156,17 @@ func TestPropertySettings(t *testing.T) {
 	if _, err := plan.Origin(w.DB.Local(), w.Org, h, "web", "port"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("a property that is missing gives no value: %v", err)
 	}
+
 	props := []model.Property{{Key: "ip.eth0", Value: "10.0.0.1"}}
 	w.Do(func(tx *state.Tx) error { return orchestrate.SetProperties(tx, h, props) })
 	if o, err := plan.Origin(w.DB.Local(), w.Org, h, "web", "port"); err != nil || string(o.Value) != `"10.0.0.1"` {
 		t.Errorf("got %s %v", o.Value, err)
 	}
+
 	if n := len(w.Open(h)); n != 1 {
 		t.Errorf("%d changes after a property changed", n)
 	}
+
 	before := w.DB.Local().Index()
 	w.Do(func(tx *state.Tx) error { return orchestrate.SetProperties(tx, h, props) })
 	if w.DB.Local().Index() != before {
@@ -179,6 +195,7 @@ func TestSecretsThroughLinks(t *testing.T) {
 		Value:  rulestest.Value(`"s3cret"`),
 		Schema: rulestest.Value(`{"secret":false}`),
 	})
+
 	for key, want := range map[string]bool{"a": true, "b": true, "c": true, "d": false, "pass": true, "plain": false} {
 		got, err := plan.Origin(w.DB.Local(), w.Org, h, "web", key)
 		if err != nil || got.Source.Secret != want || len(got.Value) == 0 {
@@ -200,13 +217,16 @@ func TestExplain(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return e
 	}
+
 	if e := explain("port", all); string(e.Value) != "80" ||
 		e.From != "organizations/Demo/applications/one/parameters/The port" ||
 		len(e.Candidates) != 1 || !e.Candidates[0].Counts {
 		t.Errorf("a default: %+v", e)
 	}
+
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "base", Value: rulestest.Value("7")})
 	w.Set(w.Owner(model.LevelEnvironment, w.Env), model.Setting{Key: "port", Link: "organizations/Demo/settings/base"})
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{Key: "port", Value: rulestest.Value("1")})
@@ -215,29 +235,35 @@ func TestExplain(t *testing.T) {
 		e.Candidates[1].Why != "a nearer one applies" || e.Candidates[2].Why != "there is a setting" {
 		t.Errorf("a link: %+v", e)
 	}
+
 	if len(e.Way) != 1 || e.Way[0] != "organizations/Demo/settings/base" ||
 		e.From != "organizations/Demo/environments/Default" {
 		t.Errorf("the way of a link: %+v", e)
 	}
+
 	hidden := explain("port", func(o model.Owner, _ bool) bool { return o.Level != model.LevelEnvironment })
 	if !hidden.Hidden || hidden.Value != nil || !hidden.Candidates[0].Hidden ||
 		hidden.Candidates[0].Link != "" || hidden.Candidates[1].Value == nil {
 		t.Errorf("what may not be read: %+v", hidden)
 	}
+
 	w.Set(w.Owner(model.LevelOrganization, w.Org), model.Setting{
 		Key:    "port",
 		Value:  rulestest.Value("1"),
 		Schema: rulestest.Value(`{"final": true, "secret": true}`),
 	})
+
 	e = explain("port", all)
 	if string(e.Value) != "1" || !e.Secret || e.Candidates[0].Counts ||
 		e.Candidates[0].Why != "the one at organizations/Demo is final" || !e.Candidates[1].Final {
 		t.Errorf("a final one: %+v", e)
 	}
+
 	if m := explain("port", func(_ model.Owner, secret bool) bool { return !secret }); string(m.Value) != `"********"` ||
 		string(m.Candidates[1].Value) != `"********"` {
 		t.Errorf("masked: %+v", m)
 	}
+
 	if _, err := plan.Explain(w.DB.Local(), ctx, "none", all); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown key: %v", err)
 	}

@@ -18,19 +18,23 @@ func inheritRisky(marks ...*model.Risky) *model.Risky {
 	if first := cmp.Or(marks...); first == nil || first.Off {
 		return nil
 	}
+
 	out := &model.Risky{}
 	for _, m := range marks {
 		if m == nil {
 			continue
 		}
+
 		out.Timeout = cmp.Or(out.Timeout, m.Timeout)
 		if len(out.Check) == 0 {
 			out.Check = m.Check
 		}
+
 		if len(out.Undo) == 0 {
 			out.Undo = m.Undo
 		}
 	}
+
 	out.Timeout = cmp.Or(out.Timeout, model.DefaultRiskyTimeout)
 	return out
 }
@@ -42,10 +46,12 @@ func RiskyOf(app *model.Application, r model.Resource) *model.Risky {
 	if ref.Type == "firewall" {
 		byDefault = &model.Risky{}
 	}
+
 	mark := inheritRisky(r.Handled().Risky, app.Risky, byDefault)
 	if mark != nil && len(mark.Check) == 0 && strings.HasPrefix(ref.Key, agentSettings) {
 		mark.Check = []string{"muster-agent", "doctor"} // the running agent does not read its configuration again
 	}
+
 	return mark
 }
 
@@ -63,6 +69,7 @@ func (p *planner) riskyRelease(r model.Resource) *model.Risky {
 	if mark != nil {
 		mark.Check = cmp.Or(p.app.Document.Risky, &model.Risky{}).Check
 	}
+
 	return mark
 }
 
@@ -73,6 +80,7 @@ func (p *planner) dropChecks() {
 		if t.Risky == nil || t.Origin.Application != p.app.Name {
 			continue
 		}
+
 		declares := func(h model.Handler) bool {
 			return h.Triggers("_uninstall") && h.Risky != nil && slices.Equal(h.Risky.Check, t.Risky.Check)
 		}
@@ -89,6 +97,7 @@ func (p *planner) markAction(mark *model.Risky, do model.Action) {
 	if mark == nil || (mark.Off && update) {
 		return
 	}
+
 	kind, name, _ := do.Target()
 	for i := range p.draft.Tasks {
 		t := &p.draft.Tasks[i]
@@ -109,24 +118,29 @@ func describeRisk(tasks []model.Task) string {
 		if t.Risky == nil {
 			continue
 		}
+
 		timeout = max(timeout, t.Risky.Timeout)
 		if text := " and `" + strings.Join(t.Risky.Check, " ") + "` passes"; len(t.Risky.Check) > 0 &&
 			!strings.Contains(checks, text) {
 			checks += text
 		}
 	}
+
 	if timeout > 0 {
 		return fmt.Sprintf("risky: undone unless the agent reaches the bus again%s within %d s", checks, timeout)
 	}
+
 	vital := []string{
 		agentSettings, "/etc/systemd/system/muster-agent", "/etc/ssh/sshd_config", "/etc/network/",
 		"/etc/netplan/", "/etc/systemd/network/",
 		"/etc/NetworkManager/", "/etc/sysconfig/network", "/etc/resolv.conf", "/etc/nftables", "/etc/iptables/",
 	}
+
 	for _, t := range tasks {
 		if slices.ContainsFunc(vital, func(prefix string) bool { return strings.HasPrefix(t.Resource, prefix) }) {
 			return "warning: a mistake in " + t.Resource + ` can cut the machine off; with "risky": true the agent would undo it`
 		}
 	}
+
 	return ""
 }

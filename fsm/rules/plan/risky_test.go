@@ -27,13 +27,16 @@ func TestRiskyIsValidatedAndInherited(t *testing.T) {
 		if err == nil {
 			app, err = model.Merge(app, []byte("{}")) // as it is stored and read again
 		}
+
 		if err == nil {
 			err = app.Validate()
 		}
+
 		got := fmt.Sprint(err)
 		if err == nil {
 			got = describeRisk([]model.Task{{Resource: app.Files[0].Path, Risky: RiskyOf(&app, &app.Files[0])}})
 		}
+
 		if !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s, want %s", text, got, c.want)
 		}

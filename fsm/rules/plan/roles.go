@@ -29,6 +29,7 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 			owners = append(owners, lookup.OwnerOf(env))
 		}
 	}
+
 	var apps []*model.ApplicationRow
 	for _, id := range role.AppIDs {
 		if app, ok := state.Get[model.ApplicationRow](r, id); ok {
@@ -38,6 +39,7 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 			}
 		}
 	}
+
 	for _, o := range owners {
 		secret := map[string]model.Owner{}
 		for _, s := range lookup.SettingRows(r, o.ID) {
@@ -46,6 +48,7 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 				secret[s.Name] = cmp.Or(e.Owner, org) // without an owner, a link leads to a default
 			}
 		}
+
 		for _, key := range slices.Sorted(maps.Keys(secret)) {
 			if o.Level == model.LevelRole || slices.ContainsFunc(apps, func(app *model.ApplicationRow) bool {
 				return readsAny(r, app, []string{key})
@@ -58,6 +61,7 @@ func RoleSecrets(r state.Reader, role *model.RoleRow) (all []RoleSecret) {
 			}
 		}
 	}
+
 	return all
 }
 

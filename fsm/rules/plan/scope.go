@@ -30,9 +30,11 @@ func NewScope(before, after state.Reader, write *model.DeferredPlan) *Scope {
 	if write.Kind == model.DeferredSettings {
 		s.places = placesOf(write.Owner, write.Keys, before, after)
 	}
+
 	for _, written := range write.Settings {
 		s.places = append(s.places, placesOf(written.Owner, written.Keys, before, after)...)
 	}
+
 	return s
 }
 
@@ -42,14 +44,17 @@ func DeferredScope(base *state.View, after state.Reader, p *model.DeferredPlan) 
 	if p.Kind == model.DeferredRole { // it has no undo
 		return NewScope(base, after, p), nil
 	}
+
 	undo := p.Undo
 	if p.Content != "" {
 		undo, _ = state.Content(after, p.OrgID, p.Content)
 	}
+
 	before, err := state.ViewWithUndo(base, undo)
 	if err != nil {
 		return nil, err
 	}
+
 	return NewScope(before, after, p), nil
 }
 
@@ -60,6 +65,7 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 	for _, k := range keys {
 		out = append(out, place{o, k})
 	}
+
 	links := map[string][]place{} // by target key
 	for _, r := range states {
 		for _, l := range state.List[model.SettingRow](r, model.LinksOf(o.OrgID)) {
@@ -68,9 +74,11 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 			}
 		}
 	}
+
 	if len(links) == 0 {
 		return out
 	}
+
 	seen := map[place]bool{}
 	for i := 0; i < len(out); i++ {
 		seen[out[i]] = true
@@ -81,6 +89,7 @@ func placesOf(o model.Owner, keys []string, states ...state.Reader) []place {
 			}
 		}
 	}
+
 	return out
 }
 
@@ -91,9 +100,11 @@ func (s *Scope) OwnerIDs() map[string]bool {
 	for _, p := range s.places {
 		ids[p.owner.ID] = true
 	}
+
 	for _, id := range s.Write.HostIDs {
 		ids[id] = true
 	}
+
 	return ids
 }
 
@@ -102,14 +113,17 @@ func (s *Scope) eachUser(f func(o model.Owner, app *model.ApplicationRow)) {
 	if len(s.places) == 0 {
 		return
 	}
+
 	keys := map[model.Owner][]string{}
 	var owners []model.Owner
 	for _, p := range s.places {
 		if keys[p.owner] == nil {
 			owners = append(owners, p.owner)
 		}
+
 		keys[p.owner] = append(keys[p.owner], p.key)
 	}
+
 	apps := state.List[model.ApplicationRow](s.after, model.ObjectsOf(s.Write.OrgID))
 	for _, o := range owners {
 		for _, app := range apps {
@@ -130,6 +144,7 @@ func (s *Scope) Size() (n int) {
 	for _, id := range s.Write.Edited() {
 		n += len(state.Keys[model.ContextRow](s.after, model.ContextsOfApplication(id)))
 	}
+
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		hosts, bounded := hostsBelow(s.after, o)
 		old, _ := hostsBelow(s.before, o)
@@ -140,8 +155,10 @@ func (s *Scope) Size() (n int) {
 				below = has
 			}
 		}
+
 		n += below
 	})
+
 	return n
 }
 
@@ -157,10 +174,12 @@ func hostsBelow(r state.Reader, o model.Owner) ([]string, bool) {
 		if g, ok := state.Get[model.HostgroupRow](r, o.ID); ok {
 			return g.Hosts, true
 		}
+
 		return nil, true
 	case model.LevelRole:
 		return state.Keys[model.MembershipRow](r, model.MembersOf(o.ID)), true
 	}
+
 	return []string{o.ID}, true
 }
 
@@ -170,6 +189,7 @@ func (s *Scope) Contexts() []*model.ContextRow {
 	for _, id := range s.Write.Edited() {
 		out = append(out, state.List[model.ContextRow](s.after, model.ContextsOfApplication(id))...)
 	}
+
 	s.eachUser(func(o model.Owner, app *model.ApplicationRow) {
 		for _, ctx := range s.contextsFor(o, app.ID) {
 			if s.within(o, ctx) {
@@ -177,6 +197,7 @@ func (s *Scope) Contexts() []*model.ContextRow {
 			}
 		}
 	})
+
 	return slices.CompactFunc(sortContexts(out), func(a, b *model.ContextRow) bool { return a.ID == b.ID })
 }
 
@@ -198,6 +219,7 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 		if ctx, ok := state.Get[model.ContextRow](s.after, o.ID); ok && ctx.AppID == appID {
 			out = append(out, ctx)
 		}
+
 		return out
 	case model.LevelOrganization, model.LevelEnvironment, model.LevelHostgroup, model.LevelRole:
 		is, bounded := hostsBelow(s.after, o)
@@ -210,11 +232,13 @@ func (s *Scope) contextsFor(o model.Owner, appID string) (out []*model.ContextRo
 	default:
 		return nil
 	}
+
 	for _, id := range hosts {
 		if ctx, ok := state.Find[model.ContextRow](s.after, model.ContextOf(id, appID)); ok {
 			out = append(out, ctx)
 		}
 	}
+
 	return out
 }
 
@@ -235,8 +259,10 @@ func (s *Scope) within(o model.Owner, ctx *model.ContextRow) bool {
 		case model.LevelRole:
 			return slices.Contains(lookup.Membership(r, ctx.HostID).Roles, o.ID)
 		}
+
 		return ctx.ID == o.ID
 	}
+
 	return in(s.after) || in(s.before)
 }
 
@@ -251,6 +277,7 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 	if !ok {
 		return nil
 	}
+
 	var old, is Chain
 	o := lookup.OwnerOf(ctx)
 	if differ && len(s.places) > manyKeys {
@@ -260,16 +287,19 @@ func (s *Scope) keys(ctx *model.ContextRow, differ bool) []string {
 		old = ChainOf(s.before, o)
 		is = ChainOf(s.after, o)
 	}
+
 	var keys []string
 	for _, p := range s.places {
 		if slices.Contains(keys, p.key) || !s.mayUse(app, p.key) || !s.within(p.owner, ctx) {
 			continue
 		}
+
 		forced := s.Write.Force && p.owner == s.Write.Owner && slices.Contains(s.Write.Keys, p.key)
 		if !differ || forced || valueAt(s.before, old, p.key) != valueAt(s.after, is, p.key) {
 			keys = append(keys, p.key)
 		}
 	}
+
 	slices.Sort(keys)
 	return keys
 }
@@ -280,6 +310,7 @@ func valueAt(r state.Reader, c Chain, key string) string {
 	if e.Listed && string(e.Value) == "[]" { // unlike a written [], it may release nothing
 		return "[ ]"
 	}
+
 	return string(e.Value)
 }
 
@@ -294,9 +325,11 @@ func (s *Scope) Concerns(hostID string, differ bool) bool {
 	if i, ok := state.Get[model.InstanceRow](s.after, hostID); !ok || i.Provisioning {
 		return false
 	}
+
 	if _, listed := slices.BinarySearch(s.Write.HostIDs, hostID); listed || s.Write.ManyHosts {
 		return true
 	}
+
 	return slices.ContainsFunc(state.List[model.ContextRow](s.after, model.ContextsOf(hostID)),
 		func(ctx *model.ContextRow) bool {
 			return slices.Contains(s.Write.Edited(), ctx.AppID) || len(s.keys(ctx, differ)) > 0
@@ -311,21 +344,26 @@ func (s *Scope) Draft(r state.Reader, ctx *model.ContextRow) Draft {
 	if _, machine := state.Get[model.InstanceRow](s.before, ctx.HostID); !had || !machine {
 		return Draft{}
 	}
+
 	if s.Write.Unsent {
 		d := Draft{Compare: len(s.keys(ctx, false)) > 0}
 		if d.Compare && expansionError(r, ctx.HostID, ctx.AppID) != nil {
 			d.Kept = keptExpansion(newPlanner(s.before, ctx), newPlanner(r, ctx))
 		}
+
 		return d
 	}
+
 	if !slices.Contains(s.Write.Edited(), ctx.AppID) {
 		return s.settingsDraft(r, ctx)
 	}
+
 	old := newPlanner(s.before, ctx)
 	p := newPlanner(r, ctx)
 	if old == nil || p == nil {
 		return Draft{}
 	}
+
 	keys := slices.Compact(slices.Sorted(slices.Values(append(changedDefaults(old, p), s.keys(ctx, true)...))))
 	d := edit{was: old, is: p, description: "Apply application " + p.app.Name, keys: keys, all: s.Write.Force}.draft()
 	d.Compare = old.app.Document.Format == model.Format2 && p.holdsFacts()
@@ -340,6 +378,7 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 	for i := range before.Tasks {
 		previous[doneKey(&before.Tasks[i])] = &before.Tasks[i]
 	}
+
 	out := &p.draft
 	out.Description = is.Description
 	out.Secrets = is.Secrets
@@ -354,28 +393,34 @@ func (p *planner) difference(doc *model.Application, o *owed, before, is Draft) 
 			_, differs := now[from]
 			return !differs
 		})
+
 		same := ok && bytes.Equal(old.Want, t.Want) && sameContent(old, &t) && old.Fail == t.Fail &&
 			(before.templates[key] == "") == (is.templates[key] == "")
 		same = same && ((!t.Secret && !old.Secret) || before.templates[key] == is.templates[key])
 		for j, from := range t.Restart {
 			t.Restart[j] = now[from]
 		}
+
 		if t.Collection == model.TypeServices && mayRun(ServiceOn(p.ctx, p.app.Document.Service(t.Origin.Name))) {
 			t.Restart = append(t.Restart, removal.files...)
 		}
+
 		if same && !isOwed && len(t.Restart) == 0 && !p.writesInput(&t) {
 			continue
 		}
+
 		now[i] = p.add(t)
 		if c, ok := is.Contents[i]; ok {
 			out.Contents[now[i]] = c
 		}
 	}
+
 	removal.finishEdit()
 	if len(out.Tasks) > 0 {
 		out.templates = is.templates
 		out.Keys = editedResources(out.Tasks, previous)
 		out.Warnings = p.conflicts()
 	}
+
 	return p.draft
 }

@@ -40,6 +40,7 @@ func (see See) shown(e Effective, secrecy *model.Secrecy, s model.Source) Effect
 	default:
 		e.Value = []byte(lookup.Mask)
 	}
+
 	return e
 }
 
@@ -51,6 +52,7 @@ func SecretOwners(sources []model.Source) []model.Owner {
 			out = append(out, s.Owner)
 		}
 	}
+
 	return out
 }
 
@@ -67,6 +69,7 @@ func newMarks(r state.Reader, orgID string) marks {
 		if tx, ok := r.(*state.Tx); ok {
 			untracked = tx.Untracked()
 		}
+
 		return lookup.SecretParameters(untracked, orgID)
 	})}
 }
@@ -79,13 +82,16 @@ func (m marks) of(c Chain, key string, seen []string) *model.Secrecy {
 	if row == nil {
 		return out
 	}
+
 	out = out.Or(model.ParseSecrecy(row.Schema))
 	if row.Kind() != model.SettingLink || len(seen) >= MaxLinks || slices.Contains(seen, row.Key()) {
 		return out
 	}
+
 	if to, target, ok := linkTarget(m.r, row); ok {
 		out = out.Or(m.of(to, target, append(slices.Clone(seen), row.Key())))
 	}
+
 	return out
 }
 
@@ -95,6 +101,7 @@ func (c Chain) sourceOf(e Effective, secrecy *model.Secrecy) model.Source {
 	if s.Secret && s.Owner.ID == "" { // the default of a parameter
 		s.Owner = lookup.OwnerOfOrganizationID(c.Owners[0].OrgID)
 	}
+
 	return s
 }
 
@@ -105,9 +112,11 @@ func HostSecrets(r state.Reader, hostID string) []model.Owner {
 	if c, ok := state.Get[model.ChangeCounter](r, hostID); ok {
 		out = c.Secrets
 	}
+
 	if h, ok := state.Get[model.HostRow](r, hostID); ok {
 		out = model.AddOwners(out, machineSecrets(r, h))
 	}
+
 	return out
 }
 
@@ -117,6 +126,7 @@ func HasSecrets(r state.Reader, h *model.HostRow) bool {
 	if len(HostSecrets(r, h.ID)) > 0 {
 		return true
 	}
+
 	owners := []model.Owner{lookup.OwnerOf(h)}
 	for _, ctx := range state.List[model.ContextRow](r, model.ContextsOf(h.ID)) {
 		owners = append(owners, lookup.OwnerOf(ctx))
@@ -125,6 +135,7 @@ func HasSecrets(r state.Reader, h *model.HostRow) bool {
 			return true
 		}
 	}
+
 	marked := newMarks(r, h.OrgID)
 	for _, o := range owners {
 		c := ChainOf(r, o)
@@ -135,6 +146,7 @@ func HasSecrets(r state.Reader, h *model.HostRow) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -154,6 +166,7 @@ func machineSecrets(r state.Reader, h *model.HostRow) []model.Owner {
 			out = append(out, c.sourceOf(e, marked.of(c, e.Key, nil)))
 		}
 	}
+
 	return SecretOwners(out)
 }
 
@@ -164,9 +177,11 @@ func secretTexts(r state.Reader, h *model.HostRow) []string {
 	for _, ctx := range contexts {
 		owners = append(owners, lookup.OwnerOf(ctx))
 	}
+
 	if len(contexts) == 0 { // otherwise they inherit its settings
 		owners = append(owners, lookup.OwnerOf(h))
 	}
+
 	var out []string
 	marked := newMarks(r, h.OrgID)
 	for _, o := range owners {
@@ -175,6 +190,7 @@ func secretTexts(r state.Reader, h *model.HostRow) []string {
 			out = append(out, marked.of(c, e.Key, nil).Texts(e.Value)...)
 		}
 	}
+
 	return out
 }
 
@@ -184,8 +200,10 @@ func machineOwners(r state.Reader, h *model.HostRow) []model.Owner {
 	if c, _, err := lookup.PlatformOf(r, h.OrgID, h.ID); err == nil {
 		out = append(out, lookup.OwnerOf(c))
 	}
+
 	if c, _, err := lookup.DistributionOf(r, h.OrgID, h.ID); err == nil {
 		out = append(out, lookup.OwnerOf(c))
 	}
+
 	return out
 }

@@ -23,6 +23,7 @@ func (s *Scope) Readers() []string {
 			apps = append(apps, installedBelow(s.after, p.owner)...)
 		}
 	}
+
 	slices.Sort(keys)
 	slices.Sort(apps)
 	keys = slices.Compact(keys)
@@ -37,6 +38,7 @@ func readsAny(r state.Reader, app *model.ApplicationRow, keys []string) bool {
 	if app.Document.IsTemplate() && slices.ContainsFunc(keys, compile(r, app).uses.Reads) {
 		return true
 	}
+
 	return slices.ContainsFunc(keys, entryUses(r, app.Document.Entries...).Reads) ||
 		slices.ContainsFunc(model.TemplatesOf(app), func(f *model.File) bool {
 			return freemarker.MayUse(string(storedContent(r, app, f.Name)), keys...) && mayRead(r, app, f, keys)
@@ -61,6 +63,7 @@ func installedBelow(r state.Reader, o model.Owner) (apps []string) {
 			}
 		}
 	}
+
 	return apps
 }
 
@@ -74,6 +77,7 @@ func usesOf(r state.Reader, k model.TemplatedRow, f *model.File) freemarker.Uses
 	if t == nil {
 		return freemarker.Uses{}
 	}
+
 	return state.Cached(r, usesKey{t}, t.Uses)
 }
 
@@ -93,14 +97,17 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	if len(keys) == 0 { // the write may still have removed the reason to keep an earlier value
 		return Draft{Compare: len(s.keys(ctx, false)) > 0 && heldFacts(r, ctx) != ""}
 	}
+
 	p := newPlanner(r, ctx)
 	old := newPlanner(s.before, ctx)
 	if p == nil || old == nil {
 		return Draft{}
 	}
+
 	if p.app.Document.Format == model.Format2 {
 		return s.templateDraft(old, p, keys)
 	}
+
 	handled := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !hasHandler(p.app, key) })
 	named := slices.Clone(handled)
 	var candidates []model.Resource
@@ -108,6 +115,7 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	if slices.Contains(s.Write.Readers, ctx.AppID) || !o.empty() {
 		candidates = inOrder(&p.app.Document)
 	}
+
 	removal := p.beginEdit(nil, o)
 	p.files = slices.Clone(removal.files)
 	for _, res := range candidates {
@@ -116,25 +124,32 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 			named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
 			continue
 		}
+
 		if p.writesInputOf(res) {
 			p.apply(res)
 			continue
 		}
+
 		uses := p.uses(res)
 		if !slices.ContainsFunc(keys, uses.Reads) {
 			continue
 		}
+
 		if is := p.plan(res); !s.Write.Force && !is.Secret && old.plansSame(res, &is) {
 			p.dropLastTask()
+
 			// The state before a deferred plan includes later writes, so the machine may have yet another content.
 			p.draft.Compare = s.Write.Sequence > 0
 			continue
 		}
+
 		named = append(named, slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !uses.Reads(key) })...)
 	}
+
 	if len(named) == 0 { // the settings change nothing here, so what is owed waits for an edit that does
 		return Draft{Compare: p.draft.Compare}
 	}
+
 	removal.finishEdit()
 	p.handlers(handled...)
 	what := "Update files"
@@ -143,6 +158,7 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	} else if slices.ContainsFunc(p.draft.Tasks, func(t model.Task) bool { return t.Place != "" }) {
 		what = "Update resources"
 	}
+
 	slices.Sort(named)
 	p.draft.Description = what + " of application " + p.app.Name + ": " +
 		strings.Join(slices.Compact(named), ", ") + " changed"
@@ -151,6 +167,7 @@ func (s *Scope) settingsDraft(r state.Reader, ctx *model.ContextRow) Draft {
 	if len(keys) > maxEdited {
 		p.draft.Keys = []string{model.KeySettings}
 	}
+
 	return p.draft
 }
 
@@ -159,9 +176,11 @@ func (p *planner) applyIfOwed(res model.Resource, o *owed) bool {
 	if !o.mayInclude(res.Ref()) {
 		return false
 	}
+
 	if t := p.plan(res); o.includes(&t) {
 		return true
 	}
+
 	p.dropLastTask()
 	return false
 }
@@ -173,10 +192,12 @@ func (p *planner) uses(res model.Resource) freemarker.Uses {
 	if b.Each == "" && b.Secret == "" {
 		return uses
 	}
+
 	bound := state.Cached(p.r, model.Binding{Each: b.Each, Secret: b.Secret}, func() freemarker.Uses {
 		c := compile(p.r, p.described)
 		return addUses(c.usesIn([]byte(b.Each)), c.usesIn(model.ToJSON(b.Secret)))
 	})
+
 	return addUses(addUses(freemarker.Uses{}, uses), bound)
 }
 
@@ -185,9 +206,11 @@ func (p *planner) ownUses(res model.Resource) freemarker.Uses {
 	if f, ok := res.(*model.File); ok && !f.Verbatim() {
 		return usesOf(p.r, p.app, f)
 	}
+
 	if e, ok := res.(*model.Entry); ok {
 		return entryUses(p.r, *e)
 	}
+
 	return freemarker.Uses{}
 }
 
@@ -212,25 +235,30 @@ func (p *planner) inputs(f *model.File) string {
 	if !p.data.timed {
 		return ""
 	}
+
 	file := parsedFile(p.r, p.app, f)
 	if !file.timed() {
 		return ""
 	}
+
 	start, end := f.Marks()
 	all := []string{string(file.content), start, end}
 	uses := usesOf(p.r, p.app, f)
 	if uses.Reads(HostVariable) {
 		all = append(all, lookup.Path(p.r, p.host), p.host.Description)
 	}
+
 	if p.data.compiled != nil { // items and defaults may depend on anything
 		uses.Any = true
 		all = append(all, f.Name, model.BindingOf(f).Each, FactsDigest(p.r, p.host.ID, p.ctx.ID))
 	}
+
 	for _, e := range p.data.chain.resolve(p.r) {
 		if uses.Reads(e.Key) {
 			all = append(all, e.Key, string(e.Value))
 		}
 	}
+
 	return state.Digest(model.ToJSON(all))
 }
 
@@ -248,10 +276,12 @@ func editedResources(tasks []model.Task, was map[string]*model.Task) (keys []str
 			(old != nil && !t.Secret && bytes.Equal(old.Want, t.Want) && sameContent(old, t)) {
 			continue
 		}
+
 		keys = append(keys, key)
 		if len(keys) > maxEdited {
 			return []string{model.KeyResource}
 		}
 	}
+
 	return keys
 }

@@ -16,6 +16,7 @@ func wants(w *rulestest.World, hostID string) (out []string) {
 	for _, t := range w.Change(hostID).Tasks {
 		out = append(out, string(t.Want))
 	}
+
 	w.Finish(hostID)
 	return out
 }
@@ -26,6 +27,7 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 	appID := w.App(
 		`{"name":"a","services":[{"name":"ssh"},{"name":"null","enabled":null},{"name":"off","enabled":false}]}`)
 	h := w.Host("h1")
+
 	// The published client sends null for each service that does not state it.
 	w.Do(func(tx *state.Tx) error {
 		doc, err := model.Decode[model.ApplicationContext](
@@ -33,35 +35,43 @@ func TestServiceWithoutEnabledIsLeftAlone(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.InstallApplication(tx, w.Org, h, doc)
 		return err
 	})
+
 	if got := wants(w, h); len(got) != 3 || got[0] != "{}" || got[1] != "{}" ||
 		got[2] != `{"enabled":false,"running":false}` {
 		t.Errorf("installed: %s", got)
 	}
+
 	update := func(patch string) {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, w.Org, appID, []byte(patch), orchestrate.Trigger{})
 			return err
 		})
 	}
+
 	update(`{"services":[{"name":"ssh","enabled":true},{"name":"null"},{"name":"off"}]}`)
 	if got := wants(w, h); len(got) != 2 || got[0] != `{"enabled":true,"running":true}` || got[1] != "{}" {
 		t.Errorf("ssh is stated, off no longer: %s", got)
 	}
+
 	update(`{"services":[{"name":"ssh"},{"name":"null"}]}`)
 	if got := w.Steps(h); got != "release services off stop, apply services ssh, release services off" {
 		t.Errorf("ssh is no longer stated, off was removed: %s", got)
 	}
+
 	w.Finish(h)
 	w.Do(func(tx *state.Tx) error {
 		_, err := orchestrate.RunServiceAction(tx, w.Org, h, "a", "null", "enable")
 		return err
 	})
+
 	if got := wants(w, h); got[0] != `{"enabled":true,"running":true}` {
 		t.Errorf("enabled on the host: %s", got)
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		return orchestrate.UninstallApplication(tx, w.Org, h, "a", orchestrate.Trigger{})
 	})
@@ -80,6 +90,7 @@ func TestFalseAttributesOfUserReachAgent(t *testing.T) {
 		_, err := orchestrate.Rebuild(tx, w.Org, h)
 		return err
 	})
+
 	if got := wants(w, h); got[0] != `{"createHome":false,"ensure":"present"}` ||
 		got[1] != `{"ensure":"present"}` || got[2] != `{"ensure":"present"}` {
 		t.Errorf("got %s", got)
@@ -101,10 +112,12 @@ func TestRequestedVersionIsNotExpectedLater(t *testing.T) {
 			_, err := orchestrate.RunPackageAction(tx, w.Org, h, "full", "p", c.verb, c.release)
 			return err
 		})
+
 		if task := w.Change(h).Tasks[0]; string(task.Watch) != `{"ensure":"present"}` ||
 			task.Monitor == nil || !*task.Monitor {
 			t.Errorf("%s %s is watched as %s", c.verb, c.release, task.Watch)
 		}
+
 		w.Finish(h)
 	}
 }
@@ -121,6 +134,7 @@ func TestPackageActionsCannotContradictTheApplication(t *testing.T) {
 				t.Errorf("update of %s: %v", name, err)
 			}
 		}
+
 		return nil
 	})
 }
@@ -139,19 +153,24 @@ func TestHandlerDoesNotStartDisabledService(t *testing.T) {
 			_, err := orchestrate.RunHandler(tx, w.Org, h, "a", "all")
 			return err
 		})
+
 		return w.Steps(h)
 	}
+
 	if got := run(); got != "act services on restart, act services any try-restart, act services any try-reload" {
 		t.Errorf("got %s", got)
 	}
+
 	w.Finish(h)
 	for _, service := range []string{"on", "any"} {
 		w.Do(func(tx *state.Tx) error {
 			_, err := orchestrate.RunServiceAction(tx, w.Org, h, "a", service, "disable")
 			return err
 		})
+
 		w.Finish(h)
 	}
+
 	if got := run(); got != "" {
 		t.Errorf("all are disabled: %s", got)
 	}

@@ -19,6 +19,7 @@ func (s extent) with(other extent) extent {
 	if !s.found || !other.found {
 		return cmp.Or(s, other)
 	}
+
 	return extent{min(s.first, other.first), max(s.last, other.last), true}
 }
 
@@ -27,6 +28,7 @@ func (s extent) until(other extent) extent {
 	if s.found {
 		s.last = max(s.last, other.last)
 	}
+
 	return s
 }
 
@@ -51,10 +53,12 @@ func pathOf(t *model.Task) string {
 	if !path.IsAbs(t.Resource) {
 		return ""
 	}
+
 	if slices.Contains([]string{"lines", "blocks", "ini", "archives"}, t.Collection) {
 		name, _, _ := strings.Cut(t.Resource, "#")
 		return name
 	}
+
 	return t.Resource
 }
 
@@ -72,6 +76,7 @@ func shareOf(t *model.Task) string {
 	case "hosts", "sudoers", model.TypeRepositories:
 		return t.Collection
 	}
+
 	return ""
 }
 
@@ -101,6 +106,7 @@ func writersOf(name string, files map[string][]string) (collections []string) {
 			collections = append(collections, collection)
 		}
 	}
+
 	return collections
 }
 
@@ -111,28 +117,35 @@ func indexApplies(tasks []model.Task, files map[string][]string) applies {
 		if t.Verb != VerbApply {
 			continue
 		}
+
 		a.all = a.all.with(extent{i, i, true})
 		a.collections.add(t.Collection, i)
 		if share := shareOf(t); share != "" {
 			a.shares.add(share, i)
 		}
+
 		name := pathOf(t)
 		if name == "" {
 			continue
 		}
+
 		if shareOf(t) == "" {
 			a.paths.add(name, i)
 		}
+
 		if t.Collection != model.TypeDirectories {
 			a.occupied.add(name, i)
 		}
+
 		for dir := path.Dir(name); len(dir) > 1; dir = path.Dir(dir) {
 			a.below.add(dir, i)
 		}
+
 		for _, collection := range writersOf(name, files) {
 			a.inFilesOf.add(collection, i)
 		}
 	}
+
 	return a
 }
 
@@ -144,23 +157,29 @@ func (a applies) needing(t *model.Task, files map[string][]string) extent {
 	if name == "" {
 		return sharing.until(a.all)
 	}
+
 	for _, collection := range writersOf(name, files) {
 		sharing = sharing.with(a.collections[collection])
 	}
+
 	taking := a.paths[name]
 	if shareOf(t) == "" {
 		taking = taking.with(a.shares[name])
 	}
+
 	if t.Collection != model.TypeDirectories {
 		taking = taking.with(a.below[name])
 	}
+
 	for dir := path.Dir(name); len(dir) > 1; dir = path.Dir(dir) {
 		taking = taking.with(a.occupied[dir])
 	}
+
 	if taking.found {
 		taking.last = taking.first
 		return taking.with(extent{sharing.first, sharing.first, sharing.found})
 	}
+
 	return sharing.until(a.all)
 }
 
@@ -171,10 +190,12 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	if !slices.ContainsFunc(tasks, func(t model.Task) bool { return t.Verb == VerbRelease }) {
 		return tasks, contents
 	}
+
 	end := slices.IndexFunc(tasks, func(t model.Task) bool { return t.Verb == verbAct })
 	if end < 0 {
 		end = len(tasks)
 	}
+
 	needs := listNeeds(tasks)
 	order := make([]int, len(tasks))
 	position := make([]int, len(tasks))
@@ -190,6 +211,7 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 			position[i] = 2 * end
 		}
 	}
+
 	slices.SortStableFunc(order, func(a, b int) int { return position[a] - position[b] })
 	out := make([]model.Task, len(tasks))
 	now := make([]int, len(tasks))
@@ -197,6 +219,7 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 	for num, i := range order {
 		now[i] = num
 	}
+
 	for num, i := range order {
 		t := tasks[i]
 		t.OrderNum = num
@@ -206,12 +229,14 @@ func placeReleases(tasks []model.Task, contents map[int][]byte) ([]model.Task, m
 				t.Restart = append(t.Restart, now[from])
 			}
 		}
+
 		slices.Sort(t.Restart)
 		out[num] = t
 		if contents[i] != nil {
 			moved[num] = contents[i]
 		}
 	}
+
 	return out, moved
 }
 
@@ -226,12 +251,14 @@ func listNeeds(tasks []model.Task) []extent {
 		if t.Verb == VerbRelease && t.Collection == model.TypePackages {
 			starting = starting.with(a.collections[model.TypePackages])
 		}
+
 		for _, from := range t.Restart {
 			if t.Verb == VerbApply {
 				restarts[from] = restarts[from].with(extent{i, i, true})
 			}
 		}
 	}
+
 	var stop extent // entries that were applied after the services are released before these stop
 	for i := range slices.Backward(tasks) {
 		t := &tasks[i]
@@ -250,5 +277,6 @@ func listNeeds(tasks []model.Task) []extent {
 			}
 		}
 	}
+
 	return needs
 }

@@ -40,8 +40,10 @@ func TestReleaseComesLastOrNamesItsSuccessor(t *testing.T) {
 			if !*task.Monitor {
 				task.Resource = strings.TrimSuffix("-"+task.Resource+">"+task.Successor, ">")
 			}
+
 			got = append(got, task.Resource)
 		}
+
 		if strings.Join(got, " ") != c[2] {
 			t.Errorf("from %s to %s: got %q, want %q", c[0], c[1], got, c[2])
 		}

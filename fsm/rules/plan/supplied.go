@@ -16,11 +16,13 @@ func MissingSecrets(r state.Reader, ctx *model.ContextRow) (missing []model.Para
 	if !ok || !app.Document.IsTemplate() { // older documents may have kept a field of that name
 		return nil
 	}
+
 	for _, p := range app.Document.Parameters {
 		if p.Generate > 0 && ActiveSetting(r, ChainOf(r, lookup.OwnerOf(ctx)), p.Key) == nil {
 			missing = append(missing, p)
 		}
 	}
+
 	return missing
 }
 
@@ -34,6 +36,7 @@ func (c Chain) assumeGenerated(r state.Reader, host *model.HostRow) {
 				Value:  []byte(lookup.Mask),
 				Schema: model.SecretSchema(nil),
 			}
+
 			c.listed[row.Key()] = row
 		}
 	}
@@ -47,6 +50,7 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 	if key == "" {
 		return nil
 	}
+
 	had := map[resourceKey]*model.Task{}
 	maps.Copy(had, appliedTo(r, host.ID))
 	changes := slices.Concat(state.List[model.Change](r, model.FailedChangesOf(host.ID)),
@@ -64,17 +68,20 @@ func checkEmptyLists(r state.Reader, host *model.HostRow, app, expanded *model.A
 			}
 		}
 	}
+
 	stays := map[resourceKey]bool{}
 	for _, res := range expanded.Document.Resources() {
 		_, want := res.Apply()
 		stays[resourceKey{res.Ref().Type, res.Ref().Key}] = want["ensure"] != model.Absent
 	}
+
 	for _, t := range inOrderOfRun(had) {
 		if t.AppID == app.ID && !stays[keyOfTask(t)] && !bytes.Contains(t.Want, []byte(`"ensure":"absent"`)) {
 			return model.Errorf(model.Invalid, "application %s on %s: the list of hosts %q is empty, which must not remove %s: "+
 				"wait for a host, or set the value [] to accept that", app.Name, host.Name, key, title(t.Collection, t.Resource))
 		}
 	}
+
 	return nil
 }
 
@@ -85,11 +92,13 @@ func decidingEmptyList(r state.Reader, app *model.ApplicationRow, chain Chain) (
 		if (s.Hosts == "" && s.Link == "") || (first != "" && s.Name >= first) {
 			continue
 		}
+
 		e, _ := resolveKey(r, chain, s.Name, nil)
 		if e.Listed && string(e.Value) == "[]" &&
 			slices.ContainsFunc(withDependents(r, app, []string{s.Name}), compile(r, app).fields.Reads) {
 			first = s.Name
 		}
 	}
+
 	return first
 }

@@ -32,9 +32,11 @@ func NewTrial(r state.Reader, host *model.HostRow, ctx *model.ContextRow, o free
 			t.Public[key] = value
 		}
 	}
+
 	if re.chain.templateOf() != nil { // no setting can stand for the facts, or for what is computed
 		re.load(host, vars)
 	}
+
 	return t
 }
 
@@ -44,12 +46,14 @@ func (t Trial) Render(text string, replaced map[string]json.RawMessage) (string,
 	if err != nil {
 		return "", err
 	}
+
 	vars := maps.Clone(t.vars)
 	maps.Copy(vars, replaced)
 	data, err := dataOf(t.r, t.host, vars)
 	if err != nil {
 		return "", err
 	}
+
 	out, _, err := template.RenderWithUses(context.Background(), data)
 	return out, err
 }
@@ -63,13 +67,16 @@ func (v *FileVersions) ChangesSecret(found []byte) bool {
 	for line := range strings.SplitSeq(string(found), "\n") {
 		surplus[line]++
 	}
+
 	for line := range strings.SplitSeq(string(v.described.content), "\n") {
 		surplus[line]--
 	}
+
 	for line, n := range surplus {
 		if n != 0 && v.mask.apply(line) != line {
 			return true
 		}
 	}
+
 	return false
 }

@@ -25,6 +25,7 @@ func (c Chain) templateOf() *model.ApplicationRow {
 	if app, ok := c.Templated.(*model.ApplicationRow); ok && app.Document.IsTemplate() {
 		return app
 	}
+
 	return nil
 }
 
@@ -34,6 +35,7 @@ func (c Chain) isComputed(r state.Reader, key string) bool {
 	if app == nil {
 		return false
 	}
+
 	_, ok := compile(r, app).defaults[key]
 	return ok && ActiveSetting(r, c, key) == nil
 }
@@ -45,11 +47,14 @@ func FactsDigest(r state.Reader, hostID, contextID string) string {
 		if held, ok := row.Held[contextID]; ok {
 			return held.Digest
 		}
+
 		return row.Digest
 	}
+
 	if d, ok := state.Get[model.DocumentRow](r, model.DocumentKey(hostID, model.DocumentFacts)); ok {
 		return d.Latest.Digest
 	}
+
 	return ""
 }
 
@@ -60,11 +65,13 @@ func DecodeFacts(r state.Reader, orgID, digest string) map[string]json.RawMessag
 		content, _ := state.Content(r, orgID, digest)
 		_ = json.Unmarshal(content, &facts) // the inventory has validated it
 	}
+
 	delete(facts, "bootTime")
 	delete(facts, "uptime")
 	if facts == nil {
 		return variables{}
 	}
+
 	return facts
 }
 
@@ -73,6 +80,7 @@ func (re *Renderer) facts(host *model.HostRow) variables {
 	if len(re.chain.Owners) > 0 {
 		contextID = re.chain.Owners[0].ID
 	}
+
 	return DecodeFacts(re.r, host.OrgID, FactsDigest(re.r, host.ID, contextID))
 }
 
@@ -84,28 +92,34 @@ func (re *Renderer) load(host *model.HostRow, vars variables) {
 		re.compiled = compile(re.r, app)
 		re.derived = map[string][]model.Source{}
 	}
+
 	re.data, re.err = dataOf(re.r, host, vars)
 	if app == nil {
 		return
 	}
+
 	for _, p := range app.Document.Parameters {
 		template, ok := re.defaults[p.Key]
 		if !ok || re.err != nil {
 			continue
 		}
+
 		value, read, err := re.evaluateJSON(template)
 		if err != nil && re.see != nil && !re.see.All(read) { // it cannot compute with masks
 			value = json.RawMessage(lookup.Mask)
 			err = nil
 		}
+
 		var decoded *freemarker.Value
 		value = asTyped(value, p.Schema)
 		if err == nil {
 			decoded, err = freemarker.DecodeJSON(value)
 		}
+
 		if err != nil {
 			re.err = &model.ExpansionError{Part: "parameter " + p.Key, Err: fmt.Errorf("value: %w", err)}
 		}
+
 		re.defaults[p.Key] = value
 		re.derived[p.Key] = read
 		re.data = re.data.With(p.Key, decoded)
@@ -122,6 +136,7 @@ func (re *Renderer) evaluator(read *[]model.Source) func(string) (json.RawMessag
 		if err != nil {
 			return nil, err
 		}
+
 		value, sources, err := re.evaluate(t)
 		*read = append(*read, slices.DeleteFunc(sources, func(s model.Source) bool { return slices.Contains(*read, s) })...)
 		return value, err
@@ -139,6 +154,7 @@ func (re *Renderer) evaluate(t *freemarker.Template) (json.RawMessage, []model.S
 	if err != nil {
 		return nil, read, err
 	}
+
 	value, uses, err := t.Evaluate(context.Background(), data)
 	return value, re.sourcesOf(uses), err
 }
@@ -157,10 +173,12 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 	if re.err != nil { // that depends on all settings
 		return nil, re.sourcesOf(freemarker.Uses{Any: true}), re.err
 	}
+
 	delete(re.derived, itemVariable)
 	if b.Each == "" || re.compiled == nil {
 		return re.data, nil, nil
 	}
+
 	list, ok := re.items[b.Each]
 	if !ok { // Expand has seen masks in the items
 		re.bound = model.Binding{}
@@ -168,10 +186,12 @@ func (re *Renderer) scope() (*freemarker.Value, []model.Source, error) {
 		re.bound = b
 		re.items[b.Each] = list
 	}
+
 	if list.err != nil || b.Index >= len(list.items) || len(list.items) != b.Count {
 		return nil, list.read, fmt.Errorf("each: %w",
 			cmp.Or(list.err, errors.New("the number of its items depends on a secret")))
 	}
+
 	item, err := freemarker.DecodeJSON(list.items[b.Index].Value)
 	re.derived[itemVariable] = list.read
 	return re.data.With(itemVariable, item), list.read, err
@@ -182,6 +202,7 @@ func (p *planner) renderer() *Renderer {
 	if p.data == nil {
 		p.data = newRenderer(p.r, p.host, lookup.OwnerOf(p.ctx), nil)
 	}
+
 	return p.data
 }
 
@@ -192,6 +213,7 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 	if b.Secret == "" {
 		return r, nil, nil
 	}
+
 	re := p.renderer()
 	read := []model.Source{}
 	re.bound = b
@@ -208,8 +230,10 @@ func (p *planner) withSecrets(r model.Resource) (model.Resource, []model.Owner, 
 		if _, invalid := repository.Source(); err == nil && invalid != nil {
 			return r, SecretOwners(read), errors.New("with its secrets, the location is invalid")
 		}
+
 		return &repository, SecretOwners(read), err
 	}
+
 	return r, nil, nil
 }
 
@@ -220,12 +244,14 @@ func Computed(r state.Reader, ctx *model.ContextRow, settings []Effective) []Eff
 	if p == nil || p.app.Document.Format != model.Format2 {
 		return settings
 	}
+
 	settings = slices.Clone(settings)
 	for i, s := range settings {
 		if value, ok := p.renderer().defaults[s.Key]; ok {
 			settings[i].Value = value
 		}
 	}
+
 	return settings
 }
 
@@ -240,8 +266,10 @@ func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (
 			if !ok {
 				return nil, errors.New("it depends on the host")
 			}
+
 			re = newRenderer(r, host, context, public)
 		}
+
 		read, evaluated := re.derived[key]
 		switch {
 		case !public.All(read):
@@ -249,6 +277,7 @@ func defaultsOf(r state.Reader, context model.Owner, see See) func(key string) (
 		case !evaluated || re.defaults[key] == nil:
 			return nil, re.err
 		}
+
 		return re.defaults[key], nil
 	}
 }

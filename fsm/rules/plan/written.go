@@ -23,6 +23,7 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 			files[t.Resource] = t
 		}
 	}
+
 	diffs := map[int]string{}
 	budget := maxWrittenBytes
 	o := HostPlan{Budget: &budget}
@@ -31,11 +32,13 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 		if !ok {
 			continue
 		}
+
 		for _, old := range lookup.WithTasks(r, earlier).Tasks {
 			t, wanted := files[old.Resource]
 			if !wanted || !writes(old) || old.Status == model.TaskError {
 				continue
 			}
+
 			delete(files, old.Resource)
 			previous, _ := state.Content(r, c.OrgID, old.Content)
 			is, _ := state.Content(r, c.OrgID, t.Content)
@@ -44,5 +47,6 @@ func WrittenDiffs(r state.Reader, c *model.Change) map[int]string {
 			}
 		}
 	}
+
 	return diffs
 }

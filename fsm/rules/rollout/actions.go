@@ -64,12 +64,15 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 	if err == nil && (a.Action == "patch" || a.Action == "reboot") { // their body may have any argument
 		_, err = describe(&a)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	if def.needsAgent() && orchestrate.IsAgentless(tx, h) {
 		return nil, orchestrate.ErrAgentless(h)
 	}
+
 	t := &target{HostAction: a, tx: tx, world: w, host: h, alone: true}
 	err = def.run(t)
 	return t.result, err
@@ -82,36 +85,44 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 	if err != nil {
 		return nil, skip("the host was deleted")
 	}
+
 	if ro.Orchestration != nil {
 		_, err := w.tryOperations(tx, ro, hostID)
 		return nil, err
 	}
+
 	t := &target{HostAction: *ro.Action, tx: tx, world: w, host: h, planned: ro.Created}
 	if t.Action == actionRevert {
 		old, ok := state.Get[model.RolloutHostRow](tx, model.RolloutHostKey(model.RolloutKey(ro.OrgID, ro.Replaces), hostID))
 		if !ok || old.Undo == nil {
 			return nil, skip("there is nothing to revert")
 		}
+
 		t.HostAction = *old.Undo
 		if of, ok := state.Get[model.RolloutRow](tx, old.Rollout); ok && !t.stillHas(of.Action) {
 			return nil, skip("it was edited again")
 		}
 	}
+
 	def := actionsByName()[t.Action]
 	if (def.needsAgent() || t.Action == "install") && orchestrate.IsAgentless(tx, h) {
 		return nil, skip(model.NoAgent)
 	}
+
 	if def.machine && !hasMachine(tx, hostID) {
 		return nil, errNoMachine
 	}
+
 	if t.Application != "" && t.Action != "install" && !t.has(t.Application) {
 		return nil, skip("the application is not installed")
 	}
+
 	if def.skip != nil {
 		if why := def.skip(t); why != "" {
 			return nil, skip(why)
 		}
 	}
+
 	limited := *ro
 	err = tx.Atomic(func() error {
 		switch err := def.run(t); {
@@ -120,14 +131,17 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 		case err != nil || def.executes():
 			return err
 		}
+
 		if err := orchestrate.CatchUp(tx, hostID); err != nil { // a large change was left to a deferred plan
 			return err
 		}
+
 		return orchestrate.InheritWaves(tx, &limited)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	*ro = limited
 	return t.undo, nil
 }
@@ -137,12 +151,14 @@ func (t *target) stillHas(a *model.HostAction) bool {
 	if a.Application != "" && !t.has(a.Application) {
 		return a.Action == "remove"
 	}
+
 	switch a.Action {
 	case "set", "unset":
 		now, exists := state.Get[model.SettingRow](t.tx, model.SettingKey(t.owner().ID, a.Key))
 		if !exists || a.Action == "unset" {
 			return !exists && a.Action == "unset"
 		}
+
 		return bytes.Equal(model.ToJSON(now.Value), model.ToJSON(a.Value))
 	case "configure":
 		return slices.EqualFunc(t.context().Services, a.Services, func(x, y model.ServiceSwitch) bool {
@@ -157,6 +173,7 @@ func (t *target) stillHas(a *model.HostAction) bool {
 			}
 		}
 	}
+
 	return true
 }
 
@@ -165,6 +182,7 @@ func (t *target) owner() model.Owner {
 	if t.Application != "" {
 		return lookup.OwnerOf(t.context())
 	}
+
 	return lookup.OwnerOf(t.host)
 }
 
@@ -191,6 +209,7 @@ func (t *target) install() error {
 	if t.has(t.Application) {
 		return skip("the application is installed already")
 	}
+
 	t.undo = &model.HostAction{Action: "remove", Application: t.Application}
 	doc := model.ApplicationContext{Application: t.Application, Settings: t.Settings, Services: t.Services}
 	_, err := orchestrate.InstallApplication(t.tx, t.host.OrgID, t.host.ID, doc)
@@ -205,6 +224,7 @@ func (t *target) remove() error {
 		Services:    ctx.Services,
 		Settings:    lookup.OwnSettings(t.tx, lookup.OwnerOf(ctx)),
 	}
+
 	return orchestrate.UninstallApplication(t.tx, t.host.OrgID, t.host.ID, t.Application,
 		orchestrate.Trigger{Handlers: true, Purge: t.Purge})
 }
@@ -230,6 +250,7 @@ func (t *target) set() error {
 		t.undo.Action = "set"
 		t.undo.Settings = []model.Setting{lookup.SettingDoc(old)}
 	}
+
 	switch {
 	case t.Action == "unset" && !exists:
 		return skip("the host has no such setting of its own")
@@ -238,6 +259,7 @@ func (t *target) set() error {
 	case len(t.Value) == 0:
 		doc = t.Settings[0]
 	}
+
 	return orchestrate.BulkSettings(t.tx, owner, []model.Setting{doc}, true, trigger)
 }
 
@@ -246,6 +268,7 @@ func (t *target) move() error {
 	if from == t.Environment {
 		return skip("it is in that environment already")
 	}
+
 	t.undo = &model.HostAction{Action: "move", Environment: from}
 	return t.update("environment", t.Environment)
 }
@@ -259,14 +282,17 @@ func (t *target) label() error {
 		if old, ok := labels[key]; ok {
 			t.undo.Labels[key] = &old
 		}
+
 		delete(labels, key)
 		if value != nil {
 			labels[key] = *value
 		}
 	}
+
 	if maps.Equal(labels, t.host.Labels) {
 		return skip("it has these labels already")
 	}
+
 	return t.update("labels", labels)
 }
 
@@ -286,6 +312,7 @@ func (t *target) queued(c *model.Change, err error) error {
 	if err == nil && c == nil && !t.alone {
 		return skip("there is nothing to do")
 	}
+
 	return err
 }
 
@@ -296,10 +323,12 @@ func (t *target) reapply() error {
 	case t.Name != "": // ComodIT's route names a file, which must exist
 		return t.queued(orchestrate.ApplyFile(t.tx, t.host.OrgID, t.host.ID, t.Application, t.Name))
 	}
+
 	origin, err := orchestrate.ParseResource(t.Resource)
 	if err != nil {
 		return err
 	}
+
 	return t.queued(orchestrate.ApplyResources(t.tx, t.host, []model.Origin{origin}))
 }
 
@@ -308,19 +337,23 @@ func (t *target) reapplyDrift() error {
 	if !t.alone || t.Resource == "" {
 		return t.queued(orchestrate.FixDrift(t.tx, t.host, t.Resource))
 	}
+
 	found, err := drift.Find(t.tx, t.host, t.Resource)
 	if err != nil {
 		return err
 	}
+
 	res := agents.ResourceOf(t.tx, found)
 	id := agents.OriginOf(t.tx, &res).ID()
 	if err := agents.RecordAnswer(t.tx, found, model.AnswerReapply); err != nil {
 		return err
 	}
+
 	change, err := orchestrate.FixDrift(t.tx, t.host, id)
 	if err == nil && change == nil {
 		return model.Errorf(model.NotFound, "host %q has no drift of %.200q", t.host.Name, id)
 	}
+
 	return t.queued(change, err)
 }
 
@@ -357,12 +390,15 @@ func (t *target) upgrade() error {
 		if t.alone {
 			code = model.Unimplemented
 		}
+
 		return model.Errorf(code, "this server has no binaries of the agent")
 	}
+
 	trial, err := time.ParseDuration(cmp.Or(t.For, "2m"))
 	if err != nil || trial < time.Second || trial > time.Hour {
 		return model.Errorf(model.Invalid, "the trial of the new agent is %.40q: give a time from 1s to 1h", t.For)
 	}
+
 	return t.queued(orchestrate.UpgradeAgent(t.tx, t.host.OrgID, t.host.ID, trial, t.world.AgentBinary))
 }
 
@@ -376,9 +412,11 @@ func (t *target) hasPower() string {
 		model.InstanceStopped: {"stop", "off"},
 		model.InstancePaused:  {"pause"},
 	}
+
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && slices.Contains(done[i.State], t.Verb) {
 		return "its machine is " + strings.ToLower(string(i.State)) + " already"
 	}
+
 	return ""
 }
 
@@ -390,6 +428,7 @@ func (t *target) provisioned() string {
 	if i, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); ok && i.State != model.InstanceError {
 		return "it has a machine already"
 	}
+
 	return ""
 }
 
@@ -397,6 +436,7 @@ func (t *target) noMachine() string {
 	if _, ok := state.Get[model.InstanceRow](t.tx, t.host.ID); !ok {
 		return string(errNoMachine)
 	}
+
 	return ""
 }
 
@@ -405,6 +445,7 @@ func (t *target) pause() error {
 	if model.CodeOf(err) == model.Conflict && !t.alone {
 		return skip("it has a longer maintenance window already")
 	}
+
 	return err
 }
 
@@ -412,5 +453,6 @@ func (t *target) notPaused() string {
 	if t.host.Pause == nil {
 		return "it is not paused"
 	}
+
 	return ""
 }

@@ -23,6 +23,7 @@ func describeHost(s *rulestest.Site, name string) []any {
 	for _, c := range lookup.Contexts(view, s.Org, id) {
 		docs = append(docs, document.ApplicationContext(view, c, lookup.Show{}))
 	}
+
 	return docs
 }
 
@@ -59,9 +60,11 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 			expectNoRevert(s, id, "no earlier description")
 			continue
 		}
+
 		s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 2})
 		s.ExpectJSON(describeHost(s, "h01"), c.undone, ownPort)
 	}
+
 	s.Report("h01", "web", "files/site.conf", `{"mode": "0600"}`, model.Correction{})
 	fix := s.Act(waves{}, `"action": "reapply-drift", "resource": "applications/web/files/site.conf"`)
 	s.Expect(fix, "running", counts{Pending: 1, Skipped: 1})
@@ -73,8 +76,10 @@ func TestActionsOnASelectionAndTheirReverts(t *testing.T) {
 		if err == nil {
 			s.IDs["namesake"] = h.ID
 		}
+
 		return err
 	})
+
 	s.Names = append(s.Names, "namesake")
 	s.Expect(s.Act(waves{}, `"action": "move", "environment": "Prod"`), "failed",
 		counts{Succeeded: 1, Failed: 1, Skipped: 1})
@@ -92,6 +97,7 @@ func TestActionsThatAreCanceledNeverRun(t *testing.T) {
 		s.Work() // before the leader has noticed
 		s.Expect(id, "canceled", counts{Succeeded: 1, Canceled: 1})
 	}
+
 	s.ExpectFiles("h00")
 }
 
@@ -118,6 +124,7 @@ func TestActionsAndTheirRevertsKeepLaterEdits(t *testing.T) {
 		s.Begin(waves{}, c.edit)
 		s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 1, Skipped: 1})
 	}
+
 	id := s.Act(waves{Batch: "1"}, `"action": "remove", "application": "web"`)
 	s.Lead()
 	s.Begin(waves{}, s.UpdateHost(h, `{"environment": "Prod"}`))

@@ -24,15 +24,18 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow)
 	if err != nil {
 		return nil, err
 	}
+
 	further := map[string][]string{} // from the steps of a pipeline, and the runs that the write triggers
 	for _, changed := range state.Changed[model.RolloutRow](tx) {
 		if changed.New == nil {
 			continue
 		}
+
 		turns, err := w.turnDigests(ctx, tx, changed.New)
 		if err != nil {
 			return nil, err
 		}
+
 		for id, digest := range turns {
 			if own != nil && own.ID == changed.New.ID {
 				out[id] = digest
@@ -41,10 +44,12 @@ func (w World) Digests(ctx context.Context, tx *state.Tx, own *model.RolloutRow)
 			}
 		}
 	}
+
 	for id, digests := range further {
 		slices.Sort(digests)
 		out[id] = state.Digest(model.ToJSON(append(digests, out[id])))
 	}
+
 	return out, nil
 }
 
@@ -55,12 +60,14 @@ func Terms(tx *state.Tx) (terms []string) {
 			terms = append(terms, run.ID+string(model.ToJSON(ro.Waves)))
 		}
 	}
+
 	slices.Sort(terms)
 	for _, run := range state.Created[model.PipelineRunRow](tx) {
 		for _, s := range run.Steps {
 			terms = append(terms, s.Stage, s.Name, s.Orchestration, s.WebhookID)
 		}
 	}
+
 	return terms
 }
 
@@ -74,27 +81,33 @@ func (w World) turnDigests(ctx context.Context, tx *state.Tx, ro *model.RolloutR
 		(exists && !resumes(old, ro) && (ro.Halt == model.RolloutPaused || ro.Outcome != "")) {
 		return out, nil
 	}
+
 	if exists && !resumes(old, ro) {
 		s := load(tx.Untracked(), ro)
 		for _, row := range s.where(s.retries) {
 			out[row.HostID] = fixedWork
 		}
+
 		return out, nil
 	}
+
 	ids, err := awaitingTurn(tx.Untracked(), ro)
 	if err != nil {
 		return nil, err
 	}
+
 	for _, id := range ids {
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
+
 		if exists && ro.Plan == "" {
 			out[id] = fixedWork
 		} else if digest := w.turnDigest(view, *ro, id); digest != "" {
 			out[id] = digest
 		}
 	}
+
 	return out, nil
 }
 
@@ -110,13 +123,16 @@ func awaitingTurn(r state.Reader, ro *model.RolloutRow) (ids []string, err error
 		if err != nil {
 			return nil, fmt.Errorf("read the selected hosts: %w", err)
 		}
+
 		ids = slices.Clone((*selected)[:ro.Unlisted])
 	}
+
 	for _, row := range state.List[model.RolloutHostRow](r, model.ObjectsOf(ro.Key())) {
 		if row.State == model.RolloutPending && !row.Follows {
 			ids = append(ids, row.HostID)
 		}
 	}
+
 	return ids, nil
 }
 
@@ -126,13 +142,16 @@ func (w World) turnDigest(view *state.View, ro model.RolloutRow, hostID string) 
 	if _, err := w.carryOut(trial, &ro, hostID); err != nil {
 		return ""
 	}
+
 	digest, err := orchestrate.DigestHost(trial, hostID)
 	if err != nil {
 		return ""
 	}
+
 	if ro.Orchestration != nil && ro.Orchestration.Triggered { // the write itself changes the host before its turn
 		digest = ""
 	}
+
 	return state.Digest(model.ToJSON([]any{digest, ro.Action, commandsDigest(view, ro.Orchestration, hostID)}))[:32]
 }
 
@@ -143,11 +162,13 @@ func commandsDigest(r state.Reader, run *model.OrchestrationRun, hostID string) 
 	if run == nil || !ok {
 		return ""
 	}
+
 	var commands []any
 	for _, op := range run.Operations {
 		argv, _ := interpolate(r, op.Argv, h) // the operation reports a bad value
 		commands = append(commands, op, argv)
 	}
+
 	return state.Digest(model.ToJSON(commands))[:32]
 }
 
@@ -159,12 +180,15 @@ func Bind(tx *state.Tx, key string, hosts orchestrate.Digests) (err error) {
 	if !ok || ro.Action == nil || actionOf(ro).executes() {
 		return nil
 	}
+
 	if old, exists := state.Get[model.RolloutRow](tx.Before(), key); exists && (ro.Plan == "" || !resumes(old, ro)) {
 		return nil
 	}
+
 	if ro.Plan, err = state.PutContent(tx, ro.OrgID, model.ToJSON(hosts)); err != nil {
 		return err
 	}
+
 	return state.Put(tx, ro)
 }
 
@@ -175,14 +199,17 @@ func (w World) BindSteps(ctx context.Context, tx *state.Tx) error {
 		if ro.Orchestration == nil || (ro.Orchestration.Pipeline == "" && !ro.Orchestration.Triggered) {
 			continue
 		}
+
 		hosts, err := w.turnDigests(ctx, tx, ro)
 		if err != nil {
 			return err
 		}
+
 		if err := Bind(tx, ro.Key(), hosts); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -193,10 +220,12 @@ func (w World) differs(view *state.View, ro *model.RolloutRow, row *model.Rollou
 	if ro.Plan == "" || row.State != model.RolloutPending || row.Follows || len(row.Changes) > 0 || moved(view, row) {
 		return false, nil
 	}
+
 	planned, err := state.DecodedContent[orchestrate.Digests](view, ro.OrgID, ro.Plan)
 	if err != nil {
 		return false, fmt.Errorf("read the plan: %w", err)
 	}
+
 	now := w.turnDigest(view, *ro, row.HostID)
 	return now != "" && now != (*planned)[row.HostID], nil
 }
@@ -207,11 +236,13 @@ func (w World) stopsForPlan(tx *state.Tx, ro *model.RolloutRow, row *model.Rollo
 	if ro.Plan != "" && ro.Halt == model.RolloutStopped && row.State == model.RolloutPending {
 		return true, nil
 	}
+
 	differs, err := w.differs(tx.Before(), ro, row)
 	if differs { // it names no host, since not all who see the rollout may see that
 		ro.Reason = differsFromPlan + acceptHint(ro)
 		ro.Halt = model.RolloutStopped
 	}
+
 	return differs, err
 }
 
@@ -228,13 +259,16 @@ func (w World) CheckPlan(ctx context.Context, view *state.View, ro *model.Rollou
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
+
 		if h, ok := state.Get[model.HostRow](view, row.HostID); ok && differs {
 			hosts = append(hosts, h)
 		}
 	}
+
 	if len(hosts) == 0 {
 		return nil
 	}
+
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
 	return &orchestrate.InUseError{
 		Hosts: hosts,
@@ -253,6 +287,7 @@ func (w World) PreviewRest(tx *state.Tx, ro model.RolloutRow, may func(*model.Ho
 			hosts = append(hosts, h)
 		}
 	}
+
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
 	return w.preview(tx, &ro, hosts), err
 }

@@ -33,9 +33,11 @@ func (w World) nextCheck(r state.Reader, s status) (next step) {
 			next.at = row.SoakEnds
 		}
 	}
+
 	if len(next.rows) == 0 {
 		return next
 	}
+
 	ro := *s.RolloutRow
 	return step{rollout: &ro, rows: next.rows, each: w.check}
 }
@@ -66,9 +68,11 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 	case ro.Waves.Check == "" || brokenService(tx, row) != "":
 		return endCheck(tx, ro, row, "")
 	}
+
 	if err := w.MayCheck(tx, ro.Author, h); err != nil {
 		return failCheck(tx, row, "the check cannot run: "+err.Error())
 	}
+
 	row.Check = model.CheckRunning
 	err := agents.StartExecution(tx, row, model.ExecutionSpec{
 		Name:    checkExecution,
@@ -77,6 +81,7 @@ func (w World) check(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostR
 		Expires: checkLimit,
 		Payload: model.ToJSON(model.CommandPayload{Argv: []string{"sh", "-c", ro.Waves.Check}, Repeat: true}),
 	})
+
 	return cmp.Or(err, state.Put(tx, row))
 }
 
@@ -87,9 +92,11 @@ func (w World) MayCheck(r state.Reader, author model.JobActor, h *model.HostRow)
 	if !w.mayExecute(r, author, h) {
 		return model.Errorf(model.Forbidden, "%s may not run commands on the host", author.Name)
 	}
+
 	if err := inventory.Allowed(r, h.ID).Check(allow.Commands); err != nil {
 		return model.Errorf(model.Forbidden, "%s", err)
 	}
+
 	return nil
 }
 
@@ -101,6 +108,7 @@ func afterCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) e
 	if !ok || row.Check != model.CheckRunning {
 		return state.Put(tx, row)
 	}
+
 	return endCheck(tx, ro, row, done.Failure)
 }
 
@@ -122,6 +130,7 @@ func endCheck(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, fai
 		row.SoakEnds = tx.Now().Add(ro.Waves.SoakTime())
 		return state.Put(tx, row)
 	}
+
 	row.Check = model.CheckPassed
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 }
@@ -140,5 +149,6 @@ func checkWaits(row *model.RolloutHostRow) string {
 	case model.CheckSoaking:
 		return "it soaks until " + model.FormatTime(row.SoakEnds)
 	}
+
 	return ""
 }

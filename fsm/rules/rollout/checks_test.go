@@ -27,9 +27,11 @@ func runCheck(s *rulestest.Site, id, host, failure string) {
 			open = append(open, e)
 		}
 	}
+
 	if len(open) != 1 || open[0].AgentID != host {
 		s.T.Fatalf("the open checks are %s, want one of %s", model.ToJSON(open), host)
 	}
+
 	s.Do(func(tx *state.Tx) error { return rulestest.Err(agents.ClaimExecution(tx, host, open[0].ID, "token")) })
 	s.Do(func(tx *state.Tx) error {
 		return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{AgentID: host, ID: open[0].ID, Failure: failure}}, 1<<20)
@@ -60,6 +62,7 @@ func TestNextWaveWaitsForCheckSoakAndSecondCheck(t *testing.T) {
 		runCheck(s, id, host, "")
 		expectHost(s, id, host, model.CheckPassed, "")
 	}
+
 	s.Expect(id, model.RolloutSucceeded, model.RolloutCounts{Succeeded: 2})
 }
 

@@ -21,6 +21,7 @@ func (v Viewer) GetRun(orchestrationID, id string) (*model.RolloutRow, error) {
 	if err != nil || ro.Orchestration == nil || ro.Orchestration.ID != orchestrationID {
 		return nil, errNoRun()
 	}
+
 	return ro, nil
 }
 
@@ -35,10 +36,12 @@ func (v Viewer) Contexts(orchestrationID string) (docs []model.OrchestrationCont
 		if s, visible := v.visible(all); visible {
 			docs = append(docs, v.context(all, s, false))
 		}
+
 		if len(docs) == maxContexts {
 			break
 		}
 	}
+
 	return docs
 }
 
@@ -64,19 +67,23 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 		HostQueues:           []model.HostQueue{},
 		Actions:              slices.DeleteFunc(all.runVerbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
+
 	doc.Reason = rollout.Reason
 	if !all.state().Open() {
 		doc.Finished = rollout.Ended
 	}
+
 	gates := newPacer(v.State, s.RolloutRow)
 	for _, row := range slices.SortedFunc(slices.Values(s.rows), inTurnOrder) {
 		if row.Turn == nil {
 			continue
 		}
+
 		h := v.host(s, row)
 		if h.State == model.RolloutPending && s.Halt == "" {
 			h.Reason = cmp.Or(gates.waits(row), h.Reason)
 		}
+
 		queue := model.HostQueue{
 			GroupedHost: model.GroupedHost{
 				Position:      row.Turn.Position,
@@ -87,6 +94,7 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 			},
 			Progress: progress(h.State, row.Started, row.Ended),
 		}
+
 		queue.Reason = h.Reason
 		queue.Error = h.Error
 		if h.State == model.RolloutCanceled {
@@ -94,11 +102,14 @@ func (v Viewer) context(all, s status, operations bool) model.OrchestrationConte
 		} else if h.Error != "" && h.Step != "" {
 			queue.Error = "operation " + h.Step + ": " + h.Error
 		}
+
 		if operations {
 			queue.Operations = v.operations(s, row, h)
 		}
+
 		doc.HostQueues = append(doc.HostQueues, queue)
 	}
+
 	return doc
 }
 
@@ -120,11 +131,13 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 		} else if row.State == model.RolloutSkipped || row.State == model.RolloutCanceled {
 			result.State = row.State
 		}
+
 		doc := model.OperationProgress{
 			Position: i,
 			Title:    op.Title,
 			Progress: progress(result.State, result.Started, result.Ended),
 		}
+
 		switch result.State {
 		case model.RolloutRunning:
 			doc.Reason = h.Reason
@@ -136,8 +149,10 @@ func (v Viewer) operations(s status, row *model.RolloutHostRow, h model.RolloutH
 		default:
 			doc.Reason = result.Reason
 		}
+
 		docs = append(docs, doc)
 	}
+
 	return docs
 }
 
@@ -148,11 +163,13 @@ func (v Viewer) addTurn(doc *model.RolloutHost, s status, row *model.RolloutHost
 	for _, op := range row.Turn.Begun {
 		whole.Changes = append(whole.Changes, op.Changes...)
 	}
+
 	if slices.ContainsFunc(s.Orchestration.Operations, func(op model.RunOperation) bool {
 		return op.Action != "" && !op.Executes()
 	}) {
 		addPatching(v.State, doc, &whole)
 	}
+
 	doc.Changes = whole.Changes
 	doc.Step = ""
 	last := row.Turn.Last()
@@ -183,5 +200,6 @@ func (v Viewer) mayContinue(s status) bool {
 	if executesOnItsHosts(s.RolloutRow) && len(v.permitted(s, v.MayExecute)) < len(s.rows) {
 		return false
 	}
+
 	return !slices.ContainsFunc(s.Orchestration.OtherHosts(), func(id string) bool { return !v.mayAt(v.MayExecute, id) })
 }

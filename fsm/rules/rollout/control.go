@@ -39,6 +39,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 		planning:   planning(r, ro),
 		action:     actionOf(ro),
 	}
+
 	s.inVain = ro.Orchestration != nil && !slices.ContainsFunc(s.rows, func(row *model.RolloutHostRow) bool {
 		return row.State != model.RolloutSkipped
 	})
@@ -48,6 +49,7 @@ func load(r state.Reader, ro *model.RolloutRow) status {
 		restored.Reason = "the cluster was restored or began a new epoch: check that it was not canceled or reverted meanwhile"
 		s.RolloutRow = &restored
 	}
+
 	return s
 }
 
@@ -56,6 +58,7 @@ func planning(r state.Reader, ro *model.RolloutRow) bool {
 	if ro.LastPlan == "" || ro.Unlisted > 0 {
 		return ro.Unlisted > 0
 	}
+
 	_, deferred := state.Get[model.DeferredPlan](r, ro.LastPlan)
 	return deferred
 }
@@ -65,6 +68,7 @@ func (s status) stateOf(row *model.RolloutHostRow) model.RolloutState {
 	if s.retries(row) {
 		return model.RolloutPending
 	}
+
 	return row.State
 }
 
@@ -79,6 +83,7 @@ func (s status) where(cond func(*model.RolloutHostRow) bool) (rows []*model.Roll
 			rows = append(rows, row)
 		}
 	}
+
 	return rows
 }
 
@@ -106,6 +111,7 @@ func (s status) state() model.RolloutState {
 	case s.has(model.RolloutCanceled):
 		return model.RolloutCanceled
 	}
+
 	return model.RolloutSucceeded
 }
 
@@ -115,6 +121,7 @@ func StateOf(r state.Reader, orgID, id string) model.RolloutState {
 	if !ok {
 		return ""
 	}
+
 	return load(r, ro).state()
 }
 
@@ -127,6 +134,7 @@ func ListOpen(r state.Reader) (open []*model.RolloutRow) {
 			}
 		}
 	}
+
 	return open
 }
 
@@ -137,15 +145,18 @@ func mayBeOpen(r state.Reader, orgID string) (rollouts []*model.RolloutRow) {
 	for _, host := range state.Keys[model.RolloutHostRow](r, model.OpenRolloutHostsOf(orgID)) {
 		keys = append(keys, path.Dir(host))
 	}
+
 	for _, p := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
 		keys = append(keys, p.Rollout)
 	}
+
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
 		if ro, ok := state.Get[model.RolloutRow](r, key); ok {
 			rollouts = append(rollouts, ro)
 		}
 	}
+
 	slices.SortFunc(rollouts, func(a, b *model.RolloutRow) int { return strings.Compare(a.Position(), b.Position()) })
 	return rollouts
 }
@@ -163,11 +174,13 @@ func (s status) verbs(r state.Reader) []string {
 	if s.restoredExecutions(r) { // any verb would make the rollout one of this epoch
 		return verbs
 	}
+
 	add := func(verb string, possible bool) {
 		if possible {
 			verbs = append(verbs, verb)
 		}
 	}
+
 	add(VerbPause, now == model.RolloutRunning && s.Halt == "")
 	add(VerbResume, now.Open() && !canceling && (s.Halt != "" || s.stalled(r)))
 	add(VerbCancel, now.Open() && !canceling)
@@ -183,6 +196,7 @@ func (s status) check(r state.Reader, verb string) error {
 	if slices.Contains(verbs, verb) {
 		return nil
 	}
+
 	why := "its state is " + string(s.state())
 	switch {
 	case verb == VerbRevert && s.Outcome != model.RolloutReverted:
@@ -194,9 +208,11 @@ func (s status) check(r state.Reader, verb string) error {
 	case verb == VerbRetry && !s.has(model.RolloutFailed):
 		why = "no host has failed"
 	}
+
 	if len(verbs) > 0 {
 		why += "; you can " + strings.Join(verbs, " or ") + " it"
 	}
+
 	return model.Errorf(model.Conflict, "cannot %s rollout %s: %s", verb, s.ID, why)
 }
 
@@ -208,6 +224,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	if err := s.check(tx.Before(), verb); err != nil {
 		return nil, err
 	}
+
 	ro := *s.RolloutRow
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
@@ -215,16 +232,19 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 	if verb == VerbRetry { // it passes the gates by itself
 		ro.Clearance.Emergency = false
 	}
+
 	if verb == VerbRetry && ro.Orchestration != nil { // it goes on by itself once the hosts have succeeded
 		ro.Halt = ""
 		ro.Reason = ""
 		gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
 	}
+
 	if verb == VerbResume || (verb == VerbRetry && ro.Orchestration != nil) {
 		if err := s.declareRest(tx); err != nil {
 			return nil, err
 		}
 	}
+
 	switch {
 	case verb == VerbPause:
 		ro.Halt = model.RolloutPaused
@@ -233,6 +253,7 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		if ro.Halt != model.RolloutPaused {
 			ro.Accepted = ro.Wave
 		}
+
 		ro.Halt = ""
 		ro.Reason = ""
 	case verb == VerbCancel:
@@ -246,11 +267,13 @@ func Control(tx *state.Tx, old *model.RolloutRow, verb, hostID string) (*model.R
 		if !ok || row.State != model.RolloutFailed {
 			return nil, model.Errorf(model.Conflict, "that host has not failed in rollout %s", ro.ID)
 		}
+
 		row.Attempt = ro.Attempt - 1
 		if err := state.Put(tx, row); err != nil {
 			return nil, err
 		}
 	}
+
 	return &ro, state.Put(tx, &ro)
 }
 
@@ -269,9 +292,11 @@ func (v Viewer) Preview(ro *model.RolloutRow, verb, hostID string) model.Plan {
 			return hostID != "" && row.HostID != hostID
 		})
 	}
+
 	for _, h := range v.hosts(s, rows) {
 		out.Selected = append(out.Selected, h.Environment+"/"+h.Host)
 	}
+
 	out.Count = len(rows)
 	return out
 }
@@ -289,10 +314,12 @@ func (w World) Revert(
 	if err := s.check(tx.Before(), VerbRevert); err != nil {
 		return nil, found, err
 	}
+
 	if s.planning || (of.Edit != nil && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(of.OrgID))) > 0) {
 		return nil, found, model.Errorf(model.Unavailable,
 			"a write is still being planned: pause rollout %s now, or try again in a moment", of.ID)
 	}
+
 	ro = orchestrate.NewRollout(tx, of.OrgID)
 	ro.Replaces = of.ID
 	ro.Reverts = true
@@ -306,26 +333,32 @@ func (w World) Revert(
 	if err := state.Put(tx, &old); err != nil {
 		return nil, found, err
 	}
+
 	if of.Edit != nil {
 		for _, row := range s.rows {
 			if err := orchestrate.CheckNothingHeld(tx.Before(), row); err != nil {
 				return nil, found, err
 			}
 		}
+
 		if err = orchestrate.RevertEdit(tx, of.OrgID, of.Edit); err == nil {
 			_, err = orchestrate.BeginRollout(tx, ro, waves)
 		}
+
 		return ro, found, err
 	}
+
 	var hosts []*model.HostRow
 	for _, row := range s.rows {
 		if h, ok := state.Get[model.HostRow](tx.Before(), row.HostID); ok && row.Undo != nil {
 			if err := may(h, row.Undo); err != nil {
 				return nil, found, err
 			}
+
 			hosts = append(hosts, h)
 		}
 	}
+
 	ro.Action = &model.HostAction{Action: actionRevert}
 	ro.Subjects = of.Subjects
 	found, err = w.start(tx, ro, hosts, waves)

@@ -49,6 +49,7 @@ func Actions() []Action {
 	for i := range all {
 		all[i].addVerb()
 	}
+
 	return all
 }
 
@@ -60,6 +61,7 @@ func (a *Action) addVerb() {
 			verb.Values = append(verb.Values, r.Verb)
 		}
 	}
+
 	if verb.Values != nil {
 		a.Arguments = append(a.Arguments, verb)
 	}
@@ -70,6 +72,7 @@ func Definitions() (all []model.ActionDefinition) {
 	for _, a := range Actions() {
 		all = append(all, a.ActionDefinition)
 	}
+
 	return all
 }
 
@@ -79,6 +82,7 @@ var actionsByName = sync.OnceValue(func() map[string]Action {
 	for _, a := range Actions() {
 		all[a.Name] = a
 	}
+
 	return all
 })
 
@@ -89,6 +93,7 @@ func ActionNamed(name string) (Action, error) {
 		return a, model.Errorf(model.Invalid, "action is %.40q: give one of %s",
 			name, strings.Join(slices.Sorted(maps.Keys(actionsByName())), ", "))
 	}
+
 	return a, nil
 }
 
@@ -97,6 +102,7 @@ func actionOf(ro *model.RolloutRow) Action {
 	if ro.Action == nil {
 		return Action{}
 	}
+
 	return actionsByName()[ro.Action.Action]
 }
 
@@ -313,6 +319,7 @@ func machineActions() []Action {
 			noAgent:          true,
 		}
 	}
+
 	lock := func(name, title string, locked bool) Action {
 		a := plain(name, title, Route{Name: comodit + name}, func(tx *state.Tx, orgID, hostID string) error {
 			return orchestrate.LockInstance(tx, orgID, hostID, locked)
@@ -320,6 +327,7 @@ func machineActions() []Action {
 		a.harmless = true
 		return a
 	}
+
 	destroy := plain("destroy", "Destroy the machine",
 		Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
 	destroy.driver = true

@@ -37,6 +37,7 @@ func (v Viewer) Get(id string) (*model.RolloutRow, error) {
 			return ro, nil
 		}
 	}
+
 	return nil, model.Errorf(model.NotFound,
 		"there is no such rollout: use an id from muster rollout list, or the header X-Muster-Rollout of a write")
 }
@@ -49,6 +50,7 @@ func (v Viewer) CountActive() map[model.RolloutState]int {
 			counts[s.state()]++
 		}
 	}
+
 	return counts
 }
 
@@ -58,16 +60,19 @@ func (v Viewer) load(ro *model.RolloutRow) status {
 	if ro.Unlisted == 0 {
 		return s
 	}
+
 	ids, err := state.DecodedContent[[]string](v.State, ro.OrgID, ro.Selected)
 	if err != nil {
 		return s // the Runner reports it
 	}
+
 	for i, id := range (*ids)[:ro.Unlisted] {
 		_, superseded := state.Get[model.RolloutHostRow](v.State, model.RolloutHostKey(ro.Key(), id))
 		if h, ok := state.Get[model.HostRow](v.State, id); ok && !superseded {
 			s.rows = append(s.rows, selectedHost(ro, h, i))
 		}
 	}
+
 	return s
 }
 
@@ -76,6 +81,7 @@ func (v Viewer) placeOf(row *model.RolloutHostRow) (envID, name string) {
 	if h, ok := state.Get[model.HostRow](v.State, row.HostID); ok {
 		return h.EnvID(), h.Name
 	}
+
 	return row.EnvID, row.Name
 }
 
@@ -84,6 +90,7 @@ func (v Viewer) permitted(s status, may func(envID, hostID string) bool) []*mode
 	if v.Uniform && may("", "") {
 		return s.rows
 	}
+
 	return s.where(func(row *model.RolloutHostRow) bool {
 		envID, _ := v.placeOf(row)
 		return may(envID, row.HostID)
@@ -108,13 +115,16 @@ func (v Viewer) may(s status, verb string) bool {
 	case len(s.rows) == 0 || (s.planning && s.Action == nil):
 		return v.MayOperate(s.Cause.EnvID, s.Cause.HostID)
 	}
+
 	s.rows = s.where(func(row *model.RolloutHostRow) bool { return !row.Linked })
 	if s.Orchestration != nil && verb != VerbPause && verb != VerbCancel && !v.mayContinue(s) {
 		return false
 	}
+
 	if s.action.Right == model.RightExecute && (verb == VerbRetry || verb == VerbResume) {
 		return len(v.permitted(s, v.MayExecute)) == len(s.rows)
 	}
+
 	return len(v.permitted(s, v.MayOperate)) == len(s.rows)
 }
 
@@ -140,19 +150,24 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		ReplacedBy:  s.ReplacedBy,
 		Actions:     slices.DeleteFunc(all.verbs(v.State), func(verb string) bool { return !v.may(all, verb) }),
 	}
+
 	if v.MayRead(s.Cause.EnvID, s.Cause.HostID) {
 		doc.Request = s.Cause.Request
 		doc.Environment = environmentName(v.State, s.Cause.EnvID)
 	}
+
 	if len(s.rows) == len(all.rows) {
 		doc.Query = s.Query
 	}
+
 	if s.Orchestration != nil {
 		doc.Orchestration = s.Orchestration.Name
 	}
+
 	if s.Reverts {
 		doc.Reverts = s.Replaces
 	}
+
 	doc.Waves.Canary = ""
 	ended := s.Created
 	count := map[model.RolloutState]int{}
@@ -161,11 +176,13 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		if row.Ended.After(ended) {
 			ended = row.Ended
 		}
+
 		if row.HostID == s.Waves.Canary {
 			envID, name := v.placeOf(row)
 			doc.Waves.Canary = environmentName(v.State, envID) + "/" + name
 		}
 	}
+
 	doc.Counts = model.RolloutCounts{
 		Pending:   count[model.RolloutPending],
 		Running:   count[model.RolloutRunning],
@@ -174,6 +191,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 		Canceled:  count[model.RolloutCanceled],
 		Skipped:   count[model.RolloutSkipped],
 	}
+
 	switch {
 	case !doc.State.Open():
 		doc.Ended = model.FormatTime(ended)
@@ -194,6 +212,7 @@ func (v Viewer) describe(all, s status) model.Rollout {
 	case all.stalled(v.State):
 		doc.Reason = "hosts became unreachable during their wave: wait for them, or resume without them"
 	}
+
 	return doc
 }
 
@@ -211,6 +230,7 @@ func (v Viewer) title(s status) string {
 	case len(s.rows) == 1 && s.rows[0].HostID == s.Cause.HostID:
 		return s.Title + " on " + s.rows[0].Name
 	}
+
 	return cmp.Or(s.Cause.Message, s.Title)
 }
 
@@ -222,6 +242,7 @@ func (v Viewer) shownState(s status, row *model.RolloutHostRow) model.RolloutSta
 			return model.RolloutPending
 		}
 	}
+
 	return s.stateOf(row)
 }
 
@@ -242,28 +263,35 @@ func (v Viewer) List(f Filter, after string, limit int) (docs []model.Rollout, l
 	if f.State == StateOpen || (f.State != "" && f.State.Open()) {
 		rollouts = slices.Values(mayBeOpen(v.State, v.OrgID))
 	}
+
 	for ro := range rollouts {
 		if ro.Created.Before(f.Since) {
 			break
 		}
+
 		if (!f.Until.IsZero() && !ro.Created.Before(f.Until)) || (f.Actor != "" && ro.Actor != f.Actor) ||
 			(after != "" && ro.Position() <= after) {
 			continue
 		}
+
 		all := v.load(ro)
 		s, visible := v.visible(all)
 		if !visible || (len(s.rows) == 0 && !s.planning && !s.Reverts) {
 			continue
 		}
+
 		if now := s.state(); f.State != "" && f.State != now && (f.State != StateOpen || !now.Open()) {
 			continue
 		}
+
 		if len(docs) == limit {
 			return docs, last
 		}
+
 		docs = append(docs, v.describe(all, s))
 		last = ro.Position()
 	}
+
 	return docs, ""
 }
 
@@ -287,12 +315,15 @@ func (v Viewer) hosts(s status, rows []*model.RolloutHostRow) (docs []model.Roll
 		if s.stateOf(row) == model.RolloutPending && s.Halt == "" {
 			doc.Reason = cmp.Or(gates.waits(row), doc.Reason)
 		}
+
 		// The routes for one host store no action.
 		if s.action.Name == "patch" || s.action.Name == "reboot" || (s.Action == nil && len(s.rows) == 1) {
 			addPatching(v.State, &doc, row)
 		}
+
 		docs = append(docs, doc)
 	}
+
 	slices.SortFunc(docs, func(a, b model.RolloutHost) int {
 		return cmp.Or(cmp.Compare(a.Environment, b.Environment), cmp.Compare(a.Host, b.Host))
 	})
@@ -312,6 +343,7 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 		Changes:     append([]int{}, row.Changes...),
 		Check:       row.Check,
 	}
+
 	switch e, awaits := agents.ExecutionOf(v.State, row, row.Awaits); {
 	case awaits && row.State == model.RolloutRunning:
 		doc.Reason = agents.ExecutionWaits(v.State, e)
@@ -331,9 +363,11 @@ func (v Viewer) host(s status, row *model.RolloutHostRow) model.RolloutHost {
 	default:
 		doc.Reason = row.Reason
 	}
+
 	if row.Turn != nil {
 		v.addTurn(&doc, s, row)
 	}
+
 	return doc
 }
 
@@ -348,6 +382,7 @@ func (v Viewer) findStep(
 			return c, tasks[i]
 		}
 	}
+
 	return nil, model.Task{}
 }
 
@@ -368,6 +403,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	if s.planning && s.Action == nil {
 		p.Pending++
 	}
+
 	shared := map[string]int{}
 	for _, h := range v.hosts(s, s.in(model.RolloutFailed)) {
 		shared[h.Error]++
@@ -381,9 +417,11 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 			})
 		}
 	}
+
 	for text, n := range shared {
 		p.Errors = append(p.Errors, model.RolloutError{Error: text, Hosts: n})
 	}
+
 	slices.SortFunc(p.Errors, func(a, b model.RolloutError) int {
 		return cmp.Or(b.Hosts-a.Hosts, cmp.Compare(a.Error, b.Error))
 	})
@@ -392,9 +430,11 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 	if len(waiting) == 0 {
 		waiting = s.where(func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary && row.State.Open() })
 	}
+
 	if len(waiting) == 0 {
 		waiting = s.in(model.RolloutPending)
 	}
+
 	for _, h := range v.hosts(s, waiting[:min(len(waiting), maxWaits)]) {
 		p.Waiting = append(p.Waiting, model.RolloutWait{
 			Environment: h.Environment,
@@ -403,6 +443,7 @@ func (v Viewer) Progress(ro *model.RolloutRow) model.RolloutProgress {
 			Waiting:     cmp.Or(h.Reason, "its driver is at work"),
 		})
 	}
+
 	return p
 }
 
@@ -411,6 +452,7 @@ func firstChange(h model.RolloutHost) int {
 	if len(h.Changes) == 0 {
 		return -1
 	}
+
 	return h.Changes[0]
 }
 
@@ -418,5 +460,6 @@ func environmentName(r state.Reader, id string) string {
 	if e, ok := state.Get[model.EnvironmentRow](r, id); ok {
 		return e.Name
 	}
+
 	return ""
 }

@@ -38,6 +38,7 @@ func (t *target) paused() string {
 	if t.host.Pause != nil {
 		return t.host.Pause.String()
 	}
+
 	return ""
 }
 
@@ -47,9 +48,11 @@ func (t *target) mayRunCommand() error {
 	if !t.tx.IsDryRun() {
 		return nil
 	}
+
 	if err := inventory.Allowed(t.tx, t.host.ID).Check(allow.Commands); err != nil {
 		return model.Errorf(model.Conflict, "%s", err)
 	}
+
 	return nil
 }
 
@@ -72,6 +75,7 @@ func storeScript(tx *state.Tx, orgID string, a *model.HostAction) (err error) {
 	if a.Script != "" {
 		a.Script, err = state.PutContent(tx, orgID, []byte(a.Script))
 	}
+
 	return err
 }
 
@@ -85,13 +89,16 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
 	}
+
 	_, err := w.carryOut(tx, ro, row.HostID)
 	if isSkip(err) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
+
 	if h, ok := state.Get[model.HostRow](tx, row.HostID); ok && err == nil && !w.mayExecute(tx.Untracked(), ro.Author, h) {
 		err = model.Errorf(model.Forbidden, "not run: %s may no longer run commands on the host", ro.Author.Name)
 	}
+
 	row.State = model.RolloutRunning
 	row.Wave = ro.Wave
 	row.Reason = ""
@@ -100,9 +107,11 @@ func (w World) execute(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 	if err == nil {
 		err = agents.StartExecution(tx, row, actionOf(ro).execution(ro.Action))
 	}
+
 	if err != nil {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, err.Error())
 	}
+
 	return state.Put(tx, row)
 }
 
@@ -142,6 +151,7 @@ func (s status) nextAfterRestore(r state.Reader) step {
 		ro.Halt = ""
 		ro.Reason = ""
 	}
+
 	return step{
 		rollout: &ro,
 		rows:    rows,
@@ -165,13 +175,16 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	if ro.Halt == model.RolloutStopped { // the others wait for a resume
 		pending = s.where(s.retries)
 	}
+
 	if len(pending) == 0 {
 		return step{}
 	}
+
 	limit := s.action.execution(ro.Action).Expires
 	if !ro.Expires.IsZero() {
 		ro.Expires = lookup.LimitStart(r, ro.OrgID, ro.Expires.Add(-limit)).Add(limit)
 	}
+
 	if !ro.Expires.IsZero() && !r.Now().Before(ro.Expires) {
 		return step{
 			rollout: &ro,
@@ -180,10 +193,12 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 				if why := s.waitsFor(r, row); why != "" {
 					return "not run: " + why
 				}
+
 				return "not run: it joined too late"
 			}),
 		}
 	}
+
 	ready := slices.DeleteFunc(pending, func(row *model.RolloutHostRow) bool { return s.waitsFor(r, row) != "" })
 	var next step
 	if ro.InWaves() {
@@ -191,6 +206,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 	} else if rows := s.admitted(r, ready); len(rows) > 0 {
 		next = step{rollout: &ro, rows: rows, each: w.release}
 	}
+
 	switch {
 	case next.rollout != nil || !next.at.IsZero():
 		return next
@@ -198,6 +214,7 @@ func (w World) nextExecutions(r state.Reader, s status) step {
 		ro.Expires = r.Now().Add(limit)
 		return step{rollout: &ro}
 	}
+
 	return step{at: ro.Expires}
 }
 
@@ -210,8 +227,10 @@ func Kill(tx *state.Tx, old *model.RolloutRow) (*model.RolloutRow, error) {
 		if err != nil {
 			return nil, err
 		}
+
 		ro = *canceled
 	}
+
 	ro.Killed = tx.Now()
 	return &ro, state.Put(tx, &ro)
 }

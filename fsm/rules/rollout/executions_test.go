@@ -23,6 +23,7 @@ func executionOn(s *rulestest.Site, id, host string) *model.ExecutionRow {
 	if !ok {
 		s.T.Fatalf("%s has no execution", host)
 	}
+
 	return e
 }
 
@@ -33,6 +34,7 @@ func expectGrant(s *rulestest.Site, agent string, e *model.ExecutionRow, token s
 		got, err = agents.ClaimExecution(tx, agent, e.ID, token)
 		return err
 	})
+
 	if (got != nil) != want {
 		s.T.Fatalf("the claim of %s with %q got %+v", agent, token, got)
 	}
@@ -114,6 +116,7 @@ func TestOfflineHostsExpireAfterTheLastWave(t *testing.T) {
 			return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{{AgentID: host, ID: e.ID}}, 0)
 		})
 	}
+
 	s.Expect(id, "running", counts{Succeeded: 2, Pending: 1})
 	s.Advance(10 * time.Minute)
 	s.SetOnline("h00", true) // before the leader has noticed the expiry
@@ -148,9 +151,11 @@ func TestOutputIsMaskedBoundedAndDeleted(t *testing.T) {
 	if len(g) != 3 || len(g[0].Hosts) != 2 || len(g[0].Output) > 65<<10 || len(g[2].Output) > 1<<10 {
 		t.Fatalf("%d groups: %.300s", len(g), model.ToJSON(g))
 	}
+
 	if !strings.HasSuffix(g[1].Output, `\r\x1b[2J\u202e`+"\n") || strings.Contains(g[1].Output, "s3cret") {
 		t.Errorf("the output is %q", g[1].Output)
 	}
+
 	var cleaner rollout.Cleaner
 	for _, c := range []struct {
 		days int
@@ -163,6 +168,7 @@ func TestOutputIsMaskedBoundedAndDeleted(t *testing.T) {
 			s.ExpectJSON(outputOf(s, id), c.want)
 		}
 	}
+
 	if left := state.Keys[model.ExecutionRow](s.DB.Local(), model.ObjectsOf(model.RolloutKey(s.Org, id))); len(left) > 0 {
 		t.Errorf("%v are left", left)
 	}

@@ -23,15 +23,18 @@ func newPacer(r state.Reader, ro *model.RolloutRow) pacer {
 	if ro.Clearance.Emergency || changesNoMachine(ro, ro.Waves) {
 		return p
 	}
+
 	p.gates = orchestrate.GatesOf(r, ro.OrgID)
 	if len(p.gates) == 0 || actionOf(ro).executes() {
 		return p
 	}
+
 	for _, other := range state.List[model.RolloutRow](r, model.ActiveRolloutsOf(ro.OrgID)) {
 		if other.Clearance.Emergency && other.Halt == "" && !actionOf(other).executes() {
 			p.urgent = append(p.urgent, other.Key())
 		}
 	}
+
 	return p
 }
 
@@ -43,6 +46,7 @@ func pacerIn(tx *state.Tx, ro *model.RolloutRow) pacer {
 		for envID, g := range orchestrate.GatesOf(tx, ro.OrgID) {
 			gate.TrackPlaces(tx, ro.OrgID, envID, g)
 		}
+
 		return newPacer(tx.Untracked(), ro)
 	})
 }
@@ -53,15 +57,18 @@ func (p pacer) placesOf(row *model.RolloutHostRow) *gate.Places {
 	if len(p.gates) == 0 {
 		return nil
 	}
+
 	h, ok := state.Get[model.HostRow](p.r, row.HostID)
 	if !ok || !p.gates[h.EnvID()].Paces() || slices.ContainsFunc(p.urgent, func(key string) bool {
 		return waitsBehind(p.r, key, row)
 	}) {
 		return nil
 	}
+
 	if p.places[h.EnvID()] == nil {
 		p.places[h.EnvID()] = gate.NewPlaces(p.r, h.OrgID, h.EnvID(), p.gates[h.EnvID()])
 	}
+
 	return p.places[h.EnvID()]
 }
 
@@ -77,9 +84,11 @@ func (p pacer) waits(row *model.RolloutHostRow) string {
 	if why := p.otherHostWaits(); why != "" {
 		return why
 	}
+
 	if places := p.placesOf(row); places != nil {
 		return places.Waits(row.HostID, p.ro.Clearance.AnyTime)
 	}
+
 	return ""
 }
 
@@ -97,11 +106,13 @@ func (p pacer) otherHostWaits() string {
 		if !ok {
 			continue
 		}
+
 		windows := model.Gates{Windows: p.gates[h.EnvID()].Windows}
 		if why := gate.NewPlaces(p.r, h.OrgID, h.EnvID(), windows).Waits(id, p.ro.Clearance.AnyTime); why != "" {
 			return "for a host that runs its commands, " + why
 		}
 	}
+
 	return ""
 }
 
@@ -130,13 +141,16 @@ func (s status) declareRest(tx *state.Tx) error {
 		len(orchestrate.GatesOf(tx, s.OrgID)) == 0 {
 		return nil
 	}
+
 	ids, err := awaitingTurn(tx.Before(), s.RolloutRow)
 	for _, row := range s.where(func(row *model.RolloutHostRow) bool { return s.stateOf(row).Open() }) {
 		ids = append(ids, row.HostID)
 	}
+
 	if len(ids) > 0 {
 		gate.Declare(tx, append(ids, s.Orchestration.OtherHosts()...), nil)
 	}
+
 	return err
 }
 
@@ -147,15 +161,18 @@ func (w World) prepareGates(tx *state.Tx, ro *model.RolloutRow, ids []string, wa
 		gate.Exempt(tx, ro)
 		return nil
 	}
+
 	if err := orchestrate.MarkPaced(tx, ro, ids, nil); err != nil || !editsDescription(ro) ||
 		len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return err
 	}
+
 	trial := state.DryRun(tx.Before(), tx.Actor())
 	tried := *ro
 	for _, id := range ids[:min(len(ids), maxTried)] {
 		_, _ = w.carryOut(trial, &tried, id) // a host that fails is not changed
 	}
+
 	return gate.Include(tx, trial, ro.OrgID)
 }
 
@@ -164,14 +181,17 @@ func (w World) carryOutGated(tx *state.Tx, ro *model.RolloutRow, hostID string) 
 	if !editsDescription(ro) || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return w.carryOut(tx, ro, hostID)
 	}
+
 	err = tx.Atomic(func() (err error) {
 		if undo, err = w.carryOut(tx, ro, hostID); err != nil {
 			return err
 		}
+
 		return gate.CheckTurn(tx, ro)
 	})
 	if err != nil {
 		return nil, err
 	}
+
 	return undo, nil
 }

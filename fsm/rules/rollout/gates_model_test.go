@@ -41,14 +41,17 @@ func withGates(seed uint64, moves []move) (all []move) {
 		{run: (*fleet).approve},
 		{run: (*fleet).approve},
 	}
+
 	for i, m := range moves {
 		if i == 0 {
 			all = append(all, move{op: ops[0], number: random.IntN(1000)})
 		} else if random.IntN(3) == 0 {
 			all = append(all, move{op: ops[random.IntN(len(ops))], number: random.IntN(1000)})
 		}
+
 		all = append(all, m)
 	}
+
 	return all
 }
 
@@ -58,15 +61,18 @@ func (f *fleet) setGates(m move) error {
 	if err := f.runDuties(); err != nil { // writes from before the gates are planned without them
 		return err
 	}
+
 	if now := f.DB.Now().UTC(); now.Hour()%12 != 6 || now.Minute() > 30 {
 		f.Advance(now.Truncate(24 * time.Hour).Add(30 * time.Hour).Sub(now))
 		f.gating.counted = nil
 	}
+
 	g := model.Gates{
 		ApprovalAbove: []*int{nil, new(0), new(2)}[m.number%3],
 		MaxHosts:      []string{"", "1", "25%"}[m.number/3%3],
 		Windows:       [][]string{nil, {morning}}[m.number/9%2],
 	}
+
 	f.logf("the gates are: %s", g)
 	return f.Try(func(tx *state.Tx) error {
 		return rulestest.Err(orchestrate.UpdateEnvironment(tx, f.Org, f.Env, model.ToJSON(map[string]any{"gates": g})))
@@ -86,6 +92,7 @@ func (f *fleet) approve(move) error {
 	if len(f.gating.stored) == 0 {
 		return nil
 	}
+
 	m := f.gating.stored[0]
 	f.logf("approve the next request")
 	f.gating.stored = f.gating.stored[1:]
@@ -101,16 +108,20 @@ func (f *fleet) throughGates(write rulestest.Write) rulestest.Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		v, err := gate.Examine(tx, req)
 		if err == nil && v.Holds() {
 			if !slices.Contains(f.gating.stored, f.gating.current) { // a transaction may run again
 				f.gating.stored = append(f.gating.stored, f.gating.current)
 			}
+
 			return model.Errorf(model.Conflict, "%s", v.Reasons)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return gate.Clear(tx, req, v, "")
 	}
 }
@@ -122,6 +133,7 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 	if limit == nil || f.gating.approved {
 		return nil
 	}
+
 	changed := map[string]bool{}
 	ro, begun := state.Get[model.RolloutRow](f.DB.Local(), model.RolloutKey(f.Org, rolloutID))
 	reverts := begun && ro.Reverts // on a host that the edit has not reached, it only cancels
@@ -131,6 +143,7 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 			changed[host] = true
 		}
 	}
+
 	if reverts || (begun && ro.Action != nil) {
 		for _, h := range f.Viewer().Hosts(ro, "") {
 			if slices.Contains(f.Names, h.Host) {
@@ -138,15 +151,18 @@ func (f *fleet) checkApproval(before map[string][]string, rolloutID string) erro
 			}
 		}
 	}
+
 	if len(changed) == 0 {
 		return nil
 	}
+
 	maps.Copy(changed, f.gating.counted)
 	f.gating.counted = changed
 	if len(changed) > *limit {
 		return fmt.Errorf("%v are changed without approval, but the gate allows %d",
 			slices.Sorted(maps.Keys(changed)), *limit)
 	}
+
 	return nil
 }
 
@@ -162,11 +178,13 @@ func (f *fleet) checkBeginnings() error {
 			f.gating.busy[host] = true
 		}
 	}
+
 	if f.gating.epoch != view.Epoch() {
 		f.gating.epoch = view.Epoch()
 		f.gating.counted = nil
 		return nil
 	}
+
 	for host := range f.gating.busy {
 		switch most := map[string]int{"1": 1, "25%": 2}[g.MaxHosts]; {
 		case old[host]:
@@ -176,5 +194,6 @@ func (f *fleet) checkBeginnings() error {
 			return fmt.Errorf("%v are at work, but the cap is %d", slices.Sorted(maps.Keys(f.gating.busy)), most)
 		}
 	}
+
 	return nil
 }

@@ -34,10 +34,12 @@ func TestCapHoldsAcrossRollouts(t *testing.T) {
 	for _, name := range s.Names[:4] {
 		ids = append(ids, s.Begin(model.Waves{}, s.PutSetting(s.Owner(model.LevelHost, s.IDs[name]), "port", `"81"`)))
 	}
+
 	s.Lead()
 	if h := s.Viewer().Hosts(s.Rollout(ids[3]), "")[0]; !strings.Contains(h.Reason, "hosts in progress (25%)") {
 		t.Errorf("the last host waits since %q", h.Reason)
 	}
+
 	s.Settle()
 	s.ExpectWaves(2, 2)
 	s.Expect(s.Act(model.Waves{Batch: "3"}, `"action": "reapply"`),
@@ -54,6 +56,7 @@ func TestNoWaveBeginsOutsideTheWindow(t *testing.T) {
 	if idle, err := s.Runner().Step(t.Context(), state.NewWatchSet()); err != nil || idle > 30*time.Minute {
 		t.Errorf("the leader would sleep for %s: %v", idle, err)
 	}
+
 	s.Advance(31 * time.Minute)
 	s.Lead()
 	s.Advance(time.Hour)
@@ -95,8 +98,10 @@ func TestTurnFailsIfItReachesAGateThatTheRequestDidNot(t *testing.T) {
 				Settings: []model.Setting{rulestest.PlainSetting("k", `"80"`)},
 			})
 		}
+
 		return err
 	})
+
 	var id string
 	s.Do(func(tx *state.Tx) error {
 		set := model.ActionRequest{HostAction: model.HostAction{Action: "set", Key: "k", Value: []byte(`"81"`)}}
@@ -104,17 +109,21 @@ func TestTurnFailsIfItReachesAGateThatTheRequestDidNot(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		v, err := gate.Examine(tx, gate.Request{OrgID: s.Org})
 		id = ro.ID
 		if v.Holds() {
 			t.Errorf("the request is held: %v", v.Reasons)
 		}
+
 		return err
 	})
+
 	s.Set(s.Owner(model.LevelEnvironment, s.Env), model.Setting{
 		Key:  "port",
 		Link: "organizations/Demo/environments/Open/hosts/source/settings/k",
 	})
+
 	s.Expect(id, model.RolloutFailed, model.RolloutCounts{Failed: 1})
 	s.ExpectFiles("h00")
 }

@@ -20,6 +20,7 @@ func TestListsAndCleanerReadOnlyTheRolloutsThatTheyNeed(t *testing.T) {
 		s.Advance(time.Second)
 		ids = slices.Insert(ids, 0, s.Begin(model.Waves{}, s.SetPort(fmt.Sprint(8000+i))))
 	}
+
 	list := func(f rollout.Filter, after string, want []string) (last string) {
 		t.Helper()
 		var docs []model.Rollout
@@ -28,13 +29,16 @@ func TestListsAndCleanerReadOnlyTheRolloutsThatTheyNeed(t *testing.T) {
 			cost.Reads["rollouthost"] > 12 || cost.Reads["rollout"] > 20 {
 			t.Errorf("%+v after %q: got %s, want %v: %+v", f, after, model.ToJSON(docs), want, cost)
 		}
+
 		return last
 	}
+
 	list(rollout.Filter{State: rollout.StateOpen}, "", ids[:1])
 	after := ""
 	for page := range slices.Chunk(ids, 3) {
 		after = list(rollout.Filter{}, after, page)
 	}
+
 	var cleaner rollout.Cleaner
 	clean := func(want int) {
 		t.Helper()
@@ -42,10 +46,12 @@ func TestListsAndCleanerReadOnlyTheRolloutsThatTheyNeed(t *testing.T) {
 			t.Errorf("%d rollouts were deleted, want %d: %v", n, want, err)
 		}
 	}
+
 	clean(0)
 	if cost := s.DB.Measure(func() { clean(0) }); cost.Total > 1 {
 		t.Errorf("cleaning unchanged rollouts: %+v", cost)
 	}
+
 	s.Advance(91 * 24 * time.Hour)
 	clean(len(ids) - 1)
 	s.Settle() // ends the hosts of the last one

@@ -17,6 +17,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	if !pacerIn(tx, ro).take(decided) { // the state on which the step was decided may lack hosts that have begun
 		return nil
 	}
+
 	if decided.State == model.RolloutFailed && decided.Check == model.CheckFailed { // its work is done
 		decided.State = model.RolloutRunning
 		decided.Wave = ro.Wave
@@ -24,23 +25,29 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		decided.Ended = time.Time{}
 		return agents.EndRolloutHost(tx, decided, model.RolloutSucceeded, "")
 	}
+
 	if stops, err := w.stopsForPlan(tx, ro, decided); stops || err != nil {
 		return err
 	}
+
 	if decided.Turn != nil {
 		return w.beginTurn(tx, ro, decided)
 	}
+
 	decided.Check = ""
 	if actionOf(ro).executes() {
 		return w.execute(tx, ro, decided)
 	}
+
 	if err := orchestrate.CatchUp(tx, decided.HostID); err != nil { // a later write may take the turn over
 		return err
 	}
+
 	row, ok := state.Edit[model.RolloutHostRow](tx, decided.Key())
 	if !ok || row.State != decided.State {
 		return nil
 	}
+
 	row.Check = ""
 	held := slices.DeleteFunc(agents.ChangesOf(tx, row), func(c *model.Change) bool { return !unsent(c) })
 	var err error
@@ -60,15 +67,18 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 			"it has moved to another environment since it was selected")
 	}
+
 	if !sameLimits(ro, &planned) && !actionOf(ro).driver { // its changes wait for a wave within the new limits
 		ro.WaveSize = 0
 		row.State = model.RolloutPending
 		row.Follows = true
 		return enlistCaused(tx, ro, row)
 	}
+
 	if isSkip(err) && len(held) == 0 {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 	}
+
 	row.State = model.RolloutRunning
 	row.Wave = ro.Wave
 	row.Reason = ""
@@ -78,6 +88,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 	if err != nil && !isSkip(err) {
 		return fail(tx, ro, row, err)
 	}
+
 	return begin(tx, ro, row, held)
 }
 
@@ -87,9 +98,11 @@ func (w World) act(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow
 	if row.Undo, err = w.carryOutGated(tx, ro, row.HostID); err != nil || !had || !actionOf(ro).driver {
 		return err
 	}
+
 	if _, has := state.Get[model.InstanceRow](tx, row.HostID); !has {
 		row.Destroys = i.ID
 	}
+
 	return nil
 }
 
@@ -108,8 +121,10 @@ func begin(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, held [
 		if err := state.Put(tx, &c); err != nil {
 			return err
 		}
+
 		row.Changes = append(row.Changes, c.OrderNum)
 	}
+
 	return enlistCaused(tx, ro, row)
 }
 
@@ -119,6 +134,7 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 	if err := state.Put(tx, row); err != nil {
 		return err
 	}
+
 	for _, queued := range orchestrate.OwnChanges(tx) {
 		c := *queued
 		c.Cause = ro.Cause
@@ -126,13 +142,16 @@ func enlistCaused(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow)
 			return err
 		}
 	}
+
 	if err := orchestrate.EnlistOwn(tx, ro); err != nil {
 		return err
 	}
+
 	row, _ = state.Edit[model.RolloutHostRow](tx, row.Key())
 	if len(row.Changes) == 0 && !actionOf(ro).driver {
 		return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 	}
+
 	return nil
 }
 
@@ -142,6 +161,7 @@ func fail(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow, cause e
 	if err := orchestrate.WithdrawChanges(tx, ro, row.HostID); err != nil {
 		return err
 	}
+
 	row.Wave = ro.Wave
 	return agents.EndRolloutHost(tx, row, model.RolloutFailed, cause.Error())
 }
@@ -160,22 +180,27 @@ func repeat(tx *state.Tx, row *model.RolloutHostRow, changes []*model.Change) er
 	if !ok {
 		return errNoMachine
 	}
+
 	if !slices.ContainsFunc(changes, (*model.Change).Failed) {
 		_, err := orchestrate.Rebuild(tx, row.OrgID, row.HostID)
 		return err
 	}
+
 	unresolved := false
 	for _, f := range plan.Failures(tx, i) {
 		unresolved = unresolved || f.Num >= changes[0].OrderNum
 	}
+
 	for _, c := range changes {
 		if !c.Failed() || !unresolved {
 			continue
 		}
+
 		if _, err := orchestrate.RetryChange(tx, row.OrgID, row.HostID, c.OrderNum, false); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -192,6 +217,7 @@ func withdraw(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) err
 	case row.State == model.RolloutPending:
 		return agents.EndRolloutHost(tx, row, model.RolloutCanceled, "")
 	}
+
 	return nil
 }
 
@@ -199,6 +225,7 @@ func failForService(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow
 	if why := brokenService(tx, row); why != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, why)
 	}
+
 	return nil
 }
 
@@ -209,18 +236,22 @@ func driverDone(r state.Reader, row *model.RolloutHostRow) bool {
 		row.Awaits != "" || row.Check != "" || row.Turn != nil {
 		return false
 	}
+
 	if row.Destroys != "" { // the driver tries again for ever, so its first answer counts
 		work, working := state.Get[model.MachineWork](r, row.Destroys)
 		return !working || work.Error != ""
 	}
+
 	i, ok := state.Get[model.InstanceRow](r, row.HostID)
 	if !ok || i.State == model.InstanceError {
 		return true
 	}
+
 	if first := agents.FirstOpen(r, row.HostID); first != nil &&
 		first.OrderNum < i.Installs && !i.Created.Before(row.Started) {
 		return false
 	}
+
 	work, working := state.Get[model.MachineWork](r, i.ID)
 	return (working && work.Failed) || (!working && !i.Provisioning)
 }
@@ -241,9 +272,11 @@ func endDriverWork(tx *state.Tx, _ *model.RolloutRow, row *model.RolloutHostRow)
 		for _, f := range plan.Failures(tx, i) {
 			row.Changes = append(row.Changes, f.Num)
 		}
+
 		slices.Sort(row.Changes)
 		row.Changes = slices.Compact(row.Changes)
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, "")
 	}
+
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 }

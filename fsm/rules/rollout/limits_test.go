@@ -19,6 +19,7 @@ func TestShareCountsOnlyHostsWithWork(t *testing.T) {
 		s.IDs[name] = s.Enroll(name, name)
 		s.Names = append(s.Names, name)
 	}
+
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "handler", "application": "web", "handler": "reload"`),
 		"succeeded", counts{Succeeded: 3, Skipped: 9})
 	s.Expect(s.Act(waves{Batch: "34%"}, `"action": "set", "key": "port", "value": "81"`),
@@ -35,6 +36,7 @@ func TestLinkedHostsAreHostsOfTheRollout(t *testing.T) {
 			Key:  "port",
 			Link: "organizations/Demo/environments/Default/hosts/h00/settings/address",
 		})
+
 		s.Settle()
 		s.TakeWaves()
 		all := s.Names
@@ -60,14 +62,17 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 				return err
 			}
 		}
+
 		return nil
 	})
+
 	answer := func(result orchestrate.DriverResult) {
 		s.Lead()
 		for _, w := range state.List[model.MachineWork](s.DB.Local(), model.MachineWorkOf(s.Org)) {
 			s.Do(func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, w.InstanceID, w.Mark, result) })
 		}
 	}
+
 	id := s.Act(waves{Batch: "1"}, `"action": "destroy"`)
 	s.Expect(id, "running", counts{Running: 1, Pending: 1})
 	answer(orchestrate.DriverResult{Error: "the disk is busy"})

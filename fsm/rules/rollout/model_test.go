@@ -95,6 +95,7 @@ func newFleet(t *testing.T) *fleet {
 	for file, template := range templates() {
 		w.Content(app, file, template)
 	}
+
 	f := &fleet{
 		Site:     w.EnrollHosts(machines),
 		machines: map[string]*machine{},
@@ -102,6 +103,7 @@ func newFleet(t *testing.T) *fleet {
 		due:      map[string]turn{},
 		late:     map[string]bool{},
 	}
+
 	f.promises = promises{
 		paused:   map[string]bool{},
 		limits:   map[string]int{},
@@ -109,6 +111,7 @@ func newFleet(t *testing.T) *fleet {
 		replaced: map[slot]bool{},
 		ran:      map[slot]string{},
 	}
+
 	f.Set(f.Owner(model.LevelHost, f.IDs["h00"]), rulestest.PlainSetting("target", `"target0"`))
 	f.Set(f.Owner(model.LevelEnvironment, f.Env), model.Setting{Key: "c", Link: linkToTarget})
 	f.Settle()
@@ -118,15 +121,19 @@ func newFleet(t *testing.T) *fleet {
 		for _, value := range valuesOf(f.description(name)) {
 			f.machines[name].had[value] = true
 		}
+
 		f.Do(func(tx *state.Tx) error {
 			h, err := orchestrate.CreateHost(tx, f.Org, f.Env, model.Host{Name: name + "x"})
 			if err == nil {
 				f.IDs[h.Name] = h.ID
 			}
+
 			return err
 		})
+
 		f.everyHost = append(f.everyHost, name, name+"x")
 	}
+
 	f.decided = f.DB.Local()
 	return f
 }
@@ -141,6 +148,7 @@ func (f *fleet) description(host string) map[string]string {
 	for file := range templates() {
 		files["/"+file] = f.Rendered(f.IDs[host], "web", file)
 	}
+
 	return files
 }
 
@@ -156,10 +164,12 @@ func (f *fleet) do(m move) error {
 	if err := m.op.run(f, m); err != nil {
 		return err
 	}
+
 	f.writes = nil
 	if f.decided == decided {
 		f.decided = before
 	}
+
 	return f.check()
 }
 
@@ -170,10 +180,12 @@ func (f *fleet) check() error {
 		if err := f.checkDescriptions(host); err != nil {
 			return err
 		}
+
 		if err := f.checkStatus(host, files); err != nil {
 			return err
 		}
 	}
+
 	return f.checkBeginnings()
 }
 
@@ -184,6 +196,7 @@ func (f *fleet) try(what string, write rulestest.Write) (accepted bool, err erro
 		f.logf("%s: refused: %v", what, err)
 		return false, nil
 	}
+
 	f.logf("%s", what)
 	return err == nil, err
 }
@@ -196,16 +209,20 @@ func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id s
 	for _, host := range f.Names {
 		before[host] = valuesOf(f.description(host))
 	}
+
 	accepted, err := f.try(what, func(tx *state.Tx) (err error) {
 		id, err = write(tx)
 		return err
 	})
+
 	if !accepted {
 		return err
 	}
+
 	if _, begun := state.Get[model.RolloutRow](f.DB.Local(), model.RolloutKey(f.Org, id)); begun {
 		f.rollouts = append(f.rollouts, id)
 	}
+
 	for _, host := range f.Names { // a revert or a link brings an older value in its own waves
 		for _, v := range valuesOf(f.description(host)) {
 			if !slices.Contains(before[host], v) {
@@ -213,15 +230,19 @@ func (f *fleet) request(what, value string, w waves, write func(*state.Tx) (id s
 			}
 		}
 	}
+
 	if value != "" && w.Batch != "" {
 		f.limits[value] = w.Size(machines)
 	}
+
 	for _, s := range f.writes {
 		if old := f.waiting[s]; old != "" && f.ownSetting(s) != old {
 			f.replaced[slot{s.host, old}] = true
 		}
+
 		f.waiting[s] = value
 	}
+
 	return f.checkApproval(before, id)
 }
 
@@ -229,6 +250,7 @@ func (f *fleet) ownSetting(s slot) string {
 	if row, ok := state.Get[model.SettingRow](f.DB.Local(), model.SettingKey(f.IDs[s.host], s.key)); ok {
 		return strings.Trim(string(row.Value), `"`)
 	}
+
 	return ""
 }
 
@@ -240,10 +262,12 @@ func (f *fleet) checkDescriptions(host string) error {
 		if f.replaced[slot{host, value}] {
 			return fmt.Errorf("%s has the setting %s=%s, which was replaced before its turn", host, key, value)
 		}
+
 		if f.waiting[s] == value {
 			delete(f.waiting, s)
 		}
 	}
+
 	return nil
 }
 
@@ -256,6 +280,7 @@ func (f *fleet) noteTurns(host string) {
 		if _, known := f.due[c.ID]; !known && !waits {
 			f.due[c.ID] = turn{valuesOf(f.description(host)), orchestrate.HasDeferredPlans(view)}
 		}
+
 		f.late[c.ID] = f.late[c.ID] || (waits && !c.Held)
 	}
 }
@@ -268,10 +293,12 @@ func (f *fleet) send(host string) error {
 	if m.order != nil || f.offline[host] || !agents.MaySend(view, a) {
 		return nil
 	}
+
 	o := f.Order(a.HostID, model.NewID())
 	if o == nil {
 		return fmt.Errorf("%s gets no order, although it has none", host)
 	}
+
 	m.order = f.Row(&model.Change{ID: o.ChangeID})
 	m.journal = append(m.journal, agents.HeldOrder{
 		ID:        o.ID,
@@ -283,24 +310,29 @@ func (f *fleet) send(host string) error {
 		Expires:   o.Expires,
 		Total:     len(m.order.Tasks),
 	})
+
 	files := map[string]string{}
 	for _, task := range m.order.Tasks {
 		if content, ok := state.Content(view, f.Org, task.Content); ok && task.Content != "" {
 			files[task.Resource] = string(content)
 		}
 	}
+
 	id := strings.TrimPrefix(m.order.Rollout, f.Org+"/")
 	f.logf("%s is sent %v by %s", host, files, f.nameOf(id))
 	if err := f.checkCurrent(host, files); err != nil {
 		return err
 	}
+
 	if err := f.checkWaves(host, id, valuesOf(files)); err != nil {
 		return err
 	}
+
 	maps.Copy(m.files, files)
 	for _, value := range valuesOf(files) {
 		m.had[value] = true
 	}
+
 	return nil
 }
 
@@ -314,6 +346,7 @@ func (f *fleet) checkCurrent(host string, files map[string]string) error {
 			return fmt.Errorf("%s runs %s, which was replaced before its turn", host, value)
 		}
 	}
+
 	return nil
 }
 
@@ -323,11 +356,13 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 	if f.paused[rolloutID] {
 		return fmt.Errorf("%s gets a change of %s, which is paused", host, f.nameOf(rolloutID))
 	}
+
 	// Its writer has chosen the host.
 	alone := len(state.Keys[model.RolloutHostRow](f.DB.Local(), model.ObjectsOf(m.order.Rollout))) == 1
 	if alone || f.late[m.order.ID] {
 		return nil
 	}
+
 	m.brings = slices.DeleteFunc(values, func(v string) bool { return m.had[v] })
 	for _, value := range m.brings {
 		var together []string
@@ -336,10 +371,12 @@ func (f *fleet) checkWaves(host, rolloutID string, values []string) error {
 				together = append(together, other)
 			}
 		}
+
 		if limit, limited := f.limits[value]; limited && len(together) > limit {
 			return fmt.Errorf("%v get %s at once, but its waves allow %d", together, value, limit)
 		}
 	}
+
 	return nil
 }
 
@@ -349,15 +386,18 @@ func (f *fleet) reply(host string) {
 	if m.order == nil {
 		return
 	}
+
 	held := &m.journal[len(m.journal)-1]
 	for i := range m.order.Tasks {
 		held.Steps = append(held.Steps, agents.StepOutcome{Step: i, OK: true, Changed: true})
 	}
+
 	last := &held.Steps[len(held.Steps)-1]
 	if strings.Contains(fmt.Sprint(m.files), "broken") {
 		last.OK = false
 		last.Error = "nginx does not start"
 	}
+
 	f.logf("%s has finished (ok: %t)", host, last.OK)
 	held.Done = true
 	m.order = nil
@@ -379,6 +419,7 @@ func (f *fleet) reportSync(host string) {
 			s.Highest = held.Sequence
 		}
 	}
+
 	for more := true; more; {
 		f.Do(func(tx *state.Tx) (err error) {
 			more, err = agents.RecordSyncState(tx, host, s)
@@ -394,6 +435,7 @@ func (f *fleet) checkStatus(host string, described map[string]string) error {
 			return fmt.Errorf("%s has %v instead of %v, but is %s (%s)", host, has, described, doc.Sync, doc.Reason)
 		}
 	}
+
 	return nil
 }
 
@@ -404,39 +446,48 @@ func (f *fleet) finish() error {
 		f.offline[host] = false
 		f.SetOnline(host, true)
 	}
+
 	f.Advance(8 * 24 * time.Hour)
 	if f.gates().Windows != nil && f.DB.Now().UTC().Hour() >= 12 {
 		f.Advance(12 * time.Hour)
 	}
+
 	var open []*model.RolloutRow
 	for range sequenceLength * machines {
 		index := f.DB.Local().Index()
 		if err := cmp.Or(f.runDuties(), f.work(move{})); err != nil {
 			return err
 		}
+
 		if f.DB.Local().Index() != index {
 			continue
 		}
+
 		if err := f.check(); err != nil {
 			return err
 		}
+
 		open = rollout.ListOpen(f.DB.Local())
 		if len(open) == 0 {
 			return cmp.Or(f.checkNothingWaits(), f.checkRunsComplete())
 		}
+
 		i := slices.IndexFunc(open, func(ro *model.RolloutRow) bool {
 			return f.Try(f.Control(ro.ID, rollout.VerbResume)) == nil
 		})
 		if i < 0 {
 			break
 		}
+
 		f.logf("resume %s", f.nameOf(open[i].ID))
 		f.paused[open[i].ID] = false
 	}
+
 	var states []string
 	for _, ro := range open {
 		states = append(states, fmt.Sprintf("%s %s", f.nameOf(ro.ID), model.ToJSON(f.Viewer().Hosts(ro, ""))))
 	}
+
 	return fmt.Errorf("rollouts never end: %s", strings.Join(states, "\n"))
 }
 
@@ -448,5 +499,6 @@ func (f *fleet) checkNothingWaits() error {
 			return fmt.Errorf("%s waits for ever with %q: %s", host, c.Description, agents.Withheld(view, c))
 		}
 	}
+
 	return nil
 }

@@ -56,6 +56,7 @@ func (m move) value(prefix string) string {
 	if m.broken {
 		return prefix + strconv.Itoa(m.number) + "broken"
 	}
+
 	return prefix + strconv.Itoa(m.number)
 }
 
@@ -64,10 +65,12 @@ func (f *fleet) edit(m move, what, value string, write rulestest.Write) error {
 	if m.deferred {
 		what += " (planned later)"
 	}
+
 	return f.request(what, value, m.waves, func(tx *state.Tx) (id string, err error) {
 		if m.deferred {
 			orchestrate.DeferChanges(tx)
 		}
+
 		err = f.InWaves(m.waves, write, &id)(tx)
 		return id, err
 	})
@@ -117,6 +120,7 @@ func (f *fleet) act(m move, a model.HostAction, value string, hosts []string) er
 			f.writes = append(f.writes, slot{name, a.Key})
 		}
 	}
+
 	return f.request(fmt.Sprintf("%s %s %s on the selection %v", a.Action, a.Key, value, hosts), value,
 		m.waves, func(tx *state.Tx) (string, error) {
 			w := m.waves
@@ -125,6 +129,7 @@ func (f *fleet) act(m move, a model.HostAction, value string, hosts []string) er
 			if err != nil {
 				return "", err
 			}
+
 			return ro.ID, nil
 		})
 }
@@ -149,6 +154,7 @@ func (f *fleet) chosen(m move) *model.RolloutRow {
 	if len(f.rollouts) == 0 {
 		return nil
 	}
+
 	return f.Rollout(f.rollouts[max(len(f.rollouts)-1-m.rollout, 0)])
 }
 
@@ -157,10 +163,12 @@ func (f *fleet) control(m move, verb string) error {
 	if ro == nil {
 		return nil
 	}
+
 	accepted, err := f.try(verb+" "+f.nameOf(ro.ID), f.Control(ro.ID, verb))
 	if accepted {
 		f.paused[ro.ID] = verb == rollout.VerbPause
 	}
+
 	return err
 }
 
@@ -169,11 +177,13 @@ func (f *fleet) revert(m move) error {
 	if of == nil {
 		return nil
 	}
+
 	return f.request("revert "+f.nameOf(of.ID), "", waves{}, func(tx *state.Tx) (string, error) {
 		ro, _, err := f.Runner().World.Revert(tx, of, waves{}, func(*model.HostRow, *model.HostAction) error { return nil })
 		if err != nil {
 			return "", err
 		}
+
 		return ro.ID, nil
 	})
 }
@@ -190,11 +200,13 @@ func (f *fleet) runDuties() error {
 		for _, host := range f.Names {
 			f.noteTurns(host)
 		}
+
 		_, more, planErr := orchestrate.NewPlanner(f.DB).Step(f.T.Context())
 		idle, err := f.Runner().Step(f.T.Context(), state.NewWatchSet())
 		if err := errors.Join(planErr, err, f.checkBeginnings()); err != nil {
 			return err
 		}
+
 		f.decided = f.DB.Local()
 		if idle < time.Minute {
 			f.Advance(idle)
@@ -202,6 +214,7 @@ func (f *fleet) runDuties() error {
 			return nil
 		}
 	}
+
 	return errors.New("the leader never becomes idle")
 }
 
@@ -222,6 +235,7 @@ func (s failingStore) Update(ctx context.Context, fn func(*state.Tx) error) erro
 			return err
 		}
 	}
+
 	return errLeaderLost
 }
 
@@ -234,6 +248,7 @@ func (f *fleet) loseLeader(m move) error {
 	if _, err := runner.Step(f.T.Context(), state.NewWatchSet()); err != nil && !errors.Is(err, errLeaderLost) {
 		return err
 	}
+
 	f.decided = f.DB.Local()
 	return nil
 }
@@ -243,11 +258,13 @@ func (f *fleet) work(move) error {
 	for _, host := range f.Names {
 		f.reply(host)
 	}
+
 	for _, host := range f.Names {
 		if err := f.send(host); err != nil {
 			return err
 		}
 	}
+
 	return f.runCommands()
 }
 
@@ -267,6 +284,7 @@ func (f *fleet) toggleWindow(m move) error {
 		if h.Pause != nil {
 			return orchestrate.ResumeHost(tx, f.Org, h.ID)
 		}
+
 		return orchestrate.PauseHost(tx, f.Org, h.ID, "7d", "")
 	})
 }
@@ -279,6 +297,7 @@ func (f *fleet) saveOrRestore(move) error {
 		f.saved = f.promises.clone()
 		return nil
 	}
+
 	f.logf("restore the snapshot")
 	f.DB.Restore(f.T, f.snapshot)
 	f.snapshot = nil
@@ -287,9 +306,11 @@ func (f *fleet) saveOrRestore(move) error {
 	for _, id := range f.rollouts {
 		f.paused[id] = true
 	}
+
 	for _, host := range f.Names {
 		f.SetOnline(host, !f.offline[host])
 		f.reportSync(host)
 	}
+
 	return nil
 }

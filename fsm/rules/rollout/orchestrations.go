@@ -35,11 +35,14 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 	if err != nil {
 		return nil, found, err
 	}
+
 	gate.Declare(tx, ro.Orchestration.OtherHosts(), nil)
+
 	// An edit in this write is the author's.
 	if old, ok := state.Get[model.OrchestrationRow](tx.Before(), ro.Orchestration.ID); ok {
 		gate.WrittenBy(tx, old.Editor)
 	}
+
 	waves := ro.Waves
 	waves.Author = req.Author
 	if found, err = w.start(tx, ro, hosts, waves); err == nil && tx.IsDryRun() {
@@ -51,6 +54,7 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 			for i := range min(shown, len(operations)) {
 				operations[i].Script = ""
 			}
+
 			shown = max(shown, len(operations))
 			if check := ro.Waves.Check; check != "" && len(operations) > 0 { // the plan of a pipeline or a trigger has no waves
 				pending := progress(model.RolloutPending, time.Time{}, time.Time{})
@@ -61,12 +65,14 @@ func (w World) StartRun(tx *state.Tx, req RunRequest) (ro *model.RolloutRow, fou
 					Progress: pending,
 				})
 			}
+
 			found.Operations = append(found.Operations, model.PlanOperations{
 				Host:       environmentName(tx, h.EnvID()) + "/" + h.Name,
 				Operations: operations,
 			})
 		}
 	}
+
 	return ro, found, err
 }
 
@@ -78,8 +84,10 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		if hosts, err = w.HostsOf(r, o, req.Author); err != nil {
 			return nil, err
 		}
+
 		ro.Query = o.Query
 	}
+
 	switch {
 	case len(o.Operations) == 0:
 		return nil, model.Errorf(model.Invalid, "orchestration %q has no operations: add some to applicationsOperations",
@@ -88,6 +96,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		return nil, model.Errorf(model.Invalid,
 			"orchestration %q has no hosts: give it a query that matches some, or host groups with hosts", o.Name)
 	}
+
 	ro.Title = "Orchestration " + o.Name
 	ro.Action = &model.HostAction{Action: actionOrchestration}
 	ro.Orchestration = &model.OrchestrationRun{
@@ -99,6 +108,7 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Triggered: req.triggered,
 		Pipeline:  req.pipeline,
 	}
+
 	ro.Waves = model.Waves{ // even with the batch all, so that its hosts wait for runs of the same orchestration
 		Batch:       cmp.Or(req.Waves.Batch, o.Waves.Batch, "1"),
 		MaxFailures: cmp.Or(req.Waves.MaxFailures, o.Waves.MaxFailures, 1),
@@ -106,9 +116,11 @@ func (w World) planRun(r state.Reader, ro *model.RolloutRow, req RunRequest) (_ 
 		Check:       cmp.Or(req.Waves.Check, o.Waves.Check),
 		Soak:        cmp.Or(req.Waves.Soak, o.Waves.Soak),
 	}
+
 	if ro.Orchestration.Operations, err = w.resolve(r, o, req.Author); err != nil {
 		return nil, err
 	}
+
 	return hosts, w.checkHosts(r, ro, hosts)
 }
 
@@ -118,9 +130,11 @@ func (w World) HostsOf(r state.Reader, o *model.OrchestrationRow, actor model.Jo
 	if o.Query == "" {
 		return groupedHosts(r, o.Hostgroups), nil
 	}
+
 	if w.Select == nil {
 		return nil, model.Errorf(model.Unavailable, "this server cannot select hosts")
 	}
+
 	return w.Select(state.Committed(r), o.OrgID, actor, o.Query)
 }
 
@@ -133,6 +147,7 @@ func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
 		if !ok {
 			continue
 		}
+
 		for _, hostID := range g.Hosts {
 			if h, err := lookup.ByID[model.HostRow](r, g.OrgID, hostID); err == nil && !seen[hostID] {
 				hosts = append(hosts, h)
@@ -140,6 +155,7 @@ func groupedHosts(r state.Reader, groups []string) []*model.HostRow {
 			}
 		}
 	}
+
 	return hosts
 }
 
@@ -151,6 +167,7 @@ func ValidateOperations(r state.Reader, o *model.OrchestrationRow) error {
 			return model.Errorf(model.Invalid, "operation %d: %s", i+1, err.Error())
 		}
 	}
+
 	return nil
 }
 
@@ -168,10 +185,13 @@ func (w World) resolve(
 					"operation %d of orchestration %q: there is no host %s on which %s may run commands",
 					i+1, o.Name, row.Host, author.Name)
 			}
+
 			op.HostID = h.ID
 		}
+
 		all = append(all, op)
 	}
+
 	return all, ValidateOperations(r, o)
 }
 
@@ -182,6 +202,7 @@ func hostNamed(r state.Reader, orgID, name string) *model.HostRow {
 	if err != nil {
 		return nil
 	}
+
 	h, _ := lookup.HostByName(r, orgID, env.ID, hostName) // nil after an error
 	return h
 }
@@ -196,9 +217,11 @@ func operationTitle(r state.Reader, op model.OperationRow) string {
 	case op.Action == model.OperationCheck:
 		title = "Check with " + a.Program()
 	}
+
 	if op.Host != "" {
 		title += " on " + op.Host
 	}
+
 	return model.PlainText(title)
 }
 
@@ -212,6 +235,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 		right = model.RightExecute
 		what = "run commands on"
 	}
+
 	refused := slices.DeleteFunc(slices.Clone(hosts), func(h *model.HostRow) bool {
 		return w.may(r, run.Author, h, right)
 	})
@@ -223,6 +247,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 				run.Author.Name, what, len(refused), len(hosts), run.Name),
 		}
 	}
+
 	for _, h := range hosts {
 		for i, op := range run.Operations {
 			if _, err := interpolate(r, op.Argv, h); err != nil && hasMachine(r, h.ID) {
@@ -231,6 +256,7 @@ func (w World) checkHosts(r state.Reader, ro *model.RolloutRow, hosts []*model.H
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -261,9 +287,11 @@ func (s status) runVerbs(r state.Reader) []string {
 	if slices.Contains(all, VerbRetry) || (now == model.RolloutStopped && s.Outcome == "") {
 		verbs = append(verbs, VerbRestart)
 	}
+
 	if len(s.skippable(r)) > 0 {
 		verbs = append(verbs, VerbSkip)
 	}
+
 	return verbs
 }
 
@@ -272,14 +300,17 @@ func (s status) skippable(r state.Reader) []*model.RolloutHostRow {
 	if s.Outcome != "" || s.Halt == model.RolloutPaused || s.planning {
 		return nil
 	}
+
 	rows := s.where(func(row *model.RolloutHostRow) bool { return row.State == model.RolloutFailed })
 	pending := s.in(model.RolloutPending)
 	if len(rows) > 0 || len(pending) == 0 || s.Halt != "" || s.has(model.RolloutRunning) || runWaits(s.RolloutRow) != "" {
 		return rows
 	}
+
 	if next := slices.MinFunc(pending, inTurnOrder); s.waitsFor(r, next) != "" {
 		return []*model.RolloutHostRow{next}
 	}
+
 	return nil
 }
 
@@ -292,6 +323,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	if verb == VerbSkip && !slices.Contains(verbs, verb) { // no host is to blame for the stop
 		verb = VerbRestart
 	}
+
 	switch {
 	case !slices.Contains(verbs, verb):
 		return nil, errVerb(verb, s.ID, s.runState(), verbs)
@@ -302,15 +334,18 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 	case verb != VerbSkip:
 		return Control(tx, old, verb, "")
 	}
+
 	for _, found := range s.skippable(view) {
 		row, ok := unchanged[model.RolloutHostRow](tx, view, found.Key())
 		if !ok {
 			continue
 		}
+
 		why := "it could not begin"
 		if row.State == model.RolloutFailed {
 			why = "it has failed"
 		}
+
 		row.State = model.RolloutSkipped
 		row.Reason = "left out by " + tx.Actor() + ", since " + why
 		row.Changes = nil
@@ -319,6 +354,7 @@ func ControlRun(tx *state.Tx, old *model.RolloutRow, verb string) (*model.Rollou
 			return nil, err
 		}
 	}
+
 	ro := *old
 	ro.Active = true
 	ro.Epoch = tx.Epoch()
@@ -332,6 +368,7 @@ func errVerb(verb, id string, now model.RolloutState, verbs []string) error {
 	if len(verbs) > 0 {
 		why += "; you can " + strings.Join(verbs, " or ") + " it"
 	}
+
 	return model.Errorf(model.Conflict, "cannot %s run %s: %s", verb, id, why)
 }
 

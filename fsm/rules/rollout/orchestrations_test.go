@@ -45,6 +45,7 @@ func (p *procedures) group(name string, hosts ...string) {
 	for i, host := range hosts {
 		doc.Hosts = append(doc.Hosts, model.GroupedHost{Position: i, Environment: "Default", Host: host})
 	}
+
 	p.Do(func(tx *state.Tx) error { return rulestest.Err(orchestrate.CreateHostgroup(tx, p.Org, doc, nil)) })
 }
 
@@ -59,6 +60,7 @@ func (p *procedures) define(name, fields string) *model.OrchestrationRow {
 		o, err = orchestrate.CreateOrchestration(tx, p.Org, doc)
 		return err
 	})
+
 	return o
 }
 
@@ -72,6 +74,7 @@ func (p *procedures) starting(o *model.OrchestrationRow, author string, id *stri
 		if err == nil {
 			*id = ro.ID
 		}
+
 		return err
 	}
 }
@@ -94,11 +97,13 @@ func (p *procedures) round() bool {
 				name+": "+strings.TrimSuffix(agents.FirstOpen(view, a.HostID).Description, " of application web"))
 		}
 	}
+
 	p.Work()
 	for _, e := range state.List[model.ExecutionRow](view, model.OpenExecutions) {
 		if agents.Halted(view, e) || agents.HostWaits(view, e.RunsOn()) != "" {
 			continue
 		}
+
 		payload, err := state.DecodedContent[model.CommandPayload](view, p.Org, e.PayloadDigest)
 		p.Must(err)
 		line := e.AgentID + ": " + strings.Join(payload.Argv, " ")
@@ -107,9 +112,11 @@ func (p *procedures) round() bool {
 		if slices.Contains(p.failing, line) {
 			outcome.Failure = "exit status 1"
 		}
+
 		expectGrant(p.Site, e.AgentID, e, "token", true)
 		p.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 1<<20) })
 	}
+
 	return len(p.done) > before
 }
 
@@ -118,9 +125,11 @@ func (p *procedures) expectDone(want ...string) {
 	p.T.Helper()
 	for p.round() {
 	}
+
 	if !slices.Equal(p.done, want) {
 		p.T.Fatalf("the hosts have run\n%q, want\n%q", p.done, want)
 	}
+
 	p.done = nil
 }
 
@@ -146,6 +155,7 @@ func turnsOf(hosts ...string) (lines []string) {
 	for _, h := range hosts {
 		lines = append(lines, "h00: drain "+h, h+": Run handler reload", h+": healthy", "h00: rejoin Default/"+h)
 	}
+
 	return lines
 }
 
@@ -159,6 +169,7 @@ func TestHostsDoAllOperationsOneAfterTheOtherInTheirOrder(t *testing.T) {
 		return rulestest.Err(orchestrate.UpdateOrchestration(tx, p.Org, o.ID,
 			[]byte(`{"applicationsOperations": [{"action": "reboot"}]}`)))
 	})
+
 	p.expectDone(turnsOf("h03", "h01", "h02")...)
 	p.expectStatus(id, model.RunStopped, `"orchestrationVersion":1`, `"title":"Run drain on Default/h00"`, `"actions":[]`)
 	p.ExpectJSON(outputOf(p.Site, id), `"step":"command 1"`, `"output":"by h00"`, `"step":"check 3"`, `"output":"by h03"`)
@@ -172,6 +183,7 @@ func TestBatchOfAnOrchestrationWaitsForItsSlowestHostAndItsSoak(t *testing.T) {
 			`"waves": {"batch": "2", "soak": "1h"}, "applicationsOperations": [{"action": "command", "argv": ["a"]}, {"action": "command", "argv": ["b"]}]`))
 	for p.round() {
 	}
+
 	slices.Sort(p.done)
 	p.expectDone("h01: a", "h01: b", "h03: a", "h03: b")
 	p.expectStatus(id, model.RunRunning, "it soaks until")
@@ -310,6 +322,7 @@ func TestRunThatSkipsAllHostsFails(t *testing.T) {
 			return orchestrate.UninstallApplication(tx, p.Org, p.IDs[host], "web", orchestrate.Trigger{})
 		})
 	}
+
 	p.Settle()
 	p.expectStatus(id, model.RunError, "all its hosts were skipped")
 }
@@ -330,6 +343,7 @@ func TestRunIsRefusedWithoutRightsOrValues(t *testing.T) {
 	for _, host := range p.Names {
 		p.Do(p.UpdateHost(p.IDs[host], `{"labels": {"slot": "s`+host+`"}}`))
 	}
+
 	id = p.run(byLabel)
 	p.Do(p.UpdateHost(p.IDs["h01"], `{"labels": {}}`))
 	p.expectDone("h03: a", "h03: b sh03")
@@ -356,6 +370,7 @@ func (p *procedures) triggering(write rulestest.Write, runs *[]*model.RolloutRow
 		if err := p.InWaves(waves{}, write, &id)(tx); err != nil {
 			return err
 		}
+
 		ro, _ := state.Get[model.RolloutRow](tx, model.RolloutKey(p.Org, id))
 		*runs, err = p.Runner().World.Trigger(tx, p.Org, ro, model.JobActor{Name: "anna"})
 		return err
@@ -372,15 +387,18 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 				[]byte(`{"name": "`+name+`", "triggers": ["port"]}`)))
 		})
 	}
+
 	var runs []*model.RolloutRow
 	p.SetOnline("h00", false)
 	p.Do(p.triggering(p.SetPort("81"), &runs))
 	for p.round() {
 	}
+
 	p.expectStatus(runs[0].ID, model.RunRunning, "of the setting that triggers it")
 	if len(runs) != 1 || slices.Contains(p.done, "h03: warm") {
 		t.Fatalf("%d runs, and the hosts have run %q", len(runs), p.done)
 	}
+
 	p.SetOnline("h00", true)
 	p.round()
 	p.done = nil
@@ -396,6 +414,7 @@ func TestChangedSettingStartsItsOrchestrationOnceAfterItsChanges(t *testing.T) {
 			t.Errorf("a write has started %s", model.ToJSON(runs))
 		}
 	}
+
 	p.Settle()
 	p.Failing = []string{"h01"}
 	p.Do(p.triggering(p.PutSetting(p.Owner(model.LevelHost, p.IDs["h01"]), "port", `"83"`), &runs))
@@ -413,6 +432,7 @@ func TestGatesHoldForTheHostThatRunsCommandsForOthers(t *testing.T) {
 	for _, host := range p.Names[1:] {
 		p.Do(p.UpdateHost(p.IDs[host], `{"environment": "Web"}`))
 	}
+
 	o := p.define("roll",
 		`"applicationsOperations": [{"action": "command", "argv": ["drain", "${_host.name}"], "host": "Default/h00"}]`)
 	putGates(p.Site, `{"approvalAbove": 0}`)

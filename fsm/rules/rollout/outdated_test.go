@@ -95,6 +95,7 @@ func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
 			env.Waves = waves{Batch: "1"}
 			return state.Put(tx, env)
 		})
+
 		s.Begin(waves{}, s.SetPort("BAD"))
 		between := s.Begin(waves{}, setSize(s, "2"))
 		if canceled {
@@ -102,6 +103,7 @@ func TestWriteThatTakesAnEditAlongKeepsTheWavesOfItsEnvironment(t *testing.T) {
 			s.Settle()
 			s.TakeWaves()
 		}
+
 		s.Expect(s.Begin(waves{Batch: model.BatchAll}, s.SetPort("GOOD")), "succeeded", counts{Succeeded: 3})
 		s.ExpectWaves(1, 1, 1)
 	}
@@ -143,6 +145,7 @@ func TestWriteThatContainsACanceledEditGetsItsWaves(t *testing.T) {
 			if got := s.Viewer().Describe(s.Rollout(id)); got.State != model.RolloutStopped || got.Counts.Pending < 2 {
 				t.Errorf("the write went on: %s", model.ToJSON(got))
 			}
+
 			s.ExpectFiles("h03")
 		})
 	}
@@ -164,6 +167,7 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 	for _, name := range s.Names {
 		s.Connected(name, true)
 	}
+
 	ended := s.Begin(waves{}, s.SetPort("81"))
 	s.Settle()
 	plain := s.Begin(waves{}, setOwnPort(s, "h01", "BAD"))
@@ -182,6 +186,7 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 			}))
 		})
 	}
+
 	s.Expect(ended, "succeeded", counts{Succeeded: 2})
 	s.Expect(plain, "paused", counts{Pending: 1})
 	s.Expect(inWaves, "paused", counts{Pending: 2})
@@ -189,6 +194,7 @@ func TestRestorePausesOpenRollouts(t *testing.T) {
 	if open := rollout.ListOpen(s.DB.Local()); len(open) != 2 || open[0].ID != plain {
 		t.Errorf("the open rollouts are %s", model.ToJSON(open))
 	}
+
 	s.Revert(inWaves)
 	s.Expect(control(s, plain, rollout.VerbResume), "succeeded", counts{Succeeded: 1})
 	s.ExpectFiles("h00", "listen 81;")

@@ -24,6 +24,7 @@ func (v Viewer) withOutput(ro *model.RolloutRow) (status, error) {
 		return s, model.Errorf(model.Forbidden,
 			"output may contain secrets, and you may not see those of any host of the rollout: ask a member of the group users")
 	}
+
 	return s, nil
 }
 
@@ -40,6 +41,7 @@ func (v Viewer) OutputHosts(ro *model.RolloutRow) (map[string]string, error) {
 	for _, row := range s.rows {
 		names[row.HostID] = v.fullName(row)
 	}
+
 	return names, err
 }
 
@@ -50,10 +52,12 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 	if err != nil {
 		return model.RolloutOutput{}, err
 	}
+
 	out := model.RolloutOutput{State: s.state(), Index: v.State.Index(), Groups: []model.OutputGroup{}}
 	if s.action.executes() {
 		out.Command = s.Action.Line()
 	}
+
 	executions := map[string][]*model.ExecutionRow{}
 	places := map[string]int{}
 	for _, e := range state.List[model.ExecutionRow](v.State, model.ObjectsOf(ro.Key())) {
@@ -61,11 +65,13 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 			executions[e.HostID] = append(executions[e.HostID], e)
 		}
 	}
+
 	for _, row := range s.rows {
 		version, _ := state.VersionOf[model.RolloutHostRow](v.State, row.Key())
 		if (hostID != "" && row.HostID != hostID) || (!s.stateOf(row).Open() && version.Index <= after) {
 			continue
 		}
+
 		for _, g := range v.results(s, row, executions[row.HostID]) {
 			g.ID = state.Digest(model.ToJSON(g))[:12]
 			if _, known := places[g.ID]; !known {
@@ -74,13 +80,16 @@ func (v Viewer) Output(ro *model.RolloutRow, hostID string, after uint64) (model
 				places[g.ID] = len(out.Groups)
 				out.Groups = append(out.Groups, g)
 			}
+
 			group := &out.Groups[places[g.ID]]
 			group.Hosts = append(group.Hosts, v.fullName(row))
 		}
 	}
+
 	for _, g := range out.Groups {
 		slices.Sort(g.Hosts)
 	}
+
 	slices.SortFunc(out.Groups, func(a, b model.OutputGroup) int {
 		return cmp.Or(len(b.Hosts)-len(a.Hosts), cmp.Compare(a.Hosts[0], b.Hosts[0]), -cmp.Compare(a.Step, b.Step))
 	})
@@ -96,6 +105,7 @@ func (v Viewer) results(
 		offline := h.State == model.RolloutPending && s.waitsFor(v.State, row) != ""
 		return []model.OutputGroup{{Step: s.action.Name, State: h.State, Reason: cmp.Or(h.Error, h.Reason), Offline: offline}}
 	}
+
 	for _, e := range executions {
 		g := model.OutputGroup{
 			Step:       e.Name,
@@ -104,14 +114,17 @@ func (v Viewer) results(
 			Reason:     e.Failure,
 			Output:     e.Output,
 		}
+
 		if !e.Done {
 			g.Reason = agents.ExecutionWaits(v.State, e)
 			g.Offline = e.BeginsTurn && e.Token == "" && agents.HostWaits(v.State, e.RunsOn()) != ""
 		} else if e.Output == "" && e.OutputSize > 0 {
 			g.Reason = cmp.Or(g.Reason, "exit status 0") + "; the output was deleted after 7 days"
 		}
+
 		groups = append(groups, g)
 	}
+
 	return groups
 }
 
@@ -124,8 +137,10 @@ func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.V
 		if kept && e.Ended.Before(oldest) {
 			oldest = e.Ended
 		}
+
 		return kept
 	})
+
 	for some := range slices.Chunk(old, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			for _, key := range some {
@@ -136,11 +151,13 @@ func deleteOldOutput(ctx context.Context, store orchestrate.Store, view *state.V
 					}
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return due, fmt.Errorf("delete old output: %w", err)
 		}
 	}
+
 	return oldest.Add(keptOutputAge), nil
 }

@@ -51,9 +51,11 @@ func patchTitle(a *model.HostAction) string {
 	if a.Security {
 		title = "Install security updates"
 	}
+
 	if a.Restart {
 		title += ", restart stale services"
 	}
+
 	return title + map[string]string{rebootIfNeeded: ", reboot if needed", rebootAlways: ", reboot"}[a.Reboot]
 }
 
@@ -62,6 +64,7 @@ func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	if a.Action != "patch" && a.Action != "reboot" {
 		return nil, nil
 	}
+
 	timeout, err := time.ParseDuration(cmp.Or(a.For, patch.DefaultTimeout.String()))
 	never := a.Action == "patch" && cmp.Or(a.Reboot, rebootNever) == rebootNever
 	switch {
@@ -75,6 +78,7 @@ func rebootArguments(a *model.HostAction) (*patch.Reboot, error) {
 	case a.Restart && a.Reboot == rebootAlways:
 		return nil, model.Errorf(model.Invalid, "a reboot restarts all services: leave out restart, or reboot only if-needed")
 	}
+
 	return &patch.Reboot{IfNeeded: a.Reboot == rebootIfNeeded, Seconds: int(timeout.Seconds())}, nil
 }
 
@@ -83,6 +87,7 @@ func (t *target) patch() error {
 	if err != nil {
 		return err
 	}
+
 	c, err := orchestrate.Patch(t.tx, t.host, orchestrate.Patching{
 		Planned:  cmp.Or(t.planned, t.tx.Now()),
 		Security: t.Security,
@@ -92,6 +97,7 @@ func (t *target) patch() error {
 	if err == nil && c == nil && !t.alone {
 		return skip("it has no such updates, or they are held")
 	}
+
 	return t.queued(c, err)
 }
 
@@ -100,6 +106,7 @@ func (t *target) reboot() error {
 	if err != nil {
 		return err
 	}
+
 	return t.queued(orchestrate.Reboot(t.tx, t.host, *reboot))
 }
 
@@ -109,6 +116,7 @@ func isRebooting(r state.Reader, row *model.RolloutHostRow) bool {
 	if row.State != model.RolloutRunning {
 		return false
 	}
+
 	first := agents.FirstOpen(r, row.HostID)
 	return first != nil && first.Rollout == row.Rollout && !unsent(first) && lookup.RebootTimeout(r, first) > 0
 }
@@ -122,22 +130,27 @@ func addPatching(r state.Reader, doc *model.RolloutHost, row *model.RolloutHostR
 			if t.Verb == patch.VerbReboot {
 				doc.Reboot = cmp.Or(rebootOutcome(&t), doc.Reboot)
 			}
+
 			if t.Verb != patch.VerbUpgrade {
 				continue
 			}
+
 			var planned []patch.Upgrade
 			if t.Status == model.TaskOK { // a long output lacks some of the lines that equal the plan
 				planned, _ = patch.ParseUpgrades(t.Args) // the agent has accepted them
 				doc.Reboot = model.RebootNotNeeded
 			}
+
 			for _, u := range append(planned, patch.ParseOutput(t.Output)...) {
 				versions[u.Name] = u
 			}
+
 			if strings.Contains(t.Output, patch.RebootPending) {
 				doc.Reboot = model.RebootPending
 			}
 		}
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(versions)) {
 		doc.Packages = append(doc.Packages, model.PackageChange(versions[name]))
 	}
@@ -153,5 +166,6 @@ func rebootOutcome(t *model.Task) model.RebootOutcome {
 	case t.Status == model.TaskError && (t.Reported || strings.HasPrefix(t.Error, agents.ExpiredPrefix)):
 		return model.RebootFailed
 	}
+
 	return ""
 }

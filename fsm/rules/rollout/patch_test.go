@@ -49,6 +49,7 @@ func TestOldIndexMakesUpdatesUnknown(t *testing.T) {
 		got, _ := inventory.CountUpdates(s.DB.Local(), s.IDs["h00"])
 		s.ExpectJSON(got, want)
 	}
+
 	id := s.Act(waves{}, `"action": "patch"`)
 	s.Expect(id, "failed", counts{Failed: 1})
 	s.ExpectJSON(s.Viewer().Hosts(s.Rollout(id), ""), "older than 3 days")
@@ -64,6 +65,7 @@ func TestHostThatStaysDownStopsTheNextWave(t *testing.T) {
 	expire := func(tx *state.Tx) error { return agents.ExpireReboot(tx, order.ID) }
 	s.Advance(14 * time.Minute)
 	s.Do(expire)
+
 	// That accepts unreachable hosts, but not those that reboot.
 	control(s, control(s, id, rollout.VerbPause), rollout.VerbResume)
 	s.Expect(id, "running", counts{Running: 1, Pending: 1})

@@ -48,6 +48,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 	if err != nil {
 		return afterError, err
 	}
+
 	view = view.Watched(ws)
 	idle = maxIdle
 	served := map[string]bool{}
@@ -56,6 +57,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 			lookup.Suspended(view, run.OrgID) || !stepIsDue(view, run) {
 			continue
 		}
+
 		// While a call is under way, Do does not run advance. So a running webhook that advance finds has lost its caller.
 		failed := u.slow.Do(run.OrgID, func() error { return u.advance(ctx, view, run.Key()) })
 		switch {
@@ -69,6 +71,7 @@ func (u PipelineRunner) Step(ctx context.Context, ws *state.WatchSet) (idle time
 			served[run.OrgID] = true
 		}
 	}
+
 	return idle, err
 }
 
@@ -80,6 +83,7 @@ func stepIsDue(r state.Reader, run *model.PipelineRunRow) bool {
 	case model.RolloutRunning:
 		return step.WebhookID != "" || stepState(r, run, step) == model.RolloutSucceeded
 	}
+
 	return false
 }
 
@@ -94,6 +98,7 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 		if !ok {
 			return nil
 		}
+
 		tx.SetActor(run.Actor)
 		switch step := &run.Steps[run.At]; {
 		case step.State == model.RolloutRunning && step.WebhookID != "":
@@ -107,14 +112,17 @@ func (u PipelineRunner) advance(ctx context.Context, view *state.View, key strin
 		default:
 			err = beginOrchestration(tx, run)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		return state.Put(tx, run)
 	})
 	if err != nil || hook == nil {
 		return err
 	}
+
 	record := u.Call(ctx, &hook.Document, call)
 	record.Object = "webhooks/" + hook.Name
 	return u.Store.Update(ctx, func(tx *state.Tx) error { return endCall(tx, key, hook, call, record) })
@@ -129,6 +137,7 @@ func beginOrchestration(tx *state.Tx, run *model.PipelineRunRow) error {
 	if !ok {
 		return nil
 	}
+
 	ro.Orchestration.Pipeline = ""
 	ro.Epoch = run.Epoch
 	return state.Put(tx, ro)
@@ -144,6 +153,7 @@ func (w World) beginCall(tx *state.Tx, run *model.PipelineRunRow) (*model.Webhoo
 	if err != nil {
 		return nil, failStep(tx, run, "not called: "+err.Error())
 	}
+
 	hook, step.Call, err = notify.StartRun(tx, run.OrgID, hook.Name)
 	return hook, err
 }
@@ -153,6 +163,7 @@ func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, reco
 	if !ok || run.Steps[run.At].Call != call || run.Steps[run.At].State != model.RolloutRunning {
 		return nil
 	}
+
 	tx.SetActor(run.Actor)
 	err := notify.RecordRun(tx, hook, []model.DeliveryRecord{record})
 	if record.Error == "" {
@@ -160,9 +171,11 @@ func endCall(tx *state.Tx, key string, hook *model.WebhookRow, call string, reco
 	} else {
 		err = errors.Join(err, failStep(tx, run, "webhook "+hook.Name+": "+record.Error))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return state.Put(tx, run)
 }
 
@@ -188,16 +201,19 @@ func deleteOldPipelineRuns(
 			due = run.Created.Add(keptAge)
 		}
 	}
+
 	for some := range slices.Chunk(old, commitRows) {
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			for _, key := range some {
 				state.Delete[model.PipelineRunRow](tx, key)
 			}
+
 			return nil
 		})
 		if err != nil {
 			return due, fmt.Errorf("delete old runs of pipelines: %w", err)
 		}
 	}
+
 	return due, nil
 }

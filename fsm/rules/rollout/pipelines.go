@@ -32,10 +32,12 @@ func (w World) StartPipeline(
 		Created:    tx.Now(),
 		Epoch:      tx.Epoch(),
 	}
+
 	found := model.Plan{Description: "Pipeline " + p.Name, Selected: []string{}}
 	if err := endEarlierRun(tx, p); err != nil {
 		return nil, found, err
 	}
+
 	gate.WrittenBy(tx, p.Editor)
 	for _, stage := range p.Stages {
 		for _, step := range stage.Steps {
@@ -43,12 +45,15 @@ func (w World) StartPipeline(
 			if err != nil {
 				return nil, found, err
 			}
+
 			addToPlan(&found, planned, stage.Name+"/"+step.Name)
 		}
 	}
+
 	if len(run.Steps) == 0 {
 		return nil, found, model.Errorf(model.Invalid, "pipeline %q has no steps: add a stage with a step", p.Name)
 	}
+
 	return run, found, state.Put(tx, run)
 }
 
@@ -65,6 +70,7 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 		_, err := w.planRun(r, &model.RolloutRow{}, RunRequest{Orchestration: o, Author: author})
 		return err
 	}
+
 	for _, stage := range p.Stages {
 		for _, step := range slices.DeleteFunc(slices.Clone(stage.Steps), func(step model.StepRow) bool {
 			return step.WebhookID != ""
@@ -73,11 +79,13 @@ func (w World) MayRun(r state.Reader, o *model.OrchestrationRow, p *model.Pipeli
 			if err == nil {
 				_, err = w.planRun(r, &model.RolloutRow{}, req)
 			}
+
 			if model.CodeOf(err) == model.Forbidden {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -87,6 +95,7 @@ func stepRequest(r state.Reader, orgID string, step model.StepRow, author model.
 	if len(step.Hostgroups) > 0 {
 		req.Hosts = groupedHosts(r, step.Hostgroups)
 	}
+
 	req.Orchestration, err = lookup.ByID[model.OrchestrationRow](r, orgID, step.OrchestrationID)
 	return req, err
 }
@@ -102,10 +111,12 @@ func endEarlierRun(tx *state.Tx, p *model.PipelineRow) error {
 	case i < 0:
 		return nil
 	}
+
 	if now := pipelineState(tx.Before(), open[i]); now != model.RolloutFailed {
 		return model.Errorf(model.Conflict, "run %s of pipeline %q is still %s: let it end, or cancel it",
 			open[i].ID, p.Name, now)
 	}
+
 	_, err := ControlPipeline(tx, open[i], VerbCancel)
 	return err
 }
@@ -119,20 +130,24 @@ func (w World) addStep(
 		if err != nil {
 			return found, err
 		}
+
 		added.Webhook = hook.Name
 		added.WebhookID = hook.ID
 		run.Steps = append(run.Steps, added)
 		return model.Plan{Operations: []model.PlanOperations{{Webhook: hook.Name}}}, nil
 	}
+
 	req, err := stepRequest(tx, run.OrgID, step, run.Author)
 	if err != nil {
 		return found, err
 	}
+
 	req.pipeline = run.ID
 	ro, found, err := w.StartRun(tx, req)
 	if err != nil {
 		return found, err
 	}
+
 	added.Orchestration = req.Orchestration.Name
 	added.Rollout = ro.ID
 	run.Steps = append(run.Steps, added)
@@ -146,10 +161,12 @@ func (w World) webhookOf(r state.Reader, run *model.PipelineRunRow, id string) (
 	if !w.may(r, run.Author, organization, model.RightOperate) {
 		return nil, model.Errorf(model.Forbidden, "%s may not call the webhooks of the organization", run.Author.Name)
 	}
+
 	hook, err := lookup.ByID[model.WebhookRow](r, run.OrgID, id)
 	if err != nil {
 		return nil, model.Errorf(model.Conflict, "the webhook was deleted")
 	}
+
 	return hook, nil
 }
 
@@ -159,11 +176,13 @@ func addToPlan(all *model.Plan, one model.Plan, step string) {
 		operations.Step = step
 		all.Operations = append(all.Operations, operations)
 	}
+
 	for _, groups := range [][]model.PlanGroup{one.Skipped, one.Refused} {
 		for i := range groups {
 			groups[i].Reason = step + ": " + groups[i].Reason
 		}
 	}
+
 	all.Skipped = append(all.Skipped, one.Skipped...)
 	all.Refused = append(all.Refused, one.Refused...)
 	all.Selected = append(all.Selected, one.Selected...)
@@ -179,6 +198,7 @@ func rolloutOf(r state.Reader, run *model.PipelineRunRow, step model.RunStep) (s
 	if !ok {
 		return status{}, false
 	}
+
 	return load(r, ro), true
 }
 
@@ -187,12 +207,15 @@ func stepState(r state.Reader, run *model.PipelineRunRow, step model.RunStep) mo
 	if step.State != model.RolloutRunning {
 		return step.State
 	}
+
 	if step.Rollout == "" {
 		return cmp.Or(run.Outcome, step.State)
 	}
+
 	if s, ok := rolloutOf(r, run, step); ok {
 		return s.runState()
 	}
+
 	return model.RolloutFailed
 }
 
@@ -201,12 +224,14 @@ func pipelineState(r state.Reader, run *model.PipelineRunRow) model.RolloutState
 	if run.Outcome != "" {
 		return run.Outcome
 	}
+
 	switch now := stepState(r, run, run.Steps[run.At]); {
 	case now.Status() == model.RunError:
 		return model.RolloutFailed
 	case now == model.RolloutPaused || run.Paused || run.Epoch < r.Epoch():
 		return model.RolloutPaused
 	}
+
 	return model.RolloutRunning
 }
 
@@ -217,6 +242,7 @@ func PipelineStateOf(r state.Reader, orgID, id string) (now model.RolloutState, 
 	if !ok {
 		return "", false
 	}
+
 	return pipelineState(r, run), run.Outcome == ""
 }
 
@@ -230,10 +256,12 @@ func pipelineVerbs(r state.Reader, run *model.PipelineRunRow) []string {
 	case now == model.RolloutPaused:
 		return []string{VerbResume, VerbCancel}
 	}
+
 	step := run.Steps[run.At]
 	if s, ok := rolloutOf(r, run, step); step.Rollout != "" && (!ok || !s.canGoOn()) {
 		return []string{VerbCancel, VerbSkip}
 	}
+
 	return []string{VerbCancel, VerbRestart, VerbSkip}
 }
 
@@ -247,6 +275,7 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 	if verbs := pipelineVerbs(view, old); !slices.Contains(verbs, verb) {
 		return nil, errVerb(verb, old.ID, pipelineState(view, old), verbs)
 	}
+
 	run, _ := state.Edit[model.PipelineRunRow](tx, old.Key())
 	run.Epoch = tx.Epoch()
 	run.Paused = verb == VerbPause
@@ -270,14 +299,17 @@ func ControlPipeline(tx *state.Tx, old *model.PipelineRunRow, verb string) (*mod
 		step.Error = ""
 		step.Ended = time.Time{}
 	}
+
 	for _, rest := range old.Steps[old.At:] {
 		if s, ok := rolloutOf(view, old, rest); ok && verb != VerbPause && verb != VerbCancel {
 			err = cmp.Or(err, s.declareRest(tx))
 		}
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return run, state.Put(tx, run)
 }
 
@@ -289,12 +321,14 @@ func cancelSteps(tx *state.Tx, run *model.PipelineRunRow) error {
 		if step.State == model.RolloutPending {
 			step.State = model.RolloutCanceled
 		}
+
 		if s, ok := rolloutOf(tx.Before(), run, *step); ok && slices.Contains(s.verbs(tx.Before()), VerbCancel) {
 			if _, err := Control(tx, s.RolloutRow, VerbCancel, ""); err != nil {
 				return err
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -321,6 +355,7 @@ func (v Viewer) GetPipelineRun(pipelineID, id string) (*model.PipelineRunRow, er
 	if !ok || run.PipelineID != pipelineID {
 		return nil, errNoRun()
 	}
+
 	return run, nil
 }
 
@@ -339,6 +374,7 @@ func (v Viewer) PipelineContexts(pipelineID string) (docs []model.PipelineContex
 	for _, run := range runs[:min(len(runs), maxContexts)] {
 		docs = append(docs, v.PipelineContext(run))
 	}
+
 	return docs
 }
 
@@ -362,9 +398,11 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 			return !v.MayPipeline(run, verb)
 		}),
 	}
+
 	if run.Outcome == "" && run.Epoch < v.State.Epoch() {
 		doc.Reason = "the cluster was restored or began a new epoch: check that its next steps have not run meanwhile"
 	}
+
 	for i, step := range run.Steps {
 		one := v.stepContext(run, step)
 		if i == 0 || run.Steps[i-1].Stage != step.Stage {
@@ -374,6 +412,7 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 				Progress: one.Progress,
 			})
 		}
+
 		stage := &doc.Stages[len(doc.Stages)-1]
 		one.Position = len(stage.Steps)
 		if stage.Status == model.RunStopped { // its earlier steps are done, so this one decides
@@ -385,11 +424,13 @@ func (v Viewer) PipelineContext(run *model.PipelineRunRow) model.PipelineContext
 				stage.Status = model.RunRunning
 			}
 		}
+
 		stage.Steps = append(stage.Steps, one)
 		if i == run.At && doc.State == model.RolloutFailed {
 			doc.Error = fmt.Sprintf("step %s/%s: %s", step.Stage, step.Name, one.Error)
 		}
 	}
+
 	return doc
 }
 
@@ -401,9 +442,11 @@ func (v Viewer) stepContext(run *model.PipelineRunRow, step model.RunStep) model
 		OrchestrationContext: step.Rollout,
 		Progress:             progress(stepState(v.State, run, step), step.Started, step.Ended),
 	}
+
 	doc.Error = step.Error
 	if step.State == model.RolloutRunning && step.Rollout != "" && doc.Status == model.RunError {
 		doc.Error = "the state of its rollout is " + string(doc.State) + ": see muster rollout show " + step.Rollout
 	}
+
 	return doc
 }

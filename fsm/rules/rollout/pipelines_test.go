@@ -36,9 +36,11 @@ func newRelease(t *testing.T) *release {
 			[]byte(`{"name": "announce", "serverName": "example.org"}`), true); err != nil {
 			return err
 		}
+
 		r.pipeline, err = orchestrate.CreatePipeline(tx, r.Org, doc)
 		return err
 	})
+
 	r.Do(r.start)
 	return r
 }
@@ -48,6 +50,7 @@ func (r *release) start(tx *state.Tx) error {
 	if err == nil {
 		r.id = run.ID
 	}
+
 	return err
 }
 
@@ -61,6 +64,7 @@ func (r *release) leader() rollout.PipelineRunner {
 			if slices.Contains(r.failing, w.Name) {
 				record.Error = "status 500"
 			}
+
 			return record
 		},
 	}
@@ -75,6 +79,7 @@ func (r *release) advance() (worked bool) {
 		if idle > 0 {
 			return worked
 		}
+
 		worked = true
 	}
 }
@@ -90,6 +95,7 @@ func (r *release) expect(want model.RunStatus, done ...string) {
 	r.T.Helper()
 	for r.advance() || r.round() || r.advance() {
 	}
+
 	r.expectDone(done...)
 	if got := r.Viewer().PipelineContext(r.row()); got.Status != want {
 		r.T.Fatalf("want %s, got %s", want, model.ToJSON(got))
@@ -145,6 +151,7 @@ func TestPipelineWithFakeWebhookStopsAtEachFailure(t *testing.T) {
 		stages[1].Status != model.RunError {
 		t.Errorf("the stages are %s", model.ToJSON(stages))
 	}
+
 	r.control(rollout.VerbRestart)
 	r.expect(model.RunError, "announce")
 	r.control(rollout.VerbSkip)
@@ -170,6 +177,7 @@ func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) 
 	t.Parallel()
 	r := newRelease(t)
 	r.failing = []string{"h00: deploy", "announce", "h03: deploy", "h01: deploy", "h02: deploy"}
+
 	// A step without a host that has succeeded must be skipped itself.
 	for _, done := range [][]string{
 		{"h00: deploy"},
@@ -183,6 +191,7 @@ func TestPipelineWithFakeWebhookThatSkipsEverythingDoesNotSucceed(t *testing.T) 
 		r.expect(model.RunError, done...)
 		r.control(rollout.VerbSkip)
 	}
+
 	if got := r.row().Outcome; got != model.RolloutCanceled {
 		t.Errorf("the outcome is %q", got)
 	}
@@ -215,6 +224,7 @@ func TestFakeWebhookIsNotCalledAgainAfterTheLeaderIsLost(t *testing.T) {
 		if _, err := lost.Step(t.Context(), state.NewWatchSet()); !errors.Is(err, errLeaderLost) {
 			t.Fatalf("%s: %v", name, err)
 		}
+
 		r.expect(model.RunError, calls...)
 		r.ExpectJSON(r.Viewer().PipelineContext(r.row()), "it is unknown whether the webhook was called")
 	}
@@ -233,6 +243,7 @@ func (s *deposedStore) Update(ctx context.Context, fn func(*state.Tx) error) err
 			return err
 		}
 	}
+
 	return errLeaderLost
 }
 

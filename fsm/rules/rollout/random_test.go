@@ -28,24 +28,30 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		if err != nil {
 			t.Fatalf("MUSTER_SEED: %v", err)
 		}
+
 		trySeed(t, seed)
 		return
 	}
+
 	for seed := range uint64(fixedSeeds) {
 		trySeed(t, seed)
 	}
+
 	for _, seed := range []uint64{761607315, 3244189987, 2965652202, 201845453} { // these have found faults
 		tryMoves(t, seed, randomMoves(seed))
 	}
+
 	if text := os.Getenv("MUSTER_ROLLOUTS"); text != "" {
 		length, err := time.ParseDuration(text)
 		if err != nil {
 			t.Fatalf("MUSTER_ROLLOUTS: %v", err)
 		}
+
 		n := 0
 		for end := time.Now().Add(length); time.Now().Before(end); n++ {
 			trySeed(t, uint64(rand.Uint32()))
 		}
+
 		t.Logf("%d further sequences", n)
 	}
 }
@@ -65,10 +71,12 @@ func tryMoves(t *testing.T, seed uint64, moves []move) {
 	if _, err := play(t, moves); err == nil {
 		return
 	}
+
 	log, err := play(t, shrink(moves, func(shorter []move) bool {
 		_, err := play(t, shorter)
 		return err != nil
 	}))
+
 	t.Fatalf("MUSTER_SEED=%d: %v\n%s", seed, err, strings.Join(log, "\n"))
 }
 
@@ -92,6 +100,7 @@ func randomMoves(seed uint64) (moves []move) {
 			weighted = append(weighted, slices.Repeat([]*operation{&op}, op.weight)...)
 		}
 	}
+
 	allWaves := []waves{
 		{},
 		{},
@@ -101,6 +110,7 @@ func randomMoves(seed uint64) (moves []move) {
 		{Batch: "2", MaxFailures: 3},
 		{Batch: "2", Canary: "h02"},
 	}
+
 	for i := range sequenceLength {
 		moves = append(moves, move{
 			op:       weighted[random.IntN(len(weighted))],
@@ -113,6 +123,7 @@ func randomMoves(seed uint64) (moves []move) {
 			deferred: random.IntN(6) == 0,
 		})
 	}
+
 	return moves
 }
 
@@ -125,9 +136,11 @@ func play(t *testing.T, moves []move) (log []string, err error) {
 			return f.log, err
 		}
 	}
+
 	if err := f.finish(); err != nil {
 		return f.log, fmt.Errorf("at the end: %w", err)
 	}
+
 	return f.log, nil
 }
 
@@ -145,6 +158,7 @@ func shrink(moves []move, fails func([]move) bool) []move {
 				}
 			}
 		}
+
 		for i := range moves {
 			for _, simplify := range simplifications {
 				simpler := slices.Clone(moves)
@@ -155,5 +169,6 @@ func shrink(moves []move, fails func([]move) bool) []move {
 			}
 		}
 	}
+
 	return moves
 }

@@ -33,8 +33,10 @@ func withRuns(seed uint64, moves []move) (all []move) {
 		} else if random.IntN(2) == 0 {
 			all = append(all, move{op: op, waves: m.waves, rollout: m.rollout, broken: m.broken})
 		}
+
 		all = append(all, m)
 	}
+
 	return all
 }
 
@@ -47,6 +49,7 @@ func (f *fleet) startRun(m move) error {
 			HostCommand: model.HostCommand{Argv: []string{step, "${_host.name}"}},
 		}}
 	}
+
 	o := &model.OrchestrationRow{
 		Object: model.Object{ID: "roll", OrgID: f.Org, Name: "roll"},
 		Operations: []model.OperationRow{
@@ -56,16 +59,19 @@ func (f *fleet) startRun(m move) error {
 			}, command("in", ""),
 		},
 	}
+
 	m.waves.Canary = ""
 	req := rollout.RunRequest{Orchestration: o, Waves: m.waves}
 	for _, name := range slices.Backward(f.everyHost) {
 		req.Hosts = append(req.Hosts, f.HostRow(f.IDs[name]))
 	}
+
 	return f.request("run an orchestration", "", m.waves, func(tx *state.Tx) (string, error) {
 		ro, _, err := f.Runner().World.StartRun(tx, req)
 		if err != nil {
 			return "", err
 		}
+
 		return ro.ID, nil
 	})
 }
@@ -79,10 +85,12 @@ func (f *fleet) restartRun(m move) error {
 				_, err := rollout.ControlRun(tx, ro, verb)
 				return err
 			})
+
 			f.paused[id] = f.paused[id] && !accepted
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -102,9 +110,11 @@ func (f *fleet) runCommands() error {
 				return err
 			})
 		}
+
 		if granted == nil {
 			continue
 		}
+
 		payload, err := state.DecodedContent[model.CommandPayload](view, f.Org, e.PayloadDigest)
 		f.Must(err)
 		ro := f.Rollout(strings.TrimPrefix(e.Rollout, f.Org+"/"))
@@ -114,14 +124,17 @@ func (f *fleet) runCommands() error {
 		if err := f.checkCommand(ro, step, host); err != nil {
 			return err
 		}
+
 		outcome := agents.ExecutionOutcome{AgentID: e.AgentID, ID: e.ID}
 		if step == "in" && strings.Contains(fmt.Sprint(f.machines[host].files), "broken") {
 			outcome.Failure = "exit status 1"
 		} else {
 			f.ran[slot{host, ro.ID}] = step
 		}
+
 		f.Do(func(tx *state.Tx) error { return agents.RecordOutcomes(tx, []agents.ExecutionOutcome{outcome}, 0) })
 	}
+
 	return nil
 }
 
@@ -130,22 +143,27 @@ func (f *fleet) checkCommand(ro *model.RolloutRow, step, host string) error {
 	if last := f.ran[slot{host, ro.ID}]; last != map[string]string{"in": "out"}[step] {
 		return fmt.Errorf("%s runs %q for %s after %q", name, step, host, last)
 	}
+
 	if f.paused[ro.ID] || (ro.Outcome != "" && ro.Halt != "") {
 		return fmt.Errorf("%s runs %q for %s, but is paused or canceled", name, step, host)
 	}
+
 	out := 0
 	for _, h := range f.Viewer().Hosts(ro, "") {
 		row, _ := state.Get[model.RolloutHostRow](f.DB.Local(), model.RolloutHostKey(ro.Key(), h.UUID))
 		if row.State == model.RolloutPending && h.Host > host {
 			return fmt.Errorf("%s passes %s in %s", host, h.Host, name)
 		}
+
 		if row.State == model.RolloutRunning && row.Wave > ro.Accepted {
 			out++
 		}
 	}
+
 	if limit := ro.Waves.Size(len(f.everyHost)); out > limit {
 		return fmt.Errorf("%s has %d hosts out, but its waves allow %d", name, out, limit)
 	}
+
 	return nil
 }
 
@@ -158,5 +176,6 @@ func (f *fleet) checkRunsComplete() error {
 			}
 		}
 	}
+
 	return nil
 }

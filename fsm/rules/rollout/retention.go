@@ -36,11 +36,13 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 	if err != nil {
 		return 0, 0, err
 	}
+
 	if !view.Now().Before(c.outputDue) {
 		if c.outputDue, err = deleteOldOutput(ctx, store, view); err != nil {
 			return 0, 0, err
 		}
 	}
+
 	changed := view.DifferenceFrom(c.at)
 	due := map[string]time.Time{}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
@@ -55,10 +57,12 @@ func (c *Cleaner) DeleteOld(ctx context.Context, store orchestrate.Store) (delet
 				return deleted, 0, err
 			}
 		}
+
 		if !at.IsZero() {
 			due[orgID] = at
 		}
 	}
+
 	c.at = view.Position()
 	c.due = due
 	return deleted, cleanEvery, nil
@@ -72,17 +76,20 @@ func deleteOldOf(
 	if due, err = deleteOldPipelineRuns(ctx, store, view, orgID); err != nil {
 		return 0, due, err
 	}
+
 	dueAt := func(t time.Time) {
 		if due.IsZero() || t.Before(due) {
 			due = t
 		}
 	}
+
 	steps := map[string]bool{} // the rollouts of open pipelines, which may still restart or skip them
 	for _, run := range state.List[model.PipelineRunRow](view, model.ActiveRolloutsOf(orgID)) {
 		for _, step := range run.Steps {
 			steps[step.Rollout] = true
 		}
 	}
+
 	// newer ones
 	rollouts := 0
 	hosts := 0
@@ -96,6 +103,7 @@ func deleteOldOf(
 				return deleted, due, err
 			}
 		}
+
 		kept := rollouts < keptRollouts && hosts < keptHosts && view.Now().Sub(ro.Created) < keptAge
 		rollouts++
 		if kept {
@@ -104,13 +112,16 @@ func deleteOldOf(
 			if planning(view, ro) { // it will have more hosts
 				dueAt(view.Now())
 			}
+
 			continue
 		}
+
 		successor, replaced := state.Get[model.RolloutRow](view, model.RolloutKey(orgID, ro.ReplacedBy))
 		if steps[ro.ID] || (replaced && successor.Active) || load(view, ro).state().Open() {
 			dueAt(view.Now())
 			continue
 		}
+
 		for more := true; more; {
 			if err := store.Update(ctx, func(tx *state.Tx) error {
 				more = deleteSome(tx, ro.Key())
@@ -119,8 +130,10 @@ func deleteOldOf(
 				return deleted, due, fmt.Errorf("delete rollout %s: %w", ro.Key(), err)
 			}
 		}
+
 		deleted++
 	}
+
 	return deleted, due, nil
 }
 
@@ -129,19 +142,24 @@ func deleteSome(tx *state.Tx, key string) bool {
 	if ro, ok := state.Get[model.RolloutRow](tx, key); !ok || ro.Active {
 		return false
 	}
+
 	if executions := state.Keys[model.ExecutionRow](tx, model.ObjectsOf(key)); len(executions) > 0 {
 		for _, e := range executions[:min(len(executions), commitRows)] {
 			state.Delete[model.ExecutionRow](tx, e)
 		}
+
 		return true
 	}
+
 	rows := state.Keys[model.RolloutHostRow](tx, model.ObjectsOf(key))
 	for _, row := range rows[:min(len(rows), commitRows)] {
 		state.Delete[model.RolloutHostRow](tx, row)
 	}
+
 	if len(rows) > commitRows {
 		return true
 	}
+
 	state.Delete[model.RolloutRow](tx, key)
 	return false
 }
@@ -152,11 +170,13 @@ func deleteUndo(ctx context.Context, store orchestrate.Store, key string) error 
 		if !ok {
 			return nil
 		}
+
 		ro.Edit.Undo = ""
 		return state.Put(tx, ro)
 	})
 	if err != nil {
 		return fmt.Errorf("delete the undo of rollout %s: %w", key, err)
 	}
+
 	return nil
 }

@@ -65,10 +65,12 @@ func repeatSteps(
 			report(err)
 			idle = min(idle, afterError)
 		}
+
 		select {
 		case <-time.After(min(time.Since(start), maxRest)):
 		case <-ctx.Done():
 		}
+
 		wait, cancel := context.WithTimeout(ctx, idle)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
@@ -82,11 +84,13 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 	if err != nil {
 		return afterError, err
 	}
+
 	view = view.Watched(ws)
 	idle, err = u.endPauses(ctx, view)
 	served := map[string]bool{}
 	var unknown []*model.RolloutRow // their commits have failed, but may have begun a wave that the view lacks
 	active := newestFirst(state.List[model.RolloutRow](view, model.ActiveRollouts))
+
 	// Hosts are listed before any turn begins, since an action may replace an earlier one on them.
 	slices.SortStableFunc(active, func(a, b *model.RolloutRow) int { return min(a.Unlisted, 1) - min(b.Unlisted, 1) })
 	for _, ro := range slices.Backward(active) {
@@ -95,24 +99,29 @@ func (u Runner) Step(ctx context.Context, ws *state.WatchSet) (idle time.Duratio
 			slices.ContainsFunc(unknown, shares) {
 			continue
 		}
+
 		var wait time.Duration
 		failed := u.slow.Do(ro.OrgID, func() (err error) {
 			wait, err = u.advance(ctx, view, ro)
 			return err
 		})
+
 		if errors.Is(failed, limits.ErrPending) {
 			idle = 0
 			served[ro.OrgID] = true
 			continue
 		}
+
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("rollout %s: %w", ro.Key(), failed))
 			unknown = append(unknown, ro)
 			continue
 		}
+
 		idle = min(idle, wait)
 		served[ro.OrgID] = wait == 0
 	}
+
 	return idle, err
 }
 
@@ -127,9 +136,11 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 			due = append(due, h.ID)
 		}
 	}
+
 	if len(due) == 0 {
 		return idle, nil
 	}
+
 	return min(idle, afterError), u.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor("")
 		for _, id := range due {
@@ -139,6 +150,7 @@ func (u Runner) endPauses(ctx context.Context, view *state.View) (time.Duration,
 				}
 			}
 		}
+
 		return nil
 	})
 }
@@ -148,9 +160,11 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	if ro.Unlisted > 0 {
 		return 0, u.Store.Update(ctx, func(tx *state.Tx) error { return u.World.listHosts(tx, ro.Key()) })
 	}
+
 	if planning(view, ro) {
 		return maxIdle, nil
 	}
+
 	next := u.World.next(view, load(view, ro))
 	switch {
 	case !next.at.IsZero():
@@ -158,20 +172,24 @@ func (u Runner) advance(ctx context.Context, view *state.View, ro *model.Rollout
 	case next.rollout == nil:
 		return gate.UntilWindow(view, ro.OrgID, maxIdle), nil
 	}
+
 	commit := func(tx *state.Tx) error { return next.apply(tx, view) }
 	most := commitHosts
 	if actionOf(ro).executes() { // nothing is rendered
 		most = commitRows
 	}
+
 	next.rows = next.rows[:min(len(next.rows), most)]
 	err := u.Store.Update(ctx, commit)
 	for overLimit(err) && len(next.rows) > 1 {
 		next.rows = next.rows[:len(next.rows)/2]
 		err = u.Store.Update(ctx, commit)
 	}
+
 	if !overLimit(err) {
 		return 0, err
 	}
+
 	next.each = func(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHostRow) error {
 		return fail(tx, ro, row, err)
 	}
@@ -194,6 +212,7 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 	if !ok {
 		return nil
 	}
+
 	tx.SetActor(ro.Actor)
 	for _, found := range s.rows {
 		if row, ok := unchanged[model.RolloutHostRow](tx, decided, found.Key()); ok {
@@ -201,25 +220,30 @@ func (s step) apply(tx *state.Tx, decided *state.View) error {
 				return err
 			}
 		}
+
 		if !sameLimits(ro, s.rollout) || tx.Size() > commitBytes || time.Since(start) > commitTime {
 			break
 		}
 	}
+
 	if len(state.Created[model.Change](tx))+len(state.Changed[model.SettingRow](tx)) > 0 {
 		if err := orchestrate.CheckQuota(tx); err != nil {
 			return err
 		}
 	}
+
 	if ro.Halt == model.RolloutStopped && old.Halt == "" {
 		if err := notify.Organization(tx, model.NoticeError, ro.OrgID, "rollout "+ro.ID,
 			ro.Title+" has stopped: "+ro.Reason); err != nil {
 			return err
 		}
 	}
+
 	// A revert must conflict with each further host that it would miss.
 	if !actionOf(ro).reversible && reflect.DeepEqual(old, ro) {
 		return nil
 	}
+
 	return state.Put(tx, ro)
 }
 
@@ -232,6 +256,7 @@ func unchanged[T any, P interface {
 	if is, ok := state.VersionOf[T, P](tx, key); !ok || is != old {
 		return nil, false
 	}
+
 	return state.Edit[T, P](tx, key)
 }
 
@@ -241,10 +266,12 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 	if !ok || ro.Unlisted == 0 {
 		return nil
 	}
+
 	ids, err := state.DecodedContent[[]string](tx, ro.OrgID, ro.Selected)
 	if err != nil {
 		return fmt.Errorf("read the selected hosts: %w", err)
 	}
+
 	earlier := orchestrate.OpenActions(tx.Before(), ro.OrgID)
 	earlier = slices.DeleteFunc(earlier, func(other *model.RolloutRow) bool { return !other.Created.Before(ro.Created) })
 	for start, last := time.Now(), max(ro.Unlisted-commitRows, 0); ro.Unlisted > last && time.Since(start) < commitTime; {
@@ -253,21 +280,26 @@ func (w World) listHosts(tx *state.Tx, key string) error {
 		if !ok {
 			continue
 		}
+
 		if err := orchestrate.Supersede(tx, earlier, h.ID, ro.Subjects, "rollout "+ro.ID); err != nil {
 			return err
 		}
+
 		row := selectedHost(ro, h, ro.Unlisted)
 		if _, superseded := state.Get[model.RolloutHostRow](tx, row.Key()); superseded {
 			continue
 		}
+
 		row.Idle = ro.Waves.IsShare() && w.idle(tx.Before(), *ro, h.ID)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}
 	}
+
 	if ro.Unlisted == 0 {
 		ro.Selected = ""
 	}
+
 	return state.Put(tx, ro)
 }
 

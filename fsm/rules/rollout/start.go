@@ -39,12 +39,15 @@ func (w World) Start(
 	if ro.Title, err = describe(ro.Action); err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	if err := validate(tx, orgID, ro.Action); err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	if err := storeScript(tx, orgID, ro.Action); err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	ro.Title = withPath(tx, orgID, ro.Title, req.Resource)
 	found, err := w.start(tx, ro, hosts, waves)
 	return ro, found, err
@@ -55,6 +58,7 @@ func (w World) Check(tx *state.Tx, orgID string, a *model.HostAction, hosts []*m
 	if err := validate(tx, orgID, a); err != nil {
 		return err
 	}
+
 	return w.try(tx, &model.RolloutRow{OrgID: orgID, Action: a}, idsOf(hosts), "")
 }
 
@@ -63,6 +67,7 @@ func idsOf(hosts []*model.HostRow) []string {
 	for i, h := range hosts {
 		ids[i] = h.ID
 	}
+
 	return ids
 }
 
@@ -72,14 +77,17 @@ func (w World) start(
 	if n := len(state.Keys[model.RolloutRow](tx.Before(), model.ActiveRolloutsOf(ro.OrgID))); n >= maxActive {
 		return found, model.Errorf(model.Conflict, "the organization has %d open rollouts: wait for some, or cancel them", n)
 	}
+
 	ids := idsOf(hosts)
 	tried := *ro
 	if err := w.try(tx, &tried, ids, waves.Canary); err != nil {
 		return found, err
 	}
+
 	if err := w.prepareGates(tx, ro, ids, waves); err != nil {
 		return found, err
 	}
+
 	k := actionOf(ro)
 	several := len(hosts) > 1
 	if len(hosts) == 1 {
@@ -87,18 +95,22 @@ func (w World) start(
 		_, err := w.carryOut(trial, &tried, ids[0])
 		several = err == nil && orchestrate.ChangedHosts(trial) > 1
 	}
+
 	orchestrate.SetWaves(tx.Untracked(), ro, waves, several && (!k.noAgent || k.driver))
 	if k.executes() {
 		ro.Author = waves.Author
 	}
+
 	ro.Active = true
 	ro.Unlisted = len(ids)
 	if ro.Selected, err = state.PutContent(tx, ro.OrgID, model.ToJSON(ids)); err != nil {
 		return found, err
 	}
+
 	if tx.IsDryRun() {
 		found = w.preview(tx, ro, hosts)
 	}
+
 	return found, state.Put(tx, ro)
 }
 
@@ -110,12 +122,15 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 		if !slices.Contains(ids, canary) {
 			return model.Errorf(model.Invalid, "canary: that host is not selected: name one that is")
 		}
+
 		_, err := w.carryOut(trial, ro, canary)
 		if isSkip(err) {
 			return model.Errorf(model.Invalid, "canary: that host would be skipped, as %s: name another", err)
 		}
+
 		return err
 	}
+
 	var refused []error
 	for _, id := range ids {
 		switch _, err := w.carryOut(trial, ro, id); {
@@ -125,13 +140,16 @@ func (w World) try(tx *state.Tx, ro *model.RolloutRow, ids []string, canary stri
 		default:
 			refused = append(refused, err)
 		}
+
 		if len(refused) == maxRefused {
 			break
 		}
 	}
+
 	if len(refused) == 0 {
 		return nil
 	}
+
 	return model.Errorf(model.Invalid, "%s", refused[0])
 }
 
@@ -146,11 +164,13 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 			out.LeftOut++
 			continue
 		}
+
 		_, err := w.carryOut(tx, ro, h.ID)
 		if isSkip(err) {
 			out.Skipped = addToGroup(out.Skipped, err.Error(), name)
 			continue
 		}
+
 		tried++
 		if err != nil {
 			out.Refused = addToGroup(out.Refused, err.Error(), name)
@@ -158,6 +178,7 @@ func (w World) preview(tx *state.Tx, ro *model.RolloutRow, hosts []*model.HostRo
 			out.Count++
 		}
 	}
+
 	out.Count += out.LeftOut
 	return out
 }
@@ -167,6 +188,7 @@ func addToGroup(groups []model.PlanGroup, reason, host string) []model.PlanGroup
 	if i < 0 {
 		return append(groups, model.PlanGroup{Reason: reason, Hosts: []string{host}})
 	}
+
 	groups[i].Hosts = append(groups[i].Hosts, host)
 	return groups
 }
@@ -177,13 +199,16 @@ func ParseAction(name string, arguments map[string]json.RawMessage) (model.HostA
 	if err == nil {
 		err = def.checkNames(arguments)
 	}
+
 	if err != nil {
 		return model.HostAction{}, err
 	}
+
 	a, err := model.Merge(model.HostAction{Action: name}, model.ToJSON(maps.Collect(maps.All(arguments))))
 	if err == nil {
 		_, err = describe(&a)
 	}
+
 	return a, err
 }
 
@@ -193,12 +218,14 @@ func (a Action) checkNames(arguments map[string]json.RawMessage) error {
 	for _, arg := range a.Arguments {
 		names = append(names, arg.Name)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(arguments)) {
 		if !slices.Contains(names, name) {
 			return model.Errorf(model.Invalid, "the action %s has no argument %.40q: it takes %s",
 				a.Name, name, cmp.Or(strings.Join(names, ", "), "none"))
 		}
 	}
+
 	return nil
 }
 
@@ -209,14 +236,17 @@ func describe(a *model.HostAction) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	var given map[string]json.RawMessage
 	if err := json.Unmarshal(model.ToJSON(a), &given); err != nil {
 		return "", fmt.Errorf("read the arguments of action %s: %w", a.Action, err)
 	}
+
 	delete(given, "action")
 	if err := def.checkNames(given); err != nil {
 		return "", err
 	}
+
 	pairs := []string{"{labels}", describeLabels(a.Labels), "{program}", a.Program()}
 	for _, arg := range def.Arguments {
 		var value string
@@ -228,15 +258,19 @@ func describe(a *model.HostAction) (string, error) {
 		case arg.Required && given[arg.Name] == nil:
 			return "", model.Errorf(model.Invalid, "%s is missing: the action %s needs it", arg.Name, a.Action)
 		}
+
 		pairs = append(pairs, "{"+arg.Name+"}", value)
 	}
+
 	title := strings.NewReplacer(pairs...).Replace(def.title)
 	if a.Action == "patch" {
 		title = patchTitle(a)
 	}
+
 	if a.Resource != "" {
 		title += ": " + a.Resource
 	}
+
 	return model.PlainText(title), nil
 }
 
@@ -247,6 +281,7 @@ func withPath(r state.Reader, orgID, title, resource string) string {
 	if err != nil || origin.Type != model.TypeFiles || app.Document.File(origin.Name) == nil {
 		return title
 	}
+
 	return strings.TrimSuffix(title, resource) + model.PlainText(app.Document.File(origin.Name).Path)
 }
 
@@ -259,6 +294,7 @@ func describeLabels(labels map[string]*string) string {
 			changes = append(changes, key+"-")
 		}
 	}
+
 	return strings.Join(changes, ",")
 }
 
@@ -269,6 +305,7 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 			return err
 		}
 	}
+
 	inRow := *a
 	inRow.Script = ""
 	switch {
@@ -284,9 +321,11 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 		return model.Errorf(model.Invalid,
 			"settings: links cannot be set on a selection: set them on the environment or a host group")
 	}
+
 	if _, err := rebootArguments(a); err != nil {
 		return err
 	}
+
 	origin := model.Origin{Application: a.Application}
 	if a.Resource != "" {
 		var err error
@@ -294,16 +333,20 @@ func validate(r state.Reader, orgID string, a *model.HostAction) error {
 			return err
 		}
 	}
+
 	if origin.Application == "" {
 		return nil
 	}
+
 	app, err := lookup.ByName[model.ApplicationRow](r, orgID, origin.Application)
 	if err != nil {
 		return model.Errorf(model.Invalid, "application %.80q does not exist: see muster application list",
 			origin.Application)
 	}
+
 	if a.Resource != "" && !app.Document.IsTemplate() && app.Document.Resource(origin.Type, origin.Name) == nil {
 		return model.Errorf(model.Invalid, "application %q has no resource %.200q", app.Name, origin.Type+"/"+origin.Name)
 	}
+
 	return nil
 }

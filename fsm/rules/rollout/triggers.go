@@ -27,28 +27,35 @@ func (w World) Trigger(
 	if len(triggers) == 0 {
 		return nil, nil
 	}
+
 	for _, o := range triggerable(r, orgID) {
 		hosts, err := w.triggeredHosts(r, o, triggers, author)
 		if err != nil {
 			return nil, err
 		}
+
 		if len(hosts) == 0 {
 			continue
 		}
+
 		req := RunRequest{Orchestration: o, Author: author, Hosts: hosts, triggered: true}
 		if write != nil {
 			req.after = write.ID
 		}
+
 		ro, found, err := w.StartRun(tx, req)
 		if err != nil {
 			return nil, err
 		}
+
 		for _, operations := range found.Operations {
 			operations.Step = o.Name
 			tx.Note(operations)
 		}
+
 		runs = append(runs, ro)
 	}
+
 	return runs, nil
 }
 
@@ -68,14 +75,17 @@ func (w World) Impact(r state.Reader, owner model.Owner, key string, actor model
 				impact.Hosts = append(impact.Hosts, model.ImpactedHost{Name: h.Name, Environment: environmentName(r, h.EnvID())})
 			}
 		}
+
 		for i, op := range o.Operations {
 			impact.Orchestration.Operations = append(impact.Orchestration.Operations,
 				op.Document(i, lookup.ApplicationName(r, op.AppID)))
 		}
+
 		if len(impact.Hosts) > 0 {
 			all = append(all, impact)
 		}
 	}
+
 	return all
 }
 
@@ -85,6 +95,7 @@ func triggerable(r state.Reader, orgID string) []*model.OrchestrationRow {
 		func(o *model.OrchestrationRow) bool {
 			return len(o.Operations) == 0
 		})
+
 	return lookup.SortedByName(all, func(o *model.OrchestrationRow) string { return o.Name })
 }
 
@@ -95,6 +106,7 @@ func (w World) triggeredHosts(
 	if len(own) == 0 {
 		return nil, nil
 	}
+
 	hosts, err := w.HostsOf(r, o, actor)
 	return slices.DeleteFunc(hosts, func(h *model.HostRow) bool {
 		return !hasMachine(r, h.ID) || !slices.ContainsFunc(own, func(t trigger) bool { return t.reaches(h) })
@@ -110,10 +122,12 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 		if _, older := state.Get[model.RolloutRow](tx.Before(), write.Key()); older || write.Action.Key == "" || err != nil {
 			return nil
 		}
+
 		selected := map[string]bool{}
 		for _, id := range *ids {
 			selected[id] = true
 		}
+
 		return []trigger{{write.Action.Key, func(h *model.HostRow) bool {
 			return selected[h.ID] && !(&target{
 				tx:         state.DryRun(tx.Before(), tx.Actor()),
@@ -122,6 +136,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 			}).needsNothing()
 		}}}
 	}
+
 	for _, c := range state.Changed[model.SettingRow](tx) {
 		if c.Old == nil || c.New == nil || !bytes.Equal(c.Old.Value, c.New.Value) ||
 			c.Old.Link != c.New.Link || c.Old.Property != c.New.Property {
@@ -129,6 +144,7 @@ func changedSettings(tx *state.Tx, write *model.RolloutRow) (all []trigger) {
 			all = append(all, trigger{s.Name, below(r, s.Owner)})
 		}
 	}
+
 	return all
 }
 
@@ -151,6 +167,7 @@ func below(r state.Reader, o model.Owner) func(*model.HostRow) bool {
 		case model.LevelRole:
 			return slices.Contains(lookup.Membership(r, h.ID).Roles, o.ID)
 		}
+
 		return false // those of platforms and distributions only concern new machines
 	}
 }

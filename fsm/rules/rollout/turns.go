@@ -21,6 +21,7 @@ func selectedHost(ro *model.RolloutRow, h *model.HostRow, position int) *model.R
 	if ro.Orchestration != nil {
 		row.Turn = &model.Turn{Position: position, Left: len(ro.Orchestration.Operations)}
 	}
+
 	return row
 }
 
@@ -29,6 +30,7 @@ func inTurnOrder(a, b *model.RolloutHostRow) int {
 	if a.Turn != nil && b.Turn != nil {
 		return cmp.Compare(a.Turn.Position, b.Turn.Position)
 	}
+
 	return cmp.Compare(a.Name, b.Name)
 }
 
@@ -37,6 +39,7 @@ func betweenOperations(row *model.RolloutHostRow) bool {
 	if row.Turn == nil || row.State != model.RolloutRunning || row.Turn.Left == 0 {
 		return false
 	}
+
 	return row.Turn.Last() == nil || row.Turn.Last().State != model.RolloutRunning
 }
 
@@ -54,6 +57,7 @@ func (w World) nextOperation(r state.Reader, s status) (step, bool) {
 	case ro.Orchestration.After != "":
 		return afterTrigger(r, ro), true
 	}
+
 	due = slices.DeleteFunc(due, func(row *model.RolloutHostRow) bool { return operationWaits(r, &ro, row) != "" })
 	return step{rollout: &ro, rows: due, each: w.operate}, len(due) > 0
 }
@@ -74,6 +78,7 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 	if !ok {
 		return step{rollout: &ro}
 	}
+
 	switch now := load(r, write).state(); {
 	case now.Open():
 		return step{}
@@ -87,6 +92,7 @@ func afterTrigger(r state.Reader, ro model.RolloutRow) step {
 		ro.Halt = model.RolloutCanceled
 		ro.Outcome = model.RolloutCanceled
 	}
+
 	return step{rollout: &ro}
 }
 
@@ -99,6 +105,7 @@ func runWaits(ro *model.RolloutRow) string {
 	case run.After != "":
 		return "it waits for rollout " + run.After + " of the setting that triggers it"
 	}
+
 	return ""
 }
 
@@ -108,6 +115,7 @@ func operationWaits(r state.Reader, ro *model.RolloutRow, row *model.RolloutHost
 	if h, ok := state.Get[model.HostRow](r, cmp.Or(op.HostID, row.HostID)); ok && op.Executes() && h.Pause != nil {
 		return "the host of its next operation is paused until " + model.FormatTime(h.Pause.Until)
 	}
+
 	return ""
 }
 
@@ -118,20 +126,24 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 		if _, err := enrolled(tx, ro.OrgID, row.HostID); err != nil {
 			return agents.EndRolloutHost(tx, row, model.RolloutSkipped, err.Error())
 		}
+
 		if moved(tx, row) {
 			return agents.EndRolloutHost(tx, row, model.RolloutCanceled,
 				"it has moved to another environment since it was selected")
 		}
+
 		row.Started = tx.Now()
 		if ro.Clearance.Approved {
 			turn.Commands = commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID)
 		}
 	}
+
 	if last := turn.Last(); last != nil && last.State == model.RolloutFailed {
 		turn.Begun = turn.Begun[:len(turn.Begun)-1]
 		turn.Left = turn.Left + 1
 		row.Changes = nil
 	}
+
 	row.State = model.RolloutRunning
 	row.Wave = ro.Wave
 	row.Reason = ""
@@ -140,6 +152,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 	if broken := brokenService(tx, row); turn.Left == 0 && broken != "" {
 		return agents.EndRolloutHost(tx, row, model.RolloutFailed, broken)
 	}
+
 	// What is known to fail later fails now, before the host is out of service.
 	for i, op := range ro.Orchestration.Operations[len(turn.Begun):] {
 		if _, _, err := w.prepare(tx.Untracked(), ro, op, row.HostID); err != nil {
@@ -147,6 +160,7 @@ func (w World) beginTurn(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutH
 				fmt.Sprintf("operation %d cannot run: %s", len(turn.Begun)+i+1, err))
 		}
 	}
+
 	return w.operate(tx, ro, row)
 }
 
@@ -156,11 +170,13 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		if operationWaits(tx, ro, row) != "" {
 			return state.Put(tx, row)
 		}
+
 		if turn.Commands != "" && turn.Commands != commandsDigest(tx.Untracked(), ro.Orchestration, row.HostID) {
 			return agents.EndRolloutHost(tx, row, model.RolloutFailed,
 				"its name, environment or labels make other commands than were approved: restore them and continue, "+
 					"or start a new run")
 		}
+
 		op := ro.Orchestration.Operations[len(turn.Begun)]
 		turn.Begun = append(turn.Begun, model.OperationResult{State: model.RolloutRunning, Started: tx.Now()})
 		turn.Left = turn.Left - 1
@@ -168,6 +184,7 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 		if err == nil && op.Executes() {
 			err = startOperation(tx, row, op, a)
 		}
+
 		switch last := turn.Last(); {
 		case isSkip(err):
 			last.State = model.RolloutSkipped
@@ -181,15 +198,18 @@ func (w World) operate(tx *state.Tx, ro *model.RolloutRow, row *model.RolloutHos
 			for _, c := range orchestrate.OwnChanges(tx) {
 				last.Changes = append(last.Changes, c.OrderNum)
 			}
+
 			row.Changes = nil
 			return enlistCaused(tx, ro, row)
 		}
 	}
+
 	if !slices.ContainsFunc(row.Turn.Begun, func(op model.OperationResult) bool {
 		return op.State != model.RolloutSkipped
 	}) {
 		return agents.EndRolloutHost(tx, row, model.RolloutSkipped, row.Turn.Begun[0].Reason)
 	}
+
 	return agents.EndRolloutHost(tx, row, model.RolloutSucceeded, "")
 }
 
@@ -198,9 +218,11 @@ func startOperation(tx *state.Tx, row *model.RolloutHostRow, op model.RunOperati
 	if err := storeScript(tx, row.OrgID, &a); err != nil {
 		return err
 	}
+
 	if op.Action == model.OperationCheck {
 		a.Limit = cmp.Or(a.Limit, checkLimit.String())
 	}
+
 	e := commandExecution(&a)
 	e.Name = fmt.Sprint(op.Action, " ", len(row.Turn.Begun))
 	e.On = op.HostID
@@ -219,6 +241,7 @@ func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	case !hasMachine(r, hostID):
 		return nil, errNoMachine
 	}
+
 	return h, nil
 }
 
@@ -231,9 +254,11 @@ func (w World) prepare(
 	if err != nil {
 		return a, nil, model.Errorf(model.Conflict, "%s", err.Error())
 	}
+
 	if on, err = enrolled(r, ro.OrgID, cmp.Or(op.HostID, hostID)); err != nil {
 		return a, nil, model.Errorf(model.Invalid, "host %s: %s", op.Host, err.Error())
 	}
+
 	author := ro.Orchestration.Author
 	switch {
 	case !w.may(r, author, h, model.RightOperate):
@@ -242,10 +267,12 @@ func (w World) prepare(
 		return a, nil, model.Errorf(model.Forbidden, "%s may no longer run commands on %s",
 			author.Name, cmp.Or(op.Host, "the host"))
 	}
+
 	a = actionOfOperation(r, op.OperationRow)
 	if op.AppID != "" && a.Application == "" {
 		return a, nil, model.Errorf(model.Conflict, "its application was deleted")
 	}
+
 	a.Argv, err = interpolate(r, a.Argv, h)
 	return a, on, err
 }
@@ -264,6 +291,7 @@ func interpolate(r state.Reader, argv []string, h *model.HostRow) ([]string, err
 		case "environment":
 			return environmentName(r, h.EnvID()), true
 		}
+
 		value, ok := h.Labels[strings.TrimPrefix(name, "labels.")]
 		return value, ok
 	})
@@ -285,6 +313,7 @@ func actionOfOperation(r state.Reader, op model.OperationRow) model.HostAction {
 			Verb:        verb,
 		}
 	}
+
 	return model.HostAction{Action: "handler", Application: lookup.ApplicationName(r, op.AppID), Handler: *op.Handler}
 }
 
@@ -296,9 +325,11 @@ func (w World) carryOutOperation(
 	if err != nil {
 		return a, err
 	}
+
 	if op.Executes() {
 		return a, (&target{tx: tx, host: on}).mayRunCommand()
 	}
+
 	one := *ro
 	one.Action = &a
 	one.Orchestration = nil
@@ -308,6 +339,7 @@ func (w World) carryOutOperation(
 		ro.Carries = one.Carries
 		ro.Author = one.Author
 	}
+
 	return a, err
 }
 
@@ -318,9 +350,11 @@ func (w World) tryOperations(
 	if !tx.IsDryRun() {
 		return nil, errors.New("the operations of an orchestration cannot be carried out at once")
 	}
+
 	if _, err := enrolled(tx, ro.OrgID, hostID); err != nil {
 		return nil, err
 	}
+
 	var skipped []error
 	for i, op := range ro.Orchestration.Operations {
 		a, err := w.carryOutOperation(tx, ro, op, hostID)
@@ -329,6 +363,7 @@ func (w World) tryOperations(
 			Title:    op.Title,
 			Progress: progress(model.RolloutPending, time.Time{}, time.Time{}),
 		}
+
 		switch {
 		case isSkip(err):
 			doc.Progress = progress(model.RolloutSkipped, time.Time{}, time.Time{})
@@ -343,12 +378,16 @@ func (w World) tryOperations(
 			if a.Script != "" {
 				a.Script = state.Digest([]byte(a.Script))
 			}
+
 			doc.Command = a.Line()
 		}
+
 		tried = append(tried, doc)
 	}
+
 	if len(skipped) == len(tried) {
 		return tried, skipped[0]
 	}
+
 	return tried, nil
 }

@@ -32,10 +32,12 @@ func (w World) next(r state.Reader, s status) step {
 			return check
 		}
 	}
+
 	work := w.nextWork(r, s)
 	if work.rollout == nil && !check.at.IsZero() && (work.at.IsZero() || check.at.Before(work.at)) {
 		return check
 	}
+
 	return work
 }
 
@@ -45,14 +47,17 @@ func (w World) nextWork(r state.Reader, s status) step {
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return driverDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: endDriverWork}
 	}
+
 	if rows := s.where(func(row *model.RolloutHostRow) bool { return executionDone(r, row) }); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: afterCheck}
 	}
+
 	if ro.Orchestration != nil {
 		if next, decided := w.nextOperation(r, s); decided {
 			return next
 		}
 	}
+
 	switch {
 	case s.restoredExecutions(r):
 		return s.nextAfterRestore(r)
@@ -71,9 +76,11 @@ func (w World) nextWork(r state.Reader, s status) step {
 	case ro.InWaves():
 		return w.nextWave(r, s)
 	}
+
 	if rows := s.admitted(r, s.in(model.RolloutPending)); len(rows) > 0 && ro.Halt == "" {
 		return step{rollout: &ro, rows: rows, each: w.release}
 	}
+
 	return step{}
 }
 
@@ -83,15 +90,18 @@ func (s status) cancellation(r state.Reader) step {
 		planning(r, successor) {
 		return step{} // it takes over changes that would be withdrawn
 	}
+
 	ro := *s.RolloutRow
 	rows := s.where(func(row *model.RolloutHostRow) bool {
 		_, waits := unclaimed(r, row)
 		return waits || s.stateOf(row) == model.RolloutPending ||
 			(row.State == model.RolloutRunning && slices.ContainsFunc(agents.ChangesOf(r, row), unsent))
 	})
+
 	if len(rows) == 0 {
 		ro.Halt = ""
 	}
+
 	return step{rollout: &ro, rows: rows, each: withdraw}
 }
 
@@ -110,32 +120,39 @@ func (w World) nextWave(r state.Reader, s status) step {
 			return step{rollout: &ro, rows: rows, each: w.release}
 		}
 	}
+
 	if busy {
 		return step{}
 	}
+
 	if rows := s.where(func(row *model.RolloutHostRow) bool {
 		return s.watches(row) && brokenService(r, row) != ""
 	}); len(rows) > 0 {
 		return step{rollout: &ro, rows: rows, each: failForService}
 	}
+
 	if limit != "" && ro.Halt == "" {
 		ro.Halt = model.RolloutStopped
 		ro.Reason = limit
 		return step{rollout: &ro}
 	}
+
 	if len(wave) == 1 && wave[0].HostID == ro.Waves.Canary && !onlyRetries {
 		if until := wave[0].Ended.Add(canaryWatch); r.Now().Before(until) {
 			return step{at: until}
 		}
 	}
+
 	rows := s.candidates(r, onlyRetries, len(s.rows), nil)
 	if len(rows) > 0 && s.needsCanary() {
 		ro.Waves.Canary = rows[0].HostID
 		rows = rows[:1]
 	}
+
 	if len(rows) == 0 || s.siblingAtWork(r) {
 		return step{}
 	}
+
 	ro.Wave = ro.Wave + 1
 	ro.WaveSize = len(rows)
 	return step{rollout: &ro, rows: rows, each: w.release}
@@ -156,6 +173,7 @@ func (s status) siblingAtWork(r state.Reader) bool {
 			if ro.ID == s.ID || ro.Wave == 0 || !sharesEdit(s.RolloutRow, ro) {
 				return false
 			}
+
 			other := load(r, ro)
 			return slices.ContainsFunc(other.in(model.RolloutRunning), func(row *model.RolloutHostRow) bool {
 				first := agents.FirstOpen(r, row.HostID)
@@ -191,6 +209,7 @@ func brokenService(r state.Reader, row *model.RolloutHostRow) string {
 			return "after the change, " + c.Message
 		}
 	}
+
 	return ""
 }
 
@@ -202,6 +221,7 @@ func (s status) limitReached(r state.Reader) string {
 	if slices.ContainsFunc(failed, func(row *model.RolloutHostRow) bool { return row.HostID == s.Waves.Canary }) {
 		return "the canary failed"
 	}
+
 	count := map[string]int{}
 	for _, row := range failed {
 		group, waves := s.wavesOf(row)
@@ -210,6 +230,7 @@ func (s status) limitReached(r state.Reader) string {
 			return fmt.Sprintf("the limit of failed hosts (%d) was reached", waves.MaxFailures)
 		}
 	}
+
 	return ""
 }
 
@@ -218,6 +239,7 @@ func (s status) wavesOf(row *model.RolloutHostRow) (group string, waves model.Wa
 	if own, ok := s.Environments[row.EnvID]; ok {
 		return row.EnvID, own
 	}
+
 	return "", s.Waves
 }
 
@@ -234,6 +256,7 @@ func (s status) stalled(r state.Reader) bool {
 	if !s.InWaves() || !s.has(model.RolloutPending) {
 		return false
 	}
+
 	rows := s.awaited(r)
 	return len(rows) > 0 && !slices.ContainsFunc(rows, func(row *model.RolloutHostRow) bool {
 		return s.waitsFor(r, row) == ""
@@ -249,13 +272,16 @@ func (s status) candidates(
 	if onlyRetries {
 		pending = s.where(s.retries)
 	}
+
 	goesFirst := func(row *model.RolloutHostRow) bool {
 		return row.HostID == s.Waves.Canary && (row.State == model.RolloutPending || s.retriesNow(r, row))
 	}
 	if i := slices.IndexFunc(pending, goesFirst); i >= 0 {
 		pending = pending[i : i+1]
 	}
+
 	slices.SortStableFunc(pending, inTurnOrder)
+
 	// A share counts only the hosts that have work.
 	working := s.countByWaves(s.where(func(row *model.RolloutHostRow) bool {
 		return !row.Idle && row.State != model.RolloutSkipped
@@ -269,12 +295,14 @@ func (s status) candidates(
 			(len(rows) == n || len(rows) == s.Waves.Size(len(s.rows)) || s.waitsFor(r, row) != "" || gates.waits(row) != "") {
 			break
 		}
+
 		if group, waves := s.wavesOf(row); len(rows) < n && taken[group] < waves.Size(cmp.Or(working[group], all[group])) &&
 			s.waitsFor(r, row) == "" && gates.take(row) {
 			rows = append(rows, row)
 			taken[group]++
 		}
 	}
+
 	return rows
 }
 
@@ -285,6 +313,7 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 		group, _ := s.wavesOf(row)
 		count[group]++
 	}
+
 	return count
 }
 
@@ -295,6 +324,7 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 		orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
+
 	switch {
 	case s.action.executes() && h.Pause != nil: // it is skipped
 		return ""
@@ -303,14 +333,17 @@ func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	case h.Pause != nil:
 		return h.Pause.String()
 	}
+
 	for _, c := range agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(h.ID))) {
 		if c.Rollout == s.Key() {
 			break
 		}
+
 		replaced := row.State == model.RolloutPending && !row.Follows && s.Action.Replaces(c.Keys)
 		if why := agents.Withheld(r, c); why != "" && unsent(c) && !replaced {
 			return fmt.Sprintf("behind change %d: %s", c.OrderNum, why)
 		}
 	}
+
 	return agents.HostWaits(r, h.ID)
 }

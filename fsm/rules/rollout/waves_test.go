@@ -100,6 +100,7 @@ func TestWavesOfACorrectionSkipTheBrokenTemplate(t *testing.T) {
 	for _, name := range s.Names {
 		s.ExpectSync(name, model.InSync)
 	}
+
 	expectNoRevert(s, broken, "edited again")
 }
 
@@ -113,6 +114,7 @@ func TestWavesThatAreTakenBackLeakNothing(t *testing.T) {
 		_, _, err := s.Runner().World.Revert(tx, s.Rollout(id), waves{}, nil)
 		return err
 	}), `"count":2`)
+
 	s.Expect(s.Revert(id), "succeeded", counts{Succeeded: 2})
 	s.ExpectFiles("h02", "broken", "listen 80;")
 
@@ -180,6 +182,7 @@ func TestWavesStopWhenTheServiceOfTheCanaryExits(t *testing.T) {
 		return agents.PutCompliance(tx, s.IDs["h01"], service, rulestest.Value(`{"running":true}`),
 			rulestest.Value(`{"running":false}`))
 	})
+
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 2})
 	s.Expect(control(s, id, rollout.VerbResume), "failed", counts{Failed: 1, Succeeded: 2})
 }
@@ -211,6 +214,7 @@ func TestWavesOfSeveralEditsShareTheBatchAndTheCorrection(t *testing.T) {
 	for _, template := range []string{"broken 1", "broken 2", "broken 3", "broken 4"} {
 		s.Begin(waves{Canary: "h00"}, s.SetTemplate(template))
 	}
+
 	s.Settle()
 	s.Expect(s.Begin(waves{}, s.SetTemplate("good")), "succeeded", counts{Succeeded: 2})
 	s.ExpectFiles("h01", "two", "good")

@@ -49,13 +49,16 @@ func (w *World) Enroll(agent, name string) string {
 		w.Token("any", 0, time.Time{})
 		w.Do(func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, "any", "", true) })
 	}
+
 	w.Do(func(tx *state.Tx) error {
 		a, err := orchestrate.Enroll(tx, Enrollment("any", agent, name))
 		if err == nil {
 			host = a.HostID
 		}
+
 		return err
 	})
+
 	return host
 }
 
@@ -75,10 +78,12 @@ func (w *World) Draft(hostID string, n int) *model.Change {
 				Verb:        "apply",
 			})
 		}
+
 		var err error
 		c, err = orchestrate.QueueChange(tx, hostID, d)
 		return err
 	})
+
 	return c
 }
 
@@ -91,6 +96,7 @@ func (w *World) Order(hostID, id string) *model.Order {
 		o, _, err = agents.NextOrder(tx, hostID, id, 3, time.Hour)
 		return err
 	})
+
 	return o
 }
 
@@ -107,6 +113,7 @@ func (w *World) Row(c *model.Change) *model.Change {
 	if !ok {
 		w.T.Fatalf("change %d is gone", c.OrderNum)
 	}
+
 	return lookup.WithTasks(w.DB.Local(), row)
 }
 
@@ -126,6 +133,7 @@ func (w *World) Alert(agent string, seq uint64, at time.Time, compliant bool, ob
 		Observed:   Value(observed),
 		At:         at,
 	}
+
 	w.Do(func(tx *state.Tx) error { return agents.RecordAlert(tx, agent, o, AlertLimits) })
 }
 
@@ -136,6 +144,7 @@ func (w *World) Change(hostID string) *model.Change {
 	if len(open) != 1 {
 		w.T.Fatalf("%d open changes, want 1:\n%s", len(open), w.Steps(hostID))
 	}
+
 	return open[0]
 }
 
@@ -147,12 +156,15 @@ func (w *World) TakeResources(hostID string) string {
 			if t.Monitor != nil && !*t.Monitor {
 				t.Resource = "-" + t.Resource
 			}
+
 			if len(t.Restart) > 0 {
 				t.Resource += fmt.Sprint(t.Restart)
 			}
+
 			all = append(all, t.Resource)
 		}
 	}
+
 	w.Finish(hostID)
 	return strings.Join(all, " ")
 }

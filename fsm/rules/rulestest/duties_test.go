@@ -92,14 +92,17 @@ func costOfDuties(t *testing.T, idle int) (all []duty, first, later []statetest.
 			return notify.AuditRead(tx, o.ID, model.AuditRecord{})
 		})
 	}
+
 	all = dutiesOf(s)
 	round := func() (costs []statetest.Cost) {
 		for _, d := range all {
 			costs = append(costs, s.DB.Measure(func() { s.Must(d.step()) }))
 		}
+
 		start = start.Add(16 * time.Minute) // sweeps and samples are due
 		return costs
 	}
+
 	first = round()
 	round() // records the bytes of the first one
 	s.Enroll("new", "new")
@@ -115,6 +118,7 @@ func TestIdleOrganizationsCostDutiesNextToNothing(t *testing.T) {
 		if firstOfMore[i].Total > first[i].Total*more/few {
 			t.Errorf("%s grows faster than the organizations on a new leader: %+v, then %+v", d.name, first[i], firstOfMore[i])
 		}
+
 		// Entries of the change history are counted only if the lookups were not cheaper.
 		grown := laterOfMore[i].Total - laterOfMore[i].Reads["_changes"] - later[i].Total + later[i].Reads["_changes"]
 		if grown > d.perIdle*(more-few) || laterOfMore[i].Commits != later[i].Commits {

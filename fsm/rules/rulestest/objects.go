@@ -62,22 +62,27 @@ func (w *World) PlatformAndDistribution() (platID, distID string) {
 		if err != nil {
 			return err
 		}
+
 		d, err := model.Decode[model.Distribution]([]byte(OSDistribution))
 		if err != nil {
 			return err
 		}
+
 		pr, err := orchestrate.CreatePlatform(tx, w.Org, p)
 		if err != nil {
 			return err
 		}
+
 		dr, err := orchestrate.CreateDistribution(tx, w.Org, d, "")
 		if err != nil {
 			return err
 		}
+
 		platID = pr.ID
 		distID = dr.ID
 		return nil
 	})
+
 	return platID, distID
 }
 
@@ -95,6 +100,7 @@ func (w *World) OtherOrganization() string {
 		id = o.ID
 		return err
 	})
+
 	return id
 }
 
@@ -108,14 +114,17 @@ func (w *World) PutTree(appID string, pairs ...string) func(tx *state.Tx) error 
 			folder[pairs[i]].Mode = 0o755
 		}
 	}
+
 	tree, err := filetree.Read(folder, ".")
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	return func(tx *state.Tx) error {
 		if err := orchestrate.PutTree(tx, w.Org, appID, "t", tree); err != nil {
 			return err
 		}
+
 		return orchestrate.CheckQuota(tx)
 	}
 }
@@ -142,8 +151,10 @@ func (w *World) Environment(name string) (id string) {
 		if err == nil {
 			id = e.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 

@@ -21,10 +21,12 @@ func (s *Site) InWaves(waves model.Waves, write Write, id *string) Write {
 		if err := write(tx); err != nil {
 			return err
 		}
+
 		ro := orchestrate.NewRollout(tx, s.Org)
 		if id != nil {
 			*id = ro.ID
 		}
+
 		_, err := orchestrate.BeginRollout(tx, ro, waves)
 		return err
 	}
@@ -58,8 +60,10 @@ func (s *Site) Act(waves model.Waves, fields string) (id string) {
 		if err == nil {
 			id = ro.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -70,10 +74,12 @@ func (s *Site) Start(tx *state.Tx, waves model.Waves, fields string) (*model.Rol
 	if err != nil {
 		return nil, model.Plan{}, err
 	}
+
 	var hosts []*model.HostRow
 	for _, name := range s.Names {
 		hosts = append(hosts, s.HostRow(s.IDs[name]))
 	}
+
 	waves.Canary = s.IDs[waves.Canary]
 	return s.Runner().World.Start(tx, s.Org, req, hosts, waves)
 }
@@ -117,8 +123,10 @@ func (s *Site) TryRevert(id string, waves model.Waves) (revert string, err error
 		if err == nil {
 			revert = ro.ID
 		}
+
 		return err
 	})
+
 	return revert, err
 }
 

@@ -61,6 +61,7 @@ func (w *World) EnrollHosts(n int) *Site {
 		s.IDs[name] = w.Enroll(name, name)
 		w.Do(w.Install(s.IDs[name], "web"))
 	}
+
 	s.Settle()
 	s.waves = nil
 	s.files = map[string][]string{}
@@ -93,6 +94,7 @@ func (s *Site) Lead() {
 			return
 		}
 	}
+
 	s.T.Fatal("the duties never become idle")
 }
 
@@ -106,9 +108,11 @@ func (s *Site) Work() bool {
 			n++
 		}
 	}
+
 	if n > 0 {
 		s.waves = append(s.waves, n)
 	}
+
 	return n > 0
 }
 
@@ -117,6 +121,7 @@ func (s *Site) carryOut(tx *state.Tx, name string) error {
 	if err != nil {
 		return err
 	}
+
 	c, _ := agents.EditChange(tx, o.ChangeID)
 	fails := slices.Contains(s.Failing, name)
 	var outcomes []agents.StepOutcome
@@ -125,13 +130,16 @@ func (s *Site) carryOut(tx *state.Tx, name string) error {
 			s.files[name] = append(s.files[name], strings.TrimSpace(string(content)))
 			fails = fails || strings.Contains(string(content), "broken")
 		}
+
 		outcomes = append(outcomes, agents.StepOutcome{Step: i, OK: true, Changed: true})
 	}
+
 	last := &outcomes[len(outcomes)-1]
 	if fails {
 		last.OK = false
 		last.Error = "nginx does not start"
 	}
+
 	return agents.RecordResult(tx, name, o.ID, outcomes)
 }
 
@@ -162,6 +170,7 @@ func (s *Site) Report(host, application, resource, observed string, correction m
 		if err != nil {
 			return err
 		}
+
 		return agents.RecordAlert(tx, host, agents.Observation{
 			Origin:     model.Origin{Application: application, Type: kind, Name: name},
 			Collection: kind,

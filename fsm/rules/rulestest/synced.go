@@ -37,6 +37,7 @@ func NewSynced(t *testing.T) *Synced {
 		_, err := orchestrate.InstallApplication(tx, w.Org, w.HostID, model.ApplicationContext{Application: "site"})
 		return err
 	})
+
 	w.Expect("UPDATING PENDING")
 	w.Finish(w.HostID)
 	w.Expect(InSync)
@@ -69,6 +70,7 @@ func (w *Synced) Status(host string, see plan.See) string {
 	for _, r := range doc.Resources {
 		out += "; " + r.Message
 	}
+
 	return out
 }
 

@@ -36,14 +36,17 @@ func New(t *testing.T) *World {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Default")
 		if err != nil {
 			return err
 		}
+
 		w.Org = o.ID
 		w.Env = e.ID
 		return nil
 	})
+
 	return w
 }
 
@@ -78,12 +81,15 @@ func (w *World) App(doc string) string {
 		if err != nil {
 			return err
 		}
+
 		a, err := orchestrate.CreateApplication(tx, w.Org, app)
 		if err == nil {
 			id = a.ID
 		}
+
 		return err
 	})
+
 	return id
 }
 
@@ -101,12 +107,15 @@ func (w *World) Host(name string, apps ...string) string {
 		if _, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: name, Applications: apps}); err != nil {
 			return err
 		}
+
 		h, err := orchestrate.AdoptHost(tx, w.Org, w.Env, name)
 		if err == nil {
 			id = h.ID
 		}
+
 		return err
 	})
+
 	w.Finish(id)
 	return id
 }
@@ -120,10 +129,12 @@ func (w *World) Open(hostID string) []*model.Change {
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	for _, c := range cs {
 		row, _ := state.Get[model.Change](view, c.UUID)
 		out = append(out, lookup.WithTasks(view, row))
 	}
+
 	return out
 }
 
@@ -137,15 +148,18 @@ func (w *World) Finish(hostID string, failing ...int) {
 			for i := range e.Tasks {
 				e.Tasks[i].Status = model.TaskOK
 			}
+
 			for _, i := range failing {
 				e.Tasks[i].Status = model.TaskError
 				e.Tasks[i].Error = "failed"
 			}
+
 			e.Done = true
 			if err := agents.PutChange(tx, e); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	})
 }
@@ -157,6 +171,7 @@ func (w *World) Steps(hostID string) string {
 	for _, c := range w.Open(hostID) {
 		lines = append(lines, TaskLine(w.T, c.Tasks))
 	}
+
 	return strings.Join(lines, "\n")
 }
 
@@ -168,21 +183,27 @@ func TaskLine(t *testing.T, tasks []model.Task) string {
 		if task.OrderNum != i || task.Status != model.TaskPending {
 			t.Errorf("task %d has number %d and status %s", i, task.OrderNum, task.Status)
 		}
+
 		s := task.Verb + " " + task.Collection + " " + task.Resource
 		if task.Action != "" {
 			s += " " + task.Action
 		}
+
 		if len(task.Restart) > 0 {
 			s += fmt.Sprint(" restart", task.Restart)
 		}
+
 		if task.IfNotified {
 			s += " if notified"
 		}
+
 		if task.Fail != "" {
 			s += " FAIL"
 		}
+
 		parts = append(parts, s)
 	}
+
 	return strings.Join(parts, ", ")
 }
 
@@ -198,6 +219,7 @@ func (w *World) Context(hostID, app string) model.Owner {
 	if err != nil {
 		w.T.Fatal(err)
 	}
+
 	return lookup.OwnerOf(c)
 }
 
@@ -219,6 +241,7 @@ func (w *World) Rendered(hostID, app, file string) string {
 	if err != nil {
 		return "error: " + err.Error()
 	}
+
 	return string(text)
 }
 

@@ -34,11 +34,13 @@ func Run(ctx context.Context, store Store) error {
 		if err := recorder.Step(ctx, ws, periodic); err != nil {
 			return err
 		}
+
 		select {
 		case <-time.After(rest):
 		case <-ctx.Done():
 			return nil
 		}
+
 		wait, cancel := context.WithDeadline(ctx, next)
 		_ = ws.Wait(wait) // the next step follows in any case
 		cancel()
@@ -63,6 +65,7 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	if err != nil {
 		return err
 	}
+
 	ws.AddEvents(view)
 	ahead := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
@@ -71,23 +74,28 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 		return !lookup.OrganizationThere(view, id) ||
 			(ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !ahead(row))
 	})
+
 	if periodic {
 		for _, row := range state.List[model.UsageRow](view, model.LatestUsage) {
 			if !row.Deleted && (ahead(row) || row.Bytes != state.StoredBytes(view, row.OrgID)) {
 				due = append(due, row.OrgID)
 			}
 		}
+
 		slices.Sort(due)
 		due = slices.Compact(due)
 	}
+
 	for batch := range slices.Chunk(due, perCommit) {
 		if err := store.Update(ctx, func(tx *state.Tx) error { return record(tx, batch) }); err != nil {
 			return fmt.Errorf("record usage: %w", err)
 		}
 	}
+
 	if periodic {
 		return deleteOld(ctx, store, view)
 	}
+
 	return nil
 }
 
@@ -98,10 +106,12 @@ func record(tx *state.Tx, orgIDs []string) error {
 		if err != nil {
 			continue
 		}
+
 		if err := update(tx, id, func(row *model.UsageRow) { measure(tx, o, row) }); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -110,15 +120,18 @@ func deleteOld(ctx context.Context, store Store, view *state.View) error {
 		if !latest.Deleted || view.Now().Sub(latest.Hour) <= KeptDays*Day {
 			continue
 		}
+
 		err := store.Update(ctx, func(tx *state.Tx) error {
 			for _, key := range append(state.Keys[model.UsageRow](tx, model.ObjectsOf(latest.OrgID)), latest.Key()) {
 				state.Delete[model.UsageRow](tx, key)
 			}
+
 			return nil
 		})
 		if err != nil {
 			return fmt.Errorf("delete the usage of organization %s: %w", latest.OrgID, err)
 		}
 	}
+
 	return nil
 }

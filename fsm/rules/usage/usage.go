@@ -55,6 +55,7 @@ func update(tx *state.Tx, orgID string, edit func(*model.UsageRow)) error {
 	if latest, ok := state.Get[model.UsageRow](tx, orgID); ok {
 		row = *latest
 	}
+
 	switch today := hour.Truncate(Day); {
 	case row.Hour.Before(today):
 		if err := archive(tx, row); err != nil {
@@ -63,6 +64,7 @@ func update(tx *state.Tx, orgID string, edit func(*model.UsageRow)) error {
 	case row.Hour.Sub(today) >= Day:
 		row = rewind(tx, row, hour)
 	}
+
 	row = advance(row, hour)
 	edit(&row)
 	return state.Put(tx, &row)
@@ -74,6 +76,7 @@ func archive(tx *state.Tx, row model.UsageRow) error {
 	for _, key := range keys[:max(len(keys)+1-KeptDays, 0)] {
 		state.Delete[model.UsageRow](tx, key)
 	}
+
 	row.Past = true
 	row.Name = ""
 	return state.Put(tx, &row)
@@ -91,10 +94,12 @@ func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow 
 		} else {
 			changes += past.Changes
 		}
+
 		if !past.Hour.Before(today) {
 			state.Delete[model.UsageRow](tx, past.Key())
 		}
 	}
+
 	row.Name = latest.Name
 	row.Past = false
 	row.Changes = row.Changes + changes
@@ -106,6 +111,7 @@ func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 	if !hour.After(row.Hour) {
 		return row
 	}
+
 	if start := hour.Truncate(Day); row.Hour.Before(start) {
 		row.Hour = start
 		row.HostHours = row.Hosts
@@ -113,6 +119,7 @@ func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 		row.PeakBytes = row.Bytes
 		row.Changes = 0
 	}
+
 	row.HostHours += row.Hosts * int(hour.Sub(row.Hour)/time.Hour)
 	row.Hour = hour
 	row.HourHosts = row.Hosts
@@ -128,20 +135,24 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 	if !ok {
 		return nil
 	}
+
 	name := nameOf(r, latest)
 	end := r.Now().UTC().Truncate(time.Hour)
 	if latest.Deleted {
 		end = latest.Hour
 	}
+
 	rows := append(state.List[model.UsageRow](r, model.ObjectsOf(orgID)), latest)
 	for day := p.From; !day.After(p.To) && !day.After(end); day = day.Add(Day) {
 		last := slices.MinFunc([]time.Time{day.Add(Day - time.Hour), end}, time.Time.Compare)
 		for len(rows) > 1 && rows[1].Hour.Sub(day) < Day {
 			rows = rows[1:]
 		}
+
 		if rows[0].Hour.Sub(day) >= Day {
 			continue
 		}
+
 		row := advance(*rows[0], last)
 		days = append(days, model.Usage{
 			Day:          day.Format(time.DateOnly),
@@ -154,6 +165,7 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 			Bytes:        row.PeakBytes,
 		})
 	}
+
 	return days
 }
 
@@ -163,12 +175,14 @@ func All(r state.Reader, name string, p Period) (days []model.Usage, err error) 
 	if name != "" {
 		_, err = lookup.OrganizationByName(r, name)
 	}
+
 	for _, latest := range state.List[model.UsageRow](r, model.LatestUsage) {
 		if name == "" || name == nameOf(r, latest) {
 			days = append(days, Of(r, latest.OrgID, p)...)
 			err = nil
 		}
 	}
+
 	slices.SortStableFunc(days, func(a, b model.Usage) int {
 		return cmp.Or(cmp.Compare(a.Day, b.Day), cmp.Compare(a.Organization, b.Organization))
 	})

@@ -44,9 +44,11 @@ func (w *world) setHosts(n int) {
 			return err
 		})
 	}
+
 	for ; len(w.hosts) > n; w.hosts = w.hosts[1:] {
 		w.Do(func(tx *state.Tx) error { return orchestrate.DeleteHost(tx, w.Org, w.hosts[0]) })
 	}
+
 	w.step(false)
 }
 
@@ -68,6 +70,7 @@ func (w *world) expect(want ...string) {
 	for _, d := range w.days(w.Org) {
 		got = append(got, fmt.Sprint(d.HostHours, d.PeakHosts, d.Changes))
 	}
+
 	if !slices.Equal(got, want) {
 		w.T.Errorf("got %q, want %q", got, want)
 	}
@@ -103,6 +106,7 @@ func TestIdleOrganizationCausesNoCommit(t *testing.T) {
 		w.now = w.now.Add(time.Hour)
 		w.step(true)
 	}
+
 	if after := w.DB.Local().Index(); after != before {
 		t.Errorf("the index went from %d to %d", before, after)
 	}
@@ -119,6 +123,7 @@ func TestBytesAreThePeakOfThePeriodicSamples(t *testing.T) {
 	if got := w.days(w.Org)[0].Bytes; got != small || small == 0 || large <= small {
 		t.Fatalf("a new leader reports %d of %d and %d", got, small, large)
 	}
+
 	w.step(true)
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteApplication(tx, w.Org, app) })
 	w.step(true)
@@ -142,9 +147,11 @@ func TestChangeCountsOnceWhenItIsSent(t *testing.T) {
 		state.Delete[model.Order](tx, "first")
 		return nil
 	})
+
 	if o := w.Order(host, "second"); o == nil || o.ChangeID != c.ID {
 		t.Fatalf("the second order is %+v", o)
 	}
+
 	w.expect("1 1 1")
 }
 
@@ -161,6 +168,7 @@ func TestUsageOutlivesItsOrganizationForALimitedTime(t *testing.T) {
 		second = o.ID
 		return err
 	})
+
 	w.step(true)
 	w.expect("28 2 0", "22 2 0")
 	all, err := usage.All(w.DB.Local(), "Demo", usage.Period{From: w.first, To: w.now})
@@ -168,6 +176,7 @@ func TestUsageOutlivesItsOrganizationForALimitedTime(t *testing.T) {
 		!all[0].Deleted || all[0].Organization != "Demo" {
 		t.Errorf("the new organization has %+v, and the site %+v, %v", own, all, err)
 	}
+
 	w.now = w.now.Add((usage.KeptDays - 1) * usage.Day)
 	w.step(true)
 	w.expect("28 2 0", "22 2 0")
@@ -186,6 +195,7 @@ func TestOldestDaysAreDeleted(t *testing.T) {
 		w.now = w.now.Add(usage.Day)
 		w.countChange()
 	}
+
 	if days := w.days(w.Org); len(days) != usage.KeptDays+1 || days[0].Changes != 1 {
 		t.Errorf("%d days, from %+v", len(days), days[0])
 	}
@@ -202,6 +212,7 @@ func TestClockThatIsSetBackLosesNoChange(t *testing.T) {
 		w.countChange()
 		w.step(true)
 	}
+
 	w.now = right
 	reset, err := w.DB.Store().NewEpoch(state.EpochOptions{Time: right, ResetTime: true})
 	w.Must(err)

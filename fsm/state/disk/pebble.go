@@ -65,6 +65,7 @@ func (Pebble) Open(dir string, o state.DatabaseOptions) (state.Database, error) 
 			},
 		},
 	}
+
 	opts.Levels[0] = pebble.LevelOptions{BlockSize: 8 << 10, FilterPolicy: bloom.FilterPolicy(10)}
 	opts.TargetFileSizes[0] = fileSize / 2
 	opts.Experimental.EnableColumnarBlocks = func() bool { return true } // older formats have no checksum in the footer
@@ -73,6 +74,7 @@ func (Pebble) Open(dir string, o state.DatabaseOptions) (state.Database, error) 
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", dir, err)
 	}
+
 	return &database{db: db, dir: dir, opts: opts, fatal: o.Fatal}, nil
 }
 
@@ -103,13 +105,16 @@ func (f *files) Create(name string, category vfs.DiskWriteCategory) (vfs.File, e
 	if at := f.failed.Load(); at != nil && filepath.Ext(name) == dataSuffix {
 		time.Sleep(retryPause - time.Since(*at))
 	}
+
 	file, err := f.FS.Create(name, category)
 	if err != nil {
 		return nil, err
 	}
+
 	if err := os.Chmod(name, 0o600); err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
+
 	return file, nil
 }
 
@@ -126,10 +131,12 @@ func (d *database) Checkpoint(dir string) error {
 	if d.opts.ReadOnly {
 		return pebble.ErrReadOnly
 	}
+
 	err := d.db.Checkpoint(dir)
 	if _, system := errors.AsType[syscall.Errno](err); err != nil && (!system || errors.Is(err, os.ErrNotExist)) {
 		d.fatal(fmt.Errorf("a file in %s is missing or damaged: %w", d.dir, err))
 	}
+
 	return err
 }
 
@@ -138,6 +145,7 @@ func (d *database) Compact(first, last []byte, limit int64) error {
 	if err != nil || int64(size) > limit {
 		return err
 	}
+
 	return d.db.Compact(context.Background(), first, slices.Concat(last, []byte{0}), false)
 }
 
@@ -152,15 +160,18 @@ func (d *database) Write(entries iter.Seq2[[]byte, []byte]) error {
 			_ = os.Remove(path) // Ingest has removed it, unless it failed
 		}
 	}()
+
 	var err error
 	for key, value := range entries {
 		if err = w.add(key, value); err != nil {
 			break
 		}
 	}
+
 	if err = errors.Join(err, w.endFile()); err != nil || len(w.paths) == 0 {
 		return err
 	}
+
 	return d.db.Ingest(context.Background(), w.paths)
 }
 
@@ -180,22 +191,26 @@ func (w *writer) add(key, value []byte) error {
 		if err := w.endFile(); err != nil {
 			return err
 		}
+
 		path := filepath.Join(w.d.dir, fmt.Sprintf("flush-%d", len(w.paths)))
 		w.paths = append(w.paths, path)
 		f, err := w.d.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
 		if err != nil {
 			return err
 		}
+
 		// A sync of the raft log may wait for all pending writes.
 		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: w.d.opts.BytesPerSync})
 		w.file = sstable.NewWriter(objstorageprovider.NewFileWritable(f), w.d.opts.MakeWriterOptions(0, w.d.db.TableFormat()))
 		w.first = key[0]
 		w.size = 0
 	}
+
 	w.size += len(key) + len(value)
 	if value == nil {
 		return w.file.Delete(key)
 	}
+
 	return w.file.Set(key, value)
 }
 
@@ -205,6 +220,7 @@ func (w *writer) endFile() error {
 	if file == nil {
 		return nil
 	}
+
 	return file.Close()
 }
 
@@ -215,9 +231,11 @@ func (s snapshot) Get(key []byte, f func(value []byte)) error {
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	f(value)
 	return closer.Close()
 }
@@ -227,14 +245,17 @@ func (s snapshot) Scan(lower, upper []byte, f func(key, value []byte) bool) erro
 	if err != nil {
 		return err
 	}
+
 	for ok := it.First(); ok; ok = it.Next() {
 		value, err := it.ValueAndErr()
 		if err != nil {
 			return errors.Join(err, it.Close())
 		}
+
 		if !f(it.Key(), value) {
 			break
 		}
 	}
+
 	return it.Close() // returns the error that ended the iteration
 }

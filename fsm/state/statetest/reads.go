@@ -24,9 +24,11 @@ func (db *DB) Measure(f func()) Cost {
 		}
 	})
 	defer db.st.OnRead(nil)
+
 	f()
 	mu.Lock()
 	defer mu.Unlock()
+
 	ended = true
 	cost.Commits = int(db.st.AppliedIndex() - before)
 	return cost

@@ -38,6 +38,7 @@ func Tables(t testing.TB, defs ...state.TableDef) *state.Tables {
 	if err != nil {
 		t.Fatalf("tables: %v", err)
 	}
+
 	return tables
 }
 
@@ -48,15 +49,18 @@ func NewOptions(t testing.TB, o state.Options) *DB {
 		o.Keys = &seal.Keyring{}
 		o.Keys.Add(seal.NewKey())
 	}
+
 	st, err := state.NewStore(o)
 	if err != nil {
 		t.Fatalf("make a store: %v", err)
 	}
+
 	t.Cleanup(func() {
 		if err := st.Close(); err != nil {
 			t.Error(err)
 		}
 	})
+
 	db := &DB{st: st, clock: time.Now}
 	b := st.Batch()
 	db.index = 1
@@ -69,6 +73,7 @@ func NewOptions(t testing.TB, o state.Options) *DB {
 	}); err != nil {
 		t.Fatalf("use a key: %v", err)
 	}
+
 	return db
 }
 
@@ -107,6 +112,7 @@ func (db *DB) View(ctx context.Context) (*state.View, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("view: %w", err)
 	}
+
 	return db.Local(), nil
 }
 
@@ -120,10 +126,12 @@ func (db *DB) Inject(fn func(tx *state.Tx) error) error {
 	if err != nil || c == nil {
 		return err
 	}
+
 	res, err := db.apply(c)
 	if err == nil && res.Outcome != state.Applied {
 		err = fmt.Errorf("the injected change was refused: %s", res.Outcome)
 	}
+
 	return err
 }
 
@@ -132,12 +140,14 @@ func (db *DB) Propose(ctx context.Context, c *state.Commit) (state.Result, error
 	if err := ctx.Err(); err != nil {
 		return state.Result{}, fmt.Errorf("propose: %w", err)
 	}
+
 	db.mu.Lock()
 	before := db.before
 	db.mu.Unlock()
 	if before != nil {
 		before(c)
 	}
+
 	return db.apply(c)
 }
 
@@ -146,8 +156,10 @@ func (db *DB) apply(c *state.Commit) (state.Result, error) {
 	if err != nil {
 		return state.Result{}, err
 	}
+
 	db.mu.Lock()
 	defer db.mu.Unlock()
+
 	db.index++
 	b := db.st.Batch()
 	b.Entry(db.index, db.clock().UnixNano())
@@ -156,6 +168,7 @@ func (db *DB) apply(c *state.Commit) (state.Result, error) {
 		b.Abort()
 		return state.Result{}, errors.Join(errors.New("the store is broken"), err)
 	}
+
 	b.Publish()
 	return res, nil
 }
@@ -164,6 +177,7 @@ func (db *DB) apply(c *state.Commit) (state.Result, error) {
 func (db *DB) OpenTerm(term uint64) {
 	db.mu.Lock()
 	defer db.mu.Unlock()
+
 	db.index++
 	b := db.st.Batch()
 	b.Entry(db.index, db.clock().UnixNano())
@@ -194,6 +208,7 @@ func Snapshot(t testing.TB, st *state.Store) []byte {
 	if err := st.Snapshot().Write(&b); err != nil {
 		t.Fatalf("write a snapshot: %v", err)
 	}
+
 	return b.Bytes()
 }
 
@@ -210,22 +225,28 @@ func (db *DB) Restore(t testing.TB, snapshot []byte) {
 	if err == nil {
 		err = backup.Restore(bytes.NewReader(snapshot))
 	}
+
 	if err != nil {
 		t.Fatalf("read a snapshot: %v", err)
 	}
+
 	db.mu.Lock()
 	defer db.mu.Unlock()
+
 	current := db.st.View()
 	sn, err := backup.NewEpoch(state.EpochOptions{Term: current.Term(), Current: current})
 	if err != nil {
 		t.Fatalf("prepare the restored state: %v", err)
 	}
+
 	var b bytes.Buffer
 	if err = sn.Write(&b); err == nil {
 		err = db.st.Restore(&b)
 	}
+
 	if err != nil {
 		t.Fatalf("restore: %v", err)
 	}
+
 	db.index = sn.Info().Index
 }

@@ -41,32 +41,39 @@ func Parse(location string, components []string) (Source, error) {
 		return Source{}, errors.New(
 			"location has several lines, or characters that nobody sees: write one line of plain text")
 	}
+
 	rest, err := s.takeOptions(location)
 	if err != nil {
 		return Source{}, err
 	}
+
 	words := strings.Fields(rest)
 	if len(words) == 0 {
 		return Source{}, errors.New(`location is missing: give a URL, or "URL SUITE COMPONENT..."`)
 	}
+
 	if words[0] == "deb" || words[0] == "deb-src" {
 		return Source{}, fmt.Errorf("location begins with the word %s: leave it out", words[0])
 	}
+
 	s.URL = words[0]
 	if err := checkURL(s.URL, s.Option(Mirrors) != ""); err != nil {
 		return Source{}, err
 	}
+
 	if len(words) > 1 {
 		s.Suite = words[1]
 		words = words[2:]
 	} else if words = nil; len(components) == 0 {
 		s.Suite = Flat
 	}
+
 	for _, c := range slices.Concat(words, components) {
 		if !slices.Contains(s.Components, c) {
 			s.Components = append(s.Components, c)
 		}
 	}
+
 	return s, s.check()
 }
 
@@ -90,11 +97,13 @@ func (s *Source) check() error {
 		return fmt.Errorf(
 			"the suite %s has no component: add one, such as main; or end it in / if the index lies in that directory", s.Suite)
 	}
+
 	for _, c := range s.Components {
 		if !componentForm.MatchString(c) {
 			return fmt.Errorf("%s cannot be a component: write one such as main", quote(c))
 		}
 	}
+
 	return nil
 }
 
@@ -105,6 +114,7 @@ func checkURL(text string, mayHaveQuery bool) error {
 	if strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return errors.New("the URL of location holds characters that no URL has: write them as %XX")
 	}
+
 	scheme, _, _ := strings.Cut(text, ":")
 	u, err := url.Parse(text)
 	switch {
@@ -128,6 +138,7 @@ func checkURL(text string, mayHaveQuery bool) error {
 	case u.Host == "" && !strings.HasPrefix(u.Path, "/"):
 		return fmt.Errorf("the URL of location has no absolute path: write %s:/PATH", scheme)
 	}
+
 	return nil
 }
 
@@ -142,12 +153,15 @@ func (s Source) String() string {
 	for i, o := range s.Options {
 		b.WriteString(map[bool]string{true: "[", false: " "}[i == 0] + o.Name + "=" + o.Value)
 	}
+
 	if len(s.Options) > 0 {
 		b.WriteString("] ")
 	}
+
 	b.WriteString(s.URL + " " + s.Suite)
 	for _, c := range s.Components {
 		b.WriteString(" " + c)
 	}
+
 	return b.String()
 }

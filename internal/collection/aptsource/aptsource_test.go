@@ -66,6 +66,7 @@ func TestParseSaysWhatToChange(t *testing.T) {
 			t.Errorf("Parse(%q) = %q, %v, want %q", location, s, err, text)
 		}
 	}
+
 	if _, err := aptsource.Parse("https://deb.example.com", []string{"main"}); err == nil ||
 		!strings.Contains(err.Error(), "names no suite") {
 		t.Errorf("components without a suite: %v", err)
@@ -105,14 +106,17 @@ func FuzzParse(f *testing.F) {
 		if component != "" {
 			components = []string{component}
 		}
+
 		s, err := aptsource.Parse(location, components)
 		if err != nil {
 			return
 		}
+
 		line := s.String()
 		if strings.ContainsFunc(line, func(r rune) bool { return r < ' ' || r > '~' }) || aptsource.Redact(s.URL) != s.URL {
 			t.Errorf("%q was let through", line)
 		}
+
 		if again, err := aptsource.Parse(line, nil); err != nil || again.String() != line {
 			t.Errorf("%q is read as %q, %v", line, again, err)
 		}

@@ -28,20 +28,25 @@ func (s *Source) takeOptions(text string) (rest string, err error) {
 	if !bracket {
 		return text, nil
 	}
+
 	inner, rest, closed := strings.Cut(inner, "]")
 	if !closed {
 		return "", errors.New("the options of location have no end: close them with ]")
 	}
+
 	for _, word := range strings.Fields(inner) {
 		name, value, _ := strings.Cut(word, "=")
 		if slices.ContainsFunc(s.Options, func(o Option) bool { return o.Name == name }) {
 			return "", fmt.Errorf("option %s of location is there twice: keep one", name)
 		}
+
 		if err := checkOption(name, value); err != nil {
 			return "", err
 		}
+
 		s.Options = append(s.Options, Option{name, value})
 	}
+
 	slices.SortFunc(s.Options, func(a, b Option) int { return cmp.Compare(a.Name, b.Name) })
 	return rest, nil
 }
@@ -78,6 +83,7 @@ func checkOption(name, value string) error {
 			if strings.HasPrefix(key, "https://") && checkURL(key, false) == nil {
 				continue
 			}
+
 			if !fingerprintForm.MatchString(key) && (!keyForm.MatchString(key) || path.Clean(key) != key) {
 				return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a "+
 					"fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
@@ -87,6 +93,7 @@ func checkOption(name, value string) error {
 		return fmt.Errorf("option %s of location is not known: use %s, %s, %s, %s, %s or %s",
 			quote(name), Architectures, CheckValidUntil, Mirrors, Priority, SignedBy, Trusted)
 	}
+
 	return nil
 }
 
@@ -97,12 +104,14 @@ func (s Source) KeyFiles() []string {
 		if o.Name != SignedBy {
 			continue
 		}
+
 		for key := range strings.SplitSeq(o.Value, ",") {
 			if strings.HasPrefix(key, "/") {
 				files = append(files, key)
 			}
 		}
 	}
+
 	return files
 }
 
@@ -113,5 +122,6 @@ func (s Source) Option(name string) string {
 			return o.Value
 		}
 	}
+
 	return ""
 }

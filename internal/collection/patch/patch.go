@@ -56,22 +56,27 @@ func ParseUpdates(data []byte) (u Updates, err error) {
 	if err := jsonv2.Unmarshal(data, &u); err != nil {
 		return u, err
 	}
+
 	for _, p := range u.Packages {
 		if err := (Upgrade{p.Name, p.Installed, p.Offered}).validate(); err != nil {
 			return u, err
 		}
+
 		if !slices.Contains([]string{"", Hold, Pinned, Phased, KeptBack}, p.Held) {
 			return u, fmt.Errorf("package %s is held for the unknown reason %.40q", p.Name, p.Held)
 		}
 	}
+
 	for _, text := range slices.Concat([]string{u.Manager, u.Error}, u.Reboot, u.Restart) {
 		if len(text) > MaxText || strings.ContainsFunc(text, unicode.IsControl) {
 			return u, fmt.Errorf("%.40q is too long or has control characters", text)
 		}
 	}
+
 	if u.Refreshed.IsZero() && u.Error == "" {
 		return u, errors.New("it has neither the time of a refresh nor an error")
 	}
+
 	return u, nil
 }
 
@@ -101,11 +106,13 @@ func (u Upgrade) validate() error {
 	if !pkgname.Valid(u.Name) {
 		return fmt.Errorf("%.80q cannot be the name of a package", u.Name)
 	}
+
 	for _, version := range []string{u.Before, u.After} {
 		if pkgname.CheckVersion(version) != nil {
 			return fmt.Errorf("%.80q cannot be a version of package %s", version, u.Name)
 		}
 	}
+
 	return nil
 }
 
@@ -114,11 +121,13 @@ func ParseUpgrades(args []byte) (all []Upgrade, err error) {
 	if err := jsonv2.Unmarshal(args, &all); err != nil {
 		return nil, fmt.Errorf("read the list of packages: %w", err)
 	}
+
 	for _, u := range all {
 		if err := u.validate(); err != nil {
 			return nil, err
 		}
 	}
+
 	return all, nil
 }
 
@@ -128,6 +137,7 @@ func Format(all []Upgrade) string {
 	for _, u := range all {
 		fmt.Fprintln(&b, strings.TrimSpace(u.Name+" "+u.Before), "->", u.After)
 	}
+
 	return b.String()
 }
 
@@ -141,6 +151,7 @@ func ParseOutput(text string) (all []Upgrade) {
 			all = append(all, Upgrade{name, before, after})
 		}
 	}
+
 	return all
 }
 
@@ -165,9 +176,11 @@ func ParseReboot(args []byte) (r Reboot, err error) {
 	if err := jsonv2.Unmarshal(args, &r); err != nil {
 		return r, fmt.Errorf("read the arguments of the reboot: %w", err)
 	}
+
 	if r.Seconds < int(MinTimeout.Seconds()) || r.Seconds > int(MaxTimeout.Seconds()) {
 		return r, fmt.Errorf("the timeout of the reboot, %d seconds, is out of range", r.Seconds)
 	}
+
 	return r, nil
 }
 

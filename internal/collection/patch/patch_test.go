@@ -18,12 +18,15 @@ func FuzzParse(f *testing.F) {
 				t.Errorf("accepted %+v", u)
 			}
 		}
+
 		if again := ParseOutput(Format(all)); !slices.Equal(again, all) {
 			t.Errorf("%v became %v", all, again)
 		}
+
 		if u, err := ParseUpdates([]byte(text)); err == nil && u.Refreshed.IsZero() && u.Error == "" {
 			t.Error("a document without a refresh counts as current")
 		}
+
 		if r, err := ParseReboot([]byte(text)); err == nil && (r.Timeout() < MinTimeout || r.Timeout() > MaxTimeout) {
 			t.Errorf("accepted %+v", r)
 		}

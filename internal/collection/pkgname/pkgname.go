@@ -23,6 +23,7 @@ func CheckManager(name string) error {
 	if !slices.Contains([]string{Apt, Dnf, Zypper, Pacman, Apk}, name) {
 		return fmt.Errorf("%q is not a package manager: use apt, dnf (also for yum), zypper, pacman or apk", name)
 	}
+
 	return nil
 }
 
@@ -45,6 +46,7 @@ func CheckVersion(version string) error {
 		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it",
 			version)
 	}
+
 	return nil
 }
 
@@ -54,6 +56,7 @@ func CheckRepository(name string) error {
 	if len(name) > maxLength || !repositoryForm.MatchString(name) {
 		return fmt.Errorf("%.80q cannot be the repository of a package; use letters, digits and - . : _", name)
 	}
+
 	return nil
 }
 
@@ -62,6 +65,7 @@ func ID(name string, others map[string]string) string {
 	for _, manager := range slices.Sorted(maps.Keys(others)) {
 		name += "," + manager + "=" + others[manager]
 	}
+
 	return name
 }
 
@@ -70,6 +74,7 @@ func For(id, manager string) string {
 	if _, rest, ok := strings.Cut(id, ","+manager+"="); ok {
 		id = rest
 	}
+
 	name, _, _ := strings.Cut(id, ",")
 	return name
 }

@@ -13,9 +13,11 @@ func split(version string) (epoch, upstream, release string) {
 		epoch = digits
 		version = rest[1:]
 	}
+
 	if i := strings.LastIndexByte(version, '-'); i >= 0 {
 		return epoch, version[:i], version[i+1:]
 	}
+
 	return epoch, version, ""
 }
 
@@ -34,6 +36,7 @@ func Installed(family, installed, given string) int {
 	case "redhat", "rhel", "fedora", "suse":
 		part = rpmPart
 	}
+
 	epoch, upstream, release := split(installed)
 	givenEpoch, givenUpstream, givenRelease := split(given)
 	return cmp.Or(compareDigits(epoch, cmp.Or(givenEpoch, epoch)), part(upstream, givenUpstream),
@@ -45,19 +48,23 @@ func debianPart(a, b string) int {
 		if order := cmp.Compare(debianRank(a), debianRank(b)); order != 0 {
 			return order
 		}
+
 		if debianRank(a) != 0 {
 			a = a[1:]
 			b = b[1:]
 			continue
 		}
+
 		digitsA, restA := span(a, isDigit)
 		digitsB, restB := span(b, isDigit)
 		if order := compareDigits(digitsA, digitsB); order != 0 {
 			return order
 		}
+
 		a = restA
 		b = restB
 	}
+
 	return 0
 }
 
@@ -71,6 +78,7 @@ func debianRank(text string) int {
 	case isLetter(text[0]):
 		return int(text[0])
 	}
+
 	return int(text[0]) + 256
 }
 
@@ -91,13 +99,16 @@ func rpmPart(a, b string) int {
 		if kindA != kindB || kindA == end {
 			return cmp.Compare(kindA, kindB)
 		}
+
 		order := strings.Compare(textA, textB)
 		if kindA == digits {
 			order = compareDigits(textA, textB)
 		}
+
 		if order != 0 {
 			return order
 		}
+
 		a = restA
 		b = restB
 	}
@@ -119,6 +130,7 @@ func rpmSegment(version string) (kind int, text, rest string) {
 			return letters, text, rest
 		}
 	}
+
 	return end, "", ""
 }
 
@@ -135,6 +147,7 @@ func span(text string, class func(byte) bool) (head, rest string) {
 	for n < len(text) && class(text[n]) {
 		n++
 	}
+
 	return text[:n], text[n:]
 }
 

@@ -23,6 +23,7 @@ func (c *choices) below(n int) int {
 	case len(c.made) < len(c.replay):
 		v = c.replay[len(c.made)] % uint32(n)
 	}
+
 	c.made = append(c.made, v)
 	return int(v)
 }
@@ -38,13 +39,16 @@ func shrink(list []uint32, limit int, fails func([]uint32) bool) []uint32 {
 		if limit == 0 {
 			return false
 		}
+
 		limit--
 		if !fails(candidate) {
 			return false
 		}
+
 		list = candidate
 		return true
 	}
+
 	for again := true; again && limit > 0; {
 		again = false
 		for size := len(list) / 2; size > 0; size /= 2 {
@@ -54,14 +58,17 @@ func shrink(list []uint32, limit int, fails func([]uint32) bool) []uint32 {
 					again = true
 					continue
 				}
+
 				if anyAbove(list[at : at+size]) {
 					zeroed := append([]uint32{}, list...)
 					clear(zeroed[at : at+size])
 					again = try(zeroed) || again
 				}
+
 				at += size
 			}
 		}
+
 		for at := range list {
 			for at < len(list) && list[at] > 1 {
 				less := append([]uint32{}, list...)
@@ -69,10 +76,12 @@ func shrink(list []uint32, limit int, fails func([]uint32) bool) []uint32 {
 				if !try(less) {
 					break
 				}
+
 				again = true
 			}
 		}
 	}
+
 	return list
 }
 
@@ -82,5 +91,6 @@ func anyAbove(list []uint32) bool {
 			return true
 		}
 	}
+
 	return false
 }

@@ -33,8 +33,10 @@ func (g *generator) data() string {
 		for range g.c.below(5) {
 			items = append(items, item())
 		}
+
 		return "[" + strings.Join(items, ",") + "]"
 	}
+
 	object := func() string {
 		return fmt.Sprintf(`{"name":%s,"port":%s,"on":%s,"tags":%s}`, text(), number(), flag(), list(text))
 	}
@@ -49,6 +51,7 @@ func quote(s string) string {
 	if err != nil {
 		panic(err) // a string always has a JSON form
 	}
+
 	return string(b)
 }
 
@@ -57,10 +60,12 @@ func (g *generator) literal(s string) string {
 	if !strings.ContainsAny(s, "'\"\n\r\\") && g.c.oneIn(8) {
 		return "r'" + s + "'"
 	}
+
 	s = strings.NewReplacer("\\", "\\\\", "\n", "\\n", "\r", "\\r", "\t", "\\t", "\"",
 		"\\\"", "'", "\\'", "${", "$\\{").Replace(s)
 	if g.c.oneIn(3) {
 		return "\"" + s + "\""
 	}
+
 	return "'" + s + "'"
 }

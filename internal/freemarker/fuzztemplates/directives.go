@@ -10,12 +10,14 @@ func (g *generator) assign() {
 	if g.c.oneIn(5) {
 		scope = "global"
 	}
+
 	k := kind(g.c.below(int(object) + 1))
 	name := g.fresh()
 	if g.c.oneIn(5) {
 		name = g.c.pick("s", "n", "ls")
 		k = map[string]kind{"s": text, "n": num, "ls": listText}[name]
 	}
+
 	switch g.c.below(8) {
 	case 0, 1, 2, 3:
 		g.tag(fmt.Sprintf("<#%s %s = (%s)>", scope, name, g.expr(k)))
@@ -27,6 +29,7 @@ func (g *generator) assign() {
 		if k != text {
 			name = g.fresh()
 		}
+
 		k = text
 		g.tag(fmt.Sprintf("<#%s %s>", scope, name))
 		g.body()
@@ -42,6 +45,7 @@ func (g *generator) assign() {
 		g.tag(fmt.Sprintf("<#assign %s = 'p'>", name))
 		g.tag(fmt.Sprintf("<#assign %s += (%s)>", name, g.expr(g.printable())))
 	}
+
 	g.vars = append(g.vars, variable{name, k, false})
 }
 
@@ -55,6 +59,7 @@ func (g *generator) switchTag() {
 			g.raw("<#break>" + g.c.pick("", g.newline))
 		}
 	}
+
 	if g.c.below(2) == 1 {
 		g.tag("<#default>")
 		g.body()
@@ -62,6 +67,7 @@ func (g *generator) switchTag() {
 			g.raw("<#break>" + g.c.pick("", g.newline))
 		}
 	}
+
 	g.tag("</#switch>")
 }
 
@@ -71,11 +77,13 @@ func (g *generator) define() {
 		g.line()
 		return
 	}
+
 	vars := g.vars
 	g.vars = append(known(), variable{"p", text, false}, variable{"p", text, false},
 		variable{"q", num, false}, variable{"q", num, false})
 	name := g.fresh()
 	defer func() { g.vars = vars }()
+
 	if g.c.below(2) == 1 {
 		k := []kind{text, num}[g.c.below(2)]
 		g.tag(fmt.Sprintf("<#function %s p q>", name))
@@ -83,12 +91,14 @@ func (g *generator) define() {
 			g.tag("<#local loc = (" + g.expr(text) + ")>")
 			g.vars = append(g.vars, variable{"loc", text, false})
 		}
+
 		g.raw(fmt.Sprintf("<#if %s><#return (%s)></#if>", g.condition(), g.expr(k)))
 		g.tag(fmt.Sprintf("<#return (%s)>", g.expr(k)))
 		g.tag("</#function>")
 		g.functions = append(g.functions, function{name, k})
 		return
 	}
+
 	m := macro{name: name, block: g.c.below(2) == 1}
 	g.tag(fmt.Sprintf("<#macro %s p q=%s%s>", name, g.small(), g.c.pick("", " rest...")))
 	g.body()
@@ -96,10 +106,12 @@ func (g *generator) define() {
 		g.tag(g.c.pick("<#nested>", "<#nested p, q>", "<#nested 1>"))
 		g.body()
 	}
+
 	if g.c.oneIn(5) {
 		g.tag("<#if " + g.condition() + "><#return></#if>")
 		g.body()
 	}
+
 	g.tag("</#macro>")
 	g.macros = append(g.macros, m)
 }
@@ -109,6 +121,7 @@ func (g *generator) callMacro() {
 		g.line()
 		return
 	}
+
 	m := g.macros[g.c.below(len(g.macros))]
 	args := ""
 	switch g.c.below(4) {
@@ -121,10 +134,12 @@ func (g *generator) callMacro() {
 	case 3:
 		args = fmt.Sprintf(" q=%s p=%s", g.bracket(num), g.bracket(text))
 	}
+
 	if !m.block {
 		g.tag("<@" + m.name + args + g.c.pick("/>", " />"))
 		return
 	}
+
 	a := g.fresh()
 	if g.c.below(2) == 1 {
 		g.tag(fmt.Sprintf("<@%s%s; %s>", m.name, args, a))
@@ -133,6 +148,7 @@ func (g *generator) callMacro() {
 	} else {
 		g.tag("<@" + m.name + args + ">")
 	}
+
 	g.body()
 	g.tag(g.c.pick("</@>", "</@"+m.name+">"))
 }
@@ -151,6 +167,7 @@ func (g *generator) wrapped() {
 		if g.c.below(2) == 1 {
 			g.interpolation(g.c.pick("absent", "s?number", "1 / 0"))
 		}
+
 		g.tag("<#recover>")
 		g.body()
 		g.tag("</#attempt>")
@@ -165,6 +182,7 @@ func (g *generator) wrapped() {
 			g.escapes++
 			g.raw("</#noescape>")
 		}
+
 		g.escapes--
 		g.tag("</#escape>")
 	case 3:
@@ -241,10 +259,12 @@ func (g *generator) rare() {
 			g.tag("</#sep>")
 			g.body()
 		}
+
 		if g.c.below(3) == 0 {
 			g.tag("<#else>")
 			g.body()
 		}
+
 		g.tag("</#list>")
 	case 7:
 		g.raw("<#list s?matches(r'" + g.regex() + "') as mm>")
@@ -262,10 +282,12 @@ func (g *generator) nestedMacros() {
 			blocks = append(blocks, m.name)
 		}
 	}
+
 	if len(blocks) == 0 || g.nest > 3 {
 		g.line()
 		return
 	}
+
 	outer := blocks[g.c.below(len(blocks))]
 	inner := blocks[g.c.below(len(blocks))]
 	g.tag("<@" + outer + " 'o'; a, c>")
@@ -295,5 +317,6 @@ func (g *generator) date() string {
 	case 3:
 		return "(" + at + ")?iso_utc"
 	}
+
 	return at + "?string('" + strings.ReplaceAll(format, "'", "\\'") + "')"
 }

@@ -38,15 +38,18 @@ func (g *generator) variable(k kind) string {
 	if g.c.oneIn(120) {
 		return g.c.pick("nil", "absent", "h.absent", "k")
 	}
+
 	if g.c.oneIn(120) {
 		k = kind(g.c.below(int(object) + 1))
 	}
+
 	var names []string
 	for _, v := range g.vars {
 		if v.kind == k {
 			names = append(names, v.name)
 		}
 	}
+
 	switch k {
 	case text:
 		names = append(names, "h.name", "k['a-b']", "k.z")
@@ -57,6 +60,7 @@ func (g *generator) variable(k kind) string {
 	case listText:
 		names = append(names, "h.tags")
 	}
+
 	return names[g.c.below(len(names))]
 }
 
@@ -64,15 +68,19 @@ func (g *generator) variable(k kind) string {
 func (g *generator) expr(k kind) string {
 	g.depth++
 	defer func() { g.depth-- }()
+
 	if g.depth > 4 || g.c.below(3) == 0 {
 		return g.leaf(k)
 	}
+
 	if g.c.oneIn(12) {
 		return "(" + g.expr(k) + ")"
 	}
+
 	if g.c.oneIn(25) {
 		return fmt.Sprintf("(%s)!%s", g.c.pick("nil", "absent", "h.absent", "absent.more", g.variable(k)), g.bracket(k))
 	}
+
 	switch k {
 	case text:
 		return g.textExpr()
@@ -87,6 +95,7 @@ func (g *generator) expr(k kind) string {
 	case listObj:
 		return g.listObjExpr()
 	}
+
 	return g.objectExpr()
 }
 
@@ -98,6 +107,7 @@ func (g *generator) bracket(k kind) string {
 			return "(" + e + ")"
 		}
 	}
+
 	return e
 }
 
@@ -105,6 +115,7 @@ func (g *generator) leaf(k kind) string {
 	if g.c.below(3) < 2 {
 		return g.variable(k)
 	}
+
 	switch k {
 	case text:
 		return g.literal(g.c.pick(texts()...))
@@ -119,6 +130,7 @@ func (g *generator) leaf(k kind) string {
 	case listObj:
 		return "[{'name': 'x', 'port': 2, 'on': true, 'tags': []}, {'name': 'b', 'port': 1, 'on': false, 'tags': ['q']}]"
 	}
+
 	return "{'name': 'lit', 'port': 80, 'on': true, 'tags': ['x', 'y']}"
 }
 
@@ -198,6 +210,7 @@ func (g *generator) textExpr() string {
 	case 18:
 		return fmt.Sprintf("%s + %s", e(num), e(text))
 	}
+
 	return g.call(text)
 }
 
@@ -206,6 +219,7 @@ func (g *generator) list() kind {
 	if g.c.oneIn(3) {
 		return listNum
 	}
+
 	return listText
 }
 
@@ -214,6 +228,7 @@ func (g *generator) printable() kind {
 	if g.c.oneIn(3) {
 		return num
 	}
+
 	return text
 }
 
@@ -229,6 +244,7 @@ func (g *generator) call(k kind) string {
 			return fmt.Sprintf("%s(%s, %s)", f.name, g.expr(text), g.expr(num))
 		}
 	}
+
 	return g.leaf(k)
 }
 
@@ -270,10 +286,12 @@ func (g *generator) numExpr() string {
 				return g.vars[i].name + g.c.pick("?index", "?counter", "_index")
 			}
 		}
+
 		return e(object) + "?size"
 	case 12:
 		return fmt.Sprintf("%s?then(%s, %s)", e(boolean), g.expr(num), g.expr(num))
 	}
+
 	return g.call(num)
 }
 
@@ -321,6 +339,7 @@ func (g *generator) flagExpr() string {
 				return g.vars[i].name + g.c.pick("?has_next", "?is_first", "?is_last", "?is_even_item", "?is_odd_item", "_has_next")
 			}
 		}
+
 		return e(object) + ".on"
 	case 12:
 		return fmt.Sprintf("%s?matches(r'%s')", e(text), g.regex())
@@ -329,6 +348,7 @@ func (g *generator) flagExpr() string {
 	case 14:
 		return e(object) + ".on"
 	}
+
 	return fmt.Sprintf("%s?then(%s, %s)", e(boolean), g.expr(boolean), g.expr(boolean))
 }
 
@@ -374,6 +394,7 @@ func (g *generator) listTextExpr() string {
 	case 11:
 		return e(text) + "?word_list"
 	}
+
 	return e(object) + ".tags"
 }
 
@@ -397,6 +418,7 @@ func (g *generator) listNumExpr() string {
 	case 6:
 		return e(listObj) + "?map(o -> o.port)"
 	}
+
 	return e(listText) + "?map(x -> x?length)"
 }
 
@@ -413,6 +435,7 @@ func (g *generator) listObjExpr() string {
 		v := g.fresh()
 		return fmt.Sprintf("%s?filter(%s -> %s)", e(listObj), v, g.plain(v, object, boolean))
 	}
+
 	return e(listObj) + " + " + e(listObj)
 }
 
@@ -425,6 +448,7 @@ func (g *generator) objectExpr() string {
 	case 1:
 		return e(object) + " + {'name': " + g.expr(text) + "}"
 	}
+
 	return e(listObj) + "?first!" + "h"
 }
 
@@ -442,6 +466,7 @@ func (g *generator) plain(v string, from, to kind) string {
 	case from == num:
 		return g.c.pick(v+" == 1", v+" gt 2", v+" lte n", "c", v+" % 2 == 0")
 	}
+
 	return g.c.pick(v+".on", v+".port gt 5", v+".name == 'a'", v+".tags?has_content", "!"+v+".on")
 }
 

@@ -49,18 +49,23 @@ func generate(c *choices) sample {
 		g.start = m[0]
 		g.end = m[1]
 	}
+
 	if c.oneIn(8) {
 		g.newline = "\r\n"
 	}
+
 	if c.oneIn(25) {
 		g.raw("<#ftl strip_whitespace=" + c.pick("true", "false") + ">" + g.newline)
 	}
+
 	if g.start != "" {
 		g.interpolation("t") // the first run of a file has a rule of its own, and is a shorter one for the reference
 	}
+
 	for range 1 + c.below(6) {
 		g.element()
 	}
+
 	s.ours = g.ours.String()
 	s.reference = g.reference.String()
 	s.start = g.start
@@ -83,6 +88,7 @@ func (g *generator) text(s string) {
 	if g.start != "" {
 		s = strings.ReplaceAll(s, "${", `${r"${"}`)
 	}
+
 	g.reference.WriteString(s)
 }
 
@@ -90,12 +96,14 @@ func (g *generator) interpolation(e string) {
 	if g.start != "" && outsideQuotes(e, g.end) {
 		e = "s" // an end mark within the expression would end it
 	}
+
 	g.size += len(e)
 	g.reference.WriteString("${" + e + "}")
 	if g.start == "" {
 		g.ours.WriteString("${" + e + "}")
 		return
 	}
+
 	g.ours.WriteString(g.start + e + g.end)
 }
 
@@ -122,6 +130,7 @@ func outsideQuotes(e, mark string) bool {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -147,6 +156,7 @@ func (g *generator) body() {
 	for range g.c.below(4) {
 		g.element()
 	}
+
 	g.vars = g.vars[:mark]
 	g.nest--
 }
@@ -156,6 +166,7 @@ func (g *generator) element() {
 		g.line()
 		return
 	}
+
 	switch g.c.below(30) {
 	case 0, 1, 2, 3, 4, 5:
 		g.line()
@@ -195,10 +206,12 @@ func (g *generator) line() {
 	if g.start != "" && g.c.oneIn(4) {
 		g.text("${X}")
 	}
+
 	if g.c.below(3) > 0 {
 		g.value()
 		g.text(g.c.pick("", ";", " ", "}"))
 	}
+
 	if g.c.below(6) < 5 {
 		g.text(g.newline)
 	}
@@ -215,10 +228,12 @@ func (g *generator) ifTag() {
 		g.tag("<#elseif " + g.condition() + ">")
 		g.body()
 	}
+
 	if g.c.below(2) == 1 {
 		g.tag("<#else>")
 		g.body()
 	}
+
 	g.tag("</#if>")
 }
 
@@ -230,6 +245,7 @@ func (g *generator) listTag() {
 		g.line()
 		return
 	}
+
 	mark := len(g.vars)
 	item := g.fresh()
 	k := []kind{listText, listNum, listObj}[g.c.below(3)]
@@ -252,25 +268,30 @@ func (g *generator) listTag() {
 		g.body()
 		g.tag("<#items as " + item + ">")
 	}
+
 	g.vars = append(g.vars, loop, loop)
 	g.body()
 	if g.c.oneIn(6) {
 		g.raw(fmt.Sprintf("<#if %s?counter == %s><#%s></#if>", loop.name, g.small(), g.c.pick("break", "continue")))
 		g.body()
 	}
+
 	if g.c.oneIn(4) {
 		g.raw("<#sep>" + g.c.pick(",", ", ", ","+g.newline) + g.c.pick("</#sep>", "</#sep>"+g.newline))
 	}
+
 	if framed {
 		g.tag("</#items>")
 		g.vars = g.vars[:mark]
 		g.body()
 	}
+
 	g.vars = g.vars[:mark]
 	if g.c.oneIn(4) {
 		g.tag("<#else>")
 		g.body()
 	}
+
 	g.tag("</#list>")
 	g.loops--
 }

@@ -33,11 +33,13 @@ func main() {
 	flag.Parse()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
+
 	found, err := fuzz(ctx, o, os.Stdout)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "fuzztemplates:", err)
 		os.Exit(1)
 	}
+
 	if found > 0 {
 		os.Exit(2)
 	}
@@ -53,11 +55,13 @@ type options struct {
 func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.time)
 	defer cancel()
+
 	engine, err := reference.Start(context.WithoutCancel(ctx))
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
+
 	say(out, "templates from seed %d on, for %s", o.seed, o.time)
 	tried := 0
 	texts := 0
@@ -69,17 +73,21 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 		if err != nil {
 			return found, fmt.Errorf("seed %d: %w", seed, err)
 		}
+
 		if !failed {
 			texts++
 		}
+
 		if why == "" {
 			continue
 		}
+
 		found++
 		if err := report(engine, s, seed, out); err != nil {
 			return found, err
 		}
 	}
+
 	say(out, "%d templates, %d of them with a text, %d differences", tried, texts, found)
 	return found, nil
 }
@@ -94,18 +102,22 @@ func report(engine *reference.Engine, s sample, seed uint64, out io.Writer) erro
 		broken = errors.Join(broken, err)
 		return broken == nil && why != ""
 	})
+
 	if broken != nil {
 		return broken
 	}
+
 	small := generate(replayed(made))
 	why, _, err := compare(engine, small)
 	if err != nil {
 		return err
 	}
+
 	say(out, "\nDIFFERENCE (seed %d)\ntemplate: %q\ndata:     %s", seed, small.ours, small.data)
 	if small.start != "" {
 		say(out, "marks:    %s %s\nwithout:  %q", small.start, small.end, small.reference)
 	}
+
 	say(out, "%s", why)
 	return nil
 }
@@ -116,6 +128,7 @@ func compare(engine *reference.Engine, s sample) (why string, failed bool, err e
 	if err != nil {
 		return "", false, err
 	}
+
 	result, ours := render(s)
 	switch {
 	case excused(s, want, ours) != "":
@@ -128,6 +141,7 @@ func compare(engine *reference.Engine, s sample) (why string, failed bool, err e
 	case want.Failed && want.Line > 0 && want.Line != ours.Line:
 		return fmt.Sprintf("ours:      fails: %v\nreference: fails in line %d: %s", ours, want.Line, want.Message), true, nil
 	}
+
 	return "", want.Failed, nil
 }
 
@@ -142,6 +156,7 @@ func excused(s sample, want reference.Answer, ours *freemarker.Error) string {
 	case want.Failed && strings.HasPrefix(want.Message, "java.lang.IndexOutOfBoundsException: No group"):
 		return "group" // not even #attempt catches it there
 	}
+
 	return ""
 }
 
@@ -151,11 +166,13 @@ func inArgument(text string, defined, called int) bool {
 	if min(defined, called) < 1 || max(defined, called) > len(lines) {
 		return false
 	}
+
 	for _, m := range regexp.MustCompile(`<#(?:macro|function) (\w+)`).FindAllStringSubmatch(lines[defined-1], -1) {
 		if regexp.MustCompile(`<@` + m[1] + `\b|\b` + m[1] + `\(`).MatchString(lines[called-1]) {
 			return true
 		}
 	}
+
 	return false
 }
 
@@ -165,6 +182,7 @@ func inLazy(text string, e *freemarker.Error) bool {
 	if e.Line < 1 || e.Line > len(lines) {
 		return false
 	}
+
 	before := strings.Join(lines[:e.Line-1], "")
 	at := len(before) + min(max(e.Column-1, 0), len(lines[e.Line-1]))
 	depth := 0
@@ -184,6 +202,7 @@ func inLazy(text string, e *freemarker.Error) bool {
 			}
 		}
 	}
+
 	return false
 }
 
@@ -198,9 +217,11 @@ func render(s sample) (string, *freemarker.Error) {
 			}
 		}
 	}
+
 	var e *freemarker.Error
 	if !errors.As(err, &e) {
 		e = &freemarker.Error{Message: err.Error()}
 	}
+
 	return "", e
 }

@@ -24,21 +24,26 @@ func TestEngineAgrees(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if !failed {
 			texts++
 		}
+
 		if why != "" {
 			t.Errorf("seed %d: %s", seed, why)
 		}
 	}
+
 	if texts < 100 {
 		t.Errorf("only %d of 200 templates give a text: the generator makes little sense", texts)
 	}
+
 	for _, c := range found(t) {
 		got, err := engine.Render(c.Template, string(c.Data))
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if (c.Expected != nil && (got.Failed || got.Text != *c.Expected)) ||
 			(c.Expected == nil && (!got.Failed || got.Line != c.Error.Line)) {
 			t.Errorf("%s: the reference gives %+v", c.Name, got)
@@ -59,9 +64,11 @@ func found(t *testing.T) (out []foundCase) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if err := json.Unmarshal(raw, &out); err != nil || len(out) < 10 {
 		t.Fatalf("%d cases: %v", len(out), err)
 	}
+
 	return out
 }
 
@@ -72,16 +79,20 @@ func start(t *testing.T) *reference.Engine {
 		if os.Getenv("CI") == "true" {
 			t.Fatal(err)
 		}
+
 		t.Skip(err)
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := engine.Close(); err != nil {
 			t.Errorf("closing the engine: %v", err)
 		}
 	})
+
 	return engine
 }
 
@@ -98,6 +109,7 @@ func TestDifferenceIsTold(t *testing.T) {
 			t.Errorf("%s: got %q, %v", name, why, err)
 		}
 	}
+
 	var out bytes.Buffer
 	n, err := fuzz(context.Background(), options{time: time.Minute, seed: 1, count: 20, stop: 1}, &out)
 	if err != nil || n != 0 || !strings.Contains(out.String(), "20 templates") {

@@ -52,14 +52,17 @@ func Start(ctx context.Context) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	dir, err := os.MkdirTemp("", "muster-freemarker-")
 	if err != nil {
 		return nil, fmt.Errorf("making a directory: %w", err)
 	}
+
 	e := &Engine{dir: dir, log: &bytes.Buffer{}}
 	if err := e.start(ctx, jar); err != nil {
 		return nil, errors.Join(err, os.RemoveAll(dir))
 	}
+
 	return e, nil
 }
 
@@ -69,16 +72,19 @@ func findJar(ctx context.Context) (string, error) {
 			return "", fmt.Errorf("%w (no %s)", ErrAbsent, p)
 		}
 	}
+
 	list, err := exec.CommandContext(ctx, "dpkg", "-L", "libfreemarker-java").Output()
 	if err != nil {
 		return "", fmt.Errorf("%w (%w)", ErrAbsent, err)
 	}
+
 	for line := range strings.Lines(string(list)) {
 		line = strings.TrimSpace(line)
 		if filepath.Base(line) == "freemarker.jar" {
 			return line, nil
 		}
 	}
+
 	return "", fmt.Errorf("%w (the package holds no freemarker.jar)", ErrAbsent)
 }
 
@@ -87,10 +93,12 @@ func (e *Engine) start(ctx context.Context, jar string) error {
 	if err := os.WriteFile(source, program, 0o600); err != nil {
 		return fmt.Errorf("writing the program: %w", err)
 	}
+
 	if out, err := exec.CommandContext(ctx, "javac", "-nowarn", "-encoding", "UTF-8", "-cp", jar, "-d",
 		e.dir, source).CombinedOutput(); err != nil {
 		return fmt.Errorf("compiling the program: %w: %s", err, out)
 	}
+
 	e.cmd = exec.CommandContext(ctx, "java", "-Xss4m", "-Xmx512m", "-XX:+UseSerialGC", "-cp",
 		jar+string(os.PathListSeparator)+e.dir, "Reference")
 	e.cmd.Stderr = e.log
@@ -98,13 +106,16 @@ func (e *Engine) start(ctx context.Context, jar string) error {
 	if err != nil {
 		return fmt.Errorf("starting java: %w", err)
 	}
+
 	out, err := e.cmd.StdoutPipe()
 	if err != nil {
 		return fmt.Errorf("starting java: %w", err)
 	}
+
 	if err := e.cmd.Start(); err != nil {
 		return fmt.Errorf("starting java: %w", err)
 	}
+
 	e.in = in
 	e.out = bufio.NewReader(out)
 	return nil
@@ -123,12 +134,15 @@ func (e *Engine) Render(template, data string) (Answer, error) {
 	if err != nil {
 		return Answer{}, err
 	}
+
 	if kind == 't' {
 		return Answer{Text: string(body)}, nil
 	}
+
 	if len(body) < 4 {
 		return Answer{}, fmt.Errorf("the process answers %d bytes of an error", len(body))
 	}
+
 	return Answer{
 		Failed:  true,
 		Parse:   kind == 'p',
@@ -144,9 +158,11 @@ func (e *Engine) Time(rounds int, parse bool, template, data string) (time.Durat
 	if err != nil {
 		return 0, "", err
 	}
+
 	if kind != 'n' || len(body) < 8 {
 		return 0, "", fmt.Errorf("the template fails: %s", body)
 	}
+
 	return time.Duration(binary.BigEndian.Uint64(body)), string(body[8:]), nil
 }
 
@@ -157,23 +173,28 @@ func (e *Engine) ask(rounds int, parse bool, template, data string) (byte, []byt
 	if parse {
 		flag = 1
 	}
+
 	frame = append(frame, flag)
 	frame = binary.BigEndian.AppendUint32(frame, uint32(len(template)))
 	frame = append(append(frame, template...), data...)
 	if _, err := e.in.Write(frame); err != nil {
 		return 0, nil, fmt.Errorf("asking the engine: %w: %s", err, e.log.String())
 	}
+
 	var head [4]byte
 	if _, err := io.ReadFull(e.out, head[:]); err != nil {
 		return 0, nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
+
 	n := binary.BigEndian.Uint32(head[:])
 	if n == 0 || n > maxAnswer {
 		return 0, nil, fmt.Errorf("the engine answers a frame of %d bytes", n)
 	}
+
 	body := make([]byte, n)
 	if _, err := io.ReadFull(e.out, body); err != nil {
 		return 0, nil, fmt.Errorf("the engine does not answer: %w", err)
 	}
+
 	return body[0], body[1:], nil
 }

@@ -23,6 +23,7 @@ func (p *patch) add(h hunk) error {
 	for i, text := range h.added {
 		added[i].text = text
 	}
+
 	at := p.placeBefore(h.from)
 	for i := h.from; i < h.to; i++ {
 		old := p.output[i]
@@ -30,12 +31,14 @@ func (p *patch) add(h hunk) error {
 		if at == noSource {
 			return errComputed(i)
 		}
+
 		taken := 0
 		switch {
 		case len(old.values) > 0 && !p.onlyDeletes:
 			if !h.tooLarge() {
 				taken = keepValues(old, added)
 			}
+
 			if taken == 0 {
 				return fmt.Errorf("line %d no longer has the value of %s, and no other value of a setting explains the text",
 					i+1, old.values[0].code)
@@ -43,13 +46,16 @@ func (p *patch) add(h hunk) error {
 		case len(added) >= h.to-i: // a line stays inside the condition of the one that it replaces
 			taken = 1
 		}
+
 		p.deleted[at] = true
 		p.inserted[at] = append(p.inserted[at], added[:taken]...)
 		added = added[taken:]
 	}
+
 	if at == noSource {
 		return errComputed(h.from)
 	}
+
 	p.inserted[at] = append(p.inserted[at], added...)
 	return nil
 }
@@ -64,6 +70,7 @@ func (p *patch) placeBefore(i int) int {
 	case i == 0 && !strings.Contains(p.Text, "<#ftl"): // that tag has to be the first
 		return 0
 	}
+
 	return p.output[i].source
 }
 
@@ -78,14 +85,17 @@ func keepValues(old outputLine, added []outputLine) int {
 			if start < 0 {
 				break
 			}
+
 			end = start + v.end - v.start
 			values = append(values, span{start, end, v.code})
 		}
+
 		if len(values) == len(old.values) {
 			added[i].values = values
 			return i + 1
 		}
 	}
+
 	return 0
 }
 
@@ -95,12 +105,14 @@ func indexWord(text, value string, from int) int {
 	if value == "" || strings.Count(text[from:], value) != 1 {
 		return -1
 	}
+
 	start := from + strings.Index(text[from:], value)
 	before, _ := utf8.DecodeLastRuneInString(text[:start])
 	after, _ := utf8.DecodeRuneInString(text[start+len(value):])
 	if unicode.In(before, unicode.Letter, unicode.Digit) || unicode.In(after, unicode.Letter, unicode.Digit) {
 		return -1
 	}
+
 	return start
 }
 
@@ -111,12 +123,14 @@ func (p *patch) String() string {
 		for _, o := range p.inserted[i] {
 			w.writeLine(o)
 		}
+
 		if i < len(p.lines) && !p.deleted[i] {
 			w.setNoParse(p.lines[i].noParse)
 			w.WriteString(p.lines[i].text)
 			w.noParse = i+1 < len(p.lines) && p.lines[i+1].noParse
 		}
 	}
+
 	w.setNoParse(false)
 	return w.String()
 }
@@ -135,6 +149,7 @@ func (w *writer) setNoParse(open bool) {
 	case !open && w.noParse:
 		w.WriteString("</#noparse>")
 	}
+
 	w.noParse = open
 }
 
@@ -147,6 +162,7 @@ func (w *writer) writeLine(o outputLine) {
 		w.WriteString(v.code)
 		done = v.end
 	}
+
 	w.writeText(o.text[done:])
 }
 

@@ -40,11 +40,13 @@ func (t Template) lines() []line {
 		for len(parts) > 0 && parts[0].End < start {
 			parts = parts[1:]
 		}
+
 		var literal strings.Builder
 		for _, p := range parts {
 			if p.Start >= end {
 				break
 			}
+
 			l.noParse = l.noParse || (p.Kind == freemarker.NoParsePart && p.Start <= start)
 			switch {
 			case p.Kind == freemarker.TextPart || p.Kind == freemarker.NoParsePart:
@@ -55,10 +57,12 @@ func (t Template) lines() []line {
 				l.computed = true
 			}
 		}
+
 		l.literal = literal.String()
 		lines = append(lines, l)
 		start = end
 	}
+
 	return lines
 }
 
@@ -85,14 +89,17 @@ func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	marked, err := t.Render(withMarks(lines), changed)
 	if err != nil || withoutMarks(marked) != plain {
 		return nil, errors.New("the template transforms its own text or reads the clock, so its lines cannot be traced")
 	}
+
 	uses := map[string]int{}
 	for _, mark := range lineMarks.FindAllString(marked, -1) {
 		uses[mark]++
 	}
+
 	var output []outputLine
 	for text := range strings.Lines(marked) {
 		o := outputLine{text: withoutMarks(text), source: noSource}
@@ -102,8 +109,10 @@ func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 				o.source = i
 			}
 		}
+
 		output = append(output, o)
 	}
+
 	traceBlankLines(output, lines)
 	return output, nil
 }
@@ -121,8 +130,10 @@ func withMarks(lines []line) string {
 				done = c.end
 			}
 		}
+
 		b.WriteString(l.text[done:])
 	}
+
 	return b.String()
 }
 
@@ -136,12 +147,14 @@ func (o *outputLine) locateValues(marked string, source line) bool {
 	if len(pieces) != 2*len(source.codes)+1 {
 		return false
 	}
+
 	end := 0
 	for i, c := range source.codes {
 		start := end + len(pieces[2*i])
 		end = start + len(pieces[2*i+1])
 		o.values = append(o.values, span{start, end, c.code})
 	}
+
 	return true
 }
 
@@ -152,15 +165,19 @@ func traceBlankLines(output []outputLine, lines []line) {
 			lines[expected].blank() && lines[expected].literal == o.text {
 			o.source = expected
 		}
+
 		if o.source == noSource {
 			return noSource
 		}
+
 		return o.source + step
 	}
+
 	expected := 0
 	for i := range output {
 		expected = follow(&output[i], expected, 1)
 	}
+
 	expected = len(lines) - 1
 	for i := range slices.Backward(output) {
 		expected = follow(&output[i], expected, -1)

@@ -40,19 +40,23 @@ func (t Template) Carry(found string) (string, Settings, error) {
 	if err != nil {
 		return "", nil, err
 	}
+
 	if parsed.Uses().Any {
 		return "", nil, errors.New("the template evaluates texts as code, or reads settings that it does not name")
 	}
+
 	lines := t.lines()
 	output, err := t.trace(lines, nil)
 	if err != nil {
 		return "", nil, err
 	}
+
 	if changed := t.guessSettings(output, found); len(changed) > 0 {
 		if text, err := t.carryLines(lines, changed, found); err == nil {
 			return text, changed, nil
 		}
 	}
+
 	text, err := t.carryLines(lines, nil, found)
 	return text, nil, err
 }
@@ -71,15 +75,18 @@ func hunks(output []outputLine, found string) []hunk {
 		rendered.WriteString(o.text)
 		lineAt[rendered.Len()] = i + 1
 	}
+
 	var out []hunk
 	for _, e := range udiff.Lines(rendered.String(), found) {
 		if len(out) == 0 || out[len(out)-1].to != lineAt[e.Start] {
 			out = append(out, hunk{from: lineAt[e.Start]})
 		}
+
 		last := &out[len(out)-1]
 		last.to = lineAt[e.End]
 		last.added = slices.AppendSeq(last.added, strings.Lines(e.New))
 	}
+
 	return out
 }
 
@@ -99,6 +106,7 @@ func (t Template) guessSettings(output []outputLine, found string) Settings {
 			}
 		}
 	}
+
 	return changed
 }
 
@@ -114,10 +122,12 @@ func (t Template) changedSetting(old outputLine, line string) (string, json.RawM
 		if !sameStart || !sameEnd || name == nil || t.hasSyntax(text) || strings.Contains(text, "\n") {
 			continue
 		}
+
 		if value := likeValue(t.Settings[name[1]], text); value != nil {
 			return name[1], value
 		}
 	}
+
 	return "", nil
 }
 
@@ -136,6 +146,7 @@ func likeValue(old json.RawMessage, text string) json.RawMessage {
 	case len(old) == 0 || old[0] != '"', digits.Match(old) && strings.ContainsAny(text, " \t"):
 		return nil
 	}
+
 	value, _ := json.Marshal(text) // cannot fail
 	return value
 }
@@ -146,6 +157,7 @@ func (t Template) carryLines(lines []line, changed Settings, found string) (stri
 	if err != nil {
 		return "", err
 	}
+
 	edits := hunks(output, found)
 	p := patch{Template: t, lines: lines, output: output, deleted: map[int]bool{}, inserted: map[int][]outputLine{}}
 	p.onlyDeletes = !slices.ContainsFunc(edits, func(h hunk) bool { return len(h.added) > 0 })
@@ -154,13 +166,16 @@ func (t Template) carryLines(lines []line, changed Settings, found string) (stri
 			return "", err
 		}
 	}
+
 	text := p.String()
 	if !t.hasAllCodeOf(text) {
 		return "", errors.New("the new text would be read as template code")
 	}
+
 	if again, err := t.Render(text, changed); err != nil || again != found {
 		return "", errors.New("the edited template would not give the text of the machine")
 	}
+
 	return text, nil
 }
 
@@ -172,8 +187,10 @@ func (t Template) hasAllCodeOf(text string) bool {
 		if i < 0 {
 			return false
 		}
+
 		own = own[i+1:]
 	}
+
 	return true
 }
 
@@ -183,6 +200,7 @@ func codeOf(text string, o freemarker.Options) (code []string) {
 			code = append(code, text[p.Start:p.End])
 		}
 	}
+
 	return code
 }
 

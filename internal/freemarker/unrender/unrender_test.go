@@ -20,6 +20,7 @@ func templateOf(text, start, end string) Template {
 		"tls":  []byte("true"),
 		"all":  []byte(`["a","b"]`),
 	}
+
 	t.Render = func(text string, replaced Settings) (string, error) {
 		settings := maps.Clone(t.Settings)
 		maps.Copy(settings, replaced)
@@ -30,9 +31,11 @@ func templateOf(text, start, end string) Template {
 		if err := cmp.Or(invalid, err); err != nil {
 			return "", err
 		}
+
 		out, _, err := parsed.RenderWithUses(context.Background(), data)
 		return out, err
 	}
+
 	return t
 }
 
@@ -96,10 +99,12 @@ func FuzzCarry(f *testing.F) {
 	} {
 		f.Add(line)
 	}
+
 	f.Fuzz(func(t *testing.T, line string) {
 		if !utf8.ValidString(line) || strings.Contains(line, "p 80") {
 			return
 		}
+
 		for _, template := range []Template{
 			templateOf("p ${port}\nend\n", "${", "}"), templateOf("p @@port@@\nend\n", "@@", "@@"),
 			templateOf("p ${port}<#noparse>\nend\n</#noparse>", "${", "}"),
@@ -108,6 +113,7 @@ func FuzzCarry(f *testing.F) {
 			if err != nil {
 				t.Fatalf("%q: %v", template.Text, err)
 			}
+
 			if got, err := template.Render(text, Settings{"port": []byte("1")}); err != nil || got != "p 1\n"+line+"\nend\n" {
 				t.Errorf("%q gives %q, %v", text, got, err)
 			}

@@ -21,22 +21,27 @@ func readProcessorTime(pids []string) (s processorTime, err error) {
 		if err != nil {
 			return s, fmt.Errorf("reading the processor time of a node: %w", err)
 		}
+
 		_, rest, _ := strings.Cut(string(b), ") ")  // the name before it may contain spaces
 		t, err := sum(strings.Fields(rest), 11, 13) // utime, stime
 		if err != nil {
 			return s, err
 		}
+
 		s.processes += t
 	}
+
 	b, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return s, fmt.Errorf("reading the machine's processor time: %w", err)
 	}
+
 	line, _, _ := strings.Cut(string(b), "\n")
 	fields := strings.Fields(line)
 	if s.idle, err = sum(fields, 4, 6); err != nil { // idle, iowait
 		return s, err
 	}
+
 	s.all, err = sum(fields, 1, 9)
 	return s, err
 }
@@ -45,12 +50,15 @@ func sum(fields []string, from, to int) (t time.Duration, err error) {
 	if len(fields) < to {
 		return 0, fmt.Errorf("processor time in an unknown format: %q", fields)
 	}
+
 	for _, f := range fields[from:to] {
 		n, err := strconv.ParseInt(f, 10, 64)
 		if err != nil {
 			return 0, fmt.Errorf("reading processor time: %w", err)
 		}
+
 		t += time.Duration(n) * tick
 	}
+
 	return t, nil
 }

@@ -17,6 +17,7 @@ func openEtcd(node string) (store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connecting to etcd at %s: %w", node, err)
 	}
+
 	return &etcdStore{c}, nil
 }
 
@@ -29,6 +30,7 @@ func (s *etcdStore) put(ctx context.Context, key, value string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
+
 	return r.Header.Revision, nil
 }
 
@@ -37,9 +39,11 @@ func (s *etcdStore) get(ctx context.Context, key string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	if len(r.Kvs) != 1 {
 		return "", fmt.Errorf("%d values of key %s", len(r.Kvs), key)
 	}
+
 	return string(r.Kvs[0].Value), nil
 }
 

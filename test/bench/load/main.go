@@ -53,6 +53,7 @@ func main() {
 	if pids != "" {
 		c.pids = strings.Split(pids, ",")
 	}
+
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := start(ctx, c); err != nil {
@@ -65,17 +66,21 @@ func start(ctx context.Context, c config) error {
 	if nodes := c.nodes; len(nodes) == 0 || nodes[0] == "" || c.clients < 1 || c.keys < 1 || c.size < minSize {
 		return fmt.Errorf("give the nodes, at least a client and a key, and values of at least %d bytes", minSize)
 	}
+
 	open, err := opener(c)
 	if err != nil {
 		return err
 	}
+
 	if c.op == "probe" {
 		return probe(ctx, c, open)
 	}
+
 	res, err := measure(ctx, c, open)
 	if err != nil {
 		return err
 	}
+
 	return json.NewEncoder(os.Stdout).Encode(res)
 }
 
@@ -100,8 +105,10 @@ func opener(c config) (func(node string) (store, error), error) {
 		if err != nil {
 			return nil, fmt.Errorf("reading the application key: %w", err)
 		}
+
 		token := strings.TrimSpace(string(b))
 		return func(node string) (store, error) { return openREST(node, c.org, token), nil }, nil
 	}
+
 	return nil, errors.New("the target is rest or etcd")
 }

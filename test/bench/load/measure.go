@@ -51,13 +51,16 @@ func (c *client) put(ctx context.Context, i, size int) error {
 	if seq == 1 {
 		write = c.store.create
 	}
+
 	v, err := write(ctx, c.names[k], value(c.names[k], seq, size))
 	if err != nil {
 		return fmt.Errorf("put of %s: %w", c.names[k], err)
 	}
+
 	if v <= c.versions[k] {
 		return fmt.Errorf("put of %s: version %d after %d: a write was lost or applied twice", c.names[k], v, c.versions[k])
 	}
+
 	c.last[k], c.versions[k] = seq, v
 	return nil
 }
@@ -68,9 +71,11 @@ func (c *client) get(ctx context.Context, i, size int) error {
 	if err != nil {
 		return fmt.Errorf("get of %s: %w", c.names[k], err)
 	}
+
 	if want := value(c.names[k], c.last[k], size); v != want {
 		return fmt.Errorf("get of %s: got %.40q, expected %.40q", c.names[k], v, want)
 	}
+
 	return nil
 }
 
@@ -89,21 +94,26 @@ func measure(ctx context.Context, c config, open func(string) (store, error)) (r
 			clients[i].names = append(clients[i].names, fmt.Sprintf("%s-%d-%d", run, i, k))
 		}
 	}
+
 	fill := func(cl *client) error {
 		for k := range cl.names {
 			if err := cl.put(ctx, k, c.size); err != nil {
 				return err
 			}
 		}
+
 		return nil
 	}
+
 	if err := all(clients, fill); err != nil {
 		return result{}, fmt.Errorf("preparing: %w", err)
 	}
+
 	res, err := timed(ctx, c, clients)
 	if err != nil {
 		return res, err
 	}
+
 	return res, readBack(ctx, c, clients, &res)
 }
 
@@ -114,6 +124,7 @@ func all(clients []*client, do func(*client) error) error {
 	for i, cl := range clients {
 		wg.Go(func() { errs[i] = do(cl) })
 	}
+
 	wg.Wait()
 	return errors.Join(errs...)
 }
@@ -133,8 +144,10 @@ func timed(ctx context.Context, c config, clients []*client) (result, error) {
 		if readErr == nil {
 			after, readErr = readProcessorTime(c.pids)
 		}
+
 		stop.Store(true)
 	}()
+
 	err := all(clients, func(cl *client) error {
 		for i := 0; !stop.Load(); i++ {
 			counted, t := counts.Load(), time.Now()
@@ -144,26 +157,33 @@ func timed(ctx context.Context, c config, clients []*client) (result, error) {
 			} else {
 				err = cl.get(ctx, i, c.size)
 			}
+
 			if err != nil {
 				stop.Store(true)
 				return err
 			}
+
 			if counted && !stop.Load() {
 				cl.took = append(cl.took, time.Since(t))
 			}
 		}
+
 		return nil
 	})
+
 	if err := errors.Join(err, readErr); err != nil {
 		return result{}, err
 	}
+
 	var took []time.Duration
 	for _, cl := range clients {
 		took = append(took, cl.took...)
 	}
+
 	if len(took) == 0 {
 		return result{}, errors.New("no operation was finished during the measurement")
 	}
+
 	slices.Sort(took)
 	ms := func(q float64) float64 { return float64(took[int(q*float64(len(took)-1))].Nanoseconds()) / 1e6 }
 	return result{
@@ -187,16 +207,19 @@ func readBack(ctx context.Context, c config, clients []*client, res *result) err
 			if err != nil {
 				return err
 			}
+
 			read.Add(1)
 			if v != value(cl.names[k], cl.last[k], c.size) {
 				missing.Add(1)
 			}
 		}
+
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("reading back: %w", err)
 	}
+
 	res.Missing, res.Read = int(missing.Load()), int(read.Load())
 	return nil
 }

@@ -27,25 +27,31 @@ func (s *fakeStore) create(ctx context.Context, key, value string) (int64, error
 func (s *fakeStore) put(_ context.Context, key, value string) (int64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.n++; !s.losesWrites || s.n%2 != 0 {
 		s.values[key] = value
 	}
+
 	if s.sameVersion {
 		return 1, nil
 	}
+
 	return s.n, nil
 }
 
 func (s *fakeStore) get(_ context.Context, key string) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
 	if s.wrongReads {
 		return "something else", nil
 	}
+
 	v, ok := s.values[key]
 	if !ok {
 		return "", errors.New("there is no such key")
 	}
+
 	return v, nil
 }
 
@@ -63,6 +69,7 @@ func measured(t *testing.T, s *fakeStore, op string) (result, error) {
 		warm:    time.Millisecond,
 		run:     20 * time.Millisecond,
 	}
+
 	return measure(t.Context(), c, func(string) (store, error) { return s, nil })
 }
 
@@ -79,10 +86,12 @@ func TestMeasureReportsFaultyServer(t *testing.T) {
 	if r, err := measured(t, &fakeStore{losesWrites: true}, "put"); err == nil && r.Missing == 0 {
 		t.Errorf("lost writes were not reported: %+v", r)
 	}
+
 	if _, err := measured(t, &fakeStore{sameVersion: true}, "put"); err == nil ||
 		!strings.Contains(err.Error(), "lost or applied twice") {
 		t.Errorf("versions that do not grow: %v", err)
 	}
+
 	if _, err := measured(t, &fakeStore{wrongReads: true}, "get"); err == nil ||
 		!strings.Contains(err.Error(), "expected") {
 		t.Errorf("a read of another value: %v", err)

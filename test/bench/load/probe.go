@@ -23,23 +23,28 @@ const (
 func probe(ctx context.Context, c config, open func(string) (store, error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	go func() { // the parent ends the probe by closing the input or by exiting
 		in := bufio.NewScanner(os.Stdin)
 		for in.Scan() {
 		}
+
 		cancel()
 	}()
+
 	run := strconv.FormatInt(time.Now().UnixNano(), 36)
 	name := func(i int) string { return fmt.Sprintf("%s-%d", run, i%probeKeys) }
 	first, err := open(c.nodes[0])
 	if err != nil {
 		return err
 	}
+
 	for i := range probeKeys {
 		if _, err := first.create(ctx, name(i), value(name(i), i, c.size)); err != nil {
 			return fmt.Errorf("preparing: %w", err)
 		}
 	}
+
 	// Each concurrent put has its own connection, as with HTTP, so that both systems are measured alike.
 	idle := make(chan store, probeKeys)
 	var mu sync.Mutex
@@ -54,6 +59,7 @@ func probe(ctx context.Context, c config, open func(string) (store, error)) erro
 			wg.Wait()
 			return nil
 		}
+
 		wg.Go(func() {
 			var s store
 			select {
@@ -64,8 +70,10 @@ func probe(ctx context.Context, c config, open func(string) (store, error)) erro
 					return
 				}
 			}
+
 			actx, stop := context.WithTimeout(ctx, probeTimeout)
 			defer stop()
+
 			begun := time.Now()
 			_, err := s.put(actx, name(i), value(name(i), i, c.size))
 			answered := time.Now()
@@ -74,6 +82,7 @@ func probe(ctx context.Context, c config, open func(string) (store, error)) erro
 				fmt.Printf("%d %d\n", begun.UnixNano(), answered.UnixNano())
 				mu.Unlock()
 			}
+
 			select {
 			case idle <- s:
 			default:

@@ -43,19 +43,23 @@ func (s *restStore) do(ctx context.Context, method, url string, body io.Reader) 
 	if err != nil {
 		return 0, nil, err
 	}
+
 	req.Header.Set("X-ComodIT-AppKey", s.token)
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
 	}
+
 	resp, err := s.http.Do(req)
 	if err != nil {
 		return 0, nil, err
 	}
 	defer resp.Body.Close()
+
 	s.buf.Reset()
 	if _, err := s.buf.ReadFrom(resp.Body); err != nil {
 		return 0, nil, err
 	}
+
 	return resp.StatusCode, s.buf.Bytes(), nil
 }
 
@@ -74,12 +78,15 @@ func (s *restStore) write(ctx context.Context, method, url string, want int, set
 	if err != nil {
 		return 0, err
 	}
+
 	if status != want {
 		return 0, fmt.Errorf("status %d: %s", status, strings.TrimSpace(string(b)))
 	}
+
 	if !bytes.Contains(b, []byte(`"key":"`+set.Key+`"`)) || !bytes.Contains(b, []byte(`"value":"`+set.Value+`"`)) {
 		return 0, fmt.Errorf("the response to a put of %s is another setting: %.80s", set.Key, b)
 	}
+
 	return versionIn(b)
 }
 
@@ -89,6 +96,7 @@ func versionIn(setting []byte) (int64, error) {
 	if end := bytes.IndexAny(digits, ",}"); end >= 0 {
 		digits = digits[:end]
 	}
+
 	return strconv.ParseInt(string(digits), 10, 64)
 }
 
@@ -97,10 +105,12 @@ func (s *restStore) get(ctx context.Context, key string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	got, err := read(status, b)
 	if err == nil && got.Key != key {
 		err = fmt.Errorf("the response to a get of %s is another setting: %.80s", key, b)
 	}
+
 	return got.Value, err
 }
 
@@ -108,9 +118,11 @@ func read(status int, b []byte) (s setting, err error) {
 	if status != http.StatusOK {
 		return s, fmt.Errorf("status %d: %s", status, strings.TrimSpace(string(b)))
 	}
+
 	if err := json.Unmarshal(b, &s); err != nil {
 		return s, fmt.Errorf("decode the response: %w", err)
 	}
+
 	return s, nil
 }
 

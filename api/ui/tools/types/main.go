@@ -19,16 +19,19 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+
 	var doc struct {
 		Components struct{ Schemas map[string]any }
 	}
 	if err := json.Unmarshal(text, &doc); err != nil {
 		log.Fatal(err)
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(doc.Components.Schemas)) {
 		if strings.HasSuffix(name, "Input") { // the interface sends the documents that it has read
 			continue
 		}
+
 		fmt.Printf("export type %s = %s;\n", name, typeOf(doc.Components.Schemas[name]))
 	}
 }
@@ -39,17 +42,21 @@ func typeOf(value any) string {
 	if ref, ok := schema["$ref"].(string); ok {
 		return path.Base(ref)
 	}
+
 	if properties, ok := schema["properties"].(map[string]any); ok {
 		var fields []string
 		for _, name := range slices.Sorted(maps.Keys(properties)) {
 			fields = append(fields, fmt.Sprintf("%q?: %s", name, typeOf(properties[name])))
 		}
+
 		return "{ " + strings.Join(fields, "; ") + " }"
 	}
+
 	kind := schema["type"]
 	if kinds, ok := kind.([]any); ok && len(kinds) == 2 && kinds[1] == "null" {
 		kind = kinds[0]
 	}
+
 	switch kind {
 	case "string", "boolean":
 		return fmt.Sprint(kind)
@@ -58,5 +65,6 @@ func typeOf(value any) string {
 	case "array":
 		return typeOf(schema["items"]) + "[]"
 	}
+
 	return "any"
 }

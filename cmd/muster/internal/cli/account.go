@@ -22,6 +22,7 @@ func confirmPassword(s *session, op *client.Op) (err error) {
 	default:
 		op.Password, err = s.ask("Your own password", "password", "type your own, or give --password-file")
 	}
+
 	return err
 }
 
@@ -84,6 +85,7 @@ func accountCommand() command {
 					if s.text("new-password-file") == "" || s.text("email") == "" {
 						return usagef("give --new-password-file and --email")
 					}
+
 					password, err := readSecret(s.text("new-password-file"))
 					op.Body = map[string]any{
 						"username": s.args[0],
@@ -91,6 +93,7 @@ func accountCommand() command {
 						"email":    s.text("email"),
 						"fullname": s.text("fullname"),
 					}
+
 					return err
 				},
 			},
@@ -139,6 +142,7 @@ func accountCommand() command {
 							if op.Code, err = code(s); err != nil {
 								return err
 							}
+
 							return confirmPassword(s, op)
 						},
 					},

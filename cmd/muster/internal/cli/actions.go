@@ -29,12 +29,14 @@ func (c command) selectionAction() (name string, complete actionFunc) {
 			if route.Name != c.route || (route.Shared && c.name() != action.Name) {
 				continue
 			}
+
 			return action.Name, func(s *session, a *model.HostAction) error {
 				a.Verb = route.Verb
 				return readArguments(s, a)
 			}
 		}
 	}
+
 	return "", nil
 }
 
@@ -79,6 +81,7 @@ func readArguments(s *session, a *model.HostAction) (err error) {
 		a.For = s.text("for")
 		a.Reason = s.text("reason")
 	}
+
 	return err
 }
 
@@ -86,13 +89,16 @@ func contextAction(s *session, a *model.HostAction) error {
 	if a.Action == "configure" && s.on("force") {
 		return usagef("--force is for one host: name it, and leave out the selector")
 	}
+
 	if a.Action == "configure" && s.text("file") == "" {
 		return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 	}
+
 	doc, err := s.readDocument("host.applications.create")
 	if err != nil {
 		return err
 	}
+
 	ctx, err := model.Decode[model.ApplicationContext](model.ToJSON(doc))
 	a.Application = s.args[1]
 	a.Settings = ctx.Settings
@@ -104,6 +110,7 @@ func settingAction(s *session, a *model.HostAction) error {
 	if sources := s.valueSources(); len(sources) > 0 {
 		return usagef("--%s is for one setting: leave out -q, and give it to a role with --role", sources[0])
 	}
+
 	value, err := s.typedValue()
 	a.Key = s.args[0]
 	a.Value = model.ToJSON(value)
@@ -120,9 +127,11 @@ func labelAction(s *session, a *model.HostAction) error {
 			a.Labels[strings.TrimSuffix(change, "-")] = nil
 		}
 	}
+
 	for key, value := range labels {
 		a.Labels[key] = &value
 	}
+
 	return err
 }
 
@@ -132,9 +141,11 @@ func (c command) addRolloutFlags(cmd *cobra.Command) {
 	if action != "" || c.waits == waitsForAll {
 		waveFlags(cmd.Flags())
 	}
+
 	if action == "" {
 		return
 	}
+
 	selectorFlags(cmd.Flags())
 	if c.waits == waitsNot {
 		c.waitFlags(cmd.Flags(), "with -q: wait until it is done on all hosts")
@@ -148,29 +159,36 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 			return usagef("give -q or --%s, not both", flag)
 		}
 	}
+
 	if takesHost(s.cmd.Use) {
 		s.args = slices.Insert(s.args, 0, "")
 	}
+
 	req := &model.ActionRequest{HostAction: model.HostAction{Action: action}, Yes: true}
 	op := client.Op{Name: "rollouts.start", Body: req}
 	if err = s.fill(&op, nil); err == nil && complete != nil {
 		err = complete(s, &req.HostAction)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if req.Q, err = s.confirmedSelector(s.cmd.Name(), action == "destroy" || action == "delete"); err != nil {
 		return err
 	}
+
 	if action == "patch" {
 		if err := s.refreshUpdates(op.Params["org"], req.Q); err != nil {
 			return err
 		}
 	}
+
 	plan, err := s.planAction(op, req)
 	if err != nil {
 		return err
 	}
+
 	if s.tabular() {
 		var b strings.Builder
 		writePlanHosts(&b, &plan)
@@ -178,6 +196,7 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 			return err
 		}
 	}
+
 	req.Hosts = plan.Selected
 	req.DryRun = false
 	if plan.ID == "" {
@@ -185,9 +204,11 @@ func (s *session) onSelection(action string, complete actionFunc) (err error) {
 	} else {
 		op.Query.Set(spec.ParamPlan, plan.ID)
 	}
+
 	if err := s.callRollout(op); err != nil || action != "pause" {
 		return err
 	}
+
 	return s.confirmPauses(op.Params["org"], plan.Selected)
 }
 
@@ -202,6 +223,7 @@ func (s *session) planAction(op client.Op, req *model.ActionRequest) (plan model
 			err = again
 		}
 	}
+
 	return plan, err
 }
 
@@ -260,9 +282,11 @@ func reapplyHost(s *session) error {
 	if _, err := reappliedFile(s); err != nil {
 		return err
 	}
+
 	if len(s.args) == 1 {
 		return command{route: "host.compliance.rebuild", waits: waitsForHost}.call(s)
 	}
+
 	return command{route: "host.applications.files.update", waits: waitsForHost}.call(s)
 }
 
@@ -274,6 +298,7 @@ func reappliedFile(s *session) (string, error) {
 	case 2:
 		return "", usagef("which file of %s? give APPLICATION FILE, or neither for the whole description", s.args[1])
 	}
+
 	return model.Origin{Application: s.args[1], Type: model.TypeFiles, Name: s.args[2]}.ID(), nil
 }
 
@@ -285,5 +310,6 @@ func (v daysValue) Set(text string) error {
 	if v.Value.Set(timeNamed(text, time.Now())) != nil {
 		return errors.New("give a duration like 30m, 2h or 7d")
 	}
+
 	return nil
 }

@@ -153,6 +153,7 @@ func answerAction(s *session, a *model.HostAction) error {
 	if s.cmd.Flags().Lookup("reason") != nil && (a.Reason == "" || (a.Until == "") == (a.For == "")) {
 		return usagef("a waiver needs --reason, and either --until DATE or --for DURATION")
 	}
+
 	return nil
 }
 
@@ -169,6 +170,7 @@ func printAnswered(cols []model.Column, did string) func(*session, client.Op) er
 		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 			return err
 		}
+
 		s.noteAnswered(op, did, field(parse(doc), "resource"))
 		return s.printOne(doc, cols)
 	}
@@ -188,9 +190,11 @@ func listAnswers(route string, cols []model.Column) func(*session) error {
 		if err != nil {
 			return err
 		}
+
 		if s.on("all") {
 			return s.printList(items, slices.Concat(cols, columns("ANSWER", "answer", "ANSWERED BY", "answeredBy")))
 		}
+
 		return s.printList(items, cols)
 	}
 }
@@ -201,10 +205,12 @@ func readAnswers[T any](s *session, route string) ([]T, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	op, err := s.fleetOperation(route, query)
 	if err != nil {
 		return nil, err
 	}
+
 	return client.List[T](s.ctx, s.cl, op)
 }
 
@@ -214,10 +220,12 @@ func (s *session) printOpenAnswers() error {
 	if err != nil {
 		return err
 	}
+
 	waivers, err := readAnswers[model.HostWaiver](s, "waivers.list")
 	if err != nil {
 		return err
 	}
+
 	var b strings.Builder
 	write := func(kind string, about model.Subject, text string) {
 		if only := s.text("resource"); only == "" || strings.HasSuffix("/"+about.Resource, "/"+only) {
@@ -225,12 +233,15 @@ func (s *session) printOpenAnswers() error {
 			fmt.Fprintf(&b, "  %s\n  %s\n", oneLine(cmp.Or(about.Drift, "it does not differ now")), oneLine(text))
 		}
 	}
+
 	for _, q := range questions {
 		write("open question", q.Subject, q.String())
 	}
+
 	for _, w := range waivers {
 		write("waiver", w.Subject, waiverText(&w.Waiver, w.Exceeded))
 	}
+
 	_, err = io.WriteString(s.w, b.String())
 	return err
 }
@@ -239,6 +250,7 @@ func waiverText(w *model.Waiver, exceeded bool) string {
 	if exceeded {
 		return "it has changed again since it was " + w.String()
 	}
+
 	return w.String()
 }
 
@@ -248,6 +260,7 @@ func reapplyDrift(s *session) error {
 		op.Query.Set("resource", strings.Join(s.args[1:], ""))
 		return nil
 	}
+
 	return c.call(s)
 }
 
@@ -262,14 +275,17 @@ func adoptDrift(s *session, op client.Op) error {
 			return err
 		}
 	}
+
 	var doc json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	s.noteAnswered(op, "adopted", field(parse(doc), "resource"))
 	if s.whole() {
 		return s.printDocument(doc)
 	}
+
 	return nil
 }
 
@@ -277,10 +293,12 @@ func adoptDrift(s *session, op client.Op) error {
 func (s *session) proposeAdoption(op client.Op) (string, error) {
 	op.Query.Set("dry_run", "true")
 	defer op.Query.Del("dry_run")
+
 	plan := model.Plan{Adoption: &model.Adoption{}}
 	if err := s.cl.Call(s.ctx, op, &plan); err != nil {
 		return "", err
 	}
+
 	var b strings.Builder
 	switch id := plan.Adoption.Proposal; {
 	case s.tabular():
@@ -293,6 +311,7 @@ func (s *session) proposeAdoption(op client.Op) (string, error) {
 	case !s.on("yes"):
 		return id, s.printDocument(model.ToJSON(plan))
 	}
+
 	_, err := io.WriteString(s.w, b.String())
 	return plan.Adoption.Proposal, err
 }
@@ -307,6 +326,7 @@ func (s *session) acceptCommand(op client.Op, a *model.Adoption) string {
 			words = append(words, "--"+flag, model.ShellWord(s.text(flag)))
 		}
 	}
+
 	return strings.Join(append(words, "-E", model.ShellWord(op.Params["env"]), "-O", model.ShellWord(op.Params["org"])),
 		" ")
 }
@@ -317,6 +337,7 @@ func writeAdoption(b *strings.Builder, a *model.Adoption) {
 	for _, edit := range a.Edits {
 		fmt.Fprintf(b, "  %s\n", oneLine(edit))
 	}
+
 	for line := range strings.Lines("\n" + a.Diff + "\n") {
 		fmt.Fprintln(b, oneLine(strings.TrimSuffix(line, "\n")))
 	}

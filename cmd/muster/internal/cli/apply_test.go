@@ -20,6 +20,7 @@ func (sh *shell) export(lines ...string) exported {
 	for _, line := range lines {
 		sh.ok(line)
 	}
+
 	e := exported{sh, filepath.Join(sh.dir, "folder")}
 	sh.ok("export " + e.folder)
 	return e
@@ -95,9 +96,11 @@ func TestPruneKeepsSecretsAndHostsWithMachines(t *testing.T) {
 		!strings.Contains(errs, "host Dev/web1 has a machine") {
 		t.Errorf("exit %d, %s", code, errs)
 	}
+
 	if got := sh.ok("setting list -E Dev -o name") + sh.ok("host list -E Dev -o name"); got != "word\nweb1\n" {
 		t.Errorf("left are %q", got)
 	}
+
 	sh.ok("environment create New")
 	sh.ok("setting create word -E New" + sh.secretFile())
 	e.refuses(" --prune", exitConflict, "environment New would be deleted with the secret settings/word")
@@ -128,6 +131,7 @@ func TestDryRunOfApplyConsidersEarlierSteps(t *testing.T) {
 		"application old depends on an earlier step") {
 		t.Error(got)
 	}
+
 	if got := e.ok("apply --prune -f " + e.folder); !strings.Contains(got, "application old deleted") {
 		t.Error(got)
 	}
@@ -196,6 +200,7 @@ func TestApplyChangesVersionsSchemasAndFalseValues(t *testing.T) {
 			t.Errorf("%s: %s", change[1], got)
 		}
 	}
+
 	if got := sh.ok("setting list -E Dev") + sh.ok("diff "+e.folder); strings.Contains(got, "planted") ||
 		strings.Contains(got, "~") {
 		t.Error(got)

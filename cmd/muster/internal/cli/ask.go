@@ -20,6 +20,7 @@ func (s *session) ask(prompt, secret, hint string) (string, error) {
 	if err == nil && answer == "" {
 		err = usagef("there is no %s on standard input: %s", secret, hint)
 	}
+
 	return answer, err
 }
 
@@ -37,6 +38,7 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		b   []byte
 		err error
 	}
+
 	read := func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, most)) }
 	leave := func() {}
 	if f, ok := in.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
@@ -44,16 +46,19 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		if err != nil {
 			return "", fmt.Errorf("look at the terminal: %w", err)
 		}
+
 		fmt.Fprintf(prompt, "%s: ", what)
 		defer fmt.Fprintln(prompt)
 		read = func() ([]byte, error) { return term.ReadPassword(int(f.Fd())) }
 		leave = func() { _ = term.Restore(int(f.Fd()), before) }
 	}
+
 	result := make(chan answer, 1)
 	go func() {
 		b, err := read()
 		result <- answer{b, err}
 	}()
+
 	select {
 	case <-ctx.Done():
 		leave()
@@ -62,6 +67,7 @@ func askText(ctx context.Context, in io.Reader, prompt io.Writer, what string, m
 		if a.err != nil {
 			return "", fmt.Errorf("read from standard input: %w", a.err)
 		}
+
 		return string(a.b), nil
 	}
 }

@@ -20,17 +20,21 @@ func TestCancelPassword(t *testing.T) {
 		t.Fatalf("a terminal to test with: %v", err)
 	}
 	defer master.Close() //nolint:errcheck // nothing was written that counts
+
 	n, err := unix.IoctlGetInt(int(master.Fd()), unix.TIOCGPTN)
 	if err == nil {
 		err = unix.IoctlSetPointerInt(int(master.Fd()), unix.TIOCSPTLCK, 0)
 	}
+
 	if err != nil {
 		t.Fatalf("a terminal to test with: %v", err)
 	}
+
 	terminal, err := os.OpenFile(fmt.Sprintf("/dev/pts/%d", n), os.O_RDWR|unix.O_NOCTTY, 0)
 	if err != nil {
 		t.Fatalf("a terminal to test with: %v", err)
 	}
+
 	// It is not closed: the read that goes on sets what was the terminal's mode at its end, by the number of the
 	// descriptor.
 	pipe, open, err := os.Pipe()
@@ -45,14 +49,17 @@ func TestCancelPassword(t *testing.T) {
 			_, err := askSecret(ctx, in, io.Discard, "Password")
 			ended <- err
 		}()
+
 		if in == terminal {
 			awaitEcho(t, terminal, false)
 		}
+
 		stop()
 		if err := <-ended; !errors.Is(err, errCanceled) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
+
 	awaitEcho(t, terminal, true)
 }
 
@@ -64,6 +71,7 @@ func awaitEcho(t *testing.T, terminal *os.File, want bool) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		return (state.Lflag&unix.ECHO != 0) == want
 	})
 }

@@ -16,11 +16,13 @@ func TestAuditCommand(t *testing.T) {
 		!strings.Contains(out, "created environments/Audited") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)
 	}
+
 	var some []spec.AuditLog
 	if err := json.Unmarshal([]byte(sh.ok("log audit -o json --kind environment --text audited --limit 5 --since 1h")),
 		&some); err != nil || len(some) != 1 || len(some[0].Changes) != 1 {
 		t.Errorf("%+v, %v", some, err)
 	}
+
 	out := sh.ok("log audit export --kind environment")
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	var last spec.AuditLog
@@ -28,13 +30,16 @@ func TestAuditCommand(t *testing.T) {
 		last.Message != "created environments/Audited" {
 		t.Errorf("the export ends with %s, %v", lines[len(lines)-1], err)
 	}
+
 	if rest := sh.ok("log audit export --kind environment --cursor " + last.Cursor); rest != "" {
 		t.Errorf("behind the last comes %s", rest)
 	}
+
 	sh.ok("notification webhook create h --server hooks.example.org --event host.*")
 	if out := sh.ok("notification webhook deliveries h"); !strings.Contains(out, "ATTEMPT") {
 		t.Errorf("the table is\n%s", out)
 	}
+
 	for line, code := range map[string]int{
 		"log audit --limit 0":                            exitUsage,
 		"log audit --since soon":                         exitFailed,

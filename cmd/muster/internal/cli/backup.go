@@ -67,18 +67,22 @@ func (s *session) openBucket() (*backup.Bucket, error) {
 	if url == "" || file == "" {
 		return nil, usagef("name the bucket: give --backup-url and --backup-credentials-file, as on the nodes")
 	}
+
 	at, err := backup.ParseLocation(url)
 	if err != nil {
 		return nil, usagef("--backup-url: %v", err)
 	}
+
 	text, err := readSecret(file)
 	if err != nil {
 		return nil, err
 	}
+
 	credentials, err := backup.ParseCredentials(text)
 	if err != nil {
 		return nil, usagef("%s: %v", file, err)
 	}
+
 	return backup.Open(at, s.value("backup-region"), credentials)
 }
 
@@ -88,14 +92,17 @@ func listBackups(s *session) error {
 		return err
 	}
 	defer bucket.Close()
+
 	all, err := bucket.List(s.ctx)
 	if err != nil {
 		return err
 	}
+
 	var items []json.RawMessage
 	for _, o := range all {
 		items = append(items, model.ToJSON(o))
 	}
+
 	return s.printList(items, columns("NAME", "name", "TIME", "time", "BYTES", "bytes", "KEY", "key"))
 }
 
@@ -105,21 +112,26 @@ func fetchBackup(s *session) error {
 		return err
 	}
 	defer bucket.Close()
+
 	if s.text("key-file") == "" {
 		return usagef("give --key-file with the file that muster cluster key export wrote: a backup is encrypted")
 	}
+
 	keys, err := s.keyFile(s.text("key-file"))
 	if err != nil {
 		return err
 	}
+
 	all, err := bucket.List(s.ctx)
 	if err != nil {
 		return err
 	}
+
 	chosen, err := chooseBackup(all, s.args[1:], keys)
 	if err != nil {
 		return err
 	}
+
 	var sum *summary
 	err = s.writeOutput(s.args[0], func(f *os.File) error {
 		m := s.meter(f, "received")
@@ -128,14 +140,17 @@ func fetchBackup(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		if sum, err = summarizeBackup(f, keys); err != nil {
 			return fmt.Errorf("%s cannot be restored; name an older backup: %w", chosen.Name, err)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	s.note("fetched %s", chosen.Name)
 	sum.File = s.args[0]
 	return s.printSummary(sum, false)
@@ -148,6 +163,7 @@ func summarizeBackup(f *os.File, keys *seal.Keyring) (*summary, error) {
 	if _, err := f.ReadAt(head, 0); err != nil || string(head) != seal.BackupHead {
 		return nil, errors.New("it is not encrypted, so no cluster wrote it")
 	}
+
 	return summarize(f.Name(), keys)
 }
 
@@ -164,13 +180,16 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 			chosen = o
 		}
 	}
+
 	if len(name) > 0 {
 		i := slices.IndexFunc(all, func(o backup.Object) bool { return o.Name == name[0] })
 		if i < 0 {
 			return chosen, model.Errorf(model.NotFound, "there is no backup %q: see muster cluster snapshot list", name[0])
 		}
+
 		chosen = all[i]
 	}
+
 	switch {
 	case len(all) == 0:
 		return chosen, model.Errorf(model.NotFound, "there is no backup: check the bucket and the prefix in --backup-url")
@@ -185,6 +204,7 @@ func chooseBackup(all []backup.Object, name []string, keys *seal.Keyring) (backu
 		return chosen, fmt.Errorf("%s is dated in the future, so it may not be the newest: correct this machine's clock, "+
 			"or name a backup from muster cluster snapshot list", chosen.Name)
 	}
+
 	return chosen, nil
 }
 
@@ -194,12 +214,15 @@ func decryptBackup(f *os.File, keys *seal.Keyring) (io.Reader, error) {
 	if head, _ := r.Peek(len(seal.BackupHead)); string(head) != seal.BackupHead { // the next read has the error, too
 		return r, nil
 	}
+
 	if keys == nil {
 		return nil, usagef("%s is encrypted: give --key-file with the file that muster cluster key export wrote", f.Name())
 	}
+
 	clear, err := keys.DecryptBackup(r)
 	if err != nil {
 		return nil, fmt.Errorf("%s: the key file does not decrypt it: %w", f.Name(), err)
 	}
+
 	return clear, nil
 }

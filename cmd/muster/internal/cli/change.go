@@ -38,6 +38,7 @@ func changeCommands() []command {
 				if s.on("pending") {
 					op.Query.Set("processed_only", "False")
 				}
+
 				return nil
 			},
 		},
@@ -78,14 +79,17 @@ func listChanges(s *session) error {
 	if s.text("host") == "" {
 		return usagef("which host? give --host; muster rollout list shows who changed what on all hosts")
 	}
+
 	op := client.Op{Name: "host.changes.list"}
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
+
 	since, err := parseTime(s.text("since"), time.Now())
 	if err != nil {
 		return err
 	}
+
 	all := s.on("all") || !since.IsZero()
 	op.Query.Set("show_processed", fmt.Sprint(all))
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
@@ -93,30 +97,36 @@ func listChanges(s *session) error {
 		at, err := time.Parse(spec.TimeFormat, field(parse(doc), "created"))
 		return err == nil && at.Before(since)
 	})
+
 	for i := 0; i < len(items) && (s.tabular() || s.form == formCSV) && err == nil; i++ {
 		var ch model.ChangeView
 		if err = json.Unmarshal(items[i], &ch); err != nil {
 			return fmt.Errorf("reading a change: %w", err)
 		}
+
 		state := "OK"
 		if ch.Pending() {
 			state = "PENDING"
 		} else if ch.Failed() {
 			state = "ERROR"
 		}
+
 		doc, _ := parse(items[i]).(map[string]any) // it was decoded just now
 		doc["state"] = state
 		doc["tasks"] = len(ch.Tasks)
 		items[i], err = json.Marshal(doc)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	cols := columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "STATE", "state",
 		"DESCRIPTION", "description", "CAUSE", "cause")
 	if !all { // finished changes do not wait
 		cols = append(cols, columns("WAITS", "waiting")...)
 	}
+
 	return s.printList(items, cols)
 }
 
@@ -125,11 +135,13 @@ func showChange(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
+
 	err := s.printOne(whole,
 		columns("NUMBER", "orderNum", "TIME", "created", "USER", "actor", "CAUSE", "cause", "DESCRIPTION", "description"))
 	if err != nil || !s.tabular() {
 		return err
 	}
+
 	_, _ = fmt.Fprintln(s.w)
 	var doc struct {
 		Tasks []json.RawMessage `json:"tasks"`
@@ -137,6 +149,7 @@ func showChange(s *session, op client.Op) error {
 	if err := json.Unmarshal(whole, &doc); err != nil {
 		return fmt.Errorf("reading the change: %w", err)
 	}
+
 	for i := range doc.Tasks { // a task has either an error or a reason for waiting
 		task, _ := parse(doc.Tasks[i]).(map[string]any)
 		if why, ok := task["waiting"]; ok {
@@ -146,6 +159,7 @@ func showChange(s *session, op client.Op) error {
 			}
 		}
 	}
+
 	return s.printList(doc.Tasks,
 		columns("TASK", "orderNum", "STATUS", "status", "DESCRIPTION", "description", "REASON", "error"))
 }
@@ -158,9 +172,11 @@ func waitForChanges(s *session) error {
 	if err == nil {
 		op.Params, err = s.cl.PinHost(s.ctx, op.Params)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	after, err := s.cmd.Flags().GetInt("after")
 	if err == nil && !s.cmd.Flags().Changed("after") {
 		var pending []model.ChangeView
@@ -171,8 +187,10 @@ func waitForChanges(s *session) error {
 			after, err = s.cl.LastChange(s.ctx, op.Params)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return s.waitForHost(op.Params, after)
 }

@@ -32,16 +32,20 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 			!strings.Contains(got, "admin") {
 			t.Errorf("the changes lack %q:\n%s", want, list)
 		}
+
 		if !strings.Contains(audit, want) {
 			t.Errorf("the audit log of the host lacks %q:\n%s", want, audit)
 		}
 	}
+
 	if strings.Contains(audit, "unrelated") || widest(list+audit) > tableWidth {
 		t.Errorf("the audit log of the host:\n%s", audit)
 	}
+
 	if got := sh.ok("change list --host web1 --since 0s"); strings.Contains(got, "admin") {
 		t.Errorf("since now:\n%s", got)
 	}
+
 	if _, errs, code := sh.run("change list --host web1 --since soon"); code != exitUsage ||
 		!strings.Contains(errs, "yesterday") {
 		t.Errorf("--since soon: %d, %s", code, errs)
@@ -54,6 +58,7 @@ func TestChangesOfAHostShowUserAndCause(t *testing.T) {
 	for id := range strings.FieldsSeq(sh.ok("group invitation list -o name")) {
 		sh.ok("group invitation confirm " + id)
 	}
+
 	sh.env["MUSTER_USER"] = "anna"
 	sh.env["MUSTER_PASSWORD_FILE"] = pw
 	list = sh.ok("change list --host web1 --all")

@@ -31,6 +31,7 @@ func clusterCommand() command {
 		op.Query = url.Values{"force": {s.text("force")}}
 		return nil
 	}
+
 	token := command{
 		use:   "token",
 		short: "Print a token that lets a node join; or list and revoke join tokens",
@@ -48,6 +49,7 @@ func clusterCommand() command {
 			return err
 		},
 	}
+
 	create := token
 	create.use = "create"
 	create.short = "Print a token that lets a node join"
@@ -67,6 +69,7 @@ func clusterCommand() command {
 			route: "cluster.tokens.delete",
 			send:  reports("revoked %s"),
 		}}
+
 	return command{
 		use:   "cluster",
 		short: "The cluster of orchestrator nodes",
@@ -101,6 +104,7 @@ all disks have room, 3 if not, 1 without a leader, and 69 if no node responds.`,
 					if s.text("token-file") == "" {
 						return usagef("give the join token in a file: --token-file (muster cluster token create makes one)")
 					}
+
 					token, err := readSecret(s.text("token-file"))
 					op.Body = spec.JoinRequest{Address: s.args[0], Token: token}
 					return err
@@ -167,14 +171,17 @@ func reports(done string) func(s *session, op client.Op) error {
 		if err := s.cl.Call(s.ctx, op, nil); err != nil {
 			return err
 		}
+
 		s.reported = true
 		text := done
 		if strings.Contains(done, "%s") {
 			text = fmt.Sprintf(done, s.args[0])
 		}
+
 		if s.whole() {
 			return s.printValue(map[string]any{"success": true, "result": text})
 		}
+
 		_, err := fmt.Fprintln(s.w, text)
 		return err
 	}
@@ -193,6 +200,7 @@ func clusterStatus(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		ctx, cancel := context.WithTimeout(s.ctx, statusTimeout)
 		var doc json.RawMessage
 		err = cl.Call(ctx, client.Op{Name: "cluster.show"}, &doc)
@@ -201,29 +209,36 @@ func clusterStatus(s *session) error {
 		if err == nil {
 			err = json.Unmarshal(doc, &now)
 		}
+
 		if err != nil {
 			errs = append(errs, err)
 			continue
 		}
+
 		if best == nil || now.Leader != "" {
 			best = doc
 			st = now
 		}
+
 		if st.Leader != "" {
 			break
 		}
 	}
+
 	if best == nil {
 		for _, err := range errs { // a refusal is a response, too
 			if code := model.CodeOf(err); code == model.Unauthenticated || code == model.Forbidden {
 				return err
 			}
 		}
+
 		return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
 	}
+
 	if err := s.printStatus(best, st); err != nil {
 		return err
 	}
+
 	return health(st)
 }
 
@@ -236,20 +251,25 @@ func health(st spec.ClusterStatus) error {
 			return errors.New("the cluster has no leader: start the members that do not respond; if all have new addresses, " +
 				"start each with --join and the address of another")
 		}
+
 		return errors.New("the cluster has no leader")
 	}
+
 	var ill []string
 	for _, m := range st.Members {
 		if m.Voter && !m.Healthy {
 			ill = append(ill, m.Name+" ("+oneLine(m.Problem)+")")
 		}
 	}
+
 	if len(ill) > 0 {
 		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: " + strings.Join(ill, ", "))}
 	}
+
 	if !st.Healthy {
 		return &statusError{status: exitTasksFailed, err: errors.New("not healthy: see the warnings")}
 	}
+
 	return nil
 }
 
@@ -257,6 +277,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 	if s.whole() {
 		return s.printDocument(doc)
 	}
+
 	if s.tabular() {
 		err := s.printOne(doc,
 			columns("NODE", "node", "LEADER", "leader", "HEALTHY", "healthy", "TERM", "term", "EPOCH", "epoch",
@@ -264,29 +285,37 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 		if err != nil {
 			return err
 		}
+
 		for _, b := range st.Backups {
 			s.note("backup %s: %s, to %s", b.Target, cmp.Or(b.Time, "none yet"), b.Location)
 		}
+
 		for _, w := range st.Warnings {
 			s.note("warning: %s", oneLine(w))
 		}
+
 		if st.CA.Agents > 0 {
 			s.note("%d agents have not confirmed the new CA yet; they get it when they connect", st.CA.Agents)
 		}
+
 		if st.Unheard > 0 {
 			s.note("%d agents have not reported yet what they did before the restore; their hosts get no changes until then",
 				st.Unheard)
 		}
+
 		_, _ = fmt.Fprintln(s.w)
 	}
+
 	var members []json.RawMessage
 	for _, m := range st.Members {
 		member, err := readable(m)
 		if err != nil {
 			return err
 		}
+
 		members = append(members, member)
 	}
+
 	cols := columns("NAME", "name", "STATE", "state", "VOTER", "voter", "HEALTHY", "healthy", "ADDRESS",
 		"address", "LAG", "lag", "DISK FREE", "disk")
 	if s.form == formWide {
@@ -295,6 +324,7 @@ func (s *session) printStatus(doc json.RawMessage, st spec.ClusterStatus) error 
 				"API CERTIFICATE", "apiCertificateExpires", "NODE CERTIFICATE", "certificateExpires",
 				"BUS", "bus", "VERSION", "version")...)
 	}
+
 	return s.printList(members, append(cols, columns("PROBLEM", "problem")...))
 }
 
@@ -305,12 +335,15 @@ func readable(m spec.ClusterMember) (json.RawMessage, error) {
 		Snapshot string `json:"snapshot"`
 		Disk     string `json:"disk,omitempty"`
 	}{ClusterMember: m, Snapshot: "-"}
+
 	if m.SnapshotIndex > 0 {
 		text.Snapshot = fmt.Sprintf("%d (%s ago)",
 			m.SnapshotIndex, (time.Duration(m.SnapshotAge) * time.Millisecond).Round(time.Second))
 	}
+
 	if m.DiskTotal > 0 {
 		text.Disk = fmt.Sprintf("%.1f GiB (%d %%)", float64(m.DiskFree)/(1<<30), m.DiskFree*100/m.DiskTotal)
 	}
+
 	return json.Marshal(text)
 }

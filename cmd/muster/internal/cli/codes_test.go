@@ -20,6 +20,7 @@ func oneTimeCode(t *testing.T, secret string, at time.Time, steps int64) string 
 	if err != nil {
 		t.Fatalf("the secret %q: %v", secret, err)
 	}
+
 	mac := hmac.New(sha1.New, key)
 	_, _ = mac.Write(binary.BigEndian.AppendUint64(nil, uint64(at.Unix()/30+steps)))
 	sum := mac.Sum(nil)
@@ -42,27 +43,34 @@ func TestCodesFromTheCommandLine(t *testing.T) {
 		root.SetArgs(args)
 		return root.ExecuteContext(t.Context())
 	}
+
 	login := "login --user admin --password-file " + password
 	sh.ok(login)
 	if err := typed("not the password\n", "account", "codes", "begin"); exitStatus(err) != exitNotAllowed {
 		t.Errorf("begin with a wrong password: %v", err)
 	}
+
 	secret := strings.TrimSpace(sh.ok("account codes begin --password-file " + password + " -o jsonpath={.secret}"))
 	if err := typed(oneTimeCode(t, secret, now, -1)+"\n", "account", "codes", "confirm"); err != nil {
 		t.Fatalf("confirm: %v", err)
 	}
+
 	if _, errs, code := sh.run(login); code != exitNotAllowed || !strings.Contains(errs, "--code") {
 		t.Errorf("without a code: %d %s", code, errs)
 	}
+
 	sh.ok(login + " --code " + oneTimeCode(t, secret, now, 0))
 	if err := typed("", "account", "codes", "off"); exitStatus(err) != exitUsage {
 		t.Errorf("off without a code: %v", err)
 	}
+
 	if err := typed(oneTimeCode(t, secret, now, 1), "account", "codes", "off", "--password-file", password); err != nil {
 		t.Errorf("off: %v", err)
 	}
+
 	if out := sh.ok("account show -o jsonpath={.totp}"); strings.TrimSpace(out) != "false" {
 		t.Errorf("codes are on: %s", out)
 	}
+
 	sh.ok(login)
 }

@@ -50,25 +50,30 @@ func showCollection(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &c); err != nil {
 		return err
 	}
+
 	p := s.printer
 	switch {
 	case s.on("schema"):
 		if s.tabular() {
 			p.form = "json"
 		}
+
 		return p.printDocument(c.Schema)
 	case !s.tabular():
 		return p.printValue(c)
 	}
+
 	rows, err := c.Attributes()
 	if err != nil {
 		return err
 	}
+
 	out := s.cmd.OutOrStdout()
 	fmt.Fprintf(out, "%s\n\nAttributes:\n", oneLine(c.Description))
 	for _, row := range rows {
 		fmt.Fprintf(out, "  %s (%s)\n      %s\n", oneLine(row[0]), oneLine(row[1]), oneLine(row[2]))
 	}
+
 	fmt.Fprint(out, "\nIn an application:\n\n")
 	p.form = "yaml"
 	return p.printDocument(c.Application())

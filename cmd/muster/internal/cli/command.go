@@ -75,52 +75,64 @@ func (c command) build(env func(string) string, top bool) *cobra.Command {
 	if c.alias != "" {
 		cmd.Aliases = []string{c.alias}
 	}
+
 	if c.route != "" || c.run != nil {
 		cmd.RunE = func(cmd *cobra.Command, args []string) error { return c.execute(newSession(cmd, args, env)) }
 		cmd.ValidArgsFunction = c.complete(env)
 	}
+
 	if c.flags != nil && len(c.sub) > 0 && cmd.RunE == nil {
 		c.flags(cmd.PersistentFlags())
 	} else if c.flags != nil {
 		c.flags(cmd.Flags())
 	}
+
 	if c.waits != waitsNot {
 		help := "wait until the changes that this makes on hosts are done"
 		if c.waitHelp != "" {
 			help = c.waitHelp
 		}
+
 		c.waitFlags(cmd.Flags(), help)
 	}
+
 	c.addRolloutFlags(cmd)
 	for _, name := range c.without {
 		refuseFlag(cmd.PersistentFlags(), name)
 	}
+
 	for i, sub := range c.sub {
 		if slices.ContainsFunc(c.sub[i+1:], func(later command) bool { return later.name() == sub.name() }) {
 			continue // a later command is specific to this type
 		}
+
 		cmd.AddCommand(sub.build(env, false))
 		for _, param := range sub.params() {
 			if top || !ofScope(param) {
 				pathFlag(cmd.PersistentFlags(), param)
 			}
+
 			if !ofScope(param) {
 				// The flag is there.
 				_ = cmd.PersistentFlags().SetAnnotation(typeOfParam(param).Command.Noun, flagNeeded, []string{})
 			}
 		}
 	}
+
 	for _, param := range c.in {
 		if top {
 			pathFlag(cmd.PersistentFlags(), param)
 		}
 	}
+
 	if c.secrets || (c.route != "" && routeNamed(c.route, "").MasksSecrets()) {
 		showSecretsFlag(cmd.Flags())
 	}
+
 	if top && c.access == asUser {
 		connectionFlags(cmd.PersistentFlags())
 	}
+
 	watchFlags(cmd)
 	return cmd
 }
@@ -142,6 +154,7 @@ func (c command) params() []string {
 		path := placeholders(c.route)
 		all = append(all, path[:max(len(path)-len(argumentsOf(c.use))+c.extra, 0)]...)
 	}
+
 	for _, sub := range c.sub {
 		for _, param := range sub.params() {
 			if ofScope(param) {
@@ -149,6 +162,7 @@ func (c command) params() []string {
 			}
 		}
 	}
+
 	return append(all, c.in...)
 }
 
@@ -176,6 +190,7 @@ func pathFlag(f *pflag.FlagSet, param string) {
 	default:
 		f.String(name, "", name+" that is meant")
 	}
+
 	_ = f.SetAnnotation(name, namesType, []string{t.Name}) // the flag is there
 }
 
@@ -202,33 +217,41 @@ func (c command) execute(s *session) (err error) {
 	if err := s.checkForm(); err != nil && !slices.Contains(c.forms, s.form) {
 		return err
 	}
+
 	if err := s.checkInput(); err != nil {
 		return err
 	}
+
 	if !c.raw {
 		s.text("output") // only now it counts as read
 	}
+
 	if c.access == offline {
 		if err := s.refuseDryRun(); err != nil {
 			return err
 		}
 	}
+
 	host, err := c.takeHost(s)
 	if err != nil {
 		return err
 	}
+
 	switch c.access {
 	case asUser:
 		s.cl, err = s.connect()
 	case asGuest:
 		s.cl, err = newClient(client.Config{URL: s.value("api")})
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if s.cl != nil {
 		s.cl, s.rollout = s.cl.TrackRollout()
 	}
+
 	action, complete := c.selectionAction()
 	selects := action != "" && s.cmd.Flags().Changed("query")
 	switch {
@@ -239,10 +262,12 @@ func (c command) execute(s *session) (err error) {
 	default:
 		err = c.call(s)
 	}
+
 	s.noteWaves()
 	if s.cl != nil && s.cl.UsedPlan() {
 		s.text("plan") // only now it counts as read
 	}
+
 	// A check or a soak follows the host's change, and only the rollout has its result.
 	checked := c.waits == waitsForHost && len(s.waves()) > 0
 	all := (selects || checked || c.waits == waitsForAll || c.waits == waitsForRollout) && s.on("wait")
@@ -251,11 +276,14 @@ func (c command) execute(s *session) (err error) {
 		if failed == nil {
 			failed = s.waitForExpected()
 		}
+
 		err = cmp.Or(failed, err)
 	}
+
 	if err == nil || errors.Is(err, errDifferences) {
 		s.noteUnusedFlags()
 	}
+
 	return s.reportStored(s.printPlan(s.proposeHost(host, err)))
 }
 
@@ -265,11 +293,13 @@ func (c command) call(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	if op.Params["host"] != "" && (s.peek("wait") == "true" || s.peek("follow") == "true" || op.Name == "hosts.pause") {
 		if op.Params, err = s.cl.PinHost(s.ctx, op.Params); err != nil {
 			return err
 		}
 	}
+
 	follow := c.waits == waitsForHost && s.on("wait")
 	newest := 0
 	if follow {
@@ -277,9 +307,11 @@ func (c command) call(s *session) error {
 			return err
 		}
 	}
+
 	if err := c.print(s, op); err != nil || !follow {
 		return err
 	}
+
 	return s.waitForHost(op.Params, newest)
 }
 
@@ -289,15 +321,19 @@ func (c command) print(s *session, op client.Op) error {
 	if op.Name == "platforms.create" || op.Name == "distributions.create" {
 		s.noteWarnings(misspelledSettings(answer))
 	}
+
 	if err == nil && strings.HasSuffix(op.Name, ".content.set") && !s.rollout.HasChanges() {
 		s.expectDescription(op) // the same content may have failed before
 	}
+
 	if op.Name == "jobs.run" {
 		s.noteSkippedJob(answer)
 	}
+
 	if err == nil && s.tabular() && !c.raw && !s.reported && routeNamed(op.Name, op.Level).Method != spec.GET {
 		c.noteWritten(s, op, answer)
 	}
+
 	return err
 }
 
@@ -306,26 +342,33 @@ func (c command) printAnswer(s *session, op client.Op) (answer []byte, err error
 	if c.send != nil {
 		return nil, c.send(s, op)
 	}
+
 	if c.list {
 		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 		if err != nil {
 			return nil, err
 		}
+
 		if len(items) == 0 && s.tabular() && routeNamed(op.Name, op.Level).Method != spec.GET {
 			return nil, nil // nothing is left to list after a write
 		}
+
 		return nil, s.printList(items, c.columns)
 	}
+
 	if c.columns != nil && !c.raw {
 		var doc json.RawMessage
 		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 			return nil, err
 		}
+
 		return doc, s.printOne(doc, c.columns)
 	}
+
 	if err = s.cl.Call(s.ctx, op, &answer); err == nil && c.raw {
 		_, err = s.w.Write(answer)
 	}
+
 	return answer, err
 }
 
@@ -336,10 +379,12 @@ func (c command) operation(s *session) (op client.Op, err error) {
 			return op, err
 		}
 	}
+
 	op.Name = c.route
 	if err = s.fill(&op, s.args[:max(len(s.args)-c.extra, 0)]); err == nil && c.request != nil {
 		err = c.request(s, &op)
 	}
+
 	return op, err
 }
 
@@ -350,6 +395,7 @@ func (s *session) fill(op *client.Op, args []string) error {
 	if route.Name == "" {
 		return usagef("there is none for one %s: leave out --%s", op.Level, op.Level)
 	}
+
 	op.Name = route.Name
 	op.Level = route.Level
 	op.Params = map[string]string{}
@@ -362,22 +408,27 @@ func (s *session) fill(op *client.Op, args []string) error {
 			return err
 		}
 	}
+
 	for _, p := range route.Query {
 		if strings.HasPrefix(p.Name, "trigger_") && s.on("no-handlers") {
 			op.Query.Set(p.Name, "false")
 		}
 	}
+
 	if route.HasQuery("library") {
 		op.Query.Set("library", "true")
 	}
+
 	if route.MasksSecrets() && !s.on("show-secrets") {
 		op.Query.Set("obfuscate", "true")
 	}
+
 	s.eachGiven(func(f *pflag.Flag) {
 		if name := strings.ReplaceAll(f.Name, "-", "_"); route.HasQuery(name) && f.Annotations[flagOfBody] == nil {
 			op.Query.Set(name, f.Value.String())
 		}
 	})
+
 	return nil
 }
 
@@ -395,9 +446,11 @@ func (s *session) named(param string, params map[string]string) error {
 		name = s.environment(params["org"])
 		more = ", set MUSTER_ENVIRONMENT, or keep one with muster context set"
 	}
+
 	if name == "" {
 		return usagef("which %s? give --%s%s", noun, noun, more)
 	}
+
 	params[param] = name
 	return nil
 }
@@ -413,6 +466,7 @@ func routeNamed(name, level string) spec.Route {
 		t, _ := model.TypeNamed(level)
 		otherNames = []string{level + "." + name, t.Route + "." + name}
 	}
+
 	all := routes()
 	for i := range all { // a route is large, so it is not copied
 		if r := &all[i]; (r.Name == name && (level == "" || r.Level == level ||
@@ -420,6 +474,7 @@ func routeNamed(name, level string) spec.Route {
 			return *r
 		}
 	}
+
 	return spec.Route{}
 }
 
@@ -432,6 +487,7 @@ func placeholdersOf(pattern string) (all []string) {
 	for _, m := range placeholderPattern.FindAllStringSubmatch(pattern, -1) {
 		all = append(all, m[1])
 	}
+
 	return all
 }
 
@@ -442,8 +498,10 @@ func argumentsOf(use string) (words []string) {
 		if w != strings.ToUpper(w) || strings.HasPrefix(w, "-") {
 			break
 		}
+
 		words = append(words, w)
 	}
+
 	return words
 }
 
@@ -452,18 +510,22 @@ func checkArguments(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		checkArguments(sub)
 	}
+
 	if cmd.Args != nil || cmd.Name() == "help" || cmd.Name() == "completion" {
 		return
 	}
+
 	see := ": see " + cmd.CommandPath() + " --help"
 	if !cmd.Runnable() && cmd.HasSubCommands() {
 		cmd.Args = refuseUnknownCommand
 		cmd.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
 		return
 	}
+
 	if q := cmd.Flags().Lookup("query"); q != nil && takesHost(cmd.Use) {
 		q.Usage = "instead of HOST: " + q.Usage
 	}
+
 	words := argumentsOf(cmd.Use)
 	required, _, _ := strings.Cut(cmd.Use, "[")
 	least := len(argumentsOf(required))
@@ -477,12 +539,14 @@ func checkArguments(cmd *cobra.Command) {
 				return usagef("give HOST or -q, not both%s", see)
 			}
 		}
+
 		switch {
 		case len(args) < least:
 			return usagef("%s needs %s%s", cmd.CommandPath(), strings.Join(words, " "), see)
 		case len(args) > len(words) && !strings.Contains(cmd.Use, "..."):
 			return usagef("%s takes no argument %q%s", cmd.CommandPath(), args[len(words)], see)
 		}
+
 		return nil
 	}
 }

@@ -25,23 +25,28 @@ func (c command) complete(env func(string) string) cobra.CompletionFunc {
 	if strings.Contains(c.use, selectorArgument) {
 		return completeSelector(env)
 	}
+
 	words := argumentsOf(c.use)
 	return func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
 		if len(args) >= len(words) {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
+
 		if c.access == offline || slices.Contains([]string{"PATH", "DIR"}, words[len(args)]) ||
 			(c.route == "" && words[len(args)] == "FILE") {
 			return nil, cobra.ShellCompDirectiveDefault
 		}
+
 		return completeFrom(cmd, args, env, typed, func(s *session) []string {
 			if c.route == "" || len(args) >= len(words)-c.extra {
 				return s.namesOf(typeOfWord(words[len(args)]))
 			}
+
 			op := client.Op{Name: c.route}
 			if c.level != nil {
 				op.Level, _ = c.level(s) // without a level there are no names
 			}
+
 			return s.namesBefore(op, len(words)-c.extra)
 		})
 	}
@@ -59,11 +64,13 @@ func completeFrom(
 	s.http = &http.Client{Timeout: completionTimeout}
 	ctx, cancel := context.WithTimeout(context.Background(), completionTimeout)
 	defer cancel()
+
 	s.ctx = ctx
 	var err error
 	if s.cl, err = s.connect(); err != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
+
 	return beginning(names(s), typed)
 }
 
@@ -82,6 +89,7 @@ func (s *session) namesOf(t model.Type) []string {
 	if t.Route == "" || s.fill(&op, nil) != nil {
 		return nil
 	}
+
 	return s.names(op, t.NameField)
 }
 
@@ -91,6 +99,7 @@ func (s *session) names(op client.Op, field string) (names []string) {
 	for _, item := range items {
 		names = append(names, cell(item[field]))
 	}
+
 	return names
 }
 
@@ -102,18 +111,22 @@ func (s *session) namesBefore(op client.Op, arguments int) []string {
 	if !found {
 		return nil
 	}
+
 	for _, r := range routes() {
 		if r.Method == spec.GET && r.Pattern == pattern {
 			list := client.Op{Name: r.Name, Level: r.Level}
 			if s.fill(&list, s.args) != nil {
 				return nil
 			}
+
 			if r.HasQuery("show_processed") {
 				list.Query.Set("show_processed", "true")
 			}
+
 			return s.names(list, typeOfRoute(strings.TrimSuffix(r.Name, ".list")).NameField)
 		}
 	}
+
 	return s.parts(pattern)
 }
 
@@ -134,13 +147,16 @@ func (s *session) parts(pattern string) (names []string) {
 		if s.fill(&attached, s.args) != nil || s.cl.Call(s.ctx, attached, &doc) != nil {
 			return nil
 		}
+
 		name = cell(doc[of])
 	}
+
 	show := client.Op{Name: owner.Route + ".show"}
 	var doc map[string]json.RawMessage
 	if s.fill(&show, []string{name}) != nil || s.cl.Call(s.ctx, show, &doc) != nil {
 		return nil
 	}
+
 	var items []struct {
 		Name string `json:"name"`
 	}
@@ -148,6 +164,7 @@ func (s *session) parts(pattern string) (names []string) {
 	for _, it := range items {
 		names = append(names, it.Name)
 	}
+
 	return names
 }
 
@@ -159,14 +176,18 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 	for _, sub := range cmd.Commands() {
 		completeFlags(sub, env)
 	}
+
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
 		if f.Shorthand == "q" {
 			_ = cmd.RegisterFlagCompletionFunc(f.Name, completeSelector(env)) // as below
 		}
+
 		if f.Annotations[namesType] == nil {
 			return
 		}
+
 		t := typeWhere(func(t model.Type) bool { return t.Name == f.Annotations[namesType][0] })
+
 		// An error means that the flag has a completion already, which is kept.
 		_ = cmd.RegisterFlagCompletionFunc(f.Name, func(
 			cmd *cobra.Command, args []string, typed string,
@@ -174,15 +195,18 @@ func completeFlags(cmd *cobra.Command, env func(string) string) {
 			return completeFrom(cmd, args, env, typed, func(s *session) []string { return s.namesOf(t) })
 		})
 	})
+
 	if cmd.LocalFlags().Lookup("output") == nil {
 		return
 	}
+
 	_ = cmd.RegisterFlagCompletionFunc("output",
 		func(_ *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 			forms, directive := beginning([]string{formTable, formWide, formCSV, "json", "yaml", "name", formPath}, typed)
 			if len(forms) == 1 && forms[0] == formPath {
 				directive |= cobra.ShellCompDirectiveNoSpace // the expression follows
 			}
+
 			return forms, directive
 		})
 }
@@ -194,6 +218,7 @@ func completeContext(env func(string) string) cobra.CompletionFunc {
 		if err != nil || len(args) > 0 {
 			return nil, cobra.ShellCompDirectiveNoFileComp
 		}
+
 		return beginning(slices.Collect(maps.Keys(all.Contexts)), typed)
 	}
 }

@@ -16,6 +16,7 @@ func (sh *shell) completions(args ...string) []string {
 	if code != exitDone {
 		sh.t.Fatalf("completing %q: %d %s", args, code, errs)
 	}
+
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	return lines[:len(lines)-1] // the last is the directive
 }
@@ -58,14 +59,17 @@ func TestLiveCompletion(t *testing.T) {
 			t.Errorf("%s: %q, want %q", c.line, got, c.want)
 		}
 	}
+
 	sh.env["XDG_CONFIG_HOME"] = sh.dir
 	all := contexts{Contexts: map[string]login{"home": {}, "work": {}}}
 	if err := all.write(func(k string) string { return sh.env[k] }); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := sh.completions("context", "use", ""); !slices.Equal(got, []string{"home", "work"}) {
 		t.Errorf("contexts: %q", got)
 	}
+
 	// Errors are not shown during a completion.
 	delete(sh.env, "MUSTER_USER")
 	if got := sh.completions("host", "show", "-E", "Dev", ""); len(got) > 0 {
@@ -83,8 +87,10 @@ func TestCompletionIsSafe(t *testing.T) {
 			_, _ = w.Write([]byte(`{"count":3,"items":[{"name":"good"},{"name":"bad\u001b[2J\n:0"},{"name":7}]}`))
 			return
 		}
+
 		<-held
 	}))
+
 	t.Cleanup(s.Close)
 	t.Cleanup(func() { close(held) })
 	sh.env = map[string]string{
@@ -92,9 +98,11 @@ func TestCompletionIsSafe(t *testing.T) {
 		"MUSTER_USER":          "x",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 	}
+
 	if got := sh.completions("organization", "show", ""); !slices.Equal(got, []string{"7", "good"}) {
 		t.Errorf("names: %q", got)
 	}
+
 	if got := sh.completions("environment", "show", "-O", "good", ""); len(got) > 0 {
 		t.Errorf("a server that hangs: %q", got)
 	}
@@ -108,11 +116,13 @@ func TestCompletionScripts(t *testing.T) {
 		if !strings.Contains(script, "__complete") {
 			t.Errorf("%s: %.200s", name, script)
 		}
+
 		path, err := exec.LookPath(name)
 		if err != nil {
 			t.Logf("%s is not here: its script is not tried", name)
 			continue
 		}
+
 		if out, err := exec.CommandContext(t.Context(), path, "-n", sh.file(name, script)).CombinedOutput(); err != nil {
 			t.Errorf("%s refuses its script: %v %s", name, err, out)
 		}

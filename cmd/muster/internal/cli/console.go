@@ -91,6 +91,7 @@ func sensor(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	return s.printDocument(doc.Status[s.args[2]])
 }
 
@@ -108,6 +109,7 @@ func printConsole(s *session, op client.Op) error {
 			case <-time.After(time.Second):
 			case <-s.ctx.Done():
 			}
+
 			continue
 		case err != nil:
 			return err
@@ -118,12 +120,15 @@ func printConsole(s *session, op client.Op) error {
 		default:
 			_, err = io.WriteString(s.w, out.Text)
 		}
+
 		if err != nil {
 			return fmt.Errorf("printing the output: %w", err)
 		}
+
 		if !s.on("follow") {
 			return nil
 		}
+
 		op.Query.Set("after", out.Cursor)
 		op.Query.Set("wait", "20s")
 	}

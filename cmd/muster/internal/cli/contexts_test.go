@@ -18,39 +18,49 @@ func TestLoginAndLogout(t *testing.T) {
 	if _, errs, code := sh.run("user list"); code != exitUsage || !strings.Contains(errs, "muster login") {
 		t.Errorf("not logged in: %d %s", code, errs)
 	}
+
 	if _, _, code := sh.run("login --api " + api + " --user admin --password-file " +
 		sh.file("bad", "wrong password")); code != exitNotAllowed {
 		t.Errorf("a wrong password: %d", code)
 	}
+
 	sh.ok("login --api " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw"))
 	path := filepath.Join(sh.dir, "config", "muster", "contexts.yaml")
 	info, err := os.Stat(path)
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Fatalf("%v %v", info, err)
 	}
+
 	if b, err := os.ReadFile(path); err != nil || strings.Contains(string(b), "correct horse") {
 		t.Errorf("the file holds the password, or nothing: %v", err)
 	}
+
 	if out := sh.ok("user list"); !strings.Contains(out, "admin") {
 		t.Errorf("users: %s", out)
 	}
+
 	if out := sh.ok("account sessions"); !strings.Contains(out, "muster on") {
 		t.Errorf("sessions: %s", out)
 	}
+
 	if out := sh.ok("context list"); !strings.Contains(out, "default  true     admin  "+api) {
 		t.Errorf("contexts: %s", out)
 	}
+
 	// The token goes to its own server only.
 	if _, _, code := sh.run("user list --api http://127.0.0.1:1/api"); code != exitUsage {
 		t.Errorf("at another server: %d", code)
 	}
+
 	if _, _, code := sh.run("context use nowhere"); code != exitUsage {
 		t.Errorf("a context that is none: %d", code)
 	}
+
 	sh.ok("logout")
 	if out := sh.ok("context list -o name"); out != "" {
 		t.Errorf("contexts after logging out: %s", out)
 	}
+
 	if _, _, code := sh.run("user list"); code != exitUsage {
 		t.Errorf("after logging out: %d", code)
 	}
@@ -64,6 +74,7 @@ func TestContextDefaults(t *testing.T) {
 	if _, errs, code := sh.run("context show"); code != exitUsage || !strings.Contains(errs, "muster login") {
 		t.Errorf("without a login: %d %s", code, errs)
 	}
+
 	login := "login --api " + api + " --user admin --password-file " + filepath.Join(sh.dir, "pw")
 	sh.ok(login)
 	for _, org := range []string{"acme", "corp"} {
@@ -71,18 +82,21 @@ func TestContextDefaults(t *testing.T) {
 		sh.ok("environment create Prod -O " + org)
 		sh.ok("host create " + org + "1 -O " + org + " -E Prod")
 	}
+
 	refused := func(line, want string) {
 		t.Helper()
 		if _, errs, code := sh.run(line); code != exitUsage || !strings.Contains(errs, want) {
 			t.Errorf("%s: %d %s", line, code, errs)
 		}
 	}
+
 	hosts := func(line, want string) {
 		t.Helper()
 		if out := strings.TrimSpace(sh.ok("host list -o name" + line)); out != want {
 			t.Errorf("host list%s: %q, want %q", line, out, want)
 		}
 	}
+
 	refused("host list", "muster context set")
 	refused("context set", "set what?")
 	refused("context set -E Prod", "of which organization?")
@@ -93,16 +107,19 @@ func TestContextDefaults(t *testing.T) {
 		!strings.Contains(out, "Prod") || strings.Contains(out, "token") {
 		t.Errorf("shown: %s", out)
 	}
+
 	// Flags and variables win, and the environment is not that of another organization.
 	hosts(" -O corp -E Prod", "corp1")
 	refused("host show corp1 -O corp", "which environment?")
 	sh.env["MUSTER_ORGANIZATION"] = "corp"
 	refused("host show corp1", "which environment?")
 	delete(sh.env, "MUSTER_ORGANIZATION")
+
 	// What the completion offers is of there, too.
 	if out := sh.ok("__complete host show ac"); !strings.Contains(out, "acme1") {
 		t.Errorf("completed: %s", out)
 	}
+
 	sh.ok(login) // again, at the same server
 	hosts("", "acme1")
 	refused("host list --user admin --password-file "+filepath.Join(sh.dir, "pw")+" --api "+api, "which organization?")
@@ -122,9 +139,11 @@ func TestInvitationCommands(t *testing.T) {
 	if len(id) != 1 {
 		t.Fatalf("invitations %q", id)
 	}
+
 	if _, _, code := sh.run("group invitation confirm " + id[0]); code != exitConflict {
 		t.Errorf("before there is such a user: %d", code)
 	}
+
 	sh.ok("user create newt --new-password-file " + filepath.Join(sh.dir, "pw"))
 	sh.ok("group invitation confirm " + id[0]) // as an administrator of the site
 	if out := sh.ok("group invitation list -o name"); out != "" {
@@ -140,14 +159,17 @@ func TestGroupAddNotesInvitation(t *testing.T) {
 		!strings.Contains(notes, "newt is invited, and has to accept with: muster account accept acme") {
 		t.Errorf("%d %s", code, notes)
 	}
+
 	sh.ok("user create anna --new-password-file " + filepath.Join(sh.dir, "pw"))
 	if _, notes, _ := sh.run("group add users anna"); strings.Contains(notes, "invited") {
 		t.Errorf("adding a user notes %s", notes)
 	}
+
 	as := " --user anna --password-file " + filepath.Join(sh.dir, "pw")
 	if _, errors, code := sh.run("account decline acme" + as); code == 0 || !strings.Contains(errors, "no invitation") {
 		t.Errorf("%d %s", code, errors)
 	}
+
 	sh.ok("account invitations" + as)
 }
 
@@ -157,6 +179,7 @@ func TestConfirmRegistration(t *testing.T) {
 		got != "secret token" {
 		t.Errorf("%q, %v", got, err)
 	}
+
 	for _, c := range []struct {
 		in, want string
 		args     []string
@@ -186,11 +209,13 @@ func FuzzContexts(f *testing.F) {
 		if err != nil {
 			return
 		}
+
 		dir := t.TempDir()
 		env := func(key string) string { return map[string]string{"XDG_CONFIG_HOME": dir}[key] }
 		if err := c.write(env); err != nil {
 			t.Fatal(err)
 		}
+
 		again, err := readContexts(env)
 		if err != nil || again.Current != c.Current || len(again.Contexts) != len(c.Contexts) {
 			t.Fatalf("%+v came back as %+v: %v", c, again, err)
@@ -207,13 +232,16 @@ func TestContextsAreWrittenThroughLink(t *testing.T) {
 		os.Symlink("../kept.yaml", path)); err != nil {
 		t.Fatal(err)
 	}
+
 	c := contexts{Current: "a", Contexts: map[string]login{"a": {Server: "https://x"}}}
 	if err := c.write(func(key string) string { return map[string]string{"XDG_CONFIG_HOME": dir}[key] }); err != nil {
 		t.Fatal(err)
 	}
+
 	if b, err := os.ReadFile(kept); err != nil || !strings.Contains(string(b), "https://x") {
 		t.Errorf("the file that the link leads to: %q, %v", b, err)
 	}
+
 	if to, err := os.Readlink(path); err != nil || to != "../kept.yaml" {
 		t.Errorf("the link leads to %q, %v", to, err)
 	}

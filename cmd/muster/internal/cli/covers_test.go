@@ -90,10 +90,12 @@ func nounLines(lines map[string]string, rows, noun, verbs string) {
 		if flags != "" {
 			flags = " -" + flags
 		}
+
 		name := map[string]string{"list": "", "clone": " x y"}[v]
 		if v != "list" && v != "clone" {
 			name = " x"
 		}
+
 		lines[rows+"."+v] = command + " " + v + name + flags
 	}
 }
@@ -113,6 +115,7 @@ func commandLines(file string) map[string]string {
 	} {
 		nounLines(lines, rows, noun, all+" clone")
 	}
+
 	nounLines(lines, "applicationkeys", "key", all+" reset")
 	nounLines(lines, "hostgroups", "host group", all)
 	nounLines(lines, "roles", "host role", all)
@@ -159,6 +162,7 @@ func commandLines(file string) map[string]string {
 			lines[level+kind+".list"] = "muster log " + kind + flags
 		}
 	}
+
 	for _, level := range []string{
 		"organization", "environment", "host", "context", "platformcontext",
 		"distributioncontext", "platform", "distribution", "role",
@@ -167,6 +171,7 @@ func commandLines(file string) map[string]string {
 		lines["settings.explain.list@"+level] = "muster setting effective" + settingsAt(level)
 		lines["settings.explain.show@"+level] = "muster setting explain x" + settingsAt(level)
 	}
+
 	settingLines(lines, "hostgroups.settings.", "", settingsAt("hostgroup"))
 	lines["hostgroups.application_properties.list"] = "muster setting properties --hostgroup g"
 	for _, level := range []string{"application", "platform", "distribution"} {
@@ -176,11 +181,13 @@ func commandLines(file string) map[string]string {
 			lines["files."+v+"@"+level] = "muster file " + v + name + at
 			lines["parameters."+v+"@"+level] = "muster parameter " + v + name + at
 		}
+
 		lines["files.content.show@"+level] = "muster file download x -" + at
 		lines["files.content.set@"+level] = "muster file upload x " + file + at
 		lines["thumb.show@"+level] = "muster " + level + " thumb download x -"
 		lines["thumb.set@"+level] = "muster " + level + " thumb upload x " + file
 	}
+
 	lines["trees.content.show"] = "muster application tree download x -" + settingsAt("application")
 	lines["trees.content.set"] = "muster application tree upload x " + file + settingsAt("application")
 	for row, line := range lines {
@@ -188,6 +195,7 @@ func commandLines(file string) map[string]string {
 			lines[row] += " -f " + file
 		}
 	}
+
 	lines["purchased.show@application"] = "application library update x"
 	lines["purchased.update@application"] = "application library update x"
 	hostLines(lines, file)
@@ -202,9 +210,11 @@ func settingLines(lines map[string]string, rows, level, flags string) {
 		if row == "" || rows != "settings." {
 			row = rows + v
 		}
+
 		name := map[bool]string{false: " x"}[v == "list" || v == "properties"]
 		lines[row+level] = "muster setting " + v + name + flags
 	}
+
 	lines[rows+"bulk"+level] = "muster setting set x 1" + flags
 }
 
@@ -226,6 +236,7 @@ func hostLines(lines map[string]string, file string) {
 	} {
 		lines[row] = "muster host " + line + " -E e"
 	}
+
 	for row, line := range map[string]string{
 		"host.instance.set": "provision h", "host.instance.delete": "destroy h", "host.instance.show": "show h",
 		"host.instance.properties.set": "provision h --property ip.eth0=1",
@@ -240,16 +251,20 @@ func hostLines(lines map[string]string, file string) {
 	} {
 		lines[row] = "muster machine " + line + " -E e"
 	}
+
 	for v := range strings.FieldsSeq("start stop off pause resume forget lock unlock") {
 		lines["host.instance."+v] = "muster machine " + v + " h -E e"
 	}
+
 	for _, what := range []string{"platform", "distribution"} {
 		for v, args := range map[string]string{"show": "", "set": " x", "delete": ""} {
 			lines["host."+what+"."+v] = "muster host " + what + " " + v + " h" + args + " -E e"
 		}
+
 		lines["host."+what+".files.show"] = "muster host " + what + " render h f -E e"
 		lines["host."+what+".files.link.show"] = "muster host " + what + " link h f -E e"
 	}
+
 	for v, args := range map[string]string{
 		"list":   "list",
 		"show":   "show 1",
@@ -260,6 +275,7 @@ func hostLines(lines map[string]string, file string) {
 	} {
 		lines["host.changes."+v] = "muster change " + args + " --host h -E e"
 	}
+
 	for v, args := range map[string]string{
 		"list":   "list h",
 		"show":   "show h applications/a/users/f",
@@ -268,6 +284,7 @@ func hostLines(lines map[string]string, file string) {
 	} {
 		lines["host.compliance."+v] = "muster drift " + args + " -E e"
 	}
+
 	lines["host.compliance.list"] += " -o json" // tables make more requests
 	lines["host.compliance.show"] += " -o json"
 	lines["host.enforcement.show"] = "muster drift mode --host h -E e"
@@ -353,9 +370,11 @@ func runLines(lines map[string]string) {
 			lines[noun+"s."+row] = "muster rollout " + noun + " " + line
 		}
 	}
+
 	for _, verb := range []string{"pause", "resume", "cancel"} {
 		lines["pipelines.contexts."+verb] = "muster rollout pipeline " + verb + " x y"
 	}
+
 	lines["host.orchestrations.run"] = "muster rollout orchestration run x --host e/h"
 	lines["host.orchestrations.list"] = "muster rollout orchestration list --host e/h"
 }
@@ -392,6 +411,7 @@ func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 		w.WriteHeader(http.StatusNotFound)
 		return
 	}
+
 	r.mu.Lock()
 	r.asked[route.Name+"@"+route.Level] = true
 	r.mu.Unlock()
@@ -403,6 +423,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it runs a command for every route")
 	}
+
 	t.Parallel()
 	r := &recorder{match: spec.NewMatcher(spec.Routes())}
 	server := httptest.NewServer(r)
@@ -415,6 +436,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 		"XDG_CONFIG_HOME":      sh.dir,
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	file := sh.file("file", "{}\n")
 	lines := commandLines(file)
 	without := uncovered()
@@ -423,10 +445,12 @@ func TestEveryOperationHasACommand(t *testing.T) {
 		if !route.Built() {
 			continue
 		}
+
 		line := lines[route.Name+"@"+route.Level]
 		if line == "" {
 			line = lines[route.Name]
 		}
+
 		switch reason := without[route.Name]; {
 		case reason != "":
 			continue
@@ -435,17 +459,21 @@ func TestEveryOperationHasACommand(t *testing.T) {
 				route.Method, route.Pattern, route.Name)
 			continue
 		}
+
 		r.asked = map[string]bool{}
 		sh.env["MUSTER_ORGANIZATION"] = "o"
 		if route.Name == "events.list" || strings.HasPrefix(route.Name, "site.") { // of the site: no organization is named
 			delete(sh.env, "MUSTER_ORGANIZATION")
 		}
+
 		err := sh.ask(strings.TrimPrefix(line, "muster "))
 		if !r.asked[route.Name+"@"+route.Level] {
 			t.Errorf("%s asks for %v, not %s@%s: %s", line, r.asked, route.Name, route.Level, err)
 		}
+
 		seen++
 	}
+
 	t.Logf("%d operations have commands", seen)
 }
 
@@ -462,6 +490,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 		"XDG_CONFIG_HOME":      sh.dir,
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	lines := commandLines(sh.file("file", "{}\n"))
 	without := uncovered()
 	tried := map[string]bool{}
@@ -472,6 +501,7 @@ func TestEveryWriteSaysWhatItDid(t *testing.T) {
 			(route.Level != "" && tried[route.Name]) { // the levels have the same command
 			continue
 		}
+
 		tried[route.Name] = true
 		out, _ := strings.CutPrefix(sh.ask(line), "<nil>")
 		t.Logf("%s: %s", line, out)

@@ -16,14 +16,17 @@ func (p printer) printCSV(items []json.RawMessage, cols []model.Column) error {
 	for _, col := range cols {
 		rows[0] = append(rows[0], col.Title)
 	}
+
 	for _, item := range items {
 		doc := parse(item)
 		cells := make([]string, len(cols))
 		for i, col := range cols {
 			cells[i] = field(doc, col.Field)
 		}
+
 		rows = append(rows, cells)
 	}
+
 	return p.writeCSV(rows)
 }
 
@@ -33,6 +36,7 @@ func (p printer) writeCSV(rows [][]string) error {
 			row[i] = csvCell(row[i])
 		}
 	}
+
 	return csv.NewWriter(p.w).WriteAll(rows)
 }
 
@@ -46,10 +50,12 @@ func csvCell(text string) string {
 	for i := range lines {
 		lines[i] = oneLine(lines[i])
 	}
+
 	text = formulaAfterSemicolon.ReplaceAllString(strings.Join(lines, "\n"), ";'$1")
 	start := strings.TrimSpace(text)
 	if _, err := strconv.ParseFloat(start, 64); err != nil && len(start) > 1 && strings.Contains("=+-@", start[:1]) {
 		return "'" + text
 	}
+
 	return text
 }

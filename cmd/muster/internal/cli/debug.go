@@ -66,9 +66,11 @@ func openDataDir(data string) (*cluster.DataDir, error) {
 	if _, err := os.Stat(dir); err != nil {
 		dir = data
 	}
+
 	if _, err := os.Stat(filepath.Join(dir, "raft")); err != nil {
 		return nil, usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
 	}
+
 	return cluster.OpenDataDir(dir, orchestrate.Tables())
 }
 
@@ -80,6 +82,7 @@ func debugLog(s *session) (err error) {
 	if s.byPath() {
 		return usagef("a log may be longer than memory: give -o table, json, yaml or name")
 	}
+
 	from, fromErr := s.cmd.Flags().GetUint64("from")
 	to, toErr := s.cmd.Flags().GetUint64("to")
 	f, err := openDataDir(s.args[0])
@@ -87,6 +90,7 @@ func debugLog(s *session) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	damaged := false
 	list := listPrinter{w: s.w, yaml: s.form == "yaml"}
 	err = f.Log(from, to, func(l cluster.LogLine) error {
@@ -94,18 +98,22 @@ func debugLog(s *session) (err error) {
 		if !s.whole() {
 			return printLogLine(s.w, l)
 		}
+
 		doc, err := json.Marshal(l)
 		if err != nil {
 			return fmt.Errorf("printing: %w", err)
 		}
+
 		return list.add(doc)
 	})
 	if err == nil && s.whole() {
 		err = list.end()
 	}
+
 	if err == nil && damaged {
 		err = errDamage
 	}
+
 	return err
 }
 
@@ -115,6 +123,7 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 	if l.Time != nil {
 		at = l.Time.Format(time.RFC3339Nano)
 	}
+
 	head := fmt.Sprintf("%d term %d %s %s %d bytes %s",
 		l.Index, l.Term, l.Kind, at, l.Bytes, strings.TrimSpace(l.Detail+" "+l.Damage))
 	b.WriteString(strings.TrimRight(head, " ") + "\n")
@@ -127,9 +136,11 @@ func printLogLine(w io.Writer, l cluster.LogLine) error {
 			} else if wr.Fresh {
 				verb = "create"
 			}
+
 			fmt.Fprintf(&b, "        %s %s %s (%d bytes)\n", verb, wr.Table, strconv.QuoteToGraphic(wr.Key), wr.Bytes)
 		}
 	}
+
 	_, err := io.WriteString(w, b.String())
 	return err
 }
@@ -143,19 +154,24 @@ func debugState(s *session) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+
 	view, notes, err := f.State()
 	if err != nil {
 		return err
 	}
+
 	for _, n := range notes {
 		s.note("%s", n)
 	}
+
 	if err := s.printState(f, view, s.args[1:]); err != nil {
 		return err
 	}
+
 	if len(notes) > 0 {
 		return errDamage
 	}
+
 	return nil
 }
 
@@ -171,16 +187,19 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 		if len(at) == 0 || r.Table != at[0] || (len(at) == 2 && r.Key != at[1]) {
 			return nil
 		}
+
 		found = true
 		row := map[string]any{"key": r.Key, "version": r.Version.String(), "bytes": len(r.Value)}
 		if len(at) == 2 || !s.tabular() {
 			row["value"] = json.RawMessage(shown(f, r))
 			row["ranges"] = r.Ranges
 		}
+
 		doc, err := json.Marshal(row)
 		items = append(items, doc)
 		return err
 	})
+
 	switch {
 	case err != nil:
 		return err
@@ -193,6 +212,7 @@ func (s *session) printState(f *cluster.DataDir, view *state.View, at []string) 
 	case len(at) == 2:
 		return s.printDocument(items[0])
 	}
+
 	return s.printList(items, columns("KEY", "key", "VERSION", "version", "BYTES", "bytes"))
 }
 
@@ -209,16 +229,20 @@ func (s *session) printContents(view *state.View, sizes map[string]state.TableSi
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
+
 	if s.whole() {
 		return s.printDocument(doc)
 	}
+
 	if s.tabular() {
 		if err := s.printOne(doc,
 			columns("TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch", "SCHEMA", "schema")); err != nil {
 			return err
 		}
+
 		_, _ = fmt.Fprintln(s.w)
 	}
+
 	return s.printTables(sizes)
 }
 
@@ -229,12 +253,15 @@ func shown(f *cluster.DataDir, r state.RawRow) []byte {
 			return doc
 		}
 	}
+
 	if f.Secret(r.Table) {
 		return []byte(maskedValue)
 	}
+
 	if !json.Valid(r.Value) {
 		return []byte(`"(not text)"`)
 	}
+
 	return maskedFields(r.Value)
 }
 
@@ -244,6 +271,7 @@ func sealedValue(value []byte) ([]byte, bool) {
 	if err != nil {
 		return nil, false // a table whose values may be any bytes
 	}
+
 	doc, err := json.Marshal(map[string]any{"sealed": map[string]string{"for": h.Domain, "key": h.KeyID}})
 	return doc, err == nil
 }
@@ -265,18 +293,22 @@ func maskedFields(value []byte) []byte {
 				doc[name] = maskedFields(v)
 			}
 		}
+
 		out, err = json.Marshal(doc)
 	case json.Unmarshal(value, &list) == nil && list != nil:
 		for i := range list {
 			list[i] = maskedFields(list[i])
 		}
+
 		out, err = json.Marshal(list)
 	default:
 		return value
 	}
+
 	if err != nil {
 		return []byte(maskedValue)
 	}
+
 	return out
 }
 
@@ -286,6 +318,7 @@ func marksSecret(doc map[string]json.RawMessage) bool {
 	if string(doc["secret"]) == "true" || string(doc["password"]) == "true" {
 		return true
 	}
+
 	return json.Unmarshal(doc["schema"], &schema) == nil && marksSecret(schema)
 }
 

@@ -50,17 +50,21 @@ func saveBundle(s *session) error {
 		if model.CodeOf(err) == model.Unavailable {
 			s.note("%s", bundleBySignal)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		if index, err = readBundleIndex(f); err != nil {
 			return fmt.Errorf("the bundle is incomplete, and was deleted: %w", err)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	var items []json.RawMessage
 	for _, n := range index.Nodes {
 		items = append(items, model.ToJSON(n))
@@ -68,6 +72,7 @@ func saveBundle(s *session) error {
 			s.note("warning: %s is missing from the bundle: see its own log", n.Name)
 		}
 	}
+
 	s.note("wrote %s", s.args[0])
 	return s.printList(items, columns("NODE", "name", "MISSING", "missing", "FILES", "files", "ERRORS", "errors"))
 }
@@ -77,17 +82,21 @@ func readBundleIndex(f io.ReadSeeker) (index spec.BundleIndex, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return index, err
 	}
+
 	z, err := gzip.NewReader(f)
 	if err != nil {
 		return index, err
 	}
+
 	archive := tar.NewReader(z)
 	if _, err = archive.Next(); err == nil {
 		err = json.NewDecoder(archive).Decode(&index)
 	}
+
 	if err == nil {
 		_, err = io.Copy(io.Discard, z)
 	}
+
 	return index, err
 }
 
@@ -112,12 +121,15 @@ func logLevel(s *session) error {
 		if s.cmd.Flags().Changed("for") {
 			request.For = s.text("for")
 		}
+
 		op = client.Op{Name: "cluster.loglevel.set", Body: request}
 	}
+
 	var levels spec.List[spec.LogLevel]
 	if err := s.cl.Call(s.ctx, op, &levels); err != nil {
 		return err
 	}
+
 	var items []json.RawMessage
 	var missing []string
 	for _, l := range levels.Items {
@@ -126,12 +138,15 @@ func logLevel(s *session) error {
 			missing = append(missing, l.Node)
 		}
 	}
+
 	if err := s.printList(items, columns("NODE", "node", "LEVEL", "level", "UNTIL", "until", "CONFIGURED",
 		"configured", "ERROR", "error")); err != nil {
 		return err
 	}
+
 	if len(missing) > 0 {
 		return &statusError{status: exitTasksFailed, err: fmt.Errorf("no response from %s", strings.Join(missing, ", "))}
 	}
+
 	return nil
 }

@@ -39,38 +39,47 @@ func discovery(s *session) error {
 		if s.args[1] != "on" && s.args[1] != "off" {
 			return usagef("give on or off, not %q", s.args[1])
 		}
+
 		change.Enabled = new(s.args[1] == "on")
 	}
+
 	if networks := s.list("auto-accept"); slices.Equal(networks, []string{"none"}) {
 		change.AutoAccept = &[]string{}
 	} else if len(networks) > 0 {
 		change.AutoAccept = &networks
 	}
+
 	op := client.Op{Name: "discovery.show"}
 	if change != (spec.DiscoveryRequest{}) {
 		op = client.Op{Name: "discovery.update", Body: change}
 	}
+
 	if err := s.fill(&op, s.args[:1]); err != nil {
 		return err
 	}
+
 	var d spec.Discovery
 	if err := s.cl.Call(s.ctx, op, &d); err != nil {
 		return err
 	}
+
 	if s.form != formTable {
 		return s.printOne(model.ToJSON(d), columns("ENVIRONMENT", "environment", "ENABLED", "enabled", "AUTO-ACCEPT",
 			"autoAccept", "DISCOVER", "discover", "TRUST", "trust"))
 	}
+
 	if !d.Enabled {
 		s.note("Discovery is off in environment %s.", oneLine(s.args[0]))
 		return nil
 	}
+
 	s.noteWarnings(d.Warnings)
 	s.note("# Discovery is on. Accepted without a person: %s.", cmp.Or(strings.Join(d.AutoAccept, ", "), "none"))
 	s.note("# The agent's settings are discover: %s and trust: %s", oneLine(d.Discover), d.Trust)
 	if d.Line == "" {
 		return nil
 	}
+
 	s.note("# Paste this line on each machine, then see muster host list --pending. It has no secret.")
 	_, err := fmt.Fprintln(s.w, d.Line)
 	return err
@@ -123,6 +132,7 @@ func (s *session) pendingMachines(query string) ([]spec.PendingMachine, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	op.Query.Del("limit")
 	return client.List[spec.PendingMachine](s.ctx, s.cl, op)
 }
@@ -131,14 +141,17 @@ func listPending(s *session) error {
 	if s.cmd.Flags().Changed("sort") || s.cmd.Flags().Changed("limit") {
 		return usagef("--pending takes neither --sort nor --limit")
 	}
+
 	all, err := s.pendingMachines(s.givenSelector())
 	if err != nil {
 		return err
 	}
+
 	cols := columns("CODE", "code", "NAME", "name", "ENVIRONMENT", "environment", "ADDRESS", "address")
 	if s.form != formTable {
 		cols = append(cols, columns("OS", "os", "SINCE", "since", "SEEN", "seen")...)
 	}
+
 	return s.printList(documentsOf(all), append(cols, columns("DUPLICATE", "duplicate")...))
 }
 
@@ -149,13 +162,16 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 	} else if selects {
 		return s.selectedCodes(verb)
 	}
+
 	if env := s.text("environment"); env != "" {
 		return map[string][]string{env: s.args}, nil
 	}
+
 	all, err := s.pendingMachines("")
 	if err != nil {
 		return nil, err
 	}
+
 	codes := map[string][]string{}
 	for _, code := range s.args {
 		found := slices.DeleteFunc(slices.Clone(all), func(m spec.PendingMachine) bool {
@@ -167,8 +183,10 @@ func (s *session) chosenCodes(verb string) (map[string][]string, error) {
 		} else if len(found) > 1 {
 			return nil, usagef("the machine %s is pending in several environments: give --environment", code)
 		}
+
 		codes[found[0].Environment] = append(codes[found[0].Environment], code)
 	}
+
 	return codes, nil
 }
 
@@ -178,6 +196,7 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	codes := map[string][]string{}
 	n := 0
 	for _, m := range all {
@@ -186,16 +205,20 @@ func (s *session) selectedCodes(verb string) (map[string][]string, error) {
 			s.note("warning: left out, since %s: %s", m.Duplicate, line)
 			continue
 		}
+
 		s.note("  %s", line)
 		codes[m.Environment] = append(codes[m.Environment], m.Code)
 		n = n + 1
 	}
+
 	if n == 0 {
 		return nil, model.Errorf(model.NotFound, "there is no pending machine to %s that matches %s", verb, query)
 	}
+
 	if s.on("dry-run") {
 		return codes, nil
 	}
+
 	return codes, s.confirm("yes", fmt.Sprintf("%s: these are %d machines. A machine can claim any name.", verb, n))
 }
 
@@ -205,10 +228,12 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 	if err := s.named("org", org); err != nil {
 		return err
 	}
+
 	if (s.on("dry-run") || s.peek("plan") != "") &&
 		(len(codes) > 1 || len(slices.Concat(slices.Collect(maps.Values(codes))...)) > spec.MaxCodes) {
 		return usagef("a dry run shows at most %d machines of one environment: choose fewer", spec.MaxCodes)
 	}
+
 	var all []spec.Decision
 	for _, env := range slices.Sorted(maps.Keys(codes)) {
 		for part := range slices.Chunk(codes[env], spec.MaxCodes) {
@@ -221,19 +246,23 @@ func (s *session) decide(route, done string, codes map[string][]string, body fun
 				}, &out); err != nil {
 				return err
 			}
+
 			for _, m := range out.Machines {
 				all = append(all, m)
 				if m.Host != "" {
 					m.Code += " as host " + m.Host
 				}
+
 				s.note("%s", oneLine(fmt.Sprintf("%s: %s machine %s in environment %s", org["org"], done, m.Code, env)))
 			}
 		}
 	}
+
 	if s.form == formTable {
 		s.note("%d machine(s) will learn it within a minute", len(all))
 		return nil
 	}
+
 	return s.printList(documentsOf(all), columns("CODE", "code", "HOST", "host"))
 }
 
@@ -242,10 +271,12 @@ func acceptMachines(s *session) error {
 	if host != "" && len(s.args) != 1 {
 		return usagef("--host is for one machine: give its code")
 	}
+
 	codes, err := s.chosenCodes("accept")
 	if err != nil {
 		return err
 	}
+
 	return s.decide("discovery.accept", "accepted", codes, func(codes []string) any {
 		return spec.AcceptRequest{Codes: codes, Host: host}
 	})
@@ -257,17 +288,21 @@ func rejectMachines(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		return s.decide("discovery.reject", "rejected", codes, func(codes []string) any {
 			return spec.RejectRequest{Codes: codes}
 		})
 	}
+
 	if len(s.args) == 0 || s.cmd.Flags().Changed("query") {
 		return usagef("--undo takes codes: muster environment discovery NAME -o yaml lists the rejected ones")
 	}
+
 	params := map[string]string{"org": s.organization()}
 	if err := s.named("env", params); err != nil {
 		return err
 	}
+
 	return s.decide("discovery.reject", "undid the rejection of", map[string][]string{params["env"]: s.args},
 		func(codes []string) any { return spec.RejectRequest{Codes: codes, Undo: true} })
 }

@@ -49,12 +49,15 @@ func resolveTimes(s *session, op *client.Op) error {
 		if _, err := strconv.Atoi(s.text(name)); err == nil || s.text(name) == "" {
 			continue
 		}
+
 		t, err := parseTime(s.text(name), time.Now())
 		if err != nil {
 			return err
 		}
+
 		op.Query.Set(name, t.UTC().Format(time.RFC3339Nano))
 	}
+
 	return nil
 }
 
@@ -64,10 +67,12 @@ func (s *session) acrossHosts(route, parameter string) (client.Op, error) {
 	if err := s.fill(&op, nil); err != nil {
 		return op, err
 	}
+
 	op.Query.Set("q", s.selector(s.text("query")))
 	if len(s.args) > 0 {
 		op.Query.Set(parameter, s.args[0])
 	}
+
 	return op, resolveTimes(s, &op)
 }
 
@@ -77,10 +82,12 @@ func (s *session) onDocument(route, command string) (op client.Op, err error) {
 	if err != nil {
 		return op, err
 	}
+
 	op.Name = route
 	if err := s.fill(&op, []string{host.Environment, host.Host, command}); err != nil {
 		return op, err
 	}
+
 	return op, resolveTimes(s, &op)
 }
 
@@ -89,9 +96,11 @@ func (s *session) findHost(name string) (spec.HostName, error) {
 	if env, host, ok := strings.Cut(name, "/"); ok {
 		return spec.HostName{Environment: env, Host: host}, nil
 	}
+
 	if env := s.environment(s.organization()); env != "" {
 		return spec.HostName{Environment: env, Host: name}, nil
 	}
+
 	found, err := s.selectedHosts(model.Term("name", name))
 	switch {
 	case err != nil:
@@ -101,6 +110,7 @@ func (s *session) findHost(name string) (spec.HostName, error) {
 	case len(found.Items) > 1:
 		return spec.HostName{}, usagef("%d hosts are called %q: write ENVIRONMENT/%s", len(found.Items), name, name)
 	}
+
 	return spec.HostName{Environment: found.Items[0].Environment, Host: found.Items[0].Name}, nil
 }
 
@@ -112,8 +122,10 @@ func forDocument(route string, c command) command {
 		if err != nil {
 			return err
 		}
+
 		return printing.print(s, op)
 	}
+
 	return c
 }
 
@@ -181,6 +193,7 @@ func listDocuments(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "COMMAND", "command",
 		"VERSION", "version", "CHANGED", "changed")
 	if s.text("path") != "" {
@@ -188,6 +201,7 @@ func listDocuments(s *session) error {
 	} else {
 		cols = append(cols, columns("CHECKED", "checked", "MS", "durationMs", "EXIT", "exitStatus", "ERROR", "error")...)
 	}
+
 	return command{list: true, columns: cols}.print(s, op)
 }
 
@@ -196,19 +210,23 @@ func showDocument(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &d); err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printValue(d)
 	} else if !s.tabular() {
 		return printMembers(s, d.Value)
 	}
+
 	s.note("%s, %s, exit status %d", describeVersion(d), time.Duration(d.DurationMS)*time.Millisecond, d.ExitStatus)
 	if d.Error != "" {
 		s.note("the last execution failed: %s", oneLine(d.Error))
 	}
+
 	lines, err := valueLines(d.Value)
 	if err == nil {
 		_, err = fmt.Fprintln(s.w, strings.Join(lines, "\n"))
 	}
+
 	return err
 }
 
@@ -227,6 +245,7 @@ func printMembers(s *session, value json.RawMessage) error {
 	default:
 		rows = append(rows, map[string]any{"value": v})
 	}
+
 	return printStructs(s, rows, columns("NAME", "name", "VALUE", "value"))
 }
 
@@ -244,11 +263,14 @@ func valueLines(value json.RawMessage) (lines []string, err error) {
 			err = printer{w: &b, form: "yaml"}.printDocument(value)
 			text = b.String()
 		}
+
 		lines = strings.Split(strings.TrimSuffix(text, "\n"), "\n")
 	}
+
 	for i := range lines {
 		lines[i] = oneLine(lines[i])
 	}
+
 	return lines, err
 }
 
@@ -258,18 +280,23 @@ func diffDocuments(s *session, op client.Op) error {
 		if err != nil {
 			return err
 		}
+
 		op.Query.Set("other", other.Environment+"/"+other.Host)
 	}
+
 	var diff struct {
 		spec.DocumentDiff
 		Differences []json.RawMessage `json:"differences"` // keeps numbers as they are
 	}
+
 	if err := s.cl.Call(s.ctx, op, &diff); err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printValue(diff)
 	}
+
 	if s.tabular() {
 		s.note("from %s\nto   %s", describeVersion(diff.From), describeVersion(diff.To))
 		if len(diff.Differences) == 0 {
@@ -277,9 +304,11 @@ func diffDocuments(s *session, op client.Op) error {
 			return nil
 		}
 	}
+
 	if diff.More > 0 {
 		s.note("%d more differences are not shown", diff.More)
 	}
+
 	return s.printList(diff.Differences, columns("PATH", "path", "KIND", "kind", "FROM", "from", "TO", "to"))
 }
 
@@ -306,6 +335,7 @@ func factCommand() command {
 					if err != nil {
 						return err
 					}
+
 					return showDocument(s, op)
 				},
 			},
@@ -328,10 +358,12 @@ func listFact(s *session) error {
 	if _, known := inventory.FactName(s.args[0]); !known {
 		return usagef("there is no fact %q; there are %s", s.args[0], strings.Join(inventory.FactNames(), ", "))
 	}
+
 	op, err := s.acrossHosts("inventory.documents.list", "path")
 	if err != nil {
 		return err
 	}
+
 	op.Query.Set("command", model.DocumentFacts)
 	return command{
 		list:    true,
@@ -373,25 +405,31 @@ func listPackages(s *session) error {
 			"%q is no name of a package: give the name and --older-than VERSION, or use muster host list 'package.%[1]s'",
 			s.args[0])
 	}
+
 	op, err := s.acrossHosts("inventory.packages.list", "name")
 	if err != nil {
 		return err
 	}
+
 	if s.on("updates") || s.on("security") {
 		return listUpdates(s, op)
 	}
+
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "PACKAGE", "package", "VERSION", "version",
 		"SINCE", "since", "INSTALLED", "installed")
 	if !s.tabular() {
 		return command{list: true, columns: cols}.print(s, op)
 	}
+
 	rows, err := client.List[map[string]string](s.ctx, s.cl, op)
 	if err != nil {
 		return err
 	}
+
 	if len(rows) == 0 {
 		s.note("no host has reported such a package; a pattern like '*ssl*' finds similar names")
 	}
+
 	for _, row := range rows {
 		for _, date := range []string{"since", "installed"} {
 			if row[date] == row["firstReport"] {
@@ -399,5 +437,6 @@ func listPackages(s *session) error {
 			}
 		}
 	}
+
 	return printStructs(s, rows, cols)
 }

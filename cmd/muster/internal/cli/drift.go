@@ -91,9 +91,11 @@ func showSync(s *session, op client.Op) error {
 			doc, err = s.withStatus(op, field(parse(host), "uuid"), doc)
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return s.printOne(doc, columns("STATUS", "status", "REASON", "reason"))
 }
 
@@ -107,6 +109,7 @@ func listDrift(s *session) error {
 	case len(s.given("by", "resource")) > 0:
 		return usagef("--by and --resource are for many hosts: give -q name:%s instead of HOST", s.args[0])
 	}
+
 	return command{route: "host.compliance.list", send: listHostDrift}.call(s)
 }
 
@@ -114,16 +117,20 @@ func deleteDrift(s *session) error {
 	if s.on("all") == (len(s.args) > 1) {
 		return usagef("give either RESOURCE or --all")
 	}
+
 	if s.on("all") {
 		return command{route: "host.compliance.clear"}.call(s)
 	}
+
 	op, err := s.onDriftedResource("host.compliance.delete")
 	if err != nil {
 		return err
 	}
+
 	if err = s.cl.Call(s.ctx, op, nil); err == nil {
 		s.noteAnswered(op, "deleted the drift report", s.args[1])
 	}
+
 	return err
 }
 
@@ -136,6 +143,7 @@ func (s *session) onDriftedResource(route string) (client.Op, error) {
 		return op, usagef("a resource is named applications/APPLICATION/COLLECTION/NAME, not %q: see muster drift list",
 			s.args[1])
 	}
+
 	return op, s.fill(&op, append([]string{s.args[0]}, parts[1:]...))
 }
 
@@ -146,9 +154,11 @@ func (s *session) noteWaiting(host map[string]string) error {
 	if model.CodeOf(err) == model.NotFound { // the host has no machine
 		return nil
 	}
+
 	if why := field(parse(doc), "waiting"); err == nil && why != "" {
 		s.note("the host gets no changes: %s", why)
 	}
+
 	return err
 }
 
@@ -165,18 +175,23 @@ func listHostDrift(s *session, op client.Op) error {
 		if err != nil {
 			return err
 		}
+
 		return s.printList(items, nil)
 	}
+
 	status, err := s.syncStatus(op.Params)
 	if err == nil {
 		err = s.printDrift(op.Params, status.Resources, s.on("diff"))
 	}
+
 	if err != nil || !s.tabular() {
 		return err
 	}
+
 	if status.Sync == model.SyncPending || status.Sync == model.SyncUnknown {
 		s.note("the host is not known to be in sync: %s", oneLine(status.Reason))
 	}
+
 	return s.noteWaiting(op.Params)
 }
 
@@ -186,24 +201,29 @@ func showDrift(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	id := strings.Trim(s.args[1], "/")
 	if !s.whole() {
 		status, err := s.syncStatus(op.Params)
 		if err != nil {
 			return err
 		}
+
 		if found := slices.DeleteFunc(status.Resources,
 			func(r model.SyncResource) bool { return r.ID != id }); len(found) > 0 {
 			return s.printDrift(op.Params, found, true)
 		}
 	}
+
 	var doc json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printDocument(doc)
 	}
+
 	return s.printDrift(op.Params, []model.SyncResource{{ID: id, Message: field(parse(doc), "message")}}, false)
 }
 
@@ -217,18 +237,22 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		if r.ID != "" && (r.Sync != model.SyncUnchecked || !s.tabular()) {
 			ids = append(ids, r.ID)
 		}
+
 		if r.Command != "" && !slices.Contains(commands, r.Command) {
 			commands = append(commands, r.Command)
 		}
 	}
+
 	if s.form == formCSV {
 		return s.writeCSV(rows)
 	}
+
 	if s.tabular() { // a sentence stays on one line, so that it can be searched for
 		if err := (printer{w: s.w, form: formWide}).printTable(rows, 0); err != nil {
 			return err
 		}
 	}
+
 	for _, id := range slices.Compact(ids) {
 		text := ""
 		if !s.tabular() {
@@ -236,15 +260,18 @@ func (s *session) printDrift(host map[string]string, resources []model.SyncResou
 		} else if diffs {
 			text, diffs = s.fileDiff(host, id)
 		}
+
 		if _, err := io.WriteString(s.w, text); err != nil {
 			return err
 		}
 	}
+
 	if s.tabular() {
 		for _, command := range commands {
 			s.note("to apply the description: %s", oneLine(command))
 		}
 	}
+
 	return nil
 }
 
@@ -255,6 +282,7 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 	if len(parts) != 4 || parts[2] != model.TypeFiles {
 		return "", true
 	}
+
 	op := client.Op{Name: "host.applications.files.diff.show", Params: maps.Clone(host)}
 	op.Params["app"] = parts[1]
 	op.Params["file"] = parts[3]
@@ -263,14 +291,17 @@ func (s *session) fileDiff(host map[string]string, id string) (text string, more
 		s.note("there is no diff of %s: %s", oneLine(id), oneLine(err.Error()))
 		return "", slices.Contains([]model.Code{model.NotFound, model.Invalid, model.TooLarge}, model.CodeOf(err))
 	}
+
 	var b strings.Builder
 	if diff.Note != "" {
 		fmt.Fprintf(&b, "\n%s: %s\n", oneLine(id), oneLine(diff.Note))
 	} else if diff.Diff != "" {
 		b.WriteString("\n")
 	}
+
 	for line := range strings.Lines(diff.Diff) {
 		b.WriteString(oneLine(strings.TrimSuffix(line, "\n")) + "\n")
 	}
+
 	return b.String(), true
 }

@@ -21,6 +21,7 @@ func (m machineFiles) ReadFile(_ context.Context, _, path string, _ int64) (api.
 	if !ok {
 		return api.FilePart{}, model.Errorf(model.NotFound, "there is no %s", path)
 	}
+
 	return api.FilePart{Data: []byte(text), Size: int64(len(text)), End: true}, nil
 }
 
@@ -40,14 +41,17 @@ func (sh *shell) drifts(collection, name, expected, observed string) {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		h, err := lookup.HostByName(tx, o.ID, e.ID, "web1")
 		if err != nil {
 			return err
 		}
+
 		return agents.PutCompliance(tx, h.ID, model.Origin{Application: "web", Type: collection, Name: name},
 			json.RawMessage(expected), json.RawMessage(observed))
 	})
@@ -99,15 +103,19 @@ func TestDriftIsReadable(t *testing.T) {
 			t.Errorf("muster %s:\n%s", line, got)
 		}
 	}
+
 	if got := sh.ok("drift list web1"); !strings.Contains(got, "service nginx: stopped instead of running") {
 		t.Errorf("the list:\n%s", got)
 	}
+
 	if _, hint, _ := sh.run("drift list web1"); !strings.Contains(hint, "muster drift reapply --wait web1") {
 		t.Errorf("the hint: %s", hint)
 	}
+
 	if got := sh.ok("drift list web1 -o json"); !strings.Contains(got, `"sha256:1f"`) {
 		t.Errorf("the documents: %s", got)
 	}
+
 	for line, want := range map[string]string{
 		"host reapply web1 web motd --dry-run":         "content differs (+2 −1), mode 0600 instead of 0644\n     --- /etc/motd",
 		"host reapply web1 --dry-run":                  "on the machine: stopped instead of running",
@@ -191,6 +199,7 @@ func TestDriftOfManyHostsNamesTheFirstCauses(t *testing.T) {
 			Differences: causes,
 		})
 	}
+
 	text := driftText([]model.DriftGroup{{ID: id}}, single)
 	if !strings.Contains(text, "likely cause on Dev/b: login on b") || strings.Contains(text, "login on d") {
 		t.Error(text)

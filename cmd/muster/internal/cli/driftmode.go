@@ -55,22 +55,27 @@ func driftMode(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	level, err := driftLevel(s)
 	if err != nil {
 		return err
 	}
+
 	show := client.Op{Name: level + "s.show"}
 	if err := s.fill(&show, nil); err != nil {
 		return err
 	}
+
 	if len(patch) > 0 {
 		if err := s.setDriftRule(level, show, patch); err != nil {
 			return err
 		}
 	}
+
 	if level == "host" {
 		return s.printEnforcement(show.Params)
 	}
+
 	return s.printDriftRule(level, show)
 }
 
@@ -86,15 +91,18 @@ func (s *session) setDriftRule(level string, show client.Op, patch map[string]an
 			return err
 		}
 	}
+
 	if isFile || resource == "" {
 		return s.cl.Call(s.ctx, update, nil)
 	}
+
 	return client.Modify(s.ctx, s.cl, show, update, func(doc json.RawMessage) (any, error) {
 		fields, _ := parse(doc).(map[string]any)
 		list, item, err := findResource(fields, resource)
 		if err == nil {
 			maps.Copy(item, patch)
 		}
+
 		return map[string]any{list: fields[list]}, err
 	})
 }
@@ -108,6 +116,7 @@ func driftLevel(s *session) (string, error) {
 	case s.text("resource") != "":
 		return "", usagef("of which application is the resource? give --application")
 	}
+
 	return scopeLevel(s)
 }
 
@@ -125,14 +134,17 @@ func (s *session) driftPatch() (map[string]any, error) {
 			return nil, usagef("%q is no mode: give report, enforce, report-only or inherit, and name a host with --host", mode)
 		}
 	}
+
 	if flags.Changed("attempts") {
 		patch["driftAttempts"], _ = flags.GetInt("attempts") // the flag is there
 	}
+
 	if wait, _ := flags.GetDuration("backoff"); wait%time.Second != 0 {
 		return nil, usagef("--backoff is %s: give whole seconds, like 5s or 2m", wait)
 	} else if flags.Changed("backoff") {
 		patch["driftWait"] = int(wait.Seconds())
 	}
+
 	return patch, nil
 }
 
@@ -152,13 +164,16 @@ func findResource(doc map[string]any, resource string) (list string, item map[st
 			case "resources":
 				collection = cell(item["collection"])
 			}
+
 			name := "/" + cell(item["name"])
 			if resource == collection+name || resource == list+name {
 				return list, item, nil
 			}
+
 			known = append(known, collection+name)
 		}
 	}
+
 	return "", nil, model.Errorf(model.NotFound, "the application has no resource %q; it has: %.400s",
 		resource, cmp.Or(strings.Join(known, ", "), "none"))
 }
@@ -170,12 +185,14 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 	if err := s.cl.Call(s.ctx, show, &doc); err != nil {
 		return err
 	}
+
 	if resource := s.text("resource"); resource != "" {
 		level = "resource"
 		if _, doc, err = findResource(doc, resource); err != nil {
 			return err
 		}
 	}
+
 	rule := map[string]any{"level": level, "name": doc["name"]}
 	for _, key := range []string{"drift", "driftAttempts", "driftWait"} {
 		if text := cell(doc[key]); text != "" && text != "0" {
@@ -184,6 +201,7 @@ func (s *session) printDriftRule(level string, show client.Op) (err error) {
 			rule[key] = "not stated"
 		}
 	}
+
 	return s.printOne(model.ToJSON(rule),
 		columns("LEVEL", "level", "NAME", "name", "MODE", "drift", "ATTEMPTS", "driftAttempts", "BACKOFF (S)", "driftWait"))
 }
@@ -199,18 +217,22 @@ func (s *session) printEnforcement(host map[string]string) error {
 	if err != nil {
 		return err
 	}
+
 	cols := columns("RESOURCE", "id", "MODE", "drift", "FROM", "from", "ATTEMPTS", "driftAttempts",
 		"BACKOFF (S)", "driftWait", "NOTE", "note")
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(e), cols)
 	}
+
 	rows := []json.RawMessage{model.ToJSON(model.EnforcedResource{
 		ID:             "(host " + host["host"] + ")",
 		EffectiveDrift: e.EffectiveDrift,
 	})}
+
 	for _, r := range e.Resources {
 		rows = append(rows, model.ToJSON(r))
 	}
+
 	err = s.printList(rows, cols)
 	if e.Pause != nil {
 		s.note("%s", oneLine(e.Pause.String()))
@@ -218,9 +240,11 @@ func (s *session) printEnforcement(host map[string]string) error {
 	} else if e.Agent == "disconnected" {
 		s.note("the agent is disconnected: it follows the modes that it got last")
 	}
+
 	if e.LocalPause != "" {
 		s.note("%s", oneLine(e.LocalPause))
 	}
+
 	return err
 }
 
@@ -233,18 +257,22 @@ func pauseHost(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &pause); err != nil {
 		return err
 	}
+
 	if err := s.printOne(pause, columns("UNTIL", "until", "BY", "by", "REASON", "reason")); err != nil {
 		return err
 	}
+
 	for deadline := time.Now().Add(confirmTimeout); ; {
 		e, err := s.enforcement(op.Params)
 		if err != nil {
 			return fmt.Errorf("the host is paused, but whether its agent knows that is unknown: %w", err)
 		}
+
 		if e.PauseConfirmed || e.Pause == nil || e.Agent != "connected" || time.Now().After(deadline) {
 			s.noteConfirmation(e)
 			return nil
 		}
+
 		select {
 		case <-s.ctx.Done():
 		case <-time.After(pollInterval):
@@ -257,6 +285,7 @@ func pauseHost(s *session, op client.Op) error {
 func (s *session) confirmPauses(org string, hosts []string) error {
 	ctx, cancel := context.WithTimeout(s.ctx, confirmTimeout)
 	defer cancel()
+
 	_, _ = s.rollout.Wait(ctx, pollInterval, nil) // until then a host may have an earlier window; --wait reports errors
 	var unconfirmed []string
 	for len(hosts) > 0 && ctx.Err() == nil {
@@ -267,11 +296,14 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 			if s.cl.Call(ctx, op, &e) != nil || (e.Agent == "connected" && !e.PauseConfirmed) {
 				return false
 			}
+
 			if !e.PauseConfirmed && e.Agent != "none" {
 				unconfirmed = append(unconfirmed, name)
 			}
+
 			return true
 		})
+
 		if len(hosts) > 0 {
 			select {
 			case <-ctx.Done():
@@ -279,6 +311,7 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 			}
 		}
 	}
+
 	unconfirmed = append(unconfirmed, hosts...)
 	if len(unconfirmed) > 0 {
 		s.note("warning: no confirmation of the pause from %d of the agents, which may still correct what is enforced: %.2000s",
@@ -287,6 +320,7 @@ func (s *session) confirmPauses(org string, hosts []string) error {
 	} else if s.tabular() {
 		s.note("all agents have confirmed the pause")
 	}
+
 	return s.ctx.Err()
 }
 

@@ -29,24 +29,29 @@ func (n noun) edit(s *session) error {
 	if err := cmp.Or(n.fill(s, &show, s.args), n.fill(s, &update, s.args)); err != nil {
 		return err
 	}
+
 	if n.Name == "application" {
 		show.Query = withParam(show.Query, "contents")
 		update.Query = withParam(update.Query, "parts")
 	}
+
 	var doc json.RawMessage
 	tag, err := s.cl.CallTagged(s.ctx, show, &doc)
 	if err != nil {
 		return err
 	}
+
 	update.IfMatch = tag
 	text, err := n.editable(doc)
 	if err != nil {
 		return err
 	}
+
 	dir, err := os.MkdirTemp("", "muster-edit-") // readable only by its owner, since a document may have secrets
 	if err != nil {
 		return fmt.Errorf("create a directory for the text: %w", err)
 	}
+
 	path := filepath.Join(dir, "document.yaml")
 	var refused error
 	for {
@@ -54,6 +59,7 @@ func (n noun) edit(s *session) error {
 		if err != nil {
 			return fmt.Errorf("%w; your text is kept in %s", err, path)
 		}
+
 		switch {
 		case bytes.Equal(bytes.TrimSpace(changed), bytes.TrimSpace(text)) && refused != nil:
 			return fmt.Errorf("%w; your text is kept in %s", refused, path)
@@ -61,6 +67,7 @@ func (n noun) edit(s *session) error {
 			s.note("nothing was changed")
 			return os.RemoveAll(dir)
 		}
+
 		refused = n.send(s, update, changed)
 		var plan *client.PlanError
 		switch {
@@ -69,6 +76,7 @@ func (n noun) edit(s *session) error {
 		case exitStatus(refused) != exitUsage && model.CodeOf(refused) != model.Invalid:
 			return fmt.Errorf("%w; your text is kept in %s", refused, path)
 		}
+
 		text = changed
 	}
 }
@@ -79,10 +87,12 @@ func (n noun) send(s *session, op client.Op, text []byte) error {
 	if err != nil {
 		return usageError(err)
 	}
+
 	doc, ok := v.(*ordered.Object)
 	if !ok {
 		return usagef("the text must be one object, with a line for each field")
 	}
+
 	op.Body = doc
 	op.Strict = true
 	return command{columns: n.Command.Columns}.print(s, op)
@@ -101,35 +111,42 @@ func (n noun) editor(s *session, path string, text []byte, refused error) ([]byt
 		} else {
 			head += "# Fields that you remove keep their values. "
 		}
+
 		head += "Leave the text unchanged, or empty, to change nothing.\n"
 		if fields := n.elsewhere(); len(fields) > 0 {
 			head += "# Not here, as other commands change them: " + strings.Join(fields, ", ") + ".\n"
 		}
 	}
+
 	if err := os.WriteFile(path, append([]byte(head+"#\n"), text...), 0o600); err != nil {
 		return nil, fmt.Errorf("write the text: %w", err)
 	}
+
 	editor := "vi"
 	for _, name := range []string{"EDITOR", "VISUAL"} {
 		if value := s.env(name); value != "" {
 			editor = value
 		}
 	}
+
 	cmd := exec.CommandContext(s.ctx, "sh", "-c", editor+` "$1"`, "sh", path) // it may have arguments, as with git
 	if runtime.GOOS == "windows" {
 		words := append(strings.Fields(editor), path)
 		cmd = exec.CommandContext(s.ctx, words[0], words[1:]...)
 	}
+
 	cmd.Stdin = s.cmd.InOrStdin()
 	cmd.Stdout = s.cmd.OutOrStdout()
 	cmd.Stderr = s.cmd.ErrOrStderr()
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("the editor %q failed: set EDITOR to another one: %w", editor, err)
 	}
+
 	changed, err := os.ReadFile(path)
 	for bytes.HasPrefix(changed, []byte("#")) {
 		_, changed, _ = bytes.Cut(changed, []byte("\n"))
 	}
+
 	return changed, err
 }
 
@@ -139,9 +156,11 @@ func (n noun) elsewhere() []string {
 	if n.Settings {
 		fields = append(fields, "settings")
 	}
+
 	if n.Files && n.Name != "application" {
 		fields = append(fields, "files", "parameters")
 	}
+
 	return fields
 }
 
@@ -151,6 +170,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading the document: %w", err)
 	}
+
 	for _, f := range slices.Concat([]string{
 		"uuid", "version", "organization", "state", "sync", "reason", "failedChanges", "pause", "created",
 		"creator", "canPull", "canPush", "publishedAs", "purchasedAs",
@@ -158,6 +178,7 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 	}, n.elsewhere()) {
 		o.RemoveValueForKey(f)
 	}
+
 	for _, list := range []string{"files", "parameters"} {
 		parts, _ := o.Map()[list].([]any)
 		for _, part := range parts {
@@ -167,10 +188,12 @@ func (n noun) editable(doc json.RawMessage) ([]byte, error) {
 			}
 		}
 	}
+
 	b, err := json.Marshal(o)
 	if err != nil {
 		return nil, fmt.Errorf("writing the document: %w", err)
 	}
+
 	var out bytes.Buffer
 	err = printer{&out, "yaml"}.printDocument(b)
 	return out.Bytes(), err

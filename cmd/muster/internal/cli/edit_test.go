@@ -23,14 +23,17 @@ func TestEdit(t *testing.T) {
 	if got := sh.ok("environment edit Dev -o name"); got != "Dev\n" {
 		t.Errorf("edit prints %q", got)
 	}
+
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "edited") {
 		t.Errorf("afterwards: %s", got)
 	}
+
 	b, err := os.ReadFile(seen)
 	if err != nil || !strings.HasPrefix(string(b), "# environment Dev\n") || !strings.Contains(string(b), "name: Dev\n") ||
 		strings.Contains(string(b), "uuid") {
 		t.Errorf("the editor gets %v:\n%s", err, b)
 	}
+
 	before := sh.db.Local().Index()
 	for script, want := range map[string]string{"true": "nothing was changed", `: > "$1"`: "nothing was changed"} {
 		sh.editor(script)
@@ -38,9 +41,11 @@ func TestEdit(t *testing.T) {
 			t.Errorf("%s: %d %s", script, code, errs)
 		}
 	}
+
 	if now := sh.db.Local().Index(); now != before {
 		t.Error("something was written")
 	}
+
 	// A string that is wrong comes back with the reason, then it is taken.
 	sh.editor(`if grep -q "was not accepted" "$1"; then grep -A1 "was not accepted" "$1" >> ` + seen +
 		`2; sed -i 's/^oops$/description: mended/; s/^name: .*/name: Dev/' "$1"
@@ -49,23 +54,28 @@ else sed -i 's/^description: .*/oops/' "$1"; fi`)
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "mended") {
 		t.Errorf("mended: %s", got)
 	}
+
 	// So does one that the server refuses; left as it is, the edit is given up.
 	sh.editor(`grep -q "was not accepted" "$1" || sed -i 's/^name: .*/name: a\/b/' "$1"`)
 	_, errs, code := sh.run("environment edit Dev")
 	if code != exitFailed || !strings.Contains(errs, "contains /") || !strings.Contains(errs, "your text is kept in ") {
 		t.Errorf("given up: %d %s", code, errs)
 	}
+
 	kept, err := filepath.Glob(filepath.Join(sh.dir, "muster-edit-*"))
 	if err != nil || len(kept) != 1 {
 		t.Errorf("folders that are left: %q %v", kept, err)
 	}
+
 	if info, err := os.Stat(filepath.Join(kept[0], "document.yaml")); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("the text is kept as %v, %v", info, err)
 	}
+
 	sh.editor("exit 3")
 	if _, errs, code := sh.run("environment edit Dev"); code != exitFailed || !strings.Contains(errs, "set EDITOR") {
 		t.Errorf("an editor that fails: %d %s", code, errs)
 	}
+
 	// Names in the address of the file, and in the shell's line, do no harm.
 	sh.editor("true")
 	if _, _, code := sh.runArgs("environment", "edit", "$(touch "+seen+"3);#"); code != exitFailed {
@@ -84,23 +94,28 @@ func TestEditConflict(t *testing.T) {
 		errs string
 		code int
 	}
+
 	done := make(chan result, 1)
 	go func() {
 		_, errs, code := sh.run("environment edit Dev")
 		done <- result{errs, code}
 	}()
+
 	poll.Until(t, "the editor runs", func() bool {
 		_, err := os.Stat(gate)
 		return err == nil
 	})
+
 	sh.ok("environment update Dev --description theirs")
 	if err := os.Remove(gate); err != nil {
 		t.Fatal(err)
 	}
+
 	if r := <-done; r.code != exitConflict || !strings.Contains(r.errs, "has changed") ||
 		!strings.Contains(r.errs, "your text is kept") {
 		t.Errorf("%d %s", r.code, r.errs)
 	}
+
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "theirs") {
 		t.Errorf("afterwards: %s", got)
 	}

@@ -38,9 +38,11 @@ func enrollTokenCreate() command {
 			if err != nil {
 				return err
 			}
+
 			if s.text("host") != "" && !s.cmd.Flags().Changed("uses") {
 				uses = 1
 			}
+
 			labels, err := changeLabels(nil, s.list("label"))
 			op.Body = spec.EnrollTokenRequest{
 				Uses:         &uses,
@@ -50,6 +52,7 @@ func enrollTokenCreate() command {
 				Host:         s.text("host"),
 				TakeOver:     s.on("take-over"),
 			}
+
 			return err
 		},
 	}
@@ -64,22 +67,27 @@ func printInstallLine(s *session, op client.Op) error {
 	if s.on("token-only") || s.whole() {
 		return printToken(s, op)
 	}
+
 	var t spec.EnrollToken
 	if err := s.cl.Call(s.ctx, op, &t); err != nil {
 		return err
 	}
+
 	for _, w := range t.Warnings {
 		s.note("warning: %s", w)
 	}
+
 	text := t.Token
 	machines := "any number of machines"
 	if t.Uses > 0 {
 		machines = fmt.Sprintf("%d machine(s)", t.Uses)
 	}
+
 	if t.Line != "" {
 		text = t.Line
 		s.note("# Paste this line on %s until %s. Keep it secret.", machines, t.Expires)
 	}
+
 	_, err := fmt.Fprintln(s.w, text)
 	return err
 }

@@ -45,6 +45,7 @@ func (s *session) events(opts ...client.Option) (spec.EventList, error) {
 	if org := s.value("organization"); org != "" {
 		return s.cl.ListEvents(s.ctx, org, opts...)
 	}
+
 	return s.cl.ListSiteEvents(s.ctx, opts...)
 }
 
@@ -56,9 +57,11 @@ func printEvents(s *session) error {
 	if follow {
 		wait = followWait
 	}
+
 	if follow && (s.form == "yaml" || s.form == formCSV || s.byPath()) {
 		return usagef("--follow prints one line an event: give -o table, json or name")
 	}
+
 	var all []json.RawMessage
 	for {
 		list, err := s.events(client.WithAfter(after), client.WithWait(wait))
@@ -71,20 +74,24 @@ func printEvents(s *session) error {
 			case <-time.After(time.Second):
 			case <-s.ctx.Done():
 			}
+
 			continue
 		default:
 			return err
 		}
+
 		after = list.Cursor
 		for _, e := range list.Items {
 			doc, err := json.Marshal(e)
 			if err != nil {
 				return fmt.Errorf("printing an event: %w", err)
 			}
+
 			all = append(all, doc)
 			if !follow {
 				continue
 			}
+
 			line := e.Cursor
 			if s.form == "json" {
 				line = string(doc)
@@ -92,13 +99,16 @@ func printEvents(s *session) error {
 				line = oneLine(fmt.Sprintf("%s  %-12s  %-16s  %s  %s  %s",
 					readableTime(e.Time), e.Organization, e.Kind, shortPath(e.Path), e.Actor, e.Waiting))
 			}
+
 			if s.tabular() && noteLine(e.EventNote) != "" {
 				line += "\n" + noteLine(e.EventNote)
 			}
+
 			if _, err := fmt.Fprintln(s.w, line); err != nil {
 				return err
 			}
 		}
+
 		if follow {
 			all = nil
 		} else if list.Count == 0 {
@@ -115,23 +125,28 @@ func (s *session) printEventList(all []json.RawMessage) error {
 	if s.form != formTable {
 		return s.printList(all, append(cols, columns("PATH", "path", "STATUS", "summary.status", "MESSAGE", "message")...))
 	}
+
 	cols = slices.DeleteFunc(cols, func(c model.Column) bool { return c.Field == "object" })
 	var table, out strings.Builder
 	if err := (printer{w: &table, form: formTable}).printList(all, cols); err != nil {
 		return err
 	}
+
 	row := -1 // the heading
 	for line := range strings.Lines(table.String()) {
 		out.WriteString(line)
 		if strings.HasPrefix(line, " ") { // a wrapped cell
 			continue
 		}
+
 		if row >= 0 {
 			path := "  " + oneLine(shortPath(field(parse(all[row]), "path")))
 			out.WriteString(cmp.Or(noteLine(model.ParseEventNote(string(all[row]))), path) + "\n")
 		}
+
 		row++
 	}
+
 	_, err := io.WriteString(s.w, out.String())
 	return err
 }
@@ -141,6 +156,7 @@ func shortPath(path string) string {
 	if parts := strings.SplitN(path, "/", 4); len(parts) == 4 && parts[1] == "organizations" {
 		return parts[3]
 	}
+
 	return path
 }
 
@@ -149,8 +165,10 @@ func noteLine(n model.EventNote) string {
 	if h := n.Summary; h != nil {
 		return oneLine(strings.TrimSuffix(fmt.Sprintf("  %s/%s %s: %s", h.Environment, h.Name, h.Status, h.Reason), ": "))
 	}
+
 	if n.Message == "" {
 		return ""
 	}
+
 	return oneLine(fmt.Sprintf("  %s/%s %s: %s", n.Environment, n.Host, n.Sync, n.Message))
 }

@@ -19,15 +19,18 @@ func TestEventsCommand(t *testing.T) {
 	if !strings.Contains(out, "CURSOR") || !strings.Contains(out, "host.created") || !strings.Contains(out, "admin") {
 		t.Errorf("the table is\n%s", out)
 	}
+
 	var all []spec.Event
 	if err := json.Unmarshal([]byte(sh.ok("log events -o json")), &all); err != nil || len(all) < 3 {
 		t.Fatalf("%v, %v", all, err)
 	}
+
 	var rest []spec.Event
 	if err := json.Unmarshal([]byte(sh.ok("log events -o json --after "+all[1].Cursor)), &rest); err != nil ||
 		len(rest) != len(all)-2 {
 		t.Errorf("after the second of %d come %d, %v", len(all), len(rest), err)
 	}
+
 	for line, code := range map[string]int{
 		"log events --after 7-7":      exitFailed,
 		"log events --after x":        exitFailed,
@@ -52,6 +55,7 @@ func TestEventsFollow(t *testing.T) {
 	root.SetArgs([]string{"log", "events", "--follow", "-o", "json"})
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
+
 	done := make(chan error, 1)
 	go func() { done <- root.ExecuteContext(ctx) }()
 	poll.Until(t, "the events that there are", func() bool { return strings.Contains(out.String(), "host.created") })
@@ -61,12 +65,14 @@ func TestEventsFollow(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("stopped by hand: %v, %s", err, errs.String())
 	}
+
 	seen := map[string]bool{}
 	for line := range strings.Lines(out.String()) {
 		var e spec.Event
 		if err := json.NewDecoder(bytes.NewReader([]byte(line))).Decode(&e); err != nil || seen[e.Cursor] {
 			t.Errorf("the line %q: %v, seen %v", line, err, seen[e.Cursor])
 		}
+
 		seen[e.Cursor] = true
 	}
 }

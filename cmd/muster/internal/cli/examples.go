@@ -24,9 +24,11 @@ func sampleOf(word string) string {
 		"ORGANIZATION": "acme", "PACKAGE": "nginx", "PARAMETER": "Port", "PATH": "./site.ftl", "PIPELINE": "release",
 		"PLATFORM": "cloud", "SERVICE": "nginx", "USER": "anna", "WEBHOOK": "chat",
 	}
+
 	if sample, ok := samples[word]; ok {
 		return sample
 	}
+
 	return "my-" + strings.ToLower(word)
 }
 
@@ -37,6 +39,7 @@ func addExamples(root *cobra.Command) {
 			cmd.Example = "  " + strings.TrimSpace(line)
 		}
 	}
+
 	addUsageExamples(root)
 }
 
@@ -44,19 +47,24 @@ func addUsageExamples(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		addUsageExamples(sub)
 	}
+
 	if cmd.Example != "" || !cmd.Runnable() || cmd.HasSubCommands() || !cmd.HasParent() || cmd.Name() == "help" {
 		return
 	}
+
 	words := []string{cmd.CommandPath()}
 	for _, word := range argumentsOf(cmd.Use) {
 		words = append(words, sampleOf(word))
 	}
+
 	if (cmd.Name() == "create" || cmd.Name() == "update") && cmd.Flags().Lookup("file") != nil {
 		words = append(words, "-f "+cmd.Parent().Name()+".yaml")
 	}
+
 	if cmd.Flags().Lookup("wait") != nil {
 		words = append(words, "--wait")
 	}
+
 	var needed []string
 	cmd.VisitParents(func(parent *cobra.Command) { // InheritedFlags would copy all flags for each command
 		parent.PersistentFlags().VisitAll(func(f *pflag.Flag) {
@@ -65,6 +73,7 @@ func addUsageExamples(cmd *cobra.Command) {
 			}
 		})
 	})
+
 	slices.Sort(needed)
 	words = append(words, needed...)
 	cmd.Example = "  " + strings.Join(words, " ")

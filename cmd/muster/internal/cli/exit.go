@@ -46,6 +46,7 @@ func failedError(failed int, what string) error {
 	if failed == 1 {
 		return &statusError{status: exitTasksFailed, err: fmt.Errorf("a %s failed", what)}
 	}
+
 	return &statusError{status: exitTasksFailed, err: fmt.Errorf("%d %ss failed", failed, what)}
 }
 
@@ -67,6 +68,7 @@ func exitStatus(err error) int {
 	case client.IsUnreachable(err):
 		return exitUnreachable
 	}
+
 	switch model.CodeOf(err) {
 	case model.Conflict, model.Changed:
 		return exitConflict
@@ -75,5 +77,6 @@ func exitStatus(err error) int {
 	case model.Unavailable:
 		return exitUnreachable
 	}
+
 	return exitFailed
 }

@@ -13,6 +13,7 @@ func TestStatusWithoutLeaderSaysWhatToDo(t *testing.T) {
 		{Name: "n1", Voter: true},
 		{Name: "n2", Voter: true, State: "unreachable"},
 	}}
+
 	if err := health(st); err == nil || !strings.Contains(err.Error(), "--join") {
 		t.Errorf("with a member that does not answer: %v", err)
 	}

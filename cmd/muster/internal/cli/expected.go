@@ -35,9 +35,11 @@ func (s *session) expectDescription(op client.Op) {
 				(p["app"] == "" || slices.Contains(h.Applications, p["app"]))
 		},
 	}
+
 	if p["hg"] != "" {
 		s.expected.selector = model.Term("hostgroup", p["hg"])
 	}
+
 	if p["role"] != "" {
 		s.expected.selector = model.Term("role", p["role"])
 	}
@@ -54,14 +56,17 @@ func (n noun) updateAndExpect(s *session, op client.Op) error {
 			Params: op.Params,
 			Query:  url.Values{"obfuscate": {"true"}},
 		}
+
 		_ = s.cl.Call(s.ctx, show, &doc) // the update reports it
 		return regexp.MustCompile(`"version":\d+`).ReplaceAllString(string(doc), "")
 	}
+
 	before := shown()
 	err := command{columns: n.Command.Columns}.print(s, op)
 	if err == nil && !s.rollout.HasChanges() && shown() == before {
 		s.expectDescription(op)
 	}
+
 	return err
 }
 
@@ -70,6 +75,7 @@ func (s *session) waitForExpected() error {
 	if s.expected == nil || s.on("dry-run") {
 		return nil
 	}
+
 	return s.wait(func(ctx context.Context) error {
 		inRoles := map[string]bool{}
 		for {
@@ -77,6 +83,7 @@ func (s *session) waitForExpected() error {
 			if done || (err != nil && ctx.Err() == nil && !isPassing(err)) {
 				return err
 			}
+
 			select {
 			case <-ctx.Done():
 				return context.Cause(ctx)
@@ -93,15 +100,18 @@ func (s *session) expectedHosts(ctx context.Context, selector string) (hosts []m
 		Params: map[string]string{"org": s.expected.org},
 		Query:  url.Values{"q": {selector}, "limit": {fleetPage}, "sort": {"name"}},
 	}
+
 	for {
 		var page spec.HostList
 		if err := s.cl.Call(ctx, op, &page); err != nil {
 			return nil, err
 		}
+
 		hosts = append(hosts, page.Items...)
 		if page.Cursor == "" {
 			return hosts, nil
 		}
+
 		op.Query.Set("cursor", page.Cursor)
 	}
 }
@@ -114,14 +124,17 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 		if err != nil {
 			return false, err
 		}
+
 		for _, h := range hosts {
 			inRoles[h.UUID] = true
 		}
 	}
+
 	hosts, err := s.expectedHosts(ctx, e.selector)
 	if err != nil {
 		return false, err
 	}
+
 	var behind, offline []string
 	updating := map[string]bool{}
 	for _, h := range hosts {
@@ -136,18 +149,22 @@ func (s *session) checkExpected(ctx context.Context, inRoles map[string]bool) (d
 			offline = append(offline, name)
 		}
 	}
+
 	if len(updating) > 0 {
 		return false, s.checkNotStopped(ctx, updating)
 	}
+
 	if offline != nil {
 		s.note("warning: offline, so known only from their last report: %s", someHosts(offline))
 	}
+
 	if behind != nil {
 		return true, &statusError{
 			status: exitTasksFailed,
 			err:    fmt.Errorf("not all hosts have their description: %s; see muster host show", someHosts(behind)),
 		}
 	}
+
 	return true, nil
 }
 
@@ -158,15 +175,18 @@ func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) er
 		Params: map[string]string{"org": s.expected.org},
 		Query:  url.Values{"state": {string(model.RolloutStopped)}},
 	}
+
 	stopped, err := client.List[model.Rollout](ctx, s.cl, op)
 	if err != nil {
 		return err
 	}
+
 	for _, ro := range stopped {
 		in, err := s.cl.ListRolloutHosts(ctx, s.expected.org, ro.ID)
 		if err != nil {
 			return err
 		}
+
 		if slices.ContainsFunc(in, func(h model.RolloutHost) bool {
 			return h.State == model.RolloutPending && hosts[h.UUID]
 		}) {
@@ -177,5 +197,6 @@ func (s *session) checkNotStopped(ctx context.Context, hosts map[string]bool) er
 			}
 		}
 	}
+
 	return nil
 }

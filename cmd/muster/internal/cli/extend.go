@@ -20,6 +20,7 @@ func nounOf(t model.Type) noun {
 	case "group":
 		n.level = scopeLevel
 	}
+
 	return n
 }
 
@@ -34,6 +35,7 @@ func (n noun) extend(c *command) {
 			more(f)
 		}
 	}
+
 	switch n.Name {
 	case "organization":
 		// A new one has no hosts.
@@ -56,6 +58,7 @@ func (n noun) extend(c *command) {
 				route:   "access.set",
 				columns: columns("ACCESS KEY", "accessKey", "SECRET KEY", "secretKey"),
 			})
+
 		c.sub = append(c.sub, tenantCommands()...)
 	case "hostgroup":
 		c.use = "group"
@@ -73,6 +76,7 @@ func (n noun) extend(c *command) {
 			f.Bool("default", false, "add the files, parameters and settings that the driver needs")
 			f.Bool("test", false, "check the settings with the driver")
 		})
+
 		c.sub = append(c.sub,
 			command{
 				use:     "images " + name,
@@ -88,6 +92,7 @@ func (n noun) extend(c *command) {
 				list:    true,
 				columns: columns("KEY", "key", "NAME", "name", "DEFAULT", "value"),
 			})
+
 		addDHCPFlag(&c.sub[slices.IndexFunc(c.sub, func(sub command) bool { return sub.name() == "show" })])
 		c.sub = append(c.sub, platformCommands(name)...)
 	case "distribution":
@@ -97,6 +102,7 @@ func (n noun) extend(c *command) {
 			settingFlag(f)
 			_ = f.SetAnnotation("flavor", namesType, []string{"flavor"}) // the flag is there
 		})
+
 		c.sub = append(c.sub, typeCommand("flavor"))
 	case "host":
 		c.sub[create].flags = plain(settingFlag)
@@ -214,6 +220,7 @@ func groupCommands(n noun) []command {
 				if err := n.fill(s, &show, s.args[:1]); err != nil {
 					return err
 				}
+
 				type group struct {
 					Users []member `json:"users"`
 				}
@@ -224,21 +231,25 @@ func groupCommands(n noun) []command {
 				if err != nil || verb != "add" || s.on("dry-run") {
 					return err
 				}
+
 				return noteInvited(s, show, s.args[1])
 			},
 		}
 	}
+
 	return []command{
 		change("add", "Add a user to a group", func(users []member, user member) ([]member, error) {
 			if slices.Contains(users, user) {
 				return users, nil
 			}
+
 			return append(users, user), nil
 		}),
 		change("remove", "Remove a user from a group", func(users []member, user member) ([]member, error) {
 			if !slices.Contains(users, user) {
 				return nil, model.Errorf(model.NotFound, "%q is not in the group", user.Username)
 			}
+
 			return slices.DeleteFunc(users, func(u member) bool { return u == user }), nil
 		}),
 		{
@@ -257,10 +268,12 @@ func noteInvited(s *session, show client.Op, name string) error {
 	if err := s.cl.Call(s.ctx, show, &now); err != nil {
 		return err
 	}
+
 	if slices.ContainsFunc(now.Users, func(u model.User) bool { return u.Username == name && u.Invited }) {
 		s.note("%s is invited, and has to accept with: muster account accept %s. Check the spelling: "+
 			"nobody can tell you whether there is such a user.", name, now.Organization)
 	}
+
 	return nil
 }
 
@@ -271,8 +284,10 @@ func userCommands(n noun) []command {
 		if s.text("new-password-file") == "" {
 			return "", usagef("give the new password in a file: --new-password-file")
 		}
+
 		return readSecret(s.text("new-password-file"))
 	}
+
 	return append([]command{
 		{
 			use:     "create NAME",
@@ -295,6 +310,7 @@ func userCommands(n noun) []command {
 					"email":    s.text("email"),
 					"admin":    s.on("admin"),
 				}
+
 				return err
 			},
 		},
@@ -308,6 +324,7 @@ func userCommands(n noun) []command {
 				if err != nil {
 					return err
 				}
+
 				op.Body = map[string]string{"password": secret}
 				return confirmPassword(s, op)
 			},
@@ -340,6 +357,7 @@ func userCommands(n noun) []command {
 				if s.text("issuer") == "" || s.text("subject") == "" {
 					return usagef("give --issuer and --subject, as the provider's tokens have them (iss and sub)")
 				}
+
 				return confirmPassword(s, op)
 			},
 		},

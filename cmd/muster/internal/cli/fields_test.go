@@ -43,14 +43,17 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 		if f.Anonymous {
 			all = append(all, leavesOf(f.Type, above, readOnly)...)
 		}
+
 		if name == "" || name == "-" || (name == "version" && f.Type.Kind() == reflect.Int) {
 			continue
 		}
+
 		l := leaf{path: append(slices.Clone(above), name), readOnly: readOnly || f.Tag.Get("readonly") != ""}
 		typ := f.Type
 		for typ.Kind() == reflect.Pointer || (typ.Kind() == reflect.Slice && typ.Elem().Kind() == reflect.Struct) {
 			typ = typ.Elem()
 		}
+
 		switch {
 		case fieldsWithoutEffect()["."+name] != "" ||
 			(len(above) > 0 && fieldsWithoutEffect()["."+above[len(above)-1]+"."+name] != ""):
@@ -69,11 +72,14 @@ func leavesOf(t reflect.Type, above []string, readOnly bool) (all []leaf) {
 		default:
 			l.values = []any{"700"}
 		}
+
 		if f.Type.Kind() != reflect.Pointer { // its empty value is the same as none
 			l.values = l.values[:1]
 		}
+
 		all = append(all, l)
 	}
+
 	return all
 }
 
@@ -86,6 +92,7 @@ func at(doc map[string]any, path []string) map[string]any {
 			if len(v) == 0 {
 				return nil
 			}
+
 			doc = v[0].(map[string]any)
 		case map[string]any:
 			doc = v
@@ -94,6 +101,7 @@ func at(doc map[string]any, path []string) map[string]any {
 			doc = doc[name].(map[string]any)
 		}
 	}
+
 	return doc
 }
 
@@ -122,6 +130,7 @@ compatibility: [{type: debian, version: "12"}]`))
 	} {
 		sh.ok(line)
 	}
+
 	return sh
 }
 
@@ -131,6 +140,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it writes every field")
 	}
+
 	t.Parallel()
 	p := &fieldProbe{t: t}
 	sh := newShell(t).fill().fillLists()
@@ -141,14 +151,17 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		Password: "correct horse",
 		Warn:     func([]string) { p.warned = true },
 	})
+
 	for _, tree := range []**folder.Tree{&p.local, &p.server} {
 		if err == nil {
 			*tree, err = folder.Fetch(t.Context(), p.cl, "acme", folder.FetchOptions{Secrets: true})
 		}
 	}
+
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
 		i := slices.IndexFunc(p.local.Objects, func(o *folder.Object) bool {
 			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
@@ -159,6 +172,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 			t.Errorf("there is no %s: add one to fillLists", typ.Title)
 		}
 	}
+
 	t.Logf("%d values", p.tried)
 }
 
@@ -183,25 +197,30 @@ func (p *fieldProbe) tryFields(o *folder.Object) {
 				p.t.Errorf("%s: its list is empty: add an item to fillLists", name)
 				continue
 			}
+
 			if (len(l.path) == 1 && last == o.Type.NameField) ||
 				string(model.ToJSON(item[last])) == string(model.ToJSON(value)) {
 				continue
 			}
+
 			p.tried++
 			item[last] = value
 			o.Doc, _ = ordered.DecodeObject(model.ToJSON(doc))
 			if !l.readOnly && !p.folderNotices(o) {
 				p.t.Errorf("%s: a folder that changes it to %v has no effect", name, value)
 			}
+
 			if !p.updateNotices(o, doc, l.path, value) {
 				p.t.Errorf("%s: an update to %v has no effect", name, value)
 			}
+
 			item["ensured"] = "absent"
 			if model.UnusedParts(reflect.TypeOf(o.Type.New()), model.ToJSON(doc)) == nil {
 				p.t.Errorf("%s: an unknown field beside it is accepted", name)
 			}
 		}
 	}
+
 	o.Doc = original
 }
 
@@ -219,14 +238,17 @@ func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []
 		Params: map[string]string{"org": "acme"},
 		Body:   map[string]any{path[0]: doc[path[0]]},
 	}
+
 	if o.Type.Single {
 		op.Name = o.Type.Route + ".set"
 		op.Body = doc
 	}
+
 	for parts := strings.Split(o.Path(), "/"); len(parts) > 1; parts = parts[2:] {
 		all := model.Types()
 		op.Params[all[slices.IndexFunc(all, func(t model.Type) bool { return t.Path == parts[0] })].Param] = parts[1]
 	}
+
 	var raw json.RawMessage
 	p.warned = false
 	err := p.cl.Call(p.t.Context(), op, &raw)
@@ -234,9 +256,11 @@ func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []
 		model.CodeOf(err) != model.Invalid && model.CodeOf(err) != model.Conflict {
 		p.t.Fatalf("%s: %v", op.Name, err)
 	}
+
 	if err != nil || p.warned {
 		return true
 	}
+
 	stored, _ := parse(raw).(map[string]any)
 	return string(model.ToJSON(at(stored, path)[path[len(path)-1]])) == string(model.ToJSON(value))
 }
@@ -249,20 +273,24 @@ func TestTypedUpdateEmptiesFields(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	host, err := cl.GetHost(t.Context(), "acme", "Dev", "web1")
 	host.Labels = nil
 	host.Drift = ""
 	if err == nil {
 		host, err = cl.UpdateHost(t.Context(), "acme", "Dev", "web1", host, client.Strict())
 	}
+
 	if err != nil || len(host.Labels) > 0 || host.Drift != "" {
 		t.Errorf("%+v, %v", host, err)
 	}
+
 	file, err := cl.GetApplicationFile(t.Context(), "acme", "web", "motd")
 	file.Owner = ""
 	if err == nil {
 		file, err = cl.UpdateApplicationFile(t.Context(), "acme", "web", "motd", file, client.Strict())
 	}
+
 	if err != nil || file.Owner != "" || file.Mode != "644" {
 		t.Errorf("%+v, %v", file, err)
 	}

@@ -55,13 +55,16 @@ func uploadTree(s *session, op client.Op) error {
 	if info, err := os.Stat(path); path == "-" || err != nil || !info.IsDir() {
 		return upload(s, op)
 	}
+
 	tree, err := filetree.Read(os.DirFS(path), ".")
 	if err != nil {
 		return fmt.Errorf("%s: %w", path, err)
 	}
+
 	archive, err := tree.Pack()
 	if err != nil {
 		return err
 	}
+
 	return s.cl.Upload(s.ctx, op, "tree.tar.gz", archive)
 }

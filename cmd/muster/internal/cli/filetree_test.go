@@ -20,6 +20,7 @@ func (sh *shell) folder(name string, files fstest.MapFS) string {
 	if err := os.CopyFS(dir, files); err != nil {
 		sh.t.Fatal(err)
 	}
+
 	return dir
 }
 
@@ -43,11 +44,13 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 		"logo":    {Data: []byte("\x00\xff")},
 		"a.json":  {Data: []byte("one\n")},
 	})
+
 	sh.ok("application tree upload t " + source + " --application site")
 	if _, errs, code := sh.run("application tree upload t " + sh.file("bad.tar", "no archive") +
 		" --application site"); code == exitDone || !strings.Contains(errs, "not a complete tar") {
 		t.Errorf("upload of a string: %d %s", code, errs)
 	}
+
 	dir := filepath.Join(sh.dir, "export")
 	file := filepath.Join(sh.dir, "acme.tar.zst")
 	sh.ok("application clone site twin")
@@ -65,9 +68,11 @@ func TestTreeSurvivesCloneExportImportAndApply(t *testing.T) {
 	if err := os.Remove(filepath.Join(edited, "logo")); err != nil {
 		t.Fatal(err)
 	}
+
 	if got, _, _ := sh.run("diff " + dir); !strings.Contains(got, "trees/t/logo") || !strings.Contains(got, "+two") {
 		t.Errorf("diff: %s", got)
 	}
+
 	sh.ok("apply -f " + dir)
 	sh.treeEquals("site", edited)
 	sh.treeEquals("twin", source)
@@ -87,6 +92,7 @@ func importAndExportFiles(t *testing.T, n int) {
 		doc.Files = append(doc.Files, model.File{Name: name, Path: "/srv/" + name})
 		files["applications/many/files/"+name] = &fstest.MapFile{Data: []byte(name)}
 	}
+
 	files["applications/many/definition.json"] = &fstest.MapFile{Data: model.ToJSON(doc)}
 	dir := sh.folder("big", files)
 	file := filepath.Join(sh.dir, "big.tar.zst")
@@ -99,5 +105,6 @@ func importAndExportFiles(t *testing.T, n int) {
 		strings.Contains(got, "f78") {
 		t.Errorf("the audit log does not name the one changed file: %.2000s", got)
 	}
+
 	sh.ok("organization delete copy")
 }

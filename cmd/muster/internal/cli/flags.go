@@ -21,6 +21,7 @@ func (v *watchedValue) Set(text string) error {
 	if !slices.Contains(v.given, text) {
 		v.given = append(v.given, text)
 	}
+
 	v.read.Store(false)
 	return v.Value.Set(text)
 }
@@ -44,11 +45,13 @@ func watchFlags(cmd *cobra.Command) {
 		if _, list := f.Value.(pflag.SliceValue); list || f.NoOptDefVal != "" { // the help depends on the types of these
 			return
 		}
+
 		f.Value = (&watchedValue{Value: f.Value})
 		if f.DefValue == "0s" {
 			f.DefValue = "0" // the help leaves this default out
 		}
 	}
+
 	cmd.Flags().VisitAll(watch)
 	cmd.PersistentFlags().VisitAll(watch)
 }
@@ -82,20 +85,25 @@ func (s *session) checkInput() (err error) {
 			if list, ok := f.Value.(pflag.SliceValue); ok {
 				v.given = list.GetSlice()
 			}
+
 			f.Value = v
 		}
+
 		if err == nil {
 			err = s.checkFlag(f, v)
 		}
 	})
+
 	for i, word := range argumentsOf(s.cmd.Use) {
 		if takesHost(s.cmd.Use) && s.cmd.Flags().Changed("query") {
 			i--
 		}
+
 		if err == nil && i >= 0 && i < len(s.args) && s.args[i] == "" && word != "VALUE" {
 			err = usagef("%s is empty: give a value", strings.TrimSuffix(word, "..."))
 		}
 	}
+
 	return err
 }
 
@@ -115,6 +123,7 @@ func (s *session) checkFlag(f *pflag.Flag, v *watchedValue) error {
 	case f.Name == "environment" && s.cmd.Flags().Lookup("no-environment") != nil:
 		return usagef("--environment is empty: give a value, or --no-environment for the organization")
 	}
+
 	return usagef("--%s is empty: give a value, or leave the flag out", f.Name)
 }
 
@@ -125,6 +134,7 @@ func (s *session) peek(flag string) string {
 			return v.Value.String()
 		}
 	}
+
 	return s.text(flag)
 }
 
@@ -143,6 +153,7 @@ func (s *session) refuseDryRun() error {
 	if s.on("dry-run") {
 		return usagef("%s has no dry run: leave out --dry-run", s.cmd.CommandPath())
 	}
+
 	return s.refusePlan(s.cmd.CommandPath() + " has no dry run")
 }
 
@@ -151,6 +162,7 @@ func (s *session) refusePlan(why string) error {
 	if s.peek("plan") != "" {
 		return usagef("%s, so no plan can bind it: leave out --plan", why)
 	}
+
 	return nil
 }
 

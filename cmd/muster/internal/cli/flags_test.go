@@ -67,15 +67,19 @@ func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if route.Body.Media != "" { // the boundary of a form is random
 		body = nil
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.requests = append(p.requests, fmt.Sprintf("%s %s?%s %s", r.Method, r.URL.Path, query.Encode(), body))
 	if n := len(p.requests); n > 20 || (p.usual != nil && (n > len(p.usual) || p.usual[n-1] != p.requests[n-1])) {
 		p.stop()
 	}
+
 	if r.Method != http.MethodGet {
 		w.Header().Set(spec.HeaderRollout, "r")
 	}
+
 	_, _ = io.WriteString(w, `{"count":0,"items":[],"name":"x","token":"t","line":"l","state":"READY"}`)
 }
 
@@ -83,6 +87,7 @@ func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (p *flagProbe) run(cmd *cobra.Command, usual []string, args ...string) (requests []string, output string) {
 	ctx, cancel := context.WithCancel(p.t.Context())
 	defer cancel()
+
 	p.mu.Lock()
 	p.requests = []string{}
 	p.usual = usual
@@ -105,12 +110,14 @@ func resetFlag(f *pflag.Flag) {
 	if !f.Changed {
 		return
 	}
+
 	f.Changed = false
 	value := f.Value
 	if w, ok := value.(*watchedValue); ok {
 		value = w.Value
 		f.Value = &watchedValue{Value: w.Value}
 	}
+
 	switch v := value.(type) {
 	case pflag.SliceValue:
 		_ = v.Replace(nil)
@@ -136,12 +143,14 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 			lines = append(lines, args)
 		}
 	}
+
 	for queue := slices.Clone(root.Commands()); len(queue) > 0; queue = queue[1:] {
 		cmd := queue[0]
 		queue = append(queue, cmd.Commands()...)
 		if covered[cmd] || cmd.ValidArgsFunction == nil || cmd.Name() == "help" {
 			continue
 		}
+
 		required, _, _ := strings.Cut(cmd.Use, "[")
 		args := strings.Fields(cmd.CommandPath())[1:]
 		for _, word := range argumentsOf(required) {
@@ -150,11 +159,14 @@ func probeLines(root *cobra.Command, file string) (lines [][]string) {
 				args[len(args)-1] = "x"
 			}
 		}
+
 		if cmd.Name() == "init" { // it would write into the source
 			args = append(args, file+".site")
 		}
+
 		lines = append(lines, args)
 	}
+
 	return lines
 }
 
@@ -170,6 +182,7 @@ func sampleValues(f *pflag.Flag) (a, b string) {
 	case f.Name == "output":
 		return "yaml", "json"
 	}
+
 	return "a=1", "b=2"
 }
 
@@ -179,6 +192,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	if testing.Short() {
 		t.Skip("-short: it runs every command with every flag")
 	}
+
 	t.Parallel()
 	p := &flagProbe{t: t, match: spec.NewMatcher(spec.Routes())}
 	server := httptest.NewServer(p)
@@ -192,6 +206,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 		"MUSTER_ORGANIZATION":  "o",
 		"EDITOR":               "echo 'description: y' >>",
 	}
+
 	p.root = Root("dev", func(k string) string { return sh.env[k] })
 	exempt := flagsThatNeedData()
 	seen := map[string]bool{}
@@ -204,6 +219,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 		if failed {
 			t.Logf("muster %s fails, so only empty and repeated values are judged", strings.Join(line, " "))
 		}
+
 		cmd.Flags().VisitAll(func(f *pflag.Flag) {
 			name := "--" + f.Name
 			key := path + " --" + f.Name
@@ -211,29 +227,35 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 				(seen[key] && f.Value.Type() != "bool") {
 				return
 			}
+
 			a, b := sampleValues(f)
 			differs := func(usual []string, output string, flags ...string) bool {
 				tried++
 				requests, got := p.run(cmd, usual, slices.Concat(line, flags)...)
 				return !slices.Equal(requests, usual) || got != output
 			}
+
 			if !differs(usual, output, name+"="+a) && !failed {
 				t.Errorf("muster %s: %s=%s has no effect: use it, refuse it, or give the reason in flagsThatNeedData",
 					strings.Join(line, " "), name, a)
 			}
+
 			if _, removes := f.Annotations[flagMayBeEmpty]; seen[key] || b == "" || (failed && removes) || f.Hidden {
 				return
 			}
+
 			seen[key] = true
 			if !differs(usual, output, name+"=") {
 				t.Errorf("muster %s: an empty %s is ignored", strings.Join(line, " "), name)
 			}
+
 			_, got := p.run(cmd, usual, slices.Concat(line, []string{name + "=" + a, name + "=" + b})...)
 			if !strings.Contains(got, "more than once") && !strings.Contains(got, "not both") && !isRepeatable(unwatched(f)) {
 				t.Errorf("muster %s: the first of two values of %s is dropped", strings.Join(line, " "), name)
 			}
 		})
 	}
+
 	t.Logf("%d command lines", tried)
 }
 
@@ -241,5 +263,6 @@ func unwatched(f *pflag.Flag) pflag.Value {
 	if w, ok := f.Value.(*watchedValue); ok {
 		return w.Value
 	}
+
 	return f.Value
 }

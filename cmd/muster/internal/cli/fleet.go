@@ -69,6 +69,7 @@ func statusColumns() (cols []model.Column) {
 	for _, status := range model.HostStatuses() {
 		cols = append(cols, model.Column{Title: strings.ToUpper(string(status)), Field: "states." + string(status)})
 	}
+
 	return cols
 }
 
@@ -89,6 +90,7 @@ func documentsOf[T any](values []T) []json.RawMessage {
 	for i, v := range values {
 		docs[i] = model.ToJSON(v)
 	}
+
 	return docs
 }
 
@@ -103,20 +105,25 @@ func listHosts(s *session) error {
 	case s.on("pending"):
 		return listPending(s)
 	}
+
 	query := s.givenSelector()
 	if env := s.environment(s.organization()); env != "" && len(s.args) == 0 && !given("query") {
 		if s.whole() && !given("sort") && !given("limit") {
 			return command{route: "hosts.list", list: true, columns: typeOfParam("host").Command.Columns}.call(s)
 		}
+
 		query = model.Term("env", env)
 	}
+
 	if forTool {
 		return s.printHostsForTool(query)
 	}
+
 	list, err := s.selectedHosts(query)
 	if err != nil {
 		return err
 	}
+
 	cols := columns("NAME", "name", "ENVIRONMENT", "environment", "STATUS", "status", "ADDRESS",
 		"address", "APPLICATIONS", "applications")
 	if s.form != formTable {
@@ -124,12 +131,15 @@ func listHosts(s *session) error {
 			columns("AGENT", "agent", "OS", "os", "DRIFT", "drift", "UPDATES", "updates.state", "REBOOT", "updates.reboot",
 				"LABELS", "labels", "CHANGED", "lastChange.time", "LAST CHANGE", "lastChange.description")...)
 	}
+
 	if err := s.printList(documentsOf(list.Items), append(cols, columns("REASON", "reason")...)); err != nil {
 		return err
 	}
+
 	if s.tabular() {
 		s.note("%d of %d hosts match", list.Total, list.All)
 	}
+
 	return nil
 }
 
@@ -144,10 +154,12 @@ func (s *session) printHostsForTool(query string) error {
 	if err != nil {
 		return err
 	}
+
 	var doc json.RawMessage
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	return s.printDocument(doc)
 }
 
@@ -156,17 +168,20 @@ func countHosts(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	op.Query.Set("group", s.text("by"))
 	op.Query.Set("limit", "1")
 	var list spec.HostList
 	if err := s.cl.Call(s.ctx, op, &list); err != nil {
 		return err
 	}
+
 	s.noteWarnings(list.Warnings)
 	cols := columns(strings.ToUpper(s.text("by")), "value", "HOSTS", "count")
 	if s.form != formTable {
 		cols = append(cols, statusColumns()...)
 	}
+
 	return s.printList(documentsOf(list.Groups), append(cols, columns("SUCH AS", "hosts")...))
 }
 
@@ -175,17 +190,21 @@ func searchObjects(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	var found spec.SearchResults
 	if err := s.cl.Call(s.ctx, op, &found); err != nil {
 		return err
 	}
+
 	if err := s.printList(documentsOf(found.Items),
 		columns("NAME", "name", "TYPE", "type", "IN", "detail", "PATH", "path")); err != nil {
 		return err
 	}
+
 	if found.Total > found.Count {
 		s.note("%d of %d results: give more words, or --limit", found.Count, found.Total)
 	}
+
 	return nil
 }
 
@@ -194,14 +213,17 @@ func listFleetDrift(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	by := s.text("by")
 	if s.form == formCSV || s.form == formWide {
 		by = cmp.Or(by, "none")
 	}
+
 	list, err := s.readDrift(op, by)
 	if err != nil {
 		return err
 	}
+
 	s.noteWarnings(list.Warnings)
 	switch {
 	case by == "none":
@@ -216,13 +238,16 @@ func listFleetDrift(s *session) error {
 		if single, err = s.readDrift(op, "none"); err == nil {
 			_, err = io.WriteString(s.w, driftText(list.Items, single.Items))
 		}
+
 		if err == nil {
 			err = s.printOpenAnswers()
 		}
 	}
+
 	if err == nil && s.tabular() {
 		s.note("%d of %d hosts have drifted", list.Hosts, list.All)
 	}
+
 	return err
 }
 
@@ -237,11 +262,13 @@ func (s *session) readDrift(op client.Op, by string) (model.DriftList, error) {
 		if err := s.cl.Call(s.ctx, op, &page); err != nil {
 			return page, err
 		}
+
 		groups = append(groups, page.Items...)
 		if page.Cursor == "" {
 			page.Items = groups
 			return page, nil
 		}
+
 		op.Query.Set("cursor", page.Cursor)
 	}
 }
@@ -257,6 +284,7 @@ func driftText(groups, single []model.DriftGroup) string {
 	for _, g := range groups {
 		hosts[g.ID] = map[string][]string{}
 	}
+
 	for _, e := range single {
 		host := e.Environment + "/" + e.Host
 		for _, id := range []string{strings.TrimPrefix(e.ID, host+"/"), host, e.Environment} {
@@ -269,20 +297,24 @@ func driftText(groups, single []model.DriftGroup) string {
 			}
 		}
 	}
+
 	var b strings.Builder
 	for _, g := range groups {
 		if g.Application != "" {
 			g.Message += " (" + g.ID + ")"
 		}
+
 		fmt.Fprintln(&b, oneLine(g.Message))
 		for _, message := range slices.Sorted(maps.Keys(hosts[g.ID])) {
 			fmt.Fprintln(&b, "  "+oneLine(message))
 			if g.Host == "" {
 				b.WriteString(indentedWords(hosts[g.ID][message]))
 			}
+
 			b.WriteString(strings.Join(causes[[2]string{g.ID, message}], ""))
 		}
 	}
+
 	return b.String()
 }
 
@@ -296,7 +328,9 @@ func indentedWords(words []string) string {
 			b.WriteString(line + "\n")
 			line = indent
 		}
+
 		line += " " + oneLine(word)
 	}
+
 	return b.String() + line + "\n"
 }

@@ -31,6 +31,7 @@ func foldersOf(owner string) string {
 			all = append(all, t.Path+"/")
 		}
 	}
+
 	return strings.Join(all, ", ")
 }
 
@@ -145,31 +146,38 @@ func (s *session) readFolder(dir string) (*folder.Tree, error) {
 	} else if tree, err = folder.Read(dir); err != nil {
 		err = usageError(err)
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	org := s.text("organization")
 	variable := s.env("MUSTER_ORGANIZATION")
 	if org == "" && variable != "" && tree.Organization != "" && variable != tree.Organization {
 		return nil, usagef("which organization? %s is of %q, and MUSTER_ORGANIZATION says %q: give --organization",
 			dir, tree.Organization, variable)
 	}
+
 	org = cmp.Or(org, tree.Organization, s.organization())
 	if org == "" {
 		return nil, usagef("which organization? %s names none: give --organization or set MUSTER_ORGANIZATION", dir)
 	}
+
 	if org != tree.Organization {
 		tree.Rename(org)
 	}
+
 	if err := s.checkOnly(tree); err != nil {
 		return nil, err
 	}
+
 	tree = tree.Only(s.list("only")...)
 	for _, o := range tree.Objects {
 		if unused := o.UnusedParts(); unused != nil {
 			return nil, usagef("%s in %s: %s", o.Title(), dir, strings.Join(unused, "; "))
 		}
 	}
+
 	return tree, nil
 }
 
@@ -188,9 +196,11 @@ func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c co
 	if c.local, err = s.readFolder(dir); err != nil {
 		return c, err
 	}
+
 	for _, f := range prepare {
 		f(c.local)
 	}
+
 	return s.compareWithServer(c.local)
 }
 
@@ -200,6 +210,7 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 	if err == nil && folder.NeedsSecrets(c.local, server) {
 		server, err = s.fetchFolder(c.local.Organization, true)
 	}
+
 	switch {
 	case model.CodeOf(err) == model.NotFound:
 		server = nil
@@ -208,10 +219,12 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 	default:
 		server = server.Only(s.list("only")...)
 	}
+
 	warnings, err := folder.Check(c.local, server)
 	if err != nil {
 		return c, usageError(err)
 	}
+
 	s.noteWarnings(warnings)
 	c.missing = folder.MissingSecrets(c.local, server)
 	c.newOrganization = server == nil
@@ -220,6 +233,7 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 	} else if c.site, err = s.compareSite(local, server); err == nil {
 		c.all = c.site.Differences
 	}
+
 	return c, err
 }
 
@@ -232,6 +246,7 @@ func (s *session) checkOnly(tree *folder.Tree) error {
 				"--only %s: nothing is described there: give the path of an object or a collection, like applications/web", path)
 		}
 	}
+
 	return nil
 }
 
@@ -249,34 +264,42 @@ func exportFolder(s *session) error {
 	if err := cmp.Or(s.refuseDryRun(), s.named("org", params)); err != nil {
 		return err
 	}
+
 	if s.on("site") && (s.on("force") || s.on("with-secrets") || len(s.list("only")) > 0) {
 		return usagef("--site writes a whole organization without secrets into a new folder: " +
 			"leave out --force, --with-secrets and --only")
 	}
+
 	if !s.on("site") && folder.IsSite(s.args[0]) {
 		return usagef("%s is a site, which Muster never rewrites: choose another folder", s.args[0])
 	}
+
 	tree, err := s.fetchFolder(params["org"], s.on("with-secrets"))
 	if err != nil {
 		return err
 	}
+
 	for _, path := range s.list("only") {
 		if len(tree.Only(path).Objects) == 0 {
 			return model.Errorf(model.NotFound, "there is nothing at %s", path)
 		}
 	}
+
 	tree = tree.Only(s.list("only")...)
 	if s.on("site") {
 		err = tree.WriteSite(s.args[0], params["org"])
 	} else {
 		err = tree.Write(s.args[0], s.on("force"), s.on("with-secrets"))
 	}
+
 	if err != nil {
 		return err
 	}
+
 	for _, name := range tree.Masked() {
 		s.note("%s", oneLine("secret left out: "+name))
 	}
+
 	return nil
 }
 
@@ -284,6 +307,7 @@ func importFolder(s *session) error {
 	if folder.IsSite(s.args[0]) {
 		return usagef("%s is a site: use muster apply", s.args[0])
 	}
+
 	var pausable, paused, conflicts []string
 	c, err := s.compare(s.args[0], func(local *folder.Tree) {
 		if local.Renamed {
@@ -293,6 +317,7 @@ func importFolder(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	var create []folder.Difference
 	for _, d := range c.all {
 		if d.Action == folder.Create {
@@ -304,14 +329,17 @@ func importFolder(s *session) error {
 			conflicts = append(conflicts, d.Title())
 		}
 	}
+
 	if !s.on("skip-conflicts") && len(conflicts) > 0 {
 		return model.Errorf(model.Conflict, "these exist and differ: %s; nothing was done: "+
 			"see muster diff, and give --skip-conflicts to leave them unchanged, or use muster apply",
 			oneLine(strings.Join(conflicts, ", ")))
 	}
+
 	if err := s.apply(c.local.Organization, create); err != nil {
 		return err
 	}
+
 	s.noteMissing(c.missing)
 	s.notePaused(paused)
 	return nil
@@ -333,9 +361,11 @@ func diffFolder(s *session) error {
 			err = s.printDifferences(c.all)
 		}
 	}
+
 	if err == nil && s.on("detailed-exitcode") && (len(c.all) > 0 || (c.site != nil && len(c.site.Added) > 0)) {
 		return errDifferences
 	}
+
 	return err
 }
 
@@ -343,29 +373,35 @@ func applyFolder(s *session) error {
 	if s.text("file") == "" {
 		return usagef("which folder? give -f DIR")
 	}
+
 	c, err := s.compare(s.text("file"))
 	if err != nil {
 		return err
 	}
+
 	if c.missing != nil {
 		return model.Errorf(model.Conflict,
 			"the folder has masks for secrets that the server does not show there: %s; write their values into the folder, "+
 				"set them on the server, or remove them; nothing was done", strings.Join(c.missing, ", "))
 	}
+
 	s.expected = &expectation{
 		org:       c.local.Organization,
 		concerns:  c.local.Concerns,
 		roles:     c.local.GivingRoles(),
 		withDrift: true,
 	}
+
 	apply := s.applyObjects
 	if c.site != nil {
 		apply = s.applySite
 	}
+
 	all, err := apply(c)
 	if err == nil && s.on("detailed-exitcode") && len(all) > 0 {
 		return errDifferences
 	}
+
 	return err
 }
 
@@ -376,12 +412,14 @@ func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.noteWarnings(kept)
 	if s.on("dry-run") || s.whole() {
 		if err := s.printDifferences(all); err != nil {
 			return nil, err
 		}
 	}
+
 	return all, s.apply(c.local.Organization, all)
 }
 
@@ -390,9 +428,11 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	if err := s.refusePlan("unlike a site, this folder is written one object after the other"); err != nil {
 		return err
 	}
+
 	if s.on("dry-run") {
 		return s.tryApply(org, all)
 	}
+
 	line := newStatusLine(s.cmd.ErrOrStderr())
 	n := 0
 	line.set("trying each step")
@@ -401,6 +441,7 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	if err != nil {
 		return fmt.Errorf("%w; nothing was done", err)
 	}
+
 	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{
 		Prune:   s.on("prune"),
 		Between: s.paceWrites(org, &line),
@@ -409,10 +450,12 @@ func (s *session) apply(org string, all []folder.Difference) error {
 			line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
 		},
 	})
+
 	line.clear()
 	if err != nil && done > 0 {
 		err = fmt.Errorf("%w (%d of %d were applied: run it again to continue)", err, done, len(all))
 	}
+
 	return cmp.Or(s.printApplied(all[:done]), err)
 }
 
@@ -423,6 +466,7 @@ func (s *session) printApplied(all []folder.Difference) error {
 		if s.whole() {
 			break
 		}
+
 		if s.tabular() {
 			text = d.Title() + " " + map[string]string{
 				folder.Create: "created",
@@ -430,10 +474,12 @@ func (s *session) printApplied(all []folder.Difference) error {
 				folder.Delete: "deleted",
 			}[d.Action]
 		}
+
 		if _, err := fmt.Fprintln(s.w, oneLine(text)); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }
 
@@ -452,12 +498,15 @@ func (s *session) tryApply(org string, all []folder.Difference) error {
 			writePlan(&b, &p.Plan)
 		}
 	})
+
 	if _, werr := io.WriteString(s.w, b.String()); werr != nil {
 		return werr
 	}
+
 	if err != nil {
 		return fmt.Errorf("it would be refused: %w", err)
 	}
+
 	return nil
 }
 
@@ -470,10 +519,13 @@ func (s *session) printDifferences(all []folder.Difference) error {
 			if err != nil {
 				return fmt.Errorf("printing: %w", err)
 			}
+
 			items = append(items, b)
 		}
+
 		return s.printList(items, columns("PATH", "path"))
 	}
+
 	var b strings.Builder
 	writeDifferences(&b, all)
 	_, err := io.WriteString(s.w, b.String())
@@ -497,15 +549,19 @@ func writeField(b *strings.Builder, f folder.Field) {
 		for line := range strings.Lines(f.Diff) {
 			fmt.Fprintf(b, "      %s\n", oneLine(strings.TrimSuffix(line, "\n")))
 		}
+
 		return
 	}
+
 	sides := [2]string{}
 	for i, v := range []any{f.Server, f.Folder} {
 		doc, err := json.Marshal(v)
 		if err != nil || v == nil {
 			doc = []byte("(none)")
 		}
+
 		sides[i] = string(doc)
 	}
+
 	fmt.Fprintf(b, "    %s: %s -> %s\n", oneLine(f.Name), oneLine(sides[0]), oneLine(sides[1]))
 }

@@ -43,6 +43,7 @@ func (sh *shell) fill() *shell {
 	} {
 		sh.ok(line)
 	}
+
 	return sh
 }
 
@@ -57,6 +58,7 @@ func TestFolderRoundTrip(t *testing.T) {
 		!strings.Contains(errs, "webhooks/hook token") {
 		t.Fatalf("export: %d %s", code, errs)
 	}
+
 	for _, file := range []string{
 		"definition.json", "applications/web/definition.json", "applications/web/files/motd", "applications/web/thumb",
 		"applications/web/rpmmodules/nodejs/definition.json", "applications/web/gits/site/definition.json",
@@ -75,54 +77,68 @@ func TestFolderRoundTrip(t *testing.T) {
 			t.Errorf("%s: %v, %s", file, err, content)
 		}
 	}
+
 	if got, _, code := sh.run("diff " + a + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the folder and where it is from differ: %d %s", code, got)
 	}
+
 	if got := sh.ok("apply -f " + a + " --prune"); got != "" {
 		t.Errorf("applying it to where it is from does %s", got)
 	}
+
 	got := sh.ok("import " + a + " -O copy")
 	if !strings.Contains(got, "organization created\n") || !strings.Contains(got, "platform of host Dev/web2 created\n") {
 		t.Errorf("import: %s", got)
 	}
+
 	sh.ok("export " + b + " -O copy")
 	if got, _, code := sh.run("diff " + a + " -O copy --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the folder and its copy differ: %d %s", code, got)
 	}
+
 	// The copy lacks the secrets, which are not in the folder.
 	want := "~ environment Dev\n    settings/word: \"********\" -> (none)\n~ webhook hook\n    token: \"********\" -> (none)\n"
 	if got, _, code := sh.run("diff " + b + " -O acme --detailed-exitcode"); code != exitDifferences || got != want {
 		t.Errorf("the copy lacks the secrets alone: %d %s", code, got)
 	}
+
 	if got := sh.ok("setting show big -O copy -E Dev -o json"); !strings.Contains(got, "9007199254740993") {
 		t.Errorf("a number beyond 2^53: %s", got)
 	}
+
 	if got := sh.ok("file download motd - --application web -O copy"); got != "hello ${greeting!}\n" {
 		t.Errorf("the content: %q", got)
 	}
+
 	if _, errs, code := sh.run("export " + a); code != exitConflict || !strings.Contains(errs, "not empty") {
 		t.Errorf("into a folder that holds something: %d %s", code, errs)
 	}
+
 	kept := filepath.Join(a, ".git")
 	if err := os.MkdirAll(kept, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	sh.ok("notification delete chat")
 	sh.ok("export " + a + " --force")
 	if _, err := os.Stat(kept); err != nil {
 		t.Errorf("what is not ours is gone: %v", err)
 	}
+
 	if _, err := os.Stat(filepath.Join(a, "notifications", "chat")); err == nil {
 		t.Error("what is no more is still in the folder")
 	}
+
 	sh.ok("export " + filepath.Join(sh.dir, "c") + " --with-secrets")
 	file := filepath.Join(sh.dir, "c", "environments", "Dev", "definition.json")
 	if content, err := os.ReadFile(file); err != nil || !strings.Contains(string(content), "planted-secret") {
 		t.Errorf("with secrets: %v %s", err, content)
 	}
+
 	if info, err := os.Stat(file); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("with secrets: %v %v", info, err)
 	}
+
 	if got, _, code := sh.run("diff " + filepath.Join(sh.dir, "c") + " --detailed-exitcode"); code != exitDone ||
 		got != "" {
 		t.Errorf("with secrets, too, they are the same: %d %s", code, got)
@@ -136,6 +152,7 @@ func edit(t *testing.T, file, old, now string) {
 	if err != nil || !strings.Contains(string(b), old) {
 		t.Fatalf("%s does not hold %q: %v %s", file, old, err, b)
 	}
+
 	if err := os.WriteFile(file, []byte(strings.ReplaceAll(string(b), old, now)), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -168,15 +185,18 @@ func TestApply(t *testing.T) {
 		strings.Contains(got, "on host Dev/web3") {
 		t.Errorf("diff: %d\n%s", code, got)
 	}
+
 	before := sh.db.Local().Index()
 	tried := sh.ok("apply -f " + dir + " --dry-run")
 	if !strings.Contains(tried, "~ environment Dev") || strings.Contains(tried, "- host") ||
 		strings.Contains(tried, "planted") {
 		t.Errorf("dry run: %s", tried)
 	}
+
 	if now := sh.db.Local().Index(); now != before {
 		t.Errorf("the dry run wrote: index %d became %d", before, now)
 	}
+
 	did := sh.ok("apply -f " + dir)
 	for _, want := range []string{
 		"organization updated\n",
@@ -188,28 +208,35 @@ func TestApply(t *testing.T) {
 			t.Errorf("apply does not say %q: %s", want, did)
 		}
 	}
+
 	left := "~ organization\n    settings/extra: 1 -> (none)\n- host Dev/web3\n- environment New\n"
 	if got := sh.ok("diff " + dir); got != left &&
 		got != strings.Replace(left, "- host Dev/web3\n- environment New\n", "- environment New\n- host Dev/web3\n", 1) {
 		t.Errorf("what only the server has is left: %s", got)
 	}
+
 	if got := sh.ok("diff " + dir + " --only environments/Dev -o name"); got != "environments/Dev/hosts/web3\n" {
 		t.Errorf("only one environment: %s", got)
 	}
+
 	if got := sh.ok(
 		"apply -f " + dir + " --only environments/Dev --prune -o name"); got != "environments/Dev/hosts/web3\n" {
 		t.Errorf("pruning one environment: %s", got)
 	}
+
 	sh.ok("apply -f " + dir + " --prune")
 	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("afterwards: %d %s", code, got)
 	}
+
 	if got := sh.ok("setting show word -E Dev -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
 		t.Errorf("the secret that is not in the folder: %s", got)
 	}
+
 	if err := os.RemoveAll(filepath.Join(dir, "environments")); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := sh.ok("apply -f " + dir + " --prune"); got != "" {
 		t.Errorf("a folder without environments deletes %s", got)
 	}
@@ -227,19 +254,23 @@ func TestImportConflicts(t *testing.T) {
 	if got := sh.ok("import " + more + " -o name"); got != "applications/other\n" {
 		t.Errorf("what is new alone: %s", got)
 	}
+
 	sh.ok("application delete other")
 	sh.ok("environment update Dev --description z")
 	if _, errs, code := sh.run("import " + more); code != exitConflict || !strings.Contains(errs, "environment Dev") ||
 		!strings.Contains(errs, "--skip-conflicts") {
 		t.Errorf("a conflict: %d %s", code, errs)
 	}
+
 	if _, _, code := sh.run("application show other"); code != exitFailed {
 		t.Errorf("in spite of a conflict something was created: %d", code)
 	}
+
 	sh.ok("import " + more + " --skip-conflicts")
 	if got := sh.ok("environment show Dev"); !strings.Contains(got, "DESCRIPTION  z") {
 		t.Errorf("the conflict: %s", got)
 	}
+
 	for _, c := range []struct{ line, want string }{
 		{"import " + filepath.Join(sh.dir, "nowhere"), "no such file"},
 		{"diff " + sh.dir + "/more/applications/web/files", "no export of an organization"},
@@ -262,10 +293,12 @@ func TestApplyConflict(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cl, err := client.New(client.Config{URL: sh.env["MUSTER_API"], User: "admin", Password: "correct horse"})
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sh.ok("environment update Dev --description mine")
 	for _, theirs := range []string{
 		"environment update Dev --description theirs",
@@ -276,12 +309,14 @@ func TestApplyConflict(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		done, err := folder.Apply(t.Context(), cl, "acme", folder.Compare(local, server),
 			folder.ApplyOptions{Before: func(*folder.Difference) {
 				if theirs != "" {
 					sh.ok(theirs)
 				}
 			}})
+
 		if theirs == "" {
 			if err != nil || done != 1 {
 				t.Errorf("without anybody else: %d, %v", done, err)
@@ -290,6 +325,7 @@ func TestApplyConflict(t *testing.T) {
 			t.Errorf("%s meanwhile: %d done, %v", theirs, done, err)
 		}
 	}
+
 	if exitStatus(model.Errorf(model.Conflict, "x")) != exitConflict {
 		t.Error("a conflict does not end with 6")
 	}
@@ -306,22 +342,26 @@ func TestFolderWithSecretDefault(t *testing.T) {
 	if err := os.MkdirAll(filepath.Dir(doc), 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	if err := os.WriteFile(doc,
 		[]byte(`{"name": "vault", "parameters": [{"name": "Password", "key": "pw", "value": "planted-secret", "schema": {"type": "string", "secret": true}}]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for _, value := range []string{"planted-secret", "planted-other"} {
 		edit(t, doc, "planted-secret", value)
 		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code !=
 			exitDifferences || strings.Contains(got, "planted") {
 			t.Errorf("what is to do: %d %s", code, got)
 		}
+
 		sh.ok("apply -f " + dir)
 		if got, _, code := sh.run("diff " + dir + " --only applications/vault --detailed-exitcode"); code != exitDone ||
 			got != "" {
 			t.Errorf("after it was done: %d %s", code, got)
 		}
 	}
+
 	sh.ok("notification webhook create hook -f " + sh.file("w.yaml",
 		"serverName: example.org\ntoken: planted-secret\nheaders: [{name: A, value: planted-secret, secret: true}]\n"))
 	_, errs, code := sh.run("export " + out)
@@ -334,6 +374,7 @@ func TestFolderWithSecretDefault(t *testing.T) {
 			t.Errorf("the export does not name %s: %d %s", left, code, errs)
 		}
 	}
+
 	sh.ok("import " + out + " -O copy")
 	for _, line := range []string{
 		"parameter show Password --application vault -O copy -o json --show-secrets",
@@ -343,9 +384,11 @@ func TestFolderWithSecretDefault(t *testing.T) {
 			t.Errorf("%s: %s", line, got)
 		}
 	}
+
 	if got := sh.ok("apply -f " + out); got != "" { // the masks leave what is there
 		t.Errorf("applying the export does %s", got)
 	}
+
 	if got := sh.ok("parameter show Password --application vault -o json --show-secrets"); !strings.Contains(got,
 		"planted-other") {
 		t.Errorf("the default after all that: %s", got)
@@ -361,6 +404,7 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "definition.json"), []byte(`{"name": "other"}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	before := sh.ok("environment list -o json")
 	for _, line := range []string{"diff " + dir, "apply --prune -f " + dir, "import " + dir} {
 		_, errs, code := sh.run(line)
@@ -369,9 +413,11 @@ func TestVariableDoesNotRenameFolder(t *testing.T) {
 			t.Errorf("muster %s: exit %d, %s", line, code, errs)
 		}
 	}
+
 	if after := sh.ok("environment list -o json"); after != before {
 		t.Errorf("before: %s\nafter: %s", before, after)
 	}
+
 	sh.ok("diff " + dir + " -O acme")
 	sh.ok("import " + dir + " -O other")
 }
@@ -390,12 +436,14 @@ func TestImportOfACopyIsPaused(t *testing.T) {
 		if code != exitDone {
 			t.Fatalf("import: %d %s", code, errs)
 		}
+
 		if got := sh.ok("notification webhook show hook -O copy -o jsonpath={.paused}") +
 			sh.ok("job show night -O copy -o jsonpath={.enabled}"); got != "true\nfalse\n" ||
 			(errs != "" && !strings.Contains(errs, "paused")) {
 			t.Errorf("%q, %s", got, errs)
 		}
 	}
+
 	sh.ok("notification webhook update hook --paused=false -O copy")
 	if got := sh.ok("notification webhook show hook -O copy -o json"); strings.Contains(got, "paused") {
 		t.Errorf("enabled again: %s", got)

@@ -39,13 +39,16 @@ func (s *session) writeParameters() (url.Values, error) {
 	if reason := s.peek(spec.ParamEmergency); reason != "" {
 		query.Set(spec.ParamEmergency, reason)
 	}
+
 	if text := s.peek(spec.ParamAt); text != "" && s.cmd.Flags().Lookup(spec.ParamAt).Annotations[flagOfWrites] != nil {
 		at, err := model.ParseAt(text, time.Now(), time.Local)
 		if err != nil {
 			return nil, usagef("--%s", err)
 		}
+
 		query.Set(spec.ParamAt, at.Format(time.RFC3339))
 	}
+
 	return query, nil
 }
 
@@ -56,19 +59,23 @@ func (s *session) reportStored(err error) error {
 	if !ok {
 		return err
 	}
+
 	req := stored.Request
 	if !s.tabular() {
 		if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil {
 			return err
 		}
 	}
+
 	s.note("%s", oneLine(fmt.Sprintf("nothing has changed yet: request %s (%s) is stored", req.ID, req.Description)))
 	for _, reason := range req.Reasons {
 		s.note("  %s", oneLine(reason))
 	}
+
 	if req.State == model.RequestWaiting {
 		s.note("  another person reviews it with muster rollout requests %s, and runs muster rollout approve %[1]s", req.ID)
 	}
+
 	s.note("  to follow it: muster rollout requests %s --wait; to take it back: muster rollout withdraw %[1]s", req.ID)
 	return &statusError{status: exitStored, err: err, printed: true}
 }
@@ -122,30 +129,38 @@ func showRequests(s *session) error {
 		if err := s.fill(&op, nil); err != nil {
 			return err
 		}
+
 		items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 		if err != nil {
 			return err
 		}
+
 		return s.printList(items, requestColumns())
 	}
+
 	op := client.Op{Name: "requests.show"}
 	var req model.StoredRequest
 	if err := s.fill(&op, s.args); err != nil {
 		return err
 	}
+
 	if err := s.cl.Call(s.ctx, op, &req); err != nil {
 		return err
 	}
+
 	if s.on("wait") {
 		return s.followRequest(op.Params["org"], req)
 	}
+
 	if err := s.printOne(model.ToJSON(req), requestColumns()); err != nil || !s.tabular() {
 		return err
 	}
+
 	_, err := io.WriteString(s.w, requestDetails(&req))
 	if len(req.Actions) > 0 {
 		s.note("  next: muster rollout %s %s", strings.Join(req.Actions, "|"), req.ID)
 	}
+
 	return err
 }
 
@@ -158,6 +173,7 @@ func requestDetails(req *model.StoredRequest) string {
 			lines = append(lines, title+value)
 		}
 	}
+
 	add("approved by: ", req.Approver)
 	add("rollout: ", req.Rollout)
 	add("", req.Error)
@@ -165,24 +181,29 @@ func requestDetails(req *model.StoredRequest) string {
 	if req.State.Open() {
 		add("expires: ", req.Expires)
 	}
+
 	if c := req.Command; c != nil {
 		var words []string
 		for _, word := range c.Argv {
 			words = append(words, model.ShellWord(word))
 		}
+
 		add("arguments: ", strings.Join(words, " "))
 		add("as: ", c.As)
 		for line := range strings.Lines(c.Script) {
 			lines = append(lines, "script: "+strings.TrimSuffix(line, "\n"))
 		}
 	}
+
 	for _, line := range lines {
 		b.WriteString(oneLine(line) + "\n")
 	}
+
 	if req.Plan != nil {
 		b.WriteString("\n")
 		writePlan(&b, req.Plan)
 	}
+
 	return b.String()
 }
 
@@ -193,12 +214,15 @@ func (s *session) decideRequest(route string) error {
 	if err := s.fill(&op, s.args); err != nil {
 		return err
 	}
+
 	if err := s.cl.Call(s.ctx, op, &req); err != nil {
 		return err
 	}
+
 	if route == "requests.approve" && (s.on("wait") || req.State == model.RequestFailed) {
 		return s.followRequest(op.Params["org"], req)
 	}
+
 	return s.printRequest(op.Params["org"], req)
 }
 
@@ -206,14 +230,17 @@ func (s *session) printRequest(org string, req model.StoredRequest) error {
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(req), requestColumns())
 	}
+
 	result := string(req.State)
 	if req.State == model.RequestScheduled {
 		result = "approved; it has not run yet" + map[bool]string{true: ", and runs at " + req.At}[req.At != ""]
 	}
+
 	s.note("%s", oneLine(fmt.Sprintf("%s: request %s (%s): %s", org, req.ID, req.Description, result)))
 	if req.Rollout != "" && !s.on("wait") {
 		s.note("  to follow its hosts: muster rollout show %s --wait", req.Rollout)
 	}
+
 	return nil
 }
 
@@ -228,6 +255,7 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 				case <-ctx.Done():
 					return context.Cause(ctx)
 				}
+
 				all, err := s.cl.ListStoredRequests(ctx, org) // showing it would plan it each time
 				if i := slices.IndexFunc(all, func(r model.StoredRequest) bool { return r.ID == req.ID }); i >= 0 {
 					req = all[i]
@@ -235,16 +263,19 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 					return cmp.Or(err, error(model.Errorf(model.NotFound, "request %s was deleted", req.ID)))
 				}
 			}
+
 			return nil
 		})
 		if err != nil {
 			return err
 		}
 	}
+
 	if req.State != model.RequestDone {
 		return errors.New(
 			oneLine(strings.TrimSuffix(fmt.Sprintf("request %s was not run (%s): %s", req.ID, req.State, req.Error), ": ")))
 	}
+
 	if req.Run != "" {
 		return (&runFollower{
 			s:    s,
@@ -254,9 +285,11 @@ func (s *session) followRequest(org string, req model.StoredRequest) error {
 			id:   req.Run,
 		}).follow()
 	}
+
 	if err := s.printRequest(org, req); err != nil || req.Rollout == "" {
 		return err
 	}
+
 	s.rollout.Add(org, req.Rollout)
 	return s.waitForRollout()
 }
@@ -280,18 +313,22 @@ func (s *session) changedGates(g model.Gates) (_ model.Gates, changed bool, err 
 	} else if text != "" {
 		return g, false, usagef("--approval-above is %q: give a number of hosts, or none", text)
 	}
+
 	g.MaxHosts = cmp.Or(s.text("max-hosts"), g.MaxHosts)
 	if g.MaxHosts == none {
 		g.MaxHosts = ""
 	}
+
 	if windows, _ := s.cmd.Flags().GetStringArray("window"); slices.Equal(windows, []string{none}) { // the flag is there
 		g.Windows = nil
 	} else if len(windows) > 0 {
 		g.Windows = windows
 	}
+
 	if err := g.Validate(); err != nil {
 		return g, false, usageError(err)
 	}
+
 	return g, s.givesGates(), nil
 }
 
@@ -305,23 +342,28 @@ func environmentDefaults(s *session) error {
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
+
 	var env model.Environment
 	if err := s.cl.Call(s.ctx, op, &env); err != nil {
 		return err
 	}
+
 	body := map[string]any{}
 	gates, changed, err := s.changedGates(env.Gates)
 	if err != nil {
 		return err
 	}
+
 	if changed {
 		body["gates"] = gates
 	}
+
 	if len(s.waves()) > 0 {
 		if body["waves"], err = s.givenWaves(); err != nil {
 			return err
 		}
 	}
+
 	if len(body) > 0 {
 		op.Name = "environments.update"
 		op.Body = body
@@ -330,6 +372,7 @@ func environmentDefaults(s *session) error {
 			return err
 		}
 	}
+
 	return s.printOne(model.ToJSON(struct {
 		model.Waves
 		model.Gates

@@ -19,8 +19,10 @@ func TestStoredWriteIsNoSuccessUntilItIsApproved(t *testing.T) {
 		if got != code || !strings.Contains(out+errs, want) {
 			t.Fatalf("muster %s: exit %d, want %d with %q:\n%s%s", line, got, code, want, out, errs)
 		}
+
 		return regexp.MustCompile(`\b[0-9a-f]{12}\b`).FindString(out + errs)
 	}
+
 	asBob := " --user bob --password-file " + password
 	expect("rollout default -E Dev --approval-above 0 --max-hosts 25% --window 00:00-24:00", exitDone, "25%")
 	expect("rollout default -E Dev --window 2-6", exitUsage, "give days, times")

@@ -45,18 +45,21 @@ func probeHealth(s *session) error {
 		path = "/livez"
 		state = "live"
 	}
+
 	var errs []error
 	for _, root := range s.nodes() {
 		root = cmp.Or(root, defaultAPI)
 		if _, err := newClient(client.Config{URL: root}); err != nil {
 			return err
 		}
+
 		url := strings.TrimSuffix(strings.TrimRight(root, "/"), "/api") + path
 		status, text, err := probe(s.ctx, url)
 		var starting spec.Problem
 		if json.Unmarshal([]byte(text), &starting) == nil && len(starting.Error) > 0 {
 			text = "not ready: " + starting.Error[0]
 		}
+
 		switch {
 		case err != nil:
 			errs = append(errs, err)
@@ -69,9 +72,11 @@ func probeHealth(s *session) error {
 		case s.whole():
 			return s.printValue(map[string]any{"success": true, "result": state})
 		}
+
 		_, err = fmt.Fprintln(s.w, state)
 		return err
 	}
+
 	return &statusError{status: exitUnreachable, err: fmt.Errorf("no node responds: %w", errors.Join(errs...))}
 }
 
@@ -79,10 +84,12 @@ func probeHealth(s *session) error {
 func probe(ctx context.Context, url string) (status int, text string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
+
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return 0, "", err
 	}
+
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		return 0, "", err

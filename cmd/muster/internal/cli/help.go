@@ -63,6 +63,7 @@ func addGroups(root *cobra.Command) {
 			}
 		}
 	}
+
 	root.SetCompletionCommandGroupID("Begin")
 	standard := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
@@ -82,22 +83,26 @@ func overview(root *cobra.Command) string {
 		lines := wrap(strings.Join(names, ", "), width-indent, 0)
 		fmt.Fprintf(&b, "%-*s%s\n", indent, title+":", strings.Join(lines, "\n"+strings.Repeat(" ", indent)))
 	}
+
 	groups := helpGroups()["muster"]
 	fmt.Fprintf(&b, "Muster keeps machines in the state that their owners described.\n\n%s:\n", groups[0].title)
 	for name := range strings.FieldsSeq(groups[0].names) {
 		cmd, _, _ := root.Find([]string{name}) // a test checks the names
 		fmt.Fprintf(&b, "  %-*s%s\n", indent-2, name, cmd.Short)
 	}
+
 	b.WriteString("\n")
 	for _, g := range groups[1:] {
 		byName(g.title, strings.Fields(g.names))
 	}
+
 	var topics []string
 	for _, cmd := range root.Commands() {
 		if cmd.IsAdditionalHelpTopicCommand() {
 			topics = append(topics, cmd.Name())
 		}
 	}
+
 	byName("Help topics", topics)
 	b.WriteString("\nTry it out with muster dev. See also muster help COMMAND|TOPIC, and --version.\n")
 	return b.String()

@@ -30,6 +30,7 @@ func attach(field string) func(s *session, op *client.Op) error {
 			doc[field] = s.args[1]
 			op.Body = doc
 		}
+
 		return err
 	}
 }
@@ -175,6 +176,7 @@ func hostApplicationCommand() command {
 					if s.text("file") == "" && !s.on("force") {
 						return usagef("which document? give -f FILE, with services: [{name: NAME, enabled: true}]")
 					}
+
 					op.Strict = true
 					op.Body, err = s.readDocument(op.Name)
 					return err
@@ -190,6 +192,7 @@ func showHost(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
+
 	cols := slices.Insert(slices.Clone(typeOfParam("host").Command.Columns), 1, columns("STATUS", "status")...)
 	if !s.whole() && s.form != "name" {
 		var err error
@@ -197,22 +200,28 @@ func showHost(s *session, op client.Op) error {
 			return err
 		}
 	}
+
 	if field(parse(whole), "drift") != "" {
 		cols = append(cols, columns("DRIFT MODE", "drift")...)
 	}
+
 	if field(parse(whole), "labels") != "" {
 		cols = append(cols, columns("LABELS", "labels")...)
 	}
+
 	if field(parse(whole), "ruleLabels") != "" {
 		cols = append(cols, columns("LABELS BY RULES", "ruleLabels")...)
 	}
+
 	if err := s.printOne(whole, cols); err != nil || !s.tabular() {
 		return err
 	}
+
 	var host model.Host
 	if err := json.Unmarshal(whole, &host); err != nil {
 		return fmt.Errorf("reading the host: %w", err)
 	}
+
 	for _, num := range host.Failed {
 		var ch model.ChangeView
 		params := maps.Clone(op.Params)
@@ -221,19 +230,24 @@ func showHost(s *session, op client.Op) error {
 		if model.CodeOf(err) == model.NotFound { // it was deleted since
 			continue
 		}
+
 		if err != nil {
 			return err
 		}
+
 		s.noteFailures(ch)
 		s.note("  to repeat what failed: muster change retry %d --wait %s", num, host.Flags())
 	}
+
 	if host.Sync == model.SyncNotApplied && len(host.Failed) == 0 {
 		s.note("  to apply the description: muster host reapply --wait %s", host.Arguments())
 	}
+
 	if host.Sync == model.SyncNotApplied || host.Sync == model.SyncDrifted ||
 		(host.State == model.HostError && len(host.Failed) == 0) {
 		s.note("  to see more: muster drift list %s", host.Arguments())
 	}
+
 	return nil
 }
 
@@ -249,9 +263,11 @@ func (s *session) withStatus(op client.Op, hostID string, doc json.RawMessage) (
 		}, &list); err != nil {
 		return nil, err
 	}
+
 	if len(list.Items) == 0 { // it was deleted since
 		return doc, nil
 	}
+
 	return slices.Concat([]byte(`{"status":`), model.ToJSON(list.Items[0].Status),
 		[]byte(","), bytes.TrimSpace(doc)[1:]), nil
 }

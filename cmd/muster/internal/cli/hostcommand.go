@@ -60,22 +60,28 @@ func runHostCommand(s *session) error {
 	if err == nil {
 		err = s.fill(&op, nil)
 	}
+
 	if err == nil {
 		err = s.selectCommandHosts(req, hosts)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	interrupts := make(chan os.Signal, 2)
 	signal.Notify(interrupts, os.Interrupt)
 	defer signal.Stop(interrupts)
+
 	// A request that is cut off may still start the rollout.
 	ctx, stop := context.WithCancelCause(context.WithoutCancel(s.ctx))
 	defer stop(nil)
+
 	var ro model.Rollout
 	if err := s.cl.Call(ctx, op, &ro); err != nil {
 		return err
 	}
+
 	s.namedRollout = true
 	f := s.newOutputFollower(op.Params["org"], ro.ID)
 	f.stream = s.on("stream") || ro.Hosts == 1
@@ -83,6 +89,7 @@ func runHostCommand(s *session) error {
 	if ro.Hosts > 1 && s.tabular() {
 		s.note("rollout %s: %s on %d hosts", ro.ID, oneLine(ro.Description), ro.Hosts)
 	}
+
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -105,6 +112,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 		hosts = s.args[:dash]
 		c.Argv = s.args[dash:]
 	}
+
 	switch file := s.text("script"); {
 	case file != "":
 		script, err := s.readInput(file)
@@ -112,6 +120,7 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 		if err == nil && (len(script) == 0 || !utf8.Valid(script)) {
 			err = usagef("the script is empty or not UTF-8: give a text that begins with #!")
 		}
+
 		if err != nil {
 			return nil, err
 		}
@@ -126,12 +135,15 @@ func (s *session) readHostCommand(c *model.HostCommand) (hosts []string, err err
 			"no shell runs, so this would be the name of one program: leave out the quotes, or write -- sh -c %s",
 			model.ShellWord(c.Argv[0]))
 	}
+
 	if !utf8.ValidString(strings.Join(c.Argv, " ")) {
 		return nil, usagef("an argument is not UTF-8: put the command into a script")
 	}
+
 	if err := c.Validate(); err != nil {
 		return nil, usageError(err)
 	}
+
 	return hosts, nil
 }
 
@@ -143,13 +155,16 @@ func (s *session) selectCommandHosts(req *model.ActionRequest, names []string) (
 		req.Q, err = s.confirmedSelector("run "+req.Program(), false)
 		return err
 	}
+
 	for _, name := range names {
 		h, err := s.findHost(name)
 		if err != nil {
 			return err
 		}
+
 		req.Hosts = append(req.Hosts, h.Environment+"/"+h.Host)
 	}
+
 	return nil
 }
 
@@ -170,6 +185,7 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 			return left
 		}
 	}
+
 	f.cancel(ctx, false, "canceled the hosts that have not begun; Ctrl-C again kills the running commands")
 	for _, last := range []bool{false, true} {
 		select {
@@ -177,10 +193,12 @@ func (f *outputFollower) cancelOn(ctx context.Context, interrupts <-chan os.Sign
 			return nil
 		case <-interrupts:
 		}
+
 		if !last {
 			f.cancel(ctx, true, "killing the running commands; Ctrl-C again stops waiting")
 		}
 	}
+
 	return left
 }
 
@@ -189,6 +207,7 @@ func (f *outputFollower) cancel(ctx context.Context, kill bool, done string) {
 	if kill {
 		op.Query.Set("kill", "true")
 	}
+
 	var ro model.Rollout
 	err := f.s.cl.Call(ctx, op, &ro)
 	f.mu.Lock()

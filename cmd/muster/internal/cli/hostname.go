@@ -22,23 +22,28 @@ func (c command) takeHost(s *session) (string, error) {
 	if flags.Lookup("environment") == nil || flags.Changed("query") {
 		return "", nil
 	}
+
 	given := s.peek("host")
 	isArgument := c.route != "" && len(s.args) > 0 && takesHost(c.use)
 	if isArgument {
 		given = s.args[0]
 	}
+
 	env, name, _ := strings.Cut(given, "/")
 	if env == "" || name == "" {
 		return given, nil
 	}
+
 	if other := s.text("environment"); other != "" && other != env {
 		return "", usagef("%s is not in environment %q: leave out --environment", given, other)
 	}
+
 	if isArgument {
 		s.args[0] = name
 	} else if err := flags.Set("host", name); err != nil {
 		return "", err
 	}
+
 	return name, flags.Set("environment", env)
 }
 
@@ -48,17 +53,21 @@ func (s *session) proposeHost(name string, err error) error {
 		!strings.Contains(err.Error(), fmt.Sprintf("no host %q", name)) {
 		return err
 	}
+
 	if strings.ContainsAny(name, "*?:,") && s.cmd.Flags().Lookup("query") != nil {
 		return fmt.Errorf("%w: for several hosts, give -q '%s' instead", err, name)
 	}
+
 	found, _ := s.selectedHosts(model.Term("name", name)) // the first error matters
 	var names []string
 	for _, h := range found.Items {
 		names = append(names, h.Environment+"/"+h.Name)
 	}
+
 	if names == nil {
 		return err
 	}
+
 	return fmt.Errorf("%w: did you mean %s?", err, someHosts(names))
 }
 
@@ -69,6 +78,7 @@ func (s *session) printList(items []json.RawMessage, cols []model.Column) error 
 		(cols[0].Field != "host" && cols[0].Field != "name") {
 		return s.printer.printList(items, cols)
 	}
+
 	current := s.environment(s.organization())
 	for _, item := range items {
 		doc := parse(item)
@@ -76,9 +86,11 @@ func (s *session) printList(items []json.RawMessage, cols []model.Column) error 
 		if env := field(doc, "environment"); env != current {
 			name = env + "/" + name
 		}
+
 		if _, err := fmt.Fprintln(s.w, name); err != nil {
 			return err
 		}
 	}
+
 	return nil
 }

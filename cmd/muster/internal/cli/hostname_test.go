@@ -16,6 +16,7 @@ func TestPrintedHostNamesWorkAsArguments(t *testing.T) {
 	if name != "Prod/web1\n" {
 		t.Fatalf("the name is %q", name)
 	}
+
 	sh.ok("host timeline " + name)
 	sh.ok("host delete " + name)
 	if left := sh.ok("host list * -o name"); left != "web1\n" {

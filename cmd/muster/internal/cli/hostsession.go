@@ -41,6 +41,7 @@ func hostSessionCommand() command {
 					if len(s.args) > 0 {
 						op.Query.Set("host", s.args[0])
 					}
+
 					defer op.Query.Del("order")
 					return newest(s, op)
 				},
@@ -88,18 +89,22 @@ func play(s *session, op client.Op) error {
 	if s.on("cast") {
 		return s.cl.Stream(s.ctx, op, nil, 0, s.w)
 	}
+
 	speed, err := s.cmd.Flags().GetFloat64("speed")
 	if err != nil || !(speed > 0) {
 		return usagef("--speed %s: give a number above 0", s.text("speed"))
 	}
+
 	var cast bytes.Buffer // all of it, since the server does not wait for a slow reader
 	if err := s.cl.Stream(s.ctx, op, nil, 0, &cast); err != nil {
 		return err
 	}
+
 	paced := isTerminal(s.w)
 	if paced {
 		defer fmt.Fprint(s.w, "\x1b[m\x1b[?25h\n") // colors and the cursor
 	}
+
 	return playCast(&cast, s.w, func(pause time.Duration) error {
 		if paced {
 			select {
@@ -107,6 +112,7 @@ func play(s *session, op client.Op) error {
 			case <-s.ctx.Done():
 			}
 		}
+
 		return s.ctx.Err()
 	})
 }
@@ -123,14 +129,18 @@ func playCast(cast io.Reader, w io.Writer, wait func(time.Duration) error) error
 		if err = in.Decode(&[]any{&at, &code, &text}); err != nil || code != "o" {
 			continue
 		}
+
 		if err = wait(time.Duration((at - before) * float64(time.Second))); err == nil {
 			_, err = io.WriteString(w, filter.pass(text))
 		}
+
 		before = at
 	}
+
 	if err != nil {
 		return fmt.Errorf("playing the recording: %w", err)
 	}
+
 	return nil
 }
 
@@ -154,16 +164,19 @@ func (f *screenFilter) pass(text string) string {
 		if end < 0 {
 			end = len(text)
 		}
+
 		out.WriteString(text[:end])
 		text = text[end:]
 		if text == "" || unfinished.MatchString(text) {
 			f.partial = text
 			break
 		}
+
 		sequence := drawing.FindString(text)
 		out.WriteString(sequence)
 		_, size := utf8.DecodeRuneInString(text)
 		text = text[max(len(sequence), len(otherSequence.FindString(text)), size):]
 	}
+
 	return out.String()
 }

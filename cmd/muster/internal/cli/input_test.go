@@ -30,13 +30,16 @@ func TestEmptyOrRepeatedValueIsRefused(t *testing.T) {
 	} {
 		sh.expect(line, exitUsage, says)
 	}
+
 	if _, errs, code := sh.runArgs("cluster", "transfer-leadership", ""); code != exitUsage ||
 		!strings.Contains(errs, "NAME is empty") {
 		t.Errorf("an empty argument: exit %d, %s", code, errs)
 	}
+
 	if sh.db.Local().Index() != before {
 		t.Error("a refused command has written")
 	}
+
 	sh.ok("environment update Dev --description=")
 	sh.expect("environment list --dry-run", exitDone, "warning: --dry-run has no effect here")
 }
@@ -76,6 +79,7 @@ func TestUpdateRefusesChangesThatItWouldDrop(t *testing.T) {
 	if !strings.Contains(sh.ok("application show web -o yaml"), `mode: "600"`) {
 		t.Error("the update has dropped the mode")
 	}
+
 	sh.ok("distribution create other")
 	sh.expect("distribution update other -f "+sh.file("p.yaml", "parameters: [{name: p, key: p}]"),
 		exitFailed, "use muster parameter")
@@ -100,16 +104,19 @@ func TestUnknownFieldIsRefusedOrWarnedOf(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	op := client.Op{
 		Name:   "applications.update",
 		Params: map[string]string{"org": "acme", "app": "web"},
 		Body:   map[string]any{"descriptoin": "kept"},
 		Strict: true,
 	}
+
 	if err := cl.Call(t.Context(), op, nil); model.CodeOf(err) != model.Invalid ||
 		!strings.Contains(err.Error(), `is "description" meant?`) {
 		t.Errorf("strict: %v", err)
 	}
+
 	var doc map[string]any
 	op.Strict = false
 	if err := cl.Call(t.Context(), op, &doc); err != nil || doc["descriptoin"] != "kept" || len(warnings) != 1 {
@@ -145,6 +152,7 @@ func TestSecretsAreMaskedUnlessAskedFor(t *testing.T) {
 			t.Errorf("muster %s --show-secrets lacks the secret", line)
 		}
 	}
+
 	if strings.Contains(printed, "planted") {
 		t.Errorf("a secret is printed:\n%s", printed)
 	}
@@ -155,6 +163,7 @@ func TestTimesArePrintedWithTheirZone(t *testing.T) {
 	if got := newShell(t).seed().ok("host pause Dev/web1"); !strings.Contains(got, " UTC\n") {
 		t.Error(got)
 	}
+
 	printed := readableTime("2026-03-02T15:04:05.000+0900")
 	if at, err := parseTime(printed, model.Pause{}.Until); printed != "2026-03-02 06:04:05 UTC" ||
 		err != nil || at.Hour() != 6 {
@@ -170,6 +179,7 @@ func TestConcurrentLoginsAreAllKept(t *testing.T) {
 	for i := range 16 {
 		logins.Go(func() { sh.expect(fmt.Sprint("login --context c", i), exitDone, "logged in") })
 	}
+
 	logins.Wait()
 	if got := strings.Fields(sh.ok("context list -o name")); len(got) != 16 {
 		t.Errorf("kept are %q", got)
@@ -185,14 +195,17 @@ func TestWaitFollowsARenamedHost(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	proxy := httputil.NewSingleHostReverseProxy(api)
 	proxy.ModifyResponse = func(r *http.Response) error {
 		if r.Request.Method == http.MethodPost {
 			sh.expect("host update Dev/web1 --move-to Prod -f "+sh.file("name.yaml", "name: renamed"), exitDone, "")
 			sh.expect("host create web1 -E Dev", exitDone, "")
 		}
+
 		return nil
 	}
+
 	server := httptest.NewServer(proxy)
 	t.Cleanup(server.Close)
 	sh.expect("host install Dev/web1 web --wait --timeout 1s --api "+server.URL+"/api", exitWaitOver, "not done after 1s")

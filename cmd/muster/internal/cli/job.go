@@ -40,12 +40,14 @@ func runJobRequest(s *session, op *client.Op) error {
 	if !s.on("wait") {
 		return nil
 	}
+
 	var job model.Job
 	err := s.cl.Call(s.ctx, client.Op{Name: "jobs.show", Params: op.Params}, &job)
 	if job.Query != "" {
 		op.Query.Del("wait")
 		s.namedRollout = true
 	}
+
 	return err
 }
 
@@ -62,9 +64,11 @@ func listActions(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printValue(actions)
 	}
+
 	var rows []map[string]string
 	for _, action := range actions {
 		var arguments []string
@@ -73,17 +77,21 @@ func listActions(s *session, op client.Op) error {
 			if a.Values != nil {
 				word += "=" + strings.Join(a.Values, "|")
 			}
+
 			if !a.Required {
 				word = "[" + word + "]"
 			}
+
 			arguments = append(arguments, word)
 		}
+
 		rows = append(rows, map[string]string{
 			"name":      action.Name,
 			"help":      action.Help,
 			"arguments": strings.Join(arguments, " "),
 		})
 	}
+
 	return s.printList(documentsOf(rows), columns("ACTION", "name", "DESCRIPTION", "help", "ARGUMENTS", "arguments"))
 }
 
@@ -109,16 +117,20 @@ func (s *session) addJobSelection(doc map[string]any) (err error) {
 			doc[field] = s.text(flag)
 		}
 	}
+
 	if s.text("query") != "" {
 		doc["q"] = s.selector(s.text("query"))
 	}
+
 	if given("max-failures") {
 		n, _ := s.cmd.Flags().GetInt("max-failures") // the flag is there
 		doc["maxFailures"] = cmp.Or(n, 1)            // 0 tolerates none, too
 	}
+
 	if given("arg") {
 		doc["arguments"], err = jobArguments(s.list("arg"))
 	}
+
 	return err
 }
 
@@ -128,15 +140,18 @@ func jobArguments(given []string) (map[string]any, error) {
 	for _, action := range rollout.Definitions() {
 		known = append(known, action.Arguments...)
 	}
+
 	arguments := map[string]any{}
 	for _, pair := range given {
 		if pair == "" { // it removes all arguments
 			continue
 		}
+
 		name, value, ok := strings.Cut(pair, "=")
 		if _, twice := arguments[name]; !ok || twice {
 			return nil, usagef("give each --arg once, as NAME=VALUE: see muster job actions")
 		}
+
 		arguments[name] = value
 		typed := slices.ContainsFunc(known, func(a model.ActionArgument) bool {
 			return a.Name == name && a.Type != model.ArgumentString
@@ -145,5 +160,6 @@ func jobArguments(given []string) (map[string]any, error) {
 			arguments[name] = json.RawMessage(value)
 		}
 	}
+
 	return arguments, nil
 }

@@ -18,10 +18,12 @@ func TestJobOnASelectionIsCreatedFromFlags(t *testing.T) {
 			t.Errorf("the job lacks %s: %s", part, got)
 		}
 	}
+
 	if _, errs, code := sh.run("job create bad --action pause --arg lenght=1h -q *"); code == exitDone ||
 		!strings.Contains(errs, "has no argument") {
 		t.Errorf("a misspelled argument: exit status %d, %s", code, errs)
 	}
+
 	if out := sh.ok("job actions"); !strings.Contains(out, "verb=install|update") {
 		t.Errorf("the actions: %s", out)
 	}
@@ -56,6 +58,7 @@ func TestEveryActionHasACommandThatTakesASelector(t *testing.T) {
 			walk(c.sub)
 		}
 	}
+
 	walk(append(nounCommands(), machineCommand(), driftCommand()))
 	offered[rollout.ActionCommand] = hostCommand().build(nil, true).Flags().Lookup("query") != nil
 	for _, action := range rollout.Definitions() {
@@ -73,6 +76,7 @@ func TestHostHasOneStatusAndItsStateOnlyWhenWide(t *testing.T) {
 			strings.Contains(out, "READY") || strings.Contains(out, "SYNC") {
 			t.Errorf("%s prints %s, want only the status %q", line, out, status)
 		}
+
 		if out := sh.ok(line + " -o wide"); !strings.Contains(out, status) || !strings.Contains(out, "READY") {
 			t.Errorf("%s -o wide prints %s", line, out)
 		}

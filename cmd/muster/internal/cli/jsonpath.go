@@ -30,30 +30,37 @@ func parseJSONPath(s string) (*jsonPath, error) {
 	if s == "" {
 		return nil, usagef("-o jsonpath= needs an expression, like jsonpath='[*].name': see muster help output")
 	}
+
 	if !strings.Contains(s, "{") {
 		e, err := parseExpression(s)
 		return &jsonPath{parts: []pathPart{{expr: e}}, lines: true}, err
 	}
+
 	p := &jsonPath{}
 	for s != "" {
 		text, rest, found := strings.Cut(s, "{")
 		if text != "" {
 			p.parts = append(p.parts, pathPart{text: text})
 		}
+
 		if !found {
 			break
 		}
+
 		inside, after, closed := cutBrace(rest)
 		if !closed {
 			return nil, usagef("-o jsonpath: a { is not closed in %q", "{"+rest)
 		}
+
 		part, err := parsePart(strings.TrimSpace(inside))
 		if err != nil {
 			return nil, err
 		}
+
 		p.parts = append(p.parts, part)
 		s = after
 	}
+
 	return p, nil
 }
 
@@ -72,6 +79,7 @@ func cutBrace(s string) (inside, after string, ok bool) {
 			return s[:i], s[i+1:], true
 		}
 	}
+
 	return "", "", false
 }
 
@@ -81,8 +89,10 @@ func parsePart(s string) (pathPart, error) {
 		if err != nil {
 			return pathPart{}, usagef("-o jsonpath: %s is not a string in quotes", s)
 		}
+
 		return pathPart{text: text}, nil
 	}
+
 	e, err := parseExpression(s)
 	return pathPart{expr: e}, err
 }
@@ -93,6 +103,7 @@ func parseExpression(s string) (e jp.Expr, err error) {
 			err = usagef("-o jsonpath: %q cannot be read", s)
 		}
 	}()
+
 	switch {
 	case strings.HasPrefix(s, "$") || strings.HasPrefix(s, "@"):
 	case strings.HasPrefix(s, ".") || strings.HasPrefix(s, "["):
@@ -100,9 +111,11 @@ func parseExpression(s string) (e jp.Expr, err error) {
 	default:
 		s = "$." + s
 	}
+
 	if e, err = jp.ParseString(s); err != nil {
 		return nil, usagef("-o jsonpath: %q is not a JSONPath (RFC 9535): %s", s, err)
 	}
+
 	return e, nil
 }
 
@@ -112,37 +125,45 @@ func (p *jsonPath) print(w io.Writer, doc []byte) error {
 	if err != nil {
 		return fmt.Errorf("printing by JSONPath: %w", err)
 	}
+
 	var out strings.Builder
 	for _, part := range p.parts {
 		if part.expr == nil {
 			out.WriteString(part.text)
 			continue
 		}
+
 		for i, found := range part.expr.Get(v) {
 			text, err := pathText(found)
 			if err != nil {
 				return err
 			}
+
 			if i > 0 && !p.lines {
 				out.WriteByte(' ')
 			}
+
 			out.WriteString(text)
 			if p.lines {
 				out.WriteByte('\n')
 			}
 		}
 	}
+
 	text := out.String()
 	if !p.lines && !strings.HasSuffix(text, "\n") {
 		text += "\n"
 	}
+
 	if isTerminal(w) { // names must not contain control sequences
 		lines := strings.Split(text, "\n")
 		for i := range lines {
 			lines[i] = oneLine(lines[i])
 		}
+
 		text = strings.Join(lines, "\n")
 	}
+
 	_, err = io.WriteString(w, text)
 	return err
 }
@@ -152,10 +173,12 @@ func pathText(v any) (string, error) {
 	if s, ok := v.(string); ok {
 		return s, nil
 	}
+
 	b, err := json.Marshal(v)
 	if err != nil {
 		return "", fmt.Errorf("printing by JSONPath: %w", err)
 	}
+
 	return string(b), nil
 }
 
@@ -171,6 +194,7 @@ func filterable(v any) any {
 		if n, err := v.Int64(); err == nil {
 			return n
 		}
+
 		if f, err := v.Float64(); err == nil && strings.ContainsAny(v.String(), ".eE") {
 			return f
 		}
@@ -183,5 +207,6 @@ func filterable(v any) any {
 			v.SetValueForKey(k, filterable(v.Get(k)))
 		}
 	}
+
 	return v
 }

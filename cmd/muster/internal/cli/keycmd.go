@@ -83,6 +83,7 @@ Agents get the new CA when they connect, however late, and enrollment tokens sta
 					if s.on("ca") {
 						return reports("the cluster has a new CA and a new key: export the key again")(s, op)
 					}
+
 					return reports("the cluster has a new key: export it again")(s, op)
 				},
 			},
@@ -97,24 +98,29 @@ func exportKeys(s *session) error {
 	if clear && s.hasPassphrase() {
 		return usagef("give a passphrase or --clear, not both")
 	}
+
 	text, err := os.ReadFile(cluster.ClusterKeyPath(clusterDir(data)))
 	if err != nil {
 		return usageError(fmt.Errorf(
 			"%s has no keys of a cluster that can be read: give the data directory of a node with --data: %w", data, err))
 	}
+
 	ring, err := seal.ParseKeyring(text)
 	if err != nil {
 		return fmt.Errorf("the keys in %s are damaged: take them from another node: %w", data, err)
 	}
+
 	if err := s.checkNew(path); err != nil { // before asking for a passphrase
 		return err
 	}
+
 	text = ring.Text()
 	if clear {
 		s.note("%s is not encrypted: keep it where only you can read it, and apart from the snapshots", path)
 	} else if text, err = encryptKeys(s, ring); err != nil {
 		return err
 	}
+
 	err = s.writeOutput(path, func(f *os.File) error {
 		_, err := f.Write(text)
 		return errors.Join(err, s.checkNew(path))
@@ -122,9 +128,11 @@ func exportKeys(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	if err := cluster.MarkExported(clusterDir(data), ring.IDs()...); err != nil {
 		s.note("%v: muster cluster status may go on asking for an export", err)
 	}
+
 	return s.printKeys(ring, "encrypted", !clear)
 }
 
@@ -133,6 +141,7 @@ func (s *session) checkNew(path string) error {
 	if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && !s.isOutput(path) {
 		return usagef("%s exists already: name a new file", path)
 	}
+
 	return nil
 }
 
@@ -142,13 +151,16 @@ func encryptKeys(s *session, ring *seal.Keyring) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	text, err := ring.Encrypt(pass)
 	if err != nil {
 		return nil, usageError(fmt.Errorf("%w; nothing was written", err))
 	}
+
 	if _, err := seal.DecryptKeyring(text, pass); err != nil {
 		return nil, fmt.Errorf("the encrypted keys do not open, and were not written: %w", err)
 	}
+
 	return text, nil
 }
 
@@ -157,14 +169,17 @@ func importKeys(s *session) error {
 	if _, err := nodeIn(data); err != nil {
 		return err
 	}
+
 	ring, err := s.keyFile(s.args[0])
 	if err != nil {
 		return err
 	}
+
 	added, err := cluster.ImportKeys(clusterDir(data), ring)
 	if err != nil {
 		return err
 	}
+
 	return s.printKeys(ring, "new", added)
 }
 
@@ -174,6 +189,7 @@ func (s *session) printKeys(ring *seal.Keyring, name string, more any) error {
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
+
 	return s.printOne(doc, columns("FILE", "file", "KEYS", "keys", strings.ToUpper(name), name))
 }
 

@@ -43,26 +43,32 @@ func (s *session) passphrase(isNew bool) (string, error) {
 		if f == nil {
 			return "", usagef("--passphrase-fd %d is no open descriptor", fd)
 		}
+
 		pass, err := askSecret(s.ctx, io.LimitReader(f, 4096), io.Discard, "")
 		if err = errors.Join(err, f.Close()); err != nil {
 			return "", usageError(fmt.Errorf("reading the passphrase from descriptor %d: %w", fd, err))
 		}
+
 		if pass == "" {
 			return "", usagef("there is no passphrase on descriptor %d", fd)
 		}
+
 		return pass, nil
 	case !isTerminal(s.cmd.InOrStdin()):
 		return "", usagef("a passphrase is needed: give it with --passphrase-file or --passphrase-fd, " +
 			"or run this on a terminal, which asks for it")
 	}
+
 	pass, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Passphrase")
 	if err != nil || !isNew {
 		return pass, err
 	}
+
 	again, err := askSecret(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "The same again")
 	if err == nil && again != pass {
 		err = usagef("these are two passphrases: nothing was written")
 	}
+
 	return pass, err
 }
 
@@ -72,12 +78,15 @@ func (s *session) keyFile(path string) (*seal.Keyring, error) {
 		if s.hasPassphrase() {
 			return nil, usagef("a passphrase opens a key file: give --key-file, too")
 		}
+
 		return nil, nil
 	}
+
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return nil, usageError(fmt.Errorf("reading the file of cluster keys: %w", err))
 	}
+
 	var ring *seal.Keyring
 	switch {
 	case seal.IsEncrypted(text):
@@ -85,14 +94,17 @@ func (s *session) keyFile(path string) (*seal.Keyring, error) {
 		if pass, err = s.passphrase(false); err != nil {
 			return nil, err
 		}
+
 		ring, err = seal.DecryptKeyring(text, pass)
 	case s.hasPassphrase():
 		return nil, usagef("%s is not encrypted: leave the passphrase out", path)
 	default:
 		ring, err = seal.ParseKeyring(text)
 	}
+
 	if err != nil {
 		return nil, usageError(fmt.Errorf("%s: %w", path, err))
 	}
+
 	return ring, nil
 }

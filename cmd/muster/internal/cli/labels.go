@@ -40,6 +40,7 @@ func changeLabels(old model.Labels, changes []string) (model.Labels, error) {
 			return nil, usagef("label %q: give KEY=VALUE, like role=web", change)
 		}
 	}
+
 	return labels, nil
 }
 
@@ -49,5 +50,6 @@ func labelsCell(labels map[string]any) string {
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		pairs = append(pairs, key+"="+cell(labels[key]))
 	}
+
 	return strings.Join(pairs, ",")
 }

@@ -13,6 +13,7 @@ func TestLabelsAreEditedClonedAndAppliedFromFolder(t *testing.T) {
 			t.Errorf("%s lacks the labels %s:\n%s", host, want, out)
 		}
 	}
+
 	sh.ok("host label web1 role=web,version=1,zone=a -E Dev")
 	sh.ok("host label web1 zone- -E Dev")
 	sh.ok("host update web1 --description front -E Dev")

@@ -5,6 +5,7 @@ func templateLevel(s *session) (string, error) {
 	if of := s.given("application", "platform", "distribution"); len(of) == 1 {
 		return of[0], nil
 	}
+
 	return "", usagef("of what? give one of --application, --platform and --distribution")
 }
 
@@ -28,6 +29,7 @@ func settingLevel(s *session) (string, error) {
 			"distribution": "distributioncontext",
 		}[of[0]], nil
 	}
+
 	return of[0], nil
 }
 
@@ -42,6 +44,7 @@ func scopeLevel(s *session) (string, error) {
 	} else if level == "organization" && s.environment(s.organization()) != "" {
 		level = "environment"
 	}
+
 	return level, err
 }
 
@@ -57,5 +60,6 @@ func (s *session) given(flags ...string) (names []string) {
 			names = append(names, name)
 		}
 	}
+
 	return names
 }

@@ -76,12 +76,14 @@ func listLibrary(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	var copies []spec.Purchased
 	if org := s.organization(); org != "" {
 		if copies, err = s.cl.ListLibraryCopies(s.ctx, org); err != nil {
 			return err
 		}
 	}
+
 	var rows []map[string]string
 	for _, app := range all {
 		var names []string
@@ -91,12 +93,14 @@ func listLibrary(s *session) error {
 					c.Name+map[bool]string{true: " (edited)"}[c.Edited]+map[bool]string{true: " (outdated)"}[c.CanPull])
 			}
 		}
+
 		rows = append(rows, map[string]string{
 			"name":        app.Name,
 			"copies":      strings.Join(names, ", "),
 			"description": app.Description,
 		})
 	}
+
 	return printStructs(s, rows, columns("NAME", "name", "COPIES", "copies", "DESCRIPTION", "description"))
 }
 
@@ -104,10 +108,12 @@ func showLibrary(s *session, op client.Op) error {
 	if !s.tabular() {
 		return command{columns: columns("NAME", "name")}.print(s, op)
 	}
+
 	var app spec.Published
 	if err := s.cl.Call(s.ctx, op, &app); err != nil {
 		return err
 	}
+
 	_, err := io.WriteString(s.w, app.Source)
 	return err
 }
@@ -118,9 +124,11 @@ func (s *session) writeCopy(op client.Op, verb string) error {
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	if !s.tabular() {
 		return s.printOne(json.RawMessage(model.ToJSON(doc)), columns("NAME", "name"))
 	}
+
 	s.note("%s: %s application %s from the library", op.Params["org"], verb, oneLine(doc.Name))
 	return nil
 }
@@ -132,28 +140,35 @@ func updateFromLibrary(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	if !s.tabular() {
 		return s.writeCopy(op, "updated")
 	}
+
 	if !old.CanPull && !old.Edited {
 		return s.writeCopy(op, "nothing differs for")
 	}
+
 	have, err := s.cl.GetApplication(s.ctx, org, old.Name, client.WithContents(true), client.WithObfuscate(true))
 	if err != nil {
 		return err
 	}
+
 	latest, err := s.cl.GetLibraryApplication(s.ctx, old.Published)
 	if err != nil {
 		return err
 	}
+
 	want, err := model.Decode[model.Application](latest.Definition)
 	if err != nil {
 		return err
 	}
+
 	for line := range strings.Lines(library.Diff(have, want)) {
 		if _, err := fmt.Fprintln(s.w, oneLine(strings.TrimSuffix(line, "\n"))); err != nil {
 			return err
 		}
 	}
+
 	return s.writeCopy(op, "updated")
 }

@@ -52,6 +52,7 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 		strings.Contains(out, "(outdated)") {
 		t.Errorf("the site's copies differ from the library:\n%s", out)
 	}
+
 	e.ok("file upload defaults " + e.file("defaults", "mine") + " --application node-exporter -O acme")
 	dir := filepath.Join(e.dir, "exported")
 	e.ok("export --site -O acme " + dir)
@@ -59,6 +60,7 @@ func TestSiteNamesApplicationsOfTheLibraryAndExportsThemSo(t *testing.T) {
 		files[0].Name() != "node-exporter.yaml" {
 		t.Errorf("the export has %v, want only the edited copy and web", files)
 	}
+
 	e.ok("diff --detailed-exitcode " + dir)
 	e.file("site/applications/node-exporter.yaml", "format: 2\n")
 	e.prints("validate "+e.folder, exitUsage, "library.yaml:1", "keep one")

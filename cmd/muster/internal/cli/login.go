@@ -42,8 +42,10 @@ func contextsFile(env func(string) string) string {
 		if env("HOME") == "" {
 			return ""
 		}
+
 		dir = filepath.Join(env("HOME"), ".config")
 	}
+
 	return filepath.Join(dir, "muster", "contexts.yaml")
 }
 
@@ -54,10 +56,12 @@ func readContexts(env func(string) string) (contexts, error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
+
 	c, wrong := decodeContexts(b)
 	if err = errors.Join(err, wrong); err != nil {
 		return c, usageError(fmt.Errorf("%s cannot be read: correct or remove it: %w", path, err))
 	}
+
 	return c, nil
 }
 
@@ -66,6 +70,7 @@ func decodeContexts(b []byte) (c contexts, err error) {
 	if c.Contexts == nil {
 		c.Contexts = map[string]login{}
 	}
+
 	return c, err
 }
 
@@ -75,21 +80,26 @@ func updateContexts(env func(string) string, change func(all *contexts) error) e
 	if path == "" {
 		return usagef("there is no place for the login: set HOME or XDG_CONFIG_HOME")
 	}
+
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
+
 	lock, err := atomicfile.Lock(path)
 	if err != nil {
 		return err
 	}
 	defer lock.Close() //nolint:errcheck // it has no content
+
 	all, err := readContexts(env)
 	if err != nil {
 		return err
 	}
+
 	if err := change(&all); err != nil {
 		return err
 	}
+
 	return writeFile(path, func(f *os.File) error { return yaml.NewEncoder(f).Encode(all) })
 }
 
@@ -100,6 +110,7 @@ func (s *session) loginAt(root string) (login, error) {
 	if root != "" && strings.TrimRight(root, "/") != at.Server {
 		at = login{}
 	}
+
 	return at, err
 }
 
@@ -109,11 +120,13 @@ func (s *session) place() login {
 	if s.value("appkey-file") != "" || s.value("user") != "" {
 		return login{}
 	}
+
 	for _, root := range s.nodes() {
 		if at, err := s.loginAt(root); err == nil && at.Server != "" { // connect reports an error
 			return at
 		}
 	}
+
 	return login{}
 }
 
@@ -122,6 +135,7 @@ func (s *session) organization() string {
 	if org := s.value("organization"); org != "" {
 		return org
 	}
+
 	return s.place().Organization
 }
 
@@ -130,9 +144,11 @@ func (s *session) environment(org string) string {
 	if env := s.value("environment"); env != "" {
 		return env
 	}
+
 	if at := s.place(); at.Organization == org {
 		return at.Environment
 	}
+
 	return ""
 }
 
@@ -163,22 +179,27 @@ func logIn(s *session) error {
 	if cfg.URL == "" {
 		cfg.URL = defaultAPI
 	}
+
 	if cfg.User == "" {
 		return usagef("who logs in? give --user")
 	}
+
 	var err error
 	if file := s.value("password-file"); file != "" {
 		cfg.Password, err = readSecret(file)
 	} else {
 		cfg.Password, err = s.ask("Password of "+cfg.User, "password", "type it, or give --password-file")
 	}
+
 	if err != nil {
 		return err
 	}
+
 	cl, err := newClient(cfg)
 	if err != nil {
 		return err
 	}
+
 	host, _ := os.Hostname()
 	var session model.Session
 	body := map[string]any{"description": "muster on " + host, "expires": s.text("expires")}
@@ -186,8 +207,10 @@ func logIn(s *session) error {
 		if cfg.Code == "" && model.CodeOf(err) == model.Unauthenticated {
 			return fmt.Errorf("%w (an account with one-time codes needs the current code: --code)", err)
 		}
+
 		return err
 	}
+
 	err = updateContexts(s.env, func(all *contexts) error {
 		all.Current = s.text("context")
 		at := login{Server: cfg.URL, User: cfg.User, Token: session.Token}
@@ -195,12 +218,14 @@ func logIn(s *session) error {
 			at.Organization = old.Organization
 			at.Environment = old.Environment
 		}
+
 		all.Contexts[all.Current] = at
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("keep the login: %w", err)
 	}
+
 	s.note("logged in as %s at %s until %s", cfg.User, cfg.URL, session.Expires)
 	return nil
 }
@@ -216,18 +241,22 @@ func logoutCommand() command {
 			if err != nil {
 				return err
 			}
+
 			at := all.Contexts[name]
 			cl, err := newClient(client.Config{URL: at.Server, JWT: at.Token})
 			if err == nil {
 				err = cl.Call(s.ctx, client.Op{Name: "account.sessions.delete", Params: map[string]string{"id": "current"}}, nil)
 			}
+
 			if err != nil && model.CodeOf(err) != model.Unauthenticated { // the session has ended already
 				return err
 			}
+
 			return updateContexts(s.env, func(all *contexts) error {
 				if all.Contexts[name].Token == at.Token { // else it is a newer login
 					all.remove(name)
 				}
+
 				return nil
 			})
 		},
@@ -250,6 +279,7 @@ func changeContext(change func(s *session, all *contexts, name string) error) fu
 			if err != nil {
 				return err
 			}
+
 			return change(s, all, name)
 		})
 	}
@@ -267,10 +297,13 @@ func contextCommand(env func(string) string) *cobra.Command {
 				"organization": at.Organization,
 				"environment":  at.Environment,
 			})
+
 			items = append(items, doc)
 		}
+
 		return items
 	}
+
 	cols := columns("NAME", "name", "CURRENT", "current", "USER", "user", "SERVER", "server", "ORGANIZATION",
 		"organization", "ENVIRONMENT", "environment")
 	cmd := command{
@@ -293,6 +326,7 @@ folder use the organization in the folder.`,
 					if err != nil {
 						return err
 					}
+
 					return s.printList(list(s, all, slices.Sorted(maps.Keys(all.Contexts))), cols)
 				},
 			},
@@ -305,6 +339,7 @@ folder use the organization in the folder.`,
 					if err != nil {
 						return err
 					}
+
 					return s.printOne(list(s, all, []string{name})[0], cols)
 				},
 			},
@@ -341,9 +376,11 @@ given, too. An empty string removes a default: --environment=.`,
 			},
 		},
 	}.build(env, true)
+
 	for _, sub := range cmd.Commands() {
 		sub.ValidArgsFunction = completeContext(env)
 	}
+
 	return cmd
 }
 
@@ -353,16 +390,20 @@ func setContext(s *session, all *contexts, name string) error {
 	if !flags.Changed("organization") && !flags.Changed("environment") {
 		return usagef("set what? give --organization, --environment, or both")
 	}
+
 	if org := s.text("organization"); flags.Changed("organization") && org != at.Organization {
 		at.Organization = org
 		at.Environment = ""
 	}
+
 	if flags.Changed("environment") {
 		at.Environment = s.text("environment")
 	}
+
 	if at.Environment != "" && at.Organization == "" {
 		return usagef("environment %q of which organization? give --organization, too", at.Environment)
 	}
+
 	all.Contexts[name] = at
 	return nil
 }
@@ -373,6 +414,7 @@ func namedContext(s *session) (contexts, string, error) {
 	if err != nil {
 		return all, "", err
 	}
+
 	name, err := all.named(s.args)
 	return all, name, err
 }
@@ -383,10 +425,13 @@ func (c *contexts) named(args []string) (string, error) {
 		if _, ok := c.Contexts[c.Current]; !ok {
 			return "", usagef("you are not logged in: use muster login, or choose a login with muster context use")
 		}
+
 		return c.Current, nil
 	}
+
 	if _, ok := c.Contexts[args[0]]; !ok {
 		return "", usagef("there is no context %q: see muster context list", args[0])
 	}
+
 	return args[0], nil
 }

@@ -15,6 +15,7 @@ func auditLevel(s *session) (string, error) {
 	if s.value("organization") == "" && len(s.given("host", "environment")) == 0 {
 		return "site", nil
 	}
+
 	return flagLevel(s)
 }
 
@@ -38,14 +39,17 @@ func auditFilter(s *session, op *client.Op) error {
 			op.Query.Set(name, timeNamed(value, time.Now()))
 		}
 	}
+
 	for _, name := range []string{"actor", "kind", "action", "object", "text", "cursor"} {
 		if value := s.text(name); value != "" {
 			op.Query.Set(name, value)
 		}
 	}
+
 	if s.on("secrets") {
 		op.Query.Set("read", "true")
 	}
+
 	return nil
 }
 
@@ -55,6 +59,7 @@ func timeNamed(text string, now time.Time) string {
 	if at, err := time.Parse(readableLayout, text); err == nil { // as tables print it
 		return at.Format(time.RFC3339)
 	}
+
 	year, month, day := now.Date()
 	switch text {
 	case "yesterday":
@@ -62,9 +67,11 @@ func timeNamed(text string, now time.Time) string {
 	case "today":
 		return time.Date(year, month, day, 0, 0, 0, 0, now.Location()).Format(time.RFC3339)
 	}
+
 	if days, err := strconv.Atoi(strings.TrimSuffix(text, "d")); err == nil && strings.HasSuffix(text, "d") && days >= 0 {
 		return strconv.Itoa(days*24) + "h"
 	}
+
 	return text
 }
 
@@ -74,14 +81,17 @@ func parseTime(text string, now time.Time) (time.Time, error) {
 	if ago, err := time.ParseDuration(named); err == nil && ago >= 0 {
 		return now.Add(-ago), nil
 	}
+
 	for _, form := range []string{time.RFC3339, time.DateTime, time.DateOnly} {
 		if at, err := time.Parse(form, named); err == nil {
 			return at, nil
 		}
 	}
+
 	if text == "" {
 		return time.Time{}, nil
 	}
+
 	return time.Time{}, usagef("%q is no time: give yesterday, a day like 2026-01-31, "+
 		"a time like 2026-01-31T12:00:00Z, or how long ago like 24h or 7d", text)
 }
@@ -95,6 +105,7 @@ func newest(s *session, op *client.Op) error {
 	if err == nil && (limit < 1 || limit > 1000) {
 		err = usagef("--limit %d: give 1 to 1000", limit)
 	}
+
 	op.Query.Set("order", "newest")
 	op.Query.Set("limit", s.text("limit"))
 	return err
@@ -141,6 +152,7 @@ cursor of the last line.`,
 				if s.value("organization") == "" {
 					return "site", nil
 				}
+
 				return "organization", nil
 			},
 			send: func(s *session, op client.Op) error { return s.cl.Stream(s.ctx, op, nil, 0, s.w) },
@@ -172,6 +184,7 @@ func logCommand() command {
 		example: "  muster log audit -O acme --since yesterday\n  muster log events --follow\n  muster log agent -O acme\n" +
 			"  muster log other -O acme -E Dev --host web1",
 	}
+
 	for _, kind := range [][2]string{
 		{"agent", "List what agents reported"},
 		{"notification", "List who was notified"},
@@ -186,5 +199,6 @@ func logCommand() command {
 			columns: columns("TIME", "timestamp", "MESSAGE", "message"),
 		})
 	}
+
 	return c
 }

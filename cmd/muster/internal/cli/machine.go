@@ -29,6 +29,7 @@ func machineCommand() command {
 		route:   "host.instance.show",
 		columns: machineColumns(),
 	}
+
 	return command{
 		use:   "machine",
 		short: "Machines of hosts: provision, power, console and agent",
@@ -185,6 +186,7 @@ func powerCommands() (all []command) {
 			}),
 		})
 	}
+
 	return all
 }
 
@@ -196,6 +198,7 @@ func powerRoute(verb string) string {
 			return route.Name
 		}
 	}
+
 	return ""
 }
 
@@ -206,8 +209,10 @@ func (s *session) pairs(flag string) (all []model.Property, err error) {
 		if !ok || key == "" {
 			return nil, usagef("--%s %q: write it as KEY=VALUE", flag, text)
 		}
+
 		all = append(all, model.Property{Key: key, Value: value})
 	}
+
 	return all, nil
 }
 
@@ -219,6 +224,7 @@ func provision(s *session, op *client.Op) error {
 		op.Name = "host.instance.properties.set"
 		op.Body = properties
 	}
+
 	return err
 }
 
@@ -229,13 +235,16 @@ func image(s *session, op *client.Op) error {
 		CreateDistribution: model.LooseBool(s.on("distribution")),
 		Settings:           []model.Setting{},
 	}
+
 	for _, p := range settings {
 		value, err := json.Marshal(p.Value)
 		if err != nil {
 			return fmt.Errorf("--setting %s: %w", p.Key, err)
 		}
+
 		img.Settings = append(img.Settings, model.Setting{Key: p.Key, Value: value})
 	}
+
 	op.Body = img
 	return err
 }
@@ -246,15 +255,19 @@ func console(s *session, op client.Op) error {
 		if err == nil {
 			err = s.printDocument(doc)
 		}
+
 		return err
 	}
+
 	var at struct{ Hostname, Port string }
 	if err := json.Unmarshal(doc, &at); err != nil {
 		return fmt.Errorf("reading the address: %w", err)
 	}
+
 	if at.Hostname == "" {
 		return errors.New("the machine has no console")
 	}
+
 	_, err := fmt.Fprintln(s.w, net.JoinHostPort(at.Hostname, at.Port))
 	return err
 }
@@ -265,9 +278,11 @@ func printToken(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printDocument(doc)
 	}
+
 	_, err := fmt.Fprintln(s.w, field(parse(doc), "token"))
 	return err
 }
@@ -287,6 +302,7 @@ func (m machine) failure() error {
 	if m.exists && !m.working() && m.instance.Error != "" {
 		return errors.New(m.instance.Error)
 	}
+
 	return nil
 }
 
@@ -298,9 +314,11 @@ func isReady(m machine) (bool, error) {
 	if m.host.State != model.HostError {
 		return m.host.State == model.HostReady && !m.working(), nil
 	}
+
 	if err := m.failure(); err != nil {
 		return false, err
 	}
+
 	return false, failedError(1, "task")
 }
 
@@ -309,11 +327,13 @@ func (m machine) String() string {
 	if m.exists {
 		text += ", machine " + string(m.instance.State)
 	}
+
 	for _, more := range []string{m.instance.Waiting, m.instance.Error} {
 		if more != "" {
 			text += ": " + more
 		}
 	}
+
 	return oneLine(text)
 }
 
@@ -321,10 +341,12 @@ func (s *session) machine(ctx context.Context, host map[string]string) (m machin
 	if err = s.cl.Call(ctx, client.Op{Name: "hosts.show", Params: host}, &m.host); err != nil {
 		return m, err
 	}
+
 	err = s.cl.Call(ctx, client.Op{Name: "host.instance.show", Params: host}, &m.instance)
 	if model.CodeOf(err) == model.NotFound {
 		return m, nil
 	}
+
 	m.exists = err == nil
 	return m, err
 }
@@ -335,6 +357,7 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 		if err := s.cl.Call(s.ctx, op, nil); err != nil || !s.on("wait") {
 			return err
 		}
+
 		return s.waitShownBy("muster machine show "+op.Params["host"], func(ctx context.Context) error {
 			tick := time.NewTicker(pollInterval)
 			defer tick.Stop()
@@ -343,15 +366,18 @@ func onMachine(done func(m machine) (bool, error)) func(s *session, op client.Op
 				if err != nil && ctx.Err() == nil && !isPassing(err) {
 					return err
 				}
+
 				if err == nil {
 					if text := m.String(); text != last && isTerminal(s.cmd.ErrOrStderr()) {
 						s.note("%s", text)
 						last = text
 					}
+
 					if over, err := done(m); err != nil || over {
 						return err
 					}
 				}
+
 				select {
 				case <-tick.C:
 				case <-ctx.Done():

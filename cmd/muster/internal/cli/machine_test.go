@@ -17,9 +17,11 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 		if strings.HasSuffix(r.URL.Path, "/hosts/h") {
 			state = "READY"
 		}
+
 		fmt.Fprintf(w, `{"state": %q, "count": 0, "items": []}`, state)
 	}))
 	defer server.Close()
+
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
 		"MUSTER_API":           server.URL + "/api",
@@ -28,6 +30,7 @@ func TestWaitForAMachineSaysHowItEnded(t *testing.T) {
 		"XDG_CONFIG_HOME":      sh.dir,
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	for line, want := range map[string]string{
 		"start h":                     "requested: start machine",
 		"start h --wait":              "done: start machine",

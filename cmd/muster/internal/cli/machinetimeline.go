@@ -23,6 +23,7 @@ func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	changed := []model.MachineEntry{}
 	seen := map[int]model.MachineEntry{}
 	for _, e := range all {
@@ -30,8 +31,10 @@ func (t *machineSteps) next(ctx context.Context) ([]model.MachineEntry, error) {
 		if old.Result != e.Result || old.Attempt != e.Attempt || (e.Result == model.StepRunning && old.Text != e.Text) {
 			changed = append(changed, e)
 		}
+
 		seen[e.Number] = e
 	}
+
 	t.seen = seen
 	return changed, nil
 }
@@ -42,16 +45,20 @@ func stepLine(e model.MachineEntry) string {
 	if e.Result == model.StepDone || e.Millis > 0 {
 		took = (time.Duration(e.Millis) * time.Millisecond).Round(100 * time.Millisecond).String()
 	}
+
 	lines := strings.Split(e.Text, "\n")
 	if e.Attempt > 1 {
 		lines[0] += fmt.Sprintf(" (attempt %d)", e.Attempt)
 	}
+
 	if e.Actor != "" {
 		lines[0] += " (asked by " + e.Actor + ")"
 	}
+
 	for n, line := range lines {
 		lines[n] = strings.TrimSpace(oneLine(line))
 	}
+
 	return strings.TrimSpace(fmt.Sprintf("%s  %-9s %-9s %7s  %s",
 		readableTime(model.FormatTime(e.Start)), e.Step, e.Result, took, strings.Join(lines, "\n    ")))
 }
@@ -69,19 +76,24 @@ func provisionAndFollow(s *session, op client.Op) error {
 			return err
 		}
 	}
+
 	err := onMachine(func(m machine) (bool, error) {
 		entries, _ := steps.next(s.ctx) // the next call returns what this one has missed
 		for _, e := range entries {
 			s.note("%s", stepLine(e))
 		}
+
 		return isReady(m)
 	})(s, op)
+
 	if refusal, ok := errors.AsType[*model.Error](err); ok && len(refusal.Messages) > 1 {
 		for _, problem := range refusal.Messages {
 			s.note("- %s", oneLine(problem))
 		}
+
 		return model.Errorf(refusal.Code, "host %s has these %d problems; nothing was created",
 			op.Params["host"], len(refusal.Messages))
 	}
+
 	return err
 }

@@ -16,6 +16,7 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(dir, "applications", "slip"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	for name, text := range map[string]string{
 		"definition.json":                   `{"name": "acme"}`,
 		"applications/slip/definition.json": `{"name": "slip", "packges": [{"name": "nginx"}]}`,
@@ -24,6 +25,7 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	for line, want := range map[string]string{
 		"host create slip -E Dev -f " + sh.file("slip.yaml",
 			"descriptoin: a host"): `slip.yaml: there is no field "descriptoin": is "description" meant?`,
@@ -37,6 +39,7 @@ func TestMisspelledFieldIsRefused(t *testing.T) {
 			t.Errorf("muster %s: exit %d, %q, want %q", line, code, errs, want)
 		}
 	}
+
 	if got := sh.ok("host list -E Dev -o name") + sh.ok("application list -o name"); strings.Contains(got, "slip") {
 		t.Errorf("there are %s", got)
 	}

@@ -35,6 +35,7 @@ func nounCommands() []command {
 			all = append(all, nounOf(t).command())
 		}
 	}
+
 	return all
 }
 
@@ -54,6 +55,7 @@ func (n noun) command() command {
 			}
 		}
 	}
+
 	n.extend(&c)
 	return c
 }
@@ -69,18 +71,21 @@ func (n noun) verbs() []command {
 	if n.Command.Waits {
 		waits = waitsForAll
 	}
+
 	one, many := n.words()
 	updateHelp := ""
 	if n.Files {
 		updateHelp = "Files, parameters and settings in the document must be unchanged. To change them, use muster file,\n" +
 			"muster parameter and muster setting, or muster apply for a folder with everything."
 	}
+
 	var showFlags func(*pflag.FlagSet)
 	if n.Name == "application" {
 		updateHelp = "The files of the document, their contents and its parameters are written too, all as one change.\n" +
 			"A document with format: 2 and a name is the whole application: what it lacks is removed."
 		showFlags = func(f *pflag.FlagSet) { f.Bool("contents", false, "with format 2, add the contents of the files") }
 	}
+
 	all := []command{
 		{use: "list", short: "List the " + many, list: true, columns: cols},
 		{use: "show " + name, short: "Show " + one, columns: cols, flags: showFlags},
@@ -114,15 +119,18 @@ func (n noun) verbs() []command {
 		{use: "lock " + name, short: "Refuse changes until it is unlocked"},
 		{use: "unlock " + name, short: "Allow changes again"},
 	}
+
 	kept := all[:0]
 	for _, c := range all {
 		if !n.has(c.name()) {
 			continue
 		}
+
 		c.route = n.Route + "." + c.name()
 		c.level = n.level
 		kept = append(kept, c)
 	}
+
 	if n.has("show") && n.has("update") &&
 		routeNamed(n.Route+".show", "").Response == routeNamed(n.Route+".update", "").Body {
 		kept = append(kept, command{
@@ -136,9 +144,11 @@ func (n noun) verbs() []command {
 			secrets: routeNamed(n.Route+".show", "").MasksSecrets(),
 		})
 	}
+
 	if n.Picture {
 		kept = append(kept, n.picture())
 	}
+
 	return kept
 }
 
@@ -152,14 +162,17 @@ func (n noun) words() (one, many string) {
 		"machine":      "operation",
 		"notification": "channel",
 	}[n.Command.Noun], n.Command.Noun)
+
 	one = "a " + word
 	many = word + "s"
 	if strings.ContainsAny(word[:1], "aeio") {
 		one = "an " + word
 	}
+
 	if stem, ok := strings.CutSuffix(word, "ry"); ok {
 		many = stem + "ries"
 	}
+
 	return one, many
 }
 
@@ -175,9 +188,11 @@ func (n noun) flags(f *pflag.FlagSet) {
 		default:
 			f.StringP(flag.Name, flag.Short, "", flag.Help)
 		}
+
 		if flag.Field != "environment" { // a host always has one
 			mayBeEmpty(f, flag.Name)
 		}
+
 		if t := typeWhere(func(t model.Type) bool { return flag.Field == t.Name || flag.Field == t.Path }); t.Name != "" {
 			_ = f.SetAnnotation(flag.Name, namesType, []string{t.Name}) // the flag is there
 		}
@@ -192,42 +207,53 @@ func (n noun) write(verb string) func(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		if verb == "create" {
 			if err := s.addDriverAndSettings(doc); err != nil {
 				return err
 			}
 		}
+
 		op := client.Op{Name: n.Route + "." + verb, Body: doc, Strict: true}
 		if verb == "update" && len(doc) == 0 && s.text("file") == "" {
 			return usagef("change what? give -f FILE or a flag: see %s --help", s.cmd.CommandPath())
 		}
+
 		if to, ok := doc["environment"]; ok && verb == "create" && s.cmd.Flags().Changed("move-to") {
 			return usagef("--move-to is for a host that exists: give --environment %s", to)
 		}
+
 		if len(s.args) == 1 && verb == "create" {
 			doc[n.NameField] = s.args[0]
 		}
+
 		path := s.args
 		name, _ := doc[n.NameField].(string)
 		if len(path) == 0 {
 			path = []string{name}
 		}
+
 		if path[0] == "" {
 			return usagef("%s needs %s, as an argument or in the file", s.cmd.CommandPath(), n.Command.Argument)
 		}
+
 		if verb == "create" {
 			path = nil
 		}
+
 		if err := n.fill(s, &op, path); err != nil {
 			return err
 		}
+
 		if verb == "update" && n.Name == "application" && s.text("file") != "" {
 			op.Query = withParam(op.Query, "parts")
 		}
+
 		if verb == "update" && s.peek("wait") == "true" &&
 			slices.Contains([]string{"application", "file", "parameter", "setting"}, n.Name) {
 			return n.updateAndExpect(s, op)
 		}
+
 		return command{columns: n.Command.Columns}.print(s, op)
 	}
 }
@@ -237,6 +263,7 @@ func withParam(query url.Values, name string) url.Values {
 	if query == nil {
 		query = url.Values{}
 	}
+
 	query.Set(name, "true")
 	return query
 }
@@ -248,6 +275,7 @@ func (n noun) fill(s *session, op *client.Op, path []string) (err error) {
 			return err
 		}
 	}
+
 	return s.fill(op, path)
 }
 
@@ -257,6 +285,7 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	for _, f := range n.Command.Flags {
 		switch {
 		case !s.cmd.Flags().Changed(f.Name):
@@ -272,9 +301,11 @@ func (n noun) document(s *session, verb string) (map[string]any, error) {
 			doc[f.Field] = s.text(f.Name)
 		}
 	}
+
 	if n.Name == "job" {
 		err = s.addJobSelection(doc)
 	}
+
 	return doc, err
 }
 
@@ -285,26 +316,32 @@ func (s *session) readDocument(route string) (map[string]any, error) {
 	if path == "" {
 		return map[string]any{}, nil
 	}
+
 	b, err := s.readInput(path)
 	if err != nil {
 		return nil, err
 	}
+
 	v, err := ordered.DecodeText(b)
 	if err != nil {
 		return nil, usagef("%s: %s", path, err)
 	}
+
 	doc, ok := v.(*ordered.Object)
 	if !ok {
 		return nil, usagef("%s is neither JSON nor YAML of one object: begin with a field", path)
 	}
+
 	row := routeNamed(route, "")
 	if unused := model.UnusedParts(row.Body.Type, model.ToJSON(doc)); unused != nil {
 		return nil, usagef("%s: %s", path, strings.Join(unused, "; "))
 	}
+
 	if masked := archive.MaskedFields("", doc); masked != nil && !row.IsUpdate() {
 		return nil, usagef("%s has a mask in place of %s: write the secret there, or get the document with --show-secrets",
 			path, strings.Join(masked, ", "))
 	}
+
 	return doc.Map(), nil
 }
 
@@ -344,6 +381,7 @@ func upload(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	return s.cl.Upload(s.ctx, op, filepath.Base(path), content)
 }
 
@@ -353,6 +391,7 @@ func download(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &b); err != nil {
 		return err
 	}
+
 	return s.writeOutput(s.args[len(s.args)-1], func(f *os.File) error {
 		_, err := f.Write(b)
 		return err

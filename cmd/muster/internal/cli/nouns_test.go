@@ -41,19 +41,23 @@ func (sh *shell) work(ctx context.Context, fail string) error {
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](view, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		h, err := lookup.HostByName(view, o.ID, e.ID, "web1")
 		if err != nil {
 			return err
 		}
+
 		for _, id := range state.Keys[model.Change](view, model.OpenChangesOf(h.ID)) {
 			if err := sh.db.Update(ctx, func(tx *state.Tx) error { return endChange(tx, id, fail) }); err != nil {
 				return err
 			}
 		}
+
 		if err := ws.Wait(ctx); err != nil {
 			return err
 		}
@@ -65,6 +69,7 @@ func endChange(tx *state.Tx, id, fail string) error {
 	if !ok || ch.Done {
 		return nil
 	}
+
 	for i := range ch.Tasks {
 		ch.Tasks[i].Status = model.TaskOK
 		ch.Tasks[i].Error = ""
@@ -73,6 +78,7 @@ func endChange(tx *state.Tx, id, fail string) error {
 			ch.Tasks[i].Error = fail
 		}
 	}
+
 	ch.Done = true
 	return agents.PutChange(tx, ch)
 }
@@ -115,9 +121,11 @@ func TestNounsFromTheCommandLine(t *testing.T) {
 			t.Errorf("muster %s: %q, want %q", c.line, got, c.want)
 		}
 	}
+
 	if got := sh.ok("setting show text -E Dev -o json"); !strings.Contains(got, `"value": "8080"`) {
 		t.Errorf("--string: %s", got)
 	}
+
 	if got := sh.ok("setting show port -o json"); !strings.Contains(got, `"value": 8080`) {
 		t.Errorf("a number: %s", got)
 	}
@@ -132,14 +140,17 @@ func TestOutputCanBeCreated(t *testing.T) {
 	if err := json.Unmarshal([]byte(j), &fromJSON); err != nil {
 		t.Fatalf("JSON: %v\n%s", err, j)
 	}
+
 	if err := yaml.Unmarshal([]byte(y), &fromYAML); err != nil {
 		t.Fatalf("YAML: %v\n%s", err, y)
 	}
+
 	a, _ := json.Marshal(fromJSON) //nolint:errchkjson // just decoded
 	b, _ := json.Marshal(fromYAML) //nolint:errchkjson // just decoded
 	if string(a) != string(b) {
 		t.Errorf("YAML says %s, JSON says %s", b, a)
 	}
+
 	for form, text := range map[string]string{"yaml": y, "json": j} {
 		sh.ok("application create copy-" + form + " -f " + sh.file("copy."+form, text))
 		if got := sh.ok("application show copy-" + form + " -o json"); !strings.Contains(got, `"644"`) {
@@ -156,18 +167,21 @@ func TestWaitAndExitCodes(t *testing.T) {
 	if out := sh.ok("host install web1 web --wait"); out != "" {
 		t.Errorf("install prints %q", out)
 	}
+
 	sh.ok("host run-handler web1 web again --wait")
 	sh.ok("host reapply web1 web motd --wait")
 	sh.ok("setting set greeting world --host web1 --wait")
 	if got := sh.ok("host render web1 web motd"); got != "hello world\n" {
 		t.Errorf("rendered: %q", got)
 	}
+
 	stop()
 	stop = sh.agent("no such user")
 	_, errs, code := sh.run("host service restart web1 web nginx --wait")
 	if code != exitTasksFailed || !strings.Contains(errs, "no such user") {
 		t.Errorf("a failed task: exit %d, %s", code, errs)
 	}
+
 	stop()
 	last := strings.Fields(sh.ok("change list --all --host web1 -o name"))
 	num := last[len(last)-1]
@@ -175,10 +189,12 @@ func TestWaitAndExitCodes(t *testing.T) {
 		!strings.Contains(got, "no such user") {
 		t.Errorf("the failed change: %s", got)
 	}
+
 	_, _, code = sh.run("change wait --after 0 --host web1")
 	if code != exitTasksFailed {
 		t.Errorf("waiting for what failed already: exit %d", code)
 	}
+
 	sh.ok("change wait --host web1") // nothing is pending, and earlier failures are not this wait's
 	stop = sh.agent("")
 	sh.ok("change retry " + num + " --host web1 --wait")
@@ -187,10 +203,12 @@ func TestWaitAndExitCodes(t *testing.T) {
 	if got := sh.ok("change list --all --host web1"); !strings.Contains(got, "ERROR") || !strings.Contains(got, "OK") {
 		t.Errorf("changes: %s", got)
 	}
+
 	_, errs, code = sh.run("host reapply web1 web motd --wait --timeout 50ms")
 	if code != exitWaitOver || !strings.Contains(errs, "50ms") {
 		t.Errorf("a wait that runs out: exit %d, %s", code, errs)
 	}
+
 	for _, c := range []struct {
 		line string
 		code int
@@ -219,6 +237,7 @@ func TestWaitAndExitCodes(t *testing.T) {
 			t.Errorf("muster %s: exit %d, %q; want %d with %q", c.line, code, errs, c.code, c.want)
 		}
 	}
+
 	delete(sh.env, "MUSTER_USER")
 	if _, errs, code := sh.run("organization list"); code != exitUsage || !strings.Contains(errs, "MUSTER_USER") {
 		t.Errorf("without credentials: %d %s", code, errs)
@@ -240,6 +259,7 @@ func TestExitCodeOfErrors(t *testing.T) {
 			t.Errorf("%v: exit %d, want %d", err, got, code)
 		}
 	}
+
 	if got := exitStatus(model.Errorf(model.Unavailable, "x")); got != exitUnreachable {
 		t.Errorf("no leader: exit %d", got)
 	}
@@ -258,6 +278,7 @@ func TestHelp(t *testing.T) {
 		if noun.Example == "" || noun.Short == "" {
 			t.Errorf("%s has no example or no summary", noun.Name())
 		}
+
 		for _, verb := range noun.Commands() {
 			if verb.Short == "" {
 				t.Errorf("%s %s has no summary", noun.Name(), verb.Name())
@@ -276,6 +297,7 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 	for i := range 5 {
 		sh.ok(fmt.Sprintf("group add users user%d", i))
 	}
+
 	for i := range 10 {
 		name := fmt.Sprintf("user%d", i)
 		verb := "remove"
@@ -283,17 +305,20 @@ func TestConcurrentGroupChangesAreAllKept(t *testing.T) {
 			verb = "add"
 			want = append(want, name)
 		}
+
 		jobs.Go(func() {
 			if _, errs, code := sh.run("group " + verb + " users " + name); code != exitDone {
 				t.Errorf("%s %s: exit %d, %s", verb, name, code, errs)
 			}
 		})
 	}
+
 	jobs.Wait()
 	if got := sh.ok("group show users -o jsonpath={.users[*].username}"); !slices.Equal(
 		slices.Sorted(slices.Values(strings.Fields(got))), want) {
 		t.Errorf("members: %q, want %q", got, want)
 	}
+
 	if _, errs, code := sh.run("group remove users user0"); code != exitFailed ||
 		!strings.Contains(errs, `"user0" is not in the group`) {
 		t.Errorf("removing nobody: exit %d, %s", code, errs)
@@ -312,8 +337,10 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 		if _, errs, code := sh.runArgs(append([]string{"setting", "set", "-E", "Dev"}, args...)...); code != exitDone {
 			t.Errorf("setting set %q: %s", args, errs)
 		}
+
 		return sh.ok("host render web1 web motd -E Dev")
 	}
+
 	for _, v := range []string{
 		"3.10", "3.1", "8080", "-5", "0", "-0", "007", "+1", "1.0", "1e3", "12345678e9", "12345678901234567890123",
 		"0.1234567890123456789", "null", `"x"`, " 5", "5 ", "1_000", "0x1f", "nan", "", "a b", "{", "[1,",
@@ -322,15 +349,18 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 			t.Errorf("%q is rendered as %q", v, got)
 		}
 	}
+
 	if got := render("v", "3.10", "--json"); got != "3.1" {
 		t.Errorf("the number 3.10 is rendered as %q", got)
 	}
+
 	sh.file("text.ftl", "<#if on>${v[0].a}</#if>")
 	sh.ok("file upload motd " + text + " --application web")
 	sh.ok("setting set on true -E Dev")
 	if got := render("v", `[{"a": 3.10}]`); got != "3.10" {
 		t.Errorf("in a list, 3.10 is rendered as %q", got)
 	}
+
 	sh.file("text.ftl", "${v}")
 	sh.ok("file upload motd " + text + " --application web")
 	sh.ok("parameter create V -f " + sh.file("v.yaml", "key: v\nvalue: !!float 1.50\nschema: {type: string}") +
@@ -339,11 +369,13 @@ func TestSettingsAreRenderedAsTyped(t *testing.T) {
 	if got := sh.ok("host render web1 web motd -E Dev"); got != "1.50" {
 		t.Errorf("the default 1.50 of a string is rendered as %q", got)
 	}
+
 	for _, v := range []string{"3.10", "8080", "true", `{"a": 1}`, `["<b>",  2]`, "null"} {
 		if got := render("v", v); got != v {
 			t.Errorf("%q, where the schema wants a string, is rendered as %q", v, got)
 		}
 	}
+
 	if got := render("v", "3.10", "--json"); got != "3.10" {
 		t.Errorf("the number 3.10, where the schema wants a string, is rendered as %q", got)
 	}
@@ -385,6 +417,7 @@ func TestEnvironmentOfAVariableCounts(t *testing.T) {
 			t.Errorf("%s: %d %q, want %q", c.line, code, errs, c.done)
 		}
 	}
+
 	sh.ok("setting delete word --no-environment")
 	delete(sh.env, "MUSTER_ENVIRONMENT")
 	if got := sh.ok("setting list -o name") + sh.ok("group show users -o jsonpath={.users}"); got != "c\n[]\n" {

@@ -30,6 +30,7 @@ func (n noun) runCommands() []command {
 		c.waitHelp = "follow the run step by step until it ends or stops"
 		return c
 	}
+
 	control := func(verb, route, short string) command {
 		return command{
 			use:   verb + " " + name + " [ID]",
@@ -39,6 +40,7 @@ func (n noun) runCommands() []command {
 			run:   func(s *session) error { return n.controlRun(s, route) },
 		}
 	}
+
 	start := waiting(command{
 		use:   "run " + name,
 		short: "Start a run",
@@ -48,6 +50,7 @@ func (n noun) runCommands() []command {
 			" as it is now: later edits do not change the run. --dry-run lists the steps of each host.\n\n" + runExitHelp,
 		example: prefix + " run upgrade --dry-run\n" + prefix + " run upgrade --wait",
 	})
+
 	restart := waiting(control("continue", "restart", "Continue a run at the step that has failed"))
 	restart.flags = func(f *pflag.FlagSet) {
 		f.Bool("skip", false, "leave out what has failed, or the host that the run waits for")
@@ -61,17 +64,20 @@ func (n noun) runCommands() []command {
 		long:    "List its runs, or show one step by step. Without an ID, --wait follows the newest.\n\n" + runExitHelp,
 		example: prefix + " runs upgrade\n" + prefix + " runs upgrade 3f9a1c07b2e4\n" + prefix + " runs upgrade --wait",
 	})
+
 	if n.Name == "pipeline" {
 		return []command{start, show, restart, control("pause", "pause", "Begin nothing more until the run is resumed"),
 			waiting(control("resume", "resume", "Continue a paused run")),
 			control("cancel", "cancel", "End a run; nothing is undone")}
 	}
+
 	start.long += "\nA run is a rollout: muster rollout pause, resume, cancel and output take its ID."
 	start.example += "\n" + prefix + " run upgrade --host Prod/web1 --wait"
 	start.flags = func(f *pflag.FlagSet) {
 		f.String("host", "", "run it only on this `HOST` (or ENVIRONMENT/HOST)")
 		waveFlags(f)
 	}
+
 	list := command{
 		use:     "list",
 		short:   "List the orchestrations",
@@ -83,6 +89,7 @@ func (n noun) runCommands() []command {
 		},
 		request: func(s *session, op *client.Op) error { return s.onHostOfFlag(op, "host.orchestrations.list") },
 	}
+
 	return []command{list, start, show, restart}
 }
 
@@ -91,6 +98,7 @@ func (s *session) onHostOfFlag(op *client.Op, route string) error {
 	if s.text("host") == "" {
 		return nil
 	}
+
 	h, err := s.findHost(s.text("host"))
 	op.Name = route
 	op.Params["env"] = h.Environment
@@ -103,16 +111,20 @@ func (n noun) startRun(s *session) error {
 	if err := s.fill(&op, s.args); err != nil {
 		return err
 	}
+
 	if err := s.onHostOfFlag(&op, "host.orchestrations.run"); err != nil {
 		return err
 	}
+
 	only := ""
 	if op.Params["host"] != "" {
 		only = model.Term("env", op.Params["env"]) + " " + model.Term("name", op.Params["host"])
 	}
+
 	if err := n.refreshPatchedHosts(s, op.Params["org"], only); err != nil {
 		return err
 	}
+
 	return n.callRun(s, op)
 }
 
@@ -126,10 +138,12 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 		if err != nil {
 			return nil // the request for the run has the better error
 		}
+
 		for _, stage := range p.Stages {
 			steps = append(steps, stage.Steps...)
 		}
 	}
+
 	var selectors []string
 	for _, step := range slices.DeleteFunc(steps, func(step model.Step) bool { return step.Orchestration == "" }) {
 		o, err := s.cl.GetOrchestration(s.ctx, org, step.Orchestration, client.WithObfuscate(true))
@@ -138,20 +152,25 @@ func (n noun) refreshPatchedHosts(s *session, org, only string) error {
 		}) {
 			continue
 		}
+
 		if len(step.Hostgroups) > 0 {
 			o.Query = ""
 			o.Hostgroups = step.Hostgroups
 		}
+
 		if o.Query != "" {
 			selectors = append(selectors, "("+o.Query+")")
 		}
+
 		for _, g := range o.Hostgroups {
 			selectors = append(selectors, model.Term("hostgroup", g.Hostgroup.Name))
 		}
 	}
+
 	if selectors == nil {
 		return nil
 	}
+
 	return s.refreshUpdates(org, cmp.Or(only, strings.Join(selectors, " or ")))
 }
 
@@ -164,16 +183,20 @@ func (n noun) runOp(s *session, verb string) (client.Op, error) {
 		if err := s.fill(&list, args); err != nil {
 			return op, err
 		}
+
 		runs, err := client.List[runDocument](s.ctx, s.cl, list)
 		if err != nil {
 			return op, err
 		}
+
 		if len(runs) == 0 {
 			return op, model.Errorf(model.NotFound, "%s %q has no run: start one with muster rollout %[1]s run",
 				n.Command.Noun, args[0])
 		}
+
 		args = []string{args[0], runs[0].UUID}
 	}
+
 	err := s.fill(&op, args)
 	return op, err
 }
@@ -183,9 +206,11 @@ func (n noun) controlRun(s *session, verb string) error {
 	if err != nil {
 		return err
 	}
+
 	if verb == "restart" {
 		op.Body = model.RestartRequest{SkipError: s.on("skip")}
 	}
+
 	return n.callRun(s, op)
 }
 
@@ -195,11 +220,13 @@ func (n noun) callRun(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &run); err != nil {
 		return err
 	}
+
 	s.namedRollout = true
 	f := &runFollower{s: s, noun: n, org: op.Params["org"], name: s.args[0], id: run.UUID}
 	if s.tabular() {
 		s.note("%s", oneLine(f.org+": "+f.summary(run)))
 	}
+
 	switch {
 	case s.on("wait"):
 		return f.follow()
@@ -208,6 +235,7 @@ func (n noun) callRun(s *session, op client.Op) error {
 	case run.Status == model.RunRunning:
 		s.note("  to follow it: %s --wait", f.command("runs"))
 	}
+
 	return nil
 }
 
@@ -219,25 +247,31 @@ func (n noun) showRuns(s *session) error {
 	if len(s.args) == 1 && !s.on("wait") {
 		return command{route: n.Route + ".contexts.list", list: true, columns: runColumns()}.call(s)
 	}
+
 	op, err := n.runOp(s, "show")
 	if err != nil {
 		return err
 	}
+
 	f := &runFollower{s: s, noun: n, org: op.Params["org"], name: s.args[0], id: op.Params["ctx"]}
 	if s.on("wait") {
 		return f.follow()
 	}
+
 	run, steps, err := f.fetch(s.ctx)
 	if err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printDocument(run.raw)
 	}
+
 	if err := printStructs(s, steps,
 		columns("WHERE", "where", "STEP", "title", "STATE", "state", "REASON", "reason", "ERROR", "error")); err != nil {
 		return err
 	}
+
 	f.noteEnd(run)
 	return nil
 }
@@ -252,6 +286,7 @@ func writePlanOperations(b *strings.Builder, all []model.PlanOperations) {
 			for line := range strings.Lines(op.Script) {
 				fmt.Fprintf(b, "       %s\n", oneLine(strings.TrimSuffix(line, "\n")))
 			}
+
 			if op.Error != "" {
 				fmt.Fprintf(b, "     would fail: %s\n", oneLine(op.Error))
 			} else if op.Reason != "" {

@@ -56,6 +56,7 @@ func TestSiteHasOrchestrationsAndPipelinesAsAWhole(t *testing.T) {
 			t.Errorf("%s was not removed: %s", edit[2], shown())
 		}
 	}
+
 	e.writeSite()
 	e.ok("apply --prune -f " + e.folder)
 	e.unchanged()

@@ -59,10 +59,12 @@ func hostSteps(prefix string, run runDocument) (steps []runStep) {
 			})
 			explained = explained || (op.State == h.State && op.Error+op.Reason != "")
 		}
+
 		if h.Error+h.Reason != "" && !explained {
 			steps = append(steps, runStep{Where: where, Progress: h.Progress})
 		}
 	}
+
 	return steps
 }
 
@@ -83,6 +85,7 @@ func (f *runFollower) command(verb string) string {
 	if f.noun.Name == "orchestration" && verb != "runs" && verb != "continue" {
 		return fmt.Sprintf("muster rollout %s %s", verb, f.id)
 	}
+
 	return fmt.Sprintf("muster rollout %s %s %s %s", f.noun.Command.Noun, verb, model.ShellWord(f.name), f.id)
 }
 
@@ -92,15 +95,18 @@ func (f *runFollower) summary(run runDocument) string {
 	for _, h := range run.HostQueues {
 		states = append(states, h.State)
 	}
+
 	for _, stage := range run.Stages {
 		for _, step := range stage.Steps {
 			states = append(states, step.State)
 		}
 	}
+
 	counts := map[model.RolloutState]int{}
 	for _, state := range states {
 		counts[state]++
 	}
+
 	parts := map[string]string{"orchestration": "hosts", "pipeline": "steps"}[f.noun.Name]
 	text := fmt.Sprintf("run %s of %s %s: %s; %d of %d %s succeeded",
 		f.id, f.noun.Command.Noun, f.name, run.State, counts[model.RolloutSucceeded], len(states), parts)
@@ -109,6 +115,7 @@ func (f *runFollower) summary(run runDocument) string {
 			text += fmt.Sprintf(", %d %s", counts[state], state)
 		}
 	}
+
 	return strings.TrimSuffix(text+"; "+cmp.Or(run.Reason, run.Error), "; ")
 }
 
@@ -124,6 +131,7 @@ func (f *runFollower) fetch(ctx context.Context) (runDocument, []runStep, error)
 	if err != nil {
 		return run, nil, err
 	}
+
 	steps := hostSteps("", run)
 	for _, stage := range run.Stages {
 		for _, step := range stage.Steps {
@@ -131,15 +139,18 @@ func (f *runFollower) fetch(ctx context.Context) (runDocument, []runStep, error)
 			if err != nil {
 				return run, nil, err
 			}
+
 			where := stage.Name + "/" + step.Name
 			title := "orchestration " + step.Orchestration
 			if step.Webhook != "" {
 				title = "webhook " + step.Webhook
 			}
+
 			steps = append(append(steps, hostSteps(where+": ", inner)...),
 				runStep{Where: where, Title: title, Progress: step.Progress})
 		}
 	}
+
 	return run, steps, nil
 }
 
@@ -149,13 +160,16 @@ func (f *runFollower) runOfStep(ctx context.Context, step model.StepContext) (ru
 	if known || step.OrchestrationContext == "" || step.State == model.RolloutPending {
 		return run, nil
 	}
+
 	run, err := f.get(ctx, typeOfRoute("orchestrations"), step.Orchestration, step.OrchestrationContext)
 	if model.CodeOf(err) == model.NotFound { // it was renamed, or its hosts are hidden; the step still has the result
 		return run, nil
 	}
+
 	if err == nil && run.State == model.RolloutSucceeded && f.succeeded != nil {
 		f.succeeded[step.OrchestrationContext] = run
 	}
+
 	return run, err
 }
 
@@ -175,10 +189,12 @@ func (f *runFollower) follow() error {
 				if run.Status != model.RunRunning && run.Status != model.RunPaused {
 					return f.finish(run)
 				}
+
 				line.set(now)
 			} else if ctx.Err() == nil && exitStatus(err) != exitUnreachable && model.CodeOf(err) != model.Unknown {
 				return err
 			}
+
 			select {
 			case <-ctx.Done():
 				return context.Cause(ctx)
@@ -196,6 +212,7 @@ func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps 
 	if run.Reason != "" || run.Status == model.RunPaused {
 		waits = oneLine(f.summary(run))
 	}
+
 	for _, step := range steps {
 		switch key := step.String() + step.Finished; {
 		case step.State == model.RolloutRunning && step.Reason == "":
@@ -214,6 +231,7 @@ func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps 
 			}
 		}
 	}
+
 	if waits != f.waits {
 		f.waits = waits
 		f.waitsSince = time.Now()
@@ -221,6 +239,7 @@ func (f *runFollower) printProgress(ctx context.Context, run runDocument, steps 
 		f.printed[waits] = true
 		f.s.note("%s", waits)
 	}
+
 	return cmp.Or(running, waits, f.summary(run))
 }
 
@@ -233,6 +252,7 @@ func (f *runFollower) noteOutput(ctx context.Context, step runStep) {
 		if g.State != model.RolloutFailed {
 			continue
 		}
+
 		for line := range strings.Lines(g.Output) {
 			f.s.note("    %s", oneLine(strings.TrimSuffix(line, "\n")))
 		}
@@ -247,6 +267,7 @@ func (f *runFollower) noteEnd(run runDocument) {
 	} else if slices.Contains(run.Actions, "resume") {
 		f.s.note("  next: %s", f.command("resume"))
 	}
+
 	if run.Status != model.RunRunning && slices.Contains(run.Actions, "cancel") {
 		f.s.note("    or: %s", f.command("cancel"))
 	}
@@ -260,6 +281,7 @@ func (f *runFollower) finish(run runDocument) error {
 			return err
 		}
 	}
+
 	switch {
 	case run.Status != model.RunStopped:
 		return &statusError{status: exitTasksFailed, err: errors.New("the run has not completed")}
@@ -268,5 +290,6 @@ func (f *runFollower) finish(run runDocument) error {
 	}):
 		return &statusError{status: exitTasksFailed, err: errors.New("it has completed on no host")}
 	}
+
 	return nil
 }

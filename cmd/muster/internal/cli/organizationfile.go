@@ -46,11 +46,13 @@ func exportOrganization(s *session) (err error) {
 	if path == "" {
 		return usagef("name the file: --file")
 	}
+
 	if file := s.text("passphrase-file"); file != "" {
 		if seal.Passphrase, err = readSecret(file); err != nil {
 			return err
 		}
 	}
+
 	left := 0
 	err = s.writeOutput(path, func(f *os.File) error {
 		m := s.meter(f, "received")
@@ -59,17 +61,21 @@ func exportOrganization(s *session) (err error) {
 		if err != nil {
 			return err
 		}
+
 		if left, err = checkArchive(f); err != nil {
 			return fmt.Errorf("the file is incomplete, and was deleted: %w", err)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	if left > 0 {
 		s.note("%d secrets are not in the file: give --passphrase-file or --recipient to include them", left)
 	}
+
 	_, err = fmt.Fprintln(s.w, path)
 	return err
 }
@@ -80,6 +86,7 @@ func checkArchive(f *os.File) (left int, err error) {
 	if _, err := f.Seek(0, io.SeekStart); err != nil {
 		return 0, fmt.Errorf("reading the file: %w", err)
 	}
+
 	r, err := archive.NewReader(f)
 	if err != nil {
 		return 0, err
@@ -91,16 +98,20 @@ func checkArchive(f *os.File) (left int, err error) {
 			_, err = f.Seek(0, io.SeekStart)
 			return left, err
 		}
+
 		if err != nil {
 			return 0, err
 		}
+
 		if r.Manifest.Sealed || !archive.IsDocument(file.Name) {
 			continue
 		}
+
 		doc, err := ordered.DecodeObject(file.Content)
 		if err != nil {
 			return 0, fmt.Errorf("%s: %w", file.Name, err)
 		}
+
 		left += len(archive.MaskedFields("", doc))
 	}
 }
@@ -112,31 +123,38 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 		f, err = os.Open(path)
 		closeFile = func() { _ = f.Close() }
 	}
+
 	if err != nil {
 		return nil, nil, usageError(fmt.Errorf("reading the file: %w", err))
 	}
+
 	if f == nil {
 		tree, err := folder.Read(path)
 		if err != nil {
 			return nil, nil, usageError(err)
 		}
+
 		s.noteWarnings(tree.UnusedParts())
 		if f, err = os.CreateTemp("", "muster-import-*"); err != nil { // mode 0600
 			return nil, nil, fmt.Errorf("packing the folder: %w", err)
 		}
+
 		closeFile = func() {
 			_ = f.Close()
 			_ = os.Remove(f.Name())
 		}
+
 		if err := tree.Pack(f); err != nil {
 			closeFile()
 			return nil, nil, fmt.Errorf("packing the folder: %w", err)
 		}
 	}
+
 	if _, err := checkArchive(f); err != nil {
 		closeFile()
 		return nil, nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	return f, closeFile, nil
 }
 
@@ -168,23 +186,28 @@ func importOrganization(s *session) (err error) {
 	if passphrase != "" && identity != "" {
 		return usagef("give --passphrase-file or --identity-file, not both")
 	}
+
 	if from := passphrase + identity; from != "" {
 		if key, err = readSecret(from); err != nil {
 			return err
 		}
 	}
+
 	if identity != "" {
 		key = identityOf(key)
 	}
+
 	f, closeFile, err := s.openArchive(s.args[0])
 	if err != nil {
 		return err
 	}
 	defer closeFile()
+
 	info, err := f.Stat()
 	if err != nil {
 		return fmt.Errorf("reading the file: %w", err)
 	}
+
 	m := s.meter(io.Discard, "sent")
 	result, err := s.cl.ImportOrganization(s.ctx, io.TeeReader(f, m), info.Size(),
 		client.WithName(s.text("name")), client.Unseal(key))
@@ -192,19 +215,23 @@ func importOrganization(s *session) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printValue(result)
 	}
+
 	doc, err := json.Marshal(result)
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
+
 	if result.LeftOutCount > 0 {
 		s.note("%d secrets were left out, or a quota; set them again:", result.LeftOutCount)
 		for _, name := range slices.Sorted(slices.Values(result.LeftOut)) {
 			s.note("  %s", name)
 		}
 	}
+
 	s.notePaused(result.Paused)
 	return s.printOne(doc, columns("NAME", "organization", "UUID", "uuid", "LEFT OUT", "leftOutCount"))
 }
@@ -226,5 +253,6 @@ func identityOf(text string) string {
 			return line
 		}
 	}
+
 	return text
 }

@@ -24,6 +24,7 @@ func namesIn(t *testing.T, path string) (names []string) {
 		t.Fatal(err)
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	r, err := archive.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
@@ -34,9 +35,11 @@ func namesIn(t *testing.T, path string) (names []string) {
 		if errors.Is(err, io.EOF) {
 			return names
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if file.Name != archive.SecretsFile {
 			names = append(names, file.Name)
 		}
@@ -56,9 +59,11 @@ func unpack(t *testing.T, archive io.Reader, dir string) {
 		if errors.Is(err, io.EOF) {
 			return
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		path := filepath.Join(dir, filepath.FromSlash(head.Name))
 		if head.FileInfo().IsDir() {
 			err = os.MkdirAll(path, 0o700)
@@ -67,6 +72,7 @@ func unpack(t *testing.T, archive io.Reader, dir string) {
 		} else {
 			err = readErr
 		}
+
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -89,36 +95,44 @@ func TestOrganizationFileIsAFolder(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	unpack(t, f, dir)
 	if got, _, code := sh.run("diff " + dir + " --detailed-exitcode"); code != exitDone || got != "" {
 		t.Errorf("the folder differs from where it is from: status %d, %s", code, got)
 	}
+
 	if got := sh.ok("apply --prune -f " + dir); got != "" {
 		t.Errorf("applying it to where it is from does %s", got)
 	}
+
 	id, err := age.NewScryptIdentity(pass)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	sealed, err := os.Open(filepath.Join(dir, archive.SecretsFile))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer sealed.Close() //nolint:errcheck // read only
+
 	secrets, err := age.Decrypt(sealed, id)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	unpack(t, secrets, dir)
 	out := sh.ok("organization import " + dir + " --name copy -o json")
 	if !strings.Contains(out, `"leftOutCount": 0`) || !strings.Contains(out, `"host": 2`) {
 		t.Errorf("import of the folder: %s", out)
 	}
+
 	copied := filepath.Join(sh.dir, "copy.muster")
 	sh.ok("organization export copy --file " + copied)
 	if again := namesIn(t, copied); !slices.Equal(names, again) {
 		t.Errorf("files\n%q\nbecame\n%q", names, again)
 	}
+
 	if got := sh.ok("setting show word -E Dev -O copy -o json --show-secrets"); !strings.Contains(got, "planted-secret") {
 		t.Errorf("a secret of the folder: %s", got)
 	}

@@ -21,6 +21,7 @@ func columns(pairs ...string) []model.Column {
 	for i := 0; i+1 < len(pairs); i += 2 {
 		cols = append(cols, model.Column{Title: pairs[i], Field: pairs[i+1]})
 	}
+
 	return cols
 }
 
@@ -43,10 +44,12 @@ func (p printer) checkForm() error {
 	case formTable, formWide, formCSV, "json", "yaml", "name", "":
 		return nil
 	}
+
 	if path, ok := strings.CutPrefix(p.form, formPath); ok {
 		_, err := parseJSONPath(path)
 		return err
 	}
+
 	return usagef("-o takes table, wide, csv, json, yaml, name or jsonpath=EXPRESSION, not %q", p.form)
 }
 
@@ -71,22 +74,27 @@ func (p printer) printList(items []json.RawMessage, cols []model.Column) error {
 				return err
 			}
 		}
+
 		return nil
 	case p.form == formWide:
 		cols = widened(cols, items)
 	}
+
 	rows := [][]string{{}}
 	for _, col := range cols {
 		rows[0] = append(rows[0], col.Title)
 	}
+
 	for _, it := range items {
 		doc := parse(it)
 		cells := make([]string, len(cols))
 		for i, col := range cols {
 			cells[i] = oneLine(readableTime(field(doc, col.Field)))
 		}
+
 		rows = append(rows, cells)
 	}
+
 	return p.printTable(rows, mostLines)
 }
 
@@ -100,11 +108,13 @@ func (p printer) printOne(doc json.RawMessage, cols []model.Column) error {
 	case p.form == formWide:
 		cols = widened(cols, []json.RawMessage{doc})
 	}
+
 	var rows [][]string
 	v := parse(doc)
 	for _, col := range cols {
 		rows = append(rows, []string{col.Title, oneLine(readableTime(field(v, col.Field)))})
 	}
+
 	return p.printTable(rows, 0)
 }
 
@@ -114,6 +124,7 @@ func (p printer) printValue(v any) error {
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
+
 	return p.printDocument(doc)
 }
 
@@ -124,11 +135,13 @@ func widened(cols []model.Column, items []json.RawMessage) []model.Column {
 	for _, col := range cols {
 		have[col.Field] = true
 	}
+
 	for _, it := range items {
 		o, err := ordered.DecodeObject(it)
 		if err != nil {
 			continue // prints empty cells
 		}
+
 		for _, key := range o.Keys() {
 			switch o.Get(key).(type) {
 			case nil, *ordered.Object, []any:
@@ -140,6 +153,7 @@ func widened(cols []model.Column, items []json.RawMessage) []model.Column {
 			}
 		}
 	}
+
 	return cols
 }
 
@@ -150,24 +164,30 @@ func (p printer) printDocument(doc []byte) error {
 		if err != nil {
 			return err
 		}
+
 		return found.print(p.w, doc)
 	}
+
 	if p.form == "yaml" {
 		v, err := ordered.Decode(doc)
 		if err != nil {
 			return fmt.Errorf("printing as YAML: %w", err)
 		}
+
 		enc := yaml.NewEncoder(p.w)
 		enc.SetIndent(2)
 		if err := enc.Encode(yamlNode(v)); err != nil {
 			return fmt.Errorf("printing as YAML: %w", err)
 		}
+
 		return enc.Close()
 	}
+
 	var b bytes.Buffer
 	if err := json.Indent(&b, bytes.TrimSpace(doc), "", "  "); err != nil {
 		return fmt.Errorf("printing as JSON: %w", err)
 	}
+
 	b.WriteByte('\n')
 	_, err := p.w.Write(b.Bytes())
 	return err
@@ -187,15 +207,18 @@ func (p *listPrinter) add(doc []byte) error {
 		one := append(append([]byte{'['}, doc...), ']')
 		return printer{p.w, "yaml"}.printDocument(one)
 	}
+
 	var b bytes.Buffer
 	if p.count == 1 {
 		b.WriteString("[\n  ")
 	} else {
 		b.WriteString(",\n  ")
 	}
+
 	if err := json.Indent(&b, doc, "  ", "  "); err != nil {
 		return fmt.Errorf("printing as JSON: %w", err)
 	}
+
 	_, err := p.w.Write(b.Bytes())
 	return err
 }
@@ -208,6 +231,7 @@ func (p *listPrinter) end() error {
 	} else if p.yaml {
 		text = ""
 	}
+
 	_, err := io.WriteString(p.w, text)
 	return err
 }
@@ -225,12 +249,14 @@ func yamlNode(v any) *yaml.Node {
 		for _, key := range v.Keys() {
 			n.Content = append(n.Content, yamlNode(key), yamlNode(v.Get(key)))
 		}
+
 		return n
 	case []any:
 		n := &yaml.Node{Kind: yaml.SequenceNode}
 		for _, item := range v {
 			n.Content = append(n.Content, yamlNode(item))
 		}
+
 		return n
 	case string:
 		n := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: v}
@@ -240,12 +266,14 @@ func yamlNode(v any) *yaml.Node {
 		case lines, notTextInYAML11().MatchString(v):
 			n.Style = yaml.DoubleQuotedStyle
 		}
+
 		return n
 	case json.Number:
 		return ordered.NumberToYAML(v)
 	case nil:
 		return &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null"}
 	}
+
 	return &yaml.Node{Kind: yaml.ScalarNode, Value: fmt.Sprint(v)} // a number or a boolean
 }
 
@@ -256,6 +284,7 @@ func parse(doc json.RawMessage) any {
 	if err := dec.Decode(&v); err != nil {
 		return nil // prints empty cells; -o json shows the document
 	}
+
 	return v
 }
 
@@ -266,14 +295,18 @@ func field(v any, path string) string {
 		if !ok {
 			return ""
 		}
+
 		v = m[name]
 	}
+
 	if labels, ok := v.(map[string]any); ok && (path == "labels" || path == "ruleLabels") {
 		return labelsCell(labels)
 	}
+
 	if driver, ok := v.(map[string]any); ok && path == "driver" {
 		return cell(firstOf(driver, "name", "className"))
 	}
+
 	return cell(v)
 }
 
@@ -292,21 +325,26 @@ func cell(v any) string {
 				objects++
 				e = firstOf(m, "name", "username", "key")
 			}
+
 			if s, ok := e.(string); ok {
 				texts = append(texts, s+map[bool]string{true: " (invited)"}[m["invited"] == true])
 			}
 		}
+
 		if len(texts) == len(v) {
 			return strings.Join(texts, ",")
 		}
+
 		if objects > 0 {
 			return fmt.Sprintf("%d items", len(v))
 		}
 	}
+
 	b, err := json.Marshal(v)
 	if err != nil {
 		return fmt.Sprint(v)
 	}
+
 	return string(b)
 }
 
@@ -316,6 +354,7 @@ func firstOf(m map[string]any, names ...string) any {
 			return v
 		}
 	}
+
 	return nil
 }
 
@@ -326,6 +365,7 @@ func oneLine(s string) string {
 		if r < ' ' || (r >= 0x7f && r < 0xa0) {
 			return ' '
 		}
+
 		return r
 	}, s)
 }

@@ -28,11 +28,13 @@ func TestJSONPathOutput(t *testing.T) {
 			t.Errorf("%s: %v", c.path, err)
 			continue
 		}
+
 		var out bytes.Buffer
 		if err := p.print(&out, []byte(list)); err != nil || out.String() != c.want {
 			t.Errorf("%s: %q, %v; want %q", c.path, &out, err, c.want)
 		}
 	}
+
 	for _, bad := range []string{"", "$[", "{.name", "{.a[}", `{"x}`, "[?(@.x "} {
 		if _, err := parseJSONPath(bad); exitStatus(err) != exitUsage || !strings.Contains(err.Error(), "jsonpath") {
 			t.Errorf("%q: %v", bad, err)
@@ -44,6 +46,7 @@ func FuzzJSONPath(f *testing.F) {
 	for _, s := range []string{"[*].name", `{.a}{"\n"}`, "$..*", "[?@.x>1]", "[-1:]", "{'}'}", "$['a','b'][0:9:2]"} {
 		f.Add(s, []byte(`[{"name":"x","a":{"b":[1,2.5,null]}}]`))
 	}
+
 	f.Fuzz(func(t *testing.T, path string, doc []byte) {
 		if p, err := parseJSONPath(path); err == nil {
 			_ = p.print(&bytes.Buffer{}, doc) // may refuse, must not panic
@@ -72,6 +75,7 @@ func TestOutputFormats(t *testing.T) {
 			t.Errorf("muster %q: %d %q %s, want %q", c.args, code, got, errs, c.want)
 		}
 	}
+
 	if _, errs, code := sh.run("host list -E Dev -o jsonpath=$["); code != exitUsage ||
 		!strings.Contains(errs, "jsonpath") {
 		t.Errorf("a wrong path: %d %s", code, errs)
@@ -85,13 +89,16 @@ func TestFirstSteps(t *testing.T) {
 	if got := sh.ok(""); !strings.Contains(got, "muster dev") || !strings.Contains(got, "muster login") {
 		t.Errorf("not logged in: %s", got)
 	}
+
 	all := contexts{Current: "x", Contexts: map[string]login{"x": {Server: "http://h/api", User: "anna", Token: "secret"}}}
 	if err := all.write(func(k string) string { return sh.env[k] }); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := sh.ok(""); !strings.Contains(got, "You are anna at http://h/api") || strings.Contains(got, "secret") {
 		t.Errorf("anna is logged in: %s", got)
 	}
+
 	help := sh.ok("help exit-codes")
 	for _, code := range []int{
 		exitDone, exitFailed, exitDifferences, exitTasksFailed, exitWaitOver, exitConflict,
@@ -101,11 +108,13 @@ func TestFirstSteps(t *testing.T) {
 			t.Errorf("muster help exit-codes does not list %d: %s", code, help)
 		}
 	}
+
 	for _, topic := range []string{"output", "variables"} {
 		if got := sh.ok("help " + topic); len(got) < 200 {
 			t.Errorf("muster help %s: %s", topic, got)
 		}
 	}
+
 	for _, line := range []string{
 		"nonsense", "application thumb nonsense", "host platform nonsense", "template nonsense", "environment list extra",
 	} {

@@ -25,12 +25,15 @@ func TestListPrinter(t *testing.T) {
 						t.Fatalf("item %d: %v, %d bytes", i, err, each.Len()-before)
 					}
 				}
+
 				if err := p.end(); err != nil {
 					t.Fatal(err)
 				}
+
 				if err := (printer{&whole, output}).printList(items, nil); err != nil {
 					t.Fatal(err)
 				}
+
 				if whole.String() != each.String() {
 					t.Errorf("as a whole:\n%s\none by one:\n%s", &whole, &each)
 				}
@@ -45,27 +48,33 @@ func TestYAMLOfAnyTextIsReadBack(t *testing.T) {
 		"", " ", "a\n", "\na", " a\n  b\n", "a\r\nb", "a \nb", "\t\n", "3.10", "0644", "1e3", "true", "null",
 		"~", "2026-01-01", "- a", "a: b", "#x", "'", `"`, "\ufeff", "\ufeffa\nb", "é\u0301",
 	}
+
 	for r := range rune(0x3000) {
 		texts = append(texts, string(r), "a"+string(r)+"\nb")
 	}
+
 	texts = append(texts, "\ufffd", "\ufffe", "\uffff", "😀", "\U0010ffff")
 	doc, err := json.Marshal(texts)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	var out bytes.Buffer
 	if err := (printer{&out, "yaml"}).printDocument(doc); err != nil {
 		t.Fatal(err)
 	}
+
 	v, err := ordered.DecodeYAML(out.Bytes())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for i, got := range v.([]any) {
 		if got != texts[i] {
 			t.Errorf("%q is read back as %#v", texts[i], got)
 		}
 	}
+
 	out.Reset()
 	if err := (printer{&out, "yaml"}).printDocument([]byte(`["yes","no","on","12:30:00","y"]`)); err != nil ||
 		out.String() != "- \"yes\"\n- \"no\"\n- \"on\"\n- \"12:30:00\"\n- \"y\"\n" {

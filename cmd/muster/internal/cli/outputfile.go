@@ -18,9 +18,11 @@ func (s *session) writeOutput(path string, write func(f *os.File) error) error {
 	if err := s.refuseDryRun(); err != nil {
 		return err
 	}
+
 	if !s.isOutput(path) {
 		return writeFile(path, write)
 	}
+
 	err := writeWhole(s.w, write)
 	s.w = s.cmd.ErrOrStderr()
 	return err
@@ -32,6 +34,7 @@ func (s *session) isOutput(path string) bool {
 	if path == "-" || !ok {
 		return path == "-"
 	}
+
 	named, err := os.Stat(path)
 	open, openErr := out.Stat()
 	return err == nil && openErr == nil && os.SameFile(named, open)
@@ -47,20 +50,26 @@ func writeFile(path string, write func(f *os.File) error) error {
 		if err != nil {
 			return cannot(err)
 		}
+
 		return errors.Join(writeWhole(out, write), out.Close())
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return cannot(err)
 	}
+
 	target := path
+
 	// The last one may lead to no file yet.
 	for link, err := os.Readlink(target); err == nil; link, err = os.Readlink(target) {
 		if !filepath.IsAbs(link) {
 			dir, _ := filepath.Split(target) // filepath.Join would resolve .. without regard to links
 			link = dir + link
 		}
+
 		target = link
 	}
+
 	dir, name := filepath.Split(target)
 	f, err := os.CreateTemp(cmp.Or(dir, "."), "."+name+"-*") // mode 0600
 	if err != nil {
@@ -70,6 +79,7 @@ func writeFile(path string, write func(f *os.File) error) error {
 	if err := write(f); err != nil {
 		return err
 	}
+
 	return atomicfile.Commit(f, target)
 }
 
@@ -80,11 +90,14 @@ func writeWhole(out io.Writer, write func(f *os.File) error) error {
 		return fmt.Errorf("storing the output: %w", err)
 	}
 	defer atomicfile.Discard(f)
+
 	if err := write(f); err != nil {
 		return err
 	}
+
 	if _, err = f.Seek(0, io.SeekStart); err == nil {
 		_, err = io.Copy(out, f)
 	}
+
 	return err
 }

@@ -84,6 +84,7 @@ func readPatchArguments(s *session, a *model.HostAction) {
 	if s.cmd.Flags().Changed("reboot-timeout") {
 		a.For = s.text("reboot-timeout")
 	}
+
 	if a.Action == "patch" {
 		a.Security = s.on("security")
 		a.Reboot = s.text("reboot")
@@ -101,13 +102,16 @@ func (s *session) refreshUpdates(org, q string) error {
 		Params: map[string]string{"org": org},
 		Body:   spec.RunRequest{Command: model.DocumentUpdates, Q: q},
 	}, &run)
+
 	if code := model.CodeOf(err); code == model.Invalid || code == model.Forbidden || code == model.NotFound {
 		return nil // the request for the plan has the better error
 	} else if err != nil {
 		return fmt.Errorf("refresh the package indexes: %w", err)
 	}
+
 	ctx, cancel := context.WithTimeout(s.ctx, refreshWait)
 	defer cancel()
+
 	status := newStatusLine(s.cmd.ErrOrStderr())
 	var last spec.RunProgress
 	err = cl.FollowRun(ctx, org, run.ID, false, func(p spec.RunProgress) (bool, error) {
@@ -115,17 +119,21 @@ func (s *session) refreshUpdates(org, q string) error {
 		status.set(fmt.Sprintf("refreshing the package index: %d of %d hosts", p.Answered, p.Hosts))
 		return p.State == model.RunOpen && p.Answered+p.Offline < p.Hosts, nil
 	})
+
 	status.clear()
 	if err != nil && !errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return fmt.Errorf("refresh the package indexes: %w", err)
 	}
+
 	var stale []string
 	for _, h := range last.Waiting {
 		stale = append(stale, h.Environment+"/"+h.Host)
 	}
+
 	if len(stale) > 0 {
 		s.note("offline or slow, so the plan uses what they last reported: %s", someHosts(stale))
 	}
+
 	return nil
 }
 
@@ -136,15 +144,18 @@ func listUpdates(s *session, op client.Op) error {
 	if err := (command{list: true, columns: cols}).print(s, op); err != nil {
 		return err
 	}
+
 	unknown, err := s.selectedHosts(bothSelectors(op.Query.Get("q"), "updates:unknown"))
 	var names []string
 	for _, h := range unknown.Items {
 		names = append(names, h.Environment+"/"+h.Name)
 	}
+
 	if len(names) > 0 {
 		s.note("the updates of these hosts are unknown: %s; muster inventory run updates -q updates:unknown refreshes "+
 			"them, or says why not", someHosts(names))
 	}
+
 	return err
 }
 
@@ -162,25 +173,30 @@ func (s *session) withPatching(
 			Before, After string
 			Upgraded      int
 		}
+
 		if err := json.Unmarshal(item, &h.RolloutHost); err != nil {
 			return nil, nil, fmt.Errorf("read a host of the rollout: %w", err)
 		}
+
 		var before, after []string
 		for _, p := range h.Packages {
 			after = append(after, p.Name+"="+p.After)
 			if p.Before != "" {
 				before = append(before, p.Name+"="+p.Before)
 			}
+
 			if p.Before != p.After {
 				h.Upgraded++
 			}
 		}
+
 		h.Before = strings.Join(before, " ")
 		h.After = strings.Join(after, " ")
 		flat[i] = model.ToJSON(h)
 		patched = patched || h.Reboot != "" || h.After != ""
 		checked = checked || h.Check != ""
 	}
+
 	switch {
 	case patched && s.form == "csv":
 		items = flat
@@ -189,8 +205,10 @@ func (s *session) withPatching(
 		items = flat
 		cols = append(cols, columns("UPGRADED", "Upgraded", "REBOOT", "reboot")...)
 	}
+
 	if checked {
 		cols = append(cols, columns("CHECK", "check")...)
 	}
+
 	return items, cols, nil
 }

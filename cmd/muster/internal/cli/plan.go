@@ -19,9 +19,11 @@ func (s *session) printPlan(err error) error {
 	if !errors.As(err, &tried) {
 		return err
 	}
+
 	if s.whole() {
 		return s.printDocument(tried.Raw)
 	}
+
 	var b strings.Builder
 	if s.form == "name" && tried.Plan.Selected != nil {
 		for _, name := range tried.Plan.Selected {
@@ -35,6 +37,7 @@ func (s *session) printPlan(err error) error {
 		writePlan(&b, &tried.Plan)
 		writePlanID(&b, &tried.Plan)
 	}
+
 	_, err = io.WriteString(s.w, b.String())
 	return err
 }
@@ -46,6 +49,7 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		fmt.Fprintf(b, "%s.\n", oneLine(p.Untried))
 		return
 	}
+
 	nouns := map[string]string{
 		"applicationkey":      "key",
 		"drift":               "drifted resource",
@@ -59,10 +63,12 @@ func writePlan(b *strings.Builder, p *model.Plan) {
 		"platformcontext":     "platform assignment",
 		"rpmmodule":           "RPM module",
 	}
+
 	for _, o := range p.Objects {
 		noun, did, _ := strings.Cut(o.Kind, ".")
 		fmt.Fprintf(b, "%s would be %s: %d\n", cmp.Or(nouns[noun], noun), did, o.Count)
 	}
+
 	writePlanHosts(b, p)
 }
 
@@ -77,6 +83,7 @@ func planIDText(p *model.Plan) string {
 	if p.ID == "" {
 		return "This plan has no id, since rendering all its hosts takes too long: change fewer hosts at a time."
 	}
+
 	return "To do exactly this or nothing: --plan " + oneLine(p.ID)
 }
 
@@ -86,6 +93,7 @@ func someHosts(hosts []string) string {
 	if len(hosts) <= named {
 		return oneLine(strings.Join(hosts, ", "))
 	}
+
 	return fmt.Sprintf("%s and %d more", someHosts(hosts[:named]), len(hosts)-named)
 }
 
@@ -94,38 +102,48 @@ func writePlanHosts(b *strings.Builder, p *model.Plan) {
 	if p.Adoption != nil {
 		writeAdoption(b, p.Adoption)
 	}
+
 	if p.Selected != nil {
 		fmt.Fprintf(b, "%s; selected: %s\n", oneLine(p.Description), someHosts(p.Selected))
 	}
+
 	fmt.Fprintf(b, "hosts that would get changes: %d\n", p.Count)
 	if p.Waves != (model.Waves{}) {
 		fmt.Fprintf(b, "waves: %s\n",
 			oneLine(p.Waves.String())+map[bool]string{true: ", except in environments that have their own"}[p.ByEnvironment])
 	}
+
 	for _, why := range p.Gates {
 		fmt.Fprintf(b, "gate: %s\n", oneLine(why))
 	}
+
 	for _, h := range p.Hosts {
 		if len(h.Machine) > 0 {
 			fmt.Fprintf(b, "\n%s/%s: for its machine, before there is one\n", oneLine(h.Environment), oneLine(h.Host))
 		}
+
 		for _, t := range h.Machine {
 			b.WriteString(taskTitle(&t) + taskDetails(&t))
 		}
 	}
+
 	for _, groups := range groupsBy(p.Groups, stepsOf) {
 		writePlanGroups(b, groups, p.Hosts)
 	}
+
 	writePlanOperations(b, p.Operations)
 	for _, g := range p.Skipped {
 		fmt.Fprintf(b, "\n%s: skipped, %s\n", someHosts(g.Hosts), oneLine(g.Reason))
 	}
+
 	for _, g := range p.Refused {
 		fmt.Fprintf(b, "\n%s: would fail: %s\n", someHosts(g.Hosts), oneLine(g.Reason))
 	}
+
 	if p.LeftOut > 0 {
 		fmt.Fprintf(b, "\nand %d more hosts\n", p.LeftOut)
 	}
+
 	if p.NoAccessToAllResources {
 		b.WriteString("\nand hosts that you may not read\n")
 	}
@@ -143,6 +161,7 @@ func groupsBy(groups []model.PlanGroup, textOf func(model.PlanGroup) string) (se
 			sets = append(sets, []model.PlanGroup{g})
 		}
 	}
+
 	return sets
 }
 
@@ -155,6 +174,7 @@ func stepsOf(g model.PlanGroup) string {
 			fmt.Fprintf(&b, " %q", t.Description)
 		}
 	}
+
 	return b.String()
 }
 
@@ -162,6 +182,7 @@ func hostsOfGroups(groups []model.PlanGroup) (hosts []string) {
 	for _, g := range groups {
 		hosts = append(hosts, g.Hosts...)
 	}
+
 	return hosts
 }
 
@@ -174,10 +195,12 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 		if len(g.Hosts) > 1 {
 			which = fmt.Sprintf("the same on %d hosts", len(g.Hosts))
 		}
+
 		fmt.Fprintf(b, "\n%s: %s, %s\n", someHosts(g.Hosts), which, oneLine(ch.Description))
 		if ch.Risk != "" {
 			fmt.Fprintf(b, "  %s\n", oneLine(ch.Risk))
 		}
+
 		for j, t := range ch.Tasks {
 			details := func(g model.PlanGroup) string { return taskDetails(&g.Changes[i].Tasks[j]) }
 			b.WriteString(taskTitle(&t))
@@ -187,15 +210,18 @@ func writePlanGroups(b *strings.Builder, groups []model.PlanGroup, hosts []model
 				if len(variants) > 1 && text != "" {
 					fmt.Fprintf(b, "    on %s:\n", someHosts(hostsOfGroups(variant)))
 				}
+
 				b.WriteString(text)
 			}
 		}
 	}
+
 	for _, variant := range groupsBy(groups, changeWarnings) {
 		for line := range strings.Lines(changeWarnings(variant[0])) {
 			fmt.Fprintf(b, "  warning: %s: %s", someHosts(hostsOfGroups(variant)), line)
 		}
 	}
+
 	for _, h := range hosts {
 		switch name := h.Environment + "/" + h.Host; {
 		case h.Warning == "" || !slices.Contains(g.Hosts, name):
@@ -214,6 +240,7 @@ func changeWarnings(g model.PlanGroup) (lines string) {
 			lines += oneLine(warning) + "\n"
 		}
 	}
+
 	return lines
 }
 
@@ -226,17 +253,22 @@ func taskDetails(t *model.PlanTask) string {
 	if t.Error != "" {
 		fmt.Fprintf(b, "     would fail: %s\n", oneLine(t.Error))
 	}
+
 	if t.Effect != "" {
 		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(t.Effect+": "+t.Detail, ": ")))
 	}
+
 	if t.Drift != "" {
 		fmt.Fprintf(b, "     on the machine: %s\n", oneLine(t.Drift))
 	}
+
 	if t.Note != "" {
 		fmt.Fprintf(b, "     %s\n", oneLine(t.Note))
 	}
+
 	for line := range strings.Lines(t.Diff) {
 		fmt.Fprintf(b, "     %s\n", oneLine(strings.TrimSuffix(line, "\n")))
 	}
+
 	return b.String()
 }

@@ -25,18 +25,22 @@ func TestDryRun(t *testing.T) {
 			t.Errorf("muster %s: %d %q %q", c.line, code, out, errs)
 		}
 	}
+
 	var plan model.Plan
 	if err := json.Unmarshal([]byte(sh.ok("environment create Lab --dry-run -o json")), &plan); err != nil ||
 		!plan.DryRun || len(plan.Objects) != 1 {
 		t.Errorf("a plan as JSON: %+v %v", plan, err)
 	}
+
 	if after := sh.ok("setting list -E Dev -o json") + sh.ok("host list -E Dev -o json"); after != before {
 		t.Errorf("a dry run changed something: %s, before %s", after, before)
 	}
+
 	if _, errs, code := sh.run("environment create Dev --dry-run"); code != exitConflict ||
 		!strings.Contains(errs, "already") {
 		t.Errorf("what would be refused: %d %q", code, errs)
 	}
+
 	// Reads are as ever.
 	if got := sh.ok("host show web1 -E Dev -o name --dry-run"); got != "web1\n" {
 		t.Errorf("a read: %q", got)
@@ -63,6 +67,7 @@ func TestWritePlan(t *testing.T) {
 			}},
 		}},
 	}
+
 	p.Groups = []model.PlanGroup{{Hosts: []string{"Dev/web1"}, Changes: p.Hosts[0].Changes}}
 	var b strings.Builder
 	writePlan(&b, &p)
@@ -83,11 +88,13 @@ func TestPlanShowsEqualStepsOnceWhenAFileDiffers(t *testing.T) {
 			{Description: "Update motd", Diff: "+hello\n"},
 			{OrderNum: 1, Description: "Update site", Diff: "+" + host + "\n"},
 		}
+
 		p.Groups = append(p.Groups, model.PlanGroup{
 			Hosts:   []string{host},
 			Changes: []model.PlanChange{{Description: "Install", Tasks: tasks}},
 		})
 	}
+
 	var b strings.Builder
 	writePlanHosts(&b, &p)
 	want := "\na, b: the same on 2 hosts, Install\n  0. Update motd\n     +hello\n  1. Update site\n    on a:\n" +
@@ -112,6 +119,7 @@ func planIn(t *testing.T, output string) string {
 	if !ok {
 		t.Fatalf("the plan has no id: %s", output)
 	}
+
 	return " --plan " + strings.TrimSpace(id)
 }
 
@@ -132,8 +140,10 @@ func TestCommandDoesExactlyItsPlanOrNamesTheHostsThatDiffer(t *testing.T) {
 		if _, errs, code := e.run(line + plan); code != exitDone || strings.Contains(errs, "no effect") {
 			t.Errorf("muster %s: %d %s", line, code, errs)
 		}
+
 		site.Settle()
 	}
+
 	plan := planIn(t, e.ok("environment create Lab --dry-run"))
 	e.expect("environment list"+plan, exitDone, "--plan has no effect here")
 	e.expect("environment create Lab --plan 9f2c", exitFailed, "is not the id of a plan")
@@ -183,6 +193,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	if err := os.Remove(e.folder + "/applications/old.yaml"); err != nil {
 		t.Fatal(err)
 	}
+
 	e.writeSite("applications/new.yaml",
 		"format: 2\nparameters: [{key: pw, generate: 16}]\nfiles: [{name: x, path: /x, content: '${pw}'}]\n")
 	e.edit("muster.yaml", "[web]", "[web, new]")
@@ -192,6 +203,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	if again := planIn(t, e.ok(merge+" --dry-run")); again != plan {
 		t.Errorf("diff has%s, and apply has%s", plan, again)
 	}
+
 	e.expect(strings.Replace(merge, " --prune", "", 1)+plan, exitConflict, "another request")
 
 	e.ok("setting set greeting own --host Dev/h01")
@@ -199,6 +211,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 		!strings.Contains(errs, "Dev/h01") || strings.Contains(errs, "Dev/h00") {
 		t.Errorf("after an edit for h01: %d %s", code, errs)
 	}
+
 	e.ok("setting delete greeting --host Dev/h01")
 	e.ok("setting set unrelated 1 -E Dev")
 	site.Advance(3 * 24 * time.Hour)
@@ -207,6 +220,7 @@ func TestMergeAppliesWhatThePullRequestShowedWithAnotherKey(t *testing.T) {
 	if _, errs, code := e.run(merge + plan); code != exitDone || strings.Contains(errs, "no effect") {
 		t.Fatalf("after unrelated edits: %d %s", code, errs)
 	}
+
 	site.Settle()
 	site.ExpectFiles("h01", "own v1 80", "hello v1 80", "hello v2 80")
 	e.expect("application show old", exitFailed, "")

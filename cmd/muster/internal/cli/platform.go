@@ -26,14 +26,18 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 			if machines[o.Instance] != "" && o.Instance != "" {
 				o.Name = machines[o.Instance] + path.Ext(o.Name)
 			}
+
 			o.Name = withoutMiddle(o.Name)
 		}
+
 		row, err := json.Marshal(o)
 		if err != nil {
 			return err
 		}
+
 		rows = append(rows, row)
 	}
+
 	if i := slices.IndexFunc(objects, func(o model.PlatformObject) bool { return o.Boot != nil }); i >= 0 {
 		err := s.printList(rows,
 			columns("MAC", "name", "STATUS", "status", "HOST", "host", "SERIAL", "boot.serial", "VENDOR", "boot.vendor",
@@ -42,8 +46,10 @@ func (s *session) printPlatformObjects(objects []model.PlatformObject) error {
 			s.note("to install an unknown machine: muster host create NAME --platform %s --distribution NAME --setting "+
 				"mac_address=%s", s.args[0], objects[i].ID)
 		}
+
 		return err
 	}
+
 	return s.printList(rows,
 		columns("NAME", "name", "KIND", "kind", "STATUS", "status", "HOST", "host", "BYTES", "size", "ID", "id"))
 }
@@ -53,6 +59,7 @@ func withoutMiddle(name string) string {
 	if r := []rune(name); len(r) > head+1+tail {
 		return string(r[:head]) + "…" + string(r[len(r)-tail:])
 	}
+
 	return name
 }
 
@@ -61,6 +68,7 @@ func listPlatformObjects(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	return s.printPlatformObjects(all)
 }
 
@@ -77,13 +85,16 @@ func addDHCPFlag(show *command) {
 		} else if dhcp {
 			op = client.Op{Name: "platforms.dhcp.show", Params: op.Params}
 		}
+
 		var whole json.RawMessage
 		if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 			return err
 		}
+
 		if !dhcp || !s.tabular() {
 			return s.printOne(whole, cols)
 		}
+
 		return s.printDHCP(whole)
 	}
 }
@@ -93,14 +104,17 @@ func (s *session) printDHCP(answer []byte) error {
 	if err := json.Unmarshal(answer, &doc); err != nil {
 		return fmt.Errorf("reading the lines: %w", err)
 	}
+
 	var parts []string
 	for _, server := range doc.Servers {
 		parts = append(parts, fmt.Sprintf("# %s: %s\n%s", server.Name, server.Place, server.Lines))
 	}
+
 	_, err := fmt.Fprint(s.w, strings.Join(parts, "\n"))
 	if len(doc.Nodes) > 1 {
 		s.note("the lines name %s; you can also name %s", doc.Nodes[0], strings.Join(doc.Nodes[1:], " or "))
 	}
+
 	return err
 }
 
@@ -161,26 +175,32 @@ func cleanPlatform(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	orphans := slices.DeleteFunc(all, func(o model.PlatformObject) bool { return o.Status != model.OwnedOrphan })
 	if len(orphans) == 0 && s.tabular() {
 		s.note("platform %s has no orphans", s.args[0])
 		return nil
 	}
+
 	if err := s.printPlatformObjects(orphans); err != nil || len(orphans) == 0 || s.on("dry-run") {
 		return err
 	}
+
 	if err := s.confirm("delete", "These objects and their data will be deleted from the platform."); err != nil {
 		return err
 	}
+
 	var failures []error
 	for _, o := range orphans {
 		op.Name = "platforms.machines.delete"
 		op.Params["id"] = o.ID
+
 		// disks go with their machine
 		if err := s.cl.Call(s.ctx, op, nil); err != nil && model.CodeOf(err) != model.NotFound {
 			failures = append(failures, err)
 		}
 	}
+
 	s.note("deleted %d of %d orphans", len(orphans)-len(failures), len(orphans))
 	return errors.Join(failures...)
 }

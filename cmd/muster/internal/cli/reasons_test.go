@@ -20,8 +20,10 @@ func answering(t *testing.T, answers map[string]string) *shell {
 				return
 			}
 		}
+
 		w.WriteHeader(http.StatusNotFound)
 	}))
+
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
@@ -32,6 +34,7 @@ func answering(t *testing.T, answers map[string]string) *shell {
 		"MUSTER_ORGANIZATION":  "o",
 		"MUSTER_ENVIRONMENT":   "e",
 	}
+
 	return sh
 }
 
@@ -52,6 +55,7 @@ func TestFailedHostShowsErrorAndNextCommand(t *testing.T) {
 		"/o/hosts":     `{"items": [{"status": "failed"}]}`,
 		"/hosts/drift": `{"name": "drift", "environment": "e", "organization": "o", "state": "ERROR", "reason": "a resource has drifted"}`,
 	})
+
 	for host, want := range map[string][]string{
 		"web 1": {
 			"change 7 failed (Install nginx)",
@@ -76,6 +80,7 @@ func TestSkippedTasksAreCountedApartFromTheFailure(t *testing.T) {
 		"/changes/7": `{"orderNum": 7, "tasks": [{"status": "ERROR", "error": "no such package"}` +
 			strings.Repeat(`, {"status": "ERROR", "error": "skipped: an earlier task failed"}`, 9) + `]}`,
 	})
+
 	if _, errs, _ := sh.run("host show h"); !strings.Contains(errs,
 		"no such package\nchange 7: later tasks that were skipped: 9\n") {
 		t.Error(errs)
@@ -91,10 +96,12 @@ func TestInterruptedWaitSaysWhatItWaitedFor(t *testing.T) {
 		if asked > 3 { // the first finds the host, the second its pending change, the third is the first response of the wait
 			interrupt()
 		}
+
 		_, _ = io.WriteString(w, `{"count": 1, "items": [{"orderNum": 7, "waiting": "`+offline+
 			`", "tasks": [{"orderNum": 0, "status": "PENDING"}]}]}`)
 	}))
 	defer server.Close()
+
 	sh := answering(t, nil)
 	sh.env["MUSTER_API"] = server.URL + "/api"
 	root := Root("dev", func(k string) string { return sh.env[k] })

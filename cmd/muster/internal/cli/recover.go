@@ -47,19 +47,23 @@ func recoverNode(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	if given := s.text("name"); given != "" && given != name {
 		return usagef("%s is the directory of the node %s, not of %s", data, name, given)
 	}
+
 	if address != "" {
 		if err := cluster.CheckAddress(address); err != nil {
 			return usageError(fmt.Errorf("--cluster %w", err))
 		}
 	}
+
 	if err := s.confirm(name, fmt.Sprintf("This makes %s the only member of its cluster. "+
 		"What only the other nodes have is lost, and none of them may ever be "+
 		"started on its old directory again.", name)); err != nil {
 		return err
 	}
+
 	done, err := cluster.Recover(s.ctx, cluster.Config{
 		Name:             name,
 		DataDir:          clusterDir(data),
@@ -70,9 +74,11 @@ func recoverNode(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	if s.whole() {
 		return s.printValue(done)
 	}
+
 	_, err = fmt.Fprintf(s.w,
 		"%s is now the only member of its cluster, with all up to index %d of %s, in epoch %d.\nNo longer members: %s.\n"+
 			"Start it, then let the others join again with a token and empty data directories.\n",
@@ -90,11 +96,13 @@ func nodeIn(data string) (string, error) {
 	if err != nil {
 		return "", usageError(fmt.Errorf("%s is not the data directory of a node: %w", data, err))
 	}
+
 	var r struct {
 		Node string `json:"node"`
 	}
 	if err := json.Unmarshal(text, &r); err != nil || r.Node == "" {
 		return "", usagef("%s is damaged: it names no node", path)
 	}
+
 	return r.Node, nil
 }

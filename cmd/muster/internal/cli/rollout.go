@@ -41,10 +41,12 @@ func (s *session) waves() url.Values {
 			query.Set(strings.ReplaceAll(name, "-", "_"), s.text(name))
 		}
 	}
+
 	// They are fields of the job.
 	if path := s.cmd.CommandPath(); strings.HasSuffix(path, " job create") || strings.HasSuffix(path, " job update") {
 		return url.Values{}
 	}
+
 	return query
 }
 
@@ -58,6 +60,7 @@ func rolloutCommand() command {
 			run:   func(s *session) error { return s.controlRollout(verb) },
 		}
 	}
+
 	pause := control("pause", "Send nothing more until it is resumed", "Hosts that have begun finish their change.")
 	pause.waits = waitsNot
 	retry := control("retry", "Repeat it on the hosts on which it failed",
@@ -162,6 +165,7 @@ func listRollouts(s *session) error {
 	if err := cmp.Or(err, s.fill(&op, nil)); err != nil {
 		return err
 	}
+
 	setPeriod(&op)
 	var all []model.Rollout
 	for more := true; more; {
@@ -169,18 +173,22 @@ func listRollouts(s *session) error {
 		if limit != 0 {
 			op.Query.Set("limit", strconv.Itoa(min(limit-len(all), page)))
 		}
+
 		var list spec.List[model.Rollout]
 		if err := s.cl.Call(s.ctx, op, &list); err != nil {
 			return err
 		}
+
 		all = append(all, list.Items...)
 		more = list.Cursor != ""
 		if more && len(all) == limit {
 			s.note("these are the newest %d: --limit 0 lists all", limit)
 			break
 		}
+
 		op.Query.Set("cursor", list.Cursor)
 	}
+
 	items := make([]json.RawMessage, len(all))
 	for i, ro := range all {
 		items[i] = model.ToJSON(struct {
@@ -188,6 +196,7 @@ func listRollouts(s *session) error {
 			Failed int `json:"failed"`
 		}{ro, ro.Counts.Failed})
 	}
+
 	return s.printList(items, columns("ID", "id", "TIME", "created", "USER", "actor", "HOSTS", "hosts",
 		"FAILED", "failed", "STATE", "state", "DESCRIPTION", "description"))
 }
@@ -200,24 +209,29 @@ func (s *session) rolloutOp(route, verb string) (client.Op, error) {
 		err := s.fill(&op, s.args)
 		return op, err
 	}
+
 	list := client.Op{Name: "rollouts.list", Params: map[string]string{}}
 	if err := s.named("org", list.Params); err != nil {
 		return op, err
 	}
+
 	recent, err := client.List[model.Rollout](s.ctx, s.cl, list)
 	if err != nil {
 		return op, err
 	}
+
 	recent = slices.DeleteFunc(recent, func(ro model.Rollout) bool {
 		return verb != "" && !slices.Contains(ro.Actions, verb)
 	})
 	if len(recent) > 1 && verb != "" && verb != "retry" {
 		return op, usagef("which rollout? you can %s %d: give an ID from muster rollout list --state open", verb, len(recent))
 	}
+
 	if len(recent) == 0 {
 		return op, model.Errorf(model.Conflict, "there is no recent rollout that you can %s: see muster rollout list",
 			cmp.Or(verb, "see"))
 	}
+
 	err = s.fill(&op, []string{recent[0].ID})
 	return op, err
 }
@@ -227,6 +241,7 @@ func (s *session) controlRollout(verb string) error {
 	if err != nil {
 		return err
 	}
+
 	return s.callRollout(op)
 }
 
@@ -236,16 +251,19 @@ func (s *session) callRollout(op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &ro); err != nil {
 		return err
 	}
+
 	s.namedRollout = true
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(ro),
 			columns("ID", "id", "STATE", "state", "HOSTS", "hosts", "DESCRIPTION", "description"))
 	}
+
 	s.note("%s",
 		oneLine(fmt.Sprintf("%s: rollout %s (%s): %s", op.Params["org"], ro.ID, ro.Description, progressText(ro))))
 	if ro.State == model.RolloutRunning && !s.on("wait") {
 		s.note("  to follow it: muster rollout show %s --wait", ro.ID)
 	}
+
 	return nil
 }
 
@@ -255,6 +273,7 @@ func progressText(ro model.Rollout) string {
 	if ro.Wave > 0 && ro.State.Open() {
 		text += fmt.Sprintf(" at wave %d", ro.Wave)
 	}
+
 	n := ro.Counts
 	text += fmt.Sprintf("; %d of %d hosts succeeded", n.Succeeded, ro.Hosts)
 	words := []string{"failed", "running", "pending", "canceled", "skipped"}
@@ -263,6 +282,7 @@ func progressText(ro model.Rollout) string {
 			text += fmt.Sprintf(", %d %s", count, words[i])
 		}
 	}
+
 	return strings.TrimSuffix(text+"; "+ro.Reason, "; ")
 }
 
@@ -279,13 +299,16 @@ func (s *session) notePausedRollouts(response []byte) error {
 	if err := json.Unmarshal(response, &restored); err != nil {
 		return fmt.Errorf("the snapshot was restored, but the list of its paused rollouts is unreadable: %w", err)
 	}
+
 	if len(restored.Paused) > 0 {
 		s.note("these rollouts were open in the snapshot, and are paused; later changes of their hosts wait behind them:")
 	}
+
 	for _, ro := range restored.Paused {
 		s.note("%s", oneLine(fmt.Sprintf("  muster rollout resume|cancel|revert %s -O %s   # %s",
 			ro.ID, model.ShellWord(ro.Organization), ro.Description)))
 	}
+
 	return nil
 }
 
@@ -294,24 +317,29 @@ func showRollout(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	var result error
 	if s.on("wait") {
 		s.rollout.Add(op.Params["org"], op.Params["rollout"])
 		result = s.waitForRollout()
 	}
+
 	var p model.RolloutProgress
 	if err := s.cl.Call(s.ctx, op, &p); err != nil {
 		return cmp.Or(result, err)
 	}
+
 	err = s.printOne(model.ToJSON(p),
 		columns("ID", "id", "TIME", "created", "USER", "actor", "STATE", "state", "DESCRIPTION", "description"))
 	if err != nil || !s.tabular() || s.on("wait") {
 		return cmp.Or(err, result)
 	}
+
 	lines := []string{"", progressText(p.Rollout)}
 	if p.Waves != (model.Waves{}) {
 		lines = append(lines, "waves: "+p.Waves.String())
 	}
+
 	for _, e := range p.Errors {
 		var hosts []string
 		for _, f := range p.Failures {
@@ -319,18 +347,22 @@ func showRollout(s *session) error {
 				hosts = append(hosts, f.Environment+"/"+f.Host)
 			}
 		}
+
 		lines = append(lines, fmt.Sprintf("%d failed (%s): %s", e.Hosts, someHosts(hosts), e.Error))
 	}
+
 	if p.State == model.RolloutRunning {
 		for _, w := range p.Waiting {
 			lines = append(lines, planWait(w))
 		}
 	}
+
 	for _, line := range lines {
 		if _, err := fmt.Fprintln(s.w, oneLine(line)); err != nil {
 			return err
 		}
 	}
+
 	s.noteNextSteps(p.Rollout)
 	return nil
 }
@@ -340,15 +372,18 @@ func listRolloutHosts(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATE", "state", "WAVE",
 		"wave", "REASON", "reason", "ERROR", "error")
 	items, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	if err == nil {
 		items, cols, err = s.withPatching(items, cols)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	return s.printList(items, cols)
 }
 
@@ -369,10 +404,12 @@ func defaultWaves(s *session) error {
 	if s.givesGates() || s.cmd.Flags().Changed("environment") {
 		return environmentDefaults(s)
 	}
+
 	op := client.Op{Name: "organizations.show"}
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
+
 	op.Query.Set("obfuscate", "true")
 	var org model.Organization
 	if len(s.waves()) > 0 {
@@ -380,14 +417,18 @@ func defaultWaves(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		op.Name = "organizations.update"
 		op.Body = map[string]any{"waves": waves}
 	}
+
 	if err := s.cl.Call(s.ctx, op, &org); err != nil {
 		return err
 	}
+
 	if org.Waves == (model.Waves{}) {
 		org.Waves.Batch = model.BatchAll
 	}
+
 	return s.printOne(model.ToJSON(org.Waves), columns("BATCH", "batch", "MAX FAILURES", "maxFailures"))
 }

@@ -31,6 +31,7 @@ func TestWaitForRollout(t *testing.T) {
 		"XDG_CONFIG_HOME":      sh.dir,
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	doc := sh.file("doc.json", `{"description": "d"}`)
 	for _, c := range []struct {
 		line, plan string   // plan identifies the changes of the write
@@ -61,25 +62,31 @@ func TestWaitForRollout(t *testing.T) {
 				if c.plan != "" && r.Method != http.MethodGet {
 					w.Header().Set(spec.HeaderRollout, c.plan)
 				}
+
 				_, _ = io.WriteString(w, `{"name": "x", "count": 0, "items": []}`)
 				return
 			}
+
 			if !strings.HasSuffix(r.URL.Path, "/organizations/o/rollouts/"+c.plan) {
 				t.Errorf("asked for %s", r.URL.Path)
 			}
+
 			answer := c.progress[min(asked, len(c.progress)-1)]
 			asked++
 			if answer == signal {
 				cancel()
 				answer = pending
 			}
+
 			if answer == none {
 				w.Header().Set("Content-Type", "application/problem+json")
 				w.WriteHeader(http.StatusServiceUnavailable)
 				answer = `{"status": 503, "error": ["no leader"]}`
 			}
+
 			_, _ = io.WriteString(w, answer)
 		}))
+
 		sh.env["MUSTER_API"] = server.URL + "/api"
 		root := Root("dev", func(k string) string { return sh.env[k] })
 		root.SetArgs(strings.Fields(c.line))
@@ -92,9 +99,11 @@ func TestWaitForRollout(t *testing.T) {
 		if err != nil {
 			said.WriteString(err.Error())
 		}
+
 		if code := exitStatus(err); code != c.code || !strings.Contains(said.String(), c.says) {
 			t.Errorf("%s: status %d, %s; want %d, %q", c.line, code, &said, c.code, c.says)
 		}
+
 		follows := strings.Contains(c.line, "--wait") && c.plan != ""
 		if follows != (asked > 0) && c.code != exitWaitOver { // whose time may be over before it asks
 			t.Errorf("%s: asked %d times for what it caused", c.line, asked)
@@ -108,9 +117,11 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		if body, _ := io.ReadAll(r.Body); strings.HasSuffix(r.URL.Path, "/rollouts/_start") {
 			sent <- r.URL.RawQuery + " " + string(body)
 		}
+
 		_, _ = io.WriteString(w, `{"total": 1, "items": [{"name": "h"}], "selected": ["e/h"]}`)
 	}))
 	defer server.Close()
+
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{
 		"MUSTER_API":           server.URL + "/api",
@@ -118,6 +129,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	for line, fields := range map[string]string{
 		"host install a":           `"install","application":"a"`,
 		"host uninstall a --purge": `"remove","application":"a","purge":true`,
@@ -139,6 +151,7 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 		if len(sent) != 2 {
 			t.Fatalf("%s: %s", line, out)
 		}
+
 		want := `batch=2 {"action":` + fields + `,"q":"h*","hosts":["e/h"],"yes":true}`
 		plan := <-sent
 		got := <-sent
@@ -146,18 +159,22 @@ func TestSelectorBecomesAnAction(t *testing.T) {
 			t.Errorf("%s sent %s, then %s; want a dry run, then %s", line, plan, got, want)
 		}
 	}
+
 	if out := sh.ask("host delete -y -q h* --batch="); len(sent) != 0 || !strings.Contains(out, "--batch is empty") {
 		t.Fatalf("an empty batch: %s", out)
 	}
+
 	for _, line := range []string{"host delete -q h*", "machine destroy -q h*"} {
 		if out := sh.ask(line); len(sent) != 0 || !strings.Contains(out, "not confirmed") {
 			t.Fatalf("%s did not ask: %s", line, out)
 		}
 	}
+
 	if out := sh.ask("host delete -y -q env:e -q h*"); len(sent) != 2 ||
 		strings.Count(<-sent+<-sent, `"q":"env:e h*"`) != 2 {
 		t.Fatalf("one of two selectors is lost: %s", out)
 	}
+
 	for _, line := range []string{"host install h a -q h*", "setting set k v --host h -q h*"} {
 		if out := sh.ask(line); !strings.Contains(out, "not both") {
 			t.Errorf("%s: %s", line, out)
@@ -192,9 +209,11 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 		case !strings.Contains(r.URL.Path, "/rollouts/"):
 			w.WriteHeader(http.StatusNotFound)
 		}
+
 		_, _ = io.WriteString(w, `{"state": "failed", "failed": 1}`)
 	}))
 	defer server.Close()
+
 	sh := &shell{t: t, dir: t.TempDir()}
 	dir := t.TempDir()
 	sh.env = map[string]string{
@@ -203,15 +222,18 @@ func expectPacedApply(t *testing.T, flags, defaults string, want int) {
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "x"),
 		"MUSTER_ORGANIZATION":  "o",
 	}
+
 	for _, name := range []string{"a", "b", "c"} {
 		folder := filepath.Join(dir, "environments", name)
 		if err := os.MkdirAll(folder, 0o700); err != nil {
 			t.Fatal(err)
 		}
+
 		if err := os.WriteFile(filepath.Join(folder, "definition.json"), []byte(`{"name": "`+name+`"}`), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	if out := sh.ask("apply -f " + dir + " " + flags); len(writes) != want ||
 		strings.Contains(out, "hosts have failed") != (want < 3) {
 		t.Errorf("%d writes, want %d: %s", len(writes), want, out)

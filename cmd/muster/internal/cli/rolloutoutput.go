@@ -49,6 +49,7 @@ func showRolloutOutput(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	f := s.newOutputFollower(op.Params["org"], op.Params["rollout"])
 	f.host = s.text("host")
 	if s.on("follow") {
@@ -56,22 +57,27 @@ func showRolloutOutput(s *session) error {
 		f.waitsForOffline = true
 		return f.follow(s.ctx)
 	}
+
 	out, err := f.fetch(s.ctx, 0)
 	if err != nil {
 		return err
 	}
+
 	if !s.tabular() {
 		return f.printDocument(out)
 	}
+
 	if len(out.Groups) == 0 {
 		s.note("rollout %s has run no command there", op.Params["rollout"])
 	} else if out.Command != "" {
 		s.note("rollout %s: %s", op.Params["rollout"], oneLine(out.Command))
 	}
+
 	f.allNames = true
 	for _, g := range out.Groups {
 		err = cmp.Or(err, f.printGroup(g))
 	}
+
 	return err
 }
 
@@ -110,9 +116,11 @@ func (f *outputFollower) fetch(ctx context.Context, after uint64) (out model.Rol
 	if after > 0 {
 		op.Query.Set("after", strconv.FormatUint(after, 10))
 	}
+
 	if f.host != "" {
 		op.Query.Set("host", f.host)
 	}
+
 	err = f.s.cl.Call(ctx, op, &out)
 	return out, err
 }
@@ -135,6 +143,7 @@ func (f *outputFollower) follow(ctx context.Context) error {
 			if len(waiting) == 0 {
 				printAt = time.Now().Add(groupDelay)
 			}
+
 			var open []model.OutputGroup
 			index = out.Index
 			answered = time.Now()
@@ -144,13 +153,16 @@ func (f *outputFollower) follow(ctx context.Context) error {
 				err = f.printResults(waiting)
 				waiting = nil
 			}
+
 			if done || err != nil {
 				return cmp.Or(err, f.finish(ctx, open))
 			}
+
 			if err := f.showProgress(ctx, open); err != nil {
 				return err
 			}
 		}
+
 		select {
 		case <-ctx.Done():
 		case <-time.After(pause):
@@ -170,6 +182,7 @@ func mergeGroups(earlier, groups []model.OutputGroup) (ended, open []model.Outpu
 			earlier = append(earlier, g)
 		}
 	}
+
 	return earlier, open
 }
 
@@ -178,6 +191,7 @@ func (f *outputFollower) isDone(state model.RolloutState, open []model.OutputGro
 	if state != model.RolloutRunning {
 		return !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return g.State == model.RolloutRunning })
 	}
+
 	return !f.waitsForOffline && len(open) > 0 &&
 		!slices.ContainsFunc(open, func(g model.OutputGroup) bool { return !g.Offline })
 }
@@ -190,24 +204,29 @@ func (f *outputFollower) showProgress(ctx context.Context, open []model.OutputGr
 		op.Query.Set("after", f.cursor)
 		_ = f.s.cl.Call(ctx, op, &live) // the results have the lines, too
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.cursor = cmp.Or(live.Cursor, f.cursor)
 	f.status.clear()
 	for _, l := range live.Lines {
 		if !slices.ContainsFunc(open, func(g model.OutputGroup) bool { return slices.Contains(g.Hosts, l.Host) }) {
 			continue
 		}
+
 		all := f.streamed[l.Host] + l.Text
 		f.streamed[l.Host] = all[max(0, len(all)-keptStreamed):]
 		if err := f.printLines(l.Host+": ", l.Text); err != nil {
 			return err
 		}
 	}
+
 	var parts []string
 	for _, g := range open {
 		parts = append(parts, someHosts(g.Hosts)+": "+g.Reason)
 	}
+
 	f.status.set(strings.Join(parts, "; "))
 	return nil
 }
@@ -217,6 +236,7 @@ func (f *outputFollower) printLines(prefix, text string) error {
 	for line := range strings.Lines(text) {
 		b.WriteString(prefix + strings.TrimSuffix(line, "\n") + "\n")
 	}
+
 	_, err := io.WriteString(f.s.w, b.String())
 	return err
 }
@@ -226,8 +246,10 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 	if !f.s.tabular() {
 		return nil
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.status.clear()
 	for _, g := range groups {
 		g.Hosts = slices.DeleteFunc(g.Hosts, func(host string) bool {
@@ -235,6 +257,7 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 			f.ended[host+" "+g.ID] = true
 			return known
 		})
+
 		switch {
 		case len(g.Hosts) == 0:
 		case f.stream:
@@ -243,6 +266,7 @@ func (f *outputFollower) printResults(groups []model.OutputGroup) (err error) {
 			err = cmp.Or(err, f.printGroup(g))
 		}
 	}
+
 	return err
 }
 
@@ -254,13 +278,16 @@ func (f *outputFollower) printRest(g model.OutputGroup) error {
 		if !continues {
 			f.s.note("%s: lines were left out; this is its stored output", oneLine(host))
 		}
+
 		if err := f.printLines(host+": ", rest); err != nil {
 			return err
 		}
 	}
+
 	if g.State != model.RolloutSucceeded {
 		f.s.note("%s", f.heading(g))
 	}
+
 	return nil
 }
 
@@ -270,12 +297,14 @@ func notStreamed(streamed, stored string) (string, bool) {
 	if rest, ok := strings.CutPrefix(stored, streamed); ok {
 		return rest, true
 	}
+
 	const overlap = 1 << 10
 	if _, end, cut := strings.Cut(stored, " bytes left out]\n"); cut && !strings.Contains(streamed, " bytes left out]\n") {
 		if _, rest, ok := strings.Cut(end, streamed[max(0, len(streamed)-overlap):]); ok {
 			return rest, true
 		}
 	}
+
 	return stored, false
 }
 
@@ -285,10 +314,12 @@ func (f *outputFollower) heading(g model.OutputGroup) string {
 	if g.State == model.RolloutSucceeded && !f.allNames && f.s.form != formWide {
 		hosts = someHosts(g.Hosts)
 	}
+
 	result := string(g.State)
 	if g.Step != "" && g.Step != "command" {
 		result = g.Step + " " + result
 	}
+
 	return oneLine(strings.TrimSuffix(hosts+": "+result+": "+g.Reason, ": "))
 }
 
@@ -300,6 +331,7 @@ func (f *outputFollower) printGroup(g model.OutputGroup) error {
 	} else {
 		f.shown[g.ID] = g.Hosts[0]
 	}
+
 	return cmp.Or(f.printLines("", head), f.printLines("    ", g.Output))
 }
 
@@ -308,10 +340,12 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 	if f.s.whole() {
 		return f.s.printDocument(model.ToJSON(out))
 	}
+
 	type hostOutput struct {
 		model.OutputGroup
 		Host string `json:"host"`
 	}
+
 	var rows []hostOutput
 	for _, g := range out.Groups {
 		for _, host := range g.Hosts {
@@ -320,6 +354,7 @@ func (f *outputFollower) printDocument(out model.RolloutOutput) error {
 			rows = append(rows, row)
 		}
 	}
+
 	return printStructs(f.s, rows,
 		columns("HOST", "host", "STATE", "state", "EXIT", "exitStatus", "REASON", "reason", "OUTPUT", "output"))
 }
@@ -330,25 +365,31 @@ func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) e
 	if err := f.s.cl.Call(ctx, f.op("rollouts.show"), &p); err != nil {
 		return err
 	}
+
 	if !f.s.tabular() {
 		out, err := f.fetch(ctx, 0)
 		if err == nil {
 			err = f.printDocument(out)
 		}
+
 		if err != nil {
 			return err
 		}
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.status.clear()
 	for _, g := range open {
 		f.s.note("%s", f.heading(g))
 	}
+
 	if p.Hosts > 1 || p.State != model.RolloutSucceeded {
 		f.s.note("%s", oneLine("rollout "+p.ID+": "+progressText(p.Rollout)))
 		f.s.noteNextSteps(p.Rollout)
 	}
+
 	switch {
 	case p.Counts.Failed > 0:
 		return failedError(p.Counts.Failed, "host")
@@ -362,5 +403,6 @@ func (f *outputFollower) finish(ctx context.Context, open []model.OutputGroup) e
 	case p.Counts.Succeeded == 0:
 		return &statusError{status: exitTasksFailed, err: errors.New("it ran on no host")}
 	}
+
 	return nil
 }

@@ -18,10 +18,12 @@ func Execute(ctx context.Context, root *cobra.Command) int {
 	if err == nil {
 		err = refuseHelpOfProgram(cmd)
 	}
+
 	var own *statusError
 	if err != nil && !(errors.As(err, &own) && own.printed) {
 		_, _ = fmt.Fprintln(root.ErrOrStderr(), "muster: "+oneLine(err.Error()))
 	}
+
 	return exitStatus(err)
 }
 
@@ -33,6 +35,7 @@ func refuseHelpOfProgram(cmd *cobra.Command) error {
 		(f.NArg() > 1 || (f.NArg() == 1 && f.Changed("query"))) {
 		return usagef("nothing was run, since -h and --help ask for this help: write -- before the program")
 	}
+
 	return nil
 }
 
@@ -53,6 +56,7 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 		Args:          refuseUnknownCommand,
 		RunE:          func(cmd *cobra.Command, _ []string) error { return printFirstSteps(cmd.OutOrStdout(), env) },
 	}
+
 	root.SetVersionTemplate("muster {{.Version}}\n")
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(clientCommands(env)...)
@@ -60,6 +64,7 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 		parent, _, _ := root.Find(strings.Fields(cmd.Annotations["parent"])) // without the annotation it is the root
 		parent.AddCommand(cmd)
 	}
+
 	root.AddCommand(helpTopics()...)
 	addGroups(root)
 	checkArguments(root)
@@ -68,6 +73,7 @@ func Root(version string, env func(string) string, others ...*cobra.Command) *co
 			completeFlags(root, env)
 		}
 	}
+
 	addExamples(root)
 	refuseUnknownTopics(root)
 	return root
@@ -80,10 +86,12 @@ func refuseUnknownTopics(root *cobra.Command) {
 	if err != nil {
 		return
 	}
+
 	help.Args = func(_ *cobra.Command, args []string) error {
 		if _, rest, err := root.Find(args); err != nil || len(rest) > 0 {
 			return usagef("there is no command or topic %q: muster --help lists them", strings.Join(args, " "))
 		}
+
 		return nil
 	}
 }
@@ -97,6 +105,7 @@ func clientCommands(env func(string) string) []*cobra.Command {
 	for _, c := range slices.Concat(all, folderCommands(), siteCommands()) {
 		cmds = append(cmds, c.build(env, true))
 	}
+
 	return append(cmds, loginCommand().build(env, true), logoutCommand().build(env, true), contextCommand(env))
 }
 

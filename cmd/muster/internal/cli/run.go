@@ -91,32 +91,41 @@ func startRun(s *session) (err error) {
 		request.Command = s.args[last]
 		s.args = s.args[:last]
 	}
+
 	if request.Command == "" || len(s.args) > 1 {
 		return usagef("name one command, as in muster inventory run facts -n all")
 	}
+
 	op := client.Op{Name: "inventory.runs.create", Body: &request}
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
+
 	if request.Q, err = s.runSelector(request.Command); err != nil {
 		return err
 	}
+
 	if err := s.refusePlan("an inventory run changes no host"); err != nil {
 		return err
 	}
+
 	if s.on("dry-run") {
 		return s.previewRun(request)
 	}
+
 	var run spec.Run
 	if err := s.cl.Call(s.ctx, op, &run); err != nil {
 		return err
 	}
+
 	if s.tabular() {
 		s.note("run %s: asking %d host(s) for %s", run.ID, run.Hosts, run.Command)
 	}
+
 	if run.WithoutAgent > 0 {
 		s.note("%d selected host(s) have no agent and are left out", run.WithoutAgent)
 	}
+
 	return s.followRun(op.Params["org"], run.ID)
 }
 
@@ -133,16 +142,19 @@ func (s *session) runSelector(command string) (string, error) {
 	case slices.Contains(nodes, "all"):
 		return s.selector("*"), nil
 	}
+
 	q := s.selector(model.Term("name", nodes...))
 	hosts, err := s.selectedHosts(q)
 	if err != nil {
 		return "", err
 	}
+
 	for _, name := range nodes {
 		if !slices.ContainsFunc(hosts.Items, func(h model.HostSummary) bool { return strings.EqualFold(h.Name, name) }) {
 			return "", model.Errorf(model.NotFound, "there is no host %q: see muster host list", name)
 		}
 	}
+
 	return q, nil
 }
 
@@ -151,6 +163,7 @@ func (s *session) previewRun(request spec.RunRequest) error {
 	if err != nil {
 		return err
 	}
+
 	s.note("Nothing was done. Those of these hosts that have an agent would be asked for %s:", request.Command)
 	return printStructs(s, hosts.Items, columns("HOST", "name", "ENVIRONMENT", "environment", "AGENT", "agent"))
 }
@@ -161,12 +174,14 @@ func (s *session) followRun(org, id string) error {
 	if err != nil {
 		return err
 	}
+
 	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, &statusError{
 		status: exitWaitOver,
 		err: fmt.Errorf("not all hosts have answered after %s; the run continues: see muster inventory runs show %s",
 			timeout, id),
 	})
 	defer cancel()
+
 	status := newStatusLine(s.cmd.ErrOrStderr())
 	values := !s.on("summary") && s.form != "name"
 	var last spec.RunProgress
@@ -177,23 +192,28 @@ func (s *session) followRun(org, id string) error {
 			if values {
 				a.Value = s.valueOfAnswer(org, a)
 			}
+
 			if !s.tabular() {
 				answers = append(answers, a)
 			} else if err := s.printRunAnswer(a); err != nil {
 				return false, err
 			}
 		}
+
 		if s.on("wait") && p.State == model.RunOpen && p.Offline > last.Offline {
 			s.note("waiting for offline hosts: %s", waitingNames(p, true))
 		}
+
 		last = p
 		status.set(fmt.Sprintf("%d of %d answered, %d offline", p.Answered, p.Hosts, p.Offline))
 		return p.State == model.RunOpen && (s.on("wait") || p.Answered+p.Offline < p.Hosts), nil
 	})
+
 	status.clear()
 	if last.ID == "" {
 		return err
 	}
+
 	return cmp.Or(err, s.finishRun(last, answers))
 }
 
@@ -202,15 +222,18 @@ func (s *session) valueOfAnswer(org string, a spec.RunAnswer) json.RawMessage {
 	if a.Value != nil || a.Hidden || a.Version == 0 {
 		return a.Value
 	}
+
 	var doc spec.Document
 	op := client.Op{
 		Name:   "host.inventory.documents.show",
 		Query:  url.Values{"version": {strconv.Itoa(a.Version)}},
 		Params: map[string]string{"org": org, "env": a.Environment, "host": a.Host, "command": a.Command},
 	}
+
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		s.note("the response of %s is not shown: %s", oneLine(a.Host), oneLine(err.Error()))
 	}
+
 	return doc.Value
 }
 
@@ -219,18 +242,22 @@ func (s *session) printRunAnswer(a spec.RunAnswer) error {
 	if a.Version > 0 {
 		head += fmt.Sprintf(", version %d, %s", a.Version, time.Duration(a.DurationMS)*time.Millisecond)
 	}
+
 	if a.Error != "" {
 		head += ": " + a.Error
 	} else if a.Hidden {
 		head += " (you may not see the output)"
 	}
+
 	lines, err := valueLines(a.Value)
 	if err != nil {
 		return err
 	}
+
 	if more := len(lines) - previewLines; more > 1 && !s.on("full") && s.form != formWide {
 		lines = append(lines[:previewLines], fmt.Sprintf("… %d more lines; --full shows them", more))
 	}
+
 	_, err = io.WriteString(s.w, strings.Join(append([]string{oneLine(head)}, lines...), "\n    ")+"\n")
 	return err
 }
@@ -242,8 +269,10 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 		if h.Offline {
 			missing.Status = "offline"
 		}
+
 		answers = append(answers, missing)
 	}
+
 	cols := columns("HOST", "host", "ENVIRONMENT", "environment", "STATUS", "status", "VERSION", "version",
 		"EXIT", "exitStatus", "MS", "durationMs", "ERROR", "error", "VALUE", "value")
 	if s.tabular() {
@@ -251,21 +280,26 @@ func (s *session) finishRun(p spec.RunProgress, answers []spec.RunAnswer) error 
 	} else if err := printStructs(s, answers, cols); err != nil {
 		return err
 	}
+
 	if names := waitingNames(p, false); names != "" {
 		s.note("%d without a response: %s", p.Hosts-p.Answered-p.Offline, names)
 	}
+
 	if p.Offline > 0 {
 		s.note("%d offline: %s", p.Offline, waitingNames(p, true))
 	}
+
 	switch {
 	case p.State != model.RunOpen && p.State != model.RunDone:
 		return fmt.Errorf("the run is %s, and no longer waits for these hosts: see muster inventory runs list", p.State)
 	case p.Offline > 0:
 		s.note("they answer when they return: see muster inventory runs show %s", p.ID)
 	}
+
 	if p.Failed > 0 {
 		return failedError(p.Failed, "host")
 	}
+
 	return nil
 }
 
@@ -277,6 +311,7 @@ func waitingNames(p spec.RunProgress, offline bool) string {
 			names = append(names, oneLine(h.Environment+"/"+h.Host))
 		}
 	}
+
 	return strings.Join(names, ", ")
 }
 
@@ -288,5 +323,6 @@ func printStructs[T any](s *session, list []T, cols []model.Column) (err error) 
 			return fmt.Errorf("printing: %w", err)
 		}
 	}
+
 	return s.printList(items, cols)
 }

@@ -32,6 +32,7 @@ func (v *queryValue) Set(text string) error {
 	if *v != "" {
 		text = bothSelectors(string(*v), text)
 	}
+
 	*v = queryValue(text)
 	return nil
 }
@@ -54,6 +55,7 @@ func (s *session) selector(text string) string {
 	if env := s.text("environment"); env != "" {
 		return bothSelectors(text, model.Term("env", env))
 	}
+
 	return text
 }
 
@@ -66,10 +68,12 @@ func bothSelectors(a, b string) string {
 		if err != nil {
 			return text
 		}
+
 		if _, isOr := tree.(selector.Or); isOr {
 			parts[i] = "(" + text + ")"
 		}
 	}
+
 	return strings.TrimSpace(strings.Join(parts, " "))
 }
 
@@ -83,14 +87,17 @@ func (s *session) hostSelector() (string, error) {
 	if len(s.args) == 0 {
 		return s.selector(s.text("query")), nil
 	}
+
 	name, err := s.findHost(s.args[0])
 	if err != nil {
 		return "", err
 	}
+
 	show := client.Op{Name: "hosts.show"}
 	if err := s.fill(&show, []string{name.Environment, name.Host}); err != nil {
 		return "", err
 	}
+
 	var host model.Host
 	err = s.cl.Call(s.ctx, show, &host)
 	return model.Term("id", host.UUID), err
@@ -102,6 +109,7 @@ func (s *session) fleetOperation(route, query string) (client.Op, error) {
 	if err := s.fill(&op, nil); err != nil {
 		return op, err
 	}
+
 	op.Query.Set("q", query)
 	return op, nil
 }
@@ -112,6 +120,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 	if err != nil {
 		return spec.HostList{}, err
 	}
+
 	limited := op.Query.Has("limit")
 	op.Query.Set("limit", cmp.Or(op.Query.Get("limit"), fleetPage))
 	hosts := []model.HostSummary{}
@@ -120,6 +129,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 		if err := s.cl.Call(s.ctx, op, &page); err != nil {
 			return page, err
 		}
+
 		hosts = append(hosts, page.Items...)
 		if page.Cursor == "" || limited {
 			s.noteWarnings(page.Warnings)
@@ -127,6 +137,7 @@ func (s *session) selectedHosts(query string) (spec.HostList, error) {
 			page.Count = len(hosts)
 			return page, nil
 		}
+
 		op.Query.Set("cursor", page.Cursor)
 	}
 }
@@ -136,6 +147,7 @@ func (s *session) noteWarnings(warnings []string) {
 		if strings.Contains(warning, "emergency") { // each write with the flag has such a warning
 			s.text("emergency")
 		}
+
 		s.note("warning: %s", oneLine(warning))
 	}
 }
@@ -153,18 +165,22 @@ func (s *session) confirmedSelector(action string, irreversible bool) (string, e
 	case (!list.BareWords && !irreversible) || s.on("yes") || s.on("dry-run"):
 		return query, nil
 	}
+
 	ids := make([]string, len(list.Items))
 	for i, h := range list.Items {
 		ids[i] = h.UUID
 		s.note("  %s", oneLine(strings.TrimSpace(h.Environment+"/"+h.Name+"  "+h.Address)))
 	}
+
 	why := "a bare word or an exclusion may select more than you mean"
 	if len(list.Warnings) > 0 {
 		why = "the selector may match other hosts than you mean: see the warnings"
 	}
+
 	if !list.BareWords {
 		why = "this cannot be undone"
 	}
+
 	question := fmt.Sprintf("%s: %s. These are %d of %d hosts.", action, why, list.Total, list.All)
 	return model.Term("id", ids...), s.confirm("yes", question)
 }
@@ -176,6 +192,7 @@ func ProtectSelectors(root *cobra.Command, args []string) []string {
 	if err != nil || !strings.Contains(cmd.Use, selectorArgument) {
 		return out
 	}
+
 	flags := pflag.NewFlagSet("", pflag.ContinueOnError)
 	flags.AddFlagSet(cmd.LocalFlags())
 	flags.AddFlagSet(cmd.InheritedFlags())
@@ -191,10 +208,12 @@ func ProtectSelectors(root *cobra.Command, args []string) []string {
 			arg[1] == 'o' && (printer{form: strings.TrimPrefix(arg[2:], "=")}).checkForm() != nil:
 			out[i] = " " + arg
 		}
+
 		if flag != nil && flag.NoOptDefVal == "" {
 			i++ // its value
 		}
 	}
+
 	return out
 }
 
@@ -206,12 +225,15 @@ func completeSelector(env func(string) string) cobra.CompletionFunc {
 			if err != nil {
 				return nil
 			}
+
 			terms := s.names(op, "value")
 			for i := range terms {
 				terms[i] = typed[:strings.LastIndexByte(typed, ' ')+1] + terms[i]
 			}
+
 			return terms
 		})
+
 		return texts, directive | cobra.ShellCompDirectiveNoSpace
 	}
 }

@@ -42,6 +42,7 @@ func TestFolderKeepsSelectorsThatUseOthers(t *testing.T) {
 	for _, name := range []string{"a", "m", "z"} {
 		sh.ok("host role delete " + name)
 	}
+
 	sh.ok("apply -f " + folder)
 	if out := sh.ok("host list role:a label.tier:front -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
@@ -56,6 +57,7 @@ func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
 	if out := sh.ok("setting explain color --host web1 -E Dev"); !strings.Contains(out, "roles/all") {
 		t.Errorf("the explanation is %s", out)
 	}
+
 	folder := t.TempDir()
 	sh.ok("export " + folder)
 	sh.ok("host role delete all")
@@ -63,6 +65,7 @@ func TestFolderLeavesApplicationsOfRolesToThem(t *testing.T) {
 	if out := sh.ok("host list role:all app:base setting.color:red name:web1 -o name"); out != "Dev/web1\n" {
 		t.Errorf("the hosts are %q", out)
 	}
+
 	sh.ok("host role delete all")
 	if out := sh.ok("host list app:base -o name"); out != "" {
 		t.Errorf("the folder has installed the application by hand on %q", out)

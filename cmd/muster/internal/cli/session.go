@@ -39,6 +39,7 @@ func newSession(cmd *cobra.Command, args []string, env func(string) string) *ses
 	if s.ctx == nil {
 		s.ctx = context.Background()
 	}
+
 	s.printer = printer{cmd.OutOrStdout(), s.peek("output")}
 	return s
 }
@@ -48,6 +49,7 @@ func (s *session) text(flag string) string {
 	if f := s.cmd.Flags().Lookup(flag); f != nil {
 		return f.Value.String()
 	}
+
 	return ""
 }
 
@@ -59,6 +61,7 @@ func (s *session) list(flag string) []string {
 	if err != nil {
 		values, _ = s.cmd.Flags().GetStringArray(flag) // nil: the command has no such flag
 	}
+
 	return values
 }
 
@@ -67,6 +70,7 @@ func (s *session) value(flag string) string {
 	if v := s.text(flag); v != "" {
 		return v
 	}
+
 	return s.env("MUSTER_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_")))
 }
 
@@ -86,6 +90,7 @@ func (s *session) nodes() []string {
 	if len(given) == 0 && s.text("api") == "" {
 		given = strings.Split(s.env("MUSTER_SERVERS"), ",")
 	}
+
 	var all []string
 	for _, node := range given {
 		node = strings.TrimSpace(node)
@@ -93,9 +98,11 @@ func (s *session) nodes() []string {
 			all = append(all, rootOf(node))
 		}
 	}
+
 	if len(all) == 0 {
 		all = []string{s.value("api")}
 	}
+
 	return all
 }
 
@@ -104,9 +111,11 @@ func rootOf(node string) string {
 	if strings.Contains(node, "://") {
 		return node
 	}
+
 	if _, _, err := net.SplitHostPort(node); err != nil {
 		node = net.JoinHostPort(strings.Trim(node, "[]"), "8000")
 	}
+
 	return "http://" + node + "/api"
 }
 
@@ -118,6 +127,7 @@ func (s *session) connect() (*client.Client, error) {
 			return s.clientOf(root)
 		}
 	}
+
 	return s.clientOf(nodes[len(nodes)-1])
 }
 
@@ -126,14 +136,17 @@ func listens(root string) bool {
 	if err != nil {
 		return true // the client reports the error
 	}
+
 	addr := u.Host
 	if u.Port() == "" {
 		addr = net.JoinHostPort(u.Hostname(), u.Scheme)
 	}
+
 	conn, err := net.DialTimeout("tcp", addr, 3*time.Second)
 	if err != nil {
 		return false
 	}
+
 	_ = conn.Close()
 	return true
 }
@@ -144,6 +157,7 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	cfg := client.Config{
 		URL:      root,
 		User:     s.value("user"),
@@ -153,12 +167,14 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 		Warn:     s.noteWarnings,
 		HTTP:     s.http,
 	}
+
 	cfg.Plan = s.peek("plan")
 	appkey := s.value("appkey-file")
 	password := ""
 	if cfg.User != "" { // with a login, only some commands need the password
 		password = s.value("password-file")
 	}
+
 	switch given := s.cmd.Flags().Changed; {
 	case appkey != "" && (given("user") || given("password-file")):
 		return nil, usagef("an application key is used instead of a user: leave out --user and --password-file, " +
@@ -175,12 +191,15 @@ func (s *session) clientOf(root string) (*client.Client, error) {
 			return nil, usagef(
 				"who calls? log in with muster login, or set MUSTER_USER and MUSTER_PASSWORD_FILE, or MUSTER_APPKEY_FILE")
 		}
+
 		cfg.URL = at.Server
 		cfg.JWT = at.Token
 	}
+
 	if err != nil {
 		return nil, err
 	}
+
 	return newClient(cfg)
 }
 
@@ -188,10 +207,12 @@ func newClient(cfg client.Config) (*client.Client, error) {
 	if cfg.URL == "" {
 		cfg.URL = defaultAPI
 	}
+
 	cl, err := client.New(cfg)
 	if err != nil {
 		return nil, usageError(err)
 	}
+
 	return cl, nil
 }
 
@@ -202,9 +223,11 @@ func (s *session) readInput(path string) (b []byte, err error) {
 	} else {
 		b, err = os.ReadFile(path)
 	}
+
 	if err != nil {
 		return nil, usageError(fmt.Errorf("reading the document: %w", err))
 	}
+
 	return b, nil
 }
 
@@ -214,10 +237,12 @@ func readSecret(path string) (string, error) {
 	if err != nil {
 		return "", usageError(fmt.Errorf("reading a secret: %w", err))
 	}
+
 	secret := strings.TrimRight(string(b), "\r\n")
 	if secret == "" {
 		return "", usagef("%s is empty: it must hold the secret", path)
 	}
+
 	return secret, nil
 }
 

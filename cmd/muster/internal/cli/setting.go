@@ -27,6 +27,7 @@ func extendSetting(n noun, c *command) {
 		f.Bool("no-handlers", false, "only save: write no files and run no handlers; hosts are then not-applied")
 		noEnvironmentFlag(f)
 	}
+
 	value := columns("KEY", "key", "VALUE", "value", "FROM", "from")
 	c.sub = append(c.sub,
 		command{
@@ -122,16 +123,20 @@ func (s *session) readValue() (string, error) {
 	if len(s.args) < 2 {
 		return "", usagef("the value is missing: give it after the key, or - to read it from standard input")
 	}
+
 	if s.args[1] != "-" {
 		return s.args[1], nil
 	}
+
 	text, err := askText(s.ctx, s.cmd.InOrStdin(), s.cmd.ErrOrStderr(), "Value of "+s.args[0], maxTypedValue+1)
 	if err == nil && len(text) > maxTypedValue {
 		err = usagef("the value on standard input is larger than %d bytes", maxTypedValue)
 	}
+
 	if err == nil && text == "" {
 		err = usagef("there is no value on standard input: type it, or send it there; --json '\"-\"' sets a dash")
 	}
+
 	return strings.TrimSuffix(strings.TrimSuffix(text, "\n"), "\r"), err
 }
 
@@ -141,6 +146,7 @@ func (s *session) typedValue() (value any, err error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s.args[1] = text
 	value = ordered.ParseValue(text)
 	switch {
@@ -153,6 +159,7 @@ func (s *session) typedValue() (value any, err error) {
 			return nil, usagef("the value is not JSON: %s", err)
 		}
 	}
+
 	return value, nil
 }
 
@@ -171,6 +178,7 @@ func setSetting(s *session, op *client.Op) error {
 		if err != nil {
 			return err
 		}
+
 		doc.Value = model.ToJSON(value)
 	case len(s.args) > 1 || s.on("string") || s.on("json"):
 		return usagef("with --%s, Muster supplies the value: leave out the value, --string and --json", sources[0])
@@ -182,6 +190,7 @@ func setSetting(s *session, op *client.Op) error {
 			return usagef("--length 0 would store nothing: give a length")
 		}
 	}
+
 	op.Body = settingBody(doc)
 	op.Query.Set("no_delete", "true")
 	return nil
@@ -202,17 +211,21 @@ func (s *session) fillSecret(doc *model.Setting, bulk client.Op) error {
 	} else if s.args[1] != "-" {
 		s.note("warning: other users can read arguments: leave out the secret, and type it or send it to standard input")
 	}
+
 	value, err := s.typedValue()
 	if err != nil {
 		return err
 	}
+
 	if !s.on("json") {
 		value = s.args[1]
 	}
+
 	var old model.Setting
 	if err := s.cl.Call(s.ctx, s.showOp(bulk), &old); err != nil && model.CodeOf(err) != model.NotFound {
 		return err
 	}
+
 	doc.Value = model.ToJSON(value)
 	doc.Schema = model.SecretSchema(old.Schema)
 	return nil
@@ -226,33 +239,40 @@ func sealSetting(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	op := client.Op{Name: "settings.show", Level: level}
 	if err := s.fill(&op, s.args); err != nil {
 		return err
 	}
+
 	op.Query = nil
 	_, path, err := op.Target()
 	if err != nil {
 		return err
 	}
+
 	// below the organization; Target has escaped it
 	path, _ = url.PathUnescape(strings.SplitN(strings.Trim(path, "/"), "/", 3)[2])
 	key, err := s.cl.GetSealingKey(s.ctx, op.Params["org"])
 	if err != nil {
 		return err
 	}
+
 	s.args = append(s.args, "-")
 	value, err := s.readValue()
 	if err != nil {
 		return err
 	}
+
 	text, err := seal.SealSetting(key.Recipient, key.Generation, path, value)
 	if err != nil {
 		return usageError(err)
 	}
+
 	if !s.tabular() {
 		return s.printOne(model.ToJSON(model.Setting{Key: s.args[0], Sealed: text}), nil)
 	}
+
 	s.note("%s", oneLine("sealed for "+path+" of organization "+op.Params["org"]))
 	_, err = fmt.Fprintln(s.w, "!sealed", text)
 	return err
@@ -269,26 +289,32 @@ func sendSetting(s *session, op client.Op) error {
 			err = again
 		}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	after := s.shownSetting(op)
 	if before == after && !s.rollout.HasChanges() {
 		s.expectDescription(op) // the same value may have failed before
 	}
+
 	if !s.tabular() {
 		return nil
 	}
+
 	s.reported = true
 	change := before + " -> " + after
 	if before == after || s.on("secret") { // the old value may be the same
 		change = after
 	}
+
 	org, place := objectOf(routeNamed(op.Name, op.Level), op.Params, "")
 	s.note("%s", oneLine(org+"setting "+s.args[0]+strings.TrimPrefix(place, "settings")+": "+change))
 	if before == noSetting {
 		s.warnUnused(op)
 	}
+
 	return nil
 }
 
@@ -300,15 +326,18 @@ func (s *session) warnUnused(bulk client.Op) {
 		Params: maps.Clone(bulk.Params),
 		Query:  url.Values{"check_use": {"true"}, "obfuscate": {"true"}},
 	}
+
 	op.Params["key"] = s.args[0]
 	var e model.Explanation
 	if strings.HasPrefix(bulk.Name, "hostgroups.") || s.cl.Call(s.ctx, op, &e) != nil || !e.Unused {
 		return // the setting was stored
 	}
+
 	hint := ""
 	if e.Similar != "" {
 		hint = fmt.Sprintf(": is %q meant?", e.Similar)
 	}
+
 	s.note("%s",
 		oneLine(fmt.Sprintf("warning: no template, parameter, handler or other setting names %q%s", s.args[0], hint)))
 }
@@ -324,9 +353,11 @@ func (s *session) showOp(bulk client.Op) client.Op {
 		Params: maps.Clone(bulk.Params),
 		Query:  url.Values{"obfuscate": bulk.Query["obfuscate"]},
 	}
+
 	if route := routeNamed(strings.TrimSuffix(bulk.Name, "bulk")+"show", bulk.Level); route.Name != "" {
 		op.Name = route.Name
 	}
+
 	op.Params["key"] = s.args[0]
 	return op
 }
@@ -336,17 +367,21 @@ func (s *session) shownSetting(bulk client.Op) string {
 	if !s.tabular() && !s.on("wait") {
 		return ""
 	}
+
 	var doc json.RawMessage
 	if err := s.cl.Call(s.ctx, s.showOp(bulk), &doc); err != nil {
 		return map[bool]string{true: noSetting, false: "(hidden)"}[model.CodeOf(err) == model.NotFound]
 	}
+
 	var list struct {
 		Hosts string
 		Value []model.ListedHost
 	}
+
 	if json.Unmarshal(doc, &list) == nil && list.Hosts != "" {
 		return fmt.Sprintf("%d host(s) of %s", len(list.Value), list.Hosts)
 	}
+
 	return runewidth.Truncate(field(parse(doc), "value"), 40, "…")
 }
 
@@ -356,20 +391,25 @@ func explain(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
+
 	if err := s.printOne(whole, columns("KEY", "key", "VALUE", "value", "FROM", "from", "LINKS TO", "way")); err != nil ||
 		!s.tabular() {
 		return err
 	}
+
 	var doc struct {
 		Candidates []json.RawMessage `json:"candidates"`
 		Problem    string            `json:"problem"`
 	}
+
 	if err := json.Unmarshal(whole, &doc); err != nil {
 		return fmt.Errorf("reading the explanation: %w", err)
 	}
+
 	if doc.Problem != "" {
 		s.note("%s", oneLine("warning: "+doc.Problem))
 	}
+
 	_, _ = fmt.Fprintln(s.w)
 	return s.printList(doc.Candidates, columns("COUNTS", "counts", "VALUE", "value", "KIND", "kind",
 		"FINAL", "final", "WHY NOT", "why", "CANDIDATE", "from"))

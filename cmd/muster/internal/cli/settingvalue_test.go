@@ -30,6 +30,7 @@ func TestSettingValueFromStandardInput(t *testing.T) {
 		if err := root.ExecuteContext(t.Context()); exitStatus(err) != c.code {
 			t.Errorf("%.40q: %v\n%s", c.in, err, &out)
 		}
+
 		if got := strings.TrimSuffix(sh.ok("setting show key -E Dev -o jsonpath=$.value"), "\n"); got != c.want {
 			t.Errorf("%.40q is stored as %.40q, want %q", c.in, got, c.want)
 		}

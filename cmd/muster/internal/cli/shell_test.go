@@ -50,6 +50,7 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 			if err != nil {
 				return "", "", err
 			}
+
 			_, err = orchestrate.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
 			return "t1", "muster-enroll-1.abc", err
 		},
@@ -57,6 +58,7 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	if err != nil {
 		t.Fatalf("make the API: %v", err)
 	}
+
 	server := httptest.NewServer(a.Handler())
 	t.Cleanup(server.Close)
 	hash := cheap.Hash("correct horse")
@@ -66,12 +68,14 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 	}); err != nil {
 		t.Fatalf("first start: %v", err)
 	}
+
 	sh.env = map[string]string{
 		"MUSTER_API":           server.URL + "/api",
 		"MUSTER_USER":          "admin",
 		"MUSTER_PASSWORD_FILE": sh.file("pw", "correct horse\n"),
 		"MUSTER_ORGANIZATION":  "acme",
 	}
+
 	return sh
 }
 
@@ -81,6 +85,7 @@ func (sh *shell) file(name, content string) string {
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
 		sh.t.Fatal(err)
 	}
+
 	return path
 }
 
@@ -102,6 +107,7 @@ func (sh *shell) runArgs(args ...string) (stdout, stderr string, code int) {
 	if err != nil && !errors.Is(err, errDifferences) {
 		fmt.Fprintln(&errs, err)
 	}
+
 	return out.String(), errs.String(), exitStatus(err)
 }
 
@@ -112,6 +118,7 @@ func (sh *shell) ok(line string) string {
 	if code != exitDone {
 		sh.t.Fatalf("muster %s: exit %d, %s", line, code, errs)
 	}
+
 	return out
 }
 
@@ -131,15 +138,18 @@ handlers: [{name: again, on: [greeting], do: [{action: update, resource: "file:/
 		if err != nil {
 			return err
 		}
+
 		e, err := lookup.ByName[model.EnvironmentRow](tx, o.ID, "Dev")
 		if err != nil {
 			return err
 		}
+
 		_, err = orchestrate.AdoptHost(tx, o.ID, e.ID, "web1")
 		return err
 	})
 	if err != nil {
 		sh.t.Fatalf("adopt: %v", err)
 	}
+
 	return sh
 }

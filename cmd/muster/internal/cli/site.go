@@ -104,20 +104,24 @@ func initSite(s *session) error {
 	if err != nil {
 		return usageError(err)
 	}
+
 	org := cmp.Or(s.organization(), "acme")
 	name := filepath.Base(abs)
 	if model.CheckName("site", name) != nil {
 		name = org
 	}
+
 	files := map[string][]byte{
 		folder.SiteFile:          fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
+
 	for _, of := range []string{"site", "application"} {
 		if files[".schema/"+of+".json"], err = folder.Schema(of); err != nil {
 			return err
 		}
 	}
+
 	names := slices.Sorted(maps.Keys(files))
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(dir, name)); !errors.Is(err, fs.ErrNotExist) {
@@ -125,6 +129,7 @@ func initSite(s *session) error {
 				"%s exists already, or cannot be read: choose another folder; nothing was written", filepath.Join(dir, name))
 		}
 	}
+
 	for _, name := range names {
 		file := filepath.Join(dir, name)
 		if err := cmp.Or(os.MkdirAll(filepath.Dir(file), 0o755),
@@ -132,6 +137,7 @@ func initSite(s *session) error {
 			return fmt.Errorf("writing the site: %w", err)
 		}
 	}
+
 	s.note("%s",
 		oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster apply -f %s --dry-run",
 			name, org, filepath.Join(dir, folder.SiteFile), dir)))
@@ -143,17 +149,21 @@ func validateSite(s *session) error {
 		if len(s.args) > 0 {
 			return usagef("--schema checks no folder: leave out one of them")
 		}
+
 		schema, err := folder.Schema(of)
 		if err != nil {
 			return usageError(err)
 		}
+
 		_, err = s.w.Write(schema)
 		return err
 	}
+
 	tree, err := s.readSite(cmp.Or(append(s.args, ".")...), nil)
 	if err != nil {
 		return err
 	}
+
 	s.noteWarnings(tree.UnusedParts())
 	s.note("%s", oneLine(fmt.Sprintf("site %s is valid: %d objects", tree.Site, len(tree.Objects))))
 	return nil
@@ -166,11 +176,14 @@ func (s *session) readSite(dir string, getenv func(string) string) (*folder.Tree
 		for _, text := range all.Messages {
 			s.note("%s", oneLine(text))
 		}
+
 		return nil, usagef("the site has these %d mistakes; nothing was done", len(all.Messages))
 	}
+
 	if err != nil {
 		return nil, usageError(err)
 	}
+
 	return tree, nil
 }
 
@@ -180,6 +193,7 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 	if err := plan.CheckApplication(rows, &model.ApplicationRow{Document: *app}); err != nil {
 		return err
 	}
+
 	for i := range app.Files {
 		if f := &app.Files[i]; f.Content == nil {
 			if err := plan.CheckTemplate(rows, "", f, contents[f.Name]); err != nil {
@@ -187,6 +201,7 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 			}
 		}
 	}
+
 	return nil
 }
 
@@ -201,6 +216,7 @@ func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteCompariso
 		if err != nil {
 			return nil, err
 		}
+
 		for _, site := range sites {
 			ofAnySite = append(ofAnySite, site.Objects...)
 			if site.Name == local.Site {
@@ -208,6 +224,7 @@ func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteCompariso
 			}
 		}
 	}
+
 	c := folder.CompareSite(local, server, created)
 	c.Added = slices.DeleteFunc(c.Added, func(id string) bool { return slices.Contains(ofAnySite, id) })
 	s.noteWarnings(c.Warnings)
@@ -231,9 +248,11 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 	if tried, ok := errors.AsType[*client.PlanError](err); ok {
 		return &tried.Plan, nil
 	}
+
 	if model.CodeOf(err) == model.TooLarge {
 		err = fmt.Errorf("%w; apply a part at a time with --only, like --only applications", err)
 	}
+
 	return nil, cmp.Or(err, errors.New("the server has answered a dry run without a plan"))
 }
 
@@ -245,11 +264,13 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",
 			c.local.Organization)
 	}
+
 	if c.newOrganization && !s.on("dry-run") { // the writes of a site need their organization
 		if err := s.cl.Call(s.ctx,
 			client.Op{Name: "organizations.create", Body: map[string]string{"name": c.local.Organization}}, nil); err != nil {
 			return nil, err
 		}
+
 		s.note("%s", oneLine("created organization "+c.local.Organization))
 		first = c.all
 		var err error
@@ -257,6 +278,7 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 			return nil, err
 		}
 	}
+
 	secrets := c.site.Select(s.on("prune"))
 	all := c.site.Differences
 	if s.on("dry-run") || s.whole() {
@@ -264,24 +286,30 @@ func (s *session) applySite(c comparison) ([]folder.Difference, error) {
 			return nil, err
 		}
 	}
+
 	if len(all) == 0 && !bound {
 		return first, nil
 	}
+
 	if c.newOrganization {
 		s.note("the organization does not exist yet, so no host would change")
 		return all, nil
 	}
+
 	op, err := s.siteOp(c)
 	if err == nil {
 		err = s.checkPlan(op, secrets)
 	}
+
 	s.text("plan")
 	if err != nil || s.on("dry-run") || len(all) == 0 { // the dry run has compared the plan
 		return all, err
 	}
+
 	if err := s.cl.Call(s.ctx, op, nil); err != nil {
 		return nil, err
 	}
+
 	return all, s.printApplied(all)
 }
 
@@ -291,9 +319,11 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 	if err != nil && !strings.Contains(err.Error(), "nothing was done") {
 		err = fmt.Errorf("%w; nothing was done", err)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	if s.on("dry-run") && !s.tabular() {
 		s.note("%s", planIDText(p))
 	} else if s.on("dry-run") {
@@ -305,21 +335,26 @@ func (s *session) checkPlan(op client.Op, secrets []string) error {
 			return err
 		}
 	}
+
 	if failure := firstFailure(p); !s.on("force") && failure != "" {
 		return model.Errorf(model.Invalid, "%s; nothing was done: correct the site, or give --force to apply it all the same",
 			failure)
 	}
+
 	if p.Unchecked > 0 {
 		s.note("warning: %d of %d hosts were not checked for steps that would fail: give --canary, or waves to their environments", p.Unchecked, p.Count)
 	}
+
 	if len(secrets) == 0 {
 		return nil
 	}
+
 	text := oneLine("This deletes secrets: " + strings.Join(secrets, ", ") + ".")
 	if s.on("dry-run") {
 		s.note("warning: %s", text)
 		return nil
 	}
+
 	return s.confirm("yes", text)
 }
 
@@ -334,9 +369,11 @@ func firstFailure(p *model.Plan) string {
 			}
 		}
 	}
+
 	if len(p.Refused) > 0 {
 		return fmt.Sprintf("a step would fail on %s: %s", someHosts(p.Refused[0].Hosts), p.Refused[0].Reason)
 	}
+
 	return ""
 }
 
@@ -352,12 +389,14 @@ func (s *session) printMarkdown(c comparison) (refused error) {
 		writeDifferences(&objects, c.all)
 		writeBlock(&b, objects.String())
 	}
+
 	if c.site != nil && !c.newOrganization {
 		var p *model.Plan
 		op, err := s.siteOp(c)
 		if err == nil {
 			p, err = s.planSite(op)
 		}
+
 		switch {
 		case model.CodeOf(err) == model.Forbidden:
 			hosts.WriteString("There is no plan for hosts, since it needs the right to apply: " + oneLine(err.Error()) + "\n")
@@ -366,20 +405,25 @@ func (s *session) printMarkdown(c comparison) (refused error) {
 		case firstFailure(p) != "":
 			refused = model.Errorf(model.Invalid, "%s", firstFailure(p))
 		}
+
 		if refused != nil {
 			hosts.WriteString("muster apply would be refused: " + oneLine(refused.Error()) + "\n")
 		}
+
 		if p != nil {
 			writePlanHosts(&hosts, p)
 		}
+
 		if len(c.all) > 0 || refused != nil {
 			b.WriteString("\n### Hosts\n")
 			writeBlock(&b, hosts.String())
 		}
+
 		if p != nil && refused == nil { // also without differences, so that a merge applies none that arise later
 			writePlanID(&b, p)
 		}
 	}
+
 	_, err := io.WriteString(s.w, b.String())
 	return cmp.Or(err, refused)
 }
@@ -390,9 +434,11 @@ func writeBlock(b *strings.Builder, text string) {
 	if len(text) > most {
 		text = text[:strings.LastIndexByte(text[:most], '\n')+1] + "... the rest is left out: see muster apply --dry-run\n"
 	}
+
 	fence := "```"
 	for strings.Contains(text, fence) {
 		fence += "`"
 	}
+
 	fmt.Fprintf(b, "\n%stext\n%s%s\n", fence, text, fence)
 }

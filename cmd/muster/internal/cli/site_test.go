@@ -46,8 +46,10 @@ func (sh *shell) writeSite(more ...string) exported {
 		if err := os.MkdirAll(filepath.Dir(filepath.Join(e.folder, files[i])), 0o700); err != nil {
 			sh.t.Fatal(err)
 		}
+
 		sh.file("site/"+files[i], files[i+1])
 	}
+
 	return e
 }
 
@@ -82,6 +84,7 @@ func TestSiteIsOneRolloutWithOneChangePerHost(t *testing.T) {
 			!strings.Contains(got, "+ application extra") {
 			t.Errorf("the plan: %s", got)
 		}
+
 		rollouts := len(state.Keys[model.RolloutRow](e.db.Local(), model.ObjectsOf(site.Org)))
 		e.ok("apply -f " + e.folder)
 		site.Settle()
@@ -91,6 +94,7 @@ func TestSiteIsOneRolloutWithOneChangePerHost(t *testing.T) {
 		if got := len(state.Keys[model.RolloutRow](e.db.Local(), model.ObjectsOf(site.Org))); got != rollouts+1 {
 			t.Errorf("%d hosts: %d rollouts", hosts, got-rollouts)
 		}
+
 		if got := e.ok("change list --all --host Dev/h00 -o name"); got != "0\n1\n" {
 			t.Errorf("%d hosts: h00 has the changes %q", hosts, got)
 		}
@@ -105,6 +109,7 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 	if e.db.Local().Index() != before {
 		t.Error("the second apply wrote")
 	}
+
 	for _, line := range []string{
 		"setting set greeting edited",
 		"environment update Dev --drift enforce",
@@ -116,6 +121,7 @@ func TestSecondApplyOfASiteWritesNothingAndAnEditShowsInDiff(t *testing.T) {
 		e.ok("apply -f " + e.folder)
 		e.unchanged()
 	}
+
 	e.ok("setting set greeting nearer -E Dev") // no apply removes it
 	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences,
 		"settings/greeting of environment Dev is not in the site")
@@ -140,6 +146,7 @@ func TestBrokenTemplateOfASiteStopsAtTheCanaryUntilItIsCorrected(t *testing.T) {
 		e.expect("apply --wait -f "+e.folder, exitTasksFailed, "hosts wait for rollout")
 		site.ExpectFiles("h01")
 	}
+
 	e.edit("applications/web.yaml", "broken", "v2")
 	e.ok("apply -f " + e.folder)
 	site.Settle()
@@ -201,6 +208,7 @@ func TestTypicalMistakesInASiteNameFileAndLine(t *testing.T) {
 		e.edit(c[0], c[1], c[2])
 		e.refuses("", exitUsage, c[3])
 	}
+
 	e.writeSite("enviroments.yaml", "")
 	e.expect("validate "+e.folder, exitUsage,
 		`enviroments.yaml:1: a site has no such file or folder: did you mean "environments.yaml"?`)
@@ -227,6 +235,7 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 		e.ok("setting list") + e.ok("log audit -o json"); strings.Contains(got, "planted") {
 		t.Errorf("a secret is shown: %s", got)
 	}
+
 	e.unchanged()
 	e.ok("application create manual")
 	e.ok("setting set manual 1")
@@ -236,6 +245,7 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 	if got := e.ok("apply -f " + e.folder); got != "" {
 		t.Errorf("without --prune: %s", got)
 	}
+
 	e.expect("apply --prune --dry-run -f "+e.folder, exitDone, "This deletes secrets: settings/")
 	e.expect("apply --prune --yes -f "+e.folder, exitDone,
 		"environment Used is no longer in the site, but is not pruned: the site did not create host Used/manual")
@@ -245,6 +255,7 @@ func TestPruneDeletesOnlyWhatTheSiteCreated(t *testing.T) {
 	if want := "[manual web Dev Used greeting manual web]"; fmt.Sprint(got) != want {
 		t.Errorf("left are %v, want %s", got, want)
 	}
+
 	e.unchanged()
 }
 
@@ -264,6 +275,7 @@ func TestExportedSiteHasEveryTypeAndDoesNotDiffer(t *testing.T) {
 		e.ok("file download motd - --application web -O copy"); got != "size\nhello ${greeting!}\n" {
 		t.Error(got)
 	}
+
 	e.expect("export --force "+e.folder, exitUsage, "never rewrites")
 }
 
@@ -284,9 +296,11 @@ func TestRolesOfASiteGiveEachHostOneChange(t *testing.T) {
 			!strings.Contains(got, "/etc/motd") || strings.Contains(got, "ERROR") {
 			t.Errorf("%d hosts: %s", hosts, got)
 		}
+
 		if hosts > 2 {
 			continue
 		}
+
 		e.unchanged()
 		e.edit("muster.yaml", "[web]", "{extra: {settings: {size: 2}}}")
 		e.ok("apply -f " + e.folder)
@@ -324,6 +338,7 @@ func TestNewSiteAndExampleApplyAsTheyAre(t *testing.T) {
 	if got := e.ok("apply --dry-run -f " + e.folder); !strings.Contains(got, "+Welcome to web1.") {
 		t.Error(got)
 	}
+
 	e.ok("apply -f " + e.folder)
 	e.unchanged()
 	e.folder = filepath.Join("..", "..", "..", "..", "examples", "shop")

@@ -21,17 +21,21 @@ func largeSite(version int) []string {
 			"r%d: {hosts: 'name:h%02d', applications: [own%d], settings: {a%[1]d: %[4]d, b%[1]d: [x, y], c%[1]d: text}}\n",
 			i, i, i%10, version)
 	}
+
 	for i := range 10 {
 		app := "format: 2\nfiles:\n"
 		for j := range 10 {
 			app += fmt.Sprintf("  - {name: f%d, path: /etc/own%d/%[1]d, mode: '644', content: '%[1]d %[2]d %d %s'}\n",
 				j, i, version, strings.Repeat("text ", 200))
 		}
+
 		files = append(files, fmt.Sprintf("applications/own%d.yaml", i), app)
 	}
+
 	for i := range 50 {
 		fmt.Fprintf(&hosts, "Dev/new%d: {settings: {port: %d}}\n", i, version)
 	}
+
 	return append(files, "roles.yaml", roles.String(), "hosts.yaml", hosts.String(), "library.yaml",
 		"["+strings.Join(library.Names(), ", ")+"]", "muster.yaml", strings.Split(shopFile, "hosts:")[0])
 }
@@ -45,11 +49,13 @@ func TestLargeSiteAppliesAndIsPrunedAtOnce(t *testing.T) {
 		site.Settle()
 		site.ExpectWaves(20)
 	}
+
 	e.unchanged()
 	e.remove("roles.yaml")
 	for i := range 10 {
 		e.remove(fmt.Sprintf("applications/own%d.yaml", i))
 	}
+
 	e.ok("apply --prune -f " + e.folder)
 	site.Settle()
 	site.ExpectWaves(20)
@@ -65,6 +71,7 @@ func TestStepThatFailsOnAHostBeyondThePlanRefusesTheSite(t *testing.T) {
 	for i := range 103 {
 		world.Enroll(fmt.Sprint("agent", i), fmt.Sprintf("h%03d", i))
 	}
+
 	e.writeSite("muster.yaml", strings.Split(shopFile, "hosts:")[0],
 		"roles.yaml", "all: {hosts: '*', applications: [web]}")
 	e.edit("applications/web.yaml", "v1", "<#if _host.name == 'h102'>${missing}</#if>")

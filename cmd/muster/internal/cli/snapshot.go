@@ -101,14 +101,17 @@ func saveSnapshot(s *session) error {
 		if err != nil {
 			return err
 		}
+
 		if sum, err = summarize(f.Name(), nil); err != nil {
 			return fmt.Errorf("the snapshot is incomplete, and was deleted: %w", err)
 		}
+
 		return nil
 	})
 	if err != nil {
 		return err
 	}
+
 	sum.File = s.args[0]
 	return s.printSummary(sum, false)
 }
@@ -118,34 +121,41 @@ func restoreSnapshot(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	sum, _, err := readSnapshot(s.args[0], ring) // the cluster may have keys that the file lacks
 	if err != nil {
 		return err
 	}
+
 	var st spec.ClusterStatus
 	if err := s.cl.Call(s.ctx, client.Op{Name: "cluster.show"}, &st); err != nil {
 		return err
 	}
+
 	var members []string
 	for _, m := range st.Members {
 		members = append(members, m.Name)
 	}
+
 	name := st.Cluster[:min(8, len(st.Cluster))]
 	if err := s.confirm(name, fmt.Sprintf("This replaces everything in the cluster %s (%s) by its state of %s.",
 		name, strings.Join(members, ", "), sum.Time.Format(time.RFC3339))); err != nil {
 		return err
 	}
+
 	op := client.Op{Name: "cluster.snapshot.restore", Query: url.Values{"cluster": {st.Cluster}}}
 	var keys []byte
 	if ring != nil {
 		keys = ring.Text()
 		op.Query.Set("keys", strconv.Itoa(len(keys)))
 	}
+
 	f, err := openSnapshot(s.args[0], ring)
 	if err != nil {
 		return err
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	m := s.meter(io.Discard, "sent")
 	var response bytes.Buffer
 	err = s.cl.Stream(s.ctx, op, io.MultiReader(bytes.NewReader(keys), io.TeeReader(f, m)),
@@ -154,11 +164,13 @@ func restoreSnapshot(s *session) error {
 	if err != nil {
 		return err
 	}
+
 	s.note("the snapshot was restored; users and passwords are now those of the snapshot")
 	if ring != nil && !ring.Has(st.Key.ID) {
 		s.note("%s does not open the snapshots that this cluster saves: run muster cluster key export on one of its nodes",
 			s.text("key-file"))
 	}
+
 	return errors.Join(s.printSummary(sum, false), s.notePausedRollouts(response.Bytes()))
 }
 
@@ -167,11 +179,13 @@ func (s *session) confirm(word, text string) error {
 	if s.on("yes") {
 		return nil
 	}
+
 	_, _ = fmt.Fprintf(s.cmd.ErrOrStderr(), "%s\nType %s to go on: ", text, word)
 	var typed string
 	if _, err := fmt.Fscanln(s.cmd.InOrStdin(), &typed); err != nil || typed != word {
 		return usagef("not confirmed, nothing was changed: type %s, or give --yes", word)
 	}
+
 	return nil
 }
 
@@ -201,16 +215,20 @@ func openSnapshot(path string, keys *seal.Keyring) (io.ReadCloser, error) {
 			return nil, usagef("%s is no snapshot: give a file that muster cluster snapshot save wrote, "+
 				"or one of the entries of DATA/snapshots or DATA/cluster/raft/snapshots", path)
 		}
+
 		return r, err
 	}
+
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, usageError(fmt.Errorf("reading the snapshot: %w", err))
 	}
+
 	r, err := decryptBackup(f, keys)
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+
 	return struct {
 		io.Reader
 		io.Closer
@@ -225,6 +243,7 @@ func summarize(path string, keys *seal.Keyring) (*summary, error) {
 			return sum, fmt.Errorf("%s: the key file does not decrypt it: %w", path, err)
 		}
 	}
+
 	return sum, err
 }
 
@@ -235,14 +254,17 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 		return nil, nil, err
 	}
 	defer f.Close() //nolint:errcheck // read only
+
 	var sealed []*state.DataKeys
 	c, err := state.Inspect(f, func(r state.RawRow) error {
 		d, ok, err := state.ParseDataKeys(r)
 		if ok {
 			sealed = append(sealed, d)
 		}
+
 		return err
 	})
+
 	sum := &summary{
 		File:          path,
 		Index:         c.Index,
@@ -261,6 +283,7 @@ func readSnapshot(path string, keys *seal.Keyring) (*summary, []*state.DataKeys,
 		sum.Damage = err.Error()
 		return sum, nil, fmt.Errorf("%s: %w", path, err)
 	}
+
 	return sum, sealed, nil
 }
 
@@ -269,13 +292,16 @@ func inspectSnapshot(s *session, tables bool) error {
 	if err != nil {
 		return err
 	}
+
 	sum, err := summarize(s.args[0], keys)
 	if sum == nil {
 		return err
 	}
+
 	if err == nil && keys != nil {
 		sum.KeyFile = s.text("key-file")
 	}
+
 	return errors.Join(s.printSummary(sum, tables), err)
 }
 
@@ -284,11 +310,13 @@ func (s *session) printSummary(sum *summary, tables bool) error {
 	if err != nil {
 		return fmt.Errorf("printing: %w", err)
 	}
+
 	err = s.printOne(doc, columns("FILE", "file", "TIME", "time", "INDEX", "index", "TERM", "term", "EPOCH", "epoch",
 		"SCHEMA", "schema", "BYTES", "bytes", "ROWS", "rows", "KEYS", "keys", "SHA256", "sha256"))
 	if err != nil || !tables || !s.tabular() {
 		return err
 	}
+
 	_, _ = fmt.Fprintln(s.w)
 	return s.printTables(sum.Tables)
 }
@@ -299,5 +327,6 @@ func (s *session) printTables(tables map[string]state.TableSize) error {
 		items = append(items,
 			json.RawMessage(fmt.Sprintf(`{"table":%q,"rows":%d,"bytes":%d}`, name, tables[name].Rows, tables[name].Bytes)))
 	}
+
 	return s.printList(items, columns("TABLE", "table", "ROWS", "rows", "BYTES", "bytes"))
 }

@@ -49,6 +49,7 @@ func runSSH(s *session) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
 		return usagef("a session has no dry run: leave out --dry-run and --plan")
 	}
+
 	config := s.on("config")
 	stdio := s.on("stdio")
 	knownHosts := s.on("known-hosts")
@@ -61,6 +62,7 @@ func runSSH(s *session) error {
 	case len(s.args) == 0:
 		return usagef("muster ssh needs a DESTINATION, like root@web1: see muster ssh --help")
 	}
+
 	account, params, err := s.destination(s.args[0])
 	switch {
 	case err != nil:
@@ -72,8 +74,10 @@ func runSSH(s *session) error {
 		if err == nil {
 			_, err = fmt.Fprintln(s.w, "*", key) // ssh has asked for this host only
 		}
+
 		return err
 	}
+
 	return s.proposeHost(params["host"], s.execSSH(account, params, s.args[1:]))
 }
 
@@ -83,6 +87,7 @@ func (s *session) destination(text string) (account string, params map[string]st
 		account = text[:at]
 		text = text[at+1:]
 	}
+
 	names := strings.SplitN(text, "/", 2)
 	if name, ok := strings.CutSuffix(text, spec.SSHSuffix); ok && len(names) == 1 {
 		names = strings.Split(name, "+")
@@ -94,6 +99,7 @@ func (s *session) destination(text string) (account string, params map[string]st
 	} else if env := s.text("environment"); len(names) == 2 && env != "" && env != names[0] {
 		return "", nil, usagef("%s is not in environment %q: leave out --environment", text, env)
 	}
+
 	// They are defaults here, so no warning is due if the name has both.
 	_ = s.text("organization")
 	_ = s.text("environment")
@@ -105,6 +111,7 @@ func (s *session) destination(text string) (account string, params map[string]st
 			return "", nil, err
 		}
 	}
+
 	return account, params, nil
 }
 
@@ -121,6 +128,7 @@ func (s *session) hostKey(params map[string]string) (string, error) {
 	if err == nil && !hostKeyLine.MatchString(key.Key) {
 		err = errors.New("the response has no host key: is this the API of Muster?")
 	}
+
 	return key.Key, err
 }
 
@@ -128,10 +136,12 @@ func (s *session) relaySSH(account string, params map[string]string) error {
 	if account == "" {
 		return usagef("--stdio needs the account: give ACCOUNT@HOST")
 	}
+
 	reason, err := s.cl.RelaySSH(s.ctx, params, account, s.cmd.InOrStdin(), s.w)
 	if reason != "" {
 		return errors.New("the session has ended: " + reason)
 	}
+
 	return err
 }
 
@@ -142,6 +152,7 @@ func quoteWord(word string) string {
 	if shellWord.MatchString(word) {
 		return word
 	}
+
 	return "'" + strings.ReplaceAll(word, "'", `'"'"'`) + "'"
 }
 
@@ -151,6 +162,7 @@ func (s *session) sshOptions() ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding this program: %w", err)
 	}
+
 	line := quoteWord(self) + " ssh"
 	for _, flag := range s.given("api", "user", "password-file", "appkey-file", "organization", "environment") {
 		value := s.text(flag)
@@ -159,8 +171,10 @@ func (s *session) sshOptions() ([]string, error) {
 				return nil, fmt.Errorf("--%s: %w", flag, err)
 			}
 		}
+
 		line += " " + quoteWord("--"+flag+"="+strings.ReplaceAll(value, "%", "%%"))
 	}
+
 	return []string{ // %n is the name as it was typed; %h is in lower case
 		"ProxyCommand " + line + " --stdio -- '%r@%n'", "KnownHostsCommand " + line + " --known-hosts -- %n",
 		"StrictHostKeyChecking yes", "HostKeyAlgorithms ssh-ed25519", "ServerAliveInterval 20",
@@ -172,6 +186,7 @@ func (s *session) printSSHConfig() error {
 	if err == nil {
 		_, err = fmt.Fprintf(s.w, "\nHost *%s\n  %s\n", spec.SSHSuffix, strings.Join(options, "\n  "))
 	}
+
 	return err
 }
 
@@ -180,17 +195,21 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 	if _, err := s.hostKey(params); err != nil { // for a precise error and exit status
 		return err
 	}
+
 	options, err := s.sshOptions()
 	if err != nil {
 		return err
 	}
+
 	var argv []string
 	for _, option := range options {
 		argv = append(argv, "-o", option)
 	}
+
 	if account != "" {
 		argv = append(argv, "-l", account)
 	}
+
 	cmd := exec.CommandContext(s.ctx, "ssh", append(append(argv, sshName(params)), arguments...)...)
 	cmd.Stdin = s.cmd.InOrStdin()
 	cmd.Stdout = s.w
@@ -202,6 +221,7 @@ func (s *session) execSSH(account string, params map[string]string, arguments []
 	} else if errors.Is(err, exec.ErrNotFound) {
 		return errors.New("the program ssh is missing: install OpenSSH's client")
 	}
+
 	return err
 }
 
@@ -227,20 +247,25 @@ func printJournal(s *session, op client.Op) error {
 	if s.on("dry-run") || s.peek("plan") != "" {
 		return usagef("a session has no dry run: leave out --dry-run and --plan")
 	}
+
 	lines, err := s.cmd.Flags().GetUint("lines")
 	if err != nil {
 		return err
 	}
+
 	arguments := []string{"-nT", "journalctl", "--no-pager", "--lines=" + strconv.FormatUint(uint64(lines), 10)}
 	for _, unit := range s.list("unit") {
 		arguments = append(arguments, quoteWord("--unit="+unit))
 	}
+
 	if s.on("follow") {
 		arguments = append(arguments, "--follow")
 	}
+
 	err = s.execSSH(s.text("as"), op.Params, arguments)
 	if s.ctx.Err() != nil && s.on("follow") {
 		return nil
 	}
+
 	return err
 }

@@ -20,12 +20,14 @@ func newStatusLine(w io.Writer) statusLine {
 	if !isTerminal(w) {
 		return statusLine{w: w}
 	}
+
 	return statusLine{
 		w: w,
 		width: func() int {
 			if n, _, err := term.GetSize(int(w.(*os.File).Fd())); err == nil && n > 0 {
 				return n
 			}
+
 			return 80
 		},
 	}
@@ -65,6 +67,7 @@ func (m *meter) Write(p []byte) (int, error) {
 		m.shown = time.Now()
 		m.line.set(fmt.Sprintf("%s %.1f MiB", m.verb, float64(m.bytes)/(1<<20)))
 	}
+
 	return n, err
 }
 

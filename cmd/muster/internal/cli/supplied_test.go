@@ -23,6 +23,7 @@ func (sh *shell) typing(in, line string) string {
 		strings.Contains(out.String()+errs.String(), strings.TrimSpace(in)) {
 		sh.t.Fatalf("muster %s: %v\n%s%s", line, err, &out, &errs)
 	}
+
 	return strings.TrimSpace(out.String())
 }
 
@@ -42,9 +43,11 @@ func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
 	} {
 		seen += e.ok(line)
 	}
+
 	if strings.Contains(seen, "hunter2") {
 		t.Errorf("the secret is in: %s", seen)
 	}
+
 	exported := exported{e.shell, e.folder + "2"}
 	e.ok("export --site " + exported.folder)
 	exported.edit("muster.yaml", sealed, sealed) // it has the text
@@ -59,6 +62,7 @@ func TestSealedSecretIsNowhereInClearAndOpensOnlyInItsPlace(t *testing.T) {
 	if got := e.ok("setting show greeting --host Dev/h00"); strings.Contains(got, "hunter2") {
 		t.Errorf("a new schema shows it: %s", got)
 	}
+
 	e.ok("setting set greeting edited --host Dev/h00")
 	e.expect("diff --detailed-exitcode "+e.folder, exitDifferences, "")
 }
@@ -76,6 +80,7 @@ func TestSealedSecretAndListOfHostsAreCopiedToAnotherOrganization(t *testing.T) 
 	if got := sh.ok("setting show key -O other --show-secrets -o jsonpath=$.value"); got != "hunter2\n" {
 		t.Errorf("the copy is %q", got)
 	}
+
 	if got := sh.ok("setting show peers -O other -o jsonpath=$.hosts"); got != "label.a:b\n" {
 		t.Errorf("the list selects %q", got)
 	}
@@ -104,14 +109,17 @@ func TestSetMakesSecretsThatOnlyShowSecretsPrints(t *testing.T) {
 	if got := sh.ok("setting list"); strings.Count(got, model.MaskText) != 2 {
 		t.Error(got)
 	}
+
 	before := sh.ok("log audit -o json")
 	if got := sh.ok("setting list --show-secrets -o jsonpath=$[*].value"); len(got) != 49 ||
 		!strings.HasSuffix(got, "\n1234567\n") {
 		t.Errorf("%q", got)
 	}
+
 	if after := sh.ok("log audit -o json"); after == before || strings.Contains(after, "1234567") {
 		t.Errorf("the audit log: %s", after)
 	}
+
 	sh.expect("setting set k", exitUsage, "the value is missing")
 	sh.expect("setting set k --generate 16", exitUsage, "leave out the value")
 	sh.expect("setting set k --hosts * --secret", exitUsage, "not both")
@@ -143,9 +151,11 @@ files: [{name: lb, path: /lb, content: "${backends[0].address} ${shared?length} 
 	if e.ok("setting show backends --role balancer -o jsonpath=$.hosts") != "role:web env:Dev\n" {
 		t.Error("the setting has no selector")
 	}
+
 	if _, errs, _ := e.run("diff " + e.folder); strings.Contains(errs, "settings/own") {
 		t.Errorf("a generated secret is reported: %s", errs)
 	}
+
 	exported := exported{e.shell, e.folder + "2"}
 	e.ok("export --site " + exported.folder)
 	exported.edit("muster.yaml", "role:web env:Dev", "role:web env:Dev") // it has the selector

@@ -24,15 +24,18 @@ func (p printer) printTable(rows [][]string, lines int) error {
 	if p.form == formCSV {
 		return p.writeCSV(rows)
 	}
+
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
 			widths[i] = max(widths[i], runewidth.StringWidth(cell))
 		}
 	}
+
 	if p.form != formWide {
 		shrink(widths, tableWidth-2*(len(widths)-1))
 	}
+
 	var b strings.Builder
 	for _, row := range rows {
 		line := ""
@@ -40,13 +43,16 @@ func (p printer) printTable(rows [][]string, lines int) error {
 		for i, cell := range row[:last] {
 			line += runewidth.FillRight(runewidth.Truncate(cell, widths[i], "…"), widths[i]+2)
 		}
+
 		for i, part := range wrap(row[last], widths[last], lines) {
 			if i > 0 {
 				line = strings.Repeat(" ", runewidth.StringWidth(line))
 			}
+
 			b.WriteString(strings.TrimRight(line+part, " ") + "\n")
 		}
 	}
+
 	_, err := io.WriteString(p.w, b.String())
 	return err
 }
@@ -58,6 +64,7 @@ func shrink(widths []int, most int) {
 	for _, w := range widths {
 		sum += w
 	}
+
 	before := slices.Clone(widths)
 	excess := func(i int) int {
 		switch {
@@ -66,8 +73,10 @@ func shrink(widths []int, most int) {
 		case before[i] <= shortColumn:
 			return min(widths[i], leastColumn+1)
 		}
+
 		return widths[i]
 	}
+
 	for ; sum > most; sum-- {
 		widest := 0
 		for i := range widths {
@@ -75,9 +84,11 @@ func shrink(widths []int, most int) {
 				widest = i
 			}
 		}
+
 		if widths[widest] <= 1 {
 			return
 		}
+
 		widths[widest]--
 	}
 }
@@ -89,16 +100,20 @@ func wrap(text string, width, most int) (lines []string) {
 		if len(lines) == most-1 {
 			return append(lines, runewidth.Truncate(text, width, "…"))
 		}
+
 		part := runewidth.Truncate(text, width, "")
 		if i := strings.LastIndexAny(part, " /"); i > 0 && text[len(part)] != ' ' {
 			part = part[:i+1]
 		}
+
 		if part == "" { // one character is wider than the column
 			break
 		}
+
 		lines = append(lines, strings.TrimRight(part, " "))
 		text = strings.TrimLeft(text[len(part):], " ")
 	}
+
 	return append(lines, text)
 }
 
@@ -113,5 +128,6 @@ func readableTime(text string) string {
 			return at.UTC().Format(readableLayout)
 		}
 	}
+
 	return text
 }

@@ -85,14 +85,17 @@ func renderTemplate(s *session) error {
 	case file == "-" && data == "-":
 		return usagef("only one of --template and --data may be -")
 	}
+
 	text, err := s.render(file, data, opts)
 	if wrong := new(freemarker.Error); errors.As(err, &wrong) {
 		s.note("%s", err)
 		return &statusError{exitFailed, err, true}
 	}
+
 	if err != nil {
 		return err
 	}
+
 	_, err = io.WriteString(s.w, text)
 	return err
 }
@@ -102,18 +105,22 @@ func (s *session) render(file, data string, opts freemarker.Options) (string, er
 	if err != nil {
 		return "", err
 	}
+
 	raw, err := s.readLimited(data, freemarker.MaxDataBytes)
 	if err != nil {
 		return "", err
 	}
+
 	t, err := freemarker.Parse(file, string(src), opts)
 	if err != nil {
 		return "", err
 	}
+
 	values, err := freemarker.DecodeJSON(raw)
 	if err != nil {
 		return "", fmt.Errorf("the data: %w", err)
 	}
+
 	return t.Render(s.ctx, values)
 }
 
@@ -129,10 +136,12 @@ func (s *session) readLimited(path string, limit int64) ([]byte, error) {
 		defer f.Close() //nolint:errcheck // read only
 		in = f
 	}
+
 	text, err := io.ReadAll(io.LimitReader(in, limit+1))
 	if err != nil {
 		return nil, usageError(fmt.Errorf("reading %s: %w", path, err))
 	}
+
 	return text, nil
 }
 
@@ -140,6 +149,7 @@ func preview(s *session, op *client.Op) error {
 	if s.text("template") == "" {
 		return usagef("which template? give --template FILE, or - for standard input")
 	}
+
 	src, err := s.readLimited(s.text("template"), freemarker.MaxTemplateBytes)
 	doc := spec.Preview{Template: string(src), Application: s.text("application")}
 	start := s.text("start")
@@ -147,6 +157,7 @@ func preview(s *session, op *client.Op) error {
 	if start != "" || end != "" {
 		doc.Delimiter = &model.Delimiter{Start: start, End: end}
 	}
+
 	op.Body = doc
 	return err
 }
@@ -157,10 +168,12 @@ func expandRequest(s *session, op *client.Op) error {
 	if s.text("file") == "" && s.text("application") == "" {
 		return usagef("which application? give --application NAME or -f FILE")
 	}
+
 	doc, err := s.readDocument("applications.update")
 	if s.text("file") != "" {
 		body["document"] = doc
 	}
+
 	return err
 }
 
@@ -170,18 +183,22 @@ func printExpansion(s *session, op client.Op) error {
 	if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 		return err
 	}
+
 	if s.form == "" || s.form == "table" {
 		fields, err := ordered.DecodeObject(doc)
 		if err != nil {
 			return err
 		}
+
 		for key, value := range fields.Map() {
 			if list, ok := value.([]any); (ok && len(list) == 0) || value == "" || value == false {
 				fields.RemoveValueForKey(key)
 			}
 		}
+
 		s.form = "yaml"
 		doc = model.ToJSON(fields)
 	}
+
 	return s.printDocument(doc)
 }

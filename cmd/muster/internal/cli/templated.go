@@ -32,14 +32,17 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 		} else if !strings.Contains(class, ".") {
 			return usagef("--driver %q: give libvirt, agent, ec2, pxe, free, program.NAME, or the full name of a class", class)
 		}
+
 		doc["driver"] = map[string]any{"className": class}
 		if !flags.Changed("default") {
 			_ = flags.Set("default", "true") // the flag is there
 		}
 	}
+
 	if !flags.Changed("setting") {
 		return nil
 	}
+
 	pairs, err := s.pairs("setting")
 	settings, _ := doc["settings"].([]any)
 	for _, p := range pairs {
@@ -47,8 +50,10 @@ func (s *session) addDriverAndSettings(doc map[string]any) error {
 			o, ok := inFile.(*ordered.Object)
 			return ok && o.Map()["key"] == p.Key
 		})
+
 		settings = append(settings, map[string]any{"key": p.Key, "value": p.Value})
 	}
+
 	doc["settings"] = settings
 	return err
 }
@@ -62,10 +67,12 @@ func misspelledSettings(answer []byte) (warnings []string) {
 	for _, p := range doc.Parameters {
 		known = append(known, p.Key)
 	}
+
 	for _, setting := range doc.Settings {
 		if near := spec.Nearest(setting.Key, known); near != "" && !slices.Contains(known, setting.Key) {
 			warnings = append(warnings, fmt.Sprintf("there is no parameter %q: did you mean %q?", setting.Key, near))
 		}
 	}
+
 	return warnings
 }

@@ -75,9 +75,11 @@ func TestTypesFromTheCommandLine(t *testing.T) {
 			t.Errorf("muster %s:\n%s\nwant %s", c.line, got, c.want)
 		}
 	}
+
 	if b, err := os.ReadFile(picture); err != nil || !strings.HasPrefix(string(b), "lang") {
 		t.Errorf("the picture: %q %v", b, err)
 	}
+
 	for _, c := range []struct {
 		line, want string
 		code       int

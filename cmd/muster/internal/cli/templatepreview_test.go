@@ -14,13 +14,16 @@ func TestTemplatePreview(t *testing.T) {
 	if got := sh.ok("template preview" + where + good); got != "host web1\n" {
 		t.Errorf("got %q", got)
 	}
+
 	if got := sh.ok("template preview" + where + marked + " --start ## --end ##"); got != "web1 ${HOME}" {
 		t.Errorf("with marks: %q", got)
 	}
+
 	if out, errs, code := sh.run("template preview" + where + bad); code == 0 || out != "" ||
 		!strings.Contains(errs, "line 2, column 3") {
 		t.Errorf("a template that fails: %d %q %q", code, out, errs)
 	}
+
 	for _, line := range []string{"template preview web1 -E Dev", "template preview -E Dev --template " + good} {
 		if _, errs, code := sh.run(line); code != 64 {
 			t.Errorf("%s: %d %q", line, code, errs)
@@ -46,11 +49,13 @@ files:
 			}
 		}
 	}
+
 	expands("--application motd", "team[a]", "a on web1")
 	if got := sh.ok("template expand web1 -E Dev --application motd"); strings.Contains(got, "canPull") ||
 		strings.Contains(got, "[]") {
 		t.Errorf("empty fields are printed:\n%s", got)
 	}
+
 	v2 := sh.file("v2.yaml", strings.NewReplacer("[a]", "[b]", "each:", `mode: "600", each:`).Replace(doc)+
 		"  - {name: new, path: /new, content: fresh}\n")
 	expands("-f "+v2, "b on web1", "fresh")
@@ -61,5 +66,6 @@ files:
 		strings.Contains(sh.ok("application show motd -o yaml"), "content:") {
 		t.Errorf("show --contents prints\n%s", shown)
 	}
+
 	sh.ok("application update -f " + sh.file("shown.yaml", shown))
 }

@@ -60,6 +60,7 @@ func suspensionBody(s *session, op *client.Op) error {
 	if s.text("reason") == "" {
 		return usagef("give --reason: the organization's users read it")
 	}
+
 	op.Body = map[string]string{"reason": s.text("reason")}
 	return nil
 }
@@ -71,9 +72,11 @@ func noteSuspension(done string) func(*session, client.Op) error {
 		if err := s.cl.Call(s.ctx, op, &doc); err != nil {
 			return err
 		}
+
 		if s.whole() && len(doc) > 0 {
 			return s.printDocument(doc)
 		}
+
 		s.reported = true
 		s.note("%s", oneLine(done+" organization "+op.Params["name"]))
 		return nil
@@ -87,30 +90,37 @@ func listUsage(s *session) error {
 	if err := s.fill(&op, nil); err != nil {
 		return err
 	}
+
 	if len(s.args) > 0 {
 		name = s.args[0]
 		op.Query.Set("organization", name)
 	}
+
 	days, err := client.List[json.RawMessage](s.ctx, s.cl, op)
 	if model.CodeOf(err) == model.Forbidden {
 		if name == "" {
 			name = s.organization()
 		}
+
 		if name == "" {
 			return usagef("which organization? name it: only administrators of the site see the usage of all")
 		}
+
 		op.Name = "organizations.usage.list"
 		op.Params["org"] = name
 		op.Query.Del("organization")
 		days, err = client.List[json.RawMessage](s.ctx, s.cl, op)
 	}
+
 	if err != nil {
 		return err
 	}
+
 	cols := columns("DAY", "day", "ORGANIZATION", "organization", "HOST-HOURS", "hostHours", "PEAK HOSTS",
 		"peakHosts", "CHANGES", "changes", "BYTES", "bytes", "DELETED", "deleted")
 	if s.form == formCSV {
 		cols = append(cols, model.Column{Title: "UUID", Field: "uuid"})
 	}
+
 	return s.printList(days, cols)
 }

@@ -11,6 +11,7 @@ func TestSuspendedOrganizationShowsItsReason(t *testing.T) {
 	if _, stderr, code := sh.run("organization suspend acme"); code == 0 || !strings.Contains(stderr, "--reason") {
 		t.Errorf("without a reason: %d %s", code, stderr)
 	}
+
 	sh.ok("organization suspend acme --reason unpaid --dry-run")
 	sh.ok("environment list -O acme")
 	sh.ok("organization suspend acme --reason unpaid")
@@ -19,10 +20,12 @@ func TestSuspendedOrganizationShowsItsReason(t *testing.T) {
 			t.Errorf("%s prints %s", line, out)
 		}
 	}
+
 	if _, stderr, code := sh.run("environment list -O acme"); code == 0 ||
 		!strings.Contains(stderr, "is suspended: unpaid") {
 		t.Errorf("%d %s", code, stderr)
 	}
+
 	sh.ok("organization resume acme")
 	sh.ok("environment list -O acme")
 }
@@ -36,6 +39,7 @@ func TestAdministratorOfAnOrganizationListsOnlyItsUsage(t *testing.T) {
 		!strings.Contains(out, ",gone,0,0,0,") {
 		t.Errorf("the site gets %s", out)
 	}
+
 	password := sh.file("olga", "a long password")
 	sh.ok("user create olga --new-password-file " + password)
 	sh.ok("group add admin olga -O acme")
@@ -45,6 +49,7 @@ func TestAdministratorOfAnOrganizationListsOnlyItsUsage(t *testing.T) {
 	if out := sh.ok("organization usage"); strings.Contains(out, "gone") {
 		t.Errorf("a tenant gets %s", out)
 	}
+
 	if _, stderr, code := sh.run("organization usage gone"); code == 0 || !strings.Contains(stderr, "no organization") {
 		t.Errorf("%d %s", code, stderr)
 	}

@@ -46,9 +46,11 @@ func printTimeline(s *session, op client.Op) error {
 		if err != nil && (first || (s.ctx.Err() == nil && !isPassing(err))) {
 			return err
 		}
+
 		if err := s.printEntries(entries, printed); err != nil || !s.on("follow") {
 			return err
 		}
+
 		select {
 		case <-s.ctx.Done():
 			return nil
@@ -65,6 +67,7 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 		if printed[e.Time+line] {
 			continue
 		}
+
 		printed[e.Time+line] = true
 		if !s.tabular() {
 			docs = append(docs, model.ToJSON(e))
@@ -72,9 +75,11 @@ func (s *session) printEntries(entries []spec.TimelineEntry, printed map[string]
 			return err
 		}
 	}
+
 	if s.tabular() || (len(docs) == 0 && s.on("follow")) {
 		return nil
 	}
+
 	return s.printList(docs, columns("TIME", "time", "KIND", "kind", "RESULT", "result", "USER", "actor",
 		"MESSAGE", "message", "ROLLOUT", "rollout"))
 }
@@ -86,18 +91,23 @@ func timelineLine(e spec.TimelineEntry) string {
 	if e.Millis > 0 {
 		took = fmt.Sprintf("%.1fs", float64(e.Millis)/1000)
 	}
+
 	if e.Attempt > 1 {
 		text += fmt.Sprintf(" (attempt %d)", e.Attempt)
 	}
+
 	if e.Actor != "" && e.Kind != spec.TimelineChange {
 		text += ", by " + e.Actor
 	}
+
 	if e.Rollout != "" && e.Kind == spec.TimelineEdit {
 		text += ", rollout " + e.Rollout
 	}
+
 	lines[0] = fmt.Sprintf("%s  %-12s  %-9s  %6s  %s", readableTime(e.Time), e.Kind, e.Result, took, text)
 	for i := range lines {
 		lines[i] = oneLine(lines[i])
 	}
+
 	return strings.Join(lines, "\n    ")
 }

@@ -30,6 +30,7 @@ func printFirstSteps(w io.Writer, env func(string) string) error {
   muster host list -O ORGANIZATION -E ENVIRONMENT
 `
 	}
+
 	_, err = io.WriteString(w, text+"  muster --help                                          all commands\n"+
 		"  muster help exit-codes                                 exit statuses for scripts\n")
 	return err
@@ -134,8 +135,10 @@ with its default organization and environment (muster context set):
 Secrets are never arguments: they are read from files, standard input or a terminal.`,
 		},
 	}
+
 	for _, topic := range topics { // the default omits the examples of commands that cannot be run
 		topic.SetHelpTemplate("{{.Long}}{{with .Example}}\n\n{{.}}{{end}}\n")
 	}
+
 	return topics
 }

@@ -22,21 +22,26 @@ func printTree[T any](s *session, op client.Op, rows func(tree T) []treeRow, col
 	if err := s.cl.Call(s.ctx, op, &whole); err != nil {
 		return err
 	}
+
 	if !s.tabular() && s.form != formCSV {
 		return s.printOne(whole, columns("ORGANIZATION", "organization"))
 	}
+
 	var tree T
 	if err := json.Unmarshal(whole, &tree); err != nil {
 		return fmt.Errorf("reading the tree: %w", err)
 	}
+
 	var items []json.RawMessage
 	for _, row := range rows(tree) {
 		item, err := json.Marshal(row)
 		if err != nil {
 			return fmt.Errorf("printing the tree: %w", err)
 		}
+
 		items = append(items, item)
 	}
+
 	return s.printList(items, cols)
 }
 
@@ -44,6 +49,7 @@ func rowsOf[T any](env, host, of string, objects []T) (rows []treeRow) {
 	for _, o := range objects {
 		rows = append(rows, treeRow{env, host, of, o})
 	}
+
 	return rows
 }
 
@@ -57,6 +63,7 @@ func groupTree(s *session, op client.Op) error {
 				rows = append(rows, rowsOf(e.Environment, h.Host, "", h.GroupViews)...)
 			}
 		}
+
 		return rows
 	}, columns("GROUP", "object.name", "ENVIRONMENT", "environment", "HOST", "host", "USERS",
 		"object.users", "KEYS", "object.applicationKeys"))
@@ -69,9 +76,11 @@ func settingTree(s *session, op client.Op) error {
 		for _, p := range tree.Platforms {
 			rows = append(rows, rowsOf("", "", "platform "+p.Platform, p.Settings)...)
 		}
+
 		for _, d := range tree.Distributions {
 			rows = append(rows, rowsOf("", "", "distribution "+d.Distribution, d.Settings)...)
 		}
+
 		for _, e := range tree.Environments {
 			rows = append(rows, rowsOf(e.Environment, "", "", e.Settings)...)
 			for _, h := range e.Hosts {
@@ -79,15 +88,18 @@ func settingTree(s *session, op client.Op) error {
 				for _, a := range h.Applications {
 					rows = append(rows, rowsOf(e.Environment, h.Host, "application "+a.Application, a.Settings)...)
 				}
+
 				if h.Platform != nil {
 					rows = append(rows, rowsOf(e.Environment, h.Host, "platform "+h.Platform.Platform, h.Platform.Settings)...)
 				}
+
 				if h.Distribution != nil {
 					rows = append(rows,
 						rowsOf(e.Environment, h.Host, "distribution "+h.Distribution.Distribution, h.Distribution.Settings)...)
 				}
 			}
 		}
+
 		return rows
 	}, columns("KEY", "object.key", "VALUE", "object.value", "ENVIRONMENT", "environment", "HOST",
 		"host", "OF", "of", "LINK", "object.link"))

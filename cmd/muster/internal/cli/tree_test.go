@@ -23,6 +23,7 @@ func TestTreesShowEachLevel(t *testing.T) {
 		for text := range strings.Lines(sh.ok(line)) {
 			got = append(got, strings.Join(strings.Fields(text), " "))
 		}
+
 		if strings.Join(got[1:], "\n") != strings.Join(want, "\n") {
 			t.Errorf("muster %s: %q, want %q", line, got[1:], want)
 		}

@@ -184,6 +184,7 @@ func typeWhere(is func(t model.Type) bool) model.Type {
 	if i := slices.IndexFunc(all, func(t model.Type) bool { return t.Command.Noun != "" && is(t) }); i >= 0 {
 		return all[i]
 	}
+
 	return model.Type{}
 }
 
@@ -203,5 +204,6 @@ func typeOfRoute(prefix string) model.Type {
 	if i := slices.IndexFunc(all, func(t model.Type) bool { return t.Route == prefix }); i >= 0 {
 		return all[i]
 	}
+
 	return model.Type{NameField: "name"}
 }

@@ -16,23 +16,28 @@ func refuseUnknownCommand(cmd *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
+
 	found := commandsNamed(cmd, args)
 	if len(found) == 0 {
 		found = commandsNamed(cmd.Root(), args)
 	}
+
 	if len(found) == 0 {
 		cmd.SuggestionsMinimumDistance = 2
 		for _, name := range cmd.SuggestionsFor(args[0]) {
 			found = append(found, cmd.CommandPath()+" "+name)
 		}
 	}
+
 	hint := "see " + cmd.CommandPath() + " --help"
 	if len(found) > 0 && len(found) <= maxSuggestions {
 		hint = "did you mean " + strings.Join(found, " or ") + "?"
 	}
+
 	if cmd.HasParent() {
 		return usagef("unknown command %q for %q: %s", args[0], cmd.CommandPath(), hint)
 	}
+
 	return usagef("unknown command %q: %s", args[0], hint)
 }
 
@@ -46,14 +51,17 @@ func commandsNamed(parent *cobra.Command, args []string) []string {
 		if cmd.Name() != args[0] || !cmd.IsAvailableCommand() {
 			continue
 		}
+
 		named = append(named, cmd.CommandPath())
 		if sub, _, err := cmd.Find(args[1:]); err == nil && sub != cmd {
 			closer = append(closer, sub.CommandPath())
 		}
 	}
+
 	if len(closer) > 0 {
 		return closer
 	}
+
 	return named
 }
 
@@ -63,5 +71,6 @@ func flagError(cmd *cobra.Command, err error) error {
 	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
 		return refuseUnknownCommand(cmd, args)
 	}
+
 	return usageError(err)
 }

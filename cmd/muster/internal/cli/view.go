@@ -77,21 +77,25 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 	if err != nil {
 		return out, err
 	}
+
 	byName := map[string]map[string]model.View{}
 	err = fs.WalkDir(os.DirFS(root), ".", func(path string, e fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
+
 		file := filepath.Join(root, path)
 		parts := strings.Split(filepath.ToSlash(file), "/")
 		if len(parts) < 4 || parts[len(parts)-3] != "views" || (e.Name() != "map.js" && e.Name() != "reduce.js") {
 			return nil
 		}
+
 		design := parts[len(parts)-4]
 		name := parts[len(parts)-2]
 		if byName[design] == nil {
 			byName[design] = map[string]model.View{}
 		}
+
 		source, err := os.ReadFile(file)
 		view := byName[design][name]
 		text := strings.TrimRight(string(source), " \t\r\n")
@@ -100,15 +104,18 @@ func readDesigns(dir string) (out spec.Designs, err error) {
 		} else {
 			view.Reduce = text
 		}
+
 		byName[design][name] = view
 		return err
 	})
 	if err == nil && len(byName) == 0 {
 		err = errors.New("it has no file DESIGN/views/VIEW/map.js")
 	}
+
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
 		out.Designs = append(out.Designs, spec.Design{Name: name, Views: byName[name]})
 	}
+
 	return out, err
 }
 
@@ -116,11 +123,13 @@ func loadDesigns(s *session, op client.Op) (err error) {
 	if op.Body, err = readDesigns(s.args[0]); err != nil {
 		return usageError(fmt.Errorf("read the directory %s: %w", s.args[0], err))
 	}
+
 	if err = listViews(s, op); err == nil && s.tabular() {
 		s.reported = true
 		s.note("loaded into organization %s; compute one with muster inventory view query DESIGN/VIEW",
 			oneLine(op.Params["org"]))
 	}
+
 	return err
 }
 
@@ -130,17 +139,20 @@ func listViews(s *session, op client.Op) error {
 	if err != nil {
 		return err
 	}
+
 	type row struct {
 		Name    string `json:"name"`
 		Reduces bool   `json:"reduces"`
 		model.View
 	}
+
 	var rows []row
 	for _, d := range designs {
 		for _, name := range slices.Sorted(maps.Keys(d.Views)) {
 			rows = append(rows, row{d.Name + "/" + name, d.Views[name].Reduce != "", d.Views[name]})
 		}
 	}
+
 	return printStructs(s, rows, columns("VIEW", "name", "REDUCES", "reduces"))
 }
 
@@ -149,21 +161,26 @@ func queryView(s *session) error {
 	if design == "" || view == "" {
 		return usagef("name the view as DESIGN/VIEW: see muster inventory view list")
 	}
+
 	op := client.Op{Name: "inventory.designs.views.show"}
 	if err := s.fill(&op, []string{design, view}); err != nil {
 		return err
 	}
+
 	op.Query.Set("q", s.selector(s.text("query")))
 	var result spec.ViewResult
 	if err := s.cl.Call(s.ctx, op, &result); err != nil {
 		return err
 	}
+
 	for _, w := range result.Warnings {
 		s.note("warning: %s", oneLine(w))
 	}
+
 	cols := columns("HOST", "id", "KEY", "key", "VALUE", "value")
 	if len(result.Rows) > 0 && result.Rows[0].ID == "" {
 		cols = cols[1:]
 	}
+
 	return printStructs(s, result.Rows, cols)
 }

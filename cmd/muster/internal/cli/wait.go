@@ -31,14 +31,17 @@ func (s *session) waitShownBy(progress string, until func(ctx context.Context) e
 	if err != nil {
 		return err
 	}
+
 	if s.cmd.Flags().Changed("soak") && !s.cmd.Flags().Changed("timeout") { // the default would end during the first soak
 		timeout = soakTimeout
 	}
+
 	ctx, cancel := context.WithTimeoutCause(s.ctx, timeout, timeoutError(timeout, progress))
 	defer cancel()
 	if err = until(ctx); err != nil && s.ctx.Err() != nil {
 		return errors.New("interrupted while waiting; the work continues: see " + progress)
 	}
+
 	return err
 }
 
@@ -55,6 +58,7 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 					s.note("%s", why)
 					waits = why
 				}
+
 				for _, ch := range changes {
 					for _, t := range ch.Tasks {
 						id := fmt.Sprintf("%d/%d", ch.OrderNum, t.OrderNum)
@@ -66,20 +70,25 @@ func (s *session) waitForHost(host map[string]string, after int) error {
 				}
 			}
 		}
+
 		changes, err := s.cl.WaitChanges(ctx, host, after, pollInterval, show)
 		if err != nil {
 			if why := waitingOf(changes); why != "" && why != waits {
 				s.note("%s", why)
 			}
+
 			return err
 		}
+
 		failed := 0
 		for _, ch := range changes {
 			failed += s.noteFailures(ch)
 		}
+
 		if failed > 0 {
 			return failedError(failed, "task")
 		}
+
 		return nil
 	})
 }
@@ -91,6 +100,7 @@ func waitingOf(changes []model.ChangeView) string {
 			return oneLine(fmt.Sprintf("change %d waits: %s", ch.OrderNum, ch.Waiting))
 		}
 	}
+
 	return ""
 }
 
@@ -103,24 +113,30 @@ func (s *session) noteFailures(ch model.ChangeView) (failed int) {
 		if t.Status != model.TaskError {
 			continue
 		}
+
 		if t.OrderNum == 0 && strings.HasPrefix(t.Error, "undone") { // the report is about the whole change
 			for line := range strings.SplitSeq(t.Error, "\n") {
 				s.note("change %d: %s", ch.OrderNum, oneLine(line))
 			}
+
 			return len(ch.Tasks)
 		}
+
 		if failed > 0 && t.Error == model.SkippedText {
 			skipped++
 		} else if failed++; failed <= shown {
 			s.note("%s", oneLine(fmt.Sprintf("change %d, task %d, %s: %s", ch.OrderNum, t.OrderNum, t.Description, t.Error)))
 		}
 	}
+
 	if failed > shown {
 		s.note("change %d: and %d more; muster change show lists all tasks", ch.OrderNum, failed-shown)
 	}
+
 	if skipped > 0 {
 		s.note("change %d: later tasks that were skipped: %d", ch.OrderNum, skipped)
 	}
+
 	return failed
 }
 
@@ -134,29 +150,36 @@ func (s *session) waitForRollout() error {
 			if len(p.Waiting) > 0 {
 				text += "; " + planWait(p.Waiting[0])
 			}
+
 			line.set(text)
 			if line.width == nil && p.State == model.RolloutRunning && p.Wave != last.Wave { // a log gets one line for each wave
 				s.note("%s", oneLine(progressText(p.Rollout)))
 			}
+
 			last = p.Rollout
 		})
+
 		line.clear()
 		for _, f := range end.Failures {
 			s.note("%s",
 				oneLine(fmt.Sprintf("%s, %s: %s", hostChange(f.Environment, f.Host, f.OrderNum), f.Description, f.Error)))
 		}
+
 		if err != nil { // the changes continue without this command
 			for _, w := range end.Waiting {
 				s.note("%s", oneLine(planWait(w)))
 			}
 		}
+
 		if more := end.Failed - len(end.Failures); more > 0 {
 			s.note("and %d more changes failed", more)
 		}
+
 		if end.Hosts > 1 || (s.namedRollout && end.ID != "") {
 			s.note("%s", oneLine("rollout "+end.ID+": "+progressText(end.Rollout)))
 			s.noteNextSteps(end.Rollout)
 		}
+
 		switch controls := s.cmd.Name(); {
 		case err != nil || controls == "cancel":
 		case end.Failed > 0:
@@ -167,6 +190,7 @@ func (s *session) waitForRollout() error {
 			(end.Counts.Canceled > 0 || end.State == model.RolloutStopped || end.State == model.RolloutReplaced):
 			return &statusError{status: exitTasksFailed, err: errors.New("the rollout has not reached all its hosts")}
 		}
+
 		return err
 	})
 }
@@ -180,6 +204,7 @@ func hostChange(env, host string, num int) string {
 	if num < 0 {
 		return env + "/" + host
 	}
+
 	return fmt.Sprintf("%s/%s, change %d", env, host, num)
 }
 
@@ -188,6 +213,7 @@ func (s *session) noteWaves() {
 	if s.rollout == nil || s.namedRollout {
 		return
 	}
+
 	for _, id := range s.rollout.InWaves() {
 		s.note("%s", oneLine("hosts get this in waves: muster rollout show "+id))
 	}
@@ -200,6 +226,7 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 	if s.text("batch") == model.BatchAll {
 		return nil
 	}
+
 	defaults := sync.OnceValues(func() (model.Waves, error) { // after the first write, which may be that of the default
 		var doc model.Organization
 		op := client.Op{
@@ -207,28 +234,35 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 			Params: map[string]string{"org": org},
 			Query:  url.Values{"obfuscate": {"true"}},
 		}
+
 		err := s.cl.Call(s.ctx, op, &doc)
 		return doc.Waves, err
 	})
+
 	return func() error {
 		waves, err := defaults()
+
 		// rights in one environment do not show the default
 		if model.CodeOf(err) == model.NotFound || model.CodeOf(err) == model.Forbidden {
 			err = nil
 		}
+
 		if err != nil || (len(s.waves()) == 0 && cmp.Or(waves.Batch, model.BatchAll) == model.BatchAll) {
 			return err
 		}
+
 		limit := waves.MaxFailures
 		if s.cmd.Flags().Changed("max-failures") {
 			limit, _ = s.cmd.Flags().GetInt("max-failures") // the flag is there
 		}
+
 		return s.wait(func(ctx context.Context) error {
 			end, err := s.rollout.Wait(ctx, pollInterval, func(p model.RolloutProgress) {
 				if len(p.Waiting) > 0 {
 					line.set(planWait(p.Waiting[0]))
 				}
 			})
+
 			switch {
 			case err != nil && len(end.Waiting) > 0:
 				return fmt.Errorf("%w; %s", err, oneLine(planWait(end.Waiting[0])))
@@ -238,6 +272,7 @@ func (s *session) paceWrites(org string, line *statusLine) func() error {
 					err:    fmt.Errorf("hosts have failed or were left out: see muster rollout show %s", end.ID),
 				}
 			}
+
 			return err
 		})
 	}

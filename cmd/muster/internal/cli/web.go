@@ -34,18 +34,22 @@ func openWeb(s *session) error {
 	if err := s.cl.Call(s.ctx, client.Op{Name: "account.signin_code"}, &answer); err != nil {
 		return err
 	}
+
 	address := strings.TrimSuffix(s.cl.URL(), "/api") + "/"
 	if org := s.organization(); org != "" {
 		address += "o/" + url.PathEscape(org)
 	}
+
 	address += "#code=" + url.QueryEscape(answer.Code)
 	s.reported = true
 	if _, err := fmt.Fprintln(s.cmd.OutOrStdout(), address); err != nil || s.on("print") {
 		return err
 	}
+
 	if err := openBrowser(s.env, address); err != nil {
 		s.note("open this address within 60 seconds (%v)", err)
 	}
+
 	return nil
 }
 
@@ -63,9 +67,11 @@ func openBrowser(env func(string) string, address string) error {
 	default:
 		return errors.New("there is no desktop to open a browser on")
 	}
+
 	browser := exec.Command(argv[0], append(argv[1:], address)...)
 	if err := browser.Start(); err != nil {
 		return err
 	}
+
 	return browser.Process.Release()
 }

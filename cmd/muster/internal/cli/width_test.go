@@ -20,13 +20,16 @@ func TestColumnsOfWideNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		items = append(items, doc)
 	}
+
 	var b bytes.Buffer
 	if err := (printer{&b, formTable}).printList(items,
 		columns("NAME", "name", "STATE", "state", "WHAT", "what")); err != nil {
 		t.Fatal(err)
 	}
+
 	if want := "NAME  STATE  WHAT\nweb1  READY\n漢字  READY\nq\u0303web  READY\n      READY\n"; b.String() != want {
 		t.Errorf("the table:\n%s\nwant:\n%s", &b, want)
 	}
@@ -48,6 +51,7 @@ func TestProgressIsOneLine(t *testing.T) {
 			t.Errorf("%q: %q, want %q", text, got, want)
 		}
 	}
+
 	var b bytes.Buffer
 	line := newStatusLine(&b)
 	line.set("x")
@@ -71,10 +75,12 @@ func TestTablesFit100Columns(t *testing.T) {
 				doc[field] = name
 				pairs = append(pairs, strings.ToUpper(field), field)
 			}
+
 			raw, err := json.Marshal(doc)
 			if err != nil {
 				t.Fatal(err)
 			}
+
 			for _, form := range []string{formTable, formWide} {
 				var list, one bytes.Buffer
 				p := printer{&list, form}
@@ -83,15 +89,19 @@ func TestTablesFit100Columns(t *testing.T) {
 				if err := errors.Join(err, p.printOne(raw, columns(pairs...))); err != nil {
 					t.Fatal(err)
 				}
+
 				if form == formWide {
 					if got := strings.Count(list.String(), strings.TrimSpace(name)); got < 2*n {
 						t.Errorf("-o wide has %d of %d names", got, 2*n)
 					}
+
 					continue
 				}
+
 				if got := widest(list.String() + one.String()); got > tableWidth {
 					t.Errorf("%d columns of %.20q take %d characters:\n%s%s", n, name, got, &list, &one)
 				}
+
 				if got := strings.Map(letters, one.String()); strings.Count(got, strings.Map(letters, name)) < n {
 					t.Errorf("one object of %d fields lacks a part of its values:\n%s", n, &one)
 				}
@@ -105,6 +115,7 @@ func letters(r rune) rune {
 	if r == ' ' || r == '\n' {
 		return -1
 	}
+
 	return r
 }
 
@@ -113,6 +124,7 @@ func widest(text string) (most int) {
 	for line := range strings.Lines(text) {
 		most = max(most, runewidth.StringWidth(strings.TrimSuffix(line, "\n")))
 	}
+
 	return most
 }
 
@@ -128,6 +140,7 @@ func TestLongColumnsAreTruncatedFirst(t *testing.T) {
 	}, 4); err != nil {
 		t.Fatal(err)
 	}
+
 	if got := b.String(); !strings.Contains(got, at) || widest(got) > tableWidth {
 		t.Errorf("the table:\n%s", got)
 	}

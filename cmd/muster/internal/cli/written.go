@@ -25,11 +25,13 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 		Done                      bool
 		Name, Key, Username, UUID string
 	}
+
 	_ = json.Unmarshal(answer, &doc) // some responses are strings
 	name := cmp.Or(doc.Name, doc.Key, doc.Username, doc.UUID)
 	if n := len(s.args); n > 0 && !slices.Contains(slices.Collect(maps.Values(op.Params)), s.args[n-1]) {
 		name = s.args[n-1]
 	}
+
 	org, object := objectOf(route, op.Params, name)
 	text := pastTense(verb) + " " + object
 	verb = cmp.Or(map[string]string{"off": "turn off", "image": "create an image of"}[verb], verb)
@@ -44,6 +46,7 @@ func (c command) noteWritten(s *session, op client.Op, answer []byte) {
 	case later || route.Status == http.StatusAccepted || verb == "destroy":
 		text = "requested: " + verb + " " + object
 	}
+
 	s.note("%s", oneLine(org+text))
 }
 
@@ -60,6 +63,7 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 		"compliance":   "drift",
 		"drift":        "drift",
 	}
+
 	var parts []string
 	path := strings.Split(strings.Trim(strings.ReplaceAll(route.Pattern, "{type}", params["type"]), "/"), "/")
 	for i := 0; i < len(path); i++ {
@@ -81,10 +85,12 @@ func objectOf(route spec.Route, params map[string]string, name string) (org, obj
 			parts = append(parts, word)
 		}
 	}
+
 	if len(parts) > 1 && params["org"] != "" {
 		org = params["org"] + ": "
 		parts = parts[1:]
 	}
+
 	slices.Reverse(parts)
 	return org, cmp.Or(strings.Join(parts, " of "), "account")
 }
@@ -94,12 +100,15 @@ func singular(collection string) string {
 	if t := typeWhere(func(t model.Type) bool { return t.Path == collection || t.Route == collection }); t.Name != "" {
 		return t.Command.Noun
 	}
+
 	if one, ok := strings.CutSuffix(collection, "ies"); ok {
 		return one + "y"
 	}
+
 	if strings.HasSuffix(collection, "ss") {
 		return collection
 	}
+
 	return strings.TrimSuffix(collection, "s")
 }
 
@@ -112,6 +121,7 @@ func pastTense(verb string) string {
 		"test": "sent a test message to", "cancel": "canceled",
 		"reenroll": "revoked the keys of the",
 	}
+
 	switch {
 	case irregular[verb] != "":
 		return irregular[verb]
@@ -120,5 +130,6 @@ func pastTense(verb string) string {
 	case strings.HasSuffix(verb, "ry"):
 		return strings.TrimSuffix(verb, "y") + "ied"
 	}
+
 	return verb + "ed"
 }

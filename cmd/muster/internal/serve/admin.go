@@ -22,6 +22,7 @@ func (c *config) checkAdminListen() error {
 	if c.AdminListen == "" || isAddress(c.AdminListen) {
 		return nil
 	}
+
 	return fmt.Errorf("--admin-listen %q is not an address with a port, like :8003, 10.0.0.1:8003 or [::1]:8003",
 		c.AdminListen)
 }
@@ -32,12 +33,15 @@ func (m *server) serveAdmin() error {
 		if m.cfg.Bus != "" {
 			m.log.Warn("the broker cannot check the logins of agents at this node: give --admin-listen, which serves /bus/auth")
 		}
+
 		return nil
 	}
+
 	ln, err := listen(m.cfg.AdminListen, "--admin-listen", "metrics")
 	if err != nil {
 		return err
 	}
+
 	ln = limits.NewListener(ln, adminConnections(openFilesLimit()), 0, func(netip.Addr) bool { return true })
 	m.admin = api.NewHTTPServer(m.adminHandler(), m.log)
 	go func() {
@@ -45,6 +49,7 @@ func (m *server) serveAdmin() error {
 			m.end(fmt.Errorf("the private port stopped: %w", err))
 		}
 	}()
+
 	m.log.Info("metrics are served", "at", fmt.Sprintf("http://%s/metrics", ln.Addr()))
 	return nil
 }
@@ -66,6 +71,7 @@ func (m *server) adminHandler() http.Handler {
 	for _, path := range []string{"/livez", "/readyz", "/leaderz"} {
 		mux.HandleFunc("GET "+path, m.serve)
 	}
+
 	mux.Handle("/bus/auth/", http.StripPrefix("/bus/auth", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		(*m.busAuth.Load()).ServeHTTP(w, r)
 	})))
@@ -80,6 +86,7 @@ func withoutAdminPaths(public http.Handler) http.Handler {
 			public.ServeHTTP(w, r)
 			return
 		}
+
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
 		fmt.Fprintln(w,

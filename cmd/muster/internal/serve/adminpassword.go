@@ -13,14 +13,17 @@ func (c *config) adminPassword() (string, error) {
 	if c.AdminPasswordFile == "" {
 		return firstPassword(c.passwordFile())
 	}
+
 	text, err := os.ReadFile(c.AdminPasswordFile)
 	if err != nil {
 		return "", fmt.Errorf("--admin-password-file: %w", err)
 	}
+
 	password := strings.TrimRight(string(text), "\r\n") // as the command line reads it
 	if err := api.ValidatePassword(password); err != nil {
 		return "", fmt.Errorf("--admin-password-file %s: %w", c.AdminPasswordFile, err)
 	}
+
 	return password, nil
 }
 
@@ -29,6 +32,7 @@ func (c *config) checkAdminPassword() error {
 	if c.AdminPasswordFile == "" || c.isMember() {
 		return nil
 	}
+
 	_, err := c.adminPassword()
 	return err
 }

@@ -25,9 +25,11 @@ func newAgentRelay() *agentRelay { return &agentRelay{changed: make(chan struct{
 func (d *agentRelay) set(from, to *dispatch.Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+
 	if from != nil && d.work != from {
 		return // another dispatcher has replaced it
 	}
+
 	d.work = to
 	close(d.changed)
 	d.changed = make(chan struct{})
@@ -50,6 +52,7 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, model.Errorf(model.Invalid, "invalid question to an agent")
 	}
+
 	for {
 		d.mu.Lock()
 		work := d.work
@@ -58,16 +61,20 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 		if p := q.Pending; work != nil && p != nil {
 			return p.page(work.Pending(p.OrgID, p.EnvID, p.Codes))
 		}
+
 		if l := q.Live; work != nil && l != nil {
 			return json.Marshal(work.Live(l.OrgID, l.Rollout, l.Cursor))
 		}
+
 		if work != nil {
 			a, err := work.Query(ctx, q.Host, q.Question)
 			if err != nil {
 				return nil, err
 			}
+
 			return json.Marshal(a)
 		}
+
 		select {
 		case <-changed:
 		case <-ctx.Done():
@@ -84,14 +91,17 @@ func (a agentAPI) ask(ctx context.Context, hostID string, q wire.Question) (wire
 	if err != nil {
 		return wire.Answer{}, err
 	}
+
 	out, err := a.n.QueryLeader(ctx, body)
 	if err != nil {
 		return wire.Answer{}, err
 	}
+
 	var answer wire.Answer
 	if err := json.Unmarshal(out, &answer); err != nil {
 		return wire.Answer{}, fmt.Errorf("read the leader's response: %w", err)
 	}
+
 	return answer, nil
 }
 
@@ -108,9 +118,11 @@ func (a agentAPI) live(ctx context.Context, orgID, rolloutID, cursor string) (ou
 	if err != nil {
 		return out, err
 	}
+
 	if err := json.Unmarshal(answer, &out); err != nil {
 		return out, fmt.Errorf("read the leader's response: %w", err)
 	}
+
 	return out, nil
 }
 
@@ -122,6 +134,7 @@ func (a agentAPI) ReadFile(ctx context.Context, hostID, path string, offset int6
 		Offset:  offset,
 		Limit:   wire.MaxPart,
 	})
+
 	return api.FilePart{Data: out.Part, Size: out.Size, End: out.End, Tag: out.Tag}, err
 }
 
@@ -146,18 +159,22 @@ func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task
 			Dropped:    t.Dropped,
 		}
 	}
+
 	data, err := wire.Compress(steps)
 	if err != nil {
 		return nil, err
 	}
+
 	answer, err := a.ask(ctx, hostID, wire.Question{Subject: wire.SubjectPreview, Steps: data, Limit: wire.MaxPreview})
 	if err != nil {
 		return nil, err
 	}
+
 	all, err := wire.Decompress[wire.Prediction](answer.Part, len(steps))
 	out := make([]api.Prediction, len(all))
 	for i, p := range all {
 		out[i] = api.Prediction(p)
 	}
+
 	return out, err
 }

@@ -60,15 +60,18 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 		log:   log,
 		local: n.Local,
 	}
+
 	b.size = func() int64 { return n.Stats().StateBytes }
 	b.probe = filepath.Join(cfg.clusterDir(), "lock")
 	if b.dir == "" {
 		b.dir = filepath.Join(cfg.Data, "snapshots")
 	}
+
 	if old := b.list(); len(old) > 0 {
 		newest := old[len(old)-1]
 		b.last.Store(newest.status())
 	}
+
 	return b
 }
 
@@ -85,6 +88,7 @@ func (b *backups) run(ctx context.Context) {
 	if b.every <= 0 {
 		return
 	}
+
 	b.removeUnfinished()
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(b.name)) // a hash never fails
@@ -92,6 +96,7 @@ func (b *backups) run(ctx context.Context) {
 	if old := b.list(); len(old) > 0 {
 		wait = max(wait/4, b.every-time.Since(old[len(old)-1].at))
 	}
+
 	timer := time.NewTimer(min(wait, b.every))
 	defer timer.Stop()
 	for {
@@ -100,6 +105,7 @@ func (b *backups) run(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
+
 		timer.Reset(b.runOnce(ctx))
 	}
 }
@@ -115,27 +121,33 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	if noFile != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
 		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", noFile)
 	}
+
 	if noFile != nil && (!linked || b.checkSpace(false, linked) != nil) { // otherwise checkpoints go on
 		status.Error = noFile.Error()
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
+
 	done, err := b.write(ctx, asFile && noFile == nil)
 	if ctx.Err() != nil && err != nil {
 		return b.every
 	}
+
 	if err != nil {
 		status.Error = err.Error()
 		b.log.Error("a scheduled snapshot failed and will be retried", "directory", b.dir, "error", err)
 		b.last.Store(&status)
 		return min(b.every, time.Minute)
 	}
+
 	if err = b.prune(time.Now()); err != nil {
 		b.log.Error("old snapshots could not be removed", "directory", b.dir, "error", err)
 	}
+
 	if err = cmp.Or(noFile, err); err != nil {
 		done.Error = err.Error()
 	}
+
 	b.last.Store(done)
 	return b.every
 }
@@ -163,6 +175,7 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 	if err != nil {
 		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
 	}
+
 	what := "a checkpoint"
 	need := int64(0)
 	reserve := int64(0)
@@ -170,17 +183,21 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 		what = "a snapshot file"
 		need = b.size()
 	}
+
 	for _, old := range b.list() {
 		if size, ok := state.CheckpointBytes(old.path); ok && !asFile {
 			need = size
 		}
 	}
+
 	if asFile && linked {
 		reserve = storage.Needed(need, total)
 	}
+
 	if !storage.NearlyFull(free-need, total) && free-need >= reserve {
 		return nil
 	}
+
 	return fmt.Errorf("%sthe disk under %s has %d MiB free, which is too little for %s of %d MiB: "+
 		"make room, or keep fewer (--snapshot-keep)",
 		pausedPrefix, b.dir, free>>20, what, need>>20)
@@ -191,14 +208,17 @@ func (b *backups) write(ctx context.Context, asFile bool) (*spec.Backup, error) 
 	if err := os.MkdirAll(b.dir, 0o700); err != nil {
 		return nil, err
 	}
+
 	write := b.writeCheckpoint
 	if asFile {
 		write = b.writeFile
 	}
+
 	written, index, err := write(ctx)
 	if err != nil {
 		return nil, err
 	}
+
 	done := written.status()
 	b.log.Info("wrote a snapshot", "file", done.File, "bytes", done.Bytes, "index", index)
 	return done, nil
@@ -211,13 +231,16 @@ func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, 
 		return snapshotFile{}, 0, err
 	}
 	defer atomicfile.Discard(f)
+
 	if _, err := b.node.SaveSnapshot(ctx, f); err != nil {
 		return snapshotFile{}, 0, err
 	}
+
 	written, err := inspect(f.Name())
 	if err != nil {
 		return snapshotFile{}, 0, fmt.Errorf("verify the snapshot: %w", err)
 	}
+
 	to := b.next(backupEnd)
 	return to, written.Index, atomicfile.Commit(f, to.path)
 }
@@ -228,11 +251,13 @@ func (b *backups) writeCheckpoint(ctx context.Context) (_ snapshotFile, index ui
 		return snapshotFile{}, 0, err
 	}
 	defer os.RemoveAll(tmp) //nolint:errcheck // the next start deletes it
+
 	dir := filepath.Join(tmp, "checkpoint")
 	info, err := b.node.SaveCheckpoint(ctx, dir)
 	if err != nil {
 		return snapshotFile{}, 0, err
 	}
+
 	to := b.next(checkpointEnd)
 	return to, info.Index, errors.Join(os.Chmod(dir, 0o700), os.Rename(dir, to.path), atomicfile.SyncDir(b.dir))
 }
@@ -271,11 +296,13 @@ func (b *backups) removeUnfinished() {
 	if err != nil {
 		return // there is no directory yet, or writing reports the error
 	}
+
 	for _, f := range files {
 		number, ok := strings.CutPrefix(f.Name(), b.tempPrefix())
 		if _, err := strconv.ParseUint(number, 10, 64); !ok || err != nil {
 			continue
 		}
+
 		if err := os.RemoveAll(filepath.Join(b.dir, f.Name())); err != nil {
 			b.log.Warn("an unfinished snapshot could not be deleted", "file", f.Name(), "error", err)
 		}
@@ -298,6 +325,7 @@ func (f snapshotFile) status() *spec.Backup {
 	} else if st, err := os.Stat(f.path); err == nil {
 		size = st.Size()
 	}
+
 	return &spec.Backup{File: f.path, Time: model.FormatTime(f.at), Bytes: uint64(size)}
 }
 
@@ -308,6 +336,7 @@ func newestFile(all []snapshotFile) (newest snapshotFile) {
 			newest = f
 		}
 	}
+
 	return newest
 }
 
@@ -317,18 +346,21 @@ func (b *backups) list() []snapshotFile {
 	if err != nil {
 		return nil
 	}
+
 	var out []snapshotFile
 	for _, f := range files {
 		rest, ok := strings.CutPrefix(f.Name(), "muster-"+b.name+"-")
 		if !ok {
 			continue
 		}
+
 		for _, end := range []string{backupEnd, checkpointEnd} {
 			if at, err := time.Parse(backupTime+end, rest); err == nil {
 				out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
 			}
 		}
 	}
+
 	slices.SortFunc(out, func(x, y snapshotFile) int { return x.at.Compare(y.at) })
 	return out
 }
@@ -349,9 +381,11 @@ func (b *backups) prune(now time.Time) error {
 			errs = append(errs, os.Remove(old.path))
 		}
 	}
+
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("removing old snapshots: %w", err)
 	}
+
 	return nil
 }
 
@@ -361,6 +395,7 @@ func (m *server) backupTargets() (all []spec.Backup) {
 	if b == nil {
 		return nil
 	}
+
 	if b.every > 0 {
 		local := *cmp.Or(b.last.Load(), &spec.Backup{})
 		local.Target = "local"
@@ -368,9 +403,11 @@ func (m *server) backupTargets() (all []spec.Backup) {
 		local.EverySeconds = b.every.Seconds()
 		all = append(all, local)
 	}
+
 	if m.cfg.Backup.URL != "" {
 		all = append(all, m.cfg.Backup.status(b.local()))
 	}
+
 	return all
 }
 
@@ -382,5 +419,6 @@ func (m *server) warnings() []string {
 			all = append(all, "scheduled snapshots: "+last.Error)
 		}
 	}
+
 	return all
 }

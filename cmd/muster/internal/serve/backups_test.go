@@ -25,10 +25,12 @@ func TestPruneByAge(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	b := &backups{dir: dir, keep: 10, age: 30 * time.Hour, name: "n1"}
 	if err := b.prune(now); err != nil || len(b.list()) != 2 {
 		t.Errorf("%d are left, %v", len(b.list()), err)
 	}
+
 	if err := b.prune(now.Add(1000 * time.Hour)); err != nil || len(b.list()) != 1 {
 		t.Errorf("%d are left of which all are old, %v", len(b.list()), err)
 	}
@@ -42,6 +44,7 @@ func (e emptyState) SaveSnapshot(_ context.Context, w io.Writer) (state.Snapshot
 	if err != nil {
 		e.t.Fatal(err)
 	}
+
 	sn := st.Snapshot()
 	return sn.Info(), sn.Write(w)
 }
@@ -51,6 +54,7 @@ func (e emptyState) SaveCheckpoint(_ context.Context, dir string) (state.Snapsho
 	if err != nil {
 		e.t.Fatal(err)
 	}
+
 	c := st.Checkpoint()
 	return c.Info(), c.Save(dir)
 }
@@ -66,6 +70,7 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 		space: storage.DiskSpace,
 		size:  sized(0),
 	}
+
 	b.probe = filepath.Join(t.TempDir(), "lock")
 	turn := func(want ...string) {
 		t.Helper()
@@ -74,15 +79,18 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 		for _, f := range b.list() {
 			got = append(got, filepath.Ext(f.path))
 		}
+
 		if last := b.last.Load(); !slices.Equal(got, want) || last.Error != "" || last.Bytes == 0 {
 			t.Fatalf("there are %v, and the status is %+v", got, last)
 		}
 	}
+
 	turn(backupEnd)
 	turn(backupEnd, backupEnd) // no hard link can be made
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	turn(backupEnd, checkpointEnd)
 	turn(backupEnd, checkpointEnd, checkpointEnd)
 	turn(backupEnd, checkpointEnd, checkpointEnd)
@@ -90,6 +98,7 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 	if err := os.Rename(b.list()[0].path, yesterday); err != nil {
 		t.Fatal(err)
 	}
+
 	turn(checkpointEnd, backupEnd)
 }
 
@@ -107,27 +116,33 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 		space: func(string) (int64, int64, error) { return free, 100 << 30, nil },
 		size:  sized(100),
 	}
+
 	turns := func(want time.Duration, files int) {
 		t.Helper()
 		if next := b.runOnce(t.Context()); next != want || len(b.list()) != files {
 			t.Errorf("the next one comes in %s, and %d are there; the status is %+v", next, len(b.list()), b.last.Load())
 		}
 	}
+
 	turns(time.Hour, 1)
 	first := b.last.Load()
 	if first.Error != "" || first.File == "" {
 		t.Errorf("the status is %+v", first)
 	}
+
 	free = 64<<20 + 10 // not nearly full before the next one is written
 	for range 3 {
 		turns(time.Minute, 1)
 	}
+
 	if last := b.last.Load(); !strings.Contains(last.Error, "make room") || last.File != first.File {
 		t.Errorf("the status is %+v", last)
 	}
+
 	if n := strings.Count(log.String(), "are paused"); n != 1 {
 		t.Errorf("the log says %d times that they are paused:\n%s", n, log)
 	}
+
 	free = 10 << 30
 	turns(time.Hour, 2)
 	if last := b.last.Load(); last.Error != "" || last.File == first.File {
@@ -147,17 +162,21 @@ func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 		space: storage.DiskSpace,
 		size:  sized(0),
 	}
+
 	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
 	if err := os.MkdirAll(stuck, 0o700); err != nil {
 		t.Fatal(err)
 	}
+
 	if next := b.runOnce(t.Context()); next != time.Hour {
 		t.Errorf("the next one comes in %s", next)
 	}
+
 	last := b.last.Load()
 	if last == nil || last.File == "" || !strings.Contains(last.Error, "removing old snapshots") {
 		t.Fatalf("the status is %+v", last)
 	}
+
 	if _, err := os.Stat(last.File); err != nil {
 		t.Error(err)
 	}
@@ -179,21 +198,26 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 		space: func(string) (int64, int64, error) { return free, total, nil },
 		size:  sized(size),
 	}
+
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
+
 	for range 3 {
 		b.runOnce(t.Context())
 	}
+
 	if all, last := b.list(), b.last.Load(); len(all) != 3 || newestFile(all).path != "" ||
 		!strings.Contains(last.Error, "too little for a snapshot file") {
 		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
 	}
+
 	free++
 	b.runOnce(t.Context())
 	if newestFile(b.list()).path == "" || b.last.Load().Error != "" {
 		t.Errorf("with room for a file there are %v, and the status is %+v", b.list(), b.last.Load())
 	}
+
 	free = 0
 	b.keep = 1
 	b.runOnce(t.Context())

@@ -38,6 +38,7 @@ func (q bootQuestion) answer(list *provision.BootList) ([]byte, error) {
 		list.Merge(*q.Give, time.Now())
 		return nil, nil
 	}
+
 	return json.Marshal(list.Report(time.Now()))
 }
 
@@ -60,9 +61,11 @@ func (b bootNetwork) Report(ctx context.Context) (report provision.BootReport, e
 	if err != nil {
 		return report, err
 	}
+
 	if err := json.Unmarshal(answer, &report); err != nil {
 		return report, fmt.Errorf("read the leader's response: %w", err)
 	}
+
 	return report, nil
 }
 
@@ -73,6 +76,7 @@ func (b bootNetwork) announce(ctx context.Context, own netip.AddrPort) {
 		if question, err := json.Marshal(bootQuestion{Give: &report}); err == nil {
 			_, _ = b.n.QueryLeader(ctx, question) // the next report has all again
 		}
+
 		select {
 		case <-tick:
 		case <-ctx.Done():
@@ -102,12 +106,14 @@ func (b *bootISO) handler(next http.Handler) http.Handler {
 			next.ServeHTTP(w, r)
 			return
 		}
+
 		w.Header().Set("Cache-Control", "no-store")
 		image, status, err := b.imageFor(r.Context(), r.URL.Query())
 		if err != nil {
 			http.Error(w, err.Error(), status)
 			return
 		}
+
 		w.Header().Set("Content-Type", "application/x-iso9660-image")
 		w.Header().Set("Content-Length", strconv.Itoa(len(image)))
 		_, _ = w.Write(image) // the client sees that it is short
@@ -126,21 +132,26 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, errors.New("the cluster has no leader: try again")
 	}
+
 	if !hasAccessKeys(view, q) {
 		return nil, http.StatusForbidden, errors.New(
 			"give org_name, access_key and secret_key of an organization: see muster organization show")
 	}
+
 	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {
 		return nil, http.StatusForbidden, err
 	}
+
 	report, err := b.machines.Boots.Report(ctx)
 	if err != nil {
 		return nil, http.StatusServiceUnavailable, err
 	}
+
 	if len(report.Services) == 0 {
 		return nil, http.StatusConflict, errors.New("no node serves machines that boot from the network: " +
 			"the site's operator starts one with muster server --pxe-listen")
 	}
+
 	image, err = b.build(report.Services[:min(len(report.Services), maxISOServices)])
 	return image, http.StatusConflict, err
 }
@@ -148,17 +159,21 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 func (b *bootISO) build(services []netip.AddrPort) ([]byte, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+
 	if slices.Equal(services, b.services) {
 		return b.image, nil
 	}
+
 	image, err := os.ReadFile(filepath.Join(b.cfg.PXE.Dir, pxe.ISOFile))
 	if err != nil {
 		return nil, errors.New(
 			"this node cannot read " + pxe.ISOFile + ": the site's operator installs the package ipxe, or sets --ipxe-dir")
 	}
+
 	if err := pxe.PatchISO(image, services); err != nil {
 		return nil, err
 	}
+
 	b.services = services
 	b.image = image
 	return image, nil

@@ -41,10 +41,12 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	if err != nil {
 		return spec.ClusterStatus{}, err
 	}
+
 	bus := "embedded hubs"
 	if c.m.cfg.Bus != "" {
 		bus = "broker"
 	}
+
 	out := spec.ClusterStatus{
 		Node:      st.Name,
 		Cluster:   st.ClusterID,
@@ -62,6 +64,7 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		Elections: st.Elections,
 		Unheard:   len(agents.OutOfSync(c.n.Local())),
 	}
+
 	out.Key = spec.ClusterKey{
 		ID:        st.Key.Active,
 		Next:      st.Key.Next,
@@ -70,14 +73,17 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 		Behind:    st.Key.Behind,
 		Resealing: st.Key.Resealed,
 	}
+
 	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
 	if c.m.cfg.Bus == "" {
 		out.CA.Bus = st.CA.Bus
 		out.CA.Agents = agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
 	}
+
 	if w := st.CA.Warning(); w != "" {
 		out.Warnings = append(out.Warnings, w)
 	}
+
 	brokers := agents.BrokerProblems(c.n.Local())
 	out.Warnings = append(out.Warnings, brokers...)
 	out.Healthy = out.Healthy && len(brokers) == 0
@@ -87,15 +93,19 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 			"the cluster key "+st.Key.Active+" was not exported, so new backups cannot be restored after a loss of all nodes: "+
 				"run muster cluster key export on a node")
 	}
+
 	if w := electionWarning(st, c.m.cfg.RaftMultiplier); w != "" {
 		out.Warnings = append(out.Warnings, w)
 	}
+
 	for _, m := range st.Members {
 		for _, w := range m.Warnings {
 			out.Warnings = append(out.Warnings, m.Name+": "+w)
 		}
+
 		out.Members = append(out.Members, clusterMember(m))
 	}
+
 	return out, nil
 }
 
@@ -103,6 +113,7 @@ func electionWarning(st *cluster.Status, multiplier int) string {
 	if st.Elections < max(frequentElections, st.Voters+1) {
 		return ""
 	}
+
 	return fmt.Sprintf("%d elections in the last %d minutes: the processors, disks or network are slower than the "+
 		"timeouts; relieve them, or raise --raft-multiplier on all nodes (it is %d here)",
 		st.Elections, int(cluster.ElectionsWindow.Minutes()), multiplier)
@@ -116,6 +127,7 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 	case !m.Alive:
 		s = "unreachable"
 	}
+
 	out := spec.ClusterMember{
 		Name:          m.Name,
 		Address:       m.ClusterAddr,
@@ -136,6 +148,7 @@ func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 		DiskTotal:     m.DiskTotal,
 		Bus:           m.Detail,
 	}
+
 	out.CertExpires = timeText(m.CertExpires)
 	out.APICertExpires = timeText(m.APICertExpires)
 	return out
@@ -147,6 +160,7 @@ func (c clusterAPI) Token(ctx context.Context, expires time.Duration, uses int) 
 	if err != nil {
 		return spec.JoinToken{}, err
 	}
+
 	out := joinToken(tok)
 	out.Token = text
 	return out, nil
@@ -159,6 +173,7 @@ func (c clusterAPI) Tokens(ctx context.Context) ([]spec.JoinToken, error) {
 	for _, t := range tokens {
 		out = append(out, joinToken(t))
 	}
+
 	return out, err
 }
 
@@ -167,6 +182,7 @@ func timeText(t time.Time) string {
 	if t.IsZero() {
 		return ""
 	}
+
 	return t.UTC().Format(time.RFC3339)
 }
 
@@ -209,6 +225,7 @@ func (c clusterAPI) Remove(ctx context.Context, name string, force bool) error {
 		return model.Errorf(model.Conflict, "%s is the node that you asked: use muster cluster leave, or ask another node",
 			name)
 	}
+
 	return c.n.Remove(ctx, name, force)
 }
 
@@ -217,6 +234,7 @@ func (c clusterAPI) Leave(ctx context.Context, force bool) error {
 	if err := c.n.Leave(ctx, force); err != nil {
 		return err
 	}
+
 	c.m.cfg.markLeft(c.m.log)
 	c.m.end(errLeft)
 	return nil
@@ -239,19 +257,24 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 	if err != nil {
 		return err
 	}
+
 	if err := checkPristine(view, c.n.Members()); err != nil {
 		return err
 	}
+
 	if err := cluster.CheckAddress(address); err != nil {
 		return model.Errorf(model.Invalid, "%v", err)
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, joinLimit)
 	defer cancel()
 	defer context.AfterFunc(c.m.run, cancel)()
+
 	err = c.m.rejoin(ctx, c.n, cluster.Bootstrap{Join: []string{address}, Token: token})
 	if err == nil || model.CodeOf(err) == model.Conflict {
 		return err
 	}
+
 	// An Unauthorized of the other cluster concerns the join token, not the caller.
 	return model.Errorf(model.Invalid, "this server did not join, and continues as before: %s", err)
 }
@@ -271,6 +294,7 @@ func checkPristine(r state.Reader, members []cluster.Member) error {
 	case len(account.Users(r)) > 1:
 		return model.Errorf(model.Conflict, "this server holds %d users%s", len(account.Users(r)), how)
 	}
+
 	return nil
 }
 
@@ -283,9 +307,11 @@ func (c config) deletePreJoin() error {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
+
 	if err = errors.Join(os.RemoveAll(c.preJoinDir()), err); err != nil {
 		return fmt.Errorf("remove the state from before the join: %w", err)
 	}
+
 	return nil
 }
 
@@ -294,37 +320,47 @@ func (c config) deletePreJoin() error {
 func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Bootstrap) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	if m.core == nil || m.core.cluster != old {
 		return model.Errorf(model.Conflict, "this server has joined a cluster meanwhile: see `muster cluster status`")
 	}
+
 	m.handler.Store(notReady())
 	if err := m.core.shutdown(ctx); err != nil {
 		m.log.Warn("stopping the previous node failed", "error", err)
 	}
+
 	m.core = nil
+
 	// Writes that were acknowledged until the old node stopped are in its memory.
 	if err := checkPristine(old.Local(), old.Members()); err != nil {
 		return errors.Join(err, m.reopen(ctx))
 	}
+
 	dir := m.cfg.clusterDir()
 	aside := m.cfg.preJoinDir()
 	if err := os.Rename(dir, aside); err != nil {
 		return errors.Join(fmt.Errorf("move the previous state: %w", err), m.reopen(ctx))
 	}
+
 	err := m.listenBus()
 	if err == nil {
 		m.core, err = m.openCore(ctx, boot)
 	}
+
 	if err != nil {
 		if back := errors.Join(os.RemoveAll(dir), os.Rename(aside, dir)); back != nil {
 			m.end(back)
 			return errors.Join(err, back)
 		}
+
 		return errors.Join(err, m.reopen(ctx))
 	}
+
 	if err := m.cfg.deletePreJoin(); err != nil {
 		m.log.Warn("the state from before the join could not be deleted", "error", err)
 	}
+
 	return nil
 }
 
@@ -334,10 +370,12 @@ func (m *server) reopen(ctx context.Context) error {
 	if err == nil {
 		m.core, err = m.openCore(context.WithoutCancel(ctx), cluster.Bootstrap{})
 	}
+
 	if err != nil {
 		err = fmt.Errorf("reopen the state from before the failed join: %w", err)
 		m.end(err)
 	}
+
 	return err
 }
 
@@ -352,6 +390,7 @@ func (e enrollTokens) pin(r state.Reader) string {
 	if !e.hubs {
 		return ""
 	}
+
 	return cluster.BusFingerprint(r)
 }
 
@@ -363,18 +402,22 @@ func (e enrollTokens) CreateEnrollToken(
 	if err != nil {
 		return "", "", err
 	}
+
 	env, ok := state.Get[model.EnvironmentRow](tx, envID)
 	if !ok {
 		return "", "", model.Errorf(model.NotFound, "environment not found")
 	}
+
 	keys, err := agents.KeysOf(tx, orgID)
 	if err != nil {
 		return "", "", err
 	}
+
 	var raw [ed25519.SeedSize + 8]byte
 	if _, err := rand.Read(raw[:]); err != nil {
 		return "", "", err
 	}
+
 	t := wire.EnrollToken{
 		ID:           hex.EncodeToString(raw[ed25519.SeedSize:]),
 		Seed:         raw[:ed25519.SeedSize],
@@ -385,10 +428,12 @@ func (e enrollTokens) CreateEnrollToken(
 		Organization: org.Name,
 		Environment:  env.Name,
 	}
+
 	if _, err := orchestrate.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey),
 		uses, expires, tx.Actor()); err != nil {
 		return "", "", err
 	}
+
 	return t.ID, t.String(), nil
 }
 
@@ -398,10 +443,12 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 	if err != nil {
 		return "", err
 	}
+
 	id, seed, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
 	if err != nil {
 		return "", err
 	}
+
 	t := wire.EnrollToken{
 		ID:         id,
 		Seed:       seed,
@@ -410,9 +457,11 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 		Generation: keys.Public.Generation,
 		OrgID:      i.OrgID,
 	}
+
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization = doc.Organization
 		t.Environment = doc.Environment
 	}
+
 	return t.String(), nil
 }

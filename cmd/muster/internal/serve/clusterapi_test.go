@@ -28,6 +28,7 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 		if err != nil {
 			return err
 		}
+
 		owner = lookup.OwnerOfOrganizationID(org.ID)
 		_, err = orchestrate.CreateSetting(tx, owner,
 			model.Setting{Key: "encrypted", Value: []byte("7")}, orchestrate.Trigger{})
@@ -36,6 +37,7 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	nodes.Kill(0)
 	nodes.MoveClock(0, -month)
 	nodes.Restart(0)
@@ -45,19 +47,23 @@ func TestStatusWarnsOfTimeAheadUntilItIsReset(t *testing.T) {
 		!strings.Contains(strings.Join(st.Warnings, ""), "muster cluster reset-time") {
 		t.Errorf("the status is %+v, %v", st, err)
 	}
+
 	if err := c.ResetTime(t.Context()); err != nil {
 		t.Fatal(err)
 	}
+
 	nodes.Kill(0) // the log must not bring the old time back
 	nodes.Restart(0)
 	c.n = nodes.Leader()
 	if st, err = c.Status(t.Context()); err != nil || st.TimeAhead != 0 || len(st.Warnings) > 0 {
 		t.Errorf("after the reset the status is %+v, %v", st, err)
 	}
+
 	view, err := c.n.View(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if s, err := lookup.GetSetting(view, owner, "encrypted", lookup.Show{}); err != nil ||
 		string(s.Value) != "7" || time.Until(view.Now()) > time.Minute {
 		t.Errorf("at %s the setting is %+v, %v", view.Now(), s, err)

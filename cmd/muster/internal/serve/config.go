@@ -164,6 +164,7 @@ func (c *config) defineWeb(s *settings) {
 		_, err := c.streamAddresses()
 		return err
 	})
+
 	s.StringVar(&c.UIDir, "ui-dir", "", uiDirHelp)
 	s.StringVar(&c.AgentPackages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	s.StringVar(&c.HTTPCert, "http-cert", "",
@@ -227,6 +228,7 @@ func (c *config) defineDuties(s *settings) {
 		_, err := c.webhookNetworks()
 		return err
 	})
+
 	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of programs that are drivers of platforms, "+
 		"the same on all nodes; the file NAME has the class program.NAME")
 	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
@@ -249,19 +251,24 @@ func (c *config) checkNode() error {
 		wrong("--name %q: give 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends",
 			c.Name)
 	}
+
 	if c.Data == "" {
 		wrong("--data is empty: name the directory of this node's state")
 	}
+
 	if c.Pprof != "" && (!isAddress(c.Pprof) || !isLoopback(c.Pprof)) {
 		wrong("--pprof %q: give an address of the loopback, like 127.0.0.1:6060, as profiles are served without a login",
 			c.Pprof)
 	}
+
 	if c.RaftStore != "" && c.RaftStore != storage.WAL && c.RaftStore != storage.Bolt {
 		wrong("--raft-store %q: give %s or %s", c.RaftStore, storage.WAL, storage.Bolt)
 	}
+
 	if n := c.BootstrapExpect; n != 0 && (n < 0 || n > 7 || n%2 == 0) {
 		wrong("--bootstrap-expect %d: give 1, 3, 5 or 7 (an even number survives the loss of no more nodes than one less)", n)
 	}
+
 	if ip, err := netip.ParseAddr(c.Advertise); err == nil &&
 		(ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
 		wrong("--advertise %s: other nodes cannot reach that address; give a host name or an address of this machine, "+
@@ -270,21 +277,25 @@ func (c *config) checkNode() error {
 		wrong("--advertise %q: give a host name or an address without port and brackets, like n1.example.org, "+
 			"10.0.0.1 or fd00::1; the ports are those of --cluster, --gossip and --http", c.Advertise)
 	}
+
 	for _, addr := range list(c.Join) {
 		if err := cluster.CheckAddress(addr); err != nil {
 			wrong("--join %w (several separated by commas)", err)
 		}
 	}
+
 	if c.BootstrapExpect > 1 && (c.Join == "" || c.TokenFile == "") {
 		wrong("--bootstrap-expect needs --join with the cluster addresses of the nodes, and --token-file with a secret " +
 			"that is the same on all of them")
 	} else if c.Join != "" && c.TokenFile == "" && !c.isMember() {
 		wrong("--join needs --token-file with the token that `muster cluster token` prints on a member")
 	}
+
 	if u, err := url.Parse(c.Bus); c.Bus != "" &&
 		(err != nil || (u.Scheme != "amqp" && u.Scheme != "amqps") || u.Host == "") {
 		wrong("--bus is not a broker's address like amqp://user@host:5672/ or amqps://host:5671/")
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -297,19 +308,23 @@ func (c *config) checkWeb() error {
 			wrong("--cors-origins %q: give a scheme and a host each, like https://console.example.org", origin)
 		}
 	}
+
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
 		wrong("--http-cert and --http-key go together: give both, or none for plain HTTP")
 	}
+
 	if c.PublicURL != "" && !isRoot(c.PublicURL) {
 		wrong("--public-url %q: give the root of the API as clients reach it, like https://muster.example.org/api",
 			c.PublicURL)
 	}
+
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {
 		wrong("--trusted-proxies: %w", err)
 	} else if c.ProxyProtocol && len(proxies) == 0 {
 		wrong("--proxy-protocol needs --trusted-proxies: otherwise any client could forge its address")
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -326,22 +341,28 @@ func (c *config) checkLogin() error {
 		} else if u.User.Username() != "" && c.SMTPPasswordFile == "" {
 			wrong("--smtp names a user: give the password in a file, by --smtp-password-file")
 		}
+
 		if _, err := mail.ParseAddress(c.SMTPFrom); err != nil {
 			wrong("--smtp-from %q: give an address like muster@example.org", c.SMTPFrom)
 		}
 	}
+
 	if c.OIDC.Issuer == "" {
 		if c.OIDC.Register || c.OIDC.SecretFile != "" {
 			wrong("--oidc-register and --oidc-client-secret-file need --oidc-issuer")
 		}
+
 		return errors.Join(errs...)
 	}
+
 	if _, err := c.OIDC.provider(nil); err != nil {
 		wrong("--oidc-issuer: %w", err)
 	}
+
 	if c.PublicURL == "" {
 		wrong("--oidc-issuer needs --public-url: browsers come back there from the provider")
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -357,8 +378,10 @@ func (c *config) webhookNetworks() (all []netip.Prefix, err error) {
 		if err != nil {
 			return nil, fmt.Errorf("--webhook-allow %q: give networks like 10.1.0.0/16, or addresses, separated by commas", text)
 		}
+
 		all = append(all, network)
 	}
+
 	return all, nil
 }
 
@@ -368,5 +391,6 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	if addr, addrErr := netip.ParseAddr(text); addrErr == nil && addr.Zone() == "" {
 		network, err = addr.Prefix(addr.BitLen())
 	}
+
 	return network.Masked(), err
 }

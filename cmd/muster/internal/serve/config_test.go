@@ -19,13 +19,16 @@ func loaded(t *testing.T, file string, args ...string) (config, error) {
 	if err := all.Parse(args); err != nil {
 		t.Fatal(err)
 	}
+
 	if file != "" {
 		path := filepath.Join(t.TempDir(), "muster.yaml")
 		if err := os.WriteFile(path, []byte(file), 0o600); err != nil {
 			t.Fatal(err)
 		}
+
 		file = path
 	}
+
 	err := all.load(file)
 	return c, err
 }
@@ -40,15 +43,18 @@ func openTestServer(t *testing.T, args ...string) *server {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	m, err := openServer(t.Context(), c, discard())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() {
 		if err := m.shutdown(); err != nil {
 			t.Error(err)
 		}
 	})
+
 	return m
 }
 
@@ -60,6 +66,7 @@ func TestFlagsOverEnvironmentOverFileOverDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for what, v := range map[string][2]any{
 		"flag":                {c.HTTP, ":1"},
 		"environment":         {c.Gossip, ":22"},
@@ -193,6 +200,7 @@ func TestInvalidConfiguration(t *testing.T) {
 			if err == nil {
 				t.Fatal("it was taken")
 			}
+
 			for _, w := range c.want {
 				if !strings.Contains(err.Error(), w) {
 					t.Errorf("the error is %q, expected %q in it", err, w)
@@ -236,10 +244,12 @@ func TestCertificateAndGossipKeyLife(t *testing.T) {
 	if err != nil || c.CertificateLife != 48*time.Hour || c.GossipKeyLife != 2*time.Hour {
 		t.Fatalf("%+v, %v", c, err)
 	}
+
 	st, err := openTestServer(t, "--certificate-life", "48h").core.cluster.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	ends := st.Members[0].CertExpires
 	if left := time.Until(ends); left > 48*time.Hour || left < 47*time.Hour {
 		t.Errorf("the certificate ends at %s ", ends)
@@ -261,6 +271,7 @@ func TestMemberNeedsNoTokenToJoin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	if boot, err := c.bootstrap(); err != nil || len(boot.Join) != 2 {
 		t.Errorf("it starts with %+v, %v", boot, err)
 	}

@@ -38,5 +38,6 @@ func (c connectionLimits) ofHub(openFiles int, log *slog.Logger) limits.Limits {
 		log.Info("the limit of open files allows fewer connections than --agent-connections",
 			"connections", l.Connections, "open_files", openFiles)
 	}
+
 	return l
 }

@@ -16,6 +16,7 @@ func TestConnectionsLeaveOpenFilesToTheNode(t *testing.T) {
 			t.Errorf("with %d files: %d connections, %d in all", files, l.Connections, used)
 		}
 	}
+
 	if l := (connectionLimits{Agents: 10, Logins: 3}).ofHub(1024, log); l.Connections != 10 || l.LoginsPerSecond != 3 {
 		t.Errorf("the settings have no effect: %+v", l)
 	}

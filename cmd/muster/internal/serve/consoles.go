@@ -31,10 +31,12 @@ func (d *duties) answer(ctx context.Context, question []byte) ([]byte, error) {
 	if q := (bootQuestion{}); json.Unmarshal(question, &q) == nil && q != (bootQuestion{}) {
 		return q.answer(&d.boots)
 	}
+
 	var q consoleQuestion
 	if json.Unmarshal(question, &q) != nil || q.Host == "" {
 		return d.relay.answer(ctx, question)
 	}
+
 	out := spec.ConsoleOutput{Cursor: q.After}
 	if recorder := d.consoles.Load(); recorder != nil { // a new leader may have none yet
 		var err error
@@ -42,6 +44,7 @@ func (d *duties) answer(ctx context.Context, question []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
+
 	return json.Marshal(out)
 }
 
@@ -58,9 +61,11 @@ func (c consoleAPI) Output(ctx context.Context, hostID, after string) (text, cur
 	if err != nil {
 		return "", "", err
 	}
+
 	var out spec.ConsoleOutput
 	if err := json.Unmarshal(answer, &out); err != nil {
 		return "", "", fmt.Errorf("read the leader's response: %w", err)
 	}
+
 	return out.Text, out.Cursor, nil
 }

@@ -77,17 +77,21 @@ no-such- fail.`,
 			if nodes != 1 && nodes != 3 {
 				return usagef("--nodes %d: give 1 or 3", nodes)
 			}
+
 			logs, err := newNodeLog(cmd.ErrOrStderr(), level)
 			if err != nil {
 				return &usageError{err}
 			}
 			defer logs.close()
+
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGHUP) // its terminal was closed
 			defer stop()
+
 			dir, err := filepath.Abs(data)
 			if err != nil {
 				return err
 			}
+
 			d := &dev{
 				version:  version,
 				dir:      dir,
@@ -98,9 +102,11 @@ no-such- fail.`,
 				packages: packages,
 				uiDir:    uiDir,
 			}
+
 			return d.run(ctx, nodes, httpAddr)
 		},
 	}
+
 	cmd.Flags().BoolVar(&simulate, "simulate", false, "simulate platforms that have no connection setting: "+
 		"agents in this process, each on a scratch directory below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
@@ -139,6 +145,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 		return fmt.Errorf("--data: %w", err)
 	}
 	defer lock.Close()
+
 	infoFile := filepath.Join(d.dir, "dev.json")
 	if err := os.Remove(infoFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -148,35 +155,44 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 		if ctx.Err() != nil {
 			err = nil // stopped by the user, possibly before all nodes were ready
 		}
+
 		d.logs.level.Set(max(d.logs.level.Level(), slog.LevelError)) // members that leave are expected now
 		if d.machines != nil {
 			d.machines.Close()
 		}
+
 		for _, m := range d.members {
 			err = errors.Join(err, m.shutdown())
 		}
 	}()
+
 	cfgs, err := d.configs(nodes, httpAddr)
 	if err != nil {
 		return err
 	}
+
 	if err := d.openMachines(cfgs); err != nil {
 		return err
 	}
+
 	if err := d.open(ctx, cfgs); err != nil {
 		return err
 	}
+
 	info, err := d.createContent(ctx)
 	if err != nil {
 		return err
 	}
+
 	text, err := json.MarshalIndent(info, "", "  ")
 	if err != nil {
 		return err
 	}
+
 	if err := atomicfile.Write(infoFile, append(text, '\n')); err != nil {
 		return err
 	}
+
 	d.printInstructions(info)
 	ended := make(chan error, 1)
 	for _, m := range d.members {
@@ -188,6 +204,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 			}
 		}()
 	}
+
 	select {
 	case <-ctx.Done():
 		return nil
@@ -201,18 +218,22 @@ func (d *dev) openMachines(cfgs []config) error {
 	if !d.simulate {
 		return nil
 	}
+
 	var urls []string
 	for _, c := range cfgs {
 		urls = append(urls, "amqps://"+c.BusListen)
 	}
+
 	machines, err := newMachines(d.version, filepath.Join(d.dir, "machines"), urls, d.log.With("part", "simulation"))
 	if err != nil {
 		return err
 	}
+
 	d.machines = machines
 	for i := range cfgs {
 		cfgs[i].drivers = &drivers.Set{ByClass: realDrivers(), Any: d.machines}
 	}
+
 	return nil
 }
 
@@ -221,13 +242,16 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	if !isAddress(httpAddr) {
 		return nil, usagef("--http %q is not an address like 127.0.0.1:8000", httpAddr)
 	}
+
 	host, _, err := net.SplitHostPort(httpAddr)
 	if err != nil {
 		return nil, err
 	}
+
 	if ip := net.ParseIP(host); host == "" || (ip != nil && ip.IsUnspecified()) {
 		host = loopback
 	}
+
 	file := filepath.Join(d.dir, "ports.json")
 	var ports []int
 	if b, err := os.ReadFile(file); err == nil {
@@ -237,21 +261,26 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
+
 	if len(ports) > 0 && len(ports) != 4*nodes {
 		return nil, fmt.Errorf("%s was made with --nodes %d: give the same again, or another --data", d.dir, len(ports)/4)
 	}
+
 	if len(ports) == 0 {
 		if ports, err = freeport.Take(host, 4*nodes); err != nil {
 			return nil, err
 		}
+
 		b, err := json.Marshal(ports)
 		if err != nil {
 			return nil, err
 		}
+
 		if err := atomicfile.Write(file, b); err != nil {
 			return nil, err
 		}
 	}
+
 	var cfgs []config
 	at := func(p int) string { return net.JoinHostPort(host, strconv.Itoa(p)) }
 	for i := range nodes {
@@ -271,8 +300,10 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		if i == 0 {
 			c.HTTP = httpAddr
 		}
+
 		cfgs = append(cfgs, c)
 	}
+
 	return cfgs, nil
 }
 
@@ -284,6 +315,7 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 	ready, cancel := context.WithTimeoutCause(ctx, devStart,
 		fmt.Errorf("the nodes did not become ready within %s", devStart))
 	defer cancel()
+
 	var joining []config
 	for i, cfg := range cfgs {
 		if i > 0 && !cfg.isMember() {
@@ -292,26 +324,32 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 			return err
 		}
 	}
+
 	if err := d.waitReady(ready); err != nil {
 		return err
 	}
+
 	for _, cfg := range joining {
 		token, err := d.members[0].core.cluster.CreateJoinToken(ready, time.Hour)
 		if err != nil {
 			return err
 		}
+
 		cfg.Join = cfgs[0].Cluster
 		cfg.TokenFile = filepath.Join(d.dir, "join-token")
 		if err := atomicfile.Write(cfg.TokenFile, []byte(token+"\n")); err != nil {
 			return err
 		}
+
 		if err := errors.Join(d.openOne(ctx, cfg), os.Remove(cfg.TokenFile)); err != nil {
 			return err
 		}
+
 		if err := d.waitReady(ready); err != nil {
 			return err
 		}
 	}
+
 	slices.SortFunc(d.members, func(a, b *server) int { return strings.Compare(a.cfg.Name, b.cfg.Name) })
 	return nil
 }
@@ -322,6 +360,7 @@ func (d *dev) openOne(ctx context.Context, cfg config) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Name, err)
 	}
+
 	d.members = append(d.members, m)
 	return nil
 }
@@ -333,6 +372,7 @@ func (d *dev) waitReady(ctx context.Context) error {
 			return errors.Join(context.Cause(ctx), err)
 		}
 	}
+
 	return nil
 }
 
@@ -346,13 +386,16 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		Environment:  "Default",
 		EnrollToken:  filepath.Join(d.dir, "enroll-token"),
 	}
+
 	for _, m := range d.members {
 		info.Nodes = append(info.Nodes, devNode{Name: m.cfg.Name, API: apiURL(m)})
 	}
+
 	admin, file, err := d.administrator(ctx)
 	if err != nil {
 		return info, err
 	}
+
 	info.Admin = devAdmin{Username: adminName, PasswordFile: file}
 	err = n.Update(ctx, func(tx *state.Tx) error {
 		code, err := account.CreateSignInCode(tx, admin, tx.Now().Add(12*time.Hour))
@@ -362,9 +405,11 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	if err != nil {
 		return info, fmt.Errorf("create a sign-in code: %w", err)
 	}
+
 	if _, err := os.Stat(info.EnrollToken); err == nil {
 		return info, nil
 	}
+
 	var text string
 	err = n.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(adminName)
@@ -372,22 +417,27 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		if model.CodeOf(err) == model.NotFound {
 			org, err = orchestrate.CreateOrganization(tx, model.Organization{Name: info.Organization}, admin, false)
 		}
+
 		if err != nil {
 			return err
 		}
+
 		env, err := lookup.ByName[model.EnvironmentRow](tx, org.ID, info.Environment)
 		if model.CodeOf(err) == model.NotFound {
 			env, err = orchestrate.CreateEnvironment(tx, org.ID, model.Environment{Name: info.Environment})
 		}
+
 		if err != nil {
 			return err
 		}
+
 		_, text, err = enrollTokens{hubs: true}.CreateEnrollToken(tx, org.ID, env.ID, 0, time.Time{})
 		return err
 	})
 	if err != nil {
 		return info, fmt.Errorf("create the organization and its token: %w", err)
 	}
+
 	return info, atomicfile.Write(info.EnrollToken, []byte(text+"\n"))
 }
 
@@ -405,8 +455,10 @@ func (d *dev) administrator(ctx context.Context) (id, file string, err error) {
 					return u.ID, m.cfg.passwordFile(), nil
 				}
 			}
+
 			return u.ID, d.members[0].cfg.passwordFile(), nil
 		}
+
 		if err := ws.Wait(ctx); err != nil {
 			return "", "", fmt.Errorf("wait for the first administrator: %w", err)
 		}
@@ -423,6 +475,7 @@ func local(a net.Addr) string {
 	if t, ok := a.(*net.TCPAddr); ok && t.IP.IsUnspecified() {
 		return net.JoinHostPort(loopback, strconv.Itoa(t.Port))
 	}
+
 	return a.String()
 }
 
@@ -432,6 +485,7 @@ func (d *dev) printInstructions(i devInfo) {
 	for _, n := range i.Nodes[1:] {
 		fmt.Fprintf(d.out, "  also on %s: %s\n", n.Name, n.API)
 	}
+
 	fmt.Fprintf(d.out, "Log in as %s; the password is in %s\n", i.Admin.Username, i.Admin.PasswordFile)
 	fmt.Fprintf(d.out, "\nOpen the web interface signed in (once, within 60 seconds; later use muster web):\n  %s\n",
 		i.Web)
@@ -452,12 +506,14 @@ func agentProgram() string {
 	if _, err := exec.LookPath(name); err == nil {
 		return name
 	}
+
 	if self, err := os.Executable(); err == nil {
 		beside := filepath.Join(filepath.Dir(self), name)
 		if _, err := os.Stat(beside); err == nil {
 			return beside
 		}
 	}
+
 	return name
 }
 
@@ -469,5 +525,6 @@ func quoted(s string) string {
 	}) {
 		return s
 	}
+
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

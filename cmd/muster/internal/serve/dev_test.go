@@ -23,6 +23,7 @@ func TestDevHasTheRetentionOfAServer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	server := defaultConfig("dev")
 	for _, c := range cfgs {
 		if c.Changes != server.Changes || c.AuditAge != server.AuditAge || c.AuditMiB != server.AuditMiB {

@@ -44,21 +44,26 @@ func (m *server) answerMember(ctx context.Context, query []byte) ([]byte, error)
 	if err := json.Unmarshal(query, &q); err != nil {
 		return nil, fmt.Errorf("invalid query: %w", err)
 	}
+
 	if m.cfg.logs == nil {
 		return nil, errors.New("this node does not control its log")
 	}
+
 	if q.File != "" {
 		var file bytes.Buffer
 		if err := m.writeBundleFile(ctx, &file, q); err != nil {
 			return nil, err
 		}
+
 		return compressFile(q.File, file.Bytes())
 	}
+
 	if q.Level != "" {
 		if err := m.cfg.logs.setFor(q.Level, q.For); err != nil {
 			return nil, err
 		}
 	}
+
 	return json.Marshal(m.cfg.logs.status())
 }
 
@@ -93,6 +98,7 @@ func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQ
 		if err := pprof.StartCPUProfile(w); err != nil {
 			return err
 		}
+
 		defer pprof.StopCPUProfile()
 		select {
 		case <-time.After(q.For):
@@ -103,6 +109,7 @@ func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQ
 	default:
 		return fmt.Errorf("this version has no file %.40q", q.File)
 	}
+
 	return nil
 }
 
@@ -121,9 +128,11 @@ func compressFile(name string, file []byte) ([]byte, error) {
 		if err = errors.Join(err, z.Close()); err != nil || out.Len() <= maxAnswer {
 			return out.Bytes(), err
 		}
+
 		if !strings.HasSuffix(name, ".jsonl") {
 			return nil, fmt.Errorf("it is too large: %d bytes", len(file))
 		}
+
 		_, file, _ = bytes.Cut(file[len(file)/2:], []byte("\n"))
 	}
 }
@@ -142,8 +151,10 @@ func (c config) shownSettings() map[string]string {
 		if base, _, ok := strings.Cut(value, "?"); ok && strings.Contains(base, "://") {
 			value = base + "?(secret)"
 		}
+
 		all[f.Name] = value
 	})
+
 	return all
 }
 
@@ -164,6 +175,7 @@ func askAll[T any](n *cluster.Node, ask func(m cluster.Member) T) []T {
 	for i, m := range members {
 		wg.Go(func() { all[i] = ask(m) })
 	}
+
 	wg.Wait()
 	return all
 }
@@ -173,6 +185,7 @@ func (c clusterAPI) ask(ctx context.Context, m cluster.Member, q memberQuery) ([
 	if q.File == cpuProfile {
 		timeout += q.For
 	}
+
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	return c.n.QueryMember(ctx, m, model.ToJSON(q))
@@ -188,10 +201,12 @@ func (c clusterAPI) SetLogLevel(ctx context.Context, level string, d time.Durati
 		if err == nil {
 			err = json.Unmarshal(answer, &out)
 		}
+
 		out.Node = m.Name
 		if err != nil {
 			out.Error = err.Error()
 		}
+
 		return out
 	})
 }
@@ -209,10 +224,12 @@ func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.
 		if name == cpuProfile && profile == 0 {
 			continue
 		}
+
 		file, err := c.ask(ctx, m, memberQuery{File: name, For: profile})
 		if err == nil {
 			file, err = decompressFile(file)
 		}
+
 		switch {
 		case err == nil:
 			out.content[name] = file
@@ -225,6 +242,7 @@ func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.
 			out.Errors = append(out.Errors, name+": "+err.Error())
 		}
 	}
+
 	return out
 }
 
@@ -233,6 +251,7 @@ func decompressFile(compressed []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return io.ReadAll(io.LimitReader(z, maxBundleFile))
 }
 
@@ -256,16 +275,19 @@ func (m *server) saveBundle() {
 	if c == nil {
 		return
 	}
+
 	var bundle bytes.Buffer
 	path := filepath.Join(m.cfg.Data, "bundle.tar.gz")
 	err := clusterAPI{m, c.cluster}.WriteBundle(m.run, &bundle, 5*time.Second)
 	if err == nil {
 		err = atomicfile.Write(path, bundle.Bytes())
 	}
+
 	if err != nil {
 		m.log.Error("SIGUSR1: no debug bundle was written", "error", err)
 		return
 	}
+
 	m.log.Warn("SIGUSR1: wrote a debug bundle", "file", path)
 }
 
@@ -275,12 +297,14 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 	if err != nil {
 		return err
 	}
+
 	now := time.Now()
 	nodes := askAll(c.n, func(m cluster.Member) nodeFiles { return c.collect(ctx, m, profile) })
 	index := spec.BundleIndex{Time: timeText(now)}
 	for _, n := range nodes {
 		index.Nodes = append(index.Nodes, n.BundleNode)
 	}
+
 	z := gzip.NewWriter(w)
 	archive := tar.NewWriter(z)
 	add := func(name string, content []byte) {
@@ -292,10 +316,12 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 				ModTime: now.Truncate(time.Second),
 			})
 		}
+
 		if err == nil {
 			_, err = archive.Write(content)
 		}
 	}
+
 	add("index.json", indented(index))
 	add("status.json", maskSecrets(indented(status)))
 	for _, n := range nodes {
@@ -305,5 +331,6 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 			}
 		}
 	}
+
 	return errors.Join(err, archive.Close(), z.Close())
 }

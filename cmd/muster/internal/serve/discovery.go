@@ -45,13 +45,16 @@ func (q pendingQuestion) page(all []orchestrate.Candidate) ([]byte, error) {
 		if page.More {
 			break
 		}
+
 		data, err := json.Marshal(c)
 		if err != nil {
 			return nil, err
 		}
+
 		page.Machines = append(page.Machines, data)
 		size = size + len(data)
 	}
+
 	return json.Marshal(page)
 }
 
@@ -72,10 +75,12 @@ func (a discoveryAPI) Pending(
 		if err != nil {
 			return nil, err
 		}
+
 		var page pendingPage[orchestrate.Candidate]
 		if err := json.Unmarshal(answer, &page); err != nil {
 			return nil, fmt.Errorf("read the leader's response: %w", err)
 		}
+
 		all = append(all, page.Machines...)
 		if !page.More {
 			return all, nil
@@ -97,6 +102,7 @@ func (a discoveryAPI) Install(
 	if !ok {
 		return "", "", []string{"there is no line to paste, since the organization has no key"}
 	}
+
 	trust = wire.EnrollToken{CA: a.tokens.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation}.Trust()
 	line, warnings = a.installs.lineFor(req, deploy.Enrollment{Discover: d.Name, Trust: trust})
 	return trust, line, warnings

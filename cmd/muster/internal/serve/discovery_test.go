@@ -19,17 +19,20 @@ func TestPagesOfLargePendingMachinesFitMessagesBetweenNodes(t *testing.T) {
 			Facts: map[string]string{"escaped": strings.Repeat("<", 4000)},
 		})
 	}
+
 	for q := (pendingQuestion{}); ; q.After = got[len(got)-1].Code {
 		var page pendingPage[orchestrate.Candidate]
 		data, err := q.page(slices.Clone(all))
 		if err != nil || len(data) > 1<<20 || json.Unmarshal(data, &page) != nil {
 			t.Fatalf("a page of %d bytes: %v", len(data), err)
 		}
+
 		got = append(got, page.Machines...)
 		if !page.More {
 			break
 		}
 	}
+
 	if len(got) != len(all) {
 		t.Errorf("the pages have %d of %d machines", len(got), len(all))
 	}

@@ -121,9 +121,11 @@ func (d *duties) repeat(
 			if err != nil {
 				return err
 			}
+
 			if deleted > 0 {
 				d.log.Info(done, "number", deleted)
 			}
+
 			select {
 			case <-time.After(next):
 			case <-ctx.Done():
@@ -141,9 +143,11 @@ func (d *duties) onNode(run func(ctx context.Context, lead *cluster.Lead, n *clu
 		case <-ctx.Done():
 			return nil
 		}
+
 		if n := d.node.Load(); n != nil {
 			return run(ctx, lead, n)
 		}
+
 		return errors.New("the node did not open")
 	}
 }
@@ -193,6 +197,7 @@ func waitPending(n *cluster.Node, pending func(state.Reader) bool) func(ctx cont
 		if pending(n.Local().Watched(ws)) {
 			return ctx.Err()
 		}
+
 		return ws.Wait(ctx)
 	}
 }
@@ -207,11 +212,13 @@ func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) err
 	if err != nil {
 		return err
 	}
+
 	if len(account.Users(view)) == 0 {
 		password, err := d.cfg.adminPassword()
 		if err != nil {
 			return err
 		}
+
 		hash := auth.HashPassword(password)
 		err = lead.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("system")
@@ -221,9 +228,11 @@ func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) err
 		if err != nil {
 			return fmt.Errorf("create the first administrator: %w", err)
 		}
+
 		d.log.Info("created the first administrator", "user", adminName,
 			"password_file", cmp.Or(d.cfg.AdminPasswordFile, d.cfg.passwordFile()))
 	}
+
 	<-ctx.Done()
 	return nil
 }
@@ -234,13 +243,16 @@ func firstPassword(path string) (string, error) {
 	if pw := strings.TrimSpace(string(b)); err == nil && pw != "" {
 		return pw, nil
 	}
+
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read the administrator's password: %w", err)
 	}
+
 	pw := rand.Text()
 	if err := atomicfile.Write(path, []byte(pw+"\n")); err != nil {
 		return "", fmt.Errorf("write the administrator's password: %w", err)
 	}
+
 	return pw, nil
 }
 
@@ -255,10 +267,12 @@ func (c config) deleteStalePassword(ctx context.Context, local func() *state.Vie
 			if err != nil || auth.VerifyPassword(u.PasswordHash, strings.TrimSpace(string(b))) {
 				return
 			}
+
 			log.Warn("another node created the first administrator: the password in this file is not in use",
 				"removed", c.passwordFile(), "error", os.Remove(c.passwordFile()))
 			return
 		}
+
 		if ws.Wait(ctx) != nil {
 			return
 		}
@@ -278,6 +292,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 	if err != nil {
 		return err
 	}
+
 	work := dispatch.New(dispatch.Config{
 		Term:          lead.Term,
 		Store:         leaderStore{lead, n},
@@ -288,6 +303,7 @@ func (d *duties) dispatch(ctx context.Context, lead *cluster.Lead, n *cluster.No
 		Documents:     d.cfg.Documents,
 		BusCA:         cluster.BusCA,
 	})
+
 	d.relay.open(work)
 	defer d.relay.close(work)
 	return work.Run(ctx)
@@ -320,6 +336,7 @@ func (d *duties) provision(ctx context.Context, lead *cluster.Lead, n *cluster.N
 			if recorder := d.consoles.Load(); recorder != nil {
 				return recorder.Tail(instanceID)
 			}
+
 			return ""
 		},
 		Log: d.log.With("part", "provision", "term", lead.Term),
@@ -350,6 +367,7 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 		if err != nil {
 			return nil, errors.New("--bus is not an address") // the parser's error could contain a password
 		}
+
 		h := []dispatch.Hub{{
 			Name:   "broker",
 			Title:  "the broker " + at.Host,
@@ -361,13 +379,16 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 				MaxBackoff: hubRetryMost,
 			},
 		}}
+
 		if password := d.cfg.secrets.bus; password != nil {
 			h[0].Config.Login = func(context.Context) (string, string, error) {
 				return at.User.Username(), strings.TrimSpace(password.get()), nil
 			}
 		}
+
 		return func() []dispatch.Hub { return h }, nil
 	}
+
 	return func() []dispatch.Hub {
 		var hs []dispatch.Hub
 		for _, m := range n.Members() {
@@ -384,6 +405,7 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 				},
 			})
 		}
+
 		return hs
 	}, nil
 }
@@ -407,9 +429,11 @@ func (k agentKeys) organization(id bus.Identity) string {
 	if id.Role == bus.RoleEnrolling {
 		return orchestrate.TokenOrganization(k.n.Local(), id.ID)
 	}
+
 	if a, ok := state.Get[model.Agent](k.n.Local(), id.ID); ok && id.Role == bus.RoleAgent {
 		return a.OrgID
 	}
+
 	return ""
 }
 
@@ -428,10 +452,13 @@ func (k agentKeys) find(
 		if verr != nil {
 			return nil, verr
 		}
+
 		key, err = get(view, id)
 	}
+
 	if model.CodeOf(err) == model.NotFound {
 		return nil, fmt.Errorf("%w: %w", bus.ErrNoKey, err)
 	}
+
 	return key, err
 }

@@ -24,9 +24,11 @@ func TestStaleAdministratorPasswordIsRemoved(t *testing.T) {
 			c.deleteStalePassword(t.Context(), db.Local, discard())
 		}()
 	}
+
 	if err := atomicfile.Write(c.passwordFile(), []byte("mine\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	begin()
 	hash := auth.HashPassword("another's")
 	if err := db.Update(t.Context(), func(tx *state.Tx) error {
@@ -35,13 +37,16 @@ func TestStaleAdministratorPasswordIsRemoved(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
+
 	<-ended
 	if _, err := os.Stat(c.passwordFile()); !os.IsNotExist(err) {
 		t.Errorf("the file of a password that opens nothing: %v", err)
 	}
+
 	if err := atomicfile.Write(c.passwordFile(), []byte("another's\n")); err != nil {
 		t.Fatal(err)
 	}
+
 	begin()
 	<-ended
 	if _, err := os.Stat(c.passwordFile()); err != nil {

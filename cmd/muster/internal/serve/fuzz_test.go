@@ -50,28 +50,34 @@ func FuzzProxyHeader(f *testing.F) {
 		if trusted {
 			from.IP = net.IPv4(10, 0, 0, 1)
 		}
+
 		client, server := net.Pipe()
 		defer client.Close() //nolint:errcheck // a test's
 		defer server.Close() //nolint:errcheck // a test's
+
 		ln, err := config{ProxyProtocol: true, TrustedProxies: "10.0.0.0/8"}.withProxyProtocol(
 			single{conn: addressed{server, from}})
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		conn, err := ln.Accept()
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		go func() {
 			_, _ = client.Write(b) // the reader may have had enough
 			_ = client.Close()
 		}()
+
 		_ = conn.SetReadDeadline(time.Now().Add(10 * time.Second))
 		first, err := bufio.NewReader(conn).ReadByte()
 		if !trusted {
 			if conn.RemoteAddr().String() != from.String() {
 				t.Fatalf("%q from %s gives %s", b, from, conn.RemoteAddr())
 			}
+
 			if len(b) > 0 && (err != nil || first != b[0]) {
 				t.Fatalf("%q came as %q: %v", b, first, err)
 			}

@@ -82,18 +82,22 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		set("disk_free_bytes", float64(free))
 		set("disk_size_bytes", float64(size))
 	}
+
 	if expires := m.pair.expires(); !expires.IsZero() {
 		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "api")
 	}
+
 	if h := g.hub.Load(); h != nil {
 		stats := h.Stats()
 		set("hub_connections", float64(stats.Connections))
 		out <- prometheus.MustNewConstMetric(g.descs["hub_logins_shed_total"],
 			prometheus.CounterValue, float64(stats.LoginsShed))
 	}
+
 	if n == nil {
 		return
 	}
+
 	err := readable(func() {
 		stats := n.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
@@ -103,12 +107,15 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		if spaceErr == nil {
 			set("disk_needed_bytes", float64(storage.Needed(stats.StateBytes, size)))
 		}
+
 		for kind, expires := range stats.Certificates {
 			set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), kind)
 		}
+
 		for kind, created := range stats.Keys {
 			set("key_created_timestamp_seconds", float64(created.Unix()), kind)
 		}
+
 		g.backups(set)
 		if leads {
 			g.ofLeader(n, set)
@@ -123,6 +130,7 @@ func oneIf(b bool) float64 {
 	if b {
 		return 1
 	}
+
 	return 0
 }
 
@@ -132,6 +140,7 @@ func (g *gauges) backups(set setGauge) {
 		if at, err := model.ParseTime("time", b.Time); err == nil && !at.IsZero() {
 			last = float64(at.Unix())
 		}
+
 		set("backup_last_success_timestamp_seconds", last, b.Target)
 		set("backup_interval_seconds", float64(b.EverySeconds), b.Target)
 		set("backup_failing", oneIf(b.Error != ""), b.Target)
@@ -145,13 +154,16 @@ const overdueAfter = 5 * time.Minute
 func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
+
 	if status, err := n.Status(ctx); err == nil {
 		set("cluster_failure_tolerance", float64(status.FailureTolerance))
 		set("key_export_due", oneIf(g.server.cfg.Backup.exportDue(status.Key)))
 	}
+
 	if expires := g.broker.first.Load(); expires != nil {
 		set("certificate_expiry_timestamp_seconds", float64(expires.Unix()), "broker")
 	}
+
 	view := n.Local()
 	set("bus_up", oneIf(!agents.Bus(view).Down))
 	census := agents.TakeCensus(view)
@@ -164,6 +176,7 @@ func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
 			g.logOverdue(view, c, due)
 		}
 	}
+
 	set("change_oldest_due_seconds", due.Seconds())
 }
 

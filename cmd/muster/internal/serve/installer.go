@@ -27,6 +27,7 @@ func (c *config) checkPublicBus() error {
 				"--public-bus-url: give addresses without a user, like amqps://muster.example.org:5671, separated by commas")
 		}
 	}
+
 	return nil
 }
 
@@ -44,6 +45,7 @@ func (m *server) installs(n *cluster.Node) installs {
 	if m.cfg.Bus == "" {
 		in.hub = m.busLn.Addr().String()
 	}
+
 	return in
 }
 
@@ -54,6 +56,7 @@ func (in installs) handler(next http.Handler) http.Handler {
 			in.installer(r, r.Host).ServeHTTP(w, r)
 			return
 		}
+
 		next.ServeHTTP(w, r)
 	})
 }
@@ -69,6 +72,7 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 	if isLocalHost(hostOf(address)) { // the caller is on the node, but the new machine is not
 		address = net.JoinHostPort(in.ownHost(in.api), portOf(in.api))
 	}
+
 	installer := in.installer(r, address)
 	if in.cfg.scratch != "" && !installer.HasPackages() {
 		_, bus := in.addresses()
@@ -77,19 +81,23 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 				"Its files are below " + in.cfg.scratch + "/agent-*/root",
 		}
 	}
+
 	line, err := installer.Line(how)
 	if err != nil {
 		return "", []string{"there is no line to paste, since " + err.Error() +
 			": set --public-url and --public-bus-url on the nodes"}
 	}
+
 	if !installer.HasPackages() {
 		warnings = append(warnings, "the line will fail, since the node has no agent packages: "+
 			"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
 	}
+
 	if slices.ContainsFunc(append(installer.Bus, installer.Node), isLocalURL) {
 		warnings = append(warnings, "the line works only on the node's own machine: "+
 			"let the node listen on another address than the loopback, or set --public-url and --public-bus-url")
 	}
+
 	return line, warnings
 }
 
@@ -102,10 +110,12 @@ func scratchLine(dir string, bus []string, how deploy.Enrollment) string {
 		prepare = ""
 		flags = " --discover " + quoted(how.Discover) + " --trust " + quoted(how.Trust)
 	}
+
 	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && ` + prepare + `exec ` + quoted(agentProgram()) + " run"
 	for _, address := range bus {
 		line += " --bus " + quoted(address)
 	}
+
 	return line + flags + ` --state "$d/state" --root "$d/root" --simulate --name "${d##*/}")`
 }
 
@@ -115,6 +125,7 @@ func (in installs) addresses() (node string, bus []string) {
 	if in.https {
 		direct.TLS = &tls.ConnectionState{}
 	}
+
 	i := in.installer(direct, net.JoinHostPort(in.ownHost(in.api), portOf(in.api)))
 	return i.Node, i.Bus
 }
@@ -127,6 +138,7 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 		scheme = "https://"
 		port = "443"
 	}
+
 	address = strings.TrimSuffix(strings.ToLower(address), ":"+port) // as curl sends it
 	public := strings.TrimSuffix(strings.TrimRight(in.cfg.PublicURL, "/"), "/api")
 	i := deploy.Installer{Dir: in.cfg.AgentPackages, Node: cmp.Or(public, scheme+address), Bus: list(in.cfg.PublicBusURL)}
@@ -141,9 +153,11 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 		if direct && hostOf(in.hub) == hostOf(in.api) { // unlike the node's own address, this one is right behind NAT
 			own = hostOf(address)
 		}
+
 		i.Bus = in.hubs(own)
 		i.Hubs = true
 	}
+
 	return i
 }
 
@@ -155,6 +169,7 @@ func (in installs) hubs(ownHost string) []string {
 			urls = append(urls, "amqps://"+net.JoinHostPort(host, portOf(in.hub)))
 		}
 	}
+
 	slices.Sort(urls)
 	return slices.Compact(urls)
 }
@@ -164,11 +179,13 @@ func (in installs) ownHost(listener string) string {
 	if host := hostOf(listener); !net.ParseIP(host).IsUnspecified() {
 		return host
 	}
+
 	for _, m := range in.members() {
 		if m.Name == in.cfg.Name {
 			return hostOf(m.ClusterAddr)
 		}
 	}
+
 	return cmp.Or(in.cfg.Advertise, loopback)
 }
 

@@ -53,6 +53,7 @@ func TestLineHasReachableAddressesAndFitsEveryNode(t *testing.T) {
 				t.Errorf("%s: the line lacks %s: %s", c.asked, want, line)
 			}
 		}
+
 		if len(warnings) != 1 || !strings.Contains(warnings[0], "no agent packages") {
 			t.Errorf("%s: warnings %q", c.asked, warnings)
 		}

@@ -35,11 +35,13 @@ func newNodeLog(w io.Writer, level string) (*nodeLog, error) {
 	if err := l.configure(level); err != nil {
 		return nil, err
 	}
+
 	opts := &slog.HandlerOptions{Level: &l.level}
 	if f, ok := w.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		l.log = slog.New(slog.NewMultiHandler(slog.NewTextHandler(w, opts), slog.NewJSONHandler(&l.recent, opts)))
 		return l, nil
 	}
+
 	l.log = slog.New(slog.NewJSONHandler(io.MultiWriter(&l.recent, w), opts))
 	return l, nil
 }
@@ -56,6 +58,7 @@ func parseLevel(text string) (level slog.Level, err error) {
 	if level.UnmarshalText([]byte(text)) != nil {
 		return 0, fmt.Errorf("--log-level %q: give debug, info, warn or error", text)
 	}
+
 	return level, nil
 }
 
@@ -67,8 +70,10 @@ func (l *nodeLog) configure(text string) error {
 	if err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	l.configured = level
 	l.set(level)
 	return nil
@@ -78,14 +83,17 @@ func (l *nodeLog) configure(text string) error {
 func (l *nodeLog) setFor(text string, d time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+
 	if text == "reset" {
 		l.set(l.configured)
 		return nil
 	}
+
 	level, err := parseLevel(text)
 	if err != nil {
 		return err
 	}
+
 	l.set(level)
 	until := time.Now().Add(d)
 	l.timer = time.AfterFunc(d, func() {
@@ -95,6 +103,7 @@ func (l *nodeLog) setFor(text string, d time.Duration) error {
 			l.set(l.configured)
 		}
 	})
+
 	l.until = until
 	return nil
 }
@@ -104,6 +113,7 @@ func (l *nodeLog) set(level slog.Level) {
 	if l.timer != nil {
 		l.timer.Stop()
 	}
+
 	l.timer = nil
 	l.until = time.Time{}
 	old := l.level.Level()
@@ -111,6 +121,7 @@ func (l *nodeLog) set(level slog.Level) {
 		l.level.Set(min(level, old)) // so that the line also shows if one of both is error
 		l.log.Warn("the log level changes", "from", levelName(old), "to", levelName(level))
 	}
+
 	l.level.Set(level)
 }
 
@@ -137,11 +148,13 @@ type recentLines struct {
 func (r *recentLines) Write(line []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+
 	r.all.add(line, recentBytes)
 	if head := line[:min(len(line), 64)]; bytes.Contains(head, []byte(`"level":"WARN`)) ||
 		bytes.Contains(head, []byte(`"level":"ERROR`)) {
 		r.problems.add(line, problemBytes)
 	}
+
 	return len(line), nil
 }
 
@@ -159,8 +172,10 @@ func (t *tail) add(line []byte, size int) {
 	if len(line) > size {
 		return
 	}
+
 	if len(t.newer)+len(line) > size {
 		t.older, t.newer = t.newer, t.older[:0]
 	}
+
 	t.newer = append(t.newer, line...)
 }

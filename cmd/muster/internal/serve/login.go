@@ -33,9 +33,11 @@ func (c config) login() (api.Login, error) {
 			login.OIDCName = issuer.Hostname()
 		}
 	}
+
 	if err != nil || c.SMTP == "" {
 		return login, err
 	}
+
 	login.Mail, err = c.mail()
 	return login, err
 }
@@ -55,6 +57,7 @@ func (c config) mail() (*mailServer, error) {
 	if err != nil {
 		return nil, errors.New("--smtp is not an address") // the parser's error could contain a password
 	}
+
 	return &mailServer{
 		addr:     u.Host,
 		user:     u.User.Username(),
@@ -70,10 +73,12 @@ func readSecret(path string) (string, error) {
 	if err != nil {
 		return "", &usageError{fmt.Errorf("reading a secret: %w", err)}
 	}
+
 	s := strings.TrimRight(string(b), "\r\n")
 	if s == "" {
 		return "", usagef("%s is empty: it must hold the secret", path)
 	}
+
 	return s, nil
 }
 
@@ -83,6 +88,7 @@ func (c config) limitConnections(ln net.Listener) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	return limits.NewListener(ln, apiConnections(openFilesLimit()), c.Connections.API, proxies.Trusts), nil
 }
 
@@ -92,10 +98,12 @@ func (c config) withProxyProtocol(ln net.Listener) (net.Listener, error) {
 	if !c.ProxyProtocol {
 		return ln, nil
 	}
+
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {
 		return nil, err
 	}
+
 	return &proxyproto.Listener{
 		Listener:          ln,
 		ReadHeaderTimeout: 5 * time.Second,
@@ -104,6 +112,7 @@ func (c config) withProxyProtocol(ln net.Listener) (net.Listener, error) {
 				proxies.Trusts(ap.Addr().Unmap().WithZone("")) {
 				return proxyproto.USE, nil
 			}
+
 			return proxyproto.SKIP, nil
 		},
 	}, nil

@@ -54,6 +54,7 @@ func TestOpenIDConfiguration(t *testing.T) {
 			t.Errorf("%+v: %v", c.o, err)
 		}
 	}
+
 	for text, want := range map[string]string{
 		"oidc-issuer: https://login.example.org\n": "--public-url",
 		"trusted-proxies: nowhere\n":               "--trusted-proxies",
@@ -70,10 +71,12 @@ func TestProxyProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		ln, err = config{TrustedProxies: proxies, ProxyProtocol: true}.withProxyProtocol(ln)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		s := &http.Server{
 			Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { io.WriteString(w, r.RemoteAddr) }),
 		}
@@ -83,12 +86,14 @@ func TestProxyProtocol(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		t.Cleanup(func() { conn.Close() })
 		fmt.Fprintf(conn, "PROXY TCP4 203.0.113.9 198.51.100.1 77 8000\r\nGET / HTTP/1.1\r\nHost: x\r\n\r\n")
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		b, err := io.ReadAll(resp.Body)
 		if err != nil || (want != "" && string(b) != want) || (want == "" && resp.StatusCode != 400) {
 			t.Errorf("with %s trusted: %d %s %v", proxies, resp.StatusCode, b, err)

@@ -35,18 +35,22 @@ func (m *mailServer) Send(ctx context.Context, to, subject, text string) error {
 func (m *mailServer) SendAll(ctx context.Context, id string, to []string, subject, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, mailTimeout)
 	defer cancel()
+
 	msg, err := m.message(id, to, subject, text)
 	if err != nil {
 		return fmt.Errorf("address the mail: %w", err)
 	}
+
 	client, err := m.client(ctx)
 	if err != nil {
 		return fmt.Errorf("mail server %s: %w", m.addr, err)
 	}
+
 	// An error after the server has accepted the mail is ignored, so that the mail is not sent twice.
 	if err := client.DialAndSendWithContext(ctx, msg); err != nil && !msg.IsDelivered() {
 		return fmt.Errorf("send mail through %s: %w", m.addr, err)
 	}
+
 	return nil
 }
 
@@ -57,10 +61,12 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	trust := &tls.Config{MinVersion: tls.VersionTLS12}
 	if m.tls != nil {
 		trust = m.tls.Clone()
 	}
+
 	trust.ServerName = host
 	dial := new(net.Dialer).DialContext
 	policy := mail.TLSOpportunistic
@@ -69,6 +75,7 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 		dial = (&tls.Dialer{Config: trust}).DialContext
 		policy = mail.NoTLS
 	}
+
 	options := []mail.Option{
 		mail.WithTimeout(mailTimeout), mail.WithTLSConfig(trust), mail.WithTLSPolicy(policy), mail.WithoutNoop(),
 		mail.WithDialContextFunc(func(context.Context, string, string) (net.Conn, error) {
@@ -76,12 +83,15 @@ func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 			if err == nil {
 				context.AfterFunc(ctx, func() { conn.Close() })
 			}
+
 			return conn, err
 		}),
 	}
+
 	if m.user != "" {
 		options = append(options, mail.WithSMTPAuthCustom(&mailLogin{host: host, user: m.user, password: m.password()}))
 	}
+
 	return mail.NewClient(host, options...)
 }
 
@@ -101,6 +111,7 @@ func (a *mailLogin) Start(server *smtp.ServerInfo) (mechanism string, toServer [
 	if offers("LOGIN") && !offers("PLAIN") {
 		a.Auth = smtp.LoginAuth(a.user, a.password, a.host, false)
 	}
+
 	return a.Auth.Start(server)
 }
 
@@ -110,13 +121,16 @@ func (m *mailServer) message(id string, to []string, subject, text string) (*mai
 	if err := msg.From(m.from); err != nil {
 		return nil, err
 	}
+
 	if err := msg.To(to...); err != nil {
 		return nil, err
 	}
+
 	if id != "" {
 		_, domain, _ := strings.Cut(msg.GetFrom()[0].Address, "@")
 		msg.SetMessageIDWithValue(id + "@" + domain)
 	}
+
 	msg.Subject(subject)
 	msg.SetGenHeader("Auto-Submitted", "auto-generated")
 	msg.SetBodyString(mail.TypeTextPlain, text)

@@ -35,6 +35,7 @@ func newFakeSMTP(t *testing.T, p fakeSMTP) (*fakeSMTP, *tls.Config) {
 	web := httptest.NewUnstartedServer(nil)
 	web.StartTLS()
 	defer web.Close()
+
 	roots := x509.NewCertPool()
 	roots.AddCert(web.Certificate())
 	p.t = t
@@ -44,6 +45,7 @@ func newFakeSMTP(t *testing.T, p fakeSMTP) (*fakeSMTP, *tls.Config) {
 	if p.ln, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { p.ln.Close() })
 	go p.serve()
 	return &p, &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: roots}
@@ -55,20 +57,25 @@ func (p *fakeSMTP) serve() {
 		return
 	}
 	defer func() { conn.Close() }()
+
 	if p.direct {
 		conn = tls.Server(conn, p.tls)
 	}
+
 	lines := bufio.NewScanner(conn)
 	say := func(line string) { fmt.Fprint(conn, line+"\r\n") }
 	var all strings.Builder
 	defer func() { p.heard <- all.String() }()
+
 	hear := func() (string, bool) {
 		if !lines.Scan() {
 			return "", false
 		}
+
 		all.WriteString(lines.Text() + "\n")
 		return lines.Text(), true
 	}
+
 	hidden := p.direct
 	say("220 mail")
 	for {
@@ -76,6 +83,7 @@ func (p *fakeSMTP) serve() {
 		if !ok {
 			return
 		}
+
 		switch word, _, _ := strings.Cut(line, " "); word {
 		case "EHLO":
 			if !hidden {
@@ -83,6 +91,7 @@ func (p *fakeSMTP) serve() {
 				say("250 STARTTLS")
 				continue
 			}
+
 			say("250-post")
 			say("250 AUTH " + p.auth)
 		case "STARTTLS":
@@ -101,6 +110,7 @@ func (p *fakeSMTP) serve() {
 					return
 				}
 			}
+
 			switch p.ends {
 			case "refuses":
 				say("554 no")
@@ -116,6 +126,7 @@ func (p *fakeSMTP) serve() {
 			} else {
 				say("221 bye")
 			}
+
 			return
 		default:
 			say("250 ok")
@@ -137,14 +148,17 @@ func (p *fakeSMTP) takes(line string, say func(string), hear func() (string, boo
 			if !ok {
 				return false
 			}
+
 			b, _ := base64.StdEncoding.DecodeString(answer)
 			got += strings.Repeat("/", i) + string(b)
 		}
 	}
+
 	if got != p.login {
 		say("535 no")
 		return true
 	}
+
 	say("235 welcome")
 	return true
 }
@@ -179,17 +193,21 @@ func TestMail(t *testing.T) {
 				secure:   c.server.direct,
 				tls:      trust,
 			}
+
 			err := m.Send(t.Context(), "anna@example.org", "Hello", "text")
 			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
+
 			if err != nil && (strings.Contains(err.Error(), "word") || strings.Contains(err.Error(), c.password)) {
 				t.Errorf("the error contains the password: %v", err)
 			}
+
 			heard := <-p.heard
 			if !strings.Contains(heard, c.mechanism) || strings.Contains(heard, "STARTTLS") == c.server.direct {
 				t.Errorf("the server heard %s", heard)
 			}
+
 			if c.want == "" && !strings.Contains(heard, "\n.\n") {
 				t.Errorf("the server got no message: %s", heard)
 			}
@@ -207,13 +225,16 @@ func TestMailNeverSendsThePasswordInClear(t *testing.T) {
 		from:     "m@example.org",
 		secure:   true,
 	}
+
 	if err := m.Send(t.Context(), "anna@example.org", "Hello", "text"); err == nil ||
 		!strings.Contains(err.Error(), "certificate") {
 		t.Errorf("an invalid certificate: %v", err)
 	}
+
 	if heard := <-p.heard; heard != "" {
 		t.Errorf("the server heard %s", heard)
 	}
+
 	for _, c := range []struct {
 		name string
 		tls  bool
@@ -239,6 +260,7 @@ func TestMailEndsWithContextIfServerIsSilent(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { ln.Close() })
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -249,6 +271,7 @@ func TestMailEndsWithContextIfServerIsSilent(t *testing.T) {
 			bufio.NewScanner(conn).Scan()
 		}
 	}()
+
 	m := &mailServer{addr: ln.Addr().String(), from: "m@example.org"}
 	if err := m.Send(ctx, "anna@example.org", "Hello", "text"); !errors.Is(err, net.ErrClosed) {
 		t.Errorf("Send = %v, expected a closed connection", err)
@@ -260,6 +283,7 @@ func TestMailTimesOutDuringTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { ln.Close() })
 	m := &mailServer{addr: ln.Addr().String(), from: "m@example.org", secure: true}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -274,6 +298,7 @@ func TestMessageEncoding(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	t.Cleanup(func() { ln.Close() })
 	got := make(chan string, 1)
 	go func() {
@@ -282,6 +307,7 @@ func TestMessageEncoding(t *testing.T) {
 			return
 		}
 		defer conn.Close()
+
 		fmt.Fprint(conn, "220 test\r\n")
 		var all strings.Builder
 		data := false
@@ -305,12 +331,14 @@ func TestMessageEncoding(t *testing.T) {
 			}
 		}
 	}()
+
 	m := &mailServer{addr: ln.Addr().String(), from: "Muster <muster@example.org>"}
 	text := "muster account confirm TOKEN\n.\nümläut " + strings.Repeat("x", 300)
 	if err := m.SendAll(t.Context(), "msg_1", []string{"anna@example.org", "ben@example.org"},
 		"Your account\r\nBcc: eve@example.org", text); err != nil {
 		t.Fatal(err)
 	}
+
 	letter := <-got
 	_, body, _ := strings.Cut(letter, "\n\n")
 	body, _, _ = strings.Cut(body, "\n.\n")

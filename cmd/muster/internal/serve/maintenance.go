@@ -27,18 +27,22 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 		if err != nil {
 			return err
 		}
+
 		if expired > 0 {
 			d.log.Warn("changes expired: the agents of their hosts are away", "number", expired)
 		}
+
 		if n%dropEvery == 0 {
 			dropped, err := work.DeleteOld(ctx)
 			if err != nil {
 				return err
 			}
+
 			if dropped > 0 {
 				d.log.Info("dropped old changes", "number", dropped)
 			}
 		}
+
 		select {
 		case <-time.After(min(expireEvery, d.cfg.Changes.Expiry)):
 		case <-ctx.Done():
@@ -72,14 +76,17 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	if err != nil {
 		return err
 	}
+
 	sender := webhook.NewSender(allow)
 	defer sender.Close()
+
 	var mailer webhook.Mailer
 	if d.cfg.SMTP != "" {
 		if mailer, err = d.cfg.mail(); err != nil {
 			return err
 		}
 	}
+
 	return webhook.New(webhook.Config{
 		Store:    lead,
 		Sender:   sender,
@@ -95,11 +102,13 @@ func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
 	if err != nil {
 		return err
 	}
+
 	call := func(ctx context.Context, w *model.Webhook, id string) model.DeliveryRecord {
 		sender := webhook.NewSender(allow)
 		defer sender.Close()
 		return sender.RunOnce(ctx, w, id)
 	}
+
 	return rollout.PipelineRunner{
 		Store: lead,
 		World: d.actionWorld(),
@@ -124,14 +133,17 @@ func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 		if err := waitForChunks(ctx, lead); err != nil || ctx.Err() != nil {
 			return err
 		}
+
 		view, err := lead.View(ctx)
 		if err != nil {
 			return err
 		}
+
 		done, err := compactor.Compact(ctx, lead, view, kept.RetentionOf(view))
 		if err != nil {
 			return err
 		}
+
 		if done.DeletedChunks+done.DeletedLogs > 0 {
 			d.log.Info("dropped old records of logs", "chunks", done.DeletedChunks, "logs", done.DeletedLogs)
 		}
@@ -148,10 +160,12 @@ func waitForChunks(ctx context.Context, lead *cluster.Lead) error {
 		case <-ctx.Done():
 			return nil
 		}
+
 		view, err := lead.View(ctx)
 		if err != nil || state.UncompressedChunks(view) >= compactLogsFrom {
 			return err
 		}
 	}
+
 	return nil
 }

@@ -41,6 +41,7 @@ func newMetrics(m *server) *metrics {
 	if m.cfg.AdminListen != "" {
 		all.counters = newCounters(all.registry)
 	}
+
 	return all
 }
 
@@ -60,12 +61,14 @@ func (m *metrics) text() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gather the metrics: %w", err)
 	}
+
 	var out bytes.Buffer
 	for _, f := range families {
 		if _, err := expfmt.MetricFamilyToText(&out, f); err != nil {
 			return nil, fmt.Errorf("encode the metrics: %w", err)
 		}
 	}
+
 	return out.Bytes(), nil
 }
 
@@ -81,6 +84,7 @@ func (m *metrics) observer() observer {
 	if m.counters == nil {
 		return nil
 	}
+
 	return m.counters
 }
 
@@ -99,17 +103,20 @@ func newCounters(registry *prometheus.Registry) *counters {
 		registry.MustRegister(c)
 		return c
 	}
+
 	histogram := func(name, help string, buckets []float64) prometheus.Histogram {
 		h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
 		registry.MustRegister(h)
 		return h
 	}
+
 	short := []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10}
 	requestTimes := prometheus.NewHistogramVec(prometheus.HistogramOpts{
 		Name:    "muster_http_request_duration_seconds",
 		Help:    "Time to answer requests of the API that wait for nothing.",
 		Buckets: short,
 	}, []string{"kind"})
+
 	registry.MustRegister(requestTimes)
 	c := &counters{
 		requests: counter("muster_http_requests_total",
@@ -126,6 +133,7 @@ func newCounters(registry *prometheus.Registry) *counters {
 		changeTimes: histogram("muster_change_duration_seconds", "Time from the order of a change to its end.",
 			[]float64{.1, .5, 1, 5, 15, 60, 300, 900, 3600}),
 	}
+
 	// A series that appears with a value above 0 has no increase for Prometheus.
 	for vector, values := range map[*prometheus.CounterVec][]string{
 		c.limits:     api.LimitNames(),
@@ -136,6 +144,7 @@ func newCounters(registry *prometheus.Registry) *counters {
 			vector.WithLabelValues(value)
 		}
 	}
+
 	return c
 }
 
@@ -147,16 +156,20 @@ func (c *counters) Answered(r api.Answered) {
 		for i := range all {
 			all[i] = c.requests.WithLabelValues(r.Group, fmt.Sprintf("%dxx", i+2))
 		}
+
 		classes, _ = c.groups.LoadOrStore(r.Group, &all)
 	}
+
 	class := min(max(r.Status/100, 2), 5)
 	if r.Abandoned || r.Unsupported { // any client can cause these, so they must not look like failures of the node
 		class = 4
 	}
+
 	classes.(*[4]prometheus.Counter)[class-2].Inc()
 	if r.Limit != "" {
 		c.limits.WithLabelValues(r.Limit).Inc()
 	}
+
 	switch {
 	case r.Waited:
 	case r.Read:
@@ -188,18 +201,22 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 		<-ctx.Done()
 		return nil
 	}
+
 	for before := n.Local(); n.Store().WaitIndex(ctx, before.Index()+1) == nil; {
 		select {
 		case <-time.After(time.Second): // for many commits at once
 		case <-ctx.Done():
 			return nil
 		}
+
 		now := n.Local()
 		if err := readable(func() { m.counters.countEnded(before, now) }); err != nil {
 			m.log.Warn("some changes were not counted", "error", err)
 		}
+
 		before = now
 	}
+
 	return nil
 }
 
@@ -211,15 +228,18 @@ func (c *counters) countEnded(before, now *state.View) {
 	if err != nil { // the oldest are no longer kept
 		events, _, _ = state.Events(now, state.EventsStart(now), math.MaxInt, isChange)
 	}
+
 	counted := map[string]bool{}
 	for _, e := range events {
 		change, ok := state.Get[model.Change](now, e.Object)
 		if !ok || !change.Done || counted[e.Object] {
 			continue
 		}
+
 		if old, ok := state.Get[model.Change](before, e.Object); ok && old.Done {
 			continue
 		}
+
 		counted[e.Object] = true
 		result := "succeeded"
 		if change.Canceled {
@@ -227,6 +247,7 @@ func (c *counters) countEnded(before, now *state.View) {
 		} else if change.Failed() {
 			result = "failed"
 		}
+
 		c.changes.WithLabelValues(result).Inc()
 		if !change.Started.IsZero() {
 			c.changeTimes.Observe(change.Ended.Sub(change.Started).Seconds())
@@ -259,6 +280,7 @@ func (p *peerExpiry) tlsConfig() *tls.Config {
 				return a.NotAfter.Compare(b.NotAfter)
 			}).NotAfter)
 		}
+
 		return nil
 	}}
 }

@@ -17,6 +17,7 @@ func TestServerWithoutCoreHasGaugesAndCountsOnlyWithAdminListen(t *testing.T) {
 			cfg: config{AdminListen: address, Data: t.TempDir(), version: "1.2.3"},
 			log: slog.New(slog.DiscardHandler),
 		})
+
 		b, err := m.text()
 		text := string(b)
 		counts := address != ""
@@ -24,6 +25,7 @@ func TestServerWithoutCoreHasGaugesAndCountsOnlyWithAdminListen(t *testing.T) {
 			!strings.Contains(text, `muster_build_info{version="1.2.3"} 1`) {
 			t.Errorf("--admin-listen %q: %v\n%s", address, err, text)
 		}
+
 		if (m.observer() != nil) != counts || strings.Contains(text, "muster_raft_fsync_duration_seconds") != counts {
 			t.Errorf("--admin-listen %q: the observer is %v\n%s", address, m.observer(), text)
 		}
@@ -34,12 +36,14 @@ func TestExpiryOfABrokerIsRecordedOnlyOnceItIsTrusted(t *testing.T) {
 	t.Parallel()
 	broker := httptest.NewTLSServer(nil)
 	defer broker.Close()
+
 	var expiry peerExpiry
 	cfg := expiry.tlsConfig()
 	cfg.RootCAs = x509.NewCertPool()
 	if _, err := tls.Dial("tcp", broker.Listener.Addr().String(), cfg); err == nil || expiry.first.Load() != nil {
 		t.Fatalf("an unknown certificate: %v, expires %v", err, expiry.first.Load())
 	}
+
 	cfg.RootCAs.AddCert(broker.Certificate())
 	conn, err := tls.Dial("tcp", broker.Listener.Addr().String(), cfg)
 	if err != nil {

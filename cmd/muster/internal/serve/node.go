@@ -62,6 +62,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	if cfg.secrets, err = cfg.openSecretFiles(log); err != nil {
 		return nil, err
 	}
+
 	m := &server{cfg: cfg, log: log, done: make(chan error, 1)}
 	m.run, m.stop = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
@@ -70,50 +71,63 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 			m.closePorts()
 		}
 	}()
+
 	if err := os.MkdirAll(cfg.Data, 0o700); err != nil {
 		return nil, fmt.Errorf("the data directory cannot be made; choose another with --data: %w", err)
 	}
+
 	if err := cfg.prepareDataDir(); err != nil {
 		return nil, err
 	}
+
 	if m.httpLn, err = listen(cfg.HTTP, "--http", "the REST API"); err != nil {
 		return nil, err
 	}
+
 	if m.httpLn, err = cfg.limitConnections(m.httpLn); err != nil {
 		return nil, err
 	}
+
 	if m.httpLn, err = cfg.withProxyProtocol(m.httpLn); err != nil {
 		return nil, err
 	}
+
 	if m.pair, err = cfg.webCertificate(log); err != nil {
 		return nil, err
 	}
+
 	if cfg.passwordsInClear(m.httpLn.Addr()) {
 		log.Warn("passwords cross the network in clear: give the REST API a certificate (--http-cert, --http-key), "+
 			"or put a proxy with TLS in front and give its address (--public-url https://...)",
 			"http", m.httpLn.Addr().String())
 	}
+
 	if err := m.listenBus(); err != nil {
 		return nil, err
 	}
+
 	boot, err := cfg.bootstrap()
 	if err != nil {
 		return nil, err
 	}
+
 	m.handler.Store(notReady())
 	m.busAuth.Store(notReady())
 	m.metrics = newMetrics(m)
 	if err := m.serveAdmin(); err != nil {
 		return nil, err
 	}
+
 	m.serveHTTP()
 	go m.reloadFiles()
 	if cfg.Join != "" && cfg.joining != nil {
 		cfg.joining()
 	}
+
 	if m.core, err = m.openCore(ctx, boot); err != nil {
 		return nil, errors.Join(err, m.http.Close())
 	}
+
 	return m, nil
 }
 
@@ -132,6 +146,7 @@ func (m *server) serveOn() error {
 	if m.pair == nil {
 		return m.http.Serve(m.httpLn)
 	}
+
 	m.http.TLSConfig = m.pair.tlsConfig()
 	return m.http.ServeTLS(m.httpLn, "", "")
 }
@@ -142,6 +157,7 @@ func (m *server) serve(w http.ResponseWriter, r *http.Request) {
 	if m.draining.Load() {
 		w.Header().Set("Connection", "close")
 	}
+
 	(*m.handler.Load()).ServeHTTP(w, r)
 }
 
@@ -150,6 +166,7 @@ func (m *server) ready(n *cluster.Node) error {
 	if m.draining.Load() {
 		return errors.New("this node is about to stop")
 	}
+
 	return n.Ready()
 }
 
@@ -158,11 +175,13 @@ func (m *server) listenBus() (err error) {
 	if m.cfg.Bus != "" && m.cfg.PublicStreamURL == "" {
 		return nil
 	}
+
 	at := m.cfg.BusListen
 	if m.busLn != nil {
 		m.busLn.Close() // still open after a failed start
 		at = m.busLn.Addr().String()
 	}
+
 	m.busLn, err = listen(at, "--bus-listen", "the agents")
 	return err
 }
@@ -173,6 +192,7 @@ func listen(addr, flag, whom string) (net.Listener, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the port for %s cannot be opened; choose another with %s: %w", whom, flag, err)
 	}
+
 	return ln, nil
 }
 
@@ -180,6 +200,7 @@ func (m *server) closePorts() {
 	if m.admin != nil {
 		m.admin.Close()
 	}
+
 	for _, ln := range []net.Listener{m.httpLn, m.busLn} {
 		if ln != nil {
 			ln.Close()
@@ -204,9 +225,11 @@ func (c config) bootstrap() (cluster.Bootstrap, error) {
 		b.Secret = c.readTokenFile
 		return b, nil
 	}
+
 	if c.isMember() || c.TokenFile == "" {
 		return b, nil
 	}
+
 	token, err := c.readTokenFile()
 	b.Token = string(token)
 	return b, err
@@ -217,11 +240,13 @@ func (c config) readTokenFile() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the token: %w", err)
 	}
+
 	text = bytes.TrimSpace(text)
 	if len(text) == 0 {
 		return nil, fmt.Errorf(
 			"the token file %s is empty: it must hold the join token, or with --bootstrap-expect the shared secret", c.TokenFile)
 	}
+
 	return text, nil
 }
 
@@ -247,15 +272,19 @@ func (c config) prepareDataDir() error {
 			"delete its directory %s to join again or to start from scratch, or choose another with --data",
 			strings.TrimSpace(string(b)), c.clusterDir())
 	}
+
 	if _, err := os.Stat(c.preJoinDir()); err != nil {
 		return nil
 	}
+
 	if c.isMember() {
 		return c.deletePreJoin()
 	}
+
 	if err := errors.Join(os.RemoveAll(c.clusterDir()), os.Rename(c.preJoinDir(), c.clusterDir())); err != nil {
 		return fmt.Errorf("restore the state from before an interrupted join: %w", err)
 	}
+
 	return nil
 }
 
@@ -301,6 +330,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, err
 	}
+
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	duties.streams = m.cfg.newStreams(run, n)
 	duties.node.Store(n)
@@ -314,12 +344,14 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err = errors.Join(err, wrong); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
+
 	installs := m.installs(n)
 	machines := duties.queries(n)
 	sessions, err := m.serveSessions(run, c, duties.streams)
 	if err = errors.Join(err, m.serveBoot(run, c, machines, bootNetwork{n, &duties.boots})); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
+
 	rest, err := api.New(api.Config{
 		Login:       login,
 		Origins:     list(m.cfg.Origins),
@@ -351,6 +383,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
+
 	duties.rest = rest
 	close(duties.serves)
 	iso := &bootISO{cfg: m.cfg, machines: machines}
@@ -364,6 +397,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	if fresh {
 		c.wg.Go(func() { m.cfg.deleteStalePassword(run, n.Local, m.log) })
 	}
+
 	c.wg.Go(func() {
 		select {
 		case <-n.Done():
@@ -371,11 +405,13 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 				if errors.Is(err, cluster.ErrRemoved) {
 					m.cfg.markLeft(m.log)
 				}
+
 				m.end(fmt.Errorf("the node stopped: %w", err))
 			}
 		case <-run.Done():
 		}
 	})
+
 	return c, nil
 }
 
@@ -404,8 +440,10 @@ func (c *core) shutdown(ctx context.Context) error {
 		if c.hub != nil {
 			hubErr = c.hub.Close()
 		}
+
 		c.wg.Wait()
 	})
+
 	return errors.Join(err, hubErr)
 }
 
@@ -416,11 +454,13 @@ func notReady() *http.Handler {
 			fmt.Fprintln(w, "ok")
 			return
 		}
+
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Retry-After", "1")
 		w.WriteHeader(http.StatusServiceUnavailable)
 		fmt.Fprintln(w, `{"error":["this node is starting: try again in a moment"]}`)
 	})
+
 	return &h
 }
 
@@ -430,10 +470,12 @@ func (c config) advertised(listen string) string {
 	if c.Advertise == "" {
 		return ""
 	}
+
 	_, port, err := net.SplitHostPort(listen)
 	if err != nil || port == "0" {
 		return ""
 	}
+
 	return net.JoinHostPort(c.Advertise, port)
 }
 
@@ -448,6 +490,7 @@ func busState(h *hub.Hub, broker string) string {
 	case h == nil:
 		return ""
 	}
+
 	s := h.Stats()
 	return fmt.Sprintf("hub: %d connections, %d queues", s.Connections, s.Queues)
 }
@@ -462,11 +505,13 @@ func (m *server) drain() {
 	if c == nil || c.cluster.Err() != nil || len(c.cluster.Members()) < 2 {
 		return
 	}
+
 	select {
 	case <-time.After(m.cfg.Drain):
 	case <-c.cluster.Done():
 		return
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout/2)
 	defer cancel()
 	if err := c.cluster.HandOver(ctx); err != nil {
@@ -479,9 +524,11 @@ func (m *server) shutdown() error {
 	m.drain()
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
+
 	m.stop() // ends a join in progress, which holds the lock
 	m.mu.Lock()
 	defer m.mu.Unlock()
+
 	var errs []error
 	if m.http != nil {
 		sctx, stop := context.WithTimeout(ctx, stopTimeout/2)
@@ -490,9 +537,11 @@ func (m *server) shutdown() error {
 			m.http.Close()
 		}
 	}
+
 	if m.core != nil {
 		errs = append(errs, m.core.shutdown(ctx))
 	}
+
 	m.closePorts()
 	return errors.Join(errs...)
 }

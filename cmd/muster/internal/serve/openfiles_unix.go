@@ -13,5 +13,6 @@ func openFilesLimit() int {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return math.MaxInt32
 	}
+
 	return int(min(limit.Cur, math.MaxInt32))
 }

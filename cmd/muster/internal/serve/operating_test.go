@@ -58,21 +58,25 @@ func TestNextUseHasTheNewSecretOrTheLastValidOne(t *testing.T) {
 	if _, err := cfg.openSecretFiles(discard()); err == nil || !strings.Contains(err.Error(), "--bus-password-file") {
 		t.Errorf("without the file: %v", err)
 	}
+
 	write := func(text string) {
 		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+
 	write("first\n")
 	var err error
 	if cfg.secrets, err = cfg.openSecretFiles(discard()); err != nil {
 		t.Fatal(err)
 	}
+
 	mailer, mailErr := cfg.mail()
 	hubs, err := (&duties{cfg: cfg, metrics: newMetrics(&server{cfg: cfg, log: discard()})}).hubs(nil)
 	if err != nil || mailErr != nil {
 		t.Fatal(err, mailErr)
 	}
+
 	for _, text := range []string{"second\n", ""} {
 		write(text)
 		user, password, err := hubs()[0].Config.Login(context.Background())
@@ -88,16 +92,19 @@ func TestRecentLogIsBoundedAndKeepsWarnings(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.close()
+
 	l.log.Warn("an early warning")
 	for i := range 3000 {
 		l.log.Info("request", "path", strings.Repeat("x", 1000), "number", i)
 	}
+
 	all, problems := l.recent.get()
 	first, _, _ := bytes.Cut(all, []byte("\n"))
 	if len(all) < recentBytes-2000 || len(all) > 2*recentBytes || !json.Valid(first) ||
 		!bytes.HasSuffix(all, []byte(":2999}\n")) {
 		t.Errorf("%d bytes are kept, from %.80s", len(all), first)
 	}
+
 	if bytes.Count(problems, []byte("\n")) != 1 || !bytes.Contains(problems, []byte("an early warning")) {
 		t.Errorf("the warnings are %.200s", problems)
 	}
@@ -108,10 +115,12 @@ func TestLogThatDoesNotFitIntoAResponseLosesItsOldestLines(t *testing.T) {
 	for log.Len() < 2*recentBytes {
 		fmt.Fprintf(&log, "%q\n", rand.Text())
 	}
+
 	compressed, err := compressFile("log.jsonl", log.Bytes())
 	if err != nil || len(compressed) > maxAnswer {
 		t.Fatalf("%d bytes, %v", len(compressed), err)
 	}
+
 	if end, err := decompressFile(compressed); err != nil || len(end) < recentBytes/2 ||
 		end[0] != '"' || !bytes.HasSuffix(log.Bytes(), end) {
 		t.Errorf("%d bytes are left, %v", len(end), err)
@@ -127,6 +136,7 @@ func TestSecretsInLogsAndSettingsAreMasked(t *testing.T) {
 		!bytes.Contains(masked, []byte(`hooks.example.org/...\": amqp://(secret) refused`)) {
 		t.Errorf("the log is %s", masked)
 	}
+
 	shown := config{Bus: "amqps://user:hush@hush@broker/vhost?password=hush", Name: "n1"}.shownSettings()
 	if shown["bus"] != "amqps://(secret)@broker/vhost?(secret)" || shown["name"] != "n1" {
 		t.Errorf("the settings are %v", shown)

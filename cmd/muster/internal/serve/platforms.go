@@ -36,10 +36,12 @@ func (c *config) loadPrograms(ctx context.Context) error {
 	if c.DriverDir == "" {
 		return nil
 	}
+
 	programs, err := program.LoadDir(ctx, c.DriverDir)
 	if err != nil {
 		return usagef("--driver-dir: %w", err)
 	}
+
 	c.drivers = &drivers.Set{ByClass: realDrivers()}
 	maps.Copy(c.drivers.ByClass, programs)
 	return nil
@@ -50,6 +52,7 @@ func (c *config) machines() drivers.Set {
 	if c.drivers != nil {
 		return *c.drivers
 	}
+
 	return drivers.Set{ByClass: realDrivers()}
 }
 
@@ -62,6 +65,7 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 			name = organization
 			what = entry
 		}
+
 		network, err := parseNetwork(what)
 		isProgram := strings.HasPrefix(what, drivers.ProgramPrefix) && what != drivers.ProgramPrefix
 		switch {
@@ -80,6 +84,7 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 			reach.Networks = append(reach.Networks, network)
 		}
 	}
+
 	return reach, nil
 }
 

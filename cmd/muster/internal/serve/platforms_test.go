@@ -12,6 +12,7 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	for organization, want := range map[string]string{
 		"my lab": "{true false [10.1.0.0/16] [] false}",
 		"acme":   "{false false [10.1.0.0/16 192.168.7.20/32] [program.lxd] true}",
@@ -21,6 +22,7 @@ func TestPlatformsReachOnlyWhatTheOperatorAllows(t *testing.T) {
 			t.Errorf("%s reaches %s, want %s", organization, got, want)
 		}
 	}
+
 	for _, bad := range []string{"all", "=local", "acme=", "acme=example.org", "program."} {
 		if _, err := loaded(t, "name: n1\n", "--platform-allow", bad); err == nil ||
 			!strings.Contains(err.Error(), "--platform-allow") {

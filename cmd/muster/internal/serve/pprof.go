@@ -17,6 +17,7 @@ func isLoopback(addr string) bool {
 	if err != nil {
 		return false
 	}
+
 	ip := net.ParseIP(host)
 	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
@@ -26,10 +27,12 @@ func serveProfiles(addr string, log *slog.Logger) (stop func(), err error) {
 	if addr == "" {
 		return func() {}, nil
 	}
+
 	ln, err := listen(addr, "--pprof", "profiles")
 	if err != nil {
 		return nil, err
 	}
+
 	mux := http.NewServeMux()
 	mux.HandleFunc("/debug/pprof/", pprof.Index)
 	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
@@ -41,6 +44,7 @@ func serveProfiles(addr string, log *slog.Logger) (stop func(), err error) {
 			log.Warn("profiles are no longer served", "error", err)
 		}
 	}()
+
 	log.Info("profiles are served", "at", fmt.Sprintf("http://%s/debug/pprof/", ln.Addr()))
 	return func() { _ = s.Close() }, nil
 }

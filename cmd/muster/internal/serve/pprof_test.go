@@ -30,18 +30,22 @@ func TestServeProfiles(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	at := regexp.MustCompile(`http://[^"]+/debug/pprof/`).FindString(said.String())
 	resp, err := http.Get(at + "goroutine?debug=1")
 	if err != nil {
 		t.Fatalf("%v; it said %s", err, said.String())
 	}
+
 	body, err := io.ReadAll(resp.Body)
 	if err != nil || resp.StatusCode != http.StatusOK || !bytes.Contains(body, []byte("goroutine profile")) {
 		t.Errorf("status %d, %v: %.100s", resp.StatusCode, err, body)
 	}
+
 	if err := resp.Body.Close(); err != nil {
 		t.Error(err)
 	}
+
 	stop()
 	if _, err := http.Get(at); err == nil {
 		t.Error("profiles are served after the stop")

@@ -35,6 +35,7 @@ func (c *pxeConfig) check() error {
 	case c.DHCP == "proxy" && c.Listen == "":
 		return errors.New("--pxe-dhcp proxy needs --pxe-listen")
 	}
+
 	return nil
 }
 
@@ -44,6 +45,7 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 	if cfg.Listen == "" {
 		return nil
 	}
+
 	service, err := pxe.Listen(pxe.ServiceConfig{
 		Address:   netip.MustParseAddrPort(cfg.Listen),
 		ProxyDHCP: cfg.DHCP == "proxy",
@@ -56,6 +58,7 @@ func (m *server) serveBoot(ctx context.Context, c *core, machines provision.Driv
 	if err != nil {
 		return err
 	}
+
 	c.wg.Go(func() { boots.announce(ctx, netip.MustParseAddrPort(cfg.Listen)) })
 	c.serve(ctx, m, "the service for network boots", func() error { return service.Serve(ctx) })
 	return nil

@@ -31,6 +31,7 @@ func (f *secretFile) read() (string, error) {
 			return "", fmt.Errorf("%s: %w", f.path, err)
 		}
 	}
+
 	return secret, err
 }
 
@@ -39,19 +40,24 @@ func (f *secretFile) get() string {
 	if f == nil {
 		return ""
 	}
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	secret, err := f.read()
 	if err != nil {
 		if err.Error() != f.refusal {
 			f.log.Error("a secret file is invalid; the previous secret stays in use", "flag", f.flag, "error", err)
 		}
+
 		f.refusal = err.Error()
 		return f.secret
 	}
+
 	if secret != f.secret {
 		f.log.Info("reloaded a secret file", "flag", f.flag)
 	}
+
 	f.secret = secret
 	f.refusal = ""
 	return secret
@@ -62,6 +68,7 @@ func (f *secretFile) reload() {
 	if f == nil {
 		return
 	}
+
 	f.mu.Lock()
 	f.refusal = ""
 	f.mu.Unlock()
@@ -78,13 +85,16 @@ func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 		if service == "" || path == "" {
 			return nil
 		}
+
 		f := &secretFile{flag: flag, path: path, check: check, log: log}
 		var err error
 		if f.secret, err = f.read(); err != nil {
 			errs = append(errs, usagef("%s: %w", flag, err))
 		}
+
 		return f
 	}
+
 	files := secretFiles{
 		bus:  open(c.Bus, "--bus-password-file", c.BusPassword, nil),
 		smtp: open(c.SMTP, "--smtp-password-file", c.SMTPPasswordFile, nil),
@@ -94,6 +104,7 @@ func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 			return err
 		}),
 	}
+
 	return files, errors.Join(errs...)
 }
 
@@ -110,15 +121,18 @@ func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-c
 			if err == nil {
 				err = logs.configure(level)
 			}
+
 			if err != nil {
 				logs.log.Error("SIGHUP: the configuration is invalid; the log level stays as it is", "error", err)
 			}
+
 			select {
 			case passed <- struct{}{}:
 			default:
 			}
 		}
 	}()
+
 	return passed, func() {
 		signal.Stop(signals)
 		close(signals)
@@ -134,16 +148,19 @@ func (m *server) reloadFiles() {
 		case <-m.run.Done():
 			return
 		}
+
 		s := m.cfg.secrets
 		for _, f := range []*secretFile{s.bus, s.smtp, s.oidc, s.backup} {
 			f.reload()
 		}
+
 		m.pair.reload()
 		if m.cfg.BootstrapExpect > 1 { // no previous secret is kept: deleting the file is the way to admit no node
 			if _, err := m.cfg.readTokenFile(); err != nil {
 				m.log.Warn("no node can join by the secret", "flag", "--token-file", "error", err)
 			}
 		}
+
 		m.log.Warn("SIGHUP: read the log level and the secret files again; other settings need a restart")
 	}
 }

@@ -13,5 +13,6 @@ func (d *duties) runStoredRequests(ctx context.Context, _ *cluster.Lead) error {
 		d.rest.RunStoredRequests(ctx)
 	case <-ctx.Done():
 	}
+
 	return nil
 }

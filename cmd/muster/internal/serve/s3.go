@@ -41,14 +41,18 @@ func (c *s3Config) define(s *settings) {
 				return errors.New("--backup-credentials-file, --backup-region, --backup-every and --backup-keep need " +
 					"--backup-url: without it nothing is uploaded")
 			}
+
 			return nil
 		}
+
 		if _, err := backup.ParseLocation(c.URL); err != nil {
 			return fmt.Errorf("--backup-url: %w", err)
 		}
+
 		if c.CredentialsFile == "" {
 			return errors.New("--backup-url needs --backup-credentials-file")
 		}
+
 		return nil
 	})
 }
@@ -64,6 +68,7 @@ func (c s3Config) last(r state.Reader) model.BackupRow {
 	if row, ok := state.Get[model.BackupRow](r, model.BackupKey); ok && row.URL == url {
 		return *row
 	}
+
 	return model.BackupRow{URL: url}
 }
 
@@ -77,9 +82,11 @@ func (c s3Config) status(r state.Reader) spec.Backup {
 		Bytes:        last.Bytes,
 		Error:        last.Error,
 	}
+
 	if !last.Time.IsZero() {
 		b.Time = model.FormatTime(last.Time)
 	}
+
 	return b
 }
 
@@ -88,6 +95,7 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 	if c.URL == "" {
 		return nil
 	}
+
 	switch last := c.last(r); {
 	case last.Failed:
 		return []string{fmt.Sprintf("the backup to S3 failed at %s, and will be retried: %s",
@@ -98,6 +106,7 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 		return []string{fmt.Sprintf("no backup to S3 was tried since %s: give the leader the same --backup-url as this node",
 			timeText(last.Tried))}
 	}
+
 	return nil
 }
 
@@ -112,9 +121,11 @@ func (c s3Config) wait(last model.BackupRow, now time.Time) time.Duration {
 	if last.Failed {
 		pause = min(pause, uploadRetry)
 	}
+
 	if last.Tried.After(now.Add(time.Minute)) { // the clock of an earlier leader was ahead
 		return 0
 	}
+
 	return max(last.Tried.Add(pause).Sub(now), 0)
 }
 
@@ -123,10 +134,12 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 	if d.cfg.Backup.URL == "" {
 		return nil
 	}
+
 	view, err := lead.View(ctx)
 	if err != nil {
 		return err
 	}
+
 	for last := d.cfg.Backup.last(view); ctx.Err() == nil; {
 		select {
 		case <-time.After(d.cfg.Backup.wait(last, time.Now())):
@@ -134,6 +147,7 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 		case <-ctx.Done():
 			return nil
 		}
+
 		// An error must not restart the duty, which would upload again at once.
 		err := lead.Update(ctx, func(tx *state.Tx) error {
 			row := last
@@ -143,6 +157,7 @@ func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *clust
 			d.log.Error("the result of a backup to S3 was not recorded", "error", err)
 		}
 	}
+
 	return nil
 }
 
@@ -158,10 +173,12 @@ func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupR
 		last.Bytes = uint64(stored.Bytes)
 		d.log.Info("uploaded a backup to S3", "object", stored.Name, "bytes", stored.Bytes)
 	}
+
 	if err != nil && ctx.Err() == nil {
 		last.Error = model.CutText(err.Error(), 500)
 		d.log.Error("a backup to S3 had an error", "uploaded", !last.Failed, "error", last.Error)
 	}
+
 	return last
 }
 
@@ -169,6 +186,7 @@ func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupR
 func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, error) {
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()
+
 	cfg := d.cfg.Backup
 	credentials, credentialsErr := backup.ParseCredentials(d.cfg.secrets.backup.get())
 	key, own, keyErr := n.BackupKeys()
@@ -177,6 +195,7 @@ func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, er
 		return backup.Object{}, err
 	}
 	defer bucket.Close()
+
 	stored, err := bucket.Upload(ctx, n.ClusterID(), time.Now(), key, func(w io.Writer) error {
 		_, err := n.SaveSnapshot(ctx, w)
 		return err
@@ -184,5 +203,6 @@ func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, er
 	if err != nil || cfg.Keep == 0 {
 		return stored, err
 	}
+
 	return stored, bucket.DeleteOld(ctx, stored, cfg.Keep, own)
 }

@@ -60,29 +60,36 @@ debug bundle to DATA/bundle.tar.gz.`,
 			if file == "" {
 				file = os.Getenv("MUSTER_CONFIG")
 			}
+
 			if err := all.load(file); err != nil {
 				return &usageError{err}
 			}
+
 			if err := cfg.loadPrograms(cmd.Context()); err != nil {
 				return err
 			}
+
 			logs, err := newNodeLog(cmd.ErrOrStderr(), cfg.LogLevel)
 			if err != nil {
 				return &usageError{err}
 			}
 			defer logs.close()
+
 			logs.log = logs.log.With("node", cfg.Name)
 			hangups, stop := watchHangups(logs, func() (string, error) { return all.reread(file, "log-level") })
 			defer stop()
+
 			bundles := make(chan os.Signal, 1)
 			notifyBundleSignal(bundles)
 			defer signal.Stop(bundles)
+
 			cfg.logs = logs
 			cfg.hangups = hangups
 			cfg.bundles = bundles
 			return runServer(cmd.Context(), cfg, logs.log)
 		},
 	}
+
 	all.FlagSet = cmd.Flags()
 	cfg.define(all)
 	cmd.Flags().StringVar(&file, "config", "", "YAML file with any of these settings")
@@ -96,32 +103,40 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 		return err
 	}
 	defer stopProfiles()
+
 	service, stopWatchdog := sdnotify.Start(log)
 	defer stopWatchdog()
+
 	cfg.joining = func() { service.Ready("Looking for the other nodes") } // they must not delay the boot
 	founder := !cfg.isMember() && cfg.Join == ""
 	loaded := heap.Loading()
 	m, err := openServer(ctx, cfg, log)
 	loaded()
 	defer heap.Floor()()
+
 	if err != nil && ctx.Err() != nil {
 		log.Info("stopped before the node was up", "error", err)
 		return nil
 	}
+
 	if err != nil {
 		return err
 	}
+
 	log.Info("the node is up", "api", m.httpLn.Addr().String(), "data", cfg.Data, "version", cfg.version)
 	service.SetProbe(m.probe)
 	go m.saveBundles()
 	starting, cancel := context.WithCancel(ctx)
 	defer cancel()
+
 	go func() {
 		if founder {
 			m.waitForAdministrator(starting)
 		}
+
 		service.Ready("Serving the REST API at " + m.httpLn.Addr().String())
 	}()
+
 	select {
 	case <-ctx.Done():
 		log.Info("stopping")
@@ -131,5 +146,6 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 			err = nil
 		}
 	}
+
 	return errors.Join(err, m.shutdown())
 }

@@ -36,12 +36,14 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 			if err != nil {
 				return nil, err
 			}
+
 			return abortedOnClose{conn}, nil
 		},
 	})
 	if err == nil {
 		c.wg.Go(func() { relay.Run(m.stopping(ctx), n.RecordingsListener()) })
 	}
+
 	return relay, err
 }
 
@@ -62,5 +64,6 @@ func liveMembers(n *cluster.Node) map[string]bool {
 	for _, member := range n.Members() {
 		all[member.Name] = alive == nil || slices.Contains(alive, member.Name)
 	}
+
 	return all
 }

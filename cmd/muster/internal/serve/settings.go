@@ -34,6 +34,7 @@ func (s *settings) duration(p *time.Duration, name string, value, least, most ti
 		if *p >= least && (most == 0 || *p <= most) {
 			return nil
 		}
+
 		return fmt.Errorf("--%s %s: give %s", name, *p, bounds(short(least), short(most), most == 0))
 	})
 }
@@ -45,6 +46,7 @@ func (s *settings) number(p *int, name string, value, least, most int, help stri
 		if *p >= least && (most == 0 || *p <= most) {
 			return nil
 		}
+
 		return fmt.Errorf("--%s %d: give %s", name, *p, bounds(strconv.Itoa(least), strconv.Itoa(most), most == 0))
 	})
 }
@@ -53,6 +55,7 @@ func bounds(least, most string, open bool) string {
 	if open {
 		return least + " or more"
 	}
+
 	return least + " to " + most
 }
 
@@ -61,6 +64,7 @@ func short(d time.Duration) string {
 	if d >= time.Hour {
 		return fmt.Sprintf("%gh", d.Hours())
 	}
+
 	return d.String()
 }
 
@@ -71,6 +75,7 @@ func (s *settings) address(p *string, name, value, help string) {
 		if isAddress(*p) {
 			return nil
 		}
+
 		return fmt.Errorf("--%s %q is not an address with a port, like :8000, 10.0.0.1:8000 or [::1]:8000", name, *p)
 	})
 }
@@ -82,12 +87,14 @@ func (s *settings) load(file string) error {
 	if err != nil {
 		return err
 	}
+
 	var errs []error
 	s.VisitAll(func(f *pflag.Flag) {
 		if f.Changed || f.Name == "help" || f.Name == "config" {
 			delete(values, f.Name)
 			return
 		}
+
 		variable := variableOf(f.Name)
 		from := "configuration " + file
 		node, ok := values[f.Name]
@@ -96,24 +103,29 @@ func (s *settings) load(file string) error {
 		if ok {
 			from = fmt.Sprintf("%s, line %d", from, node.Line)
 		}
+
 		if v, set := os.LookupEnv(variable); set {
 			from = variable
 			value = v
 			ok = true
 		}
+
 		if ok {
 			if err := f.Value.Set(value); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %q is no value for --%s: %w", from, value, f.Name, err))
 			}
 		}
 	})
+
 	for name, node := range values {
 		errs = append(errs,
 			fmt.Errorf("configuration %s, line %d: there is no setting %q; the keys are the names of the flags in muster server --help", file, node.Line, name))
 	}
+
 	if len(errs) > 0 {
 		return errors.Join(errs...)
 	}
+
 	return s.validate()
 }
 
@@ -127,10 +139,12 @@ func (s *settings) reread(file, name string) (string, error) {
 	if _, set := os.LookupEnv(variableOf(name)); set || f.Changed {
 		return f.Value.String(), nil
 	}
+
 	values, err := readSettings(file)
 	if node, ok := values[name]; ok {
 		return node.Value, nil
 	}
+
 	return f.DefValue, err
 }
 
@@ -140,6 +154,7 @@ func (s *settings) validate() error {
 	for _, valid := range s.checks {
 		errs = append(errs, valid())
 	}
+
 	return errors.Join(errs...)
 }
 
@@ -148,6 +163,7 @@ func readSettings(file string) (map[string]yaml.Node, error) {
 	if file == "" {
 		return nil, nil
 	}
+
 	f, err := os.Open(file)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
@@ -161,11 +177,13 @@ func decodeSettings(r io.Reader, file string) (map[string]yaml.Node, error) {
 	if err := ordered.UnmarshalYAML(r, &values); err != nil {
 		return nil, fmt.Errorf("configuration %s: %w", file, err)
 	}
+
 	for name, node := range values {
 		if node.Kind != yaml.ScalarNode {
 			return nil, fmt.Errorf("configuration %s, line %d: give one value for %q", file, node.Line, name)
 		}
 	}
+
 	return values, nil
 }
 
@@ -175,6 +193,7 @@ func isAddress(s string) bool {
 	if err != nil {
 		return false
 	}
+
 	n, err := strconv.Atoi(port)
 	return err == nil && n >= 0 && n <= 65535
 }

@@ -27,8 +27,10 @@ func (c *config) streamAddresses() (addresses []string, err error) {
 		if err != nil || text != "tls://"+u.Host || u.Hostname() == "" || u.Port() == "" {
 			return nil, errors.New("--public-stream-url: give addresses like tls://muster.example.org:5673, separated by commas")
 		}
+
 		addresses = append(addresses, u.Host)
 	}
+
 	return addresses, nil
 }
 
@@ -44,6 +46,7 @@ func (c *config) newStreams(ctx context.Context, n *cluster.Node) *stream.Switch
 				err = model.Errorf(model.Conflict, "agents have no address of a node for streams, since this cluster uses an "+
 					"external broker: ask its operator to set --public-stream-url on the nodes")
 			}
+
 			return addresses, cluster.BusFingerprint(n.Local()), err
 		},
 	})
@@ -58,6 +61,7 @@ func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int
 	if err != nil {
 		return nil, err
 	}
+
 	return conn, nil
 }
 
@@ -69,9 +73,11 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 	if m.busLn == nil {
 		return
 	}
+
 	if m.cfg.Bus != "" {
 		auth = nil
 	}
+
 	log := m.log.With("part", "hub")
 	c.hub = hub.New(hub.Config{
 		Auth:           auth,
@@ -82,6 +88,7 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 		Limits:         m.cfg.Connections.ofHub(openFilesLimit(), log),
 		Log:            log,
 	})
+
 	m.metrics.gauges.hub.Store(c.hub)
 	c.serve(ctx, m, "the hub for agents", func() error { return c.hub.Serve(ctx, m.busLn, n.BusTLS()) })
 	if m.cfg.Bus == "" {

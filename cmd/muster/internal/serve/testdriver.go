@@ -42,20 +42,25 @@ calls, lose responses and use the power actions. Also a failed or interrupted ch
 					ignored = append(ignored, "--"+f.Name)
 				}
 			})
+
 			if ignored != nil {
 				return usagef("this command uses no server, so it does not take %s", strings.Join(ignored, ", "))
 			}
+
 			settings, err := readDriverSettings(file)
 			if err != nil {
 				return usagef("--settings: %w", err)
 			}
+
 			d, err := program.Load(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
+
 			return testDriver(cmd.Context(), cmd.OutOrStdout(), d, image, settings)
 		},
 	}
+
 	cmd.Flags().StringVar(&image, "image", "", "the setting image of the machines' distribution")
 	cmd.Flags().StringVar(&file, "settings", "", "`file` with a JSON object of the platform's settings")
 	return cmd
@@ -65,10 +70,12 @@ func readDriverSettings(file string) (settings map[string]json.RawMessage, err e
 	if file == "" {
 		return nil, nil
 	}
+
 	data, err := os.ReadFile(file)
 	if err == nil && json.Unmarshal(data, &settings) != nil {
 		err = errors.New(`give a JSON object like {"KEY": "VALUE"}`)
 	}
+
 	return settings, err
 }
 
@@ -85,6 +92,7 @@ func testDriver(
 			return usagef("--settings: the program has no parameter %q", key)
 		}
 	}
+
 	subject := drivertest.Subject{
 		Driver:  d.Full(),
 		Timeout: 10 * time.Minute,
@@ -105,11 +113,13 @@ func testDriver(
 			}
 		},
 	}
+
 	if _, lists := subject.Driver.(drivers.Discoverer); lists {
 		subject.Cut = loseResponses(d)
 	} else {
 		fmt.Fprintln(out, "without discover, nothing shows whether a repeated create makes a second machine")
 	}
+
 	settingsCheck := drivertest.Check{
 		Name: "settings",
 		Run: func(t drivertest.T) {
@@ -119,14 +129,17 @@ func testDriver(
 			}
 		},
 	}
+
 	for _, check := range slices.Concat([]drivertest.Check{settingsCheck}, subject.Checks()) {
 		t := &checkRun{ctx: ctx, out: out}
 		t.run(check)
 		if t.failed {
 			return fmt.Errorf("the check %q failed", check.Name)
 		}
+
 		fmt.Fprintln(out, "ok ", check.Name)
 	}
+
 	return nil
 }
 
@@ -140,12 +153,15 @@ func loseResponses(d *program.Driver) func(n int) func() bool {
 		if verb == "status" {
 			return out, err
 		}
+
 		left--
 		if left == 0 {
 			return nil, errors.New("the response was lost")
 		}
+
 		return out, err
 	}
+
 	return func(n int) func() bool {
 		left = n
 		return func() bool {
@@ -170,6 +186,7 @@ func (t *checkRun) run(check drivertest.Check) {
 		defer close(done)
 		check.Run(t)
 	}()
+
 	<-done
 	for _, cleanup := range slices.Backward(t.cleanups) {
 		cleanup()

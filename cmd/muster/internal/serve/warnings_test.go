@@ -32,9 +32,11 @@ func TestExpiredCertificateIsReported(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		if got := strings.Join(st.Warnings, "; "); !strings.Contains(got, c.want) || (c.want == "") != (got == "") {
 			t.Errorf("a certificate with %s left: %q", c.left, got)
 		}
+
 		if got := st.Members[0].APICertExpires; got != timeText(end) {
 			t.Errorf("the status has the expiry %q, want %s", got, end)
 		}

@@ -15,11 +15,13 @@ func (m *server) probe() {
 	if !m.mu.TryLock() { // the node is joining or stopping, which have timeouts
 		return
 	}
+
 	c := m.core
 	m.mu.Unlock()
 	if c == nil {
 		return
 	}
+
 	// Only a call that never returns matters, so the results are ignored.
 	_ = c.cluster.Ready()
 	_ = c.cluster.Members()
@@ -32,6 +34,7 @@ func (m *server) probe() {
 func (m *server) waitForAdministrator(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
+
 	m.mu.Lock()
 	c := m.core
 	m.mu.Unlock()

@@ -24,6 +24,7 @@ func withWeb(rest http.Handler, dir string) http.Handler {
 			rest.ServeHTTP(w, r)
 			return
 		}
+
 		web.ServeHTTP(w, r)
 	})
 }

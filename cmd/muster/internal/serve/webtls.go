@@ -43,6 +43,7 @@ func newCertPair(certFile, keyFile string, log *slog.Logger) (*certPair, error) 
 	if err != nil {
 		return nil, fmt.Errorf("--http-cert and --http-key: %w", err)
 	}
+
 	p.pair = pair
 	p.digest = digest
 	p.checked = p.now()
@@ -57,10 +58,12 @@ func (p *certPair) read() (*tls.Certificate, [sha256.Size]byte, error) {
 	if err := errors.Join(certErr, keyErr); err != nil {
 		return nil, digest, err
 	}
+
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil { // the error names neither file and contains nothing of the key
 		return nil, digest, fmt.Errorf("%s and %s are no certificate with its key: %w", p.certFile, p.keyFile, err)
 	}
+
 	return &pair, digest, nil
 }
 
@@ -68,9 +71,11 @@ func (p *certPair) read() (*tls.Certificate, [sha256.Size]byte, error) {
 func (p *certPair) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	if p.now().Sub(p.checked) < certCheckEvery {
 		return p.pair, nil
 	}
+
 	p.check()
 	return p.pair, nil
 }
@@ -80,6 +85,7 @@ func (p *certPair) reload() {
 	if p == nil {
 		return
 	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.refusal = ""
@@ -94,16 +100,20 @@ func (p *certPair) check() {
 		p.refusal = ""
 		return
 	}
+
 	if err == nil && checkValidity(p.pair, p.checked) == nil {
 		err = checkValidity(pair, p.checked)
 	}
+
 	if err != nil {
 		if err.Error() != p.refusal {
 			p.log.Error("the new certificate of the REST API is invalid; the previous one stays in use", "error", err)
 		}
+
 		p.refusal = err.Error()
 		return
 	}
+
 	p.pair = pair
 	p.digest = digest
 	p.refusal = ""
@@ -121,6 +131,7 @@ func chainOf(pair *tls.Certificate) (chain []*x509.Certificate) {
 			chain = append(chain, cert)
 		}
 	}
+
 	return chain
 }
 
@@ -131,6 +142,7 @@ func checkValidity(pair *tls.Certificate, now time.Time) error {
 			return fmt.Errorf("the certificate of %s %s", cert.Subject, pki.ValidityProblem(cert, now))
 		}
 	}
+
 	return nil
 }
 
@@ -139,6 +151,7 @@ func (p *certPair) expires() time.Time {
 	if p == nil {
 		return time.Time{}
 	}
+
 	pair, _ := p.certificate(nil)
 	return slices.MinFunc(chainOf(pair), func(a, b *x509.Certificate) int {
 		return a.NotAfter.Compare(b.NotAfter)
@@ -151,6 +164,7 @@ func (p *certPair) warnings() (all []string) {
 	if p == nil {
 		return nil
 	}
+
 	pair, _ := p.certificate(nil) // reads the files again if they have changed
 	p.mu.Lock()
 	now := p.now()
@@ -161,6 +175,7 @@ func (p *certPair) warnings() (all []string) {
 			fmt.Sprintf("--http-cert: %s is not used, and the previous certificate stays in use until the node restarts: %s",
 				p.certFile, refusal))
 	}
+
 	for _, cert := range chainOf(pair) {
 		if problem := pki.ValidityProblem(cert, now); problem != "" {
 			return append(all,
@@ -168,6 +183,7 @@ func (p *certPair) warnings() (all []string) {
 					cert.Subject, p.certFile, problem))
 		}
 	}
+
 	return all
 }
 
@@ -179,6 +195,7 @@ func logWarnings(ctx context.Context, warnings func() []string, log *slog.Logger
 		for _, w := range warnings() {
 			log.Warn(w)
 		}
+
 		select {
 		case <-ctx.Done():
 			return
@@ -197,6 +214,7 @@ func (c config) webCertificate(log *slog.Logger) (*certPair, error) {
 	if c.HTTPCert == "" {
 		return nil, nil
 	}
+
 	return newCertPair(c.HTTPCert, c.HTTPKey, log)
 }
 

@@ -32,6 +32,7 @@ func writePairUntil(t *testing.T, dir, name string, end time.Time) (cert, key st
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c := &x509.Certificate{
 		SerialNumber:          big.NewInt(1),
 		Subject:               pkix.Name{CommonName: name},
@@ -42,14 +43,17 @@ func writePairUntil(t *testing.T, dir, name string, end time.Time) (cert, key st
 		BasicConstraintsValid: true,
 		KeyUsage:              x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
 	}
+
 	der, err := x509.CreateCertificate(rand.Reader, c, c, &k.PublicKey, k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	raw, err := x509.MarshalPKCS8PrivateKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	cert = filepath.Join(dir, "cert.pem")
 	key = filepath.Join(dir, "key.pem")
 	writePEM(t, cert, "CERTIFICATE", der)
@@ -73,6 +77,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	now := time.Now()
 	p.now = func() time.Time { return now }
 	served := func(after time.Duration) string {
@@ -83,23 +88,29 @@ func TestCertificateIsReloaded(t *testing.T) {
 			_ = tls.Server(server, p.tlsConfig()).Handshake() // the client's view is checked
 			_ = server.Close()
 		}()
+
 		c := tls.Client(client, &tls.Config{InsecureSkipVerify: true})
 		defer client.Close() //nolint:errcheck // a test's
 		if err := c.Handshake(); err != nil {
 			t.Fatal(err)
 		}
+
 		return c.ConnectionState().PeerCertificates[0].Subject.CommonName
 	}
+
 	if name := served(time.Minute); name != "first" {
 		t.Errorf("at first %q", name)
 	}
+
 	writePair(t, dir, "second")
 	if name := served(time.Second); name != "first" {
 		t.Errorf("within the pause between two looks: %q", name)
 	}
+
 	if name := served(certCheckEvery); name != "second" || !strings.Contains(log.String(), "CN=second") {
 		t.Errorf("new files: %q, %s", name, log.String())
 	}
+
 	keep := func(what string, spoil func()) {
 		t.Helper()
 		log.Reset()
@@ -109,16 +120,19 @@ func TestCertificateIsReloaded(t *testing.T) {
 				t.Errorf("%s: %q", what, name)
 			}
 		}
+
 		if n := strings.Count(log.String(), "stays in use"); n != 1 || strings.Contains(log.String(), "PRIVATE KEY") {
 			t.Errorf("%s: logged %d times: %s", what, n, log.String())
 		}
 	}
+
 	other := t.TempDir()
 	_, otherKey := writePair(t, other, "other")
 	b, err := os.ReadFile(otherKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	keep("the key of another certificate", func() { err = os.WriteFile(key, b, 0o600) })
 	keep("nonsense", func() { err = os.WriteFile(cert, []byte("nonsense"), 0o600) })
 	keep("no file", func() { err = os.Remove(cert) })
@@ -137,6 +151,7 @@ func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	p.now = func() time.Time { return now }
 	check := func(after time.Duration, name string, end time.Time, warning string) {
 		t.Helper()
@@ -148,6 +163,7 @@ func TestCertificateOutsideItsValidityDoesNotReplaceValidOne(t *testing.T) {
 			t.Errorf("want %s and %q, got %s until %s and %q", name, warning, pair.Leaf.Subject, p.expires(), got)
 		}
 	}
+
 	writePairUntil(t, dir, "old", now.Add(-time.Hour))
 	check(time.Minute, "valid", end, "CN=old expired on")
 	next := now.Add(2*time.Hour + 10*time.Minute)
@@ -173,10 +189,12 @@ func TestCertificateAtStart(t *testing.T) {
 			t.Errorf("%v: %v", c.args, err)
 		}
 	}
+
 	if _, err := newCertPair(key, cert, slog.New(slog.DiscardHandler)); err == nil ||
 		!strings.Contains(err.Error(), "no certificate with its key") {
 		t.Errorf("the two exchanged: %v", err)
 	}
+
 	if _, err := newCertPair(filepath.Join(dir, "absent"), key, slog.New(slog.DiscardHandler)); err == nil ||
 		!strings.Contains(err.Error(), "absent") {
 		t.Errorf("an absent file: %v", err)
@@ -210,19 +228,23 @@ func TestServerOverTLS(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(b) {
 		t.Fatal("no certificate")
 	}
+
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}}, Timeout: 10 * time.Second}
 	resp, err := c.Get("https://" + m.httpLn.Addr().String() + "/livez")
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		t.Errorf("over TLS it answers %d", resp.StatusCode)
 	}
+
 	if resp, err := http.Get("http://" + m.httpLn.Addr().String() + "/livez"); err == nil {
 		_ = resp.Body.Close()
 		if resp.StatusCode == http.StatusOK {

@@ -66,6 +66,7 @@ func NewFakeRedfishOn(t testing.TB, listener net.Listener) *FakeRedfish {
 		f.Listener.Close()
 		f.Listener = listener
 	}
+
 	f.Config.ErrorLog = log.New(io.Discard, "", 0)
 	f.StartTLS()
 	t.Cleanup(f.Close)
@@ -87,6 +88,7 @@ func (f *FakeRedfish) Settings() map[string]string {
 func (f *FakeRedfish) Machine() Machine {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	m := f.machine
 	m.Boots = slices.Clone(m.Boots)
 	m.Resets = slices.Clone(m.Resets)
@@ -103,6 +105,7 @@ func (f *FakeRedfish) Update(change func(*Machine)) {
 func (f *FakeRedfish) serve(w http.ResponseWriter, r *http.Request) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+
 	f.machine.Requests++
 	status, body := f.respond(r)
 	if f.machine.CutAfter > 0 {
@@ -111,6 +114,7 @@ func (f *FakeRedfish) serve(w http.ResponseWriter, r *http.Request) {
 			panic(http.ErrAbortHandler)
 		}
 	}
+
 	w.Header().Set("ETag", f.etag())
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, body) // the client may be gone
@@ -124,6 +128,7 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 		ResetType string
 		Boot      struct{ BootSourceOverrideTarget, BootSourceOverrideEnabled, BootSourceOverrideMode string }
 	}
+
 	_ = json.NewDecoder(r.Body).Decode(&doc) // a GET has no body
 	user, password, _ := r.BasicAuth()
 	switch request := r.Method + " " + r.URL.Path; {
@@ -144,11 +149,13 @@ func (f *FakeRedfish) respond(r *http.Request) (status int, body string) {
 		if doc.Boot.BootSourceOverrideMode != "" {
 			m.Mode = doc.Boot.BootSourceOverrideMode
 		}
+
 		f.version++
 		return http.StatusNoContent, ""
 	case request == "POST "+resetPath:
 		return m.reset(doc.ResetType), ""
 	}
+
 	return http.StatusNotFound, ""
 }
 
@@ -159,14 +166,17 @@ func (m *Machine) reset(kind string) (status int) {
 	case m.On == (kind == "On"):
 		return http.StatusConflict
 	}
+
 	m.Resets = append(m.Resets, kind)
 	m.On = kind == "On" || kind == "PowerCycle"
 	if m.On {
 		m.Boots = append(m.Boots, m.Target)
 	}
+
 	if m.On && m.Override == "Once" {
 		m.Target = "None"
 		m.Override = "Disabled"
 	}
+
 	return http.StatusNoContent
 }
