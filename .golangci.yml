@@ -1,0 +1,54 @@
+# The linters that `make check` runs. scripts/golangci-lint installs the pinned version.
+# The rules that no linter has, such as one assignment per statement, are checked by the tests in test/structure.
+version: "2"
+
+run:
+  build-tags: [lab, load, torture, nomsgpack]
+
+linters:
+  default: none
+  enable:
+    - errorlint
+    - gocognit
+    - gocritic
+    - govet
+    - ineffassign
+    - lll
+    - misspell
+    - nilerr
+    - nolintlint
+    - staticcheck
+    - unconvert
+    - unparam
+    - unused
+    - wsl_v5
+
+  settings:
+    gocognit:
+      min-complexity: 20
+    lll:
+      line-length: 120
+    misspell:
+      locale: US
+    nolintlint:
+      require-explanation: true
+      require-specific: true
+    staticcheck:
+      checks: [all, -QF*]
+    wsl_v5:
+      default: none
+      enable: [after-block]
+
+  exclusions:
+    generated: strict
+    rules:
+      # Tests hold long scripts and expected output, and a scenario is one function.
+      - path: _test\.go
+        linters: [gocognit, lll, unparam]
+
+formatters:
+  enable: [gofmt]
+
+issues:
+  max-issues-per-linter: 0
+  max-same-issues: 0
