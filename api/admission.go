@@ -7,7 +7,7 @@ import (
 	"io"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -134,7 +134,7 @@ func (a admittedPlatforms) Test(
 	orgID string,
 	doc model.Platform,
 	admin bool,
-	manages orchestrate.Manages,
+	manages machines.Manages,
 ) error {
 	return onPlatform(ctx, func() error { return a.platforms.Test(ctx, r, orgID, doc, admin, manages) })
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -233,7 +233,7 @@ type countedTests struct {
 	asked *atomic.Int32
 }
 
-func (c countedTests) Test(context.Context, state.Reader, string, model.Platform, bool, orchestrate.Manages) error {
+func (c countedTests) Test(context.Context, state.Reader, string, model.Platform, bool, machines.Manages) error {
 	c.asked.Add(1)
 	return nil
 }

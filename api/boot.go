@@ -4,8 +4,8 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/notify"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -31,7 +31,7 @@ func bootEndpoints() map[string]endpoint {
 			whileSuspended: true,
 			owner:          ownerOfBootLink,
 			run: func(c *call, view *state.View, _ scope) (any, error) {
-				i, err := orchestrate.InstanceOfBootLink(view, c.params["link"])
+				i, err := machines.InstanceOfBootLink(view, c.params["link"])
 				if err != nil {
 					return nil, err
 				}
@@ -49,7 +49,7 @@ func bootEndpoints() map[string]endpoint {
 }
 
 func ownerOfBootLink(c *call, r state.Reader) (string, error) {
-	i, err := orchestrate.InstanceOfBootLink(r, c.params["link"])
+	i, err := machines.InstanceOfBootLink(r, c.params["link"])
 	if err != nil {
 		return "", err
 	}
@@ -113,7 +113,7 @@ func (c *call) recordDownload(what string, failure error) error {
 func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
 	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("installer")
-		i, err := orchestrate.InstanceOfBootLink(tx, c.params["link"])
+		i, err := machines.InstanceOfBootLink(tx, c.params["link"])
 		if err != nil {
 			return err
 		}
@@ -168,11 +168,11 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	return text("recorded\n"), c.asInstaller(status, func(tx *state.Tx, i *model.InstanceRow) error {
 		switch status {
 		case "step":
-			return orchestrate.RecordInstallerStep(tx, i.ID, subject)
+			return machines.RecordInstallerStep(tx, i.ID, subject)
 		case "question":
-			return orchestrate.RecordInstallerQuestion(tx, i.ID, subject, log)
+			return machines.RecordInstallerQuestion(tx, i.ID, subject, log)
 		}
 
-		return orchestrate.RecordInstallerReport(tx, i.ID, status, log)
+		return machines.RecordInstallerReport(tx, i.ID, status, log)
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -54,7 +54,7 @@ func newInstallation(t *testing.T, settings, template string) *installation {
 	}
 
 	s.instance, _ = state.Get[model.InstanceRow](s.db.Local(), host.UUID)
-	link, err := orchestrate.BootLink(s.db.Local(), s.instance)
+	link, err := machines.BootLink(s.db.Local(), s.instance)
 	if err != nil {
 		t.Fatal(err)
 	}

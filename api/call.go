@@ -17,8 +17,8 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/filetree"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -43,7 +43,7 @@ type call struct {
 	refusal error              // of a platform or an agent that was asked before the write
 	orphan  *model.InstanceRow // to be adopted
 
-	candidates []orchestrate.Candidate // pending machines that the body names
+	candidates []enrollment.Candidate // pending machines that the body names
 
 	fetched  []byte          // the drifted file of a machine
 	adoption *model.Adoption // of drift

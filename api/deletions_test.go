@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -223,7 +224,7 @@ func TestDeleteEnvironmentInBackground(t *testing.T) {
 	}
 
 	err := s.db.Update(t.Context(), func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{TokenID: token.ID, AgentID: "A", Name: "h00002"})
+		_, err := enrollment.Enroll(tx, enrollment.Enrollment{TokenID: token.ID, AgentID: "A", Name: "h00002"})
 		return err
 	})
 	if model.CodeOf(err) != model.NotFound {

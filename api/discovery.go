@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -21,7 +21,7 @@ import (
 type Discovery interface {
 	// Pending asks the leader for the machines with these codes that wait to join an environment. For nil it returns all,
 	// without inventories.
-	Pending(ctx context.Context, orgID, envID string, codes []string) ([]orchestrate.Candidate, error)
+	Pending(ctx context.Context, orgID, envID string, codes []string) ([]enrollment.Candidate, error)
 	// Token returns the id and the public key of the token that is derived from a name.
 	Token(name string) (id string, key ed25519.PublicKey)
 	// Install returns the fingerprint that machines trust, the shell command that installs an agent, and why that may not
@@ -85,13 +85,13 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 	case *doc.Enabled:
 		name := at.org.Name + "/" + at.env.Name
 		id, key := service.Token(name)
-		err = orchestrate.StartDiscovery(tx, at.env, name, id, key)
+		err = enrollment.StartDiscovery(tx, at.env, name, id, key)
 	default:
-		err = orchestrate.StopDiscovery(tx, at.env.ID)
+		err = enrollment.StopDiscovery(tx, at.env.ID)
 	}
 
 	if err == nil && doc.AutoAccept != nil {
-		err = orchestrate.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept)
+		err = enrollment.SetAutoAccept(tx, at.env.ID, *doc.AutoAccept)
 	}
 
 	if err != nil || doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
@@ -122,7 +122,7 @@ func (g grants) mayAccept(envID string) bool {
 }
 
 // pending returns the machines that wait to join an environment. It does not ask the leader if discovery is off.
-func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string) ([]orchestrate.Candidate, error) {
+func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string) ([]enrollment.Candidate, error) {
 	if d, ok := state.Get[model.DiscoveryRow](r, env.ID); !ok || !d.On() || c.srv.cfg.Discovery == nil {
 		return nil, nil
 	}
@@ -231,10 +231,10 @@ func fetchCandidates(c *call) error {
 }
 
 // candidatesOf returns the fetched machines with these codes. Errors: Invalid, NotFound.
-func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []orchestrate.Candidate, err error) {
+func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []enrollment.Candidate, err error) {
 	codes, err := parseCodes(given)
 	for _, code := range codes {
-		i := slices.IndexFunc(c.candidates, func(m orchestrate.Candidate) bool {
+		i := slices.IndexFunc(c.candidates, func(m enrollment.Candidate) bool {
 			return m.Code == code && m.EnvID == at.env.ID
 		})
 		if i < 0 || !c.candidates[i].Pending(r) {
@@ -267,7 +267,7 @@ func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (an
 				m.Code, m.Name, why)
 		}
 
-		a, err := orchestrate.AcceptMachine(tx, m, doc.Host)
+		a, err := enrollment.AcceptMachine(tx, m, doc.Host)
 		if err != nil {
 			return nil, err
 		}
@@ -313,12 +313,12 @@ func rejectMachines(c *call, tx *state.Tx, at scope, doc spec.RejectRequest) (an
 	}
 
 	if doc.Undo {
-		return out, orchestrate.UndoRejections(tx, at.env.ID, codes)
+		return out, enrollment.UndoRejections(tx, at.env.ID, codes)
 	}
 
 	if _, err := c.candidatesOf(tx, at, codes); err != nil {
 		return nil, err
 	}
 
-	return out, orchestrate.RejectMachines(tx, at.env.ID, codes)
+	return out, enrollment.RejectMachines(tx, at.env.ID, codes)
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -25,14 +25,14 @@ import (
 // waitingList stands for the leader's list, since api does not import dispatch.
 type waitingList struct {
 	mu       sync.Mutex
-	all      []orchestrate.Candidate
+	all      []enrollment.Candidate
 	rabbitMQ bool
 }
 
-func (w *waitingList) Pending(_ context.Context, _, envID string, codes []string) ([]orchestrate.Candidate, error) {
+func (w *waitingList) Pending(_ context.Context, _, envID string, codes []string) ([]enrollment.Candidate, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(w.all), func(c orchestrate.Candidate) bool {
+	return slices.DeleteFunc(slices.Clone(w.all), func(c enrollment.Candidate) bool {
 		return c.EnvID != envID || (codes != nil && !slices.Contains(codes, c.Code))
 	}), nil
 }
@@ -62,7 +62,7 @@ func newDiscoverySiteWith(t *testing.T, change []func(*api.Config), names ...str
 	env, _ := lookup.ByName[model.EnvironmentRow](s.db.Local(), org.ID, "Dev")
 	w.mu.Lock()
 	for i, name := range names {
-		w.all = append(w.all, orchestrate.Candidate{
+		w.all = append(w.all, enrollment.Candidate{
 			Code:      codeOf(i),
 			EnvID:     env.ID,
 			Name:      name,

@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -20,7 +21,7 @@ import (
 // leader does it.
 type Machines interface {
 	// Driver returns the description of a class's driver; false if there is none.
-	Driver(class string) (orchestrate.DriverInfo, bool)
+	Driver(class string) (machines.DriverInfo, bool)
 	// Token returns the enrollment token of an instance.
 	Token(r state.Reader, i *model.InstanceRow) (string, error)
 	// Console returns the VNC address of a machine, "" if it has none.
@@ -39,8 +40,8 @@ type Machines interface {
 type noMachines struct{}
 
 // Driver implements Machines.
-func (noMachines) Driver(string) (orchestrate.DriverInfo, bool) {
-	return orchestrate.DriverInfo{}, false
+func (noMachines) Driver(string) (machines.DriverInfo, bool) {
+	return machines.DriverInfo{}, false
 }
 
 // Token implements Machines.
@@ -95,7 +96,7 @@ func instanceEndpoints() map[string]endpoint {
 			body:    listBody,
 			secrets: noSecrets,
 			write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
-				return c.instance(tx, at, orchestrate.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
+				return c.instance(tx, at, machines.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
 			}),
 		},
 		"host.instance.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
@@ -109,7 +110,7 @@ func instanceEndpoints() map[string]endpoint {
 					return nil, forbidden()
 				}
 
-				return nil, orchestrate.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
+				return nil, machines.CreateImage(tx, at.org.ID, at.host.ID, image, c.srv.cfg.Machines.Driver)
 			})),
 		// Machines are not monitored yet, so the list of alerts is empty.
 		"host.instance.alerts.list": reading(auth.Read, noSecrets, func(_ *call, r state.Reader, at scope) (any, error) {
@@ -124,10 +125,10 @@ func instanceEndpoints() map[string]endpoint {
 			return nil, err
 		}),
 		"host.machine.token":    acting(auth.ReadSecret, holdsSecrets, showMachineToken),
-		"host.machine.separate": replace(orchestrate.Separate),
-		"host.machine.reenroll": replace(orchestrate.Reenroll),
+		"host.machine.separate": replace(enrollment.Separate),
+		"host.machine.reenroll": replace(enrollment.Reenroll),
 		"machines.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return list(slices.DeleteFunc(orchestrate.Machines(r, at.org.ID), func(m model.Machine) bool {
+			return list(slices.DeleteFunc(machines.Machines(r, at.org.ID), func(m model.Machine) bool {
 				return !at.machineRole(r, m.ID).May(auth.Read)
 			})), nil
 		}),
@@ -136,19 +137,19 @@ func instanceEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			w, err := orchestrate.RetryMachine(tx, at.org.ID, c.params["id"])
+			w, err := machines.RetryMachine(tx, at.org.ID, c.params["id"])
 			if err != nil {
 				return nil, err
 			}
 
-			return orchestrate.DescribeMachine(tx, w), nil
+			return machines.DescribeMachine(tx, w), nil
 		}),
 		"machines.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			if err := c.mayChangeWork(tx, at); err != nil {
 				return nil, err
 			}
 
-			return nil, orchestrate.AbandonMachine(tx, at.org.ID, c.params["id"])
+			return nil, machines.AbandonMachine(tx, at.org.ID, c.params["id"])
 		}),
 	}
 }
@@ -244,7 +245,7 @@ func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	t, i, err := orchestrate.MachineTokenOf(tx, at.org.ID, at.host.ID)
+	t, i, err := machines.MachineTokenOf(tx, at.org.ID, at.host.ID)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -18,15 +18,15 @@ import (
 // fakeMachines has a driver for the class "sim" that supports everything, and one for FreeDriver that supports nothing.
 type fakeMachines struct{}
 
-func (fakeMachines) Driver(class string) (orchestrate.DriverInfo, bool) {
+func (fakeMachines) Driver(class string) (machines.DriverInfo, bool) {
 	switch class {
 	case "sim":
-		return orchestrate.DriverInfo{Name: "Sim", Text: "for tests", Power: true, Images: true}, true
+		return machines.DriverInfo{Name: "Sim", Text: "for tests", Power: true, Images: true}, true
 	case model.FreeDriver:
-		return orchestrate.DriverInfo{Name: "FreeDriver", Text: "by hand"}, true
+		return machines.DriverInfo{Name: "FreeDriver", Text: "by hand"}, true
 	}
 
-	return orchestrate.DriverInfo{}, false
+	return machines.DriverInfo{}, false
 }
 
 func (fakeMachines) Token(_ state.Reader, i *model.InstanceRow) (string, error) {
@@ -37,7 +37,7 @@ func (f fakeMachines) Boot(r state.Reader, _, hostID string) (boot plan.Boot, er
 	boot = plan.Boot{Node: "http://node", Bus: []string{"amqps://node:5671"}}
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Provisioning {
 		boot.Token, _ = f.Token(r, i)
-		boot.Link, err = orchestrate.BootLink(r, i)
+		boot.Link, err = machines.BootLink(r, i)
 	}
 
 	return boot, err
@@ -73,7 +73,7 @@ func (fakeMachines) Defaults(string) ([]model.Setting, []model.Parameter, map[st
 }
 
 func (fakeMachines) Test(
-	_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool, _ orchestrate.Manages,
+	_ context.Context, _ state.Reader, _ string, doc model.Platform, _ bool, _ machines.Manages,
 ) error {
 	for _, s := range doc.Settings {
 		if s.Key == "bad" {

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -22,7 +22,7 @@ type Platforms interface {
 		orgID string,
 		doc model.Platform,
 		admin bool,
-		manages orchestrate.Manages,
+		manages machines.Manages,
 	) error
 	// CheckWrite refuses platforms and settings in a transaction that would give the caller a hypervisor, and returns
 	// warnings about those that do not reach existing machines at once. It asks no platform. Error: Forbidden.
@@ -60,7 +60,7 @@ func platformObjectEndpoints() map[string]endpoint {
 			secrets: noSecrets,
 			prepare: findOrphan,
 			write: func(c *call, tx *state.Tx, at scope) (any, error) {
-				return c.instance(tx, at, orchestrate.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
+				return c.instance(tx, at, machines.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
 			},
 		},
 		"host.machine.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
@@ -102,14 +102,14 @@ func testPlatform(c *call) error {
 	})
 }
 
-// manages implements orchestrate.Manages.
+// manages implements machines.Manages.
 func (at scope) manages(envID, hostID string) bool {
 	return at.grants.role(envID, hostID).May(auth.Manage)
 }
 
 // checkPlatformWrites checks who may use which hypervisor, and keeps the warnings of Platforms.CheckWrite.
 func (c *call) checkPlatformWrites(tx *state.Tx, at scope) (err error) {
-	if err := orchestrate.GrantHypervisors(tx, at.manages); err != nil {
+	if err := machines.GrantHypervisors(tx, at.manages); err != nil {
 		return err
 	}
 

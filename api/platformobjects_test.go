@@ -6,7 +6,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -42,7 +42,7 @@ func TestTimelineAndPlatformObjectsFollowTheRights(t *testing.T) {
 	params := map[string]string{"org": "acme", "env": "Dev", "host": "new", "plat": "vms"}
 	s.call(s.admin, client.Op{Name: "host.instance.set", Params: params, Body: struct{}{}}, &instance)
 	s.update(func(tx *state.Tx) error {
-		return orchestrate.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
+		return machines.RecordInstallerReport(tx, instance.UUID, "failed", "no disk")
 	})
 	for name, c := range map[string]struct{ shown, hidden string }{
 		"host.machine.timeline.show": {"the installer has failed", "no disk"},

@@ -10,6 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -59,7 +60,7 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 }
 
 // checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's
-// choice. Passwords above the level of the address are left to orchestrate.PowerSettings.
+// choice. Passwords above the level of the address are left to machines.PowerSettings.
 func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
@@ -70,7 +71,7 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 		row := cmp.Or(e.New, e.Old)
 		same := e.Old != nil && e.New != nil && e.Old.Link == e.New.Link && e.Old.Property == e.New.Property &&
 			string(e.Old.Value) == string(e.New.Value)
-		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (orchestrate.IsMovedLink(e) && !c.endpoint.setsLinks) {
+		if !strings.HasPrefix(row.Name, model.PowerPrefix) || same || (machines.IsMovedLink(e) && !c.endpoint.setsLinks) {
 			continue
 		}
 

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/api/views"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -68,7 +69,7 @@ func enrollToken(tx *state.Tx, _, envID string, uses int, expires time.Time) (st
 	}
 
 	id := rand.Text()
-	_, err = orchestrate.CreateEnrollToken(tx, envID, id, pub, uses, expires, tx.Actor())
+	_, err = enrollment.CreateEnrollToken(tx, envID, id, pub, uses, expires, tx.Actor())
 	return id, "muster-enroll-1.text-of-" + id, err
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/gate"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -64,8 +65,8 @@ func sshEndpoints() map[string]endpoint {
 // hostKey returns the SSH host key of a host's machine, which is the signing key of its agent. Error: Conflict.
 func hostKey(r state.Reader, h *model.HostRow) (ssh.PublicKey, error) {
 	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(h.ID))
-	if !ok && orchestrate.IsAgentless(r, h) {
-		return nil, orchestrate.ErrAgentless(h)
+	if !ok && instances.IsAgentless(r, h) {
+		return nil, instances.ErrAgentless(h)
 	} else if !ok {
 		return nil, model.Errorf(model.Conflict, "the machine of the host has no agent yet: wait until it has enrolled")
 	}

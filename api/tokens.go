@@ -7,8 +7,8 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -87,11 +87,11 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	if err := orchestrate.SetTokenHosts(tx, at.org.ID, id, doc.Host, doc.TakeOver); err != nil {
+	if err := enrollment.SetTokenHosts(tx, at.org.ID, id, doc.Host, doc.TakeOver); err != nil {
 		return nil, err
 	}
 
-	row, err := orchestrate.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
+	row, err := enrollment.SetTokenDefaults(tx, at.org.ID, id, doc.Labels, doc.Applications)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -26,7 +26,7 @@ func TestTokenGivesLabelsAndApplicationsToAnyNumberOfHosts(t *testing.T) {
 	var token spec.EnrollToken
 	enroll := func(name string) error {
 		return s.db.Update(t.Context(), func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+			_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 				TokenID:   token.ID,
 				AgentID:   name,
 				PublicKey: make([]byte, 32),

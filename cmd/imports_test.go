@@ -79,14 +79,29 @@ func rules() []rule {
 		{[]string{"fsm/rules/orchestrate"}, nil, []string{
 			"fsm/rules/agents", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/document", "fsm/model",
 			"internal/jsonschema", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan",
-			"fsm/rules/notify", "internal/freemarker",
+			"fsm/rules/notify", "fsm/rules/instances", "internal/freemarker",
 		}, "writes are functions over a Tx"},
+		{[]string{"fsm/rules/instances"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/agents", "fsm/rules/document", "internal/freemarker",
+		}, "instances are shared by orchestrate, machines and enrollment"},
+		{[]string{"fsm/rules/machines"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
+			"fsm/rules/orchestrate", "internal/jsonschema", "internal/freemarker",
+		}, "enrollment builds on provisioning, not the other way around"},
+		{[]string{"fsm/rules/enrollment"}, nil, []string{
+			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
+			"fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory", "fsm/rules/instances",
+			"fsm/rules/orchestrate", "fsm/rules/machines", "internal/jsonschema", "internal/freemarker",
+		}, "enrollment is a function over a Tx"},
 		{[]string{"fsm/rules/rulestest"}, nil, []string{"fsm", "internal/freemarker", "internal/jsonschema"},
 			"rules are tested without API, cluster or bus"},
 		{[]string{"api"}, []string{"api/client", "api/spec", "api/auth", "api/archive"}, []string{
 			"fsm/model", "fsm/state", "fsm/rules/lookup", "fsm/rules/usage", "fsm/rules/plan", "fsm/rules/notify",
 			"fsm/rules/account", "fsm/rules/agents", "fsm/rules/document", "fsm/rules/fleet", "fsm/rules/inventory",
 			"fsm/rules/gate", "fsm/rules/jobs", "fsm/rules/rollout", "fsm/rules/drift", "fsm/rules/orchestrate",
+			"fsm/rules/instances", "fsm/rules/machines", "fsm/rules/enrollment",
 			"internal/jsonschema", "internal/freemarker", "internal/limits", "fsm/model/ordered", "library",
 		}, apart},
 		{[]string{"api/archive"}, nil, []string{"fsm/model", "fsm/model/ordered"},

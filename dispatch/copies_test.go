@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -108,7 +108,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 		poll.Until(r.t, "the copy to be noticed again", copied)
 		change = m.queue("separated")
 		token := r.newToken(1)
-		r.update(func(tx *state.Tx) error { return orchestrate.Separate(tx, r.org, m.host, token.ID) })
+		r.update(func(tx *state.Tx) error { return enrollment.Separate(tx, r.org, m.host, token.ID) })
 		old := m.id
 		m.stop()
 		m.enrollAgain(token)
@@ -118,7 +118,7 @@ func TestCopiedAgentGetsNoOrders(t *testing.T) {
 			t.Errorf("the host has the agent %+v, want %s", a, m.id)
 		}
 
-		if _, err := orchestrate.AgentKey(r.db.Local(), old); err == nil {
+		if _, err := enrollment.AgentKey(r.db.Local(), old); err == nil {
 			t.Error("the copied key is still accepted")
 		}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -70,7 +71,7 @@ func (d *Dispatcher) admit(
 			"this agent is enrolled elsewhere: restore its former settings, or empty its state directory")
 	}
 
-	c := orchestrate.Candidate{
+	c := enrollment.Candidate{
 		Code:       wire.Code(e.Key),
 		EnvID:      row.EnvID,
 		Name:       e.Name,
@@ -105,7 +106,7 @@ func (d *Dispatcher) admit(
 
 	var a *model.Agent
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
-		a, err = orchestrate.AcceptByRule(tx, c)
+		a, err = enrollment.AcceptByRule(tx, c)
 		return err
 	})
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -28,9 +29,9 @@ func (r *rig) startDiscovery(networks ...string) wire.EnrollToken {
 	token.Key = r.keys.Signing
 	r.update(func(tx *state.Tx) error {
 		env, _ := state.Get[model.EnvironmentRow](tx, r.env)
-		return errors.Join(orchestrate.StartDiscovery(tx, env, "acme/prod", token.ID,
+		return errors.Join(enrollment.StartDiscovery(tx, env, "acme/prod", token.ID,
 			token.PrivateKey().Public().(ed25519.PublicKey)),
-			orchestrate.SetAutoAccept(tx, r.env, networks))
+			enrollment.SetAutoAccept(tx, r.env, networks))
 	})
 
 	return token
@@ -84,9 +85,9 @@ func (c *candidate) hears(text string) *candidate {
 }
 
 // listed waits until the machine is on the waiting list.
-func (c *candidate) listed() orchestrate.Candidate {
+func (c *candidate) listed() enrollment.Candidate {
 	c.r.t.Helper()
-	var found []orchestrate.Candidate
+	var found []enrollment.Candidate
 	poll.Until(c.r.t, "the pending machine", func() bool {
 		found = c.r.dispatcher.Pending(c.r.org, c.r.env, []string{c.code})
 		return len(found) == 1
@@ -103,10 +104,10 @@ func (c *candidate) becomes(host string) {
 	}
 }
 
-func (r *rig) accept(c orchestrate.Candidate, host string) {
+func (r *rig) accept(c enrollment.Candidate, host string) {
 	r.t.Helper()
 	r.update(func(tx *state.Tx) error {
-		_, err := orchestrate.AcceptMachine(tx, c, host)
+		_, err := enrollment.AcceptMachine(tx, c, host)
 		return err
 	})
 }
@@ -123,8 +124,8 @@ func TestPendingMachineOutlastsLeaderAndRotationUntilItIsAccepted(t *testing.T) 
 	r.newTerm()
 	listed := c.listed()
 	r.update(func(tx *state.Tx) error { // the machine must get its Welcome although discovery ends before it asks again
-		_, err := orchestrate.AcceptMachine(tx, listed, "")
-		return errors.Join(err, orchestrate.StopDiscovery(tx, r.env))
+		_, err := enrollment.AcceptMachine(tx, listed, "")
+		return errors.Join(err, enrollment.StopDiscovery(tx, r.env))
 	})
 
 	c.becomes("web1")
@@ -136,7 +137,7 @@ func TestRejectedMachineIsNeitherListedNorAcceptedByRule(t *testing.T) {
 	r := newRig(t)
 	c := r.discover("web1", r.startDiscovery().Trust())
 	c.listed()
-	r.update(func(tx *state.Tx) error { return orchestrate.RejectMachines(tx, r.env, []string{c.code}) })
+	r.update(func(tx *state.Tx) error { return enrollment.RejectMachines(tx, r.env, []string{c.code}) })
 	r.startDiscovery("127.0.0.0/8")
 	r.newTerm()
 	c.hears("rejected")
@@ -144,7 +145,7 @@ func TestRejectedMachineIsNeitherListedNorAcceptedByRule(t *testing.T) {
 		t.Error("a rejected machine is listed")
 	}
 
-	r.update(func(tx *state.Tx) error { return orchestrate.UndoRejections(tx, r.env, []string{c.code}) })
+	r.update(func(tx *state.Tx) error { return enrollment.UndoRejections(tx, r.env, []string{c.code}) })
 	c.becomes("web1")
 }
 

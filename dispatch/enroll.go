@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -25,7 +26,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 		return err
 	}
 
-	if row, ok := orchestrate.DiscoveryOfToken(d.cfg.Store.Local(), tokenID); ok {
+	if row, ok := enrollment.DiscoveryOfToken(d.cfg.Store.Local(), tokenID); ok {
 		return d.onDiscovery(ctx, l, row, m)
 	}
 
@@ -42,7 +43,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 	var agent *model.Agent
 	err = d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var err error
-		agent, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
+		agent, err = enrollment.Enroll(tx, enrollment.Enrollment{
 			TokenID:    e.Token,
 			AgentID:    e.Agent,
 			PublicKey:  e.Key,
@@ -51,7 +52,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 			Name:       e.Name,
 			Facts:      e.Facts,
 			Again:      e.Again,
-			Report:     orchestrate.ReportFacts(e.Inventory),
+			Report:     enrollment.ReportFacts(e.Inventory),
 		})
 
 		return err

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -102,7 +103,7 @@ func (r *rig) enrollMany(n int) []*FakeAgent {
 	for i := range n {
 		a := r.newAgent()
 		r.update(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+			_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 				TokenID:    tok.ID,
 				AgentID:    a.id,
 				PublicKey:  a.key.Public().(ed25519.PublicKey),

@@ -19,7 +19,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -198,7 +198,7 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 	}
 
 	if id, ok := bus.ParseUser(m.User); ok {
-		return sender{orchestrate.TokenOrganization(view, id.ID), m.User}
+		return sender{enrollment.TokenOrganization(view, id.ID), m.User}
 	}
 
 	return sender{"", m.User}

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/poll"
 )
@@ -63,7 +63,7 @@ func TestManyAgentsAreLostAtOnce(t *testing.T) {
 			r.update(func(tx *state.Tx) error {
 				for i := range 50 {
 					name := fmt.Sprintf("h%d-%d", batch, i)
-					if _, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+					if _, err := enrollment.Enroll(tx, enrollment.Enrollment{
 						TokenID:    tok.ID,
 						AgentID:    name,
 						PublicKey:  r.keys.Signing,

@@ -21,6 +21,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/hub"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -71,11 +72,11 @@ func (s nodeStore) Local() *state.View { return s.Store().View() }
 type keys struct{ db *statetest.DB }
 
 func (k keys) AgentKey(_ context.Context, id string) (ed25519.PublicKey, error) {
-	return orNoKey(orchestrate.AgentKey(k.db.Local(), id))
+	return orNoKey(enrollment.AgentKey(k.db.Local(), id))
 }
 
 func (k keys) TokenKey(_ context.Context, id string) (ed25519.PublicKey, error) {
-	return orNoKey(orchestrate.TokenKey(k.db.Local(), id))
+	return orNoKey(enrollment.TokenKey(k.db.Local(), id))
 }
 
 func orNoKey(key ed25519.PublicKey, err error) (ed25519.PublicKey, error) {
@@ -284,7 +285,7 @@ func (r *rig) newToken(uses int) wire.EnrollToken {
 	}
 
 	r.update(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnrollToken(tx, r.env, tok.ID,
+		_, err := enrollment.CreateEnrollToken(tx, r.env, tok.ID,
 			tok.PrivateKey().Public().(ed25519.PublicKey), uses, time.Time{}, "test")
 		return err
 	})

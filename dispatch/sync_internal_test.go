@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/dispatch/wire"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -55,7 +55,7 @@ func TestOutboxReadsNothingOfAgentsWhoseSyncRequestIsNotDue(t *testing.T) {
 	for i := range offline {
 		id := fmt.Sprint("agent", i)
 		w.Do(func(tx *state.Tx) error {
-			return rulestest.Err(orchestrate.Enroll(tx, rulestest.Enrollment("any", id, id)))
+			return rulestest.Err(enrollment.Enroll(tx, rulestest.Enrollment("any", id, id)))
 		})
 	}
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
 )
@@ -24,14 +24,14 @@ const (
 // waitingList has the machines that ask to join. It is safe for concurrent use.
 type waitingList struct {
 	mu     sync.Mutex
-	byOrg  map[string]map[string]map[string]orchestrate.Candidate // by organization, environment and code
-	places *limits.Shares                                         // by organization
+	byOrg  map[string]map[string]map[string]enrollment.Candidate // by organization, environment and code
+	places *limits.Shares                                        // by organization
 	swept  time.Time
 }
 
 func newWaitingList() *waitingList {
 	return &waitingList{
-		byOrg:  map[string]map[string]map[string]orchestrate.Candidate{},
+		byOrg:  map[string]map[string]map[string]enrollment.Candidate{},
 		places: limits.NewShares(maxPending),
 	}
 }
@@ -44,17 +44,17 @@ func network(a netip.Addr) netip.Prefix {
 }
 
 // put adds a machine or renews its entry, and sets its Shared. It returns why there is no place for it, or "".
-func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate) (full string) {
+func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate) (full string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
 	if c.Seen.Sub(w.swept) >= pendingSweep {
 		w.swept = c.Seen
 		for id := range w.byOrg {
-			w.drop(id, func(other orchestrate.Candidate) bool { return c.Seen.Sub(other.Seen) > pendingSilence })
+			w.drop(id, func(other enrollment.Candidate) bool { return c.Seen.Sub(other.Seen) > pendingSilence })
 		}
 
-		w.drop(orgID, func(other orchestrate.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
+		w.drop(orgID, func(other enrollment.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
 	}
 
 	all := w.byOrg[orgID][c.EnvID]
@@ -85,11 +85,11 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 	}
 
 	if w.byOrg[orgID] == nil {
-		w.byOrg[orgID] = map[string]map[string]orchestrate.Candidate{}
+		w.byOrg[orgID] = map[string]map[string]enrollment.Candidate{}
 	}
 
 	if all == nil {
-		w.byOrg[orgID][c.EnvID] = map[string]orchestrate.Candidate{}
+		w.byOrg[orgID][c.EnvID] = map[string]enrollment.Candidate{}
 	}
 
 	w.byOrg[orgID][c.EnvID][c.Code] = *c
@@ -97,10 +97,10 @@ func (w *waitingList) put(r state.Reader, orgID string, c *orchestrate.Candidate
 }
 
 // drop deletes the machines of an organization for which gone returns true. The caller holds mu.
-func (w *waitingList) drop(orgID string, gone func(orchestrate.Candidate) bool) {
+func (w *waitingList) drop(orgID string, gone func(enrollment.Candidate) bool) {
 	for envID, all := range w.byOrg[orgID] {
 		before := len(all)
-		maps.DeleteFunc(all, func(_ string, c orchestrate.Candidate) bool { return gone(c) })
+		maps.DeleteFunc(all, func(_ string, c enrollment.Candidate) bool { return gone(c) })
 		if len(all) < before {
 			w.places.Add(len(all)-before, orgID)
 		}
@@ -118,11 +118,11 @@ func (w *waitingList) drop(orgID string, gone func(orchestrate.Candidate) bool) 
 // list implements Dispatcher.Pending.
 func (w *waitingList) list(
 	r state.Reader, now time.Time, orgID, envID string, codes []string,
-) (out []orchestrate.Candidate) {
+) (out []enrollment.Candidate) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.drop(orgID, func(c orchestrate.Candidate) bool {
+	w.drop(orgID, func(c enrollment.Candidate) bool {
 		return c.EnvID == envID && (now.Sub(c.Seen) > pendingSilence || !c.Pending(r))
 	})
 	all := w.byOrg[orgID][envID]
@@ -147,6 +147,6 @@ func (w *waitingList) list(
 
 // Pending returns the machines with these codes that wait to join an environment, in no order. If codes is nil it
 // returns all, without their inventories.
-func (d *Dispatcher) Pending(orgID, envID string, codes []string) []orchestrate.Candidate {
+func (d *Dispatcher) Pending(orgID, envID string, codes []string) []enrollment.Candidate {
 	return d.waiting.list(d.cfg.Store.Local(), time.Now(), orgID, envID, codes)
 }

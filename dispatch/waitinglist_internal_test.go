@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -25,7 +25,7 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 		for i := range n {
 			made++
 			id := fmt.Sprint(made)
-			if list.put(view, org, &orchestrate.Candidate{
+			if list.put(view, org, &enrollment.Candidate{
 				Code:    id,
 				AgentID: id,
 				Name:    id,
@@ -57,7 +57,7 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 		t.Errorf("%d more machines found a place", n)
 	}
 
-	if full := list.put(view, w.Org, &orchestrate.Candidate{
+	if full := list.put(view, w.Org, &enrollment.Candidate{
 		Code:    "1",
 		AgentID: "other",
 		EnvID:   w.Env,
@@ -66,7 +66,7 @@ func TestWaitingListIsBoundedAndForgetsSilentMachines(t *testing.T) {
 		t.Error("another key has taken the code of a machine")
 	}
 
-	if full := list.put(view, w.Org, &orchestrate.Candidate{
+	if full := list.put(view, w.Org, &enrollment.Candidate{
 		Code:    "1",
 		AgentID: "1",
 		EnvID:   w.Env,

@@ -16,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
@@ -48,7 +49,7 @@ func noAgents(tx *state.Tx, _, envID string, uses int, expires time.Time) (strin
 	}
 
 	id := rand.Text()
-	_, err = orchestrate.CreateEnrollToken(tx, envID, id, public, uses, expires, tx.Actor())
+	_, err = enrollment.CreateEnrollToken(tx, envID, id, public, uses, expires, tx.Actor())
 	return id, id, err
 }
 

@@ -8,6 +8,8 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -33,7 +35,7 @@ func (w *fixture) addAgentlessHost() {
 
 func (w *fixture) report(id, what string) {
 	w.t.Helper()
-	w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, what, "its log") })
+	w.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, what, "its log") })
 	pass(time.Minute)
 }
 
@@ -46,7 +48,7 @@ func TestAgentlessHostIsReadyAfterDoneAndItsTokenEnrollsNothing(t *testing.T) {
 		w.report(id, "started")
 		w.want(model.HostProvisioning, model.InstanceStarting, "its first boot is to report done")
 		err := w.db.Update(context.Background(), func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+			_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 				TokenID:    h.tokens[id],
 				AgentID:    "a",
 				PublicKey:  make([]byte, 32),

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/collection/patch"
@@ -25,7 +25,7 @@ const silenceLimit = 2 * time.Minute
 // maxError is how many bytes of an error are masked and logged. The platform chooses its length.
 const maxError = 16 << 10
 
-type result = orchestrate.DriverResult
+type result = machines.DriverResult
 
 // attempt is one try of a step.
 type attempt struct {
@@ -217,7 +217,7 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	}
 
 	if err != nil {
-		return result{Handle: m.Handle, MachineStatus: orchestrate.MachineStatus{Gone: m.State == drivers.Gone}}, err
+		return result{Handle: m.Handle, MachineStatus: machines.MachineStatus{Gone: m.State == drivers.Gone}}, err
 	}
 
 	a.previous = m
@@ -342,7 +342,7 @@ func (a *attempt) cleanUp(ctx context.Context) (result, error) {
 	}
 
 	m, err := a.driver.Status(ctx, a.call) // the agent may have enrolled before the address was seen
-	return result{MachineStatus: orchestrate.MachineStatus{Properties: m.Properties}}, err
+	return result{MachineStatus: machines.MachineStatus{Properties: m.Properties}}, err
 }
 
 func (a *attempt) createImage(ctx context.Context) (result, error) {
@@ -385,7 +385,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 	}
 
 	answer := resultOf(m)
-	wanted := orchestrate.StateAfter(a.w.Do)
+	wanted := machines.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
 	case err != nil, answer.Final:
 	case answer.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
@@ -423,7 +423,7 @@ func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState)
 func resultOf(m drivers.Machine) result {
 	answer := result{
 		Handle: m.Handle,
-		MachineStatus: orchestrate.MachineStatus{
+		MachineStatus: machines.MachineStatus{
 			State:      stateOf(m.State),
 			Gone:       m.State == drivers.Gone,
 			Reason:     m.Reason,
@@ -433,7 +433,7 @@ func resultOf(m drivers.Machine) result {
 
 	switch m.State {
 	case drivers.Gone:
-		answer.Error = orchestrate.DeletedOnPlatform
+		answer.Error = machines.DeletedOnPlatform
 		answer.Final = true
 	case drivers.Failed:
 		answer.Error = withReason("the platform reports that the machine failed", m)

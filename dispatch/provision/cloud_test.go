@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/drivers/ec2"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -51,7 +51,7 @@ func TestMachinesOfACloudAreReplacedAndCheckedWithoutEvents(t *testing.T) {
 			t.Error("the new machine has the key of the terminated one")
 		}
 
-		err := orchestrate.Power(state.DryRun(w.db.Local(), ""), w.org, w.host, model.ActionPause, w.queries().Driver)
+		err := machines.Power(state.DryRun(w.db.Local(), ""), w.org, w.host, model.ActionPause, w.queries().Driver)
 		if model.CodeOf(err) != model.Conflict {
 			t.Errorf("pause: %v", err)
 		}

@@ -10,7 +10,10 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -78,7 +81,7 @@ func TestInstallerThatIsDoneAfterTheTimeLimitContinues(t *testing.T) {
 		id := w.provision()
 		pass(2 * time.Minute)
 		w.want(model.HostError, model.InstanceError, "has not enrolled")
-		w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, "done", "") })
+		w.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, "done", "") })
 		pass(time.Second)
 		w.want(model.HostProvisioning, model.InstanceStarting, "is to enroll")
 	})
@@ -89,12 +92,12 @@ func TestInstallerAddressesStayVoidAtASecondEnrollment(t *testing.T) {
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		id := w.ready()
 		w.do(func(tx *state.Tx) error {
-			token, _, _ := orchestrate.MachineToken(tx, w.org, id)
-			return orchestrate.Separate(tx, w.org, w.host, token)
+			token, _, _ := instances.MachineToken(tx, w.org, id)
+			return enrollment.Separate(tx, w.org, w.host, token)
 		})
 
 		boot, err := w.queries().Boot(w.db.Local(), w.org, w.host)
-		if i, _ := orchestrate.InstanceOfBootLink(w.db.Local(), boot.Link); i != nil || err != nil {
+		if i, _ := machines.InstanceOfBootLink(w.db.Local(), boot.Link); i != nil || err != nil {
 			w.t.Errorf("%+v, %v", i, err)
 		}
 	})

@@ -10,7 +10,8 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -20,8 +21,8 @@ func (d *Duty) followHypervisors(ctx context.Context) {
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		var retry time.Time
-		for _, id := range orchestrate.HypervisorsToFollow(d.cfg.Store.Local().Watched(ws)) {
-			err := d.update(ctx, func(tx *state.Tx) error { return orchestrate.FollowHypervisor(tx, id, parameters, files) })
+		for _, id := range machines.HypervisorsToFollow(d.cfg.Store.Local().Watched(ws)) {
+			err := d.update(ctx, func(tx *state.Tx) error { return machines.FollowHypervisor(tx, id, parameters, files) })
 			if err != nil && ctx.Err() == nil {
 				d.cfg.Log.Warn("the platform of a hypervisor cannot be written yet", "host", id, "error", err)
 				retry = time.Now().Add(d.cfg.MaxBackoff)
@@ -51,7 +52,7 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	}
 
 	a := &drivers.Agent{Host: host.Name}
-	name := orchestrate.HostPath(r, host)
+	name := lookup.HostPath(r, host)
 	if row, ok := state.Get[model.HypervisorRow](r, host.ID); ok {
 		a.URI = row.URI
 	}
@@ -81,9 +82,9 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 }
 
 // requestedAgent returns the way to the hypervisor of a platform that does not exist yet, and nil for other drivers.
-// Errors: those of orchestrate.HypervisorHost.
+// Errors: those of machines.HypervisorHost.
 func (d DriverQueries) requestedAgent(
-	r state.Reader, orgID string, doc model.Platform, manages orchestrate.Manages,
+	r state.Reader, orgID string, doc model.Platform, manages machines.Manages,
 ) (*drivers.Agent, error) {
 	if !model.IsAgentDriver(doc.Driver.ClassName) {
 		return nil, nil
@@ -91,8 +92,8 @@ func (d DriverQueries) requestedAgent(
 
 	for _, s := range doc.Settings {
 		if s.Key == model.AgentHostKey {
-			host, err := orchestrate.HypervisorHost(r, orgID, doc.Name, s, manages)
-			return d.agentOf(r, orchestrate.GrantOf(r, host)), err
+			host, err := machines.HypervisorHost(r, orgID, doc.Name, s, manages)
+			return d.agentOf(r, machines.GrantOf(r, host)), err
 		}
 	}
 

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -34,7 +35,7 @@ func newAgentSite(t *testing.T) *agentSite {
 		return nil, errors.New("dialed " + s.HostRow(a.HostID).Name)
 	}
 	s.hv1, s.hv2 = s.Enroll("a1", "hv1"), s.Enroll("a2", "hv2")
-	s.env, _, _ = strings.Cut(orchestrate.HostPath(s.DB.Local(), s.HostRow(s.hv1)), "/")
+	s.env, _, _ = strings.Cut(lookup.HostPath(s.DB.Local(), s.HostRow(s.hv1)), "/")
 	s.report(s.hv1, "qemu:///system")
 	s.report(s.hv2, "qemu:///system")
 	s.platform = lookup.OwnerOf(s.named("hv1"))
@@ -74,11 +75,11 @@ func (s *agentSite) report(hostID, uri string) {
 
 func (s *agentSite) follow() {
 	_, parameters, files := s.Defaults(model.AgentDriver)
-	for _, id := range orchestrate.HypervisorsToFollow(s.DB.Local()) {
-		s.Do(func(tx *state.Tx) error { return orchestrate.FollowHypervisor(tx, id, parameters, files) })
+	for _, id := range machines.HypervisorsToFollow(s.DB.Local()) {
+		s.Do(func(tx *state.Tx) error { return machines.FollowHypervisor(tx, id, parameters, files) })
 	}
 
-	if due := orchestrate.HypervisorsToFollow(s.DB.Local()); len(due) > 0 {
+	if due := machines.HypervisorsToFollow(s.DB.Local()); len(due) > 0 {
 		s.T.Fatalf("the work on %v does not end", due)
 	}
 }
@@ -91,17 +92,17 @@ func (s *agentSite) named(name string) *model.PlatformRow {
 }
 
 // adminOf returns the rights of an administrator of some hosts. The empty id stands for the organization.
-func adminOf(hosts ...string) orchestrate.Manages {
+func adminOf(hosts ...string) machines.Manages {
 	return func(_, hostID string) bool { return slices.Contains(hosts, hostID) }
 }
 
-func by(manages orchestrate.Manages, write rulestest.Write) rulestest.Write {
+func by(manages machines.Manages, write rulestest.Write) rulestest.Write {
 	return func(tx *state.Tx) error {
 		if err := write(tx); err != nil {
 			return err
 		}
 
-		return orchestrate.GrantHypervisors(tx, manages)
+		return machines.GrantHypervisors(tx, manages)
 	}
 }
 

@@ -9,7 +9,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -52,7 +52,7 @@ func (j *job) run(ctx context.Context) {
 		case lookup.Suspended(view, w.OrgID):
 			wait(ctx, ws, nil, time.Time{})
 		case j.corrected(view, w):
-			j.commit(ctx, func(tx *state.Tx) error { return orchestrate.ResumeMachine(tx, j.id, j.mark) })
+			j.commit(ctx, func(tx *state.Tx) error { return machines.ResumeMachine(tx, j.id, j.mark) })
 		case w.Failed, awaitsPredecessor(view, w):
 			wait(ctx, ws, nil, time.Time{})
 		case w.Next.After(time.Now()):
@@ -123,7 +123,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 	}
 
 	if isNews(view, w, result) {
-		j.commit(ctx, func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, j.id, j.mark, result) })
+		j.commit(ctx, func(tx *state.Tx) error { return machines.RecordDriverResult(tx, j.id, j.mark, result) })
 		if result.Next == w.Step && w.Error == "" && before.Step == j.previous.Step {
 			pause(ctx, j.cfg.Poll) // a platform may report new properties each time
 		}
@@ -142,7 +142,7 @@ func (j *job) pollInterval(w *model.MachineWork) time.Duration {
 }
 
 // isNews reports whether a result changes the state.
-func isNews(r state.Reader, w *model.MachineWork, result orchestrate.DriverResult) bool {
+func isNews(r state.Reader, w *model.MachineWork, result machines.DriverResult) bool {
 	i, ok := state.Get[model.InstanceRow](r, w.HostID)
 	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
 		return true
@@ -178,7 +178,7 @@ func (j *job) commit(ctx context.Context, fn func(tx *state.Tx) error) {
 
 	for delay := 100 * time.Millisecond; ctx.Err() == nil; delay = min(2*delay, j.cfg.MinBackoff) {
 		err := j.update(ctx, func(tx *state.Tx) error {
-			if err := orchestrate.RecordProgress(tx, j.id, j.mark, steps); err != nil || fn == nil {
+			if err := machines.RecordProgress(tx, j.id, j.mark, steps); err != nil || fn == nil {
 				return err
 			}
 

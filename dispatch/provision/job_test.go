@@ -14,6 +14,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -167,7 +168,7 @@ func (w *fixture) addSetting(key, value string) {
 
 func (w *fixture) power(do model.MachineAction) {
 	w.t.Helper()
-	w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, do, w.driver) })
+	w.do(func(tx *state.Tx) error { return machines.Power(tx, w.org, w.host, do, w.driver) })
 	pass(time.Second)
 }
 
@@ -208,7 +209,7 @@ func TestLongCopyShowsProgressWithFewCommits(t *testing.T) {
 		pass(200 * time.Second)
 		w.want(model.HostProvisioning, model.InstanceStarting, "copying: 19")
 		err := w.db.Update(w.t.Context(), func(tx *state.Tx) error {
-			return orchestrate.Provision(tx, w.org, w.host, w.driver)
+			return machines.Provision(tx, w.org, w.host, w.driver)
 		})
 		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "at step image") {
 			w.t.Errorf("a second request: %v", err)
@@ -372,7 +373,7 @@ func TestInstallerReportsReachTheJob(t *testing.T) {
 		report := func(what, log string) {
 			pass(time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "installing")
-			w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, what, log) })
+			w.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, what, log) })
 			synctest.Wait()
 		}
 
@@ -395,7 +396,7 @@ func TestFailedCheckListsAllFindingsAndLeavesNothingToDestroy(t *testing.T) {
 		w.provision()
 		pass(time.Second)
 		w.want(model.HostError, model.InstanceError, "pool: full: empty it; slow")
-		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
+		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
 		pass(time.Second)
 		if got := w.timeline(); got != "check failed, destroy done" || h.count("create")+h.count("destroy") > 0 {
 			w.t.Errorf("%s; calls %v", got, h.calls)
@@ -408,11 +409,11 @@ func TestTimelineOutlivesItsHostFor30Days(t *testing.T) {
 	onHypervisor(t, func(w *fixture, _ *fakeHypervisor) {
 		w.ready()
 		w.do(func(tx *state.Tx) error {
-			return errors.Join(orchestrate.Destroy(tx, w.org, w.host), orchestrate.DeleteHost(tx, w.org, w.host))
+			return errors.Join(machines.Destroy(tx, w.org, w.host), orchestrate.DeleteHost(tx, w.org, w.host))
 		})
 		for _, days := range []time.Duration{29, 2} {
 			pass(days * 24 * time.Hour)
-			_, _, err := orchestrate.DeleteOldTimelines(w.t.Context(), w.db)
+			_, _, err := machines.DeleteOldTimelines(w.t.Context(), w.db)
 			if kept := strings.HasSuffix(w.timeline(), "destroy done"); err != nil || kept != (days == 29) {
 				w.t.Errorf("after %d more days: %q, %v", days, w.timeline(), err)
 			}

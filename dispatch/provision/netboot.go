@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -37,7 +37,7 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 		return nil, nil
 	}
 
-	w, awaited := orchestrate.AwaitedBoot(view, i)
+	w, awaited := machines.AwaitedBoot(view, i)
 	if !awaited {
 		return nil, nil
 	}
@@ -50,7 +50,7 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
-		install, err = orchestrate.RecordNetworkBoot(tx, i.ID, orchestrate.NetworkBoot{
+		install, err = machines.RecordNetworkBoot(tx, i.ID, machines.NetworkBoot{
 			MAC:    req.MAC,
 			From:   req.From.String(),
 			ID:     req.ID,
@@ -96,7 +96,7 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 	}
 
 	addresses := booter.Addresses(handle)
-	err := orchestrate.CheckAddresses(r, instanceID, addresses)
+	err := machines.CheckAddresses(r, instanceID, addresses)
 	if err != nil && model.CodeOf(err) == model.Conflict {
 		err = drivers.Final(err)
 	}
@@ -107,7 +107,7 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 // setPowerSettings gives a call the power control of its machine. A destruction keeps the settings with which it began,
 // unless the host still has that address: it may have been deleted, or stand for other hardware by now.
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
-	power, err := orchestrate.PowerSettings(r, w.OrgID, w.HostID)
+	power, err := machines.PowerSettings(r, w.OrgID, w.HostID)
 	if w.Do == model.ActionDestroy &&
 		(err != nil || textOf(power[model.PowerAddress]) != textOf(w.Power[model.PowerAddress])) {
 		power = w.Power

@@ -16,7 +16,9 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -138,7 +140,7 @@ func (r *rack) wantDisk(when string) {
 }
 
 func (r *rack) installerReports(id, status string) {
-	r.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerReport(tx, id, status, "") })
+	r.do(func(tx *state.Tx) error { return machines.RecordInstallerReport(tx, id, status, "") })
 }
 
 // refusal returns what a request to provision the host gets.
@@ -150,13 +152,13 @@ func (r *rack) refusal(writes ...rulestest.Write) string {
 		}
 	}
 
-	return fmt.Sprint(errors.Join(orchestrate.Provision(tx, r.org, r.host, r.Driver),
+	return fmt.Sprint(errors.Join(machines.Provision(tx, r.org, r.host, r.Driver),
 		r.Check(r.t.Context(), tx, r.host, func() {})))
 }
 
 func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 	onRack(t, func(r *rack, id string) {
-		token, _, _ := orchestrate.MachineToken(r.db.Local(), r.org, id)
+		token, _, _ := instances.MachineToken(r.db.Local(), r.org, id)
 		script := r.wantInstaller("first")
 		const images = "http://deb.debian.org/debian/dists/stable/main/installer-amd64/current/images/netboot/debian-installer/amd64/"
 		for _, part := range []string{
@@ -188,7 +190,7 @@ func TestInstalledMachineNeverGetsTheInstallerAgain(t *testing.T) {
 
 		r.View = func(context.Context) (*state.View, error) { return nil, errors.New("no leader") }
 		r.wantDisk("without a leader")
-		err := orchestrate.Power(state.DryRun(r.db.Local(), ""), r.org, r.host, model.ActionOff, r.Driver)
+		err := machines.Power(state.DryRun(r.db.Local(), ""), r.org, r.host, model.ActionOff, r.Driver)
 		if model.CodeOf(err) != model.Conflict || !strings.Contains(err.Error(), "power.type") {
 			r.t.Errorf("off without a BMC: %v", err)
 		}
@@ -199,7 +201,7 @@ func TestMachineWithoutAnAgentIsReadyAfterItsInstaller(t *testing.T) {
 	onRack(t, func(r *rack, _ string) {
 		r.do(func(tx *state.Tx) error {
 			attachment, _, _ := lookup.DistributionOf(tx, r.org, r.host)
-			return errors.Join(orchestrate.Destroy(tx, r.org, r.host),
+			return errors.Join(machines.Destroy(tx, r.org, r.host),
 				put(lookup.OwnerOf(attachment), textSetting("provision.agent", "none"))(tx))
 		})
 
@@ -288,7 +290,7 @@ func TestOtherOrganizationCannotTakeTheAddressOfAMachine(t *testing.T) {
 			r.t.Errorf("the machine got:\n%s", script)
 		}
 
-		r.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, r.org, r.host) })
+		r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, r.host) })
 		r.wantDisk("after its destruction")
 		other.provision()
 		pass(time.Minute)
@@ -364,8 +366,8 @@ func TestDestructionTurnsOffTheFakeBMCThatTheMachineHad(t *testing.T) {
 	id := r.provision()
 	poll.Until(t, "the start", func() bool { return first.Machine().On })
 	stop()
-	r.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, r.org, r.host) })
-	if err := orchestrate.CheckAddresses(r.db.Local(), "other",
+	r.do(func(tx *state.Tx) error { return machines.Destroy(tx, r.org, r.host) })
+	if err := machines.CheckAddresses(r.db.Local(), "other",
 		[]string{rackMAC}); model.CodeOf(err) != model.Unavailable {
 		t.Errorf("the address of a machine that is yet to be turned off: %v", err)
 	}

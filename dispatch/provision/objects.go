@@ -202,7 +202,7 @@ func (d DriverQueries) DeleteOrphan(
 	return nil
 }
 
-// Orphan returns a machine of a platform for orchestrate.AdoptMachine. Errors: NotFound, Conflict (it cannot be
+// Orphan returns a machine of a platform for machines.AdoptMachine. Errors: NotFound, Conflict (it cannot be
 // adopted).
 func (d DriverQueries) Orphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID, id string,

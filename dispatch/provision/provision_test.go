@@ -17,7 +17,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/fsm/state/statetest"
@@ -208,13 +211,13 @@ func (w *fixture) do(fn func(tx *state.Tx) error) {
 	}
 }
 
-func (w *fixture) driver(c string) (orchestrate.DriverInfo, bool) {
-	return orchestrate.DriverInfo{Name: "Cloud", Power: true}, c == class
+func (w *fixture) driver(c string) (machines.DriverInfo, bool) {
+	return machines.DriverInfo{Name: "Cloud", Power: true}, c == class
 }
 
 func (w *fixture) provision() string {
 	w.t.Helper()
-	w.do(func(tx *state.Tx) error { return orchestrate.Provision(tx, w.org, w.host, w.driver) })
+	w.do(func(tx *state.Tx) error { return machines.Provision(tx, w.org, w.host, w.driver) })
 	i, _ := state.Get[model.InstanceRow](w.db.Local(), w.host)
 	return i.ID
 }
@@ -235,7 +238,7 @@ func (w *fixture) instance() model.Instance {
 func (w *fixture) enroll(instance string) {
 	w.t.Helper()
 	w.do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+		_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 			TokenID:    w.fake.tokens[instance],
 			AgentID:    "agent-" + instance,
 			PublicKey:  make([]byte, 32),
@@ -299,7 +302,7 @@ func (w *fixture) queries() provision.DriverQueries {
 		View:      w.db.View,
 		Addresses: func() (string, []string) { return "http://192.0.2.9:8000", []string{"amqps://192.0.2.9:5671"} },
 		MachineToken: func(r state.Reader, i *model.InstanceRow) (string, error) {
-			id, _, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
+			id, _, err := instances.MachineToken(r, i.OrgID, i.ID)
 			return id, err
 		},
 	}
@@ -368,7 +371,7 @@ func TestProvision(t *testing.T) {
 			t.Errorf("in the end: %s", w.state())
 		}
 
-		w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, model.ActionStop, w.driver) })
+		w.do(func(tx *state.Tx) error { return machines.Power(tx, w.org, w.host, model.ActionStop, w.driver) })
 		time.Sleep(30 * time.Second)
 		synctest.Wait()
 		if i := w.instance(); i.State != model.InstanceRunning || i.Waiting == "" {
@@ -382,17 +385,17 @@ func TestProvision(t *testing.T) {
 			t.Errorf("a machine that does not stop: %+v", i)
 		}
 
-		w.do(func(tx *state.Tx) error { return orchestrate.Power(tx, w.org, w.host, model.ActionOff, w.driver) })
+		w.do(func(tx *state.Tx) error { return machines.Power(tx, w.org, w.host, model.ActionOff, w.driver) })
 		synctest.Wait()
 		if i := w.instance(); i.State != model.InstanceStopped || i.Error != "" || w.fake.count("off") != 1 {
 			t.Errorf("turned off: %+v", i)
 		}
 
-		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
+		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
 		synctest.Wait()
-		if len(w.fake.machines) != 0 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 ||
+		if len(w.fake.machines) != 0 || len(machines.Machines(w.db.Local(), w.org)) != 0 ||
 			w.state() != model.HostDefined {
-			t.Errorf("destroyed: %v, %v, %s", w.fake.machines, orchestrate.Machines(w.db.Local(), w.org), w.state())
+			t.Errorf("destroyed: %v, %v, %s", w.fake.machines, machines.Machines(w.db.Local(), w.org), w.state())
 		}
 
 		stop()
@@ -537,7 +540,7 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 
 		id := w.provision()
 		synctest.Wait()
-		w.do(func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) })
+		w.do(func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) })
 		synctest.Wait()
 		if w.state() != model.HostDefined || w.fake.count("destroy") != 0 {
 			t.Errorf("during the creation: %s, %v", w.state(), w.fake.calls)
@@ -545,13 +548,13 @@ func TestInstanceDeletedDuringCreation(t *testing.T) {
 
 		close(hold)
 		synctest.Wait()
-		if len(w.fake.machines) != 0 || w.fake.made[id] != 1 || len(orchestrate.Machines(w.db.Local(), w.org)) != 0 {
+		if len(w.fake.machines) != 0 || w.fake.made[id] != 1 || len(machines.Machines(w.db.Local(), w.org)) != 0 {
 			t.Errorf("afterwards: %v, %v", w.fake.machines, w.fake.calls)
 		}
 
 		// The old machine's token is invalid, and a new machine can be created at once.
 		w.do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, orchestrate.Enrollment{
+			_, err := enrollment.Enroll(tx, enrollment.Enrollment{
 				TokenID:   w.fake.tokens[id],
 				AgentID:   "late",
 				PublicKey: make([]byte, 32),

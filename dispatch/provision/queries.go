@@ -11,7 +11,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/limits"
@@ -41,14 +41,14 @@ type DriverQueries struct {
 }
 
 // Driver returns what a class's driver supports, or false if there is no driver.
-func (d DriverQueries) Driver(class string) (orchestrate.DriverInfo, bool) {
+func (d DriverQueries) Driver(class string) (machines.DriverInfo, bool) {
 	driver, ok := d.Drivers.For(class)
 	if !ok {
-		return orchestrate.DriverInfo{}, false
+		return machines.DriverInfo{}, false
 	}
 
 	about := driver.Describe()
-	info := orchestrate.DriverInfo{Name: about.Name, Text: about.Text}
+	info := machines.DriverInfo{Name: about.Name, Text: about.Text}
 	_, info.Power = driver.(drivers.Power)
 	if d.Drivers.Any == nil { // otherwise the platform may be simulated, and the driver itself refuses
 		for _, action := range about.Lacks {
@@ -119,7 +119,7 @@ func (d DriverQueries) Test(
 	orgID string,
 	doc model.Platform,
 	admin bool,
-	manages orchestrate.Manages,
+	manages machines.Manages,
 ) error {
 	inherited, err := settings(r, lookup.OwnerOfOrganizationID(orgID))
 	if err != nil {

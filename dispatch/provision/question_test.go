@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -58,14 +58,14 @@ func TestReportedQuestionFailsAfterFiveMinutesAndALateAnswerContinues(t *testing
 		id := w.install(h)
 		ask := func() {
 			w.do(func(tx *state.Tx) error {
-				return orchestrate.RecordInstallerQuestion(tx, id, "Which disk?", "two disks\n")
+				return machines.RecordInstallerQuestion(tx, id, "Which disk?", "two disks\n")
 			})
 			pass(4 * time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "the installer waits at a question: Which disk?")
 		}
 
 		answer := func() {
-			w.do(func(tx *state.Tx) error { return orchestrate.RecordInstallerStep(tx, id, "partman") })
+			w.do(func(tx *state.Tx) error { return machines.RecordInstallerStep(tx, id, "partman") })
 			pass(6 * time.Minute)
 			w.want(model.HostProvisioning, model.InstanceStarting, "installing")
 		}

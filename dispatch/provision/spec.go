@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -127,7 +127,7 @@ func (d DriverQueries) Boot(r state.Reader, orgID, hostID string) (boot plan.Boo
 		return boot, fmt.Errorf("create the machine's token: %w", err)
 	}
 
-	boot.Link, err = orchestrate.BootLink(r, i)
+	boot.Link, err = machines.BootLink(r, i)
 	return boot, err
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -14,7 +14,7 @@ func TestFakeMachineIsNeitherCreatedNorOverdueDuringASuspension(t *testing.T) {
 	t.Parallel()
 	onHypervisor(t, func(w *fixture, h *fakeHypervisor) {
 		w.do(func(tx *state.Tx) error {
-			if err := orchestrate.Provision(tx, w.org, w.host, w.driver); err != nil {
+			if err := machines.Provision(tx, w.org, w.host, w.driver); err != nil {
 				return err
 			}
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -295,6 +295,6 @@ func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	}
 
 	return p.update(ctx, func(tx *state.Tx) error {
-		return orchestrate.RecordMachineStatus(tx, i, resultOf(m).MachineStatus)
+		return machines.RecordMachineStatus(tx, i, resultOf(m).MachineStatus)
 	})
 }

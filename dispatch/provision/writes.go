@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -32,7 +33,7 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		row := cmp.Or(e.New, e.Old)
-		if row.Owner.Level == model.LevelPlatform && !orchestrate.IsMovedLink(e) {
+		if row.Owner.Level == model.LevelPlatform && !machines.IsMovedLink(e) {
 			platforms[row.Owner.ID] = true
 		}
 

@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -115,7 +116,7 @@ func (s *libvirtSite) expectFinding(text string, want bool, writes ...rulestest.
 		s.Must(write(tx))
 	}
 
-	s.Must(orchestrate.Provision(tx, s.Org, s.host.ID, s.Driver))
+	s.Must(machines.Provision(tx, s.Org, s.host.ID, s.Driver))
 	if got := fmt.Sprint(s.Check(s.T.Context(), tx, s.host.ID, func() {})); strings.Contains(got, text) != want {
 		s.T.Errorf("want %q: %t, got: %s", text, want, got)
 	}
@@ -325,7 +326,7 @@ func TestDryRunShowsTheTypeThatTheDomainGets(t *testing.T) {
 			return orchestrate.PutFileContent(tx, s.Org, s.platform.ID, file, []byte(template))
 		})
 		s.ExpectJSON(s.DryRun(func(tx *state.Tx) error {
-			return orchestrate.Provision(tx, s.Org, s.host.ID, s.Driver)
+			return machines.Provision(tx, s.Org, s.host.ID, s.Driver)
 		}), want...)
 	}
 }
@@ -341,8 +342,8 @@ func TestMachineThatLeftItsPlatformIsKeptWhileItsAgentIsConnected(t *testing.T) 
 		h.set(func() { delete(h.machines, id) })
 		pass(10 * time.Minute)
 		for name, write := range map[string]rulestest.Write{
-			"provision": func(tx *state.Tx) error { return orchestrate.Provision(tx, w.org, w.host, w.driver) },
-			"destroy":   func(tx *state.Tx) error { return orchestrate.Destroy(tx, w.org, w.host) },
+			"provision": func(tx *state.Tx) error { return machines.Provision(tx, w.org, w.host, w.driver) },
+			"destroy":   func(tx *state.Tx) error { return machines.Destroy(tx, w.org, w.host) },
 		} {
 			if err := w.db.Update(w.t.Context(), write); model.CodeOf(err) != model.Conflict ||
 				!strings.Contains(err.Error(), "muster machine forget") {
@@ -377,7 +378,7 @@ func TestProvisioningWarnsIfTheNodeHasNoAgentToInstall(t *testing.T) {
 		})
 
 		s.Must(err)
-		s.Must(orchestrate.Provision(tx, s.Org, h.ID, s.Driver))
+		s.Must(machines.Provision(tx, s.Org, h.ID, s.Driver))
 		if warnings, err := s.CheckWrite(tx, admin); err != nil ||
 			strings.Contains(fmt.Sprint(warnings), "no agent packages") != c.warns {
 			t.Errorf("%+v: %q, %v", c, warnings, err)

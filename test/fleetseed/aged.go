@@ -18,6 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
@@ -85,8 +86,8 @@ func (a *Aged) createShared(tx *state.Tx, name string) error {
 		}
 
 		a.envs[i] = env.ID
-		_, err = orchestrate.CreateEnrollToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
-		if err = errors.Join(err, orchestrate.SetTokenHosts(tx, a.org, env.ID, "", true)); err != nil {
+		_, err = enrollment.CreateEnrollToken(tx, env.ID, env.ID, publicKey(env.ID), 0, time.Time{}, "admin")
+		if err = errors.Join(err, enrollment.SetTokenHosts(tx, a.org, env.ID, "", true)); err != nil {
 			return err
 		}
 	}
@@ -141,7 +142,7 @@ func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 		return err
 	}
 
-	_, err = orchestrate.Enroll(tx, orchestrate.Enrollment{
+	_, err = enrollment.Enroll(tx, enrollment.Enrollment{
 		TokenID:    env,
 		AgentID:    agentOf(h),
 		PublicKey:  publicKey(h.ID),

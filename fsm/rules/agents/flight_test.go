@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -68,7 +69,7 @@ func (f *flight) step() {
 	orders := state.List[model.Order](view, model.OpenOrders)
 	if len(hosts) < 3 || f.rnd.IntN(25) == 0 {
 		_ = f.Try(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
+			_, err := enrollment.Enroll(tx, rulestest.Enrollment("any", f.id("agent"), fmt.Sprint("h", f.rnd.IntN(5))))
 			return err
 		})
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -27,7 +28,7 @@ func newRestored(t *testing.T, before func(r *restoredWorld)) *restoredWorld {
 	w := rulestest.New(t)
 	w.Token("any", 0, time.Time{})
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", "a1", "h1"))
+		_, err := enrollment.Enroll(tx, rulestest.Enrollment("any", "a1", "h1"))
 		return err
 	})
 

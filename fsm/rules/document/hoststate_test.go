@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -104,9 +105,9 @@ func TestHostStates(t *testing.T) {
 	w.Refused(model.Conflict, "delete or forget it first", func(tx *state.Tx) error {
 		return orchestrate.DeleteHost(tx, w.Org, h)
 	})
-	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, true) })
+	w.Do(func(tx *state.Tx) error { return instances.LockInstance(tx, w.Org, h, true) })
 	w.Refused(model.Conflict, "locked", func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
-	w.Do(func(tx *state.Tx) error { return orchestrate.LockInstance(tx, w.Org, h, false) })
+	w.Do(func(tx *state.Tx) error { return instances.LockInstance(tx, w.Org, h, false) })
 	set("4")
 	w.Do(func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, w.Org, h) })
 	expect(model.HostDefined)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/state"
@@ -82,7 +83,7 @@ func (w World) runOnInput(
 		}
 	case model.JobDeleteHost:
 		if _, ok := state.Get[model.InstanceRow](tx, h.ID); ok {
-			err = orchestrate.Destroy(tx, j.OrgID, h.ID)
+			err = machines.Destroy(tx, j.OrgID, h.ID)
 		}
 	}
 

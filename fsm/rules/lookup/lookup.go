@@ -278,3 +278,12 @@ func TemplatedByID(r state.Reader, orgID, id string) (model.TemplatedRow, error)
 
 	return k, nil
 }
+
+// HostPath returns ENVIRONMENT/HOST.
+func HostPath(r state.Reader, host *model.HostRow) string {
+	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
+		return env.Name + "/" + host.Name
+	}
+
+	return host.Name
+}

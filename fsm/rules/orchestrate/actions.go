@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -28,7 +29,7 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 		return nil, nil, err
 	}
 
-	return ctx, app, checkHasAgent(tx, h)
+	return ctx, app, instances.CheckHasAgent(tx, h)
 }
 
 // ApplyFile queues the writing of a file (contract section 2.1, live actions). Errors: NotFound, Conflict (the host has
@@ -160,7 +161,7 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 		return nil, err
 	}
 
-	if err := checkHasAgent(tx, h); err != nil {
+	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return nil, err
 	}
 
@@ -181,7 +182,7 @@ func ParseResource(id string) (model.Origin, error) {
 // ApplyResources queues the given resources of a host. The change is nil if it has none of them. Error: Conflict (no
 // instance).
 func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*model.Change, error) {
-	if err := checkHasAgent(tx, h); err != nil {
+	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return nil, err
 	}
 
@@ -211,4 +212,13 @@ func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) 
 	}
 
 	return ApplyResources(tx, h, drifted)
+}
+
+// AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.
+func AskedBy(tx *state.Tx) string {
+	if tx.Actor() == "" {
+		return ""
+	}
+
+	return ", asked by " + tx.Actor()
 }

@@ -2,6 +2,7 @@ package orchestrate
 
 import (
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -29,7 +30,7 @@ func SetDistribution(
 	}
 
 	h, _ := state.Get[model.HostRow](tx, hostID) // attach has read it
-	return c, checkNoApplications(tx, h)
+	return c, instances.CheckNoApplications(tx, h)
 }
 
 func attach[C, T any, CP attachment[C], TP namedRow[T]](

@@ -8,6 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -41,7 +42,7 @@ func (u *cleanerWorld) member(agent, host string, up bool) string {
 	u.T.Helper()
 	var id string
 	u.Do(func(tx *state.Tx) error {
-		if _, err := orchestrate.Enroll(tx, rulestest.Enrollment("any", agent, host)); err != nil {
+		if _, err := enrollment.Enroll(tx, rulestest.Enrollment("any", agent, host)); err != nil {
 			return err
 		}
 

@@ -9,6 +9,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -407,7 +408,7 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 	d.Keys = old.Keys
 	c, err := QueueChange(tx, hostID, d)
 	if err == nil && c == nil {
-		err = cmp.Or(checkHasAgent(tx, h), document.NoInstance(model.Conflict, h))
+		err = cmp.Or(instances.CheckHasAgent(tx, h), document.NoInstance(model.Conflict, h))
 	}
 
 	return c, err

@@ -5,6 +5,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -43,7 +44,7 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		return nil, model.Errorf(model.Invalid, "application %q does not exist: create it first", doc.Application)
 	}
 
-	if IsAgentless(tx, host) {
+	if instances.IsAgentless(tx, host) {
 		return nil, model.Errorf(model.Conflict, "application %q cannot be installed on host %q: %s",
 			app.Name, host.Name, model.NoAgent)
 	}

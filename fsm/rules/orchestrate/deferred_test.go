@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -374,8 +375,8 @@ func TestLargeWritesWaitForNoMachine(t *testing.T) {
 			return err
 		}
 
-		return orchestrate.Provision(tx, w.Org, late.ID, func(string) (orchestrate.DriverInfo, bool) {
-			return orchestrate.DriverInfo{}, true
+		return machines.Provision(tx, w.Org, late.ID, func(string) (machines.DriverInfo, bool) {
+			return machines.DriverInfo{}, true
 		})
 	})
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -111,7 +112,7 @@ func (d *deletion) row(table, key string) {
 	switch model.Level(table) {
 	case model.LevelHost:
 		if d.step() {
-			deleteInstanceRows(d.tx, key)
+			instances.DeleteRows(d.tx, key)
 			removeFromHostgroups(d.tx, func(id string) bool { return id == key },
 				state.Keys[model.HostgroupRow](d.tx, model.HostgroupsOfHost(key)))
 		}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -283,7 +284,7 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 // known so far.
 func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*model.Change, error) {
 	i, _ = state.Edit[model.InstanceRow](tx, i.HostID)
-	i.Properties = knownProperties(h, i, nil)
+	i.Properties = instances.InitialProperties(h, i, nil)
 	if err := state.Put(tx, i); err != nil {
 		return nil, err
 	}

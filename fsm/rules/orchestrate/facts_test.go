@@ -8,6 +8,8 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -26,7 +28,7 @@ func TestFactsOfAgentsTakeLittleSpace(t *testing.T) {
 
 	before := state.StoredBytes(w.DB.Local(), w.Org)
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, e)
+		_, err := enrollment.Enroll(tx, e)
 		return err
 	})
 
@@ -67,7 +69,7 @@ func TestFactsBecomeProperties(t *testing.T) {
 
 	var host string
 	w.Do(func(tx *state.Tx) error {
-		a, err := orchestrate.Enroll(tx, e)
+		a, err := enrollment.Enroll(tx, e)
 		if err == nil {
 			host = a.HostID
 		}
@@ -148,7 +150,7 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 		e := rulestest.Enrollment("any", name, name)
 		e.Facts = map[string]string{c.key: c.value}
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, e)
+			_, err := enrollment.Enroll(tx, e)
 			return err
 		})
 
@@ -164,13 +166,13 @@ func TestFactsAddNothingToFilesOfOtherHosts(t *testing.T) {
 	}
 
 	err := w.Try(func(tx *state.Tx) error { // users choose host names that a machine may not
-		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
+		return machines.Reattach(tx, w.Org, reader, []model.Property{{Key: "hostname", Value: "my host"}}, nil)
 	})
 	if model.CodeOf(err) != model.Conflict {
 		t.Errorf("a machine of a host with a space in its name: %v", err)
 	}
 
 	w.Refused(model.Invalid, "one line", func(tx *state.Tx) error {
-		return orchestrate.Reattach(tx, w.Org, reader, []model.Property{{Key: "os", Value: "a\nb"}}, nil)
+		return machines.Reattach(tx, w.Org, reader, []model.Property{{Key: "os", Value: "a\nb"}}, nil)
 	})
 }

@@ -87,8 +87,8 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 	})
 }
 
-// hostLists returns the settings with hosts of an organization, without those that are being deleted.
-func hostLists(r state.Reader, orgID string) (all []*model.SettingRow) {
+// HostListSettings returns the settings with hosts of an organization, without those that are being deleted.
+func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 	for _, row := range state.List[model.SettingRow](r, model.HostListsOf(orgID)) {
 		if lookup.OwnerExists(r, row.Owner) == nil {
 			all = append(all, row)
@@ -105,7 +105,7 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 		return err
 	}
 
-	for _, row := range hostLists(tx, orgID) {
+	for _, row := range HostListSettings(tx, orgID) {
 		value, err := listHosts(tx.Untracked(), orgID, row.Name, row.Hosts)
 		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); ok && old.Version == row.Version {
 			if err != nil || bytes.Equal(value, row.Value) {
@@ -142,7 +142,7 @@ func CheckHostLists(tx *state.Tx, orgID string) error {
 }
 
 func checkHostLists(tx *state.Tx, orgID string) error {
-	for _, row := range hostLists(tx, orgID) {
+	for _, row := range HostListSettings(tx, orgID) {
 		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); !ok || old.Hosts != row.Hosts {
 			continue
 		}
@@ -275,7 +275,7 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 	due := map[string]json.RawMessage{}
 	values := map[string]json.RawMessage{}
 	ws := state.NewWatchSet()
-	rows := hostLists(view.Watched(ws), orgID)
+	rows := HostListSettings(view.Watched(ws), orgID)
 	for _, row := range rows {
 		value, known := values[row.Hosts]
 		if !known {

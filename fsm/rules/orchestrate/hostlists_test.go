@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -236,11 +237,11 @@ func TestMachineJoinsNoRoleOrListByTheNameOfAHost(t *testing.T) {
 	} {
 		s.Token(name, 0, time.Time{})
 		s.Do(func(tx *state.Tx) error {
-			if _, err := orchestrate.SetTokenDefaults(tx, s.Org, name, labels, nil); err != nil {
+			if _, err := enrollment.SetTokenDefaults(tx, s.Org, name, labels, nil); err != nil {
 				return err
 			}
 
-			return orchestrate.SetTokenHosts(tx, s.Org, name, "", name == "all")
+			return enrollment.SetTokenHosts(tx, s.Org, name, "", name == "all")
 		})
 	}
 
@@ -283,4 +284,26 @@ func TestListsAreNotComputedAgainForAnotherOrganization(t *testing.T) {
 	if cost := s.DB.Measure(step); cost.Reads["host"] != 0 {
 		t.Errorf("after a write of another organization: %+v", cost)
 	}
+}
+
+// enrollAs returns a transaction function that enrolls a machine with a token under the given host name.
+func enrollAs(token, name string) func(tx *state.Tx) error {
+	return func(tx *state.Tx) error {
+		_, err := enrollment.Enroll(tx, rulestest.Enrollment(token, "agent of "+name, name))
+		return err
+	}
+}
+
+// describeHost creates a host without a machine.
+func describeHost(w *rulestest.World, name string, apps ...string) (id string) {
+	w.Do(func(tx *state.Tx) error {
+		h, err := orchestrate.CreateHost(tx, w.Org, w.Env, model.Host{Name: name, Applications: apps})
+		if err == nil {
+			id = h.ID
+		}
+
+		return err
+	})
+
+	return id
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -255,12 +256,12 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 // installed, or a new one. It gets a running instance with the given properties (contract section 3.3). Errors:
 // NotFound (the environment), Invalid (the name), Conflict (a host of that name has a machine already).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
-	return adoptHost(tx, orgID, envID, name, nil, props, nil)
+	return AdoptEnrollingHost(tx, orgID, envID, name, nil, props, nil)
 }
 
-// adoptHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
+// AdoptEnrollingHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
 // The host gets the labels that it lacks first, since they decide its roles.
-func adoptHost(
+func AdoptEnrollingHost(
 	tx *state.Tx,
 	orgID, envID, name string,
 	labels model.Labels,
@@ -296,5 +297,22 @@ func adoptHost(
 		return nil, err
 	}
 
-	return h, createInstance(tx, h, sortedProperties([]model.Property{{Key: "hostname", Value: name}}, props))
+	return h, createInstance(tx, h, instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
+}
+
+// addDefaultLabels gives a host the labels that it lacks.
+func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error {
+	h, _ := state.Edit[model.HostRow](tx, hostID)
+	labels := withDefaultLabels(h.Labels, defaults)
+	if maps.Equal(labels, h.Labels) {
+		return nil
+	}
+
+	if err := labels.Validate(); err != nil {
+		return err
+	}
+
+	h.Labels = labels
+	h.Version++
+	return withRoles(tx, hostID, func() error { return state.Put(tx, h) })
 }

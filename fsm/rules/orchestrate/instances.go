@@ -1,12 +1,11 @@
 package orchestrate
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -20,17 +19,17 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 		HostID:     h.ID,
 		Version:    1,
 		State:      model.InstanceRunning,
-		Properties: sortedProperties(nil, props),
+		Properties: instances.MergeProperties(nil, props),
 		Created:    tx.Now(),
 	}
 
 	waiting := *i
 	waiting.Provisioning = true // so that nothing is queued before the installation
-	if err := withProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
+	if err := WithProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
 		return err
 	}
 
-	if err := prepareInstallation(tx, h); err != nil {
+	if err := PrepareInstallation(tx, h); err != nil {
 		return err
 	}
 
@@ -38,12 +37,12 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 		return err
 	}
 
-	return installAll(tx, h.ID)
+	return InstallAll(tx, h.ID)
 }
 
-// prepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write
+// PrepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write
 // concerns it.
-func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
+func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	if err := CatchUp(tx, h.ID); err != nil {
 		return err
 	}
@@ -51,8 +50,8 @@ func prepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	return followMachine(tx, h)
 }
 
-// installAll queues the installation of all applications of a host.
-func installAll(tx *state.Tx, hostID string) error {
+// InstallAll queues the installation of all applications of a host.
+func InstallAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
 	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
 	contexts := plan.ContextsByPosition(tx, hostID)
@@ -67,53 +66,11 @@ func installAll(tx *state.Tx, hostID string) error {
 	})
 }
 
-// sortedProperties merges two lists by key; more takes precedence.
-func sortedProperties(props, more []model.Property) []model.Property {
-	out := slices.Clone(props)
-	for _, p := range more {
-		if i := slices.IndexFunc(out, func(o model.Property) bool { return o.Key == p.Key }); i >= 0 {
-			out[i] = p
-		} else {
-			out = append(out, p)
-		}
-	}
-
-	slices.SortFunc(out, func(a, b model.Property) int { return cmp.Compare(a.Key, b.Key) })
-	return out
-}
-
-// instanceFor returns an instance for a change. Error: NotFound (the host, the instance).
-func instanceFor(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error) {
-	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
-	if err != nil {
-		return nil, err
-	}
-
-	i, ok := state.Edit[model.InstanceRow](tx, hostID)
-	if !ok {
-		return nil, document.NoInstance(model.NotFound, h)
-	}
-
-	return i, nil
-}
-
-// LockInstance locks an instance against deletion, or unlocks it. Error: NotFound.
-func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
-	i, err := instanceFor(tx, orgID, hostID)
-	if err != nil {
-		return err
-	}
-
-	i.Lock = model.NewLock(locked, tx.Actor(), tx.Now())
-	i.Version++
-	return state.Put(tx, i)
-}
-
 // DeleteInstance deletes the instance of a host with its agent, the changes that were not begun and the compliance
 // errors, but not the machine. The host is DEFINED again. Processed changes stay readable. If the agent had a change,
 // its unfinished tasks end as interrupted. Errors: NotFound, Conflict (it is locked).
 func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
-	i, err := instanceFor(tx, orgID, hostID)
+	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
@@ -142,26 +99,10 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
-	return withProperties(tx, h, i.Properties, nil, func() error {
-		deleteInstanceRows(tx, hostID)
-		return cancelStage(tx, i)
+	return WithProperties(tx, h, i.Properties, nil, func() error {
+		instances.DeleteRows(tx, hostID)
+		return instances.CancelStage(tx, i)
 	})
-}
-
-// deleteInstanceRows deletes the instance of a host and everything that belongs to it.
-func deleteInstanceRows(tx *state.Tx, hostID string) {
-	deleteAgent(tx, hostID)
-	deleteMachineWork(tx, hostID)
-	agents.DeleteApplied(tx, hostID)
-	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		state.Delete[model.ComplianceRow](tx, k)
-	}
-
-	for _, k := range state.Keys[model.DocumentRow](tx, model.ObjectsOf(hostID)) {
-		state.Delete[model.DocumentRow](tx, k)
-	}
-
-	state.Delete[model.InstanceRow](tx, hostID)
 }
 
 // SetProperties merges facts into the properties of a machine; handlers run for property settings whose value changes.
@@ -186,8 +127,8 @@ func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 		return err
 	}
 
-	all := sortedProperties(i.Properties, props)
-	err = withProperties(tx, h, i.Properties, all, func() error {
+	all := instances.MergeProperties(i.Properties, props)
+	err = WithProperties(tx, h, i.Properties, all, func() error {
 		i.Properties = all
 		i.Version++
 		return state.Put(tx, i)

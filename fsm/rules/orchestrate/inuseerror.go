@@ -32,15 +32,6 @@ func errInUse(r state.Reader, hostIDs []string, format string, args ...any) erro
 		}
 	}
 
-	e.Hosts = lookup.SortedByName(e.Hosts, func(h *model.HostRow) string { return canonicalName(r, h) })
+	e.Hosts = lookup.SortedByName(e.Hosts, func(h *model.HostRow) string { return lookup.HostPath(r, h) })
 	return e
-}
-
-// canonicalName returns ENVIRONMENT/HOST.
-func canonicalName(r state.Reader, h *model.HostRow) string {
-	if e, ok := state.Get[model.EnvironmentRow](r, h.EnvID()); ok {
-		return e.Name + "/" + h.Name
-	}
-
-	return h.Name
 }

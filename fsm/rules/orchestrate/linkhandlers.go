@@ -113,9 +113,9 @@ func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []stri
 	return slices.Compact(keys)
 }
 
-// withProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that
+// WithProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that
 // take their value from them.
-func withProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, write func() error) error {
+func WithProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, write func() error) error {
 	keys := propertyKeys(tx, h.OrgID, was, is)
 	if len(keys) == 0 {
 		return write()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -75,7 +76,7 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 		}
 	}
 
-	next.Problem = roleWithoutAgent(p.r, h, roles)
+	next.Problem = instances.RoleConflictReason(p.r, h, roles)
 	if next.Problem != "" {
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
@@ -165,12 +166,12 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 	if strings.HasSuffix(conflict, model.NoAgent) {
 		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
-			canonicalName(r, h), conflict)
+			lookup.HostPath(r, h), conflict)
 	}
 
 	return model.Errorf(model.Conflict,
 		"%s, and the host %s would have both: give the same value, set it in only one, or change a selector",
-		conflict, canonicalName(r, h))
+		conflict, lookup.HostPath(r, h))
 }
 
 // outdatedHosts returns the sorted ids of the hosts whose roles a plan changes, and the first new conflict.

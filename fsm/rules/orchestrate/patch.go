@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -79,7 +80,7 @@ func Reboot(tx *state.Tx, h *model.HostRow, r patch.Reboot) (*model.Change, erro
 }
 
 func checkPatchable(tx *state.Tx, h *model.HostRow, reboots bool) error {
-	if err := checkHasAgent(tx, h); err != nil {
+	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return err
 	}
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -348,7 +349,7 @@ func TestRefusalSaysWhoLockedAnObjectAndWhen(t *testing.T) {
 	app := w.App(`{"name": "web"}`)
 	w.Do(func(tx *state.Tx) error {
 		tx.SetActor("alice")
-		if err := orchestrate.LockInstance(tx, w.Org, h, true); err != nil {
+		if err := instances.LockInstance(tx, w.Org, h, true); err != nil {
 			return err
 		}
 

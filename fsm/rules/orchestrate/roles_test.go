@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
@@ -180,11 +181,11 @@ func TestLabelOfTokenDecidesRolesBeforeFirstChange(t *testing.T) {
 	s.Do(s.create("others", "-label.role:shop", "web"))
 	s.Token("t", 1, time.Time{})
 	s.Do(func(tx *state.Tx) error {
-		if _, err := orchestrate.SetTokenDefaults(tx, s.Org, "t", model.Labels{"role": "shop"}, nil); err != nil {
+		if _, err := enrollment.SetTokenDefaults(tx, s.Org, "t", model.Labels{"role": "shop"}, nil); err != nil {
 			return err
 		}
 
-		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("t", "new", "new"))
+		a, err := enrollment.Enroll(tx, rulestest.Enrollment("t", "new", "new"))
 		if err == nil {
 			s.Names = []string{"new"}
 			s.IDs["new"] = a.HostID

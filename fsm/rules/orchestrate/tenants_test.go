@@ -8,6 +8,8 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -56,7 +58,7 @@ func TestIDsOfOtherOrganizationsAreNotFound(t *testing.T) {
 			_, err := document.Instance(tx, o, h)
 			return err
 		},
-		"lock":   func(tx *state.Tx) error { return orchestrate.LockInstance(tx, o, h, true) },
+		"lock":   func(tx *state.Tx) error { return instances.LockInstance(tx, o, h, true) },
 		"forget": func(tx *state.Tx) error { return orchestrate.DeleteInstance(tx, o, h) },
 		"application update": func(tx *state.Tx) error {
 			_, err := orchestrate.UpdateApplication(tx, o, appID, []byte(`{"name":"x"}`), orchestrate.Trigger{Force: true})
@@ -233,12 +235,12 @@ func TestAgentsOfTwoOrganizations(t *testing.T) {
 			return err
 		}
 
-		if _, err := orchestrate.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0,
+		if _, err := enrollment.CreateEnrollToken(tx, e.ID, "theirs", rulestest.KeyOf("theirs"), 0,
 			tx.Now().AddDate(1, 0, 0), "eve"); err != nil {
 			return err
 		}
 
-		a, err := orchestrate.Enroll(tx, rulestest.Enrollment("theirs", "a2", "h1"))
+		a, err := enrollment.Enroll(tx, rulestest.Enrollment("theirs", "a2", "h1"))
 		if err == nil && (a.OrgID != other || a.EnvID != e.ID || a.HostID == h) {
 			err = fmt.Errorf("their agent is %+v", a)
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -24,7 +25,7 @@ func UpgradeAgent(
 		return nil, err
 	}
 
-	if err := checkHasAgent(tx, h); err != nil {
+	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return nil, err
 	}
 

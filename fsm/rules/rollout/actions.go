@@ -13,14 +13,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/drift"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // World is what actions need to know besides the state.
 type World struct {
-	Driver      func(class string) (orchestrate.DriverInfo, bool)
+	Driver      func(class string) (machines.DriverInfo, bool)
 	AgentBinary orchestrate.FindAgentBinary // nil: agents cannot be upgraded
 	// May reports whether an actor has a right at a host. If it is nil, no command and no check runs.
 	May func(r state.Reader, actor model.JobActor, h *model.HostRow, right model.Right) bool
@@ -69,8 +71,8 @@ func (w World) Do(tx *state.Tx, h *model.HostRow, a model.HostAction) (any, erro
 		return nil, err
 	}
 
-	if def.needsAgent() && orchestrate.IsAgentless(tx, h) {
-		return nil, orchestrate.ErrAgentless(h)
+	if def.needsAgent() && instances.IsAgentless(tx, h) {
+		return nil, instances.ErrAgentless(h)
 	}
 
 	t := &target{HostAction: a, tx: tx, world: w, host: h, alone: true}
@@ -105,7 +107,7 @@ func (w World) carryOut(tx *state.Tx, ro *model.RolloutRow, hostID string) (*mod
 	}
 
 	def := actionsByName()[t.Action]
-	if (def.needsAgent() || t.Action == "install") && orchestrate.IsAgentless(tx, h) {
+	if (def.needsAgent() || t.Action == "install") && instances.IsAgentless(tx, h) {
 		return nil, skip(model.NoAgent)
 	}
 
@@ -403,7 +405,7 @@ func (t *target) upgrade() error {
 }
 
 func (t *target) power() error {
-	return orchestrate.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
+	return machines.Power(t.tx, t.host.OrgID, t.host.ID, model.MachineAction(t.Verb), t.world.Driver)
 }
 
 func (t *target) hasPower() string {
@@ -421,7 +423,7 @@ func (t *target) hasPower() string {
 }
 
 func (t *target) provision() error {
-	return orchestrate.Provision(t.tx, t.host.OrgID, t.host.ID, t.world.Driver)
+	return machines.Provision(t.tx, t.host.OrgID, t.host.ID, t.world.Driver)
 }
 
 func (t *target) provisioned() string {

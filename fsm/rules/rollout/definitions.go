@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -322,14 +324,14 @@ func machineActions() []Action {
 
 	lock := func(name, title string, locked bool) Action {
 		a := plain(name, title, Route{Name: comodit + name}, func(tx *state.Tx, orgID, hostID string) error {
-			return orchestrate.LockInstance(tx, orgID, hostID, locked)
+			return instances.LockInstance(tx, orgID, hostID, locked)
 		})
 		a.harmless = true
 		return a
 	}
 
 	destroy := plain("destroy", "Destroy the machine",
-		Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, orchestrate.Destroy)
+		Route{Name: comodit + "delete", Job: model.JobDeleteInstance}, machines.Destroy)
 	destroy.driver = true
 	return []Action{
 		{

@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -58,7 +59,7 @@ func (w World) release(tx *state.Tx, ro *model.RolloutRow, decided *model.Rollou
 		held = orchestrate.OwnChanges(tx)
 	case row.Destroys != "":
 		if _, failed := state.Get[model.MachineWork](tx, row.Destroys); failed {
-			_, err = orchestrate.RetryMachine(tx, row.OrgID, row.Destroys)
+			_, err = machines.RetryMachine(tx, row.OrgID, row.Destroys)
 		}
 	case ro.Action == nil || row.Follows:
 	case row.State != model.RolloutPending || !moved(tx, row):

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
+	provisioning "github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
@@ -66,23 +67,23 @@ func TestTurnOfADestructionEndsWithTheAnswerOfThePlatform(t *testing.T) {
 		return nil
 	})
 
-	answer := func(result orchestrate.DriverResult) {
+	answer := func(result provisioning.DriverResult) {
 		s.Lead()
 		for _, w := range state.List[model.MachineWork](s.DB.Local(), model.MachineWorkOf(s.Org)) {
-			s.Do(func(tx *state.Tx) error { return orchestrate.RecordDriverResult(tx, w.InstanceID, w.Mark, result) })
+			s.Do(func(tx *state.Tx) error { return provisioning.RecordDriverResult(tx, w.InstanceID, w.Mark, result) })
 		}
 	}
 
 	id := s.Act(waves{Batch: "1"}, `"action": "destroy"`)
 	s.Expect(id, "running", counts{Running: 1, Pending: 1})
-	answer(orchestrate.DriverResult{Error: "the disk is busy"})
+	answer(provisioning.DriverResult{Error: "the disk is busy"})
 	s.Expect(id, "stopped", counts{Failed: 1, Pending: 1})
 	s.ExpectJSON(s.Viewer().Progress(s.Rollout(id)), "still on the platform: the disk is busy")
 	s.Expect(control(s, id, rollout.VerbRetry), "running", counts{Running: 1, Pending: 1})
-	answer(orchestrate.DriverResult{})
+	answer(provisioning.DriverResult{})
 	s.Lead()
 	control(s, id, rollout.VerbResume)
-	answer(orchestrate.DriverResult{})
+	answer(provisioning.DriverResult{})
 	s.Expect(id, "succeeded", counts{Succeeded: 2})
 }
 

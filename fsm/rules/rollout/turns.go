@@ -10,6 +10,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -236,7 +237,7 @@ func enrolled(r state.Reader, orgID, hostID string) (*model.HostRow, error) {
 	switch {
 	case err != nil:
 		return nil, skip("the host was deleted")
-	case orchestrate.IsAgentless(r, h):
+	case instances.IsAgentless(r, h):
 		return nil, skip(model.NoAgent)
 	case !hasMachine(r, hostID):
 		return nil, errNoMachine

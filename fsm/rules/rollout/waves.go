@@ -8,7 +8,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -321,7 +321,7 @@ func (s status) countByWaves(rows []*model.RolloutHostRow) map[string]int {
 func (s status) waitsFor(r state.Reader, row *model.RolloutHostRow) string {
 	h, ok := state.Get[model.HostRow](r, row.HostID)
 	if !ok || (s.action.noAgent && !row.Follows) || !hasMachine(r, h.ID) ||
-		orchestrate.IsAgentless(r, h) || isRebooting(r, row) {
+		instances.IsAgentless(r, h) || isRebooting(r, row) {
 		return ""
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -25,14 +26,14 @@ func KeyOf(name string) ed25519.PublicKey {
 func (w *World) Token(id string, uses int, expires time.Time) {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.CreateEnrollToken(tx, w.Env, id, KeyOf(id), uses, expires, "alice")
+		_, err := enrollment.CreateEnrollToken(tx, w.Env, id, KeyOf(id), uses, expires, "alice")
 		return err
 	})
 }
 
 // Enrollment returns the request with which an agent enrolls under a host name.
-func Enrollment(token, agent, name string) orchestrate.Enrollment {
-	return orchestrate.Enrollment{
+func Enrollment(token, agent, name string) enrollment.Enrollment {
+	return enrollment.Enrollment{
 		TokenID:    token,
 		AgentID:    agent,
 		PublicKey:  KeyOf(agent),
@@ -45,13 +46,13 @@ func Enrollment(token, agent, name string) orchestrate.Enrollment {
 func (w *World) Enroll(agent, name string) string {
 	w.T.Helper()
 	var host string
-	if _, err := orchestrate.TokenKey(w.DB.Local(), "any"); err != nil {
+	if _, err := enrollment.TokenKey(w.DB.Local(), "any"); err != nil {
 		w.Token("any", 0, time.Time{})
-		w.Do(func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, "any", "", true) })
+		w.Do(func(tx *state.Tx) error { return enrollment.SetTokenHosts(tx, w.Org, "any", "", true) })
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		a, err := orchestrate.Enroll(tx, Enrollment("any", agent, name))
+		a, err := enrollment.Enroll(tx, Enrollment("any", agent, name))
 		if err == nil {
 			host = a.HostID
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/jobs"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
@@ -60,7 +61,7 @@ func dutiesOf(s *rulestest.Site) []duty {
 		{"expired changes", 0, func() error { return rulestest.Err(changes.Expire(ctx)) }},
 		{"lost imports", 0, func() error { return deleted(orchestrate.DeleteAbandonedImports(ctx, db)) }},
 		{"old requests", 0, func() error { return deleted(orchestrate.DeleteOldRequests(ctx, db)) }},
-		{"old timelines", 0, func() error { return deleted(orchestrate.DeleteOldTimelines(ctx, db)) }},
+		{"old timelines", 0, func() error { return deleted(machines.DeleteOldTimelines(ctx, db)) }},
 		{"old keys", 0, func() error { return agents.DeleteOldSealingKeys(ctx, db, db.Local()) }},
 		{"old runs", 1, func() error {
 			since := runsAt

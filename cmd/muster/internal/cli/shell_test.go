@@ -17,6 +17,7 @@ import (
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
@@ -51,7 +52,7 @@ func newShellWith(t *testing.T, agents api.Agents) *shell {
 				return "", "", err
 			}
 
-			_, err = orchestrate.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
+			_, err = enrollment.CreateEnrollToken(tx, envID, "t1", pub, uses, expires, tx.Actor())
 			return "t1", "muster-enroll-1.abc", err
 		},
 	})

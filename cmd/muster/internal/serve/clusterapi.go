@@ -19,8 +19,9 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
@@ -394,7 +395,7 @@ func (e enrollTokens) pin(r state.Reader) string {
 	return cluster.BusFingerprint(r)
 }
 
-// CreateEnrollToken creates a token for an environment. The errors are those of orchestrate.CreateEnrollToken.
+// CreateEnrollToken creates a token for an environment. The errors are those of enrollment.CreateEnrollToken.
 func (e enrollTokens) CreateEnrollToken(
 	tx *state.Tx, orgID, envID string, uses int, expires time.Time,
 ) (id, text string, err error) {
@@ -429,7 +430,7 @@ func (e enrollTokens) CreateEnrollToken(
 		Environment:  env.Name,
 	}
 
-	if _, err := orchestrate.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey),
+	if _, err := enrollment.CreateEnrollToken(tx, envID, t.ID, t.PrivateKey().Public().(ed25519.PublicKey),
 		uses, expires, tx.Actor()); err != nil {
 		return "", "", err
 	}
@@ -444,7 +445,7 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 		return "", err
 	}
 
-	id, seed, err := orchestrate.MachineToken(r, i.OrgID, i.ID)
+	id, seed, err := instances.MachineToken(r, i.OrgID, i.ID)
 	if err != nil {
 		return "", err
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/deploy"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -35,9 +35,9 @@ type pendingPage[T any] struct {
 const pendingPageBytes = 512 << 10
 
 // page returns the encoded page of machines that the question asks for.
-func (q pendingQuestion) page(all []orchestrate.Candidate) ([]byte, error) {
-	all = slices.DeleteFunc(all, func(c orchestrate.Candidate) bool { return c.Code <= q.After })
-	slices.SortFunc(all, func(a, b orchestrate.Candidate) int { return strings.Compare(a.Code, b.Code) })
+func (q pendingQuestion) page(all []enrollment.Candidate) ([]byte, error) {
+	all = slices.DeleteFunc(all, func(c enrollment.Candidate) bool { return c.Code <= q.After })
+	slices.SortFunc(all, func(a, b enrollment.Candidate) int { return strings.Compare(a.Code, b.Code) })
 	var page pendingPage[json.RawMessage]
 	size := 0
 	for _, c := range all {
@@ -68,7 +68,7 @@ type discoveryAPI struct {
 // Pending implements api.Discovery.
 func (a discoveryAPI) Pending(
 	ctx context.Context, orgID, envID string, codes []string,
-) (all []orchestrate.Candidate, err error) {
+) (all []enrollment.Candidate, err error) {
 	for q := (pendingQuestion{OrgID: orgID, EnvID: envID, Codes: codes}); ; q.After = all[len(all)-1].Code {
 		question, _ := json.Marshal(agentQuestion{Pending: &q}) // strings cannot fail
 		answer, err := a.n.QueryLeader(ctx, question)
@@ -76,7 +76,7 @@ func (a discoveryAPI) Pending(
 			return nil, err
 		}
 
-		var page pendingPage[orchestrate.Candidate]
+		var page pendingPage[enrollment.Candidate]
 		if err := json.Unmarshal(answer, &page); err != nil {
 			return nil, fmt.Errorf("read the leader's response: %w", err)
 		}

@@ -7,21 +7,21 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 )
 
 func TestPagesOfLargePendingMachinesFitMessagesBetweenNodes(t *testing.T) {
 	t.Parallel()
-	var all, got []orchestrate.Candidate
+	var all, got []enrollment.Candidate
 	for i := range 60 {
-		all = append(all, orchestrate.Candidate{
+		all = append(all, enrollment.Candidate{
 			Code:  fmt.Sprint(i),
 			Facts: map[string]string{"escaped": strings.Repeat("<", 4000)},
 		})
 	}
 
 	for q := (pendingQuestion{}); ; q.After = got[len(got)-1].Code {
-		var page pendingPage[orchestrate.Candidate]
+		var page pendingPage[enrollment.Candidate]
 		data, err := q.page(slices.Clone(all))
 		if err != nil || len(data) > 1<<20 || json.Unmarshal(data, &page) != nil {
 			t.Fatalf("a page of %d bytes: %v", len(data), err)

@@ -29,7 +29,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
 	"github.com/muster-hq/muster/fsm/rules/drift"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rollout"
 	"github.com/muster-hq/muster/fsm/rules/usage"
@@ -84,7 +86,7 @@ func (d *duties) list() []cluster.NamedDuty {
 			Name: "old requests",
 			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
 		},
-		{Name: "old timelines", Run: later(d.repeat(orchestrate.DeleteOldTimelines, "deleted old timelines of machines"))},
+		{Name: "old timelines", Run: later(d.repeat(machines.DeleteOldTimelines, "deleted old timelines of machines"))},
 		{
 			Name: "lost imports",
 			Run:  d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died"),
@@ -416,18 +418,18 @@ type agentKeys struct{ n *cluster.Node }
 
 // AgentKey returns the key of an agent, or bus.ErrNoKey.
 func (k agentKeys) AgentKey(ctx context.Context, id string) (ed25519.PublicKey, error) {
-	return k.find(ctx, id, orchestrate.AgentKey)
+	return k.find(ctx, id, enrollment.AgentKey)
 }
 
 // TokenKey returns the key of an enrollment token, or bus.ErrNoKey.
 func (k agentKeys) TokenKey(ctx context.Context, id string) (ed25519.PublicKey, error) {
-	return k.find(ctx, id, orchestrate.TokenKey)
+	return k.find(ctx, id, enrollment.TokenKey)
 }
 
 // organization returns the id of the organization of an agent or token, or "" if this node does not know it yet.
 func (k agentKeys) organization(id bus.Identity) string {
 	if id.Role == bus.RoleEnrolling {
-		return orchestrate.TokenOrganization(k.n.Local(), id.ID)
+		return enrollment.TokenOrganization(k.n.Local(), id.ID)
 	}
 
 	if a, ok := state.Get[model.Agent](k.n.Local(), id.ID); ok && id.Role == bus.RoleAgent {

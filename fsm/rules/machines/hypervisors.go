@@ -1,4 +1,4 @@
-package orchestrate
+package machines
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -77,7 +78,7 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	}
 
 	if old != nil && (host == nil || host.ID != old.ID) &&
-		(HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
+		(orchestrate.HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
 		return model.Errorf(model.Conflict,
 			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
 				"or delete or forget their instances first", p.Name, old.Name)
@@ -143,15 +144,6 @@ func errHypervisorRights(platform string) error {
 			"the host in %s may create or change it", platform, model.AgentHostKey)
 }
 
-// HostPath returns ENVIRONMENT/HOST.
-func HostPath(r state.Reader, host *model.HostRow) string {
-	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
-		return env.Name + "/" + host.Name
-	}
-
-	return host.Name
-}
-
 // hypervisorWork returns the host of a hypervisor, whether it is to get its platform, and its platforms that have an
 // earlier name of it.
 func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer bool, stale []*model.PlatformRow) {
@@ -165,7 +157,7 @@ func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer b
 		return nil, false, nil
 	}
 
-	name := string(model.ToJSON(HostPath(r, host)))
+	name := string(model.ToJSON(lookup.HostPath(r, host)))
 	for _, p := range platformsOn(r, host) {
 		if s, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey)); ok &&
 			string(model.ToJSON(s.Value)) != name {
@@ -202,9 +194,9 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 		return nil
 	}
 
-	settings := []model.Setting{{Key: model.AgentHostKey, Value: model.ToJSON(HostPath(tx, host))}}
+	settings := []model.Setting{{Key: model.AgentHostKey, Value: model.ToJSON(lookup.HostPath(tx, host))}}
 	for _, p := range stale {
-		if err := BulkSettings(tx, lookup.OwnerOf(p), settings, true, Trigger{}); err != nil {
+		if err := orchestrate.BulkSettings(tx, lookup.OwnerOf(p), settings, true, orchestrate.Trigger{}); err != nil {
 			return err
 		}
 	}
@@ -262,16 +254,16 @@ func createHypervisorPlatform(
 		doc.Files = append(doc.Files, model.File{Name: name})
 	}
 
-	created, err := CreatePlatform(tx, host.OrgID, doc)
+	created, err := orchestrate.CreatePlatform(tx, host.OrgID, doc)
 	if err != nil {
 		return err
 	}
 
-	if err := PutFileContents(tx, host.OrgID, created.ID, maps.All(files)); err != nil {
+	if err := orchestrate.PutFileContents(tx, host.OrgID, created.ID, maps.All(files)); err != nil {
 		return err
 	}
 
 	p, _ := state.Edit[model.PlatformRow](tx, created.ID)
 	p.Hypervisor = GrantOf(tx, host)
-	return cmp.Or(state.Put(tx, p), CheckQuota(tx))
+	return cmp.Or(state.Put(tx, p), orchestrate.CheckQuota(tx))
 }

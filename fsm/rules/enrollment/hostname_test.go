@@ -1,4 +1,4 @@
-package orchestrate_test
+package enrollment_test
 
 import (
 	"encoding/json"
@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -13,7 +14,7 @@ import (
 
 func enrollAs(token, name string) func(tx *state.Tx) error {
 	return func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, rulestest.Enrollment(token, "agent of "+name, name))
+		_, err := enrollment.Enroll(tx, rulestest.Enrollment(token, "agent of "+name, name))
 		return err
 	}
 }
@@ -37,7 +38,7 @@ func TestHostWithSecretsIsNotTakenOverByName(t *testing.T) {
 	w := rulestest.New(t)
 	w.Token("old", 0, time.Time{})
 	w.Token("allowed", 0, time.Time{})
-	w.Do(func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, "allowed", "", true) })
+	w.Do(func(tx *state.Tx) error { return enrollment.SetTokenHosts(tx, w.Org, "allowed", "", true) })
 	w.Content(w.App(rulestest.WebApp), "conf", "${port}")
 	w.Content(w.App(`{"name": "db", "files": [{"name": "conf", "path": "/db"}]}`), "conf", "${pass}")
 	w.App(`{"name": "code", "resources": [{"collection": "git", "name": "code",
@@ -73,7 +74,7 @@ func TestTokenForHostEnrollsOnlyThatHost(t *testing.T) {
 	w.Set(w.Owner(model.LevelHost, db), model.Setting{Key: "pass", Value: json.RawMessage(`"s3cret"`)})
 	bind := func(token, host string, uses int, takeOver bool) func(tx *state.Tx) error {
 		w.Token(token, uses, time.Time{})
-		return func(tx *state.Tx) error { return orchestrate.SetTokenHosts(tx, w.Org, token, host, takeOver) }
+		return func(tx *state.Tx) error { return enrollment.SetTokenHosts(tx, w.Org, token, host, takeOver) }
 	}
 
 	w.Refused(model.NotFound, "nobody", bind("a", "nobody", 1, false))

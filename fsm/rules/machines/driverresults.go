@@ -1,4 +1,4 @@
-package orchestrate
+package machines
 
 import (
 	"cmp"
@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -122,7 +124,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	}
 
 	if instanceOfWork(tx, w) != nil {
-		if err := SetProperties(tx, w.HostID, properties(a.Properties)); err != nil {
+		if err := orchestrate.SetProperties(tx, w.HostID, instances.PropertiesFromFacts(a.Properties)); err != nil {
 			return err
 		}
 	}
@@ -313,7 +315,7 @@ func finishImage(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, image
 			Settings:    append(settings, model.Setting{Key: "image", Value: value}),
 		}
 
-		if _, err := CreateDistribution(tx, w.OrgID, doc, ""); err != nil {
+		if _, err := orchestrate.CreateDistribution(tx, w.OrgID, doc, ""); err != nil {
 			return recordFailure(tx, w, i, DriverResult{
 				Error: "the image was made, the distribution was not: " + err.Error(),
 				Final: true,

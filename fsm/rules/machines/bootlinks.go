@@ -1,4 +1,4 @@
-package orchestrate
+package machines
 
 import (
 	"crypto/hkdf"
@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/plan"
@@ -18,7 +19,7 @@ import (
 // BootLink returns the secret in the addresses at which the installer of a machine gets its files and reports. It is
 // derived, so every node and every attempt has the same one.
 func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
-	_, seed, err := MachineToken(r, i.OrgID, i.ID)
+	_, seed, err := instances.MachineToken(r, i.OrgID, i.ID)
 	if err != nil {
 		return "", err
 	}

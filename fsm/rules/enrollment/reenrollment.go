@@ -1,9 +1,11 @@
-package orchestrate
+package enrollment
 
 import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -66,7 +68,7 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 // replaceAgent deletes the agent of a host, and lets only the given token enroll the next one. It changes the token,
 // but does not store it.
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
-	i, err := instanceFor(tx, orgID, hostID)
+	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
@@ -91,7 +93,7 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 		}
 	}
 
-	deleteAgent(tx, hostID)
+	instances.DeleteAgent(tx, hostID)
 	for _, k := range state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
 		state.Delete[model.ComplianceRow](tx, k)
 	}
@@ -103,5 +105,6 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 		return err
 	}
 
-	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, why+": its agent has to enroll again"+AskedBy(tx))
+	return notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID,
+		why+": its agent has to enroll again"+orchestrate.AskedBy(tx))
 }

@@ -1,11 +1,11 @@
-package orchestrate
+package enrollment
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -84,27 +84,11 @@ func applyTokenDefaults(tx *state.Tx, t *model.EnrollToken, hostID string) error
 			continue
 		}
 
-		if _, err := InstallApplication(tx, t.OrgID, hostID, model.ApplicationContext{Application: app.Name}); err != nil {
+		if _, err := orchestrate.InstallApplication(tx, t.OrgID, hostID,
+			model.ApplicationContext{Application: app.Name}); err != nil {
 			return err
 		}
 	}
 
 	return nil
-}
-
-// addDefaultLabels gives a host the labels that it lacks.
-func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error {
-	h, _ := state.Edit[model.HostRow](tx, hostID)
-	labels := withDefaultLabels(h.Labels, defaults)
-	if maps.Equal(labels, h.Labels) {
-		return nil
-	}
-
-	if err := labels.Validate(); err != nil {
-		return err
-	}
-
-	h.Labels = labels
-	h.Version++
-	return withRoles(tx, hostID, func() error { return state.Put(tx, h) })
 }

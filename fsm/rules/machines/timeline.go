@@ -1,4 +1,4 @@
-package orchestrate
+package machines
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -63,43 +64,9 @@ func retryStage(tx *state.Tx, w *model.MachineWork) error {
 	return errors.Join(notify.MachineEntry(tx, w.HostID, again), notify.MachineEntry(tx, w.HostID, warning))
 }
 
-// cancelStage ends the current step of a machine's timeline, if there is one.
-func cancelStage(tx *state.Tx, i *model.InstanceRow) error {
-	if _, ok := state.Get[model.MachineTimeline](tx, i.HostID); !ok {
-		return nil
-	}
-
-	return notify.MachineEntry(tx, i.HostID, model.MachineEntry{Instance: i.ID, Result: model.StepCanceled})
-}
-
-// warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is
-// not named, since the reader may have no right to see it.
-func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
-	if !ok {
-		return nil
-	}
-
-	id, _ := i.Property(model.MachineIDProperty)
-	same := state.Keys[model.InstanceRow](tx.Before(), model.InstancesWithMachineID(i.OrgID, id))
-	if !slices.ContainsFunc(same, func(other string) bool { return other != hostID }) {
-		return nil
-	}
-
-	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: " +
-		"empty that file in the image"
-	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
-		notify.MachineEntry(tx, hostID, model.MachineEntry{
-			Instance: i.ID,
-			Step:     string(model.StepEnroll),
-			Result:   model.StepWarning,
-			Text:     text,
-		}))
-}
-
 // DeleteOldTimelines deletes the timelines of hosts that have had no machine for 30 days. It returns when to call it
 // again.
-func DeleteOldTimelines(ctx context.Context, s Store) (deleted int, next time.Duration, err error) {
+func DeleteOldTimelines(ctx context.Context, s orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
 		return 0, 0, err

@@ -1,4 +1,4 @@
-package orchestrate
+package enrollment
 
 import (
 	"crypto/ed25519"
@@ -8,9 +8,11 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/inventory"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -45,13 +47,13 @@ type Candidate struct {
 // Trim drops invalid facts, and the facts and the inventory that exceed the limit. It returns Invalid if the name is
 // invalid.
 func (c *Candidate) Trim() error {
-	if err := checkRequestedName(c.Name); err != nil {
+	if err := instances.CheckRequestedName(c.Name); err != nil {
 		return err
 	}
 
 	left := maxCandidateBytes
 	facts := map[string]string{}
-	for _, p := range properties(c.Facts) {
+	for _, p := range instances.PropertiesFromFacts(c.Facts) {
 		if size := len(p.Key) + len(p.Value); size <= left {
 			facts[p.Key] = p.Value
 			left = left - size
@@ -227,7 +229,7 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 // Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the
 // name).
 func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
-	a, err := enrollCandidate(tx, c, host, AskedBy(tx))
+	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx))
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +249,7 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 		return nil, err
 	}
 
-	return a, CheckQuota(tx)
+	return a, orchestrate.CheckQuota(tx)
 }
 
 func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {

@@ -1,22 +1,21 @@
-package orchestrate
+package enrollment
 
 import (
 	"bytes"
 	"crypto/ed25519"
+	"errors"
 	"maps"
-	"net/netip"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/fleet"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/rules/machines"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -107,76 +106,6 @@ type Enrollment struct {
 	Again  bool // only check whether the agent was deleted and its machine may enroll with new keys
 }
 
-// hostNames matches the names that a machine may request. Users may choose others, too.
-func hostNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`) }
-
-func checkRequestedName(name string) error {
-	if !hostNames().MatchString(name) {
-		return model.Errorf(model.Invalid,
-			"the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
-	}
-
-	return nil
-}
-
-// Limits of the facts of an agent that become properties of its instance. Others are ignored.
-const (
-	maxFacts     = 256
-	maxFactValue = 1024 // bytes
-	maxFactBytes = 32 << 10
-)
-
-func factNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._:@-]{0,63}$`) }
-
-// properties returns the facts that become properties, by key.
-func properties(facts map[string]string) []model.Property {
-	names := factNames()
-	var out []model.Property
-	size := 0
-	for _, key := range slices.Sorted(maps.Keys(facts)) {
-		p := model.Property{Key: key, Value: facts[key]}
-		switch {
-		case p.Value == "" || !names.MatchString(key) || checkValue(p) != nil || len(out) == maxFacts:
-		case (key == "hostname" || key == "publicDnsName") && !hostNames().MatchString(p.Value):
-		default:
-			size += len(key) + len(p.Value)
-			if size > maxFactBytes {
-				return out
-			}
-
-			out = append(out, p)
-		}
-	}
-
-	return out
-}
-
-// checkValue returns Invalid for a value that could add lines or words to a file that contains it: settings of other
-// hosts may link to it.
-func checkValue(p model.Property) error {
-	addr, err := netip.ParseAddr(p.Value)
-	switch {
-	case len(p.Value) > maxFactValue:
-		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: give at most %d",
-			p.Key, len(p.Value), maxFactValue)
-	case !utf8.ValidString(p.Value) || strings.ContainsFunc(p.Value, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: give printable text on one line",
-			p.Key, p.Value)
-	case (strings.HasPrefix(p.Key, "ip.") || p.Key == "publicIp") && (err != nil || addr.Zone() != ""):
-		// A zone may be any text.
-		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1",
-			p.Key, p.Value)
-	}
-
-	return nil
-}
-
-// knownProperties merges the host's name, the properties known before the agent enrolled, and the agent's facts.
-func knownProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]string) []model.Property {
-	return sortedProperties(sortedProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties),
-		properties(facts))
-}
-
 // Enroll makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same
 // response and the token is not used again. A DEFINED host of the requested name is taken over, unless the name would
 // give the machine more than the token allows (gainByName). One that has an agent is not. A name proves nothing: any
@@ -227,7 +156,7 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 // enrollWith enrolls a new agent with a valid token, which need not be stored.
 func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Agent, error) {
 	if lookup.Suspended(tx, token.OrgID) {
-		return nil, ErrSuspended
+		return nil, orchestrate.ErrSuspended
 	}
 
 	host, err := hostOfEnrollment(tx, token, e)
@@ -291,7 +220,7 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 			}
 		}
 
-		return enrollMachine(tx, token, e.Facts)
+		return machines.CompleteEnrollment(tx, token, e.Facts)
 	}
 
 	if token.HostID != "" {
@@ -301,15 +230,17 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 				"the host of this enrollment token was deleted or moved: ask for a new one")
 		}
 
-		return adoptHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels, properties(e.Facts), e.Report)
+		return orchestrate.AdoptEnrollingHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels,
+			instances.PropertiesFromFacts(e.Facts), e.Report)
 	}
 
-	if err := checkRequestedName(e.Name); err != nil {
+	if err := instances.CheckRequestedName(e.Name); err != nil {
 		return nil, err
 	}
 
 	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
-	h, err := adoptHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels, properties(e.Facts), e.Report)
+	h, err := orchestrate.AdoptEnrollingHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels,
+		instances.PropertiesFromFacts(e.Facts), e.Report)
 	if err != nil || !described || token.TakeOver {
 		return h, err
 	}
@@ -349,7 +280,7 @@ func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 		}
 
 		name := lookup.ApplicationName(tx, ctx.AppID)
-		for _, row := range hostLists(tx.Untracked(), h.OrgID) {
+		for _, row := range orchestrate.HostListSettings(tx.Untracked(), h.OrgID) {
 			if l, err := fleet.NewHostList(tx.Untracked(), h.OrgID, row.Hosts); err == nil && l.MayRead(name) {
 				return "an application by which a list of hosts selects"
 			}
@@ -359,21 +290,27 @@ func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	return ""
 }
 
-// deleteAgent deletes the agent of a host, if any, with its orders.
-func deleteAgent(tx *state.Tx, hostID string) {
-	a, ok := state.Find[model.Agent](tx, model.AgentOfHost(hostID))
+// warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is
+// not named, since the reader may have no right to see it.
+func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
+	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
-		return
+		return nil
 	}
 
-	state.Delete[model.AgentSync](tx, a.ID)
-	state.Delete[model.Presence](tx, a.ID)
-	for _, k := range state.Keys[model.AlertMark](tx, model.AlertMarksOf(a.ID)) {
-		state.Delete[model.AlertMark](tx, k)
+	id, _ := i.Property(model.MachineIDProperty)
+	same := state.Keys[model.InstanceRow](tx.Before(), model.InstancesWithMachineID(i.OrgID, id))
+	if !slices.ContainsFunc(same, func(other string) bool { return other != hostID }) {
+		return nil
 	}
 
-	state.Delete[model.Agent](tx, a.ID)
-	for _, id := range state.Keys[model.Order](tx, model.OrdersOf(hostID)) {
-		state.Delete[model.Order](tx, id)
-	}
+	const text = "another host has the same /etc/machine-id (property machineId), so both may get the same address: " +
+		"empty that file in the image"
+	return errors.Join(notify.Host(tx, model.AgentLogOf, model.NoticeAgent, hostID, text),
+		notify.MachineEntry(tx, hostID, model.MachineEntry{
+			Instance: i.ID,
+			Step:     string(model.StepEnroll),
+			Result:   model.StepWarning,
+			Text:     text,
+		}))
 }

@@ -1,4 +1,4 @@
-package orchestrate
+package machines
 
 import (
 	"encoding/hex"
@@ -6,14 +6,16 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
 // AddsProperties reports whether recording the status would change the properties of an instance.
 func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
-	return slices.ContainsFunc(properties(s.Properties), func(p model.Property) bool {
+	return slices.ContainsFunc(instances.PropertiesFromFacts(s.Properties), func(p model.Property) bool {
 		value, _ := i.Property(p.Key)
 		return value != p.Value
 	})
@@ -36,7 +38,7 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 	case hasWork && w.Do == model.ActionStart && s.State == model.InstanceStopped:
 		return nil // the instance keeps saying why it did not start
 	case i.State == s.State && i.Gone == s.Gone:
-		return SetProperties(tx, i.HostID, properties(s.Properties))
+		return orchestrate.SetProperties(tx, i.HostID, instances.PropertiesFromFacts(s.Properties))
 	}
 
 	i.State = s.State
@@ -56,7 +58,8 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 		text += ": " + i.Reason
 	}
 
-	return errors.Join(putInstance(tx, i), SetProperties(tx, i.HostID, properties(s.Properties)),
+	return errors.Join(putInstance(tx, i),
+		orchestrate.SetProperties(tx, i.HostID, instances.PropertiesFromFacts(s.Properties)),
 		notify.MachineNote(tx, i, "platform", text), notify.Host(tx, log, notice, i.HostID, text))
 }
 
@@ -85,7 +88,7 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 	}
 
 	i := &orphan
-	if i.Agentless, err = checkAgentSetting(tx, h); err != nil {
+	if i.Agentless, err = instances.CheckAgentSetting(tx, h); err != nil {
 		return err
 	}
 
@@ -104,5 +107,5 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 		}
 	}
 
-	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+AskedBy(tx))
+	return notify.MachineNote(tx, i, "adopt", "the machine was adopted"+orchestrate.AskedBy(tx))
 }

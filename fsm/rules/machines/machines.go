@@ -1,19 +1,18 @@
-package orchestrate
+package machines
 
 import (
 	"cmp"
 	"crypto/ed25519"
-	"crypto/hkdf"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"slices"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -44,7 +43,7 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 			return err
 		}
 
-		if err := DeleteInstance(tx, orgID, hostID); err != nil {
+		if err := orchestrate.DeleteInstance(tx, orgID, hostID); err != nil {
 			return err
 		}
 
@@ -89,7 +88,7 @@ func Reattach(
 		return err
 	}
 
-	if err := checkProperties(props); err != nil {
+	if err := instances.CheckProperties(props); err != nil {
 		return err
 	}
 
@@ -98,31 +97,7 @@ func Reattach(
 	}
 
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionAttach, Step: model.StepCall},
-		sortedProperties(nil, props))
-}
-
-// checkProperties returns Invalid for properties that cannot be stored.
-func checkProperties(props []model.Property) error {
-	if len(props) > maxFacts {
-		return model.Errorf(model.Invalid, "%d properties are too many: give at most %d", len(props), maxFacts)
-	}
-
-	names := factNames()
-	for i, p := range props {
-		switch {
-		case !names.MatchString(p.Key):
-			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: give letters, digits, dots, dashes, "+
-				"colons and underscores, at most 64, beginning with a letter", i, p.Key)
-		case slices.ContainsFunc(props[:i], func(o model.Property) bool { return o.Key == p.Key }):
-			return model.Errorf(model.Invalid, "property %q is given twice: keep one", p.Key)
-		}
-
-		if err := checkValue(p); err != nil {
-			return err
-		}
-	}
-
-	return nil
+		instances.MergeProperties(nil, props))
 }
 
 // beginProvisioning creates the instance of a host, the token of its agent, and the work on its machine.
@@ -144,7 +119,7 @@ func beginProvisioning(
 		return errNoDriver(p)
 	}
 
-	agentless, err := checkAgentSetting(tx, h)
+	agentless, err := instances.CheckAgentSetting(tx, h)
 	if err == nil && agentless && w.Do == model.ActionCreate {
 		err = checkCanReport(tx, h)
 	}
@@ -166,7 +141,7 @@ func beginProvisioning(
 		PlatformID:   p.ID,
 	}
 
-	if err := withProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
+	if err := orchestrate.WithProperties(tx, h, nil, props, func() error { return state.Put(tx, i) }); err != nil {
 		return err
 	}
 
@@ -195,18 +170,18 @@ func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class strin
 	w.HostID = i.HostID
 	w.PlatformID = i.PlatformID
 	w.Class = class
-	w.Name = canonicalName(tx, h)
+	w.Name = lookup.HostPath(tx, h)
 	w.Mark = model.NewID()
 	w.Begun = tx.Now()
 	w.Actor = tx.Actor()
 	if w.Do == model.ActionCleanUp {
 		w.Actor = ""
 	} else if err := notify.Host(tx, model.OtherLogOf, model.NoticeExecute, h.ID,
-		"machine: "+string(w.Do)+" begins"+AskedBy(tx)); err != nil {
+		"machine: "+string(w.Do)+" begins"+orchestrate.AskedBy(tx)); err != nil {
 		return err
 	}
 
-	if err := errors.Join(cancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
+	if err := errors.Join(instances.CancelStage(tx, i), beginStage(tx, &w, firstStage(&w))); err != nil {
 		return err
 	}
 
@@ -308,23 +283,6 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	return restartWork(tx, w)
 }
 
-// MachineToken derives the enrollment token of an instance from the organization's seed: its id and the seed of its
-// key. It is not stored, and every leader derives the same one for a repeated call of the driver.
-func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
-	key, ok := state.Get[model.OrgKey](r, orgID)
-	if !ok {
-		return "", nil, model.Errorf(model.NotFound, "the organization has no keys")
-	}
-
-	const idBytes = 8
-	raw, err := hkdf.Key(sha256.New, key.Seed, nil, "muster: token of machine "+instanceID, ed25519.SeedSize+idBytes)
-	if err != nil {
-		return "", nil, model.Errorf(model.Internal, "derive the token of a machine: %v", err)
-	}
-
-	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
-}
-
 // ensureMachineToken stores the public key of the token with which the agent of an instance enrolls, unless it is
 // stored already.
 func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken, error) {
@@ -333,7 +291,7 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken,
 		return nil, err
 	}
 
-	id, seed, err := MachineToken(tx, i.OrgID, i.ID)
+	id, seed, err := instances.MachineToken(tx, i.OrgID, i.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -370,7 +328,7 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	case !ok:
 		return nil, nil, document.NoInstance(model.NotFound, h)
 	case i.Agentless:
-		return nil, nil, ErrAgentless(h)
+		return nil, nil, instances.ErrAgentless(h)
 	case !i.Provisioning:
 		return nil, nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already: its token is used up",
 			h.Name)
@@ -385,9 +343,9 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	return t, i, err
 }
 
-// enrollMachine makes the machine of a token the one of its host, and queues the installation of the host's
+// CompleteEnrollment makes the machine of a token the one of its host, and queues the installation of the host's
 // applications.
-func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
+func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
 	h, there := state.Get[model.HostRow](tx, t.HostID)
 	if !ok || !there || i.ID != t.InstanceID {
@@ -400,11 +358,11 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 	}
 
 	// Before the installation, which uses them.
-	if err := SetProperties(tx, h.ID, knownProperties(h, i, facts)); err != nil {
+	if err := orchestrate.SetProperties(tx, h.ID, instances.InitialProperties(h, i, facts)); err != nil {
 		return nil, err
 	}
 
-	if err := prepareInstallation(tx, h); err != nil {
+	if err := orchestrate.PrepareInstallation(tx, h); err != nil {
 		return nil, err
 	}
 
@@ -422,7 +380,7 @@ func enrollMachine(tx *state.Tx, t *model.EnrollToken, facts map[string]string) 
 		return nil, err
 	}
 
-	if err := installAll(tx, h.ID); err != nil {
+	if err := orchestrate.InstallAll(tx, h.ID); err != nil {
 		return nil, err
 	}
 
@@ -454,26 +412,10 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	return nil
 }
 
-// checkHasAgent returns Conflict if the host has no machine with an agent.
-func checkHasAgent(r state.Reader, h *model.HostRow) error {
-	i, ok := state.Get[model.InstanceRow](r, h.ID)
-	switch {
-	case !ok:
-		return document.NoInstance(model.Conflict, h)
-	case i.Agentless:
-		return ErrAgentless(h)
-	case i.Provisioning:
-		return model.Errorf(model.Conflict, "the machine of host %q has no agent yet: wait until the host is provisioned",
-			h.Name)
-	}
-
-	return nil
-}
-
 // Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the
 // driver. A machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked, or was migrated).
 func Destroy(tx *state.Tx, orgID, hostID string) error {
-	i, err := instanceFor(tx, orgID, hostID)
+	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
 		return err
 	}
@@ -487,7 +429,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
-	if err := DeleteInstance(tx, orgID, hostID); err != nil {
+	if err := orchestrate.DeleteInstance(tx, orgID, hostID); err != nil {
 		return err
 	}
 
@@ -506,19 +448,6 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		Step:    model.StepCall,
 		Remains: remains,
 	})
-}
-
-// deleteMachineWork deletes the work on the machine of a host and its token.
-func deleteMachineWork(tx *state.Tx, hostID string) {
-	i, ok := state.Get[model.InstanceRow](tx, hostID)
-	if !ok {
-		return
-	}
-
-	state.Delete[model.MachineWork](tx, i.ID)
-	if id, _, err := MachineToken(tx, i.OrgID, i.ID); err == nil {
-		state.Delete[model.EnrollToken](tx, id)
-	}
 }
 
 // Machines lists the work on the machines of an organization, the oldest first.
@@ -590,5 +519,5 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	}
 
 	state.Delete[model.MachineWork](tx, id)
-	return endStage(tx, w, model.StepCanceled, "the machine was left on its platform"+AskedBy(tx))
+	return endStage(tx, w, model.StepCanceled, "the machine was left on its platform"+orchestrate.AskedBy(tx))
 }

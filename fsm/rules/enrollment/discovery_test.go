@@ -1,4 +1,4 @@
-package orchestrate_test
+package enrollment_test
 
 import (
 	"fmt"
@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/fsm/model"
-	"github.com/muster-hq/muster/fsm/rules/orchestrate"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -19,12 +19,12 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 	w.Do(w.Install(host, "web"))
 	w.Do(func(tx *state.Tx) error {
 		env, _ := state.Get[model.EnvironmentRow](tx, w.Env)
-		return orchestrate.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
+		return enrollment.StartDiscovery(tx, env, "acme/prod", "public", rulestest.KeyOf("public"))
 	})
 
 	accept := func(tx *state.Tx) error {
-		_, err := orchestrate.AcceptMachine(tx,
-			orchestrate.Candidate{
+		_, err := enrollment.AcceptMachine(tx,
+			enrollment.Candidate{
 				Code:      "C",
 				EnvID:     w.Env,
 				Name:      "web1",
@@ -46,7 +46,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 		t.Errorf("the agent of the host is %+v", a)
 	}
 
-	if _, err := orchestrate.AgentKey(view, "old"); err == nil {
+	if _, err := enrollment.AgentKey(view, "old"); err == nil {
 		t.Error("the former agent can log in")
 	}
 
@@ -57,7 +57,7 @@ func TestAcceptedMachineReplacesOnlyAnAgentThatIsOffline(t *testing.T) {
 
 func TestCandidateKeepsOnlySmallAndValidFacts(t *testing.T) {
 	t.Parallel()
-	c := orchestrate.Candidate{
+	c := enrollment.Candidate{
 		Name:      "web1",
 		Facts:     map[string]string{"os": "debian", "a": "two\nlines"},
 		Inventory: make([]byte, 4<<10),

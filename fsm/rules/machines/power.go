@@ -1,10 +1,11 @@
-package orchestrate
+package machines
 
 import (
 	"slices"
 	"strings"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/instances"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -74,7 +75,7 @@ func Power(
 
 // bootingWork returns, for a change, the provisioning of a machine that has been started and has power actions; or nil.
 func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool)) *model.MachineWork {
-	i, err := instanceFor(tx, orgID, hostID)
+	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil || !i.Provisioning {
 		return nil
 	}
@@ -102,21 +103,12 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	return restartWork(tx, w)
 }
 
-// AskedBy returns ", asked by ACTOR" for log lines, or "" without an actor.
-func AskedBy(tx *state.Tx) string {
-	if tx.Actor() == "" {
-		return ""
-	}
-
-	return ", asked by " + tx.Actor()
-}
-
 // drivenMachine returns the machine of a host with its platform and driver. Errors: NotFound, Conflict (no driver made
 // it, it is being provisioned).
 func drivenMachine(
 	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
 ) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
-	if i, err = instanceFor(tx, orgID, hostID); err != nil {
+	if i, err = instances.Edit(tx, orgID, hostID); err != nil {
 		return nil, nil, nil, info, err
 	}
 

@@ -1,4 +1,4 @@
-package orchestrate_test
+package enrollment_test
 
 import (
 	"strings"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
+	"github.com/muster-hq/muster/fsm/rules/enrollment"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
@@ -33,19 +34,19 @@ func TestEnrollment(t *testing.T) {
 	}
 
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
+		_, err := enrollment.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 		return err
 	})
 
 	w.WritesNothing("the same enrollment asked again", func() {
 		w.Do(func(tx *state.Tx) error {
-			_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
+			_, err := enrollment.Enroll(tx, rulestest.Enrollment("two", "a2", "h2"))
 			return err
 		})
 	})
 
 	w.Do(func(tx *state.Tx) error {
-		_, err := orchestrate.Enroll(tx, rulestest.Enrollment("two", "a3", "h3"))
+		_, err := enrollment.Enroll(tx, rulestest.Enrollment("two", "a3", "h3"))
 		return err
 	})
 
@@ -56,7 +57,7 @@ func TestEnrollment(t *testing.T) {
 	impostor.PublicKey = rulestest.KeyOf("another")
 	for _, c := range []struct {
 		name string
-		e    orchestrate.Enrollment
+		e    enrollment.Enrollment
 		code model.Code
 		text string
 	}{
@@ -72,7 +73,7 @@ func TestEnrollment(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			w.Refused(c.code, c.text, func(tx *state.Tx) error {
-				_, err := orchestrate.Enroll(tx, c.e)
+				_, err := enrollment.Enroll(tx, c.e)
 				return err
 			})
 		})
@@ -85,7 +86,7 @@ func TestEnrollTokens(t *testing.T) {
 	past := time.Now().Add(-time.Minute)
 	make := func(env string, uses int, expires time.Time) func(tx *state.Tx) error {
 		return func(tx *state.Tx) error {
-			_, err := orchestrate.CreateEnrollToken(tx, env, "t", rulestest.KeyOf("t"), uses, expires, "alice")
+			_, err := enrollment.CreateEnrollToken(tx, env, "t", rulestest.KeyOf("t"), uses, expires, "alice")
 			return err
 		}
 	}
@@ -98,15 +99,15 @@ func TestEnrollTokens(t *testing.T) {
 		t.Errorf("token %+v", token)
 	}
 
-	if key, err := orchestrate.TokenKey(w.DB.Local(), "t"); err != nil || !key.Equal(rulestest.KeyOf("t")) {
+	if key, err := enrollment.TokenKey(w.DB.Local(), "t"); err != nil || !key.Equal(rulestest.KeyOf("t")) {
 		t.Errorf("key %v %v", key, err)
 	}
 
-	if _, err := orchestrate.TokenKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
+	if _, err := enrollment.TokenKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown token: %v", err)
 	}
 
-	if _, err := orchestrate.AgentKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
+	if _, err := enrollment.AgentKey(w.DB.Local(), "none"); model.CodeOf(err) != model.NotFound {
 		t.Errorf("an unknown agent: %v", err)
 	}
 
