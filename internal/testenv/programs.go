@@ -16,6 +16,9 @@ import (
 // binVariable names the directory of programs that are already built. The Makefile sets it.
 const binVariable = "MUSTER_TEST_BIN"
 
+// mainModule has to be named, because the benchmarks run in a module of their own.
+const mainModule = "github.com/muster-hq/muster"
+
 // Programs returns the directory of muster and muster-agent. Without $MUSTER_TEST_BIN it runs make build. Callers in
 // all processes wait for one another, so only the first one links.
 func Programs(t testing.TB) string {
@@ -33,7 +36,7 @@ func Programs(t testing.TB) string {
 }
 
 func build() (string, error) {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}").Output()
+	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", mainModule).Output()
 	if err != nil {
 		return "", fmt.Errorf("find the module: %w", err)
 	}

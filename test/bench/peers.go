@@ -263,7 +263,7 @@ func (p *Etcd) Stop() error {
 	return nil
 }
 
-// BuildLoad builds the load generator. It is a module of its own, because Muster does not need etcd's client.
+// BuildLoad builds the load generator. The working directory must be the repository's root.
 func BuildLoad(ctx context.Context, dir string) (string, error) {
 	out := filepath.Join(dir, "load")
 	cmd := exec.CommandContext(ctx, "go", "build", "-C", filepath.Join("test", "bench", "load"), "-o", out, ".")
