@@ -10,8 +10,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // A fact is something that a machine has: "/dir/", "/file", "/file: a line" or "/link -> target".
@@ -432,7 +434,7 @@ func shrinkAgain(t *testing.T, ops []operation, at int) []operation {
 	return shrink(t, ops)
 }
 
-// MUSTER_EDIT_SEEDS=FIRST-LAST tries other seeds.
+// MUSTER_EDIT_SEEDS=FIRST-LAST tries other seeds. MUSTER_LONG continues with the following seeds for that duration.
 func TestRandomEditsKeepWhatTheyReplaceAndLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	first := uint64(1)
@@ -443,7 +445,8 @@ func TestRandomEditsKeepWhatTheyReplaceAndLeaveNothingBehind(t *testing.T) {
 		}
 	}
 
-	for seed := first; seed <= last; seed++ {
+	end := time.Now().Add(testenv.Long(t))
+	for seed := first; seed <= last || time.Now().Before(end); seed++ {
 		ops := randomOperations(seed)
 		if _, err := play(t, ops); err == nil {
 			continue

@@ -14,11 +14,7 @@ import (
 // The demo applications are returned with all their fields (contract section 3.5).
 func TestDemoApplicationsRoundTrip(t *testing.T) {
 	t.Parallel()
-	demos, on := testenv.Shared(t, "demo-apps")
-	if !on {
-		return
-	}
-
+	demos := testenv.Shared(t, "demo-apps")
 	found, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(found) == 0 {
 		t.Fatalf("no definition.json under %s: %v", demos, err)

@@ -13,6 +13,7 @@ import (
 	"github.com/muster-hq/muster/cluster/clustertest"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // seeds returns a generator of seeds: MUSTER_SEED once, or random ones without end.
@@ -262,28 +263,12 @@ func sleep(t *testing.T, d time.Duration) {
 	}
 }
 
-// historiesFor returns how long histories are recorded: MUSTER_HISTORIES, or 0.
-func historiesFor(t *testing.T) time.Duration {
-	t.Helper()
-	text := os.Getenv("MUSTER_HISTORIES")
-	if text == "" {
-		return 0
-	}
-
-	d, err := time.ParseDuration(text)
-	if err != nil {
-		t.Fatalf("MUSTER_HISTORIES: %v", err)
-	}
-
-	return d
-}
-
 // Clients work on all nodes during faults of the network, disks, clocks and processes, and each history is checked.
 // The nodes have the same arguments at every start.
-// MUSTER_HISTORIES adds rounds until that time has passed, and MUSTER_SEED repeats a round.
+// MUSTER_LONG adds rounds until that time has passed, and MUSTER_SEED repeats a round.
 func TestLinearizableUnderFaults(t *testing.T) {
 	t.Parallel()
-	runRounds(t, 1, historiesFor(t))
+	runRounds(t, 1, testenv.Long(t))
 }
 
 // runRounds runs at least a number of rounds, for at least a time. Each round uses a new cluster, whose clocks differ

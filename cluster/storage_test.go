@@ -17,11 +17,11 @@ import (
 // stores runs a test with each log store.
 func stores(t *testing.T, f func(t *testing.T, store string)) {
 	for _, store := range []string{storage.Bolt, storage.WAL} {
-		if testing.Short() && store != storage.WAL {
-			continue // the default store suffices
-		}
-
 		t.Run(store, func(t *testing.T) {
+			if testing.Short() && store != storage.WAL {
+				t.Skip("-short: only the default log store is tested")
+			}
+
 			t.Parallel()
 			f(t, store)
 		})

@@ -1,11 +1,10 @@
+# The targets of .ci/run, as parallel jobs.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 4 * * 1" # vulnerabilities are also found in code that has not changed
 
 permissions:
   contents: read
@@ -15,19 +14,15 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  ci:
+  make:
+    name: make ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [check, test, race]
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    # Lab tests need root on Debian. Their guests need privileges, and directories that are not on an overlay file system.
-    container:
-      image: debian:12
-      options: --privileged --cgroupns=host --init
-      volumes: ["/tmp:/tmp"]
-    env:
-      XDG_CACHE_HOME: /tmp/cache
+    timeout-minutes: 30
     steps:
-      - run: apt-get -q update && apt-get install -y -q --no-install-recommends ca-certificates git make gcc libc6-dev
-      - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
@@ -35,18 +30,23 @@ jobs:
         with:
           go-version: "1.26"
           check-latest: true
-      - run: .ci/run
+          cache: false # its key is the same for all jobs, which compile different things
+      - uses: actions/cache@v4
+        with:
+          path: |
+            ~/go/pkg/mod
+            ~/.cache/go-build
+            ~/.cache/golangci-lint
+            ~/.cache/muster-golangci-lint
+          key: ${{ matrix.target }}-${{ hashFiles('**/go.sum', 'scripts/golangci-lint') }}
+          restore-keys: ${{ matrix.target }}-
+      - run: make ${{ matrix.target }}
 
-  # Not in .ci/run, since it needs the internet.
+  lab:
+    uses: ./.github/workflows/lab.yml
+    with:
+      arguments: test-lab
+
+  # This job is not in .ci/run, because it needs the internet.
   vulnerabilities:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 15
-    steps:
-      - uses: actions/checkout@v4
-        with:
-          persist-credentials: false
-      - uses: actions/setup-go@v5
-        with:
-          go-version: "1.26"
-          check-latest: true
-      - run: go run golang.org/x/vuln/cmd/govulncheck@latest ./...
+    uses: ./.github/workflows/vulnerabilities.yml

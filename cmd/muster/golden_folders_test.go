@@ -10,6 +10,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // goldenFormat2 has templates in fields of all types.
@@ -41,11 +43,7 @@ func goldenWhole() []golden {
 
 // Muster's client and the published client can import each other's folders.
 func TestPublishedClientFolders(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)

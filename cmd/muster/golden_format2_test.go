@@ -8,14 +8,12 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 func TestPublishedClientKeepsFormat2ThroughExportAndImport(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
 	n := info.at(t, 0)
 	c := newComodit(t, dir, info.API, password)

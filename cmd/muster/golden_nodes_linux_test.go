@@ -22,6 +22,7 @@ import (
 	"github.com/muster-hq/muster/drivers/simulate"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // farmVariable is the environment variable that makes the test binary run `muster server`. It contains the address of
@@ -262,11 +263,7 @@ func farmNodes(t *testing.T, machines string, more ...string) []*process {
 // each request once, and none may fail. When the nodes are killed instead, HAProxy repeats requests with idempotency
 // keys; commands with an effect outside of the cluster have no keys and are left out.
 func TestPublishedClientBehindHAProxy(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	for _, how := range []struct {
 		name    string
 		signal  syscall.Signal

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/library"
 )
 
@@ -38,11 +39,7 @@ func goldenStore() []golden {
 }
 
 func TestPublishedClientPurchasesFromTheStore(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
 	info.at(t, 0).do(password, "organization", "create", "acme")
 	newComodit(t, dir, info.API, password).play(goldenStore())

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // golden is one command of the published client, with arguments separated by |, and a string that its output must
@@ -54,18 +55,6 @@ type comodit struct {
 	said   output
 	played int         // commands
 	calm   atomic.Bool // a command is repeated for long: what it waits for is to come about undisturbed
-}
-
-// publishedClient returns the folder with the source of the published client. Without COMODIT_CLIENT it returns false;
-// that does not count as a skip, since the recorded exchanges always run.
-func publishedClient(t *testing.T) (dir string, wanted bool) {
-	t.Helper()
-	dir = os.Getenv("COMODIT_CLIENT")
-	if dir == "" {
-		t.Log("COMODIT_CLIENT is not set: the recorded exchanges stand in for the client")
-	}
-
-	return dir, dir != ""
 }
 
 const (
@@ -279,11 +268,7 @@ func goldenLeftOut() map[string]string {
 
 // Each command of the published client is either tested or listed in goldenLeftOut.
 func TestPublishedClientCommands(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	c := newComodit(t, dir, "http://127.0.0.1:9/api", textFile(t, "password", "none"))
 	out, err := c.command("commands.py").CombinedOutput()
 	if err != nil {
@@ -380,11 +365,7 @@ func devProcess(t *testing.T) (info devInfo, passwordFile string) {
 // Every command of the published client runs against `muster dev --simulate`. COMODIT_CLIENT is the folder with the
 // client's source. The test needs python3-pycurl, python3-future, python3-six and python3-progressbar.
 func TestPublishedClient(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
 	c := newComodit(t, dir, info.API, password)
 	c.machines = filepath.Join(filepath.Dir(info.EnrollToken), "machines")
@@ -397,11 +378,7 @@ func TestPublishedClient(t *testing.T) {
 
 // The published client's library creates, uses and deletes a host.
 func TestPublishedClientLibrary(t *testing.T) {
-	dir, wanted := publishedClient(t)
-	if !wanted {
-		return
-	}
-
+	dir := testenv.PublishedClient(t)
 	info, password := devProcess(t)
 	c := newComodit(t, dir, info.API, password)
 	out, err := c.command("library.py", info.API, adminName, password).CombinedOutput()

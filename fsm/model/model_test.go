@@ -150,11 +150,7 @@ func sameAsGiven(t *testing.T, given []byte) {
 }
 
 func TestDemoApplicationsAreReturnedAsGiven(t *testing.T) {
-	demos, on := testenv.Shared(t, "demo-apps")
-	if !on {
-		return
-	}
-
+	demos := testenv.Shared(t, "demo-apps")
 	for _, name := range []string{"lb", "web", "db"} {
 		text, err := os.ReadFile(filepath.Join(demos, name, "definition.json"))
 		if err != nil {

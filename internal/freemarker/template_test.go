@@ -174,11 +174,7 @@ func TestRenderConcurrently(t *testing.T) {
 
 // TestDemoMySQL gives the database's application the settings its schema describes.
 func TestDemoMySQL(t *testing.T) {
-	demos, on := testenv.Shared(t, "demo-apps")
-	if !on {
-		return
-	}
-
+	demos := testenv.Shared(t, "demo-apps")
 	const data = `{"root_pass": "r", "dbs": ["a", "b"], "users": [{"name": "u", "password": "p"}, {"name": "v", "password": "q", "host": "h"}],
 		"grants": [{"priv_type": "ALL", "db": "a", "tab": "*", "user": "u", "host": "h"}], "mysql_port": 3306}`
 	for name, want := range map[string][]string{
@@ -208,11 +204,7 @@ func TestDemoMySQL(t *testing.T) {
 // TestDemoApplications renders each file of the demo applications with the defaults of its parameters, and a string
 // for one that is required and has none.
 func TestDemoApplications(t *testing.T) {
-	demos, on := testenv.Shared(t, "demo-apps")
-	if !on {
-		return
-	}
-
+	demos := testenv.Shared(t, "demo-apps")
 	definitions, err := filepath.Glob(filepath.Join(demos, "*", "definition.json"))
 	if err != nil || len(definitions) == 0 {
 		t.Fatalf("no definition.json under %s: %v", demos, err)

@@ -1,43 +1,89 @@
-// Package testenv gives tests what lies outside their package: the built programs and the shared directory.
+// Package testenv gives tests access to what lies outside their package: the built programs, installed tools, and the
+// environment variables that enable optional tests.
+//
+// A test that was not enabled is skipped with a reason that starts with "opt-in: " and says how to enable it. CI lists
+// such skips, and fails on all others.
 package testenv
 
 import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 )
 
-// Shared returns the path of a file or directory below $MUSTER_SHARED, which has material of others that this
-// repository does not contain. If the variable is not set, the test is switched off: Shared returns false, and the test
-// returns.
-func Shared(t testing.TB, name string) (path string, on bool) {
+// longVariable enables the long tests, and holds the duration of the randomized ones. make test-full sets it.
+const longVariable = "MUSTER_LONG"
+
+// IsLong reports whether long tests are enabled. A test that normally tries a sample of its cases should then try all.
+func IsLong() bool { return os.Getenv(longVariable) != "" }
+
+// RequireLong skips the test unless long tests are enabled.
+func RequireLong(t testing.TB) {
 	t.Helper()
-	dir := os.Getenv("MUSTER_SHARED")
-	if dir == "" {
-		t.Logf("switched off: set MUSTER_SHARED to the directory that has %s", name)
-		return "", false
+	if !IsLong() {
+		t.Skipf("opt-in: run make test-full, or set %s=1m", longVariable)
+	}
+}
+
+// Long returns how long a randomized test should keep trying new cases. It returns 0 unless long tests are enabled.
+func Long(t testing.TB) time.Duration {
+	t.Helper()
+	if !IsLong() {
+		return 0
 	}
 
-	if !filepath.IsAbs(dir) {
-		t.Fatalf("MUSTER_SHARED=%s: give an absolute path, since each package is tested in its own directory", dir)
+	duration, err := time.ParseDuration(os.Getenv(longVariable))
+	if err != nil {
+		t.Fatalf("%s must be a duration such as 10m: %v", longVariable, err)
 	}
 
-	path = filepath.Join(dir, name)
+	return duration
+}
+
+// OptIn returns the path in an environment variable, and skips the test if the variable is not set. It is for programs
+// and files that scripts/setup-lab cannot install. description completes the sentence "set VARIABLE to".
+func OptIn(t testing.TB, variable, description string) string {
+	t.Helper()
+	path := os.Getenv(variable)
+	if path == "" {
+		t.Skipf("opt-in: set %s to %s", variable, description)
+	}
+
+	if !filepath.IsAbs(path) {
+		t.Fatalf("%s=%s must be an absolute path, because each package is tested in its own directory", variable, path)
+	}
+
+	return path
+}
+
+// PublishedClient returns the directory with the source of ComodIT's client, which this repository does not contain. It
+// skips the test unless $COMODIT_CLIENT is set.
+func PublishedClient(t testing.TB) string {
+	t.Helper()
+	return OptIn(t, "COMODIT_CLIENT", "the directory with the source of ComodIT's client (make test-full PART=client)")
+}
+
+// Shared returns the path of a file or directory below $MUSTER_SHARED, which holds third-party material that this
+// repository does not contain. It skips the test unless the variable is set.
+func Shared(t testing.TB, name string) string {
+	t.Helper()
+	path := filepath.Join(OptIn(t, "MUSTER_SHARED", "the directory that contains "+name), name)
 	if _, err := os.Stat(path); err != nil {
 		t.Fatalf("MUSTER_SHARED: %v", err)
 	}
 
-	return path, true
+	return path
 }
 
-// Conda returns the directory of the programs that scripts/setup-lab has installed from conda-forge under a name. If
-// they are missing, it skips the test.
+// Conda returns the directory with the programs that "scripts/setup-lab --conda name" installs. It skips the test if
+// they are missing.
 func Conda(t testing.TB, name string) string {
 	t.Helper()
 	cache, _ := os.UserCacheDir() // then nothing is found
 	dir := filepath.Join(cache, "muster-"+name)
 	if _, err := os.Stat(filepath.Join(dir, "installed")); err != nil {
-		t.Skipf("%s is not installed: run scripts/setup-lab where micromamba is", name)
+		t.Skipf("%s is not installed: run scripts/setup-lab --conda %[1]s", name)
 	}
 
 	return filepath.Join(dir, "bin")

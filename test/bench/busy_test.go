@@ -4,7 +4,6 @@ package main
 
 import (
 	"context"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
@@ -21,15 +20,9 @@ import (
 // Three nodes with default settings share their machine with processes that keep it busy, while clients write 100
 // settings a second. The leader must stay. Afterwards, with the machine quiet, the leaders of Muster and of etcd
 // with its defaults are killed in turn: the time without a leader depends on the timeouts then, not on luck. Set
-// MUSTER_BUSY to a duration for a longer run.
+// MUSTER_LONG to a duration for a longer run.
 func TestLeaderStaysOnBusyMachine(t *testing.T) {
-	busy := time.Minute
-	if text := os.Getenv("MUSTER_BUSY"); text != "" {
-		var err error
-		if busy, err = time.ParseDuration(text); err != nil {
-			t.Fatal(err)
-		}
-	}
+	busy := max(time.Minute, testenv.Long(t))
 
 	t.Chdir(filepath.Join("..", "..")) // where the benchmark runs
 	r := &run{options: options{store: storeWAL, bin: testenv.Programs(t)}, dir: t.TempDir()}

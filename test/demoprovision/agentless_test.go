@@ -3,10 +3,10 @@
 package main
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
 )
 
@@ -52,9 +52,7 @@ func TestEC2GuestWithoutAgentFailsWithItsLogAndIsReadyAfterDone(t *testing.T) {
 
 func TestVirtualMachineWithoutAgentIsReadyAfterDone(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r := newRig(t, 1)
 	r.must(hypervisor.Image{Packages: checkers()}.Write(t.Context(), r.Pool+"/plain.img"))
@@ -72,9 +70,7 @@ func TestVirtualMachineWithoutAgentIsReadyAfterDone(t *testing.T) {
 
 func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 1, "--driver-dir", filepath.Dir(l.driver))
@@ -94,11 +90,8 @@ func TestLXDContainerWithoutAgentIsReadyAfterDone(t *testing.T) {
 // PowerShell runs on Linux here, which has no Get-LocalUser. That makes the script fail if it has a password to set.
 func TestScriptForWindowsReportsFailedAndDoneInPowerShell(t *testing.T) {
 	t.Parallel()
-	powershell := os.Getenv("MUSTER_POWERSHELL")
-	if powershell == "" {
-		t.Log("MUSTER_POWERSHELL=program runs this")
-		return
-	}
+	testenv.RequireLong(t)
+	powershell := filepath.Join(testenv.Conda(t, "powershell"), "pwsh")
 
 	r := newRig(t, 1)
 	run := `curl -fsS "$(muster host distribution link win1 user-data | grep -o "http[^ ]*")" >user-data

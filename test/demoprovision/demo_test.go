@@ -141,11 +141,7 @@ func TestNewPlatformHasBothTemplatesAndWrongURLIsRefused(t *testing.T) {
 
 func TestPlatformExportedIn2012CreatesAMachineUnchanged(t *testing.T) {
 	t.Parallel()
-	samples, on := testenv.Shared(t, "samples-2012")
-	if !on {
-		return
-	}
-
+	samples := testenv.Shared(t, "samples-2012")
 	r := newRig(t, 1)
 	r.must(os.Symlink(samples, r.dir+"/samples"))
 	r.must(hypervisor.WriteInstaller(t.Context(), r.Pool))

@@ -6,7 +6,6 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/http"
-	"os"
 	"path"
 	"regexp"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"time"
 
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
 	"github.com/muster-hq/muster/test/moto"
 	"github.com/muster-hq/muster/test/pages"
@@ -283,11 +283,7 @@ func TestEC2KeepsOneMachineWhenTheLeaderIsKilledInEachStep(t *testing.T) {
 
 func TestPublishedClientDoesTheWholeCycleOnEC2(t *testing.T) {
 	t.Parallel()
-	source := os.Getenv("COMODIT_CLIENT")
-	if source == "" {
-		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
-		return
-	}
+	source := testenv.PublishedClient(t)
 
 	r := newEC2Rig(t, 1)
 	r.installPublishedClient(source)

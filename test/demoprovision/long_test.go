@@ -5,33 +5,22 @@ package main
 import (
 	"encoding/json"
 	"net/http"
-	"os"
 	"path"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
 	"github.com/muster-hq/muster/test/pages"
 	"github.com/muster-hq/muster/test/site"
 )
 
-func optedIn(t *testing.T) bool {
-	long := os.Getenv("MUSTER_TEST_PROVISION") == "long"
-	if !long {
-		t.Log("this takes minutes without KVM: MUSTER_TEST_PROVISION=long runs it")
-	}
-
-	return long
-}
-
 // The pool and the network exist already, and the image has no agent.
 func TestDocumentedCommandsLeadToAReadyHost(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r := newRig(t, 1)
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
@@ -119,9 +108,7 @@ func (r *rig) follow(want ...string) {
 
 func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r, _ := newDebianRig(t, "")
 	r.must(site.Pack(t.Context(), repository, "1.0.0", r.dir+"/dist", r.bin+"/muster-agent"))
@@ -141,9 +128,7 @@ func TestDebianInstallerReportsItsStepsAndLeadsToAReadyHost(t *testing.T) {
 // The mirror lists a component of the installer, but does not have it.
 func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r, _ := newDebianRig(t, "/debian/pool/apt-setup-udeb*")
 	r.sh("muster machine provision web1")
@@ -160,9 +145,7 @@ func TestDebianInstallerShowsItsQuestion(t *testing.T) {
 
 func TestDebianInstallerReadsThePreseedAndReportsABrokenMirror(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r, suite := newDebianRig(t, "/debian/dists/*/*Release")
 	r.sh("muster machine provision web1")

@@ -73,9 +73,7 @@ func (l *lxd) addImage(alias, script string) {
 
 func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	l := newLXD(t)
 	l.addImage("busybox", `mkdir -p rootfs/bin rootfs/sbin rootfs/dev rootfs/proc rootfs/sys rootfs/etc; cp /bin/busybox rootfs/bin
@@ -94,9 +92,7 @@ func TestLXDExamplePassesTheChecksOfDrivers(t *testing.T) {
 
 func TestLXDContainerBecomesReadyWhenTheLeaderDiesInCreate(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	l := newLXD(t)
 	r := newRigOn(t, l.h, 3, "--driver-dir", filepath.Dir(l.driver))

@@ -6,17 +6,13 @@ import (
 	"os"
 	"testing"
 
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
 )
 
-// The published client is not part of this repository: COMODIT_CLIENT names the directory of its source.
 func TestPublishedClientDoesTheWholeCycleOnLibvirt(t *testing.T) {
 	t.Parallel()
-	source := os.Getenv("COMODIT_CLIENT")
-	if source == "" {
-		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
-		return
-	}
+	source := testenv.PublishedClient(t)
 
 	r := newRig(t, 1)
 	r.must(hypervisor.Image{Repository: repository}.Write(t.Context(), r.Pool+"/debian.img"))

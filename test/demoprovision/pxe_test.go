@@ -197,9 +197,7 @@ func TestEmptyBIOSMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 // The card has no ROM, so the firmware's own PXE client loads iPXE by TFTP. The installed system is only a kernel.
 func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	r := newPXERig(t, 1)
 	r.sh(`mformat -i pool/part-0 -C -t 32 -h 64 -s 32; mmd -i pool/part-0 ::EFI ::EFI/BOOT; mcopy -i pool/part-0 pool/vmlinuz ::EFI/BOOT/BOOTX64.EFI
@@ -215,9 +213,7 @@ func TestEmptyUEFIMachineIsInstalledOnceAndThenBootsFromItsDisk(t *testing.T) {
 
 func TestDemoInstallsAnEmptyMachineOverTheNetwork(t *testing.T) {
 	t.Parallel()
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	hypervisor.New(t) // skips where none can run
 	testenv.Programs(t)
@@ -371,11 +367,7 @@ func TestPXEInstallsOnceWithAFakeBMCWhenTheLeaderIsKilledInEachStep(t *testing.T
 
 func TestPublishedClientDoesTheWholeCycleOnPXEWithAFakeBMC(t *testing.T) {
 	t.Parallel()
-	source := os.Getenv("COMODIT_CLIENT")
-	if source == "" {
-		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
-		return
-	}
+	source := testenv.PublishedClient(t)
 
 	r := newPXERig(t, 1)
 	b := r.newBMC()

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // kubeSite is the chart in Kubernetes, with a client and an agent outside the cluster.
@@ -29,10 +29,7 @@ type kubeSite struct {
 
 // TestKubernetes runs the commands of docs/how-to/kubernetes.md, and causes failures between them.
 func TestKubernetes(t *testing.T) {
-	if os.Getenv("MUSTER_TEST_KUBERNETES") == "" {
-		t.Log("switched off: make test-kubernetes sets MUSTER_TEST_KUBERNETES=1")
-		return
-	}
+	testenv.RequireLong(t)
 
 	s := &kubeSite{kube: kubeStart(t)}
 	for _, step := range []struct {

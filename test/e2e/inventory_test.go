@@ -106,11 +106,7 @@ func (r *rig) startWithPlugins(host, pluginDir string) *site.Agent {
 // rpm.
 func TestVogelerSession(t *testing.T) {
 	t.Parallel()
-	published, on := testenv.Shared(t, "vogeler-plugins")
-	if !on {
-		return
-	}
-
+	published := testenv.Shared(t, "vogeler-plugins")
 	r := startSite(t, site.Config{Nodes: 1})
 	r.putFile("bin/facter", "#!/bin/sh\necho 'kernel: Linux'; echo \"argument: $1\"")
 	r.putFile("bin/ohai", "#!/bin/sh\necho '{\"cpu\": {\"total\": 2}}'")

@@ -54,11 +54,7 @@ type lbRig struct {
 // with systemd. It runs once with the embedded message bus and once with RabbitMQ.
 func TestLoadBalancer(t *testing.T) {
 	t.Parallel()
-	app, on := testenv.Shared(t, "demo-apps/lb")
-	if !on {
-		return
-	}
-
+	app := testenv.Shared(t, "demo-apps/lb")
 	guest.Require(t)
 	debs := guest.NewRepo(t)
 	debs.Fetch(t, "nginx")

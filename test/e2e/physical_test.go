@@ -19,6 +19,7 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/hypervisor"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -185,10 +186,7 @@ func checkISO(r *platformRig) {
 
 func TestUnknownMachineBootsComboxsISOAndThenItsDisk(t *testing.T) {
 	t.Parallel()
-	if os.Getenv("MUSTER_TEST_PROVISION") != "long" {
-		t.Log("to run this test, set MUSTER_TEST_PROVISION=long")
-		return
-	}
+	testenv.RequireLong(t)
 
 	r := startPhysical(t, 1)
 	r.waitForOutput("platform show metal --dhcp", "dnsmasq")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/site"
 )
 
@@ -186,13 +187,8 @@ func (r *procedureRig) lastRun() string {
 	return runs.Items[0].UUID
 }
 
-// The published client is not part of this repository: COMODIT_CLIENT names the directory of its source.
 func TestPublishedClientControlsOrchestrationsAndRunsAPipelineAcrossAChangeOfLeader(t *testing.T) {
-	dir := os.Getenv("COMODIT_CLIENT")
-	if dir == "" {
-		t.Log("COMODIT_CLIENT is not set: the published client is not tried")
-		return
-	}
+	dir := testenv.PublishedClient(t)
 
 	t.Parallel()
 	r := startProcedureRig(t)

@@ -3,21 +3,23 @@
 package e2e
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // TestReleaseIsReproducibleAndSigned runs make release in two clones of the last commit, which differ in path, times of
 // files, umask and time zone. It then uses the files as RELEASING.md says.
 func TestReleaseIsReproducibleAndSigned(t *testing.T) {
-	targets := os.Getenv("MUSTER_RELEASE")
-	if targets == "" {
-		t.Log("switched off: set MUSTER_RELEASE to targets of make release, such as linux_amd64")
-		return
-	}
+	testenv.RequireLong(t)
+
+	// Each additional target takes several minutes to compile.
+	targets := cmp.Or(os.Getenv("TARGETS"), "linux_amd64")
 
 	root, err := filepath.Abs(repository)
 	if err != nil {

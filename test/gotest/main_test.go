@@ -1,10 +1,8 @@
-package cmd_test
+package main
 
 import (
 	"fmt"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -14,14 +12,38 @@ const skippingTests = `package p
 
 import "testing"
 
-func TestShort(t *testing.T) {
+func TestIntended(t *testing.T) {
 	t.Run("slow", func(t *testing.T) { t.Skip("-short: slow") })
+	t.Run("optional", func(t *testing.T) { t.Skip("opt-in: set X") })
 	t.Run("fast", func(t *testing.T) { t.Log("done") })
 }
 
 func TestMissing(t *testing.T) {
 	t.Run("tool", func(t *testing.T) { t.Skip("needs a tool") })
 	t.Run("slow", func(t *testing.T) { t.Skip("-short: slow") })
+}
+
+func TestInGuest(t *testing.T) {
+	t.Log("inside the guest:\n=== RUN   TestInGuest\n=== RUN   TestInGuest/acl\n    p_test.go:1: needs ACLs\n" +
+		"--- PASS: TestInGuest (0.00s)\n    --- SKIP: TestInGuest/acl (0.00s)\nPASS")
+}
+`
+
+// failingTests has a test that fails before a long log, and a test that crashes the binary.
+const failingTests = `package p
+
+import "testing"
+
+func TestFails(t *testing.T) {
+	t.Error("wrong result")
+	for range 100 {
+		println("noise")
+	}
+}
+
+func TestCrashes(t *testing.T) {
+	go panic("broken invariant")
+	select {}
 }
 `
 
@@ -46,77 +68,131 @@ import "testing"
 func TestGuest(t *testing.T) {}
 `
 
-// report runs scripts/gotest as CI does, in a module that has one package of the sources.
-func report(t *testing.T, args string, sources ...string) (string, error) {
-	script, err := filepath.Abs("../scripts/gotest")
-	if err != nil {
-		t.Fatal(err)
-	}
+// runInModule runs a command line as CI does, in a module that has one package with the sources.
+func runInModule(t *testing.T, args string, sources ...string) (string, error) {
+	t.Chdir(t.TempDir())
+	t.Setenv("CI", "true")
+	t.Setenv("GOTEST_LOG", "")
 
-	dir := t.TempDir()
 	files := map[string]string{"go.mod": "module p\n\ngo 1.26\n"}
 	for i, source := range sources {
 		files[fmt.Sprintf("p%d_test.go", i)] = source
 	}
 
 	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o644); err != nil {
+		if err := os.WriteFile(name, []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	cmd := exec.CommandContext(t.Context(), script, strings.Fields(args)...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "CI=true", "GOTEST_LOG=")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	var out strings.Builder
+	err := run(strings.Fields(args), &out)
+	return out.String(), err
 }
 
-func TestOnlySkipsWithoutShortFailCI(t *testing.T) {
-	if out, err := report(t, "-run TestShort", skippingTests); err != nil ||
-		!strings.HasSuffix(out, "2 passed, 0 failed, 0 skipped\n") {
-		t.Errorf("a test that -short leaves out: %v\n%s", err, out)
+func requireOutput(t *testing.T, out string, want ...string) {
+	t.Helper()
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			t.Errorf("the report lacks %q:\n%s", text, out)
+		}
+	}
+}
+
+func TestOnlyUnintendedSkipsFailCI(t *testing.T) {
+	out, err := runInModule(t, "-run TestIntended", skippingTests)
+	if err != nil {
+		t.Errorf("intended skips: %v", err)
 	}
 
-	out, err := report(t, "-run TestMissing", skippingTests)
-	if err == nil || !strings.Contains(out, "TestMissing/tool: needs a tool") || !strings.HasSuffix(out, " 1 skipped\n") {
-		t.Errorf("a test that lacks a tool: %v\n%s", err, out)
+	requireOutput(t, out, "TestIntended/slow: -short: slow", "TestIntended/optional: opt-in: set X",
+		"\n2 passed, 0 failed, 2 skipped\n")
+
+	out, err = runInModule(t, "-run TestMissing", skippingTests)
+	if err == nil {
+		t.Error("a test that lacks a tool did not fail the run")
 	}
+
+	requireOutput(t, out, "TestMissing/tool: needs a tool", " 2 skipped\n")
+}
+
+func TestSkipInChildProcessIsReported(t *testing.T) {
+	out, err := runInModule(t, "-run TestInGuest", skippingTests)
+	if err == nil {
+		t.Error("the skip did not fail the run")
+	}
+
+	requireOutput(t, out, "TestInGuest/acl: needs ACLs", "\n1 passed, 0 failed, 1 skipped\n")
+}
+
+func TestReportExplainsFailuresAndCrashes(t *testing.T) {
+	out, err := runInModule(t, "", failingTests)
+	if err == nil {
+		t.Error("the run did not fail")
+	}
+
+	requireOutput(t, out, "wrong result", "panic: broken invariant",
+		"TestCrashes did not finish", "\n0 passed, 2 failed, 0 skipped\n")
+}
+
+func TestReportShowsCompilerErrors(t *testing.T) {
+	out, err := runInModule(t, "", "package p\n\nvar _ = missing\n")
+	if err == nil {
+		t.Error("the run did not fail")
+	}
+
+	requireOutput(t, out, "undefined: missing")
 }
 
 func TestReportExplainsPackageThatFailsWithoutFailedTest(t *testing.T) {
-	if out, err := report(t, "", exitingTests); err == nil || !strings.Contains(out, "cannot clean up") {
+	if out, err := runInModule(t, "", exitingTests); err == nil || !strings.Contains(out, "cannot clean up") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
 
 func TestOnlyTestsOfTheTagRun(t *testing.T) {
-	out, err := report(t, "-only lab -p 1 ./...", skippingTests, labTests)
-	if err != nil || !strings.Contains(out, "TestGuest") || !strings.HasSuffix(out, "\n1 passed, 0 failed, 0 skipped\n") {
-		t.Errorf("%v\n%s", err, out)
+	out, err := runInModule(t, "-only lab -p 1 ./...", skippingTests, labTests)
+	if err != nil {
+		t.Error(err)
 	}
 
-	if out, err := report(t, "-only lba ./...", skippingTests, labTests); err == nil ||
-		!strings.Contains(out, "no test in ./... has the build tag lba") {
-		t.Errorf("a tag without tests: %v\n%s", err, out)
+	requireOutput(t, out, "TestGuest", "\n1 passed, 0 failed, 0 skipped\n")
+
+	_, err = runInModule(t, "-only lba ./...", skippingTests, labTests)
+	if err == nil || err.Error() != "no test in ./... has the build tag lba" {
+		t.Errorf("a tag without tests: %v", err)
 	}
 }
 
-func TestReportListsTwentySlowestTests(t *testing.T) {
-	source := "package p\nimport \"testing\"\nfunc TestPrints(*testing.T) {\n"
-	for i := range 25 {
-		source += fmt.Sprintf("println(`--- PASS: Test%[1]d (%[1]d.00s)`)\n", i*7%25)
+func TestSelectedTestThatDoesNotRunFails(t *testing.T) {
+	excluded := strings.NewReplacer("lab", "lab && plan9", "TestGuest", "TestExcluded").Replace(labTests)
+	out, err := runInModule(t, "-only lab ./...", labTests, excluded)
+	if err == nil {
+		t.Error("the run did not fail")
 	}
 
-	out, err := report(t, "",
-		source+"println(`--- PASS: TestParent (0.00s)\n    --- PASS: TestParent/parallel (100.00s)`)}")
-	_, list, _ := strings.Cut(out, "== slowest tests\n")
-	want := "  100.0 s  p TestParent\n"
+	requireOutput(t, out, "TestExcluded was selected but did not run")
+}
+
+func TestReportListsTwentySlowestTests(t *testing.T) {
+	var out strings.Builder
+	r := newReport(&out)
+	for i := range 25 {
+		seconds := i * 7 % 25
+		r.handle(event{Action: actionPass, Package: "p", Test: fmt.Sprint("Test", seconds), Elapsed: float64(seconds)})
+	}
+
+	r.handle(event{Action: actionPass, Package: "p", Test: "TestParent/parallel", Elapsed: 100})
+	r.handle(event{Action: actionPass, Package: "p", Test: "TestParent"})
+	r.handle(event{Action: actionPass, Package: "p"})
+	if err := r.summarize(true); err != nil {
+		t.Error(err)
+	}
+
+	want := "== slowest tests\n  100.0 s  p TestParent\n"
 	for i := 24; i > 5; i-- {
 		want += fmt.Sprintf("%5[1]d.0 s  p Test%[1]d\n", i)
 	}
 
-	if err != nil || !strings.HasPrefix(list, want+"\n") {
-		t.Errorf("%v\n%s", err, out)
-	}
+	requireOutput(t, out.String(), want+"\n")
 }

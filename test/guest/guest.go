@@ -361,7 +361,7 @@ func (g *Guest) RunInside(t *testing.T) {
 	cmd := g.Command(name, "-test.v", "-test.run", "^"+t.Name()+"$", "-test.timeout",
 		flag.Lookup("test.timeout").Value.String())
 	cmd.Env = append(cmd.Env, insideVariable+"=1", "CI="+os.Getenv("CI"),
-		"MUSTER_ALL_FAULTS="+os.Getenv("MUSTER_ALL_FAULTS"))
+		"MUSTER_LONG="+os.Getenv("MUSTER_LONG"))
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	cmd.Stderr = &out

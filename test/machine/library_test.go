@@ -15,13 +15,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/fsm/model/ordered"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
 )
 
 // trial is a file of testdata/library: what an application of the library must do on a guest. Its scripts run there
 // with sh -e, and those that check something are repeated until they succeed.
 type trial struct {
-	OptIn       bool      `yaml:"optIn"` // it runs only with MUSTER_LIBRARY=all
+	OptIn       bool      `yaml:"optIn"` // the test runs only with MUSTER_LONG
 	Packages    []string  // of Debian, which the guest can install
 	Conflicting []string  // further packages, which cannot be installed together with those
 	Prepare     string    // runs before the installation
@@ -52,9 +53,8 @@ func TestLibraryApplicationOnAGuest(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")
 		t.Run(name, func(t *testing.T) {
 			c := readTrial(t, name)
-			if c.OptIn && os.Getenv("MUSTER_LIBRARY") != "all" {
-				t.Log("set MUSTER_LIBRARY=all to run this test")
-				return
+			if c.OptIn {
+				testenv.RequireLong(t)
 			}
 
 			r := start(t)

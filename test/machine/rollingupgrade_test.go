@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
 )
 
@@ -36,10 +37,7 @@ echo "shop on $(uname -n) ` + version + `" >/var/www/shop/index.html
 
 // The leader is killed while web1 installs its updates, and again while the balancer drains web3.
 func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
-	if os.Getenv("MUSTER_ROLLING_UPGRADE") == "" {
-		t.Log("MUSTER_ROLLING_UPGRADE=1 runs examples/rolling-upgrade on four guests")
-		return
-	}
+	testenv.RequireLong(t)
 
 	r := startNodes(t, 3)
 	repo := guest.NewRepo(t)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // Each application of the large host has a directory, a script and largeFiles files: 500 resources.
@@ -33,10 +34,10 @@ type largeHost struct {
 	kills int
 }
 
-// The host has 2,000 resources, or 10,000 with MUSTER_LARGE_HOST=1.
+// The host has 2,000 resources, or 10,000 with MUSTER_LONG.
 func TestThousandsOfResourcesSurviveKillsOfAgent(t *testing.T) {
 	h := &largeHost{rig: start(t), apps: 4}
-	full := os.Getenv("MUSTER_LARGE_HOST") != ""
+	full := testenv.IsLong()
 	if full {
 		h.apps = 20
 	}

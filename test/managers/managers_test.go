@@ -20,21 +20,19 @@ import (
 
 const absent = `{"ensure":"absent"}`
 
-// TestPackageManagers includes apk if MUSTER_APK is the path of its program.
 func TestPackageManagers(t *testing.T) {
-	managers := []string{"dnf", "zypper", "pacman", "apt"}
-	if os.Getenv("MUSTER_APK") != "" {
-		managers = append(managers, "apk")
-	}
-
 	var agent string
 	if !inside() {
 		requireTools(t)
 		agent = filepath.Join(testenv.Programs(t), "muster-agent")
 	}
 
-	for _, manager := range managers {
+	for _, manager := range []string{"dnf", "zypper", "pacman", "apt", "apk"} {
 		t.Run(manager, func(t *testing.T) {
+			if manager == "apk" {
+				testenv.OptIn(t, "MUSTER_APK", "the path of Alpine's apk, which Debian 12 does not package")
+			}
+
 			if !inside() {
 				t.Parallel()
 				runInside(t, agent)

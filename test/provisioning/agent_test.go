@@ -93,10 +93,10 @@ func (r *rig) throughStreams(uri string, opened func(*framed.Conn)) *drivers.Age
 	}
 }
 
-// The driver's own test cuts after every message. This one takes a sample, unless MUSTER_TEST_PROVISION is long.
+// The driver's own test cuts after every message. This one takes a sample, unless MUSTER_LONG is set.
 func TestAgentDriverKeepsTheContractWhenStreamsAreCut(t *testing.T) {
 	every := 13
-	if os.Getenv("MUSTER_TEST_PROVISION") == "long" {
+	if testenv.IsLong() {
 		every = 1
 	}
 
@@ -254,17 +254,18 @@ func TestHypervisorBehindAFirewallAppearsAndRunsContainers(t *testing.T) {
 
 	s.sh("muster machine destroy web1")
 	s.wait(s.leftovers)
-	s.checkPublishedClient()
+	t.Run("published client", s.checkPublishedClient)
 	s.checkOrderDuringSlowCopy(inNetwork, agent)
 }
 
-// checkPublishedClient does the whole cycle of web1 with the client in COMODIT_CLIENT.
-func (s *siteRig) checkPublishedClient() {
-	source := os.Getenv("COMODIT_CLIENT")
-	if source == "" {
-		s.t.Log("COMODIT_CLIENT is not set: the published client is not tried")
-		return
-	}
+// checkPublishedClient takes web1 through its whole life cycle with ComodIT's client.
+func (s *siteRig) checkPublishedClient(t *testing.T) {
+	source := testenv.PublishedClient(t)
+
+	// The rig's helpers must report failures to the subtest.
+	parent := s.t
+	s.t = t
+	defer func() { s.t = parent }()
 
 	s.sh(`mkdir .comodit; ln -s ` + source + `/templates .comodit/templates
 		printf '[client]\ndefault_profile = default\n[default]\napi = %s\nusername = admin\npassword = %s\n' $MUSTER_API $(cat $MUSTER_PASSWORD_FILE) >.comoditrc`)

@@ -1,7 +1,7 @@
 //go:build lab
 
 // Package provisioning tests the libvirt driver against a real libvirtd: by itself, and through nodes with the real
-// agent. MUSTER_TEST_PROVISION=long adds the tests that boot further virtual machines or need sshd.
+// agent. MUSTER_LONG adds the tests that boot additional virtual machines or need sshd.
 package provisioning
 
 import (
@@ -32,15 +32,6 @@ import (
 )
 
 const limit = 12 * time.Minute // of each wait
-
-func optedIn(t *testing.T) bool {
-	long := os.Getenv("MUSTER_TEST_PROVISION") == "long"
-	if !long {
-		t.Log("opt-in: MUSTER_TEST_PROVISION=long runs it")
-	}
-
-	return long
-}
 
 type values = map[string]any
 

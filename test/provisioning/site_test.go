@@ -315,9 +315,7 @@ func TestVirtualMachineEnrollsByFirmwareAndReportsEvents(t *testing.T) {
 }
 
 func TestVirtualMachineEnrollsBySeedWithoutUserData(t *testing.T) {
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	s := newRig(t, "qemu").withNodes(1)
 	image := hypervisor.Image{Repository: repository, Packages: []string{"busybox", "cloud-init", "curl", "libxml2-utils"}}
@@ -330,9 +328,7 @@ func TestVirtualMachineEnrollsBySeedWithoutUserData(t *testing.T) {
 }
 
 func TestImageOfAVirtualMachineEnrollsAsAnotherHost(t *testing.T) {
-	if !optedIn(t) {
-		return
-	}
+	testenv.RequireLong(t)
 
 	s := newRig(t, "qemu").withNodes(1)
 	s.describe("qemu:///system", "--setting image=debian.img")

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/drivers"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
 )
 
@@ -59,9 +60,7 @@ func requireProgram(t *testing.T, name, debianPackage string) {
 }
 
 func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
-	if !optedIn(t) { // make test does not install an ssh server on a developer's machine
-		return
-	}
+	testenv.RequireLong(t)
 
 	requireProgram(t, "/usr/sbin/sshd", "openssh-server")
 	r := newRig(t, "qemu")

@@ -28,6 +28,7 @@ import (
 	"github.com/muster-hq/muster/api/client"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 	"github.com/muster-hq/muster/test/guest"
 	"github.com/muster-hq/muster/test/site"
 )
@@ -154,7 +155,7 @@ func newDisk(t *testing.T, dir, group string) *disk {
 	}
 
 	size := int64(512 << 20)
-	if isLong() {
+	if testenv.IsLong() {
 		size = 4 << 30 // for the files of many rounds
 	}
 

@@ -20,6 +20,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/cluster/storage"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // recentFiles is how many files are read after each fault. All are read at the end of a round.
@@ -251,7 +252,7 @@ func storeFaults() []fault {
 		}},
 	}
 
-	if !isLong() {
+	if !testenv.IsLong() {
 		return list
 	}
 

@@ -25,7 +25,7 @@ type fault struct {
 }
 
 // TestTorture injects one fault after the other while clients read and write, and checks after each that every
-// node has all acknowledged writes. MUSTER_TORTURE is the duration (default: each fault once), MUSTER_SEED
+// node has all acknowledged writes. MUSTER_LONG is the duration (default: each fault once), MUSTER_SEED
 // repeats an order, and MUSTER_FAULTS is a regular expression that selects faults.
 func TestTorture(t *testing.T) {
 	seed := rand.Uint64()
@@ -37,14 +37,9 @@ func TestTorture(t *testing.T) {
 	}
 
 	t.Logf("MUSTER_SEED=%d", seed)
-	duration := time.Duration(0)
+	duration := testenv.Long(t)
 	hold := 1500 * time.Millisecond
-	if s := os.Getenv("MUSTER_TORTURE"); s != "" {
-		var err error
-		if duration, err = time.ParseDuration(s); err != nil {
-			t.Fatalf("MUSTER_TORTURE: %v", err)
-		}
-
+	if testenv.IsLong() {
 		hold = 5 * time.Second
 	}
 
@@ -54,9 +49,6 @@ func TestTorture(t *testing.T) {
 		l.round(fmt.Sprint("round", round), r, hold)
 	}
 }
-
-// isLong reports whether this is a run of make torture.
-func isLong() bool { return os.Getenv("MUSTER_TORTURE") != "" }
 
 // round injects each fault once, in random order.
 func (l *lab) round(name string, r *rand.Rand, hold time.Duration) {

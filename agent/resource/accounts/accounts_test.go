@@ -66,11 +66,17 @@ func TestBusyBox(t *testing.T) {
 	apply(t, u, "daemon", `{"shell":"/bin/sh"}`, "apk add shadow")
 	apply(t, u, "games", `{"ensure":"absent"}`, "keep the group games")
 	apply(t, g, "daemon", `{"gid":4000}`, "apk add shadow")
-	if !strings.Contains(shell(t, "busybox --list"), "adduser") {
-		t.Log("this BusyBox has no adduser: set MUSTER_TEST_BUSYBOX to test changes")
-		return
-	}
 
+	t.Run("changes", func(t *testing.T) {
+		if !strings.Contains(shell(t, "busybox --list"), "adduser") {
+			t.Skip("opt-in: set MUSTER_TEST_BUSYBOX to the path of a static BusyBox that has adduser, which Debian's lacks")
+		}
+
+		testBusyBoxChanges(t, u, g)
+	})
+}
+
+func testBusyBoxChanges(t *testing.T, u *users.Collection, g *groups.Collection) {
 	snapshot := func(t *testing.T) string { return shell(t, "cat /etc/passwd /etc/group; cut -d: -f1,2 /etc/shadow") }
 	resourcetest.Run(t, g, resourcetest.Case{
 		ID:       "team",

@@ -60,7 +60,7 @@ func (s suite) faults(t *testing.T) {
 }
 
 // sample returns the calls that are to fail. Those of a slow case are the last ones with an effect. With
-// MUSTER_ALL_FAULTS, it leaves out only repetitions of the others, such as opening the root directory again.
+// MUSTER_LONG, it leaves out only repetitions of the others, such as opening the root directory again.
 func (s suite) sample(calls []call) []call {
 	hasEffect := func(c call) bool {
 		return slices.Contains([]string{"clone", "clone3", "connect", "renameat", "renameat2", "fsync"}, c.name)
@@ -68,7 +68,7 @@ func (s suite) sample(calls []call) []call {
 	switch {
 	case !s.c.Slow:
 		return calls
-	case os.Getenv("MUSTER_ALL_FAULTS") != "":
+	case os.Getenv("MUSTER_LONG") != "":
 		return slices.DeleteFunc(calls, func(c call) bool { return c.repeated && !hasEffect(c) })
 	}
 

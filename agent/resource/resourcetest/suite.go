@@ -34,7 +34,7 @@ type Case struct {
 	// is applied.
 	Disturb func(t *testing.T)
 	// Slow says that a call takes more than about 50 ms. Only a sample of its system calls then fails, unless
-	// MUSTER_ALL_FAULTS is set.
+	// MUSTER_LONG is set.
 	Slow bool
 }
 

@@ -4,12 +4,12 @@ package system
 
 import (
 	"fmt"
-	"os"
 	"testing"
 
 	"github.com/muster-hq/muster/agent/resource/resourcetest"
 	"github.com/muster-hq/muster/agent/sys"
 	"github.com/muster-hq/muster/internal/collection"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const (
@@ -57,7 +57,7 @@ func testBusyboxCron(t *testing.T, h host) {
 	testCronDaemon(t, h, "crond", "* * * * *", "/var/spool/cron/crontabs/app")
 	sh(t, `systemd-run -u test-crond crond -f -l 0 -L /out/parsed
 		timeout 150 sh -c 'until grep -sqx "1\{60\}" /out/parsed; do sleep 0.05; done'`) // it prints the minutes of each entry
-	if os.Getenv("MUSTER_ALL_FAULTS") == "" { // crond itself waits for a full minute
+	if !testenv.IsLong() { // crond itself waits for a full minute
 		sh(t, `cut -d' ' -f6- /var/spool/cron/crontabs/app | setpriv --reuid app sh`)
 	}
 

@@ -23,6 +23,7 @@ import (
 	"github.com/muster-hq/muster/drivers/pxe/bmc/bmctest"
 	"github.com/muster-hq/muster/internal/freeport"
 	"github.com/muster-hq/muster/internal/poll"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 const python = "/usr/bin/python3"
@@ -152,11 +153,7 @@ func TestIPMISurvivesLostAndDamagedResponses(t *testing.T) {
 
 func TestPowerAndBootDeviceWithSushyTools(t *testing.T) {
 	t.Parallel()
-	program := os.Getenv("MUSTER_SUSHY")
-	if program == "" {
-		t.Log("to run this test, set MUSTER_SUSHY to sushy-emulator of OpenStack's sushy-tools")
-		return
-	}
+	program := testenv.OptIn(t, "MUSTER_SUSHY", "the path of sushy-emulator from OpenStack's sushy-tools")
 
 	// For its certificate.
 	donor := bmctest.NewFakeRedfish(t)

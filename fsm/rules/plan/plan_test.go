@@ -472,11 +472,7 @@ func TestRetry(t *testing.T) {
 
 func TestDemoLoadBalancer(t *testing.T) {
 	t.Parallel()
-	dir, on := testenv.Shared(t, "demo-apps/lb")
-	if !on {
-		return
-	}
-
+	dir := testenv.Shared(t, "demo-apps/lb")
 	doc, err := os.ReadFile(filepath.Join(dir, "definition.json"))
 	if err != nil {
 		t.Fatal(err)

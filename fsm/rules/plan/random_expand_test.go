@@ -4,11 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
@@ -17,6 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/rules/rulestest"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // expanding draws writes of people and reports of a machine, and plays that machine.
@@ -30,11 +30,11 @@ type expanding struct {
 	log      []string
 }
 
-// TestRandomMistakesAndReportsReleaseNothing runs as many sequences as MUSTER_EXPANSIONS says, and a few by default.
+// TestRandomMistakesAndReportsReleaseNothing runs six sequences, and more until MUSTER_LONG has passed.
 func TestRandomMistakesAndReportsReleaseNothing(t *testing.T) {
 	t.Parallel()
-	n, _ := strconv.Atoi(os.Getenv("MUSTER_EXPANSIONS"))
-	for seed := range max(n, 6) {
+	end := time.Now().Add(testenv.Long(t))
+	for seed := 0; seed < 6 || time.Now().Before(end); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := &expanding{
 				adapting: newAdapting(t),

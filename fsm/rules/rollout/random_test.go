@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // The seeds that always run, and the length of a sequence.
@@ -18,7 +20,7 @@ const (
 )
 
 // TestRandomSequencesKeepThePromisesOfRollouts runs random operations against the rules, and checks the promises in
-// model_test.go. It prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_ROLLOUTS=10m
+// model_test.go. It prints a failing sequence in its shortest form. MUSTER_SEED runs one seed, and MUSTER_LONG=10m
 // adds random seeds for that time. To cover a new feature, add to operations, and to the model what the feature
 // promises.
 func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
@@ -41,12 +43,7 @@ func TestRandomSequencesKeepThePromisesOfRollouts(t *testing.T) {
 		tryMoves(t, seed, randomMoves(seed))
 	}
 
-	if text := os.Getenv("MUSTER_ROLLOUTS"); text != "" {
-		length, err := time.ParseDuration(text)
-		if err != nil {
-			t.Fatalf("MUSTER_ROLLOUTS: %v", err)
-		}
-
+	if length := testenv.Long(t); length > 0 {
 		n := 0
 		for end := time.Now().Add(length); time.Now().Before(end); n++ {
 			trySeed(t, uint64(rand.Uint32()))

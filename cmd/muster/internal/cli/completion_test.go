@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/muster-hq/muster/internal/testenv"
 )
 
 // completions returns the completions for the last word of a command line.
@@ -117,14 +119,16 @@ func TestCompletionScripts(t *testing.T) {
 			t.Errorf("%s: %.200s", name, script)
 		}
 
-		path, err := exec.LookPath(name)
-		if err != nil {
-			t.Logf("%s is not here: its script is not tried", name)
-			continue
-		}
+		t.Run(name, func(t *testing.T) {
+			path, err := exec.LookPath(name)
+			if err != nil {
+				testenv.RequireLong(t) // make test needs no shell but bash
+				t.Skipf("%s is not installed: run scripts/setup-lab %[1]s", name)
+			}
 
-		if out, err := exec.CommandContext(t.Context(), path, "-n", sh.file(name, script)).CombinedOutput(); err != nil {
-			t.Errorf("%s refuses its script: %v %s", name, err, out)
-		}
+			if out, err := exec.CommandContext(t.Context(), path, "-n", sh.file(name, script)).CombinedOutput(); err != nil {
+				t.Errorf("%s refuses its script: %v %s", name, err, out)
+			}
+		})
 	}
 }

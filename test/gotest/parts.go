@@ -1,0 +1,171 @@
+package main
+
+// Arguments for scripts/setup-lab.
+const (
+	setupLab  = "" // without arguments, it installs what most lab tests need
+	setupRace = "gcc libc6-dev"
+)
+
+// parts returns the parts of CI, followed by the parts of make test-full.
+//
+// A test belongs to the first part that selects it, so parts that name tests come before parts that take the rest of a
+// package or a build tag. Tests without a tag run in make test. A part selects them only if they do more with
+// MUSTER_LONG, need something that CI lacks, or are outside the main module.
+//
+// On two cores, a part of make test-full must finish in 60 minutes, and all of .ci/run in 25.
+func parts() []part {
+	return append(ciParts(), fullParts()...)
+}
+
+func ciParts() []part {
+	return []part{
+		{
+			name:    "ci-race",
+			summary: "the core packages under the race detector",
+			inCI:    true,
+			setup:   []string{setupRace},
+			race:    []string{"./agent", "./cluster/...", "./dispatch", "./dispatch/hub", "./fsm", "./fsm/state"},
+		},
+		{
+			name:    "ci-lab",
+			summary: "one test with each real component",
+			inCI:    true,
+			setup:   []string{setupLab},
+			tests: []selector{
+				lab("./test/demoprovision", "TestEmptyBIOSMachineIsInstalledOnce*"),       // PXE
+				lab("./test/deploy", "TestComposeWithRabbitMQ"),                           // Compose
+				lab("./test/machine", "TestHostIsInSyncOnlyIfItIs"),                       // a guest
+				lab("./test/provisioning", "TestContainerBecomesReadyFollowsPower*"),      // libvirt
+				lab("./test/web", "TestGuideLeadsToRepairedDriftWithOne*", "TestModules"), // a browser
+				lab("./dispatch/bus", "TestRabbitMQ"),                                     // RabbitMQ
+			},
+		},
+	}
+}
+
+func fullParts() []part {
+	return []part{
+		{
+			name:    "client",
+			summary: "ComodIT's published client, whose source is in the directory COMODIT_CLIENT",
+			setup:   []string{setupLab, "python3-pycurl python3-future python3-six python3-progressbar"},
+			tests: []selector{
+				lab("./...", "TestPublishedClient*"),
+				lab("./test/provisioning", "TestHypervisorBehindAFirewall*"),
+				untagged("./test/e2e", "TestPublishedClient*"),
+			},
+		},
+		{
+			name:    "resources",
+			summary: "the agent's resource types and package managers, with each system call failing once",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./agent/..."), lab("./test/managers")},
+		},
+		{
+			name:    "library",
+			summary: "each application of the library, a rolling upgrade, and a host with 10,000 resources",
+			setup:   []string{setupLab},
+			tests: []selector{
+				lab("./test/machine", "TestLibraryApplication*", "TestRollingUpgrade*", "TestThousandsOfResources*"),
+			},
+		},
+		{
+			name:    "machine",
+			summary: "the server and the agent together on guests",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/machine")},
+		},
+		{
+			name:    "web",
+			summary: "the web interface in Chromium",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/web")},
+		},
+		{
+			name:    "installer",
+			summary: "Debian's installer in virtual machines",
+			setup:   []string{setupLab},
+			tests:   []selector{lab("./test/demoprovision", "TestDebianInstaller*")},
+		},
+		{
+			name:    "boot",
+			summary: "virtual machines that boot from images, ISO files and the network, and LXD containers",
+			setup:   []string{setupLab, "lxd lxd-client openssh-server", "--conda powershell"},
+			tests: []selector{
+				lab("./test/demoprovision", "TestDocumentedCommands*", "TestVirtualMachineWithoutAgent*", "TestLXD*",
+					"TestEmptyUEFIMachine*", "TestDemoInstallsAnEmptyMachine*", "TestScriptForWindows*"),
+				lab("./test/provisioning", "TestVirtualMachineEnrollsBySeed*", "TestImageOfAVirtualMachine*", "TestSSH*",
+					"TestAgentDriverKeepsTheContract*"),
+				lab("./test/e2e", "TestUnknownMachineBoots*"),
+			},
+		},
+		{
+			name:    "provisioning",
+			summary: "the drivers for libvirt, EC2 and PXE",
+			setup:   []string{setupLab},
+			tests: []selector{
+				lab("./test/provisioning"), lab("./test/demoprovision"), lab("./test/moto"), lab("./drivers/..."),
+			},
+		},
+		{
+			name:    "kubernetes",
+			summary: "the Helm chart in a single-node Kubernetes cluster",
+			setup: []string{
+				"containerd runc containernetworking-plugins tini nftables iproute2 openssl gcc libc6-dev rabbitmq-server",
+				"--conda helm kubernetes",
+			},
+			tests: []selector{lab("./test/deploy", "TestKubernetes")},
+		},
+		{
+			name:    "release",
+			summary: "two builds of a release, which must be identical",
+			setup:   []string{"git jq openssh-client", "--conda release"},
+			tests:   []selector{lab("./test/e2e", "TestRelease*")},
+		},
+		{
+			name:    "services",
+			summary: "all other lab tests: RabbitMQ, HAProxy, mail, OpenID, S3, Prometheus, full disks",
+			setup:   []string{setupLab, "zsh fish"},
+			tests:   []selector{lab("./..."), untagged("./cmd/muster/internal/cli", "TestCompletionScripts")},
+		},
+		{
+			name:    "torture",
+			summary: "random failures in clusters and random sequences of changes, each for the duration LONG",
+			setup:   []string{setupLab},
+			tests: []selector{
+				untagged("./agent", "TestRandomEdits*"),
+				untagged("./cluster", "TestLinearizableUnderFaults"),
+				untagged("./fsm/rules/...", "TestRandomSequences*", "TestRandomMistakes*"),
+				load("./test/torture"),
+			},
+		},
+		{
+			name:    "load",
+			summary: "floods, thousands of hosts and hostile clients, and the tests of the benchmarks",
+			setup:   []string{setupLab},
+			tests:   []selector{load("./..."), untagged("./test/bench/...")},
+		},
+		{
+			name:    "timing",
+			summary: "tests that compare durations, and so need an otherwise idle machine",
+			setup:   []string{setupLab, "etcd-server"},
+			tests:   []selector{torture("./...")},
+		},
+		{
+			name:    "race",
+			summary: "the other concurrent packages under the race detector",
+			setup:   []string{setupRace},
+			race: []string{
+				"./api", "./api/auth", "./agent/inventory", "./agent/journal", "./agent/session", "./agent/sys",
+				"./cmd/muster/internal/serve", "./dispatch/bus/...", "./dispatch/provision/...",
+				"./dispatch/schedule", "./dispatch/session", "./dispatch/stream", "./dispatch/webhook", "./dispatch/wire",
+				"./drivers/...", "./internal/limits",
+			},
+		},
+	}
+}
+
+func untagged(packages string, names ...string) selector { return selector{"", packages, names} }
+func lab(packages string, names ...string) selector      { return selector{"lab", packages, names} }
+func load(packages string, names ...string) selector     { return selector{"load", packages, names} }
+func torture(packages string, names ...string) selector  { return selector{"torture", packages, names} }

@@ -1,0 +1,107 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+const repository = "../.."
+
+// assignRepository returns all tests of the repository, and the part of each test that has one.
+func assignRepository(t *testing.T) ([]test, map[test]part) {
+	t.Helper()
+	tests, err := findTests(repository)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	assigned, err := assign(parts(), tests)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	partOf := map[test]part{}
+	for _, p := range parts() {
+		for _, test := range assigned[p.name] {
+			partOf[test] = p
+		}
+	}
+
+	return tests, partOf
+}
+
+func TestEveryTestRunsInMakeTestOrInAPart(t *testing.T) {
+	tests, partOf := assignRepository(t)
+	for _, test := range tests {
+		_, hasPart := partOf[test]
+		inMakeTest := test.tag == "" && test.module() == "."
+		if !hasPart && !inMakeTest {
+			t.Errorf("nothing runs %s in %s: add it to a part in parts.go", test.name, test.file)
+		}
+	}
+}
+
+// CI enables neither long tests nor the published client. A test that asks for one of them would never run completely
+// unless make test-full selects it.
+func TestOptInTestsBelongToTestFull(t *testing.T) {
+	optIn := regexp.MustCompile(`testenv\.(IsLong|Long|RequireLong|PublishedClient)\(`)
+	tests, partOf := assignRepository(t)
+	for _, test := range tests {
+		if p, hasPart := partOf[test]; hasPart && !p.inCI {
+			continue
+		}
+
+		source, err := os.ReadFile(filepath.Join(repository, test.file))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		_, body, _ := strings.Cut(string(source), "\nfunc "+test.name+"(")
+		body, _, _ = strings.Cut(body, "\nfunc ")
+		if call := optIn.FindString(body); call != "" {
+			t.Errorf("%s in %s calls %s): add it to a part of make test-full in parts.go", test.name, test.file, call)
+		}
+	}
+}
+
+func TestSelectorWithoutTestIsAnError(t *testing.T) {
+	tests := []test{{file: "a/a_test.go", name: "TestA", tag: "lab"}}
+	for name, selectors := range map[string][]selector{
+		"wrong name":    {lab("./a", "TestA", "TestRenamed")},
+		"wrong package": {lab("./b/...")},
+		"wrong tag":     {load("./a")},
+		"already taken": {lab("./..."), lab("./a", "TestA")},
+	} {
+		if _, err := assign([]part{{name: "p", tests: selectors}}, tests); err == nil {
+			t.Errorf("%s: no error", name)
+		}
+	}
+}
+
+func TestRacePackagesExist(t *testing.T) {
+	tests, _ := assignRepository(t)
+	for _, p := range parts() {
+		for _, pattern := range p.race {
+			if !slices.ContainsFunc(tests, func(t test) bool { return t.isIn(pattern) }) {
+				t.Errorf("part %s: %s has no tests", p.name, pattern)
+			}
+		}
+	}
+}
+
+func TestEveryPartIsDocumented(t *testing.T) {
+	page, err := os.ReadFile(filepath.Join(repository, "docs/develop/testing.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, p := range fullParts() {
+		if !strings.Contains(string(page), "\n| `"+p.name+"` |") {
+			t.Errorf("docs/develop/testing.md does not list the part %s", p.name)
+		}
+	}
+}
