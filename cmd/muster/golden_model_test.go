@@ -315,8 +315,9 @@ func goldenRuns() []golden {
 		{`organizations|pipelines|list|acme`, "No entities to list"},
 	}...)...)
 
+	// The logs list the runs, so a test that omits the runs has to omit the lists too.
 	for i := range out {
-		out[i].outside = strings.Contains(out[i].line, "|actions|run|")
+		out[i].outside = strings.Contains(out[i].line, "|actions|run|") || strings.Contains(out[i].line, "-logs|list|")
 	}
 
 	return out
