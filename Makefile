@@ -137,7 +137,7 @@ ui-format: ## format the web interface; needs npm
 ui-vendor: ## rebuild the web interface's libraries after a change to api/ui/tools/package.json; needs npm
 	$(UI_TOOLS) node vendor.mjs
 
-demo-provision: setup build ## demonstrate provisioning on a private libvirt (needs root); DRIVER=qemu or DRIVER=pxe replaces LXC
+demo-provision: build ## demonstrate provisioning on a private libvirt (needs root); DRIVER=qemu or DRIVER=pxe replaces LXC
 	@mkdir -p .cache && go build -o .cache/demoprovision ./test/demoprovision
 	@exec .cache/demoprovision $(if $(DRIVER),-driver $(DRIVER))
 

@@ -1,7 +1,7 @@
-// Package freeport reserves ports for servers that are stopped and restarted on the same address.
+// Package freeport reserves ports for test servers that are stopped and restarted on the same address.
 //
-// Port 0 does not work for these. The kernel picks it from the ephemeral range, so an outgoing connection can take the
-// port while the server is down.
+// Listening on port 0 does not work for such servers. The kernel picks a port from the ephemeral range, so an outgoing
+// connection can take the port while the server is down.
 package freeport
 
 import (
@@ -34,15 +34,22 @@ func Take(host string, n int) ([]int, error) {
 		port := first + rand.IntN(size)
 
 		// The claim comes first: a probe of a reserved port could keep its server from listening.
-		if free, err := claim(port); err != nil {
+		claimed, err := claim(port)
+		if err != nil {
 			return nil, err
-		} else if !free || slices.Contains(ports, port) {
-			last = fmt.Errorf("port %d is already reserved", port)
-		} else if err := probe(net.JoinHostPort(host, strconv.Itoa(port))); err != nil {
-			last = err
-		} else {
-			ports = append(ports, port)
 		}
+
+		if !claimed || slices.Contains(ports, port) {
+			last = fmt.Errorf("port %d is already reserved", port)
+			continue
+		}
+
+		if err := probe(net.JoinHostPort(host, strconv.Itoa(port))); err != nil {
+			last = err
+			continue
+		}
+
+		ports = append(ports, port)
 	}
 
 	if len(ports) < n {

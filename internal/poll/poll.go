@@ -38,14 +38,14 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
-// Permanent marks an error of a condition as one that ends Wait at once.
+// Permanent wraps an error of a condition, so that Wait returns immediately instead of trying again.
 func Permanent(err error) error { return permanentError{err} }
 
-// Wait calls cond until it returns true and no error, or an error made by Permanent, or until limit has passed.
-// Its error names what was waited for and wraps the last error of cond.
+// Wait calls cond until it returns true without an error. It gives up when limit has passed or cond returns an error
+// from Permanent. The error then says what was awaited, and wraps the last error of cond.
 //
-// The pause between calls grows from 1 ms to 20 ms. It is up to 250 ms if cond is slow, so that a condition that
-// starts a program leaves the processor to the work that it waits for.
+// The pause between calls grows from 1 ms to 20 ms. If cond is slow, the pause is up to 250 ms, so that a condition
+// that starts a program leaves the processor to the work that it waits for.
 func Wait(ctx context.Context, what string, limit time.Duration, cond func(ctx context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -61,6 +61,7 @@ func Wait(ctx context.Context, what string, limit time.Duration, cond func(ctx c
 			return fmt.Errorf("waiting for %s: %w", what, err)
 		}
 
+		// An error caused by the expired context would hide the more useful one before it.
 		if err != nil && ctx.Err() == nil {
 			last = err
 		}

@@ -19,8 +19,8 @@ const binVariable = "MUSTER_TEST_BIN"
 // mainModule has to be named, because the benchmarks run in a module of their own.
 const mainModule = "github.com/muster-hq/muster"
 
-// Programs returns the directory of muster and muster-agent. Without $MUSTER_TEST_BIN it runs make build. Callers in
-// all processes wait for one another, so only the first one links.
+// Programs returns the directory with muster and muster-agent. Unless $MUSTER_TEST_BIN names that directory, it runs
+// make build first. Callers in all test processes wait for one another, so the programs are linked only once.
 func Programs(t testing.TB) string {
 	t.Helper()
 	if dir := os.Getenv(binVariable); dir != "" {
@@ -44,6 +44,8 @@ func build() (string, error) {
 	return buildIn(strings.TrimSpace(string(root)))
 }
 
+// buildIn runs make build in the repository at root, and returns the directory with the programs. A lock on the
+// Makefile serializes the builds of concurrent test binaries.
 func buildIn(root string) (string, error) {
 	lock, err := os.Open(filepath.Join(root, "Makefile"))
 	if err != nil {
@@ -71,14 +73,18 @@ func buildIn(root string) (string, error) {
 	return dir, os.Setenv(binVariable, dir)
 }
 
-// listSources lists each directory of the source tree. go test then drops its cached result when a source of the
-// programs changes.
+// listSources reads each directory of the source tree. go test records which directories a test has read, and so
+// discards a cached result when the source of the programs changes.
 func listSources(root, bin string) error {
-	return filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && path != root && (path == bin || strings.HasPrefix(d.Name(), ".")) {
+	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || !entry.IsDir() || path == root {
+			return err
+		}
+
+		if path == bin || strings.HasPrefix(entry.Name(), ".") {
 			return filepath.SkipDir
 		}
 
-		return err
+		return nil
 	})
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// The limits are those of docs/explanation/design.md, section 7.
+// These limits come from docs/explanation/design.md, section 7.
 const (
 	binaryBudget = 15.0 // MB
 	memoryBudget = 25.0 // MB, resident
@@ -48,6 +48,8 @@ func agentSection() section {
 	}
 }
 
+// runAgent reports the size of the agent's binary, and the memory and processor time of an idle agent that watches 200
+// files.
 func runAgent(ctx context.Context, r *run) (err error) {
 	info, err := os.Stat(filepath.Join(r.bin, "muster-agent"))
 	if err != nil {
@@ -85,11 +87,12 @@ type managedHost struct {
 	installation time.Duration
 }
 
-// maxCreated is the number of files up to which the agent creates them. More exist already, since each waits for the
-// disk.
+// maxCreated is the largest number of files that the agent has to create itself. A larger set is written beforehand,
+// because the agent syncs each file to disk.
 const maxCreated = 1000
 
-// startHost starts an agent in a new organization and installs count files, which are divided among applications.
+// startHost creates an organization and a host, both called name, and starts the host's agent. It spreads count files
+// over the given number of applications, installs them one after the other, and records how long the installation took.
 func startHost(
 	ctx context.Context, r *run, s *site.Site, name string, count, applications int,
 ) (h *managedHost, err error) {
@@ -144,7 +147,8 @@ func startHost(
 	return h, err
 }
 
-// upload imports the site's organization, with its environment and the applications.
+// upload creates the site's organization, environment and applications. It imports them as one archive, which saves a
+// request for each file.
 func (h *managedHost) upload(ctx context.Context, s *site.Site, applications int) error {
 	var packed bytes.Buffer
 	w, err := archive.NewWriter(&packed, archive.Manifest{Organization: s.Org}, time.Now())
@@ -238,8 +242,8 @@ func sleep(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// measure observes an idle process for a time. It returns the resident memory in MB and the processor time in
-// percent of a core.
+// measure observes a process for the duration idle. It returns the median of its resident memory in MB, and its
+// processor time in percent of one core.
 func measure(ctx context.Context, pid int, idle time.Duration) (memory, processor float64, err error) {
 	before, err := processorTime(pid)
 	if err != nil {

@@ -26,7 +26,7 @@ type agentGroup struct {
 	machines []*idleMachine
 }
 
-// groupArgs are the arguments of "start", and enrollArgs those of "enroll".
+// The arguments of the requests "start" and "enroll".
 type (
 	groupArgs struct {
 		Dir  string
@@ -38,20 +38,22 @@ type (
 	}
 )
 
-// agentCounts is the response to "count". All but Agents and Connected count from the last "reset".
+// agentCounts is the response to "count". Agents and Connected are current values. The other fields count from the last
+// "reset".
 type agentCounts struct {
 	Agents, Connected int
 	Dials             int            // attempts to connect
-	Lost              map[string]int // connections that ended, by address of the node
-	Once, More        int            // agents that have written their file and restarted their service once, or one of them more often
+	Lost              map[string]int // connections that ended, by the node's address
+	Once              int            // agents that wrote their file and restarted their service exactly once
+	More              int            // agents that did either more than once
 }
 
 func (c *agentCounts) add(o agentCounts) {
-	c.Agents = c.Agents + o.Agents
-	c.Connected = c.Connected + o.Connected
-	c.Dials = c.Dials + o.Dials
-	c.Once = c.Once + o.Once
-	c.More = c.More + o.More
+	c.Agents += o.Agents
+	c.Connected += o.Connected
+	c.Dials += o.Dials
+	c.Once += o.Once
+	c.More += o.More
 	for address, n := range o.Lost {
 		c.Lost[address] += n
 	}
@@ -139,7 +141,7 @@ func (m *idleMachine) change(f func()) {
 func (m *idleMachine) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	m.change(func() {
 		m.address = address
-		m.dials = m.dials + 1
+		m.dials++
 	})
 
 	return new(net.Dialer).DialContext(ctx, network, address)
@@ -210,7 +212,7 @@ func (c idleCollection) Apply(ctx context.Context, id string, want json.RawMessa
 	if c.name == "files" {
 		c.machine.change(func() {
 			c.machine.file = string(want)
-			c.machine.writes = c.machine.writes + 1
+			c.machine.writes++
 		})
 	}
 

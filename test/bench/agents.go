@@ -65,6 +65,8 @@ type crowd struct {
 	enrolled int
 }
 
+// runAgents starts three nodes, connects many agents, and takes each measurement of the section in turn. The order
+// matters, because the last two measurements kill a node and then the agents.
 func runAgents(ctx context.Context, r *run) (err error) {
 	c := &crowd{run: r}
 	if c.profiles, err = freeport.Take("127.0.0.1", 3); err != nil {
@@ -115,7 +117,9 @@ func (c *crowd) result(row Row, note string, args ...any) {
 	c.add(row)
 }
 
-// setUp enrolls agents whose hosts have an application with a file and a service.
+// setUp creates an application with a file and a service, starts the child processes for the wanted number of agents,
+// and enrolls the agents. They keep their state below the directory states. setUp then waits until the cluster is idle,
+// and reports how many agents are connected.
 func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	password, err := os.ReadFile(c.site.AdminPasswordFile())
 	if err != nil {
@@ -175,7 +179,8 @@ func (c *crowd) setUp(ctx context.Context, states string, wanted int) error {
 	return ctx.Err()
 }
 
-// enroll enrolls agents in all groups until there are as many as wanted, or enrollFor has passed.
+// enroll enrolls agents in all child processes concurrently, until there are as many as wanted or enrollFor has passed.
+// It stores their number in c.enrolled.
 func (c *crowd) enroll(ctx context.Context, wanted int) error {
 	ctx, cancel := context.WithTimeout(ctx, enrollFor+stepLimit)
 	defer cancel()
@@ -187,15 +192,8 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 		end := min((i+1)*agentsPerGroup, wanted)
 		all.Go(func() error {
 			for first := i * agentsPerGroup; first < end && time.Since(start) < enrollFor; first += agentsPerBatch {
-				var token spec.EnrollToken
 				count := min(agentsPerBatch, end-first)
-				body := spec.EnrollTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}}
-				if err := c.admin.Call(ctx, client.Op{Name: "enrolltokens.create", Params: in("env", fleetEnv), Body: body},
-					&token); err != nil {
-					return err
-				}
-
-				if err := group.call(ctx, "enroll", enrollArgs{token.Token, first, count}, nil); err != nil {
+				if err := c.enrollBatch(ctx, group, first, count); err != nil {
 					return err
 				}
 
@@ -211,6 +209,22 @@ func (c *crowd) enroll(ctx context.Context, wanted int) error {
 	err := all.Wait()
 	c.enrolled = int(enrolled.Load())
 	return err
+}
+
+// enrollBatch creates an enrollment token, and lets a child process enroll count agents with it, numbered from first.
+func (c *crowd) enrollBatch(ctx context.Context, group *child, first, count int) error {
+	create := client.Op{
+		Name:   "enrolltokens.create",
+		Params: in("env", fleetEnv),
+		Body:   spec.EnrollTokenRequest{Uses: &count, Expires: "1h", Applications: []string{"web"}},
+	}
+
+	var token spec.EnrollToken
+	if err := c.admin.Call(ctx, create, &token); err != nil {
+		return err
+	}
+
+	return group.call(ctx, "enroll", enrollArgs{token.Token, first, count}, nil)
 }
 
 func (c *crowd) killAgents() (err error) {
@@ -236,8 +250,8 @@ func (c *crowd) ask(ctx context.Context, what string) (agentCounts, error) {
 	return all, nil
 }
 
-// waitUntil checks a condition every second, and logs the progress. An error of the condition means that it does not
-// hold yet.
+// waitUntil fetches the agents' counts every second until holds returns nil for them, and returns the last counts. An
+// error from holds only says what is still missing: it is logged as progress, and returned after stepLimit.
 func (c *crowd) waitUntil(
 	ctx context.Context, what string, holds func(context.Context, agentCounts) error,
 ) (agentCounts, error) {
@@ -300,7 +314,8 @@ func (c *crowd) idle(ctx context.Context, counts agentCounts) error {
 	return err
 }
 
-// measureIdle measures the processor time of the nodes during whole intervals of heartbeats.
+// measureIdle reports the processor time that the leader spends on idle agents. It observes the leader and a follower
+// for the same period, which is a whole number of heartbeat intervals.
 func (c *crowd) measureIdle(ctx context.Context) error {
 	leader, err := c.site.Leader(ctx)
 	if err != nil {
@@ -336,6 +351,7 @@ func (c *crowd) measureIdle(ctx context.Context) error {
 	return err
 }
 
+// measureRestart kills and restarts all nodes, and reports how long it takes until all agents are online again.
 func (c *crowd) measureRestart(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err
@@ -354,6 +370,7 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 
 	counts, err := c.waitUntil(ctx, "all agents are back after the restart",
 		func(ctx context.Context, counts agentCounts) error {
+			// An agent that has not noticed the restart yet still counts as connected.
 			if counts.lost() < c.enrolled {
 				return fmt.Errorf("%d agents have noticed", counts.lost())
 			}
@@ -368,6 +385,8 @@ func (c *crowd) measureRestart(ctx context.Context) error {
 	return err
 }
 
+// measureSetting creates a setting that makes every agent write a file and restart a service. It reports how many
+// agents did not do that exactly once, even if the wait for them times out.
 func (c *crowd) measureSetting(ctx context.Context) error {
 	if _, err := c.ask(ctx, "reset"); err != nil {
 		return err

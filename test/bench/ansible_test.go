@@ -3,7 +3,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -124,5 +123,6 @@ func BenchmarkCommandAgainstAnsible(b *testing.B) {
 		ours[1:], theirs[1:], AtLeast(10))
 	row.Ratio = 1 / row.Ratio
 	row.Holds = row.Bar.holds(row.Ratio)
-	l.must(cmp.Or(Print(os.Stdout, "ansible", []Row{row}), Write("../../bench/ansible.json", []Row{row})))
+	l.must(Print(os.Stdout, "ansible", []Row{row}))
+	l.must(Write("../../bench/ansible.json", []Row{row}))
 }

@@ -32,6 +32,8 @@ type bare struct {
 	value string
 }
 
+// newBare starts a node of plain Raft, the baseline for Muster's commits, from JSON-encoded bareArgs. The node belongs
+// to no cluster until one of the nodes receives the request "bootstrap".
 func newBare(_ context.Context, raw json.RawMessage) (_ part, err error) {
 	a, err := decode[bareArgs](raw)
 	if err != nil {

@@ -63,7 +63,7 @@ func TestLeaderStaysOnBusyMachine(t *testing.T) {
 	slices.Sort(ours)
 	slices.Sort(theirs)
 	if ours[2] > theirs[2] {
-		t.Errorf("the median failover takes %s, that of etcd %s", ours[2], theirs[2])
+		t.Errorf("the median failover takes %s, but etcd's takes %s", ours[2], theirs[2])
 	}
 }
 

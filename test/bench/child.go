@@ -66,6 +66,9 @@ func childMain(args []string) int {
 	return 0
 }
 
+// serve is the main loop of a child process. It reads JSON requests from in and writes one reply for each to out, until
+// in is closed. The first request, "start", creates the part of the given kind, which handles all later requests. A
+// failed request is reported in its reply and does not end the loop.
 func serve(ctx context.Context, kind string, in io.Reader, out io.Writer) (err error) {
 	var p part
 	defer func() {
@@ -119,7 +122,8 @@ type child struct {
 	mu sync.Mutex
 }
 
-// spawn starts a child process and sends it "start" with args.
+// spawn runs this program again as a child process of the given kind, and sends it the request "start" with args. name
+// identifies the child in errors.
 func spawn(ctx context.Context, kind, name string, args any) (*child, error) {
 	self, err := os.Executable()
 	if err != nil {

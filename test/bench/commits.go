@@ -14,8 +14,7 @@ const (
 	rowCommitsP50 = "one client's median commit, ms"
 )
 
-// commitsSection compares commits of a cluster with those of plain hashicorp/raft, which uses the same log
-// store and settings.
+// commitsSection compares Muster's commits with plain hashicorp/raft, which uses the same log store and settings.
 func commitsSection() section {
 	return section{
 		name:     "commits",
@@ -27,6 +26,8 @@ func commitsSection() section {
 	}
 }
 
+// runCommits starts Muster and plain Raft, and lets 1, 64 and 256 clients commit on each in alternating rounds. It
+// compares the median latency for one client, and the throughput for many.
 func runCommits(ctx context.Context, r *run) (err error) {
 	bare, err := startBare(ctx, r)
 	if err != nil {

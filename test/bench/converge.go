@@ -69,6 +69,9 @@ func convergeSection() section {
 	return s
 }
 
+// runConverge compares how fast Muster, Puppet and CFEngine check and repair a set of files. Muster takes part four
+// times: with and without a server, and with the normal number of files and ten times as many. It then measures the
+// idle agent.
 func runConverge(ctx context.Context, r *run) (err error) {
 	count := pick(r, 1000, 20)
 	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: filepath.Join(r.dir, "site"), Nodes: 1})
@@ -96,7 +99,7 @@ func runConverge(ctx context.Context, r *run) (err error) {
 		return err
 	}
 
-	puppet.every = 3
+	puppet.every = 3 // Puppet is by far the slowest
 	if err := compareTools(ctx, r, []*tool{puppet, cfengine, alone, aloneLarge, small.tool(), large.tool()}); err != nil {
 		return err
 	}
@@ -112,7 +115,8 @@ func runConverge(ctx context.Context, r *run) (err error) {
 	return nil
 }
 
-// compareTools lets the tools take turns, after one run of each that warms up.
+// compareTools times each tool on unchanged files and on damaged files, and adds the rows that compare them. After one
+// run each to warm up, the tools take turns, so that other load on the machine affects all alike.
 func compareTools(ctx context.Context, r *run, tools []*tool) error {
 	named := map[string]*tool{}
 	for _, t := range tools {
@@ -129,26 +133,42 @@ func compareTools(ctx context.Context, r *run, tools []*tool) error {
 				continue
 			}
 
-			for _, damaged := range []int{0, damagedFiles} {
-				took, err := t.files.timeRepair(damaged, func() error { return t.apply(ctx) })
-				if err != nil {
-					return fmt.Errorf("%s: %w", t.name, err)
-				}
-
-				t.times[damaged] = append(t.times[damaged], took)
+			if err := t.measure(ctx); err != nil {
+				return fmt.Errorf("%s: %w", t.name, err)
 			}
 		}
 	}
 
 	for _, c := range comparisons() {
-		row := Compare(c.name, named[c.tool].times[c.damaged], named[c.baseline].times[c.damaged], c.bar)
-		if c.bar.kind == barAtLeast {
-			row.Ratio = 1 / row.Ratio
-			row.Holds = c.bar.holds(row.Ratio)
-		}
-
-		r.add(row)
+		r.add(c.row(named[c.tool], named[c.baseline]))
 	}
 
 	return nil
+}
+
+// measure times one run without damaged files and one with them.
+func (t *tool) measure(ctx context.Context) error {
+	for _, damaged := range []int{0, damagedFiles} {
+		elapsed, err := t.files.timeRepair(damaged, func() error { return t.apply(ctx) })
+		if err != nil {
+			return err
+		}
+
+		t.times[damaged] = append(t.times[damaged], elapsed)
+	}
+
+	return nil
+}
+
+// row compares the times of two tools.
+func (c comparison) row(measured, baseline *tool) Row {
+	row := Compare(c.name, measured.times[c.damaged], baseline.times[c.damaged], c.bar)
+
+	// A lower bound applies to "times faster", which is the inverse of the ratio of the times.
+	if c.bar.kind == barAtLeast {
+		row.Ratio = 1 / row.Ratio
+		row.Holds = c.bar.holds(row.Ratio)
+	}
+
+	return row
 }

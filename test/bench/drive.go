@@ -18,13 +18,14 @@ type loadResult struct {
 	Rate, P50 float64 // commits per second, median time of a commit
 }
 
-// drive lets clients commit one after another for a time. commit returns false if a commit was refused; an
-// error ends the load.
+// drive runs a.Clients concurrent clients for the duration a.For, and returns their throughput and median latency. Each
+// client calls commit in a loop. commit returns false for a refused commit, which is not counted. An error stops that
+// client, and is returned at the end.
 func drive(
 	ctx context.Context, a loadArgs, commit func(ctx context.Context, client int) (bool, error),
 ) (loadResult, error) {
 	var wg sync.WaitGroup
-	took := make([][]time.Duration, a.Clients)
+	latencies := make([][]time.Duration, a.Clients)
 	errs := make([]error, a.Clients)
 	start := time.Now()
 	for c := range a.Clients {
@@ -34,7 +35,7 @@ func drive(
 				ok, err := commit(ctx, c)
 				errs[c] = err
 				if ok {
-					took[c] = append(took[c], time.Since(t))
+					latencies[c] = append(latencies[c], time.Since(t))
 				}
 			}
 		})
@@ -43,7 +44,7 @@ func drive(
 	wg.Wait()
 	elapsed := time.Since(start)
 	var all []time.Duration
-	for _, t := range took {
+	for _, t := range latencies {
 		all = append(all, t...)
 	}
 

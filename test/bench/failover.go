@@ -27,6 +27,8 @@ func failoverSection() section {
 	}
 }
 
+// runFailover kills the leaders of etcd and Muster in turn. It compares Muster's median and worst failover times with
+// etcd's median.
 func runFailover(ctx context.Context, r *run) (err error) {
 	p, err := startPair(ctx, r)
 	if err != nil {
@@ -59,9 +61,10 @@ func runFailover(ctx context.Context, r *run) (err error) {
 // failoverLimit bounds one failover.
 const failoverLimit = time.Minute
 
-// failOver kills the leader. It returns the time until a client of another node gets the response to a write that
-// started after the kill. Then it starts the node again.
-func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, err error) {
+// failOver kills the leader of sys while the load generator at the path load writes through another node. It returns
+// the time from the kill until the response to the first write that started after the kill. Before it returns, it
+// restarts the killed node and waits for the cluster to be complete.
+func failOver(ctx context.Context, load string, sys Peer) (elapsed time.Duration, err error) {
 	leader, err := sys.Leader(ctx)
 	if err != nil {
 		return 0, err
@@ -95,7 +98,7 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 		}
 
 		if start.After(killed) {
-			took = answered.Sub(killed)
+			elapsed = answered.Sub(killed)
 			break
 		}
 	}
@@ -105,7 +108,7 @@ func failOver(ctx context.Context, load string, sys Peer) (took time.Duration, e
 	}
 
 	_, err = sys.Leader(ctx)
-	return took, err
+	return elapsed, err
 }
 
 // probe is a load generator that writes continuously and reports each success.
@@ -136,14 +139,14 @@ func startProbe(ctx context.Context, load string, sys Peer, node int) (*probe, e
 }
 
 // next waits for the next successful write, and returns when it started and when it was answered.
-func (p *probe) next(ctx context.Context) (begun, answered time.Time, err error) {
+func (p *probe) next(ctx context.Context) (started, answered time.Time, err error) {
 	if !p.out.Scan() {
-		return begun, answered, fmt.Errorf("the probe ended: %w", errors.Join(p.out.Err(), context.Cause(ctx)))
+		return started, answered, fmt.Errorf("the probe ended: %w", errors.Join(p.out.Err(), context.Cause(ctx)))
 	}
 
 	var b, a int64
 	if _, err := fmt.Sscan(p.out.Text(), &b, &a); err != nil {
-		return begun, answered, fmt.Errorf("the probe wrote %q: %w", p.out.Text(), err)
+		return started, answered, fmt.Errorf("the probe wrote %q: %w", p.out.Text(), err)
 	}
 
 	return time.Unix(0, b), time.Unix(0, a), nil

@@ -49,7 +49,8 @@ func (*benchMachine) Packages(context.Context) (map[string]string, error) {
 func (*benchMachine) PackagesStamp() string { return "" }
 
 func (*benchMachine) Plugins() fs.FS {
-	const text = "[DEFAULT]\nresult_format = string\ncommand = %(name)s\n[same]\nname = same\n[changing]\nname = changing\n"
+	const text = "[DEFAULT]\nresult_format = string\ncommand = %(name)s\n" +
+		"[same]\nname = same\n[changing]\nname = changing\n"
 	return fstest.MapFS{"bench.cfg": {Data: []byte(text)}}
 }
 
@@ -61,7 +62,10 @@ func (m *benchMachine) Execute(_ context.Context, argv []string) (sys.Result, er
 	return sys.Result{Stdout: fmt.Sprint(m.name, " ", m.executions.Add(1))}, nil
 }
 
-// measureCommand compares runs on all connected agents with a bare fan-out to as many clients, in alternating rounds.
+// measureCommand measures how long it takes to run something on all connected agents and record the results: an
+// inventory command with an unchanged and with a changing output, and a program with and without starting a process.
+// The baseline is a broker that only sends a message to as many clients and collects their replies. The five variants
+// take turns.
 func measureCommand(ctx context.Context, r *run, admin *client.Client, agents int) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
 	defer cancel()
@@ -160,8 +164,9 @@ func runProgram(ctx context.Context, admin *client.Client, program string, agent
 	return err
 }
 
-// startFanOut starts a broker, and clients that return each message, until ctx ends. The result publishes one message
-// to all, and waits for their replies. Like agents, they use TLS, acknowledgements and confirms.
+// startFanOut starts a message broker, and clients that echo each message until ctx ends. The returned function
+// publishes one message to all clients and waits for their replies. Like agents, the clients use TLS, acknowledgements
+// and publisher confirms.
 func startFanOut(ctx context.Context, clients int) (round func() error, err error) {
 	certified := httptest.NewTLSServer(nil) // only for its certificate
 	certified.Close()
@@ -199,7 +204,8 @@ func startFanOut(ctx context.Context, clients int) (round func() error, err erro
 	}, err
 }
 
-// consumeBare opens a connection that consumes a new queue.
+// consumeBare connects to the broker, declares a queue, binds it to the exchange under its own name, and starts
+// consuming. Publisher confirms are enabled on the returned channel.
 func consumeBare(
 	broker net.Addr, trust *tls.Config, queue, exchange string,
 ) (*amqp.Channel, <-chan amqp.Delivery, error) {

@@ -55,7 +55,7 @@ func (f fileSet) application(name string, from, to int) map[string]any {
 	return map[string]any{"name": name, "files": list}
 }
 
-// write creates the files as they are described.
+// write creates the files with the correct content and mode.
 func (f fileSet) write() error {
 	for i := range f.count {
 		if err := errors.Join(os.WriteFile(f.path(i), []byte(content(i)), 0o644), os.Chmod(f.path(i), 0o644)); err != nil {
@@ -84,7 +84,7 @@ func (f fileSet) damage(n int) error {
 	return nil
 }
 
-// verify returns an error unless all files are as described.
+// verify returns the metadata of all files, or an error if a file has the wrong content or mode.
 func (f fileSet) verify() ([]os.FileInfo, error) {
 	infos := make([]os.FileInfo, f.count)
 	for i := range infos {
@@ -98,15 +98,15 @@ func (f fileSet) verify() ([]os.FileInfo, error) {
 		}
 
 		if string(got) != content(i) || infos[i].Mode() != 0o644 {
-			return nil, fmt.Errorf("%s is not as described", f.path(i))
+			return nil, fmt.Errorf("%s has the wrong content or mode", f.path(i))
 		}
 	}
 
 	return infos, nil
 }
 
-// timeRepair damages n files and returns how many milliseconds repair takes. It fails unless repair writes exactly
-// these.
+// timeRepair damages n files and returns how many milliseconds repair takes. It fails if a file is still wrong
+// afterwards, or if repair wrote more than n files.
 func (f fileSet) timeRepair(n int, repair func() error) (float64, error) {
 	before, err := f.verify()
 	if err := errors.Join(err, f.damage(n)); err != nil {

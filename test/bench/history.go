@@ -74,7 +74,7 @@ func largeSection() section {
 	return s
 }
 
-// lone is a site of one node whose heap can be read.
+// lone is a single-node cluster whose heap profile can be read.
 type lone struct {
 	*site.Site
 	node  *site.Node
@@ -177,7 +177,8 @@ type aging struct {
 	after          func(day int, store *fleetseed.Offline) error // is called after each day, from 1 on; may be nil
 }
 
-// age runs the workload on a copy of the node's state, up to now.
+// age copies the node's state and simulates the last 90 days of a fleet on the copy, one day at a time. The node itself
+// is not changed.
 func (r *run) age(ctx context.Context, l lone, a aging) (err error) {
 	days := pick(r, agedDays, 3)
 	start := time.Now()
@@ -227,7 +228,9 @@ func runHistory(ctx context.Context, r *run) error {
 	})
 }
 
-// measureHeap restores the hosts after a third of the time and at its end. The heap of the empty node is subtracted.
+// measureHeap simulates 90 days of a fleet, and restores the state into the node on day 30 and on day 90. It reports
+// the node's heap per host without the heap of an empty node, how that grows between the two days, and the store's
+// write amplification.
 func (r *run) measureHeap(ctx context.Context, l lone) error {
 	hosts := pick(r, 2000, 12)
 	days := pick(r, agedDays, 3)
@@ -266,7 +269,7 @@ func (r *run) measureHeap(ctx context.Context, l lone) error {
 				r.add(Against(rowWritten, 1+(before-others)/float64(store.LogBytes()), AtMost(10))) // 1 is the log itself
 			}
 
-			others += after - before
+			others += after - before // the snapshot for the restore is not a write of the store
 			return errors.Join(err, failed)
 		},
 	})
@@ -289,7 +292,7 @@ func (l lone) heapInUse(ctx context.Context) (float64, error) {
 	return l.heap(ctx)
 }
 
-// agedListings returns the pages of the section fleet that have rows here, and those of history.
+// agedListings returns the lists of the section fleet, with filters that match aged hosts, and two lists of history.
 func agedListings() (all []listing) {
 	for _, l := range listings() {
 		if l.query.Has("q") {
@@ -309,6 +312,8 @@ func agedListings() (all []listing) {
 		})
 }
 
+// runLarge simulates 90 days of 10,000 hosts and restores the result into one node. It reports the node's peak memory
+// during the restore and the processor time of a restart, and then measures normal use with useLarge.
 func runLarge(ctx context.Context, r *run) error {
 	return r.withLone(ctx, func(l lone) (err error) {
 		hosts := pick(r, 10_000, 60)
@@ -370,7 +375,9 @@ func (r *run) addPeak(row string, l lone) error {
 	return err
 }
 
-// useLarge saves a backup while the sweeps of a new leader run, and then reads lists. Its log had logged bytes before.
+// useLarge measures a node that has just restarted with many hosts. It saves a backup while the new leader's garbage
+// collection runs, waits for that to finish, and then times each list. It also reports disk use and peak memory. logged
+// is the size of the node's log after the restart, so that an earlier collection is ignored.
 func (r *run) useLarge(ctx context.Context, l lone, hosts, logged int) error {
 	r.log("saving a backup")
 	if err := l.admin.Stream(ctx, client.Op{Name: "cluster.snapshot.save"}, nil, 0, io.Discard); err != nil {
@@ -415,7 +422,7 @@ func diskUse(dir string) (size float64, err error) {
 
 		if stat, ok := info.Sys().(*syscall.Stat_t); ok && !seen[stat.Ino] {
 			seen[stat.Ino] = true
-			size = size + float64(stat.Blocks*512)
+			size += float64(stat.Blocks * 512)
 		}
 
 		return nil

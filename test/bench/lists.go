@@ -31,6 +31,7 @@ type listing struct {
 	write       func(round int) client.Op // is sent before each page; may be nil
 }
 
+// listings returns the list requests that are measured. The first is the unfiltered list of hosts.
 func listings() []listing {
 	const hosts = "fleet.hosts.list"
 	describe := func(route string, params ...string) func(int) client.Op {
@@ -84,6 +85,8 @@ func listsSection() section {
 	return s
 }
 
+// runLists fills one node with 10,000 hosts, of which 1,000 have running agents. It measures the server's processor
+// time for each list, commands on all agents, the memory per host, and a list during a large rollout.
 func runLists(ctx context.Context, r *run) (err error) {
 	hosts := pick(r, 10_000, 200)
 	connected := pick(r, 1000, 20)
@@ -167,7 +170,8 @@ func waitUntilSettled(ctx context.Context, admin *client.Client, hosts, connecte
 	})
 }
 
-// measure returns the processor time of the whole server during each request, in milliseconds.
+// measure requests the list rounds times. For each round, it returns the processor time that the server with the given
+// process id used, in milliseconds. That includes the listing's write, if it has one.
 func (l listing) measure(ctx context.Context, admin *client.Client, pid, rounds int) (samples []float64, err error) {
 	for round := range rounds {
 		before, err := processorTime(pid)

@@ -1,7 +1,5 @@
-// Command bench measures what Muster promises about speed. Each measurement alternates with one of a baseline
-// in the same run: commits with plain hashicorp/raft, the REST API and failover with etcd. It also measures a
-// write that affects 10,000 hosts, and an idle agent. It prints a table and writes one JSON object per line.
-// See DESIGN.md.
+// Command bench measures Muster's speed and memory use, and compares them with targets and with other systems such as
+// etcd. It prints a table, and writes the results to a file as JSON lines. DESIGN.md describes its sections.
 package main
 
 import (
@@ -21,6 +19,7 @@ import (
 // runLimit bounds the whole run.
 const runLimit = 2 * time.Hour
 
+// main runs the sections that the flags select. The benchmark also starts this program as its own child processes.
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == childArg {
 		os.Exit(childMain(os.Args[2:]))
@@ -148,7 +147,8 @@ func pick[T any](r *run, full, quick T) T {
 	return full
 }
 
-// benchmark runs the sections, also those after one that fails.
+// benchmark runs the selected sections, each in a temporary directory, prints a table for each, and writes all rows to
+// o.out. A section that fails does not stop the others, and its missing rows are shown as not measured.
 func benchmark(ctx context.Context, o options) (err error) {
 	dir, err := os.MkdirTemp("", "muster-bench-")
 	if err != nil {
@@ -195,7 +195,7 @@ func benchmark(ctx context.Context, o options) (err error) {
 	return errors.Join(append(errs, Write(o.out, all))...)
 }
 
-// complete returns the rows of a section in their order. For a missing one it adds a row that does not hold.
+// complete returns the section's rows in their declared order. A row that was not measured is shown as missing its bar.
 func complete(s section, given []Row) (out []Row) {
 	for _, w := range s.rows {
 		row := Row{Name: w.name, Bar: w.bar, Note: "not measured"}

@@ -29,7 +29,8 @@ type manyAgents struct {
 	cancel  context.CancelFunc
 }
 
-// startAgents enrolls and starts agents that only run programs, in the environment of a site.
+// startAgents enrolls count agents in the site's environment, and runs them in this process until stop is called. The
+// agents can only run programs and answer inventory commands.
 func startAgents(ctx context.Context, r *run, s *site.Site, count int) (*manyAgents, error) {
 	machine, err := sys.New(sys.Options{})
 	if err != nil {
@@ -76,35 +77,36 @@ func newToken(ctx context.Context, s *site.Site) (token wire.EnrollToken, err er
 	return wire.ParseEnrollToken(strings.TrimSpace(string(text)))
 }
 
-// start enrolls an agent, and runs it with the options o until ctx ends.
+// start enrolls an agent under name, and runs it in the background until ctx ends. It fills in the agent's identity and
+// state directory in o.
 func (m *manyAgents) start(
 	ctx context.Context, token wire.EnrollToken, name string, urls []string, o agent.Options,
 ) error {
 	log := slog.New(slog.DiscardHandler)
-	folder, err := agent.OpenState(filepath.Join(m.dir, name))
+	stateDir, err := agent.OpenState(filepath.Join(m.dir, name))
 	if err != nil {
 		return err
 	}
 
 	var a *agent.Agent
-	if err = agent.Enroll(ctx, folder, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
+	if err = agent.Enroll(ctx, stateDir, agent.EnrollOptions{Log: log, URLs: urls, Token: token, Name: name}); err == nil {
 		o.Log = log
-		o.State = folder.Dir
-		o.Identity = *folder.Identity
-		o.Key = folder.Key
+		o.State = stateDir.Dir
+		o.Identity = *stateDir.Identity
+		o.Key = stateDir.Key
 		o.Version = "bench"
 		a, err = agent.Open(o)
 	}
 
 	if err != nil {
-		return errors.Join(err, folder.Close())
+		return errors.Join(err, stateDir.Close())
 	}
 
 	m.running.Go(func() error {
 		var parts errgroup.Group
-		parts.Go(func() error { return a.Connect(ctx, folder.Dir, urls) })
+		parts.Go(func() error { return a.Connect(ctx, stateDir.Dir, urls) })
 		parts.Go(func() error { return a.Run(ctx) })
-		return errors.Join(parts.Wait(), a.Close(), folder.Close())
+		return errors.Join(parts.Wait(), a.Close(), stateDir.Close())
 	})
 
 	return nil

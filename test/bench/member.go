@@ -40,6 +40,8 @@ type member struct {
 	count []int64 // number of acknowledged commits of each client
 }
 
+// newMember starts a node of Muster's cluster layer, without API or agents, from JSON-encoded memberArgs. Its only
+// table holds the benchmark's rows.
 func newMember(ctx context.Context, raw json.RawMessage) (part, error) {
 	a, err := decode[memberArgs](raw)
 	if err != nil {

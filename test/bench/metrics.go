@@ -33,8 +33,8 @@ func metricsSection() section {
 	}
 }
 
-// runMetrics measures several pairs of clusters, since two equal clusters also differ by several percent for as long as
-// they run.
+// runMetrics measures what metrics cost, by comparing a cluster that is scraped with one that has metrics disabled. It
+// uses several pairs of clusters, because even two identical clusters differ by a few percent for as long as they run.
 func runMetrics(ctx context.Context, r *run) error {
 	load, err := BuildLoad(ctx, r.dir)
 	if err != nil {
@@ -64,7 +64,9 @@ func runMetrics(ctx context.Context, r *run) error {
 	return nil
 }
 
-// withPair starts a cluster without metrics and one with them, and scrapes the second at intervals while measure runs.
+// withPair starts two clusters, the first without metrics and the second with them, and calls measure. Meanwhile it
+// scrapes the second cluster at the interval that it passes to measure. pair numbers the call, so that each pair gets
+// its own directories.
 func (r *run) withPair(
 	ctx context.Context, pair int, measure func(context.Context, [2]*Muster, time.Duration) error,
 ) (err error) {
@@ -148,9 +150,11 @@ func scrape(ctx context.Context, s *site.Site) error {
 	return nil
 }
 
-// compareIdle measures both clusters at the same time, and takes the mean of the nodes of each.
+// compareIdle compares the mean processor time per node of two idle clusters, over the same period.
 func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Duration) error {
 	var used [2]float64
+
+	// The time used is the reading at the end minus the reading at the start.
 	add := func(sign float64) error {
 		for i, m := range both {
 			for _, n := range m.Site.Nodes {
@@ -182,8 +186,9 @@ func (r *run) compareIdle(ctx context.Context, both [2]*Muster, period time.Dura
 	return nil
 }
 
-// measurePuts adds the results of each cluster to loads. The first round warms up. It is long enough for the heaps to
-// reach their size, since the first use of a page is slow, and more so in a virtual machine.
+// measurePuts runs the load generator against both clusters in turn, and appends the results of cluster i to loads[i].
+// The first round is discarded. It is longer, so that the heaps reach their final size: the first use of a memory page
+// is slow, especially in a virtual machine.
 func (r *run) measurePuts(ctx context.Context, load string, both [2]*Muster, first int, loads *[2][]LoadReport) error {
 	for round := range pick(r, 9, 2) {
 		period := pick(r, 2*time.Second, time.Second)

@@ -23,8 +23,10 @@ const (
 	nodesCore, agentsCore = "0", "1"
 )
 
-// measureOverload moves the nodes to one core and the agents to another. It starves the nodes and kills a follower,
-// whose agents then turn to the others. The nodes stay on their core.
+// measureOverload checks that overloaded nodes keep their connections. It pins the nodes to one core, fills that core
+// with busy loops, and kills a follower, whose agents then reconnect to the other nodes. It reports how many
+// connections the surviving nodes lost, and how long it took until all agents were back. The nodes stay pinned
+// afterwards.
 func (c *crowd) measureOverload(ctx context.Context) error {
 	leader, err := c.site.Leader(ctx)
 	if err != nil {
@@ -129,7 +131,8 @@ func (c *crowd) measureMemory(ctx context.Context) error {
 	return err
 }
 
-// liveMemory returns the bytes of the heaps and stacks of all running nodes, after a garbage collection.
+// liveMemory returns the total size of the heaps and stacks of all running nodes. It reads the totals from each node's
+// heap profile, which runs a garbage collection first.
 func (c *crowd) liveMemory(ctx context.Context) (bytes float64, err error) {
 	for i, n := range c.site.Nodes {
 		if !n.Running() {

@@ -66,7 +66,7 @@ func startMusterWith(ctx context.Context, cfg site.Config) (*Muster, error) {
 	return p, nil
 }
 
-// prepare creates the organization, and an application key that may write its settings.
+// prepare creates the organization, and an API key that may write its settings.
 func (p *Muster) prepare(ctx context.Context) error {
 	c, err := p.Site.Client(0)
 	if err != nil {
@@ -86,7 +86,7 @@ func (p *Muster) prepare(ctx context.Context) error {
 	}
 
 	if err := c.Call(ctx, op, &key); err != nil {
-		return fmt.Errorf("making the application key: %w", err)
+		return fmt.Errorf("creating the API key: %w", err)
 	}
 
 	return os.WriteFile(p.keyFile, []byte(key.Token+"\n"), 0o600)
@@ -133,7 +133,8 @@ type Etcd struct {
 	urls  []string
 }
 
-// StartEtcd starts the etcd of this machine.
+// StartEtcd starts three members of the installed etcd on free loopback ports, with their data below dir, and waits
+// until they have a leader.
 func StartEtcd(ctx context.Context, dir string) (*Etcd, error) {
 	bin, err := exec.LookPath("etcd")
 	if err != nil {
@@ -222,6 +223,7 @@ func (p *Etcd) Leader(ctx context.Context) (int, error) {
 	return leader, err
 }
 
+// call posts a JSON body to a node's gateway, and decodes the response into out.
 func (p *Etcd) call(ctx context.Context, node int, path, body string, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

@@ -47,13 +47,17 @@ const (
 )
 
 const fleetApplication = `{"name": "web",
-	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}}, {"name": "Root", "key": "root", "value": "/srv"}]}`
+	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}},
+		{"name": "Root", "key": "root", "value": "/srv"}]}`
 
-const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"], "do": [{"action": "update", "resource": "file://site.conf"},
-	{"action": "restart", "resource": "service://nginx"}]}]}`
+const fleetHandlers = `{"handlers": [{"name": "reload", "on": ["port"],
+	"do": [{"action": "update", "resource": "file://site.conf"}, {"action": "restart", "resource": "service://nginx"}]}]}`
 
 const fleetTemplate = "server {\n  listen ${port};\n  server_name ${_host.name}.example.org;\n  root ${root};\n}\n"
 
+// runPlanning creates 10,000 hosts on three nodes, and repeatedly changes a setting that all of them use. It reports
+// the response time of that request, the leader's processor time until all hosts' changes are planned, and how much the
+// planning slows down other requests.
 func runPlanning(ctx context.Context, r *run) (err error) {
 	hosts := pick(r, 10_000, 200)
 	s, err := site.Start(ctx, site.Config{Bin: r.bin, Dir: r.dir, Nodes: 3})
@@ -96,7 +100,7 @@ type fleet struct {
 	site    *site.Site
 	bin     string // directory with the built programs
 	hosts   int
-	clients []*client.Client // of each node, with an application key
+	clients []*client.Client // one for each node, with an API key
 }
 
 func hostName(i int) string { return fmt.Sprintf("host%05d", i) }
@@ -111,8 +115,8 @@ func in(more ...string) map[string]string {
 	return p
 }
 
-// create creates the organization and the hosts, each with its machine. The application gets its file and its
-// handler last, so that no changes are queued for them before.
+// create creates the organization, a client for each node, and the hosts. The application gets its file and handler
+// last, so that creating the hosts queues no changes for them. The fleet is left without any changes.
 func (f *fleet) create(ctx context.Context) error {
 	admin, err := f.site.Client(0)
 	if err != nil {
@@ -228,10 +232,16 @@ func (f *fleet) planned(ctx context.Context) error {
 }
 
 // planningRound is the result of one round.
-type planningRound struct{ answered, took, cpu, before, during float64 }
+type planningRound struct {
+	answered       float64 // response time of the request that changes the setting, in milliseconds
+	took           float64 // time until all changes are planned, in seconds
+	cpu            float64 // the leader's processor time for planning, in seconds
+	before, during float64 // p99 of other requests, in milliseconds
+}
 
-// round changes the setting twice: once during other requests, to measure their latency, and once without them,
-// to measure the leader's processor time.
+// round changes the setting twice, to port and to port+1. The first change runs beside other requests, to compare their
+// latency before and during the planning. The second runs alone, so that the leader's processor time is spent only on
+// planning. round then deletes the planned changes.
 func (f *fleet) round(ctx context.Context, port int) (m planningRound, err error) {
 	leader, err := f.site.Leader(ctx)
 	if err != nil {
@@ -329,6 +339,8 @@ type sample struct {
 	took time.Duration
 }
 
+// startBackgroundLoad starts clients that send reads and writes at a fixed rate, and records when each request started
+// and how long it took. They run until end is called.
 func (f *fleet) startBackgroundLoad(ctx context.Context) *backgroundLoad {
 	ctx, cancel := context.WithCancel(ctx)
 	o := &backgroundLoad{cancel: cancel}

@@ -32,35 +32,41 @@ func (f *fleet) populate(ctx context.Context, admin *client.Client) error {
 	})
 }
 
-// fill adds the hosts to a state.
+// fill adds the hosts to a state, in transactions of hostsAtOnce.
 func fill(ctx context.Context, store state.Updater, hosts int) error {
 	for first := 0; first < hosts; first += hostsAtOnce {
 		err := store.Update(ctx, func(tx *state.Tx) error {
-			org, err := lookup.OrganizationByName(tx, fleetOrg)
-			if err != nil {
-				return err
-			}
-
-			env, err := lookup.ByName[model.EnvironmentRow](tx, org.ID, fleetEnv)
-			if err != nil {
-				return err
-			}
-
-			for i := first; i < min(first+hostsAtOnce, hosts); i++ {
-				if _, err := orchestrate.CreateHost(tx, org.ID, env.ID,
-					model.Host{Name: hostName(i), Applications: []string{"web"}}); err != nil {
-					return err
-				}
-
-				if _, err := orchestrate.AdoptHost(tx, org.ID, env.ID, hostName(i)); err != nil {
-					return err
-				}
-			}
-
-			return nil
+			return createHosts(tx, first, min(first+hostsAtOnce, hosts))
 		})
 		if err != nil {
 			return fmt.Errorf("making hosts from %d on: %w", first, err)
+		}
+	}
+
+	return nil
+}
+
+// createHosts creates the hosts numbered from first up to but not including end, each with the application web and a
+// machine.
+func createHosts(tx *state.Tx, first, end int) error {
+	org, err := lookup.OrganizationByName(tx, fleetOrg)
+	if err != nil {
+		return err
+	}
+
+	env, err := lookup.ByName[model.EnvironmentRow](tx, org.ID, fleetEnv)
+	if err != nil {
+		return err
+	}
+
+	for i := first; i < end; i++ {
+		host := model.Host{Name: hostName(i), Applications: []string{"web"}}
+		if _, err := orchestrate.CreateHost(tx, org.ID, env.ID, host); err != nil {
+			return err
+		}
+
+		if _, err := orchestrate.AdoptHost(tx, org.ID, env.ID, host.Name); err != nil {
+			return err
 		}
 	}
 

@@ -67,9 +67,8 @@ func (b Bar) MarshalJSON() ([]byte, error) {
 	return json.Marshal(b.value)
 }
 
-// Row is one result. Ratio is Value divided by Baseline, or the inverse if the name says "times faster", and
-// Bar applies to it. Without a baseline, Baseline
-// and Ratio are 0 and Bar applies to Value.
+// Row is one result. If it has a baseline, Bar applies to Ratio, which is Value divided by Baseline, or the inverse if
+// the name says "times faster". Otherwise Baseline and Ratio are 0, and Bar applies to Value.
 type Row struct {
 	Name     string  `json:"name"`
 	Value    float64 `json:"value"`
@@ -124,7 +123,8 @@ func Quantile(samples []time.Duration, q float64) float64 {
 	return float64(s[min(max(i, 0), len(s)-1)].Nanoseconds()) / 1e6
 }
 
-// Print writes the table and lists the rows that do not hold.
+// Print writes the rows as a table whose baseline column has the given heading. Below the table, it repeats the rows
+// that miss their bar.
 func Print(w io.Writer, baseline string, rows []Row) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	_, _ = fmt.Fprintf(tw, "what\tmuster\t%s\tratio\tbar\tholds\n", baseline)

@@ -68,6 +68,8 @@ func (p *pair) stop() error {
 	return errors.Join(errs...)
 }
 
+// runREST compares the throughput of Muster's REST API with etcd, for writes with 64 and 256 clients and for reads with
+// 64. The two systems take turns.
 func runREST(ctx context.Context, r *run) (err error) {
 	p, err := startPair(ctx, r)
 	if err != nil {

@@ -22,7 +22,8 @@ type system struct {
 // startLimit bounds how long a system may take to elect a leader or to add a voter.
 const startLimit = time.Minute
 
-// startCluster starts three nodes of Muster.
+// startCluster starts three nodes of Muster as child processes. The first creates the cluster, and each of the others
+// joins with a token and becomes a voter before the next starts.
 func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 	s := &system{name: "muster"}
 	defer func() {
@@ -63,7 +64,7 @@ func startCluster(ctx context.Context, r *run) (_ *system, err error) {
 	return s, nil
 }
 
-// startBare starts three nodes of plain Raft.
+// startBare starts three nodes of plain Raft as child processes, and bootstraps a cluster with all of them as voters.
 func startBare(ctx context.Context, r *run) (_ *system, err error) {
 	s := &system{name: "bare raft"}
 	defer func() {

@@ -38,6 +38,8 @@ func filesSection() section {
 	}
 }
 
+// uploadFiles uploads 1 GiB of random data as 256 files, and reports how much the node's live heap and peak resident
+// memory grow. Both should stay far below the size of the data.
 func (r *run) uploadFiles(ctx context.Context, l lone) error {
 	app := model.Application{Name: "files"}
 	for i := range pick(r, 256, 2) {
@@ -99,31 +101,33 @@ func organizationsSection() section {
 	}
 }
 
+// measureOrganizations compares an empty node with the same node after it has received 2,000 organizations: its idle
+// processor time and its heap. It then measures the two requests whose responses list all organizations of a user.
 func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	count := pick(r, 2000, 3)
 	period := pick(r, 30*time.Second, time.Second)
-	var idle, heap [2]float64
-	for i := range idle {
-		var err, failed error
-		if i == 1 {
-			err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error {
-				return fleetseed.Organizations(ctx, store, count)
-			})
-			pause(ctx, pick(r, 100*time.Second, 0)) // meanwhile the seeded agents go offline, and the contents are swept
-		}
-
-		if err = errors.Join(err, l.settle(ctx)); err != nil {
-			return err
-		}
-
-		idle[i], err = l.load(ctx, period)
-		if heap[i], failed = l.heap(ctx); err != nil || failed != nil {
-			return errors.Join(err, failed)
-		}
+	emptyLoad, emptyHeap, err := l.measureIdle(ctx, period)
+	if err != nil {
+		return err
 	}
 
-	r.add(Compare(rowIdleOrganizations, []float64{1000 * idle[1]}, []float64{1000 * idle[0]}, None()))
-	r.add(Against(rowOrganizationHeap, (heap[1]-heap[0])/1000/float64(count), None()))
+	err = fleetseed.EditSite(ctx, l.Site, r.bin, func(store state.Updater) error {
+		return fleetseed.Organizations(ctx, store, count)
+	})
+	if err != nil {
+		return err
+	}
+
+	// Meanwhile, the seeded agents go offline and the garbage collection runs.
+	pause(ctx, pick(r, 100*time.Second, 0))
+	load, heap, err := l.measureIdle(ctx, period)
+	if err != nil {
+		return err
+	}
+
+	r.add(Compare(rowIdleOrganizations, []float64{1000 * load}, []float64{1000 * emptyLoad}, None()))
+	r.add(Against(rowOrganizationHeap, (heap-emptyHeap)/1000/float64(count), None()))
+
 	requests := map[string]func() (int, error){
 		rowOrganizations: func() (int, error) {
 			all, err := l.admin.ListOrganizations(ctx)
@@ -136,23 +140,59 @@ func (r *run) measureOrganizations(ctx context.Context, l lone) error {
 	}
 
 	for row, request := range requests {
-		var samples []float64
-		for range 9 {
-			before, err := processorTime(l.node.Pid())
-			if got, err := request(); err != nil || got < count {
-				return errors.Join(err, fmt.Errorf("%s: got %d of %d organizations", row, got, count))
-			}
-
-			after, gone := processorTime(l.node.Pid())
-			if err = errors.Join(err, gone); err != nil {
-				return err
-			}
-
-			samples = append(samples, (after-before).Seconds()*1000)
+		median, err := l.measureRequest(request, count)
+		if err != nil {
+			return fmt.Errorf("%s: %w", row, err)
 		}
 
-		r.add(Against(row, Median(samples), AtMost(200)))
+		r.add(Against(row, median, AtMost(200)))
 	}
 
 	return nil
+}
+
+// measureIdle waits until the node is idle. It returns how many cores the node then uses during period, and the size of
+// its heap in bytes.
+func (l lone) measureIdle(ctx context.Context, period time.Duration) (load, heap float64, err error) {
+	if err := l.settle(ctx); err != nil {
+		return 0, 0, err
+	}
+
+	load, err = l.load(ctx, period)
+	if err != nil {
+		return 0, 0, err
+	}
+
+	heap, err = l.heap(ctx)
+	return load, heap, err
+}
+
+// measureRequest returns the node's median processor time for a request, in milliseconds. request returns how many
+// organizations the response lists, which must be at least want.
+func (l lone) measureRequest(request func() (int, error), want int) (float64, error) {
+	var samples []float64
+	for range 9 {
+		before, err := processorTime(l.node.Pid())
+		if err != nil {
+			return 0, err
+		}
+
+		listed, err := request()
+		if err != nil {
+			return 0, err
+		}
+
+		if listed < want {
+			return 0, fmt.Errorf("got %d of %d organizations", listed, want)
+		}
+
+		after, err := processorTime(l.node.Pid())
+		if err != nil {
+			return 0, err
+		}
+
+		samples = append(samples, (after-before).Seconds()*1000)
+	}
+
+	return Median(samples), nil
 }

@@ -12,16 +12,16 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// tool keeps a set of files as described.
+// tool is a configuration management tool, together with the files that it manages and its measured times.
 type tool struct {
 	name  string
 	files fileSet
 	apply func(ctx context.Context) error
-	every int               // it runs in one of so many rounds
+	every int               // the tool runs only in every n-th round
 	times map[int][]float64 // in milliseconds, by the number of damaged files
 }
 
-// describer writes the description of files to a directory, and returns the command line that applies it.
+// describer writes a tool's configuration for the files to dir, and returns the command line that applies it.
 type describer func(dir string, files fileSet) (argv []string, err error)
 
 // commandTool returns a tool that is a fresh process each time. Its files exist already.

@@ -161,7 +161,7 @@ func TestDemoStopsEverythingWhenInterrupted(t *testing.T) {
 	select {
 	case err := <-ended:
 		if err == nil {
-			t.Error("it ended with status 0 before it was done")
+			t.Error("it exited with status 0 before it was done")
 		}
 	case <-time.After(poll.Timeout):
 		_ = cmd.Process.Kill()

@@ -1,6 +1,6 @@
-// Command demo shows on this machine, without root, what Muster is for. It starts three nodes and two agents on
-// scratch roots, applies a site with a role, detects and repairs drift, runs a handler and kills the leader. Each
-// step is checked in the API and on disk. If a check fails, the demonstration ends with status 1.
+// Command demo demonstrates Muster on this machine, without root. It starts three nodes and two agents that manage
+// scratch directories. It then applies a site with a role, detects and repairs drift, runs a handler, and kills the
+// leader. Each step is checked through the API and on disk. If a check fails, the command exits with status 1.
 package main
 
 import (
@@ -100,7 +100,8 @@ type step struct {
 	do    func(ctx context.Context) (string, error) // returns what was checked, and the output of commands
 }
 
-// runSteps runs the steps in order, and prints a line for each and a summary.
+// runSteps runs the steps in order, and stops at the first failure. It prints each step's title, duration and output,
+// and a summary at the end.
 func (d *demo) runSteps(ctx context.Context, steps []step) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, runTimeout,
 		fmt.Errorf("the demonstration took longer than %s", runTimeout))
@@ -169,7 +170,8 @@ func (d *demo) login() []string {
 	}
 }
 
-// printAccess prints how to use and how to stop what is still running.
+// printAccess prints the addresses of the processes that keep running, some commands to try, and the command that stops
+// them.
 func (d *demo) printAccess() {
 	fmt.Fprintf(d.out, "\nAll processes are still running. State, logs and scratch roots are in %s\n", d.dir)
 	for _, n := range d.site.Nodes {

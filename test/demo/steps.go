@@ -57,11 +57,11 @@ handlers: [{"on": [greeting], do: [{action: execute, resource: "file://note"}]}]
 func (d *demo) steps() []step {
 	return []step{
 		{"three nodes, as three processes", d.startNodes},
-		{"a site in YAML: an application, and a role that gives it", d.applySite},
+		{"a site in YAML: an application, and a role that assigns it", d.applySite},
 		{"two agents enroll, each on a scratch root", d.startAgents},
 		{"a label puts both hosts into the role, so they get the application", d.install},
 		{"a managed file is changed by hand: Muster reports the drift", d.drift},
-		{"one command puts the file back", d.repair},
+		{"one command restores the file", d.repair},
 		{"a setting is changed: its handler runs", d.handler},
 		{"the leader is killed: the next change still arrives", d.killLeader},
 	}
@@ -95,6 +95,9 @@ func (d *demo) call(ctx context.Context, node int, op client.Op, out any) error 
 	return c.Call(ctx, op, out)
 }
 
+// applySite writes a site directory with one application and one role, and applies it through the first node. To show
+// that the result is replicated, it reads the template back from the third node. Like every step, it returns the text
+// to print.
 func (d *demo) applySite(ctx context.Context) (string, error) {
 	shown := "written through one node, and read back on another\n"
 	for _, f := range [][2]string{
@@ -166,7 +169,8 @@ func (d *demo) waitState(ctx context.Context, a *site.Agent, want model.HostStat
 	})
 }
 
-// waitForChanges waits until all changes of a host after the given number are done. It fails if a task failed.
+// waitForChanges asks the given node until all changes of the agent's host with a number above after are done. It fails
+// if there is no such change, if a task failed, or as soon as the agent exits.
 func (d *demo) waitForChanges(ctx context.Context, node int, a *site.Agent, after int) error {
 	c, err := d.client(node)
 	if err != nil {
@@ -249,6 +253,8 @@ func wantMotd(a *site.Agent, greeting string) string {
 	return "Welcome to " + a.Host + ".\n" + greeting + "\n- alice\n- bob\n"
 }
 
+// install labels both hosts so that the role matches them, waits for the resulting changes, and checks the rendered
+// file on disk.
 func (d *demo) install(ctx context.Context) (string, error) {
 	before, err := d.lastChanges(ctx, 0)
 	if err != nil {
@@ -291,6 +297,8 @@ func (d *demo) errorsOf(ctx context.Context, node int, a *site.Agent) ([]model.C
 	})
 }
 
+// drift edits the managed file on the first host, and waits until Muster reports the drift. It returns the output of
+// the commands that show it.
 func (d *demo) drift(ctx context.Context) (string, error) {
 	a := d.agents[0]
 	if err := os.WriteFile(filepath.Join(a.Root, motdPath),
@@ -315,7 +323,7 @@ func (d *demo) drift(ctx context.Context) (string, error) {
 
 	elapsed := time.Since(at)
 	if found.Application != app || found.Name != "motd" {
-		return "", fmt.Errorf("the drift is that of %s/%s", found.Application, found.Name)
+		return "", fmt.Errorf("drift was reported for the wrong resource, %s/%s", found.Application, found.Name)
 	}
 
 	if err := d.waitState(ctx, a, model.HostError); err != nil {
@@ -368,7 +376,7 @@ func (d *demo) repair(ctx context.Context) (string, error) {
 		return "", err
 	}
 
-	return "the file is as described again, and the drift is gone\n" + shown, nil
+	return "the file is in its desired state again, and the drift is gone\n" + shown, nil
 }
 
 func (d *demo) handler(ctx context.Context) (string, error) {
@@ -387,7 +395,8 @@ func (d *demo) handler(ctx context.Context) (string, error) {
 	return "a setting of the environment reached both hosts: file written, script run once on each", nil
 }
 
-// setGreeting sets the greeting of the environment through a node, and waits until both hosts have applied it.
+// setGreeting sets the environment's greeting with the API operation op on the given node, and waits until both hosts
+// have applied it. It retries the request, because the cluster may be electing a leader.
 func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) error {
 	before, err := d.lastChanges(ctx, node)
 	if err != nil {
@@ -418,6 +427,8 @@ func (d *demo) setGreeting(ctx context.Context, node int, op, greeting string) e
 	return nil
 }
 
+// killLeader kills the leader and changes the greeting through another node. It checks that both hosts receive the
+// change, and that the handler's script runs exactly once more on each.
 func (d *demo) killLeader(ctx context.Context) (string, error) {
 	leader, err := d.site.Leader(ctx)
 	if err != nil {

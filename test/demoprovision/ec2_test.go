@@ -41,7 +41,7 @@ func newEC2Rig(t *testing.T, nodes int) ec2Rig {
 	return r
 }
 
-// documented returns the block of commands of a page that contains a text.
+// documented returns the code block of a page that contains the given string.
 func (r *rig) documented(page, text string) string {
 	all := pages.Written(r.t, repository)
 	return all[slices.IndexFunc(all, func(b pages.Block) bool {

@@ -1,6 +1,6 @@
-// Command demoprovision takes a host from nothing to a machine with an application, then stops, starts and destroys it.
-// It runs the commands of demo.sh or pxe.sh beside a private libvirtd, and leaves nothing behind. Run it as root in the
-// root of the source tree.
+// Command demoprovision demonstrates provisioning. It creates a machine for a new host, installs an application on it,
+// and then stops, starts and destroys it. The commands are in demo.sh and pxe.sh, and run against a private libvirtd
+// that leaves nothing behind. Run it as root from the repository's root.
 package main
 
 import (
@@ -69,6 +69,8 @@ func prepare(ctx context.Context, driver string) error {
 	return setup.Run()
 }
 
+// run starts a private hypervisor and one node, writes a Debian image with the agent into the hypervisor's pool, and
+// runs the demonstration's script for the driver lxc, qemu or pxe. The script's output goes to out.
 func run(ctx context.Context, repository, driver string, out io.Writer) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, runTimeout)
 	defer cancel()
@@ -126,7 +128,7 @@ func run(ctx context.Context, repository, driver string, out io.Writer) (err err
 	return nil
 }
 
-// lab is an installation on a hypervisor.
+// lab is a cluster that runs in a hypervisor's network.
 type lab struct {
 	*hypervisor.Hypervisor
 	site     *site.Site

@@ -77,7 +77,7 @@ func newPXERig(t *testing.T, nodes int) pxeRig {
 	return r
 }
 
-// bootFile asks a node as firmware does after it has got an address. features is option 175.
+// bootFile asks a node as firmware does after it has received an address. features is option 175.
 func (r pxeRig) bootFile(node int, features ...byte) string {
 	r.t.Helper()
 	mac, _ := net.ParseMAC(metalMAC)
@@ -158,7 +158,7 @@ func (r pxeRig) wantOneInstallation() {
 	}
 }
 
-// awaitConsole waits until the machine has printed a text.
+// awaitConsole waits until the machine has printed the given string.
 func (r pxeRig) awaitConsole(text string) {
 	r.t.Helper()
 	r.until("until grep -aqs '" + text + "' pool/metal.log; do sleep 0.5; done")

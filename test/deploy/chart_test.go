@@ -92,7 +92,7 @@ func (o chartObjects) expect(t *testing.T, values map[string]string) {
 	}
 }
 
-// chartBlock returns the commands of the documentation that contain a text.
+// chartBlock returns the documentation's code block that contains the given string.
 func chartBlock(t *testing.T, text string) string {
 	t.Helper()
 	for _, b := range pages.Written(t, chartRepository) {

@@ -143,7 +143,7 @@ func (k *kube) until(script string) {
 	})
 }
 
-// documented runs the commands of the documentation that contain a text.
+// documented runs the documentation's code block that contains the given string.
 func (k *kube) documented(text string) string {
 	k.t.Helper()
 	return k.sh(chartBlock(k.t, text))

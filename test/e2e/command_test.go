@@ -94,7 +94,9 @@ func (r *rig) begin(node int, line string, more ...string) *running {
 			append(strings.Fields(line), more...)...),
 	}
 
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = r.musterEnvironment(node), p, p
+	p.cmd.Env = r.musterEnvironment(node)
+	p.cmd.Stdout = p
+	p.cmd.Stderr = p
 	r.must(p.cmd.Start())
 	return p
 }

@@ -136,7 +136,7 @@ func newExhauster(r *rig) *exhauster {
 	platform := `{"name": "p", "driver": {"className": "com.guardis.cortex.server.driver.LibvirtDriver"},
 		"settings": [{"key": "libvirt.connectUrl", "value": "qemu:///system?socket=` + e.hypervisor() + `"}]}`
 
-	// Only an administrator of the site may name a socket.
+	// Only a cluster administrator may name a socket.
 	r.call(client.Op{
 		Name:   "platforms.create",
 		Params: map[string]string{"org": hostileOrg},
@@ -284,7 +284,7 @@ func (e *exhauster) attacks() []attack {
 			request("PUT", "/organizations/none/inventory/designs/", design, spec.HeaderIdempotencyKey, usedKey)},
 		{"gzip with a used key", 400, 422, request("POST", "/organizations/none/applications/", bomb.String(),
 			"Content-Encoding", "gzip", spec.HeaderIdempotencyKey, usedKey)},
-		{"gzip with rights", 400, 400,
+		{"gzip with permission", 400, 400,
 			request("POST", inHostile+"/applications/", bomb.String(), "Content-Encoding", "gzip")},
 	}
 }

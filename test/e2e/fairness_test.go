@@ -49,7 +49,7 @@ type quiet struct {
 //
 // The attackers are one process with the lowest priority, and each pauses between its requests: there are always more
 // requests than may run, but not so many that answering them takes all processors, which the three nodes share in this
-// test. The test is about the turns that Muster gives, not about those of the kernel.
+// test. The test is about Muster's scheduling, not the kernel's.
 func TestHostileOrganizationDelaysNoOther(t *testing.T) {
 	q := newQuiet(t, site.Config{Prefix: []string{"env", "GOGC=100"}})
 	before := q.measure()

@@ -173,8 +173,9 @@ func (r *procedureRig) comodit(dir string, node int, args ...string) *running {
 		cmd: exec.CommandContext(ctx, "/usr/bin/python3", append([]string{filepath.Join(dir, "comodit")}, args...)...),
 	}
 
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append(os.Environ(), "HOME="+home,
-		"PYTHONPATH="+dir, "PYTHONDONTWRITEBYTECODE=1"), p, p
+	p.cmd.Env = append(os.Environ(), "HOME="+home, "PYTHONPATH="+dir, "PYTHONDONTWRITEBYTECODE=1")
+	p.cmd.Stdout = p
+	p.cmd.Stderr = p
 	r.must(p.cmd.Start())
 	return p
 }

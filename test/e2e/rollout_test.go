@@ -133,7 +133,7 @@ func (r rolloutRig) run(status int, line string, parts ...string) {
 	}
 }
 
-// checkStoppedAfter checks that no wave followed that of a host.
+// checkStoppedAfter checks that no wave started after the host's wave.
 func (r rolloutRig) checkStoppedAfter(host string) {
 	runs := r.runs()
 	if after := runs[slices.Index(runs, "end "+host)+1:]; len(after) > 2*4 {

@@ -27,7 +27,8 @@ import (
 )
 
 const agedApplication = `{"packages": [{"name": "%[1]s"}], "services": [{"name": "%[1]s", "enabled": true}],
-	"files": [{"name": "a", "path": "/etc/%[1]s/a"}, {"name": "b", "path": "/etc/%[1]s/b"}, {"name": "host", "path": "/etc/%[1]s/host"}],
+	"files": [{"name": "a", "path": "/etc/%[1]s/a"}, {"name": "b", "path": "/etc/%[1]s/b"},
+		{"name": "host", "path": "/etc/%[1]s/host"}],
 	"parameters": [{"name": "Port", "key": "%[1]s_port", "value": 80, "schema": {"type": "integer"}}],
 	"handlers": [{"name": "restart", "on": ["%[1]s_port"],
 		"do": [{"action": "update", "resource": "file://host"}, {"action": "restart", "resource": "service://%[1]s"}]}]}`
@@ -36,11 +37,12 @@ func agedApplications() []string {
 	return []string{"web", "db", "cache", "queue", "mail", "logs", "backup", "monitor"}
 }
 
-// Aged is an organization whose hosts get history on a simulated clock. Each has 8 applications with 3 files of 2 KB,
-// facts, packages that change each week, an answer like Facter's each day, 2 changes a day, and a drift every 25 days.
+// Aged is an organization whose hosts accumulate history on a simulated clock. Each host has 8 applications with 3
+// files of 2 KB, facts, packages that change weekly, daily output like Facter's, 2 changes a day, and drift every 25
+// days.
 //
-// The hosts of the environment prod get their changes from settings, with rollouts and audit records. Those of staging
-// get copies of these changes with their own files and catalogs, and of the earlier versions of documents. That takes a
+// The hosts in the environment prod get their changes the real way: from settings, with rollouts and audit records. The
+// hosts in staging get copies of those changes and of earlier document versions, adapted to each host. Copying takes a
 // quarter of the time.
 type Aged struct {
 	store   *Offline
@@ -51,8 +53,8 @@ type Aged struct {
 	day     int
 }
 
-// NewAged creates an organization with hosts that have applied their applications. The first planned of them are in
-// prod.
+// NewAged creates an organization with the given number of hosts, which have all installed their applications. The
+// first planned hosts are in prod, and the rest in staging.
 func NewAged(ctx context.Context, store *Offline, name string, hosts, planned int) (*Aged, error) {
 	a := &Aged{store: store, planned: planned, hosts: make([]*model.HostRow, hosts)}
 	if err := store.Update(ctx, func(tx *state.Tx) error { return a.createShared(tx, name) }); err != nil {
@@ -72,6 +74,8 @@ func NewAged(ctx context.Context, store *Offline, name string, hosts, planned in
 	return a, nil
 }
 
+// createShared creates what all hosts share: the organization with a large quota, both environments with an enrollment
+// token each, and the applications. Only the file "host" of an application differs between hosts.
 func (a *Aged) createShared(tx *state.Tx, name string) error {
 	org, err := createOrganization(tx, name)
 	if err != nil {
@@ -154,7 +158,8 @@ func (a *Aged) enroll(tx *state.Tx, i int) (err error) {
 		agents.RecordPresence(tx, []agents.Transition{{AgentID: agentOf(h), Up: true, Version: "1.10.0", Journal: "J"}}))
 }
 
-// work lets the agent of a host carry out all its changes. There must be one.
+// work plays the agent of host i: it takes the host's orders one by one, and reports every task as successful. It is an
+// error if the host has no order at all.
 func (a *Aged) work(ctx context.Context, i int) error {
 	h := a.hosts[i]
 	for done := 0; ; done++ {
@@ -233,7 +238,8 @@ func (a *Aged) eachHost(ctx context.Context, first, end int, write func(tx *stat
 	return g.Wait()
 }
 
-// changeSetting gives each host its n-th change.
+// changeSetting gives each host its n-th change. It changes a setting in prod, plans the rollout, and completes the
+// changes of the hosts there. It then copies the first host's change to each host in staging.
 func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	key := agedApplications()[n%len(agedApplications())] + "_port"
 	err := a.store.Update(ctx, func(tx *state.Tx) error {
@@ -253,7 +259,8 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 		}))
 	})
 
-	for more, planner := true, orchestrate.NewPlanner(a.store); more && err == nil; {
+	planner := orchestrate.NewPlanner(a.store)
+	for more := true; more && err == nil; {
 		_, more, err = planner.Step(ctx)
 	}
 
@@ -288,7 +295,7 @@ func (a *Aged) changeSetting(ctx context.Context, n int) error {
 	})
 }
 
-// original is a change that is done, with what it refers to.
+// original is a completed change that serves as the model for copies, with the contents that it refers to.
 type original struct {
 	change        *model.Change
 	order         *model.Order
@@ -319,7 +326,9 @@ func (o original) copyTo(tx *state.Tx, h *model.HostRow) error {
 	return errors.Join(err, state.Put(tx, &change), state.Put(tx, &order), state.Put(tx, counter))
 }
 
-// report stores what the agent of a host reports in a day. A drift ends after a day.
+// report stores what the agent of host i reports in one day: Facter's output, the package list once a week, and drift
+// every 25 days, which is resolved the next day. After the first day, a host in staging copies the document history of
+// a host in prod.
 func (a *Aged) report(tx *state.Tx, i int) error {
 	h := a.hosts[i]
 	put := func(command string, valueOf func(host, version int) []byte, version int) error {
@@ -342,7 +351,7 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 			Resource:   "/etc/web/a",
 			Sequence:   uint64(a.day + 1),
 			Compliant:  since == 1,
-			At:         tx.Now(), //nolint:gosec // not negative
+			At:         tx.Now(),
 			Expected:   json.RawMessage(`{"mode":"0644"}`),
 			Observed:   json.RawMessage(`{"mode":"0600"}`),
 		}
@@ -354,8 +363,8 @@ func (a *Aged) report(tx *state.Tx, i int) error {
 	return err
 }
 
-// copyVersion adds the version that a host's document has last replaced to the history of another host, which keeps its
-// latest value.
+// copyVersion copies the most recently replaced version of a document from the history of one host to the history of
+// another. The other host keeps its current value.
 func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
 	source, _ := inventory.Get(tx.Before(), from.ID, command)
 	own, _ := inventory.Get(tx, to.ID, command)
@@ -380,7 +389,8 @@ func copyVersion(tx *state.Tx, from, to *model.HostRow, command string) error {
 	return errors.Join(state.Put(tx, d), state.Put(tx, &history), state.Put(tx, &version))
 }
 
-// Organizations creates organizations in the name of the user admin. Each has five hosts as those of Seed.
+// Organizations creates count organizations that belong to the user admin, and fills each with five hosts by calling
+// Seed.
 func Organizations(ctx context.Context, store state.Updater, count int) error {
 	for i := range count {
 		name := fmt.Sprintf("customer-%04d", i)

@@ -15,7 +15,7 @@ const syllables = "acl apt attr audit bind blk cap crypt curl dbus edit elf expa
 
 // words returns a source of names and numbers that is the same for the same seed.
 func words(seed int) (*rand.Rand, func() string) {
-	//nolint:gosec // no secret
+
 	r := rand.New(rand.NewPCG(uint64(seed), 1))
 	parts := strings.Fields(syllables)
 	return r, func() string { return parts[r.IntN(len(parts))] + parts[r.IntN(len(parts))] }
@@ -44,8 +44,8 @@ func packagesOf(host, week int) []byte {
 	return append(out, '}')
 }
 
-// facterOf returns an answer of about 12 KB like that of Facter. A tenth of its keys are the host's own, and a tenth of
-// its values change each day.
+// facterOf returns about 12 KB of JSON that resembles Facter's output. A tenth of the keys are unique to the host, and
+// a tenth of the values change each day.
 func facterOf(host, day int) []byte {
 	_, word := words(0)
 	own, _ := words(1 + host)

@@ -1,5 +1,5 @@
 // Package fleetseed fills an organization with many hosts for benchmarks and tests. It writes their rows directly,
-// since thousands of agents would take minutes to enroll.
+// because enrolling thousands of agents would take minutes.
 package fleetseed
 
 import (
@@ -23,7 +23,8 @@ const (
 	packagesPerHost = 400
 )
 
-const application = `{"services": [{"name": "nginx", "enabled": true}], "files": [{"name": "site.conf", "path": "/etc/site.conf", "mode": "644"}],
+const application = `{"services": [{"name": "nginx", "enabled": true}],
+	"files": [{"name": "site.conf", "path": "/etc/site.conf", "mode": "644"}],
 	"parameters": [{"name": "Port", "key": "port", "value": 80, "schema": {"type": "integer"}}],
 	"handlers": [{"name": "restart", "on": ["port"], "do": [{"action": "restart", "resource": "service://nginx"}]}]}`
 
@@ -43,9 +44,10 @@ func Environment(i int) string {
 
 func role(i int) string { return []string{"web", "web", "db", "cache"}[i%4] }
 
-// Seed adds the environments prod and staging, the applications web, db and cache, and hosts to an organization. Each
-// host has the application in its name, the label tier, a change, facts, packages and an agent. Of 100 hosts, 2 have
-// failed, 5 have drifted and 2 are offline. The agents do not run, so a leader soon finds all of them offline.
+// Seed adds hosts to an existing organization, along with the environments prod and staging and the applications web,
+// db and cache. Each host has the application that its name starts with, the label tier, a completed change, facts,
+// packages and an agent. Out of 100 hosts, 2 have failed, 5 have drifted and 2 are offline. No agents actually run, so
+// a leader soon marks all hosts as offline.
 func Seed(ctx context.Context, store state.Updater, organization string, hosts int) error {
 	s := &seeder{ids: map[string]string{}}
 	for patch := range min(hosts, 20) {
@@ -80,6 +82,8 @@ type seeder struct {
 	digests  []string          // of these
 }
 
+// createShared creates what all hosts share: the package lists, the environments and the applications. It records their
+// digests and ids in s.
 func (s *seeder) createShared(tx *state.Tx, organization string) error {
 	org, err := lookup.OrganizationByName(tx, organization)
 	if err != nil {
@@ -120,6 +124,8 @@ func (s *seeder) createShared(tx *state.Tx, organization string) error {
 	return nil
 }
 
+// createHost writes the rows that host i would have after enrolling and installing its application. The remainder of i
+// decides whether the host has failed, has drifted or is offline.
 func (s *seeder) createHost(tx *state.Tx, i int) error {
 	h := &model.HostRow{
 		Object: model.NewObject(s.orgID, s.ids[Environment(i)], Name(i)),
@@ -175,7 +181,7 @@ func (s *seeder) createHost(tx *state.Tx, i int) error {
 	return agents.PutCompliance(tx, h.ID, file, json.RawMessage(`{"mode":"0644"}`), json.RawMessage(`{"mode":"0600"}`))
 }
 
-// putChange gives a host a change that is done.
+// putChange adds a completed change with a single task to a host's history.
 func putChange(tx *state.Tx, h *model.HostRow, failed bool) error {
 	tasks := []model.Task{{
 		Description: "Apply service nginx",

@@ -45,8 +45,9 @@ type Offline struct {
 	logBytes int64
 }
 
-// Open copies the state of a running site, and sets its clock to now, which may be in the past. It sets the tables and
-// keys of options. Close the result.
+// Open copies the state of a running cluster by saving a snapshot and restoring it into a local store. The copy's clock
+// starts at now, which may be in the past. Open fills in the tables and keys of options. The caller must close the
+// result.
 func Open(ctx context.Context, s *site.Site, bin string, options state.Options, now time.Time) (*Offline, error) {
 	admin, err := s.Client(0)
 	if err != nil {
@@ -122,7 +123,8 @@ func (o *Offline) Save(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// Restore replaces the state of a site with a snapshot of Save, closes that, and waits until the nodes are ready.
+// Restore replaces a cluster's state with a snapshot from Save, and waits until all nodes are ready again. It closes
+// the snapshot.
 func Restore(ctx context.Context, s *site.Site, snapshot *os.File) (err error) {
 	defer func() { err = errors.Join(err, snapshot.Close()) }()
 

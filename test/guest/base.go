@@ -35,8 +35,7 @@ func Require(t testing.TB) {
 	}
 }
 
-// Skip skips the test, or fails it if CI=true is set, since there a skip would hide a missing installation
-// step.
+// Skip skips the test. With CI=true it fails the test instead, because a skip would hide a missing installation step.
 func Skip(t testing.TB, reason string) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
@@ -46,7 +45,8 @@ func Skip(t testing.TB, reason string) {
 	t.Skip(reason)
 }
 
-// unavailableReason returns why guests cannot be booted here, or "".
+// unavailableReason returns why guests cannot be booted on this machine, or "" if they can. It actually tries
+// namespaces and an overlay mount, because root in a container often may use neither.
 func unavailableReason() string {
 	if os.Geteuid() != 0 {
 		return "it needs root"
@@ -90,10 +90,11 @@ func unavailableReason() string {
 }
 
 // basePackages are installed in addition to the essential ones.
-const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates,nftables,strace,sudo,tzdata"
+const basePackages = "systemd,systemd-sysv,dbus,iproute2,udev,procps,passwd,login,netbase,ca-certificates," +
+	"nftables,strace,sudo,tzdata"
 
-// BaseRoot returns the root directory that guests are overlays of. One process builds it at most once a day,
-// while others wait.
+// BaseRoot returns the Debian root directory that all guests use as the lowest layer of their overlay. It is cached,
+// and rebuilt once a day or when basePackages changes. One process builds it while the others wait.
 func BaseRoot() (string, error) {
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -125,6 +126,8 @@ func BaseRoot() (string, error) {
 	return target, createBaseRoot(dir, suite, target)
 }
 
+// createBaseRoot installs the Debian release suite into target, after removing leftovers and outdated roots from the
+// cache directory dir. It builds under a temporary name, so target exists only when it is complete.
 func createBaseRoot(dir, suite, target string) error {
 	if old, err := filepath.Glob(filepath.Join(dir, suite+"-*.new")); err == nil {
 		for _, o := range old { // left by an interrupted build

@@ -9,8 +9,9 @@ import (
 // listPackages fetches Debian's package lists and builds apt's cache of them, which takes longer than most downloads.
 const listPackages = `apt-get -q update; apt-cache gencaches`
 
-// Download runs a script that downloads packages with apt, and copies them to dir. The script runs in apt's cache
-// directory on an overlay of the guests' root, so the host's apt is not used.
+// Download runs a shell script that downloads packages with apt, and copies the packages to dir. The script receives
+// args, and runs in apt's cache directory on an overlay of the guests' root, so the host's apt is not affected. It is
+// an error if the script downloads nothing.
 func Download(dir, script string, args ...string) error {
 	base, err := BaseRoot()
 	if err != nil {

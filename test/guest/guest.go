@@ -1,5 +1,5 @@
-// Package guest boots Debian machines for tests. They are containers of systemd-nspawn on an
-// overlay of one root directory, which is built once a day and shared by the tests of all packages.
+// Package guest boots Debian machines for tests. A guest is a systemd-nspawn container on an overlay of a shared root
+// directory, which is built once a day for the tests of all packages.
 package guest
 
 import (
@@ -89,6 +89,8 @@ func uniqueName(prefix string) string {
 	return fmt.Sprintf("%s%d-%x", prefix, os.Getpid(), b)
 }
 
+// boot mounts the guest's root in dir as an overlay of the layers in base, connects its network, starts systemd-nspawn,
+// and waits until the guest has booted. Each step registers its undo in g.cleanups.
 func (g *Guest) boot(dir, base string, o Options) error {
 	g.Root = filepath.Join(dir, "root")
 	upper := filepath.Join(dir, "upper")
@@ -143,7 +145,8 @@ func (g *Guest) boot(dir, base string, o Options) error {
 	return g.waitUntilBooted()
 }
 
-// start runs systemd-nspawn in a new control group; otherwise all guests would share one.
+// start runs argv, a systemd-nspawn command line, in a new control group. Otherwise all guests would share one. The
+// console output goes to a file in dir.
 func (g *Guest) start(dir string, argv []string) error {
 	script := ""
 	for _, h := range []string{"/sys/fs/cgroup", "/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified"} {
@@ -210,6 +213,9 @@ func removeGroups(group string) {
 	_ = os.Remove(group)
 }
 
+// waitUntilBooted waits until the guest's service manager has started everything, and sets g.pid. A guest without
+// systemd signals that by creating bootedFile. It is an error if the container exits, a unit fails, or bootLimit
+// passes.
 func (g *Guest) waitUntilBooted() error {
 	deadline := time.NewTimer(bootLimit)
 	defer deadline.Stop()
@@ -421,7 +427,7 @@ func (g *Guest) Start(t testing.TB) {
 	}
 }
 
-// Kill ends the guest at once, like a power failure.
+// Kill stops the guest immediately, like a power failure.
 func (g *Guest) Kill() {
 	if g.nspawn == nil || g.nspawn.Process == nil {
 		return

@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withLayer returns the lower directories of an overlay that is the base root after a script, which gets name as $1.
-// The script runs once for each base root; other processes wait for it.
+// withLayer returns the lower directories for an overlay: the base root, and on top of it the changes that a script
+// makes. The script receives name as $1. It runs once for each base root, while other processes wait.
 func withLayer(base, name, script string) (string, error) {
 	layer, err := buildOnce(base, name, script, func(layer string) error { return createLayer(layer, base, name, script) })
 	return layer + ":" + base, err
@@ -62,8 +62,8 @@ func createLayer(layer, base, name, script string) error {
 	return errors.Join(os.RemoveAll(upper+"/etc/apt"), os.Rename(upper, layer))
 }
 
-// runOnOverlay runs a script on an overlay of lower, with the host's network. It returns the directory below dir that
-// has the changes.
+// runOnOverlay runs a shell script in a chroot on an overlay of lower, with the host's network and apt proxy. It
+// returns the directory below dir that holds the script's changes.
 func runOnOverlay(dir, lower, script string, args ...string) (upper string, err error) {
 	root := dir + "/root"
 	upper = dir + "/upper"

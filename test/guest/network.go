@@ -168,8 +168,8 @@ func (g *Guest) Dial(address string) (net.Conn, error) {
 	})
 }
 
-// InNamespace calls do on a thread that is in another network namespace meanwhile. A socket stays in the
-// namespace where it was created.
+// InNamespace calls do in the network namespace at path. It moves only the current thread, so do must not hand work to
+// other goroutines. A socket that do creates stays in that namespace afterwards.
 func InNamespace[T any](path string, do func() (T, error)) (value T, err error) {
 	runtime.LockOSThread()
 	original, err := os.Open("/proc/thread-self/ns/net")

@@ -73,38 +73,39 @@ func (r *Repo) build(t testing.TB, d Deb) {
 	}
 }
 
+// unpack writes the package's files and metadata into the directory tree, in the layout that dpkg-deb builds from.
 func (d Deb) unpack(tree string) error {
-	control := fmt.Sprintf(
-		"Package: %s\nVersion: %s\nArchitecture: %s\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
-		d.Name, d.Version, d.Architecture)
-	for _, line := range d.Control {
-		control += line + "\n"
-	}
-
-	if d.Depends != "" {
-		control += "Depends: " + d.Depends + "\n"
-	}
-
-	write := func(name, content string, mode os.FileMode) error {
-		path := filepath.Join(tree, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			return err
-		}
-
-		if err := os.WriteFile(path, []byte(content), mode); err != nil {
-			return err
-		}
-
-		return os.Chmod(path, mode)
-	}
-
 	if err := os.Chmod(tree, 0o755); err != nil {
 		return err
 	}
 
-	if err := write("DEBIAN/control", control, 0o644); err != nil {
-		return err
+	for _, f := range d.contents() {
+		path := filepath.Join(tree, f.name)
+		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+			return err
+		}
+
+		if err := os.WriteFile(path, []byte(f.content), f.mode); err != nil {
+			return err
+		}
+
+		// WriteFile applies the umask.
+		if err := os.Chmod(path, f.mode); err != nil {
+			return err
+		}
 	}
+
+	return nil
+}
+
+type debFile struct {
+	name, content string
+	mode          os.FileMode
+}
+
+// contents returns all files of the package, including the metadata in DEBIAN.
+func (d Deb) contents() []debFile {
+	files := []debFile{{"DEBIAN/control", d.control(), 0o644}}
 
 	var conffiles string
 	for name, content := range d.Files {
@@ -117,24 +118,33 @@ func (d Deb) unpack(tree string) error {
 			conffiles += name + "\n"
 		}
 
-		if err := write(name, content, mode); err != nil {
-			return err
-		}
+		files = append(files, debFile{name, content, mode})
 	}
 
 	if conffiles != "" {
-		if err := write("DEBIAN/conffiles", conffiles, 0o644); err != nil {
-			return err
-		}
+		files = append(files, debFile{"DEBIAN/conffiles", conffiles, 0o644})
 	}
 
 	for name, content := range d.Scripts {
-		if err := write("DEBIAN/"+name, content, 0o755); err != nil {
-			return err
-		}
+		files = append(files, debFile{"DEBIAN/" + name, content, 0o755})
 	}
 
-	return nil
+	return files
+}
+
+func (d Deb) control() string {
+	control := fmt.Sprintf(
+		"Package: %s\nVersion: %s\nArchitecture: %s\nMaintainer: Test <test@example.com>\nDescription: made by a test\n",
+		d.Name, d.Version, d.Architecture)
+	for _, line := range d.Control {
+		control += line + "\n"
+	}
+
+	if d.Depends != "" {
+		control += "Depends: " + d.Depends + "\n"
+	}
+
+	return control
 }
 
 func (r *Repo) index() error {
@@ -160,15 +170,16 @@ func (r *Repo) Fetch(t testing.TB, names ...string) {
 	others, _ := filepath.Glob(r.Dir + "/*.deb") // the patterns are valid
 	files, _ := filepath.Glob(dir + "/*")
 	for _, f := range files {
-		err = cmp.Or(err, copyFile(f, filepath.Join(r.Dir, filepath.Base(f)), 0o644))
+		if err := copyFile(f, filepath.Join(r.Dir, filepath.Base(f)), 0o644); err != nil {
+			t.Fatal(err)
+		}
 	}
 
-	if err == nil && len(others) > 0 {
-		err = r.index()
-	}
-
-	if err != nil {
-		t.Fatal(err)
+	// The download comes with an index, which is complete unless the repository already had packages.
+	if len(others) > 0 {
+		if err := r.index(); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
@@ -181,7 +192,11 @@ func fetched(names []string) (string, error) {
 
 	return buildOnce(base, "packages", strings.Join(names, " "), func(target string) error {
 		fresh := &Repo{Dir: target + ".new"}
-		if err := cmp.Or(os.RemoveAll(fresh.Dir), os.Mkdir(fresh.Dir, 0o755)); err != nil {
+		if err := os.RemoveAll(fresh.Dir); err != nil {
+			return err
+		}
+
+		if err := os.Mkdir(fresh.Dir, 0o755); err != nil {
 			return err
 		}
 
@@ -219,8 +234,8 @@ func (r *Repo) Copy(t testing.TB, g *Guest, dir string) {
 	}
 }
 
-// Sign signs the current contents of the repository with a new key, and returns the file with the public key.
-// It skips the test where the tools for it are missing.
+// Sign signs the repository's current contents with a new GPG key, and returns the path of the public key. It skips the
+// test if gpg or apt-ftparchive is missing.
 func (r *Repo) Sign(t testing.TB) (key string) {
 	t.Helper()
 	for tool, pkg := range map[string]string{"apt-ftparchive": "apt-utils", "gpg": "gpg", "gpg-agent": "gpg-agent"} {

@@ -1,6 +1,6 @@
-// Package hypervisor runs a private libvirtd with its test, LXC and QEMU drivers, for tests and demonstrations. The
-// daemon has namespaces of its own, so it does not touch an installed libvirt, and its machines end with it. It has a
-// pool and a network that are both called "default". The network has no route to the outside.
+// Package hypervisor runs a private libvirtd for tests and demonstrations, with the test, LXC and QEMU drivers. The
+// daemon has its own namespaces, so it does not affect an installed libvirt, and its machines stop when it does. It has
+// a storage pool and a network, both called "default". The network has no route to the outside.
 package hypervisor
 
 import (
@@ -111,6 +111,9 @@ func (h *Hypervisor) boot(ctx context.Context) error {
 	return nil
 }
 
+// launch starts libvirtd through libvirtd.sh, in new mount, network, process and control group namespaces. It does not
+// wait until the daemon is ready. h.exited is closed when the daemon exits, and the daemon is killed if this process
+// dies.
 func (h *Hypervisor) launch() error {
 	h.exited = make(chan struct{})
 	cache, err := cacheDir()
@@ -157,7 +160,9 @@ func (h *Hypervisor) launch() error {
 	return <-started
 }
 
-// createGroups creates a control group in each hierarchy, so that the containers of two hypervisors do not share any.
+// createGroups creates a control group for the daemon in each hierarchy, and records the directories in h.groups.
+// Without them, the containers of two hypervisors would share groups. With cgroups v1, the groups are children of this
+// process's groups. With only v2, there is one group below the root.
 func (h *Hypervisor) createGroups() error {
 	const root = "/sys/fs/cgroup"
 	own, err := os.ReadFile("/proc/self/cgroup")

@@ -102,8 +102,9 @@ func baseImage(ctx context.Context, packages []string) (string, error) {
 	})
 }
 
-// cached returns a path that build creates from the guests' root, once for each input. One process builds it, while
-// others wait.
+// cached returns the path of an artifact, such as a disk image, that build creates from the guests' root directory.
+// build runs once for each root and input, while other processes wait. It receives the root, the path to create, and a
+// scratch directory. Before a build, artifacts of the same kind that are older than two days are deleted.
 func cached(kind, input string, build func(root, path, work string) error) (string, error) {
 	root, err := guest.BaseRoot()
 	if err != nil {

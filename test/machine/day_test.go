@@ -27,7 +27,7 @@ const (
 type subject struct {
 	id         string   // as the orchestrator names it
 	onMachine  string   // as the agent's log names it
-	described  string   // a command that succeeds if it is as described
+	described  string   // a command that succeeds if it is in its desired state
 	deviations []string // commands that each cause one drift
 	harmless   []string
 	partner    *subject // whose correction may change it
@@ -115,8 +115,8 @@ func (r *rig) describeDay() []*subject {
 	return all
 }
 
-// waitCorrected waits until a subject is as described and the agent has seen that. A deviation before then would be
-// part of the last one.
+// waitCorrected waits until a subject is in its desired state and the agent has seen that. A deviation before then
+// would be part of the last one.
 func (r *rig) waitCorrected(s *subject) {
 	r.t.Helper()
 	if s != nil && s.deviated > 0 {

@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/test/guest"
 )
 
-// sampleEntry is a resource and a command that makes it drift. Without attributes it has those of the collection's
-// example.
+// sampleEntry is a resource and a command that makes it drift. If it specifies no attributes, the resource type's
+// example is used.
 type sampleEntry struct{ attributes, drift string }
 
 func sampleEntries() map[string]sampleEntry {

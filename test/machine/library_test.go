@@ -34,11 +34,13 @@ type trial struct {
 
 // trialStep changes the machine or settings. $SSHKEY in a setting stands for the guest's /root/key.pub.
 type trialStep struct {
-	Run   string    // runs first
-	Drift string    // damages the machine; the drift must be reported, and is then corrected
-	Set   yaml.Node // settings of the host, in this order; the values $CERTIFICATE and $KEY are those of /root/certificate.pem, for localhost
-	Fails string    // the last setting must fail with this text
-	Check string    // default: the last check, or Answers
+	Run   string // runs first
+	Drift string // damages the machine; the drift must be reported, and is then corrected
+	// Set lists host settings to apply in order. $CERTIFICATE and $KEY stand for the certificate for localhost and its
+	// key, from /root/certificate.pem.
+	Set   yaml.Node
+	Fails string // the last setting must fail with this text
+	Check string // default: the last check, or Answers
 }
 
 // Each application is installed, answers, stays as it is in a second run, takes its steps, and is uninstalled.

@@ -42,7 +42,7 @@ func startFarm(t *testing.T) *farm {
 	f := &farm{rig: startNode(t)}
 	f.main = guest.NewRepo(t)
 	f.security = guest.NewRepo(t)
-	f.main.Add(t, guest.Deb{Name: "tls", Version: "1.0"}, guest.Deb{Name: "stated", Version: "1.0"}, f.worker("1.0"))
+	f.main.Add(t, guest.Deb{Name: "tls", Version: "1.0"}, guest.Deb{Name: "specified", Version: "1.0"}, f.worker("1.0"))
 	f.security.Add(t, guest.Deb{Name: "unused", Version: "1.0"})
 	f.publish()
 	listener, err := f.net.Listen(8099)
@@ -72,7 +72,7 @@ func startFarm(t *testing.T) *farm {
 		f.main.UseURL(t, web.guest, url+"/main")
 		web.write("/etc/apt/sources.list.d/security.list", "deb [trusted=yes] "+url+"/security ./\n")
 		web.write("/etc/systemd/system/web.service", webUnit)
-		web.sh("apt-get update; apt-get -y install tls stated worker; systemctl enable --now --no-block web worker")
+		web.sh("apt-get update; apt-get -y install tls specified worker; systemctl enable --now --no-block web worker")
 		web.startAgent(token)
 		f.webs = append(f.webs, &web)
 	}
@@ -237,14 +237,14 @@ func TestWebServersArePatchedAndRebootedOneAtATime(t *testing.T) {
 func listsUpdates(f *farm) {
 	f.waitHosts("updates:unknown", "web1 web2 web3")
 	f.muster("host", "install", "web1",
-		f.create(`{"name":"app","packages":[{"name":"stated","version":"1.0"}]}`), "--wait")
+		f.create(`{"name":"app","packages":[{"name":"specified","version":"1.0"}]}`), "--wait")
 	fix := guest.Deb{
 		Name:    "tls",
 		Version: "1.1",
 		Scripts: map[string]string{"postinst": "#!/bin/sh\ntouch /run/reboot-required\n"},
 	}
 
-	f.main.Add(f.t, fix, guest.Deb{Name: "stated", Version: "1.1"}, f.worker("1.1"))
+	f.main.Add(f.t, fix, guest.Deb{Name: "specified", Version: "1.1"}, f.worker("1.1"))
 	f.must(os.Link(filepath.Join(f.main.Dir, "tls_1.1_all.deb"), filepath.Join(f.security.Dir, "tls_1.1_all.deb")))
 	f.security.Add(f.t)
 	f.publish()
@@ -262,7 +262,7 @@ func listsUpdates(f *farm) {
 
 	f.waitHosts("updates:security reboot:no", "web1 web2 web3")
 	f.contains(f.muster("inventory", "package", "list", "--updates", "-o", "csv"),
-		"web1,production,stated,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
+		"web1,production,specified,1.0,1.1,,pinned", "web2,production,tls,1.0,1.1,true,")
 
 	f.mirrorDown.Store(true)
 	f.muster("inventory", "run", "web2", "updates")
@@ -306,7 +306,7 @@ func patchesWithoutOtherRights(f *farm) {
 	const invocation = "systemctl show worker -p InvocationID"
 	before := web1.sh(invocation)
 	f.muster("host", "patch", "web1", "--wait")
-	web1.expect("dpkg-query -W -f '${Version} ' stated worker; "+invocation, "1.0 1.1 "+before)
+	web1.expect("dpkg-query -W -f '${Version} ' specified worker; "+invocation, "1.0 1.1 "+before)
 	f.contains(f.muster("rollout", "hosts", "-o", "csv"), "worker=1.0,worker=1.1,not needed")
 	f.waitHosts("updates:none document.updates.restart:worker.service", "web1")
 	f.muster("host", "patch", "web1", "--restart", "--reboot", "if-needed", "--wait")

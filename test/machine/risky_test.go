@@ -14,7 +14,7 @@ func (r *rig) setRisky(app, mark string) {
 	r.muster("application", "update", app, "-f", r.local("risky.json", `{"risky":`+mark+`}`), "--wait")
 }
 
-// uploadArgs returns the command that gives the file "conf" of an application a new content.
+// uploadArgs returns the command that uploads new content for an application's file "conf".
 func (r *rig) uploadArgs(app, content string, flags ...string) []string {
 	return append([]string{"file", "upload", "conf", r.local("content", content), "--application", app}, flags...)
 }

@@ -65,7 +65,8 @@ func TestRollingUpgradeLosesNoRequestAndRepeatsNoStep(t *testing.T) {
 	r.must(run.Start())
 	wait := sync.OnceValue(run.Wait)
 	t.Cleanup(func() {
-		_, _ = run.Process.Kill(), wait()
+		_ = run.Process.Kill()
+		_ = wait()
 		t.Log(out.String())
 	})
 

@@ -76,7 +76,7 @@ func (r *rig) balances(hosts ...string) error {
 	}
 
 	if got := slices.Sorted(maps.Keys(seen)); !slices.Equal(got, hosts) {
-		return fmt.Errorf("the pages are those of %q, want %q", got, hosts)
+		return fmt.Errorf("the pages came from %q, want %q", got, hosts)
 	}
 
 	return nil

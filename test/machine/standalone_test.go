@@ -10,7 +10,7 @@ func TestStandaloneApplyWorksBesideTheAgent(t *testing.T) {
 	r.sh("mkdir -p /root/app/files")
 	r.write("/root/app/definition.json", `{"name":"clock",
 		"parameters":[{"name":"zone","key":"zone","value":"UTC"}],
-		"users":[{"name":"clock","password":"in clear"}],
+		"users":[{"name":"clock","password":"in plaintext"}],
 		"files":[{"name":"unit","path":"/etc/systemd/system/clock.service"},{"name":"conf","path":"/etc/clock","owner":"clock"},{"name":"last","path":"/etc/last"}],
 		"services":[{"name":"clock","enabled":true}],
 		"handlers":[{"on":["zone"],"do":[{"action":"restart","resource":"service://clock"}]}]}`)

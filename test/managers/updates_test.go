@@ -15,9 +15,9 @@ import (
 // updatesScript installs packages in version 1.0, and offers newer ones. The security fix of exposed is in 1.1, which
 // is not its newest.
 const updatesScript = `repo=/srv/updates; mkdir $repo
-for name in exposed plain frozen stated greedy bystander; do package $name 1.0; done
+for name in exposed plain frozen specified greedy bystander; do package $name 1.0; done
 package exposed 1.1; package exposed 1.2; package plain 1.1 needs=helper; package helper 1.0
-package frozen 1.1; package stated 1.1; package greedy 1.1 conflicts=bystander
+package frozen 1.1; package specified 1.1; package greedy 1.1 conflicts=bystander
 add_updates exposed 1.1`
 
 func patching(m machine) {
@@ -31,7 +31,7 @@ func patching(m machine) {
 	}
 
 	release := "-1"
-	install := "exposed-1.0 plain-1.0 frozen-1.0 stated-1.0 greedy-1.0 bystander"
+	install := "exposed-1.0 plain-1.0 frozen-1.0 specified-1.0 greedy-1.0 bystander"
 	command := map[string]string{"apt": "apt-get -y", "dnf": "dnf -y", "zypper": "zypper -n"}[m.manager]
 	if m.manager == "apt" {
 		release = ""
@@ -42,7 +42,7 @@ func patching(m machine) {
 	m.must(m.packages.Refresh(m.Context()))
 	m.sh(command + " install " + install + "; hold frozen; apt-mark auto exposed 2>&1 || true")
 	u.SetDeclared(func() packages.Declared {
-		return packages.Declared{"stated": json.RawMessage(`{"version":"1.0"}`), "plain": json.RawMessage(`{}`)}
+		return packages.Declared{"specified": json.RawMessage(`{"version":"1.0"}`), "plain": json.RawMessage(`{}`)}
 	})
 	doc := u.Read(m.Context(), true)
 	var listed []string
@@ -53,7 +53,7 @@ func patching(m machine) {
 		}
 	}
 
-	const want = "exposed 1.2 true, frozen 1.1 false hold, greedy 1.1 false kept back, plain 1.1 false, stated 1.1 false pinned"
+	const want = "exposed 1.2 true, frozen 1.1 false hold, greedy 1.1 false kept back, plain 1.1 false, specified 1.1 false pinned"
 	if got := strings.Join(listed, ", "); got != want || doc.Error != "" || doc.Manager != m.manager {
 		m.Fatalf("the updates are %s, want %s; document: %+v", got, want, doc)
 	}

@@ -116,8 +116,8 @@ func (p prometheus) waitForData(query string) {
 	})
 }
 
-// noticed causes a fault, waits for its alert, mends the fault, and waits for the alert to end. labels select the alert
-// further.
+// noticed causes a failure, waits for its alert, fixes the failure, and waits for the alert to end. labels select the
+// alert further.
 func (p prometheus) noticed(alert, labels string, cause, mend func()) {
 	p.t.Helper()
 	firing := fmt.Sprintf(`ALERTS{alertname=%q,alertstate="firing",%s}`, alert, labels)

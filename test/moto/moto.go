@@ -1,6 +1,6 @@
-// Package moto runs moto, an independent implementation of the API of EC2, for tests. It checks signatures, and the
-// policy that the documentation prints. A proxy adds what AWS has and moto lacks, client tokens and late visibility,
-// and breaks connections.
+// Package moto runs moto, an independent implementation of the EC2 API, for tests. Moto checks request signatures, and
+// enforces the IAM policy from Muster's documentation. A proxy in front of it adds two behaviors of AWS that moto
+// lacks, idempotent client tokens and instances that become visible late, and can break connections on demand.
 package moto
 
 import (
@@ -35,13 +35,14 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// What the cloud has at first.
+// The region and the image that a new cloud has.
 const (
 	Region = "eu-west-1"
 	Image  = "ami-0123456789abcdef0"
 )
 
-const images = `[{"ami_id": "` + Image + `", "name": "debian", "description": "", "state": "available", "public": true, "owner_id": "136693071363",
+const images = `[{"ami_id": "` + Image + `", "name": "debian", "description": "", "state": "available",
+	"public": true, "owner_id": "136693071363",
 	"root_device_type": "ebs", "root_device_name": "/dev/sda1", "architecture": "x86_64"}]`
 
 //go:embed parameters.py
@@ -78,7 +79,9 @@ type Request struct {
 	Done bool
 }
 
-// New starts a cloud that ends with the test, with its proxy on listener. repository is the root of the source tree.
+// New starts moto with its proxy on listener, and stops both when the test ends. It creates a user with the policy from
+// the documentation in the repository at the given path. At the end of the test, it checks that every parameter the
+// proxy saw exists in AWS's model of the API.
 func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 	t.Helper()
 	bin := testenv.Conda(t, "moto")
@@ -112,6 +115,8 @@ func New(t testing.TB, repository string, listener net.Listener) *Cloud {
 	c.admin = c.addUser("admin",
 		`{"Version": "2012-10-17", "Statement": [{"Effect": "Allow", "Action": "*", "Resource": "*"}]}`)
 	c.Call("DescribeVpcs") // the first call takes seconds
+
+	// The users exist now, so moto can start to check signatures and policies.
 	resp, err := http.Post(c.moto.String()+"/moto-api/reset-auth", "text/plain", strings.NewReader("0"))
 	c.must(err)
 	resp.Body.Close()
@@ -164,6 +169,8 @@ func (c *Cloud) Call(action string, pairs ...string) string {
 	return out
 }
 
+// send calls an action of the service ec2 or iam directly on moto, signed as the account's owner, and returns the
+// response body. pairs are parameter names and values.
 func (c *Cloud) send(service, action string, pairs ...string) (string, error) {
 	form := url.Values{
 		"Action":  {action},
@@ -231,7 +238,9 @@ func (c *Cloud) Hide(hidden bool) {
 	c.hidden = hidden
 }
 
-// ServeHTTP is the proxy. It passes one request at a time, since moto's filters are not safe for concurrent use.
+// ServeHTTP forwards a request to moto. As AWS does, it answers a repeated client token with the first response, or
+// with an error if the request differs. It also applies Hide and Break. Requests are handled one at a time, because
+// moto's filters are not safe for concurrent use.
 func (c *Cloud) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	body, _ := io.ReadAll(req.Body) // moto refuses what is incomplete
 	form, _ := url.ParseQuery(string(body))

@@ -1,4 +1,4 @@
-// Package pages returns the code blocks of the documentation, so that tests run what it prints.
+// Package pages extracts the code blocks from the documentation, so that tests can run exactly what readers see.
 package pages
 
 import (
@@ -24,8 +24,8 @@ type Block struct {
 // String returns the place of the block.
 func (b Block) String() string { return fmt.Sprintf("%s:%d", b.Page, b.Line) }
 
-// Written returns the blocks of README.md, examples and docs, without generated pages. It fails the test for a code
-// block without a fence or kind. root is the path of the repository.
+// Written returns the code blocks of all handwritten pages: the README files and docs, except for generated pages. It
+// fails the test if a block is not fenced or has no language. root is the path of the repository.
 func Written(t testing.TB, root string) []Block {
 	t.Helper()
 	var files []string
@@ -87,6 +87,8 @@ func File(t testing.TB, root, path string) Block {
 	return Block{}
 }
 
+// parse returns the fenced code blocks of a Markdown page. The error lists the blocks that have no language, and the
+// blocks that are indented instead of fenced.
 func parse(page string) (all []Block, err error) {
 	comment := regexp.MustCompile(`^# (?:in )?(/\S+)\n`)
 	var errs []error

@@ -252,7 +252,7 @@ func TestProvisioningSurvivesTheLossOfTheLeaderInEachStep(t *testing.T) {
 		now := p.isReply() && bytes.Contains(request, []byte(moments[i].argument))
 		switch moments[i].step {
 		case "check":
-			now = now && refreshes.Add(1) > 1 // the first check is that of the request
+			now = now && refreshes.Add(1) > 1 // the first check belongs to the request
 		case "image":
 			now = uploaded.Add(int32(len(p))) > 50<<20
 		}

@@ -76,8 +76,8 @@ func TestSSHVerifiesBothSidesAndCarriesVNC(t *testing.T) {
 	})
 
 	r.settings["libvirt.connectUrl"] = "qemu+ssh://root@" + address + "/system"
-	r.settings["libvirt.sshKey"], r.settings["libvirt.sshHostKey"] = r.read(dir+"/user"), "hypervisor "+
-		r.read(dir+"/host.pub")
+	r.settings["libvirt.sshKey"] = r.read(dir + "/user")
+	r.settings["libvirt.sshHostKey"] = "hypervisor " + r.read(dir+"/host.pub")
 	r.blames("libvirt.sshKey", values{"libvirt.sshKey": r.read(dir + "/other")})
 	r.blames("libvirt.sshHostKey", values{"libvirt.sshHostKey": r.read(dir + "/other.pub")})
 	r.blames("libvirt.sshHostKey", values{"libvirt.sshHostKey": ""})
@@ -126,8 +126,8 @@ func TestTLSVerifiesBothSidesAndDownloadsObeyThePolicy(t *testing.T) {
 
 	r.settings["libvirt.caCert"] = r.read(dir + "/ca.crt")
 	r.settings["libvirt.connectUrl"] = "qemu://" + address + "/system"
-	r.settings["libvirt.clientCert"], r.settings["libvirt.clientKey"] = r.read(dir+
-		"/client.crt"), r.read(dir+"/client.key")
+	r.settings["libvirt.clientCert"] = r.read(dir + "/client.crt")
+	r.settings["libvirt.clientKey"] = r.read(dir + "/client.key")
 	r.blames("libvirt.caCert", values{"libvirt.caCert": r.read(dir + "/other.crt")})
 	r.blames("libvirt.clientKey", values{"libvirt.clientKey": r.read(dir + "/other.key")})
 	r.blames("libvirt.clientCert", values{

@@ -24,7 +24,7 @@ type cgroups struct {
 	leaf        string // below each of dirs, where the sandbox's own processes are
 }
 
-// newCgroups names a group in each hierarchy. That of memory is left out, since it holds the machine's own limits.
+// newCgroups chooses a group in each hierarchy. It omits the memory hierarchy, which holds the machine's own limits.
 func newCgroups(name string) *cgroups {
 	if _, err := os.Stat(filepath.Join(cgroupRoot, "cgroup.controllers")); err == nil {
 		return &cgroups{dirs: []string{filepath.Join(cgroupRoot, name)}}
@@ -44,24 +44,30 @@ func (g *cgroups) create() error {
 			return err
 		}
 
-		hierarchy := filepath.Base(filepath.Dir(dir))
-		if hierarchy == "cpu" { // by default, all its processes together would weigh as much as one outside
-			if err := os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("8192"), 0); err != nil {
+		if err := configureGroup(dir); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// configureGroup sets the values that a new group in a cgroups v1 hierarchy needs.
+func configureGroup(dir string) error {
+	parent := filepath.Dir(dir)
+	switch filepath.Base(parent) {
+	case "cpu":
+		// By default, all processes in the group together would weigh as much as one process outside.
+		return os.WriteFile(filepath.Join(dir, "cpu.shares"), []byte("8192"), 0)
+	case "cpuset":
+		// These files start empty, and no process can enter the group until they are set.
+		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} {
+			value, err := os.ReadFile(filepath.Join(parent, name))
+			if err != nil {
 				return err
 			}
-		}
 
-		if hierarchy != "cpuset" {
-			continue
-		}
-
-		for _, name := range []string{"cpuset.cpus", "cpuset.mems"} { // no process can enter while they are empty
-			value, err := os.ReadFile(filepath.Join(filepath.Dir(dir), name))
-			if err == nil {
-				err = os.WriteFile(filepath.Join(dir, name), value, 0)
-			}
-
-			if err != nil {
+			if err := os.WriteFile(filepath.Join(dir, name), value, 0); err != nil {
 				return err
 			}
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/muster-hq/muster/test/site"
 )
 
-// Image builds the image muster:VERSION from the programs of testenv.Programs, and returns the path of its archive.
-// repository is the path of the repository's root.
+// Image builds the container image muster:VERSION from the programs of testenv.Programs, including a package of the
+// agent, and returns the path of the image archive. repository is the path of the repository's root.
 func Image(t testing.TB, repository, version string) string {
 	t.Helper()
 	bin := testenv.Programs(t)

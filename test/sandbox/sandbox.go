@@ -35,8 +35,9 @@ type Sandbox struct {
 	pid    int    // of the first process, outside
 }
 
-// New starts a sandbox whose network has only a loopback. It ends with the test, together with all its processes. Where
-// none can be started, New skips the test, or fails it if CI=true is set.
+// New starts a sandbox whose network has only a loopback interface. When the test ends, the sandbox's processes are
+// killed and its files and control groups are deleted. Without root or the required programs, New skips the test, or
+// fails it with CI=true.
 func New(t testing.TB) *Sandbox {
 	t.Helper()
 	if os.Geteuid() != 0 {
@@ -82,6 +83,8 @@ func New(t testing.TB) *Sandbox {
 	return s
 }
 
+// start runs init.sh in new namespaces with root as its working area, waits for the line with which it signals
+// readiness, and sets s.pid. The script runs until its standard input is closed.
 func (s *Sandbox) start(t testing.TB, root string) error {
 	argv := strings.Fields("unshare -C -m -n -p -u -i -f --kill-child --mount-proc --propagation private sh -c")
 	argv = append(append(argv, initScript, "init", root), s.groups.hierarchies...)

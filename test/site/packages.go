@@ -9,8 +9,8 @@ import (
 	"runtime"
 )
 
-// Pack builds packages of programs into out, as make packages does but with little compression. The programs are for
-// this processor, unless their names end like -linux-arm64.
+// Pack builds deb and rpm packages of the programs into the directory out. It works like make packages, but compresses
+// less. A program is assumed to be for this processor, unless its name has a suffix such as -linux-arm64.
 func Pack(ctx context.Context, repository, version, out string, programs ...string) error {
 	bin, err := os.MkdirTemp("", "pack")
 	if err != nil {

@@ -33,7 +33,8 @@ func newProcess(name, logPath string, env []string, argv ...string) *Process {
 	return &Process{Name: name, Log: logPath, argv: argv, env: env}
 }
 
-// Start starts the program, also after it ended. It appends to the output file.
+// Start starts the program, or starts it again after it has exited. Its output is appended to p.Log. It is an error if
+// the program is still running.
 func (p *Process) Start() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -105,8 +106,8 @@ func (p *Process) Kill() {
 // stopLimit bounds how long a process may take to end, also on a busy machine.
 const stopLimit = 30 * time.Second
 
-// Stop sends SIGTERM, waits up to stopLimit and then kills the process. It returns an error if the process did
-// not end with status 0.
+// Stop sends SIGTERM, and kills the process if it has not exited after stopLimit. It returns an error unless the
+// process exits with status 0 or was not running.
 func (p *Process) Stop() error {
 	if !p.Running() {
 		return nil // killed by a test, or ended earlier

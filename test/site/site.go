@@ -1,6 +1,6 @@
-// Package site runs the built programs as a complete installation on this machine: nodes as processes, agents
-// on scratch roots or elsewhere, and the client. The demonstration, the end-to-end tests and the benchmarks use
-// it. It controls the programs only as a user would: by their flags, their files and the API.
+// Package site runs the built programs as a complete installation on this machine, with nodes and agents as processes.
+// The demonstrations, end-to-end tests and benchmarks use it. It controls the programs only as a user would: through
+// flags, files and the API.
 package site
 
 import (
@@ -86,7 +86,8 @@ type Agent struct {
 // startLimit bounds how long a node may take until it is ready, also on a busy machine.
 const startLimit = 60 * time.Second
 
-// Start starts the first node, lets the others join, and waits until all are ready.
+// Start starts a cluster on free ports and waits until all nodes are ready. It applies the defaults that Config
+// documents. If a node fails to start, Start stops the others. Otherwise the caller must call Stop.
 func Start(ctx context.Context, cfg Config) (*Site, error) {
 	if cfg.Nodes == 0 {
 		cfg.Nodes = 3
@@ -131,6 +132,8 @@ func Start(ctx context.Context, cfg Config) (*Site, error) {
 	return s, nil
 }
 
+// newNode prepares the directory and command line of node i, without starting it. ports are its five ports: HTTP,
+// cluster, gossip, message bus and admin. Every node but the first is set up to join the first.
 func (s *Site) newNode(i int, ports []int) (*Node, error) {
 	place := Place{Bin: s.cfg.Bin, Host: s.cfg.Host, Prefix: s.cfg.Prefix}
 	if s.cfg.Place != nil {
@@ -180,13 +183,15 @@ func (s *Site) newNode(i int, ports []int) (*Node, error) {
 
 	argv = append(argv, s.cfg.Args...)
 
-	// No load balancer has to notice; a flag overrides it.
+	// There is no load balancer that needs time to notice a shutdown. A test can override this with a flag.
 	n.Process = newProcess(name, filepath.Join(n.Dir, "log"), []string{"MUSTER_DRAIN=0s"}, argv...)
 	return n, os.MkdirAll(n.Dir, 0o755)
 }
 
 func (s *Site) joinToken() string { return filepath.Join(s.cfg.Dir, "join-token") }
 
+// startAll starts the first node, which creates the cluster. It then writes a join token to the file that the other
+// nodes read, starts them one at a time, and waits until all are voters.
 func (s *Site) startAll(ctx context.Context) error {
 	if err := s.Nodes[0].Start(); err != nil {
 		return err
@@ -374,7 +379,8 @@ type AgentConfig struct {
 	Args      []string
 }
 
-// StartAgent starts an agent, without waiting until it has enrolled.
+// StartAgent starts an agent process with its state and log in a directory named after its host. It does not wait until
+// the agent has enrolled. Stop stops the agent along with the nodes.
 func (s *Site) StartAgent(cfg AgentConfig) (*Agent, error) {
 	if cfg.Buses == nil {
 		for _, n := range s.Nodes {

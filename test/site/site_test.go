@@ -70,7 +70,7 @@ func TestStopReturnsExitStatus(t *testing.T) {
 	start(t, p)
 	waitForOutput(t, p, "ready")
 	if err := p.Stop(); err == nil || !strings.Contains(err.Error(), "7") {
-		t.Errorf("it ended with status 7, and Stop returned %v", err)
+		t.Errorf("it exited with status 7, and Stop returned %v", err)
 	}
 
 	absent := newProcess("absent", filepath.Join(t.TempDir(), "log"), nil, filepath.Join(t.TempDir(), "nothing"))

@@ -84,7 +84,7 @@ func (r *register) check() (ok bool, report string) {
 type clients struct {
 	l           *lab
 	org         string
-	api         *client.Client // authenticates with an application key
+	api         *client.Client // authenticates with an API key
 	fileAPI     *client.Client // likewise, for the organization of the files
 	begin       time.Time
 	largeValues atomic.Bool // createSetting writes large values
@@ -100,14 +100,15 @@ type clients struct {
 	probes       []time.Duration   // when successful writes of probe started, relative to begin
 }
 
-// newClients creates the organizations and their application keys.
+// newClients creates the organizations and their API keys.
 func newClients(l *lab, org string) *clients {
 	c := &clients{l: l, org: org, begin: time.Now(), acknowledged: map[string]string{}}
-	c.api, c.fileAPI = l.newOrganization(org), l.newOrganization(c.fileOrg())
+	c.api = l.newOrganization(org)
+	c.fileAPI = l.newOrganization(c.fileOrg())
 	return c
 }
 
-// newOrganization creates an organization, and returns a client with an application key of it.
+// newOrganization creates an organization, and returns a client with an API key for it.
 func (l *lab) newOrganization(org string) *client.Client {
 	admin := l.client(l.frontAddr)
 	l.retryCall(admin, client.Op{Name: "organizations.create", Body: map[string]string{"name": org}}, nil)

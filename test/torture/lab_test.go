@@ -349,7 +349,7 @@ func (l *lab) waitFor(what string, cond func(ctx context.Context) (bool, error))
 	}
 }
 
-// leader returns the index of the leader and those of the followers.
+// leader returns the leader's index and the followers' indexes.
 func (l *lab) leader() (leader, a, b int) {
 	l.t.Helper()
 	i, err := l.site.Leader(l.t.Context())

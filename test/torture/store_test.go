@@ -41,8 +41,8 @@ func fileContent(number int64, size int) []byte {
 	return text
 }
 
-// fileOrg returns the organization of the files. In that of the settings, each new application would conflict with
-// their writes.
+// fileOrg returns the organization that holds the files. If they shared one with the settings, each new application
+// would conflict with the writes to settings.
 func (c *clients) fileOrg() string { return c.org + "-files" }
 
 // upload creates an application with a file, whose content the nodes keep on disk.

@@ -39,7 +39,7 @@ func inspect(p *Page, name string) {
 func TestPeopleAreInvitedAndMovedBetweenGroups(t *testing.T) {
 	s := lab.Organization(t, "People")
 	guest := lab.Organization(t, "Guests").NewUser("guest", "{O}/groups/users")
-	s = s.NewUser("manager", "{O}/groups/admin") // administrators of the site add people without an invitation
+	s = s.NewUser("manager", "{O}/groups/admin") // cluster administrators add people without an invitation
 	p := s.Open("{O}/people")
 	p.Click("Add person")
 	p.Fill("User name", "guest")

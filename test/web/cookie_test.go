@@ -78,7 +78,7 @@ func TestSignInReplacesAPlantedCookie(t *testing.T) {
 	wantAbsent(t, "the cookie", p.Eval("document.cookie"), planted.Token)
 	if who := p.Eval(`fetch("/api/account", {headers: {"` + spec.HeaderJWT + `": "` + planted.Token +
 		`"}}).then((r) => r.json()).then((a) => a.username)`); who != "planter" {
-		t.Errorf("the planted session is now that of %s", who)
+		t.Errorf("the planted session now belongs to %s", who)
 	}
 }
 

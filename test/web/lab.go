@@ -73,7 +73,8 @@ func findChromium() (string, error) {
 	return "", errors.New("there is no Chromium: apt-get install chromium-headless-shell")
 }
 
-// startBrowser starts Chromium. Names that end in .test are this machine, but unlike localhost no secure context.
+// startBrowser starts Chromium. It resolves names that end in .test to this machine. Unlike localhost, such a name is
+// not a secure context, so pages behave as they do over plain HTTP in production.
 func (l *Lab) startBrowser() (context.Context, error) {
 	path, err := findChromium()
 	if err != nil {
@@ -87,7 +88,7 @@ func (l *Lab) startBrowser() (context.Context, error) {
 		chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("host-resolver-rules", "MAP *.test 127.0.0.1"))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 
-	// events of newer browsers are no errors
+	// chromedp would log an error for each event type that only newer browsers send.
 	ctx, cancel := chromedp.NewContext(allocator, chromedp.WithErrorf(func(string, ...any) {}))
 	l.stopBrowser = func() {
 		cancel()
@@ -97,7 +98,8 @@ func (l *Lab) startBrowser() (context.Context, error) {
 	return ctx, chromedp.Do(ctx, chromedp.Navigate("about:blank"))
 }
 
-// checkCommand gives a command line that a screen shows to a shell. Without credentials muster only parses it.
+// checkCommand fails the test if a command line that a screen shows has a syntax error. It runs the line in a shell
+// without credentials, so muster gets no further than parsing it.
 func (l *Lab) checkCommand(t testing.TB, line string) {
 	t.Helper()
 	if _, checked := l.commands.LoadOrStore(line, true); checked {

@@ -58,7 +58,7 @@ func TestUpdateFromLibraryShowsItsDifferenceAndAsksBeforeItOverwrites(t *testing
 	submitDialog(p)
 	p.Gone("Update available")
 
-	// Saving the document as the editor shows it is no edit.
+	// Saving the document as the editor shows it does not count as an edit.
 	p.Click("Definition")
 	p.See("name: node-exporter")
 	p.Wait(`(probe.field("Definition").focus(), true)`)

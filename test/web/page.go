@@ -106,9 +106,12 @@ func (s *Server) newPage(parent context.Context, options ...chromedp.ContextOpti
 	return p
 }
 
+// observe receives the browser's events for this tab. It records errors, requests and the command lines that screens
+// show, and tracks which scripts are still loading.
 func (p *Page) observe(event any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	switch e := event.(type) {
 	case *runtime.EventExceptionThrown:
 		text := e.ExceptionDetails.Text
@@ -118,19 +121,12 @@ func (p *Page) observe(event any) {
 
 		p.faults = append(p.faults, text)
 	case *runtime.EventConsoleAPICalled:
-		var line string
-		if e.Type == "debug" && len(e.Args) > 0 && json.Unmarshal(e.Args[0].Value, &line) == nil {
-			p.commands = append(p.commands, line)
-		}
-
-		if e.Type == "error" && len(e.Args) > 0 {
-			p.faults = append(p.faults, "console: "+e.Args[0].Description+string(e.Args[0].Value))
-		}
+		p.observeConsole(e)
 	case *cdplog.EventEntryAdded:
-		// The browser logs each refusal of the API, also those that the page expects and shows.
-		refusal := e.Entry.Source == "network" && strings.Contains(e.Entry.URL, "/api/") &&
+		// The browser logs each refusal of the API, including the ones that the page expects and shows.
+		isRefusal := e.Entry.Source == "network" && strings.Contains(e.Entry.URL, "/api/") &&
 			!strings.Contains(e.Entry.Text, "status of 500")
-		if e.Entry.Level == "error" && !refusal {
+		if e.Entry.Level == "error" && !isRefusal {
 			p.faults = append(p.faults, e.Entry.Text+" "+e.Entry.URL)
 		}
 	case *network.EventLoadingFinished:
@@ -138,14 +134,36 @@ func (p *Page) observe(event any) {
 	case *network.EventLoadingFailed, *page.EventFrameNavigated:
 		p.loading = nil
 	case *network.EventRequestWillBeSent:
-		if e.Type == "Script" && e.LoaderID != "" { // the script of a worker has no loader, and ends elsewhere
-			p.loading = append(p.loading, e.RequestID)
-		}
+		p.observeRequest(e)
+	}
+}
 
-		p.requests = append(p.requests, e.Request.Method+" "+e.Request.URL)
-		if strings.HasPrefix(e.Request.URL, "http") && !strings.HasPrefix(e.Request.URL, p.Origin+"/") {
-			p.faults = append(p.faults, "request to another host: "+e.Request.URL)
-		}
+// observeConsole records errors, and the command lines that arrive as debug messages. The caller holds p.mu.
+func (p *Page) observeConsole(e *runtime.EventConsoleAPICalled) {
+	if len(e.Args) == 0 {
+		return
+	}
+
+	var line string
+	if e.Type == "debug" && json.Unmarshal(e.Args[0].Value, &line) == nil {
+		p.commands = append(p.commands, line)
+	}
+
+	if e.Type == "error" {
+		p.faults = append(p.faults, "console: "+e.Args[0].Description+string(e.Args[0].Value))
+	}
+}
+
+// observeRequest records a request, and an error if it goes to another host. The caller holds p.mu.
+func (p *Page) observeRequest(e *network.EventRequestWillBeSent) {
+	// A worker's script has no loader, and this tab gets no event when it has loaded.
+	if e.Type == "Script" && e.LoaderID != "" {
+		p.loading = append(p.loading, e.RequestID)
+	}
+
+	p.requests = append(p.requests, e.Request.Method+" "+e.Request.URL)
+	if strings.HasPrefix(e.Request.URL, "http") && !strings.HasPrefix(e.Request.URL, p.Origin+"/") {
+		p.faults = append(p.faults, "request to another host: "+e.Request.URL)
 	}
 }
 
@@ -277,9 +295,9 @@ func (p *Page) Gone(text string) {
 	p.Wait("!" + call("probe.text().includes", text))
 }
 
-// Click waits for an enabled control that nothing covers, and clicks it. The name is its text or label, or the
-// beginning of that, or "css:" and a selector. Of several controls the last one counts, so content wins over
-// navigation.
+// Click waits for an enabled control that nothing covers, and clicks it. name is the control's text or label, a prefix
+// of either, or "css:" followed by a selector. If several controls match, the last one is clicked, so the content takes
+// precedence over the navigation.
 func (p *Page) Click(name string) {
 	p.t.Helper()
 	p.Wait(call("probe.click", name))

@@ -69,6 +69,8 @@ func (l *Lab) Site(t testing.TB, cfg site.Config) (*Server, *site.Site) {
 	return s, nodes
 }
 
+// startDev starts muster dev --simulate in a temporary directory, and waits until it has written its address to
+// dev.json. The caller must call stop, even after an error.
 func (l *Lab) startDev(bin string, args ...string) (s *Server, stop func(), err error) {
 	dir, err := os.MkdirTemp("", "muster-web")
 	if err != nil {
@@ -136,7 +138,7 @@ func (s *Server) NewUser(name, group string) *Server {
 	return &user
 }
 
-// Try calls the API. A body that is no string is sent as JSON.
+// Try calls the API and returns the response. A string body is sent as it is, and any other body as JSON.
 func (s *Server) Try(method, path string, body any) (status int, answer string) {
 	s.t.Helper()
 	text, isText := body.(string)

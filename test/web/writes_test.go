@@ -18,13 +18,13 @@ func TestSecondClickAfterLostAnswersWritesNothing(t *testing.T) {
 	p.Fill("Name", "Once")
 	p.Eval(`((plain) => (window.fetch = async (url, options) => {
 		const answer = await plain(url, options);
-		if (window.mended || !options.headers?.["Idempotency-Key"]) return answer;
+		if (window.repaired || !options.headers?.["Idempotency-Key"]) return answer;
 		return new Response("", { status: 504, headers: { "Retry-After": "0.001" } });
 	}))(fetch).name`)
 
 	p.Click("css:dialog .primary")
 	p.See("status 504")
-	p.Eval("(window.mended = true)")
+	p.Eval("(window.repaired = true)")
 	submitDialog(p) // a second creation would be refused
 }
 

@@ -11,10 +11,12 @@ import (
 // tick is the unit of processor time in /proc: USER_HZ is 100 on all supported systems.
 const tick = 10 * time.Millisecond
 
-// processorTime is the processor time that processes have used, and that of the whole machine: idle and in total.
+// processorTime is a reading of processor times: used by the observed processes, idle on the whole machine, and the
+// machine's total.
 type processorTime struct{ processes, idle, all time.Duration }
 
-// readProcessorTime reads the processor time of the processes with these ids.
+// readProcessorTime reads the processor time of the processes and of the whole machine from /proc. See proc(5) for the
+// fields.
 func readProcessorTime(pids []string) (s processorTime, err error) {
 	for _, pid := range pids {
 		b, err := os.ReadFile("/proc/" + pid + "/stat")

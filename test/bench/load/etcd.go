@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"go.etcd.io/etcd/client/v3"
+	"github.com/coreos/etcd/clientv3"
 	"go.uber.org/zap"
 )
 

@@ -1,5 +1,4 @@
-// Command load is a load generator for Muster's REST API and for etcd. It is a module of its own, because Muster does
-// not need etcd's client.
+// Command load is a load generator for Muster's REST API and for etcd.
 //
 // Each client is one goroutine with its own connection and its own keys; clients are distributed over the nodes. Every
 // response is checked: a put must return a later version than the put before, and a get the value of the last put. At
@@ -46,7 +45,7 @@ func main() {
 	flag.DurationVar(&c.warm, "warm", time.Second, "time to warm up")
 	flag.DurationVar(&c.run, "time", 4*time.Second, "duration of the measurement")
 	flag.StringVar(&c.org, "org", "load", "organization of the settings (rest)")
-	flag.StringVar(&c.keyFile, "key-file", "", "file with the application key (rest)")
+	flag.StringVar(&c.keyFile, "key-file", "", "file with the API key (rest)")
 	flag.StringVar(&pids, "pids", "", "process ids of the nodes, separated by commas, to report their processor time")
 	flag.Parse()
 	c.nodes = strings.Split(nodes, ",")
@@ -63,8 +62,9 @@ func main() {
 }
 
 func start(ctx context.Context, c config) error {
-	if nodes := c.nodes; len(nodes) == 0 || nodes[0] == "" || c.clients < 1 || c.keys < 1 || c.size < minSize {
-		return fmt.Errorf("give the nodes, at least a client and a key, and values of at least %d bytes", minSize)
+	hasNodes := len(c.nodes) > 0 && c.nodes[0] != ""
+	if !hasNodes || c.clients < 1 || c.keys < 1 || c.size < minSize {
+		return fmt.Errorf("specify the nodes, at least one client and key, and a size of at least %d bytes", minSize)
 	}
 
 	open, err := opener(c)
@@ -86,9 +86,9 @@ func start(ctx context.Context, c config) error {
 
 // store is one client's connection to one node.
 type store interface {
-	// create writes the value of a new key; put that of an existing one.
+	// create writes a new key and returns its version.
 	create(ctx context.Context, key, value string) (version int64, err error)
-	// put returns the new version.
+	// put overwrites an existing key and returns its new version.
 	put(ctx context.Context, key, value string) (version int64, err error)
 	// get returns a value by a linearizable read.
 	get(ctx context.Context, key string) (value string, err error)
@@ -103,7 +103,7 @@ func opener(c config) (func(node string) (store, error), error) {
 	case "rest":
 		b, err := os.ReadFile(c.keyFile)
 		if err != nil {
-			return nil, fmt.Errorf("reading the application key: %w", err)
+			return nil, fmt.Errorf("reading the API key: %w", err)
 		}
 
 		token := strings.TrimSpace(string(b))

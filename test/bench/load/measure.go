@@ -37,11 +37,11 @@ func value(key string, seq, size int) string {
 
 // client is one client with its keys.
 type client struct {
-	store    store
-	names    []string
-	last     []int   // number of the last acknowledged write of each key
-	versions []int64 // version that this write returned
-	took     []time.Duration
+	store     store
+	names     []string
+	last      []int           // number of the last acknowledged write of each key
+	versions  []int64         // version that this write returned
+	latencies []time.Duration // of the operations during the measurement
 }
 
 func (c *client) put(ctx context.Context, i, size int) error {
@@ -61,7 +61,8 @@ func (c *client) put(ctx context.Context, i, size int) error {
 		return fmt.Errorf("put of %s: version %d after %d: a write was lost or applied twice", c.names[k], v, c.versions[k])
 	}
 
-	c.last[k], c.versions[k] = seq, v
+	c.last[k] = seq
+	c.versions[k] = v
 	return nil
 }
 
@@ -79,7 +80,8 @@ func (c *client) get(ctx context.Context, i, size int) error {
 	return nil
 }
 
-// measure creates the keys, runs the clients for a time, and reads all keys back.
+// measure connects the clients, each to one node and with keys of its own, and creates the keys. It then runs the timed
+// load, and finally reads all keys back to detect lost writes.
 func measure(ctx context.Context, c config, open func(string) (store, error)) (result, error) {
 	clients := make([]*client, c.clients)
 	run := strconv.FormatInt(time.Now().UnixNano(), 36) // so that runs do not share keys
@@ -129,73 +131,82 @@ func all(clients []*client, do func(*client) error) error {
 	return errors.Join(errs...)
 }
 
+// phases tells the clients where the run is. Operations count only after the warm-up and before the end.
+type phases struct{ isWarm, isOver atomic.Bool }
+
+// timed runs all clients for the warm-up time and then for the measured time. It returns the throughput and latencies
+// of the measured time, and the processor time that the nodes used in it. The first error of any client ends the run.
 func timed(ctx context.Context, c config, clients []*client) (result, error) {
-	var counts, stop atomic.Bool
+	var phase phases
 	var elapsed time.Duration
 	var before, after processorTime
 	var readErr error
 	go func() {
 		time.Sleep(c.warm)
 		before, readErr = readProcessorTime(c.pids)
-		begin := time.Now()
-		counts.Store(true)
+		start := time.Now()
+		phase.isWarm.Store(true)
+
 		time.Sleep(c.run)
-		elapsed = time.Since(begin)
+		elapsed = time.Since(start)
 		if readErr == nil {
 			after, readErr = readProcessorTime(c.pids)
 		}
 
-		stop.Store(true)
+		phase.isOver.Store(true)
 	}()
 
-	err := all(clients, func(cl *client) error {
-		for i := 0; !stop.Load(); i++ {
-			counted, t := counts.Load(), time.Now()
-			var err error
-			if c.op == "put" {
-				err = cl.put(ctx, i, c.size)
-			} else {
-				err = cl.get(ctx, i, c.size)
-			}
-
-			if err != nil {
-				stop.Store(true)
-				return err
-			}
-
-			if counted && !stop.Load() {
-				cl.took = append(cl.took, time.Since(t))
-			}
-		}
-
-		return nil
-	})
-
+	err := all(clients, func(cl *client) error { return cl.loop(ctx, c, &phase) })
 	if err := errors.Join(err, readErr); err != nil {
 		return result{}, err
 	}
 
-	var took []time.Duration
+	var latencies []time.Duration
 	for _, cl := range clients {
-		took = append(took, cl.took...)
+		latencies = append(latencies, cl.latencies...)
 	}
 
-	if len(took) == 0 {
+	if len(latencies) == 0 {
 		return result{}, errors.New("no operation was finished during the measurement")
 	}
 
-	slices.Sort(took)
-	ms := func(q float64) float64 { return float64(took[int(q*float64(len(took)-1))].Nanoseconds()) / 1e6 }
+	slices.Sort(latencies)
+	ops := len(latencies)
+	quantile := func(q float64) float64 { return float64(latencies[int(q*float64(ops-1))].Nanoseconds()) / 1e6 }
 	return result{
-		Ops:     len(took),
+		Ops:     ops,
 		Seconds: elapsed.Seconds(),
-		Rate:    float64(len(took)) / elapsed.Seconds(),
-		P50:     ms(0.5),
-		P99:     ms(0.99),
-		Max:     ms(1),
-		CPU:     float64((after.processes - before.processes).Microseconds()) / float64(len(took)),
+		Rate:    float64(ops) / elapsed.Seconds(),
+		P50:     quantile(0.5),
+		P99:     quantile(0.99),
+		Max:     quantile(1),
+		CPU:     float64((after.processes - before.processes).Microseconds()) / float64(ops),
 		Idle:    float64(after.idle-before.idle) / float64(max(after.all-before.all, 1)),
 	}, nil
+}
+
+// loop repeats the configured operation until the run is over. It records the latency of each operation that lies
+// entirely within the measured time.
+func (c *client) loop(ctx context.Context, cfg config, phase *phases) error {
+	operation := c.get
+	if cfg.op == "put" {
+		operation = c.put
+	}
+
+	for i := 0; !phase.isOver.Load(); i++ {
+		wasWarm := phase.isWarm.Load()
+		start := time.Now()
+		if err := operation(ctx, i, cfg.size); err != nil {
+			phase.isOver.Store(true)
+			return err
+		}
+
+		if wasWarm && !phase.isOver.Load() {
+			c.latencies = append(c.latencies, time.Since(start))
+		}
+	}
+
+	return nil
 }
 
 // readBack counts the keys whose last acknowledged value is missing.
@@ -220,6 +231,7 @@ func readBack(ctx context.Context, c config, clients []*client, res *result) err
 		return fmt.Errorf("reading back: %w", err)
 	}
 
-	res.Missing, res.Read = int(missing.Load()), int(read.Load())
+	res.Missing = int(missing.Load())
+	res.Read = int(read.Load())
 	return nil
 }

@@ -1,9 +1,9 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"strconv"
 	"sync"
@@ -18,17 +18,14 @@ const (
 	probeKeys    = 512
 )
 
-// probe puts to the first node until standard input ends. For each success it prints a line with the start and the end
-// of the put, in nanoseconds since 1970.
+// probe measures when a cluster accepts writes. It sends puts to the first node at a fixed rate until standard input
+// ends. For each put that succeeds, it prints a line with the start and end time, in nanoseconds since 1970.
 func probe(ctx context.Context, c config, open func(string) (store, error)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
 	go func() { // the parent ends the probe by closing the input or by exiting
-		in := bufio.NewScanner(os.Stdin)
-		for in.Scan() {
-		}
-
+		_, _ = io.Copy(io.Discard, os.Stdin)
 		cancel()
 	}()
 
@@ -45,49 +42,70 @@ func probe(ctx context.Context, c config, open func(string) (store, error)) erro
 		}
 	}
 
-	// Each concurrent put has its own connection, as with HTTP, so that both systems are measured alike.
-	idle := make(chan store, probeKeys)
-	var mu sync.Mutex
+	p := &prober{node: c.nodes[0], open: open, idle: make(chan store, probeKeys)}
+	p.idle <- first
+
 	var wg sync.WaitGroup
-	idle <- first
 	tick := time.NewTicker(probeStep)
 	defer tick.Stop()
 	for i := 0; ; i++ {
 		select {
 		case <-tick.C:
+			wg.Go(func() { p.put(ctx, name(i), value(name(i), i, c.size)) })
 		case <-ctx.Done():
 			wg.Wait()
 			return nil
 		}
+	}
+}
 
-		wg.Go(func() {
-			var s store
-			select {
-			case s = <-idle:
-			default:
-				var err error
-				if s, err = open(c.nodes[0]); err != nil {
-					return
-				}
-			}
+// prober sends concurrent puts. Each put has a connection to itself, as it would with HTTP, so that etcd and Muster are
+// measured alike.
+type prober struct {
+	node string
+	open func(node string) (store, error)
+	idle chan store // connections that are free for the next put
 
-			actx, stop := context.WithTimeout(ctx, probeTimeout)
-			defer stop()
+	outputMu sync.Mutex
+}
 
-			begun := time.Now()
-			_, err := s.put(actx, name(i), value(name(i), i, c.size))
-			answered := time.Now()
-			if err == nil {
-				mu.Lock()
-				fmt.Printf("%d %d\n", begun.UnixNano(), answered.UnixNano())
-				mu.Unlock()
-			}
+// put writes a key, and prints the start and end time if that succeeds. Failures are expected during a failover, and
+// ignored.
+func (p *prober) put(ctx context.Context, key, value string) {
+	s, err := p.acquire()
+	if err != nil {
+		return
+	}
+	defer p.release(s)
 
-			select {
-			case idle <- s:
-			default:
-				_ = s.close()
-			}
-		})
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+
+	start := time.Now()
+	if _, err := s.put(ctx, key, value); err != nil {
+		return
+	}
+
+	end := time.Now()
+
+	p.outputMu.Lock()
+	defer p.outputMu.Unlock()
+	fmt.Printf("%d %d\n", start.UnixNano(), end.UnixNano())
+}
+
+func (p *prober) acquire() (store, error) {
+	select {
+	case s := <-p.idle:
+		return s, nil
+	default:
+		return p.open(p.node)
+	}
+}
+
+func (p *prober) release(s store) {
+	select {
+	case p.idle <- s:
+	default:
+		_ = s.close()
 	}
 }
