@@ -15,7 +15,6 @@ const syllables = "acl apt attr audit bind blk cap crypt curl dbus edit elf expa
 
 // words returns a source of names and numbers that is the same for the same seed.
 func words(seed int) (*rand.Rand, func() string) {
-
 	r := rand.New(rand.NewPCG(uint64(seed), 1))
 	parts := strings.Fields(syllables)
 	return r, func() string { return parts[r.IntN(len(parts))] + parts[r.IntN(len(parts))] }
