@@ -26,8 +26,9 @@ func main() {
 	keep := flag.Bool("keep", false, "leave everything running at the end, and print the addresses")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	if err := run(ctx, *bin, *dir, *keep, os.Stdout); err != nil {
+	err := run(ctx, *bin, *dir, *keep, os.Stdout)
+	stop()
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "\nthe demonstration failed:", err)
 		os.Exit(1)
 	}

@@ -39,13 +39,13 @@ func main() {
 		"lxc for a container, qemu for a virtual machine, or pxe for one that boots from the network")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
 
 	err := prepare(ctx, *driver)
 	if err == nil {
 		err = run(ctx, ".", *driver, os.Stdout)
 	}
 
+	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "\nthe demonstration failed:", err)
 		os.Exit(1)
