@@ -5,27 +5,27 @@ import (
 	"unicode"
 )
 
-// builtin is what stands behind ?name.
+// builtin describes a built-in, which is FreeMarker's term for a function that is applied with ?name.
 type builtin struct {
-	min, max int // arguments
+	min, max int // number of arguments
 	fn       func(c *call) *Value
 	lambda   bool   // arguments may be x -> y
 	keyed    bool   // the argument may come as .name or [...]
 	loop     bool   // for loop variables only
-	maybe    bool   // takes a missing value
+	maybe    bool   // accepts a missing operand
 	refused  string // why it is not supported
 }
 
-// call is one use of a built-in.
+// call is one invocation of a built-in. Its methods report errors by panicking with *Error.
 type call struct {
 	r *renderer
 	x *builtinExpr
-	v *Value // what it is used on; nil only when the built-in takes missing values
+	v *Value // the operand, left of the "?"; nil only if it may be missing or is a loop variable
 }
 
-// findBuiltin finds a built-in by its name, written like_this or likeThis.
+// findBuiltin looks up a built-in by its name, in either snake_case or camelCase.
 func findBuiltin(name string) (builtin, bool) {
-	name = snake(name)
+	name = snakeCase(name)
 	for _, find := range []func(string) (builtin, bool){
 		missingBuiltin, loopBuiltin, kindBuiltin, textBuiltin, partBuiltin, escapeBuiltin, regexBuiltin,
 		numberBuiltin, listBuiltin, lambdaBuiltin,
@@ -39,7 +39,8 @@ func findBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-func snake(name string) string {
+// snakeCase converts camelCase to snake_case.
+func snakeCase(name string) string {
 	var b strings.Builder
 	for i, c := range name {
 		if unicode.IsUpper(c) && i > 0 {
@@ -57,9 +58,9 @@ func (x *builtinExpr) eval(r *renderer) *Value {
 	switch {
 	case x.spec.loop:
 	case x.spec.maybe:
-		c.v = r.maybe(x.of)
+		c.v = r.evalOptional(x.of)
 	default:
-		c.v = r.need(x.of)
+		c.v = r.evalRequired(x.of)
 	}
 
 	v := x.spec.fn(c)
@@ -74,15 +75,15 @@ func (c *call) fail(kind Kind, format string, args ...any) {
 	c.r.fail(c.x, kind, format, args...)
 }
 
-// wrong fails as the value is of the wrong kind.
-func (c *call) wrong(want string) {
+// failType fails with a type error. want names the types that the built-in accepts.
+func (c *call) failType(want string) {
 	c.r.fail(c.x.of, Type, "?%s is for %s, and %s is %s", c.x.name, want, c.r.code(c.x.of), c.v.kindName())
 }
 
-// text is the value as text; a number is printed first.
+// text returns the operand as a string. It formats numbers, and also booleans if boolean_format is set.
 func (c *call) text() string {
 	if !c.v.isText() && c.v.kind != kindNumber && (c.v.kind != kindBool || c.r.format.yes == "") {
-		c.wrong("strings")
+		c.failType("strings")
 	}
 
 	return c.r.text(c.x.of, c.v)
@@ -90,7 +91,7 @@ func (c *call) text() string {
 
 func (c *call) num() decimal {
 	if c.v.kind != kindNumber {
-		c.wrong("numbers")
+		c.failType("numbers")
 	}
 
 	return c.v.num
@@ -98,17 +99,17 @@ func (c *call) num() decimal {
 
 func (c *call) list() *Value {
 	if !c.v.isList() {
-		c.wrong("lists")
+		c.failType("lists")
 	}
 
 	return c.v
 }
 
-// items are the items of the list, which is counted as made.
+// items returns the items of the operand, which must be a list, and charges them to the rendering's memory limit.
 func (c *call) items() []*Value {
 	v := c.list()
 	n := v.size()
-	c.r.copied(c.x.start, v, n)
+	c.r.chargeCopy(c.x.start, v, n)
 	if v.rng == nil {
 		return v.items
 	}
@@ -123,7 +124,7 @@ func (c *call) items() []*Value {
 
 func (c *call) has(i int) bool { return i < len(c.x.args) }
 
-func (c *call) arg(i int) *Value { return c.r.need(c.x.args[i]) }
+func (c *call) arg(i int) *Value { return c.r.evalRequired(c.x.args[i]) }
 
 func (c *call) textArg(i int) string {
 	v := c.arg(i)
@@ -145,11 +146,12 @@ func (c *call) textArgOr(i int, other string) string {
 
 func (c *call) intArg(i int) int { return int(c.r.whole(c.x.args[i])) }
 
-// onText makes a built-in without arguments of a function of a string.
+// onText turns a string function into a built-in without arguments.
 func onText(f func(string) string) builtin {
 	return builtin{fn: func(c *call) *Value { return Text(f(c.text())) }}
 }
 
+// missingBuiltin looks up the built-ins that accept a missing operand, such as ?has_content and ?default.
 func missingBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "has_content":
@@ -161,7 +163,8 @@ func missingBuiltin(name string) (builtin, bool) {
 			maybe: true,
 			fn: func(c *call) *Value {
 				if c.v == nil {
-					return &Value{kind: kindEmpty, more: struct{}{}}
+					// The non-nil more field distinguishes this result from x!, because it may also be used as false.
+					return &Value{kind: kindEmpty, extra: struct{}{}}
 				}
 
 				return c.v
@@ -174,7 +177,7 @@ func missingBuiltin(name string) (builtin, bool) {
 			max:   9,
 			fn: func(c *call) *Value {
 				for i := 0; c.v == nil && c.has(i); i++ {
-					c.v = c.r.maybe(c.x.args[i])
+					c.v = c.r.evalOptional(c.x.args[i])
 				}
 
 				return c.v
@@ -198,6 +201,8 @@ func hasContent(v *Value) bool {
 	return true
 }
 
+// loopBuiltin looks up the built-ins that describe the current iteration of a #list, such as item?index. Their operand
+// is the loop variable.
 func loopBuiltin(name string) (builtin, bool) {
 	of := func(f func(l *loop) *Value) (builtin, bool) {
 		return builtin{loop: true, fn: func(c *call) *Value { return f(c.loop()) }}, true
@@ -208,11 +213,11 @@ func loopBuiltin(name string) (builtin, bool) {
 	case "counter":
 		return of(func(l *loop) *Value { return Int(l.index + 1) })
 	case "has_next":
-		return of(func(l *loop) *Value { return Bool(!l.last()) })
+		return of(func(l *loop) *Value { return Bool(!l.isLast()) })
 	case "is_first":
 		return of(func(l *loop) *Value { return Bool(l.index == 0) })
 	case "is_last":
-		return of(func(l *loop) *Value { return Bool(l.last()) })
+		return of(func(l *loop) *Value { return Bool(l.isLast()) })
 	case "is_even_item":
 		return of(func(l *loop) *Value { return Bool(l.index%2 == 1) })
 	case "is_odd_item":
@@ -235,7 +240,7 @@ func loopBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// loop is the loop of the variable the built-in is used on; the parser has seen that there is one.
+// loop returns the loop whose variable is the operand. The parser has already checked that the operand is a name.
 func (c *call) loop() *loop {
 	l := c.r.loopOf(c.x.of.(*nameExpr).name)
 	if l == nil {
@@ -245,6 +250,8 @@ func (c *call) loop() *loop {
 	return l
 }
 
+// kindBuiltin looks up the type tests, such as ?is_string, and the conditionals ?then and ?switch. Tests for types that
+// this engine lacks are always false.
 func kindBuiltin(name string) (builtin, bool) {
 	is := func(f func(v *Value) bool) (builtin, bool) {
 		return builtin{fn: func(c *call) *Value { return Bool(f(c.v)) }}, true
@@ -263,22 +270,22 @@ func kindBuiltin(name string) (builtin, bool) {
 	case "is_date", "is_date_like":
 		return is(func(v *Value) bool { return v.kind == kindDate })
 	case "is_macro":
-		return is(func(v *Value) bool { return v.kind == kindMacro && !v.more.(*macroNode).function })
+		return is(func(v *Value) bool { return v.kind == kindMacro && !v.extra.(*macroNode).function })
 	case "is_method", "is_directive":
 		return is(func(v *Value) bool {
-			return v.kind == kindMacro && (v.more.(*macroNode).function == (name == "is_method"))
+			return v.kind == kindMacro && (v.extra.(*macroNode).function == (name == "is_method"))
 		})
 	case "is_infinite", "is_nan", "is_node", "is_collection_ex":
 		return is(func(*Value) bool { return false })
 	case "is_collection":
-		return is(func(v *Value) bool { return v.coll || v.kind == kindMatch })
+		return is(func(v *Value) bool { return v.isCollection || v.kind == kindMatch })
 	case "then":
 		return builtin{
 			min: 2,
 			max: 2,
 			fn: func(c *call) *Value {
 				if !c.v.isBool() {
-					c.wrong("booleans")
+					c.failType("booleans")
 				}
 
 				if c.v.flag {
@@ -295,26 +302,26 @@ func kindBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// choose is ?switch(case, result, ..., default).
+// choose implements ?switch(case, result, ..., default).
 func (c *call) choose() *Value {
 	args := c.x.args
 	for len(args) >= 2 {
-		if c.r.compare(&binaryExpr{c.x.place, "==", c.x.of, args[0]}, c.v, c.r.need(args[0])) {
-			return c.r.need(args[1])
+		if c.r.compare(&binaryExpr{c.x.place, "==", c.x.of, args[0]}, c.v, c.r.evalRequired(args[0])) {
+			return c.r.evalRequired(args[1])
 		}
 
 		args = args[2:]
 	}
 
 	if len(args) == 1 {
-		return c.r.need(args[0])
+		return c.r.evalRequired(args[0])
 	}
 
 	c.fail(BadValue, "no case of ?switch fits, and it has no default")
 	return nil
 }
 
-// refusedBuiltin names what FreeMarker has and this package has not.
+// refusedBuiltin looks up the FreeMarker built-ins that this package does not support, so that the parser can say why.
 func refusedBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "new", "api", "has_api":

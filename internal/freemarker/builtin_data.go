@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// dataBuiltin finds the built-ins for configuration files that FreeMarker does not have.
+// dataBuiltin looks up Muster's own built-ins, which help with configuration files and do not exist in FreeMarker.
 func dataBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "to_json":
@@ -54,7 +54,7 @@ func dataBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// captured returns what write writes.
+// captured calls write and returns its output instead of adding it to the rendering.
 func (r *renderer) captured(write func()) string {
 	defer func(before *strings.Builder) { r.out = before }(r.out)
 
@@ -67,7 +67,7 @@ func (c *call) json(v *Value) string {
 	return c.r.captured(func() { c.r.writeJSON(c.x.start, c.x.of, v, 0) })
 }
 
-// enter counts a step into a value at a depth.
+// enter counts one step of a recursive walk over a value, and fails if depth exceeds MaxDataDepth.
 func (c *call) enter(depth int) {
 	c.r.step(c.x.start)
 	if depth > MaxDataDepth {
@@ -78,7 +78,7 @@ func (c *call) enter(depth int) {
 // object returns the keys of the value, which must be an object.
 func (c *call) object() []string {
 	if !c.v.isObject() {
-		c.wrong("objects")
+		c.failType("objects")
 	}
 
 	return c.v.keys()
@@ -107,8 +107,7 @@ func (c *call) scalarYAML(v *Value) string {
 
 	var b strings.Builder
 	for _, r := range c.json(v) {
-		// JSON allows them, YAML does not
-		if (r >= 0x7f && r <= 0x9f) || r == 0x2028 || r == 0x2029 || r == 0xfeff || r == 0xfffe || r == 0xffff {
+		if needsYAMLEscape(r) {
 			fmt.Fprintf(&b, `\u%04x`, r)
 		} else {
 			b.WriteRune(r)
@@ -123,7 +122,8 @@ func isBlock(v *Value) bool {
 	return v != nil && (v.kind == kindList || v.kind == kindObject) && v.size() > 0
 }
 
-// writeYAML writes a value in block style. Its first line is indented already, and its last one has no line break.
+// writeYAML writes v as block-style YAML, indented by depth levels. The caller has already indented the first line, and
+// the last line gets no line break.
 func (c *call) writeYAML(v *Value, depth int) {
 	c.enter(depth)
 	if !isBlock(v) {
@@ -154,7 +154,7 @@ func (c *call) writeYAML(v *Value, depth int) {
 
 func (c *call) entries() *Value {
 	keys := c.object()
-	c.r.made(c.x.start, int64(len(keys)))
+	c.r.chargeValues(c.x.start, int64(len(keys)))
 	c.r.charge(c.x.start, 2*valueBytes*len(keys))
 	items := make([]*Value, len(keys))
 	for i, key := range keys {
@@ -170,7 +170,7 @@ func (c *call) entries() *Value {
 func (c *call) toObject() *Value {
 	items := c.items()
 	o := NewObject()
-	c.r.made(c.x.start, int64(len(items)))
+	c.r.chargeValues(c.x.start, int64(len(items)))
 	for i, item := range items {
 		if item == nil || item.kind != kindObject || item.obj.get("key") == nil || !item.obj.get("key").isText() {
 			c.fail(Type, "?to_object needs objects with a string as key, and item %d is none", i)
@@ -182,10 +182,11 @@ func (c *call) toObject() *Value {
 	return o.Value()
 }
 
-// merge returns the keys of two objects. The values of over replace those of base, unless both are objects.
+// merge returns an object with the keys of both base and over. If a key is in both, over takes precedence, except that
+// two objects are merged recursively.
 func (c *call) merge(base, over *Value, depth int) *Value {
 	c.enter(depth)
-	c.r.made(c.x.start, int64(1+len(base.keys())+len(over.keys())))
+	c.r.chargeValues(c.x.start, int64(1+len(base.keys())+len(over.keys())))
 	o := NewObject()
 	for _, key := range base.keys() {
 		o.Set(key, base.obj.get(key))
@@ -209,7 +210,7 @@ func (c *call) unique() *Value {
 	seen := map[string]bool{}
 	for _, item := range c.items() {
 		if text := c.json(item); !seen[text] {
-			c.r.made(c.x.start, 1)
+			c.r.chargeValues(c.x.start, 1)
 			seen[text] = true
 			items = append(items, item)
 		}
@@ -218,19 +219,19 @@ func (c *call) unique() *Value {
 	return List(items...)
 }
 
-// flatten appends the items of a list, and those of the lists in it.
+// flatten appends the items of list to the slice to, replacing each nested list with its items.
 func (c *call) flatten(to []*Value, list *Value, depth int) []*Value {
 	for i := range list.size() {
 		c.enter(depth)
 		if item := list.at(i); item != nil && item.isList() {
 			to = c.flatten(to, item, depth+1)
 		} else {
-			c.r.made(c.x.start, 1)
+			c.r.chargeValues(c.x.start, 1)
 			to = append(to, item)
 		}
 	}
 
-	c.r.tooMany(c.x.start, int64(len(to)))
+	c.r.chargeSlots(c.x.start, int64(len(to)))
 	return to
 }
 
@@ -262,4 +263,14 @@ func (c *call) version(s string) string {
 	}
 
 	return s[:len(s)-len(rest)]
+}
+
+// needsYAMLEscape reports whether r may appear literally in a JSON string, but must be escaped in YAML.
+func needsYAMLEscape(r rune) bool {
+	switch r {
+	case 0x2028, 0x2029, 0xfeff, 0xfffe, 0xffff:
+		return true
+	}
+
+	return r >= 0x7f && r <= 0x9f
 }

@@ -21,6 +21,7 @@ type date struct {
 	part datePart
 }
 
+// dateBuiltin looks up the built-ins that parse dates, convert them, and format them as ISO 8601.
 func dateBuiltin(name string) (builtin, bool) {
 	part, known := map[string]datePart{"date": dateOnly, "time": timeOnly, "datetime": dateTime}[name]
 	if known {
@@ -30,7 +31,7 @@ func dateBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "iso_utc", "iso_utc_ms", "iso_utc_nz":
 		return builtin{fn: func(c *call) *Value {
-			d := c.theDate()
+			d := c.dateOperand()
 			if name != "iso_utc_ms" {
 				d.at = d.at.Truncate(time.Second)
 			}
@@ -44,76 +45,95 @@ func dateBuiltin(name string) (builtin, bool) {
 				c.fail(BadValue, "the number is too large for a date")
 			}
 
-			return &Value{kind: kindDate, more: date{time.UnixMilli(ms).UTC(), dateTime}}
+			return &Value{kind: kindDate, extra: date{time.UnixMilli(ms).UTC(), dateTime}}
 		}}, true
 	}
 
 	return builtin{}, false
 }
 
-func (c *call) theDate() date {
+func (c *call) dateOperand() date {
 	if c.v.kind != kindDate {
-		c.wrong("dates")
+		c.failType("dates")
 	}
 
-	return c.v.more.(date)
+	return c.v.extra.(date)
 }
 
-// toDate reads a string by a Java pattern or as ISO 8601, or takes a part of a date. The error does not quote the text.
+// toDate implements ?date, ?time and ?datetime. It extracts part from a date operand, or parses a string operand with
+// the Java pattern in the argument. The patterns "iso" and "xs" select ISO 8601. Errors never quote the operand's
+// value, which may be secret.
 func (c *call) toDate(part datePart) *Value {
 	if c.v.kind == kindDate {
-		d := c.theDate()
-		switch {
-		case d.part == part:
-		case d.part != dateTime:
-			c.fail(Type, "?%s: the value has no such part", c.x.name)
-		case part == dateOnly:
-			y, m, day := d.at.Date()
-			d.at = time.Date(y, m, day, 0, 0, 0, 0, time.UTC)
-		default:
-			d.at = time.Date(1970, 1, 1, d.at.Hour(), d.at.Minute(), d.at.Second(), d.at.Nanosecond(), time.UTC)
-		}
-
-		return &Value{kind: kindDate, more: date{d.at, part}}
+		return c.extractDatePart(part)
 	}
 
 	s := c.text()
+	for _, layout := range c.dateLayouts(part) {
+		t, err := time.Parse(layout, s)
+
+		// Unlike Go, Java ignores any input after the end of the pattern.
+		var extra *time.ParseError
+		if errors.As(err, &extra) && strings.HasPrefix(extra.Message, ": extra text") {
+			t, err = time.Parse(layout, strings.TrimSuffix(s, extra.ValueElem))
+		}
+
+		if err != nil {
+			continue
+		}
+
+		t = t.UTC()
+		if part == timeOnly {
+			t = timeOfDay(t)
+		}
+
+		return &Value{kind: kindDate, extra: date{t, part}}
+	}
+
+	c.fail(BadValue, "the text %s does not fit the date pattern", c.r.code(c.x.of))
+	return nil
+}
+
+// extractDatePart returns the given part of the date operand. It fails if the operand lacks that part.
+func (c *call) extractDatePart(part datePart) *Value {
+	d := c.dateOperand()
+	switch {
+	case d.part == part:
+	case d.part != dateTime:
+		c.fail(Type, "?%s: the value has no such part", c.x.name)
+	case part == dateOnly:
+		year, month, day := d.at.Date()
+		d.at = time.Date(year, month, day, 0, 0, 0, 0, time.UTC)
+	default:
+		d.at = timeOfDay(d.at)
+	}
+
+	return &Value{kind: kindDate, extra: date{d.at, part}}
+}
+
+// timeOfDay moves t to January 1, 1970, which is how a time without a date is stored.
+func timeOfDay(t time.Time) time.Time {
+	return time.Date(1970, 1, 1, t.Hour(), t.Minute(), t.Second(), t.Nanosecond(), time.UTC)
+}
+
+// dateLayouts returns the Go layouts to try for the pattern in the first argument.
+func (c *call) dateLayouts(part datePart) []string {
 	if !c.has(0) {
 		c.fail(BadValue, "?%s needs a pattern here, such as ?%s('yyyy-MM-dd') or ?%s.iso", c.x.name, c.x.name, c.x.name)
 	}
 
 	format := c.textArg(0)
-	layouts := isoLayouts(part)
-	ok := true
-	if format != "iso" && format != "xs" {
-		var layout string
-		layout, ok = javaLayout(format)
-		layouts = []string{layout}
+	if format == "iso" || format == "xs" {
+		return isoLayouts(part)
 	}
 
+	layout, ok := javaLayout(format)
 	if !ok {
 		c.fail(BadValue,
 			"?%s: the date pattern has letters that are not supported; known are y M d H h m s S E a X Z z", c.x.name)
 	}
 
-	for _, layout := range layouts {
-		t, err := time.Parse(layout, s)
-		var extra *time.ParseError
-		if errors.As(err, &extra) && strings.HasPrefix(extra.Message, ": extra text") {
-			t, err = time.Parse(layout, strings.TrimSuffix(s, extra.ValueElem)) // Java reads as far as the pattern goes
-		}
-
-		if err == nil {
-			if part == timeOnly {
-				t = time.Date(1970, 1, 1, t.UTC().Hour(), t.UTC().Minute(), t.UTC().Second(), t.UTC().Nanosecond(), time.UTC)
-			}
-
-			return &Value{kind: kindDate, more: date{t.UTC(), part}}
-		}
-	}
-
-	c.fail(BadValue, "the text %s does not fit the date pattern", c.r.code(c.x.of))
-	return nil
+	return []string{layout}
 }
 
 func isoLayouts(part datePart) []string {
@@ -132,53 +152,49 @@ func isoLayouts(part datePart) []string {
 	}
 }
 
-// javaLayout turns a Java date pattern into one of Go.
-func javaLayout(s string) (string, bool) {
+// javaLayout translates a Java date pattern, such as "yyyy-MM-dd", into a layout for time.Parse. It returns false if
+// the pattern is malformed or has no Go equivalent.
+func javaLayout(pattern string) (string, bool) {
 	var b strings.Builder
-	for i := 0; i < len(s); {
-		c := s[i]
-		if c == '\'' {
-			end := strings.IndexByte(s[i+1:], '\'')
-			switch {
-			case end < 0:
-				return "", false
-			case end == 0:
-				b.WriteByte('\'')
-			case strings.ContainsAny(s[i+1:i+1+end], "0123456789_"):
-				return "", false
-			}
-
-			b.WriteString(s[i+1 : i+1+end])
-			i += end + 2
-			continue
-		}
-
-		n := 1
-		for i+n < len(s) && s[i+n] == c {
-			n++
-		}
-
-		if (c >= '0' && c <= '9') || c == '_' {
+	for pattern != "" {
+		layout, rest, ok := nextLayoutElement(pattern)
+		if !ok {
 			return "", false
 		}
 
-		if (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') {
-			layout, ok := javaField(c, n)
-			if !ok {
-				return "", false
-			}
-
-			b.WriteString(layout)
-		} else {
-			b.WriteString(s[i : i+n])
-		}
-
-		i += n
+		b.WriteString(layout)
+		pattern = rest
 	}
 
 	return b.String(), true
 }
 
+// nextLayoutElement translates the quoted literal, or the run of one character, at the start of a Java date pattern.
+func nextLayoutElement(pattern string) (layout, rest string, ok bool) {
+	// Go layouts have no quoting, so time.Parse could mistake these characters for fields.
+	const reserved = "0123456789_"
+
+	first := pattern[0]
+	if first == '\'' {
+		literal, rest, closed := strings.Cut(pattern[1:], "'")
+		if literal == "" {
+			literal = "'" // two quotes in a row stand for one
+		}
+
+		return literal, rest, closed && !strings.ContainsAny(literal, reserved)
+	}
+
+	n := runLength(pattern)
+	if isASCIILetter(first) {
+		layout, ok = javaField(first, n)
+		return layout, pattern[n:], ok
+	}
+
+	return pattern[:n], pattern[n:], strings.IndexByte(reserved, first) < 0
+}
+
+// javaField returns the Go layout for a field of a Java date pattern that consists of n times the letter c. The count
+// selects the form, as in M, MM, MMM and MMMM. It returns false for unsupported fields.
 func javaField(c byte, n int) (string, bool) {
 	pick := func(forms ...string) (string, bool) { return forms[min(n, len(forms))-1], true }
 	switch c {
@@ -227,7 +243,8 @@ func (d date) iso(zone bool) string {
 	return d.at.Format(layout)
 }
 
-// named is short, medium, long or full, as Java writes them for en_US.
+// named formats d in one of Java's named styles for en_US: short, medium, long or full. A name such as "short_long"
+// selects separate styles for the date and the time. It returns false for any other name.
 func (d date) named(name string) (string, bool) {
 	days := map[string]string{
 		"short":  "1/2/06",
@@ -270,9 +287,9 @@ func (d date) defaultText() string {
 	return s
 }
 
-// dateText is ?string with a pattern or the name of a format.
+// dateText implements ?string for dates. format is a Java pattern or the name of a style.
 func (c *call) dateText(format string) string {
-	d := c.theDate()
+	d := c.dateOperand()
 	if s, ok := d.named(format); ok {
 		return s
 	}

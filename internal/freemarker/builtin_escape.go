@@ -5,6 +5,7 @@ import (
 	"strings"
 )
 
+// escapeBuiltin looks up the built-ins that escape a string for HTML, XML, JavaScript, JSON, Java or a URL.
 func escapeBuiltin(name string) (builtin, bool) {
 	const basic = `<|&lt;|>|&gt;|&|&amp;|"|&quot;`
 	entities := func(pairs string) (builtin, bool) {
@@ -30,48 +31,33 @@ func escapeBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// scriptText escapes for a JavaScript text (either quote) or a JSON text, safe inside <script>.
+// scriptText escapes s for use inside a JavaScript string literal or, if isJSON is set, a JSON string. Besides quotes
+// and control characters, it breaks up sequences that are special in HTML and XML, so that the result is safe inside a
+// <script> element.
 func scriptText(s string, isJSON bool) string {
+	hexFormat := `\x%02X`
+	if isJSON {
+		hexFormat = `\u%04X`
+	}
+
 	var b strings.Builder
 	runes := []rune(s)
-	at := func(i int) rune {
-		if i < 0 || i >= len(runes) {
-			return -1
-		}
-
-		return runes[i]
-	}
-
-	code := func(c rune) {
-		if isJSON {
-			fmt.Fprintf(&b, `\u%04X`, c)
-		} else {
-			fmt.Fprintf(&b, `\x%02X`, c)
-		}
-	}
-
 	for i, c := range runes {
-		plain := strings.IndexRune("\"\\\n\r\t\b\f", c)
+		shortEscape := strings.IndexRune("\"\\\n\r\t\b\f", c)
+		isMarkup := mayFormMarkup(runes, i)
 		switch {
-		case plain >= 0:
+		case shortEscape >= 0:
 			b.WriteByte('\\')
-			b.WriteByte(`"\nrtbf`[plain])
+			b.WriteByte(`"\nrtbf`[shortEscape])
 		case c == '\'' && !isJSON:
 			b.WriteString(`\'`)
-		case c == '/' && (i == 0 || at(i-1) == '<'):
+		case isMarkup && c == '/':
 			b.WriteString(`\/`)
-		case c == '<' && (i == len(runes)-1 || at(i+1) == '!' || at(i+1) == '?'):
-			code(c)
-		case c == '>' &&
-			(i == 0 || (i == 1 && dashOrBracket(at(0))) || (i > 1 && dashOrBracket(at(i-1)) && at(i-1) == at(i-2))):
-			if isJSON {
-				code(c)
-			} else {
-				b.WriteString(`\>`)
-			}
-		case c < 0x20, c >= 0x7F && c <= 0x9F:
-			code(c)
-		case c == 0x2028 || c == 0x2029:
+		case isMarkup && c == '>' && !isJSON:
+			b.WriteString(`\>`)
+		case isMarkup, c < 0x20, c >= 0x7F && c <= 0x9F:
+			fmt.Fprintf(&b, hexFormat, c)
+		case c == 0x2028 || c == 0x2029: // line terminators in JavaScript
 			fmt.Fprintf(&b, `\u%04X`, c)
 		default:
 			b.WriteRune(c)
@@ -81,7 +67,25 @@ func scriptText(s string, isJSON bool) string {
 	return b.String()
 }
 
-func dashOrBracket(c rune) bool { return c == '-' || c == ']' }
+// mayFormMarkup reports whether runes[i] could be part of "</", "<!", "<?", "-->" or "]]>". The text around the string
+// is unknown, so a partial sequence at either end counts too.
+func mayFormMarkup(runes []rune, i int) bool {
+	switch runes[i] {
+	case '/':
+		return i == 0 || runes[i-1] == '<'
+	case '<':
+		return i == len(runes)-1 || runes[i+1] == '!' || runes[i+1] == '?'
+	case '>':
+		if i == 0 {
+			return true
+		}
+
+		previous := runes[i-1]
+		return (previous == '-' || previous == ']') && (i == 1 || runes[i-2] == previous)
+	}
+
+	return false
+}
 
 func javaText(s string) string {
 	var b strings.Builder
@@ -101,7 +105,7 @@ func javaText(s string) string {
 	return b.String()
 }
 
-func knownCharset(name string) bool {
+func isKnownCharset(name string) bool {
 	switch strings.ToLower(name) {
 	case "utf-8", "utf8", "iso-8859-1":
 		return true
@@ -110,34 +114,28 @@ func knownCharset(name string) bool {
 	return false
 }
 
-// url escapes for a part of an address, in UTF-8 unless another encoding is named.
+// url implements ?url and ?url_path, which percent-encode a string. ?url_path leaves slashes alone. The charset comes
+// from the argument or the url_escaping_charset setting, and defaults to UTF-8.
 func (c *call) url() *Value {
 	s := c.text()
 	charset := c.textArgOr(0, c.r.format.encoding)
-	if charset != "" && !knownCharset(charset) {
+	if charset != "" && !isKnownCharset(charset) {
 		c.fail(BadValue, "only UTF-8 and ISO-8859-1 are known")
 	}
 
-	bytes := []byte(s)
+	encoded := []byte(s)
 	if strings.EqualFold(charset, "iso-8859-1") {
-		bytes = bytes[:0:0]
-		for _, r := range s {
-			if r > 0xFF {
-				r = '?'
-			}
-
-			bytes = append(bytes, byte(r))
-		}
+		encoded = latin1(s)
 	}
 
-	keep := "_-.!~'()*"
-	if strings.HasSuffix(snake(c.x.name), "_path") {
-		keep += "/"
+	safe := "_-.!~'()*"
+	if strings.HasSuffix(snakeCase(c.x.name), "_path") {
+		safe += "/"
 	}
 
 	var b strings.Builder
-	for _, x := range bytes {
-		if (x >= '0' && x <= '9') || (x >= 'A' && x <= 'Z') || (x >= 'a' && x <= 'z') || strings.IndexByte(keep, x) >= 0 {
+	for _, x := range encoded {
+		if isASCIIDigit(x) || isASCIILetter(x) || strings.IndexByte(safe, x) >= 0 {
 			b.WriteByte(x)
 		} else {
 			fmt.Fprintf(&b, "%%%02X", x)
@@ -145,4 +143,18 @@ func (c *call) url() *Value {
 	}
 
 	return Text(b.String())
+}
+
+// latin1 encodes s in ISO-8859-1. Characters outside that charset become question marks.
+func latin1(s string) []byte {
+	var encoded []byte
+	for _, r := range s {
+		if r > 0xFF {
+			r = '?'
+		}
+
+		encoded = append(encoded, byte(r))
+	}
+
+	return encoded
 }

@@ -22,8 +22,8 @@ func evalBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// evalText evaluates a string as an expression. Its errors are placed at the ?eval and do not quote the text, which may
-// come from a setting.
+// evalText implements ?eval, which evaluates a string as an expression. Errors are reported at the ?eval and do not
+// quote the string, because it may come from a secret setting.
 func (c *call) evalText() *Value {
 	s := c.text()
 	c.r.charge(c.x.start, 64*len(s)) // most of it is for tokens
@@ -33,7 +33,7 @@ func (c *call) evalText() *Value {
 		c.fail(BadValue, "the text %s is not an expression", c.r.code(c.x.of))
 	}
 
-	c.r.called(c.x.start)
+	c.r.enterCall(c.x.start)
 	defer func() {
 		if p := recover(); p != nil {
 			if e, ok := p.(*Error); ok {
@@ -61,7 +61,7 @@ func (c *call) parseText(s string) (x expr, err error) {
 	return x, nil
 }
 
-// interpret parses a string as a template, for <@...> to run.
+// interpret implements ?interpret, which parses a string as a template that <@...> can run.
 func (c *call) interpret() *Value {
 	s := c.text()
 	c.r.charge(c.x.start, 8*len(s))
@@ -72,14 +72,15 @@ func (c *call) interpret() *Value {
 	}
 
 	c.r.charge(c.x.start, 2*valueBytes*size)
-	return &Value{kind: kindMarkup, more: t}
+	return &Value{kind: kindMarkup, extra: t}
 }
 
-// interpreted runs what ?interpret made, with the variables of the template around it. Its errors are placed at the
-// call and do not quote the text.
-func (r *renderer) interpreted(n *callNode, v *Value) (s signal) {
-	t := v.more.(*Template)
-	r.called(n.start)
+// runInterpreted runs a template that ?interpret produced. The template shares the calling template's variables, and
+// its macros stay defined afterward. Errors are reported at the call and name only their kind, because the template's
+// text may come from a secret setting.
+func (r *renderer) runInterpreted(n *callNode, v *Value) (s signal) {
+	t := v.extra.(*Template)
+	r.enterCall(n.start)
 	outer := r.t
 	defer func() {
 		if p := recover(); p != nil {
@@ -95,7 +96,7 @@ func (r *renderer) interpreted(n *callNode, v *Value) (s signal) {
 
 	r.t = t
 	for _, m := range t.macros {
-		r.main.Set(m.name, &Value{kind: kindMacro, more: m})
+		r.main.Set(m.name, &Value{kind: kindMacro, extra: m})
 	}
 
 	r.exec(t.body)

@@ -5,12 +5,14 @@ import (
 	"strings"
 )
 
+// listBuiltin looks up the built-ins for lists and objects, except for the built-ins that take a lambda (see
+// lambdaBuiltin).
 func listBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "size":
 		return builtin{fn: func(c *call) *Value {
 			if !c.v.isList() && !c.v.isObject() {
-				c.wrong("lists and objects")
+				c.failType("lists and objects")
 			}
 
 			return Int(c.v.size())
@@ -50,7 +52,8 @@ func listBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// join puts items together; null items are left out.
+// join implements ?join(separator, ifEmpty, suffix). It skips null items. If no items remain, it returns ifEmpty, and
+// otherwise it appends suffix. Items that cannot be printed are an error.
 func (c *call) join() *Value {
 	items := c.items()
 	sep := c.textArg(0)
@@ -60,6 +63,7 @@ func (c *call) join() *Value {
 			continue
 		}
 
+		// charge always fails for this size, which stops the string from growing any further.
 		if b.Len() > MaxTextBytes {
 			c.r.charge(c.x.start, b.Len())
 		}
@@ -74,6 +78,7 @@ func (c *call) join() *Value {
 			c.fail(Type, "item %d of %s is %s, which ?join cannot print", i+1, c.r.code(c.x.of), v.kindName())
 		}
 
+		// Earlier items may have been empty strings, which still need a separator.
 		if b.Len() > 0 || (i > 0 && slices.ContainsFunc(items[:i], func(v *Value) bool { return v != nil })) {
 			b.WriteString(sep)
 		}
@@ -88,7 +93,7 @@ func (c *call) join() *Value {
 	return Text(c.textArgOr(1, ""))
 }
 
-// path is the argument of ?sort_by: a key, or a list of keys.
+// path returns the argument of ?sort_by, which is a key or a list of nested keys.
 func (c *call) path() []string {
 	v := c.arg(0)
 	if v.isText() {
@@ -111,117 +116,134 @@ func (c *call) path() []string {
 	return path
 }
 
-// sorted sorts by the items, or by a field of them.
+// sorted implements ?sort and ?sort_by. It stably sorts the items by the field at path, or by the items themselves if
+// path is empty. All sort keys must have the same type: string, number, boolean or date.
 func (c *call) sorted(path []string) *Value {
-	type pair struct {
-		key  *Value
-		item *Value
-		rank []int
-	}
-
 	items := c.items()
-	pairs := make([]pair, len(items))
-	for i, v := range items {
-		key := v
-		for _, p := range path {
-			if key != nil && key.kind == kindObject {
-				key = key.obj.get(p)
-			} else {
-				key = nil
-			}
-		}
-
+	entries := make([]sortEntry, len(items))
+	for i, item := range items {
+		key := fieldAt(item, path)
 		switch {
 		case key == nil:
 			c.fail(BadValue, "?%s: item %d of %s has nothing to sort by", c.x.name, i+1, c.r.code(c.x.of))
 		case key.kind != kindText && key.kind != kindNumber && key.kind != kindBool && key.kind != kindDate:
 			c.fail(BadValue, "?%s: item %d of %s is %s, which has no order", c.x.name, i+1, c.r.code(c.x.of), key.kindName())
-		case i > 0 && key.kind != pairs[0].key.kind:
-			c.fail(BadValue, "?%s: %s mixes %s and %s", c.x.name, c.r.code(c.x.of), pairs[0].key.kindName(), key.kindName())
+		case i > 0 && key.kind != entries[0].key.kind:
+			c.fail(BadValue, "?%s: %s mixes %s and %s", c.x.name, c.r.code(c.x.of), entries[0].key.kindName(), key.kindName())
 		}
 
-		pairs[i] = pair{key: key, item: v}
+		entries[i] = sortEntry{key: key, item: item}
 		if key.kind == kindText {
+			// A collation key is far larger than its string, so it counts against the memory limit.
 			c.r.charge(c.x.start, 48*len(key.text))
-			pairs[i].rank = collationKey(key.text)
+			entries[i].collation = collationKey(key.text)
 		}
 	}
 
-	slices.SortStableFunc(pairs, func(a, b pair) int {
-		switch a.key.kind {
-		case kindNumber:
-			return a.key.num.cmp(b.key.num)
-		case kindDate:
-			return a.key.more.(date).at.Compare(b.key.more.(date).at)
-		case kindBool:
-			switch {
-			case a.key.flag == b.key.flag:
-				return 0
-			case b.key.flag:
-				return -1
-			}
+	slices.SortStableFunc(entries, compareEntries)
 
-			return 1
-		}
-
-		return slices.Compare(a.rank, b.rank)
-	})
-
-	out := make([]*Value, len(pairs))
-	for i, p := range pairs {
-		out[i] = p.item
+	out := make([]*Value, len(entries))
+	for i, entry := range entries {
+		out[i] = entry.item
 	}
 
 	return List(out...)
 }
 
-// find is ?seq_contains and ?seq_index_of: values of another kind are not equal to what is sought.
+// sortEntry is a list item with its sort key.
+type sortEntry struct {
+	key       *Value
+	item      *Value
+	collation []int // the collationKey, if key is a string
+}
+
+// compareEntries orders two entries whose keys have the same type. False sorts before true.
+func compareEntries(a, b sortEntry) int {
+	switch a.key.kind {
+	case kindNumber:
+		return a.key.num.cmp(b.key.num)
+	case kindDate:
+		return a.key.extra.(date).at.Compare(b.key.extra.(date).at)
+	case kindBool:
+		switch {
+		case a.key.flag == b.key.flag:
+			return 0
+		case b.key.flag:
+			return -1
+		}
+
+		return 1
+	}
+
+	return slices.Compare(a.collation, b.collation)
+}
+
+// fieldAt follows a path of keys through nested objects. It returns nil if there is no such field.
+func fieldAt(v *Value, path []string) *Value {
+	for _, key := range path {
+		if v == nil || v.kind != kindObject {
+			return nil
+		}
+
+		v = v.obj.get(key)
+	}
+
+	return v
+}
+
+// find implements ?seq_contains, ?seq_index_of and ?seq_last_index_of. The optional second argument is the index at
+// which the search starts. The index built-ins return -1 if the value is not found.
 func (c *call) find() *Value {
 	items := c.items()
 	want := c.r.eval(c.x.args[0])
-	name := snake(c.x.name)
-	at := -1
-	same := func(v *Value) bool {
-		switch {
-		case v == nil || want == nil:
-			return false
-		case v.kind == kindNumber && want.kind == kindNumber:
-			return v.num.cmp(want.num) == 0
-		case v.isText() && want.isText():
-			return v.text == want.text
-		case v.isBool() && want.isBool():
-			return v.flag == want.flag
-		case v.kind == kindDate && want.kind == kindDate:
-			return v.more.(date).at.Equal(want.more.(date).at)
-		}
-
-		return false
-	}
+	name := snakeCase(c.x.name)
+	backward := name == "seq_last_index_of"
 
 	from := 0
 	to := len(items) - 1
-	if c.has(1) && name == "seq_last_index_of" {
+	if c.has(1) && backward {
 		to = min(c.intArg(1), to)
 	} else if c.has(1) {
 		from = max(c.intArg(1), 0)
 	}
 
+	index := -1
 	for i := from; i <= to; i++ {
-		if same(items[i]) {
-			at = i
-			if name != "seq_last_index_of" {
+		if isSameScalar(items[i], want) {
+			index = i
+			if !backward {
 				break
 			}
 		}
 	}
 
 	if name == "seq_contains" {
-		return Bool(at >= 0)
+		return Bool(index >= 0)
 	}
 
-	return Int(int64(at))
+	return Int(int64(index))
 }
 
+// isSameScalar reports whether a and b are equal numbers, strings, booleans or dates. Unlike the == operator, it treats
+// missing values and mismatched types as unequal instead of failing.
+func isSameScalar(a, b *Value) bool {
+	switch {
+	case a == nil || b == nil:
+		return false
+	case a.kind == kindNumber && b.kind == kindNumber:
+		return a.num.cmp(b.num) == 0
+	case a.isText() && b.isText():
+		return a.text == b.text
+	case a.isBool() && b.isBool():
+		return a.flag == b.flag
+	case a.kind == kindDate && b.kind == kindDate:
+		return a.extra.(date).at.Equal(b.extra.(date).at)
+	}
+
+	return false
+}
+
+// extreme implements ?min and ?max. It skips null items, and returns nil for an empty list.
 func (c *call) extreme() *Value {
 	var best *Value
 	op := map[string]string{"min": "<", "max": ">"}[c.x.name]
@@ -238,9 +260,10 @@ func (c *call) extreme() *Value {
 	return best
 }
 
+// fields implements ?keys and ?values.
 func (c *call) fields() *Value {
 	if !c.v.isObject() {
-		c.wrong("objects")
+		c.failType("objects")
 	}
 
 	if c.v.obj == nil {
@@ -248,22 +271,23 @@ func (c *call) fields() *Value {
 	}
 
 	if c.x.name == "keys" {
-		c.r.made(c.x.start, c.v.size())
+		c.r.chargeValues(c.x.start, c.v.size())
 		v := textList(c.v.obj.keys)
-		v.coll = true
+		v.isCollection = true
 		return v
 	}
 
-	c.r.tooMany(c.x.start, c.v.size())
+	c.r.chargeSlots(c.x.start, c.v.size())
 	out := make([]*Value, 0, len(c.v.obj.keys))
 	for _, k := range c.v.obj.keys {
 		out = append(out, c.v.obj.get(k))
 	}
 
-	return &Value{kind: kindList, items: out, coll: true}
+	return &Value{kind: kindList, items: out, isCollection: true}
 }
 
-// chunk cuts a list into rows of n, the last filled up when there is something to fill with.
+// chunk implements ?chunk(n, filler), which splits a list into rows of n items. If there is a filler, it pads the last
+// row.
 func (c *call) chunk() *Value {
 	items := c.items()
 	n := c.intArg(0)
@@ -271,12 +295,12 @@ func (c *call) chunk() *Value {
 		c.fail(BadValue, "?chunk needs a size of at least 1")
 	}
 
-	c.r.made(c.x.start, int64(len(items)/n)+1)
+	c.r.chargeValues(c.x.start, int64(len(items)/n)+1)
 	var rows []*Value
 	for row := range slices.Chunk(items, n) {
 		row = slices.Clone(row)
 		if c.has(1) {
-			c.r.tooMany(c.x.start, int64(n))
+			c.r.chargeSlots(c.x.start, int64(n))
 			for fill := c.arg(1); len(row) < n; {
 				row = append(row, fill)
 			}
@@ -303,8 +327,8 @@ func (c *call) apply(v *Value) *Value {
 	r.step(c.x.start)
 	if l, ok := c.x.args[0].(*lambda); ok {
 		before := r.scope
-		r.scope = &scope{parent: before, name: l.name, value: v, solid: true}
-		out := r.need(l.body)
+		r.scope = &scope{parent: before, name: l.name, value: v, shadows: true}
+		out := r.evalRequired(l.body)
 		r.scope = before
 		return out
 	}
@@ -312,21 +336,22 @@ func (c *call) apply(v *Value) *Value {
 	start, end := c.x.args[0].span()
 	out := r.eval(&callExpr{place{start, end}, c.x.args[0], []expr{&literal{place{start, end}, v}}})
 	if out == nil {
-		r.missing(c.x.args[0])
+		r.failMissing(c.x.args[0])
 	}
 
 	return out
 }
 
-// each is ?filter, ?map, ?take_while and ?drop_while.
+// each implements ?filter, ?map, ?take_while and ?drop_while, which apply a lambda or function to the items of a list.
+// Unlike FreeMarker, it evaluates eagerly.
 func (c *call) each() *Value {
-	name := snake(c.x.name)
+	name := snakeCase(c.x.name)
 	var out []*Value
 	dropping := true
 	for _, v := range c.items() {
 		result := c.apply(v)
 		if name == "map" {
-			c.r.made(c.x.start, 1)
+			c.r.chargeValues(c.x.start, 1)
 			out = append(out, result)
 			continue
 		}
@@ -340,12 +365,13 @@ func (c *call) each() *Value {
 			break
 		}
 
+		// ?drop_while keeps everything from the first false result on. The others keep the items with a true result.
 		dropping = dropping && result.flag
 		if (name == "drop_while" && !dropping) || (name != "drop_while" && result.flag) {
 			out = append(out, v)
 		}
 	}
 
-	c.r.tooMany(c.x.start, int64(len(out)))
+	c.r.chargeSlots(c.x.start, int64(len(out)))
 	return List(out...)
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 )
 
+// numberBuiltin looks up the built-ins that round numbers, or convert between numbers, booleans and strings.
 func numberBuiltin(name string) (builtin, bool) {
 	rounded := func(how rounding) (builtin, bool) {
 		return builtin{fn: func(c *call) *Value { return number(c.num().round(0, how)) }}, true
@@ -19,7 +20,7 @@ func numberBuiltin(name string) (builtin, bool) {
 		return rounded(toCeiling)
 	case "int", "long":
 		return builtin{fn: func(c *call) *Value {
-			if d, ok := c.v.more.(date); ok && c.v.kind == kindDate && name == "long" {
+			if d, ok := c.v.extra.(date); ok && c.v.kind == kindDate && name == "long" {
 				return Int(d.at.UnixMilli())
 			}
 
@@ -44,7 +45,7 @@ func numberBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// wrapped is ?int and ?long: the whole part, and beyond 32 or 64 bits what is left of it there, as in Java.
+// wrapped implements ?int and ?long. As in Java, they drop the fraction and wrap around at 32 or 64 bits.
 func (c *call) wrapped(name string) *Value {
 	if name == "int" {
 		return number(c.num().wrap(32))
@@ -53,7 +54,7 @@ func (c *call) wrapped(name string) *Value {
 	return number(c.num().wrap(64))
 }
 
-// wrap is the whole part in so many bits.
+// wrap returns the integer part of d, wrapped around to a signed integer of the given width.
 func (d decimal) wrap(bits uint) decimal {
 	whole := d.round(0, towardsZero).big()
 	span := new(big.Int).Lsh(big.NewInt(1), bits)
@@ -62,7 +63,7 @@ func (d decimal) wrap(bits uint) decimal {
 	return decimal{whole.Sub(whole, half), 0}
 }
 
-// toNumber reads a string; the error does not quote it, as it may be a secret.
+// toNumber implements ?number. The error does not quote the string, which may be secret.
 func (c *call) toNumber() *Value {
 	if c.v.kind == kindNumber {
 		return c.v
@@ -92,12 +93,13 @@ func (c *call) toBoolean() *Value {
 	return nil
 }
 
+// computer implements ?c, which formats a number or boolean for programs to read.
 func (c *call) computer() *Value {
 	switch c.v.kind {
 	case kindNumber:
 		return Text(c.v.num.String())
 	case kindBool, kindMatch, kindEmpty:
-		if c.v.kind == kindEmpty && nothing(c.v) == nil {
+		if c.v.kind == kindEmpty && ifExistsResult(c.v) == nil {
 			break
 		}
 
@@ -108,11 +110,11 @@ func (c *call) computer() *Value {
 		return Text("false")
 	}
 
-	c.wrong("numbers and booleans")
+	c.failType("numbers and booleans")
 	return nil
 }
 
-// toText is ?string with its arguments.
+// toText implements ?string and its optional arguments.
 func (c *call) toText() *Value {
 	switch {
 	case c.v.isBool():
@@ -129,7 +131,7 @@ func (c *call) toText() *Value {
 		return c.r.eval(&indexExpr{c.x.place, &literal{c.x.place, c.v}, c.x.args[0]})
 	}
 
-	c.wrong("numbers, booleans and dates, when it has an argument")
+	c.failType("numbers, booleans and dates, when it has an argument")
 	return nil
 }
 
@@ -173,7 +175,7 @@ func (c *call) formatted(format string) string {
 	return p.format(c.v.num)
 }
 
-// letters counts a, b, ..., z, aa, ab.
+// letters implements ?lower_abc and ?upper_abc, which count a, b, ..., z, aa, ab, and so on.
 func (c *call) letters() *Value {
 	n, ok := c.num().int64()
 	if !ok || n < 1 || n > math.MaxInt32 || !c.v.num.isWhole() {
@@ -181,14 +183,15 @@ func (c *call) letters() *Value {
 	}
 
 	out := letters(int32(n))
-	if strings.HasPrefix(snake(c.x.name), "upper") {
+	if strings.HasPrefix(snakeCase(c.x.name), "upper") {
 		return Text(strings.ToUpper(string(out)))
 	}
 
 	return Text(string(out))
 }
 
-// letters counts as the reference does, overflow beyond 26^6 included.
+// letters returns the nth label in the sequence a, b, ..., z, aa. It reproduces FreeMarker's integer overflow beyond
+// 26^6.
 func letters(n int32) (out []byte) {
 	reached := int32(1)
 	weight := int32(1)

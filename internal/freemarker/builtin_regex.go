@@ -9,7 +9,7 @@ import (
 	bounded "github.com/muster-hq/muster/internal/pattern"
 )
 
-// maxRegexp is how long a regular expression may be: repetitions multiply what it takes to compile.
+// maxRegexp is the maximum length of a regular expression in bytes.
 const maxRegexp = 4 << 10
 
 // maxRegexpCost is the largest pattern.Cost of a regular expression.
@@ -26,18 +26,20 @@ func regexBuiltin(name string) (builtin, bool) {
 	case "groups":
 		return builtin{fn: func(c *call) *Value {
 			if c.v.kind != kindGroups && c.v.kind != kindMatch {
-				c.wrong("matches")
+				c.failType("matches")
 			}
 
-			return c.v.more.(*Value)
+			return c.v.extra.(*Value)
 		}}, true
 	}
 
 	return builtin{}, false
 }
 
-// pattern compiles a string by its flags: r says that it is a regular expression, i ignores case, m and s are as in
-// Java, f is for the caller. With how "r" it is one anyhow.
+// pattern compiles a search string according to FreeMarker's flags: r makes it a regular expression, i ignores case, m
+// and s work as in Java, and f (first match only) is left to the caller. If how is "r", text is always a regular
+// expression. If how is "keep", the flags m and s require r. The estimated cost of matching the operand is charged to
+// the step limit.
 func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	mode := ""
 	regex := how == "r"
@@ -71,7 +73,9 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 
 	re, cost, err := bounded.Compile(text, maxRegexpCost)
 	switch {
-	case err == nil: // it cannot be cut off once it runs, and takes time by the product of the sizes
+	case err == nil:
+		// Matching cannot be interrupted, so pay for it up front. Its time grows with the size of the expression times the
+		// length of the input.
 		c.r.spend(c.x.start, min(100+cost+(cost+2)*len(c.text())/256, math.MaxInt32))
 	case errors.Is(err, bounded.ErrTooLarge):
 		c.fail(Limit, "%s: %v", c.r.code(c.x.args[0]), err)
@@ -83,68 +87,89 @@ func (c *call) pattern(text, flags, how string) *regexp.Regexp {
 	return re
 }
 
-// room is how many things of a size may still be made, and one more: counting as many fails.
-func (c *call) room(size int) int { return max(c.r.limits.Work-c.r.work, 0)/size + 1 }
+// maxCount returns one more than the number of objects of the given size that still fit in the memory limit. Using it
+// as the maximum number of matches bounds memory, and charging for that many matches fails, so a truncated result is
+// never returned.
+func (c *call) maxCount(size int) int { return max(c.r.limits.Work-c.r.work, 0)/size + 1 }
 
+// replace implements ?replace(old, replacement, flags). See pattern for the flags.
 func (c *call) replace() *Value {
 	s := c.text()
 	old := c.textArg(0)
-	with := c.textArg(1)
+	replacement := c.textArg(1)
 	flags := c.textArgOr(2, "")
-	n := -1
+
+	limit := -1
 	if strings.Contains(flags, "f") {
-		n = 1
+		limit = 1
 	}
 
-	if !strings.ContainsAny(flags, "ri") || (old == "" && !strings.Contains(flags, "r")) {
-		c.pattern("", flags, "")
-		count := strings.Count(s, old)
-		if old == "" {
-			count = utf16Length(s) + 1
-		}
-
-		if n > 0 {
-			count = min(count, n)
-		}
-
-		c.r.charge(c.x.start, len(s)+min(count, MaxTextBytes)*min(len(with), MaxTextBytes))
-		if old == "" {
-			return Text(between(s, with, count))
-		}
-
-		return Text(strings.Replace(s, old, with, n))
+	isRegexp := strings.Contains(flags, "r")
+	ignoresCase := strings.Contains(flags, "i") && old != ""
+	if isRegexp || ignoresCase {
+		return c.replaceMatches(s, c.pattern(old, flags, ""), replacement, limit, isRegexp)
 	}
 
-	re := c.pattern(old, flags, "")
+	c.pattern("", flags, "") // rejects unknown flags
+	return c.replaceLiteral(s, old, replacement, limit)
+}
+
+// replaceLiteral replaces the first limit occurrences of old in s, or all of them if limit is negative.
+func (c *call) replaceLiteral(s, old, replacement string, limit int) *Value {
+	count := strings.Count(s, old)
+	if old == "" {
+		count = utf16Length(s) + 1
+	}
+
+	if limit > 0 {
+		count = min(count, limit)
+	}
+
+	// Charge before building the result, which could be huge.
+	c.r.charge(c.x.start, len(s)+min(count, MaxTextBytes)*min(len(replacement), MaxTextBytes))
+	if old == "" {
+		return Text(insertBetweenUnits(s, replacement, count))
+	}
+
+	return Text(strings.Replace(s, old, replacement, limit))
+}
+
+// replaceMatches replaces the first limit matches of re in s, or all of them if limit is negative. If expandGroups is
+// set, the replacement may refer to groups, as in $1.
+func (c *call) replaceMatches(s string, re *regexp.Regexp, replacement string, limit int, expandGroups bool) *Value {
+	bytesPerMatch := 16 * (re.NumSubexp() + 3)
+	if limit < 0 {
+		limit = c.maxCount(bytesPerMatch)
+	}
+
+	matches := re.FindAllStringSubmatchIndex(s, limit)
+	c.r.charge(c.x.start, bytesPerMatch*len(matches))
+
 	var b strings.Builder
-	last := 0
-	each := 16 * (re.NumSubexp() + 3)
-	if n < 0 {
-		n = c.room(each)
-	}
-
-	found := re.FindAllStringSubmatchIndex(s, n)
-	c.r.charge(c.x.start, each*len(found))
-	for _, m := range found {
-		b.WriteString(s[last:m[0]])
-		if strings.Contains(flags, "r") {
-			c.expand(&b, s, with, m)
+	copied := 0
+	for _, match := range matches {
+		b.WriteString(s[copied:match[0]])
+		if expandGroups {
+			c.expand(&b, s, replacement, match)
 		} else {
-			b.WriteString(with)
+			b.WriteString(replacement)
 		}
 
-		last = m[1]
+		copied = match[1]
+
+		// charge always fails for this size, which stops the string from growing any further.
 		if b.Len() > MaxTextBytes {
 			c.r.charge(c.x.start, b.Len())
 		}
 	}
 
-	b.WriteString(s[last:])
+	b.WriteString(s[copied:])
 	return Text(b.String())
 }
 
-// between puts a string before the first n UTF-16 units, the end counting as one more: what a pattern of nothing finds.
-func between(s, with string, n int) string {
+// insertBetweenUnits inserts with at the first n positions in s, where a position is before a UTF-16 unit or at the
+// end. That is how Java replaces an empty string.
+func insertBetweenUnits(s, with string, n int) string {
 	var out []uint16
 	put := utf16Of(with)
 	units := utf16Of(s)
@@ -161,7 +186,8 @@ func between(s, with string, n int) string {
 	return fromUTF16(out)
 }
 
-// expand writes a replacement as Java does: $1 is a group, a backslash makes the next character plain.
+// expand writes the replacement with for one match in s, where m holds the offsets of the match's groups. It follows
+// Java's syntax: $1 inserts a group, and a backslash makes the next character literal.
 func (c *call) expand(b *strings.Builder, s, with string, m []int) {
 	groups := len(m)/2 - 1
 	for i := 0; i < len(with); i++ {
@@ -169,10 +195,12 @@ func (c *call) expand(b *strings.Builder, s, with string, m []int) {
 		case with[i] == '\\' && i+1 < len(with):
 			i++
 			b.WriteByte(with[i])
-		case with[i] == '$' && i+1 < len(with) && with[i+1] >= '0' && with[i+1] <= '9':
+		case with[i] == '$' && i+1 < len(with) && isASCIIDigit(with[i+1]):
 			i++
+
+			// More digits belong to the number only while it still names a group, so with one group, $12 is $1 followed by 2.
 			g := int(with[i] - '0')
-			for i+1 < len(with) && with[i+1] >= '0' && with[i+1] <= '9' && g*10+int(with[i+1]-'0') <= groups {
+			for i+1 < len(with) && isASCIIDigit(with[i+1]) && g*10+int(with[i+1]-'0') <= groups {
 				i++
 				g = g*10 + int(with[i]-'0')
 			}
@@ -192,6 +220,8 @@ func (c *call) expand(b *strings.Builder, s, with string, m []int) {
 	}
 }
 
+// split implements ?split(separator, flags). Without flags, an empty separator splits the string into UTF-16 units.
+// With the flag r, trailing empty strings are dropped, as in Java.
 func (c *call) split() *Value {
 	s := c.text()
 	sep := c.textArg(0)
@@ -199,19 +229,19 @@ func (c *call) split() *Value {
 	var parts []string
 	switch {
 	case flags == "" && sep != "":
-		c.r.made(c.x.start, int64(strings.Count(s, sep)+1))
+		c.r.chargeValues(c.x.start, int64(strings.Count(s, sep)+1))
 		parts = strings.Split(s, sep)
 	case flags == "":
 		if units := utf16Of(s); len(units) > 0 {
-			c.r.made(c.x.start, int64(len(units)))
+			c.r.chargeValues(c.x.start, int64(len(units)))
 			parts = make([]string, len(units))
 			for i := range units {
 				parts[i] = fromUTF16(units[i : i+1])
 			}
 		}
 	default:
-		parts = c.pattern(sep, flags, "").Split(s, c.room(valueBytes))
-		c.r.made(c.x.start, int64(len(parts)))
+		parts = c.pattern(sep, flags, "").Split(s, c.maxCount(valueBytes))
+		c.r.chargeValues(c.x.start, int64(len(parts)))
 		for strings.Contains(flags, "r") && len(parts) > 0 && s != "" && parts[len(parts)-1] == "" {
 			parts = parts[:len(parts)-1]
 		}
@@ -220,26 +250,27 @@ func (c *call) split() *Value {
 	return textList(parts)
 }
 
-// matches gives a value that is true when the whole text fits, and lists the parts that fit.
+// matches implements ?matches. As a boolean, its result tells whether the whole string matches. As a list, it holds
+// every matching substring.
 func (c *call) matches() *Value {
 	s := c.text()
 	flags := c.textArgOr(1, "")
 	re := c.pattern(c.textArg(0), flags, "r")
 	whole := c.pattern("^(?:"+c.textArg(0)+")$", flags, "r")
 	groups := func(m []string) *Value { return textList(m) }
-	out := &Value{kind: kindMatch, more: textList(nil)}
+	out := &Value{kind: kindMatch, extra: textList(nil)}
 	if m := whole.FindStringSubmatch(s); m != nil {
-		out.more = groups(m)
+		out.extra = groups(m)
 		out.flag = true
 	}
 
 	each := valueBytes * (re.NumSubexp() + 3) // with a value for each group, the whole text and the list of them
-	found := re.FindAllStringSubmatch(s, c.room(each))
+	found := re.FindAllStringSubmatch(s, c.maxCount(each))
 	c.r.charge(c.x.start, each*len(found))
 	for _, m := range found {
-		out.items = append(out.items, &Value{kind: kindGroups, text: m[0], more: groups(m)})
+		out.items = append(out.items, &Value{kind: kindGroups, text: m[0], extra: groups(m)})
 	}
 
-	c.r.tooMany(c.x.start, int64(len(out.items)))
+	c.r.chargeSlots(c.x.start, int64(len(out.items)))
 	return out
 }

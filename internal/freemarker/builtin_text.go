@@ -8,6 +8,8 @@ import (
 	"unicode/utf16"
 )
 
+// textBuiltin looks up the built-ins that change the case of strings, or trim, pad, search or shorten them. Lengths and
+// indexes are in UTF-16 units, as in Java.
 func textBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "upper_case":
@@ -37,7 +39,7 @@ func textBuiltin(name string) (builtin, bool) {
 	case "length":
 		return builtin{fn: func(c *call) *Value { return Int(int64(utf16Length(c.text()))) }}, true
 	case "word_list":
-		return builtin{fn: func(c *call) *Value { return textList(strings.FieldsFunc(c.text(), javaSpaceOrControl)) }}, true
+		return builtin{fn: func(c *call) *Value { return textList(strings.FieldsFunc(c.text(), isJavaSpaceOrControl)) }}, true
 	case "left_pad", "right_pad":
 		return builtin{min: 1, max: 2, fn: (*call).pad}, true
 	case "contains":
@@ -69,7 +71,7 @@ func textBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// upper is Java's toUpperCase: some letters become several.
+// upper converts s to uppercase like Java's toUpperCase, in which some letters expand to several.
 func upper(s string) string {
 	s = strings.ToUpper(s)
 	if !strings.ContainsAny(s, "ßŉǰﬀﬁﬂﬃﬄﬅﬆ") {
@@ -89,11 +91,11 @@ func textList(parts []string) *Value {
 	return v
 }
 
-// changeFirst changes the first letter that is not a blank.
+// changeFirst applies f to the first character of s that is not white space.
 func changeFirst(s string, f func(rune) rune) string {
 	runes := []rune(s)
 	for i, c := range runes {
-		if !javaSpaceOrControl(c) {
+		if !isJavaSpaceOrControl(c) {
 			runes[i] = f(c)
 			break
 		}
@@ -107,7 +109,7 @@ func capitalize(s string) string {
 	start := true
 	for i, c := range runes {
 		switch {
-		case javaSpaceOrControl(c):
+		case isJavaSpaceOrControl(c):
 			start = true
 		case start:
 			runes[i] = unicode.ToUpper(c)
@@ -120,7 +122,8 @@ func capitalize(s string) string {
 	return string(runes)
 }
 
-// pad fills up to a length; the filling of ?right_pad goes by the position in the whole text.
+// pad implements ?left_pad and ?right_pad(length, filler). For ?right_pad, the filler is aligned to the start of the
+// string, as if the string were written over a row of filler. That matches FreeMarker.
 func (c *call) pad() *Value {
 	s := utf16Of(c.text())
 	n := c.intArg(0)
@@ -136,7 +139,7 @@ func (c *call) pad() *Value {
 	need := max(n-len(s), 0)
 	c.r.charge(c.x.start, need)
 	padding := make([]uint16, need)
-	right := snake(c.x.name) == "right_pad"
+	right := snakeCase(c.x.name) == "right_pad"
 	for i := range padding {
 		if right {
 			padding[i] = fill[(len(s)+i)%len(fill)]
@@ -152,22 +155,14 @@ func (c *call) pad() *Value {
 	return Text(fromUTF16(append(padding, s...)))
 }
 
-// indexOf searches in UTF-16 units.
+// indexOf implements ?index_of and ?last_index_of. The optional second argument is the index at which the search
+// starts. Indexes count UTF-16 units, as in Java, and the result is -1 if the substring is not found.
 func (c *call) indexOf() *Value {
 	s := utf16Of(c.text())
 	sub := utf16Of(c.textArg(0))
-	fits := func(i int) bool {
-		for j, u := range sub {
-			if s[i+j] != u {
-				return false
-			}
-		}
+	last := len(s) - len(sub) // the last index at which sub fits
 
-		return true
-	}
-
-	last := len(s) - len(sub)
-	if snake(c.x.name) == "index_of" {
+	if snakeCase(c.x.name) == "index_of" {
 		from := 0
 		if c.has(1) {
 			from = min(max(c.intArg(1), 0), len(s))
@@ -175,7 +170,7 @@ func (c *call) indexOf() *Value {
 
 		c.r.charge(c.x.start, max(last-from, 0))
 		for i := from; i <= last; i++ {
-			if fits(i) {
+			if slices.Equal(s[i:i+len(sub)], sub) {
 				return Int(int64(i))
 			}
 		}
@@ -188,7 +183,7 @@ func (c *call) indexOf() *Value {
 	}
 
 	for i := last; i >= 0; i-- {
-		if fits(i) {
+		if slices.Equal(s[i:i+len(sub)], sub) {
 			return Int(int64(i))
 		}
 	}
@@ -211,8 +206,9 @@ func (c *call) substring() *Value {
 	return Text(fromUTF16(s[from:to]))
 }
 
-// truncate shortens to a length, mark included: at a blank if there is one that is not far, with ?truncate_w always,
-// with ?truncate_c never.
+// truncate implements ?truncate(length, mark, markLength) and its variants. It shortens a string to length, including a
+// mark such as "[...]" at the end. ?truncate_w always cuts between words, ?truncate_c cuts at any character, and
+// ?truncate cuts between words unless that loses too much.
 func (c *call) truncate() *Value {
 	s := utf16Of(c.text())
 	n := c.intArg(0)
@@ -233,13 +229,14 @@ func (c *call) truncate() *Value {
 		return Text(fromUTF16(s))
 	}
 
-	t := truncation{s: s, max: n, mark: length, dots: len(mark) > 0 && dot(mark[0])}
-	last := t.skip(t.max-t.mark-1, space)
+	t := truncation{s: s, max: n, mark: length, dots: len(mark) > 0 && isDotUnit(mark[0])}
+	last := t.skip(t.max-t.mark-1, isSpaceUnit)
 	kept := []uint16(nil)
 	ok := false
-	if name := snake(c.x.name); last >= 0 && name != "truncate_c" {
+	if name := snakeCase(c.x.name); last >= 0 && name != "truncate_c" {
 		least := 0
 		if name == "truncate" {
+			// Accept a word boundary only if the result keeps about three quarters of the allowed length.
 			least = max((3*n+3)/4-(t.mark+1)-1, 0)
 		}
 
@@ -254,16 +251,17 @@ func (c *call) truncate() *Value {
 	return Text(fromUTF16(append(kept, mark...)))
 }
 
-// truncation is a string to be cut; places are those of the last unit that stays, -1 when none does.
+// truncation is a string that is being shortened to max units, of which the mark takes up mark units. Its methods work
+// with the index of the last unit to keep, which is -1 if nothing is kept.
 type truncation struct {
 	s         []uint16
 	max, mark int
-	dots      bool // the mark begins with a dot, so that dots before it go
+	dots      bool // the mark starts with a dot, so dots right before it are dropped
 }
 
-func space(u uint16) bool { return !utf16.IsSurrogate(rune(u)) && javaSpace(rune(u)) }
+func isSpaceUnit(u uint16) bool { return !utf16.IsSurrogate(rune(u)) && isJavaSpace(rune(u)) }
 
-func dot(u uint16) bool { return u == '.' || u == 0x2026 }
+func isDotUnit(u uint16) bool { return u == '.' || u == 0x2026 }
 
 func (t truncation) skip(at int, is func(uint16) bool) int {
 	for at >= 0 && is(t.s[at]) {
@@ -273,12 +271,13 @@ func (t truncation) skip(at int, is func(uint16) bool) int {
 	return at
 }
 
-func (t truncation) wordEnds(at int) bool { return at+1 >= len(t.s) || space(t.s[at+1]) }
+func (t truncation) wordEnds(at int) bool { return at+1 >= len(t.s) || isSpaceUnit(t.s[at+1]) }
 
-// word cuts behind a word, at least at a place, and leaves a blank before the mark.
+// word cuts after the last word that ends between the indexes least and last, and appends a space to separate the mark.
+// It returns false if there is no such word.
 func (t truncation) word(last, least int) ([]uint16, bool) {
 	for at := min(t.max-t.mark-2, last); at >= least; at-- {
-		if !space(t.s[at]) && t.wordEnds(at) {
+		if !isSpaceUnit(t.s[at]) && t.wordEnds(at) {
 			return append(slices.Clone(t.s[:at+1]), ' '), true
 		}
 	}
@@ -286,23 +285,24 @@ func (t truncation) word(last, least int) ([]uint16, bool) {
 	return nil, false
 }
 
-// letter cuts anywhere, with a blank before the mark where a word ends.
+// letter cuts at or before the index last, even inside a word. It drops trailing spaces, and trailing dots that would
+// run into the mark. If the cut falls at the end of a word, it appends a space to separate the mark.
 func (t truncation) letter(last int) []uint16 {
 	if last == t.max-t.mark-1 && t.wordEnds(last) {
-		last-- // the blank needs a place
+		last-- // make room for the space
 	}
 
 	for {
-		last = t.skip(last, space)
+		last = t.skip(last, isSpaceUnit)
 		if last < 0 {
 			return nil
 		}
 
-		if !t.dots || !dot(t.s[last]) || t.wordEnds(last) {
+		if !t.dots || !isDotUnit(t.s[last]) || t.wordEnds(last) {
 			break
 		}
 
-		last = t.skip(last, dot)
+		last = t.skip(last, isDotUnit)
 		if last < 0 {
 			return nil
 		}
@@ -316,6 +316,7 @@ func (t truncation) letter(last int) []uint16 {
 	return kept
 }
 
+// partBuiltin looks up the built-ins that keep, remove or add the beginning or end of a string.
 func partBuiltin(name string) (builtin, bool) {
 	switch name {
 	case "keep_before", "keep_after", "keep_before_last", "keep_after_last":
@@ -353,16 +354,18 @@ func partBuiltin(name string) (builtin, bool) {
 	return builtin{}, false
 }
 
-// keep is ?keep_before and its kin; without the separator the text stays, or nothing does.
+// keep implements ?keep_before, ?keep_after and their _last variants. The optional second argument holds flags (see
+// pattern). If the separator is not found, ?keep_before returns the whole string, and ?keep_after returns an empty
+// string.
 func (c *call) keep() *Value {
 	s := c.text()
-	name := snake(c.x.name)
+	name := snakeCase(c.x.name)
 	var at []int
 	if c.has(1) {
 		re := c.pattern(c.textArg(0), c.textArg(1), "keep")
 		if !strings.HasSuffix(name, "_last") {
 			at = re.FindStringIndex(s)
-		} else if m := last(re).FindStringSubmatchIndex(s); m != nil {
+		} else if m := lastMatchPattern(re).FindStringSubmatchIndex(s); m != nil {
 			at = m[2:4]
 		}
 	} else {
@@ -392,8 +395,9 @@ func (c *call) keep() *Value {
 	return Text(s[at[1]:])
 }
 
-// last finds the match that begins last, in its first group: also one that begins within another.
-func last(re *regexp.Regexp) *regexp.Regexp {
+// lastMatchPattern returns an expression whose first group is the match of re that starts last, even if that match
+// overlaps an earlier match.
+func lastMatchPattern(re *regexp.Regexp) *regexp.Regexp {
 	return regexp.MustCompile(`(?s:\A.*)((?:` + re.String() + `))`)
 }
 

@@ -7,46 +7,48 @@ import (
 	"time"
 )
 
-// javaDate writes t, which is in UTC, by a Java date pattern in en_US; false when the pattern is none.
+// javaDate formats t, which is in UTC, with a Java date pattern in the en_US locale. It returns false if the pattern
+// has an unclosed quote or an unknown letter.
 func javaDate(pattern string, t time.Time) (string, bool) {
 	var b strings.Builder
-	for i := 0; i < len(pattern); {
-		c := pattern[i]
-		if c == '\'' {
-			n, ok := quoted(&b, pattern[i:])
-			if !ok {
-				return "", false
-			}
-
-			i += n
-			continue
-		}
-
-		n := 1
-		for i+n < len(pattern) && pattern[i+n] == c {
-			n++
-		}
-
+	for pattern != "" {
+		first := pattern[0]
+		n := runLength(pattern)
+		ok := true
 		switch {
-		case (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z'):
-			s, ok := dateField(c, n, t)
-			if !ok {
-				return "", false
-			}
-
-			b.WriteString(s)
+		case first == '\'':
+			n, ok = copyQuoted(&b, pattern)
+		case isASCIILetter(first):
+			var field string
+			field, ok = dateField(first, n, t)
+			b.WriteString(field)
 		default:
-			b.WriteString(pattern[i : i+n])
+			b.WriteString(pattern[:n])
 		}
 
-		i += n
+		if !ok {
+			return "", false
+		}
+
+		pattern = pattern[n:]
 	}
 
 	return b.String(), true
 }
 
-// quoted copies the quoted text that s begins with, and gives its length; ” is a quote.
-func quoted(b *strings.Builder, s string) (int, bool) {
+// runLength returns how many times the first byte of s, which must not be empty, occurs in a row.
+func runLength(s string) int {
+	n := 1
+	for n < len(s) && s[n] == s[0] {
+		n++
+	}
+
+	return n
+}
+
+// copyQuoted copies the quoted literal at the start of s to b, and returns its length in s. A doubled quote stands for
+// one quote. It returns false if the literal is not closed.
+func copyQuoted(b *strings.Builder, s string) (int, bool) {
 	if strings.HasPrefix(s, "''") {
 		b.WriteByte('\'')
 		return 2, true
@@ -67,7 +69,7 @@ func quoted(b *strings.Builder, s string) (int, bool) {
 	return 0, false
 }
 
-// dateField is one field of a date pattern: letter c, n times.
+// dateField formats the field of a date pattern that consists of n times the letter c.
 func dateField(c byte, n int, t time.Time) (string, bool) {
 	if name, ok := dateName(c, n, t); ok {
 		return name, true
@@ -81,7 +83,8 @@ func dateField(c byte, n int, t time.Time) (string, bool) {
 	return fmt.Sprintf("%0*d", n, value), ok
 }
 
-// dateName is a field that is a string.
+// dateName formats the fields of a Java date pattern that are words, such as the month's name or the time zone. Four or
+// more letters (n) select the long form. It returns false for numeric and unknown fields.
 func dateName(c byte, n int, t time.Time) (string, bool) {
 	pick := func(short, long string) (string, bool) {
 		if n >= 4 {
@@ -113,14 +116,17 @@ func dateName(c byte, n int, t time.Time) (string, bool) {
 	return "", false
 }
 
-// dateNumber is a field that is a number. Weeks begin on Sundays, and the first of a year holds its first day.
+// dateNumber returns the value of the numeric field c of a Java date pattern, or false if there is no such field. As in
+// the en_US locale, weeks start on Sunday, and week 1 is the week that contains January 1.
 func dateNumber(c byte, t time.Time) (int, bool) {
 	first := time.Date(t.Year(), 1, 1, 0, 0, 0, 0, time.UTC)
 	week := (t.YearDay()-1+int(first.Weekday()))/7 + 1
 	year := t.Year()
+
+	// The last days of December belong to week 1 of the next year if their week contains January 1.
 	if next := first.AddDate(1, 0, 0); t.AddDate(0, 0, 6-int(t.Weekday())).Year() > year && next.Weekday() != time.Sunday {
 		week = 1
-		year = year + 1
+		year++
 	}
 
 	switch c {

@@ -1,6 +1,7 @@
 package freemarker
 
 import (
+	"errors"
 	"fmt"
 	"math/big"
 	"strconv"
@@ -46,64 +47,76 @@ func pow10(n int) *big.Int {
 	return new(big.Int).Exp(big.NewInt(10), big.NewInt(int64(n)), nil)
 }
 
-// parseDecimal reads [+-]digits[.digits][e[+-]digits]; strict about digits on both sides of the point.
+// parseDecimal parses [+-]digits[.digits][e[+-]digits]. A decimal point needs digits on both sides. Numbers beyond
+// MaxDigits are rejected, because arithmetic on them could take unbounded time. Errors never quote s.
 func parseDecimal(s string) (decimal, error) {
-	mantissa := s
-	exponent := 0
-	if i := strings.IndexAny(s, "eE"); i >= 0 {
-		mantissa = s[:i]
-		e := strings.TrimPrefix(s[i+1:], "+")
-		digits := strings.TrimPrefix(e, "-")
-		if !allDigits(digits) {
-			return decimal{}, fmt.Errorf("not a number")
-		}
-
-		digits = strings.TrimLeft(digits, "0")
-		if len(digits) > 4 {
-			return decimal{}, fmt.Errorf("the exponent is too large (at most %d digits are kept)", MaxDigits)
-		}
-
-		for _, c := range digits {
-			exponent = exponent*10 + int(c-'0')
-		}
-
-		if strings.HasPrefix(e, "-") {
-			exponent = -exponent
-		}
+	mantissa, exponent, err := cutExponent(s)
+	if err != nil {
+		return decimal{}, err
 	}
 
 	sign := ""
-	rest := mantissa
-	if strings.HasPrefix(rest, "+") || strings.HasPrefix(rest, "-") {
-		sign = rest[:1]
-		rest = rest[1:]
+	if strings.HasPrefix(mantissa, "+") || strings.HasPrefix(mantissa, "-") {
+		sign = mantissa[:1]
+		mantissa = mantissa[1:]
 	}
 
-	whole, frac, dotted := strings.Cut(rest, ".")
-	if !allDigits(whole) || (dotted && !allDigits(frac)) {
-		return decimal{}, fmt.Errorf("not a number")
+	whole, frac, hasPoint := strings.Cut(mantissa, ".")
+	if !allDigits(whole) || (hasPoint && !allDigits(frac)) {
+		return decimal{}, errNotNumber
 	}
 
 	if len(whole) > MaxDigits || len(frac) > MaxDigits {
 		return decimal{}, fmt.Errorf("the number has more than %d digits", MaxDigits)
 	}
 
-	u, ok := new(big.Int).SetString(strings.TrimPrefix(sign, "+")+whole+frac, 10)
+	unscaled, ok := new(big.Int).SetString(strings.TrimPrefix(sign, "+")+whole+frac, 10)
 	if !ok {
-		return decimal{}, fmt.Errorf("not a number")
+		return decimal{}, errNotNumber
 	}
 
-	d := decimal{u, len(frac) - exponent}
+	d := decimal{unscaled, len(frac) - exponent}
 	if d.scale > 2*MaxDigits || d.scale < -MaxDigits {
 		return decimal{}, fmt.Errorf("the number has more than %d digits", MaxDigits)
 	}
 
+	// A decimal's scale must not be negative, so write out the trailing zeros.
 	if d.scale < 0 {
 		d.unscaled.Mul(d.unscaled, pow10(-d.scale))
 		d.scale = 0
 	}
 
 	return d, nil
+}
+
+var errNotNumber = errors.New("not a number")
+
+// cutExponent splits a number into its mantissa and its exponent, which is 0 if the number has none.
+func cutExponent(s string) (mantissa string, exponent int, err error) {
+	i := strings.IndexAny(s, "eE")
+	if i < 0 {
+		return s, 0, nil
+	}
+
+	digits, negative := strings.CutPrefix(strings.TrimPrefix(s[i+1:], "+"), "-")
+	if !allDigits(digits) {
+		return "", 0, errNotNumber
+	}
+
+	digits = strings.TrimLeft(digits, "0")
+	if len(digits) > 4 {
+		return "", 0, fmt.Errorf("the exponent is too large (at most %d digits are kept)", MaxDigits)
+	}
+
+	for _, c := range digits {
+		exponent = exponent*10 + int(c-'0')
+	}
+
+	if negative {
+		exponent = -exponent
+	}
+
+	return s[:i], exponent, nil
 }
 
 func allDigits(s string) bool {
@@ -116,8 +129,8 @@ func allDigits(s string) bool {
 	return s != ""
 }
 
-// tooLong says that a number has outgrown the limit.
-func (d decimal) tooLong() bool {
+// isTooLong reports whether d has too many digits. A decimal digit takes about 10/3 bits.
+func (d decimal) isTooLong() bool {
 	return d.big().BitLen() > MaxDigits*2*10/3 || d.scale > 2*MaxDigits
 }
 
@@ -152,7 +165,7 @@ func (d decimal) mul(o decimal) decimal {
 	return decimal{new(big.Int).Mul(d.big(), o.big()), d.scale + o.scale}.round(fraction, halfUp)
 }
 
-// quo divides; the caller has refused a divisor of zero.
+// quo returns d / o. The caller must ensure that o is not zero.
 func (d decimal) quo(o decimal) decimal {
 	scale := max(fraction, d.scale, o.scale)
 	num := new(big.Int).Mul(d.big(), pow10(scale+o.scale))
@@ -168,16 +181,16 @@ func (d decimal) rem(o decimal) decimal {
 // whole drops the decimals.
 func (d decimal) whole() *big.Int { return d.round(0, towardsZero).big() }
 
-// isWhole says that there is nothing after the point.
+// isWhole reports whether d is an integer.
 func (d decimal) isWhole() bool { return d.cmp(decimal{d.whole(), 0}) == 0 }
 
-// int64 gives the whole part if it fits.
+// int64 returns the integer part of d, and whether it fits in an int64.
 func (d decimal) int64() (int64, bool) {
 	w := d.whole()
 	return w.Int64(), w.IsInt64()
 }
 
-// round gives d with at most scale decimals.
+// round returns d rounded to at most scale decimals.
 func (d decimal) round(scale int, how rounding) decimal {
 	if d.scale <= scale {
 		return d
@@ -186,13 +199,15 @@ func (d decimal) round(scale int, how rounding) decimal {
 	return decimal{divide(d.big(), pow10(d.scale-scale), how), scale}
 }
 
-// divide is num / den as a whole number.
+// divide returns num / den, rounded to an integer as how specifies.
 func divide(num, den *big.Int, how rounding) *big.Int {
 	q, r := new(big.Int).QuoRem(num, den, new(big.Int))
 	if r.Sign() == 0 {
 		return q
 	}
 
+	// QuoRem truncates toward zero, so the only question is whether to move one step away from zero. half is negative,
+	// zero or positive if the dropped fraction is below, at or above one half.
 	sign := int64(num.Sign() * den.Sign())
 	twice := new(big.Int).Mul(r, big.NewInt(2))
 	half := twice.CmpAbs(den)

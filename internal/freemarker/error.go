@@ -12,7 +12,7 @@ const (
 	DataPhase   Phase = "data"
 )
 
-// Kind groups errors for machines.
+// Kind classifies errors for programs.
 type Kind string
 
 // The kinds of errors.
@@ -26,8 +26,8 @@ const (
 	Limit       Kind = "limit"       // a limit of this package, or the context ended
 )
 
-// Error is what Parse, Render and DecodeJSON fail with. Its text names expressions of the template, never values
-// of the data: settings may be secret.
+// Error is the error type of Parse, Render and DecodeJSON. Its message may quote the template's expressions, but never
+// values from the data, because settings may be secret.
 type Error struct {
 	Template string // the name given to Parse
 	Line     int    // from 1; 0 when no place is known
@@ -38,7 +38,7 @@ type Error struct {
 	Err      error // the cause, e.g. a context that ended; may be nil
 }
 
-// Error gives `line N, column N: message`.
+// Error returns `line N, column N: message`, or only the message if the position is unknown.
 func (e *Error) Error() string {
 	if e.Line == 0 {
 		return e.Message
@@ -47,10 +47,10 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("line %d, column %d: %s", e.Line, e.Column, e.Message)
 }
 
-// Unwrap gives the cause.
+// Unwrap returns the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// source is a template's text and how to find places in it.
+// source is a template's name and text. It converts offsets to positions for error messages.
 type source struct {
 	name string
 	text string
@@ -64,7 +64,7 @@ func (s *source) position(at int) (line, column int) {
 	for i, c := range s.text[:at] {
 		switch {
 		case c == '\n', c == '\r' && (i+1 >= len(s.text) || s.text[i+1] != '\n'):
-			line = line + 1
+			line++
 			column = 1
 		case c == '\t':
 			column += 8 - (column-1)%8
@@ -91,7 +91,7 @@ func (s *source) errorAt(at int, phase Phase, kind Kind, format string, args ...
 	}
 }
 
-// catch turns the panic of a failed parse or render into its error. Other panics go on.
+// catch is deferred to recover a panic with *Error and store it in err. Any other panic continues.
 func catch(err *error) {
 	switch p := recover().(type) {
 	case nil:

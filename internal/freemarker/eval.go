@@ -5,27 +5,28 @@ import (
 	"time"
 )
 
-// eval gives the value of x, nil when it is missing.
+// eval returns the value of x, or nil if the value is missing.
 func (r *renderer) eval(x expr) *Value {
 	start, _ := x.span()
-	r.deeper(start)
+	r.descend(start)
 	v := x.eval(r)
 	r.depth--
 	return v
 }
 
-// need is eval for a place where a missing value is an error.
-func (r *renderer) need(x expr) *Value {
+// evalRequired is like eval, but fails if the value is missing.
+func (r *renderer) evalRequired(x expr) *Value {
 	v := r.eval(x)
 	if v == nil {
-		r.missing(x)
+		r.failMissing(x)
 	}
 
 	return v
 }
 
-// maybe is eval for a place that excuses a missing value: within brackets also that of an earlier step.
-func (r *renderer) maybe(x expr) (v *Value) {
+// evalOptional evaluates x for an operator that tolerates a missing value, such as ! or ??. In a.b, only b may be
+// missing. With parentheses, as in (a.b), any part of the expression may be missing.
+func (r *renderer) evalOptional(x expr) (v *Value) {
 	if _, ok := x.(*parenExpr); !ok {
 		return r.eval(x)
 	}
@@ -46,8 +47,8 @@ func (r *renderer) maybe(x expr) (v *Value) {
 
 // truth evaluates a condition.
 func (r *renderer) truth(x expr) bool {
-	v := r.need(x)
-	if !v.isBool() && nothing(v) == nil {
+	v := r.evalRequired(x)
+	if !v.isBool() && ifExistsResult(v) == nil {
 		r.fail(x, Type, "a condition must be true or false, and %s is %s; compare it, or test it with ?? or ?has_content",
 			r.code(x), v.kindName())
 	}
@@ -55,7 +56,8 @@ func (r *renderer) truth(x expr) bool {
 	return v.flag
 }
 
-// text gives v as text to print.
+// text converts v, the value of x, to a string for output. It fails for lists, objects and macros, and for booleans
+// unless boolean_format is set. x is used for error messages.
 func (r *renderer) text(x expr, v *Value) string {
 	switch v.kind {
 	case kindText, kindGroups, kindEmpty:
@@ -65,7 +67,7 @@ func (r *renderer) text(x expr, v *Value) string {
 	case kindNumber:
 		return r.numberText(x, v.num)
 	case kindDate:
-		return v.more.(date).defaultText()
+		return v.extra.(date).defaultText()
 	case kindBool:
 		if r.format.yes != "" || r.format.no != "" {
 			if v.flag {
@@ -106,7 +108,7 @@ func (x *literal) eval(*renderer) *Value { return x.value }
 func (x *mixedText) eval(r *renderer) *Value {
 	var text string
 	for _, p := range x.parts {
-		text += r.text(p, r.need(p))
+		text += r.text(p, r.evalRequired(p))
 		r.charge(x.start, len(text))
 	}
 
@@ -114,25 +116,25 @@ func (x *mixedText) eval(r *renderer) *Value {
 }
 
 func (x *listLiteral) eval(r *renderer) *Value {
-	r.made(x.start, int64(len(x.items))+1)
+	r.chargeValues(x.start, int64(len(x.items))+1)
 	v := &Value{kind: kindList, items: make([]*Value, 0, len(x.items))}
 	for _, item := range x.items {
-		v.items = append(v.items, r.need(item))
+		v.items = append(v.items, r.evalRequired(item))
 	}
 
 	return v
 }
 
 func (x *objectLiteral) eval(r *renderer) *Value {
-	r.made(x.start, 2*int64(len(x.keys))+2)
+	r.chargeValues(x.start, 2*int64(len(x.keys))+2)
 	o := NewObject()
 	for i, k := range x.keys {
-		key := r.need(k)
+		key := r.evalRequired(k)
 		if !key.isText() {
 			r.fail(k, Type, "a key must be a string, and %s is %s", r.code(k), key.kindName())
 		}
 
-		o.Set(key.text, r.need(x.values[i]))
+		o.Set(key.text, r.evalRequired(x.values[i]))
 	}
 
 	return o.Value()
@@ -140,7 +142,7 @@ func (x *objectLiteral) eval(r *renderer) *Value {
 
 // whole evaluates a number and drops its decimals.
 func (r *renderer) whole(x expr) int64 {
-	v := r.need(x)
+	v := r.evalRequired(x)
 	if v.kind != kindNumber {
 		r.fail(x, Type, "a number is needed, and %s is %s", r.code(x), v.kindName())
 	}
@@ -153,20 +155,22 @@ func (r *renderer) whole(x expr) int64 {
 	return n
 }
 
+// eval returns the range as a list that is computed on demand. a..b includes b, a..<b excludes b, a..*n has n items,
+// and a.. has no end. A range counts down if b is less than a, or if n is negative.
 func (x *rangeExpr) eval(r *renderer) *Value {
 	from := r.whole(x.from)
 	g := &numberRange{from: from, step: 1}
 	v := &Value{kind: kindList, rng: g}
 	if x.to == nil {
 		g.open = true
-		g.fits = true
+		g.clamps = true
 		return v
 	}
 
 	to := r.whole(x.to)
 	switch x.op {
 	case "..*":
-		g.fits = true
+		g.clamps = true
 		g.size = to
 		if to < 0 {
 			g.size = -to
@@ -189,7 +193,10 @@ func (x *rangeExpr) eval(r *renderer) *Value {
 
 func (x *nameExpr) eval(r *renderer) *Value { return r.lookup(x.name) }
 
+// eval returns the value of a special variable such as .vars or .now. It returns nil for .locals outside a macro or
+// function.
 func (x *special) eval(r *renderer) *Value {
+	// These variables expose all the data, so we can no longer tell which names the template reads.
 	r.read.Any = r.read.Any || x.holdsData()
 	switch x.name {
 	case "data_model":
@@ -205,7 +212,7 @@ func (x *special) eval(r *renderer) *Value {
 			return r.frame.locals.Value()
 		}
 	case "now":
-		return &Value{kind: kindDate, more: date{time.Now().UTC(), dateTime}}
+		return &Value{kind: kindDate, extra: date{time.Now().UTC(), dateTime}}
 	case "locale":
 		return Text("en_US")
 	case "lang":
@@ -230,7 +237,7 @@ func (r *renderer) merged(all ...*Object) *Value {
 }
 
 func (x *member) eval(r *renderer) *Value {
-	of := r.need(x.of)
+	of := r.evalRequired(x.of)
 	if !of.isObject() {
 		r.fail(x.of, Type, "%s is %s, so it has no field %s", r.code(x.of), of.kindName(), x.name)
 	}
@@ -242,9 +249,11 @@ func (x *member) eval(r *renderer) *Value {
 	return of.obj.get(x.name)
 }
 
+// eval evaluates x[index]. A range takes a slice, a number selects a list item or a character, and a string selects an
+// object's field. An unknown field or list index yields a missing value, but an index outside a string is an error.
 func (x *indexExpr) eval(r *renderer) *Value {
-	of := r.need(x.of)
-	index := r.need(x.index)
+	of := r.evalRequired(x.of)
+	index := r.evalRequired(x.index)
 	switch {
 	case index.rng != nil:
 		return r.slice(x, of, index.rng)
@@ -284,7 +293,8 @@ func (x *indexExpr) eval(r *renderer) *Value {
 	return nil
 }
 
-// slice cuts a range out of a list or text.
+// slice returns the part of the list or string of that the range g selects. Strings are indexed in UTF-16 units and,
+// unlike lists, cannot be sliced backward.
 func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 	var units []uint16
 	var size int64
@@ -299,7 +309,7 @@ func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 		r.fail(x.of, Type, "only a list or text has slices, and %s is %s", r.code(x.of), of.kindName())
 	}
 
-	cut := r.cut(x, g, size)
+	cut := r.sliceLength(x, g, size)
 	if text {
 		if g.step < 0 && cut > 1 {
 			r.fail(x.index, BadValue, "a string is not sliced backwards; %s counts down", r.code(x.index))
@@ -312,7 +322,7 @@ func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 		return Text(fromUTF16(units[g.from : g.from+cut]))
 	}
 
-	r.copied(x.start, of, cut)
+	r.chargeCopy(x.start, of, cut)
 	v := &Value{kind: kindList, items: make([]*Value, 0, cut)}
 	for i := range cut {
 		v.items = append(v.items, of.at(g.from+i*g.step))
@@ -321,14 +331,16 @@ func (r *renderer) slice(x *indexExpr, of *Value, g *numberRange) *Value {
 	return v
 }
 
-// cut gives how many items a range takes of size.
-func (r *renderer) cut(x *indexExpr, g *numberRange, size int64) int64 {
+// sliceLength returns how many items the range g selects from a list or string of the given size. It fails if the range
+// is out of bounds, except that the ranges a.. and a..*n stop at the boundary.
+func (r *renderer) sliceLength(x *indexExpr, g *numberRange, size int64) int64 {
 	if !g.open && g.size == 0 {
 		return 0
 	}
 
+	// An ascending range that stops at the boundary may start right at the end, where it selects nothing.
 	beyond := g.from >= size
-	if g.fits && g.step > 0 {
+	if g.clamps && g.step > 0 {
 		beyond = g.from > size
 	}
 
@@ -345,7 +357,7 @@ func (r *renderer) cut(x *indexExpr, g *numberRange, size int64) int64 {
 		return g.size
 	}
 
-	if !g.fits {
+	if !g.clamps {
 		r.fail(x.index, BadValue, "the range %s ends outside of %s; write start..*length to take what is there",
 			r.code(x.index), r.code(x.of))
 	}
@@ -357,18 +369,18 @@ func (r *renderer) cut(x *indexExpr, g *numberRange, size int64) int64 {
 	return size - g.from
 }
 
-// What values take in memory, about.
+// Approximate memory use in bytes, for enforcing Limits.Work.
 const (
 	itemBytes  = 8   // the place of a value in a list
 	valueBytes = 200 // a value
 	keyBytes   = 64  // the place of a value in an object
 )
 
-// stepBytes is how much text is read in the time of a step.
+// stepBytes is the number of bytes of a string whose processing counts as one step.
 const stepBytes = 256
 
-// tooMany refuses lists beyond the limit, and counts their places.
-func (r *renderer) tooMany(at int, n int64) {
+// chargeSlots fails if a list of n items exceeds MaxListItems, and otherwise charges for the list's slots.
+func (r *renderer) chargeSlots(at int, n int64) {
 	if n > MaxListItems {
 		r.failAt(at, Limit, "this makes a list of more than %d items", MaxListItems)
 	}
@@ -376,24 +388,24 @@ func (r *renderer) tooMany(at int, n int64) {
 	r.charge(at, int(n)*itemBytes)
 }
 
-// made counts n values that are made for a list or an object. Call it before they are made.
-func (r *renderer) made(at int, n int64) {
-	r.tooMany(at, n)
+// chargeValues charges for a list or object with n new values. Call it before allocating the values.
+func (r *renderer) chargeValues(at int, n int64) {
+	r.chargeSlots(at, n)
 	r.charge(at, int(n)*valueBytes)
 }
 
-// copied counts n items that are taken from v, whose values are only made now if it is a range.
-func (r *renderer) copied(at int, v *Value, n int64) {
+// chargeCopy charges for n items taken from v. A range has no stored items, so its values are charged too.
+func (r *renderer) chargeCopy(at int, v *Value, n int64) {
 	if v.rng != nil {
-		r.made(at, n)
+		r.chargeValues(at, n)
 		return
 	}
 
-	r.tooMany(at, n)
+	r.chargeSlots(at, n)
 }
 
 func (x *defaultExpr) eval(r *renderer) *Value {
-	if v := r.maybe(x.of); v != nil {
+	if v := r.evalOptional(x.of); v != nil {
 		return v
 	}
 
@@ -404,7 +416,7 @@ func (x *defaultExpr) eval(r *renderer) *Value {
 	return r.eval(x.other)
 }
 
-func (x *existsExpr) eval(r *renderer) *Value { return Bool(r.maybe(x.of) != nil) }
+func (x *existsExpr) eval(r *renderer) *Value { return Bool(r.evalOptional(x.of) != nil) }
 
 func (x *parenExpr) eval(r *renderer) *Value { return r.eval(x.of) }
 
@@ -426,7 +438,7 @@ func (x *unaryExpr) eval(r *renderer) *Value {
 		return Bool(!r.truth(x.of))
 	}
 
-	v := r.need(x.of)
+	v := r.evalRequired(x.of)
 	if v.kind != kindNumber {
 		r.fail(x.of, Type, "a number is needed after %s, and %s is %s", x.op, r.code(x.of), v.kindName())
 	}

@@ -20,8 +20,8 @@ func utf16Length(s string) (n int) {
 	return n
 }
 
-// fromUTF16 gives the text of UTF-16 units. Half of a pair, which a cut may leave, is a question mark, as it is when
-// the reference writes it out.
+// fromUTF16 converts UTF-16 units to a string. Slicing can leave half of a surrogate pair, which becomes a question
+// mark, as it does in FreeMarker's output.
 func fromUTF16(u []uint16) string {
 	var b strings.Builder
 	b.Grow(len(u))
@@ -55,12 +55,12 @@ func (x *binaryExpr) eval(r *renderer) *Value {
 		return Bool(r.truth(x.a) || r.truth(x.b))
 	}
 
-	a := r.need(x.a)
+	a := r.evalRequired(x.a)
 	if strings.Contains("-*/%", x.op) {
 		r.operand(x, x.a, a)
 	}
 
-	b := r.need(x.b)
+	b := r.evalRequired(x.b)
 	if strings.Contains("+-*/%", x.op) {
 		return r.arithmetic(x, a, b)
 	}
@@ -68,6 +68,8 @@ func (x *binaryExpr) eval(r *renderer) *Value {
 	return Bool(r.compare(x, a, b))
 }
 
+// arithmetic applies + - * / or % to two values. Besides adding numbers, + concatenates lists, merges objects, and
+// joins anything else as strings.
 func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 	if a.kind == kindNumber && b.kind == kindNumber {
 		return r.calculate(x, a.num, b.num)
@@ -91,7 +93,7 @@ func (r *renderer) arithmetic(x *binaryExpr, a, b *Value) *Value {
 	return Text(s + t)
 }
 
-// operand requires a number beside - * / and %.
+// operand fails unless v, the value of one side of x, is a number.
 func (r *renderer) operand(x *binaryExpr, side expr, v *Value) {
 	if v.kind != kindNumber {
 		r.fail(side, Type, "%s needs numbers, and %s is %s; a string becomes a number by ?number",
@@ -99,6 +101,8 @@ func (r *renderer) operand(x *binaryExpr, side expr, v *Value) {
 	}
 }
 
+// calculate applies the arithmetic operator of x to two numbers. It fails on division by zero and on results with too
+// many digits, and charges large results to the memory limit.
 func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 	var d decimal
 	switch x.op {
@@ -115,7 +119,7 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 
 		d = a.quo(b)
 	case "%":
-		// As Java does, which takes them for 64 bits.
+		// FreeMarker converts both operands to Java longs first.
 		a = a.wrap(64)
 		b = b.wrap(64)
 		if b.whole().Sign() == 0 {
@@ -125,7 +129,7 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 		d = a.rem(b)
 	}
 
-	if d.tooLong() {
+	if d.isTooLong() {
 		r.fail(x, Limit, "the result of %s has more than %d digits", r.code(x), MaxDigits)
 	}
 
@@ -138,7 +142,7 @@ func (r *renderer) calculate(x *binaryExpr, a, b decimal) *Value {
 
 func (r *renderer) joinLists(x *binaryExpr, a, b *Value) *Value {
 	n := a.size() + b.size()
-	r.tooMany(x.start, n)
+	r.chargeSlots(x.start, n)
 	for _, v := range []*Value{a, b} {
 		if v.rng != nil {
 			r.charge(x.start, int(v.size())*valueBytes)
@@ -171,15 +175,16 @@ func (r *renderer) joinObjects(x *binaryExpr, a, b *Value) *Value {
 	return out.Value()
 }
 
-// compare is == != < <= > >=.
+// compare applies the comparison operator of x to a and b, which must have the same type. Numbers and dates support all
+// operators. Strings and booleans support only == and !=.
 func (r *renderer) compare(x *binaryExpr, a, b *Value) bool {
 	var order int
 	switch {
 	case a.kind == kindNumber && b.kind == kindNumber:
 		order = a.num.cmp(b.num)
 	case a.kind == kindDate && b.kind == kindDate:
-		da := a.more.(date)
-		db := b.more.(date)
+		da := a.extra.(date)
+		db := b.extra.(date)
 		if da.part != db.part {
 			r.fail(x, Type, "a date, a time and a date with time do not compare with one another: %s", r.code(x))
 		}

@@ -8,15 +8,18 @@ import (
 	"github.com/go-json-experiment/json/jsontext"
 )
 
-// Evaluate is RenderWithUses with a result in JSON. A template that is exactly one ${…} gives the value of its
-// expression with its type, and null for the nothing of `x!`. Any other template gives its text as a string.
+// Evaluate is like RenderWithUses, but returns JSON. If the template is exactly one ${…}, the result is the
+// expression's value with its type preserved, and the empty result of `x!` becomes null. For any other template, the
+// result is the rendered text as a JSON string.
 func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, read Uses, err error) {
 	var only *interpNode
 	if len(t.body) == 1 {
 		only, _ = t.body[0].(*interpNode)
 	}
 
-	if only == nil || only.format != nil || only.start > 0 || data == nil || data.kind != kindObject {
+	isSingleValue := only != nil && only.format == nil && only.start == 0
+	hasData := data != nil && data.kind == kindObject
+	if !isSingleValue || !hasData {
 		text, read, err := t.RenderWithUses(ctx, data)
 		if err != nil {
 			return nil, read, err
@@ -31,7 +34,7 @@ func (t *Template) Evaluate(ctx context.Context, data *Value) (value []byte, rea
 	r := newRenderer(ctx, t, data)
 	defer func() { read = r.read }()
 	defer catch(&err)
-	r.writeJSON(only.start, only.of, r.need(only.of), 0)
+	r.writeJSON(only.start, only.of, r.evalRequired(only.of), 0)
 	return []byte(r.out.String()), r.read, nil
 }
 
@@ -40,7 +43,8 @@ func quote(text string) []byte {
 	return quoted
 }
 
-// writeJSON writes the value of an expression, or a part of it at a depth.
+// writeJSON writes v to the output as compact JSON. Types that JSON lacks, such as dates, are written as strings if
+// they can be printed. depth is v's nesting level. The offset at and the expression of are used for error messages.
 func (r *renderer) writeJSON(at int, of expr, v *Value, depth int) {
 	r.step(at)
 	switch {

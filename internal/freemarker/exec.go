@@ -1,12 +1,14 @@
 package freemarker
 
 import (
+	"errors"
+	"fmt"
 	"strings"
 )
 
-// exec runs nodes until one ends them.
+// exec runs the nodes in order. It stops at the first #break, #continue or #return, and returns that signal.
 func (r *renderer) exec(body []node) signal {
-	r.deeper(0)
+	r.descend(0)
 	for _, n := range body {
 		if s := n.exec(r); s != sigNone {
 			r.depth--
@@ -18,7 +20,8 @@ func (r *renderer) exec(body []node) signal {
 	return sigNone
 }
 
-func (r *renderer) deeper(at int) {
+// descend increments the nesting depth and enforces maxDepth. The caller must decrement r.depth afterward.
+func (r *renderer) descend(at int) {
 	r.depth++
 	if r.depth > maxDepth {
 		r.failAt(at, Limit, "the template nests too deep; look for an endless recursion")
@@ -34,7 +37,7 @@ func (n *textNode) exec(r *renderer) signal {
 
 func (n *interpNode) exec(r *renderer) signal {
 	r.step(n.start)
-	v := r.need(n.of)
+	v := r.evalRequired(n.of)
 	if n.format == nil {
 		r.write(n.start, r.text(n.of, v))
 		return sigNone
@@ -48,6 +51,8 @@ func (n *interpNode) exec(r *renderer) signal {
 	return sigNone
 }
 
+// format formats d for the legacy interpolation #{n; m1M2}, with at least f.min and at most f.max decimals. A negative
+// f.max means that no format was specified.
 func (f *hashFormat) format(d decimal) string {
 	if f.max < 0 {
 		return d.String()
@@ -86,7 +91,7 @@ func (n *ifNode) exec(r *renderer) signal {
 }
 
 func (n *listNode) exec(r *renderer) signal {
-	v := r.need(n.of)
+	v := r.evalRequired(n.of)
 	l := r.newLoop(n.of, v, n.vars)
 	if l.size == 0 {
 		return r.exec(n.other)
@@ -111,7 +116,8 @@ func afterLoop(s signal) signal {
 	return sigNone
 }
 
-// newLoop prepares to walk v.
+// newLoop prepares a loop over v, the value of x. It fails unless the number of loop variables suits v: one for a list,
+// or two for an object. Without variables, either is accepted, and a nested #items checks it.
 func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 	l := &loop{of: v, expr: x, vars: vars}
 	switch {
@@ -135,7 +141,8 @@ func (r *renderer) newLoop(x expr, v *Value, vars loopVars) *loop {
 	return l
 }
 
-// walk runs body for each item.
+// walk runs body once for each item of the loop, with the loop variables in scope. It handles #break and #continue
+// itself, and passes a #return on to the caller.
 func (r *renderer) walk(l *loop, body []node) signal {
 	before := r.scope
 	out := sigNone
@@ -172,7 +179,7 @@ func (n *itemsNode) exec(r *renderer) signal {
 	}
 
 	if n.vars.second != "" && l.keys == nil {
-		r.fail(l.expr, Type, "%s is no object; write <#items as item>", r.code(l.expr))
+		r.fail(l.expr, Type, "%s is not an object; write <#items as item>", r.code(l.expr))
 	}
 
 	copied := *l
@@ -181,7 +188,7 @@ func (n *itemsNode) exec(r *renderer) signal {
 }
 
 func (n *sepNode) exec(r *renderer) signal {
-	if r.innerLoop().last() {
+	if r.innerLoop().isLast() {
 		return sigNone
 	}
 
@@ -195,7 +202,7 @@ func (n *assignNode) exec(r *renderer) signal {
 	r.step(n.start)
 	var v *Value
 	if n.op == "" {
-		v = r.need(n.value)
+		v = r.evalRequired(n.value)
 	} else {
 		target := &nameExpr{n.place, n.name}
 		old := r.variables(n.scope).get(n.name)
@@ -203,14 +210,14 @@ func (n *assignNode) exec(r *renderer) signal {
 			r.failAt(n.start, Missing, "#%s changes %s, which it has not made before", n.scope, n.name)
 		}
 
-		v = r.arithmetic(&binaryExpr{n.place, n.op, target, n.value}, old, r.need(n.value))
+		v = r.arithmetic(&binaryExpr{n.place, n.op, target, n.value}, old, r.evalRequired(n.value))
 	}
 
 	r.variables(n.scope).Set(n.name, v)
 	return sigNone
 }
 
-// variables is where #assign, #global or #local puts them.
+// variables returns the object in which #assign, #global or #local stores its variables.
 func (r *renderer) variables(scope string) *Object {
 	switch scope {
 	case "global":
@@ -229,48 +236,46 @@ func (n *captureNode) exec(r *renderer) signal {
 	return s
 }
 
+// exec runs the first case that matches, and falls through to the following cases until a #break. If no case matches,
+// it runs only the #default, wherever that appears.
 func (n *switchNode) exec(r *renderer) signal {
-	var v *Value // is evaluated only when there is a case to compare it with
-	from := -1
-	for i, c := range n.cases {
-		r.step(c.start)
-		if c.value == nil {
-			continue
-		}
-
-		if v == nil {
-			v = r.need(n.of)
-		}
-
-		if r.compare(&binaryExpr{c.place, "==", n.of, c.value}, v, r.need(c.value)) {
-			from = i
+	for _, c := range n.selectCases(r) {
+		s := r.exec(c.body)
+		if s == sigBreak {
 			break
 		}
-	}
 
-	if from < 0 {
-		for _, c := range n.cases {
-			if c.value == nil {
-				if s := r.exec(c.body); s != sigBreak {
-					return s
-				}
-			}
-		}
-
-		return sigNone
-	}
-
-	for _, c := range n.cases[from:] {
-		switch s := r.exec(c.body); s {
-		case sigBreak:
-			return sigNone
-		case sigNone:
-		default:
+		// #continue and #return belong to an enclosing loop or macro.
+		if s != sigNone {
 			return s
 		}
 	}
 
 	return sigNone
+}
+
+// selectCases returns the cases to run: the first match and everything after it, or else the #default, if any.
+func (n *switchNode) selectCases(r *renderer) []switchCase {
+	var subject *Value
+	var fallback []switchCase
+	for i, c := range n.cases {
+		r.step(c.start)
+		if c.value == nil {
+			fallback = n.cases[i : i+1]
+			continue
+		}
+
+		// The subject is evaluated only if there is a case to compare it with.
+		if subject == nil {
+			subject = r.evalRequired(n.of)
+		}
+
+		if r.compare(&binaryExpr{c.place, "==", n.of, c.value}, subject, r.evalRequired(c.value)) {
+			return n.cases[i:]
+		}
+	}
+
+	return fallback
 }
 
 func (n *stopNode) exec(r *renderer) signal {
@@ -286,49 +291,72 @@ func (n *stopNode) exec(r *renderer) signal {
 	return sigNone
 }
 
+// exec applies a #setting for the rest of the rendering. The locale and the time zone are fixed, so those settings are
+// accepted only if they change nothing.
 func (n *settingNode) exec(r *renderer) signal {
-	v := r.need(n.value)
+	v := r.evalRequired(n.value)
 	if !v.isText() {
 		r.fail(n.value, Type, "the value of a setting must be a string")
 	}
 
-	bad := func(what string) { r.fail(n.value, BadValue, "%s", what) }
-	switch n.name {
-	case "number_format":
-		if _, err := parsePattern(v.text); v.text != "computer" && v.text != "number" && v.text != "c" && err != nil {
-			bad("this is not a number format: " + err.Error())
-		}
-
-		r.format.number = v.text
-	case "boolean_format":
-		yes, no, ok := strings.Cut(v.text, ",")
-		switch {
-		case v.text == "c":
-			yes = "true"
-			no = "false"
-		case !ok || (yes == "" && no == ""):
-			bad("a boolean format is two strings with a comma between, such as \"yes,no\", or \"c\"")
-		}
-
-		r.format.yes = yes
-		r.format.no = no
-	case "locale":
-		if v.text != "en" && v.text != "en_US" {
-			bad("the locale is always en_US")
-		}
-	case "time_zone":
-		if v.text != "UTC" && v.text != "GMT" {
-			bad("the time zone is always UTC")
-		}
-	case "url_escaping_charset":
-		if !knownCharset(v.text) {
-			bad("only UTF-8 and ISO-8859-1 are known")
-		}
-
-		r.format.encoding = v.text
+	if err := r.format.set(n.name, v.text); err != nil {
+		r.fail(n.value, BadValue, "%v", err)
 	}
 
 	return sigNone
+}
+
+// set validates and stores the value of the named #setting.
+func (f *formats) set(name, value string) error {
+	switch name {
+	case "number_format":
+		return f.setNumber(value)
+	case "boolean_format":
+		return f.setBoolean(value)
+	case "locale":
+		if value != "en" && value != "en_US" {
+			return errors.New("the locale is always en_US")
+		}
+	case "time_zone":
+		if value != "UTC" && value != "GMT" {
+			return errors.New("the time zone is always UTC")
+		}
+	case "url_escaping_charset":
+		if !isKnownCharset(value) {
+			return errors.New("only UTF-8 and ISO-8859-1 are known")
+		}
+
+		f.encoding = value
+	}
+
+	return nil
+}
+
+// setNumber sets number_format to a named format or a Java decimal pattern.
+func (f *formats) setNumber(format string) error {
+	isNamed := format == "computer" || format == "number" || format == "c"
+	if _, err := parsePattern(format); err != nil && !isNamed {
+		return fmt.Errorf("this is not a number format: %w", err)
+	}
+
+	f.number = format
+	return nil
+}
+
+// setBoolean sets boolean_format to a pair such as "yes,no", or to "c", which means "true,false".
+func (f *formats) setBoolean(format string) error {
+	if format == "c" {
+		format = "true,false"
+	}
+
+	yes, no, ok := strings.Cut(format, ",")
+	if !ok || (yes == "" && no == "") {
+		return errors.New(`a boolean format is two strings with a comma between, such as "yes,no", or "c"`)
+	}
+
+	f.yes = yes
+	f.no = no
+	return nil
 }
 
 func (n *attemptNode) exec(r *renderer) signal {
@@ -345,7 +373,8 @@ func (n *attemptNode) exec(r *renderer) signal {
 	return s
 }
 
-// try runs body and gives its output, or its error. Limits are not caught.
+// try runs the body of an #attempt and returns its output or its error. It does not catch Limit errors, because a
+// template could otherwise keep running past its limits.
 func (r *renderer) try(body []node) (text string, s signal, failed *Error) {
 	c := r.checkpoint()
 	defer func() {
@@ -370,7 +399,8 @@ func (n *compressNode) exec(r *renderer) signal {
 	return s
 }
 
-// compress makes each run of blanks one space or one line break, and trims both ends.
+// compress implements #compress. It trims white space from both ends of text, and replaces every other run of white
+// space with the run's first line break, or with one space if there is none.
 func compress(text string) string {
 	var b strings.Builder
 	for i := 0; i < len(text); {

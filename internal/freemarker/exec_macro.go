@@ -1,8 +1,9 @@
 package freemarker
 
-// A definition writes nothing: macros are known from the start of the file.
+// exec defines the macro and writes nothing. Macros are also defined before rendering starts, so a call may precede the
+// definition.
 func (n *macroNode) exec(r *renderer) signal {
-	r.main.Set(n.name, &Value{kind: kindMacro, more: n})
+	r.main.Set(n.name, &Value{kind: kindMacro, extra: n})
 	return sigNone
 }
 
@@ -14,8 +15,8 @@ func (m *macroNode) word() string {
 	return "macro"
 }
 
-// called counts calls inside one another.
-func (r *renderer) called(at int) {
+// enterCall records entry into a call and enforces Limits.Calls. The caller must decrement r.calls afterward.
+func (r *renderer) enterCall(at int) {
 	r.step(at)
 	r.calls++
 	if r.calls > r.limits.Calls {
@@ -24,25 +25,27 @@ func (r *renderer) called(at int) {
 	}
 }
 
+// exec runs <@name ...>, which calls a macro or a template from ?interpret. The arguments are evaluated in the caller's
+// scope. The macro's body runs in a new scope, where the caller's local and loop variables are not visible.
 func (n *callNode) exec(r *renderer) signal {
-	v := r.need(n.macro)
+	v := r.evalRequired(n.macro)
 	if v.kind == kindMarkup {
-		return r.interpreted(n, v)
+		return r.runInterpreted(n, v)
 	}
 
-	m, ok := v.more.(*macroNode)
+	m, ok := v.extra.(*macroNode)
 	if v.kind != kindMacro || !ok || m.function {
 		r.failAt(n.start, Type, "<@%s> needs a macro, and it is %s", r.code(n.macro), v.kindName())
 	}
 
-	r.called(n.start)
+	r.enterCall(n.start)
 	f := &frame{macro: m, call: n, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.bind(n, f)
 	scopeBefore := r.scope
 	frameBefore := r.frame
 	r.frame = f
 	r.scope = &scope{frame: f}
-	r.defaults(n.start, f)
+	r.applyDefaults(n.start, f)
 	r.exec(m.body)
 	r.scope = scopeBefore
 	r.frame = frameBefore
@@ -50,7 +53,9 @@ func (n *callNode) exec(r *renderer) signal {
 	return sigNone
 }
 
-// bind puts the arguments of a macro call into its locals.
+// bind evaluates the arguments of a macro call, which are either all positional or all named, and stores them in
+// f.locals. An unknown name is an error, unless the macro has a catch-all parameter such as rest..., which collects
+// such arguments in an object.
 func (r *renderer) bind(n *callNode, f *frame) {
 	m := f.macro
 	if len(n.args) > 0 {
@@ -83,6 +88,8 @@ func (r *renderer) bind(n *callNode, f *frame) {
 	}
 }
 
+// positional evaluates positional arguments and stores them in f.locals. Extra arguments go into the catch-all
+// parameter as a list.
 func (r *renderer) positional(at place, f *frame, args []expr) {
 	m := f.macro
 	if len(args) > len(m.params) && m.rest == "" {
@@ -106,9 +113,33 @@ func (r *renderer) positional(at place, f *frame, args []expr) {
 	}
 }
 
-// defaults fills the parameters that got nothing; a default may use other parameters, in any order.
-func (r *renderer) defaults(at int, f *frame) {
-	open := []param{}
+// applyDefaults assigns default values to the parameters that the call at the offset at left unset. A default may refer
+// to other parameters in any order, so the defaults are evaluated in rounds until all are resolved. It fails if a round
+// makes no progress.
+func (r *renderer) applyDefaults(at int, f *frame) {
+	pending := r.unsetParams(at, f)
+	for len(pending) > 0 {
+		var unresolved []param
+		for _, p := range pending {
+			// The parentheses make evalOptional tolerate a missing value anywhere in the expression.
+			if v := r.evalOptional(&parenExpr{of: p.fallback}); v != nil {
+				f.locals.Set(p.name, v)
+			} else {
+				unresolved = append(unresolved, p)
+			}
+		}
+
+		if len(unresolved) == len(pending) {
+			r.failMissing(pending[0].fallback)
+		}
+
+		pending = unresolved
+	}
+}
+
+// unsetParams returns the parameters that have no value in f yet. It fails if one of them has no default.
+func (r *renderer) unsetParams(at int, f *frame) []param {
+	var unset []param
 	for _, p := range f.macro.params {
 		if f.locals.get(p.name) != nil {
 			continue
@@ -125,34 +156,21 @@ func (r *renderer) defaults(at int, f *frame) {
 				f.macro.word(), f.macro.name, p.name, line, given)
 		}
 
-		open = append(open, p)
+		unset = append(unset, p)
 	}
 
-	for len(open) > 0 {
-		var left []param
-		for _, p := range open {
-			if v := r.maybe(&parenExpr{of: p.fallback}); v != nil {
-				f.locals.Set(p.name, v)
-			} else {
-				left = append(left, p)
-			}
-		}
-
-		if len(left) == len(open) {
-			r.missing(open[0].fallback)
-		}
-
-		open = left
-	}
+	return unset
 }
 
+// exec runs <#nested>, which renders the content between the tags of the current macro's call. The content runs in the
+// caller's scope, with the arguments of #nested bound to the variables that the call declares, as in <@m; a, b>.
 func (n *nestedNode) exec(r *renderer) signal {
 	f := r.frame
 	if f == nil || f.call == nil || !f.call.block {
 		return sigNone
 	}
 
-	r.called(n.start)
+	r.enterCall(n.start)
 	values := make([]*Value, 0, len(n.args))
 	for _, a := range n.args {
 		values = append(values, r.eval(a))
@@ -185,20 +203,22 @@ func (n *returnNode) exec(r *renderer) signal {
 	return sigReturn
 }
 
+// eval calls a #function and returns the value of its #return, or nil if it ends without one. Any output that the
+// function's body writes is discarded.
 func (x *callExpr) eval(r *renderer) *Value {
-	v := r.need(x.fn)
-	m, ok := v.more.(*macroNode)
+	v := r.evalRequired(x.fn)
+	m, ok := v.extra.(*macroNode)
 	if v.kind != kindMacro || !ok || !m.function {
 		r.fail(x.fn, Type, "%s is %s and no function, so it cannot be called", r.code(x.fn), v.kindName())
 	}
 
-	r.called(x.start)
+	r.enterCall(x.start)
 	f := &frame{macro: m, scope: r.scope, caller: r.frame, locals: NewObject()}
 	r.positional(x.place, f, x.args)
 	before := r.checkpoint()
 	r.frame = f
 	r.scope = &scope{frame: f}
-	r.defaults(x.start, f)
+	r.applyDefaults(x.start, f)
 	r.result = nil
 	_, s := r.capture(m.body)
 	r.scope = before.scope

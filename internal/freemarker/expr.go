@@ -1,12 +1,12 @@
 package freemarker
 
-// expr is an expression. eval gives nil when the value is missing.
+// expr is an expression. Its eval method returns nil if the value is missing.
 type expr interface {
 	eval(r *renderer) *Value
 	span() (start, end int)
 }
 
-// place is where an expression stands in the file.
+// place is the range of bytes that an expression or tag occupies in the template.
 type place struct{ start, end int }
 
 func (p place) span() (int, int) { return p.start, p.end }
@@ -30,7 +30,7 @@ type (
 		place
 		keys, values []expr
 	}
-	// rangeExpr is a..b and its kin; to is nil for a.. alone.
+	// rangeExpr is a..b, a..<b or a..*n; to is nil for a.. alone.
 	rangeExpr struct {
 		place
 		from, to expr
@@ -89,7 +89,7 @@ type (
 		place
 		of expr
 	}
-	// lambda is x -> expression, an argument of ?filter and its kin only.
+	// lambda is x -> expression, which is only valid as the argument of built-ins such as ?filter.
 	lambda struct {
 		place
 		name string

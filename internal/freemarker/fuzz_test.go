@@ -109,7 +109,7 @@ func FuzzDecodeJSON(f *testing.F) {
 		v, err := DecodeJSON(data)
 		if err == nil {
 			if !json.Valid(data) {
-				t.Fatalf("took what is no JSON: %q", data)
+				t.Fatalf("accepted invalid JSON: %q", data)
 			}
 
 			in, err := DecodeJSON(slices.Concat([]byte("["), data, []byte("]"))) // never read the short way

@@ -20,7 +20,8 @@ const (
 	MaxDataDepth = 200
 )
 
-// JSONMemory returns about how many bytes DecodeJSON takes for a document: short values take far more than their text.
+// JSONMemory estimates how many bytes DecodeJSON allocates for a document. It counts the values, because a short value
+// takes far more memory than its JSON text.
 func JSONMemory(data []byte) int {
 	values := 1
 	quoted := false
@@ -38,9 +39,9 @@ func JSONMemory(data []byte) int {
 	return len(data) + values*valueBytes
 }
 
-// DecodeJSON reads one JSON value. It keeps the order of the keys and numbers exactly; null becomes a missing value
-// (nil). A key that occurs twice, invalid UTF-8, text after the value and anything beyond MaxDataBytes, MaxDataDepth
-// or MaxDigits are errors (*Error, with line and column), whose text quotes no value.
+// DecodeJSON decodes one JSON value. It preserves the order of keys and the exact value of numbers, and null becomes a
+// missing value (nil). Duplicate keys, invalid UTF-8, trailing text, and input beyond MaxDataBytes, MaxDataMemory,
+// MaxDataDepth or MaxDigits are errors. Errors are of type *Error and never quote a value.
 func DecodeJSON(data []byte) (*Value, error) {
 	src := source{name: "data", text: string(data)}
 	if len(data) > MaxDataBytes {
@@ -57,7 +58,7 @@ func DecodeJSON(data []byte) (*Value, error) {
 		return nil, src.errorAt(0, DataPhase, Syntax, "the JSON is not valid UTF-8; save it in that encoding")
 	}
 
-	if v, ok := plain(data); ok {
+	if v, ok := decodeSimple(data); ok {
 		return v, nil
 	}
 
@@ -74,8 +75,9 @@ func DecodeJSON(data []byte) (*Value, error) {
 	return v, nil
 }
 
-// plain reads what most settings are, without a decoder: a string without escapes, a short whole number, a boolean.
-func plain(data []byte) (*Value, bool) {
+// decodeSimple is a fast path for the most common settings: a string without escapes, a short positive integer, or a
+// boolean. It returns false for anything else.
+func decodeSimple(data []byte) (*Value, bool) {
 	switch text := string(data); {
 	case text == "true", text == "false":
 		return Bool(text == "true"), true
@@ -121,6 +123,7 @@ func (d *jsonDecoder) token() (jsontext.Token, error) {
 		"this is not JSON: an unexpected character, or a quote or comma that is missing before it")
 }
 
+// value decodes the next JSON value, including everything nested in it. It returns nil without an error for null.
 func (d *jsonDecoder) value() (*Value, error) {
 	t, err := d.token()
 	if err != nil {

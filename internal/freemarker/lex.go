@@ -18,7 +18,7 @@ const (
 	pieceBad // the lexer gave up; the only token says why
 )
 
-// piece is a part of the file as it stands there: a run of text, a tag, a comment or an interpolation.
+// piece is a top-level lexical element of a template: a run of text, a tag, a comment or an interpolation.
 type piece struct {
 	kind   pieceKind
 	start  int
@@ -26,12 +26,12 @@ type piece struct {
 	name   string  // of a directive
 	text   string  // of a run; white space stripping shortens it
 	tokens []token // of a tag or interpolation, the end included
-	from   int     // of the text in a <#noparse>: where its tag begins, and to: where the closing one ends
-	to     int
+	from   int     // for the text of a <#noparse>, the start of the opening tag
+	to     int     // for the text of a <#noparse>, the end of the closing tag; otherwise 0
 }
 
-// empty says that the tag has nothing after its name.
-func (p *piece) empty() bool { return len(p.tokens) > 0 && p.tokens[0].kind == tokEnd }
+// isEmpty reports whether the tag has nothing after its name.
+func (p *piece) isEmpty() bool { return len(p.tokens) > 0 && p.tokens[0].kind == tokEnd }
 
 type lexer struct {
 	src    *source
@@ -43,14 +43,14 @@ type lexer struct {
 	tokens arena[token]
 }
 
-// piece gives room for one.
+// piece copies p into the arena and returns a pointer to the copy.
 func (l *lexer) piece(p piece) *piece {
 	to := l.parts.next()
 	*to = p
 	return to
 }
 
-// directives are the names that make a tag; the unsupported ones are known so that the error can say so.
+// directiveKnown reports whether FreeMarker has a directive with this name, and whether this package supports it.
 func directiveKnown(name string) (known, supported bool) {
 	switch name {
 	case "if", "elseif", "else", "list", "items", "sep", "break", "continue", "assign", "global", "local", "switch",
@@ -65,7 +65,8 @@ func directiveKnown(name string) (known, supported bool) {
 	return false, false
 }
 
-// lex cuts the file into pieces. It stops at the first piece it cannot read, which is then the last.
+// lex splits a template into pieces. It does not fail. Instead, it stops at the first error and stores the error in the
+// last piece, so that the parser reports errors in source order.
 func lex(src *source, o Options) []*piece {
 	l := &lexer{src: src, text: src.text, opts: o}
 	for l.pos < len(l.text) {
@@ -80,7 +81,7 @@ func lex(src *source, o Options) []*piece {
 		}
 
 		l.pos = p.end
-		if p.kind == pieceOpen && (p.name == "noparse" || p.name == "comment") && p.empty() {
+		if p.kind == pieceOpen && (p.name == "noparse" || p.name == "comment") && p.isEmpty() {
 			if !l.verbatim(p) {
 				break
 			}
@@ -97,7 +98,8 @@ func lex(src *source, o Options) []*piece {
 	return l.pieces
 }
 
-// plain takes text, up to where something else may begin.
+// plain consumes text up to the next byte that could start a tag or an interpolation. It extends the previous piece if
+// that is adjacent text.
 func (l *lexer) plain() {
 	n := len(l.text) - l.pos
 	if next := l.candidate(l.text[l.pos+1:]); next >= 0 {
@@ -121,7 +123,7 @@ func (l *lexer) plain() {
 
 // candidate is the first byte in text at which a tag, comment or interpolation may begin, -1 when there is none.
 func (l *lexer) candidate(text string) int {
-	if !l.opts.custom() {
+	if !l.opts.hasCustomDelimiters() {
 		for i := 0; i < len(text); i++ {
 			if c := text[i]; c == '<' || c == '$' || c == '#' {
 				return i
@@ -140,7 +142,8 @@ func (l *lexer) candidate(text string) int {
 	return -1
 }
 
-// special reads what begins here, nil when it is text.
+// special reads the tag, comment or interpolation at the current position. It returns nil if there is only text. With
+// custom delimiters, ${ and #{ are ordinary text.
 func (l *lexer) special() *piece {
 	rest := l.text[l.pos:]
 	switch {
@@ -161,16 +164,16 @@ func (l *lexer) special() *piece {
 		p := l.piece(piece{kind: pieceCallEnd, start: l.pos})
 		l.expression(p, l.pos+3, endTag)
 		return p
-	case !l.opts.custom() && strings.HasPrefix(rest, "${"):
+	case !l.opts.hasCustomDelimiters() && strings.HasPrefix(rest, "${"):
 		p := l.piece(piece{kind: pieceInterp, start: l.pos})
 		l.expression(p, l.pos+2, endBrace)
 		return p
-	case !l.opts.custom() && strings.HasPrefix(rest, "#{"):
+	case !l.opts.hasCustomDelimiters() && strings.HasPrefix(rest, "#{"):
 		p := l.piece(piece{kind: pieceNumber, start: l.pos})
 		l.expression(p, l.pos+2, endBrace)
 		return p
-	case l.opts.custom() && strings.HasPrefix(rest, l.opts.Start):
-		return l.marked()
+	case l.opts.hasCustomDelimiters() && strings.HasPrefix(rest, l.opts.Start):
+		return l.customInterpolation()
 	}
 
 	return nil
@@ -193,8 +196,9 @@ func (l *lexer) expression(p *piece, from int, how ending) {
 	p.end = e.pos
 }
 
-// marked reads an interpolation between the file's own marks.
-func (l *lexer) marked() *piece {
+// customInterpolation reads an interpolation with custom delimiters. An end delimiter inside a quoted string does not
+// end the interpolation.
+func (l *lexer) customInterpolation() *piece {
 	from := l.pos + len(l.opts.Start)
 	var quote byte
 	for i := from; i < len(l.text); i++ {
@@ -219,7 +223,8 @@ func (l *lexer) marked() *piece {
 	return l.bad(l.pos, Syntax, "the interpolation that begins here with %s has no %s", l.opts.Start, l.opts.End)
 }
 
-// tag reads <#name ...> or </#name>.
+// tag reads <#name ...> or </#name> at the start of rest. It returns nil if no directive name follows, in which case
+// the characters are ordinary text. Unknown, unsupported and malformed tags produce a pieceBad.
 func (l *lexer) tag(rest string) *piece {
 	p := l.piece(piece{kind: pieceOpen, start: l.pos})
 	skip := 2
@@ -229,7 +234,7 @@ func (l *lexer) tag(rest string) *piece {
 	}
 
 	n := skip
-	for n < len(rest) && ((rest[n] >= 'a' && rest[n] <= 'z') || (rest[n] >= 'A' && rest[n] <= 'Z') || rest[n] == '_') {
+	for n < len(rest) && (isASCIILetter(rest[n]) || rest[n] == '_') {
 		n++
 	}
 
@@ -247,7 +252,7 @@ func (l *lexer) tag(rest string) *piece {
 	}
 
 	l.expression(p, l.pos+n, endTag)
-	if p.kind == pieceClose && !p.empty() {
+	if p.kind == pieceClose && !p.isEmpty() {
 		return l.bad(p.tokens[0].start, Syntax, "</#%s takes nothing but >", p.name)
 	}
 
@@ -258,8 +263,9 @@ func (l *lexer) tag(rest string) *piece {
 	return l.bad(l.pos+1, Syntax, "a blank is missing after #%s", p.name)
 }
 
-// verbatim takes what <#noparse> or <#comment> holds, up to its closing tag. The tags of <#noparse> leave no piece:
-// white space stripping does not see them.
+// verbatim consumes the content of a <#noparse> or <#comment> and its closing tag, and appends one piece for it. The
+// <#noparse> tags themselves produce no pieces, so white space stripping does not see them. If the closing tag is
+// missing, verbatim appends a pieceBad and returns false.
 func (l *lexer) verbatim(open *piece) bool {
 	from := l.pos
 	closing := "</#" + open.name
@@ -272,7 +278,7 @@ func (l *lexer) verbatim(open *piece) bool {
 
 		at += i
 		end := at + len(closing)
-		for end < len(l.text) && blank(l.text[end]) {
+		for end < len(l.text) && isBlank(l.text[end]) {
 			end++
 		}
 
@@ -301,4 +307,8 @@ func (l *lexer) verbatim(open *piece) bool {
 	}
 }
 
-func blank(c byte) bool { return c == ' ' || c == '\t' || c == '\n' || c == '\r' }
+func isBlank(c byte) bool { return c == ' ' || c == '\t' || c == '\n' || c == '\r' }
+
+func isASCIILetter(c byte) bool { return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') }
+
+func isASCIIDigit(c byte) bool { return c >= '0' && c <= '9' }

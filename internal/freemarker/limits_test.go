@@ -76,11 +76,11 @@ func TestTimeLimit(t *testing.T) {
 			t.Errorf("got %v", err)
 		}
 
-		if got := (Limits{}).within(); got.Time != MaxTime || got.Steps != MaxSteps {
+		if got := (Limits{}).withDefaults(); got.Time != MaxTime || got.Steps != MaxSteps {
 			t.Errorf("the defaults: %+v", got)
 		}
 
-		if got := (Limits{Time: time.Second, Steps: 5}).within(); got.Time != time.Second || got.Steps != 5 {
+		if got := (Limits{Time: time.Second, Steps: 5}).withDefaults(); got.Time != time.Second || got.Steps != 5 {
 			t.Errorf("smaller ones: %+v", got)
 		}
 	})

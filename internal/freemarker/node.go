@@ -3,7 +3,7 @@ package freemarker
 // node is an element of a template. exec writes its output.
 type node interface{ exec(r *renderer) signal }
 
-// signal is how an element ended.
+// signal tells the enclosing node whether a node ended normally, or with #break, #continue or #return.
 type signal int
 
 const (
@@ -56,7 +56,7 @@ type (
 		place
 		scope string // assign, global or local
 		name  string
-		op    string // =, +=, ..., ++
+		op    string // the arithmetic operator of +=, ++ and so on; "" for a plain =
 		value expr
 	}
 	captureNode struct {

@@ -18,7 +18,7 @@ type pattern struct {
 
 const maxPattern = 300 // digits a pattern may ask for
 
-// numberPattern is for patterns of our own.
+// numberPattern parses one of this package's constant patterns.
 func numberPattern(s string) *pattern {
 	p, err := parsePattern(s)
 	if err != nil {
@@ -62,51 +62,72 @@ func cutQuoted(s string, sep byte) (before, after string, found bool) {
 	return s, "", false
 }
 
-// affixes splits a pattern into what stands before the digits, the digits, and what stands behind.
+// The sections of a number pattern, in order.
+const (
+	sectionPrefix = iota
+	sectionDigits
+	sectionSuffix
+)
+
+// affixes splits a pattern such as "$#,##0.00 net" into the literal prefix, the digits, which it returns, and the
+// literal suffix. Quotes make special characters literal. An unquoted percent or per mille sign sets p.shift.
 func (p *pattern) affixes(s string, prefix, suffix *string) (body string, err error) {
 	var out [3]strings.Builder
-	part := 0
+	section := sectionPrefix
 	quoted := false
 	for i, c := range s {
-		isDigit := !quoted && strings.ContainsRune("#0,.", c)
-		switch {
-		case c == '\'':
+		if c == '\'' {
+			// Two quotes in a row stand for one. Within the digits, that quote goes to the prefix.
 			if strings.HasPrefix(s[i+1:], "'") && !quoted {
-				out[max(part, 0)&2].WriteByte('\'')
+				out[section&sectionSuffix].WriteByte('\'')
 			}
 
 			quoted = !quoted
 			continue
-		case isDigit && part == 0:
-			part = 1
-		case !isDigit && part == 1:
-			part = 2
-		case isDigit && part == 2:
-			return "", errors.New("digits stand in two places")
 		}
 
-		if !quoted && part != 1 {
-			switch c {
-			case '%':
-				p.shift = 2
-			case '‰':
-				p.shift = 3
-			case '¤':
-				out[part].WriteByte('$')
-				continue
-			case 'E':
-				return "", errors.New("exponents are not supported")
+		isDigit := !quoted && strings.ContainsRune("#0,.", c)
+		switch {
+		case isDigit && section == sectionSuffix:
+			return "", errors.New("digits stand in two places")
+		case isDigit:
+			section = sectionDigits
+		case section == sectionDigits:
+			section = sectionSuffix
+		}
+
+		if !quoted {
+			if c, err = p.applySymbol(c); err != nil {
+				return "", err
 			}
 		}
 
-		out[part].WriteRune(c)
+		out[section].WriteRune(c)
 	}
 
-	*prefix = out[0].String()
-	*suffix = out[2].String()
-	return out[1].String(), nil
+	*prefix = out[sectionPrefix].String()
+	*suffix = out[sectionSuffix].String()
+	return out[sectionDigits].String(), nil
 }
 
+// applySymbol applies the special meaning, if any, of an unquoted character, and returns the character to print for it.
+func (p *pattern) applySymbol(c rune) (rune, error) {
+	switch c {
+	case '%':
+		p.shift = 2
+	case '‰':
+		p.shift = 3
+	case '¤':
+		return '$', nil
+	case 'E':
+		return 0, errors.New("exponents are not supported")
+	}
+
+	return c, nil
+}
+
+// digits parses the digit section of a pattern, such as "#,##0.00", into p. A 0 is a required digit, a # is an optional
+// digit, and the last comma determines the size of the groups.
 func (p *pattern) digits(body string) error {
 	whole, frac, dotted := strings.Cut(body, ".")
 	switch {
@@ -128,6 +149,8 @@ func (p *pattern) digits(body string) error {
 	p.minWhole = strings.Count(whole, "0")
 	p.minDecimal = strings.Count(frac, "0")
 	p.maxDecimal = len(frac)
+
+	// Like Java, require one digit next to the point in a pattern such as "#.##" or ".##".
 	if dotted && !strings.Contains(body, "0") {
 		if whole != "" {
 			p.minWhole = 1
@@ -139,7 +162,8 @@ func (p *pattern) digits(body string) error {
 	return nil
 }
 
-// format rounds half even, as Java does.
+// format formats d as Java's DecimalFormat does. It scales percentages, rounds half to even, pads and groups the
+// digits, and adds the prefix and suffix for the number's sign.
 func (p *pattern) format(d decimal) string {
 	if p.shift > 0 {
 		d = decimal{d.big(), d.scale - p.shift}

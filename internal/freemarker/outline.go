@@ -2,7 +2,7 @@ package freemarker
 
 import "sort"
 
-// elementKind is what white space stripping must know of a part of the file.
+// elementKind classifies an element for white space stripping.
 type elementKind int
 
 const (
@@ -12,16 +12,17 @@ const (
 	elTrim                   // <#t>, <#lt>, <#rt>, <#nt>
 	elComment                // also <#comment>
 	elSetting                // <#setting>
-	elAssign                 // <#assign x = 1> and its kin
-	elCapture                // <#assign x>...</#assign> and its kin
+	elAssign                 // <#assign x = 1>, also #global and #local
+	elCapture                // <#assign x>...</#assign>, also #global and #local
 	elDefinition             // <#macro>, <#function>
 	elIf                     // holds a part for each branch
 	elMixed                  // several parts in the place of one
 	elCompress
 )
 
-// element is a part of the outline of a file, which is cut as the reference cuts its tree. Lines are of the source and
-// follow what was stripped: a run that lost its first line begins on the next one.
+// element is a node in a template's outline, the tree that white space stripping works on. The outline has the same
+// shape as FreeMarker's syntax tree, because the stripping rules depend on that shape. Line numbers refer to the
+// source, but a run of text whose first line was stripped begins on the next line.
 type element struct {
 	kind        elementKind
 	piece       *piece // of a run
@@ -33,7 +34,7 @@ type element struct {
 	left, right bool // what a tag trims
 }
 
-// sibling is the element by places further, nil when there is none.
+// sibling returns the sibling at the given distance, where -1 is the previous sibling. It returns nil if there is none.
 func (e *element) sibling(by int) *element {
 	if e.parent == nil || e.index+by < 0 || e.index+by >= len(e.parent.children) {
 		return nil
@@ -42,21 +43,21 @@ func (e *element) sibling(by int) *element {
 	return e.parent.children[e.index+by]
 }
 
-// atTop says that e stands directly in the file.
-func (e *element) atTop() bool {
+// isTopLevel reports whether e is at the top level of the template.
+func (e *element) isTopLevel() bool {
 	return e.parent == nil || (e.parent.parent == nil && e.parent.kind == elMixed)
 }
 
-// closed says that others see e as one thing, whatever it holds.
-func (e *element) closed() bool {
+// isLeaf reports whether e is a leaf from the outside. Definitions and captures are leaves, whatever they contain.
+func (e *element) isLeaf() bool {
 	return len(e.children) == 0 || e.kind == elDefinition || e.kind == elCapture
 }
 
-// leafBefore is the last thing before e, nil at the start of the file.
+// leafBefore returns the previous leaf in source order, or nil at the start of the template.
 func (e *element) leafBefore() *element {
 	for ; e != nil; e = e.parent {
 		if x := e.sibling(-1); x != nil {
-			for !x.closed() {
+			for !x.isLeaf() {
 				x = x.children[len(x.children)-1]
 			}
 
@@ -67,11 +68,11 @@ func (e *element) leafBefore() *element {
 	return nil
 }
 
-// leafAfter is the first thing behind e, nil at the end of the file.
+// leafAfter returns the next leaf in source order, or nil at the end of the template.
 func (e *element) leafAfter() *element {
 	for ; e != nil; e = e.parent {
 		if x := e.sibling(1); x != nil {
-			for !x.closed() {
+			for !x.isLeaf() {
 				x = x.children[0]
 			}
 
@@ -104,7 +105,8 @@ func linesOf(text string) lineTable {
 
 func (t lineTable) line(at int) int { return sort.SearchInts(t, at+1) }
 
-// outliner makes the outline of a file from its pieces. It checks only what it needs itself.
+// outliner builds a template's outline from its pieces. It reports no errors, and just sets bad if the tags are
+// unbalanced. The parser reports the problem later.
 type outliner struct {
 	lines     lineTable
 	pieces    []*piece
@@ -116,7 +118,7 @@ type outliner struct {
 	elements  arena[element]
 }
 
-// element gives room for one.
+// element copies e into the arena and returns a pointer to the copy.
 func (b *outliner) element(e element) *element {
 	to := b.elements.next()
 	*to = e
@@ -127,7 +129,7 @@ func (b *outliner) first(p *piece) int { return b.lines.line(p.start) }
 
 func (b *outliner) last(p *piece) int { return b.lines.line(max(p.end-1, p.start)) }
 
-// file gives the outline, nil when the tags do not fit.
+// file returns the root of the outline, or nil if the template is empty or its tags are unbalanced.
 func (b *outliner) file() *element {
 	root := b.element(element{kind: elMixed})
 	b.block(root)
@@ -142,8 +144,8 @@ func (b *outliner) file() *element {
 	return root
 }
 
-// block reads into e up to a closing tag or a clause, which it leaves, and gives the line of the last thing read, or
-// other.
+// block adds children to e up to the next closing tag or clause, such as #else, which it does not consume. It returns
+// the last line of the last child. Without children, it returns the optional argument other, or 0.
 func (b *outliner) block(e *element, other ...int) int {
 	b.depth++
 	if b.depth > maxNesting {
@@ -152,11 +154,12 @@ func (b *outliner) block(e *element, other ...int) int {
 
 	for ; b.i < len(b.pieces) && !b.bad; b.i++ {
 		x := b.pieces[b.i]
-		if x.kind == pieceClose || x.kind == pieceCallEnd || clause(x) {
+		if x.kind == pieceClose || x.kind == pieceCallEnd || isClause(x) {
 			break
 		}
 
 		if x.kind == pieceOpen || x.kind == pieceCall {
+			// tag expects x to be consumed already. Step back afterward, because the loop advances too.
 			b.i++
 			e.add(b.tag(x))
 			b.i--
@@ -176,7 +179,8 @@ func (b *outliner) block(e *element, other ...int) int {
 	return append(other, 0)[0]
 }
 
-// leaf is what is no tag.
+// leaf returns the element for a run of text, an interpolation or a comment. It returns nil for top-level text that
+// <#ftl strip_text=true> discards.
 func (b *outliner) leaf(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	switch x.kind {
@@ -206,7 +210,8 @@ func (b *outliner) leaf(x *piece) *element {
 	return e
 }
 
-// end takes the closing tag and gives its line.
+// end consumes a closing tag and returns its last line. It sets b.bad unless the tag has the given kind and, if there
+// are names, one of the names.
 func (b *outliner) end(kind pieceKind, names ...string) int {
 	if b.i >= len(b.pieces) || b.pieces[b.i].kind != kind {
 		b.bad = true
@@ -235,7 +240,8 @@ func (b *outliner) next(name string) *piece {
 	return b.pieces[b.i-1]
 }
 
-// tag reads an opening tag with what belongs to it.
+// tag returns the element for the opening tag x, which has already been consumed. For a directive with a body, it also
+// consumes the body, any clauses, and the closing tag.
 func (b *outliner) tag(x *piece) *element {
 	e := b.element(element{begin: b.first(x), end: b.last(x)})
 	if x.kind == pieceCall {
@@ -289,7 +295,8 @@ func (b *outliner) closing(e *element, x *piece) {
 	e.end = b.end(pieceClose, x.name)
 }
 
-// part reads what follows a clause into a part of e of its own, which begins on a line.
+// part reads the body of a branch or clause into a new child of e, which starts on the line begin. end is its last line
+// if the body is empty.
 func (b *outliner) part(e *element, begin, end int) {
 	p := b.element(element{begin: begin})
 	p.end = b.block(p, end)
@@ -326,6 +333,7 @@ func (b *outliner) list(e *element, x *piece) *element {
 	return both
 }
 
+// switchTag reads the body of a #switch into e, with one child for each #case and #default.
 func (b *outliner) switchTag(e *element, x *piece) {
 	b.block(e)
 	if len(e.children) == 1 && e.children[0].kind == elText {
@@ -377,7 +385,8 @@ func (b *outliner) attempt(e *element) {
 	e.end = b.end(pieceClose, "recover", "attempt")
 }
 
-// assign is <#assign x = 1>, <#assign x = 1, y = 2> or <#assign x>...</#assign>.
+// assign completes e for an #assign, #global or #local tag. The form <#assign x>...</#assign> is a capture with a body.
+// A tag with several comma-separated assignments gets one child for each, and a tag with a single assignment is a leaf.
 func (b *outliner) assign(e *element, x *piece) {
 	if !x.assigns() {
 		e.kind = elCapture
@@ -413,7 +422,7 @@ func (b *outliner) assign(e *element, x *piece) {
 	}
 }
 
-// assigns says that the tag is <#assign x = ...>, not <#assign x>...</#assign>.
+// assigns reports whether the tag has the form <#assign x = ...> rather than <#assign x>...</#assign>.
 func (p *piece) assigns() bool {
 	for _, t := range p.tokens {
 		if t.kind == tokOp {

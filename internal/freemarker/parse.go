@@ -1,9 +1,5 @@
 package freemarker
 
-import (
-	"slices"
-)
-
 // parser turns pieces into nodes. It panics with *Error.
 type parser struct {
 	src       *source
@@ -27,7 +23,7 @@ type escapeRule struct {
 	body expr
 }
 
-// count limits the size of a template's tree.
+// count counts one node or operator, and fails if the template exceeds maxNodes.
 func (p *parser) count(at int) {
 	p.size++
 	if p.size > maxNodes {
@@ -52,8 +48,8 @@ func (p *parser) isLoopVariable(name string) bool {
 // exprs starts reading the tokens of a piece.
 func (p *parser) exprs(x *piece) *exprParser { return &exprParser{p: p, toks: x.tokens} }
 
-// bare requires that a tag has nothing after its name.
-func (p *parser) bare(x *piece) {
+// expectNoArgs requires that a tag has nothing after its name.
+func (p *parser) expectNoArgs(x *piece) {
 	e := p.exprs(x)
 	if !e.atEnd() {
 		e.unexpected("the end of #" + x.name)
@@ -64,14 +60,14 @@ func (p *parser) bare(x *piece) {
 func (p *parser) file() []node {
 	body := p.block(nil)
 	if p.i < len(p.pieces) {
-		p.stray(p.pieces[p.i])
+		p.failStray(p.pieces[p.i])
 	}
 
 	return body
 }
 
-// stray fails at a tag that fits nowhere.
-func (p *parser) stray(x *piece) {
+// failStray reports a closing tag or clause that does not belong to any open directive.
+func (p *parser) failStray(x *piece) {
 	switch {
 	case x.kind == pieceClose:
 		p.fail(x.start, "</#%s> closes nothing", x.name)
@@ -79,10 +75,11 @@ func (p *parser) stray(x *piece) {
 		p.fail(x.start, "</@...> closes nothing")
 	}
 
-	p.fail(x.start, "#%s stands where it may not: it belongs %s", x.name, belongs(x.name))
+	p.fail(x.start, "#%s stands where it may not: it belongs %s", x.name, allowedContext(x.name))
 }
 
-func belongs(name string) string {
+// allowedContext says where a clause may appear, for error messages.
+func allowedContext(name string) string {
 	switch name {
 	case "else":
 		return "into #if or #list, once and last"
@@ -97,8 +94,8 @@ func belongs(name string) string {
 	return "elsewhere"
 }
 
-// clause says that x ends a block without being its closing tag.
-func clause(x *piece) bool {
+// isClause reports whether x is a tag such as #else or #case, which ends a block without closing its directive.
+func isClause(x *piece) bool {
 	if x.kind != pieceOpen {
 		return false
 	}
@@ -111,7 +108,8 @@ func clause(x *piece) bool {
 	return false
 }
 
-// block reads nodes up to a closing tag or a clause, which it leaves. open is the tag the block belongs to.
+// block parses nodes up to the next closing tag or clause, which it does not consume. open is the tag that started the
+// block, or nil at the top level. Reaching the end of the template inside a tag is an error.
 func (p *parser) block(open *piece) []node {
 	p.depth++
 	if p.depth > maxNesting {
@@ -129,7 +127,7 @@ func (p *parser) block(open *piece) []node {
 	var out []node
 	for p.i < len(p.pieces) {
 		x := p.pieces[p.i]
-		if x.kind == pieceClose || x.kind == pieceCallEnd || clause(x) {
+		if x.kind == pieceClose || x.kind == pieceCallEnd || isClause(x) {
 			return out
 		}
 
@@ -168,8 +166,8 @@ func (p *parser) close(open *piece) {
 
 	x := p.pieces[p.i]
 	if x.kind != pieceClose || x.name != open.name {
-		if clause(x) {
-			p.stray(x)
+		if isClause(x) {
+			p.failStray(x)
 		}
 
 		line, _ := p.src.position(open.start)
@@ -179,11 +177,13 @@ func (p *parser) close(open *piece) {
 	p.i++
 }
 
-// at says that the next piece is the clause of that name.
+// at reports whether the next piece is an opening tag or clause with the given name.
 func (p *parser) at(name string) bool {
 	return p.i < len(p.pieces) && p.pieces[p.i].kind == pieceOpen && p.pieces[p.i].name == name
 }
 
+// node parses the piece x, which has already been consumed, along with its body if it has one. It returns nil for
+// pieces that need no node, such as comments and stripped text.
 func (p *parser) node(x *piece) node {
 	switch x.kind {
 	case pieceText:
@@ -194,7 +194,7 @@ func (p *parser) node(x *piece) node {
 		return &textNode{x.text, x.start}
 	case pieceInterp:
 		e := p.exprs(x)
-		e.shell = !p.opts.custom()
+		e.shell = !p.opts.hasCustomDelimiters()
 		of := e.expression()
 		e.end()
 		return &interpNode{place: place{x.start, x.end}, of: p.escaped(of)}
@@ -211,6 +211,8 @@ func (p *parser) node(x *piece) node {
 	return p.directive(x)
 }
 
+// directive parses the directive that the tag x opens. It returns nil for directives that do nothing while rendering,
+// such as <#t>, which only affects white space stripping.
 func (p *parser) directive(x *piece) node {
 	switch x.name {
 	case "if":
@@ -242,12 +244,12 @@ func (p *parser) directive(x *piece) node {
 	case "escape", "noescape":
 		return p.escape(x)
 	case "compress":
-		p.bare(x)
+		p.expectNoArgs(x)
 		n := &compressNode{body: p.block(x)}
 		p.close(x)
 		return n
 	case "t", "lt", "rt", "nt", "flush":
-		p.bare(x)
+		p.expectNoArgs(x)
 		return nil
 	case "ftl":
 		p.fail(x.start, "#ftl must be the first thing in the file")
@@ -257,6 +259,7 @@ func (p *parser) directive(x *piece) node {
 	return nil
 }
 
+// ifTag parses an #if with any #elseif clauses and an optional #else.
 func (p *parser) ifTag(x *piece) node {
 	n := &ifNode{}
 	test := func(tag *piece) {
@@ -273,7 +276,7 @@ func (p *parser) ifTag(x *piece) node {
 	}
 
 	if p.at("else") {
-		p.bare(p.pieces[p.i])
+		p.expectNoArgs(p.pieces[p.i])
 		p.i++
 		n.other = p.block(x)
 	}
@@ -282,6 +285,8 @@ func (p *parser) ifTag(x *piece) node {
 	return n
 }
 
+// list parses <#list seq as item>, <#list object as key, value>, a <#list seq> with a nested #items, or the legacy
+// <#foreach item in seq>. An #else clause provides the output for an empty list.
 func (p *parser) list(x *piece) node {
 	e := p.exprs(x)
 	n := &listNode{}
@@ -306,7 +311,7 @@ func (p *parser) list(x *piece) node {
 	n.body = p.withVars(x, n.vars)
 	p.inList--
 	if p.at("else") {
-		p.bare(p.pieces[p.i])
+		p.expectNoArgs(p.pieces[p.i])
 		p.i++
 		n.other = p.block(x)
 	}
@@ -330,7 +335,8 @@ func (e *exprParser) loopNames() loopVars {
 	return v
 }
 
-// withVars reads a block in which the loop variables are known; a frame of #items has none ("#" marks it).
+// withVars parses a block with the loop variables in scope. For a #list without variables, it pushes the marker
+// "#items" instead, which permits a nested #items.
 func (p *parser) withVars(x *piece, v loopVars) []node {
 	mark := len(p.loops)
 	if v.first == "" {
@@ -370,7 +376,7 @@ func (p *parser) sep(x *piece) node {
 		p.fail(x.start, "#sep belongs into a #list or #items with a loop variable")
 	}
 
-	p.bare(x)
+	p.expectNoArgs(x)
 	n := &sepNode{body: p.block(x)}
 	if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose && p.pieces[p.i].name == "sep" {
 		p.i++
@@ -380,7 +386,7 @@ func (p *parser) sep(x *piece) node {
 }
 
 func (p *parser) jump(x *piece) node {
-	p.bare(x)
+	p.expectNoArgs(x)
 	if x.name == "continue" {
 		if p.inList == 0 {
 			p.fail(x.start, "#continue belongs into a #list")
@@ -396,7 +402,8 @@ func (p *parser) jump(x *piece) node {
 	return breakNode{}
 }
 
-// isolated reads a macro's body: loops and switches outside it are out of reach.
+// isolated parses the body of a macro or function. Enclosing loops and switches are hidden from the body, so #break and
+// #continue cannot refer to them.
 func (p *parser) isolated(m *macroNode, x *piece) []node {
 	inList := p.inList
 	inSwitch := p.inSwitch
@@ -406,7 +413,7 @@ func (p *parser) isolated(m *macroNode, x *piece) []node {
 	p.inSwitch = 0
 	p.macro = m
 	loops := p.loops
-	p.loops = slices.Clone([]string{""})
+	p.loops = []string{""}
 	body := p.block(x)
 	p.loops = loops
 	p.inList = inList

@@ -1,71 +1,85 @@
 package freemarker
 
-import "regexp"
+import (
+	"regexp"
+	"strings"
+)
 
+// assign parses #assign, #global or #local. The tag either holds one or more assignments, as in <#assign a = 1, b++>,
+// or names a variable that captures the body's output, as in <#assign a>...</#assign>.
 func (p *parser) assign(x *piece) node {
 	e := p.exprs(x)
 	if x.name == "local" && p.macro == nil {
 		p.fail(x.start, "#local belongs into a #macro or #function")
 	}
 
-	target := func() string {
-		if t := e.peek(); t.kind == tokText || t.kind == tokRaw {
-			return e.take().text
-		}
-
-		return e.name("a name")
-	}
-
-	first := target()
+	name := e.nameOrString()
 	if e.atEnd() {
+		// A capture needs a body, so a self-closing tag must be an incomplete assignment.
 		if e.peek().text == "/>" {
-			e.unexpected("\"=\"")
+			e.unexpected(`"="`)
 		}
 
-		n := &captureNode{place: place{x.start, x.end}, scope: x.name, name: first}
+		n := &captureNode{place: place{x.start, x.end}, scope: x.name, name: name}
 		n.body = p.block(x)
 		p.close(x)
 		return n
 	}
 
-	var out nodes
-	for name := first; ; name = target() {
-		n := &assignNode{place: place{x.start, x.end}, scope: x.name, name: name}
-		op := e.peek()
-		if op.kind != tokOp {
-			e.unexpected("\"=\"")
-		}
-
-		switch op.text {
-		case "++", "--":
-			n.op = op.text[:1]
-			n.value = &literal{place{op.start, op.end}, Int(1)}
-			e.take()
-		case "=", "+=", "-=", "*=", "/=", "%=":
-			e.take()
-			n.op = op.text[:len(op.text)-1]
-			n.value = e.expression()
-		default:
-			e.unexpected("\"=\"")
-		}
-
-		out = append(out, n)
-		e.accept(",")
+	var assignments nodes
+	for {
+		assignments = append(assignments, e.assignment(x, name))
+		e.accept(",") // the comma is optional
 		if e.atEnd() {
-			break
+			return assignments
 		}
 
 		if e.isWord("in") {
 			panic(p.src.errorAt(e.peek().start, ParsePhase, Unsupported, "#assign ... in a namespace is not supported here"))
 		}
+
+		name = e.nameOrString()
+	}
+}
+
+// nameOrString consumes the name of a variable or macro that is being defined. The name may be quoted.
+func (e *exprParser) nameOrString() string {
+	if t := e.peek(); t.kind == tokText || t.kind == tokRaw {
+		return e.take().text
 	}
 
-	return out
+	return e.name("a name")
+}
+
+// assignment parses the operator and the value that follow the variable name in the tag x.
+func (e *exprParser) assignment(x *piece, name string) *assignNode {
+	n := &assignNode{place: place{x.start, x.end}, scope: x.name, name: name}
+	op := e.peek()
+	if op.kind != tokOp {
+		e.unexpected(`"="`)
+	}
+
+	switch op.text {
+	case "++", "--":
+		e.take()
+		n.op = op.text[:1]
+		n.value = &literal{place{op.start, op.end}, Int(1)}
+	case "=", "+=", "-=", "*=", "/=", "%=":
+		e.take()
+		n.op = strings.TrimSuffix(op.text, "=")
+		n.value = e.expression()
+	default:
+		e.unexpected(`"="`)
+	}
+
+	return n
 }
 
 // nodes is several nodes in place of one.
 type nodes []node
 
+// switchTag parses a #switch with its #case clauses and at most one #default. Only white space and comments may precede
+// the first clause, and clauses have no closing tags.
 func (p *parser) switchTag(x *piece) node {
 	e := p.exprs(x)
 	n := &switchNode{of: e.expression(), place: place{x.start, x.end}}
@@ -89,7 +103,7 @@ func (p *parser) switchTag(x *piece) node {
 			c.value = e.expression()
 			e.end()
 		} else {
-			p.bare(tag)
+			p.expectNoArgs(tag)
 			defaults++
 			if defaults > 1 {
 				p.fail(tag.start, "a #switch has only one #default")
@@ -109,6 +123,9 @@ func (p *parser) switchTag(x *piece) node {
 	return n
 }
 
+// define parses a #macro or #function definition, and records it in p.macros so that it can be called before its
+// position in the template. Parameters may have defaults, and the last may be a catch-all (rest...). Parentheses and
+// commas in the parameter list are optional.
 func (p *parser) define(x *piece) node {
 	if p.macro != nil {
 		p.fail(x.start, "a #%s may not be defined inside another", x.name)
@@ -116,11 +133,7 @@ func (p *parser) define(x *piece) node {
 
 	e := p.exprs(x)
 	m := &macroNode{place: place{x.start, x.end}, function: x.name == "function"}
-	if t := e.peek(); t.kind == tokText || t.kind == tokRaw {
-		m.name = e.take().text
-	} else {
-		m.name = e.name("a name")
-	}
+	m.name = e.nameOrString()
 
 	parens := e.accept("(")
 	seen := map[string]bool{}
@@ -196,8 +209,13 @@ func (p *parser) returnTag(x *piece) node {
 	return n
 }
 
+// call parses a macro call, <@name args; vars>, with its body unless the tag is self-closing. The arguments are
+// positional or name=value pairs. The variables after the semicolon receive the values that the macro passes to
+// #nested.
 func (p *parser) call(x *piece) node {
 	e := p.exprs(x)
+
+	// Spaces separate the macro's name from its arguments, and positional arguments from each other.
 	e.narrow = true
 	e.tight = true
 	n := &callNode{place: place{x.start, x.end}}
@@ -247,6 +265,8 @@ func (p *parser) call(x *piece) node {
 	return n
 }
 
+// closeCall consumes the closing tag of the macro call n, which the tag x opened. The tag is either </@>, or repeats
+// the macro's name as it was written in x.
 func (p *parser) closeCall(x *piece, n *callNode) {
 	if p.i >= len(p.pieces) {
 		p.unclosed(x)
@@ -255,8 +275,8 @@ func (p *parser) closeCall(x *piece, n *callNode) {
 	end := p.pieces[p.i]
 	line, _ := p.src.position(x.start)
 	if end.kind != pieceCallEnd {
-		if clause(end) {
-			p.stray(end)
+		if isClause(end) {
+			p.failStray(end)
 		}
 
 		p.fail(end.start, "</@> was expected here, as the <@...> of line %d is still open", line)
@@ -307,13 +327,13 @@ func (p *parser) setting(x *piece) node {
 }
 
 func (p *parser) attempt(x *piece) node {
-	p.bare(x)
+	p.expectNoArgs(x)
 	n := &attemptNode{body: p.block(x)}
 	if !p.at("recover") {
 		p.fail(p.pieces[min(p.i, len(p.pieces)-1)].start, "#attempt needs a #recover")
 	}
 
-	p.bare(p.pieces[p.i])
+	p.expectNoArgs(p.pieces[p.i])
 	p.i++
 	n.recover = p.block(x)
 	if p.i < len(p.pieces) && p.pieces[p.i].kind == pieceClose && p.pieces[p.i].name == "recover" {
@@ -325,6 +345,9 @@ func (p *parser) attempt(x *piece) node {
 	return n
 }
 
+// escape parses <#escape x as expr> or <#noescape>. Escaping is resolved while parsing: each interpolation in the body
+// is wrapped in the innermost rule in p.escapes (see escaped). A nested #escape builds on the enclosing rule, and
+// #noescape suspends the innermost rule.
 func (p *parser) escape(x *piece) node {
 	before := p.escapes
 	if x.name == "escape" {
@@ -339,7 +362,7 @@ func (p *parser) escape(x *piece) node {
 		e.end()
 		p.escapes = append(before[:len(before):len(before)], rule)
 	} else {
-		p.bare(x)
+		p.expectNoArgs(x)
 		if len(before) == 0 {
 			p.fail(x.start, "#noescape belongs into #escape")
 		}
@@ -353,7 +376,7 @@ func (p *parser) escape(x *piece) node {
 	return body
 }
 
-// escaped puts an interpolation's expression into the rule of the #escape around it.
+// escaped wraps the expression of an interpolation in the rule of the enclosing #escape, if there is one.
 func (p *parser) escaped(of expr) expr {
 	if len(p.escapes) == 0 {
 		return of
@@ -364,14 +387,16 @@ func (p *parser) escaped(of expr) expr {
 	return &escapedExpr{place: place{start, end}, name: rule.name, body: rule.body, of: of}
 }
 
-// escapedExpr is body with of in place of name.
+// escapedExpr is an interpolation inside an #escape. It evaluates body, the escape rule, with the variable name bound
+// to the expression of.
 type escapedExpr struct {
 	place
 	name     string
 	body, of expr
 }
 
-// numberInterp reads #{n} and #{n; m1M2}.
+// numberInterp parses the legacy numeric interpolation #{n} or #{n; m1M2}, where m sets the minimum and M the maximum
+// number of decimals.
 func (p *parser) numberInterp(x *piece) node {
 	e := p.exprs(x)
 	e.shell = true

@@ -2,15 +2,15 @@ package freemarker
 
 import "strings"
 
-// exprParser reads one tag's or interpolation's tokens. It panics with *Error.
+// exprParser parses the tokens of one tag or interpolation. It reports errors by panicking with *Error.
 type exprParser struct {
 	p      *parser
 	toks   []token
 	i      int
 	depth  int
-	tight  bool // any blank ends it: the name in <@name (a)>
-	narrow bool // a blank after ! ends it: positional arguments of <@call a! b>
-	shell  bool // an interpolation with the usual marks: say so when it looks like a shell's
+	tight  bool // a space before a postfix operator ends the expression, as in <@name (a)>
+	narrow bool // a space after ! ends the expression, as in <@call a! b>
+	shell  bool // errors should hint that this ${...} may be meant for a shell
 }
 
 func (e *exprParser) peek() *token { return &e.toks[e.i] }
@@ -86,7 +86,7 @@ func (e *exprParser) end() {
 	}
 }
 
-func reserved(w string) bool {
+func isReserved(w string) bool {
 	switch w {
 	case "true", "false", "gt", "gte", "lt", "lte", "as", "in", "using":
 		return true
@@ -98,14 +98,14 @@ func reserved(w string) bool {
 // name takes a plain name.
 func (e *exprParser) name(what string) string {
 	t := e.peek()
-	if t.kind != tokName || (!t.quoted && reserved(t.text)) {
+	if t.kind != tokName || (!t.quoted && isReserved(t.text)) {
 		e.unexpected(what)
 	}
 
 	return e.take().text
 }
 
-// binaryOp gives the operator that comes next, "" when none may.
+// binaryOp returns the next token as a normalized operator without consuming it, or "" if it is not an operator.
 func (e *exprParser) binaryOp() string {
 	t := e.peek()
 	if t.kind == tokOp {
@@ -147,6 +147,8 @@ const (
 	levelUnary   = 7
 )
 
+// level parses binary operators at precedence level n and tighter (see levelOps). Operators associate to the left,
+// except for comparisons and ranges, which cannot be chained.
 func (e *exprParser) level(n int) expr {
 	if n == levelUnary {
 		return e.unary()
@@ -175,7 +177,8 @@ func (e *exprParser) level(n int) expr {
 	}
 }
 
-// operand refuses literals that an operator can never take.
+// operand fails if x is a literal of a type that the operator op never accepts, as in "a" * 2. Other operands are
+// checked while rendering.
 func (e *exprParser) operand(op string, x expr) {
 	found := ""
 	want := "a number"
@@ -231,14 +234,14 @@ func (e *exprParser) rangeRest(a expr, op string) expr {
 	return x
 }
 
-// startsExpression says that the next token may begin an expression.
+// startsExpression reports whether the next token can start an expression.
 func (e *exprParser) startsExpression() bool {
 	t := e.peek()
 	switch t.kind {
 	case tokNumber, tokText, tokRaw:
 		return true
 	case tokName:
-		return t.quoted || t.text == "true" || t.text == "false" || !reserved(t.text)
+		return t.quoted || t.text == "true" || t.text == "false" || !isReserved(t.text)
 	case tokOp:
 		return strings.Contains(" ( [ { ! - + . ", " "+t.text+" ")
 	}
@@ -260,6 +263,8 @@ func (e *exprParser) unary() expr {
 	return e.postfix(e.primary())
 }
 
+// postfix parses any postfix operators that follow x, and returns x wrapped in them: .name, [index], (arguments),
+// ?built_in, ?? and !default.
 func (e *exprParser) postfix(x expr) expr {
 	for {
 		t := e.peek()
@@ -286,7 +291,9 @@ func (e *exprParser) postfix(x expr) expr {
 			e.take()
 			args := e.args(false)
 			x = &callExpr{place: e.from(x), fn: x, args: args}
-			if of, ok := bracketed(x.(*callExpr).fn); ok && len(args) > 0 && len(args) <= of.spec.max {
+
+			// (x?string)("0.0") is not a function call, but means x?string("0.0").
+			if of, ok := parenthesizedString(x.(*callExpr).fn); ok && len(args) > 0 && len(args) <= of.spec.max {
 				x = &builtinExpr{place: e.from(x), name: of.name, of: of.of, args: args, spec: of.spec}
 			}
 		case "?":
@@ -316,7 +323,7 @@ func (e *exprParser) inner() expr {
 	return x
 }
 
-// defaulted reads x! and x!other. The right side is greedy.
+// defaulted parses x! and x!default. As in FreeMarker, the default extends as far to the right as possible.
 func (e *exprParser) defaulted(x expr) expr {
 	e.take()
 	d := &defaultExpr{of: x}
@@ -330,7 +337,8 @@ func (e *exprParser) defaulted(x expr) expr {
 	return d
 }
 
-// args reads arguments up to the closing bracket, which it takes.
+// args parses an argument list and consumes its closing parenthesis. Commas between arguments are optional. If lambdas
+// is set, an argument may have the form x -> expr.
 func (e *exprParser) args(lambdas bool) []expr {
 	narrow := e.narrow
 	tight := e.tight
@@ -382,6 +390,9 @@ func (e *exprParser) lambdaOr() expr {
 	return &lambda{place: place{start, e.lastEnd()}, name: name, body: body}
 }
 
+// builtin parses ?name and its arguments, applied to the operand of. Unknown or unsupported built-ins and wrong
+// argument counts are parse errors, so they surface even in branches that never run. Some built-ins also take their
+// argument as a key, as in ?string.short or ?string["0.0"].
 func (e *exprParser) builtin(of expr) expr {
 	e.take()
 	t := e.peek()
@@ -437,8 +448,9 @@ func (e *exprParser) builtin(of expr) expr {
 	return b
 }
 
-// bracketed is (x?string), which takes its arguments behind the bracket as well.
-func bracketed(x expr) (*builtinExpr, bool) {
+// parenthesizedString returns the built-in in x if x is a parenthesized ?string without arguments. FreeMarker lets the
+// arguments follow the parentheses.
+func parenthesizedString(x expr) (*builtinExpr, bool) {
 	in := x
 	for p, ok := in.(*parenExpr); ok; p, ok = in.(*parenExpr) {
 		in = p.of

@@ -2,7 +2,8 @@ package freemarker
 
 import "slices"
 
-// primary reads what an expression is made of.
+// primary parses an expression without operators: a literal, a variable, a special variable such as .now, or an
+// expression in parentheses.
 func (e *exprParser) primary() expr {
 	t := e.peek()
 	at := place{t.start, t.end}
@@ -22,7 +23,7 @@ func (e *exprParser) primary() expr {
 		e.take()
 		return e.p.textLiteral(t)
 	case tokName:
-		if t.quoted || !reserved(t.text) {
+		if t.quoted || !isReserved(t.text) {
 			e.take()
 			return &nameExpr{at, t.text}
 		}
@@ -92,6 +93,7 @@ func (e *exprParser) listLiteral() expr {
 	return x
 }
 
+// objectLiteral parses {"key": value, ...}. A comma is accepted in place of the colon.
 func (e *exprParser) objectLiteral() expr {
 	start := e.take().start
 	narrow := e.narrow
@@ -118,7 +120,7 @@ func (e *exprParser) objectLiteral() expr {
 	return x
 }
 
-// textLiteral makes a quoted text, with the interpolations in it.
+// textLiteral returns the expression for a quoted string, which may contain interpolations.
 func (p *parser) textLiteral(t *token) expr {
 	at := place{t.start, t.end}
 	if utf16Length(t.text) <= 3 { // too short for an interpolation; the reference does not look for one
@@ -133,12 +135,15 @@ func (p *parser) textLiteral(t *token) expr {
 	return &mixedText{at, parts}
 }
 
-// textParts cuts a quoted text at its interpolations. Their expressions have places of their own, unless escapes in the
-// text have moved them; then they are placed where the text begins.
+// textParts splits a quoted string into literal parts and the expressions of its interpolations. plain is true if there
+// are no interpolations.
 func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 	text := t.text
 	at := t.start
 	braces := t.braces
+
+	// Escapes make the decoded string shorter than its source, so offsets within it would be wrong. In that case, errors
+	// point to the start of the string.
 	fixed := at
 	if t.end-t.start == len(t.text)+2 {
 		fixed = -1
@@ -168,6 +173,8 @@ func (p *parser) textParts(t *token) (parts []expr, plain bool) {
 		}
 
 		e := &exprParser{p: p, toks: l.all(&arena[token]{}), depth: p.textDepth}
+
+		// Strings can nest inside interpolations. Each level counts as ten levels of expression nesting.
 		p.textDepth += 10
 		if p.textDepth > maxNesting {
 			panic(p.src.errorAt(at, ParsePhase, Limit, "strings nest too deep"))

@@ -17,7 +17,8 @@ type Part struct {
 	Start, End int
 }
 
-// Parts divides the text of a valid template into its parts. Only the tags of #noparse are in none.
+// Parts splits the text of a valid template into its parts, in order. The parts cover the whole text, except for the
+// tags of #noparse.
 func Parts(text string, o Options) []Part {
 	var parts []Part
 	for _, p := range lex(&source{text: text}, o) {

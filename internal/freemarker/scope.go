@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// renderer is the state of one rendering. It panics with *Error.
+// renderer holds the state of one rendering. Its methods report errors by panicking with *Error.
 type renderer struct {
 	ctx     context.Context
 	limits  Limits
@@ -34,18 +34,19 @@ type formats struct {
 	encoding string // of ?url
 }
 
-// scope is a variable that is in sight, and those around it.
+// scope is a link in the chain of visible variables, innermost first. It holds either one variable or the frame of a
+// call.
 type scope struct {
-	parent *scope
-	name   string
-	value  *Value
-	loop   *loop
-	solid  bool // hides what is around it also when it is missing
-	lazy   expr // the variable of an #escape: evaluated where it stands
-	frame  *frame
+	parent  *scope
+	name    string
+	value   *Value
+	loop    *loop
+	shadows bool // shadows outer variables even if value is nil
+	lazy    expr // for the variable of an #escape, the expression to evaluate on each use
+	frame   *frame
 }
 
-// loop is where a #list is.
+// loop is the state of a running #list.
 type loop struct {
 	of    *Value
 	expr  expr     // that gave it
@@ -55,7 +56,7 @@ type loop struct {
 	size  int64
 }
 
-func (l *loop) last() bool { return l.index+1 >= l.size }
+func (l *loop) isLast() bool { return l.index+1 >= l.size }
 
 // frame is a call of a macro or function.
 type frame struct {
@@ -79,13 +80,15 @@ func newRenderer(ctx context.Context, t *Template, data *Value) *renderer {
 	}
 
 	for _, m := range t.macros {
-		r.main.Set(m.name, &Value{kind: kindMacro, more: m})
+		r.main.Set(m.name, &Value{kind: kindMacro, extra: m})
 	}
 
 	return r
 }
 
-// lookup finds a variable, nil when there is none.
+// lookup returns the value of a variable, or nil if it is undefined. It searches the loop and local variables from the
+// inside out, then #assign variables, #global variables, and finally the data. A lookup that reaches the data is
+// recorded in r.read, even if it finds nothing.
 func (r *renderer) lookup(name string) *Value {
 	for s := r.scope; s != nil; s = s.parent {
 		switch {
@@ -95,13 +98,13 @@ func (r *renderer) lookup(name string) *Value {
 			}
 		case s.name == name && s.lazy != nil:
 			return r.within(s.parent, s.lazy)
-		case s.name == name && (s.value != nil || s.solid):
+		case s.name == name && (s.value != nil || s.shadows):
 			return s.value
-		case s.name == name: // what is missing lets what is around it be seen
+		case s.name == name: // a null item does not shadow outer variables
 		case s.loop != nil && name == s.loop.vars.first+"_index":
 			return Int(s.loop.index)
 		case s.loop != nil && name == s.loop.vars.first+"_has_next":
-			return Bool(!s.loop.last())
+			return Bool(!s.loop.isLast())
 		}
 	}
 
@@ -153,8 +156,9 @@ func (r *renderer) push(name string, v *Value) {
 	r.scope = &scope{parent: r.scope, name: name, value: v}
 }
 
-// blamed is x, or what stands for it when x is the variable of an #escape.
-func (r *renderer) blamed(x expr) expr {
+// errorTarget returns the expression that an error about x should point to. That is x itself, unless x is the variable
+// of an #escape, which stands for the interpolated expression.
+func (r *renderer) errorTarget(x expr) expr {
 	n, ok := x.(*nameExpr)
 	if !ok {
 		return x
@@ -175,7 +179,7 @@ func (r *renderer) blamed(x expr) expr {
 
 // fail ends the rendering with an error at x.
 func (r *renderer) fail(x expr, kind Kind, format string, args ...any) {
-	start, _ := r.blamed(x).span()
+	start, _ := r.errorTarget(x).span()
 	r.failAt(start, kind, format, args...)
 }
 
@@ -183,9 +187,9 @@ func (r *renderer) failAt(at int, kind Kind, format string, args ...any) {
 	panic(r.t.src.errorAt(at, RenderPhase, kind, format, args...))
 }
 
-// code is x as the template writes it.
+// code returns the source text of x, for error messages.
 func (r *renderer) code(x expr) string {
-	x = r.blamed(x)
+	x = r.errorTarget(x)
 	start, end := x.span()
 	if s := r.t.src.snippet(start, end); s != "" {
 		return s
@@ -198,14 +202,15 @@ func (r *renderer) code(x expr) string {
 	return "this expression"
 }
 
-// missing fails with the text that authors meet most.
-func (r *renderer) missing(x expr) {
-	x = r.blamed(x)
+// failMissing fails because x has no value. For a variable, field or index, the message also explains how to fix the
+// template.
+func (r *renderer) failMissing(x expr) {
+	x = r.errorTarget(x)
 	switch inner := x.(type) {
 	case *parenExpr:
-		r.missing(inner.of)
+		r.failMissing(inner.of)
 	case *escapedExpr:
-		r.missing(inner.body)
+		r.failMissing(inner.body)
 	}
 
 	code := r.code(x)
@@ -226,10 +231,11 @@ func (r *renderer) missing(x expr) {
 		code, simple, simple)
 }
 
-// step counts work, and looks at the context now and then.
+// step counts one step against Limits.Steps.
 func (r *renderer) step(at int) { r.spend(at, 1) }
 
-// spend counts what takes as long as n steps.
+// spend counts n steps against Limits.Steps. It also checks the context, at the first step and then about every 256
+// steps.
 func (r *renderer) spend(at, n int) {
 	before := r.steps
 	r.steps += n
@@ -246,7 +252,7 @@ func (r *renderer) spend(at, n int) {
 	}
 }
 
-// charge counts bytes of values that are made.
+// charge counts n allocated bytes against Limits.Work. It also fails if n alone exceeds MaxTextBytes.
 func (r *renderer) charge(at, n int) {
 	r.work += n
 	if n > MaxTextBytes || r.work > r.limits.Work {
@@ -264,7 +270,7 @@ func (r *renderer) write(at int, s string) {
 	r.out.WriteString(s)
 }
 
-// capture gives what body writes.
+// capture runs body and returns its output instead of adding it to the rendering.
 func (r *renderer) capture(body []node) (string, signal) {
 	before := r.out
 	r.out = &strings.Builder{}
@@ -274,8 +280,8 @@ func (r *renderer) capture(body []node) (string, signal) {
 	return text, s
 }
 
-// checkpoint is what a caught error must restore.
-// What #setting changed stays changed, as variables do.
+// checkpoint is the state that must be restored after an error is caught. Variables and #setting changes are not rolled
+// back.
 type checkpoint struct {
 	scope *scope
 	frame *frame

@@ -5,19 +5,21 @@ import (
 	"unicode"
 )
 
-// maxStripSteps bounds the walks along lines: with trimming tags each run of a line may look at all others of it.
+// maxStripSteps bounds the work of white space stripping. With trim tags such as <#t>, each run of text may examine
+// every other element on its line, which takes quadratic time.
 const maxStripSteps = 20_000_000
 
-// stripper removes the white space around tags, in the order and with the checks of the reference: the rules are in
-// DESIGN.md.
+// stripper removes the white space around tags. It applies FreeMarker's checks in FreeMarker's order, because the
+// output must match exactly. DESIGN.md describes the rules.
 type stripper struct {
 	src   *source
-	on    bool // without, only what <#t> and its kin ask for is done
-	trims bool // the file has a <#t> or one of its kin
+	on    bool // strip automatically; if false, only trim tags have an effect
+	trims bool // the template contains <#t>, <#lt>, <#rt> or <#nt>
 	steps int
 }
 
-// strip drops white space of the text pieces. It panics with *Error when a line holds too much.
+// strip removes white space from the text pieces, in place. It panics with *Error if that takes more than
+// maxStripSteps.
 func strip(src *source, pieces []*piece, on, stripText bool) {
 	if len(pieces) == 1 && pieces[0].kind == pieceText && !stripText && !allBlank(pieces[0].text) {
 		return // plain text stays as it is
@@ -33,11 +35,13 @@ func strip(src *source, pieces []*piece, on, stripText bool) {
 	s.clean(root)
 }
 
-// clean strips what e holds, and gives what stands in its place.
+// clean strips the white space in the subtree e, bottom up, and then removes the children that have become ignorable.
+// It returns the element that replaces e, because a wrapper with a single child collapses into that child, as in
+// FreeMarker's tree.
 func (s *stripper) clean(e *element) *element {
 	switch {
 	case e.kind == elText:
-		s.run(e)
+		s.stripRun(e)
 		return e
 	case e.kind == elIf && len(e.children) == 1:
 		only := e.children[0]
@@ -63,7 +67,7 @@ func (s *stripper) clean(e *element) *element {
 			after = e.children[i+1]
 		}
 
-		if !c.ignorable(s.on, before, after) {
+		if !c.isIgnorable(s.on, before, after) {
 			c.index = len(kept)
 			kept = append(kept, c)
 		} else if c.kind == elText {
@@ -79,8 +83,10 @@ func (s *stripper) clean(e *element) *element {
 	return e
 }
 
-// run strips one run of text.
-func (s *stripper) run(e *element) {
+// stripRun strips the run of text e. It first applies any trim tags on the run's first and last lines. On a line
+// without a trim tag, it then removes white space that merely surrounds tags: the indentation before them, or the line
+// break after them.
+func (s *stripper) stripRun(e *element) {
 	p := e.piece
 	if p.text == "" {
 		return
@@ -88,7 +94,9 @@ func (s *stripper) run(e *element) {
 
 	left := s.trimLeftOf(e)
 	right := s.trimRightOf(e)
-	if !s.on || p.text == "" || (e.atTop() && e.sibling(-1) == nil) {
+
+	// Like FreeMarker, never strip the first run of the template automatically.
+	if !s.on || p.text == "" || (e.isTopLevel() && e.sibling(-1) == nil) {
 		return
 	}
 
@@ -140,6 +148,8 @@ func firstBreak(s string) int {
 // lastBreak is the offset behind the last line break, 0 when there is none.
 func lastBreak(s string) int { return strings.LastIndexAny(s, "\r\n") + 1 }
 
+// headToStrip returns the number of bytes to strip from the start of the run e. That is its first line, including the
+// line break, if that is blank and nothing earlier on the line produces output.
 func (s *stripper) headToStrip(e *element) int {
 	text := e.piece.text
 	n := firstBreak(text)
@@ -149,7 +159,7 @@ func (s *stripper) headToStrip(e *element) int {
 
 	for x := e.leafBefore(); x != nil && x.end == e.begin; x = x.leafBefore() {
 		s.step(e)
-		if x.heeds(false) {
+		if x.preventsStripping(false) {
 			return 0
 		}
 	}
@@ -157,6 +167,8 @@ func (s *stripper) headToStrip(e *element) int {
 	return n
 }
 
+// tailToStrip returns the number of bytes to strip from the end of the run e. That is its last line, if that is blank
+// and nothing later on the line produces output.
 func (s *stripper) tailToStrip(e *element) int {
 	text := e.piece.text
 	n := lastBreak(text)
@@ -166,7 +178,7 @@ func (s *stripper) tailToStrip(e *element) int {
 
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
 		s.step(e)
-		if x.heeds(true) {
+		if x.preventsStripping(true) {
 			return 0
 		}
 	}
@@ -182,13 +194,14 @@ func (s *stripper) step(e *element) {
 	}
 }
 
-// heeds says that e keeps the white space before it (or behind it, when it stands before).
-func (e *element) heeds(before bool) bool {
+// preventsStripping reports whether e produces output on a line, so that the white space on that line must stay. If
+// before is true, the white space precedes e, and e's first line matters. Otherwise, e's last line matters.
+func (e *element) preventsStripping(before bool) bool {
 	if e.kind == elOutput {
 		return true
 	}
 
-	if e.kind != elText || e.ignorable(true, e.sibling(-1), e.sibling(1)) {
+	if e.kind != elText || e.isIgnorable(true, e.sibling(-1), e.sibling(1)) {
 		return false
 	}
 
@@ -209,11 +222,12 @@ func (e *element) heeds(before bool) bool {
 		text = text[n:]
 	}
 
-	return strings.ContainsFunc(text, func(c rune) bool { return !javaSpace(c) })
+	return strings.ContainsFunc(text, func(c rune) bool { return !isJavaSpace(c) })
 }
 
-// ignorable says that e is left out of the tree, given its neighbors.
-func (e *element) ignorable(on bool, before, after *element) bool {
+// isIgnorable reports whether e can be removed from the outline, given its siblings before and after. on is whether
+// automatic stripping is enabled.
+func (e *element) isIgnorable(on bool, before, after *element) bool {
 	switch e.kind {
 	case elTrim:
 		return true
@@ -224,15 +238,16 @@ func (e *element) ignorable(on bool, before, after *element) bool {
 			return true
 		}
 
-		return on && allBlank(e.piece.text) && ((before == nil && e.atTop()) || before.silent()) &&
-			((after == nil && e.atTop()) || after.silent())
+		return on && allBlank(e.piece.text) && ((before == nil && e.isTopLevel()) || before.isSilent()) &&
+			((after == nil && e.isTopLevel()) || after.isSilent())
 	}
 
 	return false
 }
 
-// silent says that e is a definition or a comment: blanks between two of them go whole.
-func (e *element) silent() bool {
+// isSilent reports whether e is a definition, assignment, setting or comment. White space between two such elements is
+// removed entirely.
+func (e *element) isSilent() bool {
 	if e == nil {
 		return false
 	}
@@ -245,8 +260,8 @@ func (e *element) silent() bool {
 	return false
 }
 
-// javaSpace is Java's Character.isWhitespace.
-func javaSpace(c rune) bool {
+// isJavaSpace is Java's Character.isWhitespace.
+func isJavaSpace(c rune) bool {
 	switch c {
 	case 0xA0, 0x2007, 0x202F, 0x85:
 		return false
@@ -255,9 +270,11 @@ func javaSpace(c rune) bool {
 	return unicode.IsSpace(c) || (c >= 0x1C && c <= 0x1F)
 }
 
-func javaSpaceOrControl(c rune) bool { return c <= ' ' || javaSpace(c) }
+func isJavaSpaceOrControl(c rune) bool { return c <= ' ' || isJavaSpace(c) }
 
-// trimLeftOf looks for a trimming tag after a run on its last line, and trims the left of that line.
+// trimLeftOf applies any <#t> or <#lt> that follows the run e on its last line, by removing that line's leading white
+// space. It reports whether it found such a tag or an <#nt>, any of which turns off automatic stripping for that end of
+// the run.
 func (s *stripper) trimLeftOf(e *element) (found bool) {
 	if !s.trims {
 		return false
@@ -277,14 +294,16 @@ func (s *stripper) trimLeftOf(e *element) (found bool) {
 				last = ""
 			}
 
-			p.text = p.text[:n] + strings.TrimLeftFunc(last, javaSpace)
+			p.text = p.text[:n] + strings.TrimLeftFunc(last, isJavaSpace)
 		}
 	}
 
 	return found
 }
 
-// trimRightOf looks for a trimming tag before a run on its first line, and trims the right of that line.
+// trimRightOf applies any <#t> or <#rt> that precedes the run e on its first line, by removing that line's trailing
+// white space and line break. It reports whether it found such a tag or an <#nt>, any of which turns off automatic
+// stripping for that end of the run.
 func (s *stripper) trimRightOf(e *element) (found bool) {
 	if !s.trims {
 		return false
@@ -316,22 +335,23 @@ func (s *stripper) trimRightOf(e *element) (found bool) {
 			continue
 		}
 
-		if allBlank(rest) && s.restGoes(e) {
+		if allBlank(rest) && s.canStripRest(e) {
 			rest = ""
 		}
 
-		p.text = strings.TrimRightFunc(first, javaSpace) + rest
+		p.text = strings.TrimRightFunc(first, isJavaSpace) + rest
 	}
 
 	return found
 }
 
-// restGoes says that what follows the trimmed line may go too, as it is the indentation of tags.
-func (s *stripper) restGoes(e *element) bool {
+// canStripRest reports whether the white space at the end of the run e can be removed too, because it only indents tags
+// or its line is trimmed on the left.
+func (s *stripper) canStripRest(e *element) bool {
 	goes := true
 	for x := e.leafAfter(); x != nil && x.begin == e.end; x = x.leafAfter() {
 		s.step(e)
-		if x.heeds(false) {
+		if x.preventsStripping(false) {
 			goes = false
 		}
 

@@ -1,6 +1,6 @@
-// Package freemarker renders files from FreeMarker templates, as ComodIT applications use them: the same text as the
-// reference engine, or an error that names the line. A construct that is not built is an error when the template is
-// parsed, never silent text. See DESIGN.md.
+// Package freemarker renders the FreeMarker templates that ComodIT applications use. It produces either the same output
+// as FreeMarker, or an error that names the line. An unsupported construct is always a parse error, and is never passed
+// through as text. See DESIGN.md.
 package freemarker
 
 import (
@@ -29,14 +29,16 @@ const (
 	maxDepth   = 30_000  // evaluations inside one another, all calls together
 )
 
-// Options are the marks around an interpolation, both empty meaning "${" and "}", and how much a rendering may take.
+// Options configures a template. Start and End are the delimiters of interpolations, and default to "${" and "}" if
+// both are empty.
 type Options struct {
 	Start  string
 	End    string
 	Limits Limits
 }
 
-// Limits bound one rendering. What is 0 or above the default has the default.
+// Limits bounds one rendering. Each default is also the maximum, and applies if the field is 0 or larger than the
+// default.
 type Limits struct {
 	Output int           // bytes of the rendered text; default MaxOutputBytes
 	Work   int           // bytes of all strings, lists and objects made meanwhile; default MaxWorkBytes
@@ -45,8 +47,8 @@ type Limits struct {
 	Time   time.Duration // on the clock; default MaxTime
 }
 
-// within fills in the defaults.
-func (l Limits) within() Limits {
+// withDefaults returns l with the defaults and maximums applied.
+func (l Limits) withDefaults() Limits {
 	bound := func(v, most int) int {
 		if v <= 0 || v > most {
 			return most
@@ -64,9 +66,12 @@ func (l Limits) within() Limits {
 	}
 }
 
-func (o Options) custom() bool { return o.Start != "" && (o.Start != "${" || o.End != "}") }
+func (o Options) hasCustomDelimiters() bool {
+	return o.Start != "" && (o.Start != "${" || o.End != "}")
+}
 
-// Check says what is wrong with the marks: one is empty, or START begins a tag.
+// Check returns an error if the delimiters are unusable: only one is set, Start looks like a tag, or one is not valid
+// UTF-8.
 func (o Options) Check() error {
 	fail := func(text string) error { return &Error{Phase: ParsePhase, Kind: BadValue, Message: text} }
 	switch {
@@ -81,7 +86,7 @@ func (o Options) Check() error {
 	return nil
 }
 
-// Template is a parsed template. It may be rendered by many goroutines at once.
+// Template is a parsed template. It is safe for concurrent use.
 type Template struct {
 	src    *source
 	limits Limits
@@ -89,14 +94,14 @@ type Template struct {
 	macros []*macroNode
 }
 
-// Parse reads a template; name is for the errors, which are *Error. Nothing of it runs yet, but every branch is
-// checked. The text must be UTF-8.
+// Parse parses a template, which must be valid UTF-8. It checks every branch, but runs nothing. Errors are of type
+// *Error and carry name.
 func Parse(name, src string, o Options) (*Template, error) {
 	t, _, err := parse(name, src, o)
 	return t, err
 }
 
-// parse also returns how many elements and operators the template has.
+// parse implements Parse, and also returns the number of nodes and operators in the template.
 func parse(name, src string, o Options) (t *Template, size int, err error) {
 	if err := o.Check(); err != nil {
 		return nil, 0, err
@@ -117,7 +122,7 @@ func parse(name, src string, o Options) (t *Template, size int, err error) {
 	p := &parser{src: s, opts: o, pieces: lex(s, o)}
 	stripOn := p.header()
 	strip(s, p.pieces, stripOn, p.stripText)
-	t = &Template{src: s, limits: o.Limits.within()}
+	t = &Template{src: s, limits: o.Limits.withDefaults()}
 	t.body = p.file()
 	t.macros = p.macros
 	return t, p.size, nil
@@ -139,7 +144,8 @@ func badUTF8(s string) int {
 	return -1
 }
 
-// header reads <#ftl ...>, which takes the blanks before it and its own line break.
+// header consumes the optional <#ftl ...> tag at the start of the template, along with the white space before it and
+// the rest of its line, if that is blank. It reports whether automatic white space stripping is enabled.
 func (p *parser) header() (stripOn bool) {
 	first := 0
 	if len(p.pieces) > 1 && p.pieces[0].kind == pieceText && allBlank(p.pieces[0].text) {
@@ -150,8 +156,17 @@ func (p *parser) header() (stripOn bool) {
 		return true
 	}
 
+	stripOn = p.headerParams(p.pieces[first])
+	p.pieces = p.pieces[first+1:]
+	p.skipBlankLine()
+	return stripOn
+}
+
+// headerParams parses the parameters of the #ftl tag. It stores strip_text in p, and returns strip_whitespace. The
+// encoding parameter is accepted but ignored.
+func (p *parser) headerParams(tag *piece) (stripOn bool) {
 	stripOn = true
-	e := p.exprs(p.pieces[first])
+	e := p.exprs(tag)
 	for !e.atEnd() {
 		at := e.peek().start
 		name := e.name("strip_whitespace or strip_text")
@@ -160,37 +175,43 @@ func (p *parser) header() (stripOn bool) {
 		}
 
 		e.expect("=")
-		var flag bool
-		if v, ok := e.primary().(*literal); ok && v.value.kind == kindBool {
-			flag = v.value.flag
-		} else if name != "encoding" {
+		v, isLiteral := e.primary().(*literal)
+		switch {
+		case name == "encoding":
+		case !isLiteral || v.value.kind != kindBool:
 			e.failAt(at, "%s must be true or false", name)
-		}
-
-		switch name {
-		case "strip_whitespace":
-			stripOn = flag
-		case "strip_text":
-			p.stripText = flag
-		}
-	}
-
-	p.pieces = p.pieces[first+1:]
-	if len(p.pieces) > 0 && p.pieces[0].kind == pieceText && p.pieces[0].to == 0 {
-		x := p.pieces[0]
-		if n := firstBreak(x.text); n > 0 && allBlank(x.text[:n]) {
-			x.text = x.text[n:]
-			x.start += n
-			if x.text == "" {
-				p.pieces = p.pieces[1:] // so that what follows is the first run
-			}
+		case name == "strip_whitespace":
+			stripOn = v.value.flag
+		default:
+			p.stripText = v.value.flag
 		}
 	}
 
 	return stripOn
 }
 
-// snippet is the text of an expression as it stands in the file, short enough for an error.
+// skipBlankLine drops the first line of the remaining pieces if it is blank text outside <#noparse>.
+func (p *parser) skipBlankLine() {
+	if len(p.pieces) == 0 || p.pieces[0].kind != pieceText || p.pieces[0].to != 0 {
+		return
+	}
+
+	x := p.pieces[0]
+	n := firstBreak(x.text)
+	if n == 0 || !allBlank(x.text[:n]) {
+		return
+	}
+
+	x.text = x.text[n:]
+	x.start += n
+
+	// White space stripping treats the template's first run specially, so an empty run must not take that place.
+	if x.text == "" {
+		p.pieces = p.pieces[1:]
+	}
+}
+
+// snippet returns the source text between two offsets, on one line and shortened for an error message.
 func (s *source) snippet(start, end int) string {
 	if start < 0 || end > len(s.text) || start >= end {
 		return ""
@@ -204,15 +225,16 @@ func (s *source) snippet(start, end int) string {
 	return text
 }
 
-// Render renders with the variables of data, an object (nil means none). The error is an *Error; then there is no
-// text. It ends early when ctx does. The current time is that of the clock (.now); all else depends on data alone.
+// Render renders the template with the variables in data, which must be an object or nil. It stops early if ctx ends.
+// On failure, it returns an *Error and no output. Apart from .now, which reads the clock, the output depends only on
+// data.
 func (t *Template) Render(ctx context.Context, data *Value) (string, error) {
 	text, _, err := t.RenderWithUses(ctx, data)
 	return text, err
 }
 
-// RenderWithUses also returns which variables of data the rendering read, up to an error. Both text and error may
-// depend on these, and on no others.
+// RenderWithUses is like Render, but also returns the variables that the rendering read from data, even if it fails.
+// Neither the output nor the error depends on any other variable in data.
 func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string, read Uses, err error) {
 	if data == nil {
 		data = NewObject().Value()
@@ -234,7 +256,7 @@ func (t *Template) RenderWithUses(ctx context.Context, data *Value) (text string
 	defer func() { read = r.read }()
 	defer catch(&err)
 
-	r.out.Grow(len(t.src.text)) // a string is seldom much longer than its template
+	r.out.Grow(len(t.src.text)) // the output is rarely much longer than the template
 	r.exec(t.body)
 	return r.out.String(), r.read, nil
 }

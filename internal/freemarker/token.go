@@ -52,7 +52,7 @@ type exprLexer struct {
 	nest  []byte // open brackets
 }
 
-// operators, longest first. Words for operators are names until here.
+// operators returns all operators, each listed before its own prefixes. Word operators such as gt are lexed as names.
 func operators() []string {
 	return []string{
 		"&amp;&amp;", "&lt;=", "&gt;=", "..&lt;", "-&gt;", "&lt;", "&gt;", "..<", "..!", "..*", "...", "..",
@@ -63,7 +63,8 @@ func operators() []string {
 	}
 }
 
-// operatorAt is the operator at the start of a string, "" when there is none. The common ones do not search the list.
+// operatorAt returns the operator at the start of text, which must not be empty, or "" if there is none. The switch is
+// a fast path that avoids searching the list for the most common operators.
 func operatorAt(text string) string {
 	second := byte(0)
 	if len(text) > 1 {
@@ -100,6 +101,7 @@ func operatorAt(text string) string {
 	return ""
 }
 
+// normalize returns the canonical spelling of an operator, such as ">" for "gt" and "&gt;".
 func normalize(op string) string {
 	switch op {
 	case "&amp;&amp;", "&":
@@ -136,7 +138,8 @@ func (l *exprLexer) failed(pos int, format string, args ...any) token {
 	return token{kind: tokError, start: at, end: at, err: l.src.errorAt(at, ParsePhase, Syntax, format, args...)}
 }
 
-// all reads to the end; the last token is tokEnd or tokError, and pos is behind it.
+// all reads all tokens of the expression into the arena. The last token is tokEnd or tokError, and l.pos is just past
+// it.
 func (l *exprLexer) all(room *arena[token]) []token {
 	out := room.open()
 	for {
@@ -158,7 +161,8 @@ func (l *exprLexer) all(room *arena[token]) []token {
 	}
 }
 
-// blanks skips white space and comments.
+// blanks skips white space and comments, and reports whether there were any. For an unclosed comment, it returns an
+// error token.
 func (l *exprLexer) blanks() (skipped bool, bad *token) {
 	for l.pos < l.limit {
 		c := l.text[l.pos]
@@ -186,6 +190,7 @@ func (l *exprLexer) blanks() (skipped bool, bad *token) {
 	return skipped, nil
 }
 
+// next returns the next token. The end of the input is an error unless the expression is meant to end there.
 func (l *exprLexer) next() token {
 	spaced, bad := l.blanks()
 	if bad != nil {
@@ -211,6 +216,8 @@ func (l *exprLexer) next() token {
 	return t
 }
 
+// scan reads the token at the current position, which must not be white space. The caller fills in the token's
+// position.
 func (l *exprLexer) scan() token {
 	rest := l.text[l.pos:l.limit]
 	c, _ := utf8.DecodeRuneInString(rest)
@@ -222,10 +229,11 @@ func (l *exprLexer) scan() token {
 		return l.quoted(true)
 	case c >= '0' && c <= '9':
 		return l.number()
-	case nameStart(c) || c == '\\':
+	case isNameStart(c) || c == '\\':
 		return l.name()
 	}
 
+	// Inside brackets, > is an operator and } closes an object literal, so neither ends the expression.
 	if len(l.nest) == 0 {
 		switch {
 		case l.end == endTag && strings.HasPrefix(rest, "/>"):
@@ -289,18 +297,20 @@ func (l *exprLexer) number() token {
 	return token{kind: tokNumber, text: l.text[start:l.pos]}
 }
 
-func nameStart(c rune) bool {
+func isNameStart(c rune) bool {
 	return c == '_' || c == '$' || c == '@' || (c != utf8.RuneError && unicode.IsLetter(c))
 }
 
+// name reads an identifier. A backslash lets it contain the characters - . : and #, and also keeps it from being a
+// keyword.
 func (l *exprLexer) name() token {
+	// Fast path: most names consist of lowercase letters and underscores, and need no copy.
 	start := l.pos
 	for l.pos < l.limit && ((l.text[l.pos] >= 'a' && l.text[l.pos] <= 'z') || l.text[l.pos] == '_') {
 		l.pos++
 	}
 
-	if l.pos < l.limit && l.text[l.pos] < utf8.RuneSelf && l.text[l.pos] != '\\' &&
-		!nameStart(rune(l.text[l.pos])) && !unicode.IsDigit(rune(l.text[l.pos])) {
+	if l.pos < l.limit && endsName(l.text[l.pos]) {
 		return token{kind: tokName, text: l.text[start:l.pos]}
 	}
 
@@ -320,7 +330,7 @@ func (l *exprLexer) name() token {
 			return l.failed(l.pos, `unexpected \: in a name it may stand before - . : and # only`)
 		}
 
-		if !nameStart(c) && !unicode.IsDigit(c) {
+		if !isNameStart(c) && !unicode.IsDigit(c) {
 			break
 		}
 
@@ -332,6 +342,8 @@ func (l *exprLexer) name() token {
 	return t
 }
 
+// quoted reads a quoted string and decodes its escapes, unless raw is set, as it is for r"...". It records the offsets
+// of escaped braces, so that the parser does not mistake $\{ for an interpolation.
 func (l *exprLexer) quoted(raw bool) token {
 	start := l.pos
 	q := l.text[l.pos]
@@ -367,7 +379,8 @@ func (l *exprLexer) quoted(raw bool) token {
 		line, column, string(q))
 }
 
-// escape reads what follows a backslash in a quoted text.
+// escape decodes the escape sequence after a backslash in a quoted string, and writes the result to b. It returns an
+// error token for an unknown escape, and otherwise nil.
 func (l *exprLexer) escape(b *strings.Builder) *token {
 	if l.pos >= l.limit {
 		return nil
@@ -397,4 +410,9 @@ func (l *exprLexer) escape(b *strings.Builder) *token {
 
 	t := l.failed(l.pos-2, `unknown escape in a string; known are \n \t \r \b \f \\ \" \' \{ \l \g \a and \xHHHH`)
 	return &t
+}
+
+// endsName reports whether c is an ASCII character that cannot continue an identifier.
+func endsName(c byte) bool {
+	return c < utf8.RuneSelf && c != '\\' && !isNameStart(rune(c)) && !isASCIIDigit(c)
 }

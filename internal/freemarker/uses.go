@@ -2,20 +2,21 @@ package freemarker
 
 import "strings"
 
-// Uses tells which variables of the data the template may read.
+// Uses describes which variables a template may read from its data.
 type Uses struct {
-	// Names are the variables that it names, whether or not a rendering comes by there.
+	// Names holds the variables that the template refers to by name.
 	Names map[string]bool
-	// Any says that it may read variables that it does not name: with ?eval, ?interpret, or by going through .vars.
+	// Any is true if the template may also read other variables, through ?eval, ?interpret or a special variable such as
+	// .vars.
 	Any bool
 }
 
 // Reads says whether the template may read a variable.
 func (u Uses) Reads(name string) bool { return u.Any || u.Names[name] }
 
-// Uses tells which variables of the data the template may read, from its text alone. What a loop, a macro or a lambda
-// names itself does not count there (an item that is null would show the variable of the same name: that is left out);
-// what #assign makes does, since it may be missing where it is read.
+// Uses returns the variables that the template may read from its data, based on its source alone. Names that a loop,
+// macro or lambda binds are excluded, even though a null loop item would expose the data's variable with the same name.
+// Names set by #assign are included, because they may be read before the assignment runs.
 func (t *Template) Uses() Uses {
 	w := &useWalk{uses: Uses{Names: map[string]bool{}}, bound: map[string]int{}}
 	for _, m := range t.macros {
@@ -32,7 +33,7 @@ type useWalk struct {
 	bound map[string]int // names that hide variables of the data here, with how often
 }
 
-// with walks where names are bound; empty ones are none.
+// with calls walk with the given names bound, so that they hide variables of the data.
 func (w *useWalk) with(names []string, walk func()) {
 	for _, n := range names {
 		w.bound[n]++
@@ -65,6 +66,8 @@ func (v loopVars) names() []string {
 	return []string{v.first, v.first + "_index", v.first + "_has_next", v.second}
 }
 
+// node records the variables that the node n and its children may read. It visits every branch, regardless of
+// conditions.
 func (w *useWalk) node(n node) {
 	switch n := n.(type) {
 	case nodes:
@@ -88,7 +91,7 @@ func (w *useWalk) node(n node) {
 		w.nodes(n.body)
 	case *assignNode:
 		if n.op != "=" {
-			w.name(n.name) // what it was counts
+			w.name(n.name) // an operator such as += reads the old value
 		}
 
 		w.expr(n.value)
@@ -127,7 +130,7 @@ func (w *useWalk) macro(n *macroNode) {
 	}
 
 	for _, p := range n.params {
-		w.expr(p.fallback) // may be asked before another parameter has its value
+		w.expr(p.fallback) // a default may be evaluated before the other parameters are set
 	}
 
 	w.with(names, func() { w.nodes(n.body) })
@@ -140,7 +143,7 @@ func (w *useWalk) call(n *callNode) {
 		w.expr(a.value)
 	}
 
-	w.nodes(n.body) // a parameter of it that got no value lets what is around it be seen
+	w.nodes(n.body) // n.vars are not bound, because they expose outer variables if #nested leaves them unset
 }
 
 func (w *useWalk) exprs(list []expr) {
@@ -149,6 +152,8 @@ func (w *useWalk) exprs(list []expr) {
 	}
 }
 
+// expr records the variables that the expression x may read. x may be nil. It sets Any if the expression can read
+// variables whose names are not known until rendering.
 func (w *useWalk) expr(x expr) {
 	switch x := x.(type) {
 	case *mixedText:
@@ -169,7 +174,7 @@ func (w *useWalk) expr(x expr) {
 		w.part(x.of, x.name, true)
 	case *indexExpr:
 		lit, ok := x.index.(*literal)
-		if ok = ok && lit.value.isText(); ok {
+		if ok && lit.value.isText() {
 			w.part(x.of, lit.value.text, true)
 			return
 		}
@@ -203,7 +208,8 @@ func (w *useWalk) expr(x expr) {
 	}
 }
 
-// part is of.name; of .vars and its kin it names a variable, whatever is bound.
+// part handles of.name and of[name], where known tells whether the name is a constant. An access such as .vars.name
+// reads just that one variable, even if the name is bound locally.
 func (w *useWalk) part(of expr, name string, known bool) {
 	if s, ok := of.(*special); ok && known && s.holdsData() {
 		w.uses.Names[name] = true
@@ -213,7 +219,7 @@ func (w *useWalk) part(of expr, name string, known bool) {
 	w.expr(of)
 }
 
-// holdsData says whether the variables of the data can be found in it.
+// holdsData reports whether the special variable gives access to the data's variables.
 func (x *special) holdsData() bool {
 	switch x.name {
 	case "data_model", "globals", "vars":
@@ -223,8 +229,8 @@ func (x *special) holdsData() bool {
 	return false
 }
 
-// MayUse says, without parsing, whether a template could read one of the variables: cheap, and never wrong when it says
-// no.
+// MayUse reports whether a template could read one of the named variables, without parsing it. It may return false
+// positives, but never false negatives.
 func MayUse(text string, names ...string) bool {
 	// A name may be written with escapes.
 	for _, way := range []string{"eval", "interpret", "data_model", "globals", "vars", `\`} {

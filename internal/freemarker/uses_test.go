@@ -49,7 +49,7 @@ func TestUses(t *testing.T) {
 	}
 }
 
-// What a template does not read cannot change its text.
+// A variable that a template does not read cannot change its output.
 func TestUsesLeaveNothingOut(t *testing.T) {
 	fewer := 0
 	for _, c := range loadCases(t) {

@@ -17,27 +17,27 @@ const (
 	kindMarkup // the result of ?interpret
 )
 
-// Value is a value of the data model. It is never changed once made, and so may be used by many renderings at once.
-// A nil *Value is a missing value (null).
+// Value is a value in a template's data model. It is immutable, so concurrent renderings can share it. A nil *Value is
+// a missing value (null).
 type Value struct {
-	kind  kind
-	text  string
-	flag  bool
-	num   decimal
-	items []*Value
-	coll  bool         // a list that ?is_collection is true of
-	rng   *numberRange // a list that is not kept but counted
-	obj   *Object
-	more  any // a date, a macro, an interpreted template
+	kind         kind
+	text         string
+	flag         bool
+	num          decimal
+	items        []*Value
+	isCollection bool         // a list that ?is_collection is true of
+	rng          *numberRange // a list that is not kept but counted
+	obj          *Object
+	extra        any // a date, a macro, an interpreted template
 }
 
-// numberRange is a range with a length.
+// numberRange is a range of integers, such as 1..10.
 type numberRange struct {
-	from int64
-	step int64
-	size int64
-	open bool // 1.. : slices to the end, empty as a list
-	fits bool // a..*n: a slice stops at the end instead of failing
+	from   int64
+	step   int64
+	size   int64
+	open   bool // 1.. : slices to the end, empty as a list
+	clamps bool // a..*n: a slice stops at the end instead of failing
 }
 
 // Text makes a string.
@@ -54,7 +54,8 @@ func List(items ...*Value) *Value { return &Value{kind: kindList, items: items} 
 
 func number(d decimal) *Value { return &Value{kind: kindNumber, num: d} }
 
-// Object is an object under construction: keys in the order they were first set. Not safe for concurrent change.
+// Object is an object under construction. It keeps keys in the order in which they were first set, and is not safe for
+// concurrent modification.
 type Object struct {
 	keys   []string
 	values map[string]*Value
@@ -72,17 +73,17 @@ func (o *Object) Set(key string, v *Value) {
 	o.values[key] = v
 }
 
-// Value gives the object as a value; o must not be changed afterwards.
+// Value returns the object as a Value. The caller must not change o afterward.
 func (o *Object) Value() *Value { return &Value{kind: kindObject, obj: o} }
 
 func (o *Object) get(key string) *Value { return o.values[key] }
 
-// isList says that v can be walked.
+// isList reports whether v can be used as a list.
 func (v *Value) isList() bool {
 	return v.kind == kindList || v.kind == kindEmpty || v.kind == kindMatch
 }
 
-// isBool says that v is true or false.
+// isBool reports whether v can be used as a boolean.
 func (v *Value) isBool() bool { return v.kind == kindBool || v.kind == kindMatch }
 
 func (v *Value) isObject() bool { return v.kind == kindObject || v.kind == kindEmpty }
@@ -105,7 +106,7 @@ func (v *Value) size() int64 {
 	return int64(len(v.items))
 }
 
-// at is an item of a list, nil beyond its ends.
+// at returns item i of a list, or nil if i is out of range.
 func (v *Value) at(i int64) *Value {
 	if i < 0 {
 		return nil
@@ -126,9 +127,10 @@ func (v *Value) at(i int64) *Value {
 	return v.items[i]
 }
 
-// nothing gives v if it is what ?if_exists makes of a missing value: it counts as false, too.
-func nothing(v *Value) *Value {
-	if v.kind == kindEmpty && v.more != nil {
+// ifExistsResult returns v if it is the result of ?if_exists on a missing value, and otherwise nil. That result may
+// also be used as false.
+func ifExistsResult(v *Value) *Value {
+	if v.kind == kindEmpty && v.extra != nil {
 		return v
 	}
 

@@ -1,9 +1,13 @@
 package main
 
-import "math/rand/v2"
+import (
+	"math/rand/v2"
+	"slices"
+)
 
-// choices are the decisions that a template is made of. A generator that draws zeros makes the smallest template, so a
-// template is shrunk by shortening and zeroing its list of decisions and generating again.
+// choices is the source of the generator's random decisions, and records them for replay. A decision of zero always
+// selects the simplest alternative, so a template can be shrunk by removing or zeroing decisions and generating it
+// again.
 type choices struct {
 	replay []uint32
 	rng    *rand.Rand // nil while replaying: zeros after the end
@@ -33,59 +37,77 @@ func (c *choices) oneIn(n int) bool { return c.below(n) == n-1 }
 
 func (c *choices) pick(list ...string) string { return list[c.below(len(list))] }
 
-// shrink finds a smaller list for which fails is still true; it asks at most limit times.
+// shrink returns a shorter or simpler list of decisions for which fails is still true. It repeats its simplifications
+// until they stop helping, or until it has called fails limit times.
 func shrink(list []uint32, limit int, fails func([]uint32) bool) []uint32 {
-	try := func(candidate []uint32) bool {
-		if limit == 0 {
-			return false
+	s := &shrinker{list: list, triesLeft: limit, fails: fails, improved: true}
+	for s.improved && s.triesLeft > 0 {
+		s.improved = false
+		for size := len(s.list) / 2; size > 0; size /= 2 {
+			s.simplifyChunks(size)
 		}
 
-		limit--
-		if !fails(candidate) {
-			return false
-		}
-
-		list = candidate
-		return true
+		s.halveValues()
 	}
 
-	for again := true; again && limit > 0; {
-		again = false
-		for size := len(list) / 2; size > 0; size /= 2 {
-			for at := 0; at+size <= len(list) && limit > 0; {
-				cut := append(append([]uint32{}, list[:at]...), list[at+size:]...)
-				if try(cut) {
-					again = true
-					continue
-				}
-
-				if anyAbove(list[at : at+size]) {
-					zeroed := append([]uint32{}, list...)
-					clear(zeroed[at : at+size])
-					again = try(zeroed) || again
-				}
-
-				at += size
-			}
-		}
-
-		for at := range list {
-			for at < len(list) && list[at] > 1 {
-				less := append([]uint32{}, list...)
-				less[at] /= 2
-				if !try(less) {
-					break
-				}
-
-				again = true
-			}
-		}
-	}
-
-	return list
+	return s.list
 }
 
-func anyAbove(list []uint32) bool {
+// shrinker holds the state of shrink.
+type shrinker struct {
+	list      []uint32 // the simplest failing list so far
+	triesLeft int
+	fails     func([]uint32) bool
+	improved  bool // whether the current round has changed list
+}
+
+// try adopts candidate if it still fails, and reports whether it did.
+func (s *shrinker) try(candidate []uint32) bool {
+	if s.triesLeft == 0 {
+		return false
+	}
+
+	s.triesLeft--
+	if !s.fails(candidate) {
+		return false
+	}
+
+	s.list = candidate
+	s.improved = true
+	return true
+}
+
+// simplifyChunks tries to delete each chunk of the given size, or else to zero it.
+func (s *shrinker) simplifyChunks(size int) {
+	for at := 0; at+size <= len(s.list) && s.triesLeft > 0; {
+		if s.try(slices.Concat(s.list[:at], s.list[at+size:])) {
+			continue // the next chunk has moved into this position
+		}
+
+		if hasNonzero(s.list[at : at+size]) {
+			zeroed := slices.Clone(s.list)
+			clear(zeroed[at : at+size])
+			s.try(zeroed)
+		}
+
+		at += size
+	}
+}
+
+// halveValues halves each decision for as long as the list still fails.
+func (s *shrinker) halveValues() {
+	for at := range s.list {
+		for s.list[at] > 1 {
+			smaller := slices.Clone(s.list)
+			smaller[at] /= 2
+			if !s.try(smaller) {
+				break
+			}
+		}
+	}
+}
+
+func hasNonzero(list []uint32) bool {
 	for _, v := range list {
 		if v > 0 {
 			return true

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// texts are values with what templates stumble over: markup, marks, blanks, letters of other alphabets.
+// texts returns strings that tend to expose bugs: markup, delimiters, white space and non-ASCII letters.
 func texts() []string {
 	return []string{
 		"a", "b", "", "web-1", "10.0.0.1", "Hello World", "a,b,,c", "  pad ", "é", "Straße", "日本", "x😀y", "line 1\nline 2\n",
@@ -23,7 +23,7 @@ func numbers() []string {
 	}
 }
 
-// data makes the settings. The names are always the same; see generator.known.
+// data returns random template data as JSON. The names and types are always the same (see known).
 func (g *generator) data() string {
 	text := func() string { return quote(g.c.pick(texts()...)) }
 	number := func() string { return g.c.pick(numbers()...) }
@@ -41,7 +41,8 @@ func (g *generator) data() string {
 		return fmt.Sprintf(`{"name":%s,"port":%s,"on":%s,"tags":%s}`, text(), number(), flag(), list(text))
 	}
 	return fmt.Sprintf(
-		`{"s":%s,"t":%s,"n":%s,"m":%s,"b":%s,"c":%s,"ls":%s,"lt":%s,"ln":%s,"lo":%s,"h":%s,"k":{"z":%s,"a-b":%s,"M":%s},"nil":null,"none":[],"empty":""}`,
+		`{"s":%s,"t":%s,"n":%s,"m":%s,"b":%s,"c":%s,"ls":%s,"lt":%s,"ln":%s,"lo":%s,"h":%s,`+
+			`"k":{"z":%s,"a-b":%s,"M":%s},"nil":null,"none":[],"empty":""}`,
 		text(), text(), number(), number(), flag(), flag(), list(text), list(text), list(number),
 		list(object), object(), text(), text(), text())
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 )
 
+// assign writes a random #assign or #global, in its plain, multiple, capturing or compound form, and makes the variable
+// available to later expressions. Occasionally it shadows a variable of the data.
 func (g *generator) assign() {
 	scope := "assign"
 	if g.c.oneIn(5) {
@@ -71,7 +73,9 @@ func (g *generator) switchTag() {
 	g.tag("</#switch>")
 }
 
-// define makes a macro or function. It sees the data and its parameters only, so that it may be called anywhere.
+// define writes a random macro or function with the parameters p and q, and registers it for later calls. Its body uses
+// only the data and those parameters, so it can be called from anywhere. Inside another directive, define writes a
+// plain line instead.
 func (g *generator) define() {
 	if g.nest > 0 || g.loops > 0 {
 		g.line()
@@ -79,7 +83,7 @@ func (g *generator) define() {
 	}
 
 	vars := g.vars
-	g.vars = append(known(), variable{"p", text, false}, variable{"p", text, false},
+	g.vars = append(dataVariables(), variable{"p", text, false}, variable{"p", text, false},
 		variable{"q", num, false}, variable{"q", num, false})
 	name := g.fresh()
 	defer func() { g.vars = vars }()
@@ -116,6 +120,8 @@ func (g *generator) define() {
 	g.macros = append(g.macros, m)
 }
 
+// callMacro writes a call of a random macro that was defined earlier, with positional or named arguments, and with a
+// body if the macro uses #nested. If there are no macros yet, it writes a plain line.
 func (g *generator) callMacro() {
 	if len(g.macros) == 0 {
 		g.line()
@@ -153,7 +159,8 @@ func (g *generator) callMacro() {
 	g.tag(g.c.pick("</@>", "</@"+m.name+">"))
 }
 
-// wrapped is a block that changes what it holds.
+// wrapped writes a random block that transforms or guards its content: #compress, #escape, or #attempt with either of
+// its closing tags.
 func (g *generator) wrapped() {
 	switch g.c.below(4) {
 	case 0:
@@ -201,7 +208,8 @@ func (g *generator) noparse() {
 	g.raw(g.c.pick("", g.newline))
 }
 
-// rare is what few templates use.
+// rare writes one of the constructs that few real templates use, such as #setting, #stop, ?eval, dates and #foreach.
+// They share one branch of element, which keeps each of them infrequent.
 func (g *generator) rare() {
 	switch g.c.below(14) {
 	case 0:

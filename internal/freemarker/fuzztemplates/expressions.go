@@ -24,7 +24,7 @@ type variable struct {
 	loop bool
 }
 
-func known() []variable {
+func dataVariables() []variable {
 	return []variable{
 		{"s", text, false}, {"t", text, false}, {"empty", text, false}, {"n", num, false}, {"m", num, false},
 		{"b", boolean, false}, {"c", boolean, false},
@@ -33,7 +33,8 @@ func known() []variable {
 	}
 }
 
-// variable gives the name of one of a kind, most often; now and then one that is absent or of another kind.
+// variable returns a reference to a random variable or field of kind k. Occasionally it returns a missing variable or a
+// different kind, to exercise error handling.
 func (g *generator) variable(k kind) string {
 	if g.c.oneIn(120) {
 		return g.c.pick("nil", "absent", "h.absent", "k")
@@ -64,7 +65,7 @@ func (g *generator) variable(k kind) string {
 	return names[g.c.below(len(names))]
 }
 
-// expr makes an expression of a kind.
+// expr returns a random expression of kind k. Beyond a depth of 4 it returns only leaves, which ends the recursion.
 func (g *generator) expr(k kind) string {
 	g.depth++
 	defer func() { g.depth-- }()
@@ -139,6 +140,7 @@ func (g *generator) leafOf(k kind) string { return "(" + g.leaf(k) + ")" }
 
 func (g *generator) small() string { return g.c.pick("0", "1", "2", "3", "5") }
 
+// textExpr returns a random expression that yields a string. Each case exercises one family of operators or built-ins.
 func (g *generator) textExpr() string {
 	part := func() string {
 		return g.literal(g.c.pick("a", "b", "e", "", "-", ",", ".", "l", " ", "/", "1", "AB", "${s}", "\n"))
@@ -248,6 +250,8 @@ func (g *generator) call(k kind) string {
 	return g.leaf(k)
 }
 
+// numExpr returns a random expression that yields a number. Each case exercises one family of operators or built-ins,
+// and some cases use values that test rounding or fail to parse.
 func (g *generator) numExpr() string {
 	e := g.bracket
 	switch g.c.below(17) {
@@ -295,6 +299,8 @@ func (g *generator) numExpr() string {
 	return g.call(num)
 }
 
+// flagExpr returns a random expression that yields a boolean. Each case exercises one family of comparisons, tests or
+// built-ins, and some cases are deliberate type errors.
 func (g *generator) flagExpr() string {
 	e := g.bracket
 	switch g.c.below(19) {
@@ -352,6 +358,8 @@ func (g *generator) flagExpr() string {
 	return fmt.Sprintf("%s?then(%s, %s)", e(boolean), g.expr(boolean), g.expr(boolean))
 }
 
+// listTextExpr returns a random expression that yields a list of strings, such as a literal, a split string, or a
+// sorted, sliced or filtered list.
 func (g *generator) listTextExpr() string {
 	e := g.bracket
 	switch g.c.below(17) {
@@ -452,8 +460,8 @@ func (g *generator) objectExpr() string {
 	return e(listObj) + "?first!" + "h"
 }
 
-// plain makes the body of a lambda on v, one that cannot fail: the reference works lazily, and so may never come to an
-// item that fails.
+// plain returns the body of a lambda whose parameter v has the kind from and whose result has the kind to. The body
+// cannot fail, because FreeMarker evaluates lambdas lazily and might never reach the failing item.
 func (g *generator) plain(v string, from, to kind) string {
 	switch {
 	case from == text && to == text:

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// generator makes a template and its data from choices. The template is written twice: with its own marks, and, for the
-// reference engine that knows no other, with ${ and }.
+// generator builds a template and its data from choices. It writes the template twice: with the chosen delimiters for
+// our engine, and with ${ and } for FreeMarker, which supports no others.
 type generator struct {
 	c          *choices
 	ours       strings.Builder
@@ -40,8 +40,10 @@ type sample struct {
 	made                              []uint32
 }
 
+// generate builds a random template and its data from the decisions in c. Some templates get custom delimiters, CRLF
+// line endings or an #ftl header. The same decisions always produce the same sample.
 func generate(c *choices) sample {
-	g := &generator{c: c, vars: known(), newline: "\n"}
+	g := &generator{c: c, vars: dataVariables(), newline: "\n"}
 	s := sample{data: g.data()}
 	if c.oneIn(6) {
 		marks := [][2]string{{"##", "##"}, {"{{", "}}"}, {"@{", "}"}, {"<%", "%>"}, {"[[", "]]"}}
@@ -161,6 +163,8 @@ func (g *generator) body() {
 	g.nest--
 }
 
+// element writes one random template element, favoring the constructs that real templates use most. Once the template
+// is large or deeply nested, it writes only plain lines, so that generation ends.
 func (g *generator) element() {
 	if g.size > 3000 || g.nest > 4 {
 		g.line()
@@ -240,6 +244,8 @@ func (g *generator) ifTag() {
 // condition is a boolean that has no free >.
 func (g *generator) condition() string { return "(" + g.expr(boolean) + ")" }
 
+// listTag writes a random #list over a list or an object, optionally with #items, #break or #continue, #sep and #else.
+// Loops nest at most two deep.
 func (g *generator) listTag() {
 	if g.loops >= 2 {
 		g.line()
@@ -269,6 +275,7 @@ func (g *generator) listTag() {
 		g.tag("<#items as " + item + ">")
 	}
 
+	// Listing the loop variable twice makes expressions pick it more often.
 	g.vars = append(g.vars, loop, loop)
 	g.body()
 	if g.c.oneIn(6) {

@@ -1,6 +1,6 @@
-// Command fuzztemplates renders generated templates with our engine and with Debian's FreeMarker, and compares: texts
-// must be equal, and where one fails the other must fail in the same line. A difference is shrunk and printed with its
-// seed.
+// Command fuzztemplates compares our template engine with Debian's FreeMarker on randomly generated templates. The
+// outputs must be equal, and if one engine fails, the other must fail on the same line. Each difference is shrunk to a
+// small example and printed with its seed.
 package main
 
 import (
@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/signal"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -20,7 +21,7 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker/reference"
 )
 
-// shrinkLimit is how often a difference is rendered again at the most to make it smaller.
+// shrinkLimit is the maximum number of renderings spent on shrinking one difference.
 const shrinkLimit = 3000
 
 func main() {
@@ -29,7 +30,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()),
 		"seed of the first template; the next has the next number")
 	flag.IntVar(&o.count, "count", 0, "how many templates; 0 means as many as the time allows")
-	flag.IntVar(&o.stop, "stop", 5, "end after so many differences")
+	flag.IntVar(&o.stop, "stop", 5, "stop after this many differences")
 	flag.Parse()
 	ctx, cancel := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer cancel()
@@ -51,7 +52,9 @@ type options struct {
 	count, stop int
 }
 
-// fuzz runs templates until the time is over, and gives the number of differences.
+// fuzz compares the engines on templates from consecutive seeds, and prints each difference to out. It stops when the
+// time, the template count or the difference count in o is reached, and returns the number of differences. An error
+// means that the FreeMarker process failed.
 func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.time)
 	defer cancel()
@@ -62,7 +65,7 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 	}
 	defer func() { err = errors.Join(err, engine.Close()) }()
 
-	say(out, "templates from seed %d on, for %s", o.seed, o.time)
+	printLine(out, "templates from seed %d on, for %s", o.seed, o.time)
 	tried := 0
 	texts := 0
 	for ctx.Err() == nil && (o.count == 0 || tried < o.count) && found < o.stop {
@@ -88,13 +91,15 @@ func fuzz(ctx context.Context, o options, out io.Writer) (found int, err error) 
 		}
 	}
 
-	say(out, "%d templates, %d of them with a text, %d differences", tried, texts, found)
+	printLine(out, "%d templates, %d of them rendered, %d differences", tried, texts, found)
 	return found, nil
 }
 
-func say(out io.Writer, format string, args ...any) { _, _ = fmt.Fprintf(out, format+"\n", args...) }
+func printLine(out io.Writer, format string, args ...any) {
+	_, _ = fmt.Fprintf(out, format+"\n", args...)
+}
 
-// report shrinks a difference and prints it.
+// report shrinks a sample on which the engines differ, and prints the smaller template with its data and both results.
 func report(engine *reference.Engine, s sample, seed uint64, out io.Writer) error {
 	var broken error
 	made := shrink(s.made, shrinkLimit, func(list []uint32) bool {
@@ -113,16 +118,17 @@ func report(engine *reference.Engine, s sample, seed uint64, out io.Writer) erro
 		return err
 	}
 
-	say(out, "\nDIFFERENCE (seed %d)\ntemplate: %q\ndata:     %s", seed, small.ours, small.data)
+	printLine(out, "\nDIFFERENCE (seed %d)\ntemplate: %q\ndata:     %s", seed, small.ours, small.data)
 	if small.start != "" {
-		say(out, "marks:    %s %s\nwithout:  %q", small.start, small.end, small.reference)
+		printLine(out, "marks:    %s %s\nwithout:  %q", small.start, small.end, small.reference)
 	}
 
-	say(out, "%s", why)
+	printLine(out, "%s", why)
 	return nil
 }
 
-// compare says in what the engines differ, "" when in nothing, and whether the reference fails.
+// compare renders s with both engines. It returns a description of their difference, or "" if they agree, and whether
+// FreeMarker failed to render the template.
 func compare(engine *reference.Engine, s sample) (why string, failed bool, err error) {
 	want, err := engine.Render(s.reference, s.data)
 	if err != nil {
@@ -145,7 +151,8 @@ func compare(engine *reference.Engine, s sample) (why string, failed bool, err e
 	return "", want.Failed, nil
 }
 
-// excused names the sentence of docs/reference/templates.md under which a difference falls, "" when there is none.
+// excused returns a short name for the known difference that explains a mismatch, or "" if there is none.
+// docs/reference/templates.md documents each known difference.
 func excused(s sample, want reference.Answer, ours *freemarker.Error) string {
 	switch {
 	case ours != nil && inLazy(s.ours, ours) && (!want.Failed || want.Line >= ours.Line):
@@ -176,34 +183,37 @@ func inArgument(text string, defined, called int) bool {
 	return false
 }
 
-// inLazy says that an error of ours stands in the argument of ?map, ?filter or their kin.
+// inLazy reports whether the error e is located inside the argument of a built-in that FreeMarker evaluates lazily.
 func inLazy(text string, e *freemarker.Error) bool {
 	lines := strings.SplitAfter(text, "\n")
 	if e.Line < 1 || e.Line > len(lines) {
 		return false
 	}
 
-	before := strings.Join(lines[:e.Line-1], "")
-	at := len(before) + min(max(e.Column-1, 0), len(lines[e.Line-1]))
-	depth := 0
-	for i := at - 1; i >= 0; i-- {
-		switch text[i] {
-		case ')':
-			depth++
-		case '(':
-			depth--
-			if depth < 0 {
-				depth = 0
-				for _, name := range []string{"?map", "?filter", "?take_while", "?drop_while"} {
-					if strings.HasSuffix(text[:i], name) {
-						return true
-					}
-				}
-			}
+	lineStart := len(strings.Join(lines[:e.Line-1], ""))
+	offset := lineStart + min(max(e.Column-1, 0), len(lines[e.Line-1]))
+
+	// Scan backward for the parentheses that are still open at the error, and check what precedes each.
+	closed := 0
+	for i := offset - 1; i >= 0; i-- {
+		switch {
+		case text[i] == ')':
+			closed++
+		case text[i] != '(':
+		case closed > 0:
+			closed--
+		case endsWithLazyBuiltin(text[:i]):
+			return true
 		}
 	}
 
 	return false
+}
+
+func endsWithLazyBuiltin(text string) bool {
+	return slices.ContainsFunc([]string{"?map", "?filter", "?take_while", "?drop_while"}, func(name string) bool {
+		return strings.HasSuffix(text, name)
+	})
 }
 
 func render(s sample) (string, *freemarker.Error) {

@@ -35,7 +35,7 @@ func TestEngineAgrees(t *testing.T) {
 	}
 
 	if texts < 100 {
-		t.Errorf("only %d of 200 templates give a text: the generator makes little sense", texts)
+		t.Errorf("only %d of 200 templates render successfully: the generator makes little sense", texts)
 	}
 
 	for _, c := range found(t) {

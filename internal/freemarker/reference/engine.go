@@ -1,5 +1,5 @@
-// Package reference runs the FreeMarker engine of Debian (packages libfreemarker-java and default-jdk-headless) in one
-// long-living process, for tests and benchmarks that compare our templates with it. Nothing that is shipped uses it.
+// Package reference runs the real FreeMarker in a long-lived Java process, so that tests and benchmarks can compare our
+// engine with it. It needs the Debian packages libfreemarker-java and default-jdk-headless. No shipped program uses it.
 package reference
 
 import (
@@ -24,10 +24,10 @@ var program []byte
 // ErrAbsent means that the engine or Java is not installed.
 var ErrAbsent = errors.New("FreeMarker is not here: install libfreemarker-java and default-jdk-headless")
 
-// maxAnswer bounds a response of the process, in bytes.
-const maxAnswer = 256 << 20
+// maxResponse bounds a response of the process, in bytes.
+const maxResponse = 256 << 20
 
-// Answer is what the engine makes of a template: a text, or an error.
+// Answer is the result of rendering a template: either its output or an error.
 type Answer struct {
 	Text    string
 	Failed  bool
@@ -36,7 +36,7 @@ type Answer struct {
 	Message string // of the error; it may quote values
 }
 
-// Engine is a running process. One goroutine at a time.
+// Engine is a running FreeMarker process. It is not safe for concurrent use.
 type Engine struct {
 	dir string
 	cmd *exec.Cmd
@@ -88,6 +88,8 @@ func findJar(ctx context.Context) (string, error) {
 	return "", fmt.Errorf("%w (the package holds no freemarker.jar)", ErrAbsent)
 }
 
+// start compiles the embedded Java program in e.dir against the FreeMarker jar, starts it, and connects to its standard
+// input and output.
 func (e *Engine) start(ctx context.Context, jar string) error {
 	source := filepath.Join(e.dir, "Reference.java")
 	if err := os.WriteFile(source, program, 0o600); err != nil {
@@ -130,7 +132,7 @@ func (e *Engine) Close() error {
 
 // Render renders once. Data is a JSON object. The error is one of the process, not of the template.
 func (e *Engine) Render(template, data string) (Answer, error) {
-	kind, body, err := e.ask(0, false, template, data)
+	kind, body, err := e.roundTrip(0, false, template, data)
 	if err != nil {
 		return Answer{}, err
 	}
@@ -151,10 +153,10 @@ func (e *Engine) Render(template, data string) (Answer, error) {
 	}, nil
 }
 
-// Time renders several times, parsing in each round or once, and gives the processor time of the rounds, without that
-// of Java's own threads, and their text. A template that fails is an error.
+// Time renders a template rounds times, and returns the CPU time and the output. The time excludes the JVM's background
+// threads. If parse is true, each round also parses the template. A failing template is an error.
 func (e *Engine) Time(rounds int, parse bool, template, data string) (time.Duration, string, error) {
-	kind, body, err := e.ask(rounds, parse, template, data)
+	kind, body, err := e.roundTrip(rounds, parse, template, data)
 	if err != nil {
 		return 0, "", err
 	}
@@ -166,7 +168,10 @@ func (e *Engine) Time(rounds int, parse bool, template, data string) (time.Durat
 	return time.Duration(binary.BigEndian.Uint64(body)), string(body[8:]), nil
 }
 
-func (e *Engine) ask(rounds int, parse bool, template, data string) (byte, []byte, error) {
+// roundTrip sends one request to the Java process and returns the response's type byte and body. Both directions use
+// frames with a 32-bit big-endian length. A request holds rounds, the parse flag, the template with its length, and the
+// data. A rounds value of 0 requests a single rendering without timing.
+func (e *Engine) roundTrip(rounds int, parse bool, template, data string) (byte, []byte, error) {
 	frame := binary.BigEndian.AppendUint32(nil, uint32(9+len(template)+len(data)))
 	frame = binary.BigEndian.AppendUint32(frame, uint32(rounds))
 	flag := byte(0)
@@ -187,7 +192,7 @@ func (e *Engine) ask(rounds int, parse bool, template, data string) (byte, []byt
 	}
 
 	n := binary.BigEndian.Uint32(head[:])
-	if n == 0 || n > maxAnswer {
+	if n == 0 || n > maxResponse {
 		return 0, nil, fmt.Errorf("the engine answers a frame of %d bytes", n)
 	}
 

@@ -17,7 +17,8 @@ type patch struct {
 	inserted    map[int][]outputLine // by index of the line that follows
 }
 
-// add carries a hunk into the template.
+// add translates a hunk, which edits rendered lines, into edits of the template's lines. It fails if an affected line
+// cannot be traced to a single template line, or if the new text no longer contains the value of an interpolation.
 func (p *patch) add(h hunk) error {
 	added := make([]outputLine, len(h.added))
 	for i, text := range h.added {
@@ -32,6 +33,7 @@ func (p *patch) add(h hunk) error {
 			return errComputed(i)
 		}
 
+		// taken is the number of new lines that replace this old line.
 		taken := 0
 		switch {
 		case len(old.values) > 0 && !p.onlyDeletes:
@@ -60,7 +62,8 @@ func (p *patch) add(h hunk) error {
 	return nil
 }
 
-// placeBefore returns where the template takes a line that is to precede a rendered one, or noSource.
+// placeBefore returns the index in the template at which to insert a line that should precede rendered line i. It
+// returns noSource if that cannot be determined.
 func (p *patch) placeBefore(i int) int {
 	switch {
 	case i == len(p.output):
@@ -74,8 +77,9 @@ func (p *patch) placeBefore(i int) int {
 	return p.output[i].source
 }
 
-// keepValues marks the values of an old line in the first new line that has them all. It returns the number of lines up
-// to that one, or 0.
+// keepValues finds the first added line that contains all interpolated values of the old line, and records their
+// positions so that they become interpolations again. It returns the number of lines up to and including that line, or
+// 0 if there is none.
 func keepValues(old outputLine, added []outputLine) int {
 	for i := range added {
 		var values []span
@@ -99,8 +103,8 @@ func keepValues(old outputLine, added []outputLine) int {
 	return 0
 }
 
-// indexWord returns where a text has a value after from. It returns -1 unless the value is there once, and no part of a
-// longer word.
+// indexWord returns the offset of value in text, searching from the offset from. It returns -1 unless value occurs
+// there exactly once, and not as part of a longer word.
 func indexWord(text, value string, from int) int {
 	if value == "" || strings.Count(text[from:], value) != 1 {
 		return -1
@@ -166,12 +170,12 @@ func (w *writer) writeLine(o outputLine) {
 	w.writeText(o.text[done:])
 }
 
-// writeText writes a text so that it renders as itself.
+// writeText writes text so that it renders literally, using <#noparse> if necessary.
 func (w *writer) writeText(text string) {
-	was := w.noParse
+	wasOpen := w.noParse
 	content := strings.TrimRight(text, "\r\n")
-	w.setNoParse(was || w.hasSyntax(text))
+	w.setNoParse(wasOpen || w.hasSyntax(text))
 	w.WriteString(strings.ReplaceAll(content, "</#noparse", "</#no</#noparse><#noparse>parse"))
-	w.setNoParse(was)
+	w.setNoParse(wasOpen)
 	w.WriteString(text[len(content):])
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/freemarker"
 )
 
-// span is the place of an interpolation in a line, or that of its value.
+// span is the position of an interpolation in a template line, or of the interpolation's value in a rendered line.
 type span struct {
 	start, end int
 	code       string // the interpolation
@@ -29,7 +29,8 @@ func (l line) blank() bool {
 	return !l.computed && l.codes == nil && strings.TrimSpace(l.literal) == ""
 }
 
-// lines divides the template into lines.
+// lines splits the template into lines, and records each line's literal text and interpolations. A line with a tag, or
+// with part of a multiline interpolation, is marked as computed, because edits cannot be traced back to it.
 func (t Template) lines() []line {
 	var lines []line
 	parts := freemarker.Parts(t.Text, t.Options)
@@ -83,7 +84,9 @@ const (
 
 var lineMarks = regexp.MustCompile(lineMark + `(\d+)` + lineMark)
 
-// trace renders the template with marks, which show where each line and each value comes from.
+// trace renders the template with the changed settings, and finds out which template line produced each output line. It
+// does so by rendering a second time with marker characters around line numbers and values, and fails if the markers
+// alter the output in any other way.
 func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 	plain, err := t.Render(t.Text, changed)
 	if err != nil {
@@ -95,6 +98,7 @@ func (t Template) trace(lines []line, changed Settings) ([]outputLine, error) {
 		return nil, errors.New("the template transforms its own text or reads the clock, so its lines cannot be traced")
 	}
 
+	// A line that is rendered more than once, as in a loop, cannot be edited for just one of its copies.
 	uses := map[string]int{}
 	for _, mark := range lineMarks.FindAllString(marked, -1) {
 		uses[mark]++
@@ -158,11 +162,12 @@ func (o *outputLine) locateValues(marked string, source line) bool {
 	return true
 }
 
-// traceBlankLines finds the sources of blank lines by those of their neighbors.
+// traceBlankLines finds the sources of blank output lines, which carry no markers. It infers them from the neighboring
+// lines, in a forward and a backward pass.
 func traceBlankLines(output []outputLine, lines []line) {
 	follow := func(o *outputLine, expected, step int) (next int) {
-		if o.source == noSource && expected >= 0 && expected < len(lines) &&
-			lines[expected].blank() && lines[expected].literal == o.text {
+		exists := expected >= 0 && expected < len(lines)
+		if o.source == noSource && exists && lines[expected].blank() && lines[expected].literal == o.text {
 			o.source = expected
 		}
 

@@ -1,7 +1,7 @@
-// Package unrender carries the edits of a rendered text back into its template and its settings.
+// Package unrender turns edits of a rendered file into changes to its template and settings.
 //
-// The edited text is not trusted. A result has no tag or interpolation that the template lacked, turns no interpolation
-// into its value, and is rendered again to prove that it gives the edited text.
+// The edited file is not trusted. The resulting template never gains a tag or an interpolation, and never has an
+// interpolation replaced by its value. It is rendered again to prove that it produces the edited file.
 package unrender
 
 import (
@@ -33,8 +33,9 @@ type Template struct {
 	Render func(text string, replaced Settings) (string, error)
 }
 
-// Carry returns the text of the template and the changed settings with which it renders as found. It prefers to change
-// settings. Errors name lines, but repeat nothing of found.
+// Carry returns a template text and changed settings that together render as found, the edited file. It prefers
+// changing settings to changing the template, and fails if the edits cannot be traced safely. Errors name lines but
+// never quote found.
 func (t Template) Carry(found string) (string, Settings, error) {
 	parsed, err := freemarker.Parse("template", t.Text, t.Options)
 	if err != nil {
@@ -67,7 +68,7 @@ type hunk struct {
 	added    []string
 }
 
-// hunks compares rendered lines with a text.
+// hunks returns the line-based differences between the rendered output and found. Adjacent edits form one hunk.
 func hunks(output []outputLine, found string) []hunk {
 	var rendered strings.Builder
 	lineAt := map[int]int{0: 0}
@@ -92,7 +93,8 @@ func hunks(output []outputLine, found string) []hunk {
 
 func (h hunk) tooLarge() bool { return (h.to-h.from)*len(h.added) > maxComparisons }
 
-// guessSettings returns the settings whose values alone differ in a line.
+// guessSettings returns new values for settings, based on edited lines in which only one interpolated value has
+// changed.
 func (t Template) guessSettings(output []outputLine, found string) Settings {
 	changed := Settings{}
 	for _, h := range slices.DeleteFunc(hunks(output, found), hunk.tooLarge) {
@@ -119,7 +121,8 @@ func (t Template) changedSetting(old outputLine, line string) (string, json.RawM
 		rest, sameStart := strings.CutPrefix(line, old.text[:v.start])
 		text, sameEnd := strings.CutSuffix(rest, old.text[v.end:])
 		name := variable.FindStringSubmatch(strings.TrimSuffix(strings.TrimPrefix(v.code, t.Options.Start), t.Options.End))
-		if !sameStart || !sameEnd || name == nil || t.hasSyntax(text) || strings.Contains(text, "\n") {
+		onlyValueDiffers := sameStart && sameEnd
+		if !onlyValueDiffers || name == nil || t.hasSyntax(text) || strings.Contains(text, "\n") {
 			continue
 		}
 
@@ -137,8 +140,8 @@ var (
 	digits  = regexp.MustCompile(`^"\d+"$`)
 )
 
-// likeValue returns a text as a value of the same kind as old, or nil. A number that got further words is an edit of
-// its line.
+// likeValue returns text as a JSON value of the same type as old, or nil if it doesn't fit that type. If a string of
+// digits has gained more words, it also returns nil, so that the change is treated as an edit of the line.
 func likeValue(old json.RawMessage, text string) json.RawMessage {
 	switch {
 	case number.Match(old) && number.MatchString(text), boolean.Match(old) && boolean.MatchString(text):
@@ -151,7 +154,8 @@ func likeValue(old json.RawMessage, text string) json.RawMessage {
 	return value
 }
 
-// carryLines returns the template with the edits that remain when it is rendered with the changed settings.
+// carryLines renders the template with the changed settings, and applies the remaining differences from found to the
+// template's text. It verifies that the new template contains no new code and renders exactly as found.
 func (t Template) carryLines(lines []line, changed Settings, found string) (string, error) {
 	output, err := t.trace(lines, changed)
 	if err != nil {
@@ -179,7 +183,7 @@ func (t Template) carryLines(lines []line, changed Settings, found string) (stri
 	return text, nil
 }
 
-// hasAllCodeOf reports whether the template has all tags and interpolations of a text, in the same order.
+// hasAllCodeOf reports whether every tag and interpolation in text also appears in the template, in the same order.
 func (t Template) hasAllCodeOf(text string) bool {
 	own := codeOf(t.Text, t.Options)
 	for _, code := range codeOf(text, t.Options) {
@@ -207,7 +211,7 @@ func codeOf(text string, o freemarker.Options) (code []string) {
 // HasCode reports whether the template has tags or interpolations.
 func (t Template) HasCode() bool { return len(codeOf(t.Text, t.Options)) > 0 }
 
-// hasSyntax reports whether a text may be more than text in the template.
+// hasSyntax reports whether text contains anything that the template engine could interpret as code.
 func (t Template) hasSyntax(text string) bool {
 	marks := []string{t.Options.Start, "#{", "<#", "</#", "<@", "</@"}
 	return slices.ContainsFunc(marks, func(mark string) bool { return strings.Contains(text, mark) })

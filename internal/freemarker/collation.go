@@ -5,11 +5,13 @@ import (
 	"unicode"
 )
 
-// firstOrder is the order of ASCII characters that count at first; blanks, controls and "-" do not.
+// firstOrder lists the ASCII characters in their primary sort order. Spaces, control characters and "-" are missing
+// because they only break ties.
 const firstOrder = "_,;:!?/.`^~'\"()[]{}@$*\\&#%+<=>|0123456789abcdefghijklmnopqrstuvwxyz"
 
-// collationKey gives what strings are compared by: letters first, then accents, then case (lower before upper),
-// then what was ignored. Each level ends with -1, so that a shorter text comes first.
+// collationKey returns a key that sorts strings in dictionary order. Strings are compared by base letters first, then
+// by accents, then by case (lowercase first), and finally by the characters that were ignored so far. Each level ends
+// with -1, so that a string sorts before longer strings that start with it.
 func collationKey(s string) []int {
 	var first, second, third, fourth []int
 	for _, c := range s {
@@ -41,10 +43,12 @@ func collationKey(s string) []int {
 	return append(key, fourth...)
 }
 
-// unaccent gives the letter under an accent of the Latin-1 and Latin Extended-A blocks, and a number for the accent.
+// unaccent splits an accented letter from Latin-1 or Latin Extended-A into its base letter and a weight for the accent.
+// Other characters are returned unchanged, with weight 0.
 func unaccent(c rune) (base rune, accent int) {
 	const plain = "AAAAAA\x00CEEEEIIII\x00NOOOOO\x00\x00UUUUY\x00\x00aaaaaa\x00ceeeeiiii\x00nooooo\x00\x00uuuuy\x00y" +
-		"AaAaAaCcCcCcCcDdDdEeEeEeEeEeGgGgGgGgHhHhIiIiIiIiIi\x00\x00JjKk\x00LlLlLlLlLlNnNnNn\x00\x00\x00OoOoOo\x00\x00RrRrRrSsSsSsSsTtTtTtUuUuUuUuUuUuWwYyYZzZzZz\x00"
+		"AaAaAaCcCcCcCcDdDdEeEeEeEeEeGgGgGgGgHhHhIiIiIiIiIi\x00\x00JjKk\x00LlLlLlLlLlNnNnNn\x00\x00\x00OoOoOo\x00\x00" +
+		"RrRrRrSsSsSsSsTtTtTtUuUuUuUuUuUuWwYyYZzZzZz\x00"
 	if i := int(c) - 0xC0; i >= 0 && i < len(plain) && plain[i] != 0 {
 		return rune(plain[i]), int(unicode.ToLower(c))
 	}
