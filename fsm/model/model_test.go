@@ -233,7 +233,7 @@ func TestValidateApplication(t *testing.T) {
 		{`{"name":"x","users":[{"name":"u","shell":"/bin/sh\nroot::0:0"}]}`, "colon or a line end"},
 		{`{"name":"x","groups":[{"name":""}]}`, "group: name is missing"},
 		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com/debian bookworm","components":["main"]}]}`, ""},
-		{`{"name":"x","repositories":[{"name":"r"}]}`, `repository "r": location is missing: give a URL`},
+		{`{"name":"x","repositories":[{"name":"r"}]}`, `repository "r": location is missing: specify a URL`},
 		{`{"name":"x","repositories":[{"name":"r","location":"https://deb.example.com s"}]}`,
 			`repository "r": the suite s has no component: add one`},
 		{`{"name":"x","parameters":[{"name":"p","key":"_p"}]}`, "reserved"},

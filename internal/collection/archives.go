@@ -13,19 +13,34 @@ import (
 
 // Archive is a tar or zip archive that is unpacked into a directory.
 type Archive struct {
-	Ensure   string   `json:"ensure,omitempty" enum:"present,absent"` // whether the archive is unpacked
-	Path     string   `json:"path" id:"true"`                         // the directory that receives the members
-	Source   string   `json:"source,omitempty"`                       // a path on the machine, or an http or https URL; required unless absent
-	Checksum string   `json:"checksum,omitempty"`                     // sha256:HEX or sha512:HEX of the archive; required with a URL
-	File     string   `json:"file,omitempty"`                         // the source is not unpacked, but is the content of a file with this name in the directory
-	Mode     string   `json:"mode,omitempty"`                         // the octal mode of that file; 644 by default
-	Strip    int      `json:"strip,omitempty"`                        // how many leading directories are removed from the names of members
-	Owner    string   `json:"owner,omitempty"`                        // of the members; the owner of the directory unless stated
-	Group    string   `json:"group,omitempty"`                        // of the members; the owner's group unless stated
-	Exclude  []string `json:"exclude,omitempty"`                      // patterns of members that are neither unpacked nor compared, such as "conf/*.xml", after strip
-	MaxSize  int      `json:"maxSize,omitempty"`                      // in MiB, of the archive and of its members together; by default 100 times its size, from 128 to 4096
-	Username string   `json:"username,omitempty"`                     // for the URL
-	Password string   `json:"password,omitempty" secret:"true"`       // for the URL; take it from a secret setting
+	// Ensure is whether the archive is unpacked.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the directory that the archive is unpacked into.
+	Path string `json:"path" id:"true"`
+	// Source is a path on the machine, or an http or https URL. It is required unless the archive is absent.
+	Source string `json:"source,omitempty"`
+	// Checksum is the archive's checksum, as sha256:HEX or sha512:HEX. It is required with a URL.
+	Checksum string `json:"checksum,omitempty"`
+	// File is a file name. If it is set, the source is saved under this name in the directory instead of being unpacked.
+	File string `json:"file,omitempty"`
+	// Mode is the octal mode of that file. The default is 644.
+	Mode string `json:"mode,omitempty"`
+	// Strip is the number of leading directories to remove from the names of members.
+	Strip int `json:"strip,omitempty"`
+	// Owner is the owner of the members. The default is the directory's owner.
+	Owner string `json:"owner,omitempty"`
+	// Group is the group of the members. The default is the owner's group.
+	Group string `json:"group,omitempty"`
+	// Exclude is a list of patterns, such as "conf/*.xml", for members that are neither unpacked nor compared. The
+	// patterns apply after strip.
+	Exclude []string `json:"exclude,omitempty"`
+	// MaxSize is the size limit in MiB, for the archive and for the total of its members. The default is 100 times the
+	// archive's size, but at least 128 and at most 4096.
+	MaxSize int `json:"maxSize,omitempty"`
+	// Username is the user name for the URL.
+	Username string `json:"username,omitempty"`
+	// Password is the password for the URL. Take it from a secret setting.
+	Password string `json:"password,omitempty" secret:"true"`
 }
 
 func archives() Definition {
@@ -43,7 +58,8 @@ func (a *Archive) ID(name string) string { return a.Path + "#" + name }
 // Remote reports whether the source is a URL.
 func (a *Archive) Remote() bool { return strings.Contains(a.Source, "://") }
 
-// Excludes reports whether a pattern of Archive.Exclude matches a path below the destination, or a directory above it.
+// Excludes reports whether one of the patterns (see Archive.Exclude) matches the relative path of a member or one of
+// its parent directories.
 func Excludes(patterns []string, relative string) bool {
 	parts := strings.Split(relative, "/")
 	for _, pattern := range patterns {
@@ -60,7 +76,7 @@ var downloadMode = regexp.MustCompile(`^0?[0-7][0145]{2}$`)
 
 var archiveChecksum = regexp.MustCompile(`^((sha256:)?[[:xdigit:]]{64}|(sha512:)?[[:xdigit:]]{128})$`)
 
-// Validate implements Attributes.
+// Validate implements Attributes. The source is checked only if the archive is to be present.
 func (a *Archive) Validate(string) error {
 	if err := checkPath("path", a.Path); err != nil {
 		return err
@@ -72,13 +88,14 @@ func (a *Archive) Validate(string) error {
 		}
 	}
 
+	isPlainName := path.Base(a.File) == a.File && fs.ValidPath(a.File) && a.File != "."
+	hasUnpackOptions := a.Strip != 0 || len(a.Exclude) > 0
 	switch {
-	case strings.Contains(a.Path, "#"):
+	case strings.Contains(a.Path, "#"): // it separates the parts of the id
 		return errors.New("path must not contain #")
 	case a.Checksum != "" && !archiveChecksum.MatchString(a.Checksum):
 		return errors.New("checksum must be sha256: or sha512: and the digits that sha256sum or sha512sum prints")
-	case a.File != "" &&
-		(path.Base(a.File) != a.File || !fs.ValidPath(a.File) || a.File == "." || a.Strip != 0 || len(a.Exclude) > 0):
+	case a.File != "" && (!isPlainName || hasUnpackOptions):
 		return errors.New("file must be a name without a directory, and goes with neither strip nor exclude")
 	case a.Mode != "" && (a.File == "" || !downloadMode.MatchString(a.Mode)):
 		return errors.New("mode needs file, and three octal digits that let only the owner write, such as 755")
@@ -90,18 +107,28 @@ func (a *Archive) Validate(string) error {
 		return errors.New("username and password must not contain control characters")
 	case a.Ensure == "absent":
 		return nil
-	case a.Source == "":
-		return errors.New("source is missing: state the path of the archive on the machine, or its URL")
-	case !a.Remote():
+	}
+
+	return a.checkSource()
+}
+
+// checkSource requires an absolute path, or an HTTP URL that has a checksum and contains no credentials.
+func (a *Archive) checkSource() error {
+	if a.Source == "" {
+		return errors.New("source is missing: specify the path of the archive on the machine, or its URL")
+	}
+
+	if !a.Remote() {
 		return checkPath("source", a.Source)
 	}
 
-	switch u, err := url.Parse(a.Source); {
-	case err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") ||
-		strings.ContainsFunc(a.Source, unicode.IsSpace):
+	u, err := url.Parse(a.Source)
+	isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
+	switch {
+	case !isHTTP || strings.ContainsFunc(a.Source, unicode.IsSpace):
 		return errors.New("source must be an absolute path, or an http or https URL")
 	case u.User != nil:
-		return errors.New("source contains credentials: state them as username and password")
+		return errors.New("source contains credentials: specify them as username and password")
 	case a.Checksum == "":
 		return errors.New("checksum is missing: a URL needs one, such as sha256: and the digits that sha256sum prints")
 	}

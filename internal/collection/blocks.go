@@ -7,18 +7,28 @@ import (
 	"strings"
 )
 
-// Block is some lines between two markers, in a file of which the rest is left alone.
+// Block is a group of lines between two markers in a file. The rest of the file is left alone.
 type Block struct {
-	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the file has the block
-	Path      string   `json:"path" id:"true"`                         // the file
-	Content   string   `json:"content,omitempty"`                      // the lines between the markers
-	Comment   string   `json:"comment,omitempty"`                      // how the file writes a marker, which is %s, as a comment; "# %s" by default
-	After     string   `json:"after,omitempty"`                        // a new block follows the last match of this regular expression
-	Before    string   `json:"before,omitempty"`                       // a new block precedes the first match of this regular expression
-	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
-	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
-	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
-	Validator []string `json:"validate,omitempty"`                     // a program and its arguments that must accept the new file, which is %s
+	// Ensure is whether the file contains the block.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the path of the file.
+	Path string `json:"path" id:"true"`
+	// Content is the text between the markers.
+	Content string `json:"content,omitempty"`
+	// Comment is the file's comment syntax, with %s in place of the marker. The default is "# %s".
+	Comment string `json:"comment,omitempty"`
+	// After is a regular expression. A new block is inserted after its last match.
+	After string `json:"after,omitempty"`
+	// Before is a regular expression. A new block is inserted before its first match.
+	Before string `json:"before,omitempty"`
+	// Create is whether a missing file is created. The default is true.
+	Create *bool `json:"create,omitempty"`
+	// Owner is the owner of a newly created file. The default is root.
+	Owner string `json:"owner,omitempty"`
+	// Mode is the octal mode of a newly created file. The default is 644.
+	Mode string `json:"mode,omitempty"`
+	// Validator is a program and its arguments that must accept the new file. %s stands for the file's path.
+	Validator []string `json:"validate,omitempty"`
 }
 
 func blocks() Definition {
@@ -35,7 +45,8 @@ func (b *Block) ID(name string) string { return b.Path + "#" + name }
 
 var blockMarker = regexp.MustCompile(`(BEGIN|END) muster "(.*)"`)
 
-// ParseMarker returns the name of the block that a line begins or ends, or "".
+// ParseMarker returns the name of the block if line is a marker, and whether the marker opens the block. For other
+// lines, the name is "".
 func ParseMarker(line string) (name string, begins bool) {
 	if found := blockMarker.FindStringSubmatch(line); found != nil {
 		return found[2], found[1] == "BEGIN"
@@ -57,11 +68,18 @@ func (b *Block) Lines(name string) []string {
 	return append(lines, marker("END"))
 }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It rejects content that contains a marker, because the block's boundaries could then
+// not be found again.
 func (b *Block) Validate(string) error {
-	err := cmp.Or(checkEditedFile(b.Path, b.Owner, b.Mode, b.Validator), checkOneLine("comment", b.Comment),
-		checkLinePattern("after", b.After), checkLinePattern("before", b.Before))
-	if err != nil {
+	if err := checkEditedFile(b.Path, b.Owner, b.Mode, b.Validator); err != nil {
+		return err
+	}
+
+	if err := checkOneLine("comment", b.Comment); err != nil {
+		return err
+	}
+
+	if err := checkAnchors(b.After, b.Before); err != nil {
 		return err
 	}
 
@@ -73,7 +91,7 @@ func (b *Block) Validate(string) error {
 	case strings.ContainsRune(b.Content, 0):
 		return errors.New("content contains a NUL character")
 	case b.After != "" && b.Before != "":
-		return errors.New("state either after or before")
+		return errors.New("specify either after or before")
 	}
 
 	return nil

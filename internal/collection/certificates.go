@@ -9,8 +9,10 @@ import (
 
 // Certificate is a certificate authority in the trust store of the machine.
 type Certificate struct {
-	Ensure  string `json:"ensure,omitempty" enum:"present,absent"` // whether the store has a local certificate with the name of the resource
-	Content string `json:"content,omitempty"`                      // one certificate in PEM format; required unless it is absent
+	// Ensure is whether the store contains a local certificate with the resource's name.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Content is one certificate in PEM format. It is required unless the certificate is absent.
+	Content string `json:"content,omitempty"`
 }
 
 func certificates() Definition {
@@ -33,21 +35,22 @@ func certificates() Definition {
 // ID returns the name.
 func (c *Certificate) ID(name string) string { return name }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It requires exactly one PEM certificate with a plausible ASN.1 structure, and rejects
+// private keys even if the certificate is to be absent.
 func (c *Certificate) Validate(string) error {
 	block, _ := pem.Decode([]byte(c.Content))
 	switch {
 	case strings.Contains(c.Content, "PRIVATE KEY"):
-		return errors.New("content has a private key, which every user could read: state the certificate alone")
+		return errors.New("content has a private key, which every user could read: specify only the certificate")
 	case c.Ensure == "absent":
 		return nil
 	case block == nil || block.Type != "CERTIFICATE" || len(block.Headers) > 0:
 		return errors.New("content must be a certificate in PEM format, which begins with -----BEGIN CERTIFICATE-----")
 	case strings.Count(c.Content, "-----BEGIN") > 1:
-		return errors.New("content has several certificates: give each a resource of its own")
+		return errors.New("content has several certificates: use a separate resource for each")
 	}
 
-	// Package x509 refuses authorities that OpenSSL accepts, so the machine checks the rest.
+	// Package x509 rejects some CA certificates that OpenSSL accepts, so check only the outer structure here.
 	var outline struct {
 		Body      []asn1.RawValue
 		Algorithm []asn1.RawValue

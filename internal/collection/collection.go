@@ -1,23 +1,23 @@
-// Package collection defines the attributes of the resources that an application lists under "resources". The server
-// and the agent both validate with it, so that the API refuses what no agent would accept. It knows nothing of
-// machines.
+// Package collection defines and validates the attributes of the resources that an application lists under "resources".
+// A collection is a resource type, such as links or mounts. The server and the agent both validate with this package,
+// so the API rejects whatever an agent would reject. The package never touches a machine.
 //
-// Each collection has a struct of attributes, from which its JSON schema and its reference are made. A field is
-// required unless its json tag has omitempty. Its comment describes it, the tag enum lists its values, and the tag
-// id:"true" marks it as part of the resource's id. An attribute with the tag secret:"true" must come from a setting,
-// and is never shown. One with the tag script:"true" is never a template.
+// Each collection has a struct of attributes, from which its JSON schema and its reference page are generated. A
+// field's comment is its documentation, and a field is required unless its json tag has omitempty. The tag enum lists
+// the allowed values, and id:"true" makes the field part of the resource's id. An attribute tagged secret:"true" must
+// come from a setting and is never shown. An attribute tagged script:"true" is never rendered as a template.
 package collection
 
 import "strings"
 
-// PluginPrefix begins the name of a collection that a plugin provides. Only the machine knows its attributes.
+// PluginPrefix is the prefix of the names of collections that plugins provide. Only the machine knows their attributes.
 const PluginPrefix = "plugin."
 
-// Incomplete is a member of an observed state. It says that the resource differs in more than the reported attributes
-// can express.
+// Incomplete is a key in an observed state. It indicates that the resource differs in more ways than the reported
+// attributes can express.
 const Incomplete = "incomplete"
 
-// Differs is a member of an observed state. It says in words how the resource differs, where no attribute does.
+// Differs is a key in an observed state. Its value explains a difference that no attribute expresses.
 const Differs = "differs"
 
 // Attributes is a pointer to the attributes of one resource.
@@ -35,10 +35,10 @@ type Definition struct {
 	Name    string // "links"
 	Noun    string // for one resource: "link"
 	Example string // valid attributes, as JSON
-	// Early says that the resources are applied before packages and files. Others follow the files, and precede the
-	// services.
+	// Early is true if the resources are applied before packages and files. Other resources are applied after files and
+	// before services.
 	Early bool
-	// New returns attributes of which none is stated.
+	// New returns a pointer to empty attributes.
 	New func() Attributes
 }
 
@@ -71,7 +71,7 @@ func Noun(name string) string {
 	return strings.TrimSuffix(name, "s")
 }
 
-// Has reports whether a name is that of a built-in collection of this package, or of a plugin.
+// Has reports whether name refers to a plugin's collection or to a collection that this package defines.
 func Has(name string) bool {
 	_, builtIn := Get(name)
 	return builtIn || strings.HasPrefix(name, PluginPrefix)

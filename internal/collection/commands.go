@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -23,37 +22,49 @@ const (
 
 // Command is a script that runs when its check fails, or when a handler executes it.
 type Command struct {
-	Run         string            `json:"run" id:"true" script:"true"`   // script for sh -e that makes the machine as described; never a template
-	Check       string            `json:"check,omitempty" script:"true"` // script that ends with status 0 if the machine is as described; without one, only handlers run the command
-	Undo        string            `json:"undo,omitempty" script:"true"`  // script that runs when the application is uninstalled with --purge
-	User        string            `json:"user,omitempty"`                // who runs the scripts; root by default
-	Directory   string            `json:"directory,omitempty"`           // the working directory; / by default
-	Environment map[string]string `json:"environment,omitempty"`         // variables for the scripts, and the only way to give them values
-	Timeout     *int              `json:"timeout,omitempty"`             // seconds that each script may take; 300 by default
-	Interval    *int              `json:"interval,omitempty"`            // most seconds between two checks; 600 by default
+	// Run is a script for sh -e that brings the machine into its desired state. It is never a template.
+	Run string `json:"run" id:"true" script:"true"`
+	// Check is a script that exits with status 0 if the machine is in its desired state. Without a check, only handlers
+	// run the command.
+	Check string `json:"check,omitempty" script:"true"`
+	// Undo is a script that runs when the application is uninstalled with --purge.
+	Undo string `json:"undo,omitempty" script:"true"`
+	// User is the user who runs the scripts. The default is root.
+	User string `json:"user,omitempty"`
+	// Directory is the working directory. The default is /.
+	Directory string `json:"directory,omitempty"`
+	// Environment is a set of variables for the scripts. It is the only way to pass values to them.
+	Environment map[string]string `json:"environment,omitempty"`
+	// Timeout is the number of seconds that each script may take. The default is 300.
+	Timeout *int `json:"timeout,omitempty"`
+	// Interval is the maximum number of seconds between two checks. The default is 600.
+	Interval *int `json:"interval,omitempty"`
 }
 
 func commands() Definition {
 	return Definition{
-		Name:    Commands,
-		Noun:    "command",
-		New:     func() Attributes { return new(Command) },
-		Example: `{"user": "postgres", "environment": {"DB": "shop"}, "check": "psql \"$DB\" -c 'select 1'", "run": "createdb \"$DB\""}`,
+		Name: Commands,
+		Noun: "command",
+		New:  func() Attributes { return new(Command) },
+		Example: `{"user": "postgres", "environment": {"DB": "shop"}, ` +
+			`"check": "psql \"$DB\" -c 'select 1'", "run": "createdb \"$DB\""}`,
 	}
 }
 
-// ID returns the name and a digest of the script, since two applications may well give one name to different commands.
+// ID returns the name and a digest of the script, because two applications may use the same name for different
+// commands.
 func (c *Command) ID(name string) string {
 	return fmt.Sprintf("%s#%.4x", name, sha256.Sum256([]byte(c.Run)))
 }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It checks the scripts, the time limits, the environment, the user and the directory,
+// and returns the first error. It does not parse the scripts.
 func (c *Command) Validate(string) error {
 	switch {
 	case strings.TrimSpace(c.Run) == "":
 		return errors.New("run is empty: write a script")
 	case c.Check != "" && strings.TrimSpace(c.Check) == "":
-		return errors.New("check is empty, so it would always pass: write a script, or leave it out")
+		return errors.New("check is empty, so it would always pass: write a script, or omit it")
 	case strings.ContainsRune(c.Run+c.Check+c.Undo, 0):
 		return errors.New("run, check and undo cannot contain a NUL character")
 	case c.Timeout != nil && (*c.Timeout < 1 || *c.Timeout > maxCommandTimeout):
@@ -61,7 +72,7 @@ func (c *Command) Validate(string) error {
 	case c.Interval != nil && (*c.Interval < 1 || *c.Interval > maxCommandInterval):
 		return fmt.Errorf("interval must be 1 to %d seconds", maxCommandInterval)
 	case c.Interval != nil && c.Check == "":
-		return errors.New("interval is the time between two checks: add a check, or leave it out")
+		return errors.New("interval is the time between two checks: add a check, or omit it")
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(c.Environment)) {
@@ -74,9 +85,14 @@ func (c *Command) Validate(string) error {
 		}
 	}
 
-	if c.Directory == "" || c.Directory == "/" {
-		return checkLogin(c.User)
+	if err := checkLogin(c.User); err != nil {
+		return err
 	}
 
-	return cmp.Or(checkLogin(c.User), checkPath("directory", c.Directory))
+	// checkPath rejects "/", which is a valid working directory.
+	if c.Directory == "" || c.Directory == "/" {
+		return nil
+	}
+
+	return checkPath("directory", c.Directory)
 }

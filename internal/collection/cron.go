@@ -14,11 +14,16 @@ const maxCronText = 900
 
 // CronEntry is a command that cron runs.
 type CronEntry struct {
-	Ensure      string            `json:"ensure,omitempty" enum:"present,absent"` // whether the entry exists
-	Schedule    string            `json:"schedule,omitempty"`                     // five fields, or a word such as @daily; required unless the entry is absent
-	Command     string            `json:"command,omitempty"`                      // a line for /bin/sh, in which % needs no escape; required unless the entry is absent
-	User        string            `json:"user,omitempty" id:"true"`               // who runs it; root by default
-	Environment map[string]string `json:"environment,omitempty"`                  // variables for this entry alone
+	// Ensure is whether the entry exists.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Schedule is five cron fields, or a word such as @daily. It is required unless the entry is absent.
+	Schedule string `json:"schedule,omitempty"`
+	// Command is a command line for /bin/sh, in which % needs no escaping. It is required unless the entry is absent.
+	Command string `json:"command,omitempty"`
+	// User is the user who runs the command. The default is root.
+	User string `json:"user,omitempty" id:"true"`
+	// Environment is a set of variables that apply only to this entry.
+	Environment map[string]string `json:"environment,omitempty"`
 }
 
 func cron() Definition {
@@ -33,11 +38,23 @@ func cron() Definition {
 // ID returns USER#NAME.
 func (c *CronEntry) ID(name string) string { return cmp.Or(c.User, "root") + "#" + name }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It rejects anything that would not fit on a crontab line, or that cron would read
+// differently than intended.
 func (c *CronEntry) Validate(string) error {
-	if err := cmp.Or(checkLogin(c.User), checkOneLine("command", c.Command), checkVariables(c.Environment)); err != nil ||
-		c.Ensure == "absent" {
+	if err := checkLogin(c.User); err != nil {
 		return err
+	}
+
+	if err := checkOneLine("command", c.Command); err != nil {
+		return err
+	}
+
+	if err := checkVariables(c.Environment); err != nil {
+		return err
+	}
+
+	if c.Ensure == "absent" {
+		return nil
 	}
 
 	for name, value := range c.Environment {
@@ -60,6 +77,7 @@ func (c *CronEntry) Validate(string) error {
 	return checkCronSchedule(strings.Fields(c.Schedule))
 }
 
+// checkCronSchedule validates a schedule that has been split at spaces: either five fields, or one word such as @daily.
 func checkCronSchedule(fields []string) error {
 	const words = "@reboot @hourly @daily @midnight @weekly @monthly @yearly @annually"
 	if len(fields) == 1 && slices.Contains(strings.Fields(words), fields[0]) {
@@ -85,12 +103,14 @@ func checkCronSchedule(fields []string) error {
 	return nil
 }
 
+// cronField describes one of the five fields of a schedule: its range, and the words that may replace its numbers.
 type cronField struct {
 	name        string
 	first, last int
 	words       string
 }
 
+// accepts reports whether item is a valid *, N, N-M, */STEP or N-M/STEP for this field.
 func (f cronField) accepts(item string) bool {
 	span, step, hasStep := strings.Cut(item, "/")
 	if n, err := strconv.ParseUint(step, 10, 8); hasStep && (err != nil || n == 0 || int(n) > f.last+1) {

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/typo"
 )
 
-// Decode decodes and validates the attributes of the resource with an id.
+// Decode decodes want, the desired attributes of a resource, and validates them. It also verifies that they belong to
+// the resource with the given id.
 func Decode(id string, want json.RawMessage, into Attributes) error {
 	if err := Unmarshal(want, into); err != nil {
 		return err
@@ -30,7 +31,8 @@ func Decode(id string, want json.RawMessage, into Attributes) error {
 		return err
 	}
 
-	// The name in the application is not known here: any text may stand in its place.
+	// The id may contain the resource's name, which is unknown here. Use NUL as a placeholder for the name, and compare
+	// only the parts around it.
 	before, after, named := strings.Cut(into.ID("\x00"), "\x00")
 	if rest, ok := strings.CutPrefix(id, before); !ok || !strings.HasSuffix(rest, after) || (!named && rest != "") {
 		return fmt.Errorf("the attributes describe %q, not %q", into.ID("NAME"), id)
@@ -39,7 +41,7 @@ func Decode(id string, want json.RawMessage, into Attributes) error {
 	return nil
 }
 
-// checkTags checks required fields and enumerations, at all depths.
+// checkTags recursively enforces the struct tags in v: required fields must be set, and enums must have a listed value.
 func checkTags(v reflect.Value) error {
 	v = reflect.Indirect(v)
 	switch v.Kind() {
@@ -50,20 +52,8 @@ func checkTags(v reflect.Value) error {
 			}
 		}
 	case reflect.Struct:
-		for f, value := range v.Fields() {
-			name, options, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if value.IsZero() && name != "" && name != "-" && options == "" {
-				return fmt.Errorf("attribute %q is missing", name)
-			}
-
-			known := f.Tag.Get("enum")
-			if known != "" && value.Kind() == reflect.String && !value.IsZero() &&
-				!slices.Contains(strings.Split(known, ","), value.String()) {
-				return fmt.Errorf("%s %.40q is not known; use one of %s",
-					name, value.String(), strings.ReplaceAll(known, ",", ", "))
-			}
-
-			if err := checkTags(value); err != nil {
+		for field, value := range v.Fields() {
+			if err := checkField(field, value); err != nil {
 				return err
 			}
 		}
@@ -72,8 +62,26 @@ func checkTags(v reflect.Value) error {
 	return nil
 }
 
-// checkPath returns an error unless an attribute is an absolute, clean path below the root. Paths are not cleaned,
-// since a resource would then have two ids.
+// checkField does the work of checkTags for one struct field.
+func checkField(field reflect.StructField, value reflect.Value) error {
+	name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+	isRequired := name != "" && name != "-" && options == ""
+	if isRequired && value.IsZero() {
+		return fmt.Errorf("attribute %q is missing", name)
+	}
+
+	allowed := field.Tag.Get("enum")
+	hasEnumValue := allowed != "" && value.Kind() == reflect.String && !value.IsZero()
+	if hasEnumValue && !slices.Contains(strings.Split(allowed, ","), value.String()) {
+		return fmt.Errorf("%s %.40q is not known; use one of %s",
+			name, value.String(), strings.ReplaceAll(allowed, ",", ", "))
+	}
+
+	return checkTags(value)
+}
+
+// checkPath returns an error unless name is an absolute, clean path other than "/". Unclean paths are rejected instead
+// of cleaned, because the same resource could otherwise have two ids.
 func checkPath(attribute, name string) error {
 	switch {
 	case !path.IsAbs(name) || name == "/":
@@ -87,41 +95,22 @@ func checkPath(attribute, name string) error {
 	return nil
 }
 
-// Unmarshal strictly decodes want into the struct that into points to. An attribute that is not exactly the name
-// of a json tag is an error, which lists the known ones. An empty want and a null attribute mean "not stated".
+// Unmarshal strictly decodes the JSON object want into the struct that into points to. Each attribute must match a json
+// tag exactly, and the error for an unknown attribute lists the known ones. Null attributes count as unset, and an
+// empty want sets nothing.
 func Unmarshal(want json.RawMessage, into any) error {
 	if len(bytes.TrimSpace(want)) == 0 {
 		return nil
 	}
 
-	// One pass is enough for valid attributes without null. The rest handles null and explains mistakes.
+	// Valid attributes without nulls take a single pass. The slow path below drops nulls and produces helpful errors.
 	if !bytes.Contains(want, []byte("null")) && jsonv2.Unmarshal(want, into, jsonv2.RejectUnknownMembers(true)) == nil {
 		return nil
 	}
 
-	var given map[string]json.RawMessage
-	if err := json.Unmarshal(want, &given); err != nil || given == nil {
-		if err == nil {
-			err = errors.New("it is null")
-		}
-
-		return fmt.Errorf("the wanted attributes are not a JSON object: %w", err)
-	}
-
-	known := attributes(reflect.TypeOf(into).Elem())
-	for name, value := range given {
-		if !slices.Contains(known, name) {
-			hint := ""
-			if near := typo.Nearest(fmt.Sprintf("%.40s", name), known); near != "" {
-				hint = fmt.Sprintf("; did you mean %q?", near)
-			}
-
-			return fmt.Errorf("unknown attribute %q; known are %s%s", name, strings.Join(known, ", "), hint)
-		}
-
-		if string(value) == "null" {
-			delete(given, name)
-		}
+	given, err := splitAttributes(want, attributeNames(reflect.TypeOf(into).Elem()))
+	if err != nil {
+		return err
 	}
 
 	clean, err := json.Marshal(given)
@@ -130,11 +119,10 @@ func Unmarshal(want json.RawMessage, into any) error {
 	}
 
 	decoder := json.NewDecoder(bytes.NewReader(clean))
-	decoder.DisallowUnknownFields() // in nested objects
+	decoder.DisallowUnknownFields() // splitAttributes has not checked nested objects
 	if err := decoder.Decode(into); err != nil {
-		var wrong *json.UnmarshalTypeError
-		if errors.As(err, &wrong) {
-			return typeError(wrong)
+		if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+			return typeError(mismatch)
 		}
 
 		return fmt.Errorf("the wanted attributes: %w", err)
@@ -143,7 +131,36 @@ func Unmarshal(want json.RawMessage, into any) error {
 	return nil
 }
 
-// typeError says what to write in place of a value of the wrong type.
+// splitAttributes returns the members of the JSON object want that are not null. It fails if a name is not in known.
+func splitAttributes(want json.RawMessage, known []string) (map[string]json.RawMessage, error) {
+	var given map[string]json.RawMessage
+	if err := json.Unmarshal(want, &given); err != nil {
+		return nil, fmt.Errorf("the wanted attributes are not a JSON object: %w", err)
+	}
+
+	if given == nil {
+		return nil, errors.New("the wanted attributes are not a JSON object: it is null")
+	}
+
+	for name, value := range given {
+		if !slices.Contains(known, name) {
+			hint := ""
+			if near := typo.Nearest(fmt.Sprintf("%.40s", name), known); near != "" {
+				hint = fmt.Sprintf("; did you mean %q?", near)
+			}
+
+			return nil, fmt.Errorf("unknown attribute %q; known are %s%s", name, strings.Join(known, ", "), hint)
+		}
+
+		if string(value) == "null" {
+			delete(given, name)
+		}
+	}
+
+	return given, nil
+}
+
+// typeError turns a decoding error into a message that tells the user which type to write instead.
 func typeError(wrong *json.UnmarshalTypeError) error {
 	found := "a " + wrong.Value
 	wanted := "a whole number"
@@ -168,7 +185,8 @@ func typeError(wrong *json.UnmarshalTypeError) error {
 	return fmt.Errorf("attribute %q cannot be %s: write %s", wrong.Field, found, wanted)
 }
 
-func attributes(t reflect.Type) []string {
+// attributeNames returns the sorted JSON names of the fields of the struct type t.
+func attributeNames(t reflect.Type) []string {
 	var names []string
 	for _, f := range reflect.VisibleFields(t) {
 		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && name != "-" {

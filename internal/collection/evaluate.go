@@ -9,8 +9,9 @@ import (
 // Evaluator returns the value of a template as JSON.
 type Evaluator func(template string) (json.RawMessage, error)
 
-// Evaluate returns a decoded JSON value with the values of its templates, converted for the type t into which it will
-// be decoded. t may be nil. A template that gives null is left out. The results are data: they are not evaluated again.
+// Evaluate replaces each template string in a decoded JSON value with the template's result. It then converts the value
+// to fit t, the Go type into which it will be decoded, which may be nil. A template that evaluates to null is dropped
+// from its list or object. Results are treated as data and are never evaluated again.
 func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) {
 	value = MapTexts(value, func(text string) any {
 		if err != nil || !IsTemplate(text) {
@@ -36,17 +37,11 @@ func Evaluate(value any, t reflect.Type, evaluate Evaluator) (_ any, err error) 
 // omitted stands for a template that gives null.
 type omitted struct{}
 
-// convert adapts a value to a type: a number or boolean becomes a string where one is needed, a string is read as JSON
-// where none is, and a list in a list of strings adds its elements. The decoder reports what still does not fit.
+// convert adapts a decoded JSON value to the Go type t. A number or boolean becomes a string if t is a string, and a
+// string is parsed as JSON if t is not. A nil t accepts any type. Values that still don't fit are returned unchanged,
+// for the decoder to report.
 func convert(value any, t reflect.Type) any {
-	for t != nil && t.Kind() == reflect.Pointer {
-		t = t.Elem()
-	}
-
-	if t == reflect.TypeFor[json.RawMessage]() || (t != nil && t.Kind() == reflect.Interface) {
-		t = nil
-	}
-
+	t = concreteType(t)
 	switch v := value.(type) {
 	case omitted:
 		return nil
@@ -56,7 +51,8 @@ func convert(value any, t reflect.Type) any {
 		}
 	case string:
 		var typed any
-		if t != nil && t.Kind() != reflect.String && json.Valid([]byte(v)) && decodeExact([]byte(v), &typed) == nil {
+		wantsOtherType := t != nil && t.Kind() != reflect.String
+		if wantsOtherType && json.Valid([]byte(v)) && decodeExact([]byte(v), &typed) == nil {
 			return convert(typed, t)
 		}
 	case []any:
@@ -75,6 +71,21 @@ func convert(value any, t reflect.Type) any {
 	return value
 }
 
+// concreteType returns t without pointers, or nil if t can hold any JSON value.
+func concreteType(t reflect.Type) reflect.Type {
+	for t != nil && t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+
+	if t == nil || t == reflect.TypeFor[json.RawMessage]() || t.Kind() == reflect.Interface {
+		return nil
+	}
+
+	return t
+}
+
+// convertList converts the elements of list for the slice type t. In a list of strings, nested lists are flattened, so
+// that one template can supply several elements.
 func convertList(list []any, t reflect.Type) []any {
 	out := make([]any, 0, len(list))
 	of := memberType(t, "")
@@ -89,7 +100,8 @@ func convertList(list []any, t reflect.Type) []any {
 	return out
 }
 
-// Evaluate is the function Evaluate for an attribute. For the zero Definition, all values keep their types.
+// Evaluate calls the function Evaluate with the attribute's type. With the zero Definition, all values keep their
+// types.
 func (d Definition) Evaluate(attribute string, value any, evaluate Evaluator) (any, error) {
 	return Evaluate(value, d.field(attribute).Type, evaluate)
 }
@@ -97,7 +109,7 @@ func (d Definition) Evaluate(attribute string, value any, evaluate Evaluator) (a
 // IsID reports whether an attribute is part of the id of a resource.
 func (d Definition) IsID(attribute string) bool { return d.field(attribute).Tag.Get("id") != "" }
 
-// CheckShape validates the names of attributes, and the types of those that are no templates.
+// CheckShape validates the names of all attributes, and the types of the values that are not templates.
 func (d Definition) CheckShape(given map[string]any) error {
 	return Unmarshal(encode(MapTexts(given, nullIfTemplate)), d.New())
 }

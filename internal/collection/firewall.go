@@ -16,13 +16,17 @@ const (
 	maxFirewallOrder = 1000
 )
 
-// Firewall is a set of rules in the nftables table "inet muster". Its name identifies it among those of all
-// applications of a host.
+// Firewall is a set of rules in the nftables table "inet muster". Its name identifies it across all applications of a
+// host.
 type Firewall struct {
-	Ensure string          `json:"ensure,omitempty" enum:"present,absent"` // whether the rules exist
-	Order  *int            `json:"order,omitempty"`                        // from 0 to 1000: sets with lower numbers come first; default 500
-	Rules  []FirewallRule  `json:"rules,omitempty"`                        // the first rule that matches decides
-	Policy *FirewallPolicy `json:"policy,omitempty"`                       // what happens if no rule of any set matches; default accept
+	// Ensure is whether the rules exist.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Order is a number from 0 to 1000. Sets with lower numbers come first. The default is 500.
+	Order *int `json:"order,omitempty"`
+	// Rules is the list of rules. The first rule that matches decides.
+	Rules []FirewallRule `json:"rules,omitempty"`
+	// Policy is what happens if no rule of any set matches. The default is accept.
+	Policy *FirewallPolicy `json:"policy,omitempty"`
 }
 
 // FirewallPolicy has the default action for each direction.
@@ -32,15 +36,23 @@ type FirewallPolicy struct {
 	Forward string `json:"forward,omitempty" enum:"accept,drop,reject"` // for connections that it routes
 }
 
-// FirewallRule decides about the new connections that match all its stated attributes.
+// FirewallRule decides what happens to new connections that match all of its attributes.
 type FirewallRule struct {
-	Direction    string   `json:"direction,omitempty" enum:"input,output,forward"`             // default input
-	Action       string   `json:"action" enum:"accept,drop,reject"`                            // drop is silent, reject answers with an error
-	Protocol     string   `json:"protocol,omitempty" enum:"tcp,udp,sctp,icmp,gre,esp,ah,vrrp"` // icmp includes ICMPv6; default tcp if there are ports, else all
-	Ports        []any    `json:"ports,omitempty"`                                             // destination ports: numbers, or strings such as "8000-8100"
-	Sources      []string `json:"sources,omitempty"`                                           // IPv4 or IPv6 addresses or networks
-	Destinations []string `json:"destinations,omitempty"`                                      // IPv4 or IPv6 addresses or networks
-	Interface    string   `json:"interface,omitempty"`                                         // on which packets arrive, or leave for output; may end in *
+	// Direction is the direction of the connection. The default is input.
+	Direction string `json:"direction,omitempty" enum:"input,output,forward"`
+	// Action is what happens to the connection: drop is silent, and reject responds with an error.
+	Action string `json:"action" enum:"accept,drop,reject"`
+	// Protocol is the protocol, where icmp includes ICMPv6. The default is tcp if there are ports, and otherwise all
+	// protocols.
+	Protocol string `json:"protocol,omitempty" enum:"tcp,udp,sctp,icmp,gre,esp,ah,vrrp"`
+	// Ports is a list of destination ports: numbers, or strings such as "8000-8100".
+	Ports []any `json:"ports,omitempty"`
+	// Sources is a list of IPv4 or IPv6 addresses or networks.
+	Sources []string `json:"sources,omitempty"`
+	// Destinations is a list of IPv4 or IPv6 addresses or networks.
+	Destinations []string `json:"destinations,omitempty"`
+	// Interface is the interface on which packets arrive or, for output, leave. It may end in *.
+	Interface string `json:"interface,omitempty"`
 }
 
 func firewall() Definition {
@@ -65,7 +77,7 @@ func (f *Firewall) Validate(id string) error {
 	case len(f.Rules) > maxFirewallRules:
 		return fmt.Errorf("rules has more than %d entries: list several ports or addresses in one rule", maxFirewallRules)
 	case len(f.Rules) == 0 && f.Policy == nil && f.Ensure != "absent":
-		return errors.New("rules and policy are missing: state at least one of them")
+		return errors.New("rules and policy are missing: specify at least one of them")
 	}
 
 	for i, r := range f.Rules {
@@ -77,11 +89,13 @@ func (f *Firewall) Validate(id string) error {
 	return nil
 }
 
+// validate returns an error if the rule is malformed or could never match a packet. An omitted list matches everything,
+// so an empty list is rejected as ambiguous.
 func (r FirewallRule) validate() error {
 	switch {
 	case r.Ports != nil && len(r.Ports) == 0, r.Sources != nil && len(r.Sources) == 0,
 		r.Destinations != nil && len(r.Destinations) == 0:
-		return errors.New("ports, sources and destinations cannot be empty lists: leave them out to match everything")
+		return errors.New("ports, sources and destinations cannot be empty lists: omit them to match everything")
 	case r.Ports != nil && !slices.Contains([]string{"", "tcp", "udp", "sctp"}, r.Protocol):
 		return errors.New("ports need the protocol tcp, udp or sctp")
 	case !regexp.MustCompile(`^(\w[\w.-]*\*?)?$`).MatchString(r.Interface) || len(r.Interface) > 15:
@@ -104,7 +118,8 @@ func (r FirewallRule) validate() error {
 		return fmt.Errorf("destinations: %w", err)
 	}
 
-	if r.Sources != nil && r.Destinations != nil && (from4 == nil || to4 == nil) && (from6 == nil || to6 == nil) {
+	sharesVersion := (from4 != nil && to4 != nil) || (from6 != nil && to6 != nil)
+	if r.Sources != nil && r.Destinations != nil && !sharesVersion {
 		return errors.New("sources and destinations have no IP version in common, so no packet can match")
 	}
 

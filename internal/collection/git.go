@@ -10,18 +10,31 @@ import (
 
 // Checkout is a working copy of a git repository.
 type Checkout struct {
-	Ensure     string `json:"ensure,omitempty" enum:"present,absent"` // whether the checkout exists
-	Path       string `json:"path" id:"true"`                         // its directory
-	URL        string `json:"url,omitempty"`                          // of the repository: https, http, ssh, git, file or a path; required unless absent
-	Revision   string `json:"revision,omitempty"`                     // a branch, tag or commit; unless stated, a new checkout gets the default branch
-	Owner      string `json:"owner,omitempty"`                        // who owns the files and runs git; the owner of the directory unless stated
-	Depth      int    `json:"depth,omitempty"`                        // how many commits are fetched; all unless stated
-	Submodules bool   `json:"submodules,omitempty"`                   // also check out submodules
-	Force      bool   `json:"force,omitempty"`                        // discard local edits and commits that are in the way
-	Username   string `json:"username,omitempty"`                     // for https and http
-	Password   string `json:"password,omitempty" secret:"true"`       // or token, for https and http; take it from a secret setting
-	Key        string `json:"key,omitempty" secret:"true"`            // a private SSH key without a passphrase; take it from a secret setting
-	KnownHosts string `json:"knownHosts,omitempty"`                   // the server's SSH keys, as ssh-keyscan prints them; else the machine must know them
+	// Ensure is whether the checkout exists.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the checkout's directory.
+	Path string `json:"path" id:"true"`
+	// URL is the repository's https, http, ssh, git or file URL, or its path. It is required unless the checkout is
+	// absent.
+	URL string `json:"url,omitempty"`
+	// Revision is a branch, tag or commit. Without it, a new checkout uses the default branch.
+	Revision string `json:"revision,omitempty"`
+	// Owner is the user who owns the files and runs git. The default is the directory's owner.
+	Owner string `json:"owner,omitempty"`
+	// Depth is the number of commits to fetch. The default is all commits.
+	Depth int `json:"depth,omitempty"`
+	// Submodules is whether submodules are checked out too.
+	Submodules bool `json:"submodules,omitempty"`
+	// Force is whether to discard local edits and commits that are in the way.
+	Force bool `json:"force,omitempty"`
+	// Username is the user name for https and http.
+	Username string `json:"username,omitempty"`
+	// Password is the password or token for https and http. Take it from a secret setting.
+	Password string `json:"password,omitempty" secret:"true"`
+	// Key is a private SSH key without a passphrase. Take it from a secret setting.
+	Key string `json:"key,omitempty" secret:"true"`
+	// KnownHosts is the server's SSH keys, as ssh-keyscan prints them. Without it, the machine must already know the keys.
+	KnownHosts string `json:"knownHosts,omitempty"`
 }
 
 func git() Definition {
@@ -43,12 +56,14 @@ var (
 	gitRevision = regexp.MustCompile(`^[\pL\w][\pL\w./+@#=,-]*$`) // a counted repetition of all letters would take 7 MB
 )
 
-// Validate implements Attributes.
+// Validate implements Attributes. It rejects values that git or ssh could mistake for options, and credentials in the
+// URL, where they would not be treated as secret.
 func (c *Checkout) Validate(string) error {
 	if err := checkPath("path", c.Path); err != nil {
 		return err
 	}
 
+	// A parse error alone is not fatal, because git@example.org:shop.git is valid for git but is not a URL.
 	u, err := url.Parse(c.URL)
 	switch {
 	case c.Revision != "" &&
@@ -64,9 +79,9 @@ func (c *Checkout) Validate(string) error {
 		return errors.New(
 			"url must begin with https://, http://, ssh://, git://, file:// or /, or be like git@example.org:shop.git")
 	case err == nil && u.User != nil && (u.Scheme != "ssh" || strings.Contains(u.User.String(), ":")):
-		return errors.New("url contains credentials: state them as username and password")
+		return errors.New("url contains credentials: specify them as username and password")
 	case c.Password != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https")):
-		return errors.New("password needs an https or http url: state key for SSH")
+		return errors.New("password needs an https or http url: use key for SSH")
 	}
 
 	return nil

@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -11,10 +10,14 @@ import (
 
 // HostsEntry is a name in /etc/hosts.
 type HostsEntry struct {
-	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the file has the name
-	Name      string   `json:"name" id:"true"`                         // the host name
-	Addresses []string `json:"addresses,omitempty"`                    // all its IPv4 and IPv6 addresses; required unless it is absent
-	Aliases   []string `json:"aliases,omitempty"`                      // all further names on its lines
+	// Ensure is whether the file contains the name.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Name is the host name.
+	Name string `json:"name" id:"true"`
+	// Addresses is the complete list of its IPv4 and IPv6 addresses. It is required unless the entry is absent.
+	Addresses []string `json:"addresses,omitempty"`
+	// Aliases is the complete list of additional names on its lines.
+	Aliases []string `json:"aliases,omitempty"`
 }
 
 func hosts() Definition {
@@ -33,7 +36,7 @@ func (h *HostsEntry) ID(string) string { return strings.ToLower(h.Name) }
 // Validate implements Attributes.
 func (h *HostsEntry) Validate(string) error {
 	if len(h.Addresses) == 0 && h.Ensure != "absent" {
-		return errors.New("addresses is missing: state at least one")
+		return errors.New("addresses is missing: specify at least one")
 	}
 
 	if slices.Contains(h.Aliases, "localhost") {
@@ -46,7 +49,11 @@ func (h *HostsEntry) Validate(string) error {
 		}
 	}
 
-	return cmp.Or(checkHostNames("name", h.Name), checkHostNames("aliases", h.Aliases...))
+	if err := checkHostNames("name", h.Name); err != nil {
+		return err
+	}
+
+	return checkHostNames("aliases", h.Aliases...)
 }
 
 func checkHostNames(attribute string, names ...string) error {

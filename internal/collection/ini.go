@@ -8,15 +8,24 @@ import (
 
 // INIKey is a key in a file with lines of the form key=value, and perhaps sections.
 type INIKey struct {
-	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the section has the key
-	Path      string   `json:"path" id:"true"`                         // the file
-	Section   string   `json:"section,omitempty" id:"true"`            // without brackets; by default the lines before the first section
-	Key       string   `json:"key" id:"true"`                          // the text before the equals sign
-	Value     *string  `json:"value,omitempty"`                        // the text after it, with any quotes; required unless the key is absent
-	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
-	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
-	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
-	Validator []string `json:"validate,omitempty"`                     // a program and its arguments that must accept the new file, which is %s
+	// Ensure is whether the section contains the key.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the path of the file.
+	Path string `json:"path" id:"true"`
+	// Section is the section's name, without brackets. The default is the lines before the first section.
+	Section string `json:"section,omitempty" id:"true"`
+	// Key is the text before the equals sign.
+	Key string `json:"key" id:"true"`
+	// Value is the text after the equals sign, including any quotes. It is required unless the key is absent.
+	Value *string `json:"value,omitempty"`
+	// Create is whether a missing file is created. The default is true.
+	Create *bool `json:"create,omitempty"`
+	// Owner is the owner of a newly created file. The default is root.
+	Owner string `json:"owner,omitempty"`
+	// Mode is the octal mode of a newly created file. The default is 644.
+	Mode string `json:"mode,omitempty"`
+	// Validator is a program and its arguments that must accept the new file. %s stands for the file's path.
+	Validator []string `json:"validate,omitempty"`
 }
 
 func ini() Definition {
@@ -31,7 +40,8 @@ func ini() Definition {
 // ID returns PATH#SECTION#KEY.
 func (k *INIKey) ID(string) string { return k.Path + "#" + k.Section + "#" + k.Key }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It rejects a section, key or value that would be read back differently after being
+// written to the file.
 func (k *INIKey) Validate(string) error {
 	value := *cmp.Or(k.Value, new(string))
 	switch {
@@ -45,6 +55,17 @@ func (k *INIKey) Validate(string) error {
 		return errors.New("value ends with a backslash, which would join it with the next line")
 	}
 
-	return cmp.Or(checkEditedFile(k.Path, k.Owner, k.Mode, k.Validator),
-		checkOneLine("section", k.Section), checkOneLine("key", k.Key), checkOneLine("value", value))
+	if err := checkEditedFile(k.Path, k.Owner, k.Mode, k.Validator); err != nil {
+		return err
+	}
+
+	if err := checkOneLine("section", k.Section); err != nil {
+		return err
+	}
+
+	if err := checkOneLine("key", k.Key); err != nil {
+		return err
+	}
+
+	return checkOneLine("value", value)
 }

@@ -8,7 +8,8 @@ import (
 // PluginDir has the executables of the plugins that are collections.
 const PluginDir = "/etc/muster-agent/collections"
 
-// InputFile returns the path of the file after whose change a resource must be applied again, or "".
+// InputFile returns the path of the local file that a resource depends on, or "". When that file changes, the resource
+// must be applied again.
 func InputFile(collection string, want json.RawMessage) string {
 	var archive Archive
 	var link Link

@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"regexp"
@@ -10,26 +9,37 @@ import (
 	"github.com/muster-hq/muster/internal/pattern"
 )
 
-// Line is a line in a file of which the rest is left alone.
+// Line is a line in a file. The rest of the file is left alone.
 type Line struct {
-	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the file has the line
-	Path      string   `json:"path" id:"true"`                         // the file
-	Line      string   `json:"line,omitempty"`                         // the whole line; required unless matching lines are absent
-	Match     string   `json:"match,omitempty" id:"true"`              // a regular expression for the lines that it replaces
-	After     string   `json:"after,omitempty"`                        // the line must follow a match of this regular expression; a new one follows the last
-	Before    string   `json:"before,omitempty"`                       // the line must precede the first match of this regular expression
-	Create    *bool    `json:"create,omitempty"`                       // whether a missing file is created; true by default
-	Owner     string   `json:"owner,omitempty"`                        // the user who gets a file that is created; root by default
-	Mode      string   `json:"mode,omitempty"`                         // the octal mode of a file that is created; 644 by default
-	Validator []string `json:"validate,omitempty"`                     // a program and its arguments that must accept the new file, which is %s
+	// Ensure is whether the file contains the line.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the path of the file.
+	Path string `json:"path" id:"true"`
+	// Line is the whole line. It is required unless the lines that match are to be absent.
+	Line string `json:"line,omitempty"`
+	// Match is a regular expression for the lines to replace.
+	Match string `json:"match,omitempty" id:"true"`
+	// After is a regular expression. The line must follow a match, and a new line is inserted after the last match.
+	After string `json:"after,omitempty"`
+	// Before is a regular expression. The line must precede its first match.
+	Before string `json:"before,omitempty"`
+	// Create is whether a missing file is created. The default is true.
+	Create *bool `json:"create,omitempty"`
+	// Owner is the owner of a newly created file. The default is root.
+	Owner string `json:"owner,omitempty"`
+	// Mode is the octal mode of a newly created file. The default is 644.
+	Mode string `json:"mode,omitempty"`
+	// Validator is a program and its arguments that must accept the new file. %s stands for the file's path.
+	Validator []string `json:"validate,omitempty"`
 }
 
 func lines() Definition {
 	return Definition{
-		Name:    "lines",
-		Noun:    "line",
-		New:     func() Attributes { return new(Line) },
-		Example: `{"path": "/etc/ssh/sshd_config", "match": "^#?PermitRootLogin ", "line": "PermitRootLogin no", "before": "^Match "}`,
+		Name: "lines",
+		Noun: "line",
+		New:  func() Attributes { return new(Line) },
+		Example: `{"path": "/etc/ssh/sshd_config", "match": "^#?PermitRootLogin ", ` +
+			`"line": "PermitRootLogin no", "before": "^Match "}`,
 	}
 }
 
@@ -42,21 +52,32 @@ func (l *Line) ID(name string) string {
 	return l.Path + "#" + name
 }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It checks the file, the line and the patterns, and rejects a match pattern so broad
+// that it could replace every line.
 func (l *Line) Validate(string) error {
-	err := cmp.Or(checkEditedFile(l.Path, l.Owner, l.Mode, l.Validator), checkOneLine("line", l.Line),
-		checkLinePattern("match", l.Match), checkLinePattern("after", l.After), checkLinePattern("before", l.Before))
-	if err != nil {
+	if err := checkEditedFile(l.Path, l.Owner, l.Mode, l.Validator); err != nil {
+		return err
+	}
+
+	if err := checkOneLine("line", l.Line); err != nil {
+		return err
+	}
+
+	if err := checkLinePattern("match", l.Match); err != nil {
+		return err
+	}
+
+	if err := checkAnchors(l.After, l.Before); err != nil {
 		return err
 	}
 
 	switch {
 	case strings.TrimSpace(l.Line) == "" && (l.Ensure != "absent" || l.Match == ""):
-		return errors.New("line is missing: state the whole line")
+		return errors.New("line is missing: specify the whole line")
 	case l.After != "" && l.Before != "":
-		return errors.New("state either after or before")
+		return errors.New("specify either after or before")
 	case l.Match != "" && regexp.MustCompile(l.Match).MatchString(""):
-		return errors.New("match also matches an empty text, and so perhaps every line: make it more specific")
+		return errors.New("match also matches an empty string, and so perhaps every line: make it more specific")
 	}
 
 	return nil
@@ -78,4 +99,13 @@ func checkLinePattern(attribute, text string) error {
 	}
 
 	return checkOneLine(attribute, text)
+}
+
+// checkAnchors checks the patterns that position a line or a block in its file.
+func checkAnchors(after, before string) error {
+	if err := checkLinePattern("after", after); err != nil {
+		return err
+	}
+
+	return checkLinePattern("before", before)
 }

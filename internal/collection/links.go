@@ -9,13 +9,20 @@ import (
 
 // Link is a symbolic or hard link.
 type Link struct {
-	Ensure string `json:"ensure,omitempty" enum:"present,absent"` // whether the link exists
-	Path   string `json:"path" id:"true"`                         // where the link is
-	Target string `json:"target,omitempty"`                       // what it points to; required unless a symbolic link is absent
-	Type   string `json:"type,omitempty" enum:"symbolic,hard"`    // symbolic unless stated
-	Owner  string `json:"owner,omitempty"`                        // of a symbolic link, by name or number
-	Group  string `json:"group,omitempty"`                        // of a symbolic link, by name or number
-	Force  bool   `json:"force,omitempty"`                        // replace a file or directory at the path; uninstalling puts it back
+	// Ensure is whether the link exists.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the path of the link.
+	Path string `json:"path" id:"true"`
+	// Target is what the link points to. It is required unless a symbolic link is absent.
+	Target string `json:"target,omitempty"`
+	// Type is the kind of link. The default is symbolic.
+	Type string `json:"type,omitempty" enum:"symbolic,hard"`
+	// Owner is the owner of a symbolic link, by name or number.
+	Owner string `json:"owner,omitempty"`
+	// Group is the group of a symbolic link, by name or number.
+	Group string `json:"group,omitempty"`
+	// Force is whether to replace a file or directory at the path. Uninstalling restores it.
+	Force bool `json:"force,omitempty"`
 }
 
 func links() Definition {
@@ -33,7 +40,8 @@ func (l *Link) ID(string) string { return l.Path }
 // Hard reports whether the link is a hard link.
 func (l *Link) Hard() bool { return l.Type == "hard" }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It rejects a target that is the link itself or lies below it, because the link would
+// form a loop.
 func (l *Link) Validate(string) error {
 	if err := checkPath("path", l.Path); err != nil {
 		return err
@@ -52,7 +60,7 @@ func (l *Link) Validate(string) error {
 	case strings.HasPrefix(leadsTo+"/", l.Path+"/"):
 		return errors.New("target leads to the link itself: path is where the link is, and target what it points to")
 	case l.Hard() && l.Owner+l.Group != "":
-		return errors.New("a hard link has the owner and group of its target: state them there")
+		return errors.New("a hard link has the owner and group of its target: set them there")
 	case l.Hard():
 		return checkPath("target", l.Target)
 	}

@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"errors"
 	"slices"
 	"strings"
@@ -9,15 +8,24 @@ import (
 
 // Mount is a mounted file system and its entry in /etc/fstab.
 type Mount struct {
-	Ensure  string `json:"ensure,omitempty" enum:"present,absent"` // absent unmounts it and removes the entry
-	Path    string `json:"path" id:"true"`                         // the mount point, which is created if it is missing
-	Device  string `json:"device,omitempty"`                       // a path, UUID=, LABEL= or other source; required unless it is absent
-	FSType  string `json:"fstype,omitempty"`                       // the type of the file system; auto by default
-	Options string `json:"options,omitempty"`                      // options of mount(8), separated by commas
-	Dump    int    `json:"dump,omitempty"`                         // the fifth field of the entry: 0 or 1
-	Pass    int    `json:"pass,omitempty"`                         // the order of checks at boot: 1, 2, or 0 for none
-	Mounted *bool  `json:"mounted,omitempty"`                      // whether it is mounted now; true by default, unless it has the option noauto
-	Persist *bool  `json:"persist,omitempty"`                      // whether it is in /etc/fstab; true by default
+	// Ensure is whether the mount exists. With absent, the file system is unmounted and the entry is removed.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Path is the mount point. It is created if it is missing.
+	Path string `json:"path" id:"true"`
+	// Device is a path, UUID=, LABEL= or another source. It is required unless the mount is absent.
+	Device string `json:"device,omitempty"`
+	// FSType is the file system type. The default is auto.
+	FSType string `json:"fstype,omitempty"`
+	// Options is a comma-separated list of mount(8) options.
+	Options string `json:"options,omitempty"`
+	// Dump is the fifth field of the entry: 0 or 1.
+	Dump int `json:"dump,omitempty"`
+	// Pass is the order of file system checks at boot: 1, 2, or 0 for no check.
+	Pass int `json:"pass,omitempty"`
+	// Mounted is whether the file system is mounted now. The default is true, unless the options include noauto.
+	Mounted *bool `json:"mounted,omitempty"`
+	// Persist is whether the mount is listed in /etc/fstab. The default is true.
+	Persist *bool `json:"persist,omitempty"`
 }
 
 func mounts() Definition {
@@ -38,14 +46,25 @@ func (m *Mount) HasOption(option string) bool {
 	return slices.Contains(strings.Split(m.Options, ","), option)
 }
 
-// Validate implements Attributes.
+// Validate implements Attributes. It requires values that form a valid line of /etc/fstab. That file is world-readable,
+// so passwords in the options are rejected.
 func (m *Mount) Validate(string) error {
-	if err := cmp.Or(checkPath("path", m.Path), checkOneLine("device", m.Device),
-		checkOneLine("options", m.Options)); err != nil || m.Ensure == "absent" {
+	if err := checkPath("path", m.Path); err != nil {
 		return err
 	}
 
+	if err := checkOneLine("device", m.Device); err != nil {
+		return err
+	}
+
+	if err := checkOneLine("options", m.Options); err != nil {
+		return err
+	}
+
+	mountsAtBoot := !m.HasOption("noauto") && (m.Persist == nil || *m.Persist)
 	switch {
+	case m.Ensure == "absent":
+		return nil
 	case !matchesWhole(`[^-#\s].*`, m.Device):
 		return errors.New("device must say what is mounted, and cannot begin with -, # or a space")
 	case !matchesWhole(`(\w[\w.-]*)?`, m.FSType) || m.FSType == "swap":
@@ -59,7 +78,7 @@ func (m *Mount) Validate(string) error {
 		return errors.New("options cannot contain remount, move or rbind")
 	case m.Dump < 0 || m.Dump > 1 || m.Pass < 0 || m.Pass > 2:
 		return errors.New("dump must be 0 or 1, and pass 0, 1 or 2")
-	case m.Mounted != nil && !*m.Mounted && !m.HasOption("noauto") && (m.Persist == nil || *m.Persist):
+	case m.Mounted != nil && !*m.Mounted && mountsAtBoot:
 		return errors.New("mounted is false, but the next boot would mount it: add noauto to the options")
 	case m.HasOption("bind"):
 		return checkPath("device", m.Device)

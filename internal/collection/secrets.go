@@ -7,22 +7,25 @@ import (
 	"strings"
 )
 
-// SecretsMember is the member of a step's wanted attributes that holds its Secrets. It travels with the attributes, so
-// that no copy of them lacks it, and collections refuse attributes from which it was not cut.
+// SecretsMember is the key under which a step's desired attributes carry their Secrets. Keeping both in one object
+// means that no copy of the attributes can lose track of its secrets. Collections reject the key as unknown, so callers
+// must remove it with CutSecrets.
 const SecretsMember = "_secret"
 
 // Mask stands for a secret in what an agent reports.
 const Mask = "***"
 
-// Secrets says what must not be shown of a resource. The zero value masks nothing.
+// Secrets describes which parts of a resource must not be shown. The zero value masks nothing.
 type Secrets struct {
-	Attributes []string `json:"attributes"`      // those that were rendered from secrets
-	Texts      []string `json:"texts,omitempty"` // secrets that are parts of them
+	Attributes []string `json:"attributes"`      // names of attributes rendered from secrets
+	Texts      []string `json:"texts,omitempty"` // secret strings within those attributes
 
-	public []string // the other stated attributes
+	public []string // names of the other attributes that are set
 }
 
-// CutSecrets returns wanted attributes without SecretsMember, and the secrets in them.
+// CutSecrets removes SecretsMember from the desired attributes want. It returns the remaining attributes and the
+// Secrets, to which it adds every string found in a secret attribute. If the member is missing or malformed, it returns
+// want unchanged and the zero Secrets.
 func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 	var s Secrets
 	if !bytes.Contains(want, []byte(`"`+SecretsMember+`"`)) {
@@ -50,8 +53,9 @@ func CutSecrets(want json.RawMessage) (json.RawMessage, Secrets) {
 	return encode(given), s
 }
 
-// MaskState returns an expected or observed state without secrets. Attributes that were not stated are masked too: they
-// may be derived from a secret, like a digest. The exceptions are "edits", which has names of files, and Differs.
+// MaskState returns an expected or observed state with its secrets masked. Attributes that the resource does not set
+// are masked too, because they may be derived from a secret, as a digest is. The exceptions are booleans, Differs, and
+// "edits", which holds file names.
 func (s Secrets) MaskState(state map[string]any) map[string]any {
 	if len(s.Attributes) == 0 || state == nil {
 		return state
@@ -77,16 +81,19 @@ func (s Secrets) MaskState(state map[string]any) map[string]any {
 	return out
 }
 
-// maskedPart is the length in bytes from which a part of a secret is masked. Tools quote, split and shorten what they
-// print.
+// maskedPart is the minimum length in bytes at which a fragment of a secret is masked. Fragments matter because tools
+// quote, split and truncate what they print.
 const maskedPart = 6
 
-// MaskText replaces the secrets in a string, and their longer parts.
+// MaskText replaces each secret in text with Mask, as well as each fragment of a secret that is at least maskedPart
+// bytes long. Overlapping and adjacent matches become a single Mask.
 func (s Secrets) MaskText(text string) string {
 	if len(s.Texts) == 0 {
 		return text
 	}
 
+	// Any longer fragment is covered by overlapping windows of maskedPart bytes, so it is enough to look for those
+	// windows. A shorter secret is a window by itself.
 	parts := map[string]bool{}
 	for _, secret := range s.Texts {
 		size := min(len(secret), maskedPart)
@@ -96,7 +103,7 @@ func (s Secrets) MaskText(text string) string {
 	}
 
 	var out strings.Builder
-	end := -1 // of the masked stretch
+	end := -1 // where the current masked range ends
 	for i := range len(text) {
 		for size := 1; size <= maskedPart && i+size <= len(text); size++ {
 			if !parts[text[i:i+size]] {
@@ -115,6 +122,7 @@ func (s Secrets) MaskText(text string) string {
 		}
 	}
 
+	// A match can start or end in the middle of a character.
 	return strings.ToValidUTF8(out.String(), "")
 }
 

@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"encoding/base64"
 	"encoding/binary"
 	"errors"
@@ -11,18 +10,23 @@ import (
 
 // SSHKeys is a set of public keys with which a user can log in.
 type SSHKeys struct {
-	Ensure    string   `json:"ensure,omitempty" enum:"present,absent"` // whether the keys are authorized
-	User      string   `json:"user" id:"true"`                         // whose ~/.ssh/authorized_keys has them
-	Keys      []string `json:"keys,omitempty"`                         // lines of that file: options if any, type, key, comment if any
-	Exclusive bool     `json:"exclusive,omitempty" id:"true"`          // remove the keys that no resource states
+	// Ensure is whether the keys are authorized.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// User is the user whose ~/.ssh/authorized_keys contains the keys.
+	User string `json:"user" id:"true"`
+	// Keys is a list of lines for that file, each with optional options, a type, a key and an optional comment.
+	Keys []string `json:"keys,omitempty"`
+	// Exclusive is whether to remove the keys that no resource lists.
+	Exclusive bool `json:"exclusive,omitempty" id:"true"`
 }
 
 func sshKeys() Definition {
 	return Definition{
-		Name:    "sshkeys",
-		Noun:    "set of SSH keys",
-		New:     func() Attributes { return new(SSHKeys) },
-		Example: `{"user": "deploy", "keys": ["ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ci"]}`,
+		Name: "sshkeys",
+		Noun: "set of SSH keys",
+		New:  func() Attributes { return new(SSHKeys) },
+		Example: `{"user": "deploy", ` +
+			`"keys": ["ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAABAgMEBQYHCAkKCwwNDg8QERITFBUWFxgZGhscHR4f ci"]}`,
 	}
 }
 
@@ -35,12 +39,13 @@ func (s *SSHKeys) ID(name string) string {
 	return s.User + "#" + name
 }
 
-// Validate implements Attributes.
+// Validate implements Attributes. Each key must be a complete, unique public key with options that sshd accepts. Errors
+// refer to keys by position, so that a private key pasted by mistake is never echoed.
 func (s *SSHKeys) Validate(string) error {
 	if removeAll := s.Exclusive && s.Ensure == "absent"; removeAll && len(s.Keys) > 0 {
-		return errors.New("an exclusive set that is absent removes all keys: leave out keys or exclusive")
+		return errors.New("an exclusive set that is absent removes all keys: omit keys or exclusive")
 	} else if !removeAll && len(s.Keys) == 0 {
-		return errors.New("keys is missing: state at least one public key")
+		return errors.New("keys is missing: specify at least one public key")
 	}
 
 	seen := map[string]bool{}
@@ -48,14 +53,18 @@ func (s *SSHKeys) Validate(string) error {
 		key, ok := ParseAuthorizedKey(line)
 		switch {
 		case strings.Contains(line, "PRIVATE KEY"):
-			return fmt.Errorf("keys: item %d is a private key; state the content of its .pub file", i+1)
-		case !ok || !key.complete():
+			return fmt.Errorf("keys: item %d is a private key; use the content of its .pub file", i+1)
+		case !ok || !key.isComplete():
 			return fmt.Errorf("keys: item %d is not a complete public key of the form [OPTIONS] TYPE BASE64 [COMMENT]", i+1)
 		case seen[key.Data]:
 			return fmt.Errorf("keys: item %d repeats an earlier key", i+1)
 		}
 
-		if err := cmp.Or(checkOneLine("it", strings.TrimSpace(line)), checkKeyOptions(key.Options)); err != nil {
+		if err := checkOneLine("it", strings.TrimSpace(line)); err != nil {
+			return fmt.Errorf("keys: item %d: %w", i+1, err)
+		}
+
+		if err := checkKeyOptions(key.Options); err != nil {
 			return fmt.Errorf("keys: item %d: %w", i+1, err)
 		}
 
@@ -123,8 +132,9 @@ func cutKeyField(text string) (field, rest string) {
 	return text, ""
 }
 
-// complete reports whether the data is the type and further whole strings of RFC 4251.
-func (k AuthorizedKey) complete() bool {
+// isComplete reports whether the key's data is well formed: a sequence of length-prefixed strings (RFC 4251), of which
+// the first repeats the key's type. A truncated key fails this test.
+func (k AuthorizedKey) isComplete() bool {
 	var fields []string
 	data := []byte(k.Data)
 	for len(data) >= 4 {

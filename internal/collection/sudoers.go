@@ -7,8 +7,10 @@ import (
 
 // Sudoers is a file of rules in /etc/sudoers.d. It has the name of the resource.
 type Sudoers struct {
-	Ensure  string `json:"ensure,omitempty" enum:"present,absent"` // whether the file exists
-	Content string `json:"content,omitempty"`                      // rules in the format of sudoers(5); required unless the file is absent
+	// Ensure is whether the file exists.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Content is the rules, in the format of sudoers(5). It is required unless the file is absent.
+	Content string `json:"content,omitempty"`
 }
 
 func sudoers() Definition {
@@ -26,7 +28,7 @@ func (s *Sudoers) ID(name string) string { return name }
 // Validate implements Attributes.
 func (s *Sudoers) Validate(string) error {
 	if strings.TrimSpace(s.Content) == "" && s.Ensure != "absent" {
-		return errors.New("content is missing: state the rules")
+		return errors.New("content is missing: specify the rules")
 	}
 
 	if strings.ContainsAny(s.Content, "\r\x00") {

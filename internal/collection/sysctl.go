@@ -7,11 +7,17 @@ import (
 
 // Sysctl is a parameter of the kernel.
 type Sysctl struct {
-	Ensure  string  `json:"ensure,omitempty" enum:"present,absent"` // absent stops setting it at boot, and leaves the running kernel alone
-	Key     string  `json:"key" id:"true"`                          // its name, with dots or slashes
-	Value   *string `json:"value,omitempty"`                        // its value; required unless it is absent
-	Persist *bool   `json:"persist,omitempty"`                      // whether it is set at boot; true by default
-	Apply   *bool   `json:"apply,omitempty"`                        // whether it is set in the running kernel; true by default
+	// Ensure is whether the parameter is set. With absent, it is no longer set at boot, and the running kernel is left
+	// alone.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Key is the parameter's name, with dots or slashes.
+	Key string `json:"key" id:"true"`
+	// Value is the parameter's value. It is required unless the parameter is absent.
+	Value *string `json:"value,omitempty"`
+	// Persist is whether the parameter is set at boot. The default is true.
+	Persist *bool `json:"persist,omitempty"`
+	// Apply is whether the parameter is set in the running kernel. The default is true.
+	Apply *bool `json:"apply,omitempty"`
 }
 
 func sysctl() Definition {

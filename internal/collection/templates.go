@@ -17,7 +17,8 @@ func IsTemplate(text string) bool {
 	return strings.Contains(text, "${") || strings.Contains(text, "<#") || strings.Contains(text, "<@")
 }
 
-// ParseObject decodes attributes without rounding numbers. An attribute that is null is not stated, and is left out.
+// ParseObject decodes attributes without rounding numbers. Null attributes count as unset and are dropped. The map is
+// never nil, even with an error.
 func ParseObject(attributes json.RawMessage) (map[string]any, error) {
 	var out map[string]any
 	if len(attributes) > 0 && decodeExact(attributes, &out) != nil {
@@ -38,13 +39,14 @@ func decodeExact(data []byte, into any) error {
 	return decoder.Decode(into)
 }
 
-// MapTexts returns a copy of a decoded JSON value in which replace has replaced each text.
+// MapTexts returns a copy of a decoded JSON value in which each string is replaced by the result of replace.
 func MapTexts(v any, replace func(text string) any) any {
 	return mapTyped(v, nil, func(text string, _ reflect.Type) any { return replace(text) })
 }
 
-// mapTyped is MapTexts for a value that will be decoded into type t. replace gets the type of each place, or nil if it
-// is unknown.
+// mapTyped is like MapTexts for a value that will be decoded into the Go type t. It passes replace the type into which
+// each string will be decoded, or nil if that is unknown. Object members are visited in sorted order, so calls are
+// deterministic.
 func mapTyped(v any, t reflect.Type, replace func(text string, t reflect.Type) any) any {
 	for t != nil && t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -114,8 +116,8 @@ func (d Definition) IsScript(attribute string) bool {
 	return d.field(attribute).Tag.Get("script") != ""
 }
 
-// Render returns the value of an attribute with its templates rendered. Where the attribute has no text, such as for a
-// number or a list, the result of a template is read as JSON. For the zero Definition, all results are strings.
+// Render returns the value of an attribute with its templates rendered. Where the attribute's type is not a string,
+// such as a number or a list, the rendered output is parsed as JSON. With the zero Definition, all results are strings.
 func (d Definition) Render(
 	attribute string, value any, render func(template string) (string, error),
 ) (_ any, err error) {
@@ -155,15 +157,17 @@ func encode(v any) json.RawMessage {
 	return data
 }
 
-// Check validates attributes as they stand in an application. templated names those that contain templates: their
-// values are validated only when they are rendered.
+// Check validates the attributes of a resource as they are written in an application, before rendering. templated lists
+// the attributes that contain templates, whose values can only be validated after rendering. Attributes that form the
+// id must not be templates, and secret attributes must be.
 func (d Definition) Check(id string, given map[string]any, templated []string) error {
 	shapes := maps.Clone(given)
 	for _, name := range slices.Sorted(maps.Keys(given)) {
 		switch isTemplate := slices.Contains(templated, name); {
 		case isTemplate && d.field(name).Tag.Get("id") != "":
 			return fmt.Errorf(
-				`attribute %q identifies the %s, so it cannot be a template: write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
+				`attribute %q identifies the %s, so it cannot be a template: `+
+					`write its value, or add "verbatim": true to keep the text as it is`, name, d.Noun)
 		case isTemplate:
 			shapes[name] = MapTexts(given[name], nullIfTemplate)
 		case d.IsSecret(name) && given[name] != "":
@@ -191,8 +195,9 @@ func nullIfTemplate(text string) any {
 	return text
 }
 
-// checkLiterals validates the attributes without templates. Those of the example stand in for the others, so an error
-// counts only if it is about a literal attribute alone.
+// checkLiterals validates the attributes that are not templates. Validate needs a complete resource, so values from the
+// definition's example stand in for the templated attributes. An error from Validate is returned only if the stand-ins
+// cannot have caused it.
 func (d Definition) checkLiterals(id string, given map[string]any, templated []string) error {
 	example, _ := ParseObject([]byte(d.Example))
 	trial := maps.Clone(given)
@@ -214,6 +219,8 @@ func (d Definition) checkLiterals(id string, given map[string]any, templated []s
 		return nil
 	}
 
+	// By convention, an error starts with the name of the attribute at fault. Ignore the error if it also mentions a
+	// templated attribute, or if an enum such as ensure is templated, because enums decide which rules apply.
 	words := strings.FieldsFunc(err.Error(), func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	involved := func(name string) bool { return slices.Contains(words, name) || d.field(name).Tag.Get("enum") != "" }
 	if len(words) == 0 || given[words[0]] == nil || slices.ContainsFunc(templated, involved) {

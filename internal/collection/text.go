@@ -1,7 +1,6 @@
 package collection
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -34,7 +33,7 @@ func matchesWhole(pattern, text string) bool {
 	return regexp.MustCompile(`^(?:` + pattern + `)$`).MatchString(text)
 }
 
-// checkEditedFile checks the attributes that lines and INI keys share.
+// checkEditedFile checks the attributes that lines, blocks and INI keys share.
 func checkEditedFile(path, owner, mode string, validate []string) error {
 	if err := checkLogin(owner); err != nil {
 		return fmt.Errorf("owner: the %w", err)
@@ -48,10 +47,15 @@ func checkEditedFile(path, owner, mode string, validate []string) error {
 		return errors.New("path cannot contain #")
 	}
 
-	return cmp.Or(CheckValidator(validate), checkPath("path", path))
+	if err := CheckValidator(validate); err != nil {
+		return err
+	}
+
+	return checkPath("path", path)
 }
 
-// CheckValidator checks a program with its arguments that must accept a file. It may be empty.
+// CheckValidator checks the command that validates a file before it is written. The command may be empty. Otherwise,
+// one of its arguments must contain %s.
 func CheckValidator(validate []string) error {
 	if len(validate) > 0 && !strings.Contains(strings.Join(validate[1:], " "), "%s") {
 		return errors.New(`validate needs an argument with %s for the file to check, as in ["sshd", "-t", "-f", "%s"]`)
@@ -60,7 +64,7 @@ func CheckValidator(validate []string) error {
 	return nil
 }
 
-// checkLogin checks the attribute user, if it is stated.
+// checkLogin returns an error unless user is empty or a valid login name.
 func checkLogin(user string) error {
 	if user != "" && (len(user) > 64 || !matchesWhole(`\w[\w.@-]*`, user)) {
 		return errors.New("user must be a login name: up to 64 letters, digits and _ . @ -")

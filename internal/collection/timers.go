@@ -1,20 +1,26 @@
 package collection
 
 import (
-	"cmp"
 	"errors"
 	"strings"
 )
 
-// Timer is a program that systemd runs by a calendar.
+// Timer is a program that systemd runs on a schedule.
 type Timer struct {
-	Ensure      string            `json:"ensure,omitempty" enum:"present,absent"` // whether the timer exists
-	Calendar    string            `json:"calendar,omitempty"`                     // when it runs, as in systemd.time(7); required unless it is absent
-	Command     []string          `json:"command,omitempty"`                      // the program and its arguments, without a shell; required unless it is absent
-	User        string            `json:"user,omitempty"`                         // who runs it; root by default
-	Environment map[string]string `json:"environment,omitempty"`                  // variables for the program
-	Persistent  bool              `json:"persistent,omitempty"`                   // make up for a run that was missed while the machine was off
-	Enabled     *bool             `json:"enabled,omitempty"`                      // whether it is started, now and at boot; true by default
+	// Ensure is whether the timer exists.
+	Ensure string `json:"ensure,omitempty" enum:"present,absent"`
+	// Calendar is when the program runs, as in systemd.time(7). It is required unless the timer is absent.
+	Calendar string `json:"calendar,omitempty"`
+	// Command is the program and its arguments, which run without a shell. It is required unless the timer is absent.
+	Command []string `json:"command,omitempty"`
+	// User is the user who runs the program. The default is root.
+	User string `json:"user,omitempty"`
+	// Environment is a set of variables for the program.
+	Environment map[string]string `json:"environment,omitempty"`
+	// Persistent is whether to make up for a run that was missed while the machine was off.
+	Persistent bool `json:"persistent,omitempty"`
+	// Enabled is whether the timer is started, now and at boot. The default is true.
+	Enabled *bool `json:"enabled,omitempty"`
 }
 
 func timers() Definition {
@@ -43,5 +49,9 @@ func (t *Timer) Validate(string) error {
 		return errors.New("command contains a NUL character")
 	}
 
-	return cmp.Or(checkLogin(t.User), checkVariables(t.Environment))
+	if err := checkLogin(t.User); err != nil {
+		return err
+	}
+
+	return checkVariables(t.Environment)
 }

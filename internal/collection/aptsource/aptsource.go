@@ -1,6 +1,7 @@
-// Package aptsource is one package repository of apt as people write it, in one line: "URL SUITE COMPONENT...", with
-// options in square brackets before it, as in sources.list(5). Who stores such a line and who acts on it read it alike.
-// The other package managers use the same line without a suite.
+// Package aptsource parses the location of a package repository. A location is one line in the style of
+// sources.list(5): "URL SUITE COMPONENT...", optionally preceded by options in square brackets. The server and the
+// agent share this parser, so they always agree on a line's meaning. Package managers other than apt use the same line
+// without a suite.
 package aptsource
 
 import (
@@ -13,7 +14,7 @@ import (
 	"unicode"
 )
 
-// Source is a repository. What Parse gives holds no blanks, line ends or credentials in any part.
+// Source is a package repository. No part of a Source returned by Parse contains spaces, line breaks or credentials.
 type Source struct {
 	Options    []Option // by name, each once
 	URL        string
@@ -32,14 +33,14 @@ var schemes = []string{
 	"http", "https", "file", "copy", "ftp", "mirror+http", "mirror+https", "mirror+file", "tor+http", "tor+https",
 }
 
-// Parse reads a location, with the components that are given beside it. A URL alone is a flat repository. An error says
-// what to change; it holds no credentials.
+// Parse parses and validates a location, and adds components to the components that the location lists. A URL with
+// neither a suite nor components is a flat repository. Errors say what to change and never contain credentials.
 func Parse(location string, components []string) (Source, error) {
 	var s Source
 	location = strings.TrimSpace(location)
 	if strings.ContainsFunc(location, unicode.IsControl) {
 		return Source{}, errors.New(
-			"location has several lines, or characters that nobody sees: write one line of plain text")
+			"location has several lines, or invisible characters: write one line of plain text")
 	}
 
 	rest, err := s.takeOptions(location)
@@ -49,11 +50,11 @@ func Parse(location string, components []string) (Source, error) {
 
 	words := strings.Fields(rest)
 	if len(words) == 0 {
-		return Source{}, errors.New(`location is missing: give a URL, or "URL SUITE COMPONENT..."`)
+		return Source{}, errors.New(`location is missing: specify a URL, or "URL SUITE COMPONENT..."`)
 	}
 
 	if words[0] == "deb" || words[0] == "deb-src" {
-		return Source{}, fmt.Errorf("location begins with the word %s: leave it out", words[0])
+		return Source{}, fmt.Errorf("location begins with the word %s: remove it", words[0])
 	}
 
 	s.URL = words[0]
@@ -61,14 +62,15 @@ func Parse(location string, components []string) (Source, error) {
 		return Source{}, err
 	}
 
+	var inlineComponents []string
 	if len(words) > 1 {
 		s.Suite = words[1]
-		words = words[2:]
-	} else if words = nil; len(components) == 0 {
+		inlineComponents = words[2:]
+	} else if len(components) == 0 {
 		s.Suite = Flat
 	}
 
-	for _, c := range slices.Concat(words, components) {
+	for _, c := range slices.Concat(inlineComponents, components) {
 		if !slices.Contains(s.Components, c) {
 			s.Components = append(s.Components, c)
 		}
@@ -82,6 +84,8 @@ var (
 	componentForm = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._~+/-]*$`)
 )
 
+// check validates the suite and the components. A suite that ends in "/" is a directory and takes no components, and
+// any other suite needs at least one.
 func (s *Source) check() error {
 	switch {
 	case s.Suite == "":
@@ -107,9 +111,12 @@ func (s *Source) check() error {
 	return nil
 }
 
-// quote is a word as an error shows it.
+// quote quotes a word for an error message, with any credentials redacted.
 func quote(word string) string { return fmt.Sprintf("%q", Redact(word)) }
 
+// checkURL returns an error unless text is a repository URL with a supported scheme and no credentials. apt appends
+// paths to the URL, so a fragment is never allowed, and a query is allowed only if mayHaveQuery is set, as it is for
+// mirror lists.
 func checkURL(text string, mayHaveQuery bool) error {
 	if strings.ContainsFunc(text, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return errors.New("the URL of location holds characters that no URL has: write them as %XX")
@@ -118,11 +125,11 @@ func checkURL(text string, mayHaveQuery bool) error {
 	scheme, _, _ := strings.Cut(text, ":")
 	u, err := url.Parse(text)
 	switch {
-	case err != nil: // the error would show it, with a password in it perhaps
+	case err != nil: // err quotes the URL, which may contain a password
 		return errors.New(
 			"location does not begin with a URL that can be read: write one such as https://deb.example.com/debian")
 	case u.Scheme == "":
-		return fmt.Errorf("location begins with %s, which is no URL: write one such as https://deb.example.com/debian",
+		return fmt.Errorf("location begins with %s, which is not a URL: write one such as https://deb.example.com/debian",
 			quote(text))
 	case !slices.Contains(schemes, scheme):
 		return fmt.Errorf("location begins with %q: use one of %s", scheme+":", strings.Join(schemes, ", "))
@@ -144,10 +151,10 @@ func checkURL(text string, mayHaveQuery bool) error {
 
 var credentials = regexp.MustCompile(`(^[A-Za-z0-9.+-]+:/*|//)[^/]*@`)
 
-// Redact hides login and password of the URLs in a word that somebody else wrote.
+// Redact masks the user name and password of any URL in word.
 func Redact(word string) string { return credentials.ReplaceAllString(word, "$1***@") }
 
-// String is the source in one line; equal sources have equal lines.
+// String formats the source as one line. Equal sources produce equal lines.
 func (s Source) String() string {
 	var b strings.Builder
 	for i, o := range s.Options {

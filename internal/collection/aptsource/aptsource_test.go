@@ -40,10 +40,10 @@ func TestParseSaysWhatToChange(t *testing.T) {
 	for location, text := range map[string]string{
 		"":                                   "location is missing",
 		"[trusted=yes]":                      "location is missing",
-		"deb https://deb.example.com s main": "leave it out",
+		"deb https://deb.example.com s main": "remove it",
 		"https://deb.example.com s main\nTrusted: yes": "write one line",
 		"https://deb.example.com Trusted: yes":         `"Trusted:" cannot be a suite`,
-		"bookworm main":                                `"bookworm", which is no URL`,
+		"bookworm main":                                `"bookworm", which is not a URL`,
 		"ssh://deb.example.com/ s main":                "use one of http, https, file",
 		"https:///debian s main":                       "names no server",
 		"file:srv s main":                              "no absolute path",
@@ -96,7 +96,7 @@ func TestKeyFiles(t *testing.T) {
 	}
 }
 
-// What is let through is one line of plain words, and is read as the same again.
+// An accepted location formats as one line of plain words, which parses to the same source.
 func FuzzParse(f *testing.F) {
 	f.Add("[signed-by=/etc/apt/keyrings/a.asc trusted=no] https://deb.example.com/debian bookworm main", "contrib")
 	f.Add("file:/srv/repo", "")

@@ -22,7 +22,8 @@ const (
 	Priority        = "priority"
 )
 
-// takeOptions reads the square brackets that text begins with, if any, and gives what follows.
+// takeOptions parses the options in square brackets at the start of text, if there are any, into s.Options. It sorts
+// them by name and returns the text after the brackets. Unknown, invalid and repeated options are errors.
 func (s *Source) takeOptions(text string) (rest string, err error) {
 	inner, bracket := strings.CutPrefix(text, "[")
 	if !bracket {
@@ -57,6 +58,7 @@ var (
 	fingerprintForm = regexp.MustCompile(`^[0-9A-F]{40}!?$`)
 )
 
+// checkOption returns an error unless name is a supported option and value is valid for it.
 func checkOption(name, value string) error {
 	switch name {
 	case Trusted, CheckValidUntil:
@@ -72,23 +74,9 @@ func checkOption(name, value string) error {
 			return fmt.Errorf("option priority of location is a number from 1 to 200, not %q", value)
 		}
 	case Architectures:
-		for arch := range strings.SplitSeq(value, ",") {
-			if !archForm.MatchString(arch) {
-				return fmt.Errorf(
-					"option arch of location: %q cannot be an architecture: write one such as amd64, more with commas", arch)
-			}
-		}
+		return checkArchitectures(value)
 	case SignedBy:
-		for key := range strings.SplitSeq(value, ",") {
-			if strings.HasPrefix(key, "https://") && checkURL(key, false) == nil {
-				continue
-			}
-
-			if !fingerprintForm.MatchString(key) && (!keyForm.MatchString(key) || path.Clean(key) != key) {
-				return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a "+
-					"fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
-			}
-		}
+		return checkSigningKeys(value)
 	default:
 		return fmt.Errorf("option %s of location is not known: use %s, %s, %s, %s, %s or %s",
 			quote(name), Architectures, CheckValidUntil, Mirrors, Priority, SignedBy, Trusted)
@@ -97,7 +85,33 @@ func checkOption(name, value string) error {
 	return nil
 }
 
-// KeyFiles are the paths that signed-by names.
+// checkArchitectures checks the comma-separated value of the arch option.
+func checkArchitectures(list string) error {
+	for arch := range strings.SplitSeq(list, ",") {
+		if !archForm.MatchString(arch) {
+			return fmt.Errorf(
+				"option arch of location: %q cannot be an architecture: write one such as amd64, more with commas", arch)
+		}
+	}
+
+	return nil
+}
+
+// checkSigningKeys checks the comma-separated value of the signed-by option.
+func checkSigningKeys(list string) error {
+	for key := range strings.SplitSeq(list, ",") {
+		isURL := strings.HasPrefix(key, "https://") && checkURL(key, false) == nil
+		isFile := keyForm.MatchString(key) && path.Clean(key) == key
+		if !isURL && !isFile && !fingerprintForm.MatchString(key) {
+			return fmt.Errorf("option signed-by of location: %s is neither the absolute path of a key file nor a "+
+				"fingerprint of 40 hexadecimal capitals nor an https URL", quote(key))
+		}
+	}
+
+	return nil
+}
+
+// KeyFiles returns the file paths in the signed-by option.
 func (s Source) KeyFiles() []string {
 	var files []string
 	for _, o := range s.Options {

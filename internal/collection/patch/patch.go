@@ -1,5 +1,5 @@
-// Package patch defines what server and agent exchange about updates: the inventory document, and the arguments and
-// output of the steps that patch and reboot a machine.
+// Package patch defines the data that the server and the agent exchange about operating system updates. That is the
+// inventory document of available updates, and the arguments and output of the steps that patch and reboot a machine.
 package patch
 
 import (
@@ -43,7 +43,7 @@ type Update struct {
 // The values of Update.Held.
 const (
 	Hold     = "hold"      // by the package manager's own means
-	Pinned   = "pinned"    // an application states its version
+	Pinned   = "pinned"    // an application specifies its version
 	Phased   = "phased"    // the distribution has not released it to this machine yet
 	KeptBack = "kept back" // it needs a removal, or a change of a held package
 )
@@ -51,7 +51,9 @@ const (
 // MaxText is the size of an error or a reason in bytes.
 const MaxText = 1000
 
-// ParseUpdates decodes and validates a document.
+// ParseUpdates decodes and validates the inventory document of available updates. It checks package names and versions,
+// and limits free-form strings to MaxText bytes without control characters. A document must contain a refresh time or
+// an error.
 func ParseUpdates(data []byte) (u Updates, err error) {
 	if err := jsonv2.Unmarshal(data, &u); err != nil {
 		return u, err

@@ -1,4 +1,5 @@
-// Package pkgname defines the names of package managers and packages, and the ids of packages, for server and agent.
+// Package pkgname validates the names of package managers, packages and versions, and builds package ids. The server
+// and the agent both use it.
 package pkgname
 
 import (
@@ -43,7 +44,7 @@ func Valid(name string) bool { return len(name) <= maxLength && nameForm.MatchSt
 // CheckVersion returns an error unless some package manager accepts a version.
 func CheckVersion(version string) error {
 	if len(version) > maxLength || !versionForm.MatchString(version) {
-		return fmt.Errorf("%q cannot be the version of a package; state one exactly as the package manager writes it",
+		return fmt.Errorf("%q cannot be the version of a package; specify one exactly as the package manager writes it",
 			version)
 	}
 
@@ -69,7 +70,7 @@ func ID(name string, others map[string]string) string {
 	return name
 }
 
-// For returns the name that an id has for a manager.
+// For returns the package's name for the given manager, from an id built by ID.
 func For(id, manager string) string {
 	if _, rest, ok := strings.Cut(id, ","+manager+"="); ok {
 		id = rest

@@ -1,5 +1,6 @@
-// Package version orders the versions of packages as their package managers do. Its functions return a negative number
-// if the first version is older, zero if both are equal, and a positive number otherwise. They accept any text.
+// Package version compares package versions the way their package managers do. Its functions return a negative number
+// if the first version is older, zero if the versions are equal, and a positive number otherwise. They accept any
+// string.
 package version
 
 import (
@@ -28,8 +29,8 @@ func Debian(a, b string) int {
 	return cmp.Or(compareDigits(epochA, epochB), debianPart(upstreamA, upstreamB), debianPart(releaseA, releaseB))
 }
 
-// Installed compares an installed version with one that a person gave, by the rules of a family of operating systems.
-// Epoch and release count only if given has them: 1:9.2-3 is equal to 9.2.
+// Installed compares an installed version with a version that a user specified, by the rules of an operating system
+// family. The epoch and the release are compared only if given includes them, so 1:9.2-3 equals 9.2.
 func Installed(family, installed, given string) int {
 	part := debianPart
 	switch strings.ToLower(family) {
@@ -43,6 +44,8 @@ func Installed(family, installed, given string) int {
 		part(release, cmp.Or(givenRelease, release)))
 }
 
+// debianPart compares two upstream versions or two releases as dpkg does. Runs of digits are compared as numbers, and
+// other characters by their debianRank.
 func debianPart(a, b string) int {
 	for a != "" || b != "" {
 		if order := cmp.Compare(debianRank(a), debianRank(b)); order != 0 {
