@@ -1,5 +1,5 @@
-// Package allow names what the owner of a machine can let the server do there. Agents decide with it, and the server
-// predicts their refusals.
+// Package allow defines the permissions that a machine's owner can grant the server. Agents enforce them, and the
+// server uses them to predict which requests an agent will refuse.
 package allow
 
 import (
@@ -14,7 +14,7 @@ type Permission string
 // The permissions.
 const (
 	Inventory Permission = "inventory" // always allowed
-	Changes   Permission = "changes"   // applications, handlers, dry runs, enforcement and upgrades of the agent; root access
+	Changes   Permission = "changes"   // applications, handlers, dry runs, enforcement, agent upgrades; root access
 	Files     Permission = "files"     // reading files and sensors
 	Patch     Permission = "patch"     // updates and reboots
 	Commands  Permission = "commands"  // commands, scripts and checks
@@ -27,10 +27,10 @@ const Fact = "allow"
 // All returns all permissions.
 func All() List { return List{Inventory, Changes, Files, Patch, Commands, Sessions} }
 
-// List is what a machine allows. Nil allows everything. It is a flag.Value.
+// List is the set of permissions that a machine grants. A nil List allows everything. List implements flag.Value.
 type List []Permission
 
-// Set adds the permissions in a string, which commas separate. It fails for an unknown or empty one.
+// Set adds the permissions in a comma-separated string. It fails if a permission is unknown or empty.
 func (l *List) Set(text string) error {
 	for word := range strings.SplitSeq(text, ",") {
 		p := Permission(strings.TrimSpace(word))

@@ -1,5 +1,6 @@
-// Package atomicfile replaces Muster's own files. Readers see the old or the new content, never a part, and the new
-// content survives a power failure once the call has returned. Files of managed machines are written by agent/sys.
+// Package atomicfile atomically replaces Muster's own files. Readers see either the old or the new content, and the new
+// content survives a power failure once the call has returned. Managed files on a host are written by agent/sys
+// instead.
 package atomicfile
 
 import (
@@ -30,8 +31,8 @@ func Write(path string, data []byte) error {
 	return Commit(f, path)
 }
 
-// Commit closes the temporary file f and renames it to path, which must be on the same file system. It deletes f if
-// that fails. After an error of the last step, the sync of the directory, path has the new content but may lose it in a
+// Commit syncs and closes the temporary file f, and renames it to path, which must be on the same file system. If that
+// fails, it deletes f. If only the final sync of the directory fails, path has the new content but may lose it in a
 // power failure.
 func Commit(f *os.File, path string) error {
 	err := errors.Join(f.Sync(), f.Close())
@@ -55,7 +56,7 @@ func Discard(f *os.File) {
 }
 
 // SyncDir makes the creations, renames and deletions in a directory durable. It does nothing where a directory cannot
-// be synced: on Windows, on some network file systems, and without the right to read it.
+// be synced: on Windows, on some network file systems, and without permission to read the directory.
 func SyncDir(dir string) error {
 	if runtime.GOOS == "windows" {
 		return nil

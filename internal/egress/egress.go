@@ -1,4 +1,5 @@
-// Package egress connects to addresses that tenants provide, and keeps them out of the site's own network.
+// Package egress connects to addresses that tenants provide, without letting tenants reach the cluster's private
+// network.
 package egress
 
 import (
@@ -30,8 +31,8 @@ func New(allow []netip.Prefix, option string) *Dialer {
 	return &Dialer{Resolve: resolve, Dial: (&net.Dialer{Timeout: dialTimeout}).DialContext, allow: allow, option: option}
 }
 
-// ForbiddenError means that a host has no address, or one that is neither public nor allowed. It does not say which,
-// since that would reveal the names of the site's network.
+// ForbiddenError means that a host name either does not resolve, or resolves to an address that is neither public nor
+// allowed. It does not say which, because that would let tenants discover internal host names.
 type ForbiddenError struct{ host, option string }
 
 // Error implements error.
@@ -41,8 +42,9 @@ func (e *ForbiddenError) Error() string {
 		e.host, e.option)
 }
 
-// DialContext resolves a name, checks all its addresses, and connects to one of them. Tenants read its errors and those
-// of the connection, so they have no address: not that of the name, of the resolver or of this node.
+// DialContext resolves the host in address and connects to the first of its IP addresses that responds. It returns a
+// *ForbiddenError if any of them is not allowed. Tenants can see errors from the dial and from the connection, so those
+// errors never contain the IP address of the host, the resolver or this node.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
@@ -58,6 +60,7 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 		return nil, &ForbiddenError{host, d.option}
 	}
 
+	// Dial the checked addresses, not the name. A second lookup could return a different, private address.
 	for _, a := range addrs {
 		var conn net.Conn
 		if conn, err = d.Dial(ctx, network, net.JoinHostPort(a.String(), port)); err == nil {
@@ -150,8 +153,8 @@ func reserved() []string {
 }
 
 func isPublic(a netip.Addr) bool {
-	if !a.IsGlobalUnicast() || a.IsPrivate() || a.IsLoopback() ||
-		a.IsLinkLocalUnicast() || a.IsMulticast() || a.IsUnspecified() {
+	// IsGlobalUnicast excludes loopback, link-local, multicast and unspecified addresses, but not private ones.
+	if !a.IsGlobalUnicast() || a.IsPrivate() {
 		return false
 	}
 

@@ -22,9 +22,10 @@ const (
 	smallestHeap   = 4 << 20 // the runtime scales this by GOGC, and never collects below the result
 )
 
-// Floor lets a small heap grow to a floor before it is collected, until release is called. Otherwise a busy node with a
-// small heap spends much of its processor time on collections. A heap above half the floor is collected as usual. It
-// sets GOGC for the whole process after each collection, and does nothing if GOGC or GOMEMLIMIT is set.
+// Floor lets a small heap grow to a minimum size between collections, until release is called. Without it, a busy node
+// with a small heap spends much of its CPU time collecting garbage. A heap larger than half the floor is collected as
+// usual. Floor works by adjusting GOGC for the whole process after each collection, and does nothing if GOGC or
+// GOMEMLIMIT is set.
 func Floor() (release func()) {
 	if os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" {
 		return func() {}

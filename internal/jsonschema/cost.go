@@ -3,9 +3,12 @@ package jsonschema
 import (
 	"encoding/json"
 	"errors"
+	"maps"
+	"slices"
+
+	"strings"
 
 	"github.com/muster-hq/muster/internal/pattern"
-	"strings"
 )
 
 // maxSize is the largest size of a schema, as sizeOf counts it.
@@ -13,32 +16,39 @@ const maxSize = 5000
 
 var errTooLarge = errors.New("it is too large: use fewer rules, and shorter repetitions in patterns")
 
-// sizeOf returns the size of a schema: the number of its JSON values, of which objects count ten times, and the cost of
-// its patterns. It stops counting above limit.
+// sizeOf estimates the cost of a decoded schema. An object counts as 10, any other JSON value as 1, and a regular
+// expression as its pattern.Cost. The result is exact only up to limit, beyond which patterns are no longer parsed.
 func sizeOf(v any, limit int) int {
 	size := 1
 	switch v := v.(type) {
 	case []any:
-		for _, e := range v {
-			size += sizeOf(e, limit-size)
+		for _, item := range v {
+			size += sizeOf(item, limit-size)
 		}
 	case map[string]any:
 		size = 10
-		for word, e := range v {
-			size += sizeOf(e, limit-size)
-			if text, ok := e.(string); ok && word == "pattern" {
+		for keyword, value := range v {
+			size += sizeOf(value, limit-size)
+			for _, text := range patternsOf(keyword, value) {
 				size += patternSize(text, limit-size)
-			}
-
-			if patterns, ok := e.(map[string]any); ok && word == "patternProperties" {
-				for text := range patterns {
-					size += patternSize(text, limit-size)
-				}
 			}
 		}
 	}
 
 	return size
+}
+
+// patternsOf returns the regular expressions that a schema keyword defines, if any.
+func patternsOf(keyword string, value any) []string {
+	if text, ok := value.(string); ok && keyword == "pattern" {
+		return []string{text}
+	}
+
+	if patterns, ok := value.(map[string]any); ok && keyword == "patternProperties" {
+		return slices.Collect(maps.Keys(patterns))
+	}
+
+	return nil
 }
 
 // patternSize returns the cost of a regular expression, or more than limit.
@@ -58,31 +68,32 @@ func patternSize(text string, limit int) int {
 // interrupted. The zero value is ready for use.
 type Checker struct{ work int }
 
-// maxWork bounds the sum of the sizes of schemas times those of their values. The most expensive checks within it take
-// some seconds.
+// maxWork limits the work of a Checker, where each check costs the schema's size times the value's length. The most
+// expensive checks within this limit take a few seconds.
 const maxWork = 1 << 26
 
-// compileWork is what compiling a schema takes, as bytes of a value whose check takes as long.
+// compileWork is the cost of compiling a schema, expressed as the length of a value that takes as long to check.
 const compileWork = 20
 
-// Check validates a value against a schema. The error says where and why, without quoting the value. null is no value,
-// and accepted. Numbers and booleans are also accepted as text, and text as numbers and booleans, since users on a
-// command line type both alike. Check also returns an error if the checks so far would take too long with this one.
+// Check validates a value against a schema. The error says where and why the value is invalid, without quoting it. A
+// null value counts as unset and is always accepted. Numbers and booleans are accepted as strings and vice versa,
+// because they look the same on a command line. Check also fails if this check would exceed the Checker's work limit.
 func (c *Checker) Check(s *Schema, value json.RawMessage) error {
 	return c.CheckMasked(s, value, Mask{})
 }
 
-// Mask says which strings of a value stand for unknown values. With the zero Mask, none does.
+// Mask identifies the strings in a value that are placeholders for unknown content. The zero Mask matches nothing.
 type Mask struct {
-	Text   string // such a string
-	Inside bool   // also the strings that contain it
+	Text   string // the placeholder
+	Inside bool   // whether strings that contain Text are placeholders too
 }
 
 func (m Mask) hides(text string) bool {
 	return text == m.Text || (m.Inside && strings.Contains(text, m.Text))
 }
 
-// CheckMasked is Check for a value with masks. It accepts what these may make valid.
+// CheckMasked is like Check for a value that contains placeholders. It ignores errors that may depend on the hidden
+// content.
 func (c *Checker) CheckMasked(s *Schema, value json.RawMessage, mask Mask) error {
 	c.work += s.size * (len(value) + compileWork)
 	if c.work > maxWork {

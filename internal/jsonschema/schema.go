@@ -1,6 +1,6 @@
-// Package jsonschema validates values against the JSON Schema of parameters and settings: draft 2020-12 with the
-// additions of the API contract (section 3.2). Its cost is bounded: references are refused, patterns are RE2, and large
-// schemas check only short values.
+// Package jsonschema validates parameters and settings against JSON Schema. It supports draft 2020-12, with the
+// additions in section 3.2 of the API contract. Schemas come from users, so the cost of validation is bounded:
+// references are rejected, patterns use RE2, and a large schema can only check short values.
 package jsonschema
 
 import (
@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -28,7 +29,8 @@ type Schema struct {
 // location names the schema within the library. Errors never show it.
 const location = "urn:muster:schema"
 
-// Compile compiles a schema. An empty one, null and an object without rules accept every value.
+// Compile compiles a schema. Empty input, null, and an object without rules accept every value. Compile fails if the
+// schema is invalid, exceeds maxSize, or uses references.
 func Compile(raw json.RawMessage) (*Schema, error) {
 	if len(bytes.TrimSpace(raw)) == 0 || string(bytes.TrimSpace(raw)) == "null" {
 		return &Schema{}, nil
@@ -49,12 +51,12 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 		return nil, errTooLarge
 	}
 
-	if err := ours(object, "schema"); err != nil {
+	if err := normalize(object, "schema"); err != nil {
 		return nil, err
 	}
 
 	c := jsonschema.NewCompiler()
-	c.UseLoader(nowhere{})
+	c.UseLoader(noLoader{})
 	if err := c.AddResource(location, object); err != nil {
 		return nil, errors.New("it cannot be read as a JSON Schema")
 	}
@@ -68,11 +70,11 @@ func Compile(raw json.RawMessage) (*Schema, error) {
 	return &Schema{compiled: compiled, types: typesOf(object["type"]), secret: secret, size: size}, nil
 }
 
-// nowhere implements jsonschema.URLLoader and loads nothing.
-type nowhere struct{}
+// noLoader implements jsonschema.URLLoader and loads nothing.
+type noLoader struct{}
 
 // Load returns an error.
-func (nowhere) Load(string) (any, error) {
+func (noLoader) Load(string) (any, error) {
 	return nil, errors.New("external schemas are not supported")
 }
 
@@ -84,10 +86,11 @@ func decode(raw json.RawMessage) (any, error) {
 		return nil, errors.New("it is not JSON")
 	}
 
-	return v, finite(v)
+	return v, checkNumbers(v)
 }
 
-func finite(v any) error {
+// checkNumbers returns an error if v contains a number outside the range of a float64.
+func checkNumbers(v any) error {
 	switch v := v.(type) {
 	case json.Number:
 		if _, err := strconv.ParseFloat(v.String(), 64); err != nil {
@@ -95,13 +98,13 @@ func finite(v any) error {
 		}
 	case []any:
 		for _, e := range v {
-			if err := finite(e); err != nil {
+			if err := checkNumbers(e); err != nil {
 				return err
 			}
 		}
 	case map[string]any:
 		for _, e := range v {
-			if err := finite(e); err != nil {
+			if err := checkNumbers(e); err != nil {
 				return err
 			}
 		}
@@ -110,91 +113,108 @@ func finite(v any) error {
 	return nil
 }
 
-// ours converts a schema of the contract to the standard: "required": true of a property becomes an entry in the list
-// of the enclosing object. It refuses unsupported keywords; path locates them in the error.
-func ours(s map[string]any, path string) error {
-	for _, word := range []string{"$ref", "$dynamicRef", "$recursiveRef", "$schema", "$id"} {
-		if _, ok := s[word]; ok {
-			return fmt.Errorf("%s: %s is not supported: insert the schema that it refers to", path, word)
+// normalize converts a schema and its subschemas, in place, from the dialect of the API contract to standard JSON
+// Schema. It rejects unsupported keywords. path is the schema's location, for error messages.
+func normalize(schema map[string]any, path string) error {
+	if err := checkKeywords(schema, path); err != nil {
+		return err
+	}
+
+	// This must come before the subschemas are normalized, which removes their boolean "required".
+	hoistRequired(schema)
+
+	for keyword, value := range schema {
+		for _, sub := range subschemas(keyword, value, path+"."+keyword) {
+			if err := normalize(sub.schema, sub.path); err != nil {
+				return err
+			}
 		}
 	}
 
-	for _, word := range []string{"secret", "password"} { // a string such as "true" would mark nothing
-		if v, ok := s[word]; ok && v != nil && v != true && v != false {
-			return fmt.Errorf("%s: %s must be true or false, without quotes", path, word)
+	return nil
+}
+
+// checkKeywords rejects references, unknown types, and secrecy flags that are not booleans. It ignores subschemas.
+func checkKeywords(schema map[string]any, path string) error {
+	for _, keyword := range []string{"$ref", "$dynamicRef", "$recursiveRef", "$schema", "$id"} {
+		if _, ok := schema[keyword]; ok {
+			return fmt.Errorf("%s: %s is not supported: insert the schema that it refers to", path, keyword)
 		}
 	}
 
-	for _, t := range typesOf(s["type"]) {
+	// A string such as "true" would silently leave the value unprotected.
+	for _, keyword := range []string{"secret", "password"} {
+		if v := schema[keyword]; v != nil && v != true && v != false {
+			return fmt.Errorf("%s: %s must be true or false, without quotes", path, keyword)
+		}
+	}
+
+	for _, t := range typesOf(schema["type"]) {
 		if !slices.Contains([]string{"string", "integer", "number", "boolean", "array", "object", "null"}, t) {
 			return fmt.Errorf("%s: type %q is unknown: use string, integer, number, boolean, array or object", path, t)
 		}
 	}
 
-	if _, old := s["required"].(bool); old {
-		delete(s, "required")
-	}
-
-	if props, ok := s["properties"].(map[string]any); ok {
-		needed, _ := s["required"].([]any)
-		names := make([]string, 0, len(props))
-		for name := range props {
-			names = append(names, name)
-		}
-
-		slices.Sort(names)
-		for _, name := range names {
-			if p, ok := props[name].(map[string]any); ok && p["required"] == true {
-				needed = append(needed, name)
-			}
-		}
-
-		if len(needed) > 0 {
-			s["required"] = unique(needed)
-		}
-	}
-
-	return within(s, path)
+	return nil
 }
 
-// within converts the schemas inside a schema.
-func within(s map[string]any, path string) error {
-	for word, v := range s {
-		at := path + "." + word
-		switch word {
-		case "enum", "const", "default", "examples", "required", "type":
-			continue
-		case "properties", "patternProperties", "$defs", "definitions", "dependentSchemas":
-			if members, ok := v.(map[string]any); ok {
-				for name, m := range members {
-					if o, ok := m.(map[string]any); ok {
-						if err := ours(o, at+"."+name); err != nil {
-							return err
-						}
-					}
-				}
-			}
+// hoistRequired adds each property that is marked "required": true to the schema's own "required" list, which is where
+// the standard expects it. It removes a boolean "required" from the schema itself.
+func hoistRequired(schema map[string]any) {
+	if _, isBool := schema["required"].(bool); isBool {
+		delete(schema, "required")
+	}
 
-			continue
-		}
+	properties, ok := schema["properties"].(map[string]any)
+	if !ok {
+		return
+	}
 
-		switch v := v.(type) {
-		case map[string]any:
-			if err := ours(v, at); err != nil {
-				return err
-			}
-		case []any:
-			for i, e := range v {
-				if o, ok := e.(map[string]any); ok {
-					if err := ours(o, at+"["+strconv.Itoa(i)+"]"); err != nil {
-						return err
-					}
-				}
-			}
+	required, _ := schema["required"].([]any)
+	for _, name := range slices.Sorted(maps.Keys(properties)) {
+		if property, ok := properties[name].(map[string]any); ok && property["required"] == true {
+			required = append(required, name)
 		}
 	}
 
-	return nil
+	if len(required) > 0 {
+		schema["required"] = unique(required)
+	}
+}
+
+// subschema is a schema inside another schema, with its location for error messages.
+type subschema struct {
+	schema map[string]any
+	path   string
+}
+
+// subschemas returns the schemas in the value of a keyword. path is the keyword's location.
+func subschemas(keyword string, value any, path string) []subschema {
+	var found []subschema
+	addIfObject := func(v any, path string) {
+		if schema, ok := v.(map[string]any); ok {
+			found = append(found, subschema{schema, path})
+		}
+	}
+
+	switch keyword {
+	case "enum", "const", "default", "examples", "required", "type":
+		// These keywords hold data, even if it looks like a schema.
+	case "properties", "patternProperties", "$defs", "definitions", "dependentSchemas":
+		members, _ := value.(map[string]any)
+		for name, member := range members {
+			addIfObject(member, path+"."+name)
+		}
+	default:
+		// Any other keyword may hold a single schema or a list of schemas.
+		addIfObject(value, path)
+		items, _ := value.([]any)
+		for i, item := range items {
+			addIfObject(item, path+"["+strconv.Itoa(i)+"]")
+		}
+	}
+
+	return found
 }
 
 func unique(list []any) []any {
@@ -227,7 +247,8 @@ func typesOf(v any) []string {
 	return nil
 }
 
-// check validates a value without a bound.
+// check validates a value without enforcing a work limit. It reports one violation, skipping violations that may be due
+// to a masked string. The error never quotes the value, nor the allowed values of a secret.
 func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	if s.compiled == nil || len(value) == 0 || string(value) == "null" {
 		return nil
@@ -243,7 +264,7 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 		return nil
 	}
 
-	if s.reads(v) {
+	if s.matchesConverted(v) {
 		return nil
 	}
 
@@ -267,8 +288,9 @@ func (s *Schema) check(value json.RawMessage, mask Mask) error {
 	return errors.New(explain(at))
 }
 
-// reads reports whether a string matches as the number or boolean that it spells, or a number or boolean as text.
-func (s *Schema) reads(v any) bool {
+// matchesConverted reports whether v is valid after converting a string to the JSON value that it spells, or a number
+// or boolean to a string.
+func (s *Schema) matchesConverted(v any) bool {
 	wants := func(types ...string) bool {
 		return slices.ContainsFunc(s.types, func(t string) bool { return slices.Contains(types, t) })
 	}
@@ -294,8 +316,8 @@ func leaf(e *jsonschema.ValidationError) *jsonschema.ValidationError {
 	return e
 }
 
-// certainLeaf is leaf for the errors of a value that do not depend on its masked strings. It returns nil if there is
-// none.
+// certainLeaf returns the first leaf in the error tree e that is an error no matter what the masked strings in value
+// stand for. It returns nil if the hidden content could make the value valid.
 func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *jsonschema.ValidationError) {
 	at := valueAt(value, e.InstanceLocation)
 	if text, ok := at.(string); ok && mask.hides(text) {
@@ -307,6 +329,7 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 	case *kind.AnyOf, *kind.OneOf:
 		alternatives = true
 	case *kind.UniqueItems, *kind.Const, *kind.Enum, *kind.Not, *kind.Contains, *kind.MinContains, *kind.MaxContains:
+		// These keywords compare whole values, so a mask anywhere inside makes the outcome uncertain.
 		if strings.Contains(fmt.Sprint(at), mask.Text) {
 			return nil
 		}
@@ -314,6 +337,8 @@ func certainLeaf(e *jsonschema.ValidationError, value any, mask Mask) (first *js
 
 	for _, cause := range e.Causes {
 		found := certainLeaf(cause, value, mask)
+
+		// One alternative that might match is enough for anyOf and oneOf.
 		if found == nil && alternatives {
 			return nil
 		}
@@ -352,6 +377,8 @@ func explain(e *jsonschema.ValidationError) string {
 	return at + reason(e.ErrorKind)
 }
 
+// reason describes a schema violation in plain English. The library's own messages are not used, because they quote the
+// value, which may be secret.
 func reason(k jsonschema.ErrorKind) string {
 	switch k := k.(type) {
 	case *kind.Type:

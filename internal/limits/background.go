@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// ErrPending is returned by Background.Do while the party's work goes on, and once more after it has ended.
+// ErrPending is returned by Background.Do while the party's work is still running, and once more after it has
+// succeeded.
 var ErrPending = errors.New("earlier work of this party goes on in the background")
 
 // Limits of a Background.
@@ -16,17 +17,20 @@ const (
 	maxBackground = 8                      // works at once; each may be a rendering with its memory
 )
 
-// Background lets a loop over all organizations go on while the work of one takes long. The zero value is ready. Only
-// one goroutine may use it.
+// Background keeps one slow organization from stalling a loop over all organizations. The zero value is ready to use.
+// Only one goroutine may use it.
 type Background struct {
 	wg      sync.WaitGroup
 	results map[string]chan error // of the work that Do has not waited for, by party
 	slots   chan struct{}
 }
 
-// Do runs work and returns its error. If that takes long, it returns ErrPending, and the work goes on. Then further
-// calls for the party run nothing, up to the one that finds the work ended: what they would do was decided before. That
-// call returns the error of the work, or else ErrPending. On a nil Background, Do always waits.
+// Do runs work on behalf of a party, such as an organization, and returns its error. If work takes longer than
+// foregroundFor, Do returns ErrPending and lets it continue in the background.
+//
+// Later calls for the same party do not run their work, up to and including the call that finds the earlier work
+// finished, because the caller prepared that work without seeing the earlier result. That last call returns the earlier
+// work's error, or ErrPending if it succeeded. On a nil Background, Do simply calls work.
 func (b *Background) Do(party string, work func() error) error {
 	if b == nil {
 		return work()

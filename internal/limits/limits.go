@@ -1,65 +1,88 @@
-// Package limits bounds what an agent, a token, an organization or an address may use of what all of them share. All
-// bounds are fields of Limits, so that they can be compared and documented together; Turns, Rates and Shares enforce
-// them.
+// Package limits keeps one agent, token, organization or network address from using up resources that all of them
+// share. Every limit is a field of Limits, so that the limits can be compared and documented together. Turns, Rates and
+// Shares enforce them. The package calls whoever is being limited a party.
 package limits
 
-// Limits are the bounds of one node. docs/reference/cluster.md lists them for operators.
+// Limits holds the limits of one node. docs/reference/cluster.md lists them for operators.
+//
+// A limit marked "shared" is divided as Shares describes: each party may use only as much as remains free.
 type Limits struct {
-	// The REST API. What is more than may run at once waits, or is answered with 429.
-	Renderings          int     // requests at once that render templates or read many objects; one of each organization
-	Transfers           int     // large or compressed bodies, and responses above 1 MiB, at once; of an organization
-	RequestBytes        int     // of unpacked bodies and of responses in memory; an organization may use as many as are left
-	PlatformBytes       int     // received from platforms and in memory; an organization may use as many as are left
-	PlatformCalls       int     // questions to platforms at once
-	PlatformCallsAtOnce int     // of an organization
-	Requests            int     // at once that do not wait for changes; of a user or key
-	Watches             int     // event streams, and other requests that wait for changes; of a user or key
-	RequestsWaiting     int     // of an organization, for each of the above
-	APIConnections      int     // open; of an address that is no trusted proxy
-	AccountWrites       float64 // per second outside of organizations, of an account at one route; a hundred times as many at once
-	ErrorsPerSecond     float64 // responses with errors that are sent at once, twice as many in a burst; to a user, a key or an address
-	Passwords           int     // hashed at once, one of each address; as many again for accounts at addresses where they logged in before
-	PasswordsWaiting    int     // of an address
+	// The REST API. Requests beyond a concurrency limit wait, or receive status 429.
+
+	// Renderings limits concurrent requests that render templates or read many objects. Each organization gets one at a
+	// time.
+	Renderings int
+	// Transfers limits an organization's concurrent large or compressed bodies, and responses above 1 MiB.
+	Transfers int
+	// RequestBytes limits the memory for unpacked bodies and responses. It is shared among organizations.
+	RequestBytes int
+	// PlatformBytes limits the memory for data received from platforms. It is shared among organizations.
+	PlatformBytes int
+	// PlatformCalls limits concurrent calls to platforms.
+	PlatformCalls int
+	// PlatformCallsAtOnce limits an organization's concurrent calls to platforms.
+	PlatformCallsAtOnce int
+	// Requests limits a user's or key's concurrent requests that do not wait for changes.
+	Requests int
+	// Watches limits a user's or key's event streams and other requests that wait for changes.
+	Watches int
+	// RequestsWaiting limits how many of an organization's requests may queue for each of the limits above.
+	RequestsWaiting int
+	// APIConnections limits the open connections from an address that is not a trusted proxy.
+	APIConnections int
+	// AccountWrites limits an account's changes per second on each route outside organizations. The burst is 100 times as
+	// large.
+	AccountWrites float64
+	// ErrorsPerSecond limits the error responses sent without delay to a user, key or address. The burst is twice as
+	// large.
+	ErrorsPerSecond float64
+	// Passwords limits concurrent password hashing, with one hash at a time for each address. Accounts that have logged in
+	// from their address before have a separate pool of the same size.
+	Passwords int
+	// PasswordsWaiting limits how many passwords from one address may queue for hashing.
+	PasswordsWaiting int
 
 	// Webhooks and notification channels.
-	Deliveries        int // sent at once
-	DeliveriesAtOnce  int // sent at once; of an organization
-	DeliveriesWaiting int // of an organization, to be sent
-	WebhookRuns       int // that callers wait for at once; of an organization
+	Deliveries        int // concurrent deliveries
+	DeliveriesAtOnce  int // concurrent deliveries per organization
+	DeliveriesWaiting int // queued deliveries per organization
+	WebhookRuns       int // concurrent runs that a caller waits for, per organization
 
 	// The embedded broker.
-	Connections         int     // logged in; an organization may use as many as are left
-	ConnectionsPerAgent int     // logged in
-	ConnectionsPerToken int     // of machines that enroll with one token
-	SilentConnections   int     // not logged in yet; an address may use as many as are left, then its oldest ends. As many may wait to log in
-	LoginsPerSecond     float64 // begun; organizations take turns, and in each of them addresses do
-	LoginsPerUser       float64 // per second, of one user from one address
-	Channels            int     // of a connection
-	QueuesPerConnection int     // declared by an enrolling machine
-	ConsumersPerQueue   int     // of an agent
-	UnackedMessages     int     // of a channel of an agent
-	MessageBytes        int     // of one message
-	QueueBytes          int     // of all messages to one agent, unacknowledged ones included
-	BrokerBytes         int     // of all messages from agents, and again of all messages to agents; each may use as much as is left
+	Connections         int // logged-in connections; shared among organizations
+	ConnectionsPerAgent int // logged-in connections per agent
+	ConnectionsPerToken int // connections of machines that enroll with one token
+	// SilentConnections limits connections that have not logged in yet. It is shared among addresses, and an address that
+	// exceeds its share loses its oldest connection. The same number may queue for login.
+	SilentConnections   int
+	LoginsPerSecond     float64 // logins started; organizations take turns, as do the addresses within each
+	LoginsPerUser       float64 // logins per second by one user from one address
+	Channels            int     // channels per connection
+	QueuesPerConnection int     // queues that an enrolling machine may declare
+	ConsumersPerQueue   int     // consumers of an agent's queue
+	UnackedMessages     int     // unacknowledged messages per channel of an agent
+	MessageBytes        int     // size of one message
+	QueueBytes          int     // total size of the messages to one agent, including unacknowledged ones
+	BrokerBytes         int     // total size of the messages from agents, and separately to agents; shared
 
-	// What one agent or token may send. The broker stops reading from those that send more, and the leader drops the
-	// excess.
+	// What one agent or token may send. The broker stops reading from a sender that exceeds these rates, and the leader
+	// drops the excess.
 	MessagesPerSecond   float64
 	BytesPerSecond      int
 	HeartbeatsPerSecond float64
 
 	// Streams to agents that callers on this node have open or are opening.
-	Streams         int // an organization may use as many as are left
+	Streams         int // shared among organizations
 	StreamsPerAgent int // a hypervisor needs one for each console that is recorded
 
 	// The leader.
-	FetchedMessages  int // of agents, to be recorded; an organization, and in it an agent, may use as many as are left
-	Queries          int // to agents for files and states, without a response yet; an organization may use as many as are left
-	ComplianceErrors int // of a host
-	ComplianceBytes  int // of the states in all compliance errors of a host
+	FetchedMessages  int // agent messages waiting to be recorded; shared among organizations and their agents
+	Queries          int // unanswered queries to agents for files and states; shared among organizations
+	ComplianceErrors int // compliance errors per host
+	ComplianceBytes  int // total size of the states in a host's compliance errors
 }
 
-// Default returns the bounds of an ordinary node.
+// Default returns the limits that suit an ordinary node. The fields of Limits document each limit's unit and scope.
 func Default() Limits {
 	return Limits{
 		Renderings:          2,

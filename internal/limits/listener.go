@@ -24,8 +24,9 @@ type listener struct {
 	exempt func(netip.Addr) bool
 }
 
-// NewListener returns a listener that closes a new connection at once if total are open, or if its Network has n or its
-// half of what is left. Addresses for which exempt returns true are only limited by total.
+// NewListener returns a listener that immediately closes new connections beyond its limits. At most total connections
+// may be open. Each Network may have at most n of them, and no more than its share (see Shares). Addresses for which
+// exempt returns true are limited only by total.
 func NewListener(ln net.Listener, total, n int, exempt func(netip.Addr) bool) net.Listener {
 	return &listener{ln, NewShares(total), NewTurns(total, n, 0), exempt}
 }

@@ -16,14 +16,14 @@ type Rates struct {
 	perSecond float64
 	burst     int
 
-	mu sync.Mutex
-	of *simplelru.LRU[string, *rate.Limiter]
+	mu       sync.Mutex
+	limiters *simplelru.LRU[string, *rate.Limiter]
 }
 
 // NewRates returns an allowance for each party that refills by perSecond, up to burst.
 func NewRates(perSecond float64, burst int) *Rates {
-	of, _ := simplelru.NewLRU[string, *rate.Limiter](maxParties, nil) // the only error is that of a size below 1
-	return &Rates{perSecond: perSecond, burst: burst, of: of}
+	limiters, _ := simplelru.NewLRU[string, *rate.Limiter](maxParties, nil) // fails only for a size below 1
+	return &Rates{perSecond: perSecond, burst: burst, limiters: limiters}
 }
 
 // Take takes n from the allowance of a party. If less is left, it takes nothing and returns how long to wait for it. An
@@ -32,10 +32,10 @@ func (r *Rates) Take(name string, n int) (wait time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	l, ok := r.of.Get(name)
+	l, ok := r.limiters.Get(name)
 	if !ok {
 		l = rate.NewLimiter(rate.Limit(r.perSecond), r.burst)
-		r.of.Add(name, l)
+		r.limiters.Add(name, l)
 	}
 
 	now := time.Now()

@@ -2,10 +2,12 @@ package limits
 
 import "sync"
 
-// Shares divides a capacity, such as bytes or places, between parties. Each may use as much as is left: one party gets
-// half, three get a quarter each, and there is always some left for one more. A party is named by a path, such as an
-// organization and one of its agents; an agent then may use as much as its organization has left. Shares is safe for
-// concurrent use.
+// Shares divides a capacity, such as bytes or connections, among parties. Each party may use only as much as remains
+// free. A single party therefore gets half, three parties get a quarter each, and some capacity always remains for a
+// newcomer.
+//
+// A party is identified by a path, such as an organization and one of its agents. The same rule then applies at each
+// level: an agent may use as much as its organization has left. Shares is safe for concurrent use.
 type Shares struct {
 	mu   sync.Mutex
 	left int
@@ -37,7 +39,8 @@ func (s *Shares) leftTo(path []string) int {
 	return left
 }
 
-// Take uses n if anything is left to the party. The last Take may exceed the share, so that large things fit too.
+// Take charges n to the party and returns true, unless the party's share is used up. The last Take may exceed the
+// share, so that large items are not refused forever.
 func (s *Shares) Take(n int, path ...string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,7 +53,7 @@ func (s *Shares) Take(n int, path ...string) bool {
 	return true
 }
 
-// Add uses n whatever is left. A negative n returns what was used.
+// Add charges n to the party regardless of its share. A negative n releases capacity.
 func (s *Shares) Add(n int, path ...string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

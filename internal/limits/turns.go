@@ -13,8 +13,8 @@ import (
 // ErrBusy is returned by Turns.Acquire if too many requests of the party wait already.
 var ErrBusy = errors.New("too many requests are waiting: try again later")
 
-// Turns shares slots between parties, such as organizations. Waiting parties get free slots in turns, however many
-// requests each of them has. It is safe for concurrent use.
+// Turns shares a fixed number of slots among parties, such as organizations. Waiting parties receive free slots
+// round-robin, regardless of how many requests each has queued. It is safe for concurrent use.
 type Turns struct {
 	perParty, maxWaiting int
 
@@ -35,7 +35,8 @@ func NewTurns(slots, perParty, maxWaiting int) *Turns {
 	return &Turns{free: slots, perParty: perParty, maxWaiting: maxWaiting, parties: map[string]*party{}}
 }
 
-// Acquire waits for a slot. The caller must call release once, when its work is done. Errors: ErrBusy, or that of ctx.
+// Acquire waits for a slot for the named party. The caller must call release exactly once, when its work is done.
+// Acquire returns ErrBusy if the party's queue is full, and wraps the context's error if ctx ends first.
 func (t *Turns) Acquire(ctx context.Context, name string) (release func(), err error) {
 	granted := make(chan struct{})
 	t.mu.Lock()
@@ -52,6 +53,9 @@ func (t *Turns) Acquire(ctx context.Context, name string) (release func(), err e
 	}
 
 	p.requests = append(p.requests, granted)
+
+	// A party appears in t.waiting at most once, and only while it may take another slot. Otherwise grant or release adds
+	// it later.
 	if len(p.requests) == 1 && p.slots < t.perParty {
 		t.waiting = append(t.waiting, name)
 	}
@@ -95,6 +99,8 @@ func (t *Turns) release(name string) {
 	p := t.parties[name]
 	t.free++
 	p.slots--
+
+	// A party that was at its limit is not in t.waiting, so it has to rejoin.
 	if len(p.requests) > 0 && p.slots == t.perParty-1 {
 		t.waiting = append(t.waiting, name)
 	}
@@ -103,7 +109,7 @@ func (t *Turns) release(name string) {
 	t.grant()
 }
 
-// cancel removes a request. It returns false if its slot was granted.
+// cancel withdraws a waiting request. It returns false if the request has already been granted a slot.
 func (t *Turns) cancel(name string, request chan struct{}) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -113,26 +119,20 @@ func (t *Turns) cancel(name string, request chan struct{}) bool {
 		return false
 	}
 
-	for i, r := range p.requests {
-		if r != request {
-			continue
-		}
-
-		p.requests = append(p.requests[:i:i], p.requests[i+1:]...)
-		if len(p.requests) == 0 {
-			for j, w := range t.waiting {
-				if w == name {
-					t.waiting = append(t.waiting[:j:j], t.waiting[j+1:]...)
-					break
-				}
-			}
-		}
-
-		t.forget(name, p)
-		return true
+	i := slices.Index(p.requests, request)
+	if i < 0 {
+		return false
 	}
 
-	return false
+	p.requests = slices.Delete(p.requests, i, i+1)
+
+	// grant expects every party in t.waiting to have a request.
+	if len(p.requests) == 0 {
+		t.waiting = slices.DeleteFunc(t.waiting, func(other string) bool { return other == name })
+	}
+
+	t.forget(name, p)
+	return true
 }
 
 // forget removes a party that uses nothing. The caller holds the lock.
@@ -142,8 +142,9 @@ func (t *Turns) forget(name string, p *party) {
 	}
 }
 
-// InTurns sorts what several parties want so that they take turns; what one party wants stays in order. had is how much
-// each party has already; nil is nothing.
+// InTurns returns the items of all in round-robin order by party, keeping the order of each party's own items. had,
+// which may be nil, holds the number of turns that each party has already taken, so that parties with fewer turns go
+// first.
 func InTurns[T any](all []T, party func(T) string, had map[string]int) []T {
 	type place struct {
 		value T

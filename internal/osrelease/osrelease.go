@@ -33,5 +33,5 @@ func Parse(content string) Release {
 	return r
 }
 
-// IDs returns the system's id, and then those of the systems that it derives from, the closest first.
+// IDs returns the system's id, followed by the ids of the systems that it derives from, closest first.
 func (r Release) IDs() []string { return strings.Fields(r["ID"] + " " + r["ID_LIKE"]) }

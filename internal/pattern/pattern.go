@@ -1,5 +1,6 @@
-// Package pattern compiles the regular expressions of tenants. It estimates the cost of each step before it takes it: a
-// short expression can take seconds to parse, and hundreds of megabytes to compile.
+// Package pattern compiles regular expressions from tenants within a cost limit. It estimates the cost of parsing and
+// of compiling before doing either, because a short expression can take seconds to parse and hundreds of megabytes to
+// compile.
 package pattern
 
 import (
@@ -24,8 +25,9 @@ const (
 	lastFoldedRune = 0x1ffff
 )
 
-// Cost returns about how many instructions an expression has, plus the work of parsing it. It takes time in proportion
-// to limit and the length of the text at most. Errors: ErrTooLarge, *syntax.Error.
+// Cost estimates the number of instructions in the compiled expression, plus the work of parsing it. It returns
+// ErrTooLarge if the cost exceeds limit, and a *syntax.Error if the expression is invalid. Its own running time is at
+// most proportional to limit and the length of text.
 func Cost(text string, limit int) (int, error) {
 	cost := parseCost(text)
 	if cost > limit {
@@ -56,7 +58,9 @@ func Compile(text string, limit int) (*regexp.Regexp, int, error) {
 	return re, cost, err
 }
 
-// parseCost estimates the work of the parser. It takes each "-" for a range, and each (?i) for one of the whole text.
+// parseCost estimates the work of parsing an expression. Case-insensitive ranges are expensive, because the parser
+// folds each character in them. To stay on the safe side, parseCost treats every "-" as a range, and any (?i) as
+// applying to the whole expression.
 func parseCost(text string) int {
 	cost := len(text)/bytesPerUnit + unicodeClass*(strings.Count(text, `\p`)+strings.Count(text, `\P`))
 	if !ignoresCase(text) {
@@ -88,11 +92,12 @@ func ignoresCase(text string) bool {
 	return false
 }
 
-// nextRune returns the first character of a text. An escape other than \x{...} stands for a small one, and counts as 0.
+// nextRune splits off the first character of text. Escapes other than \x{...} can only denote small code points, and
+// count as 0.
 func nextRune(text string) (r rune, rest string) {
 	if digits, ok := strings.CutPrefix(text, `\x{`); ok {
 		rest = strings.TrimLeft(digits, "0123456789abcdefABCDEF")
-		n, _ := strconv.ParseInt(digits[:len(digits)-len(rest)], 16, 32) // the parser refuses what is no character
+		n, _ := strconv.ParseInt(digits[:len(digits)-len(rest)], 16, 32) // the parser rejects invalid code points
 		return rune(n), strings.TrimPrefix(rest, "}")
 	}
 

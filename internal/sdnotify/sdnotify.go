@@ -42,8 +42,8 @@ func (s *Service) Ready(status string) {
 	s.send("READY=1\nSTATUS=" + strings.Join(strings.Fields(status), " "))
 }
 
-func (s *Service) feedWatchdog(ctx context.Context, every time.Duration) {
-	tick := time.NewTicker(every)
+func (s *Service) feedWatchdog(ctx context.Context, interval time.Duration) {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {

@@ -1,5 +1,5 @@
-// Package selector parses strings that select hosts, such as `app:web env:prod -state:ready`. It knows the syntax, but
-// not the keys.
+// Package selector parses host selectors, such as `app:web env:prod -state:ready`. It handles only the syntax, and
+// leaves the meaning of keys to its callers.
 package selector
 
 import (
@@ -75,7 +75,7 @@ type Value struct {
 // Parse returns the tree of a selector. Errors are written for the person who typed it.
 func Parse(text string) (Node, error) {
 	if len(text) > maxLength || !utf8.ValidString(text) {
-		return nil, fmt.Errorf("give UTF-8 text of at most %d KiB", maxLength>>10)
+		return nil, fmt.Errorf("the selector must be UTF-8 text of at most %d KiB", maxLength>>10)
 	}
 
 	p := &parser{rest: strings.TrimLeft(text, spaces)}
@@ -135,7 +135,8 @@ func (p *parser) keyword(word string) bool {
 	return true
 }
 
-// alternatives parses up to the end or a closing parenthesis.
+// alternatives parses operands up to the end of the input or a closing parenthesis. Adjacent operands are joined by an
+// implicit "and", which binds tighter than "or".
 func (p *parser) alternatives() (Node, error) {
 	var either Or
 	var all And
@@ -160,10 +161,12 @@ func (p *parser) alternatives() (Node, error) {
 	}
 }
 
+// operand parses a negation, a parenthesized group, an expression in braces, or a term. Every operand counts toward
+// maxTerms, which also bounds the depth of the recursion.
 func (p *parser) operand() (Node, error) {
 	p.terms++
 	if p.terms > maxTerms {
-		return nil, fmt.Errorf("there are more than %d terms: give several values of one key as key:a,b", maxTerms)
+		return nil, fmt.Errorf("there are more than %d terms: list several values of one key as key:a,b", maxTerms)
 	}
 
 	switch {
@@ -182,7 +185,7 @@ func (p *parser) operand() (Node, error) {
 	case p.take("{"):
 		return p.expression()
 	case p.rest == "" || p.rest[0] == ')':
-		return nil, errors.New("a term is missing at the end or before a ): give a word or key:value there")
+		return nil, errors.New("a term is missing at the end or before a ): add a word or key:value there")
 	}
 
 	return p.term()
@@ -211,6 +214,8 @@ func (p *parser) expression() (Node, error) {
 	return nil, fmt.Errorf("a { is not closed within %d bytes", maxWord)
 }
 
+// term parses a key, an operator and a list of values, such as env:prod,test or cpus>=4. Without an operator, the input
+// is a list of bare search words, and the Term has no key. The operator != produces a Term inside a Not.
 func (p *parser) term() (Node, error) {
 	start := p.rest
 	key, err := p.word(":<>=!")
@@ -224,6 +229,7 @@ func (p *parser) term() (Node, error) {
 
 	operator, negated := p.operator()
 	if operator == "" {
+		// The word was not a key after all, so parse it again as a value.
 		p.rest = start
 		values, err := p.values(key.Text)
 		return Term{Values: values}, err
@@ -277,7 +283,7 @@ func (p *parser) values(key string) ([]Value, error) {
 		}
 
 		if len(p.rest) == before {
-			return nil, fmt.Errorf(`a value is missing after %.60q: give one without a space before it, or * for any`, key)
+			return nil, fmt.Errorf(`a value is missing after %.60q: add one without a space before it, or * for any`, key)
 		}
 
 		values = append(values, value)
@@ -286,7 +292,9 @@ func (p *parser) values(key string) ([]Value, error) {
 	return values, nil
 }
 
-// word parses up to a space, a closing parenthesis or one of stops. Parts of it may be quoted.
+// word parses a word up to a space, a closing parenthesis, or a character in stops. Within quotes, those characters and
+// the wildcards are literal, and a backslash escapes the next character. A single quote opens a quotation only at the
+// start of a word, so that apostrophes need no escaping.
 func (p *parser) word(stops string) (Value, error) {
 	var text []byte
 	var quote byte
@@ -322,6 +330,8 @@ func (p *parser) word(stops string) (Value, error) {
 // Match reports whether a whole text matches a pattern, in which * stands for any characters and ? for one. Unlike in
 // path.Match, slashes and brackets are ordinary characters.
 func Match(pattern, text string) bool {
+	// After a mismatch, let the most recent * consume one more character and try again. Earlier stars never need to be
+	// revisited.
 	var afterStar, retry string
 	starred := false
 	for text != "" {

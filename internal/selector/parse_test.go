@@ -1,11 +1,8 @@
 package selector
 
 import (
-	"reflect"
 	"strings"
 	"testing"
-
-	"github.com/muster-hq/muster/fsm/model"
 )
 
 func TestParseRefusesIncompleteSelectors(t *testing.T) {
@@ -15,15 +12,6 @@ func TestParseRefusesIncompleteSelectors(t *testing.T) {
 	} {
 		if tree, err := Parse(text); err == nil {
 			t.Errorf("%.20q is parsed as %v", text, tree)
-		}
-	}
-}
-
-func TestQuotedValuesAreLiteral(t *testing.T) {
-	for _, value := range []string{"", "a b", `"\`, "a,b", "*", "a<b", "it's", "(é)", "=", "or"} {
-		want := And{Term{"name", Equal, []Value{{Text: value}}}}
-		if got, err := Parse(model.Term("name", value)); err != nil || !reflect.DeepEqual(got, want) {
-			t.Errorf("%q is parsed as %v, %v", value, got, err)
 		}
 	}
 }

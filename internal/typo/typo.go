@@ -1,4 +1,4 @@
-// Package typo finds the word that somebody meant to type.
+// Package typo suggests corrections for mistyped words.
 package typo
 
 import "strings"
@@ -27,8 +27,10 @@ func Nearest(word string, known []string) (nearest string) {
 	return nearest
 }
 
-// editDistance counts the letters that are missing, added, changed or swapped.
+// editDistance returns the number of insertions, deletions, substitutions and swaps of adjacent bytes that turn a into
+// b.
 func editDistance(a, b string) int {
+	// Keep three rows of the usual dynamic programming table: now, last, and the row before that, which swaps need.
 	before := make([]int, len(b)+1)
 	last := make([]int, len(b)+1)
 	for j := range last {
