@@ -34,8 +34,8 @@ func TestStoreServesTheLibraryAndEveryCopyIsUnedited(t *testing.T) {
 		{"POST", copies, `{"published": "node-exporter"}`, 409, "node-exporter"},
 		{"POST", copies, `{"published": "nothing"}`, 400, "the library has no application"},
 		{"GET", copies, "", 200, `"library":"node-exporter"`},
-		{"GET", copies + "web", "", 404, "no copy from the library"},
-		{"PUT", copies + "web", `{"forceUpdate": true}`, 404, "no copy from the library"},
+		{"GET", copies + "web", "", 404, "not a copy from the library"},
+		{"PUT", copies + "web", `{"forceUpdate": true}`, 404, "not a copy from the library"},
 		{"GET", inAcme + "/applications/node-exporter", "", 200, `"purchasedAs":"`},
 	})
 }

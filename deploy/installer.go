@@ -1,5 +1,5 @@
-// Package deploy serves the agent's installation script and packages. Its directory also holds what the packages are
-// built from.
+// Package deploy serves the agent's installation script and packages over HTTP. Its directory also holds the files that
+// the packages are built from.
 package deploy
 
 import (
@@ -79,7 +79,8 @@ func (i Installer) Script() (string, error) {
 // and trust.
 type Enrollment struct{ Token, Discover, Trust string }
 
-// Line returns the shell command that downloads the script, checks it and runs it.
+// Line returns a one-line shell command that downloads the installation script, verifies its checksum, and runs it to
+// enroll the machine.
 func (i Installer) Line(how Enrollment) (string, error) {
 	text, err := i.Script()
 	if err != nil {
@@ -97,12 +98,14 @@ func (i Installer) Line(how Enrollment) (string, error) {
 	}
 
 	return fmt.Sprintf(`(f=$(mktemp) && trap 'rm -f "$f"' EXIT && curl %s '%s/agent/install.sh' -o "$f" && `+
-		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || ! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
+		`{ echo "%x  $f" | sha256sum -c >/dev/null 2>&1 || `+
+		`! echo 'install.sh has changed and was not run: create a new line' >&2; } && `+
 		`%s --bus '%s')`,
 		flags, i.Node, sha256.Sum256([]byte(text)), run, strings.Join(i.Bus, "' --bus '")), nil
 }
 
-// ServeHTTP serves /agent/: the script, the addresses of the bus, and the files that SHA256SUMS lists. None is secret.
+// ServeHTTP serves the files below /agent/: the installation script, the bus addresses, SHA256SUMS, and the packages
+// that SHA256SUMS lists. None of them is secret, so it requires no authentication.
 func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -112,7 +115,7 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Allow", "GET, HEAD")
 		http.Error(w, "use GET", http.StatusMethodNotAllowed)
 	case err != nil:
-		// Without the address: a shell may be reading.
+		// Don't echo the invalid address, because the response may be piped into a shell.
 		http.Error(w, "the Host header or a configured address is invalid", http.StatusBadRequest)
 	case name == "install.sh":
 		fmt.Fprint(w, text)
@@ -121,7 +124,7 @@ func (i Installer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case name == "SHA256SUMS":
 		fmt.Fprint(w, i.checksums())
 	case strings.Contains(i.checksums(), "  "+name+"\n"):
-		// Else the server's deadline stays.
+		// Allow time for slow downloads. If this fails, the server's default deadline applies.
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(downloadTimeout))
 		http.ServeFile(w, r, filepath.Join(i.Dir, name))
 	default:

@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// versions has the CopyOf of each application. Lists of applications ask for it, so it is computed once.
+// versions maps each application's name to the CopyOf value of its current version. Every listing of applications needs
+// it, so it is computed once.
 var versions = sync.OnceValue(func() map[string]string {
 	all := map[string]string{}
 	for _, name := range Names() {
@@ -27,12 +28,12 @@ var versions = sync.OnceValue(func() map[string]string {
 	return all
 })
 
-// Origin returns the application that a document was copied from, and whether the library has another version of it
-// now. Error: NotFound.
+// Origin returns the library application that doc was copied from, and whether the library now has a different version.
+// It returns a NotFound error if doc is not a copy, or if the library no longer has the application.
 func Origin(doc *model.Application) (app Application, outdated bool, err error) {
 	name, _, ok := strings.Cut(doc.CopyOf, "@")
 	if !ok {
-		return app, false, model.Errorf(model.NotFound, "application %q is no copy from the library", doc.Name)
+		return app, false, model.Errorf(model.NotFound, "application %q is not a copy from the library", doc.Name)
 	}
 
 	if app, err = Get(name); err != nil {
@@ -42,8 +43,8 @@ func Origin(doc *model.Application) (app Application, outdated bool, err error) 
 	return app, doc.CopyOf != versions()[app.Name], nil
 }
 
-// IsEdited reports whether a copy differs from the version that it was made of. It needs the contents, and the defaults
-// without masks.
+// IsEdited reports whether a copy has been changed since it was taken from the library. doc must include its file
+// contents and unmasked defaults.
 func IsEdited(doc *model.Application) bool { return !strings.HasSuffix(doc.CopyOf, "@"+digest(doc)) }
 
 // Diff returns a unified diff from a copy with its contents to the library's document, or "". Masked defaults are not
@@ -57,7 +58,7 @@ func Diff(have, want model.Application) string {
 	}
 
 	text := func(doc *model.Application) string {
-		out, _ := yaml.Marshal(essence(doc)) // it is decoded JSON
+		out, _ := yaml.Marshal(editableFields(doc)) // it is decoded JSON
 		return string(out)
 	}
 
@@ -65,13 +66,14 @@ func Diff(have, want model.Application) string {
 }
 
 func digest(doc *model.Application) string {
-	sum := sha256.Sum256(model.ToJSON(essence(doc)))
+	sum := sha256.Sum256(model.ToJSON(editableFields(doc)))
 	return fmt.Sprintf("%x", sum[:8])
 }
 
-// essence returns the fields that count as edits, as decoded JSON. It leaves out what the server adds, and what an
-// update keeps.
-func essence(doc *model.Application) map[string]any {
+// editableFields returns, as decoded JSON, the fields of doc in which a change counts as an edit. It omits empty
+// fields, fields that the server adds, and fields that an update from the library preserves, such as the name and the
+// drift mode.
+func editableFields(doc *model.Application) map[string]any {
 	var fields map[string]any
 	_ = json.Unmarshal(model.ToJSON(doc), &fields) // it is an object
 	for _, name := range strings.Fields(
@@ -86,20 +88,21 @@ func essence(doc *model.Application) map[string]any {
 		delete(p, "version")
 	}
 
-	maps.DeleteFunc(fields, isUnstated)
+	maps.DeleteFunc(fields, isUnset)
 	for _, list := range fields {
 		items, _ := list.([]any)
 		for _, item := range items {
 			part, _ := item.(map[string]any)
-			maps.DeleteFunc(part, isUnstated)
+			maps.DeleteFunc(part, isUnset)
 		}
 	}
 
 	return fields
 }
 
-// isUnstated reports whether a field of an application or of one of its parts means the same if it is left out.
-func isUnstated(name string, value any) bool {
+// isUnset reports whether a field's value means the same as omitting the field. For "value" and "each", an empty string
+// or list is meaningful.
+func isUnset(name string, value any) bool {
 	list, isList := value.([]any)
 	return value == nil || ((value == "" || (isList && len(list) == 0)) && name != "value" && name != "each")
 }

@@ -33,7 +33,7 @@ func Names() []string {
 	return names
 }
 
-// Get returns the application with a name or ID. The error is NotFound, and proposes a name.
+// Get returns the application with the given name or ID. Otherwise it returns a NotFound error that suggests a name.
 func Get(name string) (Application, error) {
 	for _, other := range Names() {
 		if strings.EqualFold(name, Application{Name: other}.ID()) {

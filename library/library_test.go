@@ -98,7 +98,7 @@ func TestEveryApplicationExpandsWithItsDefaultsAndItsExample(t *testing.T) {
 			settings := example(t, app)
 			for key := range settings {
 				if doc.Parameter(key) == nil {
-					t.Errorf("the example sets %s, which is no parameter", key)
+					t.Errorf("the example sets %s, which is not a parameter", key)
 				}
 			}
 

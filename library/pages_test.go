@@ -3,6 +3,7 @@ package library_test
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -157,9 +158,9 @@ func TestPagesAreInSync(t *testing.T) {
 	}
 
 	if slices.Contains(flag.Args(), "write") {
-		err := cmp.Or(os.RemoveAll(pages), os.MkdirAll(pages, 0o755))
+		err := errors.Join(os.RemoveAll(pages), os.MkdirAll(pages, 0o755))
 		for name, text := range want {
-			err = cmp.Or(err, os.WriteFile(filepath.Join(pages, name), []byte(text), 0o644))
+			err = errors.Join(err, os.WriteFile(filepath.Join(pages, name), []byte(text), 0o644))
 		}
 
 		if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/muster-hq/muster/internal/heap"
 )
 
-// Exit codes of apply and check. Those of apply add up.
+// Exit codes of apply and check. If both conditions hold, apply exits with their sum.
 const (
 	exitChanges     = 2
 	exitStepsFailed = 4
@@ -36,7 +36,7 @@ const applyUsage = `Usage:
   muster-agent check FILE|DIR [flags]   show what apply would do; the same as --dry-run
 
 No orchestrator is needed. FILE is an application in JSON or YAML, as for "muster
-application create -f"; - is standard input. DIR is its export folder, with
+application create -f"; - is standard input. DIR is its export directory, with
 definition.json. The template of each file is files/NAME beside the document.
 The _install handlers run the first time, others when their settings have changed.
 
@@ -46,13 +46,15 @@ Examples:
   muster-agent apply ./web --root ./trial
 
 Exit status of apply: 0 nothing to change; 2 changed; 4 a step failed; 6 changed,
-and a step failed; 1 error, such as invalid input. Of check and --dry-run: 0 nothing
+and a step failed; 1 error, such as invalid input. For check and --dry-run: 0 nothing
 to change; 2 something would change; 1 error. Wrong usage is 64.
 
 Flags:
 `
 
-// parseApply parses the command line of apply or check. Flags may follow the argument.
+// parseApply parses the command line of apply or check, as selected by name. It returns the options for the run and the
+// value of --root, and stores the manager flags in manager. Mistakes are returned as a usageError, and --help as
+// errHelp.
 func parseApply(
 	name string, args []string, manager *managerFlags, stderr io.Writer,
 ) (o standalone.Options, root string, err error) {
@@ -74,9 +76,11 @@ func parseApply(
 	fs.StringVar(&root, "root", "", "`DIR` to write files below, for trials without root; "+
 		"skips packages, services and accounts, but commands and handlers' programs run unconfined")
 	fs.StringVar(&o.State, "state", "", "`DIR` that remembers which handlers have run; default: "+
-		"that of the agent (below --root), or ~/.local/state/muster-agent if you are not root")
+		"the agent's state directory (below --root), or ~/.local/state/muster-agent if you are not root")
 	fs.DurationVar(&o.StepTimeout, "step-timeout", agent.DefaultStepTimeout, "how long one step may take")
 	manager.define(fs)
+
+	// The flag package stops at the first argument, so parse repeatedly to allow flags after it.
 	var paths []string
 	for {
 		if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
@@ -94,7 +98,7 @@ func parseApply(
 	}
 
 	if len(paths) != 1 {
-		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export folder")
+		return o, "", usageError(name + " takes one application: its JSON or YAML file, or its export directory")
 	}
 
 	if o.StepTimeout <= 0 {
@@ -103,7 +107,7 @@ func parseApply(
 
 	fs.Visit(func(f *flag.Flag) {
 		if f.Name == "root" && root == "" { // an unset variable must not turn a trial into the real thing
-			err = usageError("--root is empty: name a directory, or leave the flag out")
+			err = usageError("--root is empty: name a directory, or omit the flag")
 		}
 	})
 	if err != nil {
@@ -113,14 +117,16 @@ func parseApply(
 	o.Path = paths[0]
 	o.DryRun = o.DryRun || name == "check"
 	if o.RunChecks && !o.DryRun {
-		return o, "", usageError("apply always runs the checks: leave --run-checks out, or add --dry-run")
+		return o, "", usageError("apply always runs the checks: omit --run-checks, or add --dry-run")
 	}
 
 	o.Settings, err = parseSettings(values, secrets, o.Path == "-")
 	return o, root, err
 }
 
-// parseSettings parses the values of --set and --secret. Its errors do not repeat them.
+// parseSettings parses the KEY=VALUE arguments of --set and the KEY=FILE arguments of --secret. Only one input may be
+// "-" (standard input), and stdinUsed tells whether the application itself is read from there. Errors never quote the
+// arguments, which may be secret.
 func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.Setting, err error) {
 	for _, text := range values {
 		key, value, ok := strings.Cut(text, "=")
@@ -148,7 +154,8 @@ func parseSettings(values, secrets []string, stdinUsed bool) (out []standalone.S
 	return out, nil
 }
 
-// standaloneState returns the default of --state.
+// standaloneState returns the default state directory for apply and check. It is below root if that is set, in the home
+// directory for a user other than root, and otherwise the installed agent's state directory.
 func standaloneState(root string, stderr io.Writer) (string, error) {
 	set := flag.NewFlagSet("muster-agent", flag.ContinueOnError)
 	state := set.String("state", "/var/lib/muster-agent", "")
@@ -164,6 +171,8 @@ func standaloneState(root string, stderr io.Writer) (string, error) {
 	return *state, err
 }
 
+// applyCommand runs apply or check, which apply an application to this machine, or preview it, without a server. After
+// a completed run it returns an exitStatus, possibly 0, that tells whether anything changed or failed.
 func applyCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
 	var manager managerFlags
 	o, root, err := parseApply(name, args, &manager, stderr)
@@ -171,7 +180,8 @@ func applyCommand(ctx context.Context, name string, args []string, stdout, stder
 		return err
 	}
 
-	if _, err := os.Stat(root); root != "" && o.DryRun && errors.Is(err, os.ErrNotExist) { // a dry run does not create it
+	// A dry run must not create a missing root, so it compares against an empty temporary directory instead.
+	if _, err := os.Stat(root); root != "" && o.DryRun && errors.Is(err, os.ErrNotExist) {
 		if root, err = os.MkdirTemp("", "muster-empty-"); err != nil {
 			return err
 		}

@@ -10,13 +10,13 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// trial is the folder of an application and a root to apply it to.
+// trial is the directory of an application and a root to apply it to.
 type trial struct {
 	t         *testing.T
 	app, root string
 }
 
-// newTrial writes an application. files are pairs of a name in its folder and a content.
+// newTrial writes an application. files are pairs of a name in its directory and the file's content.
 func newTrial(t *testing.T, doc string, files ...string) trial {
 	r := trial{t, t.TempDir(), filepath.Join(t.TempDir(), "root")}
 	r.write(r.app, "definition.yaml", doc)

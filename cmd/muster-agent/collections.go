@@ -31,8 +31,9 @@ import (
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
-// collections creates all collections of this agent for the machine, or for the directory root. The agent's own
-// state cannot be read through them.
+// collections creates the agent's implementation of every collection (resource type). They act on the machine, or on
+// the directory root if it is set. The files collection cannot read the agent's state directory. contents returns a
+// file's content by digest. The caller must call closeAll when it is done.
 func collections(
 	root, state string, manager managerFlags, contents func(digest string) ([]byte, error),
 ) (all []resource.Collection, closeAll func(), err error) {

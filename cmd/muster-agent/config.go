@@ -21,8 +21,9 @@ import (
 // defaultConfig is the configuration file of an installed agent.
 const defaultConfig = "/etc/muster-agent/agent.yaml"
 
-// parseWithConfig parses args, then sets the flags that they leave out from the configuration file. The keys of the
-// file are the flags of the run command; those that set does not define are ignored.
+// parseWithConfig parses args, and then fills in the remaining flags from the configuration file, so the command line
+// takes precedence. The file's keys are the flags of the run command, and keys that set does not define are ignored. A
+// missing file is an error only if --config names it.
 func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 	file := set.String("config", defaultConfig,
 		"YAML `FILE` whose keys are the flags of muster-agent run; flags win over it")
@@ -46,6 +47,7 @@ func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 		return usageError(fmt.Sprintf("%s: %v", *file, err))
 	}
 
+	// By default, the token is next to the configuration file.
 	if values["token-file"] == nil {
 		values["token-file"] = []string{filepath.Join(filepath.Dir(*file), "token")}
 	}
@@ -65,15 +67,18 @@ func parseWithConfig(set *flag.FlagSet, args []string, stderr io.Writer) error {
 	return nil
 }
 
-// decodeConfig validates a configuration file and returns the values of its keys.
+// decodeConfig validates a YAML configuration file against the flags of the run command. It returns each key's values,
+// in the form that flag.Value.Set accepts. Errors include the line number.
 func decodeConfig(data []byte) (map[string][]string, error) {
 	var nodes map[string]yaml.Node
 	if err := ordered.UnmarshalYAML(bytes.NewReader(data), &nodes); err != nil {
 		return nil, fmt.Errorf(`write lines like "bus: amqps://HOST:5671": %w`, err)
 	}
 
+	// These flags exist only to validate the keys and values.
 	known := flag.NewFlagSet("", flag.ContinueOnError)
 	new(runFlags).define(known)
+
 	values := map[string][]string{}
 	for _, name := range slices.Sorted(maps.Keys(nodes)) {
 		node := nodes[name]
@@ -83,30 +88,45 @@ func decodeConfig(data []byte) (map[string][]string, error) {
 				node.Line, name)
 		}
 
-		items := []*yaml.Node{&node}
-		switch f.Value.(type) {
-		case *list, *allow.List, *networks:
-			if node.Kind == yaml.SequenceNode {
-				items = node.Content
-			}
+		decoded, err := decodeFlagValues(f, &node)
+		if err != nil {
+			return nil, err
 		}
 
-		if len(items) == 0 { // the default would apply, which allows everything
-			return nil, fmt.Errorf("line %d: %s is an empty list; give a value, such as inventory for allow, or delete the line",
-				node.Line, name)
+		values[name] = decoded
+	}
+
+	return values, nil
+}
+
+// decodeFlagValues returns the values that node holds for the flag f, and validates them by setting f. Only repeatable
+// flags accept a YAML list.
+func decodeFlagValues(f *flag.Flag, node *yaml.Node) ([]string, error) {
+	items := []*yaml.Node{node}
+	switch f.Value.(type) {
+	case *list, *allow.List, *networks:
+		if node.Kind == yaml.SequenceNode {
+			items = node.Content
+		}
+	}
+
+	// An empty list looks like "allow nothing", but it would leave the default in place, which allows everything.
+	if len(items) == 0 {
+		return nil, fmt.Errorf("line %d: %s is an empty list; add a value, such as inventory for allow, or delete the line",
+			node.Line, f.Name)
+	}
+
+	var values []string
+	for _, item := range items {
+		if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
+			return nil, fmt.Errorf("line %d: specify one value for %s", item.Line, f.Name)
 		}
 
-		for _, item := range items {
-			if item.Kind != yaml.ScalarNode || item.Tag == "!!null" {
-				return nil, fmt.Errorf("line %d: give one value for %s", item.Line, name)
-			}
-
-			if err := f.Value.Set(item.Value); err != nil {
-				return nil, fmt.Errorf("line %d: %q is no value for %s: %w", item.Line, item.Value, name, err)
-			}
-
-			values[name] = append(values[name], item.Value)
+		if err := f.Value.Set(item.Value); err != nil {
+			return nil, fmt.Errorf("line %d: %q is not a valid value for %s: %w", item.Line, item.Value, f.Name, err)
 		}
+
+		values = append(values, item.Value)
 	}
 
 	return values, nil

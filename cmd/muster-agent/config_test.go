@@ -39,13 +39,13 @@ func TestWrongConfigurationIsExplained(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		"name: a\nbuss: x":     `line 2: there is no setting "buss"`,
-		"name: [a, b]":         "line 1: give one value for name",
+		"name: [a, b]":         "line 1: specify one value for name",
 		"name: a\n---\nbus: b": "line 3: there is a second document",
 		"allow: []":            "allow is an empty list",
 		"allow: [patch, ssh]":  `"ssh" is not one of inventory,changes`,
 		"session-users: []":    "session-users is an empty list",
-		"bus:":                 "line 1: give one value for bus",
-		"step-timeout: soon":   `"soon" is no value for step-timeout`,
+		"bus:":                 "line 1: specify one value for bus",
+		"step-timeout: soon":   `"soon" is not a valid value for step-timeout`,
 		"BUS=amqps://a":        "write lines like",
 	} {
 		if code, _, stderr := run(t, "run", "--config", writeConfig(t, text)); code != exitUsage ||

@@ -15,7 +15,8 @@ func credentialDirs() []string {
 	return append(filepath.SplitList(os.Getenv("CREDENTIALS_DIRECTORY")), "/run/credentials/@system", "/etc/credstore")
 }
 
-// findCredential returns path and content of a credential, or "". Empty files are mount points of former credentials.
+// findCredential returns the path and content of a systemd credential, or empty strings if there is none. It skips
+// empty files, which are mount points left over from earlier credentials.
 func findCredential(dirs []string, name string) (path, content string) {
 	for _, dir := range dirs {
 		path := filepath.Join(dir, name)
@@ -27,8 +28,8 @@ func findCredential(dirs []string, name string) (path, content string) {
 	return "", ""
 }
 
-// useCredentials takes token and bus from credentials if the flags have none. It adds the bus to the configuration
-// file, because the hypervisor withdraws the credentials after the enrollment.
+// useCredentials takes the token and the bus address from systemd credentials, unless the flags provide them. It saves
+// the bus address in the configuration file, because the hypervisor withdraws the credentials after enrollment.
 func (f *runFlags) useCredentials(dirs []string, config string) error {
 	if path, _ := findCredential(dirs, "muster.token"); path != "" {
 		if _, err := os.Stat(f.tokenFile); err != nil {

@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// newGuard describes the command that guards risky changes.
+// newGuard returns the command line and settings for starting the guard, a separate process that rolls back a risky
+// change unless the change is confirmed in time.
 func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard, error) {
 	program, err := os.Executable()
 	if err == nil && root != "" {
@@ -37,7 +38,8 @@ func newGuard(root string, manager managerFlags, standalone bool) (*risky.Guard,
 	}, err
 }
 
-// guardCommand holds the deadline of a risky change. It reads no configuration, since the change may have broken that.
+// guardCommand runs the guard process, which rolls back a risky change that is not confirmed before its deadline. It
+// takes all of its settings from flags, because the change may have broken the configuration file.
 func guardCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	m := risky.Machine{Log: newLog(stderr, slog.LevelInfo), Collections: resource.Set{}}
 	fs := flag.NewFlagSet("muster-agent guard", flag.ContinueOnError)

@@ -40,7 +40,9 @@ func (f *runFlags) machine() inventory.Linux {
 	}
 }
 
-// inventoryCommand lists the inventory commands of this machine, or executes the one that args begin with.
+// inventoryCommand implements "muster-agent inventory". Without an argument, it lists this machine's inventory
+// commands. With a command's name, it runs that command locally and prints the resulting document as JSON. If the
+// document reports an error, any partial value is printed before the error is returned.
 func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent inventory", flag.ContinueOnError)
@@ -101,8 +103,8 @@ func inventoryCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	return nil
 }
 
-// patcherOf returns what patches and reboots a machine. It is nil for one that is confined or has simulated
-// collections.
+// patcherOf returns the Patcher that updates and reboots the machine. It returns nil if the machine is confined to a
+// directory or its collections are simulated.
 func patcherOf(m *sys.Machine, all []resource.Collection, file string) agent.Patcher {
 	for _, c := range all {
 		if real, ok := c.(*packages.Collection); ok && !m.Confined() {
@@ -127,7 +129,7 @@ func listCommands(c inventory.Commands, stdout io.Writer) error {
 	return errors.New("not loaded:\n" + strings.Join(c.Problems, "\n"))
 }
 
-// readFacts returns the facts of this machine, with those of providers and plugins.
+// readFacts returns this machine's facts, including the facts about providers and the facts from plugins.
 func (f *runFlags) readFacts(ctx context.Context, log *slog.Logger) (map[string]any, error) {
 	m, err := sys.New(sys.Options{Root: f.root})
 	if err != nil {

@@ -1,4 +1,5 @@
-// Command muster-agent runs the agent on a machine. Package agent and its collections do the work.
+// Command muster-agent keeps a machine in its desired state. This package parses the command line and wires up package
+// agent and the resource collections, which do the work.
 package main
 
 import (
@@ -79,7 +80,7 @@ func main() {
 	os.Exit(command(context.Background(), os.Args[1:], os.Stdout, os.Stderr))
 }
 
-// command runs one subcommand and returns the exit status.
+// command runs the subcommand that args[0] names, prints any error to stderr, and returns the process's exit status.
 func command(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	if len(args) == 0 {
 		fmt.Fprint(stderr, usage)
@@ -128,6 +129,7 @@ func (e usageError) Error() string { return string(e) }
 // errHelp ends a command that only printed its help.
 var errHelp = errors.New("help was asked for")
 
+// exitCode returns the exit status for a subcommand's result, and prints the error if the user has not seen it yet.
 func exitCode(err error, stderr io.Writer) int {
 	var status exitStatus
 	var wrong usageError

@@ -134,7 +134,7 @@ func TestCommandLine(t *testing.T) {
 		"no token": {
 			[]string{"run", "--bus", bus, "--state", state},
 			64,
-			"give an enrollment token with --token-file",
+			"pass an enrollment token with --token-file",
 		},
 		"no token file": {
 			[]string{"run", "--bus", bus, "--state", state, "--token-file", file + "x"},

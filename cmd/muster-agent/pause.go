@@ -19,7 +19,9 @@ const (
 	maxPauseReason = 200 // bytes
 )
 
-// pauseCommand runs pause or resume.
+// pauseCommand runs pause or resume, as selected by name. A pause stops the agent from correcting drift for a while, so
+// that someone can work on the machine. It is stored in the agent's state directory, so it needs no connection to the
+// server.
 func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
 	var f runFlags
@@ -32,7 +34,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	}
 
 	if err := parseWithConfig(set, args, stderr); err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	length := model.ParseDuration(lengthText)
@@ -41,12 +43,12 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 	}
 
 	if len(reason) > maxPauseReason {
-		return usageError(fmt.Sprintf("--reason has %d bytes; give at most %d", len(reason), maxPauseReason))
+		return usageError(fmt.Sprintf("--reason has %d bytes; use at most %d", len(reason), maxPauseReason))
 	}
 
 	id, err := agent.ReadIdentity(f.state)
 	if err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	if id == nil {
@@ -59,7 +61,7 @@ func pauseCommand(name string, args []string, stdout, stderr io.Writer) error {
 
 	user := cmp.Or(os.Getenv("SUDO_USER"), os.Getenv("USER"), fmt.Sprint("user ", os.Getuid()))
 	if err := agent.Pause(f.state, length, user, reason); err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	_, err = fmt.Fprintf(stdout,
@@ -75,7 +77,7 @@ func resume(state string, stdout io.Writer) error {
 	}
 
 	if err := agent.Resume(state); err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	_, err := fmt.Fprintln(stdout, "The pause on this machine has ended.")

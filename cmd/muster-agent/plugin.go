@@ -37,12 +37,15 @@ Usage:
 Flags:
 `
 
+// pluginCommand implements "muster-agent plugin". The subcommand list shows the installed plugins and their problems.
+// The subcommand test calls one plugin as the agent would and checks its responses, and changes the machine only with
+// --apply.
 func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	trial := plugin.Trial{Out: stdout, Attributes: map[string]any{}}
 	fs := flag.NewFlagSet("muster-agent plugin", flag.ContinueOnError)
 	root := fs.String("root", "", "`DIR` that the agent is confined to")
 	fs.StringVar(&trial.Name, "name", "muster-test", "name of the `RESOURCE` to test with")
-	fs.BoolVar(&trial.Apply, "apply", false, "apply the resource to this machine, then put back what was found")
+	fs.BoolVar(&trial.Apply, "apply", false, "apply the resource to this machine, then restore the previous state")
 	fs.BoolVar(&trial.Facts, "facts", false, "the plugin provides facts (default: by its directory)")
 	fs.Func("set", "an attribute as `KEY=VALUE`, with lists and objects as JSON; may be repeated",
 		func(text string) error {
@@ -61,6 +64,7 @@ func pluginCommand(ctx context.Context, args []string, stdout, stderr io.Writer)
 		fs.PrintDefaults()
 	}
 
+	// The flag package stops at the first argument, so parse repeatedly to allow flags anywhere.
 	var words []string
 	err := fs.Parse(args)
 	for ; err == nil && fs.NArg() > 0; err = fs.Parse(fs.Args()[1:]) {

@@ -56,7 +56,8 @@ func (m withProviders) Facts() map[string]any {
 	return facts
 }
 
-// providersCommand prints the provider of each collection that has a choice.
+// providersCommand implements "muster-agent providers". For each collection that can use different tools, such as apt
+// or dnf for packages, it prints which tool (the provider) was chosen and why.
 func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent providers", flag.ContinueOnError)
@@ -64,7 +65,7 @@ func providersCommand(ctx context.Context, args []string, stdout, stderr io.Writ
 	f.manager.define(fs)
 	form := fs.String("o", "table", "`FORMAT` of the output: table or json")
 	if err := parseWithConfig(fs, args, stderr); err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	if *form != "table" && *form != "json" {

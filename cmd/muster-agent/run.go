@@ -34,7 +34,8 @@ import (
 // time collecting garbage.
 const defaultMemory = 96 << 20
 
-// trialRun is how long a binary on trial keeps running after it has reached the bus, so that an early crash shows.
+// trialRun is how long a new binary keeps running during its upgrade trial after it has reached the bus, so that an
+// early crash is noticed.
 const trialRun = time.Second
 
 // causeTimeout is how long an alert waits for the systemd journal.
@@ -130,6 +131,9 @@ func (f *runFlags) define(fs *flag.FlagSet) {
 	fs.TextVar(&f.level, "log-level", slog.LevelInfo, "debug, info, warn or error")
 }
 
+// runCommand implements "muster-agent run". It runs the agent until a signal or a fatal error stops it. The loop
+// restarts the agent within this process when the machine has to enroll again, when the bus has a new CA, and after a
+// failed upgrade.
 func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	var f runFlags
 	fs := flag.NewFlagSet("muster-agent run", flag.ContinueOnError)
@@ -170,9 +174,13 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 			log.Info("the bus has another CA; trusting the one of the new token from now on")
 		case errors.Is(err, agent.ErrUpgrade):
 			log.Info("trying a new binary of the agent")
+
+			// Switch replaces this process, so it returns only if the upgrade failed.
 			err = binary.Switch(ctx, stderr)
 			log.Error("the new binary is not used", "error", err)
-		case !errors.Is(err, context.Canceled) || ctx.Err() == nil:
+		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
+			return nil // a requested shutdown is not a failure
+		default:
 			return err
 		}
 	}
@@ -180,10 +188,12 @@ func runCommand(ctx context.Context, args []string, stderr io.Writer) error {
 	return nil
 }
 
+// check validates the flags of the run command and prepares them for use. It shuffles the bus addresses, and makes
+// --root absolute and creates that directory.
 func (f *runFlags) check() error {
 	if len(f.urls) == 0 {
 		return usageError(
-			"--bus is missing: give the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
+			"--bus is missing: specify the bus's address, for example --bus amqps://muster.example.com:5671, or set bus in " +
 				defaultConfig)
 	}
 
@@ -249,7 +259,9 @@ func newLog(w io.Writer, level slog.Level) *slog.Logger {
 	return slog.New(slog.NewJSONHandler(w, o))
 }
 
-// runAgent enrolls the machine if necessary and runs the agent until ctx ends.
+// runAgent opens the state directory, enrolls the machine if necessary, and runs the agent until ctx ends or the agent
+// stops. It reports its progress to systemd through service. runCommand handles the errors that call for a restart,
+// such as agent.ErrUpgrade.
 func runAgent(
 	ctx context.Context,
 	f runFlags,
@@ -320,6 +332,8 @@ func runAgent(
 		Streams:       f.streams(state, log),
 		Connected: func(up bool) {
 			service.Ready(serviceStatus(up, id))
+
+			// During an upgrade trial, this binary only has to prove that it can reach the bus, and then exits.
 			if up && upgrade.OnTrial() {
 				upgrade.Pass()
 				time.AfterFunc(trialRun, stop)
@@ -336,16 +350,17 @@ func runAgent(
 	log.Info("the agent is running", "agent", state.Identity.Agent, "organization", state.Identity.Organization,
 		"environment", state.Identity.Environment, "host", state.Identity.Host, "version", versionText())
 	err = serve(ctx, f, a, log)
-	c := a.Close()
+	closeErr := a.Close()
 	if err == nil {
-		err = c
+		err = closeErr
 	}
 
 	log.Info("the agent has stopped")
 	return err
 }
 
-// withToken returns a function that calls use with the present content of the token file, if that is a token.
+// withToken returns a function that rereads the token file and passes the resulting options to use. The function does
+// nothing if the file is missing or invalid.
 func (f *runFlags) withToken(
 	state *agent.State,
 	log *slog.Logger,
@@ -354,7 +369,7 @@ func (f *runFlags) withToken(
 	return func(ctx context.Context) error {
 		o, err := f.enrollOptions(log)
 		if err != nil {
-			return nil // there need not be a token
+			return nil //nolint:nilerr // an enrolled machine does not need a token
 		}
 
 		return use(ctx, state, o)
@@ -371,8 +386,8 @@ func serviceStatus(connected bool, id agent.Identity) string {
 		id.Host, id.Environment, id.Organization)
 }
 
-// serve runs the agent. When ctx ends, it stops the work after the running step, then the connection, so that
-// the outcome can still be sent.
+// serve runs the agent and its bus connection until ctx ends or either of them fails. On shutdown, the agent first
+// finishes its current step. The connection is closed only afterward, so that the step's result can still be sent.
 func serve(ctx context.Context, f runFlags, a *agent.Agent, log *slog.Logger) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -425,24 +440,26 @@ func (f *runFlags) enrollOptions(log *slog.Logger) (agent.EnrollOptions, error) 
 	return o, nil
 }
 
-// discovers reports whether the machine asks to join without a token. tokenErr is the error of enrollOptions.
-func (f *runFlags) discovers(tokenErr error) bool {
+// usesDiscovery reports whether the machine asks to join without a token. tokenErr is the error of enrollOptions.
+func (f *runFlags) usesDiscovery(tokenErr error) bool {
 	return f.discovery.Name != "" && errors.Is(tokenErr, os.ErrNotExist)
 }
 
-// enroll enrolls the machine unless it is enrolled.
+// enroll registers the machine with the cluster, unless it already has an identity. It uses the token file or, with
+// --discover and no token file, asks to join and waits until someone accepts the machine.
 func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnotify.Service, log *slog.Logger) error {
 	if f.tokenFile == "" && f.discovery.Name == "" && state.Identity == nil {
-		return usageError("this machine is not enrolled yet: give an enrollment token with --token-file, or --discover")
+		return usageError("this machine is not enrolled yet: pass an enrollment token with --token-file, or --discover")
 	}
 
-	o, err := f.enrollOptions(log)
+	// A missing or invalid token is not an error yet, because enrolled machines and discovery don't need one.
+	o, tokenErr := f.enrollOptions(log)
 	if err := state.BindToMachine(f.root, o.Token); err != nil {
 		return err
 	}
 
 	if id := state.Identity; id != nil {
-		if err == nil && o.Token.OrgID != id.OrgID {
+		if tokenErr == nil && o.Token.OrgID != id.OrgID {
 			log.Warn("a token of another organization is ignored while the bus has the CA that this agent trusts. "+
 				"To move the machine, stop the agent and name a new state directory",
 				"organization", id.Organization, "token", o.Token.Organization)
@@ -451,10 +468,12 @@ func enroll(ctx context.Context, f runFlags, state *agent.State, service *sdnoti
 		return nil
 	}
 
-	discovers := f.discovers(err)
-	if err != nil && !discovers {
-		return err
+	discovers := f.usesDiscovery(tokenErr)
+	if tokenErr != nil && !discovers {
+		return tokenErr
 	}
+
+	var err error
 
 	if o.Inventory, err = f.readFacts(ctx, log); err != nil {
 		return err

@@ -30,7 +30,7 @@ func (f *sessionFlags) define(fs *flag.FlagSet) {
 		func(path string) error {
 			f.keys = path
 			if path == "" { // it would allow sessions without a key
-				return errors.New("give the path of a file")
+				return errors.New("specify the path of a file")
 			}
 
 			return nil
@@ -48,7 +48,7 @@ func (n *networks) String() string { return fmt.Sprint([]netip.Prefix(*n)) }
 func (n *networks) Set(text string) error {
 	p, err := netip.ParsePrefix(text)
 	if err != nil {
-		return errors.New("give a network like 10.1.0.0/16, or 10.1.2.3/32 for one address")
+		return errors.New("specify a network like 10.1.0.0/16, or 10.1.2.3/32 for one address")
 	}
 
 	*n = append(*n, p)

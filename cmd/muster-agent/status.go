@@ -35,8 +35,8 @@ type status struct {
 	Pause    string          `json:"pause,omitempty"` // begun on this machine
 }
 
-// statusCommand runs status or doctor. Both test the connection; status also describes the agent, and doctor fails
-// if a check does.
+// statusCommand runs status or doctor, as selected by name. Both test the connection to the bus and print the results.
+// status also describes the agent's identity and pending work, and doctor returns an error if a check fails.
 func statusCommand(ctx context.Context, name string, args []string, stdout, stderr io.Writer) error {
 	var f runFlags
 	set := flag.NewFlagSet("muster-agent "+name, flag.ContinueOnError)
@@ -44,7 +44,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 	form := set.String("o", "table", "`FORMAT` of the output: table or json")
 	timeout := set.Duration("timeout", 10*time.Second, "how long each check may take")
 	if err := parseWithConfig(set, args, stderr); err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	if *form != "table" && *form != "json" {
@@ -57,7 +57,7 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 
 	id, err := agent.ReadIdentity(f.state)
 	if err != nil {
-		return needsRoot(err)
+		return withRootHint(err)
 	}
 
 	counts, err := journal.Inspect(f.state)
@@ -85,16 +85,16 @@ func statusCommand(ctx context.Context, name string, args []string, stdout, stde
 
 	s.Pause = agent.LocalPause(f.state)
 	err = s.print(stdout, name, *form, f.state)
-	if i := slices.IndexFunc(s.Checks, func(c bus.Check) bool {
-		return c.Result == bus.CheckFailed
-	}); i >= 0 && name == "doctor" {
-		return fmt.Errorf("the %s check failed", s.Checks[i].Name)
+	failed := slices.IndexFunc(s.Checks, func(c bus.Check) bool { return c.Result == bus.CheckFailed })
+	if name == "doctor" && failed >= 0 {
+		return fmt.Errorf("the %s check failed", s.Checks[failed].Name)
 	}
 
 	return err
 }
 
-func needsRoot(err error) error {
+// withRootHint adds advice to run the command as root if err is a permission error.
+func withRootHint(err error) error {
 	if errors.Is(err, fs.ErrPermission) {
 		return fmt.Errorf("%w; run this command as root", err)
 	}
@@ -114,10 +114,12 @@ func useServiceProxy(file string) {
 	}
 }
 
-// diagnose tests the connection to the bus. A configuration that allows no test is a failed check.
+// diagnose tests each stage of the connection to the bus. id is nil if the machine is not enrolled, in which case the
+// test uses the token or the discovery settings. If the configuration makes testing impossible, the result is a single
+// failed check named "settings".
 func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout time.Duration) []bus.Check {
 	invalid := func(err error, advice string) []bus.Check {
-		check := bus.Failed(needsRoot(err), advice)
+		check := bus.Failed(withRootHint(err), advice)
 		check.Name = "settings"
 		return []bus.Check{check}
 	}
@@ -129,14 +131,14 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 
 	if len(o.URLs) == 0 {
 		return invalid(errors.New("the address of the bus is missing"),
-			"Give --bus amqps://HOST:5671, or set bus in "+defaultConfig)
+			"Pass --bus amqps://HOST:5671, or set bus in "+defaultConfig)
 	}
 
 	if id == nil && err != nil && f.tokenFile != "" && !errors.Is(err, fs.ErrNotExist) {
 		return invalid(err, "Write the whole token of muster enroll-token create --token-only to this file.")
 	}
 
-	if id == nil && f.discovers(err) {
+	if id == nil && f.usesDiscovery(err) {
 		var trusted bool
 		if o.Token, trusted, err = f.discovery.Token(f.state); err != nil {
 			return invalid(err, "Correct the flags, or "+defaultConfig)
@@ -144,7 +146,7 @@ func (f *runFlags) diagnose(ctx context.Context, id *agent.Identity, timeout tim
 
 		if !trusted {
 			return invalid(errors.New("no cluster has responded to this agent yet"),
-				"The agent's log says why. For a test of each stage, give --trust a fingerprint.")
+				"The agent's log says why. For a test of each stage, pass a fingerprint to --trust.")
 		}
 	}
 
@@ -184,6 +186,8 @@ func (s status) print(stdout io.Writer, command, form, dir string) error {
 	return nil
 }
 
+// printAgent prints the agent's identity and the counts from its journal. For a machine that is not enrolled, it prints
+// the discovery code or explains how to enroll. dir is the state directory.
 func (s status) printAgent(stdout io.Writer, dir string) error {
 	if s.Code != "" {
 		_, err := fmt.Fprintf(stdout, "This machine is not accepted yet. Its code is %s.\n\n", s.Code)
@@ -192,7 +196,7 @@ func (s status) printAgent(stdout io.Writer, dir string) error {
 
 	if !s.Member {
 		_, err := fmt.Fprintf(stdout, "%s holds no enrolled agent: start the agent with --token-file or --discover. "+
-			"If it runs with flags, give them here too.\n\n", dir)
+			"If it runs with flags, pass them here too.\n\n", dir)
 		return err
 	}
 

@@ -20,7 +20,7 @@ func TestDoctorBeforeEnrollmentChangesNothing(t *testing.T) {
 		text                string
 	}{
 		{ready, "", exitOK, "the token can enroll this machine"},
-		{"name: a", "", exitFailed, "Give --bus"},
+		{"name: a", "", exitFailed, "Pass --bus"},
 		{"bus: " + o.URL, "", exitFailed, "needs a token"},
 		{"token-file: /dev/null\nbus: " + o.URL, "", exitFailed, "Write the whole token"},
 		{ready + "\nproxy: http://u:s3cret@127.0.0.1:1", "", exitFailed, "the proxy runs"},

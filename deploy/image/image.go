@@ -26,7 +26,7 @@ type Config struct {
 	Arch    string    // of Muster, as in GOARCH
 	Muster  string    // path of the program, built for Linux
 	Agent   string    // directory with the agent's packages, as deploy/build-packages writes it
-	CAs     string    // file with the trusted CAs; "" is that of this machine
+	CAs     string    // file with the trusted CAs; "" selects this machine's bundle
 	Created time.Time // of the image and all its files
 }
 
@@ -43,7 +43,8 @@ type entry struct {
 	content []byte
 }
 
-// Write writes the image to w as an archive for docker load, podman load and ctr images import.
+// Write writes the image to w as an archive for docker load, podman load and ctr images import. The archive contains a
+// manifest, the image's configuration, and a single layer, and the last two are named by their digests.
 func Write(w io.Writer, c Config) error {
 	files, err := c.files()
 	if err != nil {
@@ -105,7 +106,8 @@ func (c Config) describe(layerDigest string) map[string]any {
 	}
 }
 
-// files returns the root file system, each directory before its content.
+// files returns the image's root file system: the muster binary, the trusted CAs, the agent's packages, and an
+// unprivileged account with its data directory. Each directory precedes its contents.
 func (c Config) files() ([]entry, error) {
 	program, err := os.ReadFile(c.Muster)
 	if err != nil {
@@ -152,7 +154,8 @@ func (c Config) files() ([]entry, error) {
 	return all, nil
 }
 
-// readCAs reads c.CAs, or else the first bundle that this machine has.
+// readCAs returns the PEM bundle at c.CAs or, if that is empty, the first usable bundle in the standard locations on
+// this machine.
 func (c Config) readCAs() ([]byte, error) {
 	paths := []string{
 		"/etc/ssl/certs/ca-certificates.crt",
@@ -182,6 +185,8 @@ func (c Config) readCAs() ([]byte, error) {
 	return nil, fmt.Errorf("read the trusted CAs: %w", errors.Join(errs...))
 }
 
+// writeTar writes entries to w as a tar archive. Every entry has the same modification time, which keeps the output
+// reproducible.
 func writeTar(w io.Writer, entries []entry, modified time.Time) error {
 	archive := tar.NewWriter(w)
 	for _, e := range entries {

@@ -1,5 +1,7 @@
-// Command go-client shows the typed Go client. It lists the hosts of an environment, gives the environment a setting,
-// and waits until the rollout has reached the hosts.
+// Command go-client demonstrates the typed Go client. It lists the hosts of an environment, changes one of the
+// environment's settings, and waits until the rollout has reached the hosts.
+//
+// Usage:
 //
 //	export MUSTER_API=http://127.0.0.1:8000/api MUSTER_USER=admin MUSTER_PASSWORD_FILE=admin-password
 //	go run ./examples/go-client ORGANIZATION ENVIRONMENT KEY VALUE
@@ -25,6 +27,8 @@ func main() {
 	}
 }
 
+// run lists the environment's hosts, sets KEY to VALUE, and waits for the rollout. It reads the server's address and
+// the credentials with getenv, and returns an error if the rollout fails on any host.
 func run(ctx context.Context, args []string, getenv func(string) string, out io.Writer) error {
 	if len(args) != 4 {
 		return errors.New("usage: go-client ORGANIZATION ENVIRONMENT KEY VALUE")

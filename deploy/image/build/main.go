@@ -23,17 +23,19 @@ func main() {
 	}
 }
 
+// run parses the flags, writes the image's archive, and prints the image's name. It builds the archive in memory first,
+// so a failed build leaves no partial file.
 func run() error {
 	var c image.Config
 	flag.StringVar(&c.Version, "version", "dev", "version of Muster, and tag of the image")
 	flag.StringVar(&c.Arch, "arch", runtime.GOARCH, "processor that the program is built for")
 	flag.StringVar(&c.Muster, "muster", "", "the program, built for Linux")
 	flag.StringVar(&c.Agent, "agent", "dist/agent", "directory with the agent's packages")
-	flag.StringVar(&c.CAs, "cas", "", "file with the CAs that nodes trust (default: that of this machine)")
+	flag.StringVar(&c.CAs, "cas", "", "file with the CAs that nodes trust (default: this machine's bundle)")
 	out := flag.String("o", "", "archive to write")
 	flag.Parse()
 	if c.Muster == "" || *out == "" || flag.NArg() > 0 {
-		return errors.New("give -muster and -o, and no arguments")
+		return errors.New("pass -muster and -o, and no arguments")
 	}
 
 	seconds, err := strconv.ParseInt(cmp.Or(os.Getenv("SOURCE_DATE_EPOCH"), "0"), 10, 64)
