@@ -96,7 +96,7 @@ func TestPublishedPlatformsAndDistributions(t *testing.T) {
 		{"GET", inAcme + "/platforms/copy%20%281%29", "", 404, ""},
 		{"POST", inAcme + "/platforms/", `{"name": "x"}`, 400, `driver: className is missing`},
 		{"POST", inAcme + "/platforms/", cloudPlatform, 409, `already`},
-		{"DELETE", p, "", 409, `{"error":["platform \"cloud\" is that of 1 host(s): detach it there first","Dev/web1"]`},
+		{"DELETE", p, "", 409, `{"error":["platform \"cloud\" is used by 1 host(s): detach it there first","Dev/web1"]`},
 		{"DELETE", d, "", 409, `"Dev/web1"]`},
 
 		{"GET", inAcme + "/distributions/", "", 200, `{"count":1,"items":[{`},

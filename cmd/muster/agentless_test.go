@@ -77,7 +77,7 @@ func TestHostWithoutAgentIsReadyAndRefusesWhatNeedsOne(t *testing.T) {
 	try(true, "host create web1 --platform lab --distribution linux --install web -")
 	try(false, "host distribution set web1 win -", none)
 	try(true, "setting set provision.agent nope --distribution linux")
-	try(false, "machine provision web1 -", "give install or none")
+	try(false, "machine provision web1 -", "use install or none")
 	try(true, "setting set provision.agent none --distribution linux")
 	try(false, "machine provision web1 -", none, "uninstall it")
 	try(false, "host clone web1 -", none)

@@ -26,7 +26,8 @@ const (
 	closedLogins = 24 * time.Hour
 )
 
-// Candidate is a machine that asks to join an environment. Only its keys and its address were verified.
+// Candidate is a machine that asks to join an environment through discovery. Only its keys and its address have been
+// verified. Everything else is what the machine claims.
 type Candidate struct {
 	Code    string     `json:"code"` // derived from PublicKey
 	EnvID   string     `json:"envId"`
@@ -56,7 +57,7 @@ func (c *Candidate) Trim() error {
 	for _, p := range instances.PropertiesFromFacts(c.Facts) {
 		if size := len(p.Key) + len(p.Value); size <= left {
 			facts[p.Key] = p.Value
-			left = left - size
+			left -= size
 		}
 	}
 
@@ -68,7 +69,7 @@ func (c *Candidate) Trim() error {
 	return nil
 }
 
-// Duplicate returns who else has the name of a candidate, or "".
+// Duplicate explains what else has the candidate's name, or returns "" if the name is unique.
 func (c *Candidate) Duplicate(r state.Reader) string {
 	if _, ok := state.Find[model.HostRow](r, model.ObjectNamed(c.EnvID, c.Name)); ok {
 		return "a host has this name"
@@ -88,8 +89,8 @@ func (c *Candidate) Pending(r state.Reader) bool {
 	return ok && d.On() && !enrolled && !slices.Contains(d.Rejected, c.Code)
 }
 
-// MatchesRule reports whether a rule accepts a candidate. Rules use only the address, since a machine can claim all
-// else.
+// MatchesRule reports whether a pending candidate with a unique name is in one of the networks that are accepted
+// automatically. Rules use only the address, because a machine could lie about everything else.
 func (c *Candidate) MatchesRule(r state.Reader) bool {
 	d, ok := state.Get[model.DiscoveryRow](r, c.EnvID)
 	return ok && c.Pending(r) && c.Duplicate(r) == "" && slices.ContainsFunc(d.AutoAccept, func(p netip.Prefix) bool {
@@ -97,7 +98,8 @@ func (c *Candidate) MatchesRule(r state.Reader) bool {
 	})
 }
 
-// DiscoveryOfToken returns the discovery for which machines may log in with a token.
+// DiscoveryOfToken returns the discovery that machines reach with a token. It prefers one that is on, and otherwise
+// returns the one that was turned off most recently, within closedLogins.
 func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow, ok bool) {
 	for _, d := range state.List[model.DiscoveryRow](r, model.DiscoveriesWithToken(tokenID)) {
 		if _, err := lookup.EnvironmentByID(r, d.OrgID, d.EnvID); err != nil || !lookup.OrgKept(r, d.OrgID) {
@@ -116,8 +118,8 @@ func DiscoveryOfToken(r state.Reader, tokenID string) (found *model.DiscoveryRow
 	return found, found != nil
 }
 
-// StartDiscovery lets machines ask to join an environment under a name, with the token that is derived from it. If
-// discovery is on, it keeps its name. Error: Conflict (a renamed environment still uses the name).
+// StartDiscovery lets machines ask to join an environment by name. The token and its key are derived from that name. It
+// does nothing if discovery is already on. Error: Conflict (a renamed environment still uses the name).
 func StartDiscovery(tx *state.Tx, env *model.EnvironmentRow, name, tokenID string, key ed25519.PublicKey) error {
 	d, ok := state.Edit[model.DiscoveryRow](tx, env.ID)
 	if !ok {
@@ -150,11 +152,11 @@ func StopDiscovery(tx *state.Tx, envID string) error {
 	return state.Put(tx, d)
 }
 
-// SetAutoAccept replaces the networks whose machines are accepted without a person. Errors: Invalid, Conflict
-// (discovery is off).
+// SetAutoAccept replaces the networks, in CIDR notation, whose machines are accepted automatically. Errors: Invalid,
+// Conflict (discovery is off).
 func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 	if len(networks) > maxAutoAccept {
-		return model.Errorf(model.Invalid, "autoAccept: give at most %d networks", maxAutoAccept)
+		return model.Errorf(model.Invalid, "autoAccept: specify at most %d networks", maxAutoAccept)
 	}
 
 	var all []netip.Prefix
@@ -162,7 +164,7 @@ func SetAutoAccept(tx *state.Tx, envID string, networks []string) error {
 		p, err := netip.ParsePrefix(text)
 		if err != nil || p != p.Masked() || p.Addr().Is4In6() {
 			return model.Errorf(model.Invalid,
-				"autoAccept: %.60q is not a network: give one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
+				"autoAccept: %.60q is not a network: specify one like 10.1.0.0/16, or 10.1.2.3/32 for one address", text)
 		}
 
 		if !slices.Contains(all, p) {
@@ -222,12 +224,12 @@ func UndoRejections(tx *state.Tx, envID string, codes []string) error {
 	return state.Put(tx, d)
 }
 
-// AcceptMachine enrolls a candidate, as a new host with its own name if host is "". Otherwise it becomes the host of
-// that name, which may exist, and may have a machine that is offline. The agent counts as offline until it has asked
-// again and connected.
+// AcceptMachine enrolls a candidate. If host is "", the candidate becomes a new host with the name that it requested.
+// Otherwise it becomes the named host, and replaces that host's machine if it has one that is offline. The new agent
+// counts as offline until it connects.
 //
-// Errors: NotFound (it is not pending), Conflict (the name is taken, the machine of the host is online), Invalid (the
-// name).
+// Errors: NotFound (the candidate is not pending), Conflict (the name is taken, or the host's machine is online),
+// Invalid (the name).
 func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error) {
 	a, err := enrollCandidate(tx, c, host, orchestrate.AskedBy(tx))
 	if err != nil {
@@ -237,8 +239,8 @@ func AcceptMachine(tx *state.Tx, c Candidate, host string) (*model.Agent, error)
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Since: tx.Now()})
 }
 
-// AcceptByRule enrolls a candidate that is asking now, and notes the rule in the log of its host. Errors: Conflict (no
-// rule accepts it), and those of AcceptMachine and CheckQuota.
+// AcceptByRule enrolls a candidate whose address matches an automatic rule. It returns Conflict if no rule matches, and
+// the errors of AcceptMachine and orchestrate.CheckQuota.
 func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	if !c.MatchesRule(tx) {
 		return nil, model.Errorf(model.Conflict, "no rule accepts the machine %s", c.Code)
@@ -252,6 +254,8 @@ func AcceptByRule(tx *state.Tx, c Candidate) (*model.Agent, error) {
 	return a, orchestrate.CheckQuota(tx)
 }
 
+// enrollCandidate implements AcceptMachine and AcceptByRule. by is appended to the log line, and says who accepted the
+// machine.
 func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, error) {
 	if !c.Pending(tx) {
 		return nil, model.Errorf(model.NotFound, "the machine %s is no longer pending", c.Code)
@@ -273,11 +277,13 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 		e.Name = host
 	}
 
-	token := &model.EnrollToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID} // it is not stored
+	// Enroll with a temporary token that is never stored. A machine becomes an existing host only if the user named that
+	// host, because a machine can request any name.
+	token := &model.EnrollToken{ID: d.TokenID, OrgID: d.OrgID, EnvID: d.EnvID}
 	if h, exists := state.Find[model.HostRow](tx, model.ObjectNamed(d.EnvID, e.Name)); exists {
 		if host == "" {
 			return nil, model.Errorf(model.Conflict, "the machine %s calls itself %q, and a host has this name: "+
-				"if it is the machine of that host, accept it with --host %[2]s; otherwise give --host another name",
+				"if it is the machine of that host, accept it with --host %[2]s; otherwise pass another name to --host",
 				c.Code, c.Name)
 		}
 
@@ -299,7 +305,8 @@ func enrollCandidate(tx *state.Tx, c Candidate, host, by string) (*model.Agent, 
 	return a, notify.Host(tx, model.AgentLogOf, model.NoticeAgent, a.HostID, text+" was accepted"+by)
 }
 
-// releaseHost binds a token to an existing host, and revokes the keys of the host's agent.
+// releaseHost binds a token to an existing host. If the host has a machine, it revokes that machine's agent, as
+// Reenroll does. Error: Conflict (that agent is connected).
 func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error {
 	token.HostID = h.ID
 	if _, ok := state.Get[model.InstanceRow](tx, h.ID); !ok {
@@ -309,15 +316,15 @@ func releaseHost(tx *state.Tx, h *model.HostRow, token *model.EnrollToken) error
 	if a, ok := state.Find[model.Agent](tx, model.AgentOfHost(h.ID)); ok {
 		if p, ok := state.Get[model.Presence](tx, a.ID); ok && p.Up {
 			return model.Errorf(model.Conflict,
-				"the host %q has a machine whose agent is connected: stop that agent first, or give another name", h.Name)
+				"the host %q has a machine whose agent is connected: stop that agent first, or choose another name", h.Name)
 		}
 	}
 
 	return reenroll(tx, h.OrgID, h.ID, token)
 }
 
-// ReportFacts returns an Enrollment.Report that stores facts. Invalid ones are left out: the agent is asked for them
-// again.
+// ReportFacts returns an Enrollment.Report function that stores facts in the host's inventory. It ignores invalid
+// facts, because the agent is asked for them again later.
 func ReportFacts(facts []byte) func(*state.Tx, *model.HostRow) error {
 	return func(tx *state.Tx, h *model.HostRow) error {
 		if err := inventory.Put(tx, h, model.DocumentFacts, facts); model.CodeOf(err) != model.Invalid {

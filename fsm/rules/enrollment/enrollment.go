@@ -1,3 +1,6 @@
+// Package enrollment decides which host a new agent becomes. It implements enrollment tokens, enrolling and
+// re-enrolling, and the discovery of machines that have no token, as functions over a transaction. Callers verify the
+// agent's signatures first. See DESIGN.md.
 package enrollment
 
 import (
@@ -20,9 +23,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateEnrollToken stores the public key of a new enrollment token. uses is how many agents may enroll with it, 0 for
-// any number; a zero expires means never. The caller generates id and key, and shows the private key once. Errors:
-// NotFound (the environment), Invalid.
+// CreateEnrollToken stores a new enrollment token for an environment. uses is how many agents may enroll with it, or 0
+// for any number. A zero expires means that it never expires. The caller generates the id and the key pair, and only
+// the public key is stored. Errors: NotFound (the environment), Invalid.
 func CreateEnrollToken(
 	tx *state.Tx, envID, id string, key ed25519.PublicKey, uses int, expires time.Time, creator string,
 ) (*model.EnrollToken, error) {
@@ -33,11 +36,11 @@ func CreateEnrollToken(
 
 	if uses < 0 {
 		return nil, model.Errorf(model.Invalid,
-			"uses is %d: give how many machines may enroll with the token, or 0 for any number", uses)
+			"uses is %d: specify how many machines may enroll with the token, or 0 for any number", uses)
 	}
 
 	if !expires.IsZero() && !expires.After(tx.Now()) {
-		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: give a future time, or leave it out",
+		return nil, model.Errorf(model.Invalid, "expires is %s, which is in the past: specify a future time, or omit it",
 			expires.Format(time.RFC3339))
 	}
 
@@ -55,8 +58,8 @@ func CreateEnrollToken(
 	return t, state.Put(tx, t)
 }
 
-// TokenKey returns the public key of an enrollment token, even if it is used up or expired: its holder may log in to
-// learn why enrolling fails. The token may be that of a discovery. Error: NotFound.
+// TokenKey returns the public key of an enrollment token or of a discovery's token. It succeeds even if the token is
+// used up or expired, so that its holder can log in and learn why enrolling fails. Error: NotFound.
 func TokenKey(r state.Reader, id string) (ed25519.PublicKey, error) {
 	if t, ok := state.Get[model.EnrollToken](r, id); ok {
 		return t.PublicKey, nil
@@ -106,13 +109,15 @@ type Enrollment struct {
 	Again  bool // only check whether the agent was deleted and its machine may enroll with new keys
 }
 
-// Enroll makes a machine a host in the token's environment. If the same agent repeats its request, it gets the same
-// response and the token is not used again. A DEFINED host of the requested name is taken over, unless the name would
-// give the machine more than the token allows (gainByName). One that has an agent is not. A name proves nothing: any
-// holder of the token could claim it.
+// Enroll registers a new agent and attaches it to a host in the token's environment, creating the host if necessary. It
+// is idempotent: a repeated request from the same agent returns the same result and does not use the token again.
 //
-// Errors, which are shown at the machine: NotFound (the token), Forbidden (used up, expired, gainByName), Conflict (the
-// name), Invalid (the name), Gone (answers e.Again: yes), ErrSuspended.
+// A machine can claim an existing host by name if that host has no machine. Any holder of the token could request any
+// name, however, so the claim is refused if the host has privileges beyond the token's (see privilegeReason).
+//
+// The errors are shown on the machine: NotFound (the token), Forbidden (the token is used up or expired, or the claim
+// is refused), Conflict (the name is taken), Invalid (the name), Gone (e.Again is set, and the machine may enroll with
+// new keys), orchestrate.ErrSuspended.
 func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 	token, ok := state.Edit[model.EnrollToken](tx, e.TokenID)
 	if ok {
@@ -153,7 +158,8 @@ func Enroll(tx *state.Tx, e Enrollment) (*model.Agent, error) {
 	return a, state.Put(tx, token)
 }
 
-// enrollWith enrolls a new agent with a valid token, which need not be stored.
+// enrollWith finds or creates the host for a new agent, installs the token's applications, and stores the agent as
+// connected. The caller has validated the token, which does not have to be stored.
 func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Agent, error) {
 	if lookup.Suspended(tx, token.OrgID) {
 		return nil, orchestrate.ErrSuspended
@@ -164,7 +170,9 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		return nil, err
 	}
 
-	if e.Again { // the agent's journal would refuse the orders of a new host, which are numbered from 1
+	// The checks have passed, but a deleted agent must start over with new keys. Its journal would refuse the new host's
+	// orders, which are numbered from 1. The error also discards the writes above.
+	if e.Again {
 		return nil, model.Errorf(model.Gone, "this agent was deleted: enroll the machine with new keys")
 	}
 
@@ -191,7 +199,7 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 		return nil, err
 	}
 
-	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the Welcome brings them
+	if keys, ok := state.Get[model.OrgKey](tx, a.OrgID); ok { // the agent receives them in its Welcome message
 		a.OrgKeys = keys.Public
 		a.KeyRound = keys.AgentRound
 	}
@@ -211,9 +219,11 @@ func enrollWith(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.Ag
 	return a, state.Put(tx, &model.Presence{AgentID: a.ID, Up: true, Since: tx.Now()})
 }
 
-// hostOfEnrollment returns the host for a new agent: that of the token, or else the one with the requested name.
+// hostOfEnrollment returns the host that a new agent becomes, with a running instance and its installation queued. A
+// token can be bound to an instance, to a host, or only to an environment.
 func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
-	if token.InstanceID != "" {
+	switch {
+	case token.InstanceID != "":
 		if h, ok := state.Get[model.HostRow](tx, token.HostID); ok && e.Report != nil {
 			if err := e.Report(tx, h); err != nil {
 				return nil, err
@@ -221,32 +231,41 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 		}
 
 		return machines.CompleteEnrollment(tx, token, e.Facts)
-	}
-
-	if token.HostID != "" {
+	case token.HostID != "":
 		h, err := lookup.ByID[model.HostRow](tx, token.OrgID, token.HostID)
 		if err != nil || h.EnvID() != token.EnvID {
 			return nil, model.Errorf(model.Forbidden,
 				"the host of this enrollment token was deleted or moved: ask for a new one")
 		}
 
-		return orchestrate.AdoptEnrollingHost(tx, token.OrgID, token.EnvID, h.Name, token.Labels,
-			instances.PropertiesFromFacts(e.Facts), e.Report)
+		return adoptHost(tx, token, h.Name, e)
 	}
 
+	return claimHostByName(tx, token, e)
+}
+
+// adoptHost attaches an enrolling machine to the named host in the token's environment.
+func adoptHost(tx *state.Tx, token *model.EnrollToken, name string, e Enrollment) (*model.HostRow, error) {
+	props := instances.PropertiesFromFacts(e.Facts)
+	return orchestrate.AdoptEnrollingHost(tx, token.OrgID, token.EnvID, name, token.Labels, props, e.Report)
+}
+
+// claimHostByName attaches a machine to the host whose name it requested, creating the host if necessary. It returns
+// Forbidden if the host already exists with privileges beyond the token's, unless the token allows takeovers.
+func claimHostByName(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*model.HostRow, error) {
 	if err := instances.CheckRequestedName(e.Name); err != nil {
 		return nil, err
 	}
 
-	_, described := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
-	h, err := orchestrate.AdoptEnrollingHost(tx, token.OrgID, token.EnvID, e.Name, token.Labels,
-		instances.PropertiesFromFacts(e.Facts), e.Report)
-	if err != nil || !described || token.TakeOver {
+	_, existed := state.Find[model.HostRow](tx, model.ObjectNamed(token.EnvID, e.Name))
+	h, err := adoptHost(tx, token, e.Name, e)
+	if err != nil || !existed || token.TakeOver {
 		return h, err
 	}
 
-	gain := gainByName(tx, token, h.ID) // after the adoption, which renders the files
-	if gain == "" {
+	// Check after the adoption, which renders the host's files. An error discards the adoption again.
+	privilege := privilegeReason(tx, token, h.ID)
+	if privilege == "" {
 		return h, nil
 	}
 
@@ -258,13 +277,13 @@ func hostOfEnrollment(tx *state.Tx, token *model.EnrollToken, e Enrollment) (*mo
 	return nil, model.Errorf(model.Forbidden,
 		"the host %q exists and has %s, and this token was not made for it: choose another name with --name. "+
 			"If this is its machine, enroll it with the line from: muster enroll-token create --host %s -O %q -E %q",
-		h.Name, gain, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
+		h.Name, privilege, h.Name, lookup.OrganizationName(tx, token.OrgID), env.Name)
 }
 
-// gainByName describes what a machine must not get by choosing the name of a host, or returns "". Roles and lists of
-// hosts trust labels and applications, since only people and tokens give them. A label counts before any selector reads
-// it: one may be written later.
-func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
+// privilegeReason describes a privilege that a host has beyond what the token grants, or returns "". A machine must not
+// obtain it just by choosing the host's name. Besides secrets, that includes labels and some applications, because
+// roles and host lists trust them. A label counts even if no selector reads it yet.
+func privilegeReason(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	h, _ := state.Get[model.HostRow](tx, hostID)
 	if plan.HasSecrets(tx, h) {
 		return "secrets"
@@ -290,8 +309,8 @@ func gainByName(tx *state.Tx, token *model.EnrollToken, hostID string) string {
 	return ""
 }
 
-// warnOfSharedMachineID warns if another machine of the organization has the machine id of a host's. The other host is
-// not named, since the reader may have no right to see it.
+// warnOfSharedMachineID logs a warning if another machine in the organization has the same /etc/machine-id as a host's
+// machine. It does not name the other host, because the reader may not have permission to see it.
 func warnOfSharedMachineID(tx *state.Tx, hostID string) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {

@@ -9,18 +9,17 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Separate ends the identity that a host's machine shares with a copy of it: the keys of both are refused from now on.
-// The machine that enrolls with the given new token becomes the host's, gets the pending changes, and all its
-// applications are installed again, since it may lack changes that only the copy carried out. It may be called again
-// with another token. Errors: NotFound (the host, the instance, the token), Conflict (the machine is being provisioned,
-// or a driver works on it).
+// Separate recovers from a cloned machine that shares its agent's identity with the original. It revokes that identity,
+// and binds the given token to the host. The machine that enrolls with the token receives the pending changes and a
+// full installation, because some changes may have run only on the other copy. Separate can be called again with
+// another token. Errors: NotFound (the host, instance or token), Conflict (a driver is working on the machine).
 func Separate(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error {
 		return replaceAgent(tx, orgID, hostID, token, "the machine was separated from its copy")
 	})
 }
 
-// withStoredToken stores the changes that bind makes to a token. Errors: NotFound, and those of bind.
+// withStoredToken calls bind with a copy of a token, and stores the result. It returns NotFound or bind's error.
 func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrollToken) error) error {
 	token, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok {
@@ -34,9 +33,9 @@ func withStoredToken(tx *state.Tx, tokenID string, bind func(*model.EnrollToken)
 	return state.Put(tx, token)
 }
 
-// Reenroll is like Separate for a machine that was reinstalled. Pending changes are canceled, since they assume what
-// was on the old machine, and its failures no longer count. The host keeps its processed changes, its settings and its
-// applications.
+// Reenroll is like Separate, for a machine that was reinstalled. It also cancels the pending changes, which assume the
+// old machine's state, and makes earlier failures stop counting. The host keeps its settings, applications and
+// processed changes.
 func Reenroll(tx *state.Tx, orgID, hostID, tokenID string) error {
 	return withStoredToken(tx, tokenID, func(token *model.EnrollToken) error { return reenroll(tx, orgID, hostID, token) })
 }
@@ -65,8 +64,9 @@ func reenroll(tx *state.Tx, orgID, hostID string, token *model.EnrollToken) erro
 	return state.Put(tx, i)
 }
 
-// replaceAgent deletes the agent of a host, and lets only the given token enroll the next one. It changes the token,
-// but does not store it.
+// replaceAgent deletes a host's agent and drift records, and binds token to the host's instance so that only it can
+// enroll the next agent. The instance counts as provisioning until then. The caller stores the token. why is used in
+// log messages. Errors: NotFound, Conflict (a driver is working on the machine).
 func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, why string) error {
 	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -78,9 +78,10 @@ func replaceAgent(tx *state.Tx, orgID, hostID string, token *model.EnrollToken, 
 			"the machine is being worked on: wait until muster machine operation list does not show it")
 	}
 
+	// Revoke unused tokens from earlier calls.
 	for _, t := range state.List[model.EnrollToken](tx, model.EnrollTokensOf(token.EnvID)) {
 		if t.InstanceID == i.ID && t.Used < t.Uses {
-			state.Delete[model.EnrollToken](tx, t.ID) // of an earlier call
+			state.Delete[model.EnrollToken](tx, t.ID)
 		}
 	}
 

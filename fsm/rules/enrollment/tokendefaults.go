@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// SetTokenDefaults sets the labels and applications of the hosts that enroll with a token. Errors: NotFound, Invalid.
+// SetTokenDefaults sets the labels and applications that a host receives when it enrolls with a token, and returns the
+// updated token. Errors: NotFound (the token), Invalid.
 func SetTokenDefaults(
 	tx *state.Tx, orgID, tokenID string, labels model.Labels, applications []string,
 ) (*model.EnrollToken, error) {
@@ -38,9 +39,10 @@ func SetTokenDefaults(
 	return t, state.Put(tx, t)
 }
 
-// SetTokenHosts says which existing hosts a machine may become with a token: only the one with that name, or with
-// takeOver any, even if it has secrets or other labels. Errors: NotFound (the token, the host), Invalid, Conflict (the
-// host has a machine).
+// SetTokenHosts controls which existing hosts a machine may become with a token. If host is not empty, the token works
+// only for that host, and must be single-use. If takeOver is set, a machine may claim any host without a machine, even
+// one with secrets or its own labels. Errors: NotFound (the token or the host), Invalid, Conflict (the host has a
+// machine).
 func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) error {
 	t, ok := state.Edit[model.EnrollToken](tx, tokenID)
 	if !ok || t.OrgID != orgID {
@@ -54,7 +56,7 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 
 	if takeOver || t.Uses != 1 {
 		return model.Errorf(model.Invalid,
-			"a token for one host works once, and for no other host: leave out uses and takeOver")
+			"a token for one host works once, and for no other host: omit uses and takeOver")
 	}
 
 	h, err := lookup.HostByName(tx, orgID, t.EnvID, host)
@@ -72,7 +74,8 @@ func SetTokenHosts(tx *state.Tx, orgID, tokenID, host string, takeOver bool) err
 	return state.Put(tx, t)
 }
 
-// applyTokenDefaults gives a host those applications of a token that it lacks.
+// applyTokenDefaults installs a token's applications on a host. An application that only a role had installed becomes
+// the host's own.
 func applyTokenDefaults(tx *state.Tx, t *model.EnrollToken, hostID string) error {
 	for _, id := range t.AppIDs {
 		app, err := lookup.ByID[model.ApplicationRow](tx, t.OrgID, id)

@@ -54,7 +54,7 @@ func Exempt(tx *state.Tx, ro *model.RolloutRow) { tx.Note(harmless(ro.Key())) }
 // effects is what a transaction does in environments with gates.
 type effects struct {
 	gates    map[string]model.Gates     // by id of the environment, before the transaction
-	hosts    map[string]map[string]bool // ids of the changed hosts, by id of the environment; none if a rollout is only resumed
+	hosts    map[string]map[string]bool // ids of the changed hosts by environment id; empty if a rollout only resumes
 	atOnce   map[string][]string        // ids of the hosts whose driver begins to work, which no rollout can hold back
 	weakened map[string]string          // how, by id of the environment
 }
@@ -229,8 +229,11 @@ func chosenHosts(tx *state.Tx) (ids []string, err error) {
 // startedWork returns the work of drivers that a transaction begins or repeats, apart from provisioning.
 func startedWork(tx *state.Tx) (all []*model.MachineWork) {
 	for _, c := range state.Changed[model.MachineWork](tx) {
-		if c.New != nil && c.New.Blocks() && !c.New.Provisions() &&
-			(c.Old == nil || c.Old.Failed || c.Old.Mark != c.New.Mark) {
+		if c.New == nil || !c.New.Blocks() || c.New.Provisions() {
+			continue
+		}
+
+		if c.Old == nil || c.Old.Failed || c.Old.Mark != c.New.Mark {
 			all = append(all, c.New)
 		}
 	}

@@ -1,5 +1,6 @@
-// Package gate decides whether a transaction may change the hosts of environments with gates, and keeps the requests
-// that must wait. See DESIGN.md.
+// Package gate enforces an environment's gates: approval by a second person, maintenance windows, and a limit on how
+// many hosts change at the same time. It decides whether a transaction may commit now, and stores the requests that
+// have to wait. See DESIGN.md.
 package gate
 
 import (
@@ -16,30 +17,30 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Periods of gates.
+// Durations and limits of gates.
 const (
-	countedFor  = time.Hour        // a changed host counts towards approval
-	sessionFor  = time.Hour        // an approval opens a host
-	capRetry    = 10 * time.Second // after which work that found the cap reached is tried again
-	maxSessions = 100              // hosts of an environment that are open to one person
+	approvalWindow  = time.Hour        // how long a changed host counts toward a person's approval limit
+	sessionValidity = time.Hour        // how long an approval allows sessions on a host
+	capRetry        = 10 * time.Second // delay before retrying work that hit the limit of concurrent hosts
+	maxSessions     = 100              // hosts per environment on which one person may have sessions approved
 )
 
-// Request says who makes a write, and what lets it pass.
+// Request describes who makes a write, and what may exempt it from the gates.
 type Request struct {
 	OrgID     string
 	Actor     model.JobActor
-	Approved  bool
-	Emergency string // the reason; the caller checks the right
+	Approved  bool   // a second person has approved it
+	Emergency string // the reason for bypassing all gates; the caller checks the permission
 }
 
-// Verdict is what the gates say about a transaction.
+// Verdict is the result of checking a transaction against the gates.
 type Verdict struct {
-	Gated     []string  // ids of the environments whose gates apply, sorted
-	Hosts     int       // that the transaction changes in them
-	Approval  bool      // it needs approval
-	NotBefore time.Time // zero unless it must wait for a window or for other hosts
-	Reasons   []string  // for both
-	Notes     []string  // about hosts that will wait in its rollout
+	Gated     []string  // sorted ids of the environments whose gates apply
+	Hosts     int       // how many hosts the transaction changes in those environments
+	Approval  bool      // the transaction needs approval
+	NotBefore time.Time // zero unless it has to wait for a window or for other hosts
+	Reasons   []string  // why it needs approval or has to wait
+	Notes     []string  // remarks about hosts that will wait in its rollout
 
 	effects effects
 	editors []string
@@ -48,7 +49,7 @@ type Verdict struct {
 // Holds reports whether the transaction must not be committed now.
 func (v Verdict) Holds() bool { return v.Approval || !v.NotBefore.IsZero() }
 
-// Person returns the id of the user as whom an actor counts. For a key that is who has its secret.
+// Person returns the id of the user that an actor counts as. An API key counts as the user who received its secret.
 func Person(r state.Reader, actor model.JobActor) string {
 	if k, ok := state.Get[model.ApplicationKeyRow](r, actor.KeyID); ok && k.Person != "" {
 		return k.Person
@@ -57,8 +58,9 @@ func Person(r state.Reader, actor model.JobActor) string {
 	return cmp.Or(actor.UserID, actor.KeyID)
 }
 
-// Examine returns the verdict on what a transaction has written. Call it after the last write, and then Clear unless
-// the verdict holds.
+// Examine checks what a transaction has written against the gates of the affected environments. Call it after the last
+// write. If the verdict holds the transaction, discard the transaction and Store the request. Otherwise call Clear
+// before committing.
 func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	e, err := effectsOf(tx, req.OrgID)
 	if err != nil || len(e.hosts) == 0 {
@@ -66,34 +68,11 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	}
 
 	v := Verdict{Gated: slices.Sorted(maps.Keys(e.hosts)), effects: e, editors: editorsOf(tx)}
-	all := map[string]bool{}
+	all := map[string]bool{} // a host that moves appears in two environments
 	for _, envID := range v.Gated {
 		maps.Copy(all, e.hosts[envID])
-		if req.Emergency != "" {
-			continue
-		}
-
-		in := "environment " + environmentName(tx.Before(), envID) + ": "
-		if why := e.needsApproval(tx, envID, Person(tx, req.Actor)); why != "" && !req.Approved {
-			v.Approval = true
-			v.Reasons = append(v.Reasons, in+"a second person must approve, since "+why)
-		}
-
-		places := NewPlaces(tx.Before(), req.OrgID, envID, e.gates[envID])
-		for _, hostID := range e.atOnce[envID] {
-			if why := places.Take(hostID, false); why != "" {
-				v.Reasons = append(v.Reasons, in+why)
-				v.NotBefore = slices.MaxFunc([]time.Time{v.NotBefore, places.opens, tx.Now().Add(capRetry)}, time.Time.Compare)
-				break
-			}
-		}
-
-		if why := places.closed(); why != "" && len(e.atOnce[envID]) == 0 && len(Rollouts(tx)) > 0 {
-			v.Notes = append(v.Notes, in+why+", and its hosts wait until then")
-		}
-
-		if len(e.atOnce[envID]) > 0 {
-			TrackPlaces(tx, req.OrgID, envID, e.gates[envID])
+		if req.Emergency == "" {
+			v.examineEnvironment(tx, req, envID)
 		}
 	}
 
@@ -101,8 +80,40 @@ func Examine(tx *state.Tx, req Request) (Verdict, error) {
 	return v, nil
 }
 
-// needsApproval returns why a person may not have the effects in an environment alone, or "".
-func (e effects) needsApproval(tx *state.Tx, envID, person string) string {
+// examineEnvironment adds the requirements of one environment's gates to v.
+func (v *Verdict) examineEnvironment(tx *state.Tx, req Request, envID string) {
+	prefix := "environment " + environmentName(tx.Before(), envID) + ": "
+	if reason := v.effects.approvalReason(tx, envID, Person(tx, req.Actor)); reason != "" && !req.Approved {
+		v.Approval = true
+		v.Reasons = append(v.Reasons, prefix+"a second person must approve, since "+reason)
+	}
+
+	// A rollout waits for windows and free places on its own, so the request can commit and only gets a note.
+	gates := v.effects.gates[envID]
+	places := NewPlaces(tx.Before(), req.OrgID, envID, gates)
+	driven := v.effects.atOnce[envID]
+	if len(driven) == 0 {
+		if reason := places.closedReason(); reason != "" && len(Rollouts(tx)) > 0 {
+			v.Notes = append(v.Notes, prefix+reason+", and its hosts wait until then")
+		}
+
+		return
+	}
+
+	// Driver work starts as soon as it is committed, so the whole request has to wait if any of its hosts does.
+	for _, hostID := range driven {
+		if reason := places.Take(hostID, false); reason != "" {
+			v.Reasons = append(v.Reasons, prefix+reason)
+			v.NotBefore = slices.MaxFunc([]time.Time{v.NotBefore, places.opens, tx.Now().Add(capRetry)}, time.Time.Compare)
+			break
+		}
+	}
+
+	TrackPlaces(tx, req.OrgID, envID, gates)
+}
+
+// approvalReason explains why a person needs approval for these effects in an environment, or returns "".
+func (e effects) approvalReason(tx *state.Tx, envID, person string) string {
 	limit := e.gates[envID].ApprovalAbove
 	if why := e.weakened[envID]; why != "" || limit == nil || len(e.hosts[envID]) == 0 {
 		return why
@@ -119,7 +130,7 @@ func (e effects) needsApproval(tx *state.Tx, envID, person string) string {
 	return ""
 }
 
-// used returns a person's use of an environment with the effects added.
+// used returns a person's recent activity in an environment, including the hosts that these effects change.
 func (e effects) used(tx *state.Tx, envID, person string) *model.GateUseRow {
 	use := useOf(tx, envID, person)
 	for id := range e.hosts[envID] {
@@ -129,7 +140,8 @@ func (e effects) used(tx *state.Tx, envID, person string) *model.GateUseRow {
 	return use
 }
 
-// useOf returns a copy of what still counts of a person's use of an environment.
+// useOf returns a copy of a person's recent activity in an environment: the hosts that they changed within
+// approvalWindow, and their session approvals that have not expired.
 func useOf(r state.Reader, envID, person string) *model.GateUseRow {
 	use := &model.GateUseRow{
 		EnvID:    envID,
@@ -143,12 +155,12 @@ func useOf(r state.Reader, envID, person string) *model.GateUseRow {
 		maps.Copy(use.Sessions, old.Sessions)
 	}
 
-	maps.DeleteFunc(use.Changed, func(_ string, at time.Time) bool { return r.Now().Sub(at) >= countedFor })
+	maps.DeleteFunc(use.Changed, func(_ string, at time.Time) bool { return r.Now().Sub(at) >= approvalWindow })
 	maps.DeleteFunc(use.Sessions, func(_ string, until time.Time) bool { return !r.Now().Before(until) })
 	return use
 }
 
-// record counts the changed hosts for a person.
+// record adds the changed hosts to a person's recent activity in each environment that has an approval limit.
 func (e effects) record(tx *state.Tx, person string) error {
 	for envID, hosts := range e.hosts {
 		if e.gates[envID].ApprovalAbove == nil || len(hosts) == 0 {
@@ -163,15 +175,9 @@ func (e effects) record(tx *state.Tx, person string) error {
 	return nil
 }
 
-// cleared is a function that OnCleared has noted.
-type cleared func(model.Clearance) error
-
-// OnCleared makes Clear call f with the clearance of the transaction. Work that begins rollouts later passes it on to
-// them.
-func OnCleared(tx *state.Tx, f func(model.Clearance) error) { tx.Note(cleared(f)) }
-
-// Clear records that a transaction has passed the gates: it counts the hosts, marks the rollouts, and reports an
-// emergency. what describes the write.
+// Clear records that a transaction has passed the gates. It stores the clearance in the transaction's rollouts. An
+// emergency is reported to the organization, with what as the description of the write. Unless the write was an
+// emergency or approved, its hosts count toward the person's approval limit.
 func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	c := model.Clearance{
 		Person:    Person(tx, req.Actor),
@@ -180,6 +186,7 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	}
 
 	for _, found := range Rollouts(tx) {
+		// A rollout that is resumed or retried keeps its original clearance, and can only gain the emergency flag.
 		ro := *found
 		if _, older := state.Get[model.RolloutRow](tx.Before(), ro.Key()); older {
 			ro.Clearance.Emergency = ro.Clearance.Emergency || c.Emergency
@@ -188,12 +195,6 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 		}
 
 		if err := state.Put(tx, &ro); err != nil {
-			return err
-		}
-	}
-
-	for _, f := range state.Notes[cleared](tx) {
-		if err := f(c); err != nil {
 			return err
 		}
 	}
@@ -210,8 +211,9 @@ func Clear(tx *state.Tx, req Request, v Verdict, what string) error {
 	return v.effects.record(tx, c.Person)
 }
 
-// CheckTurn counts what the turn of a host does beyond the hosts of its rollout, since links and roles may have changed
-// after the request. Error: Conflict, if that needs approval.
+// CheckTurn checks the transaction in which a rollout runs its action on one host. Links and roles may have changed
+// since the request was examined, so the action can reach hosts outside the rollout. Those hosts count toward the
+// requester's approval limit. Error: Conflict (they exceed it).
 func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 	if ro.Clearance.Approved || ro.Clearance.Emergency {
 		return nil
@@ -228,7 +230,7 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 			return known
 		})
 
-		if e.needsApproval(tx, envID, ro.Clearance.Person) != "" {
+		if e.approvalReason(tx, envID, ro.Clearance.Person) != "" {
 			return model.Errorf(model.Conflict, "this needs approval because of the gates of an environment: "+
 				"make the change on this host alone, which can be approved")
 		}
@@ -240,8 +242,11 @@ func CheckTurn(tx *state.Tx, ro *model.RolloutRow) error {
 // report sends a line to the notification channels of an organization, and logs it.
 func report(tx *state.Tx, orgID, object, text string) error {
 	text = model.PlainText(text)
-	return cmp.Or(notify.Log(tx, model.NotificationLogOf(orgID), "", "", text),
-		notify.Organization(tx, model.NoticeGate, orgID, object, text))
+	if err := notify.Log(tx, model.NotificationLogOf(orgID), "", "", text); err != nil {
+		return err
+	}
+
+	return notify.Organization(tx, model.NoticeGate, orgID, object, text)
 }
 
 func environmentName(r state.Reader, id string) string {
@@ -265,7 +270,8 @@ func environmentNames(r state.Reader, ids []string) []string {
 	return names
 }
 
-// sessionsNeedApproval reports whether a host is closed to sessions until one is approved.
+// sessionsNeedApproval reports whether sessions on a host require approval, which is the case if every change to it
+// does.
 func sessionsNeedApproval(r state.Reader, h *model.HostRow) bool {
 	e, ok := state.Get[model.EnvironmentRow](r, h.EnvID())
 	return ok && e.Gates.ApprovalAbove != nil && *e.Gates.ApprovalAbove == 0 && inService(r, h.ID)
@@ -278,18 +284,18 @@ func CheckSession(r state.Reader, h *model.HostRow, actor model.JobActor) error 
 	}
 
 	return model.Errorf(model.Forbidden,
-		"a session on this host needs approval, which holds for an hour: ask with muster host session request")
+		"a session on this host needs approval, which is valid for an hour: ask with muster host session request")
 }
 
-// OpenSessions opens a host to the sessions of an actor for an hour, and returns the end. The gates hold the
-// transaction until it is approved. Error: Conflict.
+// OpenSessions allows an actor to open sessions on a host for an hour, and returns when that ends. It declares the host
+// as changed, so Examine holds the transaction until it is approved. Error: Conflict.
 func OpenSessions(tx *state.Tx, h *model.HostRow, actor model.JobActor) (time.Time, error) {
 	if !sessionsNeedApproval(tx, h) {
 		return time.Time{}, model.Errorf(model.Conflict, "sessions on host %q need no approval: use muster ssh", h.Name)
 	}
 
 	use := useOf(tx, h.EnvID(), Person(tx, actor))
-	use.Sessions[h.ID] = tx.Now().Add(sessionFor)
+	use.Sessions[h.ID] = tx.Now().Add(sessionValidity)
 	if len(use.Sessions) > maxSessions {
 		return time.Time{}, model.Errorf(model.Conflict,
 			"%d hosts of the environment are open to you already: wait until the hour of one has ended", maxSessions)

@@ -9,13 +9,14 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Places decides which hosts of an environment may begin a change now, by its windows and its cap.
+// Places decides which of an environment's hosts may start a change now, according to its maintenance windows and its
+// limit of concurrent hosts. Each host in progress takes one place.
 type Places struct {
 	r            state.Reader
 	orgID, envID string
 	gates        model.Gates
-	opens        time.Time
-	most         int
+	opens        time.Time       // start of the next window; not in the future while a window is open
+	limit        int             // number of places; set together with busy
 	busy         map[string]bool // ids of the hosts in progress; nil until it is needed
 }
 
@@ -24,7 +25,8 @@ func NewPlaces(r state.Reader, orgID, envID string, gates model.Gates) *Places {
 	return &Places{r: r, orgID: orgID, envID: envID, gates: gates, opens: gates.Opens(r.Now())}
 }
 
-// TrackPlaces makes a transaction conflict with others that take a place in an environment with a cap.
+// TrackPlaces makes a transaction conflict with any other that takes a place in the same environment, so that two
+// cannot both take the last one.
 func TrackPlaces(tx *state.Tx, orgID, envID string, gates model.Gates) {
 	if gates.MaxHosts != "" {
 		state.Keys[model.MachineWork](tx, model.MachineWorkOf(orgID))
@@ -32,8 +34,8 @@ func TrackPlaces(tx *state.Tx, orgID, envID string, gates model.Gates) {
 	}
 }
 
-// closed returns why no window is open, or "".
-func (p *Places) closed() string {
+// closedReason explains why no maintenance window is open, or returns "" if one is.
+func (p *Places) closedReason() string {
 	switch {
 	case p.opens.IsZero():
 		return "the leader does not know the time zone of the windows"
@@ -44,13 +46,14 @@ func (p *Places) closed() string {
 	return ""
 }
 
-// Waits returns why a host may not begin now, or "". With anyTime, only the cap counts.
+// Waits explains why a host may not start a change now, or returns "" if it may. If anyTime is set, maintenance windows
+// are ignored.
 func (p *Places) Waits(hostID string, anyTime bool) string {
 	if !p.gates.Paces() || !inService(p.r, hostID) {
 		return ""
 	}
 
-	if why := p.closed(); why != "" && !anyTime {
+	if why := p.closedReason(); why != "" && !anyTime {
 		return why
 	}
 
@@ -62,14 +65,14 @@ func (p *Places) Waits(hostID string, anyTime bool) string {
 		p.count()
 	}
 
-	if !p.busy[hostID] && len(p.busy) >= p.most {
+	if !p.busy[hostID] && len(p.busy) >= p.limit {
 		return fmt.Sprintf("the limit of hosts in progress (%s) is reached", p.gates.MaxHosts)
 	}
 
 	return ""
 }
 
-// Take is like Waits, and counts a host that may begin as in progress.
+// Take is like Waits, but also reserves a place for a host that may start.
 func (p *Places) Take(hostID string, anyTime bool) string {
 	why := p.Waits(hostID, anyTime)
 	if why == "" && p.busy != nil && inService(p.r, hostID) {
@@ -99,7 +102,7 @@ func (p *Places) count() {
 		}
 	}
 
-	p.most = model.Waves{Batch: p.gates.MaxHosts}.Size(len(state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))))
+	p.limit = model.Waves{Batch: p.gates.MaxHosts}.Size(len(state.Keys[model.HostRow](p.r, model.ObjectsOf(p.envID))))
 }
 
 // UntilWindow returns the time until the next window of an organization opens, or most if that is sooner.

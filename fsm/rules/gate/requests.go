@@ -14,12 +14,12 @@ import (
 
 // Limits of stored requests.
 const (
-	maxOpen         = 100 // of an organization
-	maxOpenOfPerson = 50  // so that one cannot shut the others out
-	maxEnded        = 200 // that are kept of an organization
+	maxOpen         = 100 // per organization
+	maxOpenOfPerson = 50  // so that one person cannot lock the others out
+	maxEnded        = 200 // ended requests retained per organization
 	maxText         = 500 // bytes of a description or an error
 	retryAfter      = 3 * time.Second
-	maxLate         = time.Hour // by which a request may miss the time that it asked for
+	maxLate         = time.Hour // how long after its scheduled time a request may still run
 )
 
 // List returns the stored requests of an organization, the newest first.
@@ -31,8 +31,9 @@ func List(r state.Reader, orgID string) []*model.StoredRequestRow {
 	return rows
 }
 
-// Store stores a request that a verdict holds, or that has a time. row has its organization, actor, description, write,
-// place and time. Error: Conflict (too many are open).
+// Store stores a request to run later, because the verdict holds it or because it is scheduled for row.At. The caller
+// fills in the row's organization, actor, description, write, place and time. body is the HTTP request body. Store also
+// deletes the oldest ended requests beyond maxEnded. Error: Conflict (too many requests are open).
 func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ *model.StoredRequestRow, err error) {
 	row.ID = strings.ToLower(model.NewID()[:12])
 	row.Created = tx.Now()
@@ -50,10 +51,15 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 	for _, other := range List(tx, row.OrgID) {
 		if !other.State.Open() {
 			ended++
-			if ended >= maxEnded {
+			if ended >= maxEnded { // the list starts with the newest
 				state.Delete[model.StoredRequestRow](tx, other.Key())
 			}
-		} else if open++; other.Person == row.Person {
+
+			continue
+		}
+
+		open++
+		if other.Person == row.Person {
 			own++
 		}
 	}
@@ -73,13 +79,16 @@ func Store(tx *state.Tx, row model.StoredRequestRow, body []byte, v Verdict) (_ 
 	return &row, hold(tx, &row, v)
 }
 
-// hold makes a request wait for what a verdict asks.
+// hold stores a request as waiting for whatever the verdict requires: a later time, or an approval. In the second case
+// it notifies the organization.
 func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
 	row.State = model.RequestScheduled
 	row.Gated = v.Gated
 	row.Hosts = v.Hosts
 	row.Reasons = v.Reasons
-	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) { // at a later time the gates are asked again
+
+	// A request that is scheduled for the future keeps its time, because the gates are checked again then.
+	if v.NotBefore.After(row.At) && !row.At.After(tx.Now()) {
 		row.At = v.NotBefore
 	}
 
@@ -89,13 +98,17 @@ func hold(tx *state.Tx, row *model.StoredRequestRow, v Verdict) error {
 
 	row.State = model.RequestWaiting
 	row.Editors = v.editors
-	return cmp.Or(state.Put(tx, row), report(tx, row.OrgID, "request "+row.ID,
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+
+	return report(tx, row.OrgID, "request "+row.ID,
 		fmt.Sprintf("request %s of %s in %s waits for approval: muster rollout requests %[1]s",
-			row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", "))))
+			row.ID, row.Actor.Name, strings.Join(environmentNames(tx, row.Gated), ", ")))
 }
 
-// StateOf returns the state of a request with the reason for its end, also before the leader has stored that it is too
-// old.
+// StateOf returns a request's current state and, if it has ended without running, the reason. It reports an expired
+// request as ended even before the leader has stored that.
 func StateOf(r state.Reader, row *model.StoredRequestRow) (model.RequestState, string) {
 	switch {
 	case !row.State.Open():
@@ -118,13 +131,17 @@ func IsDue(r state.Reader, row *model.StoredRequestRow) bool {
 		lookup.OrganizationThere(r, row.OrgID) && !lookup.Suspended(r, row.OrgID)
 }
 
-// Pending returns the open requests that are due or too old, the oldest first, and the time until there are more, up to
-// most.
+// Pending returns the open requests that are due to run or have expired, oldest first. idle is the time until the next
+// one will be, but no longer than most.
 func Pending(r state.Reader, most time.Duration) (rows []*model.StoredRequestRow, idle time.Duration) {
 	for _, row := range state.List[model.StoredRequestRow](r, model.OpenRequests) {
 		if now, _ := StateOf(r, row); !now.Open() || IsDue(r, row) {
 			rows = append(rows, row)
-		} else if most = min(most, row.Expires.Sub(r.Now())); row.At.After(r.Now()) {
+			continue
+		}
+
+		most = min(most, row.Expires.Sub(r.Now()))
+		if row.At.After(r.Now()) {
 			most = min(most, row.At.Sub(r.Now()))
 		}
 	}
@@ -149,14 +166,15 @@ func editOpen(tx *state.Tx, key string) (*model.StoredRequestRow, error) {
 	return row, nil
 }
 
-// CheckApprover returns why an actor cannot approve a request, apart from rights. Errors: Forbidden, Conflict.
+// CheckApprover returns an error if an actor cannot approve a request. It does not check the actor's permissions.
+// Errors: Forbidden (the actor is not a second person), Conflict (the request is not waiting for approval).
 func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobActor) error {
 	switch now, _ := StateOf(r, row); {
 	case actor.UserID == "":
-		return model.Errorf(model.Forbidden, "an application key cannot approve: log in as a person")
+		return model.Errorf(model.Forbidden, "an API key cannot approve: log in as a person")
 	case actor.UserID == row.Person:
 		return model.Errorf(model.Forbidden,
-			"you cannot approve your own request, nor that of a key that you created: ask another person")
+			"you cannot approve your own request, or a request made with a key that you created: ask another person")
 	case slices.Contains(row.Editors, actor.UserID):
 		return model.Errorf(model.Forbidden,
 			"you were the last to edit the job, orchestration or pipeline that this request runs: "+
@@ -168,7 +186,8 @@ func CheckApprover(r state.Reader, row *model.StoredRequestRow, actor model.JobA
 	return nil
 }
 
-// Approve lets a request run, with the plan that the approver has the rights for. Errors: those of CheckApprover.
+// Approve schedules a waiting request. planID identifies the plan that the approver has seen and has permission for,
+// and the request is bound to it unless it already has a plan. It returns the same errors as CheckApprover.
 func Approve(tx *state.Tx, key string, actor model.JobActor, planID string) (*model.StoredRequestRow, error) {
 	row, err := editOpen(tx, key)
 	if err == nil {
@@ -209,7 +228,8 @@ func Expire(tx *state.Tx, key string) error {
 	return nil
 }
 
-// end deletes the write of a request, which may hold secrets.
+// end stores the final state of a request and drops its stored write, which may contain secrets. It notifies the
+// organization unless the request ran or was withdrawn.
 func end(tx *state.Tx, row *model.StoredRequestRow, result model.RequestState, why string) error {
 	row.State = result
 	row.Ended = tx.Now()
@@ -229,8 +249,9 @@ func editDue(tx *state.Tx, key string) (*model.StoredRequestRow, bool) {
 	return row, ok && IsDue(tx, row)
 }
 
-// Finish ends a request in the transaction of its write, so that it runs once. Errors: Unavailable (it is not due),
-// Conflict (the write does something else now). run is the run of a pipeline that the write continues, or nil.
+// Finish marks a stored request as done. Call it in the transaction that performs the request's write, so that the
+// request runs only once. run is the pipeline run that the write continues, or nil. Errors: Unavailable (the request is
+// not due), Conflict (the write would now do something different, or its API key has changed hands).
 func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) error {
 	row, due := editDue(tx, key)
 	if !due {
@@ -238,7 +259,7 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 	}
 
 	if Person(tx, row.Actor) != row.Person {
-		return model.Errorf(model.Conflict, "its key has got a new secret from another person")
+		return model.Errorf(model.Conflict, "its API key has received a new secret from another person")
 	}
 
 	binding, err := Binding(tx)
@@ -251,8 +272,8 @@ func Finish(tx *state.Tx, key, rolloutID string, run *model.PipelineRunRow) erro
 	}
 
 	row.Rollout = rolloutID
-	for _, begun := range state.Created[model.PipelineRunRow](tx) {
-		run = begun
+	for _, started := range state.Created[model.PipelineRunRow](tx) {
+		run = started
 	}
 
 	if run != nil {
@@ -268,7 +289,7 @@ func ErrOutdated() error {
 	return model.Errorf(model.Conflict, "the write would now do something else than when it was requested: send it again")
 }
 
-// Postpone makes a request that is due wait for what a verdict asks.
+// Postpone makes a due request wait again, because the gates hold it. It does nothing if the request is not due.
 func Postpone(tx *state.Tx, key string, v Verdict) error {
 	if row, due := editDue(tx, key); due {
 		return hold(tx, row, v)
@@ -277,7 +298,7 @@ func Postpone(tx *state.Tx, key string, v Verdict) error {
 	return nil
 }
 
-// Fail records why a request that is due could not run. After an error that may pass, it is tried again.
+// Fail records why a due request could not run. If the error is temporary, the request is retried after retryAfter.
 func Fail(tx *state.Tx, key string, cause error) error {
 	row, due := editDue(tx, key)
 	if !due {

@@ -26,7 +26,8 @@ func DistributionSetting(r state.Reader, h *model.HostRow, key string) json.RawM
 	return nil
 }
 
-// IsAgentless reports whether a host's machine has no agent. Without a machine, its distribution decides.
+// IsAgentless reports whether a host's machine runs without an agent. For a host that has no machine yet, a setting of
+// its distribution decides.
 func IsAgentless(r state.Reader, h *model.HostRow) bool {
 	if i, ok := state.Get[model.InstanceRow](r, h.ID); ok {
 		return i.Agentless
@@ -49,15 +50,16 @@ func CheckNoApplications(r state.Reader, h *model.HostRow) error {
 
 	remedy := "uninstall it"
 	if contexts[0].ByRole {
-		remedy = "leave the host out of the selector of the role that gives it"
+		remedy = "exclude the host from the selector of the role that assigns it"
 	}
 
 	return model.Errorf(model.Conflict,
-		"host %q cannot have the application %q, since %s: %s, or choose another distribution",
+		"host %q cannot have the application %q, because %s: %s, or choose another distribution",
 		h.Name, lookup.ApplicationName(r, contexts[0].AppID), model.NoAgent, remedy)
 }
 
-// RoleConflictReason says which of some roles an agentless host cannot join, or returns "".
+// RoleConflictReason explains why a host cannot have all of the given roles: it is agentless, and one of them assigns
+// applications. It returns "" if there is no such conflict.
 func RoleConflictReason(r state.Reader, h *model.HostRow, roles []*model.RoleRow) string {
 	at := slices.IndexFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 })
 	if at < 0 || !IsAgentless(r, h) {
@@ -73,7 +75,7 @@ func CheckAgentSetting(r state.Reader, h *model.HostRow) (agentless bool, err er
 	value := DistributionSetting(r, h, model.ProvisionAgent)
 	agentless = IsAgentless(r, h)
 	if value != nil && !agentless && !isJSONString(value, model.AgentInstall) {
-		return false, model.Errorf(model.Conflict, "the setting %s of host %q is invalid: give %s or %s",
+		return false, model.Errorf(model.Conflict, "the setting %s of host %q is invalid: use %s or %s",
 			model.ProvisionAgent, h.Name, model.AgentInstall, model.AgentNone)
 	}
 

@@ -1,3 +1,5 @@
+// Package instances reads and validates a host's instance, which is the record that the host has a machine. It contains
+// the parts that the packages orchestrate, machines and enrollment all need, and never queues a change.
 package instances
 
 import (
@@ -14,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Edit returns an instance for a change. Error: NotFound (the host, the instance).
+// Edit returns a modifiable copy of a host's instance. Error: NotFound (the host or the instance).
 func Edit(tx *state.Tx, orgID, hostID string) (*model.InstanceRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -41,7 +43,8 @@ func LockInstance(tx *state.Tx, orgID, hostID string, locked bool) error {
 	return state.Put(tx, i)
 }
 
-// DeleteRows deletes the instance of a host and everything that belongs to it.
+// DeleteRows deletes a host's instance together with its agent, pending driver work, drift records and inventory. It
+// checks no lock and runs no handlers: orchestrate.DeleteInstance does that.
 func DeleteRows(tx *state.Tx, hostID string) {
 	DeleteAgent(tx, hostID)
 	deleteMachineWork(tx, hostID)
@@ -76,7 +79,7 @@ func DeleteAgent(tx *state.Tx, hostID string) {
 	}
 }
 
-// deleteMachineWork deletes the work on the machine of a host and its token.
+// deleteMachineWork deletes the pending driver work and the enrollment token of a host's machine.
 func deleteMachineWork(tx *state.Tx, hostID string) {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
@@ -89,8 +92,9 @@ func deleteMachineWork(tx *state.Tx, hostID string) {
 	}
 }
 
-// MachineToken derives the enrollment token of an instance from the organization's seed: its id and the seed of its
-// key. It is not stored, and every leader derives the same one for a repeated call of the driver.
+// MachineToken returns the id of an instance's enrollment token, and the seed of the token's private key. Both are
+// derived from the organization's seed instead of being stored, so a new leader that repeats a driver call passes the
+// same token.
 func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []byte, err error) {
 	key, ok := state.Get[model.OrgKey](r, orgID)
 	if !ok {
@@ -106,7 +110,7 @@ func MachineToken(r state.Reader, orgID, instanceID string) (id string, seed []b
 	return hex.EncodeToString(raw[ed25519.SeedSize:]), raw[:ed25519.SeedSize], nil
 }
 
-// CancelStage ends the current step of a machine's timeline, if there is one.
+// CancelStage marks the current stage in a machine's timeline as canceled. It does nothing if the host has no timeline.
 func CancelStage(tx *state.Tx, i *model.InstanceRow) error {
 	if _, ok := state.Get[model.MachineTimeline](tx, i.HostID); !ok {
 		return nil

@@ -13,20 +13,22 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// Limits of the facts of an agent that become properties of its instance. Others are ignored.
+// Limits on the facts that become properties of an instance. Facts beyond them are ignored.
 const (
 	maxFacts     = 256
 	maxFactValue = 1024 // bytes
 	maxFactBytes = 32 << 10
 )
 
-// hostNames matches the names that a machine may request. Users may choose others, too.
+// hostNames matches the host names that a machine may request. Users can choose from a wider range of names.
 func hostNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,252}$`) }
 
+// CheckRequestedName returns Invalid if a machine may not request the given host name.
 func CheckRequestedName(name string) error {
 	if !hostNames().MatchString(name) {
 		return model.Errorf(model.Invalid,
-			"the host name %.260q is invalid: give one of letters, digits, dots and dashes with --name", name)
+			"the host name %.260q is invalid: use --name to choose a name that consists of letters, digits, dots and dashes",
+			name)
 	}
 
 	return nil
@@ -34,72 +36,78 @@ func CheckRequestedName(name string) error {
 
 func factNames() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z][A-Za-z0-9._:@-]{0,63}$`) }
 
-// PropertiesFromFacts returns the facts that become properties, by key.
+// PropertiesFromFacts converts the facts that an agent or driver reports into instance properties, sorted by key. A
+// machine can report anything, so facts that are invalid or exceed the limits are dropped.
 func PropertiesFromFacts(facts map[string]string) []model.Property {
 	names := factNames()
-	var out []model.Property
+	var props []model.Property
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(facts)) {
 		p := model.Property{Key: key, Value: facts[key]}
-		switch {
-		case p.Value == "" || !names.MatchString(key) || CheckPropertyValue(p) != nil || len(out) == maxFacts:
-		case (key == "hostname" || key == "publicDnsName") && !hostNames().MatchString(p.Value):
-		default:
-			size += len(key) + len(p.Value)
-			if size > maxFactBytes {
-				return out
-			}
-
-			out = append(out, p)
+		if p.Value == "" || !names.MatchString(key) || checkValue(p) != nil {
+			continue
 		}
+
+		isHostName := key == "hostname" || key == "publicDnsName"
+		if isHostName && !hostNames().MatchString(p.Value) {
+			continue
+		}
+
+		size += len(key) + len(p.Value)
+		if size > maxFactBytes || len(props) == maxFacts {
+			break
+		}
+
+		props = append(props, p)
 	}
 
-	return out
+	return props
 }
 
-// CheckPropertyValue returns Invalid for a value that could add lines or words to a file that contains it: settings of
-// other hosts may link to it.
-func CheckPropertyValue(p model.Property) error {
+// checkValue returns Invalid for a value that could inject lines or words into a rendered file. Settings on
+// other hosts can link to a property, so one machine could otherwise alter another's configuration.
+func checkValue(p model.Property) error {
 	addr, err := netip.ParseAddr(p.Value)
 	switch {
 	case len(p.Value) > maxFactValue:
-		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: give at most %d",
+		return model.Errorf(model.Invalid, "property %q: the value has %d bytes: the maximum is %d",
 			p.Key, len(p.Value), maxFactValue)
 	case !utf8.ValidString(p.Value) || strings.ContainsFunc(p.Value, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: give printable text on one line",
+		return model.Errorf(model.Invalid, "property %q: the value %q is invalid: use printable text on one line",
 			p.Key, p.Value)
 	case (strings.HasPrefix(p.Key, "ip.") || p.Key == "publicIp") && (err != nil || addr.Zone() != ""):
-		// A zone may be any text.
-		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: give one such as 192.0.2.1",
+		// Zones are rejected because they can contain arbitrary text.
+		return model.Errorf(model.Invalid, "property %q: the value %q is not an IP address: use one such as 192.0.2.1",
 			p.Key, p.Value)
 	}
 
 	return nil
 }
 
-// InitialProperties merges the host's name, the properties known before the agent enrolled, and the agent's facts.
+// InitialProperties returns the properties that an instance has once its agent has enrolled. The agent's facts take
+// precedence over the properties known before, and hostname defaults to the host's name.
 func InitialProperties(h *model.HostRow, i *model.InstanceRow, facts map[string]string) []model.Property {
 	return MergeProperties(MergeProperties([]model.Property{{Key: "hostname", Value: h.Name}}, i.Properties),
 		PropertiesFromFacts(facts))
 }
 
-// CheckProperties returns Invalid for properties that cannot be stored.
+// CheckProperties validates properties that a user has specified. Error: Invalid.
 func CheckProperties(props []model.Property) error {
 	if len(props) > maxFacts {
-		return model.Errorf(model.Invalid, "%d properties are too many: give at most %d", len(props), maxFacts)
+		return model.Errorf(model.Invalid, "%d properties are too many: the maximum is %d", len(props), maxFacts)
 	}
 
 	names := factNames()
 	for i, p := range props {
 		switch {
 		case !names.MatchString(p.Key):
-			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: give letters, digits, dots, dashes, "+
+			return model.Errorf(model.Invalid, "property %d: the key %q is invalid: use letters, digits, dots, dashes, "+
 				"colons and underscores, at most 64, beginning with a letter", i, p.Key)
 		case slices.ContainsFunc(props[:i], func(o model.Property) bool { return o.Key == p.Key }):
 			return model.Errorf(model.Invalid, "property %q is given twice: keep one", p.Key)
 		}
 
-		if err := CheckPropertyValue(p); err != nil {
+		if err := checkValue(p); err != nil {
 			return err
 		}
 	}
@@ -107,7 +115,7 @@ func CheckProperties(props []model.Property) error {
 	return nil
 }
 
-// MergeProperties merges two lists by key; more takes precedence.
+// MergeProperties returns the union of two property lists, sorted by key. Values in more take precedence.
 func MergeProperties(props, more []model.Property) []model.Property {
 	out := slices.Clone(props)
 	for _, p := range more {

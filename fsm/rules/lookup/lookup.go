@@ -1,5 +1,5 @@
-// Package lookup finds the objects of organizations by name and id, the owners of settings and their addresses, and the
-// settings as they are stated. It writes nothing. What belongs to another organization is not found.
+// Package lookup finds an organization's objects, their paths and their stored settings. It only reads, and it reports
+// objects of other organizations as not found.
 package lookup
 
 import (
@@ -18,8 +18,8 @@ type object[T any] interface {
 	Base() *model.Object
 }
 
-// ByName finds an object of an organization, or of another owner, whose organization is then for the caller to check.
-// Error: NotFound.
+// ByName finds an object by its owner's id and its name. If the owner is not an organization, the caller must check
+// which organization the result belongs to. Error: NotFound.
 func ByName[T any, P object[T]](r state.Reader, ownerID, name string) (*T, error) {
 	row, ok := state.Find[T, P](r, model.ObjectNamed(ownerID, name))
 	if !ok {
@@ -39,12 +39,12 @@ func ByID[T any, P object[T]](r state.Reader, orgID, id string) (*T, error) {
 	return row, nil
 }
 
-// All lists the objects of an owner by name.
+// All returns an owner's objects of type T, sorted by name.
 func All[T any, P object[T]](r state.Reader, ownerID string) []*T {
 	return SortedByName(state.List[T, P](r, model.ObjectsOf(ownerID)), func(row *T) string { return P(row).Base().Name })
 }
 
-// Title is what errors call an object of a type.
+// Title returns the name of type T for use in error messages.
 func Title[T any, P object[T]]() string {
 	t, _ := model.TypeNamed(P(nil).Table())
 	return t.Title
@@ -57,7 +57,7 @@ func SortedByName[T any](rows []*T, name func(*T) string) []*T {
 	return rows
 }
 
-// OrganizationByName finds an organization; one that is still being imported is not there. Error: NotFound.
+// OrganizationByName finds an organization by name. Error: NotFound, also while it is being imported.
 func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, error) {
 	o, ok := state.Find[model.OrganizationRow](r, model.OrganizationNamed(name))
 	if !ok || o.Importing != nil {
@@ -67,7 +67,7 @@ func OrganizationByName(r state.Reader, name string) (*model.OrganizationRow, er
 	return o, nil
 }
 
-// OrganizationByID finds an organization; one that is being deleted is not there. Error: NotFound.
+// OrganizationByID finds an organization by id. Error: NotFound, also while it is being deleted.
 func OrganizationByID(r state.Reader, orgID string) (*model.OrganizationRow, error) {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
 	if !ok || o.Deleting != nil {
@@ -77,13 +77,13 @@ func OrganizationByID(r state.Reader, orgID string) (*model.OrganizationRow, err
 	return o, nil
 }
 
-// OrgKept says whether an organization is not being deleted.
+// OrgKept reports whether an organization exists and is not being deleted.
 func OrgKept(r state.Reader, orgID string) bool {
 	_, err := OrganizationByID(r, orgID)
 	return err == nil
 }
 
-// OrganizationThere says whether there is an organization of an id, and it is being neither imported nor deleted.
+// OrganizationThere reports whether an organization exists and is neither being imported nor being deleted.
 func OrganizationThere(r state.Reader, orgID string) bool {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
 	return ok && o.Importing == nil && o.Deleting == nil
@@ -99,8 +99,7 @@ func OrganizationByAccessKey(r state.Reader, accessKey string) (*model.Organizat
 	return o, nil
 }
 
-// Organizations lists all organizations by name, but for those that are still being imported. Who may see which is for
-// the caller to say.
+// Organizations returns all organizations except unfinished imports, sorted by name. It does not check permissions.
 func Organizations(r state.Reader) []*model.OrganizationRow {
 	all := slices.DeleteFunc(state.List[model.OrganizationRow](r, model.AllOrganizations),
 		func(o *model.OrganizationRow) bool {
@@ -110,8 +109,9 @@ func Organizations(r state.Reader) []*model.OrganizationRow {
 	return SortedByName(all, func(o *model.OrganizationRow) string { return o.Name })
 }
 
-// ResizedOrganizations advances a cursor to a view. It returns the ids of the organizations that were written on the
-// way, or have got or lost a host. If that is not known, it returns all that exist, and false.
+// ResizedOrganizations advances an event cursor to a view, and returns the ids of the organizations that were modified,
+// or gained or lost a host, in between. If those events are no longer available, it returns all organizations and
+// false.
 func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []string, known bool) {
 	known = events.Advance(v, func(e *state.Event) {
 		if e.Kind == "host.created" || e.Kind == "host.deleted" || strings.HasPrefix(e.Kind, "organization.") {
@@ -127,7 +127,7 @@ func ResizedOrganizations(v *state.View, events *state.EventCursor) (ids []strin
 	return slices.Compact(ids), true
 }
 
-// EnvironmentByID finds an environment; one that is being deleted, or whose organization is, is not there.
+// EnvironmentByID finds an environment by id. Error: NotFound, also while it or its organization is being deleted.
 func EnvironmentByID(r state.Reader, orgID, envID string) (*model.EnvironmentRow, error) {
 	e, ok := state.Get[model.EnvironmentRow](r, envID)
 	if !ok || e.OrgID != orgID || e.Deleting != nil {
@@ -156,7 +156,7 @@ func Hosts(r state.Reader, orgID, envID string) []*model.HostRow {
 	return slices.DeleteFunc(All[model.HostRow](r, envID), func(h *model.HostRow) bool { return h.OrgID != orgID })
 }
 
-// ContextByName finds an application on a host. Error: NotFound.
+// ContextByName finds an application by name, and the context that installs it on a host. Error: NotFound.
 func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
@@ -175,7 +175,7 @@ func ContextByName(r state.Reader, orgID, hostID, appName string) (*model.Contex
 	return c, a, nil
 }
 
-// Contexts lists the applications of a host by their names.
+// Contexts returns a host's contexts, sorted by application name.
 func Contexts(r state.Reader, orgID, hostID string) []*model.ContextRow {
 	cs := state.List[model.ContextRow](r, model.ContextsOf(hostID))
 	cs = slices.DeleteFunc(slices.Clone(cs), func(c *model.ContextRow) bool { return c.OrgID != orgID })
@@ -191,7 +191,8 @@ func ApplicationName(r state.Reader, appID string) string {
 	return ""
 }
 
-// PlatformOf gives the platform of a host and its context. Error: NotFound (the host, or it has none).
+// PlatformOf returns a host's platform and the context that attaches it. Error: NotFound (the host, or it has no
+// platform).
 func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow, *model.PlatformRow, error) {
 	if _, err := ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, nil, err
@@ -207,7 +208,8 @@ func PlatformOf(r state.Reader, orgID, hostID string) (*model.PlatformContextRow
 	return nil, nil, model.Errorf(model.NotFound, "this host has no platform")
 }
 
-// DistributionOf gives the distribution of a host and its context. Error: NotFound (the host, or it has none).
+// DistributionOf returns a host's distribution and the context that attaches it. Error: NotFound (the host, or it has
+// no distribution).
 func DistributionOf(
 	r state.Reader, orgID, hostID string,
 ) (*model.DistributionContextRow, *model.DistributionRow, error) {
@@ -246,7 +248,7 @@ func FindAnyFile(k model.TemplatedRow, name string) (*model.File, error) {
 	return FindFile(k, name)
 }
 
-// HostgroupsOf lists the groups that a host is in by name.
+// HostgroupsOf returns the groups that contain a host, sorted by name.
 func HostgroupsOf(r state.Reader, hostID string) []*model.HostgroupRow {
 	return SortedByName(state.List[model.HostgroupRow](r, model.HostgroupsOfHost(hostID)),
 		func(g *model.HostgroupRow) string { return g.Name })
@@ -279,7 +281,7 @@ func TemplatedByID(r state.Reader, orgID, id string) (model.TemplatedRow, error)
 	return k, nil
 }
 
-// HostPath returns ENVIRONMENT/HOST.
+// HostPath returns a host's name in the form ENVIRONMENT/HOST.
 func HostPath(r state.Reader, host *model.HostRow) string {
 	if env, ok := state.Get[model.EnvironmentRow](r, host.EnvID()); ok {
 		return env.Name + "/" + host.Name

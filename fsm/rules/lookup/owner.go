@@ -5,8 +5,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// OwnerPath is the address of an owner without leading slash, such as organizations/o/environments/e; "" when it is
-// gone.
+// OwnerPath returns the path of an owner of settings, such as organizations/o/environments/e, or "" if the owner does
+// not exist.
 func OwnerPath(r state.Reader, o model.Owner) string {
 	row, ok := state.GetRow(r, string(o.Level), o.ID)
 	if !ok {
@@ -21,7 +21,7 @@ func OwnerOfOrganizationID(orgID string) model.Owner {
 	return model.Owner{Level: model.LevelOrganization, OrgID: orgID, ID: orgID}
 }
 
-// AttachedHost is the host of a platform or distribution context.
+// AttachedHost returns the id of the host that a platform or distribution context belongs to.
 func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	row, _ := state.GetRow(r, string(o.Level), o.ID)
 	if c, ok := row.(interface{ Base() *model.Attachment }); ok && c.Base().OrgID == o.OrgID {
@@ -31,8 +31,8 @@ func AttachedHost(r state.Reader, o model.Owner) (string, bool) {
 	return "", false
 }
 
-// TemplatedOfOwner is the application, platform or distribution whose parameters the settings of an owner may stand
-// for; nil for owners of settings for all.
+// TemplatedOfOwner returns the one application, platform or distribution that an owner's settings configure. It returns
+// nil for owners such as hosts and environments, whose settings apply to all of them, and if the object does not exist.
 func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	id := ""
 	switch o.Level {
@@ -64,7 +64,7 @@ func TemplatedOfOwner(r state.Reader, o model.Owner) model.TemplatedRow {
 	return k
 }
 
-// hasOwnParameters says whether the settings of an owner stand for parameters of one thing only.
+// hasOwnParameters reports whether an owner's settings configure only one application, platform or distribution.
 func hasOwnParameters(o model.Owner) bool {
 	switch o.Level {
 	case model.LevelContext, model.LevelPlatformContext, model.LevelDistributionContext,
@@ -75,7 +75,8 @@ func hasOwnParameters(o model.Owner) bool {
 	return false
 }
 
-// OwnerExists refuses an owner that is gone or of another organization. Error: NotFound.
+// OwnerExists returns NotFound unless an owner of settings exists in the organization o.OrgID. An organization or
+// environment that is being deleted does not count.
 func OwnerExists(r state.Reader, o model.Owner) error {
 	var err error
 	switch o.Level {
@@ -110,7 +111,7 @@ func OwnerExists(r state.Reader, o model.Owner) error {
 	return err
 }
 
-// OwnerOf names an object, or a context of a host, as the owner of settings, groups and invitations.
+// OwnerOf returns the Owner that identifies an object or context as the owner of settings, groups and invitations.
 func OwnerOf(row state.Row) model.Owner {
 	o := model.Owner{Level: model.Level(row.Table()), ID: row.Key()}
 	switch row := row.(type) {

@@ -7,15 +7,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Place says where a row is.
+// Place is a row's position in the hierarchy of objects.
 type Place struct {
-	OrgID         string // of its organization; "" for organizations and what belongs to the site
-	Path          string // below the organization: "environments/Dev/hosts/web1"
-	EnvID, HostID string // the environment and host that it is, or is in
+	OrgID         string // "" for organizations themselves and for cluster-wide rows
+	Path          string // relative to the organization, such as "environments/Dev/hosts/web1"
+	EnvID, HostID string // the environment and host that the row is, or belongs to
 }
 
-// PlaceOf finds where a row is. What it belongs to is looked for in each reader in turn, so the place of a row is known
-// when it was deleted with its owner. An owner that is in none of them is left out, and ok is false.
+// PlaceOf finds a row's place by following its parents. It looks for each parent in the readers in order, so passing
+// the states after and before a transaction also locates rows that were deleted with their owner. If a parent is in
+// none of them, it returns the partial place and false.
 func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 	for at := row; ; {
 		switch at := at.(type) {
@@ -41,8 +42,7 @@ func PlaceOf(row state.Row, readers ...state.Reader) (p Place, ok bool) {
 	}
 }
 
-// Path is the address of a row without leading slash, from its organization on; "" when something that it belongs to is
-// gone.
+// Path returns a row's full path, such as organizations/o/environments/e, or "" if one of its parents does not exist.
 func Path(r state.Reader, row state.Row) string {
 	p, ok := PlaceOf(row, r)
 	switch {
@@ -65,8 +65,8 @@ func rowAt(table, key string, readers []state.Reader) (state.Row, bool) {
 	return nil, false
 }
 
-// lastPart is the part of a row's path that is its own. The collection of named objects is called as their table, with
-// an s.
+// lastPart returns what a row adds to its parent's path, such as "hosts/web1". The collection is usually the table's
+// name with an s appended. readers are used to look up the application name of a context.
 func lastPart(row state.Row, readers []state.Reader) string {
 	collection := row.Table() + "s/"
 	switch row := row.(type) {

@@ -26,7 +26,7 @@ func Roles(r state.Reader, ids []string) []*model.RoleRow {
 	return SortedByName(roles, func(role *model.RoleRow) string { return role.Name })
 }
 
-// AssignedRoles returns the roles of an organization that give applications or settings, by name.
+// AssignedRoles returns an organization's roles that assign applications or settings, sorted by name.
 func AssignedRoles(r state.Reader, orgID string) []*model.RoleRow {
 	return Roles(r, state.Keys[model.RoleRow](r, model.AssignedRolesOf(orgID)))
 }

@@ -8,36 +8,36 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// MaskText stands for a secret text.
+// MaskText is shown in place of a secret string.
 const MaskText = model.MaskText
 
-// Show says which settings a document shows (contract section 1.3).
+// Show selects which settings a document includes, and how it shows secrets (contract section 1.3).
 type Show struct {
-	SecretOnly bool   // only settings whose schema is secret
-	NoSecret   bool   // only settings whose schema is not secret; secret parts of their values are masked
-	Obfuscate  bool   // replace secret values, and secret parts of values, by a mask
-	Key        string // only this key; "" is all
-	AsGiven    bool   // without the schema of the parameter that a setting stands for
-	Clear      *bool  // set to true once the value of a secret is shown in clear; nil: nobody asks
+	SecretOnly bool   // include only settings whose schema is secret
+	NoSecret   bool   // omit secret settings, and mask the secret parts of the others
+	Obfuscate  bool   // mask secret values and the secret parts of values
+	Key        string // include only this key; "" includes all
+	AsGiven    bool   // do not add the schema of the parameter with the same key
+	Clear      *bool  // if not nil, set to true when a secret is shown in plaintext
 }
 
-// NoteClear notes that a secret was shown in clear.
+// NoteClear records that a secret was shown in plaintext.
 func (s Show) NoteClear() {
 	if s.Clear != nil {
 		*s.Clear = true
 	}
 }
 
-// Mask stands for the value of a secret setting (contract section 1.3, obfuscate).
+// Mask is the JSON value that is shown in place of a secret setting's value (contract section 1.3, obfuscate).
 const Mask = `"********"`
 
-// SettingRows are the settings of an owner by key.
+// SettingRows returns an owner's settings, sorted by key.
 func SettingRows(r state.Reader, ownerID string) []*model.SettingRow {
 	return SortedByName(state.List[model.SettingRow](r, model.SettingsOf(ownerID)),
 		func(s *model.SettingRow) string { return s.Name })
 }
 
-// OwnSettings are the settings of an owner as they were given, secrets included: for copies.
+// OwnSettings returns an owner's settings as they are stored, including secrets. Use it to copy them.
 func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 	out := []model.Setting{}
 	for _, s := range SettingRows(r, o.ID) {
@@ -47,7 +47,7 @@ func OwnSettings(r state.Reader, o model.Owner) []model.Setting {
 	return out
 }
 
-// SettingDoc returns the document of a stored setting, with its value in clear.
+// SettingDoc returns the document of a stored setting, without masking its value.
 func SettingDoc(s *model.SettingRow) model.Setting {
 	return model.Setting{
 		UUID:      s.ID,
@@ -64,8 +64,8 @@ func SettingDoc(s *model.SettingRow) model.Setting {
 	}
 }
 
-// Settings lists the settings of an owner by key, as show says. A setting without a schema of its own shows
-// that of the parameter with the same key.
+// Settings returns an owner's settings, sorted by key, and filtered and masked according to show. A setting without its
+// own schema shows the schema of the parameter with the same key.
 func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 	out := []model.Setting{}
 	rows := SettingRows(r, o.ID)
@@ -87,7 +87,8 @@ func Settings(r state.Reader, o model.Owner, show Show) []model.Setting {
 	return out
 }
 
-// ShowSetting shows a setting, of which declared is the parameter that it stands for.
+// ShowSetting returns the document of a setting, masked according to show. It returns false if show excludes the
+// setting. declared describes the parameters with the same key.
 func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Setting, bool) {
 	s := SettingDoc(row)
 	if len(s.Schema) == 0 && !show.AsGiven {
@@ -110,10 +111,10 @@ func ShowSetting(row *model.SettingRow, declared Declared, show Show) (model.Set
 	return s, true
 }
 
-// Declared is what the parameters with one key say about its settings.
+// Declared summarizes all parameters with the same key.
 type Declared struct {
-	Schema  json.RawMessage // of one of them: a secret one wins
-	Secrecy *model.Secrecy  // of all of them together
+	Schema  json.RawMessage // the schema of one of the parameters, preferably a secret one
+	Secrecy *model.Secrecy  // everything that any of the parameters marks as secret
 }
 
 func (d *Declared) add(p *model.Parameter, first bool) {
@@ -137,8 +138,8 @@ func driverSecret() Declared {
 	return Declared{Schema: schema, Secrecy: model.ParseSecrecy(schema)}
 }
 
-// ParameterSchemas returns, by key, what the parameters that settings of the owner may stand for declare: those of what
-// the context is of, else of all applications, platforms and distributions of the organization.
+// ParameterSchemas returns, by key, the parameters that apply to an owner's settings (see TemplatedFor), plus the
+// drivers' secret keys.
 func ParameterSchemas(r state.Reader, o model.Owner) map[string]Declared {
 	out := map[string]Declared{}
 	for _, k := range TemplatedFor(r, o) {
@@ -194,7 +195,9 @@ func SecretParameters(r state.Reader, orgID string) map[string]*model.Secrecy {
 	return out
 }
 
-// TemplatedFor are those whose parameters settings of the owner may stand for.
+// TemplatedFor returns the objects whose parameters apply to an owner's settings. For a context, platform or
+// distribution, that is a single object. For any other owner, it is all applications, platforms and distributions in
+// the organization.
 func TemplatedFor(r state.Reader, o model.Owner) []model.TemplatedRow {
 	var templated []model.TemplatedRow
 	if hasOwnParameters(o) {
@@ -220,7 +223,7 @@ func TemplatedFor(r state.Reader, o model.Owner) []model.TemplatedRow {
 	return templated
 }
 
-// GetSetting is one setting of an owner. Error: NotFound.
+// GetSetting returns one of an owner's settings, masked according to show. Error: NotFound.
 func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Setting, error) {
 	row, ok := state.Get[model.SettingRow](r, model.SettingKey(o.ID, key))
 	if ok && row.Owner.OrgID == o.OrgID {
@@ -232,72 +235,82 @@ func GetSetting(r state.Reader, o model.Owner, key string, show Show) (model.Set
 	return model.Setting{}, model.Errorf(model.NotFound, "setting %q not found", key)
 }
 
-// Tree shows the settings of an organization (contract section 3.2), of environments and hosts those that the caller
-// may read; hostID is "" for the environment itself. Error: NotFound.
+// Tree returns the settings of an organization and of its distributions, platforms, environments and hosts (contract
+// section 3.2). It includes only the environments and hosts for which mayRead returns true. mayRead is called with an
+// empty hostID for an environment itself. Error: NotFound.
 func Tree(r state.Reader, orgID string, show Show, mayRead func(envID, hostID string) bool) (model.SettingTree, error) {
-	o, err := OrganizationByID(r, orgID)
+	org, err := OrganizationByID(r, orgID)
 	if err != nil {
 		return model.SettingTree{}, err
 	}
 
-	t := model.SettingTree{
-		Organization:  o.Name,
-		Settings:      Settings(r, OwnerOf(o), show),
+	tree := model.SettingTree{
+		Organization:  org.Name,
+		Settings:      Settings(r, OwnerOf(org), show),
 		Environments:  []model.EnvironmentSetting{},
 		Distributions: []model.DistributionSetting{},
 		Platforms:     []model.PlatformSetting{},
 	}
 
 	for _, d := range All[model.DistributionRow](r, orgID) {
-		t.Distributions = append(t.Distributions, model.DistributionSetting{
+		tree.Distributions = append(tree.Distributions, model.DistributionSetting{
 			Distribution: d.Name,
 			Settings:     Settings(r, OwnerOf(d), show),
 		})
 	}
 
 	for _, p := range All[model.PlatformRow](r, orgID) {
-		t.Platforms = append(t.Platforms, model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(p), show)})
+		tree.Platforms = append(tree.Platforms, model.PlatformSetting{
+			Platform: p.Name,
+			Settings: Settings(r, OwnerOf(p), show),
+		})
 	}
 
-	for _, e := range All[model.EnvironmentRow](r, orgID) {
-		es := model.EnvironmentSetting{Environment: e.Name, Settings: []model.Setting{}, Hosts: []model.HostSetting{}}
-		if mayRead(e.ID, "") {
-			es.Settings = Settings(r, OwnerOf(e), show)
+	for _, env := range All[model.EnvironmentRow](r, orgID) {
+		node := model.EnvironmentSetting{Environment: env.Name, Settings: []model.Setting{}, Hosts: []model.HostSetting{}}
+		readable := mayRead(env.ID, "")
+		if readable {
+			node.Settings = Settings(r, OwnerOf(env), show)
 		}
 
-		for _, h := range Hosts(r, orgID, e.ID) {
-			if !mayRead(e.ID, h.ID) {
-				continue
+		for _, h := range Hosts(r, orgID, env.ID) {
+			if mayRead(env.ID, h.ID) {
+				node.Hosts = append(node.Hosts, hostSettings(r, h, show))
 			}
-
-			hs := model.HostSetting{
-				Host:         h.Name,
-				Settings:     Settings(r, OwnerOf(h), show),
-				Applications: []model.ApplicationSetting{},
-			}
-
-			for _, c := range Contexts(r, orgID, h.ID) {
-				hs.Applications = append(hs.Applications, model.ApplicationSetting{
-					Application: ApplicationName(r, c.AppID),
-					Settings:    Settings(r, OwnerOf(c), show),
-				})
-			}
-
-			if c, d, err := DistributionOf(r, orgID, h.ID); err == nil {
-				hs.Distribution = &model.DistributionSetting{Distribution: d.Name, Settings: Settings(r, OwnerOf(c), show)}
-			}
-
-			if c, p, err := PlatformOf(r, orgID, h.ID); err == nil {
-				hs.Platform = &model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(c), show)}
-			}
-
-			es.Hosts = append(es.Hosts, hs)
 		}
 
-		if len(es.Hosts) > 0 || mayRead(e.ID, "") {
-			t.Environments = append(t.Environments, es)
+		// An environment that the caller may not read still appears as the parent of the hosts that they may.
+		if readable || len(node.Hosts) > 0 {
+			tree.Environments = append(tree.Environments, node)
 		}
 	}
 
-	return t, nil
+	return tree, nil
+}
+
+// hostSettings returns a host's node in Tree: its own settings, and its settings for each application, its distribution
+// and its platform.
+func hostSettings(r state.Reader, h *model.HostRow, show Show) model.HostSetting {
+	node := model.HostSetting{
+		Host:         h.Name,
+		Settings:     Settings(r, OwnerOf(h), show),
+		Applications: []model.ApplicationSetting{},
+	}
+
+	for _, c := range Contexts(r, h.OrgID, h.ID) {
+		node.Applications = append(node.Applications, model.ApplicationSetting{
+			Application: ApplicationName(r, c.AppID),
+			Settings:    Settings(r, OwnerOf(c), show),
+		})
+	}
+
+	if c, d, err := DistributionOf(r, h.OrgID, h.ID); err == nil {
+		node.Distribution = &model.DistributionSetting{Distribution: d.Name, Settings: Settings(r, OwnerOf(c), show)}
+	}
+
+	if c, p, err := PlatformOf(r, h.OrgID, h.ID); err == nil {
+		node.Platform = &model.PlatformSetting{Platform: p.Name, Settings: Settings(r, OwnerOf(c), show)}
+	}
+
+	return node
 }

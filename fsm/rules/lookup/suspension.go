@@ -7,16 +7,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Suspended reports whether an organization is suspended. No work of it may begin then.
+// Suspended reports whether an organization is suspended. No new work may start for it while it is.
 func Suspended(r state.Reader, orgID string) bool {
 	o, ok := state.Get[model.OrganizationRow](r, orgID)
 	return ok && o.Suspended != nil
 }
 
-// LimitStart returns from when a time limit counts that began at start. Limits begin again when their organization is
-// resumed.
+// LimitStart returns the time from which a time limit that started at start should be measured. Limits start over when
+// their organization is resumed.
 func LimitStart(r state.Reader, orgID string, start time.Time) time.Time {
-	// A resumption far in the future was before the cluster's time was set back.
+	// Ignore a resumption that lies far in the future. It happened before the cluster's time was set back.
 	if o, ok := state.Get[model.OrganizationRow](r, orgID); ok &&
 		o.Resumed.After(start) && o.Resumed.Sub(r.Now()) < time.Hour {
 		return o.Resumed

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// WithTasks returns a copy of a change with its tasks, which are stored in its catalogs.
+// WithTasks returns a copy of a change with Tasks filled in. A stored change has only the digests of its catalogs,
+// which list the planned tasks, and the results. WithTasks joins the catalogs and applies the results.
 func WithTasks(r state.Reader, c *model.Change) *model.Change {
 	out := *c
 	total := 0
@@ -23,6 +24,8 @@ func WithTasks(r state.Reader, c *model.Change) *model.Change {
 		for i, t := range catalogTasks(r, c.OrgID, catalog) {
 			t.OrderNum = first + i
 			t.Status = model.TaskPending
+
+			// Restart holds task numbers relative to the catalog. The catalog is shared, so shift a copy.
 			if len(t.Restart) > 0 {
 				t.Restart = slices.Clone(t.Restart)
 				for j := range t.Restart {

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// URLPath returns the percent-encoded path below the root of the API at which a row is read. Its owners are looked for
-// in each reader in turn. It returns "" if one is in none of them.
+// URLPath returns the percent-encoded path, relative to the API's root, at which a row can be read. It looks for each
+// of the row's parents in the readers in order, and returns "" if one is in none of them.
 func URLPath(row state.Row, readers ...state.Reader) string {
 	table, key := row.Parent()
 	if work, ok := row.(*model.MachineWork); ok {
@@ -35,7 +35,8 @@ func URLPath(row state.Row, readers ...state.Reader) string {
 	return above + urlPart(row, readers)
 }
 
-// urlPart returns what a row adds to the URL path of its owner.
+// urlPart returns what a row adds to its parent's URL path. For a row without a route of its own, it returns the route
+// that shows the row's data, or "" if the parent's document does.
 func urlPart(row state.Row, readers []state.Reader) string {
 	switch row := row.(type) {
 	case *model.HostStateRow, *model.Presence, *model.MembershipRow:
@@ -71,8 +72,8 @@ func urlPart(row state.Row, readers []state.Reader) string {
 	return "/" + collection + "/" + url.PathEscape(name)
 }
 
-// EventPath returns the URL path of the object of an event. If the commit had no space for it, that is the present path
-// of the object, or that of its organization after it was deleted.
+// EventPath returns the URL path of an event's object. A commit may not have had room to store the path. In that case
+// it returns the object's current path, or its organization's path if the object was deleted.
 func EventPath(r state.Reader, e *state.Event) string {
 	if e.Path != "" {
 		return e.Path

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// stageFirstBoot is the step in which an agentless machine has yet to report done.
+// stageFirstBoot is the timeline stage in which an agentless machine has yet to report that it is done.
 const stageFirstBoot = "first boot"
 
 // checkCanReport returns Conflict if the distribution of an agentless host has no file from which its machine could
@@ -28,17 +28,12 @@ func checkCanReport(r state.Reader, h *model.HostRow) error {
 
 	return model.Errorf(model.Conflict,
 		"a machine without an agent is ready when it reports done, but distribution %q has no file that does so: "+
-			"create it with a flavor, such as cloud-init or windows, or give it a file user-data", d.Name)
+			"create it with a flavor, such as cloud-init or windows, or add a file named user-data", d.Name)
 }
 
 // finishWithoutAgent ends the provisioning of an agentless machine, which runs and has reported done.
 func finishWithoutAgent(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow) error {
-	i.Provisioning = false
-	i.State = model.InstanceRunning
-	i.Error = ""
-	i.Gone = false
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
+	if err := markProvisioned(tx, i); err != nil {
 		return err
 	}
 

@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// BootLink returns the secret in the addresses at which the installer of a machine gets its files and reports. It is
-// derived, so every node and every attempt has the same one.
+// BootLink returns the secret part of the URLs from which a machine's installer downloads its files and to which it
+// reports. The secret is derived, so it is the same on every node and in every attempt.
 func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	_, seed, err := instances.MachineToken(r, i.OrgID, i.ID)
 	if err != nil {
@@ -32,8 +32,8 @@ func BootLink(r state.Reader, i *model.InstanceRow) (string, error) {
 	return i.HostID + "." + hex.EncodeToString(secret), nil
 }
 
-// InstanceOfBootLink returns the machine that a result of BootLink belongs to, until its agent enrolls. Error:
-// NotFound.
+// InstanceOfBootLink returns the instance that a BootLink belongs to. A link is valid only while the machine is being
+// provisioned. Error: NotFound.
 func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error) {
 	hostID, _, _ := strings.Cut(link, ".")
 	if i, ok := state.Get[model.InstanceRow](r, hostID); ok && isBeingInstalled(r, i) &&
@@ -47,14 +47,15 @@ func InstanceOfBootLink(r state.Reader, link string) (*model.InstanceRow, error)
 		"this address is invalid: the addresses of an installation work until its agent enrolls or its machine is destroyed")
 }
 
-// isBeingInstalled is false for a machine that awaits a second enrollment: its old addresses are in logs and on its
-// copies.
+// isBeingInstalled reports whether a driver is provisioning the instance. It is false for a machine that waits to
+// enroll again, because its old URLs may be known from logs and from copies of the machine.
 func isBeingInstalled(r state.Reader, i *model.InstanceRow) bool {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
 	return ok && w.Provisions() && i.Provisioning
 }
 
-// warnOfOldAgent says in the timeline which lines of a distribution's files install ComodIT's agent.
+// warnOfOldAgent adds a warning to a machine's timeline for each file of its distribution that still installs ComodIT's
+// agent. Such a machine would never enroll.
 func warnOfOldAgent(tx *state.Tx, i *model.InstanceRow) error {
 	_, d, err := lookup.DistributionOf(tx, i.OrgID, i.HostID)
 	if err != nil {

@@ -24,21 +24,21 @@ type MachineStatus struct {
 	Properties map[string]string
 }
 
-// DriverResult is the result of a step of the work on a machine.
+// DriverResult is the result of one call to a driver.
 type DriverResult struct {
 	MachineStatus
-	Handle    string            // the driver's id of the machine; "": unchanged
-	Next      model.MachineStep // "": the work is done
-	Seeded    bool              // the driver has to clean up after the enrollment
-	Booted    bool              // an agentless machine needs no report done
-	Image     string            // id of the image that was made
-	Addresses []string          // see model.InstanceRow; nil: unchanged
+	Handle    string            // the driver's id for the machine; "" leaves it unchanged
+	Next      model.MachineStep // the next step; "" if the work is done
+	Seeded    bool              // the driver has to clean up after the agent has enrolled
+	Booted    bool              // an agentless machine is ready without reporting that it is done
+	Image     string            // id of the image that was created
+	Addresses []string          // see model.InstanceRow; nil leaves them unchanged
 
-	Error      string        // "": no error
-	Final      bool          // retrying is useless
-	RetryAfter time.Duration // until the next attempt
-	Inputs     string        // see model.MachineWork; "": other settings would not help
-	Console    string        // the end of the console output, with a final error
+	Error      string        // "" if the call succeeded
+	Final      bool          // retrying would not help
+	RetryAfter time.Duration // delay until the next attempt
+	Inputs     string        // see model.MachineWork; "" if different settings would not help
+	Console    string        // the end of the console output, if the error is final
 }
 
 // Limits in bytes of what a driver reports.
@@ -52,13 +52,14 @@ const (
 const DeletedOnPlatform = "the machine was deleted on the platform, or migrated: provision the host for a new one, " +
 	"or keep it with muster machine forget"
 
-// currentWork returns the work with a mark for a change, unless it has failed or was replaced.
+// currentWork returns a modifiable copy of a machine's work. It returns false if the work has failed, or was replaced
+// by work with a different mark.
 func currentWork(tx *state.Tx, instanceID, mark string) (*model.MachineWork, bool) {
 	w, ok := state.Edit[model.MachineWork](tx, instanceID)
 	return w, ok && w.Mark == mark && !w.Failed
 }
 
-// instanceOfWork returns the instance of w for a change; nil if it was deleted.
+// instanceOfWork returns a modifiable copy of the instance that w belongs to, or nil if the instance was deleted.
 func instanceOfWork(tx *state.Tx, w *model.MachineWork) *model.InstanceRow {
 	if i, ok := state.Edit[model.InstanceRow](tx, w.HostID); ok && i.ID == w.InstanceID {
 		return i
@@ -67,9 +68,9 @@ func instanceOfWork(tx *state.Tx, w *model.MachineWork) *model.InstanceRow {
 	return nil
 }
 
-// putInstance stores an instance with the next version, if what drivers report of it has changed.
+// putInstance stores an instance with the next version, unless the fields that drivers report are unchanged.
 func putInstance(tx *state.Tx, i *model.InstanceRow) error {
-	if old, ok := state.Get[model.InstanceRow](tx, i.HostID); ok && sameStatus(old, i) {
+	if old, ok := state.Get[model.InstanceRow](tx, i.HostID); ok && hasSameStatus(old, i) {
 		return nil
 	}
 
@@ -77,12 +78,13 @@ func putInstance(tx *state.Tx, i *model.InstanceRow) error {
 	return state.Put(tx, i)
 }
 
-func sameStatus(a, b *model.InstanceRow) bool {
+func hasSameStatus(a, b *model.InstanceRow) bool {
 	return a.State == b.State && a.Error == b.Error && a.Reason == b.Reason && a.Gone == b.Gone &&
 		a.Handle == b.Handle && a.Seeded == b.Seeded
 }
 
-// RecordProgress records the steps that a driver has begun, with their messages and times.
+// RecordProgress adds the steps that a driver has started to a machine's timeline. It does nothing if the work with
+// this mark has failed or was replaced.
 func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.MachineEntry) error {
 	w, ok := currentWork(tx, instanceID, mark)
 	if !ok || len(steps) == 0 {
@@ -107,8 +109,9 @@ func RecordProgress(tx *state.Tx, instanceID, mark string, steps []model.Machine
 	return state.Put(tx, w)
 }
 
-// RecordDriverResult records the result of a step. mark identifies the work: a result for work that was replaced in the
-// meantime is ignored.
+// RecordDriverResult stores the result of a driver call and advances the machine's work: it records a failure, moves to
+// the next step, or finishes the work. mark identifies the work that the call was made for. A result for work that has
+// since been replaced is ignored.
 func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) error {
 	w, ok := currentWork(tx, instanceID, mark)
 	if !ok {
@@ -119,7 +122,8 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 		a = DriverResult{Error: "the driver's handle of the machine is too long", Final: true}
 	}
 
-	if err := CheckAddresses(tx, instanceID, a.Addresses); err != nil { // another machine was faster
+	// Another machine may have claimed the same MAC address while the driver was running.
+	if err := CheckAddresses(tx, instanceID, a.Addresses); err != nil {
 		a = DriverResult{Error: err.Error(), RetryAfter: time.Second}
 	}
 
@@ -129,6 +133,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 		}
 	}
 
+	// Read the instance only now, because SetProperties has modified it. It is nil while a machine is being destroyed.
 	i := instanceOfWork(tx, w)
 	if i != nil {
 		i.Handle = cmp.Or(a.Handle, i.Handle)
@@ -138,9 +143,17 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 		}
 	}
 
-	switch {
-	case a.Error != "":
+	if a.Error != "" {
 		return recordFailure(tx, w, i, a)
+	}
+
+	return recordSuccess(tx, w, i, a)
+}
+
+// recordSuccess moves a machine's work to its next step after a successful driver call, or finishes it. i is nil if the
+// instance was deleted.
+func recordSuccess(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
+	switch {
 	case i == nil:
 		return finishWork(tx, w, nil, "it was destroyed")
 	case w.Do == model.ActionCleanUp:
@@ -149,10 +162,11 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	}
 
 	i.Error = ""
+	booted := a.Booted || w.Installer == "done"
 	switch {
 	case w.Provisions() && !i.Provisioning && a.Next != model.StepCall: // the agent enrolled before the driver returned
 		return finishProvisioning(tx, w, i)
-	case w.Provisions() && i.Agentless && a.Next == model.StepEnroll && (a.Booted || w.Installer == "done"):
+	case w.Provisions() && i.Agentless && a.Next == model.StepEnroll && booted:
 		return finishWithoutAgent(tx, w, i)
 	case a.Next != "":
 		return continueWork(tx, w, i, a.Next)
@@ -165,7 +179,7 @@ func RecordDriverResult(tx *state.Tx, instanceID, mark string, a DriverResult) e
 	return finishWork(tx, w, i, string(w.Do)+" is done, it is "+string(a.State))
 }
 
-// continueWork moves the work to its next step.
+// continueWork moves a machine's work to its next step, updates the timeline, and resets the count of failed attempts.
 func continueWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, next model.MachineStep) error {
 	var err error
 	switch {
@@ -199,7 +213,8 @@ func finishProvisioning(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow
 	return finishWork(tx, w, i, "")
 }
 
-// finishWork ends work that has succeeded, with a line in the host's log unless it is "". i may be nil.
+// finishWork deletes work that has succeeded, and starts the cleanup if the driver needs one. If line is not empty, it
+// is written to the host's log. i may be nil.
 func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line string) error {
 	state.Delete[model.MachineWork](tx, w.InstanceID)
 	if line != "" {
@@ -219,7 +234,7 @@ func finishWork(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, line s
 	return beginCleanUp(tx, i)
 }
 
-// beginCleanUp starts to remove the token of an enrolled machine from its platform, if it may be there.
+// beginCleanUp asks the driver to remove an enrolled machine's token from the platform, if the driver has put it there.
 func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 	if !i.Seeded || i.Provisioning {
 		return nil
@@ -237,7 +252,8 @@ func beginCleanUp(tx *state.Tx, i *model.InstanceRow) error {
 	})
 }
 
-// recordFailure records a failed attempt, or that a time limit was exceeded. i may be nil.
+// recordFailure records a failed driver call or an exceeded time limit. The work is retried after a.RetryAfter, unless
+// a.Final is set. In that case it is marked as failed, and users are notified. i may be nil.
 func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a DriverResult) error {
 	w.Attempts++
 	w.Error = plainLines(a.Error)
@@ -259,6 +275,7 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 		return err
 	}
 
+	// A failed cleanup says nothing about the machine, so it does not appear on the instance.
 	if i == nil || w.Do == model.ActionCleanUp {
 		return state.Put(tx, w)
 	}
@@ -266,7 +283,7 @@ func recordFailure(tx *state.Tx, w *model.MachineWork, i *model.InstanceRow, a D
 	i.Error = w.Error
 	i.Gone = i.Gone || a.Gone
 	switch {
-	case !a.Final:
+	case !a.Final: // the state stays while the work is retried
 	case a.Gone, w.Provisions() && i.Provisioning, w.Do == model.ActionStart:
 		i.State = model.InstanceError
 	case a.State != "":
@@ -286,7 +303,8 @@ func plainLines(text string) string {
 	return model.CutText(strings.Join(lines, " "), maxWorkError)
 }
 
-// consoleTail returns the end of a machine's output, without control characters and short enough for a commit as JSON.
+// consoleTail returns the end of a machine's console output without control characters. It is short enough to fit a
+// commit even after JSON escaping.
 func consoleTail(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if r != '\n' && r != '\t' && !strconv.IsPrint(r) {

@@ -15,24 +15,29 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Manages reports whether the caller is an administrator of a host, or with empty ids of the organization.
+// Manages reports whether the caller is an administrator of a host. With an empty hostID it asks about the environment,
+// and with both ids empty about the organization.
 type Manages func(envID, hostID string) bool
 
-// GrantHypervisors judges a transaction's writes to platforms that are reached through an agent. Their templates are
-// root on the host, so only its administrators may change anything of them, and their writes set
-// PlatformRow.Hypervisor. Drivers go by that alone: a way to write that lacks this check, such as an import, gains
-// nothing. Errors: Forbidden, Invalid, Conflict.
+// GrantHypervisors authorizes a transaction's writes to platforms that reach their hypervisor through a host's agent.
+// Such a platform's templates amount to root access on that host, so only the host's administrators may change the
+// platform or its settings. Their writes set PlatformRow.Hypervisor. Drivers rely on that field alone, so a write that
+// bypasses this function, such as an import, grants nothing. Errors: Forbidden, Invalid, Conflict.
 func GrantHypervisors(tx *state.Tx, manages Manages) error {
-	repointed := map[string]bool{} // by the id of each platform that was written
+	// repointed has an entry for each platform that was written. It is true if the setting that names the host changed.
+	repointed := map[string]bool{}
 	for _, e := range state.Changed[model.PlatformRow](tx) {
 		repointed[cmp.Or(e.New, e.Old).ID] = false
 	}
 
 	for _, e := range state.Changed[model.SettingRow](tx) {
-		if row := cmp.Or(e.New, e.Old); row.Owner.Level == model.LevelPlatform && !IsMovedLink(e) {
-			changed := e.Old == nil || e.New == nil || string(e.Old.Value) != string(e.New.Value) || e.Old.Kind() != e.New.Kind()
-			repointed[row.Owner.ID] = repointed[row.Owner.ID] || (changed && row.Name == model.AgentHostKey)
+		row := cmp.Or(e.New, e.Old)
+		if row.Owner.Level != model.LevelPlatform || IsMovedLink(e) {
+			continue
 		}
+
+		changed := e.Old == nil || e.New == nil || string(e.Old.Value) != string(e.New.Value) || e.Old.Kind() != e.New.Kind()
+		repointed[row.Owner.ID] = repointed[row.Owner.ID] || (changed && row.Name == model.AgentHostKey)
 	}
 
 	for _, id := range slices.Sorted(maps.Keys(repointed)) {
@@ -49,12 +54,15 @@ func GrantHypervisors(tx *state.Tx, manages Manages) error {
 	return nil
 }
 
-// IsMovedLink reports whether a link has only followed the renaming of its target.
+// IsMovedLink reports whether a link setting changed only because an object in its target's path was renamed.
 func IsMovedLink(e state.RowChange[model.SettingRow]) bool {
 	return e.Old != nil && e.New != nil && e.Old.Link != e.New.Link && path.Base(e.Old.Link) == path.Base(e.New.Link) &&
 		string(e.Old.Value) == string(e.New.Value)
 }
 
+// grantHypervisor authorizes a write to one platform, and updates its grant to the host that it now names. The caller
+// must manage both the previous host and the new one. repointed says whether the write changed the setting that names
+// the host.
 func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Manages) (err error) {
 	p, _ := state.Edit[model.PlatformRow](tx, platformID)
 	var old, host *model.HostRow
@@ -63,13 +71,13 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	}
 
 	if old != nil && !manages(old.EnvID(), old.ID) {
-		return errHypervisorRights(p.Name)
+		return errHypervisorForbidden(p.Name)
 	}
 
 	setting, named := state.Get[model.SettingRow](tx, model.SettingKey(p.ID, model.AgentHostKey))
 	switch {
-	case !named || !model.IsAgentDriver(p.Document.Driver.ClassName):
-	case old != nil && !repointed: // the name may have passed to another host
+	case !named || !model.IsAgentDriver(p.Document.Driver.ClassName): // the platform loses its grant
+	case old != nil && !repointed: // do not resolve the name again, because another host may have it by now
 		host = old
 	default:
 		if host, err = HypervisorHost(tx, p.OrgID, p.Name, lookup.SettingDoc(setting), manages); err != nil {
@@ -77,7 +85,8 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 		}
 	}
 
-	if old != nil && (host == nil || host.ID != old.ID) &&
+	leavesHost := old != nil && (host == nil || host.ID != old.ID)
+	if leavesHost &&
 		(orchestrate.HasMachines(tx, p) || len(state.Keys[model.MachineWork](tx, model.MachineWorkOfPlatform(p.ID))) > 0) {
 		return model.Errorf(model.Conflict,
 			"platform %q has machines on the host %q, which it could not destroy elsewhere: create another platform, "+
@@ -93,7 +102,7 @@ func grantHypervisor(tx *state.Tx, platformID string, repointed bool, manages Ma
 	return state.Put(tx, p)
 }
 
-// GrantOf returns the grant for the present agent of a host, and nil for nil.
+// GrantOf returns a grant for a host and its current agent, if it has one. It returns nil if host is nil.
 func GrantOf(r state.Reader, host *model.HostRow) *model.HypervisorGrant {
 	if host == nil {
 		return nil
@@ -107,8 +116,8 @@ func GrantOf(r state.Reader, host *model.HostRow) *model.HypervisorGrant {
 	return grant
 }
 
-// HypervisorHost returns the host that the setting agent.host of a platform names. Errors: Forbidden (the caller does
-// not manage it, or may not know whether it exists), Invalid.
+// HypervisorHost resolves a platform's agent.host setting, which has the form ENVIRONMENT/HOST. Errors: Invalid,
+// Forbidden (the caller does not manage the host, or may not learn whether it exists).
 func HypervisorHost(
 	r state.Reader, orgID, platform string, setting model.Setting, manages Manages,
 ) (*model.HostRow, error) {
@@ -116,7 +125,8 @@ func HypervisorHost(
 	_ = json.Unmarshal(setting.Value, &text) // another type names no host
 	envName, name, ok := strings.Cut(text, "/")
 	if !ok || setting.Link != "" || setting.Property != "" {
-		return nil, model.Errorf(model.Invalid, "%s: give the host as ENVIRONMENT/HOST, such as Prod/hv1, and not by a link",
+		return nil, model.Errorf(model.Invalid,
+			"%s: specify the host as ENVIRONMENT/HOST, such as Prod/hv1, and not by a link",
 			model.AgentHostKey)
 	}
 
@@ -135,17 +145,18 @@ func HypervisorHost(
 			model.AgentHostKey, text)
 	}
 
-	return nil, errHypervisorRights(platform)
+	return nil, errHypervisorForbidden(platform)
 }
 
-func errHypervisorRights(platform string) error {
+func errHypervisorForbidden(platform string) error {
 	return model.Errorf(model.Forbidden,
 		"platform %q uses the hypervisor of a host, which equals root on that machine: only an administrator of "+
 			"the host in %s may create or change it", platform, model.AgentHostKey)
 }
 
-// hypervisorWork returns the host of a hypervisor, whether it is to get its platform, and its platforms that have an
-// earlier name of it.
+// hypervisorWork returns what FollowHypervisor has to do for a host that reports a hypervisor. offer is true if the
+// host has yet to be given a platform, and stale lists the platforms that still use an earlier name of the host. host
+// is nil if it reports no hypervisor or is being deleted.
 func hypervisorWork(r state.Reader, hostID string) (host *model.HostRow, offer bool, stale []*model.PlatformRow) {
 	row, reported := state.Get[model.HypervisorRow](r, hostID)
 	host, exists := state.Get[model.HostRow](r, hostID)
@@ -185,9 +196,10 @@ func HypervisorsToFollow(r state.Reader) (due []string) {
 	return due
 }
 
-// FollowHypervisor creates the platform of a host that reports a hypervisor for the first time, with the driver's
-// parameters and files. It also writes the host's present name to its platforms. Errors: those of CreatePlatform and
-// CheckQuota.
+// FollowHypervisor keeps the platforms of a hypervisor host up to date. It writes the host's current name to its
+// platforms. The first time that the host reports a hypervisor, it also creates a platform with the given driver
+// parameters and files, unless users have already created one. It returns the errors of orchestrate.CreatePlatform and
+// orchestrate.CheckQuota.
 func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter, files map[string][]byte) error {
 	host, offer, stale := hypervisorWork(tx, hostID)
 	if host == nil {
@@ -205,6 +217,7 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 		return nil
 	}
 
+	// Offer a platform only once, so that it does not come back after a user deletes it.
 	row, _ := state.Edit[model.HypervisorRow](tx, hostID)
 	row.Offered = true
 	if err := state.Put(tx, row); err != nil {
@@ -231,6 +244,8 @@ func FollowHypervisor(tx *state.Tx, hostID string, parameters []model.Parameter,
 	return createHypervisorPlatform(tx, host, settings, parameters, files)
 }
 
+// createHypervisorPlatform creates a platform that reaches a host's hypervisor through its agent, and grants it access
+// to that host. The platform is named after the host, with a part of the host's id appended if that name is taken.
 func createHypervisorPlatform(
 	tx *state.Tx,
 	host *model.HostRow,
@@ -265,5 +280,9 @@ func createHypervisorPlatform(
 
 	p, _ := state.Edit[model.PlatformRow](tx, created.ID)
 	p.Hypervisor = GrantOf(tx, host)
-	return cmp.Or(state.Put(tx, p), orchestrate.CheckQuota(tx))
+	if err := state.Put(tx, p); err != nil {
+		return err
+	}
+
+	return orchestrate.CheckQuota(tx)
 }

@@ -9,16 +9,20 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// RecordInstallerReport records that the installer on a machine has "started", is "done" or has "failed". A failure
-// fails the job, which keeps the end of log; the caller has masked its secrets. Error: Conflict (the machine is not
-// being created).
+// RecordInstallerReport records that a machine's installer reports "started", "done" or "failed". A failure fails the
+// provisioning and stores the end of log, in which the caller must have masked secrets. Repeated reports are ignored.
+// Error: Conflict (the machine is not being created).
 func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	w, i, err := installation(tx, instanceID)
 
-	// The next boot would get the installer again.
-	delayed := err == nil && w.Installer == "done" && report == "started" && len(w.Boots) > 0
-	if err != nil || w.Installer == report || delayed {
+	if err != nil {
 		return err
+	}
+
+	// Ignore a "started" that arrives after "done". Otherwise the next network boot would run the installer again.
+	delayed := w.Installer == "done" && report == "started" && len(w.Boots) > 0
+	if w.Installer == report || delayed {
+		return nil
 	}
 
 	w.Installer = report
@@ -38,7 +42,8 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 		return recordFailure(tx, w, i, DriverResult{Error: who + " has failed", Final: true, Console: log})
 	}
 
-	if w.Failed && (asked || report == "done") { // after a time limit: the installed system has yet to be started
+	// The work may have timed out while the installer kept going. Resume it, so that the installed system is started.
+	if w.Failed && (asked || report == "done") {
 		return restartWork(tx, w)
 	}
 
@@ -49,8 +54,8 @@ func RecordInstallerReport(tx *state.Tx, instanceID, report, log string) error {
 	return state.Put(tx, w)
 }
 
-// RecordInstallerStep records the step at which an installer works, which ends its question. Work that has failed
-// because of that question continues. Error: Conflict (the machine is not being created).
+// RecordInstallerStep adds the installer's current step to the timeline. Progress means that any open question was
+// answered, so work that failed because of the question is resumed. Error: Conflict (the machine is not being created).
 func RecordInstallerStep(tx *state.Tx, instanceID, step string) error {
 	w, i, err := installation(tx, instanceID)
 	if err != nil {
@@ -91,7 +96,7 @@ func RecordInstallerQuestion(tx *state.Tx, instanceID, question, log string) err
 	return errors.Join(notify.MachineEntry(tx, i.HostID, warning), state.Put(tx, w))
 }
 
-// endQuestion reports whether the installer had a question. The caller stores w.
+// endQuestion clears the installer's open question, and reports whether there was one. The caller stores w.
 func endQuestion(w *model.MachineWork) bool {
 	if w.Question == "" {
 		return false

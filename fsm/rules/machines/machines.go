@@ -1,3 +1,9 @@
+// Package machines implements provisioning as functions over a transaction: creating, powering and destroying the
+// machines of hosts.
+//
+// A request stores a model.MachineWork row, called the machine's work. The leader's provisioning task
+// (dispatch/provision) calls the platform's driver for it, and reports each result back through this package. Nothing
+// here calls a driver. See DESIGN.md.
 package machines
 
 import (
@@ -16,7 +22,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// DriverInfo describes a driver to requests.
+// DriverInfo describes what a driver supports, so that requests can be validated without calling it.
 type DriverInfo struct {
 	Name, Text string
 	Power      bool                  // it starts and stops machines
@@ -24,10 +30,10 @@ type DriverInfo struct {
 	Lacks      []model.MachineAction // power actions that it does not have
 }
 
-// Provision starts to create the machine of a host with the driver of its platform. The host is PROVISIONING from then
-// on. It also retries a provisioning that failed for good, and replaces a machine that was deleted on the platform,
-// whose disks stay. driver returns a driver by the class that the platform names. Errors: NotFound (the host), Conflict
-// (no platform, no driver, there is a machine, its agent is connected).
+// Provision starts creating a host's machine with the driver of the host's platform, which makes the host PROVISIONING.
+// If the host already has an instance, Provision retries a failed provisioning, or replaces a machine that was deleted
+// on the platform. driver looks up a driver by its class name. Errors: NotFound (the host), Conflict (the platform or
+// driver is missing, the host has a machine, or the deleted machine's agent is still connected).
 func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (DriverInfo, bool)) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -47,7 +53,7 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 			return err
 		}
 
-		// Muster has not deleted the machine, so it does not know who needs its disks.
+		// Someone else deleted the machine and may still need its disks, so leave them on the platform.
 		if err := notify.MachineNote(tx, i, "platform",
 			"what is left of the machine stays as an orphan: see muster platform clean"); err != nil {
 			return err
@@ -57,7 +63,8 @@ func Provision(tx *state.Tx, orgID, hostID string, driver func(class string) (Dr
 	return beginProvisioning(tx, h, driver, model.MachineWork{Do: model.ActionCreate, Step: model.StepCheck}, nil)
 }
 
-// checkNotMigrated returns Conflict if a machine has left its platform, but its agent is connected.
+// checkNotMigrated returns Conflict if a machine is gone from its platform while its agent is still connected, which
+// suggests that it was migrated.
 func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) error {
 	if !i.Gone {
 		return nil
@@ -75,8 +82,9 @@ func checkNotMigrated(r state.Reader, h *model.HostRow, i *model.InstanceRow) er
 	return nil
 }
 
-// Reattach records an existing machine for a host (contract section 2.1). The host is PROVISIONING until the machine's
-// agent has enrolled with its token. Errors: those of Provision; Invalid (a property).
+// Reattach records that a host has an existing machine with the given properties (contract section 2.1). The host is
+// PROVISIONING until the machine's agent enrolls with the machine's token. It returns the same errors as Provision, or
+// Invalid for a bad property.
 func Reattach(
 	tx *state.Tx,
 	orgID, hostID string,
@@ -100,7 +108,9 @@ func Reattach(
 		instances.MergeProperties(nil, props))
 }
 
-// beginProvisioning creates the instance of a host, the token of its agent, and the work on its machine.
+// beginProvisioning creates a host's instance with the given properties, the token with which its agent will enroll,
+// and the work w for the driver. w either creates a machine or attaches an existing one. Error: Conflict (the platform
+// or its driver is missing, or the host's agent setting cannot work).
 func beginProvisioning(
 	tx *state.Tx,
 	h *model.HostRow,
@@ -110,7 +120,8 @@ func beginProvisioning(
 ) error {
 	_, p, err := lookup.PlatformOf(tx, h.OrgID, h.ID)
 	if err != nil {
-		return model.Errorf(model.Conflict, "host %q has no platform, which is needed to make its machine: give it one first",
+		return model.Errorf(model.Conflict,
+			"host %q has no platform, which is needed to create its machine: assign a platform first",
 			h.Name)
 	}
 
@@ -145,7 +156,8 @@ func beginProvisioning(
 		return err
 	}
 
-	if !agentless { // a token without its row enrolls nothing
+	// The token can always be derived, but it works only once it is stored. An agentless machine must not enroll.
+	if !agentless {
 		if _, err := ensureMachineToken(tx, i); err != nil {
 			return err
 		}
@@ -163,7 +175,8 @@ func errNoDriver(p *model.PlatformRow) error {
 		p.Name, p.Document.Driver.ClassName)
 }
 
-// beginWork stores the next work on a machine.
+// beginWork fills in w and stores it as the machine's work, replacing any earlier work. It starts a new stage in the
+// timeline, and logs the request unless it is an automatic cleanup. class is the driver's class name.
 func beginWork(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, class string, w model.MachineWork) error {
 	w.InstanceID = i.ID
 	w.OrgID = i.OrgID
@@ -192,7 +205,8 @@ func errHasInstance(h *model.HostRow) error {
 	return model.Errorf(model.Conflict, "host %q has an instance already: delete or forget it first", h.Name)
 }
 
-// provisionAgain retries a provisioning that failed for good.
+// provisionAgain retries a failed provisioning. It returns Conflict if the provisioning is still running or has
+// succeeded.
 func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
 	if !ok || !w.Provisions() {
@@ -208,7 +222,8 @@ func provisionAgain(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) error 
 	return retryWork(tx, w)
 }
 
-// retryWork is restartWork on a person's request, which also repeats an installation that has not succeeded.
+// retryWork restarts work because a user asked for it. Unlike restartWork, it also allows an unfinished installation to
+// run again.
 func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	if w.Failed {
 		w.Retries++
@@ -224,7 +239,9 @@ func retryWork(tx *state.Tx, w *model.MachineWork) error {
 	return restartWork(tx, w)
 }
 
-// restartWork makes failed or waiting work due at once.
+// restartWork clears the error of a machine's work and makes the work due immediately. It assigns a new mark, so that
+// the result of a driver call that is still running is ignored. Work that had failed also starts a new stage in the
+// timeline, with a new time limit.
 func restartWork(tx *state.Tx, w *model.MachineWork) error {
 	failed := w.Failed
 	w.Failed = false
@@ -251,7 +268,7 @@ func restartWork(tx *state.Tx, w *model.MachineWork) error {
 	}
 
 	w.Since = time.Time{}
-	if w.Step != model.StepCheck { // the driver continues with what it finds
+	if w.Step != model.StepCheck { // the driver finds its next step by looking at the platform
 		w.Step = model.StepCall
 	}
 
@@ -262,7 +279,8 @@ func restartWork(tx *state.Tx, w *model.MachineWork) error {
 	return state.Put(tx, w)
 }
 
-// ResumeMachine retries the work with a mark, since its settings have changed.
+// ResumeMachine retries a machine's work after the settings or templates that it failed with have changed. It does
+// nothing if the work no longer has the given mark.
 func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	w, ok := state.Edit[model.MachineWork](tx, instanceID)
 	if !ok || w.Mark != mark {
@@ -283,8 +301,8 @@ func ResumeMachine(tx *state.Tx, instanceID, mark string) error {
 	return restartWork(tx, w)
 }
 
-// ensureMachineToken stores the public key of the token with which the agent of an instance enrolls, unless it is
-// stored already.
+// ensureMachineToken returns the single-use token with which an instance's agent enrolls, and stores it first if
+// necessary. Only the token's public key is stored: see instances.MachineToken.
 func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken, error) {
 	h, err := lookup.ByID[model.HostRow](tx, i.OrgID, i.HostID)
 	if err != nil {
@@ -315,8 +333,8 @@ func ensureMachineToken(tx *state.Tx, i *model.InstanceRow) (*model.EnrollToken,
 	return t, state.Put(tx, t)
 }
 
-// MachineTokenOf returns the token of a host's machine, and its instance. Errors: NotFound (the host, the instance),
-// Conflict (the agent has enrolled).
+// MachineTokenOf returns the unused enrollment token of a host's machine, and the host's instance. Errors: NotFound
+// (the host or the instance), Conflict (the machine is agentless, or the token was already used).
 func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *model.InstanceRow, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -343,8 +361,9 @@ func MachineTokenOf(tx *state.Tx, orgID, hostID string) (*model.EnrollToken, *mo
 	return t, i, err
 }
 
-// CompleteEnrollment makes the machine of a token the one of its host, and queues the installation of the host's
-// applications.
+// CompleteEnrollment marks the instance that a token is bound to as running, because its agent is enrolling. It stores
+// the agent's facts as properties, queues the installation of the host's applications, and returns the host. The caller
+// stores the agent. Errors: Forbidden (the instance was deleted), Conflict (it already has an agent).
 func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]string) (*model.HostRow, error) {
 	i, ok := state.Edit[model.InstanceRow](tx, t.HostID)
 	h, there := state.Get[model.HostRow](tx, t.HostID)
@@ -357,7 +376,8 @@ func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]str
 		return nil, model.Errorf(model.Conflict, "the machine of host %q has an agent already", h.Name)
 	}
 
-	// Before the installation, which uses them.
+	// Set the properties and roles while the instance is still provisioning. The installation needs them, and they must
+	// not queue changes of their own.
 	if err := orchestrate.SetProperties(tx, h.ID, instances.InitialProperties(h, i, facts)); err != nil {
 		return nil, err
 	}
@@ -366,13 +386,8 @@ func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]str
 		return nil, err
 	}
 
-	i, _ = state.Edit[model.InstanceRow](tx, t.HostID)
-	i.Provisioning = false
-	i.State = model.InstanceRunning
-	i.Error = ""
-	i.Gone = false
-	i.Version++
-	if err := state.Put(tx, i); err != nil {
+	i, _ = state.Edit[model.InstanceRow](tx, t.HostID) // SetProperties has modified the row
+	if err := markProvisioned(tx, i); err != nil {
 		return nil, err
 	}
 
@@ -389,6 +404,7 @@ func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]str
 		return nil, err
 	}
 
+	// If the installation queued any changes, record where they end.
 	counter, ok := state.Get[model.ChangeCounter](tx, h.ID)
 	if !ok || len(state.Keys[model.Change](tx, model.OpenChangesOf(h.ID))) == 0 {
 		return h, nil
@@ -398,8 +414,18 @@ func CompleteEnrollment(tx *state.Tx, t *model.EnrollToken, facts map[string]str
 	return h, state.Put(tx, i)
 }
 
-// endWaitForAgent ends the work that waits for the agent of a machine. Work in which the driver has more to do
-// continues.
+// markProvisioned stores an instance as running and no longer provisioning.
+func markProvisioned(tx *state.Tx, i *model.InstanceRow) error {
+	i.Provisioning = false
+	i.State = model.InstanceRunning
+	i.Error = ""
+	i.Gone = false
+	i.Version++
+	return state.Put(tx, i)
+}
+
+// endWaitForAgent finishes a machine's work if it was only waiting for the agent, or had failed. If the driver still
+// has something to do, the work continues.
 func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	w, ok := state.Edit[model.MachineWork](tx, i.ID)
 	switch {
@@ -412,8 +438,9 @@ func endWaitForAgent(tx *state.Tx, i *model.InstanceRow) error {
 	return nil
 }
 
-// Destroy deletes the instance of a host, which is DEFINED at once, and starts the destruction of its machine by the
-// driver. A machine that no driver made is only forgotten. Errors: NotFound, Conflict (it is locked, or was migrated).
+// Destroy deletes a host's instance, which makes the host DEFINED immediately, and asks the driver to destroy the
+// machine in the background. A machine that no driver created is only forgotten. Errors: NotFound, Conflict (the
+// instance is locked, or the machine was migrated).
 func Destroy(tx *state.Tx, orgID, hostID string) error {
 	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -438,6 +465,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 		return nil
 	}
 
+	// The instance is gone and the host may be deleted next, so the work carries everything that the driver needs.
 	remains := model.Remains{Handle: i.Handle, Properties: i.Properties, Addresses: i.Addresses}
 	if len(i.Addresses) > 0 {
 		remains.Power, _ = PowerSettings(tx, orgID, hostID) // without them the machine stays on
@@ -450,7 +478,7 @@ func Destroy(tx *state.Tx, orgID, hostID string) error {
 	})
 }
 
-// Machines lists the work on the machines of an organization, the oldest first.
+// Machines lists the pending and failed work on an organization's machines, oldest first.
 func Machines(r state.Reader, orgID string) []model.Machine {
 	rows := slices.Clone(state.List[model.MachineWork](r, model.MachineWorkOf(orgID)))
 	slices.SortFunc(rows, func(a, b *model.MachineWork) int {
@@ -486,7 +514,7 @@ func DescribeMachine(r state.Reader, w *model.MachineWork) model.Machine {
 	return doc
 }
 
-// machineWork returns the work on a machine for a change. Error: NotFound.
+// machineWork returns a modifiable copy of the work on the instance with the given id. Error: NotFound.
 func machineWork(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	w, ok := state.Edit[model.MachineWork](tx, id)
 	if !ok || w.OrgID != orgID {
@@ -506,8 +534,8 @@ func RetryMachine(tx *state.Tx, orgID, id string) (*model.MachineWork, error) {
 	return w, retryWork(tx, w)
 }
 
-// AbandonMachine cancels the destruction of a machine, which then continues to exist. Errors: NotFound, Conflict (a
-// host has it).
+// AbandonMachine gives up destroying a machine, and leaves it on its platform. Errors: NotFound, Conflict (the machine
+// still belongs to a host).
 func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	w, err := machineWork(tx, orgID, id)
 	if err != nil {
@@ -515,7 +543,7 @@ func AbandonMachine(tx *state.Tx, orgID, id string) error {
 	}
 
 	if w.Do != model.ActionDestroy {
-		return model.Errorf(model.Conflict, "the machine is that of %s: delete or forget that host's instance", w.Name)
+		return model.Errorf(model.Conflict, "the machine belongs to host %s: delete or forget that host's instance", w.Name)
 	}
 
 	state.Delete[model.MachineWork](tx, id)

@@ -14,12 +14,12 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxInstallations is how often a machine gets its installer for one request.
+// maxInstallations is how many times a machine may boot its installer for one provisioning request.
 const maxInstallations = 2
 
-// CheckAddresses returns an error if another machine of the cluster holds one of the MAC addresses of an instance. It
-// does not name that machine, which the reader may have no right to see. Errors: Conflict, Unavailable (the machine is
-// being destroyed).
+// CheckAddresses returns an error if another machine in the cluster has one of an instance's MAC addresses. The error
+// does not name that machine, because the user may not have permission to see it. Errors: Conflict, Unavailable (the
+// other machine is being destroyed).
 func CheckAddresses(r state.Reader, instanceID string, addresses []string) error {
 	for _, mac := range addresses {
 		if other, ok := state.Find[model.InstanceRow](r, model.WithAddress(mac)); ok && other.ID != instanceID {
@@ -36,12 +36,17 @@ func CheckAddresses(r state.Reader, instanceID string, addresses []string) error
 	return nil
 }
 
-// AwaitedBoot returns the work that waits for a machine to start its installer from the network, if there is any.
+// AwaitedBoot returns a machine's work, and reports whether that work is waiting for the machine to boot its installer
+// from the network.
 func AwaitedBoot(r state.Reader, i *model.InstanceRow) (*model.MachineWork, bool) {
 	w, ok := state.Get[model.MachineWork](r, i.ID)
-	return w, ok && i.Provisioning && w.Do == model.ActionCreate && w.Step == model.StepCall && !w.Failed &&
-		w.Installer != "done" && w.Installer != "failed" &&
-		lookup.OrganizationThere(r, i.OrgID) && !lookup.Suspended(r, i.OrgID)
+	if !ok || !i.Provisioning {
+		return w, false
+	}
+
+	creating := w.Do == model.ActionCreate && w.Step == model.StepCall && !w.Failed
+	installerEnded := w.Installer == "done" || w.Installer == "failed"
+	return w, creating && !installerEnded && lookup.OrganizationThere(r, i.OrgID) && !lookup.Suspended(r, i.OrgID)
 }
 
 // NetworkBoot is a request of a machine that boots from the network.
@@ -51,8 +56,9 @@ type NetworkBoot struct {
 	Failed    bool   // the machine could not start the installer that this boot got
 }
 
-// RecordNetworkBoot reports whether a boot of an instance gets the installer, and counts it. One boot too many fails
-// the work.
+// RecordNetworkBoot records a network boot of an instance, and reports whether the machine should receive the
+// installer. Repeated requests of the same boot count once. The provisioning fails if the machine cannot start the
+// installer, or boots it more than maxInstallations times, which would otherwise reinstall it forever.
 func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install bool, err error) {
 	found, ok := state.Find[model.InstanceRow](tx, model.WithAddress(b.MAC))
 	if !ok || found.ID != instanceID {
@@ -89,9 +95,9 @@ func RecordNetworkBoot(tx *state.Tx, instanceID string, b NetworkBoot) (install 
 	return true, errors.Join(notify.MachineNote(tx, i, stageInstall, text), state.Put(tx, w))
 }
 
-// PowerSettings returns the settings of the power control of a host's machine. Errors: NotFound (the host has no
-// platform), Conflict (somebody who may only change the host or its environment could have the password of a higher
-// level sent to any address).
+// PowerSettings returns the effective settings for the power control (BMC) of a host's machine. It returns Conflict if
+// the password is set at a broader level than the address. Otherwise a user who may only change one host or environment
+// could have a shared password sent to an address of their choice. It returns NotFound if the host has no platform.
 func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMessage, error) {
 	attachment, _, err := lookup.PlatformOf(r, orgID, hostID)
 	if err != nil {
@@ -122,8 +128,8 @@ func PowerSettings(r state.Reader, orgID, hostID string) (map[string]json.RawMes
 	return out, nil
 }
 
-// breadth grows with the number of hosts that a setting applies to. nil stands for the default of the platform's
-// parameter.
+// breadth ranks a setting by how many hosts it applies to, from 0 for one host to 2 for the whole organization. nil
+// stands for the default of the platform's parameter.
 func breadth(s *model.SettingRow) int {
 	switch {
 	case s == nil, s.Owner.Level == model.LevelPlatform, s.Owner.Level == model.LevelOrganization:

@@ -10,14 +10,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Power starts a power action (contract section 4.1). Errors: NotFound, Conflict (the action does not match the state,
-// the instance is locked, other work is in progress, the driver has no power actions).
+// Power asks the driver to start, stop, power off, reboot, pause or resume a host's machine (contract section 4.1).
+// driver looks up a driver by its class name. Errors: NotFound, Conflict (the driver does not support the action, the
+// machine's state does not allow it, the instance is locked, or other work is in progress).
 func Power(
 	tx *state.Tx,
 	orgID, hostID string,
 	do model.MachineAction,
 	driver func(class string) (DriverInfo, bool),
 ) error {
+	// Resuming is the only action that is allowed while a machine is being provisioned.
 	if do == model.ActionResume {
 		if w := bootingWork(tx, orgID, hostID, driver); w != nil {
 			return resumeBoot(tx, w)
@@ -38,25 +40,7 @@ func Power(
 		return model.Errorf(model.Conflict, "platform %q (%s) does not have the action %s", p.Name, info.Name, do)
 	}
 
-	if err := checkHasPowerControl(tx, h, i); err != nil {
-		return err
-	}
-
-	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
-		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
-			return err
-		}
-	}
-
-	if from := powerFrom(do); !slices.Contains(from, i.State) {
-		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
-			h.Name, i.State, powerPhrase(do), joinStates(from))
-	}
-
-	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
-	forcesShutdown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) &&
-		w.Step == model.StepBoot && do == model.ActionOff
-	if err := checkIdle(tx, h, i); err != nil && !forcesShutdown {
+	if err := checkPowerAction(tx, h, i, do); err != nil {
 		return err
 	}
 
@@ -73,7 +57,35 @@ func Power(
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{Do: do, Step: model.StepCall})
 }
 
-// bootingWork returns, for a change, the provisioning of a machine that has been started and has power actions; or nil.
+// checkPowerAction returns Conflict unless a machine's power control, lock, state and current work all allow an action.
+func checkPowerAction(tx *state.Tx, h *model.HostRow, i *model.InstanceRow, do model.MachineAction) error {
+	if err := checkHasPowerControl(tx, h, i); err != nil {
+		return err
+	}
+
+	if do == model.ActionStop || do == model.ActionOff || do == model.ActionReboot {
+		if err := i.Lock.CheckUnlocked("the instance"); err != nil {
+			return err
+		}
+	}
+
+	if from := powerFrom(do); !slices.Contains(from, i.State) {
+		return model.Errorf(model.Conflict, "the machine of host %q is %s: to %s, it must be %s",
+			h.Name, i.State, powerPhrase(do), joinStates(from))
+	}
+
+	// Powering off may interrupt a graceful stop or reboot that is waiting for the machine.
+	w, hasWork := state.Get[model.MachineWork](tx, i.ID)
+	shuttingDown := hasWork && (w.Do == model.ActionStop || w.Do == model.ActionReboot) && w.Step == model.StepBoot
+	if shuttingDown && do == model.ActionOff {
+		return nil
+	}
+
+	return checkIdle(tx, h, i)
+}
+
+// bootingWork returns a modifiable copy of a machine's provisioning work, if the machine has already been started and
+// its driver can resume it. Otherwise it returns nil.
 func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool)) *model.MachineWork {
 	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil || !i.Provisioning {
@@ -82,7 +94,8 @@ func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (Driver
 
 	w, hasWork := state.Edit[model.MachineWork](tx, i.ID)
 	p, hasPlatform := state.Get[model.PlatformRow](tx, i.PlatformID)
-	if !hasWork || !hasPlatform || !w.Provisions() || w.Failed || w.Since.IsZero() {
+	booting := hasWork && w.Provisions() && !w.Failed && !w.Since.IsZero()
+	if !booting || !hasPlatform {
 		return nil
 	}
 
@@ -93,7 +106,8 @@ func bootingWork(tx *state.Tx, orgID, hostID string, driver func(string) (Driver
 	return w
 }
 
-// resumeBoot makes a provisioning resume its machine. The time limit of the enrollment starts again.
+// resumeBoot asks the driver to resume a machine that was paused during provisioning, and restarts the time limit for
+// its enrollment.
 func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	if err := beginStage(tx, w, string(model.ActionResume)); err != nil {
 		return err
@@ -103,8 +117,9 @@ func resumeBoot(tx *state.Tx, w *model.MachineWork) error {
 	return restartWork(tx, w)
 }
 
-// drivenMachine returns the machine of a host with its platform and driver. Errors: NotFound, Conflict (no driver made
-// it, it is being provisioned).
+// drivenMachine returns a modifiable copy of a host's instance, with the host, platform and driver, for a request that
+// needs the driver. Errors: NotFound, Conflict (no platform created the machine, it is gone, it is still being
+// provisioned, or this server lacks the driver).
 func drivenMachine(
 	tx *state.Tx, orgID, hostID string, driver func(string) (DriverInfo, bool),
 ) (i *model.InstanceRow, h *model.HostRow, p *model.PlatformRow, info DriverInfo, err error) {
@@ -183,8 +198,9 @@ func joinStates(states []model.InstanceState) string {
 	return strings.Join(texts, " or ")
 }
 
-// CreateImage starts to make an image of a machine. The default name is that of the host. The errors are those of
-// Power.
+// CreateImage asks the driver to create a disk image of a host's machine, and optionally a distribution that uses the
+// image. The image is named after the host by default. Errors: NotFound, Invalid (the name), Conflict (the machine is
+// agentless, busy or locked, the driver does not support images, or the distribution's name is taken).
 func CreateImage(
 	tx *state.Tx,
 	orgID, hostID string,
@@ -198,7 +214,7 @@ func CreateImage(
 
 	if i.Agentless {
 		return model.Errorf(model.Conflict,
-			"Muster cannot make an image of host %q, since %s: only the agent's package deletes the identity of a copy. "+
+			"Muster cannot make an image of host %q, because %s: only the agent's package deletes the identity of a copy. "+
 				"Prepare the machine yourself, for Windows with sysprep, and copy its disk on the platform", h.Name, model.NoAgent)
 	}
 
@@ -224,12 +240,12 @@ func CreateImage(
 		return err
 	}
 
-	// The driver shuts it down.
+	// The driver shuts a running machine down first, which a lock forbids.
 	if err := i.Lock.CheckUnlocked("the instance"); err != nil && i.State != model.InstanceStopped {
 		return err
 	}
 
-	image.ID = model.NewID() // tells a repeated call from a second request
+	image.ID = model.NewID() // lets the driver tell a repeated call from a second request
 	return beginWork(tx, h, i, p.Document.Driver.ClassName, model.MachineWork{
 		Do:    model.ActionImage,
 		Step:  model.StepCall,

@@ -21,8 +21,9 @@ func (s MachineStatus) AddsProperties(i *model.InstanceRow) bool {
 	})
 }
 
-// RecordMachineStatus records what happened to a machine without Muster. seen is its instance before the driver was
-// asked. Error: Conflict (the status may be outdated, since the instance has changed or work has begun).
+// RecordMachineStatus stores a status that a driver observed outside of any work, for example because someone stopped
+// the machine on the platform. seen is the instance as it was before the driver was asked. Error: Conflict (the
+// instance has changed or work has started since then, so the status may be stale).
 func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus) error {
 	i, ok := state.Edit[model.InstanceRow](tx, seen.HostID)
 	if !ok || i.ID != seen.ID {
@@ -63,9 +64,10 @@ func RecordMachineStatus(tx *state.Tx, seen *model.InstanceRow, s MachineStatus)
 		notify.MachineNote(tx, i, "platform", text), notify.Host(tx, log, notice, i.HostID, text))
 }
 
-// AdoptMachine makes an orphan the machine of a host. orphan has its ID, PlatformID, Handle and State. The host is
-// PROVISIONING until the machine's agent enrolls again, unless it is agentless. Errors: NotFound, Conflict (host or
-// machine are taken).
+// AdoptMachine attaches an orphan to a host. An orphan is a machine that Muster created on a platform, but that no host
+// has any more. The caller sets its ID, PlatformID, Handle and State. Unless the host is agentless, it is PROVISIONING
+// until the machine's agent enrolls again. Errors: NotFound, Conflict (the host or the machine is taken, or their
+// platforms differ).
 func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) error {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -80,7 +82,8 @@ func AdoptMachine(tx *state.Tx, orgID, hostID string, orphan model.InstanceRow) 
 		return model.Errorf(model.Conflict, "host %q is not on the machine's platform", h.Name)
 	}
 
-	// The id comes from a hypervisor that the tenant may control, and keys the work of all organizations.
+	// The id comes from a hypervisor that the tenant may control. All organizations share one namespace of instance ids,
+	// so make sure that this one is well formed and unused.
 	_, hasWork := state.Get[model.MachineWork](tx, orphan.ID)
 	taken := hasWork || len(state.Keys[model.InstanceRow](tx, model.InstanceWithID(orphan.ID))) > 0
 	if id, err := hex.DecodeString(orphan.ID); err != nil || len(id) != 16 || taken || len(orphan.Handle) > maxHandle {

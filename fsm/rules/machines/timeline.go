@@ -22,7 +22,7 @@ const (
 	maxEndedTimelines = 10_000 // per organization
 )
 
-// firstStage returns the step of the timeline with which work begins or is started again.
+// firstStage returns the name of the timeline stage in which work starts or restarts.
 func firstStage(w *model.MachineWork) string {
 	switch {
 	case w.Step == model.StepCheck:
@@ -34,7 +34,7 @@ func firstStage(w *model.MachineWork) string {
 	return string(w.Do)
 }
 
-// beginStage begins a step of the timeline, which ends the one before. The caller stores w.
+// beginStage starts a new stage in the timeline, which ends the previous one. The caller stores w.
 func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 	w.Stage = stage
 	w.Progress = ""
@@ -47,7 +47,7 @@ func beginStage(tx *state.Tx, w *model.MachineWork, stage string) error {
 	return notify.MachineEntry(tx, w.HostID, e)
 }
 
-// endStage ends the current step of the timeline.
+// endStage ends the current stage of the timeline with a result.
 func endStage(tx *state.Tx, w *model.MachineWork, result model.StepResult, text string) error {
 	return notify.MachineEntry(tx, w.HostID, model.MachineEntry{
 		Instance: w.InstanceID,
@@ -57,42 +57,28 @@ func endStage(tx *state.Tx, w *model.MachineWork, result model.StepResult, text 
 	})
 }
 
-// retryStage records the error of an attempt, and that the step has another.
+// retryStage adds a failed attempt's error to the timeline, and counts another attempt of the current stage.
 func retryStage(tx *state.Tx, w *model.MachineWork) error {
 	again := model.MachineEntry{Instance: w.InstanceID, Step: w.Stage, Result: model.StepRunning, Attempt: w.Attempts + 1}
 	warning := model.MachineEntry{Instance: w.InstanceID, Step: w.Stage, Result: model.StepWarning, Text: w.Error}
 	return errors.Join(notify.MachineEntry(tx, w.HostID, again), notify.MachineEntry(tx, w.HostID, warning))
 }
 
-// DeleteOldTimelines deletes the timelines of hosts that have had no machine for 30 days. It returns when to call it
-// again.
+// DeleteOldTimelines deletes the timelines of hosts that have had no machine for timelineAge, and the oldest ones
+// beyond maxEndedTimelines per organization. It returns how many were due, and how long to wait before the next call.
 func DeleteOldTimelines(ctx context.Context, s orchestrate.Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
 		return 0, 0, err
 	}
 
-	var ended []*model.MachineTimeline // without their entries
-	for _, key := range state.Keys[model.MachineTimeline](view, model.EndedTimelines) {
-		t, _ := state.Get[model.MachineTimeline](view, key)
-		ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
-	}
-
-	slices.SortFunc(ended, func(a, b *model.MachineTimeline) int { return b.Ended.Compare(a.Ended) })
-	var old []*model.MachineTimeline
-	count := map[string]int{}
-	for _, t := range ended {
-		count[t.OrgID]++
-		if count[t.OrgID] > maxEndedTimelines || view.Now().Sub(t.Ended) > timelineAge {
-			old = append(old, t)
-		}
-	}
-
-	for batch := range slices.Chunk(old, 200) {
+	expired := expiredTimelines(view)
+	for batch := range slices.Chunk(expired, 200) {
 		err := s.Update(ctx, func(tx *state.Tx) error {
 			tx.SetActor("system")
 			for _, t := range batch {
-				if now, ok := state.Get[model.MachineTimeline](tx, t.HostID); ok && now.Ended.Equal(t.Ended) {
+				// The host may have been provisioned again since the view was taken.
+				if current, ok := state.Get[model.MachineTimeline](tx, t.HostID); ok && current.Ended.Equal(t.Ended) {
 					state.Delete[model.MachineTimeline](tx, t.HostID)
 				}
 			}
@@ -104,5 +90,26 @@ func DeleteOldTimelines(ctx context.Context, s orchestrate.Store) (deleted int, 
 		}
 	}
 
-	return len(old), time.Hour, nil
+	return len(expired), time.Hour, nil
+}
+
+// expiredTimelines returns the timelines that exceed the retention. It omits their entries to save memory.
+func expiredTimelines(view *state.View) (expired []*model.MachineTimeline) {
+	var ended []*model.MachineTimeline
+	for _, key := range state.Keys[model.MachineTimeline](view, model.EndedTimelines) {
+		t, _ := state.Get[model.MachineTimeline](view, key)
+		ended = append(ended, &model.MachineTimeline{OrgID: t.OrgID, HostID: t.HostID, Ended: t.Ended})
+	}
+
+	// Count from the newest, so that the oldest exceed the limit.
+	slices.SortFunc(ended, func(a, b *model.MachineTimeline) int { return b.Ended.Compare(a.Ended) })
+	count := map[string]int{}
+	for _, t := range ended {
+		count[t.OrgID]++
+		if count[t.OrgID] > maxEndedTimelines || view.Now().Sub(t.Ended) > timelineAge {
+			expired = append(expired, t)
+		}
+	}
+
+	return expired
 }

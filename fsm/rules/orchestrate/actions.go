@@ -1,5 +1,9 @@
-// Package orchestrate has the writes: what a request means, as functions over a transaction. They run once, on the node
-// that got the request, and have no effect but the rows that they write.
+// Package orchestrate implements the requests that change an organization's desired state, as functions over a
+// transaction. They run on the node that received the request, may be repeated after a conflict, and have no effect
+// other than the rows that they write.
+//
+// A context is an application installed on a host. A change is a list of tasks queued for a host's agent, and a draft
+// is a change that has been planned but not stored. DESIGN.md explains the other terms.
 package orchestrate
 
 import (
@@ -16,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// provisionedContext returns an application of a host that has an agent. Errors: NotFound, Conflict (no instance, or
-// its agent has not enrolled).
+// provisionedContext looks up an application on a host and checks that the host has an agent to send changes to.
+// Errors: NotFound, Conflict (the host has no instance, or its agent has not enrolled).
 func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.ContextRow, *model.ApplicationRow, error) {
 	ctx, app, err := plan.Installed(tx, orgID, hostID, appName)
 	if err != nil {
@@ -32,8 +36,8 @@ func provisionedContext(tx *state.Tx, orgID, hostID, appName string) (*model.Con
 	return ctx, app, instances.CheckHasAgent(tx, h)
 }
 
-// ApplyFile queues the writing of a file (contract section 2.1, live actions). Errors: NotFound, Conflict (the host has
-// no instance).
+// ApplyFile queues a change that writes one file of an application to a host (contract section 2.1, live actions).
+// Errors: NotFound, Conflict (the host has no agent).
 func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -48,9 +52,10 @@ func ApplyFile(tx *state.Tx, orgID, hostID, appName, file string) (*model.Change
 	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, f))
 }
 
-// RunServiceAction queues an action on a service: start, stop, restart, reload, update, enable or disable. The last two
-// also set the override of the application on the host, so that the next full apply does not undo them. Errors:
-// NotFound, Invalid (the action), Conflict (the host has no instance).
+// RunServiceAction queues a change that runs an action on one service of an application on a host. The verb is start,
+// stop, restart, reload, update, enable or disable. Enable and disable are also stored as an override for this host, so
+// that the next full apply does not undo them. Errors: NotFound, Invalid (unknown verb), Conflict (the host has no
+// agent).
 func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -73,32 +78,44 @@ func RunServiceAction(tx *state.Tx, orgID, hostID, appName, service, verb string
 			return nil, err
 		}
 
-		return c, agents.CompareApplied(tx, hostID) // afterwards the machine may differ from its description
+		// Starting or stopping is not stored, so the machine may now differ from its desired state.
+		return c, agents.CompareApplied(tx, hostID)
 	case "update":
+		return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
 	case "enable", "disable":
-		ctx, _ = state.Edit[model.ContextRow](tx, ctx.ID)
-		on := verb == "enable"
-		if !plan.ServiceOn(ctx, s).Switched(on) {
-			ctx.Services = slices.DeleteFunc(ctx.Services, func(o model.ServiceSwitch) bool { return o.Name == service })
-			if !s.Switched(on) {
-				ctx.Services = append(ctx.Services, model.ServiceSwitch{Name: service, Enabled: &on})
-			}
-
-			ctx.Version++
-			if err := state.Put(tx, ctx); err != nil {
-				return nil, err
-			}
+		ctx, err := overrideService(tx, ctx.ID, s, verb == "enable")
+		if err != nil {
+			return nil, err
 		}
-	default:
-		return nil, model.Errorf(model.Invalid,
-			"action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
+
+		return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
 	}
 
-	return QueueChange(tx, hostID, plan.ApplyResource(tx, ctx, s))
+	return nil, model.Errorf(model.Invalid,
+		"action %q on a service: use start, stop, restart, reload, update, enable or disable", verb)
 }
 
-// RunPackageAction queues the installation or update of a package; verb is install or update, release a version or "".
-// Errors: NotFound, Invalid (the verb), Conflict (the host has no instance).
+// overrideService makes a context enable or disable a service, and returns the updated context. The override is dropped
+// if the application itself already declares that state.
+func overrideService(tx *state.Tx, contextID string, s *model.Service, enabled bool) (*model.ContextRow, error) {
+	ctx, _ := state.Edit[model.ContextRow](tx, contextID)
+	if plan.ServiceOn(ctx, s).Switched(enabled) {
+		return ctx, nil
+	}
+
+	ctx.Services = slices.DeleteFunc(ctx.Services, func(o model.ServiceSwitch) bool { return o.Name == s.Name })
+	if !s.Switched(enabled) {
+		ctx.Services = append(ctx.Services, model.ServiceSwitch{Name: s.Name, Enabled: &enabled})
+	}
+
+	ctx.Version++
+	return ctx, state.Put(tx, ctx)
+}
+
+// RunPackageAction queues a change that installs or updates one package of an application on a host. The verb is
+// install or update, and release is an optional version. An action that contradicts what the application declares for
+// the package is refused. Errors: NotFound, Invalid (unknown verb), Conflict (such a contradiction, or the host has no
+// agent).
 func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release string) (*model.Change, error) {
 	ctx, app, err := provisionedContext(tx, orgID, hostID, appName)
 	if err != nil {
@@ -116,17 +133,17 @@ func RunPackageAction(tx *state.Tx, orgID, hostID, appName, name, verb, release 
 
 	if pkg.Latest() && release != "" {
 		return nil, model.Errorf(model.Conflict,
-			"application %q keeps package %q at the latest version: state the version there", appName, name)
+			"application %q keeps package %q at the latest version: specify the version there", appName, name)
 	}
 
 	if pkg.Absent() {
 		return nil, model.Errorf(model.Conflict,
-			"application %q states that package %q is absent: change the application instead", appName, name)
+			"application %q declares that package %q is absent: change the application instead", appName, name)
 	}
 
 	if pkg.Version != "" && release != pkg.Version && (verb == "update" || release != "") {
 		return nil, model.Errorf(model.Conflict,
-			"application %q states version %s of package %q: change the version there instead", appName, pkg.Version, name)
+			"application %q declares version %s of package %q: change the version there instead", appName, pkg.Version, name)
 	}
 
 	return QueueChange(tx, hostID, plan.InstallPackage(tx, ctx, pkg, release, verb == "update"))
@@ -153,8 +170,8 @@ func RunHandler(tx *state.Tx, orgID, hostID, appName, handler string) (*model.Ch
 	return QueueChange(tx, hostID, plan.RunHandler(tx, ctx, h))
 }
 
-// Rebuild queues the whole expected state of a host (contract section 4.4). The change is nil if the host has no
-// applications. Errors: NotFound, Conflict (the host has no instance).
+// Rebuild queues a change that applies a host's entire desired state (contract section 4.4). The change is nil if the
+// host has no applications. Errors: NotFound, Conflict (the host has no agent).
 func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	h, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -168,7 +185,7 @@ func Rebuild(tx *state.Tx, orgID, hostID string) (*model.Change, error) {
 	return QueueChange(tx, hostID, plan.Rebuild(tx, hostID))
 }
 
-// ParseResource parses the id of a resource, as compliance errors have it. Error: Invalid.
+// ParseResource parses a resource id of the form applications/APPLICATION/COLLECTION/NAME. Error: Invalid.
 func ParseResource(id string) (model.Origin, error) {
 	parts := strings.SplitN(id, "/", 4)
 	if len(parts) != 4 || parts[0] != "applications" || slices.Contains(parts, "") {
@@ -179,8 +196,8 @@ func ParseResource(id string) (model.Origin, error) {
 	return model.Origin{Application: parts[1], Type: parts[2], Name: parts[3]}, nil
 }
 
-// ApplyResources queues the given resources of a host. The change is nil if it has none of them. Error: Conflict (no
-// instance).
+// ApplyResources queues a change that applies the given resources to a host. The change is nil if the host has none of
+// them. Error: Conflict (the host has no agent).
 func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*model.Change, error) {
 	if err := instances.CheckHasAgent(tx, h); err != nil {
 		return nil, err
@@ -189,9 +206,9 @@ func ApplyResources(tx *state.Tx, h *model.HostRow, resources []model.Origin) (*
 	return QueueChange(tx, h.ID, plan.ApplyResources(tx, h, resources))
 }
 
-// FixDrift queues the resources of a host that have compliance errors; with an id, only that one. The change is nil if
-// there are none. It leaves out resources with a waiver, and answers open questions. Errors: Invalid (the id), Conflict
-// (no instance).
+// FixDrift queues a change that reapplies a host's drifted resources, or only the one with the given id. It skips
+// resources whose drift is waived, and records "reapply" as the answer to open questions about the others. The change
+// is nil if there is nothing to fix. Errors: Invalid (the id), Conflict (the host has no agent).
 func FixDrift(tx *state.Tx, h *model.HostRow, id string) (*model.Change, error) {
 	if _, err := ParseResource(id); id != "" && err != nil {
 		return nil, err

@@ -38,7 +38,7 @@ func CreateApplication(tx *state.Tx, orgID string, doc model.Application) (*mode
 	return a, state.Put(tx, a)
 }
 
-// editApplication returns an application for a change. Errors: NotFound, Conflict (it is locked).
+// editApplication returns a modifiable copy of an application. Errors: NotFound, Conflict (it is locked).
 func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, error) {
 	if _, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID); err != nil {
 		return nil, err
@@ -48,80 +48,97 @@ func editApplication(tx *state.Tx, orgID, appID string) (*model.ApplicationRow, 
 	return a, checkUnlocked(a)
 }
 
-// UpdateApplication changes an application except its files and parameters, which have their own collections (contract
-// section 1.6). It queues the differences as one change for each provisioned host with the application; with t.Force
-// everything. Errors: NotFound, Invalid, Conflict (the name is taken, it is locked).
+// UpdateApplication applies a JSON patch to an application. It ignores files and parameters, which have their own
+// routes (contract section 1.6). Each provisioned host with the application receives one change with the differences,
+// or with all resources if t.Force is set. Errors: NotFound, Invalid, Conflict (the name is taken, or it is locked).
 func UpdateApplication(tx *state.Tx, orgID, appID string, patch []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, patch, t, false)
 }
 
-// WriteApplication is UpdateApplication that also writes the files, their inline contents and the parameters, all as
-// one change. A file without a content keeps the one that it has. A document that states format 2 and a name is the
-// whole application: what it lacks is removed.
+// WriteApplication is like UpdateApplication, but also replaces the files, their inline content and the parameters, all
+// in one change. A file without inline content keeps its current content. A document that specifies both format 2 and a
+// name replaces the whole application instead of being merged into it.
 func WriteApplication(tx *state.Tx, orgID, appID string, document []byte, t Trigger) (*model.ApplicationRow, error) {
 	return updateApplication(tx, orgID, appID, document, t, true)
 }
 
+// updateApplication implements UpdateApplication and, if withParts is set, WriteApplication. An application's parts are
+// its files and parameters.
 func updateApplication(
-	tx *state.Tx, orgID, appID string, patch []byte, t Trigger, parts bool,
+	tx *state.Tx, orgID, appID string, patch []byte, t Trigger, withParts bool,
 ) (*model.ApplicationRow, error) {
-	a, err := editApplication(tx, orgID, appID)
+	app, err := editApplication(tx, orgID, appID)
 	if err != nil {
 		return nil, err
 	}
 
-	old := a.Document
-	return a, applyEdit(tx, orgID, a.ID, t.Force, func() error {
-		doc, err := model.Merge(old, patch)
+	return app, applyEdit(tx, orgID, app.ID, t.Force, func() error {
+		doc, err := patchedApplication(tx, app, patch, withParts)
 		if err != nil {
 			return err
 		}
 
-		if parts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name") {
-			if doc, err = model.Decode[model.Application](patch); err != nil {
-				return err
-			}
-		}
-
-		doc.ClearServerFields()
-		if !parts {
-			doc.Files = old.Files
-			doc.Parameters = old.Parameters
-		} else if err := carryParts(tx, a, &doc); err != nil {
-			return err
-		}
-
-		if doc.Name != a.Name {
+		if doc.Name != app.Name {
 			if _, taken := state.Find[model.ApplicationRow](tx, model.ObjectNamed(orgID, doc.Name)); taken {
 				return model.NameTaken("application", doc.Name)
 			}
 
-			if err := moveApplicationLinks(tx, orgID, a.Name, doc.Name); err != nil {
+			if err := moveApplicationLinks(tx, orgID, app.Name, doc.Name); err != nil {
 				return err
 			}
 		}
 
-		a.Manifests = keptManifests(a, &doc)
-		a.Name = doc.Name
-		a.Document = doc
-		if err := checkTrees(tx, a); err != nil {
+		// The manifests are matched against the old document, so compute them before replacing it.
+		app.Manifests = retainedManifests(app, &doc)
+		app.Name = doc.Name
+		app.Document = doc
+		if err := checkTrees(tx, app); err != nil {
 			return err
 		}
 
-		return putTemplated(tx, a)
+		return putTemplated(tx, app)
 	})
 }
 
-// applyEdit runs an edit of an application or of its files, and queues the differences for each provisioned host with
-// the application; with force everything.
+// patchedApplication returns the document that results from applying a patch to an application. If withParts is set, it
+// also updates the file versions in app. Otherwise the document keeps the current files and parameters.
+func patchedApplication(
+	tx *state.Tx, app *model.ApplicationRow, patch []byte, withParts bool,
+) (model.Application, error) {
+	old := app.Document
+	doc, err := model.Merge(old, patch)
+	if err != nil {
+		return doc, err
+	}
+
+	replacesAll := withParts && doc.IsTemplate() && model.Sends(patch, "format") && model.Sends(patch, "name")
+	if replacesAll {
+		if doc, err = model.Decode[model.Application](patch); err != nil {
+			return doc, err
+		}
+	}
+
+	doc.ClearServerFields()
+	if !withParts {
+		doc.Files = old.Files
+		doc.Parameters = old.Parameters
+		return doc, nil
+	}
+
+	err = prepareParts(tx, app, &doc)
+	return doc, err
+}
+
+// applyEdit runs edit, which modifies an application or its files, and queues the differences for each provisioned host
+// with the application. If force is set, it queues all resources instead.
 func applyEdit(tx *state.Tx, orgID, appID string, force bool, edit func() error) error {
 	return withChanges(tx,
 		model.DeferredPlan{OrgID: orgID, Kind: model.DeferredApplication, AppID: appID, Force: force}, edit)
 }
 
-// moveApplicationLinks rewrites links and inputs of jobs after an application was renamed.
-func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
-	if err := moveApplicationJobs(tx, orgID, was, is); err != nil {
+// moveApplicationLinks updates the link settings and jobs that refer to a renamed application.
+func moveApplicationLinks(tx *state.Tx, orgID, oldName, newName string) error {
+	if err := moveApplicationJobs(tx, orgID, oldName, newName); err != nil {
 		return err
 	}
 
@@ -133,11 +150,11 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 		}
 
 		t, err := model.ParseLink(row.Link)
-		if err != nil || t.Application != was || t.Organization != org {
+		if err != nil || t.Application != oldName || t.Organization != org {
 			continue
 		}
 
-		t.Application = is
+		t.Application = newName
 		row.Link = t.String()
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
@@ -148,8 +165,9 @@ func moveApplicationLinks(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// DeleteApplication deletes an application that is installed on no host. A site may also delete one that its roles are
-// about to uninstall: its deferred plan does that last. Errors: NotFound, Conflict (in use, locked).
+// DeleteApplication deletes an application that no host, role, orchestration or pipeline uses. While a site is being
+// applied, the application may still be on hosts from which a pending role change will uninstall it. The site's
+// deferred plan then deletes it at its end. Errors: NotFound, Conflict (it is in use or locked).
 func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -158,10 +176,11 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 
 	var hosts []string
 	site := collectedBy(tx)
-	later := false
+	deleteLater := false
 	for _, c := range state.List[model.ContextRow](tx, model.ContextsOfApplication(appID)) {
 		if site.active && c.ByRole && len(state.Keys[model.DeferredPlan](tx, model.DeferredPlansOf(orgID))) > 0 {
-			later = true // no role gives it, or checkNoRoleGives refuses
+			// If a role still assigns the application, checkNotAssignedByRole refuses the deletion below.
+			deleteLater = true
 		} else {
 			hosts = append(hosts, c.HostID)
 		}
@@ -172,7 +191,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return err
 	}
 
-	if err := checkNoRoleGives(tx, a); err != nil {
+	if err := checkNotAssignedByRole(tx, a); err != nil {
 		return err
 	}
 
@@ -180,7 +199,7 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 		return err
 	}
 
-	if later {
+	if deleteLater {
 		site.plan.Unused = append(site.plan.Unused, appID)
 		return nil
 	}
@@ -189,7 +208,8 @@ func DeleteApplication(tx *state.Tx, orgID, appID string) error {
 	return nil
 }
 
-// CloneApplication copies an application with the contents of its files and trees. Errors: NotFound, Invalid, Conflict.
+// CloneApplication copies an application under a new name, including the content of its files and trees and the objects
+// that it owns, such as git repositories. Errors: NotFound, Invalid, Conflict (the name is taken).
 func CloneApplication(tx *state.Tx, orgID, appID, name string) (*model.ApplicationRow, error) {
 	from, err := lookup.ByID[model.ApplicationRow](tx, orgID, appID)
 	if err != nil {
@@ -228,18 +248,18 @@ func LockApplication(tx *state.Tx, orgID, appID string, locked bool) error {
 }
 
 // renameInHandlers updates the handlers of an application after a file was renamed.
-func renameInHandlers(doc *model.Application, was, is string) {
+func renameInHandlers(doc *model.Application, oldName, newName string) {
 	for i := range doc.Handlers {
 		for j, on := range doc.Handlers[i].On {
-			if on == "file://"+was {
-				doc.Handlers[i].On[j] = "file://" + is
+			if on == "file://"+oldName {
+				doc.Handlers[i].On[j] = "file://" + newName
 			}
 		}
 
 		for j := range doc.Handlers[i].Do {
 			do := &doc.Handlers[i].Do[j]
-			if kind, name, _ := strings.Cut(do.Resource, "://"); kind == "file" && name == was {
-				do.Resource = "file://" + is
+			if kind, name, _ := strings.Cut(do.Resource, "://"); kind == "file" && name == oldName {
+				do.Resource = "file://" + newName
 			}
 		}
 	}

@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -22,9 +21,9 @@ type ChangeRetention struct {
 	Max    int           // processed changes per host; the oldest are deleted
 }
 
-// alwaysKept is how many processed changes of a host are kept regardless of their age, since the host's state is
+// minRetained is how many processed changes of a host are retained regardless of their age, because the host's state is
 // derived from them.
-const alwaysKept = 20
+const minRetained = 20
 
 // Changes per commit.
 const (
@@ -32,76 +31,67 @@ const (
 	deleteBatch = 128
 )
 
-// ChangeCleaner ends changes that wait too long for their hosts, and deletes old ones. It is for one term of
-// leadership, and not safe for concurrent use.
+// ChangeCleaner expires changes that have waited too long for a disconnected agent, and deletes old processed changes.
+// Create one for each term of leadership. It is not safe for concurrent use.
 type ChangeCleaner struct {
-	store Store
-	kept  ChangeRetention
-	clock func() time.Time // monotonic
-	// The cluster time and the local time of the last call of now, and the sum of all jumps of the cluster time.
-	last, ours time.Time
-	jumped     time.Duration
+	store     Store
+	retention ChangeRetention
+	clock     func() time.Time // monotonic
+
+	lastCluster time.Time     // cluster time at the last call of now
+	lastLocal   time.Time     // local time at the last call of now
+	jumped      time.Duration // sum of all forward jumps of the cluster time
 }
 
 // NewChangeCleaner returns a ChangeCleaner. clock returns times with a monotonic reading; nil means time.Now.
-func NewChangeCleaner(s Store, kept ChangeRetention, clock func() time.Time) *ChangeCleaner {
+func NewChangeCleaner(s Store, retention ChangeRetention, clock func() time.Time) *ChangeCleaner {
 	if clock == nil {
 		clock = time.Now
 	}
 
-	return &ChangeCleaner{store: s, kept: kept, clock: clock}
+	return &ChangeCleaner{store: s, retention: retention, clock: clock}
 }
 
-// jump is how far cluster time may run ahead of the local clock before it counts as a clock that was set.
-const jump = time.Minute
+// clockJumpThreshold is how much more than the local clock the cluster time may advance before we assume that someone
+// set the leader's clock.
+const clockJumpThreshold = time.Minute
 
-// now returns the cluster time without the jumps of the leader's clock, so that setting a clock forward expires no
+// now returns the cluster time minus all forward jumps seen so far, so that setting a clock forward does not expire
 // changes.
-func (u *ChangeCleaner) now(leader time.Time) time.Time {
-	ours := u.clock()
-	if !u.last.IsZero() {
-		if ahead := leader.Sub(u.last) - ours.Sub(u.ours); ahead > jump {
-			u.jumped += ahead
+func (cl *ChangeCleaner) now(cluster time.Time) time.Time {
+	local := cl.clock()
+	if !cl.lastCluster.IsZero() {
+		if ahead := cluster.Sub(cl.lastCluster) - local.Sub(cl.lastLocal); ahead > clockJumpThreshold {
+			cl.jumped += ahead
 		}
 	}
 
-	u.last = leader
-	u.ours = ours
-	return leader.Add(-u.jumped)
+	cl.lastCluster = cluster
+	cl.lastLocal = local
+	return cluster.Add(-cl.jumped)
 }
 
-// Expire ends changes that waited too long for disconnected agents, and returns how many. Their tasks end with an
-// error. Errors are those of the store.
-func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
-	view, err := u.store.View(ctx)
+// Expire fails the open changes that have waited longer than ChangeRetention.Expiry for a disconnected agent, and
+// returns how many it failed. It returns an error only if the store fails.
+func (cl *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
+	view, err := cl.store.View(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	before := u.now(view.Now()).Add(-u.kept.Expiry)
+	cutoff := cl.now(view.Now()).Add(-cl.retention.Expiry)
 	var due []string
 	for _, c := range state.List[model.Change](view, model.OpenChanges) {
-		if _, away := awaySince(view, c, before); away {
+		if _, overdue := disconnectedSince(view, c, cutoff); overdue {
 			due = append(due, c.ID)
 		}
 	}
 
 	for batch := range slices.Chunk(due, expireBatch) {
 		n := 0
-		err := u.store.Update(ctx, func(tx *state.Tx) error {
-			n = 0
-			for _, id := range batch {
-				done, err := expireChange(tx, id, before)
-				if err != nil {
-					return fmt.Errorf("expire change %s: %w", id, err)
-				}
-
-				if done {
-					n++
-				}
-			}
-
-			return nil
+		err := cl.store.Update(ctx, func(tx *state.Tx) (err error) {
+			n, err = expireChanges(tx, batch, cutoff)
+			return err
 		})
 
 		expired += n
@@ -113,40 +103,55 @@ func (u *ChangeCleaner) Expire(ctx context.Context) (expired int, err error) {
 	return expired, nil
 }
 
-// awaySince returns since when the agent of a change's host is disconnected, and whether both that and the change are
-// older than before. A change counts as new when its organization is resumed.
-func awaySince(r state.Reader, c *model.Change, before time.Time) (time.Time, bool) {
-	if !c.Created.Before(before) || lookup.Suspended(r, c.OrgID) ||
-		!lookup.LimitStart(r, c.OrgID, c.Created).Before(before) {
+// expireChanges calls expireChange for each id, and returns how many changes expired.
+func expireChanges(tx *state.Tx, ids []string, cutoff time.Time) (n int, err error) {
+	for _, id := range ids {
+		expired, err := expireChange(tx, id, cutoff)
+		if err != nil {
+			return n, fmt.Errorf("expire change %s: %w", id, err)
+		}
+
+		if expired {
+			n++
+		}
+	}
+
+	return n, nil
+}
+
+// disconnectedSince reports whether a change is overdue, which means that it was created before cutoff and its host's
+// agent has been disconnected since before cutoff. If so, since is the time of the disconnection. A suspended
+// organization has no overdue changes, and their age starts again when it is resumed.
+func disconnectedSince(r state.Reader, c *model.Change, cutoff time.Time) (since time.Time, overdue bool) {
+	if !c.Created.Before(cutoff) || lookup.Suspended(r, c.OrgID) ||
+		!lookup.LimitStart(r, c.OrgID, c.Created).Before(cutoff) {
 		return time.Time{}, false
 	}
 
-	a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
+	agent, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID))
 	if !ok {
 		return time.Time{}, false
 	}
 
-	p, ok := state.Get[model.Presence](r, a.ID)
-	return presenceSince(p, ok), ok && !p.Up && p.Since.Before(before)
-}
-
-func presenceSince(p *model.Presence, ok bool) time.Time {
+	presence, ok := state.Get[model.Presence](r, agent.ID)
 	if !ok {
-		return time.Time{}
+		return time.Time{}, false
 	}
 
-	return p.Since
+	return presence.Since, !presence.Up && presence.Since.Before(cutoff)
 }
 
-// expireChange ends a change that waited too long. If its agent carries it out later, the results are still recorded.
-func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
+// expireChange fails the pending tasks of an overdue change, and reports whether it did. It checks again that the
+// change is overdue, because the agent may have reconnected since the caller looked. If the agent runs the change later
+// anyway, the results are still recorded.
+func expireChange(tx *state.Tx, id string, cutoff time.Time) (bool, error) {
 	c, ok := state.Get[model.Change](tx, id)
 	if !ok || c.Done {
 		return false, nil
 	}
 
-	since, away := awaySince(tx, c, before)
-	if !away {
+	since, overdue := disconnectedSince(tx, c, cutoff)
+	if !overdue {
 		return false, nil
 	}
 
@@ -156,6 +161,7 @@ func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
 		return false, err
 	}
 
+	// A change that was already sent has an order, and ends when that order is closed.
 	if o, ok := state.Edit[model.Order](tx, c.Order); ok && !o.Done {
 		if o.Answered {
 			return true, agents.CloseOrder(tx, o,
@@ -174,94 +180,117 @@ func expireChange(tx *state.Tx, id string, before time.Time) (bool, error) {
 	return true, agents.PutChange(tx, edit)
 }
 
-// oldChanges are changes of a host that can be deleted.
+// oldChanges is a unit of cleanup work for one host: changes to delete, or a new value for ChangeCounter.Oldest.
 type oldChanges struct {
 	hostID string
 	ids    []string
-	oldest int // the lowest number that the host has afterwards
+	oldest int // the host's lowest change number afterwards; 0 leaves it unchanged
 }
 
-// DeleteOld deletes processed changes that are too old or too many, and returns how many. Of a host with none, it reads
-// only the oldest change. Errors are those of the store.
-func (u *ChangeCleaner) DeleteOld(ctx context.Context) (dropped int, err error) {
-	view, err := u.store.View(ctx)
+// DeleteOld deletes the processed changes that exceed the retention's age or count, and returns how many it deleted.
+// For a host with nothing to delete, it reads only the oldest change. It returns an error only if the store fails or
+// ctx ends.
+func (cl *ChangeCleaner) DeleteOld(ctx context.Context) (deleted int, err error) {
+	view, err := cl.store.View(ctx)
 	if err != nil {
 		return 0, err
 	}
 
-	before := u.now(view.Now()).Add(-u.kept.Age)
-	var batch []oldChanges
-	rows := 0
-	flush := func() error {
-		n, err := u.deleteChanges(ctx, batch)
-		dropped = dropped + n
-		batch = nil
-		rows = 0
-		return err
-	}
-
+	cutoff := cl.now(view.Now()).Add(-cl.retention.Age)
+	batch := changeBatch{store: cl.store}
 	for _, orgID := range state.Keys[model.OrganizationRow](view, model.AllOrganizations) {
 		for _, hostID := range state.Keys[model.HostRow](view, model.HostsOfOrganization(orgID)) {
-			parts, failed := u.deletable(view, hostID, before)
-			if err := cmp.Or(ctx.Err(), u.markResolved(ctx, hostID, failed)); err != nil {
-				return dropped, err
+			if err := ctx.Err(); err != nil {
+				return batch.deleted, err
 			}
 
-			for _, part := range parts {
-				if rows+len(part.ids) > deleteBatch {
-					if err := flush(); err != nil {
-						return dropped, err
-					}
-				}
+			// A change that we delete may be the only evidence that an earlier failure was fixed, so record that first.
+			parts, failed := cl.deletable(view, hostID, cutoff)
+			if err := cl.markResolved(ctx, hostID, failed); err != nil {
+				return batch.deleted, err
+			}
 
-				batch = append(batch, part)
-				rows = rows + len(part.ids) + 1
+			if err := batch.add(ctx, parts); err != nil {
+				return batch.deleted, err
 			}
 		}
 	}
 
-	err = flush()
-	return dropped, err
+	err = batch.flush(ctx)
+	return batch.deleted, err
 }
 
-// deleteChanges makes one commit, and returns the number of changes that it has deleted.
-func (u *ChangeCleaner) deleteChanges(ctx context.Context, batch []oldChanges) (n int, err error) {
-	if len(batch) == 0 {
-		return 0, nil
-	}
+// changeBatch combines the cleanup work of several hosts into commits of about deleteBatch rows.
+type changeBatch struct {
+	store   Store
+	parts   []oldChanges // not committed yet
+	rows    int          // rows that parts will write
+	deleted int          // changes deleted by earlier commits
+}
 
-	err = u.store.Update(ctx, func(tx *state.Tx) error {
-		n = 0
-		for _, part := range batch {
-			for _, id := range part.ids {
-				if c, ok := state.Get[model.Change](tx, id); ok && c.Done {
-					deleteChangeRow(tx, c)
-					n++
-				}
-			}
-
-			if counter, ok := state.Edit[model.ChangeCounter](tx, part.hostID); ok && part.oldest > counter.Oldest {
-				counter.Oldest = part.oldest
-				if err := state.Put(tx, counter); err != nil {
-					return err
-				}
+// add appends work to the batch, and commits whenever the batch is full.
+func (b *changeBatch) add(ctx context.Context, parts []oldChanges) error {
+	for _, part := range parts {
+		if b.rows+len(part.ids) > deleteBatch {
+			if err := b.flush(ctx); err != nil {
+				return err
 			}
 		}
 
+		b.parts = append(b.parts, part)
+		b.rows += len(part.ids) + 1 // one more for the host's counter
+	}
+
+	return nil
+}
+
+// flush commits the pending work, if any.
+func (b *changeBatch) flush(ctx context.Context) error {
+	if len(b.parts) == 0 {
 		return nil
+	}
+
+	n := 0
+	err := b.store.Update(ctx, func(tx *state.Tx) (err error) {
+		n, err = deleteOldChanges(tx, b.parts)
+		return err
 	})
 	if err != nil {
-		return 0, fmt.Errorf("delete old changes: %w", err)
+		return fmt.Errorf("delete old changes: %w", err)
+	}
+
+	b.deleted += n
+	b.parts = nil
+	b.rows = 0
+	return nil
+}
+
+// deleteOldChanges performs cleanup work, and returns the number of changes that it deleted.
+func deleteOldChanges(tx *state.Tx, parts []oldChanges) (n int, err error) {
+	for _, part := range parts {
+		for _, id := range part.ids {
+			if c, ok := state.Get[model.Change](tx, id); ok && c.Done {
+				deleteChangeRow(tx, c)
+				n++
+			}
+		}
+
+		if counter, ok := state.Edit[model.ChangeCounter](tx, part.hostID); ok && part.oldest > counter.Oldest {
+			counter.Oldest = part.oldest
+			if err := state.Put(tx, counter); err != nil {
+				return n, err
+			}
+		}
 	}
 
 	return n, nil
 }
 
-// markResolved marks failures that the changes to be deleted have resolved, with one commit per failed change, since
-// they may be large.
-func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed map[string]bool) error {
+// markResolved records in each failed change which of its tasks later changes have fixed. It commits the changes one at
+// a time, because each may be large.
+func (cl *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed map[string]bool) error {
 	for id := range failed {
-		if err := u.store.Update(ctx, func(tx *state.Tx) error { return markResolved(tx, hostID, id) }); err != nil {
+		if err := cl.store.Update(ctx, func(tx *state.Tx) error { return markResolved(tx, hostID, id) }); err != nil {
 			return fmt.Errorf("mark the resolved tasks of change %s: %w", id, err)
 		}
 	}
@@ -269,29 +298,51 @@ func (u *ChangeCleaner) markResolved(ctx context.Context, hostID string, failed 
 	return nil
 }
 
-// deletable returns the processed changes of a host that can be deleted, in parts that fit a commit. If there are some,
-// it also returns those with unresolved failures, which are kept.
-func (u *ChangeCleaner) deletable(
-	r state.Reader, hostID string, before time.Time,
+// deletable returns the cleanup work for a host, in parts that each fit a commit. If there are changes to delete, it
+// also returns the ids of the host's changes with unresolved failures, which are never deleted.
+func (cl *ChangeCleaner) deletable(
+	r state.Reader, hostID string, cutoff time.Time,
 ) (parts []oldChanges, failed map[string]bool) {
 	counter, ok := state.Get[model.ChangeCounter](r, hostID)
 	if !ok {
 		return nil, nil
 	}
 
-	var due []string
+	due, oldest, failed := cl.scan(r, counter, cutoff)
+	for ids := range slices.Chunk(due, deleteBatch) {
+		parts = append(parts, oldChanges{hostID: hostID, ids: ids})
+	}
 
-	// left counts the processed changes from num on, once failed is set
+	// The counter advances last, so that an interrupted cleanup finds the remaining changes again.
+	if oldest > counter.Oldest {
+		parts = append(parts, oldChanges{hostID: hostID, oldest: oldest})
+	}
+
+	if len(due) == 0 {
+		return parts, nil
+	}
+
+	return parts, failed
+}
+
+// scan walks a host's changes from the oldest until it reaches one that the retention covers. It returns the ids of the
+// changes to delete, and the lowest change number that may remain afterwards. failed holds the changes with unresolved
+// failures, or is nil if the scan stopped before it needed them.
+func (cl *ChangeCleaner) scan(
+	r state.Reader, counter *model.ChangeCounter, cutoff time.Time,
+) (due []string, oldest int, failed map[string]bool) {
+	hostID := counter.HostID
+	oldest = counter.Next
+	remaining := 0 // processed changes from num on; counted together with failed
 	num := counter.Oldest
-	oldest := counter.Next
-	left := 0
-	for ; counter.Next-num > alwaysKept; num++ {
+	for ; counter.Next-num > minRetained; num++ {
 		c, ok := state.Find[model.Change](r, model.ChangeNumbered(hostID, num))
 		if !ok {
 			continue
 		}
 
-		if counter.Next-num <= u.kept.Max && !c.Created.Before(before) {
+		// The distance between the numbers is an upper bound of the count, so most hosts stop here without counting.
+		if cl.isRetained(c, counter.Next-num, cutoff) {
 			break
 		}
 
@@ -302,36 +353,29 @@ func (u *ChangeCleaner) deletable(
 
 		if failed == nil {
 			failed = unresolvedChanges(r, hostID)
-			left = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
+			remaining = len(state.Keys[model.Change](r, model.ChangesOf(hostID))) -
 				len(state.Keys[model.Change](r, model.OpenChangesOf(hostID)))
 		}
 
-		if left <= alwaysKept || (left <= u.kept.Max && !c.Created.Before(before)) {
+		if cl.isRetained(c, remaining, cutoff) {
 			break
 		}
 
-		left--
+		remaining--
 		if failed[c.ID] {
 			oldest = min(oldest, num)
-		} else {
-			due = append(due, c.ID)
+			continue
 		}
+
+		due = append(due, c.ID)
 	}
 
-	for ids := range slices.Chunk(due, deleteBatch) {
-		parts = append(parts, oldChanges{hostID: hostID, ids: ids})
-	}
+	return due, min(oldest, num), failed
+}
 
-	oldest = min(oldest, num)
-	if len(due) == 0 {
-		failed = nil
-	}
-
-	if oldest > counter.Oldest {
-		parts = append(parts, oldChanges{hostID: hostID, oldest: oldest})
-	}
-
-	return parts, failed
+// isRetained reports whether the retention covers c, given that it is the oldest of count changes.
+func (cl *ChangeCleaner) isRetained(c *model.Change, count int, cutoff time.Time) bool {
+	return count <= minRetained || (count <= cl.retention.Max && !c.Created.Before(cutoff))
 }
 
 // unresolvedChanges returns the ids of a host's changes with unresolved failures.

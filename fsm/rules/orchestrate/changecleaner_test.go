@@ -281,7 +281,7 @@ func TestUnresolvedFailuresAreKept(t *testing.T) {
 	is(model.HostReady)
 	drop(22)
 	if _, ok := state.Get[model.Change](u.DB.Local(), failed); ok {
-		t.Error("a failed change that was made good is kept")
+		t.Error("a failed change that was later fixed is kept")
 	}
 
 	is(model.HostReady)

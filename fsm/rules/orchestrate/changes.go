@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -16,15 +15,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// QueueChange numbers a draft, stores its contents and makes it a change of the host, which is UPDATING from then on.
-// It returns nil for a draft without tasks, and for a host whose agent has not enrolled. Numbers begin at 0 and are
-// never reused. Error: TooLarge if a content or the change does not fit a commit.
+// QueueChange stores a draft as the host's next change, which makes the host UPDATING. It returns nil if the draft has
+// no tasks or the host's agent has not enrolled. Change numbers start at 0 and are never reused. Error: TooLarge (a
+// rendered file or the change does not fit a commit).
 func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, error) {
 	if len(d.Tasks) == 0 {
 		return nil, nil
 	}
 
-	// everything is installed once the agent enrolls
+	// A host without an agent needs no changes: its whole desired state is installed when the agent enrolls.
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil, nil
 	}
@@ -33,13 +32,15 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 		return nil, err
 	}
 
-	if from := runningRolePlan(tx).plan; from != nil {
+	// Changes that are queued while a deferred plan runs belong to that plan and its rollout.
+	if from := runningPlanOf(tx).plan; from != nil {
 		return queueFrom(tx, hostID, d, from)
 	}
 
 	c, err := queueNow(tx, hostID, d, &model.DeferredPlan{Actor: tx.Actor()}, "")
 
-	// A response would tell the author of the template about the secrets.
+	// The size of a rendered file can depend on a secret. Returning the error would reveal that to the template's author,
+	// so queue a change that fails with the error instead.
 	if model.CodeOf(err) == model.TooLarge && len(d.Secrets) > 0 {
 		return queueNow(tx, hostID, failedDraft(d, err), &model.DeferredPlan{Actor: tx.Actor()}, "")
 	}
@@ -47,8 +48,9 @@ func QueueChange(tx *state.Tx, hostID string, d plan.Draft) (*model.Change, erro
 	return c, err
 }
 
-// queueNow is QueueChange for a host that has its changes of all earlier writes. from says who caused the change, and
-// deferred is the key of its deferred plan, or "".
+// queueNow stores a draft as the host's next change, without first catching up on deferred plans. It returns nil if the
+// draft has no tasks or the host no longer exists. The change takes its actor and cause from the plan from. deferred is
+// the key of the stored plan that the change belongs to, or "".
 func queueNow(
 	tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan, deferred string,
 ) (*model.Change, error) {
@@ -76,6 +78,7 @@ func queueNow(
 		}
 	}
 
+	// The owners of secrets accumulate, so each change also lists the owners that the host's earlier changes used.
 	counter.Secrets = model.AddOwners(counter.Secrets, d.Secrets)
 	c := &model.Change{
 		ID:          model.NewID(),
@@ -123,18 +126,19 @@ type ChangeFilter struct {
 	Last      int  // only this many of the newest; 0: all
 }
 
-// maxListedTasks is the number of tasks from which the older changes of a list are abridged: a host may have 1,000
-// changes of 10,000 tasks.
+// maxListedTasks is how many tasks a list of changes shows before it abridges the older changes. Without a limit, a
+// list could hold 1,000 changes of 10,000 tasks each.
 const maxListedTasks = 50_000
 
-// Changes lists changes of a host by number. Strings that may contain what see hides are left out.
-// Error: NotFound (the host).
+// Changes lists the changes of a host that match a filter, oldest first. It omits text that may contain secrets which
+// see hides. Once the list holds maxListedTasks tasks, older changes are abridged. Error: NotFound (the host).
 func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See) ([]model.ChangeView, error) {
 	h, err := lookup.ByID[model.HostRow](r, orgID, hostID)
 	if err != nil {
 		return nil, err
 	}
 
+	// Walk from the newest change, so that the limits cut off the oldest.
 	changes := agents.NewestChanges(r, hostID, f.From)
 	if !f.Processed {
 		open := agents.ByNumber(state.List[model.Change](r, model.OpenChangesOf(hostID)))
@@ -157,14 +161,15 @@ func Changes(r state.Reader, orgID, hostID string, f ChangeFilter, see plan.See)
 
 		v := view(r, h, first, c, see)
 		out = append(out, v)
-		tasks = tasks + len(v.Tasks)
+		tasks += len(v.Tasks)
 	}
 
 	slices.Reverse(out)
 	return out, nil
 }
 
-// abridgedView is like changeView, with only the tasks from which clients derive the state of the change.
+// abridgedView is like changeView, but includes only the first failed and the first pending task. Clients need these
+// two to derive the state of the change.
 func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	row := *c
 	if c.Done && !c.Failed() { // its catalogs need not be read
@@ -186,7 +191,8 @@ func abridgedView(r state.Reader, h *model.HostRow, first, c *model.Change, see 
 	return v
 }
 
-// changeView returns the document of a change. first is the open change of the host with the lowest number.
+// changeView returns the API document of a change on host h, without the task details that see hides. first is the
+// host's oldest open change, and is used to explain what c is waiting for.
 func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see plan.See) model.ChangeView {
 	v := model.ChangeView{
 		UUID:         c.ID,
@@ -216,7 +222,9 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 
 	tasks := agents.VisibleTasks(lookup.WithTasks(r, c), see)
 	v.Tasks = make([]model.TaskView, len(tasks))
-	behind := "" // the reason of all pending tasks but the first
+
+	// The first pending task waits for whatever the change waits for. All later ones wait behind that task.
+	behind := ""
 	for i := range tasks {
 		t := &tasks[i]
 		v.Tasks[i] = model.TaskView{
@@ -245,7 +253,7 @@ func changeView(r state.Reader, h *model.HostRow, first, c *model.Change, see pl
 	}
 
 	for _, t := range c.Times {
-		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // times tell which files changed
+		if t.Task < len(v.Tasks) && see.Secrets(c.Secrets) { // timings reveal which files changed
 			v.Tasks[t.Task].Started = model.FormatTime(time.UnixMilli(t.Started))
 			v.Tasks[t.Task].Ended = model.FormatTime(time.UnixMilli(t.Ended))
 		}
@@ -279,22 +287,24 @@ func GetChange(r state.Reader, orgID, hostID string, num int, see plan.See) (mod
 	return changeView(r, h, agents.FirstOpen(r, hostID), c, see), nil
 }
 
-// inFlight reports whether an agent may be working on the change.
-func inFlight(c *model.Change) bool { return !c.Done && c.Order != "" }
+// isInFlight reports whether an agent may be working on the change.
+func isInFlight(c *model.Change) bool { return !c.Done && c.Order != "" }
 
-// DeleteChange deletes a change that is processed or was not begun. Errors: NotFound, Conflict (the agent has it).
+// DeleteChange deletes a change that is processed or has not been sent yet. Errors: NotFound, Conflict (the agent may
+// be working on it).
 func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 	_, c, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
 		return err
 	}
 
-	if inFlight(c) {
+	if isInFlight(c) {
 		return model.Errorf(model.Conflict,
 			"change %d is on its way to the agent: cancel it, and delete it once it is processed", num)
 	}
 
-	if c.Done && !c.Failed() { // it may have resolved earlier failures
+	// A successful change may have fixed earlier failures, which would count again once it is gone.
+	if c.Done && !c.Failed() {
 		if err := markResolved(tx, hostID, state.Keys[model.Change](tx, model.FailedChangesOf(hostID))...); err != nil {
 			return err
 		}
@@ -309,10 +319,11 @@ func DeleteChange(tx *state.Tx, orgID, hostID string, num int) error {
 		return err
 	}
 
+	// Without this change, the machine may be behind its desired state.
 	return agents.CompareApplied(tx, hostID)
 }
 
-// deleteUnsent deletes a change that was not begun.
+// deleteUnsent deletes a change that has not been sent to the agent.
 func deleteUnsent(tx *state.Tx, c *model.Change) error {
 	return agents.DeleteUnsent(tx, c, model.RolloutCanceled, "its change was deleted")
 }
@@ -326,8 +337,8 @@ func deleteChangeRow(tx *state.Tx, c *model.Change) {
 	state.Delete[model.Change](tx, c.ID)
 }
 
-// DeleteChanges deletes the processed changes of a host; unless processedOnly, also those that were not begun. Error:
-// NotFound (the host).
+// DeleteChanges deletes a host's processed changes. Unless processedOnly is set, it also deletes the changes that have
+// not been sent yet. Error: NotFound (the host).
 func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error {
 	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
 		return err
@@ -336,7 +347,7 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 	for _, c := range state.List[model.Change](tx, model.ChangesOf(hostID)) {
 		if c.Done {
 			deleteChangeRow(tx, c)
-		} else if !processedOnly && !inFlight(c) {
+		} else if !processedOnly && !isInFlight(c) {
 			if err := deleteUnsent(tx, c); err != nil {
 				return err
 			}
@@ -350,9 +361,9 @@ func DeleteChanges(tx *state.Tx, orgID, hostID string, processedOnly bool) error
 	return agents.CompareApplied(tx, hostID)
 }
 
-// CancelChange ends a change before its next task. If the agent has the change already, it finishes the current task;
-// the change stays open until the agent reports that, or until the order expires. Errors: NotFound, Conflict (it is
-// processed).
+// CancelChange stops a change before its next task. A change that has not been sent ends immediately. Otherwise the
+// agent finishes its current task, and the change stays open until the agent reports that or the order expires.
+// Canceling twice has no additional effect. Errors: NotFound, Conflict (the change is already processed).
 func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, error) {
 	_, found, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
@@ -386,10 +397,9 @@ func CancelChange(tx *state.Tx, orgID, hostID string, num int) (*model.Change, e
 	return c, agents.PutChange(tx, c)
 }
 
-// RetryChange queues the failed tasks of a processed change again; skipInterrupted leaves out the interrupted one, if
-// it is known to have taken effect. Files are rendered again. A service is restarted if its files were written before
-// the change failed. Errors: NotFound, Conflict (the change is not processed, or nothing failed; the host has no
-// instance).
+// RetryChange queues the failed tasks of a processed change as a new change, with freshly rendered files. A service is
+// restarted if its files were written before the failure. Set skipInterrupted if the interrupted task is known to have
+// taken effect. Errors: NotFound, Conflict (the change is still open, nothing failed, or the host has no agent).
 func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bool) (*model.Change, error) {
 	h, old, err := changeNumbered(tx, orgID, hostID, num)
 	if err != nil {
@@ -407,39 +417,44 @@ func RetryChange(tx *state.Tx, orgID, hostID string, num int, skipInterrupted bo
 
 	d.Keys = old.Keys
 	c, err := QueueChange(tx, hostID, d)
-	if err == nil && c == nil {
-		err = cmp.Or(instances.CheckHasAgent(tx, h), document.NoInstance(model.Conflict, h))
+	if err != nil || c != nil {
+		return c, err
 	}
 
-	return c, err
+	// The draft has tasks, so QueueChange declined it because the host has no agent.
+	if err := instances.CheckHasAgent(tx, h); err != nil {
+		return nil, err
+	}
+
+	return nil, document.NoInstance(model.Conflict, h)
 }
 
-// markResolved marks the failed tasks of the given changes that later changes resolved, so that the later ones can be
-// deleted.
+// markResolved sets Resolved on the tasks of the given failed changes that a later change has fixed. After that, the
+// later change can be deleted without making the failure count again.
 func markResolved(tx *state.Tx, hostID string, failed ...string) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok || len(failed) == 0 {
 		return nil
 	}
 
-	left := plan.Failures(tx, i)
+	unresolved := plan.Failures(tx, i)
 	for _, id := range failed {
 		c, ok := agents.EditChange(tx, id)
 		if !ok {
 			continue
 		}
 
-		noted := false
+		modified := false
 		for k := range c.Tasks {
 			t := &c.Tasks[k]
 			what, part := plan.Subject(t)
-			if _, counts := left[[2]string{what, part}]; t.Status == model.TaskError && !t.Resolved && !counts {
+			if _, open := unresolved[[2]string{what, part}]; t.Status == model.TaskError && !t.Resolved && !open {
 				t.Resolved = true
-				noted = true
+				modified = true
 			}
 		}
 
-		if !noted {
+		if !modified {
 			continue
 		}
 

@@ -29,6 +29,9 @@ func InstallApplication(
 	return ctx, err
 }
 
+// install creates the context that puts an application on a host, with its settings, and queues the installation if the
+// host has an instance. If a role has already installed the application, install updates that context instead. Unlike
+// InstallApplication, it does not run the handlers of settings that link to the new context.
 func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (*model.ContextRow, error) {
 	host, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {
@@ -49,7 +52,8 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 			app.Name, host.Name, model.NoAgent)
 	}
 
-	if err := CatchUp(tx, hostID); err != nil { // earlier writes do not concern the new application
+	// Run earlier deferred plans first. They predate this application, so they must not be applied to it.
+	if err := CatchUp(tx, hostID); err != nil {
 		return nil, err
 	}
 
@@ -74,6 +78,7 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 		ByRole:   doc.ByRole,
 	}
 
+	// The new application comes after all others on the host.
 	for _, other := range state.List[model.ContextRow](tx, model.ContextsOf(hostID)) {
 		ctx.Position = max(ctx.Position, other.Position+1)
 	}
@@ -96,8 +101,8 @@ func install(tx *state.Tx, orgID, hostID string, doc model.ApplicationContext) (
 	})
 }
 
-// reinstall installs an application that only roles gave so far. Unless doc.ByRole, it then stays when the host leaves
-// them.
+// reinstall applies the settings and overrides in doc to a context that a role created. Unless doc.ByRole is set, the
+// application now belongs to the host itself and stays when the host leaves the role.
 func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext) (*model.ContextRow, error) {
 	ctx := *old
 	ctx.ByRole = doc.ByRole
@@ -119,7 +124,8 @@ func reinstall(tx *state.Tx, old *model.ContextRow, doc model.ApplicationContext
 		model.ToJSON(map[string]any{"enabled": doc.Enabled, "services": doc.Services}), t)
 }
 
-// checkContext returns Invalid for overrides that the application does not allow.
+// checkContext validates the overrides in a context document: each service must exist in the application and appear
+// only once, and enabled must be a boolean, a string or null. Error: Invalid.
 func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error {
 	for i, s := range doc.Services {
 		if !app.Document.MayHaveService(s.Name) {
@@ -149,8 +155,9 @@ func checkContext(app *model.ApplicationRow, doc model.ApplicationContext) error
 	return model.Errorf(model.Invalid, "enabled must be true, false or a string")
 }
 
-// UpdateContext changes the overrides of an application on a host, and queues a change if services are switched on or
-// off. Errors: NotFound, Invalid.
+// UpdateContext applies a JSON patch to the overrides of an application on a host, and queues a change for the services
+// that it enables or disables. If t.Force is set, it reapplies the whole application with the host's current facts
+// instead. Errors: NotFound, Invalid.
 func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t Trigger) (*model.ContextRow, error) {
 	found, app, err := lookup.ContextByName(tx, orgID, hostID, appName)
 	if err != nil {
@@ -193,10 +200,11 @@ func UpdateContext(tx *state.Tx, orgID, hostID, appName string, patch []byte, t 
 	return ctx, err
 }
 
-// UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, with
-// _uninstall handlers first. Errors: NotFound, Conflict (a role gives it).
+// UninstallApplication removes an application from a host. If the host has an instance, it queues the removal, which
+// starts with the _uninstall handlers. Errors: NotFound, Conflict (a role assigns the application to the host).
 func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger) error {
-	if err := CatchUp(tx, hostID); err != nil { // an earlier edit may have dropped resources
+	// An earlier edit may have dropped resources, which would not be part of the removal.
+	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
 
@@ -205,9 +213,12 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 		return err
 	}
 
-	if err := checkNotOfRole(tx, ctx); err != nil && !ctx.ByRole && collectedBy(tx).active {
-		return leaveToRoles(tx, ctx)
-	} else if err != nil {
+	if err := checkNotOfRole(tx, ctx); err != nil {
+		// A site may move an application from a host to one of its roles.
+		if !ctx.ByRole && collectedBy(tx).active {
+			return leaveToRoles(tx, ctx)
+		}
+
 		return err
 	}
 
@@ -215,9 +226,11 @@ func UninstallApplication(tx *state.Tx, orgID, hostID, appName string, t Trigger
 		return err
 	}
 
-	return assignRoles(tx, hostID, roleCause{}) // it may have been the last one of a role that the host no longer matches
+	// This may have been the last application that kept the host in a role that it no longer matches.
+	return assignRoles(tx, hostID, roleCause{})
 }
 
+// uninstall deletes a context with its settings and drift records, and queues the application's removal from the host.
 func uninstall(tx *state.Tx, ctx *model.ContextRow, t Trigger) error {
 	hostID := ctx.HostID
 	draft := plan.Uninstall(tx, ctx, t.Handlers, t.Purge)

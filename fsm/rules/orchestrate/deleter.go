@@ -13,12 +13,12 @@ import (
 )
 
 const (
-	// maxHostsAtOnce is how many hosts are deleted in one transaction with their owner.
+	// maxHostsAtOnce is the most hosts that an organization or environment may have to be deleted in one transaction.
 	maxHostsAtOnce = 200
-	// firstRows and leastRows bound how many rows and ranges one commit of a deletion visits. They are halved while a
-	// commit is too large.
+	// One commit of a background deletion visits up to firstRows rows and ranges. That limit is halved whenever a commit
+	// is too large, until it reaches minRows.
 	firstRows = 400
-	leastRows = 16
+	minRows   = 16
 )
 
 // DeletesInBackground reports whether an environment, or the organization if envID is "", has too many hosts to be
@@ -32,8 +32,9 @@ func DeletesInBackground(r state.Reader, orgID, envID string) bool {
 	return len(state.Keys[model.HostRow](r, rng)) > maxHostsAtOnce
 }
 
-// checkDeletable returns an InUseError if a host of an organization, or of an environment if o is nil, has an instance.
-// The transaction conflicts with one that creates an instance.
+// checkDeletable returns an InUseError if any host in organization o has an instance, and Conflict if machines are
+// still being destroyed. If o is nil, it checks only the instances in environment e. Its reads make the transaction
+// conflict with one that creates an instance.
 func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.EnvironmentRow) error {
 	if o == nil {
 		with := instancesIn(tx, e)
@@ -55,8 +56,8 @@ func checkDeletable(tx *state.Tx, o *model.OrganizationRow, e *model.Environment
 	return nil
 }
 
-// instancesIn returns the hosts of an environment that have an instance. For many hosts the transaction reads two
-// ranges instead of each host, so that it fits a commit.
+// instancesIn returns the ids of an environment's hosts that have an instance. A commit lists everything that its
+// transaction read, so for many hosts it reads two ranges instead of one row per host.
 func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	hosts := state.Keys[model.HostRow](tx, model.ObjectsOf(e.ID))
 	if len(hosts) <= maxHostsAtOnce {
@@ -73,8 +74,8 @@ func instancesIn(tx *state.Tx, e *model.EnvironmentRow) []string {
 	})
 }
 
-// MarkOrganizationDeleted starts the background deletion of a large organization. It is invisible, and its name is
-// free, as soon as this commits. The errors are those of DeleteOrganization.
+// MarkOrganizationDeleted starts deleting a large organization in the background. The organization disappears and its
+// name becomes available as soon as the transaction commits. It returns the same errors as DeleteOrganization.
 func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 	o, err := lookup.OrganizationByID(tx, orgID)
 	if err != nil {
@@ -94,7 +95,7 @@ func MarkOrganizationDeleted(tx *state.Tx, orgID string) error {
 	return state.Put(tx, o)
 }
 
-// MarkEnvironmentDeleted starts the background deletion of a large environment. The errors are those of
+// MarkEnvironmentDeleted starts deleting a large environment in the background. It returns the same errors as
 // DeleteEnvironment.
 func MarkEnvironmentDeleted(tx *state.Tx, orgID, envID string) error {
 	e, err := lookup.EnvironmentByID(tx, orgID, envID)
@@ -138,8 +139,9 @@ type Deleter struct {
 // NewDeleter returns a Deleter for one term of leadership.
 func NewDeleter(s Store) *Deleter { return &Deleter{store: s, most: firstRows} }
 
-// Step deletes a part of each marked organization and environment, and reports whether more is left. Errors are those
-// of the store.
+// Step makes one commit for each organization and environment that is marked as deleted. It reports whether it found
+// any, in which case it should be called again. The audit records name the user who asked for the deletion. It returns
+// an error only if the store fails.
 func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	view, err := d.store.View(ctx)
 	if err != nil {
@@ -175,13 +177,14 @@ func (d *Deleter) Step(ctx context.Context) (more bool, err error) {
 	return more, nil
 }
 
-// part commits a part of a deletion. If the commit is too large, the next one is smaller.
+// part commits one bounded part of a deletion. If the commit is too large, part lowers the bound for the next step
+// instead of failing.
 func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deletion)) error {
 	err := d.store.Update(ctx, func(tx *state.Tx) error {
 		drop(tx, newDeletion(tx, d.most))
 		return nil
 	})
-	if model.CodeOf(err) == model.TooLarge && d.most > leastRows {
+	if model.CodeOf(err) == model.TooLarge && d.most > minRows {
 		d.most /= 2
 		return nil
 	}
@@ -189,19 +192,19 @@ func (d *Deleter) part(ctx context.Context, drop func(tx *state.Tx, rows *deleti
 	return err
 }
 
-// Work deletes until ctx ends or the store fails. wait returns when there may be something to delete. Pauses between
-// commits let requests through.
+// Work runs Step until ctx ends or the store fails. wait must block until there may be something to delete.
 func (d *Deleter) Work(ctx context.Context, wait func(ctx context.Context) error) error {
 	return workLoop(ctx, d.Step, wait)
 }
 
 // The pause between two steps is a multiple of the last step's duration.
 const (
-	restFactor = 2
-	maxRest    = 50 * time.Millisecond
+	pauseFactor  = 2
+	maxStepPause = 50 * time.Millisecond
 )
 
-// workLoop calls step while it reports more work, and then waits.
+// workLoop calls step repeatedly until ctx ends, which is not an error, or step fails. While step reports more work, it
+// pauses briefly between calls so that other commits get through. Otherwise it blocks in wait.
 func workLoop(
 	ctx context.Context,
 	step func(ctx context.Context) (more bool, err error),
@@ -225,7 +228,7 @@ func workLoop(
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(min(restFactor*time.Since(start), maxRest)):
+		case <-time.After(min(pauseFactor*time.Since(start), maxStepPause)):
 		}
 	}
 }

@@ -9,19 +9,19 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// deletion deletes rows with their dependents, children before their parent. The transaction reads all ranges that it
-// empties, so it conflicts with one that adds a row. With a limit it stops in between; another transaction starts from
-// the top and deletes the rest.
+// deletion deletes rows together with the rows that depend on them, children first. It reads every range that it
+// empties, so the transaction conflicts with one that adds a row there. A deletion with a limit stops partway, and a
+// later transaction starts again from the top to delete the rest.
 type deletion struct {
 	tx    *state.Tx
-	left  int                     // rows and ranges that may still be visited; below 0 the limit is reached
+	left  int                     // rows and ranges that may still be visited; negative once the limit is reached
 	below map[string][]dependents // by the owner's table
-	past  int                     // rows of history that it has deleted
+	past  int                     // history rows deleted so far
 }
 
-// maxPastRows is a number of rows whose deletion fits no commit. A deletion without a limit leaves out the history
-// beyond it, which may be millions of rows: its transaction is refused as too large in any case, or is a dry run.
-const maxPastRows = state.MaxLargeCommit / 32
+// maxHistoryRows is more rows than one commit can delete. A deletion stops visiting history rows at this count, because
+// there may be millions. That is safe: the transaction is either a dry run or will be refused as too large.
+const maxHistoryRows = state.MaxLargeCommit / 32
 
 // isHistory reports whether the rows of a table pile up with time.
 func isHistory(table string) bool {
@@ -30,7 +30,7 @@ func isHistory(table string) bool {
 	}, table)
 }
 
-// dependents is a table whose rows belong to those of another.
+// dependents names a table whose rows are deleted together with the row that owns them.
 type dependents struct {
 	table string
 	keyed bool // one row per owner, with the owner's key; else a range per owner
@@ -45,8 +45,9 @@ func deleteRow(tx *state.Tx, row state.Row) {
 	newDeletion(tx, math.MaxInt32).row(row.Table(), row.Key())
 }
 
-// dependentsByTable returns what is deleted with a row of each table, in this order. Object types are deleted in the
-// reverse order of their creation.
+// dependentsByTable returns, for each table, the tables whose rows are deleted together with one of its rows, in the
+// order of deletion. Object types come first, in the reverse of the order in which they are created, so that an object
+// is deleted before the objects that it refers to.
 func dependentsByTable() map[string][]dependents {
 	below := map[string][]dependents{}
 	add := func(keyed bool, owner string, rows ...state.Row) {
@@ -107,8 +108,10 @@ func (d *deletion) step() bool {
 	return d.left >= 0
 }
 
-// row deletes a row with its dependents.
+// row deletes a row after deleting its dependents. If the limit is reached first, the row itself remains, so that the
+// next transaction can find what is left below it.
 func (d *deletion) row(table, key string) {
+	// Some cleanup does not follow from ownership, and is therefore not in d.below.
 	switch model.Level(table) {
 	case model.LevelHost:
 		if d.step() {
@@ -149,12 +152,12 @@ func (d *deletion) rows(table, rng string) {
 	}
 
 	history := isHistory(table)
-	if history && d.past > maxPastRows {
+	if history && d.past > maxHistoryRows {
 		return
 	}
 
 	for _, key := range state.FirstKeys(d.tx, table, rng, d.left+1) {
-		if d.stopped() || (history && d.past > maxPastRows) {
+		if d.stopped() || (history && d.past > maxHistoryRows) {
 			return
 		}
 

@@ -3,7 +3,6 @@ package orchestrate
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -14,48 +13,57 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Digests maps the id of each host that a write affects to the digest of what it gets. The digests depend on secrets
-// and have no key, so do not show them.
+// Digests maps each host that a write affects to a digest of what the host would receive. The digests are unkeyed
+// hashes that depend on secrets, so never show them to users.
 type Digests map[string]string
 
 // digestBatch is how many hosts of deferred plans are held in memory at once.
 const digestBatch = 50
 
-// DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders the files of each, and
-// leaves tx as it was. A host that the write creates has another id each time, so its path stands for it.
+// DigestHosts returns the digests of all hosts that a dry run changes or deletes. It renders every host's files, but
+// discards the changes that it queues for that. A host that the write creates has a different id in every run, so it is
+// keyed by its path instead.
 func DigestHosts(ctx context.Context, tx *state.Tx) (Digests, error) {
 	ids, err := hostsInDryRun(ctx, tx)
 	if err != nil {
 		return nil, err
 	}
 
-	out := Digests{}
+	// Some hosts are affected without receiving a change, for example because they are deleted.
+	digests := Digests{}
 	others := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		delete(others, id)
 	}
 
-	if err := addDigests(tx, slices.Collect(maps.Keys(others)), out); err != nil {
+	if err := addDigests(tx, slices.Collect(maps.Keys(others)), digests); err != nil {
 		return nil, err
 	}
 
-	for some := range slices.Chunk(ids, digestBatch) {
-		err := tx.Atomic(func() error {
-			scopes := map[string]*plan.Scope{}
-			for _, id := range some {
-				if err := cmp.Or(ctx.Err(), catchUpTo(tx, id, ^uint64(0), scopes)); err != nil {
-					return err
-				}
-			}
-
-			return cmp.Or(addDigests(tx, some, out), errDiscard)
-		})
-		if !errors.Is(err, errDiscard) {
+	// Discard each batch's changes before planning the next, which bounds the memory.
+	for batch := range slices.Chunk(ids, digestBatch) {
+		if err := runAndDiscard(tx, func() error { return digestDeferred(ctx, tx, batch, digests) }); err != nil {
 			return nil, err
 		}
 	}
 
-	return out, nil
+	return digests, nil
+}
+
+// digestDeferred runs all deferred plans for the given hosts, and then adds their digests.
+func digestDeferred(ctx context.Context, tx *state.Tx, ids []string, digests Digests) error {
+	scopes := map[string]*plan.Scope{}
+	for _, id := range ids {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if err := catchUpTo(tx, id, allPlans, scopes); err != nil {
+			return err
+		}
+	}
+
+	return addDigests(tx, ids, digests)
 }
 
 // DigestHost returns the digest of what a dry run has queued for one host, or "" for nothing. It may write to tx.
@@ -65,52 +73,65 @@ func DigestHost(tx *state.Tx, hostID string) (string, error) {
 	return out[hostID], err
 }
 
-// addDigests adds those of the hosts that get something.
-func addDigests(tx *state.Tx, ids []string, out Digests) error {
+// addDigests adds a digest for each of the given hosts that the transaction affects. It covers the host's new tasks,
+// the files of a machine that is about to be provisioned, and effects without a change, such as a deletion.
+func addDigests(tx *state.Tx, ids []string, digests Digests) error {
 	changes := changesOfWrite(tx)
-	machines := newMachines(tx)
-	other := removalsAndMachineWork(tx)
+	provisioned := newMachines(tx)
+	otherEffects := removalsAndMachineWork(tx)
 	for _, id := range ids {
 		var tasks []model.Task
-		var files []string
 		for _, c := range changes[id] {
 			tasks = append(tasks, lookup.WithTasks(tx, c).Tasks...)
 		}
 
+		var files []string
 		h, exists := state.Get[model.HostRow](tx, id)
-		if i := machines[id]; i != nil && exists {
-			installs, err := planInstallation(tx, h, i)
+		if i := provisioned[id]; i != nil && exists {
+			installs, err := installationTasks(tx, h, i)
 			if err != nil {
 				return err
 			}
 
-			for _, c := range installs {
-				tasks = append(tasks, c.Tasks...)
-			}
-
+			tasks = append(tasks, installs...)
 			files = plan.MachineFileDigests(tx, h)
 		}
 
+		key := id
 		if exists {
-			tasks = repeatable(tx, h, tasks)
+			tasks = normalizeTasks(tx, h, tasks)
+			key = digestKey(tx, h)
 		}
 
-		if len(tasks) == 0 && other[id] == "" {
-			continue
+		if len(tasks) > 0 || otherEffects[id] != "" {
+			digests[key] = state.Digest(model.ToJSON([]any{otherEffects[id], files, tasks}))[:32]
 		}
-
-		digest := state.Digest(model.ToJSON([]any{other[id], files, tasks}))[:32]
-		if _, older := state.Get[model.HostRow](tx.Before(), id); exists && !older {
-			id = lookup.Path(tx, h)
-		}
-
-		out[id] = digest
 	}
 
 	return nil
 }
 
-// changesOfWrite returns the changes of a transaction by host, without those that hosts get in it for earlier writes.
+// installationTasks returns the tasks of all changes that planInstallation plans.
+func installationTasks(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) (tasks []model.Task, err error) {
+	changes, err := planInstallation(tx, h, i)
+	for _, c := range changes {
+		tasks = append(tasks, c.Tasks...)
+	}
+
+	return tasks, err
+}
+
+// digestKey returns the key of a host in Digests: its id, or its path if the transaction created it.
+func digestKey(tx *state.Tx, h *model.HostRow) string {
+	if _, existed := state.Get[model.HostRow](tx.Before(), h.ID); existed {
+		return h.ID
+	}
+
+	return lookup.Path(tx, h)
+}
+
+// changesOfWrite returns the changes that a transaction has caused, by host. It omits changes that were queued only to
+// catch up on earlier writes.
 func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
 	own := map[string]bool{"": true}
 	for _, p := range state.Created[model.DeferredPlan](tx) {
@@ -131,7 +152,8 @@ func changesOfWrite(tx *state.Tx) map[string][]*model.Change {
 	return byHost
 }
 
-// removalsAndMachineWork describes, by host, what a transaction does without a change.
+// removalsAndMachineWork describes, by host, the effects of a transaction that are not changes: driver operations, and
+// the deletion of machines and hosts.
 func removalsAndMachineWork(tx *state.Tx) map[string]string {
 	out := map[string]string{}
 	for _, w := range state.Changed[model.MachineWork](tx) {
@@ -155,10 +177,10 @@ func removalsAndMachineWork(tx *state.Tx) map[string]string {
 	return out
 }
 
-// repeatable strips tasks of what differs between two runs of one write: new ids, the order that follows from them, and
-// the time in files. A task that reads a secret counts by its inputs, too. Whether its result has changed would tell
-// the author of a template about the secret.
-func repeatable(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task {
+// normalizeTasks removes from tasks whatever differs between two runs of the same write: new ids, the order that
+// follows from them, and timestamps in files. A task that reads a secret is represented by its inputs instead of its
+// result, because whether the result changed would tell a template's author something about the secret.
+func normalizeTasks(tx *state.Tx, h *model.HostRow, tasks []model.Task) []model.Task {
 	for i := range tasks {
 		t := tasks[i].Planned()
 		if t.Secret || t.Inputs != "" {

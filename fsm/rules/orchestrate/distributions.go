@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateDistribution creates a distribution with its settings, files and parameters. A flavor adds default settings; ""
-// is none. Errors: NotFound (the organization), Invalid (one message per mistake), Conflict (the name is taken).
+// CreateDistribution creates a distribution with its settings, files and parameters. If flavor is not empty, the
+// flavor's defaults are added to the settings. Errors: NotFound (the organization), Invalid (one message per mistake),
+// Conflict (the name is taken).
 func CreateDistribution(
 	tx *state.Tx, orgID string, doc model.Distribution, flavor string,
 ) (*model.DistributionRow, error) {
@@ -18,7 +19,7 @@ func CreateDistribution(
 		return nil, err
 	}
 
-	settings, err := flavored(doc.Settings, flavor)
+	settings, err := withFlavorDefaults(doc.Settings, flavor)
 	if err != nil {
 		return nil, err
 	}
@@ -33,8 +34,9 @@ func CreateDistribution(
 	return d, createLinked(tx, d, settings)
 }
 
-// flavored adds the settings of a flavor that are not given. Error: Invalid (there is no such flavor).
-func flavored(settings []model.Setting, flavor string) ([]model.Setting, error) {
+// withFlavorDefaults returns settings plus the flavor's defaults for the keys that settings lacks. Error: Invalid
+// (unknown flavor).
+func withFlavorDefaults(settings []model.Setting, flavor string) ([]model.Setting, error) {
 	if flavor == "" {
 		return settings, nil
 	}

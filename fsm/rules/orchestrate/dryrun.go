@@ -24,10 +24,13 @@ const (
 	maxDryRunCheck = 10 * time.Second // for the hosts of a site that are not shown
 )
 
-// DryRun describes the effect of a transaction that will not be committed: its changes on the hosts for which may
-// returns true, and the differences of their files. Secrets are masked, and so is what see hides. Deferred plans are
-// carried out for the first hosts; the others are only counted. For a new machine it shows the files rendered for it,
-// and what will be installed once its agent has enrolled. It stops when ctx ends.
+// DryRun describes the effects of a transaction that will not be committed: the objects that it writes, and each host's
+// changes with the differences in its files. Only hosts for which may returns true are included. Secrets, and anything
+// that see hides, are masked.
+//
+// The first maxDryRunHosts hosts are planned and shown, and the rest are only counted. For a machine that is about to
+// be provisioned, the plan shows the files rendered for it and what will be installed once its agent has enrolled.
+// DryRun writes to tx, and stops when ctx ends.
 func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, see plan.See) (model.Plan, error) {
 	out := model.Plan{DryRun: true, Objects: []model.PlanObjects{}, Hosts: []model.PlanHost{}}
 	for _, d := range tx.WritesByKind() {
@@ -64,6 +67,8 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 	slices.SortFunc(places, func(a, b hostPlace) int {
 		return cmp.Or(cmp.Compare(a.env, b.env), cmp.Compare(a.host.Name, b.host.Name))
 	})
+
+	// A large write has only stored a deferred plan so far. Run it for the hosts that we show.
 	shown := places[:min(len(places), maxDryRunHosts)]
 	for _, p := range shown {
 		if err := CatchUp(tx, p.host.ID); err != nil {
@@ -77,54 +82,78 @@ func DryRun(ctx context.Context, tx *state.Tx, may func(*model.HostRow) bool, se
 		return out, err
 	}
 
-	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx),
-		func(ro *model.RolloutRow) bool { return ro.Site != "" }) {
+	// For a site, also look for failures on the hosts that are not shown.
+	isSite := func(ro *model.RolloutRow) bool { return ro.Site != "" }
+	if !slices.ContainsFunc(state.Created[model.RolloutRow](tx), isSite) {
 		return out, nil
 	}
 
-	return out, checkLeftOut(ctx, tx, &out, places[len(shown):], see)
+	return out, checkUnshownHosts(ctx, tx, &out, places[len(shown):], see)
 }
 
-// errDiscard ends a part of a dry run whose writes are not needed.
+// errDiscard makes Tx.Atomic discard the writes of a function that succeeded.
 var errDiscard = errors.New("discarded")
 
-// checkLeftOut plans the hosts that a plan does not show, until one has a step that is known to fail or maxDryRunCheck
-// has passed.
-func checkLeftOut(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
-	const batch = 20
+// runAndDiscard runs fn and then discards its writes. It returns fn's error.
+func runAndDiscard(tx *state.Tx, fn func() error) error {
+	err := tx.Atomic(func() error {
+		if err := fn(); err != nil {
+			return err
+		}
+
+		return errDiscard
+	})
+	if errors.Is(err, errDiscard) {
+		return nil
+	}
+
+	return err
+}
+
+// checkUnshownHosts plans the hosts that a dry run does not show, looking for a step that is certain to fail. It stops
+// after the first batch with such a host, or after maxDryRunCheck. It sets out.Refused to the failures and
+// out.Unchecked to the number of hosts that it did not reach.
+func checkUnshownHosts(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	const batchSize = 20
 	start := time.Now()
 	out.Unchecked = len(places)
-	for some := range slices.Chunk(unlikeFirst(tx.Untracked(), places), batch) {
+	for batch := range slices.Chunk(distinctHostsFirst(tx.Untracked(), places), batchSize) {
 		if out.Refused != nil || time.Since(start) > maxDryRunCheck {
 			break
 		}
 
-		err := tx.Atomic(func() error {
-			for _, p := range some {
-				if err := cmp.Or(ctx.Err(), CatchUp(tx, p.host.ID)); err != nil {
-					return err
-				}
-
-				if failure := knownFailure(tx, p.host.ID, see); failure != "" {
-					out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
-				}
-			}
-
-			return errDiscard
-		})
-		if !errors.Is(err, errDiscard) {
+		if err := runAndDiscard(tx, func() error { return addKnownFailures(ctx, tx, out, batch, see) }); err != nil {
 			return err
 		}
 
-		out.Unchecked -= len(some)
+		out.Unchecked -= len(batch)
 	}
 
 	return nil
 }
 
-// unlikeFirst sorts hosts so that those with settings of their own come first, with one of each environment and set of
-// labels.
-func unlikeFirst(r state.Reader, places []hostPlace) []hostPlace {
+// addKnownFailures plans the given hosts, and adds to out.Refused each one with a step that is certain to fail.
+func addKnownFailures(ctx context.Context, tx *state.Tx, out *model.Plan, places []hostPlace, see plan.See) error {
+	for _, p := range places {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if err := CatchUp(tx, p.host.ID); err != nil {
+			return err
+		}
+
+		if failure := knownFailure(tx, p.host.ID, see); failure != "" {
+			out.Refused = append(out.Refused, model.PlanGroup{Reason: failure, Hosts: []string{p.env + "/" + p.host.Name}})
+		}
+	}
+
+	return nil
+}
+
+// distinctHostsFirst moves the hosts that are most likely to render differently to the front: hosts with their own
+// settings, and one host for each combination of environment and labels.
+func distinctHostsFirst(r state.Reader, places []hostPlace) []hostPlace {
 	var first, rest []hostPlace
 	seen := map[string]bool{}
 	for _, p := range places {
@@ -159,8 +188,8 @@ func knownFailure(tx *state.Tx, hostID string, see plan.See) string {
 	return ""
 }
 
-// isShownKind reports whether a plan counts the events of a kind. New changes are shown with their hosts, and
-// bookkeeping not at all.
+// isShownKind reports whether a dry run lists events of this kind among the written objects. New changes are shown with
+// their hosts instead, and internal bookkeeping is not shown at all.
 func isShownKind(kind string) bool {
 	switch table, _, _ := strings.Cut(kind, "."); table {
 	case "notapplied", "presence", "membership":
@@ -176,14 +205,15 @@ type hostPlace struct {
 	host *model.HostRow
 }
 
-// describeHosts adds the hosts with their changes to out.
+// describeHosts appends each shown host to out.Hosts, with the changes that the transaction queued for it and the
+// differences in its files. A host on which nothing would change is omitted, and subtracted from out.Count.
 func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []hostPlace, see plan.See) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range state.Created[model.Change](tx) {
 		byHost[c.HostID] = append(byHost[c.HostID], lookup.WithTasks(tx, c))
 	}
 
-	budget := maxDryRunDiffs
+	budget := maxDryRunDiffs // shared by all hosts
 	machines := newMachines(tx)
 	for _, p := range shown {
 		if err := ctx.Err(); err != nil {
@@ -201,6 +231,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 
 		doc := model.PlanHost{ID: p.host.ID, Environment: p.env, Host: p.host.Name, Changes: []model.PlanChange{}}
 		changes := agents.ByNumber(byHost[p.host.ID])
+
+		// Nothing is queued for a new machine until its agent enrolls, so plan what it would receive then.
 		if i := machines[p.host.ID]; i != nil {
 			var err error
 			if changes, err = planInstallation(tx, p.host, i); err != nil {
@@ -226,7 +258,8 @@ func describeHosts(ctx context.Context, tx *state.Tx, out *model.Plan, shown []h
 	return nil
 }
 
-// hostsInDryRun lists the hosts that get changes, from the write itself or from its deferred plans.
+// hostsInDryRun returns the sorted ids of the hosts that a transaction affects: hosts with a new change, hosts whose
+// machine is about to be provisioned, and hosts that its deferred plans will reach.
 func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	var ids []string
 	for _, c := range state.Created[model.Change](tx) {
@@ -245,6 +278,7 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 			ids = append(ids, slices.DeleteFunc(hosts, func(id string) bool { return !scope.Affects(id, true) })...)
 		}
 
+		// A host's contexts are adjacent, so remembering the last host avoids checking it once per context.
 		last := ""
 		for _, c := range scope.Contexts() {
 			if err := ctx.Err(); err != nil {
@@ -263,8 +297,7 @@ func hostsInDryRun(ctx context.Context, tx *state.Tx) ([]string, error) {
 	return slices.Compact(ids), nil
 }
 
-// newMachines returns the instances, by host, whose provisioning the write begins or retries. Their changes are queued
-// only when their agents have enrolled.
+// newMachines returns, by host id, the instances whose provisioning the transaction starts or retries.
 func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 	out := map[string]*model.InstanceRow{}
 	for _, e := range state.Changed[model.InstanceRow](tx) {
@@ -280,8 +313,9 @@ func newMachines(tx *state.Tx) map[string]*model.InstanceRow {
 	return out
 }
 
-// planInstallation plans what will be installed on a new machine once its agent has enrolled, using the properties
-// known so far.
+// planInstallation returns the changes that a new machine would receive once its agent has enrolled, without queuing
+// them. It stores the properties known so far in the instance, because templates may read them, so use it only in a dry
+// run.
 func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*model.Change, error) {
 	i, _ = state.Edit[model.InstanceRow](tx, i.HostID)
 	i.Properties = instances.InitialProperties(h, i, nil)
@@ -311,7 +345,7 @@ func planInstallation(tx *state.Tx, h *model.HostRow, i *model.InstanceRow) ([]*
 	return out, nil
 }
 
-// GroupHosts returns the hosts of a plan in groups with equal steps and differences.
+// GroupHosts groups the hosts of a plan whose changes are identical apart from their numbers.
 func GroupHosts(hosts []model.PlanHost) (groups []model.PlanGroup) {
 	at := map[string]int{}
 	for _, h := range hosts {

@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state/statetest"
 )
 
-// BenchmarkExpand carries out a deferred plan whose hosts each have a handler and a rendered file. The time is that of
-// one host, planned, committed and applied.
+// BenchmarkExpand carries out a deferred plan whose hosts each have a handler and a rendered file. It measures the time
+// to plan, commit and apply one host.
 func BenchmarkExpand(b *testing.B) {
 	db, env := fleetOf(b, max(b.N, 100))
 	if err := db.Update(b.Context(), func(tx *state.Tx) error {

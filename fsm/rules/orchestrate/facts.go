@@ -22,13 +22,14 @@ const (
 	maxMergedFacts = 256 << 10   // bytes up to which facts that have disappeared are kept
 )
 
-// HasPendingFacts reports whether a host's facts are to be planned, now or later. Use it with a watched view.
+// HasPendingFacts reports whether any host has reported facts that have not been planned yet. Use it with a watched
+// view.
 func HasPendingFacts(r state.Reader) bool {
 	return len(state.Keys[model.FactsRow](r, model.PendingFacts)) > 0
 }
 
-// WorkOnFacts plans changed facts until ctx ends or the store fails. wait returns when there may be some. Slow
-// templates delay only their own organization.
+// WorkOnFacts calls PlanFacts every second until ctx ends or the store fails. wait must block until there may be
+// pending facts. Slow templates delay only their own organization.
 func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) error) error {
 	slow := &limits.Background{}
 	defer slow.Wait()
@@ -46,8 +47,9 @@ func WorkOnFacts(ctx context.Context, s Store, wait func(ctx context.Context) er
 	return nil
 }
 
-// PlanFacts plans the changed facts of the hosts that are due, each in a commit of its own. With slow, it leaves
-// organizations that take long to the background. Errors are those of the store.
+// PlanFacts queues the changes that follow from newly reported facts, with one commit per host. It skips hosts whose
+// facts were planned less than factsInterval ago. If slow is not nil, an organization that takes long continues in the
+// background. It returns an error only if the store fails.
 func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error) {
 	view, err := s.View(ctx)
 	if err != nil {
@@ -72,6 +74,7 @@ func PlanFacts(ctx context.Context, s Store, slow *limits.Background) (err error
 	return err
 }
 
+// planFactsOf runs planFacts for each host. If a host's changes do not fit a commit, it records that error instead.
 func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 	for _, hostID := range hosts {
 		err := s.Update(ctx, func(tx *state.Tx) error { return planFacts(tx, hostID, nil) })
@@ -88,8 +91,9 @@ func planFactsOf(ctx context.Context, s Store, hosts []string) error {
 	return nil
 }
 
-// planFacts makes the reported facts of a host those of its applications, and queues the differences. With a failure,
-// the applications that would change keep their facts for that reason.
+// planFacts switches a host's applications to the facts that the host last reported, and queues the resulting changes.
+// An application keeps ("holds") its previous facts if the new ones would remove a resource or cannot be expanded. If
+// failure is not nil, every application that would change holds its facts, with that error as the reason.
 func planFacts(tx *state.Tx, hostID string, failure error) error {
 	tx.SetActor("")
 	if err := CatchUp(tx, hostID); err != nil {
@@ -107,44 +111,22 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 		return err
 	}
 
+	// Store the new facts without any holds first, so that each application is planned against them.
 	before := tx.Snapshot()
 	if err := state.Put(tx, &model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest}); err != nil {
 		return err
 	}
 
-	row := model.FactsRow{
-		OrgID:   old.OrgID,
-		HostID:  hostID,
-		Digest:  digest,
-		Held:    map[string]model.HeldFacts{},
-		Planned: tx.Now(),
+	held, err := queueFactChanges(tx, before, old, facts, failure)
+	if err != nil {
+		return err
 	}
 
-	for _, ctx := range plan.ContextsByPosition(tx, hostID) {
-		previous := plan.FactsDigest(before, hostID, ctx.ID)
-		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
-		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
-			continue
-		}
-
-		d, why := plan.FactsDraft(before, tx, ctx, changed)
-		if failure != nil && len(d.Tasks) > 0 {
-			why = "it keeps the earlier facts: " + failure.Error()
-		}
-
-		if why != "" {
-			row.Held[ctx.ID] = model.HeldFacts{
-				Digest: previous,
-				Why:    agents.Truncate(why, agents.MaxError),
-				Values: old.Held[ctx.ID].Values,
-			}
-		} else if _, err := QueueChange(tx, hostID, d); err != nil {
-			return err
-		}
-	}
-
+	row := model.FactsRow{OrgID: old.OrgID, HostID: hostID, Digest: digest, Held: held, Planned: tx.Now()}
 	if len(row.Held)+len(old.Held) > 0 {
-		pending := row // so that CompareApplied does not ask for another plan
+		// Holds affect whether the host is in sync. The row is marked as pending during the comparison, so that
+		// CompareApplied does not request another plan.
+		pending := row
 		pending.Pending = true
 		if err := state.Put(tx, &pending); err != nil {
 			return err
@@ -158,7 +140,44 @@ func planFacts(tx *state.Tx, hostID string, failure error) error {
 	return state.Put(tx, &row)
 }
 
-// mergedFacts returns the reported facts of a host, and the last values of those that have disappeared.
+// queueFactChanges queues a change for each of a host's applications that the new facts affect. It returns, by context
+// id, the applications that hold their previous facts instead. old is the host's facts row in before.
+func queueFactChanges(
+	tx *state.Tx, before state.Reader, old *model.FactsRow, facts map[string]json.RawMessage, failure error,
+) (map[string]model.HeldFacts, error) {
+	held := map[string]model.HeldFacts{}
+	for _, ctx := range plan.ContextsByPosition(tx, old.HostID) {
+		previous := plan.FactsDigest(before, old.HostID, ctx.ID)
+		changed := changedFacts(plan.DecodeFacts(tx, old.OrgID, previous), facts)
+		if len(changed)+len(old.Held[ctx.ID].Values) == 0 {
+			continue
+		}
+
+		draft, holdReason := plan.FactsDraft(before, tx, ctx, changed)
+		if failure != nil && len(draft.Tasks) > 0 {
+			holdReason = "it keeps the earlier facts: " + failure.Error()
+		}
+
+		if holdReason != "" {
+			held[ctx.ID] = model.HeldFacts{
+				Digest: previous,
+				Why:    agents.Truncate(holdReason, agents.MaxError),
+				Values: old.Held[ctx.ID].Values,
+			}
+
+			continue
+		}
+
+		if _, err := QueueChange(tx, old.HostID, draft); err != nil {
+			return nil, err
+		}
+	}
+
+	return held, nil
+}
+
+// mergedFacts returns a host's reported facts, plus the last values of facts that it no longer reports. If that exceeds
+// maxMergedFacts, it returns only the reported facts.
 func mergedFacts(r state.Reader, row *model.FactsRow) map[string]json.RawMessage {
 	facts := plan.DecodeFacts(r, row.OrgID, row.Digest)
 	d, ok := state.Get[model.DocumentRow](r, model.DocumentKey(row.HostID, model.DocumentFacts))
@@ -176,9 +195,9 @@ func mergedFacts(r state.Reader, row *model.FactsRow) map[string]json.RawMessage
 }
 
 // changedFacts returns the sorted names of the facts that differ.
-func changedFacts(was, is map[string]json.RawMessage) (names []string) {
-	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(was)), maps.Keys(is)) {
-		if !bytes.Equal(model.ToJSON(was[name]), model.ToJSON(is[name])) {
+func changedFacts(old, updated map[string]json.RawMessage) (names []string) {
+	for _, name := range slices.AppendSeq(slices.Collect(maps.Keys(old)), maps.Keys(updated)) {
+		if !bytes.Equal(model.ToJSON(old[name]), model.ToJSON(updated[name])) {
 			names = append(names, name)
 		}
 	}
@@ -187,8 +206,8 @@ func changedFacts(was, is map[string]json.RawMessage) (names []string) {
 	return slices.Compact(names)
 }
 
-// applyWithNewFacts queues all resources of an application on a host. If it has kept earlier facts, it gets the new
-// ones, and loses the resources that these do not declare.
+// applyWithNewFacts queues all resources of an application on a host. If the application holds earlier facts, it
+// switches to the current ones, and resources that it no longer declares with them are removed.
 func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	if err := CatchUp(tx, ctx.HostID); err != nil {
 		return err
@@ -207,7 +226,7 @@ func applyWithNewFacts(tx *state.Tx, ctx *model.ContextRow) error {
 	}
 
 	d := plan.Reapply(before, tx, ctx)
-	if err := storeKept(tx, ctx, d.Kept); err != nil {
+	if err := storeRetainedInputs(tx, ctx, d.Kept); err != nil {
 		return err
 	}
 

@@ -23,7 +23,7 @@ func TestEditedFileIsAppliedOnHosts(t *testing.T) {
 		"the same content": {func(tx *state.Tx, w *rulestest.World, app string) error {
 			return orchestrate.PutFileContent(tx, w.Org, app, "conf", []byte("${_host.name} listens on ${port}\n"))
 		}, ""},
-		"a content that renders to the same": {func(tx *state.Tx, w *rulestest.World, app string) error {
+		"content that renders the same": {func(tx *state.Tx, w *rulestest.World, app string) error {
 			return orchestrate.PutFileContent(tx, w.Org, app, "conf", []byte("h000 listens on ${port}\n"))
 		}, ""},
 		"mode": {func(tx *state.Tx, w *rulestest.World, app string) error {

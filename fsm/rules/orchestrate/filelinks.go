@@ -17,8 +17,9 @@ const FileLinkLife = time.Hour
 // maxFileLinks is how many unused URLs a host may have. A new one replaces the oldest.
 const maxFileLinks = 64
 
-// CreateFileLink stores a one-time URL of a context's file and returns when it expires. digest is model.HashSecret of
-// the token in the URL; the token itself is not stored. Errors: NotFound, Forbidden (the file contains what see hides).
+// CreateFileLink stores a one-time URL from which anyone can download a file rendered for a host, and returns when the
+// URL expires. owner is the context whose settings render the file. digest is model.HashSecret of the token in the URL,
+// and the token itself is not stored. Errors: NotFound, Forbidden (the file reads settings that see hides).
 func CreateFileLink(
 	tx *state.Tx, orgID, hostID string, owner model.Owner, file, digest string, see plan.See,
 ) (time.Time, error) {
@@ -31,7 +32,7 @@ func CreateFileLink(
 		return time.Time{}, err
 	}
 
-	// An error is reported when the file is read.
+	// Render only to learn which settings the file reads. A rendering error is reported when the URL is used.
 	_, read, _ := plan.RenderFor(tx, k, owner, hostID, file, plan.SeeAll, plan.Boot{})
 	if !see.All(read) {
 		return time.Time{}, model.Errorf(model.Forbidden,
@@ -83,9 +84,10 @@ func GetFileLink(r state.Reader, digest string) (*model.FileLinkRow, error) {
 	return l, nil
 }
 
-// UseFileLink renders the file of a one-time URL and deletes the URL, so of two concurrent requests one succeeds.
-// Commit also after an error, so that a URL causes one rendering at most. It is invalid once the file reads other
-// settings than when the URL was made. Errors: NotFound, Invalid (the template's error).
+// UseFileLink renders the file behind a one-time URL and deletes the URL, so only one of two concurrent requests
+// succeeds. Commit the transaction even after an error, so that a URL causes at most one rendering. The URL is invalid
+// if the file now reads settings that it did not read when the URL was created. Errors: NotFound, Invalid (the template
+// failed).
 func UseFileLink(tx *state.Tx, digest string, boot plan.Boot) ([]byte, error) {
 	l, err := GetFileLink(tx, digest)
 	if err != nil {

@@ -26,7 +26,8 @@ func applications() state.TableDef {
 	return state.Define(o)
 }
 
-// loadApplication adds the files of its pages and trees to a stored row.
+// loadApplication completes an application row that was read from storage: it loads the files that storeApplication
+// moved into pages, and expands the application's trees into files and directories.
 func loadApplication(r state.Reader, a *model.ApplicationRow) error {
 	if a.Document.IsTemplate() {
 		a.Derived = &sync.Map{}
@@ -64,7 +65,9 @@ func loadApplication(r state.Reader, a *model.ApplicationRow) error {
 	return expandTrees(r, a)
 }
 
-// storeApplication writes the pages that changed, and returns the row to store. Error: TooLarge.
+// storeApplication returns the form in which an application row is stored. With more than pageSize files, it moves the
+// files into pages and leaves only the digests of the indexes in the row. Files that come from trees are never stored
+// in the row. Error: TooLarge.
 func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.ApplicationRow, error) {
 	row := *a
 	row.FileIndexes = nil
@@ -95,8 +98,8 @@ func storeApplication(tx *state.Tx, a *model.ApplicationRow) (*model.Application
 	return &row, nil
 }
 
-// storePages returns the pages of an application. It writes those that differ from the ones that the row was loaded
-// from.
+// storePages splits an application's files into pages and returns references to them. It writes only the pages that
+// differ from the ones that the row was loaded from. Error: TooLarge (all pages together exceed maxPageBytes).
 func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, err error) {
 	loaded := map[int]model.PageRef{} // by the number of the first file
 	for _, ref := range a.Pages {
@@ -117,7 +120,7 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 		}
 
 		pages = append(pages, ref)
-		size = size + ref.Size
+		size += ref.Size
 	}
 
 	if size > maxPageBytes {
@@ -129,7 +132,8 @@ func storePages(tx *state.Tx, a *model.ApplicationRow) (pages []model.PageRef, e
 	return pages, nil
 }
 
-// firstPage returns the page of the first of the files.
+// firstPage returns the page that contains files[0]: the leading files whose numbers fall into the same block of
+// pageSize.
 func firstPage(files []model.File, states map[string]model.FileState) model.FilePage {
 	page := model.FilePage{States: make([]model.FileState, 0, pageSize)}
 	for i := range files {

@@ -23,8 +23,8 @@ func clearFile(doc model.File) model.File {
 	return a.Files[0]
 }
 
-// CreateFile adds a file. Hosts with the application get it once its content is uploaded. Errors: NotFound, Invalid,
-// Conflict (the name is taken, it is locked).
+// CreateFile adds a file to an application, platform or distribution. Hosts normally receive the file only once its
+// content is uploaded. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
 func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -36,6 +36,8 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	}
 
 	*k.FileList() = append(*k.FileList(), clearFile(doc))
+
+	// A file that needs no upload is complete now, so hosts receive it immediately.
 	put := putTemplated
 	if a, ok := k.(*model.ApplicationRow); ok && a.Document.IsTemplate() && (doc.Content != nil || !doc.NeedsContent()) {
 		put = func(tx *state.Tx, k model.TemplatedRow) error { return withFileChanges(tx, k, putTemplated) }
@@ -48,8 +50,8 @@ func CreateFile(tx *state.Tx, orgID, ofID string, doc model.File) (model.File, e
 	return document.DescribeFile(k, model.FileNamed(k, doc.Name)), nil
 }
 
-// withFileChanges calls put for a row whose files changed, and queues the differences on the hosts with the
-// application. Files of platforms and distributions are read when a machine is made.
+// withFileChanges calls put to store a row whose files changed. For an application, it also queues the differences on
+// its hosts. Platforms and distributions need no changes, because their files are read only when a machine is created.
 func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, model.TemplatedRow) error) error {
 	if a, ok := k.(*model.ApplicationRow); ok {
 		return applyEdit(tx, a.OrgID, a.ID, false, func() error { return put(tx, a) })
@@ -58,9 +60,9 @@ func withFileChanges(tx *state.Tx, k model.TemplatedRow, put func(*state.Tx, mod
 	return put(tx, k)
 }
 
-// UpdateFile changes a file and queues the differences on the hosts with its application. Renaming it keeps the content
-// and updates the handlers. Errors: NotFound, Invalid (also if the content is no template with the new delimiter),
-// Conflict.
+// UpdateFile applies a JSON patch to a file's definition, and queues the differences on the hosts with its application.
+// A renamed file keeps its content, and handlers that refer to it are updated. Errors: NotFound, Invalid (also if the
+// content is not a valid template with the new delimiter), Conflict (the name is taken, or the object is locked).
 func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.File, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -78,7 +80,7 @@ func UpdateFile(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Fil
 	}
 
 	for _, field := range []*json.RawMessage{&doc.When, &doc.Each} {
-		if string(*field) == "null" { // as for all other fields of a patch, it clears
+		if string(*field) == "null" { // null clears a field, but a RawMessage keeps it as literal text
 			*field = nil
 		}
 	}
@@ -169,14 +171,15 @@ func FileContent(r state.Reader, orgID, ofID, name string) ([]byte, error) {
 	return contentOf(r, orgID, k.State().Files[name]), nil
 }
 
-// PutFileContent replaces the content of a file and queues the rendered file on the hosts with its application. If a
-// content does not fit a commit, stage it first (state.StageContent). Errors: NotFound, Invalid (the template's error,
-// with line and column), Conflict (locked), TooLarge.
+// PutFileContent replaces a file's content, and queues the rendered file on the hosts with its application. Content
+// that does not fit a commit must be staged first with state.StageContent. Errors: NotFound, Invalid (a template error,
+// with line and column), Conflict (the object is locked), TooLarge.
 func PutFileContent(tx *state.Tx, orgID, ofID, name string, content []byte) error {
 	return PutFileContents(tx, orgID, ofID, maps.All(map[string][]byte{name: content}))
 }
 
-// PutFileContents is PutFileContent for several files, by name.
+// PutFileContents is like PutFileContent for several files, given as pairs of name and content. Each host receives at
+// most one change. If no content differs from what is stored, nothing is written.
 func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string, []byte]) error {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -213,7 +216,7 @@ func PutFileContents(tx *state.Tx, orgID, ofID string, contents iter.Seq2[string
 		return nil
 	}
 
-	return withFileChanges(tx, k, storeTemplated) // the document is as valid as it was
+	return withFileChanges(tx, k, storeTemplated) // the document has not changed, so skip its validation
 }
 
 // clearParameter removes the fields that only the server sets.
@@ -224,8 +227,8 @@ func clearParameter(doc model.Parameter, version int) model.Parameter {
 	return a.Parameters[0]
 }
 
-// CreateParameter adds a parameter. Handlers for its key run where the default applies. Errors: NotFound, Invalid,
-// Conflict (the name is taken, it is locked).
+// CreateParameter adds a parameter to an application, platform or distribution. Handlers for its key run on the hosts
+// where its default takes effect. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
 func CreateParameter(tx *state.Tx, orgID, ofID string, doc model.Parameter) (model.Parameter, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -258,9 +261,9 @@ func putParameters(tx *state.Tx, k model.TemplatedRow, keys ...string) error {
 	return withHandlers(tx, all, keys, Trigger{Handlers: true}, func() error { return putTemplated(tx, k) })
 }
 
-// UpdateParameter changes a parameter. Handlers for its key run where the default applies and changes. A masked secret
-// default keeps its value; if the schema changes, the default has to be sent, so that nobody can reveal a secret or
-// guess it from what the schema accepts. Errors: NotFound, Invalid, Conflict.
+// UpdateParameter applies a JSON patch to a parameter. Handlers for its key run on the hosts whose effective value
+// changes. A secret default that is omitted or sent masked keeps its value, unless the schema changes: see
+// keepSecretDefault. Errors: NotFound, Invalid, Conflict (the name is taken, or the object is locked).
 func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (model.Parameter, error) {
 	k, err := editTemplated(tx, orgID, ofID)
 	if err != nil {
@@ -293,17 +296,19 @@ func UpdateParameter(tx *state.Tx, orgID, ofID, name string, patch []byte) (mode
 		return model.Parameter{}, err
 	}
 
-	key := p.Key
+	// If the key changes, values can change under both the old and the new key.
+	oldKey := p.Key
 	*p = clearParameter(doc, p.Version+1)
-	if err := putParameters(tx, k, key, doc.Key); err != nil {
+	if err := putParameters(tx, k, oldKey, doc.Key); err != nil {
 		return model.Parameter{}, err
 	}
 
 	return document.Parameter(tx, orgID, ofID, doc.Name, lookup.Show{})
 }
 
-// keepSecretDefault puts back the secrets of a default that are masked, or all if no default was sent. Error: Invalid,
-// if they would not stay secret, or if the schema changes: whether the default matches would reveal something of it.
+// keepSecretDefault restores the masked parts of a parameter's default from old. If sent is false, the request had no
+// default, and all of it is restored. It returns Invalid if a restored secret would become public. It also returns
+// Invalid if the schema changes, because whether the secret matches a new schema would reveal something about it.
 func keepSecretDefault(doc, old *model.Parameter, sent bool) error {
 	previous := model.ParseSecrecy(old.Schema)
 	if previous == nil || len(old.Value) == 0 {

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// GatesOf returns the gates of an organization's environments that have some, by id.
+// GatesOf returns the gates of an organization's gated environments, by environment id.
 func GatesOf(r state.Reader, orgID string) map[string]model.Gates {
 	all := map[string]model.Gates{}
 	for _, e := range state.List[model.EnvironmentRow](r, model.GatedIn(orgID)) {
@@ -18,7 +18,8 @@ func GatesOf(r state.Reader, orgID string) map[string]model.Gates {
 	return all
 }
 
-// mergeGates returns the gates of a patch, which replace all earlier ones, or else old. Error: Invalid.
+// mergeGates returns the gates in a patch, or old if the patch has none. Gates are replaced as a whole, not merged
+// field by field. Error: Invalid.
 func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	if !model.Sends(patch, "gates") {
 		return old, nil
@@ -34,8 +35,8 @@ func mergeGates(old model.Gates, patch []byte) (model.Gates, error) {
 	return doc.Gates, doc.Gates.Validate()
 }
 
-// ConcernedHosts returns the ids of the hosts in some environments whose description the deferred plans of a
-// transaction change. Its reads are untracked.
+// ConcernedHosts returns the ids of the hosts whose desired state the given deferred plans change. It considers only
+// hosts in the environments that have gates in envs. Its reads are untracked.
 func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]model.Gates) (ids []string, err error) {
 	r := tx.Untracked()
 	for _, p := range plans {
@@ -64,7 +65,8 @@ func ConcernedHosts(tx *state.Tx, plans []*model.DeferredPlan, envs map[string]m
 	return ids, nil
 }
 
-// MarkPaced notes in a new rollout whether a window or a cap may hold one of its hosts back. Call it before SetWaves.
+// MarkPaced sets ro.Paced if a maintenance window or a limit on concurrent hosts may delay one of the given hosts, or a
+// host that the plans reach. Call it before SetWaves.
 func MarkPaced(tx *state.Tx, ro *model.RolloutRow, hostIDs []string, plans []*model.DeferredPlan) error {
 	envs := map[string]model.Gates{}
 	for id, g := range GatesOf(tx, ro.OrgID) {

@@ -9,16 +9,16 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Trigger says what a write causes on hosts (contract section 1.3).
+// Trigger controls which changes a write queues on hosts (contract section 1.3).
 type Trigger struct {
 	Handlers bool // write the files that change, and run the handlers of applications
 	Force    bool // apply everything, even without a difference
 	Purge    bool // an uninstall also removes what was there before the application
 }
 
-// withHandlers runs write, which changes keys of an owner. For each application on a host it queues one change with the
-// files whose rendering changes and the handlers for keys whose effective value changed there. Without t.Handlers it
-// queues nothing, and these files are not applied (contract section 4.2).
+// withHandlers runs write, which modifies the given setting keys of an owner. For each affected context, it queues one
+// change with the files that now render differently and the handlers whose keys have a new effective value. If
+// t.Handlers is false, it queues nothing and only marks those files as not applied (contract section 4.2).
 func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write func() error) error {
 	if len(keys) == 0 {
 		return write()
@@ -39,8 +39,8 @@ func withHandlers(tx *state.Tx, o model.Owner, keys []string, t Trigger, write f
 	return followRoleSettings(tx, o.ID, t)
 }
 
-// hostVariableChanged follows a write that changed what templates read as _host at or below an owner, such as a name.
-// Nothing is sent: the files that differ are not applied.
+// hostVariableChanged must be called after a write that changes the template variable _host for the hosts at or below
+// an owner, such as a rename. It marks the affected files as not applied, and sends nothing.
 func hostVariableChanged(tx *state.Tx, o model.Owner) error {
 	return withHandlers(tx, o, []string{plan.HostVariable}, Trigger{}, func() error { return nil })
 }
@@ -51,8 +51,8 @@ const (
 	maxDirectBytes = 96 << 10 // bytes of changes and contents
 )
 
-// DeferChanges makes the edits of a transaction leave deferred plans, however few hosts they concern. Use it to repeat
-// a write that did not fit a commit together with its rollout.
+// DeferChanges makes the transaction's later edits create deferred plans, no matter how few hosts they affect. Use it
+// to retry a write that did not fit a commit together with its rollout.
 func DeferChanges(tx *state.Tx) { *deferring(tx) = true }
 
 func deferring(tx *state.Tx) *bool {
@@ -60,7 +60,8 @@ func deferring(tx *state.Tx) *bool {
 	return state.Cached(tx, key{}, func() *bool { return new(bool) })
 }
 
-// withChanges runs write and queues the resulting changes on hosts, or creates the deferred plan p.
+// withChanges runs write and queues the resulting changes on hosts. p describes the write, and is stored as a deferred
+// plan if the write is too large to plan now. Inside Together, most planning is postponed until the site's last write.
 func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	if collect(tx, p) {
 		return write()
@@ -74,13 +75,16 @@ func withChanges(tx *state.Tx, p model.DeferredPlan, write func() error) error {
 	return planChanges(tx, before, p)
 }
 
-// planChanges queues the changes that follow from the writes since before, or creates the deferred plan p. planned has
-// the ids of contexts that need none.
+// planChanges queues the changes that follow from everything written since before, or stores p as a deferred plan.
+// planned lists the ids of contexts whose changes the caller has already queued.
 func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planned ...string) error {
 	scope := plan.NewScope(before, tx, &p)
 	p.Readers = scope.Readers()
-	if n := scope.Size(); n > maxDirect || len(p.Unused) > 0 ||
-		(n > len(planned) && *deferring(tx) && runningRolePlan(tx).plan == nil) {
+	size := scope.Size()
+	deferRequested := size > len(planned) && *deferring(tx) && runningPlanOf(tx).plan == nil
+
+	// Unused applications can be deleted only after earlier plans have uninstalled them, so they need a plan too.
+	if size > maxDirect || len(p.Unused) > 0 || deferRequested {
 		return deferPlan(tx, p)
 	}
 
@@ -90,8 +94,10 @@ func planChanges(tx *state.Tx, before state.Reader, p model.DeferredPlan, planne
 	return withGenerated(tx, contexts, func() error { return queueDirectly(tx, scope, contexts) })
 }
 
-// queueDirectly queues the changes of a write for some contexts. If they are large, it creates a deferred plan instead.
+// queueDirectly plans the given contexts and queues their changes in the current transaction. If the changes exceed
+// maxDirectBytes, it queues none of them and stores a deferred plan instead.
 func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow) error {
+	// Plan everything before queuing anything, because the total size decides whether to defer.
 	size := 0
 	drafts := make([]plan.Draft, len(contexts))
 	for i, ctx := range contexts {
@@ -106,12 +112,12 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 	}
 
 	for i, ctx := range contexts {
-		if err := storeKept(tx, ctx, drafts[i].Kept); err != nil {
+		if err := storeRetainedInputs(tx, ctx, drafts[i].Kept); err != nil {
 			return err
 		}
 	}
 
-	var compare []string // sorted like the contexts
+	var compare []string // contexts are ordered by host, so duplicates are adjacent
 	for i, ctx := range contexts {
 		if _, err := QueueChange(tx, ctx.HostID, drafts[i]); err != nil {
 			return err
@@ -131,7 +137,7 @@ func queueDirectly(tx *state.Tx, scope *plan.Scope, contexts []*model.ContextRow
 	return nil
 }
 
-// compareApplied is agents.CompareApplied after the host has got its changes of earlier writes.
+// compareApplied catches a host up on deferred plans, and then checks whether it is in sync with its desired state.
 func compareApplied(tx *state.Tx, hostID string) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err

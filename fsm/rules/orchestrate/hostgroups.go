@@ -33,7 +33,8 @@ func CreateHostgroup(
 	return g, createLinked(tx, g, doc.Settings, keys...)
 }
 
-// groupedHosts returns the hosts of a document in the order of their positions. Error: Invalid.
+// groupedHosts resolves the hosts in a host group document to ids, ordered by position. A host that may rejects
+// produces the same error as a missing host, so the caller cannot learn that it exists. Error: Invalid.
 func groupedHosts(
 	r state.Reader, orgID string, docs []model.GroupedHost, may func(*model.HostRow) bool,
 ) ([]string, error) {
@@ -63,8 +64,9 @@ func groupedHosts(
 	return out, nil
 }
 
-// UpdateHostgroup changes name, description and hosts of a group; settings have their own collection. Hosts that are
-// hidden from the caller stay in the group. Handlers run where a value changes. Errors: NotFound, Invalid, Conflict.
+// UpdateHostgroup applies a JSON patch to a group's name, description and hosts. Settings have their own routes. may
+// reports whether the caller can see a host, and nil allows all. Handlers run on hosts whose effective values change.
+// Errors: NotFound, Invalid, Conflict (the name is taken).
 func UpdateHostgroup(
 	tx *state.Tx, orgID, id string, patch []byte, may func(*model.HostRow) bool,
 ) (*model.HostgroupRow, error) {
@@ -94,6 +96,7 @@ func UpdateHostgroup(
 		return nil, err
 	}
 
+	// The caller could not have listed the hosts that are hidden from them, so those stay in the group.
 	for _, id := range g.Hosts {
 		if h, ok := state.Get[model.HostRow](tx, id); ok && may != nil && !may(h) {
 			hosts = append(hosts, id)

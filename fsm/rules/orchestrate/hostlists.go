@@ -2,12 +2,10 @@ package orchestrate
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,17 +19,19 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
+// A host list is a setting with a selector in its hosts field. Its value is the list of the hosts that match.
 const (
-	maxHostLists = 200              // settings with hosts in an organization
-	listSettles  = 5 * time.Second  // for which the hosts of a list must stay the same before they are stored
-	listMostLate = 30 * time.Second // after which they are stored although they still change
+	maxHostLists   = 200              // per organization
+	listSettleTime = 5 * time.Second  // a new value is stored once it has been stable for this long
+	listMaxDelay   = 30 * time.Second // a list that keeps changing is stored after this long
 )
 
-// ErrHostList is in the errors about the selector of a setting. They may name any environment, role or application.
+// ErrHostList is wrapped by all errors about a host list's selector. Their messages may name any environment, role or
+// application in the organization.
 var ErrHostList = errors.New("the list of hosts cannot be made")
 
-// listHosts returns the value of a setting with hosts. Give it an untracked reader: the duty corrects what a concurrent
-// write changes.
+// listHosts evaluates the selector of a host list, and returns the list's value. Pass an untracked reader: if a
+// concurrent write makes the result stale, the HostLister corrects it.
 func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error) {
 	var hosts []model.ListedHost
 	l, err := fleet.NewHostList(r, orgID, text)
@@ -50,8 +50,8 @@ func listHosts(r state.Reader, orgID, key, text string) (json.RawMessage, error)
 	return model.ToJSON(hosts), nil
 }
 
-// fillHostList sets the value of a setting with hosts. In a site or an import, the selector may name what is created
-// later, so the value waits for the end. Errors: Invalid, Conflict (there are too many).
+// fillHostList sets the value of a host list. During a site or an import, the selector may refer to objects that do not
+// exist yet, so the value is computed later. Errors: Invalid, Conflict (the organization has too many host lists).
 func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (err error) {
 	orgID := p.owner.OrgID
 	wasList := old != nil && old.Hosts != ""
@@ -72,7 +72,7 @@ func (p *settingWriter) fillHostList(tx *state.Tx, doc *model.Setting, old *mode
 	return err
 }
 
-// storeHostList stores another value of a list, and runs the handlers.
+// storeHostList stores a host list's new value and clears its problem. If the value differs, it also runs the handlers.
 func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) error {
 	row := *old
 	row.Problem = ""
@@ -87,7 +87,7 @@ func storeHostList(tx *state.Tx, old *model.SettingRow, value json.RawMessage) e
 	})
 }
 
-// HostListSettings returns the settings with hosts of an organization, without those that are being deleted.
+// HostListSettings returns an organization's host lists, except for lists whose owner is being deleted.
 func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 	for _, row := range state.List[model.SettingRow](r, model.HostListsOf(orgID)) {
 		if lookup.OwnerExists(r, row.Owner) == nil {
@@ -98,8 +98,8 @@ func HostListSettings(r state.Reader, orgID string) (all []*model.SettingRow) {
 	return all
 }
 
-// resolveHostLists computes the lists at the end of a site's writes: those that it wrote, and those whose hosts it
-// changed.
+// resolveHostLists runs after the last write of a site. It computes the host lists that the site wrote, and the lists
+// whose matching hosts the site changed.
 func resolveHostLists(tx *state.Tx, orgID string) error {
 	if err := checkHostLists(tx, orgID); err != nil {
 		return err
@@ -107,22 +107,17 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 
 	for _, row := range HostListSettings(tx, orgID) {
 		value, err := listHosts(tx.Untracked(), orgID, row.Name, row.Hosts)
-		if old, ok := state.Get[model.SettingRow](tx.Before(), row.Key()); ok && old.Version == row.Version {
-			if err != nil || bytes.Equal(value, row.Value) {
-				continue
-			}
-
-			// What differed before is left to the duty, since the author may have no right to it.
-			if previous, _ := listHosts(tx.Before(), orgID, row.Name, row.Hosts); bytes.Equal(previous, value) {
-				continue
-			}
-		}
-
-		if err == nil {
-			err = storeHostList(tx, row, value)
+		old, existed := state.Get[model.SettingRow](tx.Before(), row.Key())
+		untouched := existed && old.Version == row.Version
+		if untouched && (err != nil || !changesHostList(tx, row, value)) {
+			continue
 		}
 
 		if err != nil {
+			return err
+		}
+
+		if err := storeHostList(tx, row, value); err != nil {
 			return err
 		}
 	}
@@ -130,8 +125,19 @@ func resolveHostLists(tx *state.Tx, orgID string) error {
 	return nil
 }
 
-// CheckHostLists refuses a transaction that breaks the selector of a list from outside, or lets machines choose whether
-// they match it. Call it after the last write. Error: Conflict.
+// changesHostList reports whether the transaction is the reason why a host list should have a new value. A list that
+// was already out of date is left to the HostLister, because the site's author may not have permission to change it.
+func changesHostList(tx *state.Tx, row *model.SettingRow, value json.RawMessage) bool {
+	if bytes.Equal(value, row.Value) {
+		return false
+	}
+
+	previous, _ := listHosts(tx.Before(), row.Owner.OrgID, row.Name, row.Hosts)
+	return !bytes.Equal(previous, value)
+}
+
+// CheckHostLists returns Conflict if a change to a role, environment or application breaks the selector of an existing
+// host list, or lets machines choose whether they match it. Call it after the transaction's last write.
 func CheckHostLists(tx *state.Tx, orgID string) error {
 	if collectedBy(tx).active || len(state.Changed[model.RoleRow](tx))+len(state.Changed[model.EnvironmentRow](tx))+
 		len(state.Changed[model.ApplicationRow](tx)) == 0 {
@@ -167,28 +173,30 @@ func HasHostLists(r state.Reader) bool {
 	return len(state.Keys[model.SettingRow](r, model.AllHostLists)) > 0
 }
 
-// HostLister is the duty that keeps lists of hosts up to date. A new leader only begins the waiting again. It is not
-// safe for concurrent use.
+// HostLister is the leader's background task that keeps host lists up to date. Its only state is how long each list has
+// been out of date, so a new leader merely restarts those delays. It is not safe for concurrent use.
 type HostLister struct {
 	store Store
 	orgs  sync.Map           // *listerState by the id of the organization
 	slow  *limits.Background // nil outside of Work
 }
 
-// listerState is what a HostLister knows of one organization.
+// listerState is a HostLister's state for one organization.
 type listerState struct {
-	next    time.Time // before which there is no check
-	differs map[string]listChange
+	next    time.Time                    // earliest time of the next check
+	differs map[string]listChange        // new values that are not due yet, by setting id
 	settled atomic.Pointer[settledLists] // set by a check that has found nothing to do; Step owns it from then on
 }
 
-// settledLists says from what the lists of an organization were computed when they were right.
+// settledLists records the position at which all of an organization's lists were correct, and the rows that they were
+// computed from.
 type settledLists struct {
 	at        state.Position
 	dependsOn state.Dependencies
 }
 
-// isSettled reports whether the lists are known to be right in a view.
+// isSettled reports whether the lists are known to be correct in a view, because nothing that they depend on has
+// changed since the last check.
 func (s *listerState) isSettled(view *state.View) bool {
 	settled := s.settled.Load()
 	if settled == nil || (settled.at != view.Position() && view.DifferenceFrom(settled.at).Affects(settled.dependsOn)) {
@@ -199,10 +207,31 @@ func (s *listerState) isSettled(view *state.View) bool {
 	return true
 }
 
-// listChange is a value of a list that is not stored yet.
+// listChange is a new value of a host list that has not been stored yet.
 type listChange struct {
-	value        json.RawMessage
-	first, since time.Time // when the list began to differ, and when it got this value
+	value json.RawMessage
+	first time.Time // when the list first differed from the stored value
+	since time.Time // when the list changed to this value
+}
+
+// isDue reports whether the value has been stable for long enough, or the list has been out of date for too long.
+func (c listChange) isDue(now time.Time) bool {
+	return now.Sub(c.since) >= listSettleTime || now.Sub(c.first) >= listMaxDelay
+}
+
+// observe returns the pending change of a list, given that its selector yields value at time now.
+func (s *listerState) observe(settingID string, value json.RawMessage, now time.Time) listChange {
+	change, known := s.differs[settingID]
+	if !known {
+		change.first = now
+	}
+
+	if !known || !bytes.Equal(change.value, value) {
+		change.value = value
+		change.since = now
+	}
+
+	return change
 }
 
 // NewHostLister returns a HostLister for one term of leadership.
@@ -226,7 +255,8 @@ func (l *HostLister) Work(ctx context.Context, wait func(ctx context.Context) er
 	return nil
 }
 
-// Step checks the lists of all organizations, and stores those that are due. Errors are those of the store.
+// Step checks the host lists of every organization in which something relevant has changed, and stores the new values
+// that are due. It returns an error only if the store fails.
 func (l *HostLister) Step(ctx context.Context) (err error) {
 	view, err := l.store.View(ctx)
 	if err != nil {
@@ -238,6 +268,7 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 		orgs[row.Owner.OrgID] = true
 	}
 
+	// Forget organizations that no longer have lists.
 	l.orgs.Range(func(id, _ any) bool {
 		if !orgs[id.(string)] {
 			l.orgs.Delete(id)
@@ -262,7 +293,8 @@ func (l *HostLister) Step(ctx context.Context) (err error) {
 	return err
 }
 
-// check compares the lists of an organization with its hosts.
+// check evaluates an organization's host lists, and stores the ones whose new value is due. A new value has to wait
+// first, so that many hosts enrolling at the same time cause one update instead of many.
 func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, s *listerState) error {
 	now := view.Now()
 	start := time.Now()
@@ -271,112 +303,111 @@ func (l *HostLister) check(ctx context.Context, view *state.View, orgID string, 
 		return nil
 	}
 
-	differs := map[string]listChange{}
-	due := map[string]json.RawMessage{}
-	values := map[string]json.RawMessage{}
 	ws := state.NewWatchSet()
-	rows := HostListSettings(view.Watched(ws), orgID)
-	for _, row := range rows {
-		value, known := values[row.Hosts]
-		if !known {
-			value, _ = listHosts(view.Watched(ws), orgID, row.Name, row.Hosts) // update reports the error
-			values[row.Hosts] = value
-		}
-
-		if bytes.Equal(value, row.Value) && row.Problem == "" {
-			continue
-		}
-
-		c, had := s.differs[row.ID]
-		if !had {
-			c.first = now
-		}
-
-		if !had || !bytes.Equal(c.value, value) {
-			c.value = value
-			c.since = now
-		}
-
-		differs[row.ID] = c
-		if now.Sub(c.since) >= listSettles || now.Sub(c.first) >= listMostLate {
-			due[row.ID] = value
-		}
-	}
-
-	if len(differs) == 0 {
+	outdated := outdatedHostLists(view.Watched(ws), orgID)
+	if len(outdated) == 0 {
 		s.settled.Store(&settledLists{view.Position(), ws.Take()})
 	}
 
-	maps.DeleteFunc(differs, func(id string, _ listChange) bool {
-		_, ok := due[id]
-		return ok
-	})
-
-	s.differs = differs
-	elapsed := time.Since(start)
-	if l.slow != nil { // an organization gets a small share of the leader's time
-		s.next = now.Add(20 * elapsed)
+	var due []string
+	waiting := map[string]listChange{}
+	for _, list := range outdated {
+		if change := s.observe(list.row.ID, list.value, now); change.isDue(now) {
+			due = append(due, list.row.Key())
+		} else {
+			waiting[list.row.ID] = change
+		}
 	}
 
-	for _, row := range rows {
-		if _, ok := due[row.ID]; !ok {
-			continue
-		}
+	s.differs = waiting
 
-		if err := l.update(ctx, row.Key()); err != nil {
-			return fmt.Errorf("update the list of hosts %s: %w", row.Key(), err)
+	// Pause in proportion to the cost of the check, so that one organization takes only a small share of the leader's
+	// time.
+	if l.slow != nil {
+		s.next = now.Add(20 * time.Since(start))
+	}
+
+	for _, key := range due {
+		if err := l.update(ctx, key); err != nil {
+			return fmt.Errorf("update the list of hosts %s: %w", key, err)
 		}
 	}
 
 	return nil
 }
 
-// update stores a list as an ordinary write with a rollout. If that is refused, the list keeps its value and gets a
-// problem.
+// outdatedList is a stored host list together with the value that its selector yields now.
+type outdatedList struct {
+	row   *model.SettingRow
+	value json.RawMessage // nil if the selector fails
+}
+
+// outdatedHostLists returns an organization's host lists whose stored value is wrong, or that have a problem.
+func outdatedHostLists(r state.Reader, orgID string) (outdated []outdatedList) {
+	values := map[string]json.RawMessage{} // by selector, because lists often share one
+	for _, row := range HostListSettings(r, orgID) {
+		value, known := values[row.Hosts]
+		if !known {
+			value, _ = listHosts(r, orgID, row.Name, row.Hosts) // HostLister.update reports the error
+			values[row.Hosts] = value
+		}
+
+		if !bytes.Equal(value, row.Value) || row.Problem != "" {
+			outdated = append(outdated, outdatedList{row, value})
+		}
+	}
+
+	return outdated
+}
+
+// update recomputes a host list and stores it like any other setting change, with a rollout. If that is refused, the
+// list keeps its value and the error is stored as its problem.
 func (l *HostLister) update(ctx context.Context, key string) error {
-	write := func(deferred bool) error {
-		return l.store.Update(ctx, func(tx *state.Tx) error {
-			tx.SetActor("")
-			row, ok := state.Get[model.SettingRow](tx, key)
-			if !ok || row.Hosts == "" {
-				return nil
-			}
-
-			if deferred {
-				DeferChanges(tx)
-			}
-
-			value, err := listHosts(tx.Untracked(), row.Owner.OrgID, row.Name, row.Hosts)
-			if err == nil {
-				err = storeHostList(tx, row, value)
-			}
-
-			if err == nil {
-				ro := NewRollout(tx, row.Owner.OrgID)
-				ro.Clearance.AnyTime = true
-				_, err = BeginRollout(tx, ro, model.Waves{})
-			}
-
-			return err
+	err := l.store.Update(ctx, func(tx *state.Tx) error { return refreshHostList(tx, key) })
+	if model.CodeOf(err) == model.TooLarge {
+		err = l.store.Update(ctx, func(tx *state.Tx) error {
+			DeferChanges(tx)
+			return refreshHostList(tx, key)
 		})
 	}
 
-	err := write(false)
-	if model.CodeOf(err) == model.TooLarge {
-		err = write(true)
+	if err == nil {
+		return nil
 	}
 
-	switch code := model.CodeOf(err); {
-	case err == nil, code == model.Unavailable, code == model.NotFound:
-		// An earlier write is being planned, or the owner is gone.
+	switch model.CodeOf(err) {
+	case model.Unavailable, model.NotFound:
+		// An earlier write is still being planned, or the list's owner is gone. A later check retries if necessary.
 		return nil
-	case code != model.Invalid && code != model.Conflict && code != model.TooLarge:
+	case model.Invalid, model.Conflict, model.TooLarge:
+		problem := agents.Truncate(err.Error(), agents.MaxError)
+		return l.store.Update(ctx, func(tx *state.Tx) error { return reportHostList(tx, key, problem) })
+	}
+
+	return err
+}
+
+// refreshHostList stores the current value of a host list, and starts a rollout that ignores maintenance windows.
+func refreshHostList(tx *state.Tx, key string) error {
+	tx.SetActor("")
+	row, ok := state.Get[model.SettingRow](tx, key)
+	if !ok || row.Hosts == "" {
+		return nil
+	}
+
+	value, err := listHosts(tx.Untracked(), row.Owner.OrgID, row.Name, row.Hosts)
+	if err != nil {
 		return err
 	}
 
-	return l.store.Update(ctx, func(tx *state.Tx) error {
-		return reportHostList(tx, key, agents.Truncate(err.Error(), agents.MaxError))
-	})
+	if err := storeHostList(tx, row, value); err != nil {
+		return err
+	}
+
+	ro := NewRollout(tx, row.Owner.OrgID)
+	ro.Clearance.AnyTime = true
+	_, err = BeginRollout(tx, ro, model.Waves{})
+	return err
 }
 
 // reportHostList stores and logs why a list is out of date.
@@ -388,7 +419,11 @@ func reportHostList(tx *state.Tx, key, problem string) error {
 	}
 
 	row.Problem = problem
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+
 	line := fmt.Sprintf("the list of hosts %s/settings/%s is out of date: %s",
 		lookup.OwnerPath(tx, row.Owner), row.Name, problem)
-	return cmp.Or(state.Put(tx, row), notify.Log(tx, model.OtherLogOf(row.Owner.OrgID), "", "", line))
+	return notify.Log(tx, model.OtherLogOf(row.Owner.OrgID), "", "", line)
 }

@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"strconv"
@@ -13,8 +12,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateHost creates a host in state DEFINED, with its settings and contexts. Errors: NotFound, Invalid, Conflict (the
-// name is taken).
+// CreateHost creates a host without a machine (state DEFINED), with the settings, platform, distribution and
+// applications in doc. The host also joins the roles that it matches. Errors: NotFound (the environment), Invalid,
+// Conflict (the name is taken).
 func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostRow, error) {
 	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
 		return nil, err
@@ -27,7 +27,11 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 		DriftRule:   doc.DriftRule,
 	}
 
-	if err := cmp.Or(h.Labels.Validate(), h.CheckDrift()); err != nil {
+	if err := h.Labels.Validate(); err != nil {
+		return nil, err
+	}
+
+	if err := h.CheckDrift(); err != nil {
 		return nil, err
 	}
 
@@ -40,7 +44,8 @@ func CreateHost(tx *state.Tx, orgID, envID string, doc model.Host) (*model.HostR
 	}, lookup.Path(tx, h))
 }
 
-// fillHost stores a new host with its settings and contexts.
+// fillHost stores a new host, and then adds its settings, roles, platform, distribution and applications, in that
+// order.
 func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 	if err := state.Put(tx, h); err != nil {
 		return err
@@ -78,80 +83,33 @@ func fillHost(tx *state.Tx, h *model.HostRow, doc model.Host) error {
 
 func isSet(name *string) bool { return name != nil && *name != "" }
 
-// UpdateHost changes name, description and labels, and moves the host if the environment changes (contract section
-// 3.3). Errors: NotFound, Invalid, Conflict (the name is taken there).
+// UpdateHost applies a JSON patch to a host's name, description, labels and drift rule, and moves the host if the patch
+// names another environment (contract section 3.3). The host's roles are reevaluated if its name, labels or environment
+// change. Errors: NotFound, Invalid, Conflict (the name is taken in the host's environment).
 func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRow, error) {
-	if _, err := lookup.ByID[model.HostRow](tx, orgID, hostID); err != nil {
+	old, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
+	if err != nil {
 		return nil, err
 	}
 
 	h, _ := state.Edit[model.HostRow](tx, hostID)
-	n, err := model.Merge(named{h.Name, h.Description}, patch)
+	if err := patchHostFields(h, patch); err != nil {
+		return nil, err
+	}
+
+	env, err := targetEnvironment(tx, old, patch)
 	if err != nil {
 		return nil, err
 	}
 
-	if h.DriftRule, err = mergeDriftRule(h.DriftRule, patch); err != nil {
-		return nil, err
-	}
-
-	type labeled struct {
-		Labels model.Labels `json:"labels"`
-	}
-	l, err := model.Merge(labeled{h.Labels}, patch)
-	if err != nil {
-		return nil, err
-	}
-
-	if err := l.Labels.Validate(); err != nil {
-		return nil, err
-	}
-
-	move, err := model.Decode[struct {
-		Environment *string `json:"environment"`
-	}](patch)
-	if err != nil {
-		return nil, err
-	}
-
-	env, err := lookup.EnvironmentByID(tx, orgID, h.EnvID())
-	if err != nil {
-		return nil, err
-	}
-
-	old := lookup.OwnerPath(tx, lookup.OwnerOf(h))
-	if isSet(move.Environment) && *move.Environment != env.Name {
-		if env, err = lookup.ByName[model.EnvironmentRow](tx, orgID, *move.Environment); err != nil {
-			return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there",
-				*move.Environment)
-		}
-	}
-
-	moved := env.ID != h.EnvID()
-	renamed := n.Name != h.Name
-	var keys []string // keys whose values may change for the host's own applications
-	if moved {
-		keys = slices.Concat(settingKeys(tx, h.EnvID()), settingKeys(tx, env.ID))
-	}
-
-	relabeled := !maps.Equal(h.Labels, l.Labels)
-	h.Name = n.Name
-	h.Description = n.Description
-	h.Labels = l.Labels
 	h.OwnerID = env.ID
 	h.Version++
-	if renamed || moved {
-		if err = checkNameFree(tx, h); err == nil {
-			is := lookup.Path(tx, h)
-			err = withRoles(tx, h.ID, func() error {
-				return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error {
-					return moveHost(tx, h, moved, old, is)
-				}, old, is)
-			})
-		}
-	} else if relabeled {
+	switch {
+	case h.Name != old.Name || h.EnvID() != old.EnvID():
+		err = relocateHost(tx, old, h)
+	case !maps.Equal(h.Labels, old.Labels):
 		err = withRoles(tx, h.ID, func() error { return state.Put(tx, h) })
-	} else {
+	default:
 		err = state.Put(tx, h)
 	}
 
@@ -162,8 +120,84 @@ func UpdateHost(tx *state.Tx, orgID, hostID string, patch []byte) (*model.HostRo
 	return h, hostVariableChanged(tx, lookup.OwnerOf(h))
 }
 
+// patchHostFields applies the name, description, drift rule and labels in a patch to h. Error: Invalid.
+func patchHostFields(h *model.HostRow, patch []byte) error {
+	names, err := model.Merge(named{h.Name, h.Description}, patch)
+	if err != nil {
+		return err
+	}
+
+	if h.DriftRule, err = mergeDriftRule(h.DriftRule, patch); err != nil {
+		return err
+	}
+
+	type labeled struct {
+		Labels model.Labels `json:"labels"`
+	}
+	doc, err := model.Merge(labeled{h.Labels}, patch)
+	if err != nil {
+		return err
+	}
+
+	h.Name = names.Name
+	h.Description = names.Description
+	h.Labels = doc.Labels
+	return h.Labels.Validate()
+}
+
+// targetEnvironment returns the environment that a patch moves a host to, or the host's current environment. Errors:
+// NotFound (the current environment is being deleted), Invalid.
+func targetEnvironment(r state.Reader, h *model.HostRow, patch []byte) (*model.EnvironmentRow, error) {
+	move, err := model.Decode[struct {
+		Environment *string `json:"environment"`
+	}](patch)
+	if err != nil {
+		return nil, err
+	}
+
+	current, err := lookup.EnvironmentByID(r, h.OrgID, h.EnvID())
+	if err != nil {
+		return nil, err
+	}
+
+	if !isSet(move.Environment) || *move.Environment == current.Name {
+		return current, nil
+	}
+
+	target, err := lookup.ByName[model.EnvironmentRow](r, h.OrgID, *move.Environment)
+	if err != nil {
+		return nil, model.Errorf(model.Invalid, "environment %q does not exist: the host cannot move there",
+			*move.Environment)
+	}
+
+	return target, nil
+}
+
+// relocateHost stores h, which has a different name or environment than old. It updates the host's roles, and runs the
+// handlers of all settings whose value may change as a result. Error: Conflict (the name is taken).
+func relocateHost(tx *state.Tx, old, h *model.HostRow) error {
+	if err := checkNameFree(tx, h); err != nil {
+		return err
+	}
+
+	// The host stops inheriting from its old environment, and starts inheriting from the new one.
+	var keys []string
+	moved := h.EnvID() != old.EnvID()
+	if moved {
+		keys = slices.Concat(settingKeys(tx, old.EnvID()), settingKeys(tx, h.EnvID()))
+	}
+
+	oldPath := lookup.Path(tx, old)
+	newPath := lookup.Path(tx, h)
+	return withRoles(tx, h.ID, func() error {
+		return withLinkHandlers(tx, lookup.OwnerOf(h), keys, func() error {
+			return moveHost(tx, h, moved, oldPath, newPath)
+		}, oldPath, newPath)
+	})
+}
+
 // moveHost stores a host with a new name or environment, and updates its agent and the links to it.
-func moveHost(tx *state.Tx, h *model.HostRow, moved bool, was, is string) error {
+func moveHost(tx *state.Tx, h *model.HostRow, moved bool, oldPath, newPath string) error {
 	if err := state.Put(tx, h); err != nil {
 		return err
 	}
@@ -176,7 +210,7 @@ func moveHost(tx *state.Tx, h *model.HostRow, moved bool, was, is string) error 
 		}
 	}
 
-	return moveLinks(tx, h.OrgID, was, is)
+	return moveLinks(tx, h.OrgID, oldPath, newPath)
 }
 
 // DeleteHost deletes a host with its dependents. Errors: NotFound, Conflict (it has an instance).
@@ -208,9 +242,10 @@ func CloneHost(tx *state.Tx, orgID, hostID string) (*model.HostRow, error) {
 	return to, pointLinksIntoCopy(tx, h, to)
 }
 
-// freeHostName returns base, or base with the lowest free number from 2.
+// freeHostName returns the first of base, base-2, base-3 and so on that no host in the environment has.
 func freeHostName(r state.Reader, envID, base string) string {
-	for n, name := 2, base; ; n++ {
+	name := base
+	for n := 2; ; n++ {
 		if _, taken := state.Find[model.HostRow](r, model.ObjectNamed(envID, name)); !taken {
 			return name
 		}
@@ -219,8 +254,8 @@ func freeHostName(r state.Reader, envID, base string) string {
 	}
 }
 
-// copyHost copies a host with its settings and contexts, but without instance, changes and compliance errors (contract
-// section 4.1).
+// copyHost copies a host into an environment under the given name, with its settings, platform, distribution and
+// applications. The copy has no instance, changes, drift or generated secrets (contract section 4.1).
 func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.HostRow, error) {
 	to, err := CreateHost(tx, from.OrgID, envID, model.Host{
 		Name:        name,
@@ -238,7 +273,8 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	}
 
 	for _, c := range lookup.Contexts(tx, from.OrgID, from.ID) {
-		if _, given := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, c.AppID)); c.ByRole && !given {
+		// The copy may match different roles. Skip an application from a role unless the copy's roles installed it too.
+		if _, installed := state.Find[model.ContextRow](tx, model.ContextOf(to.ID, c.AppID)); c.ByRole && !installed {
 			continue
 		}
 
@@ -252,15 +288,16 @@ func copyHost(tx *state.Tx, from *model.HostRow, envID, name string) (*model.Hos
 	return to, nil
 }
 
-// AdoptHost returns the host for a machine that enrolls: the DEFINED one of that name, whose applications are then
-// installed, or a new one. It gets a running instance with the given properties (contract section 3.3). Errors:
-// NotFound (the environment), Invalid (the name), Conflict (a host of that name has a machine already).
+// AdoptHost attaches a running machine to the host with the given name, creating the host if necessary. It creates an
+// instance with the given properties, and queues the installation of the host's applications (contract section 3.3).
+// Errors: NotFound (the environment), Invalid (the name), Conflict (the host already has a machine).
 func AdoptHost(tx *state.Tx, orgID, envID, name string, props ...model.Property) (*model.HostRow, error) {
 	return AdoptEnrollingHost(tx, orgID, envID, name, nil, props, nil)
 }
 
-// AdoptEnrollingHost is AdoptHost. It calls report, unless that is nil, before it plans the installation.
-// The host gets the labels that it lacks first, since they decide its roles.
+// AdoptEnrollingHost is like AdoptHost, for a machine that enrolls with a token. Before it plans the installation, it
+// calls report (if not nil) to store the machine's facts, and adds the labels that the host lacks. Both can affect the
+// host's roles and how its applications render.
 func AdoptEnrollingHost(
 	tx *state.Tx,
 	orgID, envID, name string,
@@ -300,7 +337,7 @@ func AdoptEnrollingHost(
 	return h, createInstance(tx, h, instances.MergeProperties([]model.Property{{Key: "hostname", Value: name}}, props))
 }
 
-// addDefaultLabels gives a host the labels that it lacks.
+// addDefaultLabels adds the labels that a host does not have yet, and updates its roles.
 func addDefaultLabels(tx *state.Tx, hostID string, defaults model.Labels) error {
 	h, _ := state.Edit[model.HostRow](tx, hostID)
 	labels := withDefaultLabels(h.Labels, defaults)

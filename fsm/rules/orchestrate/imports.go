@@ -13,10 +13,10 @@ import (
 // An import creates an organization in many commits. Until the last one it has a temporary name and is in no list.
 // A failed import is deleted in parts by the node that ran it, or later by a duty of the leader.
 const (
-	importHeartbeat = 30 * time.Second // how often an import updates Importing.Seen
-	importTimeout   = 10 * time.Minute // an import without such an update is abandoned
-	importRows      = 400              // rows and ranges that one commit of a deletion visits
-	importsEvery    = time.Minute
+	importHeartbeat     = 30 * time.Second // how often an import updates Importing.Seen
+	importTimeout       = 10 * time.Minute // an import without such an update is abandoned
+	importRows          = 400              // rows and ranges that one commit of a deletion visits
+	importCheckInterval = time.Minute
 )
 
 // BeginImport creates the organization of an import, which is invisible until FinishImport. Errors: Invalid, Conflict
@@ -55,8 +55,9 @@ func ContinueImport(tx *state.Tx, orgID string) error {
 	return state.Put(tx, o)
 }
 
-// FinishImport gives an imported organization its name. If it has no administrator, adminID becomes one. Error:
-// Conflict (the name was taken in the meantime, or the import was deleted as abandoned).
+// FinishImport makes an imported organization visible under its real name. If the import brought no administrator, the
+// user adminID becomes one. Error: Conflict (the name was taken in the meantime, or the import was deleted as
+// abandoned).
 func FinishImport(tx *state.Tx, orgID, adminID string) (*model.OrganizationRow, error) {
 	if err := ContinueImport(tx, orgID); err != nil {
 		return nil, err
@@ -97,7 +98,8 @@ func DeleteImport(tx *state.Tx, orgID string) (more bool, err error) {
 	return d.stopped(), nil
 }
 
-// DeleteAbandonedImports deletes all abandoned imports, and returns how many and when to call it again.
+// DeleteAbandonedImports deletes the half-imported organizations whose import has shown no progress for importTimeout,
+// for example because its node stopped. It returns how many it deleted, and how long to wait before the next call.
 func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
@@ -124,5 +126,5 @@ func DeleteAbandonedImports(ctx context.Context, s Store) (dropped int, next tim
 		dropped++
 	}
 
-	return dropped, importsEvery, nil
+	return dropped, importCheckInterval, nil
 }

@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// createInstance creates the running instance of a host and queues the installation of its applications.
+// createInstance creates a running instance for a host whose machine already exists, and queues the installation of the
+// host's applications.
 func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) error {
 	i := &model.InstanceRow{
 		ID:         model.NewID(),
@@ -23,8 +24,10 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 		Created:    tx.Now(),
 	}
 
+	// Store the instance as provisioning first. Otherwise the new properties and roles would queue changes of their own
+	// ahead of the installation.
 	waiting := *i
-	waiting.Provisioning = true // so that nothing is queued before the installation
+	waiting.Provisioning = true
 	if err := WithProperties(tx, h, nil, i.Properties, func() error { return state.Put(tx, &waiting) }); err != nil {
 		return err
 	}
@@ -40,8 +43,8 @@ func createInstance(tx *state.Tx, h *model.HostRow, props []model.Property) erro
 	return InstallAll(tx, h.ID)
 }
 
-// PrepareInstallation gives a host whose machine gets no changes yet its roles, and records that no earlier write
-// concerns it.
+// PrepareInstallation brings a host up to date before InstallAll: it skips past all deferred plans, and assigns the
+// roles that depend on the machine. Call it while the instance is still provisioning, so that it queues no changes.
 func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	if err := CatchUp(tx, h.ID); err != nil {
 		return err
@@ -50,7 +53,7 @@ func PrepareInstallation(tx *state.Tx, h *model.HostRow) error {
 	return followMachine(tx, h)
 }
 
-// InstallAll queues the installation of all applications of a host.
+// InstallAll forgets what was applied to a host before, and queues the installation of all its applications.
 func InstallAll(tx *state.Tx, hostID string) error {
 	agents.DeleteApplied(tx, hostID)
 	agents.DeleteAnswers(tx, hostID, func(*model.HostResource) bool { return true })
@@ -66,9 +69,9 @@ func InstallAll(tx *state.Tx, hostID string) error {
 	})
 }
 
-// DeleteInstance deletes the instance of a host with its agent, the changes that were not begun and the compliance
-// errors, but not the machine. The host is DEFINED again. Processed changes stay readable. If the agent had a change,
-// its unfinished tasks end as interrupted. Errors: NotFound, Conflict (it is locked).
+// DeleteInstance makes a host forget its machine, without destroying the machine. It deletes the instance, the agent,
+// unsent changes and drift records, so the host is DEFINED again. Processed changes remain. If the agent was working on
+// a change, its unfinished tasks end as interrupted. Errors: NotFound, Conflict (the instance is locked).
 func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 	i, err := instances.Edit(tx, orgID, hostID)
 	if err != nil {
@@ -99,14 +102,16 @@ func DeleteInstance(tx *state.Tx, orgID, hostID string) error {
 		return err
 	}
 
+	// Other hosts may link to settings that read this machine's properties, so their handlers have to run.
 	return WithProperties(tx, h, i.Properties, nil, func() error {
 		instances.DeleteRows(tx, hostID)
 		return instances.CancelStage(tx, i)
 	})
 }
 
-// SetProperties merges facts into the properties of a machine; handlers run for property settings whose value changes.
-// It writes nothing if all are known already. Error: NotFound (the instance).
+// SetProperties merges props into the properties of a host's instance. It runs the handlers of settings that read a
+// changed property, and updates roles that select by properties. It writes nothing if no value changes. Error: NotFound
+// (the instance).
 func SetProperties(tx *state.Tx, hostID string, props []model.Property) error {
 	i, ok := state.Edit[model.InstanceRow](tx, hostID)
 	if !ok {

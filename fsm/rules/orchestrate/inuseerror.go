@@ -6,8 +6,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// InUseError refuses to delete an object that hosts use. Its text contains only their number: name the hosts that the
-// reader may see.
+// InUseError is returned for an attempt to delete an object that hosts still use. Its message contains only the number
+// of hosts, so that the caller can add the names of the hosts that the user may see.
 type InUseError struct {
 	Refused *model.Error
 	Hosts   []*model.HostRow // by environment and name

@@ -9,9 +9,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withLinkHandlers runs write, which creates, deletes or moves what is at some paths, and runs the handlers for the
-// given keys of the owner and for settings that link to these paths. For an organization that is being imported it runs
-// only write, since no host has a machine.
+// withLinkHandlers runs write, which creates, deletes or moves the objects at the given paths. It then runs the
+// handlers for the owner's given keys, and for all settings that link to something below those paths. During an import
+// it only runs write, because no host has a machine yet.
 func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() error, paths ...string) error {
 	if isImporting(tx, o.OrgID) {
 		return write()
@@ -20,8 +20,8 @@ func withLinkHandlers(tx *state.Tx, o model.Owner, keys []string, write func() e
 	return withHandlers(tx, o, slices.Concat(keys, linkedKeys(tx, o.OrgID, paths...)), Trigger{Handlers: true}, write)
 }
 
-// createLinked stores a new object with its settings. Handlers run for the given keys, and where links already led to
-// it. Errors: Invalid, Conflict (the name is taken).
+// createLinked stores a new object with its settings. It runs the handlers for the given keys, and for settings that
+// already linked to the object's path. Errors: Invalid, Conflict (the name is taken).
 func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.Setting, keys ...string) error {
 	if err := checkNameFree(tx, P(row)); err != nil {
 		return err
@@ -37,7 +37,8 @@ func createLinked[T any, P namedRow[T]](tx *state.Tx, row *T, settings []model.S
 	}, lookup.Path(tx, P(row)))
 }
 
-// deleteLinked deletes a row with its dependents. Handlers run for the given keys, and where links led to it.
+// deleteLinked deletes a row with its dependents. It runs the handlers for the given keys, and for settings that link
+// to the row's path.
 func deleteLinked(tx *state.Tx, row state.Row, keys ...string) error {
 	return withLinkHandlers(tx, lookup.OwnerOf(row), keys, func() error {
 		deleteRow(tx, row)
@@ -51,7 +52,8 @@ type object interface {
 	Base() *model.Object
 }
 
-// rename gives an object another name, which links follow. Errors: Invalid, Conflict (the name is taken).
+// rename changes an object's name and updates the links to it. The caller stores the object. Errors: Invalid, Conflict
+// (the name is taken).
 func rename(tx *state.Tx, o object, name string) error {
 	if name == o.Base().Name {
 		return nil
@@ -77,7 +79,7 @@ func checkNameFree(tx *state.Tx, o object) error {
 	return model.NameTaken(t.Title, base.Name)
 }
 
-// linkedKeys returns the keys to which links of an organization lead below some paths.
+// linkedKeys returns the sorted keys of the settings below the given paths that are the target of a link.
 func linkedKeys(r state.Reader, orgID string, paths ...string) []string {
 	var keys []string
 	for _, l := range state.List[model.SettingRow](r, model.LinksOf(orgID)) {
@@ -94,29 +96,35 @@ func linkedKeys(r state.Reader, orgID string, paths ...string) []string {
 	return slices.Compact(keys)
 }
 
-// propertyKeys returns the keys of settings that take their value from machine properties that differ between was and
-// is.
-func propertyKeys(r state.Reader, orgID string, was, is []model.Property) []string {
+// propertyKeys returns the sorted keys of the settings that read a property which differs between old and updated.
+func propertyKeys(r state.Reader, orgID string, old, updated []model.Property) []string {
 	var keys []string
 	for _, s := range state.List[model.SettingRow](r, model.PropertiesOf(orgID)) {
-		named := func(p model.Property) bool { return p.Key == s.Property }
-		from := slices.IndexFunc(was, named)
-		to := slices.IndexFunc(is, named)
-		if (from < 0 && to < 0) || (from >= 0 && to >= 0 && was[from].Value == is[to].Value) {
-			continue
+		oldValue, had := propertyValue(old, s.Property)
+		newValue, has := propertyValue(updated, s.Property)
+		if had != has || oldValue != newValue {
+			keys = append(keys, s.Name)
 		}
-
-		keys = append(keys, s.Name)
 	}
 
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
 
-// WithProperties runs write, which changes the properties of a host's machine, and runs the handlers of settings that
-// take their value from them.
-func WithProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, write func() error) error {
-	keys := propertyKeys(tx, h.OrgID, was, is)
+func propertyValue(props []model.Property, key string) (value string, ok bool) {
+	for _, p := range props {
+		if p.Key == key {
+			return p.Value, true
+		}
+	}
+
+	return "", false
+}
+
+// WithProperties runs write, which changes the properties of a host's machine from old to updated. It then runs the
+// handlers of the settings that read a changed property.
+func WithProperties(tx *state.Tx, h *model.HostRow, old, updated []model.Property, write func() error) error {
+	keys := propertyKeys(tx, h.OrgID, old, updated)
 	if len(keys) == 0 {
 		return write()
 	}
@@ -130,34 +138,35 @@ func WithProperties(tx *state.Tx, h *model.HostRow, was, is []model.Property, wr
 	}, write)
 }
 
-// moveJobInputs rewrites the inputs of jobs that contain a path that changes.
-func moveJobInputs(tx *state.Tx, orgID, was, is string) error {
+// moveJobInputs updates the jobs whose input is at or below a path that has changed.
+func moveJobInputs(tx *state.Tx, orgID, oldPath, newPath string) error {
 	return replaceJobInputs(tx, orgID, func(input string) string {
-		if !strings.HasPrefix(input+"/", was+"/") {
+		if !strings.HasPrefix(input+"/", oldPath+"/") {
 			return input
 		}
 
-		return is + strings.TrimPrefix(input, was)
+		return newPath + strings.TrimPrefix(input, oldPath)
 	})
 }
 
-// moveEnvironmentJobs rewrites the arguments and canaries of jobs that name a renamed environment.
-func moveEnvironmentJobs(tx *state.Tx, orgID, was, is string) error {
+// moveEnvironmentJobs updates the jobs that refer to a renamed environment, either in their arguments or in their
+// canary host.
+func moveEnvironmentJobs(tx *state.Tx, orgID, oldName, newName string) error {
 	for _, j := range lookup.All[model.JobRow](tx, orgID) {
 		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
-		inArguments := err == nil && a.Environment == was
-		host, inCanary := strings.CutPrefix(j.Document.Canary, was+"/")
+		inArguments := err == nil && a.Environment == oldName
+		host, inCanary := strings.CutPrefix(j.Document.Canary, oldName+"/")
 		if !inArguments && !inCanary {
 			continue
 		}
 
 		j, _ = state.Edit[model.JobRow](tx, j.ID)
 		if inArguments {
-			j.Document.Arguments["environment"] = model.ToJSON(is)
+			j.Document.Arguments["environment"] = model.ToJSON(newName)
 		}
 
 		if inCanary {
-			j.Document.Canary = is + "/" + host
+			j.Document.Canary = newName + "/" + host
 		}
 
 		j.Version++
@@ -169,20 +178,21 @@ func moveEnvironmentJobs(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// moveApplicationJobs rewrites the inputs and arguments of jobs that name a renamed application.
-func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
+// moveApplicationJobs updates the jobs that refer to a renamed application. The name can appear in a job's application
+// argument, in its resource argument, or in its input path.
+func moveApplicationJobs(tx *state.Tx, orgID, oldName, newName string) error {
 	for _, j := range lookup.All[model.JobRow](tx, orgID) {
 		a, err := model.Decode[model.HostAction](model.ToJSON(j.Document.Arguments))
 		origin, _ := ParseResource(a.Resource)
-		if err != nil || (a.Application != was && origin.Application != was) {
+		if err != nil || (a.Application != oldName && origin.Application != oldName) {
 			continue
 		}
 
 		j, _ = state.Edit[model.JobRow](tx, j.ID)
-		if a.Application == was {
-			j.Document.Arguments["application"] = model.ToJSON(is)
+		if a.Application == oldName {
+			j.Document.Arguments["application"] = model.ToJSON(newName)
 		} else {
-			origin.Application = is
+			origin.Application = newName
 			j.Document.Arguments["resource"] = model.ToJSON(origin.ID())
 		}
 
@@ -194,11 +204,11 @@ func moveApplicationJobs(tx *state.Tx, orgID, was, is string) error {
 
 	return replaceJobInputs(tx, orgID, func(input string) string {
 		t, err := model.ParseJobInput(input)
-		if err != nil || t.Application != was {
+		if err != nil || t.Application != oldName {
 			return input
 		}
 
-		t.Application = is
+		t.Application = newName
 		return t.String()
 	})
 }

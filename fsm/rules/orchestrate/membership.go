@@ -16,15 +16,15 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// roleCause says why the roles of a host are evaluated. The zero value is a person's write that takes the host out of
-// no role.
+// roleCause says why a host's roles are being reevaluated. That matters because only a deliberate change may uninstall
+// a role's applications. The zero value stands for a user's write that removes the host from no role.
 type roleCause struct {
-	machine bool                   // its machine reported something
-	before  map[string]fleet.Match // a person changed the host, which had these results until then
-	plan    *model.DeferredPlan    // a person changed the role that owns the plan
+	machine bool                   // the machine reported new facts or properties
+	before  map[string]fleet.Match // a user changed the host; these were its matches before, by role id
+	plan    *model.DeferredPlan    // a user changed the role that owns this plan
 }
 
-// removes reports whether a person's write is the reason why a host does not match a role.
+// removes reports whether a user's write is the reason why a host no longer matches a role.
 func (c roleCause) removes(role *model.RoleRow) bool {
 	if c.plan != nil {
 		return c.plan.Owner.ID == role.ID && (c.plan.Reselect || !role.Assigned)
@@ -48,7 +48,8 @@ func roleMatcher(r state.Reader, orgID string) *fleet.RoleMatcher {
 	return state.Cached(r, k, func() *fleet.RoleMatcher { return fleet.NewRoleMatcher(r, orgID) })
 }
 
-// membershipPlanner computes the memberships that hosts should have in one state.
+// membershipPlanner computes which roles hosts should have. It caches results, so it is valid only while the roles and
+// their settings do not change.
 type membershipPlanner struct {
 	r         state.Reader
 	matcher   *fleet.RoleMatcher
@@ -59,31 +60,27 @@ func newMembershipPlanner(r state.Reader, orgID string) *membershipPlanner {
 	return &membershipPlanner{r, roleMatcher(r, orgID), map[[2]string]string{}}
 }
 
-// next returns the present membership of a host, and the one that it should have. If the roles that it would join
-// conflict, it joins none.
+// next returns a host's stored membership, and the membership that it should have. If the host cannot join a role that
+// it matches, next.Problem explains why.
 func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next model.MembershipRow) {
 	old = lookup.Membership(p.r, h.ID)
 	old.OrgID = h.OrgID
 	old.HostID = h.ID
 	next = model.MembershipRow{OrgID: h.OrgID, HostID: h.ID}
-	results := p.matcher.Match(p.r, h)
-	var roles []*model.RoleRow
-	isNew := func(role *model.RoleRow) bool { return !slices.Contains(old.Roles, role.ID) }
-	for _, role := range p.matcher.Roles {
-		if m := results[role.ID]; m == fleet.Matches ||
-			(m == fleet.Unsure && !isNew(role.RoleRow) && !slices.Contains(old.Kept, role.ID)) {
-			roles = append(roles, role.RoleRow)
-		}
-	}
 
+	roles := p.matchingRoles(h, old)
+	isNew := func(role *model.RoleRow) bool { return !slices.Contains(old.Roles, role.ID) }
+
+	// An agentless host cannot join roles that assign applications.
 	next.Problem = instances.RoleConflictReason(p.r, h, roles)
 	if next.Problem != "" {
 		roles = slices.DeleteFunc(roles, func(role *model.RoleRow) bool { return len(role.AppIDs) > 0 && isNew(role) })
 	}
 
+	// If any two of its roles would disagree about a setting, the host joins no new role at all.
 	if slices.ContainsFunc(roles, isNew) {
-		kept := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
-		if conflict := p.conflict(append(kept, roles...)); conflict != "" {
+		retained := slices.DeleteFunc(lookup.Roles(p.r, old.Kept), cause.removes)
+		if conflict := p.conflict(append(retained, roles...)); conflict != "" {
 			next.Problem = conflict
 			roles = slices.DeleteFunc(roles, isNew)
 		}
@@ -94,15 +91,42 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 		next.AppIDs = appendNew(next.AppIDs, role.AppIDs...)
 	}
 
-	given := slices.Clone(next.AppIDs)
+	p.retainUnmatched(&next, old, cause)
+	slices.Sort(next.Roles)
+	slices.Sort(next.Kept)
+	return old, next
+}
+
+// matchingRoles returns the roles that a host matches. If a selector cannot be evaluated, for example because the host
+// has not reported a fact, the host's previous result stands.
+func (p *membershipPlanner) matchingRoles(h *model.HostRow, old model.MembershipRow) (roles []*model.RoleRow) {
+	results := p.matcher.Match(p.r, h)
+	for _, role := range p.matcher.Roles {
+		switch results[role.ID] {
+		case fleet.Matches:
+			roles = append(roles, role.RoleRow)
+		case fleet.Unsure:
+			if slices.Contains(old.Roles, role.ID) && !slices.Contains(old.Kept, role.ID) {
+				roles = append(roles, role.RoleRow)
+			}
+		}
+	}
+
+	return roles
+}
+
+// retainUnmatched adds to next the roles that the host stopped matching without a user asking for it. Leaving would
+// uninstall applications, so such a role is retained as long as it is the only source of one.
+func (p *membershipPlanner) retainUnmatched(next *model.MembershipRow, old model.MembershipRow, cause roleCause) {
+	fromMatching := slices.Clone(next.AppIDs)
 	for _, role := range lookup.Roles(p.r, old.Roles) {
 		if slices.Contains(next.Roles, role.ID) || cause.removes(role) {
 			continue
 		}
 
 		apps := slices.DeleteFunc(slices.Clone(role.AppIDs), func(id string) bool {
-			ctx, ok := state.Find[model.ContextRow](p.r, model.ContextOf(h.ID, id))
-			return !ok || !ctx.ByRole || slices.Contains(given, id)
+			ctx, installed := state.Find[model.ContextRow](p.r, model.ContextOf(next.HostID, id))
+			return !installed || !ctx.ByRole || slices.Contains(fromMatching, id)
 		})
 
 		if len(apps) > 0 {
@@ -111,10 +135,6 @@ func (p *membershipPlanner) next(h *model.HostRow, cause roleCause) (old, next m
 			next.AppIDs = appendNew(next.AppIDs, apps...)
 		}
 	}
-
-	slices.Sort(next.Roles)
-	slices.Sort(next.Kept)
-	return old, next
 }
 
 func appendNew(list []string, items ...string) []string {
@@ -127,7 +147,7 @@ func appendNew(list []string, items ...string) []string {
 	return list
 }
 
-// conflict describes a key to which two of some roles give different values, or returns "".
+// conflict returns the first roleConflict between any two of the roles, or "".
 func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 	for i, b := range roles {
 		for _, a := range roles[:i] {
@@ -145,7 +165,7 @@ func (p *membershipPlanner) conflict(roles []*model.RoleRow) string {
 	return ""
 }
 
-// roleConflict describes a key to which two roles give different values, or returns "".
+// roleConflict describes a setting that two roles set to different values, or returns "".
 func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	if a.Name > b.Name {
 		a, b = b, a
@@ -154,8 +174,7 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	others := lookup.SettingRows(r, b.ID)
 	for _, s := range lookup.SettingRows(r, a.ID) {
 		i := slices.IndexFunc(others, func(o *model.SettingRow) bool { return o.Name == s.Name })
-		if i >= 0 && (s.Link != others[i].Link || s.Property != others[i].Property || s.Hosts != others[i].Hosts ||
-			(s.Hosts == "" && !sameJSON(s.Value, others[i].Value))) {
+		if i >= 0 && !isSameSetting(s, others[i]) {
 			return fmt.Sprintf("the roles %q and %q give the setting %q different values", a.Name, b.Name, s.Name)
 		}
 	}
@@ -163,6 +182,17 @@ func roleConflict(r state.Reader, a, b *model.RoleRow) string {
 	return ""
 }
 
+// isSameSetting reports whether two settings produce the same value. Host lists are compared by selector only, because
+// their values are not updated at the same time.
+func isSameSetting(a, b *model.SettingRow) bool {
+	if a.Link != b.Link || a.Property != b.Property || a.Hosts != b.Hosts {
+		return false
+	}
+
+	return a.Hosts != "" || sameJSON(a.Value, b.Value)
+}
+
+// errRoleConflict turns the problem of a host's membership into a Conflict that says how to solve it.
 func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 	if strings.HasSuffix(conflict, model.NoAgent) {
 		return model.Errorf(model.Conflict, "host %s: %s: leave it out of the role's selector, for example by a label",
@@ -170,11 +200,12 @@ func errRoleConflict(r state.Reader, h *model.HostRow, conflict string) error {
 	}
 
 	return model.Errorf(model.Conflict,
-		"%s, and the host %s would have both: give the same value, set it in only one, or change a selector",
+		"%s, and the host %s would have both: use the same value, set it in only one, or change a selector",
 		conflict, lookup.HostPath(r, h))
 }
 
-// outdatedHosts returns the sorted ids of the hosts whose roles a plan changes, and the first new conflict.
+// outdatedHosts returns the sorted ids of the hosts whose membership changes because of a write to a role. If that
+// causes a new conflict on any host, it also returns the first one.
 func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, conflict error) {
 	p := newMembershipPlanner(r, write.OrgID)
 	for _, h := range state.List[model.HostRow](r, model.HostsOfOrganization(write.OrgID)) {
@@ -193,12 +224,14 @@ func outdatedHosts(r state.Reader, write *model.DeferredPlan) (ids []string, con
 	return ids, conflict
 }
 
-// withRoles runs write, with which a person changes the name, environment or labels of a host, and then changes its
+// withRoles runs write, in which a user changes a host's name, environment or labels, and then updates the host's
 // roles.
 func withRoles(tx *state.Tx, hostID string, write func() error) error {
 	h, _ := state.Get[model.HostRow](tx, hostID) // the callers have read it
 	before := roleMatcher(tx, h.OrgID).Match(tx, h)
-	if before != nil { // an earlier plan would not know that a person made the host leave
+
+	// Run earlier plans before the write. Afterwards, they could not tell that a user removed the host from a role.
+	if before != nil {
 		if err := CatchUp(tx, hostID); err != nil {
 			return err
 		}
@@ -211,13 +244,13 @@ func withRoles(tx *state.Tx, hostID string, write func() error) error {
 	return assignRoles(tx, hostID, roleCause{before: before})
 }
 
-// errReleases ends a change of roles that a machine caused, and that would remove something from it.
+// errReleases aborts a role change that was caused by a machine's report and would remove a resource.
 var errReleases = errors.New("its facts no longer fit its roles, but following them would remove resources: " +
 	"change a label of the host to confirm that")
 
-// assignRoles gives a host the roles that it should have, with their applications and settings. If nobody waits for the
-// result, a failure is stored as the problem of the host. Errors: Conflict (two roles differ), and those of an
-// installation.
+// assignRoles brings a host's roles up to date, which installs and uninstalls applications and runs handlers. If a
+// user's request is waiting for the result, a failure is returned: Conflict if two roles disagree, or an error from the
+// installation. For a machine's report or a deferred plan, the failure is stored as the membership's problem instead.
 func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
@@ -229,12 +262,14 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 		return nil
 	}
 
-	if err := CatchUp(tx, hostID); err != nil { // it may change the membership
+	// Earlier plans may change the membership, so compute it again after them.
+	if err := CatchUp(tx, hostID); err != nil {
 		return err
 	}
 
 	old, next := p.next(h, cause)
-	if attended := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0); attended {
+	inRequest := !cause.machine && (cause.plan == nil || cause.plan.Sequence == 0) // only stored plans have a sequence
+	if inRequest {
 		if next.Problem != "" && next.Problem != old.Problem {
 			return errRoleConflict(tx, h, next.Problem)
 		}
@@ -242,13 +277,24 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 		return changeMembership(tx, h, old, next, cause)
 	}
 
+	return tryChangeMembership(tx, h, old, next, cause)
+}
+
+// tryChangeMembership is like changeMembership when there is no request to report an error to. If the change is
+// refused, it is undone and the host keeps its old membership, with the reason as its problem.
+func tryChangeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
 	before := tx.Snapshot()
 	err := tx.Atomic(func() error {
-		if err := changeMembership(tx, h, old, next, cause); err != nil || !cause.machine || !releases(tx, before) {
+		if err := changeMembership(tx, h, old, next, cause); err != nil {
 			return err
 		}
 
-		return errReleases
+		// A machine must not be able to remove resources just by reporting different facts.
+		if cause.machine && releasesResource(tx, before) {
+			return errReleases
+		}
+
+		return nil
 	})
 
 	switch code := model.CodeOf(err); {
@@ -263,8 +309,9 @@ func assignRoles(tx *state.Tx, hostID string, cause roleCause) error {
 	return putMembership(tx, old)
 }
 
-// releases reports whether the writes since before remove a resource from any host, now or by a deferred plan.
-func releases(tx *state.Tx, before state.Reader) bool {
+// releasesResource reports whether the writes since before remove a resource from any host, either directly or through
+// a deferred plan.
+func releasesResource(tx *state.Tx, before state.Reader) bool {
 	for _, c := range state.Created[model.Change](tx) {
 		_, earlier := state.Get[model.Change](before, c.ID)
 		if d := (plan.Draft{Tasks: lookup.WithTasks(tx, c).Tasks}); !earlier && c.Rollout == "" && d.FirstRelease() != "" {
@@ -288,24 +335,22 @@ func releases(tx *state.Tx, before state.Reader) bool {
 	return false
 }
 
-// changeMembership uninstalls with the old settings, changes the settings of what stays, and installs with the new
-// ones.
+// changeMembership moves a host from membership old to next. The order of the steps matters: applications are
+// uninstalled while the old roles' settings still apply, and installed only once the new roles' settings do.
 func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.MembershipRow, cause roleCause) error {
 	for _, ctx := range slices.Backward(plan.ContextsByPosition(tx, h.ID)) {
-		if ctx.ByRole && slices.Contains(old.AppIDs, ctx.AppID) && !slices.Contains(next.AppIDs, ctx.AppID) {
-			if err := uninstall(tx, ctx, Trigger{Handlers: true}); err != nil {
-				return err
-			}
+		dropped := ctx.ByRole && slices.Contains(old.AppIDs, ctx.AppID) && !slices.Contains(next.AppIDs, ctx.AppID)
+		if !dropped {
+			continue
+		}
+
+		if err := uninstall(tx, ctx, Trigger{Handlers: true}); err != nil {
+			return err
 		}
 	}
 
-	var keys []string
-	for _, id := range slices.Concat(old.Roles, next.Roles) {
-		if slices.Contains(old.Roles, id) != slices.Contains(next.Roles, id) {
-			keys = appendNew(keys, settingKeys(tx, id)...)
-		}
-	}
-
+	// Storing the membership switches the settings, so the remaining applications run their handlers here.
+	keys := changedRoleKeys(tx, old.Roles, next.Roles)
 	t := Trigger{Handlers: cause.plan == nil || !cause.plan.Unsent}
 	if err := withHandlers(tx, lookup.OwnerOf(h), keys, t, func() error { return putMembership(tx, next) }); err != nil {
 		return err
@@ -316,15 +361,24 @@ func changeMembership(tx *state.Tx, h *model.HostRow, old, next model.Membership
 			continue
 		}
 
-		if _, err := InstallApplication(tx, h.OrgID, h.ID, model.ApplicationContext{
-			Application: lookup.ApplicationName(tx, id),
-			ByRole:      true,
-		}); err != nil {
+		doc := model.ApplicationContext{Application: lookup.ApplicationName(tx, id), ByRole: true}
+		if _, err := InstallApplication(tx, h.OrgID, h.ID, doc); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// changedRoleKeys returns the setting keys of the roles that are in only one of the two lists.
+func changedRoleKeys(r state.Reader, oldRoles, newRoles []string) (keys []string) {
+	for _, id := range slices.Concat(oldRoles, newRoles) {
+		if slices.Contains(oldRoles, id) != slices.Contains(newRoles, id) {
+			keys = appendNew(keys, settingKeys(r, id)...)
+		}
+	}
+
+	return keys
 }
 
 func putMembership(tx *state.Tx, m model.MembershipRow) error {
@@ -339,7 +393,7 @@ func putMembership(tx *state.Tx, m model.MembershipRow) error {
 	return nil
 }
 
-// checkNotOfRole returns Conflict if a role that a host matches gives it an application.
+// checkNotOfRole returns Conflict if a role that the context's host matches assigns the context's application.
 func checkNotOfRole(r state.Reader, ctx *model.ContextRow) error {
 	m := lookup.Membership(r, ctx.HostID)
 	for _, role := range lookup.Roles(r, m.Roles) {
@@ -353,7 +407,7 @@ func checkNotOfRole(r state.Reader, ctx *model.ContextRow) error {
 	return nil
 }
 
-// followMachine changes the roles of a host after its machine has reported something.
+// followMachine updates a host's roles after its machine's properties have changed.
 func followMachine(tx *state.Tx, h *model.HostRow) error {
 	if !roleMatcher(tx, h.OrgID).ReadsMachines() {
 		return nil
@@ -362,8 +416,8 @@ func followMachine(tx *state.Tx, h *model.HostRow) error {
 	return assignRoles(tx, h.ID, roleCause{machine: true})
 }
 
-// FollowFacts changes the roles of hosts that have reported their facts, each in a transaction of its own. Errors are
-// those of the store.
+// FollowFacts updates the roles of hosts that have reported new facts. It starts a transaction only for hosts whose
+// membership is outdated in view. It returns an error only if the store fails.
 func FollowFacts(
 	ctx context.Context, store state.Updater, view *state.View, orgID string, hostIDs []string,
 ) (err error) {

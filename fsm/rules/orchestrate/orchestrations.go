@@ -21,7 +21,9 @@ func CreateOrchestration(tx *state.Tx, orgID string, doc model.Orchestration) (*
 	return o, putOrchestration(tx, o, doc)
 }
 
-// putOrchestration validates a document and stores it in the row.
+// putOrchestration validates a document, resolves the applications and host groups that it names to ids, and stores the
+// result in o. If the name changes, the jobs that run the orchestration are updated. Errors: Invalid, Conflict (the
+// name is taken).
 func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchestration) error {
 	if err := doc.Validate(); err != nil {
 		return err
@@ -30,7 +32,11 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 	if doc.Name != o.Name {
 		old := o.Name
 		o.Name = doc.Name
-		if err := cmp.Or(checkNameFree(tx, o), renameInJobs(tx, o.OrgID, "orchestrations", old, o.Name)); err != nil {
+		if err := checkNameFree(tx, o); err != nil {
+			return err
+		}
+
+		if err := renameInJobs(tx, o.OrgID, "orchestrations", old, o.Name); err != nil {
 			return err
 		}
 	}
@@ -56,16 +62,16 @@ func putOrchestration(tx *state.Tx, o *model.OrchestrationRow, doc model.Orchest
 	return state.Put(tx, o)
 }
 
-// renameInJobs makes the jobs that run an orchestration or a pipeline follow its new name. was is "" for a new one.
-func renameInJobs(tx *state.Tx, orgID, collection, was, is string) error {
-	if was == "" {
+// renameInJobs updates the jobs that run a renamed orchestration or pipeline. oldName is "" for a new object.
+func renameInJobs(tx *state.Tx, orgID, collection, oldName, newName string) error {
+	if oldName == "" {
 		return nil
 	}
 
 	prefix := "organizations/" + lookup.OrganizationName(tx, orgID) + "/" + collection + "/"
 	return replaceJobInputs(tx, orgID, func(input string) string {
-		if input == prefix+was {
-			return prefix + is
+		if input == prefix+oldName {
+			return prefix + newName
 		}
 
 		return input
@@ -89,7 +95,8 @@ func hostgroupIDs(r state.Reader, orgID, field string, groups []model.OrderedHos
 	return ids, nil
 }
 
-// operationRow resolves the names in a valid operation. Error: Invalid.
+// operationRow converts a validated operation to its stored form, and checks that the application and the handler or
+// service that it names exist. i is the operation's index, for error messages. Error: Invalid.
 func operationRow(r state.Reader, orgID string, i int, op model.Operation) (model.OperationRow, error) {
 	none := model.OperationRow{}
 	if op.Action != "" {
@@ -183,7 +190,7 @@ func CloneOrchestration(tx *state.Tx, orgID, id, name string) (*model.Orchestrat
 	return o, state.Put(tx, o)
 }
 
-// checkNotOrchestrated returns Conflict, with a list, if orchestrations or pipelines name the object.
+// checkNotOrchestrated returns Conflict if orchestrations or pipelines refer to an object. The error lists them.
 func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 	using := lookup.SortedByName(state.List[model.OrchestrationRow](r, model.Naming(id)),
 		func(o *model.OrchestrationRow) string { return o.Name })
@@ -199,8 +206,8 @@ func checkNotOrchestrated(r state.Reader, id, kind, name string) error {
 	return e
 }
 
-// PutOrchestrationHandler changes the handler of a name, or creates one if name is "". Errors: NotFound, Invalid,
-// Conflict (the name is taken).
+// PutOrchestrationHandler applies a JSON patch to the named handler of an orchestration, or creates a handler from the
+// patch if name is "". It returns the stored handler. Errors: NotFound, Invalid, Conflict (the name is taken).
 func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte) (model.OrchestrationHandler, error) {
 	none := model.OrchestrationHandler{}
 	o, err := editOrchestration(tx, orgID, id)
@@ -208,7 +215,7 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 		return none, err
 	}
 
-	at := len(o.Handlers)
+	at := len(o.Handlers) // a new handler is appended
 	old := model.OrchestrationHandler{UUID: model.NewID()}
 	if name != "" {
 		if at, err = document.DescribeOrchestrationHandler(o, name); err != nil {
@@ -234,7 +241,7 @@ func PutOrchestrationHandler(tx *state.Tx, orgID, id, name string, patch []byte)
 	}
 
 	if slices.Contains(doc.Triggers, "") {
-		return none, model.Errorf(model.Invalid, "triggers contains an empty text: name a setting key")
+		return none, model.Errorf(model.Invalid, "triggers contains an empty string: specify a setting key")
 	}
 
 	if _, err := document.DescribeOrchestrationHandler(o, doc.Name); err == nil && doc.Name != name {

@@ -1,8 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
-
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -10,9 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CreateOrganization creates an organization with its settings and its signing key. The user creatorID joins the admin
-// group; "" is nobody. With populated it gets an example environment, platform, distribution and application. Errors:
-// Invalid, Conflict (the name is taken).
+// CreateOrganization creates an organization with its settings and keys. If creatorID is not empty, that user becomes
+// its administrator. If populated is set, it also creates an example environment, platform, distribution and
+// application. Errors: Invalid, Conflict (the name is taken).
 func CreateOrganization(
 	tx *state.Tx, doc model.Organization, creatorID string, populated bool,
 ) (*model.OrganizationRow, error) {
@@ -20,7 +18,11 @@ func CreateOrganization(
 		return nil, err
 	}
 
-	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.CheckDrift()); err != nil {
+	if err := checkDefaultWaves(doc.Waves); err != nil {
+		return nil, err
+	}
+
+	if err := doc.CheckDrift(); err != nil {
 		return nil, err
 	}
 
@@ -72,7 +74,11 @@ type named struct {
 // mergeDriftRule returns a rule with the fields that a patch sends. Error: Invalid.
 func mergeDriftRule(old model.DriftRule, patch []byte) (model.DriftRule, error) {
 	rule, err := model.Merge(old, patch)
-	return rule, cmp.Or(err, rule.CheckDrift())
+	if err != nil {
+		return rule, err
+	}
+
+	return rule, rule.CheckDrift()
 }
 
 // checkOrganizationName checks the name of a new or renamed organization. Errors: Invalid, Conflict (the name is
@@ -89,7 +95,9 @@ func checkOrganizationName(r state.Reader, name string) error {
 	return nil
 }
 
-// UpdateOrganization changes name and description. Errors: NotFound, Invalid, Conflict (the name is taken).
+// UpdateOrganization applies a JSON patch to an organization's name, description, drift rule and default waves. Waves
+// are replaced as a whole. A rename also updates the links and jobs that contain the name. Errors: NotFound, Invalid,
+// Conflict (the name is taken).
 func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.OrganizationRow, error) {
 	o, ok := state.Edit[model.OrganizationRow](tx, orgID)
 	if !ok {
@@ -109,7 +117,11 @@ func UpdateOrganization(tx *state.Tx, orgID string, patch []byte) (*model.Organi
 		doc, err := model.Decode[struct {
 			Waves model.Waves `json:"waves"`
 		}](patch)
-		if err := cmp.Or(err, checkDefaultWaves(doc.Waves)); err != nil {
+		if err != nil {
+			return nil, err
+		}
+
+		if err := checkDefaultWaves(doc.Waves); err != nil {
 			return nil, err
 		}
 
@@ -175,7 +187,15 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 		return nil, err
 	}
 
-	if err := cmp.Or(checkDefaultWaves(doc.Waves), doc.Gates.Validate(), doc.CheckDrift()); err != nil {
+	if err := checkDefaultWaves(doc.Waves); err != nil {
+		return nil, err
+	}
+
+	if err := doc.Gates.Validate(); err != nil {
+		return nil, err
+	}
+
+	if err := doc.CheckDrift(); err != nil {
 		return nil, err
 	}
 
@@ -190,65 +210,78 @@ func CreateEnvironment(tx *state.Tx, orgID string, doc model.Environment) (*mode
 	return e, createLinked(tx, e, doc.Settings)
 }
 
-// UpdateEnvironment changes name and description. Errors: NotFound, Invalid, Conflict (the name is taken).
+// UpdateEnvironment applies a JSON patch to an environment's name, description, drift rule, default waves and gates. A
+// rename also updates the links and jobs that refer to the environment. Errors: NotFound, Invalid, Conflict (the name
+// is taken).
 func UpdateEnvironment(tx *state.Tx, orgID, envID string, patch []byte) (*model.EnvironmentRow, error) {
-	if _, err := lookup.EnvironmentByID(tx, orgID, envID); err != nil {
-		return nil, err
-	}
-
-	e, _ := state.Edit[model.EnvironmentRow](tx, envID)
-	n, err := model.Merge(named{e.Name, e.Description}, patch)
+	old, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {
 		return nil, err
 	}
 
-	if e.DriftRule, err = mergeDriftRule(e.DriftRule, patch); err != nil {
+	env, _ := state.Edit[model.EnvironmentRow](tx, envID)
+	if err := patchEnvironmentFields(env, patch); err != nil {
 		return nil, err
 	}
 
-	paced, err := model.Merge(struct {
+	env.Version++
+	oldPath := lookup.Path(tx, old)
+	if env.Name == old.Name {
+		return env, state.Put(tx, env)
+	}
+
+	if err := checkNameFree(tx, env); err != nil {
+		return nil, err
+	}
+
+	// Links to the old path move along and keep their value. Links that already pointed at the new path now resolve, so
+	// their handlers have to run.
+	newPath := lookup.Path(tx, env)
+	err = withLinkHandlers(tx, lookup.OwnerOf(env), nil, func() error {
+		if err := state.Put(tx, env); err != nil {
+			return err
+		}
+
+		if err := moveEnvironmentJobs(tx, orgID, old.Name, env.Name); err != nil {
+			return err
+		}
+
+		return moveLinks(tx, orgID, oldPath, newPath)
+	}, newPath)
+	if err != nil {
+		return nil, err
+	}
+
+	return env, hostVariableChanged(tx, lookup.OwnerOf(env))
+}
+
+// patchEnvironmentFields applies a patch to env, without storing it. Error: Invalid.
+func patchEnvironmentFields(env *model.EnvironmentRow, patch []byte) error {
+	names, err := model.Merge(named{env.Name, env.Description}, patch)
+	if err != nil {
+		return err
+	}
+
+	if env.DriftRule, err = mergeDriftRule(env.DriftRule, patch); err != nil {
+		return err
+	}
+
+	doc, err := model.Merge(struct {
 		Waves model.Waves `json:"waves"`
-	}{e.Waves}, patch)
-	if err := cmp.Or(err, checkDefaultWaves(paced.Waves)); err != nil {
-		return nil, err
-	}
-
-	e.Waves = paced.Waves
-	if e.Gates, err = mergeGates(e.Gates, patch); err != nil {
-		return nil, err
-	}
-
-	old := lookup.Path(tx, e)
-	renamed := n.Name != e.Name
-	oldName := e.Name
-	e.Name = n.Name
-	e.Description = n.Description
-	e.Version++
-	if !renamed {
-		return e, state.Put(tx, e)
-	}
-
-	if err := checkNameFree(tx, e); err != nil {
-		return nil, err
-	}
-
-	is := lookup.Path(tx, e)
-	err = withLinkHandlers(tx, lookup.OwnerOf(e), nil, func() error {
-		if err := state.Put(tx, e); err != nil {
-			return err
-		}
-
-		if err := moveEnvironmentJobs(tx, orgID, oldName, e.Name); err != nil {
-			return err
-		}
-
-		return moveLinks(tx, orgID, old, is)
-	}, is)
+	}{env.Waves}, patch)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	return e, hostVariableChanged(tx, lookup.OwnerOf(e))
+	if err := checkDefaultWaves(doc.Waves); err != nil {
+		return err
+	}
+
+	env.Name = names.Name
+	env.Description = names.Description
+	env.Waves = doc.Waves
+	env.Gates, err = mergeGates(env.Gates, patch)
+	return err
 }
 
 // DeleteEnvironment deletes an environment with its hosts in one transaction. Errors: NotFound, Conflict (InUseError:
@@ -266,8 +299,8 @@ func DeleteEnvironment(tx *state.Tx, orgID, envID string) error {
 	return deleteLinked(tx, e)
 }
 
-// CloneEnvironment copies an environment and its hosts, which are DEFINED (contract section 4.1). Errors: NotFound,
-// Invalid, Conflict.
+// CloneEnvironment copies an environment with its settings and hosts. The copied hosts have no machines (contract
+// section 4.1). Links within the original point into the copy. Errors: NotFound, Invalid, Conflict (the name is taken).
 func CloneEnvironment(tx *state.Tx, orgID, envID, name string) (*model.EnvironmentRow, error) {
 	from, err := lookup.EnvironmentByID(tx, orgID, envID)
 	if err != nil {

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// storeInlineContents moves the contents in the document of an application to where uploads are. They must have been
-// validated.
+// storeInlineContents moves inline file content out of an application's document, and stores it like uploaded content.
+// The caller must have validated it.
 func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 	for i := range a.Document.Files {
 		f := &a.Document.Files[i]
@@ -34,9 +34,9 @@ func storeInlineContents(tx *state.Tx, a *model.ApplicationRow) (err error) {
 	return nil
 }
 
-// carryParts prepares the files and parameters of doc to replace those of an application: it counts their versions,
-// puts back masked defaults, and checks what changed. Error: Invalid.
-func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) error {
+// prepareParts prepares the files and parameters in doc to replace the application's current ones. It increments the
+// version of each changed file and parameter, restores masked defaults, and validates what changed. Error: Invalid.
+func prepareParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) error {
 	old := map[string]model.File{}
 	for _, f := range a.Document.Files {
 		old[f.Name] = f
@@ -53,19 +53,21 @@ func carryParts(tx *state.Tx, a *model.ApplicationRow, doc *model.Application) e
 		st := a.Files[f.Name]
 		st.Version++
 		a.Files[f.Name] = st
-		if !inline { // its delimiter may be new
+
+		// The stored content stays, but has to be valid with a delimiter that may have changed.
+		if !inline {
 			if err := plan.CheckTemplate(tx, a.OrgID, &f, contentOf(tx, a.OrgID, st)); err != nil {
 				return err
 			}
 		}
 	}
 
-	// The files of a page have consecutive numbers.
+	// Pages are formed from consecutive file numbers, so the numbers have to follow the new order.
 	if !slices.IsSortedFunc(doc.Files, func(f, g model.File) int { return position(a, f) - position(a, g) }) {
 		renumberFiles(a, doc.Files)
 	}
 
-	return carryParameters(a, doc)
+	return prepareParameters(a, doc)
 }
 
 // position returns the number of a file. New ones come last.
@@ -77,7 +79,7 @@ func position(a *model.ApplicationRow, f model.File) int {
 	return a.LastFile + 1
 }
 
-// renumberFiles gives files new numbers in their order, if there are enough of them for pages.
+// renumberFiles assigns new, ascending numbers to files. It does nothing if they are too few to be stored in pages.
 func renumberFiles(a *model.ApplicationRow, files []model.File) {
 	if len(files) <= pageSize {
 		return
@@ -92,7 +94,8 @@ func renumberFiles(a *model.ApplicationRow, files []model.File) {
 	}
 }
 
-func carryParameters(a *model.ApplicationRow, doc *model.Application) error {
+// prepareParameters does the work of prepareParts for the parameters.
+func prepareParameters(a *model.ApplicationRow, doc *model.Application) error {
 	var checker jsonschema.Checker
 	for i := range doc.Parameters {
 		p := &doc.Parameters[i]

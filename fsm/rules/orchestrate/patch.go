@@ -13,16 +13,17 @@ import (
 	"github.com/muster-hq/muster/internal/collection/patch"
 )
 
-// Patching says how a host is patched.
+// Patching holds the options for installing package updates on a host.
 type Patching struct {
-	Planned  time.Time     // the host gets the versions that it had reported then
-	Security bool          // only security updates
-	Restart  bool          // restart stale services
-	Reboot   *patch.Reboot // nil: never
+	Planned  time.Time     // install the updates that the host had reported at this time
+	Security bool          // install only security updates
+	Restart  bool          // restart stale services afterwards
+	Reboot   *patch.Reboot // nil means no reboot
 }
 
-// Patch queues the updates of a host. It returns nil if there is nothing to do. Error: Conflict (the host has no agent,
-// its updates are unknown, its machine does not allow patching, or is locked against the reboot).
+// Patch queues one change that upgrades a host's packages, and then optionally restarts stale services and reboots.
+// Held packages are skipped. It returns nil if there is nothing to do. Error: Conflict (the host has no agent, its
+// updates are unknown, its machine does not allow patching, or a reboot is requested while it is locked).
 func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 	if err := checkPatchable(tx, h, p.Reboot != nil); err != nil {
 		return nil, err
@@ -40,7 +41,7 @@ func Patch(tx *state.Tx, h *model.HostRow, p Patching) (*model.Change, error) {
 		}
 	}
 
-	// The tasks have one resource, so that any later patching resolves a failure.
+	// All tasks use the same resource name, so that any later successful patch run resolves a failure.
 	const resource = "updates"
 	d := plan.Draft{Description: "Install updates"}
 	if p.Security {

@@ -9,33 +9,36 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Limits of a maintenance window.
+// Limits for pausing a host.
 const (
 	maxPause       = 30 * 24 * time.Hour
 	maxPauseReason = 200 // bytes
 )
 
-// PauseHost begins or extends the maintenance window of a host. length is like "2h" or "7d". A change that the agent
-// has already continues. Errors: NotFound, Invalid, Conflict (it has a longer one).
+// PauseHost stops sending changes to a host for the given length of time, such as "2h" or "7d", or extends its pause. A
+// change that the agent has already received continues. Errors: NotFound, Invalid, Conflict (the host is already paused
+// for longer).
 func PauseHost(tx *state.Tx, orgID, hostID, length, reason string) error {
 	d := model.ParseDuration(length)
 	if d < time.Second || d > maxPause {
-		return model.Errorf(model.Invalid, "for is %.40q: give the length of the pause, from 1s to 30d, like 2h", length)
+		return model.Errorf(model.Invalid, "for is %.40q: specify the length of the pause, from 1s to 30d, like 2h", length)
 	}
 
 	if len(reason) > maxPauseReason {
-		return model.Errorf(model.Invalid, "reason has %d bytes: give at most %d", len(reason), maxPauseReason)
+		return model.Errorf(model.Invalid, "reason has %d bytes: the maximum is %d", len(reason), maxPauseReason)
 	}
 
 	p := &model.Pause{Until: tx.Now().Add(d).UTC(), Reason: model.PlainText(reason), By: tx.Actor()}
 	return setPause(tx, orgID, hostID, p, p.String())
 }
 
-// ResumeHost ends the maintenance window of a host. Errors: NotFound, Conflict (it has none).
+// ResumeHost ends a host's pause. Errors: NotFound, Conflict (the host is not paused).
 func ResumeHost(tx *state.Tx, orgID, hostID string) error {
 	return setPause(tx, orgID, hostID, nil, "the pause has ended"+AskedBy(tx))
 }
 
+// setPause stores a host's pause, or ends it if p is nil, and writes line to the host's log. It refuses to shorten a
+// pause, which someone else may be relying on. Errors: NotFound, Conflict.
 func setPause(tx *state.Tx, orgID, hostID string, p *model.Pause, line string) error {
 	found, err := lookup.ByID[model.HostRow](tx, orgID, hostID)
 	if err != nil {

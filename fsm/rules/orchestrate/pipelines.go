@@ -1,8 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
-
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
@@ -20,7 +18,8 @@ func CreatePipeline(tx *state.Tx, orgID string, doc model.Pipeline) (*model.Pipe
 	return p, putPipeline(tx, p, doc)
 }
 
-// putPipeline validates a document and stores it in the row.
+// putPipeline validates a document, resolves the objects that its steps name to ids, and stores the result in p. If the
+// name changes, the jobs that run the pipeline are updated. Errors: Invalid, Conflict (the name is taken).
 func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 	if err := doc.Validate(); err != nil {
 		return err
@@ -29,7 +28,11 @@ func putPipeline(tx *state.Tx, p *model.PipelineRow, doc model.Pipeline) error {
 	if doc.Name != p.Name {
 		old := p.Name
 		p.Name = doc.Name
-		if err := cmp.Or(checkNameFree(tx, p), renameInJobs(tx, p.OrgID, "pipelines", old, p.Name)); err != nil {
+		if err := checkNameFree(tx, p); err != nil {
+			return err
+		}
+
+		if err := renameInJobs(tx, p.OrgID, "pipelines", old, p.Name); err != nil {
 			return err
 		}
 	}
@@ -79,7 +82,7 @@ func stepRow(r state.Reader, orgID string, step model.Step) (row model.StepRow, 
 	return row, err
 }
 
-// UpdatePipeline changes the fields of a pipeline that are in patch. The errors are those of CreatePipeline.
+// UpdatePipeline applies a JSON patch to a pipeline. It returns the same errors as CreatePipeline.
 func UpdatePipeline(tx *state.Tx, orgID, id string, patch []byte) (*model.PipelineRow, error) {
 	return EditPipeline(tx, orgID, id, func(doc *model.Pipeline) (err error) {
 		*doc, err = model.Merge(*doc, patch)
@@ -87,8 +90,8 @@ func UpdatePipeline(tx *state.Tx, orgID, id string, patch []byte) (*model.Pipeli
 	})
 }
 
-// EditPipeline stores the document of a pipeline after edit has changed it. The errors are those of edit and of
-// CreatePipeline.
+// EditPipeline calls edit with a pipeline's document, and stores the result. It returns edit's error, or the same
+// errors as CreatePipeline.
 func EditPipeline(tx *state.Tx, orgID, id string, edit func(*model.Pipeline) error) (*model.PipelineRow, error) {
 	found, err := lookup.ByID[model.PipelineRow](tx, orgID, id)
 	if err != nil {
@@ -135,7 +138,7 @@ func DeletePipeline(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// checkNotInPipeline returns Conflict, with a list, if pipelines name the object.
+// checkNotInPipeline returns Conflict if pipelines refer to an object. The error lists them.
 func checkNotInPipeline(r state.Reader, id, kind, name string) error {
 	using := lookup.SortedByName(state.List[model.PipelineRow](r, model.Naming(id)),
 		func(p *model.PipelineRow) string { return p.Name })

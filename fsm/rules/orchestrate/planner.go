@@ -16,34 +16,75 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// How many hosts get their changes in one commit. Larger commits cost less in total, but delay other writes longer.
+// Limits of the batches in which a deferred plan is run. Each batch is one commit. Larger commits cost less in total,
+// but delay other writes for longer.
 const (
-	firstBatch = 8
-	mostBatch  = 40 // a batch grows to this while its commit stays below half of wantBytes
-	wantBytes  = 192 << 10
-	longBatch  = time.Second // after which a batch takes no further host, since other organizations wait for it
+	firstBatch       = 8  // hosts
+	maxBatch         = 40 // hosts
+	targetBatchBytes = 192 << 10
+	maxBatchTime     = time.Second // after this, a batch takes no more hosts, because other organizations are waiting
 )
 
-// Store is the leader's store.
+// Store gives the leader's background tasks access to the replicated state.
 type Store interface {
 	View(ctx context.Context) (*state.View, error)
 	Update(ctx context.Context, fn func(tx *state.Tx) error) error
 }
 
-// Planner queues the changes of deferred plans in batches. Its progress is in rows, so the next leader continues it. It
-// is not safe for concurrent use.
+// Planner is the leader's background task that runs deferred plans, a batch of hosts at a time. It stores its progress
+// with each batch, so the next leader can continue. It is not safe for concurrent use.
 type Planner struct {
 	store Store
-	plans sync.Map           // *batches by key of the deferred plan
+	plans sync.Map           // *planCursor by key of the deferred plan
 	slow  *limits.Background // nil outside of Work
 }
 
-// batches is the progress of a deferred plan.
-type batches struct {
-	hosts []string // ids, sorted
-	next  int
-	size  int // hosts in the next batch
-	most  int // limit of size, lowered when a commit is too large
+// planCursor is a Planner's position in one deferred plan.
+type planCursor struct {
+	hosts   []string // sorted ids of all hosts that the plan may affect
+	next    int      // index of the first host that has not been planned
+	size    int      // number of hosts in the next batch
+	maxSize int      // upper limit of size, lowered when a commit is too large
+}
+
+// newPlanCursor lists the hosts of a deferred plan, and skips the ones that an earlier leader has already planned.
+func newPlanCursor(view *state.View, p *model.DeferredPlan) (*planCursor, error) {
+	scope, err := plan.DeferredScope(view, view, p)
+	if err != nil {
+		return nil, err
+	}
+
+	cursor := &planCursor{size: firstBatch, maxSize: maxBatch}
+	for _, c := range scope.Contexts() {
+		cursor.hosts = append(cursor.hosts, c.HostID)
+	}
+
+	cursor.hosts = slices.Compact(cursor.hosts)
+	if p.Kind == model.DeferredRole {
+		cursor.hosts, _ = outdatedHosts(view, p) // a conflict is later stored as its host's problem
+	}
+
+	if progress, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
+		// Appending a zero byte finds the first id that is greater than After.
+		cursor.next, _ = slices.BinarySearch(cursor.hosts, progress.After+"\x00")
+	}
+
+	return cursor, nil
+}
+
+// advance moves past the hosts that a commit has planned, and adapts the batch size to the commit's size in bytes.
+func (c *planCursor) advance(requested, planned, bytes int) {
+	if planned < requested { // the batch ran out of time
+		c.size = planned
+	}
+
+	c.next += planned
+	switch {
+	case planned == c.size && bytes < targetBatchBytes/2:
+		c.size = min(c.size*2, c.maxSize)
+	case bytes > targetBatchBytes && c.size > 1:
+		c.size = c.size * 3 / 4
+	}
 }
 
 // NewPlanner returns a Planner for one term of leadership.
@@ -54,28 +95,28 @@ func HasDeferredPlans(r state.Reader) bool {
 	return len(state.Keys[model.DeferredPlan](r, model.AllDeferredPlans)) > 0
 }
 
-// Step carries out one batch of the first deferred plan of each organization, and reports whether more is left. Errors
-// are those of the store.
+// Step runs one batch of each organization's oldest deferred plan. It returns the number of hosts that it planned, and
+// whether it found any plan, in which case it should be called again. It returns an error only if the store fails.
 func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 	view, err := e.store.View(ctx)
 	if err != nil {
 		return 0, false, err
 	}
 
-	had := map[string]bool{}
+	visited := map[string]bool{} // by organization id
 	for _, key := range state.Keys[model.DeferredPlan](view, model.AllDeferredPlans) {
 		p, ok := state.Get[model.DeferredPlan](view, key)
-		if !ok || had[p.OrgID] {
+		if !ok || visited[p.OrgID] {
 			continue
 		}
 
-		had[p.OrgID] = true
+		visited[p.OrgID] = true
 		var n int
 		err := e.slow.Do(p.OrgID, func() (err error) {
 			n, err = e.batch(ctx, view, p)
 			return err
 		})
-		if errors.Is(err, limits.ErrPending) {
+		if errors.Is(err, limits.ErrPending) { // the batch is slow, and continues in the background
 			continue
 		}
 
@@ -85,75 +126,52 @@ func (e *Planner) Step(ctx context.Context) (hosts int, more bool, err error) {
 		}
 	}
 
-	return hosts, len(had) > 0, nil
+	return hosts, len(visited) > 0, nil
 }
 
-// batch queues the changes of some hosts, and deletes the deferred plan after the last.
-func (e *Planner) batch(ctx context.Context, view *state.View, p *model.DeferredPlan) (int, error) {
-	known, _ := e.plans.Load(p.Key())
-	w, _ := known.(*batches)
-	if w == nil {
-		scope, err := plan.DeferredScope(view, view, p)
-		if err != nil {
+// batch commits the changes for the next hosts of a deferred plan, and returns how many hosts it planned. If the commit
+// is too large, it plans none and halves the batch size for the next call.
+func (e *Planner) batch(ctx context.Context, view *state.View, p *model.DeferredPlan) (planned int, err error) {
+	cached, _ := e.plans.Load(p.Key())
+	cursor, _ := cached.(*planCursor)
+	if cursor == nil {
+		if cursor, err = newPlanCursor(view, p); err != nil {
 			return 0, err
 		}
 
-		w = &batches{size: firstBatch, most: mostBatch}
-		for _, c := range scope.Contexts() {
-			w.hosts = append(w.hosts, c.HostID)
-		}
-
-		w.hosts = slices.Compact(w.hosts)
-		if p.Kind == model.DeferredRole {
-			w.hosts, _ = outdatedHosts(view, p) // a conflict becomes the problem of its host
-		}
-
-		if m, ok := state.Get[model.DeferredProgress](view, p.Key()); ok {
-			w.next, _ = slices.BinarySearch(w.hosts, m.After+"\x00")
-		}
-
-		e.plans.Store(p.Key(), w)
+		e.plans.Store(p.Key(), cursor)
 	}
 
-	n := min(w.size, len(w.hosts)-w.next)
-	size := 0
-	done := 0
-	err := e.store.Update(ctx, func(tx *state.Tx) (err error) {
+	remaining := cursor.hosts[cursor.next:]
+	hosts := remaining[:min(cursor.size, len(remaining))]
+	commitBytes := 0
+	err = e.store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("")
-		done, err = planBatch(tx, p, w.hosts[w.next:w.next+n], w.next+n == len(w.hosts))
-		size = tx.Size()
+		planned, err = planBatch(tx, p, hosts, len(hosts) == len(remaining))
+		commitBytes = tx.Size()
 		return err
 	})
-
-	switch {
-	case model.CodeOf(err) == model.TooLarge && n > 1:
-		w.size = n / 2
-		w.most = w.size
+	if model.CodeOf(err) == model.TooLarge && len(hosts) > 1 {
+		cursor.size = len(hosts) / 2
+		cursor.maxSize = cursor.size
 		return 0, nil
-	case err != nil:
+	}
+
+	if err != nil {
 		return 0, err
 	}
 
-	if done < n { // they take long to plan
-		w.size = done
-		n = done
-	}
-
-	w.next += n
-	if w.next == len(w.hosts) {
+	cursor.advance(len(hosts), planned, commitBytes)
+	if cursor.next == len(cursor.hosts) {
 		e.plans.Delete(p.Key())
 	}
 
-	if n == w.size && size < wantBytes/2 {
-		w.size = min(w.size*2, w.most)
-	} else if size > wantBytes && w.size > 1 {
-		w.size = w.size * 3 / 4
-	}
-
-	return n, nil
+	return planned, nil
 }
 
-// planBatch queues the changes of hosts from a deferred plan and from those before it. It returns for how many.
+// planBatch queues the changes that the given hosts receive from a deferred plan and from all earlier ones. It returns
+// how many hosts it planned, which is fewer than requested if that takes longer than maxBatchTime. If last is set and
+// all hosts were planned, it also finishes the plan.
 func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (done int, err error) {
 	if _, ok := state.Get[model.DeferredPlan](tx, p.Key()); !ok {
 		return len(hosts), nil // the organization was deleted
@@ -167,12 +185,11 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 	scopes := map[string]*plan.Scope{}
 	start := time.Now()
 	for _, id := range hosts {
-		if done > 0 && time.Since(start) > longBatch {
-			last = false
+		if done > 0 && time.Since(start) > maxBatchTime {
 			break
 		}
 
-		done++
+		// The quota counts only hosts with a machine. See upcomingChanges.
 		if _, ok := state.Get[model.InstanceRow](tx.Before(), id); ok {
 			progress.Given++
 		}
@@ -181,20 +198,28 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 			return 0, err
 		}
 
-		progress.Done = progress.Done + 1
+		done++
+		progress.Done++
 		progress.After = id
 	}
 
-	if !last {
-		return done, state.Put(tx, progress)
+	if last && done == len(hosts) {
+		return done, finishPlan(tx, p, progress.Done)
 	}
 
+	return done, state.Put(tx, progress)
+}
+
+// finishPlan deletes a deferred plan that has reached all its hosts, together with the role and applications that were
+// waiting for that to be deleted, and logs the result.
+func finishPlan(tx *state.Tx, p *model.DeferredPlan, hosts int) error {
 	state.Delete[model.DeferredProgress](tx, p.Key())
 	state.Delete[model.DeferredPlan](tx, p.Key())
 	line := fmt.Sprintf("plan: %s, asked by %s, is carried out for %d hosts",
-		document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, progress.Done)
-	if role, ok := state.Get[model.RoleRow](tx, p.Owner.ID); ok && role.Deleting &&
-		len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
+		document.DescribeDeferred(tx.Untracked(), p).Description, p.Actor, hosts)
+
+	role, ok := state.Get[model.RoleRow](tx, p.Owner.ID)
+	if ok && role.Deleting && len(state.Keys[model.MembershipRow](tx, model.MembersOf(role.ID))) == 0 {
 		deleteRow(tx, role)
 	}
 
@@ -204,11 +229,11 @@ func planBatch(tx *state.Tx, p *model.DeferredPlan, hosts []string, last bool) (
 		}
 	}
 
-	return done, notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
+	return notify.Log(tx, model.OtherLogOf(p.OrgID), "", "", line)
 }
 
-// Work carries out deferred plans until ctx ends or the store fails. wait returns when there may be some. Pauses
-// between batches let requests through. A batch with slow templates delays only its own organization.
+// Work runs Step until ctx ends or the store fails. wait must block until there may be a deferred plan. A batch with
+// slow templates delays only its own organization.
 func (e *Planner) Work(ctx context.Context, wait func(ctx context.Context) error) error {
 	e.slow = &limits.Background{}
 	defer e.slow.Wait()

@@ -146,7 +146,7 @@ func TestLinksToContexts(t *testing.T) {
 		t.Errorf("a rename set off %s", got)
 	}
 
-	// What is locked may still be linked to; what is not there resolves to the default.
+	// A link may point at a locked object, and a link to a missing setting resolves to the default.
 	w.Do(func(tx *state.Tx) error { return orchestrate.LockDistribution(tx, w.Org, distID, true) })
 }
 
@@ -199,7 +199,7 @@ func TestAttachments(t *testing.T) {
 		"distribution": func(tx *state.Tx) error { return orchestrate.DeleteDistribution(tx, w.Org, distID) },
 	} {
 		w.Refused(model.Conflict,
-			what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is that of 2 host(s)`, fn)
+			what+` "`+map[string]string{"platform": p, "distribution": d}[what]+`" is used by 2 host(s)`, fn)
 		var used *orchestrate.InUseError
 		if err := w.Try(fn); !errors.As(err, &used) || len(used.Hosts) != 2 || used.Hosts[0].Name != "h1" {
 			t.Errorf("%s in use: %+v", what, used)

@@ -46,7 +46,7 @@ func TestDeferredPlanCountsItsHostsInTheQuota(t *testing.T) {
 		return err
 	})
 
-	// and neither do those of another environment, though they make the first guess too large
+	// and neither do hosts in another environment, though they make the first guess too large
 	w.Do(func(tx *state.Tx) error {
 		for n := range 25 {
 			name := fmt.Sprint("elsewhere", n)

@@ -58,7 +58,7 @@ func ResetQuota(tx *state.Tx, orgID string) {
 	}
 }
 
-// changesInFlight counts the open changes of an organization, including those of deferred plans.
+// changesInFlight counts an organization's open changes, plus the changes that deferred plans have yet to queue.
 func changesInFlight(r state.Reader, orgID string) int {
 	n := upcomingChanges(r, orgID)
 	for _, host := range state.Keys[model.HostRow](r, model.HostsOfOrganization(orgID)) {
@@ -68,8 +68,8 @@ func changesInFlight(r state.Reader, orgID string) int {
 	return n
 }
 
-// upcomingChanges returns how many hosts are still to get changes of deferred plans. A host that got them early is
-// counted until the plan reaches it.
+// upcomingChanges estimates how many hosts have yet to receive changes from an organization's deferred plans. A host
+// that caught up early is still counted until the Planner reaches it.
 func upcomingChanges(r state.Reader, orgID string) int {
 	n := 0
 	for _, i := range state.List[model.DeferredPlan](r, model.DeferredPlansOf(orgID)) {
@@ -84,8 +84,8 @@ func upcomingChanges(r state.Reader, orgID string) int {
 	return n
 }
 
-// affectedHosts returns how many hosts with an instance a deferred plan may affect. It counts them only if the quota
-// may be exceeded; otherwise the lengths of ranges give an upper bound.
+// affectedHosts returns how many hosts with an instance a deferred plan may affect, for the quota of changes in flight.
+// It returns a cheap upper bound if that already fits the quota, and counts the hosts only otherwise.
 func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	if p.Unsent {
 		return 0
@@ -99,8 +99,8 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	past := tx.Before()
 	scope := plan.NewScope(past, r, p)
 	bound := min(scope.Size(), len(state.Keys[model.InstanceRow](r, model.InstancesOf(p.OrgID))))
-	if len(state.Keys[model.Change](past, model.OpenChanges))+upcomingChanges(past, p.OrgID)+
-		bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
+	inFlightBound := len(state.Keys[model.Change](past, model.OpenChanges)) + upcomingChanges(past, p.OrgID)
+	if inFlightBound+bound <= QuotaOf(past, p.OrgID).ChangesInFlight {
 		return bound
 	}
 
@@ -114,9 +114,9 @@ func affectedHosts(tx *state.Tx, p *model.DeferredPlan) int {
 	return len(hosts)
 }
 
-// CheckQuota returns Forbidden if a transaction would exceed the quota of an organization. Its reads are untracked, or
-// all writes in an organization would conflict; so concurrent transactions may together exceed the quota by what they
-// add.
+// CheckQuota returns Forbidden if the hosts, applications, changes or bytes that a transaction adds would exceed an
+// organization's quota. Call it after the last write. Its reads are untracked, because otherwise all writes in an
+// organization would conflict. Concurrent transactions can therefore exceed the quota slightly.
 func CheckQuota(tx *state.Tx) error {
 	by := map[string]*made{}
 	of := func(orgID string) *made {
@@ -157,7 +157,7 @@ func CheckQuota(tx *state.Tx) error {
 // made counts what a transaction creates in an organization.
 type made struct{ hosts, apps, changes int }
 
-// within compares the counts with the quota.
+// within returns Forbidden if adding the counts to the organization's usage in r would exceed its quota.
 func (m *made) within(r state.Reader, orgID string) error {
 	q := QuotaOf(r, orgID)
 	if m.hosts > 0 {
@@ -174,7 +174,8 @@ func (m *made) within(r state.Reader, orgID string) error {
 		}
 	}
 
-	// Counting the changes of all organizations is faster than counting those of one.
+	// The number of open changes in the whole cluster is a cheap upper bound. Count the organization's own changes only if
+	// that bound exceeds the quota.
 	if m.changes > 0 &&
 		len(state.Keys[model.Change](r, model.OpenChanges))+upcomingChanges(r, orgID)+m.changes > q.ChangesInFlight {
 		return errQuota("changesInFlight", q.ChangesInFlight, m.changes, changesInFlight(r, orgID))
@@ -189,5 +190,5 @@ func errQuota(name string, quota, more, has int) error {
 	}
 
 	return model.Errorf(model.Forbidden, "the organization's quota for %s is %d, it has %d and this would add %d: "+
-		"remove some, or ask an administrator of the site for more", name, quota, has, more)
+		"remove some, or ask a cluster administrator for more", name, quota, has, more)
 }

@@ -169,7 +169,7 @@ func TestRefusals(t *testing.T) {
 		"file moved onto another's path": {model.Invalid, `path "/b" is given twice`, file(`{"path":"/b"}`)},
 		"file with a mode of letters":    {model.Invalid, "octal", file(`{"mode":"rw"}`)},
 		"file into a directory's path":   {model.Invalid, "which is a directory", file(`{"path":"/etc/"}`)},
-		"content that is no template": {model.Invalid, "line 1, column", func(tx *state.Tx) error {
+		"content that is not a template": {model.Invalid, "line 1, column", func(tx *state.Tx) error {
 			return orchestrate.PutFileContent(tx, w.Org, appID, "a", []byte("${"))
 		}},
 		"content of a file that is not": {model.NotFound, `no file "gone"`, func(tx *state.Tx) error {

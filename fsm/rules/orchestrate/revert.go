@@ -69,16 +69,18 @@ func switchesServices(c state.RowChange[model.ContextRow]) bool {
 	return c.Old != nil && c.New != nil && !bytes.Equal(model.ToJSON(c.Old.Services), model.ToJSON(c.New.Services))
 }
 
-// describeEdit returns what a transaction edited, in words and without values.
+// describeEdit returns a title for the rollout of an edit, such as "Change setting port of environment Prod" or "Edit
+// application web". The title never contains values, which may be secret.
 func describeEdit(tx *state.Tx, e *model.Edit) string {
-	const named = 3
+	const maxKeys = 3
 	if e.AppID == "" {
-		text := "Change setting " + strings.Join(e.Keys[:min(len(e.Keys), named)], ", ")
-		if len(e.Keys) > named {
-			text += fmt.Sprintf(" and %d more", len(e.Keys)-named)
+		text := "Change setting " + strings.Join(e.Keys[:min(len(e.Keys), maxKeys)], ", ")
+		if len(e.Keys) > maxKeys {
+			text += fmt.Sprintf(" and %d more", len(e.Keys)-maxKeys)
 		}
 
-		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:] // pairs like environments/Prod
+		// Turn organizations/O/environments/Prod/hosts/web1 into " of host web1 of environment Prod".
+		path := strings.Split(lookup.OwnerPath(tx.Untracked(), e.Owner), "/")[2:]
 		for _, pair := range slices.Backward(slices.Collect(slices.Chunk(path, 2))) {
 			pair[0] = strings.TrimSuffix(pair[0], "s")
 			text += " of " + strings.Join(pair, " ")
@@ -102,16 +104,18 @@ func describeEdit(tx *state.Tx, e *model.Edit) string {
 	return "Edit application " + app.New.Name
 }
 
-// fingerprint returns a digest of what an edit names. Versions do not count, so it is the same again once later edits
-// are reverted. It covers which parts of the values before the edit are secret: if a parameter has stopped hiding them,
-// a revert would reveal them.
+// fingerprint returns a digest of the current state of everything that an edit modified. RevertEdit uses it to detect
+// later edits. It ignores version numbers, so it matches again once the later edits are reverted.
+//
+// The digest also covers which parts of the values in before are secret now. If a parameter no longer hides them, a
+// revert would reveal them.
 func fingerprint(r, before state.Reader, e *model.Edit) string {
 	var parts []any
 	declared := sync.OnceValue(func() map[string]lookup.Declared { return lookup.ParameterSchemas(r, e.Owner) })
 	if a, ok := state.Get[model.ApplicationRow](r, e.AppID); ok {
 		doc := a.Document
 		files := a.Files
-		if len(a.FileIndexes) > 0 { // they stand for thousands of files
+		if len(a.FileIndexes) > 0 { // the digests in FileIndexes already cover the files, of which there may be thousands
 			doc.Files = nil
 			files = nil
 		}
@@ -142,7 +146,7 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	undo, _ := state.Content(tx, orgID, e.Undo)
 	before, err := state.ViewWithUndo(tx.Before(), undo)
 	if err != nil {
-		return fmt.Errorf("read the description before the rollout: %w", err)
+		return fmt.Errorf("read the desired state before the rollout: %w", err)
 	}
 
 	if fingerprint(tx, before, e) != e.After {
@@ -164,7 +168,9 @@ func RevertEdit(tx *state.Tx, orgID string, e *model.Edit) error {
 	return ReplaceApplication(tx, *old)
 }
 
-// restoreSettings writes the settings of an edit as they were before it.
+// restoreSettings resets the settings that an edit modified to their state in before, and deletes the ones that it
+// created. It returns Conflict if the edit only updated the value of a host list, which would be recomputed
+// immediately.
 func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger) error {
 	if len(e.Keys) == 0 {
 		return nil
@@ -201,8 +207,9 @@ func restoreSettings(tx *state.Tx, before state.Reader, e *model.Edit, t Trigger
 	})
 }
 
-// ReplaceApplication stores an earlier or an edited row of an application as its next version, and queues the
-// differences. Errors: NotFound, Invalid, Conflict (it is locked).
+// ReplaceApplication stores an earlier or modified copy of an application's row as its next version, and queues the
+// differences on its hosts. The current row's lock and picture are retained. Errors: NotFound, Invalid,
+// Conflict (it is locked).
 func ReplaceApplication(tx *state.Tx, old model.ApplicationRow) error {
 	current, err := editApplication(tx, old.OrgID, old.ID)
 	if err != nil {

@@ -12,21 +12,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckRoles refuses a transaction that breaks a role from outside: it adds a secret that a machine could then claim,
-// or renames or deletes an environment that a role selects. Call it after the last write, so that no route is
-// forgotten. Errors: Invalid, Conflict.
+// CheckRoles refuses a transaction that breaks a role indirectly: by adding a secret that a machine could obtain
+// through the role, or by renaming or deleting an environment that the role's selector names. Call it after the last
+// write of every request, so that no route can bypass it. Errors: Invalid, Conflict.
 func CheckRoles(tx *state.Tx, orgID string) error {
-	var renamed []string // ids of environments
-	concerned := len(parameterEdits(tx)) > 0 || len(state.Created[model.ApplicationRow](tx)) > 0 ||
-		len(state.Changed[model.SettingRow](tx)) > 0
-	for _, e := range state.Changed[model.EnvironmentRow](tx) {
-		concerned = true
-		if e.Old != nil && e.New != nil && e.Old.Name != e.New.Name {
-			renamed = append(renamed, e.New.ID)
-		}
-	}
-
-	if !concerned || !lookup.OrgKept(tx.Untracked(), orgID) ||
+	if !mayAffectRoles(tx) || !lookup.OrgKept(tx.Untracked(), orgID) ||
 		len(state.Keys[model.RoleRow](tx, model.AssignedRolesOf(orgID))) == 0 {
 		return nil
 	}
@@ -35,17 +25,38 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 		return err
 	}
 
-	for _, envID := range renamed {
-		old := fleet.NewRoleMatcher(tx.Before(), orgID)
-		is := roleMatcher(tx, orgID)
-		for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
-			before := old.Match(tx.Before(), h)
-			after := is.Match(tx.Untracked(), h)
-			for _, role := range is.Roles {
-				if before[role.ID] != after[role.ID] {
-					return model.Errorf(model.Conflict,
-						"the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
-				}
+	for _, env := range state.Changed[model.EnvironmentRow](tx) {
+		if env.Old == nil || env.New == nil || env.Old.Name == env.New.Name {
+			continue
+		}
+
+		if err := checkRolesAfterRename(tx, orgID, env.New.ID); err != nil {
+			return err
+		}
+	}
+
+	return nil
+}
+
+// mayAffectRoles reports whether a transaction has written anything that CheckRoles looks at.
+func mayAffectRoles(tx *state.Tx) bool {
+	return len(parameterEdits(tx)) > 0 ||
+		len(state.Created[model.ApplicationRow](tx)) > 0 ||
+		len(state.Changed[model.SettingRow](tx)) > 0 ||
+		len(state.Changed[model.EnvironmentRow](tx)) > 0
+}
+
+// checkRolesAfterRename returns Conflict if renaming an environment changes which roles its hosts match.
+func checkRolesAfterRename(tx *state.Tx, orgID, envID string) error {
+	oldMatcher := fleet.NewRoleMatcher(tx.Before(), orgID)
+	newMatcher := roleMatcher(tx, orgID)
+	for _, h := range state.List[model.HostRow](tx.Before(), model.ObjectsOf(envID)) {
+		before := oldMatcher.Match(tx.Before(), h)
+		after := newMatcher.Match(tx.Untracked(), h)
+		for _, role := range newMatcher.Roles {
+			if before[role.ID] != after[role.ID] {
+				return model.Errorf(model.Conflict,
+					"the new name of the environment would change the hosts of the role %q: change its selector first", role.Name)
 			}
 		}
 	}
@@ -53,10 +64,11 @@ func CheckRoles(tx *state.Tx, orgID string) error {
 	return nil
 }
 
-// checkRoles checks the selectors, secrets and written settings of the roles that give applications or settings.
+// checkRoles validates all roles that assign applications or settings. Each selector must compile, and a role that
+// machines can select themselves into must not provide secrets. Errors: Invalid, Conflict.
 func checkRoles(tx *state.Tx, orgID string) error {
-	roles := roleMatcher(tx, orgID).Roles
-	for _, role := range roles {
+	matcher := roleMatcher(tx, orgID)
+	for _, role := range matcher.Roles {
 		if role.Err != nil {
 			return model.Errorf(model.Invalid, "the selector of the role %q would not work: %v", role.Name, role.Err)
 		}
@@ -72,17 +84,25 @@ func checkRoles(tx *state.Tx, orgID string) error {
 		}
 	}
 
-	written := map[string]bool{}
+	return checkRoleSettings(tx, matcher)
+}
+
+// checkRoleSettings returns Conflict if a setting that the transaction wrote to a role disagrees with another role of
+// one of its hosts.
+func checkRoleSettings(tx *state.Tx, matcher *fleet.RoleMatcher) error {
+	written := map[string]bool{} // by owner id
 	for _, s := range state.Changed[model.SettingRow](tx) {
 		written[cmp.Or(s.New, s.Old).Owner.ID] = true
 	}
 
-	for _, a := range roles {
-		for _, b := range roles {
-			if written[a.ID] && a.ID != b.ID {
-				if err := checkNoCommonHost(tx, a.RoleRow, b.RoleRow); err != nil {
-					return err
-				}
+	for _, role := range matcher.Roles {
+		for _, other := range matcher.Roles {
+			if !written[role.ID] || role.ID == other.ID {
+				continue
+			}
+
+			if err := checkNoCommonHost(tx, role.RoleRow, other.RoleRow); err != nil {
+				return err
 			}
 		}
 	}
@@ -90,7 +110,7 @@ func checkRoles(tx *state.Tx, orgID string) error {
 	return nil
 }
 
-// checkNoCommonHost returns Conflict if two roles give a key different values, and a host has both.
+// checkNoCommonHost returns Conflict if two roles set a key to different values and some host has both roles.
 func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 	conflict := roleConflict(r, a, b)
 	if conflict == "" {
@@ -106,7 +126,8 @@ func checkNoCommonHost(r state.Reader, a, b *model.RoleRow) error {
 	return nil
 }
 
-// RoleGuard refuses to put hosts into roles whose secrets somebody may not see. It is not safe for concurrent use.
+// RoleGuard keeps a user from putting a host into a role whose secrets the user may not see, because they could then
+// read the secrets on that host. It is not safe for concurrent use.
 type RoleGuard struct {
 	r       state.Reader
 	see     plan.See
@@ -114,20 +135,20 @@ type RoleGuard struct {
 	secrets map[string][]plan.RoleSecret // by the id of the role
 }
 
-// NewRoleGuard returns the RoleGuard for what somebody may see in an organization.
+// NewRoleGuard returns a RoleGuard for a user whose permissions are described by see.
 func NewRoleGuard(r state.Reader, orgID string, see plan.See) *RoleGuard {
 	return &RoleGuard{r, see, roleMatcher(r, orgID), map[string][]plan.RoleSecret{}}
 }
 
-// CheckHost returns Forbidden if a host matches such a role as is, but not as was, which may be nil. The rows need not
-// be stored.
-func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
+// CheckHost returns Forbidden if changing a host from old to updated makes it match a role with secrets that the user
+// may not see. old is nil for a new host. The rows do not have to be stored.
+func (g *RoleGuard) CheckHost(old, updated *model.HostRow) error {
 	var before map[string]fleet.Match
-	if was != nil {
-		before = g.matcher.Match(g.r, was)
+	if old != nil {
+		before = g.matcher.Match(g.r, old)
 	}
 
-	after := g.matcher.Match(g.r, is)
+	after := g.matcher.Match(g.r, updated)
 	for _, role := range g.matcher.Roles {
 		if after[role.ID] != fleet.Matches || before[role.ID] == fleet.Matches {
 			continue
@@ -138,7 +159,8 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 		}
 
 		for _, s := range g.secrets[role.ID] {
-			if (s.Owner.Level != model.LevelEnvironment || s.Owner.ID == is.EnvID()) && !g.see(s.Owner, true) {
+			reachesHost := s.Owner.Level != model.LevelEnvironment || s.Owner.ID == updated.EnvID()
+			if reachesHost && !g.see(s.Owner, true) {
 				return model.Errorf(model.Forbidden, "this would put a host into the role %q, which has secrets that you may "+
 					"not see: ask an administrator of the organization", role.Name)
 			}
@@ -148,7 +170,8 @@ func (g *RoleGuard) CheckHost(was, is *model.HostRow) error {
 	return nil
 }
 
-// CheckToken is CheckHost for each host that a machine can become with an enrollment token.
+// CheckToken applies CheckHost to every host that a machine could become with an enrollment token: a new host with the
+// token's labels, and each host in the token's environment that has no machine yet.
 func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 	if t.HostID == "" {
 		if err := g.CheckHost(nil, &model.HostRow{
@@ -164,14 +187,17 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 			continue
 		}
 
+		enrolled := *h
+		enrolled.Labels = withDefaultLabels(h.Labels, t.Labels)
+
+		// An ordinary token cannot claim a host that already has secrets, so only newly matched roles matter. These two kinds
+		// can, so all of the host's roles are checked.
 		old := h
-		is := *h
-		is.Labels = withDefaultLabels(h.Labels, t.Labels)
-		if t.TakeOver || t.HostID != "" { // other tokens get no host that has secrets
+		if t.TakeOver || t.HostID != "" {
 			old = nil
 		}
 
-		if err := g.CheckHost(old, &is); err != nil {
+		if err := g.CheckHost(old, &enrolled); err != nil {
 			return err
 		}
 	}
@@ -179,7 +205,7 @@ func (g *RoleGuard) CheckToken(t *model.EnrollToken) error {
 	return nil
 }
 
-// withDefaultLabels returns labels with those of defaults that they lack.
+// withDefaultLabels returns the union of labels and defaults, in which labels take precedence.
 func withDefaultLabels(labels, defaults model.Labels) model.Labels {
 	all := model.Labels{}
 	maps.Copy(all, defaults)

@@ -16,8 +16,8 @@ const (
 	maxListedHosts = 1000 // in the deferred plans of the roles of one transaction
 )
 
-// CreateRole creates a role with its settings, and gives the hosts that match its applications and settings. Errors:
-// NotFound (the organization), Invalid, Conflict.
+// CreateRole creates a role with its settings, and assigns it to the hosts that match its selector. Errors: NotFound
+// (the organization), Invalid, Conflict.
 func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func CreateRole(tx *state.Tx, orgID string, doc model.Role) (*model.RoleRow, err
 	return role, planRole(tx, role, role.Assigned, model.DeferredPlan{})
 }
 
-// fillRole validates a document, and copies all but its name and settings to a row.
+// fillRole validates a document, and copies everything except its name and settings to role.
 func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	if err := doc.Validate(); err != nil {
 		return err
@@ -66,8 +66,8 @@ func fillRole(r state.Reader, role *model.RoleRow, doc model.Role) error {
 	return nil
 }
 
-// UpdateRole changes a role, and the hosts that it matches or matched; settings have their own collection. Errors:
-// NotFound, Invalid, Conflict.
+// UpdateRole applies a JSON patch to a role. If its selector or applications change, the hosts that match it now or
+// matched it before are updated. Settings have their own routes. Errors: NotFound, Invalid, Conflict.
 func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, error) {
 	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
@@ -90,7 +90,7 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 		return nil, err
 	}
 
-	role.Assigned = givesSomething(tx, role)
+	role.Assigned = hasAssignments(tx, role)
 	role.Version++
 	if err := state.Put(tx, role); err != nil {
 		return nil, err
@@ -101,21 +101,27 @@ func UpdateRole(tx *state.Tx, orgID, id string, patch []byte) (*model.RoleRow, e
 	return role, planRole(tx, role, changed, model.DeferredPlan{Reselect: reselect})
 }
 
-func givesSomething(r state.Reader, role *model.RoleRow) bool {
+// hasAssignments reports whether a role has applications or settings. Memberships are stored only for such roles.
+func hasAssignments(r state.Reader, role *model.RoleRow) bool {
 	return len(role.AppIDs) > 0 || len(state.Keys[model.SettingRow](r, model.SettingsOf(role.ID))) > 0
 }
 
-// DeleteRole deletes a role with its settings, and uninstalls what only this role gave. Errors: NotFound, Conflict.
+// DeleteRole deletes a role with its settings, and uninstalls the applications that no other role assigns. In a large
+// organization, the role is only marked as deleted until a deferred plan has removed it from its hosts. Errors:
+// NotFound, Conflict.
 func DeleteRole(tx *state.Tx, orgID, id string) error {
 	old, err := lookup.ByID[model.RoleRow](tx, orgID, id)
 	if err != nil {
 		return err
 	}
 
-	if len(state.Keys[model.MembershipRow](tx, model.MembersOf(id)))+
-		len(state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))) > 0 {
+	// Hosts with a membership problem may be waiting for a conflict with this role to go away.
+	members := state.Keys[model.MembershipRow](tx, model.MembersOf(id))
+	blocked := state.Keys[model.MembershipRow](tx, model.MembershipProblemsOf(orgID))
+	if len(members)+len(blocked) > 0 {
+		// Keep the role for now, because its settings are needed to plan how hosts leave it.
 		role := *old
-		role.Deleting = true // hosts need its settings to leave it
+		role.Deleting = true
 		if err := state.Put(tx, &role); err != nil {
 			return err
 		}
@@ -130,15 +136,15 @@ func DeleteRole(tx *state.Tx, orgID, id string) error {
 	return nil
 }
 
-// followRoleSettings follows a write of the settings of a role: the first setting makes the role store its hosts, and
-// any may resolve a conflict that kept hosts out of it.
+// followRoleSettings updates memberships after a role's settings were written. The first or last setting can change
+// whether the role's members are stored at all, and any setting can resolve a conflict that kept hosts out of a role.
 func followRoleSettings(tx *state.Tx, id string, t Trigger) error {
 	role, ok := state.Edit[model.RoleRow](tx, id)
 	if !ok {
 		return nil
 	}
 
-	changed := role.Assigned != givesSomething(tx, role)
+	changed := role.Assigned != hasAssignments(tx, role)
 	if changed {
 		role.Assigned = !role.Assigned
 		if err := state.Put(tx, role); err != nil {
@@ -154,8 +160,8 @@ func plansRolesDirectly(tx *state.Tx, orgID string) bool {
 	return !*deferring(tx) && len(state.Keys[model.HostRow](tx, model.HostsOfOrganization(orgID))) <= maxDirect
 }
 
-// planRole checks the roles after one was written. If that may change hosts, it changes them, or stores p as a deferred
-// plan. A large organization always gets that plan, since its hosts are not read as a part of the transaction.
+// planRole validates all roles after one was written. If changesHosts is set, it also updates the memberships of the
+// organization's hosts: immediately in a small organization, and otherwise by storing p as a deferred plan.
 func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.DeferredPlan) error {
 	if err := checkRoles(tx, role.OrgID); err != nil || !changesHosts {
 		return err
@@ -174,6 +180,8 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 		return nil
 	}
 
+	// Read the hosts untracked, so that this write does not conflict with every change to a host. The result may therefore
+	// be stale, so the plan is stored even if no host seems affected. The Planner finds the hosts again.
 	state.Admit(tx, role.OrgID)
 	r := tx.Untracked()
 	hosts, conflict := outdatedHosts(r, &p)
@@ -187,6 +195,7 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 		}
 	}
 
+	// List the hosts in the plan only while all plans of the transaction together stay small.
 	listed := len(hosts)
 	for _, earlier := range state.Created[model.DeferredPlan](tx) {
 		listed += len(earlier.HostIDs)
@@ -200,8 +209,8 @@ func planRole(tx *state.Tx, role *model.RoleRow, changesHosts bool, p model.Defe
 	return deferPlan(tx, p)
 }
 
-// checkNoRoleGives returns Conflict if a role gives an application.
-func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
+// checkNotAssignedByRole returns Conflict if any role assigns the application.
+func checkNotAssignedByRole(r state.Reader, app *model.ApplicationRow) error {
 	for _, role := range lookup.AssignedRoles(r, app.OrgID) {
 		if slices.Contains(role.AppIDs, app.ID) {
 			return model.Errorf(model.Conflict, "the role %q gives the application %q: remove it from the role first",
@@ -214,15 +223,15 @@ func checkNoRoleGives(r state.Reader, app *model.ApplicationRow) error {
 
 // fleetTables returns the tables of roles, and of what the leader records about the states of hosts.
 func fleetTables() []state.TableDef {
-	states := organizationOptions[model.HostStateRow](inClear, state.AuditNothing,
+	states := organizationOptions[model.HostStateRow](plaintext, state.AuditNothing,
 		func(h *model.HostStateRow) string { return h.OrgID })
 	states.Kind = model.EventHostState
 	states.Unmetered = true
 	states.Note = func(_ state.Reader, h *model.HostStateRow) string { return h.Note }
 	return []state.TableDef{
-		objects[model.RoleRow](inClear),
-		ofOrganization(inClear, state.AuditNothing, func(m *model.MembershipRow) string { return m.OrgID }),
+		objects[model.RoleRow](plaintext),
+		ofOrganization(plaintext, state.AuditNothing, func(m *model.MembershipRow) string { return m.OrgID }),
 		state.Define(states),
-		internal(inClear, state.TableOptions[model.HostCountsRow]{Unmetered: true}),
+		internal(plaintext, state.TableOptions[model.HostCountsRow]{Unmetered: true}),
 	}
 }

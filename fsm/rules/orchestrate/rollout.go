@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// defaultBatch is the batch of a write that only limits failures.
+// defaultBatch is the wave size for a request that specifies a failure limit but no batch.
 const defaultBatch = "10%"
 
 // NewRollout returns the row of a rollout that begins now. It does not store it.
@@ -28,8 +28,9 @@ func NewRollout(tx *state.Tx, orgID string) *model.RolloutRow {
 	}
 }
 
-// SetWaves sets the waves of a new rollout. What the write did not ask for comes from the rollout that it replaces, and
-// then, if it may change several hosts, from the organization.
+// SetWaves decides whether a new rollout proceeds in waves, and stores the waves in ro if it does. w holds the options
+// that the request specified. The others are inherited from the rollout that ro replaces. Failing that, if several is
+// set because the write may change several hosts, they come from the organization's and environments' defaults.
 func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool) {
 	var defaults model.Waves
 	if org, ok := state.Get[model.OrganizationRow](r, ro.OrgID); ok && several {
@@ -39,42 +40,69 @@ func SetWaves(r state.Reader, ro *model.RolloutRow, w model.Waves, several bool)
 		}
 	}
 
-	old, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces))
-	proven := ro.Reverts && ok && old.Replaces == "" // reverting a correction or a revert brings back what had failed
-	if ok && old.Reverts && ro.Reverts {
-		old, ok = state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, old.Replaces))
+	replaced, restoresProven := replacedRollout(r, ro)
+	if replaced != nil && replaced.InWaves() {
+		defaults = replaced.Waves
 	}
 
-	if ok && old.InWaves() {
-		defaults = old.Waves
-	}
-
-	if !proven && w.Batch != model.BatchAll {
+	// A state that was already running on the hosts does not need a canary.
+	if !restoresProven && w.Batch != model.BatchAll {
 		w.Canary = cmp.Or(w.Canary, defaults.Canary)
 	}
 
+	// A revert does not inherit the check or the soak time, because an edit's check need not pass on the earlier state.
+	// Only a replaced rollout can provide a default check: see checkDefaultWaves.
 	if w.Check != "" {
 		ro.Author = w.Author
-	} else if !ro.Reverts && defaults.Check != "" { // the check of an edit need not hold before it
+	} else if !ro.Reverts && defaults.Check != "" {
 		w.Check = defaults.Check
-		ro.Author = old.Author
+		ro.Author = replaced.Author
 	}
 
-	w.Author = (model.JobActor{})
 	if !ro.Reverts {
 		w.Soak = cmp.Or(w.Soak, defaults.Soak)
 	}
 
+	w.Author = model.JobActor{}
 	w.Batch = cmp.Or(w.Batch, defaults.Batch)
 	w.MaxFailures = cmp.Or(w.MaxFailures, defaults.MaxFailures)
-
-	// The changes of a site are held until all are planned, so that each host gets one.
 	w = completeWaves(w)
-	if w.Batch != model.BatchAll || w.Canary != "" || w.Verifies() || len(ro.Environments) > 0 ||
-		ro.Paced || (ro.Site != "" && ro.LastPlan != "") {
+	if needsWaves(ro, w) {
 		ro.Waves = w
 		ro.Active = true
 	}
+}
+
+// replacedRollout returns the rollout whose waves ro inherits, or nil. That is the rollout that ro corrects or reverts.
+// If ro reverts a revert, it is the original rollout.
+//
+// restoresProven reports whether ro reverts an ordinary edit. Reverting a correction or a revert does not count,
+// because that brings back the state that had failed.
+func replacedRollout(r state.Reader, ro *model.RolloutRow) (replaced *model.RolloutRow, restoresProven bool) {
+	replaced, ok := state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, ro.Replaces))
+	if !ok {
+		return nil, false
+	}
+
+	restoresProven = ro.Reverts && replaced.Replaces == ""
+	if ro.Reverts && replaced.Reverts {
+		if replaced, ok = state.Get[model.RolloutRow](r, model.RolloutKey(ro.OrgID, replaced.Replaces)); !ok {
+			return nil, restoresProven
+		}
+	}
+
+	return replaced, restoresProven
+}
+
+// needsWaves reports whether a rollout with the options w has to hold its changes back instead of sending them all
+// immediately.
+func needsWaves(ro *model.RolloutRow, w model.Waves) bool {
+	requested := w.Batch != model.BatchAll || w.Canary != "" || w.Verifies()
+	limitedByEnvironment := len(ro.Environments) > 0 || ro.Paced
+
+	// A site's changes are held until all of them are planned, so that they can be merged into one per host.
+	sitePending := ro.Site != "" && ro.LastPlan != ""
+	return requested || limitedByEnvironment || sitePending
 }
 
 // completeWaves fills in the defaults of the batch and of the limit of failures.
@@ -104,38 +132,36 @@ func environmentWaves(r state.Reader, orgID string) map[string]model.Waves {
 func checkDefaultWaves(w model.Waves) error {
 	if w.Canary != "" {
 		return model.Errorf(model.Invalid,
-			"waves: a canary cannot be the default, since no host is part of every write: name it with the write")
+			"waves: a canary cannot be the default, because no host is part of every change: specify it with each request")
 	}
 
 	if w.Verifies() {
 		return model.Errorf(model.Invalid,
-			"waves: a check or a soak cannot be the default, since none fits every write: give it with the write")
+			"waves: a check or a soak cannot be the default, because none fits every change: specify it with each request")
 	}
 
 	return w.Validate()
 }
 
-// BeginRollout stores ro as the rollout of the changes that a transaction causes, and holds them back if it has waves.
-// Call it after all other writes. It returns false if there are no changes. Errors: Invalid (the write does not concern
-// the canary), Conflict (it would take a paused rollout along), Unavailable.
-func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, error) {
+// BeginRollout stores ro as the rollout of the changes and deferred plans that a transaction has caused. If the rollout
+// has waves, the changes are held until their wave starts. requested holds the request's wave options. Call
+// BeginRollout after all other writes.
+//
+// It returns false and stores no rollout if the transaction changes no host, unless ro is a revert. Errors: Invalid
+// (the canary is not affected), Conflict (the changes would carry a paused rollout's edit to more hosts), Unavailable
+// (an earlier write is still being planned).
+func BeginRollout(tx *state.Tx, ro *model.RolloutRow, requested model.Waves) (bool, error) {
 	if err := supersedeActions(tx, ro.OrgID); err != nil {
 		return false, err
 	}
 
 	changes := OwnChanges(tx)
 	plans := ownPlans(tx)
-	titled := ro.Title != ""
-	switch {
-	case len(plans) > 0:
-		ro.Title = cmp.Or(ro.Title, document.DescribeDeferred(tx, plans[0]).Description)
-	case len(changes) > 0:
-		ro.Title = cmp.Or(ro.Title, changes[0].Description)
-	case !ro.Reverts:
+	if len(changes)+len(plans) == 0 && !ro.Reverts {
 		return false, nil
 	}
 
-	if asked.Canary != "" && !concerns(tx, changes, plans, asked.Canary) {
+	if requested.Canary != "" && !concerns(tx, changes, plans, requested.Canary) {
 		return false, model.Errorf(model.Invalid,
 			"canary: this write does not change that host: name one that a dry run lists")
 	}
@@ -145,32 +171,20 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 		return false, err
 	}
 
-	if ro.Edit != nil && ro.Edit.ContextID == "" && !titled {
-		ro.Title = describeEdit(tx, ro.Edit)
+	if ro.Title == "" {
+		ro.Title = rolloutTitle(tx, ro.Edit, changes, plans)
 	}
 
-	hosts := countHosts(changes, plans)
-	samples := sampleChanges(tx, ro.OrgID, changes, plans)
-	if err := replaceCorrected(tx, ro, samples); err != nil {
+	if err := chooseWaves(tx, ro, requested, changes, plans); err != nil {
 		return false, err
 	}
 
-	if ro.Site != "" && len(plans) > 0 {
-		ro.LastPlan = plans[len(plans)-1].Key()
-	}
-
-	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
+	if err := checkNoLeak(tx, ro); err != nil {
 		return false, err
 	}
 
-	SetWaves(tx.Untracked(), ro, asked, hosts > 1)
-	for _, c := range samples {
-		if err := inheritWaves(tx.Untracked(), ro, c, hosts, asked != model.Waves{}); err != nil {
-			return false, err
-		}
-	}
-
-	if err := cmp.Or(checkNoLeak(tx, ro), state.Put(tx, ro)); err != nil {
+	// The changes will refer to the stored rollout. EnlistOwn can also modify ro, so it is stored again afterwards.
+	if err := state.Put(tx, ro); err != nil {
 		return false, err
 	}
 
@@ -179,6 +193,49 @@ func BeginRollout(tx *state.Tx, ro *model.RolloutRow, asked model.Waves) (bool, 
 	}
 
 	return true, state.Put(tx, ro)
+}
+
+// rolloutTitle returns the default title of a rollout. edit may be nil.
+func rolloutTitle(tx *state.Tx, edit *model.Edit, changes []*model.Change, plans []*model.DeferredPlan) string {
+	switch {
+	case edit != nil && edit.ContextID == "":
+		return describeEdit(tx, edit)
+	case len(plans) > 0:
+		return document.DescribeDeferred(tx, plans[0]).Description
+	case len(changes) > 0:
+		return changes[0].Description
+	}
+
+	return ""
+}
+
+// chooseWaves sets the waves of a new rollout from the request, the defaults, the environments' gates, and the
+// unfinished rollouts whose edits its changes contain.
+func chooseWaves(
+	tx *state.Tx, ro *model.RolloutRow, requested model.Waves, changes []*model.Change, plans []*model.DeferredPlan,
+) error {
+	hosts := countHosts(changes, plans)
+	samples := sampleChanges(tx, ro.OrgID, changes, plans)
+	if err := replaceCorrected(tx, ro, samples); err != nil {
+		return err
+	}
+
+	if ro.Site != "" && len(plans) > 0 {
+		ro.LastPlan = plans[len(plans)-1].Key()
+	}
+
+	if err := MarkPaced(tx, ro, hostsOf(changes), plans); err != nil {
+		return err
+	}
+
+	SetWaves(tx.Untracked(), ro, requested, hosts > 1)
+	for _, c := range samples {
+		if err := inheritWaves(tx.Untracked(), ro, c, hosts, requested != model.Waves{}); err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // countHosts returns how many hosts have one of the changes, or may get one from the plans. A plan counts as several.
@@ -227,8 +284,8 @@ func ownPlans(tx *state.Tx) []*model.DeferredPlan {
 // ChangedHosts returns how many hosts a transaction may change. If it has deferred plans, that is more than one.
 func ChangedHosts(tx *state.Tx) int { return countHosts(OwnChanges(tx), ownPlans(tx)) }
 
-// OwnChanges returns, by number, the changes that a transaction has caused and that belong to no rollout yet. It leaves
-// out those that hosts get in this transaction for earlier writes.
+// OwnChanges returns the changes that a transaction has caused and that do not belong to a rollout yet, ordered by
+// number. It omits changes that were queued only to catch up on earlier writes.
 func OwnChanges(tx *state.Tx) []*model.Change {
 	own := map[string]bool{"": true}
 	for _, p := range state.Created[model.DeferredPlan](tx) {
@@ -248,8 +305,9 @@ func concerns(tx *state.Tx, changes []*model.Change, plans []*model.DeferredPlan
 		})
 }
 
-// checkNoLeak refuses a write in waves while an earlier one with other waves, or with none, is being planned. Its
-// changes are rendered from the newest description, so they would take this write along.
+// checkNoLeak refuses a write with waves while an earlier write with different waves, or none, is still being planned.
+// The earlier write's changes are rendered from the latest desired state, so they would carry this write to hosts
+// outside its waves.
 func checkNoLeak(tx *state.Tx, ro *model.RolloutRow) error {
 	if !ro.InWaves() || tx.IsDryRun() {
 		return nil
@@ -281,14 +339,15 @@ func NewRolloutHost(ro *model.RolloutRow, h *model.HostRow) *model.RolloutHostRo
 	}
 }
 
-// enlist adds a new change to a rollout.
-func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
+// enlist adds a newly queued change to a rollout. It first merges the host's outdated unsent changes into it. It then
+// records the change in the host's row of the rollout, and decides whether the change is held or can be sent now.
+func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (err error) {
 	c := *queued
 	c.Rollout = ro.Key()
 	c.Held = ro.InWaves()
-	needed := true
-	merged := false
-	err := error(nil)
+
+	needed := true  // false if c only reverts something that never reached the host
+	merged := false // true if c became part of an earlier change of the same site
 	if ro.Site == "" {
 		needed, err = takeOver(tx, ro, &c)
 	} else {
@@ -299,45 +358,72 @@ func enlist(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) error {
 		return err
 	}
 
+	// The change is rendered from the latest desired state, so it also delivers edits that were canceled on this host.
 	for _, w := range withdrawnIn(tx.Untracked(), &c) {
 		c.Keys = union(c.Keys, w.Keys)
 	}
 
+	isAction := ro.Action != nil
 	row, ok := state.Edit[model.RolloutHostRow](tx, model.RolloutHostKey(ro.Key(), c.HostID))
 	if !ok {
-		h, _ := state.Get[model.HostRow](tx, c.HostID) // it has just got the change
+		h, _ := state.Get[model.HostRow](tx, c.HostID) // it exists, because it has just received the change
 		row = NewRolloutHost(ro, h)
 		row.First = c.OrderNum
-		row.Linked = ro.Action != nil
-		row.Follows = ro.Action != nil
+
+		// An action reaches a host that it did not select only through a link.
+		row.Linked = isAction
+		row.Follows = isAction
 	}
 
+	// A host on which the action failed does not need the change either, because a retry renders its files again.
+	if !needed || (isAction && row.State == model.RolloutFailed) {
+		if err := agents.DeleteUnsent(tx, &c, model.RolloutCanceled, ""); err != nil {
+			return err
+		}
+
+		return agents.CompareApplied(tx, c.HostID)
+	}
+
+	scheduleChange(row, &c, isAction, tx.Now())
+	if err := state.Put(tx, row); err != nil {
+		return err
+	}
+
+	return state.Put(tx, &c)
+}
+
+// scheduleChange adds c to a host's row of a rollout, and updates the row's state and c.Held to match. isAction is set
+// if the rollout runs an action on selected hosts instead of delivering an edit.
+func scheduleChange(row *model.RolloutHostRow, c *model.Change, isAction bool, now time.Time) {
 	switch {
-	case !needed, ro.Action != nil && row.State == model.RolloutFailed: // a retry renders the files again
-		return cmp.Or(agents.DeleteUnsent(tx, &c, model.RolloutCanceled, ""), agents.CompareApplied(tx, c.HostID))
-	case ro.Action != nil && row.State == model.RolloutRunning:
+	case isAction && row.State == model.RolloutRunning: // it is this host's turn
 		c.Held = false
-	case ro.Action != nil && row.State != model.RolloutPending: // a link gives it another turn
+	case isAction && row.State != model.RolloutPending:
 		c.Held = true
-		row.State = model.RolloutPending
-		row.Follows = true
-		row.Changes = nil
-		row.Reason = ""
-		row.Ended = time.Time{}
-	case ro.Action != nil || c.Held:
+		requeueHost(row)
+	case isAction || c.Held:
 		c.Held = true
 		row.State = model.RolloutPending
 	default:
 		row.State = model.RolloutRunning
-		row.Started = tx.Now()
+		row.Started = now
 	}
 
 	row.Changes = append(row.Changes, c.OrderNum)
 	row.Idle = false
-	return cmp.Or(state.Put(tx, row), state.Put(tx, &c))
 }
 
-// applicationsOf returns the names of the applications in a change with tasks.
+// requeueHost gives another turn to a host that has finished an action. That happens when the host links to a setting
+// that the action later changes on another host.
+func requeueHost(row *model.RolloutHostRow) {
+	row.State = model.RolloutPending
+	row.Follows = true
+	row.Changes = nil
+	row.Reason = ""
+	row.Ended = time.Time{}
+}
+
+// applicationsOf returns the names of the applications that a change's tasks belong to. The tasks must be loaded.
 func applicationsOf(c *model.Change) (names []string) {
 	for i := range c.Tasks {
 		if name := c.Tasks[i].Origin.Application; !slices.Contains(names, name) {
@@ -348,8 +434,8 @@ func applicationsOf(c *model.Change) (names []string) {
 	return names
 }
 
-// WithdrawChanges deletes the unsent changes of a host in a rollout. It also deletes the later changes of the same
-// applications, since they were rendered from the description that the host is not to get.
+// WithdrawChanges deletes the unsent changes that a rollout has queued for a host. It also deletes later changes to the
+// same applications, because they were rendered from a desired state that the host must not receive.
 func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	if err := CatchUp(tx, hostID); err != nil {
 		return err
@@ -380,8 +466,8 @@ func WithdrawChanges(tx *state.Tx, ro *model.RolloutRow, hostID string) error {
 	return agents.CompareApplied(tx, hostID)
 }
 
-// CheckNothingHeld returns Conflict if a later rollout holds back a change of an application that a host's rollout has
-// changed. A revert is rendered from the newest description, so it would take that change along.
+// CheckNothingHeld returns Conflict if a later rollout is holding back a change to an application that row's rollout
+// changed on the host. A revert is rendered from the latest desired state, so it would deliver that change early.
 func CheckNothingHeld(r state.Reader, row *model.RolloutHostRow) error {
 	for _, c := range state.List[model.Change](r, model.OpenChangesOf(row.HostID)) {
 		if c.Rollout == row.Rollout || c.OrderNum < row.First || c.Order != "" {

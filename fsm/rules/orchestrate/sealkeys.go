@@ -12,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// SealKeyOf describes the keys of an organization. Error: NotFound.
+// SealKeyOf describes an organization's encryption key and the progress of its rotation. The result is empty if the
+// organization has no key yet. Error: NotFound.
 func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(r, orgID); err != nil {
 		return model.SealKey{}, err
@@ -39,8 +40,9 @@ func SealKeyOf(r state.Reader, orgID string) (model.SealKey, error) {
 	return doc, nil
 }
 
-// RotateSealKey gives an organization a new data key, and new keys for its agents. A duty seals the existing rows
-// again. Errors: NotFound (the organization, or it has no key yet), Conflict (a rotation is in progress).
+// RotateSealKey replaces an organization's data key and the keys that its agents trust. A background task then
+// reencrypts the existing rows. Errors: NotFound (the organization, or it has no key yet), Conflict (a rotation is in
+// progress).
 func RotateSealKey(tx *state.Tx, orgID string) (model.SealKey, error) {
 	if _, err := lookup.OrganizationByID(tx, orgID); err != nil {
 		return model.SealKey{}, err
@@ -69,7 +71,8 @@ func SealingKeyOf(r state.Reader, orgID string) (model.SealingKey, error) {
 	return model.SealingKey{Recipient: recipient, Generation: row.Public.Generation}, err
 }
 
-// openSealed returns the value of a sealed setting. Error: Invalid.
+// openSealed decrypts a value that a client encrypted for this setting with the organization's public key. Error:
+// Invalid.
 func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage, error) {
 	var secrets [][]byte
 	if row, ok := state.Get[model.OrgKey](tx.Untracked(), o.OrgID); ok {
@@ -78,7 +81,8 @@ func openSealed(tx *state.Tx, o model.Owner, key, text string) (json.RawMessage,
 
 	state.Admit(tx, o.OrgID)
 
-	// The keys stand for the organization, whose name may change.
+	// The value is bound to the setting's path without the organization, whose name may change. The keys already identify
+	// the organization.
 	path := strings.SplitN(lookup.OwnerPath(tx, o)+"/settings/"+key, "/", 3)
 	value, err := seal.OpenSetting(secrets, path[len(path)-1], text)
 	if err != nil {

@@ -31,8 +31,8 @@ func createSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
 	return checkLinkCycles(tx, o, docs)
 }
 
-// settingWriter validates and stores settings of one owner. It is valid in a transaction as long as only settings are
-// written.
+// settingWriter validates and stores the settings of one owner. It caches what it reads, so use it only while the
+// transaction writes nothing but settings.
 type settingWriter struct {
 	owner     model.Owner
 	chain     plan.Chain
@@ -41,9 +41,9 @@ type settingWriter struct {
 	above     map[string][]string // sorted setting keys of the owners above, by their ids; nil: look up single settings
 }
 
-// manySettings is the number of settings from which on the keys of each owner above are read at once: that is one read
-// to verify instead of one per setting, but the write is repeated if any setting there is added or deleted at the same
-// time.
+// manySettings is the number of settings from which BulkSettings reads all keys of each parent owner up front. The
+// commit then has one read to verify per parent instead of one per setting, but it conflicts with any setting that is
+// added to or deleted from a parent at the same time.
 const manySettings = 8
 
 func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
@@ -54,7 +54,7 @@ func newSettingWriter(r state.Reader, o model.Owner) settingWriter {
 	}
 }
 
-// readAbove loads the setting keys of the owners above.
+// readAbove loads the setting keys of the owners that p.owner inherits from.
 func (p *settingWriter) readAbove(r state.Reader) {
 	p.above = map[string][]string{}
 	for _, above := range p.chain.Owners {
@@ -64,13 +64,14 @@ func (p *settingWriter) readAbove(r state.Reader) {
 	}
 }
 
-// put creates a setting, or replaces old, and returns the row.
+// put validates and stores a setting, and returns the stored row. old is the row that it replaces, or nil. It does not
+// run handlers or check for link cycles. Errors: Invalid, Conflict (an inherited setting with this key is final).
 func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingRow) (*model.SettingRow, error) {
 	if err := doc.Validate(); err != nil {
 		return nil, err
 	}
 
-	kept, err := p.fillValue(tx, &doc, old)
+	unchecked, err := p.fillValue(tx, &doc, old)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +80,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		return nil, err
 	}
 
-	if err := p.checkValue(tx, &doc, kept); err != nil {
+	if err := p.checkValue(tx, &doc, unchecked); err != nil {
 		return nil, err
 	}
 
@@ -93,7 +94,7 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 		Schema:    doc.Schema,
 		Hosts:     doc.Hosts,
 		Sealed:    doc.Sealed,
-		Generated: kept && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
+		Generated: unchecked && old != nil && old.Generated && bytes.Equal(old.Value, doc.Value),
 	}
 
 	if string(row.Schema) == "null" {
@@ -110,14 +111,15 @@ func (p *settingWriter) put(tx *state.Tx, doc model.Setting, old *model.SettingR
 	return row, state.Put(tx, row)
 }
 
-// fillValue sets the value that hosts, generate, sealed or masks stand for. It reports whether no schema may be checked
-// against it: the sender may not know it, or it will change.
+// fillValue sets doc.Value if the client did not send it literally: it evaluates a host selector, generates a secret,
+// decrypts a sealed value, or restores masked secrets from old. It reports whether the value must not be checked
+// against a schema, because the client may not know the value or because it will change later.
 func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.SettingRow) (unchecked bool, err error) {
 	if err := p.checkValueBesideSource(tx, doc, old); err != nil {
 		return false, err
 	}
 
-	// comparing them would let anybody test a guess
+	// A literal value replaces a sealed one. Comparing the two would let anyone test a guess.
 	if doc.Sealed != "" && len(doc.Value) > 0 && string(doc.Value) != lookup.Mask {
 		doc.Sealed = ""
 	}
@@ -144,21 +146,24 @@ func (p *settingWriter) fillValue(tx *state.Tx, doc *model.Setting, old *model.S
 	return false, nil
 }
 
-// checkValueBesideSource returns Invalid if a sender states a value and hosts or sealed, since one of them would be
-// lost. Responses have both, so it accepts a half that is unchanged, and the copy of another setting or version.
+// checkValueBesideSource returns Invalid if a client sends a value together with hosts or sealed, because one of them
+// would be lost. API responses contain both, however, and clients send those back. So it accepts a document in which
+// one of the two is unchanged, and a copy of another setting or version.
 func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting, old *model.SettingRow) error {
 	if old == nil {
 		old = &model.SettingRow{}
 	}
 
+	isCopy := doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID))
 	switch {
 	case doc.Hosts+doc.Sealed == "", len(doc.Value) == 0, string(doc.Value) == lookup.Mask:
-	case doc.Version != 0 && (doc.Version != old.Version || (doc.UUID != "" && doc.UUID != old.ID)),
-		isImporting(tx.Untracked(), p.owner.OrgID):
+		return nil
+	case isCopy, isImporting(tx.Untracked(), p.owner.OrgID):
+		return nil
 	case doc.Sealed != "" && doc.Sealed != old.Sealed:
 		return model.Errorf(model.Invalid, "setting %q has sealed and value: keep one", doc.Key)
 	case doc.Hosts != "" && (old.Hosts == "" || !sameJSON(doc.Value, old.Value)):
-		// An old value that is no list may be a secret to guess.
+		// Compare the values only if the old one is a host list. Any other value may be a secret that the client is guessing.
 		return model.Errorf(model.Invalid,
 			"setting %q gets its value from hosts: leave out value, or to write one, leave out hosts", doc.Key)
 	}
@@ -166,8 +171,8 @@ func (p *settingWriter) checkValueBesideSource(tx *state.Tx, doc *model.Setting,
 	return nil
 }
 
-// keepSecret puts back the secrets for which the value has masks, and reports whether there were any. They stay secret,
-// since their sender may not be allowed to see them. Error: Invalid.
+// keepSecret replaces the masks in doc.Value with the secrets in old, and reports whether there were any. The restored
+// parts must remain secret under the new schema, because the client may not be allowed to see them. Error: Invalid.
 func (p *settingWriter) keepSecret(r state.Reader, doc *model.Setting, old *model.SettingRow) (bool, error) {
 	if !bytes.Contains(doc.Value, []byte(lookup.MaskText)) {
 		return false, nil
@@ -215,11 +220,12 @@ func replaceSetting(
 	}
 
 	// No masking: the caller sent the value.
-	made, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{})
-	return made, nil
+	stored, _ := lookup.ShowSetting(row, lookup.ParameterSchema(tx, o, row.Name), lookup.Show{})
+	return stored, nil
 }
 
-// checkNotFinal returns Conflict if a setting above cannot be overridden (contract section 4.3).
+// checkNotFinal returns Conflict if p.owner inherits a setting with this key that is final, which means that it cannot
+// be overridden (contract section 4.3).
 func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 	for _, above := range p.chain.Owners {
 		if above.ID == p.owner.ID {
@@ -227,6 +233,8 @@ func (p *settingWriter) checkNotFinal(r state.Reader, key string) error {
 		}
 
 		at := model.SettingKey(above.ID, key)
+
+		// If readAbove has listed the keys, avoid adding a read of a missing row to the commit.
 		if p.above != nil {
 			if _, there := slices.BinarySearch(p.above[above.ID], at); !there {
 				continue
@@ -261,8 +269,9 @@ func CreateSetting(tx *state.Tx, o model.Owner, doc model.Setting, t Trigger) (m
 	return replaceSetting(tx, o, doc, nil, t)
 }
 
-// UpdateSetting changes a setting and runs the handlers for its key, which cannot change. A masked secret keeps its
-// value. Errors: NotFound, Invalid, Conflict (one above is final, the owner is locked).
+// UpdateSetting applies a JSON patch to a setting and runs the handlers for its key. The key cannot change. A secret
+// that is omitted or sent masked keeps its value. Errors: NotFound, Invalid, Conflict (an inherited setting is final,
+// or the owner is locked).
 func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trigger) (model.Setting, error) {
 	if err := checkOwner(tx, o); err != nil {
 		return model.Setting{}, err
@@ -297,17 +306,19 @@ func UpdateSetting(tx *state.Tx, o model.Owner, key string, patch []byte, t Trig
 	return replaceSetting(tx, o, doc, old, t)
 }
 
-// replaceSource removes from a merged document the old source of its value, if another one was sent.
+// replaceSource resolves which source a merged document takes its value from. If the patch sent a new source, the
+// stored one is removed, so that the document does not end up with two.
 func replaceSource(doc *model.Setting, sent model.Setting) {
-	supplied := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
-	if supplied {
+	computed := sent.Hosts != "" || sent.Sealed != "" || sent.Generate != 0
+	if computed {
 		doc.Value = sent.Value
 		doc.Link = sent.Link
 		doc.Property = sent.Property
 		doc.Version = sent.Version
 	}
 
-	if supplied || (len(sent.Value) > 0 && string(sent.Value) != lookup.Mask) || sent.Link != "" || sent.Property != "" {
+	hasValue := len(sent.Value) > 0 && string(sent.Value) != lookup.Mask
+	if computed || hasValue || sent.Link != "" || sent.Property != "" {
 		doc.Hosts = sent.Hosts
 		doc.Sealed = sent.Sealed
 	}
@@ -329,69 +340,81 @@ func DeleteSetting(tx *state.Tx, o model.Owner, key string, t Trigger) error {
 	})
 }
 
-// BulkSettings creates and updates the listed settings, and deletes the others unless noDelete. A handler for several
-// keys runs once. Masked secrets keep their values. Errors: NotFound (the owner), Invalid, Conflict (one above is
-// final, the owner is locked).
+// BulkSettings creates or replaces the listed settings of an owner. Unless noDelete is set, it also deletes the owner's
+// other settings. A handler for several of the keys runs only once, and masked secrets keep their values. Errors:
+// NotFound (the owner), Invalid, Conflict (an inherited setting is final, or the owner is locked).
 func BulkSettings(tx *state.Tx, o model.Owner, docs []model.Setting, noDelete bool, t Trigger) error {
 	if err := checkOwner(tx, o); err != nil {
 		return err
 	}
 
 	keys := make([]string, 0, len(docs))
-	listed := make(map[string]struct{}, len(docs))
+	listed := make(map[string]bool, len(docs))
 	for _, doc := range docs {
-		if _, twice := listed[doc.Key]; twice {
+		if listed[doc.Key] {
 			return model.Errorf(model.Invalid, "setting %q is given twice: keep one", doc.Key)
 		}
 
 		keys = append(keys, doc.Key)
-		listed[doc.Key] = struct{}{}
+		listed[doc.Key] = true
 	}
 
+	// List the owner's settings only if necessary, because that conflicts with concurrent writes to other keys.
 	var deleted []string
-	if !noDelete { // otherwise concurrent writes of other keys do not conflict
-		for _, at := range state.Keys[model.SettingRow](tx, model.SettingsOf(o.ID)) {
-			key := strings.TrimPrefix(at, model.SettingKey(o.ID, ""))
-			if _, stays := listed[key]; !stays {
-				deleted = append(deleted, key)
-			}
-		}
+	if !noDelete {
+		deleted = unlistedKeys(tx, o.ID, listed)
 	}
 
-	return withHandlers(tx, o, append(slices.Clone(keys), deleted...), t, func() error {
+	return withHandlers(tx, o, append(keys, deleted...), t, func() error {
 		for _, key := range deleted {
 			state.Delete[model.SettingRow](tx, model.SettingKey(o.ID, key))
 		}
 
-		at := newSettingWriter(tx, o)
-		if len(docs) >= manySettings {
-			at.readAbove(tx)
-		}
-
-		for _, doc := range docs {
-			old, _ := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key))
-			if _, err := at.put(tx, doc, old); err != nil {
-				return err
-			}
-		}
-
-		return checkLinkCycles(tx, o, docs)
+		return putSettings(tx, o, docs)
 	})
 }
 
-// moveLinks rewrites the links of an organization, and the inputs of its jobs, that contain a path that changes.
-func moveLinks(tx *state.Tx, orgID, was, is string) error {
-	if err := moveJobInputs(tx, orgID, was, is); err != nil {
+// unlistedKeys returns the keys of an owner's settings that are not in listed.
+func unlistedKeys(r state.Reader, ownerID string, listed map[string]bool) (keys []string) {
+	for _, rowKey := range state.Keys[model.SettingRow](r, model.SettingsOf(ownerID)) {
+		if key := strings.TrimPrefix(rowKey, model.SettingKey(ownerID, "")); !listed[key] {
+			keys = append(keys, key)
+		}
+	}
+
+	return keys
+}
+
+// putSettings creates or replaces settings of an owner, without running handlers.
+func putSettings(tx *state.Tx, o model.Owner, docs []model.Setting) error {
+	writer := newSettingWriter(tx, o)
+	if len(docs) >= manySettings {
+		writer.readAbove(tx)
+	}
+
+	for _, doc := range docs {
+		old, _ := state.Get[model.SettingRow](tx, model.SettingKey(o.ID, doc.Key))
+		if _, err := writer.put(tx, doc, old); err != nil {
+			return err
+		}
+	}
+
+	return checkLinkCycles(tx, o, docs)
+}
+
+// moveLinks updates an organization's link settings and job inputs after an object has moved from oldPath to newPath.
+func moveLinks(tx *state.Tx, orgID, oldPath, newPath string) error {
+	if err := moveJobInputs(tx, orgID, oldPath, newPath); err != nil {
 		return err
 	}
 
 	for _, key := range state.Keys[model.SettingRow](tx, model.LinksOf(orgID)) {
 		row, ok := state.Edit[model.SettingRow](tx, key)
-		if !ok || !strings.HasPrefix(row.Link, was+"/") {
+		if !ok || !strings.HasPrefix(row.Link, oldPath+"/") {
 			continue
 		}
 
-		row.Link = is + strings.TrimPrefix(row.Link, was)
+		row.Link = newPath + strings.TrimPrefix(row.Link, oldPath)
 		row.Version++
 		if err := state.Put(tx, row); err != nil {
 			return err
@@ -401,18 +424,18 @@ func moveLinks(tx *state.Tx, orgID, was, is string) error {
 	return nil
 }
 
-// pointLinksIntoCopy changes the links that the transaction created: those that lead to or below the original lead into
-// its copy.
+// pointLinksIntoCopy completes a clone. Any link that the transaction created and that points into the original is
+// redirected to the same place in the copy.
 func pointLinksIntoCopy(tx *state.Tx, original, copied state.Row) error {
 	old := lookup.Path(tx, original)
-	is := lookup.Path(tx, copied)
+	copyPath := lookup.Path(tx, copied)
 	for _, l := range AddedLinks(tx) {
 		if !strings.HasPrefix(l.New.Link, old+"/") {
 			continue
 		}
 
 		row, _ := state.Edit[model.SettingRow](tx, l.New.Key())
-		row.Link = is + strings.TrimPrefix(row.Link, old)
+		row.Link = copyPath + strings.TrimPrefix(row.Link, old)
 		if err := state.Put(tx, row); err != nil {
 			return err
 		}

@@ -81,7 +81,7 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 		return err
 	})
 
-	// Of several applications one that accepts it is enough, where it may be meant for any.
+	// A setting that may be meant for any of several applications is valid if one of them accepts it.
 	w.App(`{"name": "two", "parameters": [{"name": "Port", "key": "port", "schema": {"type": "string"}}]}`)
 	w.Do(set(org, `{"key": "port", "value": "http"}`))
 	w.Refused(model.Invalid, "an integer is required", set(ctx, `{"key": "port", "value": "http"}`))
@@ -93,7 +93,7 @@ func TestValuesMatchTheirSchemas(t *testing.T) {
 		set(w.Owner(model.LevelHost, w.Host("h3")), `{"key": "port", "value": []}`))
 }
 
-// A concurrent write of other keys is no conflict, unless the request deletes unlisted keys.
+// A concurrent write of other keys does not conflict, unless the request deletes unlisted keys.
 func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -135,7 +135,7 @@ func TestBulkWritesOfOtherKeysAreNoConflict(t *testing.T) {
 	}
 }
 
-// What was read with obfuscate can be sent back: the secret stays, whether its own schema or a parameter makes it one.
+// A masked value can be sent back and keeps its secret, whether its own schema or a parameter makes it secret.
 func TestTheMaskOfASecretChangesNothing(t *testing.T) {
 	t.Parallel()
 	w := rulestest.New(t)

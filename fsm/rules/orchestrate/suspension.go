@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"errors"
 
 	"github.com/muster-hq/muster/fsm/model"
@@ -25,9 +24,12 @@ func Suspend(tx *state.Tx, org *model.OrganizationRow, reason string) (model.Sus
 	}
 
 	o.Suspended = &s
-	o.Version = o.Version + 1
-	return s, cmp.Or(state.Put(tx, &o),
-		notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason))
+	o.Version++
+	if err := state.Put(tx, &o); err != nil {
+		return s, err
+	}
+
+	return s, notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was suspended: "+reason)
 }
 
 // Resume ends the suspension of an organization. Error: Conflict (it is not suspended).
@@ -39,6 +41,10 @@ func Resume(tx *state.Tx, org *model.OrganizationRow) error {
 	o := *org
 	o.Suspended = nil
 	o.Resumed = tx.Now()
-	o.Version = o.Version + 1
-	return cmp.Or(state.Put(tx, &o), notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was resumed"))
+	o.Version++
+	if err := state.Put(tx, &o); err != nil {
+		return err
+	}
+
+	return notify.Log(tx, model.NotificationLogOf(o.ID), "", "", "the organization was resumed")
 }

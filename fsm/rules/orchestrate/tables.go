@@ -12,40 +12,45 @@ import (
 type storage int
 
 const (
-	inClear storage = iota
-	sealed          // encrypted with the organization's data key
-	hashed          // in clear, since only digests of secrets are stored, but masked by the tools that inspect a data directory
+	plaintext storage = iota
+	// sealed rows are encrypted with the organization's data key.
+	sealed
+	// hashed rows contain only digests of secrets. They are stored in plaintext, but the tools that inspect a data
+	// directory mask them.
+	hashed
 )
 
-// Tables returns all tables. Rows of organizations produce events and audit records. Settings and applications are
-// sealed as a whole, since a parameter may become secret later.
+// Tables returns the definitions of all tables in the replicated state. Settings and applications are always encrypted
+// as a whole, because a parameter may become secret later.
 func Tables() []state.TableDef {
 	return state.WithPaths(append(tables(), fleetTables()...), lookup.URLPath)
 }
 
+// tables lists the tables other than fleetTables. Each entry says whether its rows are encrypted, whether writing them
+// produces events and audit records, and whether they are kept on disk instead of in memory.
 func tables() []state.TableDef {
 	return []state.TableDef{
-		objects[model.ApplicationKeyRow](inClear), applications(),
-		objects[model.RpmModuleRow](inClear), objects[model.GitRow](sealed),
+		objects[model.ApplicationKeyRow](plaintext), applications(),
+		objects[model.RpmModuleRow](plaintext), objects[model.GitRow](sealed),
 		objects[model.DistributionRow](sealed), objects[model.PlatformRow](sealed),
-		objects[model.EnvironmentRow](inClear), objects[model.HostRow](inClear),
-		objects[model.HostgroupRow](inClear), objects[model.OrchestrationRow](sealed),
+		objects[model.EnvironmentRow](plaintext), objects[model.HostRow](plaintext),
+		objects[model.HostgroupRow](plaintext), objects[model.OrchestrationRow](sealed),
 		objects[model.JobRow](sealed), objects[model.WebhookRow](sealed),
-		objects[model.NotificationRow](sealed), objects[model.PipelineRow](inClear),
+		objects[model.NotificationRow](sealed), objects[model.PipelineRow](plaintext),
 
 		ofOrganization(sealed, state.AuditContent, func(o *model.OrganizationRow) string { return o.ID }),
-		ofOrganization(inClear, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(c *model.PlatformContextRow) string { return c.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(c *model.DistributionContextRow) string { return c.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(c *model.ContextRow) string { return c.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(c *model.PlatformContextRow) string { return c.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(c *model.DistributionContextRow) string { return c.OrgID }),
 		ofOrganization(sealed, state.AuditContent, func(s *model.SettingRow) string { return s.Owner.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(g *model.GroupRow) string { return g.Owner.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(i *model.InvitationRow) string { return i.Owner.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(t *model.EnrollToken) string { return t.OrgID }),
-		ofOrganization(inClear, state.AuditContent, func(d *model.DiscoveryRow) string { return d.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(g *model.GroupRow) string { return g.Owner.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(i *model.InvitationRow) string { return i.Owner.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(i *model.InstanceRow) string { return i.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(t *model.EnrollToken) string { return t.OrgID }),
+		ofOrganization(plaintext, state.AuditContent, func(d *model.DiscoveryRow) string { return d.OrgID }),
 		quotas(),
 		complianceErrors(), notApplied(), waivers(), questions(),
-		ofOrganization(inClear, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
+		ofOrganization(plaintext, state.AuditName, func(a *model.Agent) string { return a.OrgID }),
 		ofOrganization(sealed, state.AuditNothing, func(w *model.MachineWork) string { return w.OrgID }),
 
 		// The inventory produces no events: one run changes the documents of thousands of hosts.
@@ -74,13 +79,13 @@ func tables() []state.TableDef {
 			Masked: []string{"selector", "hosts", "answered", "failed"},
 			Sealed: func(_ state.Reader, r *model.RunRow) string { return r.OrgID },
 		}),
-		define(inClear, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
+		define(plaintext, state.TableOptions[model.DesignRow]{Audit: state.AuditContent}),
 
 		// Logins produce no events.
-		define(inClear, state.TableOptions[model.UserRow]{Event: userEvent, Audit: state.AuditContent}),
+		define(plaintext, state.TableOptions[model.UserRow]{Event: userEvent, Audit: state.AuditContent}),
 		define(hashed, state.TableOptions[model.SessionRow]{}),
 		define(sealed, state.TableOptions[model.TOTPRow]{}),
-		define(inClear, state.TableOptions[model.IdentityRow]{}),
+		define(plaintext, state.TableOptions[model.IdentityRow]{}),
 		define(hashed, state.TableOptions[model.FileLinkRow]{}),
 
 		// Internal tables.
@@ -88,7 +93,7 @@ func tables() []state.TableDef {
 			Event:  changeEvent,
 			Sealed: func(_ state.Reader, c *model.Change) string { return c.OrgID },
 		}, model.OpenChanges)),
-		internal(inClear, state.TableOptions[model.Presence]{Event: presenceEvent}),
+		internal(plaintext, state.TableOptions[model.Presence]{Event: presenceEvent}),
 		internal(sealed, state.TableOptions[model.OrgKey]{
 			Sealed: func(_ state.Reader, k *model.OrgKey) string { return k.OrgID },
 		}),
@@ -119,26 +124,26 @@ func tables() []state.TableDef {
 		}, model.UnclosedHostSessions, model.OpenSessionsOfHost(""))),
 		internal(sealed, state.TableOptions[model.LoginKeys]{}),
 		ofOrganization(sealed, state.AuditNothing, func(r *model.StoredRequestRow) string { return r.OrgID }),
-		internal(inClear, state.TableOptions[model.GateUseRow]{}),
+		internal(plaintext, state.TableOptions[model.GateUseRow]{}),
 		internal(hashed, state.TableOptions[model.RegistrationRow]{}),
-		internal(inClear, state.TableOptions[model.LastUseRow]{}),
-		internal(inClear, state.TableOptions[model.AgentSync]{}),
-		internal(inClear, state.TableOptions[model.AlertMark]{}),
-		internal(inClear, state.TableOptions[model.UnlistedDrift]{}),
-		internal(inClear, state.TableOptions[model.ChangeCounter]{}),
-		internal(inClear, onDisk(state.TableOptions[model.Order]{}, model.OpenOrders)),
-		internal(inClear, onDisk(state.TableOptions[model.RequestRow]{})),
-		internal(inClear, state.TableOptions[model.RequestMark]{}),
-		internal(inClear, state.TableOptions[model.DeferredCounter]{}),
-		internal(inClear, state.TableOptions[model.SiteRow]{}),
-		internal(inClear, state.TableOptions[model.BackupRow]{}),
-		internal(inClear, state.TableOptions[model.DeferredProgress]{}),
-		internal(inClear, state.TableOptions[model.Delivery]{}),
-		internal(inClear, state.TableOptions[model.WebhookHealth]{}),
+		internal(plaintext, state.TableOptions[model.LastUseRow]{}),
+		internal(plaintext, state.TableOptions[model.AgentSync]{}),
+		internal(plaintext, state.TableOptions[model.AlertMark]{}),
+		internal(plaintext, state.TableOptions[model.UnlistedDrift]{}),
+		internal(plaintext, state.TableOptions[model.ChangeCounter]{}),
+		internal(plaintext, onDisk(state.TableOptions[model.Order]{}, model.OpenOrders)),
+		internal(plaintext, onDisk(state.TableOptions[model.RequestRow]{})),
+		internal(plaintext, state.TableOptions[model.RequestMark]{}),
+		internal(plaintext, state.TableOptions[model.DeferredCounter]{}),
+		internal(plaintext, state.TableOptions[model.SiteRow]{}),
+		internal(plaintext, state.TableOptions[model.BackupRow]{}),
+		internal(plaintext, state.TableOptions[model.DeferredProgress]{}),
+		internal(plaintext, state.TableOptions[model.Delivery]{}),
+		internal(plaintext, state.TableOptions[model.WebhookHealth]{}),
 		internal(sealed, state.TableOptions[model.MailRow]{}),
-		internal(inClear, state.TableOptions[model.EventMark]{}),
-		internal(inClear, onDisk(state.TableOptions[model.UsageRow]{Unmetered: true}, model.LatestUsage)),
-		internal(inClear, state.TableOptions[model.BusRow]{Event: busEvent}),
+		internal(plaintext, state.TableOptions[model.EventMark]{}),
+		internal(plaintext, onDisk(state.TableOptions[model.UsageRow]{Unmetered: true}, model.LatestUsage)),
+		internal(plaintext, state.TableOptions[model.BusRow]{Event: busEvent}),
 	}
 }
 
@@ -195,7 +200,7 @@ func organizationOptions[T any, P row[T]](how storage, audit state.Audit, org fu
 		},
 		Event:  func(_ state.Reader, r *T) (string, string, bool) { return org(r), P(r).Key(), true },
 		Audit:  audit,
-		Secret: how != inClear,
+		Secret: how != plaintext,
 	}
 
 	if how == sealed {
@@ -205,9 +210,10 @@ func organizationOptions[T any, P row[T]](how storage, audit state.Audit, org fu
 	return o
 }
 
-// quotas defines the table of quotas. Its rows do not count as stored, so a quota that is used up can be raised.
+// quotas defines the table of quotas. Its rows do not count toward the byte quota, so that an exhausted quota can still
+// be raised.
 func quotas() state.TableDef {
-	o := organizationOptions[model.QuotaRow](inClear, state.AuditContent,
+	o := organizationOptions[model.QuotaRow](plaintext, state.AuditContent,
 		func(q *model.QuotaRow) string { return q.OrgID })
 	o.Unmetered = true
 	return state.Define(o)
@@ -236,7 +242,7 @@ func waivers() state.TableDef {
 
 // questions defines the table of questions about drift. Their events have the question or its answer.
 func questions() state.TableDef {
-	o := organizationOptions[model.QuestionRow](inClear, state.AuditContent,
+	o := organizationOptions[model.QuestionRow](plaintext, state.AuditContent,
 		func(q *model.QuestionRow) string { return q.OrgID })
 	o.Note = func(r state.Reader, q *model.QuestionRow) string {
 		return document.EventNote(r, q.HostID, "", agents.OriginOf(r, &q.HostResource).ID()+": "+q.String())
@@ -244,7 +250,8 @@ func questions() state.TableDef {
 	return state.Define(o)
 }
 
-// notApplied defines the table of the hosts whose description is ahead of their machine. Their events name resources.
+// notApplied defines the table of hosts whose desired state has not been sent to their machine. Its events name the
+// affected resources.
 func notApplied() state.TableDef {
 	o := organizationOptions[model.NotAppliedRow](sealed, state.AuditNothing,
 		func(n *model.NotAppliedRow) string { return n.OrgID })
@@ -254,7 +261,8 @@ func notApplied() state.TableDef {
 	return state.Define(o)
 }
 
-// onDisk puts a table that grows with time on disk, except for the rows in ranges that begin with one of open.
+// onDisk moves a table that grows over time to disk. Rows in a range whose name starts with one of the open prefixes
+// stay in memory.
 func onDisk[T any](o state.TableOptions[T], open ...string) state.TableOptions[T] {
 	o.OnDisk = true
 	o.Open = open
@@ -267,10 +275,10 @@ func internal[T any, P row[T]](how storage, o state.TableOptions[T]) state.Table
 	return define[T, P](how, o)
 }
 
-// define defines a table. How its rows are stored has no default, so that no secret is stored in clear by omission.
-// Sealed rows belong to the site unless o names another domain.
+// define defines a table. The storage argument is mandatory, so that nobody stores a secret in plaintext by omission.
+// Sealed rows are encrypted with the cluster-wide key, unless o.Sealed selects another.
 func define[T any, P row[T]](how storage, o state.TableOptions[T]) state.TableDef {
-	o.Secret = how != inClear
+	o.Secret = how != plaintext
 	if how != sealed {
 		o.Sealed = nil
 	} else if o.Sealed == nil {
@@ -294,7 +302,7 @@ func changeEvent(r state.Reader, c *model.Change) (org, object string, ok bool) 
 	return h.OrgID, c.ID, true
 }
 
-// rolloutEvent leaves out the rollouts of plain writes, for which the events of their changes suffice.
+// rolloutEvent suppresses events for the rollouts of plain writes, because the events of their changes are enough.
 func rolloutEvent(_ state.Reader, r *model.RolloutRow) (org, object string, ok bool) {
 	return r.OrgID, r.ID, r.Active || r.InWaves() || r.Action != nil || r.Outcome != ""
 }

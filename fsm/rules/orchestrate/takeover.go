@@ -18,7 +18,7 @@ import (
 
 // Two rules keep work that is out of date from hosts:
 //
-//   - A change takes over the waiting changes that it corrects, and those of the same application in between
+//   - A change takes over the waiting changes that it corrects, and the same application's changes in between
 //     (takeOver).
 //   - A write that takes another rollout's edit to hosts keeps the limits of that rollout (inheritWaves).
 
@@ -88,9 +88,9 @@ func replacedHost(r state.Reader, ro *model.RolloutRow, hostID string) *model.Ro
 	return row
 }
 
-// outdated returns the unsent changes that c would take over: from the first waiting one that it corrects, or from
-// those of the rollout that ro replaces. The later ones were rendered from the same description, so they are out of
-// date, too.
+// outdated returns the unsent changes that c would take over. They start at the first waiting change that c corrects,
+// or at the first change of the rollout that ro replaces. All later changes were rendered from the same desired state,
+// so they are out of date too.
 func outdated(r state.Reader, ro *model.RolloutRow, c *model.Change) []*model.Change {
 	earlier, due := unsentBefore(r, c)
 	old := replacedHost(r, ro, c.HostID)

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// editTemplated returns an application, platform or distribution for a change. Errors: NotFound, Conflict (it is
-// locked).
+// editTemplated returns a modifiable copy of an application, platform or distribution. If the object is locked, it
+// returns the copy together with Conflict. Errors: NotFound, Conflict.
 func editTemplated(tx *state.Tx, orgID, id string) (model.TemplatedRow, error) {
 	k, err := lookup.TemplatedByID(tx, orgID, id)
 	if err != nil {
@@ -71,8 +71,8 @@ func storeTemplated(tx *state.Tx, k model.TemplatedRow) error {
 // cloneOf returns a deep copy.
 func cloneOf[T any](doc T) (T, error) { return model.Decode[T](model.ToJSON(doc)) }
 
-// checkNew validates a new application, platform or distribution and completes it. Errors: NotFound (the organization),
-// Invalid (one message per mistake).
+// checkNew validates a new application, platform or distribution, and initializes the state of its files and
+// parameters. Errors: NotFound (the organization), Invalid (one message per mistake).
 func checkNew(tx *state.Tx, k model.TemplatedRow) error {
 	if _, err := lookup.OrganizationByID(tx, k.Base().OrgID); err != nil {
 		return err
@@ -108,7 +108,8 @@ func updateTemplated(tx *state.Tx, k model.TemplatedRow, merge func() (name stri
 		return err
 	}
 
-	*k.FileList(), *k.ParameterList() = files, parameters
+	*k.FileList() = files
+	*k.ParameterList() = parameters
 	if err := rename(tx, k, name); err != nil {
 		return err
 	}
@@ -123,10 +124,11 @@ func checkDetached[C any, P attachment[C]](tx *state.Tx, k model.TemplatedRow) e
 		hosts = append(hosts, P(c).Base().HostID)
 	}
 
-	return errInUse(tx, hosts, "%s %q is that of %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
+	return errInUse(tx, hosts, "%s %q is used by %d host(s): detach it there first", k.Table(), k.Base().Name, len(hosts))
 }
 
-// completeParts gives new files numbers and new parameters ids, and deletes the state of removed ones.
+// completeParts makes the state that a row keeps per file and per parameter match its document. New files get the next
+// number, new parameters get an id, and the state of removed ones is dropped.
 func completeParts(k model.TemplatedRow) {
 	base := k.State()
 	files := make(map[string]model.FileState, len(base.Files))
@@ -168,7 +170,7 @@ func copyParts(from, to *model.Templated) {
 // lockTemplated locks an object with its files and parameters against changes, or unlocks it. Error: NotFound.
 func lockTemplated(tx *state.Tx, orgID, id string, locked bool) error {
 	k, err := editTemplated(tx, orgID, id)
-	if k == nil {
+	if k == nil { // ignore the error about a locked object, or it could never be unlocked
 		return err
 	}
 

@@ -29,7 +29,7 @@ func collectedBy(tx *state.Tx) *collected {
 func collect(tx *state.Tx, p model.DeferredPlan) bool {
 	c := collectedBy(tx)
 	switch {
-	case !c.active || p.Force || p.Unsent || runningRolePlan(tx).plan != nil:
+	case !c.active || p.Force || p.Unsent || runningPlanOf(tx).plan != nil:
 		return false
 	case p.Kind == model.DeferredSettings:
 		c.plan.Settings = append(c.plan.Settings, model.OwnerKeys{Owner: p.Owner, Keys: p.Keys})
@@ -68,8 +68,8 @@ func Together(tx *state.Tx, orgID, site string, writes func() error) error {
 	})
 }
 
-// planInstallationsAgain replaces the changes of the applications that hosts have got in the transaction, since later
-// writes may have changed what they render.
+// planInstallationsAgain replaces the changes that install applications in this transaction, because later writes may
+// have changed how the applications render.
 func planInstallationsAgain(tx *state.Tx) error {
 	byHost := map[string][]*model.Change{}
 	for _, c := range OwnChanges(tx) {
@@ -109,13 +109,17 @@ func planInstallationsAgain(tx *state.Tx) error {
 	return nil
 }
 
-// leaveToRoles makes an application that a site no longer states for a host one that only its roles give, without
-// settings of its own.
+// leaveToRoles handles an application that a site no longer lists for a host, but that one of the host's roles assigns.
+// The application stays installed on behalf of the role, and loses its own settings.
 func leaveToRoles(tx *state.Tx, found *model.ContextRow) error {
 	ctx := *found
 	ctx.ByRole = true
 	ctx.Version++
-	return cmp.Or(state.Put(tx, &ctx), BulkSettings(tx, lookup.OwnerOf(&ctx), nil, false, Trigger{Handlers: true}))
+	if err := state.Put(tx, &ctx); err != nil {
+		return err
+	}
+
+	return BulkSettings(tx, lookup.OwnerOf(&ctx), nil, false, Trigger{Handlers: true})
 }
 
 // freeNumbers gives back the last numbers of a host's changes that the transaction has both created and deleted.
@@ -173,7 +177,11 @@ func mergeForSite(tx *state.Tx, ro *model.RolloutRow, queued *model.Change) (mer
 	into.Keys = union(into.Keys, c.Keys)
 	into.Warnings = union(into.Warnings, c.Warnings)
 	state.Delete[model.Change](tx, c.ID)
-	return true, cmp.Or(agents.CreateChange(tx, into), freeNumbers(tx, c.HostID))
+	if err := agents.CreateChange(tx, into); err != nil {
+		return true, err
+	}
+
+	return true, freeNumbers(tx, c.HostID)
 }
 
 // unsentIn returns, with its tasks, the last change of a host in a rollout, or nil if there is none or it was sent.
@@ -191,9 +199,9 @@ func unsentIn(r state.Reader, ro *model.RolloutRow, hostID string) *model.Change
 	return lookup.WithTasks(r, c)
 }
 
-// takeOverSite returns the tasks that the host of c has not got of the stopped rollouts of the same site, and of the
-// changes of the same applications that wait behind those. It deletes these changes. So a correction does not wait
-// behind the mistake, and the host never gets it.
+// takeOverSite returns the tasks that c's host has yet to complete from the same site's stopped rollouts, and from
+// changes to the same applications that wait behind them. It deletes the unsent changes among these. That way a
+// correction does not wait behind the mistake, and the host never receives the mistake.
 func takeOverSite(tx *state.Tx, ro *model.RolloutRow, c *model.Change) (lists [][]model.Task, err error) {
 	var apps []string
 	changes := slices.Concat(state.List[model.Change](tx, model.FailedChangesOf(c.HostID)),

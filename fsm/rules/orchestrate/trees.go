@@ -11,9 +11,10 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// PutTree replaces what a tree of an application contains, and queues the differences on the hosts with the
-// application. It stores only contents that the organization lacks. Errors: NotFound, Invalid (a template, or a path
-// that the application has already), Conflict (locked), TooLarge.
+// PutTree replaces the contents of one of an application's trees, and queues the differences on the application's
+// hosts. A tree is a directory that is uploaded as a whole. Each file is stored by digest, and a manifest lists the
+// entries. Errors: NotFound, Invalid (a broken template, or a path that the application already has), Conflict (it is
+// locked), TooLarge.
 func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error {
 	a, err := editApplication(tx, orgID, appID)
 	if err != nil {
@@ -53,7 +54,8 @@ func PutTree(tx *state.Tx, orgID, appID, name string, tree *filetree.Tree) error
 	return withFileChanges(tx, a, putTemplated)
 }
 
-// TreeContent returns what a tree of an application contains; nothing before the first upload. Error: NotFound.
+// TreeContent returns the entries and file content of one of an application's trees. The tree is empty until its first
+// upload. Error: NotFound.
 func TreeContent(r state.Reader, orgID, appID, name string) (*filetree.Tree, error) {
 	a, err := lookup.ByID[model.ApplicationRow](r, orgID, appID)
 	if err != nil {
@@ -111,7 +113,7 @@ func manifestOf(r state.Reader, a *model.ApplicationRow, name string) ([]model.T
 	return *entries, nil
 }
 
-// expandTrees gives the trees of a row their files and directories.
+// expandTrees adds the files and directories in an application's tree manifests to its row.
 func expandTrees(r state.Reader, a *model.ApplicationRow) error {
 	for i := range a.Document.Trees {
 		t := &a.Document.Trees[i]
@@ -126,8 +128,8 @@ func expandTrees(r state.Reader, a *model.ApplicationRow) error {
 	return nil
 }
 
-// checkTrees expands the trees of a changed row, and checks the templates in them that differ from those of the stored
-// row.
+// checkTrees expands the trees of a modified application row, and validates the templates in them that differ from the
+// stored row.
 func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	if err := expandTrees(tx, a); err != nil {
 		return err
@@ -148,9 +150,9 @@ func checkTrees(tx *state.Tx, a *model.ApplicationRow) error {
 	return nil
 }
 
-// keptManifests returns the manifests for a new document of an application. A tree keeps its content if its name or its
-// path stays.
-func keptManifests(a *model.ApplicationRow, doc *model.Application) map[string]model.FileState {
+// retainedManifests returns the manifests that carry over to a new document of an application. A tree keeps its content
+// if either its name or its path is unchanged.
+func retainedManifests(a *model.ApplicationRow, doc *model.Application) map[string]model.FileState {
 	kept := map[string]model.FileState{}
 	for _, t := range doc.Trees {
 		st, ok := a.Manifests[t.Name]

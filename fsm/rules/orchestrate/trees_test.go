@@ -131,7 +131,7 @@ func TestContentsOfATreeAreCountedAndDeleted(t *testing.T) {
 
 	collectContents(w)
 	if !stores(w, large) || !stores(w, "new") || stores(w, "old") {
-		t.Error("the stored contents are not those of the last upload")
+		t.Error("the stored contents do not match the last upload")
 	}
 
 	w.Do(patchApplication(w, id, `{"handlers":[],"trees":[]}`))
@@ -150,7 +150,7 @@ func TestManifestKeepsItsContentsIfAFileHadTheSameBytes(t *testing.T) {
 	w.Do(w.PutTree(id, "a", "needed"))
 	collectContents(w)
 	if !stores(w, "needed") {
-		t.Error("a content of the tree was deleted")
+		t.Error("content of the tree was deleted")
 	}
 }
 

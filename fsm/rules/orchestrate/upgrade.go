@@ -10,13 +10,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// FindAgentBinary returns the version and the digest of this node's agent binary for a processor. Error: Conflict
+// FindAgentBinary returns the version and digest of this node's agent binary for a CPU architecture. Error: Conflict
 // (there is none).
 type FindAgentBinary func(architecture string) (version, digest string, err error)
 
-// UpgradeAgent queues the replacement of a host's agent. The change contains only the digest of the binary. trial is
-// how long the new binary may take to reach the bus. Errors: NotFound, Conflict (the host has no agent, or there is no
-// binary for its processor).
+// UpgradeAgent queues a change that replaces a host's agent with the binary that find returns. The change contains only
+// the binary's digest. trial is how long the new agent has to connect to the bus. Errors: NotFound, Conflict (the host
+// has no agent, or there is no binary for its architecture).
 func UpgradeAgent(
 	tx *state.Tx, orgID, hostID string, trial time.Duration, find FindAgentBinary,
 ) (*model.Change, error) {

@@ -1,7 +1,6 @@
 package orchestrate
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
@@ -12,51 +11,61 @@ import (
 	"github.com/muster-hq/muster/internal/jsonschema"
 )
 
-// checkValue validates a value against its own schema and that of the parameter with its key. If several applications,
-// platforms or distributions have such a parameter, one that accepts the value is enough. Errors do not contain the
-// value. A kept secret is not checked, since the result would reveal something of it. Error: Invalid.
-func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, kept bool) error {
-	own, err := jsonschema.Compile(doc.Schema)
+// checkValue validates a setting's value against its own schema, and against the parameters with the same key. If
+// skipValue is set, it checks only that the schema is valid: see fillValue. Errors never contain the value. Error:
+// Invalid.
+func (p *settingWriter) checkValue(r state.Reader, doc *model.Setting, skipValue bool) error {
+	schema, err := jsonschema.Compile(doc.Schema)
 	if err != nil {
 		return model.Errorf(model.Invalid, "setting %q: %s", doc.Key, schemaError(err))
 	}
 
-	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || kept {
+	if doc.Kind() == model.SettingProperty || len(doc.Value) == 0 || skipValue {
 		return nil
 	}
 
-	if err := p.checker.Check(own, doc.Value); err != nil {
+	if err := p.checker.Check(schema, doc.Value); err != nil {
 		return model.Errorf(model.Invalid, "setting %q: the value does not match its schema: %v", doc.Key, err)
 	}
 
-	var first, unused error
+	return p.checkAgainstParameters(r, doc)
+}
+
+// checkAgainstParameters validates a setting's value against the parameters with the same key. Several applications,
+// platforms or distributions may have one. The setting could be meant for any of them, so it is enough that one accepts
+// the value. Error: Invalid.
+func (p *settingWriter) checkAgainstParameters(r state.Reader, doc *model.Setting) error {
+	var namedErr, anonymousErr error
 	for _, k := range p.templated() {
 		param := model.ParameterFor(k, doc.Key)
 		if param == nil {
 			continue
 		}
 
-		s, err := jsonschema.Compile(param.Schema)
-		if err == nil {
-			err = p.checker.Check(s, doc.Value)
-		} else {
-			err = nil // an invalid schema is no mistake of the value
+		schema, err := jsonschema.Compile(param.Schema)
+		if err != nil {
+			return nil //nolint:nilerr // a parameter with an invalid schema accepts every value
 		}
 
-		if err == nil {
+		err = p.checker.Check(schema, doc.Value)
+		switch {
+		case err == nil:
 			return nil
-		}
-
-		if p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID) {
-			unused = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
+		case p.owner.Level == model.LevelHost && !hostUses(r, p.owner, k.Base().ID):
+			// For a host's setting, name only objects that the host uses.
+			anonymousErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of any %s: %v",
 				doc.Key, param.Name, k.Table(), err)
-		} else if first == nil {
-			first = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v",
+		case namedErr == nil:
+			namedErr = model.Errorf(model.Invalid, "setting %q: the value does not match parameter %q of %s %q: %v",
 				doc.Key, param.Name, k.Table(), k.Base().Name, err)
 		}
 	}
 
-	return cmp.Or(first, unused)
+	if namedErr != nil {
+		return namedErr
+	}
+
+	return anonymousErr
 }
 
 // hostUses reports whether a host has the application, platform or distribution with an id.
@@ -73,7 +82,9 @@ func hostUses(r state.Reader, host model.Owner, id string) bool {
 		func(c *model.ContextRow) bool { return c.AppID == id })
 }
 
-// checkParameter checks that the schema of a parameter is valid and accepts its default. Error: Invalid.
+// checkParameter checks that a parameter's schema is valid, and that it accepts the default and any secret that would
+// be generated. It also requires a default for one of the drivers' secret keys to be marked as secret. of is the object
+// that the parameter belongs to. Error: Invalid.
 func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Checker) error {
 	s, err := jsonschema.Compile(p.Schema)
 	if err != nil {
@@ -97,7 +108,7 @@ func checkParameter(of model.TemplatedRow, p *model.Parameter, c *jsonschema.Che
 	}
 
 	if a, ok := of.(*model.ApplicationRow); ok && a.Document.IsTemplate() && len(model.TemplatesIn(p.Value)) > 0 {
-		return nil // the expansion checks what it gives
+		return nil // the default contains templates, so it is checked when they are expanded
 	}
 
 	if err := c.Check(s, p.Value); err != nil {
@@ -120,14 +131,15 @@ func checkParameters(k model.TemplatedRow) error {
 	return nil
 }
 
-// checkLinkCycle returns Invalid if a link leads to itself, or over too many links. Call it after all settings are
-// written, since they may link to one another.
+// checkLinkCycle follows a link setting from target to target. It returns Invalid if the chain loops or is longer than
+// plan.MaxLinks. A link whose target does not exist is allowed. Call it after all settings are written, because they
+// may link to one another.
 func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
-	var way []*model.SettingRow
+	var chain []*model.SettingRow
 	for at := row; at != nil && at.Kind() == model.SettingLink; {
-		if i := slices.IndexFunc(way, func(o *model.SettingRow) bool { return o.Key() == at.Key() }); i >= 0 {
+		if i := slices.IndexFunc(chain, func(o *model.SettingRow) bool { return o.Key() == at.Key() }); i >= 0 {
 			var names []string
-			for _, o := range append(way[i:], at) {
+			for _, o := range append(chain[i:], at) {
 				names = append(names, lookup.OwnerPath(r, o.Owner)+"/settings/"+o.Name)
 			}
 
@@ -135,15 +147,15 @@ func checkLinkCycle(r state.Reader, row *model.SettingRow) error {
 				row.Name, strings.Join(names, " -> "))
 		}
 
-		way = append(way, at)
-		if len(way) > plan.MaxLinks {
+		chain = append(chain, at)
+		if len(chain) > plan.MaxLinks {
 			return model.Errorf(model.Invalid,
 				"setting %q: its link passes through more than %d links: link to the value itself", row.Name, plan.MaxLinks)
 		}
 
 		t, err := model.ParseLink(at.Link)
 		if err != nil {
-			return nil
+			return nil //nolint:nilerr // a malformed link ends the chain, so there is no cycle
 		}
 
 		o, ok := plan.OwnerAt(r, t)

@@ -78,7 +78,7 @@ func dutiesOf(s *rulestest.Site) []duty {
 	}
 }
 
-// costOfDuties returns the cost of each duty's first round, and of a round after one organization has got a host.
+// costOfDuties returns the cost of each duty's first round, and of a round after one organization has gained a host.
 func costOfDuties(t *testing.T, idle int) (all []duty, first, later []statetest.Cost) {
 	s := rulestest.NewSite(t, 1)
 	start := time.Now().Truncate(24 * time.Hour).Add(24*time.Hour + time.Minute)

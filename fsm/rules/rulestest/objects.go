@@ -29,14 +29,18 @@ func PlainSetting(key, v string) model.Setting { return model.Setting{Key: key, 
 func All(model.Owner) (lookup.Show, bool) { return lookup.Show{}, true }
 
 // FullApp is an application with resources of most kinds, and handlers.
-const FullApp = `{"name":"full","groups":[{"name":"g","gid":7}],"users":[{"name":"u","uid":-1,"loginGroup":"g","home":"/home/u","createHome":true,"password":"$6$x$y"}],
+const FullApp = `{"name":"full","groups":[{"name":"g","gid":7}],
+"users":[{"name":"u","uid":-1,"loginGroup":"g","home":"/home/u","createHome":true,"password":"$6$x$y"}],
 "packages":[{"name":"p"}],"directories":[{"name":"d","path":"/d","mode":"755"}],
 "files":[{"name":"a","path":"/a","owner":"root","mode":"644"},{"name":"b","path":"/b"},{"name":"run","path":"/run.sh"}],
 "services":[{"name":"on","enabled":true},{"name":"off","enabled":false}],
-"handlers":[{"on":["_install"],"do":[{"action":"update","resource":"file://a"},{"action":"execute","resource":"file://run"}]},
+"handlers":[
+{"on":["_install"],"do":[{"action":"update","resource":"file://a"},{"action":"execute","resource":"file://run"}]},
 {"on":["_uninstall"],"do":[{"action":"execute","resource":"file://run"}]},
-{"name":"first","on":["x","y"],"do":[{"action":"update","resource":"file://a"},{"action":"restart","resource":"service://on"}]},
-{"on":["x"],"do":[{"action":"update","resource":"file://b"},{"action":"restart","resource":"service://on"},{"action":"reload","resource":"service://off"}]}]}`
+{"name":"first","on":["x","y"],"do":[{"action":"update","resource":"file://a"},
+ {"action":"restart","resource":"service://on"}]},
+{"on":["x"],"do":[{"action":"update","resource":"file://b"},{"action":"restart","resource":"service://on"},
+ {"action":"reload","resource":"service://off"}]}]}`
 
 // HandlersOf returns an application with three files, two services and the given handlers.
 func HandlersOf(handlers string) string {
@@ -45,13 +49,16 @@ func HandlersOf(handlers string) string {
 }
 
 // CloudPlatform is a platform with settings, parameters, files, and fields that the server ignores.
-const CloudPlatform = `{"uuid":"theirs","version":9,"organization":"theirs","name":"cloud","custom":{"a":1},"driver":{"className":"x.y.EuroDriver","name":"n"},
+const CloudPlatform = `{"uuid":"theirs","version":9,"organization":"theirs","name":"cloud","custom":{"a":1},
+ "driver":{"className":"x.y.EuroDriver","name":"n"},
  "settings":[{"key":"zone","value":"p-zone"},{"key":"only","value":"p-only"}],
- "parameters":[{"name":"Zone","key":"zone","value":"default"},{"name":"Size","key":"size","value":"small"},{"name":"Pass","key":"apiPass","schema":{"type":"string","secret":true}}],
+ "parameters":[{"name":"Zone","key":"zone","value":"default"},{"name":"Size","key":"size","value":"small"},
+  {"name":"Pass","key":"apiPass","schema":{"type":"string","secret":true}}],
  "files":[{"name":"boot.ipxe","delimiter":{"start":"##","end":"##"}},{"name":"plain"}]}`
 
 // OSDistribution is a distribution with a setting, a parameter and a file.
-const OSDistribution = `{"name":"os","url":"http://x","locked":true,"canPull":true,"settings":[{"key":"mirror","value":"m"}],
+const OSDistribution = `{"name":"os","url":"http://x","locked":true,"canPull":true,
+ "settings":[{"key":"mirror","value":"m"}],
  "parameters":[{"name":"Kickstart","key":"kickstartName","value":"ks"}],"files":[{"name":"ks"}]}`
 
 // PlatformAndDistribution creates both and returns their ids.
@@ -89,7 +96,8 @@ func (w *World) PlatformAndDistribution() (platID, distID string) {
 // WebApp is an application with a file, a service, a secret parameter, and a handler on the key port.
 const WebApp = `{"name":"web","files":[{"name":"conf","path":"/etc/conf"}],"services":[{"name":"httpd","enabled":true}],
 "parameters":[{"name":"Port","key":"port","value":80},{"name":"Pass","key":"pass","schema":{"secret":true}}],
-"handlers":[{"name":"conf changed","on":["port"],"do":[{"action":"update","resource":"file://conf"},{"action":"restart","resource":"service://httpd"}]}]}`
+"handlers":[{"name":"conf changed","on":["port"],"do":[{"action":"update","resource":"file://conf"},
+ {"action":"restart","resource":"service://httpd"}]}]}`
 
 // OtherOrganization creates an organization with the same names as the world's, and returns its id.
 func (w *World) OtherOrganization() string {
@@ -107,15 +115,15 @@ func (w *World) OtherOrganization() string {
 // PutTree returns the upload of the tree t, from pairs of path and content. Scripts are executable.
 func (w *World) PutTree(appID string, pairs ...string) func(tx *state.Tx) error {
 	w.T.Helper()
-	folder := fstest.MapFS{}
+	files := fstest.MapFS{}
 	for i := 0; i < len(pairs); i += 2 {
-		folder[pairs[i]] = &fstest.MapFile{Data: []byte(pairs[i+1]), Mode: 0o644}
+		files[pairs[i]] = &fstest.MapFile{Data: []byte(pairs[i+1]), Mode: 0o644}
 		if strings.HasPrefix(pairs[i+1], "#!") {
-			folder[pairs[i]].Mode = 0o755
+			files[pairs[i]].Mode = 0o755
 		}
 	}
 
-	tree, err := filetree.Read(folder, ".")
+	tree, err := filetree.Read(files, ".")
 	if err != nil {
 		w.T.Fatal(err)
 	}

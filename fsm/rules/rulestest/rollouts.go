@@ -84,7 +84,7 @@ func (s *Site) Start(tx *state.Tx, waves model.Waves, fields string) (*model.Rol
 	return s.Runner().World.Start(tx, s.Org, req, hosts, waves)
 }
 
-// Viewer shows the current rollouts to a caller with all rights.
+// Viewer shows the current rollouts to a caller with all permissions.
 func (s *Site) Viewer() rollout.Viewer {
 	all := func(string, string) bool { return true }
 	return rollout.Viewer{

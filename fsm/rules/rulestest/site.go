@@ -68,7 +68,7 @@ func (w *World) EnrollHosts(n int) *Site {
 	return s
 }
 
-// Barred is the name of the one actor to whom Runner gives no rights.
+// Barred is the name of the only actor that has no permissions in Runner.
 const Barred = "barred"
 
 // Runner returns the duty for rollouts, on a server that has version 2.0 of the agent.
@@ -80,7 +80,8 @@ func (s *Site) Runner() rollout.Runner {
 	return rollout.Runner{Store: s.DB, World: rollout.World{AgentBinary: binary, May: may}}
 }
 
-// Lead runs the duties until they wait. Each step is that of a new leader.
+// Lead runs the leader's background tasks until they are idle. It creates them again for each step, as a new leader
+// would.
 func (s *Site) Lead() {
 	s.T.Helper()
 	for range 1000 {
@@ -116,6 +117,8 @@ func (s *Site) Work() bool {
 	return n > 0
 }
 
+// carryOut simulates the named host's agent: it takes the next order, remembers the files in it, and reports success.
+// The last task fails if the host is in s.Failing or a file contains "broken".
 func (s *Site) carryOut(tx *state.Tx, name string) error {
 	o, _, err := agents.NextOrder(tx, s.IDs[name], model.NewID(), 1, time.Hour)
 	if err != nil {

@@ -1,5 +1,5 @@
-// Package rulestest is the fixture for tests of the rules: a store without Raft, with helpers that create objects and
-// play agents. It imports the rules, so only external test packages can use it.
+// Package rulestest provides fixtures for testing the packages in fsm/rules: a store without Raft, and helpers that
+// create objects and simulate agents. It imports those packages, so only their external tests can use it.
 package rulestest
 
 import (
@@ -175,7 +175,8 @@ func (w *World) Steps(hostID string) string {
 	return strings.Join(lines, "\n")
 }
 
-// TaskLine describes pending tasks in one line.
+// TaskLine summarizes tasks in one line, for comparison with an expected string. Each task appears as "VERB COLLECTION
+// RESOURCE", followed by any action and flags. The test fails unless the tasks are pending and numbered from 0.
 func TaskLine(t *testing.T, tasks []model.Task) string {
 	t.Helper()
 	var parts []string

@@ -13,9 +13,9 @@ import (
 
 // Limits of the duty.
 const (
-	rest       = 2 * time.Second // between two counts of hosts
-	bytesEvery = 5 * time.Minute
-	perCommit  = 50 // organizations
+	hostsInterval = 2 * time.Second // minimum time between two counts of hosts
+	bytesInterval = 5 * time.Minute // time between two samples of stored bytes
+	perCommit     = 50              // organizations
 )
 
 // Store reads and writes the state as the leader.
@@ -24,28 +24,33 @@ type Store interface {
 	Update(ctx context.Context, fn func(*state.Tx) error) error
 }
 
-// Run is the leader's duty that records hosts and stored bytes. It works until ctx ends.
+// Run is the leader's background task that records each organization's hosts and stored bytes. It runs until ctx ends
+// or the store fails.
 func Run(ctx context.Context, store Store) error {
 	recorder := Recorder{Store: store}
-	for next := time.Now().Truncate(bytesEvery).Add(bytesEvery); ; {
-		periodic := !time.Now().Before(next)
-		next = time.Now().Truncate(bytesEvery).Add(bytesEvery)
+
+	// Samples are aligned to the clock, so a change of leader does not add one.
+	nextSample := time.Now().Truncate(bytesInterval).Add(bytesInterval)
+	for {
+		periodic := !time.Now().Before(nextSample)
+		nextSample = time.Now().Truncate(bytesInterval).Add(bytesInterval)
 		ws := state.NewWatchSet()
 		if err := recorder.Step(ctx, ws, periodic); err != nil {
 			return err
 		}
 
 		select {
-		case <-time.After(rest):
+		case <-time.After(hostsInterval):
 		case <-ctx.Done():
 			return nil
 		}
 
-		wait, cancel := context.WithDeadline(ctx, next)
-		_ = ws.Wait(wait) // the next step follows in any case
+		// Sleep until there is a new event or the next sample is due.
+		wait, cancel := context.WithDeadline(ctx, nextSample)
+		_ = ws.Wait(wait)
 		cancel()
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the end of ctx is the normal way to stop
 		}
 	}
 }
@@ -56,9 +61,10 @@ type Recorder struct {
 	events state.EventCursor
 }
 
-// Step records the organizations whose number of hosts has changed, and makes ws watch for more. If periodic, it also
-// records those whose stored bytes have changed, and deletes the usage of organizations that were deleted long ago. It
-// commits nothing otherwise. After an error, use a new Recorder.
+// Step records the usage of the organizations whose name or number of hosts has changed since the last call, and makes
+// ws watch for new events. If periodic is set, it also records changes in stored bytes, and deletes the usage of
+// organizations that were deleted long ago. It commits nothing if nothing has changed. After an error, use a new
+// Recorder.
 func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) error {
 	store := u.Store
 	view, err := store.View(ctx)
@@ -67,17 +73,22 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	}
 
 	ws.AddEvents(view)
-	ahead := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
+
+	// A row is from a future day if the cluster's time was set back. Recording it again rewinds it.
+	isFuture := func(row *model.UsageRow) bool { return row.Hour.Sub(view.Now().Truncate(Day)) >= Day }
 	due, _ := lookup.ResizedOrganizations(view, &u.events)
 	due = slices.DeleteFunc(due, func(id string) bool {
+		if !lookup.OrganizationThere(view, id) {
+			return true
+		}
+
 		row, ok := state.Get[model.UsageRow](view, id)
-		return !lookup.OrganizationThere(view, id) ||
-			(ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !ahead(row))
+		return ok && row.Hosts == countHosts(view, id) && row.Name == lookup.OrganizationName(view, id) && !isFuture(row)
 	})
 
 	if periodic {
 		for _, row := range state.List[model.UsageRow](view, model.LatestUsage) {
-			if !row.Deleted && (ahead(row) || row.Bytes != state.StoredBytes(view, row.OrgID)) {
+			if !row.Deleted && (isFuture(row) || row.Bytes != state.StoredBytes(view, row.OrgID)) {
 				due = append(due, row.OrgID)
 			}
 		}
@@ -99,7 +110,7 @@ func (u *Recorder) Step(ctx context.Context, ws *state.WatchSet, periodic bool) 
 	return nil
 }
 
-// record stores the present levels of organizations, unless they were deleted.
+// record stores the current number of hosts and bytes of each organization that still exists.
 func record(tx *state.Tx, orgIDs []string) error {
 	for _, id := range orgIDs {
 		o, err := lookup.OrganizationByID(tx.Untracked(), id) // a deletion conflicts, since it writes the same row

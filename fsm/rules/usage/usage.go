@@ -1,4 +1,5 @@
-// Package usage records what each organization uses on each day, and reports it. See DESIGN.md.
+// Package usage records how many hosts, changes and bytes each organization uses per day, and reports those numbers.
+// See DESIGN.md.
 package usage
 
 import (
@@ -11,7 +12,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// KeptDays is how many past rows an organization keeps, and for how many days they outlive it.
+// KeptDays is how many daily rows are retained per organization, and for how many days they are retained after the
+// organization is deleted.
 const KeptDays = 400
 
 // Day is the length of a day in UTC.
@@ -33,7 +35,8 @@ func Close(tx *state.Tx, o *model.OrganizationRow) error {
 	})
 }
 
-// measure sets the present name and levels in a row of the present hour.
+// measure stores an organization's current name, hosts and bytes in a row for the current hour, and raises the row's
+// totals and peaks to match.
 func measure(tx *state.Tx, o *model.OrganizationRow, row *model.UsageRow) {
 	row.Name = o.Name
 	row.Hosts = countHosts(tx.Untracked(), o.ID)
@@ -82,8 +85,8 @@ func archive(tx *state.Tx, row model.UsageRow) error {
 	return state.Put(tx, &row)
 }
 
-// rewind returns the row of the present day after the cluster's time was set back. It takes over the changes of later
-// days, and deletes their rows.
+// rewind returns the row for the current day after the cluster's time was set back. It deletes the rows of days that
+// now lie in the future, and adds their changes to the current day.
 func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow {
 	today := hour.Truncate(Day)
 	changes := latest.Changes
@@ -102,11 +105,12 @@ func rewind(tx *state.Tx, latest model.UsageRow, hour time.Time) model.UsageRow 
 
 	row.Name = latest.Name
 	row.Past = false
-	row.Changes = row.Changes + changes
+	row.Changes += changes
 	return row
 }
 
-// advance returns what a row is in a later hour if nothing changes meanwhile.
+// advance extrapolates a row to a later hour, assuming that the number of hosts and bytes has not changed. The daily
+// totals start over if that hour is on a later day.
 func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 	if !hour.After(row.Hour) {
 		return row
@@ -129,7 +133,8 @@ func advance(row model.UsageRow, hour time.Time) model.UsageRow {
 // Period is the days from From to To, including both. Each is the start of a day in UTC.
 type Period struct{ From, To time.Time }
 
-// Of returns the usage of an organization on each day of a period on which it existed, the oldest first.
+// Of returns an organization's usage for each day in a period, oldest first. It omits the days on which the
+// organization did not exist. Days without a row of their own are extrapolated from the previous row.
 func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 	latest, ok := state.Get[model.UsageRow](r, orgID)
 	if !ok {
@@ -144,16 +149,18 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 
 	rows := append(state.List[model.UsageRow](r, model.ObjectsOf(orgID)), latest)
 	for day := p.From; !day.After(p.To) && !day.After(end); day = day.Add(Day) {
-		last := slices.MinFunc([]time.Time{day.Add(Day - time.Hour), end}, time.Time.Compare)
+		lastHour := slices.MinFunc([]time.Time{day.Add(Day - time.Hour), end}, time.Time.Compare)
+
+		// Move to the newest row that was written on or before this day.
 		for len(rows) > 1 && rows[1].Hour.Sub(day) < Day {
 			rows = rows[1:]
 		}
 
-		if rows[0].Hour.Sub(day) >= Day {
+		if rows[0].Hour.Sub(day) >= Day { // the day is before the first row
 			continue
 		}
 
-		row := advance(*rows[0], last)
+		row := advance(*rows[0], lastHour)
 		days = append(days, model.Usage{
 			Day:          day.Format(time.DateOnly),
 			Organization: name,
@@ -169,8 +176,8 @@ func Of(r state.Reader, orgID string, p Period) (days []model.Usage) {
 	return days
 }
 
-// All returns the usage of all organizations, or of those with a name, including deleted ones. It is sorted by day and
-// name. Error: NotFound.
+// All returns the usage of all organizations, including deleted ones, sorted by day and name. If name is not empty, it
+// includes only organizations with that name. Error: NotFound (there is none).
 func All(r state.Reader, name string, p Period) (days []model.Usage, err error) {
 	if name != "" {
 		_, err = lookup.OrganizationByName(r, name)

@@ -10,21 +10,22 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Retention of requests under idempotency keys (design section 4).
+// A request with an idempotency key is stored with its response, so that a retry receives the same response.
 const (
 	requestRetention = 24 * time.Hour
 	requestBatch     = 200 // requests that one commit deletes
 	hoursAtOnce      = 500 // hours that one commit visits
 )
 
-// A sender may have maxLongAnswers stored responses of more than longAnswer bytes. Further ones are not stored, since
-// all nodes keep them in memory for a day.
+// A sender may have maxLongResponses stored responses of more than longResponse bytes. Further ones are not stored,
+// since all nodes keep them in memory for a day.
 const (
-	longAnswer     = 2 << 10
-	maxLongAnswers = 1000
+	longResponse     = 2 << 10
+	maxLongResponses = 1000
 )
 
-// Request returns a stored request; false if there is none, or if it is too old.
+// Request returns the request stored under an idempotency key's id. It returns false if there is none or it has
+// expired.
 func Request(r state.Reader, id string) (*model.RequestRow, bool) {
 	row, ok := state.Get[model.RequestRow](r, id)
 	if !ok || r.Now().Sub(row.Made) >= requestRetention {
@@ -34,12 +35,13 @@ func Request(r state.Reader, id string) (*model.RequestRow, bool) {
 	return row, true
 }
 
-// PutRequest stores a request of a user or key with its response, in the transaction that carries it out.
+// PutRequest stores a request with its response. Call it in the transaction that performs the request. If the sender
+// already has maxLongResponses long responses, another long one is dropped and the row is marked as Large.
 func PutRequest(tx *state.Tx, row model.RequestRow) error {
 	row.Made = tx.Now()
-	if len(row.Answer) <= longAnswer {
+	if len(row.Answer) <= longResponse {
 		row.Sender = ""
-	} else if len(state.Keys[model.RequestRow](tx.Untracked(), model.LongAnswersTo(row.Sender))) >= maxLongAnswers {
+	} else if len(state.Keys[model.RequestRow](tx.Untracked(), model.LongAnswersTo(row.Sender))) >= maxLongResponses {
 		row.Sender = ""
 		row.Answer = nil
 		row.Large = true
@@ -48,7 +50,8 @@ func PutRequest(tx *state.Tx, row model.RequestRow) error {
 	return state.Put(tx, &row)
 }
 
-// DeleteOldRequests deletes requests that are older than a day, and returns how many and when to call it again.
+// DeleteOldRequests deletes the idempotency records that are older than a day, in as many commits as necessary. It
+// returns how many it deleted, and the time until the next full hour, when more will be due.
 func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Duration, err error) {
 	view, err := s.View(ctx)
 	if err != nil {
@@ -78,7 +81,9 @@ func DeleteOldRequests(ctx context.Context, s Store) (deleted int, next time.Dur
 
 var errNoTime = errors.New("the cluster time is unknown")
 
-// deleteRequestBatch deletes a batch of requests, hour by hour.
+// deleteRequestBatch deletes up to requestBatch expired idempotency records, and reports whether there may be more.
+// Records are indexed by the hour of their creation, and the RequestMark row remembers the first hour that has not been
+// emptied yet.
 func deleteRequestBatch(tx *state.Tx) (n int, more bool, err error) {
 	if tx.Now().Unix() <= 0 {
 		return 0, false, errNoTime

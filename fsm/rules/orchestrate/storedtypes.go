@@ -11,20 +11,21 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// StoredType implements the operations on an object type whose documents are stored as given.
+// StoredType implements list, get, create, update and delete for an object type whose documents are stored unchanged,
+// such as webhooks. T is the row type and D is the document type.
 type StoredType[T, D any, P namedRow[T]] struct {
 	doc      func(*T) *D     // returns the document of a row
 	name     func(*D) string // returns the document's name
 	clean    func(*D)        // normalizes a given document and clears the fields that the server sets
 	validate func(*D) error
-	mask     func(*D)                               // masks secrets
-	restore  func(was, is *D, p patchRequest) error // puts back secrets that were sent masked
-	describe func(d *D, id, org string, v int)      // sets the server's fields
-	prepare  func(tx *state.Tx, row *T) error       // prepares the row before it is stored; may be nil
+	mask     func(*D)                                    // masks secrets
+	restore  func(old, updated *D, p patchRequest) error // restores secrets that were sent masked
+	describe func(d *D, id, org string, v int)           // sets the server's fields
+	prepare  func(tx *state.Tx, row *T) error            // prepares the row before it is stored; may be nil
 }
 
-// AnyStoredType is a StoredType for callers that do not know the type of its documents. Bodies are JSON. secret is
-// whether the results show secrets.
+// AnyStoredType is a StoredType for callers that do not know its document type. Request bodies are JSON. The secret
+// argument says whether the caller may see secrets. If it is false, results have masks in their place.
 type AnyStoredType interface {
 	List(r state.Reader, orgID, ownerID string, secret bool) ([]any, error)
 	Get(r state.Reader, orgID, ownerID, name string, secret bool) (any, error)
@@ -56,7 +57,8 @@ func (k StoredType[T, D, P]) CreateJSON(tx *state.Tx, orgID, ownerID string, bod
 	return k.Create(tx, orgID, ownerID, doc, secret)
 }
 
-// Webhooks returns the type of webhooks.
+// Webhooks returns the operations on webhooks. A webhook's secrets are its token, its signing secret, and the values of
+// its hidden headers and parameters.
 func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 	return StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow]{
 		doc:  func(r *model.WebhookRow) *model.Webhook { return &r.Document },
@@ -84,7 +86,7 @@ func Webhooks() StoredType[model.WebhookRow, model.Webhook, *model.WebhookRow] {
 	}
 }
 
-// NotificationChannels returns the type of notification channels.
+// NotificationChannels returns the operations on notification channels. A channel's value is secret.
 func NotificationChannels() StoredType[model.NotificationRow, model.NotificationChannel, *model.NotificationRow] {
 	return StoredType[model.NotificationRow, model.NotificationChannel, *model.NotificationRow]{
 		doc:  func(r *model.NotificationRow) *model.NotificationChannel { return &r.Document },
@@ -97,8 +99,8 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 		},
 		validate: (*model.NotificationChannel).Validate,
 		mask:     func(d *model.NotificationChannel) { d.Value = masked(d.Value) },
-		restore: func(old, is *model.NotificationChannel, _ patchRequest) error {
-			is.Value = unmask(old.Value, is.Value)
+		restore: func(old, updated *model.NotificationChannel, _ patchRequest) error {
+			updated.Value = unmask(old.Value, updated.Value)
 			return nil
 		},
 		describe: func(d *model.NotificationChannel, id, org string, v int) {
@@ -110,7 +112,7 @@ func NotificationChannels() StoredType[model.NotificationRow, model.Notification
 	}
 }
 
-// RpmModules returns the type of RPM modules.
+// RpmModules returns the operations on an application's RPM modules, which have no secrets.
 func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow] {
 	return StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModuleRow]{
 		doc:  func(r *model.RpmModuleRow) *model.RpmModule { return &r.Document },
@@ -129,7 +131,9 @@ func RpmModules() StoredType[model.RpmModuleRow, model.RpmModule, *model.RpmModu
 	}
 }
 
-// Gits returns the type of git repositories.
+// Gits returns the operations on an application's git repositories. The token and any credentials in the endpoint are
+// secret. A caller who may not see the token cannot change the endpoint and keep the token, because that would send it
+// to a server of their choice.
 func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 	return StoredType[model.GitRow, model.Git, *model.GitRow]{
 		doc:  func(r *model.GitRow) *model.Git { return &r.Document },
@@ -143,16 +147,16 @@ func Gits() StoredType[model.GitRow, model.Git, *model.GitRow] {
 			d.Token = masked(d.Token)
 			d.Endpoint = model.MaskedAddresses(d.Endpoint, lookup.MaskText)
 		},
-		restore: func(old, is *model.Git, p patchRequest) error {
-			if is.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
-				is.Endpoint = old.Endpoint
+		restore: func(old, updated *model.Git, p patchRequest) error {
+			if updated.Endpoint == model.MaskedAddresses(old.Endpoint, lookup.MaskText) {
+				updated.Endpoint = old.Endpoint
 			}
 
-			if old.Endpoint != is.Endpoint && old.Token != "" && p.keepsSecret("token", is.Token) {
+			if old.Endpoint != updated.Endpoint && old.Token != "" && p.keepsSecret("token", updated.Token) {
 				return p.errOtherServer("git repository", old.Name)
 			}
 
-			is.Token = unmask(old.Token, is.Token)
+			updated.Token = unmask(old.Token, updated.Token)
 			return nil
 		},
 		describe: func(d *model.Git, id, _ string, v int) {
@@ -170,13 +174,13 @@ func masked(text string) string {
 	return lookup.MaskText
 }
 
-// unmask returns the previous text if the new one is the mask.
-func unmask(was, is string) string {
-	if is == lookup.MaskText {
-		return was
+// unmask returns the stored value if the client sent the mask, and otherwise the value that it sent.
+func unmask(stored, sent string) string {
+	if sent == lookup.MaskText {
+		return stored
 	}
 
-	return is
+	return sent
 }
 
 func maskedPairs(pairs []model.Pair) []model.Pair {
@@ -192,26 +196,29 @@ func maskedPairs(pairs []model.Pair) []model.Pair {
 	return out
 }
 
-// unmaskPairs puts back the values of secret pairs that were sent masked, and reports whether there are any. Error:
-// Invalid (a pair would become public with its secret value).
-func unmaskPairs(was, is []model.Pair) (any bool, err error) {
-	for i := range is {
-		for _, w := range was {
-			if w.Name != is[i].Name || !w.Hidden() || w.Value == "" || is[i].Value != lookup.MaskText {
+// unmaskPairs replaces masks in the sent headers or parameters with the stored secret values, and reports whether it
+// replaced any. Error: Invalid (a pair would become public with its secret value).
+func unmaskPairs(stored, sent []model.Pair) (restored bool, err error) {
+	for i := range sent {
+		for _, old := range stored {
+			if old.Name != sent[i].Name || !hasSecretValue(old) || sent[i].Value != lookup.MaskText {
 				continue
 			}
 
-			if !is[i].Hidden() {
-				return false, model.Errorf(model.Invalid, "%q is secret: give its value, or another, to make it public", w.Name)
+			if !sent[i].Hidden() {
+				return false, model.Errorf(model.Invalid, "%q is secret: to make it public, send a value instead of the mask",
+					old.Name)
 			}
 
-			is[i].Value = w.Value
-			any = true
+			sent[i].Value = old.Value
+			restored = true
 		}
 	}
 
-	return any, nil
+	return restored, nil
 }
+
+func hasSecretValue(p model.Pair) bool { return p.Hidden() && p.Value != "" }
 
 // patchRequest is a patch and whether its sender may see the secrets of the document.
 type patchRequest struct {
@@ -219,7 +226,7 @@ type patchRequest struct {
 	seesSecrets bool
 }
 
-// keepsSecret reports whether a secret field keeps its value though the sender may not see it.
+// keepsSecret reports whether the patch retains the stored value of a secret field that the sender may not see.
 func (p patchRequest) keepsSecret(field, value string) bool {
 	return !p.seesSecrets && (value == lookup.MaskText || !model.Sends(p.body, field))
 }
@@ -227,52 +234,56 @@ func (p patchRequest) keepsSecret(field, value string) bool {
 // errOtherServer refuses to send secrets to another server, where the sender could read them.
 func (p patchRequest) errOtherServer(word, name string) error {
 	return model.Errorf(model.Forbidden, "%s %q: another address would receive secrets that you may not see: "+
-		"send new or empty ones, or ask somebody who may see them", word, name)
+		"send new or empty ones, or ask someone who may see them", word, name)
 }
 
-// restoreWebhook puts back secrets that were sent masked. Errors: Invalid; Forbidden (secrets would serve another
-// request).
-func restoreWebhook(was, is *model.Webhook, p patchRequest) error {
-	secrets := was.Token != "" && p.keepsSecret("token", is.Token)
-	shown := *was // what is sent is compared with masks, or the response would tell whether a guess is right
+// restoreWebhook replaces the masks in an updated webhook with the stored secrets. A sender who may not see the secrets
+// can keep them only if the webhook still makes the same HTTP request. Otherwise the sender could direct them to their
+// own server, or use them for another purpose. Errors: Invalid, Forbidden (the request changes).
+func restoreWebhook(old, updated *model.Webhook, p patchRequest) error {
+	keepsUnseen := old.Token != "" && p.keepsSecret("token", updated.Token)
+
+	// Compare what was sent with the masked values. Comparing with the real ones would let the sender test a guess.
+	shown := *old
 	if model.Sends(p.body, "headers") {
-		shown.Headers = maskedPairs(was.Headers)
+		shown.Headers = maskedPairs(old.Headers)
 	}
 
 	if model.Sends(p.body, "parameters") {
-		shown.Parameters = maskedPairs(was.Parameters)
+		shown.Parameters = maskedPairs(old.Parameters)
 	}
 
-	// The signature vouches for the body, also to a server that takes no other secret.
-	signs := was.SigningSecret != "" && p.keepsSecret("signingSecret", is.SigningSecret) && was.Body != is.Body
-	sameRequest := bytes.Equal(requestOf(shown), requestOf(*is))
-	is.Token = unmask(was.Token, is.Token)
-	is.SigningSecret = unmask(was.SigningSecret, is.SigningSecret)
-	for field, pairs := range map[string][2][]model.Pair{
-		"headers":    {was.Headers, is.Headers},
-		"parameters": {was.Parameters, is.Parameters},
+	sameRequest := bytes.Equal(requestOf(shown), requestOf(*updated))
+
+	// The signature vouches for the body, even to a server that requires no other secret.
+	signsNewBody := old.SigningSecret != "" && p.keepsSecret("signingSecret", updated.SigningSecret) &&
+		old.Body != updated.Body
+
+	updated.Token = unmask(old.Token, updated.Token)
+	updated.SigningSecret = unmask(old.SigningSecret, updated.SigningSecret)
+	for field, pairs := range map[string]struct{ stored, sent []model.Pair }{
+		"headers":    {old.Headers, updated.Headers},
+		"parameters": {old.Parameters, updated.Parameters},
 	} {
-		masked, err := unmaskPairs(pairs[0], pairs[1])
+		restored, err := unmaskPairs(pairs.stored, pairs.sent)
 		if err != nil {
 			return err
 		}
 
-		unsent := !model.Sends(p.body, field) && slices.ContainsFunc(pairs[0], func(w model.Pair) bool {
-			return w.Hidden() && w.Value != ""
-		})
-		secrets = secrets || (!p.seesSecrets && (masked || unsent))
+		omitted := !model.Sends(p.body, field) && slices.ContainsFunc(pairs.stored, hasSecretValue)
+		keepsUnseen = keepsUnseen || (!p.seesSecrets && (restored || omitted))
 	}
 
-	if signs || (secrets && !sameRequest) {
+	if signsNewBody || (keepsUnseen && !sameRequest) {
 		return model.Errorf(model.Forbidden, "webhook %q: another request would use secrets that you may not see: "+
-			"send new or empty ones, or ask somebody who may see them", was.Name)
+			"send new or empty ones, or ask someone who may see them", old.Name)
 	}
 
 	return nil
 }
 
-// requestOf returns all that decides what a webhook sends and what is read from the response. It names the fields that
-// do not, so a new one counts.
+// requestOf encodes the fields that determine what a webhook sends and what it reads from the response. It clears the
+// other fields instead of listing these, so that a field added later counts by default.
 func requestOf(w model.Webhook) []byte {
 	w.UUID = ""
 	w.Version = 0
@@ -286,8 +297,8 @@ func requestOf(w model.Webhook) []byte {
 	return model.ToJSON(w)
 }
 
-// owner checks that the owner belongs to the organization and, for a change, that it is not locked. Errors: NotFound,
-// Conflict.
+// owner checks that the owner, which is an organization or an application, belongs to the organization. If change is
+// set, it also checks that the owner is not locked. Errors: NotFound, Conflict.
 func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change bool) error {
 	if t, _ := model.TypeNamed(P(nil).Table()); t.Owner == string(model.LevelOrganization) {
 		if orgID != ownerID {
@@ -306,7 +317,8 @@ func (k StoredType[T, D, P]) owner(r state.Reader, orgID, ownerID string, change
 	return checkUnlocked(a)
 }
 
-// List returns the documents of an owner by name. Without secret, secrets are masked. Error: NotFound (the owner).
+// List returns an owner's documents, sorted by name. Secrets are masked unless secret is set. Error: NotFound (the
+// owner).
 func (k StoredType[T, D, P]) List(r state.Reader, orgID, ownerID string, secret bool) ([]any, error) {
 	if err := k.owner(r, orgID, ownerID, false); err != nil {
 		return nil, err
@@ -379,7 +391,8 @@ func (k StoredType[T, D, P]) Create(tx *state.Tx, orgID, ownerID string, doc D, 
 	return k.put(tx, row, doc, secret)
 }
 
-// put validates a document and stores it in its row.
+// put validates a document, stores it as the next version of row, and returns it as the API shows it. Errors: Invalid,
+// Conflict (the name is taken).
 func (k StoredType[T, D, P]) put(tx *state.Tx, row *T, doc D, secret bool) (any, error) {
 	base := P(row).Base()
 	k.clean(&doc)

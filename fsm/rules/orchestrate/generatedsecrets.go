@@ -12,16 +12,18 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// withGenerated stores a secret for each parameter with generate to which no setting resolves in some contexts, and
-// then runs queue, which plans these contexts. Afterwards it plans for whatever else reads the new settings.
+// withGenerated generates the secrets that the given contexts lack, and then calls queue, which must plan those
+// contexts. A context lacks a secret if a parameter has "generate" and no setting provides its value. The secrets are
+// stored as host settings, so withGenerated finally plans any other contexts that read them.
 func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() error) error {
-	if collectedBy(tx).active { // a later write of the site may bring a shared value
+	// A later write of the same site may still provide a shared value. Together generates what is missing at the end.
+	if collectedBy(tx).active {
 		return queue()
 	}
 
 	var before state.Reader
+	var written []model.OwnerKeys
 	var planned []string
-	p := model.DeferredPlan{Kind: model.DeferredSettings}
 	for _, ctx := range contexts {
 		missing := plan.MissingSecrets(tx, ctx)
 		if len(missing) == 0 || isImporting(tx, ctx.OrgID) {
@@ -32,44 +34,47 @@ func withGenerated(tx *state.Tx, contexts []*model.ContextRow, queue func() erro
 			before = tx.Snapshot()
 		}
 
-		written := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: ctx.OrgID, ID: ctx.HostID}}
+		settings := model.OwnerKeys{Owner: model.Owner{Level: model.LevelHost, OrgID: ctx.OrgID, ID: ctx.HostID}}
 		for _, param := range missing {
-			row := &model.SettingRow{
-				ID:        model.NewID(),
-				Owner:     written.Owner,
-				Name:      param.Key,
-				Version:   1,
-				Value:     generateSecret(tx, param.Key, param.Generate),
-				Schema:    model.SecretSchema(nil),
-				Generated: true,
-			}
-
-			if err := state.Put(tx, row); err != nil {
+			if err := putGeneratedSetting(tx, settings.Owner, param.Key, param.Generate); err != nil {
 				return err
 			}
 
-			written.Keys = append(written.Keys, param.Key)
+			settings.Keys = append(settings.Keys, param.Key)
 		}
 
+		written = append(written, settings)
 		planned = append(planned, ctx.ID)
-		if p.OrgID == "" {
-			p.OrgID = ctx.OrgID
-			p.Owner = written.Owner
-			p.Keys = written.Keys
-		} else {
-			p.Settings = append(p.Settings, written)
-		}
 	}
 
-	if err := queue(); err != nil || before == nil {
+	if err := queue(); err != nil || len(written) == 0 {
 		return err
 	}
 
-	return planChanges(tx, before, p, planned...)
+	return planChanges(tx, before, model.DeferredPlan{
+		Kind:     model.DeferredSettings,
+		OrgID:    written[0].Owner.OrgID,
+		Owner:    written[0].Owner,
+		Keys:     written[0].Keys,
+		Settings: append([]model.OwnerKeys(nil), written[1:]...),
+	}, planned...)
 }
 
-// generateSecret returns a new secret of n characters for a key. In a dry run it depends only on the key, so that two
-// plans are equal.
+// putGeneratedSetting stores a setting whose value is a new secret of the given length.
+func putGeneratedSetting(tx *state.Tx, owner model.Owner, key string, length int) error {
+	return state.Put(tx, &model.SettingRow{
+		ID:        model.NewID(),
+		Owner:     owner,
+		Name:      key,
+		Version:   1,
+		Value:     generateSecret(tx, key, length),
+		Schema:    model.SecretSchema(nil),
+		Generated: true,
+	})
+}
+
+// generateSecret returns a random secret of n characters. In a dry run it derives the secret from the key instead, so
+// that repeating the dry run produces the same plan.
 func generateSecret(tx *state.Tx, key string, n int) json.RawMessage {
 	if !tx.IsDryRun() {
 		return model.GenerateSecret(n)

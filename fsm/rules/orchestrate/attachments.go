@@ -13,13 +13,14 @@ type attachment[T any] interface {
 	Base() *model.Attachment
 }
 
-// SetPlatform sets or replaces the platform of a host, with the settings of the context. Errors: NotFound (the host),
-// Invalid (the platform does not exist), Conflict (the host has an instance, made on another platform).
+// SetPlatform sets or replaces a host's platform, together with the host's settings for that platform. Errors: NotFound
+// (the host), Invalid (the platform does not exist), Conflict (the host has an instance on another platform).
 func SetPlatform(tx *state.Tx, orgID, hostID string, doc model.PlatformContext) (*model.PlatformContextRow, error) {
 	return attach[model.PlatformContextRow, model.PlatformRow](tx, orgID, hostID, doc.Platform, doc.Settings)
 }
 
-// SetDistribution sets or replaces the distribution of a host. The errors are those of SetPlatform.
+// SetDistribution is like SetPlatform for a host's distribution. It also returns Conflict if the distribution makes a
+// host with applications agentless.
 func SetDistribution(
 	tx *state.Tx, orgID, hostID string, doc model.DistributionContext,
 ) (*model.DistributionContextRow, error) {
@@ -33,6 +34,9 @@ func SetDistribution(
 	return c, instances.CheckNoApplications(tx, h)
 }
 
+// attach implements SetPlatform and SetDistribution. T is the row type of the platform or distribution with the given
+// name, and C is the row type that connects it to the host. An existing connection is deleted together with its
+// settings, even if it is to the same object.
 func attach[C, T any, CP attachment[C], TP namedRow[T]](
 	tx *state.Tx, orgID, hostID, name string, settings []model.Setting,
 ) (*C, error) {
@@ -64,6 +68,7 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 		c.Base().Version = CP(old).Base().Version + 1
 	}
 
+	// Settings elsewhere may link to the attachment's settings, so their handlers have to run.
 	return c, withLinkHandlers(tx, lookup.OwnerOf(h), nil, func() error {
 		if had {
 			deleteRow(tx, CP(old))
@@ -77,7 +82,8 @@ func attach[C, T any, CP attachment[C], TP namedRow[T]](
 	}, lookup.Path(tx, c))
 }
 
-// checkReplaceable returns Conflict if a host has an instance, which was made with its platform and distribution.
+// checkReplaceable returns Conflict if a host has an instance, because the instance was created from the host's current
+// platform and distribution.
 func checkReplaceable(r state.Reader, h *model.HostRow, what string) error {
 	if _, ok := state.Get[model.InstanceRow](r, h.ID); ok {
 		return model.Errorf(model.Conflict, "host %q has an instance: its %s stays until you delete or forget the instance",

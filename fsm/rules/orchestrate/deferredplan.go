@@ -10,11 +10,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// maxUndo is how many bytes of undo are stored in the row of a deferred plan. More are stored as a content.
+// maxUndo is the size in bytes up to which an undo record is stored inside its deferred plan's row. A larger record is
+// stored separately, by digest.
 const maxUndo = 8 << 10
 
-// deferPlan stores a deferred plan for what the transaction has written so far. A Planner queues the changes later.
-// Error: TooLarge, if the previous values do not fit a commit.
+// deferPlan stores p as the organization's next deferred plan, so that a Planner queues the resulting changes later.
+// The plan includes an undo record of what the transaction has written so far, from which the Planner reconstructs the
+// earlier state. Error: TooLarge (the undo record does not fit a commit).
 func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	counter, ok := state.Edit[model.DeferredCounter](tx, p.OrgID)
 	if !ok {
@@ -22,9 +24,11 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	}
 
 	counter.Last++
+
+	// A role's plan needs no undo record, because it does not compare two states.
 	var undo []byte
-	if p.Kind != model.DeferredRole { // that compares no states
-		// large, and no effective value depends on them
+	if p.Kind != model.DeferredRole {
+		// Omit changes and orders: they are large, and no setting's value depends on them.
 		undo = state.Undo(tx, (*model.Change)(nil).Table(), (*model.Order)(nil).Table())
 	}
 
@@ -32,9 +36,13 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 		return err
 	}
 
-	p.Sequence, p.Created, p.Actor, p.Hosts = counter.Last, tx.Now(), tx.Actor(), affectedHosts(tx, &p)
+	p.Hosts = affectedHosts(tx, &p)
+	p.Sequence = counter.Last
+	p.Created = tx.Now()
+	p.Actor = tx.Actor()
 
-	// As a list, the undo keeps the contents that the previous row of an application needs.
+	// The previous row of an application refers to file content by digest. Storing the record with PutList keeps that
+	// content from being garbage collected.
 	p.Undo = undo
 	if len(undo) > maxUndo || (undo != nil && len(state.Changed[model.ApplicationRow](tx)) > 0) {
 		digest, err := state.PutList(tx, p.OrgID, undo)
@@ -49,15 +57,19 @@ func deferPlan(tx *state.Tx, p model.DeferredPlan) error {
 	return state.Put(tx, &p)
 }
 
-// CatchUp queues the changes of a host that deferred plans still owe it, so that no later write overtakes an earlier
-// one on the same host. Call it before anything that queues a change or adds to what a host has.
-func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, ^uint64(0), nil) }
+// allPlans is a sequence number above those assigned to deferred plans.
+const allPlans = ^uint64(0)
 
-// catchUpTo is CatchUp for the deferred plans up to a sequence. scopes caches what is the same for all hosts; it may be
-// nil.
+// CatchUp queues the changes that a host has yet to receive from deferred plans, so that a later write never overtakes
+// an earlier one on the same host. Call it before you queue a change or add anything to a host.
+func CatchUp(tx *state.Tx, hostID string) error { return catchUpTo(tx, hostID, allPlans, nil) }
+
+// catchUpTo is like CatchUp, but stops after the plan with sequence number last. scopes caches each plan's scope across
+// hosts, and may be nil.
 func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan.Scope) error {
+	// Running a plan calls CatchUp again. The host must finish that plan before it starts a later one.
 	h, ok := state.Get[model.HostRow](tx, hostID)
-	if !ok || slices.Contains(runningRolePlan(tx).hosts, hostID) {
+	if !ok || slices.Contains(runningPlanOf(tx).hosts, hostID) {
 		return nil
 	}
 
@@ -66,21 +78,9 @@ func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan
 			break
 		}
 
-		scope := scopes[p.Key()]
-		if scope == nil {
-			after := state.Reader(tx.Before())
-			if _, before := state.Get[model.DeferredPlan](after, p.Key()); !before {
-				after = tx // this transaction created it
-			}
-
-			var err error
-			if scope, err = plan.DeferredScope(tx.Before(), after, p); err != nil {
-				return err
-			}
-
-			if scopes != nil {
-				scopes[p.Key()] = scope
-			}
+		scope, err := cachedScope(tx, p, scopes)
+		if err != nil {
+			return err
 		}
 
 		if err := queueDeferred(tx, scope, hostID); err != nil {
@@ -91,6 +91,30 @@ func catchUpTo(tx *state.Tx, hostID string, last uint64, scopes map[string]*plan
 	return nil
 }
 
+// cachedScope returns the scope of a deferred plan, which compares the states before and after the plan's write. scopes
+// may be nil.
+func cachedScope(tx *state.Tx, p *model.DeferredPlan, scopes map[string]*plan.Scope) (*plan.Scope, error) {
+	if scope := scopes[p.Key()]; scope != nil {
+		return scope, nil
+	}
+
+	after := state.Reader(tx.Before())
+	if _, committed := state.Get[model.DeferredPlan](after, p.Key()); !committed {
+		after = tx // this transaction created the plan
+	}
+
+	scope, err := plan.DeferredScope(tx.Before(), after, p)
+	if err != nil {
+		return nil, err
+	}
+
+	if scopes != nil {
+		scopes[p.Key()] = scope
+	}
+
+	return scope, nil
+}
+
 // queueDeferred queues the changes of a host from a deferred plan.
 func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	from := scope.Write
@@ -98,10 +122,10 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 		return err
 	}
 
-	running := runningRolePlan(tx)
-	defer func(outer rolePlan) { *running = outer }(*running)
+	running := runningPlanOf(tx)
+	defer func(outer runningPlan) { *running = outer }(*running)
 
-	*running = rolePlan{from, append(slices.Clone(running.hosts), hostID)}
+	*running = runningPlan{from, append(slices.Clone(running.hosts), hostID)}
 	if from.Kind == model.DeferredRole {
 		return assignRoles(tx, hostID, roleCause{plan: from})
 	}
@@ -110,9 +134,10 @@ func queueDeferred(tx *state.Tx, scope *plan.Scope, hostID string) error {
 	return withGenerated(tx, contexts, func() error { return queueDrafts(tx, scope, hostID, contexts) })
 }
 
-// queueDrafts queues the changes of a host's contexts from a deferred plan that is not that of a role.
+// queueDrafts queues a change for each of a host's contexts that a deferred plan affects. It handles all kinds of plans
+// except role changes.
 func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*model.ContextRow) error {
-	// everything is installed once the agent enrolls
+	// A host without an agent needs no changes: its whole desired state is installed when the agent enrolls.
 	if i, ok := state.Get[model.InstanceRow](tx, hostID); !ok || i.Provisioning {
 		return nil
 	}
@@ -121,7 +146,7 @@ func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*mod
 	for _, ctx := range contexts {
 		d := scope.Draft(tx, ctx)
 		compare = compare || d.Compare
-		if err := storeKept(tx, ctx, d.Kept); err != nil {
+		if err := storeRetainedInputs(tx, ctx, d.Kept); err != nil {
 			return err
 		}
 
@@ -137,7 +162,7 @@ func queueDrafts(tx *state.Tx, scope *plan.Scope, hostID string, contexts []*mod
 	return agents.CompareApplied(tx, hostID)
 }
 
-// queueFrom queues a change as a part of a deferred plan and its rollout.
+// queueFrom queues a change that belongs to a deferred plan, and adds it to the plan's rollout if there is one.
 func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPlan) (*model.Change, error) {
 	c, err := queueNow(tx, hostID, d, from, from.Key())
 	if model.CodeOf(err) == model.TooLarge { // the request has ended, so the change reports the error
@@ -151,16 +176,17 @@ func queueFrom(tx *state.Tx, hostID string, d plan.Draft, from *model.DeferredPl
 	return c, err
 }
 
-// rolePlan is the deferred plan that a transaction is carrying out. Roles and generated secrets use the usual functions
-// for that, whose changes then belong to the plan.
-type rolePlan struct {
-	plan  *model.DeferredPlan // nil if there is none
-	hosts []string            // those in the middle of it, which must not get later plans yet
+// runningPlan tracks the deferred plan that a transaction is running. Role changes and generated secrets are applied
+// with the ordinary functions, such as InstallApplication, and this lets QueueChange attribute their changes to the
+// plan.
+type runningPlan struct {
+	plan  *model.DeferredPlan // nil if no plan is running
+	hosts []string            // hosts in the middle of a plan, which must not start later plans yet
 }
 
-func runningRolePlan(tx *state.Tx) *rolePlan {
+func runningPlanOf(tx *state.Tx) *runningPlan {
 	type key struct{}
-	return state.Cached(tx, key{}, func() *rolePlan { return new(rolePlan) })
+	return state.Cached(tx, key{}, func() *runningPlan { return new(runningPlan) })
 }
 
 // failedDraft returns a draft whose only task fails with the reason why the change could not be planned.
@@ -179,7 +205,7 @@ func failedDraft(d plan.Draft, err error) plan.Draft {
 	return plan.Draft{Description: d.Description, Tasks: []model.Task{t}, Secrets: d.Secrets}
 }
 
-// markPlanned records that a host has its changes of the deferred plans up to a sequence.
+// markPlanned records that a host has received its changes from all deferred plans up to a sequence number.
 func markPlanned(tx *state.Tx, hostID string, sequence uint64) error {
 	c, ok := state.Edit[model.ChangeCounter](tx, hostID)
 	if !ok {

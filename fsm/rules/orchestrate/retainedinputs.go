@@ -7,8 +7,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// storeKept stores what a context keeps from before a write.
-func storeKept(tx *state.Tx, ctx *model.ContextRow, kept plan.Kept) error {
+// storeRetainedInputs stores the earlier expansion or the earlier facts that a context continues to use after a write,
+// if the draft has any.
+func storeRetainedInputs(tx *state.Tx, ctx *model.ContextRow, kept plan.Kept) error {
 	if kept.Expansion != nil {
 		return agents.RecordExpansion(tx, ctx, kept.Expansion)
 	}

@@ -10,16 +10,19 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// ExposedSetting returns the path of a setting whose value would stop being secret because the transaction renames or
-// deletes a parameter or changes its schema; "" if there is none. Its reads are untracked.
+// ExposedSetting returns the path of a setting whose value would no longer be secret after the transaction, or "" if
+// there is none. A setting can be secret only because a parameter with the same key says so. Renaming or deleting that
+// parameter, or changing its schema, would then reveal the value. The reads are untracked.
 func ExposedSetting(tx *state.Tx, orgID string) string {
 	r := tx.Untracked()
+
+	// Settings on the edited object and its contexts depend on that object's parameters alone.
 	lost := map[string]*model.Secrecy{}
-	for _, e := range parameterEdits(tx) {
-		for key, secrecy := range lostSecrets(e.was, e.is) {
+	for _, edit := range parameterEdits(tx) {
+		for key, secrecy := range lostSecrets(edit.old, edit.updated) {
 			lost[key] = lost[key].Or(secrecy)
-			if at := exposedBelow(r, e.was.Base().ID, key, secrecy); e.is != nil && at != "" {
-				return at
+			if path := exposedBelow(r, edit.old.Base().ID, key, secrecy); edit.updated != nil && path != "" {
+				return path
 			}
 		}
 	}
@@ -28,25 +31,25 @@ func ExposedSetting(tx *state.Tx, orgID string) string {
 		return ""
 	}
 
+	// All other settings stay secret as long as any parameter in the organization marks their key as secret.
 	owners := organizationOwners(r, orgID)
 	for key, secrecy := range lost {
 		if lookup.ParameterSchema(r, lookup.OwnerOfOrganizationID(orgID), key).Secrecy.Covers(secrecy) {
-			continue // another parameter with the key is secret
+			continue
 		}
 
-		for _, o := range owners {
-			if hasPlainSetting(r, o.ID, key, secrecy) {
-				return lookup.OwnerPath(r, o) + "/settings/" + key
-			}
+		i := slices.IndexFunc(owners, func(o model.Owner) bool { return hasPlainSetting(r, o.ID, key, secrecy) })
+		if i >= 0 {
+			return lookup.OwnerPath(r, owners[i]) + "/settings/" + key
 		}
 	}
 
 	return ""
 }
 
-// parameterEdit is an application, platform or distribution before and after a transaction; is is nil if it was
-// deleted.
-type parameterEdit struct{ was, is model.TemplatedRow }
+// parameterEdit is an application, platform or distribution before and after a transaction. updated is nil if the
+// transaction deleted it.
+type parameterEdit struct{ old, updated model.TemplatedRow }
 
 func parameterEdits(tx *state.Tx) (out []parameterEdit) {
 	return append(append(editsOf[model.ApplicationRow](tx), editsOf[model.PlatformRow](tx)...),
@@ -63,9 +66,9 @@ func editsOf[T any, P interface {
 			continue
 		}
 
-		k := parameterEdit{was: P(e.Old)}
+		k := parameterEdit{old: P(e.Old)}
 		if e.New != nil {
-			k.is = P(e.New)
+			k.updated = P(e.New)
 		}
 
 		out = append(out, k)
@@ -74,8 +77,9 @@ func editsOf[T any, P interface {
 	return out
 }
 
-// lostSecrets returns, by key, what parameters marked as secret and no longer do.
-func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
+// lostSecrets returns, by key, the secrecy that an object's parameters declared before an edit and no longer fully
+// declare. updated is nil if the object was deleted.
+func lostSecrets(old, updated model.TemplatedRow) map[string]*model.Secrecy {
 	marked := func(k model.TemplatedRow) map[string]*model.Secrecy {
 		out := map[string]*model.Secrecy{}
 		for _, p := range *k.ParameterList() {
@@ -87,12 +91,12 @@ func lostSecrets(was, is model.TemplatedRow) map[string]*model.Secrecy {
 		return out
 	}
 
-	out := marked(was)
-	if is == nil {
+	out := marked(old)
+	if updated == nil {
 		return out
 	}
 
-	for key, s := range marked(is) {
+	for key, s := range marked(updated) {
 		if s.Covers(out[key]) {
 			delete(out, key)
 		}
@@ -150,7 +154,8 @@ func organizationOwners(r state.Reader, orgID string) []model.Owner {
 	return out
 }
 
-// hasPlainSetting reports whether an owner has a setting whose own schema does not mark the secret parts.
+// hasPlainSetting reports whether an owner has a setting with this key whose own schema does not provide the given
+// secrecy.
 func hasPlainSetting(r state.Reader, ownerID, key string, secrecy *model.Secrecy) bool {
 	row, ok := state.Get[model.SettingRow](r, model.SettingKey(ownerID, key))
 	return ok && len(row.Value) > 0 && !model.ParseSecrecy(row.Schema).Covers(secrecy)
@@ -174,7 +179,7 @@ func AddedLinks(tx *state.Tx) []state.RowChange[model.SettingRow] {
 	})
 }
 
-// AddedHostLists returns the settings to which a transaction gives a selector, or another one.
+// AddedHostLists returns the settings whose host selector the transaction adds or changes.
 func AddedHostLists(tx *state.Tx) (all []*model.SettingRow) {
 	for _, e := range state.Changed[model.SettingRow](tx) {
 		if e.New != nil && e.New.Hosts != "" && (e.Old == nil || e.Old.Hosts != e.New.Hosts) {

@@ -82,7 +82,7 @@ func (w *Synced) Expect(want string) {
 	}
 }
 
-// Rebuild queues a change that applies the whole description of the host.
+// Rebuild queues a change that applies the host's entire desired state.
 func (w *Synced) Rebuild() {
 	w.T.Helper()
 	w.Do(func(tx *state.Tx) error {
@@ -91,7 +91,7 @@ func (w *Synced) Rebuild() {
 	})
 }
 
-// Repair applies the whole description, which must bring the host in sync.
+// Repair applies the host's entire desired state, and expects the host to be in sync afterwards.
 func (w *Synced) Repair() {
 	w.T.Helper()
 	w.Rebuild()

@@ -21,7 +21,7 @@ func checkByteQuota(tx *state.Tx) error {
 		has := state.StoredBytes(tx, org)
 		if has+more > int64(q.Bytes) {
 			return model.Errorf(model.Forbidden, "the organization's quota for bytes is %d, it has %d and this would add %d: "+
-				"remove some, or ask an administrator of the site for more", q.Bytes, has, more)
+				"remove some, or ask a cluster administrator for more", q.Bytes, has, more)
 		}
 	}
 

@@ -18,7 +18,8 @@ const (
 	demoVirtualHostPath = "/etc/apache2/sites-enabled/wordpress.conf"
 )
 
-// populate adds an environment, a platform for existing machines, a distribution and an application.
+// populate creates the example objects of a new organization: an environment, a platform for existing machines, a
+// distribution and an application.
 func populate(tx *state.Tx, orgID string) error {
 	if _, err := CreateEnvironment(tx, orgID, model.Environment{Name: defaultEnvironment}); err != nil {
 		return err
@@ -47,7 +48,8 @@ func populate(tx *state.Tx, orgID string) error {
 	return PutFileContent(tx, orgID, a.ID, demoVirtualHost, []byte(wordpressHost))
 }
 
-// wordpress returns the application of a populated organization, for Debian.
+// wordpress returns the example application that populate creates: Apache with WordPress on Debian, with one templated
+// virtual host file and a handler that restarts Apache when its settings change.
 func wordpress() model.Application {
 	text := json.RawMessage(`{"type":"string"}`)
 	return model.Application{
