@@ -201,7 +201,7 @@ func TestRightsOfSessionsOnFakeMachine(t *testing.T) {
 	_, open := s.ssh(dora)
 	play := dora.Call(t.Context(),
 		client.Op{Name: "hostsessions.recording.show", Params: map[string]string{"org": "acme", "id": own.id}}, nil)
-	if model.CodeOf(open) != no || model.CodeOf(play) != no || !strings.Contains(<-own.ended, "lost the right") {
+	if model.CodeOf(open) != no || model.CodeOf(play) != no || !strings.Contains(<-own.ended, "lost the permission") {
 		t.Errorf("open: %v; play: %v", open, play)
 	}
 }
@@ -221,7 +221,7 @@ func TestSessionOnFakeMachineEndsWithRightLoginOrHost(t *testing.T) {
 	s.join("uwe", "auditors", "acme/Dev/web1")
 	s.play([]exchange{{"DELETE", "/users/ute", "", 204, ""}})
 	for _, l := range []*liveSession{demoted, deleted} {
-		if reason := <-l.ended; !strings.Contains(reason, "lost the right") {
+		if reason := <-l.ended; !strings.Contains(reason, "lost the permission") {
 			t.Errorf("it ended with %q", reason)
 		}
 	}

@@ -211,7 +211,7 @@ func TestSuspensionEndsSessionOnFakeMachine(t *testing.T) {
 	s := newSessionSite(t)
 	open := s.mustSSH(s.admin)
 	s.suspendAcme()
-	if reason := <-open.ended; !strings.Contains(reason, "lost the right") {
+	if reason := <-open.ended; !strings.Contains(reason, "lost the permission") {
 		t.Errorf("it ended with %q", reason)
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Binaries reads the agent's binaries from a directory of this node. They are not part of the state. It is safe for
-// concurrent use.
+// Binaries provides the agent binaries that upgrades install. It reads them from a directory on this node, because they
+// are not part of the replicated state. It is safe for concurrent use.
 type Binaries struct {
 	dir string
 
@@ -55,9 +55,11 @@ func (b *Binaries) Find(architecture string) (version, digest string, err error)
 	return words[0], h.digest, nil
 }
 
-// open opens a binary. It computes the digest only if the file has changed.
+// open opens the agent binary for a processor architecture and returns it with its SHA-256 digest. The digest is cached
+// until the file is replaced or its size or modification time changes. The caller must close the file.
 func (b *Binaries) open(architecture string) (*os.File, hashedFile, error) {
-	if strings.ContainsAny(architecture, `/\.`) { // the machine has reported it
+	// The architecture comes from the machine, so it must not be able to name another path.
+	if strings.ContainsAny(architecture, `/\.`) {
 		return nil, hashedFile{}, fs.ErrNotExist
 	}
 
@@ -88,7 +90,8 @@ func (b *Binaries) open(architecture string) (*os.File, hashedFile, error) {
 	return f, h, nil
 }
 
-// part returns as much of the binary of an upgrade as fits into one message.
+// part returns the bytes of an upgrade's binary that start at offset, as many as fit into one message. It fails if this
+// node's file does not have the digest that the upgrade requires.
 func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
 	f, h, err := b.open(u.Architecture)
 	if err != nil {
@@ -109,11 +112,13 @@ func (b *Binaries) part(u wire.Upgrade, offset int64) (wire.Content, error) {
 	return wire.Content{Digest: u.Digest, Offset: offset, Size: h.Size(), Data: data}, err
 }
 
-// answerUpgrade answers a request for the binary that a change upgrades the agent to. It returns false for other
-// requests.
+// answerUpgrade handles a fetch request for the binary of an agent upgrade. It puts the next part of the binary into
+// answer, or closes the order if this node does not have that binary. It returns false, and leaves answer alone, if the
+// request is for anything else.
 func (d *Dispatcher) answerUpgrade(
 	r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents,
 ) bool {
+	// An upgrade is a change with a single step, which needs a single file.
 	if len(missing) != 1 || len(c.Catalogs) != 1 || c.Catalogs[0].Tasks != 1 {
 		return false
 	}
@@ -129,7 +134,7 @@ func (d *Dispatcher) answerUpgrade(
 		} else {
 			d.log.Debug("the binary of an upgrade is not available", "agent", answer.Agent, "error", err)
 			answer.Closed = "the leading node does not have this binary of version " + u.Version +
-				": give all nodes the same agent packages, then order the upgrade again"
+				": install the same agent packages on all nodes, then order the upgrade again"
 		}
 
 		return true

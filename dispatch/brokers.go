@@ -20,16 +20,16 @@ type brokerHealth struct {
 	known map[string]brokerFault // by hub name; a hub that was not tried yet is missing
 }
 
-// brokerFault is the present fault of a broker; the zero value is none.
+// brokerFault is the current problem of a broker. The zero value means that the broker works.
 type brokerFault struct {
-	fault  model.BrokerFault
-	detail string
-	since  time.Time // when the broker stopped working
-	began  time.Time // when this fault began, which may have followed another
+	fault     model.BrokerFault
+	detail    string
+	since     time.Time // when the broker stopped working
+	kindSince time.Time // when this fault began, which may have followed another
 }
 
-// report records the result of an attempt to use a broker. Only a confirmed message, with fault "", ends a problem: a
-// blocked broker accepts new connections.
+// report records the result of an attempt to use a broker. An empty fault means that the broker confirmed a message.
+// Only that ends a problem, because a blocked broker still accepts new connections.
 func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,41 +44,49 @@ func (b *brokerHealth) report(hub string, fault model.BrokerFault, detail string
 	}
 }
 
-// condition returns the row for the present state of the hubs. A problem counts once it has lasted for grace, so that a
-// restart of a node is none. What is not known yet stays as the previous leader found it.
+// condition returns the row that describes the current problems of the hubs, given the row that is stored now. A
+// problem is only listed after it has lasted for grace, so that restarting a node raises no warning. A hub that this
+// leader has not tried yet keeps the problem that the previous leader stored.
 func (b *brokerHealth) condition(hubs []Hub, old model.BusRow, grace time.Duration) model.BusRow {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	var now model.BusRow
+	var row model.BusRow
 	for _, h := range hubs {
-		before := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
-		f, known := b.known[h.Name]
+		current, tried := b.known[h.Name]
+		failing := current.fault != ""
+		problem := model.BrokerProblem{
+			Name:   h.Name,
+			Broker: h.Title,
+			Remedy: h.Remedy,
+			Fault:  current.fault,
+			Detail: current.detail,
+			Since:  current.since.UTC(),
+		}
+
+		i := slices.IndexFunc(old.Problems, func(p model.BrokerProblem) bool { return p.Name == h.Name })
+		if i < 0 {
+			if failing && time.Since(current.since) >= grace {
+				row.Problems = append(row.Problems, problem)
+			}
+
+			continue
+		}
+
+		// The hub already has a stored problem. Another kind of failure replaces it only after the grace period.
+		stored := old.Problems[i]
 		switch {
-		case before >= 0 &&
-			(!known || f.fault == old.Problems[before].Fault || (f.fault != "" && time.Since(f.began) < grace)):
-			now.Problems = append(now.Problems, old.Problems[before])
-		case f.fault != "" && (before >= 0 || time.Since(f.since) >= grace):
-			p := model.BrokerProblem{
-				Name:   h.Name,
-				Broker: h.Title,
-				Remedy: h.Remedy,
-				Fault:  f.fault,
-				Detail: f.detail,
-				Since:  f.since.UTC(),
-			}
-
-			if before >= 0 {
-				p.Since = old.Problems[before].Since
-			}
-
-			now.Problems = append(now.Problems, p)
+		case !tried, current.fault == stored.Fault, failing && time.Since(current.kindSince) < grace:
+			row.Problems = append(row.Problems, stored)
+		case failing:
+			problem.Since = stored.Since
+			row.Problems = append(row.Problems, problem)
 		}
 	}
 
-	slices.SortFunc(now.Problems, func(p, q model.BrokerProblem) int { return strings.Compare(p.Name, q.Name) })
-	now.Down = len(hubs) > 0 && len(now.Problems) == len(hubs)
-	return now
+	slices.SortFunc(row.Problems, func(p, q model.BrokerProblem) int { return strings.Compare(p.Name, q.Name) })
+	row.Down = len(hubs) > 0 && len(row.Problems) == len(hubs)
+	return row
 }
 
 // runBrokerHealth commits and logs when a broker stops working, and when it works again.
@@ -110,7 +118,7 @@ func (d *Dispatcher) recordBrokers(ctx context.Context) {
 	d.logBrokers(old, now)
 }
 
-// logBrokers logs each broker whose fault is new, and each that has none any more.
+// logBrokers logs the differences between two rows: brokers with a new problem, and brokers that have recovered.
 func (d *Dispatcher) logBrokers(old, now model.BusRow) {
 	has := func(in model.BusRow, p model.BrokerProblem, sameFault bool) bool {
 		return slices.ContainsFunc(in.Problems, func(q model.BrokerProblem) bool {
@@ -135,8 +143,9 @@ func (d *Dispatcher) logBrokers(old, now model.BusRow) {
 // probeKey is the routing key of messages that only test whether a broker accepts messages. No queue has it.
 const probeKey = "probe"
 
-// probe publishes a message at once and then at each interval, since RabbitMQ reports that it is blocked only to those
-// who publish. It returns when ctx ends.
+// probe tests whether a broker accepts messages, and reports each result to d.brokers. It publishes a test message
+// immediately and then every ProbeInterval, because RabbitMQ only tells publishers that it is blocked. At most one test
+// message is in flight, and an interval without a confirm counts as a failure. probe returns when ctx ends.
 func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 	ticker := time.NewTicker(d.cfg.ProbeInterval)
 	defer ticker.Stop()
@@ -145,7 +154,9 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 		if done == nil {
 			result := make(chan error, 1)
 			done = result
-			go func() { // it may ignore its time limit while the connection takes no bytes
+
+			// Publish can block beyond its timeout if the broker has stopped reading, so don't wait for it here.
+			go func() {
 				tctx, cancel := context.WithTimeout(ctx, publishTimeout)
 				defer cancel()
 				result <- l.session.Publish(tctx, bus.ExchangeOrders, probeKey, false, nil)
@@ -169,8 +180,8 @@ func (d *Dispatcher) probe(ctx context.Context, l *link) error {
 	}
 }
 
-// reportProbe records whether a broker confirmed a message. The end of a connection is reported elsewhere, with its
-// cause.
+// reportProbe records whether a broker confirmed a test message. It ignores a failure on a closed connection, which
+// runLink reports with a better cause.
 func (d *Dispatcher) reportProbe(ctx context.Context, l *link, confirmed bool) {
 	reason, blocked := l.session.Blocked()
 	switch {

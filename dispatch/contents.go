@@ -28,8 +28,8 @@ func digestsOf(r state.Reader, c *model.Change) iter.Seq[string] {
 	}
 }
 
-// smallContents returns the contents of a change to be sent with its order, or nil if they are larger than
-// wire.MaxIncluded together.
+// smallContents returns the catalogs and files of a change, without duplicates, so that they can be sent along with its
+// order. It returns nil if their total size exceeds wire.MaxIncluded, in which case the agent fetches them separately.
 func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	var out []wire.Content
 	size := 0
@@ -56,46 +56,58 @@ func smallContents(r state.Reader, c *model.Change) ([]wire.Content, error) {
 	return out, nil
 }
 
-// onFetch answers an agent's request for the contents of its open order. It sends no contents of other orders.
+// onFetch responds to an agent's request for the catalogs and files that its open order needs. If the request cannot be
+// served, the response tells the agent to end the order. A lost response is harmless, because the agent repeats its
+// request.
 func (d *Dispatcher) onFetch(ctx context.Context, l *link, data []byte) error {
-	var f wire.Fetch
-	a, err := d.openAgentMessage(data, wire.KindFetch, &f)
+	var fetch wire.Fetch
+	agent, err := d.openAgentMessage(data, wire.KindFetch, &fetch)
 	if err != nil {
 		return err
 	}
 
 	view := d.cfg.Store.Local()
-	if d.mayBecomeKnown(a.ID, f.Order) {
-		return nil // the agent asks again
+	if d.mayBecomeKnown(agent.ID, fetch.Order) {
+		// After a restore, the order may still be recorded from the agent's sync state, so don't close it.
+		return nil
 	}
 
-	answer := wire.Contents{Agent: a.ID, Order: f.Order}
-	o, ok := state.Get[model.Order](view, f.Order)
-	if ok = ok && o.AgentID == a.ID && !o.Done; ok {
-		c, known := state.Get[model.Change](view, o.ChangeID)
-		if ok = known; ok {
-			ok = d.answerUpgrade(view, c, f.Missing, &answer) || answerFetch(view, c, f.Missing, &answer)
-		}
+	response := wire.Contents{Agent: agent.ID, Order: fetch.Order}
+	if !d.serveFetch(view, agent.ID, fetch, &response) {
+		response.Closed = "the change was ended or deleted before this machine had its files; retry it"
 	}
 
-	if !ok {
-		answer.Closed = "the change was ended or deleted before this machine had its files; retry it"
-	}
-
-	body, err := seal(view, a, wire.KindContents, answer)
+	body, err := seal(view, agent, wire.KindContents, response)
 	if err != nil {
 		return err
 	}
 
-	if err := l.publish(ctx, a.ID, body); err != nil {
-		d.log.Debug("contents not published; the agent will request them again", "agent", a.ID, "error", err)
+	if err := l.publish(ctx, agent.ID, body); err != nil {
+		d.log.Debug("contents not published; the agent will request them again", "agent", agent.ID, "error", err)
 	}
 
 	return nil
 }
 
-// answerFetch adds as many of the missing contents as fit into one message. It returns false if the change does not
-// need one of them.
+// serveFetch adds the requested data to response. It returns false unless the request names an open order of this agent
+// and asks only for data that the order needs.
+func (d *Dispatcher) serveFetch(r state.Reader, agentID string, fetch wire.Fetch, response *wire.Contents) bool {
+	order, ok := state.Get[model.Order](r, fetch.Order)
+	if !ok || order.AgentID != agentID || order.Done {
+		return false
+	}
+
+	change, ok := state.Get[model.Change](r, order.ChangeID)
+	if !ok {
+		return false
+	}
+
+	return d.answerUpgrade(r, change, fetch.Missing, response) || answerFetch(r, change, fetch.Missing, response)
+}
+
+// answerFetch adds the requested catalogs and files to answer, up to wire.MaxContents bytes. The last one may be cut
+// short, and the agent then requests the rest. It returns false if a request has an invalid offset or names a digest
+// that the change does not use, so an agent cannot read the files of other hosts.
 func answerFetch(r state.Reader, c *model.Change, missing []wire.Missing, answer *wire.Contents) bool {
 	needed := map[string]bool{}
 	for digest := range digestsOf(r, c) {

@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// TestLargeFilesAreSentOnRequest fetches the contents of an order in parts, and tries to get those of another
+// TestLargeFilesAreSentOnRequest fetches the contents of an order in parts, and tries to get the contents of another
 // organization.
 func TestLargeFilesAreSentOnRequest(t *testing.T) {
 	t.Parallel()
@@ -85,6 +85,6 @@ func TestLargeFilesAreSentOnRequest(t *testing.T) {
 	})
 
 	if c := fetch(wire.Missing{Digest: secret}); len(c.Contents) != 0 || c.Closed == "" {
-		t.Errorf("a content that the order does not need: %+v", c)
+		t.Errorf("content that the order does not need: %+v", c)
 	}
 }

@@ -7,10 +7,13 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// connection is a recent connection of an agent, as its heartbeats show it. An agent has one connection at a time. So
-// if two connections of an agent are used at the same time, there are two agents with the same identity: somebody has
-// copied the state directory. Heartbeats from before a restart, which arrive late from another hub, arrive faster or
-// slower than they were sent.
+// connection is a recent bus connection of an agent, as seen in its heartbeats. It is used to detect copied agents.
+//
+// An agent has one connection at a time. If two of its connections are in use at the same time, two machines have the
+// same identity, because somebody has copied the agent's state directory. Connections can also appear to overlap when
+// old heartbeats arrive late from another hub. But delayed heartbeats arrive faster or slower than they were sent, so
+// only the period in which both connections kept a steady pace counts as proof. The clocks of different machines are
+// never compared.
 type connection struct {
 	opened time.Time     // by the agent's clock; only compared for equality
 	first  time.Time     // arrival of the first heartbeat
@@ -22,7 +25,9 @@ type connection struct {
 // maxConnections bounds the recent connections of one agent.
 const maxConnections = 8
 
-// addHeartbeat adds a heartbeat to the connections of its agent, and removes silent ones.
+// addHeartbeat updates an agent's list of recent connections with a heartbeat that arrived at now, and returns the new
+// list. It drops connections that have gone silent, and the oldest one if the list is full. The heartbeat parameter is
+// the expected interval between heartbeats.
 func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, now time.Time) []connection {
 	all = slices.DeleteFunc(all, func(c connection) bool { return now.Sub(c.last) > maxMissedHeartbeats*heartbeat })
 	if hb.Connected.IsZero() {
@@ -43,6 +48,8 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 		return all
 	}
 
+	// If the time between two arrivals differs from the time between sending them, these heartbeats were delayed on the
+	// way and don't prove that the connection is still in use.
 	if late := now.Sub(c.last) - (hb.Age - c.age); late.Abs() > heartbeat/2 {
 		c.steady = now
 	}
@@ -52,8 +59,8 @@ func addHeartbeat(all []connection, hb wire.Presence, heartbeat time.Duration, n
 	return all
 }
 
-// overlap returns the longest time for which two of the connections were both in use. since returns when the use of one
-// began.
+// overlap returns the longest time for which any two of the connections were in use together. A connection counts as in
+// use from since(c) until its last heartbeat.
 func overlap(all []connection, since func(c connection) time.Time) time.Duration {
 	var longest time.Duration
 	for i, a := range all {
@@ -75,12 +82,13 @@ func overlap(all []connection, since func(c connection) time.Time) time.Duration
 	return longest
 }
 
-// isCopied reports whether the connections are certainly those of two agents.
+// isCopied reports whether the connections certainly belong to two copies of an agent.
 func isCopied(all []connection, heartbeat time.Duration) bool {
 	return overlap(all, func(c connection) time.Time { return c.steady }) >= 2*heartbeat
 }
 
-// mayBeCopied reports whether the connections may be those of two agents. It is false if an agent only connects again.
+// mayBeCopied reports whether the connections may belong to two copies of an agent. A simple reconnect does not make it
+// true.
 func mayBeCopied(all []connection, heartbeat time.Duration) bool {
 	return overlap(all, func(c connection) time.Time { return c.first }) > heartbeat/2
 }

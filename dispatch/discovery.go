@@ -20,12 +20,15 @@ import (
 // maxDiscoveryRequest is the size limit of a request without a secret token, in bytes.
 const maxDiscoveryRequest = 128 << 10
 
-// notYetError is why a machine is not enrolled yet. The machine asks again.
+// notYetError is the reason why a machine cannot enroll yet. Unlike other refusals, it tells the machine to keep
+// asking. It is empty if the machine is simply on the waiting list.
 type notYetError string
 
 func (e notYetError) Error() string { return string(e) }
 
-// onDiscovery answers a machine without a token. Unless a rule accepts the machine, it commits nothing.
+// onDiscovery handles a request to join an environment from a machine that has no enrollment token. The machine gets a
+// Welcome if it has been accepted, and otherwise a Refusal, which usually tells it to ask again. Anybody can send such
+// a request, so nothing is committed unless a discovery rule accepts the machine.
 func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.DiscoveryRow, m bus.Delivery) error {
 	if len(m.Body) > maxDiscoveryRequest {
 		return fmt.Errorf("a request of %d bytes to join %s", len(m.Body), row.Name)
@@ -42,7 +45,9 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 		return err
 	}
 
-	if keys.SigningKeyOf(view, model.OrgPublicKeys(e.Trusted)) == nil { // it would refuse its Welcome, so it is not listed
+	// A machine that trusts none of the organization's keys would reject its Welcome. Send it the public key instead of
+	// putting it on the waiting list.
+	if keys.SigningKeyOf(view, model.OrgPublicKeys(e.Trusted)) == nil {
 		answer, err := wire.SignIntroduction(keys.Signing, keys.Public.Generation)
 		if err == nil {
 			d.sendEnrollAnswer(ctx, l, e, answer)
@@ -55,8 +60,9 @@ func (d *Dispatcher) onDiscovery(ctx context.Context, l *link, row *model.Discov
 	return d.answerEnroll(ctx, l, row.OrgID, e, agent, err)
 }
 
-// admit returns the agent of a machine that was accepted, or why it is not. It puts an undecided machine on the waiting
-// list.
+// admit decides on a machine that asks to join through discovery. It returns the machine's agent if the machine was
+// accepted earlier, or if a discovery rule accepts it now. An undecided machine goes on the waiting list, where a
+// person can accept it. A notYetError means that the machine should ask again, and other errors are final refusals.
 func (d *Dispatcher) admit(
 	ctx context.Context, row *model.DiscoveryRow, e wire.Enroll, from netip.Addr,
 ) (*model.Agent, error) {
@@ -96,6 +102,7 @@ func (d *Dispatcher) admit(
 	case slices.Contains(row.Rejected, c.Code):
 		return nil, notYetError("this machine was rejected")
 	case e.Again:
+		// The machine only asks whether its old agent was deleted. Gone tells it to start over with new keys.
 		return nil, model.Errorf(model.Gone, "this machine may ask to join")
 	}
 

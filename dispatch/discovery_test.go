@@ -76,7 +76,7 @@ func (r *rig) discover(name, trust string) *candidate {
 	return c
 }
 
-// hears waits until the response to a new request has a text.
+// hears waits until the response to a new request contains a string.
 func (c *candidate) hears(text string) *candidate {
 	c.r.t.Helper()
 	c.status.Store("")

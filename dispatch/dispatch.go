@@ -1,6 +1,7 @@
-// Package dispatch is the leader's duty that sends orders to agents and records their replies. All its
-// durable data is in the cluster's state: a new leader publishes the open orders again and continues with the
-// replies that are still queued.
+// Package dispatch sends orders to agents and records their replies.
+//
+// It runs only on the leader, and keeps everything durable in the cluster's state. A new leader therefore publishes the
+// open orders again and continues with the replies that are still queued. See DESIGN.md.
 package dispatch
 
 import (
@@ -28,15 +29,18 @@ type Store interface {
 
 // Hub is a broker to connect to: the embedded hub of a node, or the site's RabbitMQ.
 type Hub struct {
-	Name   string
-	Title  string // as people call it, for warnings
-	Remedy string // what an administrator does if it cannot be reached or does not answer
+	Name string
+	// Title is the broker's human-readable name, for warnings.
+	Title string
+	// Remedy tells an administrator what to do if the broker is unreachable or does not respond.
+	Remedy string
 	Config bus.Config
 }
 
 // Config configures a Dispatcher. A zero duration means the default.
 type Config struct {
-	Term  uint64 // of the leader, for the fence
+	// Term is the leader's Raft term. Orders carry it, so that agents can reject an older leader's orders.
+	Term  uint64
 	Store Store
 	Hubs  func() []Hub // returns the current brokers; called every HubsInterval
 	Log   *slog.Logger
@@ -44,13 +48,15 @@ type Config struct {
 	Limits limits.Limits
 	// AgentPackages is the directory of the binaries for upgrades of agents.
 	AgentPackages string
-	// Documents says which versions of inventory documents are kept. The zero value means inventory.DefaultRetention.
+	// Documents specifies which versions of inventory documents are kept. The zero value means inventory.DefaultRetention.
 	Documents inventory.Retention
 	// BusCA returns the CA that agents pin. It may be nil.
 	BusCA func(state.Reader) model.BusCA
 
-	HubsInterval  time.Duration // default 1 s
-	ProbeInterval time.Duration // between tests whether a broker works, and how long a fault lasts before it is reported; default 5 s
+	HubsInterval time.Duration // default 1 s
+	// ProbeInterval is the time between tests of a broker, and also how long a failure must last before it is reported.
+	// The default is 5 seconds.
+	ProbeInterval time.Duration
 	Heartbeat     time.Duration // interval of the agents' heartbeats; default 10 s
 	OrderTTL      time.Duration // how long an agent may start an order; default 24 h
 	MinBackoff    time.Duration // first delay before an order is published again; it doubles each time; default 2 s
@@ -81,7 +87,7 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
-// Dispatcher dispatches for one term of leadership. Create it with New and run it once.
+// Dispatcher exchanges messages with agents for one term of leadership. Create it with New, and call Run once.
 type Dispatcher struct {
 	cfg      Config
 	log      *slog.Logger
@@ -91,7 +97,7 @@ type Dispatcher struct {
 	work     *workQueues // handles the messages of each agent in order
 
 	messages, bytes, heartbeats *limits.Rates // of agents and enrolling users
-	// What is logged about senders.
+	// These limit how often a sender's excess and invalid messages are logged.
 	excessReports, invalidReports *limits.Rates
 
 	mu     sync.Mutex
@@ -135,14 +141,14 @@ func New(cfg Config) *Dispatcher {
 }
 
 const (
-	// workers is the number of messages that are handled at once.
+	// workers is the number of messages that are handled concurrently.
 	workers = 64
-	// burst is the number of seconds for which an agent may save up what it is allowed to send.
+	// burst is how many seconds of unused rate limit an agent can save up.
 	burst = 10
 )
 
-// Run dispatches until ctx ends. It returns an error only if the term has ended; connections to brokers are
-// retried.
+// Run starts all of the dispatcher's background loops and waits until ctx ends. If one loop fails, Run stops the others
+// and returns that error. An unreachable broker is not a failure: connections are retried.
 func (d *Dispatcher) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -163,7 +169,7 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	start("outbox", d.runOutbox)
 	start("presence", d.runPresence)
 	start("policies", d.runPolicies)
-	start("runs", d.runRuns)
+	start("runs", d.runInventory)
 	start("answers", d.runAnswers)
 	start("offers", d.runOffers)
 	start("reports", d.runReports)
@@ -179,7 +185,9 @@ func (d *Dispatcher) Run(ctx context.Context) error {
 	return nil
 }
 
-// runLinks keeps a connection to each hub that Config.Hubs returns.
+// runLinks keeps one runLink goroutine running for each broker that Config.Hubs returns. It polls the list every
+// HubsInterval, so it follows nodes that join or leave the cluster. When ctx ends, it stops all links and waits for
+// them.
 func (d *Dispatcher) runLinks(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -221,8 +229,9 @@ func (d *Dispatcher) runLinks(ctx context.Context) error {
 	}
 }
 
-// runQueueCleanup deletes the queues of deleted agents, which also ends their consumers. If an agent is
-// deleted while there is no leader, its queue stays empty until the hub restarts.
+// runQueueCleanup watches the list of agents. When an agent disappears, it forgets the agent's presence and deletes its
+// queue on every hub, which also ends the agent's consumer. It only notices deletions during this term: after any other
+// deletion, an empty queue remains until the hub restarts.
 func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 	var known map[string]bool
 	for {
@@ -248,12 +257,13 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 			return nil
 		}
 
-		sleep(ctx, min(10*pauseFactor*elapsed, maxPause)) // each enrollment ends the wait
+		// Every enrollment wakes this loop, so pause in proportion to the cost of listing all agents.
+		sleep(ctx, min(10*pauseFactor*elapsed, maxPause))
 	}
 }
 
-// wakeOutbox makes the outbox check for work at once. If agentID is set, the order of that agent is published
-// again.
+// wakeOutbox makes the outbox check for work immediately. If agentID is not empty, the outbox also publishes that
+// agent's open order again without waiting for its retry time.
 func (d *Dispatcher) wakeOutbox(agentID string) {
 	d.mu.Lock()
 	if agentID != "" {
@@ -305,8 +315,9 @@ func (d *Dispatcher) addLink(l *link) (remove func()) {
 // errNoHub is returned if no broker accepted a message. The message is sent again later.
 var errNoHub = errors.New("no broker accepted the message")
 
-// sendToAgent publishes a message for an agent on the hub where the agent was last seen. If that hub is
-// unknown or fails, or spread is set, it publishes on all hubs. Agents ignore duplicates.
+// sendToAgent publishes a message for an agent on the hub where the agent was last seen. If that hub is unknown or
+// fails, it publishes on the other hubs concurrently. Retries set spread to use all hubs from the start, in case the
+// agent has moved. Agents ignore duplicates. It returns errNoHub if no broker accepted the message.
 func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byte, spread bool) error {
 	links := d.allLinks()
 	seen := d.presence.hubOf(agentID)
@@ -336,9 +347,9 @@ func (d *Dispatcher) sendToAgent(ctx context.Context, agentID string, body []byt
 	return nil
 }
 
-// transient reports whether an update may succeed later or on another leader. The message that caused it must
-// not be acknowledged then.
-func transient(err error) bool {
+// isTransient reports whether a failed update may succeed later or on another leader. If so, the message that caused
+// the update must not be acknowledged.
+func isTransient(err error) bool {
 	switch model.CodeOf(err) {
 	case model.Unavailable, model.Unknown, model.Internal:
 		return true

@@ -12,9 +12,12 @@ const (
 	maxDiverted = 1000 // routing keys; each takes one of the 2,047 channels of a connection
 )
 
-// divert gives a routing key whose agent sends too much a queue of its own for a while, and passes its messages to
-// take. In a shared queue of RabbitMQ the others would wait until the excess is delivered and dropped. divert does not
-// block.
+// divert isolates an agent that floods RabbitMQ. For divertFor, messages with the routing key of m go to a separate
+// queue, from which a background consumer passes them to take. In the shared queue, all other agents would have to wait
+// until the excess had been delivered and dropped.
+//
+// divert does not block. It does nothing if the key is already diverted, if too many keys are, or if the broker is an
+// embedded hub, which slows the sender down instead.
 func (d *Dispatcher) divert(
 	ctx context.Context, l *link, m bus.Delivery, take func(context.Context, bus.Delivery) bool,
 ) {

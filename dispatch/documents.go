@@ -22,7 +22,8 @@ const (
 
 // answerQueues holds the responses to inventory commands until they are committed. Organizations take turns.
 type answerQueues struct {
-	// What an agent may cause without a run: requests for its native documents, and their bytes.
+	// Agents announce changes to their built-in ("native") documents without being asked. These rates limit how often such
+	// a document is requested from an agent, and how many bytes are accepted.
 	nativeRequests, nativeBytes *limits.Rates
 
 	wake chan struct{}
@@ -40,7 +41,8 @@ type answerBatch struct {
 	done    chan struct{} // closed after the attempt to commit it
 }
 
-// minNativeBytes is what a native document counts for at least, which limits the commits of an agent.
+// minNativeBytes is the minimum that a native document is charged against nativeBytes, so that the byte rate also
+// limits the number of commits.
 const minNativeBytes = 32 << 10
 
 func newAnswerQueues() *answerQueues {
@@ -53,8 +55,11 @@ func newAnswerQueues() *answerQueues {
 	}
 }
 
-// add queues a response. If the organization has a backlog, it returns a channel on which the caller should wait before
-// it takes the next message. Otherwise it returns nil.
+// add appends a response to the organization's last batch, or starts a new batch if that one is full. It ignores a
+// response that is already queued for the same run and host.
+//
+// If the organization has more than two batches waiting, add applies backpressure: it returns a channel that the caller
+// should wait on before it handles the next message. Otherwise it returns nil.
 func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan struct{}) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -127,7 +132,8 @@ func (d *Dispatcher) runAnswers(ctx context.Context) error {
 	return nil
 }
 
-// followFacts changes the roles of the hosts whose facts were recorded. After a failure, their next facts do that.
+// followFacts updates the roles that depend on facts, for the hosts whose facts are among the answers. A failure is
+// only logged, because the next facts of those hosts trigger the update again.
 func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []inventory.Answer) {
 	var hosts []string
 	for _, a := range answers {
@@ -146,7 +152,8 @@ func (d *Dispatcher) followFacts(ctx context.Context, orgID string, answers []in
 	}
 }
 
-// recordAnswers commits responses. If they do not fit one commit, or one is invalid, it commits each half.
+// recordAnswers commits a batch of responses. If the batch is too large or contains an invalid response, it is split in
+// half recursively, so that one bad response does not block the others.
 func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []inventory.Answer) {
 	view := d.cfg.Store.Local()
 	room := orchestrate.Room(view, orgID)
@@ -167,8 +174,12 @@ func (d *Dispatcher) recordAnswers(ctx context.Context, orgID string, answers []
 	}
 }
 
-// onDocument queues the response to an inventory command. The message is acknowledged before the commit: the request is
-// repeated until its response is in the state.
+// onDocument handles an inventory document from an agent, and queues it for the next batch commit. The document either
+// belongs to a run, which is a request to many hosts for one command, or is a built-in ("native") document such as the
+// facts, which agents announce whenever it changes.
+//
+// The message is acknowledged before the commit. That is safe, because the request is repeated until its response is in
+// the state.
 func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error {
 	var doc wire.Document
 	a, err := d.openAgentMessage(data, wire.KindDocument, &doc)
@@ -184,6 +195,7 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	case !inventory.Native(doc.Command):
 		return model.Errorf(model.Invalid, "agent %s sent the document %.64q, which nobody requested", a.ID, doc.Command)
 	case doc.Value == nil && lacksDocument(view, a, doc.Command, doc.Digest):
+		// This is only the announcement of a change, so ask for the value.
 		d.requestNative(ctx, l, a, doc.Command, doc.Digest)
 		return nil
 	case d.isCopied(view, a.ID) || d.answers.nativeBytes.Take(a.ID, max(len(doc.Value), minNativeBytes)) > 0:
@@ -214,7 +226,8 @@ func (d *Dispatcher) onDocument(ctx context.Context, l *link, data []byte) error
 	return nil
 }
 
-// lacksDocument reports whether an agent has announced a digest, or its beginning, that its document does not have.
+// lacksDocument reports whether the stored document of a command is missing or differs from the one that the agent
+// announced. digest may be abbreviated, and is empty if the agent announced nothing.
 func lacksDocument(r state.Reader, a *model.Agent, command, digest string) bool {
 	if digest == "" {
 		return false

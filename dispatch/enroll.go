@@ -19,7 +19,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// onEnroll enrolls a machine or answers with the reason for the refusal.
+// onEnroll handles a machine's request to enroll. It verifies the request with the key of the enrollment token, commits
+// the new agent, and responds with a Welcome or a Refusal. Requests with a discovery token go to onDiscovery. It
+// returns an error, and sends no response, if the request is invalid or the commit failed temporarily.
 func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) error {
 	tokenID, err := wire.PeekEnrollToken(m.Body)
 	if err != nil {
@@ -61,7 +63,7 @@ func (d *Dispatcher) onEnroll(ctx context.Context, l *link, m bus.Delivery) erro
 		return d.answerEnroll(ctx, l, token.OrgID, e, nil, notYetError(err.Error()))
 	}
 
-	if err != nil && transient(err) {
+	if err != nil && isTransient(err) {
 		return fmt.Errorf("enroll agent %s: %w", e.Agent, err)
 	}
 
@@ -115,8 +117,8 @@ func (d *Dispatcher) sendEnrollAnswer(ctx context.Context, l *link, e wire.Enrol
 	}
 }
 
-// forEachHub calls do for all hubs at once. If a hub does not answer in time, its session ends, and the next
-// session declares what is missing.
+// forEachHub calls do concurrently for all connected hubs, and only logs failures. A hub that does not respond in time
+// loses its session, and the next session declares any missing queues.
 func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx context.Context, s *bus.Session) error) {
 	var wg sync.WaitGroup
 	for _, l := range d.allLinks() {
@@ -130,10 +132,13 @@ func (d *Dispatcher) forEachHub(ctx context.Context, what string, do func(ctx co
 	wg.Wait()
 }
 
-// enrollAnswer returns the sealed Welcome for an agent, or a Refusal if refused is not nil. Both lead from the token's
-// key to the current keys.
+// enrollAnswer returns the signed and encrypted response to an enrollment: a Welcome for agent a, or a Refusal if
+// refused is not nil. If the organization's keys were rotated after the token was created, the message also carries the
+// new keys, signed with the key that the token trusts.
 func (d *Dispatcher) enrollAnswer(orgID string, e wire.Enroll, a *model.Agent, refused error) ([]byte, error) {
 	view := d.cfg.Store.Local()
+
+	// A refused machine has no agent row, so take the keys from its request.
 	receiver := &model.Agent{
 		OrgID:      orgID,
 		PublicKey:  e.Key,
@@ -211,7 +216,7 @@ func stepOutcome(r wire.StepResult) agents.StepOutcome {
 	}
 }
 
-// outputText returns the output of an action as one text.
+// outputText joins the standard output and standard error of an action. It returns "" if raw is invalid.
 func outputText(raw json.RawMessage) string {
 	if len(raw) == 0 {
 		return ""

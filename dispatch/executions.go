@@ -17,11 +17,12 @@ import (
 // Limits of what is reported about executions.
 const (
 	reportsPerCommit = 120
-	waitingOutput    = 32 << 20 // bytes of an organization that are not committed yet
+	maxWaitingOutput = 32 << 20 // bytes of an organization that are not committed yet
 	maxToken         = 64
 )
 
-// report is a claim, an outcome or a missed deadline of an execution.
+// report is an update to an execution that is waiting to be committed. An execution is a command that an agent must run
+// at most once. The report is a claim (the agent asks to start), an outcome, or, if both are nil, a missed deadline.
 type report struct {
 	agentID, id string
 	claim       *wire.Claim
@@ -43,7 +44,7 @@ func (r report) size() int {
 	return len(r.outcome.Output)
 }
 
-// reportQueues holds reports until they are committed, many at once. Organizations take turns.
+// reportQueues holds reports until they are committed in batches. Each round takes one batch from every organization.
 type reportQueues struct {
 	wake chan struct{}
 
@@ -62,12 +63,13 @@ func newReportQueues() *reportQueues {
 	}
 }
 
-// add queues a report, unless it is a duplicate or too much waits. Every report is repeated until it is recorded.
+// add queues a report. It drops duplicates, and reports beyond the organization's limit of waiting output. That is
+// safe, because every report is repeated until it is recorded.
 func (q *reportQueues) add(orgID string, r report) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if q.queued[r.key()] || q.bytes[orgID]+r.size() > waitingOutput {
+	if q.queued[r.key()] || q.bytes[orgID]+r.size() > maxWaitingOutput {
 		return
 	}
 
@@ -125,31 +127,28 @@ func (d *Dispatcher) runReports(ctx context.Context) error {
 	return nil
 }
 
-// recordReports commits reports, and then answers the claims among them. If the commit is refused, it commits each
-// half.
+// recordReports commits a batch of reports, and then tells the agents whether their claims were granted. A grant must
+// be committed before it is sent, or the next leader could grant the same execution again.
+//
+// If the commit is refused, the batch is split in half recursively, so that one bad report does not block the others.
+// Reports that are not recorded are dropped here and arrive again later.
 func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []report) {
-	view := d.cfg.Store.Local()
-	room := orchestrate.Room(view, orgID)
-	granted := make([]*model.ExecutionRow, len(reports))
+	room := orchestrate.Room(d.cfg.Store.Local(), orgID)
+	var outcomes []agents.ExecutionOutcome
+	for _, r := range reports {
+		if r.outcome != nil {
+			outcomes = append(outcomes, *r.outcome)
+		}
+	}
+
+	var granted []*model.ExecutionRow
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
-		var outcomes []agents.ExecutionOutcome
-		for _, r := range reports {
-			if r.outcome != nil {
-				outcomes = append(outcomes, *r.outcome)
-			}
+		// The transaction may run several times, so each run gets its own copy.
+		if err := agents.RecordOutcomes(tx, slices.Clone(outcomes), room); err != nil {
+			return err
 		}
 
-		err = agents.RecordOutcomes(tx, outcomes, room)
-		for i, r := range reports {
-			switch {
-			case err != nil || r.outcome != nil:
-			case r.claim != nil:
-				granted[i], err = agents.ClaimExecution(tx, r.agentID, r.id, r.claim.Token)
-			default:
-				err = agents.EndOverdue(tx, r.agentID, r.id)
-			}
-		}
-
+		granted, err = recordClaimsAndDeadlines(tx, reports)
 		return err
 	})
 
@@ -171,7 +170,29 @@ func (d *Dispatcher) recordReports(ctx context.Context, orgID string, reports []
 	}
 }
 
-// answerClaim sends the grant for an execution, or a denial if that is nil.
+// recordClaimsAndDeadlines writes the reports that are not outcomes. granted[i] is the execution that reports[i] has
+// claimed successfully, or nil.
+func recordClaimsAndDeadlines(tx *state.Tx, reports []report) (granted []*model.ExecutionRow, err error) {
+	granted = make([]*model.ExecutionRow, len(reports))
+	for i, r := range reports {
+		switch {
+		case r.outcome != nil:
+			continue
+		case r.claim != nil:
+			granted[i], err = agents.ClaimExecution(tx, r.agentID, r.id, r.claim.Token)
+		default:
+			err = agents.EndOverdue(tx, r.agentID, r.id)
+		}
+
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return granted, nil
+}
+
+// answerClaim sends an agent the grant to start execution e, including its script. If e is nil, it sends a denial.
 func (d *Dispatcher) answerClaim(ctx context.Context, to sender, c wire.Claim, e *model.ExecutionRow) {
 	d.sendLater(ctx, to, wire.KindGrant, false, func(r state.Reader) (any, bool) {
 		g := wire.Grant{Claim: c, Denied: e == nil}
@@ -226,99 +247,137 @@ func (d *Dispatcher) runOffers(ctx context.Context) error {
 	return nil
 }
 
-// offerDue sends the offers that are due. It returns the new attempts, and when to call it again. It forgets the
-// attempts of agents that are offline, so that they get their offers as soon as they return.
+// offerDue offers each open execution to its agent if the retry time has come, oldest first. An execution is a command
+// that must run at most once, and its offer is repeated until the outcome is recorded. offerDue also queues the end of
+// executions that are overdue, and discards the live output of rollouts with no open execution.
+//
+// previous is the retry state from the last call, by execution id. offerDue returns the new retry state and the time of
+// the next call. Offline agents are left out of that state, so they get their offers as soon as they return.
 func (d *Dispatcher) offerDue(
-	ctx context.Context, view *state.View, before map[string]attempt,
+	ctx context.Context, view *state.View, previous map[string]attempt,
 ) (map[string]attempt, time.Time) {
-	clock := time.Now()
+	now := time.Now()
+	clusterNow := view.WithTime(now).Now()
+	next := now.Add(time.Hour)
 	attempts := map[string]attempt{}
 	rollouts := map[string]bool{}
-	now := view.WithTime(clock).Now()
-	next := clock.Add(time.Hour)
+
 	open := state.List[model.ExecutionRow](view, model.OpenExecutions)
 	slices.SortStableFunc(open, func(a, b *model.ExecutionRow) int { return a.Created.Compare(b.Created) })
-	for _, e := range open {
-		rollouts[e.Rollout] = true
-		next = clock.Add(d.cfg.MinBackoff / 2)
-		if agents.Overdue(view, e, now) != "" {
-			d.reports.add(e.OrgID, report{agentID: e.AgentID, id: e.ID})
+	for _, exec := range open {
+		rollouts[exec.Rollout] = true
+		next = now.Add(d.cfg.MinBackoff / 2)
+		if agents.Overdue(view, exec, clusterNow) != "" {
+			d.reports.add(exec.OrgID, report{agentID: exec.AgentID, id: exec.ID})
 			continue
 		}
 
-		if p, known := state.Get[model.Presence](view, e.AgentID); (known && !p.Up) || agents.Halted(view, e) {
+		if isOffline(view, exec.AgentID) || agents.Halted(view, exec) {
 			continue
 		}
 
-		at := before[e.ID]
-		kill := agents.Killed(view, e)
-		if !clock.Before(at.next) || kill != at.cancel {
-			d.sendLater(ctx, sender{e.OrgID, e.AgentID}, wire.KindExecution, at.wait > 0, func(r state.Reader) (any, bool) {
-				payload, ok := state.Content(r, e.OrgID, e.PayloadDigest)
-				return wire.Execution{ID: e.ID, Kind: e.Kind, Payload: payload, Limit: e.Limit, Kill: kill}, ok
-			})
-
-			at.wait = min(2*max(at.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
-			at.cancel = kill
-			at.next = clock.Add(at.wait)
+		// A request to kill the execution travels in the offer, and does not wait for the retry time.
+		retry := previous[exec.ID]
+		kill := agents.Killed(view, exec)
+		if !now.Before(retry.next) || kill != retry.cancel {
+			d.sendOffer(ctx, exec, kill, retry.wait > 0)
+			retry.wait = min(2*max(retry.wait, d.cfg.MinBackoff), d.cfg.Heartbeat)
+			retry.cancel = kill
+			retry.next = now.Add(retry.wait)
 		}
 
-		attempts[e.ID] = at
+		attempts[exec.ID] = retry
 	}
 
 	d.live.keep(rollouts)
 	return attempts, next
 }
 
-// onExecution handles a message about an execution. It is acknowledged before the commit: the offer is repeated until
-// the outcome is in the state, and the agent then repeats its message.
-func (d *Dispatcher) onExecution(ctx context.Context, l *link, kind wire.Kind, data []byte) error {
-	var (
-		claim   wire.Claim
-		lines   wire.Lines
-		outcome wire.ExecutionResult
-	)
-	a, err := d.openAgentMessage(data, kind, map[wire.Kind]any{
-		wire.KindClaim:           &claim,
-		wire.KindLines:           &lines,
-		wire.KindExecutionResult: &outcome,
-	}[kind])
+// isOffline reports whether the state shows an agent as down.
+func isOffline(r state.Reader, agentID string) bool {
+	p, known := state.Get[model.Presence](r, agentID)
+	return known && !p.Up
+}
+
+// sendOffer sends the offer of an execution in the background. See sendToAgent for spread.
+func (d *Dispatcher) sendOffer(ctx context.Context, exec *model.ExecutionRow, kill, spread bool) {
+	d.sendLater(ctx, sender{exec.OrgID, exec.AgentID}, wire.KindExecution, spread, func(r state.Reader) (any, bool) {
+		payload, ok := state.Content(r, exec.OrgID, exec.PayloadDigest)
+		return wire.Execution{ID: exec.ID, Kind: exec.Kind, Payload: payload, Limit: exec.Limit, Kill: kill}, ok
+	})
+}
+
+// onClaim handles an agent's request to start an execution. A claim for an execution that is not open is denied
+// immediately. Other claims are queued, and recordReports responds after the commit.
+//
+// The message is acknowledged before that commit. If the claim is lost, the offer is repeated and the agent claims
+// again.
+func (d *Dispatcher) onClaim(ctx context.Context, l *link, data []byte) error {
+	var claim wire.Claim
+	agent, err := d.openAgentMessage(data, wire.KindClaim, &claim)
 	if err != nil {
 		return err
 	}
 
-	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
-		d.wakeOutbox(a.ID)
+	d.noteActivity(l, agent.ID)
+	if claim.Token == "" || len(claim.Token) > maxToken || len(claim.ID) > maxToken {
+		return fmt.Errorf("claim of agent %s: invalid id or token", agent.ID)
 	}
 
-	// Only one is set.
-	view := d.cfg.Store.Local()
-	id := claim.ID + lines.ID + outcome.ID
-	e, open := state.Find[model.ExecutionRow](view, model.OpenExecution(a.ID, id))
-	switch {
-	case kind == wire.KindClaim && (claim.Token == "" || len(claim.Token) > maxToken || len(id) > maxToken):
-		return fmt.Errorf("claim of agent %s: invalid id or token", a.ID)
-	case kind == wire.KindClaim && !open:
-		d.answerClaim(ctx, sender{a.OrgID, a.ID}, claim, nil)
-	case kind == wire.KindClaim:
-		d.reports.add(a.OrgID, report{agentID: a.ID, id: id, claim: &claim})
-	case !open:
-	case kind == wire.KindLines:
-		d.live.add(e, agents.CleanOutput(view, a.HostID, lines.Text))
-	default:
-		d.reports.add(a.OrgID, report{
-			agentID: a.ID,
-			id:      id,
-			outcome: &agents.ExecutionOutcome{
-				AgentID:    a.ID,
-				ID:         id,
-				Killed:     outcome.Killed,
-				ExitStatus: outcome.ExitStatus,
-				Failure:    agents.CleanFailure(view, a.HostID, outcome.Failure),
-				Output:     agents.CleanOutput(view, a.HostID, outcome.Output),
-			},
-		})
+	if _, open := state.Find[model.ExecutionRow](d.cfg.Store.Local(), model.OpenExecution(agent.ID, claim.ID)); !open {
+		d.answerClaim(ctx, sender{agent.OrgID, agent.ID}, claim, nil)
+		return nil
 	}
+
+	d.reports.add(agent.OrgID, report{agentID: agent.ID, id: claim.ID, claim: &claim})
+	return nil
+}
+
+// onOutput adds lines from a running execution to the live output, which is only kept in memory.
+func (d *Dispatcher) onOutput(l *link, data []byte) error {
+	var lines wire.Lines
+	agent, err := d.openAgentMessage(data, wire.KindLines, &lines)
+	if err != nil {
+		return err
+	}
+
+	d.noteActivity(l, agent.ID)
+	view := d.cfg.Store.Local()
+	if exec, open := state.Find[model.ExecutionRow](view, model.OpenExecution(agent.ID, lines.ID)); open {
+		d.live.add(exec, agents.CleanOutput(view, agent.HostID, lines.Text))
+	}
+
+	return nil
+}
+
+// onExecutionResult queues the outcome of an execution for the next batch commit, unless the execution has already
+// ended. The message is acknowledged before that commit. That is safe, because the offer is repeated until the outcome
+// is in the state, and the agent responds by sending the outcome again.
+func (d *Dispatcher) onExecutionResult(l *link, data []byte) error {
+	var result wire.ExecutionResult
+	agent, err := d.openAgentMessage(data, wire.KindExecutionResult, &result)
+	if err != nil {
+		return err
+	}
+
+	d.noteActivity(l, agent.ID)
+	view := d.cfg.Store.Local()
+	if _, open := state.Find[model.ExecutionRow](view, model.OpenExecution(agent.ID, result.ID)); !open {
+		return nil
+	}
+
+	d.reports.add(agent.OrgID, report{
+		agentID: agent.ID,
+		id:      result.ID,
+		outcome: &agents.ExecutionOutcome{
+			AgentID:    agent.ID,
+			ID:         result.ID,
+			Killed:     result.Killed,
+			ExitStatus: result.ExitStatus,
+			Failure:    agents.CleanFailure(view, agent.HostID, result.Failure),
+			Output:     agents.CleanOutput(view, agent.HostID, result.Output),
+		},
+	})
 
 	return nil
 }

@@ -20,7 +20,8 @@ const foreignKeyProblem = "it trusts a key of the organization that this cluster
 	"as after a restore without the newest cluster key: " +
 	"restore with the newest exported keys, or run muster machine reenroll"
 
-// seal returns a signed and encrypted message for an agent.
+// seal signs and encrypts a message for an agent. If the agent still trusts earlier keys of its organization, the
+// message includes a succession: the current keys, signed with the key that the agent trusts.
 func seal(r state.Reader, a *model.Agent, kind wire.Kind, body any) ([]byte, error) {
 	k, err := agents.KeysOf(r, a.OrgID)
 	if err != nil {
@@ -51,7 +52,7 @@ func sealFor(r state.Reader, agentID string, kind wire.Kind, body any) ([]byte, 
 	return seal(r, a, kind, body)
 }
 
-// agentOf returns the agent that a message names. Nothing is verified.
+// agentOf returns the agent that a message claims to come from. It does not verify the claim.
 func agentOf(r state.Reader, data []byte) (*model.Agent, error) {
 	id, err := wire.PeekKeyID(data)
 	if err != nil {
@@ -87,10 +88,10 @@ func (d *Dispatcher) openAgentMessage(data []byte, kind wire.Kind, into any) (*m
 	return a, nil
 }
 
-// reportedKeys are the keys that a heartbeat shows.
+// reportedKeys are the keys that an agent uses, according to a heartbeat.
 type reportedKeys struct {
 	wire.KeyStatus
-	signing ed25519.PublicKey // has signed it: the recorded key or a successor
+	signing ed25519.PublicKey // signed the heartbeat: the recorded key or a successor
 }
 
 // busCA returns the CA of the hubs once it was rotated, and the zero value before that.
@@ -104,7 +105,8 @@ func (d *Dispatcher) busCA(r state.Reader) model.BusCA {
 	return model.BusCA{}
 }
 
-// knownPin returns the pin that is recorded for an agent: the current one, or "" for any other.
+// knownPin returns the value to record for the CA that an agent pins: pin itself if it is the current CA, and ""
+// otherwise.
 func knownPin(ca model.BusCA, pin string) string {
 	if pin != ca.Pin {
 		return ""
@@ -113,26 +115,22 @@ func knownPin(ca model.BusCA, pin string) string {
 	return pin
 }
 
-// exchangeKeys compares the keys in a heartbeat with those in the state. If they differ or are due, it records the
-// agent's keys and responds, in the background. It returns a problem if the agent trusts none of the organization's
-// keys.
-func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, has reportedKeys) (problem string) {
+// exchangeKeys compares the keys that an agent reports in a heartbeat with the state. If they differ, or the agent
+// should replace a key, it starts confirmKeys in the background. Running this for every heartbeat is how both sides
+// agree again after a key rotation, a lost message or a restore.
+//
+// It returns a problem to show for the agent if its keys are unusable, and "" otherwise.
+func (d *Dispatcher) exchangeKeys(
+	ctx context.Context, l *link, a *model.Agent, reported reportedKeys,
+) (problem string) {
 	view := d.cfg.Store.Local()
-	trusted := model.OrgPublicKeys(has.Organization)
-	row, ok := state.Get[model.OrgKey](view, a.OrgID)
-	if !ok {
+	trusted := model.OrgPublicKeys(reported.Organization)
+	orgKey, ok := state.Get[model.OrgKey](view, a.OrgID)
+	if !ok || reported.isUpToDate(a, orgKey, d.busCA(view)) {
 		return ""
 	}
 
-	ca := d.busCA(view)
-	if trusted.Equal(row.Public) && trusted.Equal(a.OrgKeys) &&
-		bytes.Equal(has.Sealing.Public, a.SealingKey) && !has.Unconfirmed &&
-		bytes.Equal(has.signing, a.PublicKey) && !agents.KeyIsDue(row, a, time.Now()) &&
-		a.CA == knownPin(ca, has.CA) && !slices.Contains(ca.Replaced, has.CA) {
-		return ""
-	}
-
-	if wire.CheckSealingKey(has.Sealing.Public) != nil || len(trusted.Sealing) != len(row.Public.Sealing) {
+	if wire.CheckSealingKey(reported.Sealing.Public) != nil || len(trusted.Sealing) != len(orgKey.Public.Sealing) {
 		return "its keys are damaged: run muster machine reenroll"
 	}
 
@@ -140,13 +138,14 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 		return foreignKeyProblem
 	}
 
-	if d.isCopied(view, a.ID) { // each machine would replace the key of the other
+	// If two machines run this agent, each would keep replacing the other's key.
+	if d.isCopied(view, a.ID) {
 		return ""
 	}
 
 	d.work.add(ctx, sender{a.OrgID, a.ID}, a.ID, 0, func(done func()) {
 		defer done()
-		if err := d.confirmKeys(ctx, l, a, has); err != nil {
+		if err := d.confirmKeys(ctx, l, a, reported); err != nil {
 			d.log.Debug("keys not exchanged; the next heartbeat has them again", "agent", a.ID, "error", err)
 		}
 	})
@@ -154,7 +153,23 @@ func (d *Dispatcher) exchangeKeys(ctx context.Context, l *link, a *model.Agent, 
 	return ""
 }
 
-// confirmKeys records the keys of a heartbeat that was verified with the row from, and responds.
+// isUpToDate reports whether the agent uses the current keys and CA, the state records that, and no key is due for
+// replacement.
+func (k reportedKeys) isUpToDate(a *model.Agent, orgKey *model.OrgKey, ca model.BusCA) bool {
+	trusted := model.OrgPublicKeys(k.Organization)
+	orgKeysCurrent := trusted.Equal(orgKey.Public) && trusted.Equal(a.OrgKeys)
+	sealingKeyCurrent := bytes.Equal(k.Sealing.Public, a.SealingKey) && !k.Unconfirmed
+	signingKeyCurrent := bytes.Equal(k.signing, a.PublicKey) && !agents.KeyIsDue(orgKey, a, time.Now())
+	caCurrent := a.CA == knownPin(ca, k.CA) && !slices.Contains(ca.Replaced, k.CA)
+	return orgKeysCurrent && sealingKeyCurrent && signingKeyCurrent && caCurrent
+}
+
+// confirmKeys commits the keys that an agent reported in a heartbeat, and responds with the sealing (encryption) key
+// that is now recorded. The response also tells the agent if it should replace its signing key or pin a new CA for the
+// bus.
+//
+// from is the agent's row as it was when the heartbeat was verified. If the signing key has been replaced in the
+// meantime, that verification no longer counts and nothing is recorded.
 func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent, has reportedKeys) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		if now, ok := state.Get[model.Agent](tx, from.ID); ok && !bytes.Equal(now.PublicKey, from.PublicKey) {
@@ -193,6 +208,7 @@ func (d *Dispatcher) confirmKeys(ctx context.Context, l *link, from *model.Agent
 		return err
 	}
 
-	defer d.wakeOutbox(a.ID) // it may have dropped an order
+	// The agent may have dropped an order that it could not decrypt, so send that again.
+	defer d.wakeOutbox(a.ID)
 	return l.publish(ctx, a.ID, body)
 }

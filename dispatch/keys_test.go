@@ -83,7 +83,8 @@ func TestEveryChangeRunsOnceAcrossTwoRotations(t *testing.T) {
 	}
 
 	busy.waitForCurrentKeys()
-	if behind, kept := agents.AgentsWithOldKeys(r.db.Local(), r.org), deleteOld(); behind != 1 || kept != 3 {
+	behind := agents.AgentsWithOldKeys(r.db.Local(), r.org)
+	if kept := deleteOld(); behind != 1 || kept != 3 {
 		t.Errorf("with one agent offline, %d have old keys and %d sealing keys are kept", behind, kept)
 	}
 
@@ -118,7 +119,7 @@ func TestAgentsReturnAfterRestoreOfSnapshotFromBeforeRotations(t *testing.T) {
 	m.start()
 	m.checkNewChangeRuns()
 	if g := r.orgKeys().Public.Generation; g != 3 {
-		t.Errorf("the organization has the keys of generation %d, and the agent had those of 2", g)
+		t.Errorf("the organization has the keys of generation %d, and the agent had generation 2", g)
 	}
 }
 

@@ -34,9 +34,9 @@ type link struct {
 	diversions errgroup.Group // their consumers
 }
 
-// publishTimeout limits one publish with its confirm. After a time-out the hub counts as hanging for as long, and
-// each publish gets only slowPublishTimeout.
 const (
+	// publishTimeout limits one publish, including the broker's confirm. After a timeout, the hub counts as hanging for
+	// the same duration, during which each publish gets only slowPublishTimeout.
 	publishTimeout     = 5 * time.Second
 	slowPublishTimeout = publishTimeout / 20
 )
@@ -79,7 +79,9 @@ func (l *link) withTimeout(ctx context.Context, do func(ctx context.Context) err
 	return err
 }
 
-// runLink keeps a connection to a hub until ctx ends.
+// runLink keeps a connection to one hub open until ctx ends, and reconnects whenever it is lost. On each new connection
+// it declares the queues, makes the link available for publishing, and consumes the agents' messages. Failed attempts
+// are reported to d.brokers.
 func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 	log := d.log.With("hub", h.Name)
 	cfg := h.Config
@@ -112,8 +114,8 @@ func (d *Dispatcher) runLink(ctx context.Context, h Hub) {
 	}
 }
 
-// openLink declares the topology and the agents' queues on a hub and makes the link available. It does so
-// before it lists the agents: an agent that enrolls meanwhile gets its queue from onEnroll.
+// openLink declares the exchanges and queues on a hub, and makes the link available until remove is called. The link is
+// registered before the agents are listed, so an agent that enrolls in between gets its queue from onEnroll.
 func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err error) {
 	if err := bus.Declare(ctx, l.session); err != nil {
 		return nil, fmt.Errorf("declare topology: %w", err)
@@ -129,8 +131,12 @@ func (d *Dispatcher) openLink(ctx context.Context, l *link) (remove func(), err 
 	return remove, nil
 }
 
-// consume handles the agents' messages from one hub. Each is acknowledged after its effect is committed. The queues are
-// independent: an agent with many replies must not delay the heartbeats of others. Nothing here waits for one sender.
+// consume handles the messages that agents send through one hub, until ctx ends or a consumer fails. Meanwhile it
+// probes the broker and sends markers, which measure how far behind the heartbeats are.
+//
+// Replies, heartbeats and enrollments each have their own queue and consumer, so that a flood of replies cannot make
+// other agents seem silent. No consumer waits for a single sender: slow work goes to d.work, and a sender that exceeds
+// its rate is diverted.
 func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) error {
 	l.diversions.SetLimit(maxDiverted)
 	defer func() { _ = l.diversions.Wait() }() // they return no errors
@@ -140,20 +146,22 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 	d.presence.setCaughtUp(l.name, time.Time{})
 	defer d.presence.forgetHub(l.name)
 
-	go d.sendMarkers(ctx, l) // it may ignore ctx while the connection takes no bytes
+	// This is not part of the group, because it can block beyond ctx if the broker has stopped reading.
+	go d.sendMarkers(ctx, l)
 	for _, q := range []struct {
 		name string
 		take func(ctx context.Context, m bus.Delivery) (withinLimit bool)
 	}{
 		{bus.QueueReplies, func(ctx context.Context, m bus.Delivery) bool {
 			from := d.senderOf(m)
-			return d.record(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
+			return d.enqueueMessage(ctx, log, m, from, from.id, func() error { return d.onReply(ctx, l, m.Body) })
 		}},
 		{bus.QueuePresence, func(ctx context.Context, m bus.Delivery) bool { return d.takePresence(ctx, log, l, m) }},
 		{bus.QueueEnrollments, func(ctx context.Context, m bus.Delivery) bool {
-			// Machines with the same token need not wait for each other, but must not take all turns of their organization.
-			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%enrollmentsAtOnce)
-			return d.record(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnroll(ctx, l, m) })
+			// Spread a token's enrollments over a few lanes, so that they run concurrently without using all of their
+			// organization's workers.
+			lane := fmt.Sprintf("%s %d", m.User, crc32.ChecksumIEEE(m.Body)%concurrentEnrollments)
+			return d.enqueueMessage(ctx, log, m, d.senderOf(m), lane, func() error { return d.onEnroll(ctx, l, m) })
 		}},
 	} {
 		group.Go(func() error {
@@ -180,13 +188,15 @@ func (d *Dispatcher) consume(ctx context.Context, log *slog.Logger, l *link) err
 }
 
 const (
-	// enrollmentsAtOnce is the number of enrollments with one token that are handled at once.
-	enrollmentsAtOnce = 8
-	// sparePrefetch is how many more messages are fetched than may wait, so that there is always a next one to look at.
+	// concurrentEnrollments is how many enrollments with the same token are handled concurrently.
+	concurrentEnrollments = 8
+	// sparePrefetch is how many messages are fetched beyond what the work queues can hold, so that a consumer still
+	// receives messages to drop or divert when those queues are full.
 	sparePrefetch = 100
 )
 
-// senderOf returns the agent or the enrolling user that published a message, as the broker has checked it.
+// senderOf returns the agent or enrolling user that published a message, based on the routing key or user name that the
+// broker has checked. It is used for rate limits and fairness. Only the signature proves who sent a message.
 func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 	view := d.cfg.Store.Local()
 	if id, _, ok := bus.ParseRoutingKey(m.Key); ok {
@@ -204,9 +214,12 @@ func (d *Dispatcher) senderOf(m bus.Delivery) sender {
 	return sender{"", m.User}
 }
 
-// record queues the work on a message and settles the message afterwards. If its sender sends too much, the message is
-// dropped: the sender repeats what has no receipt or answer.
-func (d *Dispatcher) record(
+// enqueueMessage queues work, which handles message m, behind earlier work with the same key. The message is
+// acknowledged or requeued when work returns.
+//
+// If the sender exceeds its rate or the queue is full, the message is dropped instead. That is safe, because senders
+// repeat anything that gets no receipt or response. record returns false if the sender itself is to blame for the drop.
+func (d *Dispatcher) enqueueMessage(
 	ctx context.Context, log *slog.Logger, m bus.Delivery, from sender, key string, work func() error,
 ) (withinLimit bool) {
 	if d.messages.Take(from.id, 1) > 0 || d.bytes.Take(from.id, len(m.Body)) > 0 {
@@ -218,6 +231,7 @@ func (d *Dispatcher) record(
 		return true
 	}
 
+	// The queue is full. Blame the sender only if it has an unusual number of messages waiting.
 	if d.work.pending(key) > usualPending {
 		d.dropExcess(ctx, log, m, from)
 		return false
@@ -232,11 +246,12 @@ func (d *Dispatcher) record(
 	return true
 }
 
-// usualPending is how many messages of one sender may wait at a busy leader, such as a result and its repeats, without
-// being its fault.
+// usualPending is how many messages a well-behaved sender may have waiting at a busy leader, such as a result and its
+// repeats.
 const usualPending = 8
 
-// dropExcess drops a message of a sender that sends too much. The log and the host's log get one line in a while.
+// dropExcess drops a message from a sender that exceeds its limits. It reports this in the server log and the host's
+// log at most once every ten minutes.
 func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Delivery, from sender) {
 	if d.excessReports.Take(from.id, 1) == 0 {
 		log.Warn("a limit is reached: a sender has too many messages; what exceeds it is dropped", "sender", from.id,
@@ -247,8 +262,9 @@ func (d *Dispatcher) dropExcess(ctx context.Context, log *slog.Logger, m bus.Del
 	d.settle(ctx, log, m, nil, func() {})
 }
 
-// takePresence handles a marker, the report of a hub, or a heartbeat. Heartbeats above the limit are dropped before
-// their signature is checked.
+// takePresence handles a message from the heartbeat queue: one of the leader's own markers, a hub's list of unchanged
+// heartbeats, or an agent's heartbeat. It returns false if the agent exceeds its heartbeat rate. Such heartbeats are
+// dropped before the costly signature check.
 func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link, m bus.Delivery) (withinLimit bool) {
 	settled := func() {}
 	switch {
@@ -281,15 +297,18 @@ func (d *Dispatcher) takePresence(ctx context.Context, log *slog.Logger, l *link
 // requeueDelay is the pause before a message is requeued, so that it is not redelivered in a tight loop.
 const requeueDelay = time.Second
 
-// settle acknowledges a delivery, or requeues it if err is transient. After an internal error it is requeued
-// once; then the agent repeats the message with growing delays. It calls done when the broker has the outcome.
+// settle acknowledges or requeues a message, depending on the error from handling it, and then calls done.
+//
+// At the end of the term the message is requeued immediately for the next leader, and after a temporary error it is
+// requeued after requeueDelay. An internal error gets only one such retry, because it may never go away. Every other
+// failure is logged and acknowledged, so that the message does not come back.
 func (d *Dispatcher) settle(ctx context.Context, log *slog.Logger, m bus.Delivery, err error, done func()) {
 	switch {
 	case err == nil:
 		err = m.Ack()
 	case ctx.Err() != nil || errors.Is(err, state.ErrFenced): // for the next leader
 		err = m.Nack(true)
-	case transient(err) && !(m.Redelivered && model.CodeOf(err) == model.Internal):
+	case isTransient(err) && !(m.Redelivered && model.CodeOf(err) == model.Internal):
 		log.Debug("requeuing a message", "error", err)
 		time.AfterFunc(requeueDelay, func() {
 			defer done()
@@ -311,7 +330,8 @@ func (d *Dispatcher) settle(ctx context.Context, log *slog.Logger, m bus.Deliver
 	done()
 }
 
-// levelFor returns the level of a message in the log about a party: once a minute a warning, else for debugging.
+// levelFor returns the log level for a complaint about party, such as an agent or a host. It returns Warn at most once
+// a minute for each party and Debug otherwise, so that nobody can flood the log.
 func (d *Dispatcher) levelFor(party string) slog.Level {
 	if d.invalidReports.Take(party, 1) == 0 {
 		return slog.LevelWarn
@@ -323,7 +343,11 @@ func (d *Dispatcher) levelFor(party string) slog.Level {
 // maxPresenceText is the maximum length of a string in a heartbeat.
 const maxPresenceText = 100
 
-// onPresence handles a heartbeat. If later is true, done is called once the message is recorded.
+// onPresence verifies a heartbeat and applies it. It returns an error if the signature is invalid, or if a field is too
+// long or not printable.
+//
+// An agent's last heartbeat before it stops must be committed before it is acknowledged. In that case later is true,
+// and done is called after the commit.
 func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done func()) (later bool, err error) {
 	var p wire.Presence
 	a, err := agentOf(d.cfg.Store.Local(), data)
@@ -337,7 +361,7 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	}
 
 	if p.Agent != a.ID { // an agent can name any public key as its successor
-		return false, fmt.Errorf("heartbeat of agent %s: it is that of %.40q", a.ID, p.Agent)
+		return false, fmt.Errorf("heartbeat of agent %s: it names another agent, %.40q", a.ID, p.Agent)
 	}
 
 	for _, text := range []string{p.Version, p.Journal, p.Policy.Digest} {
@@ -357,6 +381,8 @@ func (d *Dispatcher) onPresence(ctx context.Context, l *link, data []byte, done 
 	}
 
 	hb := verifiedHeartbeat{Presence: p, recorded: a.PublicKey, signing: signing}
+
+	// An embedded hub reports unchanged heartbeats by digest only, so keep this one for onRepeats.
 	if l.session.IsHub() {
 		hb.digest, _ = wire.PeekHeartbeat(data)
 		d.presence.keepHeartbeat(hb)
@@ -374,17 +400,18 @@ func (d *Dispatcher) followHeartbeat(ctx context.Context, l *link, a *model.Agen
 		d.wakeOutbox(a.ID)
 	}
 
-	d.policies.hear(a.ID, p)
+	d.policies.noteHeartbeat(a.ID, p)
 	d.requestNative(ctx, l, a, wire.CommandFacts, p.Inventory.Facts)
 	d.requestNative(ctx, l, a, wire.CommandPackages, p.Inventory.Packages)
 	d.requestNative(ctx, l, a, wire.CommandCommands, p.Inventory.Commands)
 	d.requestNative(ctx, l, a, wire.CommandUpdates, p.Inventory.Updates)
 }
 
-// onReply commits a result or an alert and confirms it with a signed receipt. Without a receipt the agent
-// sends it again, which has no further effect. A message that can never be recorded is confirmed too.
+// onReply passes a message from the queue of agents' replies to the handler for its kind. The kind is read without
+// verification, and each handler then decrypts the message and checks its signature. The returned error decides whether
+// the message is requeued or dropped (see settle).
 func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
-	if len(data) == 0 { // see bus.ProbeAgent
+	if len(data) == 0 { // an agent is testing its connection with bus.ProbeAgent
 		return nil
 	}
 
@@ -393,82 +420,125 @@ func (d *Dispatcher) onReply(ctx context.Context, l *link, data []byte) error {
 		return err
 	}
 
-	var a *model.Agent
-	var seq uint64
-	var order string
-	var record, recordOutcome func(tx *state.Tx) error // recordOutcome omits the messages
-	recorded := false                                  // it is a repetition
 	switch kind {
 	case wire.KindResult:
-		var r wire.Result
-		if a, err = d.openAgentMessage(data, kind, &r); err == nil {
-			seq = r.Sequence
-			order = r.Order
-			recorded = agents.ResultRecorded(d.cfg.Store.Local(), a.ID, r.Order)
-			record = func(tx *state.Tx) error { return agents.RecordResult(tx, a.ID, r.Order, stepOutcomes(r)) }
-			recordOutcome = func(tx *state.Tx) error {
-				r.Details = nil
-				return agents.RecordResult(tx, a.ID, r.Order, stepOutcomes(r))
-			}
-		}
+		return d.onResult(ctx, l, data)
+	case wire.KindAlert:
+		return d.onAlert(ctx, l, data)
 	case wire.KindFetch:
 		return d.onFetch(ctx, l, data)
 	case wire.KindDocument:
 		return d.onDocument(ctx, l, data)
 	case wire.KindAnswer:
 		return d.onAnswer(l, data)
-	case wire.KindClaim, wire.KindLines, wire.KindExecutionResult:
-		return d.onExecution(ctx, l, kind, data)
+	case wire.KindClaim:
+		return d.onClaim(ctx, l, data)
+	case wire.KindLines:
+		return d.onOutput(l, data)
+	case wire.KindExecutionResult:
+		return d.onExecutionResult(l, data)
 	case wire.KindSyncState:
-		a, err := d.onSyncState(ctx, data)
-		if err == nil && d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
-			d.wakeOutbox(a.ID)
+		agent, err := d.onSyncState(ctx, data)
+		if err != nil {
+			return err
 		}
 
-		return err
-	case wire.KindAlert:
-		var al wire.Alert
-		if a, err = d.openAgentMessage(data, kind, &al); err == nil {
-			seq = al.Sequence
-			recorded = agents.AlertRecorded(d.cfg.Store.Local(), a.ID, observation(al))
-			record = func(tx *state.Tx) error { return agents.RecordAlert(tx, a.ID, observation(al), d.complianceLimits()) }
-		}
+		d.noteActivity(l, agent.ID)
+		return nil
 	default:
-		err = fmt.Errorf("unexpected %q in the queue of replies", kind)
+		return fmt.Errorf("unexpected %q in the queue of replies", kind)
 	}
+}
 
+// noteActivity records that a message other than a heartbeat has arrived from an agent. If the agent has just connected
+// or changed hubs, its open order is sent again without waiting for the next heartbeat.
+func (d *Dispatcher) noteActivity(l *link, agentID string) {
+	if d.presence.markSeen(agentID, l.name, wire.Presence{}, time.Now()) {
+		d.wakeOutbox(agentID)
+	}
+}
+
+// onResult commits the progress or final result of an order. It confirms a final result with a signed receipt, and the
+// agent repeats the result until that receipt arrives.
+func (d *Dispatcher) onResult(ctx context.Context, l *link, data []byte) error {
+	var result wire.Result
+	agent, err := d.openAgentMessage(data, wire.KindResult, &result)
 	if err != nil {
 		return err
 	}
 
-	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
-		d.wakeOutbox(a.ID) // the agent changed hubs, and its heartbeat is still to come
-	}
+	// A repeat must not cause a commit, because each commit wakes the outbox.
+	isRepeat := agents.ResultRecorded(d.cfg.Store.Local(), agent.ID, result.Order)
+	d.noteActivity(l, agent.ID)
+	if !isRepeat {
+		record := func(tx *state.Tx) error {
+			return agents.RecordResult(tx, agent.ID, result.Order, stepOutcomes(result))
+		}
+		recordWithoutDetails := func(tx *state.Tx) error {
+			result.Details = nil
+			return record(tx)
+		}
 
-	if !recorded {
-		if err := d.commitMessage(ctx, fmt.Sprintf("%s of agent %s", kind, a.ID), record, recordOutcome); err != nil {
+		if err := d.commitMessage(ctx, "result of agent "+agent.ID, record, recordWithoutDetails); err != nil {
 			return err
 		}
 	}
 
-	if seq == 0 || (order != "" && d.mayBecomeKnown(a.ID, order)) {
-		return nil // it is not the final result, or the agent sends it again
+	// After a restore, the order may not be known yet. Withhold the receipt so that the agent sends the result again.
+	if result.Order != "" && d.mayBecomeKnown(agent.ID, result.Order) {
+		return nil
 	}
 
-	receipt, err := seal(d.cfg.Store.Local(), a, wire.KindReceipt, wire.Receipt{Agent: a.ID, Sequences: []uint64{seq}})
+	return d.sendReceipt(ctx, l, agent, result.Sequence)
+}
+
+// onAlert commits an agent's report that a resource has drifted or is compliant again, and confirms it with a signed
+// receipt.
+func (d *Dispatcher) onAlert(ctx context.Context, l *link, data []byte) error {
+	var alert wire.Alert
+	agent, err := d.openAgentMessage(data, wire.KindAlert, &alert)
 	if err != nil {
 		return err
 	}
 
-	if err := l.publish(ctx, a.ID, receipt); err != nil {
-		d.log.Debug("receipt not published; the agent will send the message again", "agent", a.ID, "error", err)
+	isRepeat := agents.AlertRecorded(d.cfg.Store.Local(), agent.ID, observation(alert))
+	d.noteActivity(l, agent.ID)
+	if !isRepeat {
+		record := func(tx *state.Tx) error {
+			return agents.RecordAlert(tx, agent.ID, observation(alert), d.complianceLimits())
+		}
+
+		if err := d.commitMessage(ctx, "alert of agent "+agent.ID, record, nil); err != nil {
+			return err
+		}
+	}
+
+	return d.sendReceipt(ctx, l, agent, alert.Sequence)
+}
+
+// sendReceipt tells an agent to stop repeating the message with a sequence number. Progress reports have sequence 0 and
+// get no receipt.
+func (d *Dispatcher) sendReceipt(ctx context.Context, l *link, agent *model.Agent, sequence uint64) error {
+	if sequence == 0 {
+		return nil
+	}
+
+	receipt := wire.Receipt{Agent: agent.ID, Sequences: []uint64{sequence}}
+	body, err := seal(d.cfg.Store.Local(), agent, wire.KindReceipt, receipt)
+	if err != nil {
+		return err
+	}
+
+	if err := l.publish(ctx, agent.ID, body); err != nil {
+		d.log.Debug("receipt not published; the agent will send the message again", "agent", agent.ID, "error", err)
 	}
 
 	return nil
 }
 
-// commitMessage commits what an agent reported. If that can never succeed, it commits recordOutcome, unless that is
-// nil.
+// commitMessage commits record, which stores an agent's message, and returns temporary errors so that the message is
+// retried. If record can never succeed, commitMessage logs that and commits the smaller fallback recordOutcome, if
+// there is one. It then returns nil, so that the caller sends a receipt.
 func (d *Dispatcher) commitMessage(
 	ctx context.Context, what string, record, recordOutcome func(tx *state.Tx) error,
 ) error {
@@ -477,7 +547,7 @@ func (d *Dispatcher) commitMessage(
 		return nil
 	}
 
-	if err = fmt.Errorf("record %s: %w", what, err); transient(err) {
+	if err = fmt.Errorf("record %s: %w", what, err); isTransient(err) {
 		return err
 	}
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -17,8 +18,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// attempt is the retry state of an order or a sync request. It is not stored: a new leader publishes
-// everything at once.
+// attempt is the retry state of a message that is repeated until it is answered. It is not stored, so a new leader
+// publishes everything immediately.
 type attempt struct {
 	next   time.Time
 	wait   time.Duration
@@ -53,8 +54,11 @@ func newOutbox(d *Dispatcher) *outbox {
 // hostsPerCommit is the number of orders that are created in one commit.
 const hostsPerCommit = 32
 
-// runOutbox runs when open changes, orders or agents change, when a retry is due, and when wakeOutbox is
-// called.
+// runOutbox turns open changes into orders and publishes them until they are answered. It returns when ctx ends.
+//
+// Each round first commits an order for every host that needs one. It then publishes the open orders whose retry time
+// has come, and waits until the state changes, the next retry is due, or wakeOutbox is called. Only committed orders
+// are published, so neither a lost message nor a new leader can lose work.
 func (d *Dispatcher) runOutbox(ctx context.Context) error {
 	o := newOutbox(d)
 	defer o.wg.Wait()
@@ -67,39 +71,44 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 			return time.Now().Before(o.retryHostAt[h])
 		})
 		elapsed := time.Since(start)
+
+		delay := d.cfg.MaxBackoff
 		wrote, err := o.createOrders(ctx, hosts)
 		if err != nil {
 			if ctx.Err() != nil {
-				return nil
+				return nil //nolint:nilerr // the dispatcher is stopping
 			}
 
 			d.log.Warn("orders not created yet", "error", err)
-		}
-
-		next := time.Now().Add(d.cfg.MaxBackoff)
-		if err != nil {
-			next = time.Now().Add(d.cfg.MinBackoff)
+			delay = d.cfg.MinBackoff
 		}
 
 		if wrote {
-			continue // the view lacks the new orders
+			continue // start over with a view that has the new orders
 		}
 
-		if at := o.sendDue(ctx, view); at.Before(next) {
-			next = at
-		}
-
+		next := time.Now().Add(delay)
+		next = earliest(next, o.sendDue(ctx, view))
 		if err := d.waitForWork(ctx, ws, next); err != nil {
-			return nil
+			return nil //nolint:nilerr // the dispatcher is stopping
 		}
 
+		// A steady stream of changes must not keep this loop busy, so pause in proportion to the cost of the search.
 		sleep(ctx, min(pauseFactor*elapsed, maxPause))
 	}
 }
 
-// Each run goes through all open changes. With thousands of them the outbox pauses for pauseFactor times the duration
-// of the search, so that a series of changes does not keep it busy.
+func earliest(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+
+	return a
+}
+
 const (
+	// pauseFactor scales the pause after a round of the outbox, relative to the time spent searching the open changes.
+	// With thousands of open changes, this keeps a steady stream of commits from occupying a processor.
 	pauseFactor = 10
 	maxPause    = time.Second
 )
@@ -117,8 +126,8 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// waitForWork waits until something in ws has changed, wakeOutbox was called, or the time is next. It returns
-// ctx's error.
+// waitForWork blocks until something in ws changes, wakeOutbox is called, or the time next is reached. It returns an
+// error only if ctx has ended.
 func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next time.Time) error {
 	wctx, cancel := context.WithDeadline(ctx, next)
 	defer cancel()
@@ -139,14 +148,14 @@ func (d *Dispatcher) waitForWork(ctx context.Context, ws *state.WatchSet, next t
 	return ctx.Err()
 }
 
-// hostsWithoutOrder returns the hosts with an open change, an agent in sync and no open order. It iterates
-// over the agents or the open changes, whichever are fewer.
+// hostsWithoutOrder returns the ids of the hosts that have an open change and whose agent is ready for its next order.
+// Either list can be very long, so it scans the agents or the open changes, whichever are fewer.
 func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	var hosts []string
 	if fewerAgentsThanChanges(r) {
 		for _, id := range state.Keys[model.Agent](r, model.AllAgents) {
 			a, ok := state.Get[model.Agent](r, id)
-			if ok && len(state.List[model.Change](r, model.OpenChangesOf(a.HostID))) > 0 && d.readyForOrder(r, a) {
+			if ok && len(state.List[model.Change](r, model.OpenChangesOf(a.HostID))) > 0 && d.isReadyForOrder(r, a) {
 				hosts = append(hosts, a.HostID)
 			}
 		}
@@ -161,7 +170,7 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 		}
 
 		seen[c.HostID] = true
-		if a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID)); ok && d.readyForOrder(r, a) {
+		if a, ok := state.Find[model.Agent](r, model.AgentOfHost(c.HostID)); ok && d.isReadyForOrder(r, a) {
 			hosts = append(hosts, c.HostID)
 		}
 	}
@@ -169,8 +178,8 @@ func (d *Dispatcher) hostsWithoutOrder(r *state.View) []string {
 	return hosts
 }
 
-// fewerAgentsThanChanges compares the numbers of agents and open changes roughly, at a cost that grows with the smaller
-// one.
+// fewerAgentsThanChanges estimates whether there are fewer agents than open changes. It counts both only up to a
+// growing bound, so its cost depends on the smaller number.
 func fewerAgentsThanChanges(r *state.View) bool {
 	for n := 16; state.Exceeds[model.Change](r, model.OpenChanges, n); n *= 4 {
 		if !state.Exceeds[model.Agent](r, model.AllAgents, n) {
@@ -181,24 +190,25 @@ func fewerAgentsThanChanges(r *state.View) bool {
 	return false
 }
 
-// readyForOrder reports whether an agent is in sync, has no open order, is not copied, and may get its next change.
-func (d *Dispatcher) readyForOrder(r state.Reader, a *model.Agent) bool {
+// isReadyForOrder reports whether an agent is in sync, has no open order, is not copied, and may get its next change.
+func (d *Dispatcher) isReadyForOrder(r state.Reader, a *model.Agent) bool {
 	_, out := state.Find[model.Order](r, model.OpenOrderOf(a.HostID))
 	return !out && agents.AgentInSync(r, a.ID) && !d.isCopied(r, a.ID) && agents.MaySend(r, a)
 }
 
-// isCopied reports whether an agent gets no orders because two machines run it, or seem to.
+// isCopied reports whether two machines are known or suspected to run the same agent. Such an agent gets no orders.
 func (d *Dispatcher) isCopied(r state.Reader, agentID string) bool {
 	return agents.Copied(r, agentID) || d.presence.mayBeCopied(agentID)
 }
 
-// createOrders creates the next orders of hosts and reports whether there were any. If a batch fails, its
-// hosts are tried one by one, so that one failing host does not delay others; the failing ones are retried
-// later. The returned error joins their errors.
+// createOrders commits the next order for each of the hosts, in batches, and reports whether it created any. If a batch
+// fails, its hosts are tried one by one, so that one failing host does not block the others. A host that still fails is
+// skipped for MaxBackoff, and its error is joined into failed. An error that would affect every host, such as a lost
+// leadership, ends the call.
 func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, failed error) {
 	for batch := range slices.Chunk(hosts, hostsPerCommit) {
-		made, err := o.createOrderBatch(ctx, batch)
-		wrote = wrote || made > 0
+		created, err := o.createOrderBatch(ctx, batch)
+		wrote = wrote || created > 0
 		if err == nil {
 			continue
 		}
@@ -207,26 +217,28 @@ func (o *outbox) createOrders(ctx context.Context, hosts []string) (wrote bool, 
 			return wrote, err
 		}
 
-		for i := range batch {
-			made, err := o.createOrderBatch(ctx, batch[i:i+1])
-			wrote = wrote || made > 0
-			delete(o.retryHostAt, batch[i])
-			if err != nil && affectsAllHosts(ctx, err) {
+		for _, host := range batch {
+			created, err := o.createOrderBatch(ctx, []string{host})
+			wrote = wrote || created > 0
+			delete(o.retryHostAt, host)
+			if err == nil {
+				continue
+			}
+
+			if affectsAllHosts(ctx, err) {
 				return wrote, err
 			}
 
-			if err != nil {
-				failed = errors.Join(failed, err)
-				o.retryHostAt[batch[i]] = time.Now().Add(o.d.cfg.MaxBackoff)
-			}
+			failed = errors.Join(failed, err)
+			o.retryHostAt[host] = time.Now().Add(o.d.cfg.MaxBackoff)
 		}
 	}
 
 	return wrote, failed
 }
 
-// affectsAllHosts reports whether an error has a cause beyond one host: no leader, no response, or the end of
-// the term.
+// affectsAllHosts reports whether a commit failed for a reason that is unrelated to its content: there is no leader,
+// the outcome is unknown, or the term has ended. Splitting the batch would not help in that case.
 func affectsAllHosts(ctx context.Context, err error) bool {
 	code := model.CodeOf(err)
 	return ctx.Err() != nil || code == model.Unavailable || code == model.Unknown || errors.Is(err, state.ErrFenced)
@@ -256,62 +268,60 @@ func (o *outbox) createOrderBatch(ctx context.Context, hosts []string) (made int
 	return made, err
 }
 
-// sendDue publishes the orders that are due and returns when it must be called again. It does not wait for
-// brokers: one that hangs must not delay messages to others.
+// sendDue publishes the open orders and sync requests whose retry time has come, and returns the time at which it must
+// be called again. It publishes in the background, so that a hanging broker does not delay messages to the others.
 func (o *outbox) sendDue(ctx context.Context, view *state.View) time.Time {
 	now := time.Now()
 	view = view.WithTime(now) // orders expire even if there are no commits
-	next := now.Add(o.d.cfg.MaxBackoff)
-	due := o.d.takeResend()
-	next = o.requestSyncStates(ctx, view, due, now, next)
+	resend := o.d.takeResend()
+	next := o.requestSyncStates(ctx, view, resend, now, now.Add(o.d.cfg.MaxBackoff))
+
 	open := map[string]bool{}
 	for _, order := range state.List[model.Order](view, model.OpenOrders) {
 		open[order.ID] = true
 		if o.awaitsSync(view, order.AgentID) {
-			continue // the agent may have finished it before the restore
+			continue // the agent may have finished the order before the restore
 		}
 
 		if o.d.isCopied(view, order.AgentID) {
-			continue // the other machine may have begun it
+			continue // the other machine may have started the order
 		}
 
 		if !order.Answered && !order.Cancel && lookup.Suspended(view, order.OrgID) {
-			delete(o.attempts, order.ID) // so it is sent at once when the organization is resumed
+			delete(o.attempts, order.ID) // so that it is sent as soon as the organization is resumed
 			continue
 		}
 
-		a := o.attempts[order.ID]
-		switch {
-		case a == nil:
-			a = &attempt{wait: o.d.cfg.MinBackoff}
-			o.attempts[order.ID] = a
-		case due[order.AgentID], order.Cancel && !a.cancel:
-			a.wait = o.d.cfg.MinBackoff
-		case now.Before(a.next):
-			if a.next.Before(next) {
-				next = a.next
-			}
-
-			continue
-		}
-
-		again := a.wait > o.d.cfg.MinBackoff
-		o.publishAsync(ctx, order.ID, func() { o.publish(ctx, view, order, again) })
-		a.cancel = order.Cancel
-		a.next = now.Add(a.wait)
-		a.wait = min(a.wait*2, o.d.maxBackoff(order.AgentID))
-		if a.next.Before(next) {
-			next = a.next
-		}
+		next = earliest(next, o.sendIfDue(ctx, view, order, resend[order.AgentID], now))
 	}
 
-	for id := range o.attempts {
-		if !open[id] {
-			delete(o.attempts, id)
-		}
-	}
-
+	maps.DeleteFunc(o.attempts, func(id string, _ *attempt) bool { return !open[id] })
 	return next
+}
+
+// sendIfDue publishes an order if it is new or its retry time has come, and returns its next retry time. The delay
+// doubles with each attempt. If resend is set, or the order has just been canceled, it is published immediately and the
+// delay starts over.
+func (o *outbox) sendIfDue(
+	ctx context.Context, view *state.View, order *model.Order, resend bool, now time.Time,
+) time.Time {
+	retry := o.attempts[order.ID]
+	switch {
+	case retry == nil:
+		retry = &attempt{wait: o.d.cfg.MinBackoff}
+		o.attempts[order.ID] = retry
+	case resend, order.Cancel && !retry.cancel:
+		retry.wait = o.d.cfg.MinBackoff
+	case now.Before(retry.next):
+		return retry.next
+	}
+
+	again := retry.wait > o.d.cfg.MinBackoff
+	o.publishAsync(ctx, order.ID, func() { o.publish(ctx, view, order, again) })
+	retry.cancel = order.Cancel
+	retry.next = now.Add(retry.wait)
+	retry.wait = min(retry.wait*2, o.d.maxBackoff(order.AgentID))
+	return retry.next
 }
 
 // publishAsync calls publish once a slot is free, unless it is already running for this id.
@@ -339,23 +349,25 @@ func (o *outbox) publishAsync(ctx context.Context, id string, publish func()) {
 	})
 }
 
-// maxPublishing is the number of messages that are published at once.
+// maxPublishing is the number of messages that are published concurrently.
 const maxPublishing = 64
 
-// offlineBackoffFactor extends the maximum delay for agents that are offline. When one connects, its order is
-// published at once.
+// offlineBackoffFactor multiplies the maximum retry delay for offline agents. That causes no delay, because an agent's
+// order is published as soon as the agent connects.
 const offlineBackoffFactor = 20
 
 // maxBackoff returns the maximum delay between two messages to an agent.
 func (d *Dispatcher) maxBackoff(agentID string) time.Duration {
-	if d.presence.online(agentID) {
+	if d.presence.isOnline(agentID) {
 		return d.cfg.MaxBackoff
 	}
 
 	return offlineBackoffFactor * d.cfg.MaxBackoff
 }
 
-// publish publishes an order, or closes it if it has expired before the agent answered.
+// publish makes one attempt to send an order to its agent. It closes the order instead if it has expired without a
+// reply, or if it cannot be encoded. again is true for a retry, which goes to all hubs in case the agent has moved.
+// Failures are only logged, because the outbox tries again.
 func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Order, again bool) {
 	log := o.d.log.With("order", order.ID, "agent", order.AgentID, "change", order.ChangeID)
 	if !order.Answered && view.Now().After(agents.OrderExpiry(view, order)) {
@@ -371,7 +383,8 @@ func (o *outbox) publish(ctx context.Context, view *state.View, order *model.Ord
 	}
 
 	if again && !order.Cancel && o.d.work.pending(order.AgentID) > 0 {
-		return // its result probably waits here, and a repeat would add another
+		// The result is probably waiting in our own work queue. A repeat would only make the agent send another.
+		return
 	}
 
 	body, err := encodeOrder(view, order)
@@ -397,7 +410,8 @@ func (o *outbox) failOrder(ctx context.Context, log *slog.Logger, order *model.O
 	}
 }
 
-// encodeOrder returns the sealed order. Every leader puts the same order into it from the same state.
+// encodeOrder returns the signed and encrypted message for an order, including the catalogs and files if they are
+// small. The content depends only on the committed state, so every leader sends the same order.
 func encodeOrder(r state.Reader, o *model.Order) ([]byte, error) {
 	c, ok := state.Get[model.Change](r, o.ChangeID)
 	if !ok {

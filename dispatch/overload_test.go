@@ -32,7 +32,7 @@ func advance(d time.Duration) { <-time.After(d) }
 type wiretap struct {
 	dials      atomic.Int64 // of agents
 	late       atomic.Int64 // time.Duration by which what the hub sends to agents is delayed
-	heartbeats atomic.Int64 // that the leader has got
+	heartbeats atomic.Int64 // that the leader has received
 }
 
 type tappedConn struct {

@@ -21,8 +21,8 @@ import (
 // policyInterval is the time between two searches for policies to send.
 const policyInterval = 250 * time.Millisecond
 
-// policies holds the policies of the agents that this leader has heard. They are derived from the state and never
-// stored.
+// policies caches the policy of each agent that has sent this leader a heartbeat. A policy tells an agent which drift
+// to correct by itself. Policies are derived from the state and never stored.
 type policies struct {
 	mu    sync.Mutex
 	heard map[string]wire.Presence // heartbeats since the last search, by agent id
@@ -48,8 +48,8 @@ func newPolicies(heartbeat time.Duration) *policies {
 	}
 }
 
-// hear records a heartbeat.
-func (ps *policies) hear(agentID string, hb wire.Presence) {
+// noteHeartbeat records a heartbeat.
+func (ps *policies) noteHeartbeat(agentID string, hb wire.Presence) {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	ps.heard[agentID] = wire.Presence{Connected: hb.Connected, Policy: hb.Policy}
@@ -64,27 +64,15 @@ func (ps *policies) takeHeard() map[string]wire.Presence {
 	return heard
 }
 
-// listDue returns the policies that have changed, and those that heartbeats ask for, by agent id.
+// listDue returns the policies that must be sent now, by agent id. heard contains the heartbeats that have arrived
+// after the previous call.
+//
+// A policy is due when a commit has changed it, or when a heartbeat shows that the agent has a different one. The
+// second case repairs lost messages, leader changes and restores without any stored delivery state.
 func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) map[string]policy {
-	due := map[string]policy{}
 	builder := policyBuilder{view: view, applications: map[applicationKey]applicationRules{}}
-	if view.Position() != ps.position && len(ps.known) > 0 {
-		difference := view.DifferenceFrom(ps.position)
-		for id, p := range ps.known {
-			if !difference.Affects(p.dependsOn) {
-				continue
-			}
+	due := ps.rebuildChanged(builder)
 
-			old := p.message.Digest
-			if !builder.build(p) {
-				delete(ps.known, id)
-			} else if p.message.Digest != old {
-				due[id] = *p
-			}
-		}
-	}
-
-	ps.position = view.Position()
 	for id, hb := range heard {
 		p := ps.known[id]
 		if p == nil {
@@ -97,21 +85,51 @@ func (ps *policies) listDue(view *state.View, heard map[string]wire.Presence) ma
 		}
 
 		p.message.Connected = hb.Connected
-		answer := *p
 		_, changed := due[id]
-		switch same := hb.Policy.Digest == p.message.Digest; {
-		case changed, !same && ps.repeats.Take(id, 1) == 0:
-			due[id] = answer
-		case same && hb.Policy.Awaited && p.message.Digest != "":
-			answer.message.Rules = nil
-			due[id] = answer
+		agentHasIt := hb.Policy.Digest == p.message.Digest
+		switch {
+		case changed, !agentHasIt && ps.repeats.Take(id, 1) == 0:
+			due[id] = *p
+		case agentHasIt && hb.Policy.Awaited && p.message.Digest != "":
+			// The agent has reconnected and only needs to hear that its rules are still current.
+			confirmation := *p
+			confirmation.message.Rules = nil
+			due[id] = confirmation
 		}
 	}
 
 	return due
 }
 
-// runPolicies sends policies until ctx ends. The next heartbeat repairs one that is lost.
+// rebuildChanged rebuilds the cached policies that depend on a row that was written after the previous call. It returns
+// the policies whose rules have changed, by agent id, and forgets deleted agents.
+func (ps *policies) rebuildChanged(builder policyBuilder) map[string]policy {
+	changed := map[string]policy{}
+	previous := ps.position
+	ps.position = builder.view.Position()
+	if ps.position == previous || len(ps.known) == 0 {
+		return changed
+	}
+
+	difference := builder.view.DifferenceFrom(previous)
+	for id, p := range ps.known {
+		if !difference.Affects(p.dependsOn) {
+			continue
+		}
+
+		oldDigest := p.message.Digest
+		if !builder.build(p) {
+			delete(ps.known, id)
+		} else if p.message.Digest != oldDigest {
+			changed[id] = *p
+		}
+	}
+
+	return changed
+}
+
+// runPolicies sends the drift policies that are due to online agents, every policyInterval, until ctx ends. It does not
+// retry: if a policy is lost, the agent's next heartbeat makes it due again.
 func (d *Dispatcher) runPolicies(ctx context.Context) error {
 	var sending errgroup.Group
 	sending.SetLimit(maxPublishing)
@@ -124,10 +142,11 @@ func (d *Dispatcher) runPolicies(ctx context.Context) error {
 		case <-ticker.C:
 		}
 
-		heard := d.policies.takeHeard() // before the view, so that an answer is not older than its question
+		// Take the heartbeats before the view, so that a policy is never older than the heartbeat it responds to.
+		heard := d.policies.takeHeard()
 		view := d.cfg.Store.Local().WithTime(time.Now())
 		for id, p := range d.policies.listDue(view, heard) {
-			if ctx.Err() != nil || !d.presence.online(id) {
+			if ctx.Err() != nil || !d.presence.isOnline(id) {
 				continue
 			}
 
@@ -152,7 +171,8 @@ func (d *Dispatcher) sendPolicy(ctx context.Context, view *state.View, p policy)
 	}
 }
 
-// policyBuilder derives policies from one view. Hosts with the same rule share the lists of an application.
+// policyBuilder derives policies from one view of the state. It caches the rules of each application, so that hosts
+// with the same drift settings share them.
 type policyBuilder struct {
 	view         *state.View
 	applications map[applicationKey]applicationRules
@@ -169,7 +189,11 @@ type applicationRules struct {
 	enforces bool
 }
 
-// build brings a policy up to date. It returns false if its agent was deleted.
+// build recomputes an agent's drift policy in place: the rules for the applications on its host, the suspended
+// resources, and the host's pause. It also records the rows that it has read, so that the policy is only rebuilt when
+// one of them changes. If nothing is enforced and the host is not paused, the policy is empty and its digest is "".
+//
+// build returns false if the agent or its host was deleted.
 func (b policyBuilder) build(p *policy) bool {
 	ws := state.NewWatchSet()
 	r := b.view.Watched(ws)
@@ -216,6 +240,9 @@ func (b policyBuilder) build(p *policy) bool {
 	return true
 }
 
+// application returns the drift rules for the resources of an application, followed by the actions of its handlers.
+// host is the drift setting that the resources inherit. To keep policies small, consecutive resources with identical
+// rules share one group. The result is cached for other hosts.
 func (b policyBuilder) application(a *model.ApplicationRow, host model.EffectiveDrift) applicationRules {
 	key := applicationKey{a, host.DriftRule}
 	out, ok := b.applications[key]
@@ -238,9 +265,7 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 		}
 
 		g.Risky = wireRisky(plan.RiskyOf(&a.Document, res))
-		if last == nil || last.Collection != g.Collection || last.Rule != g.Rule || last.Restarts != g.Restarts ||
-			!reflect.DeepEqual(last.Risky, g.Risky) ||
-			!slices.Equal(last.Notifies, g.Notifies) {
+		if last == nil || !canShareGroup(last, &g) {
 			out.groups = append(out.groups, g)
 			last = &out.groups[len(out.groups)-1]
 		}
@@ -263,6 +288,15 @@ func (b policyBuilder) application(a *model.ApplicationRow, host model.Effective
 	return out
 }
 
+// canShareGroup reports whether two groups differ only in their lists of resources.
+func canShareGroup(a, b *wire.RuleGroup) bool {
+	if a.Collection != b.Collection || a.Rule != b.Rule || a.Restarts != b.Restarts {
+		return false
+	}
+
+	return reflect.DeepEqual(a.Risky, b.Risky) && slices.Equal(a.Notifies, b.Notifies)
+}
+
 func wireRisky(mark *model.Risky) *wire.Risky {
 	if mark == nil {
 		return nil
@@ -271,9 +305,10 @@ func wireRisky(mark *model.Risky) *wire.Risky {
 	return &wire.Risky{Timeout: mark.Timeout, Check: mark.Check, Undo: mark.Undo}
 }
 
-// suspensions lists the resources that an agent must leave alone; previous are its rules so far, or nil. The end of a
-// pause or of a suspension must not overtake an open change, which may adopt the drift. So its resources stay suspended
-// until it has ended.
+// suspensions lists the resources whose drift the agent must not correct. previous is the agent's last policy, or nil.
+//
+// When a pause or a suspension ends, an open change may be about to adopt the drift, and the agent must not revert the
+// drift first. The resources of open changes therefore stay suspended until those changes have ended.
 func suspensions(r state.Reader, h *model.HostRow, previous *wire.Rules) (out []wire.Suspension) {
 	for _, s := range agents.Suspensions(r, h.ID) {
 		out = append(out, wire.Suspension{Collection: s.Collection, Resource: s.ID, Until: s.Until})

@@ -13,15 +13,20 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// presence remembers when and on which hub each agent was last seen. It is not stored; only transitions are.
+// presence tracks which agents are online, and on which hub. It is kept in the leader's memory, because committing
+// every heartbeat would be too expensive. Only transitions are committed, such as an agent going up or down or
+// reporting a new version.
 type presence struct {
 	heartbeat time.Duration
 
-	mu         sync.Mutex
-	startedAt  time.Time // agents count as down only after they had time to find the new leader, or a broker that works again
-	seen       map[string]lastSeen
-	verified   map[string]verifiedHeartbeat // by agent id, for the repeats that hubs report
-	caughtUp   map[string]time.Time         // by connected hub: its heartbeats up to then were handled
+	mu sync.Mutex
+	// startedAt is when this leader took over, or the last time that all brokers were down. From then on, agents get time
+	// to connect before they count as down.
+	startedAt time.Time
+	seen      map[string]lastSeen
+	verified  map[string]verifiedHeartbeat // by agent id, for the repeats that hubs report
+	// caughtUp holds, for each connected hub, the time up to which its heartbeats have been handled.
+	caughtUp   map[string]time.Time
 	stopped    map[string]stoppedConnection // by agent id
 	connected  map[string][]connection      // by agent id
 	unrecorded map[string]agents.Transition // by agent id, to be committed
@@ -42,7 +47,8 @@ type stoppedConnection struct{ started, opened time.Time }
 // maxMissedHeartbeats is the number of heartbeats that an agent may miss before it counts as down.
 const maxMissedHeartbeats = 3
 
-// lateFactor extends that while the leader is behind with the heartbeats of the agent's hub, or cannot reach it.
+// lateFactor multiplies maxMissedHeartbeats while the leader is behind with the heartbeats from the agent's hub, or
+// cannot reach that hub.
 const lateFactor = 3
 
 func newPresence(heartbeat time.Duration, now time.Time) *presence {
@@ -66,8 +72,8 @@ func (p *presence) hubOf(agentID string) string {
 	return p.seen[agentID].hub
 }
 
-// online reports whether this leader has seen the agent and does not count it as down.
-func (p *presence) online(agentID string) bool {
+// isOnline reports whether this leader has seen the agent and does not count it as down.
+func (p *presence) isOnline(agentID string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, ok := p.seen[agentID]
@@ -129,15 +135,18 @@ func (p *presence) mayBeCopied(agentID string) bool {
 	return mayBeCopied(p.connected[agentID], p.heartbeat)
 }
 
-// markSeen records a message of an agent. hb is its content if it is a heartbeat, and empty otherwise.
-// markSeen returns true if the agent has connected: it is new to this leader, was down, restarted, or uses
-// another hub. After markStopped, only a heartbeat over another connection counts, since the stop message may
-// overtake earlier messages.
+// markSeen records that a message from an agent has arrived through hub, and queues a transition for runPresence. hb is
+// the message if it is a heartbeat, and the zero value otherwise.
+//
+// It returns true if the agent has just connected: it is new to this leader, was down, has restarted, or has moved to
+// another hub. The caller should then send the agent's open order again.
 func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time) bool {
 	started := hb.Started
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	// A stop message can overtake earlier messages, which must not bring the agent back up. Only a heartbeat from another
+	// process or connection does that.
 	if s, ok := p.stopped[agentID]; ok &&
 		(started.IsZero() || (s.started.Equal(started) && s.opened.Equal(hb.Connected))) {
 		return false
@@ -152,6 +161,8 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	p.seen[agentID] = lastSeen{at: now, hub: hub, started: started}
 	connected := !known || last.hub != hub || !last.started.Equal(started) ||
 		now.Sub(last.at) > maxMissedHeartbeats*p.heartbeat
+
+		// Every heartbeat has a version. runPresence discards the transitions that change nothing.
 	if connected || hb.Version != "" {
 		t := agents.Transition{
 			AgentID: agentID,
@@ -168,7 +179,7 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 			p.connected[agentID] = all
 			t.Copied = isCopied(all, p.heartbeat)
 
-			// A new leader first has to hear all of them.
+			// A new leader can rule out a copy only after every copy has had time to send a heartbeat.
 			t.Single = !mayBeCopied(all, p.heartbeat) && now.Sub(p.startedAt) > maxMissedHeartbeats*p.heartbeat
 		}
 
@@ -178,8 +189,9 @@ func (p *presence) markSeen(agentID, hub string, hb wire.Presence, now time.Time
 	return connected
 }
 
-// markStopped records the last heartbeat of an agent's process. It returns false if a newer process or a copy of
-// the agent is known; otherwise done is called once the transition is committed.
+// markStopped handles the final heartbeat that an agent sends before a clean stop, by queuing a down transition. done
+// is called once that transition is committed. If a newer process or a copy of the agent is running, the agent stays
+// up, and markStopped returns false without calling done.
 func (p *presence) markStopped(agentID string, hb wire.Presence, done func()) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -224,15 +236,16 @@ func (p *presence) addTransition(t agents.Transition) {
 	}
 }
 
-// restart gives all agents time to connect again.
+// restart starts a new grace period, in which no agent is marked as down.
 func (p *presence) restart(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.startedAt = now
 }
 
-// markSilentDown marks agents as down that have missed too many heartbeats. up contains the agents that the
-// state shows as up. An agent gets more time if its silence may be the fault of this leader or of its hub.
+// markSilentDown queues a down transition for each agent that has missed too many heartbeats. up lists the agents that
+// the state shows as up. An agent gets lateFactor times as long if this leader is behind with its hub, because the
+// heartbeats may just be waiting in a queue.
 func (p *presence) markSilentDown(up []string, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -286,7 +299,8 @@ func (p *presence) returnTransitions(ts []agents.Transition, done []func()) {
 	}
 }
 
-// runPresence commits transitions in batches and checks for silent agents.
+// runPresence commits changes in the agents' presence as they are queued, and checks for silent agents twice per
+// heartbeat interval. It also reports the agents that exceed their message limits. It returns when ctx ends.
 func (d *Dispatcher) runPresence(ctx context.Context) error {
 	ticker := time.NewTicker(d.cfg.Heartbeat / 2)
 	defer ticker.Stop()
@@ -296,47 +310,61 @@ func (d *Dispatcher) runPresence(ctx context.Context) error {
 			return nil
 		case <-d.presence.wake:
 		case now := <-ticker.C:
-			if agents.Bus(d.cfg.Store.Local()).Down { // no heartbeat can arrive: whether agents are connected is not known
+			// While no broker works, no heartbeat can arrive, so silence says nothing about the agents.
+			if agents.Bus(d.cfg.Store.Local()).Down {
 				d.presence.restart(now)
 			}
 
 			d.presence.markSilentDown(agentsUp(d.cfg.Store.Local()), now)
 		}
 
-		if ids := d.presence.takeExcess(); len(ids) > 0 {
-			if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ReportExcess(tx, ids) }); err != nil {
-				d.log.Debug("not reported that agents send too much", "agents", ids, "error", err)
-			}
-		}
-
-		ts, done := d.presence.takeTransitions()
-		ts = newTransitions(d.cfg.Store.Local(), ts)
-		if len(ts) > 0 {
-			if err := d.recordTransitions(ctx, ts); err != nil {
-				d.log.Debug("presence not recorded yet", "agents", len(ts), "error", err)
-				d.presence.returnTransitions(ts, done)
-				continue
-			}
-
-			for _, t := range ts {
-				if t.Copied {
-					d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, "+
-						"or muster machine separate separates them", "agent", t.AgentID)
-				}
-			}
-		}
-
-		for _, f := range done {
-			f()
-		}
+		d.reportExcess(ctx)
+		d.flushTransitions(ctx)
 	}
 }
 
-// recordTransitions commits transitions. If they do not fit one commit, or one is invalid, it commits each half. It
-// returns temporary errors only; then some may be recorded.
+// reportExcess writes to the logs of the hosts whose agents have exceeded their message limits.
+func (d *Dispatcher) reportExcess(ctx context.Context) {
+	ids := d.presence.takeExcess()
+	if len(ids) == 0 {
+		return
+	}
+
+	if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.ReportExcess(tx, ids) }); err != nil {
+		d.log.Debug("not reported that agents send too much", "agents", ids, "error", err)
+	}
+}
+
+// flushTransitions commits the queued transitions that change the state, and then acknowledges the stop messages that
+// were waiting for that. After a temporary error, it queues everything again.
+func (d *Dispatcher) flushTransitions(ctx context.Context) {
+	transitions, callbacks := d.presence.takeTransitions()
+	transitions = newTransitions(d.cfg.Store.Local(), transitions)
+	if len(transitions) > 0 {
+		if err := d.recordTransitions(ctx, transitions); err != nil {
+			d.log.Debug("presence not recorded yet", "agents", len(transitions), "error", err)
+			d.presence.returnTransitions(transitions, callbacks)
+			return
+		}
+	}
+
+	for _, t := range transitions {
+		if t.Copied {
+			d.log.Warn("two machines run the same agent; it gets no orders until one of them stops, "+
+				"or muster machine separate separates them", "agent", t.AgentID)
+		}
+	}
+
+	for _, done := range callbacks {
+		done()
+	}
+}
+
+// recordTransitions commits a batch of transitions. If the batch is too large or contains an invalid transition, it is
+// split in half recursively. Only temporary errors are returned, and part of the batch may have been recorded by then.
 func (d *Dispatcher) recordTransitions(ctx context.Context, ts []agents.Transition) error {
 	err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return agents.RecordPresence(tx, ts) })
-	if err == nil || transient(err) {
+	if err == nil || isTransient(err) {
 		return err
 	}
 
@@ -349,7 +377,7 @@ func (d *Dispatcher) recordTransitions(ctx context.Context, ts []agents.Transiti
 	return errors.Join(d.recordTransitions(ctx, ts[:half]), d.recordTransitions(ctx, ts[half:]))
 }
 
-// newTransitions returns the transitions that the state does not contain yet, so that heartbeats cause no
+// newTransitions filters out the transitions that the state already reflects, so that ordinary heartbeats cause no
 // commits.
 func newTransitions(r state.Reader, ts []agents.Transition) []agents.Transition {
 	var out []agents.Transition

@@ -72,7 +72,7 @@ func TestLateStopMessageIsIgnored(t *testing.T) {
 	}
 
 	p.markStopped("a", wire.Presence{Started: second}, func() {})
-	if got := takeTransition(p, "a"); got != "down" || p.online("a") {
+	if got := takeTransition(p, "a"); got != "down" || p.isOnline("a") {
 		t.Errorf("after the stop message of the running process: %q, want down", got)
 	}
 }
@@ -86,12 +86,12 @@ func TestMessagesOvertakenByStopMessageLeaveAgentDown(t *testing.T) {
 	p.markStopped("a", hb, func() {})
 	p.markSeen("a", "h1", wire.Presence{}, now) // a reply
 	p.markSeen("a", "h1", hb, now)
-	if got := takeTransition(p, "a"); got != "down" || p.online("a") {
+	if got := takeTransition(p, "a"); got != "down" || p.isOnline("a") {
 		t.Errorf("after late messages the agent is %q, want down", got)
 	}
 
 	hb.Connected = now.Add(time.Second)
-	if !p.markSeen("a", "h1", hb, now) || !p.online("a") {
+	if !p.markSeen("a", "h1", hb, now) || !p.isOnline("a") {
 		t.Error("a heartbeat over a new connection does not count as a connect")
 	}
 }
@@ -137,7 +137,7 @@ func TestRepliesCountAsHeartbeats(t *testing.T) {
 	}
 
 	p.forget("a")
-	if ts, _ := p.takeTransitions(); p.online("a") || len(ts) != 0 {
+	if ts, _ := p.takeTransitions(); p.isOnline("a") || len(ts) != 0 {
 		t.Error("a deleted agent is still known")
 	}
 }
@@ -175,7 +175,7 @@ func TestLateLeaderGivesSilentAgentsMoreTime(t *testing.T) {
 		at := now.Add(time.Duration(c.after) * heartbeat)
 		p.setCaughtUp("current", at)
 		p.markSilentDown(up, at)
-		if ts, _ := p.takeTransitions(); len(ts) != c.down || p.online("current") {
+		if ts, _ := p.takeTransitions(); len(ts) != c.down || p.isOnline("current") {
 			t.Errorf("after %d intervals these are down: %+v", c.after, ts)
 		}
 	}

@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/internal/poll"
 )
 
-// TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with those of others, nor
+// TestInvalidHeartbeatDelaysNoOther sends a heartbeat that cannot be committed together with other heartbeats, nor
 // alone.
 func TestInvalidHeartbeatDelaysNoOther(t *testing.T) {
 	t.Parallel()

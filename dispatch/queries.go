@@ -41,7 +41,7 @@ type pendingQuery struct {
 	answer chan wire.Answer // buffered; later responses are dropped
 }
 
-// newPendingQueries returns room for so many queries.
+// newPendingQueries returns an empty set with room for most queries.
 func newPendingQueries(most int) *pendingQueries {
 	a := &pendingQueries{
 		byID:     map[string]*pendingQuery{},
@@ -54,7 +54,8 @@ func newPendingQueries(most int) *pendingQueries {
 	return a
 }
 
-// add registers a query until done is called. It fails if too many are pending at the agent, or in its organization.
+// add registers a query, so that its response can be matched to it, until the caller calls done. It returns Unavailable
+// if the agent or its organization has too many pending queries.
 func (s *pendingQueries) add(q *pendingQuery) (done func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -89,13 +90,17 @@ func (s *pendingQueries) get(id string) *pendingQuery {
 	return s.byID[id]
 }
 
-// Query sends a question to the agent of a host and waits for the answer until ctx ends. ctx must have a
-// deadline, which the agent gets too. Errors: Conflict if the host has no agent, or the agent is down, too
-// old or had an error; the error of the agent; Unavailable without a response in time or with too many pending
-// queries; ErrStopped.
+// Query asks the agent of a host a read-only question, such as for the content of a file, and waits for the answer.
+// Nothing is stored. The agent encrypts its answer with a key that is generated for this query and never leaves the
+// process. ctx must have a deadline, which is passed on to the agent.
+//
+// The error is Conflict if the host has no agent or the agent is down, Unavailable after a timeout or with too many
+// pending queries, and ErrStopped if this node stops being the leader. A refusal from the agent is converted by
+// refusalError.
 func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) (wire.Answer, error) {
-	view := d.cfg.Store.Local().WithTime(time.Now()) // the agent needs the current time, not that of the last commit
-	a, err := d.reachable(view, hostID)
+	// The query's expiry must be based on the current time, not on the time of the last commit.
+	view := d.cfg.Store.Local().WithTime(time.Now())
+	a, err := d.reachableAgent(view, hostID)
 	if err != nil {
 		return wire.Answer{}, err
 	}
@@ -144,7 +149,8 @@ func (d *Dispatcher) Query(ctx context.Context, hostID string, q wire.Question) 
 	return answer, refusalError(answer)
 }
 
-// awaitAnswer publishes a query until it is answered.
+// awaitAnswer publishes the encoded query, and repeats it on all hubs with a doubling delay until the agent responds.
+// It gives up when ctx or the term ends, or when the host's agent goes down or is replaced.
 func (d *Dispatcher) awaitAnswer(
 	ctx context.Context, hostID string, q *pendingQuery, body []byte,
 ) (wire.Answer, error) {
@@ -181,16 +187,16 @@ func (d *Dispatcher) awaitAnswer(
 		case <-timer.C:
 		}
 
-		if a, err := d.reachable(d.cfg.Store.Local(), hostID); err != nil {
+		if a, err := d.reachableAgent(d.cfg.Store.Local(), hostID); err != nil {
 			return wire.Answer{}, err
 		} else if a.ID != q.query.Agent {
-			return wire.Answer{}, model.Errorf(model.Conflict, "the host has got another machine: try again")
+			return wire.Answer{}, model.Errorf(model.Conflict, "the host now has another machine: try again")
 		}
 	}
 }
 
-// reachable returns the agent of a host if it can answer queries.
-func (d *Dispatcher) reachable(r state.Reader, hostID string) (*model.Agent, error) {
+// reachableAgent returns the agent of a host if it can answer queries.
+func (d *Dispatcher) reachableAgent(r state.Reader, hostID string) (*model.Agent, error) {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
 		if i, ok := state.Get[model.InstanceRow](r, hostID); ok && i.Agentless {
@@ -237,8 +243,8 @@ func refusalError(a wire.Answer) error {
 	return model.Errorf(code, "the agent answered: %s", a.Text)
 }
 
-// onAnswer passes a response to the caller that waits for it. It sends no receipt, because the agent does not
-// repeat answers.
+// onAnswer decrypts an agent's response to a query and passes it to the waiting call of Query. Responses that nobody
+// waits for are dropped. There is no receipt, because agents do not repeat responses by themselves.
 func (d *Dispatcher) onAnswer(l *link, data []byte) error {
 	var s wire.SealedAnswer
 	a, err := d.openAgentMessage(data, wire.KindAnswer, &s)
@@ -246,9 +252,7 @@ func (d *Dispatcher) onAnswer(l *link, data []byte) error {
 		return err
 	}
 
-	if d.presence.markSeen(a.ID, l.name, wire.Presence{}, time.Now()) {
-		d.wakeOutbox(a.ID)
-	}
+	d.noteActivity(l, a.ID)
 
 	q := d.queries.get(s.Query)
 	if q == nil || q.query.Agent != a.ID {

@@ -9,7 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runReboots fails the reboots of machines that stay down.
+// runReboots periodically fails the reboot orders of machines that have not come back in time. It skips the check while
+// no broker works, because no agent could report back.
 func (d *Dispatcher) runReboots(ctx context.Context) error {
 	sleep(ctx, maxMissedHeartbeats*d.cfg.Heartbeat) // agents need time to find a new leader
 	for ; ctx.Err() == nil; sleep(ctx, max(d.cfg.Heartbeat/2, time.Second)) {

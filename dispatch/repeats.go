@@ -24,8 +24,11 @@ type verifiedHeartbeat struct {
 	recorded, signing ed25519.PublicKey // the agent's key in the state then, and the one that has signed
 }
 
-// onRepeats handles the report of a hub: each repeat has the effects of the heartbeat that it stands for. The hub is
-// asked for the heartbeats that this leader lacks, so neither side has to know what the other has lost.
+// onRepeats handles an embedded hub's list of agents whose heartbeat has not changed. For each entry it applies the
+// agent's last verified heartbeat again, which saves a message and a signature check.
+//
+// If this leader does not have that heartbeat, for example after an election, it asks the hub to deliver it in full.
+// That way neither side has to track what the other has lost.
 func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error {
 	var repeats, unknown []wire.Repeat
 	if err := json.Unmarshal(data, &repeats); err != nil {
@@ -39,7 +42,10 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 		}
 
 		hb, ok := d.presence.lastHeartbeat(a.ID)
-		if !ok || hb.digest != r.Digest || (!bytes.Equal(a.PublicKey, hb.recorded) && !bytes.Equal(a.PublicKey, hb.signing)) {
+
+		// If the agent's key was replaced by an unrelated one, the heartbeat has to be verified again.
+		sameKey := bytes.Equal(a.PublicKey, hb.recorded) || bytes.Equal(a.PublicKey, hb.signing)
+		if !ok || hb.digest != r.Digest || !sameKey {
 			unknown = append(unknown, r)
 			continue
 		}
@@ -56,17 +62,18 @@ func (d *Dispatcher) onRepeats(ctx context.Context, l *link, data []byte) error 
 		return l.session.Publish(ctx, bus.ExchangeOrders, bus.KeyRepeats, false, model.ToJSON(unknown))
 	})
 	if err != nil {
-		d.log.Debug("heartbeats not requested; their next repeats are", "hub", l.name, "error", err)
+		d.log.Debug("failed to request heartbeats from the hub; retrying after its next report", "hub", l.name, "error", err)
 	}
 
 	return nil
 }
 
-// markers are messages that the leader sends itself through the queue of heartbeats. When one arrives, the leader has
-// handled the heartbeats from before it.
+// markers identifies the timestamped messages that the leader sends to itself through a hub's heartbeat queue. When a
+// marker arrives, the leader knows that it has handled all earlier heartbeats. That distinguishes a silent agent from a
+// leader that is behind.
 type markers struct {
 	prefix string // other leaders and links have another one
-	began  time.Time
+	start  time.Time
 }
 
 // markerKey is the routing key of markers. The id of an agent is hexadecimal.
@@ -78,15 +85,15 @@ func newMarkers() markers { return markers{rand.Text() + " ", time.Now()} }
 func (m markers) sentAt(body []byte) (time.Time, bool) {
 	text, mine := strings.CutPrefix(string(body), m.prefix)
 	after, err := strconv.ParseInt(text, 10, 64)
-	return m.began.Add(time.Duration(after)), mine && err == nil
+	return m.start.Add(time.Duration(after)), mine && err == nil
 }
 
-// sendMarkers sends a marker at once, and then twice in each interval of heartbeats, until ctx ends.
+// sendMarkers sends a marker immediately, and then twice per heartbeat interval, until ctx ends.
 func (d *Dispatcher) sendMarkers(ctx context.Context, l *link) {
 	ticker := time.NewTicker(d.cfg.Heartbeat / 2)
 	defer ticker.Stop()
 	for {
-		body := fmt.Appendf(nil, "%s%d", l.markers.prefix, time.Since(l.markers.began))
+		body := fmt.Appendf(nil, "%s%d", l.markers.prefix, time.Since(l.markers.start))
 		if err := l.session.Publish(ctx, bus.ExchangeAgents, markerKey(), false, body); err != nil && ctx.Err() == nil {
 			d.log.Debug("marker not published", "hub", l.name, "error", err)
 		}

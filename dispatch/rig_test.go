@@ -263,7 +263,7 @@ func (r *rig) stopDispatch() {
 	r.stop = nil
 }
 
-// newTerm replaces the dispatcher by that of the next leader.
+// newTerm replaces the dispatcher with the next leader's dispatcher.
 func (r *rig) newTerm() {
 	r.stopDispatch()
 	r.term++

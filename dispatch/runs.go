@@ -17,17 +17,18 @@ import (
 )
 
 const (
-	// collectTTL is how long an agent accepts a request. It is short, so that a request in a queue hardly outlasts a
-	// canceled run.
+	// collectTTL is how long an inventory request stays valid. It is short, so that a queued request expires soon after
+	// its run is canceled.
 	collectTTL = 2 * time.Minute
-	// runsPerAgent is how many runs an agent is asked for at once. Its queue also holds orders.
+	// runsPerAgent is how many runs an agent is asked for at a time. Its queue is short and must have room for orders.
 	runsPerAgent = 8
 	// requestsPerRound is how many requests an organization sends before others have their turn.
 	requestsPerRound = 2000
 )
 
-// runSender asks the online hosts of open runs until their answers are recorded. It stores nothing: a new leader asks
-// them all.
+// runSender sends the requests of inventory runs. A run asks many hosts to execute one inventory command, and each
+// online host is asked until its response is recorded. The retry state is not stored, so a new leader asks all of them
+// again.
 type runSender struct {
 	d        *Dispatcher
 	runs     []inventory.Run // keeps their lists of hosts decoded
@@ -43,8 +44,9 @@ type runRequest struct {
 	again bool
 }
 
-// runRuns sends requests when a run begins, and regularly while one is open.
-func (d *Dispatcher) runRuns(ctx context.Context) error {
+// runInventory sends the requests of inventory runs until ctx ends. It wakes up when a run starts, and periodically
+// while any run is open, to retry the hosts that have not responded.
+func (d *Dispatcher) runInventory(ctx context.Context) error {
 	s := runSender{d: d}
 	for ctx.Err() == nil {
 		view := d.cfg.Store.Local()
@@ -68,8 +70,11 @@ func (d *Dispatcher) runRuns(ctx context.Context) error {
 	return nil
 }
 
-// findDue returns the requests to send now, and whether more are due. It forgets the attempts of agents that are
-// offline, so they are asked as soon as they return.
+// findDue returns the inventory requests to send now, oldest run first, and advances their retry times. Each agent is
+// asked for at most runsPerAgent runs at a time, and each organization gets at most requestsPerRound requests per call.
+// more is true if that limit held requests back.
+//
+// The retry state of offline agents is dropped, so they are asked as soon as they return.
 func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	rows := state.List[model.RunRow](view, model.OpenRuns)
 	slices.SortFunc(rows, inventory.NewestFirst)
@@ -99,6 +104,7 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 			at := s.attempts[runAgent{row.ID, a.ID}]
 			switch {
 			case now.Before(at.next):
+				// The previous request may still be answered.
 			case ofOrganization[row.OrgID] == requestsPerRound:
 				more = true
 			default:
@@ -117,8 +123,8 @@ func (s *runSender) findDue(view *state.View) (due []runRequest, more bool) {
 	return due, more
 }
 
-// agentToAsk returns the agent of a host if it is online. For a host that cannot answer, it records the reason as the
-// response.
+// agentToAsk returns the agent of a host if it can be asked now, and nil otherwise. If the host has no agent, or its
+// agent was copied, agentToAsk also queues a refusal as the host's response, so that the run does not wait for it.
 func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID string) *model.Agent {
 	reason := "the host no longer has an agent"
 	if a, ok := state.Find[model.Agent](view, model.AgentOfHost(hostID)); ok {
@@ -145,6 +151,8 @@ func (s *runSender) agentToAsk(view *state.View, run *model.RunRow, hostID strin
 	return nil
 }
 
+// send publishes inventory requests, up to maxPublishing at a time, and waits until all have been attempted. It logs
+// only one of the failures, because findDue returns unanswered requests again later.
 func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest) {
 	var group errgroup.Group
 	requests := make(chan runRequest)
@@ -177,7 +185,7 @@ func (s *runSender) send(ctx context.Context, view *state.View, due []runRequest
 
 // encodeCollect returns the encrypted request for a command.
 func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, command string) ([]byte, error) {
-	// Issued is a committed time, since the agent's clock follows it and never goes back
+	// Issued must be a committed time, because the agent adopts it and never sets its time back.
 	now := view.WithTime(time.Now()).Now()
 	c := wire.Collect{Run: runID, Command: command, Epoch: view.Epoch(), Issued: view.Now(), Expires: now.Add(collectTTL)}
 	if doc, ok := inventory.Get(view, a.HostID, command); ok {
@@ -187,8 +195,9 @@ func (d *Dispatcher) encodeCollect(view *state.View, a *model.Agent, runID, comm
 	return seal(view, a, wire.KindCollect, c)
 }
 
-// runCleanup deletes old runs and old sealing keys every minute, and old versions of documents every hour. It also
-// marks old package indexes.
+// runCleanup does periodic housekeeping until ctx ends. Every minute it deletes old inventory runs and the encryption
+// keys that agents no longer use. Every ten minutes it marks outdated package indexes, and every hour it deletes old
+// versions of inventory documents. Failures are logged, and the work is done in a later round.
 func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	var cleaned state.Position
 	for minute := 0; ; minute++ {

@@ -11,8 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// findOutOfSync finds the agents that must report their sync state before they get orders. The epoch stays
-// the same during a term, so the list only shrinks.
+// findOutOfSync finds the agents that must report their sync state before they get orders. After a snapshot is
+// restored, the cluster may have forgotten orders that an agent has received, and the sync state lists them. A restore
+// starts a new epoch, and the epoch never changes during a term, so this runs only once.
 func (o *outbox) findOutOfSync() {
 	for _, id := range agents.OutOfSync(o.d.cfg.Store.Local()) {
 		o.outOfSync[id] = &attempt{wait: o.d.cfg.MinBackoff}
@@ -23,8 +24,9 @@ func (o *outbox) findOutOfSync() {
 	}
 }
 
-// requestSyncStates sends the sync requests that are due, and those to the agents in due. It reads nothing about the
-// others. It returns next, or the time of the next request if that is earlier.
+// requestSyncStates asks agents which orders they have received, which is needed after a restore. The agents in due
+// have just connected and are asked immediately. The others are asked when their retry time has come. It returns next,
+// or the time of the next retry if that is earlier.
 func (o *outbox) requestSyncStates(
 	ctx context.Context, view *state.View, due map[string]bool, now, next time.Time,
 ) time.Time {
@@ -35,6 +37,7 @@ func (o *outbox) requestSyncStates(
 		}
 	}
 
+	// The outbox calls this after every change, so scan all agents only when a retry is due.
 	if !now.Before(o.nextSync) {
 		o.nextSync = now.Add(offlineBackoffFactor * o.d.cfg.MaxBackoff)
 		for id, a := range o.outOfSync {
@@ -46,11 +49,7 @@ func (o *outbox) requestSyncStates(
 		}
 	}
 
-	if o.nextSync.Before(next) {
-		return o.nextSync
-	}
-
-	return next
+	return earliest(next, o.nextSync)
 }
 
 // requestSyncState sends a sync request unless the agent is in sync by now, and sets the time of the next one.
@@ -97,8 +96,11 @@ func (o *outbox) publishSyncRequest(ctx context.Context, view *state.View, agent
 	}
 }
 
-// onSyncState records the sync state of an agent, one change per commit. It sends no receipt: the request is
-// repeated until the state is recorded.
+// onSyncState records an agent's sync state, which lists the orders that the agent received and that the cluster may
+// have lost in a restore. It returns the agent.
+//
+// Each commit records one change, and the last commit marks the agent as in sync. There is no receipt: the outbox
+// repeats its request until that mark is set.
 func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent, error) {
 	var s wire.SyncState
 	a, err := d.openAgentMessage(data, wire.KindSyncState, &s)
@@ -127,7 +129,8 @@ func (d *Dispatcher) onSyncState(ctx context.Context, data []byte) (*model.Agent
 	return a, nil
 }
 
-// syncState converts a sync state from the bus for package agents.
+// syncState converts an agent's sync state from its wire form to the form that package agents records. On the wire, the
+// outcome of each step is a single letter. Steps that have not ended are omitted.
 func syncState(s wire.SyncState) agents.SyncState {
 	out := agents.SyncState{
 		Epoch:       s.Epoch,
@@ -162,7 +165,7 @@ func syncState(s wire.SyncState) agents.SyncState {
 			}
 
 			if r.Status == wire.StatusError || r.Status == wire.StatusInterrupted || r.Status == wire.StatusUndone {
-				// The text is that of the first failed step.
+				// The agent sends only one error message per order, which belongs to the first failed step.
 				r.Error = text
 				text = ""
 			}
@@ -176,8 +179,8 @@ func syncState(s wire.SyncState) agents.SyncState {
 	return out
 }
 
-// mayBecomeKnown reports whether an order is unknown only until its agent has reported its sync state.
-// Replies to it get no receipt yet.
+// mayBecomeKnown reports whether an order is missing from the state but may still be recorded from its agent's sync
+// state. Replies to such an order get no receipt yet.
 func (d *Dispatcher) mayBecomeKnown(agentID, orderID string) bool {
 	view := d.cfg.Store.Local()
 	_, known := state.Get[model.Order](view, orderID)

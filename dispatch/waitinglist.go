@@ -21,7 +21,8 @@ const (
 	pendingSweep         = time.Second     // least time between the sweeps that new requests cause
 )
 
-// waitingList has the machines that ask to join. It is safe for concurrent use.
+// waitingList holds the machines that have asked to join through discovery and are neither accepted nor rejected yet.
+// It is only kept in memory, because the machines keep asking. It is safe for concurrent use.
 type waitingList struct {
 	mu     sync.Mutex
 	byOrg  map[string]map[string]map[string]enrollment.Candidate // by organization, environment and code
@@ -36,26 +37,23 @@ func newWaitingList() *waitingList {
 	}
 }
 
-// network returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can
-// use.
+// network returns the range that counts as one address for the limits: a single IPv4 address, or an IPv6 /64, because
+// one machine can use all of that.
 func network(a netip.Addr) netip.Prefix {
 	p, _ := a.Prefix(min(a.BitLen(), 64)) // zero for no address
 	return p
 }
 
-// put adds a machine or renews its entry, and sets its Shared. It returns why there is no place for it, or "".
+// put adds a machine to the list or renews its entry. It returns the reason if the machine cannot be listed, and ""
+// otherwise. Anybody can ask to join, so entries are limited per address, per environment and per organization.
+//
+// put also sets c.Shared if another waiting machine has the same name or code, which keeps discovery rules from
+// accepting the machine.
 func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate) (full string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	if c.Seen.Sub(w.swept) >= pendingSweep {
-		w.swept = c.Seen
-		for id := range w.byOrg {
-			w.drop(id, func(other enrollment.Candidate) bool { return c.Seen.Sub(other.Seen) > pendingSilence })
-		}
-
-		w.drop(orgID, func(other enrollment.Candidate) bool { return other.EnvID == c.EnvID && !other.Pending(r) })
-	}
+	w.sweep(r, c.Seen, orgID, c.EnvID)
 
 	all := w.byOrg[orgID][c.EnvID]
 	neighbors := 0
@@ -96,6 +94,21 @@ func (w *waitingList) put(r state.Reader, orgID string, c *enrollment.Candidate)
 	return ""
 }
 
+// sweep drops all machines that have stopped asking, and the machines of one environment that are no longer pending. It
+// runs at most once per pendingSweep. The caller holds mu.
+func (w *waitingList) sweep(r state.Reader, now time.Time, orgID, envID string) {
+	if now.Sub(w.swept) < pendingSweep {
+		return
+	}
+
+	w.swept = now
+	for id := range w.byOrg {
+		w.drop(id, func(c enrollment.Candidate) bool { return now.Sub(c.Seen) > pendingSilence })
+	}
+
+	w.drop(orgID, func(c enrollment.Candidate) bool { return c.EnvID == envID && !c.Pending(r) })
+}
+
 // drop deletes the machines of an organization for which gone returns true. The caller holds mu.
 func (w *waitingList) drop(orgID string, gone func(enrollment.Candidate) bool) {
 	for envID, all := range w.byOrg[orgID] {
@@ -115,7 +128,9 @@ func (w *waitingList) drop(orgID string, gone func(enrollment.Candidate) bool) {
 	}
 }
 
-// list implements Dispatcher.Pending.
+// list returns the machines that wait to join an environment and have one of the codes. If codes is nil, it returns all
+// of them without their inventories, which can be large. It first drops machines that have stopped asking or are no
+// longer pending, and sets Shared on machines that have the same name as another.
 func (w *waitingList) list(
 	r state.Reader, now time.Time, orgID, envID string, codes []string,
 ) (out []enrollment.Candidate) {

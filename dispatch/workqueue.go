@@ -7,8 +7,9 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// workQueues runs functions in other goroutines: those with the same key one after the other in the order of add, and
-// those of different organizations in turns. What waits is limited for each sender, so add never waits.
+// workQueues runs the handlers of messages in the background, fairly. Functions with the same key run one at a time, in
+// the order in which they were added. Organizations take turns for the workers. Each sender may only have a limited
+// amount of work waiting, and add refuses more instead of blocking, so one sender cannot stall a consumer.
 type workQueues struct {
 	turns  *limits.Turns  // of organizations
 	places *limits.Shares // of organizations, and the senders in them
@@ -19,10 +20,10 @@ type workQueues struct {
 	wg     sync.WaitGroup
 }
 
-// sender is who sent a message. Its organization is "" if that is unknown.
+// sender identifies the agent or enrolling user that a message came from. organization is "" if it is unknown.
 type sender struct{ organization, id string }
 
-// placeBytes is the size up to which a message takes one place. Larger ones take more.
+// placeBytes is the message size that takes up one place in the work queues. Larger messages take several.
 const placeBytes = 16 << 10
 
 func newWorkQueues(workers, places int) *workQueues {
@@ -33,7 +34,7 @@ func newWorkQueues(workers, places int) *workQueues {
 	}
 }
 
-// run waits for the end of ctx and of the functions that run then.
+// run waits until ctx ends, stops accepting work, and then waits for the work that was already queued.
 func (w *workQueues) run(ctx context.Context) error {
 	<-ctx.Done()
 	w.mu.Lock()
@@ -43,8 +44,9 @@ func (w *workQueues) run(ctx context.Context) error {
 	return nil
 }
 
-// add queues work on a message of size bytes behind earlier work with the same key. It returns false if too much of the
-// sender's work waits. The work must call done once the broker no longer holds the message for this process.
+// add queues work for a message of size bytes behind earlier work with the same key. It returns false if the sender
+// already has too much work waiting. work must call done once the message is acknowledged or requeued, which frees its
+// place.
 func (w *workQueues) add(ctx context.Context, from sender, key string, size int, work func(done func())) bool {
 	places := 1 + size/placeBytes
 	if !w.places.Take(places, from.organization, from.id) {
@@ -79,7 +81,7 @@ func (w *workQueues) pending(key string) int {
 	return 0
 }
 
-// runQueue runs the functions with a key until there are none. After the end of the term they fail at once.
+// runQueue runs the functions with a key until none are left. Each of them first waits for its organization's turn.
 func (w *workQueues) runQueue(ctx context.Context, organization, key string) {
 	for {
 		w.mu.Lock()

@@ -26,7 +26,7 @@ func (b *backoff) next() time.Duration {
 	return rand.N(ceiling + 1)
 }
 
-// repeat keeps the limit of the last pause for the next one.
+// repeat makes the next pause use the same upper bound as the last one, instead of doubling it.
 func (b *backoff) repeat() { b.attempt = max(0, b.attempt-1) }
 
 // reset starts again with the first limit.

@@ -67,7 +67,8 @@ type Conn struct {
 	log       *slog.Logger
 }
 
-// New validates a configuration. It does not connect.
+// New validates cfg, fills in its defaults, and returns a Conn. It does not connect: call Run or Dial for that. It
+// fails if a URL or the proxy setting is invalid.
 func New(cfg Config) (*Conn, error) {
 	if len(cfg.URLs) == 0 {
 		return nil, errors.New("bus: no URL is set; use one like amqps://host:5671")
@@ -119,7 +120,8 @@ func setDefault(d *time.Duration, value time.Duration) {
 	}
 }
 
-// parseEndpoint parses a URL. Its errors do not contain the password.
+// parseEndpoint parses an amqp:// or amqps:// URL. The port defaults to 5672 or 5671, and the virtual host to "/".
+// Errors never contain the URL's password.
 func parseEndpoint(raw string) (endpoint, error) {
 	u, err := url.Parse(raw)
 	if err != nil {
@@ -164,80 +166,99 @@ type stopError struct{ err error }
 func (e *stopError) Error() string { return e.err.Error() }
 func (e *stopError) Unwrap() error { return e.err }
 
-// Stop returns an error that makes Run return err when session returns it.
+// Stop wraps err so that, when a session function returns it, Run returns err instead of reconnecting.
 func Stop(err error) error { return &stopError{err} }
 
-// Run keeps a connection open and calls session for each new one, with a context that ends with the
-// connection. Run returns nil if session returns nil, err if session returns Stop(err), and ctx's error if
-// ctx ends. After other errors it connects again, even after a refused login, because the broker may not know
-// a new agent yet.
+// Run keeps a connection to the bus open. It calls session for each new connection, with a context that ends when the
+// connection does.
+//
+// Run returns nil if session returns nil, err if session returns Stop(err), and ctx's error if ctx ends. After any
+// other failure it waits for a growing, random delay and connects again. That includes a refused login, because the
+// broker may not know a new agent yet. Config.Refused and Config.Untrusted can also end Run.
 func (c *Conn) Run(ctx context.Context, session func(ctx context.Context, s *Session) error) error {
 	pause := backoff{first: c.cfg.MinBackoff, limit: c.cfg.MaxBackoff}
-	at := int(c.lastGood.Load())
+	first := int(c.lastGood.Load())
 	for {
-		s, next, err := c.dialRound(ctx, at)
+		s, next, err := c.dialRound(ctx, first)
 		if err == nil {
-			at = next
+			first = next
 			c.lastGood.Store(int64(next - 1))
 			start := time.Now()
 			c.log.InfoContext(ctx, "bus connected", "endpoint", s.Endpoint(), "user", s.User())
+
 			var lost bool
 			lost, err = c.runSession(ctx, s, session)
-			var stop *stopError
-
-			// A session that gives up on an open connection, as on a broker that is late or lacks its queue, is a failed
-			// attempt.
-			switch lasted := time.Since(start); {
-			case err == nil:
+			if err == nil {
 				return nil
-			case errors.As(err, &stop):
+			}
+
+			if stop, ok := errors.AsType[*stopError](err); ok {
 				return stop.err
-			case lasted > stableAfter*c.cfg.MaxBackoff, lost && lasted > stableAfter*c.cfg.MinBackoff:
-				pause.reset()
-			case lost && !IsRefused(s.Err()) && !IsNotFound(s.Err()):
-				pause.repeat() // the next broker is probably available at once
 			}
+
+			c.adjustBackoff(&pause, s, lost, time.Since(start))
 		}
 
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-
-		if c.cfg.Failed != nil {
-			c.cfg.Failed(err)
-		}
-
-		if c.cfg.Untrusted != nil && errors.As(err, new(*tls.CertificateVerificationError)) {
-			if err := c.cfg.Untrusted(ctx); err != nil {
-				return err
-			}
-		}
-
-		wait := pause.next()
-		log := c.log
-		if IsRefused(err) {
-			log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by "+
-				"hours; if its host was forgotten, give the agent a new enrollment token")
-			if c.cfg.Refused != nil {
-				if err := c.cfg.Refused(ctx); err != nil {
-					return err
-				}
-			}
-		}
-
-		log.WarnContext(ctx, "bus not connected", "error", err, "again_in", wait)
-		if err := sleep(ctx, wait); err != nil {
+		if err := c.handleFailure(ctx, err, &pause); err != nil {
 			return err
 		}
 	}
 }
 
-// stableAfter is how long a connection must last, in multiples of MinBackoff, before its loss resets the
-// backoff. If the session ends it, that takes multiples of MaxBackoff.
+// adjustBackoff shortens the next pause if the way a session ended suggests that the bus is healthy. lost is true if
+// the connection broke, and false if the session function gave up on it.
+//
+// Giving up early, for example because the broker is slow or a queue is missing, counts as a failed attempt. Each login
+// costs the broker work, so the pause must keep growing in that case.
+func (c *Conn) adjustBackoff(pause *backoff, s *Session, lost bool, lasted time.Duration) {
+	switch {
+	case lasted > stableAfter*c.cfg.MaxBackoff, lost && lasted > stableAfter*c.cfg.MinBackoff:
+		pause.reset()
+	case lost && !IsRefused(s.Err()) && !IsNotFound(s.Err()):
+		pause.repeat() // the next broker is probably available
+	}
+}
+
+// handleFailure reports a failed attempt or a lost connection to the callbacks in Config and to the log, and then waits
+// before the next attempt. It returns an error if Run must end.
+func (c *Conn) handleFailure(ctx context.Context, cause error, pause *backoff) error {
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+
+	if c.cfg.Failed != nil {
+		c.cfg.Failed(cause)
+	}
+
+	if c.cfg.Untrusted != nil && errors.As(cause, new(*tls.CertificateVerificationError)) {
+		if err := c.cfg.Untrusted(ctx); err != nil {
+			return err
+		}
+	}
+
+	wait := pause.next()
+	log := c.log
+	if IsRefused(cause) {
+		log = log.With("hint", "the broker does not know this agent or token (yet), or this machine's clock is wrong by "+
+			"hours; if its host was forgotten, configure the agent with a new enrollment token")
+		if c.cfg.Refused != nil {
+			if err := c.cfg.Refused(ctx); err != nil {
+				return err
+			}
+		}
+	}
+
+	log.WarnContext(ctx, "bus not connected", "error", cause, "again_in", wait)
+	return sleep(ctx, wait)
+}
+
+// stableAfter is how long a connection must last to reset the backoff. It counts multiples of MinBackoff if the
+// connection was lost, and multiples of MaxBackoff if the session function ended it.
 const stableAfter = 2
 
-// runSession calls session with a context that ends with the connection, then closes the connection. lost is true if
-// the connection had ended before.
+// runSession calls session with a context that is canceled when the connection ends, and closes the connection
+// afterwards. lost reports whether the connection had already ended when session returned. If session fails only
+// because of that cancellation, the error is replaced with the reason why the connection ended.
 func (c *Conn) runSession(
 	ctx context.Context, s *Session, session func(context.Context, *Session) error,
 ) (lost bool, err error) {
@@ -285,8 +306,9 @@ func (c *Conn) Dial(ctx context.Context) (*Session, error) {
 	return s, err
 }
 
-// dialRound tries each endpoint once, starting with index at. It also returns the index for the next round,
-// which is the one after the endpoint that answered, as this is the one that will have failed then.
+// dialRound tries each endpoint once, starting at index at, and returns the first session that opens. It also returns
+// the index at which the next round should start. That is the following endpoint, because another round is only needed
+// after this endpoint has failed.
 func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 	var errs []error
 	for i := range c.endpoints {
@@ -305,7 +327,8 @@ func (c *Conn) dialRound(ctx context.Context, at int) (*Session, int, error) {
 	return nil, at, errors.Join(errs...)
 }
 
-// dial connects to one endpoint.
+// dial opens a session with one endpoint: TCP, TLS for amqps, and the AMQP login, all within Config.Timeout. It calls
+// Config.Login for each attempt, because a signed login can only be used once.
 func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	ctx, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
 	defer cancel()
@@ -333,7 +356,7 @@ func (c *Conn) dial(ctx context.Context, e endpoint) (*Session, error) {
 	return c.open(ctx, conn, e, user, password)
 }
 
-// alertInternal is the TLS alert with which a hub sheds a login.
+// alertInternal is the TLS alert that a client receives when an overloaded hub turns its connection away.
 const alertInternal = tls.AlertError(80)
 
 var errBusy = errors.New("the broker is busy, full or starting, and accepts no login now")
@@ -363,7 +386,9 @@ func (c *Conn) startTLS(ctx context.Context, conn net.Conn, e endpoint) (net.Con
 	return t, nil
 }
 
-// open runs the AMQP handshake. It closes conn when ctx ends, since the library has no other way to stop.
+// open runs the AMQP handshake on conn and returns the session. It closes conn if the handshake fails. If ctx ends
+// first, it also closes conn, because the AMQP library has no other way to cancel a handshake. When the broker rejects
+// the handshake, the error is a *handshakeError, which includes a hub's clock for Diagnose.
 func (c *Conn) open(ctx context.Context, conn net.Conn, e endpoint, user, password string) (*Session, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		if err := conn.SetDeadline(deadline); err != nil {

@@ -75,6 +75,9 @@ type probe struct {
 	session *Session
 }
 
+// run tests the stages of a connection to one endpoint in order, and returns one Check per stage. After the first
+// failure, the remaining stages are reported as skipped. Each stage has its own timeout, and the connection is closed
+// at the end.
 func (p *probe) run(ctx context.Context) (all []Check) {
 	failed := false
 	for _, stage := range []struct {
@@ -110,6 +113,7 @@ func (p *probe) run(ctx context.Context) (all []Check) {
 	return all
 }
 
+// resolve decides whether a proxy is used, and looks up the name of the first hop: the proxy or the broker.
 func (p *probe) resolve(ctx context.Context) Check {
 	choose, err := proxyFunc(p.c.cfg.Proxy, proxyEnvironment())
 	if err == nil {
@@ -172,6 +176,8 @@ func (p *probe) tunnel(ctx context.Context) Check {
 
 const setClock = "set the clock: timedatectl set-ntp true"
 
+// secure runs the TLS handshake, unless the URL is amqp://. If the handshake fails, it works out the likely cause from
+// the error, and returns advice for the person at the machine.
 func (p *probe) secure(ctx context.Context) Check {
 	if !p.e.secure {
 		return Check{Result: CheckSkipped, Detail: "amqp:// is not encrypted"}
@@ -193,13 +199,16 @@ func (p *probe) secure(ctx context.Context) Check {
 	case err != nil:
 		return Failed(err, "Check that this is the bus of the cluster that made the token, and that no proxy or load "+
 			"balancer replaces its certificate. "+
-			"If the bus has a new CA, give the agent a new enrollment token.")
+			"If the bus has a new CA, configure the agent with a new enrollment token.")
 	}
 
 	p.conn = conn
 	return Passed("the certificate is trusted")
 }
 
+// login runs the AMQP handshake with the agent's credentials, and returns advice if it fails. A broker does not say why
+// it refuses a login. Because logins carry a timestamp, a wrong clock is a common cause, so login compares this
+// machine's clock with the time that a hub announces in the handshake.
 func (p *probe) login(ctx context.Context) Check {
 	if p.c.cfg.Login == nil {
 		return Failed(errors.New("there are no credentials"), p.Unknown)
@@ -224,12 +233,12 @@ func (p *probe) login(ctx context.Context) Check {
 	}
 
 	err = fmt.Errorf("the bus refuses %s", user)
-	theirs, unknown := time.Parse(time.RFC3339, refused.time)
-	if unknown != nil {
+	brokerTime, parseErr := time.Parse(time.RFC3339, refused.time)
+	if parseErr != nil { // only embedded hubs announce their time
 		return Failed(err, "If the time is not "+p.Now().UTC().Format(time.RFC3339)+", "+setClock+". "+p.Unknown)
 	}
 
-	if skew := p.Now().Sub(theirs).Abs(); skew > defaultWindow {
+	if skew := p.Now().Sub(brokerTime).Abs(); skew > defaultWindow {
 		return Failed(fmt.Errorf("%w: the clocks differ by %s", err, skew.Round(time.Minute)),
 			"The time of the bus is "+refused.time+"; "+setClock)
 	}

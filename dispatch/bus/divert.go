@@ -28,9 +28,8 @@ func Divert(ctx context.Context, s *Session, key string) (<-chan Delivery, error
 	err := s.call(ctx, func(ch *amqp.Channel) error {
 		args := bounded(divertedLength, presenceTTL)
 
-		// In case Consume fails.
 		args["x-max-length-bytes"] = int64(divertedBytes)
-		args["x-expires"] = presenceTTL.Milliseconds()
+		args["x-expires"] = presenceTTL.Milliseconds() // deletes the queue if Consume fails
 		if _, err := ch.QueueDeclare(name, false, true, true, false, args); err != nil {
 			return err
 		}

@@ -63,9 +63,9 @@ var (
 	ErrLogin = errors.New("login refused")
 )
 
-// Keys returns the public keys that verify logins. TokenKey also returns those of used and expired tokens:
-// their holders may log in, so that they get the reason for the refusal. Errors wrap ErrNoKey if there is no
-// key. Implementations are safe for concurrent use.
+// Keys looks up the public keys that verify logins. TokenKey also returns the keys of used and expired tokens, so that
+// their holders can log in and learn why they cannot enroll. Errors wrap ErrNoKey if there is no key. Implementations
+// are safe for concurrent use.
 type Keys interface {
 	AgentKey(ctx context.Context, id string) (ed25519.PublicKey, error)
 	TokenKey(ctx context.Context, id string) (ed25519.PublicKey, error)
@@ -123,11 +123,11 @@ func ParseUser(user string) (id Identity, ok bool) {
 		return Identity{User: user, Role: RoleOrchestrator}, true
 	}
 
-	if rest, found := strings.CutPrefix(user, agentPrefix); found && validID(rest) {
+	if rest, found := strings.CutPrefix(user, agentPrefix); found && isValidID(rest) {
 		return Identity{User: user, Role: RoleAgent, ID: rest}, true
 	}
 
-	if rest, found := strings.CutPrefix(user, enrollPrefix); found && validID(rest) {
+	if rest, found := strings.CutPrefix(user, enrollPrefix); found && isValidID(rest) {
 		return Identity{User: user, Role: RoleEnrolling, ID: rest}, true
 	}
 
@@ -135,7 +135,7 @@ func ParseUser(user string) (id Identity, ok bool) {
 }
 
 // Authenticate checks a login whose password was made by wire.SignLogin. The orchestrator does not log in
-// this way. Errors wrap ErrLogin, or are those of Keys; both mean that the login is refused.
+// this way. Errors wrap ErrLogin, or come from Keys; both mean that the login is refused.
 //
 // Counters are checked for agents only: many machines may use one enrollment token at once, and a replayed
 // login gives access only to answers that are useless to others.
@@ -149,6 +149,9 @@ func (p *Policy) AuthenticateRepeated(ctx context.Context, user, password string
 	return p.authenticate(ctx, user, password, true)
 }
 
+// authenticate verifies that password is a recent login statement, signed with the key of the agent or enrollment token
+// that user names. For agents it also rejects replays. If repeated is true, the agent's latest login is accepted again
+// within repeatWindow. Errors wrap ErrLogin unless the key could not be looked up.
 func (p *Policy) authenticate(ctx context.Context, user, password string, repeated bool) (Identity, error) {
 	id, ok := ParseUser(user)
 	if !ok || id.Role == RoleOrchestrator {
@@ -238,7 +241,7 @@ func allowEnrolling(tokenID string, perm Permission, res Resource, name string) 
 	switch res {
 	case ResourceQueue:
 		agentID, ok := strings.CutPrefix(name, enrollPrefix+tokenID+".")
-		return ok && validID(agentID) && (perm == Configure || perm == Read)
+		return ok && isValidID(agentID) && (perm == Configure || perm == Read)
 	case ResourceExchange:
 		return perm == Write && name == ExchangeEnroll
 	default:

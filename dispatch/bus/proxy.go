@@ -71,7 +71,9 @@ func proxyEnvironment() httpproxy.Config {
 	return env
 }
 
-// proxyFunc returns a function that returns the proxy for an address, or nil for none.
+// proxyFunc returns a function that chooses the proxy for an address, or returns nil for a direct connection. setting
+// is Config.Proxy: ProxyNone, the URL of a proxy, or "" to use the environment. An invalid proxy is an error, whose
+// text never includes a password.
 func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.URL, error), error) {
 	switch setting {
 	case ProxyNone:
@@ -106,7 +108,8 @@ func proxyFunc(setting string, env httpproxy.Config) (func(addr string) (*url.UR
 	}
 }
 
-// dialThrough connects to addr through a proxy, which resolves the name.
+// dialThrough connects to addr through the SOCKS5 or HTTP proxy via, using direct to reach the proxy. The proxy
+// resolves the host name in addr.
 func dialThrough(ctx context.Context, direct dialFunc, via *url.URL, addr string) (net.Conn, error) {
 	switch via.Scheme {
 	case "socks5", "socks5h":
@@ -163,7 +166,8 @@ type proxyStatus string
 
 func (s proxyStatus) Error() string { return fmt.Sprintf("it refused: %.100q", string(s)) }
 
-// dialConnect connects to addr through an HTTP proxy with CONNECT.
+// dialConnect opens a tunnel to addr through an HTTP or HTTPS proxy with the CONNECT method. It returns ctx's error if
+// ctx ends first.
 func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string) (net.Conn, error) {
 	conn, err := direct(ctx, "tcp", proxyAddress(via))
 	if err != nil {
@@ -174,6 +178,7 @@ func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string
 		conn = tls.Client(conn, &tls.Config{ServerName: via.Hostname()})
 	}
 
+	// Closing the connection interrupts tunnel, which takes no context.
 	undo := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	err = tunnel(conn, via, addr)
 	if !undo() && err == nil {
@@ -192,11 +197,12 @@ func dialConnect(ctx context.Context, direct dialFunc, via *url.URL, addr string
 	return conn, nil
 }
 
-// maxAnswer is the maximum size of the header of a proxy's response in bytes.
-const maxAnswer = 16 << 10
+// maxResponseHeader is the maximum size of the header of a proxy's response in bytes.
+const maxResponseHeader = 16 << 10
 
-// tunnel sends a CONNECT request. It reads the response byte by byte, since the bytes after the header belong
-// to the broker.
+// tunnel asks an HTTP proxy on conn to connect to addr, with the credentials in via. It returns a proxyStatus error if
+// the proxy refuses. It reads the response one byte at a time, because a buffered reader could swallow the broker's
+// first bytes after the header.
 func tunnel(conn net.Conn, via *url.URL, addr string) error {
 	request := "CONNECT " + addr + " HTTP/1.1\r\nHost: " + addr + "\r\n"
 	if via.User != nil {
@@ -212,7 +218,7 @@ func tunnel(conn net.Conn, via *url.URL, addr string) error {
 	var head []byte
 	one := make([]byte, 1)
 	for !strings.HasSuffix(string(head[max(0, len(head)-4):]), "\r\n\r\n") {
-		if len(head) == maxAnswer {
+		if len(head) == maxResponseHeader {
 			return errors.New("its response is too long")
 		}
 

@@ -124,7 +124,7 @@ func TestProxies(t *testing.T) {
 	web := connectProxy(t, target)
 	socks := socksProxy(t, target)
 	mute := server(t, func(c net.Conn) { _, _ = io.Copy(io.Discard, c) })
-	chatty := server(t, func(c net.Conn) { _, _ = io.WriteString(c, strings.Repeat("x", maxAnswer+1)) })
+	chatty := server(t, func(c net.Conn) { _, _ = io.WriteString(c, strings.Repeat("x", maxResponseHeader+1)) })
 	other := server(t, func(c net.Conn) { _, _ = io.WriteString(c, "220 smtp.example\r\n\r\n") })
 	for _, c := range []struct{ name, setting, want string }{
 		{"connect", "http://u:p@" + web, ""},

@@ -47,6 +47,8 @@ type Session struct {
 	pub *publisher // nil before the first Publish
 }
 
+// newSession wraps an open AMQP connection. It starts two goroutines that end with the connection: one tracks whether
+// the broker has blocked publishing, and the other records why the connection closed.
 func newSession(conn *amqp.Connection, e endpoint, user string, timeout time.Duration) *Session {
 	s := &Session{conn: conn, endpoint: e, user: user, timeout: timeout, done: make(chan struct{})}
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
@@ -119,8 +121,9 @@ func (s *Session) CloseWithin(limit time.Duration) error {
 	return err
 }
 
-// call runs f with a channel of its own, since AMQP errors close the channel. If the broker does not answer
-// in time, as RabbitMQ without a quorum, call closes the whole session: the library cannot cancel a request.
+// call runs f on a new AMQP channel, because an AMQP error closes the channel and must not affect other users of the
+// session. If the broker does not respond in time, as happens when RabbitMQ has no quorum, call closes the whole
+// session. The AMQP library has no other way to cancel a request.
 func (s *Session) call(ctx context.Context, f func(ch *amqp.Channel) error) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
@@ -167,6 +170,9 @@ type returnQuery struct {
 	answer chan bool
 }
 
+// publisher returns the session's channel for publishing. It opens a new channel in confirm mode on first use, and
+// whenever the broker has closed the previous one after an error. If ctx ends first, it closes the whole session,
+// because the AMQP library cannot cancel the request.
 func (s *Session) publisher(ctx context.Context) (*publisher, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -212,6 +218,7 @@ func newPublisher(ch *amqp.Channel) *publisher {
 	return p
 }
 
+// loop remembers the ids of the messages that the broker returns, and answers wasReturned, until the channel closes.
 func (p *publisher) loop(ended <-chan *amqp.Error) {
 	returned := make(map[string]bool)
 	for {
@@ -249,10 +256,12 @@ func (p *publisher) wasReturned(id string) (bool, error) {
 	}
 }
 
-// Publish sends a message and waits for the broker's confirm. If mandatory is set, a message without a queue
-// results in ErrReturned; otherwise it is dropped. Other errors are ErrNacked, ctx's error, and errors that
-// wrap ErrClosed and the broker's reason (see IsRefused and IsNotFound). After these last two the message may
-// have arrived.
+// Publish sends a message and waits for the broker's confirm. If no queue matches the key, Publish returns ErrReturned
+// when mandatory is set, and the message is silently dropped otherwise. It returns ErrNacked if the broker rejects the
+// message.
+//
+// It can also fail with ctx's error, or with ErrClosed and the broker's reason (see IsRefused and IsNotFound). In these
+// two cases the message may still have arrived.
 func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory bool, body []byte) error {
 	p, err := s.publisher(ctx)
 	if err != nil {
@@ -286,6 +295,7 @@ func (s *Session) Publish(ctx context.Context, exchange, key string, mandatory b
 		return nil
 	}
 
+	// Brokers also confirm messages that they return. The return comes first, so it is known by now.
 	returned, err := p.wasReturned(id)
 	if err != nil {
 		return fmt.Errorf("publish to %q: %w", exchange, err)
@@ -331,8 +341,8 @@ func (d Delivery) Nack(requeue bool) error {
 	return d.consumer.send(func(ch *amqp.Channel) error { return ch.Nack(d.tag, false, requeue) })
 }
 
-// consumer is the channel of a subscription. The library still sends acknowledgements while it waits for the response
-// to channel.close, and a broker answers those by closing the whole connection.
+// consumer is the AMQP channel of a subscription. It stops acknowledgements once the channel is closing. The AMQP
+// library would still send them, and the broker would respond by closing the whole connection.
 type consumer struct {
 	ch    *amqp.Channel
 	onHub bool // other brokers pass on the application id that the publisher chose
@@ -359,9 +369,12 @@ func (c *consumer) close() {
 	_ = c.ch.Close() // it may be closed already
 }
 
-// Consume subscribes to a queue. The broker sends at most prefetch unacknowledged messages. The returned
-// channel is closed when ctx ends, the queue is deleted or the connection is lost. See IsRefused and
-// IsNotFound for errors.
+// Consume subscribes to a queue, and the broker then sends at most prefetch unacknowledged messages. The returned
+// channel is closed when ctx ends, the queue is deleted, or the connection is lost. Use IsRefused and IsNotFound to
+// inspect errors.
+//
+// If ctx ends or the broker does not respond before the subscription is set up, Consume closes the whole session,
+// because the AMQP library cannot cancel a request.
 func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-chan Delivery, error) {
 	type started struct {
 		ch   *amqp.Channel
@@ -401,11 +414,12 @@ func (s *Session) Consume(ctx context.Context, queue string, prefetch int) (<-ch
 	}
 }
 
-// forward copies deliveries until ctx or the consumer ends. Closing the channel requeues the others. from is
-// drained so that it does not block the library's reader.
+// forward converts the AMQP library's deliveries and passes them on, until ctx or the subscription ends. It then closes
+// the AMQP channel, which makes the broker requeue unacknowledged messages, and closes to.
 func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to chan<- Delivery) {
 	defer close(to)
 	defer func() {
+		// Unread deliveries would block the library's reader, and with it the whole connection.
 		go func() {
 			for range from { //nolint:revive // drain it
 			}
@@ -430,6 +444,7 @@ func forward(ctx context.Context, c *consumer, from <-chan amqp.Delivery, to cha
 				tag:         d.DeliveryTag,
 			}
 
+			// Only an embedded hub overwrites this property with the sender's address. Elsewhere it could be forged.
 			if c.onHub {
 				out.Source, _ = netip.ParseAddr(d.AppId) // zero if there is none
 			}

@@ -1,6 +1,7 @@
-// Package bus contains what the orchestrator, the agents and the brokers share: the names of exchanges and
-// queues, the access policy for the embedded hub and for RabbitMQ, and an AMQP 0-9-1 client with supervised
-// connections and publisher confirms. See DESIGN.md.
+// Package bus connects the orchestrator and the agents to an AMQP 0-9-1 broker.
+//
+// It defines the exchanges and queues, the access policy that the embedded hub and RabbitMQ enforce, and a client that
+// reconnects and waits for publisher confirms. See DESIGN.md.
 package bus
 
 import (
@@ -29,8 +30,8 @@ const (
 	KeyEnroll        = "enroll"
 )
 
-// KeyRepeats is the routing key of a list of wire.Repeat: from an embedded hub in QueuePresence, and back to it by
-// ExchangeOrders. It is no valid id, so no agent has it.
+// KeyRepeats is the routing key for a list of wire.Repeat. An embedded hub sends such lists to QueuePresence, and the
+// leader returns entries through ExchangeOrders. The key is not a valid agent id, so it cannot collide with one.
 const KeyRepeats = "muster.repeats"
 
 // OrganizationProtocol, followed by the id of its organization, is the first protocol in an agent's TLS hello (ALPN).
@@ -108,22 +109,24 @@ func ParseRoutingKey(key string) (id string, t Topic, ok bool) {
 	}
 
 	id, last, ok := strings.Cut(rest, ".")
-	if !ok || !validID(id) || !Topic(last).valid() {
+	if !ok || !isValidID(id) || !Topic(last).valid() {
 		return "", "", false
 	}
 
 	return id, Topic(last), true
 }
 
-// validID reports whether s is a valid id of an agent or a token: letters, digits, dashes and underscores.
+// isValidID reports whether s is a valid id of an agent or a token: letters, digits, dashes and underscores.
 // Dots and wildcards would have a meaning in routing keys.
-func validID(s string) bool {
+func isValidID(s string) bool {
 	if s == "" || len(s) > 64 {
 		return false
 	}
 
 	for _, c := range []byte(s) {
-		if c != '-' && c != '_' && (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') {
+		isLetter := ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
+		isDigit := '0' <= c && c <= '9'
+		if !isLetter && !isDigit && c != '-' && c != '_' {
 			return false
 		}
 	}
@@ -135,6 +138,8 @@ func validID(s string) bool {
 // the start of each session, since an embedded hub loses them when it restarts.
 func Declare(ctx context.Context, s *Session) error {
 	err := s.call(ctx, func(ch *amqp.Channel) error {
+		// On RabbitMQ, the shared queues are bound to an alternate exchange, which only receives the messages that no other
+		// binding matches. Divert can then take an agent out of them with a single binding.
 		shared := ExchangeAgents
 		args := map[string]amqp.Table{}
 		if s.CanDivert() {
@@ -224,11 +229,12 @@ func DeclareAgentQueue(ctx context.Context, s *Session, id string) error {
 	return DeclareAgentQueues(ctx, s, []string{id})
 }
 
-// DeclareAgentQueues calls DeclareAgentQueue for many agents, in batches of 100. After an error some of the
-// queues may be declared.
+// DeclareAgentQueues declares and binds the queues through which the agents with these ids receive messages. It works
+// in batches of 100, so that each batch fits into the session's timeout. After an error, some of the queues may have
+// been declared.
 func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 	for _, id := range ids {
-		if !validID(id) {
+		if !isValidID(id) {
 			return fmt.Errorf("declare queue of agent: invalid id %.40q", id)
 		}
 	}
@@ -236,7 +242,8 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 	for batch := range slices.Chunk(ids, 100) {
 		err := s.call(ctx, func(ch *amqp.Channel) error {
 			for i, id := range batch {
-				// A restarted hub refuses agents until it has their queues, and round trips to it are slow while they all try.
+				// A restarted hub refuses agents until it has their queues, and is slow while they all retry. Save round trips by
+				// waiting only for the last declaration of the batch.
 				q := queueSpec{
 					name:     AgentQueue(id),
 					args:     bounded(agentQueueLength, agentQueueTTL),
@@ -260,7 +267,7 @@ func DeclareAgentQueues(ctx context.Context, s *Session, ids []string) error {
 	return nil
 }
 
-// DeleteAgentQueue deletes the queue of an agent with its messages. It is no error if the queue does not exist.
+// DeleteAgentQueue deletes the queue of an agent with its messages. A missing queue is not an error.
 func DeleteAgentQueue(ctx context.Context, s *Session, id string) error {
 	err := s.call(ctx, func(ch *amqp.Channel) error {
 		_, err := ch.QueueDelete(AgentQueue(id), false, false, false)

@@ -9,15 +9,16 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// silentConns are the connections of Serve that have sent no login and do not wait for their turn, by address, the
-// oldest first. Hub.mu protects it.
+// silentConns tracks the untrusted connections on which the hub is waiting for a TLS hello or a login. They are grouped
+// by address, oldest first. Anybody can open such connections, so their number is limited. Hub.mu protects it.
 type silentConns struct {
 	n  int
 	by map[string][]*conn
 }
 
-// add registers a connection. If its address has used its share of limit, it returns the oldest connection of that
-// address, which must give way. If the address has none, it returns the oldest one of the address with the most.
+// add registers a connection, and returns an older one that the caller must close to make room, or nil. An address may
+// hold as many connections as remain free below limit. Beyond that it gives up its own oldest connection. If it has
+// none, the address with the most connections does.
 func (s *silentConns) add(c *conn, limit int) (oldest *conn) {
 	if mine := len(s.by[c.address]); s.n+mine >= limit {
 		from := c.address
@@ -59,8 +60,8 @@ func (s *silentConns) remove(c *conn) {
 	}
 }
 
-// addressOf returns what counts as one address: an IPv4 address, or an IPv6 network of 64 bits, which one machine can
-// use.
+// addressOf returns the key under which a peer's address counts against limits: its IPv4 address, or its IPv6 /64,
+// because one machine can use all of that.
 func addressOf(a net.Addr) string {
 	at, err := netip.ParseAddrPort(a.String())
 	if err != nil {
@@ -88,7 +89,8 @@ func (h *Hub) admit(c *conn) bool {
 	return true
 }
 
-// addSilent registers a connection from which the hub awaits something before its login. The caller holds Hub.mu.
+// addSilent registers a connection on which the hub is waiting for a login, and closes an older one if there are too
+// many. The caller holds Hub.mu.
 func (h *Hub) addSilent(c *conn) {
 	if oldest := h.silent.add(c, h.cfg.Limits.SilentConnections); oldest != nil {
 		h.report(oldest, "connections that have not logged in")
@@ -96,7 +98,8 @@ func (h *Hub) addSilent(c *conn) {
 	}
 }
 
-// beginLogin records that a connection has sent its login. It refuses a user that does so too often from that address.
+// beginLogin records that a connection has sent its credentials. It refuses the login if this user logs in too often
+// from this address.
 func (h *Hub) beginLogin(c *conn, user string) *amqpError {
 	h.mu.Lock()
 	h.silent.remove(c)
@@ -109,7 +112,9 @@ func (h *Hub) beginLogin(c *conn, user string) *amqpError {
 	return amqpErrorf(codeAccessRefused, "Login was refused: too many logins of this user, try again later")
 }
 
-// register registers a login. It fails if the user or its organization has too many connections.
+// register adds a connection that has logged in to its user's connections. It fails if the user or its organization
+// already has too many. From now on, the memory that the connection uses is charged to that user and organization. The
+// orchestrator's trusted connections are exempt from all of this.
 func (h *Hub) register(c *conn) *amqpError {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -131,7 +136,7 @@ func (h *Hub) register(c *conn) *amqpError {
 			return amqpErrorf(codeNotAllowed, "user '%s' has too many connections: the limit is %d", user, perUser)
 		}
 
-		if !h.logged.Take(1, organization) {
+		if !h.connections.Take(1, organization) {
 			h.report(c, "connections of an organization")
 			return amqpErrorf(codeNotAllowed, "the organization of user '%s' has too many connections to this broker", user)
 		}
@@ -149,20 +154,21 @@ func (h *Hub) register(c *conn) *amqpError {
 }
 
 const (
-	// frameCost is added to the size of each frame when bytes per second are counted, so that tiny frames have their
-	// price.
+	// frameCost is added to each frame's size for the byte rate limit, so that a flood of tiny frames is limited too.
 	frameCost = 4 << 10
-	// machinesPerToken is how many times more than an agent the machines that enroll with one token may send together.
+	// machinesPerToken is how many agents' worth of traffic the machines that share an enrollment token may send.
 	machinesPerToken = 10
 )
 
-// pace delays a peer that sends more than its user may, or asks for more, on all its connections together. Meanwhile
-// the connection is not read.
+// pace charges a frame, and the data queued for the peer after the previous frame, to the user's rate limits. It blocks
+// while the user is over a limit. The connection is not read in the meantime, so TCP slows the sender down and nothing
+// is lost. All connections of a user share the limits.
 func (c *conn) pace(f frame) {
 	if c.trusted {
 		return
 	}
 
+	// The rates are sized for all machines that share an enrollment token, so a single agent pays a multiple.
 	share := machinesPerToken
 	if c.identity.Role == bus.RoleEnrolling {
 		share = 1
@@ -192,8 +198,8 @@ func (c *conn) waitFor(allowance *limits.Rates, n int, limit string) {
 	}
 }
 
-// report logs that a peer has reached a limit, at most once a minute for each user, and for all that have not logged
-// in.
+// report logs that a peer has reached a limit, at most once a minute for each limit and user. All peers that have not
+// logged in count as one user.
 func (h *Hub) report(c *conn, limit string) {
 	if h.reports.Take(limit+" "+c.identity.User, 1) == 0 {
 		c.log.Warn("hub: a limit is reached; what exceeds it is delayed, refused or dropped",
@@ -201,7 +207,8 @@ func (h *Hub) report(c *conn, limit string) {
 	}
 }
 
-// payer is the party whose share of the memory for messages something uses.
+// payer identifies whose share of the hub's memory a message or buffer is charged to: an organization and user, or a
+// queue.
 type payer struct {
 	shares *limits.Shares
 	path   []string

@@ -40,11 +40,11 @@ type delivery struct {
 // incoming is a message whose frames have not all arrived.
 type incoming struct {
 	publishArgs
-	headed bool // the header frame has arrived
-	size   uint64
-	props  properties
-	body   []byte
-	held   int // bytes that count as used
+	hasHeader bool // the header frame has arrived
+	size      uint64
+	props     properties
+	body      []byte
+	held      int // bytes that count as used
 }
 
 func newChannel(c *conn, id uint16) *channel {
@@ -53,13 +53,14 @@ func newChannel(c *conn, id uint16) *channel {
 
 func (ch *channel) send(e *encoder) { ch.conn.sendOn(ch.id, e) }
 
-// fail closes the channel with an error. It returns errors that must close the connection instead.
+// fail handles the error e from method id, which may be nil. A channel-level error closes only this channel. Any other
+// error is returned, and the caller must close the connection.
 func (ch *channel) fail(id methodID, e *amqpError) error {
 	if e == nil {
 		return nil
 	}
 
-	if !e.soft() {
+	if !e.isChannelError() {
 		return e
 	}
 
@@ -79,7 +80,7 @@ func (ch *channel) dropIncoming() {
 	}
 }
 
-// hold counts n bytes of the incomplete message.
+// hold charges n bytes of the incomplete message to the connection and its user, or releases them if n is negative.
 func (ch *channel) hold(n int) {
 	ch.incoming.held += n
 	ch.conn.assembling += n
@@ -88,7 +89,8 @@ func (ch *channel) hold(n int) {
 	}
 }
 
-// method handles a method frame.
+// method handles an AMQP method frame on an open channel. The returned error closes the channel or the connection,
+// depending on its code.
 func (ch *channel) method(id methodID, d *decoder) *amqpError {
 	switch id {
 	case channelClose:
@@ -104,10 +106,12 @@ func (ch *channel) method(id methodID, d *decoder) *amqpError {
 		return nil
 	}
 
+	// The hub has sent channel.close. AMQP requires it to ignore other methods until the peer confirms.
 	if ch.closing {
 		return nil
 	}
 
+	// The frames of a message must directly follow its basic.publish.
 	if ch.incoming != nil {
 		return amqpErrorf(codeUnexpectedFrame, "expected the content of a message, got method %d.%d", id.class(), id.method())
 	}
@@ -120,7 +124,8 @@ func (ch *channel) method(id methodID, d *decoder) *amqpError {
 	return act(d)
 }
 
-// action returns the handler of a method.
+// action returns the handler for an AMQP method on a channel, or false if the hub does not implement that method. Each
+// handler decodes the method's arguments and sends the response.
 func (ch *channel) action(id methodID) (func(*decoder) *amqpError, bool) {
 	switch id {
 	case channelFlow:
@@ -160,8 +165,8 @@ func (ch *channel) action(id methodID) (func(*decoder) *amqpError, bool) {
 	}
 }
 
-// syntax converts a decoder's error.
-func syntax(d *decoder) *amqpError {
+// syntaxError converts a decoder's error.
+func syntaxError(d *decoder) *amqpError {
 	if d.err != nil {
 		return amqpErrorf(codeSyntaxError, "%s", d.err)
 	}
@@ -191,7 +196,7 @@ func (ch *channel) allow(perm bus.Permission, res bus.Resource, name, key string
 
 func (ch *channel) flow(d *decoder) *amqpError {
 	active := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -203,11 +208,14 @@ func (ch *channel) flow(d *decoder) *amqpError {
 	return nil
 }
 
+// qos handles basic.qos, which limits the number of unacknowledged messages. As in RabbitMQ, a global limit applies to
+// the whole channel, and any other limit applies to each consumer that is created afterwards. Limits in bytes are not
+// supported.
 func (ch *channel) qos(d *decoder) *amqpError {
 	size := d.long()
 	count := d.short()
 	global := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -226,13 +234,13 @@ func (ch *channel) qos(d *decoder) *amqpError {
 	}
 
 	ch.send(basicQosOK.begin())
-	ch.deliverReady()
+	ch.deliverReady() // the limit may have been raised
 	return nil
 }
 
 func (ch *channel) confirmSelect(d *decoder) *amqpError {
 	noWait := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -261,7 +269,9 @@ func (ch *channel) track(e entry, q *queue, c *consumer) uint64 {
 	return ch.nextTag
 }
 
-// take removes a delivery, or all up to a tag, and returns them in order. The caller holds Hub.mu.
+// take removes a delivery from the channel's unacknowledged messages and returns it. If multiple is set, it takes all
+// deliveries up to and including tag, or all of them if tag is 0, in delivery order. The caller holds Hub.mu, and must
+// requeue or release the messages.
 func (ch *channel) take(tag uint64, multiple bool) []delivery {
 	var list []delivery
 	if !multiple {
@@ -298,11 +308,13 @@ func (ch *channel) deliverReady() {
 	}
 }
 
-// settle handles ack, nack and reject.
+// settle handles basic.ack, basic.nack and basic.reject, which id tells apart. The named deliveries go back to their
+// queues if the peer asks for that, and are discarded otherwise. An unknown delivery tag closes the channel. Settling
+// frees prefetch capacity, so more messages may be delivered afterwards.
 func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	tag := d.longlong()
 	bits := d.octet()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -330,7 +342,7 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 		h.requeueAll(list)
 	} else {
 		for _, d := range list {
-			d.queue.count(d.entry.msg, -1)
+			d.queue.count(d.entry.msg, -1) // releases the message's memory charge
 		}
 
 		if id != basicAck {
@@ -342,9 +354,10 @@ func (ch *channel) settle(id methodID, d *decoder) *amqpError {
 	return nil
 }
 
+// recoverAll handles basic.recover, which requeues all unacknowledged messages of the channel.
 func (ch *channel) recoverAll(id methodID, d *decoder) *amqpError {
 	requeue := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 

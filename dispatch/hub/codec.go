@@ -34,7 +34,9 @@ type frame struct {
 	payload []byte
 }
 
-// readFrame reads a frame of at most limit bytes. It checks the size before it allocates memory.
+// readFrame reads one AMQP frame: type, channel, payload size, payload and end marker. limit is the maximum size of the
+// whole frame, and is checked before any memory is allocated, because the peer is not trusted. Errors for invalid
+// frames wrap errFrame.
 func readFrame(r *bufio.Reader, limit uint32) (frame, error) {
 	var head [7]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -180,7 +182,9 @@ func (d *decoder) tableAt(depth int) table {
 	return t
 }
 
-// field decodes one value, with the types that RabbitMQ and its clients use.
+// field decodes one value of an AMQP table or array: a type letter followed by the data. It accepts the letters that
+// RabbitMQ and its clients use. Integers and timestamps become int64, while floats and decimals, which the hub never
+// interprets, stay raw bytes. depth is the current nesting level. An unknown type sets d.err.
 func (d *decoder) field(depth int) any {
 	switch kind := d.octet(); kind {
 	case 't':

@@ -101,7 +101,9 @@ func (c *conn) run(ctx context.Context) {
 	}
 }
 
-// start runs the handshake up to connection.open-ok. If it fails, the peer has got the reason.
+// start sets up a new connection: TLS, the protocol header, the writer goroutine, and the AMQP handshake up to
+// connection.open-ok. If the handshake fails with an AMQP error, start sends that error to the peer and waits briefly
+// for it to disconnect. It returns errHandedOver if the connection turns out to be a stream rather than AMQP.
 func (c *conn) start(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.hub.cfg.HandshakeTimeout*3/2) // with the wait for a turn
 	defer cancel()
@@ -139,7 +141,8 @@ func (c *conn) start(ctx context.Context) error {
 	return nil
 }
 
-// readProtocolHeader runs the TLS handshake and reads the protocol header.
+// readProtocolHeader runs the TLS handshake, if TLS is configured, and reads the 8 bytes that open an AMQP 0-9-1
+// connection. A peer that negotiates wire.StreamProtocol does not speak AMQP, and is passed to Config.Stream instead.
 func (c *conn) readProtocolHeader(ctx context.Context) error {
 	if c.tls != nil {
 		t := tls.Server(c.nc, c.tls)
@@ -169,6 +172,7 @@ func (c *conn) readProtocolHeader(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("%w: no AMQP 0-9-1 header", errFrame), err)
 	}
 
+	// Logins are rate limited. With TLS, the connection has already waited for its turn in serverTLS.
 	if c.tls == nil && !c.trusted {
 		return c.waitForTurn(ctx, "")
 	}
@@ -184,7 +188,7 @@ func (c *conn) abort() {
 	_ = c.raw.Close()
 }
 
-// end stops pace. The caller holds c.mu.
+// end closes c.ended, which interrupts a wait in pace. The caller holds c.mu.
 func (c *conn) end() {
 	select {
 	case <-c.ended:
@@ -231,7 +235,9 @@ func (c *conn) setReadTimeout(d time.Duration) {
 	_ = c.nc.SetReadDeadline(at) // reading returns the error
 }
 
-// handshake exchanges the methods start, tune and open.
+// handshake runs the server side of the AMQP connection handshake. In the start exchange the peer logs in, in tune both
+// sides agree on limits and the heartbeat interval, and in open the peer selects the virtual host, which must be "/".
+// The caller sends any *amqpError to the peer.
 func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
 	c.sendOn(0, connectionStart.begin().octet(0).octet(9).table(
 		"product", bus.HubProduct, "platform", "Go", bus.PropertyTime, time.Now().UTC().Format(time.RFC3339),
@@ -269,7 +275,8 @@ func (c *conn) handshake(ctx context.Context, br *bufio.Reader) error {
 	return nil
 }
 
-// expect reads one method on channel 0.
+// expect reads the next method of the handshake, skipping heartbeats, and returns a decoder for its arguments. It fails
+// unless that is the wanted method on channel 0.
 func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 	for {
 		f, err := readFrame(br, c.frameMax)
@@ -295,7 +302,10 @@ func (c *conn) expect(br *bufio.Reader, want methodID) (*decoder, error) {
 	}
 }
 
-// login handles connection.start-ok.
+// login handles connection.start-ok, which carries the peer's credentials. It sets c.identity and registers the
+// connection. A trusted connection is the orchestrator whatever credentials it sends, because the cluster port has
+// already authenticated it. If authentication fails, the reason goes only to the log, and the peer gets a generic
+// refusal.
 func (c *conn) login(ctx context.Context, d *decoder) error {
 	props := d.table()
 	mechanism := d.shortstr()
@@ -318,6 +328,7 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 		return c.register()
 	}
 
+	// A SASL PLAIN response is "authzid NUL user NUL password". Acting as another user is not supported.
 	parts := bytes.SplitN(response, []byte{0}, 3)
 	if len(parts) != 3 || (len(parts[0]) != 0 && !bytes.Equal(parts[0], parts[1])) {
 		return amqpErrorf(codeAccessRefused, "Login was refused: the response is not of mechanism PLAIN")
@@ -340,7 +351,7 @@ func (c *conn) login(ctx context.Context, d *decoder) error {
 	return c.register()
 }
 
-// register returns an untyped nil on success.
+// register wraps Hub.register, so that a nil *amqpError does not become a non-nil error.
 func (c *conn) register() error {
 	if e := c.hub.register(c); e != nil {
 		return e
@@ -355,7 +366,8 @@ func (c *conn) countRefusedLogin() {
 	c.hub.mu.Unlock()
 }
 
-// applyTuning handles connection.tune-ok.
+// applyTuning handles connection.tune-ok, in which the peer chooses the channel limit, the frame size and the heartbeat
+// interval. The peer may lower the hub's limits but not raise them, and zero keeps the hub's limit.
 func (c *conn) applyTuning(d *decoder) error {
 	channels := d.short()
 	frames := d.long()
@@ -382,7 +394,11 @@ func (c *conn) applyTuning(d *decoder) error {
 	return nil
 }
 
-// loop handles frames until the connection ends.
+// loop reads and handles frames after the handshake. It returns nil after an orderly close. After a protocol error, it
+// sends the reason to the peer before it returns the error.
+//
+// It stops reading while the peer is behind with reading its own data, or exceeds its rate limits. A peer that sends
+// nothing for two heartbeat intervals counts as dead.
 func (c *conn) loop() error {
 	for {
 		c.waitForPeer()
@@ -423,7 +439,7 @@ func (c *conn) drain(err error) error {
 
 // waitForPeer waits until the send buffer is not full.
 func (c *conn) waitForPeer() {
-	for c.out.full() {
+	for c.out.isFull() {
 		select {
 		case <-c.out.drained:
 		case <-c.writerDone:
@@ -441,7 +457,9 @@ func (c *conn) resume() {
 	}
 }
 
-// handle handles a frame. closed is true after an orderly close.
+// handle passes a frame to the connection (channel 0) or to the channel that it names. closed is true after an orderly
+// close. Errors that only concern one channel close that channel and are not returned, so a returned error must close
+// the connection.
 func (c *conn) handle(f frame) (closed bool, err error) {
 	c.mu.Lock()
 	closing := c.closing
@@ -459,6 +477,7 @@ func (c *conn) handle(f frame) (closed bool, err error) {
 		return c.handleConnection(f, d, closing)
 	}
 
+	// After the hub has sent connection.close, only the peer's response on channel 0 matters.
 	if closing {
 		return false, nil
 	}
@@ -481,6 +500,7 @@ func (c *conn) handle(f frame) (closed bool, err error) {
 		return false, amqpErrorf(codeChannelError, "channel %d is not open", f.channel)
 	}
 
+	// This is a header or body frame, which belongs to the preceding basic.publish.
 	return false, ch.fail(basicPublish, ch.content(f))
 }
 
@@ -539,4 +559,4 @@ func (h *Hub) generateName(prefix string) string {
 	return fmt.Sprintf("%s%d", prefix, h.names)
 }
 
-func reserved(name string) bool { return strings.HasPrefix(name, "amq.") }
+func isReserved(name string) bool { return strings.HasPrefix(name, "amq.") }

@@ -33,7 +33,7 @@ func (ch *channel) queueName(name string) string {
 
 func (ch *channel) queueDeclare(d *decoder) *amqpError {
 	a := d.queueDeclare()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -54,23 +54,18 @@ func (ch *channel) queueDeclare(d *decoder) *amqpError {
 	return nil
 }
 
-// findOrCreateQueue handles queue.declare. Unlike RabbitMQ, it requires a permission for a passive
-// declaration, so that names cannot be probed.
+// findOrCreateQueue returns the queue that a queue.declare names, and creates it if necessary. An empty name creates a
+// queue with a generated name. Declaring an existing queue only succeeds with the same properties. The caller holds
+// Hub.mu.
 func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
-	h := ch.conn.hub
 	if a.passive {
-		a.name = ch.queueName(a.name)
-		if e := ch.allow(bus.Read, bus.ResourceQueue, a.name, ""); e != nil &&
-			ch.allow(bus.Configure, bus.ResourceQueue, a.name, "") != nil {
-			return nil, e
-		}
-
-		return ch.lookup(a.name)
+		return ch.findQueuePassively(ch.queueName(a.name))
 	}
 
+	h := ch.conn.hub
 	if a.name == "" {
 		a.name = h.generateName("amq.gen-")
-	} else if h.queues[a.name] == nil && reserved(a.name) {
+	} else if h.queues[a.name] == nil && isReserved(a.name) {
 		return nil, amqpErrorf(codeAccessRefused, "queue name '%.100s' contains reserved prefix 'amq.*'", a.name)
 	}
 
@@ -78,25 +73,44 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 		return nil, e
 	}
 
-	if h.queues[a.name] != nil {
-		q, e := ch.lookup(a.name)
-		if e != nil {
-			return nil, e
-		}
-
-		if differs := q.difference(a); differs != "" {
-			return nil, amqpErrorf(codePreconditionFailed, "inequivalent arg '%s' for queue '%s' in vhost '/'", differs, a.name)
-		}
-
-		return q, nil
+	if h.queues[a.name] == nil {
+		return ch.createQueue(a)
 	}
 
+	q, e := ch.lookup(a.name)
+	if e != nil {
+		return nil, e
+	}
+
+	if differs := q.difference(a); differs != "" {
+		return nil, amqpErrorf(codePreconditionFailed, "inequivalent arg '%s' for queue '%s' in vhost '/'", differs, a.name)
+	}
+
+	return q, nil
+}
+
+// findQueuePassively handles a passive declaration, which only checks that a queue exists. Unlike RabbitMQ, the hub
+// requires the read or configure permission for that, so that users cannot probe for names.
+func (ch *channel) findQueuePassively(name string) (*queue, *amqpError) {
+	denied := ch.allow(bus.Read, bus.ResourceQueue, name, "")
+	if denied != nil && ch.allow(bus.Configure, bus.ResourceQueue, name, "") != nil {
+		return nil, denied
+	}
+
+	return ch.lookup(name)
+}
+
+// createQueue adds the declared queue to the hub, after validating its arguments. An exclusive queue belongs to this
+// connection and is deleted with it. The caller holds Hub.mu and has checked the configure permission.
+func (ch *channel) createQueue(a queueDeclareArgs) (*queue, *amqpError) {
+	// Apart from the orchestrator, only enrolling machines may declare queues.
 	if !ch.conn.trusted {
 		if e := ch.checkEnrolling(a); e != nil {
 			return nil, e
 		}
 	}
 
+	h := ch.conn.hub
 	q := &queue{
 		name:       a.name,
 		durable:    a.durable,
@@ -119,8 +133,8 @@ func (ch *channel) findOrCreateQueue(a queueDeclareArgs) (*queue, *amqpError) {
 	return q, nil
 }
 
-// checkEnrolling limits the queues of an enrolling machine. They end with its connection, so their number is bounded
-// too.
+// checkEnrolling allows an enrolling machine only a few queues per connection, and only exclusive ones. Those are
+// deleted with the connection, so the limit on connections also bounds the total number of queues.
 func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 	c := ch.conn
 	if !a.exclusive || a.durable {
@@ -139,7 +153,7 @@ func (ch *channel) checkEnrolling(a queueDeclareArgs) *amqpError {
 
 func (ch *channel) queueBind(d *decoder) *amqpError {
 	a := d.bind()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -148,7 +162,7 @@ func (ch *channel) queueBind(d *decoder) *amqpError {
 
 func (ch *channel) queueUnbind(d *decoder) *amqpError {
 	a := d.unbind()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -158,6 +172,9 @@ func (ch *channel) queueUnbind(d *decoder) *amqpError {
 	})
 }
 
+// changeBinding implements both queue.bind and queue.unbind. It checks that the user may write to the queue and read
+// from the exchange, calls change with both under Hub.mu, and responds with the method ok. The default exchange and
+// binding arguments are not supported.
 func (ch *channel) changeBinding(a bindArgs, ok methodID, change func(*exchange, *queue)) *amqpError {
 	h := ch.conn.hub
 	h.mu.Lock()
@@ -198,11 +215,14 @@ func (ch *channel) changeBinding(a bindArgs, ok methodID, change func(*exchange,
 	return nil
 }
 
+// queuePurge handles queue.purge. It drops the messages that are waiting in a queue, and responds with their number.
+// Messages that are delivered but not yet acknowledged are not affected. As in RabbitMQ, it requires the read
+// permission.
 func (ch *channel) queuePurge(d *decoder) *amqpError {
 	d.short()
 	name := d.shortstr()
 	noWait := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -229,9 +249,11 @@ func (ch *channel) queuePurge(d *decoder) *amqpError {
 	return nil
 }
 
+// queueDelete handles queue.delete, and responds with the number of waiting messages that were dropped. The peer can
+// make the deletion conditional on the queue having no consumers or no messages.
 func (ch *channel) queueDelete(d *decoder) *amqpError {
 	name, ifUnused, ifEmpty, noWait := d.queueDelete()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -245,7 +267,7 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 	}
 
 	n := 0
-	if h.queues[name] != nil { // it is no error if the queue does not exist, as in RabbitMQ
+	if h.queues[name] != nil { // as in RabbitMQ, a missing queue is not an error
 		q, e := ch.lookup(name)
 		switch {
 		case e != nil:
@@ -259,7 +281,9 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 		n = h.deleteQueue(q)
 	}
 
-	if ch.conn.trusted && len(h.users[name]) > 0 { // an agent's queue has the name of its user
+	// An agent's queue is named after its user, and the orchestrator deletes it when the agent is deleted. Disconnect that
+	// agent now. This needs a goroutine, because it takes Hub.mu.
+	if ch.conn.trusted && len(h.users[name]) > 0 {
 		go h.disconnectDeleted(name)
 	}
 
@@ -270,9 +294,12 @@ func (ch *channel) queueDelete(d *decoder) *amqpError {
 	return nil
 }
 
+// exchangeDeclare handles exchange.declare. A normal declaration creates the exchange, or checks that the existing one
+// has the same properties. A passive declaration only checks that the exchange exists, and requires the write
+// permission so that users cannot probe for names.
 func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	a := d.exchangeDeclare()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -300,7 +327,9 @@ func (ch *channel) exchangeDeclare(d *decoder) *amqpError {
 	return nil
 }
 
-// createExchange creates an exchange, or compares the declaration with the existing exchange x.
+// createExchange creates the declared exchange if x, the existing exchange of that name, is nil. Otherwise it checks
+// that the declaration matches x. Only direct, topic and fanout exchanges without arguments are supported. The caller
+// holds Hub.mu.
 func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError {
 	if e := ch.allow(bus.Configure, bus.ResourceExchange, a.name, ""); e != nil {
 		return e
@@ -313,7 +342,7 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 		return amqpErrorf(codeCommandInvalid, "unknown exchange type '%.40s'", a.kind)
 	case a.internal || len(a.args) > 0:
 		return amqpErrorf(codeNotImplemented, "internal exchanges and arguments of exchanges")
-	case x == nil && reserved(a.name):
+	case x == nil && isReserved(a.name):
 		return amqpErrorf(codeAccessRefused, "exchange name '%.100s' contains reserved prefix 'amq.*'", a.name)
 	case x == nil:
 		ch.conn.hub.exchanges[a.name] = newExchange(a.name, a.kind, a.durable, a.autoDelete)
@@ -328,13 +357,15 @@ func (ch *channel) createExchange(x *exchange, a exchangeDeclareArgs) *amqpError
 	return nil
 }
 
+// exchangeDelete handles exchange.delete. It removes the exchange and its bindings, but not the bound queues. The
+// default exchange and the built-in "amq." exchanges cannot be deleted, and a missing exchange is not an error.
 func (ch *channel) exchangeDelete(d *decoder) *amqpError {
 	d.short()
 	name := d.shortstr()
 	bits := d.octet()
 	ifUnused := bits&1 != 0
 	noWait := bits&2 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -346,7 +377,7 @@ func (ch *channel) exchangeDelete(d *decoder) *amqpError {
 		return e
 	}
 
-	if name == "" || reserved(name) {
+	if name == "" || isReserved(name) {
 		return amqpErrorf(codeAccessRefused, "operation not permitted on exchange '%.100s'", name)
 	}
 

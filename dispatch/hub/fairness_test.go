@@ -203,7 +203,7 @@ func TestIncompleteMessagesAreBounded(t *testing.T) {
 	}
 }
 
-// TestFastSenderIsSlowedDown checks that the limit is that of the agent, not of a connection, and that others are not
+// TestFastSenderIsSlowedDown checks that the limit applies per agent, not per connection, and that others are not
 // slowed down.
 func TestFastSenderIsSlowedDown(t *testing.T) {
 	t.Parallel()

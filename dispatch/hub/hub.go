@@ -1,6 +1,8 @@
-// Package hub is an embedded AMQP 0-9-1 broker. It implements what Muster uses, keeps messages in memory
-// only, and checks logins and permissions with the policy of package bus. Sites can use RabbitMQ instead. See
-// DESIGN.md.
+// Package hub is the AMQP 0-9-1 broker that is embedded in every node, so that small installations do not need
+// RabbitMQ.
+//
+// It implements only the features that Muster uses, keeps messages in memory, and checks logins and permissions with
+// the policy of package bus. See DESIGN.md.
 package hub
 
 import (
@@ -33,10 +35,12 @@ type Fault func(exchange, key string) []time.Duration
 
 // Config configures a hub. Zero values mean the defaults.
 type Config struct {
-	Auth             Authenticator // required for Serve, unless it is for streams only
-	Log              *slog.Logger  // nil disables it
-	Heartbeat        time.Duration // 15 s; a peer that is silent for two intervals counts as dead
-	HandshakeTimeout time.Duration // for the first bytes, and from the turn to connection.open; 10 s. The turn may take half of it
+	Auth      Authenticator // required for Serve, unless it is for streams only
+	Log       *slog.Logger  // nil disables it
+	Heartbeat time.Duration // 15 s; a peer that is silent for two intervals counts as dead
+	// HandshakeTimeout limits the wait for a peer's first bytes, and separately the time from its turn to log in until
+	// connection.open. The wait for that turn may take half as long. The default is 10 seconds.
+	HandshakeTimeout time.Duration
 	WriteTimeout     time.Duration // 20 s; a peer that reads nothing for so long counts as dead
 	Limits           limits.Limits // limits.Default()
 	// Organization returns the id of the organization of an agent or token. Nil: each is one of its own.
@@ -90,14 +94,14 @@ type Hub struct {
 	cfg Config
 	wg  sync.WaitGroup
 
-	logins     *loginQueue
-	userLogins *limits.Rates  // of a user from an address
-	logged     *limits.Shares // connections of organizations
-	methods    *limits.Rates  // of users
-	bytes      *limits.Rates  // of users
-	reports    *limits.Rates  // of limits in the log
-	fromAgents *limits.Shares // bytes of messages from users, and those in their send buffers
-	toAgents   *limits.Shares // bytes of messages from the orchestrator, by queue
+	logins      *loginQueue
+	userLogins  *limits.Rates  // of a user from an address
+	connections *limits.Shares // connections of organizations
+	methods     *limits.Rates  // of users
+	bytes       *limits.Rates  // of users
+	reports     *limits.Rates  // of limits in the log
+	fromAgents  *limits.Shares // bytes of messages from users, and those in their send buffers
+	toAgents    *limits.Shares // bytes of messages from the orchestrator, by queue
 
 	mu        sync.Mutex // protects the fields below and all exchanges, queues, consumers and deliveries
 	exchanges map[string]*exchange
@@ -117,27 +121,28 @@ type Hub struct {
 // burst is the number of seconds for which a user may save up what it is allowed to send.
 const burst = 10
 
-// New returns a hub. Call Serve and ServeTrusted to accept connections.
+// New returns a hub that has only the standard AMQP exchanges, and sets up its rate and memory limits from cfg.Limits.
+// Call Serve and ServeTrusted to accept connections.
 func New(cfg Config) *Hub {
 	cfg.defaults()
 	l := cfg.Limits
 	h := &Hub{
-		cfg:        cfg,
-		logins:     newLoginQueue(l),
-		repeating:  map[*conn]bool{},
-		userLogins: limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken),
-		logged:     limits.NewShares(l.Connections),
-		methods:    limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
-		bytes:      limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
-		reports:    limits.NewRates(1./60, 1),
-		fromAgents: limits.NewShares(l.BrokerBytes),
-		toAgents:   limits.NewShares(l.BrokerBytes),
-		silent:     silentConns{by: map[string][]*conn{}},
-		exchanges:  make(map[string]*exchange),
-		queues:     make(map[string]*queue),
-		conns:      make(map[*conn]bool),
-		listeners:  make(map[net.Listener]bool),
-		users:      make(map[string]map[*conn]bool),
+		cfg:         cfg,
+		logins:      newLoginQueue(l),
+		repeating:   map[*conn]bool{},
+		userLogins:  limits.NewRates(l.LoginsPerUser, l.ConnectionsPerToken),
+		connections: limits.NewShares(l.Connections),
+		methods:     limits.NewRates(machinesPerToken*l.MessagesPerSecond, int(machinesPerToken*burst*l.MessagesPerSecond)),
+		bytes:       limits.NewRates(float64(machinesPerToken*l.BytesPerSecond), machinesPerToken*burst*l.BytesPerSecond),
+		reports:     limits.NewRates(1./60, 1),
+		fromAgents:  limits.NewShares(l.BrokerBytes),
+		toAgents:    limits.NewShares(l.BrokerBytes),
+		silent:      silentConns{by: map[string][]*conn{}},
+		exchanges:   make(map[string]*exchange),
+		queues:      make(map[string]*queue),
+		conns:       make(map[*conn]bool),
+		listeners:   make(map[net.Listener]bool),
+		users:       make(map[string]map[*conn]bool),
 	}
 
 	for name, kind := range map[string]string{
@@ -175,6 +180,11 @@ func (h *Hub) ServeTrusted(ctx context.Context, ln net.Listener) error {
 	return h.serve(ctx, ln, func(nc net.Conn) *conn { return newConn(h, nc, nil, true) })
 }
 
+// serve implements Serve and ServeTrusted. It accepts connections on ln, turns each into a conn with wrap, and runs it
+// in its own goroutine. It also runs the periodic sweep.
+//
+// When ctx ends or ln fails, serve tells the peers that the broker is stopping, and waits for their connections to end.
+// It returns ErrClosed if the hub was closed, nil if ctx ended, and otherwise the listener's error.
 func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *conn) error {
 	h.mu.Lock()
 	if h.closed {
@@ -186,9 +196,9 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 	h.listeners[ln] = true
 	h.mu.Unlock()
 	ctx, cancel := context.WithCancel(ctx)
-	var mine sync.WaitGroup
+	var running sync.WaitGroup // the goroutines of this listener
 	stop := context.AfterFunc(ctx, func() { _ = ln.Close() })
-	mine.Go(func() { h.sweep(ctx) })
+	running.Go(func() { h.sweep(ctx) })
 	err := h.accept(ctx, ln, func(nc net.Conn) {
 		c := wrap(nc)
 		if !h.admit(c) {
@@ -196,7 +206,7 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 			return
 		}
 
-		mine.Go(func() {
+		running.Go(func() {
 			defer h.wg.Done()
 
 			done := context.AfterFunc(ctx, func() { c.closeWith(amqpErrorf(codeForced, "broker is stopping")) })
@@ -208,7 +218,7 @@ func (h *Hub) serve(ctx context.Context, ln net.Listener, wrap func(net.Conn) *c
 	cancel()
 	stop()
 	_ = ln.Close()
-	mine.Wait()
+	running.Wait()
 	h.mu.Lock()
 	delete(h.listeners, ln)
 	closed := h.closed
@@ -246,8 +256,9 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 	}
 }
 
-// removeConn removes a connection with its consumers and exclusive queues, and requeues its unacknowledged
-// messages.
+// removeConn releases everything that an ended connection holds: its place in the connection limits, its consumers, its
+// incomplete messages and its exclusive queues. Unacknowledged messages are requeued for other consumers. Calling it
+// again has no effect.
 func (h *Hub) removeConn(c *conn) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -262,7 +273,7 @@ func (h *Hub) removeConn(c *conn) {
 	if mine := h.users[c.identity.User]; mine[c] {
 		delete(mine, c)
 		if c.payer != nil {
-			h.logged.Add(-1, c.payer.path[0])
+			h.connections.Add(-1, c.payer.path[0])
 		}
 
 		if len(mine) == 0 {
@@ -270,7 +281,8 @@ func (h *Hub) removeConn(c *conn) {
 		}
 	}
 
-	for _, ch := range c.channels { // before messages are requeued, so that none is delivered to this connection again
+	// Remove all consumers before any message is requeued, or it could be delivered to this connection again.
+	for _, ch := range c.channels {
 		for _, s := range ch.consumers {
 			h.removeConsumer(s)
 		}
@@ -403,11 +415,13 @@ func newLimiter(perSecond float64) *limiter {
 	return &limiter{gap: time.Duration(float64(time.Second) / perSecond)}
 }
 
-// wait waits for the caller's turn. It returns false at once if that takes longer than maxWait, and false if
-// ctx ends.
+// wait reserves the next free time slot and sleeps until it starts. If that slot is more than maxWait away, it returns
+// false immediately and reserves nothing. It also returns false if ctx ends first.
 func (l *limiter) wait(ctx context.Context, maxWait time.Duration) bool {
 	l.mu.Lock()
 	now := time.Now()
+
+	// Unused slots are saved up for at most one second, which bounds the burst.
 	if earliest := now.Add(-time.Second); l.next.Before(earliest) {
 		l.next = earliest
 	}

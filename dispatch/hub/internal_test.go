@@ -103,11 +103,11 @@ func TestProtocolErrors(t *testing.T) {
 				t.Fatalf("error = %v, want %s", e, codeName(c.code))
 			}
 
-			if hard := ch.fail(0, e) != nil; hard == e.soft() {
+			if hard := ch.fail(0, e) != nil; hard == e.isChannelError() {
 				t.Errorf("%v: closes the connection: %v", e, hard)
 			}
 
-			if ch.conn.assembling != 0 && e.soft() {
+			if ch.conn.assembling != 0 && e.isChannelError() {
 				t.Errorf("%d bytes are still counted", ch.conn.assembling)
 			}
 		})
@@ -123,7 +123,7 @@ func TestAssemblingIsBounded(t *testing.T) {
 	var last *amqpError
 	for i := range 4 {
 		ch := newChannel(c, uint16(i+1))
-		ch.incoming = &incoming{headed: true, size: 1000}
+		ch.incoming = &incoming{hasHeader: true, size: 1000}
 		last = ch.content(frame{kind: frameBody, payload: make([]byte, 900)})
 		if last != nil {
 			break

@@ -18,8 +18,8 @@ import (
 // errShed ends a connection that got no turn to log in.
 var errShed = errors.New("the hub is busy: the login was shed")
 
-// loginQueue lets connections wait for their handshake. Organizations take turns, and within each of them addresses do.
-// All connections that name no organization count as one.
+// loginQueue decides the order in which connections start their handshakes. Organizations take turns, and so do the
+// addresses within each organization. Connections that name no organization are treated as one organization.
 type loginQueue struct {
 	places        *limits.Shares
 	addresses     *limits.Turns // one connection of each address in an organization waits for the organization's turn
@@ -36,7 +36,10 @@ func newLoginQueue(l limits.Limits) *loginQueue {
 	}
 }
 
-// wait waits for a turn. It returns false if too many wait, or the turn has not come after maxWait.
+// wait blocks until a connection may start its handshake. The connection first waits behind others from its address,
+// then for its organization's turn, and finally for the overall login rate. That way neither one address nor one
+// organization can crowd out the others. It returns false if too many connections are waiting, or if a stage would
+// exceed maxWait.
 func (q *loginQueue) wait(ctx context.Context, organization, address string, maxWait time.Duration) bool {
 	address = organization + " " + address
 	if !q.places.Take(1, organization, address) {
@@ -60,21 +63,24 @@ func (q *loginQueue) wait(ctx context.Context, organization, address string, max
 
 	defer release()
 
-	// All that is ready to run goes first, such as the messages of connected agents. So a busy node begins one login in
-	// each pass through its work, and the passes stay short however slow it is.
+	// Let other runnable goroutines go first, such as the handlers of connected agents. A busy node then starts only one
+	// login per pass through the scheduler, so logins slow down automatically under load.
 	runtime.Gosched()
-	return q.rate.wait(ctx, maxWait) // not with waiting: in a long queue, that has nearly ended when the turn comes
+
+	// Use ctx rather than waiting, which has almost expired after a long queue.
+	return q.rate.wait(ctx, maxWait)
 }
 
-// waitForTurn waits until the handshake of a connection may begin, which then gets its whole time. It returns errShed
-// if the peer should try another hub, or later. organization is the one that the peer claims, or "".
+// waitForTurn blocks until the connection may start its handshake, and then restarts its deadlines so that the wait
+// does not shorten the handshake. organization is the id that the peer claims, or "". It returns errShed if the hub is
+// too busy or the organization has too many connections, and the peer should then retry later or elsewhere.
 func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 	h := c.hub
 	h.mu.Lock()
 	h.silent.remove(c)
 	h.mu.Unlock()
 	limit := ""
-	if organization != "" && h.logged.Left(organization) <= 0 {
+	if organization != "" && h.connections.Left(organization) <= 0 {
 		limit = "connections of an organization"
 	} else if !h.logins.wait(ctx, organization, c.address, h.cfg.HandshakeTimeout/2) {
 		limit = "logins at once"
@@ -97,9 +103,9 @@ func (c *conn) waitForTurn(ctx context.Context, organization string) error {
 // connKey is the key of the *conn in the context of its TLS handshake.
 type connKey struct{}
 
-// serverTLS returns settings with which a connection waits for its turn between the peer's hello and all cryptography.
-// If the hub accepts streams, they also accept wire.StreamProtocol. Other clients get no list of protocols, since TLS
-// would refuse those that name another one.
+// serverTLS extends config so that each connection waits for its turn after the peer's hello, before any expensive
+// cryptography. If the hub accepts streams, it also negotiates wire.StreamProtocol with peers that ask for it. Other
+// peers are offered no ALPN protocols, because TLS would reject them for lack of a common one.
 func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	all := config.Clone()
 	streams := config.Clone()
@@ -120,8 +126,8 @@ func (h *Hub) serverTLS(config *tls.Config) *tls.Config {
 	return all
 }
 
-// claimedOrganization returns the organization that a hello names, if it exists. Otherwise each invented name would get
-// its turns.
+// claimedOrganization returns the organization that a TLS hello names in its first ALPN protocol, or "". Unknown ids
+// are ignored, because an attacker could otherwise get extra turns by inventing them.
 func (h *Hub) claimedOrganization(protocols []string) string {
 	if len(protocols) == 0 || h.cfg.IsOrganization == nil {
 		return ""

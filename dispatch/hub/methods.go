@@ -77,7 +77,7 @@ const (
 
 func (m methodID) begin() *encoder { return method(m.class(), m.method()) }
 
-// Reply codes (AMQP 0-9-1, section 1.1). See amqpError.soft.
+// Reply codes (AMQP 0-9-1, section 1.1). See amqpError.isChannelError.
 const (
 	codeNoRoute            = 312
 	codeForced             = 320
@@ -96,7 +96,8 @@ const (
 	codeNotImplemented     = 540
 )
 
-// codeName returns the name of a reply code, which begins the reply text.
+// codeName returns the name that the AMQP specification defines for a reply code. By convention, the text of an error
+// starts with that name.
 func codeName(code uint16) string {
 	switch code {
 	case codeForced:
@@ -140,8 +141,8 @@ type amqpError struct {
 
 func (e *amqpError) Error() string { return codeName(e.code) + " - " + e.text }
 
-// soft reports whether the error closes only the channel.
-func (e *amqpError) soft() bool {
+// isChannelError reports whether the error closes only the channel.
+func (e *amqpError) isChannelError() bool {
 	return e.code < 500 && e.code != codeForced && e.code != codeInvalidPath
 }
 
@@ -262,7 +263,8 @@ type properties struct {
 	expires    bool
 }
 
-// contentHeader decodes the payload of a header frame.
+// contentHeader decodes the header frame that follows basic.publish, and returns the size of the message body and the
+// message's properties. The properties are also kept in encoded form, so that they can be passed on unchanged.
 func contentHeader(payload []byte) (size uint64, p properties, err error) {
 	d := decoder{b: payload}
 	class := d.short()
@@ -274,6 +276,7 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 		return 0, p, fmt.Errorf("content of class %d", class)
 	}
 
+	// The lowest bit announces another word of flags, which the basic class never needs.
 	if flags&1 != 0 {
 		return 0, p, fmt.Errorf("more than one word of property flags")
 	}
@@ -290,7 +293,9 @@ func contentHeader(payload []byte) (size uint64, p properties, err error) {
 	return size, p, nil
 }
 
-// properties decodes the properties in the order of their flags.
+// properties decodes the properties of a message. Each bit of flags, from the highest down, says whether one property
+// is present. The hub only needs the expiration and the user id, which it stores in p, and skips the rest according to
+// their types.
 func (d *decoder) properties(flags uint16, p *properties) {
 	for bit := 15; bit >= 2; bit-- {
 		if flags&(1<<bit) == 0 {
@@ -298,11 +303,11 @@ func (d *decoder) properties(flags uint16, p *properties) {
 		}
 
 		switch bit {
-		case 13:
+		case 13: // headers
 			d.table()
 		case 12, 11: // delivery mode, priority
 			d.octet()
-		case 8:
+		case 8: // expiration in milliseconds, as a decimal string
 			text := d.shortstr()
 			ms, err := strconv.ParseUint(text, 10, 32)
 			if err != nil && d.err == nil {

@@ -8,10 +8,12 @@ import (
 	"github.com/muster-hq/muster/dispatch/bus"
 )
 
-// publish handles basic.publish. Permissions are checked before the content arrives.
+// publish handles basic.publish, which announces a message whose header and body follow in separate frames. It checks
+// that the exchange exists and that the user may write to it, and for a topic exchange also that the user may use the
+// routing key. This happens before any content is buffered. The message is routed when it is complete.
 func (ch *channel) publish(d *decoder) *amqpError {
 	a := d.publish()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -41,7 +43,9 @@ func (ch *channel) publish(d *decoder) *amqpError {
 	return nil
 }
 
-// content handles a header or body frame.
+// content handles the frames that follow basic.publish: one header frame, and then body frames up to the size that the
+// header announced. The buffered body is charged to the sender's memory limit as it grows. After the last frame, the
+// message is routed.
 func (ch *channel) content(f frame) *amqpError {
 	if ch.closing {
 		return nil
@@ -51,9 +55,9 @@ func (ch *channel) content(f frame) *amqpError {
 	switch {
 	case in == nil:
 		return amqpErrorf(codeUnexpectedFrame, "content without basic.publish")
-	case f.kind == frameHeader && !in.headed:
+	case f.kind == frameHeader && !in.hasHeader:
 		return ch.header(in, f.payload)
-	case f.kind != frameBody || !in.headed:
+	case f.kind != frameBody || !in.hasHeader:
 		return amqpErrorf(codeUnexpectedFrame, "expected method, header and body in this order")
 	case uint64(len(in.body)+len(f.payload)) > in.size:
 		return amqpErrorf(codeFrameError, "the body is longer than its header says")
@@ -94,6 +98,9 @@ func (ch *channel) checkIncoming() *amqpError {
 	return nil
 }
 
+// header handles the header frame of an incoming message. It refuses messages that are too large, and messages whose
+// user id is not the logged-in user, so consumers can trust that property. A message with an empty body is complete at
+// this point.
 func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	size, props, err := contentHeader(payload)
 	var ae *amqpError
@@ -115,7 +122,7 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 			"user_id property set to '%.80s' but authenticated user was '%s'", props.userID, user)
 	}
 
-	in.headed = true
+	in.hasHeader = true
 	in.size = size
 	in.props = props
 	ch.hold(messageOverhead + len(props.raw))
@@ -126,7 +133,10 @@ func (ch *channel) header(in *incoming, payload []byte) *amqpError {
 	return nil
 }
 
-// complete handles a complete message and confirms it.
+// complete routes a message whose frames have all arrived, and confirms it if the channel is in confirm mode.
+//
+// Two kinds of messages are not routed normally. An agent's unchanged heartbeat is held back for the next summary to
+// the leader (see holdRepeat), and the leader's request for such heartbeats is handled by the hub itself.
 func (ch *channel) complete(in *incoming) {
 	ch.dropIncoming()
 	m := &message{
@@ -212,7 +222,8 @@ func (h *Hub) targets(m *message) []*queue {
 	return nil // deleted after basic.publish
 }
 
-// enqueueAll adds a message to queues, or applies Config.Fault. The caller holds Hub.mu.
+// enqueueAll adds a message to each of the queues. In tests, Config.Fault can instead lose, duplicate or delay the
+// message: one copy is enqueued for each delay that it returns. The caller holds Hub.mu.
 func (h *Hub) enqueueAll(m *message, queues []*queue) {
 	if h.cfg.Fault == nil {
 		for _, q := range queues {
@@ -241,9 +252,12 @@ func (h *Hub) enqueueAll(m *message, queues []*queue) {
 	}
 }
 
+// consume handles basic.consume, which subscribes the channel to a queue, and starts delivering the waiting messages.
+// It requires the read permission. It fails if the consumer tag is already in use on the channel, if the queue has too
+// many consumers, or if an exclusive consumer would have to share the queue.
 func (ch *channel) consume(d *decoder) *amqpError {
 	a := d.consume()
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -289,7 +303,7 @@ func (ch *channel) consume(d *decoder) *amqpError {
 func (ch *channel) cancel(d *decoder) *amqpError {
 	tag := d.shortstr()
 	noWait := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -308,11 +322,14 @@ func (ch *channel) cancel(d *decoder) *amqpError {
 	return nil
 }
 
+// get handles basic.get, which fetches a single message without a subscription. It responds with the oldest waiting
+// message that has not expired, or with get-empty. Unless the peer sets no-ack, the message stays unacknowledged like
+// any other delivery, and the number of such messages is limited.
 func (ch *channel) get(d *decoder) *amqpError {
 	d.short()
 	name := d.shortstr()
 	noAck := d.octet()&1 != 0
-	if e := syntax(d); e != nil {
+	if e := syntaxError(d); e != nil {
 		return e
 	}
 
@@ -342,6 +359,8 @@ func (ch *channel) get(d *decoder) *amqpError {
 	}
 
 	en := q.pop()
+
+	// There is no real consumer. A placeholder tells track not to wait for an acknowledgement.
 	var by *consumer
 	if noAck {
 		by = &consumer{noAck: true}

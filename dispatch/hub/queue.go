@@ -79,7 +79,8 @@ func (e *exchange) unbind(q *queue, key string) {
 	delete(q.bindings, binding{e, key})
 }
 
-// route returns the queues for a routing key.
+// route returns the queues that receive a message with this routing key, each at most once. A direct exchange matches
+// the key exactly, a topic exchange matches it against wildcard patterns, and a fanout exchange ignores it.
 func (e *exchange) route(key string) []*queue {
 	var found map[*queue]bool
 	switch e.kind {
@@ -114,12 +115,16 @@ func merge(into, from map[*queue]bool) {
 	}
 }
 
-// matchTopic reports whether words match a pattern, in which * stands for one word and # for any number of
-// words. It keeps the set of reached positions in the pattern, so its time is limited by the product of the
-// lengths.
+// matchTopic reports whether the words of a routing key match a topic pattern, in which "*" stands for exactly one word
+// and "#" for zero or more.
+//
+// It simulates a nondeterministic automaton: reached[i] is true if the words so far can match pattern[:i]. Unlike
+// backtracking, this takes time proportional to len(pattern)*len(words) for any pattern.
 func matchTopic(pattern, words []string) bool {
 	reached := make([]bool, len(pattern)+1)
 	reached[0] = true
+
+	// A "#" can match no words, so reaching it also reaches the position after it.
 	skipHashes := func() {
 		for i, p := range pattern {
 			if reached[i] && p == "#" {
@@ -185,38 +190,49 @@ type consumer struct {
 	unacked   int
 }
 
-// setArgs validates and applies the arguments of a declaration.
+// setArgs validates and applies the optional arguments of a queue declaration. Unsupported arguments are refused rather
+// than ignored, so that a client never relies on a feature that the hub lacks.
 func (q *queue) setArgs(args table) *amqpError {
 	q.args = args
 	q.maxLength = -1
 	for key, value := range args {
-		n, isInt := value.(int64)
-		switch key {
-		case "x-max-length":
-			if !isInt || n < 0 {
-				return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
-			}
-
-			q.maxLength = n
-		case "x-message-ttl":
-			if !isInt || n < 0 || n > int64(1000*time.Hour/time.Millisecond) {
-				return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
-			}
-
-			q.ttl = time.Duration(n) * time.Millisecond
-			q.hasTTL = true
-		case "x-overflow":
-			if value != "drop-head" {
-				return amqpErrorf(codePreconditionFailed,
-					"invalid arg 'x-overflow' for queue '%s': only drop-head is supported", q.name)
-			}
-		case "x-queue-type":
-			if value != "classic" && value != "quorum" {
-				return amqpErrorf(codePreconditionFailed, "invalid arg 'x-queue-type' for queue '%s'", q.name)
-			}
-		default:
-			return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s': not supported", key, q.name)
+		if e := q.setArg(key, value); e != nil {
+			return e
 		}
+	}
+
+	return nil
+}
+
+// setArg applies one argument of a queue declaration. The overflow behavior and the queue type are only validated, so
+// that the same declarations work on the hub and on RabbitMQ.
+func (q *queue) setArg(key string, value any) *amqpError {
+	n, isInt := value.(int64)
+	switch key {
+	case "x-max-length":
+		if !isInt || n < 0 {
+			return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
+		}
+
+		q.maxLength = n
+	case "x-message-ttl":
+		if !isInt || n < 0 || n > int64(1000*time.Hour/time.Millisecond) {
+			return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s'", key, q.name)
+		}
+
+		q.ttl = time.Duration(n) * time.Millisecond
+		q.hasTTL = true
+	case "x-overflow":
+		if value != "drop-head" {
+			return amqpErrorf(codePreconditionFailed,
+				"invalid arg 'x-overflow' for queue '%s': only drop-head is supported", q.name)
+		}
+	case "x-queue-type":
+		if value != "classic" && value != "quorum" {
+			return amqpErrorf(codePreconditionFailed, "invalid arg 'x-queue-type' for queue '%s'", q.name)
+		}
+	default:
+		return amqpErrorf(codePreconditionFailed, "invalid arg '%s' for queue '%s': not supported", key, q.name)
 	}
 
 	return nil
@@ -260,7 +276,8 @@ func (h *Hub) dropHead(q *queue, n int) {
 	h.stats.Dropped += uint64(n)
 }
 
-// count adds (n = 1) or removes (n = -1) the size of a message where it is counted.
+// count charges (n = 1) or releases (n = -1) a message in the memory limits. A message from the orchestrator is charged
+// to the queue, and any other message to its sender.
 func (q *queue) count(m *message, n int) {
 	size := n * m.size()
 	q.bytes += size
@@ -275,8 +292,9 @@ func (q *queue) count(m *message, n int) {
 	}
 }
 
-// makeRoom reports whether a queue can take a message. Messages from a user never displace those of others. For one
-// from the orchestrator, the oldest messages are dropped.
+// makeRoom reports whether a queue can take a message. A message from an agent or an enrolling machine must fit into
+// its sender's share, so it never displaces other senders' messages. For a message from the orchestrator, makeRoom
+// drops the oldest messages until it fits.
 func (h *Hub) makeRoom(q *queue, m *message) bool {
 	if m.payer != nil {
 		if q.places == nil && q.maxLength >= 0 {
@@ -301,7 +319,9 @@ func (q *queue) pop() entry {
 	return e
 }
 
-// enqueue appends a message and delivers ready messages.
+// enqueue appends a message to a queue and delivers what the consumers can take. The message is dropped if it exceeds a
+// memory limit. It expires after its own TTL or the queue's, whichever is shorter. If the queue is still too long after
+// the delivery, its oldest messages are dropped. The caller holds Hub.mu.
 func (h *Hub) enqueue(q *queue, m *message) {
 	if q.deleted {
 		return
@@ -398,7 +418,7 @@ func (q *queue) nextConsumer() *consumer {
 
 func (c *consumer) canReceive() bool {
 	if c.noAck {
-		return !c.ch.conn.out.full()
+		return !c.ch.conn.out.isFull()
 	}
 
 	if c.prefetch > 0 && c.unacked >= c.prefetch {
@@ -414,7 +434,7 @@ func (c *consumer) canReceive() bool {
 		limit = min(limit, c.ch.prefetch)
 	}
 
-	return len(c.ch.unacked) < limit && !c.ch.conn.out.full()
+	return len(c.ch.unacked) < limit && !c.ch.conn.out.isFull()
 }
 
 // removeConsumer removes a consumer from its queue, and an auto-delete queue with its last consumer.
@@ -427,7 +447,9 @@ func (h *Hub) removeConsumer(c *consumer) {
 	}
 }
 
-// deleteQueue deletes a queue, notifies its consumers and returns the number of ready messages.
+// deleteQueue removes a queue with its bindings and consumers, and returns the number of waiting messages that it
+// drops. Consumers whose client supports it receive basic.cancel. Unacknowledged messages are released later, when they
+// are settled or requeued. The caller holds Hub.mu.
 func (h *Hub) deleteQueue(q *queue) int {
 	if q.deleted {
 		return 0

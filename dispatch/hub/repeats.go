@@ -39,8 +39,9 @@ func (c *conn) peekHeartbeat(m *message) *heartbeat {
 	return b
 }
 
-// holdRepeat reports whether the next report has the heartbeat, so that it need not be routed. A second one before that
-// report is routed, so the leader notices agents that send too many. The caller holds Hub.mu.
+// holdRepeat holds back a heartbeat that is the same as the connection's previous one, and reports whether it did. The
+// leader then learns about it from the next summary, which is much cheaper than a signed message. A second heartbeat
+// before that summary is not held, so the leader still notices agents that send too many. The caller holds Hub.mu.
 func (h *Hub) holdRepeat(c *conn, b *heartbeat) bool {
 	repeats := b.Digest != "" && b.Digest == c.lastBeat.Digest && !h.repeating[c]
 	c.lastBeat = *b
@@ -81,7 +82,8 @@ func (h *Hub) reportRepeats() {
 	}
 }
 
-// routeRepeated routes the heartbeats of the repeats in a message from the leader. The caller holds Hub.mu.
+// routeRepeated handles the leader's request for heartbeats that it only knows from a summary, by routing the stored
+// originals. The caller holds Hub.mu.
 func (h *Hub) routeRepeated(request *message) {
 	var unknown []wire.Repeat
 	if err := json.Unmarshal(request.body, &unknown); err != nil {

@@ -49,7 +49,7 @@ func (s *sendBuffer) add(f func(b []byte) []byte) {
 	signal(s.wake)
 }
 
-// hold counts n bytes. The caller holds the lock.
+// hold charges n bytes to the payer, or releases them if n is negative. The caller holds s.mu.
 func (s *sendBuffer) hold(n int) {
 	s.held += n
 	if s.payer != nil {
@@ -74,7 +74,7 @@ func (s *sendBuffer) setPayer(p *payer) {
 	p.add(s.held)
 }
 
-// discard drops what write has left, after its end.
+// discard drops any unwritten data and releases its memory charge. Call it after write has returned.
 func (s *sendBuffer) discard() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -84,9 +84,9 @@ func (s *sendBuffer) discard() {
 	s.hold(-s.held)
 }
 
-// full reports whether the peer reads too slowly: the data for it exceeds a limit, or its share of the memory for
-// messages.
-func (s *sendBuffer) full() bool {
+// isFull reports whether the peer is reading too slowly: its buffered data exceeds sendBufferLimit, or its user's share
+// of the hub's memory. A true result makes write call resume once it has emptied the buffer.
+func (s *sendBuffer) isFull() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buf) >= sendBufferLimit || (len(s.buf) > 0 && s.payer != nil && s.payer.exceeds()) {
@@ -117,49 +117,32 @@ func (s *sendBuffer) take(spare []byte) (buf []byte, closed, stalled bool) {
 	return buf, s.closed, stalled
 }
 
-// write writes the data to nc until the buffer is closed and empty, or nc fails. After half of beat without
-// data it sends a heartbeat. It calls resume when a buffer that was full has been taken.
+// write is a connection's writer loop. It writes the buffered data to nc until the buffer is closed and empty, or a
+// write fails or exceeds timeout.
+//
+// beat returns the negotiated heartbeat interval, or 0 if there is none. After half that interval without data, write
+// sends a heartbeat frame. If the buffer was full, write calls resume after emptying it, so that deliveries continue.
 func (s *sendBuffer) write(nc net.Conn, beat func() time.Duration, timeout time.Duration, resume func()) error {
 	var buf []byte
 	idle := time.NewTimer(time.Hour)
 	defer idle.Stop()
 	for {
-		if b := beat(); b > 0 {
-			idle.Reset(b / 2)
-		} else {
-			idle.Reset(time.Hour)
-		}
+		heartbeatDue := s.waitForData(idle, beat)
 
-		heartbeat := false
-		select {
-		case <-s.wake:
-		case <-idle.C:
-			heartbeat = beat() > 0
+		// The previous slice becomes the new buffer, unless a large message has inflated it.
+		if cap(buf) > 1<<20 {
+			buf = nil
 		}
 
 		var closed, stalled bool
-		if cap(buf) > 1<<20 {
-			buf = nil // do not keep the memory of a large message
-		}
-
 		buf, closed, stalled = s.take(buf)
-		counted := len(buf)
-		if len(buf) == 0 && heartbeat {
+		charged := len(buf) // heartbeats are not charged to the memory limit
+		if len(buf) == 0 && heartbeatDue {
 			buf = appendFrame(buf, frameHeartbeat, 0, nil)
 		}
 
-		if len(buf) > 0 {
-			if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
-				return err
-			}
-
-			if _, err := nc.Write(buf); err != nil {
-				return err
-			}
-
-			s.mu.Lock()
-			s.hold(-counted)
-			s.mu.Unlock()
+		if err := s.flush(nc, buf, charged, timeout); err != nil {
+			return err
 		}
 
 		signal(s.drained)
@@ -171,4 +154,41 @@ func (s *sendBuffer) write(nc net.Conn, beat func() time.Duration, timeout time.
 			return nil
 		}
 	}
+}
+
+// waitForData blocks until data is added, the buffer is closed, or the idle time has passed. It returns true if a
+// heartbeat is due.
+func (s *sendBuffer) waitForData(idle *time.Timer, beat func() time.Duration) (heartbeatDue bool) {
+	if interval := beat(); interval > 0 {
+		idle.Reset(interval / 2)
+	} else {
+		idle.Reset(time.Hour)
+	}
+
+	select {
+	case <-s.wake:
+		return false
+	case <-idle.C:
+		return beat() > 0
+	}
+}
+
+// flush writes buf to nc, and then releases the bytes that were charged for it.
+func (s *sendBuffer) flush(nc net.Conn, buf []byte, charged int, timeout time.Duration) error {
+	if len(buf) == 0 {
+		return nil
+	}
+
+	if err := nc.SetWriteDeadline(time.Now().Add(timeout)); err != nil {
+		return err
+	}
+
+	if _, err := nc.Write(buf); err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.hold(-charged)
+	return nil
 }

@@ -39,7 +39,11 @@ type attempt struct {
 	question string // the progress to show while the console ends with a question
 }
 
-// attempt calls the driver for the current step of w. The call ends when it has reported no progress for CallTimeout.
+// attempt makes one try at the current step of w by calling the machine's driver, and returns the result for the caller
+// to commit. Errors become part of that result, together with a retry delay.
+//
+// Some calls take very long, such as an image download, so there is no fixed timeout. Instead the call is canceled once
+// the driver has reported no progress for CallTimeout.
 func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWork) result {
 	a := &attempt{job: j, view: view, w: withLimitsResumed(view, *w)}
 	var err error
@@ -60,25 +64,26 @@ func (j *job) attempt(ctx context.Context, view *state.View, w *model.MachineWor
 		j.progress.report(string(step), text)
 	}
 
-	answer, err := a.do(ctx)
+	res, err := a.do(ctx)
 	if err == nil {
-		return answer
+		return res
 	}
 
 	if ctx.Err() != nil {
 		return a.failed(fmt.Errorf("the platform did not answer within %s", j.cfg.CallTimeout))
 	}
 
+	// Even a failed call may have created something, so keep the handle that is needed to destroy it.
 	failure := a.failed(err)
-	failure.Handle = answer.Handle
-	failure.Gone = answer.Gone
+	failure.Handle = res.Handle
+	failure.Gone = res.Gone
 	j.cfg.Log.Warn("a driver failed", "instance", j.id, "host", w.Name, "do", w.Do, "attempt", w.Attempts+1,
 		"final", failure.Final, "error", failure.Error)
 	return failure
 }
 
-// withLimitsResumed returns work whose time limits count from the end of its organization's last suspension, if that is
-// later.
+// withLimitsResumed returns a copy of w whose time limits start no earlier than the end of its organization's last
+// suspension, so that a suspension does not cause a timeout.
 func withLimitsResumed(r state.Reader, w model.MachineWork) *model.MachineWork {
 	if !w.Since.IsZero() {
 		w.Since = lookup.LimitStart(r, w.OrgID, w.Since)
@@ -117,20 +122,25 @@ func (a *attempt) do(ctx context.Context) (result, error) {
 	return a.power(ctx)
 }
 
-// provision advances a machine towards the enrollment of its agent, within the time limit.
-func (a *attempt) provision(ctx context.Context) (answer result, err error) {
+// provision advances a new machine by one step. The steps are: check the settings, create or attach the machine, wait
+// for it to boot, and wait for its agent to enroll.
+//
+// The result names the next step. It holds a final error if the machine has exceeded its time limit, or if its
+// installer is stuck at a question.
+func (a *attempt) provision(ctx context.Context) (result, error) {
 	limit, err := enrollLimit(a.view, a.w, a.driver.Describe(), a.call)
 	if err != nil {
-		return answer, err
+		return result{}, err
 	}
 
-	if limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit {
-		answer = a.timedOut(limit)
+	if a.hasWaited(limit) {
+		failure := a.timedOut(limit)
 		if lookup.LimitStart(a.view, a.w.OrgID, a.w.Begun).After(a.w.Begun) {
-			answer.Error += ".\nThe organization was suspended meanwhile: if the machine has missed its installer, provision the host again"
+			failure.Error += ".\nThe organization was suspended meanwhile: " +
+				"if the machine has missed its installer, provision the host again"
 		}
 
-		return answer, nil
+		return failure, nil
 	}
 
 	if failure, overdue := a.checkQuestion(); overdue {
@@ -138,40 +148,55 @@ func (a *attempt) provision(ctx context.Context) (answer result, err error) {
 	}
 
 	if err := a.resumeIfAsked(ctx); err != nil {
-		return answer, err
+		return result{}, err
 	}
 
 	if a.w.Step == model.StepBoot || a.w.Step == model.StepEnroll {
 		return a.awaitAgent(ctx), nil
 	}
 
+	return a.checkOrCreate(ctx)
+}
+
+// hasWaited reports whether the work has been waiting for its machine for at least limit. A limit of 0 never expires.
+func (a *attempt) hasWaited(limit time.Duration) bool {
+	return limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit
+}
+
+// checkOrCreate runs the check step if the driver supports it, and otherwise creates or attaches the machine. The check
+// yields the machine's handle, which is committed before anything exists on the platform, so that a later destroy knows
+// where to look. For a physical machine, the result also claims the MAC addresses in the handle.
+func (a *attempt) checkOrCreate(ctx context.Context) (res result, err error) {
 	if a.spec, err = a.cfg.spec(a.view, a.w); err != nil {
-		return answer, err
+		return result{}, err
 	}
 
 	if checker, ok := a.driver.(drivers.Checker); ok && a.w.Step == model.StepCheck {
 		handle, findings := checker.Check(ctx, a.call, a.spec)
 		if len(findings) > 0 {
-			return answer, findingsError(findings)
+			return result{}, findingsError(findings)
 		}
 
-		answer = result{Handle: handle, Next: model.StepCall}
+		res = result{Handle: handle, Next: model.StepCall}
 	} else {
-		answer, err = a.create(ctx)
+		res, err = a.create(ctx)
 	}
 
 	if err == nil {
-		if answer.Addresses, err = claimAddresses(a.view, a.driver, a.id, answer.Handle); err != nil {
+		if res.Addresses, err = claimAddresses(a.view, a.driver, a.id, res.Handle); err != nil {
 			return result{}, err
 		}
 	}
 
-	_, cleans := a.driver.(drivers.Cleaner)
-	answer.Seeded = cleans && a.w.Do == model.ActionCreate
-	return answer, err
+	// Seeded schedules a cleanup of the machine's enrollment data once its agent has enrolled.
+	_, canCleanUp := a.driver.(drivers.Cleaner)
+	res.Seeded = canCleanUp && a.w.Do == model.ActionCreate
+	return res, err
 }
 
-// resumeIfAsked resumes a machine that is being provisioned, and returns to the stage that the request has interrupted.
+// resumeIfAsked handles a user's request to resume a machine that was paused during provisioning. The request is stored
+// in the work's Stage, so after resuming the machine, resumeIfAsked restores the stage that the request replaced. It
+// does nothing if there is no such request.
 func (a *attempt) resumeIfAsked(ctx context.Context) error {
 	p, ok := a.driver.(drivers.Power)
 	if !ok || a.w.Stage != string(model.ActionResume) {
@@ -198,11 +223,13 @@ func (a *attempt) resumeIfAsked(ctx context.Context) error {
 	return nil
 }
 
-// create makes one call that creates or attaches the machine.
+// create asks the driver to create the machine, or to attach an existing one, and derives the next step from the
+// machine's state. While the driver is still preparing the machine, the next step is this call again, which is safe
+// because drivers are idempotent. After an error, the result still carries any handle that the driver returned.
 func (a *attempt) create(ctx context.Context) (result, error) {
 	_, physical := a.driver.(drivers.Booter)
 	if !physical && (a.previous.Step == drivers.StepInstall || a.w.Stage == string(drivers.StepInstall)) {
-		// Create would silently begin again with a machine that somebody has deleted.
+		// If somebody deleted the machine during its installation, Create would silently start over. Fail instead.
 		if m, err := a.driver.Status(ctx, a.call); err == nil && m.State == drivers.Gone {
 			return resultOf(m), nil
 		}
@@ -221,22 +248,24 @@ func (a *attempt) create(ctx context.Context) (result, error) {
 	}
 
 	a.previous = m
-	answer := resultOf(m)
-	answer.Booted = m.Booted || a.w.Do == model.ActionAttach
+	res := resultOf(m)
+	res.Booted = m.Booted || a.w.Do == model.ActionAttach
 	switch m.State {
 	case drivers.Preparing:
-		answer.Next = model.StepCall
+		res.Next = model.StepCall
 		a.progress.report(string(m.Step), cmp.Or(a.question, m.Progress))
 	case drivers.Starting:
-		answer.Next = model.StepBoot
+		res.Next = model.StepBoot
 	default:
-		answer.Next = model.StepEnroll
+		res.Next = model.StepEnroll
 	}
 
-	return answer, nil
+	return res, nil
 }
 
-// awaitAgent checks a machine that boots. A failed query never fails the job: the agent may enroll all the same.
+// awaitAgent polls the status of a machine that is booting or whose agent has not enrolled yet. The enrollment itself
+// ends the work, so this only detects failures, such as a stopped machine, and reports hints about why the agent may be
+// late. A failed status query never fails the work, because the agent may still enroll.
 func (a *attempt) awaitAgent(ctx context.Context) result {
 	if _, attaches := a.driver.(drivers.Attacher); a.w.Do == model.ActionAttach && !attaches {
 		return result{Next: a.w.Step}
@@ -248,24 +277,26 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		return result{Next: a.w.Step}
 	}
 
-	answer := resultOf(m)
+	res := resultOf(m)
 	text := ""
-	answer.Next = a.w.Step
+	res.Next = a.w.Step
 	switch m.State {
 	case drivers.Stopped:
-		answer.Error = withReason("the machine stopped before "+a.goal(), m) + "; provision the host again to start it"
-		answer.Final = true
+		res.Error = withReason("the machine stopped before "+a.goal(), m) + "; provision the host again to start it"
+		res.Final = true
 	case drivers.Paused:
 		text = withReason("the machine is paused", m) + " (muster machine resume HOST)"
 	case drivers.Running:
-		answer.Next = model.StepEnroll
-		answer.Booted = a.w.Do == model.ActionAttach
+		res.Next = model.StepEnroll
+		res.Booted = a.w.Do == model.ActionAttach
+
+		// With neither an address nor console output for a long time, show the driver's guess at the cause.
 		if time.Since(a.w.Since) > silenceLimit && m.Properties["ip.eth0"] == "" &&
 			(a.cfg.ConsoleTail == nil || a.cfg.ConsoleTail(a.id) == "") {
 			text = m.Reason
 		}
 
-		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.agentless() {
+		if m.Properties["ip.eth0"] != "" && a.driver.Describe().Connection != "" && !a.isAgentless() {
 			text = a.cfg.loopbackWarning()
 		}
 	}
@@ -275,12 +306,12 @@ func (a *attempt) awaitAgent(ctx context.Context) result {
 		a.progress.report(a.w.Stage, text)
 	}
 
-	return answer
+	return res
 }
 
 // timedOut returns the failure of a machine whose agent is overdue.
 func (a *attempt) timedOut(limit time.Duration) result {
-	if a.agentless() {
+	if a.isAgentless() {
 		return a.firstBootTimedOut(limit)
 	}
 
@@ -320,14 +351,14 @@ func (a *attempt) firstBootTimedOut(limit time.Duration) result {
 	}
 }
 
-func (a *attempt) agentless() bool {
+func (a *attempt) isAgentless() bool {
 	i, ok := state.Get[model.InstanceRow](a.view, a.w.HostID)
 	return ok && i.Agentless
 }
 
 // goal names what ends the provisioning.
 func (a *attempt) goal() string {
-	if a.agentless() {
+	if a.isAgentless() {
 		return "it reported done"
 	}
 
@@ -356,17 +387,19 @@ func (a *attempt) createImage(ctx context.Context) (result, error) {
 	}
 
 	images, err := imager.Images(ctx, a.call)
-	answer := result{Image: a.w.Image.Name}
+	res := result{Image: a.w.Image.Name}
 	for _, image := range images {
 		if image.Name == a.w.Image.Name {
-			answer.Image = image.ID
+			res.Image = image.ID
 		}
 	}
 
-	return answer, err
+	return res, err
 }
 
-// power asks for a power action, or checks whether it is done.
+// power carries out a power action, such as start, stop or reboot. In the call step it asks the driver for the action.
+// In that and every later step it checks whether the machine has reached the expected state, and returns StepBoot as
+// the next step if it has to check again. The result holds a final error if the machine takes too long.
 func (a *attempt) power(ctx context.Context) (result, error) {
 	p, ok := a.driver.(drivers.Power)
 	if !ok {
@@ -384,34 +417,36 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 		return result{Next: model.StepBoot}, nil //nolint:nilerr // only the query is repeated, not the action
 	}
 
-	answer := resultOf(m)
+	res := resultOf(m)
 	wanted := machines.StateAfter(a.w.Do)
 	switch limit := a.driver.Describe().StopWithin; {
-	case err != nil, answer.Final:
-	case answer.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
-		answer.Next = model.StepBoot
-		if !a.w.Since.IsZero() && time.Since(a.w.Since) >= patch.DefaultTimeout {
-			answer.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console",
+	case err != nil, res.Final:
+		// The query failed, or the machine is gone or broken.
+	case res.State == wanted && a.w.Do == model.ActionReboot && agents.AwaitsRestart(a.view, a.w.HostID, a.w.Begun):
+		// A rebooting machine may look running throughout, so wait until its agent has restarted.
+		res.Next = model.StepBoot
+		if a.hasWaited(patch.DefaultTimeout) {
+			res.Error = fmt.Sprintf("reboot: the agent is not back after %s: see muster machine console",
 				patch.DefaultTimeout)
-			answer.Final = true
+			res.Final = true
 		}
-	case answer.State == wanted:
+	case res.State == wanted:
 		a.cleanUpAfterStop(ctx, wanted)
-	case limit > 0 && !a.w.Since.IsZero() && time.Since(a.w.Since) >= limit:
-		answer.Error = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, answer.State, limit, wanted)
-		answer.Final = true
+	case a.hasWaited(limit):
+		res.Error = fmt.Sprintf("%s: the machine is %s after %s, not %s", a.w.Do, res.State, limit, wanted)
+		res.Final = true
 		if a.w.Do == model.ActionStop {
-			answer.Error += "; muster machine off turns it off at once"
+			res.Error += "; muster machine off turns it off at once"
 		}
 	default:
-		answer.Next = model.StepBoot
+		res.Next = model.StepBoot
 	}
 
-	return answer, err
+	return res, err
 }
 
-// cleanUpAfterStop deletes what a running machine still needed of its token. The volumes are empty, so an error only
-// leaves them for the next stop.
+// cleanUpAfterStop deletes the volumes that carried the enrollment token, which cannot be removed while the machine
+// runs. They are already empty, so an error is ignored and the next stop tries again.
 func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState) {
 	i, exists := state.Get[model.InstanceRow](a.view, a.w.HostID)
 	if cleaner, ok := a.driver.(drivers.Cleaner); ok && now == model.InstanceStopped && exists && !i.Provisioning {
@@ -421,7 +456,7 @@ func (a *attempt) cleanUpAfterStop(ctx context.Context, now model.InstanceState)
 
 // resultOf converts a driver's response. A machine that is gone or has failed is a final error.
 func resultOf(m drivers.Machine) result {
-	answer := result{
+	res := result{
 		Handle: m.Handle,
 		MachineStatus: machines.MachineStatus{
 			State:      stateOf(m.State),
@@ -433,14 +468,14 @@ func resultOf(m drivers.Machine) result {
 
 	switch m.State {
 	case drivers.Gone:
-		answer.Error = machines.DeletedOnPlatform
-		answer.Final = true
+		res.Error = machines.DeletedOnPlatform
+		res.Final = true
 	case drivers.Failed:
-		answer.Error = withReason("the platform reports that the machine failed", m)
-		answer.Final = true
+		res.Error = withReason("the platform reports that the machine failed", m)
+		res.Final = true
 	}
 
-	return answer
+	return res
 }
 
 func withReason(text string, m drivers.Machine) string {

@@ -18,7 +18,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// timeoutSetting holds the minutes from the start of a machine to the enrollment of its agent.
+// timeoutSetting is the setting for how many minutes a machine may take from its start until its agent enrolls.
 const timeoutSetting = "provision.timeout"
 
 // CallFor returns the driver of a machine and the call that reaches it. Error: Conflict (it has no driver).
@@ -26,81 +26,114 @@ func (d DriverQueries) CallFor(r state.Reader, i *model.InstanceRow) (drivers.Dr
 	return d.callOf(r, &model.MachineWork{InstanceID: i.ID, OrgID: i.OrgID, HostID: i.HostID, PlatformID: i.PlatformID})
 }
 
-// platformCall returns the driver of a platform and a call about no machine. hostID names whose settings apply, or is
-// "".
+// platformCall returns a platform's driver, and a call that is not about a particular machine. If hostID is not empty,
+// that host's settings apply.
 func (d DriverQueries) platformCall(
 	r state.Reader, p *model.PlatformRow, hostID string,
 ) (drivers.Driver, drivers.Call, error) {
 	return d.callOf(r, &model.MachineWork{OrgID: p.OrgID, PlatformID: p.ID, HostID: hostID})
 }
 
-// callOf returns the driver and the call for work on a machine.
+// callOf returns the driver for the machine that w refers to, and the drivers.Call to pass to it. The call identifies
+// the machine, and holds its effective settings and the addresses that the driver may reach. Every call about a machine
+// or an existing platform is built here, so this is where the restrictions on settings are enforced.
+//
+// It returns Conflict if there is no platform or driver, or if a setting is overridden at a level that may not set it.
+// Even after an error, the call holds what was resolved so far.
 func (d DriverQueries) callOf(r state.Reader, w *model.MachineWork) (drivers.Driver, drivers.Call, error) {
-	c := d.organizationCall(r, w.OrgID)
-	p, ok := state.Get[model.PlatformRow](r, w.PlatformID)
+	call := d.organizationCall(r, w.OrgID)
+	platform, ok := state.Get[model.PlatformRow](r, w.PlatformID)
 	if !ok {
-		return nil, c, model.Errorf(model.Conflict, "the machine was not made by a platform")
+		return nil, call, model.Errorf(model.Conflict, "the machine was not made by a platform")
 	}
 
-	c.Key = w.InstanceID
-	c.Handle = w.Handle
-	c.Properties = propertyMap(w.Properties)
-	c.Begun = w.Begun
+	// The instance has the latest handle. The work keeps a copy for destroying the machine after the instance is gone.
+	call.Key = w.InstanceID
+	call.Handle = w.Handle
+	call.Properties = propertyMap(w.Properties)
+	call.Begun = w.Begun
 	if i, ok := state.Get[model.InstanceRow](r, w.HostID); ok && i.ID == w.InstanceID {
-		c.Handle = i.Handle
-		c.Properties = propertyMap(i.Properties)
+		call.Handle = i.Handle
+		call.Properties = propertyMap(i.Properties)
 	}
 
-	given := map[string]bool{}
-	owners := settingOwners(r, p, w.HostID)
-	for _, owner := range owners {
-		all, err := plan.ResolveAt(r, owner)
-		if err != nil {
-			return nil, c, fmt.Errorf("resolve the settings: %w", err)
-		}
-
-		for _, e := range all {
-			c.Settings[e.Key] = e.Value
-			given[e.Key] = e.Owner.ID != ""
-		}
+	owners := settingOwners(r, platform, w.HostID)
+	explicit, err := resolveInto(call.Settings, r, owners)
+	if err != nil {
+		return nil, call, err
 	}
 
-	class := cmp.Or(w.Class, p.Document.Driver.ClassName)
-	driver, ok := d.choose(class, given)
+	class := cmp.Or(w.Class, platform.Document.Driver.ClassName)
+	driver, ok := d.choose(class, explicit)
 	if !ok {
-		return nil, c, model.Errorf(model.Conflict, "this server has no driver %s", class)
+		return nil, call, model.Errorf(model.Conflict, "this server has no driver %s", class)
 	}
 
 	if model.IsAgentDriver(class) {
-		if err := checkAgentHost(r, p, c); err != nil {
-			return nil, c, err
+		if err := checkAgentHost(r, platform, call); err != nil {
+			return nil, call, err
 		}
 
-		c.Agent = d.agentOf(r, p.Hypervisor)
+		call.Agent = d.agentOf(r, platform.Hypervisor)
 	}
 
+	if err := checkPlatformOnly(r, driver, platform, call.Settings); err != nil {
+		return nil, call, err
+	}
+
+	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
+		if err := setPowerSettings(r, w, call.Settings); err != nil {
+			return nil, call, err
+		}
+	}
+
+	// The driver may only connect to the node itself if a cluster administrator approved the platform and its address.
+	if key := driver.Describe().Connection; key != "" {
+		call.Connection = textOf(valueAt(r, platformOwners(platform), key))
+		call.Reach.Unapproved = !platform.Approved || !isApproved(r, driver, owners, key)
+	}
+
+	return driver, call, nil
+}
+
+// resolveInto adds the effective settings of the owners to values, where later owners take precedence. It reports for
+// each key whether the value comes from a setting rather than from a parameter's default.
+func resolveInto(
+	values map[string]json.RawMessage, r state.Reader, owners []model.Owner,
+) (explicit map[string]bool, err error) {
+	explicit = map[string]bool{}
+	for _, owner := range owners {
+		all, err := plan.ResolveAt(r, owner)
+		if err != nil {
+			return nil, fmt.Errorf("resolve the settings: %w", err)
+		}
+
+		for _, e := range all {
+			values[e.Key] = e.Value
+			explicit[e.Key] = e.Owner.ID != ""
+		}
+	}
+
+	return explicit, nil
+}
+
+// checkPlatformOnly returns Conflict if a host or environment overrides a setting that the driver reserves for the
+// platform and its organization.
+func checkPlatformOnly(
+	r state.Reader, driver drivers.Driver, p *model.PlatformRow, values map[string]json.RawMessage,
+) error {
 	for _, key := range driver.Describe().PlatformOnly {
-		if textOf(c.Settings[key]) != textOf(valueAt(r, platformOwners(p), key)) {
-			return nil, c, model.Errorf(model.Conflict,
+		if textOf(values[key]) != textOf(valueAt(r, platformOwners(p), key)) {
+			return model.Errorf(model.Conflict,
 				"%s: only the platform or its organization may set this: delete it from the host and its environment", key)
 		}
 	}
 
-	if _, physical := driver.(drivers.Booter); physical && w.HostID != "" {
-		if err := setPowerSettings(r, w, c.Settings); err != nil {
-			return nil, c, err
-		}
-	}
-
-	if key := driver.Describe().Connection; key != "" {
-		c.Connection = textOf(valueAt(r, platformOwners(p), key))
-		c.Reach.Unapproved = !p.Approved || !isApproved(r, driver, owners, key)
-	}
-
-	return driver, c, nil
+	return nil
 }
 
-// organizationCall returns a call with what follows from the organization.
+// organizationCall returns a call that holds only the organization's identity and network restrictions. It starts out
+// unapproved, so it cannot reach the node itself.
 func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Call {
 	c := drivers.Call{
 		Owner:    drivers.Owner{Cluster: d.ClusterID(), Organization: orgID},
@@ -116,7 +149,8 @@ func (d DriverQueries) organizationCall(r state.Reader, orgID string) drivers.Ca
 	return c
 }
 
-// choose returns the driver of a class, or the simulation if there is one and no setting says where the platform is.
+// choose returns the driver for a class. If a simulation is configured and no setting specifies the platform's address,
+// it returns the simulation instead.
 func (d DriverQueries) choose(class string, given map[string]bool) (drivers.Driver, bool) {
 	driver, ok := d.Drivers.For(class)
 	if ok && d.Drivers.Any != nil && !given[driver.Describe().Connection] {
@@ -126,8 +160,9 @@ func (d DriverQueries) choose(class string, given map[string]bool) (drivers.Driv
 	return driver, ok
 }
 
-// settingOwners returns whose settings apply to a host's machine on a platform; later ones take precedence. A machine
-// is also destroyed after its host was deleted or has left the platform.
+// settingOwners returns the objects whose settings apply to a host's machine on a platform, with later ones taking
+// precedence. A machine may be destroyed after its host was deleted or moved to another platform, so this falls back to
+// the host's former environment, and then to the platform and its organization.
 func settingOwners(r state.Reader, p *model.PlatformRow, hostID string) []model.Owner {
 	if attachment, current, err := lookup.PlatformOf(r, p.OrgID, hostID); err == nil && current.ID == p.ID {
 		return []model.Owner{lookup.OwnerOf(attachment)}
@@ -182,7 +217,8 @@ func distributionOf(r state.Reader, w *model.MachineWork) (*model.DistributionRo
 	return dist, all
 }
 
-// inputs returns a digest of what people can change to mend failed work.
+// inputs returns a digest of the settings and templates that w depends on. Failed work is retried when this digest
+// changes, because somebody may have fixed the cause.
 func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	_, c, _ := d.callOf(r, w) // a call that cannot be made has a digest too
 	parts := []any{c.Settings, c.Reach}
@@ -204,7 +240,8 @@ func (d DriverQueries) inputs(r state.Reader, w *model.MachineWork) string {
 	return hex.EncodeToString(sum.Sum(nil))
 }
 
-// enrollLimit returns how long a machine may take from its start to the enrollment of its agent; 0 is no limit.
+// enrollLimit returns how long a machine may take from its start until its agent enrolls, or 0 for no limit. The
+// setting provision.timeout takes precedence over the driver's defaults.
 func enrollLimit(
 	r state.Reader, w *model.MachineWork, about drivers.Description, c drivers.Call,
 ) (time.Duration, error) {
@@ -212,7 +249,7 @@ func enrollLimit(
 	if text := cmp.Or(textOf(dist[timeoutSetting]), textOf(c.Settings[timeoutSetting])); text != "" {
 		limit, err := time.ParseDuration(text + "m")
 		if err != nil || limit <= 0 {
-			return 0, drivers.Final(errors.New(timeoutSetting + ": give a number of minutes above 0"))
+			return 0, drivers.Final(errors.New(timeoutSetting + ": specify a number of minutes above 0"))
 		}
 
 		return limit, nil
@@ -235,7 +272,7 @@ func textOf(value json.RawMessage) string {
 	return text
 }
 
-// findingsError returns the findings as one error, which is final unless all may pass by themselves.
+// findingsError joins a driver's findings into one error, which is final unless all of them are temporary.
 func findingsError(findings []drivers.Finding) error {
 	err := errors.New(strings.Join(findingLines(findings), ";\n"))
 	if needsChange(findings) {

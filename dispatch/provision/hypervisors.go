@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// followHypervisors gives each host that reports a hypervisor its platform, until ctx ends.
+// followHypervisors keeps a platform for each host whose agent reports a hypervisor, until ctx ends.
 func (d *Duty) followHypervisors(ctx context.Context) {
 	_, parameters, files := d.cfg.Defaults(model.AgentDriver)
 	for ctx.Err() == nil {
@@ -30,11 +30,15 @@ func (d *Duty) followHypervisors(ctx context.Context) {
 		}
 
 		wait(ctx, ws, nil, retry)
-		pause(ctx, regroupEvery)
+		pause(ctx, regroupInterval)
 	}
 }
 
-// agentOf returns the way to the hypervisor that a grant allows. The grant may be nil.
+// agentOf returns what a driver needs to reach a hypervisor through the agent on the hypervisor's host. grant records
+// which host and agent an administrator of that host has allowed the platform to use.
+//
+// agentOf never fails. If the hypervisor cannot be used, for example because grant is nil or the host has a new agent,
+// the Problem field of the result tells the user what to do.
 func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *drivers.Agent {
 	if grant == nil {
 		return &drivers.Agent{
@@ -81,8 +85,8 @@ func (d DriverQueries) agentOf(r state.Reader, grant *model.HypervisorGrant) *dr
 	return a
 }
 
-// requestedAgent returns the way to the hypervisor of a platform that does not exist yet, and nil for other drivers.
-// Errors: those of machines.HypervisorHost.
+// requestedAgent is like agentOf for a platform that is not stored yet. It returns nil if the platform's driver does
+// not connect through an agent, and passes on errors from machines.HypervisorHost.
 func (d DriverQueries) requestedAgent(
 	r state.Reader, orgID string, doc model.Platform, manages machines.Manages,
 ) (*drivers.Agent, error) {
@@ -100,7 +104,8 @@ func (d DriverQueries) requestedAgent(
 	return d.agentOf(r, nil), nil
 }
 
-// checkAgentHost returns Conflict if a level above the platform names another host, since that has no effect.
+// checkAgentHost returns Conflict if a host, environment or organization overrides the platform's setting for the
+// hypervisor's host. Such an override would silently have no effect.
 func checkAgentHost(r state.Reader, p *model.PlatformRow, c drivers.Call) error {
 	own, ok := state.Get[model.SettingRow](r, model.SettingKey(p.ID, model.AgentHostKey))
 	if ok && textOf(own.Value) != textOf(c.Settings[model.AgentHostKey]) {

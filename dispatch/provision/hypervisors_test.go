@@ -34,7 +34,8 @@ func newAgentSite(t *testing.T) *agentSite {
 	s.DialHypervisor = func(_ context.Context, a *model.Agent, _ int) (net.Conn, error) {
 		return nil, errors.New("dialed " + s.HostRow(a.HostID).Name)
 	}
-	s.hv1, s.hv2 = s.Enroll("a1", "hv1"), s.Enroll("a2", "hv2")
+	s.hv1 = s.Enroll("a1", "hv1")
+	s.hv2 = s.Enroll("a2", "hv2")
 	s.env, _, _ = strings.Cut(lookup.HostPath(s.DB.Local(), s.HostRow(s.hv1)), "/")
 	s.report(s.hv1, "qemu:///system")
 	s.report(s.hv2, "qemu:///system")
@@ -91,7 +92,7 @@ func (s *agentSite) named(name string) *model.PlatformRow {
 	return p
 }
 
-// adminOf returns the rights of an administrator of some hosts. The empty id stands for the organization.
+// adminOf returns the permissions of an administrator of some hosts. The empty id stands for the organization.
 func adminOf(hosts ...string) machines.Manages {
 	return func(_, hostID string) bool { return slices.Contains(hosts, hostID) }
 }

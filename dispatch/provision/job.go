@@ -16,14 +16,16 @@ import (
 
 // Intervals of a job.
 const (
-	firstProgress = 200 * time.Millisecond // lets quick steps share a commit
-	progressEvery = 5 * time.Second
-	slowestPoll   = 30 * time.Second
-	// resumePowerWithin keeps a corrected setting from stopping a machine long after that was asked for.
+	firstProgress    = 200 * time.Millisecond // lets quick steps share a commit
+	progressInterval = 5 * time.Second
+	maxPollInterval  = 30 * time.Second
+	// resumePowerWithin is how long a failed power action can still be retried automatically. Without it, correcting a
+	// setting could stop a machine long after somebody asked for that.
 	resumePowerWithin = time.Hour
 )
 
-// job carries out one row of work, as long as the row has its mark.
+// job carries out the work on one machine. The work's row has a random mark that changes when the work is replaced, and
+// the job only acts while the row still has the mark that it started with.
 type job struct {
 	*Duty
 	id, mark string
@@ -36,7 +38,9 @@ type job struct {
 	committing sync.Mutex // keeps progress and results in order
 }
 
-// run works until the row is gone or ctx ends.
+// run takes one step after another until the work is finished or replaced, or ctx ends. It waits while the organization
+// is suspended, while a retry delay runs, and while the host's previous machine is being destroyed. Failed work also
+// waits, and is resumed when its settings or templates change.
 func (j *job) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -51,7 +55,7 @@ func (j *job) run(ctx context.Context) {
 			return
 		case lookup.Suspended(view, w.OrgID):
 			wait(ctx, ws, nil, time.Time{})
-		case j.corrected(view, w):
+		case j.hasNewInputs(view, w):
 			j.commit(ctx, func(tx *state.Tx) error { return machines.ResumeMachine(tx, j.id, j.mark) })
 		case w.Failed, awaitsPredecessor(view, w):
 			wait(ctx, ws, nil, time.Time{})
@@ -68,8 +72,9 @@ func (j *job) work(r state.Reader) (*model.MachineWork, bool) {
 	return w, ok && w.Mark == j.mark
 }
 
-// corrected reports whether the settings or templates have changed since the work failed with them.
-func (j *job) corrected(r state.Reader, w *model.MachineWork) bool {
+// hasNewInputs reports whether the settings or templates have changed after the work failed, so that it should be
+// retried now.
+func (j *job) hasNewInputs(r state.Reader, w *model.MachineWork) bool {
 	harmless := w.Provisions() || w.Do == model.ActionDestroy || w.Do == model.ActionCleanUp
 	if w.Inputs == "" || (w.Failed && !harmless && time.Since(w.Begun) > resumePowerWithin) {
 		return false
@@ -95,13 +100,16 @@ func awaitsPredecessor(r state.Reader, w *model.MachineWork) bool {
 		})
 }
 
-// step calls the driver once and commits the result if it is news. If nothing has advanced, it waits before it returns.
+// step calls the driver once for the current step of the work, and commits the result if it changes the state. It holds
+// one of the platform's call slots only during the call. If the machine has made no progress, step waits for a platform
+// event, a state change or the poll interval before it returns, so that the caller can simply loop.
 func (j *job) step(ctx context.Context, platformID string) {
 	release, ok := j.slots.acquire(ctx, platformID)
 	if !ok {
 		return
 	}
 
+	// Waiting for the slot may have taken a while, so read the work again.
 	ws := state.NewWatchSet()
 	view := j.cfg.Store.Local()
 	w, ok := j.work(view.Watched(ws))
@@ -110,7 +118,8 @@ func (j *job) step(ctx context.Context, platformID string) {
 		return
 	}
 
-	state.Get[model.InstanceRow](view.Watched(ws), w.HostID) // an enrollment ends the wait
+	// This read only adds the instance to ws, so that an enrollment ends the wait below.
+	state.Get[model.InstanceRow](view.Watched(ws), w.HostID)
 	before := j.previous
 	result := j.attempt(ctx, view, w)
 	release()
@@ -122,7 +131,7 @@ func (j *job) step(ctx context.Context, platformID string) {
 		result.Console = j.cfg.ConsoleTail(j.id)
 	}
 
-	if isNews(view, w, result) {
+	if changesState(view, w, result) {
 		j.commit(ctx, func(tx *state.Tx) error { return machines.RecordDriverResult(tx, j.id, j.mark, result) })
 		if result.Next == w.Step && w.Error == "" && before.Step == j.previous.Step {
 			pause(ctx, j.cfg.Poll) // a platform may report new properties each time
@@ -132,17 +141,17 @@ func (j *job) step(ctx context.Context, platformID string) {
 	}
 }
 
-// pollInterval grows with the time that the machine has been taking.
+// pollInterval returns the delay before the next status query. It grows the longer the machine has been taking.
 func (j *job) pollInterval(w *model.MachineWork) time.Duration {
 	if w.Since.IsZero() {
 		return j.cfg.Poll
 	}
 
-	return max(j.cfg.Poll, min(time.Since(w.Since)/10, slowestPoll))
+	return max(j.cfg.Poll, min(time.Since(w.Since)/10, maxPollInterval))
 }
 
-// isNews reports whether a result changes the state.
-func isNews(r state.Reader, w *model.MachineWork, result machines.DriverResult) bool {
+// changesState reports whether a result changes the state.
+func changesState(r state.Reader, w *model.MachineWork, result machines.DriverResult) bool {
 	i, ok := state.Get[model.InstanceRow](r, w.HostID)
 	if !ok || result.Error != "" || w.Error != "" || result.Next != w.Step {
 		return true
@@ -151,7 +160,7 @@ func isNews(r state.Reader, w *model.MachineWork, result machines.DriverResult) 
 	return (result.Handle != "" && result.Handle != i.Handle) || result.AddsProperties(i)
 }
 
-// commitProgress commits the progress that no result has taken along.
+// commitProgress commits the driver's progress reports in the background, at most once per progressInterval.
 func (j *job) commitProgress(ctx context.Context) {
 	for {
 		select {
@@ -162,11 +171,12 @@ func (j *job) commitProgress(ctx context.Context) {
 
 		pause(ctx, firstProgress)
 		j.commit(ctx, nil)
-		pause(ctx, progressEvery-firstProgress)
+		pause(ctx, progressInterval-firstProgress)
 	}
 }
 
-// commit records the pending progress, and then runs fn unless it is nil. It retries until ctx or the term ends.
+// commit records the pending progress and runs fn, if it is not nil, in one transaction. The result of a driver call
+// must not be lost, so it retries with a growing delay until it succeeds, or ctx or the term ends.
 func (j *job) commit(ctx context.Context, fn func(tx *state.Tx) error) {
 	j.committing.Lock()
 	defer j.committing.Unlock()

@@ -16,9 +16,12 @@ import (
 // bootViewTimeout is how long a machine that boots waits for a leader, before the node's own state decides.
 const bootViewTimeout = 3 * time.Second
 
-// BootScript returns the installer's script for a machine that boots from the network, or nil if it is to boot from its
-// disk. It works on every node. Only an installation needs a leader, since it is counted before the machine gets the
-// script.
+// BootScript decides what a machine does when it boots from the network. It returns the installer's script if the
+// machine is waiting to be installed, and nil if the machine should boot from its disk. An unknown MAC address is
+// noted, so that users can see the machine.
+//
+// It works on every node, and falls back to the local state if there is no leader. Only an installation needs a leader,
+// because it is committed before the script is returned.
 func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.BootRequest) ([]byte, error) {
 	limited, cancel := context.WithTimeout(ctx, bootViewTimeout)
 	defer cancel()
@@ -47,6 +50,7 @@ func (d DriverQueries) BootScript(ctx context.Context, store Store, req drivers.
 		return nil, err
 	}
 
+	// The view may be stale, and installing overwrites the disk, so the transaction has the last word.
 	install := false
 	err = store.Update(ctx, func(tx *state.Tx) (err error) {
 		tx.SetActor("installer")
@@ -104,8 +108,9 @@ func claimAddresses(r state.Reader, driver drivers.Driver, instanceID, handle st
 	return addresses, err
 }
 
-// setPowerSettings gives a call the power control of its machine. A destruction keeps the settings with which it began,
-// unless the host still has that address: it may have been deleted, or stand for other hardware by now.
+// setPowerSettings replaces the power control settings in settings with the ones for w's machine. For a destroy, it
+// uses the copy that was saved when the work started, unless the host still has the same power address. By now the host
+// may have been deleted, or may stand for other hardware.
 func setPowerSettings(r state.Reader, w *model.MachineWork, settings map[string]json.RawMessage) error {
 	power, err := machines.PowerSettings(r, w.OrgID, w.HostID)
 	if w.Do == model.ActionDestroy &&

@@ -26,8 +26,9 @@ type inventory struct {
 	objects []object
 }
 
-// discover lists a platform with the settings of a host, or of none. It reads the state after the platform: an instance
-// is committed before its first object, so a machine that is just being created is never taken for an orphan.
+// discover lists the machines, disks and images on a platform, in the order in which they can be deleted, and
+// classifies each as in use, orphaned or foreign. Objects of this cluster's other organizations are hidden. It uses the
+// settings of the host with hostID, if that is not empty. The list is empty if the driver cannot list objects.
 func (d DriverQueries) discover(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, hostID string,
 ) (inv inventory, err error) {
@@ -45,6 +46,8 @@ func (d DriverQueries) discover(
 		return inv, platformError(p, err)
 	}
 
+	// Read the state after listing the platform. An instance is committed before its first object exists, so in this order
+	// a machine that is just being created cannot be mistaken for an orphan.
 	view, err := d.View(ctx)
 	if err != nil {
 		return inv, err
@@ -69,12 +72,16 @@ func deletionOrder(k drivers.Kind) int {
 	return slices.Index([]drivers.Kind{drivers.KindMachine, drivers.KindDisk, drivers.KindImage}, k)
 }
 
-// platformError is Conflict also if the platform is down: clients take Unavailable for a failure of the node.
+// platformError wraps an error from a platform as Conflict, even if the platform is down, because clients would take
+// Unavailable for a failure of the node.
 func platformError(p *model.PlatformRow, err error) error {
 	return model.Errorf(model.Conflict, "platform %q: %s", p.Name, model.PlainText(err.Error()))
 }
 
-// describe returns the document of an object for the organization of us.
+// describe returns the API document for an object found on a platform, as the owner us sees it. The object is in use if
+// it belongs to our organization and a host or distribution needs it. It is an orphan, which users may delete, if this
+// cluster created it and nothing needs it. Everything else is foreign. Our organization's unused machines can also be
+// adopted by a host.
 func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformObject {
 	doc := model.PlatformObject{
 		ID:       f.ID,
@@ -98,7 +105,10 @@ func describe(r state.Reader, us drivers.Owner, f drivers.Found) model.PlatformO
 	}
 
 	doc.Adoptable = f.Kind == drivers.KindMachine
-	if f.Owner == us { // else a backup was restored into another cluster, and the first may still use the object
+
+	// If only the cluster differs, the organization was restored from a backup, and the original cluster may still use the
+	// object.
+	if f.Owner == us {
 		doc.Status = model.OwnedOrphan
 	}
 
@@ -169,8 +179,9 @@ func (d DriverQueries) Objects(
 	return docs, err
 }
 
-// DeleteOrphan deletes an object from a platform. Errors: NotFound, Conflict (it is no orphan, or the platform
-// refuses).
+// DeleteOrphan deletes an object that this cluster created on a platform and no longer uses. It lists the platform
+// again first, to verify that the object is still an orphan. With dryRun it only runs the checks. It returns NotFound
+// for an unknown id, and Conflict if the object is not an orphan or cannot be deleted.
 func (d DriverQueries) DeleteOrphan(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, id string, dryRun bool,
 ) error {

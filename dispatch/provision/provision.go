@@ -1,6 +1,8 @@
-// Package provision is the leader's duty that creates, changes and destroys machines through drivers. Each
-// step is a row: the driver is called with the instance's id as idempotency key, and the outcome is
-// committed. All data is in the cluster's state, so a new leader continues the work. See DESIGN.md.
+// Package provision creates, changes and destroys machines through drivers.
+//
+// The leader stores the work on each machine as a row. For each step, it calls the driver with the instance's id as the
+// idempotency key and commits the outcome, so a new leader can continue the work. DriverQueries serves API requests
+// that need a driver, on any node. See DESIGN.md.
 package provision
 
 import (
@@ -98,7 +100,9 @@ func (d *Duty) Run(ctx context.Context) error {
 	return nil
 }
 
-// assignJobs cancels the jobs whose work was replaced, and starts one for all work whose machine has none.
+// assignJobs starts a job for each machine that has open or failed work and no job yet, and cancels the jobs whose work
+// was deleted or replaced. A machine never has two jobs: the job for the new work starts in a later call, after the
+// canceled job has returned and signaled d.ended.
 func (d *Duty) assignJobs(ctx context.Context, view *state.View) {
 	d.jobsMu.Lock()
 	defer d.jobsMu.Unlock()

@@ -1,7 +1,6 @@
 package provision
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"maps"
@@ -111,8 +110,11 @@ func (d DriverQueries) Defaults(class string) ([]model.Setting, []model.Paramete
 	return nil, nil, nil
 }
 
-// Test lets the driver check the settings of a new platform, if it can. admin is set for an administrator of the site.
-// Errors: Forbidden, Invalid (with one message per problem).
+// Test lets the driver check the settings of a platform that is about to be created, if the driver supports that. admin
+// is true for a cluster administrator, who alone may create a platform that uses the node's own hypervisor. manages
+// decides whether the caller may use the hypervisor of a managed host.
+//
+// It returns Forbidden if the caller lacks permission, and Invalid with one message per problem that the driver finds.
 func (d DriverQueries) Test(
 	ctx context.Context,
 	r state.Reader,
@@ -132,6 +134,8 @@ func (d DriverQueries) Test(
 		return err
 	}
 
+	// The platform is not stored yet, so resolve its settings here: the organization's settings take precedence over the
+	// platform's, and those over the parameters' defaults.
 	for _, p := range doc.Parameters {
 		call.Settings[p.Key] = p.Value
 	}
@@ -168,9 +172,11 @@ func (d DriverQueries) Test(
 	return nil
 }
 
-// Check returns Conflict, with one message per problem, if the machine that the dry run tx has begun to provision
-// cannot be created, or the one that it has begun to destroy must stay. Problems that may pass are left to the job. It
-// calls rendered before it waits for the platform.
+// Check asks the driver in advance whether a request to provision or destroy a host's machine can succeed, so that the
+// user gets an immediate error. tx is a dry run of that request. Check returns Conflict with one message per problem.
+// If all problems are temporary, it returns nil and leaves them to the job.
+//
+// It calls rendered whenever it has finished rendering and is about to wait for the platform.
 func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, rendered func()) error {
 	i, ok := state.Get[model.InstanceRow](tx, hostID)
 	if !ok {
@@ -195,16 +201,28 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 	}
 
 	rendered()
+
+	// The driver renders templates during its check, which reads tx. If a stored row cannot be read, keep the first error
+	// and return it instead of the findings.
 	render := s.Render
-	var refused error
+	var txErr error
 	s.Render = func(ctx context.Context, of drivers.FileOf, name string, vars map[string]any) (text []byte, err error) {
 		defer rendered()
-		refused = cmp.Or(refused, tx.Try(func(*state.Tx) error {
+
+		tryErr := tx.Try(func(*state.Tx) error {
 			text, err = render(ctx, of, name, vars)
 			return nil
-		}))
+		})
 
-		return text, cmp.Or(refused, err)
+		if txErr == nil {
+			txErr = tryErr
+		}
+
+		if txErr != nil {
+			return text, txErr
+		}
+
+		return text, err
 	}
 
 	handle, findings := checker.Check(ctx, call, s)
@@ -214,8 +232,8 @@ func (d DriverQueries) Check(ctx context.Context, tx *state.Tx, hostID string, r
 		findings = append(findings, drivers.Finding{Problem: err.Error()})
 	}
 
-	if refused != nil || ctx.Err() != nil || !needsChange(findings) {
-		return refused
+	if txErr != nil || ctx.Err() != nil || !needsChange(findings) {
+		return txErr
 	}
 
 	return &model.Error{Code: model.Conflict, Messages: plan.MaskTexts(tx, hostID, findingLines(findings)...)}

@@ -20,8 +20,10 @@ type prompt struct {
 	since    time.Time
 }
 
-// checkQuestion returns a failure if the installer has waited too long at a question. The installer reports its
-// questions, but only once it has a network and an answer file that does so. So the console is read too.
+// checkQuestion detects an operating system installer that is stuck at an interactive question, and returns a final
+// failure once it has waited for questionLimit. Installers report their questions, but only after they have a network
+// and an answer file that tells them to. checkQuestion therefore also watches for a prompt at the end of the console
+// output, and sets a.question to show it as progress.
 func (a *attempt) checkQuestion() (failure result, overdue bool) {
 	if a.cfg.ConsoleTail != nil && a.w.Do == model.ActionCreate {
 		if question := questionAtEnd(a.cfg.ConsoleTail(a.id)); question != a.prompt.question {

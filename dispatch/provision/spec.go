@@ -17,7 +17,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// spec returns the description of a machine for its driver.
+// spec collects everything that a driver needs to create the machine for w: the host's names, the enrollment token, the
+// URLs that the machine contacts, the software to install, the distribution, and a function that renders templates.
+// Errors in templates and distribution settings are marked as final, because retrying cannot fix them.
 func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec, error) {
 	i, ok := state.Get[model.InstanceRow](r, w.HostID)
 	if !ok || i.ID != w.InstanceID {
@@ -88,8 +90,9 @@ func (d DriverQueries) spec(r state.Reader, w *model.MachineWork) (drivers.Spec,
 	return s, drivers.Final(err)
 }
 
-// distributionSettings has the addresses of the job only in the kernel's parameters. Drivers quote other values in
-// errors and send them to servers, and people who may see no secret can set them.
+// distributionSettings returns the rendered settings of a host's distribution. The secret boot link is only expanded in
+// the kernel arguments. Drivers quote other values in errors and send them to servers, and users who may not see
+// secrets can set those values.
 func distributionSettings(r state.Reader, host *model.HostRow, boot plan.Boot) (map[string]json.RawMessage, error) {
 	withLink, err := plan.DistributionSettings(r, host, boot)
 	if err != nil {

@@ -15,20 +15,21 @@ import (
 
 // Intervals of watching.
 const (
-	regroupEvery  = 500 * time.Millisecond // at most, while instances change
-	observeEvery  = 250 * time.Millisecond // at most, which bounds what a platform's events can cause
-	listEvery     = 5 * time.Minute
-	slowestRejoin = 15 * time.Second
+	regroupInterval = 500 * time.Millisecond // at most, while instances change
+	observeInterval = 250 * time.Millisecond // at most, which bounds what a platform's events can cause
+	listInterval    = 5 * time.Minute
+	maxWatchBackoff = 15 * time.Second
 )
 
-// errAwaitsList means that a machine is not asked again before the next list. Repeating a wrong password may lock its
-// account.
+// errAwaitsList means that a machine must not be queried again before the next periodic listing. Retrying with a wrong
+// password could lock the account.
 var errAwaitsList = errors.New("the query cannot succeed with these settings")
 
 // placeKey identifies a hypervisor or region of a platform. It is zero for machines that are not watched.
 type placeKey struct{ platformID, name string }
 
-// place keeps the instances of one place true to their machines.
+// place keeps the stored status of the machines in one place up to date. A place is one hypervisor or cloud region of a
+// platform, and its machines share one event subscription.
 type place struct {
 	*Duty
 	cancel  context.CancelFunc
@@ -39,10 +40,12 @@ type place struct {
 	stale map[string]bool   // by instance id; the driver has to be asked
 }
 
-// watchPlaces watches every place that has machines, until ctx ends.
+// watchPlaces keeps the stored status of machines up to date when they change on their platform, until ctx ends.
+// Whenever the instances change, it groups them by place (a hypervisor or cloud region), and makes sure that exactly
+// the places with machines are watched.
 func (d *Duty) watchPlaces(ctx context.Context) {
 	places := map[placeKey]*place{}
-	var known map[string]placeKey
+	var known map[string]placeKey // by instance id; cached because finding a place resolves all settings
 	for ctx.Err() == nil {
 		ws := state.NewWatchSet()
 		view := d.cfg.Store.Local()
@@ -67,14 +70,15 @@ func (d *Duty) watchPlaces(ctx context.Context) {
 		}
 
 		known = keys
-		delete(groups, placeKey{})
+		delete(groups, placeKey{}) // machines whose driver can neither watch nor list them
 		d.regroup(ctx, places, groups)
 		wait(ctx, ws, nil, time.Time{})
-		pause(ctx, regroupEvery)
+		pause(ctx, regroupInterval)
 	}
 }
 
-// placeOf returns false if the machine has no driver now.
+// placeOf returns the place of a machine, which is the zero key if its driver can neither watch nor list machines. It
+// returns false if the driver cannot be determined at the moment.
 func (d *Duty) placeOf(r state.Reader, i *model.InstanceRow) (placeKey, bool) {
 	driver, _, err := d.cfg.CallFor(r, i)
 	if watcher, ok := driver.(drivers.Watcher); ok {
@@ -130,7 +134,7 @@ func (p *place) members() map[string]string {
 	return p.hosts
 }
 
-// markStale reports false for a machine that does not belong to the place.
+// markStale schedules a status query for a machine. It returns false if the machine does not belong to this place.
 func (p *place) markStale(id string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -146,11 +150,11 @@ func (p *place) markStale(id string) bool {
 
 // watch subscribes to the events of the place again and again.
 func (p *place) watch(ctx context.Context, key placeKey) {
-	for delay := p.cfg.MinBackoff; ctx.Err() == nil; delay = min(2*delay, slowestRejoin) {
+	for delay := p.cfg.MinBackoff; ctx.Err() == nil; delay = min(2*delay, maxWatchBackoff) {
 		err := p.subscribe(ctx)
 		if err == nil {
 			delay = p.cfg.MinBackoff
-		} else if delay < slowestRejoin && ctx.Err() == nil {
+		} else if delay < maxWatchBackoff && ctx.Err() == nil {
 			p.cfg.Log.Warn("the events of a platform cannot be read", "platform", key.platformID, "error", err)
 		}
 
@@ -158,7 +162,8 @@ func (p *place) watch(ctx context.Context, key placeKey) {
 	}
 }
 
-// anyCall returns a call for a random machine of the place, so that the wrong settings of one host do not blind all.
+// anyCall returns a call for an arbitrary machine of the place. The choice varies, so that one host's wrong settings
+// cannot block the events of all machines.
 func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	view := p.cfg.Store.Local()
 	for id, hostID := range p.members() {
@@ -170,8 +175,11 @@ func (p *place) anyCall() (drivers.Driver, drivers.Call, error) {
 	return nil, drivers.Call{}, errors.New("it has no machines")
 }
 
-// subscribe reads events until the connection is lost. Beside that it lists all machines, to catch missed events. For a
-// driver without events it lists them once, and waits for the next turn.
+// subscribe reads the platform's events for this place until the subscription ends. An event only marks its machine as
+// stale and wakes its job, so late or false events do no harm. To catch missed events, subscribe also compares all
+// machines with the platform at the start and then every listInterval.
+//
+// If the driver has no events, subscribe compares once and returns after the driver's ListEvery interval.
 func (p *place) subscribe(ctx context.Context) error {
 	driver, call, err := p.anyCall()
 	if err != nil {
@@ -188,6 +196,7 @@ func (p *place) subscribe(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	// The timeout only applies to setting up the subscription, not to its lifetime.
 	limit := time.AfterFunc(p.cfg.CallTimeout, cancel)
 	events, err := watcher.Watch(ctx, call)
 	limit.Stop()
@@ -196,7 +205,7 @@ func (p *place) subscribe(ctx context.Context) error {
 	}
 
 	p.wg.Go(func() {
-		for ; ctx.Err() == nil; pause(ctx, listEvery) {
+		for ; ctx.Err() == nil; pause(ctx, listInterval) {
 			p.compare(ctx)
 		}
 	})
@@ -210,7 +219,8 @@ func (p *place) subscribe(ctx context.Context) error {
 	return nil
 }
 
-// compare marks the machines as stale that the platform does not list in the state of their instances.
+// compare lists the platform's machines, and marks every machine as stale whose listed state differs from the stored
+// one.
 func (p *place) compare(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, p.cfg.CallTimeout)
 	defer cancel()
@@ -234,7 +244,9 @@ func (p *place) compare(ctx context.Context) {
 	}
 }
 
-// observe asks for the status of stale machines, one at a time.
+// observe refreshes the status of the machines that are marked as stale, one at a time, until ctx ends. A machine that
+// cannot be refreshed stays stale. It is tried again in the next round if a job was working on it, and after
+// maxWatchBackoff if the query failed. After errAwaitsList, it is left until the next listing marks it again.
 func (p *place) observe(ctx context.Context) {
 	failed := map[string]time.Time{}
 	for {
@@ -249,7 +261,7 @@ func (p *place) observe(ctx context.Context) {
 		hosts := p.hosts
 		p.stale = map[string]bool{}
 		p.mu.Unlock()
-		maps.DeleteFunc(failed, func(_ string, at time.Time) bool { return time.Since(at) > slowestRejoin })
+		maps.DeleteFunc(failed, func(_ string, at time.Time) bool { return time.Since(at) > maxWatchBackoff })
 		for id := range stale {
 			if _, waits := failed[id]; waits {
 				p.markStale(id)
@@ -261,11 +273,13 @@ func (p *place) observe(ctx context.Context) {
 			}
 		}
 
-		pause(ctx, observeEvery)
+		pause(ctx, observeInterval)
 	}
 }
 
-// refresh records the status of a machine. It returns Conflict while a job works on it.
+// refresh asks the driver for the status of the machine with an instance id, and commits it. It does nothing if the
+// host no longer has that machine. It returns Conflict while a job works on the machine, because the job records the
+// status itself, and errAwaitsList if retrying with the same settings is pointless.
 func (p *place) refresh(ctx context.Context, id, hostID string) error {
 	view := p.cfg.Store.Local()
 	i, ok := state.Get[model.InstanceRow](view, hostID)

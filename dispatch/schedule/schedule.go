@@ -1,6 +1,7 @@
-// Package schedule is the leader's duty that runs jobs when they are due by the leader's clock. The effects
-// of a job and the time of its next run are one transaction, so each run happens once, even if the leader
-// dies.
+// Package schedule runs scheduled jobs when they are due by the leader's clock.
+//
+// A job's effects and the time of its next run are committed in one transaction, so each run happens exactly once, even
+// if the leader dies.
 package schedule
 
 import (
@@ -31,8 +32,8 @@ type Config struct {
 	Retry time.Duration    // delay after an error of the store; default 1 s
 }
 
-// Run runs jobs until ctx ends. It returns an error if the term has ended, or if a schedule cannot be corrected at the
-// start.
+// Run runs jobs as they become due, until ctx ends. It returns an error if the leader's term has ended, or if it cannot
+// correct a schedule at the start.
 func Run(ctx context.Context, cfg Config) error {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
@@ -42,6 +43,7 @@ func Run(ctx context.Context, cfg Config) error {
 		cfg.Retry = time.Second
 	}
 
+	// If the cluster's time was set back, the stored next run of a job can be later than its schedule says.
 	for _, id := range jobs.Postponed(cfg.Store.Local(), cfg.Now()) {
 		if err := cfg.Store.Update(ctx, func(tx *state.Tx) error { return jobs.ScheduleEarlier(tx, id) }); err != nil {
 			return err
@@ -52,34 +54,49 @@ func Run(ctx context.Context, cfg Config) error {
 	defer slow.Wait()
 	for {
 		ws := state.NewWatchSet()
-		view := cfg.Store.Local()
-		start := time.Now()
-		due, next := jobs.Due(view.Watched(ws), cfg.Now())
-		for _, id := range inTurns(view, due) {
-			if time.Since(start) > maxRound {
-				next = cfg.Now()
-				break
-			}
-
-			err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
-			switch {
-			case ctx.Err() != nil:
-				return nil
-			case errors.Is(err, state.ErrFenced):
-				return err
-			case err != nil && !errors.Is(err, limits.ErrPending):
-				cfg.Log.Warn("a job was not run yet", "job", id, "error", err)
-				next = cfg.Now().Add(cfg.Retry)
-			}
+		next, ran, err := runRound(ctx, cfg, ws, &slow)
+		if err != nil {
+			return err
 		}
 
-		if wait(ctx, ws, next, len(due) > 0, cfg.Now) != nil {
-			return nil
+		if wait(ctx, ws, next, ran, cfg.Now) != nil {
+			return nil //nolint:nilerr // ctx has ended, which is the normal way to stop
 		}
 	}
 }
 
-// maxRound is how long jobs run before it is checked which others have become due meanwhile.
+// runRound runs the jobs that are due, with organizations taking turns, and adds the jobs to ws. It stops after
+// maxRound, so that one organization's backlog cannot delay jobs that become due in the meantime.
+//
+// It returns the time of the next round, which is zero if nothing is scheduled, and whether any job was due. The only
+// error is state.ErrFenced. Other failures are retried after cfg.Retry.
+func runRound(
+	ctx context.Context, cfg Config, ws *state.WatchSet, slow *limits.Background,
+) (next time.Time, ran bool, err error) {
+	view := cfg.Store.Local()
+	start := time.Now()
+	due, next := jobs.Due(view.Watched(ws), cfg.Now())
+	for _, id := range inTurns(view, due) {
+		if time.Since(start) > maxRound {
+			return cfg.Now(), true, nil
+		}
+
+		err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
+		switch {
+		case ctx.Err() != nil:
+			return next, true, nil
+		case errors.Is(err, state.ErrFenced):
+			return next, true, err
+		case err != nil && !errors.Is(err, limits.ErrPending):
+			cfg.Log.Warn("a job was not run yet", "job", id, "error", err)
+			next = cfg.Now().Add(cfg.Retry)
+		}
+	}
+
+	return next, len(due) > 0, nil
+}
+
+// maxRound is how long one round may run jobs before it checks which other jobs have become due.
 const maxRound = time.Second
 
 // inTurns sorts jobs so that organizations take turns.

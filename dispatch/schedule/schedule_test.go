@@ -28,7 +28,7 @@ type fixture struct {
 	allowed bool
 
 	mu    sync.Mutex
-	asked []string // organizations whose jobs asked for their rights, in order
+	asked []string // organizations whose jobs asked for their permissions, in order
 }
 
 func newFixture(t *testing.T) *fixture {

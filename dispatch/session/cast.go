@@ -54,8 +54,9 @@ func (r *records) seal(lines []byte) []byte {
 	return r.aead.Seal(header, r.nextNonce(), lines, nil)
 }
 
-// open reads the next record. It returns io.EOF also within a record, which a crash or a running session leaves
-// incomplete.
+// open reads and decrypts the next record of a recording. It returns errDamaged if the record is too large or fails
+// authentication. An incomplete last record counts as io.EOF, because a crash or a session that is still running leaves
+// one behind.
 func (r *records) open(from io.Reader) ([]byte, error) {
 	var header [recordHeader]byte
 	_, err := io.ReadFull(from, header[:])
@@ -85,7 +86,7 @@ func (r *records) open(from io.Reader) ([]byte, error) {
 
 // caster turns frames into lines of asciicast v2.
 type caster struct {
-	began   time.Time
+	start   time.Time
 	partial []byte // the start of a character whose rest is in the next output
 }
 
@@ -108,7 +109,7 @@ func (c *caster) lines(kind wire.FrameKind, payload []byte) ([]byte, error) {
 
 func (c *caster) line(code, text string) []byte {
 	quoted, _ := json.Marshal(text) // a string cannot fail
-	return fmt.Appendf(nil, "[%.6f, %q, %s]\n", time.Since(c.began).Seconds(), code, quoted)
+	return fmt.Appendf(nil, "[%.6f, %q, %s]\n", time.Since(c.start).Seconds(), code, quoted)
 }
 
 // wholeCharacters returns output up to its last complete character, and keeps the rest for the next call.
@@ -148,7 +149,8 @@ func parseSize(text string) (columns, rows int, ok bool) {
 	return min(columns, maxCells), min(rows, maxCells), err == nil && columns > 0 && rows > 0
 }
 
-// writeCast decrypts a stored recording, and writes it as asciicast v2.
+// writeCast decrypts a stored recording and writes it to w in asciicast v2 format. The asciicast header is not stored,
+// and is generated from row and the first record.
 func writeCast(w io.Writer, stored io.Reader, row *model.HostSessionRow) error {
 	r, err := newRecords(row.Secret)
 	if err != nil {

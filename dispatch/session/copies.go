@@ -46,6 +46,8 @@ func (r *Relay) serve(ctx context.Context, ln net.Listener) {
 	}
 }
 
+// send serves another node's request for a recording: it reads the two ids, and writes the size and the encrypted file.
+// The ids are validated because they become part of a path.
 func (r *Relay) send(conn net.Conn) error {
 	_ = conn.SetDeadline(time.Now().Add(fetchTimeout)) // reading fails, too
 	var orgID, id string
@@ -97,8 +99,11 @@ func (r *Relay) openRemote(
 	return conn, size, nil
 }
 
-// read decrypts the recording that a node has to cast, and writes its encrypted form to stored. It fails unless the
-// recording is complete.
+// read reads a session's recording from node, which may be this node. It writes the decrypted asciicast to cast and the
+// encrypted bytes to stored. Callers pass io.Discard for the form that they don't need.
+//
+// Decrypting also verifies the recording. read fails if a record is damaged, if the transfer ends early, or if a closed
+// recording does not have the size that its row says.
 func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow, cast, stored io.Writer) (err error) {
 	var source io.ReadCloser
 	var size int64
@@ -131,8 +136,9 @@ func (r *Relay) read(ctx context.Context, node string, row *model.HostSessionRow
 	return nil
 }
 
-// WriteRecording writes the recording of a session as asciicast v2, from the first node that has it undamaged. If there
-// is none, it writes nothing and returns Conflict.
+// WriteRecording writes the recording of a session to w in asciicast v2 format. Up to two nodes have the recording. It
+// is verified before anything is written, so that a damaged copy can be skipped. If no node has an intact copy,
+// WriteRecording writes nothing and returns Conflict.
 func (r *Relay) WriteRecording(ctx context.Context, w io.Writer, row *model.HostSessionRow) error {
 	holders := []string{row.Node, row.Copy}
 	if row.Copy == r.cfg.Node || (row.Copy != "" && !r.cfg.Members()[row.Node]) {

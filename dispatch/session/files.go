@@ -51,11 +51,11 @@ func (f *files) each(visit func(orgID string, file fs.FileInfo)) error {
 	})
 }
 
-// charge counts bytes for an organization. It returns Conflict if they do not fit: deleting older recordings instead
-// would let a user remove the traces of a session by opening more.
+// charge adds bytes, which may be negative, to an organization's disk usage. It returns Conflict if they don't fit.
+// Older recordings are never deleted to make room, because a user could then erase a session by opening more.
 func (f *files) charge(orgID string, bytes int64) error {
 	if bytes > 0 && f.full() {
-		return model.Errorf(model.Conflict, "the node's disk has no space for recordings: ask an administrator of the site")
+		return model.Errorf(model.Conflict, "the node's disk has no space for recordings: ask a cluster administrator")
 	}
 
 	f.mu.Lock()
@@ -63,7 +63,7 @@ func (f *files) charge(orgID string, bytes int64) error {
 
 	if bytes > 0 && f.used[orgID]+bytes > f.limit {
 		return model.Errorf(model.Conflict,
-			"the organization's recordings fill their %d MiB: ask an administrator of the site to raise --recording-mib",
+			"the organization's recordings fill their %d MiB: ask a cluster administrator to raise --recording-mib",
 			f.limit>>20)
 	}
 

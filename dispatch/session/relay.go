@@ -1,5 +1,5 @@
-// Package session relays SSH between clients and machines, and keeps the recordings. It runs on every node. See
-// DESIGN.md.
+// Package session relays SSH sessions between users and managed machines, and stores their recordings. It runs on every
+// node. See DESIGN.md.
 package session
 
 import (
@@ -22,7 +22,7 @@ const (
 	maxPerOrganization = 256 // on one node
 	maxDuration        = 12 * time.Hour
 	maxRecording       = 64 << 20
-	keepFor            = 90 * 24 * time.Hour
+	retention          = 90 * 24 * time.Hour
 )
 
 // Store is the state of the cluster, as a node has it.
@@ -83,9 +83,14 @@ type Conn = interface {
 	Reason() string
 }
 
-// Open opens a session; ctx covers only that. It stores row in one transaction with the writes of audit, before the
-// agent is asked. The session ends when allowed returns an error. The caller must close it. Errors: Conflict or
-// Unavailable at a limit, and those of the agent and the functions.
+// Open starts a recorded SSH session with the host in row, and returns the client's end, which the caller must close.
+// ctx only covers the opening.
+//
+// Before the agent is contacted, row is committed in one transaction with the writes of audit. allowed checks the
+// user's permission, and is called repeatedly: the session ends as soon as it returns an error.
+//
+// Open returns Conflict if a limit is reached, and Unavailable if the node is stopping. It also passes on errors from
+// the agent, audit and allowed.
 func (r *Relay) Open(
 	ctx context.Context,
 	row model.HostSessionRow,
@@ -123,7 +128,9 @@ func (r *Relay) Open(
 	return s, nil
 }
 
-// connect commits the session and dials its agent.
+// connect commits the session's row and its audit record, and then opens a stream to the host's agent. The transaction
+// also checks the user's permission and the host's session limit. Committing first ensures that no session can exist
+// without an audit record. If the agent cannot be reached, the row is deleted again, but the audit record stays.
 func (r *Relay) connect(ctx context.Context, s *session, audit func(*state.Tx) error) (net.Conn, error) {
 	err := r.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		var ok bool

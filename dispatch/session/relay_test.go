@@ -185,9 +185,9 @@ func TestSessionEnds(t *testing.T) {
 	}
 
 	for reason, cause := range map[string]func(r *rig){
-		"lost the right":            func(r *rig) { r.denied.Store(true) },
+		"lost the permission":       func(r *rig) { r.denied.Store(true) },
 		"connection to the machine": func(r *rig) { _ = r.machine.Close() },
-		"cannot check rights":       func(r *rig) { r.age.Store(int64(time.Hour)) },
+		"cannot check permissions":  func(r *rig) { r.age.Store(int64(time.Hour)) },
 		"node stopped":              func(r *rig) { r.nodes["a"].stop() },
 		"64 MiB":                    flood,
 		"disk has no space": func(r *rig) {
@@ -226,7 +226,7 @@ func TestInputWaitsWhileRightsAreUnknown(t *testing.T) {
 	r.Must(err)
 	r.age.Store(int64(holdAfter + time.Second))
 	r.Must(rulestest.Err(conn.Write([]byte("x"))))
-	r.Must(r.machine.SetReadDeadline(time.Now().Add(2 * checkEvery)))
+	r.Must(r.machine.SetReadDeadline(time.Now().Add(2 * checkInterval)))
 	if _, err := r.machine.Read(make([]byte, 1)); !errors.Is(err, os.ErrDeadlineExceeded) {
 		t.Errorf("input has passed: %v", err)
 	}
@@ -272,7 +272,7 @@ func TestFullRecordingsRefuseSessionsUntilOldOnesExpire(t *testing.T) {
 	restarted, err := New(r.nodes["a"].cfg)
 	r.Must(err)
 	r.nodes["a"] = restarted
-	restarted.expire(t.Context(), r.Now().Add(keepFor-time.Hour))
+	restarted.expire(t.Context(), r.Now().Add(retention-time.Hour))
 	r.ExpectError(rulestest.Err(r.tryOpen("three", r.host)), model.Conflict, "--recording-mib")
 	for range 2 { // the rows, then the files
 		restarted.expire(t.Context(), time.Now().AddDate(10, 0, 0))
@@ -355,7 +355,7 @@ func FuzzFrames(f *testing.F) {
 	row := &model.HostSessionRow{Secret: make([]byte, 32)}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		var stored, cast bytes.Buffer
-		c := caster{began: time.Now()}
+		c := caster{start: time.Now()}
 		sealer, _ := newRecords(row.Secret)
 		_, _ = io.Copy(io.Discard,
 			wire.NewSessionConn(readerConn{from: bytes.NewReader(data)}, func(kind wire.FrameKind, payload []byte) error {

@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	checkEvery = 500 * time.Millisecond // rights, the row and the agent
-	// A node without a leader would miss that a right was withdrawn. It holds input back once its state is older than
-	// holdAfter, so that an election ends no session, and ends sessions after giveUpAfter.
+	checkInterval = 500 * time.Millisecond // between checks of the permission, the row and the agent
+
+	// A node without a leader would not notice that a permission was revoked. Once its state is older than holdAfter, it
+	// only pauses input, so that sessions survive an election. It ends them after giveUpAfter.
 	holdAfter   = 4 * time.Second
 	giveUpAfter = time.Minute
 	drainFor    = 2 * time.Second // how long the last output of the machine may take to arrive
@@ -30,9 +31,9 @@ var (
 	errClientLeft  = errors.New("closed")
 	errMachineLost = errors.New("the connection to the machine was lost")
 	errHostDeleted = errors.New("the host was deleted, or has another machine")
-	errNotAllowed  = errors.New("the user lost the right or the login")
+	errNotAllowed  = errors.New("the user lost the permission or the login")
 	errTooLong     = fmt.Errorf("it lasted %.0f hours, which is the limit", maxDuration.Hours())
-	errNoLeader    = errors.New("the node lost the cluster's leader, and cannot check rights")
+	errNoLeader    = errors.New("the node lost the cluster's leader, and cannot check permissions")
 	errNodeStopped = errors.New("the node stopped")
 	errNotRecorded = errors.New("the recording cannot be written")
 )
@@ -85,11 +86,12 @@ func (s *session) Close() error {
 	return nil
 }
 
-// run relays until the session ends, and then stores its end.
+// run relays SSH between the client and the machine until the session ends, and records what the machine reports. It
+// then tells the machine why the session ended, closes the recording, and commits the end.
 func (s *session) run(stream net.Conn) {
 	defer s.relay.remove(s)
 
-	s.caster.began = time.Now()
+	s.caster.start = time.Now()
 	s.machine = wire.NewSessionConn(stream, s.record)
 	var wg sync.WaitGroup
 	drained := make(chan struct{})
@@ -100,8 +102,11 @@ func (s *session) run(stream net.Conn) {
 
 	wg.Go(s.copyInput)
 	s.watch()
-	_ = s.client.Close()                                                    // a pipe cannot fail
-	wg.Go(func() { _ = s.machine.Send(wire.FrameEnd, []byte(s.Reason())) }) // closing the stream ends the session, too
+
+	// The session has ended. Telling the machine may block or fail, which is harmless because closing the stream ends its
+	// side too. Wait briefly, so that the machine's last output still reaches the recording.
+	_ = s.client.Close()
+	wg.Go(func() { _ = s.machine.Send(wire.FrameEnd, []byte(s.Reason())) })
 	select {
 	case <-drained:
 	case <-time.After(drainFor):
@@ -135,7 +140,9 @@ func (s *session) copyOutput() {
 	}
 }
 
-// copyInput passes SSH from the client to the machine, as long as this node knows the current rights.
+// copyInput passes SSH data from the client to the machine until the session ends. While this node's state is older
+// than holdAfter, for example during an election, it holds the input back, because the user's permission may have been
+// revoked without the node knowing.
 func (s *session) copyInput() {
 	buf := make([]byte, 64<<10)
 	for {
@@ -146,16 +153,16 @@ func (s *session) copyInput() {
 		}
 
 		held := false
-		for s.ctx.Err() == nil && s.stateOlderThan(holdAfter) {
+		for s.ctx.Err() == nil && s.isStateOlderThan(holdAfter) {
 			select {
-			case <-time.After(checkEvery):
+			case <-time.After(checkInterval):
 			case <-s.ctx.Done():
 			}
 
 			held = true
 		}
 
-		if held { // the right may have been withdrawn meanwhile
+		if held { // the permission may have been revoked in the meantime
 			s.check()
 		}
 
@@ -169,12 +176,17 @@ func (s *session) copyInput() {
 	}
 }
 
-func (s *session) stateOlderThan(d time.Duration) bool {
+func (s *session) isStateOlderThan(d time.Duration) bool {
 	age, known := s.relay.cfg.Store.Age()
 	return !known || age > d
 }
 
-// record handles a frame of the machine. An error ends the session.
+// record handles a frame from the machine that is not SSH data. Terminal output, resizes and events are encrypted and
+// appended to the recording, and an end frame ends the session.
+//
+// An event says what the machine is about to do, and is acknowledged once it is in the recording. If the recording
+// cannot be written, the session ends, so that nothing happens unrecorded. Any returned error stops the reading of the
+// stream.
 func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	if kind == wire.FrameEnd {
 		if len(payload) == 0 {
@@ -192,13 +204,15 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 	}
 
 	_, err = s.file.Write(s.records.seal(lines))
+
+	// Flush events to disk, but at most once a second.
 	if err == nil && kind == wire.FrameEvent && time.Since(s.synced) > time.Second {
 		err = s.file.disk.Sync()
 		s.synced = time.Now()
 	}
 
 	switch {
-	case model.CodeOf(err) == model.Conflict:
+	case model.CodeOf(err) == model.Conflict: // a size limit, whose message is meant for the user
 		s.end(err)
 	case err != nil:
 		s.relay.cfg.Log.Error("a recording cannot be written, so its session ends", "session", s.row.ID, "error", err)
@@ -212,7 +226,7 @@ func (s *session) record(kind wire.FrameKind, payload []byte) error {
 
 // watch returns when the session has ended, and ends it when it may not continue.
 func (s *session) watch() {
-	tick := time.NewTicker(checkEvery)
+	tick := time.NewTicker(checkInterval)
 	defer tick.Stop()
 	for s.ctx.Err() == nil {
 		s.check()
@@ -225,13 +239,15 @@ func (s *session) watch() {
 
 // check ends the session if it may not continue.
 func (s *session) check() {
-	if err := s.obstacle(); err != nil {
+	if err := s.endReason(); err != nil {
 		s.end(err)
 	}
 }
 
-// obstacle returns why the session may not continue.
-func (s *session) obstacle() (err error) {
+// endReason returns the reason why the session must end, or nil if it may continue. It only reads this node's local
+// state, so any node can end a session by writing its row, without sending a message.
+func (s *session) endReason() (err error) {
+	// Reading a row that cannot be decrypted panics. That must end only this session, not the process.
 	defer func() {
 		if p := recover(); p != nil {
 			var unreadable bool
@@ -252,9 +268,9 @@ func (s *session) obstacle() (err error) {
 		return errors.New(row.Reason)
 	case s.allowed(view) != nil:
 		return errNotAllowed
-	case time.Since(s.caster.began) > maxDuration:
+	case time.Since(s.caster.start) > maxDuration:
 		return errTooLong
-	case s.stateOlderThan(giveUpAfter):
+	case s.isStateOlderThan(giveUpAfter):
 		return errNoLeader
 	}
 

@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	upkeepEvery = 2 * time.Second
-	retryEvery  = time.Minute // copies that failed
-	expireEvery = time.Hour
+	upkeepInterval = 2 * time.Second
+	retryInterval  = time.Minute // copies that failed
+	expireInterval = time.Hour
 	// orphanAge is how long a file without a row is kept. Restoring a newer snapshot may bring the row back.
 	orphanAge = 24 * time.Hour
 )
@@ -33,13 +33,14 @@ func (r *Relay) Run(ctx context.Context, ln net.Listener) {
 	wg.Go(func() { r.repeat(ctx, func(ctx context.Context) { r.copyMissing(ctx, failed) }) })
 	var expired time.Time
 	r.repeat(ctx, func(ctx context.Context) {
-		if time.Since(expired) > expireEvery && r.expire(ctx, time.Now()) {
+		if time.Since(expired) > expireInterval && r.expire(ctx, time.Now()) {
 			expired = time.Now()
 		}
 	})
 }
 
-// repeat calls work until ctx ends. A row that cannot be decrypted fails only one call.
+// repeat calls work every upkeepInterval until ctx ends. Reading a row that cannot be decrypted panics, so repeat
+// recovers from that, logs it, and continues with the next call.
 func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
 	once := func() {
 		defer func() {
@@ -57,7 +58,7 @@ func (r *Relay) repeat(ctx context.Context, work func(context.Context)) {
 
 	for {
 		select {
-		case <-time.After(upkeepEvery):
+		case <-time.After(upkeepInterval):
 			once()
 		case <-ctx.Done():
 			return
@@ -80,8 +81,9 @@ func (r *Relay) closeAbandoned(ctx context.Context) {
 	}
 }
 
-// copyMissing copies the recordings of the live node before this one, in the order of their names. failed has the times
-// of failed attempts.
+// copyMissing keeps a second copy of each recording. The live nodes form a ring in the order of their names, and each
+// node copies the finished recordings of its predecessor and then notes that in their rows. failed holds the time of
+// each failed attempt by session id, so that it is not retried before retryInterval has passed.
 func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	members := r.cfg.Members()
 	maps.DeleteFunc(members, func(_ string, alive bool) bool { return !alive })
@@ -92,7 +94,7 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	}
 
 	source := alive[(at+len(alive)-1)%len(alive)]
-	maps.DeleteFunc(failed, func(_ string, when time.Time) bool { return time.Since(when) > retryEvery })
+	maps.DeleteFunc(failed, func(_ string, when time.Time) bool { return time.Since(when) > retryInterval })
 	for _, row := range state.List[model.HostSessionRow](r.cfg.Store.Local(), model.UncopiedHostSessions) {
 		if row.Node != source || !failed[row.ID].IsZero() || ctx.Err() != nil {
 			continue
@@ -111,8 +113,9 @@ func (r *Relay) copyMissing(ctx context.Context, failed map[string]time.Time) {
 	}
 }
 
-// expire deletes the files without a row. The leader also deletes old rows, and has recordings copied again that a
-// removed node had. It returns false if the state is not available.
+// expire deletes this node's recordings that no longer have a row and are older than orphanAge. On the leader it also
+// calls expireRows. It needs an up-to-date view, so that a lagging node cannot delete files by mistake, and returns
+// false if none is available.
 func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	reading, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
@@ -142,6 +145,9 @@ func (r *Relay) expire(ctx context.Context, now time.Time) bool {
 	return true
 }
 
+// expireRows deletes the rows of sessions that ended more than retention ago. It also repairs recordings that have lost
+// one of their two nodes: the remaining node becomes the primary holder, and the cleared Copy field makes copyMissing
+// create a new copy.
 func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time) {
 	members := r.cfg.Members()
 	removed := func(node string) bool {
@@ -153,7 +159,7 @@ func (r *Relay) expireRows(ctx context.Context, view *state.View, now time.Time)
 		switch row, _ := state.Get[model.HostSessionRow](view, id); {
 		case ctx.Err() != nil:
 			return
-		case !row.Ended.IsZero() && now.Sub(row.Ended) > keepFor:
+		case !row.Ended.IsZero() && now.Sub(row.Ended) > retention:
 			r.update(ctx, row.ID, func(tx *state.Tx, row *model.HostSessionRow) error {
 				state.Delete[model.HostSessionRow](tx, row.ID)
 				return nil

@@ -1,5 +1,5 @@
-// Package stream opens byte streams to agents, which accept no connections: it asks the agent over the bus to dial a
-// node. See DESIGN.md.
+// Package stream opens byte streams to agents. Agents accept no connections, so it asks the agent over the bus to dial
+// one of the nodes. See DESIGN.md.
 package stream
 
 import (
@@ -21,9 +21,9 @@ import (
 
 const (
 	helloTimeout = 10 * time.Second       // for the hello and its response
-	askAgain     = 100 * time.Millisecond // after an agent or the leader was busy
+	retryDelay   = 100 * time.Millisecond // after an agent or the leader was busy
 	// Anybody can send a hello that must be forwarded, so few connections to other nodes are opened at once.
-	forwardsAtOnce, forwardsPerAddress, forwardsWaiting = 16, 8, 256
+	maxForwards, forwardsPerAddress, forwardsWaiting = 16, 8, 256
 )
 
 // Node is the member of the cluster on which a Switch runs.
@@ -68,16 +68,18 @@ func New(ctx context.Context, cfg Config) *Switch {
 		cfg:      cfg,
 		life:     ctx,
 		places:   limits.NewShares(cfg.Limits.Streams),
-		forwards: limits.NewTurns(forwardsAtOnce, forwardsPerAddress, forwardsWaiting),
+		forwards: limits.NewTurns(maxForwards, forwardsPerAddress, forwardsWaiting),
 		waiting:  map[string]*caller{},
 		perAgent: map[string]int{},
 	}
 }
 
-// Open returns a stream to an agent for the Purpose and Params of req. The caller must have checked the user's rights.
-// ctx limits only the opening; the stream lasts until it is closed or lost, or the agent is deleted. Errors: the
-// agent's refusal; Conflict if the agent is down or reaches no node; Unavailable at a limit or without a response in
-// time.
+// Open opens a stream to an agent for the Purpose and Params of req, by asking the agent to dial back with a one-time
+// secret. The caller must have checked the user's permission. ctx only limits the opening. The stream lasts until it is
+// closed or lost, or the agent is deleted.
+//
+// The error is Conflict if the agent is down or cannot reach a node, and Unavailable at a limit or after a timeout. A
+// refusal from the agent is passed on.
 func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRequest) (conn *framed.Conn, err error) {
 	if req.Addresses, req.CA, err = s.cfg.Endpoints(); err != nil {
 		return nil, err
@@ -103,7 +105,8 @@ func (s *Switch) Open(ctx context.Context, agent *model.Agent, req wire.StreamRe
 	return conn, nil
 }
 
-// reserve takes a place for a stream until release is called.
+// reserve counts a stream against the limits of the agent and its organization until release is called. It returns
+// Unavailable if a limit is reached.
 func (s *Switch) reserve(agent *model.Agent) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -134,7 +137,9 @@ func busy(format string, args ...any) error {
 	return &model.Error{Code: model.Unavailable, RetryAfter: time.Second, Messages: []string{fmt.Sprintf(format, args...)}}
 }
 
-// await asks the agent to dial, and waits for its connection.
+// await asks the agent of a host to dial a node, and waits until accept delivers that connection. The connection may
+// arrive before or after the agent's response to the request. await gives up if the request fails or
+// wire.StreamSecretLife passes, after which the secret no longer works.
 func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamRequest) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, wire.StreamSecretLife)
 	defer cancel()
@@ -161,7 +166,8 @@ func (s *Switch) await(ctx context.Context, hostID string, req wire.StreamReques
 		}
 	}
 
-	if s.take(req.StreamHello) == nil { // the agent was just in time
+	// Withdraw the secret. If accept has taken it first, the connection is about to be delivered and must be used.
+	if s.take(req.StreamHello) == nil {
 		return <-c.conn, nil
 	}
 
@@ -177,7 +183,7 @@ func (s *Switch) ask(ctx context.Context, hostID string, req wire.StreamRequest)
 		}
 
 		select {
-		case <-time.After(askAgain):
+		case <-time.After(retryDelay):
 		case <-ctx.Done():
 			return err
 		}
@@ -244,6 +250,10 @@ func (s *Switch) ServePeers(ctx context.Context, ln net.Listener) error {
 	}
 }
 
+// accept reads the hello on a new connection, and hands the connection to the call of Open that waits for that id and
+// secret. A load balancer may have sent the agent to any node, so a hello that names another node is relayed there.
+// mayForward is false for connections from other nodes, which prevents loops. After an error, the caller must close
+// conn.
 func (s *Switch) accept(ctx context.Context, conn net.Conn, mayForward bool) error {
 	ctx, cancel := context.WithTimeout(ctx, helloTimeout)
 	defer cancel()

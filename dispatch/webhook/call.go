@@ -22,7 +22,7 @@ import (
 // Limits of a run, whose caller waits for it.
 const (
 	runTimeout    = 25 * time.Second // for all attempts
-	maxAnswer     = 256 << 10        // bytes of a response with properties
+	maxResponse   = 256 << 10        // bytes of a response with properties
 	maxPathLength = 200              // bytes of a JSONPath
 	maxMatches    = 100              // values per JSONPath
 )
@@ -38,10 +38,12 @@ func (s *Sender) Check(w *model.Webhook) error {
 	return err
 }
 
-// Run calls a webhook with its own method, body, headers and parameters, signed with the given id. Without a
-// response, and after 429, 502, 503 or 504, it tries again with the same id. It returns the result of the last
-// attempt and a record of each. The error is Conflict if there was no connection, and Unknown if the request
-// may have been sent; it contains no secrets.
+// Run calls a webhook on demand, with the webhook's own method, body, headers and parameters, and signs the request
+// with id. If there is no response, or the status is 429, 502, 503 or 504, it retries up to twice with the same id. All
+// attempts share runTimeout, because a user is waiting.
+//
+// It returns the status and the configured properties of the last response, and a record of each attempt. The error is
+// Conflict if no connection was made, and Unknown if the request may have been sent. Errors contain no secrets.
 func (s *Sender) Run(
 	ctx context.Context, w *model.Webhook, id string,
 ) (res model.WebhookResult, records []model.DeliveryRecord, err error) {
@@ -58,7 +60,7 @@ func (s *Sender) Run(
 		rec.ID = id
 		rec.Kind = model.DeliveryRun
 		rec.Attempt = attempt
-		again := attempt <= len(pauses) && ctx.Err() == nil && retryable(rec.Status, failed)
+		again := attempt <= len(pauses) && ctx.Err() == nil && isRetryable(rec.Status, failed)
 		if again {
 			rec.Next = model.FormatTime(time.Now().Add(pauses[attempt-1]))
 		}
@@ -90,8 +92,8 @@ func (s *Sender) RunOnce(ctx context.Context, w *model.Webhook, id string) model
 	return rec
 }
 
-// retryable reports whether another attempt may succeed.
-func retryable(status int, failed error) bool {
+// isRetryable reports whether another attempt may succeed.
+func isRetryable(status int, failed error) bool {
 	var forbidden *egress.ForbiddenError
 	if failed != nil {
 		return !errors.As(failed, &forbidden)
@@ -101,6 +103,9 @@ func retryable(status int, failed error) bool {
 		http.StatusServiceUnavailable, http.StatusGatewayTimeout}, status)
 }
 
+// attempt sends one signed request to a webhook, and returns a record for the delivery log and the response body. A
+// status above 299 only sets the record's Error. An error is returned if there was no response: Conflict if the request
+// was certainly not sent, and Unknown if it may have been. Neither contains the URL's parameters, which may be secret.
 func (s *Sender) attempt(
 	ctx context.Context, w *model.Webhook, id string,
 ) (rec model.DeliveryRecord, answer []byte, err error) {
@@ -137,6 +142,8 @@ func isDialError(err error) bool {
 	return (errors.As(err, &op) && op.Op == "dial") || errors.As(err, &dns)
 }
 
+// sendSigned sends the webhook's request and returns the response. The body is nil if it cannot be read or exceeds
+// maxResponse.
 func (s *Sender) sendSigned(ctx context.Context, w *model.Webhook, id string) (status int, answer []byte, err error) {
 	var body []byte
 	if w.Method != http.MethodGet {
@@ -154,8 +161,8 @@ func (s *Sender) sendSigned(ctx context.Context, w *model.Webhook, id string) (s
 	}
 	defer resp.Body.Close() //nolint:errcheck // read only
 
-	answer, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswer+1))
-	if err != nil || len(answer) > maxAnswer {
+	answer, err = io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+	if err != nil || len(answer) > maxResponse {
 		answer = nil // only the status is used
 	}
 
@@ -183,8 +190,9 @@ func propertyPaths(w *model.Webhook) ([]path, error) {
 	return out, nil
 }
 
-// parsePath parses a JSONPath (RFC 9535). It refuses expensive ones, with filters or with more than one
-// descent or union.
+// parsePath parses a JSONPath (RFC 9535) that selects a value from a webhook's response. Tenants write these paths, so
+// it refuses any that could be expensive to evaluate: long paths, paths with filters, and paths with more than one
+// recursive descent or union.
 func parsePath(text string) (e jp.Expr, err error) {
 	if len(text) > maxPathLength {
 		return nil, fmt.Errorf("the jsonPath is longer than %d bytes", maxPathLength)
@@ -219,7 +227,8 @@ func parsePath(text string) (e jp.Expr, err error) {
 	return e, nil
 }
 
-// result returns the status and the properties of a response: one value, a list of several, or null.
+// result returns the status of a response and the values that paths select from its JSON body. If the body is not JSON,
+// all values are null.
 func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.WebhookResult {
 	res := model.WebhookResult{ReturnCode: rec.Status, Properties: []model.PropertyResult{}}
 	var doc any
@@ -236,6 +245,8 @@ func result(paths []path, rec *model.DeliveryRecord, answer []byte) model.Webhoo
 	return res
 }
 
+// findValue returns nil if e matches nothing in doc, the value if it matches once, and otherwise a list of up to
+// maxMatches values. A panic in the JSONPath library counts as no match.
 func findValue(e jp.Expr, doc any) (value any) {
 	defer func() {
 		if recover() != nil {
@@ -260,7 +271,9 @@ type redactedError struct{ err error }
 func (q redactedError) Error() string { return redact(q.err) }
 func (q redactedError) Unwrap() error { return q.err }
 
-// newSignedRequest returns a request to a webhook with the headers of Standard Webhooks.
+// newSignedRequest builds a request to a webhook with its configured headers and credentials. It signs id, now and body
+// as the Standard Webhooks specification requires, so that the receiver can verify the sender. The signature headers
+// are set last, so configured headers cannot override them.
 func newSignedRequest(
 	ctx context.Context, w *model.Webhook, id string, body []byte, now time.Time,
 ) (*http.Request, error) {

@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// notify makes one attempt to send a message to a notification channel.
+// notify makes one attempt to send a batch of notices to a notification channel, by mail or by HTTP POST. The returned
+// record has an Error if the attempt failed.
 func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.DeliveryRecord) {
 	start := time.Now()
 	defer func() { rec.Took = time.Since(start).Milliseconds() }()
@@ -43,18 +44,22 @@ func (d *Duty) notify(ctx context.Context, n *notify.Message) (rec model.Deliver
 	return rec
 }
 
-// consentText is all that an address gets before it has agreed. Only administrators of the site name organizations.
+// consentText is the only mail that an address receives before its owner has agreed to get notices. It includes the
+// organization's name, which is safe because only cluster administrators can choose that name.
 const consentText = `The organization %q of Muster wants to send notices about its machines to this address.
 
-If you want them, give this code to the person who manages its notification channels:
+If you want them, send this code to the person who manages its notification channels:
 
   %s
 
 Otherwise do nothing: you will get no notices.
 `
 
-// mail sends the notices to the addresses that have agreed, and asks the others. The record's error is for the
-// organization, and omits what concerns only the site.
+// mail sends notices to the channel's addresses that have agreed to receive them, and asks the other addresses for
+// their consent. The mails are counted against the organization's quota first, and unsent ones are refunded afterwards.
+//
+// The outcome is written to rec. The organization can read rec, so details about the site's mail server go only to the
+// log.
 func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarget, rec *model.DeliveryRecord) {
 	if d.cfg.Mail == nil {
 		rec.Error = "this site has no mail server: ask its administrators to configure one (smtp)"
@@ -88,18 +93,20 @@ func (d *Duty) mail(ctx context.Context, n *notify.Message, to model.ChannelTarg
 		rec.Error = "the site's mail server is not available"
 	case len(m.Agreed) == 0:
 		rec.Error = missing
-	case len(m.Agreed) < len(to.Mail): // no error, since another attempt would repeat the mail to the others
+	case len(m.Agreed) < len(to.Mail): // not an error: a retry would mail the others again
 		rec.URL = "mail; " + missing
 	}
 
 	if unsent.Count() > 0 {
-		// After a failure here the mails stay counted, which is the safe side.
+		// If the refund fails, the mails stay counted, which errs on the safe side.
 		_ = d.cfg.Store.Update(ctx, func(tx *state.Tx) error { return notify.CancelMailing(tx, n.OrgID(), unsent) })
 	}
 }
 
-// sendMailing sends mails until the mail server fails, and returns those that it has neither accepted nor refused. It
-// ignores the refusal of a request for consent, unless nobody has agreed.
+// sendMailing sends a consent request to each address in m.Ask, and then one mail with the notices to m.Agreed. If the
+// mail server is unavailable, it stops and returns the mails that were not sent, so that the caller can refund them.
+// Mails that the server refuses count as sent. A refused consent request is only returned as an error if there is
+// nobody to send the notices to.
 func (d *Duty) sendMailing(
 	ctx context.Context, n *notify.Message, m notify.Mailing,
 ) (unsent notify.Mailing, err error) {
@@ -131,8 +138,8 @@ func (d *Duty) sendMailing(
 	return notify.Mailing{}, err
 }
 
-// chatText escapes text for Slack, Mattermost, Rocket.Chat and Google Chat, so that it mentions nobody and hides no
-// link behind a label. They have no common escape for "@" and "](", so a space of zero width breaks these up.
+// chatText escapes text for Slack, Mattermost, Rocket.Chat and Google Chat, so that it cannot mention people or hide a
+// link behind a label. These services have no common way to escape "@" and "](", so a zero-width space breaks them up.
 func chatText(text string) string {
 	return strings.NewReplacer("&", "&amp;", "<", "&lt;", ">", "&gt;", "@", "@\u200b", "](",
 		"]\u200b(", "![", "!\u200b[").Replace(text)

@@ -1,6 +1,7 @@
-// Package webhook is the leader's duty that sends events to webhooks, signed by the Standard Webhooks
-// specification, and notices to notification channels. Pending deliveries are rows, so a new leader continues
-// them. See DESIGN.md.
+// Package webhook sends events to webhooks and notices to notification channels.
+//
+// Deliveries run on the leader, and webhook requests are signed according to the Standard Webhooks specification.
+// Pending deliveries are stored in the cluster's state, so a new leader continues them. See DESIGN.md.
 package webhook
 
 import (
@@ -81,7 +82,8 @@ type messageData struct {
 	model.EventNote
 }
 
-// newDeliveryRequest returns the request for the delivery of an event.
+// newDeliveryRequest returns the signed request that delivers the event in m to its webhook. The JSON body only names
+// the changed object, which the receiver can then read through the API.
 func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (*http.Request, error) {
 	d := &m.Deliveries[0]
 	body, err := json.Marshal(message{
@@ -105,6 +107,7 @@ func newDeliveryRequest(ctx context.Context, m *notify.Message, now time.Time) (
 		return nil, err
 	}
 
+	// The body is ours, so override the webhook's custom values for these headers.
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("User-Agent", "muster-webhook/1")
 	return req, nil
@@ -118,7 +121,8 @@ func Sign(key []byte, id, timestamp string, body []byte) string {
 	return "v1," + base64.StdEncoding.EncodeToString(mac.Sum(nil))
 }
 
-// targetURL returns the URL of a webhook, with or without its parameters, which may be secret.
+// targetURL assembles the URL of a webhook from its protocol, server name, port and path. The query string may contain
+// secrets, so it is only included if parameters is true. Pass false for a URL that is shown or logged.
 func targetURL(w *model.Webhook, parameters bool) string {
 	u := url.URL{Scheme: strings.ToLower(w.Protocol), Host: w.ServerName, Path: w.Path}
 	if path, query, ok := strings.Cut(w.Path, "?"); ok {
@@ -126,6 +130,7 @@ func targetURL(w *model.Webhook, parameters bool) string {
 		u.RawQuery = query
 	}
 
+	// An IPv6 address needs brackets in a URL.
 	if strings.Contains(w.ServerName, ":") && !strings.HasPrefix(w.ServerName, "[") {
 		if _, err := netip.ParseAddr(w.ServerName); err == nil {
 			u.Host = "[" + w.ServerName + "]"

@@ -122,8 +122,10 @@ func (d *Duty) wait(ctx context.Context, ws *state.WatchSet, pause time.Duration
 	}
 }
 
-// sendDue creates deliveries for new events and starts those that are due. It returns how long to wait before
-// the next call.
+// sendDue runs one round of the duty. It turns new events into stored deliveries, deletes deliveries whose webhook or
+// channel is gone, and starts sending the messages that are due.
+//
+// The caller should call it again after pause, or earlier if ws reports a change.
 func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.WatchSet, err error) {
 	ws = state.NewWatchSet()
 	view, err := d.cfg.Store.View(ctx)
@@ -132,27 +134,18 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	}
 
 	ws.AddEvents(view)
-	for more := true; more; {
-		lost := false
-		if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
-			tx.SetActor("webhooks")
-			more, lost, err = notify.EnqueueEvents(tx, view)
-			return err
-		}); err != nil {
-			return 0, nil, fmt.Errorf("create deliveries for events: %w", err)
-		}
-
-		if lost {
-			d.cfg.Log.Warn("events were lost before they could be sent to webhooks")
-		}
+	if err := d.enqueueEvents(ctx, view); err != nil {
+		return 0, nil, fmt.Errorf("create deliveries for events: %w", err)
 	}
 
+	// Read the state again to see the deliveries that were just created.
 	if view, err = d.cfg.Store.View(ctx); err != nil {
 		return 0, nil, fmt.Errorf("read pending deliveries: %w", err)
 	}
 
 	due, orphaned, next := notify.DueMessages(view.Watched(ws))
 	if len(orphaned) > 0 {
+		// Keep the commit small, and come back soon for the rest.
 		orphaned = orphaned[:min(len(orphaned), 500)]
 		if err := d.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 			notify.DeleteDeliveries(tx, orphaned)
@@ -164,6 +157,7 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 		next = batchDelay
 	}
 
+	// A zero next means that nothing is scheduled.
 	due = d.inTurns(due)
 	for i := range due {
 		if wait := d.start(ctx, &due[i], view.Now()); wait > 0 && (next == 0 || wait < next) {
@@ -178,8 +172,30 @@ func (d *Duty) sendDue(ctx context.Context) (pause time.Duration, ws *state.Watc
 	return min(next, maxPause), ws, nil
 }
 
-// inTurns returns the messages that are not in flight. Organizations take turns, beginning with those that have the
-// fewest in flight.
+// enqueueEvents stores deliveries for the events in view that have not been read yet, using as many commits as
+// necessary.
+func (d *Duty) enqueueEvents(ctx context.Context, view *state.View) error {
+	for more := true; more; {
+		lost := false
+		err := d.cfg.Store.Update(ctx, func(tx *state.Tx) (err error) {
+			tx.SetActor("webhooks")
+			more, lost, err = notify.EnqueueEvents(tx, view)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+
+		if lost {
+			d.cfg.Log.Warn("events were lost before they could be sent to webhooks")
+		}
+	}
+
+	return nil
+}
+
+// inTurns removes the messages that are already in flight, and orders the rest so that organizations take turns. The
+// organizations with the fewest messages in flight go first.
 func (d *Duty) inTurns(due []notify.Message) []notify.Message {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -187,8 +203,11 @@ func (d *Duty) inTurns(due []notify.Message) []notify.Message {
 	return limits.InTurns(due, func(m notify.Message) string { return m.OrgID() }, d.perTarget)
 }
 
-// start sends a message in a goroutine, unless a limit is reached. It returns how long to
-// wait if the channel has just got a message.
+// start sends a message in the background, unless too many are in flight in total, for its organization, or for its
+// webhook or channel.
+//
+// A notification channel gets at most one message per channelInterval, except for test notices. If that holds the
+// message back, start returns the remaining time. In all other cases it returns 0.
 func (d *Duty) start(ctx context.Context, m *notify.Message, now time.Time) (wait time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -240,8 +259,9 @@ func (d *Duty) finish(m *notify.Message) {
 	}
 }
 
-// deliver makes an attempt and records the outcome. It does not record an attempt that failed because the
-// term ended: the next leader repeats it with the same id.
+// deliver makes one attempt to send a message to a webhook or a notification channel, and commits the outcome, which
+// schedules a retry after a failure. An attempt that fails because the term has ended is not recorded: the next leader
+// repeats it with the same id.
 func (d *Duty) deliver(ctx context.Context, m *notify.Message) {
 	var rec model.DeliveryRecord
 	actor := "webhooks"

@@ -24,7 +24,7 @@ type Fetch struct {
 // MaxMissing is the maximum length of Fetch.Missing.
 const MaxMissing = 1000
 
-// Missing is a content, or the rest of one.
+// Missing names a file or catalog that the agent lacks, completely or from an offset on.
 type Missing struct {
 	Digest string `json:"digest"`
 	Offset int64  `json:"offset,omitempty"` // the agent has the bytes before it
@@ -35,10 +35,11 @@ type Contents struct {
 	Agent    string    `json:"agent"`
 	Order    string    `json:"order"`
 	Contents []Content `json:"contents,omitempty"`
-	Closed   string    `json:"closed,omitempty"` // why the order cannot be carried out any more: its steps end with this error
+	// Closed, if set, is the reason why the order can no longer be carried out. Its steps end with this error.
+	Closed string `json:"closed,omitempty"`
 }
 
-// Content is a content, or a part of one. Its digest proves it, so it may come from anywhere.
+// Content is all or part of a file or catalog. The agent verifies it by its digest, so it may come from any source.
 type Content struct {
 	Digest string `json:"digest"` // SHA-256 of the whole content in hexadecimal
 	Offset int64  `json:"offset,omitempty"`
@@ -46,7 +47,7 @@ type Content struct {
 	Data   []byte `json:"data"`
 }
 
-// Digest returns the digest of a content.
+// Digest returns the SHA-256 of data in hexadecimal, which identifies files and catalogs.
 func Digest(data []byte) string {
 	sum := sha256.Sum256(data)
 	return hex.EncodeToString(sum[:])

@@ -12,7 +12,7 @@ import (
 	"strings"
 )
 
-// discoveryPrefix begins the id of a DiscoveryToken. Those of other tokens are hexadecimal.
+// discoveryPrefix starts the id of a DiscoveryToken. Other tokens have hexadecimal ids, so the two cannot collide.
 const discoveryPrefix = "discover-"
 
 // DiscoveryToken returns the token with which machines ask to join the environment of a name, ORGANIZATION/ENVIRONMENT.
@@ -40,14 +40,15 @@ func (t EnrollToken) Trust() string {
 	return strconv.FormatUint(t.Generation, 10) + "." + base64.RawURLEncoding.EncodeToString(append(ca, t.Key...))
 }
 
-// WithTrust returns the token with what a text of Trust says. Errors wrap ErrMalformed.
+// WithTrust returns a copy of the token that trusts the organization key and CA in text, which comes from Trust. Errors
+// wrap ErrMalformed.
 func (t EnrollToken) WithTrust(text string) (EnrollToken, error) {
 	first, rest, _ := strings.Cut(text, ".")
 	generation, err := strconv.ParseUint(first, 10, 64)
 	raw, rawErr := base64.RawURLEncoding.DecodeString(rest)
 	ca := len(raw) - ed25519.PublicKeySize
 	if err != nil || rawErr != nil || (ca != 0 && ca != sha256.Size) {
-		return t, fmt.Errorf("%w: it is no fingerprint; was it copied completely?", ErrMalformed)
+		return t, fmt.Errorf("%w: it is not a fingerprint; check that it was copied completely", ErrMalformed)
 	}
 
 	t.Generation = generation
@@ -70,8 +71,8 @@ func SignIntroduction(key ed25519.PrivateKey, generation uint64) ([]byte, error)
 	return Sign(KindIntroduction, key, OrganizationKeys{Generation: generation, Signing: key.Public().(ed25519.PublicKey)})
 }
 
-// OpenIntroduction returns the keys of SignIntroduction. They are only as trustworthy as the connection. Errors are
-// those of Open.
+// OpenIntroduction returns the keys in a message from SignIntroduction. The message is self-signed, so the keys are
+// only as trustworthy as the connection. It returns the same errors as Open.
 func OpenIntroduction(data []byte) (keys OrganizationKeys, err error) {
 	env, err := parse(data)
 	if err != nil {

@@ -23,9 +23,10 @@ const proofDomain = "muster-enroll-proof-v1"
 // will trust. Seed is secret, and so is the text returned by String: store it in files of mode 0600 and do
 // not log it. slog prints only the id.
 type EnrollToken struct {
-	ID           string            `json:"id"`
-	Seed         []byte            `json:"seed"`                 // of the token's own Ed25519 key
-	CA           string            `json:"ca"`                   // hex SHA-256 of the bus CA's certificate (DER); "" to use the system's CAs
+	ID   string `json:"id"`
+	Seed []byte `json:"seed"` // of the token's own Ed25519 key
+	// CA is the hexadecimal SHA-256 of the bus CA's certificate in DER form. If it is empty, the system's CAs are used.
+	CA           string            `json:"ca"`
 	Key          ed25519.PublicKey `json:"key"`                  // the organization's, when the token was created
 	Generation   uint64            `json:"generation,omitempty"` // of Key
 	OrgID        string            `json:"orgId"`                // outlasts rotations and renames
@@ -75,8 +76,10 @@ func isSHA256(s string) bool {
 	return err == nil && len(b) == 32
 }
 
-// ParseEnrollToken parses the text of a token and ignores surrounding white space. Errors wrap ErrMalformed or
-// ErrVersion and never contain the text.
+// ParseEnrollToken parses and validates the text form of a token, which is a version prefix followed by
+// base64url-encoded JSON. People paste tokens, so it ignores surrounding white space and also accepts a whole command
+// line that sets MUSTER_ENROLL_TOKEN. Errors wrap ErrMalformed or ErrVersion, and never contain the text, which is
+// secret.
 func ParseEnrollToken(text string) (EnrollToken, error) {
 	var t EnrollToken
 	if _, rest, ok := strings.Cut(text, " MUSTER_ENROLL_TOKEN="); ok { // the whole line of muster enroll-token create

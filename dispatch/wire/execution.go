@@ -20,8 +20,8 @@ const (
 // ExecuteCommand is the kind of execution whose payload is a Command.
 const ExecuteCommand = "command"
 
-// Execution offers an agent work that must not be done twice. The agent begins only with a Grant. The offer is repeated
-// until its outcome is recorded, so an outcome needs no receipt.
+// Execution offers an agent work that must not be done twice. The agent responds with a Claim, and only starts after it
+// receives a Grant. The offer is repeated until the outcome is recorded, so the outcome needs no receipt.
 type Execution struct {
 	ID      string          `json:"id"` // random
 	Kind    string          `json:"kind"`
@@ -44,7 +44,8 @@ type Claim struct {
 	At    time.Duration `json:"at"`    // by the machine's clock since boot
 }
 
-// Grant answers a Claim, which it repeats: the agent ignores a grant that has waited in a queue.
+// Grant is the response to a Claim. It repeats the claim, so that the agent can ignore a grant that was delayed in a
+// queue.
 type Grant struct {
 	Claim
 	Denied  bool   `json:"denied,omitempty"`

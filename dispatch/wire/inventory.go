@@ -46,8 +46,8 @@ type Document struct {
 	Refused    bool            `json:"refused,omitempty"` // the machine does not have or allow the command
 }
 
-// NativeDigests has the first digits of the digests of an agent's native documents. Those that are not known yet are
-// "".
+// NativeDigests holds abbreviated digests of an agent's built-in inventory documents. A digest is empty until the agent
+// knows it.
 type NativeDigests struct {
 	Facts    string `json:"facts,omitempty"`
 	Packages string `json:"packages,omitempty"`

@@ -43,15 +43,19 @@ func (c KeyChain) follow(key ed25519.PublicKey) ed25519.PublicKey {
 	return key
 }
 
-// OpenFromAgent is like Open, but also accepts a successor of the recorded key. It returns the key that has signed. The
-// caller must check that the body names the agent.
+// OpenFromAgent verifies an unencrypted message from an agent, and decodes its body into into. Unlike Open, it accepts
+// a signature by either the recorded key or a newer key that the message's KeyChain proves to be its successor. It
+// returns the key that signed the message.
+//
+// An agent can name any public key as its successor, including another agent's, so the caller must check that the body
+// names the expected agent.
 func OpenFromAgent(data []byte, kind Kind, recorded ed25519.PublicKey, into any) (ed25519.PublicKey, error) {
 	env, err := parse(data)
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", kind, err)
 	}
 
-	if env.Kind != kind || !kind.clear() {
+	if env.Kind != kind || !kind.isUnencrypted() {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
 

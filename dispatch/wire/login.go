@@ -11,9 +11,9 @@ import (
 // have agreed on a larger size, and the statement must fit into one frame.
 const maxLogin = 2048
 
-// SignLogin returns the statement that user sends as its AMQP password, as base64url text. counter must be
-// higher than in every earlier login. key is the agent's key, or that of the enrollment token while the agent
-// enrolls. It fails if the key has the wrong length or the user name is too long.
+// SignLogin returns the signed statement that user sends as its AMQP password, encoded as base64url. counter must be
+// higher than in every earlier login. key is the agent's key, or the enrollment token's key while the agent enrolls. It
+// fails if the key has the wrong length or the user name is too long.
 func SignLogin(user string, counter uint64, at time.Time, key ed25519.PrivateKey) (string, error) {
 	return Agent{Key: key}.SignLogin(user, counter, at)
 }
@@ -33,9 +33,9 @@ func (a Agent) SignLogin(user string, counter uint64, at time.Time) (string, err
 	return text, nil
 }
 
-// VerifyLogin verifies a statement of SignLogin: its signature by pub or a successor, its user, and that its time
-// differs from now by at most window. The caller must check that the counter has grown. Errors wrap ErrUser, ErrWindow
-// or an error of Open.
+// VerifyLogin verifies an AMQP password that was made by SignLogin. The statement must be signed by pub or a successor
+// of pub, must name user, and must be dated within window of now. To prevent replays, the caller must also check that
+// the counter has increased. Errors wrap ErrUser, ErrWindow or an error from Open.
 func VerifyLogin(user, password string, pub ed25519.PublicKey, now time.Time, window time.Duration) (Login, error) {
 	var login Login
 	if len(password) > maxLogin {

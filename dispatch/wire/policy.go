@@ -5,7 +5,8 @@ import "time"
 // KindPolicy is the kind of a Policy, which is signed with the organization's key.
 const KindPolicy Kind = "policy"
 
-// Policy tells an agent which drift to correct. It is no order: it is not stored, and is also sent to a paused host.
+// Policy tells an agent which drift to correct by itself. Unlike an order, it is not stored, and is also sent to a
+// paused host.
 type Policy struct {
 	Agent  string    `json:"agent"`
 	Epoch  uint64    `json:"epoch"` // Epoch and Index name the state that it was made from; the agent drops older policies
@@ -56,9 +57,10 @@ type Suspension struct {
 // PolicyStatus is what a heartbeat says about enforcement.
 type PolicyStatus struct {
 	Digest      string `json:"digest,omitempty"`      // of the agent's policy
-	Awaited     bool   `json:"awaited,omitempty"`     // the agent has got no policy on this connection
+	Awaited     bool   `json:"awaited,omitempty"`     // no policy has arrived on this connection yet
 	PausedUntil int64  `json:"pausedUntil,omitempty"` // of the agent's policy, in Unix nanoseconds
-	LocalPause  string `json:"localPause,omitempty"`  // describes a pause that was begun on the machine: one line of at most MaxProblem bytes
+	// LocalPause describes a pause that was started on the machine, in one line of at most MaxProblem bytes.
+	LocalPause string `json:"localPause,omitempty"`
 }
 
 // Correction says what the agent did about the drift of a resource. In a compliant Alert, the agent has corrected it.

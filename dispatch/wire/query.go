@@ -34,10 +34,11 @@ const (
 type Question struct {
 	Subject    Subject `json:"subject"`
 	Collection string  `json:"collection,omitempty"` // of the sensor
-	Name       string  `json:"name"`                 // absolute path of the file, or id of the sensor within its collection
-	Offset     int64   `json:"offset,omitempty"`     // of the part of the file, in bytes
-	Limit      int     `json:"limit,omitempty"`      // maximum length of the part in bytes, up to MaxPart
-	Steps      []byte  `json:"steps,omitempty"`      // of a preview, from Compress
+	// Name is the absolute path of the file, or the id of the sensor within its collection.
+	Name   string `json:"name"`
+	Offset int64  `json:"offset,omitempty"` // of the part of the file, in bytes
+	Limit  int    `json:"limit,omitempty"`  // maximum length of the part in bytes, up to MaxPart
+	Steps  []byte `json:"steps,omitempty"`  // of a preview, from Compress
 
 	Stream *StreamRequest `json:"stream,omitempty"`
 }
@@ -67,7 +68,8 @@ type Answer struct {
 	Part  []byte          `json:"part,omitempty"`  // of a file
 	Size  int64           `json:"size,omitempty"`  // current size of the file; 0 for files of /proc
 	End   bool            `json:"end,omitempty"`   // Part reaches the end of the file
-	Tag   string          `json:"tag,omitempty"`   // changes with the file, like an HTTP ETag: do not combine parts with different tags
+	// Tag changes whenever the file does, like an HTTP ETag. Parts with different tags must not be combined.
+	Tag string `json:"tag,omitempty"`
 }
 
 // SealedAnswer carries an encrypted Answer.

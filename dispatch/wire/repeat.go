@@ -16,8 +16,9 @@ type Repeat struct {
 	Age    time.Duration `json:"age"`    // Presence.Age
 }
 
-// PeekHeartbeat returns the age in a heartbeat, and a digest of all else but its signature. Nothing is verified. The
-// digest is "" if data is no heartbeat.
+// PeekHeartbeat returns the age in a heartbeat, and a digest of the heartbeat without its age and signature. Two
+// heartbeats with the same digest therefore report the same status. Nothing is verified. The digest is "" if data is
+// not a heartbeat.
 func PeekHeartbeat(data []byte) (digest string, age time.Duration) {
 	env, err := parse(data)
 	if err != nil || env.Kind != KindPresence {

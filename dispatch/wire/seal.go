@@ -24,16 +24,18 @@ func (k OrganizationKeys) Equal(o OrganizationKeys) bool {
 
 // SealingKey is a public key that an agent wants its messages encrypted for.
 type SealingKey struct {
-	Public []byte `json:"public"`           // X25519
-	Serial uint64 `json:"serial,omitempty"` // rises with each key of the agent, so that a replayed heartbeat cannot bring an old key back
+	Public []byte `json:"public"` // X25519
+	// Serial increases with each key of the agent, so that a replayed heartbeat cannot restore an old key.
+	Serial uint64 `json:"serial,omitempty"`
 }
 
 // KeyStatus is the part of a heartbeat that says which keys an agent uses.
 type KeyStatus struct {
 	Organization OrganizationKeys `json:"organization"`
 	Sealing      SealingKey       `json:"sealing"`
-	Unconfirmed  bool             `json:"unconfirmed,omitempty"` // the agent keeps its previous key until it gets a KeyAnswer with this one
-	CA           string           `json:"ca,omitempty"`          // SHA-256 of the CA that it pins, hexadecimal
+	// Unconfirmed is set until a KeyAnswer confirms Sealing. Until then, the agent also keeps its previous key.
+	Unconfirmed bool   `json:"unconfirmed,omitempty"`
+	CA          string `json:"ca,omitempty"` // SHA-256 of the CA that it pins, hexadecimal
 }
 
 // KeyAnswer is the body of KindSealingKey, the response to a KeyStatus. Each request in it names what it replaces, so a
@@ -46,26 +48,26 @@ type KeyAnswer struct {
 	NewCA   []byte            `json:"newCA,omitempty"`   // DER
 }
 
-// Orchestrator seals the messages of an organization for one agent, and opens those of the agent. It is safe for
-// concurrent use.
+// Orchestrator seals (signs and encrypts) an organization's messages to one agent, and opens that agent's messages. It
+// is safe for concurrent use.
 type Orchestrator struct {
 	Key         ed25519.PrivateKey
-	SealingKeys []*ecdh.PrivateKey // each of them opens
+	SealingKeys []*ecdh.PrivateKey // all are tried for decryption
 	// Succession, from SignSuccession, leads an agent with earlier keys to Key. It is nil if the agent has the current
 	// ones.
 	Succession []byte
 
-	AgentID         string            // "": that of AgentKey
+	AgentID         string            // if empty, it is derived from AgentKey
 	AgentKey        ed25519.PublicKey // opens messages that it or a successor has signed
 	AgentSealingKey []byte
 }
 
-// Agent seals the messages of an agent, and opens those of its organization.
+// Agent seals (signs and encrypts) an agent's messages, and opens the messages from its organization.
 type Agent struct {
-	ID           string   // "": that of Key
+	ID           string   // if empty, it is derived from Key
 	Chain        KeyChain // leads to Key
 	Key          ed25519.PrivateKey
-	SealingKeys  []*ecdh.PrivateKey // each of them opens
+	SealingKeys  []*ecdh.PrivateKey // all are tried for decryption
 	Organization OrganizationKeys
 }
 
@@ -81,8 +83,8 @@ type sealedHeader struct {
 	Succession []byte `json:"succession,omitempty"` // from an agent: its KeyChain
 }
 
-// address is what both the signature and the encryption of a message are bound to. So the receiver of a message cannot
-// pass it on to another agent, and nobody can send it back or give it another kind.
+// address is the context that both the signature and the encryption of a message cover. It prevents a receiver from
+// passing the message on to another agent, and anybody from sending it back or changing its kind.
 type address struct {
 	kind             Kind
 	agent, direction string
@@ -92,7 +94,7 @@ func (a address) info() []byte {
 	return []byte("muster-sealed-v1\x00" + string(a.kind) + "\x00" + a.agent + "\x00" + a.direction + "\x00")
 }
 
-// SignSuccession returns the statement that keys replace those of the earlier signing key.
+// SignSuccession returns a statement, signed with an earlier signing key, that keys are the organization's new keys.
 func SignSuccession(earlier ed25519.PrivateKey, keys OrganizationKeys) ([]byte, error) {
 	return Sign(kindSuccession, earlier, keys)
 }
@@ -132,9 +134,9 @@ func (a Agent) Seal(kind Kind, body any) ([]byte, error) {
 	return seal(address{kind, a.id(), fromAgent}, a.Key, a.Organization.Sealing, a.Chain, body)
 }
 
-// Open decrypts and verifies a message of the organization, and decodes its body. It returns the keys to use from now
-// on: those of a succession in the message that the trusted key has signed, or else a.Organization. Errors are those of
-// Orchestrator.Open.
+// Open decrypts and verifies a message from the organization, and decodes its body. It returns the keys that the agent
+// should trust from now on. These are a.Organization, unless the message carries newer keys that the trusted key has
+// signed. It returns the same errors as Orchestrator.Open.
 func (a Agent) Open(data []byte, kind Kind, into any) (OrganizationKeys, error) {
 	at := address{kind, a.id(), toAgent}
 	keys := a.Organization
@@ -185,7 +187,9 @@ func seal(at address, key ed25519.PrivateKey, receiver, succession []byte, body 
 	return envelope{Version: Version, Kind: at.kind, Key: at.agent, Sealed: encrypted}.encode()
 }
 
-// decrypt returns the parts of a sealed envelope. It does not check the signature.
+// decrypt decrypts an envelope of the kind in at, and returns the signature header and the body. It tries each of keys,
+// because several are valid during a key rotation. It refuses unencrypted messages, and the error wraps ErrSealed if no
+// key fits. The caller must verify the signature.
 func decrypt(data []byte, at address, keys []*ecdh.PrivateKey) (header sealedHeader, body []byte, err error) {
 	env, err := parse(data)
 	switch {

@@ -88,7 +88,7 @@ func Sign(kind Kind, key ed25519.PrivateKey, body any) ([]byte, error) {
 // Sign is like the function Sign, for an agent that may have replaced its key. OpenFromAgent opens the envelope.
 func (a Agent) Sign(kind Kind, body any) ([]byte, error) {
 	key := a.Key
-	if !kind.clear() {
+	if !kind.isUnencrypted() {
 		return nil, fmt.Errorf("sign %s: %w: it must be encrypted", kind, ErrKind)
 	}
 
@@ -134,7 +134,7 @@ func verify(data []byte, kind Kind, pub ed25519.PublicKey) ([]byte, error) {
 		return nil, fmt.Errorf("open %s: %w", kind, err)
 	}
 
-	if env.Kind != kind || !kind.clear() {
+	if env.Kind != kind || !kind.isUnencrypted() {
 		return nil, fmt.Errorf("open %s: %w: %.32q", kind, ErrKind, env.Kind)
 	}
 

@@ -30,8 +30,9 @@ type StreamRequest struct {
 	Params  json.RawMessage `json:"params,omitempty"` // defined by the purpose
 	Agent   string          `json:"agent"`            // id of the agent that may serve it
 	StreamHello
-	Addresses []string `json:"addresses,omitempty"` // HOST:PORT of nodes; none means those of the agent's bus
-	CA        string   `json:"ca"`                  // SHA-256 of the CA that the nodes present, hexadecimal
+	// Addresses lists the nodes to dial, as HOST:PORT. If it is empty, the agent dials the addresses of its bus.
+	Addresses []string `json:"addresses,omitempty"`
+	CA        string   `json:"ca"` // SHA-256 of the CA that the nodes present, hexadecimal
 }
 
 // LibvirtParams are the Params of PurposeLibvirt.

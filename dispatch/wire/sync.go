@@ -20,16 +20,19 @@ type SyncRequest struct {
 // SyncState answers a SyncRequest: it lists the orders that the agent has accepted above a sequence. The
 // agent sends it once for each request; the orchestrator repeats the request.
 type SyncState struct {
-	Agent       string      `json:"agent"`
-	Epoch       uint64      `json:"epoch"`                 // of the request
-	Above       uint64      `json:"above"`                 // of the request
-	Journal     string      `json:"journal"`               // id of the agent's journal; it changes if the journal is lost
-	Floor       uint64      `json:"floor"`                 // finished orders up to this sequence may be missing
-	Highest     uint64      `json:"highest"`               // sequence of the highest accepted order
-	Before      string      `json:"before"`                // digest of the orders that finished before the first one in Orders
-	Digest      string      `json:"digest"`                // digest of all finished orders
-	Orders      []HeldOrder `json:"orders"`                // finished ones first
-	AlertsReset uint64      `json:"alertsReset,omitempty"` // the agent reports drift from alerts up to this sequence again; 0: it cannot
+	Agent   string `json:"agent"`
+	Epoch   uint64 `json:"epoch"`   // of the request
+	Above   uint64 `json:"above"`   // of the request
+	Journal string `json:"journal"` // id of the agent's journal; it changes if the journal is lost
+	Floor   uint64 `json:"floor"`   // finished orders up to this sequence may be missing
+	Highest uint64 `json:"highest"` // sequence of the highest accepted order
+	// Before is the digest of the orders that finished before the first one in Orders.
+	Before string      `json:"before"`
+	Digest string      `json:"digest"` // digest of all finished orders
+	Orders []HeldOrder `json:"orders"` // finished ones first
+	// AlertsReset is the sequence of the last alert whose drift the agent is going to report again. It is 0 if the agent
+	// cannot do that.
+	AlertsReset uint64 `json:"alertsReset,omitempty"`
 }
 
 // HeldOrder is an order that the agent has accepted.
@@ -170,21 +173,31 @@ func (s *SyncState) Validate() error {
 	}
 
 	for _, h := range s.Orders {
-		if h.ID == "" || h.ChangeNum < 0 || len(h.Steps) == 0 || len(h.Steps) > maxHeldSteps || h.Sequence > s.Highest {
-			return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d",
-				ErrMalformed, h.ID, len(h.Steps), h.Sequence)
+		if err := h.validate(s.Highest); err != nil {
+			return err
 		}
+	}
 
-		for _, o := range []byte(h.Steps) {
-			switch Outcome(o) {
-			case OutcomeOK, OutcomeChanged, OutcomeError, OutcomeInterrupted, OutcomeSkipped:
-			case OutcomePending:
-				if h.Done {
-					return fmt.Errorf("sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
-				}
-			default:
-				return fmt.Errorf("sync state: %w: unknown outcome %q", ErrMalformed, o)
+	return nil
+}
+
+// validate checks one order of a SyncState whose highest sequence is highest.
+func (h HeldOrder) validate(highest uint64) error {
+	hasValidLength := len(h.Steps) > 0 && len(h.Steps) <= maxHeldSteps
+	if h.ID == "" || h.ChangeNum < 0 || !hasValidLength || h.Sequence > highest {
+		return fmt.Errorf("sync state: %w: order %.40q has %d steps and sequence %d",
+			ErrMalformed, h.ID, len(h.Steps), h.Sequence)
+	}
+
+	for _, o := range []byte(h.Steps) {
+		switch Outcome(o) {
+		case OutcomeOK, OutcomeChanged, OutcomeError, OutcomeInterrupted, OutcomeSkipped:
+		case OutcomePending:
+			if h.Done {
+				return fmt.Errorf("sync state: %w: order %.40q is done but has a pending step", ErrMalformed, h.ID)
 			}
+		default:
+			return fmt.Errorf("sync state: %w: unknown outcome %q", ErrMalformed, o)
 		}
 	}
 

@@ -1,6 +1,8 @@
-// Package wire defines the messages between the orchestrator and the agents. They are versioned, signed and,
-// but for logins, enrollments and heartbeats, encrypted. They are the same on the embedded hub and on RabbitMQ.
-// Agents import this package, so it imports nothing of the server.
+// Package wire defines the messages between the orchestrator and the agents.
+//
+// All messages are versioned and signed. They are also encrypted, except for logins, enrollment requests, introductions
+// and heartbeats. The format is the same on the embedded hub and on RabbitMQ. Agents import this package, so it must
+// not import any server code.
 package wire
 
 import (
@@ -43,8 +45,8 @@ const (
 	KindLogin  Kind = "login"
 )
 
-// clear reports whether messages of this kind are only signed.
-func (k Kind) clear() bool {
+// isUnencrypted reports whether messages of this kind are only signed.
+func (k Kind) isUnencrypted() bool {
 	return k == KindLogin || k == KindEnroll || k == KindPresence || k == kindSuccession || k == KindIntroduction
 }
 
@@ -61,7 +63,8 @@ type Order struct {
 	ChangeID  string    `json:"changeId"`
 	Cancel    bool      `json:"cancel,omitempty"` // start no further step, even if the order is new to the agent
 	Catalogs  []Catalog `json:"catalogs"`
-	Contents  []Content `json:"contents,omitempty"` // of catalogs and files, if they are small; the agent requests the others
+	// Contents holds the catalogs and files if they are small. Otherwise the agent fetches them.
+	Contents []Content `json:"contents,omitempty"`
 }
 
 // Steps returns the number of steps of an order.
@@ -86,26 +89,36 @@ type Step struct {
 	Collection  string          `json:"collection"`
 	Resource    string          `json:"resource"` // id within the collection, such as a path or a package name
 	Verb        Verb            `json:"verb"`
-	Want        json.RawMessage `json:"want,omitempty"`       // desired state, for VerbApply
-	Content     string          `json:"content,omitempty"`    // SHA-256 of a file's desired content; "" if Want says it
-	Action      string          `json:"action,omitempty"`     // for VerbAct: "restart", "reload", "try-restart", "try-reload", "run"
-	Args        json.RawMessage `json:"args,omitempty"`       // for VerbAct
-	Restart     []int           `json:"restart,omitempty"`    // for services: restart if one of these steps of the catalog, from 0, changed something
-	Notifies    []string        `json:"notifies,omitempty"`   // notifications that become due if the step changes the machine
-	Handles     string          `json:"handles,omitempty"`    // for VerbAct: the notification that stays due until this action succeeds
-	IfNotified  bool            `json:"ifNotified,omitempty"` // for VerbAct: do nothing unless that notification is due
-	Monitor     *bool           `json:"monitor,omitempty"`    // true: start watching for drift; false: stop; nil: leave as it is
-	Watch       json.RawMessage `json:"watch,omitempty"`      // state to watch for, if it is not Want
-	Purge       bool            `json:"purge,omitempty"`      // for VerbRelease: also remove what was there before
-	Dropped     bool            `json:"dropped,omitempty"`    // for VerbRelease: an edit has dropped the resource, so access that it revoked stays revoked
-	Successor   string          `json:"successor,omitempty"`  // for VerbRelease: COLLECTION/RESOURCE of a later apply; unless that succeeds, the resource is put back
-	Risky       *Risky          `json:"risky,omitempty"`
-	Origin      Origin          `json:"origin"`
-	Fail        string          `json:"fail,omitempty"` // if set, the step fails with this text: its template could not be rendered
+	Want        json.RawMessage `json:"want,omitempty"`    // desired state, for VerbApply
+	Content     string          `json:"content,omitempty"` // SHA-256 of a file's desired content; "" if Want says it
+	// Action is what VerbAct does: "restart", "reload", "try-restart", "try-reload" or "run".
+	Action string          `json:"action,omitempty"`
+	Args   json.RawMessage `json:"args,omitempty"` // for VerbAct
+	// Restart lists steps of the same catalog, counted from 0. The service is restarted if any of them changed something.
+	Restart []int `json:"restart,omitempty"`
+	// Notifies lists the notifications that become due if the step changes the machine.
+	Notifies []string `json:"notifies,omitempty"`
+	// Handles, for VerbAct, names the notification that stays due until this action succeeds.
+	Handles    string `json:"handles,omitempty"`
+	IfNotified bool   `json:"ifNotified,omitempty"` // for VerbAct: do nothing unless that notification is due
+	// Monitor starts (true) or stops (false) watching the resource for drift. Nil changes nothing.
+	Monitor *bool           `json:"monitor,omitempty"`
+	Watch   json.RawMessage `json:"watch,omitempty"` // state to watch for, if it is not Want
+	Purge   bool            `json:"purge,omitempty"` // for VerbRelease: also remove what was there before
+	// Dropped, for VerbRelease, means that an edit removed the resource. Any access that the resource revoked then stays
+	// revoked.
+	Dropped bool `json:"dropped,omitempty"`
+	// Successor, for VerbRelease, names a later apply step as COLLECTION/RESOURCE. If that step does not succeed, the
+	// released resource is restored.
+	Successor string `json:"successor,omitempty"`
+	Risky     *Risky `json:"risky,omitempty"`
+	Origin    Origin `json:"origin"`
+	// Fail, if set, makes the step fail with this message, because its template could not be rendered.
+	Fail string `json:"fail,omitempty"`
 }
 
-// Risky marks a step. If the step changes something, its whole order is undone unless the check passes and the agent
-// reaches the bus again.
+// Risky marks a step as dangerous. If the step changes something, its whole order is rolled back unless the check
+// passes and the agent can still reach the bus.
 type Risky struct {
 	Timeout int      `json:"timeout"`         // seconds
 	Check   []string `json:"check,omitempty"` // program and arguments
@@ -143,8 +156,11 @@ const (
 	StatusOK          Status = "ok"
 	StatusError       Status = "error"
 	StatusInterrupted Status = "interrupted" // cut off, and its effect cannot be checked
-	StatusUndone      Status = "undone"      // part of a risky order that was undone, whose first step says why; or a release that was put back
 	StatusSkipped     Status = "skipped"     // not started, because an earlier step failed or the change was canceled
+
+	// StatusUndone marks a release that was reverted, or a step of a risky order that was rolled back. The first step of
+	// such an order has the reason.
+	StatusUndone Status = "undone"
 )
 
 // StepResult is the outcome of one step.
@@ -163,18 +179,20 @@ type StepTime struct {
 	Ended   int64 `json:"ended"`
 }
 
-// MaxStepTimes is for how many steps of an order times are reported.
+// MaxStepTimes is the maximum number of steps per order whose times are reported.
 const MaxStepTimes = 64
 
 // Result reports the outcomes of an order's steps. The agent repeats the final one until a Receipt contains its
 // Sequence.
 type Result struct {
-	Agent    string       `json:"agent"`
-	Order    string       `json:"order"`
-	Sequence uint64       `json:"sequence,omitempty"` // counts the agent's final results and alerts; never reused. 0: the order is still running
-	Outcomes string       `json:"outcomes"`           // one Outcome for each step
-	Details  []StepResult `json:"details,omitempty"`  // of the steps with an error or an output
-	Times    []StepTime   `json:"times,omitempty"`    // of the first MaxStepTimes steps that changed something or failed
+	Agent string `json:"agent"`
+	Order string `json:"order"`
+	// Sequence numbers the agent's final results and alerts, and is never reused. It is 0 while the order is still
+	// running.
+	Sequence uint64       `json:"sequence,omitempty"`
+	Outcomes string       `json:"outcomes"`          // one Outcome for each step
+	Details  []StepResult `json:"details,omitempty"` // of the steps with an error or an output
+	Times    []StepTime   `json:"times,omitempty"`   // of the first MaxStepTimes steps that changed something or failed
 	At       time.Time    `json:"at"`
 }
 
@@ -236,13 +254,15 @@ type Enroll struct {
 	Key        ed25519.PublicKey `json:"key"`        // the agent's
 	SealingKey []byte            `json:"sealingKey"` // X25519 public key, to encrypt for the agent
 	Proof      []byte            `json:"proof"`
-	Trusted    OrganizationKeys  `json:"trusted"` // those of the token
+	Trusted    OrganizationKeys  `json:"trusted"` // the keys in the token
 	Name       string            `json:"name"`    // requested host name
 	Facts      map[string]string `json:"facts,omitempty"`
 	Inventory  json.RawMessage   `json:"inventory,omitempty"` // the document of CommandFacts
 	ReplyTo    string            `json:"replyTo"`             // queue for the Welcome or the Refusal
-	Again      bool              `json:"again,omitempty"`     // enroll nothing, only answer whether the agent was deleted and its machine may enroll again
-	At         time.Time         `json:"at"`
+	// Again means that nothing is to be enrolled. The machine only asks whether its agent was deleted and it may enroll
+	// again.
+	Again bool      `json:"again,omitempty"`
+	At    time.Time `json:"at"`
 }
 
 // Welcome accepts an enrollment. Repeating the enrollment returns the same Welcome.

@@ -25,7 +25,7 @@ func TestForgottenMachineReturnsWithNewToken(t *testing.T) {
 	r.waitState("web1", model.HostReady)
 	r.muster("machine", "forget", "web1", "-O", r.site.Org, "-E", r.site.Env)
 	err = poll.Wait(r.ctx, "the agent to say what to do", limit, func(context.Context) (bool, error) {
-		return strings.Contains(a.Tail(), "give the agent a new enrollment token"), nil
+		return strings.Contains(a.Tail(), "configure the agent with a new enrollment token"), nil
 	})
 	if err != nil {
 		t.Fatal(err)

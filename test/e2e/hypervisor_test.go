@@ -131,11 +131,11 @@ func TestMemberReachesNoFileOfTheHypervisor(t *testing.T) {
 	anna := *r
 	anna.login = []string{"MUSTER_USER=anna", "MUSTER_PASSWORD_FILE=" + password}
 	anna.refused("setting set image "+secret+" --host web1", "only a distribution")
-	anna.refused("setting set libvirt.connectUrl lxc:///system --host web1", "only an administrator of the site")
+	anna.refused("setting set libvirt.connectUrl lxc:///system --host web1", "only a cluster administrator")
 
 	r.run("group add admin anna --no-environment")
-	anna.refused("platform create mine --driver libvirt", "only an administrator of the site")
-	anna.refused("file upload libvirt.domain.fmt "+password+" --platform vms", "only an administrator of the site")
+	anna.refused("platform create mine --driver libvirt", "only a cluster administrator")
+	anna.refused("file upload libvirt.domain.fmt "+password+" --platform vms", "only a cluster administrator")
 	anna.run("setting set image " + secret + " --distribution os")
 	anna.refused("machine provision web1", "an administrator of the site must set it")
 	anna.run("setting set image " + secret + " --environment " + r.site.Env)

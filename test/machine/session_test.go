@@ -256,7 +256,7 @@ func (r *sessionRig) checkRights() {
 	r.client("muster host session play "+id+" "+user, 77, "group admin")
 	r.client("MUSTER_ENVIRONMENT= muster group remove users uwe", 0)
 	removed := time.Now()
-	shell.expect("lost the right")
+	shell.expect("lost the permission")
 	r.t.Logf("the session ended %s after the user was removed", time.Since(removed))
 	r.waitSh("! pgrep -f '^sleep (1234|4321)|^-bash'; test ! -e /reached")
 	r.contains(r.muster("log", "audit", "--actor", "uwe", "-o", "json"), "session "+id+" as deploy")

@@ -1,5 +1,5 @@
-// Package rabbitauth lets RabbitMQ use the policy of package bus, through its plugin
-// rabbitmq_auth_backend_http. It is a package of its own so that agents contain no HTTP server.
+// Package rabbitauth lets RabbitMQ enforce the access policy of package bus, through the plugin
+// rabbitmq_auth_backend_http. It is a separate package so that agents do not link an HTTP server.
 package rabbitauth
 
 import (
@@ -15,69 +15,82 @@ import (
 // maxForm is the maximum size of a request's body in bytes.
 const maxForm = 16 << 10
 
-// Handler answers the requests of the plugin: POST /user, /vhost, /resource and /topic. Use http.StripPrefix
-// to mount it below a path. Only the broker should be able to reach it, as it tells anyone whether a password
-// is valid. log may be nil.
+// Handler serves the plugin's requests: POST /user, /vhost, /resource and /topic. Use http.StripPrefix to mount it
+// below a path. Only the broker should be able to reach it, because it tells any caller whether a password is valid.
+// log may be nil.
 func Handler(policy *bus.Policy, log *slog.Logger) http.Handler {
 	if log == nil {
 		log = slog.New(slog.DiscardHandler)
 	}
 
-	mux := http.NewServeMux()
 	bounds := limits.Default()
+	b := &backend{policy: policy, log: log, queues: limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken)}
 
-	// That machines declare to enroll, by token.
-	queues := limits.NewRates(bounds.LoginsPerUser, bounds.ConnectionsPerToken)
-	handle := func(pattern string, allowed func(r *http.Request) bool) {
-		mux.HandleFunc("POST "+pattern, func(w http.ResponseWriter, r *http.Request) {
-			r.Body = http.MaxBytesReader(w, r.Body, maxForm)
-			if err := r.ParseForm(); err != nil {
-				http.Error(w, "the body is not a form, or too large", http.StatusBadRequest)
-				return
-			}
-
-			if declares(r) && queues.Take(r.PostForm.Get("username"), 1) > 0 {
-				// RabbitMQ refuses the declaration, but does not remember that for its next attempt.
-				http.Error(w, "too many queues of this user", http.StatusTooManyRequests)
-				return
-			}
-
-			text := "deny"
-			if allowed(r) {
-				text = "allow"
-			}
-
-			w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-			if _, err := io.WriteString(w, text); err != nil {
-				log.DebugContext(r.Context(), "answer to RabbitMQ not sent", "error", err)
-			}
-		})
-	}
-
-	handle("/user", func(r *http.Request) bool {
-		_, err := policy.AuthenticateRepeated(r.Context(), r.PostForm.Get("username"), r.PostForm.Get("password"))
-		switch {
-		case errors.Is(err, bus.ErrLogin):
-			log.WarnContext(r.Context(), "bus login refused", "error", err)
-		case err != nil:
-			log.ErrorContext(r.Context(), "bus login not checked", "error", err)
-		}
-
-		return err == nil
-	})
-
-	handle("/vhost", func(r *http.Request) bool {
-		_, ok := identity(r)
-		return ok && r.PostForm.Get("vhost") == "/"
-	})
-
-	handle("/resource", func(r *http.Request) bool { return allow(r, bus.Resource(r.PostForm.Get("resource"))) })
-	handle("/topic", func(r *http.Request) bool { return allow(r, bus.ResourceTopic) })
+	mux := http.NewServeMux()
+	mux.Handle("POST /user", b.handler(b.canLogIn))
+	mux.Handle("POST /vhost", b.handler(canUseVhost))
+	mux.Handle("POST /resource", b.handler(canUseResource))
+	mux.Handle("POST /topic", b.handler(canUseTopic))
 	return mux
 }
 
-// declares reports whether r asks if a user may declare a queue.
-func declares(r *http.Request) bool {
+// backend holds the state that the endpoints share.
+type backend struct {
+	policy *bus.Policy
+	log    *slog.Logger
+	queues *limits.Rates // queue declarations by user, which RabbitMQ itself does not limit
+}
+
+// handler returns an endpoint that parses the plugin's form, and responds with "allow" or "deny" as isAllowed decides.
+func (b *backend) handler(isAllowed func(r *http.Request) bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		r.Body = http.MaxBytesReader(w, r.Body, maxForm)
+		if err := r.ParseForm(); err != nil {
+			http.Error(w, "the body is not a form, or too large", http.StatusBadRequest)
+			return
+		}
+
+		if isQueueDeclaration(r) && b.queues.Take(r.PostForm.Get("username"), 1) > 0 {
+			// RabbitMQ would cache "deny". It does not cache an error, so the machine can try again.
+			http.Error(w, "too many queues of this user", http.StatusTooManyRequests)
+			return
+		}
+
+		verdict := "deny"
+		if isAllowed(r) {
+			verdict = "allow"
+		}
+
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		if _, err := io.WriteString(w, verdict); err != nil {
+			b.log.DebugContext(r.Context(), "answer to RabbitMQ not sent", "error", err)
+		}
+	}
+}
+
+func (b *backend) canLogIn(r *http.Request) bool {
+	_, err := b.policy.AuthenticateRepeated(r.Context(), r.PostForm.Get("username"), r.PostForm.Get("password"))
+	switch {
+	case errors.Is(err, bus.ErrLogin):
+		b.log.WarnContext(r.Context(), "bus login refused", "error", err)
+	case err != nil:
+		b.log.ErrorContext(r.Context(), "bus login not checked", "error", err)
+	}
+
+	return err == nil
+}
+
+func canUseVhost(r *http.Request) bool {
+	_, ok := identity(r)
+	return ok && r.PostForm.Get("vhost") == "/"
+}
+
+func canUseResource(r *http.Request) bool { return allow(r, bus.Resource(r.PostForm.Get("resource"))) }
+
+func canUseTopic(r *http.Request) bool { return allow(r, bus.ResourceTopic) }
+
+// isQueueDeclaration reports whether r asks if a user may declare a queue.
+func isQueueDeclaration(r *http.Request) bool {
 	return r.PostForm.Get("resource") == string(bus.ResourceQueue) && r.PostForm.Get("permission") == string(bus.Configure)
 }
 

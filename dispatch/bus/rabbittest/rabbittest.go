@@ -24,6 +24,7 @@ const binDir = "/usr/lib/rabbitmq/bin"
 
 const password = "only-for-this-test"
 
+// Broker is a RabbitMQ server that runs for the duration of a test.
 type Broker struct {
 	URL      string // for the orchestrator, with user and password
 	AgentURL string // for agents, without a user
@@ -74,7 +75,8 @@ func Start(t testing.TB, auth http.Handler) *Broker {
 	return StartAt(t, Options{Auth: web.URL})
 }
 
-// StartAt is Start with options.
+// StartAt starts a RabbitMQ server with its own temporary directory and free ports, and waits until it accepts logins.
+// The server is stopped and its directory removed when the test ends. If RabbitMQ is not installed, see Need.
 func StartAt(t testing.TB, o Options) *Broker {
 	t.Helper()
 	Need(t)

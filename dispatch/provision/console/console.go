@@ -1,7 +1,8 @@
-// Package console records the serial output of machines in the leader's memory.
+// Package console records the serial console output of machines in the leader's memory.
 //
-// A console allows one reader and costs a connection. So it is recorded only while a driver works on the machine or
-// somebody reads it, and for a while afterwards. Secrets are masked before output is kept.
+// A console allows only one reader and needs its own connection. It is therefore recorded only while a driver works on
+// the machine or a user reads the output, and for a short time afterwards. Secrets are masked before any output is
+// stored.
 package console
 
 import (
@@ -64,7 +65,9 @@ func New(local func() *state.View, machines Machines) *Recorder {
 	return &Recorder{local: local, machines: machines, asked: make(chan struct{}, 1), recordings: map[string]*recording{}}
 }
 
-// Run records until ctx ends and all consoles are closed.
+// Run manages the recordings until ctx ends and all consoles are closed. Each round marks the machines with open
+// provisioning work as needed, and then starts and stops recordings accordingly. A round runs when the state changes or
+// a reader asks for a console, and also periodically so that unused recordings stop.
 func (r *Recorder) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -90,11 +93,12 @@ func (r *Recorder) Run(ctx context.Context) {
 		}
 
 		cancel()
-		pause(ctx, flushEvery) // many machines change the state many times a second
+		pause(ctx, flushInterval) // many machines change the state many times a second
 	}
 }
 
-// need returns the recording of a machine, and keeps it running. Error: Conflict.
+// need returns the recording of a machine, creating it if necessary, and keeps it running for another linger period. It
+// returns Conflict if the machine has no console.
 func (r *Recorder) need(view state.Reader, i *model.InstanceRow) (*recording, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,7 +131,12 @@ func (r *Recorder) outputter(view state.Reader, i *model.InstanceRow) (drivers.O
 	return out, call, nil
 }
 
-// startAndStop runs the recordings that are needed, and deletes those of deleted machines and the oldest idle ones.
+// startAndStop starts the recordings that were needed within the linger period, and stops the others. A stopped
+// recording keeps its output, but only the maxIdle most recent ones are retained. Recordings of deleted machines are
+// discarded.
+//
+// Each organization may have maxRunning open consoles. Beyond maxUnasked, a console is only opened if a user is reading
+// it, which reserves capacity for users during a large provisioning.
 func (r *Recorder) startAndStop(ctx context.Context, ws *state.WatchSet, wg *sync.WaitGroup) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -194,23 +203,28 @@ func last(text []byte, n int) []byte {
 	return text
 }
 
-// Read returns the output of a host's machine after a cursor, and the cursor after that. For an unknown cursor, such as
-// one of another leader, it returns all that is kept. Errors: NotFound, Conflict (the machine has no console).
+// Read returns the console output of a host's machine that follows the cursor after, and the cursor for the next call.
+// With an unknown cursor, such as one from another leader, it returns all the output that it has. Reading also starts
+// the recording, or keeps it running.
+//
+// It returns NotFound if the host has no machine, and Conflict if the machine has no console or the console cannot be
+// opened.
 func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 	view := r.local()
-	i, ok := state.Get[model.InstanceRow](view, hostID)
+	instance, ok := state.Get[model.InstanceRow](view, hostID)
 	if !ok {
 		return "", "", model.Errorf(model.NotFound, "the host no longer has a machine")
 	}
 
-	w, working := state.Get[model.MachineWork](view, i.ID)
-	failed := working && w.Console != ""
-	rec, err := r.need(view, i)
-	if err != nil && !failed {
-		return "", "", err
-	}
+	work, working := state.Get[model.MachineWork](view, instance.ID)
+	hasSavedOutput := working && work.Console != ""
+	rec, err := r.need(view, instance)
+	if err != nil {
+		if !hasSavedOutput {
+			return "", "", err
+		}
 
-	if err != nil { // there is only the installer's log
+		// There is no console, but the installer's saved log can still be shown.
 		rec = &recording{id: "log"}
 	}
 
@@ -219,36 +233,56 @@ func (r *Recorder) Read(hostID, after string) (text, cursor string, err error) {
 
 	rec.read = time.Now()
 	if rec.stop == nil {
+		// The recording is not running, so wake Run to start it.
 		select {
 		case r.asked <- struct{}{}:
 		default:
 		}
 	}
 
-	if failed && w.Console != rec.failure {
-		rec.failure = w.Console
-		if !bytes.Contains(rec.text, []byte(w.Console)) {
-			when := "provisioning failed"
-			if !w.Failed {
-				when = "the installer asked"
-			}
-
-			rec.add("\n--- saved when " + when + " ---\n" + w.Console)
-		}
+	if hasSavedOutput {
+		rec.addSavedOutput(work)
 	}
 
-	if len(rec.text) == 0 && rec.err != nil && !working && i.State == model.InstanceRunning {
+	if len(rec.text) == 0 && rec.err != nil && !working && instance.State == model.InstanceRunning {
 		return "", "", model.Errorf(model.Conflict, "the console of the machine cannot be read: %v", rec.err)
 	}
 
-	end := rec.dropped + len(rec.text)
-	unread := rec.text
-	id, number, _ := strings.Cut(after, "-")
-	if at, err := strconv.Atoi(number); err == nil && id == rec.id && at >= 0 && at <= end {
-		unread = last(rec.text, end-at)
+	text, cursor = rec.textAfter(after)
+	return text, cursor, nil
+}
+
+// addSavedOutput appends the output that was committed when provisioning failed or the installer asked a question,
+// unless the recording already contains it. That output survives a change of leader, unlike the recording.
+func (rec *recording) addSavedOutput(work *model.MachineWork) {
+	if work.Console == rec.failure {
+		return
 	}
 
-	return string(unread), rec.id + "-" + strconv.Itoa(end), nil
+	rec.failure = work.Console
+	if bytes.Contains(rec.text, []byte(work.Console)) {
+		return
+	}
+
+	when := "provisioning failed"
+	if !work.Failed {
+		when = "the installer asked"
+	}
+
+	rec.add("\n--- saved when " + when + " ---\n" + work.Console)
+}
+
+// textAfter returns the output that follows a cursor, and the cursor for its end. A cursor consists of the recording's
+// id and a byte offset. For an invalid cursor, all output is returned.
+func (rec *recording) textAfter(cursor string) (text, next string) {
+	end := rec.dropped + len(rec.text)
+	unread := rec.text
+	id, number, _ := strings.Cut(cursor, "-")
+	if offset, err := strconv.Atoi(number); err == nil && id == rec.id && offset >= 0 && offset <= end {
+		unread = last(rec.text, end-offset)
+	}
+
+	return string(unread), rec.id + "-" + strconv.Itoa(end)
 }
 
 // Tail returns the end of the output of a machine, "" if there is none.

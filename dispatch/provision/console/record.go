@@ -12,17 +12,17 @@ import (
 )
 
 const (
-	flushEvery = 100 * time.Millisecond
-	maxPending = 16 << 10 // bytes that are taken from a machine between two flushes
-	maxChunk   = 4 << 10
+	flushInterval = 100 * time.Millisecond
+	maxPending    = 16 << 10 // bytes that are taken from a machine between two flushes
+	maxChunk      = 4 << 10
 
 	// An unfinished line may end within a secret, so it is shown only after a pause. A prompt, which ends with a space,
 	// needs a shorter one.
 	promptPause = 500 * time.Millisecond
 	wordPause   = 5 * time.Second
 
-	reopenEvery = 250 * time.Millisecond
-	// After this many attempts in vain, a console that nobody reads is tried less often.
+	reopenInterval = 250 * time.Millisecond
+	// After this many failed attempts, a console that nobody reads is tried less often.
 	eagerAttempts = 12
 	lazyFactor    = 8
 )
@@ -46,7 +46,9 @@ func (c chunks) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// record keeps the output of a machine until ctx ends.
+// record appends a machine's console output to rec until ctx ends, with secrets masked. A secret can be split across
+// chunks, so output is buffered, and every flushInterval only the part that can be masked safely is appended, which is
+// usually whole lines.
 func (r *Recorder) record(ctx context.Context, rec *recording) {
 	output := make(chunks)
 	closed := make(chan struct{})
@@ -59,13 +61,14 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 	var received time.Time
 	var flush <-chan time.Time
 	for {
+		// Stop reading while the buffer is full, which throttles a machine that floods its console.
 		input := output
 		if len(pending) >= maxPending {
 			input = nil
 		}
 
 		if flush == nil && len(pending) > 0 {
-			flush = time.After(flushEvery)
+			flush = time.After(flushInterval)
 		}
 
 		select {
@@ -76,7 +79,7 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 			received = time.Now()
 		case <-flush:
 			flush = nil
-			if n := complete(pending, time.Since(received)); n > 0 {
+			if n := maskableLength(pending, time.Since(received)); n > 0 {
 				text := plan.MaskMachineOutput(r.local(), rec.instance.HostID, string(pending[:n]))
 				pending = pending[n:]
 				r.mu.Lock()
@@ -87,9 +90,9 @@ func (r *Recorder) record(ctx context.Context, rec *recording) {
 	}
 }
 
-// complete returns how many bytes of output can be masked without what follows, when the machine has been silent for a
-// time.
-func complete(pending []byte, silent time.Duration) int {
+// maskableLength returns how many bytes of pending can be masked without seeing what follows them. That is normally
+// everything up to the last line break, or all of it once the machine has been silent long enough.
+func maskableLength(pending []byte, silent time.Duration) int {
 	if silent >= wordPause || (silent >= promptPause && bytes.HasSuffix(pending, []byte(" "))) {
 		return len(pending)
 	}
@@ -105,14 +108,16 @@ func complete(pending []byte, silent time.Duration) int {
 	return len(pending)
 }
 
-// keepOpen copies the console to output, and opens it again whenever the machine has restarted or the connection was
-// lost.
+// keepOpen copies a machine's console to output until ctx ends. It reopens the console whenever the machine restarts or
+// the connection is lost, and waits while the machine does not exist or is stopped. After eagerAttempts quick failures
+// it retries less often, unless a user is reading, and stores the error for Read.
 func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) {
-	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenEvery) {
+	for attempt := 0; ctx.Err() == nil; pause(ctx, reopenInterval) {
 		view := r.local()
 		i, ok := state.Get[model.InstanceRow](view, rec.instance.HostID)
 		_, working := state.Get[model.MachineWork](view, rec.instance.ID)
-		if !ok || i.ID != rec.instance.ID || i.Handle == "" || (i.State == model.InstanceStopped && !working) {
+		exists := ok && i.ID == rec.instance.ID && i.Handle != ""
+		if !exists || (i.State == model.InstanceStopped && !working) {
 			attempt = 0
 			continue
 		}
@@ -132,6 +137,7 @@ func (r *Recorder) keepOpen(ctx context.Context, rec *recording, output chunks) 
 			err = driver.Output(ctx, call, output)
 		}
 
+		// A console that stayed open for a while was not a failure.
 		if time.Since(start) > wordPause {
 			attempt = 0
 		}

@@ -1,6 +1,8 @@
-// Package framed adds to a connection what proxies and load balancers take away: it notices a dead peer within seconds,
-// closes one direction at a time, and distinguishes the end of the data from a lost connection. See
-// dispatch/stream/DESIGN.md.
+// Package framed keeps a byte stream reliable across proxies and load balancers, which hide TCP's keep-alives and
+// half-closes.
+//
+// A framed connection detects a dead peer within seconds, can close one direction at a time, and distinguishes the end
+// of the data from a lost connection. See dispatch/stream/DESIGN.md.
 package framed
 
 import (
@@ -26,9 +28,9 @@ const (
 )
 
 const (
-	pingEvery   = time.Second
-	silentPings = 5                // missed pings after which the peer is dead
-	linger      = 30 * time.Second // how long a peer may take to read what was written before Close
+	pingInterval = time.Second
+	silentPings  = 5                // missed pings after which the peer is dead
+	linger       = 30 * time.Second // how long a peer may take to read what was written before Close
 )
 
 // ErrLost is wrapped by the errors of a Conn whose peer has died or cannot be reached.
@@ -93,8 +95,8 @@ func (c *Conn) explain(err error) error {
 // CloseWrite makes the peer read io.EOF after what was written. The peer can still write.
 func (c *Conn) CloseWrite() error { return c.write.Close() }
 
-// Close closes both directions without waiting. What was written is still delivered, for up to 30 seconds; Done reports
-// the end.
+// Close closes both directions without waiting. Data that was already written is still delivered for up to 30 seconds,
+// and Done reports when that has finished.
 func (c *Conn) Close() error {
 	c.closeOnce.Do(func() { close(c.closed) })
 	return errors.Join(c.read.Close(), c.write.Close())
@@ -139,7 +141,9 @@ func (c *Conn) end(cause error) {
 	})
 }
 
-// receive passes the peer's data to Read. It returns nil when the peer has closed the stream.
+// receive reads frames from the peer and passes their data to Read. An empty data frame is a ping. After an EOF frame,
+// Read returns io.EOF, but receive keeps reading pings because the other direction is still open. It returns nil when
+// the peer closes the stream, and an error if the connection is lost or a frame is invalid.
 func (c *Conn) receive() error {
 	buf := make([]byte, maxData)
 	for {
@@ -170,8 +174,8 @@ func (c *Conn) receive() error {
 	}
 }
 
-// fill is like io.ReadFull, and resets the count of watch. Every byte is a sign of life, since a frame may take long on
-// a slow link.
+// fill is like io.ReadFull, but also tells watch that we are waiting for the peer. Every received byte counts as a sign
+// of life, because a whole frame can take a long time on a slow link.
 func (c *Conn) fill(p []byte) error {
 	defer c.silence.Store(-1)
 	for len(p) > 0 {
@@ -188,7 +192,9 @@ func (c *Conn) fill(p []byte) error {
 	return nil
 }
 
-// send sends what is written, and pings in between, until the stream has ended.
+// send wraps the data from Write in frames and sends them until the stream ends. Whenever it has been idle for
+// pingInterval, it sends an empty frame as a ping. After CloseWrite it sends an EOF frame and keeps pinging, and after
+// Close it also sends a close frame.
 func (c *Conn) send() {
 	buf := make([]byte, headerSize+maxData)
 	frame := func(kind byte, size int) bool {
@@ -203,7 +209,7 @@ func (c *Conn) send() {
 	}
 
 	for {
-		_ = c.toSend.SetReadDeadline(time.Now().Add(pingEvery))
+		_ = c.toSend.SetReadDeadline(time.Now().Add(pingInterval))
 		n, err := c.toSend.Read(buf[headerSize:])
 		if err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
 			break
@@ -214,14 +220,16 @@ func (c *Conn) send() {
 		}
 	}
 
-	// The peer closes the connection, not this end: a socket that is closed with unread pings discards what it has not
-	// sent yet.
-	for kind, closed := byte(kindEOF), c.closed; frame(kind, 0); {
+	// Writing has ended. Leave it to the peer to close the socket: if we closed it while pings were unread, the kernel
+	// would discard the data that it has not sent yet.
+	kind := byte(kindEOF)
+	closed := c.closed
+	for frame(kind, 0) {
 		select {
 		case <-closed:
 			kind = kindClose
 			closed = nil
-		case <-time.After(pingEvery):
+		case <-time.After(pingInterval):
 			kind = kindData
 		case <-c.done:
 			return
@@ -232,7 +240,7 @@ func (c *Conn) send() {
 // watch ends a stream whose peer is silent, or does not finish after Close. It counts ticks, so that a pause of this
 // process does not count against the peer.
 func (c *Conn) watch() {
-	ticker := time.NewTicker(pingEvery)
+	ticker := time.NewTicker(pingInterval)
 	defer ticker.Stop()
 	var giveUp <-chan time.Time
 	for closed := c.closed; ; {
@@ -246,7 +254,7 @@ func (c *Conn) watch() {
 			c.end(errors.New("the peer did not read the last data"))
 		case <-ticker.C:
 			if n := c.silence.Load(); n >= 0 && c.silence.CompareAndSwap(n, n+1) && n+1 >= silentPings {
-				c.end(fmt.Errorf("the peer was silent for %s", silentPings*pingEvery))
+				c.end(fmt.Errorf("the peer was silent for %s", silentPings*pingInterval))
 			}
 		}
 	}

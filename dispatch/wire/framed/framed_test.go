@@ -40,7 +40,7 @@ func tcpPair(t *testing.T) (a, b net.Conn) {
 
 func pipePair(*testing.T) (a, b net.Conn) { return net.Pipe() }
 
-// eachRoute runs a test with the ends of a direct stream, and with those of a relayed one.
+// eachRoute runs a test with the ends of a direct stream, and with the ends of a relayed stream.
 func eachRoute(
 	t *testing.T,
 	test func(t *testing.T, ends func(*testing.T, func(*testing.T) (a, b net.Conn)) (a, b *framed.Conn)),

@@ -18,7 +18,9 @@ func Join(a, b net.Conn) {
 	_ = b.Close()
 }
 
-// relay copies one direction.
+// relay copies one direction of Join, and then passes on how it ended. A clean end only closes the write side of to, if
+// that is possible, so the other direction can continue. After an error, to is aborted, so that a truncated transfer
+// never looks complete.
 func relay(to, from net.Conn) {
 	copied := make(chan struct{})
 	defer close(copied)

@@ -11,9 +11,9 @@ import (
 
 // Limits of live output, in bytes.
 const (
-	liveOfOrganization = 4 << 20
-	liveOfResponse     = 128 << 10 // as JSON it may be six times as large, and a message between nodes has at most 1 MiB
-	liveOverhead       = 128       // that a part counts for besides its text
+	maxLivePerOrganization = 4 << 20
+	maxLivePerResponse     = 128 << 10 // JSON can inflate it sixfold, and messages between nodes are at most 1 MiB
+	liveOverhead           = 128       // charged for each part in addition to its text
 )
 
 // liveOutput keeps the newest output of each organization's running executions in memory.
@@ -44,7 +44,7 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 	part := livePart{l.last, e.Rollout, e.HostID, text}
 	parts := append(l.parts[e.OrgID], part)
 	size := l.bytes[e.OrgID] + part.size()
-	for ; size > liveOfOrganization; parts = parts[1:] {
+	for ; size > maxLivePerOrganization; parts = parts[1:] {
 		size = size - parts[0].size()
 		parts[0] = livePart{}
 	}
@@ -53,7 +53,7 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 	l.bytes[e.OrgID] = size
 }
 
-// keep deletes the output of all rollouts but those with the given keys.
+// keep deletes the output of every rollout whose key is not in rollouts.
 func (l *liveOutput) keep(rollouts map[string]bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -72,8 +72,11 @@ func (l *liveOutput) keep(rollouts map[string]bool) {
 	maps.DeleteFunc(l.bytes, func(_ string, size int) bool { return size == 0 })
 }
 
-// Live returns the next output of a rollout's running executions after a cursor, with the ids of the hosts instead of
-// their names. With the cursor of another leader, or none, it begins with the oldest output that it has.
+// Live returns the output that a rollout's running executions have produced after cursor, up to maxLivePerResponse
+// bytes, and the cursor for the next call. Hosts are identified by id rather than by name.
+//
+// The output is only kept in this leader's memory, so a cursor includes the term. With an empty cursor, or a cursor
+// from another term, Live starts at the oldest output that it has.
 func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 	var term, after uint64
 	if _, err := fmt.Sscanf(cursor, "%d-%d", &term, &after); err != nil || term != d.cfg.Term {
@@ -92,7 +95,7 @@ func (d *Dispatcher) Live(orgID, rolloutID, cursor string) model.LiveOutput {
 		}
 
 		size += p.size()
-		if size > liveOfResponse {
+		if size > maxLivePerResponse {
 			break
 		}
 

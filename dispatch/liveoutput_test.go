@@ -32,7 +32,7 @@ func TestLiveOutputIsBoundedForEachOrganization(t *testing.T) {
 		t.Errorf("got %+v", first)
 	}
 
-	if n := len(d.Live("loud", "r", "").Lines); d.live.bytes["loud"] > liveOfOrganization || n == 0 || n > 4 {
+	if n := len(d.Live("loud", "r", "").Lines); d.live.bytes["loud"] > maxLivePerOrganization || n == 0 || n > 4 {
 		t.Errorf("%d bytes are kept, and %d parts returned", d.live.bytes["loud"], n)
 	}
 

@@ -34,7 +34,7 @@ type libvirtSite struct {
 	host, platform, distribution, platformContext, distributionContext, environment, organization model.Owner
 }
 
-// newLibvirtSite creates a site whose operator allows the node's own libvirt. url is that of the platform.
+// newLibvirtSite creates a site whose operator allows the node's own libvirt. url is the platform's address.
 func newLibvirtSite(t *testing.T, url string) *libvirtSite {
 	s := &libvirtSite{
 		World: rulestest.New(t),
@@ -108,7 +108,7 @@ func (s *libvirtSite) link(key string, to model.Owner, toKey string) model.Setti
 	return model.Setting{Key: key, Link: lookup.OwnerPath(s.DB.Local(), to) + "/settings/" + toKey}
 }
 
-// expectFinding checks whether the check of provisioning after the writes has a text.
+// expectFinding checks whether the check of provisioning after the writes reports a string.
 func (s *libvirtSite) expectFinding(text string, want bool, writes ...rulestest.Write) {
 	s.T.Helper()
 	tx := state.DryRun(s.DB.Local(), "")

@@ -21,7 +21,7 @@ const (
 	maxUnknown = 500
 	maxClaim   = 64 // bytes of a string that a machine sends
 	unknownAge = 7 * 24 * time.Hour
-	// serviceSilence is the time after which a node that no longer reports is not named to DHCP servers.
+	// serviceSilence is how long a node can go without reporting before it is dropped from the DHCP configuration.
 	serviceSilence = time.Minute
 )
 
@@ -46,7 +46,7 @@ type BootList struct {
 	unknown  map[string]model.UnknownBoot // by MAC address
 }
 
-// Merge adds a report. Of two boots of a machine the later one counts.
+// Merge adds a report to the list, and keeps only the latest boot of each machine.
 func (l *BootList) Merge(r BootReport, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,8 +71,8 @@ func (l *BootList) Merge(r BootReport, now time.Time) {
 	}
 }
 
-// evict deletes the oldest boot of the IP address with the most, so one client that invents machines displaces only its
-// own.
+// evict deletes the oldest boot from the IP address that has the most entries, so that a client that invents machines
+// only displaces its own entries.
 func (l *BootList) evict() {
 	count := map[string]int{}
 	for _, boot := range l.unknown {
@@ -139,8 +139,9 @@ func (d DriverQueries) bootReport(ctx context.Context, p *model.PlatformRow, c d
 	return d.Boots.Report(ctx)
 }
 
-// physicalMachines lists the machines of a platform's hosts, and those that have booted from the network and belong to
-// no host.
+// physicalMachines lists the machines of a platform that boots physical machines from the network, identified by MAC
+// address. Such a platform cannot be queried, so the list combines the unknown machines that recently tried to boot
+// with the machines that the platform's hosts already have.
 func (d DriverQueries) physicalMachines(
 	ctx context.Context, r state.Reader, p *model.PlatformRow, c drivers.Call,
 ) ([]model.PlatformObject, error) {
@@ -179,7 +180,9 @@ func (d DriverQueries) physicalMachines(
 	return all, nil
 }
 
-// DHCP returns what a site's DHCP server needs to send machines to the cluster. Error: Conflict.
+// DHCP returns the configuration with which the site's DHCP server sends machines to this cluster for network boots.
+// The configuration points to the first node that serves boots, and also lists all such nodes. It returns Conflict if
+// the platform does not boot from the network, the organization may not use network boots, or no node serves them.
 func (d DriverQueries) DHCP(ctx context.Context, r state.Reader, p *model.PlatformRow) (model.DHCPConfig, error) {
 	driver, call, err := d.platformCall(r, p, "")
 	if err != nil {

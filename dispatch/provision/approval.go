@@ -18,37 +18,30 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// CheckWrite judges the platforms and settings that a transaction has written. admin is set for an administrator of the
-// site, whose platforms, addresses and paths it marks as approved. It returns warnings about settings that do not reach
-// existing machines at once, and about new machines that will get no agent. Error: Forbidden.
+// CheckWrite checks the platforms and settings that tx has written, before it is committed. Access to the node's own
+// hypervisor, or to a path on a hypervisor, needs a cluster administrator's approval. If admin is true, CheckWrite
+// marks such rows as approved. Otherwise it returns Forbidden for writes that need approval.
 //
-// Its refusals only come early. What protects the node is that a driver gets it for approved rows alone.
+// The refusal is only an early explanation for the user. The real protection is that drivers get this access only for
+// approved rows.
+//
+// It also returns warnings about settings that existing machines will not pick up immediately, and about new machines
+// that will be unable to install an agent.
 func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, err error) {
-	platforms := map[string]bool{}
-	for _, e := range state.Changed[model.PlatformRow](tx) {
-		if e.New != nil {
-			platforms[e.New.ID] = true
-		}
-	}
-
-	for _, e := range state.Changed[model.SettingRow](tx) {
-		row := cmp.Or(e.New, e.Old)
-		if row.Owner.Level == model.LevelPlatform && !machines.IsMovedLink(e) {
-			platforms[row.Owner.ID] = true
-		}
-
-		if e.New != nil {
-			if err := d.checkSetting(tx, e, admin); err != nil {
+	platforms := changedPlatforms(tx)
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		if change.New != nil {
+			if err := d.checkSetting(tx, change, admin); err != nil {
 				return nil, err
 			}
 		}
 
-		if text := d.lateEffect(tx.Untracked(), e); text != "" && !slices.Contains(warnings, text) {
+		if text := d.lateEffectWarning(tx.Untracked(), change); text != "" && !slices.Contains(warnings, text) {
 			warnings = append(warnings, text)
 		}
 	}
 
-	for _, id := range slices.Sorted(maps.Keys(platforms)) {
+	for _, id := range platforms {
 		if err := d.checkPlatform(tx, id, admin); err != nil {
 			return nil, err
 		}
@@ -63,6 +56,25 @@ func (d DriverQueries) CheckWrite(tx *state.Tx, admin bool) (warnings []string, 
 	return warnings, nil
 }
 
+// changedPlatforms returns the sorted ids of the platforms that tx has written, or whose settings it has changed.
+func changedPlatforms(tx *state.Tx) []string {
+	ids := map[string]bool{}
+	for _, change := range state.Changed[model.PlatformRow](tx) {
+		if change.New != nil {
+			ids[change.New.ID] = true
+		}
+	}
+
+	for _, change := range state.Changed[model.SettingRow](tx) {
+		row := cmp.Or(change.New, change.Old)
+		if row.Owner.Level == model.LevelPlatform && !machines.IsMovedLink(change) {
+			ids[row.Owner.ID] = true
+		}
+	}
+
+	return slices.Sorted(maps.Keys(ids))
+}
+
 // lacksAgentPackages reports whether a transaction provisions a machine that is to download its agent from a node that
 // has none.
 func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
@@ -71,11 +83,15 @@ func (d DriverQueries) lacksAgentPackages(tx *state.Tx) bool {
 	}
 
 	for _, e := range state.Changed[model.InstanceRow](tx) {
-		if i := e.New; i != nil && i.Provisioning && !i.Agentless && (e.Old == nil || e.Old.ID != i.ID) {
-			if _, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID); err == nil &&
-				plan.DownloadsAgent(tx.Untracked(), dist) {
-				return !d.HasAgentPackages()
-			}
+		i := e.New
+		isNew := i != nil && (e.Old == nil || e.Old.ID != i.ID)
+		if !isNew || !i.Provisioning || i.Agentless {
+			continue
+		}
+
+		_, dist, err := lookup.DistributionOf(tx.Untracked(), i.OrgID, i.HostID)
+		if err == nil && plan.DownloadsAgent(tx.Untracked(), dist) {
+			return !d.HasAgentPackages()
 		}
 	}
 
@@ -94,12 +110,13 @@ func isLocal(driver drivers.Driver, settings map[string]json.RawMessage) bool {
 
 func errLocalPlatform(name string) error {
 	return model.Errorf(model.Forbidden,
-		"platform %q uses the server's own hypervisor, which equals root on that machine: only an administrator of "+
-			"the site may create or change it; for another hypervisor give its address", name)
+		"platform %q uses the server's own hypervisor, which equals root on that machine: "+
+			"only a cluster administrator may create or change it; to use another hypervisor, specify its address", name)
 }
 
-// checkPlatform approves a platform on the node itself, or refuses its change by somebody who is no administrator of
-// the site.
+// checkPlatform checks a platform that tx has changed. If it uses the node's own hypervisor, only a cluster
+// administrator may change it, and that change marks it as approved. The approval is withdrawn when the platform is no
+// longer local and has no machines.
 func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error {
 	p, ok := state.Edit[model.PlatformRow](tx, id)
 	if !ok {
@@ -124,11 +141,16 @@ func (d DriverQueries) checkPlatform(tx *state.Tx, id string, admin bool) error 
 	return state.Put(tx, p)
 }
 
-// checkSetting approves or refuses a new value that is an address of the node or may be a path on a hypervisor.
+// checkSetting checks a written setting that could give a driver dangerous access: the address of the node's own
+// hypervisor, or a path on a hypervisor. Such a setting is marked as approved if a cluster administrator (admin) writes
+// a plain value, and keeps that mark only while it stays unchanged.
+//
+// It returns Forbidden if another user sets the node's hypervisor, or if anybody sets a path for a single host. It
+// returns Invalid for an address that the platform would ignore.
 func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.SettingRow], admin bool) error {
 	row := *e.New
 
-	// drivers do not get these
+	// Settings at these levels are never passed to drivers.
 	if level := row.Owner.Level; level == model.LevelContext || level == model.LevelHostgroup || level == model.LevelRole {
 		return nil
 	}
@@ -141,6 +163,7 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 	isPath := slices.Contains(model.PathKeys(), model.Spellings(row.Name)[0])
 	switch {
 	case isUnchanged(e):
+		// Writing the same value again is always allowed.
 	case row.Owner.Level == model.LevelPlatform && d.isUnusedAddress(tx.Untracked(), &row):
 		return model.Errorf(model.Invalid,
 			"setting %q: this platform is reached through the agent in %s, whose hypervisor: in agent.yaml is the address",
@@ -148,7 +171,7 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 	case local && !admin && d.organizationCall(tx.Untracked(), row.Owner.OrgID).Reach.Local:
 		return model.Errorf(model.Forbidden,
 			"setting %q names the server's own hypervisor, which equals root on that machine: "+
-				"only an administrator of the site may set that", row.Name)
+				"only a cluster administrator may set that", row.Name)
 	case isPath && namesFile(tx.Untracked(), &row):
 		return model.Errorf(model.Forbidden,
 			"setting %q: only a distribution may name a path on the hypervisor: set it there, "+
@@ -163,8 +186,8 @@ func (d DriverQueries) checkSetting(tx *state.Tx, e state.RowChange[model.Settin
 	return state.Put(tx, &row)
 }
 
-// namesFile reports whether a setting would give the machine of a single host a file of the hypervisor. Higher levels
-// may mean the key for an application, so their values are refused when a machine gets them.
+// namesFile reports whether a setting would let a single host's machine use a file on the hypervisor. At higher levels
+// the same key may be meant for an application, so those values are only refused when a machine uses them.
 func namesFile(r state.Reader, row *model.SettingRow) bool {
 	key := model.Spellings(row.Name)[0]
 	hostID := row.Owner.ID
@@ -193,8 +216,8 @@ func valueAt(r state.Reader, owners []model.Owner, key string) json.RawMessage {
 	return nil
 }
 
-// isApproved reports false if the setting that gives a call its address leads to the node, and is neither approved nor
-// the platform's own.
+// isApproved reports whether a driver may use the address in the setting key. It is false only if that address leads to
+// the node itself, and the setting is neither approved nor a plain value on the platform.
 func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key string) bool {
 	for _, owner := range slices.Backward(owners) {
 		if row := plan.ActiveSetting(r, plan.ChainOf(r, owner), key); row != nil {
@@ -207,8 +230,9 @@ func isApproved(r state.Reader, driver drivers.Driver, owners []model.Owner, key
 	return true
 }
 
-// lateEffect returns a warning if a setting has changed that an existing machine gets later or never, and else "".
-func (d DriverQueries) lateEffect(r state.Reader, e state.RowChange[model.SettingRow]) string {
+// lateEffectWarning returns a warning if existing machines will only get a changed setting at their next start, or
+// never. Otherwise it returns "".
+func (d DriverQueries) lateEffectWarning(r state.Reader, e state.RowChange[model.SettingRow]) string {
 	row := cmp.Or(e.New, e.Old)
 	for _, driver := range d.Drivers.ByClass {
 		about := driver.Describe()
