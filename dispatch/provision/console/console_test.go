@@ -136,7 +136,7 @@ func TestOutputAppearsWithinASecondWithSplitSecretsMasked(t *testing.T) {
 		for _, c := range [][2]string{
 			{"\x1b[1mboot\x1b]0;title\a\r\npassword s3", "boot\n"},
 			{"cret muster-enr", ""},
-			{"ol-1.abc\r\nlogin: ", "password ******** ********\nlogin: "},
+			{"oll-1.abc\r\nlogin: ", "password ******** ********\nlogin: "},
 			{"", ""},
 			{"again\n", "again\n"},
 		} {
