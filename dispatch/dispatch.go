@@ -254,7 +254,7 @@ func (d *Dispatcher) runQueueCleanup(ctx context.Context) error {
 
 		known = current
 		if ws.Wait(ctx) != nil {
-			return nil
+			return nil //nolint:nilerr // the dispatcher is stopping
 		}
 
 		// Every enrollment wakes this loop, so pause in proportion to the cost of listing all agents.

@@ -78,7 +78,7 @@ func (q *answerQueues) add(orgID string, a inventory.Answer) (backlog <-chan str
 
 	last := list[len(list)-1]
 	last.answers = append(last.answers, a)
-	last.bytes = last.bytes + len(a.Value)
+	last.bytes += len(a.Value)
 	select {
 	case q.wake <- struct{}{}:
 	default:

@@ -75,7 +75,7 @@ func (q *reportQueues) add(orgID string, r report) {
 
 	q.queued[r.key()] = true
 	q.reports[orgID] = append(q.reports[orgID], r)
-	q.bytes[orgID] = q.bytes[orgID] + r.size()
+	q.bytes[orgID] += r.size()
 	select {
 	case q.wake <- struct{}{}:
 	default:
@@ -98,7 +98,7 @@ func (q *reportQueues) take() map[string][]report {
 
 		taken[orgID] = all[:n]
 		q.reports[orgID] = slices.Clone(all[n:])
-		q.bytes[orgID] = q.bytes[orgID] - size
+		q.bytes[orgID] -= size
 		if n == len(all) {
 			delete(q.reports, orgID)
 			delete(q.bytes, orgID)

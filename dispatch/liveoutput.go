@@ -42,10 +42,11 @@ func (l *liveOutput) add(e *model.ExecutionRow, text string) {
 
 	l.last++
 	part := livePart{l.last, e.Rollout, e.HostID, text}
-	parts := append(l.parts[e.OrgID], part)
+	parts := l.parts[e.OrgID]
+	parts = append(parts, part)
 	size := l.bytes[e.OrgID] + part.size()
 	for ; size > maxLivePerOrganization; parts = parts[1:] {
-		size = size - parts[0].size()
+		size -= parts[0].size()
 		parts[0] = livePart{}
 	}
 

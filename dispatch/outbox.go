@@ -76,7 +76,7 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		wrote, err := o.createOrders(ctx, hosts)
 		if err != nil {
 			if ctx.Err() != nil {
-				return nil //nolint:nilerr // the dispatcher is stopping
+				return nil // the dispatcher is stopping
 			}
 
 			d.log.Warn("orders not created yet", "error", err)
@@ -90,7 +90,7 @@ func (d *Dispatcher) runOutbox(ctx context.Context) error {
 		next := time.Now().Add(delay)
 		next = earliest(next, o.sendDue(ctx, view))
 		if err := d.waitForWork(ctx, ws, next); err != nil {
-			return nil //nolint:nilerr // the dispatcher is stopping
+			return nil // the dispatcher is stopping
 		}
 
 		// A steady stream of changes must not keep this loop busy, so pause in proportion to the cost of the search.

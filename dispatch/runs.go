@@ -203,7 +203,7 @@ func (d *Dispatcher) runCleanup(ctx context.Context) error {
 	for minute := 0; ; minute++ {
 		sleep(ctx, time.Minute)
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // the dispatcher is stopping
 		}
 
 		view := d.cfg.Store.Local().WithTime(time.Now())

@@ -34,9 +34,9 @@ const (
 // leader returns entries through ExchangeOrders. The key is not a valid agent id, so it cannot collide with one.
 const KeyRepeats = "muster.repeats"
 
-// OrganizationProtocol, followed by the id of its organization, is the first protocol in an agent's TLS hello (ALPN).
-// It is never negotiated, and proves nothing: it only selects the queue in which the connection waits for its handshake
-// with an embedded hub.
+// OrganizationProtocol is the prefix of the first ALPN protocol in an agent's TLS hello, and is followed by the id of
+// the agent's organization. It is never negotiated and proves nothing. It only selects the queue in which the
+// connection waits for its handshake with an embedded hub.
 const OrganizationProtocol = "muster-organization/"
 
 // ServerName is the name in the certificate of every hub. Agents verify it whatever address they use, so hubs

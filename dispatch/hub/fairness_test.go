@@ -294,7 +294,7 @@ func TestLoginsOfOneAddressDelayNoOther(t *testing.T) {
 	login := func(from, user string) error {
 		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(from)}}
 		c, err := dialErr(h.agents, user, amqp.Config{
-			Dial: func(network, addr string) (net.Conn, error) { return d.Dial(network, addr) },
+			Dial: d.Dial,
 		})
 		if err == nil {
 			err = c.Close()

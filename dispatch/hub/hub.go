@@ -240,7 +240,7 @@ func (h *Hub) accept(ctx context.Context, ln net.Listener, use func(net.Conn)) e
 		}
 
 		if ctx.Err() != nil {
-			return nil
+			return nil //nolint:nilerr // serve closed the listener in order to stop
 		}
 
 		var ne net.Error

@@ -414,7 +414,7 @@ func (a *attempt) power(ctx context.Context) (result, error) {
 
 	m, err := a.driver.Status(ctx, a.call)
 	if err != nil && a.w.Step == model.StepCall {
-		return result{Next: model.StepBoot}, nil //nolint:nilerr // only the query is repeated, not the action
+		return result{Next: model.StepBoot}, nil // only the query is repeated, not the action
 	}
 
 	res := resultOf(m)

@@ -60,7 +60,7 @@ func Run(ctx context.Context, cfg Config) error {
 		}
 
 		if wait(ctx, ws, next, ran, cfg.Now) != nil {
-			return nil //nolint:nilerr // ctx has ended, which is the normal way to stop
+			return nil // ctx has ended, which is the normal way to stop
 		}
 	}
 }
@@ -84,7 +84,7 @@ func runRound(
 		err := slow.Do(organizationOf(view, id), func() error { return runOne(ctx, cfg, id) })
 		switch {
 		case ctx.Err() != nil:
-			return next, true, nil
+			return next, true, nil //nolint:nilerr // Run notices that ctx has ended
 		case errors.Is(err, state.ErrFenced):
 			return next, true, err
 		case err != nil && !errors.Is(err, limits.ErrPending):

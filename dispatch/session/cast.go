@@ -114,7 +114,8 @@ func (c *caster) line(code, text string) []byte {
 
 // wholeCharacters returns output up to its last complete character, and keeps the rest for the next call.
 func (c *caster) wholeCharacters(output []byte) string {
-	all := append(c.partial, output...)
+	all := c.partial
+	all = append(all, output...)
 	end := len(all)
 	for i := end - 1; i >= max(len(all)-utf8.UTFMax, 0); i-- {
 		if utf8.RuneStart(all[i]) {
