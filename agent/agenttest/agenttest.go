@@ -226,7 +226,8 @@ func (o *Orchestrator) TokenFile() string {
 	return path
 }
 
-// serveConnection serves one connection to the hub.
+// serveConnection declares the queues on one connection to the hub, and handles the agents' messages until ctx ends. It
+// signals ready once it is consuming.
 func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, ready chan struct{}) error {
 	if err := bus.Declare(ctx, s); err != nil {
 		return err
@@ -279,6 +280,8 @@ func (o *Orchestrator) serveConnection(ctx context.Context, s *bus.Session, read
 	return ctx.Err()
 }
 
+// onEnroll responds to an enrollment request with a welcome or, after RefuseEnrollments, with a refusal. An unknown
+// agent that asks whether it was deleted is told that it was.
 func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Delivery) error {
 	e, err := wire.OpenEnroll(d.Body, o.Token.PrivateKey().Public().(ed25519.PublicKey))
 	if err != nil {
@@ -324,9 +327,10 @@ func (o *Orchestrator) onEnroll(ctx context.Context, s *bus.Session, d bus.Deliv
 	return nil
 }
 
-// onMessage records a message of an agent and confirms it.
-func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Delivery) error {
-	id, talk, ok := bus.ParseRoutingKey(d.Key)
+// onMessage records a message from an agent, and sends a receipt for a final result or an alert. An error fails the
+// test.
+func (o *Orchestrator) onMessage(ctx context.Context, _ *bus.Session, d bus.Delivery) error {
+	id, topic, ok := bus.ParseRoutingKey(d.Key)
 	o.mu.Lock()
 	keys := o.agents[id]
 	o.mu.Unlock()
@@ -339,51 +343,62 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 	}
 
 	var sequence uint64
-	switch talk {
+	switch topic {
 	case bus.TopicReply:
-		if kind, err := wire.PeekKind(d.Body); err != nil || kind == wire.KindFetch {
-			var f wire.Fetch
-			if err := keys.Open(d.Body, wire.KindFetch, &f); err != nil {
-				return err
-			}
-
-			return o.publish(ctx, id, wire.KindContents, o.answerFetch(f))
-		}
-
-		var r wire.Result
-		if err := keys.Open(d.Body, wire.KindResult, &r); err != nil {
-			return err
-		}
-
-		o.addResult(r)
-		sequence = r.Sequence
-		if sequence == 0 {
-			return nil
-		}
+		return o.onReply(ctx, id, keys, d.Body)
 	case bus.TopicFact: // documents have no receipts
 		return nil
 	case bus.TopicAlert:
-		var a wire.Alert
-		if err := keys.Open(d.Body, wire.KindAlert, &a); err != nil {
+		var alert wire.Alert
+		if err := keys.Open(d.Body, wire.KindAlert, &alert); err != nil {
 			return err
 		}
 
 		o.mu.Lock()
-		o.alerts = append(o.alerts, a)
+		o.alerts = append(o.alerts, alert)
 		o.mu.Unlock()
-		sequence = a.Sequence
+		sequence = alert.Sequence
 	case bus.TopicPresence:
-		var p wire.Presence
-		if err := wire.Open(d.Body, wire.KindPresence, keys.AgentKey, &p); err != nil {
+		var presence wire.Presence
+		if err := wire.Open(d.Body, wire.KindPresence, keys.AgentKey, &presence); err != nil {
 			return err
 		}
 
 		o.mu.Lock()
-		o.presence = append(o.presence, p)
+		o.presence = append(o.presence, presence)
 		o.mu.Unlock()
 		return nil
 	}
 
+	return o.sendReceipt(ctx, id, sequence)
+}
+
+// onReply handles an agent's request for contents, or the progress or result of an order.
+func (o *Orchestrator) onReply(ctx context.Context, agent string, keys wire.Orchestrator, body []byte) error {
+	if kind, err := wire.PeekKind(body); err != nil || kind == wire.KindFetch {
+		var fetch wire.Fetch
+		if err := keys.Open(body, wire.KindFetch, &fetch); err != nil {
+			return err
+		}
+
+		return o.publish(ctx, agent, wire.KindContents, o.answerFetch(fetch))
+	}
+
+	var result wire.Result
+	if err := keys.Open(body, wire.KindResult, &result); err != nil {
+		return err
+	}
+
+	o.addResult(result)
+	if result.Sequence == 0 { // progress has no receipts
+		return nil
+	}
+
+	return o.sendReceipt(ctx, agent, result.Sequence)
+}
+
+// sendReceipt confirms an agent's message, unless receipts are muted.
+func (o *Orchestrator) sendReceipt(ctx context.Context, agent string, sequence uint64) error {
 	o.mu.Lock()
 	mute := o.mute
 	o.mu.Unlock()
@@ -391,7 +406,7 @@ func (o *Orchestrator) onMessage(ctx context.Context, s *bus.Session, d bus.Deli
 		return nil
 	}
 
-	return o.publish(ctx, id, wire.KindReceipt, wire.Receipt{Agent: id, Sequences: []uint64{sequence}})
+	return o.publish(ctx, agent, wire.KindReceipt, wire.Receipt{Agent: agent, Sequences: []uint64{sequence}})
 }
 
 func (o *Orchestrator) addResult(r wire.Result) {

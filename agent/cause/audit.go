@@ -18,7 +18,9 @@ type write struct {
 	user          string // the number of the user who logged in
 }
 
-// parseAudit joins the records SYSCALL, CWD and PATH of each event. Only the kernel writes records of these types.
+// parseAudit returns the successful system calls in an auditd log that created, deleted or modified a file. An event
+// consists of a SYSCALL record followed by CWD and PATH records with the same "msg" id. Only the kernel writes these
+// types of records, so users cannot forge them.
 func parseAudit(text string) (writes []write) {
 	var call map[string]string
 	for line := range strings.Lines(text) {

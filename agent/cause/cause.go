@@ -1,4 +1,5 @@
-// Package cause finds the likely cause of drift in the machine's logs. docs/explanation/drift.md has the rules.
+// Package cause searches a machine's logs for the likely cause of drift, such as a package upgrade or a sudo command.
+// docs/explanation/drift.md has the rules.
 package cause
 
 import (

@@ -50,7 +50,8 @@ func onlyReads(command string) bool {
 // simpleName matches the usual names of programs and hosts.
 var simpleName = regexp.MustCompile(`^[\w./:@%+-]{1,100}$`)
 
-// nameOrDots returns "..." for a name with which a user could imitate the rest of a cause, or push it out of the line.
+// nameOrDots returns name if it is simple, and "..." otherwise. A crafted name could imitate the rest of a cause, or
+// push it out of the line.
 func nameOrDots(name string) string {
 	if simpleName.MatchString(name) {
 		return name

@@ -117,6 +117,8 @@ func namesOtherUser(e entry, users []sys.User) bool {
 
 func isOwnUnit(unit string) bool { return strings.HasPrefix(unit, "muster-") }
 
+// addSession updates the logins and sessions from one journal message of sshd, sudo or su, which may open or close one.
+// command is the line with the command that the same sudo process logged earlier, if any.
 func (l *logs) addSession(e entry, command string) {
 	if m := sshLine.FindStringSubmatch(e.Message); m != nil && strings.HasPrefix(e.Program, "sshd") {
 		l.logins = append(l.logins, session{period: period{from: e.time()}, pid: e.PID, user: m[1], as: m[1], origin: m[2]})
@@ -175,8 +177,9 @@ func (l *logs) addAccountRecord(e entry) {
 	l.records = append(l.records, r)
 }
 
-// addUnitRecord records why a unit ended. stopping has the units whose further messages only follow from an earlier
-// one.
+// addUnitRecord turns a message from systemd into a record of when a unit started or stopped and, if it ended by
+// itself, why. stopping tracks the units that systemd was asked to stop. Their exit messages are ignored, because they
+// are an effect and not a cause.
 func (l *logs) addUnitRecord(e entry, stopping map[string]bool) {
 	r := record{at: e.time(), unit: e.Unit}
 	m := unitEnd.FindStringSubmatch(e.Message)

@@ -16,7 +16,7 @@ import (
 type session struct {
 	period
 	pid          int
-	user, as     string // the person, and the account whose rights the session has
+	user, as     string // the person, and the account that the session runs as
 	tty, origin  string
 	dir, command string
 	sudo         bool
@@ -72,6 +72,8 @@ func utmpSize() int {
 	return 384
 }
 
+// parseWtmp returns the logins in the binary records of /var/log/wtmp, oldest first. A login ends with the next login
+// or logout on its terminal, or with the next boot. The offsets are from struct utmp in utmp(5).
 func parseWtmp(data []byte) (logins []session) {
 	for ; len(data) >= utmpSize(); data = data[utmpSize():] {
 		number := func(offset int) int64 { return int64(binary.NativeEndian.Uint32(data[offset:])) }

@@ -23,7 +23,7 @@ type logs struct {
 	writes   []write
 }
 
-// readLogs leaves out the logs that it cannot read.
+// readLogs reads and parses the recent part of all logs, and skips the ones that it cannot read.
 func (f *Finder) readLogs(ctx context.Context) *logs {
 	now := time.Now()
 	if zone, err := time.LoadLocationFromTZData("", []byte(f.tail("/etc/localtime", maxLog))); err == nil {
@@ -86,7 +86,8 @@ func (f *Finder) tail(name string, n int) string {
 	return string(data)
 }
 
-// parseTime parses the time stamps of logs, or returns the zero time. The zone and the year default to those of now.
+// parseTime parses a timestamp from a log, or returns the zero time. A missing zone or year is taken from now. If that
+// puts the time in the future, it is from the previous year.
 func parseTime(text string, now time.Time) time.Time {
 	for _, layout := range []string{time.DateTime, time.RFC3339, "2006-01-02T15:04:05Z0700"} {
 		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {

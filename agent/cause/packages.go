@@ -1,6 +1,7 @@
 package cause
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 	"time"
@@ -85,80 +86,101 @@ const (
 	apkDuration = time.Minute
 )
 
-func (l packageLog) parse(text string, now time.Time) (changes []change) {
+// parse returns the package changes in the log text, oldest first. Each has the command of its transaction and the
+// period in which it may have changed files. now provides the year and zone for timestamps that lack them.
+func (l packageLog) parse(text string, now time.Time) []change {
 	commandLine := regexp.MustCompile(l.command)
 	changeLine := regexp.MustCompile(l.change)
 	if l.tool == "apk" {
 		now = now.UTC()
 	}
 
-	var previous time.Time
-	command := l.tool
-	latest := map[string]int{}
+	p := packageLogParser{tool: l.tool, now: now, command: l.tool, latest: map[string]int{}}
 	for line := range strings.SplitSeq(text, "\n") {
-		if m := match(commandLine, line); m != nil {
-			previous = parseTime(m["time"], now)
-			if m["command"] != "" {
-				command = m["command"]
-			}
-
-			continue
-		}
-
-		m := match(changeLine, line)
-		if m == nil {
-			continue
-		}
-
-		p := period{previous, previous.Add(apkDuration)}
-		if m["time"] != "" { // some tools log a package after its change
-			t := parseTime(m["time"], now)
-			p.to = t.Add(time.Second)
-			if t.Sub(previous) > maxStep {
-				p.from = t
-				command = l.tool
-			}
-
-			previous = t
-		}
-
-		if verb := pastTense(m["verb"]); verb != "" {
-			latest[m["name"]] = len(changes)
-			changes = append(changes, change{period: p, name: m["name"], verb: verb, command: command})
-		} else if i, ok := latest[m["name"]]; ok && p.to.Sub(changes[i].to) < maxStep {
-			changes[i].to = p.to // dpkg is still working on the package
+		if fields := match(commandLine, line); fields != nil {
+			p.previous = parseTime(fields["time"], now)
+			p.command = cmp.Or(fields["command"], p.command)
+		} else if fields := match(changeLine, line); fields != nil {
+			p.addLine(fields)
 		}
 	}
 
-	return changes
+	return p.changes
 }
 
-// addAptHistory adds the command and the user to the changes that dpkg made for apt.
-func addAptHistory(changes []change, history string, now time.Time) {
-	for paragraph := range strings.SplitSeq(history, "\n\n") {
-		fields := map[string]string{}
-		verbs := map[string]string{}
-		for line := range strings.SplitSeq(paragraph, "\n") {
-			key, value, _ := strings.Cut(line, ": ")
-			fields[key] = value
-			for item := range strings.SplitSeq(value, "), ") {
-				name, _, _ := strings.Cut(item, ":")
-				if pastTense(key) != "" {
-					verbs[name] = pastTense(key)
-				}
-			}
+// packageLogParser is the state of packageLog.parse between lines.
+type packageLogParser struct {
+	tool     string
+	now      time.Time
+	previous time.Time // of the last line with a timestamp
+	command  string    // of the current transaction
+	changes  []change
+	latest   map[string]int // index in changes, by package name
+}
+
+// addLine handles a line about one package. Some tools log a package only after changing it, so its period starts at
+// the previous line.
+func (p *packageLogParser) addLine(fields map[string]string) {
+	during := period{p.previous, p.previous.Add(apkDuration)}
+	if fields["time"] != "" {
+		logged := parseTime(fields["time"], p.now)
+		during.to = logged.Add(time.Second)
+		if logged.Sub(p.previous) > maxStep { // a new transaction, whose command is unknown
+			during.from = logged
+			p.command = p.tool
 		}
 
-		p := period{parseTime(fields["Start-Date"], now), parseTime(fields["End-Date"], now)}
-		if p.to.IsZero() {
-			p.to = p.from.Add(time.Hour)
+		p.previous = logged
+	}
+
+	name := fields["name"]
+	if verb := pastTense(fields["verb"]); verb != "" {
+		p.latest[name] = len(p.changes)
+		p.changes = append(p.changes, change{period: during, name: name, verb: verb, command: p.command})
+	} else if i, ok := p.latest[name]; ok && during.to.Sub(p.changes[i].to) < maxStep {
+		p.changes[i].to = during.to // dpkg is still working on the package
+	}
+}
+
+// addAptHistory fills in the command and the user of the changes that dpkg made on behalf of apt. dpkg's log has
+// neither, so the changes are matched with the transactions in apt's history by package, verb and time.
+func addAptHistory(changes []change, history string, now time.Time) {
+	for paragraph := range strings.SplitSeq(history, "\n\n") {
+		fields, verbs := parseAptTransaction(paragraph)
+		during := period{parseTime(fields["Start-Date"], now), parseTime(fields["End-Date"], now)}
+		if during.to.IsZero() { // still running, or interrupted
+			during.to = during.from.Add(time.Hour)
 		}
 
 		for i, c := range changes {
-			if verbs[c.name] == c.verb && p.overlaps(at(c.from)) && fields["Commandline"] != "" {
+			if verbs[c.name] == c.verb && during.overlaps(at(c.from)) && fields["Commandline"] != "" {
 				changes[i].command = fields["Commandline"]
 				changes[i].user, _, _ = strings.Cut(fields["Requested-By"], " ")
 			}
 		}
 	}
+}
+
+// parseAptTransaction parses one paragraph of apt's history. It returns the fields by key, and what happened to each
+// package by name.
+func parseAptTransaction(paragraph string) (fields, verbs map[string]string) {
+	fields = map[string]string{}
+	verbs = map[string]string{}
+	for line := range strings.SplitSeq(paragraph, "\n") {
+		key, value, _ := strings.Cut(line, ": ")
+		fields[key] = value
+
+		verb := pastTense(key)
+		if verb == "" {
+			continue
+		}
+
+		// For example: "Install: nginx:amd64 (1.22.1), curl:amd64 (7.88.1, automatic)".
+		for item := range strings.SplitSeq(value, "), ") {
+			name, _, _ := strings.Cut(item, ":")
+			verbs[name] = verb
+		}
+	}
+
+	return fields, verbs
 }

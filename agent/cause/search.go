@@ -55,7 +55,8 @@ func (f *Finder) newSearch(d Drift) *search {
 	return s
 }
 
-// subject returns the file of a resource, if it has one, and its names.
+// subject returns what to look for in the logs to find changes to a resource: the file that holds it, or else the names
+// by which commands and log messages refer to it. Both are empty if there is nothing to look for.
 func (f *Finder) subject(collection, id string) (file string, names []string) {
 	first, rest, _ := strings.Cut(id, "#")
 	switch collection {
@@ -140,7 +141,8 @@ func (s *search) byRecord() string {
 	return ""
 }
 
-// byTransaction describes the last change of the package, or of a package that has the resource.
+// byTransaction describes the latest package transaction that changed the resource, which is either the package itself
+// or something in it. It returns "" if there is none, or if the agent may have made it.
 func (s *search) byTransaction() string {
 	searched := 0
 	for _, c := range slices.Backward(s.changes) {
@@ -168,8 +170,8 @@ func (s *search) byTransaction() string {
 	return ""
 }
 
-// isOwn reports whether the agent may have made a change. Most logs of packages say neither who did, nor in which part
-// of a second.
+// isOwn reports whether the agent itself may have made a package change. Most package logs name no user and have only
+// whole seconds, so a change counts as the agent's if the agent was working at the time.
 func (s *search) isOwn(c change) bool {
 	switch {
 	case ownCommand.MatchString(c.command):
@@ -183,8 +185,8 @@ func (s *search) isOwn(c change) bool {
 	return s.worked(c.period)
 }
 
-// belongsTo reports whether a package has the resource. Only dpkg lists the files of a package where they are cheap to
-// read.
+// belongsTo reports whether a package probably provides the resource. It goes by conventional paths in /etc, and by
+// dpkg's file lists and postinst scripts. Other package managers have no lists that are cheap to read.
 func (s *search) belongsTo(pkg string) bool {
 	var endings []string
 	switch {
@@ -236,7 +238,9 @@ func (s *search) whoRan(command session) string {
 	return command.who()
 }
 
-// byAudit describes the last process that changed the file. The log has the time at which the file was opened.
+// byAudit describes the last process that changed the resource's file according to auditd. It returns "" if there is
+// none, or if it may have been the agent. The log has the time at which the file was opened, which can be slightly
+// before the change.
 func (s *search) byAudit() string {
 	for _, w := range slices.Backward(s.writes) {
 		if s.path == "" || w.path != s.path || w.at.Add(tick).Before(s.Since) ||
@@ -298,7 +302,11 @@ func (s *search) describe(command session) string {
 	return text
 }
 
-// bySession describes the only person who was working with enough rights at the moment of the change.
+// bySession is the last resort for finding a cause. It describes the person who had enough permissions and was active
+// at the moment of the change, preferably by their sudo or su command and otherwise by their login.
+//
+// It returns "" if the moment is unknown, the agent was working then, or several people qualify, because naming one of
+// them would be a guess.
 func (s *search) bySession() string {
 	if s.moment.IsZero() || s.worked(at(s.moment)) {
 		return ""
@@ -332,7 +340,8 @@ func (s *search) bySession() string {
 	return cmp.Or(command, login)
 }
 
-// wasActive reports whether a session that does not name the resource may have changed it at the moment.
+// wasActive reports whether a session may have changed the resource at s.moment, even though its command does not name
+// the resource. A long session counts only if it is an interactive shell with recent activity.
 func (s *search) wasActive(session session) bool {
 	program, args := split(session.command)
 	moment := period{s.moment, s.moment.Add(tick)}

@@ -7,7 +7,6 @@ import (
 	"net"
 	"os"
 	"runtime"
-	"slices"
 	"strings"
 	"time"
 
@@ -18,7 +17,8 @@ import (
 // maxInterfaces is the number of network interfaces that have facts.
 const maxInterfaces = 64
 
-// Facts implements Machine. It leaves out what it cannot find, and what changes all the time.
+// Facts implements Machine. It omits the facts that it cannot determine. Values that change all the time, such as free
+// memory, are deliberately not facts, because each change would produce a new document.
 func (l Linux) Facts() map[string]any {
 	release := osrelease.Read(l.Root)
 	if len(release) == 0 {
@@ -122,42 +122,52 @@ func virtualization(hardware, cpuFlags string) string {
 	return "vm"
 }
 
-// addNetworkFacts adds the interfaces that have an address beyond their link, which leaves out those of containers and
-// guests.
+// addNetworkFacts adds the addresses of up to maxInterfaces interfaces. It skips interfaces with only link-local
+// addresses, such as the host's ends of container and guest links. The facts "address" and "mac" describe the interface
+// with the default route, or else the first one.
 func addNetworkFacts(facts map[string]any) {
 	interfaces, _ := net.Interfaces() // optional
 	primary := defaultInterface()
 	added := 0
-	for _, i := range interfaces {
-		if i.Flags&net.FlagUp == 0 || i.Flags&net.FlagLoopback != 0 || (added >= maxInterfaces && i.Name != primary) {
+	for _, iface := range interfaces {
+		overLimit := added >= maxInterfaces && iface.Name != primary
+		if iface.Flags&net.FlagUp == 0 || iface.Flags&net.FlagLoopback != 0 || overLimit {
 			continue
 		}
 
-		var v4, v6 string
-		addresses, _ := i.Addrs() // the interface may be gone
-		for _, a := range slices.Backward(addresses) {
-			switch n, ok := a.(*net.IPNet); {
-			case !ok || !n.IP.IsGlobalUnicast():
-			case n.IP.To4() != nil:
-				v4 = n.IP.String()
-			default:
-				v6 = n.IP.String()
-			}
-		}
-
+		v4, v6 := globalAddresses(iface)
 		if v4 == "" && v6 == "" {
 			continue
 		}
 
-		facts["ip."+i.Name] = v4
-		facts["ip6."+i.Name] = v6
-		facts["mac."+i.Name] = i.HardwareAddr.String()
+		facts["ip."+iface.Name] = v4
+		facts["ip6."+iface.Name] = v6
+		facts["mac."+iface.Name] = iface.HardwareAddr.String()
 		added++
-		if added == 1 || i.Name == primary {
+		if added == 1 || iface.Name == primary {
 			facts["address"] = cmp.Or(v4, v6)
-			facts["mac"] = i.HardwareAddr.String()
+			facts["mac"] = iface.HardwareAddr.String()
 		}
 	}
+}
+
+// globalAddresses returns the first global unicast IPv4 and IPv6 address of an interface. Either may be "".
+func globalAddresses(iface net.Interface) (v4, v6 string) {
+	addresses, _ := iface.Addrs() // the interface may be gone
+	for _, address := range addresses {
+		network, ok := address.(*net.IPNet)
+		if !ok || !network.IP.IsGlobalUnicast() {
+			continue
+		}
+
+		if network.IP.To4() != nil {
+			v4 = cmp.Or(v4, network.IP.String())
+		} else {
+			v6 = cmp.Or(v6, network.IP.String())
+		}
+	}
+
+	return v4, v6
 }
 
 // defaultInterface returns the interface of the default IPv4 route, or "".

@@ -64,7 +64,8 @@ func parseJSON(output string) (value any, err error) {
 	return value, nil
 }
 
-// parseYAML parses one document, and refuses a second one. It ignores tags such as Facter's !ruby/sym.
+// parseYAML converts one YAML document to a JSON value. It ignores custom tags such as Facter's !ruby/sym. Empty
+// output, a second document, and a value that is too large once its aliases are expanded are errors.
 func parseYAML(output string) (any, error) {
 	var root yaml.Node
 	d := yaml.NewDecoder(strings.NewReader(output))
@@ -99,6 +100,8 @@ func parseYAML(output string) (any, error) {
 // yamlConverter converts nodes to JSON values. It counts their size, since aliases can multiply it.
 type yamlConverter struct{ bytesLeft int }
 
+// convert returns the JSON value of a node, with aliases and merge keys expanded. If the value is too large or too
+// deeply nested, it makes c.bytesLeft negative, and the result must be discarded.
 func (c *yamlConverter) convert(n *yaml.Node, depth int) any {
 	c.bytesLeft -= len(n.Value) + 4
 	if c.bytesLeft < 0 || depth > maxDepth {
@@ -162,8 +165,9 @@ func mergeInto(object map[string]any, from any) {
 	}
 }
 
-// parsePython parses a list or dictionary as JSON, or as Python prints it. It rewrites the literal in YAML's flow
-// style.
+// parsePython parses a list or dictionary, written either as JSON or as a Python literal. It translates a literal to
+// YAML's flow style and parses that. Strings are quoted again, and between them tuples become lists, None becomes null,
+// and the markers u, b and L are dropped.
 func parsePython(output string) (any, error) {
 	rest := strings.TrimSpace(output)
 	if rest == "" || !strings.Contains("[({", rest[:1]) {

@@ -30,49 +30,19 @@ type option struct {
 	line  int
 }
 
-// parseINI parses the dialect of Python 2's ConfigParser. The options of [DEFAULT] are part of each section. Errors do
-// not quote the file, since command lines may contain passwords.
+// parseINI parses an INI file in the dialect of Python 2's ConfigParser, and returns its sections in order. Every
+// section inherits the options of [DEFAULT]. Errors have a line number but never quote the file, because command lines
+// may contain passwords.
 func parseINI(text string) ([]*section, error) {
-	var sections []*section
 	defaults := &section{options: map[string]option{}}
-	byName := map[string]*section{"DEFAULT": defaults}
-	var current *section
-	key := ""
-	for i, raw := range strings.Split(strings.TrimPrefix(text, "\uFEFF"), "\n") {
-		line := strings.TrimSpace(raw)
-		switch {
-		case line == "" || line[0] == '#' || line[0] == ';':
-		case key != "" && (raw[0] == ' ' || raw[0] == '\t'):
-			continued := current.options[key]
-			continued.value += "\n" + line
-			current.options[key] = continued
-		case line[0] == '[':
-			name, _, closed := strings.Cut(line[1:], "]")
-			if !closed || name == "" {
-				return nil, errorAt(i+1, "write the head of a section as [NAME]")
-			}
-
-			if byName[name] == nil {
-				byName[name] = &section{name: name, line: i + 1, options: map[string]option{}}
-				sections = append(sections, byName[name])
-			}
-
-			current = byName[name]
-			key = ""
-		case current == nil:
-			return nil, errorAt(i+1, "begin the file with a section, like [facter]")
-		default:
-			at := strings.IndexAny(line, "=:")
-			if at <= 0 {
-				return nil, errorAt(i+1, "write an option as KEY = VALUE")
-			}
-
-			key = strings.ToLower(strings.TrimSpace(line[:at]))
-			current.options[key] = option{withoutComment(line[at+1:]), i + 1}
+	p := iniParser{byName: map[string]*section{"DEFAULT": defaults}}
+	for i, line := range strings.Split(strings.TrimPrefix(text, "\uFEFF"), "\n") {
+		if err := p.parseLine(line, i+1); err != nil {
+			return nil, err
 		}
 	}
 
-	for _, s := range sections {
+	for _, s := range p.sections {
 		for key, o := range defaults.options {
 			if _, own := s.options[key]; !own {
 				s.options[key] = o
@@ -80,7 +50,59 @@ func parseINI(text string) ([]*section, error) {
 		}
 	}
 
-	return sections, nil
+	return p.sections, nil
+}
+
+// iniParser is the state of parseINI between lines.
+type iniParser struct {
+	sections []*section // without [DEFAULT]
+	byName   map[string]*section
+	current  *section // nil before the first section
+	key      string   // the last option of current, which an indented line continues
+}
+
+// parseLine handles one line: a comment, the continuation of a value, a section header, or an option.
+func (p *iniParser) parseLine(raw string, number int) error {
+	line := strings.TrimSpace(raw)
+	switch {
+	case line == "" || line[0] == '#' || line[0] == ';':
+		return nil
+	case p.key != "" && (raw[0] == ' ' || raw[0] == '\t'):
+		continued := p.current.options[p.key]
+		continued.value += "\n" + line
+		p.current.options[p.key] = continued
+		return nil
+	case line[0] == '[':
+		return p.startSection(line, number)
+	case p.current == nil:
+		return errorAt(number, "begin the file with a section, like [facter]")
+	}
+
+	separator := strings.IndexAny(line, "=:")
+	if separator <= 0 {
+		return errorAt(number, "write an option as KEY = VALUE")
+	}
+
+	p.key = strings.ToLower(strings.TrimSpace(line[:separator]))
+	p.current.options[p.key] = option{withoutComment(line[separator+1:]), number}
+	return nil
+}
+
+// startSection handles a section header. A repeated name continues the earlier section.
+func (p *iniParser) startSection(line string, number int) error {
+	name, _, closed := strings.Cut(line[1:], "]")
+	if !closed || name == "" {
+		return errorAt(number, "write the head of a section as [NAME]")
+	}
+
+	if p.byName[name] == nil {
+		p.byName[name] = &section{name: name, line: number, options: map[string]option{}}
+		p.sections = append(p.sections, p.byName[name])
+	}
+
+	p.current = p.byName[name]
+	p.key = ""
+	return nil
 }
 
 // withoutComment ends a value at its first semicolon, if that follows a blank.
@@ -95,7 +117,9 @@ func withoutComment(value string) string {
 // maxReferences is how many %(KEY)s one value may expand.
 const maxReferences = 20
 
-// value returns an option with %% and %(KEY)s expanded. Any other percent sign stands for itself.
+// value returns the value of an option, or "" if it is not set. As in ConfigParser, %(KEY)s expands recursively to
+// another option, and %% to a percent sign. Any other percent sign is kept. An unknown option or more than
+// maxReferences references, as in a cycle, are errors.
 func (s *section) value(key string) (string, error) {
 	o := s.options[key]
 	var out strings.Builder
@@ -127,25 +151,28 @@ func (s *section) value(key string) (string, error) {
 	return "", errorAt(o.line, "%s refers to itself, or to more than %d options", key, maxReferences)
 }
 
-// splitWords splits a command line as Python's shlex.split does: quotes and backslashes count, nothing is expanded.
+// splitWords splits a command line into arguments like Python's shlex.split: it honors quotes and backslashes, but
+// expands nothing. An unclosed quote and an empty command are errors.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	var word []byte // nil between words
-	var quote byte
+	var quote byte  // the open quotation mark, or 0
 	for i := 0; i < len(line); i++ {
 		c := line[i]
 		switch {
-		case c == '\\' && i+1 < len(line) && (quote == 0 || (quote == '"' && (line[i+1] == '"' || line[i+1] == '\\'))):
+		case startsWithEscape(line[i:], quote):
 			i++
 			word = append(word, line[i])
 		case quote != 0 && c == quote:
 			quote = 0
-		case quote == 0 && (c == '"' || c == '\''):
+		case quote != 0:
+			word = append(word, c)
+		case c == '"' || c == '\'':
 			quote = c
 			if word == nil {
-				word = []byte{}
+				word = []byte{} // empty quotes are still a word
 			}
-		case quote != 0 || (c != ' ' && c != '\t' && c != '\n'):
+		case c != ' ' && c != '\t' && c != '\n':
 			word = append(word, c)
 		case word != nil:
 			words = append(words, string(word))
@@ -166,4 +193,14 @@ func splitWords(line string) ([]string, error) {
 	}
 
 	return words, nil
+}
+
+// startsWithEscape reports whether text starts with a backslash that escapes the next character. Outside quotes, any
+// character can be escaped. Within double quotes only " and \ can, and within single quotes none.
+func startsWithEscape(text string, quote byte) bool {
+	if len(text) < 2 || text[0] != '\\' {
+		return false
+	}
+
+	return quote == 0 || (quote == '"' && (text[1] == '"' || text[1] == '\\'))
 }

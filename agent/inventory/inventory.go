@@ -1,5 +1,7 @@
-// Package inventory answers inventory commands on a machine: the native ones, which it keeps current, and plugins in
-// Vogeler's format. fsm/rules/inventory/DESIGN.md describes the protocol.
+// Package inventory collects information about a machine for the orchestrator. It runs inventory commands, each of
+// which produces a JSON document. Native commands, such as facts and packages, are built in and kept current. Others
+// are plugins in the configuration format of the Vogeler inventory tool. fsm/rules/inventory/DESIGN.md describes the
+// protocol.
 package inventory
 
 import (
@@ -45,8 +47,8 @@ const (
 	factsInterval = time.Minute
 	maxRunning    = 12 // requests at once; others are dropped, and the orchestrator repeats them
 	// Responses are kept for repeated requests, up to a number and a time.
-	maxKept  = 8
-	keepTime = 2 * time.Minute
+	maxCached = 8
+	cacheTime = 2 * time.Minute
 	// announcedDigits is the length of the digests in heartbeats.
 	announcedDigits = 16
 )
@@ -65,13 +67,13 @@ type Inventory struct {
 	mu       sync.Mutex
 	digests  map[string]string // of the native documents, by command
 	running  map[request]bool
-	kept     []keptAnswer // oldest first
-	problems []string     // that were logged
+	cached   []cachedResponse // oldest first
+	problems []string         // that were logged
 }
 
 type request struct{ run, command string }
 
-type keptAnswer struct {
+type cachedResponse struct {
 	document wire.Document
 	at       time.Time
 }
@@ -120,7 +122,7 @@ func (v *Inventory) Refresh() {
 func (v *Inventory) Request(c wire.Collect) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if key := (request{c.Run, c.Command}); validName(c.Command) && !v.running[key] && len(v.running) < maxRunning {
+	if key := (request{c.Run, c.Command}); isValidName(c.Command) && !v.running[key] && len(v.running) < maxRunning {
 		v.running[key] = true
 		v.requests <- c
 	}
@@ -142,7 +144,7 @@ func (v *Inventory) Run(ctx context.Context) {
 			return
 		case c := <-v.requests:
 			wg.Go(func() {
-				v.send(ctx, v.answer(ctx, c))
+				v.send(ctx, v.respond(ctx, c))
 				v.mu.Lock()
 				defer v.mu.Unlock()
 				delete(v.running, request{c.Run, c.Command})
@@ -162,9 +164,9 @@ func (v *Inventory) send(ctx context.Context, d wire.Document) {
 	}
 }
 
-// answer executes a command, unless it has just done so for the same run.
-func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
-	d, ok := v.keptFor(c.Run)
+// respond executes a command, unless it has just done so for the same run.
+func (v *Inventory) respond(ctx context.Context, c wire.Collect) wire.Document {
+	d, ok := v.cachedFor(c.Run)
 	if !ok {
 		d = v.collect(ctx, c.Command, c.Run != "")
 		d.Run = c.Run
@@ -172,8 +174,8 @@ func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 			v.log.Debug("answered an inventory command", "command", d.Command, "run", d.Run,
 				"refused", d.Refused, "status", d.ExitStatus)
 			v.mu.Lock()
-			v.kept = append(v.kept, keptAnswer{d, time.Now()})
-			v.kept = slices.Delete(v.kept, 0, max(0, len(v.kept)-maxKept))
+			v.cached = append(v.cached, cachedResponse{d, time.Now()})
+			v.cached = slices.Delete(v.cached, 0, max(0, len(v.cached)-maxCached))
 			v.mu.Unlock()
 		}
 	}
@@ -185,10 +187,10 @@ func (v *Inventory) answer(ctx context.Context, c wire.Collect) wire.Document {
 	return d
 }
 
-func (v *Inventory) keptFor(run string) (wire.Document, bool) {
+func (v *Inventory) cachedFor(run string) (wire.Document, bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	for _, k := range v.kept {
+	for _, k := range v.cached {
 		if k.document.Run == run {
 			return k.document, true
 		}
@@ -197,7 +199,11 @@ func (v *Inventory) keptFor(run string) (wire.Document, bool) {
 	return wire.Document{}, false
 }
 
-// watch announces the native documents when they change.
+// watch polls the built-in documents for facts, packages and commands until ctx ends. When one changes, it sends only
+// the digest, and the orchestrator requests the value if it lacks it.
+//
+// Listing packages is expensive, so it happens only when their stamp changes or the last attempt failed. watch also
+// expires the cached responses.
 func (v *Inventory) watch(ctx context.Context) {
 	announced := map[string]string{}
 	announce := func(command string) (ok bool) {
@@ -237,7 +243,7 @@ func (v *Inventory) watch(ctx context.Context) {
 
 		announce(wire.CommandCommands)
 		v.mu.Lock()
-		v.kept = slices.DeleteFunc(v.kept, func(k keptAnswer) bool { return time.Since(k.at) > keepTime })
+		v.cached = slices.DeleteFunc(v.cached, func(k cachedResponse) bool { return time.Since(k.at) > cacheTime })
 		v.mu.Unlock()
 		select {
 		case <-ctx.Done():
@@ -253,7 +259,9 @@ func (v *Inventory) Collect(ctx context.Context, command string) wire.Document {
 	return v.collect(ctx, command, true)
 }
 
-// collect is like Collect. Only if a user has requested the command updates, that fetches the package index.
+// collect runs a built-in command or a plugin, and returns its document, which holds any error. For a built-in command,
+// it also remembers the digest for heartbeats. requested means that a user asked for the command, which makes "updates"
+// refresh the package index first.
 func (v *Inventory) collect(ctx context.Context, command string, requested bool) wire.Document {
 	d := wire.Document{Command: command, Format: "json"}
 	start := time.Now()
@@ -303,7 +311,9 @@ func (v *Inventory) loadCommands() Commands {
 	return c
 }
 
-// collectPlugin executes a plugin. Output counts even if the exit status is not 0, as in Vogeler, unless it is empty.
+// collectPlugin runs the plugin with this name or alias, and parses its output into a document. An unknown or forbidden
+// plugin yields a refusal. If the plugin exits with a non-zero status but prints something, the document has both the
+// error and the value, as in Vogeler.
 func (v *Inventory) collectPlugin(ctx context.Context, name string) wire.Document {
 	p, err := v.loadCommands().find(name)
 	if err != nil {

@@ -219,12 +219,12 @@ func TestRepeatedRequestRunsOnceBesideHangingCommand(t *testing.T) {
 		}
 	}
 
-	if again := v.answer(ctx,
+	if again := v.respond(ctx,
 		wire.Collect{Run: "2", Command: "random", Known: first.Digest}); again.Digest != first.Digest || again.Value != nil {
 		t.Errorf("the second response is %+v, want only the digest of %+v", again, first)
 	}
 
-	if next := v.answer(ctx, wire.Collect{Run: "3", Command: "random", Known: first.Digest}); next.Value == nil {
+	if next := v.respond(ctx, wire.Collect{Run: "3", Command: "random", Known: first.Digest}); next.Value == nil {
 		t.Error("the next run got the old response")
 	}
 }
@@ -233,7 +233,7 @@ func FuzzPluginFile(f *testing.F) {
 	f.Add(pluginText("x", "raw", `a "b" %(name)s`))
 	f.Fuzz(func(t *testing.T, text string) {
 		for _, p := range Load(fstest.MapFS{"x.cfg": {Data: []byte(text)}}).Commands {
-			if !validName(p.Name) || parserOf(p.Format) == nil || (p.File != "" && len(p.argv) == 0) {
+			if !isValidName(p.Name) || parserOf(p.Format) == nil || (p.File != "" && len(p.argv) == 0) {
 				t.Fatalf("invalid plugin %+v", p)
 			}
 		}

@@ -31,7 +31,8 @@ type Linux struct {
 // Plugins implements Machine.
 func (l Linux) Plugins() fs.FS { return os.DirFS(l.PluginDir) }
 
-// Execute implements Machine. Of the agent's environment, the program gets only PATH and HOME.
+// Execute implements Machine. The program inherits only PATH and HOME from the agent's environment. It is stopped, with
+// an error, if it prints more than wire.MaxDocument bytes.
 func (Linux) Execute(ctx context.Context, argv []string) (sys.Result, error) {
 	m, err := sys.New(sys.Options{})
 	if err != nil {
@@ -89,7 +90,8 @@ func (p packageList) add(name, version string) {
 	}
 }
 
-// Packages implements Machine for dpkg, apk, pacman and rpm.
+// Packages implements Machine. It merges the packages of all package managers that have a database on the machine. The
+// databases of dpkg, apk and pacman are read directly, and rpm is asked.
 func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 	all := packageList{}
 	for _, db := range []struct{ path, name, version string }{
@@ -118,6 +120,8 @@ func (l Linux) Packages(ctx context.Context) (map[string]string, error) {
 	return all, l.addRPMs(ctx, all)
 }
 
+// addRPMs adds the packages that rpm lists to all, without the gpg-pubkey entries that stand for imported keys. It is
+// not an error if rpm is not installed.
 func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 	ctx, cancel := context.WithTimeout(ctx, defaultTimeout)
 	defer cancel()
@@ -146,7 +150,9 @@ func (l Linux) addRPMs(ctx context.Context, all packageList) error {
 	return nil
 }
 
-// addStanzas reads paragraphs of KEY:VALUE lines. It skips packages of which dpkg has no files but their configuration.
+// addStanzas adds the packages from a dpkg or apk database, which has one paragraph of KEY:VALUE lines per package.
+// nameKey and versionKey select the fields. It skips packages that dpkg lists but has removed, even if their
+// configuration files remain.
 func (p packageList) addStanzas(r io.Reader, nameKey, versionKey string) error {
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, 1<<20)

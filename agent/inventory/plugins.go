@@ -44,8 +44,9 @@ type Commands struct {
 	problemOf map[string]string // by the name of the command that it probably concerns
 }
 
-// Load reads the *.cfg files of a plugin directory, which need not exist. A bad file or section does not affect the
-// others.
+// Load returns the built-in inventory commands and the plugins in the *.cfg files of dir, which need not exist. A bad
+// file or section is reported in Problems and does not affect the others. If unprivileged users can change the
+// directory, no plugin is loaded.
 func Load(dir fs.FS) Commands {
 	c := Commands{
 		Problems:  []string{},
@@ -105,7 +106,7 @@ func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 
 	for i, line := range strings.Split(text, "\n") {
 		line, _, _ = strings.Cut(line, "#")
-		if name := strings.TrimSpace(line); validName(name) {
+		if name := strings.TrimSpace(line); isValidName(name) {
 			names = append(names, name)
 		} else if name != "" {
 			c.report(AllowedFile, "", errorAt(i+1, "write the name of one command on each line"))
@@ -115,6 +116,8 @@ func (c *Commands) loadAllowed(dir fs.FS) (names []string) {
 	return names
 }
 
+// loadFile adds the plugins of one configuration file, one per section, and reports mistakes as problems. A plugin
+// replaces an earlier plugin with the same name, but never a built-in command.
 func (c *Commands) loadFile(dir fs.FS, file string, allowed func(name string) bool) {
 	var sections []*section
 	text, err := readProtected(dir, file)
@@ -158,7 +161,8 @@ func (c *Commands) report(file, command string, err error) {
 	}
 }
 
-// parsePlugin returns the plugin of a section. After an error only its name is valid.
+// parsePlugin validates a section of a configuration file, and returns the plugin that it defines. A timeout without a
+// unit is in seconds. After an error, only the plugin's name is valid.
 func parsePlugin(s *section) (p Plugin, err error) {
 	p = Plugin{Name: s.name, timeout: defaultTimeout}
 	var command, timeout string
@@ -184,7 +188,7 @@ func parsePlugin(s *section) (p Plugin, err error) {
 
 	p.Description = fmt.Sprintf("%.200s", p.Description)
 	p.Alias = fmt.Sprintf("%.64s", p.Alias)
-	if !validName(p.Name) {
+	if !isValidName(p.Name) {
 		return p, errorAt(s.options["name"].line,
 			"a name has up to 64 letters, digits, dots, dashes and underscores, and begins with a letter or digit")
 	}
@@ -206,19 +210,20 @@ func parsePlugin(s *section) (p Plugin, err error) {
 	}
 
 	if p.timeout, err = time.ParseDuration(timeout); err != nil || p.timeout <= 0 || p.timeout > maxTimeout {
-		return p, errorAt(s.options["timeout"].line, "timeout: give a duration of up to 1h, like 30s or 5m")
+		return p, errorAt(s.options["timeout"].line, "timeout: specify a duration of up to 1h, like 30s or 5m")
 	}
 
 	return p, nil
 }
 
-func validName(name string) bool {
+func isValidName(name string) bool {
 	const alphanumeric = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
 	return name != "" && len(name) <= 64 && strings.Contains(alphanumeric, name[:1]) &&
 		strings.Trim(name, alphanumeric+"_-.") == ""
 }
 
-// find returns the allowed command with a name or alias.
+// find returns the command with this name or, failing that, with this alias. If the command is not allowed, failed to
+// load, or does not exist, the error tells the user which of these it is.
 func (c Commands) find(name string) (Plugin, error) {
 	i := slices.IndexFunc(c.Commands, func(p Plugin) bool { return p.Name == name })
 	if i < 0 {
@@ -250,8 +255,8 @@ func (c Commands) find(name string) (Plugin, error) {
 	return Plugin{}, errors.New(text)
 }
 
-// statProtected fails for a file that others can change than root, the agent, and the directory's owner and group: they
-// could run commands as the agent's user.
+// statProtected is like fs.Stat, but fails if anybody other than root, the agent's user, and the directory's owner and
+// group can change the file. Such a user could run commands as the agent.
 func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 	info, err := fs.Stat(dir, name)
 	if err != nil {
@@ -268,9 +273,9 @@ func statProtected(dir fs.FS, name string) (fs.FileInfo, error) {
 		return nil, err
 	}
 
-	folder := dirInfo.Sys().(*syscall.Stat_t)
-	otherOwner := file.Uid != 0 && file.Uid != folder.Uid && int(file.Uid) != os.Geteuid()
-	otherGroup := info.Mode()&0o020 != 0 && file.Gid != folder.Gid
+	parent := dirInfo.Sys().(*syscall.Stat_t)
+	otherOwner := file.Uid != 0 && file.Uid != parent.Uid && int(file.Uid) != os.Geteuid()
+	otherGroup := info.Mode()&0o020 != 0 && file.Gid != parent.Gid
 	if otherOwner || otherGroup || info.Mode()&0o002 != 0 {
 		return nil, errors.New("other users can change it: use chown root and chmod go-w")
 	}

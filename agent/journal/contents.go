@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// Begun says that a step has started.
+// Begun is the record that a step has started.
 type Begun struct {
 	Step int             `json:"step"`
 	At   int64           `json:"at"` // Unix nanoseconds of the machine's clock
@@ -116,6 +116,8 @@ func (c *contents) checkOpen(id string) error {
 	return nil
 }
 
+// apply updates the in-memory state with one record. It is used both for replaying the file and after each append. It
+// returns an error if the record is malformed, contradicts the state, or is from a newer format.
 func (c *contents) apply(r record) error {
 	switch r.Kind {
 	case kindBegin:
@@ -166,6 +168,8 @@ func (c *contents) apply(r record) error {
 	return nil
 }
 
+// applyState merges a state record, which compaction, Resync and assignID write. The fence and the counters only ever
+// rise.
 func (c *contents) applyState(r record) error {
 	if r.State == nil {
 		return fmt.Errorf("a state record without contents")
@@ -193,6 +197,7 @@ func (c *contents) applyState(r record) error {
 	return nil
 }
 
+// applyAccepted adds a new unfinished order and raises the fence to it.
 func (c *contents) applyAccepted(r record) error {
 	o := r.Accepted
 	if o == nil || o.ID != r.Order || o.ID == "" {
@@ -221,6 +226,8 @@ func (c *contents) applyAccepted(r record) error {
 	return nil
 }
 
+// applyStep records the outcome of a step of an unfinished order, and updates the pending restarts and notifications.
+// They are in the same record so that a crash cannot separate a change from the restart it requires.
 func (c *contents) applyStep(r record) error {
 	if r.Step == nil {
 		return fmt.Errorf("a step record without contents")
@@ -259,6 +266,8 @@ func (c *contents) applyStep(r record) error {
 	return nil
 }
 
+// applyResult finishes an order. It adds the order to the history, drops everything but its result, and queues that
+// result for sending unless it was confirmed before the journal was compacted.
 func (c *contents) applyResult(r record) error {
 	if r.Result == nil || r.Result.Sequence == 0 || r.Result.Order != r.Order {
 		return fmt.Errorf("a result record without contents")
@@ -308,12 +317,13 @@ func (c *contents) applyAlert(r record) error {
 
 // Limits of the unconfirmed alerts that are kept as the history of enforced resources.
 const (
-	keptAlerts   = 200  // of one resource
-	keptMessages = 4000 // in all
+	maxAlertsPerResource = 200  // of one resource
+	maxMessages          = 4000 // in all
 )
 
-// replaceAlerts removes the unconfirmed alerts that a new one of the resource replaces. Of an enforced resource, it
-// removes only the oldest one, if there are too many.
+// replaceAlerts makes room for a new alert about a resource by removing its unconfirmed ones. Alerts for an enforced
+// resource are the only record of its corrections, so they are kept, and only the oldest is removed when there are too
+// many.
 func (c *contents) replaceAlerts(key string) {
 	var kept []uint64
 	for s, m := range c.outstanding {
@@ -326,7 +336,7 @@ func (c *contents) replaceAlerts(key string) {
 		}
 	}
 
-	if len(kept) >= keptAlerts || (len(kept) > 1 && len(c.outstanding) >= keptMessages) {
+	if len(kept) >= maxAlertsPerResource || (len(kept) > 1 && len(c.outstanding) >= maxMessages) {
 		delete(c.outstanding, slices.Min(kept))
 	}
 }
@@ -379,7 +389,8 @@ func (c *contents) forgetOld(keep int) {
 	}
 }
 
-// records returns the records from which the same contents can be rebuilt.
+// records returns a minimal list of records whose replay rebuilds c, for compaction: the header, the persistent state,
+// the orders in order of arrival, and the unconfirmed alerts by sequence.
 func (c *contents) records() []record {
 	out := []record{{Kind: kindBegin, Version: formatVersion, ID: c.history.id}, {
 		Kind: kindState,

@@ -87,7 +87,8 @@ func (m *history) digest() string {
 	return m.ends[len(m.ends)-1]
 }
 
-// historyEntry returns the order with the outcomes of its steps so far. The order's body must not be nil.
+// historyEntry summarizes an order for the sync state: one letter per step for its outcome so far, and the error of the
+// first step that did not succeed. The order's body must not be nil.
 func (o *order) historyEntry() wire.HeldOrder {
 	h := o.entry
 	ended := o.steps()
@@ -161,8 +162,9 @@ func (j *Journal) Resync(epoch uint64, seen Seen) error {
 	return j.append(record{Kind: kindState, State: &state{Fence: f, Seen: seen, AlertsResetAt: j.contents.sequence}}, true)
 }
 
-// SyncState returns the unfinished orders and the finished ones above a sequence. The caller sets Agent and
-// Epoch.
+// SyncState returns what an orchestrator needs after it was restored from a snapshot: the finished orders after the
+// sequence above, followed by all unfinished ones. Its chained digests, from before the first listed order and after
+// the last finished one, let the orchestrator detect a gap. The caller sets Agent and Epoch.
 func (j *Journal) SyncState(above uint64) wire.SyncState {
 	j.mu.Lock()
 	defer j.mu.Unlock()

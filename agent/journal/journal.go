@@ -1,6 +1,6 @@
-// Package journal records durably which orders the agent accepted, which steps it ran, and which messages are
-// not confirmed yet. Every record is on disk before the agent acts on it, so that an agent that dies at any
-// moment neither repeats nor forgets anything. DESIGN.md describes the rules.
+// Package journal is the agent's write-ahead log. It records which orders the agent accepted, which steps it ran, and
+// which messages the orchestrator has not confirmed yet. Every record is on disk before the agent acts on it, so the
+// agent can die at any moment and still know where it was. DESIGN.md describes the rules.
 package journal
 
 import (
@@ -25,8 +25,8 @@ const FileName = "journal"
 // defaultCompactAt is the file size in bytes from which the journal is compacted.
 const defaultCompactAt = 4 << 20
 
-// keptOrders is how many finished and confirmed orders compaction keeps, to answer a late repeat.
-const keptOrders = 16
+// maxFinishedOrders is how many finished and confirmed orders compaction keeps, to answer a late repeat.
+const maxFinishedOrders = 16
 
 // ErrBroken is returned by every call after a write that failed and could not be undone. The process must exit;
 // opening the journal again reads what is on disk.
@@ -59,8 +59,8 @@ type Journal struct {
 	contents  *contents
 }
 
-// Open opens the journal in dir, or creates one. It removes a torn last record and logs that. Any other damage
-// is an error that wraps ErrCorrupt.
+// Open opens the journal in dir, or creates one, and replays it into memory. An incomplete last record, as a crash
+// leaves it, is logged and removed. Any other damage is an error that wraps ErrCorrupt.
 func Open(dir string, o Options) (*Journal, error) {
 	j := &Journal{log: o.Log, disk: o.Disk, dir: dir, compactAt: o.CompactAt, contents: newContents()}
 	if j.log == nil {
@@ -99,7 +99,9 @@ func Open(dir string, o Options) (*Journal, error) {
 	return j, nil
 }
 
-// startFile removes a torn end and writes the first record of a new file.
+// startFile prepares the opened file for appending. found is its size on disk, and anything beyond j.size is an
+// incomplete record, which is cut off. An empty file gets its first record, with the format version and a new journal
+// id.
 func (j *Journal) startFile(path string, found int) error {
 	if int64(found) > j.size {
 		j.log.Warn("removed the journal's last record, which was cut off", "file", path, "bytes", int64(found)-j.size)
@@ -152,7 +154,9 @@ func (j *Journal) append(r record, sync bool) error {
 	return nil
 }
 
-// write appends one record. If that fails, it truncates the file to its previous size.
+// write appends one record to the file, and waits for the disk if sync is set. If that fails, it truncates the file to
+// its previous size, so that later records do not follow a partial one. If truncating fails too, the file's content is
+// unknown, and this and all later calls return ErrBroken.
 func (j *Journal) write(r record, sync bool) error {
 	if j.broken != nil {
 		return j.broken
@@ -187,9 +191,10 @@ func (j *Journal) write(r record, sync bool) error {
 	return err
 }
 
-// compact replaces the file by one with only the current contents.
+// compact atomically replaces the file with one that has only the records needed to rebuild the current state. After an
+// error, the old file stays in use. The caller holds mu.
 func (j *Journal) compact() error {
-	j.contents.forgetOld(keptOrders)
+	j.contents.forgetOld(maxFinishedOrders)
 	var out []byte
 	for _, r := range j.contents.records() {
 		line, err := encode(r)
@@ -222,7 +227,8 @@ func (j *Journal) compact() error {
 		return fmt.Errorf("write the new journal: %w", err)
 	}
 
-	// The rename has taken effect, even if the sync of the directory fails.
+	// The rename has taken effect, so switch files. If the directory cannot be synced, a power failure could bring the old
+	// file back and lose later records, so no more may be written.
 	_ = j.file.Close()
 	j.file = f
 	j.size = int64(len(out))
@@ -282,7 +288,8 @@ func (j *Journal) Canceled(orderID string) bool {
 	return j.contents.checkOpen(orderID) == nil && j.contents.orders[orderID].body.Cancel
 }
 
-// Fence identifies the highest order that was accepted.
+// Fence is the position of the highest order accepted so far. The agent drops unknown orders that are not above it,
+// which stops replays and orders from a deposed leader.
 type Fence struct {
 	Epoch    uint64 `json:"epoch"`
 	Term     uint64 `json:"term"`
@@ -302,7 +309,7 @@ func (f Fence) Below(g Fence) bool {
 	return f.Sequence < g.Sequence
 }
 
-// Fence returns the fence. It never falls.
+// Fence returns the current fence, which never decreases.
 func (j *Journal) Fence() Fence {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -349,7 +356,8 @@ func (j *Journal) Begin(orderID string, step int, at time.Time, note json.RawMes
 		true)
 }
 
-// RestartDebt is how the outcome of a step changes the pending restart of a service. See Journal.RestartDue.
+// RestartDebt sets or clears a pending service restart or notification as part of a step's outcome. See
+// Journal.RestartDue.
 type RestartDebt struct {
 	Key string `json:"key"`
 	Due bool   `json:"due"`
@@ -468,23 +476,6 @@ func (j *Journal) Result(orderID string) *wire.Result {
 	return nil
 }
 
-// References returns the digests that unfinished orders refer to.
-func (j *Journal) References() map[string]bool {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-
-	out := map[string]bool{}
-	for _, o := range j.contents.orders {
-		if o.body != nil {
-			for _, c := range o.body.Catalogs {
-				out[c.Digest] = true
-			}
-		}
-	}
-
-	return out
-}
-
 // NextLogin returns a number that is at least floor and above every number it returned before, also before a
 // restart.
 func (j *Journal) NextLogin(floor uint64) (uint64, error) {
@@ -494,8 +485,7 @@ func (j *Journal) NextLogin(floor uint64) (uint64, error) {
 	return n, j.append(record{Kind: kindLogin, Logins: n}, true)
 }
 
-// Seen is the highest organization time known when an order was accepted, and the machine's time since boot at
-// that moment.
+// Seen is a reading of the agent's clock: the cluster's time, and the machine's boot clock at the same moment.
 type Seen struct {
 	Epoch uint64        `json:"epoch,omitempty"` // of the cluster; Time never goes back within one
 	Time  time.Time     `json:"time"`

@@ -111,9 +111,11 @@ func decode(line []byte) (record, error) {
 	return r, nil
 }
 
-// replay applies the records in data to st and returns how many bytes are valid. The rest is a torn end: an
-// interrupted append leaves a line without its newline or, after a power failure, zero bytes. Any other
-// unreadable record is damage, since the agent acted on it.
+// replay applies the records in data to st, and returns the number of valid bytes.
+//
+// An interrupted append is not an error, because the agent never acted on it. It leaves a last line without a newline
+// or, after a power failure, one that contains NUL bytes. Any other bad record is an error that wraps ErrCorrupt,
+// because the agent may have acted on it.
 func replay(data []byte, st *contents) (int, error) {
 	good := 0
 	line := 0
@@ -138,7 +140,7 @@ func replay(data []byte, st *contents) (int, error) {
 				return good, nil
 			}
 
-			return good, fmt.Errorf("%w: line %d: %w. What the agent has done since is unknown: keep a copy of the file "+
+			return good, fmt.Errorf("%w: line %d: %w. The agent's later actions are unknown: keep a copy of the file "+
 				"for examination, remove the state directory, and enroll this machine again; "+
 				"the orchestrator then ends the changes that were running", ErrCorrupt, line, err)
 		}

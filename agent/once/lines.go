@@ -10,11 +10,11 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// linesEvery is the time for which output is collected before it is sent.
-const linesEvery = 250 * time.Millisecond
+// flushInterval is the time for which output is collected before it is sent.
+const flushInterval = 250 * time.Millisecond
 
-// lines is a writer that passes whole lines on, at most wire.MaxLines bytes in linesEvery. It leaves out the rest, and
-// says so.
+// lines is a writer that forwards live output in whole lines, so that a secret is never split across messages. It sends
+// at most wire.MaxLines bytes per flushInterval, and replaces the rest with a note.
 type lines struct {
 	send func(text string) bool
 
@@ -28,7 +28,9 @@ type lines struct {
 
 func newLines(send func(text string) bool) *lines { return &lines{send: send} }
 
-// Write never fails.
+// Write implements io.Writer and never fails. It buffers p until the next flush. Once the buffer is full, it drops the
+// incomplete last line and everything up to that flush, and only counts the bytes. The rest of a line whose start was
+// dropped is dropped too.
 func (l *lines) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -39,7 +41,7 @@ func (l *lines) Write(p []byte) (int, error) {
 	}
 
 	if l.timer == nil {
-		l.timer = time.AfterFunc(linesEvery, l.flush)
+		l.timer = time.AfterFunc(flushInterval, l.flush)
 	}
 
 	if l.omitted == 0 && l.midLine { // its beginning was counted in the last message
@@ -61,7 +63,7 @@ func (l *lines) Write(p []byte) (int, error) {
 		l.pending = l.pending[:whole]
 	}
 
-	l.omitted = l.omitted + len(p)
+	l.omitted += len(p)
 	l.midLine = p[len(p)-1] != '\n'
 	return n, nil
 }
@@ -83,7 +85,7 @@ func (l *lines) flush() {
 		l.omitted = 0
 		l.timer = nil
 	default:
-		l.timer.Reset(linesEvery)
+		l.timer.Reset(flushInterval)
 	}
 }
 

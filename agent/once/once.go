@@ -1,4 +1,5 @@
-// Package once runs work that must not be done twice, such as commands, beside the agent's orders. See DESIGN.md.
+// Package once runs work that must never happen twice, such as the commands of muster run. Each piece of work is called
+// an execution, and runs independently of the agent's orders. See DESIGN.md.
 package once
 
 import (
@@ -37,8 +38,8 @@ type Message struct {
 
 // Limits of a Runner.
 const (
-	atOnce     = 4
-	maxWaiting = 256
+	maxConcurrent = 4
+	maxWaiting    = 256
 	// grantAge is how long after its claim a grant is valid.
 	grantAge = 30 * time.Second
 	// Delays between the repetitions of a claim.
@@ -84,7 +85,7 @@ func New(o Options) *Runner {
 		o:        o,
 		outcomes: outcomes{o.Dir},
 		waiting:  make(chan *task, maxWaiting),
-		messages: make(chan Message, 4*atOnce),
+		messages: make(chan Message, 4*maxConcurrent),
 		tasks:    map[string]*task{},
 	}
 }
@@ -102,9 +103,11 @@ func (r *Runner) send(kind wire.Kind, body any) bool {
 	}
 }
 
-// Offer queues an execution, kills it, or sends its outcome again. It does not block.
+// Offer handles the leader's offer of an execution, which the leader repeats until it has the result. A new execution
+// is queued or refused. For a finished one, the stored result is sent again. For one that is queued or running, the
+// offer has no effect unless it asks to kill it. Offer does not block.
 func (r *Runner) Offer(e wire.Execution) {
-	if !validID(e.ID) {
+	if !isValidID(e.ID) {
 		r.o.Log.Warn("dropped an execution with an invalid id")
 		return
 	}
@@ -169,7 +172,7 @@ func (r *Runner) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	slots := make(chan struct{}, atOnce)
+	slots := make(chan struct{}, maxConcurrent)
 	clean := time.NewTicker(time.Hour)
 	defer clean.Stop()
 	for {
@@ -229,6 +232,8 @@ func (r *Runner) claim(ctx context.Context, t *task) (g wire.Grant, granted bool
 	return g, false
 }
 
+// execute runs a granted execution, and streams its output to the orchestrator. The work is stopped if the agent's
+// context ends, a user kills it, or it exceeds its time limit. The result's Failure then says which of these happened.
 func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.ExecutionResult {
 	if t.killed.Err() != nil {
 		return wire.ExecutionResult{Failure: errKilled.Error(), Killed: true}
@@ -244,7 +249,7 @@ func (r *Runner) execute(agent context.Context, t *task, content []byte) wire.Ex
 
 	live := newLines(func(text string) bool {
 		// leaves room for the other messages
-		return len(r.messages) < 2*atOnce && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
+		return len(r.messages) < 2*maxConcurrent && r.send(wire.KindLines, wire.Lines{ID: t.ID, Text: text})
 	})
 
 	out := r.o.Executors[t.Kind].Execute(ctx, Work{Payload: t.Payload, Content: content, Live: live})

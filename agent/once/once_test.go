@@ -72,13 +72,13 @@ func TestFakeExecutorRunsOnlyWithItsOwnFreshGrant(t *testing.T) {
 func TestOnlyTheNewestOutcomesAreKept(t *testing.T) {
 	t.Parallel()
 	s := outcomes{t.TempDir()}
-	for i := range keptOutcomes + 5 {
+	for i := range maxOutcomes + 5 {
 		if err := s.put(wire.ExecutionResult{ID: fmt.Sprint(i)}); err != nil {
 			t.Fatal(err)
 		}
 	}
 
-	if files, _ := os.ReadDir(s.dir); len(files) != keptOutcomes || validID("../key") || validID("A/B") {
+	if files, _ := os.ReadDir(s.dir); len(files) != maxOutcomes || isValidID("../key") || isValidID("A/B") {
 		t.Errorf("%d files are kept, or a path is a valid id", len(files))
 	}
 }

@@ -12,18 +12,18 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// What is kept of the outcomes.
+// Limits for the number and the age of stored outcomes.
 const (
-	keptOutcomes = 64
-	keptAge      = 7 * 24 * time.Hour
+	maxOutcomes   = 64
+	maxOutcomeAge = 7 * 24 * time.Hour
 )
 
 // outcomes keeps the last outcomes, in one file each. The files are not synced: an execution whose file is lost counts
 // as interrupted.
 type outcomes struct{ dir string }
 
-// validID reports whether an id can be the name of a file.
-func validID(id string) bool {
+// isValidID reports whether an id can be the name of a file.
+func isValidID(id string) bool {
 	return id != "" && len(id) <= 64 && strings.Trim(id, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789") == ""
 }
 
@@ -59,7 +59,7 @@ func (s outcomes) deleteOld() {
 
 	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
 	for i, f := range files {
-		if i >= keptOutcomes || time.Since(f.ModTime()) > keptAge {
+		if i >= maxOutcomes || time.Since(f.ModTime()) > maxOutcomeAge {
 			_ = os.Remove(filepath.Join(s.dir, f.Name()))
 		}
 	}

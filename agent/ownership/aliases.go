@@ -49,8 +49,9 @@ func (c *Change) indexFamilies() {
 	}
 }
 
-// aliases returns the other names that the ledger and the steps have for a resource, such as /lib/x for /usr/lib/x, or
-// sshd for ssh.
+// aliases returns the other names under which the ledger or the steps know a resource, such as /lib/x for /usr/lib/x,
+// or sshd for ssh. Resolving a name requires looking at the machine, so only names of the same family are compared, and
+// their canonical names are cached.
 func (c *Change) aliases(ctx context.Context, k key) []key {
 	aliaser, ok := c.collections.Get(k.Collection).(resource.Aliaser)
 	if !ok {
@@ -78,15 +79,15 @@ func (c *Change) aliases(ctx context.Context, k key) []key {
 		func(other key) bool { return other == k })
 }
 
-// inherit gives the resource of a step the history that it has under another name, if any: its present state is the
-// agent's work.
+// inherit copies the record that a step's resource already has under another name, and reports whether there is one.
+// The resource's current state is then the agent's own work, and must not be recorded as the original.
 func (c *Change) inherit(ctx context.Context, step int) bool {
 	for _, alias := range c.aliases(ctx, c.key(step)) {
 		r, known := c.ledger.get(alias)
 		if first, isNew := c.first[alias]; known && !r.Undeclared && (!isNew || first < step) {
 			r.key = c.key(step)
 			r.Order = c.order
-			r.Stated = stated(r.Stated, c.steps[step].Want)
+			r.Stated = withAttributeNames(r.Stated, c.steps[step].Want)
 			c.ledger.put(r)
 			return true
 		}
@@ -95,9 +96,9 @@ func (c *Change) inherit(ctx context.Context, step int) bool {
 	return false
 }
 
-// heir returns the name under which a released resource is still declared. want is nil if a step of the change applies
-// it.
-func (c *Change) heir(ctx context.Context, k key) (alias key, want json.RawMessage, ok bool) {
+// remainingAlias returns another name under which a released resource is still managed, with its desired state there.
+// want is nil if a step of this change applies that name anyway.
+func (c *Change) remainingAlias(ctx context.Context, k key) (alias key, want json.RawMessage, ok bool) {
 	for _, alias := range c.aliases(ctx, k) {
 		if _, released := c.releases[alias]; released {
 			continue
@@ -119,8 +120,9 @@ func (c *Change) heir(ctx context.Context, k key) (alias key, want json.RawMessa
 	return key{}, nil, false
 }
 
-// handOver plans to make a released resource as it is described under another name.
-func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (resource.Plan, error) {
+// planHandover plans the release of a resource that is still managed under the name heir. Instead of being restored, it
+// gets the desired state want of that name.
+func (c *Change) planHandover(ctx context.Context, heir key, want json.RawMessage) (resource.Plan, error) {
 	p := resource.Plan{Effect: resource.Stays, Detail: "it is also declared as " + heir.ID}
 	if want == nil {
 		return p, nil
@@ -140,9 +142,9 @@ func (c *Change) handOver(ctx context.Context, heir key, want json.RawMessage) (
 	return p, err
 }
 
-// passStated adds the attributes that were stated for a released resource to the records of its other names, which
-// restore them later.
-func (c *Change) passStated(ctx context.Context, released record) {
+// shareAttributeNames adds the managed attributes of a released resource to the records of its other names, so that
+// they are restored when the last name is released.
+func (c *Change) shareAttributeNames(ctx context.Context, released record) {
 	for _, alias := range c.aliases(ctx, released.key) {
 		if r, known := c.ledger.get(alias); known && !r.Undeclared {
 			r.Stated = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Stated, released.Stated))))

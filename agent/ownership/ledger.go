@@ -1,5 +1,6 @@
-// Package ownership records what the agent found before it managed a resource, and plans how to put that back.
-// DESIGN.md explains the rules.
+// Package ownership records the state in which the agent found each resource, so that it can restore that state when
+// the resource is no longer managed. Giving up a resource in this way is called releasing it. DESIGN.md explains the
+// rules.
 package ownership
 
 import (
@@ -55,7 +56,8 @@ type record struct {
 	Undeclared bool `json:"undeclared,omitempty"`
 }
 
-// Ledger keeps records and copies in a directory. One goroutine may change it while others read.
+// Ledger stores the original states of resources in a directory: one record per resource, and copies of original file
+// contents. One goroutine may change it while others read.
 type Ledger struct {
 	dir      string
 	pending  []key    // records that are not in the file yet
@@ -68,8 +70,8 @@ type Ledger struct {
 	records map[key]*record
 }
 
-// Open reads a ledger; its directory is created with the first record. Damaged records are logged and ignored, so their
-// resources stay on the machine.
+// Open reads the ledger in dir. The directory is created later, with the first record. Damaged records are logged and
+// ignored, so their resources will stay on the machine when they are released.
 func Open(dir string, log *slog.Logger) (*Ledger, error) {
 	l := &Ledger{dir: dir, records: map[key]*record{}, garbage: true}
 	data, err := os.ReadFile(l.path(recordsFile))
@@ -157,7 +159,8 @@ func (l *Ledger) list(collection string) (ids []string) {
 	return ids
 }
 
-// Keep implements resource.Copies. The copy is on disk after the next Sync.
+// Keep implements resource.Copies. It stores a copy of content and returns its SHA-256. The copy is durable after the
+// next Sync.
 func (l *Ledger) Keep(content io.Reader) (string, error) {
 	if err := os.MkdirAll(l.dir, 0o700); err != nil {
 		return "", err
@@ -270,7 +273,8 @@ func flush(name string, sync func(fd int) error) error {
 	return errors.Join(sync(int(f.Fd())), f.Close())
 }
 
-// writeRecords appends the pending records, or replaces the file.
+// writeRecords appends the pending records to the file and syncs it. If l.rewrite is set, as after a deletion or a
+// failed write, it atomically replaces the file with all current records instead.
 func (l *Ledger) writeRecords() error {
 	keys := l.pending
 	if l.rewrite {

@@ -41,7 +41,7 @@ type Change struct {
 	once     map[string]func() (any, error)
 }
 
-// Watched returns the described state of a resource that an application declares, or nil.
+// Watched returns the desired state of a resource that an application manages, or nil.
 type Watched func(collection, id string) json.RawMessage
 
 // Change returns the Change for the steps of an order. The order of a dry run is "".
@@ -84,8 +84,12 @@ func (c *Change) observe(ctx context.Context, k key, want json.RawMessage) (reso
 	return resource.Record(ctx, restorer, k.ID, want, c.ledger)
 }
 
-// Begin records all resources of the order that have no record, since one step may change the resource of another.
-// journaled is the last step that an earlier run of the order began, or -1.
+// Begin records the current state of every resource that the order manages and that has no record yet. This must happen
+// before the first step, because one step may change the resource of another, as a package does with its configuration
+// files.
+//
+// journaled is the last step that was started before the agent restarted, or -1. The records of that step and earlier
+// ones are not updated.
 func (c *Change) Begin(ctx context.Context, journaled int) {
 	c.journaled = journaled
 	for i, s := range c.steps {
@@ -114,13 +118,20 @@ func (c *Change) Begin(ctx context.Context, journaled int) {
 	}
 }
 
-// record records the resource of a step, or updates what this order has recorded: a resource may have appeared, for
-// instance with the package pkg, and a content may have been edited. It does nothing once the agent may have changed
-// the resource.
+// record records the original state of a step's resource, or refreshes the record that this order made earlier. In the
+// meantime the resource may have appeared, for example with the package pkg, or a file may have been edited.
+//
+// It does nothing once the agent may have changed the resource, because the agent's own work must not become the
+// original.
 func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r, known := c.ledger.get(c.key(step))
-	if first, ok := c.first[r.key]; !ok || first != step || step <= c.journaled ||
-		(r.Exists && r.Copy == "" && !c.mayReplace(r.key)) {
+	if !c.Records(step) || step <= c.journaled {
+		return nil
+	}
+
+	// The first observation of an existing resource stands, unless it includes file content or may belong to a resource
+	// that this order releases.
+	if r.Exists && r.Copy == "" && !c.mayReplace(r.key) {
 		return nil
 	}
 
@@ -145,19 +156,20 @@ func (c *Change) record(ctx context.Context, step int, pkg string) error {
 	r.Original = now
 	r.Added = r.Added || !now.Exists
 	r.Order = c.order
-	r.Stated = stated(r.Stated, c.steps[step].Want)
+	r.Stated = withAttributeNames(r.Stated, c.steps[step].Want)
 	c.ledger.put(r)
 	return nil
 }
 
-// mayReplace reports whether a resource may take the place of one that the order releases, as when a link replaces a
-// file or an entry is renamed. What was found at the beginning of the order is then not its original.
+// mayReplace reports whether a resource may take the place of one that the order releases, as when a file replaces a
+// link or an entry is renamed. In that case, the state at the start of the order is not the resource's original state.
 func (c *Change) mayReplace(k key) bool {
 	_, wasLink := c.releases[key{"links", k.ID}]
 	return wasLink || (len(c.releases) > 0 && collection.Has(k.Collection))
 }
 
-// recordParents records a directory and those above it, as far as they are missing.
+// recordParents records dir and its ancestors, as far up as they are missing. Applying a resource creates them, so they
+// are marked as added by the agent but not declared by any application. That allows a release to remove them again.
 func (c *Change) recordParents(ctx context.Context, dir string) {
 	for ; len(dir) > 1; dir = path.Dir(dir) {
 		r, known := c.ledger.get(key{directories, dir})
@@ -189,8 +201,9 @@ func (c *Change) recordParents(ctx context.Context, dir string) {
 	}
 }
 
-// stated returns names with the attributes of want added.
-func stated(names []string, want json.RawMessage) []string {
+// withAttributeNames returns names plus the names of the attributes that want sets. A release restores only these
+// attributes.
+func withAttributeNames(names []string, want json.RawMessage) []string {
 	var attributes map[string]json.RawMessage
 	_ = json.Unmarshal(want, &attributes) // the collection refuses an invalid want
 	for name := range attributes {
@@ -202,17 +215,17 @@ func stated(names []string, want json.RawMessage) []string {
 	return names
 }
 
-// Records reports whether the order makes the record of a step's resource.
+// Records reports whether this step is the first of the order to manage a resource that had no record before.
 func (c *Change) Records(step int) bool {
 	first, ok := c.first[c.key(step)]
 	return ok && first == step
 }
 
-// Reach brings the record up to date when a step's turn has come. After an error the step must not run.
+// Reach refreshes the record of a step's resource just before the step runs. After an error, the step must not run.
 func (c *Change) Reach(ctx context.Context, step int) error { return c.record(ctx, step, "") }
 
-// RecordAgain replaces the record of a step's resource after a release has changed it: what was found was the released
-// resource's work.
+// RecordAgain replaces the record of a step's resource after a release has changed that resource. The state recorded
+// earlier really belonged to the released resource.
 func (c *Change) RecordAgain(ctx context.Context, step int) {
 	r, known := c.ledger.get(c.key(step))
 	if now, err := c.observe(ctx, r.key, c.steps[step].Want); err == nil && known {
@@ -225,7 +238,7 @@ func (c *Change) RecordAgain(ctx context.Context, step int) {
 // BeforeApply notes that a step is going to change its resource. Call Ledger.Sync before it does.
 func (c *Change) BeforeApply(ctx context.Context, step int) {
 	if r, ok := c.ledger.get(c.key(step)); ok {
-		if all := stated(r.Stated, c.steps[step].Want); len(all) > len(r.Stated) {
+		if all := withAttributeNames(r.Stated, c.steps[step].Want); len(all) > len(r.Stated) {
 			r.Stated = all
 			c.ledger.put(r)
 		}
@@ -239,7 +252,9 @@ func (c *Change) AfterApply(ctx context.Context, step int) {
 	c.recordAppeared(ctx, step, c.steps[step].Resource)
 }
 
-// recordAppeared examines the missing resources of later steps, before and after a step that installs a package.
+// recordAppeared refreshes the records of later steps' resources, and of parent directories, that were missing so far.
+// It is called before a package step with an empty pkg, and after it with the package's name, so that exactly the
+// resources that came with the package are attributed to it. It does nothing for other steps.
 func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	if c.steps[step].Collection != packages {
 		return
@@ -262,50 +277,75 @@ func (c *Change) recordAppeared(ctx context.Context, step int, pkg string) {
 	}
 }
 
-// End deletes the records of released resources, and of those on which a failed order had no effect: what somebody puts
-// there later is not the agent's. results has all steps.
+// End updates the ledger after the last step of the order. results has the result of every step.
+//
+// It deletes the records of released resources, and of resources that a failed order did not affect. Otherwise,
+// whatever somebody creates there later would be mistaken for the agent's work.
 func (c *Change) End(ctx context.Context, results []wire.StepResult) {
 	for k, step := range c.first {
-		if results[step].Status == wire.StatusOK {
-			continue
-		}
-
-		if results[step].Status == wire.StatusSkipped {
-			_ = c.record(ctx, step, "") // the same error follows
-		}
-
-		r, _ := c.ledger.get(k)
-		now, err := c.observe(ctx, k, c.steps[step].Want)
-		untouched := (err == nil && reflect.DeepEqual(now, r.Original)) ||
-			(err != nil && results[step].Status == wire.StatusSkipped)
-		removed := results[step].Status == wire.StatusUndone && r.Added && (err != nil || !now.Exists)
-		if removed || (untouched && !(r.Added && r.Exists)) {
-			c.ledger.delete(k)
+		if status := results[step].Status; status != wire.StatusOK {
+			c.forgetIfUnaffected(ctx, k, step, status)
 		}
 	}
 
 	for k, step := range c.releases {
-		r, known := c.ledger.get(k)
-		c.passStated(ctx, r)
-		switch {
-		case !known || results[step].Status != wire.StatusOK:
-		case k != c.key(step):
-			c.dirs[k] = true
-		case r.Added && (c.inUse[k] || k.Collection == directories): // a later step may have made the directory again
-			r.Undeclared = true
-			r.Stated = nil
-			c.ledger.put(r)
-			c.dirs[k] = k.Collection == directories
-		default:
+		c.endRelease(ctx, k, step, results[step].Status)
+	}
+
+	// Forget the parent directories that were never created, or that are gone now.
+	for k, examine := range c.dirs {
+		if r, _ := c.ledger.get(k); !examine || !r.Undeclared {
+			continue
+		}
+
+		if current, err := c.observe(ctx, k, nil); err != nil || !current.Exists {
 			c.ledger.delete(k)
 		}
 	}
+}
 
-	for k, examine := range c.dirs {
-		if r, _ := c.ledger.get(k); examine && r.Undeclared {
-			if now, err := c.observe(ctx, k, nil); err != nil || !now.Exists {
-				c.ledger.delete(k)
-			}
-		}
+// forgetIfUnaffected deletes the new record of a resource whose step did not succeed, if the order has left no trace on
+// that resource.
+func (c *Change) forgetIfUnaffected(ctx context.Context, k key, step int, status wire.Status) {
+	if status == wire.StatusSkipped {
+		_ = c.record(ctx, step, "") // observe returns the same error below
+	}
+
+	r, _ := c.ledger.get(k)
+	current, err := c.observe(ctx, k, c.steps[step].Want)
+
+	// A resource that cannot be observed counts as untouched only if its step never ran.
+	untouched := status == wire.StatusSkipped
+	if err == nil {
+		untouched = reflect.DeepEqual(current, r.Original)
+	}
+
+	appearedDuringOrder := r.Added && r.Exists
+	removedByUndo := status == wire.StatusUndone && r.Added && (err != nil || !current.Exists)
+	if removedByUndo || (untouched && !appearedDuringOrder) {
+		c.ledger.delete(k)
+	}
+}
+
+// endRelease updates the record of k, which is the resource that a step released or one of its parent directories.
+func (c *Change) endRelease(ctx context.Context, k key, step int, status wire.Status) {
+	r, known := c.ledger.get(k)
+	c.shareAttributeNames(ctx, r)
+	if !known || status != wire.StatusOK {
+		return
+	}
+
+	switch {
+	case k != c.key(step): // a parent directory, which End forgets if it is gone
+		c.dirs[k] = true
+	case r.Added && (c.inUse[k] || k.Collection == directories):
+		// The resource is still in use, or a later step may have created the directory again. Keep an undeclared record, so
+		// that it is still known to be the agent's.
+		r.Undeclared = true
+		r.Stated = nil
+		c.ledger.put(r)
+		c.dirs[k] = k.Collection == directories
+	default:
+		c.ledger.delete(k)
 	}
 }

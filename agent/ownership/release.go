@@ -15,36 +15,45 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// indexReleases finds the steps that release resources. A parent directory that the agent made goes with the last of
-// them below it.
+// indexReleases finds the steps that release resources, and assigns each parent directory that the agent created to the
+// last release below it. Only then can the directory be empty.
 func (c *Change) indexReleases() {
 	for i, s := range c.steps {
-		if s.Verb == wire.VerbRelease && s.Action == "" {
-			r, _ := c.ledger.get(c.key(i))
-			c.releases[r.key] = i
-			if r.Added || s.Purge {
-				c.unwanted[s.Collection] = append(c.unwanted[s.Collection], r.ID)
-			}
-		}
-	}
-
-	for i, s := range slices.Backward(c.steps) {
-		if s.Verb != wire.VerbRelease {
+		if s.Verb != wire.VerbRelease || s.Action != "" {
 			continue
 		}
 
 		r, _ := c.ledger.get(c.key(i))
-		for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
-			parent, _ := c.ledger.get(key{directories, dir})
-			if _, taken := c.releases[parent.key]; parent.Undeclared && !taken {
-				c.releases[parent.key] = i
-				c.parents[i] = append(c.parents[i], parent.key)
-			}
+		c.releases[r.key] = i
+		if r.Added || s.Purge {
+			c.unwanted[s.Collection] = append(c.unwanted[s.Collection], r.ID)
+		}
+	}
+
+	for i, s := range slices.Backward(c.steps) {
+		if s.Verb == wire.VerbRelease {
+			c.assignParents(i)
 		}
 	}
 }
 
-// Release plans a step that releases a resource, from the machine as it is now. It changes nothing.
+// assignParents makes a step release the undeclared directories above its resource, except the ones that another step
+// already releases.
+func (c *Change) assignParents(step int) {
+	r, _ := c.ledger.get(c.key(step))
+	for dir := r.Dir; len(dir) > 1; dir = path.Dir(dir) {
+		parent, _ := c.ledger.get(key{directories, dir})
+		if _, assigned := c.releases[parent.key]; parent.Undeclared && !assigned {
+			c.releases[parent.key] = step
+			c.parents[step] = append(c.parents[step], parent.key)
+		}
+	}
+}
+
+// Release plans a step that releases a resource, based on the machine's current state. If the resource will be gone,
+// the plan also removes the parent directories that the agent created for it, where possible.
+//
+// Release changes nothing. The caller runs Plan.Do, which is nil if there is nothing to do.
 func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	k := c.key(step)
 	p, err := c.plan(ctx, k, step)
@@ -86,9 +95,12 @@ func (c *Change) Release(ctx context.Context, step int) (resource.Plan, error) {
 	return p, nil
 }
 
-// plan asks the collection what happens to the resource of a step, or to one of its parents.
+// plan asks the collection how to restore k, which is the resource of a step or one of its parent directories, and
+// remembers the effect for Effect. A resource stays if it has no record and is not purged, or if it is still managed
+// under another name.
 func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, error) {
-	c.effects[k] = resource.Stays // also ends a cycle of questions
+	// Restore may call Effect for other resources, which may ask about k in turn. This default ends such a cycle.
+	c.effects[k] = resource.Stays
 	s := c.steps[step]
 	r, known := c.ledger.get(k)
 	restorer, ok := c.collections.Get(k.Collection).(resource.Restorer)
@@ -96,12 +108,12 @@ func (c *Change) plan(ctx context.Context, k key, step int) (resource.Plan, erro
 		return resource.Plan{Effect: resource.Stays, Detail: "the agent has no record of having changed it"}, nil
 	}
 
-	if heir, want, ok := c.heir(ctx, k); ok {
+	if heir, want, ok := c.remainingAlias(ctx, k); ok {
 		if s.Action == wire.ActionStop {
 			want = nil
 		}
 
-		return c.handOver(ctx, heir, want)
+		return c.planHandover(ctx, heir, want)
 	}
 
 	p, err := restorer.Restore(c.WithPeers(ctx, k.Collection), k.ID, resource.Release{
@@ -152,10 +164,11 @@ func (c *Change) WithPeers(ctx context.Context, collection string) context.Conte
 	})
 }
 
-// Effect implements resource.Change.
+// Effect implements resource.Change. It returns what the whole change does to a resource, and plans that resource's
+// release if that has not happened yet.
 func (c *Change) Effect(ctx context.Context, collection, id string) resource.Effect {
 	k := keyOf(collection, id)
-	if collection != "mounts" && c.takes(id) {
+	if collection != "mounts" && c.isPathReused(id) {
 		return resource.Stays
 	}
 
@@ -179,8 +192,9 @@ func (c *Change) Effect(ctx context.Context, collection, id string) resource.Eff
 	return cmp.Or(c.effects[k], resource.Stays)
 }
 
-// takes reports whether a step applies a resource at a path or below it, in place of what a release removes there.
-func (c *Change) takes(name string) bool {
+// isPathReused reports whether a step of the change creates a resource at or below a path. The path then remains, even
+// if a release removes what is there now.
+func (c *Change) isPathReused(name string) bool {
 	if c.taken == nil {
 		c.taken = map[string]bool{}
 		for _, s := range c.steps {

@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// Snapshot records a resource as it is now, with its missing parents, unless the ledger has it. It is for a ledger of
-// its own, from which one change is undone. want has the attributes that may change. Call Sync before they do.
+// Snapshot records the current state of a resource and its missing parent directories, unless the ledger already has
+// the resource, and reports whether the resource existed. It is meant for a separate ledger that serves to revert one
+// change. want has the attributes that may change. Call Sync before changing them.
 func (l *Ledger) Snapshot(
 	ctx context.Context, collections resource.Set, collection, id string, want json.RawMessage,
 ) (exists bool, err error) {
@@ -23,7 +24,7 @@ func (l *Ledger) Snapshot(
 
 	r.Added = !r.Exists
 	r.Undeclared = false
-	r.Stated = stated(r.Stated, want)
+	r.Stated = withAttributeNames(r.Stated, want)
 	l.put(r)
 	c.recordParents(ctx, r.Dir)
 	return r.Exists, nil

@@ -21,13 +21,13 @@ type Collection struct {
 	paths    resource.Paths
 	applying sync.Mutex // resources of a plugin often share a file
 
-	mu     sync.Mutex
-	stated map[string]resource.State // the attributes of the last check, by id
-	hung   hang
+	mu      sync.Mutex
+	desired map[string]resource.State // the attributes of the last check, by id
+	hung    hang
 }
 
 func newCollection(p *Program) *Collection {
-	return &Collection{program: p, stated: map[string]resource.State{}}
+	return &Collection{program: p, desired: map[string]resource.State{}}
 }
 
 // Name returns "plugin.NAME".
@@ -53,10 +53,11 @@ func (c *Collection) remember(d *Description, r request) {
 	c.paths.Set(r.Name, append(d.watched(r), c.program.Path))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stated[r.Name] = r.Attributes
+	c.desired[r.Name] = r.Attributes
 }
 
-// requestFor returns a request with attributes that were valid when they were stated.
+// requestFor returns a request with attributes that were validated earlier. It drops the ones that are no longer in the
+// schema.
 func (d *Description) requestFor(id string, stated resource.State) request {
 	r := request{Name: id, Ensure: resource.Present, Attributes: resource.State{}}
 	for name, value := range stated {
@@ -77,7 +78,7 @@ func (c *Collection) read(ctx context.Context, d *Description, r request) (resou
 
 	state, err := d.parseState(answer)
 	if err != nil {
-		return nil, c.program.wrongAnswer("read", err)
+		return nil, c.program.invalidResponse("read", err)
 	}
 
 	if differs, ok := state[collection.Differs].(string); ok {
@@ -87,6 +88,8 @@ func (c *Collection) read(ctx context.Context, d *Description, r request) (resou
 	return state, nil
 }
 
+// parseState decodes and validates a plugin's response to "read". The response must have the boolean "present", and may
+// have the string "differs" with the plugin's own explanation of drift. All other members must match the schema.
 func (d *Description) parseState(answer []byte) (resource.State, error) {
 	state, err := parseObject(answer, maxState, maxDepth)
 	if err != nil {
@@ -125,11 +128,11 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	}
 
 	c.mu.Lock()
-	r := d.requestFor(id, c.stated[id])
+	r := d.requestFor(id, c.desired[id])
 	c.mu.Unlock()
 	state, err := c.read(ctx, d, r)
 	for name, value := range state {
-		state[name] = d.shown(name, value)
+		state[name] = d.redact(name, value)
 	}
 
 	return state, err
@@ -144,8 +147,9 @@ func (c *Collection) compare(ctx context.Context, d *Description, r request) (re
 	return d.compare(r, state), nil
 }
 
-// Check compares the stated attributes with what the plugin reads. Other values count only if two reads in a row agree
-// on them: a state that always changes is one error, not a new report each time.
+// Check compares the desired attributes with what the plugin reads. Differing attribute values count only if two reads
+// in a row agree on them. A state that changes on every read is then one stable error instead of an endless series of
+// drift reports.
 func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	d, r, err := c.prepare(ctx, id, want)
 	if err != nil {
@@ -156,15 +160,15 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	var last resource.Diff
 	for range 3 {
 		diff, err := c.compare(ctx, d, r)
-		if err != nil || diff.Empty() || diff.Expected["present"] != nil ||
-			diff.Expected[collection.Differs] != nil || reflect.DeepEqual(diff, last) {
+		needsNoSecondRead := diff.Empty() || diff.Expected["present"] != nil || diff.Expected[collection.Differs] != nil
+		if err != nil || needsNoSecondRead || reflect.DeepEqual(diff, last) {
 			return diff, err
 		}
 
 		last = diff
 	}
 
-	return resource.Diff{}, c.program.wrongAnswer("read", fmt.Errorf("%s changes each time", keys(last)))
+	return resource.Diff{}, c.program.invalidResponse("read", fmt.Errorf("%s changes each time", keys(last)))
 }
 
 // Apply calls the plugin if something differs, and then checks that nothing does.

@@ -37,13 +37,18 @@ type Limits struct {
 
 func defaultLimits() Limits { return Limits{ReadSeconds: 15, ApplySeconds: 60, MemoryMiB: 256} }
 
-// validate checks the ceilings. That of a read leaves room in the minute that the agent gives a check.
+// validate returns an error for the first limit that is out of range. The maximum for a read stays below the agent's
+// one-minute timeout for a check.
 func (l Limits) validate() error {
-	return cmp.Or(
-		checkRange("limits.readSeconds", l.ReadSeconds, 1, 45),
-		checkRange("limits.applySeconds", l.ApplySeconds, 1, 900),
-		checkRange("limits.memoryMiB", l.MemoryMiB, 1, 1024),
-	)
+	if err := checkRange("limits.readSeconds", l.ReadSeconds, 1, 45); err != nil {
+		return err
+	}
+
+	if err := checkRange("limits.applySeconds", l.ApplySeconds, 1, 900); err != nil {
+		return err
+	}
+
+	return checkRange("limits.memoryMiB", l.MemoryMiB, 1, 1024)
 }
 
 func checkRange(name string, n, lowest, highest int) error {
@@ -76,6 +81,8 @@ type property struct {
 
 var propertyName = regexp.MustCompile(`^[A-Za-z]\w{0,62}$`)
 
+// parseDescription decodes and validates a plugin's response to "describe", fills in the default limits, and compiles
+// its schema.
 func parseDescription(answer []byte) (*Description, error) {
 	if _, err := parseObject(answer, maxDescription, 3*maxDepth); err != nil {
 		return nil, err
@@ -87,13 +94,19 @@ func parseDescription(answer []byte) (*Description, error) {
 	}
 
 	d.Summary = oneLine(d.Summary)
-	if err := cmp.Or(
-		d.Limits.validate(),
-		checkRange("interval", cmp.Or(d.Interval, minInterval), minInterval, maxInterval),
-		checkRange("the number of paths in watch", len(d.Watch), 0, maxWatched),
-	); err != nil {
+	if err := d.Limits.validate(); err != nil {
 		return nil, err
 	}
+
+	if err := checkRange("interval", cmp.Or(d.Interval, minInterval), minInterval, maxInterval); err != nil {
+		return nil, err
+	}
+
+	if err := checkRange("the number of paths in watch", len(d.Watch), 0, maxWatched); err != nil {
+		return nil, err
+	}
+
+	// A path that starts with a placeholder can be validated only once that is filled in.
 
 	for _, name := range d.Watch {
 		if err := sys.CheckPath(name); err != nil && !strings.HasPrefix(name, "{") {
@@ -108,6 +121,8 @@ func parseDescription(answer []byte) (*Description, error) {
 	return d, nil
 }
 
+// compile compiles the plugin's JSON schema, both as a whole and for each property, so that single values can be
+// validated. It rejects property names that are not simple identifiers or that the protocol reserves.
 func (d *Description) compile() (err error) {
 	var properties map[string]json.RawMessage
 	if json.Unmarshal(d.Schema["properties"], &properties) != nil {
@@ -163,8 +178,8 @@ func (d *Description) checkValues(values resource.State) error {
 	return nil
 }
 
-// shown returns a value as it may leave the machine.
-func (d *Description) shown(name string, value any) any {
+// redact returns a value as it may leave the machine.
+func (d *Description) redact(name string, value any) any {
 	if p := d.properties[name]; p != nil && p.Secret {
 		return "***"
 	}
@@ -232,7 +247,8 @@ func text(value any) string {
 	return string(encode(value))
 }
 
-// oneLine makes a plugin's text fit for a log or a terminal. Of a long one it keeps both ends.
+// oneLine turns a plugin's output into a single line that is safe for a log or a terminal. Long output is shortened to
+// its beginning and its end.
 func oneLine(s string) string {
 	const half = 400
 	if len(s) > 2*half {

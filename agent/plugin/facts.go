@@ -50,7 +50,7 @@ func (p *Program) readFacts(ctx context.Context) (resource.State, time.Duration,
 
 	facts, err := d.parseFacts(p.factPrefix(), answer)
 	if err != nil {
-		return nil, interval, p.wrongAnswer("read", err)
+		return nil, interval, p.invalidResponse("read", err)
 	}
 
 	return facts, interval, nil
@@ -58,19 +58,26 @@ func (p *Program) readFacts(ctx context.Context) (resource.State, time.Duration,
 
 func (p *Program) factPrefix() string { return collection.PluginPrefix + p.Name() + "." }
 
+// parseFacts decodes and validates a fact plugin's response to "read", and returns the facts with prefix added to their
+// names. Secrets are masked, and booleans become strings. Each fact must be a scalar that fits on one line, and their
+// number and total size are limited.
 func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, error) {
 	values, err := parseObject(answer, maxState, maxDepth)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := cmp.Or(d.checkValues(values), new(jsonschema.Checker).Check(d.compiled, encode(values))); err != nil {
+	if err := d.checkValues(values); err != nil {
+		return nil, err
+	}
+
+	if err := new(jsonschema.Checker).Check(d.compiled, encode(values)); err != nil {
 		return nil, err
 	}
 
 	facts := resource.State{}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		value := d.shown(name, values[name])
+		value := d.redact(name, values[name])
 		switch value.(type) {
 		case string, json.Number:
 		case bool:
@@ -94,8 +101,8 @@ func (d *Description) parseFacts(prefix string, answer []byte) (resource.State, 
 	return facts, nil
 }
 
-// Facts adds the facts of plugins to those of a machine. Plugins run in the background, so that none delays other
-// facts.
+// Facts wraps an inventory.Machine and adds the facts from plugins. Plugins run in the background, so that a slow one
+// does not delay other facts.
 type Facts struct {
 	inventory.Machine
 	sys  *sys.Machine
@@ -156,7 +163,8 @@ func (f *Facts) Run(ctx context.Context) {
 	}
 }
 
-// Update runs the plugins that are new, changed or due, all at once, and waits for them.
+// Update scans the directory of fact plugins and drops the facts of removed ones. It then concurrently runs the plugins
+// that are new, changed or due, and waits for them. A plugin that is still running from an earlier call is skipped.
 func (f *Facts) Update(ctx context.Context) {
 	programs, err := List(f.sys, FactDir)
 	if err != nil {
@@ -191,8 +199,8 @@ func (f *Facts) Update(ctx context.Context) {
 	}
 }
 
-// read runs one plugin. If it fails, its last facts stay. The reason may quote secrets, so it is neither a fact nor
-// logged.
+// read runs one fact plugin, stores its facts, and schedules its next run. If the plugin fails, its previous facts stay
+// and an error fact is added. The actual error may quote secrets, so it appears neither in that fact nor in the log.
 func (f *Facts) read(ctx context.Context, s *factSource) {
 	facts, interval, err := s.readFacts(ctx)
 	if ctx.Err() != nil {
@@ -209,7 +217,7 @@ func (f *Facts) read(ctx context.Context, s *factSource) {
 			f.log.Warn("a fact plugin failed", "plugin", s.Name(), "details", "muster-agent plugin test "+s.Name())
 		}
 
-		if s.failure == "" { // what it asks may still be starting
+		if s.failure == "" { // retry a first failure soon, because a service that it queries may still be starting
 			interval = minFactInterval
 		}
 

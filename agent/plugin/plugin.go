@@ -1,5 +1,5 @@
-// Package plugin makes collections and facts of executables. docs/reference/plugins.md describes the protocol, and
-// DESIGN.md the limits.
+// Package plugin extends the agent with executables that provide resource types and facts. docs/reference/plugins.md
+// describes the protocol, and DESIGN.md how plugins are contained.
 package plugin
 
 import (
@@ -82,7 +82,8 @@ func (p *Program) version() (sys.Info, error) {
 	}
 }
 
-// Describe returns the description. It runs the program only if its file has changed.
+// Describe returns the plugin's validated response to "describe", which has its schema and limits. The response is
+// cached until the program's file changes. It is an error if the plugin is missing or unprivileged users can change it.
 func (p *Program) Describe(ctx context.Context) (*Description, error) {
 	version, err := p.version()
 	if err != nil {
@@ -100,7 +101,7 @@ func (p *Program) Describe(ctx context.Context) (*Description, error) {
 	}
 
 	if d, err = parseDescription(answer); err != nil {
-		return nil, p.wrongAnswer("describe", err)
+		return nil, p.invalidResponse("describe", err)
 	}
 
 	p.mu.Lock()
@@ -117,14 +118,18 @@ func (p *Program) lastDescription() (*Description, sys.Info) {
 	return p.cached, p.described
 }
 
-func (p *Program) wrongAnswer(verb string, err error) error {
+func (p *Program) invalidResponse(verb string, err error) error {
 	return fmt.Errorf("plugin %s gave a wrong response to %s: %s", p.Name(), verb, oneLine(err.Error()))
 }
 
 // timeoutError is the error of a call that took too long.
 type timeoutError struct{ error }
 
-// call runs the program with a verb, and returns its standard output.
+// call runs the plugin under a supervisor with a verb ("describe", "read" or "apply") and the limits in d, and returns
+// its standard output. The request is passed both as JSON on standard input and in environment variables.
+//
+// If the plugin fails, the error includes its standard error with secrets masked. After a timeout, the error wraps a
+// timeoutError.
 func (p *Program) call(ctx context.Context, d *Description, verb string, r request) ([]byte, error) {
 	root := p.Machine.HostPath("/")
 	seconds := d.Limits.ReadSeconds

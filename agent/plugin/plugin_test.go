@@ -54,7 +54,7 @@ func start(t *testing.T) *resourcetest.Directory {
 	return d
 }
 
-// write writes the plugin "p". more is added to its description.
+// write writes the plugin "p". more is added to its response to "describe".
 func write(d *resourcetest.Directory, dir, more, read, apply string) {
 	script := fmt.Sprintf("#!/bin/sh\ncase $1 in\ndescribe) echo '{%s%s}';;\nread) %s\n;;\napply) %s\n;;\nesac\n",
 		testSchema, more, read, apply)

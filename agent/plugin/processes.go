@@ -107,11 +107,12 @@ func (t *processTree) reap() {
 	}
 }
 
-// killOrphans kills what a supervisor that died has left: the processes of its session, and those with a mark in their
-// environment.
+// killOrphans kills the processes that a dead supervisor left behind: the ones in its session, and the ones with mark
+// in their environment. It repeats until several scans in a row find none, or killTimeout is over.
 func killOrphans(session int, mark string) {
 	const quietRounds = 3 // the environment cannot be read while a process starts another program
-	for quiet, deadline := 0, time.Now().Add(killTimeout); quiet < quietRounds && time.Now().Before(deadline); quiet++ {
+	deadline := time.Now().Add(killTimeout)
+	for quiet := 0; quiet < quietRounds && time.Now().Before(deadline); quiet++ {
 		entries, _ := os.ReadDir("/proc") // the next round tries again
 		for _, e := range entries {
 			if pid, err := strconv.Atoi(e.Name()); err == nil && isOrphan(pid, session, mark) {

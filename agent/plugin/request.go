@@ -31,7 +31,9 @@ func checkName(name string) error {
 	return nil
 }
 
-// parseRequest validates the wanted attributes of a resource.
+// parseRequest validates the name and the desired attributes of a resource against the plugin's schema, and returns the
+// request for the plugin. Strings are converted to the declared types first. A resource that should be absent needs
+// valid values only, so it may omit required attributes.
 func (d *Description) parseRequest(name string, want json.RawMessage) (r request, err error) {
 	r = request{Name: name, Ensure: resource.Present}
 	if err := checkName(name); err != nil {
@@ -52,7 +54,7 @@ func (d *Description) parseRequest(name string, want json.RawMessage) (r request
 
 	for _, key := range d.Names() {
 		if value, ok := r.Attributes[key]; ok && d.properties[key].ReadOnly {
-			return r, fmt.Errorf("%s is readOnly: do not state it", key)
+			return r, fmt.Errorf("%s is readOnly: do not set it", key)
 		} else if ok {
 			r.Attributes[key] = d.properties[key].convert(value)
 		}
@@ -101,7 +103,7 @@ func (d *Description) compare(r request, state resource.State) (diff resource.Di
 
 		for name, value := range r.Attributes {
 			if !d.properties[name].WriteOnly && !reflect.DeepEqual(value, state[name]) {
-				diff.Add(name, d.shown(name, value), d.shown(name, state[name]))
+				diff.Add(name, d.redact(name, value), d.redact(name, state[name]))
 			}
 		}
 	}

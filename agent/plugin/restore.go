@@ -25,7 +25,9 @@ type hang struct {
 
 const hangMemory = 5 * time.Second
 
-// Record implements resource.Restorer.
+// Record implements resource.Restorer. It records what the plugin reads, together with the desired attributes, which
+// the plugin may need to find the resource again. A timeout is remembered for hangMemory and returned without calling
+// the plugin, so that a hanging plugin delays an order only once.
 func (c *Collection) Record(
 	ctx context.Context, id string, want json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
@@ -57,7 +59,8 @@ func (c *Collection) Record(
 	}, err
 }
 
-// Restore implements resource.Restorer: it applies the state that Record has read.
+// Restore implements resource.Restorer. It plans to remove a resource that did not exist before or is purged, and
+// otherwise to apply the values that Record read. The resource stays if its plugin is missing or has declared "keep".
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	d, err := c.program.Describe(ctx)
 	if errors.Is(err, errNotInstalled) {
@@ -77,9 +80,8 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 
+	// Prefer the attributes that were applied last, because a password may have changed after the record was made.
 	applied, _ := collection.CutSecrets(release.Applied)
-
-	// A password may have changed since the record.
 	if last, err := d.parseRequest(id, applied); err == nil && !release.Undo {
 		old.Stated = last.Attributes
 	}
@@ -90,6 +92,7 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{}, err
 	}
 
+	// do sees the changes that are made to r below.
 	do := func(ctx context.Context) error { return c.apply(ctx, d, r) }
 	if !release.Exists || release.Purge {
 		r.Ensure = resource.Absent
@@ -100,27 +103,46 @@ func (c *Collection) Restore(ctx context.Context, id string, release resource.Re
 		return resource.Plan{Effect: resource.Removed, Do: do}, nil
 	}
 
-	for name, p := range d.properties {
-		switch value, found := old.Found[name]; {
-		case p.WriteOnly || p.ReadOnly:
-		case !found:
-			delete(r.Attributes, name)
-		case release.States(name) || r.Attributes[name] != nil || state["present"] == false:
-			r.Attributes[name] = value
-		}
-	}
-
-	delete(state, collection.Differs) // it is about the stated attributes
-	diff := d.compare(r, state)
-	for name, p := range d.properties { // the plugin may unset what it does not get
-		if release.States(name) && !p.WriteOnly && old.Found[name] == nil && state[name] != nil {
-			diff.Add(name, nil, nil)
-		}
-	}
-
+	d.resetAttributes(r.Attributes, old.Found, state, release)
+	diff := d.restoreDiff(r, old.Found, state, release)
 	if diff.Empty() {
 		return resource.Unchanged(), nil
 	}
 
 	return resource.Plan{Effect: resource.Restored, Detail: keys(diff), Do: do}, nil
+}
+
+// resetAttributes changes attributes to the original values in found. It resets only what the agent has managed, unless
+// the resource is missing in its current state and must be created again in full.
+func (d *Description) resetAttributes(attributes, found, current resource.State, release resource.Release) {
+	for name, p := range d.properties {
+		if p.WriteOnly || p.ReadOnly {
+			continue
+		}
+
+		value, hadValue := found[name]
+		switch {
+		case !hadValue:
+			delete(attributes, name)
+		case release.States(name) || attributes[name] != nil || current["present"] == false:
+			attributes[name] = value
+		}
+	}
+}
+
+// restoreDiff returns how the current state differs from the request r, which restores the original values in found. It
+// removes the plugin's "differs" from current, because that refers to the attributes being released.
+func (d *Description) restoreDiff(r request, found, current resource.State, release resource.Release) resource.Diff {
+	delete(current, collection.Differs)
+	diff := d.compare(r, current)
+
+	// An attribute that originally had no value is missing from the request, but the plugin may unset it for that very
+	// reason.
+	for name, p := range d.properties {
+		if release.States(name) && !p.WriteOnly && found[name] == nil && current[name] != nil {
+			diff.Add(name, nil, nil)
+		}
+	}
+
+	return diff
 }

@@ -46,11 +46,13 @@ type job struct {
 // outcome is the result of a job.
 type outcome struct {
 	Stdout, Stderr string
-	Failure        string // "" if the plugin ended with status 0
+	Failure        string // "" if the plugin exited with status 0
 	TimedOut       bool
 }
 
-// start runs a job under a supervisor, and waits for it.
+// start runs the job in a supervisor, which is a new process of the agent's own binary, and waits for it. A failure of
+// the plugin is reported in the outcome. An error means that the supervisor itself failed, in which case start kills
+// the processes that it left behind.
 func (j job) start(ctx context.Context) (o outcome, err error) {
 	mark := "MUSTER_CALL=" + rand.Text()
 	j.Env = append(j.Env, mark)
@@ -85,8 +87,9 @@ func (j job) start(ctx context.Context) (o outcome, err error) {
 	return o, json.Unmarshal(output, &o)
 }
 
-// Supervise reads a job, runs it within its limits, and writes its outcome. It needs a process of its own: it adopts
-// the orphans of the plugin, and kills all its descendants before it returns.
+// Supervise is the main function of the supervisor process. It reads a job from stdin, runs the plugin within the job's
+// limits, and writes the outcome to stdout. It needs its own process, because it adopts the plugin's orphans and kills
+// all its descendants before it returns.
 func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGTERM)
 	defer stop()
@@ -110,6 +113,9 @@ func Supervise(ctx context.Context, stdin io.Reader, stdout io.Writer) error {
 	return json.NewEncoder(stdout).Encode(j.run(ctx, m))
 }
 
+// run executes the plugin inside the supervisor process. It stops the plugin if it exceeds its limit for time, memory,
+// processes or output, and kills all its descendants before returning. The outcome has standard output only after a
+// success.
 func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 	errTimeout := fmt.Errorf("it took longer than %s", j.Timeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, j.Timeout, errTimeout)
@@ -144,7 +150,7 @@ func (j job) run(ctx context.Context, m *sys.Machine) outcome {
 	case err != nil:
 		return outcome{Failure: err.Error()}
 	case r.ExitCode != 0:
-		failure := fmt.Sprintf("it ended with status %d %s", r.ExitCode, unix.SignalName(syscall.Signal(r.ExitCode-128)))
+		failure := fmt.Sprintf("it exited with status %d %s", r.ExitCode, unix.SignalName(syscall.Signal(r.ExitCode-128)))
 		return outcome{Failure: strings.TrimSpace(failure), Stderr: r.Stderr + r.Advice}
 	}
 

@@ -27,7 +27,8 @@ func (t Trial) print(result, step, format string, args ...any) {
 	fmt.Fprintf(t.Out, "%-7s %-8s %s\n", result, step, fmt.Sprintf(format, args...))
 }
 
-// Run prints a line for each step that passes, and returns the error of the first that does not.
+// Run tests the plugin step by step: it describes it, reads twice, compares, and with t.Apply also applies and restores
+// the resource. It prints a line for each step that passes, and returns the error of the first step that fails.
 func (t Trial) Run(ctx context.Context) error {
 	d, err := t.Program.Describe(ctx)
 	if err != nil {
@@ -49,7 +50,7 @@ func (t Trial) Run(ctx context.Context) error {
 	c := newCollection(t.Program)
 	read := func() (resource.State, error) { return c.Read(ctx, t.Name) }
 	if len(t.Attributes) == 0 && !t.Apply {
-		t.print("note", "read", "the plugin gets no attributes: state them with --set KEY=VALUE")
+		t.print("note", "read", "the plugin gets no attributes: pass them with --set KEY=VALUE")
 		return t.readTwice(d, read)
 	}
 
@@ -63,7 +64,7 @@ func (t Trial) Run(ctx context.Context) error {
 	}
 
 	if diff.Empty() {
-		t.print("skipped", "apply", "nothing differs: state other attributes, or another --name")
+		t.print("skipped", "apply", "nothing differs: specify other attributes, or another --name")
 		return nil
 	}
 
@@ -94,7 +95,7 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 		case t.Facts:
 			t.print("note", "read", "%s changes each time, and each change is a new version of the host's facts", name)
 		default:
-			return t.Program.wrongAnswer("read", fmt.Errorf("%s changes each time: leave it out, or mark it readOnly", name))
+			return t.Program.invalidResponse("read", fmt.Errorf("%s changes each time: leave it out, or mark it readOnly", name))
 		}
 	}
 
@@ -102,6 +103,7 @@ func (t Trial) readTwice(d *Description, read func() (resource.State, error)) er
 	return nil
 }
 
+// applyAndRestore records the resource, applies it, and then restores what it found, even if applying failed.
 func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
 	found, err := c.Record(ctx, t.Name, encode(t.Attributes), nil)
 	if err != nil {
@@ -110,7 +112,7 @@ func (t Trial) applyAndRestore(ctx context.Context, c *Collection) error {
 
 	_, applyErr := c.Apply(ctx, t.Name, encode(t.Attributes))
 	if applyErr == nil {
-		t.print("ok", "apply", "read shows the stated attributes")
+		t.print("ok", "apply", "read shows the specified attributes")
 	} else if state, err := c.Read(ctx, t.Name); err == nil {
 		t.print("failed", "apply", "read shows %s", encode(state))
 	}

@@ -14,7 +14,9 @@ const (
 	eventTick   = 250 * time.Millisecond
 )
 
-// Watch watches the plugin's file and the paths of its description, and reports all ids after each of its intervals.
+// Watch implements resource.Watcher. It calls changed for a resource when the plugin's file or one of the paths that
+// the plugin asked to watch changes, with a rate limit. If the plugin has declared an interval, it also reports all ids
+// at that interval.
 func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -44,11 +46,11 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	})
 }
 
-// throttle passes events on until ctx ends. It delays those beyond the rate, and loses none.
+// throttle forwards events to changed until ctx ends, with a token bucket for each resource. Events beyond the rate are
+// delayed and merged, but never lost.
 func throttle(ctx context.Context, events <-chan string, changed func(id string)) {
-	// refilled: when a resource has its whole burst again
 	pending := map[string]bool{}
-	refilled := map[string]time.Time{}
+	refilled := map[string]time.Time{} // when a resource's bucket is full again
 	var tick <-chan time.Time
 	for {
 		select {

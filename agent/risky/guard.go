@@ -51,7 +51,9 @@ func (m *Machine) deleteBootJob() error {
 	return m.Guard.System.DeleteBootJob(m.bootJob())
 }
 
-// startGuard starts a guard, and waits until one watches the trial.
+// startGuard starts the guard process for the trial with this id, and waits until the guard confirms through a file
+// that it is watching. It returns an error if the guard exits first. If Guard.AtBoot is set, the guard is also
+// installed to run after a reboot. Without a Guard, it does nothing.
 func (m *Machine) startGuard(ctx context.Context, id string) error {
 	if m.Guard == nil {
 		return nil
@@ -72,7 +74,7 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 		cancel(errors.Join(err, &resource.ExitError{Code: r.ExitCode, Stderr: r.Stderr}))
 	}()
 
-	for pause(ctx, guardPoll) {
+	for sleep(ctx, guardPoll) {
 		if guarded, _ := os.ReadFile(m.path(guardedFile)); string(guarded) == id {
 			return nil
 		}
@@ -81,26 +83,31 @@ func (m *Machine) startGuard(ctx context.Context, id string) error {
 	return fmt.Errorf("start the guard: %w", context.Cause(ctx))
 }
 
-// RunGuard waits until the pending trial has ended, and undoes its change if the agent does not decide in time. It then
-// restarts an agent that is gone or has read the new files. Several guards may run.
+// RunGuard is the main function of the guard process. It waits until the pending trial has ended, and reverts the
+// change itself if the agent misses its deadline or the machine has rebooted.
+//
+// After a rollback, it restarts the agent if that is gone or was started with the reverted files. Several guards may
+// run concurrently.
 func (m *Machine) RunGuard(ctx context.Context) error {
 	watched, err := ReadRecord(m.State)
 	if err != nil {
 		return err
 	}
 
+	// Tell the agent that the guard is running. After a reboot nobody waits for that, so a failure must not prevent the
+	// rollback.
 	if err := os.WriteFile(m.path(guardedFile), []byte(watched.ID), 0o600); err != nil && watched.Boot == sys.BootID() {
 		return err
 	}
 
 	for pending := true; pending; {
-		if !pause(ctx, guardPoll) {
+		if !sleep(ctx, guardPoll) {
 			return ctx.Err()
 		}
 
 		err = m.locked(func(r *Record) error {
 			pending = r.Pending() && r.ID == watched.ID
-			if reason := r.overdue(); pending && reason != "" {
+			if reason := r.overdueReason(); pending && reason != "" {
 				pending = false
 				return m.undo(ctx, r, reason)
 			}
@@ -113,6 +120,7 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 		})
 	}
 
+	// Removing the file claims the request, so that only one guard restarts the agent.
 	if os.Remove(m.path(restartFile)) != nil {
 		return err
 	}
@@ -123,8 +131,8 @@ func (m *Machine) RunGuard(ctx context.Context) error {
 	return errors.Join(err, restartErr)
 }
 
-// overdue returns why the guard must undo a pending change now, or "".
-func (r Record) overdue() string {
+// overdueReason returns why the guard must undo a pending change now, or "".
+func (r Record) overdueReason() string {
 	switch now := sys.SinceBoot(); {
 	case r.Reason != "":
 		return r.Reason

@@ -1,4 +1,6 @@
-// Package risky undoes a change unless the machine still works after it. DESIGN.md explains who undoes it, and when.
+// Package risky reverts a change unless the machine still works after it. Such a change, for example to the network or
+// the firewall, runs as a trial: each step is recorded first, and the change is kept only if its checks pass and the
+// orchestrator is still reachable. A separate guard process reverts it if the agent cannot. See DESIGN.md.
 package risky
 
 import (
@@ -42,7 +44,8 @@ type Machine struct {
 type Record struct {
 	ID    string `json:"id"`
 	Title string `json:"title"` // "change 7"
-	// Marks are those of the risky steps that have begun. Without any, nothing is undone.
+	// Marks has the settings (timeout, check and undo command) of the risky steps that have started. If it is empty,
+	// nothing is reverted.
 	Marks    []wire.Risky `json:"marks,omitempty"`
 	Services []string     `json:"services,omitempty"` // that read the files of the change
 
@@ -62,7 +65,7 @@ type Record struct {
 // Pending reports whether a risky step has begun, and the change is neither kept nor undone yet.
 func (r Record) Pending() bool { return len(r.Marks) > 0 && r.Ended.IsZero() }
 
-// String describes the trial for people. It returns "" if there was none.
+// String returns a human-readable status of the trial, or "" if no risky step has started.
 func (r Record) String() string {
 	switch at := r.Ended.Format(time.RFC3339); {
 	case len(r.Marks) == 0:

@@ -22,9 +22,11 @@ import (
 const (
 	minStep     = 20 * time.Second // a risky step may take this long, however short the timeout is
 	minSlowStep = 10 * time.Minute // the same for a step that downloads or is not risky
-	settleTime  = 2 * time.Second  // before the first check: network managers and daemons act after their restart has returned
-	retryPause  = time.Second
-	guardDelay  = 30 * time.Second // the guard leaves undoing to a living agent for this long
+	// settleTime is the delay before the first check. Network managers and daemons keep working after their restart has
+	// returned.
+	settleTime = 2 * time.Second
+	retryPause = time.Second
+	guardDelay = 30 * time.Second // the guard leaves undoing to a living agent for this long
 )
 
 const reserveSize = 1 << 20 // bytes
@@ -53,7 +55,8 @@ type entry struct {
 	Recorded   bool            // the ledger has a snapshot
 	Added      bool            // the resource did not exist
 	Want       json.RawMessage `json:",omitempty"`
-	Previous   json.RawMessage `json:",omitempty"` // the description before the change, if the resource matched it
+	// Previous is the desired state before the change, if the resource matched it.
+	Previous json.RawMessage `json:",omitempty"`
 }
 
 // Trial is a change with risky steps. Call Before for each step that is going to change something, then End. It is not
@@ -67,7 +70,9 @@ type Trial struct {
 	ledger *ownership.Ledger
 }
 
-// Recover ends the trial of a process that died, unless it has the given id and can be resumed.
+// Recover handles a trial that a dead process left pending. It takes the trial over and starts a new guard. The trial
+// continues if it has this id, the machine has not rebooted, and no rollback has started. Otherwise its change is
+// reverted.
 func (m *Machine) Recover(ctx context.Context, id string) error {
 	if r, _ := ReadRecord(m.State); !r.Pending() {
 		return nil
@@ -144,8 +149,9 @@ func (r Record) Limit(s wire.Step) time.Duration {
 	return max(limit, minStep)
 }
 
-// Before durably records what a step is going to change. From the first risky step on, a deadline runs. previous is the
-// description of the resource before the change, or nil. Errors wrap ErrNotBegun.
+// Before durably records the resource that step num is about to change, so that the step can be reverted. The first
+// risky step starts the deadline and the guard. previous is the resource's desired state before the change, or nil. An
+// error wraps ErrNotBegun, and means that the step must not run.
 func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.RawMessage) error {
 	err := t.update(func() error {
 		name := t.m.path(fmt.Sprintf("%s/%06d", entriesDir, num))
@@ -175,7 +181,9 @@ func (t *Trial) Before(ctx context.Context, num int, s wire.Step, previous json.
 	return nil
 }
 
-// snapshot records the resource of a step.
+// snapshot durably records the current state of a step's resource in the trial's own ledger, if its collection can
+// restore it, and returns the entry from which the step is reverted. The entry keeps the previous desired state only if
+// the resource currently matches it.
 func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous json.RawMessage) (e entry, err error) {
 	e = entry{Num: num, Collection: s.Collection, Resource: s.Resource, Want: s.Want, Risky: s.Risky != nil}
 	if s.Verb == wire.VerbAct {
@@ -214,7 +222,8 @@ func (t *Trial) snapshot(ctx context.Context, num int, s wire.Step, previous jso
 	return e, errors.Join(err, t.ledger.Sync())
 }
 
-// arm sets the deadline of a step. The first risky step starts the guard.
+// arm sets the deadline for a step, once the trial has reached a risky step. For the first risky step, it also reserves
+// disk space for the rollback and starts the guard.
 func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 	first := len(t.Marks) == 0
 	if first && s.Risky == nil {
@@ -245,13 +254,18 @@ func (t *Trial) arm(ctx context.Context, s wire.Step) error {
 
 func (t *Trial) setDeadline(limit time.Duration) error {
 	now := sys.SinceBoot()
-	t.Boot, t.PID, t.Deadline, t.Latest = sys.BootID(), os.Getpid(), now+t.timeout(), now+limit+guardDelay
+	t.Boot = sys.BootID()
+	t.PID = os.Getpid()
+	t.Deadline = now + t.timeout()
+	t.Latest = now + limit + guardDelay
 	return t.m.save(&t.Record)
 }
 
-// End keeps the change or undoes it; in the second case Report is set. failure says why the change is incomplete, or is
-// "". reach tests the bus, unless it is nil. If ctx ends before the decision, the trial stays pending. End may be
-// repeated after an error.
+// End decides whether to keep the change, and reverts it if not. After a rollback, t.Report is set.
+//
+// failure says why the change is incomplete, or is "" if all steps succeeded. In that case the trial's checks must
+// pass, and so must reach, which tests the connection to the orchestrator and may be nil. If ctx ends before the
+// decision, the trial stays pending. End may be repeated after an error.
 func (t *Trial) End(ctx context.Context, failure string, reach func(context.Context) error) error {
 	if t.PID == 0 || !t.Ended.IsZero() { // no step has changed anything, or it is over
 		return nil
@@ -288,32 +302,27 @@ func (t *Trial) End(ctx context.Context, failure string, reach func(context.Cont
 
 func (t *Trial) canceled() bool { return t.Canceled != nil && t.Canceled() }
 
-// confirm waits for the checks and the bus. It returns why the change must be undone, or "".
+// confirm tests whether the machine still works. It retries the check commands and then reach, which may be nil, until
+// they pass or the trial's timeout is over. It returns the reason for reverting the change, or "" if the change can
+// stay.
 func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) string {
-	err := t.update(func() error {
-		if t.Confirming || !t.Pending() {
-			return nil
-		}
-
-		t.Confirming = true
-		return t.setDeadline(t.timeout())
-	})
-	if err != nil {
+	if err := t.update(t.startConfirming); err != nil {
 		return "the agent could not write to its state directory\n" + err.Error()
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, t.Deadline+settleTime-sys.SinceBoot())
 	defer cancel()
 
+	// Stop waiting as soon as the user cancels the change.
 	go func() {
-		for pause(ctx, guardPoll) {
+		for sleep(ctx, guardPoll) {
 			if t.canceled() {
 				cancel()
 			}
 		}
 	}()
 
-	pause(ctx, settleTime)
+	sleep(ctx, settleTime)
 	for _, mark := range t.Marks {
 		if len(mark.Check) == 0 {
 			continue
@@ -333,10 +342,21 @@ func (t *Trial) confirm(ctx context.Context, reach func(context.Context) error) 
 	return ""
 }
 
+// startConfirming sets the deadline for the confirmation. It does so only once, so that an agent that keeps crashing
+// cannot postpone the rollback. The caller holds the lock.
+func (t *Trial) startConfirming() error {
+	if t.Confirming || !t.Pending() {
+		return nil
+	}
+
+	t.Confirming = true
+	return t.setDeadline(t.timeout())
+}
+
 // retry repeats f until it succeeds or ctx ends. It prefers the error of an attempt that was not cut off.
 func retry(ctx context.Context, f func(context.Context) error) error {
 	last := f(ctx)
-	for last != nil && pause(ctx, retryPause) {
+	for last != nil && sleep(ctx, retryPause) {
 		if err := f(ctx); err == nil || ctx.Err() == nil {
 			last = err
 		}
@@ -345,8 +365,8 @@ func retry(ctx context.Context, f func(context.Context) error) error {
 	return last
 }
 
-// pause waits, and returns false if ctx has ended.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleep waits, and returns false if ctx has ended.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
@@ -385,7 +405,7 @@ func (m *Machine) act(ctx context.Context, collection, id string, a resource.Act
 	return actor.Act(ctx, id, a)
 }
 
-// matches reports whether a resource is as described.
+// matches reports whether a resource is in the desired state want.
 func matches(ctx context.Context, c resource.Collection, id string, want json.RawMessage) bool {
 	d, err := resource.Check(ctx, c, id, want)
 	return err == nil && d.Empty()

@@ -20,8 +20,8 @@ import (
 // maxListed limits each list of a report.
 const maxListed = 12
 
-// undoing is one attempt to undo a change. It may be repeated after it was interrupted.
-type undoing struct {
+// rollback is one attempt to undo a change. It may be repeated after it was interrupted.
+type rollback struct {
 	*Machine
 	r       *Record
 	entries []entry // in the order of their steps
@@ -37,15 +37,19 @@ type phase struct {
 	action string
 }
 
-// undo undoes a pending change and ends its trial. The caller holds the lock.
+// undo reverts a pending change as far as possible, writes a report into r, and ends the trial. A reason that r already
+// has takes precedence over reason. Steps that cannot be reverted are listed in the report. An error means only that
+// the outcome could not be stored. The caller holds the lock.
 func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	r.Reason = cmp.Or(r.Reason, reason)
 	r.Left = map[int]string{}
 	why, details, _ := strings.Cut(r.Reason, "\n")
 	m.Log.Warn("undoing a risky change", "what", r.Title, "reason", why)
+
+	// Store the reason first, so that the decision stands even if this process dies.
 	_ = os.Remove(m.path(reserveFile))
 	_ = m.save(r) // a full disk must not keep the machine cut off
-	u := &undoing{Machine: m, r: r, steps: map[phase]int{}}
+	u := &rollback{Machine: m, r: r, steps: map[phase]int{}}
 	if err := u.load(); err != nil {
 		u.left = append(u.left, "what was recorded: "+err.Error())
 	}
@@ -56,7 +60,7 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 		r.Report = "undone in part: " + why
 	}
 
-	r.Report += list("put back", u.putBack) + list("then", u.ran) + list("not undone", u.left)
+	r.Report += reportLine("put back", u.putBack) + reportLine("then", u.ran) + reportLine("not undone", u.left)
 	if details != "" {
 		r.Report += "\ncause: " + details
 	}
@@ -77,8 +81,8 @@ func (m *Machine) undo(ctx context.Context, r *Record, reason string) error {
 	return retry(ctx, func(context.Context) error { return m.end(r) })
 }
 
-// list returns a line of a report, or "".
-func list(title string, items []string) string {
+// reportLine returns a line of a report, or "".
+func reportLine(title string, items []string) string {
 	if len(items) == 0 {
 		return ""
 	}
@@ -90,16 +94,24 @@ func list(title string, items []string) string {
 	return "\n" + title + ": " + strings.Join(items, ", ")
 }
 
-// load reads as many entries as it can, and plans their releases.
-func (u *undoing) load() error {
+// load reads the entries of the steps that have started, and prepares the releases that revert them. If some entries
+// are unreadable, it loads the others and returns an error.
+func (u *rollback) load() error {
 	ledger, err := ownership.Open(u.path(beforeDir), u.Log)
 	if err != nil {
 		return err
 	}
 
+	err = u.readEntries()
+	u.change = ledger.Undo(u.Collections, u.applied, u.releaseSteps())
+	return err
+}
+
+// readEntries reads as many entries as it can, and returns the last error.
+func (u *rollback) readEntries() error {
 	files, err := os.ReadDir(u.path(entriesDir))
 	for _, f := range files {
-		if filepath.Ext(f.Name()) != "" { // its step has not begun
+		if filepath.Ext(f.Name()) != "" { // a temporary file, whose step never started
 			continue
 		}
 
@@ -112,6 +124,12 @@ func (u *undoing) load() error {
 		u.entries = append(u.entries, e)
 	}
 
+	return err
+}
+
+// releaseSteps returns the steps that release the recorded resources, in reverse order of the change, and indexes them
+// in u.steps. Resources that an undo command needs come last.
+func (u *rollback) releaseSteps() []*wire.Step {
 	var steps []*wire.Step
 	add := func(e entry, action string) {
 		u.steps[phase{e.Num, action}] = len(steps)
@@ -123,24 +141,27 @@ func (u *undoing) load() error {
 		})
 	}
 
-	for _, late := range []bool{false, true} {
-		for _, e := range slices.Backward(u.entries) {
-			if e.Collection == services && !late {
-				add(e, wire.ActionStop)
-			}
+	for _, e := range slices.Backward(u.entries) {
+		if e.Collection == services {
+			add(e, wire.ActionStop)
+		}
 
-			if e.Recorded && u.holdsUndoProgram(e) == late {
-				add(e, "")
-			}
+		if e.Recorded && !u.holdsUndoProgram(e) {
+			add(e, "")
 		}
 	}
 
-	u.change = ledger.Undo(u.Collections, u.applied, steps)
-	return err
+	for _, e := range slices.Backward(u.entries) {
+		if e.Recorded && u.holdsUndoProgram(e) {
+			add(e, "")
+		}
+	}
+
+	return steps
 }
 
 // applied implements ownership.Watched.
-func (u *undoing) applied(collection, id string) json.RawMessage {
+func (u *rollback) applied(collection, id string) json.RawMessage {
 	for _, e := range u.entries {
 		if e.Resource == id && e.Collection == collection && e.Want != nil {
 			return e.Want
@@ -152,33 +173,16 @@ func (u *undoing) applied(collection, id string) json.RawMessage {
 
 // holdsUndoProgram reports whether a step added the program of an undo command, or a directory above it. These are
 // removed last.
-func (u *undoing) holdsUndoProgram(e entry) bool {
+func (u *rollback) holdsUndoProgram(e entry) bool {
 	return e.Added && filepath.IsAbs(e.Resource) && slices.ContainsFunc(u.r.Marks, func(mark wire.Risky) bool {
 		return len(mark.Undo) > 0 && strings.HasPrefix(mark.Undo[0]+"/", e.Resource+"/")
 	})
 }
 
-// undoAll puts the resources back in reverse order, and then makes them effective in the order of the change.
-func (u *undoing) undoAll(ctx context.Context) {
-	var again []entry // they may need what is put back later, as a directory needs its owner
-	for _, e := range slices.Backward(u.entries) {
-		switch {
-		case e.Collection == services:
-			u.try(ctx, e, u.stopService)
-		case e.Action.Verb == "" && !u.holdsUndoProgram(e):
-			u.try(ctx, e, func(ctx context.Context, e entry) error {
-				if u.restore(ctx, e) != nil {
-					again = append(again, e)
-				}
-
-				return nil
-			})
-		}
-	}
-
-	for _, e := range again {
-		u.try(ctx, e, u.restore)
-	}
+// undoAll reverts the change. It restores the resources in reverse order, and then makes the old state effective by
+// repeating restarts and scripts in their original order. Failures go into the report and do not stop it.
+func (u *rollback) undoAll(ctx context.Context) {
+	u.restoreResources(ctx)
 
 	for _, e := range u.entries {
 		if e.Collection == services {
@@ -188,27 +192,13 @@ func (u *undoing) undoAll(ctx context.Context) {
 		}
 	}
 
-	for _, id := range u.r.Services { // the boot has started them with the new files
-		if u.r.Reason == rebootReason && !slices.ContainsFunc(u.entries, func(e entry) bool { return e.Resource == id }) {
-			u.try(ctx, entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}},
-				u.repeat)
-		}
+	if u.r.Reason == rebootReason {
+		u.restartBootedServices(ctx)
 	}
 
-	for i, mark := range u.r.Marks {
-		if len(mark.Undo) == 0 || slices.ContainsFunc(u.r.Marks[:i], func(other wire.Risky) bool {
-			return slices.Equal(other.Undo, mark.Undo)
-		}) {
-			continue
-		}
+	u.runUndoCommands(ctx)
 
-		u.try(ctx, entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)},
-			func(ctx context.Context, e entry) error {
-				u.ran = append(u.ran, "run "+e.Resource)
-				return u.run(ctx, mark.Undo)
-			})
-	}
-
+	// The programs of the undo commands are no longer needed.
 	for _, e := range slices.Backward(u.entries) {
 		if u.holdsUndoProgram(e) {
 			u.try(ctx, e, u.restore)
@@ -216,9 +206,65 @@ func (u *undoing) undoAll(ctx context.Context) {
 	}
 }
 
+// restoreResources goes through the steps backward. It stops the services that the change started, and restores the
+// other resources, except the ones that an undo command needs.
+func (u *rollback) restoreResources(ctx context.Context) {
+	// A resource may need one that is restored later, as a directory needs its owner, so failures get a second attempt.
+	var failed []entry
+	firstAttempt := func(ctx context.Context, e entry) error {
+		if u.restore(ctx, e) != nil {
+			failed = append(failed, e)
+		}
+
+		return nil
+	}
+
+	for _, e := range slices.Backward(u.entries) {
+		switch {
+		case e.Collection == services:
+			u.try(ctx, e, u.stopService)
+		case e.Action.Verb == "" && !u.holdsUndoProgram(e):
+			u.try(ctx, e, firstAttempt)
+		}
+	}
+
+	for _, e := range failed {
+		u.try(ctx, e, u.restore)
+	}
+}
+
+// restartBootedServices restarts the services whose step the change never reached. A reboot has started them with the
+// new files anyway.
+func (u *rollback) restartBootedServices(ctx context.Context) {
+	for _, id := range u.r.Services {
+		if slices.ContainsFunc(u.entries, func(e entry) bool { return e.Resource == id }) {
+			continue
+		}
+
+		restart := entry{Num: -1, Collection: services, Resource: id, Action: resource.Action{Verb: "try-restart"}}
+		u.try(ctx, restart, u.repeat)
+	}
+}
+
+// runUndoCommands runs each distinct undo command of the risky steps once.
+func (u *rollback) runUndoCommands(ctx context.Context) {
+	for i, mark := range u.r.Marks {
+		sameCommand := func(other wire.Risky) bool { return slices.Equal(other.Undo, mark.Undo) }
+		if len(mark.Undo) == 0 || slices.ContainsFunc(u.r.Marks[:i], sameCommand) {
+			continue
+		}
+
+		command := entry{Num: -1, Collection: executables, Resource: quote(mark.Undo)}
+		u.try(ctx, command, func(ctx context.Context, e entry) error {
+			u.ran = append(u.ran, "run "+e.Resource)
+			return u.run(ctx, mark.Undo)
+		})
+	}
+}
+
 // try calls f with a time limit. An error or a panic goes into the report, and does not keep other steps from being
 // undone.
-func (u *undoing) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
+func (u *rollback) try(ctx context.Context, e entry, f func(context.Context, entry) error) {
 	ctx, cancel := context.WithTimeout(ctx, u.r.Limit(wire.Step{Collection: e.Collection, Risky: &wire.Risky{}}))
 	defer cancel()
 
@@ -254,7 +300,7 @@ func (e entry) name() string {
 }
 
 // release brings a resource to its snapshot.
-func (u *undoing) release(ctx context.Context, e entry, action string) (resource.Plan, error) {
+func (u *rollback) release(ctx context.Context, e entry, action string) (resource.Plan, error) {
 	if !e.Recorded {
 		return resource.Plan{}, errors.New("its collection cannot put it back")
 	}
@@ -267,9 +313,10 @@ func (u *undoing) release(ctx context.Context, e entry, action string) (resource
 	return p, err
 }
 
-// restore puts a resource back. The previous description makes what a snapshot cannot, such as a package or a user that
-// was removed.
-func (u *undoing) restore(ctx context.Context, e entry) error {
+// restore returns a resource to its snapshot. A snapshot cannot bring back everything, such as a removed package or
+// user, so if the resource does not match its previous desired state afterward, that state is applied too. The error
+// says why the resource is not as it was, with secrets masked.
+func (u *rollback) restore(ctx context.Context, e entry) error {
 	p, err := u.release(ctx, e, "")
 	switch c := u.Collections.Get(e.Collection); {
 	case e.Previous != nil && !matches(ctx, c, e.Resource, e.Previous):
@@ -297,7 +344,7 @@ func (u *undoing) restore(ctx context.Context, e entry) error {
 }
 
 // stopService stops a service that did not run before, while it has the files with which it was started.
-func (u *undoing) stopService(ctx context.Context, e entry) error {
+func (u *rollback) stopService(ctx context.Context, e entry) error {
 	p, err := u.release(ctx, e, wire.ActionStop)
 	if err == nil && p.Do != nil {
 		u.putBack = append(u.putBack, e.name())
@@ -306,8 +353,9 @@ func (u *undoing) stopService(ctx context.Context, e entry) error {
 	return err
 }
 
-// restoreService starts a service that ran before, or makes it read its files again.
-func (u *undoing) restoreService(ctx context.Context, e entry) error {
+// restoreService returns a service to its earlier state after its files were restored. It starts a service that was
+// running before, or restarts or reloads one that is still running.
+func (u *rollback) restoreService(ctx context.Context, e entry) error {
 	p, err := u.release(ctx, e, "")
 	switch {
 	case err != nil || e.Added:
@@ -317,20 +365,20 @@ func (u *undoing) restoreService(ctx context.Context, e entry) error {
 		return u.repeat(ctx, e)
 	case p.Do != nil:
 		u.putBack = append(u.putBack, e.name())
-	case !slices.Contains(u.putBack, e.name()) && u.followsResource(e) && e.Action.Verb != "": // it does its work and ends
+	case !slices.Contains(u.putBack, e.name()) && u.followsResource(e) && e.Action.Verb != "": // a one-shot service
 		return errors.Join(u.repeat(ctx, e), u.stopService(ctx, e))
 	}
 
 	return nil
 }
 
-// followsResource reports whether the change altered a resource before a step.
-func (u *undoing) followsResource(e entry) bool {
+// followsResource reports whether an earlier step of the change modified a resource, as opposed to running an action.
+func (u *rollback) followsResource(e entry) bool {
 	return slices.ContainsFunc(u.entries, func(other entry) bool { return other.Num < e.Num && other.Action.Verb == "" })
 }
 
-// repeat runs the action of a step again. The agent is left to the guard.
-func (u *undoing) repeat(ctx context.Context, e entry) error {
+// repeat runs the action of a step again. It skips the agent's own service, which only the guard restarts.
+func (u *rollback) repeat(ctx context.Context, e entry) error {
 	if IsAgent(e.Collection, e.Resource) && !u.Standalone {
 		return nil
 	}
@@ -340,9 +388,10 @@ func (u *undoing) repeat(ctx context.Context, e entry) error {
 	return err
 }
 
-// rerun runs a script again that made new files effective, so that it does the same for the old ones. An undo command
-// takes its place.
-func (u *undoing) rerun(ctx context.Context, e entry) error {
+// rerun runs a script of the change again. The script made the new files effective, so it should do the same for the
+// restored ones. rerun does nothing if the change has an undo command. It returns an error if repeating cannot help,
+// for example because the change itself installed the script.
+func (u *rollback) rerun(ctx context.Context, e entry) error {
 	if slices.ContainsFunc(u.r.Marks, func(mark wire.Risky) bool { return len(mark.Undo) > 0 }) {
 		return nil
 	}

@@ -81,7 +81,9 @@ type job struct {
 	sftp    bool
 }
 
-// handle handles a request. If it asks for a program, that is returned once it is recorded.
+// handle processes one SSH request on the channel, and returns an error to refuse it. For a shell, a command or SFTP,
+// it waits until the node has recorded the request, and returns the job to start. Once a program has started, only
+// changes of the window size are accepted.
 func (c *channel) handle(r *ssh.Request) (*job, error) {
 	var text struct{ Value string }
 	switch {
@@ -201,6 +203,9 @@ type recorder struct{ s *server }
 // Write implements io.Writer.
 func (r recorder) Write(p []byte) (int, error) { return len(p), r.s.conn.Send(wire.FrameOutput, p) }
 
+// runWithPipes runs a job without a terminal, and copies its input and output between the channel and pipes. It returns
+// the exit status after all output has been sent, or an error if the program could not start. SFTP requests are
+// recorded on their way to the server.
 func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	var p pipes
 	defer p.close()
@@ -226,7 +231,7 @@ func (c *channel) runWithPipes(ctx context.Context, j *job) (int, error) {
 	go func() { // it ends with the channel
 		defer stdin.Close()
 		if j.sftp {
-			_ = copySFTP(stdin, busy{c, c.s}, c.s.record) // an error ends it like EOF
+			_ = copySFTP(stdin, activityReader{c, c.s}, c.s.record) // an error ends it like EOF
 		} else {
 			c.s.copy(stdin, c)
 		}

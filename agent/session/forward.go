@@ -18,9 +18,12 @@ import (
 const forwardTimeout = 10 * time.Second
 
 var errNotForwarded = errors.New(
-	"the machine forwards only to its loopback addresses and to those of session-forward in /etc/muster-agent/agent.yaml")
+	"the machine forwards only to its loopback addresses and to the session-forward addresses in " +
+		"/etc/muster-agent/agent.yaml")
 
-// forward serves a channel of ssh -L. Errors in writing to the client mean that it is gone.
+// forward serves a channel for local port forwarding (ssh -L). It has the node record the target, connects to the
+// target if that is allowed, and copies data in both directions until both sides are done. Errors in writing to the
+// client are ignored, because they mean that it is gone.
 func (s *server) forward(c ssh.NewChannel) {
 	var to struct {
 		Host     string

@@ -1,4 +1,5 @@
-// Package session is the SSH server of an agent. Each session has its own process, which dials a node. See DESIGN.md.
+// Package session is the SSH server that the agent provides for muster ssh. Each session runs in its own process, which
+// dials out to a node, so the machine needs no open port. See DESIGN.md.
 package session
 
 import (
@@ -71,7 +72,9 @@ func forbidden(format string, args ...any) error {
 	return &stream.Refusal{Code: wire.RefusedForbidden, Text: fmt.Sprintf(format, args...)}
 }
 
-// Start implements stream.Handler. The caller has checked that the machine allows sessions for the account.
+// Start implements stream.Handler. It starts the process for one SSH session, and returns once that process has
+// connected to the node. It refuses if maxProcesses sessions are already running. The caller has checked that the
+// machine allows sessions for the account.
 func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 	var p wire.SessionParams
 	if err := json.Unmarshal(call.Request.Params, &p); err != nil {
@@ -105,7 +108,9 @@ func (l *Launcher) Start(ctx context.Context, call stream.Call) error {
 	return err
 }
 
-// config checks a request against the machine.
+// config validates a session request against the machine, and returns the settings for its SSH server, except for the
+// host key. It refuses an unknown account, and a browser if the machine requires an SSH key. An agent that is confined
+// or not root cannot switch users, so it allows only its own account.
 func (l *Launcher) config(ctx context.Context, p wire.SessionParams) (cfg config, err error) {
 	cfg = config{Account: p.Account, NeedsKey: l.KeysFile != "", Forward: l.Forward, Idle: maxIdle}
 	if cfg.NeedsKey && p.Browser {
@@ -163,7 +168,8 @@ func program(name string) string {
 	return ""
 }
 
-// readKeys reads a file with one public key on each line.
+// readKeys reads the public keys that may log in, from a file in authorized_keys format, and returns them in SSH wire
+// format. It is an error if other accounts can change the file, if a key has options, or if there is no key.
 func readKeys(path string) (keys [][]byte, err error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -172,7 +178,7 @@ func readKeys(path string) (keys [][]byte, err error) {
 
 	if info, err := os.Stat(path); err != nil || info.Mode()&0o022 != 0 ||
 		int(info.Sys().(*syscall.Stat_t).Uid) != os.Geteuid() {
-		return nil, fmt.Errorf("other accounts can change %s: give it to the agent's account, with mode 0644", path)
+		return nil, fmt.Errorf("other accounts can change %s: make the agent's account its owner, with mode 0644", path)
 	}
 
 	for i, line := range bytes.Split(text, []byte("\n")) {
@@ -196,7 +202,9 @@ func readKeys(path string) (keys [][]byte, err error) {
 	return keys, nil
 }
 
-// spawn starts the process in a scope of its own, and returns once it has dialed. Call wait in any case.
+// spawn starts the session's process in its own systemd scope, so that it survives a restart of the agent. input
+// contains secrets, so it is passed through a pipe. spawn returns once the process reports whether it has reached the
+// node. The caller must call wait to reap the process, even after an error.
 func (l *Launcher) spawn(ctx context.Context, input launch) (wait func(), err error) {
 	wait = func() {}
 	self, err := os.Executable()
@@ -255,8 +263,8 @@ func proxyEnvironment() []string {
 	return env
 }
 
-// Main is the process of a session. It reads what the Launcher sends, reports on out whether it has dialed, and serves
-// until the end.
+// Main is the main function of a session's process. It reads the Launcher's request from in, dials the node, writes the
+// outcome to out and closes it, and then serves SSH until the stream ends.
 func Main(ctx context.Context, in io.Reader, out io.WriteCloser) error {
 	var input launch
 	if err := json.NewDecoder(in).Decode(&input); err != nil {

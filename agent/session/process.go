@@ -22,8 +22,9 @@ import (
 // hangupGrace is how long a program has to end after each signal.
 const hangupGrace = 2 * time.Second
 
-// command returns the process for a command line, or for a shell if it is "". runuser or su open a session of PAM for
-// the account.
+// command returns the process that runs a command line as the session's account, or a shell if line is "". It normally
+// uses runuser or su, which open a PAM session. If the agent cannot switch users (cfg.Home is set), it runs /bin/sh
+// directly.
 func (c *channel) command(line string) *exec.Cmd {
 	cfg := c.s.cfg
 	env := []string{"PATH=" + sys.SearchPath}
@@ -66,8 +67,9 @@ func (c *channel) command(line string) *exec.Cmd {
 	return cmd
 }
 
-// wait returns the exit status of a started program, as a shell reports it. When ctx ends, it hangs up. If the program
-// ignores that, it is killed with its jobs.
+// wait waits for a started program, and returns its exit status as a shell reports it. If ctx ends first, it escalates
+// in steps of hangupGrace: SIGHUP to the program's whole session, then SIGKILL to all but the session leader, and
+// finally SIGKILL to the leader.
 func wait(ctx context.Context, cmd *exec.Cmd) int {
 	ended := make(chan struct{})
 	go func() {

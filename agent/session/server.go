@@ -33,16 +33,17 @@ type server struct {
 	end  context.CancelCauseFunc
 
 	active   atomic.Int64 // when a channel last had data, as a duration since began
-	began    time.Time
+	start    time.Time
 	events   sync.Mutex    // one event at a time waits for its confirmation
 	recorded chan struct{} // has the confirmation
 }
 
-// serve serves SSH on a stream until it or ctx ends. It then closes the stream, and hangs up on all programs.
+// serve runs the SSH server on a stream until the stream or ctx ends. It then closes the stream and hangs up on all
+// programs. At most maxChannels channels are open at a time. It returns an error only if the login fails.
 func serve(ctx context.Context, stream net.Conn, cfg config) error {
-	s := &server{cfg: cfg, began: time.Now(), recorded: make(chan struct{}, 1)}
+	s := &server{cfg: cfg, start: time.Now(), recorded: make(chan struct{}, 1)}
 	s.ctx, s.end = context.WithCancelCause(ctx)
-	s.conn = wire.NewSessionConn(keptOpen{stream}, s.onFrame)
+	s.conn = wire.NewSessionConn(noCloseConn{stream}, s.onFrame)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
@@ -78,16 +79,17 @@ func serve(ctx context.Context, stream net.Conn, cfg config) error {
 	}
 }
 
-// keptOpen is a stream that the SSH library cannot close before the node has got the reason.
-type keptOpen struct{ net.Conn }
+// noCloseConn is a stream whose Close does nothing. It keeps the SSH library from closing the stream before the node
+// has been told why the session ended.
+type noCloseConn struct{ net.Conn }
 
 // Close does nothing.
-func (keptOpen) Close() error { return nil }
+func (noCloseConn) Close() error { return nil }
 
 // closeAtEnd ends a session that is idle. At the end it sends the reason, and closes the stream.
 func (s *server) closeAtEnd(stream net.Conn) {
 	for s.ctx.Err() == nil {
-		left := s.cfg.Idle - (time.Since(s.began) - time.Duration(s.active.Load()))
+		left := s.cfg.Idle - (time.Since(s.start) - time.Duration(s.active.Load()))
 		if left <= 0 {
 			s.end(fmt.Errorf("it was idle for %s", s.cfg.Idle))
 		}
@@ -124,8 +126,8 @@ func (s *server) onFrame(kind wire.FrameKind, _ []byte) error {
 	return nil
 }
 
-// record adds an event to the recording, and waits until the node has written it. Do nothing of what it says after an
-// error.
+// record adds an event to the session's recording, and waits until the node has written it. After an error, the caller
+// must not do what the event describes.
 func (s *server) record(format string, args ...any) error {
 	s.events.Lock()
 	defer s.events.Unlock()
@@ -141,7 +143,9 @@ func (s *server) record(format string, args ...any) error {
 	}
 }
 
-// login performs the handshake, and returns the channels that the client opens.
+// login performs the SSH handshake within loginTimeout, and returns the channels that the client opens. The client must
+// log in as the session's account. It needs a key only if the machine has session-keys, in which case the key's
+// fingerprint is recorded.
 func (s *server) login() (<-chan ssh.NewChannel, error) {
 	hostKey, err := ssh.NewSignerFromKey(s.cfg.HostKey)
 	if err != nil {
@@ -206,24 +210,25 @@ func (s *server) serveChannel(c ssh.NewChannel) {
 	}
 }
 
-// busy is a reader whose data keeps the session from being idle.
-type busy struct {
+// activityReader is a reader whose data keeps the session from being idle.
+type activityReader struct {
 	from io.Reader
 	s    *server
 }
 
 // Read implements io.Reader. Once the session has ended, it drops what the client had sent ahead.
-func (b busy) Read(p []byte) (int, error) {
+func (b activityReader) Read(p []byte) (int, error) {
 	n, err := b.from.Read(p)
 	if b.s.ctx.Err() != nil {
 		return 0, errEnded
 	}
 
-	b.s.active.Store(int64(time.Since(b.s.began)))
+	b.s.active.Store(int64(time.Since(b.s.start)))
 	return n, err
 }
 
 // copy copies data of a channel until either side ends.
 func (s *server) copy(to io.Writer, from io.Reader) {
-	_, _ = io.CopyBuffer(struct{ io.Writer }{to}, busy{from, s}, make([]byte, bufferSize)) // an error ends it like EOF
+	// An error ends it like EOF.
+	_, _ = io.CopyBuffer(struct{ io.Writer }{to}, activityReader{from, s}, make([]byte, bufferSize))
 }

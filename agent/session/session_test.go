@@ -147,7 +147,7 @@ func TestCommandReturnsAllOutputAndItsStatus(t *testing.T) {
 	}
 
 	if n := strings.Count(r.recorded(), "\x00"); n != 3000000 {
-		t.Errorf("%d bytes were recorded, want those of the terminal only", n)
+		t.Errorf("%d bytes were recorded, want only the terminal's output", n)
 	}
 }
 

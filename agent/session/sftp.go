@@ -48,8 +48,9 @@ func ServeSFTP() error {
 // maxSFTPPacket is the largest packet that the server takes, in bytes.
 const maxSFTPPacket = 256 << 10
 
-// copySFTP copies the packets of a client, and records those with paths first. This is done outside of the server,
-// which the account controls.
+// copySFTP forwards SFTP packets from the client to the server until an error occurs. It records each request that
+// reads or changes a path before forwarding it. This happens outside the SFTP server, because the session's account
+// controls that process and could suppress the records.
 func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...any) error) error {
 	packet := make([]byte, 4)
 	for {
@@ -79,8 +80,8 @@ func copySFTP(to io.Writer, from io.Reader, record func(format string, args ...a
 	}
 }
 
-// sftpEvent describes a request that reads or changes a path; "" for others. A request begins with its type and an id
-// of 4 bytes.
+// sftpEvent describes an SFTP request that reads or changes a path, and returns "" for other packets. A packet starts
+// with its type (SSH_FXP_OPEN is 3, for example) and a 4-byte id, followed by its arguments.
 func sftpEvent(packet []byte) string {
 	if len(packet) < 5 {
 		return ""

@@ -92,7 +92,9 @@ func (o *output) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// setModes applies the modes of the client's terminal that change how lines are edited and shown.
+// setModes applies the client's terminal modes to a terminal. modes is a list of one-byte opcodes with 32-bit values,
+// as in RFC 4254, section 8. Only the control characters and the flags for line editing, echo and line endings are
+// applied.
 func setModes(fd int, modes []byte) error {
 	t, err := unix.IoctlGetTermios(fd, unix.TCGETS)
 	if err != nil {

@@ -24,15 +24,20 @@ const historyFile = "history.json"
 // history is what earlier runs of an application did. It decides which handlers are due. It contains no values, only
 // their digests.
 type history struct {
-	Seed        string            `json:"seed"`                  // key of the digests, and of the salts of passwords
-	Installed   bool              `json:"installed,omitempty"`   // a run has succeeded
-	Applied     map[string]string `json:"applied,omitempty"`     // settings of the last run that succeeded
-	Attempted   map[string]string `json:"attempted,omitempty"`   // settings of the last run
-	Done        []string          `json:"done,omitempty"`        // actions that succeeded with Attempted in runs that failed
-	SecretFiles []string          `json:"secretFiles,omitempty"` // sorted paths of the files that may contain secrets
-	Secrets     []string          `json:"secrets,omitempty"`     // secret settings of the last run
-	Rotated     bool              `json:"rotated,omitempty"`     // Secrets changed since a run succeeded, so files may contain unknown ones
-	Timed       map[string]string `json:"timed,omitempty"`       // digests of the files that print the time, by that of their path and inputs
+	Seed      string            `json:"seed"`                // key of the digests, and of the salts of passwords
+	Installed bool              `json:"installed,omitempty"` // a run has succeeded
+	Applied   map[string]string `json:"applied,omitempty"`   // settings of the last run that succeeded
+	Attempted map[string]string `json:"attempted,omitempty"` // settings of the last run
+	// Done lists the actions that already succeeded with the Attempted settings, in runs that failed later.
+	Done        []string `json:"done,omitempty"`
+	SecretFiles []string `json:"secretFiles,omitempty"` // sorted paths of the files that may contain secrets
+	Secrets     []string `json:"secrets,omitempty"`     // secret settings of the last run
+	// Rotated means that Secrets changed after the last successful run, so files may contain secrets that are no longer
+	// known.
+	Rotated bool `json:"rotated,omitempty"`
+	// Timed has the content digests of the files whose template prints the time. The key is a digest of the file's path
+	// and inputs.
+	Timed map[string]string `json:"timed,omitempty"`
 }
 
 // readHistory returns the history in a directory, or a new one.
@@ -52,7 +57,8 @@ func readHistory(dir string) (h history, stored []byte, err error) {
 	return h, stored, nil
 }
 
-// attempt notes the settings of a run, and returns the keys whose handlers are due.
+// attempt records the settings of the run that is starting, and returns the keys that trigger handlers: "_install"
+// until a run has succeeded, and afterward the keys whose value differs from the last successful run.
 func (h *history) attempt(doc *model.Application, settings []plan.Effective) (keys []string) {
 	now := map[string]string{}
 	var secrets []string
@@ -83,6 +89,16 @@ func (h *history) attempt(doc *model.Application, settings []plan.Effective) (ke
 	}
 
 	return keys
+}
+
+// markSucceeded records that the run with the attempted settings has succeeded. secretFiles are the sorted paths of the
+// files that contain secrets now.
+func (h *history) markSucceeded(secretFiles []string) {
+	h.Installed = true
+	h.Applied = h.Attempted
+	h.Done = nil
+	h.SecretFiles = secretFiles
+	h.Rotated = false
 }
 
 // digest returns a keyed digest of values.

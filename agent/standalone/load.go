@@ -25,7 +25,8 @@ import (
 // local is the name of the organization and of the environment in templates.
 const local = "local"
 
-// description is the state of an orchestrator with one application on one host.
+// description is an in-memory imitation of the orchestrator's state, with one application on one host, so that the
+// ordinary planner can work on it.
 type description struct {
 	rows     *state.Static
 	app      *model.ApplicationRow
@@ -33,7 +34,8 @@ type description struct {
 	warnings []string
 }
 
-// load reads and validates an application with its contents.
+// load reads and validates the application at path, which is a document, a directory, or "-" for stdin, along with the
+// contents of its files. It returns a state in which this machine is the only host and has the application installed.
 func load(path string, stdin io.Reader) (*description, error) {
 	file, err := findDocument(path)
 	if err != nil {
@@ -73,13 +75,13 @@ func load(path string, stdin io.Reader) (*description, error) {
 	return d, d.loadContents(filepath.Dir(file))
 }
 
-// findDocument returns path, or the application's document if path is a folder.
+// findDocument returns path, or the application's document in it if path is a directory.
 func findDocument(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
 		return path, nil // reading it reports the error
 	}
 
-	// The folder of an organization has a definition, too.
+	// An exported organization has a definition of its own, so look for its applications first.
 	apps, _ := fs.Glob(os.DirFS(path), "applications/*/"+archive.Definition) // the pattern is valid
 	if len(apps) > 1 {
 		return "", fmt.Errorf("%s has %d applications: name one, such as %s",
@@ -92,7 +94,7 @@ func findDocument(path string) (string, error) {
 		}
 	}
 
-	return "", fmt.Errorf("%s has no %s: name the export folder of an application, or its JSON or YAML file",
+	return "", fmt.Errorf("%s has no %s: specify the directory of an exported application, or its JSON or YAML file",
 		path, archive.Definition)
 }
 
@@ -123,6 +125,8 @@ func toJSON(text []byte) ([]byte, error) {
 	return json.Marshal(v)
 }
 
+// parseApplication decodes and validates an application in JSON or YAML. It rejects fields that would be ignored, and
+// passwords that an export has masked, because the mask would otherwise be applied as the password.
 func parseApplication(text []byte) (doc model.Application, err error) {
 	if text, err = toJSON(text); err != nil {
 		return doc, err
@@ -152,12 +156,15 @@ func parseApplication(text []byte) (doc model.Application, err error) {
 	return doc, doc.Validate()
 }
 
-// loadContents reads the contents that lie beside the document.
+// loadContents adds the contents of the application's files and trees to the state. dir is the directory of the
+// application's document.
 func (d *description) loadContents(dir string) error {
 	doc := &d.app.Document
 	source := func(i int) string {
 		return filepath.Join(dir, archive.FilesFolder, archive.FileName(doc.Files[i].Name, ""))
 	}
+
+	// An application may have thousands of files, so read them in parallel.
 	contents := make([][]byte, len(doc.Files))
 	errs := make([]error, len(doc.Files))
 	firstFailure(len(doc.Files), func(i int) bool {
@@ -171,25 +178,20 @@ func (d *description) loadContents(dir string) error {
 	})
 
 	for i, content := range contents {
-		f := &doc.Files[i]
+		file := &doc.Files[i]
+		file.Content = nil
+
 		err := errs[i]
-		f.Content = nil
-		if errors.Is(err, fs.ErrNotExist) && doc.IsTemplate() { // the expansion says whether it needs one
-			continue
+		if err == nil {
+			err = d.addContent(file, content)
 		} else if errors.Is(err, fs.ErrNotExist) {
-			d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", f.Path, source(i)))
+			d.warnMissingContent(file, source(i))
 			continue
-		} else if err != nil {
+		}
+
+		if err != nil {
 			return err
 		}
-
-		if !utf8.Valid(content) { // the planner finds the mistakes of other templates
-			if err := plan.CheckTemplate(d.rows, d.app.OrgID, f, content); err != nil {
-				return err
-			}
-		}
-
-		d.app.Files[f.Name] = model.FileState{Content: d.rows.AddContent(content)}
 	}
 
 	for i := range doc.Trees {
@@ -205,7 +207,29 @@ func (d *description) loadContents(dir string) error {
 	return nil
 }
 
-// loadTree reads the directory or archive of a tree.
+// addContent stores the content of one of the application's files.
+func (d *description) addContent(file *model.File, content []byte) error {
+	// The planner finds the mistakes in templates that are valid UTF-8.
+	if !utf8.Valid(content) {
+		if err := plan.CheckTemplate(d.rows, d.app.OrgID, file, content); err != nil {
+			return err
+		}
+	}
+
+	d.app.Files[file.Name] = model.FileState{Content: d.rows.AddContent(content)}
+	return nil
+}
+
+// warnMissingContent warns that a file will be empty because source does not exist. If the application is a template,
+// only its expansion can tell whether the file needs content, so there is no warning.
+func (d *description) warnMissingContent(file *model.File, source string) {
+	if !d.app.Document.IsTemplate() {
+		d.warnings = append(d.warnings, fmt.Sprintf("%s is described as empty, since %s does not exist", file.Path, source))
+	}
+}
+
+// loadTree reads the directory or archive with the files of a tree, adds them to the application as ordinary resources,
+// and validates their templates. A missing tree counts as empty and causes a warning.
 func (d *description) loadTree(dir string, t *model.Tree) error {
 	dir = filepath.Join(dir, archive.TreesFolder)
 	name := archive.FileName(t.Name, "")

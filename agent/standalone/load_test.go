@@ -40,7 +40,7 @@ func FuzzParseApplication(f *testing.F) {
 
 		for _, file := range doc.Files {
 			if strings.Contains(doc.Name+file.Name, "/") {
-				t.Errorf("%q or %q leads out of its folder", doc.Name, file.Name)
+				t.Errorf("%q or %q leads out of its directory", doc.Name, file.Name)
 			}
 		}
 	})

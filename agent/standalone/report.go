@@ -24,7 +24,7 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 	if e, ok := r.collections.Get(s.Collection).(resource.Explainer); ok {
 		resource.Explain(ctx, e, s.Resource, agent.WantOf(s), d.Observed)
 
-		// The diff leads from the machine to the description, unlike that of a compliance error.
+		// A compliance error shows what happened to the file. Here we show what applying would do, which is the reverse.
 		d.Observed["linesAdded"], d.Observed["linesRemoved"] = d.Observed["linesRemoved"], d.Observed["linesAdded"]
 	}
 
@@ -38,7 +38,8 @@ func (r *run) describe(ctx context.Context, s wire.Step, d resource.Diff) findin
 	return f
 }
 
-// diff returns the unified diff from a file on the machine to its description, or why there is none.
+// diff returns a unified diff from a file on the machine to its desired content, with secrets masked. missing means
+// that the file does not exist. If no diff can be shown, the result is a line that says why.
 func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 	var found resource.Part
 	if reader, ok := r.collections.Get(s.Collection).(resource.ContentReader); ok && !missing {
@@ -57,6 +58,7 @@ func (r *run) diff(ctx context.Context, s wire.Step, missing bool) string {
 		return "no diff: " + r.mask(err.Error())
 	}
 
+	// The file may contain an old secret whose value is no longer known, and which therefore can't be masked by value.
 	_, mayHave := slices.BinarySearch(r.history.SecretFiles, s.Resource)
 	if _, reads := slices.BinarySearch(r.secret, s.Resource); mayHave && (!reads || r.history.Rotated) {
 		versions.MaskUnknownLines()

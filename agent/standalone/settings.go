@@ -30,7 +30,8 @@ type Setting struct {
 	Secret string // file with the value, which is then secret whatever its parameter says; "-" is standard input
 }
 
-// addSettings validates the settings and the defaults of parameters. Of several settings with one key, the last counts.
+// addSettings adds the user's settings to the state. It validates each parameter's value, whether that is a setting or
+// the default, against the parameter's schema. If several settings have the same key, the last one wins.
 func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 	rows := map[string]*model.SettingRow{}
 	for _, s := range settings {
@@ -50,7 +51,7 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 		} else if d.app.Document.IsTemplate() && len(model.TemplatesIn(value)) > 0 {
 			continue // the expansion checks what it gives
 		} else if model.ParseSecrecy(p.Schema) != nil && bytes.Contains(value, []byte(`"`+archive.Mask+`"`)) {
-			return fmt.Errorf("the export has masked the default of parameter %q: give a value with --secret %s=FILE",
+			return fmt.Errorf("the export has masked the default of parameter %q: pass a value with --secret %s=FILE",
 				p.Name, p.Key)
 		}
 
@@ -71,6 +72,9 @@ func (d *description) addSettings(settings []Setting, stdin io.Reader) error {
 	return nil
 }
 
+// settingRow converts a setting from the command line to a row, and reads its value from a file if it is a secret. The
+// value stays a string if its parameter is declared as one, and is parsed otherwise. A key that the application never
+// mentions is an error, because it is probably misspelled.
 func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow, error) {
 	if !d.mentions(s.Key) {
 		var keys []string
@@ -105,7 +109,7 @@ func (d *description) settingRow(s Setting, stdin io.Reader) (*model.SettingRow,
 
 		if s.Secret == "" && model.ParseSecrecy(p.SettingSchema()) != nil {
 			d.warnings = append(d.warnings,
-				fmt.Sprintf("other users can read arguments: give the secret with --secret %s=FILE", s.Key))
+				fmt.Sprintf("other users can read arguments: pass the secret with --secret %s=FILE", s.Key))
 		}
 	}
 
@@ -138,7 +142,9 @@ func (d *description) mentions(key string) bool {
 // generatedFile has the values of the parameters with generate, by key.
 const generatedFile = "generated.json"
 
-// addGenerated gives the parameters with generate that have no setting their stored values, or new ones.
+// addGenerated provides values for the parameters that generate a secret and have no setting. It reuses the values from
+// earlier runs, so that they stay stable, and generates the others. If any are new, it sets r.generated for the caller
+// to store.
 func (r *run) addGenerated() error {
 	missing := plan.MissingSecrets(r.rows, r.context)
 	if len(missing) == 0 {

@@ -27,7 +27,8 @@ import (
 
 // Options configures Apply.
 type Options struct {
-	Path        string // of the application's document or folder; "-" is Stdin
+	// Path is the application's document or directory, or "-" for Stdin.
+	Path        string
 	Settings    []Setting
 	State       string // the agent's state directory; Apply writes only to its directory "standalone"
 	DryRun      bool   // change nothing, not even State
@@ -36,7 +37,7 @@ type Options struct {
 	Confined    bool   // the collections work below another root
 	StepTimeout time.Duration
 	Guard       *risky.Guard // undoes a risky change if this process dies; may be nil
-	// Facts returns the facts of the machine. Only applications of format 2 call it.
+	// Facts returns the facts of the machine. It is called only for an application that is a template.
 	Facts func() (map[string]any, error)
 	// Collections opens the collections. They get the contents of files from the given function.
 	Collections func(contents func(digest string) ([]byte, error)) (all []resource.Collection, closeAll func(), err error)
@@ -66,25 +67,15 @@ type run struct {
 	summary     Summary
 }
 
-// Apply makes the machine as an application describes it, and prints what it does. Invalid input is an error and
-// changes nothing. A step that fails is no error: the summary counts it, and the later steps are skipped. When ctx
-// ends, Apply finishes the running step.
-func Apply(ctx context.Context, o Options) (_ Summary, err error) {
+// Apply brings this machine to the desired state of one application, and prints what it does. With o.DryRun, it only
+// prints what it would do.
+//
+// Invalid input is an error and changes nothing. A step that fails is not an error: the summary counts it, and the
+// later steps are skipped. If ctx ends, Apply finishes the running step first.
+func Apply(ctx context.Context, o Options) (Summary, error) {
 	r := &run{Options: o, contents: map[string][]byte{}, collections: resource.Set{}}
-	if r.description, err = load(o.Path, o.Stdin); err != nil {
+	if err := r.loadInput(); err != nil {
 		return r.summary, err
-	}
-
-	if err := r.addSettings(o.Settings, o.Stdin); err != nil {
-		return r.summary, err
-	}
-
-	if err := r.addFacts(o.Facts); err != nil {
-		return r.summary, err
-	}
-
-	for _, w := range r.warnings {
-		fmt.Fprintln(o.Stderr, "warning:", w)
 	}
 
 	r.dir = filepath.Join(o.State, "standalone", archive.FileName(r.app.Name, ".d"))
@@ -96,6 +87,7 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 		defer unlock()
 	}
 
+	var err error
 	if r.history, r.stored, err = readHistory(r.dir); err != nil {
 		return r.summary, err
 	}
@@ -119,9 +111,7 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	}
 
 	if o.DryRun {
-		if err = r.plan(ctx); err == nil {
-			err = r.runSteps(ctx)
-		}
+		err = r.preview(ctx)
 	} else {
 		err = r.execute(ctx, all)
 	}
@@ -133,8 +123,38 @@ func Apply(ctx context.Context, o Options) (_ Summary, err error) {
 	return r.summary, err
 }
 
-// lockState creates the directory of an application, and excludes other runs of all applications until unlock is
-// called.
+// loadInput loads the application, the settings and the facts, and prints any warnings about them.
+func (r *run) loadInput() (err error) {
+	if r.description, err = load(r.Path, r.Stdin); err != nil {
+		return err
+	}
+
+	if err := r.addSettings(r.Settings, r.Stdin); err != nil {
+		return err
+	}
+
+	if err := r.addFacts(r.Facts); err != nil {
+		return err
+	}
+
+	for _, warning := range r.warnings {
+		fmt.Fprintln(r.Stderr, "warning:", warning)
+	}
+
+	return nil
+}
+
+// preview plans the steps of a dry run and prints what they would do.
+func (r *run) preview(ctx context.Context) error {
+	if err := r.plan(ctx); err != nil {
+		return err
+	}
+
+	return r.runSteps(ctx)
+}
+
+// lockState creates an application's state directory dir and locks its parent, which excludes concurrent runs of any
+// application until unlock is called. It fails instead of waiting for another run.
 func lockState(dir string) (unlock func(), err error) {
 	// Below another root, the directories above the state may be resources or lie above some.
 	err = errors.Join(os.MkdirAll(filepath.Join(dir, "../../.."), 0o755), os.MkdirAll(dir, 0o700))
@@ -168,7 +188,9 @@ func (r *run) content(digest string) ([]byte, error) {
 	return content, nil
 }
 
-// execute ends an interrupted run, and then plans and runs the steps.
+// execute changes the machine. It cleans up after an interrupted run, plans and runs the steps, and confirms or reverts
+// a risky change. The history marks the settings as applied only if every step succeeded, so that the handlers of a
+// failed run are still due next time.
 func (r *run) execute(ctx context.Context, all []resource.Collection) (err error) {
 	r.executor, err = agent.OpenLocal(agent.LocalOptions{
 		Log:         r.Log,
@@ -184,6 +206,45 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 
 	defer func() { err = errors.Join(err, r.executor.Close()) }()
 
+	if err := r.recoverLastRun(ctx); err != nil || r.summary.Failed > 0 {
+		return err
+	}
+
+	if err := r.plan(ctx); err != nil {
+		return err
+	}
+
+	// Store new secrets before the machine gets them, or a crash would lose them.
+	if r.generated != nil {
+		if err := r.executor.WriteFile(generatedFile, r.generated); err != nil {
+			return err
+		}
+	}
+
+	if err := r.saveHistory(); err != nil {
+		return err
+	}
+
+	r.executor.Begin(r.steps)
+	if err := r.runSteps(ctx); err != nil {
+		return err
+	}
+
+	if err := r.confirm(ctx); err != nil {
+		return err
+	}
+
+	if err := r.executor.Finish(); err != nil || r.summary.Failed > 0 {
+		return err
+	}
+
+	r.history.markSucceeded(r.secret)
+	return r.saveHistory()
+}
+
+// recoverLastRun cleans up after a run that was killed. An interrupted action whose effect is unknown counts as a
+// failure, so that the user can check the machine before it runs again.
+func (r *run) recoverLastRun(ctx context.Context) error {
 	undone, err := r.executor.RecoverRisky(ctx)
 	if err != nil {
 		return err
@@ -199,50 +260,18 @@ func (r *run) execute(ctx context.Context, all []resource.Collection) (err error
 		return r.noteAction(s, result)
 	})
 
-	if err = errors.Join(err, r.noteUndone("The last change", undone)); err != nil || r.summary.Failed > 0 {
-		return err
-	}
+	return errors.Join(err, r.noteUndone("The last change", undone))
+}
 
-	if err := r.plan(ctx); err != nil {
-		return err
-	}
-
-	if r.generated != nil { // before the machine gets them
-		if err := r.executor.WriteFile(generatedFile, r.generated); err != nil {
-			return err
-		}
-	}
-
-	if err := r.saveHistory(); err != nil {
-		return err
-	}
-
-	r.executor.Begin(r.steps)
-	if err := r.runSteps(ctx); err != nil {
-		return err
-	}
-
-	undone, err = r.executor.Confirm(ctx)
+// confirm keeps or reverts a risky change. After a rollback, the steps that changed something count as failed.
+func (r *run) confirm(ctx context.Context) error {
+	undone, err := r.executor.Confirm(ctx)
 	if undone != "" {
-		r.summary.Failed = r.summary.Failed + r.summary.Changed
+		r.summary.Failed += r.summary.Changed
 		r.summary.Changed = 0
 	}
 
-	if err = errors.Join(err, r.noteUndone("The change", undone)); err != nil {
-		return err
-	}
-
-	if err := r.executor.Finish(); err != nil || r.summary.Failed > 0 {
-		return err
-	}
-
-	h := &r.history
-	h.Installed = true
-	h.Applied = h.Attempted
-	h.Done = nil
-	h.SecretFiles = r.secret
-	h.Rotated = false
-	return r.saveHistory()
+	return errors.Join(err, r.noteUndone("The change", undone))
 }
 
 // noteUndone prints the report of a risky change that was undone, and makes its handlers due again. It does nothing
@@ -278,7 +307,9 @@ func (r *run) saveHistory() error {
 	return r.executor.WriteFile(historyFile, data)
 }
 
-// plan sets the steps: all resources, then the handlers that are due. A template that cannot be rendered is an error.
+// plan renders the application and sets r.steps: all resources, followed by the handlers that are due. It omits the
+// actions that already succeeded in an earlier, failed run with the same settings. A template that cannot be rendered
+// is an error.
 func (r *run) plan(ctx context.Context) error {
 	r.rows.Add(&model.OrgKey{OrgID: r.app.OrgID, Seed: []byte(r.history.Seed)})
 	settings, err := plan.Resolve(r.rows, r.app.OrgID, r.context.HostID, r.app.ID)
@@ -286,62 +317,37 @@ func (r *run) plan(ctx context.Context) error {
 		return err
 	}
 
-	draft := plan.Converge(r.rows, r.context,
-		r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings)))
+	triggers := r.history.attempt(&r.expanded().Document, plan.Computed(r.rows, r.context, settings))
+	draft := plan.Converge(r.rows, r.context, triggers)
 	r.steps = make([]wire.Step, 0, len(draft.Tasks))
 	timed := map[string]string{}
-	for i, t := range draft.Tasks {
-		if t.Fail != "" {
+	for i, task := range draft.Tasks {
+		if task.Fail != "" {
 			return fmt.Errorf(
-				"%s\nNothing was changed. If a setting is missing, give it with --set KEY=VALUE or --secret KEY=FILE",
-				r.mask(t.Fail))
+				"%s\nNothing was changed. If a setting is missing, pass it with --set KEY=VALUE or --secret KEY=FILE",
+				r.mask(task.Fail))
 		}
 
-		if t.Secret {
-			r.secret = append(r.secret, t.Resource)
+		if task.Secret {
+			r.secret = append(r.secret, task.Resource)
 		}
 
 		content, rendered := draft.Contents[i]
 		if !rendered {
-			content, _ = state.Content(r.rows, r.app.OrgID, t.Content)
+			content, _ = state.Content(r.rows, r.app.OrgID, task.Content)
 		}
 
-		r.contents[t.Content] = content
-		s := wire.Step{
-			Collection: t.Collection,
-			Resource:   t.Resource,
-			Verb:       wire.Verb(t.Verb),
-			Want:       t.Want,
-			Content:    t.Content,
-			Action:     t.Action,
-			Args:       t.Args,
-			Restart:    t.Restart,
-			Origin:     wire.Origin(t.Origin),
-			Notifies:   t.Notifies,
-			Handles:    t.Handles,
-			IfNotified: t.IfNotified,
+		r.contents[task.Content] = content
+
+		step := stepOf(task)
+		if task.Inputs != "" {
+			// The template prints the time, which is not in itself a reason to write the file again.
+			key := r.history.digest(task.Resource, task.Inputs)
+			step.Content = r.preferPreviousContent(ctx, step, r.history.Timed[key])
+			timed[key] = step.Content
 		}
 
-		if t.Risky != nil {
-			s.Risky = &wire.Risky{Timeout: t.Risky.Timeout, Check: t.Risky.Check, Undo: t.Risky.Undo}
-		}
-
-		if t.Inputs != "" { // the template prints the time, which alone is no reason to write the file
-			key := r.history.digest(t.Resource, t.Inputs)
-			last := s
-			last.Content = r.history.Timed[key]
-			if last.Content != "" && r.countUnchangedFiles(ctx, []wire.Step{last}) == 1 {
-				s = last
-			}
-
-			timed[key] = s.Content
-		}
-
-		done := s.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(s))
-		s.IfNotified = s.IfNotified || done
-		if !done || s.Handles != "" { // actions come last, so Restart stays valid
-			r.steps = append(r.steps, s)
-		}
+		r.addStep(step)
 	}
 
 	r.history.Timed = timed
@@ -352,6 +358,56 @@ func (r *run) plan(ctx context.Context) error {
 	slices.Sort(r.secret)
 	r.history.SecretFiles = slices.Compact(slices.Sorted(slices.Values(append(r.history.SecretFiles, r.secret...))))
 	return nil
+}
+
+// stepOf converts a task from the planner to a step for the executor.
+func stepOf(task model.Task) wire.Step {
+	step := wire.Step{
+		Collection: task.Collection,
+		Resource:   task.Resource,
+		Verb:       wire.Verb(task.Verb),
+		Want:       task.Want,
+		Content:    task.Content,
+		Action:     task.Action,
+		Args:       task.Args,
+		Restart:    task.Restart,
+		Origin:     wire.Origin(task.Origin),
+		Notifies:   task.Notifies,
+		Handles:    task.Handles,
+		IfNotified: task.IfNotified,
+	}
+
+	if task.Risky != nil {
+		step.Risky = &wire.Risky{Timeout: task.Risky.Timeout, Check: task.Risky.Check, Undo: task.Risky.Undo}
+	}
+
+	return step
+}
+
+// preferPreviousContent returns the digest previous if the file on the machine already matches the step with that
+// content. Otherwise it returns the digest of the step's own content.
+func (r *run) preferPreviousContent(ctx context.Context, step wire.Step, previous string) string {
+	withPrevious := step
+	withPrevious.Content = previous
+	if previous != "" && r.countUnchangedFiles(ctx, []wire.Step{withPrevious}) == 1 {
+		return previous
+	}
+
+	return step.Content
+}
+
+// addStep appends a step to the plan. An action that has already succeeded is dropped, or made conditional if a changed
+// resource can still notify it. Actions come last, so dropping one does not shift the indexes in Step.Restart.
+func (r *run) addStep(step wire.Step) {
+	if step.Verb == wire.VerbAct && slices.Contains(r.history.Done, actionKey(step)) {
+		if step.Handles == "" {
+			return
+		}
+
+		step.IfNotified = true
+	}
+
+	r.steps = append(r.steps, step)
 }
 
 // leaveRestartsToHandlers keeps changed files from restarting a service that a handler restarts or reloads.

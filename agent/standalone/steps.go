@@ -16,74 +16,128 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// finding is what a step has to do.
+// finding is the result of comparing a step with the machine.
 type finding struct {
 	sentence string // "": nothing
 	diff     string
 	err      error // of the check
 }
 
-// runSteps checks each step, and runs it if it has something to do, unless this is a dry run.
+// runSteps compares each step with the machine, and runs the ones that have something to do. A dry run only prints
+// them. After a failure in a real run, the remaining steps are skipped. Outcomes are counted in r.summary, and an error
+// means that the run could not continue.
 func (r *run) runSteps(ctx context.Context) error {
 	due, err := journal.ListRestartsDue(r.dir)
 	if err != nil {
 		return err
 	}
 
-	changed := make([]bool, len(r.steps))
-	changedCollections := map[string]bool{}
-	next := 0 // first step that may have something to do
+	w := &stepWalker{run: r, due: due, changed: make([]bool, len(r.steps)), changedCollections: map[string]bool{}}
 	for i, s := range r.steps {
-		restart := len(s.Restart) > 0 && (due[journal.Key(s.Collection, s.Resource)] ||
-			slices.ContainsFunc(s.Restart, func(n int) bool { return changed[n] }))
-		skipping := !r.DryRun && r.summary.Failed > 0
-		var f finding
-		if !skipping && i > next {
-			next = i + r.countUnchangedFiles(ctx, r.steps[i:])
-		}
-
-		if !skipping && i == next && (!s.IfNotified || due[s.Handles]) {
-			f = r.check(ctx, s, restart)
-		}
-
-		switch {
-		case ctx.Err() != nil:
+		found := w.examine(ctx, i)
+		if ctx.Err() != nil {
 			return fmt.Errorf("stopped before step %d of %d: %w", i+1, len(r.steps), context.Cause(ctx))
-		case s.IfNotified && !due[s.Handles]:
-			r.pass()
-		case errors.Is(f.err, resource.ErrUnavailable), errors.Is(f.err, errNotChecked):
-			r.summary.Skipped++
-			r.print("skipped", s, skipReason(f.err))
-			r.pass()
-		case !r.DryRun && (skipping || restart || f.sentence != "" || f.err != nil):
-			// The executor keeps account of pending restarts.
-			if changed[i], err = r.runStep(ctx, s, f); err != nil {
-				return err
-			}
-		case f.err != nil && !mayBeProvided(s, changedCollections):
-			r.summary.Failed++
-			r.print("failed", s, r.mask(f.err.Error()))
-		case f.err != nil || f.sentence != "":
-			if f.err != nil {
-				f.sentence = "can be checked only after the changes above: " + r.mask(f.err.Error())
-			}
+		}
 
-			r.summary.Changed++
-			changed[i] = true
-			changedCollections[s.Collection] = true
-			r.print("would change", s, f.sentence)
-			r.printText(f.diff)
-		default:
-			r.summary.Unchanged++
-			r.pass()
+		if err := w.handle(ctx, i, found); err != nil {
+			return err
 		}
 
 		for _, key := range s.Notifies {
-			due[key] = due[key] || changed[i]
+			due[key] = due[key] || w.changed[i]
 		}
 	}
 
 	return nil
+}
+
+// stepWalker is the state that runSteps carries from one step to the next.
+type stepWalker struct {
+	*run
+	due                map[string]bool // pending restarts and notifications
+	changed            []bool          // by step; in a dry run, whether it would change something
+	changedCollections map[string]bool // collections in which a dry run would change something
+	nextToCheck        int             // first step that may have something to do
+}
+
+// needsRestart reports whether a step's service must restart because its files changed, in this run or an earlier one.
+func (w *stepWalker) needsRestart(s wire.Step) bool {
+	if len(s.Restart) == 0 {
+		return false
+	}
+
+	return w.due[journal.Key(s.Collection, s.Resource)] ||
+		slices.ContainsFunc(s.Restart, func(n int) bool { return w.changed[n] })
+}
+
+// isSkipping reports whether a failure has ended the run. A dry run continues, so that it shows all problems.
+func (w *stepWalker) isSkipping() bool { return !w.DryRun && w.summary.Failed > 0 }
+
+// isIdleHandler reports whether a step is a handler that nothing has notified.
+func (w *stepWalker) isIdleHandler(s wire.Step) bool { return s.IfNotified && !w.due[s.Handles] }
+
+// examine compares step i with the machine. The finding is empty if there is nothing to do or no need to check.
+func (w *stepWalker) examine(ctx context.Context, i int) finding {
+	if w.isSkipping() {
+		return finding{}
+	}
+
+	// Most steps are usually unchanged files, so look ahead and check a whole stretch of them in parallel.
+	if i > w.nextToCheck {
+		w.nextToCheck = i + w.countUnchangedFiles(ctx, w.steps[i:])
+	}
+
+	s := w.steps[i]
+	if i < w.nextToCheck || w.isIdleHandler(s) {
+		return finding{}
+	}
+
+	return w.check(ctx, s, w.needsRestart(s))
+}
+
+// handle runs, skips or reports step i according to its finding, and counts the outcome.
+func (w *stepWalker) handle(ctx context.Context, i int, found finding) (err error) {
+	s := w.steps[i]
+	hasWork := found.sentence != "" || found.err != nil
+	switch {
+	case w.isIdleHandler(s):
+		w.pass()
+	case errors.Is(found.err, resource.ErrUnavailable), errors.Is(found.err, errNotChecked):
+		w.summary.Skipped++
+		w.print("skipped", s, skipReason(found.err))
+		w.pass()
+	case !w.DryRun && (hasWork || w.isSkipping() || w.needsRestart(s)):
+		// Even a step that will be skipped goes to the executor, which keeps track of pending restarts.
+		w.changed[i], err = w.runStep(ctx, s, found)
+	case hasWork:
+		w.reportDryRun(i, found)
+	default:
+		w.summary.Unchanged++
+		w.pass()
+	}
+
+	return err
+}
+
+// reportDryRun prints that step i would change something or would fail. A check that fails is not counted as a failure
+// if an earlier change may provide what is missing.
+func (w *stepWalker) reportDryRun(i int, found finding) {
+	s := w.steps[i]
+	if found.err != nil {
+		if !mayBeProvided(s, w.changedCollections) {
+			w.summary.Failed++
+			w.print("failed", s, w.mask(found.err.Error()))
+			return
+		}
+
+		found.sentence = "can be checked only after the changes above: " + w.mask(found.err.Error())
+	}
+
+	w.summary.Changed++
+	w.changed[i] = true
+	w.changedCollections[s.Collection] = true
+	w.print("would change", s, found.sentence)
+	w.printText(found.diff)
 }
 
 // errNotChecked stands for the result of a command's check in a dry run, which should run nothing that the application
@@ -104,7 +158,8 @@ func hasCheck(s wire.Step) bool {
 	return s.Collection == collection.Commands && json.Unmarshal(s.Want, &c) == nil && c.Check != ""
 }
 
-// countUnchangedFiles returns how many of the first steps are files that are as described. It checks them concurrently.
+// countUnchangedFiles returns how many steps at the start of steps are files that are already in their desired state.
+// It checks them concurrently.
 func (r *run) countUnchangedFiles(ctx context.Context, steps []wire.Step) int {
 	ctx, cancel := context.WithTimeout(ctx, r.StepTimeout)
 	defer cancel()
@@ -133,7 +188,9 @@ func (r *run) pass() {
 	}
 }
 
-// check compares a step with the machine.
+// check compares a step with the machine, and describes what it has to do. An action always has something to do.
+// restart means that the step's service must restart if it is running. In a dry run, check also asks the collection
+// whether the change would work, and does not run a command's check unless RunChecks is set.
 func (r *run) check(ctx context.Context, s wire.Step, restart bool) finding {
 	c := r.collections.Get(s.Collection)
 	if s.Verb == wire.VerbAct {

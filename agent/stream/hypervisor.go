@@ -29,9 +29,10 @@ type Hypervisor struct {
 // String returns the URI, or "".
 func (h *Hypervisor) String() string { return h.uri }
 
-// Set parses a URI like qemu:///system.
+// Set implements flag.Value. It accepts the URI of a local libvirt, such as qemu:///system, optionally with
+// ?socket=PATH, and works out which Unix sockets to try. Remote URIs are rejected.
 func (h *Hypervisor) Set(uri string) error {
-	invalid := errors.New("give qemu:///system or lxc:///system, optionally with ?socket=PATH")
+	invalid := errors.New("specify qemu:///system or lxc:///system, optionally with ?socket=PATH")
 	u, err := url.Parse(uri)
 	if err != nil || len(uri) > 200 {
 		return invalid
@@ -46,8 +47,9 @@ func (h *Hypervisor) Set(uri string) error {
 		known = append(known, "qemu/session")
 	}
 
-	if !slices.Contains(known, driver+u.Path) || u.Host != "" || u.User != nil ||
-		len(query) > 0 || (socket != "" && !path.IsAbs(socket)) {
+	isLocal := u.Host == "" && u.User == nil
+	hasValidQuery := len(query) == 0 && (socket == "" || path.IsAbs(socket))
+	if !slices.Contains(known, driver+u.Path) || !isLocal || !hasValidQuery {
 		return invalid
 	}
 
@@ -60,7 +62,9 @@ func (h *Hypervisor) Set(uri string) error {
 	return nil
 }
 
-// Serve is the Handler of wire.PurposeLibvirt.
+// Serve is the Handler for wire.PurposeLibvirt. It connects to the local libvirt, or to a guest's VNC port if the
+// request names one, dials the node, and then relays between the two in the background. It refuses if no hypervisor is
+// configured, and refuses ports below the VNC range.
 func (h *Hypervisor) Serve(ctx context.Context, call Call) error {
 	if h.uri == "" {
 		return &Refusal{

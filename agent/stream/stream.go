@@ -1,5 +1,5 @@
-// Package stream is the agent's end of a stream: a second outbound connection, for bytes that would delay orders on the
-// bus. See dispatch/stream/DESIGN.md.
+// Package stream is the agent's end of a stream: a second outbound connection to a node, for traffic such as SSH
+// sessions that would delay orders on the bus. See dispatch/stream/DESIGN.md.
 package stream
 
 import (
@@ -38,59 +38,66 @@ type Refusal struct{ Code, Text string }
 // Error returns the text.
 func (r *Refusal) Error() string { return r.Text }
 
-// Dial connects to the first node that responds, and returns the stream. It takes at most 10 seconds; ctx limits only
-// the dialing.
+// Dial opens a stream to the first node that accepts it. It tries the addresses in order, and starts the next attempt
+// in parallel whenever one fails or takes longer than nextAddress. It takes at most 10 seconds, and ctx limits only the
+// dialing.
 func Dial(ctx context.Context, call Call) (*framed.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 
-	type result struct {
-		conn net.Conn
-		err  error
-	}
-
-	results := make(chan result)
+	results := make(chan dialResult)
 	addresses := call.Request.Addresses
 	var failures []string
 	for started := 0; len(failures) < len(addresses); {
-		var next <-chan time.Time
+		var tryNext <-chan time.Time
 		if started < len(addresses) {
 			address := addresses[started]
-			started = started + 1
-			next = time.After(nextAddress)
+			started++
+			tryNext = time.After(nextAddress)
 			go func() {
 				conn, err := connect(ctx, call, address)
-				results <- result{conn, err}
+				results <- dialResult{conn, err}
 			}()
 		}
 
+		var result dialResult
 		select {
-		case <-next:
-		case r := <-results:
-			if r.err == nil {
-				r.err = present(ctx, r.conn, call.Request.StreamHello)
-			}
-
-			if r.err != nil {
-				failures = append(failures, r.err.Error())
-				continue
-			}
-
-			go func() {
-				for range started - len(failures) - 1 {
-					if late := <-results; late.err == nil {
-						_ = late.conn.Close()
-					}
-				}
-			}()
-
-			return framed.New(r.conn), nil
+		case <-tryNext:
+			continue
+		case result = <-results:
 		}
+
+		// The hello is sent here instead of in the goroutines, so that only one node at a time gets it.
+		if result.err == nil {
+			result.err = present(ctx, result.conn, call.Request.StreamHello)
+		}
+
+		if result.err == nil {
+			go closeUnused(results, started-len(failures)-1)
+			return framed.New(result.conn), nil
+		}
+
+		failures = append(failures, result.err.Error())
 	}
 
 	return nil, fmt.Errorf(
 		"it reaches no node for a stream (%s): allow outgoing connections from the machine to these addresses",
 		strings.Join(failures, "; "))
+}
+
+// dialResult is the outcome of connecting to one address.
+type dialResult struct {
+	conn net.Conn
+	err  error
+}
+
+// closeUnused waits for the attempts that are still pending after another one has won, and closes their connections.
+func closeUnused(results <-chan dialResult, pending int) {
+	for range pending {
+		if result := <-results; result.err == nil {
+			_ = result.conn.Close()
+		}
+	}
 }
 
 // connect opens a TLS connection to a node.

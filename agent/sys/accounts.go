@@ -60,6 +60,8 @@ type fileVersion struct {
 // timeResolution is the coarsest resolution of file times. A file that is younger can change again without a new time.
 const timeResolution = 2 * time.Second
 
+// get returns the parsed entries of the account file name, and reads it only if it has changed. A file that was
+// modified very recently is not cached, because it could change again without getting a new timestamp.
 func (c *accountCache[T]) get(m *Machine, name string, parse func([]byte) []T) ([]T, error) {
 	var st unix.Stat_t
 	err := unix.Lstat(m.HostPath(name), &st)
@@ -157,8 +159,9 @@ func ParseGroup(text []byte) []Group {
 	return groups
 }
 
-// LookupUser finds a user by name, or else by number. It asks getent(1) for accounts that are not in the file,
-// such as those of a directory service.
+// LookupUser finds a user by name, or else by number, and reports whether it exists. It asks getent(1) for accounts
+// that are not in /etc/passwd, such as LDAP accounts. A valid number always counts as a user. If it has no account, its
+// GID is -1.
 func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, error) {
 	if m.anyAccount {
 		return User{Name: name, UID: -1, GID: -1}, true, nil
@@ -177,7 +180,7 @@ func (m *Machine) LookupUser(ctx context.Context, name string) (User, bool, erro
 		return users[i], true, nil
 	}
 
-	id, ok := number(name)
+	id, ok := parseAccountID(name)
 	if !ok {
 		return User{}, false, nil
 	}
@@ -208,7 +211,7 @@ func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, er
 		return groups[i], true, nil
 	}
 
-	id, ok := number(name)
+	id, ok := parseAccountID(name)
 	if !ok {
 		return Group{}, false, nil
 	}
@@ -220,7 +223,7 @@ func (m *Machine) LookupGroup(ctx context.Context, name string) (Group, bool, er
 	return Group{Name: name, GID: id}, true, nil
 }
 
-func number(name string) (int, bool) {
+func parseAccountID(name string) (int, bool) {
 	id, err := strconv.ParseUint(name, 10, 32)
 	if err != nil || id == 1<<32-1 { // the highest number means "none" to the kernel
 		return 0, false
@@ -269,6 +272,7 @@ func (m *Machine) PasswordHash(name string) (string, error) { return m.shadowFie
 // AccountExpiry returns the day since 1970 from which a user cannot log in, as /etc/shadow has it, or "".
 func (m *Machine) AccountExpiry(name string) (string, error) { return m.shadowField(name, 7) }
 
+// shadowField returns a field of a user's line in /etc/shadow, or "" if the file, the user or the field is missing.
 func (m *Machine) shadowField(name string, index int) (string, error) {
 	f, err := m.Open("/etc/shadow")
 	if errors.Is(err, fs.ErrNotExist) {

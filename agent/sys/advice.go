@@ -14,8 +14,9 @@ import (
 // maxFirstLine is how much of a first line the kernel reads.
 const maxFirstLine = 256
 
-// startAdvice says what to do about a program that did not start because of its file; "" if that is unknown. The kernel
-// reports a missing interpreter as if the program were missing.
+// startAdvice explains why a program could not be started and what to do about it, or returns "" if the reason is
+// unknown. The kernel's error is often misleading: it reports a missing interpreter as if the program itself were
+// missing.
 func startAdvice(program string, err error) string {
 	line := firstLine(program)
 	interpreter, isScript := strings.CutPrefix(line, "#!")
@@ -35,7 +36,7 @@ func startAdvice(program string, err error) string {
 	case errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(line, "\x7fELF"):
 		return "it is built for another system, whose loader is missing: install the one for this machine"
 	case errors.Is(err, fs.ErrPermission) && unix.Statfs(program, &st) == nil && st.Flags&unix.ST_NOEXEC != 0:
-		return "its file system is mounted with noexec: give it a path on another one, such as below /usr/local"
+		return "its file system is mounted with noexec: move it to another file system, for example below /usr/local"
 	}
 
 	return ""

@@ -41,13 +41,15 @@ type BootJob struct {
 
 // bootFile is a job in the form for one init system.
 type bootFile struct {
-	sign          string // a path that exists where this form is used
+	// marker is a path whose existence shows that the machine uses this init system.
+	marker        string
 	name, content string
 	links         []string // enable a service
 	perm          uint32
 }
 
-// files returns the forms of a job, the preferred one first.
+// files returns the files that would install the job with systemd, OpenRC and cron, in that order of preference. The
+// arguments are quoted for each system's syntax.
 func (j BootJob) files() []bootFile {
 	var forSystemd, forShell string
 	for _, word := range j.Argv {
@@ -69,20 +71,20 @@ func (j BootJob) files() []bootFile {
 	units := "/etc/systemd/system/"
 	unit := j.Name + ".service"
 	return []bootFile{{
-		sign:    "/run/systemd/system",
+		marker:  "/run/systemd/system",
 		name:    units + unit,
 		links:   []string{units + target + ".wants/" + unit},
 		perm:    0o644,
 		content: fmt.Sprintf("%sExecStart=%s\n[Install]\nWantedBy=%s\n", j.Unit, forSystemd[1:], target),
 	}, {
-		sign:  "/run/openrc/softlevel",
-		name:  "/etc/init.d/" + j.Name,
-		links: runlevels,
-		perm:  0o755,
+		marker: "/run/openrc/softlevel",
+		name:   "/etc/init.d/" + j.Name,
+		links:  runlevels,
+		perm:   0o755,
 		content: fmt.Sprintf("#!/sbin/openrc-run\ndepend() { %s; }\nstart() {\n\tenv -i PATH=%s%s%s\n}\n",
 			depend, SearchPath, forShell, background),
 	}, {
-		sign:    "/etc",
+		marker:  "/etc",
 		name:    "/etc/cron.d/boot-" + j.Name,
 		perm:    0o644, // muster-NAME belongs to a cron entry
 		content: "PATH=" + SearchPath + "\n@reboot root" + strings.ReplaceAll(forShell, "%", `\%`) + "\n",
@@ -92,7 +94,7 @@ func (j BootJob) files() []bootFile {
 // bootFile returns the form of a job for this machine.
 func (m *Machine) bootFile(j BootJob) (f bootFile, err error) {
 	for _, f = range j.files() {
-		if _, err = m.Lstat(f.sign); !errors.Is(err, fs.ErrNotExist) {
+		if _, err = m.Lstat(f.marker); !errors.Is(err, fs.ErrNotExist) {
 			return f, err
 		}
 	}

@@ -14,9 +14,11 @@ import (
 // ErrNotRegular is returned by OpenContent for anything but a regular file.
 var ErrNotRegular = errors.New("is not a regular file")
 
-// OpenContent opens a regular file for reading. It follows links, within the root if there is one, and as far as that
-// is safe. real is the path on the machine with all links resolved. Other files are not opened, since opening a device
-// may have an effect.
+// OpenContent opens a regular file for reading, following the links that are safe to follow (see walk). real is the
+// file's path on the host with all links resolved.
+//
+// For anything but a regular file, the error wraps ErrNotRegular. The type is checked on an O_PATH descriptor first,
+// because merely opening a device can have an effect.
 func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) {
 	if err := m.checkHook(OpOpen, name); err != nil {
 		return nil, "", err
@@ -54,13 +56,13 @@ func (m *Machine) OpenContent(name string) (f *os.File, real string, err error) 
 
 	at := "/proc/self/fd/" + strconv.Itoa(fd)
 
-	// The link of the file itself ends in " (deleted)" once the file is replaced.
+	// Resolve the directory instead of the file, whose link in /proc ends in " (deleted)" once the file is replaced.
 	dir, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(w.at().fd))
 	if err != nil {
 		return nil, "", fmt.Errorf("find the place of %s: %w", name, err)
 	}
 
-	// The file that was checked, even if name was replaced.
+	// Reopening through /proc yields the file that was checked, even if name has been replaced in the meantime.
 	again, err := unix.Open(at, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, "", &fs.PathError{Op: string(OpOpen), Path: name, Err: err}

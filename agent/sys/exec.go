@@ -80,8 +80,8 @@ type Result struct {
 	Advice         string // what to do if the program failed because of its line ends
 }
 
-// Run runs a program in its own process group and waits for it. A non-zero exit status is not an error. If ctx
-// ends, the group is killed and the error wraps ctx's; the Result then holds the output so far.
+// Run runs a program in its own process group and waits for it. A non-zero exit status is not an error. If ctx ends,
+// the group is killed and the error wraps the context's cause. The Result then holds the output so far.
 func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 	if len(c.Argv) == 0 || c.Argv[0] == "" {
 		return Result{}, errors.New("no program to run: argv is empty")
@@ -118,21 +118,28 @@ func (m *Machine) Run(ctx context.Context, c Command) (Result, error) {
 		defer runtime.UnlockOSThread()
 	}
 
+	return m.runWhenNotBusy(ctx, c, program)
+}
+
+// runWhenNotBusy calls run, and retries for up to textBusyTimeout while the program's file is open for writing.
+func (m *Machine) runWhenNotBusy(ctx context.Context, c Command, program string) (Result, error) {
 	deadline := time.Now().Add(textBusyTimeout)
 	for {
-		r, err := m.run(ctx, c, program)
+		result, err := m.run(ctx, c, program)
 		if !errors.Is(err, syscall.ETXTBSY) || time.Now().After(deadline) {
-			return r, err
+			return result, err
 		}
 
 		select {
 		case <-ctx.Done():
-			return r, err
+			return result, err
 		case <-time.After(textBusyRetry):
 		}
 	}
 }
 
+// run makes one attempt to start the executable at the host path program, waits for it, and collects its output. Its
+// results are as for Run.
 func (m *Machine) run(ctx context.Context, c Command, program string) (Result, error) {
 	stdout, err := newOutput(c)
 	if err != nil {
@@ -146,22 +153,17 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 	}
 	defer stderr.close()
 
-	argv := append([]string{program}, c.Argv[1:]...)
-	if c.OutlivesAgent {
-		argv = m.InScope(ctx, argv)
+	cmd := m.newCmd(ctx, c, program)
+	cmd.Stdout = cmp.Or(c.Output, stdout.file)
+	cmd.Stderr = stderr.file
+	if c.Live != nil {
+		cmd.Stderr = cmd.Stdout
 	}
 
+	// Note the agent's processes now, to recognize the daemons that the program leaves behind.
 	var before []string
 	if c.StartsDaemons {
 		before = m.unitProcesses()
-	}
-
-	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Dir = m.HostPath(c.Dir)
-	cmd.Env = append([]string{"PATH=" + SearchPath, "LC_ALL=C.UTF-8"}, c.Env...)
-	cmd.Stdin = bytes.NewReader(c.Stdin)
-	if c.Stdin == nil {
-		cmd.Stdin = nil // /dev/null, without a goroutine
 	}
 
 	if c.Script != "" {
@@ -173,23 +175,6 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		cmd.ExtraFiles = []*os.File{script}
 	}
 
-	cmd.Stdout = cmp.Or(c.Output, stdout.file)
-	cmd.Stderr = stderr.file
-	if c.Live != nil {
-		cmd.Stderr = cmd.Stdout
-	}
-
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	if c.OutlivesAgent {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	}
-
-	if c.As != nil {
-		cmd.SysProcAttr.Credential = &syscall.Credential{Uid: c.As.UID, Gid: c.As.GID, Groups: c.As.Groups}
-	}
-
-	cmd.WaitDelay = outputTimeout + c.Grace
-	cmd.Cancel = func() error { return killGroup(cmd.Process.Pid, c.Grace) }
 	if err := cmd.Start(); err != nil {
 		if advice := startAdvice(program, err); advice != "" {
 			return Result{}, fmt.Errorf("start %s: %s (%w)", c.Argv[0], advice, err)
@@ -198,34 +183,76 @@ func (m *Machine) run(ctx context.Context, c Command, program string) (Result, e
 		return Result{}, fmt.Errorf("start %s: %w", c.Argv[0], err)
 	}
 
-	err = cmd.Wait()
+	waitErr := cmd.Wait()
 	readers := m.finishOutputs(stdout, stderr)
 	if len(before) > 0 {
 		m.releaseDaemons(context.WithoutCancel(ctx), program, before, readers)
 	}
 
-	r := Result{Stdout: stdout.String(), Stderr: stderr.String(), Truncated: stdout.truncated() || stderr.truncated()}
-	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-		r.ExitCode = 128 + int(status.Signal())
-	} else {
-		r.ExitCode = cmd.ProcessState.ExitCode()
+	result := Result{
+		ExitCode:  exitCode(cmd.ProcessState),
+		Stdout:    stdout.String(),
+		Stderr:    stderr.String(),
+		Truncated: stdout.truncated() || stderr.truncated(),
 	}
 
-	if r.ExitCode != 0 {
-		r.Advice = lineEndAdvice(program)
+	if result.ExitCode != 0 {
+		result.Advice = lineEndAdvice(program)
 	}
 
+	return result, runError(ctx, c.Argv[0], result.ExitCode, waitErr)
+}
+
+// newCmd prepares the process for c, except for its outputs and its script.
+func (m *Machine) newCmd(ctx context.Context, c Command, program string) *exec.Cmd {
+	argv := append([]string{program}, c.Argv[1:]...)
+	attr := &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if c.OutlivesAgent {
+		argv = m.InScope(ctx, argv)
+		attr = &syscall.SysProcAttr{Setsid: true}
+	}
+
+	if c.As != nil {
+		attr.Credential = &syscall.Credential{Uid: c.As.UID, Gid: c.As.GID, Groups: c.As.Groups}
+	}
+
+	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
+	cmd.Dir = m.HostPath(c.Dir)
+	cmd.Env = append([]string{"PATH=" + SearchPath, "LC_ALL=C.UTF-8"}, c.Env...)
+	cmd.SysProcAttr = attr
+	cmd.WaitDelay = outputTimeout + c.Grace
+	cmd.Cancel = func() error { return killGroup(cmd.Process.Pid, c.Grace) }
+
+	// A nil Stdin is /dev/null, which needs no goroutine.
+	if c.Stdin != nil {
+		cmd.Stdin = bytes.NewReader(c.Stdin)
+	}
+
+	return cmd
+}
+
+// exitCode returns the exit status as a shell reports it: 128 plus the signal number if a signal ended the process.
+func exitCode(state *os.ProcessState) int {
+	if status, ok := state.Sys().(syscall.WaitStatus); ok && status.Signaled() {
+		return 128 + int(status.Signal())
+	}
+
+	return state.ExitCode()
+}
+
+// runError converts the error of exec.Cmd.Wait to the error of Run.
+func runError(ctx context.Context, name string, code int, waitErr error) error {
 	var exit *exec.ExitError
 	switch {
-	case ctx.Err() != nil && r.ExitCode != 0:
-		return r, fmt.Errorf("%s was stopped: %w", c.Argv[0], context.Cause(ctx))
-	case err == nil, errors.As(err, &exit), errors.Is(err, exec.ErrWaitDelay):
-		return r, nil
-	case ctx.Err() != nil: // it ended before it was killed
-		return r, nil
+	case ctx.Err() != nil && code != 0:
+		return fmt.Errorf("%s was stopped: %w", name, context.Cause(ctx))
+	case waitErr == nil, errors.As(waitErr, &exit), errors.Is(waitErr, exec.ErrWaitDelay):
+		return nil
+	case ctx.Err() != nil:
+		return nil //nolint:nilerr // the program succeeded before it could be killed
 	}
 
-	return r, fmt.Errorf("run %s: %w", c.Argv[0], err)
+	return fmt.Errorf("run %s: %w", name, waitErr)
 }
 
 func killGroup(pid int, grace time.Duration) error {
@@ -237,7 +264,9 @@ func killGroup(pid int, grace time.Duration) error {
 	return syscall.Kill(-pid, syscall.SIGKILL)
 }
 
-// program returns the path of a program on the host. Links are followed only within the root.
+// program returns the host path of an executable. A name without a slash is searched in SearchPath on the host. Any
+// other name must be an absolute path below the root, and links are followed only within the root. If the program is
+// missing, the error wraps fs.ErrNotExist.
 func (m *Machine) program(name string) (string, error) {
 	if !strings.Contains(name, "/") {
 		if path, err := FindProgram(name); path != "" || err != nil {
@@ -267,7 +296,7 @@ func (m *Machine) program(name string) (string, error) {
 	case !info.Mode().IsRegular():
 		return "", fmt.Errorf("%s is not a regular file and cannot be run", name)
 	case info.Mode()&0o111 == 0:
-		return "", fmt.Errorf("%s is not executable; give its file a mode such as 755", name)
+		return "", fmt.Errorf("%s is not executable; set its mode to 755 or similar", name)
 	}
 
 	return m.HostPath(name), nil
@@ -284,7 +313,8 @@ type headTail struct {
 	onLimit func() // may be nil
 }
 
-// Write never fails.
+// Write implements io.Writer and never fails. It fills the head first. All later bytes go to the tail, where the newest
+// overwrite the oldest.
 func (h *headTail) Write(p []byte) (int, error) {
 	n := len(p)
 	h.total += n

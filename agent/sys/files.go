@@ -33,12 +33,12 @@ type Info struct {
 type Attr struct {
 	Perm     uint32
 	UID, GID int
-	// Xattrs are set by WriteFile. Nil keeps those of the file that it replaces.
+	// Xattrs are the extended attributes that WriteFile sets. If nil, the replaced file's attributes are kept.
 	Xattrs *Xattrs `json:"-"`
 }
 
-// inParentDir calls do with name's parent directory and the last part of name. do must not follow a link at that last
-// part.
+// inParentDir safely opens name's parent directory, and calls do with it and with the last element of name. do must not
+// follow a link at that element. An error from do is wrapped in an fs.PathError for op, unless it is ErrUnsafePath.
 func (m *Machine) inParentDir(op Op, name string, do func(dir directory, base string) error) error {
 	if err := m.checkHook(op, name); err != nil {
 		return err
@@ -73,6 +73,7 @@ func (m *Machine) Lstat(name string) (Info, error) {
 	return infoOf(&st), nil
 }
 
+// infoOf converts the result of stat(2). Block and character devices both get the type fs.ModeDevice.
 func infoOf(st *unix.Stat_t) Info {
 	i := Info{
 		Perm:     st.Mode & 0o7777,
@@ -142,8 +143,8 @@ func (m *Machine) Digest(ctx context.Context, name string) (string, error) {
 	return digest, err
 }
 
-// Inspect returns what Lstat and Digest do for a regular file, but follows the path once. It fails with ErrTooLarge
-// beyond limit bytes.
+// Inspect returns the attributes and the hexadecimal SHA-256 of a regular file, resolving its path only once. The error
+// wraps ErrNotRegular for other types of files, and ErrTooLarge if the file has more than limit bytes.
 func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info Info, digest string, err error) {
 	if err := m.checkHook(OpStat, name); err != nil {
 		return info, "", err
@@ -159,7 +160,8 @@ func (m *Machine) Inspect(ctx context.Context, name string, limit int64) (info I
 	}
 
 	err = m.inParentDir(OpOpen, name, func(dir directory, base string) error {
-		// opening a device may have an effect
+		// Check the type before opening, because opening a device may have an effect. Check it again afterward, in case the
+		// file was replaced in between.
 		if err := regular(unix.Fstatat(dir.fd, base, &st, unix.AT_SYMLINK_NOFOLLOW)); err != nil {
 			return err
 		}
@@ -219,8 +221,9 @@ func (m *Machine) WriteFile(name string, content []byte, a Attr) error {
 	})
 }
 
-// tempName returns a free name for what will replace base. It is always the same, so that what an interrupted call left
-// is deleted, unless other users could occupy it.
+// tempName returns an unused name for the temporary file that will replace base. The name is derived from base, so that
+// the leftover of an interrupted call is found and deleted. It is random if the leftover cannot be deleted, or if the
+// directory is sticky and other users could occupy the name.
 func (d directory) tempName(base string) string {
 	sum := sha256.Sum256([]byte(base))
 	name := ".muster-" + hex.EncodeToString(sum[:8])
@@ -231,6 +234,8 @@ func (d directory) tempName(base string) string {
 	return name
 }
 
+// writer replaces one file atomically. dir is the descriptor of its directory, base and temp are names in that
+// directory, and name is the full path for errors.
 type writer struct {
 	m                *Machine
 	dir              int
@@ -250,6 +255,9 @@ func (w writer) step(op Op, do func() error) error {
 	return nil
 }
 
+// write creates the temporary file, fills it, sets its attributes, syncs it, and renames it over the target. Each
+// operation is a separate step, so that errors name it and tests can make it fail. After an error, the caller removes
+// the temporary file.
 func (w writer) write(content []byte, a Attr) error {
 	var f *os.File
 	err := w.step(OpCreate, func() error {
@@ -282,31 +290,11 @@ func (w writer) write(content []byte, a Attr) error {
 
 			return unwrapPathError(f.Chown(a.UID, a.GID))
 		}},
-		{OpWrite, func() error {
-			if a.Xattrs != nil {
-				return a.Xattrs.replace(f)
-			}
-
-			// With a default ACL, the owner of the directory could read or write a file that is described as somebody else's.
-			if !trusted(w.dirOwner) && a.UID != int(w.dirOwner) {
-				if err := removeACL(f); err != nil {
-					return err
-				}
-			}
-
-			return w.keepAttributes(f)
-		}},
-		// After chown, which clears setuid and setgid.
+		{OpWrite, func() error { return w.setXattrs(f, a) }},
+		// The mode is set after the owner, because chown clears setuid and setgid.
 		{OpChmod, func() error { return unix.Fchmod(int(f.Fd()), a.Perm) }},
 		{OpSync, func() error { return unwrapPathError(f.Sync()) }},
-		{OpRename, func() error {
-			err := unix.Renameat(w.dir, w.temp, w.dir, w.base)
-			if errors.Is(err, unix.EBUSY) { // something is mounted on the file, such as /etc/resolv.conf of a container
-				err = w.overwrite(content, a)
-			}
-
-			return err
-		}},
+		{OpRename, func() error { return w.replaceTarget(content, a) }},
 		{OpSyncDir, func() error { return unix.Fsync(w.dir) }},
 	}
 
@@ -319,7 +307,35 @@ func (w writer) write(content []byte, a Attr) error {
 	return nil
 }
 
-// overwrite writes to the existing file, which cannot be replaced.
+// setXattrs sets the extended attributes of the temporary file f: the ones in a, or else the replaced file's.
+func (w writer) setXattrs(f *os.File, a Attr) error {
+	if a.Xattrs != nil {
+		return a.Xattrs.replace(f)
+	}
+
+	// Through an inherited default ACL, the directory's owner could access a file that is meant for somebody else.
+	if !isTrusted(w.dirOwner) && a.UID != int(w.dirOwner) {
+		if err := removeACL(f); err != nil {
+			return err
+		}
+	}
+
+	return w.keepAttributes(f)
+}
+
+// replaceTarget renames the temporary file over the target. If the target is a mount point, such as /etc/resolv.conf in
+// a container, it is overwritten in place instead.
+func (w writer) replaceTarget(content []byte, a Attr) error {
+	err := unix.Renameat(w.dir, w.temp, w.dir, w.base)
+	if errors.Is(err, unix.EBUSY) {
+		return w.overwrite(content, a)
+	}
+
+	return err
+}
+
+// overwrite writes content into the existing target file and removes the temporary file. This is not atomic, so it is
+// only for a file that cannot be replaced. The owner and mode are set first, because the content may be secret.
 func (w writer) overwrite(content []byte, a Attr) error {
 	fd, err := unix.Openat(w.dir, w.base, unix.O_WRONLY|unix.O_NOFOLLOW|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -352,9 +368,9 @@ func (w writer) overwrite(content []byte, a Attr) error {
 	return unwrapPathError(errors.Join(err, unix.Unlinkat(w.dir, w.temp, 0)))
 }
 
-// keepAttributes copies the access control list and the extended attributes of the file that f replaces, if both have
-// the same owner: another one could have granted access to itself. Capabilities are not copied, since they were given
-// to the old content.
+// keepAttributes copies the ACL and the extended attributes of the replaced file to f. It copies nothing if the owners
+// differ, because the old owner could have granted itself access. Capabilities are never copied, because they were
+// granted to the old content.
 func (w writer) keepAttributes(f *os.File) error {
 	fd, err := unix.Openat(w.dir, w.base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.ENOENT) {
@@ -388,8 +404,9 @@ func unwrapPathError(err error) error {
 	return err
 }
 
-// change calls do with a descriptor (O_PATH) of a file or directory whose owner or mode may be changed.
-func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, safe error) error) error {
+// withPathFD opens name with O_PATH, without following a final link, and calls do with its descriptor and status. The
+// safe argument is nil if the owner and mode may be changed, and otherwise says why not (see checkAttributeChange).
+func (m *Machine) withPathFD(op Op, name string, do func(fd int, st *unix.Stat_t, safe error) error) error {
 	return m.inParentDir(op, name, func(dir directory, base string) error {
 		fd, err := unix.Openat(dir.fd, base, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 		if err != nil {
@@ -402,7 +419,7 @@ func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, sa
 			return err
 		}
 
-		safe := dir.mayGive(name, &st)
+		safe := dir.checkAttributeChange(name, &st)
 		if safe != nil && isMountedByRoot(fd) {
 			safe = nil
 		}
@@ -411,10 +428,10 @@ func (m *Machine) change(op Op, name string, do func(fd int, st *unix.Stat_t, sa
 	})
 }
 
-// Chmod sets the twelve permission bits of a file or directory. It fails for a link, and with ErrUnsafePath if it would
-// add permissions to what an unprivileged user may have put there.
+// Chmod sets the twelve permission bits of a file or directory. It fails for a link. It fails with ErrUnsafePath if it
+// would add permissions to a file that an unprivileged user may have planted there.
 func (m *Machine) Chmod(name string, perm uint32) error {
-	return m.change(OpChmod, name, func(fd int, st *unix.Stat_t, safe error) error {
+	return m.withPathFD(OpChmod, name, func(fd int, st *unix.Stat_t, safe error) error {
 		switch {
 		case st.Mode&unix.S_IFMT == unix.S_IFLNK:
 			return unix.ELOOP
@@ -432,7 +449,7 @@ func chmod(fd int, perm uint32) error { return unix.Chmod("/proc/self/fd/"+strco
 // Chown sets the owner and group of name without following a link; -1 leaves one unchanged. It fails with ErrUnsafePath
 // if an unprivileged user may have put somebody else's file or directory there.
 func (m *Machine) Chown(name string, uid, gid int) error {
-	return m.change(OpChown, name, func(fd int, _ *unix.Stat_t, safe error) error {
+	return m.withPathFD(OpChown, name, func(fd int, _ *unix.Stat_t, safe error) error {
 		if safe != nil {
 			return safe
 		}
@@ -441,54 +458,60 @@ func (m *Machine) Chown(name string, uid, gid int) error {
 	})
 }
 
-// Mkdir creates one directory with exactly these attributes, regardless of the umask. In the directory of an
-// unprivileged user, a new one without a stated owner belongs to that user, too.
+// Mkdir creates one directory with exactly these attributes, regardless of the umask. If a specifies no owner and the
+// parent belongs to an unprivileged user, the new directory belongs to that user too.
 func (m *Machine) Mkdir(name string, a Attr) error {
-	return m.inParentDir(OpMkdir, name, func(dir directory, base string) (err error) {
-		if err := unix.Mkdirat(dir.fd, base, 0o700); err != nil {
+	return m.inParentDir(OpMkdir, name, func(parent directory, base string) error {
+		if err := unix.Mkdirat(parent.fd, base, 0o700); err != nil {
 			return err
 		}
 
-		defer func() {
-			if err != nil { // the next call would accept it with the wrong attributes
-				_ = unix.Unlinkat(dir.fd, base, unix.AT_REMOVEDIR)
-			}
-		}()
-
-		fd, err := unix.Openat(dir.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+		err := m.initDirectory(parent, base, name, a)
 		if err != nil {
-			return err
+			// Remove it, or the next attempt would accept it with the wrong attributes.
+			_ = unix.Unlinkat(parent.fd, base, unix.AT_REMOVEDIR)
 		}
 
-		f := os.NewFile(uintptr(fd), name)
-		defer f.Close()
-
-		if !trusted(dir.uid) { // its owner may have replaced the new directory by another one
-			if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
-				return fmt.Errorf("%w: %s was replaced while it was created", ErrUnsafePath, name)
-			}
-		}
-
-		if a.UID < 0 && !trusted(dir.uid) {
-			a.UID = int(dir.uid)
-		}
-
-		if a.UID >= 0 || a.GID >= 0 {
-			if err := m.checkHook(OpChown, name); err != nil {
-				return err
-			}
-
-			if err := unix.Fchown(fd, a.UID, a.GID); err != nil {
-				return err
-			}
-		}
-
-		if err := m.checkHook(OpChmod, name); err != nil {
-			return err
-		}
-
-		return unix.Fchmod(fd, a.Perm)
+		return err
 	})
+}
+
+// initDirectory sets the owner and mode of the directory base that was just created in parent. name is its full path.
+func (m *Machine) initDirectory(parent directory, base, name string, a Attr) error {
+	fd, err := unix.Openat(parent.fd, base, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return err
+	}
+
+	f := os.NewFile(uintptr(fd), name)
+	defer f.Close()
+
+	if !isTrusted(parent.uid) {
+		// The parent's owner may have swapped in another directory to gain access to its files. Ours is empty.
+		if _, err := f.Readdirnames(1); !errors.Is(err, io.EOF) {
+			return fmt.Errorf("%w: %s was replaced while it was created", ErrUnsafePath, name)
+		}
+
+		if a.UID < 0 {
+			a.UID = int(parent.uid)
+		}
+	}
+
+	if a.UID >= 0 || a.GID >= 0 {
+		if err := m.checkHook(OpChown, name); err != nil {
+			return err
+		}
+
+		if err := unix.Fchown(fd, a.UID, a.GID); err != nil {
+			return err
+		}
+	}
+
+	if err := m.checkHook(OpChmod, name); err != nil {
+		return err
+	}
+
+	return unix.Fchmod(fd, a.Perm)
 }
 
 // MkdirAll creates name and its missing parents with mode 0755. Links to directories count as directories.

@@ -56,7 +56,7 @@ func (m *Machine) ReadDir(name string) (names []string, err error) {
 
 // Readlink returns the target and the attributes of a symbolic link.
 func (m *Machine) Readlink(name string) (target string, i Info, err error) {
-	err = m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+	err = m.withPathFD(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
 		buf := make([]byte, unix.PathMax)
 		n, err := unix.Readlinkat(fd, "", buf)
 		target = string(buf[:max(n, 0)])
@@ -101,14 +101,16 @@ func chownLink(dir directory, base string, a Attr) error {
 		return err
 	}
 
-	if st.Mode&unix.S_IFMT != unix.S_IFLNK || !trusted(st.Uid) {
+	if st.Mode&unix.S_IFMT != unix.S_IFLNK || !isTrusted(st.Uid) {
 		return fmt.Errorf("%w: a link in %s was replaced while it was created", ErrUnsafePath, dir.name)
 	}
 
 	return unix.Fchownat(fd, "", a.UID, a.GID, unix.AT_EMPTY_PATH|unix.AT_SYMLINK_NOFOLLOW)
 }
 
-// Link atomically replaces name by a hard link to the regular file target. They must not be the same file already.
+// Link atomically replaces name with a hard link to the regular file target. They must not be the same file already. It
+// links the descriptor that it has checked, so nobody can swap the target in between. It returns ErrUnsafePath if
+// target is somebody else's file in an unprivileged user's directory.
 func (m *Machine) Link(target, name string) error {
 	return m.atDir(path.Dir(target), func(from directory) error {
 		f, err := m.Open(target)
@@ -122,7 +124,7 @@ func (m *Machine) Link(target, name string) error {
 			return err
 		}
 
-		if err := from.allows(target, i.UID); err != nil {
+		if err := from.checkOwner(target, i.UID); err != nil {
 			return err
 		}
 
@@ -142,7 +144,7 @@ func (m *Machine) Link(target, name string) error {
 	})
 }
 
-// RenameBase gives name another last part, and replaces a file, link or empty directory that has it.
+// RenameBase renames name to the name to in the same directory. It replaces an existing file, link or empty directory.
 func (m *Machine) RenameBase(name, to string) error {
 	return m.inParentDir(OpRename, name, func(dir directory, base string) error {
 		if err := unix.Renameat(dir.fd, base, dir.fd, to); err != nil {

@@ -1,5 +1,8 @@
-// Package sys gives collections access to the operating system: files, commands, accounts and events, all below
-// one root directory. Tests can make any single call fail. Names are absolute paths below the root.
+// Package sys is the agent's interface to the operating system: files, commands, accounts and change events.
+//
+// All names are absolute paths below one root directory, which is "/" unless the agent is confined. Paths are resolved
+// so that an unprivileged user cannot redirect the agent with a link or a rename. Tests can make any single operation
+// fail with Options.Before.
 package sys
 
 import (
@@ -55,7 +58,8 @@ type Machine struct {
 	groups       accountCache[Group]
 }
 
-// New opens the machine. It fails if Root is not a directory that can be opened.
+// New returns the Machine whose files are below o.Root. It fails if o.Root is not a directory that can be opened. The
+// caller must call Close.
 func New(o Options) (*Machine, error) {
 	m := &Machine{
 		root:         "/",
@@ -128,8 +132,8 @@ func relative(name string) string {
 // ErrNotAbsolute is returned by CheckPath for a path that does not begin with "/".
 var ErrNotAbsolute = errors.New("the path must be absolute")
 
-// CheckPath returns an error unless a path is absolute and clean, has no NUL, and is not the root itself. Paths
-// are not cleaned automatically, since a resource would then have two names.
+// CheckPath returns an error unless a path is absolute, clean, free of NUL characters, within the kernel's length
+// limits, and not the root itself. Paths are not cleaned automatically, because a resource would then have two names.
 func CheckPath(name string) error {
 	switch {
 	case !strings.HasPrefix(name, "/"):

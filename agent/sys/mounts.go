@@ -14,15 +14,17 @@ import (
 
 const mountTable = "/proc/self/mountinfo"
 
-// watchMounts sends each path on which something is mounted or unmounted, until stop is called; inotify reports
-// neither. Without /proc it sends nothing. See proc_pid_mountinfo(5).
+// watchMounts sends the path of each mount point that appears, disappears or changes, until stop is called. inotify
+// does not report mounts, so it polls /proc/self/mountinfo and compares the table with the previous one, as
+// proc_pid_mountinfo(5) describes. Without /proc, it returns a nil channel.
 func watchMounts() (paths <-chan string, stop func()) {
-	// The poller of package os would consume its events.
+	// Use a raw descriptor, because the poller of package os would consume the events.
 	table, err := unix.Open(mountTable, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return nil, func() {}
 	}
 
+	// Closing this pipe interrupts the poll.
 	stopped, stopper, err := os.Pipe()
 	if err != nil {
 		_ = unix.Close(table)
@@ -83,7 +85,7 @@ func (m *Machine) IsMountPoint(name string) bool {
 // WithMountPoint calls use with a path that leads to name, whatever users rename or link meanwhile. Other programs can
 // use it too.
 func (m *Machine) WithMountPoint(name string, use func(pinned string) error) error {
-	return m.change(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
+	return m.withPathFD(OpOpen, name, func(fd int, st *unix.Stat_t, _ error) error {
 		if st.Mode&unix.S_IFMT == unix.S_IFLNK {
 			return fmt.Errorf("%w: %s is a link that users can redirect; name the place to which it leads", ErrUnsafePath, name)
 		}

@@ -21,8 +21,9 @@ type output struct {
 	copied chan error // the result of reading the pipe
 }
 
-// newOutput returns a pipe, which needs no memory for omitted output. A program that outlives the agent gets a memory
-// file, since a pipe would break with the agent.
+// newOutput prepares to capture one output of c. It normally uses a pipe and reads it in the background, so output
+// beyond the limit takes no memory. A program that may outlive the agent gets an in-memory file instead, because a pipe
+// would break when the agent exits.
 func newOutput(c Command) (*output, error) {
 	o := &output{headTail: headTail{limit: c.Limit, onLimit: c.OnLimit}, copied: make(chan error, 1)}
 	if o.limit <= 0 {
@@ -64,9 +65,10 @@ func (o *output) close() {
 	}
 }
 
-// finishOutputs reads the rest of the outputs after the program has ended. For each pipe that a background process
-// still holds, it starts a reader that discards the output, since writing to a closed pipe kills a process. It returns
-// the readers' process ids.
+// finishOutputs reads the rest of the outputs after the program has ended.
+//
+// A background process may still hold a pipe after outputTimeout. Closing the pipe would kill that process with
+// SIGPIPE, so finishOutputs starts a cat process that discards the output. It returns the ids of these processes.
 func (m *Machine) finishOutputs(outputs ...*output) (readers []string) {
 	for _, o := range outputs {
 		if o.pipe == nil { // the file's position is shared with the program

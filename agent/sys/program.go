@@ -18,11 +18,15 @@ const maxProgramCopy = 256 << 20
 // group's bits are also the mask of an access control list.
 func (w *walk) writableByUsers(st *unix.Stat_t) bool {
 	sticky := st.Mode&unix.S_IFMT == unix.S_IFDIR && st.Mode&unix.S_ISVTX != 0
-	return (!trusted(st.Uid) && st.Uid != w.user) || (st.Mode&0o022 != 0 && !sticky)
+	return (!isTrusted(st.Uid) && st.Uid != w.user) || (st.Mode&0o022 != 0 && !sticky)
 }
 
-// copyIfExposed returns nil if only root can change a program. Otherwise it returns a copy in memory, provided that the
-// program has the SHA-256 digest: a user could exchange the file itself after the check.
+// copyIfExposed keeps root from running a program that an unprivileged user has tampered with. It returns nil if only
+// trusted users can change the file and its path.
+//
+// Otherwise it copies the program into memory, and returns the copy if its SHA-256 is digest. The copy's name is a path
+// that can be executed. Verifying the file in place would not be enough, because the user could replace it after the
+// check.
 func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	w, err := m.newWalk()
 	if err != nil {
@@ -49,7 +53,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 
 	var mount unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &mount) == nil && mount.Flags&unix.ST_NOEXEC != 0 {
-		return nil, errors.New("its file system is mounted with noexec; give the file another path")
+		return nil, errors.New("its file system is mounted with noexec; move the file to another file system")
 	}
 
 	fd, err := unix.MemfdCreate("program", unix.MFD_CLOEXEC)
@@ -61,7 +65,7 @@ func (m *Machine) copyIfExposed(name, digest string) (*os.File, error) {
 	sum := sha256.New()
 	_, err = io.Copy(io.MultiWriter(private, sum), io.LimitReader(f, maxProgramCopy))
 	if err == nil && hex.EncodeToString(sum.Sum(nil)) != digest {
-		err = fmt.Errorf("%w: it does not have the described content, and users other than root can change it; "+
+		err = fmt.Errorf("%w: it does not have the expected content, and users other than root can change it; "+
 			"apply the file again, or keep it where only root can write", ErrUnsafePath)
 	}
 

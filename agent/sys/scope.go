@@ -27,9 +27,9 @@ func (m *Machine) hasSystemd() bool {
 
 func scopeName() string { return "muster-" + strings.ToLower(rand.Text()[:12]) + ".scope" }
 
-// InScope returns a command line that runs argv in a systemd scope of its own, which a stop of the agent's unit does
-// not reach. It returns argv if there is no such scope: a broken systemd must not prevent the installation of the
-// package that repairs it.
+// InScope returns a command line that runs argv in its own systemd scope, so that stopping the agent's unit does not
+// kill it. It returns argv unchanged if no scope can be created: a broken systemd must not prevent the installation of
+// the package that repairs it.
 func (m *Machine) InScope(ctx context.Context, argv []string) []string {
 	// Some versions of systemd-run expand variables in arguments.
 	if !m.hasSystemd() || strings.Contains(strings.Join(argv, ""), "$") {
@@ -83,9 +83,9 @@ func (m *Machine) unitProcesses() []string {
 	return nil
 }
 
-// releaseDaemons moves the processes that a program left behind, and the readers of their output, from the agent's
-// service to a new scope. before is the result of unitProcesses from before the program started. If systemd refuses,
-// the processes stay in the service.
+// releaseDaemons moves the processes that a program left running from the agent's systemd service to a new scope, so
+// that they survive a stop of the agent. before is the result of unitProcesses from before the program started, and
+// readers are the processes that drain the daemons' output. If systemd refuses, the processes stay where they are.
 func (m *Machine) releaseDaemons(ctx context.Context, program string, before, readers []string) {
 	ctx, cancel := context.WithTimeout(ctx, scopeTimeout)
 	defer cancel()

@@ -20,10 +20,12 @@ var errEscapes = errors.New("the path escapes from the root directory of the age
 // maxLinks is the number of symbolic links that a path may contain, as in the kernel.
 const maxLinks = 40
 
-// walk follows a path component by component, with a descriptor of each directory, so that nobody can replace a part
-// between a check and its use. The rules are those of systemd-tmpfiles: links are followed only if root (or the agent's
-// user) owns them, and the directory of another user leads only to what that user owns. Such a user could otherwise put
-// a link to /etc, or somebody else's directory, in place of the one that was described.
+// walk resolves a path one element at a time, and keeps a descriptor of each directory, so that nobody can replace an
+// element between its check and its use.
+//
+// It follows the same rules as systemd-tmpfiles. A link is followed only if root or the agent's user owns it, and an
+// unprivileged user's directory may lead only to what that user owns. Otherwise the user could replace a managed
+// directory with a link to /etc, or with somebody else's directory.
 type walk struct {
 	m       *Machine
 	dirs    []directory // open ones, from the root to the current one
@@ -40,8 +42,8 @@ type directory struct {
 	name string // for errors
 }
 
-// trusted reports whether only privileged users decide what is in the directories of a user.
-func trusted(uid uint32) bool { return uid == 0 || int(uid) == os.Geteuid() }
+// isTrusted reports whether uid is root or the agent's own user.
+func isTrusted(uid uint32) bool { return uid == 0 || int(uid) == os.Geteuid() }
 
 func (m *Machine) newWalk() (*walk, error) {
 	fd, err := unix.Open(m.root, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
@@ -66,7 +68,7 @@ func (w *walk) push(fd int, name string) error {
 	var st unix.Stat_t
 	err := unix.Fstat(fd, &st)
 	if err == nil && len(w.dirs) > 0 {
-		if err = w.at().allows(name, st.Uid); err != nil && isMountedByRoot(fd) {
+		if err = w.at().checkOwner(name, st.Uid); err != nil && isMountedByRoot(fd) {
 			err = nil
 		}
 	}
@@ -81,83 +83,104 @@ func (w *walk) push(fd int, name string) error {
 	return nil
 }
 
-// allows returns an error if the directory belongs to an unprivileged user, and name in it to somebody else.
-func (d directory) allows(name string, uid uint32) error {
-	if trusted(d.uid) || uid == d.uid {
+// checkOwner returns ErrUnsafePath if d belongs to an unprivileged user, but its entry name belongs to another user,
+// uid.
+func (d directory) checkOwner(name string, uid uint32) error {
+	if isTrusted(d.uid) || uid == d.uid {
 		return nil
 	}
 
 	return fmt.Errorf("%w: %s belongs to user %d, but its directory to user %d, who can replace it; "+
-		"give both the same owner, or the directory to root", ErrUnsafePath, name, uid, d.uid)
+		"use the same owner for both, or make root the directory's owner", ErrUnsafePath, name, uid, d.uid)
 }
 
-// follow walks down a path. If final is set, the last part may be a file: it stays, and follow returns its name in the
-// current directory.
+// follow walks down the path name, following the links that are safe, and leaves the walk in the last directory.
+//
+// If final is set, the last element may be something other than a directory, and follow returns its name in the current
+// directory. base is "" if the path ends at a directory.
 func (w *walk) follow(name string, final bool) (base string, err error) {
 	parts := strings.Split(name, "/")
 	for len(parts) > 0 {
 		part := parts[0]
 		parts = parts[1:]
-		switch part {
-		case "", ".":
-			continue
-		case "..": // only in the targets of links
-			if len(w.dirs) > 1 {
-				_ = unix.Close(w.at().fd)
-				w.dirs = w.dirs[:len(w.dirs)-1]
-			} else if w.m.confined != nil {
-				return "", fmt.Errorf("%s: %w", name, errEscapes)
-			}
 
+		entered, err := w.enter(part, name)
+		if err != nil {
+			return "", err
+		}
+
+		if entered {
 			continue
 		}
 
 		at := path.Join(w.at().name, part)
-
-		// Opened for reading, so that automatic mounts take place; a directory that may only be searched is opened without.
-		fd, err := unix.Openat(w.at().fd, part, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-		if errors.Is(err, unix.EACCES) {
-			fd, err = unix.Openat(w.at().fd, part, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
-		}
-
-		if err == nil {
-			if err = w.push(fd, at); err != nil {
-				return "", err
-			}
-
-			continue
-		}
-
-		if !errors.Is(err, unix.ENOTDIR) && !errors.Is(err, unix.ELOOP) {
-			return "", &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
-		}
-
 		target, isLink, err := w.link(part, at)
 		switch {
 		case err != nil:
 			return "", err
-		case isLink && path.IsAbs(target) && w.m.confined != nil:
-			return "", fmt.Errorf("%s: %w", at, errEscapes)
-		case isLink && path.IsAbs(target):
-			for _, d := range w.dirs[1:] {
-				_ = unix.Close(d.fd)
-			}
-
-			w.dirs = w.dirs[:1]
-			fallthrough
-		case isLink:
-			parts = append(strings.Split(target, "/"), parts...)
-		case final && len(parts) == 0:
+		case !isLink && final && len(parts) == 0:
 			return part, nil
-		default:
+		case !isLink:
 			return "", &fs.PathError{Op: string(OpOpen), Path: at, Err: unix.ENOTDIR}
+		case path.IsAbs(target) && w.m.confined != nil:
+			return "", fmt.Errorf("%s: %w", at, errEscapes)
+		case path.IsAbs(target):
+			w.returnToRoot()
 		}
+
+		parts = append(strings.Split(target, "/"), parts...)
 	}
 
 	return "", nil
 }
 
-// link reads a link in the current directory, if part is one.
+// enter moves to the directory part, which is one element of the path name. It returns false, without an error, if part
+// exists but is a link or a file.
+func (w *walk) enter(part, name string) (entered bool, err error) {
+	switch part {
+	case "", ".":
+		return true, nil
+	case "..": // only in the targets of links
+		if len(w.dirs) > 1 {
+			_ = unix.Close(w.at().fd)
+			w.dirs = w.dirs[:len(w.dirs)-1]
+		} else if w.m.confined != nil {
+			return false, fmt.Errorf("%s: %w", name, errEscapes)
+		}
+
+		return true, nil
+	}
+
+	// Opening for reading triggers automounts. O_PATH is the fallback for a directory that may only be searched.
+	fd, err := unix.Openat(w.at().fd, part, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	if errors.Is(err, unix.EACCES) {
+		fd, err = unix.Openat(w.at().fd, part, unix.O_PATH|unix.O_DIRECTORY|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
+	}
+
+	if errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) {
+		return false, nil
+	}
+
+	at := path.Join(w.at().name, part)
+	if err != nil {
+		return false, &fs.PathError{Op: string(OpOpen), Path: at, Err: err}
+	}
+
+	return true, w.push(fd, at)
+}
+
+// returnToRoot closes all directories except the root, for a link with an absolute target.
+func (w *walk) returnToRoot() {
+	for _, d := range w.dirs[1:] {
+		_ = unix.Close(d.fd)
+	}
+
+	w.dirs = w.dirs[:1]
+}
+
+// link reports whether part in the current directory is a symbolic link, and returns its target. at is the full path,
+// for errors. It returns ErrUnsafePath for a link that an unprivileged user owns or could have replaced, and ELOOP
+// after maxLinks links.
 func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	fd, err := unix.Openat(w.at().fd, part, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -170,13 +193,13 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 		return "", false, err
 	}
 
-	if !trusted(st.Uid) {
+	if !isTrusted(st.Uid) {
 		return "", true, fmt.Errorf(
 			"%w: %s is a link of user %d, and only links of root are followed; name the place to which it leads",
 			ErrUnsafePath, at, st.Uid)
 	}
 
-	if err := w.at().allows(at, st.Uid); err != nil {
+	if err := w.at().checkOwner(at, st.Uid); err != nil {
 		return "", true, err
 	}
 
@@ -194,8 +217,8 @@ func (w *walk) link(part, at string) (target string, isLink bool, err error) {
 	return string(buf[:n]), true, nil
 }
 
-// CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to a directory, or replace one above it.
-// Of a missing directory it checks the part that exists. Use it before another program follows the path.
+// CheckProtected returns ErrUnsafePath if an unprivileged user can add entries to dir, or replace a directory above it.
+// If dir does not exist, the existing part of its path is checked. Call it before handing the path to another program.
 func (m *Machine) CheckProtected(dir string) error {
 	w, err := m.newWalk()
 	if err != nil {
@@ -241,14 +264,14 @@ func (m *Machine) inDir(name string, do func(dir directory) error) error {
 	})
 }
 
-// mayGive returns an error if changing the owner or the mode of a file or directory in d could give an unprivileged
-// user something that was not described: somebody else's directory that the user moved there, or another name (hard
-// link) of somebody else's file.
-func (d directory) mayGive(name string, st *unix.Stat_t) error {
-	if shared := !trusted(d.uid) || d.mode&0o022 != 0; shared && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 1 {
+// checkAttributeChange returns ErrUnsafePath if changing the owner or mode of name in d could hand an unprivileged user
+// something that is not meant for them: somebody else's directory that the user moved there, or a hard link to somebody
+// else's file.
+func (d directory) checkAttributeChange(name string, st *unix.Stat_t) error {
+	if shared := !isTrusted(d.uid) || d.mode&0o022 != 0; shared && st.Mode&unix.S_IFMT == unix.S_IFREG && st.Nlink > 1 {
 		return fmt.Errorf("%w: %s has %d names (hard links), and others may write to its directory; replace it by a copy",
 			ErrUnsafePath, name, st.Nlink)
 	}
 
-	return d.allows(name, st.Uid)
+	return d.checkOwner(name, st.Uid)
 }

@@ -29,7 +29,8 @@ func (m *Machine) Watch(ctx context.Context, names []string, changed func(name s
 	return m.WatchAndNotify(ctx, names, func() {}, changed)
 }
 
-// WatchAndNotify is like Watch, and calls begun as soon as no change is missed.
+// WatchAndNotify is like Watch, but also calls begun once the watches are in place. No change after that call is
+// missed.
 func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func(), changed func(name string)) error {
 	inotify, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -58,51 +59,68 @@ func (m *Machine) WatchAndNotify(ctx context.Context, names []string, begun func
 	}
 
 	begun()
+	return w.run(ctx, mounts)
+}
+
+var errQueueClosed = errors.New("watch files: the kernel's event queue was closed")
+
+// run handles inotify events and changes of the mounts until ctx ends or watching fails.
+func (w *watch) run(ctx context.Context, mounts <-chan string) error {
 	for {
+		var err error
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-w.rewatch:
-			if err := w.updateWatches(); err != nil {
-				return err
-			}
-		case at := <-mounts:
-			w.event(fsnotify.Event{Name: at, Op: fsnotify.Create})
-		case e, ok := <-inotify.Events:
+			err = w.updateWatches()
+		case point := <-mounts:
+			// Mounting or unmounting has the same effect as replacing the mount point.
+			w.event(fsnotify.Event{Name: point, Op: fsnotify.Create})
+		case event, ok := <-w.inotify.Events:
 			if !ok {
-				return errors.New("watch files: the kernel's event queue was closed")
+				return errQueueClosed
 			}
 
-			w.event(e)
-		case err, ok := <-inotify.Errors:
+			w.event(event)
+		case inotifyErr, ok := <-w.inotify.Errors:
 			if !ok {
-				return errors.New("watch files: the kernel's event queue was closed")
+				return errQueueClosed
 			}
 
-			if errors.Is(err, syscall.EINVAL) { // a directory was moved and deleted: the kernel had removed its watch
-				continue
-			}
+			err = w.recoverFrom(inotifyErr)
+		}
 
-			if !errors.Is(err, fsnotify.ErrEventOverflow) {
-				return fmt.Errorf("watch files: %w", err)
-			}
-
-			for dir := range w.names { // events were lost
-				w.moved[dir] = true
-			}
-
-			for dir := range w.dirs {
-				w.unwatch(dir)
-			}
-
-			if err := w.updateWatches(); err != nil {
-				return err
-			}
+		if err != nil {
+			return err
 		}
 	}
 }
 
-// watch watches each directory on the way to the names. Paths on the host are those without links.
+// recoverFrom handles an error from inotify, and returns nil if watching can continue.
+func (w *watch) recoverFrom(err error) error {
+	// A directory was moved and deleted, and the kernel had already removed its watch.
+	if errors.Is(err, syscall.EINVAL) {
+		return nil
+	}
+
+	if !errors.Is(err, fsnotify.ErrEventOverflow) {
+		return fmt.Errorf("watch files: %w", err)
+	}
+
+	// Events were lost, so rebuild all watches and report every name.
+	for dir := range w.names {
+		w.moved[dir] = true
+	}
+
+	for dir := range w.dirs {
+		w.unwatch(dir)
+	}
+
+	return w.updateWatches()
+}
+
+// watch is the state of Machine.Watch. It watches every directory that leads to one of the names, because replacing any
+// of them changes what the name refers to. A "path on the host" includes the root directory and contains no links.
 type watch struct {
 	m       *Machine
 	inotify *fsnotify.Watcher
@@ -110,9 +128,11 @@ type watch struct {
 	names   map[string][]string    // by their directory
 	dirs    map[string]os.FileInfo // the watched directories, by path on the host
 	entries map[string][]string    // names, by path on the host
-	ways    map[string][]string    // directories of names, by the path on the host of each directory and link that leads there
-	moved   map[string]bool        // directories of names with a change on the way since the last update
-	rewatch <-chan time.Time       // nil: no update is due
+	// dependents maps the host path of each directory and link on the way to the keys of names that are reached through
+	// it.
+	dependents map[string][]string
+	moved      map[string]bool  // directories of names with a change on the way since the last update
+	rewatch    <-chan time.Time // nil: no update is due
 }
 
 func (w *watch) event(e fsnotify.Event) {
@@ -125,11 +145,11 @@ func (w *watch) event(e fsnotify.Event) {
 		w.changed(name)
 	}
 
-	if len(w.ways[e.Name]) == 0 || e.Op&^(fsnotify.Write|fsnotify.Chmod) == 0 {
+	if len(w.dependents[e.Name]) == 0 || e.Op&^(fsnotify.Write|fsnotify.Chmod) == 0 {
 		return
 	}
 
-	for _, dir := range w.ways[e.Name] {
+	for _, dir := range w.dependents[e.Name] {
 		w.moved[dir] = true
 	}
 
@@ -139,31 +159,17 @@ func (w *watch) event(e fsnotify.Event) {
 	}
 }
 
-// updateWatches watches the directories that lead to the names now. It follows them again after each new watch, since a
-// part may have been replaced in between.
+// updateWatches moves the watches to the directories that currently lead to the names, and then reports the names whose
+// path has changed.
 func (w *watch) updateWatches() error {
 	w.rewatch = nil
-	for range 16 { // gives up if the directories keep changing; the next event calls this again
-		dirs := w.follow()
-		for dir, old := range w.dirs {
-			if now, ok := dirs[dir]; !ok || !os.SameFile(old, now) {
-				w.unwatch(dir)
-			}
-		}
 
-		added := false
-		for dir, info := range dirs {
-			if w.dirs[dir] != nil {
-				continue
-			}
-
-			err := w.inotify.Add(dir)
-			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
-				return fmt.Errorf("watch %s: %w", dir, err)
-			}
-
-			w.dirs[dir] = info
-			added = true
+	// A directory may be replaced just before its watch is added, so resolve the paths again until nothing is new. If the
+	// directories keep changing, give up: the next event calls this again.
+	for range 16 {
+		added, err := w.watchOnly(w.follow())
+		if err != nil {
+			return err
 		}
 
 		if !added {
@@ -181,6 +187,32 @@ func (w *watch) updateWatches() error {
 	return nil
 }
 
+// watchOnly makes dirs the set of watched directories, and reports whether any of them is new. It ignores a directory
+// that has disappeared or that the agent may not read.
+func (w *watch) watchOnly(dirs map[string]os.FileInfo) (added bool, err error) {
+	for dir, old := range w.dirs {
+		if current, ok := dirs[dir]; !ok || !os.SameFile(old, current) {
+			w.unwatch(dir)
+		}
+	}
+
+	for dir, info := range dirs {
+		if w.dirs[dir] != nil {
+			continue
+		}
+
+		err := w.inotify.Add(dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, fs.ErrPermission) {
+			return false, fmt.Errorf("watch %s: %w", dir, err)
+		}
+
+		w.dirs[dir] = info
+		added = true
+	}
+
+	return added, nil
+}
+
 // unwatch removes the watch on a directory, if there is one. Its only errors say that the kernel has removed it
 // already.
 func (w *watch) unwatch(dir string) {
@@ -190,10 +222,11 @@ func (w *watch) unwatch(dir string) {
 	}
 }
 
-// follow finds out where the names are, and returns the directories on the way.
+// follow resolves the watched names again, rebuilds entries and dependents, and returns all directories on the way by
+// host path.
 func (w *watch) follow() map[string]os.FileInfo {
 	w.entries = map[string][]string{}
-	w.ways = map[string][]string{}
+	w.dependents = map[string][]string{}
 	dirs := map[string]os.FileInfo{}
 	for dir, names := range w.names {
 		at, ok := w.followTo(dir, dirs)
@@ -208,8 +241,9 @@ func (w *watch) follow() map[string]os.FileInfo {
 	return dirs
 }
 
-// followTo returns the path of a directory on the host, and adds the directories on the way to dirs. ok is false if a
-// part is missing, or is a link that the agent does not follow.
+// followTo resolves the directory dir and returns its path on the host. It adds each directory on the way to dirs, and
+// each element to w.dependents, including a missing one, so that its creation is noticed. ok is false if an element is
+// missing, or is a link that the agent does not follow.
 func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok bool) {
 	at = w.m.root
 	info, err := os.Lstat(at)
@@ -234,7 +268,7 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 		}
 
 		next := filepath.Join(at, part)
-		w.ways[next] = append(w.ways[next], dir)
+		w.dependents[next] = append(w.dependents[next], dir)
 		info, err := os.Lstat(next)
 		switch {
 		case err != nil:
@@ -248,7 +282,9 @@ func (w *watch) followTo(dir string, dirs map[string]os.FileInfo) (at string, ok
 		target, err := os.Readlink(next)
 		st, known := info.Sys().(*syscall.Stat_t)
 		links++
-		if err != nil || !known || !trusted(st.Uid) || links > maxLinks || (path.IsAbs(target) && w.m.confined != nil) {
+		isTrustedLink := err == nil && known && isTrusted(st.Uid)
+		escapesRoot := path.IsAbs(target) && w.m.confined != nil
+		if !isTrustedLink || links > maxLinks || escapesRoot {
 			return "", false
 		}
 

@@ -20,12 +20,15 @@ const (
 	maxXattr       = 64 << 10 // the kernel's limit for the list of names, and for a value
 )
 
-// ReadXattrs returns the extended attributes of an open file. Users' own attributes are left out beyond 64 KiB.
+// ReadXattrs returns the extended attributes of an open file. Attributes in the user namespace are skipped once 64 KiB
+// have been read.
 func ReadXattrs(f *os.File) (Xattrs, error) { return readXattrs(int(f.Fd())) }
 
+// readXattrs is ReadXattrs for a descriptor, which may have been opened with O_PATH. In the security namespace, it
+// reads only the SELinux label and the capabilities. A file system without extended attributes is not an error.
 func readXattrs(fd int) (Xattrs, error) {
 	at := "/proc/self/fd/" + strconv.Itoa(fd) // fd may have O_PATH
-	if n, err := unix.Listxattr(at, nil); unsupported(err) || (err == nil && n == 0) {
+	if n, err := unix.Listxattr(at, nil); isUnsupported(err) || (err == nil && n == 0) {
 		return nil, nil
 	}
 
@@ -40,15 +43,16 @@ func readXattrs(fd int) (Xattrs, error) {
 	}
 
 	for name := range strings.SplitSeq(string(buf[:max(n, 0)]), "\x00") {
-		if name == "" || (strings.HasPrefix(name, "user.") && size > maxXattr) ||
-			(strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName) {
+		overLimit := strings.HasPrefix(name, "user.") && size > maxXattr
+		otherSecurity := strings.HasPrefix(name, "security.") && name != "security.selinux" && name != capabilityName
+		if name == "" || overLimit || otherSecurity {
 			continue
 		}
 
 		if n, err := unix.Getxattr(at, name, buf); err == nil {
 			x[name] = append([]byte{}, buf[:n]...)
-			size = size + n
-		} else if !unsupported(err) {
+			size += n
+		} else if !isUnsupported(err) {
 			return nil, fmt.Errorf("read the attribute %s: %w", name, err)
 		}
 	}
@@ -56,9 +60,11 @@ func readXattrs(fd int) (Xattrs, error) {
 	return x, nil
 }
 
-func unsupported(err error) bool { return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP) }
+func isUnsupported(err error) bool {
+	return errors.Is(err, unix.ENODATA) || errors.Is(err, unix.ENOTSUP)
+}
 
-// ForOtherContent returns the attributes without capabilities, which were given to one content.
+// ForOtherContent returns a copy of x without the file capabilities, which were granted to the old content only.
 func (x Xattrs) ForOtherContent() Xattrs {
 	x = maps.Clone(x)
 	delete(x, capabilityName)
@@ -67,7 +73,7 @@ func (x Xattrs) ForOtherContent() Xattrs {
 
 func (x Xattrs) set(f *os.File) error {
 	for name, value := range x {
-		if err := unix.Fsetxattr(int(f.Fd()), name, value, 0); err != nil && !unsupported(err) {
+		if err := unix.Fsetxattr(int(f.Fd()), name, value, 0); err != nil && !isUnsupported(err) {
 			return fmt.Errorf("keep the attribute %s: %w", name, err)
 		}
 	}
@@ -81,7 +87,7 @@ func (x Xattrs) replace(f *os.File) error {
 }
 
 func removeACL(f *os.File) error {
-	if err := unix.Fremovexattr(int(f.Fd()), aclName); err != nil && !unsupported(err) {
+	if err := unix.Fremovexattr(int(f.Fd()), aclName); err != nil && !isUnsupported(err) {
 		return fmt.Errorf("remove the inherited access control list: %w", err)
 	}
 

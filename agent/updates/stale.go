@@ -27,7 +27,7 @@ func staleServices(root fs.FS) (units []string) {
 	for _, dir := range processes {
 		unit := unitOf(root, dir)
 
-		// Not those of containers.
+		// Processes in another PID namespace belong to containers, and are skipped.
 		if namespace, _ := fs.ReadLink(root, dir+"/ns/pid"); unit == "" || namespace != own || slices.Contains(units, unit) {
 			continue
 		}

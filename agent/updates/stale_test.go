@@ -90,7 +90,7 @@ func TestRefreshIsDueAfterItsTimeOrAfterTheClockWasSetBack(t *testing.T) {
 		23 * time.Hour: false,
 		25 * time.Hour: true,
 	} {
-		if got := (index{Next: now.Add(left)}).due(now); got != want {
+		if got := (index{Next: now.Add(left)}).isDue(now); got != want {
 			t.Errorf("%s before the next refresh: due is %t", left, got)
 		}
 	}

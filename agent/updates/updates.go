@@ -1,5 +1,5 @@
-// Package updates reports what a machine needs, installs its updates, restarts its stale services and reboots it. See
-// DESIGN.md.
+// Package updates keeps a machine patched. It reports pending package updates, installs them, restarts the services
+// that still run replaced code, and reboots. See DESIGN.md.
 package updates
 
 import (
@@ -24,10 +24,10 @@ import (
 
 // Times of the refresh of the package index. The random parts spread the load of a fleet on its mirrors.
 const (
-	refreshEvery, refreshJitter = 20 * time.Hour, 4 * time.Hour
-	retryAfter, retryJitter     = time.Hour, 10 * time.Minute
-	firstAfter, firstJitter     = 5 * time.Minute, 10 * time.Minute // from the agent's start
-	refreshTimeout              = 10 * time.Minute
+	refreshInterval, refreshJitter = 20 * time.Hour, 4 * time.Hour
+	retryAfter, retryJitter        = time.Hour, 10 * time.Minute
+	firstAfter, firstJitter        = 5 * time.Minute, 10 * time.Minute // from the agent's start
+	refreshTimeout                 = 10 * time.Minute
 )
 
 // How long a result is used while no file that it depends on has changed.
@@ -72,7 +72,11 @@ func New(m *sys.Machine, c *packages.Collection, file string) *Machine {
 // SetDeclared sets the source of the packages that applications declare. Call it before all other methods.
 func (m *Machine) SetDeclared(declared func() packages.Declared) { m.declared = declared }
 
-// Read returns the document updates. It first fetches the package index if refresh is set, or if that is due.
+// Read returns the inventory document "updates": the pending package updates, the services that run replaced code, and
+// the reasons for a reboot. Failures are reported in the document.
+//
+// It first downloads the package index if refresh is set or a refresh is due. Otherwise it is usually cheap, because
+// results are cached until the package database changes or they get too old.
 func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,7 +84,7 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 
-	if refresh || (m.index.due(time.Now()) && time.Now().After(m.earliest)) {
+	if refresh || (m.index.isDue(time.Now()) && time.Now().After(m.earliest)) {
 		m.refresh(ctx)
 	}
 
@@ -107,9 +111,9 @@ func (m *Machine) Read(ctx context.Context, refresh bool) patch.Updates {
 	return doc
 }
 
-// due reports whether a refresh is due, or the clock was set back.
-func (i index) due(now time.Time) bool {
-	return now.After(i.Next) || i.Next.Sub(now) > refreshEvery+refreshJitter
+// isDue reports whether a refresh is due, or the clock was set back.
+func (i index) isDue(now time.Time) bool {
+	return now.After(i.Next) || i.Next.Sub(now) > refreshInterval+refreshJitter
 }
 
 func (m *Machine) refresh(ctx context.Context) {
@@ -118,7 +122,7 @@ func (m *Machine) refresh(ctx context.Context) {
 	m.stamp = ""
 	switch {
 	case err == nil:
-		m.index = index{Refreshed: now, Next: now.Add(refreshEvery + rand.N(refreshJitter))}
+		m.index = index{Refreshed: now, Next: now.Add(refreshInterval + rand.N(refreshJitter))}
 	case ctx.Err() == context.Canceled:
 		return
 	default:

@@ -1,5 +1,5 @@
-// Package upgrade replaces the binary of the running agent. The new binary first runs as a child of the old one, and
-// takes its place only after it has reached the bus. So a failure, a crash or a reboot leaves nothing to undo.
+// Package upgrade replaces the binary of the running agent. The new binary first runs on trial, as a child of the old
+// one, and is installed only after it has reached the bus. So a failure, a crash or a reboot leaves nothing to undo.
 package upgrade
 
 import (
@@ -130,7 +130,9 @@ func (b *Binary) Switch(ctx context.Context, log io.Writer) error {
 	return b.failure
 }
 
-// try runs the staged binary with the arguments of this process.
+// try runs the staged binary on trial, with the arguments of this process. It returns nil only if the binary reports
+// that it reached the bus and exits cleanly within the trial's time. The binary's standard error is copied to log, and
+// an excerpt is added to the error.
 func (b *Binary) try(ctx context.Context, log io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, b.trial)
 	defer cancel()
