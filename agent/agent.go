@@ -1,6 +1,8 @@
-// Package agent keeps a machine as the orchestrator described it. It takes signed orders from the bus, journals
-// them, runs their steps through collections, reports the outcomes until they are confirmed, and raises alerts
-// when a watched resource drifts. DESIGN.md describes what holds when the agent dies in the middle.
+// Package agent keeps a machine in the desired state that the orchestrator sends. It receives signed orders from the
+// message bus, journals them, runs their steps through resource collections, and reports the results until they are
+// confirmed. It then watches the resources, and reports or corrects drift.
+//
+// DESIGN.md explains how it works and what happens when the agent dies in the middle of an order.
 package agent
 
 import (
@@ -39,10 +41,11 @@ const (
 
 // Options configures an Agent.
 type Options struct {
-	Log           *slog.Logger
-	State         string // the state directory; it must exist and belong to this process alone
-	Identity      Identity
-	Key           ed25519.PrivateKey // the agent's first; the state directory has its successors
+	Log      *slog.Logger
+	State    string // the state directory; it must exist and belong to this process alone
+	Identity Identity
+	// Key is the agent's original signing key. Keys that have replaced it are in the state directory.
+	Key           ed25519.PrivateKey
 	Collections   []resource.Collection
 	Version       string        // sent with every heartbeat
 	CheckInterval time.Duration // between checks of a resource without events; 0: DefaultCheckInterval
@@ -118,8 +121,9 @@ type Agent struct {
 	journalErr chan error // a broken journal, which ends Run
 	acceptMu   sync.Mutex // makes the fence check and the journal write of an order atomic
 
-	causes     *cause.Finder // may be nil
-	lastActive time.Time     // of the previous run
+	causes *cause.Finder // may be nil
+	// lastActive is when the previous agent process last wrote the journal.
+	lastActive time.Time
 
 	loginMu   sync.Mutex
 	lastLogin uint64
@@ -130,10 +134,13 @@ type Agent struct {
 	netDial   func(ctx context.Context, network, addr string) (net.Conn, error)
 	connected func(bool)
 	binary    *upgrade.Binary
-	local     bool // it belongs to a Local, whose user does not wait for a full disk
+	// local is set for the agent inside a Local, which fails on a full disk instead of keeping its user waiting.
+	local bool
 }
 
-// Open reads the state directory and returns an agent that does nothing until Run.
+// Open returns an agent for an enrolled machine. It loads the keys, the journal, the expectations and the other state
+// from o.State, and applies defaults for unset options. The agent does nothing until Run is called, and must be closed
+// with Close.
 func Open(o Options) (*Agent, error) {
 	if o.Identity.Agent == "" || len(o.Identity.Keys.Signing) != ed25519.PublicKeySize ||
 		len(o.Key) != ed25519.PrivateKeySize {
@@ -203,6 +210,7 @@ func Open(o Options) (*Agent, error) {
 		return nil, err
 	}
 
+	// Contents are not synced to disk, so they are verified after a reboot.
 	boot := sys.BootID()
 	if a.contents, err = openContents(filepath.Join(o.State, contentsDir), boot != a.journal.Seen().Boot); err != nil {
 		return nil, errors.Join(err, a.journal.Close())
@@ -214,7 +222,10 @@ func Open(o Options) (*Agent, error) {
 
 	a.clock = newClock(a.journal.Seen(), o.boot)
 	a.enforcer = openEnforcer(a)
-	a.outbox, a.queries, a.fixedSensors, a.refused = newOutbox(a), newQueries(a), o.Sensors, o.Refused
+	a.outbox = newOutbox(a)
+	a.queries = newQueries(a)
+	a.fixedSensors = o.Sensors
+	a.refused = o.Refused
 	if o.Inventory != nil {
 		a.inventory = inventory.New(o.Inventory, a.log)
 	}
@@ -224,12 +235,17 @@ func Open(o Options) (*Agent, error) {
 		a.collections[c.Name()] = c
 	}
 
-	a.watches, a.executions = newWatches(a), newExecutions(a)
+	// These two need the collections.
+	a.watches = newWatches(a)
+	a.executions = newExecutions(a)
 	return a, nil
 }
 
-// Run works on journaled and new orders and watches resources until ctx ends. It finishes the running step
-// first. It returns ErrUpgrade, or an error if the journal can no longer be trusted; the process must then exit.
+// Run runs orders, queries and commands, and watches resources for drift, until ctx ends. It lets a running step finish
+// before it returns.
+//
+// It returns nil after an orderly stop, and ErrUpgrade if a new binary is ready. If the journal can no longer be
+// trusted, it returns that error, and the process must exit.
 func (a *Agent) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -256,7 +272,8 @@ func (a *Agent) Run(ctx context.Context) error {
 		}
 	})
 
-	<-holding // an order that was cut off is not drift
+	// The half-finished work of an interrupted order is not drift, so wait until its checks are suspended.
+	<-holding
 	a.watches.run(ctx)
 	wg.Wait()
 	a.enforcer.close()
@@ -273,8 +290,8 @@ func (a *Agent) Close() error { return a.journal.Close() }
 // Counts returns how many orders are unfinished and how many messages are unconfirmed.
 func (a *Agent) Counts() journal.Counts { return a.journal.Counts() }
 
-// Probe blocks while the agent cannot accept an order or use its journal or its expected resources, as after a
-// deadlock or on a hanging disk. It waits neither for the bus nor for a running step.
+// Probe is a liveness check. It blocks while the locks for accepting orders, the journal or the expectations are held,
+// as after a deadlock or on a hanging disk. It does not wait for the bus or for a running step.
 func (a *Agent) Probe() {
 	a.acceptMu.Lock()
 	defer a.acceptMu.Unlock()
@@ -282,9 +299,9 @@ func (a *Agent) Probe() {
 	a.store.list("")
 }
 
-// NextLogin returns a number above that of every earlier login. It is at least the machine's time, so that it
-// also rises after the journal was lost. When the disk is full, the machine's time alone is used, so that the
-// agent can still connect.
+// NextLogin returns the counter for the next login to the bus, which must be higher than every earlier one. The counter
+// is at least the machine's time in nanoseconds, so it still rises after the journal was lost. If the counter cannot be
+// stored, as on a full disk, it is used anyway so that the agent can connect.
 func (a *Agent) NextLogin() (uint64, error) {
 	a.loginMu.Lock()
 	defer a.loginMu.Unlock()
@@ -323,6 +340,8 @@ func (a *Agent) stopIfBroken(err error) error {
 	return err
 }
 
+// deliver passes a message to the handler for its kind. Messages that are unreadable or of an unexpected kind are
+// logged and dropped. See Deliver for the meaning of the result.
 func (a *Agent) deliver(envelope []byte) error {
 	kind, err := wire.PeekKind(envelope)
 	if err != nil {
@@ -357,7 +376,8 @@ func (a *Agent) deliver(envelope []byte) error {
 	}
 }
 
-// handle passes the body of a message to f if the organization has sealed it for this agent, and the machine allows it.
+// handle decrypts and verifies a message, and passes its body to f. It logs and drops a message that is not from the
+// agent's organization or that the machine's owner does not allow.
 func handle[T any](a *Agent, envelope []byte, kind wire.Kind, f func(T) error) error {
 	var body T
 	err := a.keys.open(envelope, kind, &body)
@@ -380,8 +400,11 @@ func neverFails[T any](f func(T)) func(T) error {
 	}
 }
 
-// handleResync raises the fence to the new epoch, then answers with the sync state. Orders of earlier epochs
-// are refused from then on; otherwise the response could be wrong by the time it is read.
+// handleResync handles the request that an orchestrator sends after it was restored from a snapshot and started a new
+// epoch. The response, the sync state, lists the orders that this agent has run.
+//
+// The fence is raised to the new epoch on disk before responding. Otherwise an old order that a broker still holds
+// could run afterward and make the response wrong. An error means that the request must be delivered again.
 func (a *Agent) handleResync(r wire.SyncRequest) error {
 	log := a.log.With("epoch", r.Epoch, "above", r.Above)
 	if r.Agent != a.identity.Agent {
@@ -405,7 +428,9 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 
 	log.Info("sending the sync state")
 	a.outbox.requestSyncState(r)
-	for name, w := range a.watches.all() { // report existing drift again
+
+	// The restore may have lost alerts, so report existing drift again. Random delays spread the load of all agents.
+	for name, w := range a.watches.all() {
 		for _, id := range a.store.list(name) {
 			w.scheduleCheck(id, rand.N(min(a.interval, realertWithin)+1))
 		}
@@ -414,7 +439,12 @@ func (a *Agent) handleResync(r wire.SyncRequest) error {
 	return nil
 }
 
-// handleOrder journals a correctly signed order if it is to be run.
+// handleOrder accepts an order whose signature has been verified: it journals the order and wakes the executor. If the
+// order is already known, it records a cancellation that the new copy may carry, and sends any result again.
+//
+// Orders that are misaddressed, invalid, expired or not above the fence are logged and dropped. The fence is the
+// highest epoch, term and sequence accepted so far, and stops replays and orders from a deposed leader. An error means
+// that the journal could not be written, and the message must be delivered again.
 func (a *Agent) handleOrder(o wire.Order) error {
 	a.acceptMu.Lock()
 	defer a.acceptMu.Unlock()
@@ -457,6 +487,7 @@ func (a *Agent) handleOrder(o wire.Order) error {
 		return nil
 	}
 
+	// Small contents travel with the order. They are stored separately to keep the journal small.
 	for _, c := range o.Contents {
 		if err := a.contents.put(c); err != nil {
 			log.Warn("a content could not be stored; it will be requested again", "error", err)
@@ -496,7 +527,8 @@ func (a *Agent) storeContents(c wire.Contents) {
 // maxSteps is the maximum number of steps in an order.
 const maxSteps = 100_000
 
-// validateOrder checks what the rest of the agent relies on.
+// validateOrder returns an error unless an order has an id, an expiry, valid catalog digests, and between 1 and
+// maxSteps steps. The rest of the agent relies on this.
 func validateOrder(o wire.Order) error {
 	if o.ID == "" || o.Expires.IsZero() {
 		return errors.New("it lacks its id or its expiry")

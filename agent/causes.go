@@ -18,8 +18,8 @@ type changeTimes struct {
 	first, last time.Time // of the events since known
 }
 
-// lastActive returns when an earlier run of the agent last wrote its journal. Drift that it had seen by then was
-// reported.
+// lastActive returns when the previous agent process last wrote the journal, or the current time if there is no
+// journal. Any drift that the process had seen by then has been reported.
 func lastActive(stateDir string) time.Time {
 	info, err := os.Stat(filepath.Join(stateDir, journal.FileName))
 	if err != nil {

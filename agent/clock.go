@@ -7,10 +7,11 @@ import (
 	"github.com/muster-hq/muster/agent/journal"
 )
 
-// clock is the organization's time as far as this agent knows it: the highest time in a correctly signed message of the
-// latest epoch, plus the time that has passed since. The machine's wall clock may be wrong by years, so the passed time
-// is counted by the time since boot, which includes suspend and continues when the agent restarts. After a reboot it
-// starts from the last known time.
+// clock estimates the cluster's time: the latest time in a correctly signed message of the newest epoch, plus the time
+// elapsed after it arrived.
+//
+// The machine's wall clock may be wrong by years, so elapsed time is measured with the boot clock, which includes
+// suspend and keeps running when the agent restarts. After a reboot, the clock resumes from the last known time.
 type clock struct {
 	boot func() (id string, since time.Duration)
 	mu   sync.Mutex

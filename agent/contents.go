@@ -18,8 +18,8 @@ func ReadContent(state string) func(digest string) ([]byte, error) {
 	return (&contents{dir: filepath.Join(state, contentsDir)}).get
 }
 
-// contents keeps catalogs and the contents of managed files, in one file each that is named by the digest. The files
-// are not synced: one that was damaged by a power failure is requested again.
+// contents stores downloaded catalogs and the contents of managed files, each in a file that is named after its digest.
+// The files are not synced to disk, because one that a power failure has damaged can be downloaded again.
 type contents struct {
 	dir string
 
@@ -28,7 +28,8 @@ type contents struct {
 	closed  map[string]string // orders that the orchestrator has closed, with the reason
 }
 
-// openContents opens or creates the directory. If the machine was started again since, verify removes damaged files.
+// openContents opens the directory of contents, and creates it if needed. If verify is set, it deletes the files that
+// do not match their digest, as is necessary after a reboot.
 func openContents(dir string, verify bool) (*contents, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create the directory of contents: %w", err)
@@ -53,12 +54,12 @@ func openContents(dir string, verify bool) (*contents, error) {
 	return c, nil
 }
 
-// partSuffix marks a content that has not arrived completely.
+// partSuffix is appended to the name of a file whose download is incomplete.
 const partSuffix = ".part"
 
 func (c *contents) path(digest string) string { return filepath.Join(c.dir, digest) }
 
-// get reads a content.
+// get returns the content with a digest, after verifying it.
 func (c *contents) get(digest string) ([]byte, error) {
 	if err := wire.CheckDigest(digest); err != nil {
 		return nil, err
@@ -76,8 +77,9 @@ func (c *contents) get(digest string) ([]byte, error) {
 	return data, nil
 }
 
-// put stores a content or its next part. Parts that do not continue what has arrived are ignored, since they are
-// requested again.
+// put stores p, which is either complete content or its next part, and wakes the goroutines that wait for it. Data is
+// written to a temporary name until it is complete, and is rejected if it does not match its digest. A part that does
+// not continue at the stored offset is ignored, because the executor requests what is missing again.
 func (c *contents) put(p wire.Content) error {
 	if err := wire.CheckDigest(p.Digest); err != nil {
 		return err
@@ -93,7 +95,7 @@ func (c *contents) put(p wire.Content) error {
 		}
 
 		if err := os.WriteFile(part, p.Data, 0o600); err != nil {
-			return fmt.Errorf("store a content: %w", err)
+			return fmt.Errorf("store downloaded content: %w", err)
 		}
 
 		return c.complete(part, p.Digest)
@@ -103,7 +105,7 @@ func (c *contents) put(p wire.Content) error {
 		_ = os.Remove(part) // an older part
 	}
 
-	if have := size(part); have != p.Offset || len(p.Data) == 0 || p.Offset+int64(len(p.Data)) > p.Size {
+	if have := fileSize(part); have != p.Offset || len(p.Data) == 0 || p.Offset+int64(len(p.Data)) > p.Size {
 		return nil
 	}
 
@@ -114,7 +116,7 @@ func (c *contents) put(p wire.Content) error {
 	}
 
 	if err != nil {
-		return fmt.Errorf("store a part of a content: %w", err)
+		return fmt.Errorf("store part of a download: %w", err)
 	}
 
 	if p.Offset+int64(len(p.Data)) < p.Size {
@@ -123,7 +125,7 @@ func (c *contents) put(p wire.Content) error {
 	}
 
 	if err := os.Rename(part, c.path(p.Digest)); err != nil {
-		return fmt.Errorf("store a content: %w", err)
+		return fmt.Errorf("store downloaded content: %w", err)
 	}
 
 	if _, err := c.get(p.Digest); err != nil {
@@ -134,23 +136,23 @@ func (c *contents) put(p wire.Content) error {
 	return nil
 }
 
-// complete gives a written file its name. The caller holds the lock.
+// complete renames a fully written file to its digest, and wakes the waiting goroutines. The caller holds mu.
 func (c *contents) complete(part, digest string) error {
 	if err := os.Rename(part, c.path(digest)); err != nil {
-		return fmt.Errorf("store a content: %w", err)
+		return fmt.Errorf("store downloaded content: %w", err)
 	}
 
 	c.signal()
 	return nil
 }
 
-// signal wakes those who wait for contents. The caller holds the lock.
+// signal wakes the goroutines that wait for contents. The caller holds mu.
 func (c *contents) signal() {
 	close(c.arrived)
 	c.arrived = make(chan struct{})
 }
 
-// wake makes those who wait for contents look again.
+// wake is like signal, for a caller that does not hold mu.
 func (c *contents) wake() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,15 +174,15 @@ func (c *contents) close(order, reason string) {
 	c.signal()
 }
 
-// closedFor returns why the orchestrator has closed an order, or "".
-func (c *contents) closedFor(order string) string {
+// closeReason returns why the orchestrator has closed an order, or "".
+func (c *contents) closeReason(order string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.closed[order]
 }
 
-// size returns the size of a file, or 0 if there is none.
-func size(name string) int64 {
+// fileSize returns the size of a file, or 0 if there is none.
+func fileSize(name string) int64 {
 	i, err := os.Stat(name)
 	if err != nil {
 		return 0
@@ -189,7 +191,8 @@ func size(name string) int64 {
 	return i.Size()
 }
 
-// missing returns what must be requested of these contents, at most wire.MaxMissing.
+// missing returns the digests that are not stored completely, each with the offset at which its download continues. It
+// returns at most wire.MaxMissing of them.
 func (c *contents) missing(digests []string) []wire.Missing {
 	var out []wire.Missing
 	seen := map[string]bool{}
@@ -200,14 +203,14 @@ func (c *contents) missing(digests []string) []wire.Missing {
 
 		seen[d] = true
 		if _, err := os.Stat(c.path(d)); errors.Is(err, fs.ErrNotExist) {
-			out = append(out, wire.Missing{Digest: d, Offset: size(c.path(d) + partSuffix)})
+			out = append(out, wire.Missing{Digest: d, Offset: fileSize(c.path(d) + partSuffix)})
 		}
 	}
 
 	return out
 }
 
-// collect deletes all contents but those in keep.
+// collect deletes all contents except the digests in keep, and forgets the closed orders.
 func (c *contents) collect(keep map[string]bool) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -221,7 +224,7 @@ func (c *contents) collect(keep map[string]bool) error {
 	for _, e := range entries {
 		if name := e.Name(); !keep[strings.TrimSuffix(name, partSuffix)] {
 			if err := os.Remove(filepath.Join(c.dir, name)); err != nil {
-				return fmt.Errorf("delete a content: %w", err)
+				return fmt.Errorf("delete unused content: %w", err)
 			}
 		}
 	}

@@ -19,10 +19,12 @@ import (
 
 // Intervals of enforcement.
 const (
-	gatherDelay    = 500 * time.Millisecond // from drift to its correction, so that related drift is found, too
-	calmPeriod     = 10 * time.Minute       // without drift, after which the attempts are counted from zero
-	maxAttemptWait = time.Hour
-	enforcerPoll   = 2 * time.Second // while a correction waits; timers do not notice a suspend or the end of a local pause
+	gatherDelay        = 500 * time.Millisecond // from drift to its correction, so that related drift is found, too
+	attemptsResetAfter = 10 * time.Minute       // without drift, after which the attempts are counted from zero
+	maxAttemptWait     = time.Hour
+	// enforcerPoll is how often a waiting correction is reconsidered. A timer would notice neither a suspend nor the end
+	// of a local pause.
+	enforcerPoll = 2 * time.Second
 )
 
 // Collections with a part in the order of corrections.
@@ -40,20 +42,25 @@ const (
 	foundTransition                // a difference that may still settle
 )
 
-// attempts counts the corrections of a resource. Its times are those of the agent's clock.
+// attempts tracks the automatic corrections of one resource. Except where noted, times come from the agent's clock, not
+// from the machine's.
 type attempts struct {
-	Count     int       `json:"count"`
-	Next      time.Time `json:"next"`
-	Applied   bool      `json:"applied,omitempty"` // the last one has begun, and no check has reported its effect
-	Undone    bool      `json:"undone,omitempty"`  // the last one was risky and was undone, so none follows
-	Trial     string    `json:"trial,omitempty"`   // of the last one
-	Error     string    `json:"error,omitempty"`
-	CalmSince time.Time `json:"calmSince,omitzero"` // zero while the resource differs
+	Count int       `json:"count"`
+	Next  time.Time `json:"next"`
+	// Applied means that the last attempt has started, and no check has reported its effect yet.
+	Applied bool `json:"applied,omitempty"`
+	// Undone means that the last attempt was risky and was reverted, so no more attempts are made.
+	Undone bool   `json:"undone,omitempty"`
+	Trial  string `json:"trial,omitempty"` // of the last one
+	Error  string `json:"error,omitempty"`
+	// CalmSince is when the resource became compliant. It is zero while the resource has drift.
+	CalmSince time.Time `json:"calmSince,omitzero"`
 }
 
-func (at attempts) exhausted(limit int) bool { return at.Count >= limit || at.Undone }
+// isExhausted reports whether the agent has given up correcting the resource.
+func (at attempts) isExhausted(limit int) bool { return at.Count >= limit || at.Undone }
 
-// restart is the restart of a service after a correction. It is due, or has failed.
+// restart is a service restart or a handler run that a correction has made necessary. It is either due or has failed.
 type restart struct {
 	Due    bool      `json:"due,omitempty"`
 	Trial  string    `json:"trial,omitempty"` // of the correction
@@ -63,13 +70,16 @@ type restart struct {
 // corrections is the format of correctionsFile.
 type corrections struct {
 	Attempts map[string]attempts `json:"attempts"` // by journal.Key
-	Restarts map[string]restart  `json:"restarts"` // services that run with files from before a correction, and notifications
-	Seen     journal.Seen        `json:"seen"`
-	Estimate journal.Seen        `json:"estimate"` // of enforcer.estimate
-	Saved    time.Time           `json:"saved"`    // by the machine's clock
+	// Restarts has the services that still run with files from before a correction, by id, and the handlers that a
+	// correction has notified, by notification.
+	Restarts map[string]restart `json:"restarts"`
+	Seen     journal.Seen       `json:"seen"`
+	Estimate journal.Seen       `json:"estimate"` // of enforcer.estimate
+	Saved    time.Time          `json:"saved"`    // by the machine's clock
 }
 
-// enforcer decides which drift is corrected, and when. Its methods may be called concurrently.
+// enforcer decides which drift is corrected automatically, and when. Drift checks report their findings to it, and the
+// orchestrator's policy provides the rules. correction.go does the actual work. Its methods may be called concurrently.
 type enforcer struct {
 	a            *Agent
 	pauseChanged chan struct{} // a heartbeat should confirm it
@@ -80,14 +90,17 @@ type enforcer struct {
 	stored    corrections
 	findings  map[string]finding  // by journal.Key, without foundNothing
 	obstacles map[string]obstacle // by journal.Key
-	estimate  *clock              // the agent's clock plus the time that the machine was off; it only ends pauses, since it may be wrong
+	// estimate is the agent's clock plus the time that the machine was off. It relies on the wall clock and may be wrong,
+	// so it is used only to end pauses.
+	estimate  *clock
 	notBefore time.Time
 	connected time.Time // identifies the connection
-	awaiting  time.Time // since when a current policy is awaited; zero once it has arrived
+	// awaiting is when the agent started to wait for a current policy. It is zero once that has arrived.
+	awaiting time.Time
 }
 
-// openEnforcer reads the policy and the attempts. Without a readable policy nothing is corrected until the next one
-// arrives.
+// openEnforcer returns an enforcer with the policy and the correction attempts from the state directory. If either file
+// is unreadable, it logs that and starts empty, so nothing is corrected until the orchestrator sends the policy again.
 func openEnforcer(a *Agent) *enforcer {
 	e := &enforcer{
 		a:            a,
@@ -111,6 +124,9 @@ func openEnforcer(a *Agent) *enforcer {
 	}
 
 	e.rules = e.allowedRules()
+
+	// The enforcer may have saved a later time than the journal has. After a reboot, only the wall clock can tell how long
+	// the machine was off, and only the estimate trusts it.
 	a.clock.advance(e.stored.Seen.Epoch, newClock(e.stored.Seen, a.clock.boot).now())
 	e.estimate = newClock(e.stored.Estimate, a.clock.boot)
 	if boot, _ := a.clock.boot(); boot != e.stored.Estimate.Boot && !e.stored.Saved.IsZero() {
@@ -162,8 +178,8 @@ func (e *enforcer) close() {
 	}
 }
 
-// found records the result of a check.
-func (e *enforcer) found(key string, f finding) {
+// recordFinding records the result of a check.
+func (e *enforcer) recordFinding(key string, f finding) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -185,7 +201,11 @@ func (e *enforcer) found(key string, f finding) {
 	wakeUp(e.a.wake)
 }
 
-// annotate adds to the alert of a check what the agent has done about the resource.
+// annotate adds the state of automatic correction to the alert for a drift check: whether the resource is enforced, how
+// many attempts were made, and why correction is waiting or has failed.
+//
+// It also tracks how long the resource has been compliant. After attemptsResetAfter without drift, its attempts are
+// forgotten.
 func (e *enforcer) annotate(alert *wire.Alert) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -204,37 +224,37 @@ func (e *enforcer) annotate(alert *wire.Alert) {
 		return
 	}
 
-	if !old.CalmSince.IsZero() && now.Sub(old.CalmSince) >= calmPeriod && now.After(old.Next) {
+	if !old.CalmSince.IsZero() && now.Sub(old.CalmSince) >= attemptsResetAfter && now.After(old.Next) {
 		delete(e.stored.Attempts, key) // the stored record has expired, too
 		return
 	}
 
-	is := old
-	is.Applied = false
+	updated := old
+	updated.Applied = false
 	if alert.Compliant {
 		if old.Applied {
 			alert.Correction.Attempts = old.Count
 		}
 
-		if is.CalmSince.IsZero() {
-			is.CalmSince = now
-			is.Error = ""
+		if updated.CalmSince.IsZero() {
+			updated.CalmSince = now
+			updated.Error = ""
 		}
 	} else {
-		is.CalmSince = time.Time{}
-		if gaveUp := is.exhausted(limit); alert.Enforced && (gaveUp || is.Error != "") {
-			alert.Correction = wire.Correction{Attempts: is.Count, Error: is.Error, GaveUp: gaveUp}
+		updated.CalmSince = time.Time{}
+		if gaveUp := updated.isExhausted(limit); alert.Enforced && (gaveUp || updated.Error != "") {
+			alert.Correction = wire.Correction{Attempts: updated.Count, Error: updated.Error, GaveUp: gaveUp}
 		}
 	}
 
-	if is != old {
-		e.stored.Attempts[key] = is
+	if updated != old {
+		e.stored.Attempts[key] = updated
 		_ = e.save() // the count is on disk already
 	}
 }
 
-// rearm counts the attempts of a resource from zero.
-func (e *enforcer) rearm(key string) {
+// resetAttempts resets the correction attempts of a resource to zero.
+func (e *enforcer) resetAttempts(key string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if _, ok := e.stored.Attempts[key]; ok {
@@ -243,8 +263,9 @@ func (e *enforcer) rearm(key string) {
 	}
 }
 
-// next returns the first application with something to correct. If there is none, it returns when to ask again; 0 is
-// after a wake-up.
+// next returns the rules of the first application that has a correction due now. If there is none, it returns nil and
+// how long to wait before asking again. A wait of 0 means that nothing is pending until the agent's wake channel is
+// signaled.
 func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -255,7 +276,7 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	}
 
 	for key := range e.findings {
-		pending = pending || !e.stored.Attempts[key].exhausted(e.rules[key].Attempts)
+		pending = pending || !e.stored.Attempts[key].isExhausted(e.rules[key].Attempts)
 	}
 
 	if !pending || len(e.rules) == 0 {
@@ -266,12 +287,12 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 		return nil, wait
 	}
 
-	if e.paused() {
+	if e.isPaused() {
 		return nil, enforcerPoll
 	}
 
 	for _, groups := range e.policy.Rules.Applications {
-		if len(e.due(groups)) > 0 {
+		if len(e.dueRepairs(groups)) > 0 {
 			e.notBefore = time.Now().Add(gatherDelay)
 			return groups, 0
 		}
@@ -287,25 +308,28 @@ func (e *enforcer) next() (application []wire.RuleGroup, wait time.Duration) {
 	return nil, wait
 }
 
-// repair is the work on one resource.
+// repair is one unit of a correction: applying a drifted resource again, restarting a service, or running a handler.
 type repair struct {
-	collection, id  string
-	apply           bool     // false for a service that at most needs a restart
-	restarts        []string // services that depend on it, and its notifications
-	action, handles string   // set for the action of a handler, as in wire.RuleGroup
+	collection, id string
+	apply          bool // false for a service that at most needs a restart
+	// restarts are the services to restart and the notifications to send if the repair changes something.
+	restarts        []string
+	action, handles string // set for the action of a handler, as in wire.RuleGroup
 	risky           *wire.Risky
 	trial           *riskyCorrection // nil unless this repair or one beside it is risky
 }
 
 func (r repair) key() string { return journal.Key(r.collection, r.id) }
 
-// listRepairs returns what is to be done now in an application, in order. A repair has the mark and the restarts of all
-// applications that declare its resource.
+// listRepairs returns the repairs that are due now for one application, in the order of its rules.
+//
+// Several applications may declare the same resource. Its repair is risky if any of them says so, and it triggers the
+// restarts and handlers of all of them.
 func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	repairs := e.due(groups)
+	repairs := e.dueRepairs(groups)
 	byKey := map[string]*repair{}
 	for i := range repairs {
 		if repairs[i].action == "" {
@@ -315,26 +339,31 @@ func (e *enforcer) listRepairs(groups []wire.RuleGroup) []repair {
 
 	for _, application := range e.policy.Rules.Applications {
 		services := servicesOf(application)
-		for _, g := range application {
-			for _, id := range g.Resources {
-				r := byKey[journal.Key(g.Collection, id)]
-				if r == nil || g.Action != "" {
-					continue
-				}
-
-				r.risky = cmp.Or(r.risky, g.Risky)
-				if r.apply && g.Restarts {
-					r.restarts = append(r.restarts, services...)
-				}
-
-				if r.apply {
-					r.restarts = append(r.restarts, g.Notifies...)
+		for _, group := range application {
+			for _, id := range group.Resources {
+				if r := byKey[journal.Key(group.Collection, id)]; r != nil && group.Action == "" {
+					r.addConsequences(group, services)
 				}
 			}
 		}
 	}
 
 	return repairs
+}
+
+// addConsequences adds what one application's rule says about the repaired resource: whether changing it is risky, and
+// which services and handlers follow. services are the services of that application.
+func (r *repair) addConsequences(group wire.RuleGroup, services []string) {
+	r.risky = cmp.Or(r.risky, group.Risky)
+	if !r.apply {
+		return
+	}
+
+	if group.Restarts {
+		r.restarts = append(r.restarts, services...)
+	}
+
+	r.restarts = append(r.restarts, group.Notifies...)
 }
 
 func servicesOf(application []wire.RuleGroup) (services []string) {
@@ -347,68 +376,95 @@ func servicesOf(application []wire.RuleGroup) (services []string) {
 	return services
 }
 
-// due returns the repairs of an application without their restarts. What follows a resource in a transitional state
-// waits for it, unless that is a service.
-func (e *enforcer) due(groups []wire.RuleGroup) (out []repair) {
-	restarts := false
-	notified := map[string]bool{}
-	for _, g := range groups {
-		isService := g.Collection == servicesCollection
-		for _, id := range g.Resources {
-			r := repair{collection: g.Collection, id: id, risky: g.Risky}
-			found := e.findings[r.key()]
-			if found == foundTransition && !isService {
-				return out
+// dueRepairs returns the repairs that can be made now for one application, in the order of its rules. listRepairs fills
+// in their restarts. The caller holds mu.
+func (e *enforcer) dueRepairs(groups []wire.RuleGroup) []repair {
+	list := repairList{enforcer: e, notified: map[string]bool{}}
+	for _, group := range groups {
+		for _, id := range group.Resources {
+			key := journal.Key(group.Collection, id)
+			found := e.findings[key]
+
+			// Later resources may depend on one that is still changing, such as a package that is being upgraded, so they wait
+			// for it. They do not wait for a service.
+			if found == foundTransition && group.Collection != servicesCollection {
+				return list.repairs
 			}
 
-			if time.Now().Before(e.obstacles[r.key()].until) {
-				continue
-			}
-
-			if g.Action != "" {
-				if (notified[g.Handles] || e.stored.Restarts[g.Handles].Due) && found != foundTransition &&
-					!e.suspended(actionOf(g).subject()) {
-					out = append(out, actionOf(g))
-				}
-
-				continue
-			}
-
-			r.apply = found == foundDrift && e.mayAttempt(r)
-			for _, key := range g.Notifies {
-				notified[key] = notified[key] || r.apply
-			}
-
-			restarts = restarts || (r.apply && g.Restarts)
-			if r.apply || (isService && found != foundTransition && (restarts || e.stored.Restarts[id].Due) && !e.suspended(r)) {
-				out = append(out, r)
+			switch {
+			case time.Now().Before(e.obstacles[key].until): // postponed
+			case group.Action != "":
+				list.addHandlerIfDue(group, found)
+			default:
+				list.addResourceIfDue(group, id, found)
 			}
 		}
 	}
 
-	return out
+	return list.repairs
 }
 
-// mayAttempt reports whether the rule of a resource allows an attempt now. The caller holds mu.
-func (e *enforcer) mayAttempt(r repair) bool {
+// repairList collects the repairs of one application, and tracks what the earlier ones trigger.
+type repairList struct {
+	enforcer        *enforcer
+	repairs         []repair
+	restartServices bool            // an earlier repair restarts the application's services
+	notified        map[string]bool // notifications that earlier repairs send
+}
+
+// addHandlerIfDue adds the action of a handler if an earlier repair in the list, or an earlier correction, notifies it.
+func (l *repairList) addHandlerIfDue(group wire.RuleGroup, found finding) {
+	e := l.enforcer
+	notified := l.notified[group.Handles] || e.stored.Restarts[group.Handles].Due
+	if notified && found != foundTransition && !e.isSuspended(actionOf(group).subject()) {
+		l.repairs = append(l.repairs, actionOf(group))
+	}
+}
+
+// addResourceIfDue adds a resource that has drifted and has an attempt left, or a service that needs a restart.
+func (l *repairList) addResourceIfDue(group wire.RuleGroup, id string, found finding) {
+	e := l.enforcer
+	r := repair{collection: group.Collection, id: id, risky: group.Risky}
+	r.apply = found == foundDrift && e.canAttempt(r)
+	if r.apply {
+		for _, key := range group.Notifies {
+			l.notified[key] = true
+		}
+
+		l.restartServices = l.restartServices || group.Restarts
+		l.repairs = append(l.repairs, r)
+		return
+	}
+
+	needsRestart := group.Collection == servicesCollection && (l.restartServices || e.stored.Restarts[id].Due)
+	if needsRestart && found != foundTransition && !e.isSuspended(r) {
+		l.repairs = append(l.repairs, r)
+	}
+}
+
+// canAttempt reports whether the rule of a resource allows an attempt now. The caller holds mu.
+func (e *enforcer) canAttempt(r repair) bool {
 	at := e.stored.Attempts[r.key()]
-	return !at.exhausted(e.rules[r.key()].Attempts) && !e.a.clock.now().Before(at.Next) && !e.suspended(r)
+	return !at.isExhausted(e.rules[r.key()].Attempts) && !e.a.clock.now().Before(at.Next) && !e.isSuspended(r)
 }
 
-// enforces reports whether the mode of a resource is enforce, and no waiver or question exempts it.
-func (e *enforcer) enforces(r repair) bool {
+// isEnforced reports whether the mode of a resource is enforce, and no waiver or question exempts it.
+func (e *enforcer) isEnforced(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.rules[r.key()].Attempts > 0 && !e.suspended(r)
+	return e.rules[r.key()].Attempts > 0 && !e.isSuspended(r)
 }
 
-// begin stores an attempt and the restarts that it causes, so that both survive a crash. It returns nil if the attempt
-// must not be made. Otherwise the caller passes the outcome to end.
+// begin counts a correction attempt and marks the restarts that it causes as due. It writes both to disk first, so that
+// a crash can neither reset the count nor lose a restart.
+//
+// It returns nil if the attempt must not be made, or could not be saved. Otherwise the caller makes the attempt and
+// passes its outcome to end, which cancels the restarts if the attempt failed or changed nothing.
 func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	if e.paused() || !e.mayAttempt(r) {
+	if e.isPaused() || !e.canAttempt(r) {
 		return nil
 	}
 
@@ -419,7 +475,7 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 
 	previous := e.stored.Attempts[key]
-	wait := min(e.rules[key].Wait<<min(previous.Count, 16), maxAttemptWait)
+	wait := min(e.rules[key].Wait<<min(previous.Count, 16), maxAttemptWait) // doubles with each attempt
 	e.stored.Attempts[key] = attempts{
 		Count:   previous.Count + 1,
 		Next:    e.a.clock.now().Add(wait),
@@ -432,18 +488,8 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 		e.stored.Restarts[service] = restart{Due: true, Trial: trial}
 	}
 
-	cancelRestarts := func() {
-		for _, service := range r.restarts {
-			if old, ok := before[service]; ok {
-				e.stored.Restarts[service] = old
-			} else {
-				delete(e.stored.Restarts, service)
-			}
-		}
-	}
-
 	if e.save() != nil {
-		cancelRestarts()
+		e.revertRestarts(r.restarts, before)
 		e.stored.Attempts[key] = previous
 		e.notBefore = time.Now().Add(writeRetryMax)
 		return nil
@@ -459,7 +505,7 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 		}
 
 		if err != nil || !changed {
-			cancelRestarts()
+			e.revertRestarts(r.restarts, before)
 		}
 
 		e.stored.Attempts[key] = at // the check that follows saves it, or the next attempt
@@ -469,14 +515,26 @@ func (e *enforcer) begin(r repair) (end func(changed bool, err error)) {
 	}
 }
 
-// restartDue reports whether a service is to be restarted now.
-func (e *enforcer) restartDue(r repair) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return r.collection == servicesCollection && e.stored.Restarts[r.id].Due && !e.paused() && !e.suspended(r)
+// revertRestarts resets some entries of the stored restarts to their values in before. The caller holds mu.
+func (e *enforcer) revertRestarts(keys []string, before map[string]restart) {
+	for _, key := range keys {
+		if old, ok := before[key]; ok {
+			e.stored.Restarts[key] = old
+		} else {
+			delete(e.stored.Restarts, key)
+		}
+	}
 }
 
-// failedRestart returns when a service failed to restart after a correction, unless it has started since then.
+// isRestartDue reports whether r is a service that must be restarted now because its files were corrected.
+func (e *enforcer) isRestartDue(r repair) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return r.collection == servicesCollection && e.stored.Restarts[r.id].Due && !e.isPaused() && !e.isSuspended(r)
+}
+
+// failedRestart reports whether a service failed to restart after a correction and still runs with the old files, and
+// when that happened.
 func (e *enforcer) failedRestart(collection, id string) (at time.Time, failed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -494,8 +552,8 @@ func (e *enforcer) forgetFailedRestart(service string) {
 	}
 }
 
-// restarted records the outcome of a restart.
-func (e *enforcer) restarted(service string, failed bool) {
+// recordRestart records the outcome of a restart.
+func (e *enforcer) recordRestart(service string, failed bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if failed {

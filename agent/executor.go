@@ -19,14 +19,35 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// progressInterval is the time between reports of a running order.
+// This file contains the executor, which runs orders. An order is a signed list of steps from the orchestrator, and a
+// step applies, releases or acts on one resource. The agent may be killed at any moment, so the executor works like a
+// write-ahead log:
+//
+//  1. It waits until all catalogs (lists of steps) and file contents are on disk, so that a network outage cannot stop
+//     the order halfway.
+//  2. It suspends the drift checks of the order's resources, because the states between two steps are not drift.
+//  3. It records the original state of every resource that is managed for the first time, for a later uninstall.
+//  4. It runs the steps in sequence. A step that has to change the machine journals a "begun" record first and its
+//     outcome afterward. A step that finds nothing to do normally writes nothing, so an unchanged order costs only a
+//     few disk syncs however long it is.
+//  5. It stores the new expectations (the desired states to watch), and then journals the result, which the outbox
+//     sends until the orchestrator confirms it.
+//
+// After a crash, the same code runs the order again from its first step. Steps with a journaled outcome reuse it. The
+// step that had begun either runs again, if it is idempotent, or asks its collection whether it took effect. All other
+// steps are simply checked again.
+
+// progressInterval is the time between progress reports of a running order.
 const progressInterval = time.Second
 
-// errStopping ends the work between two steps, or while it waits for a disk or for contents.
+// errStopping means that the agent is shutting down. The order stays in the journal and continues after the next start.
 var errStopping = errors.New("the agent is stopping")
 
-// runOrders runs the orders one after the other until ctx ends. It calls holding once the checks of the first order's
-// resources are on hold, or there is nothing to hold.
+// runOrders runs the journaled orders one at a time until ctx ends, and corrects drift while there is no order. Doing
+// both in one goroutine guarantees that they never overlap.
+//
+// It calls holding as soon as drift checks may start: once the checks of an interrupted order's resources are
+// suspended, or when there is nothing to suspend. holding may be called more than once.
 func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 	defer holding()
 	if err := a.recoverTrial(ctx); err != nil {
@@ -52,81 +73,71 @@ func (a *Agent) runOrders(ctx context.Context, holding func()) error {
 	}
 }
 
-// step is a step with its place in the order.
+// step is a wire.Step with its position in the order.
 type step struct {
 	wire.Step
-	num   int // from 0
-	first int // number of the first step of its catalog
+	num int // from 0
+	// first is the number of the first step in the same catalog. The indexes in Restart are relative to it.
+	first int
 }
 
-// execution is an order being run.
+// execution is the state of an order while the executor runs it.
 type execution struct {
 	a       *Agent
 	order   wire.Order
-	steps   []step // nil if the order ends before they have arrived
-	begun   *journal.Begun
-	failed  bool
-	expired bool
-	closed  string // why the orchestrator has closed the order
+	steps   []step         // nil if the order ended before its steps could be loaded
+	begun   *journal.Begun // the step that was running when the agent last stopped, or nil
+	failed  bool           // the remaining steps are skipped
+	expired bool           // the order was too old to start
+	closed  string         // why the order cannot run, such as that the orchestrator closed it
 
-	trial    *risky.Trial // nil unless a step is risky
-	owned    *ownership.Change
-	failures int // steps with an error
-	remarks  int // releases with an output
+	trial    *risky.Trial      // nil unless a step is risky
+	owned    *ownership.Change // records and restores the original states of resources
+	failures int               // number of steps with an error
+	remarks  int               // number of releases that explained why their resource stays
 
-	mu      sync.Mutex
+	mu      sync.Mutex        // lets the progress reporter read the fields below
 	results []wire.StepResult // of the steps that have ended
 	times   []wire.StepTime
 }
 
-// execute runs the remaining steps of an order and journals its result.
+// execute runs an order, or resumes it from the progress that the journal has, and journals its result. A step that
+// fails is part of the result. An error means that the order is unfinished and the agent must stop. See runOrders for
+// holding.
 func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func()) error {
 	ex := &execution{a: a, order: p.Order, begun: p.Begun}
 	if err := ex.load(ctx, holding); err != nil {
 		return err
 	}
 
-	ex.expired = len(p.Ended) == 0 && p.Begun == nil && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
-	release := a.holdChecks(ex.steps)
-	defer release(-1, true)
+	// An order that has started is always finished, however late it is.
+	started := len(p.Ended) > 0 || p.Begun != nil
+	ex.expired = !started && (!a.clock.now().Before(p.Order.Expires) || ex.missedReboot())
+
+	resumeChecks := a.holdChecks(ex.steps)
+	defer resumeChecks(-1, true)
 
 	holding()
+
 	ex.openTrial(fmt.Sprint("change ", p.Order.ChangeNum))
-	defer a.causes.Working()()
-	defer ex.reportProgress(ctx)()
+
+	// Keep the agent's own work from being named as the cause of drift.
+	doneWorking := a.causes.Working()
+	defer doneWorking()
+
+	stopReporting := ex.reportProgress(ctx)
+	defer stopReporting()
 
 	ex.recordOriginals(ctx, p)
-	log := a.log.With("order", p.Order.ID, "change", p.Order.ChangeNum)
-	for i := range p.Order.Steps() {
-		r, ended := p.Ended[i]
-		if !ended {
-			if ctx.Err() != nil {
-				return errStopping
-			}
-
-			var err error
-			if r, err = ex.runStep(ctx, i); err != nil {
-				return err
-			}
+	for num := range p.Order.Steps() {
+		result, err := ex.resumeStep(ctx, num, p.Ended)
+		if err != nil {
+			return err
 		}
 
-		ex.record(r)
-		if ex.steps == nil {
-			continue
-		}
-
-		if ex.trial == nil && !ex.steps[i].awaitsSuccessor() {
-			if err := a.updateWatch(ctx, ex.steps[i], r.Status); err != nil {
-				return err
-			}
-
-			release(i, r.Changed || r.Status == wire.StatusError)
-		}
-
-		s := ex.steps[i]
-		if r.Changed || r.Status == wire.StatusError {
-			log.Info("a step ended", "step", i, "collection", s.Collection, "resource", s.Resource,
-				"status", r.Status, "changed", r.Changed)
+		ex.record(result)
+		if err := ex.afterStep(ctx, num, result, resumeChecks); err != nil {
+			return err
 		}
 	}
 
@@ -139,12 +150,62 @@ func (a *Agent) execute(ctx context.Context, p journal.Progress, holding func())
 	return ex.finish(ctx)
 }
 
-// load waits until all catalogs and contents of the order are there. It returns without steps if the order is canceled
-// or closed before.
+// resumeStep returns the outcome that a step had before the agent restarted, or else runs the step. It returns
+// errStopping instead of starting a step after ctx has ended.
+func (ex *execution) resumeStep(
+	ctx context.Context, num int, journaled map[int]wire.StepResult,
+) (wire.StepResult, error) {
+	if result, ok := journaled[num]; ok {
+		return result, nil
+	}
+
+	if ctx.Err() != nil {
+		return wire.StepResult{}, errStopping
+	}
+
+	return ex.runStep(ctx, num)
+}
+
+// afterStep updates what the agent watches for the resource of a finished step, resumes its drift checks, and logs a
+// change or a failure. resumeChecks is the function that holdChecks returned.
+func (ex *execution) afterStep(
+	ctx context.Context, num int, result wire.StepResult, resumeChecks func(i int, check bool),
+) error {
+	if ex.steps == nil {
+		return nil
+	}
+
+	s := ex.steps[num]
+	mayHaveChanged := result.Changed || result.Status == wire.StatusError
+
+	// The steps of a risky order, and a release whose replacement may still fail, can be reverted later. Their
+	// expectations change only when the order ends.
+	if ex.trial == nil && !s.awaitsSuccessor() {
+		if err := ex.a.updateWatch(ctx, s, result.Status); err != nil {
+			return err
+		}
+
+		resumeChecks(num, mayHaveChanged)
+	}
+
+	if mayHaveChanged {
+		ex.a.log.Info("a step ended", "order", ex.order.ID, "change", ex.order.ChangeNum, "step", num,
+			"collection", s.Collection, "resource", s.Resource, "status", result.Status, "changed", result.Changed)
+	}
+
+	return nil
+}
+
+// load sets ex.steps once all catalogs and file contents of the order are on disk. It requests the missing ones from
+// the orchestrator, and repeats the request with exponential backoff.
+//
+// It leaves ex.steps nil if the order is canceled or closed in the meantime, or if its steps are unreadable or not
+// allowed on this machine. The only error is errStopping. See runOrders for holding.
 func (ex *execution) load(ctx context.Context, holding func()) error {
 	a := ex.a
 	wait := resendMin
 	for {
+		// Take the channel before looking, so that content that arrives in between is not missed.
 		changed := a.contents.changed()
 		steps, missing, err := a.loadSteps(ex.order.Catalogs)
 		if err != nil {
@@ -158,7 +219,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 			return nil
 		}
 
-		ex.closed = a.contents.closedFor(ex.order.ID)
+		ex.closed = a.contents.closeReason(ex.order.ID)
 		if ex.closed != "" || a.journal.Canceled(ex.order.ID) {
 			return nil
 		}
@@ -179,7 +240,10 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 	}
 }
 
-// loadSteps returns the steps of catalogs, or what must be requested first.
+// loadSteps reads the steps of catalogs from disk, and returns what must still be fetched before they can run. Missing
+// catalogs come first, because only they reveal which file contents and which agent binary are needed.
+//
+// It returns an error if a catalog is unreadable or the machine's owner does not allow one of the steps.
 func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire.Missing, err error) {
 	var names []string
 	for _, c := range catalogs {
@@ -211,7 +275,8 @@ func (a *Agent) loadSteps(catalogs []wire.Catalog) (steps []step, missing []wire
 	return steps, a.contents.missing(names), nil
 }
 
-// readCatalogs returns the steps of catalogs.
+// readCatalogs decodes stored catalogs and returns their steps as one list, numbered from 0. For a step that writes a
+// file, it adds the content's digest to the desired state, where the collection expects it.
 func (a *Agent) readCatalogs(catalogs []wire.Catalog) ([]step, error) {
 	out := make([]step, 0, (&wire.Order{Catalogs: catalogs}).Steps())
 	for _, c := range catalogs {
@@ -252,9 +317,11 @@ func withDigest(want json.RawMessage, digest string) json.RawMessage {
 	return json.RawMessage(field + "}")
 }
 
-// holdChecks suspends the checks of the steps' resources, each until its last step is over: the states between two
-// steps are not drift. release(i) resumes the check of the i-th step's resource, release(-1) all; with check, it is
-// checked at once.
+// holdChecks suspends the drift checks of the steps' resources, because the states between two steps are not drift.
+// Holds are counted, so a resource with several steps is checked again only after the last one.
+//
+// release(i, check) ends the hold of step i, and release(-1, check) ends all remaining holds. If check is true, the
+// resource is checked immediately. Ending a hold twice has no effect.
 func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	held := make([]*watch, len(steps))
 	for i, s := range steps {
@@ -283,6 +350,7 @@ func (a *Agent) holdChecks(steps []step) (release func(i int, check bool)) {
 	}
 }
 
+// record appends the result of the next step, and notes whether the remaining steps must be skipped.
 func (ex *execution) record(r wire.StepResult) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -310,10 +378,11 @@ func (ex *execution) changed(num int) bool {
 	return num >= 0 && num < len(ex.results) && ex.results[num].Changed
 }
 
-// maxDetails is the maximum size of the messages in a result in bytes. The output of later steps is left out.
+// maxDetails is the maximum size in bytes of the step outputs in a result. The output of later steps is omitted.
 const maxDetails = 512 << 10
 
-// result returns the outcomes so far.
+// result returns the message that reports the steps that have ended so far. To stay small, it has one letter per step,
+// and details only for steps that ran and have an error or output.
 func (ex *execution) result() wire.Result {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
@@ -340,7 +409,8 @@ func (ex *execution) result() wire.Result {
 	return r
 }
 
-// reportProgress reports the outcomes so far at intervals, until stop is called.
+// reportProgress sends the outcomes so far at most once per progressInterval, until stop is called. It withholds
+// outcomes that a rollback could still change.
 func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
@@ -365,7 +435,9 @@ func (ex *execution) reportProgress(ctx context.Context) (stop func()) {
 	}
 }
 
-// finish stores the expectations and journals the result, which the outbox then sends.
+// finish completes an order after its last step. It updates the records of original states, stores the expectations,
+// and journals the result, which the outbox then sends. The result is written last: if the agent dies earlier, the
+// order is still open and finish runs again.
 func (ex *execution) finish(ctx context.Context) error {
 	a := ex.a
 	if a.inventory != nil {
@@ -390,6 +462,8 @@ func (ex *execution) finish(ctx context.Context) error {
 	}
 
 	a.outbox.setProgress(nil)
+
+	// A waiting order may have brought contents that no expectation refers to yet.
 	if _, more := a.journal.Next(); !more {
 		if err := a.contents.collect(a.store.references()); err != nil {
 			a.log.Warn("could not delete old contents", "error", err)
@@ -399,8 +473,8 @@ func (ex *execution) finish(ctx context.Context) error {
 	return nil
 }
 
-// runStep runs one step. It journals the outcome unless the step changed nothing: then it can run again after a crash.
-// Steps that patch are always journaled, so that they do not run again after their reboot.
+// runStep runs or skips step num, and journals its outcome if a restart of the agent must not forget it. A failure of
+// the step is reported in the result. An error means that the agent must stop.
 func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, error) {
 	var begun *journal.Begun
 	if ex.begun != nil && ex.begun.Step == num {
@@ -422,7 +496,7 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 		defer unlock()
 
 		started := ex.a.clock.now()
-		if err := ex.guardedOutcome(ctx, s, begun, &r); err != nil {
+		if err := ex.dispatchGuarded(ctx, s, begun, &r); err != nil {
 			return r, err
 		}
 
@@ -430,10 +504,11 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	}
 
 	debt := ex.restartDebt(s, r.Status)
-	if debt == nil && begun == nil && !r.Changed && !isPatchStep(s.Step) &&
-		(r.Status == wire.StatusOK || r.Status == wire.StatusSkipped) {
+	if debt == nil && begun == nil && isSafeToRepeat(s, r) {
 		return r, nil
 	}
+
+	// A journaled step is never recorded again, so the original states must reach the disk first.
 
 	if err := ex.a.retryWrite(ctx, ex.a.ledger.Sync); err != nil {
 		return r, err
@@ -442,7 +517,18 @@ func (ex *execution) runStep(ctx context.Context, num int) (wire.StepResult, err
 	return r, ex.a.retryWrite(ctx, func() error { return ex.a.journal.EndStep(ex.order.ID, r, debt, notifiedBy(s, r)...) })
 }
 
-// skip fills in the result of a step that does not run. It returns false for others.
+// isSafeToRepeat reports whether a step with this result may simply run again after a crash, so that its outcome need
+// not be journaled. Patch steps may not: they would run again after their own reboot.
+func isSafeToRepeat(s step, r wire.StepResult) bool {
+	if r.Changed || isPatchStep(s.Step) {
+		return false
+	}
+
+	return r.Status == wire.StatusOK || r.Status == wire.StatusSkipped
+}
+
+// skip reports whether a step must not run, and if so, fills in r with the reason. begun is non-nil if the step was
+// running when the agent last stopped.
 func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	canceled := ex.a.journal.Canceled(ex.order.ID)
 	switch {
@@ -468,8 +554,13 @@ func (ex *execution) skip(begun *journal.Begun, r *wire.StepResult) bool {
 	return true
 }
 
-// outcome runs a step and fills in its result. An error means that the outcome is unknown and the agent must stop.
-func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+// dispatchStep runs a step according to its verb and fills in its result r. begun is non-nil if the step was running
+// when the agent last stopped.
+//
+// A failure of the step goes into r. A returned error means that the step has no outcome, for example because the agent
+// is stopping or a write to the journal failed.
+func (ex *execution) dispatchStep(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	// Forgetting a resource is left to updateWatch, and a handler runs only if a change has notified it.
 	if s.Verb == wire.VerbForget || (s.IfNotified && begun == nil && !ex.a.isNotified(s.Handles)) {
 		return nil
 	}
@@ -479,7 +570,7 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	}
 
 	if isPatchStep(s.Step) {
-		return ex.patchOutcome(ctx, s, begun, r)
+		return ex.runPatchStep(ctx, s, begun, r)
 	}
 
 	c, err := ex.a.collection(s.Collection)
@@ -491,7 +582,8 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	call := ex.caller(c, s)
 	switch {
 	case ex.a.journal.Canceled(ex.order.ID):
-		canceled(ctx, call, s, begun, r)
+		// Only a step that was interrupted gets here. skip handles the other steps of a canceled order.
+		resolveCanceledStep(ctx, call, s, begun, r)
 		return nil
 	case s.Verb == wire.VerbApply:
 		return ex.apply(ctx, call, s, begun, r)
@@ -505,8 +597,9 @@ func (ex *execution) outcome(ctx context.Context, s step, begun *journal.Begun, 
 	return nil
 }
 
-// restartDebt returns how the step changes the pending restart of its service, or nil. A restart stays pending if this
-// order changed files of the service but the service's step failed or was not reached.
+// restartDebt returns how a step's outcome changes the pending restart of its service or the pending notification of
+// its handler, or nil if it does not. A restart becomes pending if this order changed the service's files but the
+// service's step failed or was skipped. A successful step clears it.
 func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDebt {
 	if s.Handles != "" {
 		return ex.a.settleNotification(s, status)
@@ -517,10 +610,13 @@ func (ex *execution) restartDebt(s step, status wire.Status) *journal.RestartDeb
 	}
 
 	key := journal.Key(s.Collection, s.Resource)
-	ok := status == wire.StatusOK
+	succeeded := status == wire.StatusOK
 	due := ex.a.journal.RestartDue(key)
-	if (ok && due) || (!ok && !due && ex.dependencyChanged(s)) {
-		return &journal.RestartDebt{Key: key, Due: !due}
+	switch {
+	case succeeded && due:
+		return &journal.RestartDebt{Key: key, Due: false}
+	case !succeeded && !due && ex.dependencyChanged(s):
+		return &journal.RestartDebt{Key: key, Due: true}
 	}
 
 	return nil
@@ -531,16 +627,18 @@ func (ex *execution) dependencyChanged(s step) bool {
 	return slices.ContainsFunc(s.Restart, func(n int) bool { return ex.changed(s.first + n) })
 }
 
-// updateWatch starts or stops watching the resource of a step. After a failed or skipped apply, the resource is watched
-// as before: a description that the machine never got is not drift.
+// updateWatch starts or stops watching a step's resource for drift, according to the step and its status. After a
+// failed or skipped apply, the resource keeps its previous expectation, because a desired state that never reached the
+// machine is not drift. It returns an error only if the journal cannot be written.
 func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) error {
 	w := a.watches.get(s.Collection)
 	if w == nil || status == wire.StatusSkipped || s.Fail != "" {
 		return nil
 	}
 
+	// After a successful step, automatic correction gets all its attempts again.
 	if status == wire.StatusOK && s.Monitor != nil {
-		a.enforcer.rearm(journal.Key(s.Collection, s.Resource))
+		a.enforcer.resetAttempts(journal.Key(s.Collection, s.Resource))
 	}
 
 	switch forget := s.Verb == wire.VerbForget && status == wire.StatusOK; {
@@ -570,13 +668,13 @@ func (a *Agent) updateWatch(ctx context.Context, s step, status wire.Status) err
 	return nil
 }
 
-// fail sets the result to err.
+// fail marks a step's result as failed with err.
 func fail(r *wire.StepResult, err error) {
 	r.Status = wire.StatusError
 	r.Error = err.Error()
 	var exit *resource.ExitError
 	if errors.As(err, &exit) && exit.Stderr == "" {
-		r.Error = fmt.Sprintf("ended with status %d", exit.Code)
+		r.Error = fmt.Sprintf("exited with status %d", exit.Code)
 	}
 }
 

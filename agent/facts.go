@@ -11,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/internal/osrelease"
 )
 
-// Facts returns properties of the machine that help people to recognize it. root is the directory that the
-// agent is confined to, "" for the whole machine.
+// Facts returns properties that help people recognize the machine, such as its host name, OS and addresses. Properties
+// that cannot be read are omitted. root is the directory that the agent is confined to, or "" for the whole machine.
 func Facts(root string) map[string]string {
 	f := map[string]string{"architecture": runtime.GOARCH, "kernelName": runtime.GOOS}
 	if name, err := os.Hostname(); err == nil {
@@ -40,8 +40,8 @@ func Facts(root string) map[string]string {
 	return f
 }
 
-// addresses returns the first IPv4 address of each interface that is up, without loopback. The published client
-// reads that of eth0.
+// addresses returns the first IPv4 address of each interface that is up, except loopback, by interface name. The
+// ComodIT client reads the address of eth0.
 func addresses(interfaces func() ([]net.Interface, error)) map[string]string {
 	out := map[string]string{}
 	list, err := interfaces()

@@ -79,11 +79,11 @@ func (k sealingKeys) write(dir string) error {
 	return nil
 }
 
-// keyring seals and opens the messages of an agent, and follows the rotations of both sides. It is safe for concurrent
-// use.
+// keyring encrypts and decrypts the agent's messages, and follows the key rotations of both the agent and the
+// organization. It is safe for concurrent use.
 //
-// Sealing keys and those of the organization are used even if they cannot be stored, so that an agent with a full disk
-// stays reachable. After a restart its heartbeat shows the stored keys, and both sides agree again.
+// New sealing keys and organization keys are used even if they cannot be stored, so that an agent with a full disk
+// stays reachable. After a restart, its heartbeat announces the stored keys, and both sides agree again.
 type keyring struct {
 	log     *slog.Logger
 	dir     string
@@ -176,8 +176,9 @@ func (k *keyring) status() wire.KeyStatus {
 	}
 }
 
-// follow handles the orchestrator's response to the keys in a heartbeat. A request that fails is repeated after the
-// next one.
+// follow handles the orchestrator's response to the keys in a heartbeat. The response confirms the sealing key, and may
+// ask the agent to replace its signing key or the CA of the bus. A failure is only logged, because the request is
+// repeated after the next heartbeat.
 func (k *keyring) follow(answer wire.KeyAnswer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()

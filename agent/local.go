@@ -21,8 +21,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// Local runs a catalog that was planned on this machine. It uses the executor and the journal as an order does, but
-// watches nothing. It is not safe for concurrent use.
+// Local runs steps that were planned on this machine, without an orchestrator. It uses the same executor and journal as
+// an order, but does not watch for drift. It is not safe for concurrent use.
 type Local struct {
 	a       *Agent
 	dir     string
@@ -92,8 +92,9 @@ func (l *Local) WriteFile(name string, data []byte) error {
 	return atomicfile.Write(filepath.Join(l.dir, name), data)
 }
 
-// Recover ends the catalog of a process that died, without running any more of it. It calls report with the result of
-// each step.
+// Recover finishes the run that an earlier process left unfinished, if there is one. It cancels the run instead of
+// continuing it, so no step is executed, but it does find out whether the interrupted step took effect. It calls report
+// with the result of each step.
 func (l *Local) Recover(ctx context.Context, report func(wire.Step, wire.StepResult) error) error {
 	p, ok := l.a.journal.Next()
 	if !ok {
@@ -171,7 +172,7 @@ func (l *Local) Run(ctx context.Context) (wire.StepResult, error) {
 
 	s := &l.ex.steps[len(l.ex.results)]
 	if app, ok := managed[journal.Key(s.Collection, s.Resource)]; ok && s.Verb == wire.VerbApply && !l.ex.failed {
-		// It may be restarted.
+		// A resource that needs no change is allowed, so that a shared service can still be restarted.
 		if d, err := resource.Check(ctx, l.a.collections.Get(s.Collection), s.Resource, s.Want); err != nil || !d.Empty() {
 			s.Fail = fmt.Sprintf(
 				"the orchestrator manages it with application %q: change it there, or uninstall that application", app)
@@ -193,7 +194,7 @@ func (l *Local) accept() error {
 
 	catalog := wire.Catalog{Digest: wire.Digest(data), Steps: len(l.ex.steps)}
 
-	// synced, since it cannot be requested again
+	// Sync the catalog to disk, because there is no orchestrator to download it from again.
 	if err := atomicfile.Write(l.a.contents.path(catalog.Digest), data); err != nil {
 		return err
 	}
@@ -222,7 +223,7 @@ func (l *Local) Confirm(ctx context.Context) (report string, err error) {
 		return "", nil
 	}
 
-	if err := l.ex.trial.End(ctx, l.ex.failure(), nil); err != nil {
+	if err := l.ex.trial.End(ctx, l.ex.failureReason(), nil); err != nil {
 		return "", fmt.Errorf("the risky change was not confirmed, and is undone when its time is over: %w", err)
 	}
 
@@ -239,7 +240,8 @@ func (l *Local) Finish() error {
 	return l.finish(l.ex.order.ID)
 }
 
-// finish leaves only what the next run needs. Above all it removes the output of programs, which may contain secrets.
+// finish closes an order, and removes everything that the next run does not need. In particular, it removes the output
+// of programs from the journal, because that may contain secrets.
 func (l *Local) finish(order string) error {
 	r, err := l.a.journal.Finish(wire.Result{Order: order})
 	if err != nil {

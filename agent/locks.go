@@ -19,7 +19,8 @@ type keyLock struct {
 
 func newLocks() *locks { return &locks{held: map[string]*keyLock{}} }
 
-// lock waits for the lock of a resource and returns its unlock function.
+// lock acquires the lock of a resource and returns the function that releases it. It returns an error if ctx ends
+// first. A lock stays in the map only while somebody holds it or waits for it.
 func (l *locks) lock(ctx context.Context, key string) (unlock func(), err error) {
 	l.mu.Lock()
 	k := l.held[key]

@@ -45,7 +45,7 @@ func TestLogHasNoOutputOfPrograms(t *testing.T) {
 		s.must(err)
 		for _, part := range []string{
 			"resource=/run status=error",
-			`resource=/a error="ended with status 3"`,
+			`resource=/a error="exited with status 3"`,
 			"could not be checked",
 		} {
 			if !strings.Contains(string(log), part) || strings.Contains(string(log), "hunter2") {

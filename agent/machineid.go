@@ -32,7 +32,7 @@ func readMachineID(path string) (string, error) {
 	return "", nil
 }
 
-// machineIDs returns the id that a state directory is bound to, and that of the machine.
+// machineIDs returns the machine-id that the state directory dir is bound to, and the actual machine-id below root.
 func machineIDs(dir, root string) (bound, actual string, err error) {
 	if bound, err = readMachineID(filepath.Join(dir, machineFile)); err == nil {
 		actual, err = readMachineID(root + "/etc/machine-id")
@@ -41,9 +41,11 @@ func machineIDs(dir, root string) (bound, actual string, err error) {
 	return bound, actual, err
 }
 
-// BindToMachine binds the keys to the machine-id below root. The keys of another machine are never used. They are
-// replaced if they are not enrolled, or if token is a new one of their organization; otherwise it returns an error
-// that says what to do. token may be zero.
+// BindToMachine ties the agent's keys to the machine-id below root, so that a cloned machine does not act as the
+// original.
+//
+// If the keys belong to another machine, they are replaced, provided that they are not enrolled yet or token is a new
+// token of the same organization. Otherwise BindToMachine returns an error that says what to do. token may be zero.
 func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 	bound, actual, err := machineIDs(s.Dir, root)
 	if err != nil || bound == actual {
@@ -74,7 +76,7 @@ func (s *State) BindToMachine(root string, token wire.EnrollToken) error {
 
 func (id *Identity) otherMachineAdvice() string {
 	return fmt.Sprintf(
-		"If this machine is a copy of %s, give it its own host name and paste the line from: muster enroll-token create. "+
+		"If this machine is a copy of %s, assign it its own host name and paste the line from: muster enroll-token create. "+
 			"If it replaces %[1]s, paste the line from: %s", id.Host, id.reenrollCommand())
 }
 

@@ -15,7 +15,8 @@ import (
 
 const executablesCollection = "executables"
 
-// notifiedBy returns the notifications that the outcome of a step makes due.
+// notifiedBy returns the notifications that a step sends, given its result. A notification triggers the handler of the
+// same name. An interrupted step sends them too, because it may have changed something.
 func notifiedBy(s step, r wire.StepResult) []string {
 	if r.Changed || r.Status == wire.StatusInterrupted {
 		return s.Notifies
@@ -24,29 +25,33 @@ func notifiedBy(s step, r wire.StepResult) []string {
 	return nil
 }
 
-// isNotified reports whether an order or a correction has made a notification due, and its action has not succeeded
-// since.
+// isNotified reports whether an order or a correction has sent a notification whose handler has not succeeded yet.
 func (a *Agent) isNotified(key string) bool {
-	return a.journal.RestartDue(key) || a.enforcer.owes(key)
+	return a.journal.RestartDue(key) || a.enforcer.isNotified(key)
 }
 
-// settleNotification returns how the outcome of an action changes its notification, or nil.
+// settleNotification returns how the outcome of a handler's step changes the handler's pending notification, or nil if
+// it does not. Success clears the notification. If an unconditional step fails, the notification is set, so that a
+// later order still runs the handler.
 func (a *Agent) settleNotification(s step, status wire.Status) *journal.RestartDebt {
-	ok := status == wire.StatusOK
+	succeeded := status == wire.StatusOK
 	due := a.journal.RestartDue(s.Handles)
-	if ok && a.enforcer.owes(s.Handles) {
-		a.enforcer.restarted(s.Handles, false)
+	if succeeded && a.enforcer.isNotified(s.Handles) {
+		a.enforcer.recordRestart(s.Handles, false)
 	}
 
-	if (ok && due) || (!ok && !due && !s.IfNotified) {
-		return &journal.RestartDebt{Key: s.Handles, Due: !due}
+	switch {
+	case succeeded && due:
+		return &journal.RestartDebt{Key: s.Handles, Due: false}
+	case !succeeded && !due && !s.IfNotified:
+		return &journal.RestartDebt{Key: s.Handles, Due: true}
 	}
 
 	return nil
 }
 
-// addCommands gives each step that runs a command the attributes with which that is applied: by this order, or else by
-// an earlier one.
+// addCommands fills in the arguments of the steps that run a command resource. They are the command's desired state,
+// from an earlier step of this order or else from the stored expectation.
 func (ex *execution) addCommands() {
 	applied := map[string]json.RawMessage{}
 	for i := range ex.steps {
@@ -68,7 +73,7 @@ func actionOf(g wire.RuleGroup) repair {
 	return repair{collection: g.Collection, id: g.Resources[0], action: g.Action, handles: g.Handles, risky: g.Risky}
 }
 
-// subject returns the watched resource that a repair concerns.
+// subject returns r with the collection under which its resource is watched. An executable is watched as a file.
 func (r repair) subject() repair {
 	if r.collection == executablesCollection {
 		r.collection = "files"
@@ -77,9 +82,10 @@ func (r repair) subject() repair {
 	return r
 }
 
-// react runs the action of a handler after a correction, if it is due. The caller holds the lock of its resource.
-func (a *Agent) react(ctx context.Context, r repair) {
-	if !a.enforcer.actionDue(r) {
+// runHandlerIfDue runs the action of a handler after a correction, if it is due. The caller holds the lock of its
+// resource.
+func (a *Agent) runHandlerIfDue(ctx context.Context, r repair) {
+	if !a.enforcer.isActionDue(r) {
 		return
 	}
 
@@ -97,8 +103,9 @@ func (a *Agent) react(ctx context.Context, r repair) {
 	}
 }
 
-// runAction runs the action of a handler outside of an order, and records its outcome. The next check of its resource
-// reports a failure.
+// runAction runs a handler's action after a correction, and records the outcome in the enforcer. It skips a resource
+// that is no longer managed, and a service that is meant to be stopped. The resource's next drift check reports a
+// failure.
 func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 	action := resource.Action{Verb: r.action}
 	x, watched := a.store.get(r.subject().collection, r.id)
@@ -115,12 +122,12 @@ func (a *Agent) runAction(ctx context.Context, r repair) (err error) {
 		})
 	}
 
-	a.enforcer.restarted(r.handles, err != nil && ctx.Err() == nil) // the agent stops during its own restart
+	a.enforcer.recordRestart(r.handles, err != nil && ctx.Err() == nil) // the agent stops during its own restart
 	return err
 }
 
-// repeatFailedActions runs the actions on a resource again that have failed after a correction. The caller holds its
-// lock.
+// repeatFailedActions retries the handlers on a resource that failed after an earlier correction. The caller holds the
+// resource's lock.
 func (a *Agent) repeatFailedActions(ctx context.Context, of repair) error {
 	for _, r := range a.enforcer.failedActions(of.collection, of.id) {
 		r.trial = of.trial
@@ -132,19 +139,19 @@ func (a *Agent) repeatFailedActions(ctx context.Context, of repair) error {
 	return nil
 }
 
-// owes reports whether a correction has made a notification due, and its action has not succeeded since.
-func (e *enforcer) owes(key string) bool {
+// isNotified reports whether a correction has sent a notification whose handler has not succeeded yet.
+func (e *enforcer) isNotified(key string) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	_, ok := e.stored.Restarts[key]
 	return ok
 }
 
-// actionDue reports whether an action is to run now.
-func (e *enforcer) actionDue(r repair) bool {
+// isActionDue reports whether an action is to run now.
+func (e *enforcer) isActionDue(r repair) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.stored.Restarts[r.handles].Due && !e.paused() && !e.suspended(r.subject())
+	return e.stored.Restarts[r.handles].Due && !e.isPaused() && !e.isSuspended(r.subject())
 }
 
 // failedActions returns the actions on a watched resource that have failed after a correction.
@@ -166,7 +173,8 @@ func (e *enforcer) failedActions(collection, id string) (failed []repair) {
 	return failed
 }
 
-// addFailedActions adds to the differences of a resource that a handler has failed on it.
+// addFailedActions adds a difference to d if a handler on the resource failed after a correction and d shows no other
+// drift.
 func (e *enforcer) addFailedActions(name, id string, d *resource.Diff) {
 	if failed := e.failedActions(name, id); len(failed) > 0 && d.Empty() {
 		d.Add(collection.Differs, false,

@@ -20,7 +20,8 @@ const (
 	obstaclePollMax  = 30 * time.Second
 )
 
-// obstacle is why the correction of a resource waits. Waiting costs no attempt.
+// obstacle is a reason to postpone the correction of a resource, such as a missing mount. Waiting does not use up an
+// attempt.
 type obstacle struct {
 	reason       string
 	since, until time.Time
@@ -43,8 +44,8 @@ func (a *Agent) findObstacle(ctx context.Context, x expectation) error {
 	})
 }
 
-// postpone records the obstacle of a correction, or with nil that there is none. The longer one lasts, the less often
-// it is examined.
+// postpone records why a correction must wait, or clears the obstacle if reason is nil. The longer an obstacle lasts,
+// the less often it is examined.
 func (e *enforcer) postpone(key string, reason error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,8 +65,8 @@ func (e *enforcer) postpone(key string, reason error) {
 	e.obstacles[key] = o
 }
 
-// forgetObstacle ends the obstacle of a resource that is compliant, and has the others examined again. The caller holds
-// mu.
+// forgetObstacle removes the obstacle of a resource that is compliant again. That resource may have been what blocked
+// other corrections, so their obstacles are examined again without delay. The caller holds mu.
 func (e *enforcer) forgetObstacle(key string) {
 	delete(e.obstacles, key)
 	for other, o := range e.obstacles {
@@ -98,8 +99,8 @@ func (ex *execution) checkMounts(ctx context.Context, s step) error {
 func (a *Agent) checkMounts(ctx context.Context, x expectation, ignore func(point string) bool) error {
 	for _, point := range a.store.list(mountsCollection) {
 		mount, _ := a.store.get(mountsCollection, point)
-		if (x.Collection == mountsCollection && x.Resource == point) ||
-			!a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
+		isOwnMount := x.Collection == mountsCollection && x.Resource == point
+		if isOwnMount || !a.isMissing(ctx, mount) || (ignore != nil && ignore(point)) {
 			continue
 		}
 
@@ -119,8 +120,12 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 		return false
 	}
 
-	if (want.Mounted != nil && !*want.Mounted) ||
-		(want.Mounted == nil && (want.HasOption("noauto") || want.HasOption("x-systemd.automount"))) {
+	shouldBeMounted := !want.HasOption("noauto") && !want.HasOption("x-systemd.automount")
+	if want.Mounted != nil {
+		shouldBeMounted = *want.Mounted
+	}
+
+	if !shouldBeMounted {
 		return false
 	}
 
@@ -133,8 +138,8 @@ func (a *Agent) isMissing(ctx context.Context, mount expectation) bool {
 	return st["mounted"] == false
 }
 
-// needsMount reports whether a resource is below a mount, or is a running service of an application that has the mount
-// or something below.
+// needsMount reports whether resource x depends on a mount. A service does if it is meant to run and its application
+// has a resource at or below the mount point. Any other resource does if it writes there itself.
 func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 	point := mount.Resource
 	if aliaser, ok := a.collections.Get("directories").(resource.Aliaser); ok {
@@ -156,7 +161,7 @@ func (a *Agent) needsMount(ctx context.Context, x, mount expectation) bool {
 	})
 }
 
-// pathsOf returns where a resource writes, as described and behind links.
+// pathsOf returns the paths that a resource writes to, both as declared and with symbolic links resolved.
 func (a *Agent) pathsOf(ctx context.Context, x expectation) (names []string) {
 	var want struct{ Path, Home string }
 	_ = json.Unmarshal(x.Want, &want) // a release has none

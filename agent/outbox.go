@@ -69,7 +69,7 @@ func (o *outbox) confirm(sequences []uint64) error {
 	return nil
 }
 
-// resendOrder makes the result of an order due at once.
+// resendOrder schedules the result of a finished order to be sent again immediately, even if it was confirmed before.
 func (o *outbox) resendOrder(order string) {
 	r := o.agent.journal.Result(order)
 	if r == nil {
@@ -87,7 +87,7 @@ func (o *outbox) resendOrder(order string) {
 	wakeUp(o.wake)
 }
 
-// setProgress reports how far the running order is, once. Nil means that it has ended.
+// setProgress queues a progress report for the running order, replacing one that has not been sent. nil discards it.
 func (o *outbox) setProgress(r *wire.Result) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -95,7 +95,7 @@ func (o *outbox) setProgress(r *wire.Result) {
 	wakeUp(o.wake)
 }
 
-// fetch requests contents once. The caller repeats that until they have arrived.
+// fetch queues one request for contents. The request may be lost, so the caller repeats it until they have arrived.
 func (o *outbox) fetch(f wire.Fetch) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -134,17 +134,20 @@ func (o *outbox) takeResync() *wire.SyncRequest {
 	return r
 }
 
-// takeDue returns the messages that are due, ordered by sequence, and when the next one will be.
+// takeDue returns the journaled messages to send now, and schedules their next attempt with exponential backoff.
+// Unconfirmed messages come first, by sequence, followed by the results that resendOrder asked for. next is the time of
+// the earliest scheduled attempt, or zero if there is none.
 func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 
 	open := o.agent.journal.Outstanding()
-	kept := make(map[uint64]attempt, len(open))
+	attempts := make(map[uint64]attempt, len(open))
 	alerted := map[string]bool{}
 	o.withheld = false
 	for _, m := range open {
-		if m.Alert != nil { // one at a time, since the orchestrator ignores an alert that a later one has overtaken
+		// Send a resource's alerts one at a time, because the orchestrator ignores an alert that a later one has overtaken.
+		if m.Alert != nil {
 			key := journal.Key(m.Alert.Collection, m.Alert.Resource)
 			if alerted[key] {
 				o.withheld = true
@@ -161,15 +164,15 @@ func (o *outbox) takeDue(now time.Time) (due []journal.Message, next time.Time) 
 			at = attempt{count: at.count + 1, next: now.Add(jitter(wait))}
 		}
 
-		kept[m.Sequence()] = at
+		attempts[m.Sequence()] = at
 		if next.IsZero() || at.next.Before(next) {
 			next = at.next
 		}
 	}
 
-	o.attempts = kept
+	o.attempts = attempts
 	for _, r := range o.resend {
-		if _, waiting := kept[r.Sequence]; !waiting {
+		if _, waiting := attempts[r.Sequence]; !waiting {
 			due = append(due, journal.Message{Result: &r})
 		}
 	}
@@ -207,31 +210,15 @@ func (a *Agent) Report(ctx context.Context, l publisher) error {
 	return nil
 }
 
-// sendPending sends everything but heartbeats.
+// sendPending sends results, alerts, responses and requests for contents over one connection, until ctx ends or
+// publishing fails. Journaled messages are repeated with backoff until the orchestrator confirms them.
 func (a *Agent) sendPending(ctx context.Context, l publisher) error {
+	// The previous connection may have lost messages, so don't wait for their backoff.
 	a.outbox.resetAttempts()
+
 	for {
-		if r := a.outbox.takeResync(); r != nil {
-			if err := a.sendSyncState(ctx, l, *r); err != nil {
-				return err
-			}
-		}
-
-		if err := a.queries.sendAnswers(ctx, l); err != nil {
+		if err := a.sendUnjournaled(ctx, l); err != nil {
 			return err
-		}
-
-		progress, request := a.outbox.takeNotices()
-		if request != nil {
-			if err := a.send(ctx, l, wire.KindFetch, request); err != nil {
-				return err
-			}
-		}
-
-		if progress != nil {
-			if err := a.send(ctx, l, wire.KindResult, progress); err != nil {
-				return err
-			}
 		}
 
 		due, next := a.outbox.takeDue(time.Now())
@@ -243,23 +230,60 @@ func (a *Agent) sendPending(ctx context.Context, l publisher) error {
 		}
 
 		if len(due) > 0 {
-			continue // there may be new ones
+			continue // more may have become due while these were sent
 		}
 
-		if next.IsZero() {
-			next = time.Now().Add(resendMax)
-		}
-
-		timer := time.NewTimer(time.Until(next))
-		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return ctx.Err()
-		case <-a.outbox.wake:
-			timer.Stop()
-		case <-timer.C:
+		if err := a.outbox.waitUntil(ctx, next); err != nil {
+			return err
 		}
 	}
+}
+
+// sendUnjournaled sends the waiting messages that get no receipt: the sync state, responses to queries, the request for
+// contents, and the progress of the running order.
+func (a *Agent) sendUnjournaled(ctx context.Context, l publisher) error {
+	if r := a.outbox.takeResync(); r != nil {
+		if err := a.sendSyncState(ctx, l, *r); err != nil {
+			return err
+		}
+	}
+
+	if err := a.queries.sendAnswers(ctx, l); err != nil {
+		return err
+	}
+
+	progress, request := a.outbox.takeNotices()
+	if request != nil {
+		if err := a.send(ctx, l, wire.KindFetch, request); err != nil {
+			return err
+		}
+	}
+
+	if progress != nil {
+		return a.send(ctx, l, wire.KindResult, progress)
+	}
+
+	return nil
+}
+
+// waitUntil blocks until next, or until there is something new to send. A zero next waits for resendMax. It returns an
+// error if ctx ends.
+func (o *outbox) waitUntil(ctx context.Context, next time.Time) error {
+	if next.IsZero() {
+		next = time.Now().Add(resendMax)
+	}
+
+	timer := time.NewTimer(time.Until(next))
+	defer timer.Stop()
+
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-o.wake:
+	case <-timer.C:
+	}
+
+	return nil
 }
 
 // sendSyncState sends which orders the agent has accepted and finished.
@@ -296,8 +320,11 @@ func (a *Agent) send(ctx context.Context, l publisher, kind wire.Kind, body any)
 	return nil
 }
 
-// sendHeartbeats sends a heartbeat at once and then at regular intervals.
+// sendHeartbeats sends a heartbeat immediately and then at regular intervals, until ctx ends or publishing fails. A
+// change of the pause or of the keys brings the next heartbeat forward. If ctx is canceled without a cause, as in an
+// orderly stop, a last heartbeat announces that the agent is leaving.
 func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
+	// A random first interval spreads the heartbeats of agents that connect together.
 	timer := time.NewTimer(rand.N(a.heartbeat))
 	defer timer.Stop()
 
@@ -323,7 +350,7 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-a.enforcer.pauseChanged:
-			timer.Reset(min(time.Second, a.heartbeat)) // not at once, since the rate of heartbeats is limited
+			timer.Reset(min(time.Second, a.heartbeat)) // not immediately, because heartbeats are rate limited
 		case <-a.keys.changed:
 			timer.Reset(min(time.Second, a.heartbeat))
 		case <-timer.C:
@@ -335,6 +362,8 @@ func (a *Agent) sendHeartbeats(ctx context.Context, l publisher) error {
 	}
 }
 
+// sendPresence publishes one heartbeat with the agent's current status. Heartbeats are signed but not encrypted.
+// connected is the time at which this connection was made, and identifies it. bye announces that the agent is stopping.
 func (a *Agent) sendPresence(ctx context.Context, l publisher, connected time.Time, bye bool) error {
 	p := wire.Presence{
 		Agent:     a.identity.Agent,

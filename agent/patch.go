@@ -62,8 +62,8 @@ func (a *Agent) declaredPackages() map[string]json.RawMessage {
 	return declared
 }
 
-// missedReboot reports whether an order with a reboot is so old that the orchestrator may have gone on to the next
-// hosts.
+// missedReboot reports whether the order contains a reboot and is older than that reboot's timeout. The orchestrator
+// may have moved on to the next hosts by then, so rebooting now could take too many of them down together.
 func (ex *execution) missedReboot() bool {
 	return slices.ContainsFunc(ex.steps, func(s step) bool {
 		if s.Verb != patch.VerbReboot {
@@ -75,8 +75,9 @@ func (ex *execution) missedReboot() bool {
 	})
 }
 
-// patchOutcome runs a step that installs updates, restarts stale services or reboots.
-func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+// runPatchStep runs a step that installs package updates, reboots the machine, or restarts the services that still run
+// replaced code. Failures go into r, and errors are as for dispatchStep.
+func (ex *execution) runPatchStep(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	switch {
 	case ex.a.patcher == nil:
 		fail(r, errors.New(
@@ -106,7 +107,12 @@ func (ex *execution) patchOutcome(ctx context.Context, s step, begun *journal.Be
 	return nil
 }
 
-// installUpdates is repeated after a crash. The note then has the versions from before the first attempt.
+// installUpdates upgrades the packages that a step lists, and reports their old and new versions and any need for a
+// reboot as the step's output.
+//
+// After a crash (begun is non-nil), the step is repeated. Some packages may be upgraded already by then, so their old
+// versions are taken from the note that the first attempt journaled. Failures go into r, and errors are as for
+// dispatchStep.
 func (ex *execution) installUpdates(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	wanted, err := patch.ParseUpgrades(s.Args)
 	if err != nil {
@@ -179,7 +185,11 @@ type rebootNote struct {
 	Why    string        `json:"why,omitempty"`
 }
 
-// reboot asks for a reboot once. The agent that runs in another boot ends the step.
+// reboot runs a step that reboots the machine. The first attempt journals the current boot id, requests the reboot, and
+// waits to be stopped. After the reboot, the step runs again with begun set, sees a different boot id, and succeeds.
+//
+// The reboot is requested only once. If the boot id is still the same at the timeout, the step fails. Failures go into
+// r, and errors are as for dispatchStep.
 func (ex *execution) reboot(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
 	a := ex.a
 	args, err := patch.ParseReboot(s.Args)

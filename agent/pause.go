@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// localPause is the format of pauseFile: a maintenance window that somebody began on the machine.
+// localPause is the format of pauseFile: a pause of drift correction that somebody started on the machine itself.
 type localPause struct {
 	Begun  journal.Seen  `json:"begun"` // with the machine's time
 	Length time.Duration `json:"length"`
@@ -20,17 +20,18 @@ type localPause struct {
 	Reason string        `json:"reason,omitempty"`
 }
 
-// Pause keeps the agent of a state directory from beginning corrections for a time. The agent may be running.
+// Pause stops the agent with the state directory dir from starting corrections for the given length of time. The agent
+// may be running.
 func Pause(dir string, length time.Duration, by, reason string) error {
 	boot, since := bootTime()
 	begun := journal.Seen{Time: time.Now(), Boot: boot, Since: since}
 	return writeJSON(dir, pauseFile, localPause{Begun: begun, Length: length, By: by, Reason: reason})
 }
 
-// Resume ends what Pause began.
+// Resume ends a pause that Pause started.
 func Resume(dir string) error { return os.RemoveAll(filepath.Join(dir, pauseFile)) }
 
-// LocalPause describes the pause that Pause began. It returns "" if there is none.
+// LocalPause describes the current pause that Pause started, or returns "" if there is none.
 func LocalPause(dir string) string { return describeLocalPause(dir, bootTime) }
 
 func bootTime() (id string, since time.Duration) { return sys.BootID(), sys.SinceBoot() }

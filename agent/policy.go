@@ -16,12 +16,12 @@ import (
 const (
 	// policyTimeout is how long corrections wait for the current policy after the agent has started or connected.
 	policyTimeout = 15 * time.Second
-	// orderDelay is how long they wait after a pause or with new rules: orders that have waited may change the
-	// description.
+	// orderDelay is how long corrections wait after a pause ends or the rules change, because orders that were held back
+	// may change the desired state.
 	orderDelay = 2 * time.Second
 )
 
-// handlePolicy follows a policy.
+// handlePolicy adopts a policy: the orchestrator's rules for correcting drift, with any pause and exemptions.
 func (a *Agent) handlePolicy(p wire.Policy) {
 	if p.Agent != a.identity.Agent || p.Epoch < a.journal.Fence().Epoch {
 		a.log.Warn("dropped a policy for another agent or of an earlier epoch", "for", p.Agent, "epoch", p.Epoch)
@@ -39,8 +39,9 @@ func (a *Agent) handlePolicy(p wire.Policy) {
 	wakeUp(a.wake)
 }
 
-// accept replaces the policy unless p is older. It returns the resources whose attempts it has reset because their
-// rules changed.
+// accept replaces and stores the policy, unless p is older than the current one. A policy without rules keeps the
+// current rules, and is ignored unless it has their digest. accept returns the keys of the resources whose attempts
+// were reset because their rule changed.
 func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -51,6 +52,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 		return nil
 	}
 
+	// Only a policy sent for this connection is known to be current. Others may have waited in a queue.
 	if !p.Connected.IsZero() && p.Connected.Equal(e.connected) {
 		e.awaiting = time.Time{}
 	}
@@ -64,7 +66,7 @@ func (e *enforcer) accept(p wire.Policy) (rearmed []string) {
 	}
 
 	if err := errors.Join(writeJSON(e.a.stateDir, policyFile, p), e.save()); err != nil {
-		// The previous policy may lack a pause.
+		// Delete the previous policy, or the agent could ignore a new pause after a restart.
 		err = errors.Join(err, os.RemoveAll(filepath.Join(e.a.stateDir, policyFile)))
 		e.a.log.Error("could not store the policy; after a restart nothing is corrected until it is sent again", "error", err)
 	}
@@ -129,7 +131,7 @@ func (e *enforcer) awaitPolicy(connected time.Time) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	// connections that keep breaking must not delay them for ever
+	// A connection that keeps breaking must not delay corrections forever.
 	if e.connected.IsZero() || time.Since(e.awaiting) > 2*policyTimeout {
 		e.awaiting = time.Now()
 	}
@@ -137,16 +139,17 @@ func (e *enforcer) awaitPolicy(connected time.Time) {
 	e.connected = connected
 }
 
-// paused reports whether the host is in a maintenance window, or may be. The caller holds mu.
-func (e *enforcer) paused() bool {
+// isPaused reports whether corrections must wait, because the host is paused in the policy or locally, or because the
+// current policy has not arrived yet. The caller holds mu.
+func (e *enforcer) isPaused() bool {
 	until := e.policy.Rules.PausedUntil.Add(orderDelay)
 	return time.Since(e.awaiting) < policyTimeout ||
 		(e.a.clock.now().Before(until) && e.estimate.now().Before(until)) ||
 		describeLocalPause(e.a.stateDir, e.a.clock.boot) != ""
 }
 
-// suspended reports whether the policy exempts a resource for now. The caller holds mu.
-func (e *enforcer) suspended(r repair) bool {
+// isSuspended reports whether the policy exempts a resource for now. The caller holds mu.
+func (e *enforcer) isSuspended(r repair) bool {
 	return slices.ContainsFunc(e.policy.Rules.Suspended, func(s wire.Suspension) bool {
 		return s.Collection == r.collection && s.Resource == r.id && (s.Until.IsZero() || e.a.clock.now().Before(s.Until))
 	})

@@ -15,8 +15,11 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// predictApply compares the attributes of a step with the machine. An error of the check is not predicted for the step:
-// an earlier step may bring what is missing. written has the paths that earlier steps apply.
+// predictApply compares a step's desired state with the machine for a dry run, and describes the effect. written has
+// the paths that earlier steps apply.
+//
+// If the check fails, the effect is "unknown" instead of a failure, because an earlier step may provide what is
+// missing. The plan is empty for a resource that currently has secret attributes.
 func (a *Agent) predictApply(
 	ctx context.Context, c resource.Collection, s wire.Step, written map[string]bool,
 ) resource.Plan {
@@ -27,7 +30,7 @@ func (a *Agent) predictApply(
 	defer unlock()
 
 	_, applied := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
-	if len(applied.Attributes) > 0 { // the response would tell whether a guess is right
+	if len(applied.Attributes) > 0 { // the response would reveal whether a guessed secret is right
 		return resource.Plan{}
 	}
 
@@ -59,8 +62,8 @@ func (a *Agent) predictApply(
 	return resource.Plan{Effect: "changed", Detail: strings.Join(changes, ", ")}
 }
 
-// hasNewCheck reports whether a step applies a command whose check the machine does not run yet in this way. A dry run
-// is not audited, so it must not run it.
+// hasNewCheck reports whether a step applies a command whose check is new, has changed, or involves secrets. A dry run
+// is not audited, so it must not run such a check.
 func (a *Agent) hasNewCheck(s wire.Step) bool {
 	if s.Collection != collection.Commands || s.Verb != wire.VerbApply {
 		return false
@@ -79,7 +82,8 @@ func (a *Agent) hasNewCheck(s wire.Step) bool {
 	return is.Check != "" && (len(secrets.Attributes) > 0 || !reflect.DeepEqual(old, is))
 }
 
-// briefValue leaves a long value out. The orchestrator could not mask a secret that was cut.
+// briefValue returns a value as a string, or only its size if it is long. It never truncates, because the orchestrator
+// could not mask part of a secret.
 func briefValue(value []byte) string {
 	if len(value) > 200 {
 		return fmt.Sprintf("(%d bytes)", len(value))

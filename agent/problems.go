@@ -9,15 +9,16 @@ import (
 // problemLifetime is longer than the delay before any failed write is repeated.
 const problemLifetime = resendMax + time.Minute
 
-// Purposes of writes to the state directory. That of an alert is the key of its resource.
+// Purposes of writes to the state directory. An alert uses the key of its resource as the purpose.
 const (
 	writeOrder    = "order"
 	writeContents = "contents"
 	writeProgress = "progress"
 )
 
-// problems holds the failing writes to the state directory, by purpose: a nearly full disk takes some and refuses
-// others. Heartbeats report them, since all other reports need the journal. The zero value is ready for concurrent use.
+// problems tracks failing writes to the state directory. Heartbeats report them, because all other reports need the
+// journal. Writes are tracked by purpose, because a nearly full disk accepts some and refuses others. The zero value is
+// ready for concurrent use.
 type problems struct {
 	mu     sync.Mutex
 	failed map[string]time.Time

@@ -30,12 +30,12 @@ type queries struct {
 	backlog chan wire.Query
 
 	mu      sync.Mutex
-	active  map[string]bool // ids that are queued or being answered
-	answers []*answer       // waiting to be sent
+	active  map[string]bool   // ids that are queued or being answered
+	answers []*queuedResponse // waiting to be sent
 }
 
-// answer is a response waiting to be sent.
-type answer struct {
+// queuedResponse is a response waiting to be sent.
+type queuedResponse struct {
 	query    wire.Query
 	envelope []byte
 	done     chan struct{} // closed once it was sent or has expired
@@ -129,7 +129,7 @@ func (s *queries) remove(id string) {
 
 // reply queues a response. The returned channel is closed once it was sent or dropped.
 func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
-	out := &answer{query: q, done: make(chan struct{})}
+	out := &queuedResponse{query: q, done: make(chan struct{})}
 	sealed, err := wire.SealAnswer(q, a)
 	if err == nil {
 		out.envelope, err = s.agent.keys.seal(wire.KindAnswer, sealed)
@@ -150,7 +150,8 @@ func (s *queries) reply(q wire.Query, a wire.Answer) (done <-chan struct{}) {
 	return out.done
 }
 
-// sendAnswers sends the waiting responses. One that fails is kept for the next connection until it expires.
+// sendAnswers publishes the waiting responses in order, and drops those whose query has expired. If publishing fails,
+// the response stays in the queue for the next connection.
 func (s *queries) sendAnswers(ctx context.Context, l publisher) error {
 	for {
 		s.mu.Lock()
@@ -203,6 +204,8 @@ func (a *Agent) answer(ctx context.Context, q wire.Question, limit time.Duration
 	}
 }
 
+// answerFile responds to a query with q.Limit bytes at most of the file q.Name, starting at q.Offset. limit is the
+// timeout. Errors become refusals in the response.
 func (a *Agent) answerFile(ctx context.Context, q wire.Question, limit time.Duration) wire.Answer {
 	c, err := a.collection("files")
 	if err != nil {
@@ -256,8 +259,8 @@ func (a *Agent) answerSensor(ctx context.Context, q wire.Question, limit time.Du
 	return wire.Answer{Value: text}
 }
 
-// readSensor reads a sensor of the machine (collection hosts) or the state of a resource (any other
-// collection).
+// readSensor returns a measurement of the machine if kind is "hosts", and otherwise the current state of a resource,
+// with its secrets masked. It returns errResourceBusy if ctx ends while it waits for the resource's lock.
 func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Duration) (any, error) {
 	want := a.store.want(kind, name)
 	if kind == hostCollection && (want == nil || sensors()[name] != nil) { // else it is an entry of /etc/hosts
@@ -278,15 +281,16 @@ func (a *Agent) readSensor(ctx context.Context, kind, name string, limit time.Du
 	call := caller{log: a.log, c: c, limit: limit}
 	found, err := call.read(ctx, name)
 	stated, secrets := collection.CutSecrets(want)
-	if err == nil && want != nil && collection.Has(kind) && len(found) == 1 && found["present"] == true {
+	showsOnlyPresence := len(found) == 1 && found["present"] == true
+	if err == nil && want != nil && collection.Has(kind) && showsOnlyPresence {
 		found, err = call.readByCheck(ctx, name, stated)
 	}
 
 	return secrets.MaskState(found), secrets.MaskError(err)
 }
 
-// readByCheck returns the stated attributes with their observed values. Collections that edit any file do not reveal
-// its lines in Read.
+// readByCheck returns the observed values of the attributes in want. It is for collections that can edit any file,
+// whose Read does not reveal the file's lines.
 func (k caller) readByCheck(ctx context.Context, id string, want json.RawMessage) (resource.State, error) {
 	d, err := k.check(ctx, id, want)
 	found, _ := collection.ParseObject(want) // the check has decoded it

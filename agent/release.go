@@ -15,11 +15,12 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// maxReleaseTexts limits the releases of an order that fail without ending it, and those that report why their resource
-// stays.
+// maxReleaseTexts limits how many releases of an order may fail before the rest is skipped, and how many may explain
+// why their resource stays.
 const maxReleaseTexts = 50
 
-// guard calls collections with a timeout, and turns a panic into an error.
+// guard calls f, which may use several collections, with the step timeout. A panic in f is logged and otherwise
+// ignored.
 func (ex *execution) guard(ctx context.Context, f func(ctx context.Context)) {
 	// A panic is logged.
 	_ = caller{log: ex.a.log, limit: ex.a.stepTimeout}.guard(ctx, "record", func(ctx context.Context) error {
@@ -37,7 +38,8 @@ func (ex *execution) newChange() *ownership.Change {
 	return ex.a.ledger.Change(ex.a.collections, ex.a.store.want, ex.order.ID, steps)
 }
 
-// recordOriginals records the resources that the order is the first to manage. They are on disk before a step begins.
+// recordOriginals records the current state of the resources that this order is the first to manage, so that an
+// uninstall can restore it. The records reach the disk before any step begins.
 func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 	journaled := -1
 	if p.Begun != nil {
@@ -52,13 +54,14 @@ func (ex *execution) recordOriginals(ctx context.Context, p journal.Progress) {
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.Begin(ctx, journaled) })
 }
 
-// saveOriginals brings the records up to date when all steps have ended, and puts back what has no successor.
+// saveOriginals updates the records of original states after the last step. If a resource was released to make room for
+// a replacement that then failed, it applies that resource again.
 func (ex *execution) saveOriginals(ctx context.Context) error {
-	releases := ex.markPutBack()
+	releases := ex.markFailedReplacements()
 
-	// first, while a failed successor is as it was recorded
+	// This must come before restoreReplaced, while a failed replacement still looks the way it was recorded.
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.End(ctx, ex.results) })
-	ex.putBack(ctx, releases)
+	ex.restoreReplaced(ctx, releases)
 	if err := ex.endReleases(ctx); err != nil {
 		return err
 	}
@@ -74,8 +77,9 @@ func (ex *execution) saveOriginals(ctx context.Context) error {
 	return nil
 }
 
-// endsOrder reports whether the steps after a result are skipped. A resource that cannot be restored does not keep the
-// others from it.
+// endsOrder reports whether the steps after this result must be skipped. Most failures end the order. A failed release
+// does not, because one resource that cannot be restored must not block the rest of an uninstall. It counts failures,
+// so call it once per result.
 func (ex *execution) endsOrder(r wire.StepResult) bool {
 	if r.Status != wire.StatusError || ex.steps == nil || ex.expired {
 		return r.Status != wire.StatusOK
@@ -90,10 +94,13 @@ func (ex *execution) endsOrder(r wire.StepResult) bool {
 	return s.Verb != wire.VerbRelease || s.Action == wire.ActionStop || ex.failures >= maxReleaseTexts
 }
 
-// release puts back what the agent found. It restarts a service that keeps running if its files changed. After a crash
-// the step is planned again.
+// release stops managing a resource, and restores the state in which the agent first found it. If the resource is a
+// service that keeps running and its files have changed, release restarts it.
+//
+// After a crash (begun is non-nil), the release is planned again from the machine's current state. Failures go into r,
+// and errors are as for dispatchStep.
 func (ex *execution) release(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
-	if err := ex.checkMounts(ctx, s); err != nil { // what is on the mount would stay there
+	if err := ex.checkMounts(ctx, s); err != nil { // files on the missing mount would be left behind
 		fail(r, err)
 		return nil
 	}
@@ -160,76 +167,124 @@ func (a *Agent) answerPreview(ctx context.Context, q wire.Question, limit time.D
 	return wire.Answer{Part: part}
 }
 
+// predict returns what each step of a dry run would do to this machine, without changing anything. A step that would
+// fail has the error in its prediction. The returned error is from ctx.
 func (a *Agent) predict(ctx context.Context, steps []wire.Step) ([]wire.Prediction, error) {
-	list := make([]*wire.Step, len(steps))
+	pointers := make([]*wire.Step, len(steps))
 	for i := range steps {
-		list[i] = &steps[i]
+		pointers[i] = &steps[i]
 	}
 
-	change := a.ledger.Change(a.collections, a.store.want, "", list)
-	out := make([]wire.Prediction, len(steps))
-	changes := map[int]bool{}
+	p := &predictor{
+		agent:   a,
+		change:  a.ledger.Change(a.collections, a.store.want, "", pointers),
+		changes: map[int]bool{},
+		written: map[string]bool{},
+		vacated: map[string]bool{},
+	}
 
-	// paths, by earlier steps
-	written := map[string]bool{}
-	vacated := map[string]bool{}
-	for i, s := range steps {
-		var p resource.Plan
-		c, err := a.collection(s.Collection)
-		isEntry := err == nil && s.Verb == wire.VerbApply && collection.Has(s.Collection)
-		if a.hasNewCheck(s) {
-			out[i] = wire.Prediction{
-				Effect: "unknown",
-				Detail: "not checked: a dry run runs no check that is new or reads secrets",
-			}
-
+	predictions := make([]wire.Prediction, len(steps))
+	for num, s := range steps {
+		if prediction, ok := p.predictWithoutCheck(s); ok {
+			predictions[num] = prediction
 			continue
 		}
 
-		if isEntry && len(s.Want) == 0 { // it has secrets, or could not be rendered
-			continue
-		}
-
-		if isEntry && vacated[s.Resource] && change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent {
-			out[i].Effect = "created"
-			continue
-		}
-
-		if isEntry {
-			s.Want = withoutValidator(s)
-		}
-
-		if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
-			err = resource.Preview(change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want)
-		} else if err == nil && s.Verb == wire.VerbRelease {
-			p, err = change.Release(ctx, i)
-		}
-
-		if isEntry && err == nil {
-			p = a.predictApply(ctx, c, s, written)
-		}
-
-		if path.IsAbs(s.Resource) {
-			written[s.Resource] = s.Verb == wire.VerbApply
-			vacated[s.Resource] = p.Effect.Gone()
-		}
-
-		_, secrets := collection.CutSecrets(a.store.want(s.Collection, s.Resource))
-		p.Detail = secrets.MaskText(p.Detail)
-		err = secrets.MaskError(err)
-		switch {
-		case ctx.Err() != nil:
+		plan, err := p.plan(ctx, num, s)
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
-		case err != nil:
-			out[i].Error = fmt.Sprintf("%.1000s", err)
-			continue
-		case p.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return changes[n] }):
-			p.Detail = strings.TrimPrefix(p.Detail+"; restarted, since its files change", "; ")
 		}
 
-		out[i] = wire.Prediction{Effect: string(p.Effect), Detail: p.Detail}
-		changes[i] = p.Do != nil
+		predictions[num] = p.record(num, s, plan, err)
 	}
 
-	return out, nil
+	return predictions, nil
+}
+
+// predictor predicts the steps of a dry run in order. The machine does not show the effects of earlier steps, so the
+// predictor tracks them.
+type predictor struct {
+	agent   *Agent
+	change  *ownership.Change
+	changes map[int]bool    // steps whose plan has work to do
+	written map[string]bool // paths that earlier steps apply
+	vacated map[string]bool // paths that earlier steps remove
+}
+
+// appliesEntry reports whether a step applies an entry: a resource of a type that package collection defines, or of a
+// plugin. The collection must be available on this machine.
+func (p *predictor) appliesEntry(s wire.Step) bool {
+	return s.Verb == wire.VerbApply && collection.Has(s.Collection) && p.agent.collections.Get(s.Collection) != nil
+}
+
+// predictWithoutCheck handles the steps that must not or cannot be compared with the machine. ok is false for all other
+// steps.
+func (p *predictor) predictWithoutCheck(s wire.Step) (prediction wire.Prediction, ok bool) {
+	switch {
+	case p.agent.hasNewCheck(s):
+		return wire.Prediction{
+			Effect: "unknown",
+			Detail: "not checked: a dry run runs no check that is new or reads secrets",
+		}, true
+	case !p.appliesEntry(s):
+		return wire.Prediction{}, false
+	case len(s.Want) == 0: // the desired state has secrets, or could not be rendered
+		return wire.Prediction{}, true
+	case p.vacated[s.Resource] && p.change.Wanted(s.Collection, s.Resource, "ensure") != resource.Absent:
+		return wire.Prediction{Effect: "created"}, true
+	}
+
+	return wire.Prediction{}, false
+}
+
+// plan asks a step's collection what the step would do. The plan is empty if the agent predicts nothing for such a
+// step.
+func (p *predictor) plan(ctx context.Context, num int, s wire.Step) (resource.Plan, error) {
+	c, err := p.agent.collection(s.Collection)
+	if err != nil {
+		return resource.Plan{}, err
+	}
+
+	if s.Verb == wire.VerbRelease {
+		return p.change.Release(ctx, num)
+	}
+
+	isEntry := p.appliesEntry(s)
+	if isEntry {
+		s.Want = withoutValidator(s)
+	}
+
+	if previewer, ok := c.(resource.Previewer); ok && s.Verb == wire.VerbApply {
+		if err := resource.Preview(p.change.WithPeers(ctx, s.Collection), previewer, s.Resource, s.Want); err != nil {
+			return resource.Plan{}, err
+		}
+	}
+
+	if !isEntry {
+		return resource.Plan{}, nil
+	}
+
+	return p.agent.predictApply(ctx, c, s, p.written), nil
+}
+
+// record notes the effect of a step for the later ones, and converts its plan or planning error to a prediction with
+// the secrets masked.
+func (p *predictor) record(num int, s wire.Step, plan resource.Plan, err error) wire.Prediction {
+	if path.IsAbs(s.Resource) {
+		p.written[s.Resource] = s.Verb == wire.VerbApply
+		p.vacated[s.Resource] = plan.Effect.Gone()
+	}
+
+	_, secrets := collection.CutSecrets(p.agent.store.want(s.Collection, s.Resource))
+	if err != nil {
+		return wire.Prediction{Error: fmt.Sprintf("%.1000s", secrets.MaskError(err))}
+	}
+
+	detail := secrets.MaskText(plan.Detail)
+	if plan.Running && slices.ContainsFunc(s.Restart, func(n int) bool { return p.changes[n] }) {
+		detail = strings.TrimPrefix(detail+"; restarted, since its files change", "; ")
+	}
+
+	p.changes[num] = plan.Do != nil
+	return wire.Prediction{Effect: string(plan.Effect), Detail: detail}
 }

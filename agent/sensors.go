@@ -31,7 +31,7 @@ func sensors() map[string]func(ctx context.Context) (any, error) {
 		"memtotal":     func(context.Context) (any, error) { return memory("MemTotal") },
 		"memavailable": func(context.Context) (any, error) { return memory("MemAvailable") },
 		"ip":           func(context.Context) (any, error) { return addresses(net.Interfaces), nil },
-		"macaddress":   func(context.Context) (any, error) { return hardware(net.Interfaces) },
+		"macaddress":   func(context.Context) (any, error) { return hardwareAddresses(net.Interfaces) },
 		"platform": func(context.Context) (any, error) {
 			f := Facts("")
 			return []string{f["os"], f["osVersion"]}, nil
@@ -88,8 +88,8 @@ func memory(name string) (uint64, error) {
 	return 0, fmt.Errorf("/proc/meminfo has no %s", name)
 }
 
-// hardware returns the hardware addresses of the network interfaces.
-func hardware(interfaces func() ([]net.Interface, error)) (map[string]string, error) {
+// hardwareAddresses returns the hardware addresses of the network interfaces.
+func hardwareAddresses(interfaces func() ([]net.Interface, error)) (map[string]string, error) {
 	list, err := interfaces()
 	if err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func cpuLoad(ctx context.Context) (any, error) {
 	return 100 * float64(busyLater-busy) / float64(allLater-all), nil
 }
 
-// cpuTicks reads the first line of /proc/stat.
+// cpuTicks returns the busy time and the total time of all processors, in clock ticks, from /proc/stat.
 func cpuTicks() (busy, all int64, err error) {
 	data, err := os.ReadFile("/proc/stat")
 	if err != nil {

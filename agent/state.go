@@ -47,7 +47,8 @@ type Identity struct {
 	Epoch        uint64                `json:"epoch"`
 	Token        string                `json:"token,omitempty"`    // id of the enrollment token that was used
 	PinnedCA     bool                  `json:"pinnedCA,omitempty"` // ca.pem alone verifies the bus
-	Bus          []string              `json:"bus,omitempty"`      // addresses at the enrollment, for a diagnosis without a configuration
+	// Bus has the addresses of the bus at the time of enrollment, so that Diagnose works without a configuration.
+	Bus []string `json:"bus,omitempty"`
 }
 
 // keys has the agent's signing keys. They never leave the machine.
@@ -119,8 +120,8 @@ func takeLock(f *os.File, timeout time.Duration) error {
 	}
 }
 
-// OpenState opens and locks the state directory. It creates the directory and the agent's keys if they do not
-// exist.
+// OpenState opens the state directory, locks it against other agents, and loads the keys and the identity. It creates
+// the directory and the keys if they do not exist. The error wraps ErrInUse if another agent holds the lock.
 func OpenState(dir string) (*State, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("the state directory cannot be created; name another with --state: %w", err)
@@ -163,10 +164,12 @@ func OpenState(dir string) (*State, error) {
 	return s, nil
 }
 
-// clearFormerIdentity deletes the keys and the journal if the identity is gone, so that the machine enrolls as a
-// new agent. With its old keys, the orchestrator would number its orders from 1, below the journal's fence;
-// with the old keys and no journal, an old order could run again. The journal is deleted last, since its
-// existence shows that there is something to delete.
+// clearFormerIdentity deletes the keys, the journal and related files if the identity file is gone, so that the machine
+// enrolls as a new agent.
+//
+// They must go together. With the old journal, the new host's orders, which are numbered from 1, would be below the
+// fence. With the old keys and no journal, an old order could run again. The journal is deleted last, because its
+// existence shows that the cleanup is unfinished.
 func clearFormerIdentity(dir string) error {
 	journalFile := filepath.Join(dir, journal.FileName)
 	if _, err := os.Lstat(filepath.Join(dir, identityFile)); !errors.Is(err, fs.ErrNotExist) {

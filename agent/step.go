@@ -16,76 +16,100 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// stepNote is journaled before an apply, since it cannot be observed afterwards.
+// stepNote is journaled before a resource is changed. It holds what a repetition after a crash needs to know but can no
+// longer observe.
 type stepNote struct {
 	Changes    bool `json:"changes,omitempty"`    // the resource differed from what is wanted
 	Running    bool `json:"running,omitempty"`    // the service was running
 	Restarting bool `json:"restarting,omitempty"` // the restart has started
 }
 
-// apply makes a resource as wanted, unless it is already. It then restarts a service if something that it depends on
-// changed. After a crash the whole step is repeated; the note says what the first attempt may have changed.
+// apply brings a resource to its desired state, unless it is already there. If the resource is a running service whose
+// files have changed, apply then restarts it.
+//
+// Applying is idempotent, so a step that was interrupted (begun is non-nil) is repeated. Failures go into r, and errors
+// are as for dispatchStep.
 func (ex *execution) apply(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
+	_, restartFailed := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
+	needsRestart := restartFailed || ex.dependencyChanged(s) ||
+		ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
+
 	var note stepNote
-	_, stale := ex.a.enforcer.failedRestart(s.Collection, s.Resource)
-	restart := stale || ex.dependencyChanged(s) || ex.a.journal.RestartDue(journal.Key(s.Collection, s.Resource))
-	if begun != nil {
-		if err := json.Unmarshal(begun.Note, &note); err != nil {
-			note = stepNote{Changes: true}
-		}
-	} else {
-		if ex.owned.Records(s.num) {
-			if err := call.guard(ctx, "record", func(ctx context.Context) error {
-				return ex.owned.Reach(ctx, s.num)
-			}); err != nil {
-				fail(r, err)
-				return nil
-			}
-		}
-
-		d, err := call.check(ctx, s.Resource, s.Want)
-		if err == nil && d.Empty() && !restart {
-			if err := call.claim(ctx, s.Resource, s.Want); err != nil {
-				fail(r, err)
-			}
-
+	if begun == nil {
+		var hasWork bool
+		note, hasWork = ex.prepareApply(ctx, call, s, needsRestart, r)
+		if !hasWork {
 			return nil
 		}
 
-		if err := ex.checkMounts(ctx, s); err != nil {
-			fail(r, err)
-			return nil
-		}
-
-		note.Changes = err != nil || !d.Empty()
-		if restart || len(s.Restart) > 0 {
-			st, err := call.read(ctx, s.Resource)
-			note.Running = err == nil && st["running"] == true
-		}
-
-		ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })
 		if err := ex.begin(ctx, s, note); err != nil {
 			return err
 		}
+	} else if json.Unmarshal(begun.Note, &note) != nil {
+		note = stepNote{Changes: true}
 	}
 
-	d, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
+	diff, err := call.apply(ex.owned.WithPeers(ctx, s.Collection), s.Resource, s.Want)
 	ex.guard(ctx, func(ctx context.Context) { ex.owned.AfterApply(ctx, s.num) })
-	r.Changed = !d.Empty() || (begun != nil && note.Changes)
+
+	// The interrupted attempt may have done all the work, and left no difference for this one.
+	r.Changed = !diff.Empty() || (begun != nil && note.Changes)
 	if err != nil {
-		_, replaced := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource)) // the machine still has them
-		fail(r, replaced.MaskError(err))
+		// The machine still has the previous secrets, so the error may quote them.
+		_, oldSecrets := collection.CutSecrets(ex.a.store.want(s.Collection, s.Resource))
+		fail(r, oldSecrets.MaskError(err))
 		return nil
 	}
 
-	if !restart || !note.Running || !wantsRunning(s.Want) {
+	// A service that this step has just started has already read the new files.
+	if !needsRestart || !note.Running || !wantsRunning(s.Want) {
 		return nil
 	}
 
 	return ex.restart(ctx, call, s, begun, note, r)
 }
 
-// wantsRunning returns false only for a service that is wanted stopped.
+// prepareApply examines a resource before the first attempt to apply it, and returns the note to journal. hasWork is
+// false if the step is already over: the resource needs neither a change nor a restart, or the step has failed and r
+// says why.
+func (ex *execution) prepareApply(
+	ctx context.Context, call caller, s step, needsRestart bool, r *wire.StepResult,
+) (note stepNote, hasWork bool) {
+	// Earlier steps may have changed the resource, so refresh the record of its original state.
+	if ex.owned.Records(s.num) {
+		err := call.guard(ctx, "record", func(ctx context.Context) error { return ex.owned.Reach(ctx, s.num) })
+		if err != nil {
+			fail(r, err)
+			return note, false
+		}
+	}
+
+	// A check that fails does not fail the step. The apply is attempted anyway, and reports its own error.
+	diff, err := call.check(ctx, s.Resource, s.Want)
+	note.Changes = err != nil || !diff.Empty()
+	if !note.Changes && !needsRestart {
+		if err := call.claim(ctx, s.Resource, s.Want); err != nil {
+			fail(r, err)
+		}
+
+		return note, false
+	}
+
+	if err := ex.checkMounts(ctx, s); err != nil {
+		fail(r, err)
+		return note, false
+	}
+
+	if needsRestart || len(s.Restart) > 0 {
+		state, err := call.read(ctx, s.Resource)
+		note.Running = err == nil && state["running"] == true
+	}
+
+	ex.guard(ctx, func(ctx context.Context) { ex.owned.BeforeApply(ctx, s.num) })
+	return note, true
+}
+
+// wantsRunning reports whether a desired state lets a service run. It is false only for "running": false.
 func wantsRunning(want json.RawMessage) bool {
 	var w struct {
 		Running *bool `json:"running"`
@@ -93,8 +117,9 @@ func wantsRunning(want json.RawMessage) bool {
 	return json.Unmarshal(want, &w) != nil || w.Running == nil || *w.Running
 }
 
-// restart restarts a service. If the agent died during the restart and its effect cannot be observed, the
-// service is restarted again: that does no harm, whereas running with old settings does.
+// restart restarts the service of a step, after journaling that it is about to. If the agent died during an earlier
+// restart and the collection cannot confirm that it happened, the service is restarted again: a second restart is
+// harmless, but running with old settings is not. Failures go into r, and errors are as for dispatchStep.
 func (ex *execution) restart(
 	ctx context.Context, call caller, s step, begun *journal.Begun, note stepNote, r *wire.StepResult,
 ) error {
@@ -123,10 +148,11 @@ func (ex *execution) restart(
 	return nil
 }
 
-// act runs an action once. If the agent died during the action, its collection is asked whether it took effect;
-// if that cannot be observed, the step is interrupted.
+// act runs the action of a step, such as a script, at most once. If the agent died during the action (begun is
+// non-nil), act asks the collection whether it took effect, and runs it again only if it certainly did not. If that is
+// unknown, the step is reported as interrupted. Failures go into r, and errors are as for dispatchStep.
 func (ex *execution) act(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) error {
-	action := resource.Action{Verb: s.Action, Args: s.Args, Digest: ex.describedDigest(s)}
+	action := resource.Action{Verb: s.Action, Args: s.Args, Digest: ex.desiredDigest(s)}
 	if begun != nil {
 		done, err := call.done(ctx, s.Resource, action, begun.At)
 		switch {
@@ -170,8 +196,9 @@ func (ex *execution) act(ctx context.Context, call caller, s step, begun *journa
 	return nil
 }
 
-// describedDigest returns the SHA-256 of the managed file that a step names, or "".
-func (ex *execution) describedDigest(s step) string {
+// desiredDigest returns the SHA-256 that the managed file at a step's resource path should have, or "" if there is no
+// such file. An earlier step of this order takes precedence over the stored expectation.
+func (ex *execution) desiredDigest(s step) string {
 	want := ex.a.store.want("files", s.Resource)
 	for _, earlier := range ex.steps[:s.num] { // a standalone run watches nothing
 		if earlier.Resource == s.Resource && earlier.Collection == "files" && earlier.Verb == wire.VerbApply {
@@ -186,7 +213,8 @@ func (ex *execution) describedDigest(s step) string {
 	return file.Digest
 }
 
-// begin journals that the step is about to run, after the records of what it may change.
+// begin journals that a step is about to change the machine. Everything needed to revert the change reaches the disk
+// first. note may be nil. If the agent dies during the step, the next run finds note in journal.Begun.
 func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	if err := ex.recordForUndo(ctx, s); err != nil {
 		return err
@@ -209,15 +237,15 @@ func (ex *execution) begin(ctx context.Context, s step, note any) error {
 	return ex.a.retryWrite(ctx, func() error { return ex.a.journal.Begin(ex.order.ID, s.num, time.Now(), raw) })
 }
 
-// loggable returns what the log may say about the error of a collection. Its text may quote a program, which may have
-// printed secrets that only the orchestrator can mask.
+// loggable returns a summary of a collection's error that is safe to log. The full text may quote a program's output,
+// with secrets that only the orchestrator can mask.
 func loggable(err error) string {
 	if err == nil {
 		return ""
 	}
 
 	if exit, ok := errors.AsType[*resource.ExitError](err); ok {
-		return fmt.Sprintf("ended with status %d", exit.Code)
+		return fmt.Sprintf("exited with status %d", exit.Code)
 	}
 
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
@@ -232,11 +260,12 @@ type caller struct {
 	log   *slog.Logger
 	c     resource.Collection
 	limit time.Duration
-	// interruptible says that calls end with their context.
+	// interruptible makes calls end when their context is canceled. Otherwise only limit ends them.
 	interruptible bool
 }
 
-// guard runs one call. It continues when ctx ends: a step that has started is finished.
+// guard calls f with the time limit, and turns a panic into an error. what names the call in the log. Unless the caller
+// is interruptible, f keeps running when ctx is canceled, so that stopping the agent does not leave a step half done.
 func (k caller) guard(ctx context.Context, what string, f func(ctx context.Context) error) (err error) {
 	if !k.interruptible {
 		ctx = context.WithoutCancel(ctx)

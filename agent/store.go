@@ -16,7 +16,7 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// expectation is the wanted state of a watched resource.
+// expectation is the desired state of a resource that the agent has applied and now watches for drift.
 type expectation struct {
 	Collection string          `json:"collection"`
 	Resource   string          `json:"resource"`
@@ -25,8 +25,8 @@ type expectation struct {
 	Origin     wire.Origin     `json:"origin"`
 }
 
-// keptCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
-const keptCatalogs = 64
+// maxCachedCatalogs is how many catalogs are kept after their orders, as the same ones are often applied again.
+const maxCachedCatalogs = 64
 
 // store holds the expectations in memory and in one file, which save replaces.
 type store struct {
@@ -49,8 +49,8 @@ type storedBody struct {
 	Catalogs     []string      `json:"catalogs"`
 }
 
-// openStore reads the expectations. A damaged file is renamed and logged; nothing is watched until the orchestrator
-// describes it again.
+// openStore reads the expectations from path, which need not exist. A damaged file is logged and renamed instead of
+// failing the agent's start. Nothing is watched then until the host is applied again.
 func openStore(path string, log *slog.Logger) (*store, error) {
 	s := &store{path: path, expected: map[string]map[string]expectation{}}
 	data, err := os.ReadFile(path)
@@ -126,7 +126,7 @@ func (s *store) get(collection, id string) (expectation, bool) {
 	return x, ok
 }
 
-// want returns the described state of a watched resource, or nil.
+// want returns the desired state of a watched resource, or nil if it is not watched.
 func (s *store) want(collection, id string) json.RawMessage {
 	x, _ := s.get(collection, id)
 	return x.Want
@@ -176,7 +176,7 @@ func (s *store) keepCatalogs(catalogs []wire.Catalog) {
 		s.catalogs = append(s.catalogs, c.Digest)
 	}
 
-	s.catalogs = slices.Clone(s.catalogs[max(0, len(s.catalogs)-max(keptCatalogs, len(catalogs))):])
+	s.catalogs = slices.Clone(s.catalogs[max(0, len(s.catalogs)-max(maxCachedCatalogs, len(catalogs))):])
 }
 
 // references returns the digests of all contents that are needed.
@@ -198,7 +198,7 @@ func (s *store) references() map[string]bool {
 	return out
 }
 
-// save writes what has changed. It is on disk when save returns nil.
+// save replaces the file, with a checksum, if anything has changed. The expectations are on disk when it returns nil.
 func (s *store) save() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

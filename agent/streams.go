@@ -28,12 +28,14 @@ func (s *streams) setHubs(addresses []string) {
 	s.hubs = addresses
 }
 
-// answerStream serves a request once. A repeat, as after a change of leader, gets the first response.
+// answerStream handles a request to open a stream, a second connection to a node for an SSH session or for libvirt. The
+// handler for the stream's purpose runs only once per stream id. A repeated request, as after a change of leader, waits
+// for the first response and returns it.
 func (a *Agent) answerStream(ctx context.Context, req *wire.StreamRequest) wire.Answer {
 	if req == nil || req.Agent != a.identity.Agent {
 		return wire.Answer{
 			Code: wire.RefusedFailed,
-			Text: "the stream is for another agent: the host has got another machine",
+			Text: "the stream is for another agent: the host now has a different machine",
 		}
 	}
 

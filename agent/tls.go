@@ -16,8 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// memberTLS returns the TLS settings of an enrolled agent, or nil to use the system's roots. Each handshake uses the CA
-// that is pinned then.
+// memberTLS returns the TLS settings with which an enrolled agent verifies the bus, or nil to use the system's roots.
+// The pinned CA is read again for each handshake, so that a rotation needs no restart.
 func memberTLS(dir string, id Identity, now func() time.Time) (*tls.Config, error) {
 	if !id.PinnedCA {
 		return nil, nil

@@ -27,8 +27,13 @@ func (a *Agent) neededBinary(s step) string {
 	return u.Digest
 }
 
-// upgrade runs a step that replaces the agent. The old binary begins the step, and the binary that runs after the
-// trial ends it.
+// upgrade runs a step that replaces the agent's binary. The step spans several processes:
+//
+//   - The old binary stages the new one and returns ErrUpgrade.
+//   - The new binary runs on trial as a child process, and waits here until it is stopped.
+//   - Whichever binary runs afterward finds the step begun. It succeeds if it has the requested digest.
+//
+// Failures go into r, and errors are as for dispatchStep.
 func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.StepResult) error {
 	a := ex.a
 	u, err := wire.ParseUpgrade(s.Args)

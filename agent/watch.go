@@ -37,8 +37,8 @@ const (
 	searchPause    = 50 * time.Millisecond // before a search for due checks, which goes through all resources
 )
 
-// watch checks the watched resources of one collection. Its checks run one after the other, but concurrently
-// with those of other collections, so that a slow package manager delays no file.
+// watch checks the watched resources of one collection for drift. Its checks run one at a time, but different
+// collections are checked concurrently, so that a slow package manager does not delay the checks of files.
 type watch struct {
 	a        *Agent
 	c        resource.Collection
@@ -101,9 +101,10 @@ func (w *watch) hold(id string) {
 	w.held[id]++
 }
 
-// release ends one hold. After the last, id is checked at once, or at the next interval if it has just been checked.
+// release ends one hold. After the last one, the resource is checked immediately if check is set, it has reported
+// drift, or a check became due during the hold. Otherwise it is checked at its regular interval.
 func (w *watch) release(id string, check bool) {
-	// A new description may end drift without changing the machine.
+	// A new desired state may end drift without changing the machine.
 	check = check || w.a.journal.LastAlert(w.c.Name(), id) != ""
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -138,7 +139,8 @@ func (w *watch) nextCheck(id string) time.Duration {
 	return interval - rand.N(interval/4+1)
 }
 
-// checker returns the caller for a check. One that may take long ends with the agent.
+// checker returns the caller for a drift check. If the collection schedules its own checks, they may take long, so they
+// get more time and are interrupted when the agent stops.
 func (w *watch) checker(want json.RawMessage) caller {
 	call := caller{log: w.a.log, c: w.c, limit: checkTimeout}
 	if s, ok := w.c.(resource.Scheduler); ok {
@@ -153,7 +155,7 @@ func (w *watch) checker(want json.RawMessage) caller {
 // idsChanged tells the watcher to read the ids from the store again.
 func (w *watch) idsChanged() { wakeUp(w.ids) }
 
-// run checks the resources that are due until ctx ends.
+// run checks every watched resource once, and then whenever an event or its timer makes it due, until ctx ends.
 func (w *watch) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -222,7 +224,11 @@ func (w *watch) take(id string) bool {
 	return true
 }
 
-// check compares one resource with its expectation and reports a change.
+// check compares one resource with its expectation, raises an alert if the outcome has changed, and schedules the next
+// check. It tells the enforcer what it found, so that drift can be corrected.
+//
+// A check that keeps failing for failureDelay is reported like drift, with the error as the observed state, but is not
+// corrected. A collection that is unavailable on this machine is not reported.
 func (w *watch) check(ctx context.Context, id string) {
 	unlock, err := w.a.locks.lock(ctx, journal.Key(w.c.Name(), id))
 	if err != nil {
@@ -231,7 +237,7 @@ func (w *watch) check(ctx context.Context, id string) {
 	defer unlock()
 
 	found := foundNothing
-	defer func() { w.a.enforcer.found(journal.Key(w.c.Name(), id), found) }()
+	defer func() { w.a.enforcer.recordFinding(journal.Key(w.c.Name(), id), found) }()
 
 	x, ok := w.a.store.get(w.c.Name(), id)
 	if !ok {
@@ -284,15 +290,15 @@ func (w *watch) check(ctx context.Context, id string) {
 	if err := w.a.stopIfBroken(w.a.problems.record(journal.Key(w.c.Name(), id), w.report(ctx, x, d))); err != nil {
 		w.a.log.Warn("drift could not be reported", "collection", w.c.Name(), "resource", id, "error", err)
 		next = min(jitter(2*checkRetry), w.a.interval)
-		found = foundNothing
+		found = foundNothing // drift is corrected only after it has been journaled
 	}
 
 	w.scheduleCheck(id, next)
 }
 
-// waitsToSettle reports whether a difference is too young to count as drift. While a resource is in a transitional
-// state, it schedules the next check. Moving from one such state to another does not start the time again, so that a
-// crash loop is reported.
+// waitsToSettle reports whether a resource is in a transitional state that has not lasted long enough to count as
+// drift. While the state lasts, it schedules the next check. Moving from one transitional state to another does not
+// reset the timer, so a crash loop is reported eventually.
 func (w *watch) waitsToSettle(id string, d resource.Diff) bool {
 	w.mu.Lock()
 	if d.Empty() || d.Settle == 0 {
@@ -348,7 +354,12 @@ func (w *watch) forget(id string) {
 	delete(w.settling, id)
 }
 
-// report raises an alert if the resource drifted, drifted differently, or is compliant again.
+// report journals an alert if a resource has drifted, has drifted differently than last reported, or is compliant
+// again. d is the result of its check. Alerts are compared by a digest that the journal keeps, so the same drift is
+// reported once, even across restarts.
+//
+// If the resource has exceeded its rate limit, report schedules another check instead, so that the final state is still
+// reported.
 func (w *watch) report(ctx context.Context, x expectation, d resource.Diff) error {
 	reported := w.a.journal.LastAlert(x.Collection, x.Resource)
 	alert := wire.Alert{
@@ -428,29 +439,33 @@ func (w *watch) alertDelay(id string) time.Duration {
 	return time.Duration((w.alerts[id].now() - (alertBurst - 1)) * float64(alertInterval))
 }
 
-// runWatcher keeps a Watch running for the watched ids until ctx ends.
+// runWatcher subscribes to the collection's change events for the watched ids until ctx ends. It does nothing for a
+// collection without events.
+//
+// When the ids change, it starts a new subscription and keeps the old one for watchOverlap, so that no event is lost.
+// Newly watched ids are then checked, because they may have changed before the subscription started.
 func (w *watch) runWatcher(ctx context.Context) {
 	watcher, ok := w.c.(resource.Watcher)
 	if !ok {
 		return
 	}
 
-	var now []string
+	var subscribed []string
 	stop := func() {}
 	defer func() { stop() }()
 	for {
 		ids := w.a.store.list(w.c.Name())
-		if !slices.Equal(ids, now) {
-			fresh := difference(ids, now)
-			before := stop
+		if !slices.Equal(ids, subscribed) {
+			fresh := difference(ids, subscribed)
+			stopPrevious := stop
 			stop = w.startWatcher(ctx, watcher, ids)
-			now = ids
+			subscribed = ids
 			if !sleep(ctx, watchOverlap) {
-				before()
+				stopPrevious()
 				return
 			}
 
-			before()
+			stopPrevious()
 			w.scheduleChecks(fresh, 0)                                         // changes before the new Watch started
 			time.AfterFunc(secondCheck, func() { w.scheduleChecks(fresh, 0) }) // harmless after run has ended
 		}
@@ -467,7 +482,8 @@ func (w *watch) runWatcher(ctx context.Context) {
 	}
 }
 
-// startWatcher starts a Watch, restarts it when it fails, and returns a function that stops it.
+// startWatcher runs the collection's Watch for ids in the background, and returns a function that stops it and waits.
+// If Watch fails, it is restarted with backoff, and all ids are checked because events may have been missed.
 func (w *watch) startWatcher(ctx context.Context, watcher resource.Watcher, ids []string) (stop func()) {
 	if len(ids) == 0 {
 		return func() {}

@@ -12,7 +12,7 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// watches holds the watch of each collection. That of a plugin is made when it is first needed.
+// watches holds the watch of each collection. A plugin's watch is created when it is first needed.
 type watches struct {
 	a      *Agent
 	mu     sync.Mutex

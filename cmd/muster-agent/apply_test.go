@@ -155,7 +155,7 @@ func TestHandlersRunOnceForEachChange(t *testing.T) {
 	t.Parallel()
 	r := newTrial(t, handlersApplication, "files/a", "#!/bin/sh\necho a >>log\n", "files/b",
 		"#!/bin/sh\ntest -e ready && echo b${n} >>log\n")
-	r.run("apply", 6, "failed /b: ended with status 1")
+	r.run("apply", 6, "failed /b: exited with status 1")
 	r.run("apply", 4)
 	r.run("check", 2, "would change /b: run")
 	r.write(r.root, "ready", "")

@@ -21,8 +21,9 @@ const (
 // errConsumerClosed ends a connection whose consumer was canceled by the broker.
 var errConsumerClosed = errors.New("the bus stopped delivering orders")
 
-// Connect keeps the agent connected to one of urls until ctx ends, then sends a last heartbeat that it is
-// leaving. dir is the state directory, which holds the CA of the bus.
+// Connect keeps the agent connected to the bus at one of urls, and reconnects after failures. When ctx ends, it sends a
+// last heartbeat and returns nil. dir is the state directory, which holds the CA of the bus. An error means that the
+// configuration is invalid or that retrying is pointless, as when Options.Refused returns one.
 func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	tlsConfig, err := memberTLS(dir, a.identity, time.Now)
 	if err != nil {
@@ -68,7 +69,8 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	return err
 }
 
-// serveConnection consumes orders and reports over one connection.
+// serveConnection receives messages from the agent's queue and sends its reports over one connection. It returns when
+// ctx ends, publishing fails, or the broker cancels the consumer.
 func (a *Agent) serveConnection(ctx context.Context, s *bus.Session) error {
 	a.link.setFailure(nil)
 
@@ -126,15 +128,15 @@ type busPublisher struct {
 
 // Publish implements publisher.
 func (l *busPublisher) Publish(ctx context.Context, kind wire.Kind, envelope []byte) error {
-	talk := bus.TopicReply
+	topic := bus.TopicReply
 	switch kind {
 	case wire.KindAlert:
-		talk = bus.TopicAlert
+		topic = bus.TopicAlert
 	case wire.KindDocument:
-		talk = bus.TopicFact
+		topic = bus.TopicFact
 	case wire.KindPresence:
-		talk = bus.TopicPresence
+		topic = bus.TopicPresence
 	}
 
-	return l.session.Publish(ctx, bus.ExchangeAgents, bus.RoutingKey(l.agent, talk), false, envelope)
+	return l.session.Publish(ctx, bus.ExchangeAgents, bus.RoutingKey(l.agent, topic), false, envelope)
 }

@@ -182,7 +182,7 @@ func TestCorrectionsBackOffAndEndWhenDriftKeepsComingBack(t *testing.T) {
 		s.expectAlerts("drifted", "corrected", "drifted", "corrected", "drifted", "corrected", "gave up")
 
 		s.files.set("/a", "1")
-		s.expectWork(calmPeriod + time.Second)
+		s.expectWork(attemptsResetAfter + time.Second)
 		s.files.set("/a", "2")
 		s.expectWork(2*time.Second, "/a=1")
 		s.expectAlerts("compliant", "drifted", "corrected")
@@ -491,7 +491,7 @@ func TestBusTestDoesNotWaitForBackOff(t *testing.T) {
 	withEnforcement(t, func(s *enforcing) {
 		start := time.Now()
 		s.agent.link.setFailure(errFake)
-		if err := s.agent.askBus(s.t.Context(), time.Minute); err == nil || time.Since(start) > reachRepeat {
+		if err := s.agent.pingOrchestrator(s.t.Context(), time.Minute); err == nil || time.Since(start) > reachRepeat {
 			s.t.Errorf("%v after %s of virtual time", err, time.Since(start))
 		}
 	})

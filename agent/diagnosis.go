@@ -24,8 +24,8 @@ const probeFile = "probe-login"
 
 // Advice for a failed permission check.
 const (
-	leaderAdvice = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
-	rightsAdvice = "The broker accepts the login but denies the agent's rights. " +
+	leaderAdvice     = "The leader has not prepared this broker, or does not answer. Run: muster cluster status"
+	permissionAdvice = "The broker accepts the login but denies the agent permission. " +
 		"Check that it asks the nodes for permissions, as docs/how-to/rabbitmq.md describes."
 )
 
@@ -39,22 +39,25 @@ type DiagnoseOptions struct {
 	Now           func() time.Time
 }
 
-// Diagnose tests each stage of the connection to each address of the bus. It enrolls nothing, takes no order and sends
-// no heartbeat, so an agent may be running. An error means that the configuration or the state is invalid.
+// Diagnose tests each stage of the connection to each address of the bus, and returns the results. It logs in as the
+// enrolled agent, or with the enrollment token if there is no identity yet.
+//
+// It does not enroll, take orders or send heartbeats, so it is safe while an agent is running. An error means that the
+// configuration or the state directory is invalid.
 func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 	cfg := bus.Config{URLs: o.URLs, Proxy: o.Proxy, Timeout: o.Timeout, Name: "muster-agent doctor"}
 	d := bus.Diagnosis{Now: o.Now}
 	switch id := o.Identity; {
 	case id == nil && o.Token.ID == "":
 		d.Unknown = "This machine needs a token to trust the bus and to log in. " +
-			"Write that of muster enroll-token create --token-only to a file, and name it with --token-file."
+			"Save the output of muster enroll-token create --token-only to a file, and pass it with --token-file."
 	case id == nil:
 		if o.Token.CA != "" {
 			cfg.TLS = (&bus.Pin{Digest: o.Token.CA}).Config()
 		}
 
 		cfg.Login = tokenLogin(o.Token, o.Now)
-		d.Permission = o.mayEnroll
+		d.Permission = o.checkEnrollment
 		d.Unknown = "The token may be deleted, or of another cluster. Get a new one with: muster enroll-token create"
 		if o.Token.IsDiscovery() {
 			d.Unknown = "Discovery may be off, or its name misspelled. Compare the settings with: muster environment discovery"
@@ -76,7 +79,7 @@ func Diagnose(ctx context.Context, o DiagnoseOptions) ([]bus.Check, error) {
 		}
 
 		cfg.Login = o.login
-		d.Permission = o.mayWork
+		d.Permission = o.checkAgentPermissions
 		d.Unknown = "The host may be deleted, forgotten or enrolled again. Paste the line from muster enroll-token create, " +
 			"or if the host still has a machine, from: " + id.reenrollCommand()
 	}
@@ -123,7 +126,7 @@ func lastProbe(dir string) uint64 {
 	return n
 }
 
-func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check {
+func (o DiagnoseOptions) checkAgentPermissions(ctx context.Context, s *bus.Session) bus.Check {
 	if err := bus.ProbeAgent(ctx, s, o.Identity.Agent); err != nil {
 		return denied(err)
 	}
@@ -131,8 +134,8 @@ func (o DiagnoseOptions) mayWork(ctx context.Context, s *bus.Session) bus.Check 
 	return bus.Passed("the agent has its queue and may report")
 }
 
-// mayEnroll asks the orchestrator whether it would enroll this machine, with keys that are not kept.
-func (o DiagnoseOptions) mayEnroll(ctx context.Context, session *bus.Session) bus.Check {
+// checkEnrollment asks the orchestrator whether it would enroll this machine, with keys that are not kept.
+func (o DiagnoseOptions) checkEnrollment(ctx context.Context, session *bus.Session) bus.Check {
 	var s State
 	_, s.Key, _ = ed25519.GenerateKey(rand.Reader) // rand.Reader never fails
 	s.sealing = sealingKeys{}.next(0)
@@ -155,7 +158,7 @@ func (o DiagnoseOptions) mayEnroll(ctx context.Context, session *bus.Session) bu
 
 func denied(err error) bus.Check {
 	if bus.IsRefused(err) {
-		return bus.Failed(err, rightsAdvice)
+		return bus.Failed(err, permissionAdvice)
 	}
 
 	return bus.Failed(err, leaderAdvice)

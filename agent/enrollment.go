@@ -49,8 +49,9 @@ type EnrollOptions struct {
 	again bool // only ask whether the agent is unknown and the machine may enroll
 }
 
-// Enroll makes the machine a member and stores its identity in s. It retries until it has a response or ctx ends.
-// A *RefusedError is final. An interrupted Enroll may be repeated, also with the same token.
+// Enroll registers the machine as a host of the token's organization, and stores its identity in s. It retries until it
+// gets a response or ctx ends. A *RefusedError is final. An interrupted Enroll may be repeated, even with the same
+// token.
 func Enroll(ctx context.Context, s *State, o EnrollOptions) error {
 	pinned := &bus.Pin{Digest: o.Token.CA}
 	conn, err := bus.New(s.enrollConfig(o, pinned))
@@ -106,9 +107,11 @@ func tokenLogin(token wire.EnrollToken, now func() time.Time) func(context.Conte
 // ErrDeleted is returned by LeaveIfDeleted.
 var ErrDeleted = errors.New("the host of this agent was forgotten")
 
-// LeaveIfDeleted is for Options.Refused. If the agent was deleted, and may enroll again with o.Token, it returns
-// ErrDeleted: close the agent then, and enroll a new one with the same state directory. A token that the agent has used
-// is ignored, so that a host that is forgotten does not return by itself.
+// LeaveIfDeleted is meant for Options.Refused. It asks whether the agent was deleted and may enroll again with o.Token.
+// If so, it deletes the identity and returns ErrDeleted, and the caller should close the agent and enroll a new one in
+// the same state directory. Otherwise it returns nil.
+//
+// The token that the agent enrolled with is ignored, so that a deleted host does not come back by itself.
 func LeaveIfDeleted(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token {
 		return nil
@@ -140,67 +143,87 @@ func leaveIfUnknown(ctx context.Context, s *State, o EnrollOptions) error {
 	return cmp.Or(os.Remove(filepath.Join(s.Dir, identityFile)), ErrDeleted) // see clearFormerIdentity
 }
 
-// requestMembership repeats the request over one connection until the response arrives.
+// requestMembership asks the orchestrator to enroll this machine, over one connection. It repeats the request until a
+// valid response arrives, because the cluster may have no leader at the moment. It returns the new identity, the
+// refusal (see openEnrollResponse), or an error of the connection or of ctx.
 func requestMembership(ctx context.Context, s *State, o EnrollOptions, session *bus.Session) (*Identity, error) {
 	queue, err := bus.DeclareEnrollReplyQueue(ctx, session, o.Token.ID, s.AgentID())
 	if err != nil {
 		return nil, fmt.Errorf("declare the queue for the response: %w", err)
 	}
 
-	answers, err := session.Consume(ctx, queue, 8)
+	responses, err := session.Consume(ctx, queue, 8)
 	if err != nil {
 		return nil, fmt.Errorf("wait for the response: %w", err)
 	}
 
 	for {
-		e := wire.Enroll{
-			Name:       o.Name,
-			SealingKey: s.sealing.public(),
-			Facts:      o.Facts,
-			ReplyTo:    queue,
-			At:         time.Now().UTC(),
-			Again:      o.again,
-		}
-
-		if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrollFacts {
-			e.Inventory = facts
-		}
-
-		envelope, err := wire.SignEnroll(o.Token, s.Key, e)
+		envelope, err := wire.SignEnroll(o.Token, s.Key, s.newEnrollRequest(o, queue))
 		if err != nil {
 			return nil, bus.Stop(fmt.Errorf("sign the enrollment: %w", err))
 		}
 
-		if err := session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope); err != nil &&
-			!errors.Is(err, bus.ErrReturned) {
+		// The bus returns a request that it cannot route yet. That is treated like a missing response.
+		err = session.Publish(ctx, bus.ExchangeEnroll, bus.KeyEnroll, true, envelope)
+		if err != nil && !errors.Is(err, bus.ErrReturned) {
 			return nil, fmt.Errorf("request membership: %w", err)
 		}
 
-		timer := time.NewTimer(jitter(enrollRetry))
-		for waiting := true; waiting; {
-			select {
-			case <-ctx.Done():
-				timer.Stop()
-				return nil, ctx.Err()
-			case <-timer.C:
-				o.Log.Info("no response to the enrollment yet; repeating the request")
-				waiting = false
-			case d, ok := <-answers:
-				if !ok {
-					timer.Stop()
-					return nil, errors.New("the bus closed the queue for the response")
-				}
+		id, err := s.awaitEnrollResponse(ctx, o, responses)
+		if !errors.Is(err, errNoEnrollResponse) {
+			return id, err
+		}
 
-				id, err := s.openEnrollAnswer(d.Body, o.Token)
-				if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
-					timer.Stop()
-					_ = d.Ack() // the queue is deleted with this connection
-					return id, err
-				}
+		o.Log.Info("no response to the enrollment yet; repeating the request")
+	}
+}
 
-				o.Log.Warn("dropped a response to the enrollment", "error", err)
-				_ = d.Ack()
+// newEnrollRequest returns a request to enroll, whose response goes to the queue replyTo.
+func (s *State) newEnrollRequest(o EnrollOptions, replyTo string) wire.Enroll {
+	request := wire.Enroll{
+		Name:       o.Name,
+		SealingKey: s.sealing.public(),
+		Facts:      o.Facts,
+		ReplyTo:    replyTo,
+		At:         time.Now().UTC(),
+		Again:      o.again,
+	}
+
+	if facts, err := json.Marshal(o.Inventory); err == nil && len(o.Inventory) > 0 && len(facts) <= maxEnrollFacts {
+		request.Inventory = facts
+	}
+
+	return request
+}
+
+var errNoEnrollResponse = errors.New("no response to the enrollment")
+
+// awaitEnrollResponse returns the first valid response to an enrollment request, and drops invalid ones. It returns
+// errNoEnrollResponse when it is time to repeat the request.
+func (s *State) awaitEnrollResponse(
+	ctx context.Context, o EnrollOptions, responses <-chan bus.Delivery,
+) (*Identity, error) {
+	timer := time.NewTimer(jitter(enrollRetry))
+	defer timer.Stop()
+
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-timer.C:
+			return nil, errNoEnrollResponse
+		case delivery, ok := <-responses:
+			if !ok {
+				return nil, errors.New("the bus closed the queue for the response")
 			}
+
+			id, err := s.openEnrollResponse(delivery.Body, o.Token)
+			_ = delivery.Ack() // the queue is deleted with this connection anyway
+			if id != nil || isRefusal(err) || errors.As(err, new(notYetError)) || errors.As(err, new(*otherKeyError)) {
+				return id, err
+			}
+
+			o.Log.Warn("dropped a response to the enrollment", "error", err)
 		}
 	}
 }
@@ -210,10 +233,13 @@ func isRefusal(err error) bool {
 	return errors.As(err, &r)
 }
 
-// openEnrollAnswer verifies a response with the key that the token pins, or with its successor. A refusal is a
-// *RefusedError that ends the connection. A machine without a token may get a notYetError or an *otherKeyError. After
-// any other error the response is ignored.
-func (s *State) openEnrollAnswer(data []byte, token wire.EnrollToken) (*Identity, error) {
+// openEnrollResponse decrypts the response to an enrollment request, and returns the agent's new identity. The response
+// must be signed with the organization's key that the token pins, or with a successor of that key.
+//
+// A final refusal is a *RefusedError, wrapped so that the bus does not reconnect. A machine that uses discovery instead
+// of a token may also get a notYetError or an *otherKeyError. Any other error means that the caller should ignore this
+// response.
+func (s *State) openEnrollResponse(data []byte, token wire.EnrollToken) (*Identity, error) {
 	kind, err := wire.PeekKind(data)
 	if err != nil {
 		return nil, err

@@ -12,15 +12,15 @@ import (
 
 const (
 	reachTimeout = 30 * time.Second // of one test of the bus
-	busProbe     = 5 * time.Second  // the same before a correction
+	busProbe     = 5 * time.Second  // of the test before a risky correction
 	redialClose  = time.Second / 2  // for the old connection, which is dead after a change of the address
-	reachRepeat  = time.Second      // between its requests
+	reachRepeat  = time.Second      // between the requests of a test
 )
 
 // errRedial ends a connection that the agent replaces.
 var errRedial = errors.New("the agent connects again")
 
-// link lets the agent replace its connection, and test the new one.
+// link controls the agent's connection to the bus, so that a risky change can force a new connection and test it.
 type link struct {
 	mu       sync.Mutex
 	cancel   context.CancelCauseFunc // ends the present connection
@@ -73,7 +73,8 @@ func (l *link) failed() bool {
 	return l.failure != nil
 }
 
-// answer reports whether a signed response names the nonce of the last test, which has then passed.
+// answer reports whether nonce, taken from a signed response, belongs to the latest test of the bus. If so, that test
+// passes.
 func (l *link) answer(nonce string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,27 +87,28 @@ func (l *link) answer(nonce string) bool {
 	return true
 }
 
-// reachBus returns nil once the orchestrator has answered over a new connection. The old one proves nothing, since it
-// survives a stateful firewall and a broken resolver.
+// reachBus reconnects, and returns nil once the orchestrator has responded over the new connection. The old connection
+// proves nothing, because it can survive a broken firewall or resolver.
 func (a *Agent) reachBus(ctx context.Context) error {
 	a.link.redial()
-	return a.askBus(ctx, reachTimeout)
+	return a.pingOrchestrator(ctx, reachTimeout)
 }
 
-// busAnswers reports whether the orchestrator can be reached now, even if the agent has not noticed yet that an outage
-// is over.
-func (a *Agent) busAnswers(ctx context.Context) bool {
-	if a.askBus(ctx, busProbe) == nil {
+// isBusReachable reports whether the orchestrator can be reached now, even if the agent has not noticed yet that an
+// outage is over.
+func (a *Agent) isBusReachable(ctx context.Context) bool {
+	if a.pingOrchestrator(ctx, busProbe) == nil {
 		return true
 	}
 
 	a.link.redial()
-	return a.askBus(ctx, busProbe) == nil
+	return a.pingOrchestrator(ctx, busProbe) == nil
 }
 
-// askBus returns nil once the orchestrator has signed an answer to a new question. It does not wait for the back-off
-// after a failure to connect.
-func (a *Agent) askBus(ctx context.Context, timeout time.Duration) error {
+// pingOrchestrator tests whether the orchestrator can be reached, and returns nil if so. It repeatedly requests the
+// contents of an order with a random id. The signed response repeats that id, so it cannot be a replay.
+// pingOrchestrator gives up at the timeout, or as soon as an attempt to connect has failed.
+func (a *Agent) pingOrchestrator(ctx context.Context, timeout time.Duration) error {
 	l := &a.link
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

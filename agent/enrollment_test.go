@@ -158,7 +158,7 @@ func TestEnrollmentAnswersAreVerified(t *testing.T) {
 		"an order in its place": {seal(wire.KindOrder, ours), false, false},
 		"nonsense":              {[]byte("hello"), false, false},
 	} {
-		w, err := s.openEnrollAnswer(c.data, token)
+		w, err := s.openEnrollResponse(c.data, token)
 		if (w != nil) != c.welcome || isRefusal(err) != c.refused || (err == nil) != c.welcome {
 			t.Errorf("%s: %+v, %v", name, w, err)
 		}

@@ -11,21 +11,21 @@ import (
 const interruptedText = "interrupted: the agent stopped while this ran, and the change was canceled since; " +
 	"check the machine before you retry it"
 
-// canceled fills in the result of a step of a canceled order that was running when the agent died. It checks the step,
-// but does not repeat it.
-func canceled(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
-	took := false
-	err := error(nil)
+// resolveCanceledStep fills in the result of the step that was running when the agent died, if its order has been
+// canceled in the meantime. It finds out whether the step tookEffect effect, but never repeats it.
+func resolveCanceledStep(ctx context.Context, call caller, s step, begun *journal.Begun, r *wire.StepResult) {
+	tookEffect := false
+	var err error
 	if s.Verb == wire.VerbAct {
-		took, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
+		tookEffect, err = call.done(ctx, s.Resource, resource.Action{Verb: s.Action, Args: s.Args}, begun.At)
 	} else if s.Verb == wire.VerbApply {
 		var d resource.Diff
 		d, err = call.check(ctx, s.Resource, s.Want)
-		took = d.Empty()
+		tookEffect = d.Empty()
 	}
 
 	switch {
-	case err == nil && took:
+	case err == nil && tookEffect:
 		r.Changed = true
 	case err == nil && s.Verb == wire.VerbAct:
 		r.Status = wire.StatusSkipped

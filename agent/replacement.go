@@ -8,12 +8,14 @@ import (
 	"slices"
 
 	"github.com/muster-hq/muster/agent/journal"
+	"github.com/muster-hq/muster/agent/resource"
 	"github.com/muster-hq/muster/dispatch/wire"
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// awaitsSuccessor reports whether a step releases a resource that may still be put back. Until the order ends, its
-// expectation is kept and its outcome is not reported.
+// awaitsSuccessor reports whether a step releases a resource to make room for a replacement, its successor. If the
+// successor fails, the resource is applied again. So until the order ends, its expectation is kept and the step's
+// outcome is not reported.
 func (s step) awaitsSuccessor() bool { return s.Verb == wire.VerbRelease && s.Successor != "" }
 
 // finalSteps returns how many of the first steps have an outcome that cannot change any more.
@@ -29,12 +31,14 @@ func (ex *execution) finalSteps() int {
 	return ex.order.Steps()
 }
 
-// markPutBack replaces the results of the releases whose successor has not succeeded. It returns the steps that have
-// changed the machine.
-func (ex *execution) markPutBack() (changed []step) {
+// markFailedReplacements finds the releases whose successor (the resource that replaces the released one) has not
+// succeeded, and changes their results to StatusUndone. It returns the ones that changed the machine, last step first,
+// for restoreReplaced to revert.
+func (ex *execution) markFailedReplacements() (changed []step) {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()
 
+	// Going backward visits a successor before the release that made room for it.
 	unfinished := map[string]bool{}
 	cause := "the change was canceled"
 	for i, s := range slices.Backward(ex.steps) {
@@ -61,42 +65,28 @@ func (ex *execution) markPutBack() (changed []step) {
 	return changed
 }
 
-// putBack applies the resources of releases as they were described before, in the given order. It may be repeated after
-// a crash.
-func (ex *execution) putBack(ctx context.Context, releases []step) {
+// restoreReplaced reverts releases whose successor failed, by applying each resource's previous desired state. releases
+// is the result of markFailedReplacements, so the last step comes first. Failures are recorded in the steps' results.
+// restoreReplaced may be repeated after a crash.
+func (ex *execution) restoreReplaced(ctx context.Context, releases []step) {
 	if len(releases) == 0 {
 		return
 	}
 
 	failures := map[int]error{}
 	for _, s := range releases {
-		want := ex.a.store.want(s.Collection, s.Resource)
-		err := ex.callLocked(ctx, s, func(call caller) error {
-			_, err := call.apply(ctx, s.Resource, want)
-			if err == nil && s.Action == wire.ActionStop && wantsRunning(want) { // the description may not say that it ran
-				_, err = call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
-			}
-
-			return err
-		})
-		if err != nil {
+		if err := ex.revertRelease(ctx, s); err != nil {
 			failures[s.num] = fmt.Errorf("it was removed, what replaces it failed, and it could not be put back: %w", err)
 		}
 	}
 
-	for _, s := range ex.steps[releases[len(releases)-1].num:] {
-		if s.Verb != wire.VerbApply || ex.results[s.num].Status != wire.StatusOK {
-			continue
+	// Restoring those resources may have displaced others that this order applied successfully.
+	earliest := releases[len(releases)-1].num
+	for _, s := range ex.steps[earliest:] {
+		if s.Verb == wire.VerbApply && ex.results[s.num].Status == wire.StatusOK && ex.hasDrifted(ctx, s) {
+			failures[s.num] = fmt.Errorf("it was applied, but what it replaces was put back: %s",
+				ex.results[releases[0].num].Error)
 		}
-
-		_ = ex.callLocked(ctx, s, func(call caller) error { // the watch reports a check that fails
-			if d, err := call.check(ctx, s.Resource, s.Want); err == nil && !d.Empty() && d.Settle == 0 {
-				failures[s.num] = fmt.Errorf("it was applied, but what it replaces was put back: %s",
-					ex.results[releases[0].num].Error)
-			}
-
-			return nil
-		})
 	}
 
 	ex.mu.Lock()
@@ -106,8 +96,36 @@ func (ex *execution) putBack(ctx context.Context, releases []step) {
 	}
 }
 
-// repairSuccessors applies the earlier entries of a release's collection again, if the release has changed them. Two
-// names may be one thing on the machine, as when the entry of a plugin is renamed.
+// revertRelease applies the previous desired state of a released resource.
+func (ex *execution) revertRelease(ctx context.Context, s step) error {
+	want := ex.a.store.want(s.Collection, s.Resource)
+	return ex.callLocked(ctx, s, func(call caller) error {
+		_, err := call.apply(ctx, s.Resource, want)
+
+		// The release stopped the service, and the desired state may not say that it has to run.
+		if err == nil && s.Action == wire.ActionStop && wantsRunning(want) {
+			_, err = call.apply(ctx, s.Resource, json.RawMessage(`{"running":true}`))
+		}
+
+		return err
+	})
+}
+
+// hasDrifted reports whether a step's resource definitely differs from what the step applied. It is false for a
+// transitional state and for a check that fails, which the resource's watch reports later.
+func (ex *execution) hasDrifted(ctx context.Context, s step) bool {
+	var diff resource.Diff
+	err := ex.callLocked(ctx, s, func(call caller) (err error) {
+		diff, err = call.check(ctx, s.Resource, s.Want)
+		return err
+	})
+
+	return err == nil && !diff.Empty() && diff.Settle == 0
+}
+
+// repairSuccessors checks the resources of the same collection that the order applied before a release, and applies
+// them again if the release changed them. This happens when two names refer to the same thing on the machine, as after
+// a plugin's resource is renamed: removing the old name also removes the new one.
 func (ex *execution) repairSuccessors(ctx context.Context, call caller, release step) error {
 	if !release.Dropped || !collection.Has(release.Collection) || path.IsAbs(release.Resource) {
 		return nil
@@ -151,7 +169,7 @@ func (ex *execution) callLocked(ctx context.Context, s step, f func(call caller)
 	return f(caller{log: ex.a.log, c: c, limit: ex.a.stepTimeout})
 }
 
-// endReleases stops watching the resources that were released for good.
+// endReleases stops watching the released resources that were waiting for a successor and did not have to be restored.
 func (ex *execution) endReleases(ctx context.Context) error {
 	for i, s := range ex.steps {
 		if s.awaitsSuccessor() && ex.results[i].Status == wire.StatusOK {

@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -31,22 +32,23 @@ const (
 	askTimeout = time.Minute
 )
 
-// Discovery says where a machine without a token asks to join.
+// Discovery configures how a machine without an enrollment token asks to join an environment.
 type Discovery struct {
 	Name  string // ORGANIZATION/ENVIRONMENT
 	Trust string // the fingerprint of the CA and the organization, or TrustFirstUse
-	// Waiting is called with a line for people after each request that did not enroll the machine. It may be nil.
+	// Waiting is called with a human-readable status after each request that did not enroll the machine. It may be nil.
 	Waiting func(status string)
 	// Interval replaces the first pause between requests, 10 seconds.
 	Interval time.Duration
 }
 
-// Token returns the token for asking. If trusted is false, the machine has not met its cluster yet. An error says what
-// is invalid.
+// Token returns the token with which the machine asks to join. The token pins the configured fingerprint or, with
+// TrustFirstUse, the one stored in stateDir. trusted is false if no fingerprint is stored for this environment yet. An
+// error means that the configuration or the stored fingerprint is invalid or unreadable.
 func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool, err error) {
 	token = wire.DiscoveryToken(d.Name)
 	if token.Organization == "" || token.Environment == "" || strings.Contains(token.Environment, "/") {
-		return token, false, fmt.Errorf("discover: give ORGANIZATION/ENVIRONMENT, not %q", d.Name)
+		return token, false, fmt.Errorf("discover: specify ORGANIZATION/ENVIRONMENT, not %q", d.Name)
 	}
 
 	trust := d.Trust
@@ -54,7 +56,7 @@ func (d Discovery) Token(stateDir string) (token wire.EnrollToken, trusted bool,
 	switch trust {
 	case "":
 		return token, false, errors.New(
-			"trust is missing: give the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
+			"trust is missing: specify the fingerprint that muster environment discovery prints, or " + TrustFirstUse)
 	case TrustFirstUse:
 		source = filepath.Join(stateDir, trustFile)
 		data, err := os.ReadFile(source)
@@ -100,56 +102,72 @@ func (*otherKeyError) Error() string {
 		"set trust to the fingerprint that muster environment discovery prints"
 }
 
-// Discover asks to join an environment until the machine is accepted, and stores its identity in s. It is not connected
-// between its requests. o.Token is ignored. It returns an error if d is invalid, if ctx ends, or a *RefusedError.
+// Discover enrolls a machine that has no enrollment token. It asks to join an environment, at growing intervals, until
+// the machine is accepted, and then stores the identity in s. It disconnects between requests, and ignores o.Token.
+//
+// It returns an error if the configuration is invalid or ctx ends, and a *RefusedError if the machine is rejected.
+// Other failures are logged and retried.
 func Discover(ctx context.Context, s *State, o EnrollOptions, d Discovery) error {
-	first := askInterval
+	firstPause := askInterval
 	if d.Interval > 0 {
-		first = d.Interval
+		firstPause = d.Interval
 	}
 
+	// Report invalid bus settings now, because the loop would retry them forever.
 	if _, err := bus.New(s.enrollConfig(o, &bus.Pin{})); err != nil {
 		return err
 	}
 
-	last := ""
-	for pause := first; ; pause = min(pause+pause/40, askGrowth*first) {
+	lastStatus := ""
+	for pause := firstPause; ; pause = min(pause+pause/40, askGrowth*firstPause) {
 		token, trusted, err := d.Token(s.Dir)
 		if err != nil {
 			return err
 		}
 
 		o.Token = token
-		if !trusted {
-			o.Token, err = s.meet(ctx, o, d.Name)
-		}
-
-		if err == nil {
-			err = s.ask(ctx, o, &bus.Pin{Digest: o.Token.CA})
-		}
-
+		err = s.tryToJoin(ctx, o, d.Name, trusted)
 		if err == nil || isRefusal(err) {
 			return err
 		}
 
-		if status := s.waitingStatus(d.Name, err); status != last && ctx.Err() == nil {
-			last = status
-			if errors.Is(err, notYetError("")) {
-				o.Log.Info(status)
-			} else {
-				o.Log.Warn(status)
-			}
+		if status := s.waitingStatus(d.Name, err); status != lastStatus && ctx.Err() == nil {
+			lastStatus = status
+			logWaitingStatus(o.Log, status, err)
 		}
 
 		if d.Waiting != nil {
-			d.Waiting(last)
+			d.Waiting(lastStatus)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !sleep(ctx, pause+rand.N(pause/5+1)) {
 			return ctx.Err()
-		case <-time.After(pause + rand.N(pause/5+1)):
 		}
+	}
+}
+
+// tryToJoin makes one request to join the named environment. Unless o.Token already pins a trusted cluster, it first
+// learns the cluster's keys.
+func (s *State) tryToJoin(ctx context.Context, o EnrollOptions, name string, trusted bool) error {
+	if !trusted {
+		token, err := s.trustFirstCluster(ctx, o, name)
+		if err != nil {
+			return err
+		}
+
+		o.Token = token
+	}
+
+	return s.requestOnce(ctx, o, &bus.Pin{Digest: o.Token.CA})
+}
+
+// logWaitingStatus logs why the machine is not enrolled yet. Being on the waiting list is normal, and anything else is
+// a warning.
+func logWaitingStatus(log *slog.Logger, status string, err error) {
+	if errors.Is(err, notYetError("")) {
+		log.Info(status)
+	} else {
+		log.Warn(status)
 	}
 }
 
@@ -166,13 +184,13 @@ func (s *State) waitingStatus(name string, err error) string {
 	return fmt.Sprintf("Not accepted in %s with the code %s: %v", name, s.code(), err)
 }
 
-// meet asks the bus for its CA and the organization for its key, and stores both. It returns the token that trusts
-// them.
-func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.EnrollToken, error) {
+// trustFirstCluster implements trust on first use. It learns the CA from the bus and the signing key from the
+// organization, stores their fingerprint, and returns a token that pins both.
+func (s *State) trustFirstCluster(ctx context.Context, o EnrollOptions, name string) (wire.EnrollToken, error) {
 	var errs []error
 	for _, p := range []*bus.Pin{{}, {Learn: true}} { // a broker with a certificate of the system's CAs, or else a hub
 		var other *otherKeyError
-		if err := s.ask(ctx, o, p); !errors.As(err, &other) {
+		if err := s.requestOnce(ctx, o, p); !errors.As(err, &other) {
 			errs = append(errs, err)
 			continue
 		}
@@ -187,8 +205,8 @@ func (s *State) meet(ctx context.Context, o EnrollOptions, name string) (wire.En
 	return o.Token, fmt.Errorf("no cluster has responded: %w", errors.Join(errs...))
 }
 
-// ask connects once and asks to join. It stores the identity if the machine was accepted.
-func (s *State) ask(ctx context.Context, o EnrollOptions, pinned *bus.Pin) error {
+// requestOnce connects once and asks to join. It stores the identity if the machine was accepted.
+func (s *State) requestOnce(ctx context.Context, o EnrollOptions, pinned *bus.Pin) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 

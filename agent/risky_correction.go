@@ -28,10 +28,12 @@ type riskyCorrection struct {
 	mayRepeat bool // it failed before it could cut the machine off
 }
 
-// correctRisky makes repairs of which some are risky, and keeps or undoes them together. Their checks are on hold.
+// correctRisky makes repairs, at least one of which is risky, in a trial that keeps or reverts them together. The bus
+// must be reachable afterward only if it was reachable before, so drift is still corrected during an outage. The caller
+// has suspended the resources' drift checks.
 func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	id := correctionTrial
-	if a.busAnswers(ctx) {
+	if a.isBusReachable(ctx) {
 		id = connectedTrial
 	}
 
@@ -54,8 +56,8 @@ func (a *Agent) correctRisky(ctx context.Context, repairs []repair) {
 	}
 }
 
-// completeRestarts makes the restarts that a pause or a busy service would postpone: after the trial, nothing would
-// undo their effect.
+// completeRestarts carries out the restarts and handlers of a trial that a pause or a busy service would otherwise
+// postpone. They must happen within the trial, because nothing would revert their effect afterward.
 func (a *Agent) completeRestarts(ctx context.Context, c *riskyCorrection) {
 	for _, service := range a.enforcer.restartsOfTrial(c.ID) {
 		if !c.Pending() || c.failure != "" || ctx.Err() != nil {
@@ -87,8 +89,11 @@ func (a *Agent) endCorrection(ctx context.Context, t *risky.Trial, failure strin
 	return a.endTrial(ctx, t, failure, nil)
 }
 
-// runRepair calls change, which applies want or, without one, restarts a service. For an action, want has its
-// arguments. If the repair has a trial, that records it first.
+// runRepair calls change to carry out a repair. want is the desired state to apply, the arguments of a handler's
+// action, or nil for a service restart.
+//
+// If the repair belongs to a trial, runRepair first records what is needed to revert it, limits its duration, and
+// afterward notes a failure in the trial.
 func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, change func(call caller) error) error {
 	call := caller{
 		log:           a.log,
@@ -125,8 +130,9 @@ func (a *Agent) runRepair(ctx context.Context, r repair, want json.RawMessage, c
 	return err
 }
 
-// trialEnded records it if the repairs of a trial were undone. With giveUp they are not attempted again, since each
-// attempt would cut the machine off.
+// trialEnded updates the attempts and drops the pending restarts of a correction whose trial was reverted. It does
+// nothing for other trials. With giveUp, the repairs are not attempted again, because each attempt would cut the
+// machine off.
 func (e *enforcer) trialEnded(trial risky.Record, giveUp bool) {
 	if trial.Report == "" || !strings.HasPrefix(trial.ID, correctionTrial) {
 		return
@@ -158,7 +164,7 @@ func (e *enforcer) restartsOfTrial(id string) (services []string) {
 	for service, r := range e.stored.Restarts {
 		switch {
 		case !r.Due || r.Trial != id:
-		case e.suspended(e.findRepair(service).subject()):
+		case e.isSuspended(e.findRepair(service).subject()):
 			delete(e.stored.Restarts, service)
 		default:
 			services = append(services, service)

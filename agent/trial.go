@@ -14,8 +14,9 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// recoverTrial undoes a risky change that the agent left pending, unless its order can continue. A correction that
-// lacks only its confirmation gets it now: it may have restarted the agent.
+// recoverTrial deals with a risky change that was still unconfirmed when the agent stopped. If its order can continue,
+// the change is left to the executor. A correction that lacks only its confirmation is confirmed now, because it may
+// have restarted the agent itself. Any other change is reverted.
 func (a *Agent) recoverTrial(ctx context.Context) error {
 	next, _ := a.journal.Next()
 	id := next.Order.ID
@@ -36,7 +37,8 @@ func (a *Agent) recoverTrial(ctx context.Context) error {
 	return err
 }
 
-// openTrial gives an order with risky steps its trial.
+// openTrial starts or resumes a trial if the order has risky steps. A trial reverts the whole order unless the machine
+// still works afterward. See package risky.
 func (ex *execution) openTrial(title string) {
 	if ex.steps != nil && !slices.ContainsFunc(ex.steps, func(s step) bool { return s.Risky != nil }) {
 		return
@@ -55,9 +57,10 @@ func (ex *execution) openTrial(title string) {
 	ex.failed = ex.trial.Reason != ""
 }
 
-// guardedOutcome is outcome for a step that its trial may refuse, or that may stop the agent.
-func (ex *execution) guardedOutcome(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
-	err := ex.outcome(ctx, s, begun, r)
+// dispatchGuarded wraps dispatchStep for two special cases. A step that stops the agent's own service is left for the
+// next agent process to finish. A step that could not be recorded for a rollback fails without running.
+func (ex *execution) dispatchGuarded(ctx context.Context, s step, begun *journal.Begun, r *wire.StepResult) error {
+	err := ex.dispatchStep(ctx, s, begun, r)
 	if ctx.Err() != nil && ex.stopsAgent(s) {
 		return errStopping // the next agent ends the step
 	}
@@ -98,8 +101,8 @@ func (ex *execution) recordForUndo(ctx context.Context, s step) error {
 	return err
 }
 
-// failure says why the order is incomplete, or returns "".
-func (ex *execution) failure() string {
+// failureReason says why the order is incomplete, or returns "".
+func (ex *execution) failureReason() string {
 	for _, r := range ex.results {
 		if r.Status == wire.StatusSkipped {
 			return risky.CanceledReason
@@ -111,10 +114,10 @@ func (ex *execution) failure() string {
 	return ""
 }
 
-// endTrial keeps or undoes a risky order. Only a change that is kept becomes the expectation.
+// endTrial keeps or reverts a risky order after its last step. The expectations are updated only if the change is kept.
 func (ex *execution) endTrial(ctx context.Context) error {
 	a := ex.a
-	if err := a.endTrial(ctx, ex.trial, ex.failure(), a.reachBus); err != nil {
+	if err := a.endTrial(ctx, ex.trial, ex.failureReason(), a.reachBus); err != nil {
 		return err
 	}
 
@@ -157,7 +160,8 @@ func (a *Agent) endTrial(ctx context.Context, t *risky.Trial, failure string, re
 	return err
 }
 
-// markUndone replaces the results of an order that was undone. The first gets the report.
+// markUndone replaces the results of an order that was reverted. Steps that could not be reverted get an error, and the
+// first step carries the report of the rollback.
 func (ex *execution) markUndone() {
 	ex.mu.Lock()
 	defer ex.mu.Unlock()

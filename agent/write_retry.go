@@ -14,8 +14,9 @@ const (
 	writeRetryMax = 30 * time.Second
 )
 
-// retryWrite repeats write until it succeeds or ctx ends, since nothing may be done that is not on disk. It returns at
-// once if the journal is broken.
+// retryWrite calls write until it succeeds, with backoff, because the agent must not act on anything that is not on
+// disk. It returns errStopping if ctx ends or the journal is closed, and returns immediately if the journal is broken.
+// In a standalone run, it makes only one attempt.
 func (a *Agent) retryWrite(ctx context.Context, write func() error) error {
 	if a.local {
 		return write()

@@ -54,7 +54,7 @@ func startProxy(t *testing.T, busURL string) string {
 	return s.Listener.Addr().String()
 }
 
-// faultyPolicy lets a hub forget its users, or their rights.
+// faultyPolicy lets a hub forget its users, or their permissions.
 type faultyPolicy struct {
 	hub.Authenticator
 	unknown, noRights atomic.Bool
@@ -161,8 +161,8 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 			s.Identity = nil
 			s.Token.ID = "other"
 		}, "login", "muster enroll-token create"},
-		"deleted agent": {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
-		"no rights":     {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent's rights"},
+		"deleted agent":  {func(s *setup) { s.policy.unknown.Store(true) }, "login", `muster machine reenroll "web1"`},
+		"no permissions": {func(s *setup) { s.policy.noRights.Store(true) }, "permission", "denies the agent permission"},
 		"used token": {func(s *setup) {
 			s.Identity = nil
 			s.o.RefuseEnrollments("used up")
@@ -170,7 +170,11 @@ func TestDiagnosisNamesTheStageThatFails(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := &setup{t: t}
-			s.o = agenttest.Start(t, func(c *hub.Config) { s.policy.Authenticator, c.Auth = c.Auth, &s.policy })
+			s.o = agenttest.Start(t, func(c *hub.Config) {
+				s.policy.Authenticator = c.Auth
+				c.Auth = &s.policy
+			})
+
 			s.proxy = startProxy(t, s.o.URL)
 			_, s.DiagnoseOptions = enrollForDiagnosis(t, s.o, s.o.URL, bus.ProxyNone)
 			c.cause(s)

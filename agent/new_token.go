@@ -14,11 +14,13 @@ import (
 // ErrNewCA is returned by FollowToken.
 var ErrNewCA = errors.New("the agent trusts another CA now")
 
-// FollowToken is for Options.Untrusted. It does nothing unless o.Token is new, names another CA than the agent trusts,
-// and the bus has that CA and knows the token: a wrong token must not cost a working agent its pin.
+// FollowToken is meant for Options.Untrusted. It lets a new enrollment token replace the CA that the agent pins. It
+// does nothing unless o.Token is new and names another CA, and the bus presents that CA and accepts the token. So a
+// wrong token cannot break a working agent.
 //
-// If the token is of the agent's organization, it stores the CA and returns ErrNewCA: close the agent then, and open it
-// again. Otherwise another cluster has replaced the agent's, and it returns ErrDeleted if the machine may enroll there.
+// If the token is from the agent's organization, FollowToken stores the CA and returns ErrNewCA, and the caller should
+// close and reopen the agent. Otherwise another cluster has replaced the agent's, and it returns ErrDeleted if the
+// machine may enroll there.
 func FollowToken(ctx context.Context, s *State, o EnrollOptions) error {
 	if o.Token.ID == s.Identity.Token || o.Token.CA == pinnedDigest(s.Dir, *s.Identity) {
 		return nil
@@ -33,8 +35,11 @@ func FollowToken(ctx context.Context, s *State, o EnrollOptions) error {
 	return nil
 }
 
+// followToken tests the new token by logging in to the bus with it, trusting only the token's CA. If that works and the
+// token is from the agent's organization, it pins that CA and returns ErrNewCA. For another organization, it returns
+// the result of leaveIfUnknown. Any error other than ErrNewCA and ErrDeleted says why the token was not used.
 func followToken(ctx context.Context, s *State, o EnrollOptions) error {
-	if wasReplaced(s.Dir, o.Token.CA) { // a thief of that CA would only have to accept the login
+	if wasReplaced(s.Dir, o.Token.CA) { // the CA may have been replaced because it was stolen
 		return fmt.Errorf("it pins a CA that the cluster has replaced; if the cluster was restored without its newest keys, "+
 			"stop the agent, delete %s, and paste the line from: %s",
 			filepath.Join(s.Dir, identityFile), s.Identity.reenrollCommand())

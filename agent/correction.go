@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"time"
@@ -10,8 +11,8 @@ import (
 	"github.com/muster-hq/muster/dispatch/wire"
 )
 
-// enforce corrects the drift of one application, or waits until there may be an order or something to correct. It runs
-// between orders. It returns false when ctx has ended.
+// enforce is what the executor does between orders. It corrects the drift of one application, or else waits until there
+// may be an order or something to correct. It returns false if ctx has ended.
 func (a *Agent) enforce(ctx context.Context) bool {
 	groups, wait := a.enforcer.next()
 	if groups != nil {
@@ -33,8 +34,11 @@ func (a *Agent) enforce(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-// correctApplication makes the repairs that are due, in order. It stops when an order arrives.
+// correctApplication corrects the drift of one application, whose enforcement rules are groups. It makes the repairs in
+// order, and stops early if an order arrives or a resource turns out to be still changing. If any repair is risky, all
+// of them are made in one trial, which keeps or reverts them together.
 func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup) {
+	// The findings may be out of date, so check again before deciding.
 	for _, r := range a.enforcer.listRepairs(groups) {
 		a.checkNow(ctx, r.subject().collection, r.id)
 	}
@@ -77,7 +81,8 @@ func (a *Agent) correctApplication(ctx context.Context, groups []wire.RuleGroup)
 	}
 }
 
-// checkNow checks a resource and reports a change without delay. The attempts limit how often that happens.
+// checkNow checks a resource and reports a change immediately. It bypasses the rate limit for alerts, because the
+// number of correction attempts is limited already.
 func (a *Agent) checkNow(ctx context.Context, collection, id string) {
 	w := a.watches.get(collection)
 	if w == nil || ctx.Err() != nil {
@@ -90,7 +95,11 @@ func (a *Agent) checkNow(ctx context.Context, collection, id string) {
 	w.check(ctx, id)
 }
 
-// correct makes one repair. It returns false, and does nothing, if the resource has entered a transitional state.
+// correct makes one repair: it runs a handler, or restarts a service and applies the resource as needed. Failures are
+// recorded in the enforcer and reported by the next drift check.
+//
+// It returns false, without doing anything, if the resource has entered a transitional state or ctx ends while correct
+// waits for its lock. The caller must then skip the remaining repairs.
 func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	unlock, err := a.locks.lock(ctx, r.key())
 	if err != nil {
@@ -99,75 +108,84 @@ func (a *Agent) correct(ctx context.Context, r repair) (settled bool) {
 	defer unlock()
 
 	if r.action != "" {
-		a.react(ctx, r)
+		a.runHandlerIfDue(ctx, r)
 		return true
 	}
 
 	w := a.watches.get(r.collection)
-	x, watched := a.store.get(r.collection, r.id)
+	expected, watched := a.store.get(r.collection, r.id)
 	if !watched || w == nil {
-		if a.enforcer.restartDue(r) {
-			a.enforcer.restarted(r.id, false)
+		// The resource is no longer managed, so drop its pending restart.
+		if a.enforcer.isRestartDue(r) {
+			a.enforcer.recordRestart(r.id, false)
 		}
 
 		return true
 	}
 
-	if d, err := (caller{log: a.log, c: w.c, limit: checkTimeout}).check(ctx, r.id, x.Want); err == nil &&
-		w.waitsToSettle(r.id, d) {
+	call := caller{log: a.log, c: w.c, limit: checkTimeout}
+	if diff, err := call.check(ctx, r.id, expected.Want); err == nil && w.waitsToSettle(r.id, diff) {
 		return false
 	}
 
-	if r.apply || a.enforcer.restartDue(r) {
-		err := a.findObstacle(ctx, x)
+	if r.apply || a.enforcer.isRestartDue(r) {
+		err := a.findObstacle(ctx, expected)
 		a.enforcer.postpone(r.key(), err)
 		if err != nil {
 			return true
 		}
 	}
 
-	if a.enforcer.restartDue(r) { // first, since a service that the repair starts needs no restart
+	// Restart first, because a service that the repair starts needs no restart.
+	if a.enforcer.isRestartDue(r) {
 		a.restartCorrected(ctx, r)
 	}
 
-	if !r.apply {
-		return true
-	}
-
-	end := a.enforcer.begin(r)
-	if end == nil {
-		return true
-	}
-
-	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
-	var d resource.Diff
-	if err = a.checkCoupled(ctx, w.c, r); err == nil {
-		err = a.runRepair(ctx, r, x.Want, func(call caller) (err error) {
-			d, err = call.apply(ctx, r.id, x.Want)
-			return err
-		})
-	}
-
-	_, stale := a.enforcer.failedRestart(r.collection, r.id)
-	if stale && err == nil {
-		err = a.restartIfRunning(ctx, r)
-		a.enforcer.restarted(r.id, err != nil)
-	}
-
-	if err == nil && d.Empty() {
-		err = a.repeatFailedActions(ctx, r)
-	}
-
-	end(!d.Empty(), err)
-	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
-	if a.inventory != nil && r.collection == packagesCollection {
-		a.inventory.Refresh()
+	if r.apply {
+		a.reapply(ctx, w.c, r, expected.Want)
 	}
 
 	return true
 }
 
-// checkCoupled returns an error if a repair would also remove drift that the agent must not correct.
+// reapply makes one counted attempt to bring a drifted resource back to its desired state want, if the enforcer allows
+// one now. The caller holds the resource's lock.
+func (a *Agent) reapply(ctx context.Context, c resource.Collection, r repair, want json.RawMessage) {
+	end := a.enforcer.begin(r)
+	if end == nil {
+		return
+	}
+
+	ctx = a.ledger.Change(a.collections, a.store.want, "", nil).WithPeers(ctx, r.collection)
+	var diff resource.Diff
+	err := a.checkCoupled(ctx, c, r)
+	if err == nil {
+		err = a.runRepair(ctx, r, want, func(call caller) (err error) {
+			diff, err = call.apply(ctx, r.id, want)
+			return err
+		})
+	}
+
+	// A restart or a handler that failed after an earlier correction also counts as drift, so retry it.
+	_, restartFailed := a.enforcer.failedRestart(r.collection, r.id)
+	if restartFailed && err == nil {
+		err = a.restartIfRunning(ctx, r)
+		a.enforcer.recordRestart(r.id, err != nil)
+	}
+
+	if err == nil && diff.Empty() {
+		err = a.repeatFailedActions(ctx, r)
+	}
+
+	end(!diff.Empty(), err)
+	a.log.Info("a correction ended", "collection", r.collection, "resource", r.id, "error", loggable(err))
+	if a.inventory != nil && r.collection == packagesCollection {
+		a.inventory.Refresh()
+	}
+}
+
+// checkCoupled returns an error if a repair would also overwrite drift that the agent must leave alone. This can happen
+// in a coupled collection (see resource.Coupler), if another of its resources has drifted and is not enforced.
 func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repair) error {
 	if coupler, ok := c.(resource.Coupler); !ok || !coupler.Coupled() {
 		return nil
@@ -175,7 +193,7 @@ func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repai
 
 	for _, id := range a.store.list(r.collection) {
 		other := repair{collection: r.collection, id: id}
-		if id == r.id || a.enforcer.enforces(other) {
+		if id == r.id || a.enforcer.isEnforced(other) {
 			continue
 		}
 
@@ -201,13 +219,14 @@ func (a *Agent) checkCoupled(ctx context.Context, c resource.Collection, r repai
 // restartCorrected restarts a service whose files were corrected. If that fails, its next check reports it.
 func (a *Agent) restartCorrected(ctx context.Context, r repair) {
 	err := a.restartIfRunning(ctx, r)
-	a.enforcer.restarted(r.id, err != nil && ctx.Err() == nil) // the agent stops during its own restart
+	a.enforcer.recordRestart(r.id, err != nil && ctx.Err() == nil) // the agent stops during its own restart
 	if err != nil {
 		a.log.Warn("a service did not restart after its files were corrected", "service", r.id, "error", loggable(err))
 	}
 }
 
-// addFailedRestart adds to the differences of a service that it still runs with the files from before a correction.
+// addFailedRestart adds a difference to d if the service failed to restart after a correction, and so still runs with
+// the old files. If the service has been restarted or stopped in the meantime, the failure is forgotten instead.
 func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d *resource.Diff) {
 	at, failed := a.enforcer.failedRestart(call.c.Name(), id)
 	if !failed {
@@ -223,7 +242,8 @@ func (a *Agent) addFailedRestart(ctx context.Context, call caller, id string, d 
 	d.Add("restarted", true, false)
 }
 
-// restartIfRunning makes the pending restart of a service. The caller holds its lock.
+// restartIfRunning restarts the service of a repair, provided that it is managed, is meant to run, and is running. It
+// returns an error instead of restarting a service whose mount is missing. The caller holds the service's lock.
 func (a *Agent) restartIfRunning(ctx context.Context, r repair) error {
 	service := r.id
 	x, watched := a.store.get(servicesCollection, service)
