@@ -63,7 +63,7 @@ func (a *Agent) Connect(ctx context.Context, dir string, urls []string) error {
 	})
 
 	if ctx.Err() != nil {
-		return nil
+		return nil //nolint:nilerr // an orderly stop is not an error
 	}
 
 	return err

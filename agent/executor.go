@@ -210,7 +210,7 @@ func (ex *execution) load(ctx context.Context, holding func()) error {
 		steps, missing, err := a.loadSteps(ex.order.Catalogs)
 		if err != nil {
 			ex.closed = err.Error()
-			return nil
+			return nil //nolint:nilerr // the order fails with this reason, and the agent continues
 		}
 
 		if len(missing) == 0 {

@@ -60,7 +60,7 @@ func (ex *execution) upgrade(ctx context.Context, s step, begun bool, r *wire.St
 	}
 
 	fail(r, fmt.Errorf("the agent stays at version %s instead of %s: %w", a.version, u.Version, err))
-	return nil
+	return nil //nolint:nilerr // the failure is the step's result
 }
 
 func (a *Agent) stageBinary(u wire.Upgrade) error {

@@ -170,7 +170,7 @@ func mergeInto(object map[string]any, from any) {
 // and the markers u, b and L are dropped.
 func parsePython(output string) (any, error) {
 	rest := strings.TrimSpace(output)
-	if rest == "" || !strings.Contains("[({", rest[:1]) {
+	if rest == "" || !strings.ContainsAny(rest[:1], "[({") {
 		return nil, errors.New("it is neither a list nor a dictionary")
 	}
 

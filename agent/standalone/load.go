@@ -78,7 +78,7 @@ func load(path string, stdin io.Reader) (*description, error) {
 // findDocument returns path, or the application's document in it if path is a directory.
 func findDocument(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.IsDir() {
-		return path, nil // reading it reports the error
+		return path, nil //nolint:nilerr // reading it reports the error
 	}
 
 	// An exported organization has a definition of its own, so look for its applications first.
