@@ -125,12 +125,12 @@ func verifyAccount(c *call, _ *state.View, _ scope) (any, error) {
 		return spec.Verification{Username: c.caller.name}, nil
 	}
 
-	_, token, err := c.openSession(model.SessionClient, c.req.UserAgent(), sessionLife)
+	_, token, err := openSession(c, model.SessionClient, c.req.UserAgent(), sessionLife)
 	return spec.Verification{JWT: token}, err
 }
 
 // openSession creates a session for a caller who sent the password, and the one-time code if the account needs one.
-func (c *call) openSession(kind, description string, life time.Duration) (*model.SessionRow, string, error) {
+func openSession(c *call, kind, description string, life time.Duration) (*model.SessionRow, string, error) {
 	user, err := c.requireUser()
 	if err != nil {
 		return nil, "", err
@@ -153,14 +153,14 @@ func (c *call) openSession(kind, description string, life time.Duration) (*model
 		}
 	}
 
-	row, token, err := c.newSession(user, kind, description, code, life)
+	row, token, err := newSession(c, user, kind, description, code, life)
 	reportAttempt(attempt, err)
 	return row, token, err
 }
 
 // newSession stores a session of a user and signs its token.
-func (c *call) newSession(
-	user *model.UserRow, kind, description, code string, life time.Duration,
+func newSession(
+	c *call, user *model.UserRow, kind, description, code string, life time.Duration,
 ) (row *model.SessionRow, token string, err error) {
 	var key model.LoginKey
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) (err error) {
@@ -204,7 +204,7 @@ func createSession(c *call, view *state.View, _ scope, doc spec.SessionRequest) 
 		doc.Description = c.req.UserAgent()
 	}
 
-	row, token, err := c.openSession(kind, doc.Description, life)
+	row, token, err := openSession(c, kind, doc.Description, life)
 	if err != nil {
 		return nil, err
 	}

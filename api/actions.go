@@ -68,7 +68,7 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 			return nil, err
 		}
 
-		return c.actionResponse(tx, at, a.Action, result)
+		return actionResponse(c, tx, at, a.Action, result)
 	}
 
 	if route.Body {
@@ -76,7 +76,7 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 	}
 
 	e := acting(needOf(action.Right), noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-		return do(c, tx, at, c.urlArguments(action.Name))
+		return do(c, tx, at, urlArguments(c, action.Name))
 	})
 	if action.Name == "provision" || action.Name == "destroy" {
 		e.prepare = func(c *call) error { return checkMachineAction(c, action.Name) }
@@ -86,7 +86,7 @@ func hostActionEndpoint(action rollout.Action, route rollout.Route) endpoint {
 }
 
 // urlArguments returns the arguments of an action that are in the path and the query.
-func (c *call) urlArguments(action string) model.HostAction {
+func urlArguments(c *call, action string) model.HostAction {
 	a := model.HostAction{
 		Application: c.params["app"],
 		Handler:     c.params["handler"],
@@ -109,7 +109,7 @@ func (c *call) urlArguments(action string) model.HostAction {
 }
 
 // actionResponse returns the document for the result of an action on one host.
-func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any) (any, error) {
+func actionResponse(c *call, tx *state.Tx, at scope, action string, result any) (any, error) {
 	change, queues := result.(*model.Change)
 	switch action {
 	case "handler":
@@ -134,7 +134,7 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 		c.summary = "asked about " + doc.Resource + " of " + doc.Host
 		return doc, nil
 	case "provision":
-		return c.instance(tx, at, nil)
+		return instanceResponse(tx, at, nil)
 	case "pause":
 		h, _ := state.Get[model.HostRow](tx, at.host.ID)
 		return h.Pause, nil
@@ -143,7 +143,7 @@ func (c *call) actionResponse(tx *state.Tx, at scope, action string, result any)
 	}
 
 	if queues {
-		return c.queuedAnswer(tx, at, change, nil)
+		return queuedChangeResponse(c, tx, at, change, nil)
 	}
 
 	return nil, nil
@@ -168,7 +168,7 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 	}
 
 	view := tx.Before()
-	hosts, selected, err := c.actionHosts(view, at, req)
+	hosts, selected, err := actionHosts(c, view, at, req)
 	if err != nil {
 		return nil, err
 	}
@@ -187,18 +187,18 @@ func runAction(c *call, tx *state.Tx, at scope, req model.ActionRequest) (any, e
 		}
 	}
 
-	doc, err := c.startAction(tx, at, req, hosts)
+	doc, err := startAction(c, tx, at, req, hosts)
 	c.selection.Warnings = selected.Warnings
 	c.selection.Confirm = bare
 	return doc, err
 }
 
 // startAction begins the rollout of an action that the caller may do on the hosts, and returns its document.
-func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
+func startAction(c *call, tx *state.Tx, at scope, req model.ActionRequest, hosts []*model.HostRow) (any, error) {
 	view := tx.Before()
-	waves, err := c.waves(view, at)
+	waves, err := parseWaves(c, view, at)
 	if err == nil {
-		err = c.mayCheck(view, at, waves, hosts)
+		err = checkMayRunHealthCheck(c, view, at, waves, hosts)
 	}
 
 	if err != nil {
@@ -223,8 +223,8 @@ func (c *call) startAction(tx *state.Tx, at scope, req model.ActionRequest, host
 }
 
 // actionHosts returns the hosts of a request, and the selection of its q. Error: Invalid, also if there are none.
-func (c *call) actionHosts(
-	view *state.View, at scope, req model.ActionRequest,
+func actionHosts(
+	c *call, view *state.View, at scope, req model.ActionRequest,
 ) (hosts []*model.HostRow, selected *fleet.Selection, err error) {
 	if strings.TrimSpace(req.Q) == "" && len(req.Hosts) == 0 {
 		return nil, nil, model.Errorf(model.Invalid,
@@ -308,9 +308,9 @@ func (at scope) mayAct(r state.Reader, h *model.HostRow, a *model.HostAction) er
 }
 
 // completePlan adds to the plan of a dry run its groups and waves, and what an action found out about its selection.
-func (c *call) completePlan(plan *model.Plan) {
+func completePlan(c *call, plan *model.Plan) {
 	plan.Groups = orchestrate.GroupHosts(plan.Hosts)
-	plan.Adoption = c.adoption
+	plan.Adoption = c.selection.Adoption
 	plan.Gates = c.gates.notes
 	if c.rollout != nil {
 		plan.Waves = c.rollout.Waves
@@ -331,5 +331,5 @@ func (c *call) completePlan(plan *model.Plan) {
 	}
 
 	plan.Operations = slices.Concat(plan.Operations, c.triggered.operations)
-	plan.Warnings = append(plan.Warnings, c.triggerWarnings(true)...)
+	plan.Warnings = append(plan.Warnings, triggerWarnings(c, true)...)
 }

@@ -15,19 +15,18 @@ import (
 func answerEndpoints() map[string]endpoint {
 	return map[string]endpoint{
 		"host.drift.adopt": {
-			need:    auth.Design,
-			secrets: noSecrets,
-			body:    objectBody,
-			prepare: fetchAdopted,
-			write:   withBody(adoptDrift),
+			need:     auth.Design,
+			secrets:  noSecrets,
+			body:     objectBody,
+			newSteps: prepared(fetchAdopted, adoptDrift),
 		},
 		"waivers.list":   reading(auth.SeeName, marksSecrets, listWaivers),
 		"questions.list": reading(auth.SeeName, marksSecrets, listQuestions),
 	}
 }
 
-// selectedIDs returns the ids of the hosts that match the parameter q and that the caller may read.
-func (c *call) selectedIDs(r state.Reader, at scope) (map[string]bool, error) {
+// selectedHostIDs returns the ids of the hosts that match the parameter q and that the caller may read.
+func selectedHostIDs(c *call, r state.Reader, at scope) (map[string]bool, error) {
 	selection, err := c.fleet(r, at).Select(c.query.Get("q"), c.fleetAccess(r, at))
 	if err != nil {
 		return nil, err
@@ -43,7 +42,7 @@ func (c *call) selectedIDs(r state.Reader, at scope) (map[string]bool, error) {
 
 func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 	rows := state.List[model.WaiverRow](r, model.ObjectsOf(at.org.ID))
-	selected, err := c.selectedIDs(r, at)
+	selected, err := selectedHostIDs(c, r, at)
 	var docs []model.HostWaiver
 	for _, w := range rows {
 		if selected[w.HostID] {
@@ -56,7 +55,7 @@ func listWaivers(c *call, r state.Reader, at scope) (any, error) {
 
 func listQuestions(c *call, r state.Reader, at scope) (any, error) {
 	rows := state.List[model.QuestionRow](r, model.ObjectsOf(at.org.ID))
-	selected, err := c.selectedIDs(r, at)
+	selected, err := selectedHostIDs(c, r, at)
 	to := c.query.Get("to")
 	all := c.flag("all", false)
 	var docs []model.HostQuestion
@@ -75,19 +74,21 @@ func sortedList[T any](items []T) spec.List[T] {
 	return list(items)
 }
 
-// fetchAdopted reads the file that an adoption needs from the machine. The write returns its error, unless it is a
-// replay.
-func fetchAdopted(c *call) error {
+// fetchAdopted reads the drifted file that an adoption needs from the machine, and returns nil if it needs none. If the
+// file cannot be read, the error is left in c.refusal for the transaction.
+func fetchAdopted(c *call) ([]byte, error) {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
-	if err == nil {
-		c.fetched, c.refusal = c.driftedFile(view)
+	if err != nil {
+		return nil, err
 	}
 
-	return err
+	var content []byte
+	content, c.refusal = driftedFile(c, view)
+	return content, nil
 }
 
 // driftedFile returns the machine's content of the resource in the body, or nil if that does not differ.
-func (c *call) driftedFile(view *state.View) ([]byte, error) {
+func driftedFile(c *call, view *state.View) ([]byte, error) {
 	at, err := c.scope(view)
 	if err != nil {
 		return nil, err
@@ -103,12 +104,8 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 		return nil, err
 	}
 
-	if err := c.checkMayAdoptContent(view, at); err != nil {
+	if err := checkMayAdoptContent(c, view, at); err != nil {
 		return nil, err
-	}
-
-	if c.fetched != nil { // a dry run is repeated
-		return c.fetched, nil
 	}
 
 	if err := c.holdContent(); err != nil {
@@ -116,7 +113,7 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 	}
 
 	path := agents.ResourceOf(view, found).ID
-	content, err := c.fetch(at, path)
+	content, err := readMachineFile(c, at, path)
 	if model.CodeOf(err) == model.NotFound {
 		err = model.Errorf(model.Conflict, "%s was deleted after the agent reported it: review a new proposal in a moment",
 			path)
@@ -126,27 +123,32 @@ func (c *call) driftedFile(view *state.View) ([]byte, error) {
 		return nil, err
 	}
 
-	return content, c.auditFileRead(at, path)
+	return content, auditFileRead(c, at, path)
 }
 
-func (c *call) checkMayAdoptContent(r state.Reader, at scope) error {
+func checkMayAdoptContent(c *call, r state.Reader, at scope) error {
 	if !at.role.May(auth.ReadSecret) {
 		return model.Errorf(model.Forbidden,
 			"adopting a content reads the file of the machine, which only the groups users and admin may")
 	}
 
-	if err := c.checkSeesMachine(r, at); err != nil {
+	if err := checkSeesMachine(c, r, at); err != nil {
 		return err
 	}
 
-	return c.hasMachine(r, at)
+	return checkHasMachine(c, r, at)
 }
 
 // adoptDrift writes an adoption, if it is the one that a dry run has proposed.
-func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, error) {
+func adoptDrift(c *call, tx *state.Tx, at scope, content []byte) (any, error) {
+	req, err := model.Decode[model.AdoptRequest](c.body)
+	if err != nil {
+		return nil, err
+	}
+
 	found, err := drift.Find(tx, at.host, req.Resource)
 	if err == nil && drift.NeedsContent(found) {
-		err = c.checkMayAdoptContent(tx, at)
+		err = checkMayAdoptContent(c, tx, at)
 	}
 
 	if err != nil {
@@ -154,7 +156,7 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 	}
 
 	state.Admit(tx, at.org.ID)
-	p, err := drift.Propose(tx, drift.AdoptRequest{Host: at.host, Drift: found, Content: c.fetched, See: c.sees(tx, at)})
+	p, err := drift.Propose(tx, drift.AdoptRequest{Host: at.host, Drift: found, Content: content, See: c.sees(tx, at)})
 	switch {
 	case err != nil:
 		return nil, err
@@ -176,7 +178,8 @@ func adoptDrift(c *call, tx *state.Tx, at scope, req model.AdoptRequest) (any, e
 		return nil, err
 	}
 
-	c.adoption = &p.Adoption
+	c.selection.Adoption = &p.Adoption
+	c.rolloutTitle = "Adopt " + p.Adoption.Resource
 	c.summary = "adopted the drift of " + p.Resource + " from " + at.host.Name
 	return p.Adoption, nil
 }

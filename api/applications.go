@@ -10,8 +10,8 @@ import (
 	"github.com/muster-hq/muster/library"
 )
 
-// application returns the application that the path names.
-func (c *call) application(r state.Reader, at scope) (*model.ApplicationRow, error) {
+// namedApplication returns the application that the path names.
+func namedApplication(c *call, r state.Reader, at scope) (*model.ApplicationRow, error) {
 	return lookup.ByName[model.ApplicationRow](r, at.org.ID, c.params["app"])
 }
 

@@ -48,12 +48,12 @@ func (c *call) record(at scope, object string) model.AuditRecord {
 		about = about[:i] // the name's last part is the action, which is recorded separately
 	}
 
-	rec.Message = cmp.Or(c.summary, c.action()+" "+about) + c.gates.audited
+	rec.Message = cmp.Or(c.summary, auditVerb(c)+" "+about) + c.gates.audited
 	return rec
 }
 
-// action returns the request's action in words, for the audit log.
-func (c *call) action() string {
+// auditVerb returns the request's action in words, for the audit log.
+func auditVerb(c *call) string {
 	if action, ok := strings.CutPrefix(c.segs[len(c.segs)-1], "_"); ok {
 		return action
 	}
@@ -83,8 +83,8 @@ func trimOrganization(object string) string {
 	return object
 }
 
-// object returns the path of the object that the request concerns. For a creation it ends with the new name.
-func (c *call) object(response reply) string {
+// auditObject returns the path of the object that the request concerns. For a creation it ends with the new name.
+func auditObject(c *call, response reply) string {
 	path := strings.Join(c.segs, "/")
 	if !c.endpoint.creates {
 		return path
@@ -123,16 +123,16 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 	}
 
 	if at.org == nil {
-		if err := c.chargeAccount(); err != nil {
+		if err := chargeAccount(c); err != nil {
 			return err
 		}
 	}
 
-	rec := c.record(at, c.object(response))
+	rec := c.record(at, auditObject(c, response))
 	rec.Read = c.showsSecret
-	if c.invitedTo != "" {
+	if c.guestOf != "" {
 		// The user may have declined.
-		orgID = c.invitedTo
+		orgID = c.guestOf
 		rec.Fullname = ""
 		rec.Address = ""
 	}
@@ -141,7 +141,7 @@ func (c *call) audit(tx *state.Tx, at scope, response reply) error {
 }
 
 // auditSeparately records a request that is no transaction.
-func (c *call) auditSeparately(ctx context.Context) error {
+func auditSeparately(ctx context.Context, c *call) error {
 	return c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
 		return notify.Audit(tx, "", c.record(scope{}, strings.Join(c.segs, "/")))
@@ -149,10 +149,10 @@ func (c *call) auditSeparately(ctx context.Context) error {
 }
 
 // auditAfter records a request that has succeeded. Since that cannot be undone, a failure is only logged.
-func (c *call) auditAfter() {
+func auditAfter(c *call) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
-	if err := c.auditSeparately(ctx); err != nil {
+	if err := auditSeparately(ctx, c); err != nil {
 		c.srv.cfg.Log.Error("what was done could not be recorded in the audit log", "id", c.id,
 			"route", c.route.Name, "caller", c.caller.name, "error", err)
 	}
@@ -160,8 +160,8 @@ func (c *call) auditAfter() {
 
 // readAndAudit reads a response. If it shows secrets in clear, that is recorded before the response is sent. If
 // recording fails, the secrets are masked.
-func (c *call) readAndAudit(view *state.View) (reply, error) {
-	response, err := c.runRead(view)
+func readAndAudit(c *call, view *state.View) (reply, error) {
+	response, err := runRead(c, view)
 	if err != nil || !c.showsSecret || response.status == http.StatusNotModified {
 		return response, err
 	}
@@ -172,7 +172,7 @@ func (c *call) readAndAudit(view *state.View) (reply, error) {
 	}
 
 	c.maskSecrets = true
-	response, err = c.readOnce(view)
+	response, err = readOnce(c, view)
 	if err == nil && c.showsSecret { // some responses cannot be masked, such as a rendered file
 		return reply{}, notRecorded
 	}

@@ -25,11 +25,10 @@ import (
 // audit record with its actor; refused, repeated and dry-run writes have none.
 type auditWatch struct {
 	mu      sync.Mutex
-	matcher *spec.Matcher
 	written map[string]bool // routes with a successful write
 }
 
-var watch = auditWatch{matcher: spec.NewMatcher(spec.Routes()), written: map[string]bool{}}
+var watch = auditWatch{written: map[string]bool{}}
 
 // TestMain runs the tests. After a run of all tests it reports writing routes that no test has called successfully.
 func TestMain(m *testing.M) {
@@ -107,8 +106,8 @@ func (a *auditWatch) wrap(t testing.TB, db interface{ Local() *state.View }, h h
 			return
 		}
 
-		route, _, _, ok := a.matcher.Match(r.Method, segs)
-		if !ok {
+		route, _, ok := api.FindRoute(r.Method, segs)
+		if !ok || r.Method == http.MethodHead {
 			return
 		}
 

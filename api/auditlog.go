@@ -28,11 +28,11 @@ const (
 func auditEndpoints() map[string]endpoint {
 	lines := func(logs ...func(orgID string) string) endpoint {
 		return reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return c.listLines(r, at, logs...)
+			return listLines(c, r, at, logs...)
 		})
 	}
 
-	site := func(c *call, r state.Reader, at scope) (any, error) { return c.listAudit(r, at) }
+	site := func(c *call, r state.Reader, at scope) (any, error) { return listAudit(c, r, at) }
 	all := map[string]endpoint{
 		"site.audit.list":   {site: true, secrets: marksSecrets, read: site},
 		"site.audit.export": {site: true, secrets: marksSecrets, run: exportAudit},
@@ -66,8 +66,8 @@ type logQuery struct {
 	read                        *bool
 }
 
-// logQuery reads the parameters. A cursor of another epoch is refused, since other records may follow it now.
-func (c *call) logQuery(r state.Reader) (logQuery, error) {
+// parseLogQuery reads the parameters. A cursor of another epoch is refused, since other records may follow it now.
+func parseLogQuery(c *call, r state.Reader) (logQuery, error) {
 	q := logQuery{
 		epoch:  r.Epoch(),
 		most:   allLogItems,
@@ -87,11 +87,11 @@ func (c *call) logQuery(r state.Reader) (logQuery, error) {
 	}
 
 	var err error
-	if q.rng.Since, err = c.timeParameter(r, "since"); err != nil {
+	if q.rng.Since, err = timeParameter(c, r, "since"); err != nil {
 		return q, err
 	}
 
-	if q.rng.Until, err = c.timeParameter(r, "until"); err != nil {
+	if q.rng.Until, err = timeParameter(c, r, "until"); err != nil {
 		return q, err
 	}
 
@@ -120,11 +120,11 @@ func (c *call) logQuery(r state.Reader) (logQuery, error) {
 		q.limited = true
 	}
 
-	return q, c.logCursor(&q, r)
+	return q, parseLogCursor(c, &q, r)
 }
 
-// logCursor reads the parameter cursor.
-func (c *call) logCursor(q *logQuery, r state.Reader) error {
+// parseLogCursor reads the parameter cursor.
+func parseLogCursor(c *call, q *logQuery, r state.Reader) error {
 	text := c.query.Get("cursor")
 	if text == "" {
 		return nil
@@ -155,7 +155,7 @@ func (c *call) logCursor(q *logQuery, r state.Reader) error {
 }
 
 // timeParameter reads a time, or a duration before now.
-func (c *call) timeParameter(r state.Reader, name string) (time.Time, error) {
+func timeParameter(c *call, r state.Reader, name string) (time.Time, error) {
 	text := c.query.Get(name)
 	if text == "" {
 		return time.Time{}, nil
@@ -207,8 +207,8 @@ func (q *logQuery) scan(r state.Reader, log string, most int, take func(l state.
 }
 
 // listAudit lists the records of a log that the caller may see.
-func (c *call) listAudit(r state.Reader, at scope) (any, error) {
-	q, err := c.logQuery(r)
+func listAudit(c *call, r state.Reader, at scope) (any, error) {
+	q, err := parseLogQuery(c, r)
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func (c *call) listAudit(r state.Reader, at scope) (any, error) {
 	reversed := !q.limited && !q.newest && c.query.Get("cursor") == ""
 	q.newest = q.newest || reversed
 	out := spec.AuditList{Items: []spec.AuditLog{}}
-	see := c.auditFilter(r, at)
+	see := newAuditFilter(c, r, at)
 	var bad error
 	out.Cursor = q.scan(r, auditLog(at), maxLogScanned, func(l state.LogRecord) bool {
 		rec, err := model.DecodeAudit(l.Data)
@@ -280,14 +280,14 @@ type logFilter struct {
 	caused  map[string]bool // ids of the requests that caused changes of the host
 }
 
-func (c *call) logFilter(at scope) logFilter {
+func newLogFilter(at scope) logFilter {
 	return logFilter{at: at, address: at.org == nil || at.role.May(auth.Operate)}
 }
 
-// auditFilter is logFilter for audit records. Those of a host include what was done elsewhere and changed the host: to
-// settings of its environment, to its applications and so on.
-func (c *call) auditFilter(r state.Reader, at scope) logFilter {
-	f := c.logFilter(at)
+// newAuditFilter is logFilter for audit records. Those of a host include what was done elsewhere and changed the host:
+// to settings of its environment, to its applications and so on.
+func newAuditFilter(c *call, r state.Reader, at scope) logFilter {
+	f := newLogFilter(at)
 	if at.host != nil {
 		f.caused = map[string]bool{}
 		for _, ch := range state.List[model.Change](r, model.ChangesOf(at.host.ID)) {
@@ -357,13 +357,13 @@ func (s logFilter) doc(q *logQuery, l state.LogRecord, rec model.AuditRecord) sp
 }
 
 // listLines lists lines of logs other than the audit log.
-func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) string) (any, error) {
-	q, err := c.logQuery(r)
+func listLines(c *call, r state.Reader, at scope, logs ...func(orgID string) string) (any, error) {
+	q, err := parseLogQuery(c, r)
 	if err != nil {
 		return nil, err
 	}
 
-	see := c.logFilter(at)
+	see := newLogFilter(at)
 	out := spec.LogList{Items: []spec.Log{}}
 	type line struct {
 		at  time.Time
@@ -412,7 +412,7 @@ func (c *call) listLines(r state.Reader, at scope, logs ...func(orgID string) st
 // exportAudit streams all matching records as JSON lines, oldest first, from one view of the state. If the stream
 // breaks, the client continues from the cursor of the last complete line.
 func exportAudit(c *call, view *state.View, at scope) (any, error) {
-	q, err := c.logQuery(view)
+	q, err := parseLogQuery(c, view)
 	if err != nil {
 		return nil, err
 	}
@@ -421,7 +421,7 @@ func exportAudit(c *call, view *state.View, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid, "order, limit: an export is of all, the oldest first: leave them out")
 	}
 
-	see := c.auditFilter(view, at)
+	see := newAuditFilter(c, view, at)
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.header.Set("Content-Type", "application/x-ndjson")
 	c.header.Set("Content-Disposition", `attachment; filename="audit.jsonl"`)
@@ -471,16 +471,16 @@ func listDeliveries(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
-	return c.deliveries(r, at, health)
+	return deliveryList(c, r, at, health)
 }
 
-// deliveries lists the attempts to call a webhook or channel. They name the objects that were reported.
-func (c *call) deliveries(r state.Reader, at scope, health notify.Health) (any, error) {
+// deliveryList lists the attempts to call a webhook or channel. They name the objects that were reported.
+func deliveryList(c *call, r state.Reader, at scope, health notify.Health) (any, error) {
 	if err := at.checkMayReadEvents(); err != nil {
 		return nil, err
 	}
 
-	q, err := c.logQuery(r)
+	q, err := parseLogQuery(c, r)
 	if err != nil {
 		return nil, err
 	}

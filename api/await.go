@@ -18,7 +18,7 @@ func rolloutPause(pending int) time.Duration {
 // awaitRollout waits up to c.wait until the changes that the write caused are processed, and sets a header with their
 // progress. It ignores hosts that the caller may not read. Since the write is done, an error only leaves out the
 // header.
-func (c *call) awaitRollout(id string, index uint64) {
+func awaitRollout(c *call, id string, index uint64) {
 	view, err := c.srv.cfg.Store.Local().Await(c.req.Context(), index)
 	if err != nil {
 		return
@@ -66,9 +66,9 @@ func (c *call) awaitRollout(id string, index uint64) {
 
 // awaitReplayedRollout waits for the rollout of a write whose response is sent again, since the client did not get the
 // first one.
-func (c *call) awaitReplayedRollout(id string, index uint64) {
-	c.setRolloutHeader(id)
+func awaitReplayedRollout(c *call, id string, index uint64) {
+	setRolloutHeader(c, id)
 	if id != "" && c.wait > 0 && c.endpoint.after == nil {
-		c.awaitRollout(id, index)
+		awaitRollout(c, id, index)
 	}
 }

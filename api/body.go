@@ -61,7 +61,7 @@ func (unadmittedBody) Close() error { return nil }
 const decoderBytes = 8 << 20
 
 // admitBody waits until the body may be read. The length of a compressed one is unknown.
-func (c *call) admitBody() error {
+func admitBody(c *call) error {
 	size := c.req.ContentLength
 	if size >= 0 && size <= smallContent {
 		return nil
@@ -76,7 +76,7 @@ func (c *call) admitBody() error {
 
 // admitDecoding waits until the body may be decoded. A document can take a hundred times the memory of its JSON, and
 // its patterns are compiled.
-func (c *call) admitDecoding() error {
+func admitDecoding(c *call) error {
 	if kind := c.endpoint.body; kind == largeBody || (len(c.body) > smallContent && !kind.isUpload()) {
 		return c.admit(c.party())
 	}
@@ -85,7 +85,7 @@ func (c *call) admitDecoding() error {
 }
 
 // readBody reads and checks the body, in the turns that its size needs. The caller has checked the rights.
-func (c *call) readBody() error {
+func readBody(c *call) error {
 	want := c.endpoint.body
 	if want == noBody || c.gates.stored != nil {
 		return nil
@@ -102,7 +102,7 @@ func (c *call) readBody() error {
 
 	if want == streamBody {
 		c.req.Body = c.unread
-		return c.admitBody()
+		return admitBody(c)
 	}
 
 	limit := want.limit(&c.srv.cfg)
@@ -113,7 +113,7 @@ func (c *call) readBody() error {
 		return model.Errorf(model.TooLarge, "the body is larger than %d bytes: it has %d", limit, c.req.ContentLength)
 	}
 
-	if err := c.admitBody(); err != nil {
+	if err := admitBody(c); err != nil {
 		return err
 	}
 
@@ -126,7 +126,7 @@ func (c *call) readBody() error {
 	}
 
 	c.req.Body = http.MaxBytesReader(c.writer, pace, limit+64<<10)
-	err := c.readWithin(want, limit)
+	err := readWithin(c, want, limit)
 	c.req.Body = (unadmittedBody{})
 	if err != nil {
 		return pace.cause(err)
@@ -138,18 +138,18 @@ func (c *call) readBody() error {
 		c.extendConnection(c.srv.cfg.Timeout + bodyGrace)
 	}
 
-	switch err := c.admitDecoding(); {
+	switch err := admitDecoding(c); {
 	case err != nil || want.isUpload() || want == textBody:
 		return err
 	case want == listBody:
-		return c.checkDocument('[')
+		return checkDocument(c, '[')
 	}
 
-	return c.checkDocument('{')
+	return checkDocument(c, '{')
 }
 
 // readWithin reads a body of at most limit bytes.
-func (c *call) readWithin(want bodyKind, limit int64) error {
+func readWithin(c *call, want bodyKind, limit int64) error {
 	if want.isUpload() {
 		content, err := readUpload(c.req, limit)
 		c.body = content

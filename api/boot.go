@@ -59,7 +59,7 @@ func ownerOfBootLink(c *call, r state.Reader) (string, error) {
 
 // previewBoot returns what templates get when they are rendered for people: the token and the addresses of the job are
 // masked.
-func (c *call) previewBoot(r state.Reader, at scope) plan.Boot {
+func previewBoot(c *call, r state.Reader, at scope) plan.Boot {
 	boot, _ := c.srv.cfg.Machines.Boot(r, at.org.ID, at.host.ID) // errors concern the secrets
 	boot.Link = ""
 	boot.Token = ""
@@ -78,7 +78,7 @@ func showBootFile(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 
 	name := c.params["file"]
 	content, failure := plan.RenderForMachine(plan.RenderDistributionFile, r, i.OrgID, i.HostID, name, boot)
-	if err := c.recordDownload(name, failure); err != nil {
+	if err := recordDownload(c, name, failure); err != nil {
 		return nil, err
 	}
 
@@ -91,11 +91,11 @@ func showBootToken(c *call, r state.Reader, i *model.InstanceRow) (any, error) {
 		return nil, err
 	}
 
-	return raw(token + "\n"), c.recordDownload("the token", nil)
+	return raw(token + "\n"), recordDownload(c, "the token", nil)
 }
 
 // recordDownload adds an installer's request to the timeline.
-func (c *call) recordDownload(what string, failure error) error {
+func recordDownload(c *call, what string, failure error) error {
 	e := model.MachineEntry{Step: "install", Result: model.StepNote, Text: addressText(c) + " downloaded " + what}
 	if failure != nil {
 		e.Result = model.StepWarning
@@ -103,14 +103,14 @@ func (c *call) recordDownload(what string, failure error) error {
 	}
 
 	e.Text = model.PlainText(e.Text)
-	return c.asInstaller(e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
+	return asInstaller(c, e.Text, func(tx *state.Tx, i *model.InstanceRow) error {
 		e.Instance = i.ID
 		return notify.MachineEntry(tx, i.HostID, e)
 	})
 }
 
 // asInstaller commits a write of an installer with its audit record, if its address is still valid.
-func (c *call) asInstaller(message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
+func asInstaller(c *call, message string, write func(tx *state.Tx, i *model.InstanceRow) error) error {
 	return c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
 		tx.SetActor("installer")
 		i, err := machines.InstanceOfBootLink(tx, c.params["link"])
@@ -165,7 +165,7 @@ func reportInstallation(c *call, r state.Reader, i *model.InstanceRow) (any, err
 	}
 
 	log = plan.MaskMachineOutput(r, i.HostID, log)
-	return text("recorded\n"), c.asInstaller(status, func(tx *state.Tx, i *model.InstanceRow) error {
+	return text("recorded\n"), asInstaller(c, status, func(tx *state.Tx, i *model.InstanceRow) error {
 		switch status {
 		case "step":
 			return machines.RecordInstallerStep(tx, i.ID, subject)

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"errors"
 
 	"github.com/muster-hq/muster/api/auth"
@@ -72,7 +73,7 @@ func codeNeeded() error {
 // credentials that are unknown there are looked up in the leader's.
 func (s *Server) authenticate(c *call) (*state.View, error) {
 	if c.stale() {
-		c.setAgeHeader() // before the state is read, so that the age is not too low
+		setAgeHeader(c) // before the state is read, so that the age is not too low
 	}
 
 	local := s.cfg.Store.Local()
@@ -91,8 +92,7 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 		return nil, rateLimitError(err)
 	}
 
-	c.attempt = attempt
-	view, err := s.recognize(c, local, creds)
+	view, err := s.recognize(c, local, creds, attempt)
 	reportAttempt(attempt, err)
 	if err != nil {
 		return nil, err
@@ -107,15 +107,17 @@ func (s *Server) authenticate(c *call) (*state.View, error) {
 }
 
 // wantsNewest reports whether a request needs a state that is at least as new as the request.
-func (c *call) wantsNewest() bool {
-	return !c.stale() && c.endpoint.write == nil && !c.endpoint.local
+func wantsNewest(c *call) bool {
+	return !c.stale() && !c.endpoint.isWrite() && !c.endpoint.local
 }
 
 // recognize identifies the caller, and returns the view in which the credentials were found.
-func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (view *state.View, err error) {
+func (s *Server) recognize(
+	c *call, local *state.View, creds auth.Credentials, attempt *auth.Attempt,
+) (view *state.View, err error) {
 	ctx := c.req.Context()
-	c.caller, err = s.identify(c, local, creds)
-	if (err != nil && model.CodeOf(err) != model.Unauthenticated) || c.stale() || (err == nil && !c.wantsNewest()) {
+	c.caller, err = s.identify(ctx, local, creds, attempt)
+	if (err != nil && model.CodeOf(err) != model.Unauthenticated) || c.stale() || (err == nil && !wantsNewest(c)) {
 		return local, err
 	}
 
@@ -132,7 +134,7 @@ func (s *Server) recognize(c *call, local *state.View, creds auth.Credentials) (
 		return nil, err
 	}
 
-	c.caller, err = s.identify(c, newest, creds)
+	c.caller, err = s.identify(ctx, newest, creds, attempt)
 	return newest, err
 }
 
@@ -183,33 +185,52 @@ func rateLimitError(err error) error {
 	return limitReached("logins", e)
 }
 
-// identify verifies credentials. An unknown user takes as long as a wrong password.
-func (s *Server) identify(c *call, r state.Reader, creds auth.Credentials) (caller, error) {
+// identify verifies credentials and returns their owner. attempt is the login attempt from admit, and may be nil. Wrong
+// credentials return Unauthenticated.
+func (s *Server) identify(
+	ctx context.Context, r state.Reader, creds auth.Credentials, attempt *auth.Attempt,
+) (caller, error) {
 	if creds.Token != "" {
-		key, err := account.KeyByToken(r, creds.Token)
-		return keyCaller(key, err)
+		return keyCaller(account.KeyByToken(r, creds.Token))
 	}
 
 	if creds.JWT != "" {
-		id, signed, err := auth.VerifySessionToken(creds.JWT, loginKeys(r), r.Now())
-		if err != nil {
-			return caller{}, err
-		}
-
-		session, user, err := account.OpenSession(r, id)
-		if err != nil {
-			return caller{}, err
-		}
-
-		return caller{name: user.Username, user: user, session: session, signed: signed}, nil
+		return sessionCaller(r, creds.JWT)
 	}
 
+	// Basic authentication can also carry the access key and secret of an API key.
 	for _, login := range creds.Users {
 		if key, err := account.KeyByAccess(r, login.User, login.Password); err == nil {
 			return keyCaller(key, nil)
 		}
 	}
 
+	return s.passwordCaller(ctx, r, creds, attempt)
+}
+
+// sessionCaller returns the user whose open session a JWT names.
+func sessionCaller(r state.Reader, jwt string) (caller, error) {
+	id, signed, err := auth.VerifySessionToken(jwt, loginKeys(r), r.Now())
+	if err != nil {
+		return caller{}, err
+	}
+
+	session, user, err := account.OpenSession(r, id)
+	if err != nil {
+		return caller{}, err
+	}
+
+	return caller{name: user.Username, user: user, session: session, signed: signed}, nil
+}
+
+// passwordCaller returns the user whose name and password are in creds. Basic authentication does not specify a
+// character encoding, so creds.Users has an entry for each way to decode the header.
+//
+// Every entry is verified, even for an unknown user or after a match, so that the response time does not reveal which
+// users exist.
+func (s *Server) passwordCaller(
+	ctx context.Context, r state.Reader, creds auth.Credentials, attempt *auth.Attempt,
+) (caller, error) {
 	var found *model.UserRow
 	for _, login := range creds.Users {
 		user, err := account.UserByName(r, login.User)
@@ -222,7 +243,7 @@ func (s *Server) identify(c *call, r state.Reader, creds auth.Credentials) (call
 			hash = user.PasswordHash
 		}
 
-		ok, err := s.passwords.Verify(c.req.Context(), c.attempt, login.User, hash, login.Password)
+		ok, err := s.passwords.Verify(ctx, attempt, login.User, hash, login.Password)
 		if err != nil {
 			return caller{}, rateLimitError(err)
 		}
@@ -236,8 +257,8 @@ func (s *Server) identify(c *call, r state.Reader, creds auth.Credentials) (call
 		return caller{}, unauthenticated()
 	}
 
-	_, codes := account.TOTP(r, found.ID)
-	return caller{name: found.Username, user: found, hasCodes: codes}, nil
+	_, hasCodes := account.TOTP(r, found.ID)
+	return caller{name: found.Username, user: found, hasCodes: hasCodes}, nil
 }
 
 // loginKeys returns the keys that sign session tokens and logins.

@@ -40,7 +40,7 @@ func changeEndpoints() map[string]endpoint {
 			return list(pending), err
 		}),
 		"host.changes.list": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			filter, err := c.changeFilter()
+			filter, err := parseChangeFilter(c)
 			if err != nil {
 				return nil, err
 			}
@@ -81,18 +81,18 @@ func changeEndpoints() map[string]endpoint {
 		"host.changes.cancel": acting(auth.Operate, noSecrets,
 			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
 				change, err := orchestrate.CancelChange(tx, at.org.ID, at.host.ID, num)
-				return c.queuedAnswer(tx, at, change, err)
+				return queuedChangeResponse(c, tx, at, change, err)
 			})),
 		"host.changes.retry": acting(auth.Operate, noSecrets,
 			withNumber(func(c *call, tx *state.Tx, at scope, num int) (any, error) {
 				change, err := orchestrate.RetryChange(tx, at.org.ID, at.host.ID, num, c.flag("skip_interrupted", false))
-				return c.queuedAnswer(tx, at, change, err)
+				return queuedChangeResponse(c, tx, at, change, err)
 			})),
 	}
 }
 
-// changeFilter reads the query of a list of changes.
-func (c *call) changeFilter() (f orchestrate.ChangeFilter, err error) {
+// parseChangeFilter reads the query of a list of changes.
+func parseChangeFilter(c *call) (f orchestrate.ChangeFilter, err error) {
 	f.Processed = c.flag("show_processed", false)
 	for name, value := range map[string]*int{"from": &f.From, "last": &f.Last} {
 		if text := c.query.Get(name); text != "" {
@@ -115,8 +115,8 @@ func (at scope) withCause(c model.ChangeView) model.ChangeView {
 	return c
 }
 
-// queuedAnswer returns the queued change, or that there was nothing to do.
-func (c *call) queuedAnswer(r state.Reader, at scope, change *model.Change, err error) (any, error) {
+// queuedChangeResponse returns the queued change, or that there was nothing to do.
+func queuedChangeResponse(c *call, r state.Reader, at scope, change *model.Change, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}

@@ -63,7 +63,7 @@ func clusterEndpoints() map[string]endpoint {
 		}),
 		// Recorded before, since this node cannot write after it has left.
 		"cluster.leave": of(noBody, noSecrets, auditsItself, func(c *call, _ *state.View, cl Cluster) (any, error) {
-			if err := c.auditSeparately(c.req.Context()); err != nil {
+			if err := auditSeparately(c.req.Context(), c); err != nil {
 				return nil, err
 			}
 
@@ -106,7 +106,7 @@ func joinCluster(c *call, _ *state.View, cl Cluster, doc spec.JoinRequest) (any,
 		return nil, model.Errorf(model.Invalid, "give the address of a member and a join token")
 	}
 
-	if err := c.auditSeparately(c.req.Context()); err != nil {
+	if err := auditSeparately(c.req.Context(), c); err != nil {
 		return nil, err
 	}
 

@@ -44,7 +44,7 @@ func runOnHost(c *call, tx *state.Tx, at scope, cmd model.HostCommand) (any, err
 		return nil, err
 	}
 
-	return c.startAction(tx, at, model.ActionRequest{HostAction: action}, hosts)
+	return startAction(c, tx, at, model.ActionRequest{HostAction: action}, hosts)
 }
 
 // auditedCommand returns what the audit record of a rollout says about its command, if it has one. The secrets of the
@@ -83,7 +83,7 @@ func showRolloutOutput(c *call, r state.Reader, at scope) (any, error) {
 		}
 	}
 
-	hostID, err := c.hostParameter(r, at)
+	hostID, err := hostParameter(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +124,7 @@ func showLiveOutput(c *call, view *state.View, at scope) (any, error) {
 
 	if len(out.Lines) > 0 && ro.Actor != c.caller.name {
 		c.at = at // it selects the organization's log
-		err = c.auditSecretRead(c.object(reply{}))
+		err = c.auditSecretRead(auditObject(c, reply{}))
 	}
 
 	return out, err

@@ -33,9 +33,9 @@ func compressHandler(h http.Handler) (http.Handler, error) {
 	}), nil
 }
 
-// compressible reports whether a response may be compressed. If a response held a secret and text that an attacker
+// isCompressible reports whether a response may be compressed. If a response held a secret and text that an attacker
 // chose, its compressed size would reveal the secret (the attack BREACH). So only reads without secrets are compressed.
-func (c *call) compressible(r reply) bool {
+func isCompressible(c *call, r reply) bool {
 	return c.isRead() && r.status == http.StatusOK && !c.showsSecret &&
 		(c.endpoint.secrets == noSecrets || c.endpoint.secrets == marksSecrets)
 }

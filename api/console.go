@@ -45,7 +45,7 @@ func consoleEndpoints() map[string]endpoint {
 }
 
 // machineWithConsole returns the machine of the host in the path. Errors: NotFound, Conflict.
-func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow, error) {
+func machineWithConsole(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
 	i, ok := state.Get[model.InstanceRow](r, at.host.ID)
 	if !ok {
 		return nil, document.NoInstance(model.NotFound, at.host)
@@ -60,22 +60,22 @@ func (c *call) machineWithConsole(r state.Reader, at scope) (*model.InstanceRow,
 
 // machineWithScreen is machineWithConsole for pictures. They cannot be masked, so the caller must be allowed to see the
 // machine's secrets.
-func (c *call) machineWithScreen(r state.Reader, at scope) (*model.InstanceRow, error) {
+func machineWithScreen(c *call, r state.Reader, at scope) (*model.InstanceRow, error) {
 	if !at.role.May(auth.ReadSecret) {
 		return nil, model.Errorf(model.Forbidden,
 			"the screen may show secrets, which you may not see: use muster machine console, which masks them")
 	}
 
-	if err := c.checkSeesMachine(r, at); err != nil {
+	if err := checkSeesMachine(c, r, at); err != nil {
 		return nil, err
 	}
 
-	return c.machineWithConsole(r, at)
+	return machineWithConsole(c, r, at)
 }
 
 // showOutput returns the output of the serial console, and waits for some if the caller asked for that.
 func showOutput(c *call, view *state.View, at scope) (any, error) {
-	if _, err := c.machineWithConsole(view, at); err != nil {
+	if _, err := machineWithConsole(c, view, at); err != nil {
 		return nil, err
 	}
 
@@ -92,7 +92,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 			return nil, err
 		}
 
-		if err := c.stillAllowed(at); err != nil || out.Text != "" {
+		if err := checkStillAllowed(c, at); err != nil || out.Text != "" {
 			return out, err
 		}
 
@@ -105,7 +105,7 @@ func showOutput(c *call, view *state.View, at scope) (any, error) {
 }
 
 func showScreen(c *call, view *state.View, at scope) (any, error) {
-	i, err := c.machineWithScreen(view, at)
+	i, err := machineWithScreen(c, view, at)
 	if err != nil {
 		return nil, err
 	}
@@ -129,7 +129,7 @@ func wantsWebSocket(r *http.Request) bool {
 }
 
 // upgradeRequired refuses a request that is no WebSocket, and names a client for it.
-func (c *call) upgradeRequired(client string) error {
+func upgradeRequired(c *call, client string) error {
 	c.header.Set("Upgrade", "websocket")
 	return &statusError{
 		http.StatusUpgradeRequired,
@@ -138,7 +138,7 @@ func (c *call) upgradeRequired(client string) error {
 }
 
 // checkOrigin refuses pages of other sites: browsers let every page open a WebSocket, and send cookies with it.
-func (c *call) checkOrigin() error {
+func checkOrigin(c *call) error {
 	origin := c.req.Header.Get("Origin")
 	if origin == "" || slices.Contains(c.srv.origins, origin) || strings.HasPrefix(c.srv.cfg.PublicURL+"/", origin+"/") {
 		return nil
@@ -156,11 +156,11 @@ func (c *call) checkOrigin() error {
 // relayVNC copies between a WebSocket and the machine's VNC server, until one of them ends or the caller loses the
 // right.
 func relayVNC(c *call, view *state.View, at scope) (any, error) {
-	if err := c.checkOrigin(); err != nil {
+	if err := checkOrigin(c); err != nil {
 		return nil, err
 	}
 
-	i, err := c.machineWithScreen(view, at)
+	i, err := machineWithScreen(c, view, at)
 	if err := cmp.Or(err, gate.CheckSession(view, at.host, c.caller.jobActor())); err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	defer machine.Close()
 
 	if !wantsWebSocket(c.req) { // last, since browsers do not show a page why a WebSocket was refused
-		return nil, c.upgradeRequired("noVNC")
+		return nil, upgradeRequired(c, "noVNC")
 	}
 
 	c.at = at
@@ -194,7 +194,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	socket, err := c.acceptWebSocket()
+	socket, err := acceptWebSocket(c)
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
@@ -210,7 +210,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 	wg.Go(func() { keepOpen(ctx, socket) })
 	code := websocket.StatusNormalClosure
 	reason := "the console was closed"
-	if c.waitForRevocation(ctx, view, i.ID) {
+	if waitForRevocation(ctx, c, view, i.ID) {
 		code = websocket.StatusPolicyViolation
 		reason = "you may no longer use this console"
 	}
@@ -221,7 +221,7 @@ func relayVNC(c *call, view *state.View, at scope) (any, error) {
 }
 
 // acceptWebSocket switches the protocol, or answers the error. The caller has checked the origin.
-func (c *call) acceptWebSocket() (*websocket.Conn, error) {
+func acceptWebSocket(c *call) (*websocket.Conn, error) {
 	w := c.writer
 	if wrapper, ok := w.(interface{ Unwrap() http.ResponseWriter }); ok {
 		w = wrapper.Unwrap() // gin refuses to hand over a connection after the status was written
@@ -254,7 +254,7 @@ func keepOpen(ctx context.Context, socket *websocket.Conn) {
 }
 
 // waitForRevocation returns true once the caller may no longer see the screen of a machine, and false when ctx ends.
-func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanceID string) bool {
+func waitForRevocation(ctx context.Context, c *call, first *state.View, instanceID string) bool {
 	for start := time.Now(); ctx.Err() == nil; {
 		ws := state.NewWatchSet()
 		view := c.srv.cfg.Store.Local().WithTime(first.Now().Add(time.Since(start))).Watched(ws)
@@ -264,7 +264,7 @@ func (c *call) waitForRevocation(ctx context.Context, first *state.View, instanc
 			return true
 		}
 
-		if i, err := c.machineWithScreen(view, at); err != nil || i.ID != instanceID {
+		if i, err := machineWithScreen(c, view, at); err != nil || i.ID != instanceID {
 			return true
 		}
 

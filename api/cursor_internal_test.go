@@ -27,24 +27,24 @@ func FuzzListCursor(f *testing.F) {
 	f.Add("AAAAAAAAAAAAAAAAAAAAAAA", uint64(3), "Web 1\x00UUID\x00")
 	f.Fuzz(func(t *testing.T, text string, epoch uint64, after string) {
 		c := &call{request: request{segs: []string{"organizations"}}}
-		if at, last, ok := c.parseCursor(text); ok && c.cursor(at, last) != text {
-			t.Errorf("%q is read as %d, %q, which is written %q", text, at, last, c.cursor(at, last))
+		if at, last, ok := parseListCursor(c, text); ok && encodeListCursor(c, at, last) != text {
+			t.Errorf("%q is read as %d, %q, which is written %q", text, at, last, encodeListCursor(c, at, last))
 		}
 
-		text = c.cursor(epoch, after)
-		if at, last, ok := c.parseCursor(text); !ok || at != epoch || last != after {
+		text = encodeListCursor(c, epoch, after)
+		if at, last, ok := parseListCursor(c, text); !ok || at != epoch || last != after {
 			t.Errorf("%d, %q came back as %d, %q, %t", epoch, after, at, last, ok)
 		}
 
 		other := &call{request: request{segs: []string{"users"}}}
-		if _, _, ok := other.parseCursor(text); ok {
+		if _, _, ok := parseListCursor(other, text); ok {
 			t.Errorf("%q is accepted for another list", text)
 		}
 
 		for i := range text { // change one letter
 			changed := []byte(text)
 			changed[i] ^= 1
-			if _, _, ok := c.parseCursor(string(changed)); ok {
+			if _, _, ok := parseListCursor(c, string(changed)); ok {
 				t.Fatalf("%q is accepted in place of %q", changed, text)
 			}
 		}

@@ -135,7 +135,7 @@ func withOwner[R state.Reader](
 	return func(c *call, r R, at scope) (any, error) {
 		of := storedOwner{at, at.org.ID, at.role.May(auth.ReadSecret) && !c.maskSecrets && !c.flag("obfuscate", false)}
 		if t.Owner != string(model.LevelOrganization) {
-			a, err := c.application(r, at)
+			a, err := namedApplication(c, r, at)
 			if err != nil {
 				return nil, err
 			}

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/muster-hq/muster/api/spec"
@@ -11,10 +12,16 @@ import (
 // deletionWait is how long a request waits by default for a deletion in the background.
 const deletionWait = 10 * time.Second
 
-// writeOrMark runs the write of an endpoint. An object with many hosts is only marked as deleted, and so is one that
-// was too large for one transaction before (mark).
-func (c *call) writeOrMark(tx *state.Tx, at scope, mark bool) (any, error) {
-	c.waitFor = ""
+// backgroundDeletion tracks the deletion of an organization or environment that is too large for one transaction. The
+// request only marks the object as deleted, and the leader removes it in several transactions.
+type backgroundDeletion struct {
+	required bool   // deleting the object in one transaction has already failed
+	markedID string // id of the marked object, or "" if nothing was marked
+}
+
+// writeOrMark calls the endpoint's write handler, or its markDeleted handler if it has one and the object is too large.
+func (d *backgroundDeletion) writeOrMark(c *call, tx *state.Tx, at scope) (any, error) {
+	d.markedID = ""
 	if c.endpoint.markDeleted == nil {
 		return c.endpoint.write(c, tx, at)
 	}
@@ -24,15 +31,11 @@ func (c *call) writeOrMark(tx *state.Tx, at scope, mark bool) (any, error) {
 		envID = at.env.ID
 	}
 
-	if !mark && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
+	if !d.required && !orchestrate.DeletesInBackground(tx.Before(), at.org.ID, envID) {
 		return c.endpoint.write(c, tx, at)
 	}
 
-	c.waitFor = envID
-	if c.waitFor == "" {
-		c.waitFor = at.org.ID
-	}
-
+	d.markedID = cmp.Or(envID, at.org.ID)
 	return nil, c.endpoint.markDeleted(c, tx, at)
 }
 
@@ -44,10 +47,10 @@ func markEnvironmentDeleted(_ *call, tx *state.Tx, at scope) error {
 	return orchestrate.MarkEnvironmentDeleted(tx, at.org.ID, at.env.ID)
 }
 
-// awaitDeletion waits until the leader has deleted what was marked. If that takes too long, a header says so. The
-// response is the same, since the object cannot be found any more.
-func (c *call) awaitDeletion() {
-	if c.waitFor == "" {
+// await waits until the leader has removed the marked object, if there is one. If that takes too long, it only adds a
+// header: the response stays the same, because a marked object can no longer be found.
+func (d *backgroundDeletion) await(c *call) {
+	if d.markedID == "" {
 		return
 	}
 
@@ -57,7 +60,7 @@ func (c *call) awaitDeletion() {
 		ws := state.NewWatchSet()
 
 		// On a node that has not applied the mark yet, the object still exists.
-		if orchestrate.Deleted(c.srv.cfg.Store.Local().Watched(ws), c.waitFor) {
+		if orchestrate.Deleted(c.srv.cfg.Store.Local().Watched(ws), d.markedID) {
 			return
 		}
 

@@ -68,12 +68,12 @@ func compileDesigns(c *call) error {
 		}
 	}
 
-	_, err = c.runViews(job, func(func(views.Document) bool) {})
+	_, err = runViews(c, job, func(func(views.Document) bool) {})
 	return err
 }
 
 // runViews runs a job in a turn of the organization.
-func (c *call) runViews(job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
+func runViews(c *call, job views.Job, documents iter.Seq[views.Document]) (spec.ViewResult, error) {
 	release, err := c.turn(c.req.Context(), c.srv.shares.views, c.charged, "views of this organization")
 	if err != nil {
 		return spec.ViewResult{}, err
@@ -98,7 +98,7 @@ func loadDesigns(_ *call, tx *state.Tx, at scope, body spec.Designs) (any, error
 
 // queryView computes a view over the documents that the caller may see.
 func queryView(c *call, r *state.View, at scope) (any, error) {
-	job, err := c.viewJob(r, at)
+	job, err := parseViewJob(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -109,9 +109,9 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 	}
 
 	incomplete := 0
-	result, err := c.runViews(job, func(yield func(views.Document) bool) {
+	result, err := runViews(c, job, func(yield func(views.Document) bool) {
 		for _, h := range selected.Hosts {
-			doc, hidden := c.systemRecord(r, at, h.Row)
+			doc, hidden := systemRecord(c, r, at, h.Row)
 			if hidden {
 				incomplete++
 			}
@@ -138,8 +138,8 @@ func queryView(c *call, r *state.View, at scope) (any, error) {
 	return result, err
 }
 
-// viewJob returns the view in the path, with CouchDB's query parameters.
-func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
+// parseViewJob returns the view in the path, with CouchDB's query parameters.
+func parseViewJob(c *call, r state.Reader, at scope) (views.Job, error) {
 	design, err := inventory.GetDesign(r, at.org.ID, c.params["design"])
 	if err != nil {
 		return views.Job{}, err
@@ -188,7 +188,7 @@ func (c *call) viewJob(r state.Reader, at scope) (views.Job, error) {
 
 // systemRecord returns a host's documents as Vogeler's one document per host, and whether some are hidden from the
 // caller. A host without documents has no fields.
-func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc views.Document, hidden bool) {
+func systemRecord(c *call, r state.Reader, at scope, h *model.HostRow) (doc views.Document, hidden bool) {
 	rows := state.List[model.DocumentRow](r, model.ObjectsOf(h.ID))
 	if len(rows) == 0 {
 		return doc, false
@@ -204,12 +204,12 @@ func (c *call) systemRecord(r state.Reader, at scope, h *model.HostRow) (doc vie
 
 	slices.SortFunc(rows, func(a, b *model.DocumentRow) int { return a.Checked.At.Compare(b.Checked.At) })
 	for _, d := range rows {
-		if !c.seesOutput(r, at, h, d.Command) {
+		if !canSeeOutput(c, r, at, h, d.Command) {
 			hidden = true
 			continue
 		}
 
-		c.showsOutput(d.Command)
+		noteOutputShown(c, d.Command)
 		if content, ok := state.Content(r, h.OrgID, d.Latest.Digest); ok {
 			doc.Fields[d.Command] = content
 		}

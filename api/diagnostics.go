@@ -49,7 +49,7 @@ func setLogLevel(c *call, _ *state.View, cl Cluster, doc spec.LogLevelRequest) (
 		}
 	}
 
-	c.auditIfPossible()
+	auditIfPossible(c)
 	return list(cl.SetLogLevel(c.req.Context(), doc.Level, d)), nil
 }
 
@@ -65,7 +65,7 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 		return reply{status: http.StatusOK}, nil
 	}
 
-	c.auditIfPossible()
+	auditIfPossible(c)
 	c.endComputation()
 	c.setTimeout(bundleTimeout)
 	w := &streamWriter{c: c, name: "muster-bundle.tar.gz"}
@@ -81,7 +81,7 @@ func saveBundle(c *call, _ *state.View, cl Cluster) (any, error) {
 }
 
 // auditIfPossible records a request that must also work without a leader. Then only this node's log has it.
-func (c *call) auditIfPossible() {
+func auditIfPossible(c *call) {
 	within := recordWithin
 	if ready := c.srv.cfg.Ready; ready != nil && ready(c.req.Context()) != nil {
 		within = recordStale
@@ -89,7 +89,7 @@ func (c *call) auditIfPossible() {
 
 	ctx, cancel := context.WithTimeout(c.req.Context(), within)
 	defer cancel()
-	if err := c.auditSeparately(ctx); err != nil {
+	if err := auditSeparately(ctx, c); err != nil {
 		c.srv.cfg.Log.Error("a request is served without a record in the audit log", "id", c.id,
 			"route", c.route.Name, "caller", c.caller.name, "error", err)
 	}

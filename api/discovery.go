@@ -12,6 +12,7 @@ import (
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/enrollment"
+	"github.com/muster-hq/muster/fsm/rules/fleet"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -32,13 +33,13 @@ type Discovery interface {
 }
 
 func discoveryEndpoints() map[string]endpoint {
-	accept := changing(auth.Manage, noSecrets, withBody(acceptMachines))
-	reject := changing(auth.Manage, noSecrets, withBody(rejectMachines))
-	accept.prepare = fetchCandidates
-	reject.prepare = fetchCandidates
+	accept := endpoint{need: auth.Manage, secrets: noSecrets, body: objectBody}
+	reject := accept
+	accept.newSteps = prepared(fetchCandidates, acceptMachines)
+	reject.newSteps = prepared(fetchCandidates, rejectMachines)
 	all := map[string]endpoint{
 		"discovery.show": reading(auth.Manage, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return c.discovery(r, at), nil
+			return discoveryDoc(c, r, at), nil
 		}),
 		"discovery.update": changing(auth.Manage, noSecrets, withBody(updateDiscovery)),
 		"discovery.accept": accept,
@@ -54,8 +55,8 @@ func discoveryEndpoints() map[string]endpoint {
 	return all
 }
 
-// discovery returns the document of an environment's discovery.
-func (c *call) discovery(r state.Reader, at scope) spec.Discovery {
+// discoveryDoc returns the document of an environment's discovery.
+func discoveryDoc(c *call, r state.Reader, at scope) spec.Discovery {
 	doc := spec.Discovery{Environment: at.env.Name, AutoAccept: []string{}, Rejected: []string{}}
 	d, ok := state.Get[model.DiscoveryRow](r, at.env.ID)
 	if !ok {
@@ -95,7 +96,7 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 	}
 
 	if err != nil || doc.AutoAccept == nil || len(*doc.AutoAccept) == 0 {
-		return c.discovery(tx, at), err
+		return discoveryDoc(c, tx, at), err
 	}
 
 	if !service.SeesAddresses() {
@@ -107,7 +108,7 @@ func updateDiscovery(c *call, tx *state.Tx, at scope, doc spec.DiscoveryRequest)
 		err = guard.CheckHost(nil, &model.HostRow{Object: model.NewObject(at.org.ID, at.env.ID, "new")})
 	}
 
-	return c.discovery(tx, at), err
+	return discoveryDoc(c, tx, at), err
 }
 
 // mayAccept reports whether the caller has the rights of the other routes of discovery in an environment.
@@ -121,8 +122,11 @@ func (g grants) mayAccept(envID string) bool {
 	return g.role(envID, "").May(auth.Manage)
 }
 
-// pending returns the machines that wait to join an environment. It does not ask the leader if discovery is off.
-func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string) ([]enrollment.Candidate, error) {
+// pendingMachines returns the machines that wait to join an environment. It does not ask the leader if discovery is
+// off.
+func pendingMachines(
+	c *call, r state.Reader, env *model.EnvironmentRow, codes []string,
+) ([]enrollment.Candidate, error) {
 	if d, ok := state.Get[model.DiscoveryRow](r, env.ID); !ok || !d.On() || c.srv.cfg.Discovery == nil {
 		return nil, nil
 	}
@@ -131,8 +135,10 @@ func (c *call) pending(r state.Reader, env *model.EnvironmentRow, codes []string
 	return c.srv.cfg.Discovery.Pending(c.req.Context(), env.OrgID, env.ID, codes)
 }
 
+// listPendingMachines lists the machines that wait to join an environment in which the caller may accept them, and that
+// match the selector in the query parameter q.
 func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
-	matches, err := pendingSelector(c.query.Get("q"))
+	matches, err := fleet.CompilePendingSelector(c.query.Get("q"))
 	if err != nil {
 		return nil, err
 	}
@@ -143,39 +149,52 @@ func listPendingMachines(c *call, view *state.View, at scope) (any, error) {
 			continue
 		}
 
-		all, err := c.pending(view, env, nil)
-		if err == nil {
-			err = c.holdBytes(len(all) * pendingBytes)
-		}
-
+		candidates, err := pendingMachines(c, view, env, nil)
 		if err != nil {
 			return nil, err
 		}
 
-		for _, m := range all {
-			doc := spec.PendingMachine{
-				Code:        m.Code,
-				Name:        m.Name,
-				Environment: env.Name,
-				OS:          strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
-				Since:       model.FormatTime(m.Since),
-				Seen:        model.FormatTime(m.Seen),
-				Duplicate:   m.Duplicate(view),
-				Facts:       m.Facts,
+		if err := c.holdBytes(len(candidates) * pendingBytes); err != nil {
+			return nil, err
+		}
+
+		for _, m := range candidates {
+			doc := describePendingMachine(view, env, m)
+			machine := fleet.PendingMachine{
+				Name:        doc.Name,
+				Code:        doc.Code,
+				Environment: doc.Environment,
+				Address:     doc.Address,
+				OS:          doc.Facts["os"],
 			}
 
-			if m.Address.IsValid() {
-				doc.Address = m.Address.String()
-			}
-
-			if matches(doc) && m.Pending(view) { // the leader's state may be older
+			// The leader may have built its list before a machine was accepted or rejected.
+			if matches(machine) && m.Pending(view) {
 				docs = append(docs, doc)
 			}
 		}
 	}
 
-	slices.SortFunc(docs, func(a, b spec.PendingMachine) int { return strings.Compare(spec.SortKey(a), spec.SortKey(b)) })
-	return list(docs), nil
+	return sortedList(docs), nil
+}
+
+func describePendingMachine(view *state.View, env *model.EnvironmentRow, m enrollment.Candidate) spec.PendingMachine {
+	doc := spec.PendingMachine{
+		Code:        m.Code,
+		Name:        m.Name,
+		Environment: env.Name,
+		OS:          strings.TrimSpace(m.Facts["os"] + " " + m.Facts["osVersion"]),
+		Since:       model.FormatTime(m.Since),
+		Seen:        model.FormatTime(m.Seen),
+		Duplicate:   m.Duplicate(view),
+		Facts:       m.Facts,
+	}
+
+	if m.Address.IsValid() {
+		doc.Address = m.Address.String()
+	}
+
+	return doc
 }
 
 // pendingBytes is the most memory that the facts of a pending machine take.
@@ -203,54 +222,62 @@ func parseCodes(given []string) (codes []string, err error) {
 	return codes, nil
 }
 
-// fetchCandidates asks the leader for the machines whose codes are in the body.
-func fetchCandidates(c *call) error {
+// fetchCandidates asks the leader for the pending machines whose codes are in the body. They are not in the store, so
+// this is a prepare step.
+func fetchCandidates(c *call) ([]enrollment.Candidate, error) {
 	doc, err := model.Decode[struct {
 		Codes []string `json:"codes"`
 	}](c.body)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	codes, err := parseCodes(doc.Codes)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	at, err := c.scope(view)
-	if err == nil {
-		c.candidates, err = c.pending(view, at.env, codes)
+	if err != nil {
+		return nil, err
 	}
 
-	return err
+	return pendingMachines(c, view, at.env, codes)
 }
 
 // candidatesOf returns the fetched machines with these codes. Errors: Invalid, NotFound.
-func (c *call) candidatesOf(r state.Reader, at scope, given []string) (found []enrollment.Candidate, err error) {
+func candidatesOf(
+	r state.Reader, at scope, fetched []enrollment.Candidate, given []string,
+) (found []enrollment.Candidate, err error) {
 	codes, err := parseCodes(given)
 	for _, code := range codes {
-		i := slices.IndexFunc(c.candidates, func(m enrollment.Candidate) bool {
+		i := slices.IndexFunc(fetched, func(m enrollment.Candidate) bool {
 			return m.Code == code && m.EnvID == at.env.ID
 		})
-		if i < 0 || !c.candidates[i].Pending(r) {
+		if i < 0 || !fetched[i].Pending(r) {
 			return nil, model.Errorf(model.NotFound,
 				"no machine with the code %s is pending in environment %q: see muster host list --pending; "+
 					"after a change of leader, a machine is back within a minute", code, at.env.Name)
 		}
 
-		found = append(found, c.candidates[i])
+		found = append(found, fetched[i])
 	}
 
 	return found, err
 }
 
-func acceptMachines(c *call, tx *state.Tx, at scope, doc spec.AcceptRequest) (any, error) {
-	machines, err := c.candidatesOf(tx, at, doc.Codes)
+func acceptMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candidate) (any, error) {
+	doc, err := model.Decode[spec.AcceptRequest](c.body)
+	if err != nil {
+		return nil, err
+	}
+
+	machines, err := candidatesOf(tx, at, fetched, doc.Codes)
 	if err != nil {
 		return nil, err
 	}
@@ -301,7 +328,12 @@ func (at scope) checkMayGiveMachines(tx *state.Tx, hosts []*model.HostRow) error
 	return nil
 }
 
-func rejectMachines(c *call, tx *state.Tx, at scope, doc spec.RejectRequest) (any, error) {
+func rejectMachines(c *call, tx *state.Tx, at scope, fetched []enrollment.Candidate) (any, error) {
+	doc, err := model.Decode[spec.RejectRequest](c.body)
+	if err != nil {
+		return nil, err
+	}
+
 	codes, err := parseCodes(doc.Codes)
 	if err != nil {
 		return nil, err
@@ -316,7 +348,7 @@ func rejectMachines(c *call, tx *state.Tx, at scope, doc spec.RejectRequest) (an
 		return out, enrollment.UndoRejections(tx, at.env.ID, codes)
 	}
 
-	if _, err := c.candidatesOf(tx, at, codes); err != nil {
+	if _, err := candidatesOf(tx, at, fetched, codes); err != nil {
 		return nil, err
 	}
 

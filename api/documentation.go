@@ -43,7 +43,7 @@ func documentationEndpoints() map[string]endpoint {
 				c.header.Set("Cache-Control", "no-cache")
 				response := reply{status: http.StatusOK, kind: kindJSON, body: doc}
 				response.tag = tagOf(0, response)
-				return c.withNotModified(response), nil
+				return withNotModified(c, response), nil
 			},
 		},
 	}

@@ -44,14 +44,14 @@ func documentEndpoints() map[string]endpoint {
 	}
 }
 
-// seesOutput reports whether the caller may see what a command printed on a host.
-func (c *call) seesOutput(r state.Reader, at scope, h *model.HostRow, command string) bool {
-	return inventory.Native(command) || c.seesPlugins(r, at, h.EnvID(), h.ID)
+// canSeeOutput reports whether the caller may see what a command printed on a host.
+func canSeeOutput(c *call, r state.Reader, at scope, h *model.HostRow, command string) bool {
+	return inventory.Native(command) || canSeePluginOutput(c, r, at, h.EnvID(), h.ID)
 }
 
-// seesPlugins reports whether the caller may see the output of a host's plugins. They may print whatever is on the
-// machine, so that needs the same rights as its files.
-func (c *call) seesPlugins(r state.Reader, at scope, envID, hostID string) bool {
+// canSeePluginOutput reports whether the caller may see the output of a host's plugins. They may print whatever is on
+// the machine, so that needs the same rights as its files.
+func canSeePluginOutput(c *call, r state.Reader, at scope, envID, hostID string) bool {
 	return !c.maskSecrets && at.seesPlugins(r, c.sees(r, at), envID, hostID)
 }
 
@@ -63,8 +63,8 @@ func (at scope) seesPlugins(r state.Reader, see plan.See, envID, hostID string) 
 	return at.grants.mayEverywhere(auth.ReadSecret) || see.Secrets(plan.HostSecrets(r, hostID))
 }
 
-// showsOutput makes the audit log record that the output of a plugin was read.
-func (c *call) showsOutput(command string) {
+// noteOutputShown makes the audit log record that the output of a plugin was read.
+func noteOutputShown(c *call, command string) {
 	c.showsSecret = c.showsSecret || !inventory.Native(command)
 }
 
@@ -78,8 +78,8 @@ func nameOfHost(r state.Reader, h *model.HostRow) spec.HostName {
 }
 
 // describeDocument returns a version without its value.
-func (c *call) describeDocument(
-	r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion,
+func describeDocument(
+	c *call, r state.Reader, at scope, h *model.HostRow, command string, v model.DocumentVersion,
 ) spec.Document {
 	out := spec.Document{
 		HostName:   nameOfHost(r, h),
@@ -91,14 +91,14 @@ func (c *call) describeDocument(
 		ExitStatus: v.ExitStatus,
 		Size:       v.Size,
 		Digest:     v.Digest,
-		Hidden:     !c.seesOutput(r, at, h, command),
+		Hidden:     !canSeeOutput(c, r, at, h, command),
 	}
 
 	if d, _ := inventory.Get(r, h.ID, command); d != nil && d.Latest.Version == v.Version {
 		out.Checked = d.Checked.At
 		out.DurationMS = d.Checked.DurationMS
 		out.ExitStatus = d.Checked.ExitStatus
-		out.Error = c.commandError(command, d.Error, out.Hidden)
+		out.Error = commandError(c, command, d.Error, out.Hidden)
 	}
 
 	if out.Hidden {
@@ -109,7 +109,7 @@ func (c *call) describeDocument(
 }
 
 // commandError returns what the caller sees of a command's error, which may quote its output.
-func (c *call) commandError(command, text string, hidden bool) string {
+func commandError(c *call, command, text string, hidden bool) string {
 	if text == "" {
 		return ""
 	}
@@ -118,26 +118,26 @@ func (c *call) commandError(command, text string, hidden bool) string {
 		return hiddenError
 	}
 
-	c.showsOutput(command)
+	noteOutputShown(c, command)
 	return text
 }
 
 // readableDocument returns a version whose value the caller is going to see. Errors: those of inventory.FindVersion,
 // Forbidden.
-func (c *call) readableDocument(r state.Reader, at scope, h *model.HostRow, when string) (spec.Document, error) {
+func readableDocument(c *call, r state.Reader, at scope, h *model.HostRow, when string) (spec.Document, error) {
 	command := c.params["command"]
 	v, err := inventory.FindVersion(r, h, command, when)
 	if err != nil {
 		return spec.Document{}, err
 	}
 
-	out := c.describeDocument(r, at, h, command, v)
+	out := describeDocument(c, r, at, h, command, v)
 	if out.Hidden {
 		return out, model.Errorf(model.Forbidden, "the output of %s may contain secrets of host %q that you may not see: "+
 			"ask a member of the organization's group users", command, h.Name)
 	}
 
-	c.showsOutput(command)
+	noteOutputShown(c, command)
 	return out, nil
 }
 
@@ -176,7 +176,7 @@ func valueAt(r state.Reader, h *model.HostRow, d spec.Document, path string) (js
 func listHostDocuments(c *call, r state.Reader, at scope) (any, error) {
 	var items []spec.Document
 	for _, d := range state.List[model.DocumentRow](r, model.ObjectsOf(at.host.ID)) {
-		items = append(items, c.describeDocument(r, at, at.host, d.Command, d.Latest))
+		items = append(items, describeDocument(c, r, at, at.host, d.Command, d.Latest))
 	}
 
 	return list(items), nil
@@ -187,7 +187,7 @@ func showDocument(c *call, r state.Reader, at scope) (any, error) {
 		return nil, model.Errorf(model.Invalid, "version, at: give only one of them")
 	}
 
-	out, err := c.readableDocument(r, at, at.host, cmp.Or(c.query.Get("version"), c.query.Get("at")))
+	out, err := readableDocument(c, r, at, at.host, cmp.Or(c.query.Get("version"), c.query.Get("at")))
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func listDocumentVersions(c *call, r state.Reader, at scope) (any, error) {
 
 	var items []spec.Document
 	for v := range inventory.Versions(r, at.host.ID, command) {
-		items = append(items, c.describeDocument(r, at, at.host, command, v))
+		items = append(items, describeDocument(c, r, at, at.host, command, v))
 	}
 
 	return list(items), nil
@@ -223,7 +223,7 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	out := spec.DocumentDiff{Differences: []spec.DocumentDifference{}}
-	if out.To, err = c.readableDocument(r, at, other, c.query.Get("to")); err != nil {
+	if out.To, err = readableDocument(c, r, at, other, c.query.Get("to")); err != nil {
 		return nil, err
 	}
 
@@ -232,7 +232,7 @@ func diffDocuments(c *call, r state.Reader, at scope) (any, error) {
 		from = strconv.Itoa(max(out.To.Version-1, 1))
 	}
 
-	out.From, err = c.readableDocument(r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from))
+	out.From, err = readableDocument(c, r, at, at.host, inventory.NotBeforeFirst(r, at.host.ID, out.To.Command, from))
 	if err != nil {
 		return nil, err
 	}
@@ -308,9 +308,9 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 				}
 			}
 
-			item := c.describeDocument(r, at, h.Row, d.Command, v)
+			item := describeDocument(c, r, at, h.Row, d.Command, v)
 			if path != "" && !item.Hidden {
-				c.showsOutput(d.Command)
+				noteOutputShown(c, d.Command)
 				if item.Value, err = valueAt(r, h.Row, item, path); err != nil {
 					return nil, fmt.Errorf("read document %s: %w", d.Key(), err)
 				} else if item.Value == nil {
@@ -322,7 +322,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 			size = size + len(item.Value)
 		}
 
-		if err := c.checkListSize(len(items), size); err != nil {
+		if err := checkListSize(c, len(items), size); err != nil {
 			return nil, err
 		}
 	}
@@ -331,7 +331,7 @@ func listDocuments(c *call, r state.Reader, at scope) (any, error) {
 }
 
 // checkListSize ends the computation of a list that is too large, or that nobody waits for.
-func (c *call) checkListSize(rows, valueBytes int) error {
+func checkListSize(c *call, rows, valueBytes int) error {
 	if rows > maxInventoryRows || valueBytes > maxValueBytes {
 		return model.Errorf(model.Invalid,
 			"the response would have more than %d rows or %d MiB of values: select fewer hosts, or ask for less of each",
@@ -342,7 +342,7 @@ func (c *call) checkListSize(rows, valueBytes int) error {
 }
 
 // packagesOf returns the packages of a host that match a pattern, and the parameters updates and security.
-func (c *call) packagesOf(r state.Reader, hostID, pattern string) (found []patch.Update) {
+func packagesOf(c *call, r state.Reader, hostID, pattern string) (found []patch.Update) {
 	security := c.query.Get("security") == "true"
 	if security || c.query.Get("updates") == "true" {
 		return slices.DeleteFunc(inventory.UpdatesAt(r, hostID, r.Now()).Packages, func(p patch.Update) bool {
@@ -374,7 +374,7 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 	state.Admit(r, at.org.ID)
 	var items []spec.InstalledPackage
 	for _, h := range selected.Hosts {
-		matching := c.packagesOf(r, h.Row.ID, pattern)
+		matching := packagesOf(c, r, h.Row.ID, pattern)
 		if len(matching) == 0 {
 			continue
 		}
@@ -397,7 +397,7 @@ func listPackages(c *call, r state.Reader, at scope) (any, error) {
 			}
 		}
 
-		if err := c.checkListSize(len(items), 0); err != nil {
+		if err := checkListSize(c, len(items), 0); err != nil {
 			return nil, err
 		}
 	}

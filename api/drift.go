@@ -24,9 +24,9 @@ func driftEndpoints() map[string]endpoint {
 			need:    auth.ReadSecret,
 			secrets: marksSecrets,
 			run: func(c *call, view *state.View, at scope) (any, error) {
-				diff, err := c.fileDiff(view, at, c.params["app"], c.params["file"], false)
+				diff, err := fileDiff(c, view, at, c.params["app"], c.params["file"], false)
 				if err == nil {
-					err = c.stillAllowed(at)
+					err = checkStillAllowed(c, at)
 				}
 
 				return diff, err
@@ -37,13 +37,13 @@ func driftEndpoints() map[string]endpoint {
 
 // fileDiff compares a file of a machine with what it should be, as plan.FileVersions.Diff does. The audit log records
 // the reading first, since any file may contain secrets.
-func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
+func fileDiff(c *call, r state.Reader, at scope, app, file string, repair bool) (spec.FileDiff, error) {
 	var out spec.FileDiff
 	if c.srv.cfg.Agents == nil {
 		return out, notImplemented(c.route)
 	}
 
-	if err := c.checkSeesMachine(r, at); err != nil {
+	if err := checkSeesMachine(c, r, at); err != nil {
 		return out, err
 	}
 
@@ -57,13 +57,13 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 	}
 
 	out.Path = versions.Path
-	found, err := c.fetch(at, out.Path)
+	found, err := readMachineFile(c, at, out.Path)
 	missing := model.CodeOf(err) == model.NotFound
 	if err != nil && !missing {
 		return out, err
 	}
 
-	if err := c.auditFileRead(at, out.Path); err != nil {
+	if err := auditFileRead(c, at, out.Path); err != nil {
 		return out, err
 	}
 
@@ -73,7 +73,7 @@ func (c *call) fileDiff(r state.Reader, at scope, app, file string, repair bool)
 }
 
 // auditFileRead records that the caller has read a file of a machine.
-func (c *call) auditFileRead(at scope, path string) error {
+func auditFileRead(c *call, at scope, path string) error {
 	c.at = at
 	c.showsSecret = true
 	object := strings.Join([]string{"organizations", at.org.Name, "environments", at.env.Name,
@@ -84,7 +84,7 @@ func (c *call) auditFileRead(at scope, path string) error {
 // addDrift adds the differences of files that a dry run would only repair: their description does not change, but their
 // machines have drifted from it or never got it. It leaves out what the caller may not read, and machines that do not
 // answer.
-func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
+func addDrift(c *call, r state.Reader, at scope, p *model.Plan) {
 	reads := 0
 	for _, h := range p.Hosts {
 		env, err := lookup.ByName[model.EnvironmentRow](r, at.org.ID, h.Environment)
@@ -94,7 +94,7 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 
 		on := at
 		on.env = env
-		if !c.mayDiff(r, &on, h.Host) {
+		if !canDiff(c, r, &on, h.Host) {
 			continue
 		}
 
@@ -109,7 +109,7 @@ func (c *call) addDrift(r state.Reader, at scope, p *model.Plan) {
 				}
 
 				reads++
-				diff, err := c.fileDiff(r, on, t.Application, t.File, true)
+				diff, err := fileDiff(c, r, on, t.Application, t.File, true)
 				if err != nil {
 					t.Note = "the file of the machine cannot be compared: " + err.Error()
 					reads = maxDryRunReads // so that machines that do not answer delay the dry run only once
@@ -135,8 +135,8 @@ func notApplied(status model.SyncStatus) map[string]bool {
 	return ids
 }
 
-// mayDiff sets the host of a scope, and reports whether the caller may read files of its machine.
-func (c *call) mayDiff(r state.Reader, at *scope, host string) bool {
+// canDiff sets the host of a scope, and reports whether the caller may read files of its machine.
+func canDiff(c *call, r state.Reader, at *scope, host string) bool {
 	h, err := lookup.HostByName(r, at.org.ID, at.env.ID, host)
 	at.host = h
 	return err == nil && c.srv.cfg.Agents != nil && at.grants.role(at.env.ID, h.ID).May(auth.ReadSecret)

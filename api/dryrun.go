@@ -11,7 +11,7 @@ import (
 )
 
 // wantsDryRun reads the parameter dry_run. An invalid value is an error, since ignoring it would execute the write.
-func (c *call) wantsDryRun() (bool, error) {
+func wantsDryRun(c *call) (bool, error) {
 	if !c.query.Has("dry_run") || !c.endpoint.changes(c.req.Method) {
 		return false, nil
 	}
@@ -28,7 +28,7 @@ func (c *call) wantsDryRun() (bool, error) {
 }
 
 // bodyWantsDryRun reads the field dry_run. The endpoint refuses a body that cannot be decoded.
-func (c *call) bodyWantsDryRun() bool {
+func bodyWantsDryRun(c *call) bool {
 	if !c.endpoint.dryRunField {
 		return false
 	}
@@ -37,9 +37,36 @@ func (c *call) bodyWantsDryRun() bool {
 	return err == nil && req.DryRun
 }
 
-// dryRun returns the plan of a write. It runs the write in a transaction that is never committed.
-func (c *call) dryRun() (reply, error) {
-	if c.endpoint.write == nil {
+// dryRun authorizes and runs a dry run that did not come through the middleware as one: it was requested in the body,
+// or it is the review of a stored request.
+func dryRun(c *call) (reply, error) {
+	view, err := authorizeDryRun(c)
+	if err != nil {
+		return reply{}, err
+	}
+
+	return runDryRun(c, view)
+}
+
+// authorizeDryRun checks the caller's credentials and permissions in an up-to-date view, and returns that view. An
+// endpoint without a transaction is not run at all, so it needs no check and gets no view.
+func authorizeDryRun(c *call) (*state.View, error) {
+	if !c.endpoint.isWrite() {
+		return nil, nil
+	}
+
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	return view, authorizeInView(c, view)
+}
+
+// runDryRun responds with the plan of a request: the objects and hosts that it would change. It runs the endpoint in a
+// transaction that is never committed. view is the result of authorizeDryRun.
+func runDryRun(c *call, view *state.View) (reply, error) {
+	if !c.endpoint.isWrite() {
 		return encode(http.StatusOK, model.Plan{
 			DryRun:  true,
 			Objects: []model.PlanObjects{},
@@ -48,52 +75,27 @@ func (c *call) dryRun() (reply, error) {
 		})
 	}
 
-	view, err := c.srv.cfg.Store.View(c.req.Context())
-	if err != nil {
+	if err := prepareDryRun(c); err != nil {
 		return reply{}, err
-	}
-
-	if err := c.caller.checkStillValid(view); err != nil {
-		return reply{}, err
-	}
-
-	if _, err := c.scope(view); err != nil {
-		return reply{}, err
-	}
-
-	if c.body == nil {
-		err = c.readBody()
-	} else {
-		err = c.admitDecoding()
-	}
-
-	if err != nil {
-		return reply{}, err
-	}
-
-	if c.endpoint.prepare != nil {
-		if err := c.endpoint.prepare(c); err != nil {
-			return reply{}, err
-		}
 	}
 
 	defer c.endComputation()
 
 	var plan model.Plan
 	var at scope
-	err = c.tryWrite(view, func(tx *state.Tx, where scope) error {
-		at = where
-		id, err := c.planID(tx, at)
+	err := tryWrite(c, view, func(tx *state.Tx, txScope scope) error {
+		at = txScope
+		id, err := dryRunPlanID(c, tx, at)
 		if err != nil {
 			return err
 		}
 
-		may := func(*model.HostRow) bool { return false }
+		mayRead := func(*model.HostRow) bool { return false }
 		if at.org != nil {
-			may = at.mayRead
+			mayRead = at.mayRead
 		}
 
-		plan, err = orchestrate.DryRun(c.req.Context(), tx, may, c.sees(tx, at))
+		plan, err = orchestrate.DryRun(c.req.Context(), tx, mayRead, c.sees(tx, at))
 		plan.ID = id
 		return err
 	})
@@ -101,10 +103,11 @@ func (c *call) dryRun() (reply, error) {
 		return reply{}, err
 	}
 
+	// These steps ask agents, so they run after the transaction.
 	if at.org != nil {
-		c.addDrift(view, at, &plan)
-		c.addPredictions(view, at, &plan)
-		c.completePlan(&plan)
+		addDrift(c, view, at, &plan)
+		addPredictions(c, view, at, &plan)
+		completePlan(c, &plan)
 	}
 
 	for _, warning := range c.machineWarnings {
@@ -115,11 +118,27 @@ func (c *call) dryRun() (reply, error) {
 	return encode(http.StatusOK, plan)
 }
 
+// prepareDryRun reads the body, unless the call already has it, and calls the endpoint's prepare step.
+func prepareDryRun(c *call) error {
+	var err error
+	if c.body == nil {
+		err = readBody(c)
+	} else {
+		err = admitDecoding(c)
+	}
+
+	if err != nil || c.endpoint.prepare == nil {
+		return err
+	}
+
+	return c.endpoint.prepare(c)
+}
+
 // tryWrite does the write in a transaction that is never committed, and calls then with it.
-func (c *call) tryWrite(view *state.View, then func(tx *state.Tx, at scope) error) error {
+func tryWrite(c *call, view *state.View, then func(tx *state.Tx, at scope) error) error {
 	err := state.DryRun(view, c.caller.name).Try(func(tx *state.Tx) error {
 		state.Admit(tx, c.party())
-		at, _, err := c.checkedWrite(tx, c.endpoint.write)
+		at, _, err := checkedWrite(c, tx, c.endpoint.write)
 		if err != nil {
 			return err
 		}
@@ -130,9 +149,9 @@ func (c *call) tryWrite(view *state.View, then func(tx *state.Tx, at scope) erro
 
 		return then(tx, at)
 	})
-	if c.mayDefer(err) {
+	if canDeferChanges(c, err) {
 		c.deferChanges = true
-		return c.tryWrite(view, then)
+		return tryWrite(c, view, then)
 	}
 
 	return err

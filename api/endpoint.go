@@ -61,7 +61,49 @@ type endpoint struct {
 	markDeleted func(c *call, tx *state.Tx, at scope) error
 	// after runs once write is committed, and returns the response.
 	after func(c *call) (any, error)
+
+	// newSteps is for endpoints whose prepare, write and after steps pass values to each other. It is called once for each
+	// request and replaces those three fields, so the steps can share variables.
+	newSteps func() steps
 }
+
+// steps are the prepare, write and after functions of an endpoint for one request. Only write is required.
+type steps struct {
+	prepare func(c *call) error
+	write   writeFunc
+	after   func(c *call) (any, error)
+}
+
+// forRequest returns a copy of the endpoint for one request.
+func (e endpoint) forRequest() endpoint {
+	if e.newSteps != nil {
+		own := e.newSteps()
+		e.prepare = own.prepare
+		e.write = own.write
+		e.after = own.after
+	}
+
+	return e
+}
+
+// prepared returns the newSteps function for an endpoint whose write step needs the result of its prepare step.
+func prepared[T any](
+	prepare func(c *call) (T, error), write func(c *call, tx *state.Tx, at scope, prepared T) (any, error),
+) func() steps {
+	return func() steps {
+		var value T
+		return steps{
+			prepare: func(c *call) (err error) {
+				value, err = prepare(c)
+				return err
+			},
+			write: func(c *call, tx *state.Tx, at scope) (any, error) { return write(c, tx, at, value) },
+		}
+	}
+}
+
+// isWrite reports whether the endpoint runs in a transaction.
+func (e *endpoint) isWrite() bool { return e.write != nil || e.newSteps != nil }
 
 // secrecy says whether responses can hold secrets: passwords, tokens, values of secret settings.
 type secrecy int
@@ -86,7 +128,7 @@ const (
 
 // changes reports whether a request with this method may change something.
 func (e *endpoint) changes(method string) bool {
-	return e.write != nil || e.audit > changesNothing || (e.audit == unaudited && !isRead(method))
+	return e.isWrite() || e.audit > changesNothing || (e.audit == unaudited && !isRead(method))
 }
 
 // missing returns what the endpoint of a route lacks, "" for nothing.
@@ -94,7 +136,7 @@ func (e endpoint) missing(r spec.Route) string {
 	switch {
 	case !r.Built():
 		return ""
-	case e.read == nil && e.write == nil && e.run == nil:
+	case e.read == nil && !e.isWrite() && e.run == nil:
 		return "has no handler"
 	case e.secrets == undeclared:
 		return "does not say whether its responses can hold secrets"

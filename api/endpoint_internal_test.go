@@ -128,7 +128,8 @@ func TestAfterSecretFindsSecretFields(t *testing.T) {
 
 // TakesKey reports whether the endpoint of a route takes an idempotency key.
 func TakesKey(route string) bool {
-	return endpoints()[route].write != nil
+	e := endpoints()[route]
+	return e.isWrite()
 }
 
 // The services are nil, so a method that does not ask for a turn panics.

@@ -106,7 +106,7 @@ func organizationEndpoints() map[string]endpoint {
 			secrets:        marksSecrets,
 			whileSuspended: true,
 			read: func(c *call, r state.Reader, at scope) (any, error) {
-				return c.organization(r, at.org), nil
+				return organizationDoc(c, r, at.org), nil
 			},
 		},
 		"organizations.update": changing(auth.Manage, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
@@ -128,7 +128,7 @@ func organizationEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			return c.organization(tx, row), nil
+			return organizationDoc(c, tx, row), nil
 		}),
 		"organizations.delete": {
 			need:           auth.Manage,
@@ -162,10 +162,10 @@ func organizationEndpoints() map[string]endpoint {
 	}
 }
 
-// organization returns the document of an organization as the caller may see it. Without the right, it has no hidden
+// organizationDoc returns the document of an organization as the caller may see it. Without the right, it has no hidden
 // environments, secret settings or access keys. Callers with rights only further down see little more than the name,
 // and so do all while it is suspended.
-func (c *call) organization(r state.Reader, row *model.OrganizationRow) model.Organization {
+func organizationDoc(c *call, r state.Reader, row *model.OrganizationRow) model.Organization {
 	if row.Suspended != nil {
 		return model.Organization{
 			UUID:         row.ID,
@@ -212,7 +212,7 @@ func listOrganizations(c *call, r state.Reader, _ scope) (any, error) {
 	for _, row := range c.caller.organizations(r) {
 		if c.caller.grantsOf(r, row.ID).role("", "").May(auth.SeeName) {
 			c.showsSecret = false
-			docs = append(docs, c.organization(r, row))
+			docs = append(docs, organizationDoc(c, r, row))
 			if c.showsSecret {
 				c.secretsOf = append(c.secretsOf, row.ID)
 			}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/state"
 )
@@ -32,100 +33,122 @@ func tags(h http.Header, name string) []string {
 }
 
 // withNotModified returns 304 if the caller has the response already.
-func (c *call) withNotModified(response reply) reply {
-	if c.hasCurrent(response) {
+func withNotModified(c *call, response reply) reply {
+	if clientHasResponse(c, response) {
 		return reply{status: http.StatusNotModified, tag: response.tag}
 	}
 
 	return response
 }
 
-// hasCurrent reports whether If-None-Match names the response.
-func (c *call) hasCurrent(response reply) bool {
-	for _, tag := range tags(c.req.Header, "If-None-Match") {
-		if response.tag != "" && (tag == "*" || strings.TrimPrefix(tag, "W/") == response.tag) {
-			return true
-		}
-	}
-
-	return false
+// clientHasResponse reports whether the header If-None-Match names the response's ETag.
+func clientHasResponse(c *call, response reply) bool {
+	return response.tag != "" && matchesWeakly(tags(c.req.Header, "If-None-Match"), response.tag)
 }
 
-// checkConditions refuses a write if the object has changed since its sender read it (If-Match), or if there is one
-// that must not be (If-None-Match, mostly *). It compares with the response to a GET of the same path, with or without
-// masked secrets (obfuscate) and contents. The transaction reads it, so it still holds when the write is committed.
-func (c *call) checkConditions(tx *state.Tx) error {
-	want := tags(c.req.Header, "If-Match")
+// checkConditions enforces the headers If-Match and If-None-Match of a change, and returns a Changed error if one of
+// them fails. If-Match requires that the object is still as the client read it. If-None-Match, usually *, requires that
+// the object does not exist.
+//
+// ETags are digests of responses, so the current one is computed by running a GET of the same path. That GET reads
+// through the transaction, so the condition still holds at the commit.
+func checkConditions(c *call, tx *state.Tx) error {
+	wanted := tags(c.req.Header, "If-Match")
 	unwanted := tags(c.req.Header, "If-None-Match")
-	if c.isRead() { // a GET that writes compares with its own response
+	if c.isRead() { // for a GET that changes something, If-None-Match refers to its own response
 		unwanted = nil
 	}
 
-	if len(want)+len(unwanted) == 0 {
+	if len(wanted)+len(unwanted) == 0 {
 		return nil
 	}
 
-	route, params, _, ok := c.srv.matcher.Match(http.MethodGet, c.segs)
-	end := c.srv.endpoints[route.Name]
-	if !ok || end.read == nil {
+	route, params, ok := FindRoute(http.MethodGet, c.segs)
+	if !ok || c.srv.endpoints[route.Name].read == nil {
 		return model.Errorf(model.Invalid,
 			"this path cannot be read, so there is no version to compare with: leave out If-Match and If-None-Match")
 	}
 
-	text := "it has changed since you read it"
+	for _, query := range taggedQueries(route) {
+		get := *c
+		get.route = route
+		get.endpoint = c.srv.endpoints[route.Name]
+		get.params = params
+		get.query = query
+		get.body = nil
+
+		current, err := currentTag(&get, tx)
+		switch {
+		case len(wanted) == 0 && isMissing(err):
+			return nil
+		case err != nil:
+			return err
+		case matchesWeakly(unwanted, current):
+			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
+		case slices.Contains(wanted, "*") || slices.Contains(wanted, current):
+			return nil
+		}
+	}
+
+	if len(wanted) == 0 {
+		return nil
+	}
+
+	return errVersionChanged(wanted, tx.Epoch())
+}
+
+// taggedQueries returns the queries with which a client may have read an object: with or without masked secrets, and
+// with or without the contents of files. Each has a different ETag.
+func taggedQueries(route spec.Route) []url.Values {
 	queries := []url.Values{nil, {"obfuscate": {"true"}}}
 	if route.HasQuery("contents") {
 		queries = append(queries, url.Values{"contents": {"true"}}, url.Values{"contents": {"true"}, "obfuscate": {"true"}})
 	}
 
-	for _, query := range queries {
-		result := *c
-		result.route = route
-		result.endpoint = end
-		result.params = params
-		result.query = query
-		result.body = nil
-		at, err := result.scope(tx)
-		if err != nil {
-			return err
-		}
+	return queries
+}
 
-		value, err := end.read(&result, tx, at)
-		if len(want) == 0 && model.CodeOf(err) == model.NotFound {
-			return nil
-		}
+// currentTag runs the read endpoint of get in a transaction and returns the ETag of its response. A NotFound error from
+// the handler is wrapped in missingError.
+func currentTag(get *call, tx *state.Tx) (string, error) {
+	at, err := get.scope(tx)
+	if err != nil {
+		return "", err
+	}
 
-		if err != nil {
-			return err
-		}
+	value, err := get.endpoint.read(get, tx, at)
+	if model.CodeOf(err) == model.NotFound {
+		return "", missingError{err}
+	}
 
-		response, err := result.encode(value)
-		if err != nil {
-			return err
-		}
+	if err != nil {
+		return "", err
+	}
 
-		now := tagOf(tx.Epoch(), response)
-		if slices.ContainsFunc(unwanted, func(tag string) bool {
-			return tag == "*" || strings.TrimPrefix(tag, "W/") == now
-		}) {
-			return model.Errorf(model.Changed, "If-None-Match: it exists already: leave the header out to change or delete it")
-		}
+	response, err := get.encode(value)
+	if err != nil {
+		return "", err
+	}
 
-		epoch, _, _ := strings.Cut(now, "-")
-		for _, tag := range want {
-			if tag == "*" || tag == now {
-				return nil
-			}
+	return tagOf(tx.Epoch(), response), nil
+}
 
-			if of, _, ok := strings.Cut(strings.TrimPrefix(tag, "W/"), "-"); ok && of != epoch {
-				text = "that version is of another epoch, before the cluster was restored or recovered"
-			}
+// matchesWeakly reports whether the tags of an If-None-Match header match an ETag.
+func matchesWeakly(tags []string, current string) bool {
+	return slices.ContainsFunc(tags, func(tag string) bool {
+		return tag == "*" || strings.TrimPrefix(tag, "W/") == current
+	})
+}
+
+// errVersionChanged returns the error for an If-Match header none of whose tags is current.
+func errVersionChanged(wanted []string, epoch uint64) error {
+	reason := "it has changed since you read it"
+	currentPrefix := `"` + strconv.FormatUint(epoch, 10)
+	for _, tag := range wanted {
+		if prefix, _, ok := strings.Cut(strings.TrimPrefix(tag, "W/"), "-"); ok && prefix != currentPrefix {
+			reason = "that version is of another epoch, before the cluster was restored or recovered"
 		}
 	}
 
-	if len(want) == 0 {
-		return nil
-	}
-
-	return model.Errorf(model.Changed, "If-Match: %s: read it again, and decide again", text)
+	return model.Errorf(model.Changed, "If-Match: %s: read it again, and decide again", reason)
 }

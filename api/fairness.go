@@ -83,8 +83,8 @@ func newShares(l limits.Limits) shares {
 	}
 }
 
-// begin counts the request among those of its caller.
-func (c *call) begin() error {
+// admitRequest counts the request among those of its caller.
+func admitRequest(c *call) error {
 	if c.route.Public {
 		return c.take(c.srv.shares.requests, c.party(), "requests from this address")
 	}
@@ -138,7 +138,7 @@ func isTooMany(err error) bool {
 
 // chargeAccount counts a write outside of organizations, which no quota covers. Each route has its own rate, and
 // sessions have another than the password, so a stolen session cannot keep the owner from ending it.
-func (c *call) chargeAccount() error {
+func chargeAccount(c *call) error {
 	if c.rated || c.caller.user == nil || c.caller.admin() {
 		return nil
 	}
@@ -185,14 +185,15 @@ const errorDelay = time.Second
 
 // delayError waits before an error is sent, if its sender causes too many. A refusal is cheap, but hundreds of clients
 // that repeat their requests at once would still take all processors.
-func (c *call) delayError() {
+func delayError(c *call) {
 	if c.srv.shares.errors.Take(c.sender(), 1) == 0 {
 		return
 	}
 
+	// The turns that account for the request's memory end here, so drop the body and what the steps derived from it.
 	c.body = nil
-	c.tree = nil
-	c.fetched = nil
+	c.view = nil
+	c.endpoint = c.srv.endpoints[c.route.Name]
 	c.endTurns()
 	select {
 	case <-time.After(errorDelay):
@@ -230,7 +231,7 @@ func (c *call) holdBytes(n int) error {
 
 // holdResponse waits until a response may be sent, if it is large: its reader may be slow. The response to a change is
 // never refused.
-func (c *call) holdResponse(size int) error {
+func holdResponse(c *call, size int) error {
 	if size <= smallContent {
 		return nil
 	}

@@ -39,10 +39,10 @@ func unpagedList[T any](items []T) unpaged[T] {
 	return unpaged[T]{Count: len(items), Items: append([]T{}, items...)}
 }
 
-// pageRequest returns the page that the parameters sort, offset, limit and cursor ask for.
-func (c *call) pageRequest(r state.Reader, limit int) (req fleet.PageRequest, err error) {
+// parsePageRequest returns the page that the parameters sort, offset, limit and cursor ask for.
+func parsePageRequest(c *call, r state.Reader, limit int) (req fleet.PageRequest, err error) {
 	req.Sort = c.query.Get("sort")
-	if req.Limit, req.After, err = c.pageBounds(r.Epoch(), limit, maxFleetPage); err != nil {
+	if req.Limit, req.After, err = parsePageBounds(c, r.Epoch(), limit, maxFleetPage); err != nil {
 		return req, err
 	}
 
@@ -56,16 +56,16 @@ func (c *call) pageRequest(r state.Reader, limit int) (req fleet.PageRequest, er
 }
 
 // nextCursor returns the cursor for a position, or "" without one.
-func (c *call) nextCursor(r state.Reader, position string) string {
+func nextCursor(c *call, r state.Reader, position string) string {
 	if position == "" {
 		return ""
 	}
 
-	return c.cursor(r.Epoch(), position)
+	return encodeListCursor(c, r.Epoch(), position)
 }
 
 func listFleet(c *call, r state.Reader, at scope) (any, error) {
-	req, err := c.pageRequest(r, defaultPage)
+	req, err := parsePageRequest(c, r, defaultPage)
 	if err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 	response := spec.HostList{
 		Count:     len(hosts),
 		Items:     make([]model.HostSummary, len(hosts)),
-		Cursor:    c.nextCursor(r, next),
+		Cursor:    nextCursor(c, r, next),
 		Total:     len(selection.Hosts),
 		All:       selection.All,
 		BareWords: selection.BareWords,
@@ -104,7 +104,7 @@ func listFleet(c *call, r state.Reader, at scope) (any, error) {
 }
 
 func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
-	req, err := c.pageRequest(r, defaultPage)
+	req, err := parsePageRequest(c, r, defaultPage)
 	if err != nil {
 		return nil, err
 	}
@@ -115,18 +115,18 @@ func listFleetDrift(c *call, r state.Reader, at scope) (any, error) {
 	}
 
 	response, err := selection.Drift(c.query.Get("group"), c.query.Get("resource"), req)
-	response.Cursor = c.nextCursor(r, response.Cursor)
+	response.Cursor = nextCursor(c, r, response.Cursor)
 	return response, err
 }
 
 func searchObjects(c *call, r state.Reader, at scope) (any, error) {
-	req, err := c.pageRequest(r, defaultSearchPage)
+	req, err := parsePageRequest(c, r, defaultSearchPage)
 	if err != nil {
 		return nil, err
 	}
 
 	results, total, next, err := c.fleet(r, at).Search(c.query.Get("q"), c.fleetAccess(r, at), req)
-	return spec.SearchResults{Count: len(results), Items: results, Total: total, Cursor: c.nextCursor(r, next)}, err
+	return spec.SearchResults{Count: len(results), Items: results, Total: total, Cursor: nextCursor(c, r, next)}, err
 }
 
 func listHostCounts(c *call, r state.Reader, at scope) (any, error) {

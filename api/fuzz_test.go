@@ -11,7 +11,6 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -132,7 +131,7 @@ func FuzzFind(f *testing.F) {
 		f.Add("GET", s)
 	}
 
-	s := &Server{cfg: Config{Root: "/api"}, matcher: spec.NewMatcher(spec.Routes())}
+	s := &Server{cfg: Config{Root: "/api"}}
 	f.Fuzz(func(t *testing.T, method, address string) {
 		u, err := url.ParseRequestURI(address)
 		if err != nil {
@@ -145,7 +144,7 @@ func FuzzFind(f *testing.F) {
 			outcome: outcome{header: http.Header{}},
 		}
 
-		if err := c.find(); err != nil {
+		if err := findEndpoint(c); err != nil {
 			if code := model.CodeOf(err); code != model.Invalid && code != model.NotFound {
 				t.Fatalf("error %v", err)
 			}

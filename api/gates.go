@@ -1,7 +1,6 @@
 package api
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"maps"
@@ -29,7 +28,6 @@ type gating struct {
 	stored    *model.StoredRequestRow // that the call runs or reviews; nil for a request from a client
 	notes     []string                // for the plan of a dry run, or the warnings of a write
 	audited   string                  // is added to the audit record
-	planID    string                  // of the stored request that the caller approves
 
 	// Found by the dry run of a stored request.
 	binding string
@@ -49,12 +47,12 @@ func (e *heldError) Unwrap() error { return e.refusal }
 
 // validateGateParameters returns Invalid if at or emergency cannot have their effect. Ignoring at would run the request
 // now.
-func (c *call) validateGateParameters() error {
+func validateGateParameters(c *call) error {
 	for _, name := range []string{spec.ParamAt, spec.ParamEmergency} {
 		given := c.query[name]
 		switch {
 		case len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method):
-		case c.endpoint.write == nil || c.params["org"] == "":
+		case !c.endpoint.isWrite() || c.params["org"] == "":
 			return model.Errorf(model.Invalid, "%s: only writes within an organization take this parameter; nothing was done",
 				name)
 		case len(given) > 1:
@@ -77,7 +75,7 @@ func isOneLine(text string, most int) bool {
 
 // checkGates decides from what a transaction has written whether it may be committed now. It is the last step of every
 // write. Errors: *heldError, Forbidden, Invalid, and Conflict for a stored request.
-func (c *call) checkGates(tx *state.Tx, at scope) error {
+func checkGates(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.partOfSite {
 		return nil
 	}
@@ -95,7 +93,7 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 	}
 
 	v, err := gate.Examine(tx, req)
-	if err := cmp.Or(err, c.checkGateRights(tx, at, v)); err != nil {
+	if err := cmp.Or(err, checkGatePermissions(c, tx, at, v)); err != nil {
 		return err
 	}
 
@@ -120,24 +118,24 @@ func (c *call) checkGates(tx *state.Tx, at scope) error {
 	c.gates.audited = ""
 	switch {
 	case tx.IsDryRun() && stored != nil:
-		return c.reviewWrite(tx)
+		return reviewWrite(c, tx)
 	case tx.IsDryRun():
 		return nil
 	case v.Holds() || !later.IsZero():
-		return c.hold(tx, at, v, later)
+		return newHeldError(c, tx, at, v, later)
 	case stored != nil:
 		c.gates.audited = "; stored as request " + stored.ID
-		if err := gate.Finish(tx, stored.Key(), c.rolloutID(), c.gates.continued); err != nil {
+		if err := gate.Finish(tx, stored.Key(), rolloutID(c), c.gates.continued); err != nil {
 			return err
 		}
 	}
 
-	c.noteClearance(req, v)
-	return gate.Clear(tx, req, v, c.describeWrite(at))
+	noteClearance(c, req, v)
+	return gate.Clear(tx, req, v, describeWrite(c, at))
 }
 
 // noteClearance adds to the audit record and to the warnings how a write has passed the gates.
-func (c *call) noteClearance(req gate.Request, v gate.Verdict) {
+func noteClearance(c *call, req gate.Request, v gate.Verdict) {
 	if req.Approved {
 		c.gates.audited += ", approved by " + c.gates.stored.Approver
 	}
@@ -150,9 +148,9 @@ func (c *call) noteClearance(req gate.Request, v gate.Verdict) {
 	}
 }
 
-// checkGateRights returns Forbidden unless the caller administers the environments whose gates a write changes or
+// checkGatePermissions returns Forbidden unless the caller administers the environments whose gates a write changes or
 // passes in an emergency.
-func (c *call) checkGateRights(tx *state.Tx, at scope, v gate.Verdict) error {
+func checkGatePermissions(c *call, tx *state.Tx, at scope, v gate.Verdict) error {
 	for _, e := range state.Changed[model.EnvironmentRow](tx) {
 		var old model.Gates
 		if e.Old != nil {
@@ -179,7 +177,7 @@ func (at scope) mayInAll(envIDs []string, action auth.Action) bool {
 }
 
 // describeWrite returns what a write does, without its values.
-func (c *call) describeWrite(at scope) string {
+func describeWrite(c *call, at scope) string {
 	what := c.summary
 	switch {
 	case c.gates.continued != nil:
@@ -187,7 +185,7 @@ func (c *call) describeWrite(at scope) string {
 	case c.rollout == nil && c.selection.Description != "": // the summary names a run, which gets another id later
 		return c.selection.Description
 	case c.rollout != nil && c.params["rollout"] != "" && c.rollout.ID == c.params["rollout"]:
-		return c.action() + " rollout " + c.rollout.ID + ": " + c.rollout.Title
+		return auditVerb(c) + " rollout " + c.rollout.ID + ": " + c.rollout.Title
 	case c.rollout != nil:
 		what = c.rollout.Title
 	case what == "":
@@ -211,8 +209,8 @@ func describeRest(run *model.PipelineRunRow) string {
 	return "Continue run " + run.ID + " of pipeline " + run.Name + " with " + strings.Join(steps, ", ")
 }
 
-// hold returns the *heldError for a write that must wait.
-func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) error {
+// newHeldError returns the *heldError for a write that must wait.
+func newHeldError(c *call, tx *state.Tx, at scope, v gate.Verdict, later time.Time) error {
 	query := maps.Clone(c.query)
 	for _, name := range []string{spec.ParamAt, spec.ParamPlan, "wait"} {
 		query.Del(name)
@@ -221,7 +219,7 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	row := model.StoredRequestRow{
 		OrgID:       at.org.ID,
 		Actor:       c.caller.jobActor(),
-		Description: c.describeWrite(at),
+		Description: describeWrite(c, at),
 		At:          later,
 	}
 
@@ -255,8 +253,8 @@ func (c *call) hold(tx *state.Tx, at scope, v gate.Verdict, later time.Time) err
 	return &heldError{refusal, v, row, at}
 }
 
-// storeHeld stores a write that must wait, if the caller can tell that from a success.
-func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, err error) {
+// storeHeldWrite stores a write that must wait, if the caller can tell that from a success.
+func storeHeldWrite(c *call, held *heldError, key *idempotencyKey) (response reply, err error) {
 	wanted := slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
 		return strings.Contains(v, spec.PreferAsync)
 	})
@@ -269,11 +267,11 @@ func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, 
 		tx.SetActor(c.caller.name)
 		epoch = tx.Epoch()
 		var done bool
-		if response, done, err = c.replay(tx, key); done || err != nil {
+		if response, done, err = replayResponse(c, tx, key); done || err != nil {
 			return err
 		}
 
-		response, err = c.storeOnce(tx, held)
+		response, err = storeHeldWriteOnce(c, tx, held)
 		return cmp.Or(err, c.caller.checkStillValid(tx), key.keep(tx, response, c, held.at))
 	})
 	if err != nil {
@@ -285,10 +283,10 @@ func (c *call) storeHeld(held *heldError, key *idempotencyKey) (response reply, 
 	return response, nil
 }
 
-func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
+func storeHeldWriteOnce(c *call, tx *state.Tx, held *heldError) (reply, error) {
 	row := held.row
 	if row.Write.Plan == "" {
-		plan, err := c.tryPlan(tx.Before())
+		plan, err := tryPlan(c, tx.Before())
 		if err != nil {
 			return reply{}, err
 		}
@@ -304,13 +302,13 @@ func (c *call) storeOnce(tx *state.Tx, held *heldError) (reply, error) {
 	c.rollout = nil
 	c.showsSecret = false
 	c.summary = "stored request " + stored.ID + ", which has not run yet: " + stored.Description
-	response, err := encode(http.StatusAccepted, c.describeRequest(tx.Untracked(), held.at, stored))
+	response, err := encode(http.StatusAccepted, describeRequest(c, tx.Untracked(), held.at, stored))
 	return response, cmp.Or(err, c.audit(tx, held.at, reply{}))
 }
 
 // declareNewPlan makes the gates count the hosts for which a write that lets ro go on accepts another plan. An earlier
 // approval does not cover that. c.rollout is ro after the write.
-func (c *call) declareNewPlan(tx *state.Tx, ro *model.RolloutRow) error {
+func declareNewPlan(c *call, tx *state.Tx, ro *model.RolloutRow) error {
 	accepts := ro.Plan != "" && c.rollout.Halt == "" && (tx.IsDryRun() || c.query.Has(spec.ParamPlan))
 	if !accepts || len(orchestrate.GatesOf(tx, ro.OrgID)) == 0 {
 		return nil
@@ -330,7 +328,7 @@ func (c *call) declareNewPlan(tx *state.Tx, ro *model.RolloutRow) error {
 }
 
 // reviewWrite notes what the approver of a stored request must see beside its plan.
-func (c *call) reviewWrite(tx *state.Tx) (err error) {
+func reviewWrite(c *call, tx *state.Tx) (err error) {
 	for _, ro := range gate.Rollouts(tx) {
 		if a := ro.Action; a != nil && (a.Argv != nil || a.Script != "") {
 			command := a.HostCommand
@@ -344,54 +342,8 @@ func (c *call) reviewWrite(tx *state.Tx) (err error) {
 	return err
 }
 
-// ownKeys makes the keys whose secrets a write shows count as its caller.
-func (c *call) ownKeys(tx *state.Tx) error {
-	person := gate.Person(tx.Before(), c.caller.jobActor())
-	for _, k := range state.Changed[model.ApplicationKeyRow](tx) {
-		key := *k.New
-		key.Person = person
-		if err := state.Put(tx, &key); err != nil {
-			return err
-		}
-	}
-
-	return nil
-}
-
-// noteEditor records the caller in the jobs, orchestrations and pipelines that a write edits, since they may run in the
-// name of others.
-func (c *call) noteEditor(tx *state.Tx) (err error) {
-	person := gate.Person(tx.Before(), c.caller.jobActor())
-	for _, e := range state.Changed[model.OrchestrationRow](tx) {
-		if e.New != nil {
-			row := *e.New
-			row.Editor = person
-			err = cmp.Or(err, state.Put(tx, &row))
-		}
-	}
-
-	for _, e := range state.Changed[model.PipelineRow](tx) {
-		if e.New != nil {
-			row := *e.New
-			row.Editor = person
-			err = cmp.Or(err, state.Put(tx, &row))
-		}
-	}
-
-	for _, e := range state.Changed[model.JobRow](tx) {
-		// A run writes the row, too.
-		if e.New != nil && (e.Old == nil || !bytes.Equal(model.ToJSON(e.Old.Document), model.ToJSON(e.New.Document))) {
-			row := *e.New
-			row.Editor = person
-			err = cmp.Or(err, state.Put(tx, &row))
-		}
-	}
-
-	return err
-}
-
 func requestSessions(c *call, tx *state.Tx, at scope) (any, error) {
-	if err := c.checkSeesMachine(tx, at); err != nil {
+	if err := checkSeesMachine(c, tx, at); err != nil {
 		return nil, err
 	}
 

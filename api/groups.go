@@ -1,11 +1,10 @@
 package api
 
 import (
-	"cmp"
-
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/account"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
@@ -43,7 +42,11 @@ func keyEndpoints() map[string]endpoint {
 		"applicationkeys.create": creating(auth.Manage, holdsSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationKey) (any, error) {
 				key, err := account.CreateApplicationKey(tx, at.org.ID, doc, c.caller.name)
-				return key, cmp.Or(err, c.ownKeys(tx))
+				if err != nil {
+					return nil, err
+				}
+
+				return key, gate.RecordKeyHolder(tx, c.caller.jobActor())
 			})),
 		"applicationkeys.show": reading(auth.Read, holdsSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return account.GetApplicationKey(r, at.org.ID, c.params["key"])
@@ -53,7 +56,11 @@ func keyEndpoints() map[string]endpoint {
 		}),
 		"applicationkeys.reset": acting(auth.Manage, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			key, err := account.ResetApplicationKey(tx, at.org.ID, c.params["key"])
-			return key, cmp.Or(err, c.ownKeys(tx))
+			if err != nil {
+				return nil, err
+			}
+
+			return key, gate.RecordKeyHolder(tx, c.caller.jobActor())
 		}),
 		"applicationkeys.delete": acting(auth.Manage, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, account.DeleteApplicationKey(tx, at.org.ID, c.params["key"])

@@ -13,7 +13,7 @@ import (
 func hostEndpoints() map[string]endpoint {
 	doc := func(c *call, r state.Reader, at scope, row *model.HostRow) model.Host {
 		host := document.Host(r, row, c.show(at.grants.role(row.EnvID(), row.ID)))
-		host.RuleLabels = c.ruleLabels(r, at, row.ID)
+		host.RuleLabels = ruleLabels(c, r, at, row.ID)
 		return host
 	}
 
@@ -28,7 +28,7 @@ func hostEndpoints() map[string]endpoint {
 			return orchestrate.CreateHost(tx, at.org.ID, at.env.ID, doc)
 		},
 		update: func(c *call, tx *state.Tx, at scope, id string) (*model.HostRow, error) {
-			if err := c.mayMove(tx, at); err != nil {
+			if err := checkMove(c, tx, at); err != nil {
 				return nil, err
 			}
 
@@ -76,9 +76,9 @@ func hostEndpoints() map[string]endpoint {
 	return all
 }
 
-// mayMove checks the target of a move: the caller must be allowed to create a host there. An environment that does not
-// exist or is hidden is an invalid value, not a 404, which the published client would report as a missing host.
-func (c *call) mayMove(r state.Reader, at scope) error {
+// checkMove checks the target of a move: the caller must be allowed to create a host there. An environment that does
+// not exist or is hidden is an invalid value, not a 404, which the published client would report as a missing host.
+func checkMove(c *call, r state.Reader, at scope) error {
 	doc, err := model.Decode[struct {
 		Environment string `json:"environment"`
 	}](c.body)
@@ -124,20 +124,20 @@ func contextEndpoints() map[string]endpoint {
 		"host.applications.create": creating(auth.Operate, marksSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, doc model.ApplicationContext) (any, error) {
 				doc.ByRole = false
-				if err := c.addIfMissing(tx, at, doc.Application); err != nil {
+				if err := addIfMissing(c, tx, at, doc.Application); err != nil {
 					return nil, err
 				}
 
 				row, err := orchestrate.InstallApplication(tx, at.org.ID, at.host.ID, doc)
-				return c.context(tx, at, row, err)
+				return contextResponse(c, tx, at, row, err)
 			})),
 		"host.applications.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			row, _, err := lookup.ContextByName(r, at.org.ID, at.host.ID, c.params["app"])
-			return c.context(r, at, row, err)
+			return contextResponse(c, r, at, row, err)
 		}),
 		"host.applications.update": changing(auth.Operate, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			row, err := orchestrate.UpdateContext(tx, at.org.ID, at.host.ID, c.params["app"], c.body, c.trigger())
-			return c.context(tx, at, row, err)
+			return contextResponse(c, tx, at, row, err)
 		}),
 		"host.applications.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			t := c.trigger()
@@ -186,7 +186,7 @@ func contextEndpoints() map[string]endpoint {
 	}
 }
 
-func (c *call) context(r state.Reader, at scope, row *model.ContextRow, err error) (any, error) {
+func contextResponse(c *call, r state.Reader, at scope, row *model.ContextRow, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}

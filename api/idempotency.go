@@ -38,8 +38,8 @@ type idempotencyKey struct {
 	rollout  string // id of the write's rollout
 }
 
-// idempotencyKey reads the request's key; nil without one.
-func (c *call) idempotencyKey() (*idempotencyKey, error) {
+// parseIdempotencyKey reads the request's key; nil without one.
+func parseIdempotencyKey(c *call) (*idempotencyKey, error) {
 	values := c.req.Header.Values(spec.HeaderIdempotencyKey)
 	if len(values) == 0 {
 		return nil, nil
@@ -112,8 +112,8 @@ func errOtherRequest() error {
 			"method, path and body", spec.HeaderIdempotencyKey)}
 }
 
-// replay returns the stored response; false if no write was done with the key.
-func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
+// replayResponse returns the stored response; false if no write was done with the key.
+func replayResponse(c *call, r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	if k == nil {
 		return reply{}, false, nil
 	}
@@ -135,7 +135,7 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 
 	response := reply{status: row.Status}
 	if len(row.Answer) > 0 {
-		if err := c.mayReplay(r, k, row); err != nil {
+		if err := checkMayReplay(c, r, k, row); err != nil {
 			return reply{}, true, err
 		}
 
@@ -154,9 +154,9 @@ func (c *call) replay(r state.Reader, k *idempotencyKey) (reply, bool, error) {
 	return response, true, nil
 }
 
-// mayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to see it
-// any more. It does not matter whether the object was deleted or renamed.
-func (c *call) mayReplay(r state.Reader, k *idempotencyKey, row *model.RequestRow) error {
+// checkMayReplay refuses the response if its sender's rights have changed since, as the sender may not be allowed to
+// see it any more. It does not matter whether the object was deleted or renamed.
+func checkMayReplay(c *call, r state.Reader, k *idempotencyKey, row *model.RequestRow) error {
 	if row.Rights != "" && row.Rights == k.rights(r, c.caller, row.OrgID) {
 		return nil
 	}
@@ -179,7 +179,7 @@ func (k *idempotencyKey) keep(tx *state.Tx, response reply, c *call, at scope) e
 		ID:      k.row,
 		Digest:  k.request,
 		Status:  response.status,
-		Rollout: c.rolloutID(),
+		Rollout: rolloutID(c),
 		Sender:  c.caller.party(),
 	}
 

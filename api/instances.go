@@ -73,8 +73,8 @@ func (noMachines) Boot(state.Reader, string, string) (plan.Boot, error) { return
 // driverTimeout is how long a request waits for a driver.
 const driverTimeout = 10 * time.Second
 
-// instance returns the document of a host's machine, or err.
-func (c *call) instance(r state.Reader, at scope, err error) (any, error) {
+// instanceResponse returns the document of a host's machine, or err.
+func instanceResponse(r state.Reader, at scope, err error) (any, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -96,11 +96,11 @@ func instanceEndpoints() map[string]endpoint {
 			body:    listBody,
 			secrets: noSecrets,
 			write: withBody(func(c *call, tx *state.Tx, at scope, props []model.Property) (any, error) {
-				return c.instance(tx, at, machines.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
+				return instanceResponse(tx, at, machines.Reattach(tx, at.org.ID, at.host.ID, props, c.srv.cfg.Machines.Driver))
 			}),
 		},
 		"host.instance.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			return c.instance(r, at, nil)
+			return instanceResponse(r, at, nil)
 		}),
 		"host.instance.vnc.show": reading(auth.Read, noSecrets, showConsole),
 		"host.instance.create_image": changing(auth.Operate, noSecrets,
@@ -133,7 +133,7 @@ func instanceEndpoints() map[string]endpoint {
 			})), nil
 		}),
 		"machines.retry": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			if err := c.mayChangeWork(tx, at); err != nil {
+			if err := checkMayChangeWork(c, tx, at); err != nil {
 				return nil, err
 			}
 
@@ -145,7 +145,7 @@ func instanceEndpoints() map[string]endpoint {
 			return machines.DescribeMachine(tx, w), nil
 		}),
 		"machines.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			if err := c.mayChangeWork(tx, at); err != nil {
+			if err := checkMayChangeWork(c, tx, at); err != nil {
 				return nil, err
 			}
 
@@ -174,8 +174,8 @@ func (s scope) machineRole(r state.Reader, id string) auth.Role {
 	return s.grants.role("", "")
 }
 
-// mayChangeWork refuses callers who may not change the machine's host. Errors: NotFound, Forbidden.
-func (c *call) mayChangeWork(r state.Reader, at scope) error {
+// checkMayChangeWork refuses callers who may not change the machine's host. Errors: NotFound, Forbidden.
+func checkMayChangeWork(c *call, r state.Reader, at scope) error {
 	switch role := at.machineRole(r, c.params["id"]); {
 	case !role.May(auth.Read):
 		return model.Errorf(model.NotFound, "there is no work on a machine %q", c.params["id"])
@@ -222,7 +222,7 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 		return nil, notImplemented(c.route)
 	}
 
-	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
+	if err := checkSeesMachine(c, tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
 	}
 
@@ -236,12 +236,12 @@ func replaceAgent(c *call, tx *state.Tx, at scope, revoke revokeFunc) (any, erro
 	}
 
 	row, _ := state.Get[model.EnrollToken](tx, id)
-	return c.newEnrollToken(tx, at, row, text), nil
+	return newEnrollToken(c, tx, at, row, text), nil
 }
 
 // showMachineToken returns the enrollment token of a host's machine, for people who create the machine by hand.
 func showMachineToken(c *call, tx *state.Tx, at scope) (any, error) {
-	if err := c.checkSeesMachine(tx, at); err != nil { // the holder of the token gets all its files
+	if err := checkSeesMachine(c, tx, at); err != nil { // the holder of the token gets all its files
 		return nil, err
 	}
 

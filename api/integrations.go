@@ -24,7 +24,7 @@ var (
 
 // selectForTool returns the hosts of the parameter q. The formats of other tools have no place for warnings, so these
 // go into the header.
-func (c *call) selectForTool(r state.Reader, at scope) (*fleet.Selection, error) {
+func selectForTool(c *call, r state.Reader, at scope) (*fleet.Selection, error) {
 	selection, err := c.selectHosts(r, at, c.query.Get("q"))
 	if err != nil {
 		return nil, err
@@ -49,7 +49,7 @@ func listPrometheusTargets(c *call, r state.Reader, at scope) (any, error) {
 		}
 	}
 
-	selection, err := c.selectForTool(r, at)
+	selection, err := selectForTool(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +115,7 @@ func targetLabels(org string, h *model.HostSummary) map[string]string {
 }
 
 func showAnsibleInventory(c *call, r state.Reader, at scope) (any, error) {
-	selection, err := c.selectForTool(r, at)
+	selection, err := selectForTool(c, r, at)
 	if err != nil {
 		return nil, err
 	}

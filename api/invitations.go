@@ -53,7 +53,7 @@ func withInvitation(f func(tx *state.Tx, orgID string, user *model.UserRow) (any
 			return nil, errSuspended()
 		}
 
-		c.invitedTo = orgID
+		c.guestOf = orgID
 		return f(tx, orgID, user)
 	})
 }

@@ -134,7 +134,7 @@ func selectForJob(tx *state.Tx, index *fleet.Index, req jobs.Request) (out jobs.
 	return out, at.mayActOnAll(view, out.Hosts, &req.Action)
 }
 
-func (c *call) jobWorld() jobs.World { return JobWorld(c.world(), c.srv.cfg.Fleet) }
+func jobWorld(c *call) jobs.World { return JobWorld(c.world(), c.srv.cfg.Fleet) }
 
 func jobEndpoints() map[string]endpoint {
 	all := objects[model.JobRow, model.Job, *model.JobRow]{
@@ -144,22 +144,22 @@ func jobEndpoints() map[string]endpoint {
 		doc:     func(_ *call, r state.Reader, _ scope, row *model.JobRow) model.Job { return jobs.Doc(r, row) },
 		create: func(c *call, tx *state.Tx, at scope, doc model.Job) (*model.JobRow, error) {
 			j, err := jobs.Create(tx, at.org.ID, doc, c.caller.jobActor())
-			return c.checkedJob(tx, j, err)
+			return checkedJob(c, tx, j, err)
 		},
 		update: func(c *call, tx *state.Tx, at scope, _ string) (*model.JobRow, error) {
 			j, err := jobs.Update(tx, at.org.ID, c.params["job"], c.body, c.caller.jobActor())
-			return c.checkedJob(tx, j, err)
+			return checkedJob(c, tx, j, err)
 		},
 		remove: jobs.Delete,
 	}.endpoints()
 
-	all["jobs.run"] = endpoint{need: auth.Operate, secrets: noSecrets, ownWait: true, write: runJob, after: awaitJob}
+	all["jobs.run"] = endpoint{need: auth.Operate, secrets: noSecrets, ownWait: true, newSteps: jobRunSteps}
 	all["schedule.show"] = endpoint{need: auth.Read, secrets: noSecrets, run: showSchedule}
 	return all
 }
 
 // checkedJob returns a job that was written, if the caller could run it now.
-func (c *call) checkedJob(tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
+func checkedJob(c *call, tx *state.Tx, j *model.JobRow, err error) (*model.JobRow, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -168,70 +168,80 @@ func (c *call) checkedJob(tx *state.Tx, j *model.JobRow, err error) (*model.JobR
 		state.Admit(tx, j.OrgID)
 	}
 
-	return j, jobs.Check(tx, j, c.jobWorld())
+	return j, jobs.Check(tx, j, jobWorld(c))
 }
 
-// showSchedule returns the next runs of a job with the cron expression and the date of the query.
-func showSchedule(c *call, v *state.View, _ scope) (any, error) {
-	query := c.req.URL.Query()
-	job := model.JobRow{Document: model.Job{Enabled: []byte("true"), Cron: query.Get("cron"), Date: query.Get("date")}}
-	_, err := model.ParseTime("date", job.Document.Date)
-	if err == nil && job.Document.Cron != "" {
-		_, err = model.ParseCron(job.Document.Cron)
-	}
-
+// showSchedule returns the next five times at which a job with the query's cron expression and date would run.
+func showSchedule(c *call, view *state.View, _ scope) (any, error) {
+	times, err := jobs.NextRuns(c.query.Get("cron"), c.query.Get("date"), view.Now(), 5)
 	if err != nil {
 		return nil, err
 	}
 
 	runs := []string{}
-	for job.LastRun = v.Now(); len(runs) < 5; {
-		job.LastRun = job.NextRun(job.LastRun)
-		if job.LastRun.IsZero() {
-			break
-		}
-
-		runs = append(runs, model.FormatTime(job.LastRun))
+	for _, t := range times {
+		runs = append(runs, model.FormatTime(t))
 	}
 
 	return spec.Schedule{Runs: runs}, nil
 }
 
-func runJob(c *call, tx *state.Tx, at scope) (any, error) {
+// jobRun is a request that runs a job now. Its transaction records what the job started, so that the response can wait
+// for it. That is a rollout on a selection of hosts, a run of a pipeline, or changes on one host.
+type jobRun struct {
+	job     *model.JobRow // as it is after the run has started
+	hostID  string        // the job's single target, if it has one
+	skipped bool          // the job's selector matched no host
+}
+
+func jobRunSteps() steps {
+	run := &jobRun{}
+	return steps{write: run.start, after: run.await}
+}
+
+// start runs the job in the path with the caller's permissions.
+func (j *jobRun) start(c *call, tx *state.Tx, at scope) (any, error) {
 	row, err := jobs.ByName(tx, at.org.ID, c.params["job"])
 	if err != nil {
 		return nil, err
 	}
 
-	c.waitFor = ""
+	j.hostID = ""
 	if h := jobs.Target(tx, row); h != nil {
-		c.waitFor = h.ID
+		j.hostID = h.ID
 	}
 
-	waves, err := c.waves(tx.Before(), at)
+	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
 
+	// Such a job may plan changes for many hosts, which is expensive.
 	if row.Document.Query != "" || row.Document.RunsProcedure() {
 		state.Admit(tx, at.org.ID)
 	}
 
-	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, c.jobWorld())
-	c.ranJob, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
-	c.skipped = c.rollout == nil && row.Document.Query != ""
+	c.rollout, c.selection, err = jobs.Run(tx, row.ID, c.caller.jobActor(), waves, jobWorld(c))
+	j.job, _ = state.Get[model.JobRow](tx, row.ID) // it was found above
+	j.skipped = c.rollout == nil && row.Document.Query != ""
 	return spec.JobResult{Done: true}, err
 }
 
-// awaitJob waits until the job's changes are processed, if the caller asked for that (contract section 2.1, wait). For
-// a job with a selector it returns the state of the rollout.
-func awaitJob(c *call) (any, error) {
-	if c.skipped {
+// await returns the response to a job that was started. With the query parameter wait (contract section 2.1), it first
+// waits until the job's work is finished. It returns an Unknown error if the request times out or the server stops
+// before that.
+func (j *jobRun) await(c *call) (any, error) {
+	if j.skipped {
 		return spec.JobResult{Done: true, Result: model.RolloutSkipped}, nil
 	}
 
-	onSelection := c.rollout != nil && c.rollout.Action != nil
-	if !c.flag("wait", false) || (c.waitFor == "" && !onSelection && c.ranJob.PipelineRun == "") {
+	var selectionRollout *model.RolloutRow
+	if c.rollout != nil && c.rollout.Action != nil {
+		selectionRollout = c.rollout
+	}
+
+	hasWork := selectionRollout != nil || j.job.PipelineRun != "" || j.hostID != ""
+	if !c.flag("wait", false) || !hasWork {
 		return spec.JobResult{Done: true}, nil
 	}
 
@@ -242,27 +252,35 @@ func awaitJob(c *call) (any, error) {
 		defer context.AfterFunc(c.srv.cfg.Stop, cancel)()
 	}
 
-	if _, err := c.srv.cfg.Store.View(ctx); err != nil { // waits until this node has applied the write
+	// Until this node has applied the commit, the job would look finished.
+	if _, err := c.srv.cfg.Store.View(ctx); err != nil {
 		return nil, err
 	}
 
 	for {
 		ws := state.NewWatchSet()
-		view := c.srv.cfg.Store.Local().Watched(ws)
-		if onSelection {
-			if now := rollout.StateOf(view, c.rollout.OrgID, c.rollout.ID); now != model.RolloutRunning {
-				return spec.JobResult{Done: true, Rollout: c.rollout.ID, Result: now}, nil
-			}
-		} else if c.ranJob.PipelineRun != "" {
-			if now, _ := rollout.PipelineStateOf(view, c.ranJob.OrgID, c.ranJob.PipelineRun); now != model.RolloutRunning {
-				return spec.JobResult{Done: true, Result: now}, nil
-			}
-		} else if !jobs.Busy(view, c.waitFor) {
-			return spec.JobResult{Done: true}, nil
+		if result, finished := j.result(c.srv.cfg.Store.Local().Watched(ws), selectionRollout); finished {
+			return result, nil
 		}
 
 		if err := ws.Wait(ctx); err != nil {
 			return nil, model.Errorf(model.Unknown, "the job was run, but its changes are not finished yet: see muster job show")
 		}
 	}
+}
+
+// result reports whether the job's work is finished, and returns the response for that case. selectionRollout is nil
+// unless the job acts on a selection of hosts.
+func (j *jobRun) result(view *state.View, selectionRollout *model.RolloutRow) (result spec.JobResult, finished bool) {
+	if ro := selectionRollout; ro != nil {
+		current := rollout.StateOf(view, ro.OrgID, ro.ID)
+		return spec.JobResult{Done: true, Rollout: ro.ID, Result: current}, current != model.RolloutRunning
+	}
+
+	if j.job.PipelineRun != "" {
+		current, _ := rollout.PipelineStateOf(view, j.job.OrgID, j.job.PipelineRun)
+		return spec.JobResult{Done: true, Result: current}, current != model.RolloutRunning
+	}
+
+	return spec.JobResult{Done: true}, !jobs.Busy(view, j.hostID)
 }

@@ -35,7 +35,7 @@ func libraryEndpoints() map[string]endpoint {
 			return list(docs), nil
 		}),
 		"purchased.show": reading(auth.Read, noSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			row, err := c.libraryCopy(r, at)
+			row, err := libraryCopy(c, r, at)
 			if err != nil {
 				return nil, err
 			}
@@ -122,7 +122,7 @@ func purchased(r state.Reader, at scope, row *model.ApplicationRow) (spec.Purcha
 }
 
 // libraryCopy returns the application whose id or name is in the path.
-func (c *call) libraryCopy(r state.Reader, at scope) (*model.ApplicationRow, error) {
+func libraryCopy(c *call, r state.Reader, at scope) (*model.ApplicationRow, error) {
 	if row, err := lookup.ByID[model.ApplicationRow](r, at.org.ID, c.params["uuid"]); err == nil {
 		return row, nil
 	}
@@ -146,7 +146,7 @@ func isOnlyInLibrary(r state.Reader, at scope, name string) bool {
 }
 
 // addIfMissing copies an application that only the library has into the organization, if the request asks for that.
-func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
+func addIfMissing(c *call, tx *state.Tx, at scope, name string) error {
 	if !c.flag("library", false) || !isOnlyInLibrary(tx, at, name) {
 		return nil
 	}
@@ -166,7 +166,7 @@ func (c *call) addIfMissing(tx *state.Tx, at scope, name string) error {
 
 // pullFromLibrary replaces a copy with the library's version. Its name and its drift mode stay.
 func pullFromLibrary(c *call, tx *state.Tx, at scope, pull spec.Pull) (any, error) {
-	row, err := c.libraryCopy(tx, at)
+	row, err := libraryCopy(c, tx, at)
 	if err != nil {
 		return nil, err
 	}

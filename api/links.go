@@ -23,7 +23,7 @@ func linkEndpoints() map[string]endpoint {
 	// This GET writes: the link is a row, so that it works once, on any node.
 	link := func(level string) endpoint {
 		return acting(auth.ReadSecret, holdsSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
-			owner, err := c.contextOwner(tx, at, level)
+			owner, err := contextOwner(c, tx, at, level)
 			if err != nil {
 				return nil, err
 			}
@@ -35,7 +35,7 @@ func linkEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			address := c.publicRoot() + linkPath + token
+			address := publicRoot(c) + linkPath + token
 			if !c.flag("short", false) {
 				address += "/" + url.PathEscape(c.params["file"])
 			}
@@ -53,7 +53,7 @@ func linkEndpoints() map[string]endpoint {
 }
 
 // publicRoot returns the URL of the API's root as the caller reaches it.
-func (c *call) publicRoot() string {
+func publicRoot(c *call) string {
 	if c.srv.cfg.PublicURL != "" {
 		return strings.TrimRight(c.srv.cfg.PublicURL, "/")
 	}
@@ -67,13 +67,13 @@ func (c *call) publicRoot() string {
 }
 
 // linkDigest returns the key of the one-time link in the path.
-func (c *call) linkDigest() string {
+func linkDigest(c *call) string {
 	token, _, _ := strings.Cut(c.params["token"], "/")
 	return model.HashSecret(token)
 }
 
 func ownerOfLink(c *call, r state.Reader) (string, error) {
-	link, err := orchestrate.GetFileLink(r, c.linkDigest())
+	link, err := orchestrate.GetFileLink(r, linkDigest(c))
 	if err != nil {
 		return "", err
 	}
@@ -88,7 +88,7 @@ func useLink(c *call, _ *state.View, _ scope) (any, error) {
 		return reply{status: http.StatusOK}, nil
 	}
 
-	digest := c.linkDigest()
+	digest := linkDigest(c)
 
 	// So only the first renders the file.
 	if err := c.take(c.srv.shares.links, digest, "requests for this address"); err != nil {

@@ -46,8 +46,8 @@ func agentEndpoints() map[string]endpoint {
 	}
 }
 
-// hasMachine checks that the host has a machine, and that its agent can be asked.
-func (c *call) hasMachine(r state.Reader, at scope) error {
+// checkHasMachine checks that the host has a machine, and that its agent can be asked.
+func checkHasMachine(c *call, r state.Reader, at scope) error {
 	if _, err := document.Instance(r, at.org.ID, at.host.ID); err != nil {
 		return err
 	}
@@ -59,8 +59,8 @@ func (c *call) hasMachine(r state.Reader, at scope) error {
 	return nil
 }
 
-// stillAllowed checks the caller's rights again after the agent has answered.
-func (c *call) stillAllowed(was scope) error {
+// checkStillAllowed checks the caller's rights again after the agent has answered.
+func checkStillAllowed(c *call, was scope) error {
 	view := c.srv.cfg.Store.Local()
 	if err := c.caller.checkStillValid(view); err != nil {
 		return err
@@ -75,7 +75,7 @@ func (c *call) stillAllowed(was scope) error {
 }
 
 // machinePath reads the parameter path.
-func (c *call) machinePath() (string, error) {
+func machinePath(c *call) (string, error) {
 	name := c.query.Get("path")
 	switch {
 	case name == "":
@@ -96,15 +96,15 @@ func (c *call) machinePath() (string, error) {
 
 // showMachineFile returns a file of a machine. The audit log records it first.
 func showMachineFile(c *call, view *state.View, at scope) (any, error) {
-	if err := c.hasMachine(view, at); err != nil {
+	if err := checkHasMachine(c, view, at); err != nil {
 		return nil, err
 	}
 
-	if err := c.checkSeesMachine(view, at); err != nil {
+	if err := checkSeesMachine(c, view, at); err != nil {
 		return nil, err
 	}
 
-	name, err := c.machinePath()
+	name, err := machinePath(c)
 	if err != nil {
 		return nil, err
 	}
@@ -113,12 +113,12 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	content, err := c.fetch(at, name)
+	content, err := readMachineFile(c, at, name)
 	if err != nil {
 		return nil, err
 	}
 
-	if err := c.stillAllowed(at); err != nil {
+	if err := checkStillAllowed(c, at); err != nil {
 		return nil, err
 	}
 
@@ -131,8 +131,8 @@ func showMachineFile(c *call, view *state.View, at scope) (any, error) {
 	return raw(content), nil
 }
 
-// fetch reads a file in parts, so that neither the agent nor the message bus holds all of a large one.
-func (c *call) fetch(at scope, name string) ([]byte, error) {
+// readMachineFile reads a file in parts, so that neither the agent nor the message bus holds all of a large one.
+func readMachineFile(c *call, at scope, name string) ([]byte, error) {
 	var out []byte
 	var tag string
 	for {
@@ -161,7 +161,7 @@ func (c *call) fetch(at scope, name string) ([]byte, error) {
 
 // showSensor returns the value of a sensor of a machine.
 func showSensor(c *call, view *state.View, at scope) (any, error) {
-	if err := c.hasMachine(view, at); err != nil {
+	if err := checkHasMachine(c, view, at); err != nil {
 		return nil, err
 	}
 
@@ -169,7 +169,7 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 	defer cancel()
 
 	name := c.params["sensor"]
-	id, err := c.sensorID(view, at, c.params["coll"], name)
+	id, err := sensorID(c, view, at, c.params["coll"], name)
 	if err != nil {
 		return nil, err
 	}
@@ -179,11 +179,11 @@ func showSensor(c *call, view *state.View, at scope) (any, error) {
 		return nil, err
 	}
 
-	if err := c.stillAllowed(at); err != nil {
+	if err := checkStillAllowed(c, at); err != nil {
 		return nil, err
 	}
 
-	if !at.role.May(auth.ReadSecret) || c.checkSeesMachine(c.srv.cfg.Store.Local(), at) != nil {
+	if !at.role.May(auth.ReadSecret) || checkSeesMachine(c, c.srv.cfg.Store.Local(), at) != nil {
 		value = withoutDigest(value)
 	}
 
@@ -202,7 +202,7 @@ func showsContents(collection string) bool {
 
 // sensorID returns the id on the machine for the name of a sensor, which may be the name of an entry. Errors:
 // Forbidden, NotFound.
-func (c *call) sensorID(view *state.View, at scope, collection, name string) (string, error) {
+func sensorID(c *call, view *state.View, at scope, collection, name string) (string, error) {
 	if !showsContents(collection) {
 		return name, nil
 	}
@@ -211,7 +211,7 @@ func (c *call) sensorID(view *state.View, at scope, collection, name string) (st
 		return "", model.Errorf(model.Forbidden, "the state of %.80s may contain secrets, which you may not see", collection)
 	}
 
-	if err := c.checkSeesMachine(view, at); err != nil {
+	if err := checkSeesMachine(c, view, at); err != nil {
 		return "", err
 	}
 

@@ -28,8 +28,8 @@ type Answered struct {
 	Abandoned   bool          // the client disconnected before the response
 }
 
-// observe reports the request to the Observer, if there is one.
-func (c *call) observe(status int, err error) {
+// observeRequest reports the request to the Observer, if there is one.
+func observeRequest(c *call, status int, err error) {
 	to := c.srv.cfg.Observer
 	if to == nil {
 		return
@@ -57,7 +57,7 @@ func (c *call) observe(status int, err error) {
 }
 
 // organizationName returns the name of the organization that the request is about, or "".
-func (c *call) organizationName() string {
+func organizationName(c *call) string {
 	if name, ok := c.params["org"]; ok || c.charged == "" {
 		return model.CutText(name, maxLoggedPath/4)
 	}

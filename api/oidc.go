@@ -51,8 +51,8 @@ func oidcEndpoints() map[string]endpoint {
 	}
 }
 
-// provider returns the OpenID provider, and the address to which it redirects browsers. Error: NotFound.
-func (c *call) provider() (Provider, string, error) {
+// oidcProvider returns the OpenID provider, and the address to which it redirects browsers. Error: NotFound.
+func oidcProvider(c *call) (Provider, string, error) {
 	p := c.srv.cfg.Login.OIDC
 	if p == nil {
 		return nil, "", model.Errorf(model.NotFound, "this server has no OpenID provider: log in with your password")
@@ -63,7 +63,7 @@ func (c *call) provider() (Provider, string, error) {
 
 // beginLogin redirects a browser to the provider.
 func beginLogin(c *call, _ *state.View, _ scope) (any, error) {
-	address, err := c.beginFlow(c.query.Get("return"), "")
+	address, err := beginFlow(c, c.query.Get("return"), "")
 	if err != nil {
 		return nil, err
 	}
@@ -92,13 +92,13 @@ func beginLink(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
-	address, err := c.beginFlow(doc.Return, c.caller.session.ID)
+	address, err := beginFlow(c, doc.Return, c.caller.session.ID)
 	return spec.IdentityLink{Return: doc.Return, Address: address}, err
 }
 
 // beginFlow sets the cookie for a login at the provider, and returns the provider's address for it.
-func (c *call) beginFlow(back, link string) (string, error) {
-	p, redirect, err := c.provider()
+func beginFlow(c *call, back, link string) (string, error) {
+	p, redirect, err := oidcProvider(c)
 	if err != nil {
 		return "", err
 	}
@@ -116,7 +116,7 @@ func (c *call) beginFlow(back, link string) (string, error) {
 	f := auth.Flow{State: rand.Text(), Nonce: rand.Text(), Verifier: oauth2.GenerateVerifier(), Return: back, Link: link}
 	address, err := p.Begin(c.req.Context(), f, redirect)
 	if err != nil {
-		return "", c.providerFault(err)
+		return "", logProviderError(c, err)
 	}
 
 	local := c.srv.cfg.Store.Local()
@@ -143,20 +143,20 @@ func (c *call) beginFlow(back, link string) (string, error) {
 	return address, err
 }
 
-// providerFault logs an error of the provider, and returns one without the cause.
-func (c *call) providerFault(err error) error {
+// logProviderError logs an error of the provider, and returns one without the cause.
+func logProviderError(c *call, err error) error {
 	c.srv.cfg.Log.Warn("a login at the OpenID provider failed", "id", c.id, "error", err)
 	return err
 }
 
 // finishLogin answers a browser that returns from the provider.
 func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
-	p, redirect, err := c.provider()
+	p, redirect, err := oidcProvider(c)
 	if err != nil {
 		return nil, err
 	}
 
-	f, err := c.flow()
+	f, err := flowFromCookie(c)
 	if err != nil {
 		return nil, err
 	}
@@ -175,10 +175,10 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 	who, err := p.Redeem(c.req.Context(), c.query.Get("code"), redirect, f)
 	if err != nil {
 		attempt.Done(false)
-		return nil, c.providerFault(err)
+		return nil, logProviderError(c, err)
 	}
 
-	token, err := c.completeLogin(who, f)
+	token, err := completeLogin(c, who, f)
 	if err != nil {
 		return nil, err
 	}
@@ -192,8 +192,8 @@ func finishLogin(c *call, _ *state.View, _ scope) (any, error) {
 	return reply{status: http.StatusFound}, nil
 }
 
-// flow returns the login that this browser began. Error: Unauthenticated.
-func (c *call) flow() (f auth.Flow, err error) {
+// flowFromCookie returns the login that this browser began. Error: Unauthenticated.
+func flowFromCookie(c *call) (f auth.Flow, err error) {
 	notBegun := model.Errorf(model.Unauthenticated,
 		"this login was not started in this browser, or took too long: start again")
 	cookie, err := c.req.Cookie(c.srv.cookieName(loginCookie))
@@ -231,7 +231,7 @@ func providerCode(code string) string {
 }
 
 // completeLogin creates a session for the person who logged in, or links the login to the session that asked for that.
-func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err error) {
+func completeLogin(c *call, who auth.Subject, f auth.Flow) (token string, err error) {
 	var row *model.SessionRow
 	var key model.LoginKey
 	err = c.srv.cfg.Store.Update(c.req.Context(), func(tx *state.Tx) error {
@@ -243,7 +243,7 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 				tx.SetActor(user.Username)
 				_, err = account.LinkIdentity(tx, user.ID, who.Issuer, who.Subject)
 			}
-		} else if user, err = c.userOf(tx, who); err == nil {
+		} else if user, err = userOfSubject(c, tx, who); err == nil {
 			tx.SetActor(user.Username)
 			row, key, err = account.CreateSession(tx, user.ID, model.SessionBrowser,
 				c.req.UserAgent(), addressText(c), sessionLife)
@@ -267,9 +267,9 @@ func (c *call) completeLogin(who auth.Subject, f auth.Flow) (token string, err e
 	return auth.SessionToken(key, row)
 }
 
-// userOf returns the user who is linked to a login at the provider, or creates one if the server allows that. Error:
-// Forbidden.
-func (c *call) userOf(tx *state.Tx, who auth.Subject) (*model.UserRow, error) {
+// userOfSubject returns the user who is linked to a login at the provider, or creates one if the server allows that.
+// Error: Forbidden.
+func userOfSubject(c *call, tx *state.Tx, who auth.Subject) (*model.UserRow, error) {
 	if user, known := account.UserOfIdentity(tx, who.Issuer, who.Subject); known {
 		return user, nil
 	}

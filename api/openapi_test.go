@@ -16,12 +16,12 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 )
 
 // contract checks requests and responses with the OpenAPI document.
 type contract struct {
-	matcher    *spec.Matcher
 	paths      map[string]map[string]operation
 	components map[string]component
 	mu         sync.Mutex
@@ -66,7 +66,6 @@ var readContract = sync.OnceValues(func() (*contract, error) {
 	}
 
 	c := &contract{
-		matcher:    spec.NewMatcher(spec.Routes()),
 		paths:      doc.Paths,
 		components: doc.Components.Schemas,
 		compiler:   jsonschema.NewCompiler(),
@@ -123,7 +122,7 @@ func (c *contract) check(method, path string, request []byte, a answer) error {
 		return nil
 	}
 
-	route, _, _, ok := c.matcher.Match(method, segs)
+	route, _, ok := api.FindRoute(method, segs)
 	if !ok || !route.Built() {
 		if a.status < 400 {
 			return fmt.Errorf("no built route responded with %d", a.status)

@@ -28,7 +28,7 @@ func orchestrationRunEndpoints() map[string]endpoint {
 		}),
 		"orchestrations.contexts.show": reading(auth.SeeName, noSecrets,
 			func(c *call, r state.Reader, at scope) (any, error) {
-				ro, err := c.orchestrationRun(r, at)
+				ro, err := orchestrationRun(c, r, at)
 				if err != nil {
 					return nil, err
 				}
@@ -71,7 +71,7 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 		return nil, err
 	}
 
-	if req.Waves, err = c.waves(tx.Before(), at); err != nil {
+	if req.Waves, err = parseWaves(c, tx.Before(), at); err != nil {
 		return nil, err
 	}
 
@@ -90,7 +90,7 @@ func runOrchestration(c *call, tx *state.Tx, at scope) (_ any, err error) {
 
 // orchestrationRun returns the run in the path. A caller who may not see it does not learn whether its orchestration
 // exists.
-func (c *call) orchestrationRun(r state.Reader, at scope) (*model.RolloutRow, error) {
+func orchestrationRun(c *call, r state.Reader, at scope) (*model.RolloutRow, error) {
 	var id string
 	if o, err := lookup.ByName[model.OrchestrationRow](r, at.org.ID, c.params["orch"]); err == nil {
 		id = o.ID
@@ -100,7 +100,7 @@ func (c *call) orchestrationRun(r state.Reader, at scope) (*model.RolloutRow, er
 }
 
 func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, error) {
-	ro, err := c.orchestrationRun(tx.Before(), at)
+	ro, err := orchestrationRun(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +113,7 @@ func controlOrchestration(c *call, tx *state.Tx, at scope, verb string) (any, er
 		return nil, err
 	}
 
-	if err := c.declareNewPlan(tx, ro); err != nil {
+	if err := declareNewPlan(c, tx, ro); err != nil {
 		return nil, err
 	}
 
@@ -213,14 +213,14 @@ type triggered struct {
 }
 
 // triggerRuns starts the orchestrations whose settings a write has changed. Call it after beginRollout.
-func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
+func triggerRuns(c *call, tx *state.Tx, at scope) (err error) {
 	if at.org == nil || c.partOfSite || !c.flag("trigger_orchestration_handler", true) {
 		return nil
 	}
 
 	runs, err := c.world().Trigger(tx, at.org.ID, c.rollout, c.caller.jobActor())
 	if err != nil {
-		refused, ok := errors.AsType[*model.Error](c.namingHosts(tx, at, err))
+		refused, ok := errors.AsType[*model.Error](withHostNames(tx, at, err))
 		if !ok || len(refused.Messages) == 0 {
 			return err
 		}
@@ -238,7 +238,7 @@ func (c *call) triggerRuns(tx *state.Tx, at scope) (err error) {
 }
 
 // triggerWarnings names the runs that a write has triggered.
-func (c *call) triggerWarnings(dryRun bool) (all []string) {
+func triggerWarnings(c *call, dryRun bool) (all []string) {
 	for _, ro := range c.triggered.runs {
 		if dryRun {
 			all = append(all, "this would start orchestration "+ro.Orchestration.Name)

@@ -28,27 +28,25 @@ func list[T any](items []T) spec.List[T] {
 	return spec.List[T]{Count: len(items), Items: items}
 }
 
-// outcome is what the handler sets besides the response's document.
+// outcome holds the response, and what the audit log and the quotas need to know about it.
 type outcome struct {
-	writer http.ResponseWriter
-	header http.Header
+	writer   http.ResponseWriter
+	header   http.Header
+	response reply // the endpoint's result, which responseMiddleware sends
 
-	showsSecret bool     // the response shows a secret in clear: it is recorded and not compressed
-	secretsOf   []string // ids of the organizations with secrets in the response, if it concerns many
-	maskSecrets bool     // mask all secrets, since the audit log cannot be written
+	showsSecret bool     // the response has an unmasked secret, so it is audited and not compressed
+	secretsOf   []string // ids of the organizations whose secrets it has, if it covers several
+	maskSecrets bool     // mask all secrets, because the audit log cannot be written
 
-	at      scope             // of the last read
-	charged string            // id of the organization whose quota the request uses
-	rollout *model.RolloutRow // of the write; nil if it changes no host
+	at        scope  // the scope of the most recent read
+	charged   string // id of the organization whose quota the request uses
+	committed bool   // the request has changed something
 
-	triggered triggered
-
-	committed       bool       // the request has changed something
-	deferChanges    bool       // the write is repeated, and leaves its changes to a deferred plan
-	selection       model.Plan // what the dry run of an action found out about its hosts
-	warnings        []string   // of the changes that the write has queued
-	summary         string     // message of the audit record, if the path does not say what was done
-	machineWarnings []string   // of Platforms.CheckWrite
+	// summary is the message of the audit record, for requests whose path does not say what they did.
+	summary string
+	// guestOf is the id of an organization whose audit log records the request although the path does not name it, and the
+	// caller may not be a member.
+	guestOf string
 }
 
 // reply is an encoded response.

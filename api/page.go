@@ -22,12 +22,12 @@ type pager interface {
 	Page(after string, limit int) (page any, last string, more bool)
 }
 
-// page returns one page of a list if the parameter limit or cursor is given. Without them a list is complete (contract
-// section 1.3). Values that are no list are returned unchanged.
+// paginate returns one page of a list if the parameter limit or cursor is given. Without them a list is complete
+// (contract section 1.3). Values that are no list are returned unchanged.
 //
 // A page begins after the identifier of the last item, not after a number of items. So no item is returned twice or
 // left out when others create and delete items.
-func (c *call) page(epoch uint64, value any) (any, error) {
+func paginate(c *call, epoch uint64, value any) (any, error) {
 	if !c.query.Has("limit") && !c.query.Has("cursor") {
 		return value, nil
 	}
@@ -37,7 +37,7 @@ func (c *call) page(epoch uint64, value any) (any, error) {
 		return value, nil
 	}
 
-	limit, after, err := c.pageBounds(epoch, defaultPage, maxPage)
+	limit, after, err := parsePageBounds(c, epoch, defaultPage, maxPage)
 	if err != nil {
 		return nil, err
 	}
@@ -47,11 +47,11 @@ func (c *call) page(epoch uint64, value any) (any, error) {
 		return part, nil
 	}
 
-	return part.(interface{ WithCursor(string) any }).WithCursor(c.cursor(epoch, last)), nil
+	return part.(interface{ WithCursor(string) any }).WithCursor(encodeListCursor(c, epoch, last)), nil
 }
 
-// pageBounds returns the size of the page that the parameters ask for, and the identifier after which it begins.
-func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after string, err error) {
+// parsePageBounds returns the size of the page that the parameters ask for, and the identifier after which it begins.
+func parsePageBounds(c *call, epoch uint64, usual, most int) (limit int, after string, err error) {
 	limit = usual
 	if text := c.query.Get("limit"); c.query.Has("limit") {
 		if limit, err = strconv.Atoi(text); err != nil || limit < 1 || limit > most {
@@ -60,7 +60,7 @@ func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after strin
 	}
 
 	if text := c.query.Get("cursor"); text != "" {
-		from, last, ok := c.parseCursor(text)
+		from, last, ok := parseListCursor(c, text)
 		if !ok {
 			return 0, "", model.Errorf(model.Invalid,
 				"cursor: it belongs to another list or to other parameters, or is damaged: start without a cursor")
@@ -77,10 +77,10 @@ func (c *call) pageBounds(epoch uint64, usual, most int) (limit int, after strin
 	return limit, after, nil
 }
 
-// cursor returns the cursor for the items after an identifier. It has a digest of the path and of the parameters that
-// select items, so that it is not mistaken for another list's. The digest need not stop forgery, since a cursor shows
-// no more than the list does.
-func (c *call) cursor(epoch uint64, after string) string {
+// encodeListCursor returns the cursor for the items after an identifier. It has a digest of the path and of the
+// parameters that select items, so that it is not mistaken for another list's. The digest need not stop forgery, since
+// a cursor shows no more than the list does.
+func encodeListCursor(c *call, epoch uint64, after string) string {
 	q := url.Values{}
 	for k, v := range c.query {
 		switch k {
@@ -100,8 +100,8 @@ func (c *call) cursor(epoch uint64, after string) string {
 	return base64.RawURLEncoding.EncodeToString(append(digest[:8], place...))
 }
 
-// parseCursor parses a cursor of the same list.
-func (c *call) parseCursor(text string) (epoch uint64, after string, ok bool) {
+// parseListCursor parses a cursor of the same list.
+func parseListCursor(c *call, text string) (epoch uint64, after string, ok bool) {
 	b, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(b) < 16 {
 		return 0, "", false
@@ -109,5 +109,5 @@ func (c *call) parseCursor(text string) (epoch uint64, after string, ok bool) {
 
 	epoch = binary.BigEndian.Uint64(b[8:])
 	after = string(b[16:])
-	return epoch, after, c.cursor(epoch, after) == text
+	return epoch, after, encodeListCursor(c, epoch, after) == text
 }

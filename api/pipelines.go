@@ -66,7 +66,7 @@ func withPipeline[R state.Reader](
 }
 
 func runPipeline(c *call, tx *state.Tx, at scope, p *model.PipelineRow) (any, error) {
-	if waves, err := c.waves(tx.Before(), at); err != nil || waves != (model.Waves{}) {
+	if waves, err := parseWaves(c, tx.Before(), at); err != nil || waves != (model.Waves{}) {
 		return nil, rollout.ErrPipelineWaves()
 	}
 

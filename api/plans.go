@@ -35,13 +35,13 @@ type triedPlan struct {
 
 // validatePlanParameter returns Invalid if the parameter plan cannot bind the request. Ignoring it would execute a
 // write that nobody has seen.
-func (c *call) validatePlanParameter() error {
+func validatePlanParameter(c *call) error {
 	given := c.query[spec.ParamPlan]
 	if len(given) == 0 || !c.route.Built() || !c.endpoint.changes(c.req.Method) {
 		return nil
 	}
 
-	if c.endpoint.write == nil {
+	if !c.endpoint.isWrite() {
 		return model.Errorf(model.Invalid, "plan: this request has no plan: leave the parameter out; nothing was done")
 	}
 
@@ -58,22 +58,22 @@ func (c *call) validatePlanParameter() error {
 // without the parameter. Errors: Conflict, and those of the write.
 //
 // The reads of the dry run are not tracked. The write itself reads the same rows, or leaves its hosts to a rollout.
-func (c *call) checkPlan(tx *state.Tx) (orchestrate.Digests, error) {
+func checkPlan(c *call, tx *state.Tx) (orchestrate.Digests, error) {
 	if !c.query.Has(spec.ParamPlan) {
 		return nil, nil
 	}
 
-	now, err := c.tryPlan(tx.Before())
+	now, err := tryPlan(c, tx.Before())
 	if err != nil {
 		return nil, err
 	}
 
-	return now.Hosts, c.comparePlan(tx.Before(), now)
+	return now.Hosts, comparePlan(c, tx.Before(), now)
 }
 
 // bindRollout makes the write's rollout, and those of its pipeline or triggers, compare each host with the result of
 // checkPlan.
-func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
+func bindRollout(c *call, tx *state.Tx, hosts orchestrate.Digests) error {
 	if hosts == nil {
 		return nil
 	}
@@ -87,12 +87,12 @@ func (c *call) bindRollout(tx *state.Tx, hosts orchestrate.Digests) error {
 
 // tryPlan does a dry run of the write on a view, and renders all its hosts. The body must be read and prepared. It
 // leaves c as it was.
-func (c *call) tryPlan(view *state.View) (p triedPlan, err error) {
+func tryPlan(c *call, view *state.View) (p triedPlan, err error) {
 	trial := *c
 	trial.header = http.Header{}
 	trial.deferChanges = false
-	err = trial.tryWrite(view, func(tx *state.Tx, at scope) (err error) {
-		p, err = trial.planOf(c.req.Context(), tx, at)
+	err = tryWrite(&trial, view, func(tx *state.Tx, at scope) (err error) {
+		p, err = planOf(c.req.Context(), &trial, tx, at)
 		return err
 	})
 
@@ -100,61 +100,31 @@ func (c *call) tryPlan(view *state.View) (p triedPlan, err error) {
 }
 
 // planOf returns the plan of a dry run that has done the write.
-func (c *call) planOf(ctx context.Context, tx *state.Tx, at scope) (p triedPlan, err error) {
+func planOf(ctx context.Context, c *call, tx *state.Tx, at scope) (p triedPlan, err error) {
 	if p.Hosts, err = c.world().Digests(ctx, tx, c.rollout); err != nil {
 		return p, err
 	}
 
 	p.at = at
-	p.key = keyedHash(planSecret(tx.Before(), at),
-		slices.Concat(c.plannedRequest(), rollout.Terms(tx), c.overwritten(tx))...)
+	terms := slices.Concat(plannedRequest(c), rollout.Terms(tx))
+	if c.site != "" {
+		terms = append(terms, orchestrate.OverwrittenVersions(tx)...)
+	}
+
+	p.key = keyedHash(planSecret(tx.Before(), at), terms...)
 	p.ID = p.key.id(p.Hosts).String()
 	return p, nil
 }
 
-// overwritten returns the versions of the settings and objects that a site replaces or deletes. Hosts get the same
-// whatever these were, so without them a plan would undo an edit that its reviewer has not seen.
-func (c *call) overwritten(tx *state.Tx) (terms []string) {
-	if c.site == "" {
-		return nil
-	}
-
-	for _, s := range state.Changed[model.SettingRow](tx) {
-		if s.Old != nil && s.Old.Hosts == "" { // a list of hosts changes by itself
-			terms = append(terms, fmt.Sprint(s.Old.ID, ":", s.Old.Version))
-		}
-	}
-
-	return slices.Concat(terms,
-		oldVersions(state.Changed[model.ApplicationRow](tx), func(r *model.ApplicationRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.EnvironmentRow](tx), func(r *model.EnvironmentRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.RoleRow](tx), func(r *model.RoleRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.OrchestrationRow](tx),
-			func(r *model.OrchestrationRow) model.Object { return r.Object }),
-		oldVersions(state.Changed[model.PipelineRow](tx), func(r *model.PipelineRow) model.Object { return r.Object }))
-}
-
-// oldVersions returns the id and the earlier version of each row that existed before.
-func oldVersions[T any](changes []state.RowChange[T], object func(*T) model.Object) (terms []string) {
-	for _, c := range changes {
-		if c.Old != nil {
-			o := object(c.Old)
-			terms = append(terms, fmt.Sprint(o.ID, ":", o.Version))
-		}
-	}
-
-	return terms
-}
-
-// planID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if the
-// hosts take too long.
-func (c *call) planID(tx *state.Tx, at scope) (string, error) {
+// dryRunPlanID returns the id for the response to a dry run, after comparing it with the parameter plan. It is "" if
+// the hosts take too long.
+func dryRunPlanID(c *call, tx *state.Tx, at scope) (string, error) {
 	// The write needs this time again, besides its own.
 	ctx, cancel := context.WithTimeout(c.req.Context(), c.srv.cfg.Timeout/3)
 	defer cancel()
 
 	start := time.Now()
-	p, err := c.planOf(ctx, tx, at)
+	p, err := planOf(ctx, c, tx, at)
 	if time.Since(start) > time.Second && c.req.Context().Err() == nil {
 		c.setTimeout(c.srv.cfg.Timeout) // the id does not reduce the time for the rest of the plan
 	}
@@ -163,7 +133,7 @@ func (c *call) planID(tx *state.Tx, at scope) (string, error) {
 	case errors.Is(err, context.DeadlineExceeded) && c.req.Context().Err() == nil && !given:
 		return "", nil
 	case err == nil && given:
-		err = c.comparePlan(tx.Before(), p)
+		err = comparePlan(c, tx.Before(), p)
 	}
 
 	return p.ID, err
@@ -186,17 +156,17 @@ func planSecret(r state.Reader, at scope) []byte {
 }
 
 // plannedRequest returns the parts of the request that a plan binds. They do not depend on who sends it.
-func (c *call) plannedRequest() []string {
+func plannedRequest(c *call) []string {
 	query := maps.Clone(c.query)
 	for _, name := range unplannedParams() {
 		query.Del(name)
 	}
 
-	return append([]string{c.req.Method, query.Encode(), state.Digest(c.plannedBody())}, c.segs...)
+	return append([]string{c.req.Method, query.Encode(), state.Digest(plannedBody(c))}, c.segs...)
 }
 
 // plannedBody returns the body without its spacing, and without the fields that do not change what is written.
-func (c *call) plannedBody() []byte {
+func plannedBody(c *call) []byte {
 	var site model.SiteWrites
 	if c.site != "" && json.Unmarshal(c.body, &site) == nil {
 		for i := range site.Writes {
@@ -224,7 +194,7 @@ func (c *call) plannedBody() []byte {
 
 // comparePlan returns Conflict unless the parameter plan is the id of now. The error names hosts that the caller may
 // read.
-func (c *call) comparePlan(view *state.View, now triedPlan) error {
+func comparePlan(c *call, view *state.View, now triedPlan) error {
 	const again = "; nothing was done: review a new dry run"
 	given, _ := parsePlanID(c.query.Get(spec.ParamPlan)) // it was validated
 	if given.String() == now.ID {
@@ -262,7 +232,7 @@ func (c *call) comparePlan(view *state.View, now triedPlan) error {
 	}
 
 	slices.SortFunc(hosts, func(a, b *model.HostRow) int { return cmp.Compare(a.Name, b.Name) })
-	return c.namingHosts(view, now.at, &orchestrate.InUseError{
+	return withHostNames(view, now.at, &orchestrate.InUseError{
 		Hosts:   hosts,
 		Refused: model.Errorf(model.Conflict, "%s%s", text, list),
 	})

@@ -58,10 +58,9 @@ func platformObjectEndpoints() map[string]endpoint {
 		"host.machine.adopt": {
 			need:    auth.Operate,
 			secrets: noSecrets,
-			prepare: findOrphan,
-			write: func(c *call, tx *state.Tx, at scope) (any, error) {
-				return c.instance(tx, at, machines.AdoptMachine(tx, at.org.ID, at.host.ID, *c.orphan))
-			},
+			newSteps: prepared(findOrphan, func(_ *call, tx *state.Tx, at scope, orphan model.InstanceRow) (any, error) {
+				return instanceResponse(tx, at, machines.AdoptMachine(tx, at.org.ID, at.host.ID, orphan))
+			}),
 		},
 		"host.machine.timeline.show": {need: auth.Read, secrets: noSecrets, outlivesHost: true, read: showMachineTimeline},
 	}
@@ -108,7 +107,7 @@ func (at scope) manages(envID, hostID string) bool {
 }
 
 // checkPlatformWrites checks who may use which hypervisor, and keeps the warnings of Platforms.CheckWrite.
-func (c *call) checkPlatformWrites(tx *state.Tx, at scope) (err error) {
+func checkPlatformWrites(c *call, tx *state.Tx, at scope) (err error) {
 	if err := machines.GrantHypervisors(tx, at.manages); err != nil {
 		return err
 	}
@@ -145,8 +144,8 @@ func checkMachineAction(c *call, action string) error {
 }
 
 // findOrphan looks for the machine that a host is to adopt.
-func findOrphan(c *call) error {
-	return askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
+func findOrphan(c *call) (orphan model.InstanceRow, err error) {
+	err = askPlatform(c, func(ctx context.Context, view *state.View, at scope) error {
 		_, p, err := lookup.PlatformOf(view, at.org.ID, at.host.ID)
 		switch {
 		case !at.grants.role("", "").May(auth.Operate): // the machine may come from any environment
@@ -157,10 +156,11 @@ func findOrphan(c *call) error {
 			return model.Errorf(model.Conflict, "host %q has no platform: give it that of the machine first", at.host.Name)
 		}
 
-		orphan, err := c.srv.cfg.Platforms.Orphan(ctx, view, p, at.host.ID, c.query.Get("machine"))
-		c.orphan = &orphan
+		orphan, err = c.srv.cfg.Platforms.Orphan(ctx, view, p, at.host.ID, c.query.Get("machine"))
 		return err
 	})
+
+	return orphan, err
 }
 
 // listPlatformObjects leaves out the objects of hosts that the caller may not read.
@@ -207,29 +207,18 @@ func deleteOrphan(c *call) error {
 			return model.Errorf(model.NotFound, "this server has no drivers, so the platform has no objects")
 		}
 
-		return c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"], c.onlyTries())
+		return c.srv.cfg.Platforms.DeleteOrphan(c.req.Context(), view, p, c.params["id"], hasDryRunParameter(c))
 	})
 }
 
-func (c *call) onlyTries() bool {
+func hasDryRunParameter(c *call) bool {
 	return c.query.Has("dry_run") && !strings.EqualFold(c.query.Get("dry_run"), "false")
-}
-
-// deletedHostTimeline returns the timeline of the last deleted host with a name, or nil.
-func deletedHostTimeline(r state.Reader, envID, name string) (last *model.MachineTimeline) {
-	for _, t := range state.List[model.MachineTimeline](r, model.EndedTimelinesOf(envID, name)) {
-		if _, exists := state.Get[model.HostRow](r, t.HostID); !exists && (last == nil || t.Ended.After(last.Ended)) {
-			last = t
-		}
-	}
-
-	return last
 }
 
 // showMachineTimeline adds the end of the console to a failure, for those who may read the console.
 func showMachineTimeline(c *call, r state.Reader, at scope) (any, error) {
 	if at.host == nil {
-		return list(slices.Clone(deletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil
+		return list(slices.Clone(lookup.DeletedHostTimeline(r, at.env.ID, c.params["host"]).Entries)), nil
 	}
 
 	var entries []model.MachineEntry

@@ -4,16 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
-	"github.com/muster-hq/muster/fsm/rules/inventory"
+	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
-	"github.com/muster-hq/muster/internal/allow"
 )
 
 // Limits of the questions of one dry run.
@@ -28,7 +26,7 @@ type Prediction struct{ Effect, Detail, Error string }
 
 // addPredictions asks agents what the tasks of a dry run would remove, restore and refuse. Only they know what was
 // there before.
-func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
+func addPredictions(c *call, r state.Reader, at scope, p *model.Plan) {
 	ctx, cancel := context.WithTimeout(c.req.Context(), previewTimeout)
 	defer cancel()
 
@@ -37,12 +35,12 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 	running := make(chan struct{}, previewsAtOnce)
 	for i := range p.Hosts {
 		h := &p.Hosts[i]
-		if err := refusal(r, h); err != nil {
+		if err := orchestrate.CheckAgentAllows(r, h); err != nil {
 			h.Warning = "this will fail, since " + err.Error()
 			continue
 		}
 
-		tasks, shown := tasksToPredict(h)
+		tasks, shown := orchestrate.TasksToPredict(h)
 		if len(tasks) == 0 {
 			continue
 		}
@@ -56,7 +54,7 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 			if visible {
 				// Try recovers from a refused admission, which would end the process in this goroutine.
 				err = state.DryRun(state.Committed(r), "").Try(func(*state.Tx) error {
-					return c.predict(ctx, r, h.ID, tasks, shown)
+					return predict(ctx, c, r, h.ID, tasks, shown)
 				})
 			}
 
@@ -70,63 +68,8 @@ func (c *call) addPredictions(r state.Reader, at scope, p *model.Plan) {
 	}
 }
 
-// refusal returns why the agent of a host will refuse its changes.
-func refusal(r state.Reader, h *model.PlanHost) error {
-	allowed := inventory.Allowed(r, h.ID)
-	for _, change := range h.Changes {
-		for _, t := range change.Planned {
-			if p, known := allow.ForVerb(t.Verb); known && allowed.Check(p) != nil {
-				return allowed.Check(p)
-			}
-		}
-	}
-
-	return nil
-}
-
-// tasksToPredict returns the tasks of all changes of a host as one list, and where each is shown. It returns none
-// unless one releases a resource or concerns a package or an entry. Contents and secrets are left out.
-func tasksToPredict(h *model.PlanHost) (tasks []model.Task, shown []*model.PlanTask) {
-	needed := false
-	for _, change := range h.Changes {
-		first := len(tasks)
-		for i, t := range change.Planned {
-			needed = needed || t.Verb == plan.VerbRelease || t.Collection == model.TypePackages || t.Place != ""
-			q := model.Task{
-				Collection: t.Collection,
-				Resource:   t.Resource,
-				Verb:       t.Verb,
-				Action:     t.Action,
-				Purge:      t.Purge,
-				Dropped:    t.Dropped,
-			}
-
-			if t.Collection != model.TypeUsers && (t.Place == "" || (!t.Secret && t.Fail == "")) {
-				q.Want = t.Want
-			}
-
-			if t.Verb == plan.VerbRelease {
-				q.Restart = slices.Clone(t.Restart)
-			}
-
-			for j := range q.Restart {
-				q.Restart[j] += first
-			}
-
-			tasks = append(tasks, q)
-			shown = append(shown, &change.Tasks[i])
-		}
-	}
-
-	if !needed {
-		return nil, nil
-	}
-
-	return tasks, shown
-}
-
-func (c *call) predict(
-	ctx context.Context, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask,
+func predict(
+	ctx context.Context, c *call, r state.Reader, hostID string, tasks []model.Task, shown []*model.PlanTask,
 ) error {
 	if c.srv.cfg.Agents == nil {
 		return errors.New("this server does not talk to agents")

@@ -34,12 +34,16 @@ func previewTemplate(c *call, view *state.View, _ scope) (any, error) {
 		}
 
 		b, err := plan.Preview(c.req.Context(), r, at.org.ID, at.host.ID, doc.Application, doc.Context,
-			doc.Template, o, c.sees(r, at), c.previewBoot(r, at))
+			doc.Template, o, c.sees(r, at), previewBoot(c, r, at))
 		c.showsSecret = !c.show(at.role).Obfuscate && at.role.May(auth.ReadSecret)
 		return raw(b), err
 	})
 
-	response, err := c.readAndAudit(view)
+	if err := authorizeInView(c, view); err != nil {
+		return nil, err
+	}
+
+	response, err := readAndAudit(c, view)
 	response.tag = "" // the response depends on the request's body
 	return response, err
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 )
 
@@ -241,7 +242,7 @@ func coreEndCases() []exchange {
 }
 
 // rowOf returns the route for a request of the published client.
-func rowOf(t *testing.T, m *spec.Matcher, e exchange) spec.Route {
+func rowOf(t *testing.T, e exchange) spec.Route {
 	t.Helper()
 	path, _, _ := strings.Cut(e.path, "?")
 	segs, err := spec.SplitPath(path)
@@ -249,7 +250,7 @@ func rowOf(t *testing.T, m *spec.Matcher, e exchange) spec.Route {
 		t.Fatal(err)
 	}
 
-	r, _, _, ok := m.Match(e.method, segs)
+	r, _, ok := api.FindRoute(e.method, segs)
 	if !ok {
 		t.Fatalf("%s %s is no route", e.method, e.path)
 	}
@@ -268,7 +269,6 @@ func TestPublishedCore(t *testing.T) {
 	s := newSite(t, withMachines,
 		withAgents(&fakeAgents{files: map[string]string{"/etc/motd": "hello"}})).seed().seedTypes().seedMachines()
 	s.seedRoutes("acme", "Dev", "web1", "web")
-	m := spec.NewMatcher(spec.Routes())
 	cases := publishedCore()
 	recorded := map[string]int{}
 	uploads := map[string][2]string{
@@ -282,12 +282,12 @@ func TestPublishedCore(t *testing.T) {
 			t.Errorf("%s: %d %s", name, a.status, a.body)
 		}
 
-		recorded[rowOf(t, m, exchange{method: "POST", path: inAcme + u[0]}).Name]++
+		recorded[rowOf(t, exchange{method: "POST", path: inAcme + u[0]}).Name]++
 		cases = append(cases, exchange{"GET", inAcme + u[0], "", 200, "content"})
 	}
 
 	for _, e := range cases {
-		recorded[rowOf(t, m, e).Name]++
+		recorded[rowOf(t, e).Name]++
 	}
 
 	s.play(cases)

@@ -12,40 +12,63 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runRead runs a reading endpoint on the view in which the caller was found. If the caller waits, it uses the first
-// later view with another response.
-func (c *call) runRead(view *state.View) (reply, error) {
-	at, given, err := c.position()
+// authorizeRead checks the caller's permissions for a read, stores the scope in c.at, and returns the view to read
+// from. If the query has an index, it first waits until this node has reached it, because the objects in the path may
+// not exist in older states.
+func authorizeRead(c *call, view *state.View) (*state.View, error) {
+	from, hasIndex, err := parsePosition(c.query)
 	if err != nil {
-		return reply{}, err
+		return nil, err
 	}
 
-	if c.query.Has("wait") && !given {
-		return reply{}, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have",
+	if c.query.Has("wait") && !hasIndex {
+		return nil, model.Errorf(model.Invalid, "wait: give index too, the %s of the response that you have",
 			spec.HeaderIndex)
 	}
 
-	if given {
-		if view, err = c.atLeast(view, at); err != nil {
-			return reply{}, err
-		}
-
-		if c.wait > 0 {
-			return c.waitForNewer(view, at.index)
+	if hasIndex {
+		if view, err = awaitPosition(c, view, from); err != nil {
+			return nil, err
 		}
 	}
 
-	response, err := c.readOnce(view)
-	return c.withNotModified(response), err
+	return view, authorizeInView(c, view)
 }
 
-// atLeast returns a view of the same epoch that is at least as new as the caller's index.
-func (c *call) atLeast(view *state.View, p position) (*state.View, error) {
+// authorizeInView checks the caller's credentials and permissions in a view, and stores the scope in c.at.
+func authorizeInView(c *call, view *state.View) error {
+	if err := c.caller.checkStillValid(view); err != nil {
+		return err
+	}
+
+	at, err := c.scope(view)
+	if err != nil {
+		return err
+	}
+
+	c.at = at
+	return nil
+}
+
+// runRead calls the endpoint's read handler on the view for which the request was authorized. If the caller asked to
+// wait, it returns the first later response that differs.
+func runRead(c *call, view *state.View) (reply, error) {
+	if c.wait > 0 {
+		from, _, _ := parsePosition(c.query) // authorizeRead has validated it
+		return waitForNewer(c, view, from.index)
+	}
+
+	response, err := readResponse(c, view)
+	return withNotModified(c, response), err
+}
+
+// awaitPosition returns a view of the same epoch that is at least as new as the caller's index.
+func awaitPosition(c *call, view *state.View, p position) (*state.View, error) {
 	if p.epoch > view.Epoch() && c.stale() {
 		return nil, model.Errorf(model.Unavailable, "this node has not reached epoch %d yet: try again", p.epoch)
 	}
 
-	if err := c.checkEpoch(view, p.epoch); err != nil {
+	if err := checkEpoch(c, view, p.epoch); err != nil {
 		return nil, err
 	}
 
@@ -60,11 +83,11 @@ func (c *call) atLeast(view *state.View, p position) (*state.View, error) {
 		}
 	}
 
-	return later, c.checkEpoch(later, p.epoch)
+	return later, checkEpoch(c, later, p.epoch)
 }
 
 // checkEpoch refuses an index of another epoch.
-func (c *call) checkEpoch(view *state.View, epoch uint64) error {
+func checkEpoch(c *call, view *state.View, epoch uint64) error {
 	if epoch == 0 || epoch == view.Epoch() {
 		return nil
 	}
@@ -82,25 +105,25 @@ type missingError struct{ error }
 
 func (e missingError) Unwrap() error { return e.error }
 
-// readOnce checks credentials and rights, and reads the response, all from one view.
-func (c *call) readOnce(view *state.View) (reply, error) {
+// readOnce authorizes the request in a view and reads the response from the same view.
+func readOnce(c *call, view *state.View) (reply, error) {
+	if err := authorizeInView(c, view); err != nil {
+		return reply{}, err
+	}
+
+	return readResponse(c, view)
+}
+
+// readResponse calls the endpoint's read handler, and returns the requested page of its result with an ETag.
+// authorizeInView must have succeeded for the view. A NotFound error from the handler is wrapped in missingError.
+func readResponse(c *call, view *state.View) (reply, error) {
 	view = view.WithAdmission(c.admit)
 	defer c.endComputation()
-
-	if err := c.caller.checkStillValid(view); err != nil {
-		return reply{}, err
-	}
-
-	at, err := c.scope(view)
-	if err != nil {
-		return reply{}, err
-	}
 
 	c.setStateHeaders(view.Epoch(), view.Index())
 	c.showsSecret = false
 	c.secretsOf = nil
-	c.at = at
-	value, err := c.endpoint.read(c, view, at)
+	value, err := c.endpoint.read(c, view, c.at)
 	if model.CodeOf(err) == model.NotFound {
 		return reply{}, missingError{err}
 	}
@@ -109,7 +132,7 @@ func (c *call) readOnce(view *state.View) (reply, error) {
 		return reply{}, err
 	}
 
-	if value, err = c.page(view.Epoch(), value); err != nil {
+	if value, err = paginate(c, view.Epoch(), value); err != nil {
 		return reply{}, err
 	}
 
@@ -134,7 +157,7 @@ func isMissing(err error) bool { return errors.As(err, new(missingError)) }
 
 // waitForNewer returns a response once the data that it shows has changed since index, at the latest after c.wait.
 // Changes that the caller cannot see do not end the wait. If-None-Match says what the caller has already.
-func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
+func waitForNewer(c *call, view *state.View, index uint64) (reply, error) {
 	start := time.Now()
 	first := view
 
@@ -144,14 +167,14 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 	defer cancel()
 
 	ws := state.NewWatchSetSince(index)
-	response, err := c.readOnce(view.Watched(ws))
+	response, err := readOnce(c, view.Watched(ws))
 	news := ws.Changed()
 	if news { // the change may be newer than the view
 		ws = state.NewWatchSet()
-		response, err = c.readOnce(now().Watched(ws))
+		response, err = readOnce(c, now().Watched(ws))
 	}
 
-	for news = news && !c.hasCurrent(response); !news && (err == nil || isMissing(err)); {
+	for news = news && !clientHasResponse(c, response); !news && (err == nil || isMissing(err)); {
 		response.body = nil // thousands may wait, and only the tag is compared
 		ended := ctx.Err()
 		if ended == nil && !ws.Changed() {
@@ -164,17 +187,17 @@ func (c *call) waitForNewer(view *state.View, index uint64) (reply, error) {
 
 		view = now()
 		if view.Epoch() != first.Epoch() {
-			return reply{}, c.checkEpoch(view, first.Epoch())
+			return reply{}, checkEpoch(c, view, first.Epoch())
 		}
 
 		ws = state.NewWatchSet()
 		had := response
 		hadErr := err
-		response, err = c.readOnce(view.Watched(ws))
+		response, err = readOnce(c, view.Watched(ws))
 		news = ended != nil || !sameAnswer(had, hadErr, response, err)
 	}
 
-	return c.withNotModified(response), err
+	return withNotModified(c, response), err
 }
 
 // waitContext returns a context that ends after wait, with the request, with the server, and when the caller's key or
@@ -202,7 +225,7 @@ func (c *call) waitContext(view *state.View, wait time.Duration) (context.Contex
 }
 
 // setAgeHeader says how old this node's state may be.
-func (c *call) setAgeHeader() {
+func setAgeHeader(c *call) {
 	text := "unknown"
 	if c.srv.cfg.Age != nil {
 		if age, ok := c.srv.cfg.Age(); ok {

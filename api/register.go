@@ -19,7 +19,7 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 			"registration is disabled on this server: ask its administrator for an account")
 	}
 
-	if err := c.limitAddress(); err != nil {
+	if err := limitAddress(c); err != nil {
 		return nil, err
 	}
 
@@ -60,12 +60,12 @@ func register(c *call, _ *state.View, _ scope) (any, error) {
 		return nil, err
 	}
 
-	return done{true}, c.sendToken(user, token, taken)
+	return done{true}, sendToken(c, user, token, taken)
 }
 
 // sendToken mails the token that confirms a registration, or logs it if there is no mailer. Anybody can give any
 // address, so the mail has no text of the request.
-func (c *call) sendToken(user model.User, token string, taken bool) error {
+func sendToken(c *call, user model.User, token string, taken bool) error {
 	l := c.srv.cfg.Login
 	if l.Mail == nil {
 		if !taken {
@@ -132,7 +132,7 @@ func confirmAccount(c *call, _ *state.View, _ scope, doc spec.Confirmation) (any
 }
 
 // limitAddress delays an address that often sends requests which are expensive for this server.
-func (c *call) limitAddress() error {
+func limitAddress(c *call) error {
 	a, err := c.srv.guard.BeginAddressAttempt(c.req.Context(), c.address)
 	if err != nil {
 		return rateLimitError(err)

@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -19,80 +18,22 @@ import (
 // request is what the client sent.
 type request struct {
 	req     *http.Request
-	id      string     // request id, in the response and in the log
-	address netip.Addr // of the client, behind trusted proxies
+	id      string     // identifies the request in the response and in the log
+	address netip.Addr // the client's address, as reported by trusted proxies
 
 	route    spec.Route
 	endpoint endpoint
 	params   map[string]string // path parameters, by their names in the route
 	segs     []string          // decoded path segments below the root
 	query    url.Values
-	body     []byte        // checked for the endpoint's bodyKind
+	isDryRun bool          // the query asks for a dry run
+	body     []byte        // set by readBody, and valid for the endpoint's bodyKind
 	unread   io.ReadCloser // the body as it arrives; only readBody uses it
 
-	wait   time.Duration // how long a read waits for changes, or a write for its rollout
+	wait   time.Duration // how long a read waits for changes, or a change for its rollout
 	began  time.Time
-	conn   context.Context    // context of the connection; that of req ends with the request's timeout
-	cancel context.CancelFunc // of the context of req
-}
-
-// maxPath is the largest escaped path in bytes. It fits a few names of 255 bytes and one file path, with each byte
-// escaped.
-const maxPath = 16 << 10
-
-// find looks up the route for the path and method.
-func (c *call) find() error {
-	s := c.srv
-	rest, ok := strings.CutPrefix(c.req.URL.EscapedPath(), s.cfg.Root)
-	if !ok || (rest != "" && rest[0] != '/') {
-		return model.Errorf(model.NotFound, "there is nothing at this path: the API is below %s", s.cfg.Root)
-	}
-
-	if len(rest) > maxPath {
-		return &statusError{
-			http.StatusRequestURITooLong,
-			model.Errorf(model.Invalid, "the path has %d bytes, and the limit is %d", len(rest), maxPath),
-		}
-	}
-
-	segs, err := spec.SplitPath(rest)
-	if err != nil {
-		return model.Errorf(model.Invalid, "the path is not percent-encoded correctly: %s", err)
-	}
-
-	for _, seg := range segs {
-		if !utf8.ValidString(seg) {
-			return model.Errorf(model.Invalid, "the path is not UTF-8: %q has a byte that starts no character", seg)
-		}
-	}
-
-	method := c.req.Method
-	if method == http.MethodHead {
-		method = http.MethodGet
-	}
-
-	route, params, allowed, ok := s.matcher.Match(method, segs)
-	if !ok {
-		if len(allowed) > 0 {
-			c.header.Set("Allow", strings.Join(allowed, ", "))
-			return &statusError{
-				http.StatusMethodNotAllowed,
-				model.Errorf(model.Invalid, "the method %s is not allowed here: use %s", c.req.Method, strings.Join(allowed, ", ")),
-			}
-		}
-
-		return model.Errorf(model.NotFound, "the API has nothing at %s", c.req.URL.Path)
-	}
-
-	c.route = route
-	c.endpoint = s.endpoints[route.Name]
-	c.params = params
-	c.segs = segs
-	if c.query, err = url.ParseQuery(c.req.URL.RawQuery); err != nil {
-		return model.Errorf(model.Invalid, "the query is not percent-encoded correctly: %s", err)
-	}
-
-	return nil
+	conn   context.Context    // ends when the client disconnects; req's context also has the timeout
+	cancel context.CancelFunc // cancels req's context
 }
 
 // isRead reports whether a method only reads.
@@ -123,7 +64,7 @@ const (
 )
 
 // setDeadlines reads the parameter wait and sets the request's deadlines, which include it.
-func (c *call) setDeadlines() error {
+func setDeadlines(c *call) error {
 	if word := c.query.Get("consistency"); c.isRead() && word != "" && word != "stale" && word != "linearizable" {
 		return model.Errorf(model.Invalid, "consistency: give linearizable, which is the default, or stale, not %q", word)
 	}
@@ -198,13 +139,13 @@ type position struct {
 	index uint64
 }
 
-// position reads the parameter index; false if it is not given.
-func (r *request) position() (position, bool, error) {
-	if !r.query.Has("index") {
+// parsePosition parses the query parameter index, and reports whether the query has it.
+func parsePosition(query url.Values) (position, bool, error) {
+	if !query.Has("index") {
 		return position{}, false, nil
 	}
 
-	text := r.query.Get("index")
+	text := query.Get("index")
 	switch n := numbers(text); {
 	case len(n) == 1:
 		return position{index: n[0]}, true, nil

@@ -63,7 +63,7 @@ func (at scope) checkMayWriteRoles(tx *state.Tx) error {
 }
 
 // checkRoles checks what any write means for the roles of its organization.
-func (c *call) checkRoles(tx *state.Tx, at scope) error {
+func checkRoles(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || !lookup.OrgKept(tx.Untracked(), at.org.ID) {
 		return nil
 	}

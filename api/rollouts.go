@@ -34,7 +34,7 @@ func rolloutEndpoints() map[string]endpoint {
 	}
 
 	for _, verb := range []string{rollout.VerbPause, rollout.VerbResume, rollout.VerbCancel, rollout.VerbRetry} {
-		control := func(c *call, tx *state.Tx, at scope) (any, error) { return c.controlRollout(tx, at, verb) }
+		control := func(c *call, tx *state.Tx, at scope) (any, error) { return controlRollout(c, tx, at, verb) }
 		all["rollouts."+verb] = endpoint{
 			need:      auth.SeeName,
 			secrets:   noSecrets,
@@ -70,8 +70,8 @@ func (c *call) rollouts(r state.Reader, at scope) rollout.Viewer {
 	}
 }
 
-// waves reads the parameters batch, max_failures, canary, check and soak. Error: Invalid.
-func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
+// parseWaves reads the parameters batch, max_failures, canary, check and soak. Error: Invalid.
+func parseWaves(c *call, r state.Reader, at scope) (w model.Waves, err error) {
 	if c.query.Has("max-failures") || c.query.Has("maxFailures") {
 		return w, model.Errorf(model.Invalid, "the limit of failed hosts is the parameter max_failures; nothing was done")
 	}
@@ -114,8 +114,8 @@ func (c *call) waves(r state.Reader, at scope) (w model.Waves, err error) {
 	return w, w.Validate()
 }
 
-// mayCheck returns Forbidden if the check of a request cannot run on one of the hosts.
-func (c *call) mayCheck(r state.Reader, at scope, w model.Waves, hosts []*model.HostRow) error {
+// checkMayRunHealthCheck returns Forbidden if the check of a request cannot run on one of the hosts.
+func checkMayRunHealthCheck(c *call, r state.Reader, at scope, w model.Waves, hosts []*model.HostRow) error {
 	if w.Check == "" {
 		return nil
 	}
@@ -165,12 +165,12 @@ func (at scope) findHost(r state.Reader, field, name string) (*model.HostRow, er
 }
 
 // beginRollout records the changes that a write causes as a rollout, unless the endpoint has set one.
-func (c *call) beginRollout(tx *state.Tx, at scope) error {
+func beginRollout(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.rollout != nil || c.partOfSite {
 		return nil
 	}
 
-	waves, err := c.waves(tx.Before(), at)
+	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return err
 	}
@@ -183,20 +183,14 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 			}
 		}
 
-		if err := c.mayCheck(tx.Untracked(), at, waves, hosts); err != nil {
+		if err := checkMayRunHealthCheck(c, tx.Untracked(), at, waves, hosts); err != nil {
 			return err
 		}
 	}
 
 	ro := orchestrate.NewRollout(tx, at.org.ID)
-	if c.adoption != nil {
-		ro.Title = "Adopt " + c.adoption.Resource
-	}
-
+	ro.Title = cmp.Or(c.rolloutTitle, ro.Title)
 	ro.Site = c.site
-	if c.site != "" {
-		ro.Title = "Apply site " + c.site
-	}
 
 	begun, err := orchestrate.BeginRollout(tx, ro, waves)
 	if begun {
@@ -206,8 +200,8 @@ func (c *call) beginRollout(tx *state.Tx, at scope) error {
 	return err
 }
 
-// controlled returns the rollout in the path, if the caller has the right to a verb.
-func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
+// rolloutToControl returns the rollout in the path, if the caller has the right to a verb.
+func rolloutToControl(c *call, tx *state.Tx, at scope, verb string) (*model.RolloutRow, error) {
 	v := c.rollouts(tx.Before(), at)
 	ro, err := v.Get(c.params["rollout"])
 	if err == nil && !v.May(ro, verb) {
@@ -218,7 +212,7 @@ func (c *call) controlled(tx *state.Tx, at scope, verb string) (*model.RolloutRo
 }
 
 // hostParameter returns the id of the host in the parameter host, or "" without one. Error: Invalid.
-func (c *call) hostParameter(r state.Reader, at scope) (string, error) {
+func hostParameter(c *call, r state.Reader, at scope) (string, error) {
 	name := c.query.Get("host")
 	if name == "" {
 		return "", nil
@@ -232,13 +226,13 @@ func (c *call) hostParameter(r state.Reader, at scope) (string, error) {
 	return h.ID, nil
 }
 
-func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) {
-	ro, err := c.controlled(tx, at, verb)
+func controlRollout(c *call, tx *state.Tx, at scope, verb string) (any, error) {
+	ro, err := rolloutToControl(c, tx, at, verb)
 	if err != nil {
 		return nil, err
 	}
 
-	hostID, err := c.hostParameter(tx.Before(), at)
+	hostID, err := hostParameter(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
@@ -255,7 +249,7 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 	}
 
 	if verb == rollout.VerbResume || ro.Orchestration != nil { // a retry also resumes an orchestration
-		if err := c.declareNewPlan(tx, ro); err != nil {
+		if err := declareNewPlan(c, tx, ro); err != nil {
 			return nil, err
 		}
 	}
@@ -274,12 +268,12 @@ func (c *call) controlRollout(tx *state.Tx, at scope, verb string) (any, error) 
 }
 
 func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
-	of, err := c.controlled(tx, at, rollout.VerbRevert)
+	of, err := rolloutToControl(c, tx, at, rollout.VerbRevert)
 	if err != nil {
 		return nil, err
 	}
 
-	waves, err := c.waves(tx.Before(), at)
+	waves, err := parseWaves(c, tx.Before(), at)
 	if err != nil {
 		return nil, err
 	}
@@ -303,7 +297,7 @@ func revertRollout(c *call, tx *state.Tx, at scope) (any, error) {
 }
 
 // stateParameter reads the parameter state, which may be missing.
-func (c *call) stateParameter(allowed ...model.RolloutState) (model.RolloutState, error) {
+func stateParameter(c *call, allowed ...model.RolloutState) (model.RolloutState, error) {
 	want := model.RolloutState(strings.ToLower(c.query.Get("state")))
 	allowed = append(allowed, model.RolloutRunning, model.RolloutSucceeded, model.RolloutFailed, model.RolloutCanceled)
 	if want != "" && !slices.Contains(allowed, want) {
@@ -320,7 +314,7 @@ func listRolloutHosts(c *call, r state.Reader, at scope) (any, error) {
 		return nil, err
 	}
 
-	want, err := c.stateParameter(model.RolloutPending, model.RolloutSkipped)
+	want, err := stateParameter(c, model.RolloutPending, model.RolloutSkipped)
 	if err != nil {
 		return nil, err
 	}
@@ -342,17 +336,17 @@ func (p rolloutPages) Page(after string, limit int) (page any, last string, more
 
 func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 	f := rollout.Filter{Actor: c.query.Get("actor")}
-	f.State, err = c.stateParameter(rollout.StateOpen, model.RolloutPaused, model.RolloutStopped,
+	f.State, err = stateParameter(c, rollout.StateOpen, model.RolloutPaused, model.RolloutStopped,
 		model.RolloutReverted, model.RolloutReplaced)
 	if err != nil {
 		return nil, err
 	}
 
-	if f.Since, err = c.timeParameter(r, "since"); err != nil {
+	if f.Since, err = timeParameter(c, r, "since"); err != nil {
 		return nil, err
 	}
 
-	if f.Until, err = c.timeParameter(r, "until"); err != nil {
+	if f.Until, err = timeParameter(c, r, "until"); err != nil {
 		return nil, err
 	}
 
@@ -364,7 +358,7 @@ func listRollouts(c *call, r state.Reader, at scope) (_ any, err error) {
 }
 
 // rolloutID returns the id of the write's rollout, or "".
-func (c *call) rolloutID() string {
+func rolloutID(c *call) string {
 	if c.rollout == nil {
 		return ""
 	}
@@ -373,7 +367,7 @@ func (c *call) rolloutID() string {
 }
 
 // setRolloutHeader names the rollout of a write, so that a client can follow it.
-func (c *call) setRolloutHeader(id string) {
+func setRolloutHeader(c *call, id string) {
 	if id != "" {
 		c.header.Set(spec.HeaderRollout, id)
 	}
@@ -392,8 +386,8 @@ func (c *call) setRolloutHeader(id string) {
 	}
 }
 
-// restored returns the response to a restore that has succeeded.
-func (c *call) restored(ctx context.Context) (spec.Restored, error) {
+// restoreResponse returns the response to a restore that has succeeded.
+func restoreResponse(ctx context.Context, c *call) (spec.Restored, error) {
 	out := spec.Restored{Done: true, Paused: []spec.PausedRollout{}}
 	view, err := c.srv.cfg.Store.View(ctx)
 	if err != nil {

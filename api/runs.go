@@ -114,7 +114,7 @@ func describeRun(r state.Reader, at scope, run inventory.Run) spec.Run {
 }
 
 // visibleRun returns the run in the path, if the caller may see one of its hosts.
-func (c *call) visibleRun(r state.Reader, at scope) (inventory.Run, error) {
+func visibleRun(c *call, r state.Reader, at scope) (inventory.Run, error) {
 	if row, ok := state.Get[model.RunRow](r, c.params["run"]); ok && row.OrgID == at.org.ID {
 		run, err := inventory.LoadRun(r, row)
 		if err != nil || slices.ContainsFunc(run.HostIDs(), func(id string) bool {
@@ -148,7 +148,7 @@ func listRuns(_ *call, r state.Reader, at scope) (any, error) {
 
 func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 	r := tx.Untracked()
-	run, err := c.visibleRun(r, at)
+	run, err := visibleRun(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -167,7 +167,7 @@ func cancelRun(c *call, tx *state.Tx, at scope) (any, error) {
 }
 
 func showRun(c *call, r state.Reader, at scope) (any, error) {
-	run, err := c.visibleRun(r, at)
+	run, err := visibleRun(c, r, at)
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +179,7 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 
 	out := spec.RunProgress{
 		Run:     describeRun(r, at, run),
-		Answers: c.runAnswers(r, at, run, after),
+		Answers: runResults(c, r, at, run, after),
 		Waiting: []spec.WaitingHost{},
 		Next:    run.Batches,
 	}
@@ -201,8 +201,8 @@ func showRun(c *call, r state.Reader, at scope) (any, error) {
 	return out, nil
 }
 
-// runAnswers returns the responses of visible hosts, from a batch on.
-func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
+// runResults returns the responses of visible hosts, from a batch on.
+func runResults(c *call, r state.Reader, at scope, run inventory.Run, after int) []spec.RunAnswer {
 	answers := []spec.RunAnswer{}
 	room := 0
 	if c.flag("values", false) {
@@ -224,8 +224,8 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 			ExitStatus: a.ExitStatus,
 		}
 
-		out.Hidden = !c.seesOutput(r, at, h, out.Command)
-		out.Error = c.commandError(out.Command, a.Error, out.Hidden)
+		out.Hidden = !canSeeOutput(c, r, at, h, out.Command)
+		out.Error = commandError(c, out.Command, a.Error, out.Hidden)
 		if out.Error != "" {
 			out.Status = "failed"
 		} else if a.Changed {
@@ -234,7 +234,7 @@ func (c *call) runAnswers(r state.Reader, at scope, run inventory.Run, after int
 
 		if room > 0 && !out.Hidden {
 			if v, err := inventory.FindVersion(r, h, out.Command, strconv.Itoa(a.Version)); err == nil { // it may be deleted
-				c.showsOutput(out.Command)
+				noteOutputShown(c, out.Command)
 				if out.Value, err = inventory.Content(r, h.ID, out.Command, v.Version); err != nil {
 					out.Error = "the stored value cannot be read"
 				}

@@ -117,23 +117,23 @@ func (c *call) scope(r state.Reader) (at scope, err error) {
 		return at, err
 	}
 
-	if err := c.checkNotSuspended(at.org); err != nil {
+	if err := checkNotSuspended(c, at.org); err != nil {
 		return at, err
 	}
 
-	if err := c.envScope(r, &at); err != nil {
+	if err := addEnvironmentScope(c, r, &at); err != nil {
 		return at, err
 	}
 
-	if !at.role.May(c.needed()) {
+	if !at.role.May(requiredAction(c)) {
 		return at, forbidden()
 	}
 
-	if err := c.checkOtherRights(at); err != nil {
+	if err := checkOtherPermissions(c, at); err != nil {
 		return at, err
 	}
 
-	return at, c.ownerScope(r, &at)
+	return at, addOwnerScope(c, r, &at)
 }
 
 // checkVisible returns the same NotFound error for an object that does not exist and for one that the caller may not
@@ -146,15 +146,15 @@ func checkVisible(err error, role auth.Role, text string, names ...any) error {
 	return model.Errorf(model.NotFound, text, names...)
 }
 
-// envScope adds the environment and the host in the path.
-func (c *call) envScope(r state.Reader, at *scope) (err error) {
+// addEnvironmentScope adds the environment and the host in the path.
+func addEnvironmentScope(c *call, r state.Reader, at *scope) (err error) {
 	name, ok := c.params["env"]
 	if !ok {
 		return nil
 	}
 
 	if c.isRead() && c.params["host"] != "" && c.query.Has("host_id") {
-		return c.hostScopeByID(r, at)
+		return addHostScopeByID(c, r, at)
 	}
 
 	at.env, err = lookup.ByName[model.EnvironmentRow](r, at.org.ID, name)
@@ -175,15 +175,15 @@ func (c *call) envScope(r state.Reader, at *scope) (err error) {
 	if err == nil {
 		at.role = at.grants.role(at.env.ID, at.host.ID)
 		at.owner = lookup.OwnerOf(at.host)
-	} else if c.endpoint.outlivesHost && at.role.May(auth.Read) && deletedHostTimeline(r, at.env.ID, name) != nil {
+	} else if c.endpoint.outlivesHost && at.role.May(auth.Read) && lookup.DeletedHostTimeline(r, at.env.ID, name) != nil {
 		return nil
 	}
 
 	return checkVisible(err, at.role, "there is no host %q in environment %q", name, at.env.Name)
 }
 
-// hostScopeByID adds the host of the parameter host_id, and its environment. The path has their earlier names.
-func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
+// addHostScopeByID adds the host of the parameter host_id, and its environment. The path has their earlier names.
+func addHostScopeByID(c *call, r state.Reader, at *scope) (err error) {
 	id := c.query.Get("host_id")
 	if at.host, err = lookup.ByID[model.HostRow](r, at.org.ID, id); err == nil {
 		at.env, err = lookup.EnvironmentByID(r, at.org.ID, at.host.EnvID())
@@ -203,9 +203,9 @@ func (c *call) hostScopeByID(r state.Reader, at *scope) (err error) {
 	return nil
 }
 
-// needed returns the action that the caller must be allowed. Changing settings of a platform or distribution is
+// requiredAction returns the action that the caller must be allowed. Changing settings of a platform or distribution is
 // changing the object itself.
-func (c *call) needed() auth.Action {
+func requiredAction(c *call) auth.Action {
 	if c.endpoint.need == auth.Operate && (c.route.Level == "platform" || c.route.Level == "distribution") {
 		return auth.Design
 	}
@@ -213,8 +213,8 @@ func (c *call) needed() auth.Action {
 	return c.endpoint.need
 }
 
-// checkOtherRights checks the rights at the parent and at all hosts, if the endpoint needs them.
-func (c *call) checkOtherRights(at scope) error {
+// checkOtherPermissions checks the rights at the parent and at all hosts, if the endpoint needs them.
+func checkOtherPermissions(c *call, at scope) error {
 	if need := c.endpoint.parentNeed; need != 0 {
 		parentID := ""
 		if at.host != nil {
@@ -240,13 +240,13 @@ func (c *call) checkOtherRights(at scope) error {
 	return nil
 }
 
-// ownerScope sets the owner of settings if it is not the organization, environment or host.
-func (c *call) ownerScope(r state.Reader, at *scope) (err error) {
+// addOwnerScope sets the owner of settings if it is not the organization, environment or host.
+func addOwnerScope(c *call, r state.Reader, at *scope) (err error) {
 	switch c.route.Level {
 	case "context", "platformcontext", "distributioncontext":
-		at.owner, err = c.contextOwner(r, *at, c.route.Level)
+		at.owner, err = contextOwner(c, r, *at, c.route.Level)
 	case "platform", "distribution":
-		k, tErr := c.templated(r, *at)
+		k, tErr := namedTemplated(c, r, *at)
 		if tErr != nil {
 			return tErr
 		}
@@ -272,7 +272,7 @@ func (c *call) ownerScope(r state.Reader, at *scope) (err error) {
 }
 
 // contextOwner returns the host's application, platform or distribution as an owner of settings and files.
-func (c *call) contextOwner(r state.Reader, at scope, level string) (model.Owner, error) {
+func contextOwner(c *call, r state.Reader, at scope, level string) (model.Owner, error) {
 	hostID := ""
 	if at.host != nil {
 		hostID = at.host.ID

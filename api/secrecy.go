@@ -19,7 +19,7 @@ import (
 // checkSecrecy refuses a write that would later show its caller a secret: a link to settings that are hidden from the
 // caller, or a parameter that stops being secret while settings have its key. A caller who may see secrets gets a
 // warning about the parameter.
-func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
+func checkSecrecy(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil {
 		return nil
 	}
@@ -61,7 +61,7 @@ func (c *call) checkSecrecy(tx *state.Tx, at scope) error {
 
 // checkPowerWrites refuses a write that would send a secret which its caller may not see to a BMC of the caller's
 // choice. Passwords above the level of the address are left to machines.PowerSettings.
-func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
+func checkPowerWrites(c *call, tx *state.Tx, at scope) error {
 	if at.org == nil || c.endpoint.copies || at.grants.mayEverywhere(auth.ReadSecret) {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 			continue
 		}
 
-		for _, o := range powerOwners(r, row.Owner) {
+		for _, o := range machines.PowerOwners(r, row.Owner) {
 			if _, set := state.Get[model.SettingRow](r, model.SettingKey(o.ID, model.PowerPassword)); !set {
 				continue
 			}
@@ -98,36 +98,6 @@ func (c *call) checkPowerWrites(tx *state.Tx, at scope) error {
 	}
 
 	return nil
-}
-
-// powerOwners returns the owners at or below the level of o whose password may go to an address that o sets.
-func powerOwners(r state.Reader, o model.Owner) (all []model.Owner) {
-	switch o.Level {
-	case model.LevelPlatformContext:
-		if hostID, ok := lookup.AttachedHost(r, o); ok {
-			return powerOwners(r, model.Owner{Level: model.LevelHost, OrgID: o.OrgID, ID: hostID})
-		}
-	case model.LevelHost:
-		if attachment, _, err := lookup.PlatformOf(r, o.OrgID, o.ID); err == nil {
-			all = append(all, lookup.OwnerOf(attachment))
-		}
-	case model.LevelEnvironment:
-		for _, h := range lookup.Hosts(r, o.OrgID, o.ID) {
-			all = append(all, powerOwners(r, lookup.OwnerOf(h))...)
-		}
-	case model.LevelOrganization, model.LevelPlatform:
-		for _, env := range lookup.All[model.EnvironmentRow](r, o.OrgID) {
-			all = append(all, powerOwners(r, lookup.OwnerOf(env))...)
-		}
-
-		for _, p := range lookup.All[model.PlatformRow](r, o.OrgID) {
-			all = append(all, lookup.OwnerOf(p))
-		}
-
-		o = lookup.OwnerOfOrganizationID(o.OrgID)
-	}
-
-	return append(all, o)
 }
 
 // checkHostLists refuses a write that breaks a list of hosts, or adds one that may show its caller hidden hosts.
@@ -247,7 +217,7 @@ func (s scope) roleAt(r state.Reader, o model.Owner) auth.Role {
 }
 
 // checkSeesMachine refuses callers who may not see all secrets that files of the host may contain.
-func (c *call) checkSeesMachine(r state.Reader, at scope) error {
+func checkSeesMachine(c *call, r state.Reader, at scope) error {
 	if c.sees(r, at).Secrets(plan.HostSecrets(r, at.host.ID)) {
 		return nil
 	}

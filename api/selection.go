@@ -68,7 +68,7 @@ func (g grants) mayEverywhere(action auth.Action) bool {
 }
 
 // ruleLabels returns the labels that rules add to a host.
-func (c *call) ruleLabels(r state.Reader, at scope, hostID string) model.Labels {
+func ruleLabels(c *call, r state.Reader, at scope, hostID string) model.Labels {
 	if fleet.HasRules(state.Committed(r), at.org.ID) {
 		if h := c.fleet(r, at).Host(hostID); h != nil {
 			return h.RuleLabels

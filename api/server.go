@@ -6,12 +6,10 @@ package api
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
-	"strings"
 	"sync"
 	"time"
 
@@ -152,7 +150,7 @@ type Config struct {
 // Server answers the API's requests. It is safe for concurrent use.
 type Server struct {
 	cfg       Config
-	matcher   *spec.Matcher
+	router    *gin.Engine
 	endpoints map[string]endpoint
 	passwords *auth.Passwords
 	guard     *auth.Guard
@@ -189,7 +187,6 @@ func New(cfg Config) (*Server, error) {
 	cfg.MaxContent = cmp.Or(cfg.MaxContent, 8<<20)
 	s := &Server{
 		cfg:       admitted(cfg),
-		matcher:   spec.NewMatcher(spec.Routes()),
 		endpoints: endpoints(),
 		cross:     http.NewCrossOriginProtection(),
 		passwords: auth.NewPasswords(cfg.Hasher, cfg.Limits, nil),
@@ -213,57 +210,9 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 
-	s.handler, err = compressHandler(s.router())
+	s.router = s.newRouter()
+	s.handler, err = compressHandler(http.HandlerFunc(s.serveHTTP))
 	return s, err
-}
-
-// router returns a gin engine that neither cleans nor redirects paths, which would break the published client (contract
-// section 1.1). The route table matches all paths below the root.
-func (s *Server) router() *gin.Engine {
-	gin.SetMode(gin.ReleaseMode)
-	e := gin.New()
-	e.RedirectTrailingSlash = false
-	e.RedirectFixedPath = false
-	e.HandleMethodNotAllowed = false
-	e.UseRawPath = true
-	e.UnescapePathValues = false
-	e.GET("/livez", func(c *gin.Context) { c.String(http.StatusOK, "ok\n") })
-	e.GET("/readyz", s.ready)
-	e.GET("/leaderz", s.leads)
-	e.NoRoute(s.serve)
-	return e
-}
-
-func (s *Server) ready(c *gin.Context) {
-	ctx, cancel := context.WithTimeout(c.Request.Context(), 3*time.Second)
-	defer cancel()
-
-	checks := []func(context.Context) error{s.cfg.Ready}
-	if c.Request.URL.Query().Has("voter") {
-		checks = append(checks, s.cfg.Votes)
-	}
-
-	for _, check := range checks {
-		if check == nil {
-			continue
-		}
-
-		if err := check(ctx); err != nil {
-			c.String(http.StatusServiceUnavailable, "not ready: %s\n", err)
-			return
-		}
-	}
-
-	c.String(http.StatusOK, "ok\n")
-}
-
-func (s *Server) leads(c *gin.Context) {
-	if s.cfg.Leads == nil || !s.cfg.Leads() {
-		c.String(http.StatusServiceUnavailable, "not the leader\n")
-		return
-	}
-
-	c.String(http.StatusOK, "ok\n")
 }
 
 // Handler returns the handler for the API, and for /livez, /readyz and /leaderz, which need no login.
@@ -281,16 +230,6 @@ func NewHTTPServer(h http.Handler, log *slog.Logger) *http.Server {
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(log.Handler(), slog.LevelDebug),
 	}
-}
-
-// requestID returns the request's id: the client's if it is valid, else a new one.
-func requestID(h http.Header) string {
-	const chars = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz._~:/+=-"
-	if id := h.Get(spec.HeaderRequestID); id != "" && len(id) <= 128 && strings.Trim(id, chars) == "" {
-		return id
-	}
-
-	return rand.Text()
 }
 
 // notBuiltPage lists the parts of ComodIT that Muster lacks.

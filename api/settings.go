@@ -27,14 +27,14 @@ func settingEndpoints() map[string]endpoint {
 		"settings.create": creating(auth.Operate, marksSecrets,
 			withBody(func(c *call, tx *state.Tx, at scope, doc model.Setting) (any, error) {
 				made, err := orchestrate.CreateSetting(tx, at.owner, doc, c.trigger())
-				return c.setting(tx, at, made, err)
+				return settingResponse(c, tx, at, made, err)
 			})),
 		"settings.show": reading(auth.Read, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
 			return lookup.GetSetting(r, at.owner, c.params["key"], c.show(at.role))
 		}),
 		"settings.update": changing(auth.Operate, marksSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			doc, err := orchestrate.UpdateSetting(tx, at.owner, c.params["key"], c.body, c.trigger())
-			return c.setting(tx, at, doc, err)
+			return settingResponse(c, tx, at, doc, err)
 		}),
 		"settings.delete": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return nil, orchestrate.DeleteSetting(tx, at.owner, c.params["key"], c.trigger())
@@ -76,8 +76,8 @@ func settingEndpoints() map[string]endpoint {
 	return all
 }
 
-// setting returns the response to a change of a setting. Callers who may not see secret values get a mask.
-func (c *call) setting(r state.Reader, at scope, doc model.Setting, err error) (any, error) {
+// settingResponse returns the response to a change of a setting. Callers who may not see secret values get a mask.
+func settingResponse(c *call, r state.Reader, at scope, doc model.Setting, err error) (any, error) {
 	if err != nil || len(doc.Value) == 0 {
 		return doc, err
 	}

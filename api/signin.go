@@ -11,14 +11,14 @@ import (
 )
 
 func showLoginMethods(c *call, _ *state.View, _ scope) (any, error) {
-	user := c.cookieUser(c.srv.cfg.Store.Local())
+	user := cookieUser(c, c.srv.cfg.Store.Local())
 	if _, err := c.req.Cookie(c.srv.cookieName(sessionCookie)); err == nil && user == nil {
 		view, err := c.srv.cfg.Store.View(c.req.Context()) // another node may have created the session just now
 		if err != nil {
 			return nil, err
 		}
 
-		user = c.cookieUser(view)
+		user = cookieUser(c, view)
 	}
 
 	return spec.LoginMethods{
@@ -68,7 +68,7 @@ func redeemSignInCode(c *call, _ *state.View, _ scope, doc spec.SignIn) (any, er
 		}
 
 		// A link must not move a signed-in browser to the account of the link's author.
-		if current := c.cookieUser(tx); current != nil && current.ID != user.ID {
+		if current := cookieUser(c, tx); current != nil && current.ID != user.ID {
 			return model.Errorf(model.Conflict, "this browser is signed in as %s: sign out first", current.Username)
 		}
 
@@ -115,12 +115,13 @@ func previewSignInCode(c *call, attempt *auth.Attempt, code string) (any, error)
 }
 
 // cookieUser returns the user whose valid session is in the request's cookie, or nil.
-func (c *call) cookieUser(r state.Reader) *model.UserRow {
+func cookieUser(c *call, r state.Reader) *model.UserRow {
 	cookie, err := c.req.Cookie(c.srv.cookieName(sessionCookie))
 	if err != nil {
 		return nil
 	}
 
-	current, _ := c.srv.identify(c, r, auth.Credentials{JWT: cookie.Value}) // there is no user after an error
+	// There is no user after an error.
+	current, _ := c.srv.identify(c.req.Context(), r, auth.Credentials{JWT: cookie.Value}, nil)
 	return current.user
 }

@@ -83,7 +83,7 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	calls := make([]*call, len(doc.Writes))
 	for i, w := range doc.Writes {
 		var err error
-		if calls[i], err = c.siteCall(tx, w); err != nil {
+		if calls[i], err = siteCall(c, tx, w); err != nil {
 			return nil, titled(i, w, err)
 		}
 	}
@@ -96,18 +96,18 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 				return err
 			}
 
-			where, result, err := sub.checkedWrite(tx, sub.endpoint.write)
+			where, result, err := checkedWrite(sub, tx, sub.endpoint.write)
 			if err != nil {
 				return titled(i, doc.Writes[i], err)
 			}
 
-			unpacked += treeBytes(sub.tree)
+			unpacked += sub.unpackedBytes
 			if unpacked > filetree.MaxArchive {
 				return model.Errorf(model.TooLarge, "the trees have more than %d bytes together: apply the site in parts",
 					filetree.MaxArchive)
 			}
 
-			created = append(created, sub.createdIDs(tx, where, result)...)
+			created = append(created, createdIDs(sub, tx, where, result)...)
 		}
 
 		return nil
@@ -117,23 +117,14 @@ func applySite(c *call, tx *state.Tx, at scope, doc model.SiteWrites) (any, erro
 	}
 
 	c.site = doc.Site
+	c.rolloutTitle = "Apply site " + doc.Site
 	c.summary = "applied site " + doc.Site
 	return orchestrate.RecordSite(tx, at.org.ID, doc.Site, created, doc.Forget)
 }
 
-func treeBytes(tree *filetree.Tree) (n int) {
-	if tree != nil {
-		for _, content := range tree.Contents {
-			n += len(content)
-		}
-	}
-
-	return n
-}
-
 // siteCall returns the call for a write of a site. It checks the body, and the condition against the state before the
 // first write.
-func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
+func siteCall(c *call, tx *state.Tx, w model.SiteWrite) (*call, error) {
 	path, query, _ := strings.Cut(w.Path, "?")
 	target, err := url.ParseRequestURI(c.srv.cfg.Root + path)
 	if err != nil || isRead(w.Method) {
@@ -141,13 +132,14 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	}
 
 	target.RawQuery = query
-	sub := &call{srv: c.srv, request: c.request, caller: c.caller, held: c.held, partOfSite: true}
+	sub := &call{srv: c.srv, request: c.request, caller: c.caller, held: c.held}
+	sub.partOfSite = true
 	sub.outcome = outcome{writer: c.writer, header: c.header, charged: c.charged}
 	sub.req = c.req.WithContext(c.req.Context())
 	sub.req.Method = w.Method
 	sub.req.URL = target
 	sub.req.Header = http.Header{"Prefer": c.req.Header.Values("Prefer")}
-	if err := sub.find(); err != nil {
+	if err := findEndpoint(sub); err != nil {
 		return nil, err
 	}
 
@@ -174,7 +166,7 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 	case int64(len(sub.body)) > limit:
 		return nil, model.Errorf(model.TooLarge, "the body is larger than %d bytes", limit)
 	case kind != noBody && !kind.isUpload():
-		err = sub.checkDocument('{')
+		err = checkDocument(sub, '{')
 	}
 
 	if err != nil || w.IfMatch == "" {
@@ -187,12 +179,12 @@ func (c *call) siteCall(tx *state.Tx, w model.SiteWrite) (*call, error) {
 		return nil, err
 	}
 
-	return sub, sub.checkConditions(tx)
+	return sub, checkConditions(sub, tx)
 }
 
 // createdIDs returns the ids of the object and the settings that a write has stated and created. What follows from it,
 // such as the applications of a role on its hosts, does not count.
-func (c *call) createdIDs(tx *state.Tx, at scope, result any) (ids []string) {
+func createdIDs(c *call, tx *state.Tx, at scope, result any) (ids []string) {
 	type keyed struct{ Key string }
 	var doc struct {
 		UUID                           string

@@ -56,7 +56,7 @@ func saveSnapshot(c *call, s Snapshots) (any, error) {
 		return reply{status: http.StatusOK}, nil
 	}
 
-	if err := c.auditSeparately(c.req.Context()); err != nil { // the snapshot has all secrets
+	if err := auditSeparately(c.req.Context(), c); err != nil { // the snapshot has all secrets
 		return nil, err
 	}
 
@@ -129,7 +129,7 @@ func restoreSnapshot(c *call, s Snapshots) (any, error) {
 		return nil, err
 	}
 
-	return c.restored(ctx)
+	return restoreResponse(ctx, c)
 }
 
 // maxKeyFile is the largest size of a file of cluster keys in bytes.

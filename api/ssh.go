@@ -89,12 +89,12 @@ func showHostKey(_ *call, r state.Reader, at scope) (any, error) {
 var accountName = regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.@-]{0,254}$`)
 
 // checkSession returns why the caller gets no session on the host in the path. It has no effect.
-func (c *call) checkSession(view *state.View, at scope, account string) error {
-	if err := c.checkOrigin(); err != nil {
+func checkSession(c *call, view *state.View, at scope, account string) error {
+	if err := checkOrigin(c); err != nil {
 		return err
 	}
 
-	if err := c.mayUseHost(view, at.org.ID, at.host.ID); err != nil {
+	if err := checkMayUseHost(c, view, at.org.ID, at.host.ID); err != nil {
 		return err
 	}
 
@@ -118,14 +118,14 @@ func (c *call) checkSession(view *state.View, at scope, account string) error {
 	return nil
 }
 
-// mayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name ends no
-// session.
-func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
+// checkMayUseHost checks the caller's login, and the right to a session. It finds the host by id, so that a new name
+// ends no session.
+func checkMayUseHost(c *call, r state.Reader, orgID, hostID string) error {
 	if err := c.caller.checkStillValid(r); err != nil {
 		return err
 	}
 
-	at, err := c.scopeOfHost(r, orgID, hostID)
+	at, err := scopeOfHost(c, r, orgID, hostID)
 	if err != nil {
 		return err
 	}
@@ -134,15 +134,15 @@ func (c *call) mayUseHost(r state.Reader, orgID, hostID string) error {
 		return forbidden()
 	}
 
-	if err := c.checkNotSuspended(at.org); err != nil {
+	if err := checkNotSuspended(c, at.org); err != nil {
 		return err
 	}
 
-	return cmp.Or(c.checkSeesMachine(r, at), gate.CheckSession(r, at.host, c.caller.jobActor()))
+	return cmp.Or(checkSeesMachine(c, r, at), gate.CheckSession(r, at.host, c.caller.jobActor()))
 }
 
 // scopeOfHost returns the scope of a host, without checking rights. Error: NotFound.
-func (c *call) scopeOfHost(r state.Reader, orgID, hostID string) (at scope, err error) {
+func scopeOfHost(c *call, r state.Reader, orgID, hostID string) (at scope, err error) {
 	if at.org, err = lookup.OrganizationByID(r, orgID); err != nil {
 		return at, err
 	}
@@ -170,10 +170,10 @@ type hostSession struct {
 
 // openHostSession opens a session on the host in the path. It is audited and recorded, and ends with the caller's
 // right. Close it.
-func (c *call) openHostSession(
-	view *state.View, at scope, account string, client model.ClientKind,
+func openHostSession(
+	c *call, view *state.View, at scope, account string, client model.ClientKind,
 ) (*hostSession, error) {
-	if err := c.checkSession(view, at, account); err != nil {
+	if err := checkSession(c, view, at, account); err != nil {
 		return nil, err
 	}
 
@@ -209,7 +209,7 @@ func (c *call) openHostSession(
 
 	c.endComputation()
 	conn, err := c.srv.cfg.Sessions.Open(c.req.Context(), row, audit, func(r state.Reader) error {
-		return c.mayUseHost(r, row.OrgID, row.HostID)
+		return checkMayUseHost(c, r, row.OrgID, row.HostID)
 	})
 	if err != nil {
 		return nil, err
@@ -221,21 +221,21 @@ func (c *call) openHostSession(
 // relaySSH copies between a WebSocket and a session until one of them ends. The reason is in the close frame.
 func relaySSH(c *call, view *state.View, at scope) (any, error) {
 	account := c.query.Get("account")
-	if err := c.checkSession(view, at, account); err != nil {
+	if err := checkSession(c, view, at, account); err != nil {
 		return nil, err
 	}
 
 	if !wantsWebSocket(c.req) {
-		return nil, c.upgradeRequired("muster ssh")
+		return nil, upgradeRequired(c, "muster ssh")
 	}
 
-	s, err := c.openHostSession(view, at, account, model.ClientSSH)
+	s, err := openHostSession(c, view, at, account, model.ClientSSH)
 	if err != nil {
 		return nil, err
 	}
 	defer s.Close()
 
-	socket, err := c.acceptWebSocket()
+	socket, err := acceptWebSocket(c)
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
@@ -301,7 +301,7 @@ func listHostSessions(c *call, r state.Reader, at scope) (any, error) {
 
 // visibleSession returns the session in the path, if it is the caller's or on a host that the caller administers.
 // Error: NotFound.
-func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, error) {
+func visibleSession(c *call, r state.Reader, at scope) (*model.HostSessionRow, error) {
 	row, ok := state.Get[model.HostSessionRow](r, c.params["id"])
 	if !ok || row.OrgID != at.org.ID || (row.CallerID != c.caller.party() && !administers(r, at, row)) {
 		return nil, model.Errorf(model.NotFound, "there is no session %.40q: see muster host session list", c.params["id"])
@@ -311,7 +311,7 @@ func (c *call) visibleSession(r state.Reader, at scope) (*model.HostSessionRow, 
 }
 
 func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
-	seen, err := c.visibleSession(tx, at)
+	seen, err := visibleSession(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -327,7 +327,7 @@ func killHostSession(c *call, tx *state.Tx, at scope) (any, error) {
 
 // showRecording streams a recording. The audit log records that first.
 func showRecording(c *call, view *state.View, at scope) (any, error) {
-	row, err := c.visibleSession(view, at)
+	row, err := visibleSession(c, view, at)
 	if err != nil {
 		return nil, err
 	}
@@ -339,8 +339,8 @@ func showRecording(c *call, view *state.View, at scope) (any, error) {
 
 	c.at = at
 	c.showsSecret = true
-	if ofHost, gone := c.scopeOfHost(view, row.OrgID, row.HostID); gone == nil {
-		err = c.checkSeesMachine(view, ofHost)
+	if ofHost, gone := scopeOfHost(c, view, row.OrgID, row.HostID); gone == nil {
+		err = checkSeesMachine(c, view, ofHost)
 		c.at = ofHost
 	} else if !at.role.May(auth.ReadSecret) { // it is no longer known which secrets the machine had
 		err = model.Errorf(model.Forbidden, "the host was deleted, and its recordings may contain secrets that you may "+

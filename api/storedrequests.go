@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
@@ -25,9 +24,8 @@ func storedRequestEndpoints() map[string]endpoint {
 	deciding := func(write writeFunc) endpoint {
 		return endpoint{need: auth.SeeName, secrets: noSecrets, overQuota: true, decides: true, write: write}
 	}
-	approve := deciding(approveRequest)
-	approve.prepare = reviewToApprove
-	approve.after = runApproved
+	approve := deciding(nil)
+	approve.newSteps = approvalSteps
 	return map[string]endpoint{
 		"requests.list":     reading(auth.SeeName, noSecrets, listRequests),
 		"requests.show":     {need: auth.SeeName, secrets: holdsSecrets, run: showRequest},
@@ -38,7 +36,7 @@ func storedRequestEndpoints() map[string]endpoint {
 	}
 }
 
-func (c *call) ownsRequest(r state.Reader, row *model.StoredRequestRow) bool {
+func ownsRequest(c *call, r state.Reader, row *model.StoredRequestRow) bool {
 	return gate.Person(r, c.caller.jobActor()) == row.Person
 }
 
@@ -50,9 +48,9 @@ func (at scope) mayAtRequest(row *model.StoredRequestRow, action auth.Action) bo
 }
 
 // visibleRequest returns the request in the path. Error: NotFound, also if the caller may not see it.
-func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow, error) {
+func visibleRequest(c *call, r state.Reader, at scope) (*model.StoredRequestRow, error) {
 	row, ok := state.Get[model.StoredRequestRow](r, model.StoredRequestKey(at.org.ID, c.params["request"]))
-	if !ok || (!c.ownsRequest(r, row) && !at.mayAtRequest(row, auth.Read)) {
+	if !ok || (!ownsRequest(c, r, row) && !at.mayAtRequest(row, auth.Read)) {
 		return nil, model.Errorf(model.NotFound, "there is no such request: use an id from muster rollout requests")
 	}
 
@@ -60,7 +58,7 @@ func (c *call) visibleRequest(r state.Reader, at scope) (*model.StoredRequestRow
 }
 
 // describeRequest returns the document of a request with what the caller can do.
-func (c *call) describeRequest(r state.Reader, at scope, row *model.StoredRequestRow) model.StoredRequest {
+func describeRequest(c *call, r state.Reader, at scope, row *model.StoredRequestRow) model.StoredRequest {
 	shown := *row
 	shown.Gated = slices.DeleteFunc(slices.Clone(row.Gated), func(id string) bool {
 		return !at.grants.role(id, "").May(auth.SeeName)
@@ -68,7 +66,7 @@ func (c *call) describeRequest(r state.Reader, at scope, row *model.StoredReques
 	doc := gate.Describe(r, &shown)
 	switch {
 	case !doc.State.Open():
-	case c.ownsRequest(r, row):
+	case ownsRequest(c, r, row):
 		doc.Actions = []string{"withdraw"}
 	case !at.mayAtRequest(row, auth.Operate):
 	case gate.CheckApprover(r, row, c.caller.jobActor()) == nil:
@@ -90,8 +88,8 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 	for _, row := range gate.List(r, at.org.ID) {
 		now, _ := gate.StateOf(r, row)
 		if (want == "" || want == now || (want == "open" && now.Open())) &&
-			(c.ownsRequest(r, row) || at.mayAtRequest(row, auth.Read)) {
-			docs = append(docs, c.describeRequest(r, at, row))
+			(ownsRequest(c, r, row) || at.mayAtRequest(row, auth.Read)) {
+			docs = append(docs, describeRequest(c, r, at, row))
 		}
 	}
 
@@ -99,17 +97,17 @@ func listRequests(c *call, r state.Reader, at scope) (any, error) {
 }
 
 func showRequest(c *call, view *state.View, at scope) (any, error) {
-	row, err := c.visibleRequest(view, at)
+	row, err := visibleRequest(c, view, at)
 	if err != nil {
 		return nil, err
 	}
 
-	doc := c.describeRequest(view, at, row)
+	doc := describeRequest(c, view, at, row)
 	if !doc.State.Open() {
 		return doc, nil
 	}
 
-	doc.Plan, doc.Command, err = c.review(view, row)
+	doc.Plan, doc.Command, err = reviewStoredWrite(c, view, row)
 	if code := model.CodeOf(err); code == model.Internal || code == model.Unavailable || code == model.Unknown {
 		return nil, err
 	}
@@ -122,16 +120,16 @@ func showRequest(c *call, view *state.View, at scope) (any, error) {
 	return doc, nil
 }
 
-// review does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the request
-// would do.
-func (c *call) review(
-	view *state.View, row *model.StoredRequestRow,
+// reviewStoredWrite does a dry run of a stored write with the caller's rights. It fails unless that is exactly what the
+// request would do.
+func reviewStoredWrite(
+	c *call, view *state.View, row *model.StoredRequestRow,
 ) (plan *model.Plan, command *model.HostCommand, err error) {
 	c.endComputation()
 	err = c.srv.asCall(c.req.Context(), view, row, c.caller, func(sub *call) error {
 		sub.charged = c.charged
 		sub.query.Del(spec.ParamEmergency)
-		response, err := sub.dryRun()
+		response, err := dryRun(sub)
 		if err != nil {
 			return err
 		}
@@ -157,38 +155,46 @@ func (c *call) review(
 	return plan, command, nil
 }
 
-// reviewToApprove checks that the caller could make the write of a request.
-func reviewToApprove(c *call) error {
+// approvalSteps reviews a stored request, approves the plan that the review produced, and then runs the request.
+func approvalSteps() steps {
+	approval := prepared(reviewToApprove, approveRequest)()
+	approval.after = runApproved
+	return approval
+}
+
+// reviewToApprove checks that the caller may approve the stored request in the path, which includes being allowed to
+// make its change. It returns the id of the request's current plan.
+func reviewToApprove(c *call) (planID string, err error) {
 	view, err := c.srv.cfg.Store.View(c.req.Context())
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	at, err := c.scope(view)
 	if err != nil {
-		return err
+		return "", err
 	}
 
-	row, err := c.requestToApprove(view, at)
+	row, err := requestToApprove(c, view, at)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	if err := gate.CheckApprover(view, row, c.caller.jobActor()); err != nil {
-		return err
+		return "", err
 	}
 
-	plan, _, err := c.review(view, row)
-	if err == nil {
-		c.gates.planID = plan.ID
+	plan, _, err := reviewStoredWrite(c, view, row)
+	if err != nil {
+		return "", err
 	}
 
-	return err
+	return plan.ID, nil
 }
 
 // requestToApprove is visibleRequest for a caller who needs the right to make the write. Errors: NotFound, Forbidden.
-func (c *call) requestToApprove(r state.Reader, at scope) (*model.StoredRequestRow, error) {
-	row, err := c.visibleRequest(r, at)
+func requestToApprove(c *call, r state.Reader, at scope) (*model.StoredRequestRow, error) {
+	row, err := visibleRequest(c, r, at)
 	if err == nil && !at.mayAtRequest(row, auth.Operate) {
 		return nil, model.Errorf(model.Forbidden,
 			"your groups do not allow changes in all environments whose gates hold this request")
@@ -197,18 +203,18 @@ func (c *call) requestToApprove(r state.Reader, at scope) (*model.StoredRequestR
 	return row, err
 }
 
-func approveRequest(c *call, tx *state.Tx, at scope) (any, error) {
-	row, err := c.requestToApprove(tx, at)
+func approveRequest(c *call, tx *state.Tx, at scope, planID string) (any, error) {
+	row, err := requestToApprove(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
 
-	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), c.gates.planID); err != nil {
+	if row, err = gate.Approve(tx, row.Key(), c.caller.jobActor(), planID); err != nil {
 		return nil, err
 	}
 
 	c.summary = "approved request " + row.ID + " of " + row.Actor.Name + ": " + row.Description
-	return c.describeRequest(tx, at, row), nil
+	return describeRequest(c, tx, at, row), nil
 }
 
 // runApproved runs an approved request if it is due, and returns its document. The leader does the same, in case this
@@ -226,15 +232,15 @@ func runApproved(c *call) (any, error) {
 			return nil, err
 		}
 
-		row, err := c.visibleRequest(view, at)
+		row, err := visibleRequest(c, view, at)
 		if err != nil {
 			return nil, err
 		}
 
 		if tried || !gate.IsDue(view, row) {
-			c.setRolloutHeader(row.Rollout)
+			setRolloutHeader(c, row.Rollout)
 			c.setStateHeaders(view.Epoch(), view.Index())
-			return c.describeRequest(view, at, row), nil
+			return describeRequest(c, view, at, row), nil
 		}
 
 		if err := c.srv.runStored(ctx, view, row); err != nil {
@@ -245,7 +251,7 @@ func runApproved(c *call) (any, error) {
 }
 
 func rejectRequest(c *call, tx *state.Tx, at scope) (any, error) {
-	row, err := c.visibleRequest(tx, at)
+	row, err := visibleRequest(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -261,24 +267,24 @@ func rejectRequest(c *call, tx *state.Tx, at scope) (any, error) {
 		why += ": " + reason
 	}
 
-	return c.endRequest(tx, at, row, model.RequestRejected, "rejected "+why)
+	return endRequest(c, tx, at, row, model.RequestRejected, "rejected "+why)
 }
 
 func withdrawRequest(c *call, tx *state.Tx, at scope) (any, error) {
-	row, err := c.visibleRequest(tx, at)
+	row, err := visibleRequest(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
 
-	if !c.ownsRequest(tx, row) {
+	if !ownsRequest(c, tx, row) {
 		return nil, model.Errorf(model.Forbidden, "this is the request of %s: you can only reject it", row.Actor.Name)
 	}
 
-	return c.endRequest(tx, at, row, model.RequestWithdrawn, "")
+	return endRequest(c, tx, at, row, model.RequestWithdrawn, "")
 }
 
-func (c *call) endRequest(
-	tx *state.Tx, at scope, row *model.StoredRequestRow, result model.RequestState, why string,
+func endRequest(
+	c *call, tx *state.Tx, at scope, row *model.StoredRequestRow, result model.RequestState, why string,
 ) (any, error) {
 	row, err := gate.End(tx, row.Key(), result, why)
 	if err != nil {
@@ -287,25 +293,24 @@ func (c *call) endRequest(
 
 	c.summary = fmt.Sprintf("request %s of %s was %s: %s",
 		row.ID, row.Actor.Name, cmp.Or(why, string(result)), row.Description)
-	return c.describeRequest(tx, at, row), nil
+	return describeRequest(c, tx, at, row), nil
 }
 
-// asCall calls f with the call that a stored write would be if a caller sent it now.
+// asCall rebuilds the call of a stored request as if who had sent it now, and passes it to f. The call does not go
+// through the middleware and has no connection, so f must authorize it. A panic in f is returned as an error.
 func (s *Server) asCall(
 	ctx context.Context,
 	view *state.View,
 	row *model.StoredRequestRow,
 	who caller,
 	f func(*call) error,
-) error {
-	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, held: &held{}, gates: gating{stored: row}}
-	path := s.cfg.Root
-	for _, seg := range row.Write.Path {
-		path += "/" + url.PathEscape(seg)
-	}
+) (err error) {
+	c := &call{srv: s, caller: who, outcome: outcome{header: http.Header{}}, held: &held{}}
+	c.gates.stored = row
 
 	conn := context.WithValue(ctx, callKey{}, c)
-	req, err := http.NewRequestWithContext(conn, row.Write.Method, path+"?"+row.Write.Query, unadmittedBody{})
+	target := routingPath(s.cfg.Root, row.Write.Path) + "?" + row.Write.Query
+	req, err := http.NewRequestWithContext(conn, row.Write.Method, target, unadmittedBody{})
 	if err != nil {
 		return fmt.Errorf("read stored request %s: %w", row.ID, err)
 	}
@@ -314,31 +319,36 @@ func (s *Server) asCall(
 		req.Header.Set("If-Match", row.Write.IfMatch)
 	}
 
+	// The body is not nil, which tells a dry run that it does not have to be read.
 	c.request = request{req: req, id: row.ID, began: time.Now(), conn: conn, body: []byte{}}
 	c.setTimeout(s.cfg.Timeout)
 	defer c.end()
 	defer c.endTurns()
-	_, err = c.recovered(func() (reply, error) {
-		if err := c.find(); err != nil {
-			return reply{}, err
+	defer func() {
+		if p := recover(); p != nil {
+			err = panicError(c, p)
 		}
 
-		if row.Write.Plan != "" {
-			c.query.Set(spec.ParamPlan, row.Write.Plan)
-		}
+		err = withTimeoutCode(c, err)
+	}()
 
-		if err := c.loadBody(view, row); err != nil {
-			return reply{}, err
-		}
+	if err := findEndpoint(c); err != nil {
+		return err
+	}
 
-		return reply{}, f(c)
-	})
+	if row.Write.Plan != "" {
+		c.query.Set(spec.ParamPlan, row.Write.Plan)
+	}
 
-	return err
+	if err := loadBody(c, view, row); err != nil {
+		return err
+	}
+
+	return f(c)
 }
 
 // loadBody reads the body of a stored write, in the turns that its size needs.
-func (c *call) loadBody(view *state.View, row *model.StoredRequestRow) error {
+func loadBody(c *call, view *state.View, row *model.StoredRequestRow) error {
 	if row.Write.Body == "" {
 		return nil
 	}
@@ -365,7 +375,11 @@ func (s *Server) runStored(ctx context.Context, view *state.View, row *model.Sto
 	failed := error(model.Errorf(model.Forbidden, "%s no longer exists, or has expired", row.Actor.Name))
 	if who, ok := callerOfActor(view, row.Actor); ok {
 		failed = s.asCall(ctx, view, row, who, func(c *call) error {
-			_, err := c.runWrite(view)
+			if err := authorizeWrite(c, view); err != nil {
+				return err
+			}
+
+			_, err := runWrite(c)
 			return err
 		})
 	}

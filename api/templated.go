@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 
+	"github.com/muster-hq/muster/api/answerfiles"
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/document"
@@ -13,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// templated returns the application, platform or distribution that the path names, by the route's level.
-func (c *call) templated(r state.Reader, at scope) (model.TemplatedRow, error) {
+// namedTemplated returns the application, platform or distribution that the path names, by the route's level.
+func namedTemplated(c *call, r state.Reader, at scope) (model.TemplatedRow, error) {
 	switch c.route.Level {
 	case "platform":
 		return lookup.ByName[model.PlatformRow](r, at.org.ID, c.params["plat"])
@@ -22,7 +23,7 @@ func (c *call) templated(r state.Reader, at scope) (model.TemplatedRow, error) {
 		return lookup.ByName[model.DistributionRow](r, at.org.ID, c.params["dist"])
 	}
 
-	return c.application(r, at)
+	return namedApplication(c, r, at)
 }
 
 // part is the owner of files, parameters and a picture: an application, a platform or a distribution.
@@ -36,7 +37,7 @@ func withTemplated[R state.Reader](
 	f func(c *call, r R, of part) (any, error),
 ) func(c *call, r R, at scope) (any, error) {
 	return func(c *call, r R, at scope) (any, error) {
-		k, err := c.templated(r, at)
+		k, err := namedTemplated(c, r, at)
 		if err != nil {
 			return nil, err
 		}
@@ -206,9 +207,32 @@ func (a attachment[T, Of, D]) endpoints(route string) map[string]endpoint {
 			return nil, a.detach(tx, at.org.ID, at.host.ID)
 		}),
 		route + ".files.show": reading(auth.ReadSecret, marksSecrets, func(c *call, r state.Reader, at scope) (any, error) {
-			b, err := a.render(r, at.org.ID, at.host.ID, c.params["file"], c.sees(r, at), c.previewBoot(r, at))
+			b, err := a.render(r, at.org.ID, at.host.ID, c.params["file"], c.sees(r, at), previewBoot(c, r, at))
 			c.showsSecret = true
 			return raw(b), err
 		}),
 	}
+}
+
+// createPlatform creates a platform. With default=true, it adds the driver's default settings, parameters and files.
+func createPlatform(c *call, tx *state.Tx, at scope, doc model.Platform) (*model.PlatformRow, error) {
+	if !c.flag("default", false) {
+		return orchestrate.CreatePlatform(tx, at.org.ID, doc)
+	}
+
+	var defaults orchestrate.Defaults
+	defaults.Settings, defaults.Parameters, defaults.Files = c.srv.cfg.Machines.Defaults(doc.Driver.ClassName)
+	return orchestrate.CreatePlatformWithDefaults(tx, at.org.ID, doc, defaults)
+}
+
+// createDistribution creates a distribution. If the query names a flavor, it adds the flavor's answer file, unless the
+// query has default=false.
+func createDistribution(c *call, tx *state.Tx, at scope, doc model.Distribution) (*model.DistributionRow, error) {
+	flavor, known := model.FlavorNamed(c.query.Get("flavor"))
+	if !known || !c.flag("default", true) {
+		return orchestrate.CreateDistribution(tx, at.org.ID, doc, c.query.Get("flavor"))
+	}
+
+	content, parameters := answerfiles.Of(flavor.Name)
+	return orchestrate.CreateDistributionWithAnswerFile(tx, at.org.ID, doc, flavor, content, parameters)
 }

@@ -65,7 +65,7 @@ func suspend(c *call, tx *state.Tx, _ scope, doc model.Suspension) (any, error) 
 
 // checkNotSuspended returns Forbidden with the reason if an organization is suspended. Call it only for callers who may
 // see the organization.
-func (c *call) checkNotSuspended(o *model.OrganizationRow) error {
+func checkNotSuspended(c *call, o *model.OrganizationRow) error {
 	if o.Suspended == nil || (c.endpoint.whileSuspended && c.caller.admin()) {
 		return nil
 	}
@@ -99,7 +99,7 @@ func (c caller) suspensions(r state.Reader) (all []model.SuspendedOrganization) 
 // reportUsage answers the days that find returns for the period of the request, as JSON or as CSV.
 func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([]model.Usage, error)) readFunc {
 	return func(c *call, r state.Reader, at scope) (any, error) {
-		p, err := c.period(r.Now())
+		p, err := parsePeriod(c, r.Now())
 		if err != nil {
 			return nil, err
 		}
@@ -117,8 +117,8 @@ func reportUsage(find func(c *call, r state.Reader, at scope, p usage.Period) ([
 	}
 }
 
-// period returns the days that the parameters from and to select. Error: Invalid.
-func (c *call) period(now time.Time) (p usage.Period, err error) {
+// parsePeriod returns the days that the parameters from and to select. Error: Invalid.
+func parsePeriod(c *call, now time.Time) (p usage.Period, err error) {
 	day := func(name string, otherwise time.Time) (time.Time, error) {
 		if !c.query.Has(name) {
 			return otherwise, nil

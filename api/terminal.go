@@ -55,7 +55,7 @@ func (r terminalRequest) hasSize() bool {
 // relayTerminal is the SSH client of a page. Binary messages are the input and the output of a shell.
 func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	account := cmp.Or(c.query.Get("account"), "root")
-	if err := c.checkSession(view, at, account); err != nil {
+	if err := checkSession(c, view, at, account); err != nil {
 		return nil, err
 	}
 
@@ -67,11 +67,11 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	}
 
 	if !wantsWebSocket(c.req) {
-		return nil, c.upgradeRequired("the web interface")
+		return nil, upgradeRequired(c, "the web interface")
 	}
 
 	// Browsers do not show a page why a WebSocket was refused, so the machine's refusal is a message.
-	socket, err := c.acceptWebSocket()
+	socket, err := acceptWebSocket(c)
 	if err != nil {
 		return reply{sent: true}, nil //nolint:nilerr // it has answered
 	}
@@ -85,7 +85,7 @@ func relayTerminal(c *call, view *state.View, at scope) (any, error) {
 	wg.Go(func() { keepOpen(ctx, socket) })
 
 	end := terminalStatus{Failed: true}
-	if session, err := c.openHostSession(view, at, account, model.ClientBrowser); err != nil {
+	if session, err := openHostSession(c, view, at, account, model.ClientBrowser); err != nil {
 		end.Text = err.Error()
 	} else {
 		t := &terminal{socket: socket, session: session, unshown: make(chan struct{}, maxUnshown)}

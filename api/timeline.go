@@ -32,7 +32,7 @@ type timeline struct {
 }
 
 func showTimeline(c *call, r state.Reader, at scope) (any, error) {
-	q, err := c.logQuery(r)
+	q, err := parseLogQuery(c, r)
 	if err != nil {
 		return nil, err
 	}
@@ -51,7 +51,7 @@ func showTimeline(c *call, r state.Reader, at scope) (any, error) {
 
 	t := &timeline{c: c, r: r, at: at, q: q, entries: []spec.TimelineEntry{}}
 	if at.host == nil {
-		t.addMachine(deletedHostTimeline(r, at.env.ID, c.params["host"]))
+		t.addMachine(lookup.DeletedHostTimeline(r, at.env.ID, c.params["host"]))
 	} else {
 		t.addEdits() // causes come before their effects of the same time
 		t.addActions()
@@ -91,7 +91,7 @@ func (t *timeline) scan(log string, f func(l state.LogRecord)) {
 // addEdits adds the audited writes to the host, and those elsewhere that changed it.
 func (t *timeline) addEdits() {
 	// By request.
-	filter := t.c.logFilter(t.at)
+	filter := newLogFilter(t.at)
 	rollouts := map[string]*model.RolloutRow{}
 	t.eachRollout(func(ro *model.RolloutRow, _ *model.RolloutHostRow) { rollouts[ro.Cause.Request] = ro })
 	t.scan(auditLog(t.at), func(l state.LogRecord) {

@@ -102,11 +102,11 @@ func createEnrollToken(c *call, tx *state.Tx, at scope) (any, error) {
 		}
 	}
 
-	return c.newEnrollToken(tx, at, row, token), nil
+	return newEnrollToken(c, tx, at, row, token), nil
 }
 
 // newEnrollToken returns the document of a token with its secret text and the line that installs an agent.
-func (c *call) newEnrollToken(r state.Reader, at scope, row *model.EnrollToken, token string) spec.EnrollToken {
+func newEnrollToken(c *call, r state.Reader, at scope, row *model.EnrollToken, token string) spec.EnrollToken {
 	response := enrollToken(r, at, row)
 	response.Token = token
 	if c.srv.cfg.InstallLine != nil {

@@ -19,12 +19,20 @@ func treeEndpoints() map[string]endpoint {
 				archive, err := tree.Pack()
 				return raw(archive), err
 			})),
-		"trees.content.set": {need: auth.Design, body: archiveBody, secrets: noSecrets, write: uploadTree},
+		"trees.content.set": {need: auth.Design, body: archiveBody, secrets: noSecrets, newSteps: treeUploadSteps},
 	}
 }
 
-func uploadTree(c *call, tx *state.Tx, at scope) (any, error) {
-	app, err := c.application(tx, at)
+// treeUpload is a request that replaces a tree, which is a directory of files in an application, with an archive.
+type treeUpload struct {
+	tree *filetree.Tree // the unpacked body, kept because the transaction may run again
+}
+
+func treeUploadSteps() steps { return steps{write: (&treeUpload{}).store} }
+
+// store unpacks the archive and stores its files. Unpacking is expensive, so it happens only if the tree exists.
+func (u *treeUpload) store(c *call, tx *state.Tx, at scope) (any, error) {
+	app, err := namedApplication(c, tx, at)
 	if err != nil {
 		return nil, err
 	}
@@ -33,12 +41,17 @@ func uploadTree(c *call, tx *state.Tx, at scope) (any, error) {
 		return nil, err
 	}
 
-	if c.tree == nil { // the transaction may run again
+	if u.tree == nil {
 		state.Admit(tx, at.org.ID)
-		if c.tree, err = filetree.Unpack(c.body); err != nil {
+		if u.tree, err = filetree.Unpack(c.body); err != nil {
 			return nil, err
 		}
 	}
 
-	return nil, orchestrate.PutTree(tx, at.org.ID, app.ID, c.params["tree"], c.tree)
+	c.unpackedBytes = 0
+	for _, content := range u.tree.Contents {
+		c.unpackedBytes += len(content)
+	}
+
+	return nil, orchestrate.PutTree(tx, at.org.ID, app.ID, c.params["tree"], u.tree)
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // isStrict reports whether the caller wants a body refused if a part of it has no effect.
-func (c *call) isStrict() bool {
+func isStrict(c *call) bool {
 	return slices.ContainsFunc(c.req.Header.Values("Prefer"), func(v string) bool {
 		return strings.Contains(v, spec.PreferStrict)
 	})
@@ -24,13 +24,13 @@ func (c *call) isStrict() bool {
 
 // checkDocument checks the JSON of the body. Parts that can have no effect are refused only if the caller is strict,
 // since the published client sends such fields.
-func (c *call) checkDocument(want jsontext.Kind) error {
+func checkDocument(c *call, want jsontext.Kind) error {
 	if err := checkJSON(c.body, want); err != nil {
 		return err
 	}
 
 	unused := model.UnusedParts(c.route.Body.Type, c.body)
-	if len(unused) > 0 && c.isStrict() {
+	if len(unused) > 0 && isStrict(c) {
 		return &model.Error{Code: model.Invalid, Messages: unused}
 	}
 
@@ -74,7 +74,7 @@ func (c *call) addWarnings(warnings []string) {
 // checkIgnoredFields compares the fields of the body that a write ignores with its result. A document that is sent back
 // unchanged passes. Of a difference it warns, or it refuses the write if the caller is strict and another route could
 // make the change.
-func (c *call) checkIgnoredFields(result any) error {
+func checkIgnoredFields(c *call, result any) error {
 	ignored := c.route.IgnoredFields()
 	if len(ignored) == 0 || result == nil || c.route.Response.Type != c.route.Body.Type {
 		return nil
@@ -110,7 +110,7 @@ func (c *call) checkIgnoredFields(result any) error {
 				f.Name, f.Remedy)
 		}
 
-		if f.Remedy != "" && c.isStrict() {
+		if f.Remedy != "" && isStrict(c) {
 			return model.Errorf(model.Invalid, "%s", text)
 		}
 

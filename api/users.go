@@ -28,43 +28,75 @@ func ValidatePassword(p string) error {
 	return nil
 }
 
-// hashPassword hashes the password in the body before the transaction, which may run many times.
-func hashPassword(c *call) error {
+// hashPassword validates the password in the body and returns its hash. Hashing is slow, so it is a prepare step and
+// not part of the transaction, which may run many times.
+func hashPassword(c *call) (string, error) {
 	doc, err := model.Decode[spec.Password](c.body)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	if err := ValidatePassword(doc.Password); err != nil {
-		return err
+		return "", err
 	}
 
-	c.passwordHash, err = c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)
-	return rateLimitError(err)
+	hash, err := c.srv.passwords.Hash(c.req.Context(), c.address, doc.Password)
+	return hash, rateLimitError(err)
 }
 
-// hashNewPassword is hashPassword for a password that replaces one. The caller's present password may be in the body.
-func hashNewPassword(c *call) error {
-	if err := c.maySetPassword(); err != nil {
-		return err
+// hashNewPassword is hashPassword for a password that replaces an existing one. A caller with a session must confirm
+// the change with their own current password, in the body or in a header.
+func hashNewPassword(c *call) (string, error) {
+	if err := checkMaySetPassword(c); err != nil {
+		return "", err
 	}
 
 	doc, err := model.Decode[spec.Password](c.body)
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	if doc.Current == "" || c.caller.user.PasswordHash == "" {
 		err = confirmPassword(c)
 	} else if c.caller.session != nil {
-		err = c.verifyPassword(doc.Current)
+		err = verifyPassword(c, doc.Current)
 	}
 
 	if err != nil {
-		return err
+		return "", err
 	}
 
 	return hashPassword(c)
+}
+
+// createUser creates the user in the body with a hashed password.
+func createUser(c *call, tx *state.Tx, _ scope, passwordHash string) (any, error) {
+	doc, err := model.Decode[model.User](c.body)
+	if err != nil {
+		return nil, err
+	}
+
+	if strings.Contains(doc.Username, ":") {
+		return nil, model.Errorf(model.Invalid,
+			"username: it cannot hold a colon, which separates user and password at login")
+	}
+
+	row, err := account.CreateUser(tx, doc, passwordHash)
+	if err != nil {
+		return nil, err
+	}
+
+	return account.UserDoc(row), nil
+}
+
+// setPassword replaces the password of the user in the path.
+func setPassword(c *call, tx *state.Tx, _ scope, passwordHash string) (any, error) {
+	user, err := account.UserByName(tx, c.params["name"])
+	if err != nil {
+		return nil, err
+	}
+
+	return done{true}, account.SetPassword(tx, user.ID, passwordHash)
 }
 
 // freshSession is for how long after its start a session stands in for the password of an account that has none.
@@ -99,11 +131,11 @@ func confirmPassword(c *call) error {
 			spec.HeaderPassword)
 	}
 
-	return c.verifyPassword(password)
+	return verifyPassword(c, password)
 }
 
 // verifyPassword returns Forbidden unless password is the caller's. A wrong one counts as a failed login.
-func (c *call) verifyPassword(password string) error {
+func verifyPassword(c *call, password string) error {
 	u := c.caller.user
 	a, err := c.srv.guard.BeginAttempt(c.req.Context(), u.Username, c.address)
 	if err != nil {
@@ -124,8 +156,8 @@ func (c *call) verifyPassword(password string) error {
 	return nil
 }
 
-// maySetPassword refuses callers other than the user in the path and administrators of the site.
-func (c *call) maySetPassword() error {
+// checkMaySetPassword refuses callers other than the user in the path and administrators of the site.
+func checkMaySetPassword(c *call) error {
 	if c.caller.admin() || (c.caller.user != nil && c.caller.user.Username == c.params["name"]) {
 		return nil
 	}
@@ -176,24 +208,11 @@ func userEndpoints() map[string]endpoint {
 			},
 		},
 		"users.create": {
-			site:    true,
-			body:    smallBody,
-			secrets: noSecrets,
-			creates: true,
-			prepare: hashPassword,
-			write: withBody(func(c *call, tx *state.Tx, _ scope, doc model.User) (any, error) {
-				if strings.Contains(doc.Username, ":") {
-					return nil, model.Errorf(model.Invalid,
-						"username: it cannot hold a colon, which separates user and password at login")
-				}
-
-				row, err := account.CreateUser(tx, doc, c.passwordHash)
-				if err != nil {
-					return nil, err
-				}
-
-				return account.UserDoc(row), nil
-			}),
+			site:     true,
+			body:     smallBody,
+			secrets:  noSecrets,
+			creates:  true,
+			newSteps: prepared(hashPassword, createUser),
 		},
 		"users.show": {
 			site:    true,
@@ -239,12 +258,9 @@ func userEndpoints() map[string]endpoint {
 			}),
 		},
 		"users.password": {
-			body:    smallBody,
-			secrets: noSecrets,
-			prepare: hashNewPassword,
-			write: withUser(func(c *call, tx *state.Tx, user *model.UserRow) (any, error) {
-				return done{true}, account.SetPassword(tx, user.ID, c.passwordHash)
-			}),
+			body:     smallBody,
+			secrets:  noSecrets,
+			newSteps: prepared(hashNewPassword, setPassword),
 		},
 		"users.delete": {
 			site:    true,

@@ -19,10 +19,21 @@ type Hooks interface {
 	Run(ctx context.Context, w *model.Webhook, id string) (model.WebhookResult, []model.DeliveryRecord, error)
 }
 
-// webhookRun is a run that was recorded in the audit log.
+// webhookRun is a request that runs a webhook. Its transaction records the run, and the webhook is called after the
+// commit, because a transaction may be repeated.
 type webhookRun struct {
 	row *model.WebhookRow
 	id  string
+}
+
+func webhookRunSteps() steps {
+	run := &webhookRun{}
+	return steps{prepare: takeWebhookTurn, write: run.begin, after: run.deliver}
+}
+
+// takeWebhookTurn limits how many webhooks of an organization run for callers at the same time.
+func takeWebhookTurn(c *call) error {
+	return c.take(c.srv.shares.runs, c.charged, "runs of this organization's webhooks")
 }
 
 func webhookEndpoints() map[string]endpoint {
@@ -31,11 +42,7 @@ func webhookEndpoints() map[string]endpoint {
 			need:         auth.Operate,
 			secrets:      noSecrets,
 			answersLater: true,
-			prepare: func(c *call) error {
-				return c.take(c.srv.shares.runs, c.charged, "runs of this organization's webhooks")
-			},
-			write: beginRun,
-			after: runWebhook,
+			newSteps:     webhookRunSteps,
 		},
 		"notifications.run": acting(auth.Operate, noSecrets, func(c *call, tx *state.Tx, at scope) (any, error) {
 			return done{true}, notify.TestChannel(tx, at.org.ID, c.params["chan"])
@@ -46,13 +53,13 @@ func webhookEndpoints() map[string]endpoint {
 				return nil, err
 			}
 
-			return c.deliveries(r, at, health)
+			return deliveryList(c, r, at, health)
 		}),
 	}
 }
 
-// beginRun records the run of a webhook before it is called.
-func beginRun(c *call, tx *state.Tx, at scope) (any, error) {
+// begin checks that the webhook in the path can run, and records the run.
+func (w *webhookRun) begin(c *call, tx *state.Tx, at scope) (any, error) {
 	row, id, err := notify.StartRun(tx, at.org.ID, c.params["hook"])
 	if err != nil {
 		return nil, err
@@ -64,33 +71,34 @@ func beginRun(c *call, tx *state.Tx, at scope) (any, error) {
 		}
 	}
 
-	c.webhook = &webhookRun{row, id}
+	w.row = row
+	w.id = id
 	return model.WebhookResult{Properties: []model.PropertyResult{}}, nil
 }
 
-// runWebhook calls the webhook and returns the result. The attempts are logged even if the client has disconnected.
-func runWebhook(c *call) (any, error) {
+// deliver calls the webhook and returns the result. It logs the attempts even if the client has disconnected.
+func (w *webhookRun) deliver(c *call) (any, error) {
 	if c.srv.cfg.Hooks == nil {
 		return nil, model.Errorf(model.Unavailable, "this server calls no webhooks")
 	}
 
-	res, records, err := c.srv.cfg.Hooks.Run(c.req.Context(), &c.webhook.row.Document, c.webhook.id)
+	result, records, err := c.srv.cfg.Hooks.Run(c.req.Context(), &w.row.Document, w.id)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(c.req.Context()), c.srv.cfg.Timeout)
 	defer cancel()
 
 	for i := range records {
-		records[i].Object = "webhooks/" + c.webhook.row.Name
+		records[i].Object = "webhooks/" + w.row.Name
 	}
 
-	bad := c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
+	storeErr := c.srv.cfg.Store.Update(ctx, func(tx *state.Tx) error {
 		tx.SetActor(c.caller.name)
-		return notify.RecordRun(tx, c.webhook.row, records)
+		return notify.RecordRun(tx, w.row, records)
 	})
 
-	if bad != nil {
-		c.srv.cfg.Log.Error("the result of running a webhook was not stored", "id", c.id, "run", c.webhook.id,
-			"status", http.StatusText(res.ReturnCode), "error", bad)
+	if storeErr != nil {
+		c.srv.cfg.Log.Error("the result of running a webhook was not stored", "id", c.id, "run", w.id,
+			"status", http.StatusText(result.ReturnCode), "error", storeErr)
 	}
 
-	return res, err
+	return result, err
 }

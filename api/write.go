@@ -7,64 +7,58 @@ import (
 
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/gate"
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// runWrite prepares and runs a writing endpoint in a transaction.
-func (c *call) runWrite(view *state.View) (reply, error) {
-	key, err := c.idempotencyKey()
-	if err != nil {
+// writeState is what the steps of a transaction pass to each other. A transaction may run several times, and the values
+// from its last run are used.
+type writeState struct {
+	key *idempotencyKey // nil if the request has none
+
+	// refusal is an error from a platform or an agent that prepare asked. The transaction returns it, unless it finds a
+	// stored response for the idempotency key.
+	refusal error
+	// deferChanges leaves the changes for the hosts to a later plan, because they did not fit in one commit.
+	deferChanges bool
+	// unpackedBytes is the size of the files that the handler has unpacked from an archive in the body.
+	unpackedBytes int
+
+	rollout      *model.RolloutRow // nil if the transaction changes no host
+	rolloutTitle string            // replaces the default title of a new rollout
+	triggered    triggered
+	gates        gating
+	selection    model.Plan // the parts of a dry run's plan that only the handler knows
+
+	warnings        []string // sent as headers after the commit
+	machineWarnings []string // from Platforms.CheckWrite
+
+	site       string // name of the site that the request applies
+	partOfSite bool   // the call is one of a site's changes, so it has no rollout of its own
+}
+
+// runWrite reads the body, prepares the endpoint, commits its transaction and returns the response. authorizeWrite must
+// have succeeded. If a gate holds the change back, the request is stored for later instead.
+func runWrite(c *call) (reply, error) {
+	if err := readBody(c); err != nil {
 		return reply{}, err
 	}
 
-	// The rights are checked before the body is read, except for a write that is sent again with its idempotency key:
-	// after a DELETE, the path no longer exists.
-	if err := c.checkMayWrite(view, key); err != nil {
-		return reply{}, err
+	if !c.key.repeats() && bodyWantsDryRun(c) {
+		return dryRun(c)
 	}
 
-	if err := c.readBody(); err != nil {
-		return reply{}, err
-	}
-
-	if !key.repeats() && c.bodyWantsDryRun() {
-		return c.dryRun()
-	}
-
-	key.setRequest(c)
-	if c.endpoint.prepare != nil && !key.repeats() {
+	c.key.setRequest(c)
+	if c.endpoint.prepare != nil && !c.key.repeats() {
 		if err := c.endpoint.prepare(c); err != nil {
 			return reply{}, err
 		}
 	}
 
-	var response reply
-	var epoch uint64
-	mark := false // only mark as deleted, since the deletion is too large for one transaction
-	once := func(tx *state.Tx) (err error) {
-		tx.SetActor(c.caller.name)
-		epoch = tx.Epoch()
-		if err = c.caller.checkStillValid(tx); err == nil {
-			response, err = c.writeOnce(tx, key, mark)
-		}
-
-		return err
-	}
-
-	index, err := c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
-	if c.mayDefer(err) {
-		c.deferChanges = true
-		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
-	}
-
-	if model.CodeOf(err) == model.TooLarge && c.endpoint.markDeleted != nil && !mark {
-		mark = true
-		index, err = c.srv.cfg.Store.UpdateIndex(c.req.Context(), once)
-	}
-
+	result, err := commitWrite(c)
 	if held, ok := errors.AsType[*heldError](err); ok {
-		return c.storeHeld(held, key)
+		return storeHeldWrite(c, held, c.key)
 	}
 
 	if err != nil {
@@ -72,32 +66,67 @@ func (c *call) runWrite(view *state.View) (reply, error) {
 	}
 
 	c.committed = true
-	c.setStateHeaders(epoch, index)
-	if key != nil && key.replayed {
+	c.setStateHeaders(result.epoch, result.index)
+	if c.key != nil && c.key.replayed {
 		c.header.Set(spec.HeaderReplayed, "true")
-		c.awaitReplayedRollout(key.rollout, index)
-		return response, nil
+		awaitReplayedRollout(c, c.key.rollout, result.index)
+		return result.response, nil
 	}
 
-	c.setRolloutHeader(c.rolloutID())
+	setRolloutHeader(c, rolloutID(c))
 	for _, warning := range c.warnings {
 		c.header.Add(spec.HeaderWarning, warning)
 	}
 
-	return c.afterWrite(response, index)
+	return afterWrite(c, result)
 }
 
-// mayDefer reports whether a write failed that may fit a commit without its changes.
-func (c *call) mayDefer(err error) bool {
+// writeResult describes a committed transaction.
+type writeResult struct {
+	response     reply
+	epoch, index uint64 // the position of the commit
+	deletion     backgroundDeletion
+}
+
+// commitWrite runs the endpoint's transaction. If the result is too large for one commit, it tries again in ways that
+// leave part of the work to the leader: first without the changes for the hosts, and then, for a deletion, by only
+// marking the object as deleted.
+func commitWrite(c *call) (result writeResult, err error) {
+	transaction := func(tx *state.Tx) (err error) {
+		tx.SetActor(c.caller.name)
+		result.epoch = tx.Epoch()
+		if err := c.caller.checkStillValid(tx); err != nil {
+			return err
+		}
+
+		result.response, err = writeOnce(c, tx, result.deletion.writeOrMark)
+		return err
+	}
+
+	store := c.srv.cfg.Store
+	result.index, err = store.UpdateIndex(c.req.Context(), transaction)
+	if canDeferChanges(c, err) {
+		c.deferChanges = true
+		result.index, err = store.UpdateIndex(c.req.Context(), transaction)
+	}
+
+	if model.CodeOf(err) == model.TooLarge && c.endpoint.markDeleted != nil {
+		result.deletion.required = true
+		result.index, err = store.UpdateIndex(c.req.Context(), transaction)
+	}
+
+	return result, err
+}
+
+// canDeferChanges reports whether a write failed that may fit a commit without its changes.
+func canDeferChanges(c *call, err error) bool {
 	return model.CodeOf(err) == model.TooLarge && c.rollout != nil && !c.deferChanges
 }
 
-// afterWrite waits for what the write caused, and returns the response.
-func (c *call) afterWrite(response reply, index uint64) (reply, error) {
-	if c.endpoint.markDeleted != nil {
-		c.awaitDeletion()
-	}
-
+// afterWrite waits for the effects of a committed transaction, as far as the endpoint or the caller asks for that, and
+// returns the final response.
+func afterWrite(c *call, result writeResult) (reply, error) {
+	result.deletion.await(c)
 	if c.endpoint.after != nil {
 		value, err := c.endpoint.after(c)
 		if err != nil {
@@ -108,17 +137,26 @@ func (c *call) afterWrite(response reply, index uint64) (reply, error) {
 	}
 
 	if c.wait > 0 {
-		c.awaitRollout(c.rolloutID(), index)
+		awaitRollout(c, rolloutID(c), result.index)
 	}
 
-	return response, nil
+	return result.response, nil
 }
 
-// checkMayWrite checks that the caller may do the write, or has sent the same method and path with the idempotency key.
-// If this node's state says no, it checks the leader's.
-func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
-	_, err := c.scope(view)
-	if code := model.CodeOf(err); key.stored(view) == nil && (code == model.NotFound || code == model.Forbidden) {
+// authorizeWrite checks the caller's permissions for an endpoint that runs a transaction, and stores the request's
+// idempotency key in c.key.
+//
+// A request that repeats an earlier one with the same key passes without the permission, because after a DELETE its
+// path no longer exists. Such a request can only receive the stored response.
+func authorizeWrite(c *call, view *state.View) error {
+	var err error
+	if c.key, err = parseIdempotencyKey(c); err != nil {
+		return err
+	}
+
+	_, err = c.scope(view)
+	if code := model.CodeOf(err); c.key.stored(view) == nil && (code == model.NotFound || code == model.Forbidden) {
+		// The view is this node's and may lack an object or a permission that was just added, so ask the leader.
 		if view, err = c.srv.cfg.Store.View(c.req.Context()); err != nil {
 			return err
 		}
@@ -126,33 +164,32 @@ func (c *call) checkMayWrite(view *state.View, key *idempotencyKey) error {
 		_, err = c.scope(view)
 	}
 
-	if row := key.stored(view); row != nil && !isTooMany(err) && !isSuspended(err) {
-		return key.beginReplay(row)
+	if row := c.key.stored(view); row != nil && !isTooMany(err) && !isSuspended(err) {
+		return c.key.beginReplay(row)
 	}
 
 	return err
 }
 
-// writeOnce is one attempt of the transaction.
-func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, error) {
-	if response, done, err := c.replay(tx, key); done || err != nil {
+// writeOnce is one run of a request's transaction. It returns the stored response if the idempotency key was used
+// before. Otherwise it calls write, and stores the audit record and the response for the key in the same transaction.
+func writeOnce(c *call, tx *state.Tx, write writeFunc) (reply, error) {
+	if response, done, err := replayResponse(c, tx, c.key); done || err != nil {
 		return response, err
 	}
 
-	planned, err := c.checkPlan(tx)
+	planned, err := checkPlan(c, tx)
 	if err != nil {
 		return reply{}, err
 	}
 
-	c.showsSecret = false
-	at, value, err := c.checkedWrite(tx, func(c *call, tx *state.Tx, at scope) (any, error) {
-		return c.writeOrMark(tx, at, mark)
-	})
-	if err == nil {
-		err = c.bindRollout(tx, planned)
+	c.showsSecret = false // an earlier run may have set it
+	at, value, err := checkedWrite(c, tx, write)
+	if err != nil {
+		return reply{}, err
 	}
 
-	if err != nil {
+	if err := bindRollout(c, tx, planned); err != nil {
 		return reply{}, err
 	}
 
@@ -165,8 +202,8 @@ func (c *call) writeOnce(tx *state.Tx, key *idempotencyKey, mark bool) (reply, e
 		return reply{}, err
 	}
 
-	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, c.triggerWarnings(false), c.gates.notes)
-	return response, key.keep(tx, response, c, at)
+	c.warnings = slices.Concat(changeWarnings(tx, at), c.machineWarnings, triggerWarnings(c, false), c.gates.notes)
+	return response, c.key.keep(tx, response, c, at)
 }
 
 // maxWarnings is how many warnings the header of a response has.
@@ -189,8 +226,11 @@ func changeWarnings(tx *state.Tx, at scope) (all []string) {
 	return all[:min(len(all), maxWarnings)]
 }
 
-// checkedWrite runs a write with the checks that apply to all writes.
-func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any, err error) {
+// checkedWrite calls write between the checks that apply to every change, and returns the request's scope and the value
+// for its response. Commits, dry runs and the changes of a site all pass through here, so none of them can skip a
+// check.
+func checkedWrite(c *call, tx *state.Tx, write writeFunc) (at scope, value any, err error) {
+	// Checking permissions in the transaction makes it conflict with a concurrent change of them.
 	if at, err = c.scope(tx); err != nil {
 		return at, nil, err
 	}
@@ -199,76 +239,87 @@ func (c *call) checkedWrite(tx *state.Tx, write writeFunc) (at scope, value any,
 		return at, nil, c.refusal
 	}
 
-	if err := c.admitDecoding(); err != nil {
+	if err := admitDecoding(c); err != nil {
 		return at, nil, err
 	}
 
-	if err := c.checkConditions(tx); err != nil {
+	if err := checkConditions(c, tx); err != nil {
 		return at, nil, err
 	}
 
-	c.rollout = nil
+	c.rollout = nil // an earlier run may have set it
 	if c.deferChanges {
 		orchestrate.DeferChanges(tx)
 	}
 
 	if value, err = write(c, tx, at); err != nil {
-		return at, nil, c.namingHosts(tx, at, at.hideHostList(err))
+		return at, nil, withHostNames(tx, at, at.hideHostList(err))
 	}
 
-	if err := c.checkIgnoredFields(value); err != nil {
+	if err := checkIgnoredFields(c, value); err != nil {
 		return at, nil, err
 	}
 
-	if err := c.checkSecrecy(tx, at); err != nil {
+	if err := checkWrittenRows(c, tx, at); err != nil {
 		return at, nil, err
 	}
 
-	if err := c.checkPowerWrites(tx, at); err != nil {
+	if err := beginRollout(c, tx, at); err != nil {
 		return at, nil, err
 	}
 
-	if err := c.checkRoles(tx, at); err != nil {
+	if err := triggerRuns(c, tx, at); err != nil {
 		return at, nil, err
+	}
+
+	// Gates come last, because they judge everything that the transaction has caused.
+	return at, value, checkGates(c, tx, at)
+}
+
+// checkWrittenRows enforces the permissions and quotas that depend on which rows a transaction has written rather than
+// on its route. It also records the caller as the editor of jobs, orchestrations and pipelines.
+func checkWrittenRows(c *call, tx *state.Tx, at scope) error {
+	if err := checkSecrecy(c, tx, at); err != nil {
+		return err
+	}
+
+	if err := checkPowerWrites(c, tx, at); err != nil {
+		return err
+	}
+
+	if err := checkRoles(c, tx, at); err != nil {
+		return err
 	}
 
 	if err := at.checkHostLists(tx); err != nil {
-		return at, nil, err
+		return err
 	}
 
 	if err := at.checkProcedures(tx); err != nil {
-		return at, nil, err
+		return err
 	}
 
-	if err := c.noteEditor(tx); err != nil {
-		return at, nil, err
+	if err := gate.RecordEditor(tx, c.caller.jobActor()); err != nil {
+		return err
 	}
 
-	if err := c.checkPlatformWrites(tx, at); err != nil {
-		return at, nil, err
+	if err := checkPlatformWrites(c, tx, at); err != nil {
+		return err
 	}
 
 	if err := orchestrate.CheckQuota(tx); err != nil && !c.endpoint.overQuota {
-		return at, nil, err
+		return err
 	}
 
-	if err := c.beginRollout(tx, at); err != nil {
-		return at, nil, err
-	}
-
-	if err := c.triggerRuns(tx, at); err != nil {
-		return at, nil, err
-	}
-
-	return at, value, c.checkGates(tx, at)
+	return nil
 }
 
 // maxNamed is how many hosts an error lists.
 const maxNamed = 50
 
-// namingHosts adds the hosts that block a write to its error, as ENVIRONMENT/HOST. Hosts that the caller may not read
+// withHostNames adds the hosts that block a write to its error, as ENVIRONMENT/HOST. Hosts that the caller may not read
 // are only counted.
-func (c *call) namingHosts(r state.Reader, at scope, err error) error {
+func withHostNames(r state.Reader, at scope, err error) error {
 	var used *orchestrate.InUseError
 	if !errors.As(err, &used) || at.org == nil {
 		return err

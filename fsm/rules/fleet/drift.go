@@ -11,6 +11,7 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
+	"github.com/muster-hq/muster/internal/selector"
 )
 
 // Limits of what a group of compliance errors lists.
@@ -109,12 +110,12 @@ func (s *Selection) Drift(by, resource string, req PageRequest) (model.DriftList
 func (s *Selection) narrowed(matches predicate) *Selection {
 	out := &Selection{
 		query:      s.query,
-		Hosts:      slices.DeleteFunc(slices.Clone(s.Hosts), not(matches)),
+		Hosts:      slices.DeleteFunc(slices.Clone(s.Hosts), selector.Negate(matches)),
 		nearMisses: map[string][]*Host{},
 	}
 
 	for key, hosts := range s.nearMisses {
-		out.nearMisses[key] = slices.DeleteFunc(slices.Clone(hosts), not(matches))
+		out.nearMisses[key] = slices.DeleteFunc(slices.Clone(hosts), selector.Negate(matches))
 	}
 
 	return out

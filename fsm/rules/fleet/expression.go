@@ -52,22 +52,22 @@ func (e expression) condition(node ast.Node) (predicate, error) {
 	case *ast.UnaryNode:
 		if n.Operator == "not" || n.Operator == "!" {
 			part, err := e.negated(func() (predicate, error) { return e.condition(n.Node) })
-			return not(part), err
+			return selector.Negate(part), err
 		}
 	case *ast.BinaryNode:
 		switch n.Operator {
 		case "and", "&&":
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
-			return allOf(parts...), err
+			return selector.AllOf(parts...), err
 		case "or", "||":
 			defer e.amongAlternatives()()
 			parts, err := compileEach(e.query, []ast.Node{n.Left, n.Right}, e.condition)
-			return anyOf(parts...), err
+			return selector.AnyOf(parts...), err
 		case "==", "in":
 			return e.comparison(n.Left, selector.Equal, n.Right)
 		case "!=":
 			equal, err := e.negated(func() (predicate, error) { return e.comparison(n.Left, selector.Equal, n.Right) })
-			return not(equal), err
+			return selector.Negate(equal), err
 		case "<", "<=", ">", ">=":
 			return e.comparison(n.Left, selector.Operator(n.Operator), n.Right)
 		case "matches", "contains", "startsWith", "endsWith":
@@ -89,7 +89,7 @@ func (e expression) comparison(left ast.Node, operator selector.Operator, right 
 	if key := keyOf(left); key != "" {
 		if _, isNil := right.(*ast.NilNode); isNil {
 			present, err := e.compareKey(key, operator, selector.Value{Text: "*", Pattern: true})
-			return not(present), err
+			return selector.Negate(present), err
 		}
 
 		if values := e.literals(right); values != nil {

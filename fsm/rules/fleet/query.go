@@ -24,7 +24,7 @@ const (
 )
 
 // predicate reports whether a host matches.
-type predicate func(h *Host) bool
+type predicate = selector.Predicate[*Host]
 
 // query compiles selectors for one caller, and counts their work.
 type query struct {
@@ -89,27 +89,40 @@ func (q *query) countTerm() error {
 	return nil
 }
 
+// compile returns the predicate for a part of a selector.
 func (q *query) compile(node selector.Node) (predicate, error) {
-	switch node := node.(type) {
-	case selector.And:
-		parts, err := compileEach(q, node, q.compile)
-		return allOf(parts...), err
-	case selector.Or:
-		defer q.amongAlternatives()()
-		parts, err := compileEach(q, node, q.compile)
-		return anyOf(parts...), err
-	case selector.Not:
-		part, err := q.negated(func() (predicate, error) { return q.compile(node.Node) })
-		if _, several := node.Node.(selector.And); several && err == nil && !q.excluding {
-			q.checkSpares(part, "the terms of -(…) together")
-		}
+	return selector.Compiler[*Host]{Leaf: q.compileLeaf, Operand: q.compileOperand}.Compile(node)
+}
 
-		return not(part), err
-	case selector.Expression:
-		return q.expression(string(node))
+// compileLeaf compiles a term, or an expression in braces.
+func (q *query) compileLeaf(node selector.Node) (predicate, error) {
+	if expression, ok := node.(selector.Expression); ok {
+		return q.expression(string(expression))
 	}
 
 	return q.checkedTerm(node.(selector.Term))
+}
+
+// compileOperand compiles one operand of parent. It counts the operand toward the limit of terms, and tracks whether it
+// is negated or one of several alternatives, because the warnings about a term depend on that.
+func (q *query) compileOperand(parent selector.Node, compile func() (predicate, error)) (predicate, error) {
+	switch parent := parent.(type) {
+	case selector.Not:
+		part, err := q.negated(compile)
+		if _, several := parent.Node.(selector.And); several && err == nil && !q.excluding {
+			q.checkSpares(part, "the terms of -(…) together")
+		}
+
+		return part, err
+	case selector.Or:
+		defer q.amongAlternatives()()
+	}
+
+	if err := q.countTerm(); err != nil {
+		return nil, err
+	}
+
+	return compile()
 }
 
 // compileEach compiles items, each of which counts as a term.
@@ -127,16 +140,6 @@ func compileEach[T, R any](q *query, items []T, compile func(T) (R, error)) (par
 
 	return parts, nil
 }
-
-func allOf(parts ...predicate) predicate {
-	return func(h *Host) bool { return !slices.ContainsFunc(parts, func(p predicate) bool { return !p(h) }) }
-}
-
-func anyOf(parts ...predicate) predicate {
-	return func(h *Host) bool { return slices.ContainsFunc(parts, func(p predicate) bool { return p(h) }) }
-}
-
-func not(part predicate) predicate { return func(h *Host) bool { return !part(h) } }
 
 func (q *query) term(t selector.Term) (predicate, error) {
 	var each func(selector.Value) (predicate, error)
@@ -159,7 +162,7 @@ func (q *query) term(t selector.Term) (predicate, error) {
 	}
 
 	parts, err := compileEach(q, t.Values, each)
-	return anyOf(parts...), err
+	return selector.AnyOf(parts...), err
 }
 
 // has compiles terms like package:nginx. A name is looked up, which is faster than comparing it with all.
@@ -182,7 +185,7 @@ func (q *query) has(key string, name selector.Value) (predicate, error) {
 // word compiles a pattern of names, or a bare word.
 func (q *query) word(v selector.Value) (predicate, error) {
 	if v.Pattern && v.Text == "*" && q.keys != nil { // no name can escape it
-		return allOf(), nil
+		return selector.AllOf[*Host](), nil
 	}
 
 	if v.Pattern {

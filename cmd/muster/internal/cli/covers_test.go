@@ -10,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 )
 
@@ -398,7 +399,6 @@ func inventoryLines(lines map[string]string) {
 
 // recorder answers every request, and records its route.
 type recorder struct {
-	match *spec.Matcher
 	mu    sync.Mutex
 	asked map[string]bool
 }
@@ -406,7 +406,7 @@ type recorder struct {
 func (r *recorder) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	_, _ = io.Copy(io.Discard, req.Body)
 	segments := strings.FieldsFunc(strings.TrimPrefix(req.URL.Path, "/api"), func(c rune) bool { return c == '/' })
-	route, _, _, ok := r.match.Match(req.Method, segments)
+	route, _, ok := api.FindRoute(req.Method, segments)
 	if !ok {
 		w.WriteHeader(http.StatusNotFound)
 		return
@@ -425,7 +425,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 	}
 
 	t.Parallel()
-	r := &recorder{match: spec.NewMatcher(spec.Routes())}
+	r := &recorder{}
 	server := httptest.NewServer(r)
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
@@ -480,7 +480,7 @@ func TestEveryOperationHasACommand(t *testing.T) {
 // Every write prints what it did and where, unless its output is for programs.
 func TestEveryWriteSaysWhatItDid(t *testing.T) {
 	t.Parallel()
-	server := httptest.NewServer(&recorder{match: spec.NewMatcher(spec.Routes()), asked: map[string]bool{}})
+	server := httptest.NewServer(&recorder{asked: map[string]bool{}})
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}
 	sh.env = map[string]string{

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/muster-hq/muster/api"
 	"github.com/muster-hq/muster/api/spec"
 )
 
@@ -43,9 +44,8 @@ func flagsThatNeedData() map[string]string {
 
 // flagProbe runs command lines with a server that accepts everything, and returns all that can be observed of them.
 type flagProbe struct {
-	t     *testing.T
-	root  *cobra.Command
-	match *spec.Matcher
+	t    *testing.T
+	root *cobra.Command
 
 	mu       sync.Mutex
 	requests []string
@@ -57,7 +57,7 @@ type flagProbe struct {
 // unusual one.
 func (p *flagProbe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
-	route, _, _, _ := p.match.Match(r.Method,
+	route, _, _ := api.FindRoute(r.Method,
 		strings.FieldsFunc(strings.TrimPrefix(r.URL.Path, "/api"), func(c rune) bool { return c == '/' }))
 	query := r.URL.Query()
 	params := route.Params()
@@ -194,7 +194,7 @@ func TestEveryFlagHasAnEffect(t *testing.T) {
 	}
 
 	t.Parallel()
-	p := &flagProbe{t: t, match: spec.NewMatcher(spec.Routes())}
+	p := &flagProbe{t: t}
 	server := httptest.NewServer(p)
 	t.Cleanup(server.Close)
 	sh := &shell{t: t, dir: t.TempDir()}

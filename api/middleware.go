@@ -1,0 +1,324 @@
+package api
+
+import (
+	"crypto/rand"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"runtime/debug"
+	"strings"
+	"time"
+
+	"github.com/gin-gonic/gin"
+	"github.com/klauspost/compress/gzhttp"
+
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// This file has the stages of a request, in the order in which newRouter chains them. They share their results through
+// the request's call. Nothing keeps the gin.Context, which Gin reuses for later requests.
+
+// callFrom returns the call of the request that Gin is serving.
+func callFrom(g *gin.Context) *call { return callOf(g.Request.Context()) }
+
+// abort skips the remaining stages. responseMiddleware then sends err to the client.
+func abort(g *gin.Context, err error) {
+	_ = g.Error(withTimeoutCode(callFrom(g), err)) // it returns its argument
+	g.Abort()
+}
+
+// lastError returns the error with which the request failed, or nil.
+func lastError(g *gin.Context) error {
+	if last := g.Errors.Last(); last != nil {
+		return last.Err
+	}
+
+	return nil
+}
+
+// callMiddleware connects the call to the response. Once the request is over, it releases the call's turns and timer.
+func callMiddleware(g *gin.Context) {
+	c := callFrom(g)
+	c.writer = g.Writer
+	c.header = g.Writer.Header()
+	defer c.end()
+	defer c.endTurns()
+
+	g.Next()
+}
+
+// requestIDMiddleware assigns the id that identifies the request in its response, the server's log and the audit log.
+func requestIDMiddleware(g *gin.Context) {
+	c := callFrom(g)
+	c.id = requestID(c.req.Header)
+	c.header.Set(spec.HeaderRequestID, c.id)
+}
+
+// requestID returns the id that the client sent if it is valid, and otherwise a new one.
+func requestID(h http.Header) string {
+	const chars = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz._~:/+=-"
+	if id := h.Get(spec.HeaderRequestID); id != "" && len(id) <= 128 && strings.Trim(id, chars) == "" {
+		return id
+	}
+
+	return rand.Text()
+}
+
+// securityHeadersMiddleware sets the headers that keep secrets in a response from leaking.
+func securityHeadersMiddleware(g *gin.Context) {
+	header := g.Writer.Header()
+	header.Set("Cache-Control", "no-store")
+	header.Set("X-Content-Type-Options", "nosniff")
+
+	// A browser would send the session cookie for a frame in another page, and show the secrets there.
+	header.Set("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'")
+
+	// sendResponse allows compression once it knows that the response has no secrets.
+	header.Set(gzhttp.HeaderNoCompression, "1")
+}
+
+// corsMiddleware sets the CORS headers for allowed origins, and responds to their preflight requests.
+func (s *Server) corsMiddleware(g *gin.Context) {
+	if isPreflight := s.origins.allow(g.Writer.Header(), g.Request); isPreflight {
+		g.AbortWithStatus(http.StatusNoContent)
+	}
+}
+
+// loggingMiddleware reports each request to the Observer and logs it, after the response was sent.
+func loggingMiddleware(g *gin.Context) {
+	g.Next()
+
+	c := callFrom(g)
+	observeRequest(c, g.Writer.Status(), lastError(g))
+	logRequest(c, g.Writer.Status())
+}
+
+// logRequest writes the request's log line. It bypasses slog.Logger, because the Logger looks up its caller's source
+// line, which costs more than writing the line.
+func logRequest(c *call, status int) {
+	ctx := c.req.Context()
+	handler := c.srv.cfg.Log.Handler()
+	if !handler.Enabled(ctx, slog.LevelInfo) {
+		return
+	}
+
+	now := time.Now()
+	line := slog.NewRecord(now, slog.LevelInfo, "request", 0)
+	line.AddAttrs(slog.String("id", c.id), slog.String("method", c.req.Method),
+		slog.String("path", loggedPath(c.srv.cfg.Root, c.req.URL.Path)),
+		slog.String("route", c.route.Name), slog.Int("status", status), slog.String("caller", c.caller.name),
+		slog.String("address", c.address.String()), slog.Duration("took", now.Sub(c.began)))
+	if name := organizationName(c); name != "" {
+		line.AddAttrs(slog.String("organization", name))
+	}
+
+	if id := traceID(c.req.Header.Get("Traceparent")); id != "" {
+		line.AddAttrs(slog.String("trace", id))
+	}
+
+	_ = handler.Handle(ctx, line) // slog.Logger ignores the error, too
+}
+
+// responseMiddleware sends the endpoint's response, or the error with which a later stage aborted. All error responses
+// are written here.
+func responseMiddleware(g *gin.Context) {
+	g.Next()
+
+	// The client may read slowly, so let other requests compute in the meantime.
+	c := callFrom(g)
+	c.endComputation()
+	if lastError(g) == nil && !c.response.sent {
+		if err := sendResponse(c, c.response); err != nil {
+			_ = g.Error(err) // it returns its argument
+		}
+	}
+
+	err := lastError(g)
+	if err == nil || g.Writer.Written() {
+		return
+	}
+
+	if model.CodeOf(err) == model.Internal && c.req.Context().Err() == nil {
+		c.srv.cfg.Log.Error("a request failed", "id", c.id, "route", c.route.Name, "error", err)
+	}
+
+	delayError(c)
+	writeError(g.Writer, c.req, err, c.id)
+}
+
+// sendResponse counts a response against the caller's limits and writes it.
+func sendResponse(c *call, response reply) error {
+	if isCompressible(c, response) {
+		c.header.Del(gzhttp.HeaderNoCompression)
+	}
+
+	c.chargeBytes(len(response.body))
+	if err := holdResponse(c, len(response.body)); err != nil {
+		return err
+	}
+
+	return response.send(c.writer)
+}
+
+// recoveryMiddleware turns a panic in a later stage into an error response.
+func recoveryMiddleware(g *gin.Context) {
+	defer func() {
+		if p := recover(); p != nil {
+			abort(g, panicError(callFrom(g), p))
+		}
+	}()
+
+	g.Next()
+}
+
+// panicError returns the error for a recovered panic. The store panics when it cannot read a row or is refused a turn,
+// and then has an error of its own. Any other panic is a bug and is logged with its stack, except for
+// http.ErrAbortHandler, which panicError raises again so that net/http closes the connection.
+func panicError(c *call, p any) error {
+	if p == http.ErrAbortHandler { //nolint:errorlint // net/http compares it this way, too
+		panic(p)
+	}
+
+	if err, ok := state.Unreadable(p); ok {
+		return err
+	}
+
+	c.srv.cfg.Log.Error("a handler panicked", "id", c.id, "route", c.route.Name,
+		"panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	return model.Errorf(model.Internal, "panic")
+}
+
+// routeMiddleware returns the first stage of a route. It stores the route and its parameters in the call.
+func routeMiddleware(pattern *routePattern) gin.HandlerFunc {
+	return func(g *gin.Context) {
+		c := callFrom(g)
+		if c.segs == nil { // splitPath refused the path, and Gin matched it as it was sent
+			handleNoRoute(g)
+			return
+		}
+
+		if err := bindRoute(c, pattern.Route, pattern.paramValues(c.segs)); err != nil {
+			abort(g, err)
+		}
+	}
+}
+
+// deadlineMiddleware starts the request's timeout.
+func deadlineMiddleware(g *gin.Context) {
+	if err := setDeadlines(callFrom(g)); err != nil {
+		abort(g, err)
+	}
+}
+
+// crossOriginMiddleware prevents cross-site request forgery: it refuses changes that a page of another origin sends.
+func (s *Server) crossOriginMiddleware(g *gin.Context) {
+	if err := s.cross.Check(callFrom(g).req); err != nil {
+		abort(g, model.Errorf(model.Forbidden, "requests from pages of other sites are refused"))
+	}
+}
+
+// parameterMiddleware validates the query parameters that decide whether and when a change takes effect: at, emergency,
+// dry_run and plan.
+func parameterMiddleware(g *gin.Context) {
+	c := callFrom(g)
+	if err := validateGateParameters(c); err != nil {
+		abort(g, err)
+		return
+	}
+
+	var err error
+	if c.isDryRun, err = wantsDryRun(c); err != nil {
+		abort(g, err)
+		return
+	}
+
+	if err := validatePlanParameter(c); err != nil {
+		abort(g, err)
+	}
+}
+
+// authenticationMiddleware identifies the caller, unless the route is public. The later stages use the view of the
+// state in which the credentials were found.
+func (s *Server) authenticationMiddleware(g *gin.Context) {
+	c := callFrom(g)
+	if c.route.Public {
+		return
+	}
+
+	view, err := s.authenticate(c)
+	if err != nil {
+		abort(g, err)
+		return
+	}
+
+	c.setStateHeaders(view.Epoch(), view.Index())
+	c.view = view.WithAdmission(c.admit)
+}
+
+// admissionMiddleware limits how many requests one caller may have in progress. Expensive steps within a request wait
+// for turns of their own: see admission.go.
+func admissionMiddleware(g *gin.Context) {
+	if err := admitRequest(callFrom(g)); err != nil {
+		abort(g, err)
+	}
+}
+
+// scopeMiddleware finds the organization, environment and host in the path, and checks that the caller has the
+// permission that the endpoint needs there. The body is not read before this check has passed.
+//
+// Permissions can change at any time, so a transaction or a request that waits checks them again in each state that it
+// uses.
+func scopeMiddleware(g *gin.Context) {
+	c := callFrom(g)
+
+	var err error
+	switch {
+	case !c.route.Built():
+		err = notImplemented(c.route)
+	case c.endpoint.site && !c.caller.admin():
+		err = model.Errorf(model.Forbidden, "only an administrator of the site may do this")
+	case c.isDryRun:
+		c.view, err = authorizeDryRun(c)
+	case c.endpoint.read != nil:
+		c.view, err = authorizeRead(c, c.view)
+	case c.endpoint.isWrite():
+		err = authorizeWrite(c, c.view)
+	default:
+		c.view, err = authorizeRun(c, c.view)
+	}
+
+	if err != nil {
+		abort(g, err)
+	}
+}
+
+// handleEndpoint runs the endpoint of an authorized request, and leaves its response for responseMiddleware.
+func handleEndpoint(g *gin.Context) {
+	c := callFrom(g)
+
+	// A view keeps deleted rows in memory, so the call must not hold on to it while a stream runs for hours.
+	view := c.view
+	c.view = nil
+
+	var response reply
+	var err error
+	switch {
+	case c.isDryRun:
+		response, err = runDryRun(c, view)
+	case c.endpoint.read != nil:
+		response, err = readAndAudit(c, view)
+	case c.endpoint.isWrite():
+		response, err = runWrite(c)
+	default:
+		response, err = runOther(c, view)
+	}
+
+	if err != nil {
+		abort(g, err)
+		return
+	}
+
+	c.response = response
+}

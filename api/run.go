@@ -1,0 +1,83 @@
+package api
+
+import (
+	"github.com/muster-hq/muster/api/spec"
+	"github.com/muster-hq/muster/fsm/model"
+	"github.com/muster-hq/muster/fsm/rules/lookup"
+	"github.com/muster-hq/muster/fsm/state"
+)
+
+// authorizeRun checks the caller's permissions for an endpoint with a run handler, and refuses the options that only
+// reads and transactions support. It stores the scope in c.at and returns the view for the handler.
+func authorizeRun(c *call, view *state.View) (*state.View, error) {
+	if c.req.Header.Get(spec.HeaderIdempotencyKey) != "" {
+		return nil, model.Errorf(model.Invalid, "%s: this request takes no idempotency key: leave the header out",
+			spec.HeaderIdempotencyKey)
+	}
+
+	if !c.endpoint.ownWait && (c.query.Has("index") || c.query.Has("wait")) {
+		return nil, model.Errorf(model.Invalid, "index, wait: this request cannot wait for changes: leave them out")
+	}
+
+	if c.endpoint.owner != nil {
+		return authorizeAddress(c)
+	}
+
+	var err error
+	c.at, err = c.scope(view)
+	return view, err
+}
+
+// authorizeAddress authorizes a request whose URL is itself the secret, such as a one-time link. The request counts
+// toward the quota of the organization that owns the URL. authorizeAddress returns the view in which it found the URL.
+func authorizeAddress(c *call) (*state.View, error) {
+	view, err := c.srv.cfg.Store.View(c.req.Context())
+	if err != nil {
+		return nil, err
+	}
+
+	orgID, err := c.endpoint.owner(c, view)
+	if err != nil {
+		return nil, err
+	}
+
+	if err := c.charge(view, orgID); err != nil {
+		return nil, err
+	}
+
+	if !c.endpoint.whileSuspended && lookup.Suspended(view, orgID) {
+		return nil, errSuspended()
+	}
+
+	return view, c.take(c.srv.shares.requests, "addresses of "+orgID,
+		"requests of this organization's installers and one-time addresses")
+}
+
+// runOther reads the body and calls the endpoint's run handler, which is neither a plain read nor a transaction: it
+// streams, asks a machine, or changes the cluster. authorizeRun must have succeeded.
+func runOther(c *call, view *state.View) (reply, error) {
+	if err := readBody(c); err != nil {
+		return reply{}, err
+	}
+
+	value, err := c.endpoint.run(c, view, c.at)
+	if err != nil {
+		return reply{}, err
+	}
+
+	if !c.isRead() && c.endpoint.changes(c.req.Method) {
+		c.committed = true
+	}
+
+	if c.endpoint.audit == auditedAfter {
+		auditAfter(c)
+	}
+
+	if c.isRead() {
+		if value, err = paginate(c, c.srv.cfg.Store.Local().Epoch(), value); err != nil {
+			return reply{}, err
+		}
+	}
+
+	return c.encode(value)
+}

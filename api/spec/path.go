@@ -1,0 +1,59 @@
+package spec
+
+import (
+	"net/url"
+	"strings"
+)
+
+// SplitPath splits an escaped path at slashes, then decodes each segment. It ignores empty segments, so final and
+// double slashes do not matter (contract section 1.1).
+func SplitPath(escaped string) ([]string, error) {
+	var segs []string
+	for s := range strings.SplitSeq(escaped, "/") {
+		if s == "" {
+			continue
+		}
+
+		seg, err := url.PathUnescape(s)
+		if err != nil {
+			return nil, err
+		}
+
+		segs = append(segs, seg)
+	}
+
+	return segs, nil
+}
+
+// Path replaces the parameters in a pattern by their escaped values; {name...} keeps its slashes. Parameters without a
+// value remain.
+func Path(pattern string, params map[string]string) string {
+	segs := strings.Split(pattern, "/")
+	for i, s := range segs {
+		name, ok := strings.CutPrefix(s, "{")
+		if !ok {
+			continue
+		}
+
+		name = strings.TrimSuffix(name, "}")
+		name, long := strings.CutSuffix(name, "...")
+		v, ok := params[name]
+		switch {
+		case !ok:
+		case long:
+			parts := strings.Split(v, "/")
+			for j, p := range parts {
+				parts[j] = escape(p)
+			}
+
+			segs[i] = strings.Join(parts, "/")
+		default:
+			segs[i] = escape(v)
+		}
+	}
+
+	return strings.Join(segs, "/")
+}
+
+// escape encodes one segment. "." and ".." need no escape, since the server does not interpret them.
+func escape(s string) string { return url.PathEscape(s) }
