@@ -1,6 +1,8 @@
 package api
 
 import (
+	"maps"
+
 	"github.com/muster-hq/muster/api/auth"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
@@ -186,4 +188,40 @@ func copying(need auth.Action, f writeFunc) endpoint {
 // acting returns an endpoint that takes no body.
 func acting(need auth.Action, secrets secrecy, f writeFunc) endpoint {
 	return endpoint{need: need, secrets: secrets, write: f}
+}
+
+// endpoints returns the endpoints by route name.
+func endpoints() map[string]endpoint {
+	all := map[string]endpoint{}
+	for _, some := range []map[string]endpoint{
+		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(),
+		keyEndpoints(), settingEndpoints(), environmentEndpoints(),
+		fleetEndpoints(),
+		discoveryEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
+		sshEndpoints(),
+		tenantEndpoints(),
+		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
+		documentEndpoints(), runEndpoints(), designEndpoints(),
+		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
+		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
+		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
+		quotaEndpoints(), documentationEndpoints(),
+		bootEndpoints(), consoleEndpoints(), answerEndpoints(),
+		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
+		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
+		orchestrationEndpoints(), orchestrationHandlerEndpoints(),
+		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
+	} {
+		maps.Copy(all, some)
+	}
+
+	warnOfUnappliedTypes(all)
+
+	// A rename is an update with another name; their paths differ only in the final slash.
+	for _, t := range model.Types() {
+		all[t.Route+".rename"] = all[t.Route+".update"]
+	}
+
+	allowInSites(all)
+	return all
 }

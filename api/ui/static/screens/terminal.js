@@ -1,4 +1,4 @@
-// A shell on the machine of a host. api/terminal.go describes the messages.
+// A shell on the machine of a host. api/terminal_handler.go describes the messages.
 import { html, useEffect, useRef, useState } from "../vendor/preact.js";
 import { hostPath, send, withQuery } from "../api.js";
 import { hostURL, param, setParams } from "../router.js";

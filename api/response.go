@@ -210,3 +210,16 @@ func shorten(text string) string {
 	tail := strings.ToValidUTF8(text[len(text)-maxError/4:], "")
 	return fmt.Sprintf("%s ... (%d bytes are left out) ... %s", head, len(text)-len(head)-len(tail), tail)
 }
+
+// done is a spec.Done that needs no field names.
+type done spec.Done
+
+// notNil returns an empty list for nil, since JSON lists must not be null.
+func notNil(texts []string) []string {
+	if texts == nil {
+		return []string{}
+	}
+
+	return texts
+}
+

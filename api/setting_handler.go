@@ -167,3 +167,25 @@ func visibleKeys(r state.Reader, at scope) []string {
 	slices.Sort(keys)
 	return slices.Compact(keys)
 }
+
+// show returns which settings the caller asked for and may see. Secret settings need a right.
+func (c *call) show(role auth.Role) lookup.Show {
+	s := lookup.Show{
+		SecretOnly: c.flag("secret_only", false),
+		NoSecret:   c.flag("no_secret", false),
+		Obfuscate:  c.maskSecrets || c.flag("obfuscate", false),
+		Key:        "",
+		Clear:      &c.showsSecret,
+	}
+
+	if !role.May(auth.ReadSecret) {
+		s.NoSecret = true
+	}
+
+	return s
+}
+
+// trigger returns what a change of a setting should cause, as the request asks.
+func (c *call) trigger() orchestrate.Trigger {
+	return orchestrate.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
+}

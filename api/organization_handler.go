@@ -1,10 +1,7 @@
 package api
 
 import (
-	"maps"
-
 	"github.com/muster-hq/muster/api/auth"
-	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/agents"
 	"github.com/muster-hq/muster/fsm/rules/document"
@@ -12,76 +9,6 @@ import (
 	"github.com/muster-hq/muster/fsm/rules/orchestrate"
 	"github.com/muster-hq/muster/fsm/state"
 )
-
-// endpoints returns the endpoints by route name.
-func endpoints() map[string]endpoint {
-	all := map[string]endpoint{}
-	for _, some := range []map[string]endpoint{
-		accountEndpoints(), oidcEndpoints(), invitationEndpoints(), organizationEndpoints(), groupEndpoints(),
-		keyEndpoints(), settingEndpoints(), environmentEndpoints(),
-		fleetEndpoints(),
-		discoveryEndpoints(), orchestrationRunEndpoints(), pipelineEndpoints(),
-		sshEndpoints(),
-		tenantEndpoints(),
-		rolloutEndpoints(), storedRequestEndpoints(), actionEndpoints(), siteEndpoints(), libraryEndpoints(),
-		documentEndpoints(), runEndpoints(), designEndpoints(),
-		hostEndpoints(), contextEndpoints(), instanceEndpoints(), changeEndpoints(), complianceEndpoints(),
-		applicationEndpoints(), fileEndpoints(), treeEndpoints(), parameterEndpoints(), userEndpoints(), enrollEndpoints(),
-		clusterEndpoints(), eventEndpoints(), snapshotEndpoints(), previewEndpoints(), auditEndpoints(),
-		quotaEndpoints(), documentationEndpoints(),
-		bootEndpoints(), consoleEndpoints(), answerEndpoints(),
-		platformEndpoints(), imageEndpoints(), platformObjectEndpoints(), distributionEndpoints(), flavorEndpoints(),
-		attachmentEndpoints(), linkEndpoints(), hostgroupEndpoints(), roleEndpoints(),
-		orchestrationEndpoints(), orchestrationHandlerEndpoints(),
-		definitionEndpoints(), webhookEndpoints(), transferEndpoints(), jobEndpoints(), agentEndpoints(), driftEndpoints(),
-	} {
-		maps.Copy(all, some)
-	}
-
-	warnOfUnappliedTypes(all)
-
-	// A rename is an update with another name; their paths differ only in the final slash.
-	for _, t := range model.Types() {
-		all[t.Route+".rename"] = all[t.Route+".update"]
-	}
-
-	allowInSites(all)
-	return all
-}
-
-// show returns which settings the caller asked for and may see. Secret settings need a right.
-func (c *call) show(role auth.Role) lookup.Show {
-	s := lookup.Show{
-		SecretOnly: c.flag("secret_only", false),
-		NoSecret:   c.flag("no_secret", false),
-		Obfuscate:  c.maskSecrets || c.flag("obfuscate", false),
-		Key:        "",
-		Clear:      &c.showsSecret,
-	}
-
-	if !role.May(auth.ReadSecret) {
-		s.NoSecret = true
-	}
-
-	return s
-}
-
-// trigger returns what a change of a setting should cause, as the request asks.
-func (c *call) trigger() orchestrate.Trigger {
-	return orchestrate.Trigger{Handlers: c.flag("trigger_application_handler", true), Force: c.flag("force", false)}
-}
-
-// done is a spec.Done that needs no field names.
-type done spec.Done
-
-// notNil returns an empty list for nil, since JSON lists must not be null.
-func notNil(texts []string) []string {
-	if texts == nil {
-		return []string{}
-	}
-
-	return texts
-}
 
 func organizationEndpoints() map[string]endpoint {
 	return map[string]endpoint{
