@@ -131,7 +131,7 @@ func TestPendingMachinesAreSelectedAcceptedAndRejected(t *testing.T) {
 	accept := devDiscovery + "/_accept"
 	reject := devDiscovery + "/_reject"
 	s.play([]exchange{
-		{"GET", inAcme + "/discovered/?q=app:web", "", 400, "no host yet"},
+		{"GET", inAcme + "/discovered/?q=app:web", "", 400, "not a host yet"},
 		{"POST", accept, `{"codes": ["a1"]}`, 400, "not the code"},
 		{"POST", accept, codes("", 0, 9), 404, codeOf(9)},
 		{"POST", accept, codes("", 0, 3), 409, "accept it alone"},

@@ -80,7 +80,7 @@ func TestBadInput(t *testing.T) {
 		{"line end in a name", "POST", "/organizations/", `{"name": "a\nb"}`, 400, "control character"},
 		{"bulk without list", "PUT", h + "/settings/", `{}`, 400, "newOrUpdatedSettings is missing"},
 		{"clone without name", "PUT", "/organizations/acme/environments/Dev/_clone", ``, 400, "name of the clone"},
-		{"unknown path", "GET", "/organizations/", ``, 404, "nothing at"},
+		{"unknown path", "GET", "/nothing/", ``, 404, "nothing at"},
 		{"query", "GET", "/organizations/?a=%zz", ``, 400, "query"},
 		{"short password", "POST", "/users/", `{"username": "u", "password": "short"}`, 400, "at least 8"},
 		{"colon", "POST", "/users/", `{"username": "a:b", "password": "long enough"}`, 400, "colon"},

@@ -78,7 +78,7 @@ func TestMatch(t *testing.T) {
 		t.Errorf("POST on an organization: allowed %v", allowed)
 	}
 
-	if allowed := allowedMethods([]string{"organizations"}); len(allowed) > 0 {
+	if allowed := allowedMethods([]string{"nothing"}); len(allowed) > 0 {
 		t.Errorf("an unknown path is allowed %v", allowed)
 	}
 }
