@@ -182,9 +182,10 @@ func (n *Node) sendAuthority(fingerprint string) ([]byte, error) {
 	return nil, nil
 }
 
-// supersededAdvice is for a node that has missed a rotation. The members wait for each other, so it is no member.
-const supersededAdvice = "the cluster has replaced its CA without this node, which was removed, or whose disk is an old copy: " +
-	"stop it, delete its data directory, and let it join again"
+// supersededAdvice is the message for a node that has missed a CA rotation. A rotation waits for every member, so such
+// a node can't be a current member.
+const supersededAdvice = "the cluster has replaced its CA without this node, which was removed, " +
+	"or whose disk is an old copy: stop it, delete its data directory, and let it join again"
 
 // checkSuperseded records whether err shows that this node has missed a rotation. The node does not stop, since
 // anything at a member's address could claim that.
@@ -333,7 +334,9 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 	keys := state.ClusterKeysOf(tx)
 	switch row.Phase {
 	case phaseTrust:
-		row.Phase, row.Active, row.Other, row.Since = phaseIssue, row.Other, row.Active, tx.Now()
+		row.Phase = phaseIssue
+		row.Active, row.Other = row.Other, row.Active
+		row.Since = tx.Now()
 		err = revokeJoinTokens(tx) // they pin the old authority
 	case phaseIssue:
 		row.Phase = phaseRetire

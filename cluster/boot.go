@@ -115,7 +115,7 @@ func decodeRecord(text []byte) (record, error) {
 	}
 
 	if r.Mode != modeAlone && r.Mode != modeJoin {
-		return record{}, fmt.Errorf("the node began in the unknown way %q", r.Mode)
+		return record{}, fmt.Errorf("unknown bootstrap mode %q", r.Mode)
 	}
 
 	return r, validName(r.Node)
@@ -166,7 +166,8 @@ func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) 
 	if errors.Is(err, fs.ErrNotExist) {
 		if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err == nil {
 			return nil, fmt.Errorf(
-				"the data directory %s has a raft log but no node.json: put that file back, or give the node an empty directory",
+				"the data directory %s has a raft log but no node.json: "+
+					"restore that file, or start the node with an empty directory",
 				cfg.DataDir)
 		}
 

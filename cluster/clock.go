@@ -129,7 +129,7 @@ func (s *Status) checkClocks(infos map[string]info) {
 	median := clocks[(len(clocks)-1)/2]
 	for _, name := range slices.Sorted(maps.Keys(infos)) {
 		if d := infos[name].Clock.Sub(median); d.Abs() > clockTolerance {
-			s.addProblem(fmt.Sprintf("the clock of %s is %s those of the other nodes: correct it, and run NTP on all nodes",
+			s.addProblem(fmt.Sprintf("the clock of %s is %s the other nodes' clocks: correct it, and run NTP on all nodes",
 				name, describeOffset(d)))
 		}
 	}

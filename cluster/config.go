@@ -118,14 +118,14 @@ func validName(name string) error {
 
 // CheckAddress returns an error that begins with the address if no node can be reached there.
 func CheckAddress(addr string) error {
-	const form = "give HOST:PORT, like n1.example.org:8001, 10.0.0.1:8001 or [fd00::1]:8001"
+	const form = "specify HOST:PORT, like n1.example.org:8001, 10.0.0.1:8001 or [fd00::1]:8001"
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return fmt.Errorf("%q is no address with a port: %s", addr, form)
+		return fmt.Errorf("%q is not an address with a port: %s", addr, form)
 	}
 
 	if ip, err := netip.ParseAddr(host); host == "" || (err == nil && ip.IsUnspecified()) {
-		return fmt.Errorf("%q names no machine: %s", addr, form)
+		return fmt.Errorf("%q has no usable host: %s", addr, form)
 	}
 
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
@@ -146,7 +146,7 @@ func (c Config) withDefaults() (Config, error) {
 
 	if c.Bootstrap.Expect > 1 && c.Bootstrap.Token != "" {
 		return c, errors.New(
-			"a node either creates a cluster with others or joins one: give an expected number or a join token, not both")
+			"a node either creates a cluster with others or joins one: specify an expected number or a join token, not both")
 	}
 
 	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))

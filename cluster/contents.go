@@ -7,21 +7,22 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// A collection of contents reads all rows. The pause after it is collectRest times its duration, so it takes a small
-// share of a core.
+// The schedule of garbage collection.
 const (
-	collectRest      = 100
-	collectLatest    = 24          // times Timing.Collect
-	collectFirst     = time.Minute // after the start of a leadership
-	collectRemembers = time.Second // from this duration on, the next leader keeps the pause
+	gcBackoffFactor = 100         // the delay after a collection, as a multiple of its duration
+	gcMaxIntervals  = 24          // the longest delay, as a multiple of Timing.Collect
+	gcFirstDelay    = time.Minute // the delay at the start of a leadership
+	gcExpensive     = time.Second // the duration from which the schedule is stored for the next leader
 )
 
-// collectContents is a duty that deletes contents which no row refers to.
+// collectContents is the duty that garbage-collects contents, the blobs that rows refer to by digest. It periodically
+// deletes those that no row refers to and that are older than Timing.ContentAge.
 func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 	local := n.Local()
 	interval := n.cfg.Timing.Collect
-	rest := max(state.NextCollection(local).Sub(local.Now()), min(collectFirst, interval))
-	for pause(ctx, min(rest, collectLatest*interval)) {
+	maxDelay := gcMaxIntervals * interval
+	delay := max(state.NextCollection(local).Sub(local.Now()), min(gcFirstDelay, interval))
+	for pause(ctx, min(delay, maxDelay)) {
 		view, err := lead.View(ctx)
 		if err != nil {
 			return err
@@ -35,14 +36,18 @@ func (n *Node) collectContents(ctx context.Context, lead *Lead) error {
 
 		elapsed := time.Since(start)
 		n.log.Info("swept contents", "took", elapsed.Round(time.Millisecond).String(), "deleted", result.Deleted)
-		rest = min(max(collectRest*elapsed, interval), collectLatest*interval)
-		if elapsed < collectRemembers {
+
+		// A collection scans every row, so back off in proportion to its cost.
+		delay = min(max(gcBackoffFactor*elapsed, interval), maxDelay)
+		if elapsed < gcExpensive {
 			continue
 		}
 
-		if err := lead.Update(ctx, func(tx *state.Tx) error {
-			return state.PutNextCollection(tx, tx.Now().Add(rest))
-		}); err != nil {
+		// Store the schedule, or every new leader would repeat an expensive scan right away.
+		err = lead.Update(ctx, func(tx *state.Tx) error {
+			return state.PutNextCollection(tx, tx.Now().Add(delay))
+		})
+		if err != nil {
 			return err
 		}
 	}

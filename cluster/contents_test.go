@@ -56,7 +56,7 @@ func TestContentsWithoutRowAreDeleted(t *testing.T) {
 
 	for _, n := range c.Nodes() {
 		if !there(n, named) {
-			t.Errorf("%s has lost a content that a row names", n.Name())
+			t.Errorf("%s has lost content that a row refers to", n.Name())
 		}
 	}
 }

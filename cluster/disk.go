@@ -89,7 +89,7 @@ func (n *Node) noRoom() error {
 	}
 
 	return model.Errorf(model.Forbidden, "a node's disk is nearly full, so nothing can be added now, but deleting works: "+
-		"ask an administrator of the site to make room; `muster cluster status` names the node")
+		"ask a cluster administrator to make room; `muster cluster status` names the node")
 }
 
 var errNoBetterDisk = errors.New("no other voter with a working disk answers")

@@ -19,6 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/muster-hq/muster/cluster/pki"
 	"github.com/muster-hq/muster/cluster/transport"
 	"github.com/muster-hq/muster/fsm/model"
@@ -119,19 +121,21 @@ func readJoin(r io.Reader, v any) error {
 // joinTimeout is how long a joining node may take to send its request. Any client can connect to join.
 const joinTimeout = 5 * time.Second
 
-// serveJoin answers the requests on Join connections, a few at a time, until the listener is closed. It verifies the
-// proof of a request, and adds its own only if that was right: a client without the secret learns nothing about it.
-func serveJoin(
-	ln net.Listener,
-	cfg Config,
-	secret *joinSecret,
-	answer func(req joinRequest, remote string) *joinAnswer,
-) {
+// joinHandler returns the response to a join request from the given remote address.
+type joinHandler func(req joinRequest, remote string) *joinAnswer
+
+// maxConcurrentJoins limits the join requests that a node handles at a time. Any client can open a Join connection.
+const maxConcurrentJoins = 8
+
+// serveJoin accepts Join connections until ln is closed, and then waits for the requests in progress. Connections
+// beyond maxConcurrentJoins are closed immediately; a joining node retries.
+func serveJoin(ln net.Listener, cfg Config, secret *joinSecret, handle joinHandler) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := make(chan struct{}, 8)
+
+	slots := make(chan struct{}, maxConcurrentJoins)
 	for {
-		c, err := ln.Accept()
+		conn, err := ln.Accept()
 		if err != nil {
 			return
 		}
@@ -139,42 +143,50 @@ func serveJoin(
 		select {
 		case slots <- struct{}{}:
 		default:
-			_ = c.Close()
+			_ = conn.Close()
 			continue
 		}
 
 		wg.Go(func() {
 			defer func() {
-				_ = c.Close()
+				_ = conn.Close()
 				<-slots
 			}()
 
-			_ = c.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
-			_ = c.SetReadDeadline(time.Now().Add(joinTimeout))
-			var req joinRequest
-			if err := readJoin(c, &req); err != nil {
-				cfg.Log.Debug("a join request cannot be read", "remote", c.RemoteAddr().String(), "error", err)
-				return
-			}
-
-			var own []byte
-			if len(req.Proof) > 0 {
-				asker, answerer, err := secret.proofs(c)
-				if err != nil {
-					cfg.Log.Warn("a node wants to join with a secret, and this node has none",
-						"remote", c.RemoteAddr().String(), "error", err)
-				} else if hmac.Equal(req.Proof, asker) {
-					req.proven = true
-					own = answerer
-				}
-			}
-
-			ans := answer(req, c.RemoteAddr().String())
-			ans.Proof = own
-			if err := json.NewEncoder(c).Encode(ans); err != nil {
-				cfg.Log.Info("a joining node did not get its response", "member", req.Member.Name, "error", err)
-			}
+			serveJoinConn(conn, cfg, secret, handle)
 		})
+	}
+}
+
+// serveJoinConn reads one join request from conn, passes it to handle, and writes the response. If the request carries
+// a valid proof of the join secret, the request is marked as proven and the response carries this node's proof.
+func serveJoinConn(conn net.Conn, cfg Config, secret *joinSecret, handle joinHandler) {
+	remote := conn.RemoteAddr().String()
+	_ = conn.SetDeadline(time.Now().Add(cfg.Timing.Deadline))
+	_ = conn.SetReadDeadline(time.Now().Add(joinTimeout))
+
+	var req joinRequest
+	if err := readJoin(conn, &req); err != nil {
+		cfg.Log.Debug("a join request cannot be read", "remote", remote, "error", err)
+		return
+	}
+
+	// Reveal our proof only to a client that has proven the secret. Anyone else could use it to test guesses offline.
+	var ownProof []byte
+	if len(req.Proof) > 0 {
+		clientProof, serverProof, err := secret.proofs(conn)
+		if err != nil {
+			cfg.Log.Warn("a node wants to join with a secret, and this node has none", "remote", remote, "error", err)
+		} else if hmac.Equal(req.Proof, clientProof) {
+			req.proven = true
+			ownProof = serverProof
+		}
+	}
+
+	resp := handle(req, remote)
+	resp.Proof = ownProof
+	if err := json.NewEncoder(conn).Encode(resp); err != nil {
+		cfg.Log.Info("a joining node did not get its response", "member", req.Member.Name, "error", err)
 	}
 }
 
@@ -184,7 +196,8 @@ func (n *Node) admitNodes(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
 		defer cancel()
 
-		ans := (*joinAnswer)(nil)
+		// A request without a proof uses a token, which acceptNode checks. A wrong proof is refused here.
+		var ans *joinAnswer
 		err := errOtherSecret
 		if req.proven || len(req.Proof) == 0 {
 			ans, err = n.acceptNode(ctx, req)
@@ -204,83 +217,118 @@ func (n *Node) admitNodes(ctx context.Context) {
 	})
 }
 
-// acceptNode checks a joining node's token or proof, writes its row and returns the cluster's keys. The leader
-// gives it a vote later. An earlier member with its name is removed first, unless that one runs.
+// acceptNode admits a joining node: it checks the node's token or proof, writes its member row, and returns the keys
+// and addresses that the node needs to start. Any member can do this. The leader adds the node to raft later.
+//
+// If an existing member has the same name, acceptNode has the leader remove it first, which fails with Conflict if that
+// member is running. The code Unavailable tells the joining node to retry.
 func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, error) {
-	m := req.Member
-	if err := validName(m.Name); err != nil {
-		return nil, model.Errorf(model.Invalid, "%v", err)
+	if err := validateJoiningMember(req.Member); err != nil {
+		return nil, err
 	}
 
-	if m.Instance == "" {
-		return nil, model.Errorf(model.Invalid, "the node did not name its data directory")
-	}
-
-	if err := CheckAddress(m.ClusterAddr); err != nil {
-		return nil, model.Errorf(model.Invalid, "the cluster address %v", err)
-	}
-
-	if !n.awaitLeader(ctx) { // the node logs the reason, and asks again
+	// Fail early, so that the joining node can log the reason before it retries.
+	if !n.awaitLeader(ctx) {
 		return nil, model.Errorf(model.Unavailable,
 			"it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
 	}
 
-	ans := &joinAnswer{}
+	var resp *joinAnswer
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
-		if err := useToken(tx, req); err != nil {
-			return err
-		}
-
-		if err := checkSchema(tx, &m); err != nil {
-			return err
-		}
-
-		if ans.GossipKey, err = currentGossipKey(tx); err != nil {
-			return err
-		}
-
-		ans.Peers = nil
-		for _, p := range state.List[Member](tx, allMembers) {
-			if p.Name != m.Name && p.ClusterAddr == m.ClusterAddr {
-				return model.Errorf(model.Conflict, "the cluster address %s is that of the member %s", m.ClusterAddr, p.Name)
-			}
-
-			ans.Peers = append(ans.Peers, peerAddr{Name: p.Name, Cluster: p.ClusterAddr, Gossip: p.GossipAddr})
-		}
-
-		if old, ok := state.Get[Member](tx, m.Name); ok && old.Instance != m.Instance {
-			return &nameTakenError{old.serverID()}
-		}
-
-		m.Joined = tx.Now()
-		return state.Put(tx, &m)
+		resp, err = addJoiningMember(tx, req)
+		return err
 	})
 
-	if taken := (*nameTakenError)(nil); errors.As(err, &taken) {
-		if _, err := n.callLeaderWithRetry(ctx, opReplace, []byte(taken.by)); model.CodeOf(err) == model.Unknown {
-			return nil, model.Errorf(model.Unavailable, "the earlier member called %s may not be removed yet", m.Name)
-		} else if err != nil {
-			return nil, err
-		}
-
-		return n.acceptNode(ctx, req)
+	if taken, ok := errors.AsType[*nameTakenError](err); ok {
+		return n.replaceAndAcceptNode(ctx, req, taken.by)
 	}
 
 	if err != nil {
 		return nil, err
 	}
 
-	if ans.CAs, ans.CAStep, err = n.authoritiesForJoin(); err != nil {
+	// Read the keys only after the commit. From then on, rotations take the new member into account.
+	if resp.CAs, resp.CAStep, err = n.authoritiesForJoin(); err != nil {
 		return nil, err
 	}
 
-	ans.Clock = n.cfg.Now()
+	resp.Clock = n.cfg.Now()
 	if len(n.keys.ring.IDs()) > 0 {
-		ans.Keys = n.keys.ring.Text()
+		resp.Keys = n.keys.ring.Text()
 	}
 
 	n.wakeReconcile()
-	return ans, nil
+	return resp, nil
+}
+
+// validateJoiningMember returns Invalid if the row that a joining node has sent is malformed.
+func validateJoiningMember(m Member) error {
+	if err := validName(m.Name); err != nil {
+		return model.Errorf(model.Invalid, "%v", err)
+	}
+
+	if m.Instance == "" {
+		return model.Errorf(model.Invalid, "the node did not name its data directory")
+	}
+
+	if err := CheckAddress(m.ClusterAddr); err != nil {
+		return model.Errorf(model.Invalid, "the cluster address %v", err)
+	}
+
+	return nil
+}
+
+// addJoiningMember checks a join request against the state and writes the node's member row. It returns the part of the
+// response that comes from the state: the gossip key and the members' addresses. The error is a *nameTakenError if a
+// member with another data directory has the node's name.
+func addJoiningMember(tx *state.Tx, req joinRequest) (*joinAnswer, error) {
+	member := req.Member
+	if err := useToken(tx, req); err != nil {
+		return nil, err
+	}
+
+	if err := checkSchema(tx, &member); err != nil {
+		return nil, err
+	}
+
+	gossipKey, err := currentGossipKey(tx)
+	if err != nil {
+		return nil, err
+	}
+
+	resp := &joinAnswer{GossipKey: gossipKey}
+	for _, peer := range state.List[Member](tx, allMembers) {
+		if peer.Name != member.Name && peer.ClusterAddr == member.ClusterAddr {
+			return nil, model.Errorf(model.Conflict, "the cluster address %s is already used by the member %s",
+				member.ClusterAddr, peer.Name)
+		}
+
+		resp.Peers = append(resp.Peers, peerAddr{Name: peer.Name, Cluster: peer.ClusterAddr, Gossip: peer.GossipAddr})
+	}
+
+	// The same instance is a node that repeats its request, for example because the response was lost.
+	if old, ok := state.Get[Member](tx, member.Name); ok && old.Instance != member.Instance {
+		return nil, &nameTakenError{old.serverID()}
+	}
+
+	member.Joined = tx.Now()
+	return resp, state.Put(tx, &member)
+}
+
+// replaceAndAcceptNode has the leader remove old, the member whose name a joining node wants, and then handles the join
+// request again.
+func (n *Node) replaceAndAcceptNode(ctx context.Context, req joinRequest, old raft.ServerID) (*joinAnswer, error) {
+	_, err := n.callLeaderWithRetry(ctx, opReplace, []byte(old))
+	if model.CodeOf(err) == model.Unknown {
+		// The removal is safe to repeat, so tell the joining node to retry.
+		return nil, model.Errorf(model.Unavailable, "the earlier member called %s may not be removed yet", req.Member.Name)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+
+	return n.acceptNode(ctx, req)
 }
 
 // authoritiesForJoin returns what lets a node continue from the same step of a rotation as this one. Call it after the

@@ -152,7 +152,7 @@ func TestSecretsAreEncryptedOnDisk(t *testing.T) {
 			})
 			c.Kill(0)
 			if len(filesWithSecret(t, c.DataDir(0))) == 0 {
-				t.Error("a row in clear is not found, either: the look proves nothing")
+				t.Error("a plaintext row isn't found either, so the search proves nothing")
 			}
 		})
 	}
@@ -326,7 +326,7 @@ func TestRestoreNeedsClusterKey(t *testing.T) {
 	}
 
 	if !hasNote(to.Leader(), "a") || hasNote(to.Leader(), "b") {
-		t.Error("the notes are not those of the snapshot")
+		t.Error("the notes don't match the snapshot")
 	}
 
 	if got := named(to.Leader()); got != own {

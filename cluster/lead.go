@@ -323,8 +323,9 @@ func (n *Node) tryHandOver(ctx context.Context, reason string) {
 // one, in which a busy machine may not even have stored its vote.
 const handOverElections = 15
 
-// handOver transfers this node's leadership to the voter with that name, or to the best one if to is "". It
-// returns errNotLeading if this node had already lost leadership, so the new leader may not be the one requested.
+// handOver transfers this node's leadership to the voter named to, or to the best candidate if to is "". It retries for
+// handOverElections election timeouts and then returns Conflict. If this node has already lost its leadership and a
+// specific successor was requested, it returns errNotLeading, so that the caller asks the new leader.
 func (n *Node) handOver(ctx context.Context, to string) error {
 	if to != "" && !n.isVoter(to) {
 		return model.Errorf(model.NotFound, "%s is not a voter of this cluster", to)
@@ -334,22 +335,19 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 		return nil
 	}
 
-	for until := time.Now().Add(handOverElections * n.cfg.Timing.Heartbeat); ; {
+	deadline := time.Now().Add(handOverElections * n.cfg.Timing.Heartbeat)
+	for {
 		err := n.handOverOnce(ctx, to)
-		if errors.Is(err, raft.ErrNotLeader) {
-			if to == "" {
-				return nil
-			}
-
+		alreadyLost := errors.Is(err, raft.ErrNotLeader)
+		_, isFinal := errors.AsType[*model.Error](err)
+		switch {
+		case alreadyLost && to == "":
+			return nil // any successor will do
+		case alreadyLost:
 			return errNotLeading
-		}
-
-		var me *model.Error
-		if err == nil || errors.As(err, &me) {
+		case err == nil || isFinal:
 			return err
-		}
-
-		if time.Now().After(until) || ctx.Err() != nil {
+		case time.Now().After(deadline) || ctx.Err() != nil:
 			return &model.Error{
 				Code:     model.Conflict,
 				Err:      err,
@@ -357,65 +355,81 @@ func (n *Node) handOver(ctx context.Context, to string) error {
 			}
 		}
 
+		// The failed attempt may still have started an election. Give it time to finish.
 		select {
 		case <-ctx.Done():
 		case <-n.raftStopped:
-		case <-time.After(n.cfg.Timing.Heartbeat): // the other node may be about to lead
+		case <-time.After(n.cfg.Timing.Heartbeat):
 		}
 	}
 }
 
-// handOverOnce asks a voter to begin an election. Commits wait meanwhile, since it only wins with all entries.
-// Raft's own LeadershipTransfer is not used: after one to a dead or slow node was given up, the next one can hang
-// and block all writes.
+// handOverOnce makes one attempt to transfer the leadership to the voter named to, or to the best candidate if to is
+// "". It returns nil once this node has stepped down, and raft.ErrNotLeader if it wasn't the leader to begin with.
+//
+// It doesn't use raft's LeadershipTransfer, because after an abandoned transfer to a dead or slow node, the next
+// transfer can hang and block all writes.
 func (n *Node) handOverOnce(ctx context.Context, to string) error {
 	if n.raft.State() != raft.Leader {
 		return raft.ErrNotLeader
 	}
 
-	able, problems := n.askVoters(ctx, func(voter string) bool { return to == "" || voter == to })
-	if len(able) == 0 {
+	candidates, problems := n.askVoters(ctx, func(voter string) bool { return to == "" || voter == to })
+	if len(candidates) == 0 {
 		return errors.New(cmp.Or(strings.Join(problems, ", "), "there is no other voter"))
 	}
 
-	next := able[0]
 	ctx, cancel := context.WithTimeout(ctx, 4*n.cfg.Timing.Heartbeat)
 	defer cancel()
 
+	// The successor wins the election only if it has the whole log, so the log must stop growing.
 	resume, err := n.commits.pause(ctx)
 	if err != nil {
 		return fmt.Errorf("waiting for the writes in progress: %w", err)
 	}
 	defer resume()
 
-	var sent chan error // the response to the request, once it was sent
+	requested, err := n.yieldTo(ctx, candidates[0])
+	if err != nil {
+		return err
+	}
+
+	// Wait for the election to end, because the caller may be about to stop this node. The successor may need its vote,
+	// and the others could take the stop for a crash of their leader and start a second election.
+	for requested && !n.HasLeader() && pause(ctx, 5*time.Millisecond) {
+	}
+
+	return nil
+}
+
+// yieldTo waits until successor has the whole log, asks it to start an election, and waits until this node is no longer
+// the leader. requested is false if this node lost its leadership before it sent the request.
+func (n *Node) yieldTo(ctx context.Context, successor info) (requested bool, err error) {
+	var response chan error // nil, and so never ready, until the request is sent
 	for n.raft.State() == raft.Leader {
-		if sent == nil && next.LastIndex >= n.raft.LastIndex() {
-			sent = make(chan error, 1)
+		switch {
+		case response != nil: // the election is under way
+		case successor.LastIndex >= n.raft.LastIndex():
+			response = make(chan error, 1)
 			go func() {
-				sent <- n.transport.StartElection(next.serverID(), raft.ServerAddress(next.ClusterAddr))
+				response <- n.transport.StartElection(successor.serverID(), raft.ServerAddress(successor.ClusterAddr))
 			}()
-		} else if sent == nil {
-			if next, err = n.fetchInfo(ctx, next.ClusterAddr); err != nil {
-				return err
+		default:
+			if successor, err = n.fetchInfo(ctx, successor.ClusterAddr); err != nil {
+				return false, err
 			}
 		}
 
 		select {
-		case err := <-sent:
+		case err := <-response:
 			if err != nil {
-				return err
+				return false, err
 			}
 		case <-ctx.Done():
-			return fmt.Errorf("%s did not take over in time", next.Name)
+			return false, fmt.Errorf("%s did not take over in time", successor.Name)
 		case <-time.After(5 * time.Millisecond):
 		}
 	}
 
-	// The successor may need this node's vote. If this node stopped now, the others could also take that for the end of
-	// their leader, and begin a second election.
-	for sent != nil && !n.HasLeader() && pause(ctx, 5*time.Millisecond) {
-	}
-
-	return nil
+	return response != nil, nil
 }

@@ -200,21 +200,20 @@ func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error)
 func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	for {
 		var out []byte
-		addr := ""
-		err := error(nil)
+		var addr string
+		var err error
 		if n.leading.Load() != nil {
 			out, err = n.handleRequest(ctx, transport.Peer{Name: n.cfg.Name, Instance: n.instance}, op, body)
 		} else if addr, _, err = n.currentLeader(); err == nil {
 			out, err = n.rpc.call(ctx, addr, op, body)
 		}
 
-		var me *model.Error
-		if err == nil || errors.As(err, &me) {
-			if me != nil {
-				return nil, me
-			}
-
+		if err == nil {
 			return out, nil
+		}
+
+		if refusal, ok := errors.AsType[*model.Error](err); ok {
+			return nil, refusal
 		}
 
 		if errors.Is(err, errUnknown) {

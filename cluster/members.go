@@ -174,7 +174,10 @@ func (n *Node) removeEarlier(ctx context.Context, id raft.ServerID) error {
 	return err
 }
 
-// removeLocked is removeMember for a caller that holds votersMu.
+// removeLocked implements removeMember. The caller holds votersMu.
+//
+// It returns Conflict if the remaining voters couldn't form a majority, unless force is set. A leader doesn't remove
+// itself: it transfers its leadership and returns errHandingOver, so that the request is repeated on the new leader.
 func (n *Node) removeLocked(ctx context.Context, name string, force bool) error {
 	lead := n.leading.Load()
 	if lead == nil {
@@ -182,19 +185,17 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 	}
 
 	server := n.server(name)
-	_, row := state.Get[Member](n.Local(), name)
-	switch {
-	case server == nil && !row:
-		return model.Errorf(model.NotFound, "%s is not a member of this cluster", name)
-	case server != nil && len(n.servers()) == 1:
-		return model.Errorf(model.Conflict, "%s is the only member of this cluster and cannot leave it", name)
+	if err := n.checkRemovable(name, server); err != nil {
+		return err
 	}
 
-	var noMajority error
+	var majorityErr error
 	if server != nil && server.Suffrage == raft.Voter {
-		if noMajority = n.checkMajorityWithout(ctx, name); noMajority != nil && !force {
-			return noMajority
-		}
+		majorityErr = n.checkMajorityWithout(ctx, name)
+	}
+
+	if majorityErr != nil && !force {
+		return majorityErr
 	}
 
 	if name == n.cfg.Name {
@@ -205,7 +206,9 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 		return errHandingOver
 	}
 
-	if server != nil && noMajority == nil {
+	// Normally the member leaves raft's configuration first. In a forced removal, nothing could be committed after that,
+	// so the row goes first and reconcile changes the configuration later.
+	if server != nil && majorityErr == nil {
 		if err := n.waitForRaft(n.raft.RemoveServer(server.ID, 0, n.cfg.Timing.Deadline).Error); err != nil {
 			return classify(err)
 		}
@@ -215,8 +218,22 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 		return fmt.Errorf("%w: %w", errUnknown, err)
 	}
 
-	n.wakeReconcile() // takes its vote if that could not be done before
+	n.wakeReconcile()
 	n.log.Info("a node was removed", "member", name)
+	return nil
+}
+
+// checkRemovable returns an error if name is not a member, or is the only one. server is its entry in raft's
+// configuration, or nil.
+func (n *Node) checkRemovable(name string, server *raft.Server) error {
+	_, hasRow := state.Get[Member](n.Local(), name)
+	switch {
+	case server == nil && !hasRow:
+		return model.Errorf(model.NotFound, "%s is not a member of this cluster", name)
+	case server != nil && len(n.servers()) == 1:
+		return model.Errorf(model.Conflict, "%s is the only member of this cluster and cannot leave it", name)
+	}
+
 	return nil
 }
 
@@ -226,15 +243,16 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 	live := len(able)
 	voters := len(able) + len(problems)
 	if name != n.cfg.Name {
-		live = live + 1
-		voters = voters + 1
+		// askVoters doesn't include this node.
+		live++
+		voters++
 	}
 
 	if live > voters/2 {
 		return nil
 	}
 
-	return model.Errorf(model.Conflict, "without %s only %d of %d voters could vote, which is no majority, "+
+	return model.Errorf(model.Conflict, "without %s only %d of %d voters could vote, which is not a majority, "+
 		"and the cluster would stop: %s; start or remove these first, or use --force",
 		name, live, voters, strings.Join(problems, ", "))
 }

@@ -82,7 +82,7 @@ func testNodeMovesToNewAddress(t *testing.T, gossipAddr string) {
 	}
 }
 
-// All nodes get new addresses while none runs, and only know that of one of them.
+// All nodes get new addresses while none runs, and only know the new address of one node.
 func TestMembersFindEachOtherWhenAllAddressesChange(t *testing.T) {
 	t.Parallel()
 	var join []string

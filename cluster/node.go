@@ -3,7 +3,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -149,7 +148,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.id.Trust(boot.cas)
 	n.membership.Store(&membership{})
 	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
-	n.cfg.Transport.AuthorizeInbound, n.cfg.Transport.AuthorizeOutbound = n.authorizeInbound, n.authorizeOutbound
+	n.cfg.Transport.AuthorizeInbound = n.authorizeInbound
+	n.cfg.Transport.AuthorizeOutbound = n.authorizeOutbound
 	n.cfg.Transport.Disconnected = n.peerDisconnected
 	n.cfg.Transport.Announced = n.peers.announced
 	n.mux = transport.New(ln, n.id, n.cfg.Transport)
@@ -173,6 +173,12 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.authorizing.Store(true)
 	bg, cancel := context.WithCancel(context.Background())
 	n.stop = cancel
+	n.startBackground(bg)
+	return n.startCluster(bg, boot)
+}
+
+// startBackground starts the goroutines that run on every node, leader or not, until bg is canceled.
+func (n *Node) startBackground(bg context.Context) {
 	for _, run := range []func(context.Context){
 		n.watchLeader, n.watchLeaderProcess, n.watchLeadership, n.admitNodes, n.updateOwnRow, n.compact,
 	} {
@@ -204,8 +210,6 @@ func (n *Node) open(ctx context.Context) (err error) {
 	if n.gossip != nil {
 		n.repeat(bg, n.cfg.Timing.Reconcile, n.joinGossip)
 	}
-
-	return n.startCluster(bg, boot)
 }
 
 func (n *Node) spawn(f func()) { n.wg.Go(f) }
@@ -555,14 +559,19 @@ func (n *Node) Ready() error {
 		return model.Errorf(model.Unavailable, "the cluster has no leader that this node knows of")
 	}
 
-	if err := cmp.Or(n.keys.ready(), n.checkFormed()); err != nil {
+	if err := n.keys.ready(); err != nil {
 		return err
 	}
 
-	c := n.raft.CommitIndex()
-	a := n.raft.AppliedIndex()
-	if c > a+1024 {
-		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries", a, c)
+	if err := n.checkFormed(); err != nil {
+		return err
+	}
+
+	committed := n.raft.CommitIndex()
+	applied := n.raft.AppliedIndex()
+	if committed > applied+1024 {
+		return model.Errorf(model.Unavailable, "this node is catching up: it has applied %d of %d entries",
+			applied, committed)
 	}
 
 	return nil

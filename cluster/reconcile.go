@@ -47,44 +47,63 @@ func (n *Node) wakeReconcile() {
 	}
 }
 
+// reconcileOnce makes one pass over raft's configuration and the member rows, and adds to each what only the other has.
+// finished is false if a node couldn't be reached, in which case the caller should try again soon.
 func (n *Node) reconcileOnce(ctx context.Context, lead *Lead) (finished bool, err error) {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
 
+	members := n.Members()
+	hasRow := map[raft.ServerID]bool{}
+	for _, m := range members {
+		hasRow[m.serverID()] = true
+	}
+
 	finished = true
-	rows := n.Members()
-	known := map[raft.ServerID]bool{}
-	for _, m := range rows {
-		known[m.serverID()] = true
-	}
-
-	for _, s := range n.servers() {
-		if !known[s.ID] {
-			ok, err := n.addRow(ctx, lead, s)
-			if err != nil {
-				return false, err
-			}
-
-			finished = finished && ok
+	for _, server := range n.servers() {
+		if hasRow[server.ID] {
+			continue
 		}
-	}
 
-	for _, m := range rows {
-		if m, err = n.updateAddress(ctx, lead, m); err != nil {
+		ok, err := n.addRow(ctx, lead, server)
+		if err != nil {
 			return false, err
 		}
 
-		s := n.server(m.Name)
-		if s != nil && (s.ID != m.serverID() || string(s.Address) == m.ClusterAddr) {
-			continue // an earlier member of the name is removed first; the autopilot gives it a vote
-		}
+		finished = finished && ok
+	}
 
-		ok, err := n.addServer(ctx, m, s)
+	for _, m := range members {
+		ok, err := n.reconcileMember(ctx, lead, m)
 		if err != nil {
-			return false, fmt.Errorf("%s: %w", m.Name, err)
+			return false, err
 		}
 
 		finished = finished && ok
+	}
+
+	return finished, nil
+}
+
+// reconcileMember makes sure that a member's row and raft's configuration both have its current address. finished is
+// false if the member couldn't be reached.
+func (n *Node) reconcileMember(ctx context.Context, lead *Lead, m Member) (finished bool, err error) {
+	if m, err = n.updateAddress(ctx, lead, m); err != nil {
+		return false, err
+	}
+
+	server := n.server(m.Name)
+	if server != nil && server.ID != m.serverID() {
+		return true, nil // an earlier member with this name must leave the configuration first
+	}
+
+	if server != nil && string(server.Address) == m.ClusterAddr {
+		return true, nil // up to date; promoting it to a voter is the autopilot's job
+	}
+
+	finished, err = n.addServer(ctx, m, server)
+	if err != nil {
+		return false, fmt.Errorf("%s: %w", m.Name, err)
 	}
 
 	return finished, nil

@@ -156,7 +156,7 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 		}
 	}
 
-	return "", errors.New("the address of this node is not known: give it with --cluster")
+	return "", errors.New("the address of this node is not known: specify it with --cluster")
 }
 
 // configuredAddress returns a node's address in the newest configuration of a log, or "".

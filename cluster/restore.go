@@ -363,14 +363,14 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	}
 
 	meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: sn.Info().Index, Term: term, Size: int64(size)}
-	n.log.Warn("the cluster's state is being replaced by that of a snapshot", "epoch", epoch,
+	n.log.Warn("the cluster's state is being replaced by a snapshot", "epoch", epoch,
 		"backup_index", backup.AppliedIndex(), "backup_time", backup.Now(),
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
 	err = cmp.Or(n.Err(), err) // see machine.Restore
 	switch stored, _ := n.disk.Snapshots.Newest(); {
 	case err == nil:
-		n.log.Warn("the cluster's state was replaced by that of a snapshot", "epoch", epoch)
+		n.log.Warn("the cluster's state was replaced by a snapshot", "epoch", epoch)
 		return nil
 	case moved != nil:
 		return moved
@@ -448,10 +448,10 @@ func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 	have := n.keysWith(given)
 	missing := slices.DeleteFunc(SnapshotKeys(all), have.Has)
 	if len(missing) > 0 {
-		hint := "give --key-file with the file that `muster cluster key export` wrote there"
+		hint := "pass --key-file with the file that `muster cluster key export` wrote there"
 		if given != nil {
 			hint = "the key file has " + strings.Join(given.IDs(), ", ") +
-				" only: give that of the cluster which the snapshot is of"
+				" only: pass the key file of the cluster that the snapshot was taken from"
 		}
 
 		return model.Errorf(model.Conflict,

@@ -56,7 +56,7 @@ func TestRestoreIntoClusterOfOtherSize(t *testing.T) {
 	keys := map[int]*seal.Keyring{}
 	for _, size := range []int{1, 3} {
 		c := clustertest.New(t, size)
-		for i := range 50 * size { // the log of the larger cluster is longer than that of the new one
+		for i := range 50 * size { // makes the larger cluster's log longer than the new cluster's
 			if err := c.Node(i%size).Update(t.Context(), put(fmt.Sprint("row", i%40), i)); err != nil {
 				t.Fatal(err)
 			}

@@ -113,7 +113,7 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 	}
 
 	if len(boot.Join) < boot.Expect {
-		return nil, fmt.Errorf("--join has too few addresses: give the cluster addresses of all %d nodes, this one included",
+		return nil, fmt.Errorf("--join has too few addresses: list the cluster addresses of all %d nodes, this one included",
 			boot.Expect)
 	}
 
@@ -180,10 +180,10 @@ func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
 			b, err := ans.identity(s.cfg.Name)
 			return b, wait, err
 		case !slices.Equal(ans.Waiting.Founders, s.self.Founders):
-			wait.add(addr, "was started with another --join or --bootstrap-expect: give all nodes the same")
+			wait.add(addr, "was started with another --join or --bootstrap-expect: use the same values on all nodes")
 		case byName[ans.Waiting.Name] != "":
 			wait.add(addr, "has the same name as "+byName[ans.Waiting.Name]+
-				": each address must be that of another node, with a name of its own")
+				": each address must belong to a different node with its own name")
 		default:
 			byName[ans.Waiting.Name] = addr
 			if addr == s.self.Founders[0] {

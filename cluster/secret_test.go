@@ -79,7 +79,7 @@ func (s *seeker) member(t *testing.T) *cluster.Node {
 	return s.node.Load()
 }
 
-// waitsBecause waits until the node has logged a text, and checks that it is no member.
+// waitsBecause waits until the node has logged the given string, and checks that it is not a member.
 func (s *seeker) waitsBecause(t *testing.T, text string) {
 	t.Helper()
 	poll.Until(t, "a log line with "+text, func() bool {

@@ -260,7 +260,8 @@ type MemberStatus struct {
 	Error          string        `json:"error,omitempty"`
 }
 
-// Status asks every member and returns the result. It works without a leader.
+// Status asks every member for its report and combines the reports into the status of the cluster. It works without a
+// leader. A member that doesn't respond is listed as not alive; the only error that Status returns is ctx.Err().
 func (n *Node) Status(ctx context.Context) (*Status, error) {
 	leader := n.leaderName()
 	s := &Status{
@@ -275,77 +276,21 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	}
 
 	servers := n.servers()
-	members := n.membersWith(servers)
 	byName := map[string]*MemberStatus{}
-	infos := map[string]info{}
-	n.fetchInfos(ctx, members, func(m *Member, in info, err error) {
-		if err == nil {
-			infos[m.Name] = in
-			byName[m.Name] = &MemberStatus{
-				Alive:          true,
-				ClusterAddr:    m.ClusterAddr,
-				APIAddr:        in.APIAddr,
-				Version:        in.Version,
-				Schema:         in.Schema,
-				Applied:        in.Applied,
-				LastContactMs:  in.ContactMs,
-				LogStore:       in.LogStore,
-				SnapshotIndex:  in.SnapshotIndex,
-				SnapshotAge:    time.Duration(in.SnapshotAgeMs) * time.Millisecond,
-				DiskFree:       in.DiskFree,
-				DiskTotal:      in.DiskTotal,
-				CertExpires:    in.CertExpires,
-				APICertExpires: in.APICertExpires,
-				Detail:         in.Detail,
-				Warnings:       in.Warnings,
-			}
-
-			s.Elections = max(s.Elections, in.Elections)
+	infos := map[string]info{} // reports of the members that responded
+	n.fetchInfos(ctx, n.membersWith(servers), func(m *Member, in info, err error) {
+		if err != nil {
+			byName[m.Name] = unreachableMemberStatus(m, err)
 			return
 		}
 
-		byName[m.Name] = &MemberStatus{
-			ClusterAddr:   m.ClusterAddr,
-			APIAddr:       m.APIAddr,
-			Version:       m.Version,
-			Schema:        m.Schema,
-			LastContactMs: -1,
-			Error:         "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
-		}
+		infos[m.Name] = in
+		byName[m.Name] = liveMemberStatus(m, in)
+		s.Elections = max(s.Elections, in.Elections)
 	})
 
-	voters := 0 // alive voters
-	for _, srv := range servers {
-		m := byName[nameOf(srv.ID)]
-		m.Voter = srv.Suffrage == raft.Voter
-		if m.Voter {
-			s.Voters++
-			if m.Alive {
-				voters++
-			}
-		}
-	}
-
-	s.FailureTolerance = voters - (s.Voters/2 + 1)
-	furthest := uint64(0)
-	for _, m := range byName {
-		furthest = max(furthest, m.Applied)
-	}
-
-	for name, m := range byName {
-		m.Name = name
-		m.Leader = name == s.Leader
-		if m.Alive {
-			m.Lag = furthest - m.Applied
-			m.Error = problemOf(infos[name], s.Leader, m.Lag, n.cfg.Autopilot.LastContact)
-			m.Healthy = m.Error == ""
-		}
-
-		s.Healthy = s.Healthy && (m.Healthy || !m.Voter)
-		s.Members = append(s.Members, *m)
-	}
-
-	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
+	s.countVoters(servers, byName)
+	s.addMembers(byName, infos, n.cfg.Autopilot.LastContact)
 	for _, m := range s.Members {
 		if infos[m.Name].LowOnDisk {
 			s.addProblem("the disk of " + m.Name + " has no room for new data: make room there, or stop that node")
@@ -357,6 +302,87 @@ func (n *Node) Status(ctx context.Context) (*Status, error) {
 	s.checkVoters(infos)
 	s.checkClocks(infos)
 	return s, ctx.Err()
+}
+
+// liveMemberStatus returns the status of a member that has sent the report in.
+func liveMemberStatus(m *Member, in info) *MemberStatus {
+	return &MemberStatus{
+		Alive:          true,
+		ClusterAddr:    m.ClusterAddr,
+		APIAddr:        in.APIAddr,
+		Version:        in.Version,
+		Schema:         in.Schema,
+		Applied:        in.Applied,
+		LastContactMs:  in.ContactMs,
+		LogStore:       in.LogStore,
+		SnapshotIndex:  in.SnapshotIndex,
+		SnapshotAge:    time.Duration(in.SnapshotAgeMs) * time.Millisecond,
+		DiskFree:       in.DiskFree,
+		DiskTotal:      in.DiskTotal,
+		CertExpires:    in.CertExpires,
+		APICertExpires: in.APICertExpires,
+		Detail:         in.Detail,
+		Warnings:       in.Warnings,
+	}
+}
+
+// unreachableMemberStatus returns the status of a member whose report couldn't be fetched because of err.
+func unreachableMemberStatus(m *Member, err error) *MemberStatus {
+	return &MemberStatus{
+		ClusterAddr:   m.ClusterAddr,
+		APIAddr:       m.APIAddr,
+		Version:       m.Version,
+		Schema:        m.Schema,
+		LastContactMs: -1,
+		Error:         "does not answer: " + strings.TrimPrefix(err.Error(), errNotDone.Error()+": "),
+	}
+}
+
+// countVoters marks the voters in byName, and sets s.Voters and s.FailureTolerance.
+func (s *Status) countVoters(servers []raft.Server, byName map[string]*MemberStatus) {
+	alive := 0
+	for _, server := range servers {
+		m := byName[nameOf(server.ID)]
+		m.Voter = server.Suffrage == raft.Voter
+		if !m.Voter {
+			continue
+		}
+
+		s.Voters++
+		if m.Alive {
+			alive++
+		}
+	}
+
+	quorum := s.Voters/2 + 1
+	s.FailureTolerance = alive - quorum
+}
+
+// addMembers determines each member's lag and health, and adds the members to s, sorted by name. An unhealthy voter
+// makes the whole cluster unhealthy.
+func (s *Status) addMembers(byName map[string]*MemberStatus, infos map[string]info, maxLastContact time.Duration) {
+	var maxApplied uint64
+	for _, m := range byName {
+		maxApplied = max(maxApplied, m.Applied)
+	}
+
+	for name, m := range byName {
+		m.Name = name
+		m.Leader = name == s.Leader
+		if m.Alive {
+			m.Lag = maxApplied - m.Applied
+			m.Error = problemOf(infos[name], s.Leader, m.Lag, maxLastContact)
+			m.Healthy = m.Error == ""
+		}
+
+		if m.Voter && !m.Healthy {
+			s.Healthy = false
+		}
+
+		s.Members = append(s.Members, *m)
+	}
+
+	slices.SortFunc(s.Members, func(a, b MemberStatus) int { return strings.Compare(a.Name, b.Name) })
 }
 
 func (s *Status) addProblem(text string) {

@@ -50,7 +50,7 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 
 	if o.Uses < 0 {
 		return "", JoinToken{}, model.Errorf(model.Invalid,
-			"a join token cannot have %d uses: give 1 or more, or 0 for any number", o.Uses)
+			"a join token cannot have %d uses: specify 1 or more, or 0 for any number", o.Uses)
 	}
 
 	raw := make([]byte, 8+32)

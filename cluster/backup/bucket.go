@@ -29,14 +29,15 @@ type Location struct {
 
 // ParseLocation parses https://HOST/BUCKET/PREFIX. Its errors do not quote the text, which may contain a password.
 func ParseLocation(text string) (Location, error) {
-	const form = "give the endpoint, the bucket and an optional prefix, like https://s3.eu-west-1.amazonaws.com/BUCKET/muster"
+	const form = "specify the endpoint, the bucket and an optional prefix, " +
+		"like https://s3.eu-west-1.amazonaws.com/BUCKET/muster"
 	u, err := url.Parse(text)
 	if err == nil && u.User != nil {
-		return Location{}, errors.New("it contains credentials: give them in a file, by --backup-credentials-file")
+		return Location{}, errors.New("it contains credentials: put them in a file and pass --backup-credentials-file")
 	}
 
-	if err != nil || (u.Scheme != "https" && u.Scheme != "http") ||
-		u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.Hostname() == "" || u.RawQuery != "" || u.Fragment != "" {
 		return Location{}, errors.New(form)
 	}
 
@@ -288,7 +289,7 @@ func explain(err error) error {
 		"InvalidAccessKeyId":           "correct --backup-credentials-file",
 		"SignatureDoesNotMatch":        "correct --backup-credentials-file",
 		"ExpiredToken":                 "renew --backup-credentials-file",
-		"AccessDenied":                 "check --backup-credentials-file, and the rights of that key in the bucket",
+		"AccessDenied":                 "check --backup-credentials-file, and that key's permissions for the bucket",
 		"AuthorizationHeaderMalformed": "check --backup-region",
 		"RequestTimeTooSkewed":         "correct this machine's clock",
 	}[code]

@@ -34,11 +34,11 @@ func TestLocationIsChecked(t *testing.T) {
 	for text, want := range map[string]string{
 		"https://s3.example.org/backups":           "https://s3.example.org/backups/",
 		"http://[::1]:8333/backups/a/b/":           "http://[::1]:8333/backups/a/b/",
-		"s3://backups/muster":                      "give the endpoint",
-		"https://s3.example.org":                   "give the endpoint",
-		"https://s3.example.org/backups?key=hush":  "give the endpoint",
+		"s3://backups/muster":                      "specify the endpoint",
+		"https://s3.example.org":                   "specify the endpoint",
+		"https://s3.example.org/backups?key=hush":  "specify the endpoint",
 		"https://id:hush@s3.example.org/backups":   "--backup-credentials-file",
-		"https://id:hush/x@s3.example.org/backups": "give the endpoint",
+		"https://id:hush/x@s3.example.org/backups": "specify the endpoint",
 		"https://s3.example.org/backups/../other":  "a prefix has",
 	} {
 		l, err := ParseLocation(text)

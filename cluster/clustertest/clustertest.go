@@ -374,7 +374,11 @@ func (c *Cluster) WaitVoters(n int) {
 		leader := c.Leader().Name()
 		for _, node := range c.Nodes() {
 			s, err := node.Status(c.t.Context())
-			if err != nil || s.Leader != leader || s.Voters != n || len(s.Members) != n || s.Epoch == 0 {
+			if err != nil {
+				return false
+			}
+
+			if s.Leader != leader || s.Voters != n || len(s.Members) != n || s.Epoch == 0 {
 				return false
 			}
 		}

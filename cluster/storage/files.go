@@ -33,7 +33,7 @@ func cutSum(b []byte) (text []byte, ok bool) {
 // MakeDir creates a directory that only this user can read, unless it exists.
 func MakeDir(dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return fmt.Errorf("the data directory cannot be created: give a directory that this user can write: %w", err)
+		return fmt.Errorf("the data directory cannot be created: choose a directory that this user can write to: %w", err)
 	}
 
 	return nil
@@ -48,13 +48,14 @@ func Lock(dir string) (io.Closer, error) {
 
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("the data directory cannot be written: give a directory that this user can write: %w", err)
+		return nil, fmt.Errorf("the data directory cannot be written: choose a directory that this user can write to: %w",
+			err)
 	}
 
 	if err := lockFile(f); err != nil {
 		text, _ := io.ReadAll(io.LimitReader(f, 32))
 		return nil, errors.Join(
-			fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or give another directory: %w",
+			fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or choose another directory: %w",
 				dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
 

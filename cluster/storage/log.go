@@ -32,10 +32,10 @@ const (
 	WAL  = "wal"    // append-only files in the directory wal
 )
 
-// RepairAdvice says how to repair a node with a damaged directory.
-const RepairAdvice = "empty the directory cluster below this node's --data, and let it join again with --join and --token-file " +
-	"(without them it creates a second cluster); if the node was alone, keep that directory, which has the keys, " +
-	"and restore a snapshot into a new node"
+// RepairAdvice is the part of an error message that explains how to repair a node whose data directory is damaged.
+const RepairAdvice = "empty the directory cluster below this node's --data, " +
+	"and let it join again with --join and --token-file (without them it creates a second cluster); " +
+	"if the node was alone, keep that directory, which has the keys, and restore a snapshot into a new node"
 
 // ErrDamaged means that data on this node's disk was changed or lost.
 var ErrDamaged = errors.New("the raft log on disk is damaged: " + RepairAdvice)
@@ -423,7 +423,7 @@ func Guard(dir string, f func() error) (err error) {
 func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 	kind := StoreIn(dir)
 	if kind == "" {
-		return nil, nil, fmt.Errorf("%s holds no raft log: give the data directory of a node", dir)
+		return nil, nil, fmt.Errorf("%s holds no raft log: specify a node's data directory", dir)
 	}
 
 	tmp, err := os.MkdirTemp("", "muster-log-*")

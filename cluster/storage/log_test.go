@@ -129,7 +129,8 @@ func TestEntryAtWrongPositionIsDamaged(t *testing.T) {
 				at = under.entry.Index // as if a page of the file had been written to the wrong place
 			}
 
-			under.backend, s.store = s.store, under
+			under.backend = s.store
+			s.store = under
 			var l raft.Log
 			if err := s.GetLog(at, &l); errors.Is(err, ErrDamaged) != (damage != nil) ||
 				errors.Is(*failed, ErrDamaged) != (damage != nil) {

@@ -91,7 +91,9 @@ func (f *tailFiler) entries(info types.SegmentInfo) (entries []types.LogEntry, e
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
-	for i, last := info.BaseIndex, r.LastIndex(); i <= last; i++ {
+
+	last := r.LastIndex()
+	for i := info.BaseIndex; i <= last; i++ {
 		data, err := r.GetLog(i)
 		if err != nil {
 			return nil, fmt.Errorf("entry %d: %w", i, err)

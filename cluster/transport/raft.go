@@ -343,7 +343,7 @@ func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (ne
 	id := raft.ServerID(server)
 	addrs := s.locate(id)
 	var c net.Conn
-	err := fmt.Errorf("%s is no member", id)
+	err := fmt.Errorf("%s is not a member", id)
 	for i := 0; i < len(addrs) && err != nil; i++ {
 		c, err = s.dialNode(addrs[i], id, timeout/time.Duration(len(addrs)))
 	}

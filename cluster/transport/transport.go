@@ -254,7 +254,9 @@ func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 		return 0, fmt.Errorf("first byte %#x is not a known kind", first[0])
 	}
 
-	conn.peer, conn.kind, conn.verified = peerOf(conn.Conn), kind, conn.ConnectionState()
+	conn.peer = peerOf(conn.Conn)
+	conn.kind = kind
+	conn.verified = conn.ConnectionState()
 	if conn.peer.Name == "" && kind != Join {
 		return 0, fmt.Errorf("kind %q needs a certificate of the cluster", string(rune(kind)))
 	}

@@ -324,7 +324,7 @@ func TestRaftTransportRefusesOtherNodesAtAMembersAddress(t *testing.T) {
 	// All have one address in raft's configuration. The connection to the first one is pooled, and must serve no other.
 	for _, c := range [][2]string{
 		{"bravo/1", ""}, {"delta/1", "is the address of charlie/1, not of delta/1"},
-		{"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is no member"},
+		{"bravo/0", "of bravo/1, not of bravo/0"}, {"bravo/2", "is not a member"},
 	} {
 		var vote raft.RequestVoteResponse
 		id := raft.ServerID(c[0])

@@ -22,7 +22,7 @@ func TestCommandLineOfServerAndDev(t *testing.T) {
 		"server level":    {[]string{"server", "--name", "n1", "--log-level", "loud"}, exitUsage, `--log-level "loud"`},
 		"server config":   {[]string{"server", "--config", data + "/absent"}, exitUsage, "absent"},
 		"dev help":        {[]string{"dev", "--help"}, 0, "dev.json"},
-		"dev nodes":       {[]string{"dev", "--nodes", "2", "--data", data}, exitUsage, "give 1 or 3"},
+		"dev nodes":       {[]string{"dev", "--nodes", "2", "--data", data}, exitUsage, "specify 1 or 3"},
 		"dev address":     {[]string{"dev", "--http", "8000", "--data", data}, exitUsage, "127.0.0.1:8000"},
 		"dev level":       {[]string{"dev", "--log-level", "loud", "--data", data}, exitUsage, "debug, info"},
 		"join needs a file": {

@@ -93,7 +93,7 @@ func TestFailedJoinChangesNothing(t *testing.T) {
 		{"no token at all", first.cluster, textFile(t, "token", "swordfish\n"), "this is not a join token"},
 		{"a token of another cluster", first.cluster, foreign, "continues as before"},
 		{"a token that expired", first.cluster, short, "expired at"},
-		{"no address", "n1", foreign, "is no address with a port"},
+		{"no address", "n1", foreign, "is not an address with a port"},
 	}
 
 	for _, c := range cases {

@@ -31,7 +31,7 @@ func (c *config) checkAdminListen() error {
 func (m *server) serveAdmin() error {
 	if m.cfg.AdminListen == "" {
 		if m.cfg.Bus != "" {
-			m.log.Warn("the broker cannot check the logins of agents at this node: give --admin-listen, which serves /bus/auth")
+			m.log.Warn("the broker cannot check the logins of agents at this node: pass --admin-listen, which serves /bus/auth")
 		}
 
 		return nil
@@ -90,6 +90,7 @@ func withoutAdminPaths(public http.Handler) http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusNotFound)
 		fmt.Fprintln(w,
-			`{"error":["/metrics and /bus/auth are served only at the address of --admin-listen; the metrics of an organization are at /api/organizations/ORG/metrics"]}`)
+			`{"error":["/metrics and /bus/auth are served only at the address of --admin-listen; `+
+				`the metrics of an organization are at /api/organizations/ORG/metrics"]}`)
 	})
 }

@@ -207,8 +207,9 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 		b.runOnce(t.Context())
 	}
 
-	if all, last := b.list(), b.last.Load(); len(all) != 3 || newestFile(all).path != "" ||
-		!strings.Contains(last.Error, "too little for a snapshot file") {
+	all := b.list()
+	last := b.last.Load()
+	if len(all) != 3 || newestFile(all).path != "" || !strings.Contains(last.Error, "too little for a snapshot file") {
 		t.Errorf("without room for a file there are %v, and the status is %+v", all, last)
 	}
 

@@ -135,7 +135,7 @@ func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, sta
 
 	if !hasAccessKeys(view, q) {
 		return nil, http.StatusForbidden, errors.New(
-			"give org_name, access_key and secret_key of an organization: see muster organization show")
+			"specify org_name, access_key and secret_key of an organization: see muster organization show")
 	}
 
 	if err := b.cfg.reachOf(q.Get("org_name")).CheckNetworkBoot(); err != nil {

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -95,7 +96,8 @@ func defaultConfig(version string) config {
 // define defines all settings with their defaults, help and limits.
 func (c *config) define(s *settings) {
 	host, _ := os.Hostname()
-	s.StringVar(&c.Name, "name", strings.ToLower(host), "name of this node, unique in the cluster and kept for good")
+	s.StringVar(&c.Name, "name", strings.ToLower(host),
+		"name of this node; it must be unique in the cluster and cannot be changed later")
 	s.StringVar(&c.Data, "data", "/var/lib/muster", "directory of this node's state, keys and snapshots")
 	s.address(&c.HTTP, "http", ":8000", "address of the REST API")
 	s.address(&c.Cluster, "cluster", ":8001", "address of the port between nodes (mutual TLS)")
@@ -107,32 +109,32 @@ func (c *config) define(s *settings) {
 	s.StringVar(&c.Bus, "bus", "",
 		"use this broker in place of the embedded hubs: amqp://user@host:5672/vhost or amqps://...")
 	s.StringVar(&c.BusPassword, "bus-password-file", "", "`file` with the password for --bus")
-	s.StringVar(&c.Advertise, "advertise", "", "host name, or address, under which other nodes reach this one; "+
-		"a name also holds when addresses change (default: found by looking at the interfaces)")
+	s.StringVar(&c.Advertise, "advertise", "", "host name or IP address at which other nodes reach this one; "+
+		"a name stays valid when addresses change (default: detected from the network interfaces)")
 	s.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"wait for this many nodes, then form a new cluster (with --join and --token-file)")
 	s.StringVar(&c.Join, "join", "", "join the cluster with a member at this cluster address (several separated by "+
-		"commas); a member finds the others there if all have new addresses")
+		"commas); an existing member uses it to find the others if all addresses have changed")
 	s.StringVar(&c.TokenFile, "token-file", "", "`file` with the join token that muster cluster token create printed "+
-		"on a member; with --bootstrap-expect, the secret")
+		"on a member; with --bootstrap-expect, the shared secret")
 	s.StringVar(&c.RaftStore, "raft-store", "",
-		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, else the one that it has)")
+		"storage of the Raft log: wal or boltdb (default: wal for a new data directory, otherwise the store already in use)")
 	s.number(&c.RaftMultiplier, "raft-multiplier", cluster.DefaultMultiplier, 1, 10,
-		"multiplies the timeouts between nodes: lower values notice a dead machine sooner, but elect needlessly while "+
-			"processors are busy; higher ones are for slow networks; set the same on all nodes")
+		"multiplies the timeouts between nodes: lower values detect a dead node sooner, but cause needless elections when "+
+			"CPUs are busy; higher values suit slow networks; use the same value on all nodes")
 	s.number(&c.RaftSnapshotMiB, "raft-snapshot-mib", 128, 1, 4096, "growth of the Raft log in MiB after which a "+
-		"snapshot replaces it: lower values take less space and shorten a start, but write more")
+		"snapshot replaces it: lower values take less space and speed up restarts, but write more")
 	s.duration(&c.SnapshotEvery, "snapshot-every", time.Hour, 0, 0,
 		"interval of snapshots of the cluster to this node's disk; 0 disables them")
 	s.number(&c.SnapshotKeep, "snapshot-keep", 24, 1, 0,
-		"how many snapshots to keep; the newest that is a single file stays besides them")
+		"how many snapshots to keep; the newest single-file snapshot is always kept too")
 	s.duration(&c.SnapshotAge, "snapshot-age", 0, 0, 0,
-		"delete snapshots older than this, except the newest; 0 is no limit")
+		"delete snapshots older than this, except the newest; 0 means no limit")
 	s.StringVar(&c.SnapshotDir, "snapshot-dir", "",
 		"directory of the snapshots, which contain secrets (default: snapshots in the data directory)")
 	s.duration(&c.CertificateLife, "certificate-life", 365*day, day, 5*365*day,
-		"how long a node's certificate is valid; it is renewed when a third is left, and a node that was away until its "+
-			"end must join again (24h to 43800h)")
+		"how long a node's certificate is valid; it is renewed when a third is left, and a node that was offline until it "+
+			"expired must join again (24h to 43800h)")
 	s.duration(&c.GossipKeyLife, "gossip-key-life", 30*day, time.Hour, 365*day,
 		"how long a gossip key is used before it is replaced (1h to 8760h)")
 	s.StringVar(&c.LogLevel, "log-level", "info",
@@ -153,9 +155,9 @@ func (c *config) define(s *settings) {
 func (c *config) defineWeb(s *settings) {
 	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute,
 		"how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
-	s.StringVar(&c.PublicURL, "public-url", "", "root of the API as clients reach it, "+
-		"like https://muster.example.org/api, for one-time addresses of files and for install.sh (default: "+
-		"as the request says)")
+	s.StringVar(&c.PublicURL, "public-url", "", "URL at which clients reach the API, "+
+		"like https://muster.example.org/api, used in one-time file links and install.sh (default: "+
+		"taken from the request)")
 	s.StringVar(&c.PublicBusURL, "public-bus-url", "", "addresses of the bus as new agents reach it, "+
 		"like amqps://muster.example.org:5671, separated by commas (default: the hubs of all nodes, or --bus)")
 	s.check(c.checkPublicBus)
@@ -168,7 +170,7 @@ func (c *config) defineWeb(s *settings) {
 	s.StringVar(&c.UIDir, "ui-dir", "", uiDirHelp)
 	s.StringVar(&c.AgentPackages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	s.StringVar(&c.HTTPCert, "http-cert", "",
-		"`file` with the certificate chain (PEM) of the REST API, which then speaks HTTPS; read again when it changes")
+		"`file` with the certificate chain (PEM) of the REST API, to serve HTTPS; it is reloaded when it changes")
 	s.StringVar(&c.HTTPKey, "http-key", "", "`file` with the key of --http-cert (PEM)")
 	s.StringVar(&c.Origins, "cors-origins", "", "origins that may use the REST API in a browser (CORS), "+
 		"like https://console.example.org, separated by commas (default: none)")
@@ -180,20 +182,20 @@ func (c *config) defineWeb(s *settings) {
 		"a random one, written to admin-password in the data directory)")
 	s.check(c.checkAdminPassword)
 	s.BoolVar(&c.OpenRegistration, "open-registration", false,
-		"let anybody register an account; it is usable once its mail address is confirmed")
+		"let anyone register an account; it is usable once its email address is confirmed")
 	s.StringVar(&c.SMTP, "smtp", "", "mail server for confirmations and notification channels: smtp://[USER@]HOST:587, "+
-		"or smtps://[USER@]HOST:465 for TLS from the start; without it the log contains the tokens of registrations")
-	s.StringVar(&c.SMTPFrom, "smtp-from", "", "sender of the mails")
+		"or smtps://[USER@]HOST:465 for TLS from the start; without it, registration tokens are written to the log")
+	s.StringVar(&c.SMTPFrom, "smtp-from", "", "sender address of outgoing email")
 	s.StringVar(&c.SMTPPasswordFile, "smtp-password-file", "", "`file` with the password for --smtp")
 	s.StringVar(&c.OIDC.Issuer, "oidc-issuer", "",
-		"OpenID provider at which people can log in, as it names itself: https://login.example.org; needs --public-url")
-	s.StringVar(&c.OIDC.ClientID, "oidc-client-id", "muster", "id of this server at the OpenID provider")
+		"issuer URL of an OpenID provider for logins, like https://login.example.org; requires --public-url")
+	s.StringVar(&c.OIDC.ClientID, "oidc-client-id", "muster", "client ID of this server at the OpenID provider")
 	s.StringVar(&c.OIDC.SecretFile, "oidc-client-secret-file", "",
-		"`file` with the secret that the OpenID provider gave this server")
+		"`file` with the client secret for the OpenID provider")
 	s.StringVar(&c.OIDC.Scopes, "oidc-scopes", "profile,email",
 		"scopes to request from the OpenID provider, besides openid")
 	s.BoolVar(&c.OIDC.Register, "oidc-register", false,
-		"create an account without rights for users of the OpenID provider who have none")
+		"create an account without permissions when an unknown user logs in through the OpenID provider")
 }
 
 // defineDuties defines the settings of the leader's duties.
@@ -216,7 +218,7 @@ func (c *config) defineDuties(s *settings) {
 	s.number(&c.AuditMiB, "audit-mib", 8, 1, 1024,
 		"maximum size of each organization's audit log, compressed, in MiB of memory on every node (1 to 1024)")
 	s.number(&c.RecordingMiB, "recording-mib", 1024, 1, 0, "disk space on this node for each organization's recordings "+
-		"of sessions, in MiB; when it is used up, the organization gets no sessions here")
+		"of sessions, in MiB; when it is used up, this node refuses the organization's sessions")
 	s.StringVar(&c.WebhookAllow, "webhook-allow", "",
 		"private networks that webhooks may call, like 10.1.0.0/16,192.168.7.20 (default: none, public addresses only)")
 	s.duration(&c.Changes.Expiry, "change-expiry", 7*day, time.Minute, 0,
@@ -229,8 +231,8 @@ func (c *config) defineDuties(s *settings) {
 		return err
 	})
 
-	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of programs that are drivers of platforms, "+
-		"the same on all nodes; the file NAME has the class program.NAME")
+	s.StringVar(&c.DriverDir, "driver-dir", "", "directory of external platform drivers, "+
+		"the same on all nodes; the executable NAME provides the driver class program.NAME")
 	s.StringVar(&c.PlatformAllow, "platform-allow", "", platformAllowHelp)
 	s.check(func() error {
 		_, err := c.platformReach("")
@@ -244,85 +246,121 @@ func nodeName() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]
 // hostName matches host names. The last part of one has a letter, unlike that of an address.
 func hostName() *regexp.Regexp { return regexp.MustCompile(`^([\w-]+\.)*[\w-]*[A-Za-z][\w-]*\.?$`) }
 
+// checkNode validates the settings of the node and its cluster membership, and returns all problems together.
 func (c *config) checkNode() error {
 	var errs []error
-	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if !nodeName().MatchString(c.Name) {
-		wrong("--name %q: give 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends",
+		addErr("--name %q: use 1 to 63 lower-case letters, digits, dots and dashes, with a letter or digit at both ends",
 			c.Name)
 	}
 
 	if c.Data == "" {
-		wrong("--data is empty: name the directory of this node's state")
+		addErr("--data is empty: name the directory of this node's state")
 	}
 
 	if c.Pprof != "" && (!isAddress(c.Pprof) || !isLoopback(c.Pprof)) {
-		wrong("--pprof %q: give an address of the loopback, like 127.0.0.1:6060, as profiles are served without a login",
+		addErr("--pprof %q: specify a loopback address, like 127.0.0.1:6060, because profiles are served without a login",
 			c.Pprof)
 	}
 
 	if c.RaftStore != "" && c.RaftStore != storage.WAL && c.RaftStore != storage.Bolt {
-		wrong("--raft-store %q: give %s or %s", c.RaftStore, storage.WAL, storage.Bolt)
+		addErr("--raft-store %q: specify %s or %s", c.RaftStore, storage.WAL, storage.Bolt)
 	}
 
-	if n := c.BootstrapExpect; n != 0 && (n < 0 || n > 7 || n%2 == 0) {
-		wrong("--bootstrap-expect %d: give 1, 3, 5 or 7 (an even number survives the loss of no more nodes than one less)", n)
+	if !slices.Contains([]int{0, 1, 3, 5, 7}, c.BootstrapExpect) {
+		addErr("--bootstrap-expect %d: specify 1, 3, 5 or 7 "+
+			"(an even number of nodes tolerates no more failures than the odd number below it)", c.BootstrapExpect)
 	}
 
-	if ip, err := netip.ParseAddr(c.Advertise); err == nil &&
-		(ip.IsUnspecified() || ip.IsMulticast() || ip == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
-		wrong("--advertise %s: other nodes cannot reach that address; give a host name or an address of this machine, "+
-			"like n1.example.org or 10.0.0.1", c.Advertise)
-	} else if err != nil && c.Advertise != "" && !hostName().MatchString(c.Advertise) {
-		wrong("--advertise %q: give a host name or an address without port and brackets, like n1.example.org, "+
-			"10.0.0.1 or fd00::1; the ports are those of --cluster, --gossip and --http", c.Advertise)
+	errs = append(errs, c.checkAdvertise(), c.checkJoin(), c.checkBus())
+	return errors.Join(errs...)
+}
+
+// checkAdvertise validates --advertise, which is empty, a host name, or a unicast IP address.
+func (c *config) checkAdvertise() error {
+	if c.Advertise == "" {
+		return nil
 	}
 
+	ip, err := netip.ParseAddr(c.Advertise)
+	if err != nil {
+		if hostName().MatchString(c.Advertise) {
+			return nil
+		}
+
+		return fmt.Errorf("--advertise %q: specify a host name or an address without port and brackets, "+
+			"like n1.example.org, 10.0.0.1 or fd00::1; the ports come from --cluster, --gossip and --http", c.Advertise)
+	}
+
+	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
+	if ip.IsUnspecified() || ip.IsMulticast() || ip == broadcast {
+		return fmt.Errorf("--advertise %s: other nodes cannot reach that address; "+
+			"specify a host name or an address of this machine, like n1.example.org or 10.0.0.1", c.Advertise)
+	}
+
+	return nil
+}
+
+// checkJoin validates --join, and its combination with --bootstrap-expect and --token-file.
+func (c *config) checkJoin() error {
+	var errs []error
 	for _, addr := range list(c.Join) {
 		if err := cluster.CheckAddress(addr); err != nil {
-			wrong("--join %w (several separated by commas)", err)
+			errs = append(errs, fmt.Errorf("--join %w (several separated by commas)", err))
 		}
 	}
 
-	if c.BootstrapExpect > 1 && (c.Join == "" || c.TokenFile == "") {
-		wrong("--bootstrap-expect needs --join with the cluster addresses of the nodes, and --token-file with a secret " +
-			"that is the same on all of them")
-	} else if c.Join != "" && c.TokenFile == "" && !c.isMember() {
-		wrong("--join needs --token-file with the token that `muster cluster token` prints on a member")
-	}
-
-	if u, err := url.Parse(c.Bus); c.Bus != "" &&
-		(err != nil || (u.Scheme != "amqp" && u.Scheme != "amqps") || u.Host == "") {
-		wrong("--bus is not a broker's address like amqp://user@host:5672/ or amqps://host:5671/")
+	switch {
+	case c.BootstrapExpect > 1 && (c.Join == "" || c.TokenFile == ""):
+		errs = append(errs, errors.New("--bootstrap-expect needs --join with the cluster addresses of the nodes, "+
+			"and --token-file with a secret that is the same on all of them"))
+	case c.Join != "" && c.TokenFile == "" && !c.isMember(): // a member uses --join only to find the others
+		errs = append(errs,
+			errors.New("--join needs --token-file with the token that `muster cluster token` prints on a member"))
 	}
 
 	return errors.Join(errs...)
 }
 
+// checkBus validates --bus. The error doesn't quote the URL, which may contain a password.
+func (c *config) checkBus() error {
+	if c.Bus == "" {
+		return nil
+	}
+
+	u, err := url.Parse(c.Bus)
+	if err != nil || (u.Scheme != "amqp" && u.Scheme != "amqps") || u.Host == "" {
+		return errors.New("--bus is not a broker's address like amqp://user@host:5672/ or amqps://host:5671/")
+	}
+
+	return nil
+}
+
 func (c *config) checkWeb() error {
 	var errs []error
-	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	for _, origin := range list(c.Origins) {
 		if u, err := url.Parse(origin); err != nil || !isRoot(origin) ||
 			origin != u.Scheme+"://"+u.Host || strings.Contains(u.Host, "*") {
-			wrong("--cors-origins %q: give a scheme and a host each, like https://console.example.org", origin)
+			addErr("--cors-origins %q: each origin must be a scheme and a host, like https://console.example.org", origin)
 		}
 	}
 
 	if (c.HTTPCert == "") != (c.HTTPKey == "") {
-		wrong("--http-cert and --http-key go together: give both, or none for plain HTTP")
+		addErr("--http-cert and --http-key go together: pass both, or neither for plain HTTP")
 	}
 
 	if c.PublicURL != "" && !isRoot(c.PublicURL) {
-		wrong("--public-url %q: give the root of the API as clients reach it, like https://muster.example.org/api",
+		addErr("--public-url %q: specify the root of the API as clients reach it, like https://muster.example.org/api",
 			c.PublicURL)
 	}
 
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {
-		wrong("--trusted-proxies: %w", err)
+		addErr("--trusted-proxies: %w", err)
 	} else if c.ProxyProtocol && len(proxies) == 0 {
-		wrong("--proxy-protocol needs --trusted-proxies: otherwise any client could forge its address")
+		addErr("--proxy-protocol needs --trusted-proxies: otherwise any client could forge its address")
 	}
 
 	return errors.Join(errs...)
@@ -330,37 +368,29 @@ func (c *config) checkWeb() error {
 
 func (c *config) checkLogin() error {
 	var errs []error
-	wrong := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
+	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
 	if c.SMTP != "" {
-		u, err := url.Parse(c.SMTP)
-		if err != nil || (u.Scheme != "smtp" && u.Scheme != "smtps") || u.Hostname() == "" || u.Port() == "" {
-			wrong("--smtp is not a mail server's address like smtp://user@mail.example.org:587, " +
-				"or smtps://user@mail.example.org:465 for TLS from the start")
-		} else if _, has := u.User.Password(); has {
-			wrong("--smtp holds a password: give it in a file, by --smtp-password-file")
-		} else if u.User.Username() != "" && c.SMTPPasswordFile == "" {
-			wrong("--smtp names a user: give the password in a file, by --smtp-password-file")
-		}
+		errs = append(errs, c.checkSMTP())
 
 		if _, err := mail.ParseAddress(c.SMTPFrom); err != nil {
-			wrong("--smtp-from %q: give an address like muster@example.org", c.SMTPFrom)
+			addErr("--smtp-from %q: specify an address like muster@example.org", c.SMTPFrom)
 		}
 	}
 
 	if c.OIDC.Issuer == "" {
 		if c.OIDC.Register || c.OIDC.SecretFile != "" {
-			wrong("--oidc-register and --oidc-client-secret-file need --oidc-issuer")
+			addErr("--oidc-register and --oidc-client-secret-file need --oidc-issuer")
 		}
 
 		return errors.Join(errs...)
 	}
 
 	if _, err := c.OIDC.provider(nil); err != nil {
-		wrong("--oidc-issuer: %w", err)
+		addErr("--oidc-issuer: %w", err)
 	}
 
 	if c.PublicURL == "" {
-		wrong("--oidc-issuer needs --public-url: browsers come back there from the provider")
+		addErr("--oidc-issuer needs --public-url: browsers come back there from the provider")
 	}
 
 	return errors.Join(errs...)
@@ -376,7 +406,8 @@ func (c *config) webhookNetworks() (all []netip.Prefix, err error) {
 	for _, text := range list(c.WebhookAllow) {
 		network, err := parseNetwork(text)
 		if err != nil {
-			return nil, fmt.Errorf("--webhook-allow %q: give networks like 10.1.0.0/16, or addresses, separated by commas", text)
+			return nil, fmt.Errorf("--webhook-allow %q: specify networks like 10.1.0.0/16, or addresses, separated by commas",
+				text)
 		}
 
 		all = append(all, network)
@@ -393,4 +424,24 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 
 	return network.Masked(), err
+}
+
+// checkSMTP validates the URL in --smtp. The errors don't quote it, because it may contain a password.
+func (c *config) checkSMTP() error {
+	u, err := url.Parse(c.SMTP)
+	isSMTP := err == nil && (u.Scheme == "smtp" || u.Scheme == "smtps")
+	if !isSMTP || u.Hostname() == "" || u.Port() == "" {
+		return errors.New("--smtp is not a mail server's address like smtp://user@mail.example.org:587, " +
+			"or smtps://user@mail.example.org:465 for TLS from the start")
+	}
+
+	if _, hasPassword := u.User.Password(); hasPassword {
+		return errors.New("--smtp holds a password: put it in a file and pass --smtp-password-file")
+	}
+
+	if u.User.Username() != "" && c.SMTPPasswordFile == "" {
+		return errors.New("--smtp names a user: put the password in a file and pass --smtp-password-file")
+	}
+
+	return nil
 }

@@ -140,11 +140,11 @@ func TestInvalidConfiguration(t *testing.T) {
 		"join one of two where": {args: []string{"--join", "a:1,b", "--token-file", "f"}, want: []string{`--join "b"`}},
 		"join at a port only": {
 			args: []string{"--join", ":8001", "--token-file", "f"},
-			want: []string{`--join ":8001" names no machine`},
+			want: []string{`--join ":8001" has no usable host`},
 		},
 		"join at every address": {
 			args: []string{"--join", "0.0.0.0:8001", "--token-file", "f"},
-			want: []string{"names no machine"},
+			want: []string{"has no usable host"},
 		},
 		"join at port 0": {
 			args: []string{"--join", "n1:0", "--token-file", "f"},

@@ -12,12 +12,12 @@ type connectionLimits struct{ Agents, Logins, API int }
 func (c *connectionLimits) define(s *settings) {
 	usual := limits.Default()
 	s.number(&c.Agents, "agent-connections", usual.Connections, 2, 0,
-		"connections of agents to this node's embedded hub; one organization gets at most half of them, "+
-			"and all together at most half of the limit of open files")
+		"maximum number of agent connections to this node's embedded hub; one organization gets at most half of them, "+
+			"and all agents together at most half of the open file limit")
 	s.number(&c.Logins, "agent-logins", int(usual.LoginsPerSecond), 1, 100_000,
-		"logins of agents that this node begins in a second; organizations take turns, and a busy node begins fewer")
+		"maximum agent logins per second on this node; organizations take turns, and a busy node accepts fewer")
 	s.number(&c.API, "api-connections", usual.APIConnections, 1, 0,
-		"connections of one address to the REST API; trusted proxies are only bound by the limit of open files")
+		"maximum REST API connections per client address; trusted proxies are limited only by the open file limit")
 }
 
 // A node stops if it cannot open a file of its state. So connections get fixed parts of the limit of open files: agents

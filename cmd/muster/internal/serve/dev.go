@@ -75,7 +75,7 @@ repositories, services, users and groups are only written down, and no program i
 no-such- fail.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if nodes != 1 && nodes != 3 {
-				return usagef("--nodes %d: give 1 or 3", nodes)
+				return usagef("--nodes %d: specify 1 or 3", nodes)
 			}
 
 			logs, err := newNodeLog(cmd.ErrOrStderr(), level)
@@ -111,8 +111,8 @@ no-such- fail.`,
 		"agents in this process, each on a scratch directory below --data")
 	cmd.Flags().StringVar(&packages, "agent-packages", agentPackagesDir, agentPackagesHelp)
 	cmd.Flags().StringVar(&uiDir, "ui-dir", os.Getenv("MUSTER_UI_DIR"), uiDirHelp)
-	cmd.Flags().IntVar(&nodes, "nodes", 1, "1 or 3")
-	cmd.Flags().StringVar(&data, "data", "muster-dev", "directory of its state")
+	cmd.Flags().IntVar(&nodes, "nodes", 1, "number of nodes: 1 or 3")
+	cmd.Flags().StringVar(&data, "data", "muster-dev", "directory for the state of all nodes")
 	cmd.Flags().StringVar(&httpAddr, "http", "127.0.0.1:8000", "address of the first node's REST API")
 	cmd.Flags().StringVar(&level, "log-level", "warn", "debug, info, warn or error")
 	return cmd
@@ -139,6 +139,8 @@ type machineDriver interface {
 	Close()
 }
 
+// run starts a cluster of the given size in this process, with a demo organization, and prints how to use it. The first
+// node serves the API at httpAddr. run returns when ctx is canceled or a node stops by itself.
 func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	lock, err := storage.Lock(d.dir)
 	if err != nil {
@@ -146,6 +148,7 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	}
 	defer lock.Close()
 
+	// The presence of dev.json means that the cluster is ready, so remove the file that a killed run has left.
 	infoFile := filepath.Join(d.dir, "dev.json")
 	if err := os.Remove(infoFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -156,30 +159,10 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 			err = nil // stopped by the user, possibly before all nodes were ready
 		}
 
-		d.logs.level.Set(max(d.logs.level.Level(), slog.LevelError)) // members that leave are expected now
-		if d.machines != nil {
-			d.machines.Close()
-		}
-
-		for _, m := range d.members {
-			err = errors.Join(err, m.shutdown())
-		}
+		err = errors.Join(err, d.shutdown())
 	}()
 
-	cfgs, err := d.configs(nodes, httpAddr)
-	if err != nil {
-		return err
-	}
-
-	if err := d.openMachines(cfgs); err != nil {
-		return err
-	}
-
-	if err := d.open(ctx, cfgs); err != nil {
-		return err
-	}
-
-	info, err := d.createContent(ctx)
+	info, err := d.start(ctx, nodes, httpAddr)
 	if err != nil {
 		return err
 	}
@@ -194,12 +177,35 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	}
 
 	d.printInstructions(info)
-	ended := make(chan error, 1)
+	return d.wait(ctx)
+}
+
+// start opens the nodes and creates the demo content. Call shutdown afterwards, even if start fails.
+func (d *dev) start(ctx context.Context, nodes int, httpAddr string) (devInfo, error) {
+	cfgs, err := d.configs(nodes, httpAddr)
+	if err != nil {
+		return devInfo{}, err
+	}
+
+	if err := d.openMachines(cfgs); err != nil {
+		return devInfo{}, err
+	}
+
+	if err := d.open(ctx, cfgs); err != nil {
+		return devInfo{}, err
+	}
+
+	return d.createContent(ctx)
+}
+
+// wait blocks until ctx is canceled, and returns nil, or until a node stops, and returns the reason.
+func (d *dev) wait(ctx context.Context) error {
+	stopped := make(chan error, 1)
 	for _, m := range d.members {
 		go func() {
 			select {
 			case err := <-m.done:
-				ended <- fmt.Errorf("%s: %w", m.cfg.Name, err)
+				stopped <- fmt.Errorf("%s: %w", m.cfg.Name, err)
 			case <-ctx.Done():
 			}
 		}()
@@ -208,9 +214,25 @@ func (d *dev) run(ctx context.Context, nodes int, httpAddr string) (err error) {
 	select {
 	case <-ctx.Done():
 		return nil
-	case err := <-ended:
+	case err := <-stopped:
 		return err
 	}
+}
+
+// shutdown stops the simulated machines and all nodes.
+func (d *dev) shutdown() error {
+	// The nodes stop one after another. Hide the warnings that the remaining ones log about that.
+	d.logs.level.Set(max(d.logs.level.Level(), slog.LevelError))
+	if d.machines != nil {
+		d.machines.Close()
+	}
+
+	var errs []error
+	for _, m := range d.members {
+		errs = append(errs, m.shutdown())
+	}
+
+	return errors.Join(errs...)
 }
 
 // openMachines creates the driver of simulated machines for all nodes.
@@ -237,7 +259,11 @@ func (d *dev) openMachines(cfgs []config) error {
 	return nil
 }
 
-// configs returns the configuration of each node. Ports are chosen once and stored, so they stay the same.
+// portsPerNode is the number of ports that a node listens on: API, cluster, gossip and bus.
+const portsPerNode = 4
+
+// configs returns the configurations of the nodes n1, n2 and so on. All nodes listen on the host of httpAddr, or on the
+// loopback address if that host is unspecified. Only n1's API uses httpAddr itself.
 func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	if !isAddress(httpAddr) {
 		return nil, usagef("--http %q is not an address like 127.0.0.1:8000", httpAddr)
@@ -252,45 +278,22 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 		host = loopback
 	}
 
-	file := filepath.Join(d.dir, "ports.json")
-	var ports []int
-	if b, err := os.ReadFile(file); err == nil {
-		if err := json.Unmarshal(b, &ports); err != nil {
-			return nil, fmt.Errorf("%s is damaged; remove the directory to start from scratch: %w", file, err)
-		}
-	} else if !errors.Is(err, fs.ErrNotExist) {
+	ports, err := d.loadOrChoosePorts(host, nodes)
+	if err != nil {
 		return nil, err
 	}
 
-	if len(ports) > 0 && len(ports) != 4*nodes {
-		return nil, fmt.Errorf("%s was made with --nodes %d: give the same again, or another --data", d.dir, len(ports)/4)
-	}
-
-	if len(ports) == 0 {
-		if ports, err = freeport.Take(host, 4*nodes); err != nil {
-			return nil, err
-		}
-
-		b, err := json.Marshal(ports)
-		if err != nil {
-			return nil, err
-		}
-
-		if err := atomicfile.Write(file, b); err != nil {
-			return nil, err
-		}
-	}
-
 	var cfgs []config
-	at := func(p int) string { return net.JoinHostPort(host, strconv.Itoa(p)) }
 	for i := range nodes {
-		p := ports[4*i : 4*i+4]
-		name := "n" + strconv.Itoa(i+1)
+		addr := func(offset int) string { return net.JoinHostPort(host, strconv.Itoa(ports[portsPerNode*i+offset])) }
 		c := defaultConfig(d.version)
-		c.Name = name
-		c.Data = filepath.Join(d.dir, name)
+		c.Name = "n" + strconv.Itoa(i+1)
+		c.Data = filepath.Join(d.dir, c.Name)
 		c.Advertise = host
-		c.HTTP, c.Cluster, c.Gossip, c.BusListen = at(p[0]), at(p[1]), at(p[2]), at(p[3])
+		c.HTTP = addr(0)
+		c.Cluster = addr(1)
+		c.Gossip = addr(2)
+		c.BusListen = addr(3)
 		c.SnapshotEvery = 0
 		c.Drain = 0
 		c.AgentPackages = d.packages
@@ -305,6 +308,42 @@ func (d *dev) configs(nodes int, httpAddr string) ([]config, error) {
 	}
 
 	return cfgs, nil
+}
+
+// loadOrChoosePorts returns portsPerNode ports for each node. The first run chooses free ports on host and stores them
+// in ports.json, so that the nodes keep their addresses across restarts. It fails if the directory was created for a
+// different number of nodes.
+func (d *dev) loadOrChoosePorts(host string, nodes int) ([]int, error) {
+	file := filepath.Join(d.dir, "ports.json")
+	var ports []int
+	if data, err := os.ReadFile(file); err == nil {
+		if err := json.Unmarshal(data, &ports); err != nil {
+			return nil, fmt.Errorf("%s is damaged; remove the directory to start from scratch: %w", file, err)
+		}
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+
+	if len(ports) == portsPerNode*nodes {
+		return ports, nil
+	}
+
+	if len(ports) > 0 {
+		return nil, fmt.Errorf("%s was made with --nodes %d: pass the same number again, or use another --data",
+			d.dir, len(ports)/portsPerNode)
+	}
+
+	ports, err := freeport.Take(host, portsPerNode*nodes)
+	if err != nil {
+		return nil, err
+	}
+
+	data, err := json.Marshal(ports)
+	if err != nil {
+		return nil, err
+	}
+
+	return ports, atomicfile.Write(file, data)
 }
 
 // devStart bounds how long the nodes may take to become ready.

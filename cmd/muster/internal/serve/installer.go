@@ -16,7 +16,7 @@ import (
 
 const (
 	agentPackagesDir  = "/usr/share/muster/agent"
-	agentPackagesHelp = "`directory` with the agent's packages and binaries, from which machines install and upgrade; " +
+	agentPackagesHelp = "`directory` with the agent's packages and binaries, used to install and upgrade agents; " +
 		"the server's package fills it, and make packages writes dist/agent"
 )
 
@@ -24,7 +24,7 @@ func (c *config) checkPublicBus() error {
 	for _, address := range list(c.PublicBusURL) {
 		if !strings.HasPrefix(address, "amqp") || deploy.ValidateURL(address) != nil {
 			return errors.New(
-				"--public-bus-url: give addresses without a user, like amqps://muster.example.org:5671, separated by commas")
+				"--public-bus-url: specify addresses without a user, like amqps://muster.example.org:5671, separated by commas")
 		}
 	}
 
@@ -84,12 +84,12 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 
 	line, err := installer.Line(how)
 	if err != nil {
-		return "", []string{"there is no line to paste, since " + err.Error() +
+		return "", []string{"there is no line to paste, because " + err.Error() +
 			": set --public-url and --public-bus-url on the nodes"}
 	}
 
 	if !installer.HasPackages() {
-		warnings = append(warnings, "the line will fail, since the node has no agent packages: "+
+		warnings = append(warnings, "the line will fail, because the node has no agent packages: "+
 			"install the server's package, or run make packages and start the node with --agent-packages dist/agent")
 	}
 

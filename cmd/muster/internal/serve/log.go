@@ -56,7 +56,7 @@ func (l *nodeLog) close() {
 
 func parseLevel(text string) (level slog.Level, err error) {
 	if level.UnmarshalText([]byte(text)) != nil {
-		return 0, fmt.Errorf("--log-level %q: give debug, info, warn or error", text)
+		return 0, fmt.Errorf("--log-level %q: specify debug, info, warn or error", text)
 	}
 
 	return level, nil
@@ -174,7 +174,8 @@ func (t *tail) add(line []byte, size int) {
 	}
 
 	if len(t.newer)+len(line) > size {
-		t.older, t.newer = t.newer, t.older[:0]
+		t.older, t.newer = t.newer, t.older
+		t.newer = t.newer[:0]
 	}
 
 	t.newer = append(t.newer, line...)

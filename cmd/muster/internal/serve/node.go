@@ -97,8 +97,8 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	}
 
 	if cfg.passwordsInClear(m.httpLn.Addr()) {
-		log.Warn("passwords cross the network in clear: give the REST API a certificate (--http-cert, --http-key), "+
-			"or put a proxy with TLS in front and give its address (--public-url https://...)",
+		log.Warn("passwords cross the network in plaintext: configure a certificate for the REST API (--http-cert, --http-key), "+
+			"or put a proxy with TLS in front and specify its address (--public-url https://...)",
 			"http", m.httpLn.Addr().String())
 	}
 

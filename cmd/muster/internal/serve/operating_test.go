@@ -40,7 +40,7 @@ func TestNewLeaderContinuesTheScheduleOfBackups(t *testing.T) {
 func TestBackupSettingsAreChecked(t *testing.T) {
 	for text, want := range map[string]string{
 		"backup-url: https://s3.example.org/backups": "needs --backup-credentials-file",
-		"backup-url: s3://backups":                   "--backup-url: give the endpoint",
+		"backup-url: s3://backups":                   "--backup-url: specify the endpoint",
 		"backup-credentials-file: file":              "need --backup-url",
 		"backup-every: 10m":                          "need --backup-url",
 		"backup-keep: 7":                             "need --backup-url",

@@ -15,9 +15,10 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-const platformAllowHelp = "what platforms may use besides public addresses: private networks like 10.1.0.0/16, or local for the node's own " +
-	"libvirt, all addresses and all programs, or pxe for machines that boot from the network, " +
-	"or program.NAME for a program of --driver-dir; acme=local allows it to one organization only; separated by commas"
+const platformAllowHelp = "what platforms may use besides public addresses, separated by commas: " +
+	"a private network like 10.1.0.0/16; local, for the node's own libvirt, all addresses and all programs; " +
+	"pxe, for network boot; or program.NAME, for a program in --driver-dir. " +
+	"A prefix like acme=local limits an entry to one organization"
 
 // realDrivers returns the drivers of an ordinary server.
 func realDrivers() map[string]drivers.Driver {
@@ -71,7 +72,7 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 		switch {
 		case entry == "":
 		case err != nil && what != "local" && what != "pxe" && !isProgram, named && name == "":
-			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: give local, pxe, program.NAME, "+
+			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: specify local, pxe, program.NAME, "+
 				"a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
 		case name != organization:
 		case what == "local":

@@ -17,8 +17,8 @@ type pxeConfig struct{ Listen, DHCP, Dir string }
 func (c *pxeConfig) define(s *settings) {
 	s.StringVar(&c.Listen, "pxe-listen", "", "serve machines that boot from the network: "+
 		"HTTP at this IPv4 address and port, like 10.0.0.5:8069, and TFTP at its port 69 (default: off)")
-	s.StringVar(&c.DHCP, "pxe-dhcp", "off", "proxy: name this node to machines that boot from the network of "+
-		"--pxe-listen, beside the DHCP server that gives them addresses; off: that server names it")
+	s.StringVar(&c.DHCP, "pxe-dhcp", "off", "proxy: announce this node as the boot server on the network of "+
+		"--pxe-listen, alongside the DHCP server that assigns addresses; off: that server must announce it")
 	s.StringVar(&c.Dir, "ipxe-dir", "/usr/lib/ipxe",
 		"`directory` with iPXE's "+pxe.BIOSFile+" and "+pxe.UEFIFile+", for --pxe-listen, and "+pxe.ISOFile+", for /gpxe")
 	s.check(c.check)
@@ -29,9 +29,10 @@ func (c *pxeConfig) check() error {
 	switch {
 	case c.Listen != "" && (err != nil || !at.Addr().Is4() || at.Addr().IsUnspecified() || at.Port() == 0):
 		return fmt.Errorf(
-			"--pxe-listen %q: give this node's IPv4 address in the machines' network and a port, like 10.0.0.5:8069", c.Listen)
+			"--pxe-listen %q: specify this node's IPv4 address in the machines' network and a port, like 10.0.0.5:8069",
+			c.Listen)
 	case c.DHCP != "off" && c.DHCP != "proxy":
-		return fmt.Errorf("--pxe-dhcp %q: give off or proxy", c.DHCP)
+		return fmt.Errorf("--pxe-dhcp %q: specify off or proxy", c.DHCP)
 	case c.DHCP == "proxy" && c.Listen == "":
 		return errors.New("--pxe-dhcp proxy needs --pxe-listen")
 	}

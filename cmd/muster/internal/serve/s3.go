@@ -28,11 +28,12 @@ const (
 
 func (c *s3Config) define(s *settings) {
 	defaults := s3Config{Every: time.Hour, Keep: 168}
-	s.StringVar(&c.URL, "backup-url", "", "bucket of S3 to which the leader uploads encrypted snapshots, "+
+	s.StringVar(&c.URL, "backup-url", "", "S3 bucket to which the leader uploads encrypted snapshots, "+
 		"the same on all nodes: https://HOST/BUCKET[/PREFIX] (default: none)")
 	s.StringVar(&c.CredentialsFile, "backup-credentials-file", "",
 		"`file` with aws_access_key_id and aws_secret_access_key for --backup-url, like ~/.aws/credentials")
-	s.StringVar(&c.Region, "backup-region", "", "region of that bucket (default: as its host name or the server says)")
+	s.StringVar(&c.Region, "backup-region", "",
+		"region of the --backup-url bucket (default: from its host name or the server)")
 	s.duration(&c.Every, "backup-every", defaults.Every, time.Second, 0, "interval of backups to S3")
 	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
 	s.check(func() error {
@@ -103,7 +104,8 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 	case last.Error != "":
 		return []string{"old backups in S3 were not deleted: " + last.Error}
 	case !last.Tried.IsZero() && now.Sub(last.Tried) > c.Every+uploadTimeout:
-		return []string{fmt.Sprintf("no backup to S3 was tried since %s: give the leader the same --backup-url as this node",
+		return []string{fmt.Sprintf(
+			"no backup to S3 was tried since %s: start the leader with the same --backup-url as this node",
 			timeText(last.Tried))}
 	}
 

@@ -37,14 +37,14 @@ func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 		Short: "Run one orchestrator node",
 		Long: `Run one orchestrator node: the REST API, its share of the replicated state, and a hub for agents.
 
-On an empty data directory it makes a cluster of one, with its own certificate authority and a first
-administrator, whose password it writes to DATA/admin-password unless you give --admin-password-file.
-Further nodes join it:
+On an empty data directory it creates a single-node cluster, with its own certificate authority and a first
+administrator, whose password it writes to DATA/admin-password unless you pass --admin-password-file.
+To add more nodes:
 
   muster cluster token create --uses 2 > join-token                   # on the first node
   muster server --name n2 --join n1:8001 --token-file join-token      # on each other node
 
-Nodes that are installed alike can form the cluster by themselves. Give each the same secret file, and the
+Identically configured nodes can form a cluster automatically. Give each the same secret file, and the
 cluster addresses of all:
 
   muster server --name n1 --bootstrap-expect 3 --join n1:8001,n2:8001,n3:8001 --token-file secret
@@ -52,7 +52,7 @@ cluster addresses of all:
 The secret only admits nodes. To replace it, write another into the file on all nodes.
 
 Every flag is also a key of the YAML file given with --config, and an environment variable: --bus-listen is
-bus-listen and MUSTER_BUS_LISTEN. Flags win over the environment, that over the file.
+bus-listen and MUSTER_BUS_LISTEN. Flags take precedence over the environment, and the environment over the file.
 
 SIGHUP reads the log level from that file again, and the files with passwords and certificates. SIGUSR1 writes a
 debug bundle to DATA/bundle.tar.gz.`,

@@ -35,7 +35,7 @@ func (s *settings) duration(p *time.Duration, name string, value, least, most ti
 			return nil
 		}
 
-		return fmt.Errorf("--%s %s: give %s", name, *p, bounds(short(least), short(most), most == 0))
+		return fmt.Errorf("--%s %s: specify %s", name, *p, bounds(short(least), short(most), most == 0))
 	})
 }
 
@@ -47,7 +47,7 @@ func (s *settings) number(p *int, name string, value, least, most int, help stri
 			return nil
 		}
 
-		return fmt.Errorf("--%s %d: give %s", name, *p, bounds(strconv.Itoa(least), strconv.Itoa(most), most == 0))
+		return fmt.Errorf("--%s %d: specify %s", name, *p, bounds(strconv.Itoa(least), strconv.Itoa(most), most == 0))
 	})
 }
 
@@ -112,14 +112,15 @@ func (s *settings) load(file string) error {
 
 		if ok {
 			if err := f.Value.Set(value); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %q is no value for --%s: %w", from, value, f.Name, err))
+				errs = append(errs, fmt.Errorf("%s: %q is not a valid value for --%s: %w", from, value, f.Name, err))
 			}
 		}
 	})
 
 	for name, node := range values {
 		errs = append(errs,
-			fmt.Errorf("configuration %s, line %d: there is no setting %q; the keys are the names of the flags in muster server --help", file, node.Line, name))
+			fmt.Errorf("configuration %s, line %d: there is no setting %q; "+
+				"the keys are the names of the flags in muster server --help", file, node.Line, name))
 	}
 
 	if len(errs) > 0 {
@@ -180,7 +181,7 @@ func decodeSettings(r io.Reader, file string) (map[string]yaml.Node, error) {
 
 	for name, node := range values {
 		if node.Kind != yaml.ScalarNode {
-			return nil, fmt.Errorf("configuration %s, line %d: give one value for %q", file, node.Line, name)
+			return nil, fmt.Errorf("configuration %s, line %d: specify one value for %q", file, node.Line, name)
 		}
 	}
 

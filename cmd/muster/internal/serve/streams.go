@@ -25,7 +25,8 @@ func (c *config) streamAddresses() (addresses []string, err error) {
 	for _, text := range list(c.PublicStreamURL) {
 		u, err := url.Parse(text)
 		if err != nil || text != "tls://"+u.Host || u.Hostname() == "" || u.Port() == "" {
-			return nil, errors.New("--public-stream-url: give addresses like tls://muster.example.org:5673, separated by commas")
+			return nil, errors.New(
+				"--public-stream-url: specify addresses like tls://muster.example.org:5673, separated by commas")
 		}
 
 		addresses = append(addresses, u.Host)

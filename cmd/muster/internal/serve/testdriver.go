@@ -61,7 +61,7 @@ calls, lose responses and use the power actions. Also a failed or interrupted ch
 		},
 	}
 
-	cmd.Flags().StringVar(&image, "image", "", "the setting image of the machines' distribution")
+	cmd.Flags().StringVar(&image, "image", "", "image for the test machines, passed as the distribution's image setting")
 	cmd.Flags().StringVar(&file, "settings", "", "`file` with a JSON object of the platform's settings")
 	return cmd
 }
@@ -73,7 +73,7 @@ func readDriverSettings(file string) (settings map[string]json.RawMessage, err e
 
 	data, err := os.ReadFile(file)
 	if err == nil && json.Unmarshal(data, &settings) != nil {
-		err = errors.New(`give a JSON object like {"KEY": "VALUE"}`)
+		err = errors.New(`expected a JSON object like {"KEY": "VALUE"}`)
 	}
 
 	return settings, err

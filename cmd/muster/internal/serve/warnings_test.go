@@ -61,7 +61,8 @@ func TestFrequentElectionsAreReported(t *testing.T) {
 	for _, c := range []struct {
 		elections, voters int
 		want              bool
-	}{{45, 3, true}, {4, 3, true}, {3, 3, false}, {5, 5, false}, {6, 5, true}} { // a restart of each node is no reason
+	}{{45, 3, true}, {4, 3, true}, {3, 3, false}, {5, 5, false}, {6, 5, true}} {
+		// restarting each node once must not cause a warning
 		got := electionWarning(&cluster.Status{Elections: c.elections, Voters: c.voters}, 1)
 		if (got != "") != c.want || (c.want && !strings.Contains(got, "--raft-multiplier")) {
 			t.Errorf("%d elections of %d voters: %q", c.elections, c.voters, got)

@@ -61,7 +61,7 @@ func (p *certPair) read() (*tls.Certificate, [sha256.Size]byte, error) {
 
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil { // the error names neither file and contains nothing of the key
-		return nil, digest, fmt.Errorf("%s and %s are no certificate with its key: %w", p.certFile, p.keyFile, err)
+		return nil, digest, fmt.Errorf("%s and %s are not a valid certificate and key pair: %w", p.certFile, p.keyFile, err)
 	}
 
 	return &pair, digest, nil

@@ -181,8 +181,9 @@ func TestCertificateAtStart(t *testing.T) {
 	}{
 		{[]string{"--http-cert", cert}, "--http-cert and --http-key go together"},
 		{[]string{"--http-key", key}, "--http-cert and --http-key go together"},
-		{[]string{"--cors-origins", "https://a.example.org, *"}, `--cors-origins "*": give a scheme and a host each`},
-		{[]string{"--cors-origins", "https://a.example.org/x"}, "give a scheme and a host each"},
+		{[]string{"--cors-origins", "https://a.example.org, *"},
+			`--cors-origins "*": each origin must be a scheme and a host`},
+		{[]string{"--cors-origins", "https://a.example.org/x"}, "each origin must be a scheme and a host"},
 	} {
 		if _, err := loaded(t, "", append([]string{"--name", "n1"}, c.args...)...); err == nil ||
 			!strings.Contains(err.Error(), c.want) {
@@ -191,7 +192,7 @@ func TestCertificateAtStart(t *testing.T) {
 	}
 
 	if _, err := newCertPair(key, cert, slog.New(slog.DiscardHandler)); err == nil ||
-		!strings.Contains(err.Error(), "no certificate with its key") {
+		!strings.Contains(err.Error(), "not a valid certificate and key pair") {
 		t.Errorf("the two exchanged: %v", err)
 	}
 
