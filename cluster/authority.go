@@ -239,8 +239,8 @@ func rotatedSince(r state.Reader, step int) bool {
 	row := authorityOf(r)
 	keys := keyStatusOf(r)
 	gossip, err := getSealed[gossipRing](r, gossipRingKey)
-	return row.Step > step && row.Phase == "" && !keys.Rotating && !siteResealing(r) &&
-		err == nil && !gossip.Asked && !gossip.rotating()
+	return row.Step > step && row.Phase == "" && !keys.Rotating && !isSiteResealing(r) &&
+		err == nil && !gossip.Asked && !gossip.isRotating()
 }
 
 func waitingAdvice(members []string) string {
@@ -351,7 +351,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		keys.Asked = true
 		err = state.PutClusterKeys(tx, keys)
 	case phaseKeys:
-		if keys.Active == row.OldKey || siteResealing(tx) {
+		if keys.Active == row.OldKey || isSiteResealing(tx) {
 			return nil
 		}
 
@@ -360,7 +360,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 		row.BusKey = keys.Active
 		err = errors.Join(state.RotateDataKey(tx, state.DomainSite), state.RotateDataKey(tx, state.DomainCluster))
 		if err == nil {
-			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), askForGossipKey(tx))
+			err = errors.Join(n.deriveBusAuthority(tx, row.BusKey), requestGossipRotation(tx))
 		}
 	}
 
@@ -372,8 +372,8 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 	return state.Put(tx, &row)
 }
 
-// siteResealing reports whether rows that belong to no organization are being encrypted with a new data key.
-func siteResealing(r state.Reader) bool {
+// isSiteResealing reports whether rows that belong to no organization are being encrypted with a new data key.
+func isSiteResealing(r state.Reader) bool {
 	return slices.ContainsFunc([]string{state.DomainSite, state.DomainCluster}, func(domain string) bool {
 		d, ok := state.DataKeysOf(r, domain)
 		return ok && len(d.Versions) > 1

@@ -149,17 +149,17 @@ func (n *Node) updateRecord(change func(r *record)) error {
 // identity is what a node knows before it starts raft.
 type identity struct {
 	record
-	id        *pki.Identity
-	cas       pki.Authorities // the first issues the certificate of a new node
-	gossipKey []byte
-	keys      *keyStore
-	given     *seal.Keyring // keys that the cluster gave to this joining node, or nil
-	clock     time.Time     // of the member that accepted this joining node
-	fresh     bool          // created by this start
+	id           *pki.Identity
+	cas          pki.Authorities // the first issues the certificate of a new node
+	gossipKey    []byte
+	keys         *keyStore
+	receivedKeys *seal.Keyring // keys that the cluster gave to this joining node, or nil
+	clock        time.Time     // of the member that accepted this joining node
+	fresh        bool          // created by this start
 }
 
-// prepare reads the identity of the member that the data directory belongs to, or creates it.
-func prepare(ctx context.Context, cfg Config, self peerAddr) (*identity, error) {
+// loadOrCreateIdentity reads the identity of the member that the data directory belongs to, or creates it.
+func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*identity, error) {
 	path := recordPath(cfg.DataDir)
 	pkiDir := filepath.Join(cfg.DataDir, "pki")
 	text, err := os.ReadFile(path)
@@ -227,12 +227,12 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	case boot.Token != "":
 		b, err = join(ctx, cfg, self, instance)
 	case boot.Expect > 1:
-		if b, err = joinOrFound(ctx, cfg, self, instance); err == nil {
+		if b, err = joinOrCreate(ctx, cfg, self, instance); err == nil {
 			b.Expect = boot.Expect
 			b.Seeds = boot.Join
 		}
 	default:
-		b, err = found(cfg.Name)
+		b, err = newClusterIdentity(cfg.Name)
 	}
 
 	if err != nil {
@@ -254,8 +254,8 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 		return nil, err
 	}
 
-	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.given != nil {
-		err = b.keys.add(b.given.Keys()...)
+	if b.keys, err = loadKeys(cfg.DataDir); err == nil && b.receivedKeys != nil {
+		err = b.keys.add(b.receivedKeys.Keys()...)
 	}
 
 	if err != nil {
@@ -265,8 +265,8 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 	return b, storage.WriteFile(filepath.Join(pkiDir, gossipKeyFile), b.gossipKey)
 }
 
-// found returns the identity of the first node of a new cluster, whose id and keys are random.
-func found(name string) (*identity, error) {
+// newClusterIdentity returns the identity of the first node of a new cluster, whose id and keys are random.
+func newClusterIdentity(name string) (*identity, error) {
 	raw := make([]byte, 16+32)
 	_, _ = rand.Read(raw) // never fails
 	ca, err := pki.NewAuthority(hex.EncodeToString(raw[:16]))
@@ -310,7 +310,7 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 	}
 
 	if servers := n.servers(); len(servers) == 1 && servers[0].ID == n.serverID() {
-		n.electAtOnce()
+		n.electImmediately()
 	}
 
 	noteLog := func() error { return n.updateRecord(func(r *record) { r.HasLog = true }) }

@@ -109,7 +109,7 @@ const catchUpTime = 10 * time.Second
 // checkpoint is read twice, which takes no space. If it is damaged, the node stops.
 func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	write := func(w io.Writer) error {
-		err := state.WriteCheckpoint(checkedStream{check: n.stopped, w: w}, disk.Pebble{}, dir)
+		err := state.WriteCheckpoint(checkedStream{check: n.checkRunning, w: w}, disk.Pebble{}, dir)
 		if errors.Is(err, state.ErrDecode) {
 			n.stateDamaged(fmt.Errorf("%s: %w", dir, err))
 		}
@@ -149,8 +149,8 @@ func (t transfer) Close() error {
 	return t.ReadCloser.Close()
 }
 
-// stopped returns an error once the node stops.
-func (n *Node) stopped() error {
+// checkRunning returns an error once the node stops.
+func (n *Node) checkRunning() error {
 	select {
 	case <-n.done:
 		return errors.New("this node is shutting down")

@@ -33,8 +33,8 @@ func (c *clock) set(nanos int64) {
 	c.sample.Store(&timeSample{leader: time.Unix(0, nanos), at: time.Now()})
 }
 
-// known reports whether the leader's time was ever set.
-func (c *clock) known() bool { return c.sample.Load() != nil }
+// isKnown reports whether the leader's time was ever set.
+func (c *clock) isKnown() bool { return c.sample.Load() != nil }
 
 // estimate returns the leader's time, or the zero time if it is unknown.
 func (c *clock) estimate() time.Time {

@@ -24,7 +24,7 @@ func (n *Node) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 func (n *Node) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
-	if !n.clock().known() { // fn must see the leader's time
+	if !n.clock().isKnown() { // fn must see the leader's time
 		if _, err := n.catchUp(ctx, 0); err != nil {
 			return 0, err
 		}

@@ -9,14 +9,14 @@ import (
 )
 
 const (
-	compactCheck  = 500 * time.Millisecond // interval at which the log's growth is checked
-	trailingLeast = 256                    // minimum of entries that stay in the log, for followers that are slightly behind
-	sendingFactor = 4                      // see sendingLimit
+	compactCheck    = 500 * time.Millisecond // interval at which the log's growth is checked
+	minTrailingLogs = 256                    // minimum of entries that stay in the log, for followers that are slightly behind
+	sendingFactor   = 4                      // see sendingLimit
 )
 
-// snapshotDue reports whether to take a snapshot, given the growth of the log since the last one. Raft itself counts
+// isSnapshotDue reports whether to take a snapshot, given the growth of the log since the last one. Raft itself counts
 // entries, but entries have between a hundred bytes and 768 KiB.
-func (n *Node) snapshotDue(grown int64) bool {
+func (n *Node) isSnapshotDue(grown int64) bool {
 	if n.disk.Snapshots.NewestIsStream() { // a start would have to write all rows again
 		return true
 	}
@@ -63,11 +63,11 @@ func (n *Node) compact(ctx context.Context) {
 		}
 
 		bytes, entries := n.disk.Growth()
-		if !n.snapshotDue(bytes) {
+		if !n.isSnapshotDue(bytes) {
 			continue
 		}
 
-		n.keepTrailing(bytes, entries)
+		n.setTrailingLogs(bytes, entries)
 		start := time.Now()
 		if err := n.waitForRaft(n.raft.Snapshot().Error); err != nil {
 			if !errors.Is(err, raft.ErrNothingNewToSnapshot) && ctx.Err() == nil {
@@ -82,10 +82,10 @@ func (n *Node) compact(ctx context.Context) {
 	}
 }
 
-// keepTrailing sets how many entries stay in the log after a snapshot: at most half of SnapshotBytes, so that
+// setTrailingLogs sets how many entries stay in the log after a snapshot: at most half of SnapshotBytes, so that
 // large entries do not keep the log large.
-func (n *Node) keepTrailing(bytes, entries int64) {
+func (n *Node) setTrailingLogs(bytes, entries int64) {
 	half := n.cfg.Timing.SnapshotBytes / 2
-	keep := max(half/uint64(max(bytes/max(entries, 1), 1)), trailingLeast)
+	keep := max(half/uint64(max(bytes/max(entries, 1), 1)), minTrailingLogs)
 	n.reload(func(rc *raft.ReloadableConfig) { rc.TrailingLogs = min(keep, n.cfg.Timing.TrailingLogs) })
 }

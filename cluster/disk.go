@@ -18,7 +18,7 @@ func (n *Node) diskChecker() func(context.Context) {
 	logged := ""
 	return func(ctx context.Context) {
 		n.checkSpace()
-		n.store.RefuseGrowth(n.noRoom())
+		n.store.RefuseGrowth(n.checkClusterSpace())
 		problem := w.Problem()
 		if problem == "" {
 			logged = ""
@@ -72,9 +72,9 @@ func (n *Node) lowDiskWarning() string {
 		free>>20, storage.Needed(n.stateBytes(), total)>>20)
 }
 
-// noRoom returns the error for writes that add data if the disk of a running member is low, since each member stores
-// everything. Otherwise it returns nil.
-func (n *Node) noRoom() error {
+// checkClusterSpace returns the error for writes that add data if the disk of a running member is low, since each
+// member stores everything. Otherwise it returns nil.
+func (n *Node) checkClusterSpace() error {
 	low := n.disk.Disk.Low()
 	for _, m := range n.Members() {
 		if m.LowOnDisk && m.Name != n.cfg.Name {
@@ -107,7 +107,7 @@ func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 	return n.handOver(ctx, able[0].Name)
 }
 
-// stalled reports whether a write to the log has been stuck for too long. Raft's main goroutine then waits for
+// isStalled reports whether a write to the log has been stuck for too long. Raft's main goroutine then waits for
 // the disk and cannot step down, while other goroutines continue to send heartbeats. The transport suppresses
 // these, so that the other nodes elect a new leader.
-func (n *Node) stalled() bool { return n.disk.Disk.Stuck() > 0 }
+func (n *Node) isStalled() bool { return n.disk.Disk.Stuck() > 0 }

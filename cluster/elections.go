@@ -15,7 +15,7 @@ const ElectionsWindow = 15 * time.Minute
 type electionLog struct {
 	mu    sync.Mutex
 	term  uint64 // the last one with a leader; 0: none since the start of this node
-	begun []time.Time
+	times []time.Time
 	total atomic.Uint64 // also those before ElectionsWindow
 }
 
@@ -24,7 +24,7 @@ func (l *electionLog) observe(term uint64, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.term != 0 && term > l.term {
-		l.begun = append(l.recent(now), now)
+		l.times = append(l.recent(now), now)
 		l.total.Add(1)
 	}
 
@@ -39,6 +39,6 @@ func (l *electionLog) count(now time.Time) int {
 }
 
 func (l *electionLog) recent(now time.Time) []time.Time {
-	l.begun = slices.DeleteFunc(l.begun, func(t time.Time) bool { return now.Sub(t) > ElectionsWindow })
-	return l.begun
+	l.times = slices.DeleteFunc(l.times, func(t time.Time) bool { return now.Sub(t) > ElectionsWindow })
+	return l.times
 }

@@ -33,8 +33,8 @@ func (*gossipRing) Key() string              { return gossipRingKey }
 func (*gossipRing) Ranges() []string         { return nil }
 func (*gossipRing) Parent() (string, string) { return "", "" }
 
-// known returns all keys that decrypt, the one that encrypts first.
-func (r *gossipRing) known() [][]byte {
+// allKeys returns all keys that decrypt, the one that encrypts first.
+func (r *gossipRing) allKeys() [][]byte {
 	keys := slices.Clone(r.Keys)
 	if r.Next != nil {
 		keys = append(keys, r.Next)
@@ -43,7 +43,7 @@ func (r *gossipRing) known() [][]byte {
 	return keys
 }
 
-func (r *gossipRing) rotating() bool { return r.Next != nil || len(r.Keys) > 1 }
+func (r *gossipRing) isRotating() bool { return r.Next != nil || len(r.Keys) > 1 }
 
 // keyIDs returns ids that do not reveal the keys.
 func keyIDs(keys [][]byte) []string {
@@ -58,12 +58,12 @@ func keyIDs(keys [][]byte) []string {
 
 // applyGossipKeys configures this node's gossip with the keys in the state.
 func (n *Node) applyGossipKeys(v *state.View) (time.Duration, error) {
-	if len(n.keys.missing(v)) > 0 { // the row cannot be decrypted yet
+	if len(n.keys.missingKeyIDs(v)) > 0 { // the row cannot be decrypted yet
 		return 500 * time.Millisecond, nil
 	}
 
 	if r, ok := state.Get[gossipRing](v, gossipRingKey); ok {
-		if err := n.useGossipKeys(r.known()); err != nil {
+		if err := n.useGossipKeys(r.allKeys()); err != nil {
 			n.log.Error("the gossip keys could not be changed", "error", err)
 		}
 	}
@@ -95,7 +95,7 @@ func (n *Node) rotateGossipKeys(ctx context.Context, lead *Lead) error {
 		r, ok := state.Get[gossipRing](v, gossipRingKey)
 		switch {
 		case !ok: // storeSecrets writes it
-		case r.rotating():
+		case r.isRotating():
 			if n.allUseGossipKeys(ctx, r) {
 				return 0, lead.Update(ctx, func(tx *state.Tx) error { return stepGossipKeys(tx, r) })
 			}
@@ -137,7 +137,7 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 
 // allUseGossipKeys reports whether every member that answers uses these keys.
 func (n *Node) allUseGossipKeys(ctx context.Context, r *gossipRing) bool {
-	want := keyIDs(r.known())
+	want := keyIDs(r.allKeys())
 	all := true
 	n.fetchInfos(ctx, n.Members(), func(_ *Member, in info, err error) {
 		all = all && (err != nil || slices.Equal(in.GossipKeys, want))
@@ -158,7 +158,7 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 		}
 
 		round = r.Round
-		return askForGossipKey(tx)
+		return requestGossipRotation(tx)
 	})
 	if err != nil {
 		return err
@@ -167,12 +167,12 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 	return n.waitFor(ctx, "the gossip key is not yet rotated on all members; the rotation continues in the background",
 		func(v *state.View) bool {
 			r, ok := state.Get[gossipRing](v, gossipRingKey)
-			return ok && r.Round > round && !r.rotating() && !r.Asked
+			return ok && r.Round > round && !r.isRotating() && !r.Asked
 		})
 }
 
-// askForGossipKey makes the leader begin a rotation, after the one that is in progress. The row must exist.
-func askForGossipKey(tx *state.Tx) error {
+// requestGossipRotation makes the leader begin a rotation, after the one that is in progress. The row must exist.
+func requestGossipRotation(tx *state.Tx) error {
 	r, _ := state.Get[gossipRing](tx, gossipRingKey)
 	next := *r
 	next.Asked = true

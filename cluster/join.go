@@ -84,22 +84,22 @@ type joinRequest struct {
 	proven bool // the receiver has verified Proof
 }
 
-// joinAnswer is the response: a code and an error text, Waiting, or the other fields.
-type joinAnswer struct {
-	Code      model.Code `json:"code,omitempty"`
-	Error     string     `json:"error,omitempty"`
-	Proof     []byte     `json:"proof,omitempty"` // of the join secret, if that of the request was right
-	Waiting   *waiting   `json:"waiting,omitempty"`
-	CAs       []byte     `json:"cas,omitempty"`    // see pki.Authorities.PEM; the active one first
-	CAStep    int        `json:"caStep,omitempty"` // see authorityStore
-	Clock     time.Time  `json:"clock,omitzero"`
-	GossipKey []byte     `json:"gossipKey,omitempty"`
-	Keys      []byte     `json:"keys,omitempty"` // the cluster's keys, in the format of their file
-	Peers     []peerAddr `json:"peers,omitempty"`
+// joinResponse is the response: a code and an error text, Waiting, or the other fields.
+type joinResponse struct {
+	Code      model.Code   `json:"code,omitempty"`
+	Error     string       `json:"error,omitempty"`
+	Proof     []byte       `json:"proof,omitempty"` // of the join secret, if that of the request was right
+	Waiting   *waitingNode `json:"waiting,omitempty"`
+	CAs       []byte       `json:"cas,omitempty"`    // see pki.Authorities.PEM; the active one first
+	CAStep    int          `json:"caStep,omitempty"` // see authorityStore
+	Clock     time.Time    `json:"clock,omitzero"`
+	GossipKey []byte       `json:"gossipKey,omitempty"`
+	Keys      []byte       `json:"keys,omitempty"` // the cluster's keys, in the format of their file
+	Peers     []peerAddr   `json:"peers,omitempty"`
 }
 
 // err returns the error that the response reports, or nil.
-func (a *joinAnswer) err() error {
+func (a *joinResponse) err() error {
 	if a.Code == "" {
 		return nil
 	}
@@ -122,7 +122,7 @@ func readJoin(r io.Reader, v any) error {
 const joinTimeout = 5 * time.Second
 
 // joinHandler returns the response to a join request from the given remote address.
-type joinHandler func(req joinRequest, remote string) *joinAnswer
+type joinHandler func(req joinRequest, remote string) *joinResponse
 
 // maxConcurrentJoins limits the join requests that a node handles at a time. Any client can open a Join connection.
 const maxConcurrentJoins = 8
@@ -192,12 +192,12 @@ func serveJoinConn(conn net.Conn, cfg Config, secret *joinSecret, handle joinHan
 
 // admitNodes handles joining nodes until the port is closed.
 func (n *Node) admitNodes(ctx context.Context) {
-	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinAnswer {
+	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinResponse {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
 		defer cancel()
 
 		// A request without a proof uses a token, which acceptNode checks. A wrong proof is refused here.
-		var ans *joinAnswer
+		var ans *joinResponse
 		err := errOtherSecret
 		if req.proven || len(req.Proof) == 0 {
 			ans, err = n.acceptNode(ctx, req)
@@ -213,7 +213,7 @@ func (n *Node) admitNodes(ctx context.Context) {
 		}
 
 		n.log.Log(ctx, level, "a node was refused", "member", req.Member.Name, "remote", remote, "error", err)
-		return &joinAnswer{Code: cmp.Or(model.CodeOf(err), model.Internal), Error: err.Error()}
+		return &joinResponse{Code: cmp.Or(model.CodeOf(err), model.Internal), Error: err.Error()}
 	})
 }
 
@@ -222,7 +222,7 @@ func (n *Node) admitNodes(ctx context.Context) {
 //
 // If an existing member has the same name, acceptNode has the leader remove it first, which fails with Conflict if that
 // member is running. The code Unavailable tells the joining node to retry.
-func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, error) {
+func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinResponse, error) {
 	if err := validateJoiningMember(req.Member); err != nil {
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func (n *Node) acceptNode(ctx context.Context, req joinRequest) (*joinAnswer, er
 			"it has no leader: start a majority of its voters, or see `muster cluster recover` if they are lost")
 	}
 
-	var resp *joinAnswer
+	var resp *joinResponse
 	err := n.Update(ctx, func(tx *state.Tx) (err error) {
 		resp, err = addJoiningMember(tx, req)
 		return err
@@ -281,7 +281,7 @@ func validateJoiningMember(m Member) error {
 // addJoiningMember checks a join request against the state and writes the node's member row. It returns the part of the
 // response that comes from the state: the gossip key and the members' addresses. The error is a *nameTakenError if a
 // member with another data directory has the node's name.
-func addJoiningMember(tx *state.Tx, req joinRequest) (*joinAnswer, error) {
+func addJoiningMember(tx *state.Tx, req joinRequest) (*joinResponse, error) {
 	member := req.Member
 	if err := useToken(tx, req); err != nil {
 		return nil, err
@@ -296,7 +296,7 @@ func addJoiningMember(tx *state.Tx, req joinRequest) (*joinAnswer, error) {
 		return nil, err
 	}
 
-	resp := &joinAnswer{GossipKey: gossipKey}
+	resp := &joinResponse{GossipKey: gossipKey}
 	for _, peer := range state.List[Member](tx, allMembers) {
 		if peer.Name != member.Name && peer.ClusterAddr == member.ClusterAddr {
 			return nil, model.Errorf(model.Conflict, "the cluster address %s is already used by the member %s",
@@ -317,7 +317,7 @@ func addJoiningMember(tx *state.Tx, req joinRequest) (*joinAnswer, error) {
 
 // replaceAndAcceptNode has the leader remove old, the member whose name a joining node wants, and then handles the join
 // request again.
-func (n *Node) replaceAndAcceptNode(ctx context.Context, req joinRequest, old raft.ServerID) (*joinAnswer, error) {
+func (n *Node) replaceAndAcceptNode(ctx context.Context, req joinRequest, old raft.ServerID) (*joinResponse, error) {
 	_, err := n.callLeaderWithRetry(ctx, opReplace, []byte(old))
 	if model.CodeOf(err) == model.Unknown {
 		// The removal is safe to repeat, so tell the joining node to retry.
@@ -403,7 +403,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 	}
 }
 
-func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinRequest) (*joinAnswer, error) {
+func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinRequest) (*joinResponse, error) {
 	c, err := transport.DialJoin(ctx, addr, fingerprint, cfg.Transport)
 	if err != nil {
 		return nil, err
@@ -419,7 +419,7 @@ func joinAt(ctx context.Context, cfg Config, addr, fingerprint string, req joinR
 }
 
 // exchangeJoin sends a request and reads its response.
-func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) (*joinAnswer, error) {
+func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) (*joinResponse, error) {
 	defer context.AfterFunc(ctx, func() { _ = c.Close() })()
 
 	if err := c.SetDeadline(time.Now().Add(cfg.Timing.Deadline)); err != nil {
@@ -430,7 +430,7 @@ func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) 
 		return nil, fmt.Errorf("sending a join message: %w", err)
 	}
 
-	var ans joinAnswer
+	var ans joinResponse
 	if err := readJoin(c, &ans); err != nil {
 		return nil, err
 	}
@@ -438,7 +438,7 @@ func exchangeJoin(ctx context.Context, cfg Config, c net.Conn, req joinRequest) 
 	return &ans, nil
 }
 
-func (a *joinAnswer) identity(name string) (*identity, error) {
+func (a *joinResponse) identity(name string) (*identity, error) {
 	cas, err := pki.ParseAuthorities(a.CAs)
 	if len(cas) == 0 {
 		return nil, fmt.Errorf("the cluster's authority: %w", cmp.Or(err, pki.ErrNotFound))
@@ -452,7 +452,7 @@ func (a *joinAnswer) identity(name string) (*identity, error) {
 	}
 
 	if len(a.Keys) > 0 {
-		if b.given, err = seal.ParseKeyring(a.Keys); err != nil {
+		if b.receivedKeys, err = seal.ParseKeyring(a.Keys); err != nil {
 			return nil, fmt.Errorf("the cluster's keys: %w", err)
 		}
 	}

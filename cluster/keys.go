@@ -156,13 +156,13 @@ func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) 
 	return added, k.add(keys.Keys()...)
 }
 
-// missing returns the ids of keys that a state refers to and this node lacks.
-func (k *keyStore) missing(r state.Reader) []string {
+// missingKeyIDs returns the ids of keys that a state refers to and this node lacks.
+func (k *keyStore) missingKeyIDs(r state.Reader) []string {
 	return slices.DeleteFunc(state.ClusterKeyIDs(r), k.ring.Has)
 }
 
-// ready returns an error if the node lacked a key at the last check.
-func (k *keyStore) ready() error {
+// checkComplete returns an error if the node lacked a key at the last check.
+func (k *keyStore) checkComplete() error {
 	ids := k.missingIDs.Load()
 	if ids == nil || len(*ids) == 0 {
 		return nil
@@ -177,13 +177,13 @@ func (k *keyStore) ready() error {
 // fetchMissingKeys requests the keys that this node lacks from the other members. A new key is often missing for a
 // moment, so that is an error only after missingKeyGrace.
 func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Duration, error) {
-	missing := n.keys.missing(v)
+	missing := n.keys.missingKeyIDs(v)
 	if len(missing) > 0 {
 		if err := n.fetchKeys(ctx, missing); err != nil {
 			n.log.Debug("fetching cluster keys", "error", err)
 		}
 
-		missing = n.keys.missing(v)
+		missing = n.keys.missingKeyIDs(v)
 	}
 
 	old := n.keys.missingIDs.Swap(&missing)
@@ -197,7 +197,7 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 
 	if at := n.keys.reportAt; !at.IsZero() && time.Now().After(at) {
 		n.keys.reportAt = time.Time{}
-		n.log.Error("this node cannot read all of its state, and does not lead", "error", n.keys.ready())
+		n.log.Error("this node cannot read all of its state, and does not lead", "error", n.keys.checkComplete())
 	}
 
 	return 500 * time.Millisecond, nil

@@ -61,16 +61,16 @@ type leadProposer Lead
 
 var _ state.Proposer = (*leadProposer)(nil)
 
-func (p *leadProposer) over() bool { return p.node.leading.Load() != (*Lead)(p) }
+func (p *leadProposer) isOver() bool { return p.node.leading.Load() != (*Lead)(p) }
 
 // Now returns this node's time, which is the leader's.
 func (p *leadProposer) Now() time.Time { return p.node.now() }
 
 // Current waits until the leader's own state is current.
 func (p *leadProposer) Current(ctx context.Context, index uint64) (time.Time, error) {
-	for !p.over() {
+	for !p.isOver() {
 		cur, err := p.node.reads.do(ctx)
-		if p.over() {
+		if p.isOver() {
 			break
 		}
 
@@ -92,7 +92,7 @@ func (p *leadProposer) Current(ctx context.Context, index uint64) (time.Time, er
 
 // Propose appends the commit to the log in this term, or not at all.
 func (p *leadProposer) Propose(ctx context.Context, c *state.Commit) (state.Result, error) {
-	return p.node.proposeWithRetry(ctx, c, p.node.commits.submit, p.over)
+	return p.node.proposeWithRetry(ctx, c, p.node.commits.submit, p.isOver)
 }
 
 // watchLeadership starts and ends leaderships as raft reports them, until ctx ends. It also runs restores,

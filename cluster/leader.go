@@ -83,8 +83,8 @@ func (n *Node) watchLeader(ctx context.Context) {
 	}
 }
 
-// leaderLost reports whether this node has known no leader for longer than an election takes.
-func (n *Node) leaderLost() bool {
+// hasLostLeader reports whether this node has known no leader for longer than an election takes.
+func (n *Node) hasLostLeader() bool {
 	n.leader.mu.Lock()
 	defer n.leader.mu.Unlock()
 	return !n.HasLeader() && time.Since(n.leader.seen) > leaderGrace
@@ -135,7 +135,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return json.Marshal(n.info())
 	case opMemberQuery:
 		name, query, _ := strings.Cut(string(body), " ")
-		return n.answerMemberQuery(ctx, name, []byte(query))
+		return n.handleMemberQuery(ctx, name, []byte(query))
 	case opKeys:
 		return n.sendKeys(body)
 	case opAuthority:
@@ -168,7 +168,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 	case opTransfer:
 		return nil, n.handOver(ctx, string(body))
 	case opReplace:
-		return nil, n.removeEarlier(ctx, raft.ServerID(body))
+		return nil, n.removeReplacedMember(ctx, raft.ServerID(body))
 	case opRemove, opForceRemove:
 		return nil, n.removeMember(ctx, string(body), op == opForceRemove)
 	}

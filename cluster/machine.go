@@ -55,7 +55,7 @@ type machine struct {
 	running     atomic.Bool  // raft has started
 	interrupted func() error // returns an error if the start is to end
 	verify      bool         // a checkpoint is read completely before it is loaded
-	refused     error        // why snapshots could not be loaded at the start, which raft only logs
+	loadErr     error        // why snapshots could not be loaded at the start, which raft only logs
 }
 
 // Snapshot returns a checkpoint, which takes time for the rows in memory only.
@@ -80,7 +80,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 		if c, ok := wrapper.WrappedReadCloser().(interface{ CheckpointDir() string }); ok && m.verify {
 			if err := state.WriteCheckpoint(checkedStream{check: m.interrupted, w: io.Discard},
 				disk.Pebble{}, c.CheckpointDir()); err != nil {
-				m.refused = errors.Join(m.refused, err)
+				m.loadErr = errors.Join(m.loadErr, err)
 				return errors.Join(err, r.Close())
 			}
 		}
@@ -89,7 +89,7 @@ func (m *machine) Restore(r io.ReadCloser) error {
 	}
 
 	err := m.FSM.Restore(r)
-	m.refused = errors.Join(m.refused, err)
+	m.loadErr = errors.Join(m.loadErr, err)
 	return err
 }
 

@@ -146,9 +146,9 @@ type nameTakenError struct{ by raft.ServerID }
 
 func (e *nameTakenError) Error() string { return "the name belongs to " + string(e.by) }
 
-// removeEarlier removes the member with that id if this node leads, since a new data directory wants its name. It
-// returns Conflict if the member runs, and Unavailable while no majority would remain.
-func (n *Node) removeEarlier(ctx context.Context, id raft.ServerID) error {
+// removeReplacedMember removes the member with that id if this node leads, since a new data directory wants its name.
+// It returns Conflict if the member runs, and Unavailable while no majority would remain.
+func (n *Node) removeReplacedMember(ctx context.Context, id raft.ServerID) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
 
@@ -210,7 +210,7 @@ func (n *Node) removeLocked(ctx context.Context, name string, force bool) error 
 	// so the row goes first and reconcile changes the configuration later.
 	if server != nil && majorityErr == nil {
 		if err := n.waitForRaft(n.raft.RemoveServer(server.ID, 0, n.cfg.Timing.Deadline).Error); err != nil {
-			return classify(err)
+			return classifyRaftError(err)
 		}
 	}
 
@@ -281,7 +281,8 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 
 	slices.Sort(problems)
 	slices.SortFunc(able, func(a, b info) int { // "" is no problem, and comes first
-		return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.Fault, b.Fault), cmp.Compare(b.LastIndex, a.LastIndex))
+		return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.NotReadyReason, b.NotReadyReason),
+			cmp.Compare(b.LastIndex, a.LastIndex))
 	})
 	return able, problems
 }

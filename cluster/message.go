@@ -170,10 +170,10 @@ func decodeResult(b []byte) (state.Result, error) {
 
 // readIndex is the leader's response to opReadIndex.
 type readIndex struct {
-	index uint64
-	nanos int64
-	epoch uint64    // of the leader's state
-	asked time.Time // when this node sent the request; not part of the message
+	index       uint64
+	nanos       int64
+	epoch       uint64    // of the leader's state
+	requestedAt time.Time // when this node sent the request; not part of the message
 }
 
 func (c readIndex) encode() []byte {

@@ -128,7 +128,7 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
 	n.cfg.Listener = ln
 	n.secret = &joinSecret{read: n.cfg.Bootstrap.Secret}
-	boot, err := prepare(ctx, n.cfg, n.self)
+	boot, err := loadOrCreateIdentity(ctx, n.cfg, n.self)
 	if err != nil {
 		_ = ln.Close()
 		return err
@@ -370,7 +370,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		Done:             n.done,
 		Log:              hlog,
 		Locate:           n.locate,
-		Stalled:          n.stalled,
+		Stalled:          n.isStalled,
 		WaitForEntry:     n.disk.WaitBeyond,
 		StreamCheckpoint: n.streamCheckpoint,
 	})
@@ -378,7 +378,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	err = storage.Guard(n.cfg.DataDir, func() error {
 		if n.raft, err = raft.NewRaft(rc, machine, n.disk.Cached, n.disk, n.disk.Snapshots, n.transport); err != nil {
 			return fmt.Errorf("the log or the snapshots in %s cannot be read (%s): %w",
-				n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.refused))
+				n.cfg.DataDir, storage.RepairAdvice, errors.Join(err, machine.loadErr))
 		}
 
 		return nil
@@ -394,7 +394,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		return fmt.Errorf("starting raft: %w", err)
 	}
 
-	if machine.verify && machine.refused == nil {
+	if machine.verify && machine.loadErr == nil {
 		_ = os.Remove(verify) // otherwise the next start verifies again
 	}
 
@@ -551,7 +551,7 @@ func (n *Node) Ready() error {
 		return model.Errorf(model.Unavailable, "%s", t)
 	}
 
-	if n.leaderLost() {
+	if n.hasLostLeader() {
 		if n.authorities.superseded.Load() {
 			return model.Errorf(model.Unavailable, supersededAdvice)
 		}
@@ -559,7 +559,7 @@ func (n *Node) Ready() error {
 		return model.Errorf(model.Unavailable, "the cluster has no leader that this node knows of")
 	}
 
-	if err := n.keys.ready(); err != nil {
+	if err := n.keys.checkComplete(); err != nil {
 		return err
 	}
 

@@ -30,7 +30,7 @@ func (n *Node) QueryMember(ctx context.Context, m Member, query []byte) ([]byte,
 	defer cancel()
 
 	if m.Name == n.cfg.Name {
-		return n.answerMemberQuery(ctx, m.Name, query)
+		return n.handleMemberQuery(ctx, m.Name, query)
 	}
 
 	out, err := n.rpc.call(ctx, m.ClusterAddr, opMemberQuery, append([]byte(m.Name+" "), query...))
@@ -46,7 +46,7 @@ func (n *Node) QueryMember(ctx context.Context, m Member, query []byte) ([]byte,
 	return out, nil
 }
 
-func (n *Node) answerMemberQuery(ctx context.Context, name string, query []byte) ([]byte, error) {
+func (n *Node) handleMemberQuery(ctx context.Context, name string, query []byte) ([]byte, error) {
 	switch {
 	case name != n.cfg.Name:
 		return nil, errOtherNode

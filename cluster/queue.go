@@ -84,7 +84,7 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 		start := time.Now()
 		f := q.raft.Apply(e.Encode(make([]byte, 0, size+32)), 0)
 		if err := f.Error(); err != nil {
-			done <- outcome{err: classify(err)}
+			done <- outcome{err: classifyRaftError(err)}
 			return
 		}
 
@@ -161,9 +161,9 @@ func resultOf(response any) (state.Result, error) {
 	return state.Result{}, fmt.Errorf("%w: the state machine answered %T", errUnknown, response)
 }
 
-// classify wraps an error of raft in errNotDone if the entry is certainly not in the log, and in errUnknown
+// classifyRaftError wraps an error of raft in errNotDone if the entry is certainly not in the log, and in errUnknown
 // otherwise.
-func classify(err error) error {
+func classifyRaftError(err error) error {
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrEnqueueTimeout) {
 		return fmt.Errorf("%w: %w", errNotDone, err)
 	}

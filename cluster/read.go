@@ -50,7 +50,7 @@ func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 
 			if c := n.clock(); c.epoch == cur.epoch {
 				c.set(cur.nanos)
-				n.freshness.record(cur.asked)
+				n.freshness.record(cur.requestedAt)
 				return time.Unix(0, cur.nanos).UTC(), nil
 			}
 
@@ -98,7 +98,7 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 		return readIndex{}, fmt.Errorf("%w: the requesting node is in a later term", errNotLeading)
 	}
 
-	index, err := n.committed()
+	index, err := n.lastCommittedIndex()
 	if err != nil {
 		return readIndex{}, err
 	}
@@ -131,9 +131,9 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	return cur, nil
 }
 
-// committed returns the index of the last committed entry that reaches the state machine. Raft does not pass on
-// other entries, so no state ever reaches their index.
-func (n *Node) committed() (uint64, error) {
+// lastCommittedIndex returns the index of the last committed entry that reaches the state machine. Raft does not pass
+// on other entries, so no state ever reaches their index.
+func (n *Node) lastCommittedIndex() (uint64, error) {
 	applied := n.store.AppliedIndex()
 	for i := n.raft.CommitIndex(); i > applied; i-- {
 		var l raft.Log
@@ -233,7 +233,7 @@ func (s *sharedRequest) run() {
 
 		asked := time.Now()
 		r.cur, r.err = s.send(context.Background()) // it sets its own timeout
-		r.cur.asked = asked
+		r.cur.requestedAt = asked
 		close(r.done)
 	}
 }

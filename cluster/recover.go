@@ -61,7 +61,7 @@ func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 }
 
 func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
-	boot, err := prepare(ctx, cfg, peerAddr{Name: cfg.Name})
+	boot, err := loadOrCreateIdentity(ctx, cfg, peerAddr{Name: cfg.Name})
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 
 	quiet := hclog.NewNullLogger()
 	r := &recovery{name: cfg.Name, addr: cfg.ClusterAdvertise, now: cfg.Now(), keys: boot.keys}
-	broken := func(err error) { r.broken.CompareAndSwap(nil, &err) }
+	broken := func(err error) { r.fatalErr.CompareAndSwap(nil, &err) }
 	disk, err := openStorage(cfg, quiet, broken)
 	if err != nil {
 		return nil, err
@@ -102,8 +102,8 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	rc.Logger = quiet
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(addr))
 	err = raft.RecoverCluster(rc, r, disk.Cached, disk, disk.Snapshots, trans, conf)
-	if r.refused != nil {
-		return nil, r.refused
+	if r.keyErr != nil {
+		return nil, r.keyErr
 	}
 
 	if err != nil {
@@ -117,14 +117,14 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 // recovery is the state machine of a recovery. The snapshot that raft takes at the end starts a new epoch.
 type recovery struct {
 	*fsm.FSM
-	store   *state.Store
-	name    string
-	addr    string
-	now     time.Time
-	keys    *keyStore
-	broken  atomic.Pointer[error] // why the log cannot be read or applied
-	refused error                 // why the recovery cannot continue although nothing is damaged
-	out     Recovered
+	store    *state.Store
+	name     string
+	addr     string
+	now      time.Time
+	keys     *keyStore
+	fatalErr atomic.Pointer[error] // why the log cannot be read or applied
+	keyErr   error                 // why the recovery cannot continue although nothing is damaged
+	out      Recovered
 }
 
 // address returns the node's new address.
@@ -189,7 +189,7 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 
 // Snapshot returns the state in the next epoch, with this node as the only member.
 func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
-	if err := r.broken.Load(); err != nil {
+	if err := r.fatalErr.Load(); err != nil {
 		return nil, *err
 	}
 
@@ -198,8 +198,8 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 		return nil, errors.New("the cluster was not initialized when this node stopped: there is nothing to recover")
 	}
 
-	if r.refused = r.checkKeys(view); r.refused != nil {
-		return nil, r.refused
+	if r.keyErr = r.checkKeys(view); r.keyErr != nil {
+		return nil, r.keyErr
 	}
 
 	var former []state.Row
@@ -237,7 +237,7 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 // checkKeys returns an error if the node lacks a cluster key that its state is encrypted with, since it could
 // not get the key from another node afterwards.
 func (r *recovery) checkKeys(view *state.View) error {
-	if missing := r.keys.missing(view); len(missing) > 0 {
+	if missing := r.keys.missingKeyIDs(view); len(missing) > 0 {
 		return model.Errorf(model.Conflict, "this node lacks the cluster key %s, which its state is encrypted with, "+
 			"and after the recovery there is no other node to get it from: "+
 			"put your copy there with `muster cluster key import FILE --data ...`, or the file %s of another node; "+

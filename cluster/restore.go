@@ -84,11 +84,11 @@ func clusterRows() func(table, key string) bool {
 
 // restoreRequest asks watchLeadership to run a restore.
 type restoreRequest struct {
-	ctx    context.Context
-	backup *state.Store
-	read   func()        // called when backup is no longer needed; may be nil
-	keys   *seal.Keyring // for reading the backup; nil: this cluster's keys
-	done   chan error    // buffered
+	ctx           context.Context
+	backup        *state.Store
+	releaseBackup func()        // called when backup is no longer needed; may be nil
+	keys          *seal.Keyring // for reading the backup; nil: this cluster's keys
+	done          chan error    // buffered
 
 	resetTime bool // the new epoch begins at the time of this node's clock
 }
@@ -179,7 +179,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 		return err
 	}
 
-	return n.replaceState(ctx, restoreRequest{backup: backup, read: closeBackup, keys: keys})
+	return n.replaceState(ctx, restoreRequest{backup: backup, releaseBackup: closeBackup, keys: keys})
 }
 
 // replaceState makes this node the leader and has watchLeadership run a restore.
@@ -330,13 +330,13 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 
 	var size byteCounter
 	if err := sn.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
-		return notWritten(err)
+		return stateWriteError(err)
 	}
 
 	stream := pipe(func(w io.Writer) error {
 		err := sn.Write(w)
-		if err == nil && q.read != nil { // makes room for loading the new state
-			q.read()
+		if err == nil && q.releaseBackup != nil { // makes room for loading the new state
+			q.releaseBackup()
 		}
 
 		return err
@@ -377,7 +377,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	case !began.Load():
 		return fmt.Errorf("%w: %w", errNotDone, err)
 	case stored <= f.Index():
-		return notWritten(err)
+		return stateWriteError(err)
 	}
 
 	n.log.Error("this node stops", "error", errRestoreUnknown, "cause", err)
@@ -385,7 +385,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 	return fmt.Errorf("%w: %w: %w", errUnknown, errRestoreUnknown, err)
 }
 
-func notWritten(err error) error {
+func stateWriteError(err error) error {
 	return &model.Error{
 		Code:     model.Unavailable,
 		Err:      err,

@@ -191,7 +191,7 @@ func (r *rpc) dial(addr string, l *link) {
 		}
 
 		l.mu.Lock()
-		l.lastAnswer = time.Now()
+		l.lastResponse = time.Now()
 		w := l.pending[f.id]
 		delete(l.pending, f.id)
 		l.mu.Unlock()
@@ -206,12 +206,12 @@ type link struct {
 	ready, dead chan struct{}
 	bytes       atomic.Int64 // of unanswered requests
 
-	mu         sync.Mutex
-	out        *sender // nil until ready
-	err        error
-	next       uint64
-	lastAnswer time.Time
-	pending    map[uint64]chan frame
+	mu           sync.Mutex
+	out          *sender // nil until ready
+	err          error
+	next         uint64
+	lastResponse time.Time
+	pending      map[uint64]chan frame
 }
 
 // open makes the link ready. It returns false if the link was closed meanwhile.
@@ -273,18 +273,18 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	l.out.send(frame{id: id, timeout: timeoutOf(ctx), op: op, body: body})
 	select {
 	case f := <-wait:
-		return answerOf(f)
+		return responseBody(f)
 	case <-l.dead:
 		select { // the response may have arrived with the last bytes
 		case f := <-wait:
-			return answerOf(f)
+			return responseBody(f)
 		default:
 			return nil, fmt.Errorf("%w: %w", errUnknown, l.brokenBy())
 		}
 	case <-ctx.Done():
 		l.mu.Lock()
 		delete(l.pending, id)
-		silent := l.lastAnswer.Before(sent)
+		silent := l.lastResponse.Before(sent)
 		l.mu.Unlock()
 		if silent && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 			l.fail(errors.New("the node does not answer")) // otherwise a silently cut connection is not noticed for minutes
@@ -294,7 +294,7 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	}
 }
 
-func answerOf(f frame) ([]byte, error) {
+func responseBody(f frame) ([]byte, error) {
 	if f.op == opOK {
 		return f.body, nil
 	}

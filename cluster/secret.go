@@ -82,8 +82,9 @@ func (s *joinSecret) proofs(c net.Conn) (asker, answerer []byte, err error) {
 	return sum("ask"), sum("answer"), nil
 }
 
-// waiting is the response of a node that is no member of any cluster. It is empty for a request without a right proof.
-type waiting struct {
+// waitingNode is the response of a node that is no member of any cluster. It is empty for a request without a right
+// proof.
+type waitingNode struct {
 	Name     string   `json:"name,omitempty"`
 	Instance string   `json:"instance,omitempty"`
 	Founders []string `json:"founders,omitempty"` // sorted addresses of the nodes that create a cluster together
@@ -94,7 +95,7 @@ type search struct {
 	cfg    Config
 	secret *joinSecret
 	member Member
-	self   waiting
+	self   waitingNode
 }
 
 // Pauses between two rounds of a search.
@@ -103,9 +104,9 @@ const (
 	refusedPause = 2 * time.Second // after a member has refused this node, which it logs
 )
 
-// joinOrFound joins the cluster at any address of Bootstrap.Join. If none has a cluster and all founders wait, the
+// joinOrCreate joins the cluster at any address of Bootstrap.Join. If none has a cluster and all founders wait, the
 // founder with the smallest address creates one, which the others then join. It waits until ctx ends, and logs why.
-func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
+func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
 	boot := cfg.Bootstrap
 	s := &search{cfg: cfg, secret: &joinSecret{read: boot.Secret}, member: joiningMember(cfg, self, instance)}
 	if _, err := s.secret.currentKey(); err != nil {
@@ -117,8 +118,12 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 			boot.Expect)
 	}
 
-	s.self = waiting{Name: cfg.Name, Instance: instance, Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect]))}
-	stop, err := s.answerOthers()
+	s.self = waitingNode{
+		Name:     cfg.Name,
+		Instance: instance,
+		Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect])),
+	}
+	stop, err := s.serveWhileWaiting()
 	if err != nil {
 		return nil, err
 	}
@@ -142,21 +147,21 @@ func joinOrFound(ctx context.Context, cfg Config, self peerAddr, instance string
 	}
 }
 
-// obstacles say why a round of a search had no result.
-type obstacles struct {
+// waitReasons say why a round of a search had no result.
+type waitReasons struct {
 	reasons []string
 	keys    []string // the reasons without the parts that differ between connections
 	pause   time.Duration
 }
 
-func (o *obstacles) add(addr, reason string) {
+func (o *waitReasons) add(addr, reason string) {
 	o.reasons = append(o.reasons, addr+" "+reason)
 	o.keys = append(o.keys, addr+" "+reason)
 }
 
 // round asks every address once. It returns an identity, the final refusal of a member, or why the node must wait.
-func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
-	wait := obstacles{pause: searchPause}
+func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
+	wait := waitReasons{pause: searchPause}
 	byName := map[string]string{}
 	first := ""
 	for _, addr := range s.cfg.Bootstrap.Join {
@@ -202,12 +207,12 @@ func (s *search) round(ctx context.Context) (*identity, obstacles, error) {
 	}
 
 	s.cfg.Log.Info("all expected nodes wait and none is a member: creating a new cluster", "nodes", s.self.Founders)
-	b, err := found(s.cfg.Name)
+	b, err := newClusterIdentity(s.cfg.Name)
 	return b, wait, err
 }
 
 // ask asks the node at addr to accept this one. Only a proven response comes from a node with the secret.
-func (s *search) ask(ctx context.Context, addr string) (ans *joinAnswer, proven bool, err error) {
+func (s *search) ask(ctx context.Context, addr string) (ans *joinResponse, proven bool, err error) {
 	c, err := transport.DialUnverified(ctx, addr, s.cfg.Transport)
 	if err != nil {
 		return nil, false, err
@@ -226,8 +231,9 @@ func (s *search) ask(ctx context.Context, addr string) (ans *joinAnswer, proven 
 	return ans, hmac.Equal(ans.Proof, answerer), nil
 }
 
-// answerOthers tells other nodes that this one waits, until stop is called. It uses a certificate that nobody trusts.
-func (s *search) answerOthers() (stop func(), err error) {
+// serveWhileWaiting tells other nodes that this one waits, until stop is called. It uses a certificate that nobody
+// trusts.
+func (s *search) serveWhileWaiting() (stop func(), err error) {
 	ln, ok := s.cfg.Listener.(*net.TCPListener)
 	if !ok {
 		return nil, fmt.Errorf("the cluster port is a %T instead of a TCP port", s.cfg.Listener)
@@ -243,15 +249,15 @@ func (s *search) answerOthers() (stop func(), err error) {
 		return nil, err
 	}
 
-	mux := transport.New(lentListener{ln}, pki.NewHolder(id, nil), s.cfg.Transport)
+	mux := transport.New(borrowedListener{ln}, pki.NewHolder(id, nil), s.cfg.Transport)
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		serveJoin(mux.Listener(transport.Join), s.cfg, s.secret, func(req joinRequest, _ string) *joinAnswer {
+		serveJoin(mux.Listener(transport.Join), s.cfg, s.secret, func(req joinRequest, _ string) *joinResponse {
 			if !req.proven {
-				return &joinAnswer{Waiting: &waiting{}}
+				return &joinResponse{Waiting: &waitingNode{}}
 			}
 
-			return &joinAnswer{Waiting: &s.self}
+			return &joinResponse{Waiting: &s.self}
 		})
 	})
 
@@ -262,8 +268,8 @@ func (s *search) answerOthers() (stop func(), err error) {
 	}, nil
 }
 
-// lentListener is a listener whose port stays open for its next user, who must clear the deadline.
-type lentListener struct{ *net.TCPListener }
+// borrowedListener is a listener whose port stays open for its next user, who must clear the deadline.
+type borrowedListener struct{ *net.TCPListener }
 
 // Close makes Accept fail.
-func (l lentListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }
+func (l borrowedListener) Close() error { return l.SetDeadline(time.Unix(1, 0)) }

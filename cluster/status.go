@@ -37,12 +37,12 @@ type info struct {
 	Expect         int       `json:"expect,omitempty"` // see Bootstrap
 	APICertExpires time.Time `json:"apiCertExpires,omitzero"`
 	heldKeys
-	Detail     string   `json:"detail,omitempty"`
-	GoneLeader string   `json:"goneLeader,omitempty"` // see Node
-	Elections  int      `json:"elections,omitempty"`
-	Warnings   []string `json:"warnings,omitempty"`
-	Fault      string   `json:"fault,omitempty"` // why it is not ready
-	Disk       string   `json:"disk,omitempty"`  // why it should not lead
+	Detail         string   `json:"detail,omitempty"`
+	GoneLeader     string   `json:"goneLeader,omitempty"` // see Node
+	Elections      int      `json:"elections,omitempty"`
+	Warnings       []string `json:"warnings,omitempty"`
+	NotReadyReason string   `json:"fault,omitempty"` // why it is not ready
+	Disk           string   `json:"disk,omitempty"`  // why it should not lead
 }
 
 // heldKeys names the keys that a node has. Rotations wait until all members have the new one.
@@ -102,7 +102,7 @@ func (n *Node) info() info {
 	}
 
 	if err := n.Ready(); err != nil {
-		in.Fault = err.Error()
+		in.NotReadyReason = err.Error()
 	}
 
 	var err error
@@ -371,7 +371,7 @@ func (s *Status) addMembers(byName map[string]*MemberStatus, infos map[string]in
 		m.Leader = name == s.Leader
 		if m.Alive {
 			m.Lag = maxApplied - m.Applied
-			m.Error = problemOf(infos[name], s.Leader, m.Lag, maxLastContact)
+			m.Error = unhealthyReason(infos[name], s.Leader, m.Lag, maxLastContact)
 			m.Healthy = m.Error == ""
 		}
 
@@ -390,11 +390,11 @@ func (s *Status) addProblem(text string) {
 	s.Healthy = false
 }
 
-// problemOf returns the problem of a member that answers, or "" if it is healthy.
-func problemOf(in info, leader string, lag uint64, lastContact time.Duration) string {
+// unhealthyReason returns the problem of a member that answers, or "" if it is healthy.
+func unhealthyReason(in info, leader string, lag uint64, lastContact time.Duration) string {
 	switch {
-	case in.Fault != "":
-		return in.Fault
+	case in.NotReadyReason != "":
+		return in.NotReadyReason
 	case leader != "" && in.Leader == "":
 		return fmt.Sprintf("knows no leader, but %s leads", leader)
 	case leader != "" && in.Leader != leader:

@@ -69,7 +69,7 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 		}
 
 		for _, old := range state.List[joinToken](tx, allTokens) {
-			if end := old.ends(); !tx.Now().Before(end.Add(tokenRetention)) {
+			if end := old.endTime(); !tx.Now().Before(end.Add(tokenRetention)) {
 				state.Delete[joinToken](tx, old.ID)
 			}
 		}
@@ -150,8 +150,8 @@ func revokeJoinTokens(tx *state.Tx) error {
 	return nil
 }
 
-// ends returns when the token was revoked, or when it expires.
-func (t *joinToken) ends() time.Time {
+// endTime returns when the token was revoked, or when it expires.
+func (t *joinToken) endTime() time.Time {
 	if !t.Revoked.IsZero() && t.Revoked.Before(t.Expires) {
 		return t.Revoked
 	}

@@ -27,8 +27,8 @@ func TestErrorsSurviveEncoding(t *testing.T) {
 		code model.Code
 	}{
 		{errNotLeading, errNotDone, model.Internal},
-		{classify(raft.ErrLeadershipLost), errUnknown, model.Internal},
-		{classify(raft.ErrNotLeader), errNotDone, model.Internal},
+		{classifyRaftError(raft.ErrLeadershipLost), errUnknown, model.Internal},
+		{classifyRaftError(raft.ErrNotLeader), errNotDone, model.Internal},
 		{model.Errorf(model.NotFound, "gone"), errNotDone, model.NotFound},
 	} {
 		got := decodeError(encodeError(tc.err))
@@ -81,7 +81,7 @@ func TestDamagedFrameIsRefused(t *testing.T) {
 // An entry that raft refused can be proposed elsewhere. After any other error it may be in the log.
 func TestOnlyRefusedEntriesAreNotDone(t *testing.T) {
 	for _, err := range []error{raft.ErrNotLeader, raft.ErrEnqueueTimeout} {
-		if got := classify(err); !errors.Is(got, errNotDone) || errors.Is(got, errUnknown) || !errors.Is(got, err) {
+		if got := classifyRaftError(err); !errors.Is(got, errNotDone) || errors.Is(got, errUnknown) || !errors.Is(got, err) {
 			t.Errorf("%v: %v", err, got)
 		}
 	}
@@ -89,7 +89,7 @@ func TestOnlyRefusedEntriesAreNotDone(t *testing.T) {
 	for _, err := range []error{
 		raft.ErrLeadershipLost, raft.ErrRaftShutdown, raft.ErrAbortedByRestore, errors.New("another"),
 	} {
-		if got := classify(err); errors.Is(got, errNotDone) || !errors.Is(got, errUnknown) || !errors.Is(got, err) {
+		if got := classifyRaftError(err); errors.Is(got, errNotDone) || !errors.Is(got, errUnknown) || !errors.Is(got, err) {
 			t.Errorf("%v: %v", err, got)
 		}
 	}
@@ -98,18 +98,18 @@ func TestOnlyRefusedEntriesAreNotDone(t *testing.T) {
 func TestMemberProblems(t *testing.T) {
 	for want, in := range map[string]info{
 		"":                                {Leader: "a", ContactMs: 10},
-		"its disk is full":                {Leader: "a", ContactMs: 10, Fault: "its disk is full"},
+		"its disk is full":                {Leader: "a", ContactMs: 10, NotReadyReason: "its disk is full"},
 		"knows no leader, but a leads":    {ContactMs: 10},
 		"follows \"b\" instead of a":      {Leader: "b", ContactMs: 10},
 		"never had contact with a leader": {Leader: "a", ContactMs: -1},
 		"had no contact with the leader for 2000 ms": {Leader: "a", ContactMs: 2000},
 	} {
-		if got := problemOf(in, "a", 0, time.Second); got != want {
+		if got := unhealthyReason(in, "a", 0, time.Second); got != want {
 			t.Errorf("%q, not %q", got, want)
 		}
 	}
 
-	if got := problemOf(info{Leader: "a"}, "a", maxTrailing+1, time.Second); got != "is 1025 entries behind" {
+	if got := unhealthyReason(info{Leader: "a"}, "a", maxTrailing+1, time.Second); got != "is 1025 entries behind" {
 		t.Errorf("%q", got)
 	}
 }
@@ -296,7 +296,7 @@ func FuzzJoin(f *testing.F) {
 			t.Error("a request claims that its proof was verified")
 		}
 
-		var ans joinAnswer
+		var ans joinResponse
 		if readJoin(bytes.NewReader(msg), &ans) == nil {
 			_, _ = ans.identity("alfa")
 		}

@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// soon is when a certificate counts as expiring soon. Those that are renewed automatically have a new one by then.
-const soon = 14 * 24 * time.Hour
+// expiryWarningPeriod is when a certificate counts as expiring soon. Those that are renewed automatically have a new
+// one by then.
+const expiryWarningPeriod = 14 * 24 * time.Hour
 
 // ValidityProblem returns that a certificate has expired, is not valid yet, or expires soon: in two weeks, or in the
 // last fifth of a shorter life. It returns "" if there is no problem.
@@ -17,7 +18,7 @@ func ValidityProblem(cert *x509.Certificate, now time.Time) string {
 		return "expired on " + cert.NotAfter.UTC().Format(form)
 	case now.Before(cert.NotBefore):
 		return "is not valid before " + cert.NotBefore.UTC().Format(form)
-	case left < min(soon, cert.NotAfter.Sub(cert.NotBefore)/5):
+	case left < min(expiryWarningPeriod, cert.NotAfter.Sub(cert.NotBefore)/5):
 		return "expires on " + cert.NotAfter.UTC().Format(form)
 	}
 

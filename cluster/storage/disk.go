@@ -22,8 +22,8 @@ type DiskMonitor struct {
 }
 
 type slowWrite struct {
-	ended time.Time
-	took  time.Duration
+	ended   time.Time
+	elapsed time.Duration
 }
 
 // time runs and measures a write to the log. Raft writes from one goroutine.
@@ -79,7 +79,7 @@ func (w *DiskMonitor) Problem() string {
 	}
 
 	if l := w.lastSlow.Load(); l != nil && time.Since(l.ended) < slowWriteMemory {
-		return fmt.Sprintf("a write to the raft log took %s", l.took.Round(time.Millisecond))
+		return fmt.Sprintf("a write to the raft log took %s", l.elapsed.Round(time.Millisecond))
 	}
 
 	return ""

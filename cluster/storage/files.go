@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -92,15 +91,6 @@ func Unlocked(dir string) error {
 // WriteFile atomically and durably writes a file that only this user can read.
 func WriteFile(path string, data []byte) error {
 	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("the data directory cannot be written: %w", err)
-	}
-
-	return nil
-}
-
-// Remove deletes a file if it exists.
-func Remove(path string) error {
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("the data directory cannot be written: %w", err)
 	}
 

@@ -185,7 +185,7 @@ func Open(o Options) (*Storage, error) {
 
 	snapshots.lastIndex = store.LastIndex
 	if err == nil {
-		err = l.deleteReplaced()
+		err = l.deleteObsoleteLog()
 	}
 
 	if err == nil {
@@ -223,9 +223,9 @@ func (l *Log) check() error {
 	return l.loadVotes(e.Term)
 }
 
-// deleteReplaced empties a log that ends before the newest snapshot, if the store allows no gaps. Raft does that only
-// after it has loaded a received snapshot, so a node that stopped meanwhile could never store another entry.
-func (l *Log) deleteReplaced() error {
+// deleteObsoleteLog empties a log that ends before the newest snapshot, if the store allows no gaps. Raft does that
+// only after it has loaded a received snapshot, so a node that stopped meanwhile could never store another entry.
+func (l *Log) deleteObsoleteLog() error {
 	first, err1 := l.store.FirstIndex()
 	last, err2 := l.store.LastIndex()
 	if err := errors.Join(err1, err2); err != nil {

@@ -94,7 +94,7 @@ func (k *sink) Write(p []byte) (int, error) {
 		return n, fmt.Errorf("writing a snapshot: %w", err)
 	}
 
-	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushEvery {
+	if now := k.meta.Size - int64(k.out.Buffered()); now-k.flushed >= flushBytes {
 		beginFlush(k.file, k.flushed, now-k.flushed)
 		k.flushed = now
 	}
@@ -143,7 +143,7 @@ func (k *sink) commit() error {
 // checkpoint follows, since it is a second copy of all rows.
 func (s *Snapshots) deleteOld() error {
 	metas, err := s.metas()
-	keep := min(len(metas), snapshotsKept)
+	keep := min(len(metas), retainedSnapshots)
 	if keep > 1 && metas[0].Checkpoint && !metas[1].Checkpoint {
 		keep = 1
 	}

@@ -21,12 +21,12 @@ import (
 )
 
 const (
-	snapshotsKept = 2
-	metaFile      = "meta"
-	stateFile     = "state.bin"
-	checkpointDir = "checkpoint"
-	tmpSuffix     = ".tmp"    // suffix of directories that are being written
-	flushEvery    = 512 << 10 // bytes after which writing to the disk starts, since a sync of the log waits for all pending writes
+	retainedSnapshots = 2
+	metaFile          = "meta"
+	stateFile         = "state.bin"
+	checkpointDir     = "checkpoint"
+	tmpSuffix         = ".tmp"    // suffix of directories that are being written
+	flushBytes        = 512 << 10 // bytes after which writing to the disk starts, since a sync of the log waits for all pending writes
 )
 
 // snapshotMeta is the content of the file meta, which also has a checksum, since a wrong configuration must not
@@ -201,7 +201,7 @@ func decodeMeta(text []byte) (*snapshotMeta, error) {
 // older snapshot if it cannot read the newest, so that is listed only if the log has the entries between them.
 func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	metas, err := s.metas()
-	keep := snapshotsKept
+	keep := retainedSnapshots
 	if len(metas) > 0 && s.lastIndex != nil {
 		if last, err := s.lastIndex(); err != nil || last < metas[0].Index {
 			keep = 1

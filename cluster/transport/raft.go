@@ -55,11 +55,11 @@ type RaftTransport struct {
 	*raft.NetworkTransport // embedded, since raft turns pre-vote off if it does not see the method
 	opt                    RaftOptions
 
-	mu         sync.Mutex
-	leadsTerm  func(term uint64) bool      // nil until SetIsLeader
-	heartbeats map[raft.ServerID]uint64    // answered heartbeats
-	answered   map[raft.ServerID]time.Time // the last of them
-	loading    map[raft.ServerID]time.Time // until when a peer may take to load the snapshot that it is sent
+	mu            sync.Mutex
+	leadsTerm     func(term uint64) bool      // nil until SetIsLeader
+	heartbeats    map[raft.ServerID]uint64    // answered heartbeats
+	lastHeartbeat map[raft.ServerID]time.Time // the last of them
+	loading       map[raft.ServerID]time.Time // until when a peer may take to load the snapshot that it is sent
 }
 
 const (
@@ -109,7 +109,7 @@ func newRaft(inner *raft.NetworkTransport, o RaftOptions) *RaftTransport {
 		NetworkTransport: inner,
 		opt:              o,
 		heartbeats:       map[raft.ServerID]uint64{},
-		answered:         map[raft.ServerID]time.Time{},
+		lastHeartbeat:    map[raft.ServerID]time.Time{},
 		loading:          map[raft.ServerID]time.Time{},
 	}
 }
@@ -195,7 +195,7 @@ func (t *RaftTransport) setLoading(id raft.ServerID, until time.Time) {
 func (t *RaftTransport) isLoading(id raft.ServerID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return time.Now().Before(t.loading[id]) && time.Since(t.answered[id]) < rpcTimeout
+	return time.Now().Before(t.loading[id]) && time.Since(t.lastHeartbeat[id]) < rpcTimeout
 }
 
 // StartElection asks a peer to begin an election at once, although it follows a leader.
@@ -208,7 +208,7 @@ func (t *RaftTransport) countHeartbeat(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.heartbeats[id]++
-	t.answered[id] = time.Now()
+	t.lastHeartbeat[id] = time.Now()
 }
 
 func (t *RaftTransport) heartbeatsOf(id raft.ServerID) uint64 {
@@ -255,8 +255,8 @@ type pipeline struct {
 }
 
 const (
-	pipelineAnswers = 128                   // buffered responses; without a reader, each further message is delayed
-	idleInterval    = 50 * time.Millisecond // between messages without news, like raft's default CommitTimeout; heartbeats are separate
+	pipelineBuffer = 128                   // buffered responses; without a reader, each further message is delayed
+	idleInterval   = 50 * time.Millisecond // between messages without news, like raft's default CommitTimeout; heartbeats are separate
 )
 
 // AppendEntriesPipeline opens a pipeline to a peer.
@@ -271,7 +271,7 @@ func (t *RaftTransport) AppendEntriesPipeline(
 	p := &pipeline{
 		AppendPipeline: inner,
 		opt:            t.opt,
-		out:            make(chan raft.AppendFuture, pipelineAnswers),
+		out:            make(chan raft.AppendFuture, pipelineBuffer),
 		done:           make(chan struct{}),
 	}
 

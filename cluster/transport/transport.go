@@ -453,7 +453,7 @@ func (t *acceptedConn) Close() error {
 	t.mux.mu.Lock()
 	_, open := t.mux.open[t]
 	delete(t.mux.open, t)
-	last := open && t.identified.Load() && !t.mux.connected(t.kind, t.peer)
+	last := open && t.identified.Load() && !t.mux.isConnected(t.kind, t.peer)
 	t.mux.mu.Unlock()
 	err := closePlain(t.Conn)
 	if last && t.mux.opt.Disconnected != nil {
@@ -463,8 +463,8 @@ func (t *acceptedConn) Close() error {
 	return err
 }
 
-// connected reports whether an accepted connection of a kind from a node is open. The caller holds the lock.
-func (m *Mux) connected(k Kind, p Peer) bool {
+// isConnected reports whether an accepted connection of a kind from a node is open. The caller holds the lock.
+func (m *Mux) isConnected(k Kind, p Peer) bool {
 	for c := range m.open {
 		if c.identified.Load() && c.kind == k && c.peer.Name == p.Name {
 			return true

@@ -15,9 +15,9 @@ import (
 
 // agentRelay passes questions to agents while this node leads: only the leader's dispatcher talks to agents.
 type agentRelay struct {
-	mu      sync.Mutex
-	work    *dispatch.Dispatcher
-	changed chan struct{} // closed when work changes
+	mu         sync.Mutex
+	dispatcher *dispatch.Dispatcher
+	changed    chan struct{} // closed when work changes
 }
 
 func newAgentRelay() *agentRelay { return &agentRelay{changed: make(chan struct{})} }
@@ -26,11 +26,11 @@ func (d *agentRelay) set(from, to *dispatch.Dispatcher) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if from != nil && d.work != from {
+	if from != nil && d.dispatcher != from {
 		return // another dispatcher has replaced it
 	}
 
-	d.work = to
+	d.dispatcher = to
 	close(d.changed)
 	d.changed = make(chan struct{})
 }
@@ -46,8 +46,8 @@ type agentQuestion struct {
 	Live     *liveQuestion    `json:"live,omitempty"`    // likewise
 }
 
-// answer answers an agentQuestion. On a new leader it waits for the dispatcher.
-func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error) {
+// handleQuery answers an agentQuestion. On a new leader it waits for the dispatcher.
+func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, error) {
 	var q agentQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
 		return nil, model.Errorf(model.Invalid, "invalid question to an agent")
@@ -55,7 +55,7 @@ func (d *agentRelay) answer(ctx context.Context, question []byte) ([]byte, error
 
 	for {
 		d.mu.Lock()
-		work := d.work
+		work := d.dispatcher
 		changed := d.changed
 		d.mu.Unlock()
 		if p := q.Pending; work != nil && p != nil {

@@ -28,18 +28,18 @@ import (
 // loss of a node nor a change of leader leaves a gap. Most are checkpoints, which share their files with the node's
 // state. One a day is a file, since damage to a shared file hits all checkpoints.
 type backups struct {
-	dir   string
-	every time.Duration // 0: no snapshots
-	keep  int
-	age   time.Duration // older snapshots are deleted, except the newest; 0: no limit
-	probe string        // a file of the node, to find out whether dir can have hard links to such files
-	name  string        // of this node
-	node  snapshotSaver
-	space func(dir string) (free, total int64, err error)
-	size  func() int64 // returns the bytes of the state
-	log   *slog.Logger
-	last  atomic.Pointer[spec.Backup]
-	local func() *state.View // returns this node's state, which has the result of backups to S3
+	dir      string
+	interval time.Duration // 0: no snapshots
+	keep     int
+	age      time.Duration // older snapshots are deleted, except the newest; 0: no limit
+	probe    string        // a file of the node, to find out whether dir can have hard links to such files
+	name     string        // of this node
+	node     snapshotSaver
+	space    func(dir string) (free, total int64, err error)
+	size     func() int64 // returns the bytes of the state
+	log      *slog.Logger
+	last     atomic.Pointer[spec.Backup]
+	local    func() *state.View // returns this node's state, which has the result of backups to S3
 }
 
 // snapshotSaver writes snapshots of the cluster.
@@ -50,15 +50,15 @@ type snapshotSaver interface {
 
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{
-		dir:   cfg.SnapshotDir,
-		every: cfg.SnapshotEvery,
-		keep:  cfg.SnapshotKeep,
-		age:   cfg.SnapshotAge,
-		name:  n.Name(),
-		node:  n,
-		space: storage.DiskSpace,
-		log:   log,
-		local: n.Local,
+		dir:      cfg.SnapshotDir,
+		interval: cfg.SnapshotEvery,
+		keep:     cfg.SnapshotKeep,
+		age:      cfg.SnapshotAge,
+		name:     n.Name(),
+		node:     n,
+		space:    storage.DiskSpace,
+		log:      log,
+		local:    n.Local,
 	}
 
 	b.size = func() int64 { return n.Stats().StateBytes }
@@ -76,28 +76,28 @@ func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 }
 
 const (
-	backupEnd     = ".snapshot"
-	checkpointEnd = ".checkpoint"
-	fileEvery     = 24 * time.Hour
-	backupTime    = "20060102T150405.000Z"
+	snapshotSuffix   = ".snapshot"
+	checkpointSuffix = ".checkpoint"
+	fileInterval     = 24 * time.Hour
+	backupTimeLayout = "20060102T150405.000Z"
 )
 
 // run writes snapshots until ctx ends. The nodes of a cluster do it at different times. After a restart the interval
 // continues where it was.
 func (b *backups) run(ctx context.Context) {
-	if b.every <= 0 {
+	if b.interval <= 0 {
 		return
 	}
 
 	b.removeUnfinished()
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(b.name)) // a hash never fails
-	wait := time.Duration(h.Sum64() % uint64(b.every/4+1))
+	wait := time.Duration(h.Sum64() % uint64(b.interval/4+1))
 	if old := b.list(); len(old) > 0 {
-		wait = max(wait/4, b.every-time.Since(old[len(old)-1].at))
+		wait = max(wait/4, b.interval-time.Since(old[len(old)-1].at))
 	}
 
-	timer := time.NewTimer(min(wait, b.every))
+	timer := time.NewTimer(min(wait, b.interval))
 	defer timer.Stop()
 	for {
 		select {
@@ -116,7 +116,7 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *cmp.Or(b.last.Load(), &spec.Backup{})
 	_ = b.prune(time.Now()) // may make room after a change of the settings; the next call reports an error
 	linked := b.canLink()
-	asFile := !linked || b.fileDue(time.Now())
+	asFile := !linked || b.isFileDue(time.Now())
 	noFile := b.checkSpace(asFile, linked)
 	if noFile != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
 		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", noFile)
@@ -125,19 +125,19 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	if noFile != nil && (!linked || b.checkSpace(false, linked) != nil) { // otherwise checkpoints go on
 		status.Error = noFile.Error()
 		b.last.Store(&status)
-		return min(b.every, time.Minute)
+		return min(b.interval, time.Minute)
 	}
 
 	done, err := b.write(ctx, asFile && noFile == nil)
 	if ctx.Err() != nil && err != nil {
-		return b.every
+		return b.interval
 	}
 
 	if err != nil {
 		status.Error = err.Error()
 		b.log.Error("a scheduled snapshot failed and will be retried", "directory", b.dir, "error", err)
 		b.last.Store(&status)
-		return min(b.every, time.Minute)
+		return min(b.interval, time.Minute)
 	}
 
 	if err = b.prune(time.Now()); err != nil {
@@ -149,16 +149,16 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	}
 
 	b.last.Store(done)
-	return b.every
+	return b.interval
 }
 
 // pausedPrefix begins the error in the status while snapshots are paused.
 const pausedPrefix = "paused: "
 
-// fileDue reports whether the last file is a day old or would expire.
-func (b *backups) fileDue(now time.Time) bool {
+// isFileDue reports whether the last file is a day old or would expire.
+func (b *backups) isFileDue(now time.Time) bool {
 	last := newestFile(b.list())
-	return last.path == "" || now.Sub(last.at) >= min(fileEvery, cmp.Or(b.age, fileEvery)) || last.at.After(now)
+	return last.path == "" || now.Sub(last.at) >= min(fileInterval, cmp.Or(b.age, fileInterval)) || last.at.After(now)
 }
 
 // canLink reports whether the snapshots are on the file system of the state. Otherwise a checkpoint would be a copy,
@@ -241,7 +241,7 @@ func (b *backups) writeFile(ctx context.Context) (_ snapshotFile, index uint64, 
 		return snapshotFile{}, 0, fmt.Errorf("verify the snapshot: %w", err)
 	}
 
-	to := b.next(backupEnd)
+	to := b.next(snapshotSuffix)
 	return to, written.Index, atomicfile.Commit(f, to.path)
 }
 
@@ -258,7 +258,7 @@ func (b *backups) writeCheckpoint(ctx context.Context) (_ snapshotFile, index ui
 		return snapshotFile{}, 0, err
 	}
 
-	to := b.next(checkpointEnd)
+	to := b.next(checkpointSuffix)
 	return to, info.Index, errors.Join(os.Chmod(dir, 0o700), os.Rename(dir, to.path), atomicfile.SyncDir(b.dir))
 }
 
@@ -275,8 +275,8 @@ func inspect(path string) (*state.SnapshotContents, error) {
 // next returns the name for a snapshot of this moment, which no other has.
 func (b *backups) next(end string) snapshotFile {
 	for now := time.Now().UTC(); ; now = now.Add(time.Millisecond) {
-		base := filepath.Join(b.dir, "muster-"+b.name+"-"+now.Format(backupTime))
-		if !exists(base+backupEnd) && !exists(base+checkpointEnd) {
+		base := filepath.Join(b.dir, "muster-"+b.name+"-"+now.Format(backupTimeLayout))
+		if !exists(base+snapshotSuffix) && !exists(base+checkpointSuffix) {
 			return snapshotFile{base + end, now}
 		}
 	}
@@ -315,7 +315,7 @@ type snapshotFile struct {
 	at   time.Time
 }
 
-func (f snapshotFile) isCheckpoint() bool { return strings.HasSuffix(f.path, checkpointEnd) }
+func (f snapshotFile) isCheckpoint() bool { return strings.HasSuffix(f.path, checkpointSuffix) }
 
 // status describes the snapshot. Its size is 0 if that cannot be read.
 func (f snapshotFile) status() *spec.Backup {
@@ -354,8 +354,8 @@ func (b *backups) list() []snapshotFile {
 			continue
 		}
 
-		for _, end := range []string{backupEnd, checkpointEnd} {
-			if at, err := time.Parse(backupTime+end, rest); err == nil {
+		for _, end := range []string{snapshotSuffix, checkpointSuffix} {
+			if at, err := time.Parse(backupTimeLayout+end, rest); err == nil {
 				out = append(out, snapshotFile{filepath.Join(b.dir, f.Name()), at})
 			}
 		}
@@ -396,11 +396,11 @@ func (m *server) backupTargets() (all []spec.Backup) {
 		return nil
 	}
 
-	if b.every > 0 {
+	if b.interval > 0 {
 		local := *cmp.Or(b.last.Load(), &spec.Backup{})
 		local.Target = "local"
 		local.Location = b.dir
-		local.EverySeconds = b.every.Seconds()
+		local.EverySeconds = b.interval.Seconds()
 		all = append(all, local)
 	}
 

@@ -20,7 +20,7 @@ func TestPruneByAge(t *testing.T) {
 	dir := t.TempDir()
 	now := time.Date(2026, 1, 10, 0, 0, 0, 0, time.UTC)
 	for _, age := range []time.Duration{0, 24, 48, 72} {
-		name := "muster-n1-" + now.Add(-age*time.Hour).Format(backupTime) + backupEnd
+		name := "muster-n1-" + now.Add(-age*time.Hour).Format(backupTimeLayout) + snapshotSuffix
 		if err := os.WriteFile(filepath.Join(dir, name), nil, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -61,14 +61,14 @@ func (e emptyState) SaveCheckpoint(_ context.Context, dir string) (state.Snapsho
 
 func TestOneSnapshotADayIsAFile(t *testing.T) {
 	b := &backups{
-		dir:   t.TempDir(),
-		every: time.Hour,
-		keep:  2,
-		name:  "n1",
-		node:  emptyState{t},
-		log:   slog.New(slog.DiscardHandler),
-		space: storage.DiskSpace,
-		size:  sized(0),
+		dir:      t.TempDir(),
+		interval: time.Hour,
+		keep:     2,
+		name:     "n1",
+		node:     emptyState{t},
+		log:      slog.New(slog.DiscardHandler),
+		space:    storage.DiskSpace,
+		size:     sized(0),
 	}
 
 	b.probe = filepath.Join(t.TempDir(), "lock")
@@ -85,21 +85,22 @@ func TestOneSnapshotADayIsAFile(t *testing.T) {
 		}
 	}
 
-	turn(backupEnd)
-	turn(backupEnd, backupEnd) // no hard link can be made
+	turn(snapshotSuffix)
+	turn(snapshotSuffix, snapshotSuffix) // no hard link can be made
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 
-	turn(backupEnd, checkpointEnd)
-	turn(backupEnd, checkpointEnd, checkpointEnd)
-	turn(backupEnd, checkpointEnd, checkpointEnd)
-	yesterday := filepath.Join(b.dir, "muster-n1-"+time.Now().UTC().Add(-fileEvery).Format(backupTime)+backupEnd)
+	turn(snapshotSuffix, checkpointSuffix)
+	turn(snapshotSuffix, checkpointSuffix, checkpointSuffix)
+	turn(snapshotSuffix, checkpointSuffix, checkpointSuffix)
+	yesterday := filepath.Join(b.dir,
+		"muster-n1-"+time.Now().UTC().Add(-fileInterval).Format(backupTimeLayout)+snapshotSuffix)
 	if err := os.Rename(b.list()[0].path, yesterday); err != nil {
 		t.Fatal(err)
 	}
 
-	turn(checkpointEnd, backupEnd)
+	turn(checkpointSuffix, snapshotSuffix)
 }
 
 // While snapshots are paused the status shows the reason, and the log reports it once.
@@ -107,14 +108,14 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 	free := int64(10 << 30)
 	log := &bytes.Buffer{}
 	b := &backups{
-		dir:   filepath.Join(t.TempDir(), "snapshots"),
-		every: time.Hour,
-		keep:  5,
-		name:  "n1",
-		node:  emptyState{t},
-		log:   slog.New(slog.NewTextHandler(log, nil)),
-		space: func(string) (int64, int64, error) { return free, 100 << 30, nil },
-		size:  sized(100),
+		dir:      filepath.Join(t.TempDir(), "snapshots"),
+		interval: time.Hour,
+		keep:     5,
+		name:     "n1",
+		node:     emptyState{t},
+		log:      slog.New(slog.NewTextHandler(log, nil)),
+		space:    func(string) (int64, int64, error) { return free, 100 << 30, nil },
+		size:     sized(100),
 	}
 
 	turns := func(want time.Duration, files int) {
@@ -153,14 +154,14 @@ func TestSnapshotsPauseWhileTheDiskIsNearlyFull(t *testing.T) {
 // The new snapshot is reported together with the error.
 func TestStatusReportsSnapshotsThatCannotBeRemoved(t *testing.T) {
 	b := &backups{
-		dir:   t.TempDir(),
-		every: time.Hour,
-		keep:  1,
-		name:  "n1",
-		node:  emptyState{t},
-		log:   slog.New(slog.DiscardHandler),
-		space: storage.DiskSpace,
-		size:  sized(0),
+		dir:      t.TempDir(),
+		interval: time.Hour,
+		keep:     1,
+		name:     "n1",
+		node:     emptyState{t},
+		log:      slog.New(slog.DiscardHandler),
+		space:    storage.DiskSpace,
+		size:     sized(0),
 	}
 
 	stuck := filepath.Join(b.dir, "muster-n1-20200101T000000.000Z.snapshot", "file") // a directory with something in it
@@ -188,15 +189,15 @@ func TestDailyFileLeavesRoomForNewDataAndCheckpointsGoOn(t *testing.T) {
 	const size, total = 1 << 30, 100 << 30
 	free := storage.Needed(size, total) + size - 1
 	b := &backups{
-		dir:   t.TempDir(),
-		probe: filepath.Join(t.TempDir(), "lock"),
-		every: time.Hour,
-		keep:  5,
-		name:  "n1",
-		node:  emptyState{t},
-		log:   slog.New(slog.DiscardHandler),
-		space: func(string) (int64, int64, error) { return free, total, nil },
-		size:  sized(size),
+		dir:      t.TempDir(),
+		probe:    filepath.Join(t.TempDir(), "lock"),
+		interval: time.Hour,
+		keep:     5,
+		name:     "n1",
+		node:     emptyState{t},
+		log:      slog.New(slog.DiscardHandler),
+		space:    func(string) (int64, int64, error) { return free, total, nil },
+		size:     sized(size),
 	}
 
 	if err := os.WriteFile(b.probe, nil, 0o600); err != nil {

@@ -24,8 +24,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// bootReportEvery is the interval at which a node with --pxe-listen reports to the leader.
-const bootReportEvery = 2 * time.Second
+// bootReportInterval is the interval at which a node with --pxe-listen reports to the leader.
+const bootReportInterval = 2 * time.Second
 
 // bootQuestion gives the leader a node's report, or asks for that of all nodes.
 type bootQuestion struct {
@@ -33,7 +33,7 @@ type bootQuestion struct {
 	Ask  bool                  `json:"askBoots,omitempty"`
 }
 
-func (q bootQuestion) answer(list *provision.BootList) ([]byte, error) {
+func (q bootQuestion) handle(list *provision.BootList) ([]byte, error) {
 	if q.Give != nil {
 		list.Merge(*q.Give, time.Now())
 		return nil, nil
@@ -71,7 +71,7 @@ func (b bootNetwork) Report(ctx context.Context) (report provision.BootReport, e
 
 // announce reports this node's service and its machines until ctx ends.
 func (b bootNetwork) announce(ctx context.Context, own netip.AddrPort) {
-	for tick := time.Tick(bootReportEvery); ; {
+	for tick := time.Tick(bootReportInterval); ; {
 		report := provision.BootReport{Services: []netip.AddrPort{own}, Unknown: b.list.Report(time.Now()).Unknown}
 		if question, err := json.Marshal(bootQuestion{Give: &report}); err == nil {
 			_, _ = b.n.QueryLeader(ctx, question) // the next report has all again

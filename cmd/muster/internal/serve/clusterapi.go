@@ -267,7 +267,7 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 		return model.Errorf(model.Invalid, "%v", err)
 	}
 
-	ctx, cancel := context.WithTimeout(ctx, joinLimit)
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	defer context.AfterFunc(c.m.run, cancel)()
 
@@ -280,8 +280,8 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 	return model.Errorf(model.Invalid, "this server did not join, and continues as before: %s", err)
 }
 
-// joinLimit bounds joining. It is shorter than a client's timeout.
-const joinLimit = 20 * time.Second
+// joinTimeout bounds joining. It is shorter than a client's timeout.
+const joinTimeout = 20 * time.Second
 
 // checkPristine returns Conflict if joining another cluster would lose data.
 func checkPristine(r state.Reader, members []cluster.Member) error {

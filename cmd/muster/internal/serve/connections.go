@@ -28,8 +28,8 @@ func apiConnections(openFiles int) int { return openFiles / 4 }
 
 func adminConnections(openFiles int) int { return openFiles / 64 }
 
-// ofHub returns the limits of the hub in a process that may open that many files.
-func (c connectionLimits) ofHub(openFiles int, log *slog.Logger) limits.Limits {
+// hubLimits returns the limits of the hub in a process that may open that many files.
+func (c connectionLimits) hubLimits(openFiles int, log *slog.Logger) limits.Limits {
 	l := limits.Default()
 	l.LoginsPerSecond = float64(c.Logins)
 	l.Connections = min(c.Agents, openFiles/2)

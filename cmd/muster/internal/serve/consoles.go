@@ -26,15 +26,15 @@ func (d *duties) recordConsoles(ctx context.Context, _ *cluster.Lead, n *cluster
 	return nil
 }
 
-// answer implements cluster.Config.HandleQuery.
-func (d *duties) answer(ctx context.Context, question []byte) ([]byte, error) {
+// handleQuery implements cluster.Config.HandleQuery.
+func (d *duties) handleQuery(ctx context.Context, question []byte) ([]byte, error) {
 	if q := (bootQuestion{}); json.Unmarshal(question, &q) == nil && q != (bootQuestion{}) {
-		return q.answer(&d.boots)
+		return q.handle(&d.boots)
 	}
 
 	var q consoleQuestion
 	if json.Unmarshal(question, &q) != nil || q.Host == "" {
-		return d.relay.answer(ctx, question)
+		return d.relay.handleQuery(ctx, question)
 	}
 
 	out := spec.ConsoleOutput{Cursor: q.After}

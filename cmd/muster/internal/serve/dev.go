@@ -346,13 +346,13 @@ func (d *dev) loadOrChoosePorts(host string, nodes int) ([]int, error) {
 	return ports, atomicfile.Write(file, data)
 }
 
-// devStart bounds how long the nodes may take to become ready.
-const devStart = 60 * time.Second
+// devStartTimeout bounds how long the nodes may take to become ready.
+const devStartTimeout = 60 * time.Second
 
 // open opens the nodes: first the existing members together, or n1 alone, then those that have to join.
 func (d *dev) open(ctx context.Context, cfgs []config) error {
-	ready, cancel := context.WithTimeoutCause(ctx, devStart,
-		fmt.Errorf("the nodes did not become ready within %s", devStart))
+	ready, cancel := context.WithTimeoutCause(ctx, devStartTimeout,
+		fmt.Errorf("the nodes did not become ready within %s", devStartTimeout))
 	defer cancel()
 
 	var joining []config
@@ -482,7 +482,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 
 // administrator waits for the first administrator. It returns the user's id and the file with the password.
 func (d *dev) administrator(ctx context.Context) (id, file string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, devStart)
+	ctx, cancel := context.WithTimeout(ctx, devStartTimeout)
 	defer cancel()
 	n := d.members[0].core.cluster
 	for {
@@ -530,11 +530,11 @@ func (d *dev) printInstructions(i devInfo) {
 		i.Web)
 	fmt.Fprintf(d.out, "\nIn another terminal:\n  export MUSTER_API=%s MUSTER_USER=%s MUSTER_PASSWORD_FILE=%s "+
 		"MUSTER_ORGANIZATION=%s MUSTER_ENVIRONMENT=%s\n",
-		i.API, i.Admin.Username, quoted(i.Admin.PasswordFile), i.Organization, i.Environment)
+		i.API, i.Admin.Username, shellQuote(i.Admin.PasswordFile), i.Organization, i.Environment)
 	fmt.Fprintf(d.out,
 		"\nStart an agent (it writes only below ./agent-root; leave out --root and --simulate to manage this machine):\n"+
 			"  %s run --bus %s --token-file %s --state ./agent-state --root ./agent-root --simulate --name web1 &\n",
-		quoted(agentProgram()), i.Bus, quoted(i.EnrollToken))
+		shellQuote(agentProgram()), i.Bus, shellQuote(i.EnrollToken))
 	fmt.Fprint(d.out, "\nGive it an application of the library, or describe a whole site:\n"+
 		"  muster host install web1 nginx --wait\n  muster init site\n\nCtrl-C stops it.\n")
 }
@@ -556,8 +556,8 @@ func agentProgram() string {
 	return name
 }
 
-// quoted returns s quoted for a POSIX shell, if necessary.
-func quoted(s string) string {
+// shellQuote returns s quoted for a POSIX shell, if necessary.
+func shellQuote(s string) string {
 	if !strings.ContainsFunc(s, func(r rune) bool {
 		return !strings.ContainsRune("/._-+:@%,=", r) &&
 			(r > unicode.MaxASCII || (!unicode.IsLetter(r) && !unicode.IsDigit(r)))

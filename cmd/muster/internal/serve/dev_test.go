@@ -12,7 +12,7 @@ func TestQuoted(t *testing.T) {
 		"$x":       "'$x'",
 		"é":        "'é'",
 	} {
-		if got := quoted(in); got != want {
+		if got := shellQuote(in); got != want {
 			t.Errorf("%s: %s, expected %s", in, got, want)
 		}
 	}

@@ -32,14 +32,14 @@ type memberQuery struct {
 }
 
 const (
-	memberTimeout = 8 * time.Second // of a query, besides the time of a CPU profile
-	maxAnswer     = 1000 << 10      // bytes, which fit into a response between nodes
-	maxBundleFile = 16 << 20        // bytes of a file when it is not compressed
-	cpuProfile    = "cpu.pprof"
+	memberTimeout    = 8 * time.Second // of a query, besides the time of a CPU profile
+	maxResponseBytes = 1000 << 10      // bytes, which fit into a response between nodes
+	maxBundleFile    = 16 << 20        // bytes of a file when it is not compressed
+	cpuProfile       = "cpu.pprof"
 )
 
-// answerMember implements cluster.Config.HandleMemberQuery.
-func (m *server) answerMember(ctx context.Context, query []byte) ([]byte, error) {
+// handleMemberQuery implements cluster.Config.HandleMemberQuery.
+func (m *server) handleMemberQuery(ctx context.Context, query []byte) ([]byte, error) {
 	var q memberQuery
 	if err := json.Unmarshal(query, &q); err != nil {
 		return nil, fmt.Errorf("invalid query: %w", err)
@@ -79,7 +79,7 @@ func bundleFiles() []string {
 func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQuery) error {
 	switch q.File {
 	case "settings.json":
-		w.Write(indented(m.cfg.shownSettings()))
+		w.Write(indentedJSON(m.cfg.redactedSettings()))
 	case "log.jsonl":
 		all, _ := m.cfg.logs.recent.get()
 		w.Write(maskSecrets(all))
@@ -113,7 +113,7 @@ func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQ
 	return nil
 }
 
-func indented(v any) []byte {
+func indentedJSON(v any) []byte {
 	var b bytes.Buffer
 	_ = json.Indent(&b, model.ToJSON(v), "", "  ") // it is valid
 	return append(b.Bytes(), '\n')
@@ -125,7 +125,7 @@ func compressFile(name string, file []byte) ([]byte, error) {
 		var out bytes.Buffer
 		z := gzip.NewWriter(&out)
 		_, err := z.Write(file)
-		if err = errors.Join(err, z.Close()); err != nil || out.Len() <= maxAnswer {
+		if err = errors.Join(err, z.Close()); err != nil || out.Len() <= maxResponseBytes {
 			return out.Bytes(), err
 		}
 
@@ -137,9 +137,9 @@ func compressFile(name string, file []byte) ([]byte, error) {
 	}
 }
 
-// shownSettings returns the values of all settings by their names, and the version. Secrets are in files, except in
+// redactedSettings returns the values of all settings by their names, and the version. Secrets are in files, except in
 // URLs.
-func (c config) shownSettings() map[string]string {
+func (c config) redactedSettings() map[string]string {
 	var bound config
 	s := &settings{FlagSet: pflag.NewFlagSet("", pflag.ContinueOnError)}
 	bound.define(s)
@@ -322,8 +322,8 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 		}
 	}
 
-	add("index.json", indented(index))
-	add("status.json", maskSecrets(indented(status)))
+	add("index.json", indentedJSON(index))
+	add("status.json", maskSecrets(indentedJSON(status)))
 	for _, n := range nodes {
 		for _, name := range bundleFiles() {
 			if content, ok := n.content[name]; ok {

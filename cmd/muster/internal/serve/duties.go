@@ -51,8 +51,8 @@ type duties struct {
 	metrics *metrics
 	fleet   fleet.Index // shared with the API
 
-	rest   *api.Server // set before serves is closed
-	serves chan struct{}
+	apiServer *api.Server // set before serves is closed
+	apiReady  chan struct{}
 
 	streams *stream.Switch // set before opened is closed
 
@@ -68,7 +68,7 @@ func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *dutie
 		cfg:            cfg,
 		log:            log,
 		opened:         opened,
-		serves:         make(chan struct{}),
+		apiReady:       make(chan struct{}),
 		relay:          newAgentRelay(),
 		platformMemory: limits.NewShares(limits.Default().PlatformBytes),
 	}
@@ -86,7 +86,7 @@ func (d *duties) list() []cluster.NamedDuty {
 			Name: "old requests",
 			Run:  d.repeat(orchestrate.DeleteOldRequests, "deleted requests that were kept under idempotency keys"),
 		},
-		{Name: "old timelines", Run: later(d.repeat(machines.DeleteOldTimelines, "deleted old timelines of machines"))},
+		{Name: "old timelines", Run: delayed(d.repeat(machines.DeleteOldTimelines, "deleted old timelines of machines"))},
 		{
 			Name: "lost imports",
 			Run:  d.repeat(orchestrate.DeleteAbandonedImports, "deleted unfinished imports whose node died"),
@@ -97,7 +97,7 @@ func (d *duties) list() []cluster.NamedDuty {
 		{Name: "rollouts", Run: d.runRollouts},
 		{Name: "pipelines", Run: d.runPipelines},
 		{Name: "stored requests", Run: d.runStoredRequests},
-		{Name: "old rollouts", Run: later(d.cleanRollouts)},
+		{Name: "old rollouts", Run: delayed(d.cleanRollouts)},
 		{
 			Name: "waivers and questions",
 			Run:  func(ctx context.Context, lead *cluster.Lead) error { return drift.Run(ctx, lead) },
@@ -357,8 +357,8 @@ func (d *duties) runJobs(ctx context.Context, lead *cluster.Lead, n *cluster.Nod
 // Pauses between attempts to connect to a hub or broker. They are shorter than those of agents: all agents of a hub
 // wait for this one client.
 const (
-	hubRetryFirst = 200 * time.Millisecond
-	hubRetryMost  = 5 * time.Second
+	hubMinBackoff = 200 * time.Millisecond
+	hubMaxBackoff = 5 * time.Second
 )
 
 // hubs returns the brokers that dispatch connects to: the embedded hub of each member, over the cluster port, or the
@@ -377,8 +377,8 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 			Config: bus.Config{
 				URLs:       []string{d.cfg.Bus},
 				TLS:        d.metrics.gauges.broker.tlsConfig(),
-				MinBackoff: hubRetryFirst,
-				MaxBackoff: hubRetryMost,
+				MinBackoff: hubMinBackoff,
+				MaxBackoff: hubMaxBackoff,
 			},
 		}}
 
@@ -400,8 +400,8 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 				Remedy: "see that the node runs and that its cluster port can be reached, or restart it",
 				Config: bus.Config{
 					URLs:       []string{"amqp://" + m.Name},
-					MinBackoff: hubRetryFirst,
-					MaxBackoff: hubRetryMost,
+					MinBackoff: hubMinBackoff,
+					MaxBackoff: hubMaxBackoff,
 					Login:      func(context.Context) (string, string, error) { return bus.UserOrchestrator, "", nil },
 					NetDial:    func(ctx context.Context, _, _ string) (net.Conn, error) { return n.DialHub(ctx, m.Name) },
 				},

@@ -98,7 +98,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 
-	err := readable(func() {
+	err := catchUnreadable(func() {
 		stats := n.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
 			prometheus.CounterValue, float64(stats.LeaderChanges))
@@ -118,7 +118,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 
 		g.backups(set)
 		if leads {
-			g.ofLeader(n, set)
+			g.collectLeader(n, set)
 		}
 	})
 	if err != nil {
@@ -150,8 +150,8 @@ func (g *gauges) backups(set setGauge) {
 // overdueAfter is how long a change is due before the log names its host. It is the threshold of the alert.
 const overdueAfter = 5 * time.Minute
 
-// ofLeader sets the gauges that describe the whole cluster.
-func (g *gauges) ofLeader(n *cluster.Node, set setGauge) {
+// collectLeader sets the gauges that describe the whole cluster.
+func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
 

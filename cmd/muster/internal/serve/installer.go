@@ -104,16 +104,17 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 // scratchLine returns the shell command that runs an agent on a new directory below dir. It needs no root and installs
 // nothing.
 func scratchLine(dir string, bus []string, how deploy.Enrollment) string {
-	prepare := `echo ` + quoted(how.Token) + ` > "$d/token" && `
+	prepare := `echo ` + shellQuote(how.Token) + ` > "$d/token" && `
 	flags := ` --token-file "$d/token"`
 	if how.Token == "" {
 		prepare = ""
-		flags = " --discover " + quoted(how.Discover) + " --trust " + quoted(how.Trust)
+		flags = " --discover " + shellQuote(how.Discover) + " --trust " + shellQuote(how.Trust)
 	}
 
-	line := `(d=$(mktemp -d ` + quoted(dir+"/agent-XXXXXX") + `) && ` + prepare + `exec ` + quoted(agentProgram()) + " run"
+	line := `(d=$(mktemp -d ` + shellQuote(dir+"/agent-XXXXXX") + `) && ` + prepare +
+		`exec ` + shellQuote(agentProgram()) + " run"
 	for _, address := range bus {
-		line += " --bus " + quoted(address)
+		line += " --bus " + shellQuote(address)
 	}
 
 	return line + flags + ` --state "$d/state" --root "$d/root" --simulate --name "${d##*/}")`

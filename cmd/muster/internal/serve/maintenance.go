@@ -15,8 +15,8 @@ import (
 
 // How often changes are checked for expiry, and old ones deleted.
 const (
-	expireEvery = 30 * time.Second
-	dropEvery   = 120 // times expireEvery
+	expireInterval     = 30 * time.Second
+	expiriesPerCleanup = 120 // times expireInterval
 )
 
 // cleanChanges ends changes whose hosts stay away too long, and deletes old ones.
@@ -32,7 +32,7 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 			d.log.Warn("changes expired: the agents of their hosts are away", "number", expired)
 		}
 
-		if n%dropEvery == 0 {
+		if n%expiriesPerCleanup == 0 {
 			dropped, err := work.DeleteOld(ctx)
 			if err != nil {
 				return err
@@ -44,21 +44,21 @@ func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 		}
 
 		select {
-		case <-time.After(min(expireEvery, d.cfg.Changes.Expiry)):
+		case <-time.After(min(expireInterval, d.cfg.Changes.Expiry)):
 		case <-ctx.Done():
 			return nil
 		}
 	}
 }
 
-// historyAfter is how long a new leader reads no history, so that it serves agents and requests first.
-const historyAfter = 5 * time.Minute
+// historyDelay is how long a new leader reads no history, so that it serves agents and requests first.
+const historyDelay = 5 * time.Minute
 
-// later returns a duty that begins after historyAfter.
-func later(duty cluster.Duty) cluster.Duty {
+// delayed returns a duty that begins after historyDelay.
+func delayed(duty cluster.Duty) cluster.Duty {
 	return func(ctx context.Context, lead *cluster.Lead) error {
 		select {
-		case <-time.After(historyAfter):
+		case <-time.After(historyDelay):
 			return duty(ctx, lead)
 		case <-ctx.Done():
 			return nil
@@ -117,12 +117,12 @@ func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
 	}.Run(ctx)
 }
 
-// Logs are compacted every compactLogsEvery, and earlier once compactLogsFrom chunks are uncompressed: these take
-// memory on each node, and space in each snapshot.
+// Logs are compacted every compactLogsInterval, and earlier once compactLogsThreshold chunks are uncompressed: these
+// take memory on each node, and space in each snapshot.
 const (
-	compactLogsEvery = 5 * time.Minute
-	compactLogsCheck = 5 * time.Second
-	compactLogsFrom  = 128 // chunks of 32 KiB each
+	compactLogsInterval  = 5 * time.Minute
+	compactLogsCheck     = 5 * time.Second
+	compactLogsThreshold = 128 // chunks of 32 KiB each
 )
 
 // compactLogs compresses logs and deletes records beyond their retention.
@@ -154,7 +154,7 @@ func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 func waitForChunks(ctx context.Context, lead *cluster.Lead) error {
 	tick := time.NewTicker(compactLogsCheck)
 	defer tick.Stop()
-	for range compactLogsEvery / compactLogsCheck {
+	for range compactLogsInterval / compactLogsCheck {
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -162,7 +162,7 @@ func waitForChunks(ctx context.Context, lead *cluster.Lead) error {
 		}
 
 		view, err := lead.View(ctx)
-		if err != nil || state.UncompressedChunks(view) >= compactLogsFrom {
+		if err != nil || state.UncompressedChunks(view) >= compactLogsThreshold {
 			return err
 		}
 	}

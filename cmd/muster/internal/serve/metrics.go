@@ -210,7 +210,7 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 		}
 
 		now := n.Local()
-		if err := readable(func() { m.counters.countEnded(before, now) }); err != nil {
+		if err := catchUnreadable(func() { m.counters.countEnded(before, now) }); err != nil {
 			m.log.Warn("some changes were not counted", "error", err)
 		}
 
@@ -255,8 +255,8 @@ func (c *counters) countEnded(before, now *state.View) {
 	}
 }
 
-// readable calls read, and returns an error if it met a row that this node cannot decrypt.
-func readable(read func()) (err error) {
+// catchUnreadable calls read, and returns an error if it met a row that this node cannot decrypt.
+func catchUnreadable(read func()) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
 			var ok bool

@@ -96,7 +96,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, err
 	}
 
-	if cfg.passwordsInClear(m.httpLn.Addr()) {
+	if cfg.exposesPasswords(m.httpLn.Addr()) {
 		log.Warn("passwords cross the network in plaintext: configure a certificate for the REST API (--http-cert, --http-key), "+
 			"or put a proxy with TLS in front and specify its address (--public-url https://...)",
 			"http", m.httpLn.Addr().String())
@@ -311,7 +311,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Tables:           orchestrate.Tables(),
 		Bootstrap:        boot,
 		Duties:           duties.list(),
-		HandleQuery:      duties.answer,
+		HandleQuery:      duties.handleQuery,
 		Log:              m.log.With("part", "cluster"),
 		RaftStore:        m.cfg.RaftStore,
 		Autopilot:        autopilot,
@@ -324,7 +324,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		Detail:            func() string { return busState(hubs.Load(), m.cfg.Bus) },
 		Warnings:          m.warnings,
 		APICertExpires:    m.pair.expires,
-		HandleMemberQuery: m.answerMember,
+		HandleMemberQuery: m.handleMemberQuery,
 		Observer:          m.metrics.observer(),
 	})
 	if err != nil {
@@ -384,8 +384,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
-	duties.rest = rest
-	close(duties.serves)
+	duties.apiServer = rest
+	close(duties.apiReady)
 	iso := &bootISO{cfg: m.cfg, machines: machines}
 	m.handler.Store(new(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir)))))
 	c.wg.Go(m.attachAdmin(run, n, policy))

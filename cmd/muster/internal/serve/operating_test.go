@@ -117,7 +117,7 @@ func TestLogThatDoesNotFitIntoAResponseLosesItsOldestLines(t *testing.T) {
 	}
 
 	compressed, err := compressFile("log.jsonl", log.Bytes())
-	if err != nil || len(compressed) > maxAnswer {
+	if err != nil || len(compressed) > maxResponseBytes {
 		t.Fatalf("%d bytes, %v", len(compressed), err)
 	}
 
@@ -137,7 +137,7 @@ func TestSecretsInLogsAndSettingsAreMasked(t *testing.T) {
 		t.Errorf("the log is %s", masked)
 	}
 
-	shown := config{Bus: "amqps://user:hush@hush@broker/vhost?password=hush", Name: "n1"}.shownSettings()
+	shown := config{Bus: "amqps://user:hush@hush@broker/vhost?password=hush", Name: "n1"}.redactedSettings()
 	if shown["bus"] != "amqps://(secret)@broker/vhost?(secret)" || shown["name"] != "n1" {
 		t.Errorf("the settings are %v", shown)
 	}

@@ -37,7 +37,7 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 				return nil, err
 			}
 
-			return abortedOnClose{conn}, nil
+			return abortingConn{conn}, nil
 		},
 	})
 	if err == nil {
@@ -47,12 +47,12 @@ func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Swi
 	return relay, err
 }
 
-// abortedOnClose is a stream that delivers nothing after Close, so that a session ends even if its machine does not
+// abortingConn is a stream that delivers nothing after Close, so that a session ends even if its machine does not
 // read.
-type abortedOnClose struct{ *framed.Conn }
+type abortingConn struct{ *framed.Conn }
 
 // Close implements net.Conn.
-func (c abortedOnClose) Close() error {
+func (c abortingConn) Close() error {
 	c.Abort(net.ErrClosed)
 	return nil
 }

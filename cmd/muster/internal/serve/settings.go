@@ -35,7 +35,7 @@ func (s *settings) duration(p *time.Duration, name string, value, least, most ti
 			return nil
 		}
 
-		return fmt.Errorf("--%s %s: specify %s", name, *p, bounds(short(least), short(most), most == 0))
+		return fmt.Errorf("--%s %s: specify %s", name, *p, bounds(formatDuration(least), formatDuration(most), most == 0))
 	})
 }
 
@@ -59,8 +59,8 @@ func bounds(least, most string, open bool) string {
 	return least + " to " + most
 }
 
-// short formats a duration without trailing zero units: 24h.
-func short(d time.Duration) string {
+// formatDuration formats a duration without trailing zero units: 24h.
+func formatDuration(d time.Duration) string {
 	if d >= time.Hour {
 		return fmt.Sprintf("%gh", d.Hours())
 	}
@@ -95,7 +95,7 @@ func (s *settings) load(file string) error {
 			return
 		}
 
-		variable := variableOf(f.Name)
+		variable := envVarName(f.Name)
 		from := "configuration " + file
 		node, ok := values[f.Name]
 		delete(values, f.Name)
@@ -130,14 +130,14 @@ func (s *settings) load(file string) error {
 	return s.validate()
 }
 
-func variableOf(name string) string {
+func envVarName(name string) string {
 	return "MUSTER_" + strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
 }
 
 // reread returns the value that load would give a setting now. It changes nothing.
 func (s *settings) reread(file, name string) (string, error) {
 	f := s.Lookup(name)
-	if _, set := os.LookupEnv(variableOf(name)); set || f.Changed {
+	if _, set := os.LookupEnv(envVarName(name)); set || f.Changed {
 		return f.Value.String(), nil
 	}
 

@@ -86,7 +86,7 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 		Organization:   agentKeys{n}.organization,
 		IsOrganization: agentKeys{n}.isOrganization,
 		ReportRepeats:  time.Second,
-		Limits:         m.cfg.Connections.ofHub(openFilesLimit(), log),
+		Limits:         m.cfg.Connections.hubLimits(openFilesLimit(), log),
 		Log:            log,
 	})
 

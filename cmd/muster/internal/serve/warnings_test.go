@@ -23,7 +23,7 @@ func TestExpiredCertificateIsReported(t *testing.T) {
 	}{{-time.Minute, cert + " expired on "}, {time.Minute, cert + " expires on "}, {time.Hour, ""}} {
 		end := time.Now().Add(c.left)
 		writePairUntil(t, dir, "muster", end)
-		now = now.Add(certCheckEvery)
+		now = now.Add(certCheckInterval)
 		at := now
 		m.pair.mu.Lock() // the server reads the certificate, too
 		m.pair.now = func() time.Time { return at }

@@ -19,8 +19,8 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 )
 
-// certCheckEvery is how often the certificate's files are checked for changes, at most.
-const certCheckEvery = 5 * time.Second
+// certCheckInterval is how often the certificate's files are checked for changes, at most.
+const certCheckInterval = 5 * time.Second
 
 // certPair is a certificate and its key, reloaded when their files change. While the files do not match, or have a
 // certificate that clients would refuse, the previous pair stays in use. It is safe for concurrent use.
@@ -72,7 +72,7 @@ func (p *certPair) certificate(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	if p.now().Sub(p.checked) < certCheckEvery {
+	if p.now().Sub(p.checked) < certCheckInterval {
 		return p.pair, nil
 	}
 
@@ -218,8 +218,8 @@ func (c config) webCertificate(log *slog.Logger) (*certPair, error) {
 	return newCertPair(c.HTTPCert, c.HTTPKey, log)
 }
 
-// passwordsInClear reports whether passwords cross the network unencrypted: the REST API serves plain HTTP to other
+// exposesPasswords reports whether passwords cross the network unencrypted: the REST API serves plain HTTP to other
 // machines, and --public-url does not say that a proxy terminates TLS.
-func (c config) passwordsInClear(at net.Addr) bool {
+func (c config) exposesPasswords(at net.Addr) bool {
 	return c.HTTPCert == "" && !strings.HasPrefix(c.PublicURL, "https://") && !isLoopback(at.String())
 }

@@ -107,7 +107,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 		t.Errorf("within the pause between two looks: %q", name)
 	}
 
-	if name := served(certCheckEvery); name != "second" || !strings.Contains(log.String(), "CN=second") {
+	if name := served(certCheckInterval); name != "second" || !strings.Contains(log.String(), "CN=second") {
 		t.Errorf("new files: %q, %s", name, log.String())
 	}
 
@@ -116,7 +116,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 		log.Reset()
 		spoil()
 		for range 3 {
-			if name := served(certCheckEvery); name != "second" {
+			if name := served(certCheckInterval); name != "second" {
 				t.Errorf("%s: %q", what, name)
 			}
 		}
@@ -137,7 +137,7 @@ func TestCertificateIsReloaded(t *testing.T) {
 	keep("nonsense", func() { err = os.WriteFile(cert, []byte("nonsense"), 0o600) })
 	keep("no file", func() { err = os.Remove(cert) })
 	writePair(t, dir, "third")
-	if name := served(certCheckEvery); name != "third" {
+	if name := served(certCheckInterval); name != "third" {
 		t.Errorf("good files again: %q", name)
 	}
 }
@@ -216,7 +216,7 @@ func TestPasswordsInClear(t *testing.T) {
 		{config{PublicURL: "https://m.example.org/api"}, outside, false},
 		{config{PublicURL: "http://m.example.org/api"}, outside, true},
 	} {
-		if got := c.cfg.passwordsInClear(c.at); got != c.want {
+		if got := c.cfg.exposesPasswords(c.at); got != c.want {
 			t.Errorf("%+v at %s: %t", c.cfg, c.at, got)
 		}
 	}

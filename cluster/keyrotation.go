@@ -82,8 +82,8 @@ func (n *Node) nextKey(ctx context.Context, lead *Lead, was state.ClusterKeys) e
 // rewrapBatch is how many domains one commit rewraps.
 const rewrapBatch = 64
 
-// wrappedBy reports whether all keys of a domain are wrapped with that cluster key.
-func wrappedBy(d *state.DataKeys, id string) bool {
+// isWrappedBy reports whether all keys of a domain are wrapped with that cluster key.
+func isWrappedBy(d *state.DataKeys, id string) bool {
 	all := true
 	_ = d.Each(func(w seal.Wrapped, _ string) error {
 		all = all && w.By == id
@@ -97,7 +97,7 @@ func wrappedBy(d *state.DataKeys, id string) bool {
 func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active string) error {
 	var domains []string
 	for _, d := range state.AllDataKeys(v) {
-		if !wrappedBy(d, active) {
+		if !isWrappedBy(d, active) {
 			domains = append(domains, d.Domain)
 		}
 	}
@@ -151,14 +151,14 @@ func (n *Node) waitForKeys(ctx context.Context) bool {
 	for ctx.Err() == nil {
 		wait, cancel := context.WithTimeout(ctx, keyTimeout)
 		err := n.waitFor(wait, "it lacks a key", func(v *state.View) bool {
-			return len(n.keys.missing(v)) == 0 && state.ClusterKeysOf(v).Active != ""
+			return len(n.keys.missingKeyIDs(v)) == 0 && state.ClusterKeysOf(v).Active != ""
 		})
 		cancel()
 		if err == nil {
 			return true
 		}
 
-		if n.keys.ready() != nil {
+		if n.keys.checkComplete() != nil {
 			n.tryHandOver(ctx, "it lacks a cluster key")
 		}
 	}
@@ -281,7 +281,7 @@ func keyStatusOf(r state.Reader) KeyStatus {
 	s := KeyStatus{Active: k.Active, Since: k.Since, Next: k.Next}
 	for _, d := range state.AllDataKeys(r) {
 		s.Keys++
-		if !wrappedBy(d, k.Active) {
+		if !isWrappedBy(d, k.Active) {
 			s.Behind++
 		}
 

@@ -43,7 +43,7 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 
 		// A process that ends may close its connections before its port.
 		for wait := 10 * time.Millisecond; wait < 200*time.Millisecond; wait *= 2 {
-			if n.refused(ctx, id) {
+			if n.refusesConnections(ctx, id) {
 				n.electEarly(ctx, nameOf(id))
 				break
 			}
@@ -55,8 +55,8 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 	}
 }
 
-// refused reports whether a member refuses connections at all its addresses.
-func (n *Node) refused(ctx context.Context, id raft.ServerID) bool {
+// refusesConnections reports whether a member refuses connections at all its addresses.
+func (n *Node) refusesConnections(ctx context.Context, id raft.ServerID) bool {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Attempt)
 	defer cancel()
 
@@ -79,7 +79,7 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 	n.goneLeader.Store(&gone)
 	defer n.goneLeader.Store(nil)
 	for term := n.raft.CurrentTerm(); ; {
-		agreed := n.mustElect(ctx, gone)
+		agreed := n.shouldStartElection(ctx, gone)
 		if n.raft.CurrentTerm() != term { // another voter was faster; a second election would disturb it
 			return
 		}
@@ -99,8 +99,9 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 	}
 }
 
-// mustElect reports whether a majority agrees that gone has ended, and none of them has a longer log than this node.
-func (n *Node) mustElect(ctx context.Context, gone string) bool {
+// shouldStartElection reports whether a majority agrees that gone has ended, and none of them has a longer log than
+// this node.
+func (n *Node) shouldStartElection(ctx context.Context, gone string) bool {
 	voters := len(n.otherVoters()) + 1
 	if !n.isVoter(n.cfg.Name) {
 		return false
@@ -125,9 +126,9 @@ func (n *Node) mustElect(ctx context.Context, gone string) bool {
 	return best && agree > voters/2
 }
 
-// electAtOnce makes a node that has just started, and is the only voter, lead without waiting for another leader. Raft
-// checks its last contact as soon as the timeout becomes shorter, and there was none yet.
-func (n *Node) electAtOnce() {
+// electImmediately makes a node that has just started, and is the only voter, lead without waiting for another leader.
+// Raft checks its last contact as soon as the timeout becomes shorter, and there was none yet.
+func (n *Node) electImmediately() {
 	for _, d := range []time.Duration{n.cfg.Timing.Heartbeat + time.Millisecond, n.cfg.Timing.Heartbeat} {
 		n.reload(func(rc *raft.ReloadableConfig) {
 			rc.HeartbeatTimeout = d

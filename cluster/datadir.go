@@ -17,7 +17,7 @@ import (
 // Directory is the data directory of a stopped node, opened for reading.
 type DataDir struct {
 	dir       string
-	given     []state.TableDef
+	tableDefs []state.TableDef
 	tables    *state.Tables
 	snapshots *storage.Snapshots
 	logs      raft.LogStore // a copy
@@ -37,7 +37,7 @@ func OpenDataDir(dir string, given []state.TableDef) (*DataDir, error) {
 	}
 
 	raftDir := filepath.Join(dir, "raft")
-	f := &DataDir{dir: dir, given: given, tables: all, snapshots: storage.ReadSnapshots(raftDir)}
+	f := &DataDir{dir: dir, tableDefs: given, tables: all, snapshots: storage.ReadSnapshots(raftDir)}
 	f.logs, f.remove, err = storage.OpenCopy(raftDir)
 	return f, err
 }
@@ -109,7 +109,7 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 
 	for i := max(from, first); i <= to && i > 0; i++ {
 		end := i
-		for end <= min(to, replaced) && f.absent(end) {
+		for end <= min(to, replaced) && f.isAbsent(end) {
 			end++
 		}
 
@@ -133,8 +133,8 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 	return nil
 }
 
-// absent reports whether the log has no entry with that index, which is not necessarily damage.
-func (f *DataDir) absent(i uint64) bool {
+// isAbsent reports whether the log has no entry with that index, which is not necessarily damage.
+func (f *DataDir) isAbsent(i uint64) bool {
 	_, err := f.entry(i)
 	return errors.Is(err, raft.ErrLogNotFound)
 }
@@ -227,7 +227,7 @@ func commitLine(c *state.Commit) CommitLine {
 // entry. Notes list what was skipped. The last entries may never have been committed.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
 	var stopped error // set by the goroutine that reads, since a store without a directory does nothing in the background
-	machine, store, err := newMachine(f.given, state.Options{},
+	machine, store, err := newMachine(f.tableDefs, state.Options{},
 		slog.New(slog.DiscardHandler), func(err error) { stopped = err })
 	if err != nil {
 		return nil, nil, err

@@ -55,7 +55,7 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 			return
 		}
 
-		c, _ := m.dialNode(ctx, direct, k, m.opt.only(node))
+		c, _ := m.dialNode(ctx, direct, k, m.opt.restrictTo(node))
 		report(result{conn: c})
 	}()
 
@@ -72,9 +72,9 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 	return nil, err
 }
 
-// only returns options with which a dial refuses all nodes but one. An announced address may be old, or a loopback
-// address.
-func (o Options) only(node string) Options {
+// restrictTo returns options with which a dial refuses all nodes but one. An announced address may be old, or a
+// loopback address.
+func (o Options) restrictTo(node string) Options {
 	authorize := o.AuthorizeOutbound
 	o.AuthorizeOutbound = func(k Kind, p Peer) error {
 		if p.Name != node {
