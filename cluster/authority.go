@@ -15,20 +15,21 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// The phases of a rotation of the authorities. Each begins when all members have performed the one before it.
+// The phases of a CA rotation, in order. A phase starts only after every member has completed the previous one.
 const (
 	phaseTrust  = "distributing the new CA"
 	phaseIssue  = "issuing new certificates"
 	phaseRetire = "deleting the old CA"
-	phaseKeys   = "replacing the cluster key" // only now, so that it is not sent to a holder of the old authority
+	phaseKeys   = "replacing the cluster key" // last, so that a holder of the old CA can't fetch the new key
 )
 
-// authorityRow says which authorities the nodes trust. It has fingerprints only; the keys are in a file of each member.
+// authorityRow is the replicated record of which certificate authorities (CAs) the nodes trust, and of the progress of
+// a rotation. It holds only fingerprints. Each member keeps the CAs' keys in a file.
 type authorityRow struct {
-	Step   int       `json:"step"`            // rises with each change
-	Phase  string    `json:"phase,omitempty"` // "": there is no rotation
+	Step   int       `json:"step"`            // incremented by each change
+	Phase  string    `json:"phase,omitempty"` // empty unless a rotation is in progress
 	Active string    `json:"active"`          // issues the certificates
-	Other  string    `json:"other,omitempty"` // is trusted too: first the new one, then the old one
+	Other  string    `json:"other,omitempty"` // also trusted: the new CA before the switch, the old CA after it
 	Since  time.Time `json:"since"`           // when Active began to issue
 
 	OldKey string `json:"oldKey,omitempty"` // id of the cluster key that phaseKeys replaces
@@ -50,7 +51,7 @@ func authorityOf(r state.Reader) authorityRow {
 	return authorityRow{}
 }
 
-// authorityStore has the authorities on a node's disk. The one that has issued the node's certificate is among them.
+// authorityStore holds the CAs that are on this node's disk. They always include the issuer of the node's certificate.
 type authorityStore struct {
 	mu   sync.Mutex // held while the authorities or the node's certificate are replaced
 	all  pki.Authorities
@@ -66,7 +67,7 @@ func (s *authorityStore) get() (all pki.Authorities, step int) {
 	return s.all, s.step
 }
 
-// addAuthority stores an authority. It is trusted once a row names it.
+// addAuthority saves a CA on this node's disk. The node doesn't trust the CA until the authorityRow names it.
 func (n *Node) addAuthority(a *pki.Authority) error {
 	s := &n.authorities
 	s.mu.Lock()
@@ -81,11 +82,14 @@ func (n *Node) addAuthority(a *pki.Authority) error {
 	return nil
 }
 
-// followAuthorities performs the step that the row asks for. It skips earlier ones, which a node sees again when it
-// replays its log.
+// followAuthorities performs this node's part of a CA rotation. It is a callback for watch that runs on every node.
+// When the authorityRow reaches a new step, it fetches the new CA if necessary and switches to the CAs that the row
+// names. A failure is reported in Warnings and retried after the returned delay.
 func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Duration, error) {
 	row := authorityOf(v)
 	all, step := n.authorities.get()
+
+	// A node sees old steps again when it replays its log. Repeating them would undo later ones.
 	if row.Step <= step {
 		return 0, nil
 	}
@@ -101,6 +105,8 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 
 	if err != nil {
 		text := "this node cannot follow the rotation of the CA yet: " + err.Error()
+
+		// Log only the first failure of a series.
 		if n.authorities.problem.Swap(&text) == nil {
 			n.log.Warn("this node cannot follow the rotation of the CA yet", "error", err)
 		}
@@ -112,8 +118,9 @@ func (n *Node) followAuthorities(ctx context.Context, v *state.View) (time.Durat
 	return 0, nil
 }
 
-// useAuthorities makes this node trust exactly the authorities of a row, and use a certificate of the active one. It
-// can be repeated after a crash at any point.
+// useAuthorities makes this node trust exactly the CAs that row names, and reissues its certificate if the active CA
+// has changed. It closes connections that rely on any other CA. It fails if the node lacks one of the CAs, and is safe
+// to repeat after a crash at any point.
 func (n *Node) useAuthorities(row authorityRow) error {
 	s := &n.authorities
 	s.mu.Lock()
@@ -128,6 +135,8 @@ func (n *Node) useAuthorities(row authorityRow) error {
 		}
 	}
 
+	// Replace the certificate before dropping CAs: a node can't start without its certificate's issuer. all[0] is the
+	// active CA.
 	if id := n.id.Identity(); id.Fingerprint() != row.Active {
 		if err := n.issueCertificate(all[0], id.Expires()); err != nil {
 			return err
@@ -141,6 +150,8 @@ func (n *Node) useAuthorities(row authorityRow) error {
 	s.all = all
 	n.id.Trust(all)
 	n.mux.Reauthorize()
+
+	// Record the step last, so that it is repeated after a crash.
 	if err := n.updateRecord(func(r *record) { r.AuthorityStep = row.Step }); err != nil {
 		return err
 	}
@@ -150,7 +161,7 @@ func (n *Node) useAuthorities(row authorityRow) error {
 	return nil
 }
 
-// fetchAuthority asks the other members for an authority until one has it.
+// fetchAuthority asks the other members in turn for the CA with the given fingerprint, and saves it on this node.
 func (n *Node) fetchAuthority(ctx context.Context, fingerprint string) error {
 	errs := []error{errors.New("no member has sent the new CA")}
 	for _, m := range n.Members() {
@@ -172,7 +183,8 @@ func (n *Node) fetchAuthority(ctx context.Context, fingerprint string) error {
 	return errors.Join(errs...)
 }
 
-// sendAuthority returns the authority with a fingerprint, or nothing if this node lacks it.
+// sendAuthority handles opAuthority. It returns the CA with the given fingerprint, including its key, or nil if this
+// node doesn't have it.
 func (n *Node) sendAuthority(fingerprint string) ([]byte, error) {
 	all, _ := n.authorities.get()
 	if a := all.Get(fingerprint); a != nil {
@@ -187,17 +199,20 @@ func (n *Node) sendAuthority(fingerprint string) ([]byte, error) {
 const supersededAdvice = "the cluster has replaced its CA without this node, which was removed, " +
 	"or whose disk is an old copy: stop it, delete its data directory, and let it join again"
 
-// checkSuperseded records whether err shows that this node has missed a rotation. The node does not stop, since
-// anything at a member's address could claim that.
+// checkSuperseded logs advice, once, if err is a handshake failure that shows that this node has missed a CA rotation.
+// The node keeps running, because the claim is unauthenticated: anything at a member's address could make it.
 func (n *Node) checkSuperseded(err error) {
 	if n.id.Identity().Superseded(err) && !n.authorities.superseded.Swap(true) {
 		n.log.Error(supersededAdvice, "data", n.cfg.DataDir)
 	}
 }
 
-// RotateCA replaces the authority of the nodes, the cluster key, the authority of the bus, the data keys of the site
-// and the gossip key, and waits for that. If a rotation is in progress, it waits for that one. Every member must take
-// part: the error's code is Unavailable if ctx ends first, and the rotation then continues in the background.
+// RotateCA replaces the nodes' CA, and then the cluster key, the bus CA, the data keys that belong to no organization,
+// and the gossip key. It waits until the rotation is complete. If one is already in progress, it waits for that
+// rotation instead.
+//
+// Every member must take part. If ctx ends first, RotateCA returns Unavailable with the names of the members that are
+// behind, and the rotation continues in the background.
 func (n *Node) RotateCA(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -218,8 +233,9 @@ func (n *Node) RotateCA(ctx context.Context) error {
 		}
 	}
 
+	// Stop waiting a little early, to leave time for finding out which members are behind.
 	wait := ctx
-	if end, _ := ctx.Deadline(); time.Until(end) > 4*n.cfg.Timing.Attempt { // leave time to ask who is missing
+	if end, _ := ctx.Deadline(); time.Until(end) > 4*n.cfg.Timing.Attempt {
 		wait, cancel = context.WithDeadline(ctx, end.Add(-2*n.cfg.Timing.Attempt))
 		defer cancel()
 	}
@@ -234,7 +250,8 @@ func (n *Node) RotateCA(ctx context.Context) error {
 		waitingAdvice(waiting))
 }
 
-// rotatedSince reports whether a rotation has ended after a step, with all that follows from it.
+// rotatedSince reports whether a CA rotation has finished after the given step, including the key rotations that it
+// triggers.
 func rotatedSince(r state.Reader, step int) bool {
 	row := authorityOf(r)
 	keys := keyStatusOf(r)
@@ -243,6 +260,8 @@ func rotatedSince(r state.Reader, step int) bool {
 		err == nil && !gossip.Asked && !gossip.isRotating()
 }
 
+// waitingAdvice returns a suffix for a message about a rotation that names the members that it is waiting for, or "" if
+// there are none.
 func waitingAdvice(members []string) string {
 	if len(members) == 0 {
 		return ""
@@ -251,7 +270,8 @@ func waitingAdvice(members []string) string {
 	return ": it waits for " + strings.Join(members, ", ") + " (start a member that is down, or use muster cluster remove)"
 }
 
-// proposeAuthority creates an authority and begins to distribute it, unless the row has changed meanwhile.
+// proposeAuthority creates a new CA and starts the phase that distributes it. It leaves the row alone if its step has
+// changed since from was read. update is Node.Update or Lead.Update.
 func (n *Node) proposeAuthority(
 	ctx context.Context, update func(context.Context, func(*state.Tx) error) error, from authorityRow,
 ) error {
@@ -271,15 +291,15 @@ func (n *Node) proposeAuthority(
 			return nil
 		}
 
-		row.Step = row.Step + 1
+		row.Step++
 		row.Phase = phaseTrust
 		row.Other = next.Fingerprint()
 		return state.Put(tx, &row)
 	})
 }
 
-// membersBehind returns the sorted names of the members that have not confirmed the row's step. lost means that all
-// have answered, and none has the new authority: the member that created it was removed.
+// membersBehind returns the sorted names of the members that haven't confirmed row's step. lost reports that the new CA
+// no longer exists: every member responded and none has it, which happens if its creator was removed.
 func (n *Node) membersBehind(ctx context.Context, members []Member, row authorityRow) (names []string, lost bool) {
 	lost = row.Phase == phaseTrust
 	n.fetchInfos(ctx, members, func(m *Member, in info, err error) {
@@ -294,11 +314,14 @@ func (n *Node) membersBehind(ctx context.Context, members []Member, row authorit
 	return names, lost
 }
 
-// rotateAuthorities is a duty that takes a rotation from one phase to the next. It also keeps the authority of the bus
-// after the restore of a snapshot from before its rotation.
+// rotateAuthorities is the duty that drives a CA rotation. It polls the members, and advances to the next phase once
+// all of them have confirmed the current step. A majority isn't enough, because a member that missed the rotation could
+// no longer be authenticated. Members do their part in followAuthorities.
 func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
 		row := authorityOf(v)
+
+		// Restoring a snapshot from before a rotation brings back the old bus CA. Derive the current one again.
 		if row.BusKey != "" && siteOf(v).From != row.BusKey {
 			return 0, lead.Update(ctx, func(tx *state.Tx) error { return n.deriveBusAuthority(tx, authorityOf(tx).BusKey) })
 		}
@@ -310,6 +333,7 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 		members := n.Members()
 		pause := min(n.cfg.Timing.Reconcile, 200*time.Millisecond)
 		switch behind, lost := n.membersBehind(ctx, members, row); {
+		// Nobody has the new CA anymore, so start over with another one.
 		case lost:
 			return pause, n.proposeAuthority(ctx, lead.Update, row)
 		case len(behind) > 0:
@@ -320,7 +344,10 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 			same := slices.EqualFunc(state.List[Member](tx, allMembers), members, func(a *Member, b Member) bool {
 				return a.Instance == b.Instance
 			})
-			if !same || authorityOf(tx).Step != row.Step { // a node that has just joined must confirm too
+
+			// The confirmations are valid only for the members and the step that we asked about. A node that has just joined
+			// must confirm too.
+			if !same || authorityOf(tx).Step != row.Step {
 				return nil
 			}
 
@@ -329,20 +356,25 @@ func (n *Node) rotateAuthorities(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// nextPhase ends a phase that all members have performed. It does nothing while other keys are being rotated.
+// nextPhase advances a CA rotation whose current phase all members have completed, and makes the changes that start the
+// next phase. It does nothing while a key rotation that it depends on is unfinished; the caller tries again later.
 func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 	keys := state.ClusterKeysOf(tx)
 	switch row.Phase {
 	case phaseTrust:
+		// Everyone trusts both CAs, so the new one can start issuing certificates.
 		row.Phase = phaseIssue
 		row.Active, row.Other = row.Other, row.Active
 		row.Since = tx.Now()
 		err = revokeJoinTokens(tx) // they pin the old authority
 	case phaseIssue:
+		// Everyone has a certificate from the new CA, so the old one can go.
 		row.Phase = phaseRetire
 		row.Other = ""
 	case phaseRetire:
-		if keys.Next != "" { // it was distributed while the old authority was trusted
+		// A pending cluster key was distributed while the old CA was still trusted. Let that rotation finish, and then
+		// request a fresh key.
+		if keys.Next != "" {
 			return nil
 		}
 
@@ -355,6 +387,7 @@ func (n *Node) nextPhase(tx *state.Tx, row authorityRow) (err error) {
 			return nil
 		}
 
+		// The new cluster key is active. Replace the secrets that the old one protected.
 		row.Phase = ""
 		row.OldKey = ""
 		row.BusKey = keys.Active
@@ -380,16 +413,17 @@ func isSiteResealing(r state.Reader) bool {
 	})
 }
 
-// CAStatus describes the authorities and the progress of their rotation.
+// CAStatus describes the cluster's certificate authorities and the progress of their rotation.
 type CAStatus struct {
 	Nodes   string    `json:"nodes"` // fingerprint of the authority of the nodes
-	Bus     string    `json:"bus"`   // of the one that agents pin
+	Bus     string    `json:"bus"`   // fingerprint of the authority that agents pin
 	Since   time.Time `json:"since,omitzero"`
-	Phase   string    `json:"phase,omitempty"`   // of a rotation, in words
+	Phase   string    `json:"phase,omitempty"`   // human-readable phase of the rotation in progress
 	Waiting []string  `json:"waiting,omitempty"` // members that have not performed that phase
 }
 
-// Warning returns what a rotation is waiting for, or "".
+// Warning describes the rotation in progress and the members that it is waiting for. It returns "" if there is no
+// rotation.
 func (s CAStatus) Warning() string {
 	if s.Phase == "" {
 		return ""

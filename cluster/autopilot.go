@@ -12,11 +12,19 @@ import (
 
 // Autopilot configures when members get a vote and when dead ones are removed. Zero values mean the defaults.
 type Autopilot struct {
-	KeepDead      bool          // do not remove dead members
-	DeadAfter     time.Duration // a member without gossip and answers for this long is dead; 10 min
-	LastContact   time.Duration // a member without contact to the leader for this long is unhealthy; 1 s
-	Stabilization time.Duration // a member must be healthy for this long before it gets a vote; 3 s; not required under a new leader
-	MinQuorum     int           // dead members are removed only while at least this many voters remain; 3
+	// KeepDead disables the removal of dead members.
+	KeepDead bool
+	// DeadAfter is how long a member must be absent from gossip and unresponsive before it counts as dead. The default is
+	// 10 min.
+	DeadAfter time.Duration
+	// LastContact is how long a member may be out of contact with the leader before it counts as unhealthy. The default is
+	// 1 s.
+	LastContact time.Duration
+	// Stabilization is how long a member must be healthy before it gets a vote. A new leader doesn't wait for this. The
+	// default is 3 s.
+	Stabilization time.Duration
+	// MinQuorum is the number of voters that must remain after a dead member is removed. The default is 3.
+	MinQuorum int
 }
 
 func (a Autopilot) withDefaults() Autopilot {
@@ -31,7 +39,7 @@ const maxTrailing = 1024 // entries that a healthy member may be behind
 
 // runAutopilot is a duty that runs raft-autopilot.
 func (n *Node) runAutopilot(ctx context.Context, _ *Lead) error {
-	// Of health checks; members have half of it to answer.
+	// The interval between health checks. Members have half of it to respond.
 	interval := min(max(n.cfg.Autopilot.Stabilization, 250*time.Millisecond), time.Second)
 	a := autopilot.New(raftVoters{n.raft, n}, &health{n: n, ctx: ctx, seen: map[raft.ServerID]time.Time{}},
 		autopilot.WithLogger(raftLogger(n.log)),
@@ -57,7 +65,7 @@ type health struct {
 
 var _ autopilot.ApplicationIntegration = (*health)(nil)
 
-// AutopilotConfig returns the rules.
+// AutopilotConfig translates Config.Autopilot for raft-autopilot.
 func (h *health) AutopilotConfig() *autopilot.Config {
 	c := h.n.cfg.Autopilot
 	return &autopilot.Config{
@@ -69,11 +77,12 @@ func (h *health) AutopilotConfig() *autopilot.Config {
 	}
 }
 
-// NotifyState does nothing: Status asks the members itself.
+// NotifyState does nothing, because Status asks the members directly.
 func (h *health) NotifyState(*autopilot.State) {}
 
-// KnownServers returns all servers of raft's configuration, since raft-autopilot removes others at once. A
-// server counts as failed only after DeadAfter; until then it gets no vote because it does not answer.
+// KnownServers tells raft-autopilot which servers exist and which have failed. It lists every server in raft's
+// configuration, because raft-autopilot immediately removes any that are missing. A server counts as failed only after
+// it has been unseen for DeadAfter.
 func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 	out := map[raft.ServerID]*autopilot.Server{}
 	now := time.Now()
@@ -92,6 +101,7 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 			srv.NodeType = autopilot.NodeVoter
 		}
 
+		// Each leader counts from the moment that it first lists a server, and never declares itself dead.
 		if _, ok := h.seen[s.ID]; !ok || srv.IsLeader {
 			h.seen[s.ID] = now
 		}
@@ -106,8 +116,9 @@ func (h *health) KnownServers() map[raft.ServerID]*autopilot.Server {
 	return out
 }
 
-// FetchServerStats asks the members. One that does not answer, or is another instance than its row says, counts
-// as without contact.
+// FetchServerStats asks the members for their log positions and their last contact with the leader. A server that
+// doesn't respond, or responds as a different instance than its row names, gets a LastContact of -1, which makes it
+// unhealthy. It also records which servers were seen, for KnownServers.
 func (h *health) FetchServerStats(
 	ctx context.Context, servers map[raft.ServerID]*autopilot.Server,
 ) map[raft.ServerID]*autopilot.ServerStats {
@@ -127,6 +138,7 @@ func (h *health) FetchServerStats(
 		}
 	})
 
+	// A node that gossip still sees isn't dead, even if the leader can't reach its cluster port.
 	alive := h.n.AliveNodes()
 	for id := range servers {
 		if slices.Contains(alive, nameOf(id)) {

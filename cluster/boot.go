@@ -31,7 +31,8 @@ type peerAddr struct {
 	Since   int64  `json:"since,omitempty"` // when the node started there, in nanoseconds by its clock
 }
 
-// peerBook holds addresses of other nodes that are not from the state, by name.
+// peerBook holds the addresses of nodes, by name, that were learned by joining or from opPeers. Unlike the member rows,
+// it can be updated while there is no leader.
 type peerBook struct{ sync.Map }
 
 func (b *peerBook) add(peers ...peerAddr) {
@@ -55,8 +56,8 @@ func (b *peerBook) list() (out []peerAddr) {
 	return out
 }
 
-// announced implements transport.Options.Announced. A node resolves its own name for its gossip address, and announces
-// that when it starts.
+// announced implements transport.Options.Announced. If addr has a host name and belongs to a known peer, it returns the
+// peer's name, and addr with the host replaced by the IP address from the peer's gossip address.
 func (b *peerBook) announced(addr string) (node, direct string) {
 	host, port, _ := net.SplitHostPort(addr)
 	if net.ParseIP(host) != nil {
@@ -72,8 +73,8 @@ func (b *peerBook) announced(addr string) (node, direct string) {
 	return "", ""
 }
 
-// record is the content of DATA/node.json: the member that this directory belongs to, and how it was created. It
-// is written after everything that it refers to.
+// record is the content of DATA/node.json. It says which member the directory belongs to and how that member was
+// created. It is written after the files that it depends on, so its presence marks a complete identity.
 type record struct {
 	Node      string     `json:"node"`
 	Instance  string     `json:"instance"` // see Member
@@ -83,11 +84,11 @@ type record struct {
 	Seeds     []string   `json:"seeds,omitempty"`
 	Peers     []peerAddr `json:"peers,omitempty"`
 
-	// HasLog says that the node has had a raft log. If the log is empty later, it was lost. Starting again
-	// would create another cluster of the same name without the acknowledged data, and let the node vote twice.
+	// HasLog records that the node has had a raft log, so an empty log means that data was lost. Starting anyway could
+	// create a second cluster without the acknowledged writes, or let the node vote twice in one term.
 	HasLog  bool   `json:"hasLog,omitempty"`
 	Schema  int    `json:"schema,omitempty"`  // the cluster's schema
-	Version string `json:"version,omitempty"` // of the software that raised it
+	Version string `json:"version,omitempty"` // version of the software that raised the schema
 
 	AuthorityStep int `json:"authorityStep,omitempty"` // see authorityStore
 }
@@ -146,24 +147,27 @@ func (n *Node) updateRecord(change func(r *record)) error {
 	return nil
 }
 
-// identity is what a node knows before it starts raft.
+// identity is everything that a node must know before it can start raft: its record, certificates and keys.
 type identity struct {
 	record
 	id           *pki.Identity
-	cas          pki.Authorities // the first issues the certificate of a new node
+	cas          pki.Authorities // a new node's certificate is issued by the first
 	gossipKey    []byte
 	keys         *keyStore
 	receivedKeys *seal.Keyring // keys that the cluster gave to this joining node, or nil
-	clock        time.Time     // of the member that accepted this joining node
+	clock        time.Time     // the accepting member's time, if this node has just joined
 	fresh        bool          // created by this start
 }
 
-// loadOrCreateIdentity reads the identity of the member that the data directory belongs to, or creates it.
+// loadOrCreateIdentity returns the node's identity: its record, certificates and keys. If the data directory has no
+// node.json, it joins or creates a cluster and saves the new identity. Otherwise it loads the identity, and fails if
+// the directory is damaged, belongs to another node, or needs newer software.
 func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*identity, error) {
 	path := recordPath(cfg.DataDir)
 	pkiDir := filepath.Join(cfg.DataDir, "pki")
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
+		// A new identity must never adopt an old log.
 		if _, err := os.Stat(filepath.Join(cfg.DataDir, "raft")); err == nil {
 			return nil, fmt.Errorf(
 				"the data directory %s has a raft log but no node.json: "+
@@ -187,6 +191,7 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 		return nil, fmt.Errorf("reading node.json: %w", err)
 	}
 
+	// Check the schema before decoding, so that a newer format isn't reported as damage.
 	if err := checkDirectorySchema(cfg, text); err != nil {
 		return nil, err
 	}
@@ -220,7 +225,8 @@ func loadOrCreateIdentity(ctx context.Context, cfg Config, self peerAddr) (*iden
 
 const gossipKeyFile = "gossip-key"
 
-// newIdentity joins a cluster, or creates a cluster of one node.
+// newIdentity joins or creates a cluster, as cfg.Bootstrap specifies, issues this node's certificate, and saves the
+// certificates and keys. The caller writes node.json afterwards.
 func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) (b *identity, err error) {
 	instance := rand.Text()
 	switch boot := cfg.Bootstrap; {
@@ -239,10 +245,12 @@ func newIdentity(ctx context.Context, cfg Config, self peerAddr, pkiDir string) 
 		return nil, err
 	}
 
-	if now := cfg.Now(); now.After(b.clock) { // the certificate must be valid by both clocks
+	// The certificate must be valid by both our clock and the accepting member's, so count its life from the later one.
+	if now := cfg.Now(); now.After(b.clock) {
 		b.clock = now
 	}
 
+	// Every member holds the CA's key, so a node signs its own certificate.
 	if b.id, err = b.cas[0].Issue(pki.Subject{Name: cfg.Name, Instance: instance}, b.clock.Add(cfg.CertLife)); err != nil {
 		return nil, err
 	}
@@ -294,7 +302,9 @@ func forget(dir string) error {
 	return nil
 }
 
-// startCluster bootstraps raft if this node is responsible for that. Raft refuses it if its log has any entry.
+// startCluster finishes the startup once raft is running. On the first start of a node that creates a cluster, it
+// bootstraps raft with this node as the only voter. It refuses to continue if the log is empty although the node has
+// had one, and records in node.json when the log gets its first entry.
 func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 	if n.raft.LastIndex() == 0 {
 		if boot.HasLog {
@@ -318,6 +328,7 @@ func (n *Node) startCluster(ctx context.Context, boot *identity) error {
 		return noteLog()
 	}
 
+	// A joining node has no entries until the leader sends some.
 	n.spawn(func() {
 		if n.store.WaitIndex(ctx, 1) == nil {
 			if err := noteLog(); err != nil {
@@ -359,7 +370,8 @@ func (n *Node) exchangePeers(ctx context.Context, addr string) {
 	n.addPeers(out, "")
 }
 
-// addPeers adds the unknown nodes of a received list, and updates those that have moved and the sender.
+// addPeers merges a JSON list of peers into the address book. It accepts unknown nodes, newer addresses of known nodes,
+// and whatever the sender, named from, says about itself.
 func (n *Node) addPeers(text []byte, from string) {
 	peers, err := decodePeers(text)
 	if err != nil {
@@ -394,8 +406,8 @@ func decodePeers(text []byte) ([]peerAddr, error) {
 	return peers, nil
 }
 
-// advertised returns the address that other nodes dial: the configured one, the bound one, or the first public
-// one of this machine.
+// advertised returns the address that other nodes should dial: configured if it is set, otherwise the bound address.
+// For a wildcard listener, it uses the machine's first global unicast IPv4 address, or else the loopback address.
 func advertised(bound net.Addr, configured string) string {
 	if configured != "" {
 		return configured

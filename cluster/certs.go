@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/cluster/pki"
 )
 
-// certificateRenewer returns a function that renews this node's certificate if that is due. It needs no leader, so
-// nodes that were off until their certificates expired find each other again.
+// certificateRenewer returns a periodic task that renews this node's certificate when that is due. Renewal needs no
+// leader, so nodes that were offline until their certificates expired can still reconnect.
 func (n *Node) certificateRenewer() func(context.Context) {
 	failed := 0
 	return func(ctx context.Context) {
@@ -20,27 +20,31 @@ func (n *Node) certificateRenewer() func(context.Context) {
 		}
 
 		failed++
-		if failed&(failed-1) == 0 { // log with increasing intervals
+		if failed&(failed-1) == 0 { // log only at powers of two
 			n.log.Warn("this node's certificate could not be renewed yet", "expires", n.id.Identity().Expires(), "error", err)
 		}
 	}
 }
 
-// clockSlack is by how much the clocks of nodes may differ before a certificate counts as issued by a wrong one.
+// clockSlack is how far a certificate's remaining life may exceed CertLife before we conclude that it was issued by a
+// wrong clock.
 const clockSlack = 24 * time.Hour
 
-// renewCertificate issues a certificate for a new key when a third of the lifetime is left, or much more than all of
-// it. The members' clocks decide together. Without a majority of them a certificate is only extended: one that is too
-// short would cut the node off from those that can correct it.
+// renewCertificate issues a new key and certificate if less than a third of CertLife is left, or if the certificate
+// lasts much longer than CertLife. It judges by the median of the voters' clocks, so that one wrong clock does no harm.
 func (n *Node) renewCertificate(ctx context.Context) error {
 	life := n.cfg.CertLife
 	expires := n.id.Identity().Expires()
 	tooShort := func(now time.Time) bool { return expires.Sub(now) < life/3 }
 	tooLong := func(now time.Time) bool { return expires.Sub(now) > life+clockSlack }
+
+	// Ask the other voters only if a local clock suggests that something is due.
 	if own := n.cfg.Now(); !tooShort(own) && !tooLong(own) && !tooShort(n.now()) {
 		return nil
 	}
 
+	// Shorten a certificate only if a majority agrees. One that expires too early would cut this node off from the nodes
+	// that could correct it.
 	now, majority := n.medianClock(ctx)
 	if !tooShort(now) && (!majority || !tooLong(now)) {
 		return nil
@@ -72,8 +76,8 @@ func (n *Node) issueCertificate(ca *pki.Authority, until time.Time) error {
 	return nil
 }
 
-// medianClock returns the median of the clocks of this node and the voters that answer, the later one of two in the
-// middle. It reports whether they are a majority.
+// medianClock returns the median of the clocks of this node and the voters that respond; with an even number, it picks
+// the later one. majority reports whether this node is a voter and the clocks come from a majority of the voters.
 func (n *Node) medianClock(ctx context.Context) (now time.Time, majority bool) {
 	var others []Member
 	for _, s := range n.otherVoters() {

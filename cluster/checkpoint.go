@@ -31,13 +31,15 @@ func (n *Node) SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotIn
 	return c.Info(), c.Save(dir)
 }
 
-// OpenSnapshotDir returns the state in a directory as SaveSnapshot would write it. The directory is a checkpoint or one
-// of raft's snapshots; for any other the error wraps fs.ErrNotExist. Damage is an error of Read.
+// OpenSnapshotDir returns the state in dir as a stream in the format of SaveSnapshot. dir is either a checkpoint
+// written by SaveCheckpoint or one of raft's snapshot directories; otherwise the error wraps fs.ErrNotExist. Damage is
+// detected while reading, and is reported by Read.
 func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
 	if _, ok := state.CheckpointBytes(dir); ok {
 		return pipe(func(w io.Writer) error { return state.WriteCheckpoint(w, disk.Pebble{}, dir) }), nil
 	}
 
+	// A raft snapshot contains either a stream file or a checkpoint directory. f is nil for the latter.
 	stream, checkpoint := storage.StateOf(dir)
 	f, err := os.Open(stream)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -64,7 +66,8 @@ func OpenSnapshotDir(dir string) (io.ReadCloser, error) {
 	}), nil
 }
 
-// pipe returns what write writes. Close waits until write has returned.
+// pipe runs write in a goroutine and returns a reader for its output. An error from write is returned by Read. Close
+// waits until write has returned.
 func pipe(write func(io.Writer) error) io.ReadCloser {
 	r, w := io.Pipe()
 	var wg sync.WaitGroup
@@ -92,7 +95,7 @@ func (c *byteCounter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// transfers are the checkpoints that a leader sends to followers.
+// transfers tracks the checkpoints that a leader is sending to followers.
 type transfers struct {
 	running atomic.Int32 // including those whose followers may still need the log
 
@@ -101,12 +104,14 @@ type transfers struct {
 	size int64      // of its stream
 }
 
-// catchUpTime is the least time that a follower is expected to need the log after it has received a snapshot. After a
-// longer transfer it is as long as that took, since the log has grown meanwhile.
+// catchUpTime is the minimum time for which the leader keeps its log after sending a snapshot, so that the follower can
+// fetch the entries that were added in the meantime. After a longer transfer, it keeps the log for as long as the
+// transfer took.
 const catchUpTime = 10 * time.Second
 
-// streamCheckpoint returns the stream of a checkpoint for a follower, and its size. Raft needs that first, so the
-// checkpoint is read twice, which takes no space. If it is damaged, the node stops.
+// streamCheckpoint returns the checkpoint in dir as a stream for a follower, and the stream's size. Raft needs the size
+// up front, so the checkpoint is read twice, which avoids a temporary copy. A damaged checkpoint stops the node. The
+// caller must close the stream.
 func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 	write := func(w io.Writer) error {
 		err := state.WriteCheckpoint(checkedStream{check: n.checkRunning, w: w}, disk.Pebble{}, dir)
@@ -117,12 +122,15 @@ func (n *Node) streamCheckpoint(dir string) (io.ReadCloser, int64, error) {
 		return err
 	}
 
+	// Log compaction is postponed while a transfer counts as running; see isSnapshotDue and catchUpTime.
 	t := &n.transfers
 	t.running.Add(1)
 	start := time.Now()
 	ended := func() { time.AfterFunc(max(catchUpTime, time.Since(start)), func() { t.running.Add(-1) }) }
 	t.mu.Lock()
 	defer t.mu.Unlock()
+
+	// Checkpoints are immutable, so retries and other followers can reuse the measured size.
 	if t.dir != dir {
 		var size byteCounter
 		if err := write(&size); err != nil {

@@ -11,10 +11,12 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// clock is the leader's time as this node knows it. While this node leads, it uses its own clock, but never
-// returns an earlier time than before. Otherwise it is the last time received from the leader plus the
-// monotonic time since then. If a leader's own clock is behind the cluster's time, that runs slower by a tenth
-// until the clock has caught up. Each epoch has a clock of its own, since time may go back between epochs.
+// clock tracks the cluster's time, which is defined by the leader.
+//
+// A follower estimates it as the last time received from the leader plus the monotonic time since then. The leader uses
+// its own wall clock, but never goes backward: if its wall clock is behind the cluster's time, the cluster's time runs
+// 10% slow until the wall clock catches up. Each epoch has its own clock, because ResetTime moves the time back between
+// epochs.
 type clock struct {
 	epoch  uint64
 	wall   func() time.Time
@@ -46,7 +48,8 @@ func (c *clock) estimate() time.Time {
 	return h.leader.Add(time.Since(h.at))
 }
 
-// now returns the leader's time. It is never earlier than applied, the time of the local state.
+// now returns the cluster's time in UTC. The result is never earlier than applied, the time of the last applied entry.
+// If leads is true, it is also never earlier than a previous result on the leader.
 func (c *clock) now(leads bool, applied time.Time) time.Time {
 	t := c.estimate()
 	if leads {
@@ -61,6 +64,7 @@ func (c *clock) now(leads bool, applied time.Time) time.Time {
 		return t.UTC()
 	}
 
+	// Keep the leader's time monotonic across concurrent callers, even if the wall clock steps back.
 	for nanos := t.UnixNano(); ; {
 		last := c.last.Load()
 		if nanos <= last {
@@ -73,8 +77,8 @@ func (c *clock) now(leads bool, applied time.Time) time.Time {
 	}
 }
 
-// slewed returns the leader's own clock or, if that is behind, the estimate less a tenth of the time since the
-// last sample.
+// slewed returns the leader's wall clock, unless that is behind guess, the estimated cluster time. In that case it
+// holds guess back by a tenth of the time since the last sample, so that the wall clock catches up gradually.
 func (c *clock) slewed(guess time.Time) time.Time {
 	wall := c.wall()
 	if h := c.sample.Load(); h != nil && wall.Before(guess) {
@@ -88,7 +92,8 @@ func (c *clock) slewed(guess time.Time) time.Time {
 	return guess
 }
 
-// slewDivisor determines how much slower time runs: a clock that is an hour behind catches up in ten hours.
+// slewDivisor sets how much slower the cluster's time runs while the leader's clock is behind. With 10, a clock that is
+// an hour behind catches up in ten hours.
 const slewDivisor = 10
 
 // clock returns the clock of the state's epoch.
@@ -107,14 +112,14 @@ func (n *Node) clock() *clock {
 // now returns the cluster's time as this node knows it.
 func (n *Node) now() time.Time { return n.clock().now(n.leading.Load() != nil, n.store.Now()) }
 
-// leaderNow returns the cluster's time on raft's leader, also while its term is not open.
+// leaderNow is like now, for a node that is raft's leader but may not have opened its term yet.
 func (n *Node) leaderNow() time.Time { return n.clock().now(true, n.store.Now()) }
 
 // clockTolerance is how much clocks, and the cluster's time, may differ without a warning.
 const clockTolerance = time.Minute
 
-// checkClocks adds a problem to s if the cluster's time is ahead of the members' clocks, and one for each member whose
-// clock differs from the median.
+// checkClocks adds a problem for each member whose clock is too far from the median of all members, and another if the
+// cluster's time is ahead of that median. infos holds the reports of the members that responded.
 func (s *Status) checkClocks(infos map[string]info) {
 	var clocks []time.Time
 	for _, in := range infos {
@@ -157,13 +162,16 @@ func describeOffset(d time.Duration) string {
 	return size + " ahead of"
 }
 
-// ResetTime sets the cluster's time back to this node's clock, and starts a new epoch with the same rows, as a restore
-// of the current state would. This node must be a voter and becomes the leader. It returns Conflict if the time is not
-// ahead or a majority of the voters does not confirm this node's clock, and otherwise the errors of RestoreSealed.
+// ResetTime sets the cluster's time back to this node's clock, to recover from a leader whose clock was far ahead. Time
+// never goes back within an epoch, so ResetTime restores the current state into a new epoch. This node must be a voter,
+// and becomes the leader.
+//
+// It returns Conflict if the cluster's time isn't ahead, or if a majority of the voters doesn't agree with this node's
+// clock. See RestoreSealed for the other errors.
 func (n *Node) ResetTime(ctx context.Context) error {
 	size := n.disk.Snapshots.NewestBytes()
 
-	// All rows are written again.
+	// The restore rewrites every row, so allow an extra second per MiB.
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline+time.Duration(size>>20)*time.Second)
 	defer cancel()
 
@@ -172,6 +180,7 @@ func (n *Node) ResetTime(ctx context.Context) error {
 		return err
 	}
 
+	// This node's clock could be the wrong one, so a majority must confirm it. The node counts as one vote.
 	voters := []Member{}
 	agree := 1
 	for _, s := range n.otherVoters() {

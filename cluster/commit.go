@@ -19,8 +19,8 @@ func (n *Node) Update(ctx context.Context, fn func(tx *state.Tx) error) error {
 	return err
 }
 
-// UpdateIndex is like Update. It also returns the log index of the commit, or that of the view if fn wrote
-// nothing.
+// UpdateIndex is like Update, but also returns the commit's log index. If fn wrote nothing, it returns the index of the
+// view that fn read.
 func (n *Node) UpdateIndex(ctx context.Context, fn func(tx *state.Tx) error) (uint64, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -52,9 +52,11 @@ func (p *proposer) Propose(ctx context.Context, c *state.Commit) (state.Result, 
 	return n.proposeWithRetry(ctx, c, n.proposeOnce, nil)
 }
 
-// proposeWithRetry calls propose until the outcome of the commit is known. Each attempt sends the same bytes;
-// the state machine recognizes a commit that it has already applied by its id. Duties set over, which reports
-// that their term has ended, and wait where other callers get an error.
+// proposeWithRetry calls propose until the outcome of the commit is known or ctx ends. Retrying is safe because every
+// attempt sends the same bytes, and the state machine recognizes a commit that it has already applied by its ID.
+//
+// over is nil for ordinary callers, who receive refusals such as a full queue as errors. Duties pass a function that
+// reports whether their term has ended. They keep retrying until then, and finally get state.ErrFenced.
 func (n *Node) proposeWithRetry(
 	ctx context.Context,
 	c *state.Commit,
@@ -62,10 +64,13 @@ func (n *Node) proposeWithRetry(
 	over func() bool,
 ) (state.Result, error) {
 	data := c.Encode(make([]byte, 0, c.EncodedSize()))
+
+	// Once an attempt may have reached the log, we can never again report that nothing was written.
 	unknown := false
 	for over == nil || !over() {
 		res, err := propose(ctx, data)
 		if err == nil {
+			// The state machine's history no longer reaches back far enough to tell whether an earlier attempt was applied.
 			if unknown && res.Outcome == state.TooOld {
 				return res, model.Errorf(model.Unknown, "the outcome of the write is no longer known; check before trying again")
 			}
@@ -93,7 +98,7 @@ func (n *Node) proposeOnce(ctx context.Context, data []byte) (state.Result, erro
 		return n.commits.submit(ctx, data)
 	}
 
-	// Longer than for other requests: the commit may wait behind others. A broken connection ends it earlier.
+	// Allow more time than for other requests, because the commit may be queued behind others.
 	ctx, cancel := context.WithTimeout(ctx, 4*n.cfg.Timing.Attempt)
 	defer cancel()
 
@@ -110,8 +115,8 @@ func (n *Node) proposeOnce(ctx context.Context, data []byte) (state.Result, erro
 	return res, nil
 }
 
-// handleCommit proposes a commit that another node forwarded. It decodes the commit first, since an invalid one
-// in the log would stop every node.
+// handleCommit proposes a commit that another node has forwarded, and returns the encoded result. It decodes the commit
+// first, because an invalid commit in the log would stop every node.
 func (n *Node) handleCommit(ctx context.Context, data []byte) ([]byte, error) {
 	_, err := state.DecodeCommit(data)
 	var newer *state.SchemaError
@@ -136,7 +141,8 @@ func (n *Node) handleCommit(ctx context.Context, data []byte) ([]byte, error) {
 
 var errNotLeading = fmt.Errorf("%w: this node does not lead", errNotDone)
 
-// timeoutError returns the error for a caller whose deadline has passed.
+// timeoutError returns the error for a caller that has run out of time. Its code is Unknown if unknown is set, meaning
+// that the write may have happened. Otherwise it is Unavailable, and the caller can safely retry.
 func (n *Node) timeoutError(cause error, unknown bool) error {
 	if unknown {
 		return &model.Error{

@@ -9,15 +9,17 @@ import (
 )
 
 const (
-	compactCheck    = 500 * time.Millisecond // interval at which the log's growth is checked
-	minTrailingLogs = 256                    // minimum of entries that stay in the log, for followers that are slightly behind
-	sendingFactor   = 4                      // see sendingLimit
+	compactCheck = 500 * time.Millisecond // interval at which the log's growth is checked
+	// minTrailingLogs is the minimum number of entries kept after a snapshot, for followers that are slightly behind.
+	minTrailingLogs = 256
+	sendingFactor   = 4 // see sendingLimit
 )
 
-// isSnapshotDue reports whether to take a snapshot, given the growth of the log since the last one. Raft itself counts
-// entries, but entries have between a hundred bytes and 768 KiB.
+// isSnapshotDue reports whether to take a snapshot, given the bytes by which the log has grown since the last one.
+// Raft's own threshold counts entries, which is a poor measure when they range from 100 bytes to 768 KiB.
 func (n *Node) isSnapshotDue(grown int64) bool {
-	if n.disk.Snapshots.NewestIsStream() { // a start would have to write all rows again
+	// Replace a stream with a checkpoint right away. Loading a stream at the next start would rewrite every row.
+	if n.disk.Snapshots.NewestIsStream() {
 		return true
 	}
 
@@ -28,7 +30,7 @@ func (n *Node) isSnapshotDue(grown int64) bool {
 
 	_, written := n.disk.Snapshots.Newest()
 
-	// old snapshots keep the files of deleted rows
+	// Old snapshots pin the files of deleted rows, so on a low disk, take snapshots by time as well.
 	if n.disk.Disk.Low() && !written.IsZero() && time.Since(written) > n.cfg.Timing.Collect/6 {
 		return true
 	}
@@ -36,9 +38,9 @@ func (n *Node) isSnapshotDue(grown int64) bool {
 	return uint64(grown) >= n.cfg.Timing.SnapshotBytes
 }
 
-// sendingLimit returns how many bytes the log may grow by while a follower gets a snapshot. The follower needs the
-// entries after that, or it gets one snapshot after another. Only a log that is larger than the state is worth less to
-// it than a new snapshot.
+// sendingLimit returns how many bytes the log may grow by while a follower is receiving a snapshot. If the log were
+// compacted as usual, the follower would need one snapshot after another. Keeping the log stops paying off once it is
+// larger than the state.
 func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
 	if lowOnDisk {
 		return sendingFactor * usual
@@ -47,11 +49,15 @@ func sendingLimit(usual, state uint64, lowOnDisk bool) uint64 {
 	return max(sendingFactor*usual, state)
 }
 
-// compact takes snapshots when they are due, until ctx ends.
+// compact takes a raft snapshot, which lets raft truncate the log, whenever isSnapshotDue says so. It runs on every
+// node until ctx ends. A failed snapshot is logged and retried at the next check.
 func (n *Node) compact(ctx context.Context) {
 	tick := time.NewTicker(compactCheck)
 	defer tick.Stop()
-	if err := n.disk.CountGrowth(ctx); err != nil { // compacted meanwhile, or damaged, which raft reports
+
+	// Include the entries from before this start. An error means that the log was compacted concurrently, or is damaged,
+	// which raft reports.
+	if err := n.disk.CountGrowth(ctx); err != nil {
 		n.log.Debug("the size of the log is not known", "error", err)
 	}
 
@@ -82,8 +88,8 @@ func (n *Node) compact(ctx context.Context) {
 	}
 }
 
-// setTrailingLogs sets how many entries stay in the log after a snapshot: at most half of SnapshotBytes, so that
-// large entries do not keep the log large.
+// setTrailingLogs sets how many entries raft keeps after the next snapshot. It uses the average size of the recent
+// entries to keep about half of SnapshotBytes, so that large entries don't keep the log large.
 func (n *Node) setTrailingLogs(bytes, entries int64) {
 	half := n.cfg.Timing.SnapshotBytes / 2
 	keep := max(half/uint64(max(bytes/max(entries, 1), 1)), minTrailingLogs)

@@ -37,8 +37,8 @@ type Config struct {
 	Duties           []NamedDuty      // run while this node leads
 	// HandleMemberQuery answers QueryMember. It may be nil.
 	HandleMemberQuery func(ctx context.Context, query []byte) ([]byte, error)
-	// HandleQuery answers QueryLeader on the leader. It must not change anything. After an error without a code
-	// the query is repeated, here or on the next leader. It may be nil.
+	// HandleQuery handles QueryLeader on the leader. It must be safe to repeat: after an error without a code, the query
+	// is retried on this node or the next leader. It may be nil.
 	HandleQuery   func(ctx context.Context, question []byte) ([]byte, error)
 	Log           *slog.Logger  // nil: no log
 	Timing        Timing        //
@@ -50,7 +50,7 @@ type Config struct {
 	Transport     transport.Options
 	Schema        int             // the highest supported schema; 0: state.Schema; for tests
 	Detail        func() string   // returns a string for Status; may be nil
-	Warnings      func() []string // returns what an administrator should look after on this node; may be nil
+	Warnings      func() []string // returns additional warnings for Status; may be nil
 	// APICertExpires returns when the certificate of the API expires, for Status. It may be nil.
 	APICertExpires func() time.Time
 	Now            func() time.Time // the machine's clock; nil: time.Now
@@ -61,8 +61,11 @@ type Config struct {
 
 // Disk configures when a node's disk counts as nearly full.
 type Disk struct {
-	Reserve int64                                           // free bytes below which it does; 0: storage.NearlyFull decides
-	Space   func(dir string) (free, total int64, err error) // free and total bytes of the disk; nil: storage.DiskSpace
+	// Reserve is the number of free bytes below which the disk counts as nearly full. If it is 0, storage.NearlyFull
+	// decides.
+	Reserve int64
+	// Space returns the free and total bytes of the disk that holds dir. The default is storage.DiskSpace.
+	Space func(dir string) (free, total int64, err error)
 }
 
 // Bootstrap configures how a node with an empty directory becomes a member. The zero value creates a cluster of
@@ -71,8 +74,8 @@ type Bootstrap struct {
 	// Expect is the number of nodes that create a cluster together: those at the first Expect addresses of Join.
 	// If one of the addresses has a cluster already, the node joins that.
 	Expect int
-	// Secret returns the secret (16 bytes or more) that all nodes with Expect have. A member calls it for each node
-	// that wants to join with a secret, so the secret can be replaced while it runs. Nil admits no such node.
+	// Secret returns the join secret, at least 16 bytes that all founding nodes share. A member calls it for each join
+	// request, so the secret can be replaced at run time. If Secret is nil, no node can join with a secret.
 	Secret func() ([]byte, error)
 
 	// Token is a join token of the cluster to join. Join lists cluster addresses of its members; if it is
@@ -82,27 +85,48 @@ type Bootstrap struct {
 	Join  []string
 }
 
-// DefaultMultiplier lets a cluster keep its leader on machines whose processors are busy with other work.
+// DefaultMultiplier is the default of Timing.Multiplier. It is high enough that a cluster keeps its leader on machines
+// whose CPUs are busy with other work.
 const DefaultMultiplier = 6
 
-// Timing holds timeouts and thresholds. Each comment ends with the default.
+// Timing holds timeouts and thresholds. Zero values select the defaults.
 type Timing struct {
-	Multiplier    int           // multiplies 250 ms for Heartbeat; DefaultMultiplier
-	Heartbeat     time.Duration // heartbeat and election timeout; 1.5 s; lower values cause needless elections on busy machines
-	LeaderLease   time.Duration // after which a leader without contact to a majority steps down; Heartbeat, which is the most that raft allows
-	CommitTimeout time.Duration // after which an idle leader reports a commit to its followers; 2 ms
-	Deadline      time.Duration // of an Update or View whose context has none; 30 s
-	Attempt       time.Duration // timeout of one request to another node; 1 s
-	Reconcile     time.Duration // interval of the leader's checks of the members; 5 s
-	SnapshotBytes uint64        // growth of the log after which a snapshot is taken; 128 MiB
-	BufferBytes   int           // size of the rows that are written to the disk at once; a quarter of SnapshotBytes, at most 32 MiB
-	TrailingLogs  uint64        // entries kept after a snapshot; 10240
-	QueueBytes    int           // size of queued commits beyond which callers get an error with RetryAfter; 16 MiB
-	SlowWrite     time.Duration // a slower write to the log makes the leader transfer its leadership; 3 s
-	DiskCheck     time.Duration // interval of disk checks; 1 s
-	Collect       time.Duration // shortest interval at which unreferenced contents are searched; 1 h
-	ContentAge    time.Duration // age at which they are deleted, so that a content can be stored before its row; 24 h
-	SegmentBytes  int           // size of each file of storage.WAL, which is allocated at once; 16 MiB
+	// Multiplier scales the default Heartbeat, in units of 250 ms. The default is DefaultMultiplier.
+	Multiplier int
+	// Heartbeat is raft's heartbeat and election timeout. Low values cause needless elections on busy machines. The
+	// default is 1.5 s.
+	Heartbeat time.Duration
+	// LeaderLease is how long a leader stays in office without contact to a majority. The default is Heartbeat, the most
+	// that raft allows.
+	LeaderLease time.Duration
+	// CommitTimeout is how soon an idle leader tells its followers about a commit. The default is 2 ms.
+	CommitTimeout time.Duration
+	// Deadline limits an Update or View whose context has no deadline. The default is 30 s.
+	Deadline time.Duration
+	// Attempt is the timeout of one request to another node. The default is 1 s.
+	Attempt time.Duration
+	// Reconcile is the interval at which the leader checks the members. The default is 5 s.
+	Reconcile time.Duration
+	// SnapshotBytes is the growth of the log that triggers a snapshot. The default is 128 MiB.
+	SnapshotBytes uint64
+	// BufferBytes is how many bytes of rows the state buffers before it writes them to disk. The default is a quarter of
+	// SnapshotBytes, up to 32 MiB.
+	BufferBytes int
+	// TrailingLogs is the maximum number of entries kept after a snapshot. The default is 10240.
+	TrailingLogs uint64
+	// QueueBytes limits the queued commits. Beyond it, callers get an error with RetryAfter. The default is 16 MiB.
+	QueueBytes int
+	// SlowWrite is the duration of a log write that makes the leader transfer its leadership. The default is 3 s.
+	SlowWrite time.Duration
+	// DiskCheck is the interval between disk checks. The default is 1 s.
+	DiskCheck time.Duration
+	// Collect is the minimum interval between garbage collections of contents. The default is 1 h.
+	Collect time.Duration
+	// ContentAge is the minimum age of unreferenced content before it is deleted. It allows content to be stored before
+	// the row that refers to it. The default is 24 h.
+	ContentAge time.Duration
+	// SegmentBytes is the size of each preallocated file of storage.WAL. The default is 16 MiB.
+	SegmentBytes int
 }
 
 var errName = errors.New(
@@ -116,7 +140,8 @@ func validName(name string) error {
 	return nil
 }
 
-// CheckAddress returns an error that begins with the address if no node can be reached there.
+// CheckAddress returns an error unless addr is a host and port that another node could dial. The message starts with
+// the quoted address, so that callers can prefix it with a flag name.
 func CheckAddress(addr string) error {
 	const form = "specify HOST:PORT, like n1.example.org:8001, 10.0.0.1:8001 or [fd00::1]:8001"
 	host, port, err := net.SplitHostPort(addr)
@@ -135,6 +160,7 @@ func CheckAddress(addr string) error {
 	return nil
 }
 
+// withDefaults validates c and returns a copy with defaults in place of zero values.
 func (c Config) withDefaults() (Config, error) {
 	if err := validName(c.Name); err != nil {
 		return c, err
@@ -149,6 +175,7 @@ func (c Config) withDefaults() (Config, error) {
 			"a node either creates a cluster with others or joins one: specify an expected number or a join token, not both")
 	}
 
+	// An existing directory keeps the log store that it was created with.
 	setDefault(&c.RaftStore, cmp.Or(storage.StoreIn(filepath.Join(c.DataDir, "raft")), storage.WAL))
 	if c.RaftStore != storage.Bolt && c.RaftStore != storage.WAL {
 		return c, fmt.Errorf("%q is not a store of the raft log: choose %s or %s", c.RaftStore, storage.Bolt, storage.WAL)

@@ -14,7 +14,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Directory is the data directory of a stopped node, opened for reading.
+// DataDir is the data directory of a stopped node, opened read-only for debugging.
 type DataDir struct {
 	dir       string
 	tableDefs []state.TableDef
@@ -84,9 +84,9 @@ type WriteLine struct {
 	Bytes  int    `json:"bytes"`
 }
 
-// Log calls each for the entries between two indexes until each fails. 0 means the beginning or the end of the
-// log. It continues after damaged entries. A range of entries that a snapshot has replaced, for example in a
-// restore, is reported as one line.
+// Log calls each for every log entry from index from to index to, inclusive, and stops at the first error from each. An
+// index of 0 means the start or the end of the log. Damaged entries are reported and don't end the iteration. A run of
+// entries that a snapshot has replaced, for example in a restore, is reported as a single line.
 func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 	first, err := f.logs.FirstIndex()
 	if err != nil {
@@ -108,6 +108,8 @@ func (f *DataDir) Log(from, to uint64, each func(LogLine) error) error {
 	}
 
 	for i := max(from, first); i <= to && i > 0; i++ {
+		// Find the end of the gap that starts at i, if any. Only indexes that the snapshot covers may be absent; a later
+		// missing entry is damage.
 		end := i
 		for end <= min(to, replaced) && f.isAbsent(end) {
 			end++
@@ -145,6 +147,7 @@ func (f *DataDir) entry(i uint64) (*raft.Log, error) {
 	return &e, err
 }
 
+// line reads and summarizes the log entry at index i. A failure to read or decode it is reported in the Damage field.
 func (f *DataDir) line(i uint64) LogLine {
 	e, err := f.entry(i)
 	if err != nil {
@@ -170,6 +173,7 @@ func (f *DataDir) line(i uint64) LogLine {
 		return l
 	}
 
+	// Only commands are left. They carry an entry for the state machine.
 	entry, err := fsm.DecodeEntry(e.Data)
 	if err != nil {
 		l.Kind = "unknown"
@@ -223,10 +227,12 @@ func commitLine(c *state.Commit) CommitLine {
 	return l
 }
 
-// State rebuilds the node's state from its newest intact snapshot and the log after it, up to the first damaged
-// entry. Notes list what was skipped. The last entries may never have been committed.
+// State rebuilds the node's state in memory from its newest intact snapshot and the log after it, up to the first
+// damaged entry. notes describes whatever was skipped. The log doesn't say which entries were committed, so the view
+// may include uncommitted writes.
 func (f *DataDir) State() (view *state.View, notes []string, err error) {
-	var stopped error // set by the goroutine that reads, since a store without a directory does nothing in the background
+	// This needs no lock: a store without a directory does no background work.
+	var stopped error
 	machine, store, err := newMachine(f.tableDefs, state.Options{},
 		slog.New(slog.DiscardHandler), func(err error) { stopped = err })
 	if err != nil {
@@ -239,6 +245,7 @@ func (f *DataDir) State() (view *state.View, notes []string, err error) {
 		notes = append(notes, err.Error())
 	}
 
+	// Load the newest snapshot that is readable. Without one, replay the log from its start.
 	next := uint64(1)
 	for _, m := range metas {
 		_, r, err := f.snapshots.Open(m.ID)

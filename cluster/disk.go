@@ -11,8 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// diskChecker returns a function that checks the disk and transfers the leadership if there is a problem, since
-// all nodes wait for the leader's disk.
+// diskChecker returns a periodic task that measures free space and updates whether the state refuses new data. If this
+// node leads and its disk is slow or nearly full, the task also transfers the leadership, because every write waits for
+// the leader's disk.
 func (n *Node) diskChecker() func(context.Context) {
 	w := n.disk.Disk
 	logged := ""
@@ -25,7 +26,7 @@ func (n *Node) diskChecker() func(context.Context) {
 			return
 		}
 
-		// While the disk is stuck, raft cannot transfer the leadership; see stalled.
+		// A leader whose disk is stuck can't transfer its leadership. isStalled covers that case.
 		if !n.IsLeader() || len(n.otherVoters()) == 0 || w.Stuck() > 0 {
 			return
 		}
@@ -37,8 +38,8 @@ func (n *Node) diskChecker() func(context.Context) {
 	}
 }
 
-// stateBytes returns the size of the state. A snapshot also has the rows that stay in memory, but not those written
-// since.
+// stateBytes estimates the size of the state. It takes the larger of two partial measures: the newest snapshot lacks
+// later writes, and the store's size lacks the rows that live only in memory.
 func (n *Node) stateBytes() int64 {
 	return max(n.disk.Snapshots.NewestBytes(), n.store.DiskBytes()+n.store.BufferedBytes())
 }
@@ -72,8 +73,9 @@ func (n *Node) lowDiskWarning() string {
 		free>>20, storage.Needed(n.stateBytes(), total)>>20)
 }
 
-// checkClusterSpace returns the error for writes that add data if the disk of a running member is low, since each
-// member stores everything. Otherwise it returns nil.
+// checkClusterSpace returns the error that writes which add data should get, or nil if there is room. Every member
+// stores everything, so one running member with a low disk is enough to refuse them. Members that gossip considers dead
+// don't count.
 func (n *Node) checkClusterSpace() error {
 	low := n.disk.Disk.Low()
 	for _, m := range n.Members() {
@@ -107,7 +109,7 @@ func (n *Node) handOverToBetterDisk(ctx context.Context, problem string) error {
 	return n.handOver(ctx, able[0].Name)
 }
 
-// isStalled reports whether a write to the log has been stuck for too long. Raft's main goroutine then waits for
-// the disk and cannot step down, while other goroutines continue to send heartbeats. The transport suppresses
-// these, so that the other nodes elect a new leader.
+// isStalled reports whether a write to the log has been stuck for too long. Raft's main goroutine is then blocked and
+// can't step down, while other goroutines keep sending heartbeats. The transport suppresses the heartbeats of a stalled
+// node, so that the others elect a new leader.
 func (n *Node) isStalled() bool { return n.disk.Disk.Stuck() > 0 }

@@ -10,8 +10,8 @@ import (
 // ElectionsWindow is the time over which elections are counted.
 const ElectionsWindow = 15 * time.Minute
 
-// electionLog remembers when this node saw another term begin with a leader. Each node has its own, so the count
-// outlasts a leader.
+// electionLog counts the changes of leader that this node has observed. Every node keeps its own, so the count survives
+// a change of leader.
 type electionLog struct {
 	mu    sync.Mutex
 	term  uint64 // the last one with a leader; 0: none since the start of this node

@@ -10,8 +10,9 @@ import (
 	"github.com/muster-hq/muster/cluster/transport"
 )
 
-// peerDisconnected wakes watchLeaderProcess if the leader's last raft connection was closed. Raft closes a connection
-// after it has stored the entries that came over it, so the log no longer grows while the voters compare theirs.
+// peerDisconnected wakes watchLeaderProcess when the leader's last raft connection closes. Raft closes a connection
+// only after storing the entries received on it, so the log has stopped growing by the time the voters compare their
+// logs.
 func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	if k != transport.Raft || !n.authorizing.Load() {
 		return
@@ -25,9 +26,11 @@ func (n *Node) peerDisconnected(k transport.Kind, p transport.Peer) {
 	}
 }
 
-// watchLeaderProcess begins an election early if the leader's process has ended, until ctx ends. The timeouts are
-// long, so that a leader on a busy machine stays; but a busy machine accepts connections, and refuses them only if
-// no process listens.
+// watchLeaderProcess speeds up failover when the leader's process exits. It runs until ctx ends.
+//
+// Raft's timeouts are long, so that a leader on a busy machine isn't deposed. But an exit can be told apart from a
+// pause: the kernel accepts connections for a busy process, and refuses them only when nothing listens. So when the
+// leader's connections close, this node probes the leader's port, and calls electEarly if it is refused.
 func (n *Node) watchLeaderProcess(ctx context.Context) {
 	for {
 		select {
@@ -41,7 +44,7 @@ func (n *Node) watchLeaderProcess(ctx context.Context) {
 			continue
 		}
 
-		// A process that ends may close its connections before its port.
+		// An exiting process may close its connections before its listener, so probe a few times.
 		for wait := 10 * time.Millisecond; wait < 200*time.Millisecond; wait *= 2 {
 			if n.refusesConnections(ctx, id) {
 				n.electEarly(ctx, nameOf(id))
@@ -70,8 +73,12 @@ func (n *Node) refusesConnections(ctx context.Context, id raft.ServerID) bool {
 	return len(addrs) > 0
 }
 
-// electEarly begins an election without waiting for raft's timeout, once a majority of the voters has found that the
-// process of the leader gone has ended. The one with the longest log begins it, since all of them vote for that one.
+// electEarly starts an election without waiting for raft's timeout. gone is the name of the leader whose process has
+// exited.
+//
+// Every voter that notices the exit calls electEarly, which publishes gone in the node's report and polls the other
+// voters. Once a majority agrees, only the voter with the most up-to-date log starts the election, because all of them
+// will vote for it. If that takes longer than an election timeout, raft's normal election takes over.
 func (n *Node) electEarly(ctx context.Context, gone string) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Heartbeat) // raft notices it itself then
 	defer cancel()
@@ -99,8 +106,8 @@ func (n *Node) electEarly(ctx context.Context, gone string) {
 	}
 }
 
-// shouldStartElection reports whether a majority agrees that gone has ended, and none of them has a longer log than
-// this node.
+// shouldStartElection reports whether this node is the one to start an early election: a majority of the voters agrees
+// that the leader named gone has exited, and this node has the most up-to-date log among them.
 func (n *Node) shouldStartElection(ctx context.Context, gone string) bool {
 	voters := len(n.otherVoters()) + 1
 	if !n.isVoter(n.cfg.Name) {
@@ -118,6 +125,8 @@ func (n *Node) shouldStartElection(ctx context.Context, gone string) bool {
 
 		if o.GoneLeader == gone {
 			agree++
+
+			// Compare logs as raft does. The name breaks ties, so that only one voter starts.
 			best = best && cmp.Or(cmp.Compare(self.LastTerm, o.LastTerm), cmp.Compare(self.LastIndex, o.LastIndex),
 				cmp.Compare(self.Name, o.Name)) > 0
 		}
@@ -126,8 +135,8 @@ func (n *Node) shouldStartElection(ctx context.Context, gone string) bool {
 	return best && agree > voters/2
 }
 
-// electImmediately makes a node that has just started, and is the only voter, lead without waiting for another leader.
-// Raft checks its last contact as soon as the timeout becomes shorter, and there was none yet.
+// electImmediately makes a newly started sole voter elect itself without waiting for the election timeout. Raft checks
+// its last contact with a leader whenever the timeout is shortened, so this raises the timeout and lowers it again.
 func (n *Node) electImmediately() {
 	for _, d := range []time.Duration{n.cfg.Timing.Heartbeat + time.Millisecond, n.cfg.Timing.Heartbeat} {
 		n.reload(func(rc *raft.ReloadableConfig) {
@@ -137,7 +146,7 @@ func (n *Node) electImmediately() {
 	}
 }
 
-// reload changes raft's configuration.
+// reload applies edit to raft's reloadable settings. A failure is only logged.
 func (n *Node) reload(edit func(rc *raft.ReloadableConfig)) {
 	n.reloadMu.Lock()
 	defer n.reloadMu.Unlock()
@@ -149,7 +158,7 @@ func (n *Node) reload(edit func(rc *raft.ReloadableConfig)) {
 	}
 }
 
-// pause waits for d. It returns false if ctx ended before.
+// pause sleeps for d, and reports whether it did so without ctx ending.
 func pause(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():

@@ -8,8 +8,9 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// awaitFounders ends n.forming once all expected nodes have a vote, and notes that in node.json. The node that creates
-// a cluster for several is its only voter at first; what it acknowledged then would be lost with one disk.
+// awaitFounders waits until all nodes expected by Bootstrap.Expect have a vote, then records that in node.json and
+// clears n.forming. Until then the cluster isn't ready, because the node that created it starts as the only voter, and
+// a write acknowledged by that node alone would be lost with one disk.
 func (n *Node) awaitFounders(ctx context.Context) {
 	for len(n.otherVoters())+1 < n.cfg.Bootstrap.Expect {
 		if !pause(ctx, 50*time.Millisecond) {

@@ -15,9 +15,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// gossipRing is the row with the gossip keys. A rotation first adds the next key everywhere, then encrypts with
-// it, then deletes the old one. Each step waits until every member that answers has performed the previous one.
-// Members that are away get the keys with the state, over the cluster port.
+// gossipRing is the row that holds the gossip keys. A rotation has three steps: add the next key on every node, encrypt
+// with it, and delete the old key. Each step waits until every reachable member has completed the previous one. Members
+// that were offline receive the keys with the rest of the state, over the cluster port.
 type gossipRing struct {
 	Keys  [][]byte  `json:"keys"`           // all decrypt, the first also encrypts
 	Next  []byte    `json:"next,omitempty"` // already decrypts
@@ -45,7 +45,7 @@ func (r *gossipRing) allKeys() [][]byte {
 
 func (r *gossipRing) isRotating() bool { return r.Next != nil || len(r.Keys) > 1 }
 
-// keyIDs returns ids that do not reveal the keys.
+// keyIDs returns a short hash of each key, which nodes can compare without revealing the keys.
 func keyIDs(keys [][]byte) []string {
 	var ids []string
 	for _, k := range keys {
@@ -71,6 +71,8 @@ func (n *Node) applyGossipKeys(v *state.View) (time.Duration, error) {
 	return 0, nil
 }
 
+// useGossipKeys switches gossip to keys, of which the first encrypts. It also saves that key to disk, because gossip
+// starts before the state is loaded.
 func (n *Node) useGossipKeys(keys [][]byte) error {
 	if n.gossip != nil {
 		if err := n.gossip.SetKeys(keys); err != nil {
@@ -110,7 +112,8 @@ func (n *Node) rotateGossipKeys(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// stepGossipKeys performs the next step of a rotation, unless that has happened meanwhile.
+// stepGossipKeys advances a gossip key rotation by one step, or starts one. It does nothing if the row has moved on
+// since from was read.
 func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 	now, ok := state.Get[gossipRing](tx, gossipRingKey)
 	if !ok || now.Round != from.Round || len(now.Keys) != len(from.Keys) || !bytes.Equal(now.Next, from.Next) {
@@ -120,13 +123,16 @@ func stepGossipKeys(tx *state.Tx, from *gossipRing) error {
 	next := *now
 	switch {
 	case now.Next != nil:
+		// Step 2: everyone knows the next key, so encrypt with it.
 		next.Keys = [][]byte{now.Next, now.Keys[0]}
 		next.Next = nil
 		next.Since = tx.Now()
 	case len(now.Keys) > 1:
+		// Step 3: nobody encrypts with the old key anymore, so drop it.
 		next.Keys = now.Keys[:1]
 		next.Round = now.Round + 1
 	default:
+		// Step 1: create the next key.
 		next.Next = make([]byte, 32)
 		next.Asked = false
 		_, _ = rand.Read(next.Next) // never fails
@@ -171,7 +177,8 @@ func (n *Node) RotateGossipKey(ctx context.Context) error {
 		})
 }
 
-// requestGossipRotation makes the leader begin a rotation, after the one that is in progress. The row must exist.
+// requestGossipRotation asks the leader to rotate the gossip key, after any rotation that is in progress. The
+// gossipRing row must exist.
 func requestGossipRotation(tx *state.Tx) error {
 	r, _ := state.Get[gossipRing](tx, gossipRingKey)
 	next := *r

@@ -30,7 +30,7 @@ import (
 
 const tokenPrefix = "muster-join-1."
 
-// token is the content of a join token.
+// token is the decoded form of a join token.
 type token struct {
 	ID     string   `json:"id"`
 	Secret []byte   `json:"secret"`
@@ -84,11 +84,12 @@ type joinRequest struct {
 	proven bool // the receiver has verified Proof
 }
 
-// joinResponse is the response: a code and an error text, Waiting, or the other fields.
+// joinResponse is the response to a joinRequest. It is a refusal (Code and Error), a notice that the responder has no
+// cluster yet (Waiting), or an acceptance (the remaining fields).
 type joinResponse struct {
 	Code      model.Code   `json:"code,omitempty"`
 	Error     string       `json:"error,omitempty"`
-	Proof     []byte       `json:"proof,omitempty"` // of the join secret, if that of the request was right
+	Proof     []byte       `json:"proof,omitempty"` // set only if the request had a valid proof
 	Waiting   *waitingNode `json:"waiting,omitempty"`
 	CAs       []byte       `json:"cas,omitempty"`    // see pki.Authorities.PEM; the active one first
 	CAStep    int          `json:"caStep,omitempty"` // see authorityStore
@@ -190,7 +191,7 @@ func serveJoinConn(conn net.Conn, cfg Config, secret *joinSecret, handle joinHan
 	}
 }
 
-// admitNodes handles joining nodes until the port is closed.
+// admitNodes handles join requests until the cluster port is closed, and logs each refusal.
 func (n *Node) admitNodes(ctx context.Context) {
 	serveJoin(n.mux.Listener(transport.Join), n.cfg, n.secret, func(req joinRequest, remote string) *joinResponse {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Deadline*3/4)
@@ -331,8 +332,9 @@ func (n *Node) replaceAndAcceptNode(ctx context.Context, req joinRequest, old ra
 	return n.acceptNode(ctx, req)
 }
 
-// authoritiesForJoin returns what lets a node continue from the same step of a rotation as this one. Call it after the
-// node's row is committed: from then on no phase ends without that node.
+// authoritiesForJoin returns this node's CAs, with the issuer of its certificate first, and the rotation step that it
+// has reached. A joining node continues from that step. Call it only after the joining node's row is committed, because
+// from then on no phase of a rotation ends without that node.
 func (n *Node) authoritiesForJoin() (text []byte, step int, err error) {
 	s := &n.authorities
 	s.mu.Lock()
@@ -352,7 +354,7 @@ func currentGossipKey(r state.Reader) ([]byte, error) {
 	return ring.Keys[0], nil
 }
 
-// joiningMember returns the row that a joining node asks for.
+// joiningMember returns the member row that a joining node sends in its request.
 func joiningMember(cfg Config, self peerAddr, instance string) Member {
 	return Member{
 		Name:        cfg.Name,
@@ -364,7 +366,8 @@ func joiningMember(cfg Config, self peerAddr, instance string) Member {
 	}
 }
 
-// join requests a node's identity from a cluster. It writes nothing.
+// join joins a cluster with the token in cfg.Bootstrap, and returns the identity that a member has sent. It writes
+// nothing to disk. It keeps trying the configured addresses, or else the token's, for twice Timing.Deadline.
 func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
 	t, err := decodeToken(cfg.Bootstrap.Token)
 	if err != nil {
@@ -387,6 +390,7 @@ func join(ctx context.Context, cfg Config, self peerAddr, instance string) (*ide
 				return ans.identity(cfg.Name)
 			}
 
+			// A definite refusal or the wrong cluster won't go away with another attempt. Network errors and Unavailable may.
 			var me *model.Error
 			if (errors.As(err, &me) && me.Code != model.Unavailable) || errors.Is(err, pki.ErrOtherCluster) {
 				return nil, fmt.Errorf("joining the cluster at %s: %w", addr, err)

@@ -24,7 +24,9 @@ func (n *Node) rotateKeys(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// stepKeys performs the next step of a rotation. It returns true if there is none.
+// stepKeys performs the next step of a cluster key rotation, judging by the state in v. The steps are: create a key and
+// register it as Next, wait until the members have fetched it, make it Active, and rewrap all data keys with it. A new
+// cluster gets its first key the same way. done is true if no key is pending.
 func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bool, err error) {
 	k := state.ClusterKeysOf(v)
 	switch {
@@ -49,10 +51,12 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 			now.Since = tx.Now()
 			return state.PutClusterKeys(tx, now)
 		})
+	// An earlier leader created the next key, and we have just fetched it from another member.
 	case k.Next != "" && n.fetchKeys(ctx, []string{k.Next}) == nil && n.keys.ring.Has(k.Next):
 		return false, nil
 	case k.Next != "" || k.Active == "" || k.Asked:
-		// The next key may be lost with the leader that created it; nothing is wrapped with it yet.
+		// A key is needed, or the next key was lost with its creator. Replacing that key is safe, because nothing is wrapped
+		// with it yet.
 		return false, n.nextKey(ctx, lead, k)
 	}
 
@@ -60,7 +64,7 @@ func (n *Node) stepKeys(ctx context.Context, lead *Lead, v *state.View) (done bo
 }
 
 // nextKey creates a key and registers it as the next one.
-func (n *Node) nextKey(ctx context.Context, lead *Lead, was state.ClusterKeys) error {
+func (n *Node) nextKey(ctx context.Context, lead *Lead, old state.ClusterKeys) error {
 	key := seal.NewKey()
 	if err := n.keys.add(key); err != nil {
 		return err
@@ -69,7 +73,7 @@ func (n *Node) nextKey(ctx context.Context, lead *Lead, was state.ClusterKeys) e
 	n.log.Info("created a cluster key; distributing it to the members", "key", key)
 	return lead.Update(ctx, func(tx *state.Tx) error {
 		now := state.ClusterKeysOf(tx)
-		if now != was {
+		if now != old {
 			return nil
 		}
 
@@ -93,7 +97,9 @@ func isWrappedBy(d *state.DataKeys, id string) bool {
 	return all
 }
 
-// rewrap wraps all data keys with the active key.
+// rewrap encrypts every data key that an older cluster key still protects with the active cluster key. The rows
+// themselves don't change. It commits rewrapBatch domains at a time, to keep the commits small. A domain is a set of
+// rows that share a data key, such as an organization.
 func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active string) error {
 	var domains []string
 	for _, d := range state.AllDataKeys(v) {
@@ -124,7 +130,8 @@ func (n *Node) rewrap(ctx context.Context, lead *Lead, v *state.View, active str
 	return nil
 }
 
-// allHaveKey reports whether every member that answers has the key, and a majority answers.
+// allHaveKey reports whether a majority of the members responds, and every member that responds has the cluster key
+// with the given ID.
 func (n *Node) allHaveKey(ctx context.Context, id string) bool {
 	have := 0
 	lack := 0
@@ -166,8 +173,9 @@ func (n *Node) waitForKeys(ctx context.Context) bool {
 	return false
 }
 
-// RotateClusterKey starts a rotation of the cluster key and waits until all data keys are wrapped with the new
-// one.
+// RotateClusterKey starts a rotation of the cluster key, or joins the one in progress, and waits until all data keys
+// are wrapped with the new key. If ctx ends first, it returns Unavailable, and the rotation continues in the
+// background.
 func (n *Node) RotateClusterKey(ctx context.Context) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -200,7 +208,8 @@ func (n *Node) RotateClusterKey(ctx context.Context) error {
 // sealPause is the interval of sealRows during a rotation.
 const sealPause = 200 * time.Millisecond
 
-// sealRows is a duty that encrypts a domain's rows with its new data key, and then deletes the old key.
+// sealRows is the duty that completes data key rotations. It re-encrypts a domain's rows with the new data key, and
+// then deletes the old key.
 func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
 	return n.watch(ctx, func(v *state.View) (time.Duration, error) {
 		if !slices.ContainsFunc(state.AllDataKeys(v), func(d *state.DataKeys) bool { return len(d.Versions) > 1 }) {
@@ -211,7 +220,8 @@ func (n *Node) sealRows(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// sealOnce encrypts the rows that still use an old data key. If there are none, it deletes the old keys.
+// sealOnce makes one pass of a data key rotation: it re-encrypts every row that still uses an old data key. The old
+// keys are deleted only by a pass that finds no such row.
 func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 	v, err := lead.View(ctx)
 	if err != nil {
@@ -225,6 +235,8 @@ func (n *Node) sealOnce(ctx context.Context, lead *Lead) error {
 		}
 
 		sealed += len(rows)
+
+		// Reseal may handle only some of the rows in one commit.
 		for done := 0; len(rows) > 0; rows = rows[done:] {
 			if err := lead.Update(ctx, func(tx *state.Tx) (err error) {
 				done, err = state.Reseal(tx, rows)
@@ -270,8 +282,8 @@ type KeyStatus struct {
 	Next     string    `json:"next,omitempty"` // id of the key that is being distributed
 	Rotating bool      `json:"rotating"`
 	Keys     int       `json:"keys"`      // data keys of organizations and of the site
-	Behind   int       `json:"behind"`    // of these, not wrapped with the active key yet
-	Resealed int       `json:"resealing"` // of these, whose rows are being encrypted with a new version
+	Behind   int       `json:"behind"`    // data keys not yet wrapped with the active key
+	Resealed int       `json:"resealing"` // data keys whose rows are being re-encrypted
 	Replaced bool      `json:"replaced"`  // there are earlier cluster keys, so an export may be too old
 	Exported bool      `json:"exported"`  // a member that answers knows of an export of the active key; see MarkExported
 }

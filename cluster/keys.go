@@ -45,8 +45,8 @@ func ClusterKeyPath(dataDir string) string { return filepath.Join(dataDir, "pki"
 // exportMark returns the path of the empty file that says that a cluster key was exported.
 func exportMark(dataDir, id string) string { return filepath.Join(dataDir, "pki", "exported-"+id) }
 
-// MarkExported records in a node's data directory that cluster keys were exported, which KeyStatus then shows. The node
-// may run.
+// MarkExported records in a node's data directory that the cluster keys with the given IDs were exported, which
+// KeyStatus then reports. It may be called while the node is running.
 func MarkExported(dataDir string, ids ...string) error {
 	for _, id := range ids {
 		if _, err := os.Stat(exportMark(dataDir, id)); err == nil {
@@ -71,8 +71,8 @@ func (n *Node) exportedKey() string {
 	return id
 }
 
-// checkExport completes a status with what the members know about the export. This node remembers it, since they may be
-// replaced.
+// checkExport sets s.Replaced and s.Exported. If any member knows that the active key was exported, this node records
+// that too, so that the fact survives the replacement of that member.
 func (n *Node) checkExport(s *KeyStatus, infos map[string]info) {
 	s.Replaced = len(n.keys.ring.IDs()) > 1
 	for _, in := range infos {
@@ -107,7 +107,8 @@ func loadKeys(dataDir string) (*keyStore, error) {
 	return k, nil
 }
 
-// add writes keys to the file before it makes them usable.
+// add saves keys to the file, and only then makes them usable, so that nothing is encrypted with a key that a crash
+// could lose.
 func (k *keyStore) add(keys ...*seal.Key) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,8 +127,8 @@ func (k *keyStore) add(keys ...*seal.Key) error {
 	return nil
 }
 
-// ImportKeys adds keys to the data directory of a stopped node and returns the ids of the new ones. It renames a
-// damaged key file to one that ends in .damaged. It fails while a server uses the directory.
+// ImportKeys adds cluster keys to the data directory of a stopped node, and returns the IDs of the keys that it didn't
+// have. A damaged key file is set aside with the suffix .damaged. ImportKeys fails while a server uses the directory.
 func ImportKeys(dataDir string, keys *seal.Keyring) (added []string, err error) {
 	lock, err := storage.Lock(dataDir)
 	if err != nil {
@@ -161,7 +162,7 @@ func (k *keyStore) missingKeyIDs(r state.Reader) []string {
 	return slices.DeleteFunc(state.ClusterKeyIDs(r), k.ring.Has)
 }
 
-// checkComplete returns an error if the node lacked a key at the last check.
+// checkComplete returns an error with advice if the node lacked a cluster key when fetchMissingKeys last ran.
 func (k *keyStore) checkComplete() error {
 	ids := k.missingIDs.Load()
 	if ids == nil || len(*ids) == 0 {
@@ -174,8 +175,9 @@ func (k *keyStore) checkComplete() error {
 			"or the file %s of one that had it", strings.Join(*ids, ", "), k.path)
 }
 
-// fetchMissingKeys requests the keys that this node lacks from the other members. A new key is often missing for a
-// moment, so that is an error only after missingKeyGrace.
+// fetchMissingKeys is a callback for watch that fetches, from the other members, the cluster keys that the state refers
+// to and this node lacks. It records the keys that are still missing for Ready, and asks to be called again until there
+// are none.
 func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Duration, error) {
 	missing := n.keys.missingKeyIDs(v)
 	if len(missing) > 0 {
@@ -191,6 +193,7 @@ func (n *Node) fetchMissingKeys(ctx context.Context, v *state.View) (time.Durati
 		return 0, nil
 	}
 
+	// A new key is often missing for a moment. Log an error, once, only if the same keys stay missing for missingKeyGrace.
 	if old == nil || !slices.Equal(*old, missing) {
 		n.keys.reportAt = time.Now().Add(missingKeyGrace)
 	}
@@ -297,8 +300,8 @@ func SnapshotKeys(all []*state.DataKeys) []string {
 	return slices.Compact(ids)
 }
 
-// TryKeys tests that the given keys unwrap every data key of a state, except for those of the cluster itself.
-// It returns a *seal.MissingKeyError if a key is missing.
+// TryKeys checks that keys can unwrap every data key in all. It skips the cluster's own domain, which a restore doesn't
+// use. It returns a *seal.MissingKeyError if a cluster key is missing.
 func TryKeys(all []*state.DataKeys, keys *seal.Keyring) error {
 	for _, d := range all {
 		if d.Domain == state.DomainCluster {

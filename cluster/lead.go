@@ -16,9 +16,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Duty is a background task of the leader. It starts once the term is open and must return soon after ctx ends;
-// until then this node does not lead again. If it returns an error earlier, it is restarted after a pause. If
-// it returns nil, it does not run again in this term.
+// Duty is a background task that runs only on the leader. It starts once the leader has opened its term, and must
+// return promptly when ctx ends, because the node can't lead again until it does. A duty that fails is restarted after
+// a pause. A duty that returns nil doesn't run again in this term.
 type Duty func(ctx context.Context, lead *Lead) error
 
 // NamedDuty is a duty with its name for the log.
@@ -27,7 +27,7 @@ type NamedDuty struct {
 	Run  Duty
 }
 
-// Lead is one term of leadership.
+// Lead is the handle through which duties read and write during one term of leadership.
 type Lead struct {
 	Term  uint64
 	Epoch uint64
@@ -95,8 +95,8 @@ func (p *leadProposer) Propose(ctx context.Context, c *state.Commit) (state.Resu
 	return p.node.proposeWithRetry(ctx, c, p.node.commits.submit, p.isOver)
 }
 
-// watchLeadership starts and ends leaderships as raft reports them, until ctx ends. It also runs restores,
-// between two leaderships.
+// watchLeadership starts and stops leaderships as raft reports them, until ctx ends. It also runs restores, with the
+// leadership stopped, so that no duty sees the state being replaced.
 func (n *Node) watchLeadership(ctx context.Context) {
 	stop := func() {}
 	defer func() { stop() }()
@@ -152,8 +152,8 @@ const (
 	openTries = 8                     // failures after which the leadership is transferred
 )
 
-// openTermWithRetry opens raft's term, and retries while this node is raft's leader. If that fails
-// repeatedly, it transfers the leadership. It returns nil if the leadership is over.
+// openTermWithRetry calls open until it succeeds, with exponential backoff, and returns the new leadership. It returns
+// nil if this node loses raft's leadership or stops first.
 func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context) (*Lead, error)) *Lead {
 	pause := openPause
 	for try := 1; ; try++ {
@@ -167,6 +167,8 @@ func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context)
 		}
 
 		n.log.Warn("the term could not be opened; retrying", "try", try, "error", err)
+
+		// A leader that can't open its term serves nobody, so let another voter try.
 		if try%openTries == 0 {
 			n.tryHandOver(ctx, "its term cannot be opened")
 		}
@@ -183,14 +185,16 @@ func (n *Node) openTermWithRetry(ctx context.Context, open func(context.Context)
 	}
 }
 
-// openTerm opens raft's term with a command. Once that is applied, so is everything that former leaders have
-// acknowledged.
+// openTerm turns raft's leadership into a Lead, after which this node serves reads and writes. It commits an entry that
+// opens the term. Once that entry is applied, so is every write that an earlier leader acknowledged, and the state
+// machine refuses commits from earlier leaders' duties. It returns an error if the term ends in the meantime.
 func (n *Node) openTerm(ctx context.Context) (*Lead, error) {
 	term := n.raft.CurrentTerm()
 	if err := n.command(fsm.Entry{Kind: fsm.KindOpenTerm, Term: term, Node: n.cfg.Name}); err != nil {
 		return nil, fmt.Errorf("opening term %d: %w", term, err)
 	}
 
+	// The first leader of a new cluster also starts the first epoch.
 	if n.store.Epoch() == 0 {
 		if err := n.command(fsm.Entry{Kind: fsm.KindEpoch, Epoch: uint64(n.cfg.Now().UnixMilli())}); err != nil {
 			return nil, fmt.Errorf("starting the first epoch: %w", err)
@@ -229,11 +233,11 @@ func (n *Node) command(e fsm.Entry) error {
 	return err
 }
 
-// waitForRaft returns the result of a raft future, or an error once raft has stopped, since raft then leaves
-// some futures unresolved.
-func (n *Node) waitForRaft(answer func() error) error {
+// waitForRaft returns the result of wait, which is usually the Error method of a raft future. It returns
+// raft.ErrRaftShutdown once raft has stopped, because raft leaves some futures unresolved then.
+func (n *Node) waitForRaft(wait func() error) error {
 	done := make(chan error, 1)
-	go func() { done <- answer() }()
+	go func() { done <- wait() }()
 	select {
 	case err := <-done:
 		return err
@@ -242,7 +246,8 @@ func (n *Node) waitForRaft(answer func() error) error {
 	}
 }
 
-// runDuties runs the duties until ctx ends. Those that use encrypted rows start once this node has the keys.
+// runDuties runs the cluster's own duties and the configured ones, until ctx ends. Duties that use encrypted rows wait
+// until this node has the cluster keys, and the configured duties also wait until the cluster has formed.
 func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	var wg sync.WaitGroup
 	start := func(duties ...NamedDuty) {
@@ -265,6 +270,7 @@ func (n *Node) runDuties(ctx context.Context, lead *Lead) {
 	wg.Wait()
 }
 
+// runDuty runs d until it succeeds or ctx ends, and restarts it a second after each failure.
 func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 	for ctx.Err() == nil {
 		err := d.runOnce(ctx, lead)
@@ -285,7 +291,8 @@ func (n *Node) runDuty(ctx context.Context, lead *Lead, d NamedDuty) {
 	}
 }
 
-// runOnce runs a duty. A row that cannot be read is an error, so that a damaged node stops in order.
+// runOnce runs the duty once. It turns the panic caused by an unreadable row into an error, so that a damaged node can
+// shut down cleanly.
 func (d NamedDuty) runOnce(ctx context.Context, lead *Lead) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -319,8 +326,8 @@ func (n *Node) tryHandOver(ctx context.Context, reason string) {
 	}
 }
 
-// handOverElections is for how many election timeouts a leadership transfer is retried. Raft itself waits for
-// one, in which a busy machine may not even have stored its vote.
+// handOverElections is the number of election timeouts for which a leadership transfer is retried. Raft itself waits
+// for only one, in which a busy machine may not even have stored its vote.
 const handOverElections = 15
 
 // handOver transfers this node's leadership to the voter named to, or to the best candidate if to is "". It retries for

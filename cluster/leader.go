@@ -30,8 +30,9 @@ type knownLeader struct {
 	cancel context.CancelFunc
 }
 
-// currentLeader returns the leader's address and a context that is canceled once another node leads. It fails
-// if no leader is known or this node leads.
+// currentLeader returns the leader's address and a context that is canceled when another node becomes the leader. It
+// fails if no leader is known or this node leads. Each call also updates n.leader and the election count, which is why
+// watchLeader calls it regularly.
 func (n *Node) currentLeader() (string, context.Context, error) {
 	l := &n.leader
 	l.mu.Lock()
@@ -43,6 +44,7 @@ func (n *Node) currentLeader() (string, context.Context, error) {
 		n.elections.observe(n.raft.CurrentTerm(), l.seen)
 	}
 
+	// Abort the requests that are still waiting for the previous leader.
 	if addr != "" && string(addr) != l.addr {
 		if l.cancel != nil {
 			l.cancel()
@@ -90,7 +92,7 @@ func (n *Node) hasLostLeader() bool {
 	return !n.HasLeader() && time.Since(n.leader.seen) > leaderGrace
 }
 
-// awaitLeader waits for as long as an election takes, and reports whether this node knows a leader then.
+// awaitLeader waits up to leaderGrace for a leader, and reports whether this node knows one.
 func (n *Node) awaitLeader(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, leaderGrace)
 	defer cancel()
@@ -100,9 +102,8 @@ func (n *Node) awaitLeader(ctx context.Context) bool {
 	return n.HasLeader()
 }
 
-// callLeader sends a request to the leader, which must be another node. It fails as soon as yet another node
-// leads: if the connection was cut silently, all writers of the same key would otherwise wait until the
-// deadline.
+// callLeader sends a request to the leader, which must be another node. It gives up as soon as the leader changes.
+// Otherwise a request on a silently broken connection would hold up all writers of the same key until its deadline.
 func (n *Node) callLeader(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	addr, leads, err := n.currentLeader()
 	if err != nil {
@@ -115,7 +116,9 @@ func (n *Node) callLeader(ctx context.Context, op byte, body []byte) ([]byte, er
 	return n.rpc.call(ctx, addr, op, body)
 }
 
-// handleRequest answers the requests of other nodes.
+// handleRequest authorizes peer and dispatches its request; the op constants describe the requests and responses.
+// Requests that only the leader can handle fail with errNotLeading on other nodes, which tells the sender to retry with
+// the current leader.
 func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, body []byte) ([]byte, error) {
 	if err := n.authorize(peer); err != nil {
 		return nil, err
@@ -126,6 +129,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 
 	switch op {
 	case opTerm:
+		// The leader counts the response toward a quorum, so it must come from the voter that the leader meant.
 		if raft.ServerID(body) != n.serverID() {
 			return nil, fmt.Errorf("%w: %w", errNotDone, errOtherNode)
 		}
@@ -146,6 +150,7 @@ func (n *Node) handleRequest(ctx context.Context, peer transport.Peer, op byte, 
 		return json.Marshal(n.peers.list())
 	}
 
+	// The remaining requests are for the leader only.
 	if n.leading.Load() == nil {
 		return nil, errNotLeading
 	}
@@ -195,8 +200,9 @@ func (n *Node) QueryLeader(ctx context.Context, question []byte) ([]byte, error)
 	}
 }
 
-// callLeaderWithRetry sends a request to the leader, which may be this node. It waits for a leader until ctx
-// ends.
+// callLeaderWithRetry sends a request to the leader, or handles it locally if this node leads. It retries until ctx
+// ends, but only while the request certainly wasn't carried out. Errors with a code are returned as they are. If the
+// request may have been carried out, the error's code is Unknown.
 func (n *Node) callLeaderWithRetry(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	for {
 		var out []byte

@@ -23,8 +23,8 @@ const (
 	restoreDir = "restore" // rows of the snapshots that are being restored
 )
 
-// verifyFile exists in the data directory after a node has stopped because of its rows. A start then reads them all, so
-// that a damaged node does not come back as healthy.
+// verifyFile is a marker that a node creates in its data directory when it stops because of damaged rows. The next
+// start then reads every row, so that a damaged node doesn't come back looking healthy.
 const verifyFile = "verify"
 
 // newMachine returns an empty state with the given tables and the cluster's own, and the state machine that
@@ -49,7 +49,7 @@ func newMachine(
 	return fsm.New(fsm.Options{Store: store, Log: log, Fatal: fatal}), store, nil
 }
 
-// machine is the state machine of a node.
+// machine adapts fsm.FSM to raft. It takes snapshots as checkpoints, and makes loading them at startup interruptible.
 type machine struct {
 	*fsm.FSM
 	running     atomic.Bool  // raft has started
@@ -58,13 +58,16 @@ type machine struct {
 	loadErr     error        // why snapshots could not be loaded at the start, which raft only logs
 }
 
-// Snapshot returns a checkpoint, which takes time for the rows in memory only.
+// Snapshot returns a checkpoint of the state. Its cost depends only on the rows that are in memory.
 func (m *machine) Snapshot() (raft.FSMSnapshot, error) { return m.Checkpoint() }
 
-// Restore loads a snapshot. If that stops a running node, it returns nil, since raft would panic before the node has
-// said why. The snapshot is on the disk, and the state machine applies nothing more.
+// Restore loads a snapshot. Raft calls it at startup, trying snapshots from newest to oldest, and later when the node
+// receives or restores one. At startup, it stops early if the start is canceled, verifies a checkpoint first if
+// m.verify is set, and collects failures in m.loadErr.
 func (m *machine) Restore(r io.ReadCloser) error {
 	if m.running.Load() {
+		// A storage error is already stopping the node. Hide it from raft, which would panic before the node has reported the
+		// cause. That is safe: the snapshot is on disk, and the state machine applies nothing more.
 		if err := m.FSM.Restore(r); !errors.Is(err, state.ErrStorage) {
 			return err
 		}

@@ -49,7 +49,7 @@ func (n *Node) serverID() raft.ServerID {
 // nameOf returns the name of the node with an id in raft's configuration.
 func nameOf(id raft.ServerID) string { return transport.PeerWithID(id).Name }
 
-// memberOf returns what raft's configuration says about a member.
+// memberOf returns a partial Member with the name, instance and address from an entry in raft's configuration.
 func memberOf(s raft.Server) Member {
 	p := transport.PeerWithID(s.ID)
 	return Member{Name: p.Name, Instance: p.Instance, ClusterAddr: string(s.Address)}
@@ -77,8 +77,8 @@ func (n *Node) isVoter(name string) bool {
 	return s != nil && s.Suffrage == raft.Voter
 }
 
-// CheckVoter returns nil if the cluster can rely on this node while another one stops: it has a vote, and has caught up
-// with a leader since it started. It waits for the latter until ctx ends.
+// CheckVoter returns nil if the cluster can rely on this node while another node stops: it has a vote, and has caught
+// up with a leader at least once since it started. It waits for the catch-up until ctx ends.
 func (n *Node) CheckVoter(ctx context.Context) error {
 	if s := n.server(n.cfg.Name); s == nil || s.ID != n.serverID() || s.Suffrage != raft.Voter {
 		return model.Errorf(model.Unavailable, "this node has no vote yet")
@@ -102,9 +102,9 @@ func (n *Node) otherVoters() []raft.Server {
 	})
 }
 
-// Remove removes a member from the cluster: it loses its vote and its row. It works on any node, also for a
-// dead member. The last member cannot be removed. If the voters that answer would be no majority afterwards, it
-// returns Conflict, unless force is true.
+// Remove removes a member, dead or alive, from raft's configuration and deletes its row. It can be called on any node.
+// It returns Conflict for the last member, and, unless force is set, if the reachable voters would not be a majority
+// afterwards.
 func (n *Node) Remove(ctx context.Context, name string, force bool) error {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -132,9 +132,9 @@ func (n *Node) Leave(ctx context.Context, force bool) error {
 
 var errHandingOver = fmt.Errorf("%w: the leader transfers its leadership before it leaves", errNotDone)
 
-// removeMember removes a member if this node leads. The member loses its vote first: it stops once its row is
-// deleted, and the others might then be no majority. If this node fails in between, the next leader adds the
-// member again.
+// removeMember handles opRemove and opForceRemove on the leader. The member loses its vote before its row, because it
+// stops as soon as its row is deleted, which could cost the cluster its majority. If the leader fails in between, the
+// next leader adds the member back.
 func (n *Node) removeMember(ctx context.Context, name string, force bool) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
@@ -146,8 +146,9 @@ type nameTakenError struct{ by raft.ServerID }
 
 func (e *nameTakenError) Error() string { return "the name belongs to " + string(e.by) }
 
-// removeReplacedMember removes the member with that id if this node leads, since a new data directory wants its name.
-// It returns Conflict if the member runs, and Unavailable while no majority would remain.
+// removeReplacedMember handles opReplace on the leader. It removes the member with the given ID, because a node with a
+// new data directory wants to join under its name. It returns Conflict if that member is running, Unavailable if no
+// majority would remain, and nil if the member is already gone.
 func (n *Node) removeReplacedMember(ctx context.Context, id raft.ServerID) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
@@ -163,6 +164,8 @@ func (n *Node) removeReplacedMember(ctx context.Context, id raft.ServerID) error
 	}
 
 	err := n.removeLocked(ctx, m.Name, false)
+
+	// Other voters may come back, so tell the joining node to retry.
 	if model.CodeOf(err) == model.Conflict {
 		return model.Errorf(model.Unavailable, "the earlier member called %s cannot be replaced yet: %v", m.Name, err)
 	}
@@ -237,7 +240,8 @@ func (n *Node) checkRemovable(name string, server *raft.Server) error {
 	return nil
 }
 
-// checkMajorityWithout returns Conflict if the other voters that can take part now are no majority of them.
+// checkMajorityWithout returns Conflict unless, after the removal of the named voter, a majority of the remaining
+// voters is reachable and caught up.
 func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 	able, problems := n.askVoters(ctx, func(voter string) bool { return voter != name })
 	live := len(able)
@@ -257,8 +261,8 @@ func (n *Node) checkMajorityWithout(ctx context.Context, name string) error {
 		name, live, voters, strings.Join(problems, ", "))
 }
 
-// askVoters asks the other voters that match. It returns those that can take part now, the best successor of this
-// leader first, and the problems of the others.
+// askVoters fetches the reports of the other voters whose names match. able holds the voters that responded and are
+// caught up, with the best candidate for leader first. problems has one message for each of the others.
 func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (able []info, problems []string) {
 	var voters []Member
 	for _, s := range n.otherVoters() {
@@ -280,14 +284,17 @@ func (n *Node) askVoters(ctx context.Context, match func(name string) bool) (abl
 	})
 
 	slices.Sort(problems)
-	slices.SortFunc(able, func(a, b info) int { // "" is no problem, and comes first
+
+	// Prefer a healthy disk, then a ready node, then the longest log. An empty reason sorts first.
+	slices.SortFunc(able, func(a, b info) int {
 		return cmp.Or(cmp.Compare(a.Disk, b.Disk), cmp.Compare(a.NotReadyReason, b.NotReadyReason),
 			cmp.Compare(b.LastIndex, a.LastIndex))
 	})
+
 	return able, problems
 }
 
-// formerMemberLives is for how many certificate lifetimes a removed member is remembered.
+// formerMemberLives is the number of certificate lifetimes for which a removed member is remembered.
 const formerMemberLives = 2
 
 // deleteMember deletes a member's row and records that it was a member.
@@ -354,9 +361,9 @@ func (n *Node) stopRemoved(when time.Time) {
 var errNoMember = fmt.Errorf("%w: the other node is not a member of this cluster, as far as this node knows",
 	errNotDone)
 
-// authorize returns an error for a node that does not belong to the cluster. A node without a row is refused
-// only while this node follows another leader and its rows are therefore current. After a long absence, this
-// node must accept members that joined meanwhile, since one of them may be the leader.
+// authorize returns an error if p doesn't belong to the cluster. A removed member is always refused. An unknown node is
+// refused only while this node knows another leader, and so has current rows. After a long absence, this node must
+// accept members that joined in the meantime, because one of them may be the leader.
 func (n *Node) authorize(p transport.Peer) error {
 	s := n.membership.Load()
 	if f := s.former[p.Instance]; f != nil {
@@ -387,8 +394,8 @@ func (n *Node) authorizeInbound(k transport.Kind, p transport.Peer) error {
 	return n.authorize(p)
 }
 
-// authorizeOutbound refuses a former member that this node has connected to, whose address may have been
-// reused.
+// authorizeOutbound refuses an outgoing connection that has reached a former member, which can happen when an address
+// is reused.
 func (n *Node) authorizeOutbound(_ transport.Kind, p transport.Peer) error {
 	if f := n.membership.Load().former[p.Instance]; f != nil {
 		return fmt.Errorf("%w: %w", errNotDone, &removedError{f})
@@ -410,7 +417,8 @@ func (e *removedError) Unwrap() error {
 	return &model.Error{Code: model.Forbidden, Messages: []string{e.former.Removed.Format(time.RFC3339Nano)}}
 }
 
-// checkRemoved stops this node if err says that it was removed from the cluster.
+// checkRemoved inspects an error from another node. It stops this node if the error says that it was removed from the
+// cluster, and logs advice if it shows a missed CA rotation.
 func (n *Node) checkRemoved(err error) {
 	n.checkSuperseded(err)
 	var here *removedError // returned by authorizeOutbound: the other node was removed

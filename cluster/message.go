@@ -13,7 +13,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Requests between nodes, and the two kinds of responses.
+// Operations of requests between nodes, and the two kinds of response. Comments read "request -> response".
 const (
 	opCommit      = 'c' // a commit -> its result; leader only
 	opReadIndex   = 'q' // the sender's term -> readIndex; leader only
@@ -40,9 +40,9 @@ const (
 
 var errFrame = errors.New("malformed message")
 
-// frame is a request or a response: length of the body, id, timeout in milliseconds, op, body, and a CRC-32C of
-// all that. TLS protects the bytes on the network, the checksum those in memory before and after: otherwise a
-// commit that was corrupted there would get into the log of every node.
+// frame is a request or a response. Its encoding is the body's length, the ID, the timeout in milliseconds, the op, the
+// body, and a CRC-32C of all of these. TLS protects the bytes on the network. The checksum protects them in memory on
+// both ends, where a corrupted commit would otherwise reach every node's log.
 type frame struct {
 	id      uint64
 	timeout time.Duration // how long the sender waits; 0 in a response
@@ -61,8 +61,9 @@ func (f frame) encode(buf []byte) []byte {
 	return binary.BigEndian.AppendUint32(buf, checksum(buf[begin:]))
 }
 
-// readFrame reads the next frame. It returns io.EOF only between frames. After an error the stream cannot be
-// used: if a checksum does not match, the start of the next frame is unknown.
+// readFrame reads the next frame. It returns io.EOF only at a frame boundary, and an error that wraps errFrame if the
+// frame is too large, has a truncated body or fails its checksum. The stream is unusable after any error, because the
+// start of the next frame is unknown.
 func readFrame(r io.Reader) (frame, error) {
 	var head [frameHead]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {

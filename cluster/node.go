@@ -1,5 +1,8 @@
-// Package cluster implements one member of the Raft cluster: transactions from any node, linearizable reads,
-// background duties of the leader, and membership. It knows rows and terms, but not the types of the model.
+// Package cluster runs one member of Muster's Raft cluster.
+//
+// A Node accepts transactions and linearizable reads whether or not it is the leader, runs background tasks called
+// duties while it leads, and manages membership, certificates and keys. The package deals in rows and terms, and leaves
+// their meaning to its callers. DESIGN.md explains the algorithms.
 package cluster
 
 import (
@@ -28,13 +31,13 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Node is a running member. All methods are safe for concurrent use.
+// Node is a running member of a cluster. All methods are safe for concurrent use.
 type Node struct {
 	cfg      Config
 	log      *slog.Logger
 	id       *pki.Holder
 	secret   *joinSecret
-	instance string // see Member
+	instance string // see Member.Instance
 	self     peerAddr
 	record   savedRecord // content of node.json
 
@@ -51,14 +54,14 @@ type Node struct {
 	commits   *commitQueue
 	reads     *sharedRequest
 	freshness freshness             // how old the local state may be
-	clocks    atomic.Pointer[clock] // that of the current epoch
+	clocks    atomic.Pointer[clock] // the clock of the current epoch; see Node.clock
 	peers     peerBook
-	seeds     []string // addresses of members that this node was given
+	seeds     []string // configured addresses at which to look for other members
 
 	leader       knownLeader
 	elections    electionLog
 	leaderClosed chan struct{}          // the leader's last connection was closed
-	goneLeader   atomic.Pointer[string] // the leader, while this node finds that its process has ended
+	goneLeader   atomic.Pointer[string] // the leader's name while this node believes that its process has exited
 	reloadMu     sync.Mutex             // held while raft's configuration is changed
 	leading      atomic.Pointer[Lead]
 	leaderCh     chan bool            // from raft: leadership won or lost
@@ -83,9 +86,12 @@ type Node struct {
 	wg          sync.WaitGroup
 }
 
-// Open starts a node. It locks the data directory, opens the port, joins or creates a cluster if the directory does
-// not belong to a member yet, and starts raft. The context bounds joining. Open returns before there is a
-// leader; see WaitReady. If it fails, an empty directory stays empty.
+// Open starts a node. It locks the data directory, opens the cluster port, and starts raft. If the directory doesn't
+// belong to a member yet, Open first joins or creates a cluster, as cfg.Bootstrap specifies. ctx limits only the
+// startup.
+//
+// Open returns before there is a leader; see WaitReady. If it fails on a new directory, it deletes the identity that it
+// created, so that the next attempt starts from scratch.
 func Open(ctx context.Context, cfg Config) (*Node, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -115,6 +121,9 @@ func Open(ctx context.Context, cfg Config) (*Node, error) {
 	return n, nil
 }
 
+// open does the work of Open after the data directory is locked. It starts the node's parts in dependency order: the
+// listener, the identity on disk, the connection multiplexer, gossip, raft, request handling, and the background
+// goroutines. If it fails, the caller must call release to stop the parts that were started.
 func (n *Node) open(ctx context.Context) (err error) {
 	ln := n.cfg.Listener
 	if ln == nil {
@@ -126,6 +135,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	}
 
 	n.self = peerAddr{Name: n.cfg.Name, Cluster: advertised(ln.Addr(), n.cfg.ClusterAdvertise)}
+
+	// A node that is still looking for its cluster already responds to other nodes on this listener.
 	n.cfg.Listener = ln
 	n.secret = &joinSecret{read: n.cfg.Bootstrap.Secret}
 	boot, err := loadOrCreateIdentity(ctx, n.cfg, n.self)
@@ -134,7 +145,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() {
-		if err != nil && boot.fresh { // so that the next start may join another cluster
+		// Delete an identity that this start created, so that the next start may join another cluster.
+		if err != nil && boot.fresh {
 			err = errors.Join(err, forget(n.cfg.DataDir))
 		}
 	}()
@@ -147,6 +159,8 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.authorities.step = boot.AuthorityStep
 	n.id.Trust(boot.cas)
 	n.membership.Store(&membership{})
+
+	// The node that creates a cluster for several founders isn't ready until all of them have a vote.
 	n.forming.Store(boot.Mode == modeAlone && boot.Expect > 1)
 	n.cfg.Transport.AuthorizeInbound = n.authorizeInbound
 	n.cfg.Transport.AuthorizeOutbound = n.authorizeOutbound
@@ -169,8 +183,12 @@ func (n *Node) open(ctx context.Context) (err error) {
 	n.commits = newCommitQueue(n.raft, n.now, n.cfg.Timing.QueueBytes)
 	n.commits.observer = n.cfg.Observer
 	n.rpc = newRPC(n.mux, n.handleRequest, n.cfg.Timing.QueueBytes, n.log)
+
+	// Authorization reads raft's configuration and the member rows, so it can begin only now.
 	n.membership.Store(membershipOf(n.Local()))
 	n.authorizing.Store(true)
+
+	// Background work outlives ctx. It ends when the node stops.
 	bg, cancel := context.WithCancel(context.Background())
 	n.stop = cancel
 	n.startBackground(bg)
@@ -185,6 +203,7 @@ func (n *Node) startBackground(bg context.Context) {
 		n.spawn(func() { run(bg) })
 	}
 
+	// These functions run again whenever the rows that they have read change.
 	for _, follow := range []func(*state.View) (time.Duration, error){
 		n.updateMembership,
 		n.recordSchema,
@@ -203,6 +222,7 @@ func (n *Node) startBackground(bg context.Context) {
 	n.repeat(bg, n.cfg.Timing.DiskCheck, n.diskChecker())
 	n.repeat(bg, n.cfg.Timing.Reconcile, n.certificateRenewer())
 	n.repeat(bg, min(n.cfg.Timing.Attempt, n.cfg.Timing.Reconcile), n.epochChecker())
+
 	if n.forming.Load() {
 		n.spawn(func() { n.awaitFounders(bg) })
 	}
@@ -214,7 +234,7 @@ func (n *Node) startBackground(bg context.Context) {
 
 func (n *Node) spawn(f func()) { n.wg.Go(f) }
 
-// repeat calls f at once and then after each interval, until ctx ends.
+// repeat starts a goroutine that calls f immediately and then once per interval, until ctx ends.
 func (n *Node) repeat(ctx context.Context, interval time.Duration, f func(context.Context)) {
 	n.spawn(func() {
 		tick := time.NewTicker(interval)
@@ -229,8 +249,8 @@ func (n *Node) repeat(ctx context.Context, interval time.Duration, f func(contex
 	})
 }
 
-// watch calls f, and again whenever something that f has read changes, until ctx ends or f fails. If f returns
-// a duration, the next call comes after that time at the latest.
+// watch calls f with the local state, and calls it again whenever a row that it has read changes. If f returns a
+// positive duration, the next call happens after that time at the latest. watch returns when ctx ends or f fails.
 func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, error)) error {
 	for ctx.Err() == nil {
 		changes := state.NewWatchSet()
@@ -252,7 +272,8 @@ func (n *Node) watch(ctx context.Context, f func(*state.View) (time.Duration, er
 	return ctx.Err()
 }
 
-// waitFor waits until done returns true. If ctx ends first, it returns an error with the text late.
+// waitFor blocks until done returns true for the local state. If ctx ends first, it returns an Unavailable error with
+// the message late.
 func (n *Node) waitFor(ctx context.Context, late string, done func(*state.View) bool) error {
 	for {
 		changes := state.NewWatchSet()
@@ -266,6 +287,8 @@ func (n *Node) waitFor(ctx context.Context, late string, done func(*state.View) 
 	}
 }
 
+// startGossip opens the gossip port, unless gossip is disabled, and records the advertised address in n.self. Its
+// errors name the flag that the operator should check.
 func (n *Node) startGossip(boot *identity) error {
 	if n.cfg.GossipAddr == "" {
 		return nil
@@ -273,6 +296,8 @@ func (n *Node) startGossip(boot *identity) error {
 
 	bind := n.cfg.GossipAddr
 	adv := n.cfg.GossipAdvertise
+
+	// By default, advertise the same host as for the cluster port. That isn't possible if the system picks the port.
 	host, _, _ := net.SplitHostPort(n.self.Cluster)
 	if _, port, err := net.SplitHostPort(bind); err == nil && adv == "" && port != "0" {
 		adv = net.JoinHostPort(host, port)
@@ -306,8 +331,8 @@ func (n *Node) startGossip(boot *identity) error {
 	return nil
 }
 
-// openStorage opens the raft log and the snapshots of a node. failed is called when the node must stop. Run it
-// within storage.Guard.
+// openStorage opens a node's raft log and snapshots. failed is called after a disk error that must stop the node. Call
+// openStorage inside storage.Guard, because damaged files can cause a panic.
 func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Storage, error) {
 	var synced func(time.Duration)
 	if cfg.Observer != nil {
@@ -327,6 +352,9 @@ func openStorage(cfg Config, log hclog.Logger, failed func(error)) (*storage.Sto
 	})
 }
 
+// startRaft creates the state machine, opens the log and the snapshots, and starts raft, which loads the newest
+// snapshot before it returns. Canceling ctx interrupts the loading. If the node last stopped because of damaged rows,
+// the snapshot is verified in full first; see verifyFile.
 func (n *Node) startRaft(ctx context.Context) error {
 	if err := os.RemoveAll(filepath.Join(n.cfg.DataDir, restoreDir)); err != nil {
 		return fmt.Errorf("deleting the files of an interrupted restore: %w", err)
@@ -385,7 +413,9 @@ func (n *Node) startRaft(ctx context.Context) error {
 	})
 	if err != nil {
 		_ = n.transport.Close()
-		if why := n.Err(); why != nil { // more specific than raft's error
+
+		// Raft's error suggests damage. Prefer the disk error that stopped the node, or the cancellation.
+		if why := n.Err(); why != nil {
 			err = why
 		} else if ctx.Err() != nil { // nothing is damaged
 			err = context.Cause(ctx)
@@ -398,6 +428,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 		_ = os.Remove(verify) // otherwise the next start verifies again
 	}
 
+	// From here on, storage errors stop the node instead of failing the start.
 	n.disk.Started()
 	machine.running.Store(true)
 	n.transport.SetIsLeader(func(term uint64) bool {
@@ -471,6 +502,8 @@ func (n *Node) Abort() error {
 	return n.release(func() {})
 }
 
+// release stops the node's parts and closes its files, the first time that it is called. Every call runs stopReaders
+// once.
 func (n *Node) release(stopReaders func()) (err error) {
 	stopReaders = sync.OnceFunc(stopReaders)
 	n.releaseOnce.Do(func() { err = n.stopAll(stopReaders) })
@@ -478,6 +511,8 @@ func (n *Node) release(stopReaders func()) (err error) {
 	return err
 }
 
+// stopAll stops everything that open has started, which may be only some of the parts. It calls stopReaders after the
+// node's own goroutines have ended and before the files are closed. It continues after errors and returns all of them.
 func (n *Node) stopAll(stopReaders func()) error {
 	var errs []error
 	if n.stop != nil {
@@ -493,6 +528,7 @@ func (n *Node) stopAll(stopReaders func()) error {
 		close(n.raftStopped)
 	}
 
+	// Raft leaves some futures unresolved when it stops. Closing the commit queue releases their callers.
 	if n.rpc != nil {
 		n.rpc.close()
 		n.commits.close()
@@ -509,7 +545,8 @@ func (n *Node) stopAll(stopReaders func()) error {
 	}
 
 	if n.store != nil {
-		if err := n.store.Close(); err != nil && !storage.IsFull(err) { // its files are not needed
+		// Ignore a full disk: the store's files are rebuilt from the snapshot and the log at the next start.
+		if err := n.store.Close(); err != nil && !storage.IsFull(err) {
 			errs = append(errs, err)
 		}
 	}
@@ -540,8 +577,9 @@ func (n *Node) HasLeader() bool {
 	return id != ""
 }
 
-// Ready returns nil if this node can serve requests: it knows a leader or did until a moment ago, has applied
-// nearly all committed entries, and its disk works. Otherwise the error says why it cannot.
+// Ready returns nil if this node can serve requests, and otherwise an Unavailable error that says why not. A node is
+// ready if its disk works, it knows a leader or did until a moment ago, it has all cluster keys, the cluster has
+// finished forming, and it has applied nearly all committed entries.
 func (n *Node) Ready() error {
 	if err := n.Err(); err != nil {
 		return model.Errorf(model.Unavailable, "this node has stopped: %v", err)
@@ -599,7 +637,7 @@ func raftLogger(log *slog.Logger) hclog.Logger {
 
 type lineWriter struct{ log *slog.Logger }
 
-// Write logs a line one level below the level that it names.
+// Write logs one line from raft, one level lower than raft has tagged it.
 func (w lineWriter) Write(p []byte) (int, error) {
 	tag, text, _ := strings.Cut(strings.TrimSpace(string(p)), "]")
 	level := slog.LevelDebug // raft logs what matters to operators, such as elections, as warnings

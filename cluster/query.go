@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// KnownMembers is Members, and those that only raft knows. After a restart without a leader, the state may have none.
+// KnownMembers is like Members, but adds the nodes that appear only in raft's configuration. After a restart without a
+// leader, the state may not have any member rows yet.
 func (n *Node) KnownMembers() []Member { return n.membersWith(n.servers()) }
 
 func (n *Node) membersWith(servers []raft.Server) []Member {

@@ -16,9 +16,11 @@ import (
 )
 
 const (
-	largeCommit   = 16 << 10 // larger commits have their own limits
-	maxInFlight   = 1 << 20  // bytes of small and of large commits that raft may process at a time
-	entryOverhead = 2 << 10  // added to the size of each commit in flight, so that some hundred small ones fill raft's batches
+	largeCommit = 16 << 10 // larger commits have their own limits
+	maxInFlight = 1 << 20  // bytes of small and of large commits that raft may process at a time
+	// entryOverhead is added to the size of each commit in flight, which limits small commits to a few hundred: enough to
+	// fill raft's batches.
+	entryOverhead = 2 << 10
 	retryAfter    = time.Second
 )
 
@@ -30,8 +32,9 @@ type applier interface {
 	Apply(cmd []byte, timeout time.Duration) raft.ApplyFuture
 }
 
-// commitQueue proposes commits to raft, each in its own log entry; raft batches entries. Small and large
-// commits have separate limits, so a small one waits for at most maxInFlight bytes of large ones.
+// commitQueue applies backpressure to the commits that the leader proposes to raft. Each commit becomes its own log
+// entry, and raft does the batching. Small and large commits have separate limits, so a small commit waits for at most
+// maxInFlight bytes of large ones.
 type commitQueue struct {
 	raft         applier
 	now          func() time.Time
@@ -60,8 +63,8 @@ type outcome struct {
 	err    error
 }
 
-// submit proposes an encoded commit and waits for its outcome. An error wraps errNotDone or errUnknown. A
-// commit that is still queued when ctx ends is never proposed.
+// submit proposes an encoded commit and waits for the state machine's result. The error wraps errNotDone if the commit
+// is certainly not in the log, and errUnknown otherwise. A commit that is still queued when ctx ends is never proposed.
 func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, error) {
 	l := &q.small
 	size := int64(len(data))
@@ -69,6 +72,7 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 		l = &q.large
 	}
 
+	// Cap the weight, or the largest commits could never acquire the semaphore.
 	weight := min(size+entryOverhead, maxInFlight)
 	if !l.inFlight.TryAcquire(weight) {
 		if err := q.waitForRoom(ctx, l, size, weight); err != nil {
@@ -76,6 +80,8 @@ func (q *commitQueue) submit(ctx context.Context, data []byte) (state.Result, er
 		}
 	}
 
+	// Raft's futures can't be canceled, so wait in a goroutine. The commit counts as in flight until raft has finished
+	// with it, even if the caller gives up.
 	done := make(chan outcome, 1)
 	go func() {
 		defer l.inFlight.Release(weight)

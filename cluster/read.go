@@ -15,7 +15,7 @@ import (
 )
 
 // View returns a linearizable view: it contains every write that any node acknowledged before the call. The
-// error's code is Unavailable if no leader answers before the deadline.
+// error's code is Unavailable if no leader results before the deadline.
 func (n *Node) View(ctx context.Context) (*state.View, error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -31,13 +31,18 @@ func (n *Node) View(ctx context.Context) (*state.View, error) {
 // Local returns the state that this node has applied, which may be stale. It does not wait.
 func (n *Node) Local() *state.View { return n.store.View() }
 
-// catchUp asks the leader for the read index and waits until this node has applied that entry, and index. It
-// returns the leader's time.
+// catchUp makes a following local read linearizable. It asks the leader for the read index, and waits until this node
+// has applied both that index and the given one. It retries until ctx ends, and returns the cluster's time according to
+// the leader.
+//
+// It stops the node if the local state is in a later epoch than the leader's.
 func (n *Node) catchUp(ctx context.Context, index uint64) (time.Time, error) {
 	for {
+		// Read our epoch before asking. If it were committed, the leader would then know it, so a lower epoch in the response
+		// means that we hold a restore that was never committed.
 		own := n.store.Epoch()
 		cur, err := n.reads.do(ctx)
-		if err == nil && cur.epoch < own { // the leader would know this epoch if it were committed
+		if err == nil && cur.epoch < own {
 			n.diskFailed(fmt.Errorf("the leader is in epoch %d, and this node in the later one %d: %w",
 				cur.epoch, own, storage.ErrRestoreNotCommitted))
 			return time.Time{}, n.timeoutError(storage.ErrRestoreNotCommitted, false)
@@ -83,11 +88,13 @@ func (n *Node) requestReadIndex(ctx context.Context) (readIndex, error) {
 	return decodeReadIndex(b)
 }
 
-// handleReadIndex returns the leader's read index. It is valid once a majority of the voters, each asked after
-// the request arrived, is in no later term than the leader: then no other leader had been elected when the
-// request arrived. The requesting node counts as one of them, the leader as another. The index is that of the
-// last committed entry, not of the last applied one, since a follower may have applied and shown an entry
-// before the leader does. The leader has opened its term, so this covers earlier terms.
+// handleReadIndex runs on the leader and returns the index that a node must apply before it can serve a linearizable
+// read. from is the requesting node, and fromTerm is its term.
+//
+// A deposed leader may not know that it was deposed. So the index is valid only once a majority of the voters, each
+// checked after the read began, is in no later term than the leader, which proves that no other leader had been elected
+// by then. The leader and the requesting node count without being asked, so in a cluster of three a follower's read
+// costs one round trip.
 func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm uint64) (readIndex, error) {
 	lead := n.leading.Load()
 	if lead == nil || n.raft.CurrentTerm() != lead.Term {
@@ -98,16 +105,18 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 		return readIndex{}, fmt.Errorf("%w: the requesting node is in a later term", errNotLeading)
 	}
 
+	// Use the last committed entry, not the last applied one: a follower may apply and expose an entry before the leader
+	// does. Because the term is open, this also covers the entries of earlier terms.
 	index, err := n.lastCommittedIndex()
 	if err != nil {
 		return readIndex{}, err
 	}
 
-	// In this order: the time must not be of an earlier epoch.
+	// Read the epoch before the time, so that the time can't belong to an earlier epoch.
 	cur := readIndex{index: index, epoch: n.store.Epoch(), nanos: n.now().UnixNano()}
 	var others []raft.Server
 	voters := 0
-	sure := 0
+	confirmed := 0
 	for _, s := range n.servers() {
 		if s.Suffrage != raft.Voter {
 			continue
@@ -116,13 +125,13 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 		voters++
 		switch s.ID {
 		case n.serverID(), from:
-			sure++
+			confirmed++
 		default:
 			others = append(others, s)
 		}
 	}
 
-	if need := voters/2 + 1 - sure; need > 0 {
+	if need := voters/2 + 1 - confirmed; need > 0 {
 		if err := n.confirmTerm(ctx, lead.Term, others, need); err != nil {
 			return readIndex{}, err
 		}
@@ -131,8 +140,8 @@ func (n *Node) handleReadIndex(ctx context.Context, from raft.ServerID, fromTerm
 	return cur, nil
 }
 
-// lastCommittedIndex returns the index of the last committed entry that reaches the state machine. Raft does not pass
-// on other entries, so no state ever reaches their index.
+// lastCommittedIndex returns the index of the last committed entry that the state machine will see. It skips the
+// entries that raft handles internally, because a reader would wait forever for the state to reach their index.
 func (n *Node) lastCommittedIndex() (uint64, error) {
 	applied := n.store.AppliedIndex()
 	for i := n.raft.CommitIndex(); i > applied; i-- {
@@ -151,12 +160,13 @@ func (n *Node) lastCommittedIndex() (uint64, error) {
 	return applied, nil
 }
 
-// confirmTerm asks voters for their term until need of them are not in a later one.
+// confirmTerm asks voters for their terms concurrently, and returns nil as soon as need of them report a term no later
+// than term. If too few do, the error wraps errNotDone.
 func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Server, need int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	answers := make(chan error, len(voters))
+	results := make(chan error, len(voters))
 	for _, s := range voters {
 		go func() {
 			b, err := n.rpc.call(ctx, string(s.Address), opTerm, []byte(s.ID))
@@ -167,13 +177,13 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 				}
 			}
 
-			answers <- err
+			results <- err
 		}()
 	}
 
 	var errs []error
 	for range voters {
-		if err := <-answers; err != nil {
+		if err := <-results; err != nil {
 			errs = append(errs, err)
 		} else if need--; need == 0 {
 			return nil
@@ -183,8 +193,9 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64, voters []raft.Serve
 	return fmt.Errorf("%w: no majority confirmed the term: %w", errNotDone, errors.Join(errs...))
 }
 
-// sharedRequest lets all waiting readers share the next request to the leader. A reader never shares a request
-// that was sent before it arrived.
+// sharedRequest batches read index requests: at most one is in flight, and all readers that arrive in the meantime
+// share the next one. A reader never shares a request that was sent before it arrived, because that response could miss
+// an acknowledged write.
 type sharedRequest struct {
 	send func(context.Context) (readIndex, error)
 
@@ -199,6 +210,7 @@ type sharedResult struct {
 	err  error
 }
 
+// do returns the response to the next request that is sent, or an error if ctx ends first.
 func (s *sharedRequest) do(ctx context.Context) (readIndex, error) {
 	s.mu.Lock()
 	if s.next == nil {
@@ -238,7 +250,7 @@ func (s *sharedRequest) run() {
 	}
 }
 
-// freshness is when the local state was last known to contain all acknowledged writes.
+// freshness records when the local state was last known to contain all acknowledged writes.
 type freshness struct {
 	base       time.Time    // start of the node, with a monotonic reading
 	at         atomic.Int64 // since base; 0: never
@@ -259,9 +271,9 @@ func (p *freshness) record(t time.Time) {
 // refreshAge is the age beyond which Age asks the leader in the background.
 const refreshAge = time.Second
 
-// Age returns an upper bound of the age of the local state: it contains every write that any node acknowledged
-// longer ago. It returns false while this is unknown. It neither waits nor depends on a wall clock. If the age
-// exceeds one second, it refreshes the state in the background, so that later calls return less.
+// Age returns an upper bound on the staleness of the local state: the state contains every write that was acknowledged
+// longer ago than that. The second result is false if no bound is known yet. Age doesn't block or depend on a wall
+// clock. If the age exceeds one second, it starts a refresh in the background.
 func (n *Node) Age() (time.Duration, bool) {
 	at := n.freshness.at.Load()
 	age := time.Since(n.freshness.base) - time.Duration(at)

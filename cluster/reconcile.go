@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// reconcile is a duty that keeps the members' rows and raft's configuration consistent: every voter has a row,
-// and every row has an entry in the configuration. It runs after each change of the gossip, when woken, and by
-// a timer, which is short while something is unfinished.
+// reconcile is the duty that keeps the member rows and raft's configuration consistent: every server has a row, and
+// every row has a server. It makes a pass whenever wakeReconcile is called and once per Timing.Reconcile, or more often
+// while work is unfinished. It logs errors and retries, until the leadership ends.
 func (n *Node) reconcile(ctx context.Context, lead *Lead) error {
 	for {
 		pause := n.cfg.Timing.Reconcile
@@ -109,7 +109,9 @@ func (n *Node) reconcileMember(ctx context.Context, lead *Lead, m Member) (finis
 	return finished, nil
 }
 
-// addRow writes the row of a node in raft's configuration, or finishes its removal.
+// addRow handles a server in raft's configuration that has no member row. If the server is a former member, addRow
+// completes its removal. Otherwise it writes a row from the server's own report. finished is false if the server
+// couldn't be reached.
 func (n *Node) addRow(ctx context.Context, lead *Lead, s raft.Server) (finished bool, err error) {
 	m := memberOf(s)
 	if _, removed := state.Get[formerMember](n.Local(), m.Instance); removed {
@@ -128,8 +130,9 @@ func (n *Node) addRow(ctx context.Context, lead *Lead, s raft.Server) (finished 
 	return true, lead.Update(ctx, func(tx *state.Tx) error { return state.Put(tx, in.member(tx.Now())) })
 }
 
-// updateAddress updates the row of a member that has announced another address by gossip or opPeers. The member
-// cannot do that itself, since no leader reaches it at its old address.
+// updateAddress checks whether a member has announced a new address through gossip or opPeers. If the member responds
+// there, it updates the row. It returns the member as it is now. The member can't update its own row, because no leader
+// reaches it at its old address.
 func (n *Node) updateAddress(ctx context.Context, lead *Lead, m Member) (Member, error) {
 	addrs := []string{n.peers.get(m.Name).Cluster}
 	if n.gossip != nil {
@@ -167,7 +170,8 @@ func updateMember(tx *state.Tx, m *Member) error {
 	return state.Put(tx, m)
 }
 
-// addServer adds a member to raft's configuration without a vote, or changes its address there.
+// addServer adds a member to raft's configuration as a nonvoter, or updates its address there. s is its current entry,
+// or nil. finished is false if the member didn't respond at its address.
 func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finished bool, err error) {
 	in, err := n.fetchInfo(ctx, m.ClusterAddr)
 	if err != nil || !in.isMember(&m) {
@@ -188,7 +192,8 @@ func (n *Node) addServer(ctx context.Context, m Member, s *raft.Server) (finishe
 	return true, n.waitForRaft(n.raft.AddNonvoter(id, addr, 0, n.cfg.Timing.Deadline).Error)
 }
 
-// storeSecrets is a duty that writes the first gossip key and the identity of a new cluster to the state.
+// storeSecrets is the duty that initializes a new cluster's state with the first gossip key, the fingerprint of the
+// nodes' CA, and the cluster's ID and bus CA. It leaves existing rows alone.
 func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 	gossipKey, err := n.gossipKey()
 	if err != nil {
@@ -212,7 +217,9 @@ func (n *Node) storeSecrets(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// updateOwnRow keeps this node's row up to date with its addresses and version, until ctx ends.
+// updateOwnRow keeps this node's member row in sync with its addresses, version, schema and disk status, until ctx
+// ends. While there is no leader, it announces the node's address to the other nodes instead, in case that address is
+// what keeps them from electing one.
 func (n *Node) updateOwnRow(ctx context.Context) {
 	for {
 		pause := n.cfg.Timing.Reconcile
@@ -235,7 +242,8 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 			return
 		case <-time.After(pause):
 		case <-n.store.Updated():
-			select { // check soon after the state changes, but not at every change
+			// Check soon after the state changes, but not on every commit.
+			select {
 			case <-ctx.Done():
 				return
 			case <-time.After(100 * time.Millisecond):
@@ -244,8 +252,8 @@ func (n *Node) updateOwnRow(ctx context.Context) {
 	}
 }
 
-// announceAddress sends this node's address to all known members, and to the addresses that it was given to join or
-// to begin with: all members may have moved.
+// announceAddress exchanges address lists with every node that this node knows of. That includes the configured seed
+// addresses, because all members may have moved.
 func (n *Node) announceAddress(ctx context.Context) {
 	addrs := map[string]bool{}
 	for _, addr := range n.seeds {
@@ -266,8 +274,8 @@ func (n *Node) announceAddress(ctx context.Context) {
 	}
 }
 
-// locate returns where a server of raft's configuration may be now: until there is a leader, the configuration has
-// the old addresses of members that have moved.
+// locate returns the addresses at which a server may be reachable, with the most recently announced one first. Until
+// there is a leader, raft's configuration has the old addresses of members that have moved.
 func (n *Node) locate(id raft.ServerID) []string {
 	if !n.authorizing.Load() { // raft is still starting
 		return nil
@@ -288,8 +296,10 @@ func (n *Node) locate(id raft.ServerID) []string {
 	return nil
 }
 
-// joinGossip contacts all members that this node's gossip does not know yet.
+// joinGossip contacts the members and known peers that this node's gossip doesn't currently list as alive. It runs
+// periodically, so a failure is only logged.
 func (n *Node) joinGossip(context.Context) {
+	// Nodes without gossip have an empty address.
 	seen := map[string]bool{"": true, n.self.Gossip: true}
 	for _, m := range n.gossip.Members() {
 		seen[m.GossipAddr] = true

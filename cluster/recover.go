@@ -31,11 +31,12 @@ type Recovered struct {
 	Dropped []string  `json:"dropped"` // names of the removed members
 }
 
-// Recover makes the stopped node of a data directory the only member of its cluster, after a majority was
-// permanently lost. ClusterAdvertise is the node's new address; "" keeps the old one. Everything in the node's
-// log is kept, whether acknowledged or not; data that only other nodes had is lost. A new epoch starts. The
-// other members lose their rows and stop with ErrRemoved when they contact this node; their directories must never
-// be used again. Recover fails and changes nothing if a server uses the directory or the directory is damaged.
+// Recover makes a stopped node the only member of its cluster, for use after a majority is permanently lost.
+// cfg.ClusterAdvertise is the node's new address, or "" to keep the old one.
+//
+// The node keeps everything in its log, acknowledged or not, and starts a new epoch. Data that only other nodes had is
+// lost. The other members stop with ErrRemoved if they contact this node, and their directories must never be used
+// again. Recover fails without changing anything if the directory is in use or damaged.
 func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 	cfg, err := cfg.withDefaults()
 	if err != nil {
@@ -60,6 +61,9 @@ func Recover(ctx context.Context, cfg Config) (*Recovered, error) {
 	return out, errors.Join(err, lock.Close())
 }
 
+// recoverDataDir does the work of Recover, with the directory locked. It has raft.RecoverCluster replay the snapshot
+// and the whole log into a temporary state machine, and write a new snapshot whose configuration has only this node.
+// recovery.Snapshot supplies the content of that snapshot.
 func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	boot, err := loadOrCreateIdentity(ctx, cfg, peerAddr{Name: cfg.Name})
 	if err != nil {
@@ -100,8 +104,12 @@ func recoverDataDir(ctx context.Context, cfg Config) (_ *Recovered, err error) {
 	conf := raft.Configuration{Servers: []raft.Server{{ID: id, Address: raft.ServerAddress(addr)}}}
 	rc := cfg.Timing.RaftConfig(id)
 	rc.Logger = quiet
+
+	// RecoverCluster requires a transport, but contacts nobody.
 	_, trans := raft.NewInmemTransport(raft.ServerAddress(addr))
 	err = raft.RecoverCluster(rc, r, disk.Cached, disk, disk.Snapshots, trans, conf)
+
+	// Report a problem with the keys as it is. The advice below, to empty the directory, doesn't apply.
 	if r.keyErr != nil {
 		return nil, r.keyErr
 	}
@@ -127,7 +135,8 @@ type recovery struct {
 	out      Recovered
 }
 
-// address returns the node's new address.
+// address returns the address that the recovered node will use: the one that the operator specified, or else the node's
+// last known address from the log, the snapshots or node.json, in that order.
 func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error) {
 	if r.addr != "" {
 		return r.addr, nil
@@ -159,7 +168,8 @@ func (r *recovery) address(disk *storage.Storage, boot *identity) (string, error
 	return "", errors.New("the address of this node is not known: specify it with --cluster")
 }
 
-// configuredAddress returns a node's address in the newest configuration of a log, or "".
+// configuredAddress searches the log backward for a raft configuration that includes the named node, and returns the
+// node's address in it, or "" if there is none.
 func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	first, err1 := logs.FirstIndex()
 	last, err2 := logs.LastIndex()
@@ -187,7 +197,9 @@ func configuredAddress(logs raft.LogStore, name string) (string, error) {
 	return "", nil
 }
 
-// Snapshot returns the state in the next epoch, with this node as the only member.
+// Snapshot returns the recovered state: the replayed rows in a new epoch, with every other member turned into a former
+// member. It fills in r.out. It fails if the replay hit damage, the cluster was never initialized, or the node lacks a
+// key that it needs.
 func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if err := r.fatalErr.Load(); err != nil {
 		return nil, *err
@@ -215,6 +227,7 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 		}
 	}
 
+	// Epochs are timestamps, but must increase even if the clock is behind.
 	epoch := max(uint64(r.now.UnixMilli()), view.Epoch()+1)
 	sn, err := r.store.NewEpoch(state.EpochOptions{
 		Epoch: epoch,

@@ -48,7 +48,7 @@ func (n *Node) BackupKeys() (active *seal.Key, all *seal.Keyring, err error) {
 	return active, all, err
 }
 
-// checkedStream fails once check does.
+// checkedStream wraps a reader or a writer, and fails each call for which check returns an error.
 type checkedStream struct {
 	check func() error
 	r     io.Reader
@@ -98,23 +98,24 @@ func (n *Node) RestoreSnapshot(ctx context.Context, r io.Reader) error {
 	return n.RestoreSealed(ctx, r, nil)
 }
 
-// RestoreSealed replaces the cluster's state by that of a snapshot, on all nodes, and starts a new epoch. The
-// members, join tokens, node certificates and keys of this cluster are kept; it may have another size than the
-// cluster of the snapshot. Its id and the authority that agents pin become those of the snapshot.
-// The whole snapshot is verified before anything changes. This node must be a voter
-// and becomes the leader. Concurrent writes are refused, run again on the new state, or end with the code
-// Unknown.
+// RestoreSealed replaces the state on all nodes with the snapshot read from r, and starts a new epoch. This node must
+// be a voter, and becomes the leader. The whole snapshot is verified before anything changes. Concurrent writes are
+// refused, rerun on the new state, or fail with Unknown.
 //
-// A snapshot of another cluster needs the keys of that cluster. They are used once and not stored: the data
-// keys are wrapped again with this cluster's keys. The error's code is Conflict if a key is missing, Invalid if
-// the snapshot cannot be restored, Unavailable if nothing was changed, and Unknown if the restore may have
-// happened or may still happen. In the last case this node may stop; see Done.
+// The cluster keeps its own members, join tokens, node certificates and keys, so the snapshot may come from a cluster
+// of another size. The cluster ID and the CA that agents pin are taken from the snapshot. A snapshot from another
+// cluster requires that cluster's keys, which are used only to rewrap the data keys and aren't stored.
+//
+// The error's code is Conflict if a key or disk space is missing, Invalid if the snapshot can't be restored,
+// Unavailable if nothing was changed, and Unknown if the restore may have happened or may still happen. In the last
+// case this node may stop; see Done.
 func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyring) error {
 	all, err := tables(n.cfg.Tables)
 	if err != nil {
 		return err
 	}
 
+	// Load the snapshot into a temporary store, so that a bad one never touches the live state.
 	dir := filepath.Join(n.cfg.DataDir, restoreDir, rand.Text())
 	backup, err := state.NewStore(state.Options{
 		Tables:      all,
@@ -129,6 +130,7 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	closeBackup := func() { _ = backup.Close() } // the next start deletes what is left
 	defer closeBackup()
 
+	// The snapshot's size isn't known in advance, so check the free space after every MiB.
 	var size byteCounter
 	checked := byteCounter(0)
 	var full error
@@ -182,7 +184,9 @@ func (n *Node) RestoreSealed(ctx context.Context, r io.Reader, keys *seal.Keyrin
 	return n.replaceState(ctx, restoreRequest{backup: backup, releaseBackup: closeBackup, keys: keys})
 }
 
-// replaceState makes this node the leader and has watchLeadership run a restore.
+// replaceState makes this node the leader, has watchLeadership run the restore, and waits until the new epoch serves
+// reads. It starts over while the restore certainly hasn't happened, for example because the node lost its leadership.
+// See RestoreSealed for the error codes.
 func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err error) {
 	ctx, cancel := n.deadline(ctx)
 	defer cancel()
@@ -191,6 +195,8 @@ func (n *Node) replaceState(ctx context.Context, request restoreRequest) (err er
 			return err
 		}
 
+		// Until watchLeadership accepts the request, a timeout means that nothing was done. After that, the outcome is
+		// unknown.
 		q := request
 		q.ctx = ctx
 		q.done = make(chan error, 1)
@@ -261,13 +267,14 @@ var (
 			"start it again, and check whether the restore took effect")
 )
 
-// runRestore performs a restore between two leaderships, while no duty runs and this node serves neither reads
-// nor writes. After an error that wraps errNotDone the caller can retry; after any other error except a
-// *model.Error the outcome is unknown.
+// runRestore performs a restore. watchLeadership calls it between two leaderships, while no duty runs and this node
+// serves neither reads nor writes. An error that wraps errNotDone can be retried, and a *model.Error is final. After
+// any other error, the outcome is unknown.
 func (n *Node) runRestore(q *restoreRequest) error {
 	n.votersMu.Lock()
 	defer n.votersMu.Unlock()
-	if q.resetTime { // a commit with the old time would move the time ahead again
+	if q.resetTime {
+		// Hold back commits, because one stamped with the old time would move the time ahead again.
 		resume, err := n.commits.pause(q.ctx)
 		if err != nil {
 			return fmt.Errorf("%w: %w", errNotDone, err)
@@ -293,8 +300,12 @@ func (n *Node) runRestore(q *restoreRequest) error {
 	}
 }
 
-// restoreOnce builds the new state from the backup and the cluster's own rows, and passes it to raft unless the
-// log has grown meanwhile.
+// restoreOnce makes one attempt to install a restored state. The new state combines the backup's rows with the
+// cluster's own current rows, such as members and keys, in a new epoch.
+//
+// Those current rows must not change between being read and being installed, or an acknowledged change would be lost.
+// So restoreOnce commits a barrier entry, builds the state as of that entry, and lets raft install it only if the
+// barrier is still the last entry. Otherwise it returns errLogGrew, and the caller tries again.
 func (n *Node) restoreOnce(q *restoreRequest) error {
 	backup := q.backup
 	term := n.raft.CurrentTerm()
@@ -328,6 +339,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		return err
 	}
 
+	// Raft needs the size up front, so serialize the state once just to count its bytes.
 	var size byteCounter
 	if err := sn.Write(checkedStream{check: q.ctx.Err, w: &size}); err != nil {
 		return stateWriteError(err)
@@ -368,6 +380,8 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		"reset_time", q.resetTime)
 	err = n.waitForRaft(func() error { return n.raft.Restore(meta, guarded, 0) })
 	err = cmp.Or(n.Err(), err) // see machine.Restore
+
+	// A failure is harmless as long as the new snapshot hasn't reached the disk.
 	switch stored, _ := n.disk.Snapshots.Newest(); {
 	case err == nil:
 		n.log.Warn("the cluster's state was replaced by a snapshot", "epoch", epoch)
@@ -380,6 +394,7 @@ func (n *Node) restoreOnce(q *restoreRequest) error {
 		return stateWriteError(err)
 	}
 
+	// This node has the restored state, but the others may never get it. It must not serve that state.
 	n.log.Error("this node stops", "error", errRestoreUnknown, "cause", err)
 	n.fail(fmt.Errorf("%w (%w)", errRestoreUnknown, err))
 	return fmt.Errorf("%w: %w: %w", errUnknown, errRestoreUnknown, err)
@@ -403,16 +418,16 @@ func (n *Node) checkOwnRoom() error {
 	return nil
 }
 
-// checkRoomForRestore returns an error if a member that answers cannot store a snapshot of that size and load it. This
-// node frees some bytes in between.
+// checkRoomForRestore returns Conflict if a reachable member lacks the space to both store and load a snapshot of the
+// given size. freed is the number of bytes that this node will release before it loads the snapshot.
 func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err error) {
-	n.fetchInfos(ctx, n.Members(), func(m *Member, in info, silent error) {
+	n.fetchInfos(ctx, n.Members(), func(m *Member, in info, fetchErr error) {
 		need := 2 * size
 		if m.Name == n.cfg.Name {
 			need -= freed
 		}
 
-		if silent == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
+		if fetchErr == nil && in.DiskTotal > 0 && storage.NearlyFull(in.DiskFree-need, in.DiskTotal) {
 			err = model.Errorf(model.Conflict,
 				"the restore would fill the disk of %s, which has %d MiB free, with %d MiB: make room; nothing was changed",
 				m.Name, in.DiskFree>>20, need>>20)
@@ -422,10 +437,10 @@ func (n *Node) checkRoomForRestore(ctx context.Context, size, freed int64) (err 
 	return err
 }
 
-// epochChecker returns a function that asks the leader for its epoch at the start and whenever this node's
-// epoch changes. A node in an epoch that the leader does not know holds a restored state that was never
-// committed, and stops. Entries of the leader also reveal this, but raft refuses a leader forever if it has no
-// entry to compare with.
+// epochChecker returns a periodic task that confirms this node's epoch with the leader, after the start and after each
+// change of epoch. If the leader is in an earlier epoch, this node holds a restore that was never committed, and
+// catchUp stops it. The leader's entries usually reveal that too, but not if raft has no entry to compare them with and
+// keeps rejecting them.
 func (n *Node) epochChecker() func(context.Context) {
 	confirmed := uint64(0)
 	return func(ctx context.Context) {
@@ -442,7 +457,8 @@ func (n *Node) epochChecker() func(context.Context) {
 	}
 }
 
-// checkBackupKeys returns an error if keys for reading the backup are missing or do not fit.
+// checkBackupKeys checks that this node's cluster keys, together with given, can unwrap all data keys in the backup.
+// given may be nil. It returns Conflict if a key is missing, and Invalid if a wrapped key is damaged.
 func (n *Node) checkBackupKeys(backup *state.View, given *seal.Keyring) error {
 	all := state.AllDataKeys(backup)
 	have := n.keysWith(given)
@@ -481,8 +497,8 @@ func (n *Node) keysWith(given *seal.Keyring) *seal.Keyring {
 	return all
 }
 
-// rewrapper returns a function that wraps a backup's data keys with this cluster's active key, if they are
-// wrapped with a key that this cluster does not have.
+// rewrapper returns the function with which a restore adopts the backup's data keys. A data key that is wrapped with a
+// foreign cluster key is unwrapped using given, and wrapped again with this cluster's active key.
 func (n *Node) rewrapper(
 	present *state.View, given *seal.Keyring,
 ) func(w seal.Wrapped, domain string) (seal.Wrapped, error) {

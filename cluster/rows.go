@@ -34,13 +34,15 @@ func sealedForCluster[T any](state.Reader, *T) string { return state.DomainClust
 
 // Member is the row of a node that belongs to the cluster. It is written before the node gets a vote.
 type Member struct {
-	Name        string    `json:"name"`
-	Instance    string    `json:"instance"` // random id of its data directory; distinguishes it from earlier nodes with the same name
+	Name string `json:"name"`
+	// Instance is the random ID of the node's data directory. It distinguishes the node from earlier nodes with the same
+	// name.
+	Instance    string    `json:"instance"`
 	ClusterAddr string    `json:"clusterAddr"`
 	APIAddr     string    `json:"apiAddr,omitempty"`
 	GossipAddr  string    `json:"gossipAddr,omitempty"`
 	Version     string    `json:"version,omitempty"`
-	Schema      int       `json:"schema"` // the highest that it supports
+	Schema      int       `json:"schema"` // the highest schema that the node supports
 	Joined      time.Time `json:"joined"`
 	LowOnDisk   bool      `json:"lowOnDisk,omitempty"` // its disk has less free space than storage.Needed
 }

@@ -79,6 +79,8 @@ func (r *rpc) serve(ln net.Listener) {
 	}
 }
 
+// serveConn reads requests from an accepted connection until it breaks or r is closed. Each request is handled in its
+// own goroutine, with the timeout that the sender specified, so responses may be sent out of order.
 func (r *rpc) serveConn(c net.Conn) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
@@ -100,6 +102,7 @@ func (r *rpc) serveConn(c net.Conn) {
 		}
 
 		select {
+		// With maxOpen requests in progress, stop reading until one finishes.
 		case slots <- struct{}{}:
 		case <-ctx.Done():
 			return
@@ -111,14 +114,14 @@ func (r *rpc) serveConn(c net.Conn) {
 			ctx, cancel := context.WithTimeout(ctx, f.timeout)
 			defer cancel()
 
-			answer := frame{id: f.id, op: opOK}
+			resp := frame{id: f.id, op: opOK}
 			var err error
-			if answer.body, err = r.handle(ctx, peer, f.op, f.body); err != nil {
-				answer.op = opErr
-				answer.body = encodeError(err)
+			if resp.body, err = r.handle(ctx, peer, f.op, f.body); err != nil {
+				resp.op = opErr
+				resp.body = encodeError(err)
 			}
 
-			out.send(answer)
+			out.send(resp)
 		})
 	}
 }
@@ -166,7 +169,8 @@ func (r *rpc) link(ctx context.Context, key linkKey) (*link, error) {
 	}
 }
 
-// dial connects a link and reads responses until the connection breaks.
+// dial connects l to addr, and then delivers each response to the call that is waiting for it. It returns when the
+// connection breaks, and marks l as failed, which wakes all waiting calls.
 func (r *rpc) dial(addr string, l *link) {
 	ctx, cancel := context.WithTimeout(r.ctx, 5*time.Second)
 	c, err := r.mux.Dial(ctx, addr, transport.Forward)
@@ -195,6 +199,8 @@ func (r *rpc) dial(addr string, l *link) {
 		w := l.pending[f.id]
 		delete(l.pending, f.id)
 		l.mu.Unlock()
+
+		// The caller may have given up. If not, its channel is buffered, so this never blocks.
 		if w != nil {
 			w <- f
 		}
@@ -249,8 +255,8 @@ func (l *link) fail(err error) {
 	}
 }
 
-// timeoutOf returns the timeout for the other node. It is a little less than the caller's, so that the response
-// "not proposed in time" arrives before the caller gives up.
+// timeoutOf returns the timeout to send with a request. It is slightly shorter than the caller's own, so that a
+// definite "nothing was done" response arrives before the caller gives up.
 func timeoutOf(ctx context.Context) time.Duration {
 	const longest = math.MaxUint32 * time.Millisecond
 	d, ok := ctx.Deadline()
@@ -262,6 +268,8 @@ func timeoutOf(ctx context.Context) time.Duration {
 	return min(max(left-min(left/8, 250*time.Millisecond), time.Millisecond), longest)
 }
 
+// call sends a request and waits for its response, the failure of the connection, or the end of ctx. In the last two
+// cases the request may have been handled, so the error wraps errUnknown.
 func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 	wait := make(chan frame, 1)
 	l.mu.Lock()
@@ -286,8 +294,11 @@ func (l *link) call(ctx context.Context, op byte, body []byte) ([]byte, error) {
 		delete(l.pending, id)
 		silent := l.lastResponse.Before(sent)
 		l.mu.Unlock()
+
+		// If nothing at all has arrived since we sent the request, assume that the connection is dead. TCP would take minutes
+		// to notice.
 		if silent && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			l.fail(errors.New("the node does not answer")) // otherwise a silently cut connection is not noticed for minutes
+			l.fail(errors.New("the node does not answer"))
 		}
 
 		return nil, fmt.Errorf("%w: %w", errUnknown, context.Cause(ctx))
@@ -304,7 +315,8 @@ func responseBody(f frame) ([]byte, error) {
 
 const (
 	writeTimeout = 3 * time.Second // after which a connection is closed if the peer reads nothing
-	maxUnsent    = 64 << 20        // bytes queued for one connection: far more than the bounded requests and responses need
+	// maxUnsent limits the bytes queued for one connection. It is far more than the bounded requests and responses need.
+	maxUnsent = 64 << 20
 )
 
 // sender writes frames to a connection. Frames that arrive during a write are sent together in the next one.
@@ -341,7 +353,8 @@ func (s *sender) send(f frame) {
 	}
 }
 
-// flush writes until the buffer is empty.
+// flush writes queued frames until there are none left or a write fails. Only one flush runs at a time. It swaps
+// buffers and releases the lock during each write, so that send never waits for the network.
 func (s *sender) flush() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

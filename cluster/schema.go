@@ -27,8 +27,8 @@ func (n *Node) raiseSchema(ctx context.Context, lead *Lead) error {
 	})
 }
 
-// commonSchema returns the highest schema that all members support. It returns the current schema while raft's
-// configuration has a node without a row, which may support less.
+// commonSchema returns the highest schema that all members support. While raft's configuration has a node without a
+// row, whose support is unknown, it returns the current schema.
 func (n *Node) commonSchema(r state.Reader) uint32 {
 	lowest := uint32(n.cfg.Schema)
 	rows := map[string]bool{}
@@ -63,9 +63,9 @@ func (n *Node) recordSchema(v *state.View) (time.Duration, error) {
 	return 0, nil
 }
 
-// checkDirectorySchema returns an error if the text of node.json has a schema that this software does not support. It
-// reads only the two fields that every schema must keep, so that a later format is not reported as damage, with the
-// advice to delete it.
+// checkDirectorySchema returns an error if text, the content of node.json, names a schema that this software doesn't
+// support. It decodes only the two fields that never change format, so that a newer file isn't reported as damaged,
+// with the advice to delete it.
 func checkDirectorySchema(cfg Config, text []byte) error {
 	var stable struct {
 		Schema  int    `json:"schema"`

@@ -20,8 +20,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// joinSecret proves that a node has the secret of Bootstrap. Nothing else is derived from the secret. It is safe for
-// concurrent use.
+// joinSecret computes proofs that a node knows the join secret, the shared secret from Bootstrap.Secret. Nothing else
+// is derived from that secret. It is safe for concurrent use.
 type joinSecret struct {
 	read func() ([]byte, error) // may be nil
 
@@ -33,8 +33,9 @@ type joinSecret struct {
 var errOtherSecret error = model.Errorf(model.Unauthenticated,
 	"it has another join secret, or none: put the same one into --token-file on all nodes")
 
-// currentKey returns a slow hash of the current secret. A node shows its proof to anything that listens at an address
-// of Bootstrap.Join, so each guess must be expensive.
+// currentKey reads and validates the join secret, and returns its Argon2 hash, which is cached until the secret
+// changes. A node shows its proof to anything that listens at an address in Bootstrap.Join, so guessing the secret from
+// a proof must be expensive.
 func (s *joinSecret) currentKey() ([]byte, error) {
 	if s.read == nil {
 		return nil, errors.New("it was started without --bootstrap-expect")
@@ -61,8 +62,9 @@ func (s *joinSecret) currentKey() ([]byte, error) {
 	return s.key, nil
 }
 
-// proofs returns what the two ends of a connection send to prove that they have the secret.
-func (s *joinSecret) proofs(c net.Conn) (asker, answerer []byte, err error) {
+// proofs returns the values with which the client and the server of c prove that they know the secret. The proofs are
+// bound to the TLS session, so they can't be replayed on another connection.
+func (s *joinSecret) proofs(c net.Conn) (clientProof, serverProof []byte, err error) {
 	key, err := s.currentKey()
 	if err != nil {
 		return nil, nil, err
@@ -82,15 +84,15 @@ func (s *joinSecret) proofs(c net.Conn) (asker, answerer []byte, err error) {
 	return sum("ask"), sum("answer"), nil
 }
 
-// waitingNode is the response of a node that is no member of any cluster. It is empty for a request without a right
-// proof.
+// waitingNode is the join response of a node that doesn't belong to a cluster yet. Its fields are empty unless the
+// request had a valid proof.
 type waitingNode struct {
 	Name     string   `json:"name,omitempty"`
 	Instance string   `json:"instance,omitempty"`
 	Founders []string `json:"founders,omitempty"` // sorted addresses of the nodes that create a cluster together
 }
 
-// search is a node with an empty directory and the join secret that looks for its cluster.
+// search is the state of a new node that has the join secret and is looking for its cluster.
 type search struct {
 	cfg    Config
 	secret *joinSecret
@@ -104,8 +106,12 @@ const (
 	refusedPause = 2 * time.Second // after a member has refused this node, which it logs
 )
 
-// joinOrCreate joins the cluster at any address of Bootstrap.Join. If none has a cluster and all founders wait, the
-// founder with the smallest address creates one, which the others then join. It waits until ctx ends, and logs why.
+// joinOrCreate implements Bootstrap.Expect, in which several identically configured nodes, the founders, form a
+// cluster. It polls the addresses in Bootstrap.Join, and joins the first cluster that accepts this node. If there is no
+// cluster and all founders are waiting, the founder with the smallest address creates one, which the others join in a
+// later round.
+//
+// It keeps trying until ctx ends or a member refuses the node.
 func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance string) (*identity, error) {
 	boot := cfg.Bootstrap
 	s := &search{cfg: cfg, secret: &joinSecret{read: boot.Secret}, member: joiningMember(cfg, self, instance)}
@@ -123,6 +129,7 @@ func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance strin
 		Instance: instance,
 		Founders: slices.Sorted(slices.Values(boot.Join[:boot.Expect])),
 	}
+
 	stop, err := s.serveWhileWaiting()
 	if err != nil {
 		return nil, err
@@ -134,6 +141,7 @@ func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance strin
 			return b, err
 		}
 
+		// Log only when the reasons change.
 		if ctx.Err() == nil && !slices.Equal(wait.keys, logged) {
 			cfg.Log.Info("this node waits to join or create a cluster", "reason", strings.Join(wait.reasons, "; "))
 			logged = wait.keys
@@ -147,7 +155,7 @@ func joinOrCreate(ctx context.Context, cfg Config, self peerAddr, instance strin
 	}
 }
 
-// waitReasons say why a round of a search had no result.
+// waitReasons lists why a round of a search neither joined nor created a cluster.
 type waitReasons struct {
 	reasons []string
 	keys    []string // the reasons without the parts that differ between connections
@@ -159,19 +167,23 @@ func (o *waitReasons) add(addr, reason string) {
 	o.keys = append(o.keys, addr+" "+reason)
 }
 
-// round asks every address once. It returns an identity, the final refusal of a member, or why the node must wait.
+// round asks every address in Bootstrap.Join once. It returns an identity if this node has joined or created a cluster,
+// an error if a member has refused it definitively, and otherwise the reasons to keep waiting.
+//
+// Creating a second cluster by accident would split the installation. So this node creates one only if every founder
+// responded, has the same secret and list of founders, and is waiting too.
 func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 	wait := waitReasons{pause: searchPause}
-	byName := map[string]string{}
-	first := ""
+	byName := map[string]string{} // addresses of the waiting founders
+	first := ""                   // instance of the founder with the smallest address
 	for _, addr := range s.cfg.Bootstrap.Join {
 		founder := slices.Contains(s.self.Founders, addr)
 		ans, proven, err := s.ask(ctx, addr)
 		switch {
-		case err != nil && founder: // it may be a member
+		case err != nil && founder: // it may already have a cluster
 			wait.reasons = append(wait.reasons, fmt.Sprintf("%s does not answer: %v", addr, err))
 			wait.keys = append(wait.keys, addr)
-		case err != nil, ans.Waiting != nil && !founder:
+		case err != nil, ans.Waiting != nil && !founder: // only founders can hold up a new cluster this way
 		case !proven && ans.Waiting != nil:
 			wait.add(addr, "waits too, but "+errOtherSecret.Error())
 		case !proven:
@@ -181,7 +193,7 @@ func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 			wait.add(addr, "is a member of a cluster that cannot accept this node yet: "+ans.Error)
 		case ans.Code != "":
 			return nil, wait, fmt.Errorf("joining the cluster at %s: %w", addr, ans.err())
-		case ans.Waiting == nil:
+		case ans.Waiting == nil: // a member has accepted this node
 			b, err := ans.identity(s.cfg.Name)
 			return b, wait, err
 		case !slices.Equal(ans.Waiting.Founders, s.self.Founders):
@@ -201,6 +213,7 @@ func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 		return nil, wait, nil
 	}
 
+	// A node doesn't know which of the addresses is its own, so it recognizes itself by its instance.
 	if first != s.self.Instance {
 		wait.add(s.self.Founders[0], "is about to create the cluster")
 		return nil, wait, nil
@@ -211,7 +224,8 @@ func (s *search) round(ctx context.Context) (*identity, waitReasons, error) {
 	return b, wait, err
 }
 
-// ask asks the node at addr to accept this one. Only a proven response comes from a node with the secret.
+// ask sends a join request to addr. proven reports whether the responder has proven the secret; if not, the response
+// must not be trusted.
 func (s *search) ask(ctx context.Context, addr string) (ans *joinResponse, proven bool, err error) {
 	c, err := transport.DialUnverified(ctx, addr, s.cfg.Transport)
 	if err != nil {
@@ -219,26 +233,27 @@ func (s *search) ask(ctx context.Context, addr string) (ans *joinResponse, prove
 	}
 	defer func() { _ = c.Close() }()
 
-	asker, answerer, err := s.secret.proofs(c)
+	clientProof, serverProof, err := s.secret.proofs(c)
 	if err != nil {
 		return nil, false, err
 	}
 
-	if ans, err = exchangeJoin(ctx, s.cfg, c, joinRequest{Proof: asker, Member: s.member}); err != nil {
+	if ans, err = exchangeJoin(ctx, s.cfg, c, joinRequest{Proof: clientProof, Member: s.member}); err != nil {
 		return nil, false, err
 	}
 
-	return ans, hmac.Equal(ans.Proof, answerer), nil
+	return ans, hmac.Equal(ans.Proof, serverProof), nil
 }
 
-// serveWhileWaiting tells other nodes that this one waits, until stop is called. It uses a certificate that nobody
-// trusts.
+// serveWhileWaiting responds to join requests on the cluster port, telling other nodes that this one is waiting, until
+// stop is called. The port stays open afterwards, for the node proper.
 func (s *search) serveWhileWaiting() (stop func(), err error) {
 	ln, ok := s.cfg.Listener.(*net.TCPListener)
 	if !ok {
 		return nil, fmt.Errorf("the cluster port is a %T instead of a TCP port", s.cfg.Listener)
 	}
 
+	// TLS needs a certificate, but this node has none yet. Clients check the proof instead, so a throwaway one will do.
 	ca, err := pki.NewAuthority("none")
 	if err != nil {
 		return nil, err
@@ -268,7 +283,7 @@ func (s *search) serveWhileWaiting() (stop func(), err error) {
 	}, nil
 }
 
-// borrowedListener is a listener whose port stays open for its next user, who must clear the deadline.
+// borrowedListener is a listener whose Close leaves the port open. The next user must clear the deadline.
 type borrowedListener struct{ *net.TCPListener }
 
 // Close makes Accept fail.

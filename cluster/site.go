@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// siteTables returns the tables of the cluster's identity towards machines. Unlike ownTables they are restored, so
-// agents and platforms recognize any cluster that has the data.
+// siteTables returns the tables that hold the cluster's identity as agents and platforms see it. Unlike ownTables, they
+// are replaced by a restore, so that machines recognize whichever cluster has their data.
 func siteTables() []state.TableDef {
 	return []state.TableDef{
 		state.Define[site](state.TableOptions[site]{}),
@@ -34,9 +34,10 @@ const siteKey = "site"
 type site struct {
 	ID string `json:"id"`
 	model.BusCA
-	Since   time.Time `json:"since,omitzero"`    // when the authority was created
-	From    string    `json:"from,omitempty"`    // id of the cluster key from which it is derived; "" for the first, which is random
-	Version int       `json:"version,omitempty"` // rises with each change of the busAuthority
+	Since time.Time `json:"since,omitzero"` // when the authority was created
+	// From is the ID of the cluster key from which the bus CA is derived. It is empty for the first CA, which is random.
+	From    string `json:"from,omitempty"`
+	Version int    `json:"version,omitempty"` // rises with each change of the busAuthority
 }
 
 func (*site) Table() string            { return "site" }
@@ -44,12 +45,14 @@ func (*site) Key() string              { return siteKey }
 func (*site) Ranges() []string         { return nil }
 func (*site) Parent() (string, string) { return "", "" }
 
-// busAuthority is the authority that agents pin. Nodes do not trust it, so a snapshot makes nobody a member.
+// busAuthority is the row with the bus CA, which agents pin. Nodes don't trust this CA, so having a snapshot doesn't
+// let anyone act as a member.
 type busAuthority struct {
 	CertPEM []byte `json:"cert"`
 	KeyPEM  []byte `json:"key"`
-	Others  []byte `json:"others,omitempty"` // those that agents and tokens may still pin, newest first; see pki.Authorities.PEM
-	Seed    []byte `json:"seed"`             // never changes; successors are derived from it
+	// Others holds the other CAs that agents and tokens may still pin, newest first, in the format of pki.Authorities.PEM.
+	Others []byte `json:"others,omitempty"`
+	Seed   []byte `json:"seed"` // never changes; successors are derived from it
 }
 
 // maxBusAuthorities bounds the certificates in a handshake, of which each authority adds 1 KiB.
@@ -60,8 +63,8 @@ func (b *busAuthority) all() (pki.Authorities, error) {
 	return pki.ParseAuthorities(slices.Concat(b.KeyPEM, b.CertPEM, b.Others))
 }
 
-// derive returns the authority that a rotation creates with a cluster key. It is not random: after the restore of a
-// snapshot from before that rotation, the cluster would lack the authority that the agents pin.
+// derive returns the bus CA that belongs to a cluster key. It is derived instead of random, so that a cluster restored
+// from a snapshot taken before a rotation can recreate the CA that agents pin.
 func (b *busAuthority) derive(id string, key *seal.Key) (*pki.Authority, error) {
 	return pki.DeriveAuthority(id, key.Derive(append([]byte("bus authority "), b.Seed...)))
 }
@@ -116,7 +119,7 @@ func putBusAuthorities(tx *state.Tx, s site, seed []byte, all pki.Authorities) e
 	}))
 }
 
-// busAuthoritiesWith returns the row of the bus and its authorities, followed by those that the keys of a ring derive.
+// busAuthoritiesWith returns the busAuthority row and its CAs, followed by the CAs derived from each key in ring.
 func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.Authorities, error) {
 	row, err := getSealed[busAuthority](r, siteKey)
 	if err != nil {
@@ -140,8 +143,9 @@ func busAuthoritiesWith(r state.Reader, ring *seal.Keyring) (*busAuthority, pki.
 	return row, all, nil
 }
 
-// deriveBusAuthority makes the authority of a cluster key the current one, and marks all others as replaced. They
-// include those of the node's other keys, since a restore may have lost rotations.
+// deriveBusAuthority makes the CA derived from the given cluster key the current bus CA, and marks all others as
+// replaced. That includes the CAs derived from this node's other keys, because a restore may have lost the rotations
+// that introduced them.
 func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 	s := siteOf(tx)
 	key, err := n.keys.ring.Get(keyID)
@@ -166,8 +170,9 @@ func (n *Node) deriveBusAuthority(tx *state.Tx, keyID string) error {
 	return putBusAuthorities(tx, s, row.Seed, all)
 }
 
-// RememberBusAuthorities lets agents connect that pin an authority from a rotation after the restored snapshot. ring
-// has the keys of the snapshot's cluster, which are not stored. These agents keep their pin until the next rotation.
+// RememberBusAuthorities is called after a restore, to let agents connect that pin a bus CA from a rotation after the
+// snapshot. It derives those CAs from ring, the keys of the snapshot's cluster, and doesn't store the keys. The agents
+// keep their pin until the next rotation.
 func (n *Node) RememberBusAuthorities(ctx context.Context, ring *seal.Keyring) error {
 	return n.Update(ctx, func(tx *state.Tx) error {
 		if siteOf(tx).ID == "" { // the snapshot is from a cluster's first moments
@@ -183,7 +188,7 @@ func (n *Node) RememberBusAuthorities(ctx context.Context, ring *seal.Keyring) e
 	})
 }
 
-// ClusterID returns the id of the cluster. After a restore it is that of the snapshot's cluster.
+// ClusterID returns the cluster's ID. A restore replaces it with the ID in the snapshot.
 func (n *Node) ClusterID() string {
 	if s, ok := state.Get[site](n.Local(), siteKey); ok {
 		return s.ID
@@ -199,8 +204,9 @@ func BusFingerprint(r state.Reader) string { return siteOf(r).Pin }
 // BusCA returns the authority that agents pin, and those that it has replaced.
 func BusCA(r state.Reader) model.BusCA { return siteOf(r).BusCA }
 
-// BusTLS returns the TLS configuration for the bus. The certificate has the name pki.BusName, and follows the
-// authorities in the state. It does not expire, so no clock can lock agents out; its key never leaves this process.
+// BusTLS returns the TLS configuration for serving agents. The node issues its own certificate for pki.BusName on
+// demand, signed by each bus CA in the state, so agents that pin an older CA can still connect. The certificate doesn't
+// expire, so a wrong clock can't lock agents out, and its key never leaves this process.
 func (n *Node) BusTLS() *tls.Config {
 	type issued struct {
 		epoch   uint64
@@ -213,6 +219,8 @@ func (n *Node) BusTLS() *tls.Config {
 		MinVersion: tls.VersionTLS13,
 		GetCertificate: func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 			v := n.Local()
+
+			// Reuse the chain until the CAs change. Versions can repeat after a restore, so compare the epoch too.
 			now := issued{epoch: v.Epoch(), version: siteOf(v).Version}
 			if last := current.Load(); last != nil && last.epoch == now.epoch && last.version == now.version {
 				return last.chain, nil

@@ -10,12 +10,12 @@ import (
 // Observer receives the durations of a node's writes. Its methods must return at once, and be safe for concurrent use.
 type Observer interface {
 	// Committed is called on the leader with the time from proposing a commit until it was applied there.
-	Committed(took time.Duration)
+	Committed(elapsed time.Duration)
 	// Synced is called with the time that it took to write a batch of entries to the log and to flush it.
-	Synced(took time.Duration)
+	Synced(elapsed time.Duration)
 }
 
-// Stats are what a node knows without asking others.
+// Stats holds the numbers that a node can report without contacting other nodes.
 type Stats struct {
 	LeaderChanges uint64               // seen since the node was opened
 	StateBytes    int64                // on disk, with the rows that wait to be written
@@ -23,7 +23,7 @@ type Stats struct {
 	Keys          map[string]time.Time // when each kind was created; a kind that is not known yet is missing
 }
 
-// Stats returns the node's present numbers. It works without a leader.
+// Stats returns the node's current statistics. It works without a leader.
 func (n *Node) Stats() Stats {
 	id := n.id.Identity()
 	view := n.Local()

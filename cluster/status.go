@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// info is a node's report about itself.
+// info is a node's report about itself, which it sends in response to opInfo. The status, the autopilot, key rotations
+// and elections all rely on it.
 type info struct {
 	Member           // without Joined
 	Applied   uint64 `json:"applied"`
@@ -54,6 +55,7 @@ type heldKeys struct {
 	AuthorityStep int      `json:"authorityStep,omitempty"`
 }
 
+// info returns this node's report. It uses only local information, so it works without a leader.
 func (n *Node) info() info {
 	in := info{
 		Member: Member{
@@ -89,6 +91,7 @@ func (n *Node) info() info {
 		AuthorityStep: step,
 	}
 
+	// Raft exposes the term of its last entry only through Stats.
 	in.LastTerm, _ = strconv.ParseUint(n.raft.Stats()["last_log_term"], 10, 64)
 	if n.raft.State() == raft.Leader {
 		in.ContactMs = 0
@@ -129,7 +132,7 @@ func (n *Node) info() info {
 	return in
 }
 
-// Warnings returns what an administrator should look after on this node.
+// Warnings returns the problems on this node that need an administrator's attention.
 func (n *Node) Warnings() (all []string) {
 	if w := n.certificateWarning(); w != "" {
 		all = append(all, w)
@@ -193,8 +196,9 @@ func decodeInfo(b []byte) (info, error) {
 
 var errOtherNode = errors.New("another node has its address")
 
-// fetchInfos asks members concurrently and calls got for each, one after the other. An error means that the
-// member did not answer.
+// fetchInfos fetches the reports of members concurrently, calls got once for each member, and returns when all calls
+// are done. The calls are serialized, so got needs no locking. err is set if the member didn't respond, or if another
+// node responded at its address.
 func (n *Node) fetchInfos(ctx context.Context, members []Member, got func(m *Member, in info, err error)) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
@@ -216,35 +220,41 @@ func (n *Node) fetchInfos(ctx context.Context, members []Member, got func(m *Mem
 
 // Status describes the cluster as one node sees it, with the current reports of its members.
 type Status struct {
-	Name             string         `json:"name"` // of the node that made the report
-	ClusterID        string         `json:"clusterId"`
-	Leader           string         `json:"leader"` // "": none known
-	Term             uint64         `json:"term"`
-	Epoch            uint64         `json:"epoch"`
-	Schema           int            `json:"schema"` // the cluster's schema
-	Key              KeyStatus      `json:"key"`
-	CA               CAStatus       `json:"ca"`
-	Voters           int            `json:"voters"`
-	Healthy          bool           `json:"healthy"`             // there is a leader, every voter is healthy, and there are no Problems
-	Problems         []string       `json:"problems,omitempty"`  // of the whole cluster, with their remedies
-	TimeAhead        time.Duration  `json:"timeAhead,omitempty"` // of the members' clocks, if that is a problem
-	FailureTolerance int            `json:"failureTolerance"`    // members that may fail now without losing the quorum; negative: it is lost
-	Elections        int            `json:"elections"`           // within ElectionsWindow, as counted by the member that saw most
-	Members          []MemberStatus `json:"members"`             // by name
+	Name      string    `json:"name"` // of the node that made the report
+	ClusterID string    `json:"clusterId"`
+	Leader    string    `json:"leader"` // "": none known
+	Term      uint64    `json:"term"`
+	Epoch     uint64    `json:"epoch"`
+	Schema    int       `json:"schema"` // the cluster's schema
+	Key       KeyStatus `json:"key"`
+	CA        CAStatus  `json:"ca"`
+	Voters    int       `json:"voters"`
+	// Healthy is true if there is a leader, every voter is healthy, and there are no Problems.
+	Healthy bool `json:"healthy"`
+	// Problems lists the problems of the whole cluster, each with its remedy.
+	Problems []string `json:"problems,omitempty"`
+	// TimeAhead is how far the cluster's time is ahead of the members' clocks, if that is a problem.
+	TimeAhead time.Duration `json:"timeAhead,omitempty"`
+	// FailureTolerance is how many more voters can fail without losing the quorum. It is negative if the quorum is lost.
+	FailureTolerance int `json:"failureTolerance"`
+	// Elections is the highest number of elections that any member has seen within ElectionsWindow.
+	Elections int            `json:"elections"`
+	Members   []MemberStatus `json:"members"` // by name
 }
 
 // MemberStatus describes one member. If Alive is false, it did not answer, Error says why, and the other fields
 // are from its row.
 type MemberStatus struct {
-	Name           string        `json:"name"`
-	ClusterAddr    string        `json:"clusterAddr"`
-	APIAddr        string        `json:"apiAddr,omitempty"`
-	Version        string        `json:"version,omitempty"`
-	Schema         int           `json:"schema,omitempty"` // the highest that it supports
-	Voter          bool          `json:"voter"`
-	Leader         bool          `json:"leader"`
-	Alive          bool          `json:"alive"`
-	Healthy        bool          `json:"healthy"`       // it answers, follows the leader and is not behind; otherwise Error describes the problem
+	Name        string `json:"name"`
+	ClusterAddr string `json:"clusterAddr"`
+	APIAddr     string `json:"apiAddr,omitempty"`
+	Version     string `json:"version,omitempty"`
+	Schema      int    `json:"schema,omitempty"` // the highest that it supports
+	Voter       bool   `json:"voter"`
+	Leader      bool   `json:"leader"`
+	Alive       bool   `json:"alive"`
+	// Healthy is true if the member responds, follows the leader and is caught up. Otherwise Error describes the problem.
+	Healthy        bool          `json:"healthy"`
 	Applied        uint64        `json:"applied"`       // log index
 	Lag            uint64        `json:"lag"`           // entries behind the most advanced member
 	LastContactMs  int64         `json:"lastContactMs"` // since the last contact with a leader; -1: never or unknown
@@ -390,7 +400,7 @@ func (s *Status) addProblem(text string) {
 	s.Healthy = false
 }
 
-// unhealthyReason returns the problem of a member that answers, or "" if it is healthy.
+// unhealthyReason returns why a member that has sent the report in is unhealthy, or "" if it is healthy.
 func unhealthyReason(in info, leader string, lag uint64, lastContact time.Duration) string {
 	switch {
 	case in.NotReadyReason != "":

@@ -41,8 +41,9 @@ func (n *Node) CreateJoinToken(ctx context.Context, ttl time.Duration) (string, 
 // tokenRetention is how long an expired or revoked token is kept, so that the error for its use can say why.
 const tokenRetention = 24 * time.Hour
 
-// NewJoinToken creates a token with which nodes can join. The text is a secret; the state has only a digest of
-// it.
+// NewJoinToken creates a join token, and returns its text and its public description. The text contains a secret, the
+// fingerprint of the cluster's CA, and the members' addresses. It can't be retrieved later, because the state stores
+// only a digest of the secret. NewJoinToken also deletes tokens that ended more than tokenRetention ago.
 func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinToken, error) {
 	if o.Life <= 0 {
 		return "", JoinToken{}, model.Errorf(model.Invalid, "a join token must live longer than %s", o.Life)
@@ -62,6 +63,7 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 	digest := sha256.Sum256(t.Secret)
 	var row joinToken
 	err := n.Update(ctx, func(tx *state.Tx) error {
+		// The transaction may run more than once.
 		t.Addrs = nil
 		t.CA = cmp.Or(authorityOf(tx).Active, n.Fingerprint())
 		for _, m := range state.List[Member](tx, allMembers) {
@@ -85,6 +87,7 @@ func (n *Node) NewJoinToken(ctx context.Context, o TokenOptions) (string, JoinTo
 		return "", JoinToken{}, err
 	}
 
+	// A new cluster may not have any member rows yet.
 	if len(t.Addrs) == 0 {
 		t.Addrs = []string{n.self.Cluster}
 	}
@@ -159,8 +162,8 @@ func (t *joinToken) endTime() time.Time {
 	return t.Expires
 }
 
-// useToken checks a joining node's token and counts its use. A node that repeats its request counts once.
-// A node that has proven the join secret needs no token.
+// useToken checks the token in a join request and counts one use of it. It returns Unauthenticated if the token is
+// unknown, revoked, expired or used up. A node that has proven the join secret needs no token.
 func useToken(tx *state.Tx, req joinRequest) error {
 	if req.proven {
 		return nil
@@ -180,6 +183,7 @@ func useToken(tx *state.Tx, req joinRequest) error {
 			t.Expires.Format(time.RFC3339), another)
 	}
 
+	// A node that repeats its request has already been counted.
 	if m, ok := state.Get[Member](tx, req.Member.Name); ok && m.Instance == req.Member.Instance {
 		return nil
 	}

@@ -1,4 +1,5 @@
-// Package backup keeps encrypted snapshots of a cluster in a bucket of S3. See ../DESIGN.md.
+// Package backup stores encrypted snapshots of a cluster in an S3 bucket. See ../DESIGN.md for the naming and retention
+// rules.
 package backup
 
 import (
@@ -27,7 +28,8 @@ type Location struct {
 	prefix               string // "" or ends with a slash
 }
 
-// ParseLocation parses https://HOST/BUCKET/PREFIX. Its errors do not quote the text, which may contain a password.
+// ParseLocation parses a URL of the form https://HOST/BUCKET/PREFIX, in which the prefix is optional and http is
+// allowed too. Its errors don't quote the URL, which may contain a password.
 func ParseLocation(text string) (Location, error) {
 	const form = "specify the endpoint, the bucket and an optional prefix, " +
 		"like https://s3.eu-west-1.amazonaws.com/BUCKET/muster"
@@ -65,8 +67,8 @@ func (l Location) String() string { return l.scheme + "://" + l.host + "/" + l.b
 // Credentials sign requests.
 type Credentials struct{ id, secret, session string }
 
-// ParseCredentials reads a file in the format of ~/.aws/credentials with one profile. Its errors quote nothing of the
-// text.
+// ParseCredentials parses text in the format of ~/.aws/credentials, which must contain exactly one profile. It ignores
+// section headers and unknown keys. Its errors never quote the text.
 func ParseCredentials(text string) (Credentials, error) {
 	var c Credentials
 	fields := map[string]*string{
@@ -264,9 +266,9 @@ func (b *Bucket) DeleteOld(ctx context.Context, newest Object, keep int, own *se
 	return nil
 }
 
-// expired returns what DeleteOld deletes. Backups that are later than newest stay: the next leader may have written
-// them. So does the last one of each earlier key: if the keys were not exported after their rotation, no later backup
-// can be restored.
+// expired returns the backups that DeleteOld should delete, given all backups sorted oldest first. It spares backups
+// later than newest, which the next leader may have written. It also spares the last backup under each earlier key: if
+// the keys weren't exported after a rotation, no later backup can be restored.
 func expired(all []Object, newest Object, keep int, own *seal.Keyring) []Object {
 	older := slices.DeleteFunc(slices.Clone(all), func(o Object) bool {
 		return !own.Has(o.Key) || o.Cluster != newest.Cluster || !o.Time.Before(newest.Time)

@@ -1,5 +1,5 @@
-// Package clustertest runs a cluster in the test's process, over real ports and disks. Tests can interrupt the
-// network, kill nodes and slow down disks.
+// Package clustertest runs a cluster inside a test's process, using real ports and disks. Tests can partition the
+// network, kill nodes, slow down disks and move clocks.
 package clustertest
 
 import (
@@ -85,8 +85,8 @@ func WithStore(store string) Option {
 // secret. A node with an empty directory then starts in the background, and Node returns nil until it is a member.
 func Together() Option { return func(c *Cluster) { c.together = true } }
 
-// New starts n nodes, named node-0 and so on, and waits until all are voters. They are stopped at the end of
-// the test.
+// New starts a cluster of n nodes, named node-0, node-1 and so on, and waits until all are voters. By default the nodes
+// join one at a time with tokens; see Together for the alternative. They are stopped when the test ends.
 func New(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, net: &network{owner: map[string]int{}, cut: map[[2]int]bool{}, conns: map[*conn]struct{}{}}}
@@ -124,7 +124,8 @@ func (c *Cluster) Add() int {
 	return i
 }
 
-// Start is like Add, but does not wait for the vote.
+// Start adds a node and returns its index, like Add, but doesn't wait until the node is a voter. The first node creates
+// the cluster and later nodes join it with a token, unless Together is set.
 func (c *Cluster) Start() int {
 	c.t.Helper()
 	i := len(c.nodes)
@@ -171,6 +172,9 @@ func (c *Cluster) freeAddr() string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(ports[0]))
 }
 
+// start starts or restarts node i, on its previous address if it has one. It connects the node to the test's network,
+// disk and clock controls, and applies the WithConfig edits last. With Together, a new node starts in the background,
+// because Open blocks until the other founders are up.
 func (c *Cluster) start(i int) {
 	c.t.Helper()
 	m := c.nodes[i]
@@ -194,7 +198,7 @@ func (c *Cluster) start(i int) {
 	cfg.BeforeWrite = m.write
 	cfg.Now = func() time.Time { return time.Now().Add(time.Duration(m.clockOffset.Load())) }
 
-	// For busy machines.
+	// These timeouts are shorter than the defaults, but still tolerate a busy machine.
 	cfg.Timing.Heartbeat = 400 * time.Millisecond
 	cfg.Timing.LeaderLease = 300 * time.Millisecond
 	cfg.Timing.Reconcile = 500 * time.Millisecond
@@ -322,8 +326,8 @@ func (c *Cluster) Nodes() []*cluster.Node {
 	return out
 }
 
-// LeaderIndex waits for a leader with an open term and returns its index. If a partition has several, it
-// returns that of the latest term.
+// LeaderIndex waits for a leader with an open term and returns its index. If a partition leaves several leaders, it
+// picks the one with the latest term.
 func (c *Cluster) LeaderIndex() int {
 	c.t.Helper()
 	leader := -1

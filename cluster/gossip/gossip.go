@@ -1,5 +1,7 @@
-// Package gossip detects which nodes are alive, with memberlist. It makes no decisions: a change only makes the
-// leader check, and a missed change only delays that.
+// Package gossip detects which nodes are alive, using memberlist.
+//
+// It makes no decisions about membership. A change only prompts the leader to check its members, so a missed change
+// only delays that check.
 package gossip
 
 import (
@@ -60,7 +62,8 @@ type Gossip struct {
 	closed  bool
 }
 
-// Start opens the port (UDP and TCP). It contacts other nodes only in Join.
+// Start opens the gossip port, for both UDP and TCP, and returns the running node. The node doesn't contact any others
+// until Join is called. An advertised host name is resolved once, here, because memberlist needs an IP address.
 func Start(cfg Config) (*Gossip, error) {
 	meta, err := json.Marshal(cfg.Meta)
 	if err != nil {
@@ -107,6 +110,8 @@ func Start(cfg Config) (*Gossip, error) {
 
 	mc.Name = cfg.Name
 	mc.Keyring = g.keys
+
+	// The label makes memberlist reject packets from other clusters.
 	mc.Label = cfg.Meta.Cluster
 	mc.Events = g
 	mc.Delegate = g
@@ -253,9 +258,9 @@ func (g *Gossip) MergeRemoteState([]byte, bool) {}
 // maxForeign bounds how many other clusters are logged, since any client can send cluster ids.
 const maxForeign = 8
 
-// Write logs a line of memberlist. Its warnings concern other nodes, so they are logged as information, except
-// for the first message from each other cluster. Memberlist's goroutines may continue for a moment after Close;
-// their lines are dropped.
+// Write receives memberlist's log lines and passes them to the node's log. Memberlist's warnings and errors concern
+// other nodes, so they are logged at the info level. Only the first packet from each foreign cluster causes a warning.
+// Lines that arrive after Close are dropped.
 func (g *Gossip) Write(p []byte) (int, error) {
 	line := strings.TrimSpace(string(p))
 	_, rest, foreign := strings.Cut(line, "unacceptable label ")

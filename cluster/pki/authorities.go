@@ -28,7 +28,7 @@ func (all Authorities) Get(fingerprint string) *Authority {
 	return nil
 }
 
-// With returns the authorities, followed by those of more that they lack.
+// With returns a copy of all with the authorities from more appended, skipping duplicates.
 func (all Authorities) With(more ...*Authority) Authorities {
 	all = slices.Clone(all)
 	for _, a := range more {
@@ -63,7 +63,9 @@ func (all Authorities) PEM() (text []byte, err error) {
 	return text, nil
 }
 
-// ParseAuthorities parses the result of PEM. Each key needs its certificate, anywhere in the text.
+// ParseAuthorities parses the output of Authorities.PEM. It returns one authority for each private key in text, in the
+// order of the keys. A key's certificate may appear anywhere in text, but must be present. Certificates without a key
+// are ignored.
 func ParseAuthorities(text []byte) (all Authorities, err error) {
 	var keys []ed25519.PrivateKey
 	var certs []*x509.Certificate
@@ -129,9 +131,9 @@ func LoadAuthorities(dir string, id *Identity) (Authorities, error) {
 	return all, nil
 }
 
-// IssueForAll creates one key that does not expire, with a certificate of each authority. The chain has each
-// certificate followed by its authority, in their order, so a client may pin any of them. No authority signs another:
-// the certificates are useless without this key.
+// IssueForAll creates one key and a non-expiring certificate for it from each authority. The chain lists each
+// certificate followed by its authority, so a client may pin any of them. No authority signs another, so a stolen old
+// authority can't deceive clients that pin a newer one.
 func (all Authorities) IssueForAll(subject Subject) (*tls.Certificate, error) {
 	first, err := all[0].Issue(subject, Never())
 	if err != nil {

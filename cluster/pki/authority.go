@@ -1,5 +1,7 @@
-// Package pki creates and stores certificates. A cluster has two authorities: one that its nodes trust, and one that
-// agents pin. All keys are Ed25519; those of a node are in PEM files below DATA/pki with mode 0600.
+// Package pki creates and stores the cluster's certificates.
+//
+// A cluster has two certificate authorities: one that its nodes trust, and one that agents pin. All keys are Ed25519. A
+// node keeps its keys in PEM files under DATA/pki, with mode 0600.
 package pki
 
 import (
@@ -64,6 +66,8 @@ func randomSeed() []byte {
 	return seed
 }
 
+// newAuthority creates a self-signed authority whose key is generated from seed. The certificate depends on neither a
+// clock nor randomness, so the same arguments always produce the same fingerprint. DeriveAuthority relies on that.
 func newAuthority(subject pkix.Name, seed []byte) (*Authority, error) {
 	key := ed25519.NewKeyFromSeed(seed)
 	subject.CommonName = "muster cluster authority"

@@ -9,8 +9,9 @@ import (
 // one by then.
 const expiryWarningPeriod = 14 * 24 * time.Hour
 
-// ValidityProblem returns that a certificate has expired, is not valid yet, or expires soon: in two weeks, or in the
-// last fifth of a shorter life. It returns "" if there is no problem.
+// ValidityProblem describes why cert needs attention, as a phrase like "expired on DATE", or returns "". A certificate
+// needs attention if it has expired, isn't valid yet, or expires within two weeks or the last fifth of its life,
+// whichever is shorter.
 func ValidityProblem(cert *x509.Certificate, now time.Time) string {
 	const form = "2006-01-02 15:04 MST"
 	switch left := cert.NotAfter.Sub(now); {

@@ -36,8 +36,8 @@ type Identity struct {
 	key       ed25519.PrivateKey
 }
 
-// newIdentity combines a key with its certificate (DER). It refuses a certificate of another authority, for another
-// key, or without a cluster id.
+// newIdentity combines a key with its DER-encoded certificate. It fails unless the certificate matches the key, was
+// signed by ca, and names a node and the same cluster as ca.
 func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (*Identity, error) {
 	cert, err := x509.ParseCertificate(certDER)
 	if err != nil {
@@ -70,7 +70,7 @@ func newIdentity(key ed25519.PrivateKey, certDER []byte, ca *x509.Certificate) (
 
 // The files below DATA/pki.
 const (
-	nodeFile  = "node.pem"   // the node's key, its certificate, and that of the authority
+	nodeFile  = "node.pem"   // the node's key, its certificate, and the authority's certificate
 	caKeyFile = "ca-key.pem" // see Authorities.PEM
 )
 

@@ -28,11 +28,11 @@ type slowWrite struct {
 
 // time runs and measures a write to the log. Raft writes from one goroutine.
 func (w *DiskMonitor) time(f func() error) error {
-	began := max(time.Since(w.begin), 1)
-	w.writing.Store(int64(began))
+	start := max(time.Since(w.begin), 1)
+	w.writing.Store(int64(start))
 	err := f()
 	w.writing.Store(0)
-	elapsed := time.Since(w.begin) - began
+	elapsed := time.Since(w.begin) - start
 	if w.synced != nil {
 		w.synced(elapsed)
 	}
@@ -88,8 +88,9 @@ func (w *DiskMonitor) Problem() string {
 // NearlyFull reports whether less than 64 MiB of a disk are free, or less than 2 % of a small one.
 func NearlyFull(free, total int64) bool { return free < min(64<<20, total/50) }
 
-// Needed returns how many bytes must stay free on a disk that holds a state of that size. Receiving or restoring a
-// snapshot writes the state twice beside the old one, and a compaction at most once. The rest is for the log.
+// Needed returns how many bytes must stay free on a disk of size total that holds a state of the given size. Receiving
+// or restoring a snapshot writes two more copies of the state, and a compaction at most one. The remainder is for the
+// log.
 func Needed(state, total int64) int64 { return 2*state + min(1<<30, total/10) }
 
 // Low reports whether the disk had less than the needed space at the last SetLow.
@@ -105,13 +106,13 @@ func (w *DiskMonitor) Check(free, total int64) (full string, changed bool) {
 		low = free < w.reserve
 	}
 
-	was := w.full.Load() != nil
+	wasFull := w.full.Load() != nil
 	if !low {
 		w.full.Store(nil)
-		return "", was
+		return "", wasFull
 	}
 
 	full = fmt.Sprintf("the disk is nearly full: %d KiB of %d MiB are free", free>>10, total>>20)
 	w.full.Store(&full)
-	return full, !was
+	return full, !wasFull
 }

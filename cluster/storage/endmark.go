@@ -13,10 +13,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// endMark is a file with the index of the last entry that was stored. Both stores ignore an unreadable end of
-// the log, since it may be an interrupted write. The mark is written only after an entry was stored, so a log
-// that ends before its mark has lost data. It is not synced: after a power failure it may be too low, but never
-// too high.
+// endMark is a file that records the index of the last stored entry, to detect a truncated log. Both stores silently
+// drop an unreadable tail, because it may be an interrupted write. The mark is written only after an entry is stored,
+// so a log that ends before its mark has lost data. The mark isn't synced: after a power failure it may be too low, but
+// never too high.
 type endMark struct {
 	file *os.File
 
@@ -127,7 +127,7 @@ func (l *Log) Compacted(bytes, entries int64) {
 	l.grownEntries.Add(-entries)
 }
 
-// CountGrowth adds the entries that the log had at the start after the newest snapshot.
+// CountGrowth initializes Growth after a start, by adding the entries that follow the newest snapshot.
 func (l *Log) CountGrowth(ctx context.Context) error {
 	first, err1 := l.store.FirstIndex()
 	last, err2 := l.store.LastIndex()

@@ -38,8 +38,8 @@ func MakeDir(dir string) error {
 	return nil
 }
 
-// Lock locks a data directory until the result is closed or the process ends. It creates the directory if necessary.
-// If the directory is in use, the error contains the id of the other process.
+// Lock takes an exclusive lock on a data directory, which it creates if necessary. The lock lasts until the result is
+// closed or the process exits. If the directory is already locked, the error includes the other process's ID.
 func Lock(dir string) (io.Closer, error) {
 	if err := MakeDir(dir); err != nil {
 		return nil, err
@@ -54,10 +54,12 @@ func Lock(dir string) (io.Closer, error) {
 	if err := lockFile(f); err != nil {
 		text, _ := io.ReadAll(io.LimitReader(f, 32))
 		return nil, errors.Join(
-			fmt.Errorf("the data directory %s is in use by another server (process %s): stop it, or choose another directory: %w",
+			fmt.Errorf("the data directory %s is in use by another server (process %s): "+
+				"stop it, or choose another directory: %w",
 				dir, strings.TrimSpace(string(text)), err), f.Close())
 	}
 
+	// Write our process ID, for the error message of the next process that tries.
 	err = f.Truncate(0)
 	if err == nil {
 		_, err = f.WriteAt([]byte(strconv.Itoa(os.Getpid())+"\n"), 0)

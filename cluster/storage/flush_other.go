@@ -4,5 +4,5 @@ package storage
 
 import "os"
 
-// beginFlush has the disk begin to take a part of a file, where there is a way to ask for it.
+// beginFlush does nothing: only Linux can start writing part of a file to disk without waiting.
 func beginFlush(*os.File, int64, int64) {}

@@ -1,5 +1,7 @@
-// Package storage keeps a node's durable data: the raft log, the term and the last vote, and snapshots. All of
-// it has checksums, so that a node stops and reports damage on its disk.
+// Package storage stores a node's raft log, term, vote and snapshots on disk.
+//
+// Everything has a checksum, so that a node with a damaged disk stops and reports the damage instead of spreading it.
+// The package also locks the data directory and monitors the disk's speed and free space.
 package storage
 
 import (
@@ -132,7 +134,8 @@ type cachedLog struct {
 
 func (c cachedLog) StoreLog(e *raft.Log) error { return c.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs may pass the cache: raft deletes an entry before it replaces it, and each deletion empties the cache.
+// StoreLogs writes entries, and bypasses the cache if one of them is large. That can't leave a stale entry in the
+// cache, because raft deletes an entry before replacing it, and every deletion clears the cache.
 func (c cachedLog) StoreLogs(entries []*raft.Log) error {
 	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Data) > cachedEntryBytes }) {
 		return c.log.StoreLogs(entries)
@@ -149,9 +152,11 @@ type Storage struct {
 	Disk      *DiskMonitor
 }
 
-// Open opens the log and the snapshots in a node's raft directory, which it creates if necessary. It fails if
-// another store wrote the log, or if something was lost or changed. Run it within Guard.
+// Open opens the log and the snapshots in a node's raft directory, and creates them if necessary. It fails if the log
+// was written by a different store than o.Store, or if the end of the log, the votes or a snapshot's metadata are
+// damaged. Call it inside Guard, because the stores can panic on damaged files.
 func Open(o Options) (*Storage, error) {
+	// Opening the wrong store would start an empty log next to the real one.
 	for other, path := range paths(o.Dir) {
 		if _, err := os.Stat(path); other != o.Store && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf(
@@ -201,7 +206,8 @@ func Open(o Options) (*Storage, error) {
 	return s, nil
 }
 
-// check verifies that the end of the log is not missing, and that term and vote match the log.
+// check verifies that the log hasn't lost its last entries, and loads the term and vote, which must be consistent with
+// the log.
 func (l *Log) check() error {
 	last, err := l.store.LastIndex()
 	if err != nil {
@@ -223,8 +229,8 @@ func (l *Log) check() error {
 	return l.loadVotes(e.Term)
 }
 
-// deleteObsoleteLog empties a log that ends before the newest snapshot, if the store allows no gaps. Raft does that
-// only after it has loaded a received snapshot, so a node that stopped meanwhile could never store another entry.
+// deleteObsoleteLog empties the log if it ends before the newest snapshot and the store allows no gaps. Raft does this
+// only after loading a received snapshot, so a node that stopped in between could never append another entry.
 func (l *Log) deleteObsoleteLog() error {
 	first, err1 := l.store.FirstIndex()
 	last, err2 := l.store.LastIndex()
@@ -239,8 +245,8 @@ func (l *Log) deleteObsoleteLog() error {
 	return l.DeleteRange(first, last)
 }
 
-// Started must be called before raft uses the log. From then on, goroutines of raft end where raft would panic
-// over an error, so that the node can report it.
+// Started tells the log that raft is running. From then on, an error that would make raft panic ends the calling
+// goroutine instead, so that the node can report the error and shut down.
 func (l *Log) Started() { l.running.Store(true) }
 
 // exitRaftGoroutine ends the calling goroutine if raft is running. Raft's shutdown does not wait for it, since
@@ -313,8 +319,11 @@ func (l *Log) GetLog(index uint64, e *raft.Log) error {
 // StoreLog writes one entry.
 func (l *Log) StoreLog(e *raft.Log) error { return l.StoreLogs([]*raft.Log{e}) }
 
-// StoreLogs writes entries. After an error a leader steps down and a follower refuses the entries, so none of
-// them counts as stored.
+// StoreLogs adds a checksum to each entry, writes the entries, and advances the end mark. A failure is also reported to
+// Options.Failed, which stops the node. After an error, a leader steps down and a follower rejects the entries, so none
+// of them counts as stored.
+//
+// It refuses entries that contradict the newest snapshot; see ErrRestoreNotCommitted.
 func (l *Log) StoreLogs(entries []*raft.Log) error {
 	if len(entries) == 0 {
 		return nil
@@ -331,7 +340,9 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 	copies := make([]raft.Log, len(entries))
 	summed := make([]*raft.Log, len(entries))
 	sums := make([]byte, 4*len(entries))
-	for i, e := range entries { // copied, since raft also uses the entries for replication
+
+	// Put the checksums on copies, because raft uses the same entries for replication.
+	for i, e := range entries {
 		size += len(e.Data)
 		summed[i] = &copies[i]
 		copies[i] = *e
@@ -348,6 +359,7 @@ func (l *Log) StoreLogs(entries []*raft.Log) error {
 				return err
 			}
 
+			// The mark moves only after the entries are stored, so that it is never too high.
 			return l.mark.set(last)
 		})
 	})
@@ -418,8 +430,8 @@ func Guard(dir string, f func() error) (err error) {
 	return f()
 }
 
-// OpenCopy opens a copy of a stopped node's log for reading, since the stores modify the files that they open.
-// Call remove at the end.
+// OpenCopy copies a stopped node's log to a temporary directory and opens the copy, because both stores modify the
+// files that they open. The returned log verifies checksums. Call remove to close and delete the copy.
 func OpenCopy(dir string) (log raft.LogStore, remove func() error, err error) {
 	kind := StoreIn(dir)
 	if kind == "" {

@@ -25,7 +25,7 @@ type position struct {
 	index, term uint64
 	written     time.Time
 	bytes       int64
-	stream      bool // it is no checkpoint
+	stream      bool // the snapshot is a stream, not a checkpoint
 }
 
 // compare orders snapshots from the oldest to the newest.

@@ -16,7 +16,8 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// Create starts to write a snapshot.
+// Create implements raft.SnapshotStore. It starts a new snapshot in a temporary directory, which becomes visible when
+// the returned sink is closed. The caller either writes a stream to the sink, or fills the sink's CheckpointDir.
 func (s *Snapshots) Create(
 	version raft.SnapshotVersion,
 	index, term uint64,
@@ -52,8 +53,9 @@ func (s *Snapshots) Create(
 	return k, nil
 }
 
-// newID returns the id of a new snapshot. Its time is later than that of any other snapshot of the same entry, also of
-// an unfinished one: a node may receive a stream again while it replaces the first by a checkpoint.
+// newID returns the ID for a new snapshot: its term, index and creation time. The time is made later than any other
+// snapshot's for the same entry, even an unfinished one, because a node may receive a stream again while it is
+// replacing the first with a checkpoint.
 func (s *Snapshots) newID(index, term uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -125,8 +127,9 @@ func (k *sink) Close() error {
 	return k.store.deleteOld()
 }
 
-// commit gives the snapshot its name. It refuses a checkpoint that a snapshot from the leader has overtaken: raft
-// would take it for its last one, and vote as if it lacked the entries between them.
+// commit renames the finished snapshot into place. It refuses a checkpoint if a newer snapshot has arrived from the
+// leader in the meantime. Raft would take the checkpoint for its latest snapshot, and vote as if it lacked the entries
+// between the two.
 func (k *sink) commit() error {
 	if p := k.store.newest.Load(); k.meta.Checkpoint && p != nil && positionOf(&k.meta).compare(p) < 0 {
 		return fmt.Errorf("the snapshot of entry %d has arrived meanwhile", p.index)
@@ -139,8 +142,8 @@ func (k *sink) commit() error {
 	return atomicfile.SyncDir(k.store.dir)
 }
 
-// deleteOld deletes all but the newest snapshots, except checkpoints that are open. A stream goes as soon as a
-// checkpoint follows, since it is a second copy of all rows.
+// deleteOld deletes all but the newest retainedSnapshots snapshots, and skips checkpoints that are being read. A stream
+// is deleted as soon as a checkpoint follows it, because it is a full second copy of the rows.
 func (s *Snapshots) deleteOld() error {
 	metas, err := s.metas()
 	keep := min(len(metas), retainedSnapshots)
@@ -174,6 +177,7 @@ func DirBytes(dir string) (sum int64, err error) {
 	return sum, err
 }
 
+// finish syncs the snapshot's data and then writes its metadata, still in the temporary directory.
 func (k *sink) finish() error {
 	err := k.out.Flush()
 	if err == nil {
@@ -184,6 +188,7 @@ func (k *sink) finish() error {
 		return err
 	}
 
+	// If nothing was written to the stream, the state machine has filled CheckpointDir instead.
 	k.meta.Checkpoint = k.meta.Size == 0
 	if k.meta.Checkpoint {
 		if k.meta.Size, err = DirBytes(k.CheckpointDir()); err != nil {

@@ -25,16 +25,20 @@ const (
 	metaFile          = "meta"
 	stateFile         = "state.bin"
 	checkpointDir     = "checkpoint"
-	tmpSuffix         = ".tmp"    // suffix of directories that are being written
-	flushBytes        = 512 << 10 // bytes after which writing to the disk starts, since a sync of the log waits for all pending writes
+	tmpSuffix         = ".tmp" // suffix of directories that are being written
+	// flushBytes is the number of bytes after which a snapshot's data starts going to disk. A large backlog would delay
+	// the log, whose syncs wait for all pending writes.
+	flushBytes = 512 << 10
 )
 
 // snapshotMeta is the content of the file meta, which also has a checksum, since a wrong configuration must not
 // be used.
 type snapshotMeta struct {
 	raft.SnapshotMeta
-	Sum        uint32 // CRC-32C of state.bin
-	Checkpoint bool   `json:",omitempty"` // it has the directory checkpoint in place of state.bin, and Size is that of its files
+	Sum uint32 // CRC-32C of state.bin
+	// Checkpoint is true if the snapshot has a checkpoint directory instead of state.bin. Size is then the total size of
+	// the files in that directory.
+	Checkpoint bool `json:",omitempty"`
 }
 
 // Snapshots stores raft's snapshots, each in its own directory below snapshots. Unlike raft's FileSnapshotStore,
@@ -53,8 +57,8 @@ type Snapshots struct {
 	started *position      // of the last Create; may be nil
 }
 
-// OpenSnapshots opens the snapshots in a node's raft directory and removes unfinished ones. It fails if the
-// metadata of one is damaged.
+// OpenSnapshots opens the snapshot store in a node's raft directory, and deletes the snapshots that a crash left
+// unfinished. It fails if any snapshot's metadata is damaged.
 func OpenSnapshots(raftDir string) (*Snapshots, error) {
 	s := ReadSnapshots(raftDir)
 	if err := MakeDir(s.dir); err != nil {
@@ -123,7 +127,8 @@ func ReadSnapshots(raftDir string) *Snapshots {
 	return &Snapshots{dir: filepath.Join(raftDir, "snapshots"), readers: map[string]int{}}
 }
 
-// metas returns the metadata of all finished snapshots, newest first, and an error if some are damaged.
+// metas returns the metadata of all finished snapshots, newest first. If some are damaged, it returns the readable ones
+// together with an error.
 func (s *Snapshots) metas() ([]*snapshotMeta, error) {
 	dirs, err := os.ReadDir(s.dir)
 	if err != nil {
@@ -138,8 +143,10 @@ func (s *Snapshots) metas() ([]*snapshotMeta, error) {
 		}
 
 		meta, err := readMeta(filepath.Join(s.dir, d.Name()))
+
+		// A snapshot that was deleted while we were reading it isn't damaged.
 		if _, deleted := os.Stat(filepath.Join(s.dir, d.Name())); errors.Is(deleted, fs.ErrNotExist) {
-			continue // deleted meanwhile
+			continue
 		}
 
 		if err != nil {
@@ -197,8 +204,9 @@ func decodeMeta(text []byte) (*snapshotMeta, error) {
 	return &m, nil
 }
 
-// List returns the newest snapshots, newest first. With an error, it also returns the readable ones. Raft uses an
-// older snapshot if it cannot read the newest, so that is listed only if the log has the entries between them.
+// List implements raft.SnapshotStore. It returns the retained snapshots, newest first, and the readable ones even with
+// an error. Raft falls back to an older snapshot if it can't read the newest, so the older one is listed only if the
+// log reaches the newest.
 func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	metas, err := s.metas()
 	keep := retainedSnapshots
@@ -215,9 +223,9 @@ func (s *Snapshots) List() (out []*raft.SnapshotMeta, err error) {
 	return out, err
 }
 
-// Open opens a snapshot. It verifies a stream completely, so that a follower never gets a part of a damaged one. A
-// checkpoint has no bytes to read: its reader has the method CheckpointDir, and keeps that directory until it is
-// closed.
+// Open implements raft.SnapshotStore. A stream is verified in full before it is returned, so that a follower never
+// receives part of a damaged one. A checkpoint can't be read as bytes: its reader has a CheckpointDir method instead,
+// and protects that directory from deletion until it is closed.
 func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	dir := filepath.Join(s.dir, id)
 	s.mu.Lock()

@@ -19,7 +19,8 @@ func DiskSpace(dir string) (free, total int64, err error) {
 	return int64(st.Bavail) * int64(st.Bsize), int64(st.Blocks) * int64(st.Bsize), nil
 }
 
-// IsFull reports whether an error is that of a full disk. It compares texts, since some errors do not wrap their cause.
+// IsFull reports whether err was caused by a full disk or an exhausted quota. It matches the message, because some
+// errors don't wrap their cause.
 func IsFull(err error) bool {
 	return strings.Contains(err.Error(), unix.ENOSPC.Error()) || strings.Contains(err.Error(), unix.EDQUOT.Error())
 }

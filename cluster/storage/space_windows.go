@@ -22,5 +22,6 @@ func DiskSpace(dir string) (free, total int64, err error) {
 	return int64(mine), int64(all), nil
 }
 
-// IsFull reports whether an error is that of a full disk. It compares texts, since some errors do not wrap their cause.
+// IsFull reports whether err was caused by a full disk. It matches the message, because some errors don't wrap their
+// cause.
 func IsFull(err error) bool { return strings.Contains(err.Error(), windows.ERROR_DISK_FULL.Error()) }

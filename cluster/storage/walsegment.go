@@ -15,9 +15,9 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// tailFiler opens the file that raft-wal appends to. When a file is full, raft-wal writes an index at its end
-// and creates the next file. If a node stops between the two steps, raft-wal (0.4.2) finds the index at its
-// next start and refuses all further entries: "segment is sealed". So this type rewrites the file without the
+// tailFiler works around a bug in raft-wal 0.4.2. When a segment file is full, raft-wal seals it by writing an index at
+// its end, and then creates the next file. If the node stops between those steps, raft-wal refuses all new entries
+// after the restart with "segment is sealed". tailFiler detects a sealed last segment and rewrites it without the
 // index.
 type tailFiler struct {
 	*segment.Filer
@@ -44,8 +44,8 @@ func (f *tailFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, er
 	return f.Filer.RecoverTail(info)
 }
 
-// rewrite replaces the file by one with the same entries but without an index. The old file stays until the new
-// one is on disk.
+// rewrite replaces a sealed segment file with an unsealed one that has the same entries. It builds the new file in a
+// temporary directory and renames it into place, so a crash leaves one of the two intact.
 func (f *tailFiler) rewrite(info types.SegmentInfo) error {
 	entries, err := f.entries(info)
 	if err != nil {

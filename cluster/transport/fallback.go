@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// nameHeadStart is how long a dial by name runs alone. The old address of a node often drops packets instead of
-// refusing them.
+// nameHeadStart is how long a dial by host name runs before the announced address is tried too. Waiting for it to fail
+// isn't enough, because a node's old address often drops packets instead of refusing them.
 const nameHeadStart = 300 * time.Millisecond
 
-// dialEither dials addr, and if that fails or is slow, also the address that node has announced: DNS may have an old
-// address for as long as its TTL. The first connection wins. If both fail, it returns the error of addr.
+// dialEither races two dials to the same node, because DNS may return an old address until its TTL expires. It dials
+// addr first. If that fails or takes longer than nameHeadStart, it also dials direct, the IP address that node has
+// announced. It returns the first connection that succeeds, or the error for addr if both fail.
 func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.opt.HandshakeTimeout)
 	defer cancel()
@@ -28,6 +29,7 @@ func (m *Mux) dialEither(ctx context.Context, addr, node, direct string, k Kind)
 	nameFailed := make(chan struct{})
 	defer close(returned)
 
+	// The loser may finish after we have returned. It then closes its own connection.
 	report := func(r result) {
 		select {
 		case results <- r:

@@ -63,9 +63,11 @@ type RaftTransport struct {
 }
 
 const (
-	rpcTimeout   = 5 * time.Second // until a peer has answered
-	timeoutScale = 4 << 20         // bytes of a snapshot for each rpcTimeout, so that a peer which no longer reads is noticed
-	loadFactor   = 12              // multiplies that time for a peer that has the snapshot, and answers heartbeats
+	rpcTimeout = 5 * time.Second // for a peer's response
+	// timeoutScale is the number of snapshot bytes allowed per rpcTimeout, so that a peer that has stopped reading is
+	// noticed.
+	timeoutScale = 4 << 20
+	loadFactor   = 12 // extends that time while a live peer loads the snapshot
 )
 
 // retryCheck is how often a failed append checks whether its peer is back.
@@ -99,7 +101,7 @@ func (byID) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	return raft.ServerAddress(id), nil
 }
 
-// EncodePeer returns the address itself, where raft's transport would return what byID gives.
+// EncodePeer returns the real address. The embedded transport would return the server's ID, because of byID.
 func (*RaftTransport) EncodePeer(_ raft.ServerID, addr raft.ServerAddress) []byte {
 	return []byte(addr)
 }
@@ -142,7 +144,7 @@ func (t *RaftTransport) AppendEntries(
 		err = t.NetworkTransport.AppendEntries(id, target, args, resp)
 	}
 
-	// As raft makes them.
+	// Raft's heartbeats are requests in which all of these fields are zero.
 	heartbeat := args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && args.LeaderCommitIndex == 0 && len(args.Entries) == 0
 	switch {
 	case heartbeat && err == nil:
@@ -154,8 +156,8 @@ func (t *RaftTransport) AppendEntries(
 	return err
 }
 
-// InstallSnapshot sends a snapshot. It sends a checkpoint as a stream, and only to a peer that answers heartbeats: raft
-// also tries to reach dead peers, and finding the size of the stream reads all rows.
+// InstallSnapshot sends a snapshot to a peer, and waits until the peer has loaded it. A checkpoint is converted to a
+// stream first.
 func (t *RaftTransport) InstallSnapshot(
 	id raft.ServerID,
 	target raft.ServerAddress,
@@ -165,6 +167,9 @@ func (t *RaftTransport) InstallSnapshot(
 ) error {
 	if c, ok := data.(interface{ CheckpointDir() string }); ok {
 		before := t.heartbeatsOf(id)
+
+		// Raft also sends snapshots to dead peers. Measuring the stream reads every row, so first make sure that the peer
+		// responds to heartbeats.
 		t.waitForPeer(id, args.Term, before, time.After(rpcTimeout))
 		if t.heartbeatsOf(id) == before {
 			return fmt.Errorf("%s does not answer", id)
@@ -190,15 +195,16 @@ func (t *RaftTransport) setLoading(id raft.ServerID, until time.Time) {
 	t.loading[id] = until
 }
 
-// isLoading reports whether to wait longer for a peer. It answers a snapshot only when it has written the rows to its
-// disk. Raft would send it again after its timeout, and a peer with a slow disk would never catch up.
+// isLoading reports whether a live peer is still within its time for loading a snapshot. A peer responds to a snapshot
+// only after writing all rows to disk. If raft's timeout applied, raft would send the snapshot again, and a peer with a
+// slow disk would never catch up.
 func (t *RaftTransport) isLoading(id raft.ServerID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Now().Before(t.loading[id]) && time.Since(t.lastHeartbeat[id]) < rpcTimeout
 }
 
-// StartElection asks a peer to begin an election at once, although it follows a leader.
+// StartElection asks a peer to start an election immediately, even though it has a leader.
 func (t *RaftTransport) StartElection(id raft.ServerID, target raft.ServerAddress) error {
 	head := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, Addr: []byte(t.opt.Advertise)}
 	return t.TimeoutNow(id, target, &raft.TimeoutNowRequest{RPCHeader: head}, &raft.TimeoutNowResponse{})
@@ -217,8 +223,8 @@ func (t *RaftTransport) heartbeatsOf(id raft.ServerID) uint64 {
 	return t.heartbeats[id]
 }
 
-// waitForPeer waits until the peer has answered another heartbeat, the term is over, the node stops, or late
-// receives.
+// waitForPeer blocks until the peer's heartbeat count differs from before, this node stops leading in term, the node
+// stops, or late fires. late may be nil.
 func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64, late <-chan time.Time) {
 	tick := time.NewTicker(retryCheck)
 	defer tick.Stop()
@@ -233,14 +239,15 @@ func (t *RaftTransport) waitForPeer(id raft.ServerID, term, before uint64, late 
 	}
 }
 
-// pipeline works around a deadlock in raft's pipelined replication. Raft reads the responses in a goroutine that
-// ends at the first response without success. If the sender is waiting for room in the pipeline at that moment,
-// it waits forever, and raft cannot be shut down. So this type takes the responses that nobody reads, until the
-// sender notices the end and closes the pipeline.
+// pipeline wraps raft's pipelined replication to fix two problems.
 //
-// It also reduces the messages of an idle leader. Raft sends a message after each CommitTimeout, so that
-// followers soon learn of a commit. A message without news is not sent, and once everything is committed the
-// sender waits until the log grows.
+// The first is a deadlock. Raft reads responses in a goroutine that exits at the first unsuccessful one. If the sender
+// is waiting for room in the pipeline at that moment, it waits forever, and raft can't shut down. So pipeline keeps
+// draining the responses into a buffer until the sender notices and closes it.
+//
+// The second is idle traffic. Raft sends a message after every CommitTimeout, which is short so that followers learn of
+// commits quickly. pipeline skips messages that carry nothing new, and once everything is committed, it blocks the
+// sender until the log grows.
 type pipeline struct {
 	raft.AppendPipeline
 	opt  RaftOptions
@@ -255,8 +262,10 @@ type pipeline struct {
 }
 
 const (
-	pipelineBuffer = 128                   // buffered responses; without a reader, each further message is delayed
-	idleInterval   = 50 * time.Millisecond // between messages without news, like raft's default CommitTimeout; heartbeats are separate
+	pipelineBuffer = 128 // buffered responses; without a reader, each further message is delayed
+	// idleInterval is the minimum time between messages that carry nothing new. It equals raft's default CommitTimeout.
+	// Heartbeats are sent separately.
+	idleInterval = 50 * time.Millisecond
 )
 
 // AppendEntriesPipeline opens a pipeline to a peer.
@@ -337,8 +346,9 @@ type streamLayer struct {
 // Addr returns the advertised address, which raft sends to other nodes.
 func (s *streamLayer) Addr() net.Addr { return s.advertise }
 
-// Dial opens a raft connection to the server whose id byID has given, wherever it is now. It
-// refuses other nodes, also one with the same name: raft would count their votes and acknowledgements as that server's.
+// Dial opens a raft connection to a server. Because of byID, server is the server's ID, and Dial tries each address at
+// which the server may be. It refuses any other node, even one with the same name, because raft would count that node's
+// votes and acknowledgments as the server's.
 func (s *streamLayer) Dial(server raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	id := raft.ServerID(server)
 	addrs := s.locate(id)

@@ -1,6 +1,7 @@
-// Package transport multiplexes all connections between nodes over one port. Every connection uses TLS 1.3 with
-// the cluster's authority. Its first byte says what it is for. All kinds except Join require a client
-// certificate.
+// Package transport multiplexes all connections between nodes over one port.
+//
+// Every connection uses TLS 1.3, and its first byte, the Kind, selects the listener that receives it. All kinds except
+// Join require a client certificate from the cluster's authority. RaftTransport runs raft's protocol on top.
 package transport
 
 import (
@@ -49,8 +50,9 @@ type Options struct {
 	// Disconnected is called, from any goroutine, after the last accepted connection of one kind from a node was
 	// closed. It may be nil.
 	Disconnected func(k Kind, p Peer)
-	// Announced returns, for an address with a host name, the node that has it and the same address with the IP address
-	// that this node has announced; "" if there is none. It may be nil.
+	// Announced provides a fallback for stale DNS records. Given an address with a host name, it returns the name of the
+	// node there, and the same address with the IP address that the node has announced. It returns empty strings if it
+	// knows none. It may be nil.
 	Announced func(addr string) (node, direct string)
 	Log       *slog.Logger
 }
@@ -202,7 +204,8 @@ func (m *Mux) removePending(c net.Conn) {
 	}
 }
 
-// serveConn performs the handshake, reads the kind, and passes the connection to its listener.
+// serveConn performs the handshake on a newly accepted connection, and passes the connection to the listener for its
+// kind. It closes the connection if the handshake fails, or if that listener or the mux is closed.
 func (m *Mux) serveConn(plain net.Conn) {
 	defer m.wg.Done()
 
@@ -210,6 +213,8 @@ func (m *Mux) serveConn(plain net.Conn) {
 	m.mu.Lock()
 	m.open[conn] = struct{}{}
 	m.mu.Unlock()
+
+	// Close may have collected the open connections just before this one was added.
 	if m.ctx.Err() != nil {
 		m.removePending(plain)
 		_ = conn.Close()
@@ -235,6 +240,9 @@ func (m *Mux) serveConn(plain net.Conn) {
 	}
 }
 
+// handshake completes the TLS handshake, reads the connection's kind, and authorizes the peer, all within
+// HandshakeTimeout. It records the peer and the kind in conn. Only Join connections are accepted without a client
+// certificate.
 func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 	if err := conn.SetDeadline(time.Now().Add(m.opt.HandshakeTimeout)); err != nil {
 		return 0, fmt.Errorf("setting a deadline: %w", err)
@@ -261,7 +269,9 @@ func (m *Mux) handshake(conn *acceptedConn) (Kind, error) {
 		return 0, fmt.Errorf("kind %q needs a certificate of the cluster", string(rune(kind)))
 	}
 
-	conn.identified.Store(kind != Join) // set before the first check, so that Reauthorize repeats it after a change
+	// Set this before authorizing. If the membership changes right after our check, Reauthorize then checks the connection
+	// again.
+	conn.identified.Store(kind != Join)
 	if kind != Join {
 		if err := m.authorize(conn); err != nil {
 			return 0, err
@@ -355,6 +365,9 @@ func Binding(c net.Conn) ([]byte, error) {
 	return cs.ExportKeyingMaterial("EXPORTER-Channel-Binding", nil, 32)
 }
 
+// dial connects to addr, performs the TLS handshake with cfg, authorizes the server unless k is Join, and sends k as
+// the first byte. All of this is limited by ctx and opt.HandshakeTimeout, neither of which affects the returned
+// connection.
 func dial(ctx context.Context, addr string, k Kind, cfg *tls.Config, opt Options) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, opt.HandshakeTimeout)
 	defer cancel()
@@ -413,8 +426,9 @@ func (m *Mux) authorize(c *acceptedConn) error {
 	return m.opt.AuthorizeInbound(c.kind, c.peer)
 }
 
-// Reauthorize closes the connections whose other end has a certificate of an authority that is no longer trusted, and
-// the accepted ones that Options.AuthorizeInbound now refuses.
+// Reauthorize checks all open connections again, after a change of the trusted authorities or the members. It closes
+// those whose peer's certificate is no longer trusted, and accepted connections that Options.AuthorizeInbound now
+// refuses.
 func (m *Mux) Reauthorize() {
 	m.mu.Lock()
 	open := slices.Collect(maps.Keys(m.open))

@@ -27,7 +27,8 @@ func (c *config) checkAdminListen() error {
 		c.AdminListen)
 }
 
-// serveAdmin opens and serves the private port, if there is one. It does not depend on the core.
+// serveAdmin starts serving the private port from --admin-listen, if it is set. The port offers metrics, health checks
+// and RabbitMQ's authentication backend without a login. It works before the node has joined a cluster.
 func (m *server) serveAdmin() error {
 	if m.cfg.AdminListen == "" {
 		if m.cfg.Bus != "" {
@@ -54,7 +55,8 @@ func (m *server) serveAdmin() error {
 	return nil
 }
 
-// attachAdmin makes the private port answer from a node. The returned function waits until ctx ends, and undoes that.
+// attachAdmin connects the private port's metrics and bus authentication to a node. The returned function blocks until
+// ctx ends, and then disconnects them.
 func (m *server) attachAdmin(ctx context.Context, n *cluster.Node, policy *bus.Policy) (detach func()) {
 	m.busAuth.Store(new(rabbitauth.Handler(policy, m.log.With("part", "bus"))))
 	m.metrics.gauges.node.Store(n)

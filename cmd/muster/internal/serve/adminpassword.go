@@ -8,7 +8,8 @@ import (
 	"github.com/muster-hq/muster/api"
 )
 
-// adminPassword returns the password for the first administrator: that of --admin-password-file, or else a random one.
+// adminPassword returns the first administrator's password: the content of --admin-password-file if that is set, or
+// else a random password that is saved in the data directory.
 func (c *config) adminPassword() (string, error) {
 	if c.AdminPasswordFile == "" {
 		return firstPassword(c.passwordFile())

@@ -13,11 +13,12 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// agentRelay passes questions to agents while this node leads: only the leader's dispatcher talks to agents.
+// agentRelay passes queries from any node to the dispatcher while this node leads. Only the leader's dispatcher talks
+// to agents.
 type agentRelay struct {
 	mu         sync.Mutex
 	dispatcher *dispatch.Dispatcher
-	changed    chan struct{} // closed when work changes
+	changed    chan struct{} // closed when dispatcher changes
 }
 
 func newAgentRelay() *agentRelay { return &agentRelay{changed: make(chan struct{})} }
@@ -35,8 +36,8 @@ func (d *agentRelay) set(from, to *dispatch.Dispatcher) {
 	d.changed = make(chan struct{})
 }
 
-func (d *agentRelay) open(work *dispatch.Dispatcher)  { d.set(nil, work) }
-func (d *agentRelay) close(work *dispatch.Dispatcher) { d.set(work, nil) }
+func (d *agentRelay) open(dispatcher *dispatch.Dispatcher)  { d.set(nil, dispatcher) }
+func (d *agentRelay) close(dispatcher *dispatch.Dispatcher) { d.set(dispatcher, nil) }
 
 // agentQuestion is what a node sends to the leader, as JSON.
 type agentQuestion struct {
@@ -46,7 +47,9 @@ type agentQuestion struct {
 	Live     *liveQuestion    `json:"live,omitempty"`    // likewise
 }
 
-// handleQuery answers an agentQuestion. On a new leader it waits for the dispatcher.
+// handleQuery handles a JSON-encoded agentQuestion on the leader, and returns the JSON response. The question asks for
+// the machines that are waiting to enroll, for a rollout's live output, or for something from a host's agent. On a new
+// leader, handleQuery waits until the dispatcher has started or ctx ends.
 func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, error) {
 	var q agentQuestion
 	if err := json.Unmarshal(question, &q); err != nil {
@@ -55,19 +58,19 @@ func (d *agentRelay) handleQuery(ctx context.Context, question []byte) ([]byte, 
 
 	for {
 		d.mu.Lock()
-		work := d.dispatcher
+		dispatcher := d.dispatcher
 		changed := d.changed
 		d.mu.Unlock()
-		if p := q.Pending; work != nil && p != nil {
-			return p.page(work.Pending(p.OrgID, p.EnvID, p.Codes))
+		if p := q.Pending; dispatcher != nil && p != nil {
+			return p.page(dispatcher.Pending(p.OrgID, p.EnvID, p.Codes))
 		}
 
-		if l := q.Live; work != nil && l != nil {
-			return json.Marshal(work.Live(l.OrgID, l.Rollout, l.Cursor))
+		if l := q.Live; dispatcher != nil && l != nil {
+			return json.Marshal(dispatcher.Live(l.OrgID, l.Rollout, l.Cursor))
 		}
 
-		if work != nil {
-			a, err := work.Query(ctx, q.Host, q.Question)
+		if dispatcher != nil {
+			a, err := dispatcher.Query(ctx, q.Host, q.Question)
 			if err != nil {
 				return nil, err
 			}
@@ -144,7 +147,8 @@ func (a agentAPI) Sensor(ctx context.Context, hostID, collection, name string) (
 	return out.Value, err
 }
 
-// Preview implements api.Agents.
+// Preview implements api.Agents. It asks the host's agent what the tasks would change, without applying them, and
+// returns the agent's predictions.
 func (a agentAPI) Preview(ctx context.Context, hostID string, tasks []model.Task) ([]api.Prediction, error) {
 	steps := make([]wire.Step, len(tasks))
 	for i, t := range tasks {

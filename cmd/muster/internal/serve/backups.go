@@ -24,9 +24,11 @@ import (
 	"github.com/muster-hq/muster/internal/atomicfile"
 )
 
-// backups writes snapshots of the cluster to this node's disk at intervals. Each node writes its own, so neither the
-// loss of a node nor a change of leader leaves a gap. Most are checkpoints, which share their files with the node's
-// state. One a day is a file, since damage to a shared file hits all checkpoints.
+// backups periodically writes snapshots of the cluster to this node's disk. Every node writes its own, so neither the
+// loss of a node nor a change of leader leaves a gap.
+//
+// Most snapshots are checkpoints: cheap directories that share their files with the live state through hard links.
+// Damage to a shared file would ruin all of them, so one snapshot a day is a self-contained file.
 type backups struct {
 	dir      string
 	interval time.Duration // 0: no snapshots
@@ -48,6 +50,8 @@ type snapshotSaver interface {
 	SaveCheckpoint(ctx context.Context, dir string) (state.SnapshotInfo, error)
 }
 
+// newBackups returns the snapshot schedule of node n, as configured by cfg. The initial status describes the newest
+// snapshot that is already on disk. Call run to start writing snapshots.
 func newBackups(cfg config, n *cluster.Node, log *slog.Logger) *backups {
 	b := &backups{
 		dir:      cfg.SnapshotDir,
@@ -82,14 +86,15 @@ const (
 	backupTimeLayout = "20060102T150405.000Z"
 )
 
-// run writes snapshots until ctx ends. The nodes of a cluster do it at different times. After a restart the interval
-// continues where it was.
+// run writes snapshots at the configured interval until ctx ends. It returns immediately if snapshots are disabled.
 func (b *backups) run(ctx context.Context) {
 	if b.interval <= 0 {
 		return
 	}
 
 	b.removeUnfinished()
+
+	// Derive an offset from the node's name, so that the nodes don't all write at the same time.
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(b.name)) // a hash never fails
 	wait := time.Duration(h.Sum64() % uint64(b.interval/4+1))
@@ -110,25 +115,30 @@ func (b *backups) run(ctx context.Context) {
 	}
 }
 
-// runOnce writes a snapshot and returns the time until the next. The status shows every result; the log reports a full
-// disk only once.
+// runOnce writes one snapshot, deletes old ones, records the result for the status, and returns the delay until the
+// next attempt, which is at most a minute after a failure. It writes a self-contained file if one is due or hard links
+// don't work, and otherwise a checkpoint.
 func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 	status := *cmp.Or(b.last.Load(), &spec.Backup{})
-	_ = b.prune(time.Now()) // may make room after a change of the settings; the next call reports an error
+	_ = b.prune(time.Now()) // may make room if the settings have changed; errors are reported below
 	linked := b.canLink()
 	asFile := !linked || b.isFileDue(time.Now())
-	noFile := b.checkSpace(asFile, linked)
-	if noFile != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
-		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", noFile)
+	spaceErr := b.checkSpace(asFile, linked)
+
+	// Log a full disk only once. The status keeps showing it.
+	if spaceErr != nil && !strings.HasPrefix(status.Error, pausedPrefix) {
+		b.log.Error("scheduled snapshots are paused", "directory", b.dir, "error", spaceErr)
 	}
 
-	if noFile != nil && (!linked || b.checkSpace(false, linked) != nil) { // otherwise checkpoints go on
-		status.Error = noFile.Error()
+	// If a file doesn't fit, fall back to a checkpoint, which needs far less space. Give up only if that isn't possible
+	// either.
+	if spaceErr != nil && (!linked || b.checkSpace(false, linked) != nil) {
+		status.Error = spaceErr.Error()
 		b.last.Store(&status)
 		return min(b.interval, time.Minute)
 	}
 
-	done, err := b.write(ctx, asFile && noFile == nil)
+	done, err := b.write(ctx, asFile && spaceErr == nil)
 	if ctx.Err() != nil && err != nil {
 		return b.interval
 	}
@@ -144,7 +154,7 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 		b.log.Error("old snapshots could not be removed", "directory", b.dir, "error", err)
 	}
 
-	if err = cmp.Or(noFile, err); err != nil {
+	if err = cmp.Or(spaceErr, err); err != nil {
 		done.Error = err.Error()
 	}
 
@@ -155,25 +165,27 @@ func (b *backups) runOnce(ctx context.Context) (next time.Duration) {
 // pausedPrefix begins the error in the status while snapshots are paused.
 const pausedPrefix = "paused: "
 
-// isFileDue reports whether the last file is a day old or would expire.
+// isFileDue reports whether the next snapshot should be a self-contained file: there is none, or the newest is a day
+// old, past the age limit, or dated in the future.
 func (b *backups) isFileDue(now time.Time) bool {
 	last := newestFile(b.list())
 	return last.path == "" || now.Sub(last.at) >= min(fileInterval, cmp.Or(b.age, fileInterval)) || last.at.After(now)
 }
 
-// canLink reports whether the snapshots are on the file system of the state. Otherwise a checkpoint would be a copy,
-// like a file.
+// canLink reports whether the snapshot directory can have hard links to the state's files. If not, a checkpoint would
+// be a full copy, with no advantage over a file.
 func (b *backups) canLink() bool {
 	link := filepath.Join(b.dir, b.tempPrefix()+"0")
 	return errors.Join(os.MkdirAll(b.dir, 0o700), os.Link(b.probe, link), os.Remove(link)) == nil
 }
 
-// checkSpace returns an error if another file or checkpoint would fill the disk. On the disk of the state, a file must
-// also leave the room without which the cluster refuses new data.
+// checkSpace returns an error if writing a snapshot would nearly fill the disk. asFile selects a file instead of a
+// checkpoint. linked says that the snapshots share a disk with the state, in which case a file must also leave the free
+// space below which the cluster refuses new data.
 func (b *backups) checkSpace(asFile, linked bool) error {
 	free, total, err := b.space(b.dir)
 	if err != nil {
-		return nil //nolint:nilerr // unknown space is no reason to write no snapshot
+		return nil //nolint:nilerr // if the free space is unknown, try anyway
 	}
 
 	what := "a checkpoint"
@@ -184,6 +196,7 @@ func (b *backups) checkSpace(asFile, linked bool) error {
 		need = b.size()
 	}
 
+	// Estimate a checkpoint's size from the newest existing one.
 	for _, old := range b.list() {
 		if size, ok := state.CheckpointBytes(old.path); ok && !asFile {
 			need = size
@@ -272,7 +285,7 @@ func inspect(path string) (*state.SnapshotContents, error) {
 	return state.Inspect(f, func(state.RawRow) error { return nil })
 }
 
-// next returns the name for a snapshot of this moment, which no other has.
+// next returns an unused path for a snapshot taken now, with the suffix end.
 func (b *backups) next(end string) snapshotFile {
 	for now := time.Now().UTC(); ; now = now.Add(time.Millisecond) {
 		base := filepath.Join(b.dir, "muster-"+b.name+"-"+now.Format(backupTimeLayout))
@@ -329,7 +342,8 @@ func (f snapshotFile) status() *spec.Backup {
 	return &spec.Backup{File: f.path, Time: model.FormatTime(f.at), Bytes: uint64(size)}
 }
 
-// newestFile returns the last snapshot that is no checkpoint, or the zero value.
+// newestFile returns the newest snapshot in all that is a file instead of a checkpoint, or the zero value. all must be
+// sorted oldest first.
 func newestFile(all []snapshotFile) (newest snapshotFile) {
 	for _, f := range all {
 		if !f.isCheckpoint() {
@@ -365,8 +379,8 @@ func (b *backups) list() []snapshotFile {
 	return out
 }
 
-// prune deletes snapshots beyond the newest keep, and those older than age. The newest always stays, and so does the
-// newest file.
+// prune deletes the snapshots that exceed b.keep or are older than b.age. It always keeps the newest snapshot and the
+// newest self-contained file.
 func (b *backups) prune(now time.Time) error {
 	all := b.list()
 	file := newestFile(all)
@@ -411,7 +425,7 @@ func (m *server) backupTargets() (all []spec.Backup) {
 	return all
 }
 
-// warnings returns what an administrator should look after on this node.
+// warnings returns the problems with this node's API certificate and scheduled snapshots.
 func (m *server) warnings() []string {
 	all := m.pair.warnings()
 	if b := m.backups.Load(); b != nil {

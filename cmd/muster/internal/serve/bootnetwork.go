@@ -27,7 +27,8 @@ import (
 // bootReportInterval is the interval at which a node with --pxe-listen reports to the leader.
 const bootReportInterval = 2 * time.Second
 
-// bootQuestion gives the leader a node's report, or asks for that of all nodes.
+// bootQuestion is a query to the leader about network boots. It either delivers one node's report, or asks for the
+// combined report of all nodes.
 type bootQuestion struct {
 	Give *provision.BootReport `json:"giveBoots,omitempty"`
 	Ask  bool                  `json:"askBoots,omitempty"`
@@ -42,8 +43,8 @@ func (q bootQuestion) handle(list *provision.BootList) ([]byte, error) {
 	return json.Marshal(list.Report(time.Now()))
 }
 
-// bootNetwork implements provision.BootNetwork. A machine boots only once, so each node keeps what it has seen, and
-// repeats that to the leader.
+// bootNetwork implements provision.BootNetwork. A machine may boot only once, so each node remembers the boots that it
+// has seen and keeps reporting them, in case the leader changes.
 type bootNetwork struct {
 	n    *cluster.Node
 	list *provision.BootList
@@ -127,6 +128,8 @@ func hasAccessKeys(r state.Reader, q url.Values) bool {
 		subtle.ConstantTimeCompare([]byte(q.Get("secret_key")), []byte(org.SecretKey)) == 1
 }
 
+// imageFor returns the boot CD image for a /gpxe request with the query q. The query must contain the access keys of an
+// organization that may use network boot. status is the HTTP status to send with err, and is meaningless if err is nil.
 func (b *bootISO) imageFor(ctx context.Context, q url.Values) (image []byte, status int, err error) {
 	view, err := b.machines.View(ctx)
 	if err != nil {

@@ -32,11 +32,14 @@ type clusterAPI struct {
 	n *cluster.Node
 }
 
-// frequentElections is the number of elections within cluster.ElectionsWindow from which the status has a warning. It
-// is that of etcd's alert. A restart of each node causes one election for each at most.
+// frequentElections is the number of elections within cluster.ElectionsWindow that triggers a warning. It matches
+// etcd's alert. Larger clusters get a higher threshold, because restarting every node causes up to one election per
+// node.
 const frequentElections = 4
 
-// Status returns the status of the cluster as this node sees it.
+// Status returns the cluster's status as this node sees it, in the API's format. To the status from the cluster
+// package, it adds what only the server knows: the state of the bus and of backups, and warnings about them, unexported
+// keys and frequent elections.
 func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	st, err := c.n.Status(ctx)
 	if err != nil {
@@ -76,6 +79,8 @@ func (c clusterAPI) Status(ctx context.Context) (spec.ClusterStatus, error) {
 	}
 
 	out.CA = spec.ClusterCA{Nodes: st.CA.Nodes, Created: timeText(st.CA.Since), Phase: st.CA.Phase, Waiting: st.CA.Waiting}
+
+	// Agents pin the bus CA only when they connect to the embedded hubs.
 	if c.m.cfg.Bus == "" {
 		out.CA.Bus = st.CA.Bus
 		out.CA.Agents = agents.AgentsWithOldCA(c.n.Local(), cluster.BusCA(c.n.Local()))
@@ -120,6 +125,7 @@ func electionWarning(st *cluster.Status, multiplier int) string {
 		st.Elections, int(cluster.ElectionsWindow.Minutes()), multiplier)
 }
 
+// clusterMember converts a member's status to the API's format.
 func clusterMember(m cluster.MemberStatus) spec.ClusterMember {
 	s := "follower"
 	switch {
@@ -248,11 +254,12 @@ func (c config) markLeft(log *slog.Logger) {
 	}
 }
 
-// errLeft stops a server whose node left the cluster. It is no failure.
+// errLeft stops a server whose node has left the cluster. runServer treats it as a clean exit.
 var errLeft = errors.New("left the cluster")
 
-// Join makes this server a member of another cluster. It returns Conflict if the server holds anything beyond its first
-// start. If joining fails, the server continues with its previous state.
+// Join makes this running server a member of the cluster at address, and discards its current single-node cluster. It
+// returns Conflict if that would lose data; see checkPristine. If joining fails, the server continues with its previous
+// state.
 func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 	view, err := c.n.View(ctx)
 	if err != nil {
@@ -269,6 +276,8 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
+
+	// Abort the join if the server starts to shut down.
 	defer context.AfterFunc(c.m.run, cancel)()
 
 	err = c.m.rejoin(ctx, c.n, cluster.Bootstrap{Join: []string{address}, Token: token})
@@ -283,7 +292,8 @@ func (c clusterAPI) Join(ctx context.Context, address, token string) error {
 // joinTimeout bounds joining. It is shorter than a client's timeout.
 const joinTimeout = 20 * time.Second
 
-// checkPristine returns Conflict if joining another cluster would lose data.
+// checkPristine returns Conflict if joining another cluster would lose data: the server has other members, an
+// organization, or more than one user.
 func checkPristine(r state.Reader, members []cluster.Member) error {
 	const how = "; only a server that holds nothing but its first start can join another cluster: " +
 		"empty its data directory, and start it with --join"
@@ -316,8 +326,11 @@ func (c config) deletePreJoin() error {
 	return nil
 }
 
-// rejoin replaces the core, whose node is old, by one in another cluster. The previous state is moved to preJoinDir,
-// and moved back if joining fails.
+// rejoin stops the core that runs the node old, and opens a new core that joins another cluster as boot specifies. The
+// API responds with 503 in the meantime.
+//
+// The previous state is moved to preJoinDir, and is restored if joining fails. If even that fails, the server stops.
+// After a crash in between, prepareDataDir completes or reverts the join.
 func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Bootstrap) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -333,7 +346,7 @@ func (m *server) rejoin(ctx context.Context, old *cluster.Node, boot cluster.Boo
 
 	m.core = nil
 
-	// Writes that were acknowledged until the old node stopped are in its memory.
+	// Check again, because the old node may have acknowledged writes until it stopped.
 	if err := checkPristine(old.Local(), old.Members()); err != nil {
 		return errors.Join(err, m.reopen(ctx))
 	}
@@ -380,7 +393,7 @@ func (m *server) reopen(ctx context.Context) error {
 	return err
 }
 
-// enrollTokens encodes enrollment tokens, which alone contain the private key.
+// enrollTokens creates the text of enrollment tokens. The text is the only place where a token's private key is kept.
 type enrollTokens struct{ hubs bool }
 
 func (c config) enrollTokens() enrollTokens { return enrollTokens{hubs: c.Bus == ""} }
@@ -395,7 +408,9 @@ func (e enrollTokens) pin(r state.Reader) string {
 	return cluster.BusFingerprint(r)
 }
 
-// CreateEnrollToken creates a token for an environment. The errors are those of enrollment.CreateEnrollToken.
+// CreateEnrollToken creates a token with which agents can enroll in an environment, and returns its ID and its secret
+// text. The text contains a new private key, and pins the bus CA and the organization's signing key. The state stores
+// only the public key. See enrollment.CreateEnrollToken for uses, expires and the errors.
 func (e enrollTokens) CreateEnrollToken(
 	tx *state.Tx, orgID, envID string, uses int, expires time.Time,
 ) (id, text string, err error) {
@@ -438,7 +453,8 @@ func (e enrollTokens) CreateEnrollToken(
 	return t.ID, t.String(), nil
 }
 
-// MachineToken returns the text of the token with which the agent of an instance enrolls.
+// MachineToken returns the text of the enrollment token for a provisioned machine. Unlike CreateEnrollToken, it writes
+// nothing.
 func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string, error) {
 	keys, err := agents.KeysOf(r, i.OrgID)
 	if err != nil {
@@ -459,6 +475,7 @@ func (e enrollTokens) MachineToken(r state.Reader, i *model.InstanceRow) (string
 		OrgID:      i.OrgID,
 	}
 
+	// The token is returned without these names if the lookup fails.
 	if doc, err := document.Instance(r, i.OrgID, i.HostID); err == nil {
 		t.Organization = doc.Organization
 		t.Environment = doc.Environment

@@ -37,7 +37,7 @@ type config struct {
 	SnapshotKeep                    int
 	SnapshotDir                     string
 	Backup                          s3Config
-	CertificateLife, GossipKeyLife  time.Duration // the leader's values apply, so all nodes should have the same; likewise those of changes and logs
+	CertificateLife, GossipKeyLife  time.Duration // should be the same on all nodes
 
 	Drain             time.Duration
 	PublicURL         string
@@ -69,8 +69,8 @@ type config struct {
 	Connections              connectionLimits
 
 	version string           // of this program
-	scratch string           // of muster dev: the directory for agents on this machine
-	drivers *drivers.Set     // nil: those of an ordinary server
+	scratch string           // directory for local agents; set only by muster dev
+	drivers *drivers.Set     // nil selects the standard drivers
 	logs    *nodeLog         // nil: the log is not kept, and its level is fixed
 	secrets secretFiles      // set by openServer
 	bundles <-chan os.Signal // receives at SIGUSR1; may be nil
@@ -93,7 +93,8 @@ func defaultConfig(version string) config {
 	return c
 }
 
-// define defines all settings with their defaults, help and limits.
+// define registers every setting of `muster server` in s, with its default, help text and validation, and binds it to a
+// field of c. The validations run later, in settings.load.
 func (c *config) define(s *settings) {
 	host, _ := os.Hostname()
 	s.StringVar(&c.Name, "name", strings.ToLower(host),
@@ -151,7 +152,7 @@ func (c *config) define(s *settings) {
 	s.check(c.checkLogin)
 }
 
-// defineWeb defines the settings of the REST API and of logins.
+// defineWeb registers the settings for the REST API, public URLs, email and logins.
 func (c *config) defineWeb(s *settings) {
 	s.duration(&c.Drain, "drain", 3*time.Second, 0, time.Minute,
 		"how long a stopping node keeps serving while load balancers remove it; a cluster of one does not wait")
@@ -198,7 +199,8 @@ func (c *config) defineWeb(s *settings) {
 		"create an account without permissions when an unknown user logs in through the OpenID provider")
 }
 
-// defineDuties defines the settings of the leader's duties.
+// defineDuties registers the settings for the leader's background work: the autopilot, retention, webhooks and
+// provisioning. The current leader's values apply, so they should be the same on all nodes.
 func (c *config) defineDuties(s *settings) {
 	s.BoolVar(&c.RemoveDead, "autopilot-cleanup", true, "remove dead members while enough voters remain")
 	s.duration(&c.Autopilot.DeadAfter, "autopilot-dead-after", 10*time.Minute, time.Millisecond,
@@ -243,7 +245,7 @@ func (c *config) defineDuties(s *settings) {
 // nodeName matches the names of nodes. The cluster package has the same rule.
 func nodeName() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?$`) }
 
-// hostName matches host names. The last part of one has a letter, unlike that of an address.
+// hostName matches host names. The last label must contain a letter, which rules out malformed IP addresses.
 func hostName() *regexp.Regexp { return regexp.MustCompile(`^([\w-]+\.)*[\w-]*[A-Za-z][\w-]*\.?$`) }
 
 // checkNode validates the settings of the node and its cluster membership, and returns all problems together.
@@ -337,6 +339,7 @@ func (c *config) checkBus() error {
 	return nil
 }
 
+// checkWeb validates the settings for CORS, TLS, the public URL and proxies, and returns all problems together.
 func (c *config) checkWeb() error {
 	var errs []error
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }
@@ -366,6 +369,7 @@ func (c *config) checkWeb() error {
 	return errors.Join(errs...)
 }
 
+// checkLogin validates the settings for email and OpenID Connect, and returns all problems together.
 func (c *config) checkLogin() error {
 	var errs []error
 	addErr := func(format string, args ...any) { errs = append(errs, fmt.Errorf(format, args...)) }

@@ -28,7 +28,7 @@ func apiConnections(openFiles int) int { return openFiles / 4 }
 
 func adminConnections(openFiles int) int { return openFiles / 64 }
 
-// hubLimits returns the limits of the hub in a process that may open that many files.
+// hubLimits returns the hub's limits, reduced if necessary to fit a process that may open openFiles files.
 func (c connectionLimits) hubLimits(openFiles int, log *slog.Logger) limits.Limits {
 	l := limits.Default()
 	l.LoginsPerSecond = float64(c.Logins)

@@ -26,7 +26,8 @@ func (d *duties) recordConsoles(ctx context.Context, _ *cluster.Lead, n *cluster
 	return nil
 }
 
-// handleQuery implements cluster.Config.HandleQuery.
+// handleQuery implements cluster.Config.HandleQuery on the leader. Queries have no type tag, so it tells them apart by
+// their JSON fields: a bootQuestion, a consoleQuestion, or else an agentQuestion.
 func (d *duties) handleQuery(ctx context.Context, question []byte) ([]byte, error) {
 	if q := (bootQuestion{}); json.Unmarshal(question, &q) == nil && q != (bootQuestion{}) {
 		return q.handle(&d.boots)

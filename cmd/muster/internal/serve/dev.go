@@ -55,7 +55,8 @@ type devAdmin struct {
 	PasswordFile string `json:"password_file"`
 }
 
-// DevCommand returns `muster dev`.
+// DevCommand returns the command `muster dev`, which runs a cluster with demo content in one process, for trying things
+// out.
 func DevCommand(version string) *cobra.Command {
 	var nodes int
 	var data, httpAddr, level, packages, uiDir string
@@ -349,7 +350,8 @@ func (d *dev) loadOrChoosePorts(host string, nodes int) ([]int, error) {
 // devStartTimeout bounds how long the nodes may take to become ready.
 const devStartTimeout = 60 * time.Second
 
-// open opens the nodes: first the existing members together, or n1 alone, then those that have to join.
+// open starts the nodes and waits until all are ready. It starts n1 and all existing members before it waits, because
+// they need each other for a quorum. New nodes then join one at a time with a token.
 func (d *dev) open(ctx context.Context, cfgs []config) error {
 	ready, cancel := context.WithTimeoutCause(ctx, devStartTimeout,
 		fmt.Errorf("the nodes did not become ready within %s", devStartTimeout))
@@ -380,6 +382,7 @@ func (d *dev) open(ctx context.Context, cfgs []config) error {
 			return err
 		}
 
+		// The token file is needed only for joining, so delete it whether or not that succeeds.
 		if err := errors.Join(d.openOne(ctx, cfg), os.Remove(cfg.TokenFile)); err != nil {
 			return err
 		}
@@ -415,7 +418,9 @@ func (d *dev) waitReady(ctx context.Context) error {
 	return nil
 }
 
-// createContent creates the organization, the environment and the enrollment token on the first start.
+// createContent prepares the cluster for use and returns what the user needs to connect. Every run creates a new
+// sign-in code for the web interface. The first run also creates the organization, the environment and a reusable
+// enrollment token.
 func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 	n := d.members[0].core.cluster
 	info := devInfo{
@@ -445,6 +450,7 @@ func (d *dev) createContent(ctx context.Context) (devInfo, error) {
 		return info, fmt.Errorf("create a sign-in code: %w", err)
 	}
 
+	// The token file is written last, so its presence means that an earlier run has done the rest.
 	if _, err := os.Stat(info.EnrollToken); err == nil {
 		return info, nil
 	}

@@ -38,7 +38,8 @@ const (
 	cpuProfile       = "cpu.pprof"
 )
 
-// handleMemberQuery implements cluster.Config.HandleMemberQuery.
+// handleMemberQuery implements cluster.Config.HandleMemberQuery. It handles a JSON-encoded memberQuery, which asks
+// either for one compressed file of a debug bundle, or for this node's log level after optionally changing it.
 func (m *server) handleMemberQuery(ctx context.Context, query []byte) ([]byte, error) {
 	var q memberQuery
 	if err := json.Unmarshal(query, &q); err != nil {
@@ -74,8 +75,8 @@ func bundleFiles() []string {
 	}
 }
 
-// writeBundleFile writes one of bundleFiles. Profiles have call stacks and counts, but no arguments and no contents of
-// memory.
+// writeBundleFile writes the debug bundle file named q.File to w. Secrets in settings and logs are masked. Profiles
+// contain call stacks and counts, but no arguments or memory contents. A CPU profile blocks for q.For.
 func (m *server) writeBundleFile(ctx context.Context, w *bytes.Buffer, q memberQuery) error {
 	switch q.File {
 	case "settings.json":
@@ -119,7 +120,8 @@ func indentedJSON(v any) []byte {
 	return append(b.Bytes(), '\n')
 }
 
-// compressFile compresses a file for another node. Of a log that is too large, it drops the oldest lines.
+// compressFile gzips a bundle file so that it fits into a response between nodes. If a log is too large, it drops the
+// older half of the lines until the log fits. Any other file that is too large is an error.
 func compressFile(name string, file []byte) ([]byte, error) {
 	for {
 		var out bytes.Buffer
@@ -137,8 +139,8 @@ func compressFile(name string, file []byte) ([]byte, error) {
 	}
 }
 
-// redactedSettings returns the values of all settings by their names, and the version. Secrets are in files, except in
-// URLs.
+// redactedSettings returns all settings by name, and the version, for a debug bundle. Secrets are kept in files, so
+// only the credentials and queries in URLs need to be masked.
 func (c config) redactedSettings() map[string]string {
 	var bound config
 	s := &settings{FlagSet: pflag.NewFlagSet("", pflag.ContinueOnError)}
@@ -158,8 +160,8 @@ func (c config) redactedSettings() map[string]string {
 	return all
 }
 
-// maskSecrets masks what may be a secret in JSON: strings under names such as token, a URL with credentials, and the
-// path of any other.
+// maskSecrets masks likely secrets in JSON text: the values of keys that end in token, password or secret, URLs with
+// credentials, and the path and query of all other URLs.
 func maskSecrets(text []byte) []byte {
 	text = regexp.MustCompile(`("\w*(?:[tT]oken|[pP]assword|[sS]ecret)": ?")(?:[^"\\]|\\.)*`).ReplaceAll(text,
 		[]byte("${1}(secret)"))
@@ -167,7 +169,7 @@ func maskSecrets(text []byte) []byte {
 	return regexp.MustCompile(`(://[^\s"\\/?]*)[/?][^\s"\\]+`).ReplaceAll(text, []byte("${1}/..."))
 }
 
-// askAll calls ask for all members at once, and returns the results in their order.
+// askAll calls ask for all members concurrently, and returns the results in the members' order.
 func askAll[T any](n *cluster.Node, ask func(m cluster.Member) T) []T {
 	members := n.KnownMembers()
 	all := make([]T, len(members))
@@ -217,7 +219,9 @@ type nodeFiles struct {
 	content map[string][]byte // by name
 }
 
-// collect asks a node for its files. It is missing if it does not send the first.
+// collect fetches one member's files for a debug bundle. profile is the duration of the CPU profile, or 0 for none.
+// Failures are recorded in the result. If the very first file fails, the member is marked as missing, and no time is
+// spent on the others.
 func (c clusterAPI) collect(ctx context.Context, m cluster.Member, profile time.Duration) nodeFiles {
 	out := nodeFiles{spec.BundleNode{Name: m.Name}, map[string][]byte{}}
 	for _, name := range bundleFiles() {
@@ -267,7 +271,8 @@ func (m *server) saveBundles() {
 	}
 }
 
-// saveBundle writes a debug bundle into the data directory. It is the way in when the node cannot check credentials.
+// saveBundle writes a debug bundle to the data directory. It lets an operator get a bundle when the node can't check
+// credentials, for example without a leader.
 func (m *server) saveBundle() {
 	m.mu.Lock()
 	c := m.core
@@ -291,7 +296,9 @@ func (m *server) saveBundle() {
 	m.log.Warn("SIGUSR1: wrote a debug bundle", "file", path)
 }
 
-// WriteBundle writes a debug bundle as tar.gz. It writes nothing until all nodes have answered or timed out.
+// WriteBundle writes a debug bundle to w: a tar.gz archive with the cluster's status and each node's settings, logs,
+// metrics and profiles. profile is the duration of the CPU profiles, or 0 for none. Nothing is written until every node
+// has responded or timed out. Unreachable nodes are noted in index.json.
 func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.Duration) error {
 	status, err := c.Status(ctx)
 	if err != nil {
@@ -307,6 +314,8 @@ func (c clusterAPI) WriteBundle(ctx context.Context, w io.Writer, profile time.D
 
 	z := gzip.NewWriter(w)
 	archive := tar.NewWriter(z)
+
+	// After the first error, add does nothing. The error is returned at the end.
 	add := func(name string, content []byte) {
 		if err == nil {
 			err = archive.WriteHeader(&tar.Header{

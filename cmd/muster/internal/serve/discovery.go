@@ -52,7 +52,7 @@ func (q pendingQuestion) page(all []enrollment.Candidate) ([]byte, error) {
 		}
 
 		page.Machines = append(page.Machines, data)
-		size = size + len(data)
+		size += len(data)
 	}
 
 	return json.Marshal(page)
@@ -100,7 +100,7 @@ func (a discoveryAPI) Install(
 ) (trust, line string, warnings []string) {
 	keys, ok := state.Get[model.OrgKey](r, d.OrgID)
 	if !ok {
-		return "", "", []string{"there is no line to paste, since the organization has no key"}
+		return "", "", []string{"there is no line to paste, because the organization has no key"}
 	}
 
 	trust = wire.EnrollToken{CA: a.tokens.pin(r), Key: keys.Public.Signing, Generation: keys.Public.Generation}.Trust()

@@ -40,8 +40,8 @@ import (
 	"github.com/muster-hq/muster/internal/limits"
 )
 
-// duties are the background tasks of the leader. They may start before cluster.Open has returned, so they wait for the
-// node.
+// duties holds what the leader's background tasks share. A duty may start before cluster.Open has returned, so those
+// that need the node wait for it with onNode.
 type duties struct {
 	cfg     config
 	log     *slog.Logger
@@ -51,7 +51,7 @@ type duties struct {
 	metrics *metrics
 	fleet   fleet.Index // shared with the API
 
-	apiServer *api.Server // set before serves is closed
+	apiServer *api.Server // set before apiReady is closed
 	apiReady  chan struct{}
 
 	streams *stream.Switch // set before opened is closed
@@ -74,7 +74,8 @@ func newDuties(cfg config, log *slog.Logger, opened <-chan *cluster.Node) *dutie
 	}
 }
 
-// list returns the duties in the order in which they start.
+// list returns all of the server's duties, in the order in which they start. The cluster package runs them concurrently
+// while this node leads, and restarts any that fail. Their names appear in the log.
 func (d *duties) list() []cluster.NamedDuty {
 	return []cluster.NamedDuty{
 		{Name: "first administrator", Run: d.firstAdministrator},
@@ -113,7 +114,8 @@ func (d *duties) list() []cluster.NamedDuty {
 	}
 }
 
-// repeat returns a duty that deletes what is due, waits for the time that the deletion returns, and begins again.
+// repeat returns a duty that calls deleteDue in a loop. deleteDue returns how many items it deleted and how long to
+// wait before the next call. done is the message to log when it has deleted any.
 func (d *duties) repeat(
 	deleteDue func(context.Context, orchestrate.Store) (int, time.Duration, error), done string,
 ) cluster.Duty {
@@ -159,12 +161,12 @@ func planDeferred(ctx context.Context, lead *cluster.Lead, n *cluster.Node) erro
 	return orchestrate.NewPlanner(lead).Work(ctx, waitPending(n, orchestrate.HasDeferredPlans))
 }
 
-// planFacts plans what changed facts mean for applications.
+// planFacts is the duty that replans applications after a host's facts have changed.
 func planFacts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.WorkOnFacts(ctx, lead, waitPending(n, orchestrate.HasPendingFacts))
 }
 
-// listHosts keeps the settings up to date that list hosts.
+// listHosts is the duty that updates the settings whose values are lists of hosts.
 func listHosts(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	return orchestrate.NewHostLister(lead).Work(ctx, waitPending(n, orchestrate.HasHostLists))
 }
@@ -174,7 +176,7 @@ func (d *duties) reportHostStates(ctx context.Context, lead *cluster.Lead) error
 	return fleet.NewReporter(lead, &d.fleet).Run(ctx)
 }
 
-// runRollouts takes writes to their hosts in waves, and ends maintenance windows.
+// runRollouts is the duty that applies rollouts to their hosts in waves, and ends maintenance windows.
 func (d *duties) runRollouts(ctx context.Context, lead *cluster.Lead) error {
 	return rollout.Runner{Store: lead, World: d.actionWorld(), Log: d.log.With("part", "rollouts")}.Run(ctx)
 }
@@ -207,8 +209,8 @@ func waitPending(n *cluster.Node, pending func(state.Reader) bool) func(ctx cont
 // adminName is the name of the first administrator.
 const adminName = "admin"
 
-// firstAdministrator creates the administrator of a cluster without users. The password is on disk before it is in the
-// state, so it cannot be lost.
+// firstAdministrator is the duty that creates the user admin in a cluster that has no users. A generated password is
+// written to disk before the user is committed, so a crash can't leave an account whose password nobody knows.
 func (d *duties) firstAdministrator(ctx context.Context, lead *cluster.Lead) error {
 	view, err := lead.View(ctx)
 	if err != nil {
@@ -354,15 +356,16 @@ func (d *duties) runJobs(ctx context.Context, lead *cluster.Lead, n *cluster.Nod
 	})
 }
 
-// Pauses between attempts to connect to a hub or broker. They are shorter than those of agents: all agents of a hub
+// Backoff between attempts to connect to a hub or broker. It is shorter than an agent's, because all agents of a hub
 // wait for this one client.
 const (
 	hubMinBackoff = 200 * time.Millisecond
 	hubMaxBackoff = 5 * time.Second
 )
 
-// hubs returns the brokers that dispatch connects to: the embedded hub of each member, over the cluster port, or the
-// external broker.
+// hubs returns a function that lists the message brokers that the dispatcher must connect to. With --bus, that is the
+// one external broker. Otherwise it is the embedded hub of each current member, so the list changes with the
+// membership.
 func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	if d.cfg.Bus != "" {
 		at, err := url.Parse(d.cfg.Bus)
@@ -383,6 +386,7 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 		}}
 
 		if password := d.cfg.secrets.bus; password != nil {
+			// Read the password for each login, so that it can be replaced without a restart.
 			h[0].Config.Login = func(context.Context) (string, string, error) {
 				return at.User.Username(), strings.TrimSpace(password.get()), nil
 			}
@@ -392,6 +396,8 @@ func (d *duties) hubs(n *cluster.Node) (func() []dispatch.Hub, error) {
 	}
 
 	return func() []dispatch.Hub {
+		// Hubs are reached over the cluster port, where mutual TLS authenticates the leader. So the URL is only a label, and
+		// no password is needed.
 		var hs []dispatch.Hub
 		for _, m := range n.Members() {
 			hs = append(hs, dispatch.Hub{

@@ -15,8 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// gauges is a collector that reads the server's status when it is scraped, and keeps no values. So a node that no
-// longer leads has none of the leader's gauges.
+// gauges is a Prometheus collector that reads the server's status at each scrape instead of storing values. A node that
+// has stopped leading therefore stops reporting the leader's gauges.
 type gauges struct {
 	server  *server
 	descs   map[string]*prometheus.Desc  // by name without muster_
@@ -26,6 +26,7 @@ type gauges struct {
 	overdue atomic.Value // id of the change that was logged last
 }
 
+// newGauges returns the collector for m, with the name, help text and labels of every metric that Collect may report.
 func newGauges(m *server) *gauges {
 	g := &gauges{server: m, descs: map[string]*prometheus.Desc{}}
 	define := func(name, help string, labels ...string) {
@@ -66,7 +67,8 @@ func (g *gauges) Describe(out chan<- *prometheus.Desc) {
 // setGauge adds a series to a scrape.
 type setGauge func(name string, value float64, labels ...string)
 
-// Collect implements prometheus.Collector.
+// Collect implements prometheus.Collector. It reports whatever is available at the moment: the process and disk metrics
+// always, the node's metrics once it has joined a cluster, and cluster-wide metrics only on the leader.
 func (g *gauges) Collect(out chan<- prometheus.Metric) {
 	set := func(name string, value float64, labels ...string) {
 		out <- prometheus.MustNewConstMetric(g.descs[name], prometheus.GaugeValue, value, labels...)
@@ -98,6 +100,7 @@ func (g *gauges) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 
+	// Reading a row panics if this node lacks its key. That must not fail the whole scrape.
 	err := catchUnreadable(func() {
 		stats := n.Stats()
 		out <- prometheus.MustNewConstMetric(g.descs["cluster_leader_changes_total"],
@@ -150,7 +153,8 @@ func (g *gauges) backups(set setGauge) {
 // overdueAfter is how long a change is due before the log names its host. It is the threshold of the alert.
 const overdueAfter = 5 * time.Minute
 
-// collectLeader sets the gauges that describe the whole cluster.
+// collectLeader reports the gauges that describe the whole cluster: failure tolerance, the bus, agents, and the change
+// that has waited longest. Only the leader reports them, so that they aren't counted once per node.
 func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 	defer cancel()
@@ -172,6 +176,8 @@ func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	var due time.Duration
 	if c := census.OldestDue; c != nil {
 		due = max(time.Since(census.DueSince), 0)
+
+		// Log each overdue change only once, not at every scrape.
 		if due > overdueAfter && g.overdue.Swap(c.ID) != c.ID {
 			g.logOverdue(view, c, due)
 		}
@@ -180,7 +186,7 @@ func (g *gauges) collectLeader(n *cluster.Node, set setGauge) {
 	set("change_oldest_due_seconds", due.Seconds())
 }
 
-// logOverdue names what labels must not: the organization and the host.
+// logOverdue logs the organization and host of an overdue change. The metric itself must not have them as labels.
 func (g *gauges) logOverdue(r state.Reader, c *model.Change, due time.Duration) {
 	org, hasOrg := state.Get[model.OrganizationRow](r, c.OrgID)
 	if host, ok := state.Get[model.HostRow](r, c.HostID); ok && hasOrg {

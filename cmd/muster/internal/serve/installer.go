@@ -31,7 +31,8 @@ func (c *config) checkPublicBus() error {
 	return nil
 }
 
-// installs finds the addresses at which new machines reach this cluster, and serves /agent/ with them.
+// installs works out the addresses at which new machines reach this cluster, and serves the install script and agent
+// packages under /agent/.
 type installs struct {
 	cfg     config
 	api     string // address of the listener
@@ -66,7 +67,9 @@ func (in installs) line(r *http.Request, token string) (line string, warnings []
 	return in.lineFor(r, deploy.Enrollment{Token: token})
 }
 
-// lineFor returns the shell command that installs an agent, and why it may not work.
+// lineFor returns the shell command that a user pastes on a new machine to install and enroll an agent. r is the user's
+// request, from which the node's address is taken. warnings lists reasons why the command may not work. If no command
+// can be built, line is empty and warnings says why.
 func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string, warnings []string) {
 	address := r.Host
 	if isLocalHost(hostOf(address)) { // the caller is on the node, but the new machine is not
@@ -74,6 +77,8 @@ func (in installs) lineFor(r *http.Request, how deploy.Enrollment) (line string,
 	}
 
 	installer := in.installer(r, address)
+
+	// muster dev usually has no packages, so offer a local simulated agent instead.
 	if in.cfg.scratch != "" && !installer.HasPackages() {
 		_, bus := in.addresses()
 		return scratchLine(in.cfg.scratch, bus, how), []string{
@@ -131,7 +136,9 @@ func (in installs) addresses() (node string, bus []string) {
 	return i.Node, i.Bus
 }
 
-// installer returns the installer for machines that reach the REST API at address.
+// installer returns the installer for machines that reach the REST API at address, using the same scheme as r.
+// --public-url overrides the API's URL. The bus URLs come from --public-bus-url, or else --bus, or else the embedded
+// hubs of all members.
 func (in installs) installer(r *http.Request, address string) deploy.Installer {
 	scheme := "http://"
 	port := "80"
@@ -146,12 +153,16 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 	switch {
 	case len(i.Bus) > 0:
 	case in.cfg.Bus != "":
-		broker, _ := url.Parse(in.cfg.Bus) // checkNode has parsed it
+		// Drop the server's credentials from the URL. checkBus has validated it.
+		broker, _ := url.Parse(in.cfg.Bus)
 		i.Bus = []string{broker.Scheme + "://" + broker.Host + broker.EscapedPath()}
 	default:
 		own := in.ownHost(in.hub)
+
+		// If the client reached the API without a proxy, the host that it used also works for the hub. Behind NAT, the node's
+		// own address wouldn't.
 		direct := public == "" && r.Header.Get("X-Forwarded-For") == "" && cmp.Or(portOf(address), port) == portOf(in.api)
-		if direct && hostOf(in.hub) == hostOf(in.api) { // unlike the node's own address, this one is right behind NAT
+		if direct && hostOf(in.hub) == hostOf(in.api) {
 			own = hostOf(address)
 		}
 
@@ -162,7 +173,8 @@ func (in installs) installer(r *http.Request, address string) deploy.Installer {
 	return i
 }
 
-// hubs returns the URLs of all members' hubs, assuming that they have the port of this one.
+// hubs returns the URLs of all members' hubs, using ownHost for this node. It assumes that every hub listens on the
+// same port as this node's.
 func (in installs) hubs(ownHost string) []string {
 	urls := []string{"amqps://" + net.JoinHostPort(ownHost, portOf(in.hub))}
 	for _, m := range in.members() {

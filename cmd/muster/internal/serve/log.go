@@ -79,7 +79,8 @@ func (l *nodeLog) configure(text string) error {
 	return nil
 }
 
-// setFor uses a level for a time. The level "reset" returns to the configured one now.
+// setFor switches to the named log level for the duration d, after which the configured level returns. The level
+// "reset" restores the configured level immediately.
 func (l *nodeLog) setFor(text string, d time.Duration) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -99,7 +100,9 @@ func (l *nodeLog) setFor(text string, d time.Duration) error {
 	l.timer = time.AfterFunc(d, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		if l.until.Equal(until) { // no other change came while this waited for the lock
+
+		// The level may have been changed again while this callback was waiting for the lock.
+		if l.until.Equal(until) {
 			l.set(l.configured)
 		}
 	})
@@ -108,7 +111,7 @@ func (l *nodeLog) setFor(text string, d time.Duration) error {
 	return nil
 }
 
-// set uses a level without an end. The caller holds the lock.
+// set switches to level, and cancels any pending return to the configured level. The caller holds the lock.
 func (l *nodeLog) set(level slog.Level) {
 	if l.timer != nil {
 		l.timer.Stop()
@@ -118,7 +121,7 @@ func (l *nodeLog) set(level slog.Level) {
 	l.until = time.Time{}
 	old := l.level.Level()
 	if l.log != nil && level != old {
-		l.level.Set(min(level, old)) // so that the line also shows if one of both is error
+		l.level.Set(min(level, old)) // so that the warning appears even if one of the levels is error
 		l.log.Warn("the log level changes", "from", levelName(old), "to", levelName(level))
 	}
 

@@ -82,7 +82,8 @@ func readSecret(path string) (string, error) {
 	return s, nil
 }
 
-// limitConnections limits all connections together, and those of each address that is no trusted proxy.
+// limitConnections wraps ln to limit the total number of API connections, and the number from each client address.
+// Trusted proxies are exempt from the second limit.
 func (c config) limitConnections(ln net.Listener) (net.Listener, error) {
 	proxies, err := auth.ParseProxies(strings.Split(c.TrustedProxies, ","))
 	if err != nil {

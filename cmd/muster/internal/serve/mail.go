@@ -54,7 +54,8 @@ func (m *mailServer) SendAll(ctx context.Context, id string, to []string, subjec
 	return nil
 }
 
-// client returns a client whose connection closes when ctx ends. The library's own dialer watches ctx only until it has
+// client returns an SMTP client for one email. It uses TLS from the start if m.secure is set, and otherwise STARTTLS if
+// the server offers it. The connection closes when ctx ends; the library's own dialer would watch ctx only until it has
 // connected.
 func (m *mailServer) client(ctx context.Context) (*mail.Client, error) {
 	host, _, err := net.SplitHostPort(m.addr)

@@ -19,7 +19,8 @@ const (
 	expiriesPerCleanup = 120 // times expireInterval
 )
 
-// cleanChanges ends changes whose hosts stay away too long, and deletes old ones.
+// cleanChanges is the duty that cleans up changes, the units of work sent to agents. It frequently expires changes
+// whose agents have been offline for too long, and occasionally deletes finished changes that are past their retention.
 func (d *duties) cleanChanges(ctx context.Context, lead *cluster.Lead) error {
 	work := orchestrate.NewChangeCleaner(lead, d.cfg.Changes, nil)
 	for n := 0; ; n++ {
@@ -96,7 +97,7 @@ func (d *duties) webhooks(ctx context.Context, lead *cluster.Lead) error {
 	}).Run(ctx)
 }
 
-// runPipelines gives the steps of pipelines their turns, and calls their webhooks.
+// runPipelines is the duty that advances pipelines from step to step, and calls their webhooks.
 func (d *duties) runPipelines(ctx context.Context, lead *cluster.Lead) error {
 	allow, err := d.cfg.webhookNetworks()
 	if err != nil {
@@ -127,7 +128,7 @@ const (
 
 // compactLogs compresses logs and deletes records beyond their retention.
 func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
-	kept := notify.LogLimits{AuditBytes: d.cfg.AuditMiB << 20, AuditAge: d.cfg.AuditAge}
+	limits := notify.LogLimits{AuditBytes: d.cfg.AuditMiB << 20, AuditAge: d.cfg.AuditAge}
 	var compactor state.LogCompactor
 	for {
 		if err := waitForChunks(ctx, lead); err != nil || ctx.Err() != nil {
@@ -139,7 +140,7 @@ func (d *duties) compactLogs(ctx context.Context, lead *cluster.Lead) error {
 			return err
 		}
 
-		done, err := compactor.Compact(ctx, lead, view, kept.RetentionOf(view))
+		done, err := compactor.Compact(ctx, lead, view, limits.RetentionOf(view))
 		if err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// metrics are those of one server. docs/reference/metrics.md lists them.
+// metrics holds the Prometheus metrics of one server. docs/reference/metrics.md lists them.
 type metrics struct {
 	registry *prometheus.Registry
 	gauges   *gauges
@@ -97,6 +97,8 @@ type counters struct {
 	groups sync.Map // *[4]prometheus.Counter by group of routes, for 2xx to 5xx
 }
 
+// newCounters creates the counters and histograms for requests, commits, changes and deliveries, and registers them in
+// registry.
 func newCounters(registry *prometheus.Registry) *counters {
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
 		c := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, labels)
@@ -134,7 +136,7 @@ func newCounters(registry *prometheus.Registry) *counters {
 			[]float64{.1, .5, 1, 5, 15, 60, 300, 900, 3600}),
 	}
 
-	// A series that appears with a value above 0 has no increase for Prometheus.
+	// Create the known series at 0. Prometheus sees no increase in a series that first appears with a higher value.
 	for vector, values := range map[*prometheus.CounterVec][]string{
 		c.limits:     api.LimitNames(),
 		c.changes:    {"succeeded", "failed", "canceled"},
@@ -148,10 +150,13 @@ func newCounters(registry *prometheus.Registry) *counters {
 	return c
 }
 
-// Answered implements api.Observer.
+// Answered implements api.Observer. It counts a finished API request by route group and status class, and records its
+// duration, unless the request deliberately waited for something.
 func (c *counters) Answered(r api.Answered) {
 	classes, ok := c.groups.Load(r.Group)
-	if !ok { // all classes begin together, so that the first error of a group is an increase
+
+	// Create all status classes of a group together, so that Prometheus sees the group's first error as an increase.
+	if !ok {
 		var all [4]prometheus.Counter
 		for i := range all {
 			all[i] = c.requests.WithLabelValues(r.Group, fmt.Sprintf("%dxx", i+2))
@@ -220,15 +225,19 @@ func (m *metrics) countChanges(ctx context.Context, _ *cluster.Lead, n *cluster.
 	return nil
 }
 
-// countEnded counts the changes that have ended between two views.
+// countEnded updates the metrics for every change that is done in now but wasn't in before. It finds these changes
+// through the events between the two views.
 func (c *counters) countEnded(before, now *state.View) {
 	prefix := (*model.Change)(nil).Table() + "."
 	isChange := func(e *state.Event) bool { return strings.HasPrefix(e.Kind, prefix) }
 	events, _, err := state.Events(now, state.EventsEnd(before), math.MaxInt, isChange)
-	if err != nil { // the oldest are no longer kept
+
+	// Some of the events have already been dropped. Count what the remaining ones show.
+	if err != nil {
 		events, _, _ = state.Events(now, state.EventsStart(now), math.MaxInt, isChange)
 	}
 
+	// One change can have several events.
 	counted := map[string]bool{}
 	for _, e := range events {
 		change, ok := state.Get[model.Change](now, e.Object)

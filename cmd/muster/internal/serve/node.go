@@ -57,13 +57,17 @@ type core struct {
 	wg      sync.WaitGroup
 }
 
-// openServer opens the ports and the node, and serves. The node is a member when it returns, but may not be ready yet.
+// openServer opens the ports, starts serving HTTP, and opens the cluster node, which may block until ctx ends while the
+// node looks for its cluster. When it returns, the node is a member, but may not be ready yet. If it fails, it closes
+// the ports again.
 func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, err error) {
 	if cfg.secrets, err = cfg.openSecretFiles(log); err != nil {
 		return nil, err
 	}
 
 	m := &server{cfg: cfg, log: log, done: make(chan error, 1)}
+
+	// ctx limits only the startup. The server runs until shutdown is called.
 	m.run, m.stop = context.WithCancel(context.WithoutCancel(ctx))
 	defer func() {
 		if err != nil {
@@ -97,7 +101,8 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 	}
 
 	if cfg.exposesPasswords(m.httpLn.Addr()) {
-		log.Warn("passwords cross the network in plaintext: configure a certificate for the REST API (--http-cert, --http-key), "+
+		log.Warn("passwords cross the network in plaintext: "+
+			"configure a certificate for the REST API (--http-cert, --http-key), "+
 			"or put a proxy with TLS in front and specify its address (--public-url https://...)",
 			"http", m.httpLn.Addr().String())
 	}
@@ -118,6 +123,7 @@ func openServer(ctx context.Context, cfg config, log *slog.Logger) (_ *server, e
 		return nil, err
 	}
 
+	// Serve before joining, so that health checks work and clients get a 503 in the meantime.
 	m.serveHTTP()
 	go m.reloadFiles()
 	if cfg.Join != "" && cfg.joining != nil {
@@ -170,7 +176,8 @@ func (m *server) ready(n *cluster.Node) error {
 	return n.Ready()
 }
 
-// listenBus opens the port for agents. It reopens the same port after a hub, which closes it when it stops, has ended.
+// listenBus opens the port for agents, if the configuration needs one. A hub closes its listener when it stops, so
+// later calls reopen the same port for the next core.
 func (m *server) listenBus() (err error) {
 	if m.cfg.Bus != "" && m.cfg.PublicStreamURL == "" {
 		return nil
@@ -216,8 +223,8 @@ func (m *server) end(err error) {
 	}
 }
 
-// bootstrap returns how to start if the data directory is empty. The flags of the first start may stay, and the token's
-// file may be gone then.
+// bootstrap returns how the node becomes a member if its data directory is empty. An existing member doesn't read the
+// token file, because the flags from its first start may remain after the file was deleted.
 func (c config) bootstrap() (cluster.Bootstrap, error) {
 	b := cluster.Bootstrap{Join: list(c.Join)}
 	if c.BootstrapExpect > 1 {
@@ -288,9 +295,14 @@ func (c config) prepareDataDir() error {
 	return nil
 }
 
-// openCore opens the node, which joins a cluster if boot says so, and starts all that depends on it.
+// openCore opens the cluster node, which joins a cluster if boot says so, and starts everything that depends on it: the
+// hub for agents, sessions, network boot, the REST API and scheduled snapshots. The HTTP port responds with 503 until
+// the API is installed. If a later step fails, openCore shuts the node down again.
 func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, error) {
 	m.handler.Store(notReady())
+
+	// The node needs its duties, and the duties need the node. Closing opened releases duties that start before Open
+	// returns.
 	opened := make(chan *cluster.Node, 1)
 	fresh := !m.cfg.isMember()
 	duties := newDuties(m.cfg, m.log, opened)
@@ -331,6 +343,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, err
 	}
 
+	// The core outlives ctx, which may belong to a join request. core.shutdown ends it.
 	run, stop := context.WithCancel(context.WithoutCancel(ctx))
 	duties.streams = m.cfg.newStreams(run, n)
 	duties.node.Store(n)
@@ -340,8 +353,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	m.serveAgents(run, c, policy, duties.streams)
 	hubs.Store(c.hub)
 	login, err := m.cfg.login()
-	allow, wrong := m.cfg.webhookNetworks()
-	if err = errors.Join(err, wrong); err != nil {
+	allow, allowErr := m.cfg.webhookNetworks()
+	if err = errors.Join(err, allowErr); err != nil {
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
@@ -384,14 +397,15 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 		return nil, errors.Join(err, c.shutdown(ctx))
 	}
 
+	// Everything is in place, so start handling requests.
 	duties.apiServer = rest
 	close(duties.apiReady)
 	iso := &bootISO{cfg: m.cfg, machines: machines}
 	m.handler.Store(new(installs.handler(iso.handler(withWeb(rest.Handler(), m.cfg.UIDir)))))
 	c.wg.Go(m.attachAdmin(run, n, policy))
-	kept := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
-	m.backups.Store(kept)
-	c.wg.Go(func() { kept.run(run) })
+	snapshots := newBackups(m.cfg, n, m.log.With("part", "snapshots"))
+	m.backups.Store(snapshots)
+	c.wg.Go(func() { snapshots.run(run) })
 	c.wg.Go(func() { logWarnings(run, n.Warnings, m.log) })
 	c.wg.Go(func() { duties.fleet.KeepWarm(run, n.Local) })
 	if fresh {
@@ -400,6 +414,7 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 
 	c.wg.Go(func() {
 		select {
+		// The node stopped by itself, so stop the server too. A removed node must not start again with this directory.
 		case <-n.Done():
 			if err := n.Err(); err != nil {
 				if errors.Is(err, cluster.ErrRemoved) {
@@ -415,8 +430,8 @@ func (m *server) openCore(ctx context.Context, boot cluster.Bootstrap) (*core, e
 	return c, nil
 }
 
-// stopping returns a context that ends when the server begins to stop or the core does. Then blocking requests are
-// answered.
+// stopping returns a context that ends when the server starts to shut down or core ends. Long-running requests watch
+// it, so that they don't hold up the shutdown.
 func (m *server) stopping(core context.Context) context.Context {
 	ctx, cancel := context.WithCancel(core)
 	context.AfterFunc(m.run, cancel)
@@ -495,8 +510,9 @@ func busState(h *hub.Hub, broker string) string {
 	return fmt.Sprintf("hub: %d connections, %d queues", s.Connections, s.Queues)
 }
 
-// drain reports that the node is not ready, keeps serving while load balancers notice, and hands leadership over. A
-// node that is alone or has failed skips this.
+// drain prepares the node to stop without disturbing clients. It reports that the node isn't ready, keeps serving for
+// --drain while load balancers notice, and then transfers the leadership. A node that is alone or has failed doesn't
+// wait.
 func (m *server) drain() {
 	m.draining.Store(true)
 	m.mu.Lock()
@@ -519,7 +535,8 @@ func (m *server) drain() {
 	}
 }
 
-// shutdown drains the server, so that no election is needed, then closes the ports and stops the core.
+// shutdown stops the server gracefully. It drains the node, so that no election is needed, lets running HTTP requests
+// finish for a few seconds, and then stops the core and closes the ports.
 func (m *server) shutdown() error {
 	m.drain()
 	ctx, cancel := context.WithTimeout(context.Background(), stopTimeout)

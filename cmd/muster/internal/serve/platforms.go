@@ -57,7 +57,9 @@ func (c *config) machines() drivers.Set {
 	return drivers.Set{ByClass: realDrivers()}
 }
 
-// platformReach returns what --platform-allow allows to an organization.
+// platformReach parses --platform-allow, and returns what the platforms of the named organization may access. An entry
+// applies to all organizations, unless it has the form ORGANIZATION=ENTRY. Every entry is validated, including those
+// for other organizations.
 func (c *config) platformReach(organization string) (reach drivers.Reach, err error) {
 	for entry := range strings.SplitSeq(c.PlatformAllow, ",") {
 		entry = strings.TrimSpace(entry)
@@ -74,7 +76,7 @@ func (c *config) platformReach(organization string) (reach drivers.Reach, err er
 		case err != nil && what != "local" && what != "pxe" && !isProgram, named && name == "":
 			return drivers.Reach{}, fmt.Errorf("--platform-allow %q: specify local, pxe, program.NAME, "+
 				"a network like 10.1.0.0/16 or an address, optionally after ORGANIZATION=", entry)
-		case name != organization:
+		case name != organization: // valid, but for another organization
 		case what == "local":
 			reach.Local = true
 		case what == "pxe":

@@ -35,7 +35,8 @@ func (f *secretFile) read() (string, error) {
 	return secret, err
 }
 
-// get returns the current secret, or "" if f is nil.
+// get reads the file and returns the secret in it. If the file is unreadable or invalid, it returns the last valid
+// secret, and logs each distinct error once. It returns "" if f is nil.
 func (f *secretFile) get() string {
 	if f == nil {
 		return ""
@@ -78,7 +79,8 @@ func (f *secretFile) reload() {
 // secretFiles are a node's credentials for other services. Those that are not configured are nil.
 type secretFiles struct{ bus, smtp, oidc, backup *secretFile }
 
-// openSecretFiles reads the files for the first time, when they must be valid.
+// openSecretFiles loads the secret files of the services that are configured. Unlike later reloads, this first read
+// must succeed. It returns a usage error for each invalid file.
 func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 	var errs []error
 	open := func(service, flag, path string, check func(string) error) *secretFile {
@@ -108,7 +110,9 @@ func (c config) openSecretFiles(log *slog.Logger) (secretFiles, error) {
 	return files, errors.Join(errs...)
 }
 
-// watchHangups sets the log level to the configured one at each SIGHUP, and passes the signal on, until stop is called.
+// watchHangups handles SIGHUP until stop is called. For each signal, it sets the log level to the value that configured
+// returns, and then notifies the hangups channel, so that the server can reload its secret files. Notifications are
+// coalesced if nobody is receiving.
 func watchHangups(logs *nodeLog, configured func() (string, error)) (hangups <-chan struct{}, stop func()) {
 	signals := make(chan os.Signal, 1)
 	passed := make(chan struct{}, 1)

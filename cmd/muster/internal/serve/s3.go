@@ -26,6 +26,7 @@ const (
 	uploadTimeout = 30 * time.Minute
 )
 
+// define registers the --backup-* settings and their validation in s.
 func (c *s3Config) define(s *settings) {
 	defaults := s3Config{Every: time.Hour, Keep: 168}
 	s.StringVar(&c.URL, "backup-url", "", "S3 bucket to which the leader uploads encrypted snapshots, "+
@@ -38,6 +39,7 @@ func (c *s3Config) define(s *settings) {
 	s.number(&c.Keep, "backup-keep", defaults.Keep, 0, 0, "how many backups to keep in S3; 0 deletes none")
 	s.check(func() error {
 		if c.URL == "" {
+			// Other backup settings without a URL are probably a mistake that would leave the cluster without backups.
 			if *c != defaults {
 				return errors.New("--backup-credentials-file, --backup-region, --backup-every and --backup-keep need " +
 					"--backup-url: without it nothing is uploaded")
@@ -112,7 +114,8 @@ func (c s3Config) warnings(r state.Reader, now time.Time) []string {
 	return nil
 }
 
-// exportDue reports whether backups depend on a cluster key of which there may be no copy outside the cluster.
+// exportDue reports whether the operator should export the active cluster key: it hasn't been exported, and either S3
+// backups depend on it or it has replaced an earlier key.
 func (c s3Config) exportDue(key cluster.KeyStatus) bool {
 	return key.Active != "" && !key.Exported && (key.Replaced || c.URL != "")
 }
@@ -131,7 +134,8 @@ func (c s3Config) wait(last model.BackupRow, now time.Time) time.Duration {
 	return max(last.Tried.Add(pause).Sub(now), 0)
 }
 
-// uploadBackups is the duty that uploads snapshots. The schedule is in the state, so a new leader continues it.
+// uploadBackups is the duty that uploads encrypted snapshots to S3 at the configured interval. It records each attempt
+// in the state, so that a new leader continues the schedule and any node can report the result.
 func (d *duties) uploadBackups(ctx context.Context, lead *cluster.Lead, n *cluster.Node) error {
 	if d.cfg.Backup.URL == "" {
 		return nil
@@ -184,7 +188,8 @@ func (d *duties) backUp(ctx context.Context, n *cluster.Node, last model.BackupR
 	return last
 }
 
-// upload returns the new backup also with an error, if only deleting old ones failed.
+// upload uploads a snapshot and then deletes old backups. If only the deletion fails, it returns both the new backup
+// and the error.
 func (d *duties) upload(ctx context.Context, n *cluster.Node) (backup.Object, error) {
 	ctx, cancel := context.WithTimeout(ctx, uploadTimeout)
 	defer cancel()

@@ -1,4 +1,8 @@
-// Package serve runs nodes: the commands `muster server` and `muster dev`.
+// Package serve assembles and runs a Muster server.
+//
+// It implements the commands `muster server`, `muster dev` and `muster platform test-driver`. It reads the
+// configuration, opens the ports, and wires together the cluster node, the REST API, the hub for agents and the
+// leader's background duties, whose packages don't import one another.
 package serve
 
 import (
@@ -27,7 +31,8 @@ func (e *usageError) ExitStatus() int { return 64 }
 
 func usagef(format string, args ...any) error { return &usageError{fmt.Errorf(format, args...)} }
 
-// ServerCommand returns `muster server`. machines are its drivers; nil means those of an ordinary server.
+// ServerCommand returns the command `muster server`, which runs one node until it is stopped. machines overrides the
+// provisioning drivers; nil selects the standard set.
 func ServerCommand(version string, machines *drivers.Set) *cobra.Command {
 	cfg := config{version: version, drivers: machines}
 	all := &settings{}
@@ -76,6 +81,8 @@ debug bundle to DATA/bundle.tar.gz.`,
 			defer logs.close()
 
 			logs.log = logs.log.With("node", cfg.Name)
+
+			// SIGHUP reloads the log level and the secret files. SIGUSR1 writes a debug bundle.
 			hangups, stop := watchHangups(logs, func() (string, error) { return all.reread(file, "log-level") })
 			defer stop()
 
@@ -96,7 +103,9 @@ debug bundle to DATA/bundle.tar.gz.`,
 	return cmd
 }
 
-// runServer runs a node until ctx is canceled or it fails.
+// runServer runs a node until ctx is canceled or the node stops by itself, and then shuts it down. It reports readiness
+// to systemd and feeds its watchdog. It returns nil after a cancellation, even during startup, and after the node has
+// left its cluster.
 func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	stopProfiles, err := serveProfiles(cfg.Pprof, log)
 	if err != nil {
@@ -107,7 +116,8 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	service, stopWatchdog := sdnotify.Start(log)
 	defer stopWatchdog()
 
-	cfg.joining = func() { service.Ready("Looking for the other nodes") } // they must not delay the boot
+	// Waiting for other nodes can take indefinitely, and must not hold up the machine's boot.
+	cfg.joining = func() { service.Ready("Looking for the other nodes") }
 	founder := !cfg.isMember() && cfg.Join == ""
 	loaded := heap.Loading()
 	m, err := openServer(ctx, cfg, log)
@@ -129,6 +139,7 @@ func runServer(ctx context.Context, cfg config, log *slog.Logger) error {
 	starting, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	// The first node of a new cluster reports readiness only once the administrator can log in.
 	go func() {
 		if founder {
 			m.waitForAdministrator(starting)

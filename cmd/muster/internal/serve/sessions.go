@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// serveSessions starts the node's relay for sessions. They end when the server begins to stop.
+// serveSessions starts the relay that connects users' SSH sessions to agents, and stores their recordings in the data
+// directory. Sessions end when ctx does or when the server starts to shut down.
 func (m *server) serveSessions(ctx context.Context, c *core, streams *stream.Switch) (*session.Relay, error) {
 	n := c.cluster
 	dir := filepath.Join(m.cfg.Data, "recordings")

@@ -27,7 +27,8 @@ type settings struct {
 // check adds a validation that load runs once all values are set.
 func (s *settings) check(valid func() error) { s.checks = append(s.checks, valid) }
 
-// duration defines a duration of at least least and at most most; a most of 0 is no limit.
+// duration defines a duration setting that must be between least and most, inclusive. If most is 0, there is no upper
+// limit.
 func (s *settings) duration(p *time.Duration, name string, value, least, most time.Duration, help string) {
 	s.DurationVar(p, name, value, help)
 	s.check(func() error {
@@ -39,7 +40,8 @@ func (s *settings) duration(p *time.Duration, name string, value, least, most ti
 	})
 }
 
-// number defines an integer of at least least and at most most; a most of 0 is no limit.
+// number defines an integer setting that must be between least and most, inclusive. If most is 0, there is no upper
+// limit.
 func (s *settings) number(p *int, name string, value, least, most int, help string) {
 	s.IntVar(p, name, value, help)
 	s.check(func() error {
@@ -80,8 +82,9 @@ func (s *settings) address(p *string, name, value, help string) {
 	})
 }
 
-// load sets the flags that the command line leaves out: from the environment, else from the configuration file. Then it
-// validates all values.
+// load fills in the settings that weren't passed as flags, from the environment or else from the configuration file,
+// which may be "". It reports all unparsable values and unknown keys together. If there are none, it runs the
+// registered validations.
 func (s *settings) load(file string) error {
 	values, err := readSettings(file)
 	if err != nil {
@@ -89,6 +92,8 @@ func (s *settings) load(file string) error {
 	}
 
 	var errs []error
+
+	// Each known setting is deleted from values, so that only unknown keys remain afterwards.
 	s.VisitAll(func(f *pflag.Flag) {
 		if f.Changed || f.Name == "help" || f.Name == "config" {
 			delete(values, f.Name)

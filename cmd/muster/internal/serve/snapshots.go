@@ -20,7 +20,9 @@ func (s snapshotAPI) Save(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// Restore replaces the state by a snapshot. It returns Conflict if id is that of another cluster.
+// Restore replaces the cluster's state with the snapshot read from r. As a safeguard, id must be this cluster's current
+// ID, or Restore returns Conflict. keys is the exported key file of the snapshot's cluster, and may be empty if this
+// cluster's own keys can read the snapshot.
 func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.Reader) error {
 	if id != s.n.ClusterID() {
 		return model.Errorf(model.Conflict, "this is the cluster %s, not %s: nothing was changed", s.n.ClusterID(), id)
@@ -39,6 +41,8 @@ func (s snapshotAPI) Restore(ctx context.Context, id string, keys []byte, r io.R
 		return err
 	}
 
+	// Agents may be using keys or a CA from a rotation after the snapshot. Recover those from the key file, so that the
+	// agents can reconnect.
 	if err := errors.Join(agents.RememberSecrets(ctx, s.n, s.n.Local(), ring),
 		s.n.RememberBusAuthorities(ctx, ring)); err != nil {
 		return model.Errorf(model.Unknown,

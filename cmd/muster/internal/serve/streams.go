@@ -66,8 +66,9 @@ func (d *duties) dialHypervisor(ctx context.Context, a *model.Agent, vncPort int
 	return conn, nil
 }
 
-// serveAgents serves the port for agents, and what other nodes forward from theirs. With an external broker, the port
-// is for streams only.
+// serveAgents starts the embedded hub on the port for agents, and accepts the streams that other nodes forward from
+// their agents. With an external broker, the port carries only streams, and isn't open at all without
+// --public-stream-url.
 func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticator, streams *stream.Switch) {
 	n := c.cluster
 	c.serve(ctx, m, "the forwarding of streams", func() error { return streams.ServePeers(ctx, n.StreamListener()) })
@@ -92,6 +93,8 @@ func (m *server) serveAgents(ctx context.Context, c *core, auth hub.Authenticato
 
 	m.metrics.gauges.hub.Store(c.hub)
 	c.serve(ctx, m, "the hub for agents", func() error { return c.hub.Serve(ctx, m.busLn, n.BusTLS()) })
+
+	// The leader's dispatcher connects over the cluster port, which has already authenticated it.
 	if m.cfg.Bus == "" {
 		c.serve(ctx, m, "the hub for dispatch", func() error { return c.hub.ServeTrusted(ctx, n.HubListener()) })
 	}

@@ -22,7 +22,8 @@ import (
 	"github.com/muster-hq/muster/fsm/model"
 )
 
-// DriverTestCommand returns `muster platform test-driver`.
+// DriverTestCommand returns the command `muster platform test-driver`, which runs the driver conformance checks against
+// an external driver program. It works locally, without a server.
 func DriverTestCommand() *cobra.Command {
 	var image, file string
 	cmd := &cobra.Command{
@@ -36,6 +37,7 @@ calls, lose responses and use the power actions. Also a failed or interrupted ch
 			"  muster platform test-driver ./cloud --image debian --settings settings.json",
 		Annotations: map[string]string{"parent": "platform"},
 		RunE: func(cmd *cobra.Command, args []string) error {
+			// Reject inherited flags, such as the server's address, instead of silently ignoring them.
 			var ignored []string
 			cmd.Flags().Visit(func(f *pflag.Flag) {
 				if cmd.LocalFlags().Lookup(f.Name) == nil {
@@ -79,7 +81,8 @@ func readDriverSettings(file string) (settings map[string]json.RawMessage, err e
 	return settings, err
 }
 
-// testDriver runs the checks until one fails.
+// testDriver runs the driver conformance checks against d, which creates and destroys real machines from image.
+// settings are the platform's settings. It prints progress to out, and returns an error for the first check that fails.
 func testDriver(
 	ctx context.Context,
 	out io.Writer,
@@ -114,6 +117,7 @@ func testDriver(
 		},
 	}
 
+	// Checks with lost responses look for duplicate machines, which requires a driver that can list them.
 	if _, lists := subject.Driver.(drivers.Discoverer); lists {
 		subject.Cut = loseResponses(d)
 	} else {
@@ -143,8 +147,9 @@ func testDriver(
 	return nil
 }
 
-// loseResponses returns a drivertest.Subject.Cut for a program. Queries of the status do not count, since their number
-// varies.
+// loseResponses wraps d.Run to inject failures, and returns a drivertest.Subject.Cut. After a call with n, the nth
+// following driver call takes effect but reports an error. The function that it returns disarms the failure and reports
+// whether it happened. Status calls don't count, because their number varies.
 func loseResponses(d *program.Driver) func(n int) func() bool {
 	left := 0
 	run := d.Run

@@ -9,8 +9,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// probe blocks if the node, its hub or its disk hangs. It does not depend on other nodes: a restart would not bring a
-// leader back.
+// probe is the liveness check for systemd's watchdog. It blocks if the node, its hub or its disk hangs. It doesn't
+// depend on other nodes, because restarting this node wouldn't bring back a lost leader.
 func (m *server) probe() {
 	if !m.mu.TryLock() { // the node is joining or stopping, which have timeouts
 		return

@@ -11,8 +11,8 @@ import (
 
 const uiDirHelp = "serve the web interface from this `directory`, like api/ui/static, to work on it without building"
 
-// withWeb serves the web interface at all paths that rest does not use. Programs that forgot /api still get the API's
-// error.
+// withWeb serves the web interface on the paths that the REST API doesn't use. A program that omits /api by mistake
+// still gets an API error instead of HTML.
 func withWeb(rest http.Handler, dir string) http.Handler {
 	web := ui.Handler(dir)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

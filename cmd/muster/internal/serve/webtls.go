@@ -50,7 +50,8 @@ func newCertPair(certFile, keyFile string, log *slog.Logger) (*certPair, error) 
 	return p, nil
 }
 
-// read reads the files. The digest is that of their content, even if it is no valid pair.
+// read loads the certificate and key from their files. It returns a digest of both files even if they are not a valid
+// pair.
 func (p *certPair) read() (*tls.Certificate, [sha256.Size]byte, error) {
 	cert, certErr := os.ReadFile(p.certFile)
 	key, keyErr := os.ReadFile(p.keyFile)
@@ -92,7 +93,8 @@ func (p *certPair) reload() {
 	p.check()
 }
 
-// check uses the files if they have changed and are valid. The caller holds the lock.
+// check reads the files, and switches to them if they have changed and hold a usable pair. Otherwise the current pair
+// stays in use, and each distinct problem is logged once. The caller holds the lock.
 func (p *certPair) check() {
 	p.checked = p.now()
 	pair, digest, err := p.read()
@@ -101,6 +103,8 @@ func (p *certPair) check() {
 		return
 	}
 
+	// Don't replace a valid certificate with one that clients would refuse. If the current one is invalid too, there is
+	// nothing to lose.
 	if err == nil && checkValidity(p.pair, p.checked) == nil {
 		err = checkValidity(pair, p.checked)
 	}
@@ -158,8 +162,8 @@ func (p *certPair) expires() time.Time {
 	}).NotAfter
 }
 
-// warnings returns why new files are not used, and the problem of the first certificate in the chain that has expired,
-// or will soon. p may be nil.
+// warnings returns the problems with the API's certificate: new files that were rejected, and the first certificate in
+// the chain that is invalid or expires soon. p may be nil.
 func (p *certPair) warnings() (all []string) {
 	if p == nil {
 		return nil
@@ -187,7 +191,7 @@ func (p *certPair) warnings() (all []string) {
 	return all
 }
 
-// logWarnings logs what an administrator should look after on this node, at once and each day, until ctx ends.
+// logWarnings logs the node's warnings immediately and then once a day, until ctx ends.
 func logWarnings(ctx context.Context, warnings func() []string, log *slog.Logger) {
 	tick := time.NewTicker(day)
 	defer tick.Stop()
