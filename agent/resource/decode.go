@@ -32,10 +32,10 @@ type ExitError struct {
 func (e *ExitError) Error() string {
 	text := strings.TrimSpace(e.Stderr)
 	if text == "" {
-		return fmt.Sprintf("ended with status %d", e.Code)
+		return fmt.Sprintf("exited with status %d", e.Code)
 	}
 
-	return fmt.Sprintf("ended with status %d: %s", e.Code, text)
+	return fmt.Sprintf("exited with status %d: %s", e.Code, text)
 }
 
 // Decode strictly decodes want into the struct that into points to, as collection.Unmarshal does.

@@ -63,11 +63,11 @@ func TestEnsure(t *testing.T) {
 }
 
 func TestExitErrorText(t *testing.T) {
-	if got := (&resource.ExitError{Code: 3, Stderr: " no\n"}).Error(); got != "ended with status 3: no" {
+	if got := (&resource.ExitError{Code: 3, Stderr: " no\n"}).Error(); got != "exited with status 3: no" {
 		t.Error(got)
 	}
 
-	if got := (&resource.ExitError{Code: 3}).Error(); got != "ended with status 3" {
+	if got := (&resource.ExitError{Code: 3}).Error(); got != "exited with status 3" {
 		t.Error(got)
 	}
 }

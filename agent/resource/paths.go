@@ -17,7 +17,7 @@ type Paths struct {
 	updated chan struct{} // closed when byID changes; may be nil
 }
 
-// watchStart is the time that a new watch of files gets to begin, and after which it may be replaced.
+// watchStart is how long a new watch is given to set itself up. It is not replaced before that.
 const watchStart = time.Second
 
 // MaxPaths is how many files of one resource are watched. The agent's timer finds changes of the others.
@@ -71,43 +71,53 @@ func (p *Paths) index(ids []string) (map[string][]string, <-chan struct{}) {
 	return owners, p.updated
 }
 
-// Watch is Watcher.Watch for the files of the resources, and for ids that are paths.
+// Watch implements Watcher.Watch for the files that were passed to Set, and for ids that are paths themselves. It uses
+// files to do the watching, and restarts it whenever Set changes the list.
 func (p *Paths) Watch(ctx context.Context, files Watcher, ids []string, changed func(id string)) error {
-	for renewed := false; ctx.Err() == nil; renewed = true {
-		owners, updated := p.index(ids)
-		current, stop := context.WithCancel(ctx)
-		done := make(chan error)
-		go func() {
-			err := files.Watch(current, slices.Collect(maps.Keys(owners)), func(name string) {
-				for _, id := range owners[name] {
-					changed(id)
-				}
-			})
-
-			stop()
-			done <- err
-		}()
-
-		if renewed { // events between two watches are lost
-			select {
-			case <-current.Done():
-			case <-time.After(watchStart):
-				for _, id := range ids {
-					changed(id)
-				}
-			}
-		}
-
-		select {
-		case <-current.Done():
-		case <-updated:
-		}
-
-		stop()
-		if err := <-done; err != nil {
+	for restarted := false; ctx.Err() == nil; restarted = true {
+		if err := p.watchUntilUpdated(ctx, files, ids, changed, restarted); err != nil {
 			return err
 		}
 	}
 
 	return nil
+}
+
+// watchUntilUpdated watches the current list of files until Set changes it, ctx ends or the watch fails. restarted says
+// that an earlier watch has just ended.
+func (p *Paths) watchUntilUpdated(
+	ctx context.Context, files Watcher, ids []string, changed func(id string), restarted bool,
+) error {
+	owners, updated := p.index(ids)
+	current, stop := context.WithCancel(ctx)
+	done := make(chan error)
+	go func() {
+		err := files.Watch(current, slices.Collect(maps.Keys(owners)), func(name string) {
+			for _, id := range owners[name] {
+				changed(id)
+			}
+		})
+
+		stop()
+		done <- err
+	}()
+
+	// Events between two watches are lost, so report every resource once the new watch is running.
+	if restarted {
+		select {
+		case <-current.Done():
+		case <-time.After(watchStart):
+			for _, id := range ids {
+				changed(id)
+			}
+		}
+	}
+
+	select {
+	case <-current.Done():
+	case <-updated:
+	}
+
+	stop()
+	return <-done
 }

@@ -1,9 +1,9 @@
-// Package resource defines the interface between the agent and its collections.
+// Package resource defines the interface between the agent and the code that manages each resource type.
 //
-// A collection manages one kind of resource on a machine (files, packages, services) and has three verbs: Read
-// returns the current state, Check compares it with the wanted state without changing anything, and Apply makes
-// it so. Dry run, compliance and apply therefore share their code. Optional features are separate interfaces,
-// which the agent finds by type assertion.
+// A Collection manages one resource type, such as files, packages or services. Read returns a resource's current state,
+// Check compares it with the desired state without changing anything, and Apply removes the difference. Dry runs, drift
+// detection and real changes therefore share their code. Optional features are separate interfaces, which the agent
+// finds by type assertion.
 package resource
 
 import (
@@ -13,11 +13,11 @@ import (
 	"time"
 )
 
-// Collection manages one kind of resource. Its methods may be called concurrently for different ids, but the
-// agent makes only one call at a time for an id.
+// Collection manages one resource type. Its methods may be called concurrently for different ids, but the agent makes
+// only one call at a time for an id.
 //
-// want is a JSON object with the attributes that the owner stated. Other attributes are not compared or
-// changed. An unknown attribute is an error. "ensure" is "present" (the default) or "absent".
+// want is a JSON object with the attributes that an application declares. Other attributes are neither compared nor
+// changed, and an unknown attribute is an error. The attribute "ensure" is "present" (the default) or "absent".
 type Collection interface {
 	// Name returns the collection's path segment: "files", "packages".
 	Name() string
@@ -34,8 +34,8 @@ type Collection interface {
 // State is an observed state, with the attribute names of contract section 3.6 ("present", "owner", "running").
 type State map[string]any
 
-// Diff is the difference between the wanted and the observed state. Expected and Observed have the same keys:
-// the stated attributes that differ. Secret values appear as "***" on both sides.
+// Diff is the difference between the desired and the observed state. Expected and Observed have the same keys, one for
+// each declared attribute that differs. Secret values appear as "***" on both sides.
 type Diff struct {
 	Expected State `json:"expected,omitempty"`
 	Observed State `json:"observed,omitempty"`
@@ -68,7 +68,7 @@ type Watcher interface {
 	Watch(ctx context.Context, ids []string, changed func(id string)) error
 }
 
-// Scheduler is a collection whose resources state how they are checked.
+// Scheduler is a collection whose resources set their own check interval and timeout.
 type Scheduler interface {
 	// Schedule returns the longest time between two checks of a resource, and how long one may take.
 	Schedule(want json.RawMessage) (interval, timeout time.Duration)
@@ -98,8 +98,8 @@ type AccountWatcher interface {
 	WatchAccounts(ctx context.Context, changed func()) error
 }
 
-// Explainer is a collection that can say more about a difference than Check does, at a cost that only a report is
-// worth.
+// Explainer is a collection that can add details to a difference. The details are too expensive to compute on every
+// Check, so the agent asks for them only when it reports the difference.
 type Explainer interface {
 	// Explain adds details to the Observed of a Diff that Check returned. It adds nothing if it fails.
 	Explain(ctx context.Context, id string, want json.RawMessage, observed State)

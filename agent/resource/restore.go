@@ -7,8 +7,11 @@ import (
 	"slices"
 )
 
-// Restorer is a collection that can put a resource back as it was before an application managed it. Resources of other
-// collections stay on the machine. Both methods change nothing, and may run at the same time as other calls for the id.
+// Restorer is a collection that can return a resource to the state it had before an application managed it. The agent
+// asks for that when it releases the resource, that is, when no application declares it any more. Resources of other
+// collections stay on the machine.
+//
+// Neither method changes anything, and both may run concurrently with other calls for the same id.
 type Restorer interface {
 	// Record describes a resource before want is applied to it.
 	Record(ctx context.Context, id string, want json.RawMessage, copies Copies) (Original, error)
@@ -19,11 +22,11 @@ type Restorer interface {
 
 // Aliaser is a collection in which a resource may have several ids. Paths of one resource have the same last part.
 type Aliaser interface {
-	// Canonical returns the same text for all ids of a resource. It returns id if the machine cannot tell.
+	// Canonical returns the same string for all ids of a resource. It returns id if the machine cannot tell.
 	Canonical(ctx context.Context, id string) string
 }
 
-// Claimer is a collection whose resources must know what the others state.
+// Claimer is a collection whose resources need to know what other resources declare.
 type Claimer interface {
 	// Claim is called in place of Apply for a resource that is as wanted already.
 	Claim(ctx context.Context, id string, want json.RawMessage) error
@@ -31,9 +34,9 @@ type Claimer interface {
 
 // Copies stores the original contents of resources.
 type Copies interface {
-	// Keep stores a content and returns its SHA-256.
+	// Keep stores content and returns its SHA-256.
 	Keep(content io.Reader) (digest string, err error)
-	// Copy returns a stored content.
+	// Copy returns the content that Keep stored under digest.
 	Copy(digest string) ([]byte, error)
 }
 
@@ -45,13 +48,13 @@ type Original struct {
 	Dir    string          `json:"dir,omitempty"`   // a directory that Apply creates with its parents if it is missing
 }
 
-// Found returns the Original of an existing resource.
+// Found returns the Original for an existing resource, with state encoded as JSON.
 func Found(state any) (Original, error) {
 	data, err := json.Marshal(state)
 	return Original{Exists: true, State: data}, err
 }
 
-// Decode reads the state that was given to Found. It does nothing if there is none.
+// Decode decodes the state that was passed to Found. It does nothing if there is none.
 func (o Original) Decode(state any) error {
 	if len(o.State) == 0 {
 		return nil
@@ -63,19 +66,19 @@ func (o Original) Decode(state any) error {
 // History is what the agent knows about the origin of a resource.
 type History struct {
 	Original
-	// Added says that the resource did not exist when its first change began. If it Exists too, an earlier step of that
-	// change made it.
+	// Added says that the resource did not exist when its first change started. If Exists is set too, an earlier step of
+	// that change created it, for example by installing a package.
 	Added bool `json:"added,omitempty"`
 	// Package is the package whose installation made the resource, or "".
 	Package string `json:"package,omitempty"`
-	// Stated lists the attributes that applications have stated.
+	// Stated lists the attributes that applications have declared. (words:allow)
 	Stated []string `json:"stated,omitempty"`
 }
 
-// States reports whether an application has stated an attribute.
+// States reports whether an application has declared the attribute.
 func (h History) States(attribute string) bool { return slices.Contains(h.Stated, attribute) }
 
-// Release is the request to give up a resource.
+// Release asks a Restorer to give up a resource that no application declares any more.
 type Release struct {
 	History      // zero if nothing was recorded, which requires Purge
 	Purge   bool // also remove what was there before
@@ -88,17 +91,18 @@ type Release struct {
 	Applied json.RawMessage
 }
 
-// WasAbsent reports whether the resource was last described as absent.
+// WasAbsent reports whether the resource was last declared with "ensure": "absent".
 func (r Release) WasAbsent() bool {
 	var applied struct{ Ensure string }
 	return json.Unmarshal(r.Applied, &applied) == nil && applied.Ensure == Absent
 }
 
-// PutsBack reports whether a resource that does not exist is to be made again, since it was removed for its
-// description.
+// PutsBack reports whether the release should recreate the resource: it existed originally, and the agent removed it
+// because an application declared it absent.
 func (r Release) PutsBack() bool { return r.WasAbsent() && r.Exists && !r.Added && !r.Purge }
 
-// Change describes the other steps of the change that releases a resource. Its responses are the same in a dry run.
+// Change tells a Restorer about the other steps of the change that releases a resource. It returns the same results in
+// a dry run.
 type Change interface {
 	// Effect returns what the change does to a resource, or Stays if it does not release it.
 	Effect(ctx context.Context, collection, id string) Effect
@@ -108,9 +112,9 @@ type Change interface {
 	Removed(ctx context.Context, collection string) []string
 	// Recorded lists the resources that applications declare or have left behind.
 	Recorded(collection string) []string
-	// Wanted returns the text that a step of the change applies to an attribute, or "".
+	// Wanted returns the value that a step of the change applies to an attribute, or "".
 	Wanted(collection, id, attribute string) string
-	// Once returns the result of the change's first call with this key.
+	// Once calls compute the first time that a key is used in the change, and afterwards returns the same result.
 	Once(key string, compute func() (any, error)) (any, error)
 }
 
@@ -132,7 +136,8 @@ func (e Effect) Gone() bool { return e == Removed || e == Missing }
 // Plan is the result of Restore.
 type Plan struct {
 	Effect Effect
-	Detail string // for people: what is restored, or why the resource stays
+	// Detail is a human-readable summary of what is restored, or of why the resource stays.
+	Detail string
 	// Also lists other resources of the collection that are removed with this one.
 	Also []string
 	// Files lists the files that are deleted with the resource, so that their directories count as empty.
@@ -141,7 +146,7 @@ type Plan struct {
 	InUse bool
 	// Running says that the resource keeps running, so that it must be restarted if its files change.
 	Running bool
-	// Lost says what an Undo does not bring back, or is "".
+	// Lost describes what an Undo cannot bring back. It is empty if nothing is lost.
 	Lost string
 	// Do carries the plan out. It is nil if there is nothing to do.
 	Do func(ctx context.Context) error
@@ -150,7 +155,7 @@ type Plan struct {
 // Unchanged returns the plan for a resource that is as the agent found it.
 func Unchanged() Plan { return Plan{Effect: Stays, Detail: "it was there before"} }
 
-// Foreign returns the plan for a resource that exists although it was described as absent.
+// Foreign returns the plan for a resource that was declared absent but exists. Somebody else created it, so it stays.
 func Foreign() Plan { return Plan{Effect: Stays, Detail: "the agent did not make it"} }
 
 // InUse returns the plan for a resource that is still needed.

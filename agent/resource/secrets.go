@@ -18,7 +18,7 @@ func withSecrets(ctx context.Context, s collection.Secrets) context.Context {
 	return context.WithValue(ctx, secretsKey{}, s.Attributes)
 }
 
-// IsSecret reports whether an attribute that Check, Apply or Preview got was rendered from a secret setting.
+// IsSecret reports whether an attribute passed to Check, Apply or Preview was rendered from a secret setting.
 func IsSecret(ctx context.Context, attribute string) bool {
 	attributes, _ := ctx.Value(secretsKey{}).([]string)
 	return slices.Contains(attributes, attribute)

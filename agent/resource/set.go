@@ -2,7 +2,8 @@ package resource
 
 import "strings"
 
-// Family is a collection that stands for others which are not known in advance. They are named FAMILY.MEMBER.
+// Family is a collection that stands for other collections, such as plugins, which are not known in advance. They are
+// named FAMILY.MEMBER.
 type Family interface {
 	// Member returns a collection, or nil if no member can have the name. It does not look at the machine: the member may
 	// be installed later.

@@ -58,7 +58,7 @@ handlers: [{"on": ["file://conf"], do: [{action: execute, resource: "resource://
 	r.write(r.root, "loaded", "")
 	r.run("check", 2, "not checked", "run (handler)")
 	r.expectMissing("checked")
-	r.run("check --run-checks", 2, "its check ended with status 1")
+	r.run("check --run-checks", 2, "its check exited with status 1")
 	r.expectMissing("made")
 	r.run("apply", 2, "3 changed")
 	r.run("apply", 0)

@@ -1,4 +1,4 @@
-// Package accounts chooses the tools for the collections of users and of groups.
+// Package accounts finds and runs the tools that change users and groups: the shadow tools, or BusyBox.
 package accounts
 
 import (
@@ -38,6 +38,7 @@ func NeedsShadow(change string) error {
 		"that is installed first", change)
 }
 
+// detect chooses the shadow tools if useradd is installed, and otherwise BusyBox if it provides adduser.
 func detect() (resource.Provider, error) {
 	useradd, err := sys.FindProgram("useradd")
 	if useradd != "" || err != nil {

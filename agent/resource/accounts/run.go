@@ -22,7 +22,8 @@ type Runner interface {
 	Locked(name string) bool
 }
 
-// Run runs a tool that changes accounts. It waits while another program holds their lock, for which the tools give up.
+// Run runs a tool that changes accounts, and returns an error with its output if it fails. The tools give up if another
+// program holds a lock on the account files, so Run retries for up to lockTimeout.
 func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 	deadline := time.Now().Add(lockTimeout)
 	for wasFree := false; ; {
@@ -37,8 +38,10 @@ func Run(ctx context.Context, m Runner, stdin []byte, argv ...string) error {
 			return err
 		}
 
+		// The lock may have been released just now, so retry once. If there is no lock twice in a row, the cause is something
+		// else, such as a full disk.
 		lock := findLock(m)
-		if lock == "" && wasFree { // not a lock that has just ended, but for example a full disk
+		if lock == "" && wasFree {
 			return err
 		}
 

@@ -1,4 +1,4 @@
-// Package apt runs Debian's package tools for the collections of packages and of repositories.
+// Package apt runs Debian's package tools on behalf of the packages and repos collections.
 package apt
 
 import (
@@ -32,8 +32,8 @@ func Run(ctx context.Context, r Runner, argv ...string) (sys.Result, error) {
 	})
 }
 
-// NoStatusCache is an option that makes apt read what is installed from dpkg. Its cache of that misses changes that
-// leave the size of dpkg's database the same within one second.
+// NoStatusCache is an option that makes apt read the installed packages from dpkg instead of from its own cache. That
+// cache misses a change if dpkg's database keeps its size and is modified within the same second.
 const NoStatusCache = "-oDir::Cache::pkgcache="
 
 // Get returns the first arguments of an apt-get command. lockWait is how long it waits for another dpkg.
@@ -72,8 +72,9 @@ func Update(ctx context.Context, r Runner, lockWait time.Duration, options ...st
 	}
 }
 
-// ErrorText returns the reason of a failure: unmet dependencies, which apt prints on standard output, and the
-// end of standard error without warnings, except those about signatures.
+// ErrorText summarizes why an apt command failed, in one line. It combines the first unmet dependencies, which apt
+// prints on standard output, with the last lines of standard error. Warnings are omitted unless they are about
+// signatures.
 func ErrorText(r sys.Result) string {
 	const keep = 6
 	var why, words []string

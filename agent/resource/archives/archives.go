@@ -1,4 +1,5 @@
-// Package archives unpacks tar and zip archives, and watches their members. The id is DIRECTORY#NAME.
+// Package archives unpacks tar and zip archives and keeps their members (the files, directories and links in them)
+// unchanged. The id is DIRECTORY#NAME.
 package archives
 
 import (
@@ -65,6 +66,9 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	return c.compare(ctx, id, a)
 }
 
+// compare returns how the archive differs from a. It compares the attributes with the manifest, which records what was
+// last unpacked, and the manifest's members with the files on the machine. An unfinished unpacking counts as not
+// present. It also updates the list of files to watch.
 func (c *Collection) compare(ctx context.Context, id string, a collection.Archive) (d resource.Diff, err error) {
 	have, err := c.storeOf(id).load()
 	if err != nil {
@@ -125,7 +129,7 @@ func (c *Collection) compare(ctx context.Context, id string, a collection.Archiv
 func (c *Collection) listEdits(ctx context.Context, have *manifest) ([]string, error) {
 	var edits []string
 	for _, name := range paths(have.Members) {
-		how, err := c.differs(ctx, name, have.Members[name])
+		how, err := c.differenceOf(ctx, name, have.Members[name])
 		if err != nil {
 			return nil, err
 		}
@@ -143,8 +147,10 @@ func isMissing(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
 }
 
-// differs says how the machine differs from a member, or returns "" and renews its stamp.
-func (c *Collection) differs(ctx context.Context, name string, m *member) (how string, err error) {
+// differenceOf returns how the file at name differs from the member m: "missing", "replaced", "content", "owner" or
+// "mode". If nothing differs, it returns "" and updates m.Stamp. A file is hashed only if its timestamps differ from
+// that stamp.
+func (c *Collection) differenceOf(ctx context.Context, name string, m *member) (how string, err error) {
 	i, err := c.sys.Lstat(name)
 	digest := m.Digest
 	target := m.Target
@@ -199,6 +205,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return d, nil
 }
 
+// apply unpacks the archive or removes its members. Whatever the outcome, it then updates the watched files and prunes
+// the store.
 func (c *Collection) apply(ctx context.Context, id string, a collection.Archive) (err error) {
 	c.changing.Lock()
 	defer c.changing.Unlock()
@@ -244,7 +252,8 @@ type original struct {
 	Edits []string `json:"edits,omitempty"` // their contents are not kept
 }
 
-// Record implements resource.Restorer. The manifest has the rest, since only the archive tells which files it replaces.
+// Record implements resource.Restorer. It records only which archive is unpacked. The files that a new archive replaces
+// are not known until it is read, so Apply records those in the manifest.
 func (c *Collection) Record(
 	ctx context.Context, id string, _ json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
@@ -263,7 +272,9 @@ func (c *Collection) Record(
 	return resource.Found(original{have.Stated, edits})
 }
 
-// Restore implements resource.Restorer.
+// Restore implements resource.Restorer. It plans to unpack the archive that was there before, or to remove the members
+// if there was none or the release is a purge. If the store no longer has the earlier archive, the current one stays.
+// Manual edits of members cannot be restored, which an undo reports in Plan.Lost.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	old := original{Archive: collection.Archive{Ensure: resource.Absent}}
 	p := resource.Plan{Effect: resource.Removed, Detail: "its members"}
@@ -305,8 +316,8 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	return p, err
 }
 
-// listRemovable returns the members that go with the archive: not those that replaced something, nor directories with
-// other data.
+// listRemovable returns the members that disappear when the archive is removed. That excludes members that replaced an
+// earlier file, and directories that hold other data.
 func (c *Collection) listRemovable(have *manifest) []string {
 	gone := map[string]*member{}
 	for _, name := range slices.Backward(paths(have.Members)) {

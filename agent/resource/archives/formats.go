@@ -30,19 +30,19 @@ const (
 	maxZipIndex = 24 << 20  // package zip keeps the index in memory
 )
 
-var errTooLarge = errors.New("it is too large: if you trust it, state a higher maxSize")
+var errTooLarge = errors.New("it is too large: if you trust it, set a higher maxSize")
 
 // visitor is called for each entry of an archive.
 type visitor func(h *tar.Header, content io.Reader) error
 
-// bounded is a reader that fails beyond a number of bytes, or when ctx ends.
-type bounded struct {
+// limitedReader is a reader that fails beyond a number of bytes, or when ctx ends.
+type limitedReader struct {
 	ctx  context.Context
 	r    io.Reader
 	left int64
 }
 
-func (b *bounded) Read(p []byte) (int, error) {
+func (b *limitedReader) Read(p []byte) (int, error) {
 	if err := b.ctx.Err(); err != nil {
 		return 0, err
 	}
@@ -56,8 +56,9 @@ func (b *bounded) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// walk visits the entries of an archive, whose format it tells by the first bytes. limit bounds the bytes of a
-// decompressed tar.
+// walk calls visit for each entry of the archive in file. It detects the format from the first bytes: zip, or tar with
+// gzip, zstd, bzip2, xz or no compression. If a.File is set, the file is not unpacked and is itself the only entry.
+// limit bounds the size of a decompressed tar.
 func (c *Collection) walk(ctx context.Context, file string, a collection.Archive, limit int64, visit visitor) error {
 	f, err := os.Open(file)
 	if err != nil {
@@ -75,28 +76,28 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 		return fmt.Errorf("read its first bytes: %w", err)
 	}
 
-	is := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
-	untar := func(r io.Reader) error { return walkTar(&bounded{ctx, r, limit}, visit) }
+	hasMagic := func(prefix string) bool { return bytes.HasPrefix(magic, []byte(prefix)) }
+	untar := func(r io.Reader) error { return walkTar(&limitedReader{ctx, r, limit}, visit) }
 	switch {
-	case is("PK\x03\x04"):
+	case hasMagic("PK\x03\x04"):
 		return walkZip(f, visit)
-	case is("\x1f\x8b"):
+	case hasMagic("\x1f\x8b"):
 		r, err := gzip.NewReader(in)
 		if err != nil {
 			return err
 		}
 
 		return untar(r)
-	case is("\x28\xb5\x2f\xfd"), is("\x50\x2a\x4d\x18"):
+	case hasMagic("\x28\xb5\x2f\xfd"), hasMagic("\x50\x2a\x4d\x18"):
 		r, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxWindow))
 		if err != nil {
 			return err
 		}
 		defer r.Close()
 		return untar(r)
-	case is("BZh"):
+	case hasMagic("BZh"):
 		return untar(bzip2.NewReader(in))
-	case is("\xfd7zXZ\x00"):
+	case hasMagic("\xfd7zXZ\x00"):
 		return c.stream(ctx,
 			sys.Command{Argv: []string{"xzcat", file}, Env: []string{fmt.Sprint("XZ_OPT=--memlimit=", maxWindow)}}, untar)
 	}
@@ -104,7 +105,7 @@ func (c *Collection) walk(ctx context.Context, file string, a collection.Archive
 	return untar(in)
 }
 
-// walkFile visits a source that is no archive as its only entry.
+// walkFile visits a plain file as if it were the only entry of an archive.
 func walkFile(f *os.File, a collection.Archive, visit visitor) error {
 	info, err := f.Stat()
 	if err != nil {
@@ -176,6 +177,8 @@ func walkZip(f *os.File, visit visitor) error {
 // backslash, so it is a separator.
 func windowsSystems() []uint16 { return []uint16{0, 10, 11, 14} }
 
+// visitZip converts a zip entry to a tar header and calls visit with it. It turns the backslashes of Windows archives
+// into slashes, and supplies a default mode if the entry has none.
 func visitZip(entry *zip.File, visit visitor) error {
 	if slices.Contains(windowsSystems(), entry.CreatorVersion>>8) {
 		entry.Name = strings.ReplaceAll(entry.Name, `\`, "/")
@@ -204,6 +207,7 @@ func visitZip(entry *zip.File, visit visitor) error {
 		h.Mode = 0o644
 	}
 
+	// Whoever may read a directory may also enter it.
 	if h.Typeflag == tar.TypeDir {
 		h.Mode |= h.Mode & 0o444 >> 2
 	}

@@ -70,8 +70,8 @@ func TestOwnerIsNotTakenFromDirectoryThatAnybodyCouldMake(t *testing.T) {
 	} {
 		d := resourcetest.NewDirectory(t, "$D/opt/app#app")
 		d.Collection = New(d.Machine, d.Path+"/state")
-		d.Sh("mkdir v; touch v/private; tar cf 1 v; " + script)
-		d.Refuses(want("$D/1"), "state the owner")
+		d.Sh("mkdir v; touch v/private; tar cf 1 v; " + script) // words:allow
+		d.Refuses(want("$D/1"), "declare the owner")
 		d.Apply(want("$D/1", `"owner":"nobody"`))
 	}
 
@@ -148,7 +148,7 @@ func TestDownloadIsVerifiedAndHidesPassword(t *testing.T) {
 
 			checksum := `"checksum":"` + d.Sh("sha512sum 1")[:128] + `"`
 			login := fmt.Sprintf(`"username":"u","password":%q`, password)
-			d.Refuses(want(server.URL+"/1", checksum), tool+" ended with status")
+			d.Refuses(want(server.URL+"/1", checksum), tool+" exited with status")
 			d.Refuses(want(server.URL+"/2", checksum, login), "its checksum is")
 			d.Apply(want(server.URL+"/1", checksum, login))
 			server.Close()

@@ -29,10 +29,12 @@ type change struct {
 	checksum    string
 	sourceStamp stamp
 	members     map[string]*member // of the wanted archive
-	kept        int64              // bytes of the originals that were copied
+	copiedBytes int64              // bytes of the originals that were copied
 }
 
-// plan gets and validates the archive, and keeps the files that it will replace. It writes only to the store.
+// plan fetches and validates the archive, lists its members in ch.members, and copies the files that they will replace.
+// It fails if the members do not fit on the disk or collide with another archive. It writes only to the store, so a
+// failure leaves the destination untouched.
 func (ch *change) plan(ctx context.Context) error {
 	existing, found, err := ch.nearestDirectory()
 	if err != nil {
@@ -54,6 +56,7 @@ func (ch *change) plan(ctx context.Context) error {
 		m.GID = owner.GID
 	}
 
+	// Parent directories that the archive creates, or created earlier, are members too, so that they are removed with it.
 	for dir := path.Dir(ch.want.Path); dir != "/"; dir = path.Dir(dir) {
 		if len(dir) > len(existing) || ch.have.Members[dir] != nil {
 			ch.members[dir] = &member{Type: fs.ModeDir, Perm: 0o755, Shared: true, UID: -1, GID: -1}
@@ -93,7 +96,9 @@ func (ch *change) nearestDirectory() (string, sys.Info, error) {
 	}
 }
 
-// resolveOwner returns the owner and group of the members.
+// resolveOwner returns the owner and group of the members. name is the destination or its nearest existing parent, and
+// dir is its metadata. By default the members belong to that directory's owner and that user's primary group. It
+// refuses to put one user's members into a directory of another unprivileged user, who could replace them.
 func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (posix.Stated, error) {
 	owner, err := posix.Resolve(ctx, ch.sys, ch.want.Owner, ch.want.Group, "")
 	if err != nil || os.Geteuid() != 0 || ch.sys.Unprivileged() {
@@ -102,14 +107,14 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 
 	if owner.UID < 0 {
 		owner.UID = int(dir.UID)
-		if err := ch.checkGivenByRoot(name, dir.UID); err != nil {
+		if err := ch.checkAssignedByRoot(name, dir.UID); err != nil {
 			return owner, err
 		}
 	}
 
 	if top := ch.have.Members[ch.want.Path]; dir.UID != 0 && owner.UID != int(dir.UID) &&
 		(top == nil || top.Original != nil) {
-		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: give both the same owner",
+		return owner, fmt.Errorf("the directory belongs to %s, who could replace the members: use the same owner for both",
 			ch.sys.UserName(int(dir.UID)))
 	}
 
@@ -122,8 +127,9 @@ func (ch *change) resolveOwner(ctx context.Context, name string, dir sys.Info) (
 	return owner, err
 }
 
-// checkGivenByRoot returns an error if the owner of a directory may have made it without root, as any user can in /tmp.
-func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
+// checkAssignedByRoot returns an error unless root must have assigned dir to its owner uid. In a directory such as
+// /tmp, any user could have created it in order to receive the members.
+func (ch *change) checkAssignedByRoot(dir string, uid uint32) error {
 	if uid == 0 {
 		return nil
 	}
@@ -139,20 +145,22 @@ func (ch *change) checkGivenByRoot(dir string, uid uint32) error {
 
 	err := ch.sys.CheckProtected(above)
 	if errors.Is(err, sys.ErrUnsafePath) {
-		return fmt.Errorf("%s belongs to %s, who would get the members: state the owner (%w)",
+		return fmt.Errorf("%s belongs to %s, who would get the members: declare the owner (%w)",
 			dir, ch.sys.UserName(int(uid)), err)
 	}
 
 	return err
 }
 
-// readArchive lists the members. Only root and their owner may be able to choose a source without a checksum.
+// readArchive copies the archive into the store and lists its members in ch.members. owner is the members' UID, or -1.
+// A source without a checksum is accepted only if nobody but root and that owner can replace it. Without a declared
+// maxSize, the unpacked size is limited in proportion to the archive's size, to stop decompression bombs.
 func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 	source := ch.want
 	if source.Checksum == "" && owner >= 0 {
 		switch _, err := ch.sys.StatProtectedFor(source.Source, owner); {
 		case errors.Is(err, fs.ErrNotExist) && source.Source == ch.have.Stated.Source:
-			// Another user may create it at any moment.
+			// The source was deleted after unpacking, and another user could recreate it. Insist on the known checksum.
 			source.Checksum = ch.have.Checksum
 		case errors.Is(err, sys.ErrUnsafePath):
 			return fmt.Errorf("the source needs a checksum: %w", err)
@@ -184,6 +192,8 @@ func (ch *change) readArchive(ctx context.Context, owner int) (err error) {
 	return err
 }
 
+// checkSpace returns an error if the file system of dir cannot hold the growth from the previous members to the new
+// ones.
 func (ch *change) checkSpace(dir string) error {
 	var needed int64
 	for _, m := range ch.members {
@@ -206,7 +216,8 @@ func (ch *change) checkSpace(dir string) error {
 	return nil
 }
 
-// checkOtherArchives refuses a file that another archive has brought: each would undo the work of the other.
+// checkOtherArchives returns an error if a file or link is also a member of another archive, because each would keep
+// overwriting the other. Archives may share directories.
 func (ch *change) checkOtherArchives() error {
 	stores, err := os.ReadDir(ch.dir)
 	for _, s := range stores {
@@ -229,7 +240,7 @@ func (ch *change) checkOtherArchives() error {
 func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err error) {
 	if earlier := ch.have.Members[name]; earlier != nil {
 		m.Original = earlier.Original
-	} else if !ch.belowReplacedMember(name) {
+	} else if !ch.isBelowReplacedMember(name) {
 		m.Original, err = ch.keepOriginal(ctx, name, m.Type.IsDir())
 	}
 
@@ -242,9 +253,9 @@ func (ch *change) findOriginal(ctx context.Context, name string, m *member) (err
 	return err
 }
 
-// belowReplacedMember reports whether a path leads through a link or file of the earlier archive, which becomes a
+// isBelowReplacedMember reports whether a path leads through a link or file of the earlier archive, which becomes a
 // directory.
-func (ch *change) belowReplacedMember(name string) bool {
+func (ch *change) isBelowReplacedMember(name string) bool {
 	for dir := path.Dir(name); len(dir) > len(ch.want.Path); dir = path.Dir(dir) {
 		if earlier := ch.have.Members[dir]; earlier != nil {
 			return !earlier.Type.IsDir()
@@ -254,7 +265,9 @@ func (ch *change) belowReplacedMember(name string) bool {
 	return false
 }
 
-// keepOriginal describes what is at a path, or returns nil. It copies a file to the store.
+// keepOriginal describes what is at the path of a new member, so that it can be restored, and copies a regular file to
+// the store. It returns nil if nothing is there. Where the archive has a directory (wantDir), a symbolic link counts as
+// that directory if it stays inside the destination.
 func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (*member, error) {
 	i, err := ch.sys.Lstat(name)
 	o := &member{}
@@ -285,6 +298,8 @@ func (ch *change) keepOriginal(ctx context.Context, name string, wantDir bool) (
 	return o, err
 }
 
+// keepFile copies a file to the store under its SHA-256, and returns that digest and the file's metadata. All copies of
+// one change together may not exceed the archive's size limit.
 func (ch *change) keepFile(ctx context.Context, name string) (digest string, i sys.Info, err error) {
 	f, err := ch.sys.Open(name)
 	if err != nil {
@@ -296,13 +311,13 @@ func (ch *change) keepFile(ctx context.Context, name string) (digest string, i s
 		return "", i, err
 	}
 
-	ch.kept += i.Size
-	if ch.kept > maxSize(ch.want) {
+	ch.copiedBytes += i.Size
+	if ch.copiedBytes > maxSize(ch.want) {
 		return "", i, fmt.Errorf("%s is too large to keep a copy: move it away", name)
 	}
 
 	sum := sha256.New()
-	err = ch.store.put(io.TeeReader(&bounded{ctx, f, i.Size}, sum), func() (string, error) {
+	err = ch.store.put(io.TeeReader(&limitedReader{ctx, f, i.Size}, sum), func() (string, error) {
 		digest = fmt.Sprintf("%x", sum.Sum(nil))
 		return digest, nil
 	})

@@ -43,7 +43,7 @@ func (c *Collection) scan(
 ) (map[string]*member, error) {
 	s := &scanner{Archive: a, left: limit, files: map[string]*member{}, members: map[string]*member{}}
 	err := c.walk(ctx, file, a, limit, func(h *tar.Header, content io.Reader) error {
-		if err := s.visit(h, &bounded{ctx, content, h.Size}); err != nil {
+		if err := s.visit(h, &limitedReader{ctx, content, h.Size}); err != nil {
 			return fmt.Errorf("member %.200q: %w", h.Name, err)
 		}
 
@@ -60,6 +60,8 @@ func isPlainText(s string) bool {
 	return utf8.ValidString(s) && !strings.ContainsFunc(s, unicode.IsControl)
 }
 
+// visit validates one archive entry and adds it as a member, unless strip or exclude drops it. It rejects names and
+// links that lead out of the destination, special files, and archives that exceed the limits.
 func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	s.entries++
 	s.names += len(h.Name) + len(h.Linkname)
@@ -87,7 +89,9 @@ func (s *scanner) visit(h *tar.Header, content io.Reader) error {
 	return s.add(path.Join(s.Path, relative), m)
 }
 
-// describe returns the member for an entry. A hard link becomes a copy.
+// describe returns the member for an archive entry, with the digest of its content, and charges its size against the
+// limit. It drops setuid, setgid and write permission for anyone but the owner. A hard link becomes a copy of the file
+// that it refers to.
 func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	m := &member{Perm: uint32(h.Mode & 0o755), Modified: h.ModTime.Unix(), entry: s.entries}
 	switch h.Typeflag {
@@ -141,8 +145,8 @@ func (s *scanner) place(name string) string {
 	return relative
 }
 
-// staysInside reports whether a link leads to a place in the destination. It may go up only at its beginning: after
-// another link, the text would not tell where that leads.
+// staysInside reports whether a link's target is inside the destination. ".." is allowed only at the start of the
+// target. After another path element, which might be a link itself, we could not tell where it leads.
 func staysInside(link, target string) bool {
 	descended := false
 	for part := range strings.SplitSeq(target, "/") {
@@ -157,7 +161,8 @@ func staysInside(link, target string) bool {
 		filepath.IsLocal(path.Join(path.Dir(link), target))
 }
 
-// add adds a member and the directories above it. A later entry replaces an earlier one of the same type.
+// add adds a member, and any directories above it that the archive does not list. A later entry replaces an earlier one
+// of the same type. A member below a link or a file is an error.
 func (s *scanner) add(name string, m *member) error {
 	if err := sys.CheckPath(name); err != nil {
 		return err

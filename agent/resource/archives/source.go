@@ -20,7 +20,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Unless maxSize is stated, the members of an archive have at most maxRatio times its size, within these bounds.
+// Unless maxSize is declared, an archive may unpack to maxRatio times its own size, but always to alwaysAllowed bytes
+// and never to more than defaultMaxSize.
 const (
 	defaultMaxSize = 4096 << 20
 	alwaysAllowed  = 128 << 20
@@ -40,8 +41,9 @@ func newHash(checksum string) hash.Hash {
 
 func checksumOf(h hash.Hash) string { return fmt.Sprintf("sha%d:%x", 8*h.Size(), h.Sum(nil)) }
 
-// identify returns the checksum of the wanted archive: the stated one, or that of the file. A file may be deleted once
-// it is unpacked.
+// identify returns the checksum of the desired archive. That is the declared checksum, or else the hash of the source
+// file. It reuses the manifest's checksum if the file is unchanged or was deleted after unpacking. The second result is
+// the stamp by which the next call can recognize an unchanged file.
 func (c *Collection) identify(
 	ctx context.Context, a collection.Archive, have *manifest,
 ) (checksum string, _ stamp, _ error) {
@@ -69,11 +71,12 @@ func (c *Collection) identify(
 	}
 
 	sum := newHash(have.Checksum)
-	_, err = io.Copy(sum, &bounded{ctx, f, maxSize(a)})
+	_, err = io.Copy(sum, &limitedReader{ctx, f, maxSize(a)})
 	return checksumOf(sum), stable, err
 }
 
-// obtain puts the archive into the store, where no user can change it between its validation and its use.
+// obtain copies or downloads the archive into the store and verifies its checksum, unless the store already has it. In
+// the store, no user can change it between its validation and its use.
 func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, checksum string) error {
 	if _, err := os.Stat(s.path(checksum)); !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -81,7 +84,7 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 
 	keep := func(r io.Reader) error {
 		sum := newHash(checksum)
-		return s.put(io.TeeReader(&bounded{ctx, r, maxSize(a)}, sum), func() (string, error) {
+		return s.put(io.TeeReader(&limitedReader{ctx, r, maxSize(a)}, sum), func() (string, error) {
 			if result := checksumOf(sum); result != checksum {
 				return "", fmt.Errorf("its checksum is %s, not %s: find out why, then correct source or checksum", result, checksum)
 			}
@@ -102,11 +105,12 @@ func (c *Collection) obtain(ctx context.Context, s store, a collection.Archive, 
 	return keep(f)
 }
 
-// download uses curl, or else wget. Both get a URL with credentials, a query or a secret by standard input.
+// download passes the content at the URL a.Source to consume. It uses curl, or wget if curl is not installed. A URL
+// that may contain a secret is passed on standard input, because every user can see a program's arguments.
 func (c *Collection) download(ctx context.Context, a collection.Archive, consume func(io.Reader) error) error {
 	u, err := url.Parse(a.Source)
 	if err != nil {
-		return errors.New("it is no URL")
+		return errors.New("it is not a URL")
 	}
 
 	if a.Username+a.Password != "" {
@@ -126,7 +130,7 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 	}
 
 	wget := sys.Command{Argv: []string{"wget", "-q", "-T", "60", "-t", "1", "-O", "-"}, Env: sys.ProxyEnvironment()}
-	if u.User == nil && u.RawQuery == "" && !resource.IsSecret(ctx, "source") { // that of BusyBox has no -i
+	if u.User == nil && u.RawQuery == "" && !resource.IsSecret(ctx, "source") { // BusyBox's wget has no -i
 		wget.Argv = append(wget.Argv, u.String())
 	} else {
 		wget.Argv = append(wget.Argv, "-i", "-")
@@ -140,7 +144,9 @@ func (c *Collection) download(ctx context.Context, a collection.Archive, consume
 	return err
 }
 
-// stream passes the output of a program to consume. If the program fails, reading its output does.
+// stream runs a program and passes its standard output to consume. If the program fails, the reader returns that error
+// in place of io.EOF, so that consume cannot mistake truncated output for a complete one. The program is stopped when
+// consume returns.
 func (c *Collection) stream(ctx context.Context, command sys.Command, consume func(io.Reader) error) error {
 	r, w, err := os.Pipe()
 	if err != nil {

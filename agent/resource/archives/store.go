@@ -42,7 +42,7 @@ type stamp [2]int64
 
 func stampOf(i sys.Info) stamp { return stamp{i.Modified.UnixNano(), i.Changed.UnixNano()} }
 
-// manifest says what an archive has put on the machine. It lists a member before that is written.
+// manifest records what an archive has put on the machine. A member is listed before it is written.
 type manifest struct {
 	ID          string
 	Stated      collection.Archive // without credentials and URL
@@ -91,7 +91,8 @@ func (s store) save(m *manifest) error {
 	return s.put(bytes.NewReader(data), func() (string, error) { return manifestFile, nil })
 }
 
-// put stores a content atomically. It calls name when it has read all of it.
+// put stores content atomically. It calls name for the file's name after it has read all of the content, so the name
+// can depend on a hash. If name fails, nothing is stored.
 func (s store) put(content io.Reader, name func() (string, error)) error {
 	if err := os.MkdirAll(string(s), 0o700); err != nil {
 		return err
@@ -115,7 +116,8 @@ func (s store) put(content io.Reader, name func() (string, error)) error {
 	return atomicfile.Commit(f, s.path(final))
 }
 
-// prune deletes what the stored manifest does not name. What it fails to delete goes with the next change.
+// prune deletes the files in the store that the manifest does not refer to. It ignores errors, because the next change
+// tries again.
 func (s store) prune() {
 	m, err := s.load()
 	if err != nil {

@@ -2,7 +2,6 @@ package archives
 
 import (
 	"archive/tar"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -25,10 +24,13 @@ import (
 // manyFiles is the number of members from which one sync of the file system is faster than one for each.
 const manyFiles = 100
 
-// tempFile receives a member before it gets its name. What an interrupted call leaves is replaced by the next.
+// tempFile is the name under which a member is written before it is renamed into place. A leftover from an interrupted
+// call is replaced by the next call.
 const tempFile = ".muster-member"
 
-// unpack carries out the plan.
+// unpack carries out the plan. It removes the obsolete members of the previous archive, and writes the members that
+// differ. It saves the manifest twice: as incomplete before writing anything new, so that the members of an interrupted
+// call can be found, and as complete at the end.
 func (ch *change) unpack(ctx context.Context) error {
 	have := ch.have
 	if err := ch.removeObsolete(ctx); err != nil {
@@ -61,7 +63,7 @@ func (ch *change) unpack(ctx context.Context) error {
 	files := map[int][]string{} // paths to write, by entry
 	for _, name := range paths(ch.members) {
 		m := ch.members[name]
-		how, err := ch.differs(ctx, name, m)
+		how, err := ch.differenceOf(ctx, name, m)
 		switch {
 		case err != nil || how == "":
 		case m.Type.IsDir():
@@ -87,30 +89,26 @@ func (ch *change) unpack(ctx context.Context) error {
 
 func (m *member) attr() sys.Attr { return sys.Attr{Perm: m.Perm, UID: m.UID, GID: m.GID} }
 
-// transferDirectories gives the archive's directories to a new owner. Nothing of others is changed in a user's
-// directory, so they first go to root from the top, and then to the owner from the bottom.
+// transferDirectories changes the owner of the archive's existing directories. Inside a user's directory the agent
+// changes nothing that belongs to somebody else. So it first transfers the directories to root from the top down, and
+// then to the new owner from the bottom up.
 func (ch *change) transferDirectories() error {
 	var taken []string
 	for _, name := range paths(ch.members) {
-		m := ch.members[name]
-		if !m.Type.IsDir() || m.Original != nil || m.UID < 0 {
-			continue
-		}
-
-		i, err := ch.sys.Lstat(name)
-		if isMissing(err) || errors.Is(err, sys.ErrUnsafePath) || (err == nil && (!i.Type.IsDir() || int(i.UID) == m.UID)) {
-			continue
-		}
-
-		redirected, linkErr := ch.isRedirected(name)
-		if err = cmp.Or(err, linkErr); err == nil && !redirected {
-			taken = append(taken, name)
-			err = ch.sys.Chown(name, 0, -1)
-		}
-
+		needed, err := ch.needsTransfer(name)
 		if err != nil {
 			return err
 		}
+
+		if !needed {
+			continue
+		}
+
+		if err := ch.sys.Chown(name, 0, -1); err != nil {
+			return err
+		}
+
+		taken = append(taken, name)
 	}
 
 	for _, name := range slices.Backward(taken) {
@@ -120,6 +118,27 @@ func (ch *change) transferDirectories() error {
 	}
 
 	return nil
+}
+
+// needsTransfer reports whether a member is a directory that the archive created earlier and that has the wrong owner.
+func (ch *change) needsTransfer(name string) (bool, error) {
+	m := ch.members[name]
+	if !m.Type.IsDir() || m.Original != nil || m.UID < 0 {
+		return false, nil
+	}
+
+	info, err := ch.sys.Lstat(name)
+	switch {
+	case isMissing(err), errors.Is(err, sys.ErrUnsafePath):
+		return false, nil
+	case err != nil:
+		return false, err
+	case !info.Type.IsDir() || int(info.UID) == m.UID:
+		return false, nil
+	}
+
+	redirected, err := ch.isRedirected(name)
+	return !redirected, err
 }
 
 // makeDirectory makes or corrects a directory.
@@ -140,6 +159,9 @@ func (ch *change) makeDirectory(name string, m *member) error {
 	return ch.sys.Mkdir(name, m.attr())
 }
 
+// writeFiles reads the archive again and writes regular files. files maps the number of an entry to the paths that
+// receive its content. There are several paths for hard links, which become copies. For a large archive it syncs the
+// file system once at the end instead of each file.
 func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error {
 	entry := 0
 	err := ch.walk(ctx, ch.store.path(ch.checksum), ch.want, maxSize(ch.want),
@@ -152,7 +174,9 @@ func (ch *change) writeFiles(ctx context.Context, files map[int][]string) error 
 
 			err := ch.writeFile(ctx, names[0], ch.members[names[0]], content)
 			for _, name := range names[1:] {
-				err = cmp.Or(err, ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]))
+				if copyErr := ch.copyFile(ctx, name, ch.members[name], ch.sys.Open, names[0]); err == nil {
+					err = copyErr
+				}
 			}
 
 			return err
@@ -180,7 +204,8 @@ func (ch *change) copyFile(
 	return ch.writeFile(ctx, name, m, f)
 }
 
-// writeFile replaces a file atomically, if content has the member's digest.
+// writeFile atomically replaces the file name with content, and sets the member's owner, mode and time. If content does
+// not match the member's digest, it returns an error and leaves the file alone.
 func (ch *change) writeFile(ctx context.Context, name string, m *member, content io.Reader) error {
 	dir, err := ch.sys.OpenRoot(path.Dir(name))
 	if err != nil {
@@ -195,7 +220,7 @@ func (ch *change) writeFile(ctx context.Context, name string, m *member, content
 	}
 	defer f.Close()
 
-	err = m.fill(f, &bounded{ctx, content, m.Size})
+	err = m.fill(f, &limitedReader{ctx, content, m.Size})
 	if err == nil && len(ch.members) < manyFiles {
 		err = f.Sync()
 	}
@@ -232,8 +257,8 @@ func (m *member) fill(f *os.File, content io.Reader) error {
 	return errors.Join(unix.Fchmod(int(f.Fd()), m.Perm), unix.Futimes(int(f.Fd()), []unix.Timeval{modified, modified}))
 }
 
-// removeObsolete takes back the members that the wanted archive does not have, or has with another type. An edited
-// member that is now excluded stays: it has the data of the program, or of a described file.
+// removeObsolete reverts the members of the previous archive that the new one lacks or has with another type. It keeps
+// an edited member that is now excluded, because it holds the program's data or is managed as a file.
 func (ch *change) removeObsolete(ctx context.Context) error {
 	for _, name := range slices.Backward(paths(ch.have.Members)) {
 		m := ch.have.Members[name]
@@ -242,14 +267,18 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 		}
 
 		if collection.Excludes(ch.want.Exclude, strings.TrimPrefix(name, ch.want.Path+"/")) {
-			if how, err := ch.differs(ctx, name, m); err != nil {
+			if how, err := ch.differenceOf(ctx, name, m); err != nil {
 				return err
 			} else if how == "content" {
 				continue
 			}
 		}
 
-		if err := cmp.Or(ctx.Err(), ch.takeBack(ctx, name, m)); err != nil && !isMissing(err) {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+
+		if err := ch.revertMember(ctx, name, m); err != nil && !isMissing(err) {
 			return err
 		}
 	}
@@ -257,8 +286,10 @@ func (ch *change) removeObsolete(ctx context.Context) error {
 	return nil
 }
 
-// takeBack removes a member, or puts its original back. Directories that hold other data stay.
-func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
+// revertMember removes a member, or restores what it replaced. It leaves alone a directory that holds other data, a
+// member that was replaced by another type of file, and anything behind a link that has replaced one of the archive's
+// directories.
+func (ch *change) revertMember(ctx context.Context, name string, m *member) error {
 	if redirected, err := ch.isRedirected(name); redirected || err != nil {
 		return err
 	}
@@ -280,7 +311,7 @@ func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
 		return nil
 	}
 
-	switch how, err := ch.differs(ctx, name, o); {
+	switch how, err := ch.differenceOf(ctx, name, o); {
 	case err != nil || how == "" || o.Type.IsDir():
 		return err
 	case o.Type == fs.ModeSymlink:
@@ -290,8 +321,8 @@ func (ch *change) takeBack(ctx context.Context, name string, m *member) error {
 	return ch.copyFile(ctx, name, o, os.Open, ch.store.path(o.Digest))
 }
 
-// isRedirected reports whether a link has replaced a directory of the archive above name. What it leads to is not the
-// archive's.
+// isRedirected reports whether a link has replaced one of the archive's directories above name. The path then leads to
+// files that do not belong to the archive.
 func (ch *change) isRedirected(name string) (bool, error) {
 	dir := path.Dir(name)
 	if m := ch.have.Members[dir]; m == nil || m.Shared {

@@ -1,4 +1,5 @@
-// Package commands runs a script when another one, its check, fails. collection.Command describes the attributes.
+// Package commands manages resources that consist of two scripts: a check, and a script that runs when the check fails.
+// collection.Command describes the attributes.
 package commands
 
 import (
@@ -31,11 +32,11 @@ func (*Collection) Name() string { return collection.Commands }
 
 func decode(id string, want json.RawMessage) (w collection.Command, err error) {
 	err = collection.Decode(id, want, &w)
-	return w, named(id, err)
+	return w, wrapError(id, err)
 }
 
-// named adds the command to an error, which may be nil.
-func named(id string, err error) error {
+// wrapError adds the command to an error, which may be nil.
+func wrapError(id string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -43,8 +44,8 @@ func named(id string, err error) error {
 	return fmt.Errorf("command %s: %w", id, err)
 }
 
-func seconds(stated *int, byDefault int) time.Duration {
-	return time.Duration(*cmp.Or(stated, &byDefault)) * time.Second
+func seconds(declared *int, byDefault int) time.Duration {
+	return time.Duration(*cmp.Or(declared, &byDefault)) * time.Second
 }
 
 // run runs one of the scripts of a command.
@@ -66,7 +67,8 @@ func (c *Collection) run(ctx context.Context, w collection.Command, attribute, s
 	return out, nil
 }
 
-// check runs the check, if there is one. A check that does not end by itself is an error, not a difference.
+// check runs the check script, if there is one. A nonzero exit status is a difference. A timeout or a failure to start
+// is an error.
 func (c *Collection) check(ctx context.Context, w collection.Command) (d resource.Diff, err error) {
 	if w.Check == "" {
 		return d, nil
@@ -98,7 +100,7 @@ func (c *Collection) execute(ctx context.Context, w collection.Command) (resourc
 
 // Read returns an error: only the check of a command knows its state.
 func (*Collection) Read(_ context.Context, id string) (resource.State, error) {
-	return nil, named(id, errors.New("it has no state to read: the drift of the host shows whether its check passes"))
+	return nil, wrapError(id, errors.New("it has no state to read: the drift of the host shows whether its check passes"))
 }
 
 // Check runs the check.
@@ -109,7 +111,7 @@ func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage)
 	}
 
 	d, err := c.check(ctx, w)
-	return d, named(id, err)
+	return d, wrapError(id, err)
 }
 
 // Apply runs the command if its check fails.
@@ -125,7 +127,7 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	}
 
 	if err != nil {
-		return resource.Diff{}, named(id, err)
+		return resource.Diff{}, wrapError(id, err)
 	}
 
 	return d, nil
@@ -134,12 +136,12 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 // Act runs the command whatever its check says. The arguments are its attributes, with their secrets marked.
 func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (resource.Output, error) {
 	if a.Verb != executables.Run {
-		return resource.Output{}, named(id,
+		return resource.Output{}, wrapError(id,
 			fmt.Errorf("the action %q is not known; a command knows %q", a.Verb, executables.Run))
 	}
 
 	if len(a.Args) == 0 {
-		return resource.Output{}, named(id, errors.New("the machine does not have it: reapply the host"))
+		return resource.Output{}, wrapError(id, errors.New("the machine does not have it: reapply the host"))
 	}
 
 	want, secrets := collection.CutSecrets(a.Args)
@@ -151,12 +153,12 @@ func (c *Collection) Act(ctx context.Context, id string, a resource.Action) (res
 	out, err := c.execute(ctx, w)
 	out.Stdout = secrets.MaskText(out.Stdout)
 	out.Stderr = secrets.MaskText(out.Stderr)
-	return out, secrets.MaskError(named(id, err))
+	return out, secrets.MaskError(wrapError(id, err))
 }
 
 // Done always returns resource.ErrOutcomeUnknown.
 func (*Collection) Done(_ context.Context, id string, _ resource.Action, _ int64) (bool, error) {
-	return false, named(id, resource.ErrOutcomeUnknown)
+	return false, wrapError(id, resource.ErrOutcomeUnknown)
 }
 
 // Schedule implements resource.Scheduler.
@@ -190,7 +192,7 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 		Detail: "by its undo",
 		Do: func(ctx context.Context) error {
 			_, err := c.run(ctx, w, "undo", w.Undo)
-			return named(id, err)
+			return wrapError(id, err)
 		},
 	}, nil
 }

@@ -26,13 +26,13 @@ func TestOutcomesOfScriptsAreReportedWithoutSecrets(t *testing.T) {
 			check: `test "$PW" = sesame-street; test "$(tr '\0' ' ' </proc/$$/cmdline | cut -d' ' -f2-)" = '-e /dev/fd/3 '`,
 			run:   "false",
 		},
-		{check: "echo no $PW; test -e made", run: "touch made", differs: "its check ended with status 1: no ***"},
-		{check: "false; true", run: "true", differs: "status 1", failure: "it ran, but then its check ended with status 1"},
+		{check: "echo no $PW; test -e made", run: "touch made", differs: "its check exited with status 1: no ***"},
+		{check: "false; true", run: "true", differs: "status 1", failure: "it ran, but then its check exited with status 1"},
 		{
 			check:   "false",
 			run:     "echo bad $PW >&2; exit 3",
 			differs: "status 1",
-			failure: "its script ended with status 3: bad ***",
+			failure: "its script exited with status 3: bad ***",
 		},
 	} {
 		id := (&collection.Command{Run: test.run}).ID("c")

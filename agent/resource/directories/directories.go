@@ -46,14 +46,14 @@ func New(s System, _ Options) *Collection { return &Collection{sys: s, packages:
 // Name returns "directories".
 func (c *Collection) Name() string { return "directories" }
 
-// defaultPerm is the mode of a new directory if none is stated.
+// defaultPerm is the mode of a new directory if none is declared.
 const defaultPerm = 0o755
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// Owner and Group are names or numbers, Mode is octal; "" is not stated.
+	// Owner and Group are names or numbers, and Mode is octal. An empty value is not managed.
 	Owner string `json:"owner"`
 	Group string `json:"group"`
 	Mode  string `json:"mode"`
@@ -112,19 +112,19 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 		return nil, fmt.Errorf("directory: %w", err)
 	}
 
-	i, there, err := c.lstat(id)
+	i, exists, err := c.lstat(id)
 	if err != nil {
 		return nil, err
 	}
 
-	if !there {
+	if !exists {
 		return resource.State{"present": false, "path": id}, nil
 	}
 
 	return posix.Describe(c.sys, id, i), nil
 }
 
-// Check compares the stated attributes.
+// Check compares the declared attributes with the directory.
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	absent, st, err := c.resolve(ctx, id, raw)
 	if err != nil {
@@ -137,19 +137,20 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 
 func (c *Collection) compare(id string, absent bool, st posix.Stated) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
-	i, there, err := c.lstat(id)
+	i, exists, err := c.lstat(id)
 	switch {
 	case err != nil:
-	case absent == there:
-		d.Add("present", !absent, there)
-	case there:
+	case absent == exists:
+		d.Add("present", !absent, exists)
+	case exists:
 		st.Compare(c.sys, i, &d)
 	}
 
 	return d, i, err
 }
 
-// Apply makes the directory as wanted. It creates missing parents with mode 0755.
+// Apply creates, corrects or removes the directory, and returns what differed. It creates missing parents with mode
+// 0755. Removing a directory that is not empty is an error.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	absent, st, err := c.resolve(ctx, id, raw)
 	if err != nil {

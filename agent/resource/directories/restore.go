@@ -28,8 +28,8 @@ func (c *Collection) Record(
 		return o, fmt.Errorf("directory %s: %w", id, err)
 	}
 
-	i, there, err := c.lstat(id)
-	if err == nil && there {
+	i, exists, err := c.lstat(id)
+	if err == nil && exists {
 		o, err = resource.Found(posix.AttrOf(c.sys, i))
 	}
 
@@ -37,21 +37,23 @@ func (c *Collection) Record(
 	return o, err
 }
 
-// Restore implements resource.Restorer. A directory that contains data stays, also when it is purged.
+// Restore implements resource.Restorer. It plans to remove a directory that the agent added, to recreate one that the
+// agent removed, or to restore the owner, group and mode of one that existed before. A directory that contains data
+// stays, even in a purge.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Plan{}, err
 	}
 
-	i, there, err := c.lstat(id)
+	info, exists, err := c.lstat(id)
 	switch {
-	case err != nil && there:
+	case err != nil && exists:
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a directory is in its place"}, nil
 	case err != nil && !errors.Is(err, syscall.ENOTDIR):
 		return resource.Plan{}, err
-	case !there && r.PutsBack():
+	case !exists && r.PutsBack():
 		return c.planCreation(id, r)
-	case !there:
+	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
@@ -64,44 +66,55 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		}
 	}
 
-	if !r.Exists || (r.Added && r.Package == "") { // data that stays keeps its protection
-		return p, nil
+	return c.planAttributes(id, r, info, p)
+}
+
+// planAttributes plans to restore the owner, group and mode of a directory that stays, as far as applications have
+// declared them. It returns unchanged if there is nothing to restore.
+func (c *Collection) planAttributes(
+	id string, r resource.Release, info sys.Info, unchanged resource.Plan,
+) (resource.Plan, error) {
+	// The application made this directory, and its permissions still protect the data in it.
+	if !r.Exists || (r.Added && r.Package == "") {
+		return unchanged, nil
 	}
 
 	var old sys.Attr
 	if err := r.Decode(&old); err != nil {
-		return p, err
+		return unchanged, err
 	}
 
-	is := posix.AttrOf(c.sys, i)
-	to := is
-	all := r.PutsBack() // it came back as the parent of something else
+	current := posix.AttrOf(c.sys, info)
+	target := current
+
+	// A directory that the agent removed may have come back as the parent of something else, with default attributes.
+	all := r.PutsBack()
 	if all || r.States("owner") {
-		to.UID = old.UID
+		target.UID = old.UID
 	}
 
 	if all || r.States("group") {
-		to.GID = old.GID
+		target.GID = old.GID
 	}
 
 	if all || r.States("mode") {
-		to.Perm = old.Perm
+		target.Perm = old.Perm
 	}
 
-	if to == is {
-		return p, nil
+	if target == current {
+		return unchanged, nil
 	}
 
 	return resource.Plan{
 		Effect: resource.Restored,
-		Detail: strings.Join(posix.Changes(c.sys, is, to), ", "),
+		Detail: strings.Join(posix.Changes(c.sys, current, target), ", "),
 		Do: func(context.Context) error {
-			return posix.Stated{UID: to.UID, GID: to.GID, Perm: &to.Perm}.Set(c.sys, id, i)
+			return posix.Stated{UID: target.UID, GID: target.GID, Perm: &target.Perm}.Set(c.sys, id, info)
 		},
 	}, nil
 }
 
-// planCreation plans to make a directory again that was removed.
+// planCreation plans to recreate a directory that the agent removed.
 func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan, error) {
 	var old sys.Attr
 	err := r.Decode(&old)
@@ -118,7 +131,8 @@ func (c *Collection) planCreation(id string, r resource.Release) (resource.Plan,
 	}, err
 }
 
-// planRemoval plans to remove a directory unless it is needed.
+// planRemoval plans to remove a directory, unless it is still needed after the change: it belongs to a package or is
+// the home of a user that stays, a file system stays mounted on it, or it contains data.
 func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	owners, err := c.packages.Owners(ctx, r.Change, id)
 	if err != nil {
@@ -129,10 +143,8 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 		owners = append(slices.Clip(owners), dpkg.File{Package: r.Package})
 	}
 
-	for _, o := range owners {
-		if !o.Removed(ctx, r.Change) {
-			return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + o.Package}, nil
-		}
+	if i := slices.IndexFunc(owners, func(o dpkg.File) bool { return !o.Removed(ctx, r.Change) }); i >= 0 {
+		return resource.Plan{Effect: resource.Stays, Detail: "it belongs to package " + owners[i].Package}, nil
 	}
 
 	users, err := c.sys.Users()
@@ -151,29 +163,41 @@ func (c *Collection) planRemoval(ctx context.Context, id string, r resource.Rele
 		return resource.Plan{}, err
 	}
 
-	covered := c.sys.IsMountPoint(id) // its own entries cannot be seen yet
-	if covered {
-		if !r.Change.Effect(ctx, "mounts", id).Gone() {
-			return resource.InUse("a file system is mounted on it"), nil
-		}
-	} else if data, err := s.findData(ctx, ""); err != nil || data != "" {
-		return resource.InUse("it contains " + data), err
+	// A mount hides the directory's own entries, so they cannot be searched yet.
+	isMountPoint := c.sys.IsMountPoint(id)
+	if isMountPoint && !r.Change.Effect(ctx, "mounts", id).Gone() {
+		return resource.InUse("a file system is mounted on it"), nil
 	}
 
+	if !isMountPoint {
+		if data, err := s.findData(ctx, ""); err != nil || data != "" {
+			return resource.InUse("it contains " + data), err
+		}
+	}
+
+	// A package that the change removes later takes its directories with it.
+	mayHaveEntries := len(owners) > 0 || isMountPoint
 	return resource.Plan{
 		Effect: resource.Removed,
-		Do: func(context.Context) error {
-			for _, name := range append(s.skeleton, id) {
-				// A package that the change removes later takes its directories with it.
-				if err := c.sys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) &&
-					!(isNotEmpty(err) && (len(owners) > 0 || covered)) {
-					return err
-				}
-			}
-
-			return nil
-		},
+		Do:     func(context.Context) error { return c.removeEach(append(s.skeleton, id), mayHaveEntries) },
 	}, nil
+}
+
+// removeEach removes files and empty directories in order, and skips those that are already gone. With skipNonEmpty it
+// also skips directories that have entries.
+func (c *Collection) removeEach(names []string, skipNonEmpty bool) error {
+	for _, name := range names {
+		err := c.sys.Remove(name)
+		if errors.Is(err, fs.ErrNotExist) || (skipNonEmpty && isNotEmpty(err)) {
+			continue
+		}
+
+		if err != nil {
+			return err
+		}
+	}
+
+	return nil
 }
 
 // skeletonDir has the files that a new home directory gets.
@@ -188,7 +212,9 @@ type search struct {
 	skeleton []string               // unchanged copies from skeletonDir, each before its directory
 }
 
-// findData returns the first entry below a subdirectory that stays after the change, relative to top, or "".
+// findData searches the subdirectory sub for an entry that will still exist after the change. It returns the first one
+// as a path relative to top, or "" if there is none. Along the way it collects unchanged copies from /etc/skel in
+// s.skeleton.
 func (s *search) findData(ctx context.Context, sub string) (string, error) {
 	names, err := s.sys.ReadDir(path.Join(s.top, sub))
 	if err != nil {
@@ -197,39 +223,50 @@ func (s *search) findData(ctx context.Context, sub string) (string, error) {
 
 	slices.Sort(names)
 	for _, base := range names {
-		rel := path.Join(sub, base)
-		name := path.Join(s.top, sub, base)
-		gone := func(collection string) bool { return s.Change.Effect(ctx, collection, name).Gone() }
-		if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, gone) {
-			continue
-		}
-
-		i, err := s.sys.Lstat(name)
-		if err != nil {
-			return "", err
-		}
-
-		copied := s.fromSkeleton(ctx, rel, i)
-		if !copied && !s.packaged(name) {
-			return rel, nil
-		}
-
-		if i.Type.IsDir() {
-			if data, err := s.findData(ctx, rel); err != nil || data != "" {
-				return data, err
-			}
-		}
-
-		if copied {
-			s.skeleton = append(s.skeleton, name)
+		if data, err := s.findDataAt(ctx, path.Join(sub, base)); err != nil || data != "" {
+			return data, err
 		}
 	}
 
 	return "", nil
 }
 
-// fromSkeleton reports whether an entry is as useradd copied it, and no other application declares it.
-func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool {
+// findDataAt returns rel, or the first entry below it, if that will still exist after the change, and otherwise "". An
+// entry goes away if the change removes it as a resource or with a package, or if it is an unchanged copy from
+// /etc/skel. Such copies are added to s.skeleton for removal.
+func (s *search) findDataAt(ctx context.Context, rel string) (string, error) {
+	name := path.Join(s.top, rel)
+	isRemovedBy := func(collection string) bool { return s.Change.Effect(ctx, collection, name).Gone() }
+	if slices.ContainsFunc([]string{"files", "directories", "links", "git"}, isRemovedBy) {
+		return "", nil
+	}
+
+	info, err := s.sys.Lstat(name)
+	if err != nil {
+		return "", err
+	}
+
+	copied := s.isSkeletonCopy(ctx, rel, info)
+	if !copied && !s.packaged(name) {
+		return rel, nil
+	}
+
+	if info.Type.IsDir() {
+		if data, err := s.findData(ctx, rel); err != nil || data != "" {
+			return data, err
+		}
+	}
+
+	// A directory is listed after its entries, so that it is empty when its turn comes.
+	if copied {
+		s.skeleton = append(s.skeleton, name)
+	}
+
+	return "", nil
+}
+
+// isSkeletonCopy reports whether an entry is as useradd copied it, and no other application declares it.
+func (s *search) isSkeletonCopy(ctx context.Context, rel string, i sys.Info) bool {
 	name := path.Join(s.top, rel)
 	source := path.Join(skeletonDir, rel)
 	if from, err := s.sys.Lstat(source); err != nil || from.Type != i.Type || !s.Added || name == source {
@@ -247,7 +284,7 @@ func (s *search) fromSkeleton(ctx context.Context, rel string, i sys.Info) bool 
 		return i.Type.IsDir()
 	}
 
-	is, err := s.sys.Digest(ctx, name)
+	digest, err := s.sys.Digest(ctx, name)
 	old, sourceErr := s.sys.Digest(ctx, source)
-	return err == nil && sourceErr == nil && is == old
+	return err == nil && sourceErr == nil && digest == old
 }

@@ -1,5 +1,5 @@
-// Package dpkg finds the packages that files and directories belong to. It reads dpkg's database itself, since a
-// program for each of 10,000 files would take minutes. It adds the files of other package managers from pkgmgr.
+// Package dpkg finds the package that a file or directory belongs to. It reads dpkg's database directly, because
+// starting a program for each of 10,000 files would take minutes. For other package managers it uses package pkgmgr.
 package dpkg
 
 import (
@@ -60,8 +60,8 @@ type Database struct {
 // New returns the database of a machine.
 func New(s System) *Database { return &Database{sys: s} }
 
-// Conffile returns the configuration file at a path, or the zero File. Those of a removed package count until it is
-// purged: dpkg does not write them again when the package returns.
+// Conffile returns dpkg's record of the configuration file at a path, or the zero File. The configuration files of a
+// removed package count until it is purged, because dpkg does not write them again when the package is reinstalled.
 func (d *Database) Conffile(name string) (File, error) {
 	status, err := d.sys.Lstat(statusFile)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -85,8 +85,9 @@ func (d *Database) Conffile(name string) (File, error) {
 	return d.conffiles[name], nil
 }
 
-// OtherConffile returns the file below /etc of another package manager, or the zero File, also after an error: without
-// it, uninstalling restores what was found and not the package's newer version.
+// OtherConffile returns the record that rpm, pacman or apk has of a file below /etc, or the zero File. It ignores
+// errors, because their only effect is that a release restores the recorded file instead of the package's newer
+// version.
 func (d *Database) OtherConffile(ctx context.Context, name string) pkgmgr.File {
 	if !strings.HasPrefix(name, "/etc/") || d.sys.Confined() {
 		return pkgmgr.File{}
@@ -126,8 +127,8 @@ func statusParser(all map[string]File) func(line string) {
 	}
 }
 
-// merged returns the place of a path on a machine whose /bin, /sbin and /lib are links into /usr.
-func merged(name string) string {
+// usrMergedPath returns the place of a path on a machine whose /bin, /sbin and /lib are links into /usr.
+func usrMergedPath(name string) string {
 	for _, dir := range []string{"/bin/", "/sbin/", "/lib/", "/lib64/"} {
 		if strings.HasPrefix(name, dir) {
 			return "/usr" + name
@@ -137,7 +138,8 @@ func merged(name string) string {
 	return name
 }
 
-// Owners returns the packages that have a path which a change releases. It reads their lists once for each change.
+// Owners returns the packages that contain name, which must be a file or directory that the change c knows. It reads
+// the packages' file lists only once per change.
 func (d *Database) Owners(ctx context.Context, c resource.Change, name string) ([]File, error) {
 	all, err := c.Once("dpkg", func() (any, error) {
 		return d.owners(ctx,
@@ -147,13 +149,15 @@ func (d *Database) Owners(ctx context.Context, c resource.Change, name string) (
 		return nil, fmt.Errorf("find its package: %w", err)
 	}
 
-	return all.(map[string][]File)[merged(name)], nil
+	return all.(map[string][]File)[usrMergedPath(name)], nil
 }
 
+// owners returns the packages that contain each of the paths, from dpkg's file lists and from the other package
+// managers. The keys are normalized with merged, because a package may list /bin/x for /usr/bin/x.
 func (d *Database) owners(ctx context.Context, paths []string) (map[string][]File, error) {
 	all := map[string][]File{}
 	for _, p := range paths {
-		all[merged(p)] = nil
+		all[usrMergedPath(p)] = nil
 	}
 
 	lists, err := d.sys.ReadDir(infoDir)
@@ -169,8 +173,8 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 		}
 
 		err := pkgmgr.Lines(d.sys, path.Join(infoDir, list), func(line string) {
-			if others, ok := all[merged(line)]; ok {
-				all[merged(line)] = append(others, File{Package: pkg, Path: line})
+			if others, ok := all[usrMergedPath(line)]; ok {
+				all[usrMergedPath(line)] = append(others, File{Package: pkg, Path: line})
 			}
 		})
 		if err != nil {
@@ -179,8 +183,8 @@ func (d *Database) owners(ctx context.Context, paths []string) (map[string][]Fil
 	}
 
 	return all, pkgmgr.Contents(ctx, d.sys, nil, paths, func(f pkgmgr.File) {
-		if others, ok := all[merged(f.Path)]; ok {
-			all[merged(f.Path)] = append(others, File{
+		if others, ok := all[usrMergedPath(f.Path)]; ok {
+			all[usrMergedPath(f.Path)] = append(others, File{
 				Package:  f.Package,
 				Path:     f.Path,
 				Conffile: strings.HasPrefix(f.Path, "/etc/"),
@@ -211,8 +215,8 @@ func (d *Database) File(ctx context.Context, c resource.Change, name string) (Fi
 	return f, err
 }
 
-// Unpack gets the installed version of a file's package from apt, and calls use with the path of a temporary copy of
-// the file.
+// Unpack downloads the installed version of f's package with apt, extracts it into a temporary directory, and calls use
+// with the path of f's copy. The directory is deleted when Unpack returns.
 func (d *Database) Unpack(ctx context.Context, f File, use func(name string) error) error {
 	if d.sys.Confined() {
 		return resource.ErrUnavailable
@@ -255,7 +259,8 @@ func (d *Database) Unpack(ctx context.Context, f File, use func(name string) err
 	return use(path.Join(dir, "tree", f.Path))
 }
 
-// RemovedPaths returns a function that reports whether a path will go with a package that the change has yet to remove.
+// RemovedPaths returns a function that reports whether a path will be deleted along with a package that the change has
+// yet to remove. dpkg's configuration files count only in a purge. The paths are listed once per change.
 func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(name string) bool, error) {
 	all, err := r.Change.Once("dpkg removes", func() (any, error) {
 		paths := map[string]bool{}
@@ -264,14 +269,14 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 			return paths, nil
 		}
 
-		// It prints no paths for a package that is gone.
+		// The exit status does not matter: dpkg-query just prints no paths for a package that is already gone.
 		list, err := d.sys.Run(ctx, sys.Command{
 			Argv:  append([]string{"dpkg-query", "--listfiles", "--"}, removed...),
 			Limit: 16 << 20,
 		})
 
 		for line := range strings.SplitSeq(list.Stdout, "\n") {
-			paths[merged(line)] = true
+			paths[usrMergedPath(line)] = true
 		}
 
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -280,13 +285,13 @@ func (d *Database) RemovedPaths(ctx context.Context, r resource.Release) (func(n
 
 		return paths, pkgmgr.Contents(ctx, d.sys, removed, nil, func(f pkgmgr.File) {
 			if slices.Contains(removed, f.Package) {
-				paths[merged(f.Path)] = true
+				paths[usrMergedPath(f.Path)] = true
 			}
 		})
 	})
 
 	return func(name string) bool {
-		if !all.(map[string]bool)[merged(name)] {
+		if !all.(map[string]bool)[usrMergedPath(name)] {
 			return false
 		}
 

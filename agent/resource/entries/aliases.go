@@ -11,9 +11,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 )
 
-// takenAliases returns the note of the lines from which a name has taken its aliases. The record of the resource cannot
-// have them, since later edits add aliases. Each line of the note has the alias, the index of the line in /etc/hosts,
-// and its text.
+// takenAliases returns the note that lists the lines of /etc/hosts from which the host id has taken aliases. The
+// resource's record cannot hold them, because later edits may add aliases. Each line of the note has the alias, the
+// index of the original line, and its text.
 func takenAliases(id string) textfile.Part {
 	p := textfile.AllLines("aliases-" + digest(id))
 	p.Private = true
@@ -34,7 +34,7 @@ func aliasPart(id, alias string) textfile.Part {
 	return textfile.Part{
 		Path: hostsFile,
 		Select: textfile.Where(func(line string) bool {
-			return parseHostsLine(line, alias).named && !parseHostsLine(line, id).own()
+			return parseHostsLine(line, alias).named && !parseHostsLine(line, id).isOwn()
 		}),
 	}
 }
@@ -59,7 +59,7 @@ func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit
 	notes, err := k.editor.Lines(takenAliases(id))
 	for i := len(notes) - 1; i >= 0 && err == nil; i-- {
 		if alias, index, line := parseTaken(notes[i]); !slices.Contains(wanted, alias) {
-			if err = k.giveBack(ctx, id, alias, index, line); err == nil {
+			if err = k.returnAlias(ctx, id, alias, index, line); err == nil {
 				notes = slices.Delete(notes, i, i+1)
 				err = k.editor.Set(ctx, takenAliases(id), notes...)
 			}
@@ -71,14 +71,15 @@ func (k hosts) moveAliases(ctx context.Context, id string, wanted []string, edit
 	}
 
 	for i := 0; i < len(wanted) && err == nil; i++ {
-		err = k.take(ctx, id, wanted[i])
+		err = k.takeAlias(ctx, id, wanted[i])
 	}
 
 	return err
 }
 
-// take removes an alias from the lines of other hosts. It notes them first, from the last to the first.
-func (k hosts) take(ctx context.Context, id, alias string) error {
+// takeAlias removes an alias from the lines of other hosts, so that it resolves only to id. It saves those lines in a
+// note first, so that returnAlias can restore them even after an interruption.
+func (k hosts) takeAlias(ctx context.Context, id, alias string) error {
 	p := aliasPart(id, alias)
 	all, err := k.editor.Lines(textfile.AllLines(hostsFile))
 	indexes := p.Select(all)
@@ -109,9 +110,10 @@ func (k hosts) take(ctx context.Context, id, alias string) error {
 	})
 }
 
-// giveBack restores a line from which an alias was taken. If the rest of that line was edited, the alias gets a line of
-// its own.
-func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line string) error {
+// returnAlias returns an alias to the line that it was taken from, which had the text line and was at index. If the
+// rest of that line has been edited since, the alias gets a line of its own. It does nothing if the alias already has
+// that address again, or if /etc/hosts is missing.
+func (k hosts) returnAlias(ctx context.Context, id, alias string, index int, line string) error {
 	previous := parseHostsLine(line, alias)
 	rest := previous.format(previous.others)
 	found, err := k.editor.Lines(aliasPart(id, alias))
@@ -140,7 +142,8 @@ func (k hosts) giveBack(ctx context.Context, id, alias string, index int, line s
 	})
 }
 
-// compareAliases returns why aliases do not resolve as stated, or "".
+// compareAliases returns a reason if another host has one of the wanted aliases, or if an alias that is no longer
+// wanted has not been given back. Otherwise it returns "".
 func (k hosts) compareAliases(ctx context.Context, id string, wanted []string) (string, error) {
 	all, fileErr := k.editor.Lines(textfile.AllLines(hostsFile))
 	taken, err := k.Current(ctx, id)

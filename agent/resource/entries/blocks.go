@@ -13,8 +13,8 @@ import (
 
 type blocks struct{ editor *textfile.Editor }
 
-// findBlock returns the indexes of the lines of a block. Of markers that are no pair it returns only these, also as
-// unpaired: nobody knows which lines belong to them.
+// findBlock returns the indexes of the block's lines, including its markers. A marker without a partner appears in both
+// results. The lines next to it are not included, because we can't tell where that block starts or ends.
 func findBlock(lines []string, name string) (indexes, unpaired []int) {
 	begin := -1
 	for i, line := range lines {
@@ -97,6 +97,8 @@ func (k blocks) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(found) > 0}, err
 }
 
+// Plan implements textfile.Kind. It compares the lines between the block's markers with the declared content. If a
+// marker has no partner, the returned function refuses to edit the file, because the extent of the block is unknown.
 func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resource.Diff, func() error, error) {
 	p, name := k.part(id, a)
 	all, err := k.editor.Lines(textfile.AllLines(p.Path))
@@ -129,7 +131,8 @@ func (k blocks) Plan(ctx context.Context, id string, a *collection.Block) (resou
 			}
 		}
 
-		// An edit in place would drop empty lines, so all old lines go.
+		// Edit treats an empty replacement as a deletion, which would lose the block's empty lines. So delete all old lines
+		// and insert the new ones.
 		return k.editor.Edit(ctx, p, func(old []string) []string { return append(make([]string, len(old)), want...) })
 	}, nil
 }

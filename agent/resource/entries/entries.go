@@ -1,9 +1,8 @@
-// Package entries has the collections whose resources are entries in a file that others edit too: lines, blocks, ini,
-// hosts and sshkeys.
+// Package entries provides the collections whose resources are entries in a file that others edit too: lines, blocks,
+// ini, hosts and sshkeys.
 package entries
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,7 +52,7 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 	return func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
 
-		// A shorter one would garble the message.
+		// Masking a very short value would garble the message.
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && len(value) > 3 {
 			exit.Stderr = strings.ReplaceAll(exit.Stderr, value, "***")
 			return fmt.Errorf("%s %w", command[0], exit)
@@ -63,7 +62,8 @@ func validator(e *textfile.Editor, command []string, value string) func(context.
 	}
 }
 
-// prepareNew applies the attributes create, owner and mode to a part whose file is missing.
+// prepareNew sets the owner and mode with which p's file is created, if that file is missing. It returns an error if
+// the file is missing and create is false, or if the owner does not exist.
 func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, create *bool, owner, mode string) error {
 	if create == nil && owner == "" && mode == "" {
 		return nil
@@ -84,8 +84,12 @@ func prepareNew(ctx context.Context, e *textfile.Editor, p *textfile.Part, creat
 	}
 
 	user, found, err := e.Machine.LookupUser(ctx, owner)
-	if err != nil || !found {
-		return cmp.Or(err, fmt.Errorf("the owner %s does not exist: declare it", owner))
+	if err != nil {
+		return err
+	}
+
+	if !found {
+		return fmt.Errorf("the owner %s does not exist: declare it", owner)
 	}
 
 	p.Owner = &user

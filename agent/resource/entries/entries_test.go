@@ -230,7 +230,7 @@ func TestConcurrentEditsKeepEachOtherAndTheAttributes(t *testing.T) {
 func TestValidationPrecedesTheChange(t *testing.T) {
 	r := newRig(t, "a\n")
 	r.Refuse(t, "lines", `{"path":"/f","line":"secret","validate":["sh","-c","tail -1 %s; false"]}`,
-		"was not changed: sh ended with status 1: ***")
+		"was not changed: sh exited with status 1: ***")
 	r.expect(t, "a\n")
 	r.Install(t, "lines", "x", `{"path":"/f","line":"x","validate":["sh","-c","grep meanwhile %s || echo meanwhile >>f"]}`)
 	r.expect(t, "a\nmeanwhile\nx\n")

@@ -23,6 +23,8 @@ type hostsLine struct {
 	named, first bool // the line has the name, and as its canonical one
 }
 
+// parseHostsLine splits a line of /etc/hosts into its address, its comment and the names other than name, and notes
+// whether and where name appears.
 func parseHostsLine(line, name string) (h hostsLine) {
 	line, comment, commented := strings.Cut(line, "#")
 	if commented {
@@ -81,7 +83,7 @@ func hostsPart(name string) textfile.Part {
 		Path:   hostsFile,
 		Select: textfile.Where(func(line string) bool { return parseHostsLine(line, name).named }),
 		Remainder: func(line string) string {
-			if h := parseHostsLine(line, name); !h.own() {
+			if h := parseHostsLine(line, name); !h.isOwn() {
 				return h.format(h.others)
 			}
 
@@ -99,7 +101,7 @@ func (k hosts) observe(id string) (addresses, aliases []string, err error) {
 	for _, line := range found {
 		h := parseHostsLine(line, id)
 		addresses = append(addresses, h.address)
-		if h.own() {
+		if h.isOwn() {
 			aliases = append(aliases, h.others...)
 		}
 	}
@@ -107,14 +109,18 @@ func (k hosts) observe(id string) (addresses, aliases []string, err error) {
 	return canonicalSet(addresses, ""), canonicalSet(aliases, ""), err
 }
 
-// own reports whether the other names of the line are aliases, which move and go with the name. localhost never does.
-func (h hostsLine) own() bool { return h.first && !slices.Contains(h.others, "localhost") }
+// isOwn reports whether the line belongs to the name, which means that its other names are aliases that are changed and
+// removed with it. A line that includes localhost never does.
+func (h hostsLine) isOwn() bool { return h.first && !slices.Contains(h.others, "localhost") }
 
 func (k hosts) Read(_ context.Context, id string) (resource.State, error) {
 	addresses, aliases, err := k.observe(id)
 	return resource.State{"present": len(addresses) > 0, "addresses": addresses, "aliases": aliases}, err
 }
 
+// Plan implements textfile.Kind. It compares the addresses of the name in /etc/hosts, and its aliases if they are
+// declared. Declared aliases are exclusive: the returned function takes them off the lines of other hosts, and gives
+// back the ones that are no longer declared. Undeclared aliases are preserved.
 func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (resource.Diff, func() error, error) {
 	addresses, aliases, err := k.observe(id)
 	d := textfile.Presence(a.Ensure, len(addresses) > 0)
@@ -158,11 +164,12 @@ func (k hosts) Plan(ctx context.Context, id string, a *collection.HostsEntry) (r
 	return d, func() error { return k.moveAliases(ctx, id, exclusive, edit) }, err
 }
 
-// rewriteHosts gives each address a line with the names, and takes the first name off the lines of other hosts.
+// rewriteHosts returns the replacements for the lines that mention names[0]. Each address gets one line with all the
+// names, and names[0] is removed from the lines of other hosts.
 func rewriteHosts(old, addresses, names []string) (lines []string) {
 	for _, line := range old {
 		switch h := parseHostsLine(line, names[0]); {
-		case !h.own():
+		case !h.isOwn():
 			lines = append(lines, h.format(h.others))
 		case len(addresses) == 0:
 			lines = append(lines, "")

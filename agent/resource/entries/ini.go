@@ -38,6 +38,8 @@ func indexesOf(statements []statement) (indexes []int) {
 	return indexes
 }
 
+// iniPart returns the lines that assign a key. id is FILE#SECTION#KEY. A new key goes at the end of its section, which
+// is appended to the file if it is missing. A key without a section goes before the first heading.
 func iniPart(id string) textfile.Part {
 	file, rest, _ := strings.Cut(id, "#")
 	section, key, _ := strings.Cut(rest, "#")
@@ -105,9 +107,9 @@ var dropIn = regexp.MustCompile(
 // inEffect returns the assignments after the last reset, which is an empty assignment that empties a list. In a drop-in
 // file of systemd the list may come from another file, so there a reset needs no assignment after it.
 func inEffect(found []statement, file, value string) []statement {
+	mayEndWithReset := value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file)
 	for i, s := range slices.Backward(found) {
-		if s.value == "" &&
-			(i < len(found)-1 || (value != "" && strings.Contains(file, "/systemd/") && dropIn.MatchString(file))) {
+		if s.value == "" && (i < len(found)-1 || mayEndWithReset) {
 			return found[i+1:]
 		}
 	}
@@ -139,6 +141,9 @@ func checkExtent(file string, all, changed []statement) error {
 	return nil
 }
 
+// Plan implements textfile.Kind. It compares the assignments of the key that are in effect with the declared value. INI
+// dialects differ, so the returned function refuses an edit whose meaning depends on the reader: if the key exists only
+// in another spelling, has several different values, or has a value whose end is unclear.
 func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resource.Diff, func() error, error) {
 	p := iniPart(id)
 	value := strings.TrimSpace(*cmp.Or(a.Value, new(string)))
@@ -150,7 +155,7 @@ func (k ini) Plan(ctx context.Context, id string, a *collection.INIKey) (resourc
 		return !s.mayBe(a.Section, a.Key)
 	}); len(other) > 0 && len(found) == 0 {
 		reason := nameLines(p.Path, indexesOf(other)) +
-			" may be this key in another spelling: state it as the file does, or use lines"
+			" may be this key in another spelling: spell it as the file does, or use lines"
 		return textfile.Ineffective(reason), func() error { return fmt.Errorf("%w: %s", errAmbiguous, reason) }, err
 	}
 
@@ -206,7 +211,9 @@ func rewriteKey(lines []string, found []statement, kept int, value string) (rewr
 	return rewritten
 }
 
-// add inserts a key with the indentation of the one before it.
+// add inserts a key that the file does not have yet, copying the indentation of the preceding key and the file's
+// spacing around "=". It refuses if the preceding line ends with a backslash, because the new line would continue that
+// value.
 func (k ini) add(ctx context.Context, p textfile.Part, a *collection.INIKey, lines []string, value string) error {
 	if err := prepareNew(ctx, k.editor, &p, a.Create, a.Owner, a.Mode); err != nil {
 		return err

@@ -68,7 +68,8 @@ func (s *statement) isOpen() bool {
 	return false
 }
 
-// scanStatements returns the headings and keys of a file.
+// scanStatements parses an INI file into its headings and keys, skipping comments and empty lines. A line that
+// continues a value becomes part of that key's statement.
 func scanStatements(lines []string) (all []statement) {
 	section := ""
 	afterBlank := false
@@ -98,7 +99,7 @@ func scanStatements(lines []string) (all []statement) {
 	return all
 }
 
-// maxValue is the size in bytes beyond which further lines are not added to a value. No stated value is that long.
+// maxValue is the size in bytes beyond which no more lines are added to a value. A declared value is never that long.
 const maxValue = 17 << 10
 
 // foldName returns the same string for names that some programs take for one, as MySQL and configparser do.

@@ -14,9 +14,12 @@ import (
 
 type lines struct{ editor *textfile.Editor }
 
-func (k lines) set(id string, a *collection.Line) (*set, error) {
+// set returns the set for a line resource, with its claims loaded. id is FILE#NAME, or FILE#~PATTERN for a resource
+// that replaces all lines that match the pattern. An anchor (after or before) restricts the set to a region of the
+// file.
+func (k lines) set(id string, a *collection.Line) (*lineSet, error) {
 	file, name, _ := strings.Cut(id, "#")
-	s := &set{
+	s := &lineSet{
 		editor: k.editor,
 		absent: a.Ensure == resource.Absent,
 		part: textfile.Part{
@@ -30,7 +33,7 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 	}
 
 	if a.Line != "" {
-		s.stated = []string{a.Line}
+		s.declared = []string{a.Line}
 	}
 
 	if a.After+a.Before != "" {
@@ -50,6 +53,8 @@ func (k lines) set(id string, a *collection.Line) (*set, error) {
 		s.unique = true
 	}
 
+	// If the anchor starts a block, identify that block by its first line, so that equal lines in other blocks are not
+	// shared.
 	if s.region != nil {
 		all, err := k.editor.Lines(textfile.AllLines(file))
 		if err != nil {
@@ -104,6 +109,8 @@ func (k lines) Read(_ context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(found) > 0}, err
 }
 
+// Plan implements textfile.Kind. The line differs if it is missing, if another line has to be replaced by it, or if it
+// is on the wrong side of its anchor.
 func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resource.Diff, func() error, error) {
 	s, err := k.set(id, a)
 	if err != nil {
@@ -113,7 +120,7 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	old, d, err := s.compare(func(d *resource.Diff, old []string) {
 		if i := slices.IndexFunc(old, func(line string) bool { return line != a.Line }); i >= 0 {
 			d.Add("line", a.Line, textfile.Clip(old[i]))
-		} else {
+		} else { // the line is right, but duplicated
 			d.Add("line", a.Line, a.Line+"\n"+a.Line)
 		}
 	})
@@ -129,22 +136,8 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	}
 
 	return d, func() error {
-		if s.unique && !s.absent && spansBlocks(all, indexes) {
-			return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
-				errAmbiguous, nameLines(a.Path, indexes))
-		}
-
-		if i := findUnintendedBlock(all, a); i >= 0 && len(indexes) == 0 && !s.absent {
-			return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: "+
-				"state an anchor that matches with before or after",
-				errAmbiguous, nameLines(a.Path, []int{i}))
-		}
-
-		if at := placeLine(all, a); len(indexes) == 0 && !s.absent && at > 0 &&
-			endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
-			return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: state another anchor, "+
-				"or indent the line if you mean that",
-				errAmbiguous, nameLines(a.Path, []int{at - 1}))
+		if err := checkUnambiguous(s, a, all, indexes); err != nil {
+			return err
 		}
 
 		if err := prepareNew(ctx, k.editor, &s.part, a.Create, a.Owner, a.Mode); err != nil {
@@ -155,11 +148,43 @@ func (k lines) Plan(ctx context.Context, id string, a *collection.Line) (resourc
 	}, err
 }
 
+// checkUnambiguous returns errAmbiguous if writing the line would probably not mean what its author intended. all is
+// the file, and indexes are the lines that the resource selects in it.
+func checkUnambiguous(s *lineSet, a *collection.Line, all []string, indexes []int) error {
+	if s.absent {
+		return nil
+	}
+
+	if s.unique && spansBlocks(all, indexes) {
+		return fmt.Errorf("%w: %s match, but are in different blocks: name the block with before or after, or narrow match",
+			errAmbiguous, nameLines(a.Path, indexes))
+	}
+
+	// The remaining checks concern the position of a new line.
+	if len(indexes) > 0 {
+		return nil
+	}
+
+	if i := findUnintendedBlock(all, a); i >= 0 {
+		return fmt.Errorf("%w: a new line at its end would be in the block that starts in %s: "+
+			"use before or after to specify an anchor that matches",
+			errAmbiguous, nameLines(a.Path, []int{i}))
+	}
+
+	if at := placeLine(all, a); at > 0 && endsWithBackslash(all[at-1]) && !isContinuation(a.Line) {
+		return fmt.Errorf("%w: %s ends with a backslash, so the new line would continue it: specify another anchor, "+
+			"or indent the line if you mean that",
+			errAmbiguous, nameLines(a.Path, []int{at - 1}))
+	}
+
+	return nil
+}
+
 // isContinuation reports whether a line is written like a part of a longer one.
 func isContinuation(line string) bool { return indentation(line) != "" || endsWithBackslash(line) }
 
 // isMisplaced reports whether the file has lines of the set, but an edit in place would leave none in its region.
-func isMisplaced(s *set, all []string, indexes []int) bool {
+func isMisplaced(s *lineSet, all []string, indexes []int) bool {
 	if s.region == nil || s.absent || len(indexes) == 0 {
 		return false
 	}

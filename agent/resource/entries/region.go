@@ -26,8 +26,9 @@ type region struct {
 
 func (r region) contains(i int) bool { return r.from <= i && i < r.to }
 
-// findRegion returns the region of a line. Lines that it replaces are no anchors. An anchor that matches the line
-// itself only places it, since two such lines could not both be first.
+// findRegion returns the part of the file in which the line a must be, according to its anchor. Lines that it replaces
+// do not count as anchors. If the anchor matches the line itself, the region is the whole file, because two such lines
+// could not both come first.
 func findRegion(lines []string, a *collection.Line, replaced func(line string) bool) region {
 	r := region{to: len(lines)}
 	pattern := regexp.MustCompile(a.After + a.Before) // one is empty, the other valid
@@ -66,9 +67,9 @@ func spansBlocks(lines []string, indexes []int) bool {
 	return false
 }
 
-// findUnintendedBlock returns the index of the last block's start if a new line would be appended to that block
-// although it is hardly meant for it, or -1: its anchor is missing, or it has none and the block is a condition of
-// sshd.
+// findUnintendedBlock detects that a new line would be appended to the file's last block by accident. That is the case
+// if its "after" anchor matches nothing, or if it has none and the block is a conditional Match block of sshd. It
+// returns the index of the block's first line, or -1.
 func findUnintendedBlock(lines []string, a *collection.Line) int {
 	if isComment(a.Line) || blockStart.MatchString(a.Line) || placeLine(lines, a) < len(lines) {
 		return -1
@@ -81,8 +82,9 @@ func findUnintendedBlock(lines []string, a *collection.Line) int {
 
 		words := strings.Fields(strings.ToLower(line))
 		condition := words[0] == "match" && !slices.Equal(words, []string{"match", "all"})
-		if (a.After == "" && condition && indentation(a.Line) == "") ||
-			(a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)) {
+		becomesConditional := a.After == "" && condition && indentation(a.Line) == ""
+		lacksAnchor := a.After != "" && !slices.ContainsFunc(lines, regexp.MustCompile(a.After).MatchString)
+		if becomesConditional || lacksAnchor {
 			return i
 		}
 

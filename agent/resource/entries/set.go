@@ -12,30 +12,32 @@ import (
 	"github.com/muster-hq/muster/agent/resource/textfile"
 )
 
-// set is lines that their resource's id does not identify. A note, the claims, says which resource has added which
-// line. So a line is removed when its resource states another one, and a line of two resources stays until both are
-// gone.
-type set struct {
+// lineSet is the lines of a resource whose id does not say which lines it owns. Ownership is instead recorded as claims
+// in a note, one for each resource and line digest. That way a line is removed when its resource declares a different
+// one, and a line that two resources declare stays until both are gone.
+type lineSet struct {
 	editor   *textfile.Editor
 	part     textfile.Part
-	stated   []string
+	declared []string // the declared lines
 	absent   bool
-	unique   bool                           // a second copy of a stated line is removed
-	protects bool                           // stated lines that were found are not replaced by other resources
-	identity func(line string) string       // equal for two forms of one entry
-	same     func(stated, line string) bool // the form need not change
-	replaces func(line string) bool         // selects further lines
-	region   func(lines []string) region    // where the lines must be; nil is anywhere
-	block    string                         // a claim that names the block of the lines, or ""; resources of different blocks share no line
-	moves    bool                           // the first stated line is in the wrong place
+	unique   bool                             // duplicates of a declared line are removed
+	protects bool                             // other resources must not replace declared lines that already existed
+	identity func(line string) string         // returns the same string for two forms of one entry
+	same     func(declared, line string) bool // reports whether line can stay in its current form
+	replaces func(line string) bool           // selects additional lines to replace
+	region   func(lines []string) region      // where the lines must be; nil means anywhere
+	moves    bool                             // the first declared line is in the wrong place
 
-	owner        string // begins the claims of this resource
+	// block is a claim that names the block which the lines are in, or "". Resources in different blocks share no line.
+	block string
+
+	owner        string // the prefix of this resource's claims
 	claims       textfile.Part
-	index        map[string]int  // in stated, by digest
-	mine, shared map[string]bool // digests that this resource and others claim
+	index        map[string]int  // position of each declared line, by digest
+	mine, shared map[string]bool // the digests that this resource claims, and that others claim
 }
 
-// foundMark begins the claim of a line that a resource states, but has not added.
+// foundMark is the prefix of a claim on a line that a resource declares but did not add.
 const foundMark = "found:"
 
 // blockMark begins set.block.
@@ -43,10 +45,11 @@ const blockMark = "block:"
 
 func digest(text string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte(text))) }
 
-func (s *set) digest(line string) string { return digest(s.identity(line)) }
+func (s *lineSet) digest(line string) string { return digest(s.identity(line)) }
 
-// load reads the claims, and completes the part. Resources share their claims if their ids are equal up to the first #.
-func (s *set) load(id string) error {
+// load reads the claims into s.mine and s.shared, and makes s.part select the resource's lines. Resources whose ids are
+// equal up to the first # share one note. Claims of resources in another block of the file are ignored.
+func (s *lineSet) load(id string) error {
 	scope, _, _ := strings.Cut(id, "#")
 	s.owner = digest(id) + " "
 	s.claims = textfile.AllLines("claims-" + digest(scope))
@@ -73,7 +76,7 @@ func (s *set) load(id string) error {
 		}
 	}
 
-	for i, line := range s.stated {
+	for i, line := range s.declared {
 		s.index[s.digest(line)] = i
 	}
 
@@ -82,7 +85,7 @@ func (s *set) load(id string) error {
 }
 
 // where is like textfile.Where, but leaves out the lines of other blocks.
-func (s *set) where(selected func(line string) bool) func([]string) []int {
+func (s *lineSet) where(selected func(line string) bool) func([]string) []int {
 	return func(lines []string) []int {
 		indexes := textfile.Where(selected)(lines)
 		if s.region == nil {
@@ -94,33 +97,37 @@ func (s *set) where(selected func(line string) bool) func([]string) []int {
 	}
 }
 
-// selects reports whether a line is the resource's. With spareFound it does not replace those that others have found.
-func (s *set) selects(line string, spareFound bool) bool {
+// selects reports whether a line belongs to the resource: it is declared, or no other resource has added it and this
+// one has added or replaces it. With spareFound, lines that other resources declare but found in place are not
+// replaced.
+func (s *lineSet) selects(line string, spareFound bool) bool {
 	sum := s.digest(line)
-	_, stated := s.index[sum]
+	_, declared := s.index[sum]
 	spared := spareFound && s.shared[foundMark+sum]
-	return stated || (!s.shared[sum] && (s.mine[sum] || (s.replaces(line) && !spared)))
+	return declared || (!s.shared[sum] && (s.mine[sum] || (s.replaces(line) && !spared)))
 }
 
 // parts returns what a release restores, which excludes the lines that others claim.
-func (s *set) parts() []textfile.Part {
+func (s *lineSet) parts() []textfile.Part {
 	own := s.part
 	own.Select = s.where(func(line string) bool { return s.selects(line, false) && !s.shared[s.digest(line)] })
 	return []textfile.Part{own, s.claims}
 }
 
-// missing returns the stated lines of which old has no form.
-func (s *set) missing(old []string) []string {
+// missing returns the declared lines that old does not contain in any form.
+func (s *lineSet) missing(old []string) []string {
 	found := map[string]bool{}
 	for _, line := range old {
 		found[s.identity(line)] = true
 	}
 
-	return slices.DeleteFunc(slices.Clone(s.stated), func(line string) bool { return found[s.identity(line)] })
+	return slices.DeleteFunc(slices.Clone(s.declared), func(line string) bool { return found[s.identity(line)] })
 }
 
-// rewrite keeps stated lines where they are. Missing ones take the places of those that are removed.
-func (s *set) rewrite(old []string) (lines []string) {
+// rewrite returns the replacements for the set's current lines, in the form that Editor.Edit expects, where an empty
+// string deletes a line. Declared lines stay where they are. Missing lines take the places of lines that are removed,
+// and the rest are appended.
+func (s *lineSet) rewrite(old []string) (lines []string) {
 	if s.absent {
 		return nil
 	}
@@ -128,21 +135,22 @@ func (s *set) rewrite(old []string) (lines []string) {
 	missing := s.missing(old)
 	seen := map[int]bool{}
 	for _, line := range old {
-		i, stated := s.index[s.digest(line)]
+		i, declared := s.index[s.digest(line)]
 		switch {
-		case !stated && len(missing) > 0:
+		case !declared && len(missing) > 0:
 			line = missing[0]
 			missing = missing[1:]
-		case !stated, seen[i] && s.unique:
+		case !declared, seen[i] && s.unique:
 			line = ""
-		case !s.same(s.stated[i], line):
-			line = s.stated[i]
+		case !s.same(s.declared[i], line):
+			line = s.declared[i]
 		}
 
-		seen[i] = seen[i] || stated
+		seen[i] = seen[i] || declared
 		lines = append(lines, line)
 	}
 
+	// Move a misplaced line by deleting it and adding it again.
 	if i := slices.IndexFunc(lines, func(line string) bool { return line != "" }); s.moves && i >= 0 {
 		missing = append(missing, lines[i])
 		lines[i] = ""
@@ -151,9 +159,10 @@ func (s *set) rewrite(old []string) (lines []string) {
 	return append(lines, missing...)
 }
 
-// compare returns the current lines and their difference. differs adds the attribute if there are lines, but the wrong
-// ones.
-func (s *set) compare(differs func(d *resource.Diff, old []string)) (old []string, d resource.Diff, err error) {
+// compare returns the set's current lines and their difference from the declared ones. If there are lines but they are
+// wrong, it calls differs to name the attribute. A declared line that only another resource claims counts as missing,
+// so that Apply claims it.
+func (s *lineSet) compare(differs func(d *resource.Diff, old []string)) (old []string, d resource.Diff, err error) {
 	old, err = s.editor.Lines(s.part)
 	unclaimed := func(line string) bool { return s.shared[s.digest(line)] && !s.mine[s.digest(line)] }
 	switch {
@@ -161,18 +170,20 @@ func (s *set) compare(differs func(d *resource.Diff, old []string)) (old []strin
 		d = textfile.Presence(resource.Absent, len(old) > 0)
 	case len(old) > 0 && !slices.Equal(old, s.rewrite(old)):
 		differs(&d, old)
-	case len(old) == 0 || slices.ContainsFunc(s.stated, unclaimed):
+	case len(old) == 0 || slices.ContainsFunc(s.declared, unclaimed):
 		d = textfile.Presence(resource.Present, false)
 	}
 
 	return old, d, err
 }
 
-// apply claims lines before it writes them, and drops claims after it has removed their lines.
-func (s *set) apply(ctx context.Context, old []string) error {
+// apply writes the set's lines and updates its claims. old holds the current lines. New claims are saved before their
+// lines are written, and old claims are dropped after their lines are removed, so an interruption never leaves a line
+// without its owner.
+func (s *lineSet) apply(ctx context.Context, old []string) error {
 	var claims, added []string
 	missing := s.missing(old)
-	for _, line := range s.stated {
+	for _, line := range s.declared {
 		switch sum := s.digest(line); {
 		case s.absent:
 		case s.mine[sum]:
@@ -200,6 +211,7 @@ func (s *set) apply(ctx context.Context, old []string) error {
 
 	err := s.editor.Edit(ctx, s.part, s.rewrite)
 	if _, refused := errors.AsType[*resource.ExitError](err); refused {
+		// The validator rejected the edit, so withdraw the claims that were just appended.
 		return errors.Join(err, s.editor.Edit(ctx, s.claims, func(all []string) []string {
 			return all[:min(len(s.mine), len(all))]
 		}))

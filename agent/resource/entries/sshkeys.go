@@ -1,7 +1,6 @@
 package entries
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,8 +22,8 @@ type keyCollection struct {
 	kind sshKeys
 }
 
-// Claim implements resource.Claimer, so that an exclusive set keeps keys which were there before another set stated
-// them.
+// Claim implements resource.Claimer. It records a set's claims even if its keys are already in the file, so that an
+// exclusive set does not remove them.
 func (c keyCollection) Claim(ctx context.Context, id string, want json.RawMessage) error {
 	var a collection.SSHKeys
 	if err := collection.Decode(id, want, &a); err != nil || a.Ensure == resource.Absent {
@@ -52,15 +51,17 @@ func (k sshKeys) triggers(id string) []string {
 	return []string{"/etc/passwd"}
 }
 
-// set returns nil if the user does not exist.
-func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*set, error) {
+// set returns the set of keys in a user's authorized_keys, or nil if the user does not exist or has no home. An id of
+// the form USER#NAME manages only its own keys. A plain USER is exclusive, and also removes every key that no other set
+// claims.
+func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*lineSet, error) {
 	name, _, named := strings.Cut(id, "#")
 	user, found, err := k.editor.Machine.LookupUser(ctx, name)
 	if err != nil || !found || !path.IsAbs(user.Home) {
 		return nil, err
 	}
 
-	s := &set{
+	s := &lineSet{
 		editor:   k.editor,
 		absent:   a.Ensure == resource.Absent,
 		protects: named,
@@ -84,14 +85,14 @@ func (k sshKeys) set(ctx context.Context, id string, a *collection.SSHKeys) (*se
 
 	s.part.Identity = s.identity
 	for _, line := range a.Keys {
-		s.stated = append(s.stated, strings.TrimSpace(line))
+		s.declared = append(s.declared, strings.TrimSpace(line))
 	}
 
 	return s, s.load(id)
 }
 
-func sameKey(stated, line string) bool {
-	wanted, _ := collection.ParseAuthorizedKey(stated)
+func sameKey(declared, line string) bool {
+	wanted, _ := collection.ParseAuthorizedKey(declared)
 	found, _ := collection.ParseAuthorizedKey(line)
 	if wanted.Comment == "" {
 		found.Comment = ""
@@ -112,7 +113,7 @@ func (k sshKeys) Parts(ctx context.Context, id string, a *collection.SSHKeys) ([
 	}
 
 	if s == nil { // the user is gone, but its claims must not outlive the resource
-		s = &set{editor: k.editor, part: textfile.Part{Path: "missing", Private: true}}
+		s = &lineSet{editor: k.editor, part: textfile.Part{Path: "missing", Private: true}}
 		err = s.load(id)
 	}
 
@@ -129,6 +130,9 @@ func (k sshKeys) Read(ctx context.Context, id string) (resource.State, error) {
 	return resource.State{"present": len(found) > 0}, err
 }
 
+// Plan implements textfile.Kind. Besides the keys, it checks the owners and modes that would make sshd ignore the file.
+// The returned function fixes the modes and writes the keys. If an obstacle remains that it cannot fix, it still writes
+// the keys and then returns the obstacle as its error.
 func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (resource.Diff, func() error, error) {
 	s, err := k.set(ctx, id, a)
 	if err != nil || s == nil {
@@ -151,26 +155,37 @@ func (k sshKeys) Plan(ctx context.Context, id string, a *collection.SSHKeys) (re
 	}
 
 	return d, func() error {
-		for name, perm := range modes {
-			if err := k.editor.Machine.Chmod(name, perm); err != nil {
-				return err
-			}
+		if err := k.write(ctx, s, old, modes); err != nil {
+			return err
 		}
 
-		if len(old) == 0 {
-			if err := k.createDirectory(s.part.Owner); err != nil {
-				return err
-			}
-		}
-
-		return cmp.Or(s.apply(ctx, old), obstacle)
+		return obstacle
 	}, err
 }
 
-// checkAccess returns new modes for a file of keys, its directory and the home, as far as others than the owner may
-// write to them. obstacle is a reason to ignore the keys that the agent does not remove: the user may have moved
-// somebody else's file there, and a home of root may be shared. sshd reads the keys as their user, so what belongs to
-// root must be open to others.
+// write sets the modes, creates ~/.ssh if necessary, and replaces the keys old with the declared ones.
+func (k sshKeys) write(ctx context.Context, s *lineSet, old []string, modes map[string]uint32) error {
+	for name, perm := range modes {
+		if err := k.editor.Machine.Chmod(name, perm); err != nil {
+			return err
+		}
+	}
+
+	if len(old) == 0 {
+		if err := k.createDirectory(s.part.Owner); err != nil {
+			return err
+		}
+	}
+
+	return s.apply(ctx, old)
+}
+
+// checkAccess finds out whether sshd would ignore a key file because of the permissions of the file, its directory or
+// the home. modes holds corrected modes for the paths that others can write to.
+//
+// obstacle is a problem that the agent must not fix. It does not change an owner, because the user may have moved
+// somebody else's file there, and it does not restrict a home that may be shared. Root is an acceptable owner only if
+// others have access, because sshd reads the keys as their user.
 func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint32, obstacle, _ error) {
 	modes = map[string]uint32{}
 	home := path.Dir(k.editor.Machine.RealPath(path.Dir(file)))
@@ -193,7 +208,7 @@ func (k sshKeys) checkAccess(file string, user *sys.User) (modes map[string]uint
 		switch {
 		case info.Perm&0o022 == 0:
 		case name == home && (other || info.Perm&0o1000 != 0):
-			obstacle = fmt.Errorf("sshd ignores %s because others may write to %s: give the user a home of its own", file, name)
+			obstacle = fmt.Errorf("sshd ignores %s because others may write to %s: use a separate home for the user", file, name)
 		default:
 			modes[name] = info.Perm &^ 0o022
 		}
@@ -214,7 +229,7 @@ func (k sshKeys) createDirectory(user *sys.User) error {
 	case errors.Is(err, fs.ErrExist):
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("the home of %s is missing; state createHome for the user: %w", user.Name, err)
+		return fmt.Errorf("the home of %s is missing; set createHome for the user: %w", user.Name, err)
 	}
 
 	return err

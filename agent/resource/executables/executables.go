@@ -130,7 +130,8 @@ func (c *Collection) RunScript(ctx context.Context, script string, args Args) (r
 	return c.run(ctx, cmd, args)
 }
 
-// Stream runs a program like Act, and writes both its outputs to live. An exit status other than 0 is no error.
+// Stream runs a program like Act, and copies its standard output and standard error to live. It reports a nonzero exit
+// status in the result, not as an error.
 func (c *Collection) Stream(
 	ctx context.Context, argv []string, account, script string, live io.Writer,
 ) (sys.Result, error) {
@@ -144,6 +145,8 @@ func (c *Collection) Stream(
 	return c.sys.Run(ctx, cmd)
 }
 
+// run runs cmd with the timeout in args. For a nonzero exit status it returns the output together with a
+// *resource.ExitError that holds the end of standard error.
 func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resource.Output, error) {
 	if args.Timeout > 0 {
 		limit := time.Duration(args.Timeout * float64(time.Second))
@@ -175,6 +178,7 @@ func (c *Collection) run(ctx context.Context, cmd sys.Command, args Args) (resou
 	return out, nil
 }
 
+// parse decodes and validates the arguments of a "run" action. If they have no argv, the program is id.
 func parse(id string, a resource.Action) (Args, error) {
 	var args Args
 	if a.Verb != Run {
@@ -215,6 +219,8 @@ func parse(id string, a resource.Action) (Args, error) {
 	return args, nil
 }
 
+// command builds the command for args, with the credentials and environment variables of args.User if that is set. It
+// returns an error if the user does not exist, or if switching to it requires root and the agent is not root.
 func (c *Collection) command(ctx context.Context, args Args) (sys.Command, error) {
 	cmd := sys.Command{Argv: args.Argv, Dir: args.Cwd, Limit: c.limit, StartsDaemons: true}
 	if args.User != "" {

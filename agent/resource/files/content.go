@@ -14,8 +14,8 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// ReadContent implements resource.ContentReader. It follows links. It refuses files in private directories, and
-// those of /proc with the memory and environment of processes.
+// ReadContent implements resource.ContentReader. It follows links. It returns resource.ErrPrivate for files in the
+// agent's private directories, and for the files in /proc that expose the memory or environment of processes.
 func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, limit int) (resource.Part, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return resource.Part{}, fmt.Errorf("%w: %w", resource.ErrInvalidName, err)
@@ -37,6 +37,8 @@ func (c *Collection) ReadContent(ctx context.Context, id string, offset int64, l
 	}
 
 	p := resource.Part{Size: info.Size()}
+
+	// The device and inode let the caller notice that the file was replaced between two parts.
 	if st, ok := info.Sys().(*syscall.Stat_t); ok {
 		p.Tag = fmt.Sprintf("%x-%x", st.Dev, st.Ino)
 	}

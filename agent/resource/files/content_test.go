@@ -124,7 +124,7 @@ func TestReadContent(t *testing.T) {
 	}
 }
 
-// Generated files have no size. Those of processes are refused by any path.
+// Generated files have no size. The files of a process are refused by any path.
 func TestReadContentOfProc(t *testing.T) {
 	m, err := sys.New(sys.Options{})
 	if err != nil {

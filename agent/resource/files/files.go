@@ -40,10 +40,10 @@ type System interface {
 type Options struct {
 	// Private lists directories whose files ReadContent refuses to read: the agent's own state.
 	Private []string
-	// Contents returns a content by its SHA-256, for Want.Digest. Nil: files are described with their content only.
+	// Contents looks up content by its SHA-256, for Want.Digest. If it is nil, files must be declared with their content.
 	Contents func(digest string) ([]byte, error)
-	// Validate returns an error unless a program accepts a new content of a file. Nil, for simulated machines, accepts
-	// all.
+	// Validate runs the program argv on the new content of a file, and returns an error if the program rejects it. If it
+	// is nil, as on simulated machines, all content is accepted.
 	Validate func(ctx context.Context, argv []string, name string, content []byte) error
 }
 
@@ -67,36 +67,40 @@ func New(s System, o Options) *Collection {
 // Name returns "files".
 func (c *Collection) Name() string { return "files" }
 
-// defaultPerm is the mode of a new file if none is stated.
+// defaultPerm is the mode of a new file if none is declared.
 const defaultPerm = 0o644
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// Content is the file's text; ContentBase64 is for binary files; Digest is the SHA-256 of a content that the agent
-	// has. Only one may be stated.
+	// Content is the file's text. ContentBase64 is for binary files, and Digest is the SHA-256 of content that the agent
+	// has stored. At most one of the three may be set.
 	Content       *string `json:"content"`
 	ContentBase64 *string `json:"contentBase64"`
 	Digest        string  `json:"digest"`
-	// Owner and Group are names or numbers, Mode is octal; "" is not stated.
+	// Owner and Group are names or numbers, and Mode is octal. An empty value is not managed.
 	Owner string `json:"owner"`
 	Group string `json:"group"`
 	Mode  string `json:"mode"`
-	// KeepContent limits the content to a file that is missing.
+	// KeepContent writes the content only if the file is missing.
 	KeepContent bool `json:"keepContent"`
-	// Validate is a program and its arguments that must accept a new content, whose file is %s.
+	// Validate is a program and its arguments that must accept new content before it is written. %s stands for the file to
+	// check.
 	Validate []string `json:"validate"`
 }
 
+// wanted is a Want with its content decoded and its accounts looked up.
 type wanted struct {
 	absent    bool
-	content   []byte // nil: not stated, or to be read by its digest
-	digest    string // "": no content is stated
-	stated    posix.Stated
+	content   []byte // nil if it is not declared, or must be loaded by its digest
+	digest    string // empty if no content is declared
+	declared  posix.Stated
 	validator []string
 }
 
+// parse validates the path id and decodes the attributes. It also returns the inline content, which is nil if neither
+// content nor contentBase64 is set, and empty but not nil for an empty file.
 func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 	var w Want
 	if err := sys.CheckPath(id); err != nil {
@@ -113,8 +117,9 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 	}
 
 	w.Ensure = ensure
-	if (w.Content != nil && w.ContentBase64 != nil) || (w.Digest != "" && (w.Content != nil || w.ContentBase64 != nil)) {
-		return w, nil, errors.New("the content is stated twice; state one of content, contentBase64 and digest")
+	hasInline := w.Content != nil || w.ContentBase64 != nil
+	if (w.Content != nil && w.ContentBase64 != nil) || (w.Digest != "" && hasInline) {
+		return w, nil, errors.New("the content is specified twice; set only one of content, contentBase64 and digest")
 	}
 
 	if w.Content != nil {
@@ -137,6 +142,8 @@ func parse(id string, raw json.RawMessage) (Want, []byte, error) {
 	return w, content, nil
 }
 
+// resolve parses the attributes, looks up the owner and group, and computes the digest of inline content. With
+// keepContent it omits the content if the file exists, so that only owner, group and mode are managed.
 func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage) (wanted, error) {
 	w, content, err := parse(id, raw)
 	if err != nil {
@@ -147,18 +154,18 @@ func (c *Collection) resolve(ctx context.Context, id string, raw json.RawMessage
 		return wanted{absent: true}, nil
 	}
 
-	stated, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
+	declared, err := posix.Resolve(ctx, c.sys, w.Owner, w.Group, w.Mode)
 	if err != nil {
 		return wanted{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
 	if w.KeepContent {
-		if _, there, err := c.lstat(id); err != nil || there {
-			return wanted{stated: stated}, err
+		if _, exists, err := c.lstat(id); err != nil || exists {
+			return wanted{declared: declared}, err
 		}
 	}
 
-	out := wanted{content: content, digest: w.Digest, stated: stated, validator: w.Validate}
+	out := wanted{content: content, digest: w.Digest, declared: declared, validator: w.Validate}
 	if content != nil {
 		sum := sha256.Sum256(content)
 		out.digest = hex.EncodeToString(sum[:])
@@ -184,18 +191,19 @@ func (c *Collection) lstat(id string) (sys.Info, bool, error) {
 	return i, true, nil
 }
 
-// Read returns owner, group, mode, times and the SHA-256 of the content ("digest").
+// Read returns a file's owner, group, mode and times, and the SHA-256 of its content as "digest". The digest is omitted
+// for a link and for a file that is too large to hash.
 func (c *Collection) Read(ctx context.Context, id string) (resource.State, error) {
 	if err := sys.CheckPath(id); err != nil {
 		return nil, fmt.Errorf("file: %w", err)
 	}
 
-	i, there, err := c.lstat(id)
+	i, exists, err := c.lstat(id)
 	if err != nil {
 		return nil, err
 	}
 
-	if !there {
+	if !exists {
 		return resource.State{"present": false, "path": id}, nil
 	}
 
@@ -216,7 +224,8 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	return state, nil
 }
 
-// Check compares the stated attributes. The Diff shows the SHA-256 of the content, not the content.
+// Check compares the declared attributes with the file. The Diff shows the SHA-256 of the content, never the content
+// itself.
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.resolve(ctx, id, raw)
 	if err != nil {
@@ -227,57 +236,70 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return d, err
 }
 
-// maxShown is the size up to which a file of another length than described is read, only to show its SHA-256.
+// maxShown is the largest file that is hashed for a report although its size already proves that it differs.
 const maxShown = 64 << 20
 
+// compare returns how the file differs from w, and the file's current metadata. A missing or unwanted file differs only
+// in "present", and a link only in "type". Otherwise it compares owner, group, mode and the digest of the content, as
+// far as they are declared.
 func (c *Collection) compare(ctx context.Context, id string, w wanted) (resource.Diff, sys.Info, error) {
 	var d resource.Diff
-	if w.digest != "" { // most files are small and have the right content
-		if i, have, err := c.sys.Inspect(ctx, id, 1<<20); err == nil && have == w.digest {
-			w.stated.Compare(c.sys, i, &d)
-			return d, i, nil
-		}
-	}
 
-	i, there, err := c.lstat(id)
-	if err != nil {
-		return d, i, err
-	}
-
-	if w.absent || !there {
-		if w.absent == there {
-			d.Add("present", !w.absent, there)
-		}
-
-		return d, i, nil
-	}
-
-	if i.Type == fs.ModeSymlink {
-		d.Add("type", "file", "link")
-		return d, i, nil
-	}
-
-	w.stated.Compare(c.sys, i, &d)
+	// Fast path: most files are small and already have the right content.
 	if w.digest != "" {
-		have := ""
-		if w.content != nil && i.Size != int64(len(w.content)) && i.Size > maxShown {
-			have = fmt.Sprintf("(%d bytes)", i.Size) // the content must differ
-		} else if have, err = c.sys.Digest(ctx, id); errors.Is(err, sys.ErrTooLarge) {
-			have = fmt.Sprintf("(%d bytes)", i.Size)
-		} else if err != nil {
-			return d, i, fmt.Errorf("file %s: %w", id, err)
-		}
-
-		if have != w.digest {
-			d.Add("content", "sha256:"+w.digest, "sha256:"+have)
+		if info, digest, err := c.sys.Inspect(ctx, id, 1<<20); err == nil && digest == w.digest {
+			w.declared.Compare(c.sys, info, &d)
+			return d, info, nil
 		}
 	}
 
-	return d, i, nil
+	info, exists, err := c.lstat(id)
+	switch {
+	case err != nil:
+		return d, info, err
+	case w.absent == exists:
+		d.Add("present", !w.absent, exists)
+		return d, info, nil
+	case !exists:
+		return d, info, nil
+	case info.Type == fs.ModeSymlink:
+		d.Add("type", "file", "link")
+		return d, info, nil
+	}
+
+	w.declared.Compare(c.sys, info, &d)
+	if w.digest == "" {
+		return d, info, nil
+	}
+
+	digest, err := c.observedDigest(ctx, id, w, info.Size)
+	if err != nil {
+		return d, info, fmt.Errorf("file %s: %w", id, err)
+	}
+
+	if digest != w.digest {
+		d.Add("content", "sha256:"+w.digest, "sha256:"+digest)
+	}
+
+	return d, info, nil
 }
 
-// Apply makes the file as wanted. If no content is stated, a new file is empty and an existing one keeps its
-// content.
+// observedDigest returns the SHA-256 of a file. For a file that is too large to be worth hashing, it returns a note
+// with the size instead, which equals no digest.
+func (c *Collection) observedDigest(ctx context.Context, id string, w wanted, size int64) (string, error) {
+	mustDiffer := w.content != nil && size != int64(len(w.content))
+	if !mustDiffer || size <= maxShown {
+		digest, err := c.sys.Digest(ctx, id)
+		if !errors.Is(err, sys.ErrTooLarge) {
+			return digest, err
+		}
+	}
+
+	return fmt.Sprintf("(%d bytes)", size), nil
+}
+
+// Apply brings the file into the desired state. If no content is declared, a new file is empty and an existing file
+// keeps its content.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.resolve(ctx, id, raw)
 	if err != nil {
@@ -300,7 +322,9 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
-func (c *Collection) change(ctx context.Context, id string, w wanted, d resource.Diff, i sys.Info) error {
+// change removes the difference d, which compare returned together with info. New content must pass the validator
+// before anything is written.
+func (c *Collection) change(ctx context.Context, id string, w wanted, d resource.Diff, info sys.Info) error {
 	if w.absent {
 		if err := c.sys.Remove(id); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -309,61 +333,78 @@ func (c *Collection) change(ctx context.Context, id string, w wanted, d resource
 		return nil
 	}
 
-	_, create := d.Expected["present"]
-	_, link := d.Expected["type"]
-	_, rewrite := d.Expected["content"]
-	if w.digest != "" && w.content == nil {
-		if c.contents == nil {
-			return errors.New("its content is stated by digest only")
-		}
-
-		var err error
-		if w.content, err = c.contents(w.digest); err != nil {
-			return err
-		}
+	if err := c.loadContent(&w); err != nil {
+		return err
 	}
 
-	if link && w.content == nil {
-		return errors.New("a link is in its place and no content is stated; state the content or remove the link")
+	_, isMissing := d.Expected["present"]
+	_, isLink := d.Expected["type"]
+	_, contentDiffers := d.Expected["content"]
+	if isLink && w.content == nil {
+		return errors.New("a link is in its place and no content is declared; declare the content or remove the link")
 	}
 
-	if (create || link || rewrite) && len(w.validator) > 0 && c.validate != nil {
+	writesContent := isMissing || isLink || contentDiffers
+	if writesContent && len(w.validator) > 0 && c.validate != nil {
 		if err := c.validate(ctx, w.validator, id, w.content); err != nil {
 			return fmt.Errorf("it was not changed: %w", err)
 		}
 	}
 
 	switch {
-	case create:
+	case isMissing:
 		if err := c.sys.MkdirAll(path.Dir(id)); err != nil {
 			return fmt.Errorf("make the directories above: %w", err)
 		}
 
-		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
-	case link:
-		return c.sys.WriteFile(id, w.content, w.stated.Attr(defaultPerm))
+		return c.sys.WriteFile(id, w.content, w.declared.Attr(defaultPerm))
+	case isLink:
+		return c.sys.WriteFile(id, w.content, w.declared.Attr(defaultPerm))
 	}
 
-	a := c.inherited(id, w.stated, i)
+	return c.updateExisting(id, w, info, contentDiffers)
+}
 
-	// A user who loses a file may still have it open, or have given it an access control list.
-	if taken := i.UID != 0 && a.UID >= 0 && a.UID != int(i.UID); rewrite || (taken && w.content != nil) {
-		return c.sys.WriteFile(id, w.content, a)
+// loadContent fills in the content of a file that is declared only by its digest.
+func (c *Collection) loadContent(w *wanted) (err error) {
+	if w.digest == "" || w.content != nil {
+		return nil
 	}
 
-	w.stated.Perm = &a.Perm
-	err := w.stated.Set(c.sys, id, i)
-	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // a new file is safe
-		return c.sys.WriteFile(id, w.content, a)
+	if c.contents == nil {
+		return errors.New("its content is specified only by a digest, which cannot be looked up here")
+	}
+
+	w.content, err = c.contents(w.digest)
+	return err
+}
+
+// updateExisting corrects an existing regular file. If only its owner, group or mode differ, it changes them in place
+// where that is safe.
+func (c *Collection) updateExisting(id string, w wanted, info sys.Info, contentDiffers bool) error {
+	attr := c.inheritedAttr(id, w.declared, info)
+
+	// A user who loses a file may still have it open, or may have set an ACL on it, so replace the file.
+	takenFromUser := info.UID != 0 && attr.UID >= 0 && attr.UID != int(info.UID)
+	if contentDiffers || (takenFromUser && w.content != nil) {
+		return c.sys.WriteFile(id, w.content, attr)
+	}
+
+	w.declared.Perm = &attr.Perm
+	err := w.declared.Set(c.sys, id, info)
+	if errors.Is(err, sys.ErrUnsafePath) && w.content != nil { // writing a new file is safe even there
+		return c.sys.WriteFile(id, w.content, attr)
 	}
 
 	return err
 }
 
-// inherited returns the stated attributes, and for the others those of the existing file, unless its user would gain
-// something by them.
-func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.Attr {
-	a := stated.Attr(i.Perm)
+// inheritedAttr returns the attributes for an update of the existing file i. Declared attributes take precedence, and
+// the others are inherited from the file. The exception is anything that would let an unprivileged user gain access by
+// planting a file: the owner in a world-writable directory, write permission on a file of root, and setuid or setgid
+// for another account.
+func (c *Collection) inheritedAttr(id string, declared posix.Stated, i sys.Info) sys.Attr {
+	a := declared.Attr(i.Perm)
 	if c.sys.Unprivileged() {
 		return a
 	}
@@ -371,7 +412,7 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 	if i.UID != 0 && a.UID != int(i.UID) {
 		dir, err := c.sys.Lstat(path.Dir(id) + "/.")
 		if err != nil || dir.Perm&0o002 != 0 || (dir.UID != 0 && a.UID == 0) { // the user may have put the file there
-			a = stated.Attr(i.Perm & 0o755)
+			a = declared.Attr(i.Perm & 0o755)
 			if a.UID < 0 {
 				a.UID = os.Geteuid()
 			}
@@ -388,8 +429,10 @@ func (c *Collection) inherited(id string, stated posix.Stated, i sys.Info) sys.A
 		a.GID = int(i.GID)
 	}
 
+	// An undeclared mode was chosen by the previous owner, who must not decide who can write to root's file or run a
+	// program as somebody else.
 	switch {
-	case stated.Perm != nil || i.UID == 0:
+	case declared.Perm != nil || i.UID == 0:
 	case a.UID == 0:
 		a.Perm &= 0o755
 	case a.UID != int(i.UID) || a.GID != int(i.GID):

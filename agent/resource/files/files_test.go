@@ -72,7 +72,7 @@ func suite(t *testing.T, run resourcetest.Runner) {
 			`{"owner":"no-such-user"}`:               `user "no-such-user" does not exist on this machine; create it first or change owner`,
 			`{"group":"no-such-group"}`:              `group "no-such-group" does not exist`,
 			`{"mode":"rwx"}`:                         "octal",
-			`{"content":"a","contentBase64":"YQ=="}`: "state one",
+			`{"content":"a","contentBase64":"YQ=="}`: "set only one",
 			`{"contentBase64":"%%"}`:                 "not base64",
 			`{"content":5}`:                          `"content" cannot be a number`,
 		},
@@ -105,7 +105,7 @@ func TestDiffShowsDigestNotContent(t *testing.T) {
 	}
 
 	if s, _ := os.Stat(dir + "/f"); s.Mode().Perm() != 0o600 {
-		t.Errorf("the mode was not stated, and changed to %v", s.Mode())
+		t.Errorf("the mode was not declared, and changed to %v", s.Mode())
 	}
 }
 
@@ -123,7 +123,7 @@ func TestBinaryAndEmptyContent(t *testing.T) {
 		}
 
 		if d := apply(t, c, "/e", want); d.Empty() {
-			t.Errorf("%s is not stated content", want)
+			t.Errorf("%s does not declare content", want)
 		}
 
 		if got, _ := os.ReadFile(dir + "/e"); len(got) != 0 {
@@ -142,7 +142,7 @@ func TestBinaryAndEmptyContent(t *testing.T) {
 
 	apply(t, c, "/kept", `{"mode":"640"}`)
 	if got, _ := os.ReadFile(dir + "/kept"); string(got) != "kept" {
-		t.Errorf("content that is not stated is now %q", got)
+		t.Errorf("content that is not declared is now %q", got)
 	}
 }
 

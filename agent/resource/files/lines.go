@@ -18,8 +18,9 @@ import (
 // maxCounted is the size in bytes up to which the lines of a file are compared.
 const maxCounted = 1 << 20
 
-// Explain implements resource.Explainer. If the content of a text file differs, it adds "linesAdded" and
-// "linesRemoved": the lines that only the machine has, and those that it lacks.
+// Explain implements resource.Explainer. If the content of a text file differs, it adds two counts to observed:
+// "linesAdded" for lines that only the machine's file has, and "linesRemoved" for lines that the file lacks. It adds
+// nothing for large or binary files.
 func (c *Collection) Explain(ctx context.Context, id string, raw json.RawMessage, observed resource.State) {
 	if observed["content"] == nil {
 		return

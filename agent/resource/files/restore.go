@@ -35,7 +35,9 @@ type version struct {
 	Packaged bool       `json:",omitempty"` // it is an unchanged configuration file of a package
 }
 
-// inspect describes a file or link. consume gets the content of a file, and must read all of it.
+// inspect returns the attributes and the MD5 of a file, or the target of a link. It passes a file's content to consume,
+// which must read all of it for the MD5 to be right. For a file larger than maxCopy it returns the attributes together
+// with sys.ErrTooLarge.
 func (c *Collection) inspect(name string, consume func(io.Reader) error) (version, error) {
 	f, err := c.sys.Open(name)
 	if errors.Is(err, syscall.ELOOP) {
@@ -74,7 +76,9 @@ func discard(r io.Reader) error {
 // Canonical implements resource.Aliaser.
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
-// Record implements resource.Restorer. It keeps a copy of the content.
+// Record implements resource.Restorer. It stores a copy of the existing file, and notes whether that is an unmodified
+// configuration file of a package. A file that is too large to copy is an error, unless keepContent guarantees that its
+// content stays untouched.
 func (c *Collection) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
@@ -82,7 +86,7 @@ func (c *Collection) Record(
 		return resource.Original{}, fmt.Errorf("file %s: %w", id, err)
 	}
 
-	if _, there, err := c.lstat(id); err != nil || !there {
+	if _, present, err := c.lstat(id); err != nil || !present {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
 
@@ -115,85 +119,97 @@ func (c *Collection) Record(
 	return o, err
 }
 
-// restoration plans the release of one file.
+// restoration plans the release of one file. It holds the file as it was recorded and as it is now.
 type restoration struct {
 	*Collection
 	resource.Release
-	id      string
-	was, is version
-	there   bool
+	id                string
+	recorded, current version
+	present           bool
 }
 
-// Restore implements resource.Restorer. A file of a package is never deleted: without an original, it gets the
-// package's version.
+// Restore implements resource.Restorer. It plans to delete a file that the agent created, and to restore a file that
+// existed before. A file that belongs to an installed package is never deleted. If there is no original to restore, it
+// gets the package's version.
 func (c *Collection) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r := restoration{Collection: c, Release: release, id: id}
-	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.was)); err != nil {
+	if err := errors.Join(sys.CheckPath(id), r.Decode(&r.recorded)); err != nil {
 		return resource.Plan{}, err
 	}
 
 	var err error
-	_, r.there, err = c.lstat(id)
+	_, r.present, err = c.lstat(id)
 	switch {
-	case err != nil && r.Exists && !r.Purge:
+	case err == nil:
+	case r.Exists && !r.Purge: // the original cannot be restored
 		return resource.Plan{}, err
-	case err != nil && r.there:
+	case r.present:
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a file is in its place"}, nil
-	case err != nil && !errors.Is(err, syscall.ENOTDIR):
+	case !errors.Is(err, syscall.ENOTDIR): // ENOTDIR just means that the file is missing
 		return resource.Plan{}, err
 	}
 
 	if applied, content, _ := parse(id, r.Applied); applied.KeepContent && !r.Purge {
-		return r.keepingContent(ctx, applied.Digest, content)
+		return r.planKeepContent(ctx, applied.Digest, content)
 	}
 
-	if r.there && !r.Exists && !r.Purge && r.WasAbsent() {
+	if r.present && !r.Exists && !r.Purge && r.WasAbsent() {
 		return resource.Foreign(), nil
 	}
 
-	owner, err := c.packages.File(ctx, r.Change, id)
+	return r.plan(ctx)
+}
+
+// plan plans the release of a file whose content the agent has managed. A file that belongs to no package is deleted if
+// the agent created it or the release is a purge, and otherwise returns to the recorded original. planPackageFile
+// handles the files of packages.
+func (r *restoration) plan(ctx context.Context) (resource.Plan, error) {
+	owner, err := r.packages.File(ctx, r.Change, r.id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
 	if owner.Package == "" && (!r.Exists || r.Purge) {
-		if !r.there {
+		if !r.present {
 			return resource.Plan{Effect: resource.Missing}, nil
 		}
 
 		return resource.Plan{
 			Effect: resource.Removed,
-			Do:     resource.Applying(c, id, resource.State{"ensure": resource.Absent}),
+			Do:     resource.Applying(r.Collection, r.id, resource.State{"ensure": resource.Absent}),
 		}, nil
 	}
 
-	if r.there {
-		if r.is, err = c.inspect(id, discard); err != nil && !errors.Is(err, sys.ErrTooLarge) {
+	// A file that is too large to hash gets no MD5, so it counts as modified.
+	if r.present {
+		r.current, err = r.inspect(r.id, discard)
+		if err != nil && !errors.Is(err, sys.ErrTooLarge) {
 			return resource.Plan{}, err
 		}
 	}
 
 	switch {
 	case owner.Package != "":
-		return r.ofPackage(ctx, owner), nil
-	case !r.there && (r.Added || r.was.Packaged): // its package was purged
+		return r.planPackageFile(ctx, owner), nil
+	case !r.present && (r.Added || r.recorded.Packaged): // its package was purged
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
-	return r.toOriginal(), nil
+	return r.planOriginal(), nil
 }
 
-// keepingContent plans the release of a file whose content belongs to the machine. The agent deletes only what it has
-// written itself.
-func (r *restoration) keepingContent(ctx context.Context, digest string, content []byte) (resource.Plan, error) {
-	i, there, err := r.lstat(r.id)
-	if !there {
+// planKeepContent plans the release of a file that was declared with keepContent, whose content belongs to the machine.
+// A file that existed before only gets its owner, group and mode back. A file that the agent created is deleted only if
+// it still has the declared content, which the caller passes as digest or as content.
+func (r *restoration) planKeepContent(ctx context.Context, digest string, content []byte) (resource.Plan, error) {
+	i, present, err := r.lstat(r.id)
+	if !present {
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
 	if r.Exists {
-		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, i), r.was.Attr)
-		if len(changes) == 0 || i.Type != 0 || r.was.Link != nil {
+		changes := posix.Changes(r.sys, posix.AttrOf(r.sys, i), r.recorded.Attr)
+		if len(changes) == 0 || i.Type != 0 || r.recorded.Link != nil {
 			return resource.Unchanged(), err
 		}
 
@@ -201,7 +217,7 @@ func (r *restoration) keepingContent(ctx context.Context, digest string, content
 			Effect: resource.Restored,
 			Detail: strings.Join(changes, ", "),
 			Do: func(context.Context) error {
-				return posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
+				return posix.Stated{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
 			},
 		}, err
 	}
@@ -217,17 +233,17 @@ func (r *restoration) keepingContent(ctx context.Context, digest string, content
 	}, nil
 }
 
-// toOriginal plans to put back what the agent found.
-func (r *restoration) toOriginal() resource.Plan {
-	changes := posix.Changes(r.sys, r.is.Attr, r.was.Attr)
+// planOriginal plans to put back what the agent found.
+func (r *restoration) planOriginal() resource.Plan {
+	changes := posix.Changes(r.sys, r.current.Attr, r.recorded.Attr)
 	if r.lostXattrs() {
 		changes = append(changes, "extended attributes")
 	}
 
 	switch {
-	case r.was.Link != nil && string(r.was.Link) != string(r.is.Link):
-		changes = []string{"the link to " + string(r.was.Link)}
-	case r.was.MD5 != r.is.MD5:
+	case r.recorded.Link != nil && string(r.recorded.Link) != string(r.current.Link):
+		changes = []string{"the link to " + string(r.recorded.Link)}
+	case r.recorded.MD5 != r.current.MD5:
 		changes = append([]string{"content"}, changes...)
 	case len(changes) == 0:
 		return resource.Unchanged()
@@ -239,8 +255,8 @@ func (r *restoration) toOriginal() resource.Plan {
 // lostXattrs reports whether the file lacks an extended attribute of the original. Values are not compared: an ACL
 // changes with the mode.
 func (r *restoration) lostXattrs() bool {
-	for name := range r.was.Extended {
-		if _, ok := r.is.Extended[name]; !ok {
+	for name := range r.recorded.Extended {
+		if _, ok := r.current.Extended[name]; !ok {
 			return true
 		}
 	}
@@ -248,26 +264,27 @@ func (r *restoration) lostXattrs() bool {
 	return false
 }
 
+// writeOriginal restores the recorded file or link, in place if only its group or mode have changed.
 func (r *restoration) writeOriginal(context.Context) (err error) {
 	var content []byte
 
 	// Changing the mode in place keeps hard links and capabilities. A file of another owner is replaced: that user may
 	// have it open.
-	intact := r.was.MD5 != "" && r.was.MD5 == r.is.MD5 && !r.lostXattrs()
-	if i, err := r.sys.Lstat(r.id); err == nil && intact && r.was.UID == posix.AttrOf(r.sys, i).UID {
-		err := posix.Stated{UID: r.was.UID, GID: r.was.GID, Perm: &r.was.Perm}.Set(r.sys, r.id, i)
+	intact := r.recorded.MD5 != "" && r.recorded.MD5 == r.current.MD5 && !r.lostXattrs()
+	if i, err := r.sys.Lstat(r.id); err == nil && intact && r.recorded.UID == posix.AttrOf(r.sys, i).UID {
+		err := posix.Stated{UID: r.recorded.UID, GID: r.recorded.GID, Perm: &r.recorded.Perm}.Set(r.sys, r.id, i)
 		if !errors.Is(err, sys.ErrUnsafePath) {
 			return err
 		}
 	}
 
-	if r.was.Link == nil {
+	if r.recorded.Link == nil {
 		if content, err = r.Copies.Copy(r.Copy); err != nil {
 			return err
 		}
 	}
 
-	v := r.was
+	v := r.recorded
 	v.Xattrs = &v.Extended
 	return r.write(v, content)
 }
@@ -284,38 +301,53 @@ func (r *restoration) write(v version, content []byte) error {
 	return r.sys.WriteFile(r.id, content, v.Attr)
 }
 
-// ofPackage plans the release of a file that belongs to a package.
-func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan {
-	if (!f.Conffile || r.Purge || f.Other != nil) && f.Removed(ctx, r.Change) {
+// planPackageFile plans the release of a file that belongs to the package f.Package. If the change removes the package,
+// the file goes with it. Otherwise the file returns to the recorded original or to the package's version, and stays as
+// it is if neither is available.
+func (r *restoration) planPackageFile(ctx context.Context, f dpkg.File) resource.Plan {
+	// dpkg keeps the configuration files of a removed package until it is purged.
+	goesWithPackage := !f.Conffile || r.Purge || f.Other != nil
+	if goesWithPackage && f.Removed(ctx, r.Change) {
 		p := resource.Plan{Effect: resource.Removed, Detail: "with package " + f.Package}
-		if r.Exists && r.there { // the package's scripts may need the file
-			p.Do = r.toOriginal().Do
+		if r.Exists && r.present { // the package's scripts may need the file
+			p.Do = r.planOriginal().Do
 		}
 
 		return p
 	}
 
-	if f.Other != nil {
-		f.MD5 = r.findPackaged(*f.Other)
-		if f.MD5 == "" && r.Exists {
-			return r.toOriginal()
-		} else if f.MD5 == "" {
-			return resource.Plan{
-				Effect: resource.Stays,
-				Detail: "it belongs to package " + f.Package + "; reinstall that to get its version",
-			}
-		}
+	if f.Other == nil {
+		return r.planPackageVersion(f)
 	}
 
-	packaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
-	upgraded := (f.MD5 != "" && r.was.Packaged) || (!f.Conffile && packaged(r.is))
+	// Only apt can download a package again. With other managers, the package's version must be on the machine.
+	f.MD5 = r.findPackaged(*f.Other)
+	switch {
+	case f.MD5 != "":
+		return r.planPackageVersion(f)
+	case r.Exists:
+		return r.planOriginal()
+	}
+
+	return resource.Plan{
+		Effect: resource.Stays,
+		Detail: "it belongs to package " + f.Package + "; reinstall that to get its version",
+	}
+}
+
+// planPackageVersion plans the release of a file whose package stays. It restores the recorded original, unless there
+// is none, the release is a purge, or an upgrade has made the original obsolete. In those cases it restores the
+// package's version.
+func (r *restoration) planPackageVersion(f dpkg.File) resource.Plan {
+	isPackaged := func(v version) bool { return f.MD5 != "" && v.MD5 == f.MD5 }
+	upgraded := (f.MD5 != "" && r.recorded.Packaged) || (!f.Conffile && isPackaged(r.current))
 	p := resource.Plan{Effect: resource.Restored, Detail: "the version of package " + f.Package}
 	switch {
-	case packaged(r.was):
-		p.Do = r.toOriginal().Do
+	case isPackaged(r.recorded):
+		p.Do = r.planOriginal().Do
 	case r.Exists && !r.Purge && !upgraded:
-		return r.toOriginal()
-	case !packaged(r.is) || (r.Exists && r.is.Attr != r.was.Attr):
+		return r.planOriginal()
+	case !isPackaged(r.current) || (r.Exists && r.current.Attr != r.recorded.Attr):
 		p.Do = func(ctx context.Context) error { return r.writePackaged(ctx, f) }
 	}
 
@@ -326,18 +358,18 @@ func (r *restoration) ofPackage(ctx context.Context, f dpkg.File) resource.Plan 
 	return p
 }
 
-// beside returns the paths at which package managers leave their version of a changed configuration file.
-func (r *restoration) beside() []string {
+// distPaths returns the paths at which package managers leave their version of a changed configuration file.
+func (r *restoration) distPaths() []string {
 	return []string{r.id + ".dpkg-dist", r.id + ".rpmnew", r.id + ".pacnew", r.id + ".apk-new"}
 }
 
 // findPackaged returns the MD5 of the package's version if the machine has that content, else "".
 func (r *restoration) findPackaged(f pkgmgr.File) string {
 	if original, err := r.Copies.Copy(r.Copy); err == nil && f.Verify(bytes.NewReader(original)) == nil {
-		return r.was.MD5
+		return r.recorded.MD5
 	}
 
-	for _, name := range append(r.beside(), r.id) {
+	for _, name := range append(r.distPaths(), r.id) {
 		if v, err := r.inspect(name, f.Verify); err == nil {
 			return v.MD5
 		}
@@ -346,8 +378,9 @@ func (r *restoration) findPackaged(f pkgmgr.File) string {
 	return ""
 }
 
-// writePackaged writes the package's version. It may lie beside a changed configuration file; otherwise it comes from
-// apt.
+// writePackaged replaces the file with the package's version, and restores the recorded attributes if there are any. It
+// takes the content from the first source whose MD5 matches: the file itself, a copy that the package manager left next
+// to it (such as NAME.dpkg-dist), or the package, which apt downloads.
 func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 	from := func(name string) error {
 		var content []byte
@@ -364,26 +397,26 @@ func (r *restoration) writePackaged(ctx context.Context, f dpkg.File) error {
 		}
 
 		if r.Copy != "" {
-			v.Attr = r.was.Attr
-			v.Extended = r.was.Extended.ForOtherContent()
+			v.Attr = r.recorded.Attr
+			v.Extended = r.recorded.Extended.ForOtherContent()
 			v.Xattrs = &v.Extended
 		}
 
 		return r.write(v, content)
 	}
 
-	if f.MD5 != "" && r.is.MD5 == f.MD5 {
+	if f.MD5 != "" && r.current.MD5 == f.MD5 {
 		return from(r.id)
 	}
 
-	for _, dist := range r.beside() {
+	for _, dist := range r.distPaths() {
 		if f.Conffile && from(dist) == nil {
 			return r.sys.Remove(dist)
 		}
 	}
 
 	if err := r.packages.Unpack(ctx, f, from); err != nil {
-		return fmt.Errorf("it stays, since the version of package %s cannot be restored; "+
+		return fmt.Errorf("it stays, because the version of package %s cannot be restored; "+
 			"make the installed version available to apt, then retry: %w", f.Package, err)
 	}
 

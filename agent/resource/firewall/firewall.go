@@ -1,6 +1,8 @@
-// Package firewall manages sets of rules in the nftables table "inet muster". One file holds all sets as a script,
-// which is also loaded at boot. nft prints rules in a form of its own, which differs between versions; so the table is
-// compared with what nft prints after it has loaded the script into an empty network namespace.
+// Package firewall manages named sets of rules in the nftables table "inet muster".
+//
+// One file holds all sets as an nft script, which is also loaded at boot. nft prints rules in its own form, which
+// varies between versions. To detect drift, the package therefore loads the script into an empty network namespace, and
+// compares what nft prints there with what it prints for the real table.
 package firewall
 
 import (
@@ -61,12 +63,12 @@ func New(m *sys.Machine) *Collection { return &Collection{sys: m} }
 // Name returns "firewall".
 func (c *Collection) Name() string { return "firewall" }
 
-// Coupled returns true, since Apply replaces the whole table. A part of it is not safe to load: one set may allow what
-// another drops.
+// Coupled returns true, because Apply replaces the whole table. Loading only part of it is not safe, because one set
+// may allow what another drops.
 func (c *Collection) Coupled() bool { return true }
 
-// found is the firewall of the machine.
-type found struct {
+// snapshot is the state of the machine's firewall: the stored rule sets and script, and the live table.
+type snapshot struct {
 	sets    sets
 	script  string
 	listing string // "" if there is no table
@@ -88,8 +90,9 @@ func (c *Collection) run(ctx context.Context, input string, argv ...string) (str
 	return r.Stdout, nil
 }
 
-// with calls do with the present firewall, which no other call or agent changes meanwhile.
-func (c *Collection) with(ctx context.Context, do func(f found) error) error {
+// withSnapshot reads the stored rule sets and the live table, and calls do with them. Meanwhile it holds c.mu against
+// other calls, and a lock on the directory, if that exists, against other agent processes.
+func (c *Collection) withSnapshot(ctx context.Context, do func(f snapshot) error) error {
 	if c.sys.Confined() {
 		return fmt.Errorf("firewall: %w", resource.ErrUnavailable)
 	}
@@ -112,7 +115,7 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 		return fmt.Errorf("read the firewall rules: %w", err)
 	}
 
-	f := found{script: string(script), sets: parseScript(string(script))}
+	f := snapshot{script: string(script), sets: parseScript(string(script))}
 	tables, err := c.run(ctx, "", "nft", "list", "tables", "inet")
 	if slices.Contains(linesOf(tables), table) {
 		f.listing, err = c.run(ctx, "", "nft", "--stateless", "--numeric-protocol", "list "+table)
@@ -134,8 +137,9 @@ func (c *Collection) with(ctx context.Context, do func(f found) error) error {
 	return do(f)
 }
 
-// expected returns how nft lists the table of a script.
-func (c *Collection) expected(ctx context.Context, script string) (string, error) {
+// expectedListing returns what nft would list after loading script, which it finds out in an empty network namespace.
+// It caches the last result. The caller must hold c.mu.
+func (c *Collection) expectedListing(ctx context.Context, script string) (string, error) {
 	if script != c.script {
 		listing, err := c.run(ctx, script, "unshare", "-n", "sh", "-c",
 			"nft -f - && exec nft --stateless --numeric-protocol list "+table)
@@ -152,7 +156,7 @@ func (c *Collection) expected(ctx context.Context, script string) (string, error
 
 // Read returns the rules of a set that are in force, as nft lists them.
 func (c *Collection) Read(ctx context.Context, id string) (state resource.State, err error) {
-	err = c.with(ctx, func(f found) error {
+	err = c.withSnapshot(ctx, func(f snapshot) error {
 		_, stored := f.sets[id]
 		own := slices.DeleteFunc(linesOf(f.listing), func(line string) bool { return !strings.HasSuffix(line, comment(id)) })
 		state = resource.State{"present": stored && f.listing != "", "table": own}
@@ -172,6 +176,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return c.converge(ctx, id, want, true)
 }
 
+// converge implements Check and Apply. It compares the rule set id with its attributes, and with apply also removes the
+// difference.
 func (c *Collection) converge(
 	ctx context.Context, id string, raw json.RawMessage, apply bool,
 ) (d resource.Diff, err error) {
@@ -184,8 +190,8 @@ func (c *Collection) converge(
 		want = nil
 	}
 
-	err = c.with(ctx, func(f found) (err error) {
-		if d, err = c.differ(ctx, f, id, want); err != nil || d.Empty() || !apply {
+	err = c.withSnapshot(ctx, func(f snapshot) (err error) {
+		if d, err = c.compareSet(ctx, f, id, want); err != nil || d.Empty() || !apply {
 			return err
 		}
 
@@ -195,11 +201,12 @@ func (c *Collection) converge(
 	return d, err
 }
 
-// differ compares a set with want, which is nil if it should be absent.
-func (c *Collection) differ(
-	ctx context.Context, f found, id string, want *collection.Firewall,
+// compareSet compares the rule set id with want, which is nil if the set should be absent. It compares three things:
+// the stored set with want, the live table with the stored sets, and whether the rules will be loaded at boot.
+func (c *Collection) compareSet(
+	ctx context.Context, f snapshot, id string, want *collection.Firewall,
 ) (d resource.Diff, err error) {
-	is, stored := f.sets[id]
+	current, stored := f.sets[id]
 	if want == nil {
 		if stored || strings.Contains(f.listing, comment(id)) {
 			d.Add("present", false, true)
@@ -217,20 +224,20 @@ func (c *Collection) differ(
 		return d, nil
 	}
 
-	if orderOf(is) != orderOf(*want) {
-		d.Add("order", orderOf(*want), orderOf(is))
+	if orderOf(current) != orderOf(*want) {
+		d.Add("order", orderOf(*want), orderOf(current))
 	}
 
-	if len(is.Rules)+len(want.Rules) > 0 && !reflect.DeepEqual(is.Rules, want.Rules) {
-		d.Add("rules", want.Rules, is.Rules)
+	if len(current.Rules)+len(want.Rules) > 0 && !reflect.DeepEqual(current.Rules, want.Rules) {
+		d.Add("rules", want.Rules, current.Rules)
 	}
 
-	if !reflect.DeepEqual(is.Policy, want.Policy) {
-		d.Add("policy", want.Policy, is.Policy)
+	if !reflect.DeepEqual(current.Policy, want.Policy) {
+		d.Add("policy", want.Policy, current.Policy)
 	}
 
 	script := f.sets.script()
-	expected, err := c.expected(ctx, script)
+	expected, err := c.expectedListing(ctx, script)
 	if err != nil {
 		return d, err
 	}
@@ -251,9 +258,11 @@ func summarize(lines []string) string {
 	return fmt.Sprintf("%.1000s", cmp.Or(strings.Join(lines, "; "), "no such rule"))
 }
 
-// write replaces one set, or deletes it if set is nil. load is for the kernel instead of the sets' script, unless it is
-// "". The file comes last, so that an interrupted call leaves a difference, and rules that the kernel refuses never
-// reach a boot.
+// write replaces the set id, or deletes it if set is nil, and loads the result into the kernel. If load is not empty,
+// that script is loaded instead. Deleting the last set also removes the boot job and the directory.
+//
+// The file is written last. An interrupted call therefore leaves a difference, and rules that the kernel rejects are
+// never loaded at boot.
 func (c *Collection) write(ctx context.Context, all sets, id string, set *collection.Firewall, load string) error {
 	delete(all, id)
 	if set != nil {
@@ -290,10 +299,10 @@ func (c *Collection) write(ctx context.Context, all sets, id string, set *collec
 func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 	last, err := os.ReadFile(bootFile)
 	if err != nil || string(last) == sys.BootID() || c.sys.Confined() {
-		return nil // checks report a missing table
+		return nil //nolint:nilerr // Check reports a missing table
 	}
 
-	return c.with(ctx, func(f found) error {
+	return c.withSnapshot(ctx, func(f snapshot) error {
 		if f.listing == "" {
 			if _, err := c.run(ctx, f.sets.script(), "nft", "-f", "-"); err != nil {
 				return err
@@ -308,7 +317,7 @@ func (c *Collection) LoadAfterBoot(ctx context.Context) error {
 func (c *Collection) Record(
 	ctx context.Context, id string, _ json.RawMessage, copies resource.Copies,
 ) (o resource.Original, err error) {
-	err = c.with(ctx, func(f found) (err error) {
+	err = c.withSnapshot(ctx, func(f snapshot) (err error) {
 		if set, ok := f.sets[id]; ok {
 			if o, err = resource.Found(set); err != nil {
 				return err
@@ -322,8 +331,9 @@ func (c *Collection) Record(
 	return o, err
 }
 
-// Restore implements resource.Restorer. Undoing also puts back edits of the table: they may be what kept the machine
-// reachable.
+// Restore implements resource.Restorer. It plans to restore the recorded rule set, or to remove the set if there was
+// none. Undoing a risky change reloads the whole recorded table, including manual edits, because these may be what kept
+// the machine reachable.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (p resource.Plan, err error) {
 	var old *collection.Firewall
 	var load []byte
@@ -339,15 +349,15 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return p, err
 	}
 
-	err = c.with(ctx, func(f found) error {
-		is, stored := f.sets[id]
+	err = c.withSnapshot(ctx, func(f snapshot) error {
+		current, stored := f.sets[id]
 		switch {
 		case old == nil && !stored && !r.Undo && !strings.Contains(f.listing, comment(id)):
 			p.Effect = resource.Missing
 			return nil
 		case old == nil:
 			p.Effect = resource.Removed
-		case reflect.DeepEqual(is, *old) && !r.Undo:
+		case reflect.DeepEqual(current, *old) && !r.Undo:
 			p = resource.Unchanged()
 			return nil
 		default:
@@ -356,7 +366,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		}
 
 		p.Do = func(ctx context.Context) error {
-			return c.with(ctx, func(f found) error { return c.write(ctx, f.sets, id, old, string(load)) })
+			return c.withSnapshot(ctx, func(f snapshot) error { return c.write(ctx, f.sets, id, old, string(load)) })
 		}
 		return nil
 	})

@@ -66,7 +66,8 @@ func (all sets) script() string {
 // comment ends each rule of a set.
 func comment(name string) string { return ` comment "` + name + `"` }
 
-// chain returns the rules of one direction, or nil if no set concerns it.
+// chain returns the rules for one direction, or nil if no set has a rule or a restrictive policy for it. First come the
+// rules that keep the machine connected, then the rules of each set by order and name, and last the sets' policies.
 func (all sets) chain(direction string) []string {
 	names := slices.SortedFunc(maps.Keys(all), func(a, b string) int {
 		return cmp.Or(orderOf(all[a])-orderOf(all[b]), cmp.Compare(a, b))
@@ -98,8 +99,8 @@ func (all sets) chain(direction string) []string {
 	}
 
 	// Without these, a machine loses its addresses and neighbors some time after the change was confirmed.
-	const discovery = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, mld-listener-query, " +
-		"mld-listener-report, mld-listener-done, mld2-listener-report } accept"
+	const discovery = "icmpv6 type { nd-router-solicit, nd-router-advert, nd-neighbor-solicit, nd-neighbor-advert, " +
+		"mld-listener-query, mld-listener-report, mld-listener-done, mld2-listener-report } accept"
 	essential := map[string][]string{
 		"input": {
 			`iifname "lo" accept`, discovery, "udp sport 67 udp dport 68 accept", "ip6 daddr fe80::/64 udp dport 546 accept",
@@ -112,7 +113,8 @@ func (all sets) chain(direction string) []string {
 	return slices.Concat([]string{"ct state established,related accept"}, essential[direction], rules, policies)
 }
 
-// render returns a valid rule in the language of nft: one line for each IP version if it names addresses.
+// render translates a validated rule into nft syntax. A rule without addresses becomes one line. A rule with addresses
+// becomes one line for each IP version that it can match.
 func render(r collection.FirewallRule) (lines []string) {
 	var device, protocol string
 	if r.Interface != "" {
@@ -154,6 +156,7 @@ func render(r collection.FirewallRule) (lines []string) {
 		return []string{device + protocol + r.Action}
 	}
 
+	// Skip an IP version that has none of the rule's sources or destinations. An empty list would match any address.
 	add := func(family string, from, to []string) {
 		if (len(from) > 0) == (len(r.Sources) > 0) && (len(to) > 0) == (len(r.Destinations) > 0) {
 			lines = append(lines, device+match(family+" saddr", from)+match(family+" daddr", to)+protocol+r.Action)
@@ -176,14 +179,14 @@ func match(field string, values []string) string {
 	return field + " { " + strings.Join(values, ", ") + " } "
 }
 
-// compare returns how two listings of the table differ for one set: in its own lines and in those of no set, which may
-// override it.
+// compare returns the lines that the observed listing lacks, and the lines that it should not have, as far as they
+// concern the set name. These are the set's own lines, and lines that belong to no set, because they may override it.
 func (all sets) compare(name, expected, observed string) (missing, foreign []string) {
 	want := linesOf(expected)
-	is := linesOf(observed)
-	missing = subtract(want, is)
-	foreign = subtract(is, want)
-	if len(missing)+len(foreign) == 0 && !slices.Equal(want, is) {
+	have := linesOf(observed)
+	missing = subtract(want, have)
+	foreign = subtract(have, want)
+	if len(missing)+len(foreign) == 0 && !slices.Equal(want, have) {
 		return []string{"the described order"}, []string{"another order"}
 	}
 

@@ -36,8 +36,9 @@ func (c *Collection) Watch(ctx context.Context, ids []string, changed func(id st
 	return errors.Join(err, <-ended)
 }
 
-// watchTable calls changed for each notification that names the table, so that busy tables of other programs cause no
-// checks.
+// watchTable subscribes to the kernel's nftables notifications until ctx ends. It calls changed only for notifications
+// that name our table, so that busy tables of other programs cause no checks. It also calls changed if the socket
+// overflows, because notifications were lost.
 func watchTable(ctx context.Context, changed func()) error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_NETFILTER)
 	if err != nil {

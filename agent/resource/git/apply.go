@@ -14,7 +14,9 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// clone makes the checkout in place, since the directory may be a mount point or hold files of the application.
+// clone creates the checkout. It uses git init and a fetch instead of git clone, because the directory may be a mount
+// point or already hold files of the application. If it fails before writing any file, it removes the repository that
+// it created, and the directory if that is new.
 func (c *Collection) clone(ctx context.Context, ch *change) error {
 	if err := c.makeDirectory(ctx, ch); err != nil {
 		return err
@@ -40,7 +42,7 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 		err = ch.move(ctx)
 	}
 
-	// No file was written.
+	// switchTo removes the marker before it writes the first file, so nothing is lost if the marker is still there.
 	if _, statErr := c.sys.Lstat(path.Join(ch.dir, ".git", cloning)); err != nil && fresh && statErr == nil {
 		err = errors.Join(err, ch.removeRepository(ctx, ch.directory == nil))
 	}
@@ -48,7 +50,9 @@ func (c *Collection) clone(ctx context.Context, ch *change) error {
 	return err
 }
 
-// makeDirectory chooses the owner of a new checkout, and gives the directory to that user.
+// makeDirectory creates the directory of a new checkout, or takes over an existing one, and sets ch.repository. Without
+// a declared owner, the checkout belongs to the owner of the nearest existing directory. It refuses to put a checkout
+// of one user into the directory of another unprivileged user.
 func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 	dir := ch.want.Path
 	nearest, err := c.sys.Lstat(dir)
@@ -70,7 +74,7 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 
 	switch other := int(nearest.UID) != ch.owner.UID; {
 	case other && nearest.UID != 0:
-		err = fmt.Errorf("the directory belongs to %s: state that user as owner, or change the path",
+		err = fmt.Errorf("the directory belongs to %s: declare that user as owner, or change the path",
 			c.sys.UserName(int(nearest.UID)))
 	case ch.directory == nil:
 		if err = c.sys.MkdirAll(path.Dir(dir)); err == nil {
@@ -80,9 +84,15 @@ func (c *Collection) makeDirectory(ctx context.Context, ch *change) error {
 		err = c.sys.Chown(dir, ch.owner.UID, ch.owner.GID)
 	}
 
-	return cmp.Or(err, ch.checkProtected())
+	if err != nil {
+		return err
+	}
+
+	return ch.checkProtected()
 }
 
+// update brings an existing checkout to the desired owner and revision. If git is killed, the fetching marker stays, so
+// that the next call removes git's stale locks.
 func (c *Collection) update(ctx context.Context, ch *change) error {
 	if err := ch.recover(ctx); err != nil {
 		return err
@@ -94,7 +104,7 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 			return err
 		}
 
-		if err := ch.giveTo(ctx, next); err != nil {
+		if err := ch.changeOwner(ctx, next); err != nil {
 			return err
 		}
 	}
@@ -111,17 +121,18 @@ func (c *Collection) update(ctx context.Context, ch *change) error {
 	return errors.Join(err, ch.unmark(fetching))
 }
 
-// giveTo changes the owner of root's checkout. chown changes a directory after what is in it.
-func (co *checkout) giveTo(ctx context.Context, next repository) error {
+// changeOwner changes the owner of root's checkout. chown changes a directory after what is in it.
+func (co *checkout) changeOwner(ctx context.Context, next repository) error {
 	err := co.tool(ctx, "chown", "-hR", fmt.Sprint(next.owner.UID, ":", next.owner.GID), ".")
 	co.repository = next
 	return err
 }
 
-// recover makes hidden edits visible to git, and cleans up after an interrupted call. Its half-written files cannot be
-// told from later edits, so they are kept as a stash.
+// recover prepares a checkout for a change. It removes the stale locks of an interrupted call, and clears the flags
+// that hide edits from git. After an interrupted checkout it also stashes the modified files, because half-written
+// files cannot be told from edits that somebody made later.
 func (co *checkout) recover(ctx context.Context) error {
-	if slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.marked) {
+	if slices.ContainsFunc([]string{cloning, fetching, writing, removing}, co.hasMarker) {
 		if err := co.tool(ctx, "find", ".git", "-type", "f", "-name", "*.lock", "-delete"); err != nil {
 			return err
 		}
@@ -135,7 +146,7 @@ func (co *checkout) recover(ctx context.Context) error {
 		}
 	}
 
-	if !co.marked(writing) {
+	if !co.hasMarker(writing) {
 		return nil
 	}
 
@@ -171,20 +182,55 @@ func (ch *change) move(ctx context.Context) error {
 	return ch.switchTo(ctx, to, ch.want.Force, ch.want.Submodules)
 }
 
-// switchTo checks out a commit that the repository has.
+// switchTo checks out a commit that has already been fetched, overwriting tracked files. Unless force is set, it
+// refuses to overwrite untracked files. It deletes the files of submodules that the commit no longer has, and with
+// submodules it updates the others.
 func (co *checkout) switchTo(ctx context.Context, to position, force, submodules bool) error {
 	dropped, err := co.listDropped(ctx, to.Commit)
 	if err != nil {
 		return err
 	}
 
-	// That leaves untracked files of the commit.
-	if interrupted := co.marked(writing) && co.Applied == to.Commit; !force && !interrupted {
+	// An interrupted switch to the same commit has left some of that commit's files untracked.
+	resuming := co.hasMarker(writing) && co.Applied == to.Commit
+	if !force && !resuming {
 		if err := co.checkUntracked(ctx, to.Commit, dropped); err != nil {
 			return err
 		}
 	}
 
+	// From here on, the marker tells the next call that the files may be between two commits.
+	if err := co.mark(writing); err != nil {
+		return err
+	}
+
+	if err := co.unmark(cloning); err != nil {
+		return err
+	}
+
+	if err := co.drop(ctx, dropped); err != nil {
+		return err
+	}
+
+	if err := co.each(ctx, co.switchCommands(to, force, submodules)...); err != nil {
+		return err
+	}
+
+	// Only now that their parents have moved can we tell which nested submodules are gone.
+	if dropped, err = co.listDropped(ctx, ""); err != nil {
+		return err
+	}
+
+	if err := co.drop(ctx, dropped); err != nil {
+		return err
+	}
+
+	return co.unmark(removing, writing)
+}
+
+// switchCommands returns the git subcommands for switchTo. They record the previous and the new commit under
+// refs/muster, set the remote, check out the branch or a detached commit, and update the submodules.
+func (co *checkout) switchCommands(to position, force, submodules bool) [][]string {
 	commands := [][]string{
 		{"update-ref", "refs/muster/previous", cmp.Or(co.Applied, to.Commit)},
 		{"update-ref", appliedRef, to.Commit},
@@ -203,42 +249,17 @@ func (co *checkout) switchTo(ctx context.Context, to position, force, submodules
 			[]string{"config", "branch." + to.Branch + ".merge", "refs/heads/" + to.Branch})
 	}
 
-	if submodules {
-		update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
-
-		// recover has kept the edits; --force also overwrites untracked files
-		if force || len(co.edited) > 0 || co.misreported {
-			update = append(update, "--force")
-		}
-
-		commands = append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
+	if !submodules {
+		return commands
 	}
 
-	if err := co.mark(writing); err != nil {
-		return err
+	// --force also overwrites untracked files, so use it only when necessary. recover has already stashed any edits.
+	update := []string{"submodule", "--quiet", "update", "--init", "--recursive", "--checkout"}
+	if force || len(co.edited) > 0 || co.misreported {
+		update = append(update, "--force")
 	}
 
-	if err := co.unmark(cloning); err != nil {
-		return err
-	}
-
-	if err := co.drop(ctx, dropped); err != nil {
-		return err
-	}
-
-	if err := co.each(ctx, commands...); err != nil {
-		return err
-	}
-
-	if dropped, err = co.listDropped(ctx, ""); err != nil {
-		return err
-	}
-
-	if err := co.drop(ctx, dropped); err != nil {
-		return err
-	}
-
-	return co.unmark(removing, writing)
+	return append(commands, []string{"submodule", "--quiet", "sync", "--recursive"}, update)
 }
 
 // listUntracked returns the paths of untracked files, also of ignored ones. A directory that has only such files ends
@@ -248,8 +269,8 @@ func (r repository) listUntracked(ctx context.Context) ([]string, error) {
 	return strings.FieldsFunc(out, func(r rune) bool { return r == 0 }), err
 }
 
-// checkUntracked returns an error if a commit would overwrite an untracked file. Git itself overwrites those that it
-// ignores.
+// checkUntracked returns an error if checking out commit would overwrite an untracked file, including one in a dropped
+// submodule. We cannot leave this to git, which silently overwrites ignored files.
 func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped []repository) error {
 	untracked, err := co.listUntracked(ctx)
 	left, leftErr := co.listUntrackedIn(ctx, dropped)
@@ -263,19 +284,25 @@ func (co *checkout) checkUntracked(ctx context.Context, commit string, dropped [
 	files := strings.Split(out, "\x00")
 	slices.Sort(files)
 	inTheWay := func(name string) error {
-		return fmt.Errorf(`the untracked %q would be overwritten: move it away, or state "force": true`, name)
+		return fmt.Errorf(`the untracked %q would be overwritten: move it away, or set "force": true`, name)
 	}
 	for _, name := range untracked {
 		name = path.Clean(name)
+
+		// The commit may have a file at this path, or in place of one of its parent directories.
 		for at := name; at != "." && at != "/"; at = path.Dir(at) {
 			if _, found := slices.BinarySearch(files, at); found {
 				return inTheWay(name)
 			}
 		}
 
+		// Git lists an untracked directory as one entry, so look for the commit's files inside it.
 		for i, _ := slices.BinarySearch(files, name+"/"); i < len(files) && strings.HasPrefix(files[i], name+"/"); i++ {
-			if _, err := co.sys.Lstat(path.Join(co.dir, files[i])); !errors.Is(err, fs.ErrNotExist) {
-				return cmp.Or(err, inTheWay(files[i]))
+			switch _, err := co.sys.Lstat(path.Join(co.dir, files[i])); {
+			case err == nil:
+				return inTheWay(files[i])
+			case !errors.Is(err, fs.ErrNotExist):
+				return err
 			}
 		}
 	}

@@ -54,8 +54,8 @@ type change struct {
 
 func (ch *change) differs(attribute string) bool { return ch.diff.Expected[attribute] != nil }
 
-// checkSecrets refuses secrets in what becomes an argument. Git passes the URL to its helpers that way, however it got
-// it.
+// checkSecrets rejects a URL or revision that contains a secret, because both end up in command lines that every user
+// can see. Git passes the URL to its helpers as an argument no matter how it receives it.
 func checkSecrets(ctx context.Context) error {
 	for _, attribute := range []string{"url", "revision"} {
 		if resource.IsSecret(ctx, attribute) {
@@ -67,8 +67,14 @@ func checkSecrets(ctx context.Context) error {
 	return nil
 }
 
+// compare decodes the attributes, inspects the checkout at id, and returns both with their difference. It also updates
+// the list of files to watch. It does not contact the remote repository.
 func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
-	if err := cmp.Or(collection.Decode(id, want, &ch.want), checkSecrets(ctx)); err != nil {
+	if err := collection.Decode(id, want, &ch.want); err != nil {
+		return ch, err
+	}
+
+	if err := checkSecrets(ctx); err != nil {
 		return ch, err
 	}
 
@@ -77,22 +83,27 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 	}
 
 	c.watched.Set(id, ch.files)
-	if ch.want.Ensure == resource.Absent {
-		if ch.hasRepository() || (ch.directory != nil && len(ch.entries) == 0) {
+	switch {
+	case ch.want.Ensure == resource.Absent:
+		isEmptyDirectory := ch.directory != nil && len(ch.entries) == 0
+		if ch.hasRepository() || isEmptyDirectory {
 			ch.diff.Add("present", false, true)
 		}
-
-		return ch, nil
-	}
-
-	if !ch.present || ch.marked(writing) {
+	case !ch.present || ch.hasMarker(writing): // an interrupted checkout counts as missing
 		ch.diff.Add("present", true, false)
-		return ch, nil
+	default:
+		err = c.compareAttributes(ctx, &ch)
 	}
 
+	return ch, err
+}
+
+// compareAttributes adds the differences of an existing checkout to ch.diff: its owner, URL, local work, submodules and
+// revision.
+func (c *Collection) compareAttributes(ctx context.Context, ch *change) error {
 	owner, err := posix.Resolve(ctx, c.sys, ch.want.Owner, "", "")
 	if err != nil {
-		return ch, err
+		return err
 	}
 
 	owner.Compare(c.sys, *ch.directory, &ch.diff)
@@ -108,14 +119,16 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		ch.diff.Add("submodules", true, false)
 	}
 
-	at, err := ch.isAt(ctx, ch.want.Revision)
-	if !at && ch.Branch != ch.want.Revision {
+	atRevision, err := ch.isAt(ctx, ch.want.Revision)
+	switch {
+	case atRevision:
+	case ch.Branch != ch.want.Revision:
 		ch.diff.Add("revision", ch.want.Revision, cmp.Or(ch.Branch, ch.Commit))
-	} else if !at {
+	default: // the branch is right, so only the commit shows what differs
 		ch.diff.Add("revision", ch.want.Revision, ch.Commit)
 	}
 
-	return ch, err
+	return err
 }
 
 // hasRepository reports whether there is a checkout, or the remains of one.
@@ -140,13 +153,13 @@ func (ch *change) refusal(ctx context.Context) (err error) {
 	case ch.want.Force:
 	case ch.want.Ensure == resource.Absent:
 		work, err = ch.unsavedWork(ctx)
-	case ch.marked(writing) && !ch.ahead: // recover keeps the edits
+	case ch.hasMarker(writing) && !ch.ahead: // recover keeps the edits
 	default:
 		work = strings.Join(ch.localWork(), ", ")
 	}
 
 	if work != "" {
-		return fmt.Errorf(`it has local changes: %q; push or undo them, or state "force": true to discard them`, work)
+		return fmt.Errorf(`it has local changes: %q; push or undo them, or set "force": true to discard them`, work)
 	}
 
 	return err
@@ -162,7 +175,8 @@ func (c *Collection) Preview(ctx context.Context, id string, want json.RawMessag
 	return ch.refusal(ctx)
 }
 
-// Apply clones, switches, resets or removes the checkout.
+// Apply clones, switches, resets or removes the checkout, and then checks the result. It refuses to discard local work
+// unless force is set.
 func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	if err != nil || ch.diff.Empty() {

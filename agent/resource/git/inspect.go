@@ -69,9 +69,10 @@ type hiddenFile struct {
 	name string
 }
 
-func (co *checkout) marked(marker string) bool { return slices.Contains(co.internal, marker) }
+func (co *checkout) hasMarker(marker string) bool { return slices.Contains(co.internal, marker) }
 
-// inspect describes a path. It writes nothing and needs no network.
+// inspect describes the checkout at dir, running git as the directory's owner. A missing directory, a directory without
+// a repository and an unfinished clone are all reported as not present. It writes nothing and needs no network.
 func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error) {
 	co := &checkout{files: []string{dir + "/.git", dir + "/.git/HEAD", dir + "/.git/config", dir + "/.git/index"}}
 	if err := sys.CheckPath(dir); err != nil {
@@ -101,7 +102,7 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 		return nil, err
 	}
 
-	co.present = slices.Contains(co.internal, "objects") && !co.marked(cloning)
+	co.present = slices.Contains(co.internal, "objects") && !co.hasMarker(cloning)
 	if !co.present {
 		return co, nil
 	}
@@ -113,6 +114,8 @@ func (c *Collection) inspect(ctx context.Context, dir string) (*checkout, error)
 	return co, co.readPosition(ctx)
 }
 
+// readPosition reads the remote's URL and the commit that the agent last applied. If HEAD has moved since then, it also
+// checks for local commits.
 func (co *checkout) readPosition(ctx context.Context) error {
 	url, urlErr := co.lookup(ctx, "config", "--local", "--get", "remote.origin.url")
 	applied, err := co.commitOf(ctx, appliedRef)
@@ -133,21 +136,24 @@ func (co *checkout) readPosition(ctx context.Context) error {
 	return errors.Join(urlErr, err)
 }
 
-// readFiles examines the checkout, or a submodule that should be at the commit pinned. Git does not enter submodules by
-// itself, since their configuration must be checked first.
+// readFiles adds the state of the repository r to co: its edits, its files to watch and its submodules. r is either the
+// checkout itself, and pinned is empty, or a submodule that should be at the commit pinned.
+//
+// Git is told to ignore submodules, and readFiles visits them itself, because each one's configuration must pass
+// checkProtected before git may run in it.
 func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) error {
 	if err := r.checkProtected(); err != nil {
 		return err
 	}
 
-	out, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames",
+	status, err := r.git(ctx, "status", "--porcelain=v2", "-z", "--branch", "--no-renames",
 		"--untracked-files=no", "--ignore-submodules=all")
 	if err != nil {
 		return err
 	}
 
-	at, edits := parseStatus(out)
-	unedited, err := r.listUnedited(ctx, out)
+	at, edits := parseStatus(status)
+	unedited, err := r.listUnedited(ctx, status)
 	if err != nil {
 		return err
 	}
@@ -158,15 +164,29 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 		co.position = at
 	} else if at.Commit != pinned {
 		ahead, err := r.hasLocalCommits(ctx, "HEAD")
-		co.outdated = true
-		co.ahead = co.ahead || ahead
 		if err != nil {
 			return err
 		}
+
+		co.outdated = true
+		co.ahead = co.ahead || ahead
 	}
 
-	if out, err = r.git(ctx, "ls-files", "-v", "--stage", "-z"); err != nil {
+	hidden, err := co.readIndex(ctx, r)
+	if err != nil {
 		return err
+	}
+
+	co.addEdits(r, at, append(edits, hidden...))
+	return nil
+}
+
+// readIndex goes through the tracked files of r. It adds them to the files to watch, descends into submodules, and
+// returns the files that are hidden from git, which count as edits.
+func (co *checkout) readIndex(ctx context.Context, r repository) (hidden []string, _ error) {
+	out, err := r.git(ctx, "ls-files", "-v", "--stage", "-z")
+	if err != nil {
+		return nil, err
 	}
 
 	for line := range strings.SplitSeq(out, "\x00") {
@@ -180,16 +200,24 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 			co.files = append(co.files, path.Join(r.dir, name))
 		}
 
-		if fields[1] == "160000" {
+		if fields[1] == submoduleMode {
 			if err := co.readSubmodule(ctx, path.Join(r.dir, name), fields[2]); err != nil {
-				return err
+				return nil, err
 			}
 		} else if r.isHidden(fields[0], name) {
 			co.hidden = append(co.hidden, hiddenFile{r, name})
-			edits = append(edits, name+" (hidden from git)")
+			hidden = append(hidden, name+" (hidden from git)")
 		}
 	}
 
+	return hidden, nil
+}
+
+// submoduleMode is the file mode by which git marks a submodule.
+const submoduleMode = "160000"
+
+// addEdits records the edited files of r, which is at the position at, by their paths in the checkout.
+func (co *checkout) addEdits(r repository, at position, edits []string) {
 	for _, name := range edits {
 		co.edits = append(co.edits, fmt.Sprintf("%.200s", strings.TrimPrefix(path.Join(r.dir, name), co.dir+"/")))
 	}
@@ -197,8 +225,6 @@ func (co *checkout) readFiles(ctx context.Context, r repository, pinned string) 
 	if len(edits) > 0 && at.Commit != "" {
 		co.edited = append(co.edited, r)
 	}
-
-	return nil
 }
 
 // isHidden reports whether a file with a tag of ls-files -v is a hiddenFile. Those that a sparse checkout leaves out

@@ -50,7 +50,7 @@ func TestCredentialsGoOnlyToStatedOwner(t *testing.T) {
 
 	d := start(t)
 	d.Sh("chmod 1777 .; mkdir app; chown nobody app")
-	d.Refuses(at("v1", `"key":"sesame"`), "state the owner")
+	d.Refuses(at("v1", `"key":"sesame"`), "declare the owner")
 }
 
 func TestUndoReportsNewOwnerAndRemovedCheckout(t *testing.T) {

@@ -14,18 +14,21 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// credentialHelper answers git from the environment, so that the password is in no argument and no file.
-const credentialHelper = `!f() { printf 'username=%s\npassword=%s\n' "$MUSTER_GIT_USERNAME" "$MUSTER_GIT_PASSWORD"; }; f`
+// credentialHelper answers git from the environment, so that the password appears in no argument and no file.
+const credentialHelper = `!f() { printf 'username=%s\npassword=%s\n' ` +
+	`"$MUSTER_GIT_USERNAME" "$MUSTER_GIT_PASSWORD"; }; f`
 
 func (ch *change) isLocal() bool {
 	return strings.HasPrefix(strings.TrimPrefix(ch.want.URL, "file://"), "/")
 }
 
-// connect gives git the network and the credentials. disconnect deletes the files that it needs for that.
+// connect lets subsequent git commands use the network, by setting the allowed protocols, the proxies and the
+// credentials in ch. An SSH key and known hosts go into temporary files, which disconnect deletes.
 func (ch *change) connect() (disconnect func(), err error) {
-	// Any user may have made a directory in /var/tmp.
+	// Git runs as the directory's owner. Unless that owner is declared, it could be any user who created the directory
+	// first, for example in /var/tmp.
 	if ch.as != nil && ch.want.Owner == "" && ch.want.Password+ch.want.Key != "" {
-		return nil, fmt.Errorf("it belongs to %s, who could read the credentials: state the owner", ch.owner.Name)
+		return nil, fmt.Errorf("it belongs to %s, who could read the credentials: declare the owner", ch.owner.Name)
 	}
 
 	protocols := "https:http:ssh:git"
@@ -102,7 +105,9 @@ func (ch *change) remote(ctx context.Context, command []string, refs ...string) 
 	return ch.git(ctx, slices.Concat(command, options, []string{"--", ch.want.URL}, refs)...)
 }
 
-// fetch gets the wanted revision. A branch wins over a tag of the same name.
+// fetch downloads the declared revision and returns the position to check out. The revision is looked up as a branch,
+// then as a tag, then as a commit id, and an empty one means the remote's default branch. Unless force is set, it is an
+// error if the local branch has commits that a checkout would discard.
 func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	to.URL = ch.want.URL
 	revision := ch.want.Revision
@@ -112,7 +117,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	}
 
 	command := []string{"fetch", "--quiet", "--no-recurse-submodules", "--update-shallow"}
-	if ch.want.Depth > 0 && (ch.Commit == "" || ch.marked("shallow")) { // history that is there stays
+	if ch.want.Depth > 0 && (ch.Commit == "" || ch.hasMarker("shallow")) { // history that is there stays
 		command = append(command, fmt.Sprint("--depth=", ch.want.Depth))
 	}
 
@@ -120,7 +125,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 	case revision == "" && symbolic:
 		to.Branch, _, _ = strings.Cut(head, "\t")
 	case revision == "":
-		return to, errors.New("the repository has no default branch: state a revision")
+		return to, errors.New("the repository has no default branch: specify a revision")
 	case strings.Contains(refs+"\n", "\trefs/heads/"+revision+"\n"):
 		to.Branch = revision
 	case strings.Contains(refs+"\n", "\trefs/tags/"+revision+"\n"):
@@ -154,7 +159,7 @@ func (ch *change) fetch(ctx context.Context) (to position, err error) {
 func (ch *change) checkBranch(ctx context.Context, branch string) error {
 	ahead, err := ch.hasLocalCommits(ctx, "refs/heads/"+branch)
 	if ahead && !ch.want.Force {
-		return fmt.Errorf(`the branch %s has local commits: push them, or state "force": true to discard them`, branch)
+		return fmt.Errorf(`the branch %s has local commits: push them, or set "force": true to discard them`, branch)
 	}
 
 	return err
@@ -167,7 +172,7 @@ func (ch *change) fetchCommit(ctx context.Context, command []string) error {
 	}
 
 	command = []string{"fetch", "--quiet", "--no-recurse-submodules", "--tags"}
-	if ch.marked("shallow") {
+	if ch.hasMarker("shallow") {
 		command = append(command, "--unshallow")
 	}
 

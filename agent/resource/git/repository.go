@@ -28,6 +28,8 @@ type repository struct {
 	options []string // before the subcommand
 }
 
+// open returns a repository that runs git in dir as the user owner, with that user's groups. An unprivileged agent runs
+// git as itself, but the user must still exist.
 func (c *Collection) open(ctx context.Context, dir, owner string) (r repository, err error) {
 	user, known, err := c.sys.LookupUser(ctx, owner)
 	if err == nil && (!known || (user.GID < 0 && user.UID != os.Geteuid())) {
@@ -69,14 +71,15 @@ func (r repository) checkProtected() error {
 	}
 
 	if err != nil {
-		return fmt.Errorf("git does not run as root in %s; give the checkout one owner: %w", r.dir, err)
+		return fmt.Errorf("git does not run as root in %s; make one user the owner of the whole checkout: %w", r.dir, err)
 	}
 
 	return nil
 }
 
-// git runs a subcommand without hooks, and returns its output without the last line end. It has no network unless
-// connect allows it.
+// git runs a subcommand as the repository's owner, and returns its output without the final newline. Hooks are
+// disabled, and so is the network unless connect has enabled it. A nonzero exit status is a *resource.ExitError, with
+// credentials removed from its text.
 func (r repository) git(ctx context.Context, args ...string) (string, error) {
 	result, err := r.sys.Run(ctx, sys.Command{
 		Argv: slices.Concat([]string{

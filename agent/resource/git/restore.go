@@ -69,36 +69,38 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 }
 
 // describeLoss says what planReturn does not bring back, or returns "".
-func (co *checkout) describeLoss(was original) string {
+func (co *checkout) describeLoss(old original) string {
 	switch {
 	case !co.present:
 		return "it was removed"
-	case len(was.Work) > 0 && !slices.Equal(was.Work, co.localWork()):
-		return "edits by hand are lost: " + strings.Join(was.Work, ", ")
-	case was.Directory != nil && was.Directory.UID != posix.AttrOf(co.sys, *co.directory).UID:
+	case len(old.Work) > 0 && !slices.Equal(old.Work, co.localWork()):
+		return "edits by hand are lost: " + strings.Join(old.Work, ", ")
+	case old.Directory != nil && old.Directory.UID != posix.AttrOf(co.sys, *co.directory).UID:
 		return "it keeps its new owner"
 	}
 
 	return ""
 }
 
-// planReturn plans to return a checkout to the revision and URL that it had.
-func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan, error) {
-	if !co.present || was.Position.Commit == "" {
+// planReturn plans to return a checkout to its recorded revision and URL. The checkout stays as it is if the agent
+// never moved it, or if it has local work that would be lost.
+func (co *checkout) planReturn(ctx context.Context, old original) (resource.Plan, error) {
+	if !co.present || old.Position.Commit == "" {
 		return resource.Plan{Effect: resource.Stays, Detail: "there is no commit to return to"}, nil
 	}
 
-	to := was.Position
-	if !co.marked(writing) && co.URL == to.URL &&
-		(co.Applied == to.Applied || (co.Commit == to.Commit && co.Branch == to.Branch)) {
+	to := old.Position
+	neverMoved := co.Applied == to.Applied
+	isBack := co.Commit == to.Commit && co.Branch == to.Branch
+	if !co.hasMarker(writing) && co.URL == to.URL && (neverMoved || isBack) {
 		return resource.Unchanged(), nil
 	}
 
-	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.marked(writing)) {
+	if work := co.localWork(); co.ahead || (len(work) > 0 && !co.hasMarker(writing)) {
 		return resource.InUse(fmt.Sprintf("it has local changes: %q", strings.Join(work, ", "))), nil
 	}
 
-	if to.Branch != "" && to.Branch != co.Branch { // somebody may have worked on it
+	if to.Branch != "" && to.Branch != co.Branch { // use the branch's tip, because somebody may have committed to it
 		tip, err := co.commitOf(ctx, "refs/heads/"+to.Branch)
 		to.Commit = cmp.Or(tip, to.Commit)
 		if err != nil {
@@ -119,7 +121,8 @@ func (co *checkout) planReturn(ctx context.Context, was original) (resource.Plan
 	}, nil
 }
 
-// planRemoval plans to remove a checkout. found describes the directory if that was there before.
+// planRemoval plans to remove a checkout, unless it has unsaved work. Untracked files stay. found holds the attributes
+// of the directory if it existed before the checkout, in which case the directory stays too and gets its owner back.
 func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.Plan, error) {
 	work, err := co.unsavedWork(ctx)
 	if err != nil || work != "" {
@@ -147,6 +150,7 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 		p.Detail = "the checkout is removed; its directory and untracked files stay"
 	}
 
+	// List the entries that disappear completely, so that the agent can tell whether the directory becomes empty.
 	stays := map[string]bool{}
 	for _, name := range untracked {
 		top, _, _ := strings.Cut(name, "/")
@@ -162,13 +166,14 @@ func (co *checkout) planRemoval(ctx context.Context, found *sys.Attr) (resource.
 	return p, err
 }
 
-// unsavedWork names what would be lost with the checkout, or returns "".
+// unsavedWork describes work that would be lost if the checkout were removed, or returns "". That is edited files,
+// unpushed commits on any branch, stashes, and untracked files in submodules.
 func (co *checkout) unsavedWork(ctx context.Context) (string, error) {
 	if !co.present {
 		return "", nil
 	}
 
-	if work := co.localWork(); len(work) > 0 && !co.marked(removing) {
+	if work := co.localWork(); len(work) > 0 && !co.hasMarker(removing) {
 		return strings.Join(work, ", "), nil
 	}
 

@@ -1,6 +1,7 @@
 package git
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"path"
@@ -9,43 +10,50 @@ import (
 	"syscall"
 )
 
-// listDropped returns the checked-out submodules that a commit does not have, each before those inside it. Git leaves
-// their files. Without a commit, each submodule is looked up in the commit at which its parent is now.
+// listDropped returns the checked-out submodules that commit does not have, parents first. Git would leave their files
+// behind.
+//
+// commit says nothing about nested submodules, so these count only if their parent is dropped. If commit is empty,
+// every submodule is instead looked up in its parent's current HEAD.
 func (co *checkout) listDropped(ctx context.Context, commit string) (dropped []repository, err error) {
 	for i, r := range co.submodules {
-		parent := co.repository
-		revision := commit
-		for _, above := range co.submodules[:i] {
-			if strings.HasPrefix(r.dir, above.dir+"/") {
-				parent = above
-				revision = ""
-			}
-		}
-
 		if _, err := co.sys.Lstat(r.dir + "/.git"); isMissing(err) {
 			continue
 		}
 
-		gone := slices.ContainsFunc(dropped, func(d repository) bool { return d.dir == parent.dir })
-		if commit == "" {
-			revision = "HEAD"
+		parent, nested := co.parentOf(i)
+		if slices.ContainsFunc(dropped, func(d repository) bool { return d.dir == parent.dir }) {
+			dropped = append(dropped, r)
+			continue
 		}
 
-		if !gone && revision != "" {
-			entry, err := parent.git(ctx, "ls-tree", revision, "--", ":(literal)"+strings.TrimPrefix(r.dir, parent.dir+"/"))
-			if err != nil {
-				return nil, err
-			}
-
-			gone = !strings.HasPrefix(entry, "160000 ")
+		if nested && commit != "" {
+			continue
 		}
 
-		if gone {
+		pathspec := ":(literal)" + strings.TrimPrefix(r.dir, parent.dir+"/")
+		entry, err := parent.git(ctx, "ls-tree", cmp.Or(commit, "HEAD"), "--", pathspec)
+		if err != nil {
+			return nil, err
+		}
+
+		if !strings.HasPrefix(entry, submoduleMode+" ") {
 			dropped = append(dropped, r)
 		}
 	}
 
 	return dropped, nil
+}
+
+// parentOf returns the repository that directly contains co.submodules[i], and whether that is a submodule itself.
+func (co *checkout) parentOf(i int) (parent repository, nested bool) {
+	for _, above := range slices.Backward(co.submodules[:i]) {
+		if strings.HasPrefix(co.submodules[i].dir, above.dir+"/") {
+			return above, true
+		}
+	}
+
+	return co.repository, false
 }
 
 // drop deletes the tracked files of submodules. Their repositories stay in .git/modules, with any branches and stashes.

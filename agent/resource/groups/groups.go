@@ -37,11 +37,11 @@ func New(s System, _ Options) *Collection { return &Collection{sys: s} }
 // Name returns "groups".
 func (c *Collection) Name() string { return "groups" }
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// GID is the group's number; -1 is not stated.
+	// GID is the group's number. If it is nil or -1, the number is not managed.
 	GID *int `json:"gid"`
 	// System makes a new group a system group. It is not compared.
 	System bool `json:"system"`
@@ -51,6 +51,8 @@ const maxID = 1<<32 - 2
 
 var nameForm = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 
+// parse validates the group name id, and decodes and validates the attributes. A GID of -1 becomes nil, which means
+// that the number is not managed.
 func parse(id string, raw json.RawMessage) (Want, error) {
 	var w Want
 	if !nameForm.MatchString(id) {
@@ -110,19 +112,19 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 		return nil, err
 	}
 
-	g, there, err := c.observe(id)
+	g, exists, err := c.observe(id)
 	if err != nil {
 		return nil, err
 	}
 
-	if !there {
+	if !exists {
 		return resource.State{"present": false, "name": id}, nil
 	}
 
 	return resource.State{"present": true, "name": id, "gid": g.GID, "members": append([]string{}, g.Members...)}, nil
 }
 
-// Check compares the stated attributes with /etc/group.
+// Check compares the declared attributes with /etc/group.
 func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	w, err := c.want(id, raw)
 	if err != nil {
@@ -134,14 +136,14 @@ func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (r
 
 func (c *Collection) compare(id string, w Want) (resource.Diff, error) {
 	var d resource.Diff
-	g, there, err := c.observe(id)
+	g, exists, err := c.observe(id)
 	if err != nil {
 		return d, err
 	}
 
-	if absent := w.Ensure == resource.Absent; absent || !there {
-		if absent == there {
-			d.Add("present", !absent, there)
+	if absent := w.Ensure == resource.Absent; absent || !exists {
+		if absent == exists {
+			d.Add("present", !absent, exists)
 		}
 
 		return d, nil
@@ -184,7 +186,8 @@ func (c *Collection) Provider(context.Context) resource.Provider {
 	return accounts.Provider(c.sys.Confined())
 }
 
-// command returns the command line that removes a difference.
+// command returns the command line that removes the difference d by deleting, creating or renumbering the group. It
+// uses the shadow tools, or BusyBox if they are missing. BusyBox cannot renumber a group, so that is an error.
 func command(id string, w Want, d resource.Diff) (argv []string, err error) {
 	busyBox, err := accounts.OnlyBusyBox()
 	_, create := d.Expected["present"]

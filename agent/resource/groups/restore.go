@@ -21,62 +21,68 @@ func (c *Collection) Record(
 		return resource.Original{}, err
 	}
 
-	g, there, err := c.observe(id)
-	if !there {
+	g, exists, err := c.observe(id)
+	if !exists {
 		return resource.Original{}, err
 	}
 
 	return resource.Found(g)
 }
 
-// Restore implements resource.Restorer. A group that was there is never removed. One that was added stays while it has
-// users or, unless it is purged, files: the next group with its number would get them.
+// Restore implements resource.Restorer. A group that existed before is never removed: it gets its GID back, or is
+// recreated if the agent removed it. A group that the agent added is removed unless it is still in use.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
-	g, there, err := c.observe(id)
-	old := g
+	group, exists, err := c.observe(id)
+	old := group
 	old.Members = nil
-	err = errors.Join(err, r.Decode(&old))
-	switch {
-	case err != nil:
+	if err := errors.Join(err, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
-	case r.PutsBack() && !r.Dropped && (!there || (g.GID == old.GID && !slices.Equal(g.Members, old.Members))):
-		// It may have come back with a user.
+	}
+
+	// A removed group may have been recreated for a restored user, but without its members.
+	lacksMembers := group.GID == old.GID && !slices.Equal(group.Members, old.Members)
+	switch {
+	case r.PutsBack() && !r.Dropped && (!exists || lacksMembers):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
-			Do:     func(ctx context.Context) error { return c.putBack(ctx, id, old) },
+			Do:     func(ctx context.Context) error { return c.recreate(ctx, id, old) },
 		}, nil
-	case !there:
+	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
+	case r.Added && r.Package == "":
+		return c.planRemoval(ctx, id, group, r)
+	case old.GID == group.GID || !r.States("gid"):
+		return resource.Unchanged(), nil
 	}
 
-	if !r.Added || r.Package != "" {
-		gid := old.GID
-		if gid == g.GID || !r.States("gid") {
-			return resource.Unchanged(), nil
-		}
+	return resource.Plan{
+		Effect: resource.Restored,
+		Detail: "gid " + strconv.Itoa(old.GID),
+		Do:     resource.Applying(c, id, resource.State{"gid": old.GID}),
+	}, nil
+}
 
-		return resource.Plan{
-			Effect: resource.Restored,
-			Detail: "gid " + strconv.Itoa(gid),
-			Do:     resource.Applying(c, id, resource.State{"gid": gid}),
-		}, nil
-	}
-
+// planRemoval plans to remove a group that the agent added. The group stays while it has users. Unless it is purged, it
+// also stays while managed files belong to it, because the next group with its number would get access to them.
+func (c *Collection) planRemoval(
+	ctx context.Context, id string, group sys.Group, r resource.Release,
+) (resource.Plan, error) {
 	users, err := c.sys.Users()
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
 	for _, u := range users {
-		if (u.GID == g.GID || slices.Contains(g.Members, u.Name)) && r.Change.Effect(ctx, "users", u.Name) == resource.Stays {
+		isMember := u.GID == group.GID || slices.Contains(group.Members, u.Name)
+		if isMember && r.Change.Effect(ctx, "users", u.Name) == resource.Stays {
 			return resource.InUse("user " + u.Name + " is in it"), nil
 		}
 	}
 
-	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "group", id, g.GID); name != "" && !r.Purge {
+	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "group", id, group.GID); name != "" && !r.Purge {
 		return resource.InUse("it is the group of " + name), nil
 	}
 
@@ -86,9 +92,10 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}, nil
 }
 
-// putBack creates a group again, with those of its members that exist.
-func (c *Collection) putBack(ctx context.Context, id string, was sys.Group) error {
-	if err := resource.Applying(c, id, resource.State{"gid": was.GID})(ctx); err != nil {
+// recreate recreates a removed group with its original GID, and adds the original members whose accounts exist. It
+// skips what is already done, so it can be repeated after an interruption.
+func (c *Collection) recreate(ctx context.Context, id string, old sys.Group) error {
+	if err := resource.Applying(c, id, resource.State{"gid": old.GID})(ctx); err != nil {
 		return err
 	}
 
@@ -98,17 +105,17 @@ func (c *Collection) putBack(ctx context.Context, id string, was sys.Group) erro
 	}
 	defer unlock()
 
-	is, _, err := c.observe(id)
+	current, _, err := c.observe(id)
 	users, usersErr := c.sys.Users()
 	busyBox, toolsErr := accounts.OnlyBusyBox()
 	err = errors.Join(err, usersErr, toolsErr)
-	for _, name := range was.Members {
+	for _, name := range old.Members {
 		argv := []string{"usermod", "--append", "--groups", id, "--", name}
 		if busyBox {
 			argv = []string{"addgroup", name, id}
 		}
 
-		if err == nil && !slices.Contains(is.Members, name) &&
+		if err == nil && !slices.Contains(current.Members, name) &&
 			slices.ContainsFunc(users, func(u sys.User) bool { return u.Name == name }) {
 			err = accounts.Run(ctx, c.sys, nil, argv...)
 		}

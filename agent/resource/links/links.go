@@ -35,7 +35,7 @@ type entry struct {
 	target string // of a symbolic link
 }
 
-// hasData reports whether the entry is something else than a symbolic link.
+// hasData reports whether the entry exists and is not a symbolic link.
 func (e entry) hasData() bool { return e.exists && e.target == "" }
 
 func (c *Collection) inspect(name string) (e entry, err error) {
@@ -88,6 +88,8 @@ type change struct {
 	diff      resource.Diff
 }
 
+// compare decodes the attributes and compares them with what is at the path id. Besides the difference, the result says
+// whether a file is in the way and whether the link would form a loop.
 func (c *Collection) compare(ctx context.Context, id string, want json.RawMessage) (ch change, err error) {
 	if err := collection.Decode(id, want, &ch.Link); err != nil {
 		return ch, err
@@ -97,52 +99,68 @@ func (c *Collection) compare(ctx context.Context, id string, want json.RawMessag
 		return ch, err
 	}
 
-	wanted := ch.Ensure != resource.Absent
 	present := ch.found.target != ""
 	if ch.Hard() {
-		c.targets.Set(id, []string{ch.Target})
-		target, err := c.inspect(ch.Target)
-		if err != nil {
-			return ch, err
-		}
-
-		if c.sys.RealPath(ch.Target) == c.sys.RealPath(id) {
-			return ch, errors.New("target leads to the link itself: change one of the paths")
-		}
-
-		ch.linkable = target.exists && target.Type.IsRegular()
-		present = ch.linkable && target.Inode == ch.found.Inode
-	}
-
-	ch.displaces = wanted && !present && ch.found.hasData()
-	if wanted {
-		if ch.owner, err = posix.Resolve(ctx, c.sys, ch.Owner, ch.Group, ""); err != nil {
+		if present, err = c.compareHardLink(id, &ch); err != nil {
 			return ch, err
 		}
 	}
 
-	if wanted != present {
-		ch.diff.Add("present", wanted, present)
-	} else if present && !ch.Hard() {
-		if ch.Target != ch.found.target {
+	if ch.Ensure == resource.Absent {
+		if present {
+			ch.diff.Add("present", false, true)
+		}
+
+		return ch, nil
+	}
+
+	ch.displaces = !present && ch.found.hasData()
+	if ch.owner, err = posix.Resolve(ctx, c.sys, ch.Owner, ch.Group, ""); err != nil {
+		return ch, err
+	}
+
+	targetDiffers := !ch.Hard() && ch.Target != ch.found.target
+	switch {
+	case !present:
+		ch.diff.Add("present", true, false)
+	case !ch.Hard():
+		if targetDiffers {
 			ch.diff.Add("target", ch.Target, ch.found.target)
 		}
 
 		ch.owner.Compare(c.sys, ch.found.Info, &ch.diff)
 	}
 
-	ch.loops = wanted && !ch.Hard() && ch.Target != ch.found.target && c.leadsBack(id, ch.Target)
+	ch.loops = targetDiffers && c.leadsBack(id, ch.Target)
 	return ch, nil
+}
+
+// compareHardLink reports whether id and the target are the same file, and sets ch.linkable. It also adds the target to
+// the watched files, because replacing the target breaks a hard link.
+func (c *Collection) compareHardLink(id string, ch *change) (present bool, err error) {
+	c.targets.Set(id, []string{ch.Target})
+	target, err := c.inspect(ch.Target)
+	if err != nil {
+		return false, err
+	}
+
+	if c.sys.RealPath(ch.Target) == c.sys.RealPath(id) {
+		return false, errors.New("target leads to the link itself: change one of the paths")
+	}
+
+	ch.linkable = target.exists && target.Type.IsRegular()
+	return ch.linkable && target.Inode == ch.found.Inode, nil
 }
 
 // maxLinks is the number of symbolic links that the kernel follows.
 const maxLinks = 40
 
-// leadsBack reports whether a symbolic link at name would be on the way to its own target, as /bin/sh to /usr/bin/sh
-// where /bin is a link to /usr/bin.
+// leadsBack reports whether a symbolic link at name would be part of the path to its own target. For example, a link
+// from /bin/sh to /usr/bin/sh is a loop if /bin is a link to /usr/bin.
 func (c *Collection) leadsBack(name, target string) bool {
 	self := c.sys.RealPath(name)
-	for at, n := self, 0; target != "" && n < maxLinks; n++ {
+	at := self // the link whose target is being resolved
+	for n := 0; target != "" && n < maxLinks; n++ {
 		if !path.IsAbs(target) {
 			target = path.Join(path.Dir(at), target)
 		}
@@ -174,13 +192,13 @@ func (ch change) refusal() error {
 	}
 
 	if ch.displaces && !ch.Force {
-		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or state "force": true`, ch.Path)
+		return fmt.Errorf(`a file or directory is in the place of the link %s: move it away, or set "force": true`, ch.Path)
 	}
 
 	return nil
 }
 
-// Check compares the stated attributes.
+// Check compares the declared attributes with the link.
 func (c *Collection) Check(ctx context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	ch, err := c.compare(ctx, id, want)
 	return ch.diff, err
@@ -212,6 +230,8 @@ func (c *Collection) Apply(ctx context.Context, id string, want json.RawMessage)
 	return ch.diff, nil
 }
 
+// create makes the link and its missing parent directories. With force, a file or directory in the way is moved aside
+// first, and moved back if the link cannot be made.
 func (c *Collection) create(ch change) error {
 	if err := ch.refusal(); err != nil {
 		return err
@@ -244,13 +264,16 @@ func (c *Collection) create(ch change) error {
 	return err
 }
 
-// originalOf returns where the file or directory that a link has displaced is kept. Programs that load all files of a
-// directory, such as logrotate, read hidden ones too, but do not descend. Those that search a tree look for an
-// extension, and skip backups. The state directory may be on another file system.
+// originalOf returns where a file or directory that a link has displaced is kept.
+//
+// It stays next to the link, because the state directory may be on another file system. It goes into a hidden
+// directory, because programs such as logrotate load hidden files but do not enter subdirectories. Its name looks like
+// a backup, so programs that search a whole tree skip it.
 func originalOf(id string) string { return posix.Beside(id, "original") + "/original~" }
 
-// moveAside renames what is in the way, and returns its new path, or "". If an original is kept already, a file is left
-// to be replaced.
+// moveAside renames the file or directory that is in the way of a link, and returns its new path, or "" if it moved
+// nothing. Only the first original is kept at originalOf. After that, a file is left to be overwritten, and a directory
+// is moved to a random name.
 func (c *Collection) moveAside(ch change) (string, error) {
 	if !ch.displaces {
 		return "", nil

@@ -27,14 +27,15 @@ type original struct {
 // Canonical implements resource.Aliaser.
 func (c *Collection) Canonical(_ context.Context, id string) string { return c.sys.RealPath(id) }
 
-// Record implements resource.Restorer. Apply renames what is in the way, so only a file that follows a kept original
-// needs a copy.
+// Record implements resource.Restorer. It rarely needs to copy anything, because Apply moves the original aside instead
+// of deleting it. Only a file that appears after an original was moved aside gets overwritten, so Record copies such a
+// file if it is small enough.
 func (c *Collection) Record(
 	_ context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
 	e, err := c.inspect(id)
-	kept, keptErr := c.inspect(originalOf(id))
-	if err = errors.Join(err, keptErr); err != nil || !e.exists {
+	aside, asideErr := c.inspect(originalOf(id))
+	if err = errors.Join(err, asideErr); err != nil || !e.exists {
 		return resource.Original{Dir: path.Dir(id)}, err
 	}
 
@@ -45,7 +46,7 @@ func (c *Collection) Record(
 		old.Hard = l.Target
 	}
 
-	old.Later = e.hasData() && kept.exists && !(e.Type.IsRegular() && e.Linked)
+	old.Later = e.hasData() && aside.exists && !(e.Type.IsRegular() && e.Linked)
 	if old.Later && e.Type.IsRegular() && e.Size <= maxCopy {
 		if digest, old.Attr, err = c.keep(id, copies); err != nil {
 			return resource.Original{}, err
@@ -74,19 +75,21 @@ func (c *Collection) keep(name string, copies resource.Copies) (digest string, _
 	return digest, posix.AttrOf(c.sys, i), err
 }
 
-// Restore implements resource.Restorer. It deletes neither a directory nor the last name of a file at the path.
+// Restore implements resource.Restorer. It plans to remove a link that the agent added, and to bring back the link,
+// file or directory that was at the path before. It never deletes a directory or the last name of a file that is at the
+// path now.
 func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	var old original
-	is, err := c.inspect(id)
-	kept, keptErr := c.inspect(originalOf(id))
-	if err := errors.Join(err, keptErr, r.Decode(&old)); err != nil {
+	current, err := c.inspect(id)
+	aside, asideErr := c.inspect(originalOf(id))
+	if err := errors.Join(err, asideErr, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 
-	displaced := r.Exists && old.Symbolic == nil && kept.exists
+	displaced := r.Exists && old.Symbolic == nil && aside.exists
 	p := resource.Plan{Effect: resource.Restored}
 	switch {
-	case is.hasData() && !(is.Type.IsRegular() && is.Linked):
+	case current.hasData() && !(current.Type.IsRegular() && current.Linked):
 		return resource.Plan{Effect: resource.Stays, Detail: "something else than a link is in its place"}, nil
 	case r.Undo && old.Later && r.Copy == "":
 		return resource.InUse("what the link has replaced was a directory, or too large for a copy"), nil
@@ -96,25 +99,25 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 		return p, err
 	case displaced:
 		p.Detail = "what the link had replaced"
-		p.Do = func(context.Context) error { return c.putBack(id, is.exists && kept.Type.IsDir()) }
+		p.Do = func(context.Context) error { return c.restoreOriginal(id, current.exists && aside.Type.IsDir()) }
 		return p, nil
-	case !is.exists && (!r.Exists || r.Purge):
+	case !current.exists && (!r.Exists || r.Purge):
 		p.Effect = resource.Missing
 	case !r.Exists || r.Purge:
 		p.Effect = resource.Removed
 		p.Do = func(context.Context) error { return c.sys.Remove(id) }
-	case old.Symbolic != nil && (is.target != string(old.Symbolic) || posix.AttrOf(c.sys, is.Info) != old.Attr):
+	case old.Symbolic != nil && (current.target != string(old.Symbolic) || posix.AttrOf(c.sys, current.Info) != old.Attr):
 		p.Detail = "the link to " + string(old.Symbolic)
 		p.Do = func(context.Context) error { return c.sys.Symlink(string(old.Symbolic), id, old.Attr) }
-	case old.Hard != "" && !is.exists:
+	case old.Hard != "" && !current.exists:
 		p.Detail = "the link to " + old.Hard
 		p.Do = func(context.Context) error { return c.sys.Link(old.Hard, id) }
 	default:
 		return resource.Unchanged(), nil
 	}
 
-	// drift that was corrected by force
-	if restore := p.Do; restore != nil && kept.exists && !kept.Type.IsDir() && !r.Undo {
+	// A kept file that is not the original was moved aside when drift was corrected with force. Delete it too.
+	if restore := p.Do; restore != nil && aside.exists && !aside.Type.IsDir() && !r.Undo {
 		p.Do = func(ctx context.Context) error {
 			return errors.Join(c.sys.Remove(originalOf(id)), c.sys.Remove(path.Dir(originalOf(id))), restore(ctx))
 		}
@@ -123,8 +126,9 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	return p, nil
 }
 
-// putBack gives the original its name again. A directory cannot replace a link, which must then be removed first.
-func (c *Collection) putBack(id string, removeLink bool) error {
+// restoreOriginal gives the original its name again. A directory cannot replace a link, which must then be removed
+// first.
+func (c *Collection) restoreOriginal(id string, removeLink bool) error {
 	if removeLink {
 		if err := c.sys.Remove(id); err != nil {
 			return err

@@ -18,9 +18,10 @@ type apk struct{ sys System }
 
 const apkWorld = "/etc/apk/world"
 
-// apkForNow is the operator with which the agent installs a version. It then drops the version from the entry. If it is
-// interrupted before that, the operator tells the entry from a hold.
-const apkForNow = "~"
+// apkTemporaryOperator is the version operator that the agent uses to install a specific version. It removes the
+// version from the world entry afterwards. If it is interrupted before that, the operator distinguishes the leftover
+// entry from a hold.
+const apkTemporaryOperator = "~"
 
 // world returns the entries, such as "x@edge=1.0-r0", by name.
 func (p apk) world() (map[string]string, error) {
@@ -34,6 +35,8 @@ func (p apk) world() (map[string]string, error) {
 	return entries, err
 }
 
+// read implements provider. It reads apk's database directly, and derives the holds from the version constraints in the
+// world file.
 func (p apk) read(context.Context) (db database, err error) {
 	world, err := p.world()
 	if err != nil {
@@ -43,7 +46,7 @@ func (p apk) read(context.Context) (db database, err error) {
 	err = pkgmgr.Lines(p.sys, pkgmgr.ApkInstalled, db.addApkLine)
 	for i, s := range db.packages {
 		switch constraint := strings.TrimPrefix(world[s.name], bareName(world[s.name])); {
-		case constraint == apkForNow+s.version:
+		case constraint == apkTemporaryOperator+s.version:
 			db.packages[i].state = "unfinished"
 		case constraint != "" && constraint[0] != '>':
 			db.holds = append(db.holds, s.name)
@@ -53,10 +56,11 @@ func (p apk) read(context.Context) (db database, err error) {
 	return db, err
 }
 
+// addApkLine parses one line of apk's database. "P:" starts a new package, and the other lines describe the last one.
 func (db *database) addApkLine(line string) {
 	key, value, _ := strings.Cut(line, ":")
 	if key == "P" {
-		db.packages = append(db.packages, status{name: value, state: installedWord})
+		db.packages = append(db.packages, status{name: value, state: fullyInstalled})
 	}
 
 	if len(db.packages) == 0 {
@@ -141,7 +145,7 @@ var (
 )
 
 func (p apk) candidate(ctx context.Context, name string) (string, error) {
-	text, _, err := p.dryRun(ctx, transaction{install: name, from: status{state: installedWord}})
+	text, _, err := p.dryRun(ctx, transaction{install: name, from: status{state: fullyInstalled}})
 	for _, match := range apkUpgraded.FindAllStringSubmatch(text, -1) {
 		if match[1] == name {
 			return match[2], err
@@ -161,7 +165,7 @@ func (apk) arguments(t transaction, world map[string]string) []string {
 		return []string{"add", "--upgrade", "--", t.install}
 	}
 
-	return []string{"add", "--", t.target(apkForNow)}
+	return []string{"add", "--", t.target(apkTemporaryOperator)}
 }
 
 func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[string]string, err error) {
@@ -170,14 +174,17 @@ func (p apk) dryRun(ctx context.Context, t transaction) (text string, world map[
 	}
 
 	r, err := pkgmgr.Query(ctx, p.sys, append([]string{"apk", "--simulate"}, p.arguments(t, world)...)...)
-	if strings.Contains(r.Stdout+r.Stderr, "B in ") { // it came to its summary; the status counts broken packages
+
+	// It printed its summary, so the exit status only counts broken packages.
+	if strings.Contains(r.Stdout+r.Stderr, "B in ") {
 		err = nil
 	}
 
 	return r.Stdout, world, err
 }
 
-// simulate leaves out unneeded dependencies unless they are asked for: apk always removes them.
+// simulate returns the packages that t would remove. apk always removes dependencies that are no longer needed, so
+// these are omitted unless t.orphans asks for them.
 func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 	text, world, err := p.dryRun(ctx, t)
 	purged := sorted(captures(apkPurged, text))
@@ -197,6 +204,8 @@ func (p apk) simulate(ctx context.Context, t transaction) ([]string, error) {
 	return removed, err
 }
 
+// commit runs the transaction with apk. Beforehand it adds declared packages that apk would remove as unneeded to the
+// world file. A half-installed package is repaired with apk fix.
 func (p apk) commit(ctx context.Context, t transaction) error {
 	text, world, err := p.dryRun(ctx, t)
 	if err != nil {
@@ -204,7 +213,7 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	}
 
 	for _, name := range captures(apkPurged, text) {
-		if slices.Contains(t.kept, name) { // it came as a dependency, and stays only with an entry
+		if slices.Contains(t.declared, name) { // it came as a dependency, and stays only with an entry
 			if err := p.hold(ctx, status{name: name}, false); err != nil {
 				return err
 			}
@@ -220,7 +229,9 @@ func (p apk) commit(ctx context.Context, t transaction) error {
 	}
 
 	err = p.change(ctx, args...)
-	if t.version != "" { // a version alone is no hold
+
+	// apk has recorded the version in the world file, where it would act as a hold. Remove it again.
+	if t.version != "" {
 		if world, worldErr := p.world(); worldErr != nil || world[t.install] != "" {
 			err = errors.Join(err, p.hold(ctx, status{name: t.install}, false))
 		}

@@ -136,6 +136,7 @@ func (p aptGet) hold(ctx context.Context, s status, on bool) error {
 	return err
 }
 
+// arguments returns the arguments of apt-get for a transaction.
 func (p aptGet) arguments(t transaction) []string {
 	var options []string
 	switch {
@@ -167,7 +168,9 @@ func (p aptGet) commit(ctx context.Context, t transaction) error {
 	return p.run(ctx, append(argv, p.arguments(t)...), t.from.incomplete())
 }
 
-// run runs apt-get. It also completes a dpkg run that was interrupted, and with incomplete one that has failed.
+// run runs apt-get. If apt refuses because an earlier dpkg was interrupted, it completes that run and retries.
+// incomplete says that the package is partly installed, in which case pending configuration is completed afterwards
+// too.
 func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	r, err := apt.Run(ctx, p.sys, argv...)
 	if err == nil && r.ExitCode != 0 && strings.Contains(r.Stderr, "dpkg was interrupted") {
@@ -190,14 +193,15 @@ func (p aptGet) run(ctx context.Context, argv []string, incomplete bool) error {
 	return fmt.Errorf("apt-get failed: %s", apt.ErrorText(r))
 }
 
-// configurePending completes what dpkg has begun. A package that fails is not an error, since it may be the one to
-// remove or reinstall.
+// configurePending lets dpkg finish configuring the packages it has unpacked. A package that fails is not an error,
+// because it may be the one that is about to be removed or reinstalled.
 func (p aptGet) configurePending(ctx context.Context) error {
 	_, err := apt.Run(ctx, p.sys, "dpkg", "--force-confdef", "--force-confold", "--configure", "-a")
 	return err
 }
 
-// simulate returns the packages that apt-get would remove.
+// simulate returns the packages that apt-get would remove for t. A removal is simulated as if nothing were on hold, and
+// the caller decides about holds. If apt refuses, the error names the packages in the way.
 func (p aptGet) simulate(ctx context.Context, t transaction) ([]string, error) {
 	args := p.arguments(t)
 	if t.install == "" {
@@ -259,8 +263,8 @@ func parseSection(text, heading string) string {
 	return strings.Join(words, " ")
 }
 
-// dependencies returns the packages that apt installed by itself and that the named ones need or recommend. They may be
-// removed with them: a server may bring a plugin, which in turn depends on the server.
+// dependencies returns the automatically installed packages that the named ones need or recommend. These may be removed
+// together with them. For example, a server may pull in a plugin that in turn depends on the server.
 func (p aptGet) dependencies(ctx context.Context, names []string) ([]string, error) {
 	tree, err := p.query(ctx, append([]string{
 		"apt-cache", "depends", exactNames, apt.NoStatusCache, "--recurse", "--installed", "--no-suggests",

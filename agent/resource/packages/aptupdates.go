@@ -17,6 +17,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
+// offers implements updater. It reads the candidates from apt-cache policy, and then simulates a full upgrade. A
+// candidate that the simulation would not install is marked as kept back, unless it is phased.
 func (p aptGet) offers(ctx context.Context, installed map[string]status, keep []status) (map[string]offer, error) {
 	text, err := p.query(ctx, "apt-cache", "policy", apt.NoStatusCache)
 	if err != nil {
@@ -73,9 +75,11 @@ func parseSources(text string) map[string]bool {
 	return sources
 }
 
-// parseOffers returns the candidates in the output of apt-cache policy that are newer than what is installed. An update
-// is for security if any source of any newer version is: a fix is copied to the main suite, and later versions there
-// contain it.
+// parseOffers returns the candidates in the output of apt-cache policy that are newer than the installed version.
+// security says which sources carry security updates.
+//
+// An update counts as a security update if any newer version comes from such a source, even if the candidate does not.
+// A fix is copied to the main suite, and later versions there still contain it.
 func parseOffers(text string, security map[string]bool) map[string]offer {
 	offers := map[string]offer{}
 	var name, installed, listed string
@@ -161,8 +165,8 @@ func (p aptGet) simulateUpgrades(
 	return p.simulateArguments(ctx, upgradeArguments([]string{"install"}, upgrades, keep))
 }
 
-// commitUpgrades keeps the marks of dependencies. apt takes a named package for one that a person wants, and would
-// never remove it again.
+// commitUpgrades implements updater. apt marks a package named on the command line as manually installed and would
+// never remove it again, so commitUpgrades restores the automatic marks afterwards.
 func (p aptGet) commitUpgrades(ctx context.Context, upgrades []patch.Upgrade, keep []status) error {
 	automatic, err := p.query(ctx, "apt-mark", "showauto", apt.NoStatusCache)
 	if err != nil {

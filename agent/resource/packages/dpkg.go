@@ -30,33 +30,28 @@ func (p aptGet) read(ctx context.Context) (database, error) {
 	return parseDatabase(r.Stdout), nil
 }
 
+// parseDatabase parses the output of dpkg-query in the format that aptGet.read requests, one package per line. Packages
+// that are not installed at all are omitted, but their holds are kept.
 func parseDatabase(text string) database {
+	// Package names depend on the native architecture, so find that first. By definition it is dpkg's own.
 	var db database
-	var rows [][]string
+	var rows []dpkgRow
 	for line := range strings.Lines(text) {
 		f := strings.Split(strings.TrimRight(line, "\n"), "\t")
 		if len(f) != 6 {
 			continue
 		}
 
-		rows = append(rows, f)
-		if f[0] == "dpkg" && f[1] != notInstalled { // the native architecture is by definition that of dpkg
-			db.native = f[3]
+		row := dpkgRow{name: f[0], state: f[1], version: f[2], arch: f[3], provides: f[4], selection: f[5]}
+		rows = append(rows, row)
+		if row.name == "dpkg" && row.state != notInstalled {
+			db.native = row.arch
 		}
 	}
 
-	for _, f := range rows {
-		s := status{name: db.aptName(f[0] + ":" + f[3]), state: f[1], arch: f[3]}
-		if s.present() {
-			s.version = f[2]
-			for provided := range strings.SplitSeq(f[4], ", ") {
-				if name, _, _ := strings.Cut(provided, " "); name != "" {
-					s.provides = append(s.provides, db.aptName(name+":"+s.arch))
-				}
-			}
-		}
-
-		if f[5] == "hold" {
+	for _, row := range rows {
+		s := db.statusOf(row)
+		if row.selection == "hold" {
 			db.holds = append(db.holds, s.name)
 		}
 
@@ -66,6 +61,26 @@ func parseDatabase(text string) database {
 	}
 
 	return db
+}
+
+// dpkgRow is one line of dpkg-query's output.
+type dpkgRow struct{ name, state, version, arch, provides, selection string }
+
+// statusOf converts a row. A removed package has no version and provides nothing.
+func (db database) statusOf(row dpkgRow) status {
+	s := status{name: db.aptName(row.name + ":" + row.arch), state: row.state, arch: row.arch}
+	if !s.present() {
+		return s
+	}
+
+	s.version = row.version
+	for provided := range strings.SplitSeq(row.provides, ", ") {
+		if name, _, _ := strings.Cut(provided, " "); name != "" {
+			s.provides = append(s.provides, db.aptName(name+":"+s.arch))
+		}
+	}
+
+	return s
 }
 
 // aptName returns an id without its architecture, unless that is foreign.

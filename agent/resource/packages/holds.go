@@ -12,8 +12,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
-// held reports whether a package is on hold.
-func (db database) held(name string) bool {
+// isHeld reports whether a package is on hold.
+func (db database) isHeld(name string) bool {
 	return slices.ContainsFunc(db.holds, func(pattern string) bool {
 		matches, _ := path.Match(pattern, name) // a malformed pattern holds nothing
 		return matches
@@ -30,14 +30,14 @@ func heldError(manager, name string) error {
 		pkgname.Apk:    "run apk add %s",
 	}
 
-	return fmt.Errorf("this would change packages that are on hold; to allow it, state hold in the application, or "+
+	return fmt.Errorf("this would change packages that are on hold; to allow it, set hold in the application, or "+
 		advice[manager]+" on the machine", name)
 }
 
 // setHold puts a package on hold or ends that, unless it is so already.
 func (m manager) setHold(ctx context.Context, id string, on bool) error {
 	db, s, err := m.find(ctx, id)
-	if err != nil || db.held(s.name) == on {
+	if err != nil || db.isHeld(s.name) == on {
 		return err
 	}
 
@@ -45,7 +45,7 @@ func (m manager) setHold(ctx context.Context, id string, on bool) error {
 		return err
 	}
 
-	if db, err = m.read(ctx); err == nil && !on && db.held(s.name) {
+	if db, err = m.read(ctx); err == nil && !on && db.isHeld(s.name) {
 		return fmt.Errorf("it stays on hold by a pattern that may cover other packages; change that on the machine: %s",
 			strings.Join(db.holds, " "))
 	}
@@ -53,7 +53,8 @@ func (m manager) setHold(ctx context.Context, id string, on bool) error {
 	return err
 }
 
-// withoutHolds ends the holds of packages and calls change. If that fails, it puts them back.
+// withoutHolds lifts the holds on the given packages and calls change. If anything fails, it restores the holds, even
+// if ctx has ended. After a success they stay lifted.
 func (m manager) withoutHolds(ctx context.Context, ids []string, change func() error) (err error) {
 	db, err := m.read(ctx)
 	if err != nil {
@@ -63,7 +64,7 @@ func (m manager) withoutHolds(ctx context.Context, ids []string, change func() e
 	for _, id := range ids {
 		if s, err := m.status(ctx, db, id); err != nil {
 			return err
-		} else if !db.held(s.name) {
+		} else if !db.isHeld(s.name) {
 			continue
 		}
 
@@ -133,7 +134,9 @@ func (l holdList) set(s System, name string, on bool) error {
 	return pkgmgr.Edit(s, l.file, func(text string) string { return l.edit(text, name, on) })
 }
 
-// edit adds a name to the last line of the setting, which is the one that counts for dnf, or takes it out of all.
+// edit returns the configuration text with name added to the hold list if on is set, or else removed from it. It adds
+// the name to the last line of the setting, because dnf ignores earlier ones, and removes it from every line. A line
+// that becomes empty is deleted.
 func (l holdList) edit(text, name string, on bool) string {
 	before, section, after := pkgmgr.CutSection(text, l.section)
 	if section == "" {

@@ -8,8 +8,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/pkgname"
 )
 
-// withOptions returns a provider that installs with the Recommends and Repository of a package, or an error if it has
-// no such option.
+// withOptions returns a copy of the provider that passes w.Recommends and w.Repository to its tool when it installs. It
+// returns an error if the repository name is invalid or the tool has no such option.
 func (m manager) withOptions(w Want) (provider, error) {
 	if err := pkgname.CheckRepository(w.Repository); w.Repository != "" && err != nil {
 		return nil, err
@@ -26,7 +26,7 @@ func (m manager) withOptions(w Want) (provider, error) {
 		return p, nil
 	case dnf:
 		if p.program == "yum" && w.Recommends != nil {
-			return nil, errors.New("yum has no option for recommends; leave it out for this machine")
+			return nil, errors.New("yum has no option for recommends; omit it for this machine")
 		}
 
 		p.options = w.options("--setopt=install_weak_deps=1", "--setopt=install_weak_deps=0", "--enablerepo=")
@@ -36,7 +36,7 @@ func (m manager) withOptions(w Want) (provider, error) {
 		return p, nil
 	}
 
-	return nil, fmt.Errorf("%s has no option for recommends or repository; leave them out for this machine", m.name)
+	return nil, fmt.Errorf("%s has no option for recommends or repository; omit them for this machine", m.name)
 }
 
 // options returns the arguments for Recommends and Repository, given how a tool spells them.

@@ -60,25 +60,27 @@ const (
 	Purged = "purged"
 )
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Ensure is "present", "absent", "latest" or "purged".
 	Ensure string `json:"ensure"`
 	// Version is as the package manager writes it; "" is any. It requires "present".
 	Version string `json:"version"`
-	// Hold says whether upgrades of the machine skip the package. If it is not stated, a package on hold is not changed.
+	// Hold says whether upgrades of the machine skip the package. If it is nil, the agent refuses to change a package that
+	// is on hold.
 	Hold *bool `json:"hold"`
-	// Recommends says whether an installation brings the recommended packages. It is not compared.
+	// Recommends says whether an installation includes the recommended packages. It is not compared.
 	Recommends *bool `json:"recommends"`
 	// Repository is apt's target release, the repositories that dnf also enables, or the one that zypper installs from. It
 	// is not compared.
 	Repository string `json:"repository"`
 
-	uninstalls bool // the package goes with its application
+	uninstalls bool // the package is being removed because its application is uninstalled
 }
 
 func (w Want) removes() bool { return w.Ensure == resource.Absent || w.Ensure == Purged }
 
+// parse validates the package name for the package manager, and decodes and validates the attributes.
 func parse(id, manager string, raw json.RawMessage) (Want, error) {
 	var w Want
 	if err := checkName(id, manager); err != nil {
@@ -95,11 +97,11 @@ func parse(id, manager string, raw json.RawMessage) (Want, error) {
 	}
 
 	if w.Version != "" && w.Ensure != resource.Present {
-		return w, fmt.Errorf("version is stated with ensure %q; it goes with %q only", w.Ensure, resource.Present)
+		return w, fmt.Errorf("version cannot be combined with ensure %q; it goes with %q only", w.Ensure, resource.Present)
 	}
 
 	if w.removes() && w.Hold != nil && *w.Hold {
-		return w, fmt.Errorf("hold is stated with ensure %q; only an installed package can be on hold", w.Ensure)
+		return w, fmt.Errorf("hold cannot be combined with ensure %q; only an installed package can be on hold", w.Ensure)
 	}
 
 	if w.Version != "" {
@@ -141,7 +143,7 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 		return resource.State{"installed": false, "status": s.state}, nil
 	}
 
-	return resource.State{"installed": true, "version": s.version, "architecture": s.arch, "hold": db.held(s.name)}, nil
+	return resource.State{"installed": true, "version": s.version, "architecture": s.arch, "hold": db.isHeld(s.name)}, nil
 }
 
 // Check compares with the database and, for "latest", with the current index, which it does not update.
@@ -179,16 +181,16 @@ func (c *Collection) Preview(ctx context.Context, id string, raw json.RawMessage
 		_, err = m.plan(ctx, id, w)
 	}
 
-	if err == nil || notAvailable(err) || errors.Is(err, errShared) {
+	if err == nil || isNotAvailable(err) || errors.Is(err, errShared) {
 		return nil
 	}
 
 	return fmt.Errorf("package %s: %w", id, err)
 }
 
-// Apply installs, upgrades, downgrades (only to a stated version) or removes the package. Changed configuration
-// files are kept. Names and versions that the index lacks are an error. So is a change
-// that would remove other packages, unless resource.PeersFrom lists them as removed.
+// Apply installs, upgrades or removes the package, and downgrades it only to a declared version. It keeps modified
+// configuration files. A name or version that the package index lacks is an error. So is a change that would remove
+// other packages, unless resource.PeersFrom lists them as removed.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	m, w, err := c.want(id, raw)
 	if err != nil {
@@ -221,6 +223,9 @@ func needsTransaction(d resource.Diff) bool {
 	return len(d.Expected) > 1 || (!d.Empty() && d.Expected["hold"] == nil)
 }
 
+// apply brings a package into the desired state and returns what differed. It waits for other package managers, runs a
+// transaction if one is needed, and sets the hold. Finally it compares again, because a tool may succeed without doing
+// what was asked.
 func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	// Most tools would wait, too, but then act on a machine that differs from the simulated one.
 	if err := pkgmgr.Wait(ctx, m.sys, m.name, m.lockWait); err != nil {
@@ -233,6 +238,7 @@ func (m manager) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	if needsTransaction(d) {
+		// A package's hold may be lifted for the transaction only if the application manages that hold.
 		var own []string
 		if w.Hold != nil {
 			own = []string{id}
@@ -294,14 +300,17 @@ func (c *Collection) List(ctx context.Context) ([]string, error) {
 	return names, nil
 }
 
+// compare returns how a package differs from w. While a package manager is running or the package is partly installed,
+// it sets Diff.Settle, so that an upgrade in progress is not reported as drift.
 func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff, error) {
-	// Before and after reading, since a package manager may end or start meanwhile.
+	// Check the lock both before and after reading, because a package manager may start or finish in between.
 	busy := pkgmgr.Lock(m.sys, m.name) != ""
 	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return resource.Diff{}, err
 	}
 
+	// The package to remove is not installed itself, but another package provides its name.
 	if name := m.canonical(db, id); w.removes() && s.name != name {
 		if !m.removesProviders(w) {
 			return resource.Diff{}, nil
@@ -332,30 +341,25 @@ func (m manager) compare(ctx context.Context, id string, w Want) (resource.Diff,
 // provide the names of those that they have replaced, as util-linux does for eject.
 func (m manager) removesProviders(w Want) bool { return w.uninstalls || m.name == pkgname.Apt }
 
+// diff compares the package s with w. For "latest" it asks the package index, but does not update it.
 func (m manager) diff(ctx context.Context, db database, s status, w Want) (resource.Diff, error) {
-	var d resource.Diff
 	if w.removes() {
-		if s.present() {
-			d.Add("installed", false, true)
-		} else if w.Ensure == Purged && s.state == configFiles {
-			d.Add("purged", true, false)
-		}
-
-		return d, nil
+		return removalDiff(s, w), nil
 	}
 
+	var d resource.Diff
 	if !s.installed() {
 		d.Add("installed", true, false)
 	}
 
-	if held := db.held(s.name); w.Hold != nil && s.installed() && held != *w.Hold {
+	if held := db.isHeld(s.name); w.Hold != nil && s.installed() && held != *w.Hold {
 		d.Add("hold", *w.Hold, held)
 	}
 
-	// rpm installs several versions of a kernel.
-	stated := func(other status) bool { return other.name == s.name && m.matches(w.Version, other.version) }
+	// rpm installs several versions of a kernel side by side, and any of them may be the declared one.
+	hasVersion := func(other status) bool { return other.name == s.name && m.matches(w.Version, other.version) }
 	switch {
-	case w.Version != "" && !slices.ContainsFunc(db.packages, stated):
+	case w.Version != "" && !slices.ContainsFunc(db.packages, hasVersion):
 		d.Add("version", w.Version, s.version)
 	case w.Ensure == Latest && s.installed():
 		newest, err := m.candidate(ctx, s.name)
@@ -369,4 +373,15 @@ func (m manager) diff(ctx context.Context, db database, s status, w Want) (resou
 	}
 
 	return d, nil
+}
+
+// removalDiff returns the difference of a package that should be absent or purged.
+func removalDiff(s status, w Want) (d resource.Diff) {
+	if s.present() {
+		d.Add("installed", false, true)
+	} else if w.Ensure == Purged && s.state == configFiles {
+		d.Add("purged", true, false)
+	}
+
+	return d
 }

@@ -40,6 +40,8 @@ func (p pacman) checkDatabase() error {
 	return err
 }
 
+// read implements provider. It reads pacman's local database directly, which has one directory per package, named
+// NAME-VERSION-RELEASE. The "desc" file in it has blocks of a %FIELD% line and its values, separated by empty lines.
 func (p pacman) read(context.Context) (db database, err error) {
 	if err := p.checkDatabase(); err != nil {
 		return db, err
@@ -61,7 +63,7 @@ func (p pacman) read(context.Context) (db database, err error) {
 		err := pkgmgr.Lines(p.sys, path.Join(pkgmgr.PacmanLocal, entry, "desc"), func(line string) {
 			switch {
 			case field == "" || line == "":
-				s.state = installedWord
+				s.state = fullyInstalled
 				field = line
 			case field == "%ARCH%":
 				s.arch = line
@@ -127,6 +129,7 @@ type pacmanInfo struct {
 	provides, conflicts, needs []string
 }
 
+// parsePacmanInfo parses the output of pacman -Si or -Qi, which has one paragraph of "Key : value" lines per package.
 func parsePacmanInfo(text string) (all []pacmanInfo) {
 	for paragraph := range strings.SplitSeq(text, "\n\n") {
 		values := map[string]string{}
@@ -170,8 +173,9 @@ func (p pacman) search(ctx context.Context, name string) ([]pacmanInfo, error) {
 	return p.info(ctx, sorted(strings.Fields(r.Stdout)))
 }
 
-// offers returns the versions of a package in the repositories, and then those in the cache. The cache also keeps
-// downloads that pacman refused for lack of a signature, and pacman -U would accept them.
+// offers returns the versions of a package in the repositories, followed by the versions in pacman's cache. A cached
+// file counts only if it has a signature or the machine accepts unsigned packages. The cache also keeps downloads that
+// pacman rejected as unsigned, and pacman -U would install them.
 func (p pacman) offers(ctx context.Context, name string) ([]pacmanInfo, error) {
 	all, err := p.search(ctx, name)
 	if err != nil {
@@ -259,6 +263,8 @@ func (p pacman) arguments(ctx context.Context, t transaction) ([]string, error) 
 	}
 }
 
+// simulate implements provider. For a removal it returns the packages that would go too. For an installation it refuses
+// partial upgrades, and returns the installed packages that conflict with the new ones.
 func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 	args, err := p.arguments(ctx, t)
 	if err != nil {
@@ -284,9 +290,9 @@ func (p pacman) simulate(ctx context.Context, t transaction) ([]string, error) {
 	}
 }
 
-// refusePartialUpgrade returns an error if a transaction with the named packages upgrades a dependency of its target,
-// and leaves behind an outdated package that needs it, too. Arch Linux keeps no old libraries, and few packages state
-// the versions that they need.
+// refusePartialUpgrade returns an error if installing target would upgrade a dependency that another outdated package
+// needs too. names lists all packages of the transaction. Such a partial upgrade can break that package, because Arch
+// Linux keeps no old libraries and few packages declare the versions they need.
 func (p pacman) refusePartialUpgrade(ctx context.Context, target string, names []string) error {
 	r, err := p.run(ctx, false, "-Quq")
 	if err != nil && !pacmanFoundNothing(r) {
@@ -329,6 +335,7 @@ func (p pacman) conflicts(ctx context.Context, names []string) (found []string, 
 	return sorted(without(found, names)), errors.Join(err, readErr)
 }
 
+// commit implements provider. It first removes the packages that the simulation listed, and then installs.
 func (p pacman) commit(ctx context.Context, t transaction) error {
 	if len(t.removed) > 0 { // by name, so that no other package can go
 		argv := []string{"pacman", "--noconfirm", "-R"}

@@ -14,26 +14,28 @@ import (
 // errShared says that a package is not removed because an application declares it under another name.
 var errShared = errors.New("another application declares the package")
 
-// plan returns the transaction that makes a package as wanted. It simulates it, and returns an error if it would remove
-// a package that nobody asked to remove, or change one that somebody else has put on hold.
+// plan returns the transaction that brings a package into the desired state, after simulating it. It returns an error
+// if the transaction would remove a package that nobody asked to remove, or change one that somebody else has put on
+// hold. It returns errShared if the package should be removed but another application declares it.
 func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, err error) {
 	db, s, err := m.find(ctx, id)
 	if err != nil {
 		return t, err
 	}
 
-	asked, kept, err := m.peers(ctx, db, id, w)
+	requested, kept, err := m.peers(ctx, db, id, w)
 	switch {
 	case err != nil:
 		return t, err
 	case w.removes() && slices.Contains(kept, s.name):
 		return t, errShared
-	case db.held(s.name) && w.Hold == nil:
+	case db.isHeld(s.name) && w.Hold == nil:
 		return t, heldError(m.name, s.name)
 	case w.removes():
 		t = transaction{remove: []string{s.name}, purge: w.Ensure == Purged}
-		asked = append(asked, s.name)
-	case db.held(s.name): // a dry run: the simulation would fail because of the hold that Apply ends first
+		requested = append(requested, s.name)
+	case db.isHeld(s.name):
+		// Only a dry run gets here, because Apply lifts the hold first. The hold would make the simulation fail.
 		return m.findAvailable(ctx, s, w.Version)
 	default:
 		if t, err = m.findAvailable(ctx, s, w.Version); err != nil {
@@ -41,47 +43,57 @@ func (m manager) plan(ctx context.Context, id string, w Want) (t transaction, er
 		}
 	}
 
-	t.kept = kept
+	t.declared = kept
 	if t.removed, err = m.simulate(ctx, t); err != nil {
 		return t, err
 	}
 
-	for _, name := range without(t.removed, asked) {
-		if db.held(name) {
-			return t, heldError(m.name, name)
-		}
+	return t, m.checkCollateral(ctx, db, t, w, requested)
+}
+
+// checkCollateral returns an error if the simulated transaction t removes more than it may. It may remove the requested
+// packages and their dependencies, but not a package that an application declares, nor a dependency that is on hold.
+func (m manager) checkCollateral(ctx context.Context, db database, t transaction, w Want, requested []string) error {
+	additional := without(t.removed, requested)
+	if i := slices.IndexFunc(additional, db.isHeld); i >= 0 {
+		return heldError(m.name, additional[i])
 	}
 
-	roots := asked
-	if m.name != pkgname.Apt { // only packages that need each other go together
+	roots := requested
+	if m.name != pkgname.Apt { // the other managers remove only packages that depend on each other
 		roots = t.remove
 	}
 
-	if len(roots) > 0 && len(without(t.removed, asked)) > 0 {
-		dependencies, err := m.dependencies(ctx, roots)
-		if r, ok := m.provider.(recommender); ok && err == nil && len(dependencies) > 0 {
-			dependencies, err = r.automatic(ctx, dependencies)
-		}
-
+	allowed := requested
+	if len(roots) > 0 && len(additional) > 0 {
+		dependencies, err := m.automaticDependencies(ctx, roots)
 		if err != nil {
-			return t, err
+			return err
 		}
 
-		asked = append(asked, dependencies...)
+		allowed = slices.Concat(requested, dependencies)
 	}
 
-	if others := without(t.removed, without(asked, kept)); len(others) > 0 {
-		verb := "installing"
-		advice := "choose a package or version without this conflict"
-		if w.removes() {
-			verb = "removing"
-			advice = "keep this package"
-		}
-
-		return t, &collateralError{verb, strings.Join(others, ", "), advice}
+	others := strings.Join(without(t.removed, without(allowed, t.declared)), ", ")
+	switch {
+	case others == "":
+		return nil
+	case w.removes():
+		return &collateralError{"removing", others, "keep this package"}
 	}
 
-	return t, nil
+	return &collateralError{"installing", others, "choose a package or version without this conflict"}
+}
+
+// automaticDependencies returns the dependencies of the named packages. If the provider counts recommended packages as
+// dependencies, it omits the ones that a person installed on purpose.
+func (m manager) automaticDependencies(ctx context.Context, names []string) ([]string, error) {
+	dependencies, err := m.dependencies(ctx, names)
+	if r, ok := m.provider.(recommender); ok && err == nil && len(dependencies) > 0 {
+		return r.automatic(ctx, dependencies)
+	}
+
+	return dependencies, err
 }
 
 // collateralError says that a change would remove packages that nobody asked to remove.
@@ -93,20 +105,21 @@ func (e *collateralError) Error() string {
 		e.verb, e.others, e.advice)
 }
 
-// findAvailable returns the transaction that installs a package, or the only provider of a virtual one. It returns an
-// error unless the package index has it, in the stated version if any: the tools would guess.
-func (m manager) findAvailable(ctx context.Context, s status, stated string) (transaction, error) {
+// findAvailable returns the transaction that installs the package s, in the newest version that matches the declared
+// one if there is one. For a virtual package it installs the only provider. It returns a *notAvailableError if the
+// index lacks the package or the version, because the tools would otherwise guess what was meant.
+func (m manager) findAvailable(ctx context.Context, s status, declared string) (transaction, error) {
 	t := transaction{install: s.name, from: s}
 	have, err := m.versions(ctx, s.name)
-	if err != nil || (stated == "" && (len(have) > 0 || s.present())) {
+	if err != nil || (declared == "" && (len(have) > 0 || s.present())) {
 		return t, err
 	}
 
 	if len(have) > 0 {
-		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(stated, v) })
+		matching := slices.DeleteFunc(slices.Clone(have), func(v string) bool { return !m.matches(declared, v) })
 		if len(matching) == 0 {
 			return t, &notAvailableError{fmt.Sprintf("the machine's package sources do not have version %s; they have %s",
-				stated, strings.Join(have, ", "))}
+				declared, strings.Join(have, ", "))}
 		}
 
 		t.version = slices.MaxFunc(matching, compareVersions)
@@ -120,7 +133,7 @@ func (m manager) findAvailable(ctx context.Context, s status, stated string) (tr
 	case len(providers) == 0:
 		return t, &notAvailableError{"it does not exist in the machine's package sources; " +
 			"check the name and the architecture, or add the repository that has it"}
-	case len(providers) > 1 || stated != "":
+	case len(providers) > 1 || declared != "":
 		return t, fmt.Errorf("it is a virtual package; name one of its providers instead: %s", strings.Join(providers, ", "))
 	}
 
@@ -142,7 +155,8 @@ func without(names, others []string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
 }
 
-// peers returns the names of the other packages that the change removes, and of those that must stay.
+// peers returns the database names of the other packages that the current change removes, and of the packages that must
+// stay because applications declare them.
 func (m manager) peers(ctx context.Context, db database, id string, w Want) (removed, kept []string, err error) {
 	peers := resource.PeersFrom(ctx)
 	for _, peer := range without(slices.Concat(peers.Removed, peers.Declared), []string{id}) {
@@ -165,12 +179,12 @@ func (m manager) peers(ctx context.Context, db database, id string, w Want) (rem
 // updated matters only if no other source has the package.
 func (m manager) changeOrUpdate(ctx context.Context, id string, w Want) error {
 	err := m.change(ctx, id, w)
-	if !notAvailable(err) {
+	if !isNotAvailable(err) {
 		return err
 	}
 
 	updateErr := m.refresh(ctx)
-	if err = m.change(ctx, id, w); notAvailable(err) && updateErr != nil {
+	if err = m.change(ctx, id, w); isNotAvailable(err) && updateErr != nil {
 		return fmt.Errorf("%w; fetching the list of packages failed too: %w", err, updateErr)
 	}
 
@@ -183,7 +197,7 @@ type notAvailableError struct{ text string }
 // Error implements error.
 func (e *notAvailableError) Error() string { return e.text }
 
-func notAvailable(err error) bool {
+func isNotAvailable(err error) bool {
 	var missing *notAvailableError
 	return errors.As(err, &missing)
 }

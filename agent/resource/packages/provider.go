@@ -15,7 +15,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection/version"
 )
 
-// provider is a package manager. It makes no decisions: those are the same for all, and belong to manager.
+// provider drives one package manager. It only reads, simulates and commits. All decisions are made by manager, so that
+// they are the same for every package manager.
 type provider interface {
 	// read returns the installed packages. It is cheap, needs no network, and causes no event of watch.
 	read(ctx context.Context) (database, error)
@@ -42,7 +43,7 @@ type provider interface {
 // recommender is a provider whose dependencies include recommended packages, which a person may have installed for
 // their own sake.
 type recommender interface {
-	// automatic returns those of the packages that were installed only as dependencies.
+	// automatic filters names down to the packages that were installed only as dependencies.
 	automatic(ctx context.Context, names []string) ([]string, error)
 }
 
@@ -56,11 +57,11 @@ type transaction struct {
 	purge   bool // with configuration files
 	orphans bool // with dependencies that nothing else needs; only simulated
 
-	kept    []string // packages that applications declare
-	removed []string // the result of the simulation, for commit
+	declared []string // packages that applications declare
+	removed  []string // the result of the simulation, for commit
 }
 
-// target returns the package to install, with its version if one is stated.
+// target returns the name of the package to install, followed by separator and the version if there is one.
 func (t transaction) target(separator string) string {
 	if t.version == "" {
 		return t.install
@@ -132,24 +133,25 @@ func checkName(id, manager string) error {
 	}
 
 	if !pkgname.Valid(name) || refused.MatchString(name) {
-		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or state another one in names",
+		return fmt.Errorf("%q cannot be the name of a package for %s; use %s, or specify another one in names",
 			name, manager, advice)
 	}
 
 	return nil
 }
 
-// matches reports whether a version is the stated one. Except with apt, that may leave out the epoch and the release.
-func (m manager) matches(stated, version string) bool {
+// matches reports whether version satisfies the declared version. apt requires an exact match. With the other managers,
+// the declared version may omit the epoch and the release.
+func (m manager) matches(declared, version string) bool {
 	if m.name == pkgname.Apt {
-		return stated == version
+		return declared == version
 	}
 
-	if _, rest, epoch := strings.Cut(version, ":"); epoch && !strings.Contains(stated, ":") {
+	if _, rest, epoch := strings.Cut(version, ":"); epoch && !strings.Contains(declared, ":") {
 		version = rest
 	}
 
-	return strings.HasPrefix(version+"-", strings.TrimPrefix(stated, "0:")+"-")
+	return strings.HasPrefix(version+"-", strings.TrimPrefix(declared, "0:")+"-")
 }
 
 // canonical returns the name that an id has in the database.
@@ -165,8 +167,8 @@ func (m manager) canonical(db database, id string) string {
 	return name
 }
 
-// status returns the package that an id stands for. For a virtual package, that is an installed provider if there is
-// one.
+// status returns the package that an id stands for. If no package of that name is installed but another package
+// provides the name, it returns that provider.
 func (m manager) status(ctx context.Context, db database, id string) (status, error) {
 	own := status{name: m.canonical(db, id), state: notInstalled}
 	var provider status
@@ -227,8 +229,8 @@ func bareName(dependency string) string {
 	return dependency
 }
 
-// outdatedIf returns err, as a *notAvailableError if it has one of the messages with which a tool reports a failed
-// download.
+// outdatedIf turns err into a *notAvailableError if its message contains one of texts, which are a tool's signs of an
+// outdated package index. The caller can then refresh the index and retry. Other errors are returned unchanged.
 func outdatedIf(err error, texts ...string) error {
 	for _, text := range texts {
 		if err != nil && strings.Contains(err.Error(), text) {
@@ -241,10 +243,10 @@ func outdatedIf(err error, texts ...string) error {
 
 // States of a package, in dpkg's words.
 const (
-	installedWord = "installed"
-	halfInstalled = "half-installed"
-	configFiles   = "config-files"
-	notInstalled  = "not-installed"
+	fullyInstalled = "installed"
+	halfInstalled  = "half-installed"
+	configFiles    = "config-files"
+	notInstalled   = "not-installed"
 )
 
 // status is a package in the machine's database.
@@ -254,7 +256,7 @@ type status struct {
 	provides             []string // names in the same form
 }
 
-func (s status) installed() bool { return s.state == installedWord }
+func (s status) installed() bool { return s.state == fullyInstalled }
 
 // present reports whether the package is installed, at least in part.
 func (s status) present() bool {

@@ -15,12 +15,12 @@ import (
 type original struct {
 	Version  string
 	Held     bool `json:",omitempty"`
-	Replaced bool `json:",omitempty"` // the application stated a version or absence
+	Replaced bool `json:",omitempty"` // the application declared a version, or declared the package absent
 }
 
-// Record implements resource.Restorer. A package exists if it is half installed or provided by another one. For a
-// missing package, the copy lists all others, so that the dependencies that it brings can be told from those that were
-// there.
+// Record implements resource.Restorer. A package counts as existing even if it is half installed or only provided by
+// another one. For a missing package, Record stores the names of all installed packages as the copy. Restore uses that
+// list to tell the dependencies that came with the package from packages that were already there.
 func (c *Collection) Record(
 	ctx context.Context, id string, raw json.RawMessage, copies resource.Copies,
 ) (resource.Original, error) {
@@ -33,7 +33,7 @@ func (c *Collection) Record(
 	db, s, err := m.find(ctx, id)
 	if err == nil && s.present() {
 		removed := w.removes() && (m.removesProviders(w) || s.name == m.canonical(db, id))
-		o, err = resource.Found(original{Version: s.version, Held: db.held(s.name), Replaced: w.Version != "" || removed})
+		o, err = resource.Found(original{Version: s.version, Held: db.isHeld(s.name), Replaced: w.Version != "" || removed})
 	} else if err == nil {
 		var names []string
 		for _, other := range db.packages {
@@ -52,9 +52,9 @@ func (c *Collection) Record(
 	return o, nil
 }
 
-// Restore implements resource.Restorer. A package that was there stays. One that was added is removed with the
-// dependencies that it brought and that nothing needs any more. It is an error if the removal would take other packages
-// along.
+// Restore implements resource.Restorer. A package that existed before stays, unless it is purged. A package that the
+// agent added is removed, together with the dependencies that came with it and that nothing needs any more. It is an
+// error if the removal would take other packages along.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	m, _, err := c.want(id, nil)
 	if err != nil {
@@ -62,7 +62,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	}
 
 	if !r.Added && !r.Purge {
-		return c.toOriginal(ctx, m, id, r)
+		return c.planOriginal(ctx, m, id, r)
 	}
 
 	p := resource.Plan{Effect: resource.Removed}
@@ -76,6 +76,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		w.Ensure = Purged
 	}
 
+	// All unwanted packages of the change share one simulation.
 	once, err := r.Change.Once("packages", func() (any, error) {
 		return m.planRemoval(ctx, w, r.Change.Unwanted(c.Name()))
 	})
@@ -88,6 +89,7 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{Effect: resource.Missing}, nil
 	}
 
+	// If the shared simulation found a complication, simulate this package alone to see whether it is the cause.
 	var along []string
 	if !all.exact {
 		if along, err = m.removedWith(ctx, id, w); errors.Is(err, errShared) {
@@ -112,9 +114,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 	return p, nil
 }
 
-// toOriginal plans to undo what an application has stated for a package that was there: absence, version and hold.
-// Upgrades stay.
-func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r resource.Release) (resource.Plan, error) {
+// planOriginal plans the release of a package that existed before. It reverts only what an application declared:
+// absence, a version or a hold. Ordinary upgrades stay. If the original version is no longer available, an installed
+// package keeps its version, and a removed one is reinstalled in the version that is available.
+func (c *Collection) planOriginal(
+	ctx context.Context, m manager, id string, r resource.Release,
+) (resource.Plan, error) {
 	var old original
 	if err := r.Decode(&old); err != nil || (!old.Replaced && !r.States("hold")) {
 		return resource.Unchanged(), err
@@ -146,7 +151,7 @@ func (c *Collection) toOriginal(ctx context.Context, m manager, id string, r res
 
 	if r.States("hold") {
 		want["hold"] = old.Held
-		if db.held(s.name) != old.Held {
+		if db.isHeld(s.name) != old.Held {
 			changes = append(changes, "hold")
 		}
 	}
@@ -172,6 +177,9 @@ type removal struct {
 	claimed map[string]string // id with which an unused dependency goes
 }
 
+// planRemoval simulates the removal of all unwanted packages at once. It finds out which of them still have to be
+// removed, whether that would affect anything else, and which dependencies would become unused. A failed simulation is
+// not an error here, because Restore then simulates each package alone and reports the one that is refused.
 func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*removal, error) {
 	all := &removal{claimed: map[string]string{}}
 	db, err := m.read(ctx)
@@ -198,20 +206,21 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	}
 
 	removed, err := m.simulate(ctx, transaction{remove: all.names})
-	if err != nil { // the package that is refused reports it
-		return all, nil
+	if err != nil {
+		return all, nil //nolint:nilerr // all.exact stays false, so Restore reports it for the refused package
 	}
 
-	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.held)
+	all.exact = len(without(removed, without(all.ids, kept))) == 0 && !slices.ContainsFunc(removed, db.isHeld)
 	dependencies, err := m.dependencies(ctx, all.names)
 	if err != nil || len(dependencies) == 0 ||
 		len(without(removed, without(slices.Concat(all.names, dependencies), kept))) > 0 {
 		return all, err
 	}
 
-	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true}) // after a refusal, the dependencies stay
+	// If this simulation fails, nothing counts as unneeded and the dependencies stay.
+	unneeded, _ := m.simulate(ctx, transaction{remove: all.names, orphans: true})
 	all.unused = without(dependencies, slices.Concat(without(dependencies, unneeded), all.names, kept))
-	all.unused = slices.DeleteFunc(all.unused, db.held)
+	all.unused = slices.DeleteFunc(all.unused, db.isHeld)
 
 	// A declared package counts as unneeded if it came as a dependency. What that one needs must stay, too.
 	if others := without(unneeded, slices.Concat(all.names, all.unused)); len(others) > 0 {
@@ -222,7 +231,8 @@ func (m manager) planRemoval(ctx context.Context, w Want, unwanted []string) (*r
 	return all, err
 }
 
-// claim returns the unused dependencies that were not there before a package, unless they go with another one.
+// claim returns the unused dependencies that were installed after id was recorded, and assigns them to id. Each
+// dependency is removed with only one package, so it skips dependencies that another package has claimed.
 func (all *removal) claim(id string, r resource.Release) (brought []string) {
 	before, err := r.Copies.Copy(r.Copy)
 	if err != nil { // the package was there, or its record is damaged
@@ -249,7 +259,8 @@ func (m manager) removedWith(ctx context.Context, id string, w Want) ([]string, 
 	return t.removed, err
 }
 
-// removeDependencies commits a removal, unless that would remove a package that the change does not remove anyway.
+// removeDependencies removes the unused dependencies in t that are still installed. It simulates first, and silently
+// does nothing if the removal would take along a package that the change does not remove anyway.
 func (m manager) removeDependencies(ctx context.Context, t transaction, all *removal) error {
 	db, err := m.read(ctx)
 	t.remove = slices.DeleteFunc(slices.Clone(t.remove), func(name string) bool { // some have gone with the package
@@ -259,7 +270,7 @@ func (m manager) removeDependencies(ctx context.Context, t transaction, all *rem
 		return err
 	}
 
-	if _, t.kept, err = m.peers(ctx, db, "", Want{}); err != nil {
+	if _, t.declared, err = m.peers(ctx, db, "", Want{}); err != nil {
 		return err
 	}
 

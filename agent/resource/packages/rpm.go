@@ -25,6 +25,8 @@ type rpmDatabase struct {
 	packages []status
 }
 
+// read returns the installed packages. It reuses its last result for up to a minute, as long as the database files are
+// unchanged.
 func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -50,6 +52,8 @@ func (d *rpmDatabase) read(ctx context.Context) ([]status, error) {
 	return d.packages, nil
 }
 
+// parseRPMs parses the output of the query in rpmDatabase.read, and sorts the packages by name and version. It skips
+// signing keys, which rpm lists as packages.
 func parseRPMs(text string) (packages []status) {
 	for line := range strings.Lines(text) {
 		f := strings.Fields(line)
@@ -57,7 +61,7 @@ func parseRPMs(text string) (packages []status) {
 			continue
 		}
 
-		s := status{name: rpmName(f[0] + "." + f[1]), state: installedWord, arch: strings.Clone(f[1])}
+		s := status{name: rpmName(f[0] + "." + f[1]), state: fullyInstalled, arch: strings.Clone(f[1])}
 		s.version = strings.Clone(strings.TrimPrefix(f[2], "0:")) // copies, so that the text is not kept
 		for _, name := range f[3:] {
 			if s.name == f[0] && name != s.name && !strings.Contains(name, "(") {

@@ -30,6 +30,8 @@ func (p dnf) checkUpdate(ctx context.Context, options ...string) (map[string]str
 	return versions, nil
 }
 
+// offers implements updater. It lists the updates in the cached index, and then simulates a full upgrade. An update
+// that the simulation would not install is marked as kept back.
 func (p dnf) offers(ctx context.Context, _ map[string]status, keep []status) (map[string]offer, error) {
 	all, err := p.checkUpdate(ctx)
 	if err != nil || len(all) == 0 {
@@ -100,6 +102,8 @@ func (p zypper) list(ctx context.Context, args ...string) (map[string]string, er
 	return versions, err
 }
 
+// offers implements updater. zypper lists uninstallable updates only with --all, so an update that appears only in that
+// list is marked as kept back.
 func (p zypper) offers(ctx context.Context, installed map[string]status, _ []status) (map[string]offer, error) {
 	all, err := p.list(ctx, "list-updates", "--all")
 	if err != nil || len(all) == 0 {
@@ -126,7 +130,7 @@ func (p zypper) offers(ctx context.Context, installed map[string]status, _ []sta
 	return offers, err
 }
 
-// securityFixes returns the installed packages that are older than a security patch demands.
+// securityFixes returns the installed packages that are older than a security patch requires.
 func (p zypper) securityFixes(ctx context.Context, installed map[string]status) (names []string, err error) {
 	patches, err := p.list(ctx, "list-patches", "--category=security")
 	if err != nil || len(patches) == 0 {

@@ -60,7 +60,7 @@ func (c *Collection) updater() (survey, error) {
 	return survey{manager: m, updater: u}, err
 }
 
-// readInstalled reads the database. Of several kernels, the newest counts.
+// readInstalled reads the package database into s. If several versions of a kernel are installed, it keeps the newest.
 func (s *survey) readInstalled(ctx context.Context) (err error) {
 	s.db, err = s.read(ctx)
 	s.installed = map[string]status{}
@@ -89,12 +89,12 @@ func (s *survey) readOffers(ctx context.Context, declared Declared) (err error) 
 	return err
 }
 
-// held returns why a package must not change, or "".
-func (s *survey) held(name string) string {
+// holdReason returns why a package must not change, or "".
+func (s *survey) holdReason(name string) string {
 	switch {
 	case slices.ContainsFunc(s.pinned, func(p status) bool { return p.name == name }):
 		return patch.Pinned
-	case s.db.held(name):
+	case s.db.isHeld(name):
 		return patch.Hold
 	}
 
@@ -145,7 +145,8 @@ func (c *Collection) Refresh(ctx context.Context) error {
 	return c.exclusively(ctx, s.manager, func() error { return s.refresh(ctx) })
 }
 
-// Updates returns the packages of which the index has newer versions, by name.
+// Updates returns the installed packages that have a newer version in the package index, sorted by name. It does not
+// refresh the index. A package that declared pins to a version is marked as held.
 func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patch.Update, err error) {
 	s, err := c.updater()
 	if err == nil {
@@ -163,7 +164,7 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 				Installed: p.version,
 				Offered:   s.offered[name].version,
 				Security:  s.offered[name].security,
-				Held:      s.held(name),
+				Held:      s.holdReason(name),
 			})
 		}
 	}
@@ -171,10 +172,12 @@ func (c *Collection) Updates(ctx context.Context, declared Declared) (all []patc
 	return all, nil
 }
 
-// Upgrade brings installed packages to newer versions from the machine's repositories, with the dependencies that these
-// need. It refuses to install another package, to downgrade or remove one, and to change one that is held. It calls
-// begin before it changes anything. It returns the versions of the wanted packages and of all that have changed, also
-// after an error of the package manager.
+// Upgrade upgrades installed packages to the wanted versions from the machine's repositories, along with the
+// dependencies they need. It refuses to install a wanted package that is missing, to downgrade or remove a package, and
+// to change one that is on hold or pinned by an application.
+//
+// It calls begin with the expected changes before it changes anything. It returns the versions of the wanted packages
+// and of all that changed, even if the package manager failed.
 func (c *Collection) Upgrade(
 	ctx context.Context, wanted []patch.Upgrade, declared Declared, begin func([]patch.Upgrade) error,
 ) (done []patch.Upgrade, err error) {
@@ -206,13 +209,19 @@ func (c *Collection) Upgrade(
 		}
 
 		done = s.differences(before, wanted)
-		return cmp.Or(err, s.verifyUpgrades(todo))
+		if err != nil {
+			return err
+		}
+
+		return s.verifyUpgrades(todo)
 	})
 
 	return done, err
 }
 
-// planUpgrades returns those of the wanted upgrades that are not done yet, and all that would change with them.
+// planUpgrades returns the wanted upgrades that are still to be done, and every change that a simulation expects for
+// them, including dependencies. It returns an error if an upgrade is no longer offered, or if the simulation would
+// remove or downgrade a package or change one that is held.
 func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo, expected []patch.Upgrade, err error) {
 	for _, u := range wanted {
 		p, ok := s.installed[u.Name]
@@ -250,8 +259,8 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 		case p.version == versions[name]:
 		case ok && s.order(versions[name], p.version) < 0:
 			return nil, nil, fmt.Errorf("these updates would downgrade %s, and patching only upgrades", name)
-		case s.held(name) == patch.Hold || s.held(name) == patch.Pinned:
-			return nil, nil, fmt.Errorf("these updates would change %s, which is held (%s)", name, s.held(name))
+		case s.holdReason(name) == patch.Hold || s.holdReason(name) == patch.Pinned:
+			return nil, nil, fmt.Errorf("these updates would change %s, which is held (%s)", name, s.holdReason(name))
 		}
 
 		expected = append(expected, patch.Upgrade{Name: name, Before: p.version, After: versions[name]})
@@ -263,7 +272,7 @@ func (s *survey) planUpgrades(ctx context.Context, wanted []patch.Upgrade) (todo
 // checkOffered returns an error unless the machine's own repositories and preferences offer a version.
 func (s *survey) checkOffered(ctx context.Context, u patch.Upgrade) (err error) {
 	o, ok := s.offered[u.Name]
-	if why := s.held(u.Name); why != "" {
+	if why := s.holdReason(u.Name); why != "" {
 		return fmt.Errorf("package %s is held (%s): patch again for a new plan, which leaves it alone", u.Name, why)
 	}
 

@@ -20,7 +20,7 @@ type zypper struct {
 
 const zypperLocks = "/etc/zypp/locks"
 
-// Exit statuses of zypper that are no failures.
+// Nonzero exit statuses of zypper that do not mean failure.
 const (
 	zypperRebootNeeded  = 102
 	zypperRestartNeeded = 103
@@ -92,7 +92,9 @@ func zypperAttributes(element string) map[string]string {
 	return values
 }
 
-// query returns the packages that a command lists.
+// query runs zypper with XML output, without refreshing the index, and returns the packages that it lists. With
+// ignoreHolds it uses a copy of zypp.conf that disables package locks. If zypper fails, the error contains the problems
+// that it reported.
 func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]solvable, error) {
 	c := pkgmgr.Command(append([]string{"zypper", "--non-interactive", "--no-refresh", "--xmlout"}, args...)...)
 	if ignoreHolds { // there is no option for this
@@ -116,8 +118,8 @@ func (p zypper) query(ctx context.Context, ignoreHolds bool, args ...string) ([]
 	}
 
 	if problems := captures(zypperProblem, r.Stdout); len(problems) > 0 {
-		text := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;",
-			"&").Replace(strings.Join(problems, "; "))
+		unescape := strings.NewReplacer("&apos;", "'", "&quot;", `"`, "&lt;", "<", "&gt;", ">", "&amp;", "&")
+		text := unescape.Replace(strings.Join(problems, "; "))
 		err = fmt.Errorf("zypper refuses the change: %.1000s", strings.Join(strings.Fields(text), " "))
 	}
 

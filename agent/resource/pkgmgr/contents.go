@@ -35,7 +35,7 @@ type File struct {
 	Digest        string // in hexadecimal; "" if unknown
 }
 
-// Verify returns an error unless a content is the package's version.
+// Verify returns an error unless content matches the digest that the package has for the file.
 func (f File) Verify(content io.Reader) error {
 	long := sha256.New()
 	short := sha1.New()
@@ -101,27 +101,16 @@ func Configuration(ctx context.Context, s System) (map[string]File, error) {
 	return all, errors.Join(err, Contents(ctx, s, nil, nil, add))
 }
 
+// rpmContents calls each for the files of the rpm packages that a query selects. query is "-q" if names are packages,
+// and "-qf" if they are paths. It does nothing on a machine without an rpm database.
 func rpmContents(ctx context.Context, s System, query string, names []string, each func(File)) error {
 	if database, err := firstFile(s, RPMFiles()); err != nil || database == "" {
 		return err
 	}
 
-	var owners []string
-	for some := range slices.Chunk(names, 100) { // the exit status counts the names that rpm does not know
-		r, err := Query(ctx, s, append([]string{"rpm", query, "--qf", `\t%{NAME}\n`, "--"}, some...)...)
-		if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
-			return nil
-		}
-
-		if err != nil && (r.ExitCode == 0 || r.ExitCode > len(some) || strings.Contains(r.Stderr, "cannot open Packages")) {
-			return err
-		}
-
-		for line := range strings.SplitSeq(r.Stdout, "\n") {
-			if name, ok := strings.CutPrefix(line, "\t"); ok && !slices.Contains(owners, name) {
-				owners = append(owners, name)
-			}
-		}
+	owners, err := rpmPackages(ctx, s, query, names)
+	if err != nil {
+		return err
 	}
 
 	for _, owner := range owners {
@@ -140,6 +129,32 @@ func rpmContents(ctx context.Context, s System, query string, names []string, ea
 	return nil
 }
 
+// rpmPackages returns the installed packages that a query selects, once each. It skips names that rpm does not know.
+func rpmPackages(ctx context.Context, s System, query string, names []string) (packages []string, _ error) {
+	// rpm's exit status counts the unknown names. Small batches keep that count apart from real failures.
+	for batch := range slices.Chunk(names, 100) {
+		r, err := Query(ctx, s, append([]string{"rpm", query, "--qf", `\t%{NAME}\n`, "--"}, batch...)...)
+		if errors.Is(err, fs.ErrNotExist) { // rpm was removed and left its database
+			return nil, nil
+		}
+
+		hasUnknownNames := r.ExitCode != 0 && r.ExitCode <= len(batch) &&
+			!strings.Contains(r.Stderr, "cannot open Packages")
+		if err != nil && !hasUnknownNames {
+			return nil, err
+		}
+
+		// The tab tells a result from rpm's message about an unknown name.
+		for line := range strings.SplitSeq(r.Stdout, "\n") {
+			if name, ok := strings.CutPrefix(line, "\t"); ok && !slices.Contains(packages, name) {
+				packages = append(packages, name)
+			}
+		}
+	}
+
+	return packages, nil
+}
+
 // CutVersion splits NAME-VERSION-RELEASE. Both results are "" for other strings.
 func CutVersion(text string) (name, version string) {
 	parts := strings.Split(text, "-")
@@ -150,6 +165,8 @@ func CutVersion(text string) (name, version string) {
 	return "", ""
 }
 
+// pacmanContents calls each for the files of all packages in pacman's local database. A package's "files" entry lists
+// its paths, and its "mtree" entry has their digests.
 func pacmanContents(s System, each func(File)) error {
 	entries, err := s.ReadDir(PacmanLocal)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -193,7 +210,9 @@ func mtreeParser(digests map[string]string) func(line string) {
 	}
 }
 
-// apkParser returns a function that takes the lines of apk's database.
+// apkParser returns a function that consumes the lines of apk's database, and calls each for every directory (F:) and
+// file (R:). A file's checksum (Z:) follows its name, so a file is reported only when the next entry or an empty line
+// arrives.
 func apkParser(each func(File)) func(line string) {
 	var f File
 	var dir string

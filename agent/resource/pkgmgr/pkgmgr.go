@@ -1,5 +1,5 @@
-// Package pkgmgr finds the machine's package manager, and has what several collections need of it: its locks, its way
-// to run, and the files of its packages.
+// Package pkgmgr detects the machine's package manager and provides the operations that several collections share:
+// checking its locks, running its tools, and listing the files of its packages.
 package pkgmgr
 
 import (
@@ -33,7 +33,8 @@ const (
 	PacmanConf   = "/etc/pacman.conf"
 )
 
-// inRPMDirs returns files in all places of rpm's database. The last place is that of Debian's build.
+// inRPMDirs returns the paths of the named files in every directory where rpm may keep its database. Debian's build of
+// rpm uses the last one.
 func inRPMDirs(names ...string) (paths []string) {
 	for _, dir := range []string{"/usr/lib/sysimage/rpm", "/var/lib/rpm", "/root/.rpmdb"} {
 		for _, name := range names {
@@ -44,8 +45,8 @@ func inRPMDirs(names ...string) (paths []string) {
 	return paths
 }
 
-// RPMFiles returns the files of rpm's database that transactions change, in all its places and formats. Queries touch
-// an empty one.
+// RPMFiles returns the files of rpm's database that a transaction changes, for all locations and formats. Queries touch
+// one of them too, but leave it empty, so Stamp ignores it.
 func RPMFiles() []string {
 	return inRPMDirs("rpmdb.sqlite", "rpmdb.sqlite-wal", "Packages", "Packages.db")
 }
@@ -78,46 +79,73 @@ func kinds() []kind {
 // ErrNone is returned by Detect for a machine without a package manager.
 var ErrNone = errors.New("this machine has none of apt, dnf, yum, zypper, pacman and apk")
 
-// Detect returns the package manager that setting names. For "" it chooses among the installed ones: that of the
-// distribution, else one whose database is in use, else the first. It starts no program.
+// Detect returns the package manager that setting names. If setting is empty, it chooses among the installed managers
+// in this order: the distribution's own, one whose database is in use, any other. It returns ErrNone if none is
+// installed. It starts no program.
 func Detect(f Files, setting string) (Manager, error) {
 	all := kinds()
 	if i := slices.IndexFunc(all, func(k kind) bool { return k.name == setting }); i >= 0 {
 		m, err := all[i].find(f, "the agent's setting package-manager names "+setting)
 		if errors.Is(err, ErrNone) {
-			err = fmt.Errorf(
-				"the agent's setting package-manager names %s, which is not installed; install it or remove the setting", setting)
+			err = fmt.Errorf("the agent's setting package-manager names %s, which is not installed; "+
+				"install it or remove the setting", setting)
 		}
 
 		return m, err
 	}
 
+	if m, err := detectByDistribution(f, all); !errors.Is(err, ErrNone) {
+		return m, err
+	}
+
+	if m, err := detectByDatabase(f, all); !errors.Is(err, ErrNone) {
+		return m, err
+	}
+
+	for _, k := range all {
+		m, err := k.find(f, "neither /etc/os-release nor a database points to a package manager")
+		if !errors.Is(err, ErrNone) {
+			return m, err
+		}
+	}
+
+	return Manager{}, ErrNone
+}
+
+// detectByDistribution returns the installed manager of a distribution that /etc/os-release names, or ErrNone.
+func detectByDistribution(f Files, all []kind) (Manager, error) {
 	release, err := ReadFile(f, "/etc/os-release")
 	if err != nil {
 		return Manager{}, err
 	}
 
 	for _, system := range osrelease.Parse(release).IDs() {
-		if i := slices.IndexFunc(all, func(k kind) bool { return slices.Contains(k.systems, system) }); i >= 0 {
-			if m, err := all[i].find(f, "/etc/os-release names "+system); !errors.Is(err, ErrNone) {
-				return m, err
-			}
-		}
-	}
-
-	for _, k := range all {
-		if database, err := firstFile(f, k.databases); err != nil {
-			return Manager{}, err
-		} else if database == "" {
+		i := slices.IndexFunc(all, func(k kind) bool { return slices.Contains(k.systems, system) })
+		if i < 0 {
 			continue
-		} else if m, err := k.find(f, "the database "+database+" is in use"); !errors.Is(err, ErrNone) {
+		}
+
+		if m, err := all[i].find(f, "/etc/os-release names "+system); !errors.Is(err, ErrNone) {
 			return m, err
 		}
 	}
 
+	return Manager{}, ErrNone
+}
+
+// detectByDatabase returns the first installed manager whose database is not empty, or ErrNone.
+func detectByDatabase(f Files, all []kind) (Manager, error) {
 	for _, k := range all {
-		if m, err := k.find(f,
-			"neither /etc/os-release nor a database points to a package manager"); !errors.Is(err, ErrNone) {
+		database, err := firstFile(f, k.databases)
+		if err != nil {
+			return Manager{}, err
+		}
+
+		if database == "" {
+			continue
+		}
+
+		if m, err := k.find(f, "the database "+database+" is in use"); !errors.Is(err, ErrNone) {
 			return m, err
 		}
 	}

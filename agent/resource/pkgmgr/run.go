@@ -84,7 +84,7 @@ func namesProcess(f Files, name string) bool {
 	return err == nil && pid > 0 && unix.Kill(pid, 0) == nil
 }
 
-// flocked reports whether a file is locked with flock(2), which has no call to ask for that.
+// flocked reports whether a file is locked with flock(2). There is no system call to ask that, so it reads /proc/locks.
 func flocked(f Files, name string) bool {
 	file, _, err := f.OpenContent(name)
 	if err != nil {
@@ -167,8 +167,9 @@ type Editor interface {
 	WriteFile(name string, content []byte, a sys.Attr) error
 }
 
-// Edit replaces the text of a configuration file, and keeps its owner, its mode and links to it. Edits wait for each
-// other, since holds and repositories may share a file.
+// Edit replaces the text of a configuration file with the result of edit, and creates the file if it is missing. It
+// preserves the file's owner and mode, and writes through a symbolic link. Edits are serialized with a lock file,
+// because package holds and repositories may share a configuration file.
 func Edit(e Editor, name string, edit func(text string) string) error {
 	lock, err := os.OpenFile("/run/muster-packages.lock", os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

@@ -1,4 +1,4 @@
-// Package posix handles owner, group and mode for the collections of files and directories.
+// Package posix compares and sets the owner, group and mode of files, directories and links.
 package posix
 
 import (
@@ -19,8 +19,10 @@ type System interface {
 	GroupName(gid int) string
 }
 
-// Stated holds the stated attributes. UID and GID are -1 and Perm is nil if not stated. On an unprivileged
-// machine UID and GID are always -1: only the names are validated.
+// Stated holds the declared owner, group and mode. (words:allow)
+//
+// An undeclared UID or GID is -1, and an undeclared Perm is nil. For an unprivileged agent UID and GID are always -1,
+// because it only validates the names.
 type Stated struct {
 	UID, GID int
 	Perm     *uint32
@@ -28,7 +30,8 @@ type Stated struct {
 	group    string
 }
 
-// Resolve validates owner, group and mode; "" is not stated. An owner or group is a name or a number.
+// Resolve parses an octal mode and looks up an owner and a group, each of which may be a name or a number. An empty
+// string leaves the attribute undeclared. It returns an error if the mode is invalid or an account does not exist.
 func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, error) {
 	st := Stated{UID: -1, GID: -1, owner: owner, group: group}
 	if mode != "" {
@@ -66,6 +69,7 @@ func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, 
 		st.GID = g.GID
 	}
 
+	// An unprivileged agent cannot change ownership, so it must not report it as drift either.
 	if s.Unprivileged() {
 		st.UID = -1
 		st.GID = -1
@@ -78,7 +82,8 @@ func Resolve(ctx context.Context, s System, owner, group, mode string) (Stated, 
 // "4755".
 func ParseMode(text string) (uint32, error) {
 	perm, err := strconv.ParseUint(text, 8, 32)
-	if err != nil || perm > 0o7777 || len(text) < 3 || len(text) > 5 || text[0] == '+' {
+	wellFormed := len(text) >= 3 && len(text) <= 5 && text[0] != '+'
+	if err != nil || perm > 0o7777 || !wellFormed {
 		return 0, fmt.Errorf("mode %q is not an octal number such as 644 or 0755", text)
 	}
 
@@ -109,8 +114,8 @@ type Setter interface {
 	Chmod(name string, perm uint32) error
 }
 
-// Set applies the stated owner, group and mode to name. The owner comes first, since chown clears setuid and
-// setgid; they are restored if no mode is stated.
+// Set applies the declared owner, group and mode to the file name, whose current state is i. It changes the owner
+// first, because chown clears setuid and setgid. If no mode is declared, Set restores those bits.
 func (st Stated) Set(s Setter, name string, i sys.Info) error {
 	perm := i.Perm
 	if st.Perm != nil {
@@ -133,7 +138,7 @@ func (st Stated) Set(s Setter, name string, i sys.Info) error {
 	return nil
 }
 
-// Attr returns the attributes of a new file, with perm if no mode is stated.
+// Attr returns the attributes for a new file. It uses perm if no mode is declared.
 func (st Stated) Attr(perm uint32) sys.Attr {
 	if st.Perm != nil {
 		perm = *st.Perm

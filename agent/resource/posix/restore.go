@@ -17,7 +17,7 @@ func AttrOf(s System, i sys.Info) sys.Attr {
 	return sys.Attr{Perm: i.Perm, UID: int(i.UID), GID: int(i.GID)}
 }
 
-// Changes names the attributes of to that differ from those of from: "owner root", "mode 0644".
+// Changes describes the steps from one set of attributes to another, such as "owner root" or "mode 0644".
 func Changes(s System, from, to sys.Attr) []string {
 	var out []string
 	if from.UID != to.UID {
@@ -35,8 +35,9 @@ func Changes(s System, from, to sys.Attr) []string {
 	return out
 }
 
-// Remaining returns a recorded file or directory that still belongs to an account after a change, or "". attribute is
-// "owner" or "group".
+// Remaining returns a managed file or directory that will still belong to an account after the change c, or "" if there
+// is none. attribute is "owner" or "group", and number is the account's UID or GID. Callers use it to avoid deleting an
+// account that still owns data.
 func Remaining(
 	ctx context.Context,
 	c resource.Change,
@@ -56,6 +57,7 @@ func Remaining(
 				continue
 			}
 
+			// The file does not count if the same change assigns it to another account.
 			if to := c.Wanted(collection, name, attribute); to == "" || to == account || to == strconv.Itoa(number) {
 				return name
 			}

@@ -57,8 +57,9 @@ func (p aptSources) add(ctx context.Context, id string, source aptsource.Source,
 
 func (p aptSources) remove(_ context.Context, id string) error { return removeFile(p.sys, file(id)) }
 
-// find reads the file of a repository.
-func (p aptSources) find(id string) (f sourceFile, there bool, err error) {
+// find implements provider by parsing the repository's .sources file. A file that holds several of the machine's own
+// sources does not count as the repository, and a symbolic link is reported without being followed.
+func (p aptSources) find(id string) (f sourceFile, exists bool, err error) {
 	i, err := p.sys.Lstat(file(id))
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -84,7 +85,9 @@ func (p aptSources) find(id string) (f sourceFile, there bool, err error) {
 	return f, !f.foreign, nil
 }
 
-// trySource fetches the index of a source that is not yet visible to apt.
+// trySource tests a source before apt can see it, because a bad source breaks apt for all packages. It writes the
+// source to a hidden file and fetches only its index. For a new repository (create) it first checks that the source
+// does not conflict with the machine's other sources.
 func (p aptSources) trySource(ctx context.Context, id string, source aptsource.Source, create bool) (err error) {
 	trial := path.Join(directory, "."+path.Base(file(id))) // apt ignores hidden files
 	if err := p.sys.WriteFile(trial, render(source), readable); err != nil {
@@ -112,11 +115,11 @@ func (p aptSources) trySource(ctx context.Context, id string, source aptsource.S
 	case err == nil:
 		return nil
 	case strings.Contains(err.Error(), "GPG error"):
-		return fmt.Errorf("it is not added, since it is signed with another key than those that it may be signed with; "+
+		return fmt.Errorf("it is not added, because it is signed with another key than expected; "+
 			"name the file of its key before the URL, as [signed-by=/etc/apt/keyrings/NAME.asc]: %w", err)
 	}
 
-	return fmt.Errorf("it is not added, since apt cannot use it: %w", err)
+	return fmt.Errorf("it is not added, because apt cannot use it: %w", err)
 }
 
 func (p aptSources) record(ctx context.Context, id string, copies resource.Copies) (resource.Original, error) {

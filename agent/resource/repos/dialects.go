@@ -23,7 +23,8 @@ func (sections) cut(text, id string) (before, entry, after string) {
 	return pkgmgr.CutSection(text, safeName(id))
 }
 
-// renderRepo returns the settings that dnf and zypper share.
+// renderRepo returns a repository's section of a .repo file, with the settings that dnf and zypper share. notes are
+// comment lines to include. Signatures are checked unless the source is marked as trusted.
 func renderRepo(id string, s aptsource.Source, notes string) string {
 	signed := 1
 	if s.Option(aptsource.Trusted) == "yes" {
@@ -129,7 +130,8 @@ type pacman struct {
 	sys System
 }
 
-// pacmanSigned requires signed packages, and verifies the index if it is signed. Those of Arch Linux are not.
+// pacmanSigned requires signed packages, and verifies the index only if it is signed. Arch Linux does not sign its own
+// indexes.
 const pacmanSigned = "Required DatabaseOptional TrustedOnly"
 
 func (pacman) file(string) string { return pkgmgr.PacmanConf }
@@ -144,8 +146,9 @@ func (pacman) render(id string, s aptsource.Source, notes string) string {
 	return fmt.Sprintf("[%s]\n%s\n%sSigLevel = %s\nServer = %s\n", safeName(id), fileHeader, notes, level, s.URL)
 }
 
-// try fetches the index twice: one with a bad signature in the machine's directory would make every command fail, and
-// so would none.
+// try fetches the index twice. The first time uses a scratch database, because an index with a bad signature in the
+// real one would make every command fail. The second time uses the real database, because a missing index would do the
+// same.
 func (p pacman) try(ctx context.Context, _, entry, dir string) error {
 	text, err := pkgmgr.ReadFile(p.sys, pkgmgr.PacmanConf)
 	_, options, _ := pkgmgr.CutSection(text, "options")

@@ -59,6 +59,8 @@ func notes(text, kind string) (words []string) {
 	return words
 }
 
+// check implements provider. It rejects names that the manager reserves, locations in apt's format, and keys and
+// options that the manager cannot use.
 func (e entries) check(id string, s aptsource.Source) error {
 	reserved := map[string]string{"main": pkgname.Dnf, "options": pkgname.Pacman, "local": pkgname.Pacman}
 	if reserved[id] == e.manager {
@@ -72,7 +74,8 @@ func (e entries) check(id string, s aptsource.Source) error {
 	if scheme, _, _ := strings.Cut(s.URL, ":"); s.Suite != aptsource.Flat ||
 		!slices.Contains([]string{"http", "https", "ftp", "file"}, scheme) {
 		return fmt.Errorf(
-			`its location is one for apt, but this machine uses %s; state a URL alone, or "managers": ["apt"] to skip it here`,
+			`its location is one for apt, but this machine uses %s; `+
+				`specify only a URL, or "managers": ["apt"] to skip it here`,
 			e.manager)
 	}
 
@@ -99,7 +102,7 @@ func (e entries) entry(id string) (string, error) {
 	return entry, err
 }
 
-func (e entries) find(id string) (f sourceFile, there bool, err error) {
+func (e entries) find(id string) (f sourceFile, exists bool, err error) {
 	entry, err := e.entry(id)
 	if err != nil || entry == "" {
 		return f, false, err
@@ -118,8 +121,9 @@ func (e entries) find(id string) (f sourceFile, there bool, err error) {
 
 var entryURL = regexp.MustCompile(`^(@\w+ +)?([a-z]+:)?/`)
 
-// parseEntry reads an entry of any dialect. Settings that a location does not have appear as options, so that the two
-// differ, and without their values, which may be passwords.
+// parseEntry converts a repository entry of any dialect to a Source, so that it can be compared with the declared
+// location. Harmless settings are ignored. Settings that a location cannot express become extra options, which makes
+// the comparison fail. The values of unknown settings are hidden, because they may be passwords.
 func parseEntry(entry string) (s aptsource.Source) {
 	options := map[string]string{}
 	var urls []string
@@ -165,7 +169,8 @@ func parseEntry(entry string) (s aptsource.Source) {
 
 var signatureSetting = regexp.MustCompile(`(?m)^\s*(gpgcheck|SigLevel)\s*=`)
 
-// others returns the texts of the files that may have other repositories than id, by path.
+// others returns the text of the files that may define repositories other than id, by path. It includes id's own file
+// without its entry and, for dnf and zypper, the other .repo files in that directory.
 func (e entries) others(id string) (map[string]string, error) {
 	own := e.file(id)
 	text, err := pkgmgr.ReadFile(e.sys, own)
@@ -192,6 +197,8 @@ func (e entries) others(id string) (map[string]string, error) {
 	return texts, nil
 }
 
+// add implements provider. It imports the repository's keys, tests the new entry in a temporary directory, and only
+// then writes it. If anything fails, it deletes the keys that it has just imported.
 func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool) (err error) {
 	if err := pkgmgr.Wait(ctx, e.sys, e.manager, e.lockWait); err != nil {
 		return err
@@ -206,7 +213,7 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	ours := notes(old, noteImported)
 	for name, text := range others {
 		if _, entry, _ := e.cut(text, id); entry != "" {
-			return fmt.Errorf("%s has a repository of this name already; give this one another name", name)
+			return fmt.Errorf("%s has a repository of this name already; choose another name", name)
 		}
 
 		ours = append(ours, notes(text, noteImported)...)
@@ -232,7 +239,7 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 	entry := e.render(id, s, comments)
 	if err := e.try(ctx, id, entry, dir); err != nil {
 		return fmt.Errorf(
-			"it is not added, since %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w",
+			"it is not added, because %s cannot fetch or verify its index; check the URL, and the key in [signed-by=FILE]: %w",
 			e.manager, err)
 	}
 
@@ -247,8 +254,9 @@ func (e entries) add(ctx context.Context, id string, s aptsource.Source, _ bool)
 
 func (e entries) remove(ctx context.Context, id string) error { return e.put(ctx, id, "") }
 
-// put replaces an entry. It first deletes the imported keys that only the old entry needs, since nothing remembers them
-// afterwards.
+// put replaces a repository's entry, or removes it if entry is empty. Only the entry's comments record which keys the
+// agent imported, so put first deletes the keys that no remaining entry needs. A .repo file that becomes empty is
+// deleted.
 func (e entries) put(ctx context.Context, id, entry string) error {
 	others, err := e.others(id)
 	old, readErr := e.entry(id)
@@ -282,9 +290,11 @@ func (e entries) record(_ context.Context, id string, _ resource.Copies) (resour
 	return resource.Found(entry)
 }
 
+// restore implements provider. It plans to write the recorded entry back, or to remove the entry if there was none or
+// the release is a purge.
 func (e entries) restore(_ context.Context, id string, r resource.Release) (resource.Plan, error) {
 	var old string
-	is, err := e.entry(id)
+	current, err := e.entry(id)
 	if err == nil && !r.Purge {
 		err = r.Decode(&old)
 	}
@@ -296,9 +306,9 @@ func (e entries) restore(_ context.Context, id string, r resource.Release) (reso
 	}
 
 	switch {
-	case err != nil || is+old == "":
+	case err != nil || current+old == "":
 		return resource.Plan{Effect: resource.Missing}, err
-	case is == old:
+	case current == old:
 		return resource.Unchanged(), nil
 	case old == "":
 		p.Effect = resource.Removed

@@ -127,7 +127,7 @@ func refused(t *testing.T, c *repos.Collection) {
 		t.Log(err)
 	}
 
-	if _, err := c.Apply(t.Context(), "refused", nil); err == nil || !strings.Contains(err.Error(), "state one") {
+	if _, err := c.Apply(t.Context(), "refused", nil); err == nil || !strings.Contains(err.Error(), "specify one") {
 		t.Errorf("Apply without a location: %v", err)
 	}
 

@@ -39,8 +39,9 @@ func (e entries) keyDigest(s aptsource.Source) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)), nil
 }
 
-// importKeys makes the machine trust the keys of a source, and returns the comments for its entry. ours are the keys
-// that were imported before. added are the new ones, also after an error.
+// importKeys makes the machine trust the keys of a source, and returns the comment lines that record this in its entry.
+// ours lists the keys that the agent imported earlier. added lists the keys that are new to the machine. It is valid
+// even after an error, so that the caller can delete them again.
 func (e entries) importKeys(
 	ctx context.Context, s aptsource.Source, ours []string,
 ) (comments string, added []string, err error) {
@@ -54,6 +55,10 @@ func (e entries) importKeys(
 		return "", nil, err
 	}
 
+	// A key that the machine trusted on its own is not recorded as imported, so the agent never deletes it.
+	isTrusted := func(key string) bool { return slices.Contains(trusted, key) }
+	isMachineKey := func(key string) bool { return isTrusted(key) && !slices.Contains(ours, key) }
+
 	var imported []string
 	for _, file := range s.KeyFiles() {
 		keys, err := ring.keysIn(ctx, file)
@@ -61,16 +66,8 @@ func (e entries) importKeys(
 			return "", added, fmt.Errorf("read the key in %s: %w", file, err)
 		}
 
-		for _, key := range keys {
-			if !slices.Contains(trusted, key) {
-				added = append(added, key)
-			}
-
-			if !slices.Contains(trusted, key) || slices.Contains(ours, key) {
-				imported = append(imported, key)
-			}
-		}
-
+		added = append(added, slices.DeleteFunc(slices.Clone(keys), isTrusted)...)
+		imported = append(imported, slices.DeleteFunc(slices.Clone(keys), isMachineKey)...)
 		if err := ring.trust(ctx, file, keys); err != nil {
 			return "", added, fmt.Errorf("import the key in %s: %w", file, err)
 		}

@@ -17,12 +17,12 @@ import (
 type provider interface {
 	// file returns the path of the file that has a repository.
 	file(id string) string
-	// check returns an error if the manager cannot have a source, which is zero if no location is stated.
+	// check returns an error if the manager cannot use the source s. s is zero if no location is declared.
 	check(id string, s aptsource.Source) error
 	// format returns a source as find would report it.
 	format(s aptsource.Source) string
 	// find reads a repository. It starts no program.
-	find(id string) (f sourceFile, there bool, err error)
+	find(id string) (f sourceFile, exists bool, err error)
 	// add creates or changes a repository, if its index can be fetched and verified.
 	add(ctx context.Context, id string, s aptsource.Source, create bool) error
 	remove(ctx context.Context, id string) error
@@ -67,6 +67,7 @@ type request struct {
 	skip   bool // the repository is for other package managers
 }
 
+// request detects the package manager, and parses the attributes and checks them against it.
 func (c *Collection) request(id string, raw json.RawMessage) (r request, err error) {
 	m, err := c.detect()
 	if err == nil {
@@ -90,7 +91,7 @@ func checkOptions(s aptsource.Source, manager string, known []string) error {
 	for _, o := range s.Options {
 		if !slices.Contains(known, o.Name) {
 			return fmt.Errorf("this machine uses %s, which has no option %s, only %s; "+
-				"remove it, or state the managers that the repository is for",
+				"remove it, or list the managers that the repository is for",
 				manager, o.Name, strings.Join(known, ", "))
 		}
 	}

@@ -1,5 +1,5 @@
-// Package repos manages the repositories of apt, dnf or yum, zypper, pacman and apk. The id is a name that the owner
-// chose.
+// Package repos manages the package repositories of apt, dnf or yum, zypper, pacman and apk. The id is a name that the
+// application chooses.
 package repos
 
 import (
@@ -56,11 +56,11 @@ func New(s System, o Options) *Collection {
 // Name returns "repos".
 func (c *Collection) Name() string { return "repos" }
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Ensure is "present" or "absent".
 	Ensure string `json:"ensure"`
-	// Location is the repository in one line, in the format of aptsource.Parse; "" is not stated.
+	// Location is the repository in one line, in the format of aptsource.Parse. If it is empty, it is not compared.
 	Location string `json:"location"`
 	// Managers lists the package managers that the repository is for; none means all. On other machines nothing is
 	// compared or changed.
@@ -117,13 +117,13 @@ func (c *Collection) Read(_ context.Context, id string) (resource.State, error) 
 		return nil, err
 	}
 
-	f, there, err := r.find(id)
+	f, exists, err := r.find(id)
 	if err != nil {
 		return nil, fmt.Errorf("repository %s: %w", id, err)
 	}
 
-	state := resource.State{"present": there, "name": id}
-	if there {
+	state := resource.State{"present": exists, "name": id}
+	if exists {
 		state["location"] = f.location
 	}
 
@@ -147,27 +147,27 @@ func (c *Collection) Check(_ context.Context, id string, raw json.RawMessage) (r
 
 func (r request) compare(id string) (resource.Diff, error) {
 	var d resource.Diff
-	f, there, err := r.find(id)
+	f, exists, err := r.find(id)
 	absent := r.Ensure == resource.Absent
 	switch {
 	case err != nil:
 		return d, err
 	case f.foreign && !absent:
-		return d, fmt.Errorf("%s holds several repositories of the machine's own; give this one another name", file(id))
-	case there == absent:
-		d.Add("present", !absent, there)
-	case there && r.Location != "" && f.location != r.format(r.source):
+		return d, fmt.Errorf("%s holds several repositories of the machine's own; choose another name", file(id))
+	case exists == absent:
+		d.Add("present", !absent, exists)
+	case exists && r.Location != "" && f.location != r.format(r.source):
 		d.Add("location", r.format(r.source), f.location)
-	case there && r.Location != "" && f.oldKey:
+	case exists && r.Location != "" && f.oldKey:
 		d.Add("key", "the content of the key file", "an earlier one")
 	}
 
 	return d, nil
 }
 
-// Apply adds, changes or removes the repository. It first tests a new source: if its index cannot be fetched or
-// verified, nothing changes, since the manager might then fail for all packages. After Apply, it knows the
-// repository's packages.
+// Apply adds, changes or removes the repository. It tests a new source first, and changes nothing if the index cannot
+// be fetched or verified, because a bad source can break the manager for all packages. After Apply, packages can be
+// installed from the repository.
 func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	r, err := c.request(id, raw)
 	if err != nil || r.skip {
@@ -196,7 +196,7 @@ func (c *Collection) change(ctx context.Context, id string, r request, d resourc
 	}
 
 	if r.Location == "" {
-		return errors.New("it does not exist, and no location is stated; state one")
+		return errors.New("it does not exist, and no location is declared; specify one")
 	}
 
 	for _, key := range r.source.KeyFiles() {

@@ -13,7 +13,7 @@ import (
 // fileHeader marks files that this package wrote.
 const fileHeader = "# Kept by Muster."
 
-// Field names that differ from those of a location in more than case.
+// The deb822 fields that correspond to parts of a location with a different name.
 const (
 	fieldTypes         = "Types"
 	fieldURIs          = "URIs"
@@ -70,7 +70,8 @@ func parseFile(text string) sourceFile {
 	return sourceFile{location: strings.Join(lines, "; "), foreign: len(lines) > 1 && !strings.HasPrefix(text, fileHeader)}
 }
 
-// splitStanzas returns the fields of each stanza by lower-case name.
+// splitStanzas parses a deb822 file into one map per stanza, keyed by lowercase field name. Empty lines separate
+// stanzas, and an indented line continues the previous field. A malformed line or a repeated field is an error.
 func splitStanzas(text string) ([]map[string]string, error) {
 	var all []map[string]string
 	var now map[string]string
@@ -101,12 +102,12 @@ func splitStanzas(text string) ([]map[string]string, error) {
 	return all, nil
 }
 
-// stanzaLine formats a stanza as a location. Fields that a location does not support appear as options, so that
-// the two differ.
+// stanzaLine formats a deb822 stanza as a one-line location, without credentials, so that it can be compared with the
+// declared one. Fields that a location cannot express become extra options, which makes the comparison fail.
 func stanzaLine(fields map[string]string) string {
 	var s aptsource.Source
 	for name, value := range fields {
-		// Not at commas, which a password may contain.
+		// Split only at white space. A password may contain a comma, and Redact must see all of it.
 		words := strings.FieldsFunc(value, func(r rune) bool { return r <= ' ' })
 		for i := range words {
 			words[i] = aptsource.Redact(words[i])

@@ -20,7 +20,9 @@ type stage struct {
 	result string // the stable snapshot after an Apply without a failure
 }
 
-// faults makes each system call of Check and Apply fail once. It begins and ends with the resource as in Want.
+// faults makes each system call of Check and Apply fail once. It first cycles the resource through the states Other,
+// Absent and Want to list the calls of each transition. Then it repeats the cycle, failing the next call of each
+// transition, until no calls are left. It begins and ends with the resource in the state Want.
 func (s suite) faults(t *testing.T) {
 	var cycle []stage
 	for _, want := range []string{s.c.Other, s.c.Absent, s.c.Want} {
@@ -59,8 +61,9 @@ func (s suite) faults(t *testing.T) {
 	t.Logf("%d system calls were made to fail", failed)
 }
 
-// sample returns the calls that are to fail. Those of a slow case are the last ones with an effect. With
-// MUSTER_LONG, it leaves out only repetitions of the others, such as opening the root directory again.
+// sample returns the calls to fail. Normally these are all calls. For a slow case they are only the last few that have
+// an effect. With MUSTER_LONG, a slow case skips only repeated calls without an effect, such as opening the root
+// directory again.
 func (s suite) sample(calls []call) []call {
 	hasEffect := func(c call) bool {
 		return slices.Contains([]string{"clone", "clone3", "connect", "renameat", "renameat2", "fsync"}, c.name)
@@ -76,8 +79,8 @@ func (s suite) sample(calls []call) []call {
 	return calls[max(0, len(calls)-slowSample):]
 }
 
-// checkFaults tests that a Check with a failure returns an error or the right response. It returns the number of
-// failures.
+// checkFaults fails each system call of Check in turn, and tests that Check then returns either an error or the correct
+// difference. It returns the number of injected failures.
 func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 	t.Helper()
 	var d resource.Diff
@@ -88,24 +91,24 @@ func (s suite) checkFaults(t *testing.T, want string) (failed int) {
 		t.Fatalf("Check(%s): %v", want, err)
 	}
 
-	right := slices.Sorted(maps.Keys(d.Expected))
+	correct := slices.Sorted(maps.Keys(d.Expected))
 	for _, c := range calls {
 		fault := failDuring(t, c, check)
 		if fault != "" {
 			failed++
 		}
 
-		if got := slices.Sorted(maps.Keys(d.Expected)); err == nil && !slices.Equal(got, right) {
-			t.Errorf("Check(%s) found %q instead of %q, and hid the failure of\n%s", want, got, right, fault)
+		if got := slices.Sorted(maps.Keys(d.Expected)); err == nil && !slices.Equal(got, correct) {
+			t.Errorf("Check(%s) found %q instead of %q, and hid the failure of\n%s", want, got, correct, fault)
 		}
 	}
 
 	return failed
 }
 
-// applyFaults goes to a stage while the next of its calls fails. That Apply must claim no false success, and the next
-// one must complete it. A slow case tries further calls for as long as the failures change nothing. It returns the
-// number of failures.
+// applyFaults applies a stage while the next of its system calls fails. Apply must either reach the stage's state
+// anyway, or return an error and reach it when repeated. A slow case goes on to the following calls for as long as the
+// failures change nothing, which saves a cycle for each. It returns the number of injected failures.
 func (s suite) applyFaults(t *testing.T, st *stage) (failed int) {
 	t.Helper()
 	if len(st.calls) == 0 {

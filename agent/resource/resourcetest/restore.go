@@ -14,12 +14,13 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// restore tests that a resource is put back into the state found after Want was applied. It ends with the resource as
-// in Want.
+// restore tests a release. It brings the resource into the state found, records it, applies Want, releases the
+// resource, and checks that it is back in the state found. Planning the release must change nothing. It ends with the
+// resource in the state Want.
 func (s suite) restore(t *testing.T, found string) {
 	restorer, ok := s.col.(resource.Restorer)
 	if !ok {
-		t.Fatal("the collection is no Restorer")
+		t.Fatal("the collection is not a Restorer")
 	}
 
 	s.mustApply(t, found)
@@ -29,19 +30,21 @@ func (s suite) restore(t *testing.T, found string) {
 		t.Fatalf("Record: %v", err)
 	}
 
-	var stated map[string]any
-	if err := json.Unmarshal([]byte(s.c.Want), &stated); err != nil {
+	var declared map[string]any
+	if err := json.Unmarshal([]byte(s.c.Want), &declared); err != nil {
 		t.Fatal(err)
 	}
 
 	release.History = resource.History{
 		Original: original,
 		Added:    !original.Exists,
-		Stated:   slices.Sorted(maps.Keys(stated)),
+		Stated:   slices.Sorted(maps.Keys(declared)),
 	}
 
 	s.mustApply(t, s.c.Want)
-	for _, release.Stop = range []bool{s.col.Name() == "services", false} { // an interrupted release is planned again
+
+	// Release twice, because the agent repeats an interrupted release. For a service, the first one is its stop phase.
+	for _, release.Stop = range []bool{s.col.Name() == "services", false} {
 		before := s.c.Snapshot(t)
 		plan, err := restorer.Restore(t.Context(), s.c.ID, release)
 		if err != nil {

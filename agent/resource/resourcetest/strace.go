@@ -30,7 +30,9 @@ type call struct {
 	repeated bool
 }
 
-// parseCalls returns the calls in the output of strace that a test can make fail.
+// parseCalls returns the system calls in strace's output that a test can make fail, skipping the Go runtime's own. A
+// call is identified by its name and its number among the calls of that name, which is how strace selects a call for
+// injection. Reads and writes are counted per file.
 func parseCalls(trace string) []call {
 	var calls []call
 	seen := map[call]int{}
@@ -94,8 +96,8 @@ func listCalls(t *testing.T, do func()) []call {
 	return parseCalls(strace(t, do, "--trace="+tracedCalls))
 }
 
-// strace runs do on a thread to which strace is attached, and returns the trace. Other threads and child processes are
-// not traced.
+// strace runs do on a dedicated thread with strace attached, and returns the trace. args are passed to strace. Other
+// threads and child processes are not traced. It skips the test if strace is missing or cannot attach.
 func strace(t *testing.T, do func(), args ...string) string {
 	t.Helper()
 	thread := make(chan int)
@@ -113,7 +115,7 @@ func strace(t *testing.T, do func(), args ...string) string {
 		}
 	}()
 
-	// fails without Yama, which then needs no permission
+	// Allow strace to attach. This fails on a kernel without Yama, where no permission is needed.
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0)
 	cmd := exec.Command("strace",
 		append(args, "--decode-fds=path", "--signal=none", "--attach="+strconv.Itoa(<-thread))...)

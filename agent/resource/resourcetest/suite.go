@@ -1,4 +1,4 @@
-// Package resourcetest has the tests that every collection must pass.
+// Package resourcetest provides the tests that every collection must pass, and helpers for a collection's own tests.
 package resourcetest
 
 import (
@@ -112,6 +112,8 @@ func (s suite) unknown(t *testing.T) {
 	}
 }
 
+// invalid tests that Check and Apply reject invalid attributes, malformed JSON and invalid ids without changing
+// anything.
 func (s suite) invalid(t *testing.T) {
 	refused := func(id, want, text string) {
 		t.Helper()
@@ -176,6 +178,8 @@ func sameKeys(t *testing.T, d resource.Diff) {
 	}
 }
 
+// apply tests that Apply changes exactly what Check predicted, that nothing differs afterwards, and that a second Apply
+// does nothing. With create, it also tests that Read finds the resource.
 func (s suite) apply(t *testing.T, want string, create bool) {
 	planned, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(want))
 	if err != nil {

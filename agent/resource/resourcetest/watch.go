@@ -11,20 +11,48 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// watch tests that a change causes an event, and that a check causes none: the agent would check for ever. It begins
-// and ends with the resource as in Want.
+// watch tests that a change causes an event, and that a check causes none, which would make the agent check forever. It
+// begins and ends with the resource in the state Want.
 func (s suite) watch(t *testing.T) {
 	watcher, ok := s.col.(resource.Watcher)
 	if !ok {
-		t.Fatal("the collection is no Watcher")
+		t.Fatal("the collection is not a Watcher")
 	}
 
-	events := make(chan string, 1)
-	ctx, stop := context.WithCancel(t.Context())
-	var wg sync.WaitGroup
-	defer wg.Wait()
+	eventWithin, stop := s.startWatch(t, watcher)
 	defer stop()
 
+	// Watch does not say when it is ready, so the change is repeated until it is seen.
+	seen := false
+	for limit := time.Second; !seen; limit *= 2 {
+		if limit > time.Minute {
+			t.Fatal("Watch reported no change")
+		}
+
+		s.checkUntilQuiet(t, eventWithin)
+		if s.c.Disturb != nil {
+			s.c.Disturb(t)
+		} else {
+			s.mustApply(t, cmp.Or(s.c.Other, s.c.Absent))
+		}
+
+		seen = eventWithin(limit)
+		if d, err := s.col.Check(t.Context(), s.c.ID, json.RawMessage(s.c.Want)); err != nil || d.Empty() {
+			t.Fatalf("Check after the change = %v, %v, want a difference", d, err)
+		}
+
+		s.mustApply(t, s.c.Want)
+	}
+
+	s.checkUntilQuiet(t, eventWithin)
+}
+
+// startWatch watches the resource in the background. eventWithin reports whether an event arrives within a time limit,
+// and stop ends the watch and waits for it.
+func (s suite) startWatch(t *testing.T, watcher resource.Watcher) (eventWithin func(time.Duration) bool, stop func()) {
+	events := make(chan string, 1)
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
 	wg.Go(func() {
 		err := watcher.Watch(ctx, []string{s.c.ID}, func(id string) {
 			select {
@@ -38,7 +66,7 @@ func (s suite) watch(t *testing.T) {
 		}
 	})
 
-	eventWithin := func(limit time.Duration) bool {
+	eventWithin = func(limit time.Duration) bool {
 		select {
 		case id := <-events:
 			if id != s.c.ID {
@@ -51,28 +79,10 @@ func (s suite) watch(t *testing.T) {
 		}
 	}
 
-	// Watch does not say when it is ready, so the change is repeated until it is seen.
-	for seen, limit := false, time.Second; !seen; limit *= 2 {
-		if limit > time.Minute {
-			t.Fatal("Watch reported no change")
-		}
-
-		s.checkUntilQuiet(t, eventWithin)
-		if s.c.Disturb != nil {
-			s.c.Disturb(t)
-		} else {
-			s.mustApply(t, cmp.Or(s.c.Other, s.c.Absent))
-		}
-
-		seen = eventWithin(limit)
-		if d, err := s.col.Check(ctx, s.c.ID, json.RawMessage(s.c.Want)); err != nil || d.Empty() {
-			t.Fatalf("Check after the change = %v, %v, want a difference", d, err)
-		}
-
-		s.mustApply(t, s.c.Want)
+	return eventWithin, func() {
+		cancel()
+		wg.Wait()
 	}
-
-	s.checkUntilQuiet(t, eventWithin)
 }
 
 // checkUntilQuiet checks after each event, as the agent does, until no event follows.

@@ -30,6 +30,7 @@ type bus struct {
 	machine System
 }
 
+// dial opens a new connection to the system bus. The connection closes when ctx ends.
 func (s systemd) dial(ctx context.Context) (*bus, error) {
 	conn, err := dbus.Dial(s.bus, dbus.WithContext(ctx))
 	if err != nil {
@@ -75,8 +76,11 @@ func (b *bus) reload(ctx context.Context) error {
 	return nil
 }
 
-// job starts a job on a unit and waits for its result.
+// job calls a method of systemd that queues a job for a unit, such as "StartUnit", and waits for the job to finish. It
+// returns an error if the job fails or leaves the unit failed, with the unit's last journal lines. A unit that fails
+// while stopping counts as stopped.
 func (b *bus) job(ctx context.Context, method, name string) error {
+	// Subscribe before the job starts, or a fast job could finish unnoticed.
 	if err := b.subscribe(ctx, dbus.WithMatchObjectPath(managerPath),
 		dbus.WithMatchInterface(manager), dbus.WithMatchMember("JobRemoved")); err != nil {
 		return err
@@ -110,7 +114,8 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 
 	switch {
 	case method == "StopUnit" && u.active == "failed":
-		// It has stopped, whatever its exit status: a JVM ends with 143. The mark would leave the machine "degraded".
+		// It has stopped, whatever its exit status: a JVM exits with 143. The failed state would leave the machine
+		// "degraded".
 		_ = b.call(ctx, "ResetFailedUnit", name).Err
 		return nil
 	case method == "StartUnit" && result == "done" && u.skipped && !u.oneshot:
@@ -124,38 +129,42 @@ func (b *bus) job(ctx context.Context, method, name string) error {
 		what, name, result, u.active, u.sub, u.result, u.exitStatus, b.lastLines(ctx, name, started))
 }
 
-// waitForJob waits for a job and returns its result, or "" if the job has ended without a known result.
+// waitForJob waits for a job's JobRemoved signal and returns the result, such as "done". It also polls the job, in case
+// the signal is lost. If the job is gone without a signal, the result is "".
 func (b *bus) waitForJob(ctx context.Context, job dbus.ObjectPath) (string, error) {
 	poll := time.NewTicker(jobPoll)
 	defer poll.Stop()
+
 	for {
 		select {
 		case <-ctx.Done():
 			return "", fmt.Errorf("wait for systemd: %w", ctx.Err())
-		case s, ok := <-b.ch:
+		case signal, ok := <-b.ch:
 			if !ok {
 				return "", errors.New("the connection to systemd was lost")
 			}
 
-			if s.Name != manager+".JobRemoved" || len(s.Body) < 4 {
-				continue
-			}
-
-			if path, _ := s.Body[1].(dbus.ObjectPath); path == job {
-				result, _ := s.Body[3].(string)
+			if result, finished := jobResult(signal, job); finished {
 				return result, nil
 			}
 		case <-poll.C:
-			gone, err := b.jobGone(ctx, job)
-			if err != nil {
+			// The result may be among the queued signals, so read those before giving up on it.
+			if gone, err := b.jobGone(ctx, job); err != nil || (gone && len(b.ch) == 0) {
 				return "", err
-			}
-
-			if gone && len(b.ch) == 0 {
-				return "", nil
 			}
 		}
 	}
+}
+
+// jobResult returns the result of job if signal announces that it has finished.
+func jobResult(signal *dbus.Signal, job dbus.ObjectPath) (result string, finished bool) {
+	if signal.Name != manager+".JobRemoved" || len(signal.Body) < 4 {
+		return "", false
+	}
+
+	path, _ := signal.Body[1].(dbus.ObjectPath)
+	result, _ = signal.Body[3].(string)
+	return result, path == job
 }
 
 func (b *bus) jobGone(ctx context.Context, job dbus.ObjectPath) (bool, error) {
@@ -224,7 +233,8 @@ func (b *bus) watchFiles(ctx context.Context) error {
 	return nil
 }
 
-// signals calls changed for the units' signals until ctx ends. paths maps unit paths to ids.
+// signals calls changed for each signal until ctx ends. paths maps the object paths of units to ids. A signal from the
+// manager itself, such as a reload, may affect any unit, so it is reported for all ids.
 func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []string, changed func(string)) error {
 	for {
 		select {

@@ -60,6 +60,8 @@ func (s systemd) readInstall(u unit) (install map[string][]string, file string) 
 	return parseInstall(string(text), u.id), file
 }
 
+// parseInstall returns the settings in the [Install] section of a unit file, with the specifiers for the unit id
+// expanded.
 func parseInstall(text, id string) map[string][]string {
 	base := strings.TrimSuffix(id, path.Ext(id))
 	prefix, instance, _ := strings.Cut(base, "@")
@@ -79,7 +81,8 @@ func parseInstall(text, id string) map[string][]string {
 	return install
 }
 
-// alsoEnabled returns the meaning of the state "indirect": that of the units in Also=.
+// alsoEnabled decides whether a unit in the state "indirect" counts as enabled, by looking at the units in its Also=
+// setting. If they disagree, the unit is neither enabled nor disabled.
 func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, error) {
 	install, _ := s.readInstall(u)
 	if len(install["WantedBy"])+len(install["RequiredBy"]) > 0 {
@@ -109,9 +112,9 @@ func (s systemd) alsoEnabled(ctx context.Context, b *bus, u unit) (meaning, erro
 func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on bool) error {
 	var err error
 	switch script := strings.TrimSuffix(u.id, ".service"); {
-	case u.initScript() && on:
+	case u.isInitScript() && on:
 		err = run(ctx, s.sys, sysvInstall, "enable", script)
-	case u.initScript():
+	case u.isInitScript():
 		err = run(ctx, s.sys, sysvInstall, "disable", script)
 	case on:
 		err = b.call(ctx, "EnableUnitFiles", []string{u.id}, false, true).Err
@@ -126,8 +129,8 @@ func (s systemd) setEnabled(ctx context.Context, b *bus, name string, u unit, on
 	return b.reload(ctx)
 }
 
-// disable disables a unit. systemd deletes all links to its file, so those without which it could not be enabled again
-// are put back: the link of a linked unit, and an alias that was made by hand.
+// disable disables a unit, which the application calls name. systemd deletes every link to the unit's file, so disable
+// restores the links that are needed to enable it again: the link of a linked unit, and an alias that was made by hand.
 func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error {
 	install, file := s.readInstall(u)
 	var changes []struct{ Type, Link, Target string }
@@ -137,8 +140,8 @@ func (s systemd) disable(ctx context.Context, b *bus, name string, u unit) error
 
 	for _, change := range changes {
 		link := strings.TrimPrefix(change.Link, configDir+"/")
-		if change.Type == "unlink" && file != "" &&
-			(link == u.id || (link == name && !slices.Contains(install["Alias"], name))) {
+		isManualAlias := link == name && !slices.Contains(install["Alias"], name)
+		if change.Type == "unlink" && file != "" && (link == u.id || isManualAlias) {
 			if err := run(ctx, s.sys, "ln", "-sT", "--", file, change.Link); err != nil {
 				return err
 			}

@@ -27,6 +27,8 @@ const (
 // openRC has the runlevels of OpenRC. On Debian they also hold scripts of System V, whose state OpenRC does not track.
 type openRC struct{ sys System }
 
+// state runs the script's status action and maps its exit status to a state. A script that is not an openrc-run script
+// uses the System V exit statuses instead.
 func (o openRC) state(ctx context.Context, s script) (string, error) {
 	if !s.native {
 		return s.lsbState(ctx, o.sys)
@@ -85,9 +87,9 @@ func startedMark(s script) string { return openRCDir + "/started/" + s.name }
 // option returns the file in which OpenRC keeps a value of a started service.
 func option(s script, name string) string { return path.Join(openRCDir, "options", s.name, name) }
 
-// recordedPIDFiles returns the pid file with which the service was started. If its script has a start function of its
-// own, OpenRC records none, and those count that the script names and that exist. Of several, some may belong to other
-// daemons.
+// recordedPIDFiles returns the pid file that OpenRC recorded when it started the service. OpenRC records none for a
+// script with its own start function, so the fallback is the existing pid files that the script mentions. If it
+// mentions several, only the ones with the service's name count, because the others may belong to other daemons.
 func (o openRC) recordedPIDFiles(s script) (files []string, err error) {
 	name, _, err := readFile(o.sys, option(s, "pidfile"))
 	if err != nil {

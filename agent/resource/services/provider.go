@@ -15,7 +15,7 @@ import (
 	"github.com/muster-hq/muster/agent/sys"
 )
 
-// provider is a service manager. Its methods are those of Collection, with valid arguments.
+// provider is a service manager. Its methods correspond to the methods of Collection, and receive validated arguments.
 type provider interface {
 	read(ctx context.Context, id string) (status, error)
 	check(ctx context.Context, id string, w Want) (resource.Diff, error)
@@ -46,7 +46,8 @@ func (c *Collection) Provider(context.Context) resource.Provider {
 	return choice
 }
 
-// detect returns the provider of the machine.
+// detect returns the provider for the machine's service manager, and the reason for that choice. System V also needs
+// update-rc.d or chkconfig. It returns an error if the machine has no supported service manager.
 func (c *Collection) detect() (provider, resource.Provider, error) {
 	choice, err := c.choose()
 	if err != nil {
@@ -78,7 +79,8 @@ func (c *Collection) detect() (provider, resource.Provider, error) {
 		choice.Reason)
 }
 
-// choose looks at what runs, not at what is installed: a machine may have the programs of several service managers.
+// choose names the machine's service manager, unless a setting overrides it. It looks at which one is running, because
+// a machine may have several installed. The name is empty if none is recognized.
 func (c *Collection) choose() (resource.Provider, error) {
 	if c.sys.Confined() {
 		return resource.Provider{}, resource.ErrUnavailable
@@ -147,7 +149,11 @@ func readFile(s System, name string) (text string, info fs.FileInfo, err error) 
 // run runs a tool that must succeed.
 func run(ctx context.Context, s System, argv ...string) error {
 	r, err := s.Run(ctx, sys.Command{Argv: argv, Limit: maxOutput})
-	return cmp.Or(err, failure(r, argv...))
+	if err != nil {
+		return err
+	}
+
+	return failure(r, argv...)
 }
 
 // maxOutput is how many bytes of a tool's output an error shows.

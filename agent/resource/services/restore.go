@@ -46,9 +46,13 @@ func (c *Collection) packageOf(ctx context.Context, name string) string {
 	return pkgmgr.Owner(ctx, c.sys, name, "/usr"+name)
 }
 
-// Restore implements resource.Restorer. A unit is stopped and disabled while its files are there, and enabled and
-// started when they are restored. One that came with a package goes with it; if the package stays, the unit is left as
-// the package set it up.
+// Restore implements resource.Restorer. It returns a service to its recorded state, or stops it permanently if the
+// application added it, it is purged, or its package is removed. A service whose package stays is left as the package
+// set it up.
+//
+// A service is released in two phases. The first has r.Stop set and runs while the application's files are still in
+// place, so it is the one that stops and disables. The second runs after the files are restored, and enables and
+// starts.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	s, err := c.status(ctx, id)
 	if err != nil || !s.present {
@@ -60,11 +64,12 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		return resource.Plan{}, err
 	}
 
-	is := s.switches
-	to := old.switches
+	current := s.switches
+	target := old.switches
 	withPackage := r.Change.Effect(ctx, "packages", r.Package).Gone() ||
 		r.Change.Effect(ctx, "packages", old.Package).Gone()
-	ends := r.Purge || (r.Added && r.Package == "" && (r.Exists || r.States("running"))) || withPackage
+	addedByApplication := r.Added && r.Package == "" && (r.Exists || r.States("running"))
+	ends := r.Purge || addedByApplication || withPackage
 	switch {
 	case ends && !r.Stop:
 		return resource.Plan{
@@ -75,14 +80,15 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 			},
 		}, nil
 	case ends:
-		// Debian remembers that the unit of a removed package was disabled, and would not start it when the package returns
-		to = switches{Enabled: to.Enabled && withPackage && !r.Purge}
+		// Keep the unit of a removed package enabled. Debian remembers that it was disabled, and would not start it when the
+		// package is installed again.
+		target = switches{Enabled: target.Enabled && withPackage && !r.Purge}
 	case !r.States("running"): // it was left alone, but may have failed because of the application's files
-		to = switches{Running: is.Running || (to.Running && s.failed), Enabled: is.Enabled}
+		target = switches{Running: current.Running || (target.Running && s.failed), Enabled: current.Enabled}
 	}
 
 	if r.Stop {
-		return c.planStop(id, is, to, ends), nil
+		return c.planStop(id, current, target, ends), nil
 	}
 
 	p := resource.Unchanged()
@@ -90,44 +96,45 @@ func (c *Collection) Restore(ctx context.Context, id string, r resource.Release)
 		p.Detail = "it belongs to package " + r.Package
 	}
 
-	if want, words := switchTo(is, to); len(want) > 0 {
+	if want, words := switchTo(current, target); len(want) > 0 {
 		p = resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
 	}
 
-	p.Running = is.Running && to.Running
+	p.Running = current.Running && target.Running
 	return p, nil
 }
 
-// planStop plans the part of a release that precedes the unit's files and package. It starts nothing.
-func (c *Collection) planStop(id string, is, to switches, ends bool) resource.Plan {
-	to = switches{Running: is.Running && to.Running, Enabled: to.Enabled && (is.Enabled || ends)}
-	want, words := switchTo(is, to)
+// planStop plans the first phase of a release, which runs before the service's files and package are restored. It never
+// starts the service. ends says that the service is going away permanently.
+func (c *Collection) planStop(id string, current, target switches, ends bool) resource.Plan {
+	target = switches{Running: current.Running && target.Running, Enabled: target.Enabled && (current.Enabled || ends)}
+	want, words := switchTo(current, target)
 	switch {
-	case len(want) == 0 && is.Running:
+	case len(want) == 0 && current.Running:
 		return resource.Plan{Effect: resource.Stays, Detail: "it keeps running"}
 	case len(want) == 0:
 		return resource.Plan{Effect: resource.Stays, Detail: "it does not run"}
-	case to.Running:
+	case target.Running:
 		return resource.Plan{Effect: resource.Restored, Detail: words, Do: resource.Applying(c, id, want)}
 	}
 
 	want["running"] = false // also stops its sockets and timers
-	_, words = switchTo(switches{Enabled: is.Enabled}, to)
+	_, words = switchTo(switches{Enabled: current.Enabled}, target)
 	return resource.Plan{Effect: resource.Stopped, Detail: words, Do: resource.Applying(c, id, want)}
 }
 
 // switchTo returns the attributes that differ, also in words.
-func switchTo(is, to switches) (resource.State, string) {
+func switchTo(current, target switches) (resource.State, string) {
 	want := resource.State{}
 	words := []string{}
-	if is.Enabled != to.Enabled {
-		want["enabled"] = to.Enabled
-		words = append(words, map[bool]string{true: "enabled", false: "disabled"}[to.Enabled])
+	if current.Enabled != target.Enabled {
+		want["enabled"] = target.Enabled
+		words = append(words, map[bool]string{true: "enabled", false: "disabled"}[target.Enabled])
 	}
 
-	if is.Running != to.Running {
-		want["running"] = to.Running
-		words = append(words, map[bool]string{true: "running", false: "stopped"}[to.Running])
+	if current.Running != target.Running {
+		want["running"] = target.Running
+		words = append(words, map[bool]string{true: "running", false: "stopped"}[target.Running])
 	}
 
 	return want, strings.Join(words, ", ")

@@ -89,8 +89,9 @@ var (
 	pidFileName = regexp.MustCompile(`(?:^|[\s"'=-])(/[\w/.@-]+\.pid)\b`)
 )
 
-// parse finds the pid files and the daemon in the text of a script, with the variables that have plain values. The
-// result only says where to look: the script's status action decides whether the service runs.
+// parse fills in s from the text of an init script. It finds the pid files and the daemon's name, expanding only the
+// variables that have literal values. This is a heuristic that says where to look for processes. The script's status
+// action still decides whether the service is running.
 func (s *script) parse(text string) {
 	first, _, _ := strings.Cut(text, "\n")
 	s.native = strings.HasSuffix(first, "openrc-run") || strings.HasSuffix(first, "runscript")

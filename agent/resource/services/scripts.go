@@ -112,6 +112,8 @@ func (p scripts) check(ctx context.Context, id string, w Want) (d resource.Diff,
 	return d, nil
 }
 
+// apply waits until no other call of the script is running, and then stops, enables or disables, and starts the service
+// as needed, in that order. It returns at the first error.
 func (p scripts) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	s, err := p.inspectIdle(ctx, id)
 	if err != nil {
@@ -119,7 +121,7 @@ func (p scripts) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 	}
 
 	d := compare(w, s)
-	start, stop, enable, disable := needed(w, d)
+	start, stop, enable, disable := neededSteps(w, d)
 	if start || enable {
 		err = s.checkUsable()
 	}
@@ -144,7 +146,7 @@ func (p scripts) setEnabled(ctx context.Context, s script, on bool) error {
 		return err
 	}
 
-	if is, err := p.rc.enabled(s); err != nil || is == on {
+	if enabled, err := p.rc.enabled(s); err != nil || enabled == on {
 		return err
 	}
 
@@ -166,7 +168,9 @@ func (p scripts) start(ctx context.Context, s script) error {
 	return p.change(ctx, s, "start")
 }
 
-// change runs an action and waits for its effect: many scripts succeed whatever their daemon does.
+// change runs the script's action verb, and waits until the service has reached the expected state, because many
+// scripts exit with 0 no matter what their daemon does. If the script lacks the action, reload falls back to restart,
+// and restart to stop and start.
 func (p scripts) change(ctx context.Context, s script, verb string) error {
 	const unimplemented = 3 // in the Linux Standard Base
 	r, err := s.call(ctx, p.sys, verb)
@@ -188,7 +192,7 @@ func (p scripts) change(ctx context.Context, s script, verb string) error {
 	reached, err := poll(ctx, daemonDelay, func() (_ bool, err error) {
 		s.state, err = p.rc.state(ctx, s)
 		running, _ := s.running()
-		return running.fulfils(verb != "stop"), err
+		return running.satisfies(verb != "stop"), err
 	})
 	if err != nil || reached {
 		return err
@@ -200,8 +204,10 @@ func (p scripts) change(ctx context.Context, s script, verb string) error {
 func (p scripts) act(ctx context.Context, id string, a action) error {
 	s, err := p.inspectIdle(ctx, id)
 	switch {
-	case err != nil || !s.present:
-		return cmp.Or(err, s.checkUsable())
+	case err != nil:
+		return err
+	case !s.present:
+		return s.checkUsable()
 	case a.onlyRunning && (s.stopped() || (s.state == stateUnknown && !s.atBoot)):
 		return nil
 	case s.stopped():
@@ -213,7 +219,9 @@ func (p scripts) act(ctx context.Context, id string, a action) error {
 	return p.change(ctx, s, "restart")
 }
 
-// done compares started with the times of the files that a start writes. A reload writes none.
+// done reports whether an interrupted restart has taken effect. A start writes pid files or a marker, so the restart
+// happened if one of them is newer than started. It returns resource.ErrOutcomeUnknown if it cannot tell: for a reload,
+// which writes nothing, or if none of these files exists.
 func (p scripts) done(ctx context.Context, id string, a action, started time.Time) (bool, error) {
 	s, err := p.inspectIdle(ctx, id)
 	switch {
@@ -252,7 +260,7 @@ func (p scripts) list(context.Context) ([]string, error) {
 	names, err := p.sys.ReadDir(scriptDir + "/.") // it may be a link
 	slices.Sort(names)
 	return slices.DeleteFunc(names, func(name string) bool {
-		s, _ := loadScript(p.sys, name) // what cannot be read is no service
+		s, _ := loadScript(p.sys, name) // an unreadable script is not listed
 		return !s.present || slices.Contains([]string{"rc", "rcS", "functions", "functions.sh"}, name)
 	}), err
 }

@@ -55,7 +55,7 @@ func New(s System, o Options) *Collection { return &Collection{sys: s, options: 
 // Name returns "services".
 func (c *Collection) Name() string { return "services" }
 
-// Want holds the attributes that an owner may state.
+// Want holds the attributes that an application can declare.
 type Want struct {
 	// Running says that the unit is active, starts on demand, or has done its work. See unit.running.
 	Running *bool `json:"running"`
@@ -123,7 +123,8 @@ func (c *Collection) Read(ctx context.Context, id string) (resource.State, error
 	return state, nil
 }
 
-// Check compares the stated attributes with the machine. A service that does not exist is neither running nor enabled.
+// Check compares the declared attributes with the machine. A service that does not exist is neither running nor
+// enabled.
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	return withProvider(c, id, func(p provider) (resource.Diff, error) {
 		var w Want

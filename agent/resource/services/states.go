@@ -6,7 +6,7 @@ import (
 	"github.com/muster-hq/muster/agent/resource"
 )
 
-// meaning says which wanted values of "enabled" or "running" a state fulfils.
+// meaning says which desired values of "enabled" or "running" a state satisfies: false, true, both or none.
 type meaning int
 
 const (
@@ -16,7 +16,7 @@ const (
 	neither
 )
 
-func (m meaning) fulfils(want bool) bool { return m == either || m == meaningOf(want) }
+func (m meaning) satisfies(want bool) bool { return m == either || m == meaningOf(want) }
 
 func meaningOf(b bool) meaning {
 	if b {
@@ -26,7 +26,8 @@ func meaningOf(b bool) meaning {
 	return no
 }
 
-// enabled and running are the table of states, which docs/reference/collections/services.md shows to users.
+// enabled says whether the unit counts as enabled. Together with running, it implements the table of states in
+// docs/reference/collections/services.md.
 func (u unit) enabled() meaning {
 	switch u.file {
 	case "enabled":
@@ -34,7 +35,7 @@ func (u unit) enabled() meaning {
 	case "static", "transient": // there is nothing to switch
 		return either
 	case "generated":
-		if u.initScript() {
+		if u.isInitScript() {
 			return meaningOf(u.wanted)
 		}
 
@@ -46,7 +47,8 @@ func (u unit) enabled() meaning {
 	return no // disabled, enabled-runtime, linked, linked-runtime, masked, masked-runtime, bad, or no file
 }
 
-// running also returns how long a transitional state may last, and 0 for other states.
+// running says whether the unit counts as running. It also returns how long a transitional state may last before it is
+// drift, or 0 for a stable state.
 func (u unit) running() (meaning, time.Duration) {
 	var settle time.Duration
 	if u.job != 0 {
@@ -54,7 +56,7 @@ func (u unit) running() (meaning, time.Duration) {
 	}
 
 	switch {
-	case u.sub == "auto-restart" || u.sub == "auto-restart-queued" || u.crashLoop():
+	case u.sub == "auto-restart" || u.sub == "auto-restart-queued" || u.isCrashLooping():
 		return neither, 2*stableAfter + min(u.restartDelay, maxRestartDelay) + u.startDuration
 	case u.isActive():
 		return yes, settle
@@ -84,8 +86,8 @@ func (u unit) isActive() bool {
 	return u.active == "active" || u.active == "reloading" || u.active == "refreshing"
 }
 
-// crashLoop reports whether a service is probably between two crashes. Such a service is active most of the time.
-func (u unit) crashLoop() bool {
+// isCrashLooping reports whether a service is probably between two crashes. Such a service is active most of the time.
+func (u unit) isCrashLooping() bool {
 	return u.isActive() && u.restarts >= crashLoopRestarts &&
 		time.Since(time.UnixMicro(int64(u.activeSince))).Abs() < stableAfter
 }
@@ -96,9 +98,9 @@ type observation interface {
 	running() (meaning, time.Duration)
 }
 
-// needed returns the steps that remove a difference. A service that fulfils both values of running is started when it
-// is enabled, and stopped when it is disabled.
-func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
+// neededSteps returns the steps that remove a difference. A service that satisfies both values of running, such as one
+// that starts on demand, is still started when it gets enabled, and stopped when it gets disabled.
+func neededSteps(w Want, d resource.Diff) (start, stop, enable, disable bool) {
 	enable = d.Expected["enabled"] == true
 	disable = d.Expected["enabled"] == false
 	start = d.Expected["running"] == true || (enable && w.Running != nil && *w.Running)
@@ -108,12 +110,12 @@ func needed(w Want, d resource.Diff) (start, stop, enable, disable bool) {
 
 func compare(w Want, u observation) resource.Diff {
 	var d resource.Diff
-	if running, settle := u.running(); w.Running != nil && !running.fulfils(*w.Running) {
+	if running, settle := u.running(); w.Running != nil && !running.satisfies(*w.Running) {
 		d.Add("running", *w.Running, !*w.Running)
 		d.Settle = settle
 	}
 
-	if w.Enabled != nil && !u.enabled().fulfils(*w.Enabled) {
+	if w.Enabled != nil && !u.enabled().satisfies(*w.Enabled) {
 		d.Add("enabled", *w.Enabled, !*w.Enabled)
 		d.Settle = 0
 	}

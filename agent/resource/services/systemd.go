@@ -46,6 +46,8 @@ func (s systemd) read(ctx context.Context, id string) (status, error) {
 	}, err
 }
 
+// check compares a unit with w. While the machine boots or shuts down, a stopped unit is given time to settle before it
+// counts as drift.
 func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	b, err := s.dial(ctx)
 	if err != nil {
@@ -67,6 +69,8 @@ func (s systemd) check(ctx context.Context, id string, w Want) (resource.Diff, e
 	return d, nil
 }
 
+// apply makes systemd reread changed unit files, and then stops, enables or disables, and starts the unit as needed, in
+// that order. A unit that is missing, masked or broken is an error only if it has to be started or enabled.
 func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, error) {
 	name := unitName(id)
 	b, err := s.dial(ctx)
@@ -85,7 +89,7 @@ func (s systemd) apply(ctx context.Context, id string, w Want) (resource.Diff, e
 		return d, nil
 	}
 
-	start, stop, enable, disable := needed(w, d)
+	start, stop, enable, disable := neededSteps(w, d)
 	if err := u.checkUsable(name); err != nil && (start || enable) {
 		return d, err
 	}
@@ -135,6 +139,8 @@ func (u unit) checkUsable(name string) error {
 	return nil
 }
 
+// act restarts or reloads a unit and waits for the result. It first makes systemd reread changed unit files. With
+// a.onlyRunning it leaves a stopped unit alone.
 func (s systemd) act(ctx context.Context, id string, a action) error {
 	name := unitName(id)
 	method := "RestartUnit"
@@ -164,8 +170,9 @@ func (s systemd) act(ctx context.Context, id string, a action) error {
 	return b.job(ctx, method, u.id)
 }
 
-// done waits for a running job, then reports whether the unit is active and was (re)started after started. For
-// a reload, and for a one-shot unit that has finished, the last change of its state counts.
+// done reports whether an interrupted action has taken effect. systemd finishes a job even if its client has died, so
+// done waits for the job, and then checks that the unit became active after started. For a reload and for a one-shot
+// unit, the time of the last state change counts instead.
 func (s systemd) done(ctx context.Context, id string, a action, started time.Time) (bool, error) {
 	b, err := s.dial(ctx)
 	if err != nil {

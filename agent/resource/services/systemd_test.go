@@ -125,7 +125,9 @@ func suite(t *testing.T, c *services.Collection) {
 		},
 	})
 
-	if a, e := systemctl(t, "is-active", "demo"), systemctl(t, "is-enabled", "demo"); a != "active" || e != "enabled" {
+	a := systemctl(t, "is-active", "demo")
+	e := systemctl(t, "is-enabled", "demo")
+	if a != "active" || e != "enabled" {
 		t.Errorf("systemctl says %s, %s", a, e)
 	}
 
@@ -134,10 +136,10 @@ func suite(t *testing.T, c *services.Collection) {
 		t.Errorf("Apply = %v, %v", d, err)
 	}
 
-	a := systemctl(t, "is-active", "demo")
-	e := systemctl(t, "is-enabled", "demo")
+	a = systemctl(t, "is-active", "demo")
+	e = systemctl(t, "is-enabled", "demo")
 	if a != "inactive" || e != "enabled" {
-		t.Errorf("only running was stated; systemctl says %s, %s", a, e)
+		t.Errorf("only running was declared; systemctl says %s, %s", a, e)
 	}
 
 	for want, state := range map[string]string{

@@ -50,7 +50,7 @@ func (u unit) stopped() bool {
 	return u.active == "inactive" || u.active == "failed" || u.active == "deactivating"
 }
 
-func (u unit) initScript() bool {
+func (u unit) isInitScript() bool {
 	return u.file == "generated" && strings.Contains(u.source, "/init.d/")
 }
 
@@ -78,6 +78,7 @@ func (b *bus) unit(ctx context.Context, name string) (unit, error) {
 	return u, nil
 }
 
+// read fills in u from the unit's D-Bus properties. Properties that its unit type lacks become zero values.
 func (u *unit) read(p map[string]dbus.Variant) {
 	for key, to := range map[string]*string{
 		"Id":            &u.id,
@@ -103,10 +104,10 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	u.triggers = value[[]string](p, "TriggeredBy")
 	u.restarts = value[uint32](p, "NRestarts")
 	u.restartDelay = time.Duration(value[uint64](p, "RestartUSec")) * time.Microsecond
-	begun := value[uint64](p, "InactiveExitTimestamp")
-	u.hasRun = begun != 0 || u.skipped
-	if begun != 0 && u.activeSince > begun {
-		u.startDuration = min(time.Duration(u.activeSince-begun)*time.Microsecond, settleJob)
+	startedAt := value[uint64](p, "InactiveExitTimestamp")
+	u.hasRun = startedAt != 0 || u.skipped
+	if startedAt != 0 && u.activeSince > startedAt {
+		u.startDuration = min(time.Duration(u.activeSince-startedAt)*time.Microsecond, settleJob)
 	}
 
 	if job := value[[]any](p, "Job"); len(job) > 0 {
@@ -118,7 +119,9 @@ func (u *unit) read(p map[string]dbus.Variant) {
 	}
 }
 
-// inspect returns the unit that a name or an alias stands for, with everything that the table of states needs.
+// inspect returns the unit that a name or an alias stands for. It adds what unit.enabled and unit.running need beyond
+// the unit's own properties: whether a trigger is active, whether a one-shot unit has run, and the state of the units
+// in Also=.
 func (s systemd) inspect(ctx context.Context, b *bus, name string) (unit, error) {
 	u, err := b.unit(ctx, name)
 	if err == nil && !u.exists() && u.stopped() {

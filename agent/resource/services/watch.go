@@ -24,7 +24,8 @@ type targets struct {
 	pids  map[int][]string
 }
 
-// findTargets leaves out what it cannot read: the check of that service reports the error.
+// findTargets returns the files and processes to watch for the services. It skips what it cannot read, because checking
+// the service reports that error.
 func (p scripts) findTargets(ids []string) targets {
 	t := targets{files: map[string][]string{}, pids: map[int][]string{}}
 	for _, id := range ids {
@@ -61,8 +62,12 @@ func (p scripts) watch(ctx context.Context, ids []string, changed func(id string
 	return nil
 }
 
-// watchTargets returns when the services have other files or processes. With afterGap, events since the last call may
-// be lost.
+// watchTargets watches the services' current files and daemon processes, and calls changed when a file changes or a
+// daemon exits. It looks for new targets shortly after each event and periodically, and returns nil when they have
+// changed, so that the caller starts over.
+//
+// afterGap says that events may have been lost since the previous call. All services are then reported once, after the
+// new watches have had time to start.
 func (p scripts) watchTargets(ctx context.Context, ids []string, changed func(id string), afterGap bool) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()

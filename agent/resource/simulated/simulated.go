@@ -1,5 +1,5 @@
-// Package simulated has the collections of a simulated machine. Files and directories are real, below a root directory.
-// All other resources are only recorded, and no program is run.
+// Package simulated provides the collections of a simulated machine. Files and directories are real, and live below a
+// root directory. All other resources are only recorded, and no program is run.
 package simulated
 
 import (
@@ -31,7 +31,7 @@ const (
 	OSVersion = "12"
 )
 
-// CreateRoot makes a directory name the simulated operating system, unless it names one already.
+// CreateRoot writes the os-release file of the simulated operating system below root, unless one exists.
 func CreateRoot(root string) error {
 	file := filepath.Join(root, "etc", "os-release")
 	if _, err := os.Lstat(file); !errors.Is(err, fs.ErrNotExist) {
@@ -78,7 +78,7 @@ func Open(
 	return all, func() { _ = m.Close() }, nil
 }
 
-// Recorded returns what was applied to the collection with a name, among those of Open.
+// Recorded returns the resources that were applied to the named collection. all is the result of Open.
 func Recorded(all []resource.Collection, name string) map[string]resource.State {
 	for _, c := range all {
 		if s, ok := c.(*fakeCollection); ok && s.name == name {
@@ -175,7 +175,8 @@ func (s *fakeCollection) Check(_ context.Context, id string, want json.RawMessag
 	return d, err
 }
 
-// Apply implements resource.Collection.
+// Apply implements resource.Collection. It records the attributes and saves all records to the collection's file. If
+// saving fails, it reverts the record in memory, so that a retry sees the same difference.
 func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessage) (resource.Diff, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -214,8 +215,8 @@ func (s *fakeCollection) Apply(_ context.Context, id string, want json.RawMessag
 	return d, nil
 }
 
-// compare returns the differences to the wanted attributes, and the item after applying them. absent means that it is
-// deleted.
+// compare returns how the recorded item differs from the desired attributes, and the item as it is after applying them.
+// absent means that the item is to be deleted. The caller must hold s.mu.
 func (s *fakeCollection) compare(
 	id string, raw json.RawMessage,
 ) (d resource.Diff, next resource.State, absent bool, err error) {
@@ -226,9 +227,9 @@ func (s *fakeCollection) compare(
 		}
 	}
 
-	item, had := s.items[id]
+	item, exists := s.items[id]
 	if want["ensure"] == "absent" {
-		if had {
+		if exists {
 			d.Add(s.existsAttribute(), false, true)
 		}
 
@@ -237,27 +238,27 @@ func (s *fakeCollection) compare(
 
 	delete(want, "ensure")
 	next = resource.State{}
-	for k, v := range item {
-		next[k] = v
-	}
+	maps.Copy(next, item)
 
-	if !had && s.name != "services" { // a missing service shows in its attributes
+	// Like a real service, a missing one is reported as not running and not enabled, instead of as absent.
+	isService := s.name == "services"
+	if !exists && !isService {
 		d.Add(s.existsAttribute(), true, false)
 	}
 
-	for k, v := range want {
-		if found, ok := item[k]; ok && reflect.DeepEqual(found, v) {
+	for key, value := range want {
+		if found, ok := item[key]; ok && reflect.DeepEqual(found, value) {
 			continue
 		}
 
-		next[k] = v
+		next[key] = value
 		switch {
-		case k == "passwordHash":
-			d.Add(k, "***", "***")
-		case s.name == "services" && item[k] == nil:
-			d.Add(k, v, false)
-		case had || s.name == "services":
-			d.Add(k, v, item[k])
+		case key == "passwordHash":
+			d.Add(key, "***", "***")
+		case isService && item[key] == nil:
+			d.Add(key, value, false)
+		case exists:
+			d.Add(key, value, item[key])
 		}
 	}
 

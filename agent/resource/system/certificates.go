@@ -87,8 +87,12 @@ stores:
 // Provider implements resource.Detector.
 func (certificateCollection) Provider(context.Context) resource.Provider {
 	s, err := detectTrustStore()
+	if err != nil {
+		return resource.Provider{Reason: err.Error()}
+	}
+
 	if s == nil {
-		return resource.Provider{Reason: cmp.Or(err, errors.New(noTrustStore)).Error()}
+		return resource.Provider{Reason: noTrustStore}
 	}
 
 	return resource.Provider{Name: s.name, Reason: strings.Join(s.signs, " and ") + " exist"}
@@ -111,8 +115,8 @@ func (s *trustStore) trusts(certificate []byte) (bool, error) {
 
 type certificates struct{ machine }
 
-// pendingUpdate exists from before a certificate changes until the bundle is made. Nothing else shows that a deleted
-// one is still trusted.
+// pendingUpdate returns a note that exists from just before a certificate changes until the bundle is rebuilt. After an
+// interruption, nothing else would show that a deleted certificate is still trusted.
 func pendingUpdate(id string) textfile.Part {
 	return textfile.Part{Path: "certificate-" + fileName(id), Private: true}
 }
@@ -131,6 +135,9 @@ func (k certificates) Current(_ context.Context, id string) (string, error) {
 	return string(f.Data), err
 }
 
+// Revert implements textfile.Live, and is also how Plan applies a change. It calls writeFile to change the certificate,
+// and rebuilds the machine's trust bundle. The pendingUpdate note exists meanwhile, so that an interruption shows up as
+// a difference.
 func (k certificates) Revert(ctx context.Context, id, _ string, writeFile func() error) error {
 	s, err := detectTrustStore()
 	if s == nil {
@@ -217,6 +224,9 @@ func (k certificates) Verify(ctx context.Context, a *collection.Certificate) err
 	return nil
 }
 
+// Plan implements textfile.Kind. A certificate is in the desired state if its file has the declared content and the
+// trust bundle includes it. If the distribution's tool does not add it to the bundle, the returned function restores
+// the previous file and fails.
 func (k certificates) Plan(
 	ctx context.Context, id string, a *collection.Certificate,
 ) (resource.Diff, func() error, error) {

@@ -58,6 +58,7 @@ type cronJob struct {
 	variables  textfile.Part // the line reads them from this file, since every user can see a command
 }
 
+// cronJobOf returns the files and lines of the entry id, which is USER#NAME.
 func cronJobOf(id string) cronJob {
 	user, name, _ := strings.Cut(id, "#")
 	if user != "root" {
@@ -154,6 +155,8 @@ func compareCronLine(a *collection.CronEntry, line, prefix string) (d resource.D
 	return d
 }
 
+// compareContent compares a file in /etc/cron.d with the declared entry. It reports a difference in terms of schedule,
+// command and environment where it can, and otherwise says that the file was changed.
 func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d resource.Diff) {
 	environment := map[string]string{}
 	for line := range strings.Lines(textfile.Clip(string(f.Data))) {
@@ -179,9 +182,9 @@ func (j cronJob) compareContent(a *collection.CronEntry, f textfile.File) (d res
 	return d
 }
 
-// withoutWords returns a schedule as five fields, if it can: BusyBox may be built without words such as @daily, and
-// then ignores the entry.
-func withoutWords(schedule string) string {
+// expandScheduleAlias returns a schedule as five fields, if it can: BusyBox may be built without words such as @daily,
+// and then ignores the entry.
+func expandScheduleAlias(schedule string) string {
 	return strings.NewReplacer("@hourly", "0 * * * *", "@daily", "0 0 * * *",
 		"@midnight", "0 0 * * *", "@weekly", "0 0 * * 0",
 		"@monthly", "0 0 1 * *", "@yearly", "0 0 1 1 *", "@annually", "0 0 1 1 *").Replace(schedule)
@@ -204,51 +207,32 @@ func checkBusyboxLine(line string) error {
 	return nil
 }
 
+// Plan implements textfile.Kind. With a regular cron daemon, the entry is a file in /etc/cron.d. With BusyBox it is a
+// marked line in the user's crontab, plus a file for its variables. Writing one form removes the other.
 func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (resource.Diff, func() error, error) {
 	job := cronJobOf(id)
-	f, lines, err := k.observe(job)
-	variables, variablesErr := k.Get(job.variables)
-	var exports textfile.File
-	write := func(f textfile.File, lines ...string) error {
-		if err := k.Put(ctx, job.variables, exports); err != nil {
-			return err
-		}
-
-		return cmp.Or(k.Put(ctx, job.file, f), k.Set(ctx, job.line, lines...))
-	}
-
-	d := textfile.Presence(a.Ensure, f.Exists || len(lines) > 0)
-	if err = cmp.Or(err, variablesErr); err != nil || a.Ensure == resource.Absent {
-		return d, func() error { return write(textfile.File{}) }, err
+	found, err := k.readFiles(job)
+	d := textfile.Presence(a.Ensure, found.file.Exists || len(found.lines) > 0)
+	if err != nil || a.Ensure == resource.Absent {
+		return d, func() error { return k.writeFiles(ctx, job, cronFiles{}) }, err
 	}
 
 	provider, err := detectCron()
-	var prefix string
-	if provider.Name == busybox {
-		a.Schedule = withoutWords(a.Schedule)
-		if exports, prefix, err = k.exports(ctx, job, a.Environment); err != nil {
-			return d, nil, err
-		}
-	}
-
-	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
-	switch {
-	case provider.Name == "":
+	switch provider.Name {
+	case "":
 		return textfile.Ineffective(provider.Reason), func() error {
 			return errors.New(provider.Reason + ": add the package cron or cronie, or use a timer")
 		}, err
+	case busybox:
+		return k.planBusybox(ctx, job, a, found)
+	}
+
+	switch {
 	case !d.Empty():
-	case (provider.Name == busybox) != (len(lines) > 0):
-		d = textfile.Ineffective("the entry was written for another kind of cron")
-	case provider.Name != busybox:
-		d = job.compareContent(a, f)
-	case !slices.Equal(lines, []string{line + job.mark}):
-		d = compareCronLine(a, strings.TrimSuffix(lines[0], job.mark), prefix)
-		if d.Empty() {
-			d = textfile.Ineffective(job.line.Path + " was changed")
-		}
-	case string(variables.Data) != string(exports.Data) || variables.Attr != exports.Attr:
-		d = textfile.Ineffective(job.variables.Path + " was changed")
+	case len(found.lines) > 0:
+		d = textfile.Ineffective(otherCron)
+	default:
+		d = job.compareContent(a, found.file)
 	}
 
 	if d.Empty() {
@@ -260,14 +244,74 @@ func (k cron) Plan(ctx context.Context, id string, a *collection.CronEntry) (res
 			return err
 		}
 
-		if provider.Name != busybox {
-			return write(job.content(a))
+		return k.writeFiles(ctx, job, cronFiles{file: job.content(a)})
+	}, err
+}
+
+const otherCron = "the entry was written for another kind of cron"
+
+// planBusybox is Plan for an entry that should be present, on a machine with BusyBox's crond, which does not read
+// /etc/cron.d. The entry is a line in the user's crontab that ends with a marker comment, and that loads its variables
+// from a separate file. The returned function refuses a line that BusyBox would misread.
+func (k cron) planBusybox(
+	ctx context.Context, job cronJob, a *collection.CronEntry, found cronFiles,
+) (resource.Diff, func() error, error) {
+	d := textfile.Presence(a.Ensure, found.file.Exists || len(found.lines) > 0)
+	a.Schedule = expandScheduleAlias(a.Schedule)
+	exports, prefix, err := k.exports(ctx, job, a.Environment)
+	if err != nil {
+		return d, nil, err
+	}
+
+	line := singleSpaced(a.Schedule) + " " + prefix + cronCommand(a.Command)
+	switch {
+	case !d.Empty():
+	case len(found.lines) == 0:
+		d = textfile.Ineffective(otherCron)
+	case !slices.Equal(found.lines, []string{line + job.mark}):
+		d = compareCronLine(a, strings.TrimSuffix(found.lines[0], job.mark), prefix)
+		if d.Empty() {
+			d = textfile.Ineffective(job.line.Path + " was changed")
+		}
+	case string(found.variables.Data) != string(exports.Data) || found.variables.Attr != exports.Attr:
+		d = textfile.Ineffective(job.variables.Path + " was changed")
+	default:
+		d, err = k.compareUser(ctx, job.user)
+	}
+
+	return d, func() error {
+		if err := k.checkUser(ctx, job.user); err != nil {
+			return err
 		}
 
 		if err := checkBusyboxLine(line); err != nil {
 			return err
 		}
 
-		return write(textfile.File{}, line+job.mark)
+		return k.writeFiles(ctx, job, cronFiles{lines: []string{line + job.mark}, variables: exports})
 	}, err
+}
+
+// cronFiles is the content of a cronJob's parts. The zero value means that none of them exists.
+type cronFiles struct {
+	file, variables textfile.File
+	lines           []string
+}
+
+func (k cron) readFiles(job cronJob) (found cronFiles, err error) {
+	if found.file, found.lines, err = k.observe(job); err != nil {
+		return found, err
+	}
+
+	found.variables, err = k.Get(job.variables)
+	return found, err
+}
+
+// writeFiles writes the variables first, so that the entry never runs without them.
+func (k cron) writeFiles(ctx context.Context, job cronJob, content cronFiles) error {
+	if err := k.Put(ctx, job.variables, content.variables); err != nil {
+		return err
+	}
+
+	return errors.Join(k.Put(ctx, job.file, content.file), k.Set(ctx, job.line, content.lines...))
 }

@@ -35,8 +35,8 @@ func timerTriggers(id string) []string {
 	return names
 }
 
-// findOverrides returns the drop-in files that change what the attributes of a timer describe. An application may
-// declare others.
+// findOverrides returns the timer's systemd drop-in files that override a setting which its attributes manage, such as
+// OnCalendar or ExecStart. Drop-ins with other settings are allowed, because an application may declare them.
 func findOverrides(id string) (names []string, err error) {
 	described := regexp.MustCompile(`(?m)^\s*(OnCalendar|On\w+Sec|Persistent|Unit|User|ExecStart)\s*=`)
 	for _, dir := range dropInDirs(id) {
@@ -108,7 +108,8 @@ func (c timerCollection) Record(
 	return o, err
 }
 
-// Restore also gives the recorded drop-in files their names back.
+// Restore extends the generic Restore. Apply disabled overriding drop-in files by renaming them, so the plan also
+// renames them back, unless the release is a purge.
 func (c timerCollection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	p, err := c.Collection.Restore(ctx, id, r)
 	if err != nil || r.Purge {
@@ -148,7 +149,7 @@ func (c timerCollection) Restore(ctx context.Context, id string, r resource.Rele
 	return p, nil
 }
 
-// findDisabled returns those of the drop-in files that exist only with disabledSuffix.
+// findDisabled filters names down to the drop-in files that now exist only with disabledSuffix.
 func findDisabled(names []string) (disabled []string, err error) {
 	for _, name := range names {
 		if _, err = os.Lstat(name); errors.Is(err, fs.ErrNotExist) {

@@ -73,7 +73,7 @@ func testSSHKeys(t *testing.T, h host) {
 	b := sh(t, tools+`ssh-keygen -q -t ecdsa -N '' -f /run/b; cat /run/b.pub`)
 	want := func(key string) string { return fmt.Sprintf(`{"user":"app","keys":[%q]}`, key) }
 	installed := h.Install(t, "sshkeys", "x", want(`restrict,command="echo \"a, b\"" `+a))
-	t.Run("sshd reads a line that is stated before its blocks", func(t *testing.T) {
+	t.Run("sshd reads a line that is declared before its blocks", func(t *testing.T) {
 		sh(t, `printf '#PasswordAuthentication yes\nMatch User backup\nPasswordAuthentication no\n' >/run/sshd_config`)
 		h.Install(t, "lines", "x",
 			`{"path":"/run/sshd_config","match":"^#?PasswordAuthentication ","line":"PasswordAuthentication no","before":"^Match "}`)

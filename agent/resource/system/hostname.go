@@ -44,7 +44,7 @@ func (k hostname) Parts(context.Context, string, *collection.Hostname) ([]textfi
 func (k hostname) Current(context.Context, string) (string, error) { return os.Hostname() }
 
 func (k hostname) Revert(_ context.Context, _, name string, writeFile func() error) error {
-	if now, err := os.Hostname(); err != nil || now != name { // a container may lack the right to set it
+	if now, err := os.Hostname(); err != nil || now != name { // a container may lack permission to set it
 		if err := unix.Sethostname([]byte(name)); err != nil {
 			return fmt.Errorf("set the hostname: %w", err)
 		}
@@ -70,7 +70,8 @@ func (k hostname) Plan(
 	}, cmp.Or(storedErr, err)
 }
 
-// Watch waits in poll(2): sethostname(2) causes no event of inotify.
+// Watch implements resource.Watcher for the kernel's hostname. sethostname(2) causes no inotify event, so it waits for
+// the file in /proc with poll(2). A pipe that is closed when ctx ends interrupts the wait.
 func (k hostname) Watch(ctx context.Context, ids []string, changed func(id string)) error {
 	fd, err := unix.Open(kernelHostname, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

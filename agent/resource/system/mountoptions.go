@@ -45,28 +45,30 @@ func shownOptions(fstype string) map[string]string {
 
 // sameOption reports whether two values of an option mean the same. mount(8) turns names of users into numbers, which
 // are not compared.
-func sameOption(name, stated, found string) bool {
+func sameOption(name, declared, found string) bool {
 	if name == "hidepid" {
 		words := map[string]string{"0": "off", "1": "noaccess", "2": "invisible", "4": "ptraceable"}
-		return cmp.Or(words[stated], stated) == cmp.Or(words[found], found)
+		return cmp.Or(words[declared], declared) == cmp.Or(words[found], found)
 	}
 
-	if _, err := strconv.Atoi(stated); (err != nil && (name == "uid" || name == "gid")) ||
-		(name == "commit" && stated == "0") {
+	_, err := strconv.Atoi(declared)
+	isAccountName := err != nil && (name == "uid" || name == "gid")
+	isDefaultCommit := name == "commit" && declared == "0"
+	if isAccountName || isDefaultCommit {
 		return true
 	}
 
-	return strings.TrimLeft(stated, "0") == strings.TrimLeft(found, "0")
+	return strings.TrimLeft(declared, "0") == strings.TrimLeft(found, "0")
 }
 
-// contradictedOptions returns the kernel's values of the stated options that have another one.
+// contradictedOptions returns the declared options for which the kernel reports a different value, with that value.
 func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string {
-	stated := optionValues(a.Options)
+	declared := optionValues(a.Options)
 	found := optionValues(live.Options)
 	other := map[string]string{}
 	for name, omitted := range shownOptions(live.FSType) {
-		if value := cmp.Or(found[name], omitted); stated[name] != "" && !a.HasOption("bind") &&
-			!sameOption(name, stated[name], value) {
+		if value := cmp.Or(found[name], omitted); declared[name] != "" && !a.HasOption("bind") &&
+			!sameOption(name, declared[name], value) {
 			other[name] = value
 		}
 	}
@@ -74,9 +76,9 @@ func contradictedOptions(a *collection.Mount, live *liveMount) map[string]string
 	return other
 }
 
-// resets returns the options that take back those which a remount keeps unless they are named, each followed by a
-// comma.
-func resets(a *collection.Mount, live *liveMount) (options string) {
+// resetOptions returns the options that a remount needs in order to reset settings which are in effect but no longer
+// declared. The kernel keeps such settings unless they are overridden explicitly. Each option is followed by a comma.
+func resetOptions(a *collection.Mount, live *liveMount) (options string) {
 	defaults := map[string]map[string]string{
 		"proc":  {"hidepid": "hidepid=0", "gid": "gid=0"},
 		"tmpfs": {"size": "size=50%"},
@@ -89,11 +91,11 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 		},
 	}[live.FSType]
 
-	stated := optionValues(a.Options)
+	declared := optionValues(a.Options)
 	found := optionValues(live.Options)
 	for _, name := range slices.Sorted(maps.Keys(defaults)) {
-		_, isStated := stated[name]
-		if _, isSet := found[name]; isSet && !isStated && !a.HasOption("bind") {
+		_, isDeclared := declared[name]
+		if _, isSet := found[name]; isSet && !isDeclared && !a.HasOption("bind") {
 			options += defaults[name] + ","
 		}
 	}
@@ -105,17 +107,17 @@ func resets(a *collection.Mount, live *liveMount) (options string) {
 	return options
 }
 
-// keptOptions returns the options that are still in effect from entries of fstab, and that the wanted state does not
-// have.
-func keptOptions(entries []string, wanted, now string) (kept []string) {
+// leftoverOptions returns the options that are still in effect from entries of fstab, and that the wanted state does
+// not have.
+func leftoverOptions(entries []string, wanted, now string) (kept []string) {
 	previous := optionValues(parseFstabLine(wanted).Options)
-	is := parseFstabLine(now)
-	for option := range strings.SplitSeq(is.Options, ",") {
+	current := parseFstabLine(now)
+	for option := range strings.SplitSeq(current.Options, ",") {
 		name, value, _ := strings.Cut(option, "=")
 		old, had := previous[name]
 		if (!had || old != value) && slices.ContainsFunc(entries, func(line string) bool {
-			_, stated := optionValues(parseFstabLine(line).Options)[name]
-			return stated
+			_, declared := optionValues(parseFstabLine(line).Options)[name]
+			return declared
 		}) {
 			kept = append(kept, option)
 		}

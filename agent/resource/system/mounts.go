@@ -46,14 +46,16 @@ func (k mounts) Current(_ context.Context, id string) (string, error) {
 	}
 
 	a := live.attributes()
-	a.Device, err = lastingName(a.Device)
+	a.Device, err = stableDeviceName(a.Device)
 	return fstabLine(a), err
 }
 
-// errKept is returned for options that a remount has not changed. fstab is written in spite of it, so that the next
-// mount applies them.
-var errKept = errors.New("a remount does not change that: unmount it or reboot, and apply it again")
+// errNeedsUnmount is returned if a remount did not change some options. fstab is written anyway, so that the next mount
+// applies them.
+var errNeedsUnmount = errors.New("a remount does not change that: unmount it or reboot, and apply it again")
 
+// Revert implements textfile.Live. It mounts what state describes, or unmounts if state is empty, and then restores
+// fstab. If a remount cannot reset an option, it still restores fstab and returns errNeedsUnmount.
 func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
 	now, err := k.Current(ctx, id)
 	switch {
@@ -66,14 +68,18 @@ func (k mounts) Revert(ctx context.Context, id, state string, restoreFiles func(
 		}
 	}
 
-	if err != nil && !errors.Is(err, errKept) {
+	if err != nil && !errors.Is(err, errNeedsUnmount) {
 		return err
 	}
 
-	return cmp.Or(restoreFiles(), k.reloadSystemd(ctx), err)
+	if err := errors.Join(restoreFiles(), k.reloadSystemd(ctx)); err != nil {
+		return err
+	}
+
+	return err // nil or errNeedsUnmount
 }
 
-// verifyReverted returns errKept if an option of the entry that is about to be restored is still in effect.
+// verifyReverted returns errNeedsUnmount if an option of the entry that is about to be restored is still in effect.
 func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
 	entries, fileErr := k.Lines(fstabPart(id))
 	now, err := k.Current(ctx, id)
@@ -81,8 +87,8 @@ func (k mounts) verifyReverted(ctx context.Context, id, state string) error {
 		return err
 	}
 
-	if kept := keptOptions(entries, state, now); len(kept) > 0 {
-		return fmt.Errorf("%s is still mounted with %s; %w", id, strings.Join(kept, ","), errKept)
+	if kept := leftoverOptions(entries, state, now); len(kept) > 0 {
+		return fmt.Errorf("%s is still mounted with %s; %w", id, strings.Join(kept, ","), errNeedsUnmount)
 	}
 
 	return nil
@@ -101,6 +107,8 @@ func (k mounts) Read(_ context.Context, id string) (resource.State, error) {
 	return state, cmp.Or(fileErr, err)
 }
 
+// Plan implements textfile.Kind. It compares both the entry in /etc/fstab and what is mounted now. Unless "mounted" is
+// declared, the file system must be mounted, except that one which is mounted on demand may be in either state.
 func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resource.Diff, func() error, error) {
 	a.FSType = cmp.Or(a.FSType, "auto")
 	a.Options = cmp.Or(a.Options, "defaults")
@@ -111,43 +119,64 @@ func (k mounts) Plan(ctx context.Context, id string, a *collection.Mount) (resou
 		return d, func() error { return k.Revert(ctx, id, "", func() error { return k.Set(ctx, fstabPart(id)) }) }, err
 	}
 
-	var entries []string
-	if trueByDefault(a.Persist) {
-		entries = []string{fstabLine(a)}
-	}
+	fstabDiff := compareFstab(a, lines)
+	rewrite := !fstabDiff.Empty()
+	mounted, err := shouldBeMounted(id, a, live != nil, rewrite)
 
-	stored := compareFstab(a, lines)
-	rewrite := !stored.Empty()
-	onDemand := a.HasOption("noauto")
-	if live == nil && !rewrite && !onDemand && a.HasOption("x-systemd.automount") {
-		onDemand, err = awaitsAccess(id)
-	}
-
-	mounted := *cmp.Or(a.Mounted, new(live != nil || !onDemand))
+	// A missing resource is reported as just that, unless it is meant to be neither mounted nor in fstab.
 	if d.Empty() || (!mounted && !rewrite) {
-		d = stored
+		d = fstabDiff
 		compare(&d, "mounted", mounted, live != nil)
 	}
 
 	if mounted && live != nil {
 		err = k.compareLive(ctx, &d, a, live)
 	} else if mounted && !rewrite {
-		d.Settle = restOfBoot()
+		d.Settle = restOfBoot() // the boot may be about to mount it
 	}
 
-	return d, func() (err error) {
-		if mounted { // first, so that fstab gets only entries that work
-			err = k.activate(ctx, a)
-		} else {
-			err = k.unmount(ctx, id)
-		}
+	return d, func() error { return k.apply(ctx, id, a, mounted, rewrite) }, err
+}
 
-		if (err != nil && !errors.Is(err, errKept)) || !rewrite {
-			return err
-		}
+// shouldBeMounted returns the declared value of "mounted", or else its default. rewrite says that the entry in fstab is
+// about to change.
+func shouldBeMounted(id string, a *collection.Mount, isMounted, rewrite bool) (_ bool, err error) {
+	onDemand := a.HasOption("noauto")
+	if !isMounted && !rewrite && !onDemand && a.HasOption("x-systemd.automount") {
+		onDemand, err = awaitsAccess(id)
+	}
 
-		return cmp.Or(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx), err)
-	}, err
+	if a.Mounted != nil {
+		return *a.Mounted, err
+	}
+
+	return isMounted || !onDemand, err
+}
+
+// apply mounts or unmounts the file system, and then updates fstab if rewrite is set. This order keeps entries that do
+// not work out of fstab.
+func (k mounts) apply(ctx context.Context, id string, a *collection.Mount, mounted, rewrite bool) error {
+	var entries []string
+	if trueByDefault(a.Persist) {
+		entries = []string{fstabLine(a)}
+	}
+
+	var err error
+	if mounted {
+		err = k.activate(ctx, a)
+	} else {
+		err = k.unmount(ctx, id)
+	}
+
+	if (err != nil && !errors.Is(err, errNeedsUnmount)) || !rewrite {
+		return err
+	}
+
+	if err := errors.Join(k.Set(ctx, fstabPart(id), entries...), k.reloadSystemd(ctx)); err != nil {
+		return err
+	}
+
+	return err // nil or errNeedsUnmount
 }
 
 // restOfBoot returns how long the boot may still be mounting file systems, loading modules and starting services.
@@ -160,6 +189,7 @@ func restOfBoot() time.Duration {
 	return max(0, 2*time.Minute-time.Duration(info.Uptime)*time.Second)
 }
 
+// compareFstab compares the mount point's lines in fstab with the declared entry.
 func compareFstab(a *collection.Mount, lines []string) (d resource.Diff) {
 	compare(&d, "persist", trueByDefault(a.Persist), len(lines) > 0)
 	if !d.Empty() {
@@ -198,8 +228,9 @@ func (k mounts) compareLive(ctx context.Context, d *resource.Diff, a *collection
 	return err
 }
 
-// activate mounts, remounts or replaces a file system, and verifies the result: mount(8) succeeds for a missing device
-// with nofail.
+// activate makes a the file system that is mounted at a.Path. It mounts it if nothing is there, remounts the same file
+// system with new options, or replaces a different one. It verifies the result, because with nofail mount(8) succeeds
+// even if the device is missing.
 func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
 	if err == nil && path.IsAbs(a.Device) {
@@ -235,19 +266,31 @@ func (k mounts) activate(ctx context.Context, a *collection.Mount) error {
 	return k.activate(ctx, a) // the wanted one may have been below
 }
 
-// mountElsewhere mounts a file system where only root can change the path, while use runs.
+// mountElsewhere mounts a file system at a temporary path that only root can change, calls use with that path, and
+// unmounts it again.
 func (k mounts) mountElsewhere(ctx context.Context, a collection.Mount, use func(point string) error) error {
 	point := "/run/muster-mount-" + fileName(a.Path)
-	err := cmp.Or(k.unmount(ctx, point), k.mount(ctx, a, point))
+
+	// An interrupted call may have left something mounted there.
+	err := k.unmount(ctx, point)
+	if err == nil {
+		err = k.mount(ctx, a, point)
+	}
+
 	if err == nil {
 		err = use(point)
 	}
 
-	return cmp.Or(err, k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
+	cleanupErr := errors.Join(k.unmount(ctx, point), ignoreMissing(k.Machine.Remove(point)))
+	if err != nil {
+		return err
+	}
+
+	return cleanupErr
 }
 
-// checkPath returns sys.ErrUnsafePath if a user could redirect mount(8). It checks the directory of a path, and that of
-// each link on the way to its target.
+// checkPath returns sys.ErrUnsafePath if an unprivileged user could redirect mount(8) by changing the path. It checks
+// the directory that contains name, and the directory of each link on the way to its target.
 func (k mounts) checkPath(name string) error {
 	const maxLinks = 40
 	for range maxLinks {
@@ -272,8 +315,9 @@ func (k mounts) checkPath(name string) error {
 	return fmt.Errorf("%s: %w", name, syscall.ELOOP)
 }
 
-// mount removes a mount point that it has made if it fails, since the agent keeps no record of a resource that had no
-// effect.
+// mount mounts a at point, creating the mount point if necessary, and verifies the result. If a user could redirect
+// that path, it mounts elsewhere and binds the result into place. After a failure it removes the directories that it
+// created, because the agent keeps no record of a resource that had no effect.
 func (k mounts) mount(ctx context.Context, a collection.Mount, point string) (err error) {
 	a.Path = point
 	missing, err := listMissing(point)
@@ -323,6 +367,7 @@ func listMissing(name string) (missing []string, err error) {
 	}
 }
 
+// createMountPoint creates a missing mount point. That is a directory, or an empty file for a bind mount of a file.
 func (k mounts) createMountPoint(a *collection.Mount) error {
 	if found, err := exists(a.Path); err != nil || found {
 		return err
@@ -331,18 +376,24 @@ func (k mounts) createMountPoint(a *collection.Mount) error {
 	if a.HasOption("bind") {
 		source, err := os.Stat(a.Device)
 		if err != nil {
-			return fmt.Errorf("%w; if the application makes it, give the mount the place before-services", err)
+			return fmt.Errorf("%w; if the application makes it, set the mount's place to before-services", err)
 		}
 
 		if !source.IsDir() {
-			return cmp.Or(k.Machine.MkdirAll(path.Dir(a.Path)), k.Machine.WriteFile(a.Path, nil, sys.Attr{Perm: 0o644}))
+			if err := k.Machine.MkdirAll(path.Dir(a.Path)); err != nil {
+				return err
+			}
+
+			return k.Machine.WriteFile(a.Path, nil, sys.Attr{Perm: 0o644})
 		}
 	}
 
 	return k.Machine.MkdirAll(a.Path)
 }
 
-// remount names the device, so that mount(8) does not add the options of the old entry.
+// remount changes the options of a mounted file system, starting from the defaults so that removed options are reset.
+// It passes the device as well as the mount point, because mount(8) would otherwise add the options of the old fstab
+// entry. It returns errNeedsUnmount if the kernel keeps an old value.
 func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMount) error {
 	options := "remount,rw,suid,dev,exec,"
 	if a.HasOption("bind") { // it inherits the restrictions of its source
@@ -363,7 +414,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 		}
 	}
 
-	argv := []string{"mount", "-o", options + resets(a, live) + a.Options}
+	argv := []string{"mount", "-o", options + resetOptions(a, live) + a.Options}
 	err := k.checkPath(a.Path)
 	if errors.Is(err, sys.ErrUnsafePath) { // a helper would resolve the name of the descriptor
 		err = k.Machine.WithMountPoint(a.Path, func(pinned string) error {
@@ -380,7 +431,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 	if live, err := mountedAt(a.Path); err != nil {
 		return err
 	} else if live != nil && len(contradictedOptions(a, live)) > 0 {
-		return fmt.Errorf("%s is still mounted with %s; %w", a.Path, optionsInEffect(a, live), errKept)
+		return fmt.Errorf("%s is still mounted with %s; %w", a.Path, optionsInEffect(a, live), errNeedsUnmount)
 	}
 
 	return k.verifyMounted(ctx, a)
@@ -388,8 +439,12 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 
 func (k mounts) verifyMounted(ctx context.Context, a *collection.Mount) error {
 	live, err := mountedAt(a.Path)
-	if err != nil || live == nil {
-		return cmp.Or(err, errors.New("mount succeeded, but nothing is mounted: check that the device exists"))
+	if err != nil {
+		return err
+	}
+
+	if live == nil {
+		return errors.New("mount succeeded, but nothing is mounted: check that the device exists")
 	}
 
 	var d resource.Diff
@@ -397,7 +452,7 @@ func (k mounts) verifyMounted(ctx context.Context, a *collection.Mount) error {
 		return err
 	}
 
-	return fmt.Errorf("the kernel mounts it as %q: state that if you mean it", fstabLine(live.attributes()))
+	return fmt.Errorf("the kernel mounts it as %q: declare that if you mean it", fstabLine(live.attributes()))
 }
 
 // unmount unmounts everything that is stacked on a path.

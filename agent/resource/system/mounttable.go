@@ -135,9 +135,9 @@ func awaitsAccess(point string) (bool, error) {
 	return strings.Contains(string(table), " "+escapeField(point)+" autofs "), err
 }
 
-// lastingName returns the link with the UUID of a device, if udev has made one. After a boot /dev/sdb may be another
-// disk.
-func lastingName(device string) (string, error) {
+// stableDeviceName returns the link with the UUID of a device, if udev has made one. After a boot /dev/sdb may be
+// another disk.
+func stableDeviceName(device string) (string, error) {
 	const dir = "/dev/disk/by-uuid/"
 	links, err := os.ReadDir(dir)
 	for _, link := range links {
@@ -149,6 +149,9 @@ func lastingName(device string) (string, error) {
 	return device, ignoreMissing(err)
 }
 
+// findMount returns the topmost mount at point in table, which is the content of /proc/self/mountinfo, or nil. It
+// ignores autofs placeholders. The kernel does not mark bind mounts, so a mount counts as one if an earlier mount of
+// the same device shows the same directory.
 func findMount(table, point string) (top *liveMount) {
 	var earlier []*liveMount
 	for line := range strings.Lines(table) {
@@ -192,7 +195,8 @@ func (l *liveMount) attributes() *collection.Mount {
 	return &collection.Mount{Path: l.Path, Device: cmp.Or(l.image, l.Device), FSType: l.FSType, Options: l.Options}
 }
 
-// sameDevice reports whether the wanted source is what is mounted, under whichever name.
+// sameDevice reports whether the declared source is what is mounted. One device has many names, so it resolves UUID=
+// and LABEL=, symbolic links, and the image behind a loop device. For a bind mount it compares the two paths' inodes.
 func (k mounts) sameDevice(ctx context.Context, a *collection.Mount, live *liveMount) (bool, error) {
 	device := a.Device
 	tag, _, _ := strings.Cut(device, "=")
@@ -225,17 +229,19 @@ func sameType(a *collection.Mount, live *liveMount) bool {
 		strings.HasPrefix(live.FSType, "fuse")
 }
 
-// optionsInEffect returns the stated options, in which those that the kernel contradicts are replaced. It compares only
-// what the kernel reports reliably. The others stay, so that adopting the result does not take options such as nofail
-// out of fstab.
+// optionsInEffect returns the declared options, with each one that the kernel contradicts replaced by the kernel's
+// value. It compares only options that the kernel reports reliably. The others are kept, so that adopting the drift
+// does not remove options such as nofail from fstab.
 func optionsInEffect(a *collection.Mount, live *liveMount) string {
 	options := strings.Split(a.Options, ",")
-	replace := func(stated, found string) {
+	replace := func(declared, found string) {
 		options = append(slices.DeleteFunc(options, func(o string) bool {
-			return o == stated || strings.HasPrefix(o, stated+"=")
+			return o == declared || strings.HasPrefix(o, declared+"=")
 		}), found)
 	}
 
+	// flags holds the expected value of each flag to compare. A mount is writable by default, but a bind mount inherits
+	// that from its source, and some file systems can be read-only by nature.
 	flags := map[string]bool{}
 	if !a.HasOption("bind") &&
 		!slices.Contains([]string{"iso9660", "udf", "squashfs", "erofs", "cramfs", "overlay"}, live.FSType) {

@@ -51,7 +51,7 @@ func TestOptionThatRemountIgnoresOrKeepsIsReported(t *testing.T) {
 	found, err := mounts{}.Current(t.Context(), "/run/a")
 	h.Install(t, "mounts", "x", tmpfs+`"nr_inodes=99"}`)
 	if now, _ := (mounts{}).Current(t.Context(), "/run/a"); err != nil ||
-		len(keptOptions([]string{sh(t, "cat /etc/fstab")}, found, now)) != 1 {
+		len(leftoverOptions([]string{sh(t, "cat /etc/fstab")}, found, now)) != 1 {
 		t.Errorf("nr_inodes does not count as kept in %q after %q (%v)", now, found, err)
 	}
 }

@@ -1,7 +1,6 @@
 package system
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,11 +67,17 @@ func (k sudoers) Verify(ctx context.Context, a *collection.Sudoers) error {
 	return err
 }
 
-// verifyTogether checks a copy of the policy that includes candidate in place of the file name.
+// verifyTogether runs visudo on the whole policy as it would be with the file candidate in place of
+// /etc/sudoers.d/name. Rules that are valid alone can conflict with other files. It checks a copy of the main file in
+// which the includedir line is replaced by one include for each file.
 func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) error {
 	lines, include, err := k.policy()
-	if err != nil || include < 0 {
-		return cmp.Or(err, errors.New(notIncluded))
+	if err != nil {
+		return err
+	}
+
+	if include < 0 {
+		return errors.New(notIncluded)
 	}
 
 	names, err := k.Machine.ReadDir(sudoersDir)
@@ -108,6 +113,8 @@ func (k sudoers) verifyTogether(ctx context.Context, name, candidate string) err
 		})
 }
 
+// Plan implements textfile.Kind. The rules are a file in /etc/sudoers.d, which works only if the main file includes
+// that directory. visudo must accept the whole policy before the file is written.
 func (k sudoers) Plan(ctx context.Context, id string, a *collection.Sudoers) (resource.Diff, func() error, error) {
 	p := sudoersPart(id)
 	f, err := k.Get(p)

@@ -82,7 +82,7 @@ func (k sysctl) Current(_ context.Context, id string) (string, error) {
 
 func (k sysctl) Revert(ctx context.Context, id, state string, restoreFiles func() error) error {
 	now, err := k.Current(ctx, id)
-	if err = cmp.Or(err, restoreFiles()); err != nil || now == "" || state == "" || now == state {
+	if err = errors.Join(err, restoreFiles()); err != nil || now == "" || state == "" || now == state {
 		return err
 	}
 
@@ -113,13 +113,15 @@ func (k sysctl) Read(ctx context.Context, id string) (resource.State, error) {
 	return state, err
 }
 
+// Plan implements textfile.Kind. It first looks for problems that the agent cannot fix, which are another file that
+// overrides the key at boot, and a write-only key. For those, the returned function fails with an explanation.
 func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (resource.Diff, func() error, error) {
 	var reason string
 	switch file, err := findOverride(id, a); {
 	case err != nil:
 		return resource.Diff{}, nil, err
 	case file != "" && a.Ensure == resource.Absent:
-		reason = file + " sets it at boot: remove its line there, for example with the collection lines, or state a value"
+		reason = file + " sets it at boot: remove its line there, for example with the collection lines, or declare a value"
 	case file != "":
 		reason = file + " sets another value at boot: remove its line there, for example with the collection lines"
 	case a.Ensure != resource.Absent && trueByDefault(a.Apply) && isWriteOnly(id):
@@ -132,6 +134,9 @@ func (k sysctl) Plan(ctx context.Context, id string, a *collection.Sysctl) (reso
 	return textfile.Ineffective(reason), func() error { return errors.New(reason) }, nil
 }
 
+// plan is Plan for a key that no other file overrides. It compares the declared value with the agent's own file, with
+// /etc/sysctl.conf, and with the running kernel. The returned function sets the kernel's value first, so that a
+// rejected value is never stored.
 func (k sysctl) plan(
 	ctx context.Context, id string, a *collection.Sysctl,
 ) (d resource.Diff, apply func() error, err error) {
@@ -141,25 +146,16 @@ func (k sysctl) plan(
 	live, err := k.Current(ctx, id)
 	if err = cmp.Or(ownErr, lastErr, err); err != nil || a.Ensure == resource.Absent {
 		return textfile.Presence(a.Ensure, len(ownLines)+len(lastLines) > 0), func() error {
-			return cmp.Or(k.Set(ctx, own), k.Set(ctx, last))
+			return errors.Join(k.Set(ctx, own), k.Set(ctx, last))
 		}, err
 	}
 
 	value := strings.TrimSpace(*a.Value)
-	persist := trueByDefault(a.Persist)
-	compare(&d, "persist", persist, len(ownLines) > 0)
-	overridden := false
-	for i, line := range append(ownLines, lastLines...) {
-		if _, stored, _ := strings.Cut(line, "="); persist && !sameValue(value, stored) {
-			d.Add("value", *a.Value, textfile.Clip(singleSpaced(stored)))
-			overridden = i >= len(ownLines)
-		}
-	}
-
+	d, overridden := compareStored(a, ownLines, lastLines)
 	stale := trueByDefault(a.Apply) && (live == "" || !sameValue(value, live))
 	if stale && live == "" {
 		d = textfile.Ineffective("the kernel has no such parameter")
-		d.Settle = restOfBoot()
+		d.Settle = restOfBoot() // its module may not be loaded yet
 	} else if stale {
 		d.Add("value", *a.Value, singleSpaced(live))
 	}
@@ -171,19 +167,47 @@ func (k sysctl) plan(
 			}
 		}
 
-		if !persist {
-			return k.Set(ctx, own)
-		}
-
-		if err := k.Set(ctx, own, id+" = "+value); err != nil || !overridden {
-			return err
-		}
-
-		return k.Set(ctx, last, id+" = "+value)
+		return k.store(ctx, id, a, overridden)
 	}, nil
 }
 
-// setLive puts the old value back unless the kernel takes the new one as it is: it may have taken a part.
+// compareStored compares the key's lines in the agent's file and in /etc/sysctl.conf with the declared value.
+// overridden says that /etc/sysctl.conf, which is read last, has a different one.
+func compareStored(a *collection.Sysctl, ownLines, lastLines []string) (d resource.Diff, overridden bool) {
+	persist := trueByDefault(a.Persist)
+	compare(&d, "persist", persist, len(ownLines) > 0)
+	if !persist {
+		return d, false
+	}
+
+	for i, line := range slices.Concat(ownLines, lastLines) {
+		if _, stored, _ := strings.Cut(line, "="); !sameValue(strings.TrimSpace(*a.Value), stored) {
+			d.Add("value", *a.Value, textfile.Clip(singleSpaced(stored)))
+			overridden = i >= len(ownLines)
+		}
+	}
+
+	return d, overridden
+}
+
+// store writes the key to the agent's file, or removes it there if it should not persist. With overridden it also
+// corrects the key in /etc/sysctl.conf.
+func (k sysctl) store(ctx context.Context, id string, a *collection.Sysctl, overridden bool) error {
+	own, last := sysctlParts(id)
+	if !trueByDefault(a.Persist) {
+		return k.Set(ctx, own)
+	}
+
+	line := id + " = " + strings.TrimSpace(*a.Value)
+	if err := k.Set(ctx, own, line); err != nil || !overridden {
+		return err
+	}
+
+	return k.Set(ctx, last, line)
+}
+
+// setLive sets a kernel parameter whose current value is old. If the kernel rejects or alters the new value, setLive
+// restores the old one, because the kernel may have accepted a part of it.
 func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
 	if old == "" {
 		return fmt.Errorf("the kernel has no parameter %s: check its name, load its module, or set apply to false", id)
@@ -195,7 +219,7 @@ func (k sysctl) setLive(ctx context.Context, id, value, old string) error {
 	case refused != nil:
 		err = fmt.Errorf("the kernel refuses the value: %w", refused)
 	case err == nil && !sameValue(value, now):
-		err = fmt.Errorf("the kernel turns the value into %q: state that if you mean it", singleSpaced(now))
+		err = fmt.Errorf("the kernel turns the value into %q: declare that if you mean it", singleSpaced(now))
 	}
 
 	if err != nil && now != old {

@@ -10,7 +10,7 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// sysctlDirs returns the directories of sysctl.d(5). A file hides those of its name in the later ones.
+// sysctlDirs returns the directories of sysctl.d(5). A file hides files with the same name in later directories.
 func sysctlDirs() []string {
 	return []string{"/etc/sysctl.d/", "/run/sysctl.d/", "/usr/local/lib/sysctl.d/", "/usr/lib/sysctl.d/", "/lib/sysctl.d/"}
 }
@@ -25,8 +25,8 @@ func parseAssignment(line string) (key, value string) {
 	return (&collection.Sysctl{Key: strings.TrimPrefix(strings.TrimSpace(name), "-")}).ID(""), value
 }
 
-// listOtherSysctlFiles returns the files that the boot reads and the agent does not edit, in their order, as far as
-// their names sort after a string.
+// listOtherSysctlFiles returns the sysctl.d files that are read at boot and whose names sort later than after, in the
+// order in which they are read. It omits the two files that the agent edits, and links to them.
 func listOtherSysctlFiles(after string) (names []string, err error) {
 	byBase := map[string]string{}
 	for _, dir := range slices.Backward(sysctlDirs()) {
@@ -56,39 +56,57 @@ func listOtherSysctlFiles(after string) (names []string, err error) {
 	return names, nil
 }
 
-// findOverride returns the file that defeats a description at boot, or "". For an absent key that is any file that sets
-// it, also by a pattern. For a value it is one that is read after the agent's.
+// findOverride returns a file that would defeat the desired state at boot, or "". For an absent key, that is any file
+// that sets it. For a value, it is a file that is read after the agent's and has the last word with a different value.
 func findOverride(id string, a *collection.Sysctl) (file string, err error) {
-	after := path.Base(ownSysctlFile)
-	if a.Ensure == "absent" {
-		after = ""
-	} else if !trueByDefault(a.Persist) {
-		return "", nil
+	switch {
+	case a.Ensure == "absent":
+		err = visitAssignments("", func(name, key, _ string) {
+			// A key may be a pattern. An invalid pattern is ignored, as it is at boot.
+			if matches, _ := path.Match(sysctlPath(key), sysctlPath(id)); matches {
+				file = name
+			}
+		})
+	case trueByDefault(a.Persist):
+		err = visitAssignments(path.Base(ownSysctlFile), func(name, key, value string) {
+			switch {
+			case key != id:
+			case sameValue(*a.Value, value):
+				file = ""
+			default:
+				file = name
+			}
+		})
 	}
 
+	if err != nil {
+		return "", err
+	}
+
+	return file, nil
+}
+
+// visitAssignments calls visit for each line of the files that listOtherSysctlFiles returns, in order. The key is empty
+// for a line that is not an assignment.
+func visitAssignments(after string, visit func(file, key, value string)) error {
 	names, err := listOtherSysctlFiles(after)
+	if err != nil {
+		return err
+	}
+
 	for _, name := range names {
 		text, err := os.ReadFile(name)
 		if ignoreMissing(err) != nil {
-			return "", err
+			return err
 		}
 
 		for line := range strings.Lines(string(text)) {
 			key, value := parseAssignment(line)
-			if a.Ensure == "absent" {
-				if matches, _ := path.Match(sysctlPath(key), sysctlPath(id)); matches { // the boot ignores an invalid pattern
-					file = name
-				}
-			} else if key == id {
-				file = name
-				if sameValue(*a.Value, value) {
-					file = ""
-				}
-			}
+			visit(name, key, value)
 		}
 	}
 
-	return file, err
+	return nil
 }
 
 // isWriteOnly reports whether a parameter is an action, such as vm.drop_caches. Not even root can read one.

@@ -1,5 +1,5 @@
-// Package system has the collections for settings of the whole machine: sudoers, cron, timers, sysctl, mounts,
-// hostname, timezone and certificates.
+// Package system provides the collections for machine-wide settings: sudoers, cron, timers, sysctl, mounts, hostname,
+// timezone and certificates.
 package system
 
 import (
@@ -17,7 +17,8 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// New returns the collections. units watches units of systemd by their names.
+// New returns the package's collections, which edit files through e. The timers collection uses units to watch systemd
+// units by name.
 func New(e *textfile.Editor, units resource.Watcher) []resource.Collection {
 	m := machine{e}
 	return []resource.Collection{
@@ -135,7 +136,8 @@ func ignoreMissing(err error) error {
 // unique.
 func fileName(name string) string {
 	safe := strings.Map(func(r rune) rune {
-		if (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z') || (r >= '0' && r <= '9') || r == '-' {
+		isLetter := (r >= 'a' && r <= 'z') || (r >= 'A' && r <= 'Z')
+		if isLetter || (r >= '0' && r <= '9') || r == '-' {
 			return r
 		}
 

@@ -70,8 +70,8 @@ func unquoteWords(text string) (words []string) {
 	return words
 }
 
-// timerFiles returns the contents of timerParts. The description of the timer has a digest, which shows the version
-// that systemd has loaded.
+// timerFiles returns the desired content of each of timerParts, and the units' Description= setting. That setting
+// contains a digest of the units, so that systemctl show reveals which version systemd has loaded.
 func timerFiles(id string, a *collection.Timer) (files []textfile.File, description string) {
 	var command []string
 	for _, word := range a.Command {
@@ -116,7 +116,8 @@ func assignments(text string) map[string]string {
 	return values
 }
 
-// compareUnits returns the attributes that differ in the text of both units and in that of the variables.
+// compareUnits returns the attributes that differ from a. text is the service and timer units concatenated, and
+// variables is the environment file.
 func compareUnits(a *collection.Timer, text, variables string) (d resource.Diff) {
 	values := assignments(text)
 	environment := map[string]string{}
@@ -159,7 +160,11 @@ func (k timers) status(ctx context.Context, id string) (started string, changing
 	}})
 	values := assignments(out)
 	if values["ActiveState"] == "" {
-		return "", false, cmp.Or(err, errors.New("systemctl show printed no state"))
+		if err == nil {
+			err = errors.New("systemctl show printed no state")
+		}
+
+		return "", false, err
 	}
 
 	if values["ActiveState"] == "active" {
@@ -174,7 +179,9 @@ func (k timers) Current(ctx context.Context, id string) (string, error) {
 	return started, err
 }
 
-// Revert stops the timer first, so that an interruption leaves a difference.
+// Revert implements textfile.Live, and is also how a change is applied. It stops the timer, calls writeFiles, reloads
+// systemd, and starts the timer unless state is empty. Stopping first ensures that an interruption shows up as a
+// difference.
 func (k timers) Revert(ctx context.Context, id, state string, writeFiles func() error) error {
 	now, err := k.Current(ctx, id)
 	if err == nil && now != "" {
@@ -226,11 +233,16 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 		return nil
 	}
 
-	if booted, err := exists(systemdDir); !booted {
-		return cmp.Or(err, errors.New("timers need systemd, which does not run on this machine: use the collection cron"))
+	booted, err := exists(systemdDir)
+	if err != nil {
+		return err
 	}
 
-	err := k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
+	if !booted {
+		return errors.New("timers need systemd, which does not run on this machine: use the collection cron")
+	}
+
+	err = k.run(ctx, "systemd-analyze", "calendar", "--", a.Calendar)
 	if _, refused := errors.AsType[*resource.ExitError](err); refused {
 		return fmt.Errorf(`%w; write the calendar as in systemd.time(7), such as "daily" or "Mon..Fri 02:30"`, err)
 	}
@@ -238,6 +250,8 @@ func (k timers) Verify(ctx context.Context, a *collection.Timer) error {
 	return err
 }
 
+// Plan implements textfile.Kind. It compares the timer's files, and whether systemd is running the current version of
+// the timer.
 func (k timers) Plan(
 	ctx context.Context, id string, a *collection.Timer,
 ) (d resource.Diff, apply func() error, err error) {
@@ -255,11 +269,9 @@ func (k timers) Plan(
 	}
 
 	var overrides []string
-	wanted, description := timerFiles(id, a)
 	if a.Ensure == resource.Absent {
-		clear(wanted)
-		d = textfile.Presence(a.Ensure, started != "" ||
-			slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists }))
+		hasFiles := slices.ContainsFunc(found, func(f textfile.File) bool { return f.Exists })
+		d = textfile.Presence(a.Ensure, started != "" || hasFiles)
 	} else {
 		d = compareTimer(id, a, found, started)
 		overrides, err = findOverrides(id)
@@ -274,29 +286,39 @@ func (k timers) Plan(
 		d.Settle = timerSettle
 	}
 
+	return d, func() error { return k.apply(ctx, id, a, overrides) }, err
+}
+
+// apply stops the timer, writes or deletes its files, disables the drop-in files overrides, and starts the timer again
+// if it is enabled.
+func (k timers) apply(ctx context.Context, id string, a *collection.Timer, overrides []string) error {
+	wanted, description := timerFiles(id, a)
+	if a.Ensure == resource.Absent {
+		clear(wanted)
+	} else if a.User != "" {
+		if err := k.checkUser(ctx, a.User); err != nil {
+			return err
+		}
+	}
+
+	// Revert leaves the timer stopped for an empty state.
 	if !wanted[bootLink].Exists {
 		description = ""
 	}
 
-	return d, func() error {
-		if a.User != "" && a.Ensure != resource.Absent {
-			if err := k.checkUser(ctx, a.User); err != nil {
+	return k.Revert(ctx, id, description, func() error {
+		for i, p := range timerParts(id) {
+			if err := k.Put(ctx, p, wanted[i]); err != nil {
 				return err
 			}
 		}
 
-		return k.Revert(ctx, id, description, func() error {
-			for i, p := range parts {
-				if err := k.Put(ctx, p, wanted[i]); err != nil {
-					return err
-				}
-			}
-
-			return disableOverrides(overrides)
-		})
-	}, err
+		return disableOverrides(overrides)
+	})
 }
 
+// compareTimer compares the timer's files and running state with a. found holds the content of timerParts, and started
+// is the Description= of the running timer, or "" if it is stopped.
 func compareTimer(id string, a *collection.Timer, found []textfile.File, started string) (d resource.Diff) {
 	if len(found[serviceFile].Data) == 0 || len(found[timerFile].Data) == 0 { // missing or masked
 		return textfile.Presence(resource.Present, false)

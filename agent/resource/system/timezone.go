@@ -43,32 +43,27 @@ func (k timezone) Read(context.Context, string) (resource.State, error) {
 	return resource.State{"present": true, "zone": zoneOf(f)}, err
 }
 
+// Plan implements textfile.Kind. /etc/localtime must be a link to the zone or a copy of its rules. Debian's
+// /etc/timezone must name the zone too, but only if it has a value already.
 func (k timezone) Plan(
 	ctx context.Context, _ string, a *collection.Timezone,
 ) (d resource.Diff, apply func() error, err error) {
-	f, linkErr := k.Get(textfile.Part{Path: localtime})
+	current, linkErr := k.Get(textfile.Part{Path: localtime})
 	named, nameErr := k.value(zoneName)
-	rules, err := os.ReadFile(zoneDir + a.Zone)
-	if errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR) {
-		err = nil
+	rules, names, zoneErr := readZone(a.Zone)
+	if err := cmp.Or(linkErr, nameErr, zoneErr); err != nil {
+		return d, nil, err
 	}
 
-	known := bytes.HasPrefix(rules, []byte("TZif"))
-	names := []string{a.Zone}
-	if known { // an upgrade of tzdata replaces an alias by its zone, such as UTC by Etc/UTC
-		var real string
-		real, err = resolve(zoneDir + a.Zone)
-		names = append(names, strings.TrimPrefix(real, zoneDir))
-	}
-
-	active := slices.Contains(names, zoneOf(f)) || (known && bytes.Equal(f.Data, rules))
 	if named != "" && !slices.Contains(names, named) {
 		d.Add("zone", a.Zone, named)
 	}
 
+	known := rules != nil
+	active := slices.Contains(names, zoneOf(current)) || (known && bytes.Equal(current.Data, rules))
 	if !active {
-		d.Add("zone", a.Zone, zoneOf(f))
-	} else if !known && f.Exists {
+		d.Add("zone", a.Zone, zoneOf(current))
+	} else if !known && current.Exists {
 		d = textfile.Ineffective(zoneDir + a.Zone + " is missing")
 	}
 
@@ -77,16 +72,37 @@ func (k timezone) Plan(
 			return fmt.Errorf("%s has no zone %s: check its name, or install the package tzdata", zoneDir, a.Zone)
 		}
 
-		if !active {
-			if err := k.Put(ctx, textfile.Part{Path: localtime}, textfile.Link(zoneDir+a.Zone)); err != nil {
-				return err
-			}
-		}
+		return k.write(ctx, a.Zone, !active, named != "")
+	}, nil
+}
 
-		if named == "" {
-			return nil
-		}
+// readZone returns the rules of a zone, or nil if the machine does not have it, and the names that stand for it. For an
+// alias these include the real zone, because an upgrade of tzdata replaces, for example, UTC with Etc/UTC.
+func readZone(zone string) (rules []byte, names []string, err error) {
+	rules, err = os.ReadFile(zoneDir + zone)
+	if errors.Is(err, syscall.EISDIR) || errors.Is(err, syscall.ENOTDIR) {
+		err = nil
+	}
 
-		return k.Set(ctx, valuePart(zoneName), a.Zone)
-	}, cmp.Or(linkErr, nameErr, ignoreMissing(err))
+	if !bytes.HasPrefix(rules, []byte("TZif")) {
+		return nil, []string{zone}, ignoreMissing(err)
+	}
+
+	resolved, err := resolve(zoneDir + zone)
+	return rules, []string{zone, strings.TrimPrefix(resolved, zoneDir)}, err
+}
+
+// write points /etc/localtime at the zone if setLink is true, and writes its name to /etc/timezone if setName is true.
+func (k timezone) write(ctx context.Context, zone string, setLink, setName bool) error {
+	if setLink {
+		if err := k.Put(ctx, textfile.Part{Path: localtime}, textfile.Link(zoneDir+zone)); err != nil {
+			return err
+		}
+	}
+
+	if !setName {
+		return nil
+	}
+
+	return k.Set(ctx, valuePart(zoneName), zone)
 }

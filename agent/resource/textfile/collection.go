@@ -15,18 +15,19 @@ import (
 	"github.com/muster-hq/muster/internal/collection"
 )
 
-// Kind is what distinguishes a collection. A is a pointer, so that all kinds share one compiled Collection.
+// Kind implements one resource type on top of Collection. A is a pointer to its attributes, so that the compiler
+// generates only one Collection for all kinds.
 type Kind[A collection.Attributes] interface {
 	// Parts returns what a resource changes, always in the same order. The attributes are zero if only the id is known.
 	Parts(ctx context.Context, id string, a A) ([]Part, error)
 	// Read implements resource.Collection.
 	Read(ctx context.Context, id string) (resource.State, error)
-	// Plan returns the difference, and a function that removes it. A missing tool or user is an error of that function
-	// only, since an earlier step may bring it.
+	// Plan returns the difference, and a function that removes it. Only that function fails if a tool or user is
+	// missing, because in a dry run an earlier step may not have created it yet.
 	Plan(ctx context.Context, id string, a A) (resource.Diff, func() error, error)
 }
 
-// Live is a Kind with a state outside of its files.
+// Live is a Kind that also has state outside its files, such as the current value of a kernel parameter.
 type Live interface {
 	// Current returns that state in any form.
 	Current(ctx context.Context, id string) (string, error)
@@ -47,15 +48,15 @@ type Options struct {
 	WholeMachine bool
 	// Permanent says that a resource cannot be absent, so that a purge restores it.
 	Permanent bool
-	// Access says that a resource may give access. If an edit drops one that is absent, what it has removed does not
-	// return.
+	// Access says that a resource can grant access. If an edit drops a resource that was declared absent, the lines or
+	// files that it removed are not restored.
 	Access bool
 	// Triggers, unless it is nil, returns further paths to watch.
 	Triggers func(id string) []string
 }
 
 // Collection implements resource.Collection, Watcher, Previewer and Restorer for a Kind. If the Kind is a
-// resource.Watcher, its events are added to those of the files.
+// resource.Watcher, Watch reports its events as well as changes to the files.
 type Collection[A collection.Attributes] struct {
 	editor  *Editor
 	kind    Kind[A]
@@ -76,8 +77,8 @@ func Presence(ensure string, exists bool) (d resource.Diff) {
 	return d
 }
 
-// Ineffective returns the difference of a resource that does not work as described, for a reason that no attribute
-// expresses.
+// Ineffective returns the difference for a resource that does not work as declared, for a reason that no attribute can
+// express. It reports the resource as not present, with the reason as context.
 func Ineffective(reason string) resource.Diff {
 	d := Presence(resource.Present, false)
 	d.Context = resource.State{"reason": reason}
@@ -87,7 +88,7 @@ func Ineffective(reason string) resource.Diff {
 // Name implements resource.Collection.
 func (c *Collection[A]) Name() string { return c.options.Name }
 
-func (c *Collection[A]) available() error {
+func (c *Collection[A]) checkAvailable() error {
 	if c.options.WholeMachine && c.editor.Machine.Confined() {
 		return fmt.Errorf("%s: %w", c.Name(), resource.ErrUnavailable)
 	}
@@ -101,7 +102,7 @@ func (c *Collection[A]) newAttributes() A {
 
 func (c *Collection[A]) decode(id string, want json.RawMessage) (A, error) {
 	a := c.newAttributes()
-	if err := c.available(); err != nil {
+	if err := c.checkAvailable(); err != nil {
 		return a, err
 	}
 
@@ -110,7 +111,7 @@ func (c *Collection[A]) decode(id string, want json.RawMessage) (A, error) {
 
 // Read implements resource.Collection.
 func (c *Collection[A]) Read(ctx context.Context, id string) (resource.State, error) {
-	if err := c.available(); err != nil {
+	if err := c.checkAvailable(); err != nil {
 		return nil, err
 	}
 
@@ -132,8 +133,9 @@ func (c *Collection[A]) Check(ctx context.Context, id string, want json.RawMessa
 	return d, err
 }
 
-// differsBeyond reports whether a description with the observed values would still change the machine. A live value is
-// reported in place of the stored one, so for those kinds only what no attribute expresses counts.
+// differsBeyond reports whether the resource would still differ if the observed values in d became the desired state,
+// in which case the drift cannot be adopted. A Live kind reports its live value in place of the stored one, so for such
+// a kind only an Ineffective difference counts.
 func (c *Collection[A]) differsBeyond(ctx context.Context, id string, want json.RawMessage, d resource.Diff) bool {
 	adopted, err := collection.ParseObject(want)
 	if err != nil || d.Empty() || d.Observed["present"] != nil {
@@ -217,7 +219,9 @@ func (c *Collection[A]) current(ctx context.Context, id string) (string, error) 
 	return "", nil
 }
 
-// Record implements resource.Restorer.
+// Record implements resource.Restorer. It stores the attributes, each of the resource's parts as it is now, and the
+// live state as one copy. For a shared file it stores only the resource's own lines, so that a release preserves other
+// people's edits.
 func (c *Collection[A]) Record(
 	ctx context.Context, id string, want json.RawMessage, copies resource.Copies,
 ) (o resource.Original, err error) {
@@ -262,7 +266,7 @@ func (c *Collection[A]) Record(
 
 func (c *Collection[A]) load(release resource.Release) (r record[A], err error) {
 	r.Want = c.newAttributes() // a purge may have no record
-	if err := c.available(); err != nil || release.Copy == "" {
+	if err := c.checkAvailable(); err != nil || release.Copy == "" {
 		return r, err
 	}
 
@@ -275,7 +279,8 @@ func (c *Collection[A]) load(release resource.Release) (r record[A], err error) 
 	return r, err
 }
 
-// Restore implements resource.Restorer.
+// Restore implements resource.Restorer. It plans to return each part, and the live state if there is one, to what
+// Record saved. A purge removes the parts instead, unless the resource is Permanent.
 func (c *Collection[A]) Restore(ctx context.Context, id string, release resource.Release) (resource.Plan, error) {
 	r, err := c.load(release)
 	if err != nil || (release.Copy == "" && c.options.Permanent) {
@@ -292,26 +297,15 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		r.Live = ""
 	}
 
-	now, err := c.current(ctx, id)
+	current, err := c.current(ctx, id)
 	if err != nil {
 		return resource.Plan{}, err
 	}
 
-	var deleted []string
-	differs := now != r.Live
-	revoked := false
 	restorations := make([]restoration, len(parts))
 	for i, p := range parts {
-		one, err := c.planPart(p, r, r.Parts[i], release)
-		if err != nil {
+		if restorations[i], err = c.planPart(p, r, r.Parts[i], release); err != nil {
 			return resource.Plan{}, err
-		}
-
-		restorations[i] = one
-		differs = differs || !one.after.equal(one.before)
-		revoked = revoked || one.revoked
-		if one.before.Exists && !one.after.Exists && !p.Private {
-			deleted = append(deleted, p.Path)
 		}
 	}
 
@@ -323,20 +317,38 @@ func (c *Collection[A]) Restore(ctx context.Context, id string, release resource
 		return c.editor.restore(ctx, restorations)
 	}
 
-	switch existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent); {
-	case revoked && differs:
-		return resource.Plan{Effect: resource.Restored, Detail: "except for what it has revoked", Files: deleted, Do: do}, nil
-	case revoked:
-		return resource.Plan{Effect: resource.Missing, Detail: "what it has revoked does not return"}, nil
-	case differs && existed:
-		return resource.Plan{Effect: resource.Restored, Detail: "as it was found", Do: do}, nil
-	case differs:
-		return resource.Plan{Effect: resource.Removed, Files: deleted, Do: do}, nil
-	case existed:
-		return resource.Unchanged(), nil
+	existed := !purge && (release.Exists || r.Live != "" || c.options.Permanent)
+	return planRelease(restorations, current != r.Live, existed, do), nil
+}
+
+// planRelease summarizes the restorations of a resource's parts as a plan that runs do. existed says that the resource
+// returns to an earlier state instead of going away.
+func planRelease(all []restoration, liveDiffers, existed bool, do func(context.Context) error) resource.Plan {
+	var deleted []string
+	differs := liveDiffers
+	revoked := false
+	for _, one := range all {
+		differs = differs || !one.after.equal(one.before)
+		revoked = revoked || one.revoked
+		if one.before.Exists && !one.after.Exists && !one.Private {
+			deleted = append(deleted, one.Path)
+		}
 	}
 
-	return resource.Plan{Effect: resource.Missing}, nil
+	switch {
+	case revoked && differs:
+		return resource.Plan{Effect: resource.Restored, Detail: "except for what it has revoked", Files: deleted, Do: do}
+	case revoked:
+		return resource.Plan{Effect: resource.Missing, Detail: "what it has revoked does not return"}
+	case differs && existed:
+		return resource.Plan{Effect: resource.Restored, Detail: "as it was found", Do: do}
+	case differs:
+		return resource.Plan{Effect: resource.Removed, Files: deleted, Do: do}
+	case existed:
+		return resource.Unchanged()
+	}
+
+	return resource.Plan{Effect: resource.Missing}
 }
 
 // restoration is the release of one part.
@@ -349,6 +361,9 @@ type restoration struct {
 	revoked       bool // some of the original does not return
 }
 
+// planPart computes the file that results from releasing one part, without writing it. Normally the part returns to
+// saved. A purge removes it instead. If an edit dropped a resource that controls access, lines that were revoked are
+// not restored.
 func (c *Collection[A]) planPart(
 	p Part, r record[A], saved savedPart, release resource.Release,
 ) (one restoration, err error) {
@@ -370,6 +385,7 @@ func (c *Collection[A]) planPart(
 		one.revoked = len(saved.Lines) < len(old.Lines) || saved.File.Exists != old.File.Exists
 	}
 
+	// If a resource that was released earlier created the file or the heading, this one has to clean it up.
 	if !release.Undo && err == nil {
 		var note created
 		note, err = c.editor.getCreated(p)
@@ -387,7 +403,8 @@ func (c *Collection[A]) planPart(
 	return one, err
 }
 
-// isAbsent reports whether a resource was last described as absent. applied is nil if it is no longer watched.
+// isAbsent reports whether a resource was last declared absent. applied is nil if the resource is no longer watched,
+// and then the recorded attributes decide.
 func isAbsent(applied json.RawMessage, recorded any) bool {
 	if applied == nil {
 		applied, _ = json.Marshal(recorded) // it was decoded
@@ -397,7 +414,8 @@ func isAbsent(applied json.RawMessage, recorded any) bool {
 	return json.Unmarshal(applied, &want) == nil && want.Ensure == resource.Absent
 }
 
-// restore does not validate: the program may be gone, and it need not have accepted the original.
+// restore carries out the restorations. It skips validation, because the validator may have been uninstalled, and may
+// never have accepted the original.
 func (e *Editor) restore(ctx context.Context, all []restoration) error {
 	for _, one := range all {
 		p := one.Part

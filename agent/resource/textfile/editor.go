@@ -1,5 +1,6 @@
-// Package textfile is the base of collections whose resources are lines in a shared file or small files of their own,
-// and perhaps a live value. An Editor changes such parts, and Collection adds dry runs, watching and restoring.
+// Package textfile is the base for collections whose resources are lines in a shared file, or small files of their own.
+// A resource may also have a live value. Editor changes these parts of files, and Collection adds dry runs, watching
+// and restoring.
 package textfile
 
 import (
@@ -44,13 +45,16 @@ type Part struct {
 	Owner *sys.User
 	// Disposable says that the file is deleted with its last line, and created again when lines are restored.
 	Disposable bool
-	// Complete says that a correction loses nothing if the file is missing: it needs no other lines, or is not created.
+	// Complete says that drift may be corrected even if the file is missing, because the file needs no other lines or is
+	// not created at all.
 	Complete bool
-	// Revokes says that the lines give access, so that an edit does not wait for ever for the file's user to close it.
+	// Revokes says that the lines grant access. An edit then proceeds after a timeout even if the file is still open, so
+	// that a user cannot block it.
 	Revokes bool
 	// Identity, unless it is nil, returns the same text for all forms of a line.
 	Identity func(line string) string
-	// Private says that the file is a note of the agent, and Path is relative to their directory.
+	// Private says that the file is a note, which is the agent's own bookkeeping. Path is then relative to the notes
+	// directory.
 	Private bool
 }
 
@@ -101,7 +105,8 @@ type location struct {
 	name string
 }
 
-// locate finds the file of a part, behind links if the part is some of its lines. info is nil if it is missing.
+// locate returns where the file of a part is, and its metadata, which is nil if the file is missing. If the part is
+// some lines of the file, locate follows a symbolic link, so that an edit changes the target and keeps the link.
 func (e *Editor) locate(p Part) (at location, info *sys.Info, err error) {
 	at = location{e.Machine, p.Path}
 	if p.Private {
@@ -132,6 +137,8 @@ func (e *Editor) locate(p Part) (at location, info *sys.Info, err error) {
 	return at, &found, err
 }
 
+// read returns the whole file of a part and its location. A missing file is the zero File. Special files and files
+// larger than maxSize are errors.
 func (e *Editor) read(p Part) (File, location, error) {
 	at, info, err := e.locate(p)
 	switch {
@@ -150,7 +157,8 @@ func (e *Editor) read(p Part) (File, location, error) {
 	}
 	defer f.Close()
 
-	opened, err := sys.Stat(f) // the owner must be that of the content, even if the file was replaced meanwhile
+	// Stat the open file, so that owner and content belong together even if the file was just replaced.
+	opened, err := sys.Stat(f)
 	if err != nil {
 		return File{}, at, err
 	}
@@ -182,8 +190,9 @@ func (e *Editor) Put(ctx context.Context, p Part, f File) error {
 	return e.update(ctx, p, func(File) (File, error) { return f, nil })
 }
 
-// update replaces a file by what change makes of it. It starts again if another program writes the file during the
-// validation.
+// update replaces the file of a part with the result of change, holding the editor's lock. If the part has a validator,
+// it must accept the new content. Validation can take long, so update reads the file again afterwards. If another
+// program has changed it, update starts over, for at most three attempts.
 func (e *Editor) update(ctx context.Context, p Part, change func(File) (File, error)) error {
 	select {
 	case e.lock <- struct{}{}:
@@ -249,8 +258,9 @@ func (at location) write(f File, isNew bool) error {
 	return at.m.WriteFile(at.name, f.Data, f.Attr)
 }
 
-// WithCandidate calls use with a hidden file that has a content. The file is beside name, so that relative includes
-// work, unless the directory is missing or other users could replace the file there.
+// WithCandidate writes content to a temporary hidden file, calls use with its path, and deletes it. The file is next to
+// name, so that relative includes work. If that directory is missing or other users could replace the file there, it
+// goes into the notes directory.
 func (e *Editor) WithCandidate(
 	ctx context.Context,
 	name string,
@@ -261,7 +271,10 @@ func (e *Editor) WithCandidate(
 	base := ".muster-check-" + path.Base(name)
 	at := location{e.Machine, path.Join(dir, base)}
 	_, err := e.Machine.Lstat(dir)
-	err = cmp.Or(err, e.Machine.CheckProtected(dir))
+	if err == nil {
+		err = e.Machine.CheckProtected(dir)
+	}
+
 	if errors.Is(err, sys.ErrUnsafePath) || errors.Is(err, fs.ErrNotExist) {
 		at = location{e.host, path.Join(e.notes, base)}
 	} else if err != nil {
@@ -272,7 +285,13 @@ func (e *Editor) WithCandidate(
 		return err
 	}
 
-	return cmp.Or(use(ctx, at.m.HostPath(at.name)), at.m.Remove(at.name))
+	err = use(ctx, at.m.HostPath(at.name))
+	removeErr := at.m.Remove(at.name)
+	if err != nil {
+		return err
+	}
+
+	return removeErr
 }
 
 // RunValidator runs a program in whose arguments %s stands for the file to check.
@@ -286,12 +305,13 @@ func (e *Editor) RunValidator(ctx context.Context, command []string, candidate s
 	return err
 }
 
-// Validate returns an error unless a program accepts a content for a file, which is not changed.
+// Validate runs command on content, which is meant for the file name, and returns an error if the command rejects it.
+// The file itself is not changed.
 func (e *Editor) Validate(ctx context.Context, command []string, name string, content []byte) error {
 	return e.WithCandidate(ctx, name, content, func(ctx context.Context, candidate string) error {
 		err := e.RunValidator(ctx, command, candidate)
 
-		// The step would report only the status.
+		// Without any output, the step would report only the exit status and not the program's name.
 		if exit, ok := errors.AsType[*resource.ExitError](err); ok && exit.Stderr == "" {
 			exit.Stderr = "no output"
 			return fmt.Errorf("%s %w", command[0], exit)

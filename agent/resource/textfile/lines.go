@@ -18,6 +18,9 @@ type document struct {
 	newline string   // the end of new lines
 }
 
+// parse splits a file into lines, remembering each line's ending and a byte order mark so that bytes reproduces the
+// file exactly. New lines will use the ending that most lines have. It rejects files that cannot be edited safely by
+// line, such as UTF-16. name is only for errors.
 func parse(name string, data []byte) (*document, error) {
 	d := &document{newline: "\n"}
 	text := string(data)
@@ -83,7 +86,8 @@ func (d *document) pick(indexes []int) (lines []string) {
 	return lines
 }
 
-// replace replaces the lines at indexes as Editor.Edit describes.
+// replace replaces the lines at indexes with lines, pairwise. An empty or missing replacement deletes the old line.
+// Surplus lines are inserted after the last old one, or where p.Place says if there was none or the part moves.
 func (d *document) replace(p Part, indexes []int, lines []string) {
 	var deleted []int
 	at := len(d.lines)
@@ -109,6 +113,7 @@ func (d *document) replace(p Part, indexes []int, lines []string) {
 		d.insert(at+n, line, d.newline)
 	}
 
+	// The insertion has shifted the lines below it.
 	for n, i := range deleted {
 		if i >= at {
 			deleted[n] += len(added)
@@ -151,9 +156,9 @@ func (e *Editor) Lines(p Part) ([]string, error) {
 	return d.pick(p.Select(d.lines)), nil
 }
 
-// Edit replaces the lines of a part by what rewrite returns for them: the first by the first, and so on. An empty or
-// missing one deletes its line, and further ones are inserted. All other bytes of the file stay. A missing file is
-// created if it gets lines.
+// Edit passes the lines of a part to rewrite, and replaces them pairwise with the result. An empty or missing
+// replacement deletes the old line, and surplus lines are inserted. The rest of the file is preserved byte for byte. A
+// missing file is created if there are lines to write.
 func (e *Editor) Edit(ctx context.Context, p Part, rewrite func(old []string) []string) error {
 	return e.update(ctx, p, func(f File) (File, error) {
 		d, err := parse(p.Path, f.Data)
@@ -189,8 +194,8 @@ func (p Part) withContent(f File, content []byte) File {
 	return f
 }
 
-// Clip makes an observed text fit for a report. A shortened one ends with NUL, so that no collection accepts it as an
-// attribute.
+// Clip shortens observed text for a report and makes it valid UTF-8. Shortened text ends with a NUL, so that no
+// collection accepts it as an attribute if somebody adopts the drift.
 func Clip(text string) string {
 	const limit = 16 << 10
 	if len(text) > limit {

@@ -11,7 +11,7 @@ import (
 
 // Watch implements resource.Watcher.
 func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id string)) error {
-	if err := c.available(); err != nil {
+	if err := c.checkAvailable(); err != nil {
 		return err
 	}
 
@@ -29,39 +29,49 @@ func (c *Collection[A]) Watch(ctx context.Context, ids []string, changed func(id
 	return errors.Join(err, <-result)
 }
 
-// watchFiles starts again whenever a resource has moved to another file, because a link or a home directory was
-// changed.
+// watchFiles watches the files of the resources. It starts over whenever a resource moves to another file, for example
+// because a link or a home directory was changed.
 func (c *Collection[A]) watchFiles(ctx context.Context, ids []string, changed func(id string)) error {
 	for restarted := false; ; restarted = true {
-		byPath := map[string][]string{}
-		for _, id := range ids {
-			for _, name := range c.paths(ctx, id) {
-				byPath[name] = append(byPath[name], id)
-			}
-		}
-
-		round, restart := context.WithCancel(ctx)
-		follow := func(ids []string, report bool) {
-			for _, id := range ids {
-				if report {
-					changed(id)
-				}
-
-				if slices.ContainsFunc(c.paths(ctx, id), func(name string) bool { return !slices.Contains(byPath[name], id) }) {
-					restart()
-				}
-			}
-		}
-
-		begun := func() { follow(ids, restarted) } // what changed until now has caused no event
-		err := c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), begun, func(name string) {
-			follow(byPath[name], true)
-		})
-		restart()
-		if err != nil || ctx.Err() != nil {
+		if err := c.watchUntilMoved(ctx, ids, changed, restarted); err != nil || ctx.Err() != nil {
 			return err
 		}
 	}
+}
+
+// watchUntilMoved watches the resources' current files, and returns when one of the resources has a new file. restarted
+// says that an earlier watch has just ended.
+func (c *Collection[A]) watchUntilMoved(
+	ctx context.Context, ids []string, changed func(id string), restarted bool,
+) error {
+	byPath := map[string][]string{}
+	for _, id := range ids {
+		for _, name := range c.paths(ctx, id) {
+			byPath[name] = append(byPath[name], id)
+		}
+	}
+
+	round, stop := context.WithCancel(ctx)
+	defer stop()
+
+	follow := func(ids []string, report bool) {
+		for _, id := range ids {
+			if report {
+				changed(id)
+			}
+
+			isUnwatched := func(name string) bool { return !slices.Contains(byPath[name], id) }
+			if slices.ContainsFunc(c.paths(ctx, id), isUnwatched) {
+				stop()
+			}
+		}
+	}
+
+	// Changes before the watch is ready cause no event, so look at every resource once it is.
+	ready := func() { follow(ids, restarted) }
+	return c.editor.Machine.WatchAndNotify(round, slices.Collect(maps.Keys(byPath)), ready, func(name string) {
+		follow(byPath[name], true)
+	})
 }
 
 // paths returns the files of a resource and the targets of their links, as far as they can be found. Check reports the

@@ -42,6 +42,8 @@ func (c *Collection) tools() (tools, error) {
 // busyBox uses the applets of BusyBox. Some do not accept "--"; a valid name cannot begin with a dash.
 type busyBox struct{ *Collection }
 
+// add creates the account with adduser, and then adds it to its supplementary groups one at a time. The caller sets the
+// password hash.
 func (b busyBox) add(ctx context.Context, id string, p plan) error {
 	home := cmp.Or(p.Home, "/home/"+id)
 	argv := []string{"adduser", "-D", "-h", home, "-g", p.Gecos}
@@ -82,7 +84,8 @@ func (b busyBox) add(ctx context.Context, id string, p plan) error {
 	return b.setGroups(ctx, id, p.groups)
 }
 
-// prepareHome reports whether adduser is to create the home. It would give an existing directory to the user.
+// prepareHome reports whether adduser should create the home, and if so creates its parent. An existing directory is
+// left alone, because adduser would transfer it to the user.
 func (b busyBox) prepareHome(p plan, home string) (bool, error) {
 	if !p.managesHome() {
 		return false, nil
@@ -99,8 +102,9 @@ func (b busyBox) prepareHome(p plan, home string) (bool, error) {
 	return true, b.sys.MkdirAll(path.Dir(home))
 }
 
-// primaryGroup returns the group of a new user, or "" if adduser creates it. adduser does not do so for a system user,
-// nor if a group has the user's number.
+// primaryGroup returns the primary group to pass to adduser, or "" if adduser will create a suitable one. adduser does
+// not create a group for a system user, or if another group has the user's number, so primaryGroup creates it in those
+// cases.
 func (b busyBox) primaryGroup(ctx context.Context, id string, p plan) (string, error) {
 	all, err := b.sys.Groups()
 	if err != nil {
@@ -146,6 +150,8 @@ func (b busyBox) setGroups(ctx context.Context, id string, groups []string) erro
 	return err
 }
 
+// modify changes the groups and the password hash of an account. Any other difference is an error, because BusyBox has
+// no usermod.
 func (b busyBox) modify(ctx context.Context, id string, p plan, _ sys.User, d resource.Diff) error {
 	differs := func(key string) bool {
 		_, ok := d.Expected[key]

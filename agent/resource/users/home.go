@@ -31,8 +31,9 @@ func (c *Collection) checkHome(home string) error {
 	return nil
 }
 
-// changeHome runs usermod, which sets another home. The old directory is moved there. If it does not exist, or is not
-// only this account's, a new one is created. A directory that already exists at the new place is used as it is.
+// changeHome runs the usermod command line, which changes the user's home to home, and makes sure that the directory
+// exists. An existing directory at the new path is used as it is. Otherwise the old home is moved there, or a new one
+// is created if the old one is missing or does not belong to this user alone.
 func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.User, usermod []string) error {
 	if _, err := c.sys.Lstat(home); !errors.Is(err, fs.ErrNotExist) {
 		if err != nil {
@@ -68,7 +69,8 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 	}
 
 	if err := c.tool(ctx, nil, append(usermod, "--move-home", "--", id)...); err != nil {
-		// usermod changes the account before it moves the directory. With the old home the next attempt moves it.
+		// usermod changes the account before it moves the directory. Revert the account, so that the next attempt still sees
+		// a difference and moves the directory.
 		return errors.Join(err, c.tool(ctx, nil, "usermod", "--home", old.Home, "--", id))
 	}
 

@@ -26,7 +26,8 @@ type account struct {
 	HasGroup bool // a group with the user's name exists
 }
 
-// Record implements resource.Restorer.
+// Record implements resource.Restorer. It records the account, including its password hash and expiry. For a new user
+// it also notes the home directory that Apply will create.
 func (c *Collection) Record(
 	ctx context.Context, id string, raw json.RawMessage, _ resource.Copies,
 ) (resource.Original, error) {
@@ -67,63 +68,71 @@ func (c *Collection) account(ctx context.Context, id string) (a account, exists 
 	return a, o.exists, errors.Join(err, hashErr, expiryErr, groupErr)
 }
 
-// Restore implements resource.Restorer. A user that was there is never removed. One that was added stays while it owns
-// data, unless it is purged: the next user with its number would get the data.
+// Restore implements resource.Restorer. A user that existed before is never removed: it gets its attributes back, or is
+// recreated if the agent removed it. A user that the agent added is removed. Unless it is purged, it stays while it
+// owns managed files, because the next user with its number would get them.
 func (c *Collection) Restore(ctx context.Context, id string, r resource.Release) (resource.Plan, error) {
 	if c.sys.Confined() {
 		return resource.Plan{}, resource.ErrUnavailable
 	}
 
 	var old account
-	is, exists, err := c.account(ctx, id)
+	current, exists, err := c.account(ctx, id)
 	if err = errors.Join(err, r.Decode(&old)); err != nil {
 		return resource.Plan{}, err
 	}
 
+	// recreate sets the password last, so an interrupted call leaves the account with a locked one.
+	halfRestored := current.UID == old.UID && current.Hash == "!" && old.Hash != "!"
 	switch {
-	case r.PutsBack() && !r.Dropped && (!exists || (is.UID == old.UID && is.Hash == "!" && old.Hash != "!")):
-		// or it was interrupted
+	case r.PutsBack() && !r.Dropped && (!exists || halfRestored):
 		return resource.Plan{
 			Effect: resource.Restored,
 			Detail: "it was removed",
-			Do:     func(ctx context.Context) error { return c.putBack(ctx, id, old) },
+			Do:     func(ctx context.Context) error { return c.recreate(ctx, id, old) },
 		}, nil
 	case !exists:
 		return resource.Plan{Effect: resource.Missing}, nil
 	case !r.Exists && !r.Purge && r.WasAbsent():
 		return resource.Foreign(), nil
+	case !r.Added || r.Package != "":
+		return c.planAttributes(id, r, old, current)
 	}
 
-	if !r.Added || r.Package != "" {
-		return c.planAttributes(id, r, old, is)
-	}
-
-	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, is.UID); name != "" && !r.Purge {
+	if name := posix.Remaining(ctx, r.Change, c.sys.Lstat, "owner", id, current.UID); name != "" && !r.Purge {
 		return resource.InUse("it owns " + name), nil
 	}
 
 	keepGroup := old.HasGroup || slices.Contains(r.Change.Recorded("groups"), id)
 	return resource.Plan{
 		Effect: resource.Removed,
-		Do: func(ctx context.Context) error {
-			if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`), false); err != nil ||
-				!keepGroup || !is.HasGroup {
-				return err
-			}
-
-			tools, err := c.tools()
-			if err != nil {
-				return err
-			}
-
-			return tools.ensureGroup(ctx, id, is.GID) // a login group with the user's name was deleted with the user
-		},
+		Do:     func(ctx context.Context) error { return c.remove(ctx, id, current, keepGroup) },
 	}, nil
 }
 
-// putBack creates a user again as it was. Its home directory has stayed. Groups that are missing get their members when
-// they are put back.
-func (c *Collection) putBack(ctx context.Context, id string, was account) error {
+// remove deletes an account. The tools also delete a primary group with the user's name, so with keepGroup it recreates
+// that group.
+func (c *Collection) remove(ctx context.Context, id string, current account, keepGroup bool) error {
+	if _, err := c.apply(ctx, id, json.RawMessage(`{"ensure":"absent"}`), false); err != nil {
+		return err
+	}
+
+	if !keepGroup || !current.HasGroup {
+		return nil
+	}
+
+	tools, err := c.tools()
+	if err != nil {
+		return err
+	}
+
+	return tools.ensureGroup(ctx, id, current.GID)
+}
+
+// recreate recreates a removed user from its record, with its primary group, expiry and password hash. The home
+// directory was never deleted. Supplementary groups that are missing are skipped, because restoring a group restores
+// its members. It can be repeated after an interruption.
+func (c *Collection) recreate(ctx context.Context, id string, old account) error {
 	unlock, err := c.sys.LockAccounts(ctx)
 	if err != nil {
 		return err
@@ -137,64 +146,65 @@ func (c *Collection) putBack(ctx context.Context, id string, was account) error 
 		return err
 	}
 
-	if !slices.ContainsFunc(all, func(g sys.Group) bool { return g.GID == was.GID }) {
-		name := was.Group
+	if !slices.ContainsFunc(all, func(g sys.Group) bool { return g.GID == old.GID }) {
+		name := old.Group
 		if !nameForm.MatchString(name) {
 			name = id
 		}
 
-		err = tools.ensureGroup(ctx, name, was.GID)
+		err = tools.ensureGroup(ctx, name, old.GID)
 	}
 
 	if err == nil && !o.exists {
 		p := plan{
-			gid:  was.GID,
-			Want: Want{UID: &was.UID, Home: was.Home, Shell: was.Shell, Gecos: was.Gecos, CreateHome: new(false)},
+			gid:  old.GID,
+			Want: Want{UID: &old.UID, Home: old.Home, Shell: old.Shell, Gecos: old.Gecos, CreateHome: new(false)},
 		}
 
 		for _, g := range all {
-			if slices.Contains(was.Groups, g.Name) {
+			if slices.Contains(old.Groups, g.Name) {
 				p.groups = append(p.groups, g.Name)
 			}
 		}
 
-		p.System = was.UID < firstPersonalID
+		p.System = old.UID < firstPersonalID
 		err = tools.add(ctx, id, p)
 	}
 
-	if err == nil && was.Expiry != "" { // before the password, so that an expired account is never open
-		err = tools.setExpiry(ctx, id, was.Expiry)
+	if err == nil && old.Expiry != "" { // before the password, so that an expired account is never open
+		err = tools.setExpiry(ctx, id, old.Expiry)
 	}
 
-	if err != nil || was.Hash == "" {
+	if err != nil || old.Hash == "" {
 		return err
 	}
 
-	return c.setHash(ctx, id, was.Hash)
+	return c.setHash(ctx, id, old.Hash)
 }
 
-// firstPersonalID is the lowest number of a user that is no system user.
+// firstPersonalID is the lowest UID of a regular user. Lower ones belong to system users.
 const firstPersonalID = 1000
 
-// planAttributes plans to restore the attributes that applications have stated. Others, such as a password that the
-// user chose, stay.
-func (c *Collection) planAttributes(id string, r resource.Release, was, is account) (resource.Plan, error) {
+// planAttributes plans to restore the recorded values of the attributes that applications have declared. Other
+// attributes stay, such as a password that the user chose. Groups that no longer exist are skipped. If an edit dropped
+// the resource, access that it revoked is not granted again.
+func (c *Collection) planAttributes(id string, r resource.Release, old, current account) (resource.Plan, error) {
 	all, err := c.sys.Groups()
-	was.Groups = slices.DeleteFunc(was.Groups, func(name string) bool {
+	old.Groups = slices.DeleteFunc(old.Groups, func(name string) bool {
 		return !slices.ContainsFunc(all, func(g sys.Group) bool { return g.Name == name })
 	})
 	if r.Dropped {
-		was = withoutRevoked(was, is)
+		old = withoutRevoked(old, current)
 	}
 
 	differs := map[string]bool{
-		"uid":          was.UID != is.UID,
-		"group":        was.GID != is.GID,
-		"groups":       !slices.Equal(was.Groups, is.Groups),
-		"home":         was.Home != is.Home,
-		"shell":        was.Shell != is.Shell,
-		"gecos":        was.Gecos != is.Gecos,
-		"passwordHash": was.Hash != is.Hash,
+		"uid":          old.UID != current.UID,
+		"group":        old.GID != current.GID,
+		"groups":       !slices.Equal(old.Groups, current.Groups),
+		"home":         old.Home != current.Home,
+		"shell":        old.Shell != current.Shell,
+		"gecos":        old.Gecos != current.Gecos,
+		"passwordHash": old.Hash != current.Hash,
 	}
 
 	maps.DeleteFunc(differs, func(attribute string, differs bool) bool { return !differs || !r.States(attribute) })
@@ -202,21 +212,22 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 		return resource.Unchanged(), err
 	}
 
+	// modify looks only at the keys of the Diff, in which the home is called "dir".
 	var d resource.Diff
 	for attribute := range differs {
 		d.Add(strings.Replace(attribute, "home", "dir", 1), nil, nil)
 	}
 
 	p := plan{
-		gid:    was.GID,
-		groups: was.Groups,
+		gid:    old.GID,
+		groups: old.Groups,
 		Want: Want{
-			UID:          &was.UID,
-			Home:         was.Home,
-			Shell:        was.Shell,
-			Gecos:        was.Gecos,
-			PasswordHash: was.Hash,
-			CreateHome:   &was.HasHome,
+			UID:          &old.UID,
+			Home:         old.Home,
+			Shell:        old.Shell,
+			Gecos:        old.Gecos,
+			PasswordHash: old.Hash,
+			CreateHome:   &old.HasHome,
 		},
 	}
 
@@ -235,22 +246,22 @@ func (c *Collection) planAttributes(id string, r resource.Release, was, is accou
 				return err
 			}
 
-			return tools.modify(ctx, id, p, is.User, d)
+			return tools.modify(ctx, id, p, current.User, d)
 		},
 	}, nil
 }
 
 // withoutRevoked returns the original account without the access that it lacks now: groups, a login shell, and a
 // password that was locked or replaced.
-func withoutRevoked(was, is account) account {
-	was.Groups = slices.DeleteFunc(was.Groups, func(name string) bool { return !slices.Contains(is.Groups, name) })
-	if strings.HasSuffix(is.Shell, "/nologin") || strings.HasSuffix(is.Shell, "/false") {
-		was.Shell = is.Shell
+func withoutRevoked(old, current account) account {
+	old.Groups = slices.DeleteFunc(old.Groups, func(name string) bool { return !slices.Contains(current.Groups, name) })
+	if strings.HasSuffix(current.Shell, "/nologin") || strings.HasSuffix(current.Shell, "/false") {
+		old.Shell = current.Shell
 	}
 
-	if !strings.HasPrefix(was.Hash, "!") && !strings.HasPrefix(was.Hash, "*") {
-		was.Hash = is.Hash
+	if !strings.HasPrefix(old.Hash, "!") && !strings.HasPrefix(old.Hash, "*") {
+		old.Hash = current.Hash
 	}
 
-	return was
+	return old
 }

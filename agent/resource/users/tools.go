@@ -27,6 +27,8 @@ func (c shadow) ensureGroup(ctx context.Context, name string, gid int) error {
 	return c.tool(ctx, nil, "groupadd", "--force", "--gid", strconv.Itoa(gid), "--", name)
 }
 
+// add creates the account with useradd. Without a declared primary group, it uses the group with the user's name and
+// creates that group if necessary. The caller sets the password hash.
 func (c shadow) add(ctx context.Context, id string, p plan) error {
 	argv := []string{"useradd"}
 	if p.managesHome() {
@@ -49,7 +51,7 @@ func (c shadow) add(ctx context.Context, id string, p plan) error {
 
 	gid := p.gid
 	if gid < 0 {
-		// useradd fails if a group has the user's name, unless it is given.
+		// useradd fails if a group has the user's name, unless that group is passed explicitly.
 		groups, err := c.sys.Groups()
 		if err != nil {
 			return err
@@ -89,6 +91,8 @@ func (p plan) common() []string {
 	return argv
 }
 
+// modify changes the attributes that differ according to d, with one call of usermod. If the home changes and the agent
+// manages it, the directory is moved or created too. The password hash is set last, with chpasswd.
 func (c shadow) modify(ctx context.Context, id string, p plan, old sys.User, d resource.Diff) error {
 	differs := func(key string) bool {
 		_, ok := d.Expected[key]

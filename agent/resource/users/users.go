@@ -44,7 +44,8 @@ func New(s System, _ Options) *Collection { return &Collection{sys: s} }
 // Name returns "users".
 func (c *Collection) Name() string { return "users" }
 
-// Want holds the attributes that an owner may state. An empty text or list and a number of -1 are not stated.
+// Want holds the attributes that an application can declare. An empty string, an empty list and a UID of -1 leave the
+// attribute unmanaged.
 type Want struct {
 	// Ensure is "present" or "absent". Absent keeps the home directory.
 	Ensure string `json:"ensure"`
@@ -63,7 +64,7 @@ type Want struct {
 	PasswordHash string `json:"passwordHash"`
 }
 
-// NameList is a list of names in JSON, or one text with commas.
+// NameList is a list of names. In JSON it is an array, or a comma-separated string.
 type NameList []string
 
 // UnmarshalJSON implements json.Unmarshaler.
@@ -91,6 +92,7 @@ var (
 	hashForm = regexp.MustCompile(`^([!*]+|!?\$[0-9a-z]+\$[./A-Za-z0-9$=,+-]+)$`)
 )
 
+// parse validates the user name id, and decodes and validates the attributes. It does not look at the machine.
 func parse(id string, raw json.RawMessage) (Want, error) {
 	var w Want
 	if !nameForm.MatchString(id) {
@@ -110,49 +112,67 @@ func parse(id string, raw json.RawMessage) (Want, error) {
 		w.UID = nil
 	}
 
-	if w.UID != nil && (*w.UID < 0 || *w.UID > maxID) {
-		return w, fmt.Errorf("uid %d is out of range", *w.UID)
-	}
-
-	for attribute, path := range map[string]string{"home": w.Home, "shell": w.Shell} {
-		if path == "" {
-			continue
-		}
-
-		if err := sys.CheckPath(path); err != nil && path != "/" {
-			return w, fmt.Errorf("%s: %w", attribute, err)
-		}
-	}
-
-	for attribute, text := range map[string]string{"home": w.Home, "shell": w.Shell, "gecos": w.Gecos} {
-		if strings.ContainsAny(text, ":\n\x00") {
-			return w, fmt.Errorf("%s must not contain a colon or a line break", attribute)
-		}
+	if err := w.validatePasswdFields(); err != nil {
+		return w, err
 	}
 
 	for _, name := range append([]string{w.Group}, w.Groups...) {
-		if name != "" && !nameForm.MatchString(name) {
-			if _, err := strconv.ParseUint(name, 10, 32); err != nil {
-				return w, fmt.Errorf("%q cannot be the name of a group", name)
-			}
+		if name != "" && !isNameOrNumber(name) {
+			return w, fmt.Errorf("%q cannot be the name of a group", name)
 		}
 	}
 
 	if w.PasswordHash != "" && !hashForm.MatchString(w.PasswordHash) {
-		return w, errors.New(
-			`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; a plain password is not accepted`)
+		return w, errors.New(`passwordHash is not a hash in the form of crypt(5), such as "$y$..." or "$6$..."; ` +
+			"a plain password is not accepted")
 	}
 
 	return w, nil
 }
 
+// validatePasswdFields checks the attributes that end up in the user's line of /etc/passwd.
+func (w Want) validatePasswdFields() error {
+	if w.UID != nil && (*w.UID < 0 || *w.UID > maxID) {
+		return fmt.Errorf("uid %d is out of range", *w.UID)
+	}
+
+	for attribute, path := range map[string]string{"home": w.Home, "shell": w.Shell} {
+		if path == "" || path == "/" {
+			continue
+		}
+
+		if err := sys.CheckPath(path); err != nil {
+			return fmt.Errorf("%s: %w", attribute, err)
+		}
+	}
+
+	for attribute, text := range map[string]string{"home": w.Home, "shell": w.Shell, "gecos": w.Gecos} {
+		if strings.ContainsAny(text, ":\n\x00") {
+			return fmt.Errorf("%s must not contain a colon or a line break", attribute)
+		}
+	}
+
+	return nil
+}
+
+func isNameOrNumber(group string) bool {
+	if nameForm.MatchString(group) {
+		return true
+	}
+
+	_, err := strconv.ParseUint(group, 10, 32)
+	return err == nil
+}
+
 // plan is a Want with resolved groups.
 type plan struct {
 	Want
-	gid    int // of Group; -1: not stated
+	gid    int // the number of Group, or -1 if none is declared
 	groups []string
 }
 
+// plan parses the attributes and looks up the user's groups, which may be given as names or numbers. The supplementary
+// groups in the result are sorted names. A group that does not exist is an error, unless the user is to be removed.
 func (c *Collection) plan(ctx context.Context, id string, raw json.RawMessage) (plan, error) {
 	if c.sys.Confined() {
 		return plan{}, resource.ErrUnavailable
@@ -240,6 +260,7 @@ type observed struct {
 	groups []string // the others, sorted
 }
 
+// observe reads the user's account and group memberships from the account files. A missing user is not an error.
 func (c *Collection) observe(id string) (observed, error) {
 	users, err := c.sys.Users()
 	if err != nil {
@@ -271,7 +292,7 @@ func (c *Collection) observe(id string) (observed, error) {
 	return o, nil
 }
 
-// Check compares the stated attributes with the account files. A different password hash is shown as "***".
+// Check compares the declared attributes with the account files. A different password hash is shown as "***".
 func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
 	if err != nil {
@@ -283,7 +304,7 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 		return d, fmt.Errorf("user %s: %w", id, err)
 	}
 
-	if o.exists && !d.Empty() { // the contract shows these even if they are not stated
+	if o.exists && !d.Empty() { // the API contract reports these even if they are not declared
 		d.Context = resource.State{
 			"dir":    o.user.Home,
 			"shell":  o.user.Shell,
@@ -295,6 +316,8 @@ func (c *Collection) Check(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
+// compare returns how the account differs from p, and the account itself. A missing or unwanted account differs only in
+// "present". The password hash is read only if one is declared, and never appears in the Diff.
 func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error) {
 	var d resource.Diff
 	o, err := c.observe(id)
@@ -310,6 +333,25 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 		return d, o, nil
 	}
 
+	d = compareAttributes(p, o)
+	if p.PasswordHash == "" {
+		return d, o, nil
+	}
+
+	hash, err := c.sys.PasswordHash(id)
+	if err != nil {
+		return d, o, err
+	}
+
+	if hash != p.PasswordHash {
+		d.Add("passwordHash", "***", "***")
+	}
+
+	return d, o, nil
+}
+
+// compareAttributes compares the declared attributes of an existing account, except for the password hash.
+func compareAttributes(p plan, o observed) (d resource.Diff) {
 	if p.UID != nil && *p.UID != o.user.UID {
 		d.Add("uid", *p.UID, o.user.UID)
 	}
@@ -318,7 +360,7 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 		d.Add("group", p.Group, o.group)
 	}
 
-	// A member entry in the primary group has no effect.
+	// Being listed as a member of the primary group has no effect, so it is not a difference.
 	others := slices.DeleteFunc(slices.Clone(o.groups), func(g string) bool {
 		return g == o.group && !slices.Contains(p.groups, g)
 	})
@@ -327,24 +369,16 @@ func (c *Collection) compare(id string, p plan) (resource.Diff, observed, error)
 	}
 
 	for _, a := range []struct{ name, want, have string }{
-		{"dir", p.Home, o.user.Home}, {"shell", p.Shell, o.user.Shell}, {"gecos", p.Gecos, o.user.Gecos}} {
+		{"dir", p.Home, o.user.Home},
+		{"shell", p.Shell, o.user.Shell},
+		{"gecos", p.Gecos, o.user.Gecos},
+	} {
 		if a.want != "" && a.want != a.have {
 			d.Add(a.name, a.want, a.have)
 		}
 	}
 
-	if p.PasswordHash != "" {
-		hash, err := c.sys.PasswordHash(id)
-		if err != nil {
-			return d, o, err
-		}
-
-		if hash != p.PasswordHash {
-			d.Add("passwordHash", "***", "***")
-		}
-	}
-
-	return d, o, nil
+	return d
 }
 
 // Apply creates, changes or removes the account. If it cannot remove one, it locks it and fails.
@@ -357,6 +391,8 @@ func (c *Collection) Apply(ctx context.Context, id string, raw json.RawMessage) 
 	return d, nil
 }
 
+// apply creates, modifies or deletes the account while holding the accounts lock, and returns what differed. If the
+// deletion fails and orLock is set, it locks the account instead and still returns an error.
 func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, orLock bool) (resource.Diff, error) {
 	p, err := c.plan(ctx, id, raw)
 	if err != nil {
@@ -398,8 +434,8 @@ func (c *Collection) apply(ctx context.Context, id string, raw json.RawMessage, 
 // expired is the expiry of a locked account. Unlike a locked password, it also refuses SSH keys.
 const expired = "1"
 
-// lockInstead locks an account whose removal has failed, and adds the result to that error. A user could otherwise keep
-// access by keeping a process.
+// lockInstead locks an account that could not be deleted, and returns failure with the outcome added. Otherwise a user
+// could keep access just by leaving a process running.
 func (c *Collection) lockInstead(ctx context.Context, t tools, id string, failure error) error {
 	day, err := c.sys.AccountExpiry(id)
 	if err == nil && day != expired {

@@ -17,13 +17,13 @@ const (
 	writerPoll    = 50 * time.Millisecond
 )
 
-// shared reports whether other programs write the file of a part, too.
-func (p Part) shared() bool { return p.Select != nil && !p.Private }
+// isShared reports whether other programs write the file of a part, too.
+func (p Part) isShared() bool { return p.Select != nil && !p.Private }
 
 // checkClosed returns an error while a program is writing the file of a part: what it writes after an edit would be
 // lost.
 func (e *Editor) checkClosed(p Part) (open bool, _ error) {
-	if !p.shared() {
+	if !p.isShared() {
 		return false, nil
 	}
 
@@ -40,7 +40,8 @@ func (e *Editor) checkClosed(p Part) (open bool, _ error) {
 	return open, err
 }
 
-// waitUntilClosed waits for checkClosed. A user cannot keep a key from being revoked that way.
+// waitUntilClosed waits up to writerTimeout until no other program has the part's file open for writing. A timeout is
+// an error, unless the part revokes access: a user must not be able to keep a key by holding the file open.
 func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 	for deadline := time.Now().Add(writerTimeout); ; {
 		switch open, err := e.checkClosed(p); {
@@ -61,8 +62,9 @@ func (e *Editor) waitUntilClosed(ctx context.Context, p Part) error {
 	}
 }
 
-// CheckCorrection implements resource.Corrector. A shared file that the agent has found is not created: it would lack
-// all other lines, and the mode that protected them.
+// CheckCorrection implements resource.Corrector. A correction must wait while another program is writing one of the
+// files. It also must not recreate a shared file that existed before the agent and is now missing, because the new file
+// would lack all other lines and the mode that protected them.
 func (c *Collection[A]) CheckCorrection(
 	ctx context.Context, id string, found resource.Original, copies resource.Copies,
 ) error {
@@ -73,7 +75,7 @@ func (c *Collection[A]) CheckCorrection(
 
 	parts, err := c.kind.Parts(ctx, id, r.Want)
 	if err != nil {
-		return nil // the correction reports it
+		return nil //nolint:nilerr // the correction itself reports the error
 	}
 
 	for i, p := range parts {
@@ -81,8 +83,8 @@ func (c *Collection[A]) CheckCorrection(
 			return err
 		}
 
-		if _, info, err := c.editor.locate(p); err == nil && info == nil && p.shared() &&
-			r.Parts[i].File.Exists && !p.Disposable && !p.Complete {
+		needsOtherLines := p.isShared() && r.Parts[i].File.Exists && !p.Disposable && !p.Complete
+		if _, info, err := c.editor.locate(p); err == nil && info == nil && needsOtherLines {
 			return fmt.Errorf("%s is missing, and the agent has not created it: "+
 				"restore the file, or reapply to create it with only the described lines", p.Path)
 		}
@@ -103,14 +105,15 @@ func (c *Collection[A]) Paths(ctx context.Context, id string) (names []string) {
 	return names
 }
 
-// withoutRevoked returns the saved part without what is gone from the file now. A line that has another form now keeps
-// it.
+// withoutRevoked returns the saved part without the lines that are no longer in f, so that restoring it grants no
+// access that was revoked. A line that is still there in another form, such as a key with new options, keeps its
+// current form.
 func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	if p.Select == nil && !f.Exists {
 		return savedPart{}, nil
 	}
 
-	if !p.shared() {
+	if !p.isShared() {
 		return s, nil
 	}
 
@@ -142,8 +145,8 @@ func (p Part) withoutRevoked(f File, s savedPart) (savedPart, error) {
 	return s, nil
 }
 
-// created is a note about a shared file: what released resources had added to it and others still need. It goes with
-// the last of them.
+// created is a note about a shared file. It says that a resource which has since been released created the file or some
+// of its headings, and that other resources still use them. The last of those resources removes them.
 type created struct {
 	File     bool     `json:"file,omitempty"`
 	Headings []string `json:"headings,omitempty"`
@@ -154,7 +157,7 @@ func createdNote(p Part) Part {
 }
 
 func (e *Editor) getCreated(p Part) (c created, err error) {
-	if !p.shared() || p.Disposable {
+	if !p.isShared() || p.Disposable {
 		return c, nil
 	}
 
@@ -178,9 +181,11 @@ func (c created) inherit(p Part, s savedPart) savedPart {
 	return s
 }
 
-// noteCreated updates the note after a part was restored. missing is a state of the file before the agent added to it.
+// noteCreated updates the created note after a part was restored. missing is the file's state before the agent added to
+// it. If the file or a heading did not exist then and is still there, the note remembers it. A note with nothing left
+// to remember is deleted.
 func (e *Editor) noteCreated(ctx context.Context, p Part, missing savedPart) error {
-	if !p.shared() || p.Disposable {
+	if !p.isShared() || p.Disposable {
 		return nil
 	}
 

@@ -6,15 +6,17 @@ import (
 	"strings"
 )
 
-// listUnedited returns the files that git status reports although they are as a checkout writes them. That happens to
-// files which were committed before .gitattributes asked for other line ends or a filter.
+// listUnedited returns the files that status, the output of git status, reports as modified although nobody has edited
+// them. That happens to files that were committed before .gitattributes asked for other line endings or a filter. It
+// finds them by hashing the files without filters.
 func (r repository) listUnedited(ctx context.Context, status string) (unedited map[string]bool, err error) {
 	var names []string
 	objects := map[string]string{}
 	for line := range strings.SplitSeq(status, "\x00") {
 		// kind, change, submodule, modes in HEAD, index and directory, objects in HEAD and index, name
-		if f := strings.SplitN(line, " ", 9); len(f) == 9 && f[0] == "1" && f[1] == ".M" &&
-			f[4] == f[5] && strings.HasPrefix(f[5], "100") {
+		f := strings.SplitN(line, " ", 9)
+		isUnstagedChange := len(f) == 9 && f[0] == "1" && f[1] == ".M"
+		if isUnstagedChange && f[4] == f[5] && strings.HasPrefix(f[5], "100") { // a regular file with an unchanged mode
 			names = append(names, f[8])
 			objects[f[8]] = f[7]
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// savedPart is a part as it was found. Of other lines it has only checksums.
+// savedPart is a part as the agent found it. It refers to the file's other lines only by their checksums.
 type savedPart struct {
 	File         File        `json:"file"` // only Exists, unless the part is the whole file
 	Lines        []savedLine `json:"lines,omitempty"`
@@ -23,6 +23,8 @@ type savedLine struct {
 
 func checksum(line string) uint32 { return crc32.ChecksumIEEE([]byte(line + "\n")) }
 
+// save records the part as it is in f. For each line it also records the position and the checksum of the preceding
+// unrelated line, so that restore can put the line back even after the file was edited.
 func (p Part) save(f File) (savedPart, error) {
 	if p.Select == nil {
 		return savedPart{File: f}, nil
@@ -61,7 +63,8 @@ func (p Part) existed(s savedPart) bool {
 	return !p.Private && (len(s.Lines) > 0 || (p.Select == nil && s.File.Exists))
 }
 
-// restore returns a file with the part as it was saved. It does not bring back a shared file that somebody has deleted.
+// restore returns f with the part as it was saved, and with all other lines as they are now. It does not recreate a
+// shared file that somebody has deleted.
 func (p Part) restore(f File, s savedPart) (File, error) {
 	if p.Select == nil {
 		return s.File, nil
@@ -78,30 +81,44 @@ func (p Part) restore(f File, s savedPart) (File, error) {
 	}
 
 	indexes := p.Select(d.lines)
-	moved := p.Moves && len(indexes) == len(original)
-	if isRepetition(d.pick(indexes), original) && !moved {
+	mayHaveMoved := p.Moves && len(indexes) == len(original)
+	if isRepetition(d.pick(indexes), original) && !mayHaveMoved {
 		return f, nil
 	}
 
+	// If lines were added, deleted or moved, try to put the originals back at their recorded positions. That only counts
+	// if the part selects them there. Otherwise replace the current lines in place.
 	indexes = p.withRemainders(d, indexes, original)
-	if placed := d.without(indexes); (len(indexes) != len(original) || moved) && placed.putBack(s.Lines) &&
-		len(p.Select(placed.lines)) == len(original) {
+	needsPlacing := len(indexes) != len(original) || mayHaveMoved
+	placed := d.without(indexes)
+	if needsPlacing && placed.reinsert(s.Lines) && len(p.Select(placed.lines)) == len(original) {
 		d = placed
 	} else {
 		d.replace(p, indexes, original)
 	}
 
-	if i := slices.Index(d.lines, s.Heading); s.Heading != "" && i >= 0 &&
-		(i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[")) {
-		d = d.without([]int{i})
-	}
-
+	d = d.withoutEmptySection(s.Heading)
 	if last := len(d.lines) - 1; last >= 0 && checksum(d.lines[last]) == s.Unterminated {
 		d.ends[last] = ""
 	}
 
+	// A file that the agent created is deleted with its last line.
 	p.Disposable = p.Disposable || !s.File.Exists
 	return p.withContent(f, d.bytes()), nil
+}
+
+// withoutEmptySection returns the document without the line heading if that section has no lines.
+func (d *document) withoutEmptySection(heading string) *document {
+	i := slices.Index(d.lines, heading)
+	if heading == "" || i < 0 {
+		return d
+	}
+
+	if i == len(d.lines)-1 || strings.HasPrefix(d.lines[i+1], "[") {
+		return d.without([]int{i})
+	}
+
+	return d
 }
 
 // isRepetition reports whether lines are the original ones, perhaps with further copies. No edit of a part adds a copy.
@@ -136,9 +153,9 @@ func (p Part) withRemainders(d *document, indexes []int, original []string) []in
 	return slices.Compact(indexes)
 }
 
-// putBack inserts lines after those that they followed, and reports whether all of these still exist. If not, d is
+// reinsert inserts lines after those that they followed, and reports whether all of these still exist. If not, d is
 // invalid.
-func (d *document) putBack(lines []savedLine) bool {
+func (d *document) reinsert(lines []savedLine) bool {
 	limit := len(d.lines)
 	d.lines = append(d.lines, make([]string, len(lines))...)
 	d.ends = append(d.ends, make([]string, len(lines))...)
