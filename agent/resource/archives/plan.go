@@ -209,7 +209,8 @@ func (ch *change) checkSpace(dir string) error {
 		return err
 	}
 
-	if free := int64(st.Bavail) * int64(st.Bsize); st.Blocks > 0 && needed > free {
+	free := int64(st.Bavail) * int64(st.Bsize) //nolint:unconvert // the type of Bsize depends on the architecture
+	if st.Blocks > 0 && needed > free {
 		return fmt.Errorf("it needs %d MiB, and %s has %d MiB free", needed>>20, dir, free>>20)
 	}
 

@@ -97,7 +97,7 @@ func (s *scanner) describe(h *tar.Header, content io.Reader) (*member, error) {
 	switch h.Typeflag {
 	case tar.TypeDir:
 		m.Type = fs.ModeDir
-		m.Perm = m.Perm | 0o700
+		m.Perm |= 0o700
 	case tar.TypeSymlink:
 		m.Type = fs.ModeSymlink
 		m.Perm = 0o777

@@ -178,8 +178,8 @@ func (c *Collection) Restore(_ context.Context, id string, r resource.Release) (
 	stays := resource.Plan{Effect: resource.Stays, Detail: "it has no undo", Lost: "what a command did cannot be put back"}
 	want, _ := collection.CutSecrets(r.Applied)
 	w, err := decode(id, want)
-	if err != nil || w.Undo == "" { // it may never have been applied
-		return stays, nil
+	if err != nil || w.Undo == "" {
+		return stays, nil //nolint:nilerr // a command that was never applied has no attributes to decode
 	}
 
 	if !r.Purge {

@@ -224,7 +224,7 @@ func (r *restoration) planKeepContent(ctx context.Context, digest string, conten
 
 	if have, err := r.sys.Digest(ctx, r.id); err != nil ||
 		have != cmp.Or(digest, fmt.Sprintf("%x", sha256.Sum256(content))) {
-		return resource.InUse("its content has changed"), nil
+		return resource.InUse("its content has changed"), nil //nolint:nilerr // keep a file that cannot be verified
 	}
 
 	return resource.Plan{

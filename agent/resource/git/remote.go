@@ -41,7 +41,9 @@ func (ch *change) connect() (disconnect func(), err error) {
 		proxies = sys.PublicProxyEnvironment()
 	}
 
-	ch.env = append(proxies, "GIT_ALLOW_PROTOCOL="+protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120")
+	ch.env = slices.Concat(proxies, []string{
+		"GIT_ALLOW_PROTOCOL=" + protocols, "GIT_HTTP_LOW_SPEED_LIMIT=1", "GIT_HTTP_LOW_SPEED_TIME=120",
+	})
 	if u, err := url.Parse(ch.want.URL); err == nil && ch.want.Password != "" {
 		// The empty helper turns off those that would store the password. Submodules on other servers do not get it.
 		ch.options = []string{

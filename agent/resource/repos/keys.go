@@ -176,6 +176,9 @@ func (p pacman) distrust(ctx context.Context, key string) error {
 // apkKeys has a file for each key. A signature names that file.
 const apkKeys = "/etc/apk/keys"
 
+// keysIn returns the file's base name, by which apk identifies a key.
+//
+//nolint:unparam // it implements keyring
 func (apk) keysIn(_ context.Context, file string) ([]string, error) {
 	return []string{path.Base(file)}, nil
 }

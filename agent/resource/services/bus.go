@@ -243,7 +243,7 @@ func (b *bus) signals(ctx context.Context, paths map[string][]string, ids []stri
 		case s, ok := <-b.ch:
 			if !ok {
 				if ctx.Err() != nil {
-					return nil
+					return nil //nolint:nilerr // the end of ctx closes the connection, which is a normal stop
 				}
 
 				return errors.New("the connection to systemd was lost")

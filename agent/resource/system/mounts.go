@@ -408,7 +408,7 @@ func (k mounts) remount(ctx context.Context, a *collection.Mount, live *liveMoun
 			unix.ST_NODEV:  "nodev,",
 			unix.ST_NOEXEC: "noexec,",
 		} {
-			if int64(source.Flags)&flag != 0 {
+			if int64(source.Flags)&flag != 0 { //nolint:unconvert // the type of Flags depends on the architecture
 				options += option
 			}
 		}

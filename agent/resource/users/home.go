@@ -81,7 +81,7 @@ func (c *Collection) changeHome(ctx context.Context, id, home string, old sys.Us
 // other account has its home there. The homes of many system accounts are directories such as /usr/sbin.
 func (c *Collection) ownsHome(u sys.User, to string) (bool, error) {
 	if u.UID == 0 || sys.CheckPath(u.Home) != nil || strings.HasPrefix(to, u.Home+"/") {
-		return false, nil
+		return false, nil //nolint:nilerr // a home with an invalid path is simply not moved
 	}
 
 	info, err := c.sys.Lstat(u.Home)
