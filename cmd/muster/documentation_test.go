@@ -18,7 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/muster-hq/muster/api/auth"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/internal/poll"
 	"github.com/muster-hq/muster/test/pages"
@@ -92,11 +92,11 @@ func validateDocument(dir, text string) error {
 			text += "site: example\n"
 		}
 
-		if err := os.WriteFile(filepath.Join(dir, folder.SiteFile), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, sitedir.SiteFile), []byte(text), 0o600); err != nil {
 			return err
 		}
 
-		_, err := folder.ReadSite(dir, folder.SiteOptions{})
+		_, err := sitedir.ReadSite(dir, sitedir.SiteOptions{})
 		return err
 	}
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -152,9 +152,9 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 		Warn:     func([]string) { p.warned = true },
 	})
 
-	for _, tree := range []**folder.Tree{&p.local, &p.server} {
+	for _, tree := range []**sitedir.Tree{&p.local, &p.server} {
 		if err == nil {
-			*tree, err = folder.Fetch(t.Context(), p.cl, "acme", folder.FetchOptions{Secrets: true})
+			*tree, err = sitedir.Fetch(t.Context(), p.cl, "acme", sitedir.FetchOptions{Secrets: true})
 		}
 	}
 
@@ -163,7 +163,7 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 	}
 
 	for _, typ := range slices.Backward(model.Types()) { // a change may break the objects that come later
-		i := slices.IndexFunc(p.local.Objects, func(o *folder.Object) bool {
+		i := slices.IndexFunc(p.local.Objects, func(o *sitedir.Object) bool {
 			return o.Type.Name == typ.Name && !strings.HasSuffix(o.Path(), "web1")
 		})
 		if i >= 0 {
@@ -180,12 +180,12 @@ func TestEveryFieldHasAnEffect(t *testing.T) {
 type fieldProbe struct {
 	t             *testing.T
 	cl            *client.Client
-	local, server *folder.Tree
+	local, server *sitedir.Tree
 	warned        bool
 	tried         int
 }
 
-func (p *fieldProbe) tryFields(o *folder.Object) {
+func (p *fieldProbe) tryFields(o *sitedir.Object) {
 	original := o.Doc
 	for _, l := range leavesOf(reflect.TypeOf(o.Type.New()).Elem(), nil, false) {
 		name := o.Type.Title + " " + strings.Join(l.path, ".")
@@ -224,15 +224,15 @@ func (p *fieldProbe) tryFields(o *folder.Object) {
 	o.Doc = original
 }
 
-func (p *fieldProbe) folderNotices(o *folder.Object) bool {
+func (p *fieldProbe) folderNotices(o *sitedir.Object) bool {
 	local := p.local.Only(o.Path())
 	server := p.server.Only(o.Path())
-	warnings, err := folder.Check(local, server)
-	return err != nil || warnings != nil || folder.Compare(local, server) != nil
+	warnings, err := sitedir.Check(local, server)
+	return err != nil || warnings != nil || sitedir.Compare(local, server) != nil
 }
 
 // updateNotices sends the field of the document in which the path begins.
-func (p *fieldProbe) updateNotices(o *folder.Object, doc map[string]any, path []string, value any) bool {
+func (p *fieldProbe) updateNotices(o *sitedir.Object, doc map[string]any, path []string, value any) bool {
 	op := client.Op{
 		Name:   o.Type.Route + ".update",
 		Params: map[string]string{"org": "acme"},

@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -138,12 +138,12 @@ muster diff, and apply again. It stops at the first error, which names the objec
 }
 
 // readFolder reads a folder. If a flag names an organization, the folder is renamed to it.
-func (s *session) readFolder(dir string) (*folder.Tree, error) {
-	var tree *folder.Tree
+func (s *session) readFolder(dir string) (*sitedir.Tree, error) {
+	var tree *sitedir.Tree
 	var err error
-	if folder.IsSite(dir) {
+	if sitedir.IsSite(dir) {
 		tree, err = s.readSite(dir, s.env)
-	} else if tree, err = folder.Read(dir); err != nil {
+	} else if tree, err = sitedir.Read(dir); err != nil {
 		err = usageError(err)
 	}
 
@@ -183,16 +183,16 @@ func (s *session) readFolder(dir string) (*folder.Tree, error) {
 
 // comparison is a folder compared with the server.
 type comparison struct {
-	local   *folder.Tree
-	all     []folder.Difference
+	local   *sitedir.Tree
+	all     []sitedir.Difference
 	missing []string // secrets whose values neither has
 
-	site            *folder.SiteComparison // nil unless the folder is a site
+	site            *sitedir.SiteComparison // nil unless the folder is a site
 	newOrganization bool
 }
 
 // compare compares a folder with the server, after prepare has changed the folder. It warns of what has no effect.
-func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c comparison, err error) {
+func (s *session) compare(dir string, prepare ...func(local *sitedir.Tree)) (c comparison, err error) {
 	if c.local, err = s.readFolder(dir); err != nil {
 		return c, err
 	}
@@ -204,10 +204,10 @@ func (s *session) compare(dir string, prepare ...func(local *folder.Tree)) (c co
 	return s.compareWithServer(c.local)
 }
 
-func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error) {
+func (s *session) compareWithServer(local *sitedir.Tree) (c comparison, err error) {
 	c.local = local
 	server, err := s.fetchFolder(c.local.Organization, false)
-	if err == nil && folder.NeedsSecrets(c.local, server) {
+	if err == nil && sitedir.NeedsSecrets(c.local, server) {
 		server, err = s.fetchFolder(c.local.Organization, true)
 	}
 
@@ -220,16 +220,16 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 		server = server.Only(s.list("only")...)
 	}
 
-	warnings, err := folder.Check(c.local, server)
+	warnings, err := sitedir.Check(c.local, server)
 	if err != nil {
 		return c, usageError(err)
 	}
 
 	s.noteWarnings(warnings)
-	c.missing = folder.MissingSecrets(c.local, server)
+	c.missing = sitedir.MissingSecrets(c.local, server)
 	c.newOrganization = server == nil
 	if local.Site == "" {
-		c.all = folder.Compare(local, server)
+		c.all = sitedir.Compare(local, server)
 	} else if c.site, err = s.compareSite(local, server); err == nil {
 		c.all = c.site.Differences
 	}
@@ -238,7 +238,7 @@ func (s *session) compareWithServer(local *folder.Tree) (c comparison, err error
 }
 
 // checkOnly returns an error if a path in --only names nothing that the folder describes.
-func (s *session) checkOnly(tree *folder.Tree) error {
+func (s *session) checkOnly(tree *sitedir.Tree) error {
 	for _, path := range s.list("only") {
 		part := tree.Only(path)
 		if len(part.Objects) == 0 && !part.HasCollection() {
@@ -250,10 +250,10 @@ func (s *session) checkOnly(tree *folder.Tree) error {
 	return nil
 }
 
-func (s *session) fetchFolder(org string, secrets bool) (*folder.Tree, error) {
+func (s *session) fetchFolder(org string, secrets bool) (*sitedir.Tree, error) {
 	line := newStatusLine(s.cmd.ErrOrStderr())
 	defer line.clear()
-	return folder.Fetch(s.ctx, s.cl, org, folder.FetchOptions{
+	return sitedir.Fetch(s.ctx, s.cl, org, sitedir.FetchOptions{
 		Secrets:  secrets,
 		Progress: func(n int) { line.set(fmt.Sprintf("%d objects read", n)) },
 	})
@@ -270,7 +270,7 @@ func exportFolder(s *session) error {
 			"leave out --force, --with-secrets and --only")
 	}
 
-	if !s.on("site") && folder.IsSite(s.args[0]) {
+	if !s.on("site") && sitedir.IsSite(s.args[0]) {
 		return usagef("%s is a site, which Muster never rewrites: choose another folder", s.args[0])
 	}
 
@@ -304,12 +304,12 @@ func exportFolder(s *session) error {
 }
 
 func importFolder(s *session) error {
-	if folder.IsSite(s.args[0]) {
+	if sitedir.IsSite(s.args[0]) {
 		return usagef("%s is a site: use muster apply", s.args[0])
 	}
 
 	var pausable, paused, conflicts []string
-	c, err := s.compare(s.args[0], func(local *folder.Tree) {
+	c, err := s.compare(s.args[0], func(local *sitedir.Tree) {
 		if local.Renamed {
 			pausable = local.Pause()
 		}
@@ -318,9 +318,9 @@ func importFolder(s *session) error {
 		return err
 	}
 
-	var create []folder.Difference
+	var create []sitedir.Difference
 	for _, d := range c.all {
-		if d.Action == folder.Create {
+		if d.Action == sitedir.Create {
 			create = append(create, d)
 			if slices.Contains(pausable, d.Path) {
 				paused = append(paused, d.Path)
@@ -407,8 +407,8 @@ func applyFolder(s *session) error {
 
 // applyObjects applies a folder that is no site, one object after the other. It returns the differences that were
 // applied.
-func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
-	all, kept, err := folder.Deletable(c.all, s.on("prune"))
+func (s *session) applyObjects(c comparison) ([]sitedir.Difference, error) {
+	all, kept, err := sitedir.Deletable(c.all, s.on("prune"))
 	if err != nil {
 		return nil, err
 	}
@@ -424,7 +424,7 @@ func (s *session) applyObjects(c comparison) ([]folder.Difference, error) {
 }
 
 // apply applies the differences to the server, and prints a line for each.
-func (s *session) apply(org string, all []folder.Difference) error {
+func (s *session) apply(org string, all []sitedir.Difference) error {
 	if err := s.refusePlan("unlike a site, this folder is written one object after the other"); err != nil {
 		return err
 	}
@@ -436,16 +436,16 @@ func (s *session) apply(org string, all []folder.Difference) error {
 	line := newStatusLine(s.cmd.ErrOrStderr())
 	n := 0
 	line.set("trying each step")
-	err := folder.Try(s.ctx, s.cl, org, all, s.on("prune"), nil)
+	err := sitedir.Try(s.ctx, s.cl, org, all, s.on("prune"), nil)
 	line.clear()
 	if err != nil {
 		return fmt.Errorf("%w; nothing was done", err)
 	}
 
-	done, err := folder.Apply(s.ctx, s.cl, org, all, folder.ApplyOptions{
+	done, err := sitedir.Apply(s.ctx, s.cl, org, all, sitedir.ApplyOptions{
 		Prune:   s.on("prune"),
 		Between: s.paceWrites(org, &line),
-		Before: func(d *folder.Difference) {
+		Before: func(d *sitedir.Difference) {
 			n++
 			line.set(fmt.Sprintf("%d of %d: %s", n, len(all), d.Title()))
 		},
@@ -460,7 +460,7 @@ func (s *session) apply(org string, all []folder.Difference) error {
 }
 
 // printApplied prints a line for each difference that was applied.
-func (s *session) printApplied(all []folder.Difference) error {
+func (s *session) printApplied(all []sitedir.Difference) error {
 	for _, d := range all {
 		text := d.Path
 		if s.whole() {
@@ -469,9 +469,9 @@ func (s *session) printApplied(all []folder.Difference) error {
 
 		if s.tabular() {
 			text = d.Title() + " " + map[string]string{
-				folder.Create: "created",
-				folder.Update: "updated",
-				folder.Delete: "deleted",
+				sitedir.Create: "created",
+				sitedir.Update: "updated",
+				sitedir.Delete: "deleted",
 			}[d.Action]
 		}
 
@@ -484,10 +484,10 @@ func (s *session) printApplied(all []folder.Difference) error {
 }
 
 // tryApply prints the plans of the steps that would change hosts.
-func (s *session) tryApply(org string, all []folder.Difference) error {
+func (s *session) tryApply(org string, all []sitedir.Difference) error {
 	var b strings.Builder
-	var untried *folder.Difference
-	err := folder.Try(s.ctx, s.cl, org, all, s.on("prune"), func(d *folder.Difference, p *client.PlanError) {
+	var untried *sitedir.Difference
+	err := sitedir.Try(s.ctx, s.cl, org, all, s.on("prune"), func(d *sitedir.Difference, p *client.PlanError) {
 		switch {
 		case !s.tabular():
 		case p == nil && d != untried:
@@ -511,7 +511,7 @@ func (s *session) tryApply(org string, all []folder.Difference) error {
 }
 
 // printDifferences prints differences. Tables have a line for each object and field, and diffs of strings.
-func (s *session) printDifferences(all []folder.Difference) error {
+func (s *session) printDifferences(all []sitedir.Difference) error {
 	if s.whole() || s.form == "name" {
 		items := make([]json.RawMessage, 0, len(all))
 		for _, d := range all {
@@ -532,9 +532,9 @@ func (s *session) printDifferences(all []folder.Difference) error {
 	return err
 }
 
-func writeDifferences(b *strings.Builder, all []folder.Difference) {
+func writeDifferences(b *strings.Builder, all []sitedir.Difference) {
 	for _, d := range all {
-		sign := map[string]string{folder.Create: "+", folder.Update: "~", folder.Delete: "-"}[d.Action]
+		sign := map[string]string{sitedir.Create: "+", sitedir.Update: "~", sitedir.Delete: "-"}[d.Action]
 		fmt.Fprintf(b, "%s %s\n", sign, oneLine(d.Title()))
 		for _, f := range d.Fields {
 			writeField(b, f)
@@ -543,7 +543,7 @@ func writeDifferences(b *strings.Builder, all []folder.Difference) {
 }
 
 // writeField writes the difference of a field, first the server's value.
-func writeField(b *strings.Builder, f folder.Field) {
+func writeField(b *strings.Builder, f sitedir.Field) {
 	if f.Diff != "" {
 		fmt.Fprintf(b, "    %s:\n", oneLine(f.Name))
 		for line := range strings.Lines(f.Diff) {

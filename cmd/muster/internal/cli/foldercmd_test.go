@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 )
 
@@ -289,7 +289,7 @@ func TestApplyConflict(t *testing.T) {
 	sh := newShell(t).fill()
 	dir := filepath.Join(sh.dir, "o")
 	sh.ok("export " + dir)
-	local, err := folder.Read(dir)
+	local, err := sitedir.Read(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -305,13 +305,13 @@ func TestApplyConflict(t *testing.T) {
 		"setting set domain2 theirs -E Dev",
 		"",
 	} {
-		server, err := folder.Fetch(t.Context(), cl, "acme", folder.FetchOptions{})
+		server, err := sitedir.Fetch(t.Context(), cl, "acme", sitedir.FetchOptions{})
 		if err != nil {
 			t.Fatal(err)
 		}
 
-		done, err := folder.Apply(t.Context(), cl, "acme", folder.Compare(local, server),
-			folder.ApplyOptions{Before: func(*folder.Difference) {
+		done, err := sitedir.Apply(t.Context(), cl, "acme", sitedir.Compare(local, server),
+			sitedir.ApplyOptions{Before: func(*sitedir.Difference) {
 				if theirs != "" {
 					sh.ok(theirs)
 				}

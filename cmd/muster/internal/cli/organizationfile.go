@@ -13,7 +13,7 @@ import (
 
 	"github.com/muster-hq/muster/api/archive"
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/api/spec"
 	"github.com/muster-hq/muster/fsm/model/ordered"
 )
@@ -129,7 +129,7 @@ func (s *session) openArchive(path string) (f *os.File, closeFile func(), err er
 	}
 
 	if f == nil {
-		tree, err := folder.Read(path)
+		tree, err := sitedir.Read(path)
 		if err != nil {
 			return nil, nil, usageError(err)
 		}

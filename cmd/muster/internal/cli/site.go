@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/muster-hq/muster/api/client"
-	"github.com/muster-hq/muster/api/client/folder"
+	"github.com/muster-hq/muster/api/client/sitedir"
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/plan"
 	"github.com/muster-hq/muster/fsm/state"
@@ -112,12 +112,12 @@ func initSite(s *session) error {
 	}
 
 	files := map[string][]byte{
-		folder.SiteFile:          fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
+		sitedir.SiteFile:         fmt.Appendf(nil, siteTemplate, model.ToJSON(name), model.ToJSON(org)),
 		"applications/motd.yaml": []byte(applicationTemplate),
 	}
 
 	for _, of := range []string{"site", "application"} {
-		if files[".schema/"+of+".json"], err = folder.Schema(of); err != nil {
+		if files[".schema/"+of+".json"], err = sitedir.Schema(of); err != nil {
 			return err
 		}
 	}
@@ -140,7 +140,7 @@ func initSite(s *session) error {
 
 	s.note("%s",
 		oneLine(fmt.Sprintf("wrote the site %s for organization %s: edit %s, then run muster apply -f %s --dry-run",
-			name, org, filepath.Join(dir, folder.SiteFile), dir)))
+			name, org, filepath.Join(dir, sitedir.SiteFile), dir)))
 	return nil
 }
 
@@ -150,7 +150,7 @@ func validateSite(s *session) error {
 			return usagef("--schema checks no folder: leave out one of them")
 		}
 
-		schema, err := folder.Schema(of)
+		schema, err := sitedir.Schema(of)
 		if err != nil {
 			return usageError(err)
 		}
@@ -170,8 +170,8 @@ func validateSite(s *session) error {
 }
 
 // readSite reads a site, and prints each mistake on a line of its own. Without getenv it reads no secrets.
-func (s *session) readSite(dir string, getenv func(string) string) (*folder.Tree, error) {
-	tree, err := folder.ReadSite(dir, folder.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
+func (s *session) readSite(dir string, getenv func(string) string) (*sitedir.Tree, error) {
+	tree, err := sitedir.ReadSite(dir, sitedir.SiteOptions{Getenv: getenv, CheckTemplates: checkTemplates})
 	if all, ok := errors.AsType[*model.Error](err); ok && len(all.Messages) > 1 {
 		for _, text := range all.Messages {
 			s.note("%s", oneLine(text))
@@ -206,7 +206,7 @@ func checkTemplates(app *model.Application, contents map[string][]byte) error {
 }
 
 // compareSite compares a site with the server, whose tree is nil if the organization does not exist.
-func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteComparison, error) {
+func (s *session) compareSite(local, server *sitedir.Tree) (*sitedir.SiteComparison, error) {
 	var created, ofAnySite []string
 	if server != nil {
 		sites, err := client.List[model.Site](s.ctx, s.cl, client.Op{
@@ -225,7 +225,7 @@ func (s *session) compareSite(local, server *folder.Tree) (*folder.SiteCompariso
 		}
 	}
 
-	c := folder.CompareSite(local, server, created)
+	c := sitedir.CompareSite(local, server, created)
 	c.Added = slices.DeleteFunc(c.Added, func(id string) bool { return slices.Contains(ofAnySite, id) })
 	s.noteWarnings(c.Warnings)
 	return &c, nil
@@ -257,8 +257,8 @@ func (s *session) planSite(op client.Op) (*model.Plan, error) {
 }
 
 // applySite applies a site as one transaction. It returns the differences that were applied.
-func (s *session) applySite(c comparison) ([]folder.Difference, error) {
-	var first []folder.Difference
+func (s *session) applySite(c comparison) ([]sitedir.Difference, error) {
+	var first []sitedir.Difference
 	bound := s.peek("plan") != ""
 	if c.newOrganization && bound {
 		return nil, model.Errorf(model.Conflict, "the organization %q does not exist, so it has no plans; nothing was done",

@@ -1,4 +1,4 @@
-// Package folder stores an organization as a folder of files, in the layout of the published client
+// Package sitedir stores an organization as a folder of files, in the layout of the published client
 // (docs/reference/api-contract.md, section 4.5). It reads and writes the folder, reads the same from a server, compares
 // both, and applies the folder to the server.
 //
@@ -7,4 +7,4 @@
 //
 // A folder may come from an untrusted source. Links in it are not followed, its files must be regular and not too
 // large, and its documents are checked before anything is sent.
-package folder
+package sitedir
