@@ -71,7 +71,7 @@ func OriginOf(r state.Reader, res *model.HostResource) model.Origin {
 	return model.Origin{Application: lookup.ApplicationName(r, res.AppID), Type: res.Type, Name: res.Name}
 }
 
-// isAbout reports whether a compliance error is that of a resource of the same host.
+// isAbout reports whether a compliance error concerns res. Both must belong to the same host.
 func isAbout(c *model.ComplianceRow, res *model.HostResource) bool {
 	return c.Resource == res.Resource ||
 		(c.Resource == "" && c.AppID == res.AppID && c.Type == res.Type && c.Name == res.Name)
@@ -111,8 +111,8 @@ func openQuestion(r state.Reader, c *model.ComplianceRow) *model.QuestionRow {
 	return nil
 }
 
-// moveAnswers gives the waiver or the open question of a drifted resource its present application and name. They would
-// otherwise be deleted with an application that no longer has the compliance error.
+// moveAnswers updates the application and name in the waiver or open question of a drifted resource. If the resource
+// has moved to another application, they would otherwise be deleted along with the old one.
 func moveAnswers(tx *state.Tx, c *model.ComplianceRow) error {
 	if w := waiverOf(tx, c); w != nil && (w.AppID != c.AppID || w.Name != c.Name) {
 		moved := *w

@@ -8,7 +8,7 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// Bus returns what the leader found out about the brokers.
+// Bus returns the health of the message brokers, as last recorded by the leader.
 func Bus(r state.Reader) model.BusRow {
 	if b, ok := state.Get[model.BusRow](r, model.BusKey); ok {
 		return *b
@@ -17,7 +17,8 @@ func Bus(r state.Reader) model.BusRow {
 	return model.BusRow{}
 }
 
-// BrokerProblems says for administrators of the site which brokers do not work, since when, and what to do.
+// BrokerProblems returns a message for each broker that does not work, with the time it stopped and a remedy. The
+// messages contain addresses, so they are only for cluster administrators.
 func BrokerProblems(r state.Reader) []string {
 	var out []string
 	for _, p := range Bus(r).Problems {
@@ -59,5 +60,5 @@ func busWaits(r state.Reader) string {
 	return fmt.Sprintf("message broker %s since %s", b.Problems[0].Fault, showTime(b.Problems[0].Since))
 }
 
-// showTime returns a time as these messages have it, to the second.
+// showTime formats a time for messages, in UTC and to the second.
 func showTime(t time.Time) string { return t.UTC().Format(time.DateTime + " UTC") }

@@ -17,7 +17,8 @@ type Census struct {
 	DueSince  time.Time
 }
 
-// TakeCensus reads every agent.
+// TakeCensus counts the online and offline agents, and finds the change that has been due the longest. It reads every
+// agent in the cluster.
 func TakeCensus(r state.Reader) (c Census) {
 	for _, a := range state.List[model.Agent](r, model.AllAgents) {
 		p, ok := state.Get[model.Presence](r, a.ID)

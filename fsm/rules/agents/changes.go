@@ -19,8 +19,9 @@ func EditChange(tx *state.Tx, id string) (*model.Change, bool) {
 	return lookup.WithTasks(tx, c), true
 }
 
-// PutChange writes a change with the results of its tasks. Long strings are truncated, so that the change fits a
-// commit. When the change ends, it records what the machine has got.
+// PutChange stores a change with the results of its tasks. Outputs and errors are truncated so that the change fits in
+// a commit. When the change ends, or late results alter the outcome of a finished change, PutChange also updates the
+// host's rollout and its record of applied resources.
 func PutChange(tx *state.Tx, c *model.Change) error {
 	c.StoreResults()
 	room := maxTexts
@@ -35,9 +36,17 @@ func PutChange(tx *state.Tx, c *model.Change) error {
 		c.Ended = tx.Now()
 	}
 
-	old, had := state.Get[model.Change](tx, c.ID)
-	if err := state.Put(tx, c); err != nil || !had || !c.Done || (old.Done && old.Outcomes == c.Outcomes) {
+	old, existed := state.Get[model.Change](tx, c.ID)
+	if err := state.Put(tx, c); err != nil {
 		return err
+	}
+
+	if !existed || !c.Done {
+		return nil
+	}
+
+	if old.Done && old.Outcomes == c.Outcomes { // this outcome was already recorded
+		return nil
 	}
 
 	if err := recordInRollout(tx, c); err != nil {
@@ -56,7 +65,8 @@ func CreateChange(tx *state.Tx, c *model.Change) (err error) {
 	return PutChange(tx, c)
 }
 
-// putCatalogs stores the tasks of each application as a catalog, so that equal ones are stored once.
+// putCatalogs splits tasks into consecutive runs of one application, and stores each run as a catalog. Catalogs are
+// stored by digest and without results, so hosts with the same tasks share one copy.
 func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog, error) {
 	var out []model.Catalog
 	for from := 0; from < len(all); {
@@ -67,6 +77,7 @@ func putCatalogs(tx *state.Tx, orgID string, all []model.Task) ([]model.Catalog,
 
 		tasks := slices.Clone(all[from:to])
 		for i := range tasks {
+			// Make task references relative to the catalog, so that its digest does not depend on its position in the change.
 			t := tasks[i].Planned()
 			t.Restart = slices.Clone(t.Restart)
 			for j := range t.Restart {

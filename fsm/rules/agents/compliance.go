@@ -55,7 +55,11 @@ type ComplianceLimits struct {
 	Bytes  int // of the expected and observed states in all of them
 }
 
-// putCompliance also records the alert that reported the error.
+// putCompliance creates or updates the compliance error (the record of drift) for the resource in o, and sends
+// notifications about new drift. by identifies the alert that reported it.
+//
+// It does nothing if the host or its machine is gone, or if the resource belongs to none of the host's applications. If
+// the host already has limits.Errors errors, a new one is only added to the host's set of unlisted drift.
 func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMark, limits ComplianceLimits) error {
 	h, ok := state.Get[model.HostRow](tx, hostID)
 	if !ok {
@@ -71,28 +75,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 		return nil
 	}
 
-	row.Expected = object(o.Expected)
-	row.Observed = object(o.Observed)
-	row.Since = tx.Now()
-	row.Sequence = by.Sequence
-	row.Resource = by.Resource
-	row.Cause = o.Cause
-	if o.Resource == "" {
-		o.Resource = declaredKey(tx, row)
-	}
-
-	if row.Type == model.TypeFiles || row.Type == model.TypeDirectories {
-		row.Path = declaredKey(tx, row)
-	}
-
-	if o.Correction.Hindered() {
-		row.Correction = o.Correction
-		row.Correction.Error = cleanCause(
-			plan.MaskTexts(tx.Untracked(), hostID, Truncate(o.Correction.Error, plan.MaxMasked))[0])
-	}
-
-	hideOutput(tx, row)
-	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+	fillComplianceRow(tx, row, o, by)
 	if err := moveAnswers(tx, row); err != nil {
 		return err
 	}
@@ -103,8 +86,7 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 
 	old := lastReported(tx, row)
 	if old != nil {
-		if old.Key() == row.Key() && bytes.Equal(old.Expected, row.Expected) &&
-			bytes.Equal(old.Observed, row.Observed) && old.Sequence == row.Sequence {
+		if isSameReport(old, row) {
 			return nil
 		}
 
@@ -131,6 +113,39 @@ func putCompliance(tx *state.Tx, hostID string, o Observation, by *model.AlertMa
 	return state.Put(tx, row)
 }
 
+// fillComplianceRow copies an agent's observation into a row that has only its key, and composes the message for users.
+// Errors from the machine are masked or hidden first, because the message ends up in logs and notifications.
+func fillComplianceRow(tx *state.Tx, row *model.ComplianceRow, o Observation, by *model.AlertMark) {
+	row.Expected = object(o.Expected)
+	row.Observed = object(o.Observed)
+	row.Since = tx.Now()
+	row.Sequence = by.Sequence
+	row.Resource = by.Resource
+	row.Cause = o.Cause
+	if o.Resource == "" {
+		o.Resource = declaredKey(tx, row)
+	}
+
+	if row.Type == model.TypeFiles || row.Type == model.TypeDirectories {
+		row.Path = declaredKey(tx, row)
+	}
+
+	if o.Correction.Hindered() {
+		masked := plan.MaskTexts(tx.Untracked(), row.HostID, Truncate(o.Correction.Error, plan.MaxMasked))[0]
+		row.Correction = o.Correction
+		row.Correction.Error = cleanCause(masked)
+	}
+
+	hideOutput(tx, row)
+	row.Sync, row.Message = plan.Sentence(row, o.Resource)
+}
+
+// isSameReport reports whether two compliance errors come from the same alert and show the same drift.
+func isSameReport(a, b *model.ComplianceRow) bool {
+	return a.Key() == b.Key() && a.Sequence == b.Sequence &&
+		bytes.Equal(a.Expected, b.Expected) && bytes.Equal(a.Observed, b.Observed)
+}
+
 // declaredKey returns the path or name on the machine of the resource of a compliance error.
 func declaredKey(r state.Reader, c *model.ComplianceRow) string {
 	ctx, ok := state.Find[model.ContextRow](r, model.ContextOf(c.HostID, c.AppID))
@@ -147,8 +162,8 @@ func declaredKey(r state.Reader, c *model.ComplianceRow) string {
 	return c.Name
 }
 
-// complianceIsFull reports whether a host has as many compliance errors as it may have. The last one is announced on
-// the host.
+// complianceIsFull reports whether a host has reached its limit of compliance errors. If there is room for exactly one
+// more, it logs a warning for the host.
 func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 	n := len(state.Keys[model.ComplianceRow](tx, model.ComplianceOf(hostID)))
 	if n != limit-1 {
@@ -159,7 +174,8 @@ func complianceIsFull(tx *state.Tx, hostID string, limit int) (bool, error) {
 		fmt.Sprintf("%d resources have drifted; more are not recorded until some of these are compliant or deleted", limit))
 }
 
-// omitLargeStates replaces the states of a compliance error by a reason if those of its host take too many bytes.
+// omitLargeStates replaces the expected and observed states in row with a short explanation if the states of all the
+// host's compliance errors would exceed limit bytes.
 func omitLargeStates(tx *state.Tx, row *model.ComplianceRow, limit int) {
 	size := len(row.Expected) + len(row.Observed)
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(row.HostID)) {
@@ -264,8 +280,9 @@ func ComplianceErrors(r state.Reader, orgID, hostID string, see plan.See) ([]mod
 	return out, nil
 }
 
-// complianceDoc returns the document of a compliance error. Unless clear, the digests of contents are masked: one of a
-// short secret is soon guessed. The output of programs stays hidden, too.
+// complianceDoc converts a compliance error to its API document. clear means that the caller may see all secrets of the
+// host. Otherwise the output of programs stays hidden and content digests are masked, because a short secret can be
+// guessed from its digest.
 func complianceDoc(r state.Reader, c *model.ComplianceRow, clear bool) model.ComplianceError {
 	if clear {
 		c = WithOutput(c)
@@ -309,7 +326,8 @@ func maskDigest(raw json.RawMessage) json.RawMessage {
 	return model.ToJSON(fields)
 }
 
-// complianceAt returns a compliance error by the contract's identifier; typ is the collection. Error: NotFound.
+// complianceAt finds a compliance error by the parts of its API identifier, applications/appName/typ/name. It returns a
+// NotFound error if the host or the compliance error does not exist.
 func complianceAt(r state.Reader, orgID, hostID, appName, typ, name string) (*model.ComplianceRow, error) {
 	if _, err := lookup.ByID[model.HostRow](r, orgID, hostID); err != nil {
 		return nil, err

@@ -100,7 +100,7 @@ func TestComplianceOfFileAndDirectoryOfOneName(t *testing.T) {
 		one, err := agents.GetComplianceError(w.DB.Local(), w.Org, h, "all", "files", "conf", plan.SeeAll)
 		var current struct{ Path string }
 		if err != nil || json.Unmarshal(one.CurrentState, &current) != nil || current.Path != path {
-			t.Errorf("got %+v %v, want that of %s", one, err, path)
+			t.Errorf("got %+v %v, want the compliance error of %s", one, err, path)
 		}
 
 		w.Do(func(tx *state.Tx) error {

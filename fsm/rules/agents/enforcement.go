@@ -11,7 +11,8 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// HostDrift returns the rule that the applications of a host inherit.
+// HostDrift returns the drift rule that the applications of a host inherit. The host's rule overrides the
+// environment's, which overrides the organization's.
 func HostDrift(r state.Reader, h *model.HostRow) model.EffectiveDrift {
 	rule := model.DefaultDrift()
 	if o, ok := state.Get[model.OrganizationRow](r, h.OrgID); ok {
@@ -30,7 +31,7 @@ func ResourceDrift(host model.EffectiveDrift, a *model.Application, res model.Re
 	return host.With("application", a.DriftRule).With("resource", res.Handled().DriftRule)
 }
 
-// Applications returns the applications of a host as it has them, in order of installation.
+// Applications returns the applications of a host, expanded for that host, in order of installation.
 func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
 	for _, ctx := range plan.ContextsByPosition(r, hostID) {
 		if a, ok := plan.ApplicationOn(r, ctx); ok {
@@ -41,7 +42,8 @@ func Applications(r state.Reader, hostID string) (out []*model.ApplicationRow) {
 	return out
 }
 
-// Enforcement returns the mode and the maintenance windows of a host, and with resources also their modes.
+// Enforcement describes how drift is handled on a host: its drift rule, whether it is paused, and whether its agent is
+// connected. If resources is true, the result also lists the rule of each resource.
 func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforcement {
 	out := model.Enforcement{
 		EffectiveDrift: HostDrift(r, h),
@@ -60,10 +62,17 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 		out.PauseConfirmed = h.Pause != nil && p.Pause.Until == h.Pause.Until.UnixNano()
 	}
 
-	if !resources {
-		return out
+	if resources {
+		out.Resources = enforcedResources(r, h, out.EffectiveDrift)
 	}
 
+	return out
+}
+
+// enforcedResources returns the drift rule of each resource of a host. A resource whose rule is to enforce gets a note
+// if something keeps the agent from doing so: a failed correction, a suspension, or another application that declares
+// the same resource without enforcing it. The result is not nil.
+func enforcedResources(r state.Reader, h *model.HostRow, hostRule model.EffectiveDrift) []model.EnforcedResource {
 	notes := map[string]string{} // by resourceID
 	for _, c := range state.List[model.ComplianceRow](r, model.ComplianceOf(h.ID)) {
 		if c.Correction.Hindered() {
@@ -75,11 +84,12 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 		notes[resourceID(s.Collection, s.ID)] = "its drift is waived, asked about or being adopted"
 	}
 
+	resources := []model.EnforcedResource{}
 	var ids []string
 	for _, a := range Applications(r, h.ID) {
 		for _, res := range a.Document.Resources() {
 			ref := res.Ref()
-			rule := ResourceDrift(out.EffectiveDrift, &a.Document, res)
+			rule := ResourceDrift(hostRule, &a.Document, res)
 			origin := model.Origin{Application: a.Name, Type: ref.Type, Name: ref.Name}
 			id := resourceID(ref.Type, ref.Key)
 			if rule.Drift != model.DriftEnforce {
@@ -87,17 +97,18 @@ func Enforcement(r state.Reader, h *model.HostRow, resources bool) model.Enforce
 			}
 
 			ids = append(ids, id)
-			out.Resources = append(out.Resources, model.EnforcedResource{ID: origin.ID(), EffectiveDrift: rule})
+			resources = append(resources, model.EnforcedResource{ID: origin.ID(), EffectiveDrift: rule})
 		}
 	}
 
+	// A later application can add a note about an earlier resource, so the notes are attached last.
 	for i, id := range ids {
-		if out.Resources[i].Drift == model.DriftEnforce {
-			out.Resources[i].Note = notes[id]
+		if resources[i].Drift == model.DriftEnforce {
+			resources[i].Note = notes[id]
 		}
 	}
 
-	return out
+	return resources
 }
 
 func presenceOfHost(r state.Reader, hostID string) (*model.Presence, bool) {

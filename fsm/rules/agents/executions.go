@@ -25,10 +25,13 @@ const (
 // RestoredFailure is the failure of an execution that may have run after the snapshot was taken.
 const RestoredFailure = "interrupted: the cluster was restored or began a new epoch, so it is unknown whether it ran"
 
-// StartExecution offers an execution to the agent of a running host, and makes the host's turn await it. It replaces an
-// earlier one with the same name. The caller stores row. Error: Conflict if the host has no agent.
+// StartExecution creates an execution (work, such as a command, that an agent runs at most once) and makes the host in
+// row wait for it. It is offered to the agent of the host e.On, or by default to the row's own host, and replaces an
+// earlier execution with the same name.
+//
+// The caller must store row. StartExecution returns a Conflict error if the host has no agent.
 func StartExecution(tx *state.Tx, row *model.RolloutHostRow, e model.ExecutionSpec) error {
-	// Overdue notices its deletion
+	// The read need not be tracked: if the agent is deleted concurrently, Overdue ends the execution.
 	a, ok := state.Find[model.Agent](tx.Untracked(), model.AgentOfHost(cmp.Or(e.On, row.HostID)))
 	if !ok {
 		return model.Errorf(model.Conflict, "the host has no agent")
@@ -76,7 +79,7 @@ func Halted(r state.Reader, e *model.ExecutionRow) bool {
 	return !ok || ro.Halt == model.RolloutPaused || ro.Halt == model.RolloutCanceled
 }
 
-// Overdue returns why an open execution is given up at a time, or "".
+// Overdue returns the reason to give up on an open execution at the time now, or "" if it may still run.
 func Overdue(r state.Reader, e *model.ExecutionRow, now time.Time) string {
 	_, enrolled := state.Get[model.Agent](r, e.AgentID)
 	switch begun := e.Token != ""; {
@@ -120,8 +123,12 @@ func editOpenExecution(tx *state.Tx, agentID, id string) (*model.ExecutionRow, b
 	return &own, true
 }
 
-// ClaimExecution decides whether an agent may begin an execution, and returns it if so, or nil. Only the first token is
-// granted. Another one shows that the agent has lost its memory, so the execution is interrupted.
+// ClaimExecution handles an agent's request for permission to start an execution. It returns the execution if the agent
+// may start it, and nil otherwise.
+//
+// An execution must run at most once, so only the first token is granted, and the agent may repeat its request with
+// that token. A different token shows that the agent has restarted and no longer knows what it did, so the execution
+// ends as interrupted. It also ends if it is overdue or was created before a restore.
 func ClaimExecution(tx *state.Tx, agentID, id, token string) (*model.ExecutionRow, error) {
 	e, ok := editOpenExecution(tx, agentID, id)
 	if !ok || Halted(tx, e) {
@@ -170,10 +177,11 @@ type ExecutionOutcome struct {
 	ExitStatus      *int
 }
 
-// RecordOutcomes records results of one organization's agents. room is the number of bytes that the organization may
-// still store.
+// RecordOutcomes ends executions with the results that one organization's agents reported. Results of unknown or
+// finished executions are ignored. room is the number of bytes that the organization may still store. Output that
+// exceeds it, or the limit of its rollout, is shortened.
 func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err error) {
-	stored := map[string]int{} // by rollout
+	budget := outputBudget{room: room, stored: map[string]int{}}
 	for _, o := range outcomes {
 		e, ok := editOpenExecution(tx, o.AgentID, o.ID)
 		if !ok {
@@ -183,26 +191,16 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 		e.Canceled = o.Killed && Killed(tx, e)
 		e.Failure = o.Failure
 		e.ExitStatus = o.ExitStatus
+
+		// After a restore, the claim may be missing only because it was granted after the snapshot.
 		if e.Token == "" && e.Epoch == tx.Epoch() && e.Failure == "" {
 			e.Failure = "the agent reported a result without the permission to begin"
 		}
 
-		if len(o.Output) > minHostOutput && !state.HasContent(tx, e.OrgID, state.Digest([]byte(o.Output))) {
-			if _, counted := stored[e.Rollout]; !counted {
-				stored[e.Rollout] = storedOutput(tx.Untracked(), e.Rollout)
-			}
-
-			if stored[e.Rollout]+len(o.Output) > maxRolloutOutput || int64(len(o.Output)) > room {
-				o.Output = cutMiddle(o.Output, minHostOutput)
-			}
-
-			stored[e.Rollout] = stored[e.Rollout] + len(o.Output)
-			room = room - int64(len(o.Output))
-		}
-
-		e.OutputSize = len(o.Output)
-		if o.Output != "" {
-			if e.Output, err = state.PutContent(tx, e.OrgID, []byte(o.Output)); err != nil {
+		output := budget.fit(tx, e, o.Output)
+		e.OutputSize = len(output)
+		if output != "" {
+			if e.Output, err = state.PutContent(tx, e.OrgID, []byte(output)); err != nil {
 				return err
 			}
 		}
@@ -213,6 +211,32 @@ func RecordOutcomes(tx *state.Tx, outcomes []ExecutionOutcome, room int64) (err 
 	}
 
 	return nil
+}
+
+// outputBudget tracks how much more output of executions may be stored.
+type outputBudget struct {
+	room   int64          // bytes left in the organization's quota
+	stored map[string]int // bytes already stored, by rollout
+}
+
+// fit charges the output of an execution to the budget and returns it, shortened if it does not fit. Short output is
+// free, and so is output that is already stored for another host.
+func (b *outputBudget) fit(tx *state.Tx, e *model.ExecutionRow, output string) string {
+	if len(output) <= minHostOutput || state.HasContent(tx, e.OrgID, state.Digest([]byte(output))) {
+		return output
+	}
+
+	if _, counted := b.stored[e.Rollout]; !counted {
+		b.stored[e.Rollout] = storedOutput(tx.Untracked(), e.Rollout)
+	}
+
+	if b.stored[e.Rollout]+len(output) > maxRolloutOutput || int64(len(output)) > b.room {
+		output = cutMiddle(output, minHostOutput)
+	}
+
+	b.stored[e.Rollout] += len(output)
+	b.room -= int64(len(output))
+	return output
 }
 
 // storedOutput returns the size of the different outputs of a rollout.
@@ -228,7 +252,8 @@ func storedOutput(r state.Reader, rollout string) (size int) {
 	return size
 }
 
-// endExecution stores an execution as done, and ends its host's turn if it is to.
+// endExecution stores an execution as done. If e.EndsTurn is set, it also records the result for the host in the
+// rollout.
 func endExecution(tx *state.Tx, e *model.ExecutionRow) error {
 	e.Done = true
 	e.Ended = tx.Now()
@@ -245,7 +270,7 @@ func endExecution(tx *state.Tx, e *model.ExecutionRow) error {
 	return EndRolloutHost(tx, row, ExecutionState(e), e.Failure)
 }
 
-// ExecutionState returns the state of an execution, in the words for hosts.
+// ExecutionState maps an execution to one of the states that a host has in a rollout.
 func ExecutionState(e *model.ExecutionRow) model.RolloutState {
 	switch {
 	case !e.Done && e.Token == "":

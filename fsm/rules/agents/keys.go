@@ -22,8 +22,8 @@ import (
 // Signing keys are derived from a cluster key, the organization's seed and their generation. A random key would be
 // missing from a snapshot that is older than the rotation, and after a restore no agent would trust the cluster.
 
-// maxSealingKeys bounds the keys that a message of an agent is tried with. An agent with an older one repeats its
-// messages after it has got the current keys.
+// maxSealingKeys limits how many keys are tried to decrypt a message from an agent. An agent with an older key sends
+// its messages again after it receives the current keys.
 const maxSealingKeys = 8
 
 // maxLostRotations bounds how far an agent can move the generation, so that a thief of an old secret cannot make it
@@ -166,26 +166,15 @@ func OvertakeKeys(tx *state.Tx, orgID string, trusted model.OrgPublicKeys) error
 // organizationsPerCommit bounds a commit of RememberSecrets.
 const organizationsPerCommit = 50
 
-// RememberSecrets lets all organizations in view recognize the signing keys that were derived from the keys of another
-// cluster. A restore needs that if that cluster rotated its keys after the snapshot. The cluster keys themselves are
-// not stored.
+// RememberSecrets lets every organization in view recognize signing keys that were derived from the keys in ring, which
+// belong to another cluster. A restore needs this if that cluster rotated its keys after the snapshot. Only derived
+// secrets are stored, not the cluster keys themselves.
 func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *seal.Keyring) error {
-	for batch := range slices.Chunk(state.Keys[model.OrganizationRow](view, model.AllOrganizations),
-		organizationsPerCommit) {
+	orgIDs := state.Keys[model.OrganizationRow](view, model.AllOrganizations)
+	for batch := range slices.Chunk(orgIDs, organizationsPerCommit) {
 		err := db.Update(ctx, func(tx *state.Tx) error {
 			for _, orgID := range batch {
-				row, ok := state.Edit[model.OrgKey](tx, orgID)
-				if !ok {
-					continue
-				}
-
-				current := row.Secrets[0]
-				for _, k := range ring.Keys() {
-					row.Secrets = withFirst(row.Secrets, k.Derive(row.Seed))
-				}
-
-				row.Secrets = withFirst(row.Secrets, current)
-				if err := state.Put(tx, row); err != nil {
+				if err := addDerivedSecrets(tx, orgID, ring); err != nil {
 					return err
 				}
 			}
@@ -198,6 +187,23 @@ func RememberSecrets(ctx context.Context, db Updater, view *state.View, ring *se
 	}
 
 	return nil
+}
+
+// addDerivedSecrets stores the secrets that the keys in ring yield for one organization.
+func addDerivedSecrets(tx *state.Tx, orgID string, ring *seal.Keyring) error {
+	row, ok := state.Edit[model.OrgKey](tx, orgID)
+	if !ok {
+		return nil
+	}
+
+	current := row.Secrets[0]
+	for _, k := range ring.Keys() {
+		row.Secrets = withFirst(row.Secrets, k.Derive(row.Seed))
+	}
+
+	// The first secret is the one that signs, and it must not change.
+	row.Secrets = withFirst(row.Secrets, current)
+	return state.Put(tx, row)
 }
 
 // RecordKeys records which keys of its organization an agent trusts, and the agent's sealing key if its serial is

@@ -8,8 +8,11 @@ import (
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// endOperation records a result for the operation of an orchestration that a host has begun last. It returns what the
-// result means for the host, which is RolloutRunning if further operations are to follow.
+// endOperation records the result of the operation that a host started last in a run of an orchestration. It returns
+// the resulting state and reason for the host as a whole. The state is RolloutRunning if the operation succeeded and
+// more follow.
+//
+// If no operation is awaiting a result, result and reason are returned unchanged.
 func endOperation(
 	tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string,
 ) (model.RolloutState, string) {
@@ -18,7 +21,7 @@ func endOperation(
 		return result, reason
 	}
 
-	// It replaces the error of an expired order.
+	// An operation fails when its order expires, but the agent may still report success afterwards.
 	late := last.State == model.RolloutFailed && result == model.RolloutSucceeded
 	if last.State != model.RolloutRunning && !late {
 		return result, reason

@@ -1,19 +1,25 @@
-// Package agents stores orders to agents and what agents report: replies, alerts, presence, and their sync state after
-// a restore.
+// Package agents keeps the orchestrator's records of what agents are sent and what they report.
+//
+// It creates orders and executions, and records their results, drift alerts, presence, keys, and the state that an
+// agent reports after a restore. The functions work on transactions. Package dispatch sends and verifies the messages.
 package agents
 
 import (
+	"time"
+
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/rules/notify"
 	"github.com/muster-hq/muster/fsm/rules/usage"
 	"github.com/muster-hq/muster/fsm/state"
-	"time"
 )
 
-// NextOrder creates the order for the first open change of a host: changes are carried out one at a time, by number
-// (contract section 4.2). It returns false if an order is open already, if the host has no agent or one that is not in
-// sync, or if no change is open, or the first is withheld. id is a random id; term is the leader's.
+// NextOrder creates the order (the message that tells an agent to run a change) for the first open change of a host. A
+// host runs its changes one at a time, in order of their numbers (contract section 4.2). id is a random ID for the
+// order, term is the leader's Raft term, and ttl is how long the agent has to start.
+//
+// It returns false if an order is already open, if the host has no agent, if the agent has not reported its state after
+// a restore, or if the first open change is withheld or there is none.
 func NextOrder(tx *state.Tx, hostID, id string, term uint64, ttl time.Duration) (*model.Order, bool, error) {
 	if _, out := state.Find[model.Order](tx, model.OpenOrderOf(hostID)); out {
 		return nil, false, nil
@@ -89,16 +95,22 @@ func OrderExpiry(r state.Reader, o *model.Order) time.Time {
 	return o.Expires.Add(lookup.LimitStart(r, o.OrgID, o.Issued).Sub(o.Issued))
 }
 
-// ExpireOrder closes an expired order to which its agent never replied: its tasks fail. It returns false if the agent
-// has replied.
+// ExpireOrder closes an expired order to which the agent never replied, and fails its tasks. It reports whether it
+// closed the order. Orders do not expire while their organization is suspended.
 func ExpireOrder(tx *state.Tx, id string) (bool, error) {
 	o, ok := state.Edit[model.Order](tx, id)
-	if !ok || o.Done || o.Answered || lookup.Suspended(tx, o.OrgID) || tx.Now().Before(OrderExpiry(tx, o)) {
+	if !ok || o.Done || o.Answered || lookup.Suspended(tx, o.OrgID) {
 		return false, nil
 	}
 
-	return true, CloseOrder(tx, o, ExpiredPrefix+"the agent did not answer before "+
-		OrderExpiry(tx, o).UTC().Format(time.RFC3339)+"; retry the change once the machine is reachable", false)
+	expiry := OrderExpiry(tx, o)
+	if tx.Now().Before(expiry) {
+		return false, nil
+	}
+
+	reason := ExpiredPrefix + "the agent did not answer before " + expiry.UTC().Format(time.RFC3339) +
+		"; retry the change once the machine is reachable"
+	return true, CloseOrder(tx, o, reason, false)
 }
 
 // RefuseOrder closes an order that cannot be sent, for instance because it is too large: its tasks fail with the

@@ -16,10 +16,13 @@ const (
 	HiddenOutput = "the output is hidden because it may contain secrets"
 )
 
-// VisibleTasks returns the tasks of a change for somebody with the given rights. Any program of a host can print what
-// any file of the host contains. So unless all secrets that the host's files have read are visible, output from the
-// machine is hidden, and so is whether a task changed something. If a file could not be rendered, and that depends on
-// secrets, all tasks look alike: the place of the failure would tell.
+// VisibleTasks returns the tasks of a change as a caller with the permissions in see may view them. It does not modify
+// c.
+//
+// Any program on a host can print the content of any of its files. So unless the caller may see every secret that the
+// host's files have read, output from the machine is hidden, and so is whether a task changed something. If a file that
+// reads secrets could not be rendered, all tasks are made to look alike, because the position of the failure could
+// reveal something about a secret.
 func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 	if see.Secrets(c.Secrets) {
 		return c.Tasks
@@ -47,7 +50,7 @@ func VisibleTasks(c *model.Change, see plan.See) []model.Task {
 			t.Error = "undone by the agent; " + HiddenOutput
 			t.Output = ""
 		case t.Status == model.TaskError && t.Fail != "":
-			// It depends on no secret.
+			// The error comes from the planner, not the machine, and does not depend on a secret.
 			t.Error = t.Fail
 			t.Output = ""
 		case t.Status == model.TaskError:

@@ -23,13 +23,21 @@ type Transition struct {
 
 // IsNew reports whether the transition differs from the stored presence.
 func (t Transition) IsNew(p *model.Presence) bool {
-	if p.Up != t.Up || (t.Copied && !p.Copied) || (t.Single && p.Copied) {
+	if p.Up != t.Up || t.changesCopied(p) {
 		return true
 	}
 
-	// Two copies may have different versions.
-	return t.Version != "" && !p.Copied &&
-		(p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started))
+	// Two copies of an agent may report different details, which would alternate forever.
+	if t.Version == "" || p.Copied {
+		return false
+	}
+
+	return p.Version != t.Version || p.Problem != t.Problem || p.Pause != t.Pause || !p.Started.Equal(t.Started)
+}
+
+// changesCopied reports whether a second machine with the agent's identity has appeared or disappeared.
+func (t Transition) changesCopied(p *model.Presence) bool {
+	return (t.Copied && !p.Copied) || (t.Single && p.Copied)
 }
 
 // Copied reports whether two machines run an agent with the same identity. It must not get orders then, since only one
@@ -62,7 +70,8 @@ func Problem(r state.Reader, hostID string) string {
 	return ""
 }
 
-// RecordPresence writes several transitions in one commit. It skips those that are recorded already.
+// RecordPresence stores several transitions in one commit. It skips unknown agents and transitions that are already
+// recorded.
 func RecordPresence(tx *state.Tx, ts []Transition) error {
 	for _, t := range ts {
 		p, ok := state.Edit[model.Presence](tx, t.AgentID)
@@ -70,57 +79,74 @@ func RecordPresence(tx *state.Tx, ts []Transition) error {
 			continue
 		}
 
-		if p.Up != t.Up {
-			p.Since = tx.Now()
-			if err := reportPresence(tx, t); err != nil {
-				return err
-			}
-		}
-
-		if (t.Copied && !p.Copied) || (t.Single && p.Copied) {
-			text := copiedText
-			p.Copied = t.Copied
-			if !p.Copied {
-				text = "only one machine runs the agent of this host again; it gets changes"
-			}
-
-			if err := reportAgent(tx, t.AgentID, text); err != nil {
-				return err
-			}
-		}
-
-		if t.Version != "" && p.Problem != t.Problem {
-			text := problemText + t.Problem
-			p.Problem = t.Problem
-			if p.Problem == "" {
-				text = "the agent works again"
-			}
-
-			if err := reportAgent(tx, t.AgentID, text); err != nil {
-				return err
-			}
-		}
-
-		if err := recordPause(tx, p, t); err != nil {
-			return err
-		}
-
-		p.Up = t.Up
-		if t.Version != "" {
-			p.Version = t.Version
-		}
-
-		if t.Version != "" && !p.Started.Equal(t.Started) {
-			p.Started = t.Started
-			p.Restarted = tx.Now()
-		}
-
-		if err := state.Put(tx, p); err != nil {
+		if err := recordTransition(tx, p, t); err != nil {
 			return err
 		}
 	}
 
 	return recordJournals(tx, ts)
+}
+
+// recordTransition applies a transition to an agent's presence and stores it. Changes that matter to users, such as a
+// lost connection, are logged for the host.
+func recordTransition(tx *state.Tx, p *model.Presence, t Transition) error {
+	if p.Up != t.Up {
+		p.Since = tx.Now()
+		if err := reportPresence(tx, t); err != nil {
+			return err
+		}
+	}
+
+	if err := recordCopied(tx, p, t); err != nil {
+		return err
+	}
+
+	if err := recordProblem(tx, p, t); err != nil {
+		return err
+	}
+
+	if err := recordPause(tx, p, t); err != nil {
+		return err
+	}
+
+	p.Up = t.Up
+	if t.Version != "" { // without a version, the start time is unknown too
+		p.Version = t.Version
+		if !p.Started.Equal(t.Started) {
+			p.Started = t.Started
+			p.Restarted = tx.Now()
+		}
+	}
+
+	return state.Put(tx, p)
+}
+
+// recordCopied updates p.Copied, and logs a change.
+func recordCopied(tx *state.Tx, p *model.Presence, t Transition) error {
+	if !t.changesCopied(p) {
+		return nil
+	}
+
+	p.Copied = t.Copied
+	if p.Copied {
+		return reportAgent(tx, t.AgentID, copiedText)
+	}
+
+	return reportAgent(tx, t.AgentID, "only one machine runs the agent of this host again; it gets changes")
+}
+
+// recordProblem updates p.Problem, and logs a change.
+func recordProblem(tx *state.Tx, p *model.Presence, t Transition) error {
+	if t.Version == "" || p.Problem == t.Problem {
+		return nil
+	}
+
+	p.Problem = t.Problem
+	if p.Problem == "" {
+		return reportAgent(tx, t.AgentID, "the agent works again")
+	}
+
+	return reportAgent(tx, t.AgentID, problemText+t.Problem)
 }
 
 // recordJournals records the journal of each agent. While an agent is not in sync its previous journal stays recorded,

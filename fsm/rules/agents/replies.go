@@ -26,8 +26,9 @@ type StepOutcome struct {
 	Ended       int64
 }
 
-// RecordResult records the results of steps. The change is done when all tasks have results. Repeated results, and
-// those for unknown orders or another agent's, are ignored.
+// RecordResult records the step results that an agent reported for an order. The change and the order are done when
+// every task has a result. Repeated results are ignored, and so are results for an unknown order or another agent's
+// order.
 func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) error {
 	o, ok := state.Edit[model.Order](tx, orderID)
 	if !ok || o.AgentID != agentID {
@@ -35,44 +36,55 @@ func RecordResult(tx *state.Tx, agentID, orderID string, outs []StepOutcome) err
 	}
 
 	c, ok := EditChange(tx, o.ChangeID)
-	if !ok {
+	if !ok { // the change was deleted
 		return finishOrder(tx, o, true)
 	}
 
-	news := false
-	var unwatched []*model.Task
-	for _, out := range maskOutcomes(tx, c.HostID, outs) {
-		if out.Step < 0 || out.Step >= len(c.Tasks) {
-			continue
-		}
-
-		if t := &c.Tasks[out.Step]; recordTask(c, t, out) {
-			news = true
-			if out.Started > 0 && out.Started <= out.Ended && len(c.Times) < maxTimes {
-				c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
-			}
-
-			if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
-				unwatched = append(unwatched, t)
-			}
-		}
-	}
-
-	deleteUnwatched(tx, c.HostID, unwatched)
+	updated := recordSteps(tx, c, outs)
 	c.Done = !slices.ContainsFunc(c.Tasks, func(t model.Task) bool { return t.Status == model.TaskPending })
-	if news {
-		if err := PutChange(tx, c); err != nil {
-			return err
-		}
+	if !updated {
+		return finishOrder(tx, o, c.Done)
 	}
 
-	if news && c.Done {
+	if err := PutChange(tx, c); err != nil {
+		return err
+	}
+
+	if c.Done {
 		if err := notify.ChangeEnded(tx, c); err != nil {
 			return err
 		}
 	}
 
 	return finishOrder(tx, o, c.Done)
+}
+
+// recordSteps copies step results into the tasks of c, with secrets masked, and reports whether any result was new. It
+// also deletes the compliance errors of resources that the agent has stopped watching. The caller stores c.
+func recordSteps(tx *state.Tx, c *model.Change, outs []StepOutcome) (updated bool) {
+	var unwatched []*model.Task
+	for _, out := range maskOutcomes(tx, c.HostID, outs) {
+		if out.Step < 0 || out.Step >= len(c.Tasks) {
+			continue
+		}
+
+		t := &c.Tasks[out.Step]
+		if !recordTask(c, t, out) {
+			continue
+		}
+
+		updated = true
+		if out.Started > 0 && out.Started <= out.Ended && len(c.Times) < maxTimes {
+			c.Times = append(slices.Clip(c.Times), model.TaskTime{Task: out.Step, Started: out.Started, Ended: out.Ended})
+		}
+
+		if t.Status == model.TaskOK && t.Monitor != nil && !*t.Monitor {
+			unwatched = append(unwatched, t)
+		}
+	}
+
+	deleteUnwatched(tx, c.HostID, unwatched)
+	return updated
 }
 
 // maxTimes is for how many tasks of a change times are kept.
@@ -100,8 +112,9 @@ func ResultRecorded(r state.Reader, agentID, orderID string) bool {
 	})
 }
 
-// recordTask records the result of a task, and reports whether it was new. It replaces the error of an expired order,
-// which the agent carried out after all.
+// recordTask copies an agent's result into task t of change c, and reports whether the result was new. A task keeps its
+// first result, with one exception: if it failed because its order expired, a late result replaces that error. A
+// failure without a message gets a standard one that says why the task did not succeed.
 func recordTask(c *model.Change, t *model.Task, out StepOutcome) bool {
 	if !awaitsResult(t) {
 		return false
@@ -218,8 +231,12 @@ func AlertRecorded(r state.Reader, agentID string, o Observation) bool {
 	return ok && o.Sequence <= last.Sequence && !o.At.After(last.At)
 }
 
-// RecordAlert writes or deletes a compliance error of the agent's host. Alerts that are older than the last one for the
-// resource, and those of unknown agents, are ignored. Error: Invalid (names that no resource has).
+// RecordAlert records an agent's report that a resource has drifted or is compliant again, by storing or deleting a
+// compliance error. It ignores alerts from unknown agents, and alerts that are not newer than the last one for the
+// resource.
+//
+// Agents are not trusted, so names are validated, states are shortened, and secrets are masked. It returns an Invalid
+// error for a name that no resource can have.
 func RecordAlert(tx *state.Tx, agentID string, o Observation, limits ComplianceLimits) error {
 	a, ok := state.Get[model.Agent](tx, agentID)
 	if !ok {

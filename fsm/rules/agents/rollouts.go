@@ -100,8 +100,8 @@ func editRolloutHost(tx *state.Tx, c *model.Change) (*model.RolloutHostRow, bool
 	return row, ok && slices.Contains(row.Changes, c.OrderNum)
 }
 
-// settle stores a host of a rollout. Once its changes are done, it gets the result, unless one of them failed or was
-// canceled.
+// settle stores a host's row in a rollout after one of its changes has ended or was deleted. If all its changes are
+// done, the host ends with result and reason, unless a change failed or was canceled, which takes precedence.
 func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	for _, c := range ChangesOf(tx, row) {
 		switch {
@@ -125,8 +125,10 @@ func settle(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, 
 	return EndRolloutHost(tx, row, result, reason)
 }
 
-// EndRolloutHost stores the result of a host in a rollout. A host that has done its work keeps running until the
-// rollout's check has passed.
+// EndRolloutHost records that a host has finished its work in a rollout with the specified result, and stores row.
+//
+// The host stays in the running state if more operations of an orchestration follow, or if it succeeded and the
+// rollout's health check has yet to pass. Every kind of work ends here, so no host can bypass the check.
 func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.RolloutState, reason string) error {
 	if row.Turn != nil {
 		result, reason = endOperation(tx, row, result, reason)
@@ -144,7 +146,8 @@ func EndRolloutHost(tx *state.Tx, row *model.RolloutHostRow, result model.Rollou
 		}
 	}
 
-	// A late result has replaced the error of an expired order.
+	// A failed host can succeed late, after its order expired. It was never checked, so it must stay failed if the rollout
+	// has a check.
 	if result == model.RolloutSucceeded && row.State == model.RolloutFailed {
 		if ro, ok := state.Get[model.RolloutRow](tx.Untracked(), row.Rollout); ok && ro.Waves.Verifies() {
 			result = model.RolloutFailed

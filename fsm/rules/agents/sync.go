@@ -107,11 +107,14 @@ func WaitsFor(r state.Reader, hostID string) string {
 	return since + ": it is disconnected; start it, or forget the instance if the machine is lost"
 }
 
-// RecordSyncState records the sync state of an agent, one change per call; call it again while it returns true. Results
-// of orders are recorded, and orders in progress restored. Orders that the agent never accepted are created again. If
-// its journal does not reach back to the snapshot, open changes are interrupted. In the end the agent is in sync, and
-// its sequence continues above the highest that it knows. A sync state for another request, or of an agent in sync, is
-// ignored.
+// RecordSyncState reconciles a restored cluster with an agent's report of what it did after the snapshot. Each call
+// updates at most one change, to keep commits small, so call it again in a new transaction while more is true.
+//
+// Results of orders are recorded, and orders in progress are restored. Changes whose orders the agent never accepted
+// will be sent again. If the agent's journal does not reach back to the snapshot, open changes end as interrupted,
+// because they may have run. The last call marks the agent as in sync, so that it receives orders again.
+//
+// A report is ignored if it responds to an outdated request, or if the agent is already in sync.
 func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err error) {
 	a, ok := state.Get[model.Agent](tx, agentID)
 	if !ok {
@@ -123,8 +126,9 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		return false, nil
 	}
 
-	whole := s.Complete && s.Floor <= s.Above && remembers(tx, a, sync, s)
-	if did, err := releaseOrders(tx, a, s, whole); did || err != nil {
+	// Only a complete report proves that an order which it does not list never ran.
+	complete := s.Complete && s.Floor <= s.Above && remembers(tx, a, sync, s)
+	if did, err := releaseOrders(tx, a, s, complete); did || err != nil {
 		return did, err
 	}
 
@@ -134,7 +138,7 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 		}
 	}
 
-	if !whole {
+	if !complete {
 		if did, err := interruptLostChange(tx, a); did || err != nil {
 			return did, err
 		}
@@ -150,13 +154,13 @@ func RecordSyncState(tx *state.Tx, agentID string, s SyncState) (more bool, err 
 
 // dropRepeated deletes the compliance errors of a host that its agent will report again if they still exist, since they
 // may have ended after the snapshot. Errors that were reported after the request stay.
-func dropRepeated(tx *state.Tx, hostID string, retold uint64) {
-	if retold == 0 {
+func dropRepeated(tx *state.Tx, hostID string, alertsReset uint64) {
+	if alertsReset == 0 {
 		return
 	}
 
 	for _, c := range state.List[model.ComplianceRow](tx, model.ComplianceOf(hostID)) {
-		if c.Sequence <= retold {
+		if c.Sequence <= alertsReset {
 			state.Delete[model.ComplianceRow](tx, c.Key())
 		}
 	}
@@ -189,7 +193,7 @@ const unknownOutcome = "interrupted: the cluster was restored, and the agent doe
 
 // releaseOrders deletes open orders that the agent does not have, and never will, since it refuses orders of earlier
 // epochs. Their changes are open again, unless the agent may have done and forgotten them.
-func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did bool, err error) {
+func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, complete bool) (did bool, err error) {
 	for _, id := range state.Keys[model.Order](tx, model.OpenOrderOf(a.HostID)) {
 		if slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ID == id }) {
 			continue
@@ -197,7 +201,7 @@ func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did b
 
 		o, _ := state.Edit[model.Order](tx, id)
 		again := slices.ContainsFunc(s.Orders, func(h HeldOrder) bool { return h.ChangeID != "" && h.ChangeID == o.ChangeID })
-		if !whole && !again {
+		if !complete && !again {
 			return true, CloseOrder(tx, o, unknownOutcome, true)
 		}
 
@@ -213,7 +217,9 @@ func releaseOrders(tx *state.Tx, a *model.Agent, s SyncState, whole bool) (did b
 	return false, nil
 }
 
-// recordHeldOrder records what the agent reports of one order, and whether that was new.
+// recordHeldOrder records one order that an agent reports after a restore, and reports whether it stored anything. If
+// the snapshot has the order, only the results are added. Otherwise the order is recreated, and so is its change if the
+// snapshot lacks that too. Reports that concern another agent or host are ignored.
 func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrder) (did bool, err error) {
 	if o, known := state.Edit[model.Order](tx, h.ID); known {
 		if o.AgentID != a.ID {
@@ -263,11 +269,13 @@ func recordHeldOrder(tx *state.Tx, a *model.Agent, l *model.AgentSync, h HeldOrd
 // changeIDs matches valid ids of changes from agents.
 func changeIDs() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9-]{1,64}$`) }
 
-// applySteps records the reported results of an order's steps, and stores change and order if anything is new.
-func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news bool) (bool, error) {
+// applySteps copies the step results of a reported order into its change c. It stores the change and the order o if
+// either was updated, or if updated says that the caller has already modified them, and reports whether it did. If the
+// agent has finished the order but reports no result for some tasks, those end as interrupted.
+func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, updated bool) (bool, error) {
 	for _, out := range maskOutcomes(tx, c.HostID, h.Steps) {
 		if out.Step < len(c.Tasks) && recordTask(c, &c.Tasks[out.Step], out) {
-			news = true
+			updated = true
 		}
 	}
 
@@ -275,14 +283,14 @@ func applySteps(tx *state.Tx, o *model.Order, c *model.Change, h HeldOrder, news
 	if open && h.Done {
 		EndPending(c, unknownOutcome, true)
 		open = false
-		news = true
+		updated = true
 	}
 
 	if o.Done == open || !o.Answered {
-		news = true
+		updated = true
 	}
 
-	if !news {
+	if !updated {
 		return false, nil
 	}
 
@@ -303,8 +311,9 @@ const maxRestoredTasks = 100_000
 // of them.
 const maxSkippedNumbers = 100
 
-// restoredChange creates a change that the snapshot lacks, from its agent's report. It keeps its number unless that is
-// in use or far ahead.
+// restoredChange creates a placeholder for a change that an agent ran but the restored snapshot lacks. The agent
+// reports only the number of steps, so the tasks have no content, and all resources of the host are marked as possibly
+// different from their desired state. The change keeps its original number unless that is in use or implausibly high.
 func restoredChange(tx *state.Tx, a *model.Agent, h HeldOrder) (*model.Change, error) {
 	counter, ok := state.Edit[model.ChangeCounter](tx, a.HostID)
 	if !ok {

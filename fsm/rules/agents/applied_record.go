@@ -14,7 +14,8 @@ import (
 // spareCatalogs is how many catalogs a record may have beyond two for each application, before they are merged.
 const spareCatalogs = 8
 
-// editApplied changes the record of what a host's machine has got. It does nothing for a host without a machine.
+// editApplied calls edit with a copy of the host's AppliedRow, which records what was applied to its machine, and
+// stores the copy if it changed. It does nothing for a host without a machine.
 func editApplied(tx *state.Tx, hostID string, edit func(a *model.AppliedRow) error) error {
 	old, ok := state.Get[model.AppliedRow](tx, hostID)
 	if !ok {
@@ -46,8 +47,11 @@ func DeleteApplied(tx *state.Tx, hostID string) {
 	}
 }
 
-// recordApplied records what a change that has ended did to the machine. A change that succeeds brings the machine to
-// the description, so nothing is rendered then. late says that the results came after the change had expired.
+// recordApplied adds what a finished change did to the host's AppliedRow. late means that the results arrived after the
+// change had expired.
+//
+// Comparing the machine with its desired state renders every file of the host, so it is only requested if there is a
+// reason to expect a difference, such as a failure.
 func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
 		tasks := c.Tasks
@@ -59,6 +63,7 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 			tasks = tasks[catalog.Tasks:]
 		}
 
+		// Each change appends catalogs. Once there are too many, keep only the last task of each resource.
 		if n := len(a.Catalogs) - spareCatalogs; n > 0 &&
 			n > 2*len(state.Keys[model.ContextRow](tx.Untracked(), model.ContextsOf(c.HostID))) {
 			var err error
@@ -77,7 +82,9 @@ func recordApplied(tx *state.Tx, c *model.Change, late bool) error {
 	})
 }
 
-// addCatalog adds the tasks of a catalog that reached the machine to a record.
+// addCatalog records in a which tasks of a catalog (a stored list of one application's tasks) reached the machine. A
+// catalog that succeeded completely is referenced as it is. Otherwise a new catalog is stored with the tasks that
+// succeeded, and the attempted applies marked as failed. Actions such as restarts are not recorded.
 func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks []model.Task) error {
 	resources := false
 	succeeded := true
@@ -99,7 +106,7 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 		case t.Monitor == nil:
 		case t.Status == model.TaskOK:
 			reached = append(reached, t)
-		case t.Attempted() && *t.Monitor: // the resource is neither as before nor as described
+		case t.Attempted() && *t.Monitor: // the resource may be in neither its old nor its desired state
 			t.Fail = "its last change failed"
 			reached = append(reached, t)
 		}
@@ -110,15 +117,17 @@ func addCatalog(tx *state.Tx, a *model.AppliedRow, catalog model.Catalog, tasks 
 	return err
 }
 
-// CompareApplied records whether the description of a host is ahead of its machine: now, or when its last open change
-// ends. Call it after a write that may change the description without queueing the difference. It does nothing in a dry
+// CompareApplied compares a host's desired state with what was applied to its machine, and stores the differences. If
+// the host has open changes, the comparison happens when the last one ends.
+//
+// Call it after a request that may change the desired state without queueing the difference. It does nothing in a dry
 // run, whose response must not depend on secrets.
 func CompareApplied(tx *state.Tx, hostID string) error {
 	if tx.IsDryRun() {
 		return nil
 	}
 
-	// The write may have removed the reason.
+	// The request may have removed the reason to hold back new facts, so have them planned again.
 	if facts, ok := state.Edit[model.FactsRow](tx, hostID); ok && len(facts.Held) > 0 && !facts.Pending {
 		facts.Pending = true
 		if err := state.Put(tx, facts); err != nil {
@@ -132,7 +141,9 @@ func CompareApplied(tx *state.Tx, hostID string) error {
 	})
 }
 
-// compareIfIdle makes a comparison that is due, unless an open change would outdate it.
+// compareIfIdle runs the comparison that a.Compare requests, and stores its summary as the host's NotAppliedRow, or
+// deletes that row if nothing differs. It does nothing while the host has open changes, because they would make the
+// result stale. The caller stores a.
 func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 	if !a.Compare || tx.IsDryRun() || len(state.Keys[model.Change](tx, model.OpenChangesOf(a.HostID))) > 0 {
 		return nil
@@ -140,6 +151,8 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 
 	a.Compare = false
 	found := plan.NotApplied(tx, a)
+
+	// Forget the withdrawn edits of applications that no longer differ.
 	a.Withdrawn = slices.DeleteFunc(a.Withdrawn, func(w model.Withdrawn) bool {
 		name := lookup.ApplicationName(tx, w.AppID)
 		return !slices.ContainsFunc(found, func(u plan.Unapplied) bool {
@@ -161,7 +174,9 @@ func compareIfIdle(tx *state.Tx, a *model.AppliedRow) error {
 	return state.Put(tx, &row)
 }
 
-// recordWithdrawn records that a host does not get a change. Its edit is remembered until the application is applied.
+// recordWithdrawn records that a change was canceled before it was sent. The edit behind it is still in the desired
+// state, so a later change could deliver it. The edited keys and the rollout's waves are therefore remembered until the
+// application is fully applied, so that the later rollout can inherit those limits.
 func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 	return editApplied(tx, c.HostID, func(a *model.AppliedRow) error {
 		a.Compare = true
@@ -175,7 +190,7 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 			w.Waves = ro.WavesIn(h.EnvID())
 		}
 
-		// The host may keep this for long, and a check needs its author.
+		// Drop the health check: it runs with its author's permissions, and this record has no author.
 		w.Waves.Check = ""
 		w.Waves.Soak = ""
 		if app, err := lookup.ByName[model.ApplicationRow](tx.Untracked(), c.OrgID,
@@ -190,8 +205,8 @@ func recordWithdrawn(tx *state.Tx, c *model.Change) error {
 	})
 }
 
-// doubtApplied records that a machine carried out changes whose contents are unknown: any resource may differ from its
-// description.
+// doubtApplied marks every applied resource of a host as possibly different from its desired state. It is used after a
+// restore, when the machine has run changes whose tasks are unknown.
 func doubtApplied(tx *state.Tx, hostID string) error {
 	return editApplied(tx, hostID, func(a *model.AppliedRow) (err error) {
 		tasks := plan.AppliedTasks(tx, a)

@@ -2,15 +2,14 @@ package agents
 
 import (
 	"fmt"
-	"time"
 
 	"github.com/muster-hq/muster/fsm/model"
 	"github.com/muster-hq/muster/fsm/rules/lookup"
 	"github.com/muster-hq/muster/fsm/state"
 )
 
-// HostWaits returns why a host can get no changes at present, in words for its users, or "" if its agent is connected
-// and takes orders.
+// HostWaits returns a message for users that explains why a host cannot receive changes now. It returns "" if the agent
+// is connected and accepts orders.
 func HostWaits(r state.Reader, hostID string) string {
 	a, ok := state.Find[model.Agent](r, model.AgentOfHost(hostID))
 	if !ok {
@@ -21,7 +20,7 @@ func HostWaits(r state.Reader, hostID string) string {
 		return "no agent has enrolled for this host yet"
 	}
 
-	if why := busWaits(r); why != "" { // it hides whether agents are connected
+	if why := busWaits(r); why != "" { // while the bus is down, the presence of agents is unknown
 		return why
 	}
 
@@ -47,8 +46,9 @@ func HostWaits(r state.Reader, hostID string) string {
 	return text
 }
 
-// ChangeWaits returns why an open change is not done yet; "" if it is done. first is the open change of its host with
-// the lowest number.
+// ChangeWaits returns a message for users that explains why change c has not finished, or "" if it has. first is the
+// host's open change with the lowest number, or nil. If c is queued behind first, the message explains what first is
+// waiting for.
 func ChangeWaits(r state.Reader, first, c *model.Change) string {
 	if c.Done {
 		return ""
@@ -67,41 +67,54 @@ func ChangeWaits(r state.Reader, first, c *model.Change) string {
 		return why
 	}
 
-	began := sent && o.Answered
-	trial := ""
-	if sent && !c.Canceled {
+	if sent {
+		return orderWaitReason(r, c, o)
+	}
+
+	why := HostWaits(r, c.HostID)
+	switch {
+	case why == "":
+		return "about to be sent to the agent"
+	case c.Canceled:
+		return canceledUnknownText + why
+	}
+
+	return why
+}
+
+const canceledUnknownText = "canceled, but the agent does not know yet; "
+
+// orderWaitReason explains why change c has not finished although its order o was sent. The message says whether the
+// agent is reachable and has started, and warns if the agent may still undo the change because it is risky.
+func orderWaitReason(r state.Reader, c *model.Change, o *model.Order) string {
+	riskNote := ""
+	if !c.Canceled {
 		if timeout := lookup.RiskyTimeout(r, c); timeout > 0 {
-			trial = fmt.Sprintf("; it is risky: the agent undoes it unless the machine works within %d s after its last task",
-				timeout)
+			riskNote = fmt.Sprintf(
+				"; it is risky: the agent undoes it unless the machine works within %d s after its last task", timeout)
 		}
 	}
 
 	if why := HostWaits(r, c.HostID); why != "" {
-		var deadline time.Time
-		if sent {
-			deadline, _ = rebootDeadline(r, o)
-		}
-
+		deadline, _ := rebootDeadline(r, o)
 		switch {
 		case !deadline.IsZero():
 			why = "rebooting; " + why + "; it must be back by " + showTime(deadline)
 		case c.Canceled:
-			why = "canceled, but the agent does not know yet; " + why
-		case began:
+			why = canceledUnknownText + why
+		case o.Answered:
 			why += "; it had begun this change"
 		}
 
-		return why + trial
+		return why + riskNote
 	}
 
 	switch {
-	case !sent:
-		return "about to be sent to the agent"
 	case c.Canceled:
 		return "canceled: the agent ends its current task first"
-	case began:
-		return "agent at work since " + showTime(o.Issued) + trial
+	case o.Answered:
+		return "agent at work since " + showTime(o.Issued) + riskNote
 	}
 
-	return "sent to the agent at " + showTime(o.Issued) + ", no response yet" + trial
+	return "sent to the agent at " + showTime(o.Issued) + ", no response yet" + riskNote
 }
